@@ -37,6 +37,8 @@ type Config struct {
 	Cron bool
 	// GoWorker lets the Go client's worker run the jobs, in due, lateness and burst, instead of the bench's own loops.
 	GoWorker bool
+	// Keys is over how many fairness keys each tenant's jobs are spread at random; 0: they have none.
+	Keys int
 	// Target is the URL of a server that runs already, or of several nodes of one cluster, separated by commas; empty: a server is started and stopped.
 	Target string
 	// Binary is the carillon executable to start; empty: this process's own.
@@ -71,6 +73,7 @@ func (c *Config) Validate() error {
 		min, max int64
 	}{
 		{"n", int64(c.N), 0, MaxN},
+		{"keys", int64(c.Keys), 0, MaxN},
 		{"shards", int64(c.Shards), 0, 1024},
 		{"rate", int64(c.Rate), 0, 10_000_000},
 		{"for", int64(c.For), 0, int64(time.Hour)},
@@ -240,6 +243,9 @@ func settings(c *Config) map[string]string {
 	}
 	if c.Shards != 0 {
 		s["shards"] = strconv.Itoa(c.Shards)
+	}
+	if c.Keys != 0 {
+		s["keys"] = strconv.Itoa(c.Keys)
 	}
 	if c.Rate != 0 {
 		s["rate"] = strconv.Itoa(c.Rate)

@@ -32,6 +32,8 @@ type plan struct {
 	recurs *recurrence
 	// rivals: tenants and priorities compete in one queue, see fair.go.
 	rivals bool
+	// fairnessKeys is how many there are; 0: jobs have none.
+	fairnessKeys int
 }
 
 // newPlan makes a plan of n jobs. queuePrefix sets the queues of this run apart from whatever else the server holds.
@@ -188,6 +190,9 @@ func (p *plan) fill(req *carillonv1.CreateJobRequest, i int) {
 	req.Job.Tenant = p.tenant(i)
 	req.Job.Queue = p.queue(i)
 	p.payload(req.Job.Payload, i)
+	if p.fairnessKeys > 0 {
+		req.Job.FairnessKey = strconv.FormatUint(mix(uint64(i))%uint64(p.fairnessKeys), 36)
+	}
 	if p.rivals {
 		priority := rivalPriority(i)
 		req.Job.Priority = &priority

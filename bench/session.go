@@ -50,6 +50,7 @@ type session struct {
 	log   *slog.Logger
 	waits waits
 	n     int
+	keys  int
 	rate  int
 	span  time.Duration
 	// interval and cron are of recurring.
@@ -100,7 +101,7 @@ func runOnce(ctx context.Context, c Config, w *workload) (results []Result, err 
 
 // newSession fills in the workload's defaults. A rate and a span make a number of jobs; a number and a span are one too.
 func newSession(c Config, w *workload) *session {
-	s := &session{log: c.Log, waits: defaultWaits, n: w.n, rate: w.rate, span: w.span,
+	s := &session{log: c.Log, waits: defaultWaits, n: w.n, keys: c.Keys, rate: w.rate, span: w.span,
 		interval: cmp.Or(c.Interval, recurringInterval), cron: c.Cron, goWorker: c.GoWorker, claimMax: claimMax}
 	if c.waits != nil {
 		s.waits = *c.waits
@@ -167,7 +168,9 @@ func (s *session) usage(ctx context.Context) (usage, error) {
 
 // plan makes a plan of n jobs of this session.
 func (s *session) plan(n int, due func(int) int64) *plan {
-	return newPlan(s.seed(), n, s.queuePrefix, due)
+	p := newPlan(s.seed(), n, s.queuePrefix, due)
+	p.fairnessKeys = s.keys
+	return p
 }
 
 func (s *session) seed() uint64 { return rand.Uint64() }

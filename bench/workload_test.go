@@ -194,6 +194,7 @@ func TestConfigNamesTheWrongField(t *testing.T) {
 		{Config{Workload: "due", Shards: 1025}, "shards: 1025"},
 		{Config{Workload: "due", Shards: 4, Target: "http://x"}, "shards: "},
 		{Config{Workload: "store", Target: "http://x"}, "target: "},
+		{Config{Workload: "fair", Keys: -1}, "keys: -1"},
 		{Config{Workload: "peak", GoWorker: true}, "go-worker: is for due"},
 	} {
 		if err := tc.c.Validate(); err == nil || !strings.HasPrefix(err.Error(), tc.says) {

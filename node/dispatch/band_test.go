@@ -15,7 +15,11 @@ import (
 // TestEveryReadyRowIsAccountedFor changes ready rows at random, also while they are being read, and checks after each
 // change that every row is a key in memory, in a claim under way, or where a load will find it.
 func TestEveryReadyRowIsAccountedFor(t *testing.T) {
+	defer func(limit int) { missedLimit = limit }(missedLimit)
 	for seed := range uint64(300) {
+		if missedLimit = 8192; seed%3 == 0 {
+			missedLimit = int(seed % 5)
+		}
 		m := newModel(t, seed)
 		for range 150 + 10*(seed%50) {
 			m.change()
@@ -139,7 +143,7 @@ func (m *model) drain() {
 		m.d.mu.Unlock()
 		m.check("draining")
 	}
-	if m.d.memory != 0 || len(m.d.queues) != 0 {
+	if m.d.memory != 0 || m.d.bands != 0 || m.d.tenants != 0 || m.d.streams != 0 || len(m.d.queues) != 0 {
 		m.t.Fatalf("seed %d: drained, and yet %d in memory, queues %v", m.seed, m.d.memory, m.d.queues)
 	}
 }
@@ -203,7 +207,7 @@ func (m *model) newRef() fsm.ReadyRef {
 		fairness = m.random.IntN(100)
 	}
 	ref, err := fsm.DecodeReady(fsm.ReadyKey(&storagev1.Execution{
-		Tenant: fmt.Sprint("t", m.random.IntN(2)), JobId: fmt.Sprint(m.next), Incarnation: 1, NominalMs: nominal,
+		Tenant: fmt.Sprint("t", m.random.IntN([]int{2, 2, 2, 5, 12, 30, 100}[m.seed%7])), JobId: fmt.Sprint(m.next), Incarnation: 1, NominalMs: nominal,
 		Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE,
 		Template: &storagev1.Template{
 			Queue: "q", Priority: uint32(m.random.IntN(2)), FairnessKey: fmt.Sprint(fairness),
@@ -273,7 +277,7 @@ func (m *model) check(after string) {
 		heads := 0
 		for _, b := range sq.bands {
 			if b != nil {
-				memory += len(b.streams) + b.items
+				memory += len(b.tenants) + len(b.streams) + b.items
 				heads += b.items
 				m.checkBand(after, b)
 			}
@@ -288,20 +292,24 @@ func (m *model) check(after string) {
 }
 
 func (m *model) checkBand(after string, b *band) {
-	streams, offering := 0, 0
+	streams, offering, low := 0, 0, 0
 	for name, t := range b.tenants {
 		streams += t.streams
-		if (t.at >= 0) != (len(t.offers) > 0) || t.at >= 0 && b.offers[t.at] != t || t.turns.name != name || t.streams == 0 {
+		if (t.at >= 0) != (len(t.offers) > 0) || t.at >= 0 && b.offers[t.at] != t || t.turns.name != name ||
+			t.streams == 0 && !t.low {
 			m.t.Fatalf("seed %d, after %s: tenant %s is out of order", m.seed, after, name)
 		}
 		if t.at >= 0 {
 			offering++
 		}
+		if t.low {
+			low++
+		}
 	}
 	if class := &b.sq.queue.classes[b.rank]; streams != len(b.streams) || class.active != min(1, offering) || class.refs != 0 {
 		m.t.Fatalf("seed %d, after %s: %d streams of tenants, %d of the band; class active %d", m.seed, after, streams, len(b.streams), class.active)
 	}
-	items, low := 0, 0
+	items := 0
 	for prefix, s := range b.streams {
 		items += len(s.items)
 		if s.low {
@@ -316,9 +324,9 @@ func (m *model) checkBand(after string, b *band) {
 		}
 	}
 	waits := b.queued || b.loading || b.sq.paused || b.sq.queue.dormant
-	if items != b.items || low != b.low || (b.unseen || b.low > 0) && !waits {
+	if items != b.items || low != b.low || (b.unseen.some && len(b.tenants) == 0 || b.low > 0) && !waits {
 		m.t.Fatalf("seed %d, after %s: band of %d items counts %d, %d low counts %d, unseen %v, waits %v",
-			m.seed, after, items, b.items, low, b.low, b.unseen, waits)
+			m.seed, after, items, b.items, low, b.low, b.unseen.some, waits)
 	}
 }
 
@@ -338,7 +346,7 @@ func (d *Dispatcher) whereIs(sh *shard, key []byte) string {
 	switch {
 	case b.pauses(ref.Tenant):
 		return "paused"
-	case s == nil && b.hides(e.stream()):
+	case s == nil && b.hides(ref.Tenant, e.stream()):
 		return "unseen"
 	case s == nil:
 		return ""

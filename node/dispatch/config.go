@@ -71,7 +71,7 @@ type Config struct {
 	Horizon time.Duration
 	// MaxTimers bounds the timers in memory. If more fall inside the horizon, less far is loaded. Default 1,000,000.
 	MaxTimers int
-	// MaxReady bounds the keys of ready executions in memory; the rest stays in rows. Default 65,536.
+	// MaxReady bounds the keys of ready executions in memory, with their streams and tenants; the rest stays in rows. Default 131,072.
 	MaxReady int
 	// MaxPolls bounds the waiting polls. Default 20,000.
 	MaxPolls int
@@ -134,7 +134,7 @@ const (
 func (c Config) withDefaults() Config {
 	set(&c.Horizon, time.Minute)
 	set(&c.MaxTimers, 1_000_000)
-	set(&c.MaxReady, 65_536)
+	set(&c.MaxReady, 131_072)
 	set(&c.MaxPolls, 20_000)
 	set(&c.RoundsPerSecond, 2_000)
 	set(&c.RoundBurst, 64)

@@ -46,11 +46,14 @@ type Dispatcher struct {
 	outbox outbox
 	// lingering are polls that wait for more leases, in the order in which their time ends.
 	lingering []*poll
-	// memory is how many ready keys and streams are held, bounded by Config.MaxReady. retiredAt is when retire last looked for room.
+	// memory is how many ready keys, streams and tenants are held, bounded by Config.MaxReady. retiredAt is when retire last looked for room.
 	memory    int
 	retiredAt time.Time
-	// streams counts those in memory; shrunkTo is the least limit of their keys to which all were trimmed.
-	streams, shrunkTo int
+	// bands, tenants and streams count those in memory, a tenant once in each band; shrunkTo is the least limit of keys to which all were trimmed.
+	bands, tenants, streams, shrunkTo int
+	// stalled: a window is filled with what limits hold back. movedAt is when such last gave way.
+	stalled bool
+	movedAt time.Time
 	// starved: something is held back for want of permits that others have.
 	starved bool
 	jobs    jobs

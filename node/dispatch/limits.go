@@ -15,6 +15,8 @@ type limits struct {
 	permits         map[limitName]*storagev1.Permits
 	buckets         map[keyName]*storagev1.Bucket
 	running, picked counts
+	// bucketsKept is how many were left when full ones were last dropped.
+	bucketsKept int
 	// What is held back: queues, tenants and streams.
 	queues  map[*shardQueue]struct{}
 	tenants map[*tenantStreams]*band
@@ -152,7 +154,7 @@ func (d *Dispatcher) permitted(sh *shard, effects *fsm.Effects) {
 		sh.limits.changed = true
 		signal(d.wakePlanner)
 	}
-	if len(sh.limits.buckets) > sweepBuckets {
+	if len(sh.limits.buckets) > max(sweepBuckets, 2*sh.limits.bucketsKept) {
 		d.sweepBuckets(sh)
 	}
 }
@@ -166,6 +168,7 @@ func (d *Dispatcher) sweepBuckets(sh *shard) {
 			delete(sh.limits.buckets, name)
 		}
 	}
+	sh.limits.bucketsKept = len(sh.limits.buckets)
 }
 
 // permitsOf are the shard's of this era; nil: none yet. Locked.
@@ -293,16 +296,6 @@ func (pl *plan) reoffer(sh *shard) {
 		}
 	}
 	pl.withinMS(l.nextMS)
-}
-
-// settleTenant puts a tenant's streams of a band where they belong. Locked.
-func (d *Dispatcher) settleTenant(b *band, t *tenantStreams) {
-	b.offers.settle(t, len(t.offers) == 0 || d.holdsTenant(b, t))
-	has := b.sq.has &^ (1 << b.rank)
-	if len(b.offers) > 0 {
-		has |= 1 << b.rank
-	}
-	d.setMask(b.sq, has)
 }
 
 // forgetHeld drops what is held back of a band. Locked.

@@ -354,7 +354,7 @@ func scanBands(rows Rows) (found []fsm.ReadyRef, err error) {
 func (d *Dispatcher) discovered(sh *shard, found []fsm.ReadyRef) bool {
 	for i := range found {
 		b := d.band(sh, found[i].Queue, found[i].Priority)
-		b.unsee(b.prefix)
+		b.unseen.add(b.prefix, b.loading)
 		b.uncounted = true
 	}
 	missed := sh.missed
@@ -375,7 +375,7 @@ func (d *Dispatcher) loadBands(ctx context.Context, sh *shard) error {
 	var bands []*band
 	for _, sq := range sh.inOrder() {
 		for _, b := range sq.bands {
-			if b != nil && b.unseen {
+			if b != nil && b.unseen.some {
 				bands = append(bands, b)
 			}
 		}
@@ -396,7 +396,7 @@ func (d *Dispatcher) loadBands(ctx context.Context, sh *shard) error {
 				return err
 			}
 			d.mu.Lock()
-			more = !sh.dropped && !b.sq.paused && !b.sq.queue.dormant && b.unseen && !d.full()
+			more = d.lacks(b) && !d.full()
 			d.mu.Unlock()
 		}
 	}

@@ -62,6 +62,7 @@ func (d *Dispatcher) plan(now time.Time) ([]Proposal, time.Duration) {
 		signal(d.wakeLoader) // a queue's workers may have gone, whose memory others can use
 		pl.within(retireEvery)
 	}
+	pl.moveWindows()
 	d.pace.refill(now)
 	for _, sh := range d.led {
 		pl.look(sh)

@@ -91,32 +91,6 @@ func (d *Dispatcher) offer(sq *shardQueue) {
 	}
 }
 
-// retireEvery is the least time between two looks for queues without workers while memory is full.
-const retireEvery = time.Second
-
-// retire leaves to the rows what queues without workers hold in memory, so that others have room, and says whether there is some now. Locked.
-func (d *Dispatcher) retire() bool {
-	now := d.cfg.Clock()
-	if !d.retiredAt.IsZero() && now.Sub(d.retiredAt) < retireEvery {
-		return false
-	}
-	d.retiredAt = now
-	for _, sh := range d.led {
-		for _, sq := range sh.inOrder() {
-			if sq.queue.livedIn(now) {
-				continue
-			}
-			sq.queue.dormant = true
-			for _, b := range sq.bands {
-				if b != nil && len(b.streams) > 0 {
-					d.resetBand(b)
-				}
-			}
-		}
-	}
-	return !d.full()
-}
-
 // rouse has what a dormant queue has read again, and says whether it was dormant. Locked.
 func (d *Dispatcher) rouse(q *queue) bool {
 	if !q.dormant {

@@ -7,11 +7,10 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 )
 
-const (
-	priorities = 10
-	// missedLimit bounds what is remembered of what became ready during a load.
-	missedLimit = 8192
-)
+const priorities = 10
+
+// missedLimit bounds what is remembered of what became ready during a load. Tests lower it.
+var missedLimit = 8192
 
 // shardQueue is a queue's ready executions in one shard. Guarded by Dispatcher.mu.
 type shardQueue struct {
@@ -29,26 +28,21 @@ type shardQueue struct {
 	paused bool
 }
 
-// band is a shard's ready executions of one queue and priority. Each of its rows is either a key in memory, or belongs to
-// a stream with more at or behind its from, or has a prefix at or behind unseenFrom of a stream that is not known, or its
-// tenant is paused.
+// band is a shard's ready executions of one queue and priority. Each of its rows is either a key in memory, or belongs to a stream with more at
+// or behind its from, or is of a stream or of a tenant that is not known and may be unseen, or its tenant is paused.
 type band struct {
 	sq     *shardQueue
 	rank   int
 	prefix []byte
-	// streams by prefix, and by tenant; offers is a heap of the tenants with a key.
+	// streams by prefix, tenants by name; offers is a heap of the tenants with a key.
 	streams map[string]*stream
 	tenants map[string]*tenantStreams
 	offers  turnHeap[*tenantStreams]
-
-	unseen     bool
-	unseenFrom []byte
-	// unseenSince is the first prefix that became unseen while the band was being read, nil if none did.
-	unseenSince []byte
-	// low counts streams that want a load.
+	// unseen are tenants.
+	unseen unseen
+	// low counts streams and tenants that want a load.
 	low int
-	// sweepAt is where the next load goes on. queued: it waits for the loader. loading: it is being read.
-	sweepAt []byte
+	// queued: it waits for the loader. loading: it is being read.
 	queued  bool
 	loading bool
 	resets  int
@@ -152,7 +146,8 @@ func (d *Dispatcher) band(sh *shard, name string, priority uint32) *band {
 	rank := rankOf(priority)
 	if sq.bands[rank] == nil {
 		prefix := fsm.ReadyPriorityPrefix(name, priority)
-		sq.bands[rank] = &band{sq: sq, rank: rank, prefix: prefix, sweepAt: prefix, streams: map[string]*stream{}, tenants: map[string]*tenantStreams{}}
+		sq.bands[rank] = &band{sq: sq, rank: rank, prefix: prefix, streams: map[string]*stream{}, tenants: map[string]*tenantStreams{}}
+		d.bands++
 	}
 	return sq.bands[rank]
 }
@@ -171,16 +166,16 @@ func (d *Dispatcher) insert(b *band, e entry) {
 		return
 	}
 	s := b.streams[string(e.stream())]
-	switch {
-	case s == nil && b.hides(e.stream()):
-		b.leave(e)
-		return
-	case s == nil && (b.sq.paused || d.crowded() && !d.makeRoom()):
-		b.unsee(e.stream())
-		b.leave(e)
-		d.wantLoad(b)
-		return
-	case s == nil:
+	if s == nil {
+		if b.hides(e.tenant, e.stream()) {
+			b.leave(e)
+			return
+		}
+		if b.sq.paused || !d.admits(b, e.tenant) {
+			d.unsee(b, e.tenant, e.stream())
+			b.leave(e)
+			return
+		}
 		s = d.newStream(b, e.tenant, string(e.stream()))
 	}
 	if s.more && bytes.Compare(e.key, s.from) >= 0 {
@@ -199,21 +194,8 @@ func (d *Dispatcher) insert(b *band, e entry) {
 	d.settleStream(b, s)
 }
 
-// hides says whether a stream that is not known may have rows. Locked.
-func (b *band) hides(prefix []byte) bool { return b.unseen && bytes.Compare(prefix, b.unseenFrom) >= 0 }
-
 // pauses says whether a tenant's executions are left out. Locked.
 func (b *band) pauses(tenant string) bool { return b.sq.shard.settings.pausedTenants[tenant] }
-
-// unsee notes that streams at or behind prefix may be unknown. Locked.
-func (b *band) unsee(prefix []byte) {
-	if !b.unseen || bytes.Compare(prefix, b.unseenFrom) < 0 {
-		b.unseen, b.unseenFrom = true, bytes.Clone(prefix)
-	}
-	if b.loading && (b.unseenSince == nil || bytes.Compare(prefix, b.unseenSince) < 0) {
-		b.unseenSince = bytes.Clone(prefix)
-	}
-}
 
 // leave remembers a key that is not taken into memory, for a load that may have passed it already. Locked.
 func (b *band) leave(e entry) {
@@ -228,12 +210,6 @@ func (b *band) went(key []byte) {
 		b.gone[string(key)] = true
 	}
 }
-
-// crowded: only loads may add keys; they bring what has waited longest. Locked.
-func (d *Dispatcher) crowded() bool { return d.memory > d.cfg.MaxReady/4*3 }
-
-// full: no load begins, as there is no room for a stream and a key. Locked.
-func (d *Dispatcher) full() bool { return d.memory > d.cfg.MaxReady-2 }
 
 // account adds n keys to the counts. Locked.
 func (d *Dispatcher) account(b *band, n int) {
@@ -251,13 +227,14 @@ func (d *Dispatcher) account(b *band, n int) {
 // settleBand drops a band, and its shard's queue, of which nothing is left. Locked.
 func (d *Dispatcher) settleBand(b *band) {
 	sq := b.sq
-	if b.unseen || len(b.streams) > 0 || b.inflight > 0 || b.loading || b.queued || len(sq.shard.settings.pausedTenants) > 0 {
+	if b.unseen.some || len(b.tenants) > 0 || b.inflight > 0 || b.loading || b.queued || len(sq.shard.settings.pausedTenants) > 0 {
 		return
 	}
-	if sq.bands[b.rank] != b {
+	if sq.bands[b.rank] != b || sq.shard.dropped {
 		return
 	}
 	sq.bands[b.rank] = nil
+	d.bands--
 	if sq.bands == [priorities]*band{} {
 		delete(sq.shard.queues, sq.queue.name)
 		if len(sq.shard.queues) == 0 {
@@ -268,7 +245,7 @@ func (d *Dispatcher) settleBand(b *band) {
 }
 
 // empty says whether neither memory nor rows hold anything to offer, as far as is known. Locked.
-func (b *band) empty() bool { return b.items == 0 && b.low == 0 && !b.unseen }
+func (b *band) empty() bool { return b.items == 0 && b.low == 0 && !b.unseen.some }
 
 // empty says so of all bands. Locked.
 func (sq *shardQueue) empty() bool {

@@ -58,7 +58,7 @@ func TestPassedOverDuringALoad(t *testing.T) {
 	late, read := readyRef(t, "q", "t0", "k", "a"), readyRef(t, "q", "t0", "k", "b")
 	m.add(read)
 	b := m.sh.queues["q"].bands[rankOf(0)]
-	b.unsee(b.prefix) // as after another stream was forgotten while memory was crowded
+	b.unseen.add(b.prefix, false) // as after another stream was forgotten while memory was crowded
 	d.wantLoad(b)
 	s, _ := d.beginSweep(b)
 	s.rows = &model{t: t, random: m.random, quiet: true, rows: map[string]bool{string(read.Key): true}}
@@ -98,5 +98,18 @@ func TestABusyShardHoldsUpItsOwnQueueOnly(t *testing.T) {
 	}
 	if _, sleep := d.plan(now); both.reserved == 0 || only.reserved == 0 {
 		t.Errorf("of 5 ready in b: a poll of a and b gets %d, one of b %d; the planner sleeps %v", both.reserved, only.reserved, sleep)
+	}
+}
+
+// A band that waits for the loader when its shard is given up takes nothing from the queue that others still have.
+func TestALoadAfterAStepDown(t *testing.T) {
+	m := newModel(t, 0)
+	m.add(readyRef(t, "q", "t", "", "x"))
+	m.d.distrust(m.sh.queues["q"].bands[rankOf(0)], entryOf(new(readyRef(t, "q", "t", "", "x"))))
+	q := m.d.refer("q")
+	m.d.StepDown(0)
+	m.rest()
+	if m.d.queues["q"] != q || q.refs != 1 {
+		t.Errorf("the queue has %d references, want one", q.refs)
 	}
 }

@@ -18,36 +18,51 @@ const (
 	sweepSkips = 16
 )
 
-// sweep is one step of reading a band: on in the streams that have little left in memory, and over those that are not known, from where the
-// last one ended, as far as there is room.
+// sweep is one step of reading a band: over tenants that are not known, over streams that are not known of tenants that are, and on in the streams
+// that have little left in memory. Each goes on where the last sweep ended, as far as there is room.
 type sweep struct {
 	d    *Dispatcher
 	band *band
 	rows Rows
 	// resets is the band's count of resets at the start: after one more, what was read is of no use.
 	resets int
-	// lacking are known streams to read on in.
+	// walk is that over tenants, and found what it found.
+	walk  walk
+	found []visit
+	// known are tenants with streams to find, lacking streams to read on in.
+	known   []visit
 	lacking []run
-	// start is where it goes over streams that are not known, nil if there are none; resume is where that ended, nil if at the band's end.
+	// room is how much each of the three may bring; left and reads are of the one under way.
+	room, left, reads int
+	// streamRoom is for streams of a tenant that is found, keyRoom for keys of a stream.
+	streamRoom, keyRoom int
+	err                 error
+}
+
+// walk goes over what is unseen from start, nil: nowhere, and takes at most room. resume is where it ended, nil: behind the last one.
+type walk struct {
 	start, resume []byte
 	room          int
-	reads, skips  int
-	runs          []run
-	// jump is where to go on after an interrupted scan.
-	jump []byte
-	err  error
+}
+
+// visit is a walk over the streams of one tenant.
+type visit struct {
+	walk
+	// tenant is nil if it was not known.
+	tenant *tenantStreams
+	name   string
+	prefix []byte
+	runs   []run
 }
 
 // run is what a sweep found of one stream.
 type run struct {
-	prefix, end []byte
-	tenant      string
-	// wanted: keys at or behind from are to be taken, at most room; items is how many there are before it.
-	wanted bool
-	items  int
-	from   []byte
-	room   int
-	keys   []item
+	prefix []byte
+	// Keys at or behind from are to be taken, at most room; items is how many there are before it.
+	items int
+	from  []byte
+	room  int
+	keys  []item
 	// cut: there may be more behind the keys.
 	cut bool
 }
@@ -77,143 +92,165 @@ func (d *Dispatcher) beginSweep(b *band) (*sweep, bool) {
 	if d.crowded() {
 		d.makeRoom()
 	}
-	if b.sq.shard.dropped || b.sq.paused || b.sq.queue.dormant || !b.unseen && b.low == 0 {
+	if !d.lacks(b) {
+		d.wantLoad(b)
 		d.settleBand(b)
 		return nil, false
 	}
-	b.loading, b.unseenSince, b.gone = true, nil, map[string]bool{}
-	s := &sweep{d: d, band: b, resets: b.resets, room: max(1, min(loadChunk, d.cfg.MaxReady-d.memory))}
+	b.loading, b.gone = true, map[string]bool{}
+	s := &sweep{
+		d: d, band: b, resets: b.resets, room: max(newcomer, min(loadChunk, d.cfg.MaxReady/8, d.cfg.MaxReady-d.memory)),
+		streamRoom: d.streamPool().room(0, 0), keyRoom: d.streamLimit(),
+	}
+	if start, room := b.unseen.begin(), d.tenantRoom(b); room > 0 {
+		s.walk = walk{start: start, room: room}
+	}
+	// Limits may have fallen since they were found low: one more it is then.
+	for _, t := range b.tenants {
+		if start := t.unseen.begin(); t.low {
+			s.known = append(s.known, visit{walk: walk{start: start, room: max(1, d.streamRoom(b, t))}, tenant: t, name: t.name, prefix: b.tenantPrefix(t.name)})
+		}
+	}
+	slices.SortFunc(s.known, func(x, y visit) int {
+		return cmp.Or(cmp.Compare(x.tenant.streams, y.tenant.streams), cmp.Compare(x.name, y.name))
+	})
 	for _, one := range b.streams {
 		one.changed = false
 		if one.low {
-			s.lacking = append(s.lacking, d.rest(one))
-		}
-	}
-	if b.unseen {
-		s.start = b.sweepAt
-		if bytes.Compare(s.start, b.unseenFrom) < 0 {
-			s.start = b.unseenFrom
+			s.lacking = append(s.lacking, run{prefix: []byte(one.prefix), from: one.from, items: len(one.items), room: max(1, s.keyRoom-len(one.items))})
 		}
 	}
 	return s, true
 }
 
-// rest is what of a known stream is not in memory and may come there. Locked.
-func (d *Dispatcher) rest(s *stream) run {
-	prefix := []byte(s.prefix)
-	return run{
-		prefix: prefix, end: fsm.PrefixEnd(prefix), tenant: s.tenant.name, wanted: true, from: s.from, items: len(s.items),
-		room: max(1, d.streamLimit()-len(s.items)), // the limit may have fallen since it was found low
+// read does the three parts; of known tenants and streams those come first that have least.
+func (s *sweep) read() {
+	s.left, s.reads = s.room, 0
+	s.findTenants()
+
+	s.left, s.reads = s.room, 0
+	n := 0
+	for ; n < len(s.known) && s.hasRoom(newcomer-1); n++ {
+		s.findStreams(&s.known[n])
+	}
+	s.known = s.known[:n]
+
+	s.left, s.reads = s.room, 0
+	slices.SortFunc(s.lacking, func(a, b run) int { return cmp.Or(cmp.Compare(a.items, b.items), bytes.Compare(a.prefix, b.prefix)) })
+	for n = 0; n < len(s.lacking) && s.hasRoom(1); n++ {
+		s.readOn(&s.lacking[n])
+	}
+	s.lacking = s.lacking[:n]
+}
+
+func (s *sweep) hasRoom(n int) bool { return s.left >= n && s.reads < sweepReads && s.err == nil }
+
+// findTenants jumps from tenant to tenant and visits those that are unseen.
+func (s *sweep) findTenants() {
+	end := fsm.PrefixEnd(s.band.prefix)
+	for at := s.walk.start; at != nil; {
+		name, ok := s.firstTenant(at, end)
+		if !ok {
+			return
+		}
+		prefix := s.band.tenantPrefix(name)
+		if len(s.found) == s.walk.room || !s.hasRoom(newcomer) {
+			s.walk.resume = prefix
+			return
+		}
+		if s.tenantIsUnseen(name, prefix) {
+			v := visit{walk: walk{start: prefix, room: s.streamRoom}, name: name, prefix: prefix}
+			s.left--
+			s.findStreams(&v)
+			s.found = append(s.found, v)
+		}
+		s.reads += sweepSkips
+		at = fsm.PrefixEnd(prefix)
 	}
 }
 
-// read reads on in what is known, with half of the room if there is also something unknown, and walks that.
-func (s *sweep) read() {
-	slices.SortFunc(s.lacking, func(a, b run) int { return cmp.Or(cmp.Compare(a.items, b.items), bytes.Compare(a.prefix, b.prefix)) })
-	room := s.room
-	if s.start != nil {
-		room -= room / 2
+// firstTenant is that of the first row of [start, end).
+func (s *sweep) firstTenant(start, end []byte) (name string, ok bool) {
+	s.rows.Scan(start, end, func(key, _ []byte) bool {
+		var ref fsm.ReadyRef
+		ref, ok = s.decode(key)
+		name = ref.Tenant
+		return false
+	})
+	return name, ok
+}
+
+func (s *sweep) decode(key []byte) (fsm.ReadyRef, bool) {
+	ref, err := fsm.DecodeReady(key)
+	s.err = cmp.Or(s.err, err)
+	return ref, s.err == nil
+}
+
+func (s *sweep) tenantIsUnseen(name string, prefix []byte) bool {
+	s.d.mu.Lock()
+	defer s.d.mu.Unlock()
+	return s.band.tenants[name] == nil && !s.band.pauses(name) && s.band.unseen.hides(prefix)
+}
+
+// findStreams reads the heads of a tenant's streams that are not known. It passes over the rest of a stream if that is short, and jumps otherwise.
+func (s *sweep) findStreams(v *visit) {
+	var stream []byte
+	var r *run
+	skips, end := 0, fsm.PrefixEnd(v.prefix)
+	for at := v.start; at != nil; {
+		start := at
+		at = nil
+		s.rows.Scan(start, end, func(key, _ []byte) bool {
+			if stream == nil || !bytes.HasPrefix(key, stream) {
+				ref, ok := s.decode(key)
+				if !ok {
+					return false
+				}
+				stream, skips = bytes.Clone(key[:streamLen(&ref)]), 0
+				if len(v.runs) == v.room || !s.hasRoom(newcomer-1) {
+					v.resume = stream
+					return false
+				}
+				r = s.beginRun(v, stream)
+			}
+			s.reads++
+			if r != nil && s.take(r, key) {
+				return true
+			}
+			if skips++; skips == sweepSkips {
+				at = fsm.PrefixEnd(stream)
+			}
+			return at == nil
+		})
 	}
-	for i := range s.lacking {
-		r := &s.lacking[i]
-		if r.room = min(r.room, room); r.room <= 0 {
-			s.lacking = s.lacking[:i]
-			break
-		}
-		s.readOn(r)
-		room -= len(r.keys)
-		s.room -= len(r.keys)
+}
+
+// beginRun adds the run of a stream to a visit, nil if the stream is known.
+func (s *sweep) beginRun(v *visit, prefix []byte) *run {
+	s.d.mu.Lock()
+	defer s.d.mu.Unlock()
+	if s.band.streams[string(prefix)] != nil {
+		return nil
 	}
-	end := fsm.PrefixEnd(s.band.prefix)
-	for at := s.start; at != nil && s.err == nil; at = s.jump {
-		s.jump = nil
-		s.rows.Scan(at, end, s.row)
-		if s.resume != nil {
-			return
-		}
-	}
+	s.left--
+	v.runs = append(v.runs, run{prefix: prefix, from: prefix, room: s.keyRoom})
+	return &v.runs[len(v.runs)-1]
 }
 
 // readOn reads a known stream from where memory ends. What was taken from its head is gone, but costs as much as if it were there until the
 // engine has merged it away: it must not be gone through.
 func (s *sweep) readOn(r *run) {
-	s.rows.Scan(r.from, r.end, func(key, _ []byte) bool {
-		s.take(r, key)
-		r.cut = len(r.keys) == r.room
-		return !r.cut
-	})
+	s.rows.Scan(r.from, fsm.PrefixEnd(r.prefix), func(key, _ []byte) bool { return s.take(r, key) })
 }
 
-func (s *sweep) take(r *run, key []byte) {
+// take adds a key to a run if there is room, and says so.
+func (s *sweep) take(r *run, key []byte) bool {
+	if r.cut = len(r.keys) == r.room || s.left == 0; r.cut {
+		return false
+	}
+	s.left--
 	r.keys = append(r.keys, item{bytes.Clone(key), nominalOf(key, len(r.prefix))})
-}
-
-// row takes or passes over one row; it returns false to interrupt the scan.
-func (s *sweep) row(key, _ []byte) bool {
-	s.reads++
-	r := s.run(key)
-	if r == nil {
-		return false
-	}
-	switch {
-	case !r.wanted:
-		s.skips++
-		s.jump = r.end
-	case len(r.keys) == r.room || s.room <= 0:
-		r.cut = true
-		s.jump = r.end
-		s.skips = sweepSkips
-	default:
-		s.take(r, key)
-		s.room--
-		s.skips = 0
-	}
-	if s.room <= 0 || s.reads >= sweepReads {
-		r.cut = r.wanted
-		s.resume = r.end
-		return false
-	}
-	if s.skips >= sweepSkips {
-		return false
-	}
-	s.jump = nil
 	return true
-}
-
-// run returns the run that key belongs to, a new one if key is the first of its stream; nil if there is no room for that
-// stream, or key is malformed.
-func (s *sweep) run(key []byte) *run {
-	if n := len(s.runs); n > 0 && bytes.HasPrefix(key, s.runs[n-1].prefix) {
-		return &s.runs[n-1]
-	}
-	ref, err := fsm.DecodeReady(key)
-	if err != nil {
-		s.err = err
-		return nil
-	}
-	s.skips = 0
-	r, known := s.d.unknown(s.band, ref.Tenant, bytes.Clone(key[:streamLen(&ref)]))
-	if !known {
-		if s.room < 2 {
-			s.resume = r.prefix
-			return nil
-		}
-		s.room--
-	}
-	s.runs = append(s.runs, r)
-	return &s.runs[len(s.runs)-1]
-}
-
-// unknown says what of a stream is to be taken that the sweep has come to, and whether it is known: then nothing.
-func (d *Dispatcher) unknown(b *band, tenant string, prefix []byte) (r run, known bool) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	r = run{prefix: prefix, end: fsm.PrefixEnd(prefix), tenant: tenant}
-	if b.streams[string(prefix)] != nil || b.pauses(tenant) || !b.hides(prefix) {
-		return r, true
-	}
-	r.from, r.room, r.wanted = prefix, d.streamLimit(), true
-	return r, false
 }
 
 func nominalOf(key []byte, prefix int) int64 {
@@ -229,13 +266,16 @@ func (d *Dispatcher) endSweep(s *sweep) {
 	b.missed = missedEntries{}
 	b.sq.shard.round.each(b, func(t *taken) { b.gone[string(t.key)] = true })
 	if !b.sq.shard.dropped && !b.sq.paused && b.resets == s.resets {
-		for _, runs := range [][]run{s.lacking, s.runs} {
-			for i := range runs {
-				d.takeRun(b, &runs[i], missed.over)
+		d.takeTenants(s, missed.over)
+		for i := range s.known {
+			if v := &s.known[i]; b.tenants[v.name] == v.tenant {
+				d.takeStreams(b, v, missed.over)
 			}
 		}
-		if s.start != nil {
-			d.concludeSweep(b, s, missed.over)
+		for i := range s.lacking {
+			if r := &s.lacking[i]; b.streams[string(r.prefix)] != nil {
+				d.takeRun(b, b.streams[string(r.prefix)], r, missed.over)
+			}
 		}
 	}
 	b.loading, b.gone = false, nil
@@ -251,22 +291,49 @@ func (d *Dispatcher) endSweep(s *sweep) {
 	signal(d.wakePlanner)
 }
 
-// takeRun takes over the keys of one stream, unless it changed since, as far as there still is room. Locked.
-func (d *Dispatcher) takeRun(b *band, r *run, incomplete bool) {
-	s := b.streams[string(r.prefix)]
-	if s == nil {
-		if !b.hides(r.prefix) || b.pauses(r.tenant) {
-			return
-		}
-		if d.full() {
-			b.unsee(r.prefix)
-			return
-		}
-		s = d.newStream(b, r.tenant, string(r.prefix))
-		s.more, s.from = true, r.prefix
+// takeTenants takes over the tenants that were found, as far as there still is room. Locked.
+func (d *Dispatcher) takeTenants(s *sweep, incomplete bool) {
+	b := s.band
+	if s.walk.start == nil {
+		return
 	}
+	for i := range s.found {
+		v := &s.found[i]
+		if d.full() {
+			s.walk.resume = v.prefix
+			break
+		}
+		v.tenant = d.newTenant(b, v.name)
+		v.tenant.unseen.add(v.prefix, false)
+		d.takeStreams(b, v, incomplete)
+	}
+	b.unseen.conclude(s.walk, incomplete)
+}
+
+// takeStreams takes over the streams that were found of a tenant, as far as there still is room. Locked.
+func (d *Dispatcher) takeStreams(b *band, v *visit, incomplete bool) {
+	t := v.tenant
+	t.streams++ // it is not forgotten meanwhile, with a stream whose keys have all gone
+	for i := range v.runs {
+		r := &v.runs[i]
+		if d.cfg.MaxReady-d.memory < newcomer-1 {
+			v.resume = r.prefix
+			break
+		}
+		s := d.newStream(b, v.name, string(r.prefix))
+		s.more, s.from = true, r.prefix
+		d.takeRun(b, s, r, incomplete)
+	}
+	t.streams--
+	t.unseen.conclude(v.walk, incomplete)
+	d.settleTenant(b, t)
+}
+
+// takeRun takes over the keys of one stream, unless it changed since, as far as there still is room. If what became ready meanwhile is not known
+// completely, something may belong before or between them: they are read again. Locked.
+func (d *Dispatcher) takeRun(b *band, s *stream, r *run, incomplete bool) {
 	defer d.settleStream(b, s)
-	if !r.wanted || !s.more || s.changed || !bytes.Equal(s.from, r.from) {
+	if incomplete || !s.more || s.changed || !bytes.Equal(s.from, r.from) {
 		return
 	}
 	if room := max(0, d.cfg.MaxReady-d.memory); len(r.keys) > room {
@@ -279,40 +346,22 @@ func (d *Dispatcher) takeRun(b *band, r *run, incomplete bool) {
 		}
 	}
 	d.account(b, len(s.items)-had)
-	switch {
-	case r.cut || incomplete:
-		if n := len(r.keys); n > 0 {
-			s.from = append(bytes.Clone(r.keys[n-1].key), 0)
-		}
-	default:
+	if !r.cut {
 		s.more, s.from = false, nil
-	}
-}
-
-// concludeSweep notes how far streams are known now. Locked.
-func (d *Dispatcher) concludeSweep(b *band, s *sweep, incomplete bool) {
-	b.sweepAt = s.resume
-	if b.sweepAt == nil {
-		b.sweepAt = b.prefix
-	}
-	switch {
-	case incomplete:
-		return
-	case !b.unseen || bytes.Compare(b.unseenFrom, s.start) < 0:
-	case s.resume == nil:
-		b.unseen, b.unseenFrom = false, nil
-	case bytes.Compare(b.unseenFrom, s.resume) < 0:
-		b.unseenFrom = s.resume
-	}
-	if b.unseenSince != nil {
-		b.unsee(b.unseenSince)
+	} else if n := len(r.keys); n > 0 {
+		s.from = append(bytes.Clone(r.keys[n-1].key), 0)
 	}
 }
 
 // recount makes the depth exact if all of the band is in memory. Locked.
 func (d *Dispatcher) recount(b *band) {
-	if b.unseen || len(b.sq.shard.settings.pausedTenants) > 0 {
+	if b.unseen.some || len(b.sq.shard.settings.pausedTenants) > 0 {
 		return
+	}
+	for _, t := range b.tenants {
+		if t.unseen.some {
+			return
+		}
 	}
 	for _, s := range b.streams {
 		if s.more {
@@ -322,9 +371,17 @@ func (d *Dispatcher) recount(b *band) {
 	b.depth = int64(b.items + b.inflight)
 }
 
-// wantLoad queues the band for a load if rows hold what memory should. Locked.
+// lacks says whether a band's rows hold what memory should. Locked.
+func (d *Dispatcher) lacks(b *band) bool {
+	return !b.sq.shard.dropped && !b.sq.paused && !b.sq.queue.dormant && (b.low > 0 || b.unseen.some && d.tenantRoom(b) > 0)
+}
+
+// wantLoad queues the band for a load if it lacks something. Locked.
 func (d *Dispatcher) wantLoad(b *band) {
-	if b.queued || b.loading || b.sq.paused || b.sq.queue.dormant || !b.sq.shard.discovered || !b.unseen && b.low == 0 {
+	if b.unseen.some && len(b.tenants) > len(b.offers) && d.tenantRoom(b) == 0 {
+		d.stall()
+	}
+	if b.queued || b.loading || !b.sq.shard.discovered || !d.lacks(b) {
 		return
 	}
 	b.queued = true
@@ -358,14 +415,9 @@ func (d *Dispatcher) setSettings(sh *shard, said settings) {
 
 // resetBand leaves all of a band to the rows, to be read again. Locked.
 func (d *Dispatcher) resetBand(b *band) {
-	d.memory -= len(b.streams)
-	d.streams -= len(b.streams)
-	d.account(b, -b.items)
-	b.forgetHeld()
-	b.unlinkAll()
-	b.streams, b.low = map[string]*stream{}, 0
+	d.clearBand(b)
 	if !d.cfg.Faults.ReadyKeysLost {
-		b.unsee(b.prefix)
+		b.unseen.add(b.prefix, b.loading)
 	}
 	b.resets++
 	d.setMask(b.sq, b.sq.has&^(1<<b.rank))
@@ -376,11 +428,8 @@ func (d *Dispatcher) resetBand(b *band) {
 func (d *Dispatcher) forgetQueue(sq *shardQueue) {
 	for _, b := range sq.bands {
 		if b != nil {
-			d.memory -= len(b.streams)
-			d.streams -= len(b.streams)
-			d.account(b, -b.items)
-			b.forgetHeld()
-			b.unlinkAll()
+			d.clearBand(b)
+			d.bands--
 		}
 	}
 	d.setMask(sq, 0)

@@ -57,16 +57,22 @@ func (a *account) child(name string, weight uint32) *account {
 	return c
 }
 
-// sweep drops children that nobody knows and that owe nothing.
+// sweep drops children that nobody knows and that owe nothing. Where ever new ones come for one turn each, nobody's second turn moves served, and all
+// would owe for ever: if too many do, it moves on to where they are.
 func (a *account) sweep() {
 	if len(a.children) < max(a.sweepAt, sweepFrom) {
 		return
 	}
-	for name, c := range a.children {
-		if c.refs == 0 && c.pass <= a.served {
-			delete(a.children, name)
+	owing, ahead := 0, a.served
+	for _, c := range a.children {
+		if c.refs == 0 && c.pass > a.served {
+			owing, ahead = owing+1, max(ahead, c.pass)
 		}
 	}
+	if owing >= max(sweepFrom, len(a.children)/2) {
+		a.served = ahead
+	}
+	maps.DeleteFunc(a.children, func(_ string, c *account) bool { return c.refs == 0 && c.pass <= a.served })
 	a.sweepAt = 2 * len(a.children)
 }
 
@@ -225,20 +231,11 @@ func (b *band) charge(s *stream) {
 	q := b.sq.queue
 	q.turns++
 	q.classes[b.rank].lastTurn = q.turns
+	s.taken++
+	s.tenant.taken++
 	s.key.charge()
 	s.tenant.turns.charge()
 	q.classes[b.rank].charge()
-}
-
-// tenantStreams is a band's streams of one tenant.
-type tenantStreams struct {
-	name  string
-	turns *account
-	// streams counts them; offers is a heap of those with a key.
-	streams int
-	offers  turnHeap[*stream]
-	// place is its own among the band's offers.
-	place
 }
 
 // place is where something stands in a turnHeap: its lap as the heap knows it, which may be behind the account's.

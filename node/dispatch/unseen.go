@@ -1,0 +1,75 @@
+package dispatch
+
+import "bytes"
+
+// unseen is what may not be known of things that follow each other in the rows: tenants of a band, or streams of a tenant. They are found by
+// going round, over a part of them each time. Guarded by Dispatcher.mu.
+type unseen struct {
+	// some: those at or behind from may have rows and not be known.
+	some bool
+	from []byte
+	// since is the first that became unseen while they were being read, nil if none did.
+	since []byte
+	// at is where the next load goes on, nil: at from.
+	at []byte
+}
+
+// hides says whether what begins with prefix and is not known may have rows.
+func (u *unseen) hides(prefix []byte) bool { return u.some && bytes.Compare(prefix, u.from) >= 0 }
+
+// add notes that what begins with prefix may.
+func (u *unseen) add(prefix []byte, loading bool) {
+	if !u.some || bytes.Compare(prefix, u.from) < 0 {
+		u.some, u.from = true, bytes.Clone(prefix)
+	}
+	if loading && (u.since == nil || bytes.Compare(prefix, u.since) < 0) {
+		u.since = bytes.Clone(prefix)
+	}
+}
+
+// begin is where a load begins, nil if there is nothing to find.
+func (u *unseen) begin() []byte {
+	u.since = nil
+	if u.some && bytes.Compare(u.at, u.from) > 0 {
+		return u.at
+	}
+	return u.from
+}
+
+// conclude notes that all that a walk went over is known now. incomplete: more became ready
+// meanwhile than could be remembered, so that it only moves on.
+func (u *unseen) conclude(w walk, incomplete bool) {
+	start, resume := w.start, w.resume
+	u.at = resume
+	switch {
+	case incomplete:
+		return
+	case !u.some || bytes.Compare(u.from, start) < 0:
+	case resume == nil:
+		u.some, u.from = false, nil
+	case bytes.Compare(u.from, resume) < 0:
+		u.from = resume
+	}
+	if u.since != nil {
+		u.add(u.since, false)
+	}
+}
+
+// hides says whether a stream that is not known may have rows. Locked.
+func (b *band) hides(tenant string, stream []byte) bool {
+	if t := b.tenants[tenant]; t != nil {
+		return t.unseen.hides(stream)
+	}
+	return b.unseen.hides(stream)
+}
+
+// unsee notes that a stream which is not known may have rows. Locked.
+func (d *Dispatcher) unsee(b *band, tenant string, stream []byte) {
+	if t := b.tenants[tenant]; t != nil {
+		t.unseen.add(stream, b.loading)
+		d.settleTenant(b, t)
+		return
+	}
+	b.unseen.add(b.tenantPrefix(tenant), b.loading)
+	d.wantLoad(b)
+}

@@ -145,7 +145,14 @@ func (p *program) purgeDeadLetters(ctx context.Context, c *call) error {
 // deadLetters are the ids given or the filter that the flags make; one of them must be there, and nothing means all but
 // --all.
 func deadLetters(c *call) ([]string, *carillonv1.DeadLetterFilter, error) {
-	filtered := slices.ContainsFunc([]string{"all", "queue", "job", "before", "error-contains", "reason"}, c.IsSet)
+	filters := []string{"queue", "job", "before", "error-contains", "reason"}
+	for _, flag := range filters {
+		// To the server an empty filter is none: a script's variable that is not set would purge everything.
+		if c.IsSet(flag) && c.String(flag) == "" {
+			return nil, nil, usage(c.Context, "--%s is empty; give it a value, or leave it out", flag)
+		}
+	}
+	filtered := c.Bool("all") || slices.ContainsFunc(filters, c.IsSet)
 	switch ids := c.Args().Slice(); {
 	case len(ids) > 0 && filtered:
 		return nil, nil, usage(c.Context, "ids and filters exclude each other")

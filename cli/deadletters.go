@@ -31,6 +31,7 @@ func (p *program) deadLettersCommand() *cli.Command {
 	}
 	return &cli.Command{
 		Name: "dead-letters", Usage: "look after executions that failed for good",
+		Description: "'carillon executions get ID' shows one with its attempts; its payload is in what export writes.",
 		Subcommands: []*cli.Command{
 			p.calling(cli.Command{
 				Name: "list", Usage: "list dead letters",
@@ -128,7 +129,7 @@ func (p *program) requeueDeadLetters(ctx context.Context, c *call) error {
 		req.ContentType = proto.String(c.String("content-type"))
 	}
 	task, err := c.client.RequeueDeadLetters(ctx, req)
-	return p.showTask(c, "requeued", task, err)
+	return p.showDeadLetterTask(c, "requeued", task, err)
 }
 
 func (p *program) purgeDeadLetters(ctx context.Context, c *call) error {
@@ -139,7 +140,7 @@ func (p *program) purgeDeadLetters(ctx context.Context, c *call) error {
 	task, err := c.client.PurgeDeadLetters(ctx, &carillonv1.PurgeDeadLettersRequest{
 		ExecutionIds: ids, Filter: filter, RequestId: c.String("request-id"), RequestedBy: byFlag(c.Context),
 	})
-	return p.showTask(c, "purged", task, err)
+	return p.showDeadLetterTask(c, "purged", task, err)
 }
 
 // deadLetters are the ids given or the filter that the flags make; one of them must be there, and nothing means all but
@@ -173,6 +174,20 @@ func deadLetters(c *call) ([]string, *carillonv1.DeadLetterFilter, error) {
 		Tenant: c.tenant, Queue: c.String("queue"), JobId: c.String("job"), DeadBefore: before,
 		ErrorContains: c.String("error-contains"), Reason: carillonv1.DeadReason(reason),
 	}, nil
+}
+
+// showDeadLetterTask also tells of ids that were passed over, which to the server is no error.
+func (p *program) showDeadLetterTask(c *call, done string, task *carillonv1.Task, err error) error {
+	if err := p.showTask(c, done, task, err); err != nil {
+		return err
+	}
+	named := uint64(c.NArg())
+	if task.GetDoneCount() >= named {
+		return nil
+	}
+	_, err = fmt.Fprintf(p.stderr, "Not %s: %d of %d. 'carillon executions get ID' shows whether one is a dead letter, and in which queue.\n",
+		done, named-task.GetDoneCount(), named)
+	return err
 }
 
 // showTask prints how far a task came. If the wait for it ended early the task goes on, and its id tells it again.

@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/urfave/cli/v2"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/carillon-scheduler/carillon/cli/manifest"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -38,7 +38,7 @@ func readRate(c *cli.Context, flag string) (*carillonv1.Rate, error) {
 	if per != "" && strings.Trim(per, "0123456789.") == per {
 		per = "1" + per
 	}
-	length, errPer := time.ParseDuration(per)
+	length, errPer := manifest.ParseDuration(per)
 	if err != nil || errPer != nil {
 		return nil, usage(c, "--%s: %q is no rate; give a number and a time, such as 100/s, 10/m or 5/10m", flag, text)
 	}

@@ -210,7 +210,10 @@ func withMetrics(address string, metrics []prometheus.Collector, work func() err
 func untilSignals(parent context.Context, log *slog.Logger) (ctx context.Context, second <-chan struct{}, release func()) {
 	ctx, stop := context.WithCancel(parent)
 	signals, released, hurry := make(chan os.Signal, 2), make(chan struct{}), make(chan struct{})
-	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	if !signal.Ignored(syscall.SIGHUP) { // to listen would undo nohup
+		signal.Notify(signals, syscall.SIGHUP)
+	}
 	var watching sync.WaitGroup
 	watching.Go(func() {
 		for n := 1; n <= 2; n++ {

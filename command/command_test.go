@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -312,5 +313,17 @@ func TestConfigNamesTheFieldAtFault(t *testing.T) {
 	}
 	if _, err := New(Config{Args: []string{"no-such-program"}}); err == nil || !strings.HasPrefix(err.Error(), "find program: ") {
 		t.Errorf("a program that is not there: %v", err)
+	}
+}
+
+func TestProgramThatJoinsAnotherGroupIsKilled(t *testing.T) {
+	// Without a group of its own, it is where such a program has gone.
+	cmd := exec.Command("sleep", "10")
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	killGroup(cmd)
+	if cmd.Wait() == nil {
+		t.Error("it ran to its end")
 	}
 }

@@ -14,7 +14,10 @@ func terminateGroup(cmd *exec.Cmd) {
 }
 
 // killGroup ends the program and all of its group.
-func killGroup(cmd *exec.Cmd) { signalGroup(cmd, syscall.SIGKILL) }
+func killGroup(cmd *exec.Cmd) {
+	signalGroup(cmd, syscall.SIGKILL)
+	_ = cmd.Process.Kill() // it may have joined another group, or have ended
+}
 
 // signalGroup fails only when there is nobody left to signal.
 func signalGroup(cmd *exec.Cmd, s syscall.Signal) { _ = syscall.Kill(-cmd.Process.Pid, s) }

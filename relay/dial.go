@@ -28,8 +28,8 @@ func newHTTPClient(config Config) *http.Client {
 			DisableCompression: true,
 		},
 		CheckRedirect: func(next *http.Request, via []*http.Request) error {
-			first := via[0]
-			if len(via) > config.MaxRedirects || next.Method != first.Method || next.URL.Scheme != first.URL.Scheme && next.URL.Scheme != "https" {
+			last := via[len(via)-1]
+			if len(via) > config.MaxRedirects || next.Method != last.Method || next.URL.Scheme != last.URL.Scheme && next.URL.Scheme != "https" {
 				return http.ErrUseLastResponse
 			}
 			return nil

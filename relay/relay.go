@@ -146,6 +146,10 @@ func (r *Relay) post(ctx context.Context, e *client.Execution) answer {
 		return answer{err: because(ctx, err), sent: sent.Load()}
 	}
 	defer res.Body.Close()
+	if res.StatusCode == http.StatusSwitchingProtocols {
+		// Its body is the bare connection, which no context ends.
+		return answer{err: errors.New("the host switches protocols unasked"), sent: true}
+	}
 	a := answer{sent: true, status: res.StatusCode, text: res.Status, location: res.Header.Get("Location")}
 	a.retryAfter, a.hasRetryAfter = retryAfter(res.Header, time.Now(), r.config.MaxRetryAfter)
 	a.body, err = io.ReadAll(io.LimitReader(res.Body, client.MaxResult+1))

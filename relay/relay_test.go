@@ -444,3 +444,36 @@ func TestConfigNamesTheFieldAtFault(t *testing.T) {
 }
 
 const goldenSignature = "v1,/eq18zDSneP6GxEqBkou9aZQiMpiIJbrAyaMiIKwUGA="
+
+func TestNoRedirectLeadsFromHTTPSToHTTP(t *testing.T) {
+	post := func(url string) *http.Request { return httptest.NewRequest(http.MethodPost, url, nil) }
+	check := newHTTPClient(Config{MaxRedirects: 5}).CheckRedirect
+	if err := check(post("https://b"), []*http.Request{post("http://a")}); err != nil {
+		t.Errorf("from http to https: %v", err)
+	}
+	if check(post("http://c"), []*http.Request{post("http://a"), post("https://b")}) == nil {
+		t.Error("from there back to http is followed")
+	}
+}
+
+func TestSwitchOfProtocolsIsNotWaitedFor(t *testing.T) {
+	closed := make(chan error, 1)
+	url := receiver(t, func(w http.ResponseWriter, _ *http.Request) {
+		conn, _, err := http.NewResponseController(w).Hijack()
+		if err != nil {
+			closed <- err
+			return
+		}
+		defer conn.Close()
+		_ = conn.SetDeadline(time.Now().Add(20 * time.Second))
+		fmt.Fprint(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+		_, err = io.Copy(io.Discard, conn)
+		closed <- err
+	})
+	if _, err := to(t, url, nil).Handle(t.Context(), &client.Execution{}); kindOf(err) != "failure" {
+		t.Errorf("%s: %v", kindOf(err), err)
+	}
+	if err := <-closed; err != nil {
+		t.Errorf("the connection was kept beyond the timeout: %v", err)
+	}
+}

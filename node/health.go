@@ -115,6 +115,8 @@ func (n *Node) notReady() []string {
 	}
 	if missing > 0 {
 		reasons = append(reasons, fmt.Sprintf("%d of %d shards have no established leader", missing, len(n.slots.shards)))
+	} else if n.quotas.starting() {
+		reasons = append(reasons, "what tenants have is not known yet")
 	}
 	if err := n.dispatcher.Ready(); err != nil {
 		reasons = append(reasons, err.Error())

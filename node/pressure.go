@@ -152,6 +152,9 @@ func refusedByAge(ageMS, boundMS int64) (n int) {
 
 // Admit says whether new work may come; see rpc.Backend.
 func (n *Node) Admit(shard uint32, queue string, priority uint32) error {
+	if n.quotas.starting() {
+		return &rpc.Unavailable{Reason: "the node is starting", RetryAfter: retryAfter}
+	}
 	if !n.pressure.any.Load() {
 		return nil
 	}

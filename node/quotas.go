@@ -20,6 +20,10 @@ import (
 // quotasFor is for how long what a node has told is taken for true: messages may be lost.
 const quotasFor = 3 * time.Second
 
+// quotasStart is how long new work is kept from a lone node at most until all of its shards are led: one that stays away must not
+// stop the others.
+const quotasStart = 30 * time.Second
+
 // quotas adds up what tenants with a quota have in the whole cluster, and says at the door which new work has no room. Of the shards
 // led here the sum is exact, calls under way included; what other nodes lead is as they last told, and what was let in here for
 // them since.
@@ -28,6 +32,11 @@ type quotas struct {
 	read func(shard uint32) ([]fsm.UsageRef, error)
 	// uncounted rouses what counts usages from before metering.
 	uncounted wake
+
+	// partial: the node is alone and has not yet led all of its shards, whose number that is, since it began.
+	partial atomic.Bool
+	shards  int
+	began   time.Time
 
 	// busy is false as long as no tenant has a quota.
 	busy    atomic.Bool
@@ -94,8 +103,8 @@ func (s *balance) full(tenant string, work fsm.Usage) string {
 }
 
 func newQuotas(n *Node) *quotas {
-	return &quotas{
-		self: n.dir.Ident().StoreUUID, uncounted: newWake(),
+	q := &quotas{
+		self: n.dir.Ident().StoreUUID, uncounted: newWake(), shards: len(n.slots.shards), began: time.Now(),
 		read: func(shard uint32) (refs []fsm.UsageRef, err error) {
 			err = n.snapshot(shard, func(r fsm.Reader) error {
 				fsm.ScanUsage(r, func(ref fsm.UsageRef) { refs = append(refs, ref) })
@@ -106,7 +115,12 @@ func newQuotas(n *Node) *quotas {
 		unread: map[uint32]uint64{}, led: map[uint32]map[string]fsm.UsageRef{}, told: map[string]map[string]*toldUsage{},
 		taken: map[string]*takenRoom{},
 	}
+	q.partial.Store(!n.cfg.clustered())
+	return q
 }
+
+// starting says that the sums of a lone node still lack shards: new work would find room that is not there.
+func (q *quotas) starting() bool { return q.partial.Load() && time.Since(q.began) < quotasStart }
 
 // established says that this node leads shard from now on. Its rows are read by whoever needs them first.
 func (q *quotas) established(shard uint32, epoch uint64) {
@@ -114,6 +128,9 @@ func (q *quotas) established(shard uint32, epoch uint64) {
 	defer q.mu.Unlock()
 	q.unread[shard], q.led[shard] = epoch, map[string]fsm.UsageRef{}
 	q.busy.Store(true)
+	if len(q.led) == q.shards {
+		q.partial.Store(false)
+	}
 }
 
 func (q *quotas) steppedDown(shard uint32) {

@@ -230,3 +230,29 @@ func TestWhatIsGoneIsTold(t *testing.T) {
 		t.Errorf("%v", gone)
 	}
 }
+
+// What a tenant has in shards that are not led yet would be room for more.
+func TestQuotaOfALoneNodeThatStarts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start := func(cfg Config) *Node {
+			n := &Node{cfg: cfg, dir: memoryDir("n1"), slots: &slotMap{shards: []uint32{1, 2}}, pressure: newPressure()}
+			n.quotas = newQuotas(n)
+			n.quotas.established(1, 1)
+			return n
+		}
+		admits := func(n *Node, want bool, when string) {
+			t.Helper()
+			if err := n.Admit(1, "q", 5); (err == nil) != want {
+				t.Errorf("%s: new work is answered with %v", when, err)
+			}
+		}
+		n := start(Config{})
+		admits(n, false, "one of two shards is led")
+		n.quotas.established(2, 1)
+		admits(n, true, "both are")
+		admits(start(Config{Join: []string{"n2:7070"}}), true, "others may lead the rest")
+		n = start(Config{})
+		time.Sleep(time.Minute)
+		admits(n, true, "a shard stays away")
+	})
+}

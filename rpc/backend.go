@@ -27,8 +27,8 @@ type Backend interface {
 	Do(ctx context.Context, shard uint32, cmd *storagev1.Command) (fsm.Result, error)
 	// DoAll does several at once; the outcomes are in the order of the commands.
 	DoAll(ctx context.Context, cmds []ShardCommand) []Outcome
-	// Admit says whether new work may come: nil, or an *Overloaded. It is asked before a create or a trigger is proposed. An empty
-	// queue is one that is not known.
+	// Admit says whether new work may come: nil, an *Overloaded or an *Unavailable. It is asked before a create or a trigger is
+	// proposed. An empty queue is one that is not known.
 	Admit(shard uint32, queue string, priority uint32) error
 	// TakeQuota takes room for what may be new work, which is to go to shard, in its tenant's quota; done, never nil, is called as
 	// soon as it is known whether something was made. full says of what the tenant has as much as it may have: the command carries

@@ -191,12 +191,12 @@ func (a *apply) leaseEnd(e *storagev1.Execution) int64 {
 // replicas of different versions must agree; a change needs a level.
 const errorLeaseLost = "lease lost"
 
-// lose ends a lease whose holder gave no word: the attempt counts, the next one is ready at once.
+// lose ends a lease whose holder gave no word: the attempt counts, the next one is ready at once, but see lastChanceDelay.
 func (a *apply) lose(e *storagev1.Execution, d *matcher) {
 	a.meta.LostTotal++
 	a.emit(storagev1.EventType_EVENT_TYPE_LOST, e)
 	at := a.recordAttempt(e, storagev1.Outcome_OUTCOME_LOST, "", 0)
-	cancelled := e.CancelRequested
+	cancelled, delay := e.CancelRequested, lastChanceDelay(e)
 	a.dropLease(e)
 	switch {
 	case cancelled:
@@ -212,6 +212,10 @@ func (a *apply) lose(e *storagev1.Execution, d *matcher) {
 		a.putDead(e)
 	default:
 		a.meta.RetriedTotal++
+		if delay > 0 {
+			a.waitUntil(e, at, a.stamp+delay, storagev1.EventType_EVENT_TYPE_RETRYING)
+			return
+		}
 		a.again(e, at, d)
 	}
 }

@@ -31,6 +31,21 @@ func isPoisoned(e *storagev1.Execution) bool {
 	return most > 0 && lostInARow(e) >= most
 }
 
+// maxLastChanceMS bounds lastChanceDelay.
+const maxLastChanceMS = 60_000
+
+// lastChanceDelay is how many milliseconds e waits if it has lost several leases and one more would poison it: some part of its lease's length,
+// unless its job wants no jitter. What a worker had beside the job that killed it was lost with it. Ready at once, all would go to the next
+// worker together, and be poisoned together.
+func lastChanceDelay(e *storagev1.Execution) int64 {
+	retry := e.Template.GetRetry()
+	if lost := lostInARow(e); lost < 2 || lost+1 != retry.GetMaxLost() || retry.GetJitterThousandths() == 0 {
+		return 0
+	}
+	id := IdentityOf(e)
+	return int64(jitterHash(&id, e.Attempt) % uint64(min(e.LeaseLengthMs, maxLastChanceMS)+1))
+}
+
 // poisonedError is the error of a poisoned execution. It stands in rows: a promise, as errorLeaseLost is.
 func poisonedError(e *storagev1.Execution) string {
 	return fmt.Sprintf("poisoned: lease lost (%d in a row)", lostInARow(e))

@@ -27,7 +27,9 @@ cluster: build ## run three nodes on this machine, from port 7171 on, until Ctrl
 	./carillon cluster local --port 7171
 
 test: ## run all tests (short drills included); those that type the command lines of the docs need bash, curl and jq
-	$(GO) test -timeout 20m ./...
+	$(GO) test -timeout 20m $$($(GO) list ./... | grep -v '/integration$$')
+	@# Afterwards: the drills measure time, and the simulation would take one of two cores.
+	$(GO) test -timeout 20m ./integration
 
 test-race: ## run the unit tests under the race detector
 	$(GO) test -race -timeout 20m $(RACE)

@@ -23,6 +23,7 @@ func TestDrainThroughTheBinary(t *testing.T) {
 	}
 	call(t, s.jobs().CreateJob, create("now", 0))
 	call(t, s.jobs().CreateJob, create("soon", 2*time.Second))
+	call(t, s.jobs().CreateJob, create("later", time.Hour))
 	if out := s.cli("queues", "drain", "old"); !strings.Contains(strings.Join(strings.Fields(out), " "), "draining yes") {
 		t.Fatal(out)
 	}
@@ -32,13 +33,14 @@ func TestDrainThroughTheBinary(t *testing.T) {
 	}{
 		{"create", []string{"jobs", "create", "--id", "new", "--queue", "old", "--in", "0s"}},
 		{"put", []string{"jobs", "put", "put", "--queue", "old", "--in", "1h"}},
-		{"trigger", []string{"jobs", "trigger", "soon"}},
+		{"trigger", []string{"jobs", "trigger", "later"}},
 	}
 	for _, r := range refused {
 		if out := fails(t, 6, append(r.args, "--addr", s.addr)...); !strings.Contains(out, `"old" is draining: it takes no new work`) {
 			t.Errorf("%s is answered by %s", r.what, out)
 		}
 	}
+	call(t, s.jobs().DeleteJob, &carillonv1.DeleteJobRequest{Id: "later"})
 	var drain errgroup.Group
 	drain.Go(func() error {
 		if out := s.cli("queues", "drain", "old", "--wait", "--timeout", "30s"); !strings.Contains(out, "0 ready, 0 running, 0 waiting") {

@@ -113,7 +113,14 @@ func (d *drill) freeze(round int) {
 	}
 	pause(d.t, time.Second)
 	d.gap("leader frozen", failoverLimit)
-	next := other.claimOne("next", "held")
+	// The job's own lease of a second might end before the cluster is whole again.
+	leases := call(d.t, other.workers().Claim, &carillonv1.ClaimRequest{
+		Worker: "next", Queues: []string{"held"}, Lease: durationpb.New(time.Minute), Wait: durationpb.New(20 * time.Second),
+	}).GetLeases()
+	if len(leases) != 1 {
+		d.t.Fatalf("the next worker got %v", leases)
+	}
+	next := leases[0]
 	if next.GetExecutionId() != old.GetExecutionId() || next.GetFencingNumber() <= old.GetFencingNumber() {
 		d.t.Errorf("the next lease is %v after %v", next, old)
 	}
@@ -187,7 +194,7 @@ func TestDrillRandomKills(t *testing.T) {
 	kills := 0
 	load := newCrashLoad(d.anywhere())
 	load.runWhile(t, seed, func() {
-		for end := time.Now().Add(length); time.Now().Before(end); kills++ {
+		for end := time.Now().Add(length); kills < 2 || time.Now().Before(end); kills++ {
 			pause(t, time.Duration(500+rng.IntN(1500))*time.Millisecond)
 			victim := d.nodes[rng.IntN(3)]
 			led := slices.DeleteFunc(d.others(victim)[0].status().GetShards(), func(s *carillonv1.Shard) bool { return s.GetLeader() != d.name(victim) })
@@ -200,7 +207,7 @@ func TestDrillRandomKills(t *testing.T) {
 	})
 	load.prove(t)
 	t.Logf("%d kills, %d jobs acknowledged, %d completions acknowledged", kills, len(load.acked), len(load.completed))
-	if kills < 2 || len(load.acked) < 50 || len(load.completed) < 50 {
+	if len(load.acked) < 50 || len(load.completed) < 50 {
 		t.Error("the drill did too little to mean anything")
 	}
 	d.end()

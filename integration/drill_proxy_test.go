@@ -2,17 +2,16 @@ package integration
 
 import (
 	"context"
-	"encoding/hex"
 	"fmt"
 	"io"
 	"net"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 )
@@ -29,6 +28,11 @@ type network struct {
 	mu sync.Mutex
 	// cut has the directions that lose everything: from, to. The channel is closed when it is healed.
 	cut map[[2]int]chan struct{}
+
+	// looking guards senders, the nodes by the addresses that they had connections from at lookedAt.
+	looking  sync.Mutex
+	senders  map[string]int
+	lookedAt time.Time
 }
 
 // proxyHost is where the nodes reach each other, at the ports they listen at on another address of this machine.
@@ -90,7 +94,7 @@ func (n *network) accept(i int) error {
 // join connects one end to node to, both ways, until one of them closes it.
 func (n *network) join(conn net.Conn, to int) {
 	defer conn.Close()
-	from := n.sender(conn.RemoteAddr())
+	from := n.sender(conn)
 	if from < 0 {
 		return // it has closed the connection, or ended
 	}
@@ -171,38 +175,51 @@ func (n *network) heal() {
 	}
 }
 
-// sender is the node whose process has the connection from addr, -1 if none has.
-func (n *network) sender(addr net.Addr) int {
-	inode := socketAt(addr.(*net.TCPAddr))
-	if inode == "" {
-		return -1
+// sender is the node whose process has the other end of conn, -1 if none has. All who wait share one look: it goes through all sockets of
+// the machine, and with one for each a busy machine falls behind nodes that give up and dial again.
+func (n *network) sender(conn net.Conn) int {
+	came := time.Now()
+	n.looking.Lock()
+	defer n.looking.Unlock()
+	if n.lookedAt.Before(came) {
+		n.lookedAt = time.Now()
+		n.senders = n.look()
 	}
-	return slices.IndexFunc(n.f.nodes, func(s *server) bool {
-		files, err := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", s.pid.Load()))
-		return err == nil && slices.ContainsFunc(files, func(name string) bool {
-			link, err := os.Readlink(name)
-			return err == nil && link == "socket:["+inode+"]"
-		})
-	})
+	if from, ok := n.senders[tableAddr(conn.RemoteAddr())+tableAddr(conn.LocalAddr())]; ok {
+		return from
+	}
+	return -1
 }
 
-// socketAt is the inode of the established socket that is bound to an IPv4 address of this machine, "" if there is none.
-func socketAt(addr *net.TCPAddr) string {
+// look finds the nodes' sockets in the kernel's table, by both their ends.
+func (n *network) look() map[string]int {
+	owners, senders := map[string]int{}, map[string]int{}
+	for i, s := range n.f.nodes {
+		files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", s.pid.Load())) // fails for a bad pattern only
+		for _, name := range files {
+			if link, err := os.Readlink(name); err == nil {
+				owners[link] = i
+			}
+		}
+	}
 	table, err := os.ReadFile("/proc/net/tcp")
 	if err != nil {
-		return ""
+		n.f.t.Error(err)
 	}
-	ip := slices.Clone(addr.IP.To4())
-	slices.Reverse(ip) // as this table has it on little-endian machines
-	local := strings.ToUpper(hex.EncodeToString(ip)) + ":" + fmt.Sprintf("%04X", addr.Port)
-	for _, line := range strings.Split(string(table), "\n") {
-		fields := strings.Fields(line)
-		if len(fields) < 10 || fields[1] != local {
-			continue
-		}
-		if state, err := strconv.ParseUint(fields[3], 16, 8); err == nil && state == 1 {
-			return fields[9]
+	for line := range strings.Lines(string(table)) {
+		if fields := strings.Fields(line); len(fields) >= 10 {
+			if i, ok := owners["socket:["+fields[9]+"]"]; ok {
+				senders[fields[1]+fields[2]] = i
+			}
 		}
 	}
-	return ""
+	return senders
+}
+
+// tableAddr is an IPv4 address as that table has it on little-endian machines.
+func tableAddr(addr net.Addr) string {
+	tcp := addr.(*net.TCPAddr)
+	ip := slices.Clone([]byte(tcp.IP.To4()))
+	slices.Reverse(ip)
+	return fmt.Sprintf("%X:%04X", ip, tcp.Port)
 }

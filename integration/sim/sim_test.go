@@ -19,11 +19,14 @@ var (
 	verbose = flag.Bool("log", false, "print what happens in the one seed")
 )
 
-// TestSim plays fresh seeds for SIM_FOR, or one. Without SIM_FOR it plays the same ones each time, as far as it gets in ten
-// seconds: whoever changes something else is not to be stopped by a seed that nobody has seen.
+// leastSeeds is how many seeds are played at least: every kind of thing is to happen in so many.
+const leastSeeds = 150
+
+// TestSim plays fresh seeds for SIM_FOR, or one. Without SIM_FOR it plays the same ones each time, however fast the machine
+// is: whoever changes something else is not to be stopped by a seed that nobody has seen.
 func TestSim(t *testing.T) {
 	began := time.Now()
-	length, first := 10*time.Second, uint64(1)
+	length, first := time.Duration(0), uint64(1)
 	if s := os.Getenv("SIM_FOR"); s != "" {
 		first = uint64(began.UnixNano()) % 1_000_000_000 * 1000
 		var err error
@@ -39,7 +42,7 @@ func TestSim(t *testing.T) {
 	}
 	var total Report
 	seeds := uint64(0)
-	for ; seeds == 0 || *oneSeed == 0 && time.Since(began) < length; seeds++ {
+	for ; seeds == 0 || *oneSeed == 0 && (seeds < leastSeeds || time.Since(began) < length); seeds++ {
 		cfg := Config{Seed: first + seeds, Steps: *steps}
 		if *verbose {
 			cfg.Log = os.Stdout
@@ -56,7 +59,7 @@ func TestSim(t *testing.T) {
 	t.Logf("slowest: every shard served after %d ms, everything at its end after %d ms", total.LedMS, total.EndedMS)
 	for k, n := range total.Counts {
 		t.Logf("%s: %d", Kind(k), n)
-		if n == 0 && seeds >= 20 && *steps >= 5000 {
+		if n == 0 && seeds >= leastSeeds && *steps >= 5000 {
 			t.Errorf("%s: never: the simulation shows less than it says", Kind(k))
 		}
 	}

@@ -110,12 +110,17 @@ func (p *Poller) Poll(ctx context.Context, req rpc.PollRequest) ([]*storagev1.Ex
 var errCutOff = &rpc.Unavailable{Reason: "this node leads no shard and does not hear those that do", RetryAfter: retryAfter}
 
 // cutOff says whether this node has nobody to ask, now and after the next election: a worker that stayed here would get nothing, however
-// much there is to do. One that hears a majority will hear of the next leader.
+// much there is to do. One that hears a majority will hear of the next leader, or reaches the one it knows through a third node. If it
+// knows none, one may live that it has never heard, and then no election is to come.
 func (p *Poller) cutOff() bool {
 	if !p.router.anySuspected() {
 		return false
 	}
-	if slices.ContainsFunc(p.cfg.Leaders(), func(store string) bool { return store == p.self || !p.router.Suspects(store) }) {
+	leaders := p.cfg.Leaders()
+	if len(leaders) == 0 {
+		return true
+	}
+	if slices.ContainsFunc(leaders, func(store string) bool { return store == p.self || !p.router.Suspects(store) }) {
 		return false
 	}
 	stores := p.cfg.Stores()

@@ -136,9 +136,10 @@ func TestAPollOutlivesItsLeader(t *testing.T) {
 	a.poller.cfg.Leaders = func() []string { return []string{"b"} }
 	a.work.waits = make(chan struct{}, 100)
 	b.work.add(2, "q", 1)
-	cut(a, b, true)
-	cut(c, b, true)
-	time.Sleep(minCoolDown) // from now on a call would try b, and wait for it
+	for _, n := range []*node{a, c} {
+		n.router.Suspect("b", true)                     // b suspects nobody: a poll that reached it would be seen
+		n.router.peers["b"].breaker.until = time.Time{} // the breaker would let a call try b, and wait for it
+	}
 	type answer struct {
 		jobs []string
 		err  error
@@ -148,7 +149,11 @@ func TestAPollOutlivesItsLeader(t *testing.T) {
 		got, err := a.poller.Poll(t.Context(), poll("c1", 1, time.Minute))
 		ended <- answer{jobs(got), err}
 	}()
-	<-a.work.waits
+	select {
+	case <-a.work.waits:
+	case got := <-ended:
+		t.Fatalf("the poll does not wait: %v, %v", got.jobs, got.err)
+	}
 	if len(b.work.asked) != 0 {
 		t.Errorf("a leader that is not heard was asked for %v", b.work.asked)
 	}
@@ -156,6 +161,17 @@ func TestAPollOutlivesItsLeader(t *testing.T) {
 	a.poller.Hinted("c", []string{"q"})
 	if got := <-ended; got.err != nil || len(got.jobs) != 1 {
 		t.Errorf("%v, %v", got.jobs, got.err)
+	}
+}
+
+// A node that has not heard the leader since its start does not know whom to ask through the third, and no election will tell it.
+func TestANodeThatKnowsNoLeaderKeepsNoPoll(t *testing.T) {
+	_, a, b, _ := three(t)
+	a.poller.cfg.Leaders = func() []string { return nil }
+	b.work.add(2, "q", 1)
+	cut(a, b, true)
+	if got, err := a.poller.Poll(t.Context(), poll("c1", 1, 0)); !errors.Is(err, errCutOff) {
+		t.Errorf("%v, %v; want the worker sent to another node", jobs(got), err)
 	}
 }
 

@@ -86,8 +86,12 @@ func (n *Node) tellQuotas(ctx context.Context) error {
 // goneSince says of tenants that are among the last ones and not among those now that there is nothing of them here any more: others would count
 // what this node told beside what the new leaders of its shards tell.
 func goneSince(last, now []*clusterv1.MeteredTenant) (gone []*clusterv1.MeteredTenant) {
+	still := make(map[string]bool, len(now))
+	for _, t := range now {
+		still[t.Tenant] = true
+	}
 	for _, t := range last {
-		if !slices.ContainsFunc(now, func(other *clusterv1.MeteredTenant) bool { return other.Tenant == t.Tenant }) {
+		if !still[t.Tenant] {
 			gone = append(gone, &clusterv1.MeteredTenant{Tenant: t.Tenant, Usage: &storagev1.Usage{Counted: true}})
 		}
 	}

@@ -227,6 +227,24 @@ func TestJustWrittenRowsAreReadWithoutTheEngine(t *testing.T) {
 	}
 }
 
+func TestAShardHoldsWhatItNeedsNoEngineFor(t *testing.T) {
+	engine := store.OpenMemory()
+	shard := store.NewShard(engine, 1, store.NewCache(1<<20, 'l'))
+	for _, key := range []string{"lease", "committed", "deleted"} {
+		set(shard, key, "value")
+	}
+	commit(t, engine, shard)
+	set(shard, "written", "value")
+	shard.Delete([]byte("deleted"))
+	for key, want := range map[string]bool{"lease": true, "written": true, "deleted": true, "committed": false, "none": false} {
+		holds, before := shard.Holds([]byte(key)), shard.Counters().Gets
+		shard.Get([]byte(key))
+		if asked := shard.Counters().Gets > before; holds != want || asked == want {
+			t.Errorf("row %q: held %t, want %t; the engine was asked: %t", key, holds, want, asked)
+		}
+	}
+}
+
 func TestTheCacheKeepsItsBudgetAndWhatIsUsed(t *testing.T) {
 	engine := store.OpenMemory()
 	const budget = 100_000

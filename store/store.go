@@ -5,7 +5,8 @@
 //
 // A store's loop writes: per turn one Batch, filled by its shards' views (Shard, which is fsm's State) and by the log. Others
 // read: through a Reader on a Snapshot, from any goroutine. Engines are safe for concurrent use; a Shard, its Cache, a
-// Reader, a Batch and an Iterator belong to one goroutine at a time. Only Pebble's own goroutines run here.
+// Reader, a Batch and an Iterator belong to one goroutine at a time. Only Pebble's own goroutines run here, and those of
+// Ahead.Run until it returns.
 package store
 
 import "errors"

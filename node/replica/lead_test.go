@@ -268,6 +268,22 @@ func TestEntriesAreCapped(t *testing.T) {
 	}
 }
 
+func TestWhatClaimsPickIsReadAhead(t *testing.T) {
+	var read []string
+	s := newSolo(t, func(c *Config) {
+		c.ReadAhead = func(shard uint32, key []byte) { read = append(read, fmt.Sprintf("%d/%s", shard, key)) }
+	}).established()
+	s.propose("no claim")
+	claim := request("claim")
+	claim.Claim = &storagev1.Claim{Picks: [][]byte{[]byte("one"), []byte("two")}}
+	s.core.Propose(Proposal{Shard: 1, Command: claim, Done: func(fsm.Result, error) {}})
+	s.turn()
+	s.wantGot() // nothing is applied yet
+	if want := []string{"1/one", "1/two"}; !slices.Equal(read, want) {
+		t.Fatalf("read ahead are %q, must be %q", read, want)
+	}
+}
+
 func TestReadsWaitForTheLeadership(t *testing.T) {
 	s := newSolo(t, nil)
 	s.settle()

@@ -1,6 +1,7 @@
 package integration
 
 import (
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -57,6 +58,39 @@ func TestAJobThatKillsItsWorkers(t *testing.T) {
 	w.signal(syscall.SIGTERM)
 	if e := s.execution(e.GetId()); e.GetAttempt() != 4 || strings.TrimSpace(string(e.GetResult())) != "fine" {
 		t.Errorf("requeued it is %v", e)
+	}
+}
+
+// Each dead letter stays as long as its queue said when it died, whatever the retention of history is, and no longer.
+func TestDeadLettersStayAsLongAsTheirQueueSays(t *testing.T) {
+	t.Parallel()
+	s := startVirtual(t, march)
+	s.cli("queues", "create", "brief", "--dead-retention", "2h")
+	s.cli("queues", "create", "usual", "--retention", "1h")
+	s.cli("queues", "create", "long")
+	s.cli("queues", "update", "long", "--dead-retention", "60d")
+	queues := []string{"brief", "usual", "long"}
+	for _, queue := range queues {
+		s.create(&carillonv1.JobSpec{Id: queue, Queue: queue, Schedule: at(march), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1}})
+	}
+	s.advance(march.Add(time.Second))
+	if got := s.drain(queues, len(queues), fail); len(got) != len(queues) {
+		t.Fatalf("%d were delivered; want %d", len(got), len(queues))
+	}
+	s.cli("queues", "update", "long", "--dead-retention", "1h")
+	left := func(after time.Duration, want []string) {
+		t.Helper()
+		s.advance(march.Add(after))
+		for _, queue := range queues {
+			dead := s.list(&carillonv1.ListExecutionsRequest{State: deadState, Queue: queue})
+			if (len(dead) == 1) != slices.Contains(want, queue) {
+				t.Errorf("after %v queue %s has %d dead letters; want one in each of %v alone", after, queue, len(dead), want)
+			}
+		}
+	}
+	for i, kept := range []time.Duration{2 * time.Hour, 30 * 24 * time.Hour, 60 * 24 * time.Hour} {
+		left(kept-time.Minute, queues[i:])
+		left(kept+time.Minute, queues[i+1:])
 	}
 }
 

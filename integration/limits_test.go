@@ -151,7 +151,16 @@ func TestQueueStartRate(t *testing.T) {
 	if len(starts) != 400 {
 		t.Fatalf("%d started", len(starts))
 	}
-	most := 0
+	most := mostInASecond(starts)
+	took := starts[len(starts)-1].Sub(starts[0])
+	t.Logf("at most %d in a second, all in %v", most, took)
+	if most > 110 || took > 5*time.Second {
+		t.Errorf("at most %d started in a second, all within %v; the rate is 100 a second", most, took)
+	}
+}
+
+// mostInASecond is how many of the starts, which are in order, lie within one second.
+func mostInASecond(starts []time.Time) (most int) {
 	for i := range starts {
 		n := 0
 		for _, at := range starts[i:] {
@@ -161,10 +170,41 @@ func TestQueueStartRate(t *testing.T) {
 		}
 		most = max(most, n)
 	}
-	took := starts[len(starts)-1].Sub(starts[0])
-	t.Logf("at most %d in a second, all in %v", most, took)
-	if most > 110 || took > 5*time.Second {
-		t.Errorf("at most %d started in a second, all within %v; the rate is 100 a second", most, took)
+	return most
+}
+
+// TestStartRatesOfTenantsAndKeys: they hold as a queue's does, set with the settings or later, and all that they held back is done.
+func TestStartRatesOfTenantsAndKeys(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		commands []string
+		// Of the jobs whose ids begin with prefix, which are n, most may start in a second.
+		prefix  string
+		n, most int
+	}{
+		"tenant":       {[]string{"tenants create default --rate 40/s"}, "", 80, 44},
+		"tenant later": {[]string{"tenants create default", "tenants update default --rate 40/s"}, "", 80, 44},
+		"key":          {[]string{"queues create slow --key-rate 10/s"}, "{slow-0}", 20, 11},
+		"key later":    {[]string{"queues create slow", "queues update slow --key-rate 10/s"}, "{slow-0}", 20, 11},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := startServer(t, "", "--shards", "4")
+			for _, command := range c.commands {
+				s.cli(strings.Fields(command)...)
+			}
+			s.load("slow", 80)
+			new(busyQueue).work(t, []string{s.addr}, "slow", 80, 0)
+			var starts []time.Time
+			for _, e := range s.list(&carillonv1.ListExecutionsRequest{}) {
+				if strings.HasPrefix(e.GetJobId(), c.prefix) {
+					starts = append(starts, e.GetStartTime().AsTime())
+				}
+			}
+			slices.SortFunc(starts, time.Time.Compare)
+			if most := mostInASecond(starts); len(starts) != c.n || most > c.most {
+				t.Errorf("%d started, %d of them in one second; want %d and at most %d", len(starts), most, c.n, c.most)
+			}
+		})
 	}
 }
 

@@ -186,7 +186,7 @@ var limitTable = []Limit{
 	{"retry_after", "`failed.retry_after`", "0 to 7 days", "by the retry policy", refused},
 	{"lease", "`lease`, `extend`", "1 s to 24 h", "a job: 30 s; a claim: each job's own; a heartbeat: as granted", refused},
 	{"start_deadline", "`start_deadline`", "more than 0, at most 1 year", "never", refused},
-	{"retention", "`retention`, `dead_retention`", "1 h to 1 year", "the queue's, else the tenant's, else 3 days", refused},
+	{"retention", "`retention`, `dead_retention`", "1 h to 1 year", "the queue's, else the tenant's, else 3 days; `dead_retention`: 30 days", refused},
 	{"shares", "`priority_shares.weights`, a tenant's `weight`", "1 to 1,000; of priorities ten or none", "priorities: 2, 3, 5, 7, 10, 15, 22, 33, 50, 75; a tenant: 1", refused},
 	{"floor", "`priority_shares.floor_percent`", "1 to 10; with `strict`", "1", refused},
 	{"concurrency", "`concurrency`, `key_concurrency` of a queue", "1 to 1,000,000", "any number", refused},

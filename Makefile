@@ -63,7 +63,7 @@ lint: ## vet, staticcheck, buf lint, formatting
 
 fmt: ## format Go and proto files
 	gofmt -w $$(git ls-files '*.go')
-	$(TOOL) buf format -w proto/carillon
+	$(TOOL) buf format -w --path proto/carillon
 
 gen: ## generate the Go beside the .proto files
 	$(TOOL) buf generate --template buf.gen.yaml --path proto/carillon/v1 --path proto/carillon/cluster

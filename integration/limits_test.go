@@ -120,12 +120,12 @@ func TestQueueConcurrency(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, "")
 	s.cli("queues", "create", "narrow", "--concurrency", "20")
-	s.load("narrow", 400)
+	s.load("narrow", 240)
 	var b busyQueue
-	b.work(t, []string{s.addr}, "narrow", 400, 300*time.Millisecond)
+	b.work(t, []string{s.addr}, "narrow", 240, time.Second)
 	most, used := s.leased("narrow")
 	t.Logf("at most %d leased at once, %.1f on average", most, used)
-	if b.most > 20 || most > 20 || used < 17.5 { // a tenth less, and half a one for a machine with other things to do
+	if b.most > 20 || most > 20 || used < 18 {
 		t.Errorf("at most %d leased at once, %.1f on average; the limit is 20", most, used)
 	}
 	s.cli("queues", "update", "narrow", "--concurrency", "0")
@@ -232,12 +232,12 @@ func TestConcurrencyOfThreeNodes(t *testing.T) {
 	t.Parallel()
 	f := startFleet(t, 3)
 	f.nodes[0].cli("queues", "create", "narrow", "--concurrency", "10")
-	f.nodes[0].load("narrow", 300)
+	f.nodes[0].load("narrow", 150)
 	var b busyQueue
-	b.work(t, []string{f.nodes[0].addr, f.nodes[1].addr, f.nodes[2].addr}, "narrow", 300, 300*time.Millisecond)
+	b.work(t, []string{f.nodes[0].addr, f.nodes[1].addr, f.nodes[2].addr}, "narrow", 150, time.Second)
 	most, used := f.nodes[0].leased("narrow")
 	t.Logf("at most %d leased at once, %.2f on average", most, used)
-	if most > 10 || used < 8.5 { // and half a one for a machine with other things to do
+	if most > 10 || used < 9 {
 		t.Errorf("at most %d leased at once, %.2f on average; the limit is 10", most, used)
 	}
 }

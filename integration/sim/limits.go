@@ -25,9 +25,9 @@ const usedWithin = 20 * second
 // filling is what shows in the end that all of a limit is used: more is due than may run, and nobody ends any of it before so
 // many run.
 type filling struct {
-	// since is when all of it was accepted, 0: not yet.
-	since      int64
-	asked, all bool
+	// since is when all of it was accepted, 0: not yet; sinceMS is that by the true clock.
+	since, sinceMS int64
+	asked, all     bool
 }
 
 const fillingPrefix = "fill-"
@@ -160,7 +160,7 @@ func (w *crew) fill() {
 	for _, shard := range shards {
 		w.createMany(strings.TrimSuffix(fillingPrefix, "-"), shard, int(w.limits[ofQueue].Concurrency)+1, []string{""}, func(fsm.Result) {
 			if left--; left == 0 {
-				f.since = c.now
+				f.since, f.sinceMS = c.now, c.trueMS()
 			}
 		})
 	}
@@ -169,12 +169,11 @@ func (w *crew) fill() {
 // stays says that a worker does not end an execution yet: not all of the limit is in use. What is left of the time before counts only
 // beside one that began under it.
 func (w *crew) stays(e *storagev1.Execution) bool {
-	if !strings.HasPrefix(e.JobId, fillingPrefix) {
-		return false
+	f, fills := &w.filling, strings.HasPrefix(e.JobId, fillingPrefix)
+	if fills || e.Template.Queue == limitedQueue && f.since != 0 && e.LeasedMs > f.sinceMS {
+		f.all = f.all || w.c.model.limits.running >= int(w.limits[ofQueue].Concurrency)
 	}
-	f := &w.filling
-	f.all = f.all || w.c.model.limits.running >= int(w.limits[ofQueue].Concurrency)
-	return !f.all
+	return fills && !f.all
 }
 
 // unused says that not all of the limit is in use, or was; for too long that is wrong.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -20,13 +21,14 @@ func (p *program) drainQueue(ctx context.Context, c *call) error {
 		return err
 	}
 	for told := ""; ; {
-		q, err := c.client.GetQueue(ctx, &carillonv1.GetQueueRequest{Name: c.Args().First()})
+		began := time.Now()
+		q, err := lookAtDrain(ctx, c)
 		switch {
 		case err != nil && told != "" && errors.Is(ctx.Err(), context.DeadlineExceeded):
 			return notDone("the drain", told)
 		case err != nil:
 			return err
-		case !c.Bool("wait") || isEmpty(q.GetBacklog()):
+		case !c.Bool("wait") || seemsEmpty(q.GetBacklog()) && !q.GetBacklog().GetLeft().GetMore():
 			return p.showQueue(c, q, nil)
 		case !q.GetDraining():
 			return fmt.Errorf("queue %q is not draining any more: somebody has undone it", q.GetName())
@@ -37,7 +39,7 @@ func (p *program) drainQueue(ctx context.Context, c *call) error {
 				return err
 			}
 		}
-		if !wait(ctx, operateEvery) {
+		if !wait(ctx, max(operateEvery, 4*time.Since(began))) { // the server counts a fifth of the time at most
 			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 				return notDone("the drain", told)
 			}
@@ -46,14 +48,24 @@ func (p *program) drainQueue(ctx context.Context, c *call) error {
 	}
 }
 
+// lookAtDrain reads the queue. For who waits, all that is left is counted once a short look finds nothing.
+func lookAtDrain(ctx context.Context, c *call) (*carillonv1.Queue, error) {
+	req := &carillonv1.GetQueueRequest{Name: c.Args().First()}
+	q, err := c.client.GetQueue(ctx, req)
+	if req.CountAll = c.Bool("wait") && seemsEmpty(q.GetBacklog()) && q.GetBacklog().GetLeft().GetMore(); req.CountAll {
+		return c.client.GetQueue(ctx, req)
+	}
+	return q, err
+}
+
 func (p *program) undrainQueue(ctx context.Context, c *call) error {
 	return p.changeQueue(ctx, c, &carillonv1.QueuePatch{Draining: new(false)}, nil)
 }
 
-// isEmpty says whether a queue that is draining has nothing left. Recurring jobs may bring something again.
-func isEmpty(b *carillonv1.QueueBacklog) bool {
+// seemsEmpty says whether nothing was found to be left of a queue that is draining. Recurring jobs may bring something again.
+func seemsEmpty(b *carillonv1.QueueBacklog) bool {
 	left := b.GetLeft()
-	return left != nil && b.GetReady() == 0 && left.GetRunning() == 0 && left.GetWaiting() == 0 && !left.GetMore()
+	return left != nil && b.GetReady() == 0 && left.GetRunning() == 0 && left.GetWaiting() == 0
 }
 
 // leftText is what is left of a queue that is draining.

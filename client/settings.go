@@ -19,7 +19,11 @@ func (c *Client) CreateQueue(
 
 // GetQueue reads a queue's settings. ErrNotFound if it has none.
 func (c *Client) GetQueue(ctx context.Context, req *carillonv1.GetQueueRequest) (*carillonv1.Queue, error) {
-	res, err := unary(ctx, c, identified, c.queues.GetQueue, req)
+	how := identified
+	if req.GetCountAll() {
+		how = verification // it reads as much
+	}
+	res, err := unary(ctx, c, how, c.queues.GetQueue, req)
 	return res.GetQueue(), err
 }
 

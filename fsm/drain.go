@@ -50,11 +50,11 @@ func (l *QueueLeft) Add(other QueueLeft) {
 }
 
 // CountLeft counts what the queues named in left have yet to work off in a shard, and adds it there. Timers, leases and what is
-// held stand in no order of queues: it looks at budget rows of them in all, leases first.
-func CountLeft(r Reader, left map[string]*QueueLeft, budget int) {
+// held stand in no order of queues: it looks at rows of them, leases first, as long as enough, told how many it has seen, says no.
+func CountLeft(r Reader, left map[string]*QueueLeft, enough func(rows int) bool) {
 	rows, more := 0, false
 	spend := func() bool {
-		more = rows >= budget
+		more = enough(rows)
 		rows++
 		return !more
 	}

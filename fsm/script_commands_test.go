@@ -512,7 +512,7 @@ var reads = map[string]func(*script, *strings.Builder, args){
 	},
 	"left": func(sc *script, out *strings.Builder, a args) {
 		l := &QueueLeft{}
-		CountLeft(sc.s, map[string]*QueueLeft{a.str("queue", "q"): l}, int(a.num("budget", 1000)))
+		CountLeft(sc.s, map[string]*QueueLeft{a.str("queue", "q"): l}, func(rows int) bool { return rows >= int(a.num("budget", 1000)) })
 		fmt.Fprintf(out, "waiting %d, running %d, recurring %d, more %v\n", l.Waiting, l.Running, l.Recurring, l.More)
 	},
 	"count": func(sc *script, out *strings.Builder, _ args) {

@@ -2,6 +2,7 @@ package integration
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -60,4 +61,27 @@ func TestDrainThroughTheBinary(t *testing.T) {
 	}
 	s.cli("queues", "undrain", "old")
 	s.cli("jobs", "create", "--id", "new", "--queue", "old", "--in", "0s")
+}
+
+// Other queues have more timers than a look at a queue reads: what stands behind them is found, and --wait returns when that has gone.
+func TestDrainBesideManyJobs(t *testing.T) {
+	t.Parallel()
+	s := startServer(t, "", "--shards", "1")
+	for batch := range 11 {
+		req := &carillonv1.BatchCreateJobsRequest{RequestId: fmt.Sprint(batch)}
+		for range 1000 {
+			req.Items = append(req.Items, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Schedule: in(time.Hour)}})
+		}
+		call(t, s.jobs().BatchCreateJobs, req)
+	}
+	s.create(&carillonv1.JobSpec{Id: "last", Queue: "old", Schedule: in(2 * time.Hour)})
+	s.cli("queues", "drain", "old")
+	for all, waiting := range map[bool]uint64{false: 0, true: 1} {
+		left := call(t, s.queues().GetQueue, &carillonv1.GetQueueRequest{Name: "old", CountAll: all}).GetQueue().GetBacklog().GetLeft()
+		if left.GetWaiting() != waiting || left.GetMore() == all {
+			t.Errorf("count_all %v: %v", all, left)
+		}
+	}
+	call(t, s.jobs().DeleteJob, &carillonv1.DeleteJobRequest{Id: "last"})
+	s.cli("queues", "drain", "old", "--wait", "--timeout", "30s")
 }

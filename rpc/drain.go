@@ -11,10 +11,10 @@ import (
 )
 
 // showBacklog adds to a queue that is draining what it has yet to work off.
-func (s *server) showBacklog(ctx context.Context, queue *carillonv1.Queue, stale bool) error {
+func (s *server) showBacklog(ctx context.Context, queue *carillonv1.Queue, req *carillonv1.GetQueueRequest) error {
 	var mu sync.Mutex
 	var ready *queueWaiting
-	left, err := s.countLeft(ctx, []string{queue.Name}, stale, func(r fsm.Reader) {
+	left, err := s.countLeft(ctx, []string{queue.Name}, req.Stale, req.CountAll, func(r fsm.Reader) {
 		found := readyOf(r, queue.Name)
 		mu.Lock()
 		defer mu.Unlock()
@@ -35,9 +35,9 @@ func (s *server) showBacklog(ctx context.Context, queue *carillonv1.Queue, stale
 }
 
 // countLeft sums over the shards what queues have yet to work off. also is called with the rows of each shard, from several
-// goroutines at once, that were counted.
+// goroutines at once, that were counted. To count all takes long, and is done in one shard at a time.
 func (s *server) countLeft(
-	ctx context.Context, queues []string, stale bool, also func(fsm.Reader),
+	ctx context.Context, queues []string, stale, all bool, also func(fsm.Reader),
 ) (map[string]*fsm.QueueLeft, error) {
 	sums := newLeft(queues)
 	if len(queues) == 0 {
@@ -46,11 +46,16 @@ func (s *server) countLeft(
 	var mu sync.Mutex
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(maxShardWindow)
+	enough := func(rows int) bool { return rows >= maxLeftCounted }
+	if all {
+		group.SetLimit(1)
+		enough = func(int) bool { return groupCtx.Err() != nil }
+	}
 	for _, shard := range s.backend.Shards() {
 		group.Go(func() error {
 			return s.backend.View(groupCtx, shard, stale, func(r fsm.Reader) error {
 				found := newLeft(queues)
-				fsm.CountLeft(r, found, maxLeftCounted)
+				fsm.CountLeft(r, found, enough)
 				also(r)
 				mu.Lock()
 				defer mu.Unlock()

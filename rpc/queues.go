@@ -48,7 +48,7 @@ func (s *server) getQueue(ctx context.Context, req *carillonv1.GetQueueRequest) 
 	}
 	queue := s.queueOf(settings)
 	if settings.Draining {
-		if err := s.showBacklog(ctx, queue, req.Stale); err != nil {
+		if err := s.showBacklog(ctx, queue, req); err != nil {
 			return nil, err
 		}
 	}
@@ -77,7 +77,7 @@ func (s *server) listQueues(ctx context.Context, req *carillonv1.ListQueuesReque
 			draining = append(draining, settings.Name)
 		}
 	}
-	left, err := s.countLeft(ctx, draining, req.Stale, func(fsm.Reader) {})
+	left, err := s.countLeft(ctx, draining, req.Stale, false, func(fsm.Reader) {})
 	if err != nil {
 		return nil, err
 	}

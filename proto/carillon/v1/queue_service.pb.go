@@ -750,7 +750,10 @@ type GetQueueRequest struct {
 	// The queue's name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Answer from the nearest replica, which may lag behind or be cut off. Default: a current read.
-	Stale         bool `protobuf:"varint,2,opt,name=stale,proto3" json:"stale,omitempty"`
+	Stale bool `protobuf:"varint,2,opt,name=stale,proto3" json:"stale,omitempty"`
+	// Of a queue that is draining, count all that is left, not only among the next 10,000 timers and leases of each shard. That reads those of all
+	// queues: seconds for millions of jobs.
+	CountAll      bool `protobuf:"varint,3,opt,name=count_all,json=countAll,proto3" json:"count_all,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -795,6 +798,13 @@ func (x *GetQueueRequest) GetName() string {
 func (x *GetQueueRequest) GetStale() bool {
 	if x != nil {
 		return x.Stale
+	}
+	return false
+}
+
+func (x *GetQueueRequest) GetCountAll() bool {
+	if x != nil {
+		return x.CountAll
 	}
 	return false
 }
@@ -1281,10 +1291,11 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\x05queue\x18\x01 \x01(\v2\x12.carillon.v1.QueueR\x05queue\"f\n" +
 	"\x13CreateQueueResponse\x12(\n" +
 	"\x05queue\x18\x01 \x01(\v2\x12.carillon.v1.QueueR\x05queue\x12%\n" +
-	"\x0epending_shards\x18\x02 \x03(\rR\rpendingShards\";\n" +
+	"\x0epending_shards\x18\x02 \x03(\rR\rpendingShards\"X\n" +
 	"\x0fGetQueueRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05stale\x18\x02 \x01(\bR\x05stale\"<\n" +
+	"\x05stale\x18\x02 \x01(\bR\x05stale\x12\x1b\n" +
+	"\tcount_all\x18\x03 \x01(\bR\bcountAll\"<\n" +
 	"\x10GetQueueResponse\x12(\n" +
 	"\x05queue\x18\x01 \x01(\v2\x12.carillon.v1.QueueR\x05queue\"e\n" +
 	"\x11ListQueuesRequest\x12\x1b\n" +

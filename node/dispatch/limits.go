@@ -303,7 +303,9 @@ func (b *band) forgetHeld() {
 	l := &b.sq.shard.limits
 	for _, s := range b.streams {
 		delete(l.streams, s)
-		delete(l.tenants, s.tenant)
+	}
+	for _, t := range b.tenants {
+		delete(l.tenants, t)
 	}
 	delete(l.queues, b.sq)
 }

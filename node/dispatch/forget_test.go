@@ -1,0 +1,38 @@
+package dispatch
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// addOf makes one more execution ready.
+func (m *model) addOf(tenant, key string) fsm.ReadyRef {
+	m.next++
+	ref, err := fsm.DecodeReady(fsm.ReadyKey(&storagev1.Execution{
+		Tenant: tenant, JobId: fmt.Sprint(m.next), Incarnation: 1, NominalMs: m.next, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE,
+		Template: &storagev1.Template{Queue: "q", FairnessKey: key},
+	}))
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	m.rows[string(ref.Key)] = true
+	m.d.readyAdded(m.sh, ref)
+	return ref
+}
+
+// A tenant that was held back, and waits for a load without a stream, goes with its band: it is not settled later.
+func TestAHeldTenantWithoutStreamsIsForgottenOnce(t *testing.T) {
+	m := newModel(t, 0)
+	m.sh.settings.limits = map[limitName]*storagev1.Limits{tenantLimit("t"): {Era: 1, Concurrency: 1}}
+	m.addOf("t", "k")
+	b := m.d.band(m.sh, "q", 0)
+	m.d.dismiss(b, b.tenants["t"].offers.first())
+	m.d.resetBand(b)
+	m.rest()
+	if n := len(m.sh.limits.tenants); n != 1 {
+		t.Errorf("%d tenants are held back, of one", n)
+	}
+}

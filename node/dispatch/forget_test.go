@@ -36,3 +36,21 @@ func TestAHeldTenantWithoutStreamsIsForgottenOnce(t *testing.T) {
 		t.Errorf("%d tenants are held back, of one", n)
 	}
 }
+
+// Making room for a new stream has its own tenant give way, whose other rows must still be found.
+func TestATenantThatGivesWayToItsOwnStreamKeepsItsRows(t *testing.T) {
+	m := newModel(t, 0)
+	for range 30 {
+		m.addOf("t", "k")
+	}
+	b := m.d.band(m.sh, "q", 0)
+	m.flying = append(m.flying, m.take(b.sq, stayTurns))
+	for i := 0; m.d.memory < m.d.cfg.MaxReady/4*3; i++ {
+		m.addOf(fmt.Sprint("a", i%4), "k")
+	}
+	m.addOf("b", "k")
+	m.d.unsee(b, "z", nil)
+	m.addOf("t", "new")
+	m.check("making room")
+	m.drain()
+}

@@ -86,7 +86,8 @@ func (d *Dispatcher) admits(b *band, tenant string) bool {
 	if t := b.tenants[tenant]; t != nil {
 		return d.streamRoom(b, t) > 0
 	}
-	return d.tenantRoom(b) > 0
+	// Making room may have left this very tenant to the rows: only a load brings it back.
+	return d.tenantRoom(b) > 0 && !b.unseen.hides(b.tenantPrefix(tenant))
 }
 
 // tenantGivesWay says whether a tenant has had its turns while others wait to be known. Locked.

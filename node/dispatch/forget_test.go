@@ -54,3 +54,19 @@ func TestATenantThatGivesWayToItsOwnStreamKeepsItsRows(t *testing.T) {
 	m.check("making room")
 	m.drain()
 }
+
+// The room that the loader waits for may be that of a stream and its tenant, which go after their last key.
+func TestRoomOfAStreamWakesTheLoader(t *testing.T) {
+	m := newModel(t, 0)
+	ref := m.addOf("t", "k")
+	m.d.memory = m.d.cfg.MaxReady - 1
+	m.d.unsee(m.d.band(m.sh, "other", 0), "t", nil)
+	select {
+	case <-m.d.wakeLoader:
+	default:
+	}
+	m.d.readyRemoved(m.sh, ref.Key)
+	if m.d.full() || len(m.d.wakeLoader) == 0 {
+		t.Errorf("the loader sleeps; full: %v", m.d.full())
+	}
+}

@@ -219,7 +219,14 @@ func (d *Dispatcher) account(b *band, n int) {
 	if n > 0 {
 		d.news(b.sq.queue)
 	}
-	if n < 0 && len(d.jobs.bands) > 0 && !d.full() {
+	if n < 0 {
+		d.roomMade()
+	}
+}
+
+// roomMade wakes the loader if it may have waited for that. Locked.
+func (d *Dispatcher) roomMade() {
+	if len(d.jobs.bands) > 0 && !d.full() {
 		signal(d.wakeLoader)
 	}
 }

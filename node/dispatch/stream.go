@@ -110,6 +110,7 @@ func (d *Dispatcher) forgetStream(b *band, s *stream) {
 	s.tenant.streams--
 	d.memory--
 	d.streams--
+	d.roomMade()
 }
 
 // clearBand drops all that is in memory of a band. Locked.
@@ -118,6 +119,7 @@ func (d *Dispatcher) clearBand(b *band) {
 	d.memory -= len(b.streams) + len(b.tenants)
 	d.streams -= len(b.streams)
 	d.tenants -= len(b.tenants)
+	d.roomMade()
 	b.forgetHeld()
 	for _, s := range b.streams {
 		s.key.unrefer()

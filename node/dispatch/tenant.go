@@ -54,6 +54,7 @@ func (d *Dispatcher) forgetTenant(b *band, t *tenantStreams) {
 	t.turns.unrefer()
 	d.memory--
 	d.tenants--
+	d.roomMade()
 }
 
 // tenantPrefix is what the rows of a tenant begin with.

@@ -70,3 +70,20 @@ func TestRoomOfAStreamWakesTheLoader(t *testing.T) {
 		t.Errorf("the loader sleeps; full: %v", m.d.full())
 	}
 }
+
+// Keys of a stream that gives way as a load ends are not kept for the next load, by when their rows may be gone.
+func TestALoadLeavesNothingMissed(t *testing.T) {
+	m := newModel(t, 0)
+	for range 40 {
+		m.addOf("t", "k")
+	}
+	b := m.d.band(m.sh, "q", 0)
+	m.flying = append(m.flying, m.take(b.sq, 30))
+	for i := range 10 {
+		m.addOf("t", fmt.Sprint("z", i))
+	}
+	m.quiet = true
+	if err := m.d.loadBand(b); err != nil || len(b.missed.list) > 0 {
+		t.Errorf("%d keys are kept; error %v", len(b.missed.list), err)
+	}
+}

@@ -263,7 +263,6 @@ func (d *Dispatcher) endSweep(s *sweep) {
 	defer d.mu.Unlock()
 	b := s.band
 	missed := b.missed
-	b.missed = missedEntries{}
 	b.sq.shard.round.each(b, func(t *taken) { b.gone[string(t.key)] = true })
 	if !b.sq.shard.dropped && !b.sq.paused && b.resets == s.resets {
 		d.takeTenants(s, missed.over)
@@ -278,7 +277,7 @@ func (d *Dispatcher) endSweep(s *sweep) {
 			}
 		}
 	}
-	b.loading, b.gone = false, nil
+	b.loading, b.gone, b.missed = false, nil, missedEntries{}
 	if b.sq.shard.dropped {
 		return
 	}

@@ -155,3 +155,28 @@ func TestSlowQueuesKeepNobodyOut(t *testing.T) {
 		t.Error("nothing in 10 s")
 	})
 }
+
+// Names that rise, as order numbers do, come as fast as they are served: the round ends all the same, and comes to the first name again.
+func TestARoundEndsThoughNamesRise(t *testing.T) {
+	for what, of := range map[string]func(string) job{"keys": ofKey, "tenants": ofTenant} {
+		t.Run(what, func(t *testing.T) {
+			inWorld(t, 1, smallMemory, func(t *testing.T, w *world) {
+				jobs, _ := crowd(100, 1, of)
+				first := of("a")
+				first.id, first.in = "a", time.Second
+				w.create(append(jobs, numbered(100, first)...)...)
+				turns := 0
+				for i := 100; i < 1000; i++ {
+					next := of(fmt.Sprint("n", i))
+					next.id = fmt.Sprint("n", i)
+					if saturated(w, []job{next}, 1, 1)[0].JobId[0] == 'a' {
+						turns++
+					}
+				}
+				if turns < 16 {
+					t.Errorf("the first of about 100 had %d of 900 turns", turns)
+				}
+			})
+		})
+	}
+}

@@ -26,6 +26,7 @@ type sweep struct {
 	rows Rows
 	// resets is the band's count of resets at the start: after one more, what was read is of no use.
 	resets int
+	nowMS  int64
 	// walk is that over tenants, and found what it found.
 	walk  walk
 	found []visit
@@ -37,12 +38,6 @@ type sweep struct {
 	// streamRoom is for streams of a tenant that is found, keyRoom for keys of a stream.
 	streamRoom, keyRoom int
 	err                 error
-}
-
-// walk goes over what is unseen from start, nil: nowhere, and takes at most room. resume is where it ended, nil: behind the last one.
-type walk struct {
-	start, resume []byte
-	room          int
 }
 
 // visit is a walk over the streams of one tenant.
@@ -100,15 +95,17 @@ func (d *Dispatcher) beginSweep(b *band) (*sweep, bool) {
 	b.loading, b.gone = true, map[string]bool{}
 	s := &sweep{
 		d: d, band: b, resets: b.resets, room: max(newcomer, min(loadChunk, d.cfg.MaxReady/8, d.cfg.MaxReady-d.memory)),
-		streamRoom: d.streamPool().room(0, 0), keyRoom: d.streamLimit(),
+		streamRoom: d.streamPool().room(0, 0), keyRoom: d.streamLimit(), nowMS: d.host.Now(),
 	}
-	if start, room := b.unseen.begin(), d.tenantRoom(b); room > 0 {
-		s.walk = walk{start: start, room: room}
+	if w, room := b.unseen.begin(s.nowMS), d.tenantRoom(b); room > 0 {
+		w.room = room
+		s.walk = w
 	}
 	// Limits may have fallen since they were found low: one more it is then.
 	for _, t := range b.tenants {
-		if start := t.unseen.begin(); t.low {
-			s.known = append(s.known, visit{walk: walk{start: start, room: max(1, d.streamRoom(b, t))}, tenant: t, name: t.name, prefix: b.tenantPrefix(t.name)})
+		if w := t.unseen.begin(s.nowMS); t.low {
+			w.room = max(1, d.streamRoom(b, t))
+			s.known = append(s.known, visit{walk: w, tenant: t, name: t.name, prefix: b.tenantPrefix(t.name)})
 		}
 	}
 	slices.SortFunc(s.known, func(x, y visit) int {
@@ -149,17 +146,17 @@ func (s *sweep) hasRoom(n int) bool { return s.left >= n && s.reads < sweepReads
 func (s *sweep) findTenants() {
 	end := fsm.PrefixEnd(s.band.prefix)
 	for at := s.walk.start; at != nil; {
-		name, ok := s.firstTenant(at, end)
+		first, ok := s.firstRow(at, end)
 		if !ok {
 			return
 		}
-		prefix := s.band.tenantPrefix(name)
+		name, prefix := first.Tenant, s.band.tenantPrefix(first.Tenant)
 		if len(s.found) == s.walk.room || !s.hasRoom(newcomer) {
 			s.walk.resume = prefix
 			return
 		}
-		if s.tenantIsUnseen(name, prefix) {
-			v := visit{walk: walk{start: prefix, room: s.streamRoom}, name: name, prefix: prefix}
+		if s.tenantIsUnseen(name, prefix) && !s.walk.defers(prefix, first.NominalMS) {
+			v := visit{walk: walk{start: prefix, room: s.streamRoom, roundMS: s.nowMS}, name: name, prefix: prefix}
 			s.left--
 			s.findStreams(&v)
 			s.found = append(s.found, v)
@@ -169,15 +166,13 @@ func (s *sweep) findTenants() {
 	}
 }
 
-// firstTenant is that of the first row of [start, end).
-func (s *sweep) firstTenant(start, end []byte) (name string, ok bool) {
+// firstRow is that of [start, end).
+func (s *sweep) firstRow(start, end []byte) (ref fsm.ReadyRef, ok bool) {
 	s.rows.Scan(start, end, func(key, _ []byte) bool {
-		var ref fsm.ReadyRef
 		ref, ok = s.decode(key)
-		name = ref.Tenant
 		return false
 	})
-	return name, ok
+	return ref, ok
 }
 
 func (s *sweep) decode(key []byte) (fsm.ReadyRef, bool) {
@@ -211,7 +206,7 @@ func (s *sweep) findStreams(v *visit) {
 					v.resume = stream
 					return false
 				}
-				r = s.beginRun(v, stream)
+				r = s.beginRun(v, stream, ref.NominalMS)
 			}
 			s.reads++
 			if r != nil && s.take(r, key) {
@@ -225,11 +220,11 @@ func (s *sweep) findStreams(v *visit) {
 	}
 }
 
-// beginRun adds the run of a stream to a visit, nil if the stream is known.
-func (s *sweep) beginRun(v *visit, prefix []byte) *run {
+// beginRun adds the run of a stream to a visit, nil if the stream is known or left to the next round.
+func (s *sweep) beginRun(v *visit, prefix []byte, nominalMS int64) *run {
 	s.d.mu.Lock()
 	defer s.d.mu.Unlock()
-	if s.band.streams[string(prefix)] != nil {
+	if s.band.streams[string(prefix)] != nil || v.defers(prefix, nominalMS) {
 		return nil
 	}
 	s.left--

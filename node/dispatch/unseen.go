@@ -10,8 +10,9 @@ type unseen struct {
 	from []byte
 	// since is the first that became unseen while they were being read, nil if none did.
 	since []byte
-	// at is where the next load goes on, nil: at from.
-	at []byte
+	// at is where the next load goes on, nil: at from, with a new round. roundMS is when the one under way began.
+	at      []byte
+	roundMS int64
 }
 
 // hides says whether what begins with prefix and is not known may have rows.
@@ -27,20 +28,39 @@ func (u *unseen) add(prefix []byte, loading bool) {
 	}
 }
 
-// begin is where a load begins, nil if there is nothing to find.
-func (u *unseen) begin() []byte {
+// walk goes over what is unseen from start, nil: nowhere, and takes at most room. resume is where it ended, nil: behind the last one.
+type walk struct {
+	start, resume []byte
+	room          int
+	// roundMS is when its round began, which was before this walk if resumed. deferred is the first that it left to the next round.
+	roundMS  int64
+	resumed  bool
+	deferred []byte
+}
+
+// begin returns the next walk, without room.
+func (u *unseen) begin(nowMS int64) walk {
 	u.since = nil
 	if u.some && bytes.Compare(u.at, u.from) > 0 {
-		return u.at
+		return walk{start: u.at, roundMS: u.roundMS, resumed: true}
 	}
-	return u.from
+	return walk{start: u.from, roundMS: nowMS}
+}
+
+// defers says whether a party is left to the next round, because it fell due during this one: where new names keep rising, that would never end.
+func (w *walk) defers(prefix []byte, nominalMS int64) bool {
+	late := w.resumed && nominalMS > w.roundMS
+	if late && w.deferred == nil {
+		w.deferred = prefix
+	}
+	return late
 }
 
 // conclude notes that all that a walk went over is known now. incomplete: more became ready
 // meanwhile than could be remembered, so that it only moves on.
 func (u *unseen) conclude(w walk, incomplete bool) {
 	start, resume := w.start, w.resume
-	u.at = resume
+	u.at, u.roundMS = resume, w.roundMS
 	switch {
 	case incomplete:
 		return
@@ -50,8 +70,10 @@ func (u *unseen) conclude(w walk, incomplete bool) {
 	case bytes.Compare(u.from, resume) < 0:
 		u.from = resume
 	}
-	if u.since != nil {
-		u.add(u.since, false)
+	for _, prefix := range [][]byte{u.since, w.deferred} {
+		if prefix != nil {
+			u.add(prefix, false)
+		}
 	}
 }
 

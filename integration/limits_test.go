@@ -332,3 +332,15 @@ func TestLimitsOutliveALeader(t *testing.T) {
 		t.Errorf("%d ran at once, the limit is 10", b.most)
 	}
 }
+
+// TestLimitsOfAQueueAndItsTenantTogether: each of the two is so small that only one shard can have it, and they come to the same one.
+func TestLimitsOfAQueueAndItsTenantTogether(t *testing.T) {
+	t.Parallel()
+	s := startServer(t, "")
+	s.cli("queues", "create", "narrow", "--concurrency", "1")
+	s.cli("tenants", "create", "default", "--rate", "30/s")
+	s.load("narrow", 120)
+	var b busyQueue
+	b.work(t, []string{s.addr}, "narrow", 120, time.Millisecond)
+	t.Logf("120 ran in %v", b.last.Sub(b.first))
+}

@@ -345,7 +345,7 @@ func (d *Dispatcher) Wants() (wants []Want) {
 		next := d.passedOver(name)
 		for _, sh := range d.led {
 			if l := sh.limitsOf(name); l != nil && sh.ready {
-				w := sh.want(name, l)
+				w := d.want(sh, name, l)
 				w.PassedOver = slices.Contains(next, sh)
 				wants = append(wants, w)
 			}
@@ -402,29 +402,57 @@ func (sh *shard) hasPermits(n limitName) bool {
 }
 
 // want is what a shard would use of a limit. Locked.
-func (sh *shard) want(name limitName, l *storagev1.Limits) Want {
+func (d *Dispatcher) want(sh *shard, name limitName, l *storagev1.Limits) Want {
 	w := Want{Shard: sh.id, Of: name.of, Name: name.name, Era: l.Era, OldestMS: math.MaxInt64}
-	waiting := int64(0)
-	wait := func(t *tenantStreams, n int64) {
-		waiting += n
-		w.OldestMS = min(w.OldestMS, t.offers.first().oldest().nominal)
-	}
 	if name.of == storagev1.LimitOf_LIMIT_OF_TENANT {
-		for t := range sh.limits.tenants {
-			if t.name == name.name && len(t.offers) > 0 {
-				wait(t, 1)
-			}
-		}
-	} else if sq := sh.queues[name.name]; sq != nil {
+		w.Parts, w.OldestMS = d.tenantWants(sh, name)
+		return w
+	}
+	waiting := int64(0)
+	if sq := sh.queues[name.name]; sq != nil {
 		for _, b := range sq.bands {
 			if b != nil && len(b.offers) > 0 {
-				wait(b.offers.first(), max(b.depth, int64(b.items)))
+				waiting += max(b.depth, int64(b.items))
+				w.OldestMS = min(w.OldestMS, b.offers.first().offers.first().oldest().nominal)
 			}
 		}
 	}
 	w.Parts = l.Rate != nil && waiting > 0
 	w.Concurrency = uint32(min(int64(l.Concurrency), int64(sh.limits.running.limits[name])+waiting))
 	return w
+}
+
+// tenantWants says whether a shard would use a part of a tenant's rate, and since when that waits.
+//
+// A shard gets the tenant's permits first and the queue's then. It goes on asking for the former while it waits for the latter, or two shards
+// swap the two for ever. What could not start with them alone waits only since the shard last had some, so that it keeps nothing else waiting. Locked.
+func (d *Dispatcher) tenantWants(sh *shard, name limitName) (wants bool, oldestMS int64) {
+	oldestMS = math.MaxInt64
+	for t, b := range sh.limits.tenants {
+		if t.name != name.name || len(t.offers) == 0 {
+			continue
+		}
+		sinceMS := t.offers.first().oldest().nominal
+		if !d.couldStart(b.sq) {
+			sinceMS = max(sinceMS, sh.limits.permits[name].GetBucket().GetAtMs())
+		}
+		wants, oldestMS = true, min(oldestMS, sinceMS)
+	}
+	for sq := range sh.limits.queues {
+		wants = wants || slices.ContainsFunc(sq.bands[:], func(b *band) bool { return b != nil && b.tenants[name.name] != nil })
+	}
+	return wants, oldestMS
+}
+
+// couldStart says whether a shard's queue has workers, and permits to spare. Locked.
+func (d *Dispatcher) couldStart(sq *shardQueue) bool {
+	name := queueLimit(sq.queue.name)
+	if l := sq.shard.limitsOf(name); l != nil {
+		if left, _ := sq.shard.left(name, l, d.host.Now()); left <= 0 {
+			return false
+		}
+	}
+	return sq.queue.hungry.Len() > 0 || sq.queue.livedIn(d.cfg.Clock())
 }
 
 // readPermits reads a shard's permits, and what fairness keys have left of their rates.

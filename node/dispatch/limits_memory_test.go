@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"math"
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -44,5 +45,22 @@ func TestNothingHeldIsForgotten(t *testing.T) {
 	m.d.readyRemoved(m.sh, ref.Key)
 	if len(m.sh.limits.queues) != 0 || len(m.sh.queues) != 0 {
 		t.Errorf("%d queues are held back, %d known: nothing is left", len(m.sh.limits.queues), len(m.sh.queues))
+	}
+}
+
+// A shard that has a tenant's permits and waits for the queue's keeps the former; one that has neither stands behind who waits since it last had some.
+func TestPermitsOfTenantAndQueueMeet(t *testing.T) {
+	for parts, oldestMS := range map[uint32]int64{1: math.MaxInt64, 0: 500} {
+		m := newModel(t, 1)
+		tenant, rate := tenantLimit("t"), &storagev1.Limits{Era: 1, Rate: &storagev1.Rate{Starts: 10, PerMs: 1000}}
+		m.sh.settings.limits = map[limitName]*storagev1.Limits{queueLimit("q"): {Era: 1, Concurrency: 1}, tenant: rate}
+		m.sh.limits.permits[tenant] = &storagev1.Permits{Era: 1, Parts: parts}
+		if parts == 0 {
+			m.sh.limits.permits[tenant].Bucket = &storagev1.Bucket{AtMs: 500}
+		}
+		m.add(readyRef(t, "q", "t", "", "j"))
+		if w := m.d.want(m.sh, tenant, rate); !w.Parts || w.OldestMS != oldestMS {
+			t.Errorf("with %d parts it wants %+v", parts, w)
+		}
 	}
 }

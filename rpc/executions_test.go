@@ -296,6 +296,7 @@ func TestPoisoned(t *testing.T) {
 	s.create(&carillonv1.JobSpec{Id: "killer", Schedule: in(0), Lease: durationpb.New(time.Second), Retry: &carillonv1.RetryPolicy{MaxAttempts: 9}})
 	for range 3 {
 		s.b.pass(2000)
+		s.b.pass(1000) // before its last chance it waits, for a lease at most
 		if leases := s.claimAll(); len(leases) != 1 {
 			t.Fatalf("claimed %v", leases)
 		}

@@ -10,6 +10,7 @@ import (
 	"crypto/x509/pkix"
 	"encoding/pem"
 	"errors"
+	"fmt"
 	"log/slog"
 	"math/big"
 	"net"
@@ -18,6 +19,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -86,12 +88,25 @@ type node struct {
 
 func newNode(t *testing.T, name, store string) *node {
 	t.Helper()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
-	n := &node{t: t, name: name, store: store, dir: t.TempDir(), addr: listener.Addr().String()}
-	must(t, listener.Close())
+	n := &node{t: t, name: name, store: store, dir: t.TempDir(), addr: freeAddr(t)}
 	t.Cleanup(n.stop)
 	return n
+}
+
+var portsTried atomic.Int32
+
+// freeAddr is one that no other node has. Its port is below those that the kernel hands out, which it would again while the node is down.
+func freeAddr(t *testing.T) string {
+	t.Helper()
+	for range 1000 {
+		addr := fmt.Sprint("127.0.0.1:", 10_000+(os.Getpid()*100+int(portsTried.Add(1)))%10_000)
+		if listener, err := net.Listen("tcp", addr); err == nil {
+			must(t, listener.Close())
+			return addr
+		}
+	}
+	t.Fatal("no port is free")
+	return ""
 }
 
 func (n *node) url() string { return "https://" + n.addr }

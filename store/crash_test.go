@@ -354,7 +354,7 @@ func TestACrashAtEveryDiskOperationOfAnInstall(t *testing.T) {
 				h := newHistory(engine)
 				disk.film(h)
 				value := strings.Repeat("x", 500)
-				for round := range 3 {
+				for round := range 4 { // three can be fewer than 50 operations, by what Pebble does in the background
 					old := func(from, to int) {
 						for i := from; i < to; i++ {
 							h.commit(t, false, randomOp{kind: "set", key: fmt.Sprintf("row%03d", i), value: fmt.Sprint("old", round)},

@@ -35,8 +35,13 @@ func (r *Running) Work() (Work, error) {
 		return Work{}, err
 	}
 	stats := dispatcher.Stats()
-	// What quiet has not seen has begun since, and counts as a round.
-	work := Work{Settled: quiet && stats.Rounds == began, Leased: stats.Leases, Queues: make(map[string]QueueWork, len(stats.Queues))}
+	// A claim that came in between stands in the figures beside what it is about to get, as if that were withheld: a second look sees it.
+	_, still, err := r.n.quiet()
+	if err != nil {
+		return Work{}, err
+	}
+	// What neither has seen has begun since, and counts as a round.
+	work := Work{Settled: quiet && still && dispatcher.Stats().Rounds == began, Leased: stats.Leases, Queues: make(map[string]QueueWork, len(stats.Queues))}
 	for name, q := range stats.Queues {
 		work.Queues[name] = QueueWork{Ready: int(q.Ready), Claims: q.Polls}
 	}

@@ -67,7 +67,7 @@ func TestHotTenantsAndKeysAreShown(t *testing.T) {
 			t.Errorf("the status lacks %q:\n%s", want, out)
 		}
 	}
-	started := 0
+	started, shared := 0, false
 	for _, s := range f.nodes {
 		_, metrics := s.get("/metrics")
 		for line := range strings.Lines(metrics) {
@@ -76,9 +76,14 @@ func TestHotTenantsAndKeysAreShown(t *testing.T) {
 				started += n
 			}
 		}
-		if !strings.Contains(metrics, "\ncarillon_hottest_key_share 0.") {
+		// It is 0 at a node that has led nothing yet.
+		shared = shared || strings.Contains(metrics, "\ncarillon_hottest_key_share 0.")
+		if !strings.Contains(metrics, "\ncarillon_hottest_key_share ") {
 			t.Error("the metrics lack the hottest key's share")
 		}
+	}
+	if !shared {
+		t.Error("no node tells a share of the hottest key")
 	}
 	if started != 70 {
 		t.Errorf("in the metrics of all nodes the hottest key had %d of 70 starts", started)

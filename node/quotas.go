@@ -302,9 +302,16 @@ func (q *quotas) give(leader, tenant string, work fsm.Usage, made bool) {
 	if taken.usage == (fsm.Usage{}) {
 		delete(q.taken, tenant)
 	}
-	if t := q.told[leader][tenant]; t != nil && made {
-		t.since.Add(work, 1)
+	if !made || leader == "" || leader == q.self {
+		return
 	}
+	if q.told[leader] == nil {
+		q.told[leader] = map[string]*toldUsage{}
+	}
+	if q.told[leader][tenant] == nil { // the quota is so new that it has not told yet
+		q.told[leader][tenant] = &toldUsage{until: time.Now().Add(quotasFor)}
+	}
+	q.told[leader][tenant].since.Add(work, 1)
 }
 
 // metered are the tenants metered in the shards led here, by name. What nobody tells any more is forgotten.

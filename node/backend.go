@@ -97,7 +97,8 @@ func (n *Node) snapshot(shard uint32, fn func(fsm.Reader) error) (err error) {
 	// Also when a row that cannot be read panics: an open snapshot holds compactions back.
 	defer func() { err = errors.Join(err, snap.Close()) }()
 	r := store.NewReader(snap, shard)
-	return errors.Join(fn(r), r.Err())
+	r.Together(func() { err = fn(r) })
+	return errors.Join(err, r.Err())
 }
 
 // Poll waits for work, of this node's shards and of the others', or until one of the worker's executions is cancelled.

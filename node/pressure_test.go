@@ -117,6 +117,7 @@ type settingsRows struct {
 }
 
 func (r *settingsRows) Get([]byte) ([]byte, bool) { return nil, false }
+func (r *settingsRows) Together(fn func())        { fn() }
 func (r *settingsRows) Err() error                { return r.err }
 func (r *settingsRows) Scan(_, _ []byte, fn func(key, value []byte) bool) {
 	for _, value := range r.values {

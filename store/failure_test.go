@@ -162,6 +162,15 @@ func TestAReadErrorFailsTheEngine(t *testing.T) {
 			_, _, err := e.Get([]byte("row000001"))
 			return err
 		},
+		"together": func(e store.Engine) error {
+			shard, key, _ := store.SplitKey([]byte("row000001"))
+			r := store.NewReader(e, shard)
+			r.Together(func() {
+				r.Get(key)
+				r.Get([]byte("absent")) // a move that succeeds does not make it good
+			})
+			return r.Err()
+		},
 		"scan": func(e store.Engine) error {
 			r := store.NewReader(e, 0)
 			r.Scan(nil, nil, func(_, _ []byte) bool { return true })

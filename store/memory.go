@@ -172,6 +172,13 @@ type memoryIter struct {
 	engine *Memory
 }
 
+func (i *memoryIter) Find(key []byte) bool {
+	i.engine.mu.Lock()
+	defer i.engine.mu.Unlock()
+	i.engine.gets++
+	return i.seek(key) && bytes.Equal(i.Key(), key)
+}
+
 func (i *memoryIter) Error() error { return nil }
 func (i *memoryIter) Close() error { return i.engine.closed() }
 

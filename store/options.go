@@ -47,14 +47,17 @@ const (
 	memTablesWaiting = 3
 	bloomBitsPerKey  = 10
 	maxOpenFiles     = 1000
-	// l0Start sublevels start a compaction, l0Stop stop all writes. Pressure grows from l0Held on to l0Full, at which
-	// node/replica takes in no new work any more.
-	l0Start = 4
+	// Half of l0Start sublevels start a compaction: each rewrites the level below, and the later it comes the more rows have ended.
+	// l0Stop stop all writes. Pressure grows from l0Held on to l0Full, at which node/replica takes in no new work any more.
+	l0Start = 8
 	l0Held  = 12
 	l0Full  = 20
 	l0Stop  = 24
 	// lastMemTablePressure is the pressure when the memtable that fills is the last one before writes stop.
 	lastMemTablePressure = 75
+	// denseTombstones is the part of a table's blocks that must be mostly tombstones for it to be compacted out of turn. Rows move
+	// from key to key here, so that nearly every flush has Pebble's tenth.
+	denseTombstones = 0.5
 	// levelBaseBytes is how much the first level below L0 holds.
 	levelBaseBytes = 256 << 20
 	bytesPerSync   = 1 << 20
@@ -116,6 +119,7 @@ func (o *Options) pebbleOptions(p *Pebble) *pebble.Options {
 		Logger:             &pebbleLogger{o.Logger, p},
 		FS:                 o.FS,
 	}
+	settings.Experimental.TombstoneDenseCompactionThreshold = denseTombstones
 	settings.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.DBCompressionBalanced })
 	for i := range settings.Levels {
 		settings.Levels[i].FilterPolicy = bloom.FilterPolicy(bloomBitsPerKey)

@@ -58,6 +58,7 @@ func (p *Pebble) open(dir string, settings *pebble.Options) error {
 		watched, watch := vfs.WithDiskHealthChecks(vfs.Default, diskSlow, nil, settings.EventListener.DiskSlow)
 		settings.FS, p.held = watched, append(p.held, watch)
 	}
+	settings.FS = tableBuffers{settings.FS}
 	if err := settings.FS.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("create directory: %w", err)
 	}
@@ -139,7 +140,7 @@ func (p *Pebble) iter(from pebble.Reader, start, end []byte) (Iterator, error) {
 		// Pebble wants bounds in order.
 		end = start
 	}
-	it, err := from.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
+	it, err := from.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end, UseL6Filters: true})
 	if err != nil {
 		return nil, fmt.Errorf("open iterator: %w", p.fail(err))
 	}
@@ -284,6 +285,11 @@ func (p *Pebble) fatal(err error) {
 type pebbleIter struct {
 	*pebble.Iterator
 	engine *Pebble
+}
+
+func (i *pebbleIter) Find(key []byte) bool {
+	i.engine.gets.Add(1)
+	return i.SeekPrefixGE(key)
 }
 
 func (i *pebbleIter) Close() error {

@@ -19,6 +19,9 @@ type Reader struct {
 	endBuf     []byte
 	copies     arena
 	err        error
+	// Within Together, finder is the iterator for single rows and spare the one for the next scan; nil: none is open.
+	together      bool
+	finder, spare Iterator
 	// gets, scans and rows count what reached the source.
 	gets, scans, rows uint64
 }
@@ -29,12 +32,31 @@ func NewReader(source Source, shard uint32) *Reader {
 	return &Reader{source: source, start: start, end: end}
 }
 
+// Together runs fn, whose reads share their iterators: to open one costs several times as much as to move it. Each read sees the
+// rows as they stood at some moment since fn began, not always a later one than the read before it. Iterators keep memtables and
+// files from being freed: fn must not wait for long.
+func (r *Reader) Together(fn func()) {
+	r.together = true
+	defer func() {
+		for _, it := range [...]Iterator{r.finder, r.spare} {
+			if it != nil {
+				r.closeIterator(it)
+			}
+		}
+		r.together, r.finder, r.spare = false, nil, nil
+	}()
+	fn()
+}
+
 // Get returns the value of a row.
 func (r *Reader) Get(key []byte) (value []byte, ok bool) {
 	if r.err != nil {
 		return nil, false
 	}
 	r.gets++
+	if r.together {
+		return r.find(key)
+	}
 	value, ok, err := r.source.Get(r.fullKey(key))
 	if err != nil {
 		r.err = fmt.Errorf("read shard's row: %w", err)
@@ -50,7 +72,7 @@ func (r *Reader) Scan(start, end []byte, fn func(key, value []byte) bool) {
 		return
 	}
 	// Also when fn panics over a row it cannot read: a caller that recovers must not hold back compaction for ever.
-	defer r.closeIterator(it)
+	defer r.release(it)
 	for ok := it.First(); ok; ok = it.Next() {
 		key, value := r.row(it)
 		if !fn(key, value) {
@@ -62,18 +84,56 @@ func (r *Reader) Scan(start, end []byte, fn func(key, value []byte) bool) {
 // Err returns the first I/O error, for good.
 func (r *Reader) Err() error { return r.err }
 
-// iterator opens an iterator over a shard's rows, or returns nil after an error and for an empty range.
-func (r *Reader) iterator(start, end []byte) Iterator {
+// find is Get within Together.
+func (r *Reader) find(key []byte) (value []byte, ok bool) {
+	if r.finder == nil {
+		if r.finder = r.open(); r.finder == nil {
+			return nil, false
+		}
+	}
+	if ok = r.finder.Find(r.fullKey(key)); ok {
+		value = append([]byte{}, r.finder.Value()...)
+	}
+	if r.finder.Error() != nil { // the next move would forget it
+		r.closeIterator(r.finder)
+		r.finder = nil
+		return nil, false
+	}
+	return value, ok
+}
+
+// iterator returns one over a range of the shard's rows, to be released; nil after an error and for an empty range.
+func (r *Reader) iterator(start, end []byte) (it Iterator) {
 	if r.err != nil || (end != nil && bytes.Compare(start, end) >= 0) {
 		return nil
 	}
 	r.scans++
-	it, err := r.source.NewIter(r.bounds(start, end))
+	if it, r.spare = r.spare, nil; it == nil {
+		it = r.open()
+	}
+	if it != nil {
+		it.SetBounds(r.bounds(start, end))
+	}
+	return it
+}
+
+// open returns a new iterator over all of the shard's rows, nil after an error.
+func (r *Reader) open() Iterator {
+	it, err := r.source.NewIter(r.start, r.end)
 	if err != nil {
-		r.err = fmt.Errorf("scan shard's rows: %w", err)
+		r.err = fmt.Errorf("read shard's rows: %w", err)
 		return nil
 	}
 	return it
+}
+
+// release ends a scan.
+func (r *Reader) release(it Iterator) {
+	if r.together && r.spare == nil && it.Error() == nil {
+		r.spare = it
+		return
+	}
+	r.closeIterator(it)
 }
 
 // fullKey returns the engine's key of a row, valid until the next call.
@@ -103,7 +163,7 @@ func (r *Reader) closeIterator(it Iterator) {
 		err = closeErr
 	}
 	if err != nil && r.err == nil {
-		r.err = fmt.Errorf("scan shard's rows: %w", err)
+		r.err = fmt.Errorf("read shard's rows: %w", err)
 	}
 }
 

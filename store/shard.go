@@ -27,7 +27,7 @@ type Shard struct {
 type Counters struct {
 	// Gets is reads of single rows that reached the engine; OverlayHits and CacheHits those that did not.
 	Gets, OverlayHits, CacheHits uint64
-	// Scans and ScannedRows are iterators opened on the engine and committed rows they handed out.
+	// Scans and ScannedRows are scans that reached the engine and the committed rows they handed out.
 	Scans, ScannedRows uint64
 	// KeyWrites is rows set and deleted in flushed batches, RangeDeletes their range deletes.
 	KeyWrites, RangeDeletes uint64
@@ -37,6 +37,9 @@ type Counters struct {
 func NewShard(engine Engine, shard uint32, cache *Cache) *Shard {
 	return &Shard{committed: NewReader(engine, shard), cache: cache, cached: make(map[string]*cached)}
 }
+
+// Together runs fn, during which nothing of the shard is committed, with cheaper reads: see Reader.Together.
+func (s *Shard) Together(fn func()) { s.committed.Together(fn) }
 
 // Get returns the value of a row.
 func (s *Shard) Get(key []byte) (value []byte, ok bool) {
@@ -70,7 +73,7 @@ func (s *Shard) Scan(start, end []byte, fn func(key, value []byte) bool) {
 	if it == nil {
 		return
 	}
-	defer s.committed.closeIterator(it) // as in Reader.Scan
+	defer s.committed.release(it) // as in Reader.Scan
 	// A scan inside fn finds scratch taken and makes its own.
 	scratch := s.scratch
 	s.scratch = nil

@@ -65,6 +65,10 @@ type Batch interface {
 type Iterator interface {
 	First() bool
 	Next() bool
+	// Find moves to the row of key, which lies within the bounds, and says whether there is one. Next must not follow it.
+	Find(key []byte) bool
+	// SetBounds has it walk [start, end) of the same rows, a part of what it was opened for, from the next First on.
+	SetBounds(start, end []byte)
 	Valid() bool
 	Key() []byte
 	Value() []byte

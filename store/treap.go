@@ -105,10 +105,16 @@ type treapIter struct {
 	path       []*node
 }
 
-func (i *treapIter) First() bool {
+func (i *treapIter) SetBounds(start, end []byte) {
+	i.start, i.end, i.path = bytes.Clone(start), bytes.Clone(end), i.path[:0]
+}
+
+func (i *treapIter) First() bool { return i.seek(i.start) }
+
+func (i *treapIter) seek(key []byte) bool {
 	i.path = i.path[:0]
 	for n := i.root; n != nil; {
-		if bytes.Compare(n.key, i.start) < 0 {
+		if bytes.Compare(n.key, key) < 0 {
 			n = n.right
 			continue
 		}

@@ -45,6 +45,8 @@ type model struct {
 	scanning bool
 	// quiet: rows do not change while they are read.
 	quiet bool
+	// frozen are the rows that scans within Together show.
+	frozen []string
 }
 
 func newModel(t testing.TB, seed uint64) *model {
@@ -69,11 +71,24 @@ func (m *model) Rows(uint32) Rows              { return m }
 func (m *model) Err() error                    { return nil }
 func (m *model) Get([]byte) ([]byte, bool)     { return nil, false }
 
+// Together has all scans show the rows as they stand now, or not: both are allowed.
+func (m *model) Together(fn func()) {
+	if m.random.IntN(2) == 0 {
+		m.frozen = slices.Sorted(maps.Keys(m.rows))
+	}
+	fn()
+	m.frozen = nil
+}
+
 // Scan shows the rows as they stand when it begins, and changes them while it shows them.
 func (m *model) Scan(start, end []byte, fn func(key, value []byte) bool) {
 	m.scanning = true
 	defer func() { m.scanning = false }()
-	for _, key := range slices.Sorted(maps.Keys(m.rows)) {
+	keys := m.frozen
+	if keys == nil {
+		keys = slices.Sorted(maps.Keys(m.rows))
+	}
+	for _, key := range keys {
 		if key < string(start) || end != nil && key >= string(end) {
 			continue
 		}

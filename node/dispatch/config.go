@@ -38,6 +38,8 @@ const (
 // Rows are a shard's committed rows as one goroutine reads them. After an I/O error reads find nothing and Err tells.
 type Rows interface {
 	fsm.Reader
+	// Together runs fn, whose reads cost less and may not show what was committed since it began.
+	Together(fn func())
 	Err() error
 }
 

@@ -69,7 +69,7 @@ func (d *Dispatcher) loadBand(b *band) error {
 		return nil
 	}
 	s.rows = d.host.Rows(b.sq.shard.id)
-	s.read()
+	s.rows.Together(s.read)
 	if s.err == nil {
 		s.err = s.rows.Err()
 	}

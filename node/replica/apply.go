@@ -125,7 +125,7 @@ func guard(rows *store.Shard, fn func()) (err error) {
 			panic(p)
 		}
 	}()
-	fn()
+	rows.Together(fn)
 	return nil
 }
 

@@ -211,21 +211,26 @@ const (
 	// aheadLaps is how far a tenant may get ahead of one that has something only in shards that are busy: a few turns more or less
 	// are not worth the wait.
 	aheadLaps = 16
+	// olderMS is by how much what another shard offers must be older to end a slice.
+	olderMS = 50
 	// busyFor is for how long a shard's round is waited for: one that has lost its majority holds up nobody.
 	busyFor = 100 * time.Millisecond
 )
 
-// overtaken says whether another shard's next tenant is behind, far behind if the shard is busy. That it is older only does not matter
-// here: a slice of one tenant goes on to its limit.
+// overtaken says whether another shard's next tenant is behind, far behind if the shard is busy, or level with something much older.
 func (s *slice) overtaken() bool {
-	next := s.sq.bands[s.rank].offers.first().turns.lap()
+	own := s.sq.bands[s.rank].offers.first()
+	next := own.turns.lap()
 	return slices.ContainsFunc(s.sq.queue.offers, func(sq *shardQueue) bool {
 		if sq == s.sq || sq.mask&(1<<s.rank) == 0 {
 			return false
 		}
-		switch lap := sq.bands[s.rank].offers.first().turns.lap(); {
-		case lap >= next:
+		other := sq.bands[s.rank].offers.first()
+		switch lap := other.turns.lap(); {
+		case lap > next:
 			return false
+		case lap == next:
+			return other.offers.first().oldest().nominal < own.offers.first().oldest().nominal-olderMS && s.pl.mayOpen(sq.shard)
 		case s.pl.mayOpen(sq.shard):
 			return true
 		case lap+aheadLaps >= next || sq.shard.round == nil:

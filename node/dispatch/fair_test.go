@@ -148,6 +148,23 @@ func TestTenantsHaveTheirShares(t *testing.T) {
 	}
 }
 
+// A large claim is not filled from one shard while the others have what is much older.
+func TestTheOldestOfAllShardsGoFirst(t *testing.T) {
+	inWorld(t, 4, dispatch.Config{}, func(t *testing.T, w *world) {
+		var jobs []job
+		for i := range 2000 {
+			jobs = append(jobs, job{id: fmt.Sprint("a", i), in: time.Duration(i) * time.Millisecond})
+		}
+		var nominals []int64
+		for _, e := range saturated(w, jobs, 250, 250) {
+			nominals = append(nominals, e.NominalMs)
+		}
+		if span := slices.Max(nominals) - slices.Min(nominals); span > 400 {
+			t.Errorf("the first 250 of one a millisecond are of %d ms", span)
+		}
+	})
+}
+
 // A tenant's fairness keys take turns; within one it goes by nominal time.
 func TestFairnessKeysTakeTurns(t *testing.T) {
 	inWorld(t, 1, dispatch.Config{}, func(t *testing.T, w *world) {

@@ -74,7 +74,7 @@ func (w *workers) claimLoop(ctx context.Context, loop int) error {
 	prefix := strconv.FormatUint(w.ledger.plan.seed, 36) + "-" + strconv.Itoa(loop) + "-"
 	for round := 0; ; round++ {
 		asked := time.Now()
-		req.ClaimId = prefix + strconv.Itoa(round)
+		req.ClaimId, req.FirstTry = prefix+strconv.Itoa(round), true
 		leases, err := w.claim(ctx, req)
 		if err != nil {
 			return err
@@ -101,6 +101,7 @@ func (w *workers) claim(ctx context.Context, req *carillonv1.ClaimRequest) ([]*c
 		if err == nil {
 			return resp.Msg.GetLeases(), nil
 		}
+		req.FirstTry = false
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}

@@ -196,7 +196,7 @@ func (r *run) claims(ctx context.Context) error {
 			}
 			n = min(free, r.worker.config.ClaimBatch)
 		}
-		res, err := r.claim(ctx, id, n, r.worker.config.Wait)
+		res, err := r.claim(ctx, id, failures == 0, n, r.worker.config.Wait)
 		switch {
 		case err == nil:
 			r.sayAnswered()
@@ -233,10 +233,10 @@ func (r *run) gate(ctx context.Context, free int) int {
 	return admitted
 }
 
-func (r *run) claim(ctx context.Context, id string, n int, wait time.Duration) (*carillonv1.ClaimResponse, error) {
+func (r *run) claim(ctx context.Context, id string, firstTry bool, n int, wait time.Duration) (*carillonv1.ClaimResponse, error) {
 	req := &carillonv1.ClaimRequest{
 		Worker: r.worker.config.Name, ClaimId: id, Queues: r.worker.config.Queues, Weights: r.worker.weights,
-		MaxExecutions: uint32(n), Wait: durationpb.New(wait),
+		MaxExecutions: uint32(n), Wait: durationpb.New(wait), FirstTry: firstTry,
 	}
 	if r.worker.config.Lease > 0 {
 		req.Lease = durationpb.New(r.worker.config.Lease)
@@ -244,7 +244,10 @@ func (r *run) claim(ctx context.Context, id string, n int, wait time.Duration) (
 	ctx, cancel := context.WithTimeout(ctx, wait+3*tryTimeout)
 	defer cancel()
 	c := r.worker.client
-	p := policy{identified: true, try: wait + tryTimeout, retrying: r.sayUnanswered}
+	p := policy{identified: true, try: wait + tryTimeout, retrying: func(failed *Error, address string, delay time.Duration) {
+		req.FirstTry = false
+		r.sayUnanswered(failed, address, delay)
+	}}
 	began := time.Now()
 	res, err := unary(ctx, c, p, c.workers.Claim, req)
 	if ctx.Err() == nil {
@@ -278,7 +281,7 @@ func (r *run) reclaim(id string, n int) {
 	}
 	ctx, cancel := context.WithTimeout(r.work, drainTimeout)
 	defer cancel()
-	res, err := r.claim(ctx, id, n, 0)
+	res, err := r.claim(ctx, id, false, n, 0)
 	if err != nil {
 		r.log.Debug("last claim not settled", "error", err)
 		return

@@ -90,6 +90,9 @@ func TestClaimWhoseAnswerIsLostIsRepeatedUnderItsId_W11(t *testing.T) {
 			ids = append(ids, create(t, c, client.Job{ID: fmt.Sprint(i), Retry: &client.RetryPolicy{MaxAttempts: 1}}))
 		}
 		s.After(func(_ context.Context, call fake.Call) error {
+			if req, ok := call.Request.(*carillonv1.ClaimRequest); ok && call.N <= 5 && req.GetFirstTry() != (call.N == 1 || call.N == 5) {
+				t.Errorf("claim %d says first try: %t", call.N, req.GetFirstTry())
+			}
 			if call.Method == "Claim" && call.N <= 3 {
 				return fake.Fail(connect.CodeUnavailable, "the answer is lost")
 			}

@@ -108,6 +108,8 @@ type PollRequest struct {
 	// LeaseMS is the lease's length; 0: each job's own.
 	LeaseMS int64
 	Wait    time.Duration
+	// FirstTry: its sender says that no node has had it before.
+	FirstTry bool
 }
 
 // TaskProgress sums a bulk operation over the shards.

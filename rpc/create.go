@@ -177,7 +177,7 @@ func (s *server) batchItem(
 	if c, err = s.createOf(ctx, req, nowMS, requestID, index); err != nil {
 		return nil, 0, err
 	}
-	if s.backend.NowMS() > nowMS+batchHorizonMS {
+	if c.Schedule.GetCron() != nil && s.backend.NowMS() > nowMS+batchHorizonMS {
 		return c, firstAfter(c.Schedule, nowMS), nil
 	}
 	c.Horizon, c.HorizonFromMs = horizonOf(c.Schedule, nowMS)

@@ -105,8 +105,9 @@ func pollOf(req *carillonv1.ClaimRequest) (PollRequest, error) {
 	}
 	poll := PollRequest{
 		ClaimID: req.ClaimId, Worker: req.Worker, Queues: req.Queues, Weights: req.Weights, Max: max(1, int(req.MaxExecutions)),
-		LeaseMS: v.duration("lease", req.Lease, 0, minLease, maxLease),
-		Wait:    time.Duration(v.duration("wait", req.Wait, 0, 0, maxWait)) * time.Millisecond,
+		LeaseMS:  v.duration("lease", req.Lease, 0, minLease, maxLease),
+		Wait:     time.Duration(v.duration("wait", req.Wait, 0, 0, maxWait)) * time.Millisecond,
+		FirstTry: req.FirstTry || req.ClaimId == "",
 	}
 	if poll.ClaimID == "" {
 		poll.ClaimID = newID()

@@ -286,9 +286,12 @@ func undeliverable(ctx context.Context, release func([]*storagev1.Execution), le
 
 // Held implements the service. Leases that are only looked at are not given back if the answer does not leave.
 func (s *server) Held(
-	_ context.Context, call *connect.Request[clusterv1.HeldRequest],
+	ctx context.Context, call *connect.Request[clusterv1.HeldRequest],
 ) (*connect.Response[clusterv1.HeldResponse], error) {
 	req := call.Msg
+	if req.Relay {
+		return s.relayHeld(ctx, req)
+	}
 	local, err := s.local(req.Store)
 	if err != nil {
 		return nil, err

@@ -69,7 +69,9 @@ const (
 	lastReleases = time.Second
 
 	// rowsTimeout bounds how long rows are held open for a caller: they keep what they replace from being compacted away.
-	rowsTimeout = attemptTimeout + time.Second
+	// It is enough to count a shard of millions; for a caller that asks nothing it is rowsSilence.
+	rowsTimeout = 2 * time.Minute
+	rowsSilence = attemptTimeout + time.Second
 	// The rows of a scan come in pages, small at first, because most callers want few.
 	firstPage    = 32
 	maxPage      = 1024

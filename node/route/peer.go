@@ -73,7 +73,12 @@ func (p *peer) open() bool {
 // *rpc.Overloaded; it is ambiguous only if the call has left this node and no answer came, or one that does not tell.
 // Errors that the peer answered are wrapped, for callers that know them.
 func (p *peer) call(ctx context.Context, do func(context.Context) error) error {
-	attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
+	return p.callWithin(ctx, attemptTimeout, do)
+}
+
+// callWithin is call with another bound.
+func (p *peer) callWithin(ctx context.Context, limit time.Duration, do func(context.Context) error) error {
+	attempt, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	p.mu.Lock()
 	wait, open := p.breaker.open(time.Now())

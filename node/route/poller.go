@@ -90,7 +90,8 @@ func (p *Poller) Poll(ctx context.Context, req rpc.PollRequest) ([]*storagev1.Ex
 		err := f.askHere(req.Max, req.Wait, nil)
 		return f.got, pollError(err)
 	}
-	if p.claims.maybeRetried(req.ClaimID, time.Now()) || p.router.disturbedWithin(claimMemory) {
+	// What calls itself a first try may have been sent again as it was, by a proxy.
+	if !req.FirstTry || p.claims.maybeRetried(req.ClaimID, time.Now()) || p.router.disturbedWithin(claimMemory) {
 		if leases, err := p.held(ctx, &req, others); err != nil || len(leases) > 0 {
 			return leases, pollError(err)
 		}
@@ -169,18 +170,14 @@ func (p *Poller) held(ctx context.Context, req *rpc.PollRequest, others []string
 	var wait errgroup.Group
 	for _, store := range others {
 		wait.Go(func() error {
-			peer, err := p.heard(store)
-			if err != nil {
-				return nil
-			}
-			res, err := call(ctx, peer, peer.client.Held, &clusterv1.HeldRequest{Store: store, From: p.self, ClaimId: req.ClaimID})
+			leases, err := p.heldAt(ctx, store, p.via(store), req.ClaimID)
 			if err != nil {
 				p.log.Debug("leases of a claim not asked for", slog.String("store", store), slog.Any("error", err))
 				return nil
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			got = append(got, res.Executions...)
+			got = append(got, leases...)
 			return nil
 		})
 	}

@@ -25,7 +25,7 @@ import (
 )
 
 func poll(claim string, most int, wait time.Duration) rpc.PollRequest {
-	return rpc.PollRequest{ClaimID: claim, Worker: "w", Queues: []string{"q"}, Max: most, Wait: wait}
+	return rpc.PollRequest{ClaimID: claim, Worker: "w", Queues: []string{"q"}, Max: most, Wait: wait, FirstTry: true}
 }
 
 func jobs(leases []*storagev1.Execution) (ids []string) {
@@ -396,8 +396,15 @@ func TestAnAnswerThatCannotBeWrittenGivesLeasesBack(t *testing.T) {
 }
 
 func TestARetriedClaimGetsTheSameLeases(t *testing.T) {
-	for _, retriedAt := range []string{"a", "c"} {
-		t.Run("at "+retriedAt, func(t *testing.T) {
+	for _, test := range []struct {
+		name, at       string
+		lost, firstTry bool
+	}{
+		{name: "at another node while all is well", at: "c"},
+		{name: "sent again as it was, to the same node", at: "a", firstTry: true},
+		{name: "sent again as it was, as its node is lost", at: "c", lost: true, firstTry: true},
+	} {
+		t.Run(test.name, func(t *testing.T) {
 			c, a, b, _ := three(t)
 			b.work.add(2, "q", 2)
 			first, err := a.poller.Poll(t.Context(), poll("c1", 5, time.Minute))
@@ -407,10 +414,12 @@ func TestARetriedClaimGetsTheSameLeases(t *testing.T) {
 			for i, n := range []*node{a, b, c.nodes["c"]} { // new work everywhere
 				n.work.add(uint32(i+1), "q", 20)
 			}
-			if retriedAt != "a" {
+			if test.lost {
 				c.nodes["c"].router.Suspect("a", true) // callers of a come to c
 			}
-			again, err := c.nodes[retriedAt].poller.Poll(t.Context(), poll("c1", 5, time.Minute))
+			retry := poll("c1", 5, time.Minute)
+			retry.FirstTry = test.firstTry
+			again, err := c.nodes[test.at].poller.Poll(t.Context(), retry)
 			if err != nil || !slices.Equal(jobs(again), jobs(first)) {
 				t.Errorf("%v became %v, %v", jobs(first), jobs(again), err)
 			}

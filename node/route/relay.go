@@ -17,6 +17,8 @@ import (
 type Relayer interface {
 	// Relay makes the poll at req.Store, as from this node; req is its own to change. Its errors are those of the called side.
 	Relay(ctx context.Context, req *clusterv1.PollRequest) ([]*storagev1.Execution, error)
+	// RelayHeld asks a store for the live leases of a claim.
+	RelayHeld(ctx context.Context, store, claimID string) ([]*storagev1.Execution, error)
 	// Release gives leases back whose way ended here.
 	Release(leases []*storagev1.Execution)
 }
@@ -50,6 +52,21 @@ func (p *Poller) Relay(ctx context.Context, req *clusterv1.PollRequest) ([]*stor
 	return res.Executions, nil
 }
 
+// RelayHeld implements Relayer.
+func (p *Poller) RelayHeld(ctx context.Context, store, claimID string) ([]*storagev1.Execution, error) {
+	return p.heldAt(ctx, store, store, claimID)
+}
+
+// heldAt asks via for the live leases of a claim at store.
+func (p *Poller) heldAt(ctx context.Context, store, via, claimID string) ([]*storagev1.Execution, error) {
+	peer, err := p.heard(via)
+	if err != nil {
+		return nil, err
+	}
+	res, err := call(ctx, peer, peer.client.Held, &clusterv1.HeldRequest{Store: store, From: p.self, ClaimId: claimID, Relay: via != store})
+	return res.GetExecutions(), err
+}
+
 // relayError passes on what a leader answered, and whether it may have leased something.
 func relayError(err error) error {
 	var answer *connect.Error
@@ -65,15 +82,9 @@ func relayError(err error) error {
 
 // relay asks another store for a node that does not hear it.
 func (s *server) relay(ctx context.Context, req *clusterv1.PollRequest) (*connect.Response[clusterv1.PollResponse], error) {
-	var relayer Relayer
-	if s.cfg.Relayer != nil {
-		relayer = s.cfg.Relayer()
-	}
-	switch {
-	case req.Store == s.cfg.Self:
-		return nil, connect.NewError(connect.CodeInvalidArgument, errors.New("a poll to relay is meant for another store"))
-	case relayer == nil:
-		return nil, connect.NewError(connect.CodeUnavailable, errors.New("the node is starting"))
+	relayer, err := s.relayerTo(req.Store)
+	if err != nil {
+		return nil, err
 	}
 	leases, err := relayer.Relay(ctx, req)
 	if err != nil {
@@ -81,4 +92,31 @@ func (s *server) relay(ctx context.Context, req *clusterv1.PollRequest) (*connec
 	}
 	undeliverable(ctx, relayer.Release, leases)
 	return connect.NewResponse(&clusterv1.PollResponse{Executions: leases}), nil
+}
+
+// relayHeld does so for the leases of a claim.
+func (s *server) relayHeld(ctx context.Context, req *clusterv1.HeldRequest) (*connect.Response[clusterv1.HeldResponse], error) {
+	relayer, err := s.relayerTo(req.Store)
+	if err != nil {
+		return nil, err
+	}
+	leases, err := relayer.RelayHeld(ctx, req.Store, req.ClaimId)
+	if err != nil {
+		return nil, relayError(err)
+	}
+	return connect.NewResponse(&clusterv1.HeldResponse{Executions: leases}), nil
+}
+
+func (s *server) relayerTo(store string) (Relayer, error) {
+	var relayer Relayer
+	if s.cfg.Relayer != nil {
+		relayer = s.cfg.Relayer()
+	}
+	switch {
+	case store == s.cfg.Self:
+		return nil, connect.NewError(connect.CodeInvalidArgument, errors.New("a call to relay is meant for another store"))
+	case relayer == nil:
+		return nil, connect.NewError(connect.CodeUnavailable, errors.New("the node is starting"))
+	}
+	return relayer, nil
 }

@@ -2,6 +2,7 @@ package route
 
 import (
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -27,7 +28,8 @@ func TestALeaderThatIsNotHeardIsAskedThroughAnother(t *testing.T) {
 	if err != nil || len(got) != 3 {
 		t.Fatalf("%v, %v", jobs(got), err)
 	}
-	if again, err := a.poller.Poll(t.Context(), poll("c1", 7, 0)); err != nil || len(again) != 3 {
+	a.work.add(1, "q", 20) // W11: not these
+	if again, err := a.poller.Poll(t.Context(), poll("c1", 7, 0)); err != nil || !slices.Equal(jobs(again), jobs(got)) {
 		t.Errorf("the same claim again: %v, %v", jobs(again), err)
 	}
 	if _, leased := b.work.counts(); leased != 3 {
@@ -78,6 +80,7 @@ func TestARelayThatFails(t *testing.T) {
 		t.Errorf("an answer lost between the leader and the third node: %v", err)
 	}
 	drop(false)
+	cut(other, b, false) // so many lost answers have opened its breaker
 	got, err := a.poller.Poll(t.Context(), poll("c2", 7, 0))
 	if err != nil || len(got) != 3 {
 		t.Errorf("the claim again: %v, %v", jobs(got), err)

@@ -20,7 +20,8 @@ import (
 )
 
 // View calls fn once with the rows of a shard, all of one moment, as one of the stores has them: the first one that answers.
-// Everything acknowledged before the call is in them unless stale is set. It takes as long as one call to a peer may.
+// Everything acknowledged before the call is in them unless stale is set. Each answer takes as long as a call to a peer may,
+// all of them rowsTimeout.
 // Errors are those of rpc.Backend, or fn's.
 func (r *Router) View(ctx context.Context, shard uint32, stale bool, stores []string, fn func(fsm.Reader) error) error {
 	var err error = &rpc.Unavailable{Reason: fmt.Sprintf("no store with a replica of shard %d is known", shard), RetryAfter: retryAfter}
@@ -31,8 +32,12 @@ func (r *Router) View(ctx context.Context, shard uint32, stale bool, stores []st
 		}
 		opened := false
 		var fnErr error
-		err = p.call(ctx, func(ctx context.Context) error {
-			rows, err := openRows(ctx, p.client, &clusterv1.RowsOpen{Store: store, From: r.cfg.Self, Shard: shard, Stale: stale})
+		err = p.callWithin(ctx, rowsTimeout, func(ctx context.Context) error {
+			ctx, cancel := context.WithCancel(ctx)
+			defer cancel()
+			silence := time.AfterFunc(attemptTimeout, cancel)
+			defer silence.Stop()
+			rows, err := openRows(ctx, p.client, silence, &clusterv1.RowsOpen{Store: store, From: r.cfg.Self, Shard: shard, Stale: stale})
 			if err != nil {
 				return err
 			}
@@ -57,13 +62,15 @@ func (r *Router) View(ctx context.Context, shard uint32, stale bool, stores []st
 // rows are the rows of a shard on another node: fsm.Reader. After an error reads find nothing, and close tells.
 type rows struct {
 	stream *connect.BidiStreamForClient[clusterv1.RowsRequest, clusterv1.RowsResponse]
-	err    error
+	// silence ends the call when no answer has come for attemptTimeout.
+	silence *time.Timer
+	err     error
 }
 
 var _ fsm.Reader = (*rows)(nil)
 
-func openRows(ctx context.Context, client clusterv1connect.NodeServiceClient, open *clusterv1.RowsOpen) (*rows, error) {
-	r := &rows{stream: client.Rows(ctx)}
+func openRows(ctx context.Context, client clusterv1connect.NodeServiceClient, silence *time.Timer, open *clusterv1.RowsOpen) (*rows, error) {
+	r := &rows{stream: client.Rows(ctx), silence: silence}
 	r.ask(&clusterv1.RowsRequest{Question: &clusterv1.RowsRequest_Open{Open: open}})
 	if r.err != nil {
 		return nil, errors.Join(r.err, r.stream.CloseResponse())
@@ -86,6 +93,7 @@ func (r *rows) ask(q *clusterv1.RowsRequest) *clusterv1.RowsResponse {
 		r.err = err
 		return nil
 	}
+	r.silence.Reset(attemptTimeout)
 	return res
 }
 
@@ -135,15 +143,27 @@ func (r *rows) close() error {
 	return r.err
 }
 
-// serveRows serves a call of Rows, which ends at rowsTimeout whatever its caller does.
+// serveRows serves a call of Rows, which ends at rowsTimeout whatever its caller does, and when that is silent for rowsSilence.
 func serveRows(inner http.Handler, w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), rowsTimeout)
 	defer cancel()
-	if err := http.NewResponseController(w).SetReadDeadline(time.Now().Add(rowsTimeout)); err != nil {
-		http.Error(w, "this connection cannot be bounded in time", http.StatusInternalServerError)
-		return
+	r = r.WithContext(ctx)
+	r.Body = questions{r.Body, http.NewResponseController(w), time.Now().Add(rowsTimeout)}
+	inner.ServeHTTP(w, r)
+}
+
+// questions is the body of a call of Rows, which is read until end at most.
+type questions struct {
+	io.ReadCloser
+	call *http.ResponseController
+	end  time.Time
+}
+
+func (q questions) Read(p []byte) (int, error) {
+	if err := q.call.SetReadDeadline(time.Now().Add(min(rowsSilence, time.Until(q.end)))); err != nil {
+		return 0, fmt.Errorf("bound the wait for a question: %w", err)
 	}
-	inner.ServeHTTP(w, r.WithContext(ctx))
+	return q.ReadCloser.Read(p)
 }
 
 // Rows implements the service.

@@ -112,6 +112,35 @@ func TestRowsAreReadFromAnotherNode(t *testing.T) {
 	}
 }
 
+// To count a large shard takes longer than a call may.
+func TestRowsStayOpenWhileTheyAreRead(t *testing.T) {
+	t.Parallel()
+	_, router := newShelf(t, 1)
+	err := router.View(t.Context(), 3, false, []string{"s"}, func(r fsm.Reader) error {
+		for began, ok := time.Now(), true; ok && time.Since(began) < rowsSilence+time.Second/2; {
+			_, ok = r.Get([]byte("k0000"))
+		}
+		return nil
+	})
+	if err != nil {
+		t.Error(err)
+	}
+}
+
+func TestRowsAreLetGoInSilence(t *testing.T) {
+	t.Parallel()
+	s, router := newShelf(t, 1)
+	began := time.Now()
+	err := router.View(t.Context(), 3, false, []string{"s"}, func(r fsm.Reader) error {
+		<-s.viewed
+		r.Get([]byte("k0000"))
+		return nil
+	})
+	if took := time.Since(began); err == nil || took > 3*rowsSilence {
+		t.Errorf("after %v: %v", took, err)
+	}
+}
+
 // Errors of the reader are its own; of a store that cannot read, the next one is asked; the rows are let go in any case.
 func TestRowsThatCannotBeRead(t *testing.T) {
 	s, router := newShelf(t, 10)

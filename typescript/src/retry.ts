@@ -95,6 +95,9 @@ export class RetryingTransport implements Transport {
         if (!mayRepeat(failed, call.identified) || deadline - performance.now() <= delay || !this.#budget.retry()) {
           throw failed;
         }
+        if ("firstTry" in call.message) {
+          call.message = { ...call.message, firstTry: false };
+        }
         contextValues?.get(retryingKey)(failed);
         if (!(await sleep(delay, signal))) {
           throw failed;

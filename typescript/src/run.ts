@@ -63,7 +63,7 @@ export class Run {
       }
       claim ??= { id: newKey(), n: free };
       try {
-        const answer = await this.#worker.claim(claim.id, claim.n, waitMs, stop, this.#sayUnanswered);
+        const answer = await this.#worker.claim(claim.id, failures === 0, claim.n, waitMs, stop, this.#sayUnanswered);
         this.#sayAnswered();
         claim = undefined;
         failures = 0;
@@ -74,7 +74,7 @@ export class Run {
       } catch (error) {
         if (stop.aborted) {
           this.#track(this.#reclaim(claim)); // The grace begins now.
-        return;
+          return;
         }
         if (isFinal(error)) {
           throw error;
@@ -116,7 +116,7 @@ export class Run {
       return;
     }
     try {
-      const { leases } = await this.#worker.claim(claim.id, claim.n, 0, AbortSignal.timeout(drainMs), this.#sayUnanswered);
+      const { leases } = await this.#worker.claim(claim.id, false, claim.n, 0, AbortSignal.timeout(drainMs), this.#sayUnanswered);
       leases.forEach((lease) => this.#track(this.#settle(released(lease))));
     } catch (error) {
       this.#worker.config.logger.warn("last claim not settled", { error });

@@ -90,6 +90,7 @@ export class Worker {
   /** @internal One claim, repeated under its id until it is answered, for a while; told is what failed before a retry. */
   async claim(
     claimId: string,
+    firstTry: boolean,
     maxExecutions: number,
     waitMs: number,
     signal: AbortSignal,
@@ -97,7 +98,7 @@ export class Worker {
   ) {
     const { name: worker, queues, weights, leaseMs } = this.config;
     const lease = leaseMs === undefined ? undefined : durationFromMs(leaseMs);
-    const request = { worker, queues, weights, claimId, maxExecutions, lease, wait: durationFromMs(waitMs) };
+    const request = { worker, queues, weights, claimId, firstTry, maxExecutions, lease, wait: durationFromMs(waitMs) };
     const contextValues = createContextValues().set(retryingKey, told);
     return this.carillon.workers.claim(request, { signal, timeoutMs: waitMs + 3 * tryMs, contextValues });
   }

@@ -99,7 +99,10 @@ type ClaimRequest struct {
 	Wait *durationpb.Duration `protobuf:"bytes,6,opt,name=wait,proto3" json:"wait,omitempty"`
 	// Weights of queues, by name, 1 to 1,000: with 3 and 1 three of four executions are of the first while both have some ready. A
 	// queue that has none here has 1. Each must be among the queues.
-	Weights       map[string]uint32 `protobuf:"bytes,7,rep,name=weights,proto3" json:"weights,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Weights map[string]uint32 `protobuf:"bytes,7,rep,name=weights,proto3" json:"weights,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// This claim_id has never been sent before, which spares a node of a cluster asking the others for its leases. Unset it for
+	// retries: at another node they could get new leases otherwise. To leave it unset is always right.
+	FirstTry      bool `protobuf:"varint,8,opt,name=first_try,json=firstTry,proto3" json:"first_try,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -181,6 +184,13 @@ func (x *ClaimRequest) GetWeights() map[string]uint32 {
 		return x.Weights
 	}
 	return nil
+}
+
+func (x *ClaimRequest) GetFirstTry() bool {
+	if x != nil {
+		return x.FirstTry
+	}
+	return false
 }
 
 // ClaimResponse has the leases granted.
@@ -1570,7 +1580,7 @@ var File_carillon_v1_worker_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\n" +
-	" carillon/v1/worker_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xde\x02\n" +
+	" carillon/v1/worker_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xfb\x02\n" +
 	"\fClaimRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x19\n" +
 	"\bclaim_id\x18\x02 \x01(\tR\aclaimId\x12\x16\n" +
@@ -1578,7 +1588,8 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\x0emax_executions\x18\x04 \x01(\rR\rmaxExecutions\x12/\n" +
 	"\x05lease\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x12-\n" +
 	"\x04wait\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12@\n" +
-	"\aweights\x18\a \x03(\v2&.carillon.v1.ClaimRequest.WeightsEntryR\aweights\x1a:\n" +
+	"\aweights\x18\a \x03(\v2&.carillon.v1.ClaimRequest.WeightsEntryR\aweights\x12\x1b\n" +
+	"\tfirst_try\x18\b \x01(\bR\bfirstTry\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"{\n" +

@@ -1439,9 +1439,11 @@ func (x *PollResponse) GetMore() []string {
 type HeldRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The store that is meant, and the one that calls.
-	Store         string `protobuf:"bytes,1,opt,name=store,proto3" json:"store,omitempty"`
-	From          string `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
-	ClaimId       string `protobuf:"bytes,3,opt,name=claim_id,json=claimId,proto3" json:"claim_id,omitempty"`
+	Store   string `protobuf:"bytes,1,opt,name=store,proto3" json:"store,omitempty"`
+	From    string `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
+	ClaimId string `protobuf:"bytes,3,opt,name=claim_id,json=claimId,proto3" json:"claim_id,omitempty"`
+	// As in PollRequest.
+	Relay         bool `protobuf:"varint,4,opt,name=relay,proto3" json:"relay,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1495,6 +1497,13 @@ func (x *HeldRequest) GetClaimId() string {
 		return x.ClaimId
 	}
 	return ""
+}
+
+func (x *HeldRequest) GetRelay() bool {
+	if x != nil {
+		return x.Relay
+	}
+	return false
 }
 
 // HeldResponse has the claim's live leases.
@@ -3750,11 +3759,12 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"executions\x18\x01 \x03(\v2\x1e.carillon.storage.v1.ExecutionR\n" +
 	"executions\x12\x12\n" +
-	"\x04more\x18\x02 \x03(\tR\x04more\"R\n" +
+	"\x04more\x18\x02 \x03(\tR\x04more\"h\n" +
 	"\vHeldRequest\x12\x14\n" +
 	"\x05store\x18\x01 \x01(\tR\x05store\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x19\n" +
-	"\bclaim_id\x18\x03 \x01(\tR\aclaimId\"N\n" +
+	"\bclaim_id\x18\x03 \x01(\tR\aclaimId\x12\x14\n" +
+	"\x05relay\x18\x04 \x01(\bR\x05relay\"N\n" +
 	"\fHeldResponse\x12>\n" +
 	"\n" +
 	"executions\x18\x01 \x03(\v2\x1e.carillon.storage.v1.ExecutionR\n" +

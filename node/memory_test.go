@@ -66,7 +66,7 @@ func settled(t *testing.T, r *Running) Work {
 	look := time.NewTicker(time.Millisecond)
 	defer look.Stop()
 	for ended := time.After(20 * time.Second); ; {
-		work, err := r.Work()
+		work, err := r.Work(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -24,6 +25,8 @@ type permits struct {
 	doAll   func(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome
 	logger  *slog.Logger
 	wake    wake
+	// asking is held while one is under way.
+	asking sync.Mutex
 }
 
 func newPermits(n *Node) *permits {
@@ -42,17 +45,28 @@ func (p *permits) run(ctx context.Context) error {
 		case <-p.wake:
 		}
 		rest := time.Duration(0)
-		for wants := p.wants(); len(wants) > 0; wants = p.wants() {
-			asking := dispatch.NewAsking(wants, p.shards, p.shardOf)
-			if err := p.carry(ctx, asking); err != nil {
-				p.logger.Debug("permits not asked for", "error", err)
-			}
+		for asking := p.ask(ctx); asking != nil; asking = p.ask(ctx) {
 			rest = asking.Rest(rest)
 			if pause(ctx, rest) != nil {
 				return nil
 			}
 		}
 	}
+}
+
+// ask asks once for what is held back; nil: nothing is.
+func (p *permits) ask(ctx context.Context) *dispatch.Asking {
+	p.asking.Lock()
+	defer p.asking.Unlock()
+	wants := p.wants()
+	if len(wants) == 0 {
+		return nil
+	}
+	asking := dispatch.NewAsking(wants, p.shards, p.shardOf)
+	if err := p.carry(ctx, asking); err != nil {
+		p.logger.Debug("permits not asked for", "error", err)
+	}
+	return asking
 }
 
 // carry carries the words of an asking until it is over. The error says what did not arrive.

@@ -1,5 +1,7 @@
 package node
 
+import "context"
+
 // Running is a node that is ready, for a program that has it in its own process: see Config.Ready.
 type Running struct {
 	// Address is host:port of the API.
@@ -22,12 +24,12 @@ type Work struct {
 // QueueWork is a queue's part of Work.
 type QueueWork struct {
 	// Ready executions wait for a worker, Claims for an execution. Of both together, in what is settled, the executions are
-	// withheld by a pause.
+	// withheld by a pause or a limit.
 	Ready, Claims int
 }
 
 // Work looks at what the node has to do.
-func (r *Running) Work() (Work, error) {
+func (r *Running) Work(ctx context.Context) (Work, error) {
 	dispatcher := r.n.dispatcher
 	began := dispatcher.Stats().Rounds
 	_, quiet, err := r.n.quiet()
@@ -35,6 +37,10 @@ func (r *Running) Work() (Work, error) {
 		return Work{}, err
 	}
 	stats := dispatcher.Stats()
+	// What waits for permits is withheld only if asking brings none.
+	if asking := r.n.permits.ask(ctx); asking != nil && asking.Moved() || dispatcher.MayOfferMore() {
+		quiet = false
+	}
 	// A claim that came in between stands in the figures beside what it is about to get, as if that were withheld: a second look sees it.
 	_, still, err := r.n.quiet()
 	if err != nil {

@@ -194,7 +194,7 @@ func (s *Server) until(done func(node.Work) bool) bool {
 	s.t.Helper()
 	wait := lookFirst
 	for deadline := time.Now().Add(patience); ; wait = min(2*wait, lookLast) {
-		work, err := s.node.Work()
+		work, err := s.node.Work(s.t.Context())
 		if err != nil {
 			s.t.Fatalf("clienttest: look at the server's work: %v", err)
 		}

@@ -127,6 +127,30 @@ func TestAdvancePastWhatTheServerRefuses(t *testing.T) {
 	srv.Advance(time.Second)
 }
 
+// Permits go from shard to shard in real time, which the clock waits for.
+func TestAdvanceWaitsForPermits(t *testing.T) {
+	srv := clienttest.Start(t)
+	queue := &carillonv1.Queue{Name: "default", Concurrency: 1}
+	if _, err := srv.Client().CreateQueue(t.Context(), &carillonv1.CreateQueueRequest{Queue: queue}); err != nil {
+		t.Fatal(err)
+	}
+	for _, id := range strings.Fields("a b c d e f g h") {
+		if _, err := srv.Client().Create(t.Context(), client.Job{ID: id, Schedule: client.Every(time.Hour)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	ran := make(chan struct{}, 100)
+	srv.Work(client.WorkerConfig{Queues: []string{"default"}}, func(context.Context, *client.Execution) ([]byte, error) {
+		ran <- struct{}{}
+		return nil, nil
+	})
+	for hour := 1; hour <= 3; hour++ {
+		if srv.Advance(time.Hour); len(ran) != 8*hour {
+			t.Fatalf("after %d hours %d have run, want %d", hour, len(ran), 8*hour)
+		}
+	}
+}
+
 // What a pause withholds is not waited for, nor a worker that was stopped.
 func TestAdvancePastWhatNobodyMayTake(t *testing.T) {
 	srv := clienttest.Start(t)

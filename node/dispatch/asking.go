@@ -85,6 +85,9 @@ func (a *Asking) Answered(results []fsm.Result) {
 	}
 }
 
+// Moved says whether any shard has other permits than before.
+func (a *Asking) Moved() bool { return a.moved }
+
 // Rest is how long to wait before the next asking, if after the one before it was last.
 func (a *Asking) Rest(last time.Duration) time.Duration {
 	if a.moved {

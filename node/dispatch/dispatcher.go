@@ -203,6 +203,19 @@ func (d *Dispatcher) Quiet(shards []uint32) (nextMS int64, unknown []uint32, qui
 	return nextMS, unknown, quiet
 }
 
+// MayOfferMore says whether something that is ready may be offered in a moment: its rows are being read, or the limits that hold it back
+// have changed.
+func (d *Dispatcher) MayOfferMore() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for b := range d.allBands() {
+		if l := &b.sq.shard.limits; b.loading || b.queued && !d.full() || l.changed && len(l.queues)+len(l.tenants) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // Ready returns an error that names a shard that is led but not loaded yet, nil if there is none.
 func (d *Dispatcher) Ready() error {
 	d.mu.Lock()

@@ -33,7 +33,7 @@ const (
 func (n *Node) watchAlarms(ctx context.Context) error {
 	var lag lagWatch
 	var expander expanderWatch
-	for pause(ctx, alarmsEvery) == nil {
+	for awaitNext(ctx, alarmsEvery) {
 		if !n.cfg.InMemory {
 			n.watchDisk()
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/peer"
 	"github.com/carillon-scheduler/carillon/node/replica"
 
@@ -34,7 +35,7 @@ const (
 	// interestEvery is how often a node tells what its polls wait for even if nothing new has come up.
 	interestEvery = 200 * time.Millisecond
 	// aliveEvery is how often the loop's age is taken.
-	aliveEvery = 250 * time.Millisecond
+	aliveEvery = 200 * time.Millisecond
 	// maxCancelled is how many workers hear at once of what one entry cancels; the others' heartbeats tell them.
 	maxCancelled = 100
 )
@@ -183,8 +184,6 @@ func (n *Node) health() peer.Health {
 
 // watchLoop asks the replicas' loop again and again whether it comes round; health tells how long the answer has been out.
 func (n *Node) watchLoop(ctx context.Context) error {
-	tick := time.NewTicker(aliveEvery)
-	defer tick.Stop()
 	for {
 		n.aliveAsked.Store(int64(time.Since(n.started)))
 		if err := n.host.Alive(ctx); err != nil && ctx.Err() == nil {
@@ -194,7 +193,7 @@ func (n *Node) watchLoop(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.C:
+		case <-clock.Next(aliveEvery):
 		}
 	}
 }

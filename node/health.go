@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/control"
 )
 
@@ -52,8 +53,6 @@ func awaitReady(ctx context.Context, ready func() bool) error {
 
 // beat keeps the store's lease alive for as long as the loop that does the work comes round.
 func (n *Node) beat(ctx context.Context) error {
-	tick := time.NewTicker(beatInterval)
-	defer tick.Stop()
 	for {
 		if n.serving.Load() { // until then nothing is led that a living process could let down
 			if err := n.host.Alive(ctx); err != nil {
@@ -64,7 +63,7 @@ func (n *Node) beat(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.C:
+		case <-clock.Next(beatInterval):
 		}
 	}
 }

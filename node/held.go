@@ -24,7 +24,7 @@ func (n *Node) peerClocks() (offsets []time.Duration) {
 
 // yieldWhileHeld gives the leaderships of this node to others while its clock is held: they fire on time, it would not.
 func (n *Node) yieldWhileHeld(ctx context.Context) error {
-	for pause(ctx, yieldEvery) == nil {
+	for awaitNext(ctx, yieldEvery) {
 		if n.guard.MayFire() {
 			continue
 		}

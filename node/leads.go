@@ -6,6 +6,8 @@ import (
 	"errors"
 	"sync"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/node/clock"
 )
 
 const (
@@ -82,8 +84,6 @@ func decodeLeads(payload []byte) (map[uint32]uint64, error) {
 
 // tellLeads keeps the other nodes informed of what is led here.
 func (n *Node) tellLeads(ctx context.Context) error {
-	tick := time.NewTicker(leadsEvery)
-	defer tick.Stop()
 	for {
 		terms := map[uint32]uint64{}
 		for _, s := range n.host.Status() {
@@ -99,7 +99,7 @@ func (n *Node) tellLeads(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-n.leads.changed:
-		case <-tick.C:
+		case <-clock.Next(leadsEvery):
 		}
 	}
 }

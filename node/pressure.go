@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/peer"
 	"github.com/carillon-scheduler/carillon/rpc"
@@ -166,14 +167,12 @@ func (n *Node) watchPressure(ctx context.Context) error {
 	if n.advancer != nil {
 		return nil // on a virtual clock nobody waits
 	}
-	tick := time.NewTicker(pressureEvery)
-	defer tick.Stop()
 	told := true // that there is none
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.C:
+		case <-clock.Next(pressureEvery):
 		}
 		s, err := n.strain()
 		switch {

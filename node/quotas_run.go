@@ -57,7 +57,7 @@ func (n *Node) TenantUsage(tenant string) (usage fsm.Usage, isCounting bool) {
 // tellQuotas tells the other nodes again and again what the shards led here have of metered tenants.
 func (n *Node) tellQuotas(ctx context.Context) error {
 	var last []*clusterv1.MeteredTenant
-	for pause(ctx, quotasEvery) == nil {
+	for awaitNext(ctx, quotasEvery) {
 		if !n.quotas.busy.Load() && len(last) == 0 {
 			continue
 		}

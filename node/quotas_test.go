@@ -256,3 +256,14 @@ func TestQuotaOfALoneNodeThatStarts(t *testing.T) {
 		admits(n, true, "a shard stays away")
 	})
 }
+
+func TestQuotaCountsForALeaderThatHasNotToldYet(t *testing.T) {
+	s := newQuotaScene()
+	s.established(1, 5)
+	s.applied(1, []fsm.UsageRef{has(4, 10, true)})
+	for _, made := range []bool{true, false, true} {
+		_, done := s.create("there")
+		done(made)
+	}
+	s.wantRoom(t, 4, "with 4 here and 2 made there")
+}

@@ -26,7 +26,7 @@ import (
 const (
 	// DefaultCheckInterval is how often the wall clock is looked at. A step is noticed within it, and cannot make anything
 	// fire before: the disciplined clock does not follow it.
-	DefaultCheckInterval = 250 * time.Millisecond
+	DefaultCheckInterval = 200 * time.Millisecond
 	// slewPerMille bounds how much faster or slower than real time the disciplined clock runs to meet the wall clock.
 	slewPerMille = 5
 	// readAttempts bounds how often the two clocks are read again because the process was interrupted in between.
@@ -203,8 +203,6 @@ func (g *Guard) setState(s State) {
 
 // Run checks the wall clock until ctx ends; then it returns nil.
 func (g *Guard) Run(ctx context.Context) error {
-	ticker := time.NewTicker(g.cfg.CheckInterval)
-	defer ticker.Stop()
 	if g.cfg.Changed != nil && !g.MayFire() {
 		g.cfg.Changed()
 	}
@@ -212,7 +210,7 @@ func (g *Guard) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-ticker.C:
+		case <-Next(g.cfg.CheckInterval):
 			g.check()
 		}
 	}

@@ -21,7 +21,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // noon is where the tests' wall clock starts.
 var noon = time.Date(2026, 3, 8, 12, 0, 0, 0, time.UTC)
 
-// machine is a manual pair of clocks with a guard on it that is checked every 250 ms.
+// machine is a manual pair of clocks with a guard on it that is checked every 200 ms.
 type machine struct {
 	t          *testing.T
 	g          *Guard
@@ -198,7 +198,7 @@ func TestAJumpBackThatIsPutRightChangesNothing(t *testing.T) {
 
 func TestAStepUpToTheLimitIsFollowedSlowly(t *testing.T) {
 	for step, soon := range map[time.Duration]time.Duration{
-		500 * time.Millisecond:  2003 * time.Millisecond,
+		500 * time.Millisecond:  2004 * time.Millisecond,
 		-500 * time.Millisecond: 1996 * time.Millisecond,
 	} {
 		m := newMachine(t, 0)

@@ -52,7 +52,7 @@ const (
 
 	// A member among others: etcd is not in the way of a shard's failover, so that stability and an idle node's rest are worth
 	// more than haste.
-	memberTickMS     = 250
+	memberTickMS     = 500
 	memberElectionMS = 2500
 	// loneURL stands in the record of a member that nobody can reach. A second one comes only after SetPeerURL.
 	loneURL = "http://127.0.0.1:1"

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"golang.org/x/sync/errgroup"
 )
@@ -224,14 +225,12 @@ func (t *Transport) Run(ctx context.Context) error {
 
 // keep beats and checks until ctx ends.
 func (t *Transport) keep(ctx context.Context) {
-	ticker := time.NewTicker(checkInterval)
-	defer ticker.Stop()
 	const checksABeat = int(beatInterval / checkInterval)
 	for n := 0; ; n++ {
 		select {
 		case <-ctx.Done():
 			return
-		case <-ticker.C:
+		case <-clock.Next(checkInterval):
 		}
 		if n%checksABeat == 0 {
 			t.beat()

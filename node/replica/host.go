@@ -76,7 +76,7 @@ type Host struct {
 	// syncing is since when a sync is awaited, counted from began on the monotonic clock; 0: none is.
 	syncing atomic.Int64
 	began   time.Time
-	ticker  *time.Ticker
+	tick    <-chan time.Time
 	// stagger fires when the next replica in line may stand for election.
 	stagger *time.Timer
 

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"maps"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/node/clock"
 )
 
 // loop is the one goroutine that uses the Core.
@@ -49,10 +51,6 @@ const (
 
 // next waits for something to do; if the loop is busy it only looks.
 func (h *Host) next(stop <-chan struct{}, deadline <-chan time.Time, busy bool) (loopEvent, error) {
-	var ticks <-chan time.Time
-	if h.ticker != nil {
-		ticks = h.ticker.C
-	}
 	var stagger <-chan time.Time
 	if h.stagger != nil {
 		stagger = h.stagger.C
@@ -69,7 +67,8 @@ func (h *Host) next(stop <-chan struct{}, deadline <-chan time.Time, busy bool) 
 	select {
 	case done := <-h.durable:
 		return somethingCame, h.syncDone(done)
-	case <-ticks:
+	case <-h.tick:
+		h.tick = nil
 		h.core.Tick()
 	case <-stagger:
 		h.stagger = nil
@@ -188,11 +187,10 @@ func (h *Host) publish() {
 // setTicker starts or stops the clock ticks: an idle store has none.
 func (h *Host) setTicker(on bool) {
 	switch {
-	case on && h.ticker == nil:
-		h.ticker = time.NewTicker(TickInterval)
-	case !on && h.ticker != nil:
-		h.ticker.Stop()
-		h.ticker = nil
+	case !on:
+		h.tick = nil
+	case h.tick == nil:
+		h.tick = clock.Next(TickInterval)
 	}
 }
 

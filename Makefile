@@ -8,7 +8,7 @@ LDFLAGS  = -X github.com/carillon-scheduler/carillon/node.Version=$(VERSION)
 RACE     = ./fsm ./wheel ./cron ./schedule ./store ./node/... ./rpc ./client ./command ./relay
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build demo cluster test test-race integration sim drills fuzz bench lint fmt gen check-gen build-ts test-ts clean
+.PHONY: help setup build demo cluster test test-race integration sim drills cases fuzz bench lint fmt gen check-gen build-ts test-ts clean
 
 help: ## print this help
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -43,6 +43,9 @@ sim: ## play a whole cluster in one goroutine under trouble, over fresh seeds fo
 
 drills: ## run the crash drills in their long form
 	CARILLON_DRILL=10m $(GO) test -count=1 -timeout 60m -v -run 'Crash|Drill' ./integration/...
+
+cases: ## play the cases of workers at their full size: through both kinds of worker, and in the simulation
+	CARILLON_CASES=full $(GO) test -count=1 -p 1 -parallel 1 -timeout 30m -v -run 'TestWorkerCases|TestCase[WR]' ./integration/...
 
 FUZZTIME ?= 30s
 fuzz: ## fuzz every decoder for FUZZTIME each

@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -23,7 +24,7 @@ import (
 
 // The cases of workers through both kinds of worker, a Go program and "carillon work", each in a process of its own. Those that are
 // not here have tests of their own for each kind, as what is done to the worker differs: W2, W3, W4 and W13 in goworker_test.go,
-// workers_test.go and work_test.go. W5 is about who creates jobs, which no worker does: TestW5GoClientRepeatsACreate.
+// workers_test.go and work_test.go.
 func TestWorkerCases(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, "", "--shards", "4")
@@ -42,7 +43,15 @@ func TestWorkerCasesInACluster(t *testing.T) {
 	t.Parallel()
 	f := startFleet(t, 3, "--shards", "1")
 	f.nodes[0].awaitStatus(20*time.Second, "three voters everywhere", whole)
-	playCases(t, f, []workerCase{{"W10", morePollsThanWork}, {"W12", leaderDiesMeanwhile}})
+	playCases(t, f, []workerCase{{"W5", followUpIsMadeOnce}, {"W10", morePollsThanWork}, {"W12", leaderDiesMeanwhile}})
+}
+
+// sized is the size of a case: full with "make cases", where it has the machine to itself.
+func sized[T any](short, full T) T {
+	if os.Getenv("CARILLON_CASES") == "full" {
+		return full
+	}
+	return short
 }
 
 type workerCase struct {
@@ -139,9 +148,8 @@ func bytesAsTheyAre(c *crew) {
 	}
 }
 
-// 301 of them in pages of 50; 10,001 are in TestW8ManyDeadLetters.
 func deadOnesStay(c *crew) {
-	const n = 301
+	n := sized(301, 10_001)
 	c.createMany(n, func(i int) *carillonv1.JobSpec {
 		return &carillonv1.JobSpec{
 			Id: fmt.Sprint(c.queue, "-", i), Queue: c.queue, Schedule: in(0), Headers: map[string]string{"do": "fail"}, Retry: &carillonv1.RetryPolicy{MaxAttempts: 1},
@@ -162,22 +170,28 @@ func deadOnesStay(c *crew) {
 	}
 }
 
-// 100 within a second; 2,000 are in TestW9TwoThousandInOneSecond, and 200,000 in "carillon bench burst".
+// They are due within a second; 200,000 are in "carillon bench burst --go-worker". Two cores do not start 2,000 programs a second:
+// beyond the first hundred these have 10 ms each.
 func dueAtOnce(c *crew) {
-	const n = 100
-	c.start(c.addr, 4)
+	n, bound := sized(100, 2000), time.Second+sized(slack, 0)
+	if strings.HasSuffix(c.queue, "program") {
+		bound += time.Duration(n-100) * 10 * time.Millisecond
+	}
+	c.start(c.addr, sized(4, 64))
 	due := soon(time.Second)
 	c.createMany(n, func(i int) *carillonv1.JobSpec {
-		return &carillonv1.JobSpec{Id: fmt.Sprint(c.queue, "-", i), Queue: c.queue, Schedule: at(due.Add(time.Duration(i) * time.Second / n))}
+		return &carillonv1.JobSpec{Id: fmt.Sprint(c.queue, "-", i), Queue: c.queue, Schedule: at(due.Add(time.Duration(i) * time.Second / time.Duration(n)))}
 	})
 	c.awaitRan(n)
 	all := c.list(&carillonv1.ListExecutionsRequest{Queue: c.queue})
+	var latest time.Duration
 	for _, e := range all {
 		late := e.GetAttempts()[0].GetStartTime().AsTime().Sub(e.GetNominalTime().AsTime())
-		if late < 0 || late > time.Second+slack || e.GetAttemptsTotal() != 1 {
+		if latest = max(latest, late); late < 0 || late > bound || e.GetAttemptsTotal() != 1 {
 			c.t.Errorf("%s started %v late, and %d times", e.GetId(), late, e.GetAttemptsTotal())
 		}
 	}
+	c.t.Logf("the latest of %d started %v late", n, latest)
 	if len(all) != n {
 		c.t.Errorf("%d have run; want %d", len(all), n)
 	}
@@ -331,25 +345,61 @@ func killedWithoutOverlap(c *crew) {
 	c.delete(c.queue + "-a")
 }
 
-// Two polls at each of three nodes, and two executions; 300 polls and 100 executions are in TestCasesAcrossFailovers.
+// What a worker runs creates a job and loses the answers; then again at another node, after a failover, and with another body.
+func followUpIsMadeOnce(c *crew) {
+	run := func(id, addr, body string, want carillonv1.ExecutionState) *carillonv1.Execution {
+		c.t.Helper()
+		c.job(id, "create", &carillonv1.JobSpec{Payload: []byte(body), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1}})
+		begun, w := len(c.ran()), c.start(addr, 1)
+		c.awaitRan(begun + 1)
+		e := c.awaitState(id, want)
+		w.signal(syscall.SIGTERM)
+		w.ends()
+		return e
+	}
+	creates := new(atomic.Int32)
+	lossy := c.losing(func(path string) bool { return strings.Contains(path, "CreateJob") && creates.Add(1) <= 2 })
+	first := run("lost", lossy, "one", succeededState).GetResult()
+	if creates.Load() < 3 || len(first) == 0 {
+		c.t.Errorf("%d calls brought the receipt %q", creates.Load(), first)
+	}
+	if again := run("elsewhere", c.f.nodes[1].addr, "one", succeededState).GetResult(); !bytes.Equal(again, first) {
+		c.t.Errorf("at another node: %s; first was %s", again, first)
+	}
+	alive, restart := c.f.failover()
+	c.server = alive
+	if again := run("later", c.addr, "one", succeededState).GetResult(); !bytes.Equal(again, first) {
+		c.t.Errorf("after a failover: %s; first was %s", again, first)
+	}
+	if e := run("other", c.addr, "another", deadState); !strings.Contains(e.GetError(), "payload") {
+		c.t.Errorf("with another body: %q", e.GetError())
+	}
+	restart()
+	alive.awaitStatus(30*time.Second, "all is whole", whole)
+}
+
+// Each of three nodes has as many workers as there are executions.
 func morePollsThanWork(c *crew) {
-	waiting := func() (n float64) {
+	n := sized(2, 100)
+	waiting := func() (n int) {
 		for _, s := range c.f.nodes {
-			n += s.metric("carillon_polls_waiting")
+			n += int(s.metric("carillon_polls_waiting"))
 		}
 		return n
 	}
-	none := waiting()
-	for i := range 6 {
+	await(c.t, 20*time.Second, "earlier workers have gone", func() bool { return waiting() == 0 })
+	for i := range 3 * n {
 		c.start(c.f.nodes[i%3].addr, 1)
 	}
-	await(c.t, 20*time.Second, "six polls wait", func() bool { return waiting() == none+6 })
-	c.job("a", "wait", &carillonv1.JobSpec{})
-	c.job("b", "wait", &carillonv1.JobSpec{})
-	c.awaitRan(2)
-	await(c.t, 20*time.Second, "four polls wait", func() bool { return waiting() == none+4 })
+	await(c.t, time.Minute, "all polls wait", func() bool { return waiting() == 3*n })
+	for i := range n {
+		c.job(fmt.Sprint(i), "wait", &carillonv1.JobSpec{})
+	}
+	c.awaitRan(n)
+	await(c.t, 20*time.Second, "two thirds wait on", func() bool { return waiting() == 2*n })
 	c.goOn()
-	for _, id := range []string{"a", "b"} {
+	for i := range n {
+		id := fmt.Sprint(i)
 		if e := c.awaitState(id, succeededState); e.GetAttemptsTotal() != 1 {
 			c.t.Errorf("%s was delivered %d times", id, e.GetAttemptsTotal())
 		}

@@ -37,10 +37,11 @@ var workerKinds = map[string]func(addr, queue, dir string, concurrency int) *exe
 			case $CARILLON_HEADER_DO in
 				fail) echo boom >&2; exit 1;;
 				long) exec head -c %d /dev/zero;;
+				create) exec "$0" jobs create --idempotency-key "$CARILLON_QUEUE" --queue "$CARILLON_QUEUE" --in 1h --payload-file - -o json;;
 				wait) until [ -e go ]; do sleep 0.05; done;;
 			esac
 			exec cat`, maxBytes+1)
-		cmd := exec.Command(binary, "work", "--addr", addr, "--queue", queue, "--concurrency", strconv.Itoa(concurrency), "--", "sh", "-c", script)
+		cmd := exec.Command(binary, "work", "--addr", addr, "--queue", queue, "--concurrency", strconv.Itoa(concurrency), "--", "sh", "-c", script, binary)
 		cmd.Dir = dir
 		return cmd
 	},
@@ -98,6 +99,8 @@ func asTold(ctx context.Context, e *client.Execution) ([]byte, error) {
 		return nil, errors.New("boom")
 	case "long":
 		return make([]byte, maxBytes+1), nil
+	case "create":
+		return createFollowUp(ctx, e)
 	case "wait":
 		for _, err := os.Stat("go"); err != nil && ctx.Err() == nil; _, err = os.Stat("go") {
 			pauseCtx(ctx, 50*time.Millisecond)
@@ -109,6 +112,16 @@ func asTold(ctx context.Context, e *client.Execution) ([]byte, error) {
 		<-ctx.Done()
 	}
 	return e.Payload, ctx.Err()
+}
+
+// createFollowUp creates a job with the payload, always under one key. The result is its receipt.
+func createFollowUp(ctx context.Context, e *client.Execution) ([]byte, error) {
+	c, err := client.New(strings.Fields(os.Getenv(workerEnv))[0], client.WithoutMerging())
+	if err != nil {
+		return nil, err
+	}
+	receipt, err := c.Create(ctx, client.Job{IdempotencyKey: e.Queue, Queue: e.Queue, Schedule: client.After(time.Hour), Payload: e.Payload})
+	return fmt.Append(nil, receipt), errors.Join(err, c.Close())
 }
 
 // start runs one more worker of the crew.
@@ -157,6 +170,6 @@ func (c *crew) ran() (all []ran) {
 // awaitRan waits until at least n attempts have begun, and returns all.
 func (c *crew) awaitRan(n int) (all []ran) {
 	c.t.Helper()
-	await(c.t, time.Minute, fmt.Sprint(n, " attempts have begun"), func() bool { all = c.ran(); return len(all) >= n })
+	await(c.t, sized(time.Minute, 5*time.Minute), fmt.Sprint(n, " attempts have begun"), func() bool { all = c.ran(); return len(all) >= n })
 	return all
 }

@@ -36,7 +36,7 @@ func newDispatcher(n *node) *dispatcher {
 	c := n.c
 	d := &dispatcher{n: n}
 	pick := func(tiny, usual int) int {
-		if c.rng.IntN(2) == 0 {
+		if !c.usual && c.rng.IntN(2) == 0 {
 			return tiny
 		}
 		return usual

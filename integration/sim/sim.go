@@ -112,6 +112,8 @@ type cluster struct {
 	err    error
 	// trouble is on until the steps are played; busy as long as producers make new jobs.
 	trouble, busy bool
+	// usual: no new dispatcher is tiny or slow.
+	usual bool
 
 	shards uint32
 	nodes  []*node

@@ -5,9 +5,8 @@ import (
 	"os"
 	"runtime/debug"
 	"runtime/metrics"
+	"sync"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 )
 
 // Most of a node's memory is Pebble's, outside of Go's heap. The heap is small and a busy node goes through it many times a second,
@@ -25,14 +24,11 @@ func paceCollector(ctx context.Context) (stop func()) {
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	var g errgroup.Group
-	g.Go(func() error {
-		followAllocations(ctx)
-		return nil
-	})
+	var following sync.WaitGroup
+	following.Go(func() { followAllocations(ctx) })
 	return func() {
 		cancel()
-		_ = g.Wait() // it has no error
+		following.Wait()
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/peer"
 	"github.com/carillon-scheduler/carillon/node/replica"
 
@@ -190,10 +189,8 @@ func (n *Node) watchLoop(ctx context.Context) error {
 			return err
 		}
 		n.aliveAsked.Store(0)
-		select {
-		case <-ctx.Done():
+		if !awaitNext(ctx, aliveEvery) {
 			return nil
-		case <-clock.Next(aliveEvery):
 		}
 	}
 }

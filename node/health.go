@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/control"
 )
 
@@ -60,10 +59,8 @@ func (n *Node) beat(ctx context.Context) error {
 			}
 		}
 		n.plane.Beat()
-		select {
-		case <-ctx.Done():
+		if !awaitNext(ctx, beatInterval) {
 			return nil
-		case <-clock.Next(beatInterval):
 		}
 	}
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/peer"
 	"github.com/carillon-scheduler/carillon/rpc"
@@ -169,10 +168,8 @@ func (n *Node) watchPressure(ctx context.Context) error {
 	}
 	told := true // that there is none
 	for {
-		select {
-		case <-ctx.Done():
+		if !awaitNext(ctx, pressureEvery) {
 			return nil
-		case <-clock.Next(pressureEvery):
 		}
 		s, err := n.strain()
 		switch {

@@ -28,7 +28,7 @@ type QueueWork struct {
 	Ready, Claims int
 }
 
-// Work looks at what the node has to do.
+// Work looks at what the node has to do. Where a limit holds something back it asks for permits, within ctx.
 func (r *Running) Work(ctx context.Context) (Work, error) {
 	dispatcher := r.n.dispatcher
 	began := dispatcher.Stats().Rounds

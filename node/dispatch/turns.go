@@ -241,7 +241,9 @@ func (b *band) charge(s *stream) {
 // place is where something stands in a turnHeap: its lap as the heap knows it, which may be behind the account's.
 type place struct {
 	lap uint64
-	at  int
+	// nominal is of its oldest key when it was settled: most comparisons end here, without a walk to that key.
+	nominal int64
+	at      int
 }
 
 func (p *place) seat() *place { return p }
@@ -265,10 +267,10 @@ func (h *turnHeap[T]) settle(e T, empty bool) {
 		e.turn().leave()
 	case !empty && p.at < 0:
 		e.turn().enter()
-		p.lap = e.turn().lap()
+		p.lap, p.nominal = e.turn().lap(), e.oldest().nominal
 		heap.Push(h, e)
 	case !empty:
-		p.lap = e.turn().lap()
+		p.lap, p.nominal = e.turn().lap(), e.oldest().nominal
 		heap.Fix(h, p.at)
 	}
 }
@@ -305,6 +307,9 @@ func (h turnHeap[T]) Less(i, j int) bool {
 	a, b := h[i].seat(), h[j].seat()
 	if a.lap != b.lap {
 		return a.lap < b.lap
+	}
+	if a.nominal != b.nominal {
+		return a.nominal < b.nominal
 	}
 	return h[i].oldest().before(h[j].oldest())
 }

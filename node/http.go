@@ -23,6 +23,8 @@ const (
 	maxStreams        = 4096
 	readHeaderTimeout = 10 * time.Second
 	idleTimeout       = 5 * time.Minute
+	// writeByteTimeout ends a connection that takes no byte for so long: its calls may hold rows open.
+	writeByteTimeout = 30 * time.Second
 )
 
 // web is the node's one port: the API, health and metrics. It answers from the start: until the node can serve it says what
@@ -111,7 +113,7 @@ func (w *web) serve(ctx context.Context, grace time.Duration) error {
 func newServer(handler http.Handler, logger *slog.Logger) *http.Server {
 	return &http.Server{
 		Handler:           handler,
-		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReadFrameSize: 256 << 10},
+		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReadFrameSize: 256 << 10, WriteByteTimeout: writeByteTimeout},
 		ReadHeaderTimeout: readHeaderTimeout,
 		IdleTimeout:       idleTimeout,
 		ErrorLog:          slog.NewLogLogger(logger.Handler(), slog.LevelDebug),

@@ -134,3 +134,45 @@ func TestAServerThatEndsByItself(t *testing.T) {
 		}
 	})
 }
+
+// deaf is the connection of a caller that is frozen: it reads nothing before thaw.
+type deaf struct {
+	net.Conn
+	thaw <-chan struct{}
+}
+
+func (d deaf) Read([]byte) (int, error) {
+	<-d.thaw
+	return 0, io.EOF
+}
+
+func TestAFrozenCallerIsNotWaitedFor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, stop := context.WithTimeout(t.Context(), time.Hour)
+		defer stop()
+		l, began := newPipes(), time.Now()
+		server := newServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			defer stop()
+			if _, err := w.Write(make([]byte, 1<<20)); err == nil {
+				t.Error("the answer was taken")
+			}
+		}), slog.New(slog.DiscardHandler))
+		server.Protocols = new(http.Protocols)
+		server.Protocols.SetUnencryptedHTTP2(true)
+		var group errgroup.Group
+		group.Go(func() error { return serveHTTP(ctx, server, l, time.Minute) })
+		client := &http.Client{Transport: &http.Transport{Protocols: server.Protocols, DialContext: func(context.Context, string, string) (net.Conn, error) {
+			conn, err := l.dial(ctx, "", "")
+			return deaf{conn, ctx.Done()}, err
+		}}}
+		if res, err := client.Get("http://node/"); err == nil {
+			t.Errorf("it was answered, and closed with %v", res.Body.Close())
+		}
+		if took := time.Since(began); took != writeByteTimeout {
+			t.Errorf("the call ended after %v", took)
+		}
+		if err := group.Wait(); err != nil {
+			t.Error(err)
+		}
+	})
+}

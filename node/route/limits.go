@@ -10,7 +10,7 @@ const (
 	attemptTimeout = 2 * time.Second
 	// answerMargin is how much earlier than its caller's deadline a called node answers with what it knows by then.
 	answerMargin = 100 * time.Millisecond
-	// maxCallsPerPeer bounds the calls to one peer that are under way; more wait for a place, as long as they may take.
+	// maxCallsPerPeer bounds the calls to one peer that are under way; more wait for a place, attemptTimeout at most.
 	maxCallsPerPeer = 512
 	// maxCallCommands and maxCallBytes cap the commands of one call; what is beyond goes in further calls beside it.
 	maxCallCommands = 1024

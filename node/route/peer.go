@@ -73,11 +73,12 @@ func (p *peer) open() bool {
 // *rpc.Overloaded; it is ambiguous only if the call has left this node and no answer came, or one that does not tell.
 // Errors that the peer answered are wrapped, for callers that know them.
 func (p *peer) call(ctx context.Context, do func(context.Context) error) error {
-	return p.callWithin(ctx, attemptTimeout, do)
+	return p.callWithin(ctx, attemptTimeout, func(ctx context.Context, _ func()) error { return do(ctx) })
 }
 
-// callWithin is call with another bound.
-func (p *peer) callWithin(ctx context.Context, limit time.Duration, do func(context.Context) error) error {
+// callWithin is call with another bound. A long call says by heard that the peer has begun to answer: if it is the breaker's probe, others
+// need not wait for its end.
+func (p *peer) callWithin(ctx context.Context, limit time.Duration, do func(ctx context.Context, heard func()) error) error {
 	attempt, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	p.mu.Lock()
@@ -92,6 +93,8 @@ func (p *peer) callWithin(ctx context.Context, limit time.Duration, do func(cont
 	select {
 	case p.places <- struct{}{}:
 		defer func() { <-p.places }()
+	case <-time.After(attemptTimeout):
+		return p.full(ctx)
 	case <-attempt.Done():
 		if life.Err() != nil {
 			return p.away(minCoolDown)
@@ -104,21 +107,25 @@ func (p *peer) callWithin(ctx context.Context, limit time.Duration, do func(cont
 	if !ok {
 		return p.away(wait)
 	}
+	tell := func(result callResult) {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.breaker.done(time.Now(), probe, result)
+		probe = false
+	}
 	var left atomic.Bool
 	began := time.Now()
 	err := do(httptrace.WithClientTrace(attempt, &httptrace.ClientTrace{
 		// A call may be tried on another connection when the first one proves to be closed before anything was sent.
 		GetConn: func(string) { left.Store(false) },
 		GotConn: func(httptrace.GotConnInfo) { left.Store(true) },
-	}))
+	}), func() { tell(answered) })
 	result := judge(ctx, attempt, err, left.Load(), time.Since(began))
 	p.counters.calls.Add(1)
 	if result == failed || result == unreachable {
 		p.counters.callsFailed.Add(1)
 	}
-	p.mu.Lock()
-	p.breaker.done(time.Now(), probe, result)
-	p.mu.Unlock()
+	tell(result)
 	if err == nil {
 		return nil
 	}

@@ -32,7 +32,7 @@ func (r *Router) View(ctx context.Context, shard uint32, stale bool, stores []st
 		}
 		opened := false
 		var fnErr error
-		err = p.callWithin(ctx, rowsTimeout, func(ctx context.Context) error {
+		err = p.callWithin(ctx, rowsTimeout, func(ctx context.Context, heard func()) error {
 			ctx, cancel := context.WithCancel(ctx)
 			defer cancel()
 			silence := time.AfterFunc(attemptTimeout, cancel)
@@ -42,6 +42,10 @@ func (r *Router) View(ctx context.Context, shard uint32, stale bool, stores []st
 				return err
 			}
 			opened = true
+			heard()
+			// HTTP/2 does not look at the context while it waits for the next question. What comes of closing is told by Receive.
+			stop := context.AfterFunc(ctx, func() { _ = rows.stream.CloseRequest() })
+			defer stop()
 			fnErr = fn(rows)
 			return rows.close()
 		})

@@ -30,6 +30,20 @@ type shelf struct {
 	shard  uint32
 	// viewed counts the views that have ended.
 	viewed chan error
+	// stall, if set, holds each Get until it is closed.
+	stall chan struct{}
+}
+
+type stalling struct {
+	fsm.Reader
+	until chan struct{}
+}
+
+func (s stalling) Get(key []byte) ([]byte, bool) {
+	if s.until != nil {
+		<-s.until
+	}
+	return s.Reader.Get(key)
 }
 
 func (s *shelf) View(ctx context.Context, shard uint32, _ bool, fn func(fsm.Reader) error) error {
@@ -37,7 +51,7 @@ func (s *shelf) View(ctx context.Context, shard uint32, _ bool, fn func(fsm.Read
 		return fmt.Errorf("no replica of shard %d", shard)
 	}
 	r := store.NewReader(s.engine, shard)
-	err := errors.Join(fn(r), r.Err())
+	err := errors.Join(fn(stalling{r, s.stall}), r.Err())
 	s.viewed <- ctx.Err()
 	return err
 }
@@ -138,6 +152,36 @@ func TestRowsAreLetGoInSilence(t *testing.T) {
 	})
 	if took := time.Since(began); err == nil || took > 3*rowsSilence {
 		t.Errorf("after %v: %v", took, err)
+	}
+}
+
+func TestRowsOfAStalledDiskAreGivenUp(t *testing.T) {
+	t.Parallel()
+	s, router := newShelf(t, 1)
+	s.stall = make(chan struct{})
+	patience, cancel := context.WithTimeout(t.Context(), 5*attemptTimeout)
+	defer cancel()
+	context.AfterFunc(patience, func() { close(s.stall) })
+	err := router.View(t.Context(), 3, false, []string{"s"}, func(r fsm.Reader) error {
+		r.Get([]byte("k0000"))
+		return nil
+	})
+	if err == nil || patience.Err() != nil {
+		t.Errorf("error %v; waited for the disk: %t", err, patience.Err() != nil)
+	}
+}
+
+func TestRowsThatProbeAPeerKeepNoOtherCallBack(t *testing.T) {
+	_, router := newShelf(t, 1)
+	p, err := router.peer("s")
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.breaker.trip(time.Now().Add(-maxCoolDown))
+	if err := router.View(t.Context(), 3, false, []string{"s"}, func(fsm.Reader) error {
+		return p.call(t.Context(), func(context.Context) error { return nil })
+	}); err != nil {
+		t.Error(err)
 	}
 }
 

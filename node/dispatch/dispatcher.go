@@ -203,8 +203,8 @@ func (d *Dispatcher) Quiet(shards []uint32) (nextMS int64, unknown []uint32, qui
 	return nextMS, unknown, quiet
 }
 
-// MayOfferMore says whether something that is ready may be offered in a moment: its rows are being read, or the limits that hold it back
-// have changed.
+// MayOfferMore says whether something that is ready may be offered in a moment: its rows or settings are being read, or the limits that
+// hold it back have changed.
 func (d *Dispatcher) MayOfferMore() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -213,7 +213,7 @@ func (d *Dispatcher) MayOfferMore() bool {
 			return true
 		}
 	}
-	return false
+	return len(d.jobs.settings) > 0 || d.jobs.inSettings
 }
 
 // Ready returns an error that names a shard that is led but not loaded yet, nil if there is none.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // stepped is a host and a dispatcher in one goroutine, by a clock that stands unless the test moves it.
@@ -59,6 +60,22 @@ func (s *stepped) createOne(in time.Duration) {
 	}
 }
 
+// put applies a command at once: nothing is planned or loaded for it yet.
+func (s *stepped) put(cmd *storagev1.Command) {
+	s.apply(s.shards[0], []proposed{{0, cmd, func(r fsm.Result, err error) {
+		if err != nil || r.Refusal != nil {
+			s.t.Fatalf("not applied: %+v, %v", r.Refusal, err)
+		}
+	}}})()
+}
+
+func (s *stepped) mayOfferMore(when string, want bool) {
+	s.t.Helper()
+	if got := s.d.MayOfferMore(); got != want {
+		s.t.Errorf("%s: may offer more: %t, want %t", when, got, want)
+	}
+}
+
 // A dispatcher that is driven step by step needs neither Run nor a clock that goes by itself: a timer fires at its instant
 // into the hands of who waits, and a claim that is made again has the same lease.
 func TestStepsInAStandingTime(t *testing.T) {
@@ -99,4 +116,43 @@ func TestStepsExpire(t *testing.T) {
 	if got, over := second.Over(); !over || len(got) != 0 {
 		t.Errorf("expired: %v, %v", got, over)
 	}
+}
+
+func TestMoreMayBeOfferedUntilRowsAreRead(t *testing.T) {
+	s := newStepped(t, dispatch.Config{})
+	s.put(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Paused: true}})
+	s.settle()
+	s.createOne(0)
+	s.settle()
+	s.mayOfferMore("paused", false)
+	s.put(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 2}})
+	s.mayOfferMore("settings are to be read", true)
+	s.pause = func() { s.mayOfferMore("settings are being read", true) }
+	if _, err := s.d.Load(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	s.mayOfferMore("rows are to be read", true)
+	s.pause = func() { s.mayOfferMore("rows are being read", true) }
+	s.settle()
+	s.mayOfferMore("rows were read", false)
+}
+
+func TestMoreMayBeOfferedUntilNewPermitsArePlanned(t *testing.T) {
+	s := newStepped(t, dispatch.Config{})
+	s.put(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Limits: &storagev1.Limits{Era: 1, Concurrency: 10}}})
+	s.settle()
+	s.createOne(0)
+	s.settle()
+	permit := func(version uint64) {
+		s.put(&storagev1.Command{SetPermits: &storagev1.SetPermits{Items: []*storagev1.PermitItem{{
+			Of: storagev1.LimitOf_LIMIT_OF_QUEUE, Name: "q", Era: 1, Version: version, Concurrency: uint32(version),
+		}}}})
+	}
+	s.mayOfferMore("held back", false)
+	permit(1)
+	s.mayOfferMore("permitted", true)
+	s.settle()
+	s.mayOfferMore("offered", false)
+	permit(2)
+	s.mayOfferMore("permitted more, with nothing held back", false)
 }

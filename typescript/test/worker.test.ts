@@ -1,9 +1,12 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { ConnectError, createRouterTransport } from "@connectrpc/connect";
 import * as node from "@carillon-scheduler/client/node";
 import * as web from "@carillon-scheduler/client/web";
 import {
   after,
+  Carillon,
+  Code,
   durationFromMs,
   Interrupted,
   NonRetryable,
@@ -12,12 +15,11 @@ import {
   Snooze,
   timestampMs,
   Worker,
-  type Carillon,
   type Execution,
   type Handler,
   type WorkerConfig,
 } from "@carillon-scheduler/client";
-import { ExecutionState, Outcome, type Execution as Seen } from "@carillon-scheduler/client/v1";
+import { ExecutionState, Outcome, WorkerService, type Execution as Seen } from "@carillon-scheduler/client/v1";
 import { eventually, startServer } from "./server.js";
 
 const server = await startServer();
@@ -283,6 +285,34 @@ test("the grace begins when the worker is stopped, whatever its last claim does"
   const config = { queues: ["q"], concurrency: 2, graceMs: 10, logger: quiet };
   await new Worker({ workers } as unknown as Carillon, config, handler).run(stop.signal);
   assert.deepEqual(given.sort(), ["e released", "late released"]);
+});
+
+test("a claim says that it is a first try only when its id is new", async () => {
+  const stop = new AbortController();
+  const ids: string[] = [];
+  const firstTries: boolean[] = [];
+  const transport = createRouterTransport(({ service }) => {
+    service(WorkerService, {
+      claim: ({ claimId, firstTry }) => {
+        ids.push(claimId);
+        firstTries.push(firstTry);
+        switch (ids.length) {
+          case 1: // The transport repeats it.
+            throw new ConnectError("away", Code.Unavailable);
+          case 3: // The transport gives up, and the worker repeats it.
+            throw new ConnectError("in use", Code.AlreadyExists);
+          case 5: // It is asked for once more as the worker stops.
+            stop.abort();
+            throw new ConnectError("gone", Code.Canceled);
+          default:
+            return {};
+        }
+      },
+    });
+  });
+  await new Worker(new Carillon([transport]), { queues: ["q"], logger: quiet }, () => {}).run(stop.signal);
+  assert.deepEqual(ids.map((id) => ids.indexOf(id)), [0, 0, 2, 2, 4, 4]);
+  assert.deepEqual(firstTries, [true, false, true, false, true, false]);
 });
 
 test("a result that is too long fails the attempt with an error that says so", async () => {

@@ -3,6 +3,7 @@ package dispatch
 import (
 	"container/heap"
 	"container/list"
+	"math"
 	"slices"
 	"time"
 )
@@ -150,7 +151,7 @@ func (pl *plan) slice(p *poll) *slice {
 				s.sq, next = sq, t
 			}
 		}
-		if !s.overtaken() {
+		if s.sq = s.ofNextKey(0); !s.waits() {
 			return s
 		}
 		first.exhausted = pl.number
@@ -201,10 +202,18 @@ func (s *slice) goesOn() bool {
 	if s.sq.mask == 0 {
 		return false
 	}
+	last := s.rank
 	if s.rank = s.sq.queue.next(s.open | s.sq.mask); s.sq.mask&(1<<s.rank) == 0 {
 		return false
 	}
-	return s.taken%sliceLeast != 1 || !s.overtaken()
+	switch {
+	case s.ofNextKey(sliceLaps) != s.sq:
+		return false
+	case s.taken%sliceLeast == 1:
+		return !s.overtaken(0, olderMS) && !s.waits()
+	default: // the shard was not chosen for the tenants of another priority
+		return s.rank == last || !s.overtaken(sliceLaps, anyAge)
+	}
 }
 
 const (
@@ -213,36 +222,70 @@ const (
 	aheadLaps = 16
 	// olderMS is by how much what another shard offers must be older to end a slice.
 	olderMS = 50
+	// farOlderMS is the same for a shard that is busy, and is waited for.
+	farOlderMS = 200
+	// anyAge is more than anything is older by.
+	anyAge = math.MaxInt64
+	// sliceLaps is how far a tenant or a key may get ahead within a slice.
+	sliceLaps = sliceLeast / closeTurns
 	// busyFor is for how long a shard's round is waited for: one that has lost its majority holds up nobody.
 	busyFor = 100 * time.Millisecond
 )
 
-// overtaken says whether another shard's next tenant is behind, far behind if the shard is busy, or level with something much older.
-func (s *slice) overtaken() bool {
+// ofNextKey is where the fairness key is whose turn it is, of the tenant that is next here: a key may have all its jobs in one shard.
+// The one here may be ahead by so many laps.
+func (s *slice) ofNextKey(laps uint64) *shardQueue {
 	own := s.sq.bands[s.rank].offers.first()
-	next := own.turns.lap()
+	if len(own.turns.children) == 1 || own.unseen.some { // a window goes round its keys whatever their passes
+		return s.sq
+	}
+	where, least := s.sq, max(own.offers.first().key.lap(), laps)-laps
+	for _, sq := range s.sq.queue.offers {
+		if !s.rival(sq) || !s.pl.mayOpen(sq.shard) {
+			continue
+		}
+		if t := sq.bands[s.rank].tenants[own.name]; t != nil && t.at >= 0 && t.offers.first().key.lap() < least {
+			where, least = sq, t.offers.first().key.lap()
+		}
+	}
+	return where
+}
+
+// rival says whether sq is of another shard, and offers something of the priority whose turn it is.
+func (s *slice) rival(sq *shardQueue) bool { return sq != s.sq && sq.mask&(1<<s.rank) != 0 }
+
+// overtaken says whether the next tenant of another shard of this plan is behind the one here by so much.
+func (s *slice) overtaken(laps uint64, ms int64) bool {
+	own := s.sq.bands[s.rank].offers.first()
 	return slices.ContainsFunc(s.sq.queue.offers, func(sq *shardQueue) bool {
-		if sq == s.sq || sq.mask&(1<<s.rank) == 0 {
-			return false
-		}
-		other := sq.bands[s.rank].offers.first()
-		switch lap := other.turns.lap(); {
-		case lap > next:
-			return false
-		case lap == next:
-			return other.offers.first().oldest().nominal < own.offers.first().oldest().nominal-olderMS && s.pl.mayOpen(sq.shard)
-		case s.pl.mayOpen(sq.shard):
-			return true
-		case lap+aheadLaps >= next || sq.shard.round == nil:
-			return false
-		default:
-			rest := busyFor - s.pl.now.Sub(sq.shard.round.began)
-			if rest > 0 {
-				s.pl.within(rest)
-			}
-			return rest > 0
-		}
+		return s.rival(sq) && s.pl.mayOpen(sq.shard) && sq.bands[s.rank].offers.first().behind(own, laps, ms)
 	})
+}
+
+// waits says whether a busy shard is waited for, whose next tenant is far behind, or level with something far older.
+func (s *slice) waits() bool {
+	own := s.sq.bands[s.rank].offers.first()
+	return slices.ContainsFunc(s.sq.queue.offers, func(sq *shardQueue) bool {
+		if !s.rival(sq) || sq.shard.round == nil || s.pl.mayOpen(sq.shard) {
+			return false
+		}
+		rest := busyFor - s.pl.now.Sub(sq.shard.round.began)
+		if rest <= 0 || !sq.bands[s.rank].offers.first().behind(own, aheadLaps, farOlderMS) {
+			return false
+		}
+		s.pl.within(rest)
+		return true
+	})
+}
+
+// behind says whether t is more than laps behind other, or level with something more than ms older. Between two keys of a tenant age
+// says nothing: they have their own turns.
+func (t *tenantStreams) behind(other *tenantStreams, laps uint64, ms int64) bool {
+	if a, b := t.turns.lap(), other.turns.lap(); a != b {
+		return a+laps < b
+	}
+	a, b := t.offers.first(), other.offers.first()
+	return (t.turns != other.turns || a.key == b.key) && b.oldest().nominal-a.oldest().nominal > ms
 }
 
 // sooner says whether t's turn comes before other's.

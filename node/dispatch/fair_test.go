@@ -187,6 +187,35 @@ func TestFairnessKeysTakeTurns(t *testing.T) {
 	})
 }
 
+// Keys whose jobs share a tag are each in one shard: they take turns all the same, also beside another tenant.
+func TestFairnessKeysInDifferentShardsTakeTurns(t *testing.T) {
+	for _, most := range []int{1, 100} {
+		inWorld(t, 8, dispatch.Config{}, func(t *testing.T, w *world) {
+			jobs := numbered(2000, job{id: "o", tenant: "other", in: 500 * time.Millisecond})
+			weights := map[string]int{"": 4}
+			for i, key := range []string{"a", "b", "c", "d"} {
+				weights[key] = 1
+				jobs = append(jobs, numbered(1000, job{id: "{" + key + "}", fairness: key, in: time.Duration(i) * 700 * time.Millisecond})...)
+			}
+			got := saturated(w, jobs, 2000, most)
+			checkShares(t, countBy(got, func(e *storagev1.Execution) string { return e.Template.FairnessKey }), weights)
+		})
+	}
+}
+
+// A tenant that is in every shard has no more for that than those who are in one each.
+func TestTenantsInFewShardsHaveTheirShareOfEachPriority(t *testing.T) {
+	inWorld(t, 8, dispatch.Config{}, func(t *testing.T, w *world) {
+		var jobs []job
+		for _, j := range everyPriority(600) {
+			for _, who := range []job{{tenant: "flood"}, {tenant: "a", id: "{a}"}, {tenant: "b", id: "{b}"}, {tenant: "c", id: "{c}"}} {
+				jobs = append(jobs, job{tenant: who.tenant, id: who.id + j.id, priority: j.priority, in: j.in})
+			}
+		}
+		checkShares(t, countBy(saturated(w, jobs, 6000, 100), tenantOf), map[string]int{"flood": 1, "a": 1, "b": 1, "c": 1})
+	})
+}
+
 // Queues of one poll take turns, too.
 func TestQueuesOfAPollTakeTurns(t *testing.T) {
 	inWorld(t, 4, dispatch.Config{}, func(t *testing.T, w *world) {

@@ -101,6 +101,36 @@ func TestABusyShardHoldsUpItsOwnQueueOnly(t *testing.T) {
 	}
 }
 
+func TestABusyShardWithSomethingFarOlderIsWaitedForAWhile(t *testing.T) {
+	for _, c := range []struct {
+		name, key string
+		olderMS   int64
+		busy      time.Duration
+		want      int
+	}{
+		{"far older", "", farOlderMS + 1, 0, 0},
+		{"a little older", "", farOlderMS, 0, 1},
+		{"busy for long", "", farOlderMS + 1, busyFor, 1},
+		{"of another key", "k", farOlderMS + 1, 0, 1},
+	} {
+		m := newModel(t, 0)
+		d, now := m.d, time.Now()
+		d.Takeover(1, 1)
+		busy := d.shards[1]
+		busy.discovered, busy.ready, busy.round = true, true, &round{shard: busy, began: now.Add(-c.busy)}
+		m.add(readyRef(t, "q", "t", "", "young"))
+		d.readyAdded(busy, readyRef(t, "q", "t", c.key, "old"))
+		busy.queues["q"].bands[rankOf(0)].offers.first().oldest().nominal -= c.olderMS
+		p, err := d.enter(&PollRequest{ClaimID: "1", Queues: []string{"q"}, Max: 1, Wait: time.Minute}, 0, true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if d.plan(now); p.reserved != c.want {
+			t.Errorf("%s: the poll gets %d, want %d", c.name, p.reserved, c.want)
+		}
+	}
+}
+
 // A band that waits for the loader when its shard is given up takes nothing from the queue that others still have.
 func TestALoadAfterAStepDown(t *testing.T) {
 	m := newModel(t, 0)

@@ -28,7 +28,8 @@ func runBacklog(ctx context.Context, s *session) ([]Result, error) {
 	}
 	start := time.Now().UnixMilli()
 	p := s.plan(s.n, func(i int) int64 { return start + int64(i/backlogPerMS) })
-	p.queues = p.queues[:1]
+	// A queue of its own: the server may not have heard yet that the workers before have left.
+	p.queues = []string{s.queuePrefix + "backlog"}
 	l := newLedger(p, s.n)
 	w := newWorkers(s.consumers, l, duePace)
 	var results []Result

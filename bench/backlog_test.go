@@ -6,9 +6,10 @@ import (
 	"time"
 )
 
+// The claims of the workers that filled the caches are still there, and take nothing of the backlog.
 func TestBacklog(t *testing.T) {
 	t.Parallel()
-	results, err := measure(t, Config{Workload: "backlog", Target: serveFake(t, newFake(faults{})), N: 5000, For: 50 * time.Millisecond})
+	results, err := measure(t, Config{Workload: "backlog", Target: serveFake(t, newFake(faults{deafUntil: t.Context().Done()})), N: 5000, For: 50 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -59,6 +59,8 @@ type faults struct {
 	shed     func(n int) bool // refuse once with a hint
 	// rewake delivers again, as a new attempt, what was completed.
 	rewake func(n int) bool
+	// deafUntil has claims wait on after their callers have left, until it is closed.
+	deafUntil <-chan struct{}
 	// loseAnswers makes every second claim and batch fail after it took effect.
 	loseAnswers bool
 	calls       int
@@ -313,6 +315,9 @@ func (f *fake) GetCluster(context.Context, *connect.Request[carillonv1.GetCluste
 
 func (f *fake) Claim(ctx context.Context, req *connect.Request[carillonv1.ClaimRequest],
 ) (*connect.Response[carillonv1.ClaimResponse], error) {
+	if f.faults.deafUntil != nil {
+		ctx = context.WithoutCancel(ctx)
+	}
 	look := time.NewTicker(time.Millisecond)
 	defer look.Stop()
 	end := time.Now().Add(req.Msg.GetWait().AsDuration())
@@ -325,6 +330,8 @@ func (f *fake) Claim(ctx context.Context, req *connect.Request[carillonv1.ClaimR
 		}
 		select {
 		case <-look.C:
+		case <-f.faults.deafUntil:
+			return nil, context.Canceled
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
@@ -344,6 +351,9 @@ func (f *fake) take(req *carillonv1.ClaimRequest, now time.Time) []*carillonv1.L
 	var got []*carillonv1.Lease
 	for len(f.pending) > 0 && !f.pending[0].due.After(now) && len(got) < int(req.GetMaxExecutions()) {
 		job := f.pending[0]
+		if !slices.Contains(req.GetQueues(), job.spec.GetQueue()) {
+			break
+		}
 		leased := &carillonv1.JobSpec{Id: strconv.Itoa(job.n), Queue: req.GetClaimId()}
 		if err := f.write(&carillonv1.CreateJobRequest{IdempotencyKey: "leased", Job: leased}); err != nil {
 			break // tried again at the next look

@@ -31,7 +31,8 @@ type Remains struct {
 }
 
 // ReadRemains reads what stands in the directory of a member, whatever the others are, and changes nothing of it. Of cfg
-// nobody is to be reached: PeerURL and InitialCluster are empty. Errors: ErrRemoved.
+// nobody is to be reached: PeerURL and InitialCluster are empty. No other member may start in this process meanwhile: etcd tells how far
+// its raft is only of the one that started last. Errors: ErrRemoved.
 func ReadRemains(ctx context.Context, cfg ServerConfig) (Remains, error) {
 	r, err := readRemains(ctx, cfg)
 	if err != nil {

@@ -37,7 +37,7 @@ func threeVoters(t *testing.T) (n1, n2, n3 *node) {
 // Two of three members are lost. The third becomes the only one, under its own id, with all that it had; the lost ones are out,
 // and others join. Done again, also after it was done, it comes to the same.
 func TestTheLastOfThreeMembersIsRescued(t *testing.T) {
-	t.Parallel()
+	// Not parallel: see ReadRemains.
 	n1, n2, n3 := threeVoters(t)
 	id := n3.server.MemberID()
 	n1.put("/last", "1")
@@ -95,7 +95,7 @@ func TestTheLastOfThreeMembersIsRescued(t *testing.T) {
 
 // A member without a vote cannot be the last one, and a first member that is alone already is what it was.
 func TestWhichMembersAreRescued(t *testing.T) {
-	t.Parallel()
+	// Not parallel: see ReadRemains.
 	n1, n2 := newNode(t, "n1", "11111111-a"), newNode(t, "n2", "22222222-a")
 	n1.start("")
 	n2.join(n1)

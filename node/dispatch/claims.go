@@ -151,7 +151,7 @@ func (pl *plan) slice(p *poll) *slice {
 				s.sq, next = sq, t
 			}
 		}
-		if s.sq = s.ofNextKey(0); !s.waits() {
+		if s.sq = s.shardOfNextKey(0); !s.waits() {
 			return s
 		}
 		first.exhausted = pl.number
@@ -207,12 +207,12 @@ func (s *slice) goesOn() bool {
 		return false
 	}
 	switch {
-	case s.ofNextKey(sliceLaps) != s.sq:
+	case s.shardOfNextKey(sliceLaps) != s.sq:
 		return false
 	case s.taken%sliceLeast == 1:
 		return !s.overtaken(0, olderMS) && !s.waits()
 	default: // the shard was not chosen for the tenants of another priority
-		return s.rank == last || !s.overtaken(sliceLaps, anyAge)
+		return s.rank == last || !s.overtaken(sliceLaps, neverByAge)
 	}
 }
 
@@ -224,17 +224,17 @@ const (
 	olderMS = 50
 	// farOlderMS is the same for a shard that is busy, and is waited for.
 	farOlderMS = 200
-	// anyAge is more than anything is older by.
-	anyAge = math.MaxInt64
+	// neverByAge is a difference in age that nothing has: only laps count.
+	neverByAge = math.MaxInt64
 	// sliceLaps is how far a tenant or a key may get ahead within a slice.
 	sliceLaps = sliceLeast / closeTurns
 	// busyFor is for how long a shard's round is waited for: one that has lost its majority holds up nobody.
 	busyFor = 100 * time.Millisecond
 )
 
-// ofNextKey is where the fairness key is whose turn it is, of the tenant that is next here: a key may have all its jobs in one shard.
+// shardOfNextKey is where the fairness key is whose turn it is, of the tenant that is next here: a key may have all its jobs in one shard.
 // The one here may be ahead by so many laps.
-func (s *slice) ofNextKey(laps uint64) *shardQueue {
+func (s *slice) shardOfNextKey(laps uint64) *shardQueue {
 	own := s.sq.bands[s.rank].offers.first()
 	if len(own.turns.children) == 1 || own.unseen.some { // a window goes round its keys whatever their passes
 		return s.sq

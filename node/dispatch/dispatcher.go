@@ -213,7 +213,7 @@ func (d *Dispatcher) MayOfferMore() bool {
 			return true
 		}
 	}
-	return len(d.jobs.settings) > 0 || d.jobs.inSettings
+	return len(d.jobs.settings) > 0 || d.jobs.loadingSettings
 }
 
 // Ready returns an error that names a shard that is led but not loaded yet, nil if there is none.

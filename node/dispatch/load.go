@@ -28,8 +28,8 @@ type jobs struct {
 	timers    []*shard
 	// run counts bands loaded in a row.
 	run int
-	// inSettings: settings have left their list and are not in force yet.
-	inSettings bool
+	// loadingSettings: settings have left their list and are not in force yet.
+	loadingSettings bool
 }
 
 // runLoader reads rows until ctx ends.
@@ -64,7 +64,7 @@ func (d *Dispatcher) nextJob() func(context.Context) error {
 		return func(ctx context.Context) error { return d.loadShard(ctx, sh) }
 	case len(j.settings) > 0:
 		sh := shift(&j.settings)
-		j.inSettings = true
+		j.loadingSettings = true
 		return func(context.Context) error { return d.loadSettings(sh) }
 	case len(j.timers) > 0 && (j.run >= longRun || len(j.bands) == 0 || d.full()):
 		j.run = 0
@@ -174,7 +174,7 @@ func (d *Dispatcher) loadSettings(sh *shard) error {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.jobs.inSettings = false
+	d.jobs.loadingSettings = false
 	if !sh.dropped {
 		limited := len(said.limits)+len(sh.settings.limits) > 0
 		d.setSettings(sh, said)

@@ -90,10 +90,14 @@ func (p *peer) callWithin(ctx context.Context, limit time.Duration, do func(ctx 
 	}
 	stop := context.AfterFunc(life, cancel)
 	defer stop()
+	var noPlace <-chan time.Time // an ordinary call needs no second timer
+	if limit > attemptTimeout {
+		noPlace = time.After(attemptTimeout)
+	}
 	select {
 	case p.places <- struct{}{}:
 		defer func() { <-p.places }()
-	case <-time.After(attemptTimeout):
+	case <-noPlace:
 		return p.full(ctx)
 	case <-attempt.Done():
 		if life.Err() != nil {

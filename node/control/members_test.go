@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -206,6 +208,32 @@ func TestNodesThatJoinAtTheSameTimeBothGetIn(t *testing.T) {
 		must(t, n.server.Ready(t.Context()))
 		must(t, n.server.EnsureVoter(t.Context()))
 	}
+}
+
+// A member that has just joined goes through the cluster's past, and tells of the members of that time. etcd believes the peer with
+// the lowest address.
+func TestAJoinerDoesNotTakeItsPredecessorsIDFromAPeerThatLags(t *testing.T) {
+	t.Parallel()
+	leader, lagging, joiner := newNode(t, "n1", "11111111-a"), newNode(t, "n2", "22222222-a"), newNode(t, "n3", "33333333-a")
+	leader.addr, lagging.addr = max(leader.addr, lagging.addr), min(leader.addr, lagging.addr)
+	leader.start("")
+	lagging.admitted(leader)
+	joiner.admitted(leader)
+	past := httptest.NewRecorder()
+	leader.server.PeerHandler().ServeHTTP(past, httptest.NewRequest(http.MethodGet, "/members", nil))
+	lagging.serve(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		maps.Copy(w.Header(), past.Header())
+		_, _ = w.Write(past.Body.Bytes()) // who has gone needs no answer
+	}))
+
+	joiner.store = "3b3b3b3b-b"
+	var err error
+	joiner.server, err = OpenServer(t.Context(), joiner.config(joiner.admitted(leader).InitialCluster))
+	wantError(t, err, ErrNotAdmitted)
+
+	lagging.stop()
+	joiner.join(leader)
+	joiner.put("/first", "1")
 }
 
 func TestPlanAdmission(t *testing.T) {

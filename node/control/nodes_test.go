@@ -126,11 +126,17 @@ func (n *node) open(initialCluster string) {
 	server, err := OpenServer(n.t.Context(), n.config(initialCluster))
 	must(n.t, err)
 	n.server = server
+	n.serve(server.PeerHandler())
+}
+
+// serve answers peers at the node's address until it stops.
+func (n *node) serve(handler http.Handler) {
+	n.t.Helper()
 	tlsConfig, err := testTLS().info().ServerConfig()
 	must(n.t, err)
 	listener, err := net.Listen("tcp", n.addr)
 	must(n.t, err)
-	n.web = &http.Server{Handler: server.PeerHandler(), ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug)}
+	n.web = &http.Server{Handler: handler, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug)}
 	n.served = make(chan struct{})
 	go func(web *http.Server, served chan struct{}) {
 		defer close(served)
@@ -145,13 +151,14 @@ func (n *node) start(initialCluster string) {
 }
 
 func (n *node) stop() {
-	if n.server == nil {
-		return
+	if n.server != nil {
+		n.server.Close()
 	}
-	n.server.Close()
-	_ = n.web.Close()
-	<-n.served
-	n.server = nil
+	if n.web != nil {
+		_ = n.web.Close()
+		<-n.served
+	}
+	n.server, n.web = nil, nil
 }
 
 // join starts n as what by admits it to be, and asks until it may.

@@ -175,15 +175,15 @@ func (c ServerConfig) peerClient() (*http.Client, error) {
 
 // admitted asks the members whom an empty directory is about to join whether they wait for it: its address must be that of
 // a learner of its name that has never started. etcd itself would take any member's place at that address. The answer is
-// the initial cluster as it is by now: etcd refuses one in which a member is missing that was admitted meanwhile.
-func (c ServerConfig) admitted(ctx context.Context) (string, error) {
+// that learner's id, and the initial cluster as it is by now: etcd refuses one in which a member is missing that was admitted meanwhile.
+func (c ServerConfig) admitted(ctx context.Context) (id uint64, initial string, err error) {
 	cluster, err := types.NewURLsMap(c.InitialCluster)
 	if err != nil {
-		return "", fmt.Errorf("parse InitialCluster: %w", err)
+		return 0, "", fmt.Errorf("parse InitialCluster: %w", err)
 	}
 	client, err := c.peerClient()
 	if err != nil {
-		return "", err
+		return 0, "", err
 	}
 	defer client.CloseIdleConnections()
 	var refusals []error
@@ -193,31 +193,31 @@ func (c ServerConfig) admitted(ctx context.Context) (string, error) {
 		}
 		members, err := askMembers(ctx, client, peer)
 		if err == nil {
-			err = c.findAdmitted(members)
+			id, err = c.findAdmitted(members)
 		}
 		if err == nil {
-			return initialCluster(members), nil
+			return id, initialCluster(members), nil
 		}
 		refusals = append(refusals, fmt.Errorf("%s: %w", peer, err))
 	}
 	if len(refusals) == 0 {
-		return "", fmt.Errorf("%w: InitialCluster names no other member", ErrNotAdmitted)
+		return 0, "", fmt.Errorf("%w: InitialCluster names no other member", ErrNotAdmitted)
 	}
-	return "", errors.Join(refusals...)
+	return 0, "", errors.Join(refusals...)
 }
 
-func (c ServerConfig) findAdmitted(members []Member) error {
+func (c ServerConfig) findAdmitted(members []Member) (id uint64, err error) {
 	for _, m := range members {
 		if m.PeerURL != c.PeerURL {
 			continue
 		}
 		if m.Name == c.Name && m.Learner && !m.Started {
-			return nil
+			return m.ID, nil
 		}
-		return fmt.Errorf("%w: %s is that of member %x %q, which has started before or is another",
+		return 0, fmt.Errorf("%w: %s is that of member %x %q, which has started before or is another",
 			ErrNotAdmitted, c.PeerURL, m.ID, m.Name)
 	}
-	return fmt.Errorf("%w: no member has the address %s", ErrNotAdmitted, c.PeerURL)
+	return 0, fmt.Errorf("%w: no member has the address %s", ErrNotAdmitted, c.PeerURL)
 }
 
 func askMembers(ctx context.Context, client *http.Client, peer string) ([]Member, error) {

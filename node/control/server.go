@@ -155,9 +155,10 @@ func OpenServer(ctx context.Context, cfg ServerConfig) (*Server, error) {
 	if cfg.QuotaBytes == 0 {
 		cfg.QuotaBytes = DefaultQuotaBytes
 	}
+	var admittedID uint64
 	holds, err := HoldsMember(cfg.Dir)
 	if err == nil && !holds && cfg.InitialCluster != "" {
-		cfg.InitialCluster, err = cfg.admitted(ctx)
+		admittedID, cfg.InitialCluster, err = cfg.admitted(ctx)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("start etcd in %s: %w", cfg.Dir, err)
@@ -175,6 +176,12 @@ func OpenServer(ctx context.Context, cfg ServerConfig) (*Server, error) {
 		return nil, fmt.Errorf("start etcd in %s: %w", cfg.Dir, err)
 	}
 	s := newServer(cfg, etcd)
+	if id := s.MemberID(); admittedID != 0 && id != admittedID {
+		// etcd takes its id from the first peer that answers, which may still be in the cluster's past. No peer has been served yet,
+		// so the directory is unformed and the next start discards it.
+		s.Close()
+		return nil, fmt.Errorf("start etcd in %s: %w: a peer that lags takes member %x for its predecessor %x", cfg.Dir, ErrNotAdmitted, admittedID, id)
+	}
 	if members := s.LocalMembers(); cfg.PeerURL == "" && len(members) > 1 {
 		s.Close()
 		return nil, fmt.Errorf("start etcd in %s: it is one of %d members, and was not told where the others reach it", cfg.Dir, len(members))

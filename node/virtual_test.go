@@ -119,23 +119,21 @@ func TestAdvanceClockFiresAndForgets(t *testing.T) {
 func TestAdvanceClockReturnsBeforeItsDeadline(t *testing.T) {
 	n := runVirtual(t, t.TempDir(), march)
 	n.must("POST", "/v1/jobs", map[string]any{"id": "often", "schedule": map[string]any{"every": map[string]any{"interval": "1s"}}})
-	req := map[string]any{"to": "2026-03-08T01:00:00Z"}
-	fired, calls := 0, 0
-	for done := false; !done; calls++ {
-		code, res := n.callWithin("POST", "/carillon.v1.ClusterService/AdvanceClock", 200*time.Millisecond, req)
-		if code != http.StatusOK {
-			t.Fatalf("%d %v", code, res)
-		}
-		var some int
-		if _, err := fmt.Sscan(fmt.Sprint(res["fired"]), &some); err == nil {
-			fired += some
-		}
-		done = res["done"] == true
-		if at := res["clock"].(map[string]any)["time"].(string); res["goal"] != req["to"] || done != (at == req["to"]) {
-			t.Fatalf("answered %v", res)
-		}
+	req := map[string]any{"to": "2036-03-08T00:00:00Z"} // further than any machine comes
+	code, first := n.callWithin("POST", "/carillon.v1.ClusterService/AdvanceClock", 2*time.Second, req)
+	if code != http.StatusOK || first["done"] == true || first["goal"] != req["to"] {
+		t.Fatalf("answered %d %v", code, first)
 	}
-	if fired != 3600 || calls < 2 {
-		t.Errorf("%d fired with %d calls; want %d", fired, calls, 3600)
+	at, err := time.Parse(time.RFC3339, first["clock"].(map[string]any)["time"].(string))
+	if err != nil {
+		t.Fatal(err)
+	}
+	second := n.advance(time.Minute)
+	var before, after int64
+	if _, err := fmt.Sscan(fmt.Sprintln(first["fired"], second["fired"]), &before, &after); err != nil {
+		t.Fatalf("answered %v, then %v: %v", first, second, err)
+	}
+	if want := int64(at.Add(time.Minute).Sub(march) / time.Second); before+after != want {
+		t.Errorf("%d and %d fired; want %d in all", before, after, want)
 	}
 }

@@ -117,13 +117,18 @@ func (p *peer) callWithin(ctx context.Context, limit time.Duration, do func(ctx 
 		p.breaker.done(time.Now(), probe, result)
 		probe = false
 	}
+	heard := func() {
+		if probe { // of another call only the end counts, or reads that all begin and then stall would never add up
+			tell(answered)
+		}
+	}
 	var left atomic.Bool
 	began := time.Now()
 	err := do(httptrace.WithClientTrace(attempt, &httptrace.ClientTrace{
 		// A call may be tried on another connection when the first one proves to be closed before anything was sent.
 		GetConn: func(string) { left.Store(false) },
 		GotConn: func(httptrace.GotConnInfo) { left.Store(true) },
-	}), func() { tell(answered) })
+	}), heard)
 	result := judge(ctx, attempt, err, left.Load(), time.Since(began))
 	p.counters.calls.Add(1)
 	if result == failed || result == unreachable {

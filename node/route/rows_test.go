@@ -171,6 +171,22 @@ func TestRowsOfAStalledDiskAreGivenUp(t *testing.T) {
 	}
 }
 
+func TestCallsThatBeginAndThenFailTripTheBreaker(t *testing.T) {
+	p := newPeer("s", "s:7070", nil, &counters{})
+	defer p.close()
+	for range failuresToTrip {
+		if err := p.callWithin(t.Context(), rowsTimeout, func(_ context.Context, heard func()) error {
+			heard()
+			return errors.New("stalled")
+		}); err == nil {
+			t.Fatal("no error")
+		}
+	}
+	if p.breaker.coolDown == 0 {
+		t.Error("the breaker is closed")
+	}
+}
+
 func TestRowsThatProbeAPeerKeepNoOtherCallBack(t *testing.T) {
 	_, router := newShelf(t, 1)
 	p, err := router.peer("s")

@@ -195,6 +195,7 @@ var limitTable = []Limit{
 	{"batch_items", "`items`", "1 to 10,000 items", "", refused},
 	{"batch_bytes", "the message of a batch call", "at most 32 MiB", "", refused + " if its length was announced, else `resource_exhausted`"},
 	{"refused_bytes", "what is sent of a message that is refused by its size, over HTTP/1.1", "64 MiB of it, within 10 s, are read and forgotten, so that the answer arrives", "", "the connection is closed"},
+	{"unread_answer", "an answer of which the caller takes no byte, over HTTP/2", "for 30 s", "", "the connection is closed"},
 	{"parts", "messages within a message, at any depth", "at most 200,000", "", refused},
 	{"inflight_bytes", "all messages that a node is working on", "256 MiB together: as announced, or as much as has arrived; while compressed, as much as they may become", "", "`resource_exhausted` with a retry hint"},
 	{"turns", "`schedule` with exclusions or `GAP_SKIP`, previews, and what counts a job's times", "half of the processors evaluate them, in turn, a batch's one by one; a turn is waited for 2 s", "", "`resource_exhausted` with a retry hint, and nothing of the call was done"},

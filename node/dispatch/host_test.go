@@ -75,9 +75,12 @@ func (h *host) Propose(shard uint32, cmd *storagev1.Command, done func(fsm.Resul
 }
 
 func (h *host) ProposeAll(all []dispatch.Proposal) {
+	h.mu.Lock()
 	for _, p := range all {
-		h.Propose(p.Shard, p.Command, p.Done)
+		h.mailbox = append(h.mailbox, proposed{p.Shard, p.Command, p.Done})
 	}
+	h.mu.Unlock()
+	h.signal()
 }
 
 func (h *host) signal() {

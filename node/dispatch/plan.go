@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"slices"
@@ -184,14 +185,16 @@ func (pl *plan) advances() {
 			due = append(due, sh)
 		}
 	}
-	slices.SortStableFunc(due, func(a, b *shard) int { return a.timers.since.Compare(b.timers.since) })
+	slices.SortStableFunc(due, func(a, b *shard) int {
+		return cmp.Or(cmp.Compare(a.timers.cohorts.oldestMS(), b.timers.cohorts.oldestMS()), a.timers.since.Compare(b.timers.since))
+	})
 	for _, sh := range due {
 		pl.advance(sh)
 	}
 }
 
 // advance plans to fire what is due in a shard: into the hands of hungry polls if it can, else to ready. While no poll
-// can take what is due but workers seem to be about, it waits for them up to the grace.
+// can take what is due but workers seem to be about, it waits for them up to the grace, and longer under congestion.
 func (pl *plan) advance(sh *shard) {
 	t := &sh.timers
 	if !pl.mayOpen(sh) {
@@ -204,8 +207,7 @@ func (pl *plan) advance(sh *shard) {
 	adv := &advance{before: t.total, shareOf: map[*poll]int{}}
 	waiting := 0
 	for _, c := range t.due {
-		sq := sh.queues[c.queue.name]
-		if sq != nil && (sq.paused || !sq.empty()) || sh.settings.pausedQueues[c.queue.name] || sh.limitsOf(queueLimit(c.queue.name)) != nil {
+		if !sh.handsOver(c.queue) {
 			continue
 		}
 		left := adv.demand(c, limit-adv.total)
@@ -216,7 +218,12 @@ func (pl *plan) advance(sh *shard) {
 			waiting += left
 		}
 	}
-	if grace := pl.d.cfg.Grace - pl.now.Sub(t.since); grace > 0 && waiting > 0 {
+	if rest := pl.congestion(sh); rest > 0 && adv.total < t.total-t.other {
+		pl.within(rest)
+		if limit = adv.total; limit == 0 {
+			return
+		}
+	} else if grace := pl.d.cfg.Grace - pl.now.Sub(t.since); grace > 0 && waiting > 0 {
 		pl.within(grace)
 		if t.total == waiting {
 			return
@@ -227,6 +234,9 @@ func (pl *plan) advance(sh *shard) {
 		// What falls due before the entry is stamped would find no demand left.
 		limit = min(limit, t.total)
 	}
+	if waiting > 0 {
+		adv.widen(sh)
+	}
 	adv.limit = limit
 	r := pl.open(sh)
 	r.advance = adv
@@ -234,6 +244,28 @@ func (pl *plan) advance(sh *shard) {
 	r.commands++
 	for i := range adv.shares {
 		pl.d.reserve(adv.shares[i].poll, adv.shares[i].n)
+	}
+}
+
+// handsOver says whether what falls due of a queue may go to a poll without being ready first. Locked.
+func (sh *shard) handsOver(q *queue) bool {
+	if sq := sh.queues[q.name]; sq != nil && (sq.paused || !sq.empty()) {
+		return false
+	}
+	return !sh.settings.pausedQueues[q.name] && sh.limitsOf(queueLimit(q.name)) == nil
+}
+
+// widen lets each poll have its share of any of its queues. Where polls do not take all that is due, the oldest fire, which are
+// not those that were counted out queue by queue.
+func (a *advance) widen(sh *shard) {
+	for i := range a.shares {
+		s := &a.shares[i]
+		s.queues = s.queues[:0]
+		for _, q := range s.poll.queues {
+			if _, due := sh.timers.dueAt[q]; due && sh.handsOver(q) {
+				s.queues = append(s.queues, q.name)
+			}
+		}
 	}
 }
 

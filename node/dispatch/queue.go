@@ -19,6 +19,8 @@ type queue struct {
 	hungry list.List
 	// lastPoll is when a poll last came or left.
 	lastPoll time.Time
+	// congestedUntil: its workers wait for this node, not the other way round; see noteDelay.
+	congestedUntil time.Time
 	// offers are the shards' queues that have something to offer.
 	offers []*shardQueue
 	// heads counts ready keys in memory, due timers that are due and not yet fired: what a poll could get.

@@ -33,6 +33,8 @@ type timers struct {
 	dueAt map[*queue]int
 	other int
 	total int
+	// cohorts are the same timers by age.
+	cohorts cohorts
 	// since is when the oldest of the due was noticed, at the latest.
 	since time.Time
 	// moreDue: the last advance left due timers that are not counted here.
@@ -100,7 +102,8 @@ func (d *Dispatcher) tick(sh *shard, nowMS int64, now time.Time) {
 	if t.total == 0 {
 		t.since = now
 	}
-	t.wheel.Advance(nowMS, func(_ int64, q *queue) {
+	t.wheel.Advance(nowMS, func(at int64, q *queue) {
+		t.cohorts.add(at)
 		t.count(q)
 		if q != nil {
 			d.news(q)
@@ -131,6 +134,7 @@ func (t *timers) count(q *queue) {
 // settleDue takes n timers off the counts: first those of the queues that leases came from, then of whatever is left, as
 // nothing says where the others went. Locked.
 func (d *Dispatcher) settleDue(t *timers, n int, leased map[string]int) {
+	t.cohorts.remove(n)
 	for i := range t.due {
 		taken := min(n, t.due[i].n, leased[t.due[i].queue.name])
 		d.uncount(t, i, taken)

@@ -1,0 +1,98 @@
+package dispatch
+
+import "time"
+
+// An execution that becomes ready before it is claimed costs half as much again as one that is fired into a poll's hands. That buys
+// fair turns where workers are scarce. Where the node is, it only makes things worse: a moment's delay would have everything go
+// by ready from then on, and the node would never catch up. So while workers wait for the node, what is due waits for them in the
+// timer index, up to maxLagGraces.
+
+const (
+	// congestedLeases is how many leases are on their way to a queue's workers, on average, from which on it is congested.
+	congestedLeases = 500
+	// congestedGraces is for how long, in Config.Grace, it stays so at most after the last of them.
+	congestedGraces = 5
+	// maxLagGraces is the age, in Config.Grace, at which a due timer fires whether or not a poll takes it.
+	maxLagGraces = 10
+	// cohortMS is how precisely that age is known.
+	cohortMS = 20
+)
+
+// noteDelay counts the time that n leases of a round took to reach a poll. By Little's law the sum of such times grows
+// as many times faster than the clock as there are leases on their way. Locked.
+func (d *Dispatcher) noteDelay(r *round, p *poll, n int) {
+	now := d.cfg.Clock()
+	delay := now.Sub(r.began) * time.Duration(n) / congestedLeases
+	for _, q := range p.queues {
+		q.congestedUntil = now.Add(min(max(q.congestedUntil.Sub(now), 0)+delay, congestedGraces*d.cfg.Grace))
+	}
+}
+
+// congestion is for how much longer a shard fires only what polls take; 0 or less: it does not. As timers fire in order, that takes all
+// queues with something due to be congested, and none with a backlog, among which turns count.
+func (pl *plan) congestion(sh *shard) time.Duration {
+	t := &sh.timers
+	if len(t.due) == 0 {
+		return 0
+	}
+	rest := maxLagGraces*pl.d.cfg.Grace - time.Duration(pl.nowMS-t.cohorts.oldestMS())*time.Millisecond
+	for _, c := range t.due {
+		q := c.queue
+		if rest = min(rest, q.congestedUntil.Sub(pl.now)); rest <= 0 {
+			return 0
+		}
+		if !sh.handsOver(q) && (q.hungry.Len() > 0 || sh.depth(q) > roundLimit) {
+			return 0
+		}
+	}
+	return rest
+}
+
+// depth is how many executions of a queue are ready, as far as is known. Locked.
+func (sh *shard) depth(q *queue) (n int) {
+	sq := sh.queues[q.name]
+	if sq == nil {
+		return 0
+	}
+	for _, b := range sq.bands {
+		if b != nil {
+			n += int(b.depth)
+		}
+	}
+	return n
+}
+
+// cohorts count a shard's due timers by when they fell due, the oldest first.
+type cohorts []cohort
+
+type cohort struct {
+	atMS int64
+	n    int
+}
+
+func (all *cohorts) add(atMS int64) {
+	if len(*all) == 0 || atMS-(*all)[len(*all)-1].atMS >= cohortMS {
+		*all = append(*all, cohort{atMS: atMS})
+	}
+	(*all)[len(*all)-1].n++
+}
+
+// oldestMS is when the first fell due. Without any it is 0: what is due and not counted may be of any age.
+func (all *cohorts) oldestMS() int64 {
+	if len(*all) == 0 {
+		return 0
+	}
+	return (*all)[0].atMS
+}
+
+// remove takes off the n oldest.
+func (all *cohorts) remove(n int) {
+	for n > 0 && len(*all) > 0 {
+		first := &(*all)[0]
+		taken := min(n, first.n)
+		n -= taken
+		if first.n -= taken; first.n == 0 {
+			*all = (*all)[1:]
+		}
+	}
+}

@@ -1,0 +1,98 @@
+package dispatch_test
+
+import (
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/dispatch"
+)
+
+// slowTurn is a turn of a node that is busy.
+const slowTurn = 50 * time.Millisecond
+
+// flood has n jobs of queue q fall due in a second, on a node whose turns take so long from now on.
+func (w *world) flood(n int, turn time.Duration) {
+	due := time.Now().Add(time.Second)
+	for i := range n / 1000 {
+		w.create(numbered(1000, job{id: fmt.Sprint("flood", i, "-"), in: time.Until(due)})...)
+	}
+	w.turn = turn
+}
+
+// take is a worker of queue q that claims so many times in a row.
+func (w *world) take(times, each int, pause time.Duration) {
+	for i := range times {
+		w.poll(fmt.Sprint("c", i), each, time.Minute)
+		time.Sleep(pause)
+	}
+}
+
+func TestWhileWorkersWaitForTheNodeWhatIsDueWaitsForThem(t *testing.T) {
+	inWorld(t, 4, dispatch.Config{}, func(t *testing.T, w *world) {
+		w.flood(12_000, slowTurn)
+		w.take(10, 1000, 0)
+		if n := w.rowsOf(fsm.KindReady); n > 0 || w.claims.Load() > 0 {
+			t.Errorf("%d are ready, and there were %d claims of ready ones", n, w.claims.Load())
+		}
+		time.Sleep(700 * time.Millisecond)
+		if n := w.rowsOf(fsm.KindReady) + w.rowsOf(fsm.KindLeased); n != 12_000 {
+			t.Errorf("%d have fired after the worker has gone", n)
+		}
+	})
+}
+
+func TestUnderCongestionTimersWaitTenGracesAtMost(t *testing.T) {
+	inWorld(t, 8, dispatch.Config{}, func(t *testing.T, w *world) {
+		w.flood(32_000, slowTurn)
+		w.take(29, 1000, 0)
+		if n := w.rowsOf(fsm.KindReady) + w.rowsOf(fsm.KindLeased); n != 32_000 {
+			t.Errorf("%d have fired", n)
+		}
+	})
+}
+
+func TestScarceWorkersAreNoCongestionHoweverMuchTheyTake(t *testing.T) {
+	inWorld(t, 4, dispatch.Config{}, func(t *testing.T, w *world) {
+		w.flood(12_000, turnTime)
+		w.take(4, 1000, slowTurn)
+		if n := w.rowsOf(fsm.KindReady) + w.rowsOf(fsm.KindLeased); n != 12_000 {
+			t.Errorf("%d have fired, and take turns", n)
+		}
+	})
+}
+
+func TestCongestionOfAQueueHoldsUpNoOther(t *testing.T) {
+	inWorld(t, 8, dispatch.Config{}, func(t *testing.T, w *world) {
+		w.create(job{id: "single", queue: "other", in: 1200 * time.Millisecond})
+		w.flood(16_000, slowTurn)
+		var worker sync.WaitGroup
+		defer worker.Wait()
+		worker.Go(func() { w.take(16, 1000, 0) })
+		got := w.pollFor(dispatch.PollRequest{ClaimID: "o", Worker: "o", Queues: []string{"other"}, Max: 1, Wait: time.Minute})
+		if len(got) != 1 {
+			t.Fatalf("got %v", ids(got))
+		}
+		if late(got[0]) > 6*slowTurn {
+			t.Errorf("late by %v", late(got[0]))
+		}
+	})
+}
+
+func TestAPollForLessThanIsDueGetsTheOldestOfAnyOfItsQueues(t *testing.T) {
+	inWorld(t, 1, dispatch.Config{}, func(t *testing.T, w *world) {
+		queues := []string{"a", "b"}
+		jobs := numbered(10, job{in: time.Second})
+		for i := range jobs {
+			jobs[i].queue = queues[i%2]
+		}
+		w.create(jobs...)
+		time.Sleep(500 * time.Millisecond)
+		got := w.pollFor(dispatch.PollRequest{ClaimID: "c", Worker: "w", Queues: queues, Max: 4, Wait: time.Minute})
+		if n := w.rowsOf(fsm.KindReady); len(got) != 4 || n > 0 || w.claims.Load() > 0 {
+			t.Errorf("got %v; %d are ready, and there were %d claims of ready ones", ids(got), n, w.claims.Load())
+		}
+	})
+}

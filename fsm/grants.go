@@ -123,8 +123,9 @@ func (g *grants) join(shards []uint32) {
 	}
 }
 
-func (g *grants) of(shard uint32) *storagev1.Grant {
-	at, found := slices.BinarySearchFunc(g.Shards, shard, func(s *storagev1.Grant, id uint32) int { return cmp.Compare(s.Shard, id) })
+// GrantOf is a shard's grant; nil: it has none.
+func GrantOf(g *storagev1.Grants, shard uint32) *storagev1.Grant {
+	at, found := slices.BinarySearchFunc(g.GetShards(), shard, func(s *storagev1.Grant, id uint32) int { return cmp.Compare(s.Shard, id) })
 	if !found {
 		return nil
 	}
@@ -134,7 +135,7 @@ func (g *grants) of(shard uint32) *storagev1.Grant {
 // took notes that a shard has taken its last grant: what it may have at most only falls since, so that of two words about one
 // grant the lesser is the later. A word about an earlier grant says nothing any more.
 func (g *grants) took(t *storagev1.PermitsTaken) {
-	s := g.of(t.Shard)
+	s := GrantOf(g.Grants, t.Shard)
 	if s == nil || s.Version != t.Version {
 		return
 	}
@@ -149,7 +150,7 @@ func (g *grants) took(t *storagev1.PermitsTaken) {
 }
 
 func (g *grants) wanted(w *storagev1.Want) {
-	if s := g.of(w.Shard); s != nil {
+	if s := GrantOf(g.Grants, w.Shard); s != nil {
 		s.WantConcurrency, s.WantParts, s.OldestMs, s.PassedOver, s.AskedMs = w.Concurrency, w.Parts, w.OldestMs, w.PassedOver, g.nowMS
 	}
 }
@@ -161,7 +162,7 @@ func (g *grants) giveWay(wants []*storagev1.Want) {
 		return
 	}
 	for _, w := range wants {
-		if s := g.of(w.Shard); s != nil && !w.PassedOver {
+		if s := GrantOf(g.Grants, w.Shard); s != nil && !w.PassedOver {
 			s.SinceMs = 0
 		}
 	}

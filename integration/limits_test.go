@@ -134,9 +134,9 @@ func TestQueueConcurrency(t *testing.T) {
 	}
 }
 
-// TestQueueStartRate: no more start in any second than 1.1 times the rate, by the servers' own record.
+// TestQueueStartRate: no more start in any second than 1.1 times the rate, by the servers' own record, and four fifths of it are used. It runs
+// alone: of each time that the server is kept from its processors, only 90 ms are made up for.
 func TestQueueStartRate(t *testing.T) {
-	t.Parallel()
 	s := startServer(t, "")
 	s.cli("queues", "create", "slow", "--rate", "100/s")
 	s.load("slow", 400)

@@ -47,9 +47,19 @@ func (p *permits) run(ctx context.Context) error {
 		rest := time.Duration(0)
 		for asking := p.ask(ctx); asking != nil; asking = p.ask(ctx) {
 			rest = asking.Rest(rest)
-			if pause(ctx, rest) != nil {
+			if p.rest(ctx, asking, rest) != nil {
 				return nil
 			}
+		}
+	}
+}
+
+// rest waits after an asking: that long, or until permits are to spare.
+func (p *permits) rest(ctx context.Context, asking *dispatch.Asking, left time.Duration) error {
+	for {
+		err := pause(ctx, dispatch.AskingPace)
+		if left -= dispatch.AskingPace; err != nil || left <= 0 || asking.Spares(p.wants()) {
+			return err
 		}
 	}
 }

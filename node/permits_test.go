@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
@@ -89,4 +90,41 @@ func permit(c *storagev1.Command, taken map[string]bool) (r fsm.Result) {
 		r.Items = append(r.Items, fsm.Item{Taken: &storagev1.PermitsTaken{Shard: 1, Version: item.Version, Parts: item.Parts}})
 	}
 	return r
+}
+
+// While nothing changes askings grow rare. When the shard that has the permits runs dry the next one is not put off: they lay unused
+// for up to 160 ms at each such turn, a fifth of a rate.
+func TestPermitsToSpareEndTheRest(t *testing.T) {
+	rate, slots := dispatch.Want{Shard: 1, Parts: true}, dispatch.Want{Shard: 1, Concurrency: 5}
+	for name, c := range map[string]struct {
+		asked, then dispatch.Want
+		granted     *storagev1.Grant
+		spares      bool
+	}{
+		"a rate is used":             {rate, rate, &storagev1.Grant{Parts: 1}, false},
+		"a rate is used no more":     {rate, dispatch.Want{Shard: 1}, &storagev1.Grant{Parts: 1}, true},
+		"nothing of a rate was got":  {rate, dispatch.Want{Shard: 1}, &storagev1.Grant{}, false},
+		"a rate was not asked for":   {dispatch.Want{Shard: 1}, dispatch.Want{Shard: 1}, &storagev1.Grant{Parts: 1}, false},
+		"all slots are used":         {slots, dispatch.Want{Shard: 1, Concurrency: 2}, &storagev1.Grant{Concurrency: 2}, false},
+		"a slot is used no more":     {slots, dispatch.Want{Shard: 1, Concurrency: 1}, &storagev1.Grant{Concurrency: 2}, true},
+		"more slots than were asked": {slots, slots, &storagev1.Grant{Concurrency: 9}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c.granted.Shard, c.granted.WantParts, c.granted.WantConcurrency = 1, c.asked.Parts, c.asked.Concurrency
+				asking := dispatch.NewAsking([]dispatch.Want{c.asked}, []uint32{1}, func(string, string) uint32 { return 1 })
+				asking.Next()
+				asking.Answered([]fsm.Result{{Items: []fsm.Item{{Grants: &storagev1.Grants{Shards: []*storagev1.Grant{c.granted}}}}}})
+				p := &permits{wants: func() []dispatch.Want { return []dispatch.Want{c.then} }}
+				began, want := time.Now(), 8*dispatch.AskingPace
+				err := p.rest(t.Context(), asking, want)
+				if c.spares {
+					want = dispatch.AskingPace
+				}
+				if rested := time.Since(began); err != nil || rested != want {
+					t.Errorf("rested for %v, want %v: %v", rested, want, err)
+				}
+			})
+		})
+	}
 }

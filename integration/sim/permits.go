@@ -40,7 +40,7 @@ func (a *asker) carry(asking *dispatch.Asking) {
 	words := asking.Next()
 	if len(words) == 0 {
 		a.rest = asking.Rest(a.rest)
-		a.n.after(a.rest.Microseconds(), a.ask)
+		a.askAfter(asking, a.rest)
 		return
 	}
 	results, left := make([]fsm.Result, len(words)), len(words)
@@ -66,6 +66,17 @@ func (a *asker) carry(asking *dispatch.Asking) {
 			}
 		})
 	}
+}
+
+// askAfter asks again after that long, or when permits are to spare.
+func (a *asker) askAfter(last *dispatch.Asking, left time.Duration) {
+	a.n.after(dispatch.AskingPace.Microseconds(), func() {
+		if left -= dispatch.AskingPace; left <= 0 || last.Spares(a.n.dispatcher.real.Wants()) {
+			a.ask()
+			return
+		}
+		a.askAfter(last, left)
+	})
 }
 
 // say carries a word to its shard's leader, or who led it before, and the answer back.

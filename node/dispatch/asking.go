@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	// askingPace is the time between two askings for permits after one that brought some. After others it doubles up to
+	// AskingPace is the least time between two askings for permits. After those that brought none it doubles up to
 	// askingIdle, which is well within the time for which the keeper counts on what was asked for.
-	askingPace = 20 * time.Millisecond
+	AskingPace = 20 * time.Millisecond
 	askingIdle = 160 * time.Millisecond
 	// askingRounds is how often an asking goes round: what others gave back is granted in the next round.
 	askingRounds = 4
@@ -88,12 +88,21 @@ func (a *Asking) Answered(results []fsm.Result) {
 // Moved says whether any shard has other permits than before.
 func (a *Asking) Moved() bool { return a.moved }
 
-// Rest is how long to wait before the next asking, if after the one before it was last.
+// Rest is how long to wait before the next asking, if after the one before it was last: a multiple of AskingPace, after each of
+// which Spares may end it.
 func (a *Asking) Rest(last time.Duration) time.Duration {
 	if a.moved {
-		return askingPace
+		return AskingPace
 	}
-	return min(max(2*last, askingPace), askingIdle)
+	return min(max(2*last, AskingPace), askingIdle)
+}
+
+// Spares says whether a shard was granted permits that it asked for and wants no more. They lie unused until the keeper hears of it.
+func (a *Asking) Spares(wants []Want) bool {
+	return slices.ContainsFunc(wants, func(w Want) bool {
+		g := fsm.GrantOf(a.grants[limitName{w.Of, w.Name}], w.Shard)
+		return g != nil && (g.Parts > 0 && g.WantParts && !w.Parts || w.Concurrency < min(g.Concurrency, g.WantConcurrency))
+	})
 }
 
 // ask asks the shards that keep the limits.

@@ -338,14 +338,18 @@ func (d *Dispatcher) Wants() (wants []Want) {
 			starved[tenantLimit(t.name)] = starved[tenantLimit(t.name)] || len(t.offers) > 0
 		}
 	}
+	held := make([]map[string]int64, len(d.led))
+	for i, sh := range d.led {
+		held[i] = d.heldTenants(sh)
+	}
 	for name, is := range starved {
 		if !is {
 			continue
 		}
 		next := d.passedOver(name)
-		for _, sh := range d.led {
+		for i, sh := range d.led {
 			if l := sh.limitsOf(name); l != nil && sh.ready {
-				w := d.want(sh, name, l)
+				w := sh.want(name, l, held[i])
 				w.PassedOver = slices.Contains(next, sh)
 				wants = append(wants, w)
 			}
@@ -401,11 +405,15 @@ func (sh *shard) hasPermits(n limitName) bool {
 	return (l.Concurrency == 0 || p.GetConcurrency() > 0) && (l.Rate == nil || p.GetParts() > 0)
 }
 
-// want is what a shard would use of a limit. Locked.
-func (d *Dispatcher) want(sh *shard, name limitName, l *storagev1.Limits) Want {
+// want is what a shard would use of a limit; held are its heldTenants. Locked.
+func (sh *shard) want(name limitName, l *storagev1.Limits, held map[string]int64) Want {
 	w := Want{Shard: sh.id, Of: name.of, Name: name.name, Era: l.Era, OldestMS: math.MaxInt64}
 	if name.of == storagev1.LimitOf_LIMIT_OF_TENANT {
-		w.Parts, w.OldestMS = d.tenantWants(sh, name)
+		sinceMS, isHeld := held[name.name]
+		if isHeld {
+			w.OldestMS = sinceMS
+		}
+		w.Parts = isHeld || sh.waitsForQueue(name.name)
 		return w
 	}
 	waiting := int64(0)
@@ -422,26 +430,34 @@ func (d *Dispatcher) want(sh *shard, name limitName, l *storagev1.Limits) Want {
 	return w
 }
 
-// tenantWants says whether a shard would use a part of a tenant's rate, and since when that waits.
-//
-// A shard gets the tenant's permits first and the queue's then. It goes on asking for the former while it waits for the latter, or two shards
-// swap the two for ever. What could not start with them alone waits only since the shard last had some, so that it keeps nothing else waiting. Locked.
-func (d *Dispatcher) tenantWants(sh *shard, name limitName) (wants bool, oldestMS int64) {
-	oldestMS = math.MaxInt64
+// heldTenants says since when each tenant waits whose rate holds something back in a shard. What could not start with the tenant's
+// permits alone waits only since the shard last had some, so that it keeps nothing else waiting. Locked.
+func (d *Dispatcher) heldTenants(sh *shard) map[string]int64 {
+	held := map[string]int64{}
 	for t, b := range sh.limits.tenants {
-		if t.name != name.name || len(t.offers) == 0 {
+		if len(t.offers) == 0 {
 			continue
 		}
 		sinceMS := t.offers.first().oldest().nominal
 		if !d.couldStart(b.sq) {
-			sinceMS = max(sinceMS, sh.limits.permits[name].GetBucket().GetAtMs())
+			sinceMS = max(sinceMS, sh.limits.permits[tenantLimit(t.name)].GetBucket().GetAtMs())
 		}
-		wants, oldestMS = true, min(oldestMS, sinceMS)
+		if oldestMS, ok := held[t.name]; !ok || sinceMS < oldestMS {
+			held[t.name] = sinceMS
+		}
 	}
+	return held
+}
+
+// waitsForQueue says whether a tenant has something in a queue that is held back. A shard gets the tenant's permits first and the queue's then.
+// It goes on asking for the former while it waits for the latter, or two shards swap the two for ever. Locked.
+func (sh *shard) waitsForQueue(tenant string) bool {
 	for sq := range sh.limits.queues {
-		wants = wants || slices.ContainsFunc(sq.bands[:], func(b *band) bool { return b != nil && b.tenants[name.name] != nil })
+		if slices.ContainsFunc(sq.bands[:], func(b *band) bool { return b != nil && b.tenants[tenant] != nil }) {
+			return true
+		}
 	}
-	return wants, oldestMS
+	return false
 }
 
 // couldStart says whether a shard's queue has workers, and permits to spare. Locked.

@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -214,11 +215,18 @@ func TestNodesThatJoinAtTheSameTimeBothGetIn(t *testing.T) {
 // the lowest address.
 func TestAJoinerDoesNotTakeItsPredecessorsIDFromAPeerThatLags(t *testing.T) {
 	t.Parallel()
+	for name, store := range map[string]string{"another store": "3b3b3b3b-b", "the same store": "33333333-a"} {
+		t.Run(name, func(t *testing.T) { joinBesideAPeerThatLags(t, store) })
+	}
+}
+
+func joinBesideAPeerThatLags(t *testing.T, store string) {
 	leader, lagging, joiner := newNode(t, "n1", "11111111-a"), newNode(t, "n2", "22222222-a"), newNode(t, "n3", "33333333-a")
 	leader.addr, lagging.addr = max(leader.addr, lagging.addr), min(leader.addr, lagging.addr)
 	leader.start("")
 	lagging.admitted(leader)
-	joiner.admitted(leader)
+	members := joiner.admitted(leader).Members
+	predecessor := members[slices.IndexFunc(members, func(m Member) bool { return m.ofNode("n3") })]
 	past := httptest.NewRecorder()
 	leader.server.PeerHandler().ServeHTTP(past, httptest.NewRequest(http.MethodGet, "/members", nil))
 	lagging.serve(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -226,8 +234,9 @@ func TestAJoinerDoesNotTakeItsPredecessorsIDFromAPeerThatLags(t *testing.T) {
 		_, _ = w.Write(past.Body.Bytes()) // who has gone needs no answer
 	}))
 
-	joiner.store = "3b3b3b3b-b"
-	var err error
+	_, err := leader.server.removeMember(t.Context(), predecessor.ID)
+	must(t, err)
+	joiner.store = store
 	joiner.server, err = OpenServer(t.Context(), joiner.config(joiner.admitted(leader).InitialCluster))
 	wantError(t, err, ErrNotAdmitted)
 

@@ -191,19 +191,28 @@ func (c ServerConfig) admitted(ctx context.Context) (id uint64, initial string, 
 		if peer == c.PeerURL {
 			continue
 		}
+		var found uint64
 		members, err := askMembers(ctx, client, peer)
 		if err == nil {
-			id, err = c.findAdmitted(members)
+			found, err = c.findAdmitted(members)
 		}
-		if err == nil {
-			return id, initialCluster(members), nil
+		switch {
+		case err != nil:
+			refusals = append(refusals, fmt.Errorf("%s: %w", peer, err))
+		case id == 0:
+			id, initial = found, initialCluster(members)
+		case id != found: // a store that joins again has its predecessor's name
+			return 0, "", fmt.Errorf("%w: one peer waits for member %x, another for %x: one of them lags", ErrNotAdmitted, id, found)
 		}
-		refusals = append(refusals, fmt.Errorf("%s: %w", peer, err))
 	}
-	if len(refusals) == 0 {
+	switch {
+	case id != 0:
+		return id, initial, nil
+	case len(refusals) == 0:
 		return 0, "", fmt.Errorf("%w: InitialCluster names no other member", ErrNotAdmitted)
+	default:
+		return 0, "", errors.Join(refusals...)
 	}
-	return 0, "", errors.Join(refusals...)
 }
 
 func (c ServerConfig) findAdmitted(members []Member) (id uint64, err error) {

@@ -46,6 +46,8 @@ drills: ## run the crash drills in their long form
 
 cases: ## play the cases of workers at their full size: through both kinds of worker, and in the simulation
 	CARILLON_CASES=full $(GO) test -count=1 -p 1 -parallel 1 -timeout 30m -v -run 'TestWorkerCases|TestCase[WR]' ./integration/...
+	@# Ten minutes of this are the outage of W13.
+	CARILLON_CASES=full $(GO) test -count=1 -timeout 30m -v -run 'TestW[0-9]' ./integration
 
 FUZZTIME ?= 30s
 fuzz: ## fuzz every decoder for FUZZTIME each

@@ -30,7 +30,7 @@ func TestWorkerCases(t *testing.T) {
 	s := startServer(t, "", "--shards", "4")
 	playCases(t, &fleet{nodes: []*server{s}}, []workerCase{
 		{"W1", killedWorker}, {"W6", sharesOfAWorker}, {"W7", bytesAsTheyAre}, {"W8", deadOnesStay}, {"W9", dueAtOnce},
-		{"W11", lostClaims}, {"R6", stoppedWhileItWorks},
+		{"R6", stoppedWhileItWorks},
 	})
 }
 
@@ -43,7 +43,7 @@ func TestWorkerCasesInACluster(t *testing.T) {
 	t.Parallel()
 	f := startFleet(t, 3, "--shards", "1")
 	f.nodes[0].awaitStatus(20*time.Second, "three voters everywhere", whole)
-	playCases(t, f, []workerCase{{"W5", followUpIsMadeOnce}, {"W10", morePollsThanWork}, {"W12", leaderDiesMeanwhile}})
+	playCases(t, f, []workerCase{{"W5", followUpIsMadeOnce}, {"W10", morePollsThanWork}, {"W11", lostClaims}, {"W12", leaderDiesMeanwhile}})
 }
 
 // sized is the size of a case: full with "make cases", where it has the machine to itself.
@@ -197,20 +197,21 @@ func dueAtOnce(c *crew) {
 	}
 }
 
-// The leases live for an hour: an execution that comes at all comes by the claim whose answers were lost.
+// The leases live for an hour: an execution that comes at all comes by the claim whose answer was lost, made again at another node.
 func lostClaims(c *crew) {
 	const n = 8
 	c.createMany(n, func(i int) *carillonv1.JobSpec {
 		return &carillonv1.JobSpec{Id: fmt.Sprint(c.queue, "-", i), Queue: c.queue, Schedule: in(0), Lease: durationpb.New(time.Hour)}
 	})
 	lost := new(atomic.Int32)
-	c.start(c.losing(func(path string) bool { return strings.HasSuffix(path, "/Claim") && lost.Add(1) <= 2 }), 3)
+	lossy := c.losing(func(path string) bool { return strings.HasSuffix(path, "/Claim") && lost.Add(1) > 0 })
+	c.start(lossy+","+c.f.nodes[1].addr, 3)
 	c.awaitRan(n)
 	await(c.t, 20*time.Second, "all have succeeded", func() bool {
 		return len(c.list(&carillonv1.ListExecutionsRequest{State: succeededState, Queue: c.queue})) == n
 	})
-	if ran := c.ran(); len(ran) != n || lost.Load() < 2 {
-		c.t.Errorf("%d executions had %d attempts, with %d claims", n, len(ran), lost.Load())
+	if ran := c.ran(); len(ran) != n || lost.Load() == 0 {
+		c.t.Errorf("%d executions had %d attempts, with %d lost answers", n, len(ran), lost.Load())
 	}
 }
 

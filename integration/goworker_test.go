@@ -247,7 +247,7 @@ func TestW13GoWorkerGoesOnWhileTheServerIsAway(t *testing.T) {
 	s.create(&carillonv1.JobSpec{Id: "w13", Schedule: in(0), Lease: durationpb.New(time.Second)})
 	<-running
 	s.kill()
-	pause(t, 3*time.Second) // three leases
+	pause(t, sized(3*time.Second, 10*time.Minute)) // three leases at least
 	close(release)
 	s.start()
 	s.awaitStates(map[carillonv1.ExecutionState]int{succeededState: 1})

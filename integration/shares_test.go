@@ -1,8 +1,10 @@
 package integration
 
 import (
+	"encoding/json"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -34,6 +36,27 @@ func wantShare(t *testing.T, what string, got, want int) {
 	t.Helper()
 	if got < want*9/10 || got > want*11/10 {
 		t.Errorf("%s had %d turns; its share is %d", what, got, want)
+	}
+}
+
+// The bench's flooding tenant and nine others, in all priorities: each has its share within a tenth, and nobody waits ten times too long. It
+// runs alone, as shares hold while workers are what is scarce.
+func TestSharesOfTheBenchHold(t *testing.T) {
+	out, err := exec.Command(binary, "bench", "fair", "--n", "60000", "-o", "json").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var r struct {
+		Shares        []json.RawMessage
+		UnfairPercent float64 `json:"unfair_percent"`
+		WaitFactor    float64 `json:"wait_factor"`
+	}
+	if err := json.Unmarshal(out, &r); err != nil {
+		t.Fatal(err)
+	}
+	t.Logf("the worst miss of a share is %.1f %%, the longest wait %.1f times the fair one", r.UnfairPercent, r.WaitFactor)
+	if len(r.Shares) != 20 || r.UnfairPercent > 10 || r.WaitFactor > 10 {
+		t.Errorf("want ten priorities and ten tenants, within 10 %% and ten times: %s", out)
 	}
 }
 

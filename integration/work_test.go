@@ -296,7 +296,7 @@ func TestW13OutageUnderAProgram(t *testing.T) {
 	s.work("w13", fmt.Sprintf("echo > %s; cat %s", began, goOn))
 	said(t, began)
 	s.kill()
-	pause(t, 4*time.Second) // the outage
+	pause(t, sized(4*time.Second, 10*time.Minute)) // the outage
 	if err := os.WriteFile(goOn, []byte("worked"), 0); err != nil {
 		t.Fatal(err)
 	}

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"math"
 	"time"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -27,4 +28,32 @@ func patience(cmd *storagev1.Command) time.Duration {
 	default:
 		return 0
 	}
+}
+
+const (
+	// busyLoop is the part of its time from which on the replicas' loop is what everything waits for.
+	busyLoop = 0.7
+	// roomPerLease is how many bytes of new work an overrun node takes in for each lease: a good half of a small job. With leastRoom
+	// each quarter of a second, who creates a job now and then feels nothing of it.
+	roomPerLease = 128
+	leastRoom    = 64 << 10
+)
+
+// intake keeps a node that is overrun from taking in more than it hands out (ADR 0021). A backlog alone is no reason, nor is a busy loop:
+// workers may be what is scarce, or the new work may be all that there is. It belongs to who calls room.
+type intake struct {
+	overrun func() (overrun bool, leases uint64)
+	// leases is how many had been granted when room was last called.
+	leases uint64
+}
+
+// room is replica.HostConfig.Room.
+func (in *intake) room(busy float64) int {
+	overrun, leases := in.overrun()
+	granted := leases - in.leases
+	in.leases = leases
+	if !overrun || busy < busyLoop {
+		return math.MaxInt
+	}
+	return max(leastRoom, int(granted)*roomPerLease)
 }

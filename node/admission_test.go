@@ -1,6 +1,7 @@
 package node
 
 import (
+	"math"
 	"testing"
 	"time"
 
@@ -30,6 +31,30 @@ func TestOnlyNewWorkCanBeShed(t *testing.T) {
 	} {
 		if got := patience(tc.cmd); got != tc.want {
 			t.Errorf("%s: %v, must be %v", tc.name, got, tc.want)
+		}
+	}
+}
+
+func TestOnlyAnOverrunNodeBoundsItsIntake(t *testing.T) {
+	var overrun bool
+	var leases uint64
+	in := &intake{overrun: func() (bool, uint64) { return overrun, leases }}
+	for _, step := range []struct {
+		name    string
+		overrun bool
+		busy    float64
+		granted uint64
+		want    int
+	}{
+		{"new work is all that there is", false, 1, 9000, math.MaxInt},
+		{"workers are many, and still what is scarce", true, 0.4, 9000, math.MaxInt},
+		{"overrun", true, 0.9, 5000, 5000 * roomPerLease},
+		{"overrun, and little is handed out", true, 0.9, 1, leastRoom},
+		{"caught up", false, 0.9, 5000, math.MaxInt},
+	} {
+		overrun, leases = step.overrun, leases+step.granted
+		if got := in.room(step.busy); got != step.want {
+			t.Errorf("%s: room for %d bytes, want %d", step.name, got, step.want)
 		}
 	}
 }

@@ -240,6 +240,8 @@ func (c collector) collectDispatcher(out chan<- prometheus.Metric) {
 	gauge(out, "carillon_polls_waiting", "Claims that wait for work.", float64(s.PollsWaiting))
 	counter(out, "carillon_timer_rows_read_total", "Timer rows read into the wheel.", float64(s.TimerRowsRead))
 	counter(out, "carillon_dispatched_total", "Leases handed to polls.", float64(s.LeasesGranted))
+	counter(out, "carillon_dispatch_congested_total",
+		"Times that a shard fired only what waiting claims took, by due time and not by turns, because the node was the bottleneck.", float64(s.Congested))
 	collectQueues(out, s.Queues, c.n.guard.Now())
 	tenants, keys, all := c.n.hotSpots()
 	collectHot(out, tenants, keys, all)

@@ -49,6 +49,7 @@ func newDispatcher(n *node) *dispatcher {
 		RoundsPerSecond: pick(50, 2000),
 		RoundBurst:      pick(1, 64),
 		Grace:           time.Duration(pick(1, 100)) * time.Millisecond,
+		CongestedLeases: pick(1, 500),
 		Linger:          time.Duration(pick(1, 20)) * time.Millisecond,
 		MinBatch:        pick(1, 32),
 		Hint:            d.hint,

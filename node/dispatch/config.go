@@ -33,6 +33,15 @@ const (
 	sliceLimit = 250
 	// commandLimit bounds the commands, and the demands, of one round.
 	commandLimit = 250
+
+	// congestedGraces is for how long, in Config.Grace, a queue stays congested at most after the last of its leases.
+	congestedGraces = 5
+	// maxLagGraces is the age, in Config.Grace, at which a due timer fires whether or not a poll takes it, and cohortMS how precisely
+	// that age is known.
+	maxLagGraces = 10
+	cohortMS     = 20
+	// congestedDepth is how many executions of a queue may be ready in a shard that holds due timers back: among more, turns count.
+	congestedDepth = 1000
 )
 
 // Rows are a shard's committed rows as one goroutine reads them. After an I/O error reads find nothing and Err tells.
@@ -85,6 +94,9 @@ type Config struct {
 	// Grace is how long due timers wait for a poll, if one was there within the last second or one waits at another node,
 	// which is told of them: fired into a poll's hands they cost an entry and two key writes less. Default 100 ms.
 	Grace time.Duration
+	// CongestedLeases is how many leases are on their way to a queue's workers, on average, from which on it is congested: its due
+	// timers wait up to ten times Grace then. Default 500.
+	CongestedLeases int
 	// Linger is how long a poll that has a lease stays for more while much is waiting, and MinBatch is how much that is.
 	// Defaults 20 ms and 32.
 	Linger   time.Duration
@@ -142,6 +154,7 @@ func (c Config) withDefaults() Config {
 	set(&c.RoundBurst, 64)
 	set(&c.Quantum, time.Millisecond)
 	set(&c.Grace, 100*time.Millisecond)
+	set(&c.CongestedLeases, 500)
 	set(&c.Linger, 20*time.Millisecond)
 	set(&c.MinBatch, 32)
 	if c.Clock == nil {
@@ -186,6 +199,7 @@ func (c Config) Validate() error {
 		{"round burst", int64(c.RoundBurst), 1},
 		{"quantum", int64(c.Quantum), 1},
 		{"grace", int64(c.Grace), 1},
+		{"congested leases", int64(c.CongestedLeases), 1},
 		{"linger", int64(c.Linger), 1},
 		{"min batch", int64(c.MinBatch), 1},
 	} {

@@ -1,30 +1,26 @@
 package dispatch
 
-import "time"
+import (
+	"slices"
+	"time"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
 
 // An execution that becomes ready before it is claimed costs half as much again as one that is fired into a poll's hands. That buys
 // fair turns where workers are scarce. Where the node is, it only makes things worse: a moment's delay would have everything go
 // by ready from then on, and the node would never catch up. So while workers wait for the node, what is due waits for them in the
 // timer index, up to maxLagGraces.
 
-const (
-	// congestedLeases is how many leases are on their way to a queue's workers, on average, from which on it is congested.
-	congestedLeases = 500
-	// congestedGraces is for how long, in Config.Grace, it stays so at most after the last of them.
-	congestedGraces = 5
-	// maxLagGraces is the age, in Config.Grace, at which a due timer fires whether or not a poll takes it.
-	maxLagGraces = 10
-	// cohortMS is how precisely that age is known.
-	cohortMS = 20
-)
-
-// noteDelay counts the time that n leases of a round took to reach a poll. By Little's law the sum of such times grows
-// as many times faster than the clock as there are leases on their way. Locked.
-func (d *Dispatcher) noteDelay(r *round, p *poll, n int) {
+// noteDelay counts the time that the leases of a round took to reach a poll, for the queues that they are of. By Little's law the sum of
+// such times grows as many times faster than the clock as there are leases on their way. Locked.
+func (d *Dispatcher) noteDelay(r *round, p *poll, leases []*storagev1.Execution) {
 	now := d.cfg.Clock()
-	delay := now.Sub(r.began) * time.Duration(n) / congestedLeases
+	delay := now.Sub(r.began) * time.Duration(len(leases)) / time.Duration(d.cfg.CongestedLeases)
 	for _, q := range p.queues {
-		q.congestedUntil = now.Add(min(max(q.congestedUntil.Sub(now), 0)+delay, congestedGraces*d.cfg.Grace))
+		if slices.ContainsFunc(leases, func(e *storagev1.Execution) bool { return e.Template.GetQueue() == q.name }) {
+			q.congestedUntil = now.Add(min(max(q.congestedUntil.Sub(now), 0)+delay, congestedGraces*d.cfg.Grace))
+		}
 	}
 }
 
@@ -41,11 +37,24 @@ func (pl *plan) congestion(sh *shard) time.Duration {
 		if rest = min(rest, q.congestedUntil.Sub(pl.now)); rest <= 0 {
 			return 0
 		}
-		if !sh.handsOver(q) && (q.hungry.Len() > 0 || sh.depth(q) > roundLimit) {
+		if !sh.handsOver(q) && (q.hungry.Len() > 0 || sh.depth(q) > congestedDepth) {
 			return 0
 		}
 	}
 	return rest
+}
+
+// Overrun says whether a backlog waits in a queue whose workers wait for the node, and how many leases have been granted so far.
+func (d *Dispatcher) Overrun() (overrun bool, leases uint64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	now := d.cfg.Clock()
+	for _, q := range d.queues {
+		if overrun = q.heads > congestedDepth && q.congestedUntil.After(now); overrun {
+			break
+		}
+	}
+	return overrun, d.counts.LeasesGranted
 }
 
 // depth is how many executions of a queue are ready, as far as is known. Locked.
@@ -62,7 +71,7 @@ func (sh *shard) depth(q *queue) (n int) {
 	return n
 }
 
-// cohorts count a shard's due timers by when they fell due, the oldest first.
+// cohorts count a shard's due timers by when they fell due, in the order they were noticed. One that came overdue is as young as the last.
 type cohorts []cohort
 
 type cohort struct {

@@ -22,10 +22,10 @@ func (w *world) flood(n int, turn time.Duration) {
 	w.turn = turn
 }
 
-// take is a worker of queue q that claims so many times in a row.
-func (w *world) take(times, each int, pause time.Duration) {
+// take is a worker of queue q, and of others, that claims so many times in a row.
+func (w *world) take(times, each int, pause time.Duration, others ...string) {
 	for i := range times {
-		w.poll(fmt.Sprint("c", i), each, time.Minute)
+		w.pollFor(dispatch.PollRequest{ClaimID: fmt.Sprint("c", i), Worker: "w", Queues: append(others, "q"), Max: each, Wait: time.Minute})
 		time.Sleep(pause)
 	}
 }
@@ -36,6 +36,9 @@ func TestWhileWorkersWaitForTheNodeWhatIsDueWaitsForThem(t *testing.T) {
 		w.take(10, 1000, 0)
 		if n := w.rowsOf(fsm.KindReady); n > 0 || w.claims.Load() > 0 {
 			t.Errorf("%d are ready, and there were %d claims of ready ones", n, w.claims.Load())
+		}
+		if w.d.Stats().Congested == 0 {
+			t.Error("it is not counted")
 		}
 		time.Sleep(700 * time.Millisecond)
 		if n := w.rowsOf(fsm.KindReady) + w.rowsOf(fsm.KindLeased); n != 12_000 {
@@ -77,6 +80,67 @@ func TestCongestionOfAQueueHoldsUpNoOther(t *testing.T) {
 		}
 		if late(got[0]) > 6*slowTurn {
 			t.Errorf("late by %v", late(got[0]))
+		}
+	})
+}
+
+func TestABacklogIsAnOverrunOnlyIfWorkersWaitForTheNode(t *testing.T) {
+	inWorld(t, 4, dispatch.Config{}, func(t *testing.T, w *world) {
+		w.flood(12_000, turnTime)
+		time.Sleep(2 * time.Second)
+		want := func(when string, overrun bool, leases uint64) {
+			t.Helper()
+			if is, n := w.d.Overrun(); is != overrun || n != leases {
+				t.Errorf("%s: overrun %t after %d leases; want %t and %d", when, is, n, overrun, leases)
+			}
+		}
+		w.poll("quick", 1000, time.Minute)
+		time.Sleep(slowTurn)
+		want("a worker is what is scarce", false, 1000)
+		w.turn = slowTurn
+		w.take(4, 1000, 0)
+		want("the worker waits for the node", true, 5000)
+		time.Sleep(time.Second)
+		want("the worker has gone", false, 5000)
+	})
+}
+
+// latenessOf has a worker of these queues claim until it has a job, and says how late that is.
+func (w *world) latenessOf(id string, each int, queues ...string) time.Duration {
+	for i := 0; ; i++ {
+		got := w.pollFor(dispatch.PollRequest{ClaimID: fmt.Sprint("l", i), Worker: "w", Queues: queues, Max: each, Wait: time.Minute})
+		for _, e := range got {
+			if e.JobId == id {
+				return late(e)
+			}
+		}
+	}
+}
+
+// A worker that names a quiet queue beside a congested one does not make it congested.
+func TestCongestionDoesNotSpreadByWorkers(t *testing.T) {
+	inWorld(t, 8, dispatch.Config{}, func(t *testing.T, w *world) {
+		single := job{id: "s", tenant: "default", queue: "other", in: 1200 * time.Millisecond}
+		for w.ShardOf(single.tenant, single.id) != 7 { // whose part of the flood is taken last
+			single.id += "s"
+		}
+		w.create(single)
+		w.flood(32_000, slowTurn)
+		if by := w.latenessOf(single.id, 1000, "other", "q"); by > 16*slowTurn {
+			t.Errorf("late by %v", by)
+		}
+	})
+}
+
+// Where a backlog is ready already, what is urgent has its turn, however slow the node is.
+func TestCongestionKeepsNothingFromItsTurnBesideABacklog(t *testing.T) {
+	inWorld(t, 2, dispatch.Config{CongestedLeases: 50}, func(t *testing.T, w *world) {
+		w.flood(8000, turnTime)
+		time.Sleep(2 * time.Second)
+		w.create(job{id: "urgent", priority: 9, in: 300 * time.Millisecond})
+		w.turn = slowTurn
+		if by := w.latenessOf("urgent", 100, "q"); by > 6*slowTurn {
+			t.Errorf("late by %v", by)
 		}
 	})
 }

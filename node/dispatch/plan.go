@@ -223,6 +223,7 @@ func (pl *plan) advance(sh *shard) {
 		if limit = adv.total; limit == 0 {
 			return
 		}
+		pl.d.counts.Congested++
 	} else if grace := pl.d.cfg.Grace - pl.now.Sub(t.since); grace > 0 && waiting > 0 {
 		pl.within(grace)
 		if t.total == waiting {

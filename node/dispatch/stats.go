@@ -10,6 +10,8 @@ type Counters struct {
 	Fired, LeasesGranted, PassedOver uint64
 	// LeasesReleased without having been delivered; ReleasesDropped were left to end by their deadline.
 	LeasesReleased, ReleasesDropped uint64
+	// Congested advances left due timers waiting, because workers waited for the node.
+	Congested uint64
 	// Hints is how many queues other nodes were told of.
 	Hints uint64
 }

@@ -98,6 +98,16 @@ func (d *detector) check(now time.Time) []event {
 	return events
 }
 
+// calm says that no peer is suspect, and that nothing of any is overdue: none can reach a limit within a beat.
+func (d *detector) calm(now time.Time) bool {
+	for _, p := range d.peers {
+		if p.suspect || max(now.Sub(p.heard), p.deaf, p.turnAge, p.syncAge) > calmLimit {
+			return false
+		}
+	}
+	return true
+}
+
 // verdict says why the peer is suspect as of now; "": it is not.
 func (p *suspicion) verdict(now, counting time.Time) string {
 	silent, age := silentLimit, ageLimit

@@ -344,3 +344,27 @@ func TestDetectorSeesDeafPeers(t *testing.T) {
 		t.Errorf("after this process's own pause: %s", got)
 	}
 }
+
+// While all is calm the next check may be a beat away: nobody becomes suspect meanwhile.
+func TestNobodyBecomesSuspectWithinABeatOfCalm(t *testing.T) {
+	began := time.Unix(1000, 0)
+	d := newDetector()
+	d.add("a", began)
+	if d.calm(began) {
+		t.Error("calm before the peer was heard")
+	}
+	d.heard("a", 1, 0, 0, 0, began)
+	calms := 0
+	for now := began; now.Before(began.Add(2 * silentLimit)); now = now.Add(checkInterval) {
+		if d.check(now); !d.calm(now) {
+			continue
+		}
+		calms++
+		if reason := d.peers["a"].verdict(now.Add(beatInterval), began); reason != "" {
+			t.Errorf("a beat after a calm at %v: %s", now.Sub(began), reason)
+		}
+	}
+	if calms < 3 {
+		t.Errorf("calm at %d checks only: a beat later the next one is to be", calms)
+	}
+}

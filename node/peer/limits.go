@@ -62,8 +62,9 @@ const (
 // Of beats and what is concluded from them.
 const (
 	beatInterval = 200 * time.Millisecond
-	// checkInterval is how often the peers are looked at: a suspicion is at most that late.
-	checkInterval = 100 * time.Millisecond
+	// checkInterval is how often the peers are looked at once something of one is older than calmLimit: a suspicion is at most that late.
+	checkInterval = beatInterval / 2
+	calmLimit     = silentLimit / 2
 	// silentLimit is how long a peer may be silent before it is suspect.
 	silentLimit = time.Second
 	// ageLimit is how old its loop's last turn and its last sync may be.

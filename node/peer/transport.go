@@ -223,19 +223,21 @@ func (t *Transport) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// keep beats and checks until ctx ends.
+// keep beats and checks until ctx ends. While all is calm there is no check between two beats: to wake up is most of what an idle node costs.
 func (t *Transport) keep(ctx context.Context) {
-	const checksABeat = int(beatInterval / checkInterval)
-	for n := 0; ; n++ {
+	for calm, beats := false, false; ; calm = t.check() {
+		period := checkInterval
+		if calm {
+			period = beatInterval
+		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-clock.Next(checkInterval):
+		case <-clock.Next(period):
 		}
-		if n%checksABeat == 0 {
+		if beats = calm || !beats; beats {
 			t.beat()
 		}
-		t.check()
 	}
 }
 
@@ -252,9 +254,12 @@ func (t *Transport) beat() {
 	}
 }
 
-func (t *Transport) check() {
+// check tells of changes of mind, and says whether all is calm.
+func (t *Transport) check() (calm bool) {
 	t.mu.Lock()
-	events := t.detector.check(t.cfg.Now())
+	now := t.cfg.Now()
+	events := t.detector.check(now)
+	calm = t.detector.calm(now)
 	t.mu.Unlock()
 	for _, e := range events {
 		if e.suspect {
@@ -265,6 +270,7 @@ func (t *Transport) check() {
 			t.cfg.OnAlive(e.store)
 		}
 	}
+	return calm
 }
 
 // end closes everything; nothing is begun afterwards.

@@ -47,6 +47,8 @@ const (
 	leaseRetryTicks = 10
 	// campaignTicks is the pause of a group's only voter between a leadership it gave up and the next one.
 	campaignTicks = 3
+	// quietTicks is how long after its last write a store counts as idle.
+	quietTicks = 10
 	// readTicks is how long a read index is waited for.
 	readTicks = 20
 )

@@ -36,7 +36,7 @@ type Core struct {
 	acceptedMS int64
 	// freshShare is how many bytes of new work a shard's entry may take in this turn.
 	freshShare int
-	// freshRoom is how many bytes of it may still be taken in, all shards together, until SetPressure is called again.
+	// freshRoom is how many bytes of it may still be taken in, all shards together, until SetRoom is called again.
 	freshRoom int
 	// queuedBytes is the size of the commands in all queues.
 	queuedBytes int

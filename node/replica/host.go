@@ -56,6 +56,10 @@ type HostConfig struct {
 	// OnVerify is handed a replica's rows to look at, which it closes. It is called on the loop's goroutine and must not
 	// block; nil: nobody looks.
 	OnVerify func(v Verify, rows store.Snapshot)
+	// Room says how many bytes of new work may be taken in until it is asked again, math.MaxInt for any; busy is the part of the time
+	// since it was last asked that the loop spent in turns. It is asked four times a second while there is work, on a goroutine of its
+	// own; nil: only the engine bounds it.
+	Room func(busy float64) int
 	// StopTimeout bounds how long callers of what is in flight wait for it when Run is asked to stop; 0: 5 s. Run itself
 	// returns when the disk has answered every sync.
 	StopTimeout time.Duration
@@ -73,10 +77,14 @@ type Host struct {
 	imports chan importJob
 	// turned has a token when a turn has written something since the engine was last asked how it keeps up.
 	turned chan struct{}
+	// worked is the time that all turns took, in nanoseconds.
+	worked atomic.Int64
 	// syncing is since when a sync is awaited, counted from began on the monotonic clock; 0: none is.
 	syncing atomic.Int64
 	began   time.Time
-	tick    <-chan time.Time
+	// tick stands for so many ticks; quiet counts those since a turn wrote something.
+	tick         <-chan time.Time
+	ticks, quiet int
 	// stagger fires when the next replica in line may stand for election.
 	stagger *time.Timer
 

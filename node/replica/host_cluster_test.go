@@ -143,6 +143,42 @@ func (f *fleet) do(store string, n int) {
 	}
 }
 
+// An idle store wakes for every other tick only, loses none of them, and keeps its leader.
+func TestIdleHostsTickTwoAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fleet{t: t, hosts: map[string]*fleetHost{}, changed: map[string]Conf{}}
+		wanted := Wanted{Gen: 1, Replicas: []Placed{{1, "store-1"}, {2, "store-2"}, {3, "store-3"}}}
+		for _, p := range wanted.Replicas {
+			engine := store.OpenMemory()
+			if err := Bootstrap(engine, []Seed{{Shard: 1, ID: p.ID, Voters: []uint64{1, 2, 3}}}); err != nil {
+				t.Fatal(err)
+			}
+			f.start(p.Store, engine).Want(1, wanted)
+		}
+		leader := f.leader(1, "")
+		time.Sleep(time.Minute)
+		h, steps := f.host(leader), map[int]int{}
+		ticks := func() int {
+			synctest.Wait()
+			got := make(chan int)
+			h.mail.call(func(c *Core) { got <- c.ticks })
+			return <-got
+		}
+		for range 100 {
+			before := ticks()
+			time.Sleep(TickInterval)
+			steps[ticks()-before]++
+		}
+		if status, _ := h.StatusOf(1); steps[0] != 50 || steps[2] != 50 || !status.Established {
+			t.Errorf("ticks came in steps of %v; status is %+v", steps, status)
+		}
+		for _, p := range wanted.Replicas {
+			f.end(p.Store)
+		}
+		f.work.Wait()
+	})
+}
+
 // Three running stores, in virtual time: they elect the preferred leader at once, lose it and go on, replace it by an empty
 // store over a snapshot, answer reads at followers, and hand over before they stop.
 func TestHostsLiveThroughALostStore(t *testing.T) {

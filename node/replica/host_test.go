@@ -414,3 +414,34 @@ func TestHostHeedsTheEnginesPressure(t *testing.T) {
 		}
 	})
 }
+
+// The node is told how busy the loop was, and its bound holds as the engine's does.
+func TestHostHeedsTheNodesRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var room, percentBusy, turn atomic.Int64
+		rig := startHost(t, 1, func(c *HostConfig) {
+			newWork(&c.Config)
+			c.Now = func() int64 { time.Sleep(time.Duration(turn.Swap(0))); return 7 }
+			c.Room = func(busy float64) int {
+				percentBusy.Store(int64(100 * busy))
+				return int(room.Load())
+			}
+		})
+		var outcomes recording
+		turn.Store(int64(pressureInterval / 2))
+		rig.host.Propose(1, request("new"), func(_ fsm.Result, err error) { outcomes.note("new: %v", err) })
+		time.Sleep(pressureInterval)
+		synctest.Wait()
+		wantLines(t, outcomes.take())
+		if got := percentBusy.Load(); got != 50 {
+			t.Errorf("the loop was %d %% busy, want 50", got)
+		}
+		room.Store(1)
+		time.Sleep(pressureInterval)
+		synctest.Wait()
+		wantLines(t, outcomes.take(), "new: <nil>")
+		if err := rig.stopped(); err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -69,7 +69,10 @@ func (h *Host) next(stop <-chan struct{}, deadline <-chan time.Time, busy bool) 
 		return somethingCame, h.syncDone(done)
 	case <-h.tick:
 		h.tick = nil
-		h.core.Tick()
+		h.quiet += h.ticks
+		for range h.ticks {
+			h.core.Tick()
+		}
 	case <-stagger:
 		h.stagger = nil
 		h.core.Stagger()
@@ -126,10 +129,13 @@ func (h *Host) turn() error {
 	for _, d := range turn.Results {
 		d.Deliver()
 	}
+	took := time.Since(began)
+	h.worked.Add(int64(took))
 	if h.cfg.Hooks.Turn != nil {
-		h.cfg.Hooks.Turn(time.Since(began))
+		h.cfg.Hooks.Turn(took)
 	}
 	if turn.Wrote {
+		h.quiet = 0
 		select {
 		case h.turned <- struct{}{}:
 		default:
@@ -184,13 +190,18 @@ func (h *Host) publish() {
 	h.counters = h.core.Counters()
 }
 
-// setTicker starts or stops the clock ticks: an idle store has none.
+// setTicker starts or stops the clock ticks. An idle store has none if it is alone, and among others two at a time: to wake up is most of
+// what it costs.
 func (h *Host) setTicker(on bool) {
 	switch {
 	case !on:
 		h.tick = nil
 	case h.tick == nil:
-		h.tick = clock.Next(TickInterval)
+		h.ticks = 1
+		if h.quiet >= quietTicks && clock.Until(2*TickInterval) > TickInterval {
+			h.ticks = 2
+		}
+		h.tick = clock.Next(time.Duration(h.ticks) * TickInterval)
 	}
 }
 

@@ -16,14 +16,10 @@ const (
 	pressedBytes = 4 << 20
 )
 
-// SetPressure says, in percent, how much of the new work is to be held back until it is said again: by an engine that does
-// not keep up and would soon hold back everything, and with it the loop. What has waited for too long is refused as ever,
-// see Config.Patience.
-func (c *Core) SetPressure(percent int) {
-	c.freshRoom = math.MaxInt
-	if percent > 0 {
-		c.freshRoom = pressedBytes * max(0, 100-percent) / 100
-	}
+// SetRoom says how many bytes of new work may be taken in until it is said again; math.MaxInt: any. What has waited for too long is
+// refused as ever, see Config.Patience.
+func (c *Core) SetRoom(bytes int) {
+	c.freshRoom = bytes
 	for _, r := range c.all {
 		if len(r.queue.fresh.waiting) > 0 {
 			c.touch(r)
@@ -31,19 +27,35 @@ func (c *Core) SetPressure(percent int) {
 	}
 }
 
-// watchPressure asks the engine how it keeps up: after turns that have written something, so that an idle store is left
-// alone, and for as long as it does not keep up.
+// roomUnder is the room under an engine's pressure, in percent: one that does not keep up would soon hold back everything, and with it
+// the loop.
+func roomUnder(percent int) int {
+	if percent <= 0 {
+		return math.MaxInt
+	}
+	return pressedBytes * max(0, 100-percent) / 100
+}
+
+// watchPressure asks how the engine and the node keep up: after turns that have written something, so that an idle store is left
+// alone, and for as long as they do not.
 func (h *Host) watchPressure(ctx context.Context, engine store.Engine) error {
-	for percent := 0; ; {
-		if percent == 0 {
+	asked, worked := time.Now(), h.worked.Load()
+	for room := math.MaxInt; ; {
+		if room == math.MaxInt {
 			select {
 			case <-ctx.Done():
 				return nil
 			case <-h.turned:
 			}
 		}
-		percent = engine.Metrics().Pressure
-		h.mail.call(func(c *Core) { c.SetPressure(percent) })
+		bytes := roomUnder(engine.Metrics().Pressure)
+		if h.cfg.Room != nil {
+			now, total := time.Now(), h.worked.Load()
+			bytes = min(bytes, h.cfg.Room(float64(total-worked)/float64(max(now.Sub(asked), 1))))
+			asked, worked = now, total
+		}
+		h.mail.call(func(c *Core) { c.SetRoom(bytes) })
+		room = bytes
 		select {
 		case <-ctx.Done():
 			return nil

@@ -138,25 +138,25 @@ func TestPressureHoldsNewWorkBack(t *testing.T) {
 		newWork(c)
 		c.Hooks.Entry = func(commands, _ int) { entries = append(entries, commands) }
 	}).established()
-	s.core.SetPressure(100)
+	s.core.SetRoom(roomUnder(100))
 	for range 4 {
 		s.propose("new" + strings.Repeat(" ", pressedBytes/100*2/3))
 	}
 	s.propose("old")
 	s.settle()
 	s.wantGot("old: 1")
-	s.core.SetPressure(100)
+	s.core.SetRoom(roomUnder(100))
 	if !s.core.HasWork() {
 		t.Error("no turn follows, in which the next question is asked")
 	}
 	s.settle()
 	s.wantGot()
-	s.core.SetPressure(99)
+	s.core.SetRoom(roomUnder(99))
 	s.settle()
 	if len(s.got) != 2 {
 		t.Errorf("%d commands went into the room for one and a half", len(s.got))
 	}
-	s.core.SetPressure(0)
+	s.core.SetRoom(roomUnder(0))
 	s.settle()
 	if len(s.got) != 4 {
 		t.Errorf("%d of 4 commands were answered without pressure", len(s.got))

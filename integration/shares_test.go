@@ -3,6 +3,7 @@ package integration
 import (
 	"encoding/json"
 	"fmt"
+	"math"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -42,15 +43,17 @@ func wantShare(t *testing.T, what string, got, want int) {
 // The bench's flooding tenant and nine others, in all priorities: each has its share within a tenth, and nobody waits ten times too long. It
 // runs alone, as shares hold while workers are what is scarce.
 func TestSharesOfTheBenchHold(t *testing.T) {
-	out, err := exec.Command(binary, "bench", "fair", "--n", "60000", "-o", "json").Output()
+	bench, log := exec.Command(binary, "bench", "fair", "--n", "60000", "-o", "json"), &logTail{}
+	bench.Stderr = log
+	out, err := bench.Output()
 	if err != nil {
-		t.Fatal(err)
+		t.Fatalf("%v\n%s", err, log)
 	}
-	var r struct {
+	r := struct {
 		Shares        []json.RawMessage
 		UnfairPercent float64 `json:"unfair_percent"`
 		WaitFactor    float64 `json:"wait_factor"`
-	}
+	}{UnfairPercent: math.Inf(1), WaitFactor: math.Inf(1)} // if they are missing
 	if err := json.Unmarshal(out, &r); err != nil {
 		t.Fatal(err)
 	}

@@ -176,6 +176,7 @@ func (c ServerConfig) peerClient() (*http.Client, error) {
 // admitted asks the members whom an empty directory is about to join whether they wait for it: its address must be that of
 // a learner of its name that has never started. etcd itself would take any member's place at that address. The answer is
 // that learner's id, and the initial cluster as it is by now: etcd refuses one in which a member is missing that was admitted meanwhile.
+// All are asked, and must agree on the id: a peer that lags is found out only if another one answers.
 func (c ServerConfig) admitted(ctx context.Context) (id uint64, initial string, err error) {
 	cluster, err := types.NewURLsMap(c.InitialCluster)
 	if err != nil {

@@ -1,7 +1,6 @@
 package dispatch
 
 import (
-	"slices"
 	"time"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -12,16 +11,25 @@ import (
 // by ready from then on, and the node would never catch up. So while workers wait for the node, what is due waits for them in the
 // timer index, up to maxLagGraces.
 
-// noteDelay counts the time that the leases of a round took to reach a poll, for the queues that they are of. By Little's law the sum of
-// such times grows as many times faster than the clock as there are leases on their way. Locked.
-func (d *Dispatcher) noteDelay(r *round, p *poll, leases []*storagev1.Execution) {
-	now := d.cfg.Clock()
-	delay := now.Sub(r.began) * time.Duration(len(leases)) / time.Duration(d.cfg.CongestedLeases)
-	for _, q := range p.queues {
-		if slices.ContainsFunc(leases, func(e *storagev1.Execution) bool { return e.Template.GetQueue() == q.name }) {
+// noteDelay counts the time that the leases of a round took to reach a poll. By Little's law the sum of such times grows as many times
+// faster than the clock as there are leases on their way. It counts in full for queues that have an even part of the leases, and for
+// lesser ones by their part: a trickle beside a flood is not congested. Locked.
+func (d *Dispatcher) noteDelay(r *round, leases []*storagev1.Execution) {
+	now, of := d.cfg.Clock(), countByQueue(leases)
+	for name, n := range of {
+		if q := d.queues[name]; q != nil {
+			delay := now.Sub(r.began) * time.Duration(min(n*len(of), len(leases))) / time.Duration(d.cfg.CongestedLeases)
 			q.congestedUntil = now.Add(min(max(q.congestedUntil.Sub(now), 0)+delay, congestedGraces*d.cfg.Grace))
 		}
 	}
+}
+
+func countByQueue(leases []*storagev1.Execution) map[string]int {
+	counts := make(map[string]int, 4)
+	for _, e := range leases {
+		counts[e.GetTemplate().GetQueue()]++
+	}
+	return counts
 }
 
 // congestion is for how much longer a shard fires only what polls take; 0 or less: it does not. As timers fire in order, that takes all
@@ -44,13 +52,13 @@ func (pl *plan) congestion(sh *shard) time.Duration {
 	return rest
 }
 
-// Overrun says whether a backlog waits in a queue whose workers wait for the node, and how many leases have been granted so far.
+// Overrun says whether a backlog that may start waits in a queue whose workers wait for the node, and how many leases have been granted so far.
 func (d *Dispatcher) Overrun() (overrun bool, leases uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := d.cfg.Clock()
 	for _, q := range d.queues {
-		if overrun = q.heads > congestedDepth && q.congestedUntil.After(now); overrun {
+		if overrun = len(q.offers) > 0 && q.heads > congestedDepth && q.congestedUntil.After(now); overrun {
 			break
 		}
 	}

@@ -338,10 +338,7 @@ func (d *Dispatcher) Wants() (wants []Want) {
 			starved[tenantLimit(t.name)] = starved[tenantLimit(t.name)] || len(t.offers) > 0
 		}
 	}
-	held := make([]map[string]int64, len(d.led))
-	for i, sh := range d.led {
-		held[i] = d.heldTenants(sh)
-	}
+	tenants := make([]map[string]int64, len(d.led))
 	for name, is := range starved {
 		if !is {
 			continue
@@ -349,7 +346,10 @@ func (d *Dispatcher) Wants() (wants []Want) {
 		next := d.passedOver(name)
 		for i, sh := range d.led {
 			if l := sh.limitsOf(name); l != nil && sh.ready {
-				w := sh.want(name, l, held[i])
+				if name.of == storagev1.LimitOf_LIMIT_OF_TENANT && tenants[i] == nil {
+					tenants[i] = d.waitingTenants(sh, starved)
+				}
+				w := sh.want(name, l, tenants[i])
 				w.PassedOver = slices.Contains(next, sh)
 				wants = append(wants, w)
 			}
@@ -405,15 +405,16 @@ func (sh *shard) hasPermits(n limitName) bool {
 	return (l.Concurrency == 0 || p.GetConcurrency() > 0) && (l.Rate == nil || p.GetParts() > 0)
 }
 
-// want is what a shard would use of a limit; held are its heldTenants. Locked.
-func (sh *shard) want(name limitName, l *storagev1.Limits, held map[string]int64) Want {
+// want is what a shard would use of a limit; tenants are its waitingTenants. Locked.
+func (sh *shard) want(name limitName, l *storagev1.Limits, tenants map[string]int64) Want {
 	w := Want{Shard: sh.id, Of: name.of, Name: name.name, Era: l.Era, OldestMS: math.MaxInt64}
 	if name.of == storagev1.LimitOf_LIMIT_OF_TENANT {
-		sinceMS, isHeld := held[name.name]
-		if isHeld {
-			w.OldestMS = sinceMS
+		sinceMS, waits := tenants[name.name]
+		if waits {
+			// Only since the shard last had permits: an old backlog in a queue that is slow, or limited, must not keep them from other work.
+			w.OldestMS = max(sinceMS, sh.limits.permits[name].GetBucket().GetAtMs())
 		}
-		w.Parts = isHeld || sh.waitsForQueue(name.name)
+		w.Parts = waits || sh.waitsForQueue(name.name)
 		return w
 	}
 	waiting := int64(0)
@@ -430,23 +431,37 @@ func (sh *shard) want(name limitName, l *storagev1.Limits, held map[string]int64
 	return w
 }
 
-// heldTenants says since when each tenant waits whose rate holds something back in a shard. What could not start with the tenant's
-// permits alone waits only since the shard last had some, so that it keeps nothing else waiting. Locked.
-func (d *Dispatcher) heldTenants(sh *shard) map[string]int64 {
-	held := map[string]int64{}
-	for t, b := range sh.limits.tenants {
-		if len(t.offers) == 0 {
-			continue
-		}
-		sinceMS := t.offers.first().oldest().nominal
-		if !d.couldStart(b.sq) {
-			sinceMS = max(sinceMS, sh.limits.permits[tenantLimit(t.name)].GetBucket().GetAtMs())
-		}
-		if oldestMS, ok := held[t.name]; !ok || sinceMS < oldestMS {
-			held[t.name] = sinceMS
+// waitingTenants says since when each of the starved tenants waits that would use a part of its rate in a shard: that is held back there, or
+// only waits for its turn. Locked.
+func (d *Dispatcher) waitingTenants(sh *shard, starved map[limitName]bool) map[string]int64 {
+	waiting := map[string]int64{}
+	for t := range sh.limits.tenants {
+		if len(t.offers) > 0 {
+			keepLeast(waiting, t.name, t.offers.first().oldest().nominal)
 		}
 	}
-	return held
+	for _, sq := range sh.queues {
+		if !d.couldStart(sq) {
+			continue
+		}
+		for _, b := range sq.bands {
+			if b == nil {
+				continue
+			}
+			for _, t := range b.offers {
+				if starved[tenantLimit(t.name)] {
+					keepLeast(waiting, t.name, t.oldest().nominal)
+				}
+			}
+		}
+	}
+	return waiting
+}
+
+func keepLeast(least map[string]int64, name string, ms int64) {
+	if was, ok := least[name]; !ok || ms < was {
+		least[name] = ms
+	}
 }
 
 // waitsForQueue says whether a tenant has something in a queue that is held back. A shard gets the tenant's permits first and the queue's then.

@@ -59,7 +59,7 @@ func TestPermitsOfTenantAndQueueMeet(t *testing.T) {
 			m.sh.limits.permits[tenant].Bucket = &storagev1.Bucket{AtMs: 500}
 		}
 		m.add(readyRef(t, "q", "t", "", "j"))
-		if w := m.sh.want(tenant, rate, m.d.heldTenants(m.sh)); !w.Parts || w.OldestMS != oldestMS {
+		if w := m.sh.want(tenant, rate, m.d.waitingTenants(m.sh, map[limitName]bool{tenant: true})); !w.Parts || w.OldestMS != oldestMS {
 			t.Errorf("with %d parts it wants %+v", parts, w)
 		}
 	}

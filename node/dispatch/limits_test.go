@@ -155,6 +155,31 @@ func TestALittleOfARateIsTooLittle(t *testing.T) {
 	})
 }
 
+// A shard that has a part of a tenant's rate, and work of it that waits for its turn, wants to keep it. Parts went round and round
+// otherwise, and the tenant lost turns far below its rate.
+func TestAShardKeepsATenantsPermitsWhileItWaitsForItsTurn(t *testing.T) {
+	inWorld(t, 2, dispatch.Config{}, func(t *testing.T, w *world) {
+		l := &storagev1.Limits{Era: 1, Rate: &storagev1.Rate{Starts: 40, PerMs: 1000}}
+		for _, sh := range w.shards {
+			w.do(sh.id, &storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "default", Version: 1, Limits: l}})
+		}
+		w.do(0, &storagev1.Command{SetPermits: &storagev1.SetPermits{Items: []*storagev1.PermitItem{{
+			Of: storagev1.LimitOf_LIMIT_OF_TENANT, Name: "default", Era: 1, Version: 1, Parts: 1,
+		}}}})
+		w.create(numbered(40, job{})...)
+		time.Sleep(time.Second)
+		if wants := w.d.Wants(); len(wants) != 2 || wants[0].Parts || !wants[1].Parts {
+			t.Errorf("without a worker they want %+v", wants)
+		}
+		w.poll("a", 1, time.Second)
+		if wants := w.d.Wants(); len(wants) != 2 || !wants[0].Parts || !wants[1].Parts {
+			t.Errorf("with a worker they want %+v", wants)
+		} else if wants[0].OldestMS <= wants[1].OldestMS {
+			t.Errorf("who has just had a start stands before who has had none: %+v", wants)
+		}
+	})
+}
+
 // An urgent execution in a shard without permits is passed over as long as those that have some start others; the keeper is told.
 func TestWhoIsPassedOverIsTold(t *testing.T) {
 	inWorld(t, 2, dispatch.Config{}, func(t *testing.T, w *world) {

@@ -145,7 +145,7 @@ func (d *Dispatcher) claimDone(r *round, c *claim, result fsm.Result, err error)
 	}
 	d.finishOne(r)
 	d.endMalformed(c.poll, &result)
-	d.noteDelay(r, c.poll, result.Leases)
+	d.noteDelay(r, result.Leases)
 	d.credit(c.poll, len(c.taken), result.Leases)
 }
 
@@ -218,7 +218,7 @@ func (d *Dispatcher) advanceDone(r *round, result fsm.Result, err error) {
 	for _, s := range r.advance.shares {
 		d.endMalformed(s.poll, &result)
 		leases := byClaim[s.poll.req.ClaimID]
-		d.noteDelay(r, s.poll, leases)
+		d.noteDelay(r, leases)
 		d.credit(s.poll, s.n, leases)
 	}
 }

@@ -193,11 +193,7 @@ func (d *Dispatcher) wantsTimers(sh *shard, nowMS int64) bool {
 // as due. Locked.
 func (d *Dispatcher) advanced(sh *shard, result *fsm.Result, before int, proposed time.Time) {
 	t := &sh.timers
-	leased := make(map[string]int, 4)
-	for _, e := range result.Leases {
-		leased[e.GetTemplate().GetQueue()]++
-	}
-	d.settleDue(t, min(before, result.Fired), leased)
+	d.settleDue(t, min(before, result.Fired), countByQueue(result.Leases))
 	if result.Fired >= before {
 		t.since = proposed
 	}

@@ -76,7 +76,7 @@ const (
 	flapsToDouble = 3
 	doubledFor    = 10 * time.Minute
 	// pauseLimit is the pause of the checks themselves from which on nothing is concluded from silence before it.
-	pauseLimit = 300 * time.Millisecond
+	pauseLimit = 2 * beatInterval
 	// clockSamples is of how many beats the one with the shortest round trip tells the offset of a peer's clock.
 	clockSamples = 8
 	// maxRoundTrip is the longest round trip that is believed.

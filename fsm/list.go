@@ -81,21 +81,33 @@ type ExecutionFilter struct {
 	Queue  string
 	State  storagev1.ExecutionState
 	Kind   storagev1.ExecutionKind
-	Reason storagev1.DeadReason
+	// With any of these only dead letters match.
+	Reason        storagev1.DeadReason
+	DeadBeforeMS  int64
+	ErrorContains string
 }
 
+func (f *ExecutionFilter) onlyDead() bool {
+	return f.Reason != storagev1.DeadReason_DEAD_REASON_UNSPECIFIED || f.DeadBeforeMS != 0 || f.ErrorContains != ""
+}
+
+// matches asks what a requeue and a purge ask, so that a list shows what they would take.
 func (f *ExecutionFilter) matches(e *storagev1.Execution) bool {
-	return (f.Tenant == "" || f.Tenant == e.Tenant) && (f.JobID == "" || f.JobID == e.JobId) &&
-		(f.Queue == "" || f.Queue == e.Template.GetQueue()) &&
-		(f.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED || f.State == e.State) &&
+	return (f.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED || f.State == e.State) &&
 		(f.Kind == storagev1.ExecutionKind_EXECUTION_KIND_UNSPECIFIED || f.Kind == e.Kind) &&
-		(f.Reason == storagev1.DeadReason_DEAD_REASON_UNSPECIFIED || f.Reason == DeadReason(e))
+		(!f.onlyDead() || e.State == storagev1.ExecutionState_EXECUTION_STATE_DEAD) &&
+		matchesDead(&storagev1.Filter{
+			Tenant: f.Tenant, JobId: f.JobID, Queue: f.Queue, Reason: f.Reason, BeforeMs: f.DeadBeforeMS, ErrorContains: f.ErrorContains,
+		}, e)
 }
 
 // ListExecutions returns up to limit executions from cursor on, in no order that means anything but the same on every
 // page. It reads about budget rows at most, and little more than maxPageBytes of what it returns: a page may be short, or
 // empty, and still carry the cursor of the next.
 func ListExecutions(r Reader, filter ExecutionFilter, cursor []byte, limit, budget int) (found []*storagev1.Execution, next []byte) {
+	if filter.onlyDead() && filter.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED {
+		filter.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD // no other rows need be read
+	}
 	w := walk{finder: newFinder(r, max(budget, 1)), filter: filter, limit: limit}
 	next = w.run(cursor, func(e *storagev1.Execution, _ *storagev1.RangeVerdict, late bool) bool {
 		if e == nil || late || !filter.matches(e) {

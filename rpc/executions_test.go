@@ -106,6 +106,55 @@ func TestDeadLetters(t *testing.T) {
 	}
 }
 
+// A list shows what a purge with the same filter takes, and nothing that is alive.
+func TestListShowsWhatAPurgeTakes(t *testing.T) {
+	for _, test := range []struct {
+		text   string
+		before bool
+		want   []string
+	}{
+		{"full", false, []string{"new-full", "old-full"}},
+		{"", true, []string{"old-full", "old-other"}},
+		{"full", true, []string{"old-full"}},
+		{"Full", false, nil},
+	} {
+		s := newScene(t, 4)
+		fail := func(id, text string, forGood bool) string {
+			lease := s.claimOne(&carillonv1.JobSpec{Id: id})
+			must(s.finish(lease, &carillonv1.Failed{Error: text, NonRetryable: forGood}))
+			return lease.ExecutionId
+		}
+		list := func(req *carillonv1.ListExecutionsRequest) (ids []string) {
+			for _, e := range must(s.listExecutions(t.Context(), req)).Executions {
+				ids = append(ids, e.JobId)
+			}
+			slices.Sort(ids)
+			return ids
+		}
+		fail("old-full", "disk full", true)
+		fail("old-other", "other", true)
+		s.b.pass(1000)
+		newest := s.execution(fail("new-full", "disk full", true))
+		fail("retrying", "disk full", false)
+		filter := &carillonv1.DeadLetterFilter{ErrorContains: test.text}
+		if test.before {
+			filter.DeadBefore = newest.FinishTime
+		}
+		req := &carillonv1.ListExecutionsRequest{ErrorContains: filter.ErrorContains, DeadBefore: filter.DeadBefore}
+		if got := list(req); !slices.Equal(got, test.want) {
+			t.Errorf("%v lists %v; want %v", filter, got, test.want)
+		}
+		purged := must(s.purgeDeadLetters(t.Context(), &carillonv1.PurgeDeadLettersRequest{Filter: filter})).Task.DoneCount
+		if left := list(req); int(purged) != len(test.want) || left != nil {
+			t.Errorf("%v purges %d and leaves %v; want %v purged", filter, purged, left, test.want)
+		}
+		req.State = carillonv1.ExecutionState_EXECUTION_STATE_RETRYING
+		if got := list(req); got != nil {
+			t.Errorf("%v lists %v, which are alive", filter, got)
+		}
+	}
+}
+
 // A requeue by ids that is repeated gets its first answer, and what has died again since stays dead; another request requeues it.
 func TestRequeueByIDIsRepeated(t *testing.T) {
 	s := newScene(t, 1)

@@ -231,15 +231,15 @@ func (s *server) listExecutions(
 		v.add("kind", "is %d, which is none of the kinds", req.Kind)
 	}
 	v.deadReason("dead_reason", req.DeadReason)
+	v.text("error_contains", req.ErrorContains, maxReasonBytes)
+	before := v.instant("dead_before", req.DeadBefore, s.backend.NowMS())
 	if err := v.err(); err != nil {
 		return nil, err
 	}
 	filter := fsm.ExecutionFilter{
 		Tenant: req.Tenant, JobID: req.JobId, Queue: req.Queue, State: storagev1.ExecutionState(req.State),
 		Kind: storagev1.ExecutionKind(req.Kind), Reason: storagev1.DeadReason(req.DeadReason),
-	}
-	if filter.Reason != storagev1.DeadReason_DEAD_REASON_UNSPECIFIED && filter.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED {
-		filter.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD
+		DeadBeforeMS: before, ErrorContains: req.ErrorContains,
 	}
 	if filter.Tenant == "" {
 		filter.Tenant = defaultName
@@ -250,7 +250,7 @@ func (s *server) listExecutions(
 	}
 	list := listing[*carillonv1.Execution]{
 		id: listID("executions", filter.Tenant, filter.JobID, filter.Queue, strconv.Itoa(int(filter.State)),
-			strconv.Itoa(int(filter.Kind)), strconv.Itoa(int(filter.Reason))),
+			strconv.Itoa(int(filter.Kind)), strconv.Itoa(int(filter.Reason)), strconv.FormatInt(before, 10), filter.ErrorContains),
 		shards: slices.Clone(shards), stale: req.Stale, limit: limit,
 		read: func(r fsm.Reader, cursor []byte, limit int) shardPage[*carillonv1.Execution] {
 			found, next := fsm.ListExecutions(r, filter, cursor, limit, maxRowsPerPage)

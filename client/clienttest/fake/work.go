@@ -377,7 +377,8 @@ func (s executionService) ListExecutions(
 	for _, e := range s.executions {
 		if e.GetTenant() == orDefault(r.GetTenant()) && (r.GetState() == 0 || r.GetState() == e.GetState()) &&
 			(r.GetJobId() == "" || r.GetJobId() == e.GetJobId()) && (r.GetQueue() == "" || r.GetQueue() == e.GetQueue()) &&
-			(r.GetKind() == 0 || r.GetKind() == e.GetKind()) {
+			(r.GetKind() == 0 || r.GetKind() == e.GetKind()) &&
+			(r.GetDeadBefore() == nil && r.GetErrorContains() == "" || e.died(r.GetDeadBefore(), r.GetErrorContains())) {
 			listed := proto.CloneOf(e.Execution)
 			listed.Result = nil
 			all = append(all, listed)
@@ -411,6 +412,12 @@ func (s executionService) CancelExecution(
 	return nil, Fail(connect.CodeNotFound, fmt.Sprintf("execution %q not found", req.Msg.GetId()))
 }
 
+// died reports whether e is a dead letter with text in its error, since before an instant if there is one.
+func (e *execution) died(before *timestamppb.Timestamp, text string) bool {
+	return e.GetState() == dead && strings.Contains(e.GetError(), text) &&
+		(before == nil || e.GetFinishTime().AsTime().Before(before.AsTime()))
+}
+
 // eachDead calls f for the dead letters that are named or match, and sums them up as a task.
 func (s *Server) eachDead(
 	id string, ids []string, filter *carillonv1.DeadLetterFilter, f func(*execution),
@@ -430,7 +437,7 @@ func (s *Server) eachDead(
 		if named || filter != nil && orDefault(filter.GetTenant()) == e.GetTenant() &&
 			(filter.GetQueue() == "" || filter.GetQueue() == e.GetQueue()) &&
 			(filter.GetJobId() == "" || filter.GetJobId() == e.GetJobId()) &&
-			strings.Contains(e.GetError(), filter.GetErrorContains()) {
+			e.died(filter.GetDeadBefore(), filter.GetErrorContains()) {
 			f(e)
 			t.DoneCount++
 		}

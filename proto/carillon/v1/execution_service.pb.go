@@ -146,7 +146,11 @@ type ListExecutionsRequest struct {
 	// Only dead letters that are so for this reason.
 	DeadReason DeadReason `protobuf:"varint,10,opt,name=dead_reason,json=deadReason,proto3,enum=carillon.v1.DeadReason" json:"dead_reason,omitempty"`
 	// Each with the payload that it runs with. A page then has at most 16, so that it stays in bounds.
-	Payloads      bool `protobuf:"varint,11,opt,name=payloads,proto3" json:"payloads,omitempty"`
+	Payloads bool `protobuf:"varint,11,opt,name=payloads,proto3" json:"payloads,omitempty"`
+	// Only dead letters that died before this instant: those that DeadLetterFilter.dead_before selects.
+	DeadBefore *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=dead_before,json=deadBefore,proto3" json:"dead_before,omitempty"`
+	// Only dead letters whose error contains this text: those that DeadLetterFilter.error_contains selects. At most 1,024 bytes.
+	ErrorContains string `protobuf:"bytes,13,opt,name=error_contains,json=errorContains,proto3" json:"error_contains,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -249,6 +253,20 @@ func (x *ListExecutionsRequest) GetPayloads() bool {
 		return x.Payloads
 	}
 	return false
+}
+
+func (x *ListExecutionsRequest) GetDeadBefore() *timestamppb.Timestamp {
+	if x != nil {
+		return x.DeadBefore
+	}
+	return nil
+}
+
+func (x *ListExecutionsRequest) GetErrorContains() string {
+	if x != nil {
+		return x.ErrorContains
+	}
+	return ""
 }
 
 // ListExecutionsResponse is one page of executions.
@@ -776,7 +794,7 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05stale\x18\x02 \x01(\bR\x05stale\"L\n" +
 	"\x14GetExecutionResponse\x124\n" +
-	"\texecution\x18\x01 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"\xed\x02\n" +
+	"\texecution\x18\x01 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"\xd1\x03\n" +
 	"\x15ListExecutionsRequest\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x03 \x01(\tR\x05jobId\x12\x14\n" +
@@ -790,7 +808,10 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\vdead_reason\x18\n" +
 	" \x01(\x0e2\x17.carillon.v1.DeadReasonR\n" +
 	"deadReason\x12\x1a\n" +
-	"\bpayloads\x18\v \x01(\bR\bpayloadsJ\x04\b\x01\x10\x02\"x\n" +
+	"\bpayloads\x18\v \x01(\bR\bpayloads\x12;\n" +
+	"\vdead_before\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"deadBefore\x12%\n" +
+	"\x0eerror_contains\x18\r \x01(\tR\rerrorContainsJ\x04\b\x01\x10\x02\"x\n" +
 	"\x16ListExecutionsResponse\x126\n" +
 	"\n" +
 	"executions\x18\x01 \x03(\v2\x16.carillon.v1.ExecutionR\n" +
@@ -875,29 +896,30 @@ var file_carillon_v1_execution_service_proto_depIdxs = []int32{
 	12, // 1: carillon.v1.ListExecutionsRequest.state:type_name -> carillon.v1.ExecutionState
 	13, // 2: carillon.v1.ListExecutionsRequest.kind:type_name -> carillon.v1.ExecutionKind
 	14, // 3: carillon.v1.ListExecutionsRequest.dead_reason:type_name -> carillon.v1.DeadReason
-	11, // 4: carillon.v1.ListExecutionsResponse.executions:type_name -> carillon.v1.Execution
-	11, // 5: carillon.v1.CancelExecutionResponse.execution:type_name -> carillon.v1.Execution
-	15, // 6: carillon.v1.DeadLetterFilter.dead_before:type_name -> google.protobuf.Timestamp
-	14, // 7: carillon.v1.DeadLetterFilter.reason:type_name -> carillon.v1.DeadReason
-	6,  // 8: carillon.v1.RequeueDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
-	16, // 9: carillon.v1.RequeueDeadLettersResponse.task:type_name -> carillon.v1.Task
-	6,  // 10: carillon.v1.PurgeDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
-	16, // 11: carillon.v1.PurgeDeadLettersResponse.task:type_name -> carillon.v1.Task
-	0,  // 12: carillon.v1.ExecutionService.GetExecution:input_type -> carillon.v1.GetExecutionRequest
-	2,  // 13: carillon.v1.ExecutionService.ListExecutions:input_type -> carillon.v1.ListExecutionsRequest
-	4,  // 14: carillon.v1.ExecutionService.CancelExecution:input_type -> carillon.v1.CancelExecutionRequest
-	7,  // 15: carillon.v1.ExecutionService.RequeueDeadLetters:input_type -> carillon.v1.RequeueDeadLettersRequest
-	9,  // 16: carillon.v1.ExecutionService.PurgeDeadLetters:input_type -> carillon.v1.PurgeDeadLettersRequest
-	1,  // 17: carillon.v1.ExecutionService.GetExecution:output_type -> carillon.v1.GetExecutionResponse
-	3,  // 18: carillon.v1.ExecutionService.ListExecutions:output_type -> carillon.v1.ListExecutionsResponse
-	5,  // 19: carillon.v1.ExecutionService.CancelExecution:output_type -> carillon.v1.CancelExecutionResponse
-	8,  // 20: carillon.v1.ExecutionService.RequeueDeadLetters:output_type -> carillon.v1.RequeueDeadLettersResponse
-	10, // 21: carillon.v1.ExecutionService.PurgeDeadLetters:output_type -> carillon.v1.PurgeDeadLettersResponse
-	17, // [17:22] is the sub-list for method output_type
-	12, // [12:17] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	15, // 4: carillon.v1.ListExecutionsRequest.dead_before:type_name -> google.protobuf.Timestamp
+	11, // 5: carillon.v1.ListExecutionsResponse.executions:type_name -> carillon.v1.Execution
+	11, // 6: carillon.v1.CancelExecutionResponse.execution:type_name -> carillon.v1.Execution
+	15, // 7: carillon.v1.DeadLetterFilter.dead_before:type_name -> google.protobuf.Timestamp
+	14, // 8: carillon.v1.DeadLetterFilter.reason:type_name -> carillon.v1.DeadReason
+	6,  // 9: carillon.v1.RequeueDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
+	16, // 10: carillon.v1.RequeueDeadLettersResponse.task:type_name -> carillon.v1.Task
+	6,  // 11: carillon.v1.PurgeDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
+	16, // 12: carillon.v1.PurgeDeadLettersResponse.task:type_name -> carillon.v1.Task
+	0,  // 13: carillon.v1.ExecutionService.GetExecution:input_type -> carillon.v1.GetExecutionRequest
+	2,  // 14: carillon.v1.ExecutionService.ListExecutions:input_type -> carillon.v1.ListExecutionsRequest
+	4,  // 15: carillon.v1.ExecutionService.CancelExecution:input_type -> carillon.v1.CancelExecutionRequest
+	7,  // 16: carillon.v1.ExecutionService.RequeueDeadLetters:input_type -> carillon.v1.RequeueDeadLettersRequest
+	9,  // 17: carillon.v1.ExecutionService.PurgeDeadLetters:input_type -> carillon.v1.PurgeDeadLettersRequest
+	1,  // 18: carillon.v1.ExecutionService.GetExecution:output_type -> carillon.v1.GetExecutionResponse
+	3,  // 19: carillon.v1.ExecutionService.ListExecutions:output_type -> carillon.v1.ListExecutionsResponse
+	5,  // 20: carillon.v1.ExecutionService.CancelExecution:output_type -> carillon.v1.CancelExecutionResponse
+	8,  // 21: carillon.v1.ExecutionService.RequeueDeadLetters:output_type -> carillon.v1.RequeueDeadLettersResponse
+	10, // 22: carillon.v1.ExecutionService.PurgeDeadLetters:output_type -> carillon.v1.PurgeDeadLettersResponse
+	18, // [18:23] is the sub-list for method output_type
+	13, // [13:18] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_execution_service_proto_init() }

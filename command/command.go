@@ -91,8 +91,23 @@ func (r *Runner) Handle(ctx context.Context, e *client.Execution) ([]byte, error
 	if err := p.end(ctx, r.config.KillAfter); err != nil {
 		log.Warn("standard input or output not closed in order", "error", err)
 	}
-	log.Info("program ended", "state", cmd.ProcessState, "took", time.Since(began).Round(time.Millisecond))
-	return r.outcome(ctx, p)
+	log = log.With("state", cmd.ProcessState, "took", time.Since(began).Round(time.Millisecond))
+	result, err := r.outcome(ctx, p)
+	if err != nil && isFailure(ctx, p) {
+		first, _, _ := strings.Cut(err.Error(), "\n") // the rest is standard error, which the log has
+		log.Warn("program failed", "error", first)
+	} else {
+		log.Info("program ended")
+	}
+	return result, err
+}
+
+// isFailure reports whether a program without success has failed: it neither said "not now" nor was stopped by the worker.
+func isFailure(ctx context.Context, p *process) bool {
+	if ctx.Err() != nil {
+		return errors.Is(context.Cause(ctx), errTimeout)
+	}
+	return p.cmd.ProcessState.ExitCode() != ExitTempFail
 }
 
 // outcome is what a handler says of a program that ended as it did.

@@ -147,6 +147,39 @@ func TestResultHasALimit_W7(t *testing.T) {
 	}
 }
 
+func TestFailedAttemptIsAWarning(t *testing.T) {
+	const loop = "while :; do sleep 0.01; done"
+	for _, test := range []struct {
+		script  string
+		timeout time.Duration
+		stopped bool
+		warning string
+	}{
+		{script: "exit 0"},
+		{script: "exit 75"},
+		{script: loop, stopped: true},
+		{script: "echo first >&2; echo no luck >&2; exit 3", warning: `error="exit status 3: no luck"`},
+		{script: "exit 65", warning: `error="exit status 65"`},
+		{script: loop, timeout: 50 * time.Millisecond, warning: `error="stopped after 50ms`},
+		{script: fmt.Sprintf("head -c %d /dev/zero", client.MaxResult+1), warning: `error="result is too long`},
+	} {
+		r, log := shell(t, test.script, func(c *Config) { c.Timeout, c.FatalCodes = test.timeout, []int{65} })
+		ctx, stop := context.WithCancelCause(t.Context())
+		if test.stopped {
+			stop(client.ErrShutdown)
+		}
+		_, err := r.Handle(ctx, &client.Execution{})
+		stop(nil)
+		want := `level=INFO msg="program ended"`
+		if test.warning != "" {
+			want = `level=WARN msg="program failed"`
+		}
+		if got := log.String(); !strings.Contains(got, want) || !strings.Contains(got, test.warning) {
+			t.Errorf("%s: %v; want %s %s in\n%s", test.script, err, want, test.warning, got)
+		}
+	}
+}
+
 func TestStandardErrorGoesToTheLogLineByLine(t *testing.T) {
 	r, log := shell(t, `printf 'one\ntwo\r\n\n' >&2; head -c 5000 /dev/zero | tr '\0' x >&2`, nil)
 	if _, err := r.Handle(t.Context(), &client.Execution{ID: "acme~j~1~s~5", Attempt: 3}); err != nil {

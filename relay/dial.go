@@ -44,9 +44,13 @@ func checkPublic(address string) error {
 		return fmt.Errorf("address %q: %w", address, err)
 	}
 	if !isPublic(at.Addr()) {
-		return fmt.Errorf("address %s is not public, and only --allow-private lets requests go there", at.Addr())
+		return notPublic(at.Addr())
 	}
 	return nil
+}
+
+func notPublic(a netip.Addr) error {
+	return fmt.Errorf("address %s is not public, and only --allow-private lets requests go there", a)
 }
 
 // special are the ranges that IANA's registries of special-purpose addresses keep from the public Internet, and those

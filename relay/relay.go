@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptrace"
+	"net/netip"
 	"net/url"
 	"sync/atomic"
 	"time"
@@ -81,6 +82,10 @@ func New(config Config) (*Relay, error) {
 		return nil, fmt.Errorf("url: want one that begins with https:// or http://, is %q", u.Redacted())
 	case u.Fragment != "":
 		return nil, fmt.Errorf("url: a fragment is not sent: %q", u.Redacted())
+	}
+	// What a name stands for may change, and is looked at for each connection; an address would be refused for ever.
+	if address, err := netip.ParseAddr(u.Hostname()); err == nil && !config.AllowPrivate && !isPublic(address) {
+		return nil, fmt.Errorf("url: %w", notPublic(address))
 	}
 	config.Logger = config.Logger.With("host", u.Host)
 	r := &Relay{config: config, url: u, breaker: newBreaker(u.Host, config), http: newHTTPClient(config)}

@@ -247,11 +247,21 @@ func TestAddressesThatAreNotPublicAreRefused(t *testing.T) {
 	}
 	asked := false
 	url := receiver(t, func(http.ResponseWriter, *http.Request) { asked = true })
-	for _, host := range []string{"127.0.0.1", "localhost"} {
-		named := strings.Replace(url, "127.0.0.1", host, 1)
-		_, err := to(t, named, func(c *Config) { c.AllowPrivate = false }).Handle(t.Context(), &client.Execution{})
-		if kindOf(err) != "snooze" || !strings.Contains(err.Error(), "is not public") || asked {
-			t.Errorf("%s: %v; asked: %v", host, err, asked)
+	named := strings.Replace(url, "127.0.0.1", "localhost", 1)
+	_, err := to(t, named, func(c *Config) { c.AllowPrivate = false }).Handle(t.Context(), &client.Execution{})
+	if kindOf(err) != "snooze" || !strings.Contains(err.Error(), "is not public") || asked {
+		t.Errorf("%v; asked: %v", err, asked)
+	}
+}
+
+func TestURLWithAnAddressThatIsNotPublicIsRefusedAtOnce(t *testing.T) {
+	for url, refused := range map[string]bool{
+		"http://127.0.0.1:8080/a": true, "https://10.0.0.1": true, "http://[::1]:80": true, "http://[fe80::1%25eth0]": true,
+		"https://8.8.8.8": false, "http://localhost": false,
+	} {
+		_, err := New(Config{URL: url, Timeout: 1, Failures: 1, Pause: time.Second, Logger: slog.New(slog.DiscardHandler)})
+		if (err != nil) != refused || refused && !strings.Contains(err.Error(), "--allow-private") {
+			t.Errorf("%s: %v", url, err)
 		}
 	}
 }

@@ -13,42 +13,27 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 func (p *program) deadLettersCommand() *cli.Command {
 	selection := func() []cli.Flag {
-		return []cli.Flag{
+		return append(deadFilterFlags(),
 			&cli.BoolFlag{Name: "all", Usage: "all of the tenant"},
-			&cli.StringFlag{Name: "queue", Usage: "all in this `QUEUE`"},
-			&cli.StringFlag{Name: "job", Usage: "all of the job with this `ID`"},
-			&cli.StringFlag{Name: "before", Usage: "all that died before this `INSTANT` (RFC 3339)"},
-			&cli.StringFlag{Name: "error-contains", Usage: "all whose error contains `TEXT`"},
-			deadReasonFlag(),
 			&cli.StringFlag{Name: "request-id", Usage: "`ID` of the task, to ask again how far it is (default: a random one)"},
 			&cli.StringFlag{Name: "by", Usage: "`WHO` asks for it, for people", DefaultText: "user@host"},
-		}
+		)
 	}
 	return &cli.Command{
 		Name: "dead-letters", Usage: "look after executions that failed for good",
 		Description: "'carillon executions get ID' shows one with its attempts; its payload is in what export writes.",
 		Subcommands: []*cli.Command{
 			p.calling(cli.Command{
-				Name: "list", Usage: "list dead letters",
-				Flags: []cli.Flag{
-					&cli.StringFlag{Name: "job", Usage: "only of the job with this `ID`"},
-					&cli.StringFlag{Name: "queue", Usage: "only in this `QUEUE`"},
-					deadReasonFlag(),
-					limitFlag(),
-				},
+				Name: "list", Usage: "list dead letters", Flags: append(deadFilterFlags(), limitFlag()),
 			}, p.listDeadLetters),
 			p.calling(cli.Command{
-				Name: "export", Usage: "write dead letters with their payloads, each a line of JSON",
-				Flags: []cli.Flag{
-					&cli.StringFlag{Name: "job", Usage: "only of the job with this `ID`"},
-					&cli.StringFlag{Name: "queue", Usage: "only in this `QUEUE`"},
-					deadReasonFlag(),
-				},
+				Name: "export", Usage: "write dead letters with their payloads, each a line of JSON", Flags: deadFilterFlags(),
 			}, p.exportDeadLetters),
 			p.calling(cli.Command{
 				Name: "requeue", Usage: "make dead letters ready again, with a fresh attempt budget", ArgsUsage: "[ID...]",
@@ -66,31 +51,58 @@ func (p *program) deadLettersCommand() *cli.Command {
 	}
 }
 
-func deadReasonFlag() cli.Flag {
-	return &cli.StringFlag{Name: "reason", Usage: "only those that are dead for this `REASON`: failed or poisoned"}
+// deadFilterFlags are the same for all four commands, so that a list shows what a purge would take.
+func deadFilterFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "queue", Usage: "those in this `QUEUE`"},
+		&cli.StringFlag{Name: "job", Usage: "those of the job with this `ID`"},
+		&cli.StringFlag{Name: "before", Usage: "those that died before this `INSTANT` (RFC 3339)"},
+		&cli.StringFlag{Name: "error-contains", Usage: "those whose error contains `TEXT`"},
+		&cli.StringFlag{Name: "reason", Usage: "those that are dead for this `REASON`: failed or poisoned"},
+	}
+}
+
+func readDeadFilter(c *call) (*carillonv1.DeadLetterFilter, error) {
+	before, err := instantFlag(c.Context, "before")
+	if err != nil {
+		return nil, err
+	}
+	reason, err := parseEnum(c.Context, "reason", "DEAD_REASON_", carillonv1.DeadReason_value)
+	if err != nil {
+		return nil, err
+	}
+	return &carillonv1.DeadLetterFilter{
+		Tenant: c.tenant, Queue: c.String("queue"), JobId: c.String("job"), DeadBefore: before,
+		ErrorContains: c.String("error-contains"), Reason: carillonv1.DeadReason(reason),
+	}, nil
+}
+
+// deadListing asks for the dead letters that a filter selects.
+func deadListing(f *carillonv1.DeadLetterFilter) *carillonv1.ListExecutionsRequest {
+	return &carillonv1.ListExecutionsRequest{
+		State: carillonv1.ExecutionState_EXECUTION_STATE_DEAD, Tenant: f.GetTenant(), Queue: f.GetQueue(), JobId: f.GetJobId(),
+		DeadBefore: f.GetDeadBefore(), ErrorContains: f.GetErrorContains(), DeadReason: f.GetReason(),
+	}
 }
 
 func (p *program) listDeadLetters(ctx context.Context, c *call) error {
-	reason, err := parseEnum(c.Context, "reason", "DEAD_REASON_", carillonv1.DeadReason_value)
+	filter, err := readDeadFilter(c)
 	if err != nil {
 		return err
 	}
-	return p.printExecutions(ctx, c, "deadLetters", &carillonv1.ListExecutionsRequest{
-		State: carillonv1.ExecutionState_EXECUTION_STATE_DEAD, DeadReason: carillonv1.DeadReason(reason),
-	})
+	return p.printExecutions(ctx, c, "deadLetters", deadListing(filter))
 }
 
 // exportDeadLetters writes as many as there are, so that what is purged afterwards can be looked up.
 func (p *program) exportDeadLetters(ctx context.Context, c *call) error {
-	reason, err := parseEnum(c.Context, "reason", "DEAD_REASON_", carillonv1.DeadReason_value)
+	filter, err := readDeadFilter(c)
 	if err != nil {
 		return err
 	}
+	req := deadListing(filter)
+	req.Payloads = true
 	out := bufio.NewWriter(p.stdout)
-	for e, err := range c.client.ListExecutions(ctx, &carillonv1.ListExecutionsRequest{
-		Tenant: c.tenant, JobId: c.String("job"), Queue: c.String("queue"), Payloads: true,
-		State: carillonv1.ExecutionState_EXECUTION_STATE_DEAD, DeadReason: carillonv1.DeadReason(reason),
-	}) {
+	for e, err := range c.client.ListExecutions(ctx, req) {
 		if err != nil {
 			return errors.Join(err, out.Flush())
 		}
@@ -129,7 +141,15 @@ func (p *program) requeueDeadLetters(ctx context.Context, c *call) error {
 		req.ContentType = proto.String(c.String("content-type"))
 	}
 	task, err := c.client.RequeueDeadLetters(ctx, req)
-	return p.showDeadLetterTask(c, "requeued", task, err)
+	if err := p.showDeadLetterTask(c, "requeued", task, false, err); err != nil {
+		return err
+	}
+	if task.GetDoneCount() == 0 && task.GetSeenCount() > 0 {
+		// A task does not say whether nothing matched or all was refused.
+		_, err = fmt.Fprintln(p.stderr, "None was requeued. If 'carillon dead-letters list' shows some with this filter, "+
+			"their queue is draining (undrain it, or give --to-queue) or their job was deleted.")
+	}
+	return err
 }
 
 func (p *program) purgeDeadLetters(ctx context.Context, c *call) error {
@@ -137,10 +157,18 @@ func (p *program) purgeDeadLetters(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
+	// A purge by ids leaves no record, so its repeat finds nothing, as if the ids were wrong. The caller's own repeat has a request
+	// id; the client's, after a lost answer, is told from wrong ids by a look beforehand.
+	mayBeDone := c.String("request-id") != ""
+	if !mayBeDone {
+		if mayBeDone, err = anyDead(ctx, c, ids); err != nil {
+			return err
+		}
+	}
 	task, err := c.client.PurgeDeadLetters(ctx, &carillonv1.PurgeDeadLettersRequest{
 		ExecutionIds: ids, Filter: filter, RequestId: c.String("request-id"), RequestedBy: byFlag(c.Context),
 	})
-	return p.showDeadLetterTask(c, "purged", task, err)
+	return p.showDeadLetterTask(c, "purged", task, mayBeDone, err)
 }
 
 // deadLetters are the ids given or the filter that the flags make; one of them must be there, and nothing means all but
@@ -162,28 +190,38 @@ func deadLetters(c *call) ([]string, *carillonv1.DeadLetterFilter, error) {
 	case !filtered:
 		return nil, nil, usage(c.Context, "name ids, a filter or --all")
 	}
-	before, err := instantFlag(c.Context, "before")
-	if err != nil {
-		return nil, nil, err
-	}
-	reason, err := parseEnum(c.Context, "reason", "DEAD_REASON_", carillonv1.DeadReason_value)
-	if err != nil {
-		return nil, nil, err
-	}
-	return nil, &carillonv1.DeadLetterFilter{
-		Tenant: c.tenant, Queue: c.String("queue"), JobId: c.String("job"), DeadBefore: before,
-		ErrorContains: c.String("error-contains"), Reason: carillonv1.DeadReason(reason),
-	}, nil
+	filter, err := readDeadFilter(c)
+	return nil, filter, err
 }
 
-// showDeadLetterTask also tells of ids that were passed over, which to the server is no error.
-func (p *program) showDeadLetterTask(c *call, done string, task *carillonv1.Task, err error) error {
+// anyDead reports whether one of the ids is a dead letter's. What is wrong with an id is left for the purge to say.
+func anyDead(ctx context.Context, c *call, ids []string) (bool, error) {
+	for _, id := range ids {
+		e, err := c.client.GetExecution(ctx, &carillonv1.GetExecutionRequest{Id: id})
+		switch {
+		case errors.Is(err, client.ErrInvalid):
+			return false, nil
+		case err != nil && !errors.Is(err, client.ErrNotFound):
+			return false, err
+		case e.GetState() == carillonv1.ExecutionState_EXECUTION_STATE_DEAD:
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// showDeadLetterTask also tells of ids that were passed over, which to the server is no error. Here it is one if all were,
+// unless an earlier try of the request may have done the work.
+func (p *program) showDeadLetterTask(c *call, done string, task *carillonv1.Task, mayBeDone bool, err error) error {
 	if err := p.showTask(c, done, task, err); err != nil {
 		return err
 	}
 	named := uint64(c.NArg())
-	if task.GetDoneCount() >= named {
+	switch {
+	case task.GetDoneCount() >= named:
 		return nil
+	case task.GetDoneCount() == 0 && !mayBeDone:
+		return fmt.Errorf("dead letter %w; 'carillon executions get ID' shows what state an execution is in", client.ErrNotFound)
 	}
 	_, err = fmt.Fprintf(p.stderr, "Not %s: %d of %d. 'carillon executions get ID' shows whether one is a dead letter, and in which queue.\n",
 		done, named-task.GetDoneCount(), named)
@@ -197,7 +235,7 @@ func (p *program) showTask(c *call, done string, task *carillonv1.Task, err erro
 	}
 	shown := c.print.message(task, func() [][]string {
 		return [][]string{
-			{done, fmt.Sprint(task.GetDoneCount())}, {"seen", fmt.Sprint(task.GetSeenCount())},
+			{done, fmt.Sprint(task.GetDoneCount())}, {"looked at", fmt.Sprint(task.GetSeenCount())},
 			{"finished", fmt.Sprint(task.GetFinished())}, {"task", task.GetId()},
 		}
 	})

@@ -34,6 +34,7 @@ var fieldFlags = map[string]string{
 	"after": "after", "count": "n", "from": "from", "to": "to", "from_local": "from", "to_local": "to", "backfill_id": "id",
 	"max_occurrences": "max", "state": "state", "id_prefix": "prefix", "kind": "kind", "job_id": "job", "page_size": "limit",
 	"filter.queue": "queue", "filter.job_id": "job", "filter.dead_before": "before", "filter.error_contains": "error-contains",
+	"dead_before": "before", "error_contains": "error-contains",
 	"request_id": "request-id", "priority_shares.weights": "weights", "priority_shares.floor_percent": "floor", "weight": "weight",
 	"concurrency": "concurrency", "start_rate.starts": "rate", "start_rate.per": "rate", "key_concurrency": "key-concurrency",
 	"key_start_rate.starts": "key-rate", "key_start_rate.per": "key-rate",

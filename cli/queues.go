@@ -222,7 +222,7 @@ func (p *program) getQueue(ctx context.Context, c *call) error {
 
 func (p *program) listQueues(ctx context.Context, c *call) error {
 	queues := c.client.ListQueues(ctx, &carillonv1.ListQueuesRequest{PageSize: pageSize(c.Int("limit"))})
-	header := []string{"NAME", "READY", "OLDEST READY", "CLAIMS WAITING", "PAUSED", "DRAINING", "RETENTION", "DEAD RETENTION", "VERSION"}
+	header := []string{"NAME", "READY", "OLDEST READY", "CLAIMS WAITING", "PAUSED", "DRAINING", "RETENTION", "DEAD RETENTION", "VERSION", "LIMITS"}
 	more, err := list(c.print, "queues", queues, c.Int("limit"), header, func(q *carillonv1.Queue) []string {
 		version := "-" // no settings
 		if q.GetVersion() > 0 {
@@ -232,6 +232,7 @@ func (p *program) listQueues(ctx context.Context, c *call) error {
 		return []string{
 			q.GetName(), readyText(b), instant(b.GetOldestReadyTime()), fmt.Sprint(b.GetWaitingClaims()),
 			pausedText(q.GetPaused(), q.GetPauseReason()), drainingText(q), length(q.GetRetention()), length(q.GetDeadRetention()), version,
+			queueLimitsText(q),
 		}
 	})
 	if err != nil {

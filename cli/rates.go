@@ -14,11 +14,12 @@ import (
 
 // limitsFlags bound what of a queue runs and starts.
 func limitsFlags() []cli.Flag {
+	const perShard = ", in each shard: exact if the ids of its jobs share a {tag}"
 	return []cli.Flag{
 		&cli.Int64Flag{Name: "concurrency", Usage: "let at most `NUMBER` executions run at once, in the whole cluster (0: any number)"},
 		rateFlag(),
-		&cli.Int64Flag{Name: "key-concurrency", Usage: "let at most `NUMBER` of each fairness key run at once (0: any number)"},
-		&cli.StringFlag{Name: "key-rate", Usage: "let each fairness key start at this `RATE`"},
+		&cli.Int64Flag{Name: "key-concurrency", Usage: "let at most `NUMBER` of each fairness key run at once" + perShard + " (0: any number)"},
+		&cli.StringFlag{Name: "key-rate", Usage: "let each fairness key start at this `RATE`" + perShard},
 	}
 }
 
@@ -61,4 +62,40 @@ func concurrencyText(n uint32) string {
 		return "any"
 	}
 	return fmt.Sprint(n)
+}
+
+// queueLimitsText is the limits that a queue has, by the names of their flags.
+func queueLimitsText(q *carillonv1.Queue) string {
+	var set []string
+	if n := q.GetConcurrency(); n > 0 {
+		set = append(set, fmt.Sprint("concurrency=", n))
+	}
+	if r := q.GetStartRate(); r != nil {
+		set = append(set, "rate="+rateText(r))
+	}
+	if n := q.GetKeyConcurrency(); n > 0 {
+		set = append(set, fmt.Sprint("key-concurrency=", n))
+	}
+	if r := q.GetKeyStartRate(); r != nil {
+		set = append(set, "key-rate="+rateText(r))
+	}
+	return orDash(strings.Join(set, ","))
+}
+
+// tenantLimitsText is the rate and the quota that a tenant has, by the names of their flags.
+func tenantLimitsText(t *carillonv1.Tenant) string {
+	var set []string
+	if r := t.GetStartRate(); r != nil {
+		set = append(set, "rate="+rateText(r))
+	}
+	if n := t.GetMaxPendingJobs(); n > 0 {
+		set = append(set, fmt.Sprint("max-pending=", n))
+	}
+	if n := t.GetMaxReadyExecutions(); n > 0 {
+		set = append(set, fmt.Sprint("max-ready=", n))
+	}
+	if n := t.GetMaxStoredBytes(); n > 0 {
+		set = append(set, "max-stored="+sizeText(n))
+	}
+	return orDash(strings.Join(set, ","))
 }

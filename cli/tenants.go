@@ -106,11 +106,11 @@ func (p *program) getTenant(ctx context.Context, c *call) error {
 
 func (p *program) listTenants(ctx context.Context, c *call) error {
 	tenants := c.client.ListTenants(ctx, &carillonv1.ListTenantsRequest{PageSize: pageSize(c.Int("limit"))})
-	header := []string{"NAME", "PAUSED", "DELETING", "RETENTION", "VERSION"}
+	header := []string{"NAME", "PAUSED", "DELETING", "RETENTION", "VERSION", "WEIGHT", "LIMITS"}
 	more, err := list(c.print, "tenants", tenants, c.Int("limit"), header, func(t *carillonv1.Tenant) []string {
 		return []string{
 			t.GetName(), pausedText(t.GetPaused(), t.GetPauseReason()), fmt.Sprint(t.GetDeleting()),
-			length(t.GetRetention()), fmt.Sprint(t.GetVersion()),
+			length(t.GetRetention()), fmt.Sprint(t.GetVersion()), fmt.Sprint(max(t.GetWeight(), 1)), tenantLimitsText(t),
 		}
 	})
 	if err != nil {

@@ -33,7 +33,7 @@ func patience(cmd *storagev1.Command) time.Duration {
 const (
 	// busyLoop is the part of its time from which on the replicas' loop is what everything waits for.
 	busyLoop = 0.7
-	// roomPerLease is how many bytes of new work an overrun node takes in for each lease: a good half of a small job. With leastRoom
+	// roomPerLease is how many bytes of new work an overrun node takes in for each lease: two thirds of the smallest job. With leastRoom
 	// each quarter of a second, who creates a job now and then feels nothing of it.
 	roomPerLease = 128
 	leastRoom    = 64 << 10

@@ -95,7 +95,7 @@ func (d *Dispatcher) SetInterest(node string, queues []string) {
 // interested adds a node's interest in a queue. Locked.
 func (d *Dispatcher) interested(p *peer, name string) {
 	q := d.refer(name)
-	d.rouse(q)
+	d.attend(q, d.cfg.Clock())
 	in := &interest{peer: p, queue: q, news: true}
 	p.queues[name] = in
 	q.interests = append(q.interests, in)

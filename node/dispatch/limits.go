@@ -24,6 +24,8 @@ type limits struct {
 	// nextMS is when one of them may go on, by its rate. changed: one may now.
 	nextMS  int64
 	changed bool
+	// remindMS is when the queues are next looked at whatever has happened, see remindEveryMS.
+	remindMS int64
 }
 
 // counts are executions by what limits them. Those that run are not counted by tenant.
@@ -213,6 +215,7 @@ func (d *Dispatcher) holdsQueue(sq *shardQueue) bool {
 		return false
 	}
 	sh.limits.queues[sq] = struct{}{}
+	sq.queue.heldMS = nowMS
 	d.hold(sh, name, l, nowMS, nextMS)
 	return true
 }
@@ -279,6 +282,12 @@ func (d *Dispatcher) hold(sh *shard, n limitName, l *storagev1.Limits, nowMS, ne
 // reoffer offers again what limits held back and do no longer. Locked.
 func (pl *plan) reoffer(sh *shard) {
 	l := &sh.limits
+	if len(l.queues) > 0 {
+		if pl.nowMS >= l.remindMS {
+			l.changed, l.remindMS = true, pl.nowMS-pl.nowMS%remindEveryMS+remindEveryMS
+		}
+		pl.withinMS(l.remindMS)
+	}
 	due := pl.nowMS >= l.nextMS
 	if due || l.changed {
 		l.changed = false
@@ -327,22 +336,24 @@ type Want struct {
 
 // Wants are what the shards led here would use of limits of which one of them has too little; none if all have enough.
 func (d *Dispatcher) Wants() (wants []Want) {
+	nowMS, now := d.host.Now(), d.cfg.Clock()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	starved := map[limitName]bool{}
 	for _, sh := range d.led {
 		for sq := range sh.limits.queues {
-			starved[queueLimit(sq.queue.name)] = starved[queueLimit(sq.queue.name)] || sq.has != 0
+			if q := sq.queue; sq.has != 0 && (q.hasWorkers(now) || nowMS-q.heldMS < unattendedMS) {
+				starved[queueLimit(q.name)] = true
+			}
 		}
 		for t := range sh.limits.tenants {
-			starved[tenantLimit(t.name)] = starved[tenantLimit(t.name)] || len(t.offers) > 0
+			if len(t.offers) > 0 {
+				starved[tenantLimit(t.name)] = true
+			}
 		}
 	}
 	tenants := make([]map[string]int64, len(d.led))
-	for name, is := range starved {
-		if !is {
-			continue
-		}
+	for name := range starved {
 		next := d.passedOver(name)
 		for i, sh := range d.led {
 			if l := sh.limitsOf(name); l != nil && sh.ready {
@@ -483,7 +494,7 @@ func (d *Dispatcher) couldStart(sq *shardQueue) bool {
 			return false
 		}
 	}
-	return sq.queue.hungry.Len() > 0 || sq.queue.livedIn(d.cfg.Clock())
+	return sq.queue.hasWorkers(d.cfg.Clock())
 }
 
 // readPermits reads a shard's permits, and what fairness keys have left of their rates.

@@ -155,6 +155,33 @@ func TestALittleOfARateIsTooLittle(t *testing.T) {
 	})
 }
 
+// A backlog without workers is asked for now and then only, not six times a second for ever; with the first one that comes at once.
+func TestNobodyAsksLongForAQueueWithoutWorkers(t *testing.T) {
+	var starved atomic.Int32 // counted by the planner
+	inWorld(t, 1, dispatch.Config{Starved: func() { starved.Add(1) }}, func(t *testing.T, w *world) {
+		w.limit(1, &storagev1.Limits{Concurrency: 1}, 0, 0)
+		w.create(numbered(5, job{})...)
+		time.Sleep(time.Second)
+		starved.Store(0)
+		wanted := 0
+		for range 300 {
+			time.Sleep(100 * time.Millisecond)
+			wanted += len(w.d.Wants())
+		}
+		if n := starved.Swap(0); n != 3 || wanted < 3 || wanted > 6 {
+			t.Errorf("in 30 s it starved %d times, and had wants at %d of 300 looks", n, wanted)
+		}
+		for _, come := range []func(){func() { w.poll("a", 1, 100*time.Millisecond) }, func() { w.d.SetInterest("other", []string{"q"}) }} {
+			time.Sleep(2 * time.Second)
+			come()
+			time.Sleep(100 * time.Millisecond)
+			if n, wants := starved.Swap(0), w.d.Wants(); n == 0 || len(wants) != 1 {
+				t.Errorf("with a worker it starved %d times, and wants %+v", n, wants)
+			}
+		}
+	})
+}
+
 // A shard that has a part of a tenant's rate, and work of it that waits for its turn, wants to keep it. Parts went round and round
 // otherwise, and the tenant lost turns far below its rate.
 func TestAShardKeepsATenantsPermitsWhileItWaitsForItsTurn(t *testing.T) {
@@ -206,7 +233,7 @@ func TestWhoIsPassedOverIsTold(t *testing.T) {
 			urgent.id += "u"
 		}
 		w.create(urgent)
-		time.Sleep(time.Second)
+		time.Sleep(100 * time.Millisecond)
 		if shards := passedOver(); !slices.Equal(shards, []uint32{1}) {
 			t.Fatalf("%v are passed over, what is urgent waits in shard 1", shards)
 		}

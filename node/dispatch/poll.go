@@ -149,7 +149,7 @@ func (d *Dispatcher) enter(req *PollRequest, nowMS int64, mayFire bool) (*poll, 
 	p.req.Queues = slices.Compact(slices.Sorted(slices.Values(req.Queues)))
 	for _, name := range p.req.Queues {
 		q := d.refer(name)
-		d.rouse(q)
+		d.attend(q, now)
 		q.lastPoll = now
 		p.queues = append(p.queues, q)
 	}

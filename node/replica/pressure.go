@@ -14,17 +14,32 @@ const (
 	// pressedBytes is how much new work is taken in between two answers under the slightest pressure: about what the machine
 	// of docs/performance.md takes in at its best.
 	pressedBytes = 4 << 20
+	// leastJobBytes is the room that a job takes however small it is: to accept and to run it costs much the same.
+	leastJobBytes = 200
+	// maxOverdraft bounds what is remembered of room that was overdrawn, and so for how long new work may wait for it.
+	maxOverdraft = 2 << 20
 )
 
 // SetRoom says how many bytes of new work may be taken in until it is said again; math.MaxInt: any. What has waited for too long is
-// refused as ever, see Config.Patience.
+// refused as ever, see Config.Patience. While there is any room each shard takes a command of any size: what that overdraws comes off the next.
 func (c *Core) SetRoom(bytes int) {
+	if bytes < math.MaxInt {
+		bytes += min(max(c.freshRoom, -maxOverdraft), 0)
+	}
 	c.freshRoom = bytes
 	for _, r := range c.all {
 		if len(r.queue.fresh.waiting) > 0 {
 			c.touch(r)
 		}
 	}
+}
+
+// roomOf is how much room new work takes.
+func roomOf(fresh []Proposal) (bytes int) {
+	for _, p := range fresh {
+		bytes += max(len(p.Encoded), len(p.Command.GetCreateJobs().GetItems())*leastJobBytes)
+	}
+	return bytes
 }
 
 // roomUnder is the room under an engine's pressure, in percent: one that does not keep up would soon hold back everything, and with it

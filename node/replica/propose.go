@@ -56,12 +56,12 @@ func (c *Core) proposeNext(r *replica, stampMS int64) {
 		return
 	}
 	c.readAhead(r, f.entry)
+	c.freshRoom -= roomOf(batch[cut.accepted:])
 	for i := range batch {
 		batch[i].Encoded = nil
 	}
 	r.queue.drop(cut)
 	c.queuedBytes -= cut.bytes()
-	c.freshRoom -= cut.freshBytes
 	c.countEntry(len(batch), len(data))
 }
 

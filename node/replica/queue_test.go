@@ -168,3 +168,26 @@ func TestPressureHoldsNewWorkBack(t *testing.T) {
 		t.Errorf("%d shed", c.Shed)
 	}
 }
+
+func TestRoomThatWasOverdrawnComesOffTheNext(t *testing.T) {
+	s := newSolo(t, newWork).established()
+	s.core.SetRoom(1000)
+	for range 2 {
+		s.propose("new" + strings.Repeat(" ", 2500))
+	}
+	for quarter, want := range []int{1, 1, 2} {
+		if s.settle(); len(s.got) != want {
+			t.Errorf("%d commands of 2,500 bytes went into %d rooms of 1,000", len(s.got), quarter+1)
+		}
+		s.core.SetRoom(1000)
+	}
+}
+
+func TestSmallJobsTakeRoomByTheirNumber(t *testing.T) {
+	create := &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: make([]*storagev1.CreateJob, 10)}}
+	for encoded, want := range map[int]int{500: 10 * leastJobBytes, 5000: 5000} {
+		if got := roomOf([]Proposal{{Command: create, Encoded: make([]byte, encoded)}}); got != want {
+			t.Errorf("ten jobs in %d bytes take %d, want %d", encoded, got, want)
+		}
+	}
+}

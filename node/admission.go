@@ -33,6 +33,8 @@ func patience(cmd *storagev1.Command) time.Duration {
 const (
 	// busyLoop is the part of its time from which on the replicas' loop is what everything waits for.
 	busyLoop = 0.7
+	// busyQuarters is for how long it counts as that, in calls of room: the bound itself lets the loop rest.
+	busyQuarters = 8
 	// roomPerLease is how many bytes of new work an overrun node takes in for each lease: two thirds of the smallest job. With leastRoom
 	// each quarter of a second, who creates a job now and then feels nothing of it.
 	roomPerLease = 128
@@ -45,6 +47,8 @@ type intake struct {
 	overrun func() (overrun bool, leases uint64)
 	// leases is how many had been granted when room was last called.
 	leases uint64
+	// busyFor is for how many more calls the loop counts as busy.
+	busyFor int
 }
 
 // room is replica.HostConfig.Room.
@@ -52,7 +56,10 @@ func (in *intake) room(busy float64) int {
 	overrun, leases := in.overrun()
 	granted := leases - in.leases
 	in.leases = leases
-	if !overrun || busy < busyLoop {
+	if in.busyFor = max(in.busyFor-1, 0); busy >= busyLoop {
+		in.busyFor = busyQuarters
+	}
+	if !overrun || in.busyFor == 0 {
 		return math.MaxInt
 	}
 	return max(leastRoom, int(granted)*roomPerLease)

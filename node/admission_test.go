@@ -46,9 +46,10 @@ func TestOnlyAnOverrunNodeBoundsItsIntake(t *testing.T) {
 		granted uint64
 		want    int
 	}{
-		{"new work is all that there is", false, 1, 9000, math.MaxInt},
 		{"workers are many, and still what is scarce", true, 0.4, 9000, math.MaxInt},
+		{"new work is all that there is", false, 1, 9000, math.MaxInt},
 		{"overrun", true, 0.9, 5000, 5000 * roomPerLease},
+		{"the bound lets the loop rest", true, 0.4, 5000, 5000 * roomPerLease},
 		{"overrun, and little is handed out", true, 0.9, 1, leastRoom},
 		{"caught up", false, 0.9, 5000, math.MaxInt},
 	} {
@@ -56,5 +57,12 @@ func TestOnlyAnOverrunNodeBoundsItsIntake(t *testing.T) {
 		if got := in.room(step.busy); got != step.want {
 			t.Errorf("%s: room for %d bytes, want %d", step.name, got, step.want)
 		}
+	}
+	overrun = true
+	for range busyQuarters - 1 {
+		in.room(0.4)
+	}
+	if got := in.room(0.4); got != math.MaxInt {
+		t.Errorf("room for %d bytes though the loop has long not been busy", got)
 	}
 }

@@ -17,7 +17,7 @@ func BenchmarkLeases(b *testing.B) {
 	for _, how := range []string{"due while polled", "ready before"} {
 		b.Run(how, func(b *testing.B) {
 			w := newWorld(b, 64, dispatch.Config{Grace: time.Minute, MaxReady: 1 << 20, RoundsPerSecond: 1_000_000}, time.Now)
-			w.turn = 0
+			w.turn.Store(0)
 			ctx, cancel := context.WithCancel(b.Context())
 			var running sync.WaitGroup
 			running.Go(func() {

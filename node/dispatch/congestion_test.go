@@ -19,7 +19,7 @@ func (w *world) flood(n int, turn time.Duration) {
 	for i := range n / 1000 {
 		w.create(numbered(1000, job{id: fmt.Sprint("flood", i, "-"), in: time.Until(due)})...)
 	}
-	w.turn = turn
+	w.turn.Store(int64(turn))
 }
 
 // take is a worker of queue q, and of others, that claims so many times in a row.
@@ -97,7 +97,7 @@ func TestABacklogIsAnOverrunOnlyIfWorkersWaitForTheNode(t *testing.T) {
 		w.poll("quick", 1000, time.Minute)
 		time.Sleep(slowTurn)
 		want("a worker is what is scarce", false, 1000)
-		w.turn = slowTurn
+		w.turn.Store(int64(slowTurn))
 		w.take(4, 1000, 0)
 		want("the worker waits for the node", true, 5000)
 		time.Sleep(time.Second)
@@ -138,7 +138,7 @@ func TestCongestionKeepsNothingFromItsTurnBesideABacklog(t *testing.T) {
 		w.flood(8000, turnTime)
 		time.Sleep(2 * time.Second)
 		w.create(job{id: "urgent", priority: 9, in: 300 * time.Millisecond})
-		w.turn = slowTurn
+		w.turn.Store(int64(slowTurn))
 		if by := w.latenessOf("urgent", 100, "q"); by > 6*slowTurn {
 			t.Errorf("late by %v", by)
 		}

@@ -35,7 +35,7 @@ type host struct {
 	now    func() int64
 	// early: the next entry is stamped a millisecond before now.
 	early   atomic.Bool
-	turn    time.Duration
+	turn    atomic.Int64
 	wake    chan struct{}
 	mayFire atomic.Bool
 	// pause, if not nil, is called between rows that are read.
@@ -154,8 +154,8 @@ func (h *host) run(ctx context.Context) {
 				h.loop.Unlock()
 			}
 		}
-		if h.turn > 0 {
-			time.Sleep(h.turn)
+		if turn := time.Duration(h.turn.Load()); turn > 0 {
+			time.Sleep(turn)
 		}
 		for _, f := range finish {
 			h.loop.Lock()
@@ -283,7 +283,8 @@ func newWorld(t testing.TB, shards int, cfg dispatch.Config, now func() time.Tim
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.NewTextHandler(io.Discard, nil))
 	}
-	h := &host{engine: store.OpenMemory(), wake: make(chan struct{}, 1), turn: turnTime}
+	h := &host{engine: store.OpenMemory(), wake: make(chan struct{}, 1)}
+	h.turn.Store(int64(turnTime))
 	h.now = func() int64 { return now().UnixMilli() }
 	h.mayFire.Store(true)
 	cache := store.NewCache(1 << 20)

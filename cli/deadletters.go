@@ -141,7 +141,7 @@ func (p *program) requeueDeadLetters(ctx context.Context, c *call) error {
 		req.ContentType = proto.String(c.String("content-type"))
 	}
 	task, err := c.client.RequeueDeadLetters(ctx, req)
-	if err := p.showDeadLetterTask(c, "requeued", task, false, err); err != nil {
+	if err := p.showDeadLetterTask(c, "requeued", task, err); err != nil {
 		return err
 	}
 	if task.GetDoneCount() == 0 && task.GetSeenCount() > 0 {
@@ -157,18 +157,10 @@ func (p *program) purgeDeadLetters(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	// A purge by ids leaves no record, so its repeat finds nothing, as if the ids were wrong. The caller's own repeat has a request
-	// id; the client's, after a lost answer, is told from wrong ids by a look beforehand.
-	mayBeDone := c.String("request-id") != ""
-	if !mayBeDone {
-		if mayBeDone, err = anyDead(ctx, c, ids); err != nil {
-			return err
-		}
-	}
 	task, err := c.client.PurgeDeadLetters(ctx, &carillonv1.PurgeDeadLettersRequest{
 		ExecutionIds: ids, Filter: filter, RequestId: c.String("request-id"), RequestedBy: byFlag(c.Context),
 	})
-	return p.showDeadLetterTask(c, "purged", task, mayBeDone, err)
+	return p.showDeadLetterTask(c, "purged", task, err)
 }
 
 // deadLetters are the ids given or the filter that the flags make; one of them must be there, and nothing means all but
@@ -194,33 +186,16 @@ func deadLetters(c *call) ([]string, *carillonv1.DeadLetterFilter, error) {
 	return nil, filter, err
 }
 
-// anyDead reports whether one of the ids is a dead letter's. What is wrong with an id is left for the purge to say.
-func anyDead(ctx context.Context, c *call, ids []string) (bool, error) {
-	for _, id := range ids {
-		e, err := c.client.GetExecution(ctx, &carillonv1.GetExecutionRequest{Id: id})
-		switch {
-		case errors.Is(err, client.ErrInvalid):
-			return false, nil
-		case err != nil && !errors.Is(err, client.ErrNotFound):
-			return false, err
-		case e.GetState() == carillonv1.ExecutionState_EXECUTION_STATE_DEAD:
-			return true, nil
-		}
-	}
-	return false, nil
-}
-
-// showDeadLetterTask also tells of ids that were passed over, which to the server is no error. Here it is one if all were,
-// unless an earlier try of the request may have done the work.
-func (p *program) showDeadLetterTask(c *call, done string, task *carillonv1.Task, mayBeDone bool, err error) error {
+// showDeadLetterTask also tells of ids that were passed over, which to the server is no error. Here it is one if all were.
+func (p *program) showDeadLetterTask(c *call, done string, task *carillonv1.Task, err error) error {
 	if err := p.showTask(c, done, task, err); err != nil {
 		return err
 	}
-	named := uint64(c.NArg())
+	named := uint64(len(slices.Compact(slices.Sorted(slices.Values(c.Args().Slice())))))
 	switch {
 	case task.GetDoneCount() >= named:
 		return nil
-	case task.GetDoneCount() == 0 && !mayBeDone:
+	case task.GetDoneCount() == 0:
 		return fmt.Errorf("dead letter %w; 'carillon executions get ID' shows what state an execution is in", client.ErrNotFound)
 	}
 	_, err = fmt.Fprintf(p.stderr, "Not %s: %d of %d. 'carillon executions get ID' shows whether one is a dead letter, and in which queue.\n",

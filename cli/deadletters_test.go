@@ -11,7 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
 )
 
-// A purge whose answer is lost is tried again and finds nothing: that is no failure, but a new purge of the same id is.
+// A purge whose answer is lost is tried again and gets that answer. A new purge of the same id is a failure.
 func TestPurgeByIDFailsOnlyIfThereWasNoDeadLetter(t *testing.T) {
 	t.Setenv("CARILLON_ADDR", "")
 	t.Setenv("CARILLON_TENANT", "")
@@ -21,14 +21,13 @@ func TestPurgeByIDFailsOnlyIfThereWasNoDeadLetter(t *testing.T) {
 		run("jobs create --id a --in 0s --max-attempts 1")
 		runWorker(t, server, true)
 		const purge = "dead-letters purge default~a~1~s~946684800000"
-		server.Before(func(_ context.Context, call fake.Call) error {
+		server.After(func(_ context.Context, call fake.Call) error {
 			if call.Method != "PurgeDeadLetters" || call.N > 1 {
 				return nil
 			}
-			run(purge)
 			return fake.Fail(connect.CodeUnavailable, "the answer is lost")
 		})
-		if out := run(purge); !strings.Contains(out, "Not purged") || strings.Contains(out, "exit") {
+		if out := run(purge); !strings.Contains(out, "purged     1") || strings.Contains(out, "exit") {
 			t.Errorf("tried again:\n%s", out)
 		}
 		if out := run(purge); !strings.HasSuffix(out, "exit 3\n") {

@@ -20,18 +20,12 @@ func (a *apply) requeueDead(c *storagev1.RequeueDead) Result {
 	if len(c.ExecutionIds) > 1 && len(c.ExecutionIds)*len(c.Order.GetPayload()) > MaxRequeuedBytes {
 		return Result{Refusal: refuseField("execution_ids", "too many at once for a payload of this size")}
 	}
-	recordName := func(id *Identity) string {
-		if c.RequestId == "" {
-			return ""
-		}
-		return c.RequestId + "\x00" + id.String() // no name has a zero byte: no two requests share a record
-	}
 	change := changeOf(c.Order)
 	differ := func(rec *storagev1.IdempotencyRecord) []string { return changeDifference(change, rec.Order) }
 	// A request that is a conflict for one of them changes none.
 	for _, s := range c.ExecutionIds {
 		if id, err := ParseExecutionID(s); err == nil {
-			rec := a.record(methodRequeue, id.Tenant, id.JobID, recordName(&id))
+			rec := a.record(methodRequeue, id.Tenant, id.JobID, recordName(c.RequestId, &id))
 			if rec != nil && len(differ(rec)) > 0 {
 				a.meta.ConflictsTotal++
 				return Result{Refusal: otherOrder(differ(rec))}
@@ -40,7 +34,7 @@ func (a *apply) requeueDead(c *storagev1.RequeueDead) Result {
 	}
 	q := requeuer{apply: a, order: c.Order}
 	return eachDead(c.ExecutionIds, func(id *Identity) Item {
-		name := recordName(id)
+		name := recordName(c.RequestId, id)
 		if first, ok := a.firstAnswer(methodRequeue, id.Tenant, id.JobID, name, nil, nil); ok {
 			return Item{State: storagev1.ExecutionState_EXECUTION_STATE_READY, Duplicate: true, Refusal: first.Refusal}
 		}
@@ -52,10 +46,35 @@ func (a *apply) requeueDead(c *storagev1.RequeueDead) Result {
 	})
 }
 
+// purgeDead purges by ids. What a request passes over is recorded, too: its repeat must not destroy what has died since.
 func (a *apply) purgeDead(c *storagev1.PurgeDead) Result {
+	if !isName(c.RequestId) {
+		return Result{Refusal: refuseField("request_id", "malformed")}
+	}
 	return eachDead(c.ExecutionIds, func(id *Identity) Item {
-		return a.withDead(id, func(key []byte, e *storagev1.Execution) Item { return a.purge(key, e, c.Order) })
+		name := recordName(c.RequestId, id)
+		if first, ok := a.firstAnswer(methodPurge, id.Tenant, id.JobID, name, nil, nil); ok {
+			if first.ExecutionID == "" {
+				return Item{Refusal: noDeadLetter(id), Duplicate: true}
+			}
+			return Item{State: storagev1.ExecutionState_EXECUTION_STATE_DEAD, Duplicate: true}
+		}
+		rec := &storagev1.IdempotencyRecord{}
+		item := a.withDead(id, func(key []byte, e *storagev1.Execution) Item {
+			rec.ExecutionId = id.String()
+			return a.purge(key, e, c.Order)
+		})
+		a.putRecord(methodPurge, id.Tenant, id.JobID, name, rec)
+		return item
 	})
+}
+
+// recordName is the idempotency key of what a request does to one execution; none without a request id.
+func recordName(requestID string, id *Identity) string {
+	if requestID == "" {
+		return ""
+	}
+	return requestID + "\x00" + id.String() // no name has a zero byte: no two requests share a record
 }
 
 func eachDead(ids []string, do func(*Identity) Item) Result {
@@ -78,10 +97,12 @@ func (a *apply) withDead(id *Identity, do func(key []byte, e *storagev1.Executio
 	key := identKey(KindDead, id)
 	value, ok := a.s.Get(key)
 	if !ok {
-		return Item{Refusal: refuse(NotFound, "no dead letter %q", id.String())}
+		return Item{Refusal: noDeadLetter(id)}
 	}
 	return do(key, decodeNamed(key, value, id))
 }
+
+func noDeadLetter(id *Identity) *Refusal { return refuse(NotFound, "no dead letter %q", id.String()) }
 
 // purge removes a dead letter; without an order its retention has ended, or its tenant goes. The job of a one-shot goes with
 // it, unless something that was triggered of it may be alive, or is a dead letter.

@@ -52,6 +52,7 @@ const (
 	methodTrigger = 't'
 	methodPut     = 'p'
 	methodRequeue = 'r'
+	methodPurge   = 'x'
 )
 
 // What a permit row holds.

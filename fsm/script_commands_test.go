@@ -35,7 +35,7 @@ var commands = map[string]func(*script, args) *storagev1.Command{
 		return &storagev1.Command{RequeueDead: &storagev1.RequeueDead{ExecutionIds: []string{sc.executionID(a)}, RequestId: a.str("request", ""), Order: buildOrder(a)}}
 	},
 	"purge": func(sc *script, a args) *storagev1.Command {
-		return &storagev1.Command{PurgeDead: &storagev1.PurgeDead{ExecutionIds: []string{sc.executionID(a)}, Order: buildOrder(a)}}
+		return &storagev1.Command{PurgeDead: &storagev1.PurgeDead{ExecutionIds: []string{sc.executionID(a)}, RequestId: a.str("request", ""), Order: buildOrder(a)}}
 	},
 	"start-task": buildStartTask,
 	"step-task": func(_ *script, a args) *storagev1.Command {

@@ -123,6 +123,25 @@ func TestARepeatedRequeueRequeuesOnce(t *testing.T) {
 	w.signal(syscall.SIGTERM)
 }
 
+// A purge by id that is repeated with its request id has its first answer, after kill -9 too.
+func TestARepeatedPurgeHasItsFirstAnswer(t *testing.T) {
+	t.Parallel()
+	s := startServer(t, "", "--shards", "4")
+	s.create(&carillonv1.JobSpec{Id: "broken", Queue: "b", Schedule: in(0), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1}})
+	w := s.work("b", "exit 1")
+	await(t, 10*time.Second, "it is dead", func() bool {
+		return s.onlyExecution("broken").GetState() == carillonv1.ExecutionState_EXECUTION_STATE_DEAD
+	})
+	w.signal(syscall.SIGTERM)
+	purge := []string{"dead-letters", "purge", "-o", "json", "--request-id", "r", s.onlyExecution("broken").GetId()}
+	first := s.cli(purge...)
+	s.kill()
+	s.start()
+	if again := s.cli(purge...); again != first {
+		t.Errorf("repeated, the purge says\n%s\nfirst it said\n%s", again, first)
+	}
+}
+
 // What failed with a payload that was wrong is put right by a requeue into another queue, and the execution tells its whole story:
 // who did what between which attempts, and every error.
 func TestARequeueThatChangesThings(t *testing.T) {

@@ -176,6 +176,27 @@ func TestRequeueByIDIsRepeated(t *testing.T) {
 	}
 }
 
+// A purge by ids that is repeated gets its first answer, and leaves what has died since. An id that is named twice counts once.
+func TestPurgeByIDIsRepeated(t *testing.T) {
+	s := newScene(t, 4)
+	dead := s.claimOne(&carillonv1.JobSpec{Id: "dead"})
+	must(s.finish(dead, &carillonv1.Failed{NonRetryable: true}))
+	running := s.claimOne(&carillonv1.JobSpec{Id: "running"})
+	req := &carillonv1.PurgeDeadLettersRequest{RequestId: "r", ExecutionIds: []string{dead.ExecutionId, running.ExecutionId, dead.ExecutionId}}
+	first := must(s.purgeDeadLetters(t.Context(), req))
+	must(s.finish(running, &carillonv1.Failed{NonRetryable: true}))
+	if second := must(s.purgeDeadLetters(t.Context(), req)); !proto.Equal(first, second) || first.Task.DoneCount != 1 || first.Task.SeenCount != 2 {
+		t.Errorf("first %v, then %v", first, second)
+	}
+	if e := s.execution(running.ExecutionId); e.State != carillonv1.ExecutionState_EXECUTION_STATE_DEAD {
+		t.Errorf("what has died since is %v", e.State)
+	}
+	req.RequestId = "another"
+	if res := must(s.purgeDeadLetters(t.Context(), req)); res.Task.DoneCount != 1 {
+		t.Errorf("by another request: %v", res)
+	}
+}
+
 // Requeued with changes, by ids or by a filter, a dead letter runs with them, and tells who asked for it. The same request with
 // other changes is a conflict that names them.
 func TestRequeueWithChanges(t *testing.T) {

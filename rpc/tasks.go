@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -143,23 +145,24 @@ func (v *violations) deadReason(field string, reason carillonv1.DeadReason) {
 }
 
 // deadLettersByID works on the named dead letters. Those that are none are passed over; those that this
-// request has requeued count as done and are left as they are. If nothing could be done, the answer is why. The task is returned beside
+// request has requeued or purged count as done and are left as they are. If nothing could be done, the answer is why. The task is returned beside
 // an error, too: it says what was done in spite of it.
 func (s *server) deadLettersByID(
 	ctx context.Context, kind storagev1.TaskKind, order *storagev1.DeadLetterOrder, ids []string,
 ) (*carillonv1.Task, error) {
 	var v violations
-	shards := make([]uint32, len(ids))
+	shards := make(map[string]uint32, len(ids))
 	for i, executionID := range ids {
-		shards[i] = s.shardOf(v.execution(fmt.Sprintf("execution_ids[%d]", i), executionID))
+		shards[executionID] = s.shardOf(v.execution(fmt.Sprintf("execution_ids[%d]", i), executionID))
 	}
 	if err := v.err(); err != nil {
 		return nil, err
 	}
+	ids = slices.Sorted(maps.Keys(shards)) // each once
 	// A command has the payload once, and the state machine writes it for every id: a chunk is full when that is all it may write.
 	written := len(order.Payload) / (fsm.MaxRequeuedBytes / maxChunkBytes)
 	parts := chunks(len(ids), func(i int) (place, int, bool) {
-		return place{shard: shards[i]}, len(ids[i]) + written, true
+		return place{shard: shards[ids[i]]}, len(ids[i]) + written, true
 	})
 	call := callOf(ctx)
 	task := &carillonv1.Task{Id: order.RequestId, SeenCount: uint64(len(ids)), Finished: true}
@@ -173,7 +176,7 @@ func (s *server) deadLettersByID(
 		if kind == storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD {
 			cmd.RequeueDead = &storagev1.RequeueDead{ExecutionIds: part, RequestId: order.RequestId, Order: order}
 		} else {
-			cmd.PurgeDead = &storagev1.PurgeDead{ExecutionIds: part, Order: order}
+			cmd.PurgeDead = &storagev1.PurgeDead{ExecutionIds: part, RequestId: order.RequestId, Order: order}
 		}
 		return cmd
 	}, func(_ int, item fsm.Item, err error) {

@@ -36,6 +36,8 @@ type Server struct {
 	tenants    map[string]*carillonv1.Tenant
 	rules      map[string]*carillonv1.PauseRule
 	nodes      map[string]*fakeNode
+	// purges are the answers to purges, by request id.
+	purges map[string]*carillonv1.Task
 	// zoneChanges are what ListZoneChanges lists.
 	zoneChanges []*carillonv1.ZoneChange
 	// virtual is where the virtual clock stands; zero: there is none.
@@ -62,6 +64,7 @@ func NewServer() *Server {
 	s := &Server{
 		calls: make(map[string]int), jobs: make(map[name]*job), queues: make(map[string]*carillonv1.Queue),
 		tenants: make(map[string]*carillonv1.Tenant), rules: make(map[string]*carillonv1.PauseRule), nodes: make(map[string]*fakeNode), changed: make(chan struct{}),
+		purges: make(map[string]*carillonv1.Task),
 	}
 	mux := http.NewServeMux()
 	opts := connect.WithInterceptors(connect.UnaryInterceptorFunc(s.intercept))

@@ -480,10 +480,17 @@ func (s executionService) PurgeDeadLetters(
 	_ context.Context, req *connect.Request[carillonv1.PurgeDeadLettersRequest],
 ) (*connect.Response[carillonv1.PurgeDeadLettersResponse], error) {
 	r := req.Msg
+	s.mu.Lock()
+	first := s.purges[r.GetRequestId()]
+	s.mu.Unlock()
+	if first != nil && r.GetRequestId() != "" {
+		return connect.NewResponse(&carillonv1.PurgeDeadLettersResponse{Task: first}), nil
+	}
 	gone := make(map[*execution]bool)
 	t := s.eachDead(r.GetRequestId(), r.GetExecutionIds(), r.GetFilter(), func(e *execution) { gone[e] = true })
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.purges[r.GetRequestId()] = t
 	kept := s.executions[:0:0]
 	for _, e := range s.executions {
 		if !gone[e] {

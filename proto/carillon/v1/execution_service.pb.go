@@ -519,7 +519,7 @@ func (x *DeadLetterFilter) GetReason() DeadReason {
 // RequeueDeadLettersRequest names dead letters, either by execution_ids or by filter, not both.
 type RequeueDeadLettersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Up to 1,000 execution ids.
+	// Up to 1,000 execution ids. One that is named twice counts once.
 	ExecutionIds []string `protobuf:"bytes,1,rep,name=execution_ids,json=executionIds,proto3" json:"execution_ids,omitempty"`
 	// All that match. Set to an empty message: all of tenant "default".
 	Filter *DeadLetterFilter `protobuf:"bytes,2,opt,name=filter,proto3" json:"filter,omitempty"`
@@ -669,11 +669,12 @@ func (x *RequeueDeadLettersResponse) GetTask() *Task {
 // PurgeDeadLettersRequest names dead letters, either by execution_ids or by filter, not both.
 type PurgeDeadLettersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Up to 1,000 execution ids.
+	// Up to 1,000 execution ids. One that is named twice counts once.
 	ExecutionIds []string `protobuf:"bytes,1,rep,name=execution_ids,json=executionIds,proto3" json:"execution_ids,omitempty"`
 	// All that match. Set to an empty message: all of tenant "default".
 	Filter *DeadLetterFilter `protobuf:"bytes,2,opt,name=filter,proto3" json:"filter,omitempty"`
-	// As in RequeueDeadLettersRequest.
+	// As in RequeueDeadLettersRequest. With execution_ids, the same id again counts what it has purged as done, and passes over
+	// what it has passed over, though that may have become a dead letter since.
 	RequestId string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Who asks, for people: it stands in the server's event log and log. At most 256 bytes.
 	RequestedBy   string `protobuf:"bytes,4,opt,name=requested_by,json=requestedBy,proto3" json:"requested_by,omitempty"`

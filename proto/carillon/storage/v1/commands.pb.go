@@ -2551,9 +2551,11 @@ func (x *RequeueDead) GetOrder() *DeadLetterOrder {
 }
 
 type PurgeDead struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	ExecutionIds  []string               `protobuf:"bytes,1,rep,name=execution_ids,json=executionIds,proto3" json:"execution_ids,omitempty"`
-	Order         *DeadLetterOrder       `protobuf:"bytes,2,opt,name=order,proto3" json:"order,omitempty"`
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	ExecutionIds []string               `protobuf:"bytes,1,rep,name=execution_ids,json=executionIds,proto3" json:"execution_ids,omitempty"`
+	Order        *DeadLetterOrder       `protobuf:"bytes,2,opt,name=order,proto3" json:"order,omitempty"`
+	// Given, an execution that this request has named already gets its first answer, whatever became of it since.
+	RequestId     string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2600,6 +2602,13 @@ func (x *PurgeDead) GetOrder() *DeadLetterOrder {
 		return x.Order
 	}
 	return nil
+}
+
+func (x *PurgeDead) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
 }
 
 type StartTask struct {
@@ -3288,10 +3297,12 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\rexecution_ids\x18\x01 \x03(\tR\fexecutionIds\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tR\trequestId\x12:\n" +
-	"\x05order\x18\x03 \x01(\v2$.carillon.storage.v1.DeadLetterOrderR\x05order\"l\n" +
+	"\x05order\x18\x03 \x01(\v2$.carillon.storage.v1.DeadLetterOrderR\x05order\"\x8b\x01\n" +
 	"\tPurgeDead\x12#\n" +
 	"\rexecution_ids\x18\x01 \x03(\tR\fexecutionIds\x12:\n" +
-	"\x05order\x18\x02 \x01(\v2$.carillon.storage.v1.DeadLetterOrderR\x05order\"\xbf\x01\n" +
+	"\x05order\x18\x02 \x01(\v2$.carillon.storage.v1.DeadLetterOrderR\x05order\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x03 \x01(\tR\trequestId\"\xbf\x01\n" +
 	"\tStartTask\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x121\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x1d.carillon.storage.v1.TaskKindR\x04kind\x123\n" +

@@ -2591,7 +2591,7 @@ type IdempotencyRecord struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Hash       []byte                 `protobuf:"bytes,1,opt,name=hash,proto3" json:"hash,omitempty"`
 	RecordedMs int64                  `protobuf:"varint,2,opt,name=recorded_ms,json=recordedMs,proto3" json:"recorded_ms,omitempty"`
-	// The answer: the job as it stood then (payload left out), or the triggered execution.
+	// The answer: the job as it stood then (payload left out), or the triggered or purged execution.
 	Job         *Job   `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`
 	ExecutionId string `protobuf:"bytes,4,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
 	// The fields the request named, for the difference in a conflict.

@@ -85,7 +85,7 @@ func (p *program) serveCommand() *cli.Command {
 			if err != nil {
 				return err
 			}
-			defer paceCollector(c.Context)()
+			defer node.PaceCollector(c.Context)()
 			return node.Run(c.Context, config)
 		},
 	}

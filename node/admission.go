@@ -41,17 +41,34 @@ const (
 	leastRoom    = 64 << 10
 )
 
+// yieldLag is how long due timers may wait before compactions yield to them. Once they are late it is too late: the node looks
+// four times a second.
+const yieldLag = 10 * time.Millisecond
+
+// room returns replica.HostConfig.Room: what is due goes before compactions (ADR 0022) and before new work.
+func (n *Node) room() func(busy float64) int {
+	in := &intake{overrun: n.dispatcher.Overrun, setBusy: n.dispatcher.SetBusy}
+	return func(busy float64) int {
+		if len(n.dispatcher.Behind(yieldLag)) > 0 {
+			n.engine.Yield()
+		}
+		return in.room(busy)
+	}
+}
+
 // intake keeps a node that is overrun from taking in more than it hands out (ADR 0021). A backlog alone is no reason, nor is a busy loop:
 // workers may be what is scarce, or the new work may be all that there is. It belongs to who calls room.
 type intake struct {
 	overrun func() (overrun bool, leases uint64)
+	// setBusy is told whether the loop counts as busy.
+	setBusy func(bool)
 	// leases is how many had been granted when room was last called.
 	leases uint64
 	// busyFor is for how many more calls the loop counts as busy.
 	busyFor int
 }
 
-// room is replica.HostConfig.Room.
+// room is how many bytes of new work may come until it is asked again; busy is the part of the time since then that the loop worked.
 func (in *intake) room(busy float64) int {
 	overrun, leases := in.overrun()
 	granted := leases - in.leases
@@ -59,6 +76,7 @@ func (in *intake) room(busy float64) int {
 	if in.busyFor = max(in.busyFor-1, 0); busy >= busyLoop {
 		in.busyFor = busyQuarters
 	}
+	in.setBusy(in.busyFor > 0)
 	if !overrun || in.busyFor == 0 {
 		return math.MaxInt
 	}

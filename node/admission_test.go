@@ -36,9 +36,9 @@ func TestOnlyNewWorkCanBeShed(t *testing.T) {
 }
 
 func TestOnlyAnOverrunNodeBoundsItsIntake(t *testing.T) {
-	var overrun bool
+	var overrun, isBusy bool
 	var leases uint64
-	in := &intake{overrun: func() (bool, uint64) { return overrun, leases }}
+	in := &intake{overrun: func() (bool, uint64) { return overrun, leases }, setBusy: func(busy bool) { isBusy = busy }}
 	for _, step := range []struct {
 		name    string
 		overrun bool
@@ -58,11 +58,14 @@ func TestOnlyAnOverrunNodeBoundsItsIntake(t *testing.T) {
 			t.Errorf("%s: room for %d bytes, want %d", step.name, got, step.want)
 		}
 	}
+	if !isBusy {
+		t.Error("the dispatcher is not told that the loop is busy")
+	}
 	overrun = true
 	for range busyQuarters - 1 {
 		in.room(0.4)
 	}
-	if got := in.room(0.4); got != math.MaxInt {
-		t.Errorf("room for %d bytes though the loop has long not been busy", got)
+	if got := in.room(0.4); got != math.MaxInt || isBusy {
+		t.Errorf("room for %d bytes, busy %t, though the loop has long not been busy", got, isBusy)
 	}
 }

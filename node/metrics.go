@@ -166,6 +166,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	gauge(out, "carillon_store_l0_sublevels", "Sublevels of level 0: high values slow reads and writes.", float64(m.L0Sublevels))
 	gauge(out, "carillon_store_compaction_debt_bytes", "Bytes that compactions still have to move.", float64(m.CompactionDebt))
 	counter(out, "carillon_store_write_stalls_total", "Times that writes were held back.", float64(m.WriteStalls))
+	counter(out, "carillon_store_compaction_yielded_seconds_total", "Time that compactions rested for what was due.", m.Yielded.Seconds())
 	gauge(out, "carillon_clock_held", "1 while the clock guard holds firing.", boolean(!c.n.guard.MayFire()))
 	gauge(out, "carillon_clock_virtual", "1 if time stands still until it is advanced: a development server.", boolean(c.n.advancer != nil))
 	gauge(out, "carillon_clock_seconds", "The time that jobs go by, since 1970.", float64(c.n.guard.Now())/1000)

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"sync/atomic"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
@@ -28,7 +29,10 @@ type Pebble struct {
 	// memTableBytes is the size of a memtable that has come to its full size.
 	memTableBytes uint64
 
-	gets, iters, stalls, imports, installs atomic.Uint64
+	// yieldUntil is until when compactions yield; nil: they never did.
+	yieldUntil atomic.Pointer[time.Time]
+
+	gets, iters, stalls, rests, imports, installs atomic.Uint64
 
 	// fs and importDir are where imports write their files, with importOptions, each of about importFileBytes; importFiles
 	// numbers them.
@@ -58,7 +62,7 @@ func (p *Pebble) open(dir string, settings *pebble.Options) error {
 		watched, watch := vfs.WithDiskHealthChecks(vfs.Default, diskSlow, nil, settings.EventListener.DiskSlow)
 		settings.FS, p.held = watched, append(p.held, watch)
 	}
-	settings.FS = tableBuffers{settings.FS}
+	settings.FS = &tableBuffers{settings.FS, p.rest} // Pebble compares file systems
 	if err := settings.FS.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("create directory: %w", err)
 	}
@@ -234,6 +238,7 @@ func (p *Pebble) Metrics() Metrics {
 		Pressure:       pressure(int(m.Levels[0].Sublevels), m.MemTable.Size, p.memTableBytes),
 		CacheBytes:     m.BlockCache.Size,
 		WriteStalls:    p.stalls.Load(),
+		Yielded:        time.Duration(p.rests.Load()) * yieldRest,
 		Imports:        p.imports.Load(),
 		Installs:       p.installs.Load(),
 	}

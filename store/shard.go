@@ -3,6 +3,7 @@ package store
 import (
 	"bytes"
 	"fmt"
+	"iter"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 )
@@ -18,9 +19,11 @@ type Shard struct {
 	cache     *Cache
 	cached    map[string]*cached
 	overlay   overlay
-	flushed   bool
-	scratch   []pending
-	counters  Counters
+	// missing are the rows that LookAhead did not find, until the next write is committed.
+	missing  map[string]struct{}
+	flushed  bool
+	scratch  []pending
+	counters Counters
 }
 
 // Counters are what a shard's state machine cost since it was opened.
@@ -35,7 +38,7 @@ type Counters struct {
 
 // NewShard returns a shard's view. The cache is shared by the shards of one loop.
 func NewShard(engine Engine, shard uint32, cache *Cache) *Shard {
-	return &Shard{committed: NewReader(engine, shard), cache: cache, cached: make(map[string]*cached)}
+	return &Shard{committed: NewReader(engine, shard), cache: cache, cached: make(map[string]*cached), missing: make(map[string]struct{})}
 }
 
 // Together runs fn, during which nothing of the shard is committed, with cheaper reads: see Reader.Together.
@@ -53,7 +56,21 @@ func (s *Shard) Get(key []byte) (value []byte, ok bool) {
 		s.counters.CacheHits++
 		return value, true
 	}
+	if _, ok := s.missing[string(key)]; ok {
+		return nil, false
+	}
 	return s.committed.Get(key)
+}
+
+// LookAhead asks the engine now for rows that are likely not there, so that Get need not. What was written since is found all the same.
+func (s *Shard) LookAhead(keys iter.Seq[[]byte]) {
+	s.Together(func() {
+		for key := range keys {
+			if _, ok := s.committed.Get(key); !ok {
+				s.missing[string(key)] = struct{}{}
+			}
+		}
+	})
 }
 
 // Holds says whether the row is at hand: Get would not ask the engine.
@@ -183,6 +200,9 @@ func (s *Shard) Committed() {
 			s.cache.drop(s.cached, row.key)
 		}
 	}
+	if !s.overlay.empty() {
+		clear(s.missing)
+	}
 	s.overlay.reset()
 	s.flushed = false
 }
@@ -191,6 +211,7 @@ func (s *Shard) Committed() {
 func (s *Shard) Forget() {
 	s.mustNotBeFlushed()
 	s.overlay.reset()
+	clear(s.missing)
 	s.cache.forget(s.cached)
 }
 

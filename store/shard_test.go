@@ -245,6 +245,21 @@ func TestAShardHoldsWhatItNeedsNoEngineFor(t *testing.T) {
 	}
 }
 
+func TestWhatWasNotFoundAheadIsNotAskedForAgainUntilSomethingIsCommitted(t *testing.T) {
+	engine := store.OpenMemory()
+	shard := store.NewShard(engine, 1, store.NewCache(0))
+	shard.LookAhead(slices.Values([][]byte{[]byte("new")}))
+	commit(t, engine, shard) // a turn that applies nothing
+	if _, ok := shard.Get([]byte("new")); ok || shard.Counters().Gets != 1 {
+		t.Errorf("found %t, after %d reads of the engine", ok, shard.Counters().Gets)
+	}
+	set(shard, "new", "value")
+	commit(t, engine, shard)
+	if _, ok := shard.Get([]byte("new")); !ok {
+		t.Error("it is still missing")
+	}
+}
+
 func TestTheCacheKeepsItsBudgetAndWhatIsUsed(t *testing.T) {
 	engine := store.OpenMemory()
 	const budget = 100_000
@@ -404,6 +419,10 @@ func compareShardsWithMaps(t *rapid.T, engine store.Engine) {
 			if want, exists := model[k]; ok != exists || string(got) != want {
 				t.Fatalf("get %s = %q, %t; want %q, %t", k, got, ok, want, exists)
 			}
+		},
+		"lookAhead": func(t *rapid.T) {
+			shard, _ := draw()
+			shard.LookAhead(slices.Values([][]byte{[]byte(key.Draw(t, "key"))}))
 		},
 		"scan": func(t *rapid.T) {
 			shard, model := draw()

@@ -9,7 +9,10 @@
 // Ahead.Run until it returns.
 package store
 
-import "errors"
+import (
+	"errors"
+	"time"
+)
 
 // ErrClosed is what an engine answers after Close.
 var ErrClosed = errors.New("store is closed")
@@ -91,6 +94,8 @@ type Metrics struct {
 	Pressure int
 	// WriteStalls is how often writes were held back because flushes or compactions could not keep up.
 	WriteStalls uint64
+	// Yielded is for how long compactions have rested; see Pebble.Yield.
+	Yielded time.Duration
 	// Imports that were begun, Installs that were done.
 	Imports, Installs uint64
 }

@@ -4,17 +4,47 @@ import (
 	"bufio"
 	"errors"
 	"strings"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// tableBufferBytes is how much of a table goes to the kernel at once. Pebble's own buffer has 4 KiB, and no option: a system call
-// for each block.
-const tableBufferBytes = 128 << 10
+const (
+	// tableBufferBytes is how much of a table goes to the kernel at once. Pebble's own buffer has 4 KiB, and no option: a system call
+	// for each block.
+	tableBufferBytes = 128 << 10
+	// compactionWrites is Pebble's name for the tables that a compaction writes, and no flush.
+	compactionWrites vfs.DiskWriteCategory = "pebble-compaction"
+	// yieldRest is how long a compaction that yields rests for each buffer, which takes it some milliseconds to fill.
+	yieldRest = 20 * time.Millisecond
+	// yieldFor is for how long Yield holds.
+	yieldFor = 500 * time.Millisecond
+)
+
+// Yield has compactions leave the processors to others for half a second, unless so much waits for them that writes would soon be
+// held back. They go on slowly meanwhile; flushes go on as ever. It may be called on any goroutine.
+func (p *Pebble) Yield() {
+	if p.db.Metrics().Levels[0].Sublevels < l0Start {
+		until := time.Now().Add(yieldFor)
+		p.yieldUntil.Store(&until)
+	}
+}
+
+// rest is where a compaction yields.
+func (p *Pebble) rest() {
+	if until := p.yieldUntil.Load(); until != nil && time.Now().Before(*until) {
+		p.rests.Add(1)
+		time.Sleep(yieldRest)
+	}
+}
 
 // tableBuffers is a file system that buffers the writes of new tables. Pebble writes a table from start to end, and syncs and
 // closes it before it relies on it.
-type tableBuffers struct{ vfs.FS }
+type tableBuffers struct {
+	vfs.FS
+	// rest is called before each full buffer of a compaction is written.
+	rest func()
+}
 
 func (fs tableBuffers) Unwrap() vfs.FS { return fs.FS }
 
@@ -23,16 +53,27 @@ func (fs tableBuffers) Create(name string, category vfs.DiskWriteCategory) (vfs.
 	if err != nil || !strings.HasSuffix(name, ".sst") {
 		return f, err
 	}
-	return bufferedTable{f, bufio.NewWriterSize(f, tableBufferBytes)}, nil
+	t := bufferedTable{File: f, buffer: bufio.NewWriterSize(f, tableBufferBytes)}
+	if category == compactionWrites {
+		t.rest = fs.rest
+	}
+	return t, nil
 }
 
 // bufferedTable is a table that is being written. A write that failed fails all that follows it.
 type bufferedTable struct {
 	vfs.File
 	buffer *bufio.Writer
+	// rest is nil unless a compaction writes it.
+	rest func()
 }
 
-func (t bufferedTable) Write(p []byte) (int, error) { return t.buffer.Write(p) }
+func (t bufferedTable) Write(p []byte) (int, error) {
+	if t.rest != nil && len(p) > t.buffer.Available() {
+		t.rest()
+	}
+	return t.buffer.Write(p)
+}
 
 func (t bufferedTable) Sync() error     { return errors.Join(t.buffer.Flush(), t.File.Sync()) }
 func (t bufferedTable) SyncData() error { return errors.Join(t.buffer.Flush(), t.File.SyncData()) }

@@ -60,7 +60,9 @@ func newDispatcher(n *node) *dispatcher {
 	var err error
 	if d.real, err = dispatch.New(cfg, host{d}); err != nil {
 		c.fail("%s: %w", n, err)
+		return d
 	}
+	d.real.SetBusy(pick(1, 0) == 1)
 	return d
 }
 

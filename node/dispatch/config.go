@@ -36,10 +36,11 @@ const (
 
 	// congestedGraces is for how long, in Config.Grace, a queue stays congested at most after the last of its leases.
 	congestedGraces = 5
-	// maxLagGraces is the age, in Config.Grace, at which a due timer fires whether or not a poll takes it, and cohortMS how precisely
-	// that age is known.
-	maxLagGraces = 10
-	cohortMS     = 20
+	// maxLagGraces is the age, in Config.Grace, at which a due timer fires whether or not a poll takes it, busyLagGraces the same on a
+	// busy node, and cohortMS how precisely that age is known.
+	maxLagGraces  = 10
+	busyLagGraces = 50
+	cohortMS      = 20
 	// congestedDepth is how many executions of a queue may be ready in a shard that holds due timers back: among more, turns count.
 	congestedDepth = 1000
 )
@@ -95,7 +96,7 @@ type Config struct {
 	// which is told of them: fired into a poll's hands they cost an entry and two key writes less. Default 100 ms.
 	Grace time.Duration
 	// CongestedLeases is how many leases are on their way to a queue's workers, on average, from which on it is congested: its due
-	// timers wait up to ten times Grace then. Default 500.
+	// timers wait up to ten times Grace then, fifty on a busy node. Default 500.
 	CongestedLeases int
 	// Linger is how long a poll that has a lease stays for more while much is waiting, and MinBatch is how much that is.
 	// Defaults 20 ms and 32.

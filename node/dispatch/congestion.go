@@ -6,10 +6,18 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// An execution that becomes ready before it is claimed costs half as much again as one that is fired into a poll's hands. That buys
+// An execution that becomes ready before it is claimed costs up to twice as much as one that is fired into a poll's hands. That buys
 // fair turns where workers are scarce. Where the node is, it only makes things worse: a moment's delay would have everything go
 // by ready from then on, and the node would never catch up. So while workers wait for the node, what is due waits for them in the
-// timer index, up to maxLagGraces.
+// timer index, up to maxLagGraces. A busy node makes ready hardly faster than it hands out, so that to do so would bring no later timer
+// forward: there it is busyLagGraces.
+
+// SetBusy says whether the node's processors are what is scarce, and not its disk or its peers. It holds until it is said again.
+func (d *Dispatcher) SetBusy(busy bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.busy = busy
+}
 
 // noteDelay counts the time that the leases of a round took to reach a poll. By Little's law the sum of such times grows as many times
 // faster than the clock as there are leases on their way. It counts in full for queues that have an even part of the leases, and for
@@ -39,7 +47,11 @@ func (pl *plan) congestion(sh *shard) time.Duration {
 	if len(t.due) == 0 {
 		return 0
 	}
-	rest := maxLagGraces*pl.d.cfg.Grace - time.Duration(pl.nowMS-t.cohorts.oldestMS())*time.Millisecond
+	d, lag := pl.d, time.Duration(pl.nowMS-t.cohorts.oldestMS())*time.Millisecond
+	rest := maxLagGraces*d.cfg.Grace - lag
+	if d.busy {
+		rest = busyLagGraces*d.cfg.Grace - lag
+	}
 	for _, c := range t.due {
 		q := c.queue
 		if rest = min(rest, q.congestedUntil.Sub(pl.now)); rest <= 0 {
@@ -49,20 +61,24 @@ func (pl *plan) congestion(sh *shard) time.Duration {
 			return 0
 		}
 	}
+	if lag > maxLagGraces*d.cfg.Grace {
+		d.overrunUntil = pl.now.Add(congestedGraces * d.cfg.Grace)
+	}
 	return rest
 }
 
-// Overrun says whether a backlog that may start waits in a queue whose workers wait for the node, and how many leases have been granted so far.
+// Overrun says whether a backlog that may start waits in a queue whose workers wait for the node, be it ready or due for long, and how many
+// leases have been granted so far.
 func (d *Dispatcher) Overrun() (overrun bool, leases uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := d.cfg.Clock()
 	for _, q := range d.queues {
-		if overrun = len(q.offers) > 0 && q.heads > congestedDepth && q.congestedUntil.After(now); overrun {
-			break
+		if len(q.offers) > 0 && q.heads > congestedDepth && q.congestedUntil.After(now) {
+			return true, d.counts.LeasesGranted
 		}
 	}
-	return overrun, d.counts.LeasesGranted
+	return d.overrunUntil.After(now), d.counts.LeasesGranted
 }
 
 // depth is how many executions of a queue are ready, as far as is known. Locked.

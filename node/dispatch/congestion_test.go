@@ -1,6 +1,7 @@
 package dispatch_test
 
 import (
+	"crypto/rand"
 	"fmt"
 	"sync"
 	"testing"
@@ -24,8 +25,8 @@ func (w *world) flood(n int, turn time.Duration) {
 
 // take is a worker of queue q, and of others, that claims so many times in a row.
 func (w *world) take(times, each int, pause time.Duration, others ...string) {
-	for i := range times {
-		w.pollFor(dispatch.PollRequest{ClaimID: fmt.Sprint("c", i), Worker: "w", Queues: append(others, "q"), Max: each, Wait: time.Minute})
+	for range times {
+		w.pollFor(dispatch.PollRequest{ClaimID: rand.Text(), Worker: "w", Queues: append(others, "q"), Max: each, Wait: time.Minute})
 		time.Sleep(pause)
 	}
 }
@@ -57,8 +58,30 @@ func TestUnderCongestionTimersWaitTenGracesAtMost(t *testing.T) {
 	})
 }
 
+func TestOnABusyNodeTimersWaitFiftyGracesAtMostAndAreAnOverrunAfterTen(t *testing.T) {
+	inWorld(t, 1, dispatch.Config{CongestedLeases: 50}, func(t *testing.T, w *world) {
+		w.d.SetBusy(true)
+		w.flood(14_000, slowTurn)
+		want := func(when string, overrun, ready bool) {
+			t.Helper()
+			if is, _ := w.d.Overrun(); is != overrun || w.rowsOf(fsm.KindReady) > 0 != ready {
+				t.Errorf("%s: overrun %t, and %d are ready", when, is, w.rowsOf(fsm.KindReady))
+			}
+		}
+		w.take(15, 100, 0)
+		want("within ten graces", false, false)
+		w.take(75, 100, 0)
+		want("within fifty", true, false)
+		w.take(30, 100, 0)
+		if n := w.rowsOf(fsm.KindReady) + w.rowsOf(fsm.KindLeased); n != 14_000 {
+			t.Errorf("after fifty graces %d have fired", n)
+		}
+	})
+}
+
 func TestScarceWorkersAreNoCongestionHoweverMuchTheyTake(t *testing.T) {
 	inWorld(t, 4, dispatch.Config{}, func(t *testing.T, w *world) {
+		w.d.SetBusy(true)
 		w.flood(12_000, turnTime)
 		w.take(4, 1000, slowTurn)
 		if n := w.rowsOf(fsm.KindReady) + w.rowsOf(fsm.KindLeased); n != 12_000 {

@@ -60,6 +60,9 @@ type Dispatcher struct {
 	pace    pace
 	counts  Counters
 	starts  starts
+	// busy is what SetBusy said. Until overrunUntil due timers count as a backlog: congestion has held them for long.
+	busy         bool
+	overrunUntil time.Time
 	// stopped: polls end at once and no round is made but to give leases back.
 	stopped bool
 }

@@ -284,6 +284,22 @@ func TestWhatClaimsPickIsReadAhead(t *testing.T) {
 	}
 }
 
+func TestTheIDsOfNewJobsAreLookedUpWhileTheirEntryWaits(t *testing.T) {
+	s := newSolo(t, nil).established()
+	create := request("create")
+	create.CreateJobs = &storagev1.CreateJobs{Items: []*storagev1.CreateJob{{Tenant: "t", JobId: "a"}, {Tenant: "t", JobId: "b"}}}
+	s.core.Propose(Proposal{Shard: 1, Command: create, Done: func(fsm.Result, error) {}})
+	s.turn()
+	rows := s.core.byID[1].rows
+	before := rows.Counters().Gets
+	if first, again := s.core.LookAhead(), s.core.LookAhead(); !first || again {
+		t.Errorf("an entry was looked at: %t, and again: %t", first, again)
+	}
+	if _, ok := rows.Get(fsm.JobKey("t", "b")); ok || rows.Counters().Gets != before+2 {
+		t.Errorf("found %t, after %d reads of the engine for two jobs", ok, rows.Counters().Gets-before)
+	}
+}
+
 func TestReadsWaitForTheLeadership(t *testing.T) {
 	s := newSolo(t, nil)
 	s.settle()

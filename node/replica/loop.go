@@ -22,6 +22,8 @@ func (h *Host) loop(ctx context.Context) error {
 			if err := h.turn(); err != nil {
 				return err
 			}
+		} else {
+			busy = h.core.LookAhead()
 		}
 		if stop == nil && h.core.Idle() && !h.core.HasWork() {
 			return nil

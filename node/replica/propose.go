@@ -2,9 +2,11 @@ package replica
 
 import (
 	"encoding/binary"
+	"iter"
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -19,6 +21,8 @@ type flight struct {
 	leaderStart bool
 	// relaxed: all of the proposals are.
 	relaxed bool
+	// lookedAhead: LookAhead has seen it.
+	lookedAhead bool
 }
 
 // proposeNext proposes the shard's next entry, unless one is in flight: first the leadership's own, then, once it is
@@ -74,6 +78,31 @@ func (c *Core) readAhead(r *replica, e *storagev1.Entry) {
 		for _, key := range cmd.GetClaim().GetPicks() {
 			if !r.rows.Holds(key) {
 				c.cfg.ReadAhead(r.shard, key)
+			}
+		}
+	}
+}
+
+// LookAhead uses a moment in which there is nothing to do: for one entry that waits for the disk or for its peers, it finds out whether
+// the ids of new jobs are free. It returns whether there was such an entry. Nothing depends on it.
+func (c *Core) LookAhead() bool {
+	for _, r := range c.worked {
+		if f := r.flight; f != nil && !f.lookedAhead && !r.gone {
+			f.lookedAhead = true
+			r.rows.LookAhead(newJobKeys(f.entry))
+			return true
+		}
+	}
+	return false
+}
+
+func newJobKeys(e *storagev1.Entry) iter.Seq[[]byte] {
+	return func(yield func([]byte) bool) {
+		for _, cmd := range e.Commands {
+			for _, job := range cmd.GetCreateJobs().GetItems() {
+				if !yield(fsm.JobKey(job.GetTenant(), job.GetJobId())) {
+					return
+				}
 			}
 		}
 	}

@@ -1,12 +1,14 @@
-package cli
+package node
 
 import (
 	"context"
 	"os"
 	"runtime/debug"
-	"runtime/metrics"
+	rtmetrics "runtime/metrics"
 	"sync"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // Most of a node's memory is Pebble's, outside of Go's heap. The heap is small and a busy node goes through it many times a second,
@@ -18,8 +20,17 @@ const (
 	defaultGCPercent = 100
 )
 
-// paceCollector sets the pace of the process's garbage collector until stop is called, unless GOGC does.
-func paceCollector(ctx context.Context) (stop func()) {
+// A node that has come to rest allocates too little for another collection, and would keep its garbage for minutes. It is at rest after
+// restLooks looks in a row that found less than restBytes allocated; memory is given back then if workBytes were since the last time.
+const (
+	restLooks = 2
+	restBytes = 4 << 20
+	workBytes = 256 << 20
+)
+
+// PaceCollector sets the pace of the process's garbage collector, and gives memory back when work has ended, until stop is called.
+// With GOGC in the environment it does neither. It is for a process that is a node and nothing else.
+func PaceCollector(ctx context.Context) (stop func()) {
 	if os.Getenv("GOGC") != "" {
 		return func() {}
 	}
@@ -37,6 +48,7 @@ func followAllocations(ctx context.Context) {
 	ticker := time.NewTicker(collectEvery)
 	defer ticker.Stop()
 	percent := defaultGCPercent
+	var rest resting
 	_, before := heapBytes()
 	for {
 		select {
@@ -49,14 +61,37 @@ func followAllocations(ctx context.Context) {
 			percent = want
 			debug.SetGCPercent(percent)
 		}
+		if rest.begins(allocated - before) {
+			debug.FreeOSMemory()
+			store.ReleaseMemory()
+		}
 		before = allocated
 	}
 }
 
+// resting finds the ends of work.
+type resting struct {
+	worked uint64
+	looks  int
+}
+
+// begins is told what was allocated since the last look, and says whether memory is to be given back now.
+func (r *resting) begins(allocated uint64) bool {
+	r.worked += allocated
+	if r.looks++; allocated >= restBytes {
+		r.looks = 0
+	}
+	if r.looks < restLooks || r.worked < workBytes {
+		return false
+	}
+	r.worked = 0
+	return true
+}
+
 // heapBytes is what the last collection found alive, and what was ever allocated.
 func heapBytes() (live, allocated uint64) {
-	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/heap/allocs:bytes"}}
-	metrics.Read(samples)
+	samples := []rtmetrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/heap/allocs:bytes"}}
+	rtmetrics.Read(samples)
 	return samples[0].Value.Uint64(), samples[1].Value.Uint64()
 }
 

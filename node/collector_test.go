@@ -1,4 +1,4 @@
-package cli
+package node
 
 import "testing"
 
@@ -17,6 +17,18 @@ func TestOnlyASmallBusyHeapGrowsMoreThanUsual(t *testing.T) {
 	} {
 		if got := gcPercent(test.live, test.allocated); got != test.want {
 			t.Errorf("%s: %d %%, want %d", test.name, got, test.want)
+		}
+	}
+}
+
+func TestMemoryIsGivenBackOnceAfterWork(t *testing.T) {
+	var rest resting
+	for i, look := range []struct {
+		megabytes uint64
+		want      bool
+	}{{100, false}, {0, false}, {0, false}, {200, false}, {3, false}, {4, false}, {3, false}, {0, true}, {0, false}} {
+		if got := rest.begins(look.megabytes << 20); got != look.want {
+			t.Errorf("look %d, after %d MiB: %t", i, look.megabytes, got)
 		}
 	}
 }

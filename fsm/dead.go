@@ -34,39 +34,43 @@ func (a *apply) requeueDead(c *storagev1.RequeueDead) Result {
 	}
 	q := requeuer{apply: a, order: c.Order}
 	return eachDead(c.ExecutionIds, func(id *Identity) Item {
-		name := recordName(c.RequestId, id)
-		if first, ok := a.firstAnswer(methodRequeue, id.Tenant, id.JobID, name, nil, nil); ok {
-			return Item{State: storagev1.ExecutionState_EXECUTION_STATE_READY, Duplicate: true, Refusal: first.Refusal}
-		}
-		item := a.withDead(id, q.requeue)
-		if item.Refusal == nil {
-			a.putRecord(methodRequeue, id.Tenant, id.JobID, name, &storagev1.IdempotencyRecord{Order: change})
-		}
-		return item
+		return a.deadOnce(methodRequeue, c.RequestId, id, change, q.requeue)
 	})
 }
 
-// purgeDead purges by ids. What a request passes over is recorded, too: its repeat must not destroy what has died since.
 func (a *apply) purgeDead(c *storagev1.PurgeDead) Result {
 	if !isName(c.RequestId) {
 		return Result{Refusal: refuseField("request_id", "malformed")}
 	}
 	return eachDead(c.ExecutionIds, func(id *Identity) Item {
-		name := recordName(c.RequestId, id)
-		if first, ok := a.firstAnswer(methodPurge, id.Tenant, id.JobID, name, nil, nil); ok {
-			if first.ExecutionID == "" {
-				return Item{Refusal: noDeadLetter(id), Duplicate: true}
-			}
-			return Item{State: storagev1.ExecutionState_EXECUTION_STATE_DEAD, Duplicate: true}
-		}
-		rec := &storagev1.IdempotencyRecord{}
-		item := a.withDead(id, func(key []byte, e *storagev1.Execution) Item {
-			rec.ExecutionId = id.String()
-			return a.purge(key, e, c.Order)
-		})
-		a.putRecord(methodPurge, id.Tenant, id.JobID, name, rec)
-		return item
+		return a.deadOnce(methodPurge, c.RequestId, id, nil, func(key []byte, e *storagev1.Execution) Item { return a.purge(key, e, c.Order) })
 	})
+}
+
+// deadOnce is withDead with the same answer for each repeat of a request. That it was no dead letter is recorded, too: it may be one
+// by the repeat. Other refusals are not, so that the request can be repeated when their cause is gone.
+func (a *apply) deadOnce(
+	method byte, requestID string, id *Identity, change *storagev1.DeadLetterOrder, do func(key []byte, e *storagev1.Execution) Item,
+) Item {
+	name := recordName(requestID, id)
+	if first := a.record(method, id.Tenant, id.JobID, name); first != nil {
+		a.meta.DuplicatesTotal++
+		switch {
+		case first.PassedOver:
+			return Item{Refusal: noDeadLetter(id), Duplicate: true}
+		case method == methodPurge:
+			return Item{State: storagev1.ExecutionState_EXECUTION_STATE_DEAD, Duplicate: true}
+		default:
+			return Item{State: storagev1.ExecutionState_EXECUTION_STATE_READY, Duplicate: true}
+		}
+	}
+	item := a.withDead(id, do)
+	// A tenant that is gone gets no rows for nothing.
+	passedOver := item.Refusal != nil && item.Refusal.Code == NotFound && !a.m.tenantGone(id.Tenant)
+	if item.Refusal == nil || passedOver {
+		a.putRecord(method, id.Tenant, id.JobID, name, &storagev1.IdempotencyRecord{Order: change, PassedOver: passedOver})
+	}
+	return item
 }
 
 // recordName is the idempotency key of what a request does to one execution; none without a request id.

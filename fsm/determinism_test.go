@@ -341,7 +341,7 @@ func (r *recorder) remove() *storagev1.Command {
 			ids = append(ids, ExecutionID(e))
 		}
 		if r.rng.IntN(2) == 0 {
-			return &storagev1.Command{PurgeDead: &storagev1.PurgeDead{ExecutionIds: ids}}
+			return &storagev1.Command{PurgeDead: &storagev1.PurgeDead{ExecutionIds: ids, RequestId: []string{"", "r"}[len(ids)%2]}}
 		}
 		return &storagev1.Command{RequeueDead: &storagev1.RequeueDead{
 			ExecutionIds: ids, RequestId: []string{"", fmt.Sprint("r", r.rng.IntN(3))}[r.rng.IntN(2)], Order: r.order(),

@@ -15,6 +15,8 @@ const (
 
 	// MaxBatch is the most items of one command, and the most rows that a bulk step or an advance works on.
 	MaxBatch = 1000
+	// LeastJobBytes is what a create counts for where new work is measured in bytes, however small it is: it costs much the same.
+	LeastJobBytes = 200
 	// maxOccurrences is the most occurrences of one recurring job that one timer makes.
 	maxOccurrences = 100
 	// maxKeptAttempts is how many attempts a row keeps: the first half and the last half.

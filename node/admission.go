@@ -33,10 +33,10 @@ func patience(cmd *storagev1.Command) time.Duration {
 const (
 	// busyLoop is the part of its time from which on the replicas' loop is what everything waits for.
 	busyLoop = 0.7
-	// busyQuarters is for how long it counts as that, in calls of room: the bound itself lets the loop rest.
-	busyQuarters = 8
-	// roomPerLease is how many bytes of new work an overrun node takes in for each lease: two thirds of the smallest job. With leastRoom
-	// each quarter of a second, who creates a job now and then feels nothing of it.
+	// busyFor is for how long it counts as that: the bound itself lets the loop rest.
+	busyFor = 2 * time.Second
+	// roomPerLease is how many bytes of new work an overrun node takes in for each lease: two thirds of the smallest job. leastRoom
+	// each quarter of a second is enough for those who create a job now and then.
 	roomPerLease = 128
 	leastRoom    = 64 << 10
 )
@@ -45,14 +45,14 @@ const (
 // four times a second.
 const yieldLag = 10 * time.Millisecond
 
-// room returns replica.HostConfig.Room: what is due goes before compactions (ADR 0022) and before new work.
-func (n *Node) room() func(busy float64) int {
+// steering returns replica.HostConfig.Room, which is when the node looks how it keeps up: what is due goes before compactions (ADR 0022) and before new work.
+func (n *Node) steering() func(busy float64) int {
 	in := &intake{overrun: n.dispatcher.Overrun, setBusy: n.dispatcher.SetBusy}
 	return func(busy float64) int {
 		if len(n.dispatcher.Behind(yieldLag)) > 0 {
 			n.engine.Yield()
 		}
-		return in.room(busy)
+		return in.room(time.Now(), busy)
 	}
 }
 
@@ -64,20 +64,21 @@ type intake struct {
 	setBusy func(bool)
 	// leases is how many had been granted when room was last called.
 	leases uint64
-	// busyFor is for how many more calls the loop counts as busy.
-	busyFor int
+	// busyUntil is until when the loop counts as busy.
+	busyUntil time.Time
 }
 
 // room is how many bytes of new work may come until it is asked again; busy is the part of the time since then that the loop worked.
-func (in *intake) room(busy float64) int {
+func (in *intake) room(now time.Time, busy float64) int {
 	overrun, leases := in.overrun()
 	granted := leases - in.leases
 	in.leases = leases
-	if in.busyFor = max(in.busyFor-1, 0); busy >= busyLoop {
-		in.busyFor = busyQuarters
+	if busy >= busyLoop {
+		in.busyUntil = now.Add(busyFor)
 	}
-	in.setBusy(in.busyFor > 0)
-	if !overrun || in.busyFor == 0 {
+	isBusy := now.Before(in.busyUntil)
+	in.setBusy(isBusy)
+	if !overrun || !isBusy {
 		return math.MaxInt
 	}
 	return max(leastRoom, int(granted)*roomPerLease)

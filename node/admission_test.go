@@ -38,6 +38,7 @@ func TestOnlyNewWorkCanBeShed(t *testing.T) {
 func TestOnlyAnOverrunNodeBoundsItsIntake(t *testing.T) {
 	var overrun, isBusy bool
 	var leases uint64
+	now := time.Now()
 	in := &intake{overrun: func() (bool, uint64) { return overrun, leases }, setBusy: func(busy bool) { isBusy = busy }}
 	for _, step := range []struct {
 		name    string
@@ -54,7 +55,7 @@ func TestOnlyAnOverrunNodeBoundsItsIntake(t *testing.T) {
 		{"caught up", false, 0.9, 5000, math.MaxInt},
 	} {
 		overrun, leases = step.overrun, leases+step.granted
-		if got := in.room(step.busy); got != step.want {
+		if got := in.room(now, step.busy); got != step.want {
 			t.Errorf("%s: room for %d bytes, want %d", step.name, got, step.want)
 		}
 	}
@@ -62,10 +63,7 @@ func TestOnlyAnOverrunNodeBoundsItsIntake(t *testing.T) {
 		t.Error("the dispatcher is not told that the loop is busy")
 	}
 	overrun = true
-	for range busyQuarters - 1 {
-		in.room(0.4)
-	}
-	if got := in.room(0.4); got != math.MaxInt || isBusy {
+	if got := in.room(now.Add(busyFor), 0.4); got != math.MaxInt || isBusy {
 		t.Errorf("room for %d bytes, busy %t, though the loop has long not been busy", got, isBusy)
 	}
 }

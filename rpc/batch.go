@@ -11,8 +11,6 @@ import (
 const (
 	// maxChunkBytes bounds a chunk of a batch, so that the log's turns stay short; a single larger item goes alone.
 	maxChunkBytes = 64 << 10
-	// leastCreateBytes is what a create counts for in that, however small: it takes a turn much the same time.
-	leastCreateBytes = 200
 	// maxProposals bounds how many chunks of one call are under way at once, and how many of them at one shard.
 	maxProposals         = 64
 	maxProposalsPerShard = 8

@@ -131,7 +131,7 @@ func (s *server) proposeCreates(ctx context.Context, creates []*storagev1.Create
 			if c == nil {
 				return place{}, 0, false
 			}
-			return place{s.backend.ShardOf(c.Tenant, c.JobId), c.Template.GetPriority()}, max(c.SizeVT(), leastCreateBytes), true
+			return place{s.backend.ShardOf(c.Tenant, c.JobId), c.Template.GetPriority()}, max(c.SizeVT(), fsm.LeastJobBytes), true
 		})
 		s.proposeChunks(ctx, all, func(c *chunk) *storagev1.Command {
 			cmd := call.command()

@@ -66,6 +66,9 @@ func (s *Shard) Get(key []byte) (value []byte, ok bool) {
 func (s *Shard) LookAhead(keys iter.Seq[[]byte]) {
 	s.Together(func() {
 		for key := range keys {
+			if s.Holds(key) {
+				continue
+			}
 			if _, ok := s.committed.Get(key); !ok {
 				s.missing[string(key)] = struct{}{}
 			}
@@ -76,7 +79,8 @@ func (s *Shard) LookAhead(keys iter.Seq[[]byte]) {
 // Holds says whether the row is at hand: Get would not ask the engine.
 func (s *Shard) Holds(key []byte) bool {
 	_, state := s.overlay.get(key)
-	return state != absent || s.cached[string(key)] != nil
+	_, missing := s.missing[string(key)]
+	return state != absent || s.cached[string(key)] != nil || missing
 }
 
 // Scan calls fn for the rows in [start, end) in key order until it returns false; a nil end is the end of the shard. It

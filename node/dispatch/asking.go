@@ -16,9 +16,9 @@ const (
 	// askingIdle, which is well within the time for which the keeper counts on what was asked for.
 	AskingPace = 20 * time.Millisecond
 	askingIdle = 160 * time.Millisecond
-	// A queue without workers is asked for only for unattendedMS after something of it was held back, which is longer than askingIdle: then
+	// A queue without workers is asked for only for unattendedFor after something of it was held back, which is longer than askingIdle: then
 	// its permits lie where its work is. In case that asking was lost it is made again at multiples of remindEveryMS, by all nodes together.
-	unattendedMS  = 200
+	unattendedFor = 200 * time.Millisecond
 	remindEveryMS = 10_000
 	// askingRounds is how often an asking goes round: what others gave back is granted in the next round.
 	askingRounds = 4

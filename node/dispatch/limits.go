@@ -215,7 +215,7 @@ func (d *Dispatcher) holdsQueue(sq *shardQueue) bool {
 		return false
 	}
 	sh.limits.queues[sq] = struct{}{}
-	sq.queue.heldMS = nowMS
+	sq.queue.heldAt = d.cfg.Clock()
 	d.hold(sh, name, l, nowMS, nextMS)
 	return true
 }
@@ -336,13 +336,13 @@ type Want struct {
 
 // Wants are what the shards led here would use of limits of which one of them has too little; none if all have enough.
 func (d *Dispatcher) Wants() (wants []Want) {
-	nowMS, now := d.host.Now(), d.cfg.Clock()
+	now := d.cfg.Clock()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	starved := map[limitName]bool{}
 	for _, sh := range d.led {
 		for sq := range sh.limits.queues {
-			if q := sq.queue; sq.has != 0 && (q.hasWorkers(now) || nowMS-q.heldMS < unattendedMS) {
+			if q := sq.queue; sq.has != 0 && (q.hasWorkers(now) || now.Sub(q.heldAt) < unattendedFor) {
 				starved[queueLimit(q.name)] = true
 			}
 		}

@@ -21,8 +21,8 @@ type queue struct {
 	lastPoll time.Time
 	// congestedUntil: its workers wait for this node, not the other way round; see noteDelay.
 	congestedUntil time.Time
-	// heldMS is when its limits were last found to hold something back; 0: never.
-	heldMS int64
+	// heldAt is when its limits were last found to hold something back, by Config.Clock; zero: never.
+	heldAt time.Time
 	// offers are the shards' queues that have something to offer.
 	offers []*shardQueue
 	// heads counts ready keys in memory, due timers that are due and not yet fired: what a poll could get.
@@ -124,5 +124,5 @@ func (q *queue) hasWorkers(now time.Time) bool { return q.hungry.Len() > 0 || q.
 // attend is called before a worker of q is noted, here or at another node: what was left to rest for want of one goes on. Locked.
 func (d *Dispatcher) attend(q *queue, now time.Time) {
 	d.rouse(q)
-	d.starved = d.starved || q.heldMS != 0 && !q.hasWorkers(now)
+	d.starved = d.starved || !q.heldAt.IsZero() && !q.hasWorkers(now)
 }

@@ -225,7 +225,8 @@ func (t *Transport) Run(ctx context.Context) error {
 
 // keep beats and checks until ctx ends. While all is calm there is no check between two beats: to wake up is most of what an idle node costs.
 func (t *Transport) keep(ctx context.Context) {
-	for calm, beats := false, false; ; calm = t.check() {
+	calm, hasBeaten := false, false
+	for {
 		period := checkInterval
 		if calm {
 			period = beatInterval
@@ -235,9 +236,11 @@ func (t *Transport) keep(ctx context.Context) {
 			return
 		case <-clock.Next(period):
 		}
-		if beats = calm || !beats; beats {
+		hasBeaten = calm || !hasBeaten // else every other time
+		if hasBeaten {
 			t.beat()
 		}
+		calm = t.check()
 	}
 }
 

@@ -77,7 +77,7 @@ type Host struct {
 	imports chan importJob
 	// turned has a token when a turn has written something since the engine was last asked how it keeps up.
 	turned chan struct{}
-	// worked is the time that all turns took, in nanoseconds.
+	// worked is the time that all turns took, and looks ahead, in nanoseconds.
 	worked atomic.Int64
 	// syncing is since when a sync is awaited, counted from began on the monotonic clock; 0: none is.
 	syncing atomic.Int64

@@ -23,7 +23,7 @@ func (h *Host) loop(ctx context.Context) error {
 				return err
 			}
 		} else {
-			busy = h.core.LookAhead()
+			busy = h.lookAhead()
 		}
 		if stop == nil && h.core.Idle() && !h.core.HasWork() {
 			return nil
@@ -144,6 +144,14 @@ func (h *Host) turn() error {
 		}
 	}
 	return nil
+}
+
+// lookAhead does a piece of a later turn's work, and says whether there was any.
+func (h *Host) lookAhead() bool {
+	began := time.Now()
+	looked := h.core.LookAhead()
+	h.worked.Add(int64(time.Since(began)))
+	return looked
 }
 
 func (h *Host) dispatch(e Event) {

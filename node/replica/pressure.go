@@ -5,6 +5,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -14,8 +15,6 @@ const (
 	// pressedBytes is how much new work is taken in between two answers under the slightest pressure: about what the machine
 	// of docs/performance.md takes in at its best.
 	pressedBytes = 4 << 20
-	// leastJobBytes is the room that a job takes however small it is: to accept and to run it costs much the same.
-	leastJobBytes = 200
 	// maxOverdraft bounds what is remembered of room that was overdrawn, and so for how long new work may wait for it.
 	maxOverdraft = 2 << 20
 )
@@ -37,7 +36,7 @@ func (c *Core) SetRoom(bytes int) {
 // roomOf is how much room new work takes.
 func roomOf(fresh []Proposal) (bytes int) {
 	for _, p := range fresh {
-		bytes += max(len(p.Encoded), len(p.Command.GetCreateJobs().GetItems())*leastJobBytes)
+		bytes += max(len(p.Encoded), len(p.Command.GetCreateJobs().GetItems())*fsm.LeastJobBytes)
 	}
 	return bytes
 }

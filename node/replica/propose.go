@@ -3,6 +3,7 @@ package replica
 import (
 	"encoding/binary"
 	"iter"
+	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -87,7 +88,7 @@ func (c *Core) readAhead(r *replica, e *storagev1.Entry) {
 // the ids of new jobs are free. It returns whether there was such an entry. Nothing depends on it.
 func (c *Core) LookAhead() bool {
 	for _, r := range c.worked {
-		if f := r.flight; f != nil && !f.lookedAhead && !r.gone {
+		if f := r.flight; f != nil && !f.lookedAhead && !r.gone && slices.ContainsFunc(f.entry.Commands, creates) {
 			f.lookedAhead = true
 			r.rows.LookAhead(newJobKeys(f.entry))
 			return true
@@ -95,6 +96,8 @@ func (c *Core) LookAhead() bool {
 	}
 	return false
 }
+
+func creates(cmd *storagev1.Command) bool { return cmd.CreateJobs != nil }
 
 func newJobKeys(e *storagev1.Entry) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {

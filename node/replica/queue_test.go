@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -185,7 +186,7 @@ func TestRoomThatWasOverdrawnComesOffTheNext(t *testing.T) {
 
 func TestSmallJobsTakeRoomByTheirNumber(t *testing.T) {
 	create := &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: make([]*storagev1.CreateJob, 10)}}
-	for encoded, want := range map[int]int{500: 10 * leastJobBytes, 5000: 5000} {
+	for encoded, want := range map[int]int{500: 10 * fsm.LeastJobBytes, 5000: 5000} {
 		if got := roomOf([]Proposal{{Command: create, Encoded: make([]byte, encoded)}}); got != want {
 			t.Errorf("ten jobs in %d bytes take %d, want %d", encoded, got, want)
 		}

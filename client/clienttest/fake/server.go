@@ -36,7 +36,7 @@ type Server struct {
 	tenants    map[string]*carillonv1.Tenant
 	rules      map[string]*carillonv1.PauseRule
 	nodes      map[string]*fakeNode
-	// purges are the answers to purges, by request id.
+	// purges are the answers to purges, by request id and ids.
 	purges map[string]*carillonv1.Task
 	// zoneChanges are what ListZoneChanges lists.
 	zoneChanges []*carillonv1.ZoneChange

@@ -480,8 +480,9 @@ func (s executionService) PurgeDeadLetters(
 	_ context.Context, req *connect.Request[carillonv1.PurgeDeadLettersRequest],
 ) (*connect.Response[carillonv1.PurgeDeadLettersResponse], error) {
 	r := req.Msg
+	request := r.GetRequestId() + " " + strings.Join(r.GetExecutionIds(), " ")
 	s.mu.Lock()
-	first := s.purges[r.GetRequestId()]
+	first := s.purges[request]
 	s.mu.Unlock()
 	if first != nil && r.GetRequestId() != "" {
 		return connect.NewResponse(&carillonv1.PurgeDeadLettersResponse{Task: first}), nil
@@ -490,7 +491,7 @@ func (s executionService) PurgeDeadLetters(
 	t := s.eachDead(r.GetRequestId(), r.GetExecutionIds(), r.GetFilter(), func(e *execution) { gone[e] = true })
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.purges[r.GetRequestId()] = t
+	s.purges[request] = t
 	kept := s.executions[:0:0]
 	for _, e := range s.executions {
 		if !gone[e] {

@@ -525,7 +525,8 @@ type RequeueDeadLettersRequest struct {
 	Filter *DeadLetterFilter `protobuf:"bytes,2,opt,name=filter,proto3" json:"filter,omitempty"`
 	// Identity of the task, at most 128 bytes. The same id again does not start a second task but answers how far the
 	// first is. With execution_ids an execution that the id has requeued counts as done and is not requeued again, whatever
-	// became of it since; kept at least 24 h. Empty: made by the server and answered as task.id.
+	// became of it since, and one that it has passed over is passed over again; kept at least 24 h.
+	// Empty: made by the server and answered as task.id.
 	RequestId string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Who asks, for people. At most 256 bytes. It is no part of the request's identity: somebody else may repeat it.
 	RequestedBy string `protobuf:"bytes,4,opt,name=requested_by,json=requestedBy,proto3" json:"requested_by,omitempty"`
@@ -673,8 +674,7 @@ type PurgeDeadLettersRequest struct {
 	ExecutionIds []string `protobuf:"bytes,1,rep,name=execution_ids,json=executionIds,proto3" json:"execution_ids,omitempty"`
 	// All that match. Set to an empty message: all of tenant "default".
 	Filter *DeadLetterFilter `protobuf:"bytes,2,opt,name=filter,proto3" json:"filter,omitempty"`
-	// As in RequeueDeadLettersRequest. With execution_ids, the same id again counts what it has purged as done, and passes over
-	// what it has passed over, though that may have become a dead letter since.
+	// As in RequeueDeadLettersRequest.
 	RequestId string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Who asks, for people: it stands in the server's event log and log. At most 256 bytes.
 	RequestedBy   string `protobuf:"bytes,4,opt,name=requested_by,json=requestedBy,proto3" json:"requested_by,omitempty"`

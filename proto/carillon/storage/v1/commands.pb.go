@@ -2491,7 +2491,7 @@ func (x *CancelExecution) GetReason() string {
 type RequeueDead struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	ExecutionIds []string               `protobuf:"bytes,1,rep,name=execution_ids,json=executionIds,proto3" json:"execution_ids,omitempty"`
-	// Given, an execution that this request has requeued already gets its first answer, whatever became of it since.
+	// Given, an execution that this request has requeued or passed over already gets its first answer, whatever became of it since.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Absent: nothing is changed, and the execution's row does not tell of it.
 	Order         *DeadLetterOrder `protobuf:"bytes,3,opt,name=order,proto3" json:"order,omitempty"`

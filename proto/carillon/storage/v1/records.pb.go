@@ -2591,14 +2591,16 @@ type IdempotencyRecord struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Hash       []byte                 `protobuf:"bytes,1,opt,name=hash,proto3" json:"hash,omitempty"`
 	RecordedMs int64                  `protobuf:"varint,2,opt,name=recorded_ms,json=recordedMs,proto3" json:"recorded_ms,omitempty"`
-	// The answer: the job as it stood then (payload left out), or the triggered or purged execution.
+	// The answer: the job as it stood then (payload left out), or the triggered execution.
 	Job         *Job   `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`
 	ExecutionId string `protobuf:"bytes,4,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
 	// The fields the request named, for the difference in a conflict.
 	Fields []string   `protobuf:"bytes,5,rep,name=fields,proto3" json:"fields,omitempty"`
 	Put    PutOutcome `protobuf:"varint,6,opt,name=put,proto3,enum=carillon.storage.v1.PutOutcome" json:"put,omitempty"`
 	// Of a requeue that changed something.
-	Order         *DeadLetterOrder `protobuf:"bytes,10,opt,name=order,proto3" json:"order,omitempty"`
+	Order *DeadLetterOrder `protobuf:"bytes,10,opt,name=order,proto3" json:"order,omitempty"`
+	// Of a requeue or a purge: the execution was no dead letter.
+	PassedOver    bool `protobuf:"varint,11,opt,name=passed_over,json=passedOver,proto3" json:"passed_over,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2680,6 +2682,13 @@ func (x *IdempotencyRecord) GetOrder() *DeadLetterOrder {
 		return x.Order
 	}
 	return nil
+}
+
+func (x *IdempotencyRecord) GetPassedOver() bool {
+	if x != nil {
+		return x.PassedOver
+	}
+	return false
 }
 
 // Meta is the shard's own row, written with every entry.
@@ -5033,7 +5042,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x05count\x18\x03 \x01(\x04R\x05count\x12\x10\n" +
 	"\x03why\x18\x04 \x01(\tR\x03why\x12\x1f\n" +
 	"\vrecorded_ms\x18\x05 \x01(\x03R\n" +
-	"recordedMs\"\x9e\x02\n" +
+	"recordedMs\"\xbf\x02\n" +
 	"\x11IdempotencyRecord\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x1f\n" +
 	"\vrecorded_ms\x18\x02 \x01(\x03R\n" +
@@ -5043,7 +5052,9 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x06fields\x18\x05 \x03(\tR\x06fields\x121\n" +
 	"\x03put\x18\x06 \x01(\x0e2\x1f.carillon.storage.v1.PutOutcomeR\x03put\x12:\n" +
 	"\x05order\x18\n" +
-	" \x01(\v2$.carillon.storage.v1.DeadLetterOrderR\x05order\"\xe7\b\n" +
+	" \x01(\v2$.carillon.storage.v1.DeadLetterOrderR\x05order\x12\x1f\n" +
+	"\vpassed_over\x18\v \x01(\bR\n" +
+	"passedOver\"\xe7\b\n" +
 	"\x04Meta\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x1f\n" +
 	"\vleader_term\x18\x02 \x01(\x04R\n" +

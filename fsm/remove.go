@@ -32,7 +32,7 @@ func (a *apply) deleteJob(c *storagev1.DeleteJob) Result {
 		if c.ExpectedVersion != 0 && c.ExpectedVersion != j.Version && c.ExpectedVersion != j.Version-1 {
 			return Result{Refusal: versionRefusal(j)}
 		}
-		return Result{Job: answerOf(j, nil)}
+		return Result{Job: a.recordDelete(c, j)}
 	}
 	if c.ExpectedVersion != 0 && c.ExpectedVersion != j.Version {
 		return Result{Refusal: versionRefusal(j)}
@@ -45,9 +45,14 @@ func (a *apply) deleteJob(c *storagev1.DeleteJob) Result {
 			a.cancel(hint, e, "")
 		}
 	}
+	return Result{Job: a.recordDelete(c, j), Task: task}
+}
+
+// recordDelete keeps a delete's answer, also if the job was deleted before: a retry must not take another one that has its id by then.
+func (a *apply) recordDelete(c *storagev1.DeleteJob, j *storagev1.Job) *storagev1.Job {
 	answer := answerOf(j, nil)
 	a.putRecord(methodDelete, c.Tenant, c.JobId, c.IdempotencyKey, &storagev1.IdempotencyRecord{Hash: c.Hash, Job: answer})
-	return Result{Job: answer, Task: task}
+	return answer
 }
 
 // removeJob makes a job's row a tombstone and takes its timer out of the index. mark leaves a marker that its live

@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -256,6 +257,8 @@ func (pl *plan) hints() {
 	}
 	clear(o.warm[len(kept):])
 	o.warm = kept
+	// Queues get warm in the order of maps, and a simulation must be a function of its seed.
+	slices.SortFunc(o.hints, func(a, b hint) int { return cmp.Compare(a.node, b.node) })
 }
 
 // tell makes the calls that a plan has gathered, without the lock.

@@ -191,7 +191,8 @@ func (p *program) showDeadLetterTask(c *call, done string, task *carillonv1.Task
 	if err := p.showTask(c, done, task, err); err != nil {
 		return err
 	}
-	named := uint64(len(slices.Compact(slices.Sorted(slices.Values(c.Args().Slice())))))
+	ids := slices.Sorted(slices.Values(c.Args().Slice()))
+	named := uint64(len(slices.Compact(ids))) // the server counts each once
 	switch {
 	case task.GetDoneCount() >= named:
 		return nil

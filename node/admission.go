@@ -41,11 +41,12 @@ const (
 	leastRoom    = 64 << 10
 )
 
-// yieldLag is how long due timers may wait before compactions yield to them. Once they are late it is too late: the node looks
-// four times a second.
+// yieldLag is how long due timers may wait before compactions yield to them. It is short because the node looks only four times a
+// second: to wait for lateness would let a compaction cause it first.
 const yieldLag = 10 * time.Millisecond
 
-// steering returns replica.HostConfig.Room, which is when the node looks how it keeps up: what is due goes before compactions (ADR 0022) and before new work.
+// steering returns replica.HostConfig.Room, which does more than to answer: it has compactions yield to what is due (ADR 0022),
+// and tells the dispatcher whether the loop is busy (ADR 0020).
 func (n *Node) steering() func(busy float64) int {
 	in := &intake{overrun: n.dispatcher.Overrun, setBusy: n.dispatcher.SetBusy}
 	return func(busy float64) int {

@@ -19,7 +19,7 @@ type Shard struct {
 	cache     *Cache
 	cached    map[string]*cached
 	overlay   overlay
-	// missing are the rows that LookAhead did not find, until the next write is committed.
+	// missing are the rows that NoteMissing did not find, until the next write is committed.
 	missing  map[string]struct{}
 	flushed  bool
 	scratch  []pending
@@ -62,8 +62,9 @@ func (s *Shard) Get(key []byte) (value []byte, ok bool) {
 	return s.committed.Get(key)
 }
 
-// LookAhead asks the engine now for rows that are likely not there, so that Get need not. What was written since is found all the same.
-func (s *Shard) LookAhead(keys iter.Seq[[]byte]) {
+// NoteMissing asks the engine now for rows that are likely not there, so that Get need not; one that is there is read again.
+// What was written since is found all the same.
+func (s *Shard) NoteMissing(keys iter.Seq[[]byte]) {
 	s.Together(func() {
 		for key := range keys {
 			if s.Holds(key) {

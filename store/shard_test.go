@@ -248,7 +248,7 @@ func TestAShardHoldsWhatItNeedsNoEngineFor(t *testing.T) {
 func TestWhatWasNotFoundAheadIsNotAskedForAgainUntilSomethingIsCommitted(t *testing.T) {
 	engine := store.OpenMemory()
 	shard := store.NewShard(engine, 1, store.NewCache(0))
-	shard.LookAhead(slices.Values([][]byte{[]byte("new")}))
+	shard.NoteMissing(slices.Values([][]byte{[]byte("new")}))
 	commit(t, engine, shard) // a turn that applies nothing
 	if _, ok := shard.Get([]byte("new")); ok || shard.Counters().Gets != 1 {
 		t.Errorf("found %t, after %d reads of the engine", ok, shard.Counters().Gets)
@@ -420,9 +420,9 @@ func compareShardsWithMaps(t *rapid.T, engine store.Engine) {
 				t.Fatalf("get %s = %q, %t; want %q, %t", k, got, ok, want, exists)
 			}
 		},
-		"lookAhead": func(t *rapid.T) {
+		"noteMissing": func(t *rapid.T) {
 			shard, _ := draw()
-			shard.LookAhead(slices.Values([][]byte{[]byte(key.Draw(t, "key"))}))
+			shard.NoteMissing(slices.Values([][]byte{[]byte(key.Draw(t, "key"))}))
 		},
 		"scan": func(t *rapid.T) {
 			shard, model := draw()

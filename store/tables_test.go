@@ -69,7 +69,7 @@ func TestOnlyCompactionsYieldAndOnlyForAWhile(t *testing.T) {
 		if flush, compaction := writes("pebble-memtable-flush"), writes(compactionWrites); flush != 0 || compaction != 2*yieldRest {
 			t.Errorf("a flush took %v, a compaction %v", flush, compaction)
 		}
-		time.Sleep(yieldFor)
+		time.Sleep(yieldFor) // virtual: this is synctest's clock
 		if took := writes(compactionWrites); took != 0 || p.Metrics().Yielded != 2*yieldRest {
 			t.Errorf("afterwards a compaction took %v; %v are counted", took, p.Metrics().Yielded)
 		}

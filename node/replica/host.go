@@ -57,7 +57,7 @@ type HostConfig struct {
 	// block; nil: nobody looks.
 	OnVerify func(v Verify, rows store.Snapshot)
 	// Room says how many bytes of new work may be taken in until it is asked again, math.MaxInt for any; busy is the part of the time
-	// since it was last asked that the loop spent in turns. It is asked four times a second while there is work, on a goroutine of its
+	// since it was last asked that the loop was at work. It is asked four times a second while there is work, on a goroutine of its
 	// own; nil: only the engine bounds it.
 	Room func(busy float64) int
 	// StopTimeout bounds how long callers of what is in flight wait for it when Run is asked to stop; 0: 5 s. Run itself
@@ -77,7 +77,7 @@ type Host struct {
 	imports chan importJob
 	// turned has a token when a turn has written something since the engine was last asked how it keeps up.
 	turned chan struct{}
-	// worked is the time that all turns took, and looks ahead, in nanoseconds.
+	// worked is the time that turns and checks of new ids took, in nanoseconds.
 	worked atomic.Int64
 	// syncing is since when a sync is awaited, counted from began on the monotonic clock; 0: none is.
 	syncing atomic.Int64

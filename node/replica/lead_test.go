@@ -292,7 +292,7 @@ func TestTheIDsOfNewJobsAreLookedUpWhileTheirEntryWaits(t *testing.T) {
 	s.turn()
 	rows := s.core.byID[1].rows
 	before := rows.Counters().Gets
-	if first, again := s.core.LookAhead(), s.core.LookAhead(); !first || again {
+	if first, again := s.core.CheckNewIDs(), s.core.CheckNewIDs(); !first || again {
 		t.Errorf("an entry was looked at: %t, and again: %t", first, again)
 	}
 	if _, ok := rows.Get(fsm.JobKey("t", "b")); ok || rows.Counters().Gets != before+2 {

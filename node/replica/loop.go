@@ -23,7 +23,7 @@ func (h *Host) loop(ctx context.Context) error {
 				return err
 			}
 		} else {
-			busy = h.lookAhead()
+			busy = h.checkNewIDs()
 		}
 		if stop == nil && h.core.Idle() && !h.core.HasWork() {
 			return nil
@@ -146,12 +146,12 @@ func (h *Host) turn() error {
 	return nil
 }
 
-// lookAhead does a piece of a later turn's work, and says whether there was any.
-func (h *Host) lookAhead() bool {
+// checkNewIDs does a piece of a later turn's work, and says whether there was any.
+func (h *Host) checkNewIDs() bool {
 	began := time.Now()
-	looked := h.core.LookAhead()
+	checked := h.core.CheckNewIDs()
 	h.worked.Add(int64(time.Since(began)))
-	return looked
+	return checked
 }
 
 func (h *Host) dispatch(e Event) {

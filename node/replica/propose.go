@@ -22,8 +22,8 @@ type flight struct {
 	leaderStart bool
 	// relaxed: all of the proposals are.
 	relaxed bool
-	// lookedAhead: LookAhead has seen it.
-	lookedAhead bool
+	// idsChecked: CheckNewIDs has seen it.
+	idsChecked bool
 }
 
 // proposeNext proposes the shard's next entry, unless one is in flight: first the leadership's own, then, once it is
@@ -84,20 +84,20 @@ func (c *Core) readAhead(r *replica, e *storagev1.Entry) {
 	}
 }
 
-// LookAhead uses a moment in which there is nothing to do: for one entry that waits for the disk or for its peers, it finds out whether
+// CheckNewIDs uses a moment in which there is nothing to do: for one entry that waits for the disk or for its peers, it finds out whether
 // the ids of new jobs are free. It returns whether there was such an entry. Nothing depends on it.
-func (c *Core) LookAhead() bool {
+func (c *Core) CheckNewIDs() bool {
 	for _, r := range c.worked {
-		if f := r.flight; f != nil && !f.lookedAhead && !r.gone && slices.ContainsFunc(f.entry.Commands, creates) {
-			f.lookedAhead = true
-			r.rows.LookAhead(newJobKeys(f.entry))
+		if f := r.flight; f != nil && !f.idsChecked && !r.gone && slices.ContainsFunc(f.entry.Commands, createsJobs) {
+			f.idsChecked = true
+			r.rows.NoteMissing(newJobKeys(f.entry))
 			return true
 		}
 	}
 	return false
 }
 
-func creates(cmd *storagev1.Command) bool { return cmd.CreateJobs != nil }
+func createsJobs(cmd *storagev1.Command) bool { return cmd.CreateJobs != nil }
 
 func newJobKeys(e *storagev1.Entry) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {

@@ -193,7 +193,10 @@ func (n *Node) expanding() expand.Config {
 
 // dispatching is how the dispatcher is to work here.
 func (n *Node) dispatching() dispatch.Config {
-	cfg := dispatch.Config{Logger: n.logger, Starved: n.permits.wake.poke}
+	cfg := dispatch.Config{
+		Logger: n.logger, Starved: n.permits.wake.poke,
+		NewHeads: func(shard uint32, runs [][][]byte) { n.host.KeepRows(shard, runs) },
+	}
 	if n.inner != nil {
 		cfg.Hint = n.hint
 	}

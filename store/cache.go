@@ -4,22 +4,29 @@ import "unsafe"
 
 // Cache holds rows that were written lately, of all shards of one loop, within a budget in bytes: what was just written is
 // what is read next. A shard's writes keep it exact; it never holds a row that the engine does not. When it is full the
-// oldest row goes, unless it was used since it last came up. It belongs to the loop's goroutine.
+// oldest row goes, unless it was used since it last came up. Rows that somebody will ask for, however much is written before,
+// are kept apart, in up to half of the budget: see Shard.Keep. It belongs to the loop's goroutine.
 type Cache struct {
-	budget, bytes int64
-	kinds         [256]bool
-	// oldest is the ring's head: its prev is the newest.
-	oldest *cached
-	len    int
+	budget       int64
+	kinds        [256]bool
+	recent, kept ring
 }
 
-// cached is a row in the cache, in its shard's map and in the ring.
+// ring is rows in the order in which they came.
+type ring struct {
+	// oldest is its head, whose prev is the newest.
+	oldest *cached
+	len    int
+	bytes  int64
+}
+
+// cached is a row in the cache, in its shard's map and in a ring.
 type cached struct {
 	owner      map[string]*cached
 	key        string
 	value      []byte
 	prev, next *cached
-	used       bool
+	used, kept bool
 }
 
 // cachedOverhead is what a cached row costs beside its bytes: the struct, its map slot, rounding of allocations.
@@ -41,8 +48,8 @@ func NewCache(budget int64, kinds ...byte) *Cache {
 }
 
 // Len and Bytes say how much the cache holds.
-func (c *Cache) Len() int     { return c.len }
-func (c *Cache) Bytes() int64 { return c.bytes }
+func (c *Cache) Len() int     { return c.recent.len + c.kept.len }
+func (c *Cache) Bytes() int64 { return c.recent.bytes + c.kept.bytes }
 
 // get returns a shard's cached row.
 func (c *Cache) get(owner map[string]*cached, key []byte) (value []byte, ok bool) {
@@ -60,18 +67,27 @@ func (c *Cache) put(owner map[string]*cached, key, value []byte) {
 		return
 	}
 	if e, ok := owner[string(key)]; ok {
-		c.bytes += int64(len(value) - len(e.value))
+		c.ringOf(e).bytes += int64(len(value) - len(e.value))
 		e.value, e.used = value, true
 	} else {
 		e := &cached{owner: owner, key: unsafe.String(unsafe.SliceData(key), len(key)), value: value}
 		owner[e.key] = e
-		c.bytes += e.size()
-		c.len++
-		c.pushNewest(e)
+		c.recent.push(e)
 	}
-	for c.bytes > c.budget {
-		c.evict()
+	c.shrink()
+}
+
+// keep makes a row the newest of those that are kept, and says whether the cache had it.
+func (c *Cache) keep(owner map[string]*cached, key []byte) bool {
+	e, ok := owner[string(key)]
+	if !ok {
+		return false
 	}
+	c.ringOf(e).remove(e)
+	e.kept = true
+	c.kept.push(e)
+	c.shrink()
+	return true
 }
 
 func (c *Cache) drop(owner map[string]*cached, key []byte) {
@@ -116,37 +132,60 @@ func (c *Cache) holdsAny(s span) bool {
 	return false
 }
 
-// evict removes the oldest row that was not used since it last stood there.
-func (c *Cache) evict() {
-	for c.oldest.used {
-		c.oldest.used = false
-		c.oldest = c.oldest.next
+// shrink removes rows until both bounds hold.
+func (c *Cache) shrink() {
+	for c.kept.bytes > c.budget/2 {
+		c.remove(c.kept.oldest)
 	}
-	c.remove(c.oldest)
+	for c.Bytes() > c.budget {
+		c.remove(c.recent.unused())
+	}
 }
 
 func (c *Cache) remove(e *cached) {
 	delete(e.owner, e.key)
-	c.bytes -= e.size()
-	c.len--
+	c.ringOf(e).remove(e)
+}
+
+func (c *Cache) ringOf(e *cached) *ring {
+	if e.kept {
+		return &c.kept
+	}
+	return &c.recent
+}
+
+// unused returns the oldest row that was not used since it last stood there.
+func (r *ring) unused() *cached {
+	for r.oldest.used {
+		r.oldest.used = false
+		r.oldest = r.oldest.next
+	}
+	return r.oldest
+}
+
+func (r *ring) push(e *cached) {
+	r.bytes += e.size()
+	r.len++
+	if r.oldest == nil {
+		e.prev, e.next = e, e
+		r.oldest = e
+		return
+	}
+	e.prev, e.next = r.oldest.prev, r.oldest
+	e.prev.next, e.next.prev = e, e
+}
+
+func (r *ring) remove(e *cached) {
+	r.bytes -= e.size()
+	r.len--
 	if e.next == e {
-		c.oldest = nil
+		r.oldest = nil
 		return
 	}
 	e.prev.next, e.next.prev = e.next, e.prev
-	if c.oldest == e {
-		c.oldest = e.next
+	if r.oldest == e {
+		r.oldest = e.next
 	}
-}
-
-func (c *Cache) pushNewest(e *cached) {
-	if c.oldest == nil {
-		e.prev, e.next = e, e
-		c.oldest = e
-		return
-	}
-	e.prev, e.next = c.oldest.prev, c.oldest
-	e.prev.next, e.next.prev = e, e
 }
 
 func (e *cached) size() int64 { return int64(len(e.key)+len(e.value)) + cachedOverhead }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"iter"
+	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 )
@@ -74,6 +75,26 @@ func (s *Shard) NoteMissing(keys iter.Seq[[]byte]) {
 				s.missing[string(key)] = struct{}{}
 			}
 		}
+	})
+}
+
+// Keep has the cache hold on to rows that will be asked for, however much is written until then. The keys ascend and have
+// hardly a row between them: those that the cache lacks are read in one scan, for a fraction of what a Get of each costs.
+func (s *Shard) Keep(keys [][]byte) {
+	for len(keys) > 0 && s.cache.keep(s.cached, keys[0]) {
+		keys = keys[1:]
+	}
+	if len(keys) == 0 {
+		return
+	}
+	s.committed.Scan(keys[0], append(bytes.Clone(keys[len(keys)-1]), 0), func(key, value []byte) bool {
+		if !s.cache.keep(s.cached, key) {
+			// A row that stays must not hold on to the memory of all that were read with it.
+			row := slices.Concat(key, value)
+			s.cache.put(s.cached, row[:len(key):len(key)], row[len(key):])
+			s.cache.keep(s.cached, key)
+		}
+		return true
 	})
 }
 

@@ -283,6 +283,38 @@ func TestTheCacheKeepsItsBudgetAndWhatIsUsed(t *testing.T) {
 	}
 }
 
+func TestKeptRowsOutlastWhatIsWrittenInHalfOfTheCache(t *testing.T) {
+	const budget = 100_000
+	engine, cache := store.OpenMemory(), store.NewCache(budget)
+	shard := store.NewShard(engine, 1, cache)
+	write := func(prefix string) (keys [][]byte) {
+		for i := range 1000 {
+			keys = append(keys, fmt.Appendf(nil, "%s%03d", prefix, i))
+			set(shard, string(keys[i]), "value")
+		}
+		commit(t, engine, shard)
+		return keys
+	}
+	held := func(keys [][]byte) int {
+		return len(slices.DeleteFunc(slices.Clone(keys), func(key []byte) bool { return !shard.Holds(key) }))
+	}
+	first := write("a")
+	shard.Keep(first[:50])  // pushed out already
+	shard.Keep(first[950:]) // still there
+	if c := shard.Counters(); c.Gets != 0 || c.Scans != 1 || c.ScannedRows != 50 {
+		t.Errorf("to keep them took %+v, want one scan of 50 rows", c)
+	}
+	second := write("b")
+	if n := held(first); n != 100 {
+		t.Errorf("%d of 100 are kept", n)
+	}
+	shard.Keep(second)
+	third := write("c")
+	if a, b, c := held(first), held(second), held(third); a != 0 || min(b, c) < 240 || cache.Bytes() > budget {
+		t.Errorf("%d, %d and %d rows in %d bytes; want the newest of the kept and of the written ones, half and half", a, b, c, cache.Bytes())
+	}
+}
+
 // A shard that goes leaves the cache to the others, whatever its turn has come to.
 func TestAReleasedShardLeavesTheCache(t *testing.T) {
 	engine, cache := store.OpenMemory(), store.NewCache(1<<20)
@@ -423,6 +455,14 @@ func compareShardsWithMaps(t *rapid.T, engine store.Engine) {
 		"noteMissing": func(t *rapid.T) {
 			shard, _ := draw()
 			shard.NoteMissing(slices.Values([][]byte{[]byte(key.Draw(t, "key"))}))
+		},
+		"keep": func(t *rapid.T) {
+			shard, _ := draw()
+			var keys [][]byte
+			for _, k := range slices.Sorted(slices.Values(rapid.SliceOfN(key, 0, 4).Draw(t, "keys"))) {
+				keys = append(keys, []byte(k))
+			}
+			shard.Keep(keys)
 		},
 		"scan": func(t *rapid.T) {
 			shard, model := draw()

@@ -73,6 +73,9 @@ func New[T any](now int64) *Wheel[T] { return &Wheel[T]{now: now} }
 // Len returns the number of entries.
 func (w *Wheel[T]) Len() int { return w.len }
 
+// Cap returns for how many entries it has memory: the most it ever had, or a few more. It never gives any back.
+func (w *Wheel[T]) Cap() int { return len(w.chunks) * chunkSize }
+
 // Add puts v in to be fired at the instant at. What is due already is fired by the next Advance.
 func (w *Wheel[T]) Add(at int64, v T) Handle {
 	id := w.allocate()
@@ -285,7 +288,7 @@ func (w *Wheel[T]) unlink(e *entry[T]) {
 
 func (w *Wheel[T]) find(h Handle) (uint32, *entry[T]) {
 	id := uint32(h)
-	if id == 0 || int64(id) > int64(len(w.chunks))*chunkSize {
+	if id == 0 || int64(id) > int64(w.Cap()) {
 		return 0, nil
 	}
 	e := w.entry(id)

@@ -55,6 +55,7 @@ func newDispatcher(n *node) *dispatcher {
 		Hint:            d.hint,
 		Starved:         n.permits.wake,
 		InterestChanged: d.tellInterest,
+		NewHeads:        func(shard uint32, runs [][][]byte) { n.core.KeepRows(shard, runs) },
 		Faults:          c.cfg.Faults.Dispatch,
 	}
 	var err error

@@ -137,6 +137,7 @@ func (n *node) start() {
 	core, err := replica.New(replica.Config{
 		Store: n.store, Logger: n.c.logger, OpenMachine: n.openMachine, Faults: n.c.cfg.Faults.Replica,
 		LogBytes: 16 << 10 << (n.c.cfg.Seed % 3),
+		Cache:    store.NewCache(4<<10<<(n.c.cfg.Seed%4*2), fsm.KindReady, fsm.KindLeased),
 	}, n.engine, states)
 	if err != nil {
 		n.c.fail("%s: start: %w", n.name, err)

@@ -123,8 +123,11 @@ type Config struct {
 	// Planned is called after each plan, on the planner's goroutine, without a lock: it must not block. It is for who waits
 	// for Quiet. The default tells nobody.
 	Planned func()
-	Logger  *slog.Logger
-	Faults  Faults
+	// NewHeads is told of the ready keys that have come into memory, in runs of neighbours: theirs are the rows that claims ask
+	// for next. It is called by Applied and by the loader, without a lock: it must not block. The default tells nobody.
+	NewHeads func(shard uint32, runs [][][]byte)
+	Logger   *slog.Logger
+	Faults   Faults
 }
 
 // Faults are deliberate mistakes. Tests switch one on to prove that they would notice it; nothing else sets them.
@@ -172,6 +175,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Planned == nil {
 		c.Planned = func() {}
+	}
+	if c.NewHeads == nil {
+		c.NewHeads = func(uint32, [][][]byte) {}
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)

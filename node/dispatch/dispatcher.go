@@ -134,15 +134,24 @@ func (d *Dispatcher) drop(id uint32) {
 // Applied keeps a shard current with what an entry changed. It is called on the replica loop's goroutine, after the
 // entry's rows became visible and in the order of the log. The effects must not be changed afterwards.
 func (d *Dispatcher) Applied(id uint32, effects *fsm.Effects) {
+	if heads := d.takeEffects(id, effects); len(heads) > 0 {
+		d.cfg.NewHeads(id, heads)
+	}
+}
+
+// takeEffects returns the ready keys that came into memory.
+func (d *Dispatcher) takeEffects(id uint32, effects *fsm.Effects) (heads [][][]byte) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	sh := d.shards[id]
 	if sh == nil {
-		return
+		return nil
 	}
 	wake := d.addTimers(sh, effects.Timers)
-	for i := range effects.Ready {
-		d.readyAdded(sh, effects.Ready[i])
+	for _, ref := range effects.Ready {
+		if d.readyAdded(sh, ref) {
+			heads = append(heads, [][]byte{ref.Key})
+		}
 	}
 	for _, key := range effects.Unready {
 		d.readyRemoved(sh, key)
@@ -159,6 +168,7 @@ func (d *Dispatcher) Applied(id uint32, effects *fsm.Effects) {
 	if wake || len(effects.Ready) > 0 && len(d.hot)+len(d.outbox.warm) > 0 {
 		signal(d.wakePlanner)
 	}
+	return heads
 }
 
 // Stop ends the waiting polls, with what they have, and those to come, with nothing, so that their calls can be answered

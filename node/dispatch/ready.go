@@ -94,16 +94,16 @@ func (m *missed[T]) add(v T) {
 	m.list = append(m.list, v)
 }
 
-// readyAdded takes in an execution that became ready. Locked.
-func (d *Dispatcher) readyAdded(sh *shard, ref fsm.ReadyRef) {
+// readyAdded takes in an execution that became ready, and says whether its key came into memory. Locked.
+func (d *Dispatcher) readyAdded(sh *shard, ref fsm.ReadyRef) bool {
 	if !sh.discovered {
 		sh.missed.add(ref)
-		return
+		return false
 	}
 	b := d.band(sh, ref.Queue, ref.Priority)
 	b.depth++
 	b.waits(&ref, 1)
-	d.insert(b, entryOf(&ref))
+	return d.insert(b, entryOf(&ref))
 }
 
 // readyRemoved takes out one that went otherwise than through our claims. Locked.
@@ -159,32 +159,32 @@ func streamLen(ref *fsm.ReadyRef) int {
 	return 1 + len(ref.Queue) + 1 + 1 + len(ref.Tenant) + 1 + len(ref.FairnessKey) + 1
 }
 
-// insert takes a key into memory, or leaves it to be found by a load. It may be called again for a key that is there.
-// Locked.
-func (d *Dispatcher) insert(b *band, e entry) {
+// insert takes a key into memory, and says so, or leaves it to be found by a load. It may be called again for a key that is
+// there. Locked.
+func (d *Dispatcher) insert(b *band, e entry) bool {
 	if b.pauses(e.tenant) {
-		return
+		return false
 	}
 	s := b.streams[string(e.stream())]
 	if s == nil {
 		if b.hides(e.tenant, e.stream()) {
 			b.leave(e)
-			return
+			return false
 		}
 		if b.sq.paused || !d.admits(b, e.tenant) {
 			d.unsee(b, e.tenant, e.stream())
 			b.leave(e)
-			return
+			return false
 		}
 		s = d.newStream(b, e.tenant, string(e.stream()))
 	}
 	if s.more && bytes.Compare(e.key, s.from) >= 0 {
 		b.leave(e)
-		return
+		return false
 	}
 	at, found := s.find(e.key)
 	if found {
-		return
+		return false
 	}
 	s.items = slices.Insert(s.items, at, e.item)
 	d.account(b, 1)
@@ -192,6 +192,7 @@ func (d *Dispatcher) insert(b *band, e entry) {
 		d.evict(b, s, len(s.items)-1)
 	}
 	d.settleStream(b, s)
+	return at < len(s.items)
 }
 
 // pauses says whether a tenant's executions are left out. Locked.

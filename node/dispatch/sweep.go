@@ -60,6 +60,8 @@ type run struct {
 	keys  []item
 	// cut: there may be more behind the keys.
 	cut bool
+	// heads are those of the keys that came into memory.
+	heads [][]byte
 }
 
 // loadBand sweeps a band once.
@@ -76,7 +78,9 @@ func (d *Dispatcher) loadBand(b *band) error {
 	if s.err != nil {
 		return fmt.Errorf("load ready executions of shard %d: %w", b.sq.shard.id, s.err)
 	}
-	d.endSweep(s)
+	if heads := d.endSweep(s); len(heads) > 0 {
+		d.cfg.NewHeads(b.sq.shard.id, heads)
+	}
 	return nil
 }
 
@@ -252,8 +256,8 @@ func nominalOf(key []byte, prefix int) int64 {
 	return int64(binary.BigEndian.Uint64(key[prefix:]) ^ 1<<63)
 }
 
-// endSweep takes over what was read.
-func (d *Dispatcher) endSweep(s *sweep) {
+// endSweep takes over what was read, and returns the keys that came into memory.
+func (d *Dispatcher) endSweep(s *sweep) (heads [][][]byte) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	b := s.band
@@ -274,15 +278,33 @@ func (d *Dispatcher) endSweep(s *sweep) {
 	}
 	b.loading, b.gone, b.missed = false, nil, missedEntries{}
 	if b.sq.shard.dropped {
-		return
+		return nil
 	}
+	heads = s.heads()
 	for _, e := range missed.list {
-		d.insert(b, e)
+		if d.insert(b, e) {
+			heads = append(heads, [][]byte{e.key})
+		}
 	}
 	d.recount(b)
 	d.wantLoad(b)
 	d.settleBand(b)
 	signal(d.wakePlanner)
+	return heads
+}
+
+// heads are the keys that were taken over, run by run.
+func (s *sweep) heads() (heads [][][]byte) {
+	runs := s.lacking
+	for _, v := range slices.Concat(s.found, s.known) {
+		runs = append(runs, v.runs...)
+	}
+	for _, r := range runs {
+		if len(r.heads) > 0 {
+			heads = append(heads, r.heads)
+		}
+	}
+	return heads
 }
 
 // takeTenants takes over the tenants that were found, as far as there still is room. Locked.
@@ -333,13 +355,12 @@ func (d *Dispatcher) takeRun(b *band, s *stream, r *run, incomplete bool) {
 	if room := max(0, d.cfg.MaxReady-d.memory); len(r.keys) > room {
 		r.keys, r.cut = r.keys[:room], true
 	}
-	had := len(s.items)
 	for _, it := range r.keys {
 		if !b.gone[string(it.key)] {
-			s.items = append(s.items, it)
+			s.items, r.heads = append(s.items, it), append(r.heads, it.key)
 		}
 	}
-	d.account(b, len(s.items)-had)
+	d.account(b, len(r.heads))
 	if !r.cut {
 		s.more, s.from = false, nil
 	} else if n := len(r.keys); n > 0 {

@@ -11,6 +11,9 @@ import (
 // maxTimersPerShard keeps what one critical section may have to move small.
 const maxTimersPerShard = 65_536
 
+// smallWheel is how many entries a wheel may keep memory for, however few it has.
+const smallWheel = 4096
+
 // timers are a shard's timers inside the horizon. They say when to propose an advance and how much demand may meet what
 // it fires. They may hold timers that are gone from the rows, or hold one twice: that costs an advance that fires nothing.
 // What must not happen is that a due timer has nothing in here at or before its instant. Guarded by Dispatcher.mu.
@@ -109,9 +112,19 @@ func (d *Dispatcher) tick(sh *shard, nowMS int64, now time.Time) {
 			d.news(q)
 		}
 	})
+	t.trim(nowMS)
 	t.next = math.MaxInt64
 	if at, ok := t.wheel.Next(); ok {
 		t.next = at
+	}
+}
+
+// trim gives back the memory of a wheel that has nearly emptied, so that a node does not keep that of its busiest minute. Each time
+// is paid for by the timers that have left. Locked.
+func (t *timers) trim(nowMS int64) {
+	if large := t.wheel; large.Cap() > smallWheel && large.Len() < large.Cap()/8 {
+		t.wheel = wheel.New[*queue](nowMS)
+		large.Advance(math.MaxInt64, func(at int64, q *queue) { t.wheel.Add(at, q) })
 	}
 }
 

@@ -77,7 +77,7 @@ type Host struct {
 	imports chan importJob
 	// turned has a token when a turn has written something since the engine was last asked how it keeps up.
 	turned chan struct{}
-	// worked is the time that turns and checks of new ids took, in nanoseconds.
+	// worked is the time that turns took, and what was read ahead of them, in nanoseconds.
 	worked atomic.Int64
 	// syncing is since when a sync is awaited, counted from began on the monotonic clock; 0: none is.
 	syncing atomic.Int64
@@ -230,6 +230,15 @@ func (h *Host) HigherEpoch(shard uint32, epoch uint64) {
 // TransferLeader moves a leadership; see Core.
 func (h *Host) TransferLeader(shard uint32, id uint64) {
 	h.mail.call(func(c *Core) { c.TransferLeader(shard, id) })
+}
+
+// KeepRows has rows cached that commands will ask for; see Core. It does not block.
+func (h *Host) KeepRows(shard uint32, runs [][][]byte) {
+	h.mail.call(func(c *Core) {
+		began := time.Now()
+		c.KeepRows(shard, runs)
+		h.worked.Add(int64(time.Since(began)))
+	})
 }
 
 // Status returns how every replica stood after its last turn, in order of shards.

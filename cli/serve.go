@@ -63,7 +63,7 @@ func (p *program) serveCommand() *cli.Command {
 			&cli.Int64Flag{Name: "cache-bytes", Category: memory, Value: d.CacheBytes, Usage: "`BYTES` of the block cache"},
 			&cli.Int64Flag{Name: "memtable-bytes", Category: memory, Value: d.MemTableBytes, Usage: "`BYTES` of a memtable"},
 			&cli.Int64Flag{
-				Name: "row-cache-bytes", Category: memory, Value: d.RowCacheBytes, Usage: "`BYTES` of the cache of written rows",
+				Name: "row-cache-bytes", Category: memory, Value: d.RowCacheBytes, Usage: "`BYTES` of the cache of rows that are ready or leased",
 			},
 			&cli.DurationFlag{
 				Name: "clock-step-limit", Category: clock, Value: d.ClockStepLimit, Usage: "a `STEP` beyond it stops firing",

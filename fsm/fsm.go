@@ -153,6 +153,9 @@ type ReadyRef struct {
 	ReadyMS     int64
 }
 
+// KeyRun is keys in ascending order that have hardly a row between them.
+type KeyRun [][]byte
+
 // LeaseRef names a lease.
 type LeaseRef struct {
 	Fencing     uint64

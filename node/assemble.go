@@ -195,7 +195,7 @@ func (n *Node) expanding() expand.Config {
 func (n *Node) dispatching() dispatch.Config {
 	cfg := dispatch.Config{
 		Logger: n.logger, Starved: n.permits.wake.poke,
-		NewHeads: func(shard uint32, runs [][][]byte) { n.host.KeepRows(shard, runs) },
+		NewHeads: func(shard uint32, runs []fsm.KeyRun) { n.host.KeepRows(shard, runs) },
 	}
 	if n.inner != nil {
 		cfg.Hint = n.hint

@@ -37,7 +37,7 @@ type Config struct {
 	CORSOrigins []string
 	// Shards is the number of shards made at the first start, 1 to 1,024. Later starts keep what stands.
 	Shards int
-	// CacheBytes and MemTableBytes bound Pebble's memory; RowCacheBytes the cache of just-written rows.
+	// CacheBytes and MemTableBytes bound Pebble's memory; RowCacheBytes the cache of ready and leased rows.
 	CacheBytes    int64
 	MemTableBytes int64
 	RowCacheBytes int64

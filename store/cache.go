@@ -83,11 +83,16 @@ func (c *Cache) keep(owner map[string]*cached, key []byte) bool {
 	if !ok {
 		return false
 	}
-	c.ringOf(e).remove(e)
-	e.kept = true
-	c.kept.push(e)
+	c.move(e, true)
 	c.shrink()
 	return true
+}
+
+// move makes a row the newest of the kept ones, or of the others.
+func (c *Cache) move(e *cached, kept bool) {
+	c.ringOf(e).remove(e)
+	e.kept = kept
+	c.ringOf(e).push(e)
 }
 
 func (c *Cache) drop(owner map[string]*cached, key []byte) {
@@ -132,10 +137,10 @@ func (c *Cache) holdsAny(s span) bool {
 	return false
 }
 
-// shrink removes rows until both bounds hold.
+// shrink sees to both bounds. A row that is kept no longer takes its chance with the others.
 func (c *Cache) shrink() {
 	for c.kept.bytes > c.budget/2 {
-		c.remove(c.kept.oldest)
+		c.move(c.kept.oldest, false)
 	}
 	for c.Bytes() > c.budget {
 		c.remove(c.recent.unused())

@@ -11,7 +11,7 @@ import (
 
 var _ fsm.State = (*Shard)(nil)
 
-// Shard is one shard's rows as its state machine sees them: the engine's, under the rows written lately (the cache), under
+// Shard is one shard's rows as its state machine sees them: the engine's, under the rows at hand (the cache), under
 // this turn's writes (the overlay). A turn goes: entries are applied; Flush moves the writes into the turn's batch; the
 // engine commits it; Committed. Values and keys it hands out stay valid and must not be changed. It belongs to the
 // loop's goroutine.
@@ -78,22 +78,25 @@ func (s *Shard) NoteMissing(keys iter.Seq[[]byte]) {
 	})
 }
 
-// Keep has the cache hold on to rows that will be asked for, however much is written until then. The keys ascend and have
-// hardly a row between them: those that the cache lacks are read in one scan, for a fraction of what a Get of each costs.
-func (s *Shard) Keep(keys [][]byte) {
-	for len(keys) > 0 && s.cache.keep(s.cached, keys[0]) {
-		keys = keys[1:]
+// Keep has the cache hold on to rows that will be asked for, however much is written until then. Those that it lacks are read in
+// one scan, for a fraction of what a Get of each costs, and with them what lies between them.
+func (s *Shard) Keep(run fsm.KeyRun) {
+	var first, last []byte
+	for _, key := range run {
+		if !s.cache.keep(s.cached, key) {
+			if last = key; first == nil {
+				first = key
+			}
+		}
 	}
-	if len(keys) == 0 {
+	if first == nil {
 		return
 	}
-	s.committed.Scan(keys[0], append(bytes.Clone(keys[len(keys)-1]), 0), func(key, value []byte) bool {
-		if !s.cache.keep(s.cached, key) {
-			// A row that stays must not hold on to the memory of all that were read with it.
-			row := slices.Concat(key, value)
-			s.cache.put(s.cached, row[:len(key):len(key)], row[len(key):])
-			s.cache.keep(s.cached, key)
-		}
+	s.committed.Scan(first, append(bytes.Clone(last), 0), func(key, value []byte) bool {
+		// A row that stays must not hold on to the memory of all that were read with it.
+		row := slices.Concat(key, value)
+		s.cache.put(s.cached, row[:len(key):len(key)], row[len(key):])
+		s.cache.keep(s.cached, key)
 		return true
 	})
 }

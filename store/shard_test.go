@@ -309,6 +309,9 @@ func TestKeptRowsOutlastWhatIsWrittenInHalfOfTheCache(t *testing.T) {
 		t.Errorf("%d of 100 are kept", n)
 	}
 	shard.Keep(second)
+	if n := held(second); n < 380 {
+		t.Errorf("%d rows are left: what is beyond the half has gone, though there was room", n)
+	}
 	third := write("c")
 	if a, b, c := held(first), held(second), held(third); a != 0 || min(b, c) < 240 || cache.Bytes() > budget {
 		t.Errorf("%d, %d and %d rows in %d bytes; want the newest of the kept and of the written ones, half and half", a, b, c, cache.Bytes())

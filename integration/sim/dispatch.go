@@ -55,7 +55,7 @@ func newDispatcher(n *node) *dispatcher {
 		Hint:            d.hint,
 		Starved:         n.permits.wake,
 		InterestChanged: d.tellInterest,
-		NewHeads:        func(shard uint32, runs [][][]byte) { n.core.KeepRows(shard, runs) },
+		NewHeads:        func(shard uint32, runs []fsm.KeyRun) { n.core.KeepRows(shard, runs) },
 		Faults:          c.cfg.Faults.Dispatch,
 	}
 	var err error

@@ -236,6 +236,7 @@ func (n *node) turn() {
 	if n.core.Counters().TruncatedBytes > truncated {
 		n.c.count(LogTruncated)
 	}
+	n.core.KeepPiece()
 	n.core.CheckNewIDs() // of one shard's entry: the others are applied without
 	n.carryOut(turn)
 }

@@ -123,9 +123,9 @@ type Config struct {
 	// Planned is called after each plan, on the planner's goroutine, without a lock: it must not block. It is for who waits
 	// for Quiet. The default tells nobody.
 	Planned func()
-	// NewHeads is told of the ready keys that have come into memory, in runs of neighbours: theirs are the rows that claims ask
-	// for next. It is called by Applied and by the loader, without a lock: it must not block. The default tells nobody.
-	NewHeads func(shard uint32, runs [][][]byte)
+	// NewHeads is told of the ready keys that an entry or a load of a band has brought into memory: theirs are the rows that
+	// claims ask for next. It is called by Applied and by the loader, without a lock: it must not block. The default tells nobody.
+	NewHeads func(shard uint32, runs []fsm.KeyRun)
 	Logger   *slog.Logger
 	Faults   Faults
 }
@@ -177,7 +177,7 @@ func (c Config) withDefaults() Config {
 		c.Planned = func() {}
 	}
 	if c.NewHeads == nil {
-		c.NewHeads = func(uint32, [][][]byte) {}
+		c.NewHeads = func(uint32, []fsm.KeyRun) {}
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)

@@ -140,7 +140,7 @@ func (d *Dispatcher) Applied(id uint32, effects *fsm.Effects) {
 }
 
 // takeEffects returns the ready keys that came into memory.
-func (d *Dispatcher) takeEffects(id uint32, effects *fsm.Effects) (heads [][][]byte) {
+func (d *Dispatcher) takeEffects(id uint32, effects *fsm.Effects) (heads []fsm.KeyRun) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	sh := d.shards[id]
@@ -150,7 +150,7 @@ func (d *Dispatcher) takeEffects(id uint32, effects *fsm.Effects) (heads [][][]b
 	wake := d.addTimers(sh, effects.Timers)
 	for _, ref := range effects.Ready {
 		if d.readyAdded(sh, ref) {
-			heads = append(heads, [][]byte{ref.Key})
+			heads = append(heads, fsm.KeyRun{ref.Key})
 		}
 	}
 	for _, key := range effects.Unready {

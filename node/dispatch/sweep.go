@@ -61,7 +61,7 @@ type run struct {
 	// cut: there may be more behind the keys.
 	cut bool
 	// heads are those of the keys that came into memory.
-	heads [][]byte
+	heads fsm.KeyRun
 }
 
 // loadBand sweeps a band once.
@@ -257,7 +257,7 @@ func nominalOf(key []byte, prefix int) int64 {
 }
 
 // endSweep takes over what was read, and returns the keys that came into memory.
-func (d *Dispatcher) endSweep(s *sweep) (heads [][][]byte) {
+func (d *Dispatcher) endSweep(s *sweep) (heads []fsm.KeyRun) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	b := s.band
@@ -283,7 +283,7 @@ func (d *Dispatcher) endSweep(s *sweep) (heads [][][]byte) {
 	heads = s.heads()
 	for _, e := range missed.list {
 		if d.insert(b, e) {
-			heads = append(heads, [][]byte{e.key})
+			heads = append(heads, fsm.KeyRun{e.key})
 		}
 	}
 	d.recount(b)
@@ -294,7 +294,7 @@ func (d *Dispatcher) endSweep(s *sweep) (heads [][][]byte) {
 }
 
 // heads are the keys that were taken over, run by run.
-func (s *sweep) heads() (heads [][][]byte) {
+func (s *sweep) heads() (heads []fsm.KeyRun) {
 	runs := s.lacking
 	for _, v := range slices.Concat(s.found, s.known) {
 		runs = append(runs, v.runs...)

@@ -60,7 +60,7 @@ type Config struct {
 	// OpenMachine makes the state machine of a shard from its rows.
 	OpenMachine func(shard uint32, rows fsm.Reader) Machine
 	Logger      *slog.Logger
-	// Cache holds recently written rows of all shards; nil: none.
+	// Cache holds rows of all shards that were written lately or are to be kept; nil: none.
 	Cache *store.Cache
 
 	// Patience tells new work from what accepted work needs: 0 is the latter, which goes first. A positive duration is new

@@ -41,6 +41,8 @@ type Core struct {
 	// queuedBytes is the size of the commands in all queues.
 	queuedBytes int
 	counters    Counters
+	// toKeep are rows that wait to be cached, oldest first.
+	toKeep []keepOrder
 	// worked are the replicas of the last turn.
 	worked []*replica
 	// shape counts the replicas that came and went.

@@ -232,15 +232,6 @@ func (h *Host) TransferLeader(shard uint32, id uint64) {
 	h.mail.call(func(c *Core) { c.TransferLeader(shard, id) })
 }
 
-// KeepRows has rows cached that commands will ask for; see Core. It does not block.
-func (h *Host) KeepRows(shard uint32, runs [][][]byte) {
-	h.mail.call(func(c *Core) {
-		began := time.Now()
-		c.KeepRows(shard, runs)
-		h.worked.Add(int64(time.Since(began)))
-	})
-}
-
 // Status returns how every replica stood after its last turn, in order of shards.
 func (h *Host) Status() []Status {
 	h.mu.RLock()

@@ -25,6 +25,7 @@ func (h *Host) loop(ctx context.Context) error {
 		} else {
 			busy = h.checkNewIDs()
 		}
+		busy = h.keepRows() || busy
 		if stop == nil && h.core.Idle() && !h.core.HasWork() {
 			return nil
 		}

@@ -70,19 +70,6 @@ func (c *Core) proposeNext(r *replica, stampMS int64) {
 	c.countEntry(len(batch), len(data))
 }
 
-// KeepRows has the cache hold on to rows of a shard that is led here, run by run: see store.Shard.Keep. Nothing depends on it.
-func (c *Core) KeepRows(shard uint32, runs [][][]byte) {
-	r := c.byID[shard]
-	if r == nil || r.lead == nil {
-		return
-	}
-	r.rows.Together(func() {
-		for _, keys := range runs {
-			r.rows.Keep(keys)
-		}
-	})
-}
-
 // readAhead has the rows read that claims pick and that the cache had no room for.
 func (c *Core) readAhead(r *replica, e *storagev1.Entry) {
 	if c.cfg.ReadAhead == nil {

@@ -78,6 +78,13 @@ func etcdFleet(t *testing.T, args ...string) (*fleet, []string) {
 func votingFleet(t *testing.T) *fleet {
 	t.Helper()
 	f, sockets := etcdFleet(t, "--shards", "2")
+	awaitMajority(t, f, sockets)
+	return f
+}
+
+// awaitMajority waits until any two nodes are a majority, of every shard and of etcd.
+func awaitMajority(t *testing.T, f *fleet, sockets []string) {
+	t.Helper()
 	f.nodes[0].awaitStatus(20*time.Second, "three voters everywhere", whole)
 	// Each of them has to have it on its disk: while only the first knows that the third has a vote, the loss of the first
 	// leaves two that do not know that they are a majority.
@@ -85,7 +92,6 @@ func votingFleet(t *testing.T) *fleet {
 		awaitVoters(t, socket)
 	}
 	pause(t, 500*time.Millisecond)
-	return f
 }
 
 // awaitVoters waits until an etcd member knows of three voters.
@@ -133,7 +139,9 @@ func etcdLeader(t *testing.T, f *fleet, sockets []string) *server {
 
 // insistOnQueue makes a queue, which etcd keeps.
 func (s *server) insistOnQueue(name string) error {
-	_, err := insist(s.t.Context(), unaryOf(s.queues().CreateQueue, &carillonv1.CreateQueueRequest{
+	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
+	defer cancel()
+	_, err := insist(ctx, unaryOf(s.queues().CreateQueue, &carillonv1.CreateQueueRequest{
 		Queue: &carillonv1.Queue{Name: name, Paused: true, PauseReason: "a drill"},
 	}))
 	if connect.CodeOf(err) == connect.CodeAlreadyExists {
@@ -147,6 +155,7 @@ func TestDrillEtcdLeaderIsKilled(t *testing.T) {
 	t.Parallel()
 	drillSeed(t)
 	f, sockets := etcdFleet(t, "--shards", "4")
+	awaitMajority(t, f, sockets)
 	d := f.drill(8)
 	for i, end := 0, time.Now().Add(drillLength(t, 0)); i < 1 || time.Now().Before(end); i++ {
 		victim := etcdLeader(t, f, sockets)

@@ -347,7 +347,13 @@ func mayVote(members []Member, self uint64) bool {
 func (s *Server) promote(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
-	if _, err := s.etcd.Server.PromoteMember(ctx, s.MemberID()); err != nil {
+	// A learner takes a dead leader for the leader until there is another, and PromoteMember calls that one again and again without
+	// a pause. A read waits for it.
+	err := s.etcd.Server.LinearizableReadNotify(ctx)
+	if err == nil {
+		_, err = s.etcd.Server.PromoteMember(ctx, s.MemberID())
+	}
+	if err != nil {
 		s.cfg.Logger.Debug("etcd member not promoted", "member", s.cfg.Name, "error", err)
 	}
 }

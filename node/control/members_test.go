@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -76,6 +77,34 @@ func TestTheLivesOfThreeMembers(t *testing.T) {
 	wantError(t, next(t, stopped), ErrRemoved)
 	equal(t, voters(t, n2), []string{"n2-2b2b2b2b"})
 	equal(t, n2.get("/third"), "3")
+}
+
+// The only voter dies before the others have their votes: they wait for it, and do not call it without a pause.
+func TestALearnerWaitsQuietlyForADeadLeader(t *testing.T) {
+	t.Parallel()
+	n1, n2, n3 := newNode(t, "n1", "11111111-a"), newNode(t, "n2", "22222222-a"), newNode(t, "n3", "33333333-a")
+	n1.start("")
+	n2.join(n1)
+	n3.join(n1)
+	n2.put("/seen", "all three")
+	equal(t, mayVote(n2.server.LocalMembers(), n2.server.MemberID()), true)
+	n1.stop()
+	dead, err := net.Listen("tcp", strings.TrimPrefix(n1.url(), "https://"))
+	must(t, err)
+	calls := make(chan int)
+	go func() {
+		n := 0
+		for conn, err := dead.Accept(); err == nil; conn, err = dead.Accept() {
+			n++
+			_ = conn.Close()
+		}
+		calls <- n
+	}()
+	n2.waitsToVote()
+	must(t, dead.Close())
+	if n := <-calls; n > 150 { // the streams of both learners call ten times a second each
+		t.Errorf("%d calls in %v", n, 3*promoteEvery)
+	}
 }
 
 // waitsToVote checks that a learner stays one for now.

@@ -25,6 +25,7 @@ import (
 // Errors are those of rpc.Backend, or fn's.
 func (r *Router) View(ctx context.Context, shard uint32, stale bool, stores []string, fn func(fsm.Reader) error) error {
 	var err error = &rpc.Unavailable{Reason: fmt.Sprintf("no store with a replica of shard %d is known", shard), RetryAfter: retryAfter}
+	callerErr := ctx.Err
 	for _, store := range stores {
 		var p *peer
 		if p, err = r.peer(store); err != nil {
@@ -41,7 +42,7 @@ func (r *Router) View(ctx context.Context, shard uint32, stale bool, stores []st
 			if err != nil {
 				return err
 			}
-			opened = true
+			opened, rows.callerErr = true, callerErr
 			heard()
 			// HTTP/2 does not look at the context while it waits for the next question. What comes of closing is told by Receive.
 			stop := context.AfterFunc(ctx, func() { _ = rows.stream.CloseRequest() })
@@ -68,7 +69,9 @@ type rows struct {
 	stream *connect.BidiStreamForClient[clusterv1.RowsRequest, clusterv1.RowsResponse]
 	// silence ends the call when no answer has come for attemptTimeout.
 	silence *time.Timer
-	err     error
+	// callerErr is Err of the caller's context, which ends a moment before the call's own does; nil while the rows are opened.
+	callerErr func() error
+	err       error
 }
 
 var _ fsm.Reader = (*rows)(nil)
@@ -84,6 +87,9 @@ func openRows(ctx context.Context, client clusterv1connect.NodeServiceClient, si
 
 // ask asks one question; nil after an error.
 func (r *rows) ask(q *clusterv1.RowsRequest) *clusterv1.RowsResponse {
+	if r.err == nil && r.callerErr != nil {
+		r.err = r.callerErr()
+	}
 	if r.err != nil {
 		return nil
 	}

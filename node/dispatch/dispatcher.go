@@ -139,7 +139,7 @@ func (d *Dispatcher) Applied(id uint32, effects *fsm.Effects) {
 	}
 }
 
-// takeEffects returns the ready keys that came into memory.
+// takeEffects is the part of Applied under the lock. It returns the ready keys that came into memory.
 func (d *Dispatcher) takeEffects(id uint32, effects *fsm.Effects) (heads []fsm.KeyRun) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

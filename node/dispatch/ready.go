@@ -159,8 +159,8 @@ func streamLen(ref *fsm.ReadyRef) int {
 	return 1 + len(ref.Queue) + 1 + 1 + len(ref.Tenant) + 1 + len(ref.FairnessKey) + 1
 }
 
-// insert takes a key into memory, and says so, or leaves it to be found by a load. It may be called again for a key that is
-// there. Locked.
+// insert takes a key into memory, or leaves it to be found by a load, and says whether it is new there. It may be called again
+// for a key that is there. Locked.
 func (d *Dispatcher) insert(b *band, e entry) bool {
 	if b.pauses(e.tenant) {
 		return false

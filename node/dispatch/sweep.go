@@ -280,7 +280,7 @@ func (d *Dispatcher) endSweep(s *sweep) (heads []fsm.KeyRun) {
 	if b.sq.shard.dropped {
 		return nil
 	}
-	heads = s.heads()
+	heads = s.newHeads()
 	for _, e := range missed.list {
 		if d.insert(b, e) {
 			heads = append(heads, fsm.KeyRun{e.key})
@@ -293,8 +293,8 @@ func (d *Dispatcher) endSweep(s *sweep) (heads []fsm.KeyRun) {
 	return heads
 }
 
-// heads are the keys that were taken over, run by run.
-func (s *sweep) heads() (heads []fsm.KeyRun) {
+// newHeads are the keys that were taken over, run by run.
+func (s *sweep) newHeads() (heads []fsm.KeyRun) {
 	runs := s.lacking
 	for _, v := range slices.Concat(s.found, s.known) {
 		runs = append(runs, v.runs...)

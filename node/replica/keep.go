@@ -57,8 +57,8 @@ func (h *Host) KeepRows(shard uint32, runs []fsm.KeyRun) {
 	h.mail.call(func(c *Core) { c.KeepRows(shard, runs) })
 }
 
-// keepRows does pieces for a while, and says whether more are left.
-func (h *Host) keepRows() bool {
+// keepPieces does pieces for a while, and says whether more are left.
+func (h *Host) keepPieces() bool {
 	if len(h.core.toKeep) == 0 {
 		return false
 	}

@@ -25,7 +25,7 @@ func (h *Host) loop(ctx context.Context) error {
 		} else {
 			busy = h.checkNewIDs()
 		}
-		busy = h.keepRows() || busy
+		busy = h.keepPieces() || busy
 		if stop == nil && h.core.Idle() && !h.core.HasWork() {
 			return nil
 		}

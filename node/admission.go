@@ -13,6 +13,8 @@ const (
 	patiencePerPriority = 100 * time.Millisecond
 	// triggerPatience is that of a trigger, whose job's priority only the shard knows.
 	triggerPatience = 6 * patiencePerPriority
+	// urgentPatience is that of priority 6, the first above the default.
+	urgentPatience = 7 * patiencePerPriority
 	// shedRetryAfter is what callers are told whose command was refused for that: an overload does not pass in a moment.
 	shedRetryAfter = time.Second
 )

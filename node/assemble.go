@@ -128,14 +128,15 @@ func (n *Node) assemble() error {
 	n.expander = expand.New(n.expanding(), expandHost{n})
 	hosting := replica.HostConfig{
 		Config: replica.Config{
-			Store:       n.dir.Ident().StoreUUID,
-			OpenMachine: func(shard uint32, rows fsm.Reader) replica.Machine { return fsm.Open(shard, rows) },
-			Cache:       store.NewCache(n.cfg.RowCacheBytes, fsm.KindReady, fsm.KindLeased),
-			LogBytes:    loneLogBytes,
-			Logger:      n.logger,
-			Hooks:       n.metrics.hooks(),
-			Patience:    n.patience(),
-			ReadAhead:   n.ahead.Want,
+			Store:          n.dir.Ident().StoreUUID,
+			OpenMachine:    func(shard uint32, rows fsm.Reader) replica.Machine { return fsm.Open(shard, rows) },
+			Cache:          store.NewCache(n.cfg.RowCacheBytes, fsm.KindReady, fsm.KindLeased),
+			LogBytes:       loneLogBytes,
+			Logger:         n.logger,
+			Hooks:          n.metrics.hooks(),
+			Patience:       n.patience(),
+			UrgentPatience: urgentPatience,
+			ReadAhead:      n.ahead.Want,
 		},
 		Now: n.guard.Now, Keeper: n.keeper, Listener: listener{n}, OnVerify: n.verifier.ask, StopTimeout: n.cfg.ShutdownTimeout / 3,
 		Room: n.steering(),

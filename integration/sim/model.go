@@ -126,8 +126,8 @@ func (in *entry) stopped(e *storagev1.Entry, rows fsm.Reader, leases []*storagev
 		}
 	}
 	for _, x := range leases {
-		v, ok := fsm.GetJob(rows, x.Tenant, x.JobId)
-		isPaused := ok && v.Job.Incarnation == x.Incarnation && v.State == storagev1.JobState_JOB_STATE_PAUSED
+		j := fsm.ReadJob(rows, x.Tenant, x.JobId)
+		isPaused := j != nil && j.Incarnation == x.Incarnation && j.State == storagev1.JobState_JOB_STATE_PAUSED
 		if isPaused || fsm.QueuePaused(fsm.ReadQueue(rows, x.Template.GetQueue())) || fsm.TenantPaused(fsm.ReadTenant(rows, x.Tenant)) {
 			in.c.fail("S5: shard %d: %s is leased under %d, and is paused", in.shard, fsm.ExecutionID(x), x.Fencing)
 		}

@@ -38,6 +38,8 @@ type Core struct {
 	freshShare int
 	// freshRoom is how many bytes of it may still be taken in, all shards together, until SetRoom is called again.
 	freshRoom int
+	// reserve is how many bytes of urgent work may still come until then, whatever is left of freshRoom.
+	reserve int
 	// queuedBytes is the size of the commands in all queues.
 	queuedBytes int
 	counters    Counters
@@ -120,10 +122,6 @@ func (c *Core) Propose(p Proposal) {
 		}
 		p.Encoded = encoded
 	}
-	patience, room := c.cfg.patience(p.Command), c.cfg.StoreQueueBytes-c.queuedBytes
-	if patience > 0 {
-		room -= c.cfg.StoreQueueBytes / reservedPart
-	}
 	switch {
 	case r == nil:
 		c.refuse(p, ErrNoReplica)
@@ -133,13 +131,25 @@ func (c *Core) Propose(p Proposal) {
 		c.refuse(p, ErrTooLarge)
 	case !r.leads():
 		c.refuse(p, r.notLeader())
-	case len(p.Encoded) > room || !r.queue.push(p, patience, &c.cfg, c.nowMS):
+	case !c.enqueue(r, p):
 		c.counters.Shed++
 		c.refuse(p, ErrOverloaded)
 	default:
 		c.queuedBytes += len(p.Encoded)
 		c.touch(r)
 	}
+}
+
+// enqueue puts a proposal into its lane, or says that there is no room for it.
+func (c *Core) enqueue(r *replica, p Proposal) bool {
+	patience, room := c.cfg.patience(p.Command), c.cfg.StoreQueueBytes-c.queuedBytes
+	if c.takeReserve(r, p, patience) {
+		patience = 0
+	}
+	if patience > 0 {
+		room -= c.cfg.StoreQueueBytes / reservedPart
+	}
+	return len(p.Encoded) <= room && r.queue.push(p, patience, &c.cfg, c.nowMS)
 }
 
 // ReadIndex asks for a moment after which the applied state shows everything acknowledged before the call; done is told it

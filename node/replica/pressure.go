@@ -17,12 +17,17 @@ const (
 	pressedBytes = 4 << 20
 	// maxOverdraft bounds what is remembered of room that was overdrawn, and so for how long new work may wait for it.
 	maxOverdraft = 2 << 20
+	// reserveBytes of each room are there for urgent work even if others have overdrawn it: some 300 small jobs.
+	reserveBytes = 64 << 10
 )
 
 // SetRoom says how many bytes of new work may be taken in until it is said again; math.MaxInt: any. What has waited for too long is
 // refused as ever, see Config.Patience. While there is any room each shard takes a command of any size: what that overdraws comes off the next.
+// Urgent work does not wait for that, nor for the less urgent, as far as the reserve goes.
 func (c *Core) SetRoom(bytes int) {
+	c.reserve = 0
 	if bytes < math.MaxInt {
+		c.reserve = min(bytes, reserveBytes)
 		bytes += min(max(c.freshRoom, -maxOverdraft), 0)
 	}
 	c.freshRoom = bytes
@@ -31,6 +36,21 @@ func (c *Core) SetRoom(bytes int) {
 			c.touch(r)
 		}
 	}
+}
+
+// takeReserve says whether new work is urgent and has room in the reserve; then it goes with accepted work. It passes none that
+// is as urgent, so that the chunks of a batch stay in their order.
+func (c *Core) takeReserve(r *replica, p Proposal, patience time.Duration) bool {
+	if c.cfg.UrgentPatience == 0 || patience < c.cfg.UrgentPatience {
+		return false
+	}
+	bytes := roomOf([]Proposal{p})
+	if bytes > c.reserve || r.queue.fresh.hasAsUrgent(patience) {
+		return false
+	}
+	c.reserve -= bytes
+	c.freshRoom -= bytes
+	return true
 }
 
 // roomOf is how much room new work takes.

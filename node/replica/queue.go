@@ -1,6 +1,9 @@
 package replica
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // queue holds the commands of a shard that wait for an entry: what the work already accepted needs, and new work behind
 // it. The order within each is kept.
@@ -16,6 +19,7 @@ type lane struct {
 
 type queued struct {
 	Proposal
+	patience time.Duration
 	// sinceMS is the stamp of the first turn that found it here, 0 before that.
 	sinceMS int64
 }
@@ -37,7 +41,7 @@ func (q *queue) push(p Proposal, patience time.Duration, cfg *Config, nowMS int6
 	if len(l.waiting) >= cfg.QueueCommands || l.bytes+len(p.Encoded) > cfg.QueueBytes {
 		return false
 	}
-	l.waiting = append(l.waiting, queued{Proposal: p})
+	l.waiting = append(l.waiting, queued{Proposal: p, patience: patience})
 	l.bytes += len(p.Encoded)
 	return true
 }
@@ -112,6 +116,11 @@ func (l *lane) stamp(nowMS int64) {
 	for i := len(l.waiting) - 1; i >= 0 && l.waiting[i].sinceMS == 0; i-- {
 		l.waiting[i].sinceMS = nowMS
 	}
+}
+
+// hasAsUrgent says whether a command of that patience or more waits.
+func (l *lane) hasAsUrgent(patience time.Duration) bool {
+	return slices.ContainsFunc(l.waiting, func(w queued) bool { return w.patience >= patience })
 }
 
 // ageMS is how long the oldest command of the lane has waited.

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -182,6 +183,57 @@ func TestRoomThatWasOverdrawnComesOffTheNext(t *testing.T) {
 		}
 		s.core.SetRoom(1000)
 	}
+}
+
+// Commands named new… of more than 4,000 letters are urgent here.
+func TestUrgentWorkHasAReserve(t *testing.T) {
+	s := newSolo(t, func(c *Config) {
+		newWork(c)
+		c.UrgentPatience = 4 * time.Second
+	}).established()
+	propose := func(name string, size int) { s.propose(name + strings.Repeat(" ", size-len(name))) }
+	want := func(when string, names ...string) {
+		t.Helper()
+		s.settle()
+		var got []string
+		for _, answer := range s.got {
+			got = append(got, strings.Fields(answer)[0])
+		}
+		if s.got = nil; !slices.Equal(got, names) || s.core.Counters().Shed != 0 {
+			t.Fatalf("%s: %v were answered, want %v; %d shed", when, got, names, s.core.Counters().Shed)
+		}
+	}
+	s.core.SetRoom(10_000)
+	propose("newHuge", 100_000)
+	want("a room is overdrawn", "newHuge")
+
+	s.core.SetRoom(10_000)
+	propose("newLow", 100)
+	s.turn()
+	s.stamp += 60_000
+	standNow(s.core, 1)
+	s.turn()
+	propose("newUrgent", 4000)
+	want("the less urgent has long waited", "newUrgent")
+
+	s.core.SetRoom(math.MaxInt)
+	want("no bound", "newLow")
+	s.core.SetRoom(0)
+	propose("newFirst", 5000)
+	want("the engine takes nothing")
+	s.core.freshRoom = -maxOverdraft
+	s.core.SetRoom(10_000)
+	propose("newSecond", 5000)
+	want("one as urgent waits")
+	s.core.SetRoom(math.MaxInt)
+	want("no bound again", "newFirst", "newSecond")
+
+	s.core.freshRoom = -maxOverdraft
+	s.core.SetRoom(10_000)
+	for _, name := range []string{"newA", "newB", "newC"} {
+		propose(name, 4000)
+	}
+	want("the reserve is used up", "newA", "newB")
 }
 
 func TestSmallJobsTakeRoomByTheirNumber(t *testing.T) {

@@ -56,8 +56,8 @@ func deadFilterFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "queue", Usage: "those in this `QUEUE`"},
 		&cli.StringFlag{Name: "job", Usage: "those of the job with this `ID`"},
-		&cli.StringFlag{Name: "before", Usage: "those that died before this `INSTANT` (RFC 3339)"},
-		&cli.StringFlag{Name: "error-contains", Usage: "those whose error contains `TEXT`"},
+		&cli.StringFlag{Name: "before", Usage: "those that died before this `INSTANT` (RFC 3339, or -7d)"},
+		&cli.StringFlag{Name: "error-contains", Usage: "those whose error contains `TEXT`, in the same case"},
 		&cli.StringFlag{Name: "reason", Usage: "those that are dead for this `REASON`: failed or poisoned"},
 	}
 }

@@ -69,7 +69,20 @@ func (p *program) showExecution(c *call, e *carillonv1.Execution) error {
 	if err := c.print.table(rows); err != nil {
 		return err
 	}
-	return p.showErrors(e)
+	if err := p.showErrors(e); err != nil {
+		return err
+	}
+	return p.showResult(e.GetResult())
+}
+
+// showResult prints a result that is a text and that its row has no room for, whole.
+func (p *program) showResult(result []byte) error {
+	text := strings.TrimRight(string(result), "\n")
+	if text == "" || !isText(result) || firstLine(text) == text {
+		return nil
+	}
+	_, err := fmt.Fprintf(p.stdout, "\nResult:\n%s\n", printable(text))
+	return err
 }
 
 // lifeRows are an execution's attempts, with its requeues between them.

@@ -228,10 +228,14 @@ func firstLine(s string) string {
 
 // data shows opaque bytes: as text if they are that, else their number.
 func data(b []byte) string {
-	if utf8.Valid(b) && !bytes.ContainsFunc(b, func(r rune) bool { return !unicode.IsPrint(r) && !unicode.IsSpace(r) }) {
-		return firstLine(string(b))
+	if isText(b) {
+		return firstLine(strings.TrimRight(string(b), "\n"))
 	}
 	return fmt.Sprintf("%d bytes", len(b))
+}
+
+func isText(b []byte) bool {
+	return utf8.Valid(b) && !bytes.ContainsFunc(b, func(r rune) bool { return !unicode.IsPrint(r) && !unicode.IsSpace(r) })
 }
 
 // enum is a value's name without its type's: "EXECUTION_STATE_DEAD" is "dead".

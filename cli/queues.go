@@ -39,20 +39,33 @@ func clearFlag() cli.Flag {
 	return &cli.StringSliceFlag{Name: "clear", Usage: "put `FIELD` back to its default; repeatable"}
 }
 
-// settingsMask names the fields of a patch that flags set or clear.
+// flagsOfSetting are the flags that set a field of a queue or a tenant.
+func flagsOfSetting(field string) []string {
+	if field == "priority_shares" {
+		return []string{"weights", "strict", "floor"}
+	}
+	return []string{cmp.Or(fieldFlags[field], fieldFlags[field+".starts"], strings.ReplaceAll(field, "_", "-"))}
+}
+
+// settingsMask names the fields of a patch that flags set or clear. --clear takes the name of a flag, or that of its field.
 func settingsMask(c *call, fields ...string) (*fieldmaskpb.FieldMask, error) {
 	mask := &fieldmaskpb.FieldMask{}
+	var known []string
 	for _, field := range fields {
-		flags := []string{cmp.Or(fieldFlags[field], fieldFlags[field+".starts"], strings.ReplaceAll(field, "_", "-"))}
-		if field == "priority_shares" {
-			flags = []string{"weights", "strict", "floor"}
-		}
+		flags := flagsOfSetting(field)
+		known = append(known, flags...)
 		if slices.ContainsFunc(flags, c.IsSet) {
 			mask.Paths = append(mask.Paths, field)
 		}
 	}
-	for _, field := range c.StringSlice("clear") {
-		mask.Paths = append(mask.Paths, strings.ReplaceAll(field, "-", "_"))
+	for _, name := range c.StringSlice("clear") {
+		i := slices.IndexFunc(fields, func(field string) bool {
+			return field == strings.ReplaceAll(name, "-", "_") || slices.Contains(flagsOfSetting(field), name)
+		})
+		if i < 0 {
+			return nil, usage(c.Context, "--clear is %q; it must be one of %s", name, strings.Join(known, ", "))
+		}
+		mask.Paths = append(mask.Paths, fields[i])
 	}
 	if len(mask.GetPaths()) == 0 {
 		return nil, usage(c.Context, "nothing to change")
@@ -60,7 +73,7 @@ func settingsMask(c *call, fields ...string) (*fieldmaskpb.FieldMask, error) {
 	return mask, nil
 }
 
-// sayCreate adds to the error of a change what to do if there is nothing to change yet.
+// sayCreate adds to an error what to do if there are no settings yet.
 func sayCreate(c *call, group string, err error) error {
 	switch {
 	case !errors.Is(err, client.ErrNotFound):
@@ -215,7 +228,7 @@ func pausedText(paused bool, reason string) string {
 func (p *program) getQueue(ctx context.Context, c *call) error {
 	q, err := c.client.GetQueue(ctx, &carillonv1.GetQueueRequest{Name: c.Args().First()})
 	if err != nil {
-		return err
+		return sayCreate(c, "queues", err)
 	}
 	return p.showQueue(c, q, nil)
 }

@@ -177,7 +177,7 @@ func runWorker(t *testing.T, server *fake.Server, fail bool) string {
 			if fail {
 				return nil, fmt.Errorf("no luck\nat line 2")
 			}
-			return []byte("done"), nil
+			return []byte("done\nin two lines\n"), nil
 		})
 	if err := w.Run(ctx); err != nil {
 		t.Fatal(err)

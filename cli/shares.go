@@ -15,12 +15,12 @@ func sharesFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "weights", Usage: "`NUMBERS` by which priorities 0 to 9 share the workers: ten, with commas"},
 		&cli.BoolFlag{Name: "strict", Usage: "the highest priority goes first, in place of weights"},
-		&cli.Int64Flag{Name: "floor", Usage: "with --strict, the `PERCENT` that each lower priority has all the same (default: 1)"},
+		&cli.Int64Flag{Name: "floor", Usage: "with --strict, the `PERCENT` that each lower priority has all the same, 1 to 10", DefaultText: "1"},
 	}
 }
 
 func weightFlag() cli.Flag {
-	return &cli.Int64Flag{Name: "weight", Usage: "`NUMBER` by which it shares workers with other tenants"}
+	return &cli.Int64Flag{Name: "weight", Usage: "`NUMBER` by which it shares workers with other tenants", DefaultText: "1"}
 }
 
 // readShares returns nil if no flag says anything.

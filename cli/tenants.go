@@ -99,7 +99,7 @@ func (p *program) showTenant(c *call, t *carillonv1.Tenant, pending []uint32) er
 func (p *program) getTenant(ctx context.Context, c *call) error {
 	t, err := c.client.GetTenant(ctx, &carillonv1.GetTenantRequest{Name: c.Args().First()})
 	if err != nil {
-		return err
+		return sayCreate(c, "tenants", err)
 	}
 	return p.showTenant(c, t, nil)
 }

@@ -128,7 +128,7 @@ func (r *Runner) outcome(ctx context.Context, p *process) ([]byte, error) {
 	err := errors.New(withLastWords(text, p.last.String()))
 	switch {
 	case errors.Is(context.Cause(ctx), errTimeout):
-		return nil, fmt.Errorf("stopped after %s: %w", r.config.Timeout, err)
+		return nil, fmt.Errorf("timeout after %s: %w", r.config.Timeout, err)
 	case ctx.Err() != nil:
 		return nil, fmt.Errorf("stopped, %w: %w", context.Cause(ctx), err)
 	case slices.Contains(r.config.FatalCodes, code):

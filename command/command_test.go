@@ -160,7 +160,7 @@ func TestFailedAttemptIsAWarning(t *testing.T) {
 		{script: loop, stopped: true},
 		{script: "echo first >&2; echo no luck >&2; exit 3", warning: `error="exit status 3: no luck"`},
 		{script: "exit 65", warning: `error="exit status 65"`},
-		{script: loop, timeout: 50 * time.Millisecond, warning: `error="stopped after 50ms`},
+		{script: loop, timeout: 50 * time.Millisecond, warning: `error="timeout after 50ms`},
 		{script: fmt.Sprintf("head -c %d /dev/zero", client.MaxResult+1), warning: `error="result is too long`},
 	} {
 		r, log := shell(t, test.script, func(c *Config) { c.Timeout, c.FatalCodes = test.timeout, []int{65} })
@@ -261,7 +261,7 @@ func TestExitCodeOfAProgramThatWasStopped(t *testing.T) {
 
 func TestTimeoutStopsAProgram(t *testing.T) {
 	_, err := run(t, "while :; do sleep 0.01; done", &client.Execution{}, func(c *Config) { c.Timeout = 50 * time.Millisecond })
-	if err == nil || err.Error() != "stopped after 50ms: signal: terminated" {
+	if err == nil || err.Error() != "timeout after 50ms: signal: terminated" {
 		t.Errorf("error is %v", err)
 	}
 }

@@ -96,7 +96,7 @@ func (s *balance) full(tenant string, work fsm.Usage) string {
 		{s.usage.StoredBytes, s.quota.GetMaxStoredBytes(), "stored bytes", true},
 	} {
 		if f.asks && f.most > 0 && f.have >= int64(f.most) {
-			return fmt.Sprintf("tenant %q has %d of %d %s", tenant, f.have, f.most, f.what)
+			return fmt.Sprintf("tenant %q has %d of %d %s; wait until it has less, or raise its quota", tenant, f.have, f.most, f.what)
 		}
 	}
 	return ""

@@ -90,7 +90,7 @@ func TestQuotaOfCallsUnderWay(t *testing.T) {
 	s.wantRoom(t, 2, "when it is answered")
 	s.applied(2, []fsm.UsageRef{has(3, 90, true)})
 	full, _ := s.create("here")
-	if want := `tenant "acme" has 101 of 100 stored bytes`; full != want {
+	if want := `tenant "acme" has 101 of 100 stored bytes; wait until it has less, or raise its quota`; full != want {
 		t.Errorf("%s; want %s", full, want)
 	}
 	// A trigger makes no job.
@@ -120,10 +120,10 @@ func TestQuotaWaitsForCallsUnderWay(t *testing.T) {
 		{name: "a new job", end: func(s *quotaScene, done func(bool)) {
 			s.applied(1, []fsm.UsageRef{has(10, 0, true)})
 			done(true)
-		}, patience: time.Minute, wantAfter: time.Second, want: `tenant "acme" has 10 of 10 pending jobs`},
+		}, patience: time.Minute, wantAfter: time.Second, want: `tenant "acme" has 10 of 10 pending jobs; wait until it has less, or raise its quota`},
 		{name: "no answer", end: func(*quotaScene, func(bool)) {}, patience: time.Minute, wantAfter: time.Minute,
-			want: `tenant "acme" has 10 of 10 pending jobs`},
-		{name: "no patience", end: func(*quotaScene, func(bool)) {}, want: `tenant "acme" has 10 of 10 pending jobs`},
+			want: `tenant "acme" has 10 of 10 pending jobs; wait until it has less, or raise its quota`},
+		{name: "no patience", end: func(*quotaScene, func(bool)) {}, want: `tenant "acme" has 10 of 10 pending jobs; wait until it has less, or raise its quota`},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

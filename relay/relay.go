@@ -102,9 +102,6 @@ func (r *Relay) Gate(ctx context.Context, free int) int { return r.breaker.gate(
 // Close drops idle connections.
 func (r *Relay) Close() { r.http.CloseIdleConnections() }
 
-// errTimeout is why a request's context ends after the timeout.
-var errTimeout = errors.New("no answer in time")
-
 // Handle is a client.Handler. It posts the execution, and completes it by the answer's status: see docs/workers.md.
 func (r *Relay) Handle(ctx context.Context, e *client.Execution) ([]byte, error) {
 	done, probe, err := r.breaker.allow()
@@ -112,7 +109,7 @@ func (r *Relay) Handle(ctx context.Context, e *client.Execution) ([]byte, error)
 		return nil, client.Release(err)
 	}
 	began := time.Now()
-	limited, cancel := context.WithTimeoutCause(ctx, r.config.Timeout, errTimeout)
+	limited, cancel := context.WithTimeoutCause(ctx, r.config.Timeout, fmt.Errorf("timeout after %s: no whole answer", r.config.Timeout))
 	defer cancel()
 	a := r.post(limited, e)
 	verdict := a.verdict()

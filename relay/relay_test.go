@@ -296,7 +296,7 @@ func TestAnswerThatDoesNotCome(t *testing.T) {
 	})
 	defer close(ended)
 	_, err := to(t, url, func(c *Config) { c.Timeout = 50 * time.Millisecond }).Handle(t.Context(), &client.Execution{})
-	if kindOf(err) != "failure" || err.Error() != "no answer in time" {
+	if kindOf(err) != "failure" || err.Error() != "timeout after 50ms: no whole answer" {
 		t.Errorf("timeout: %v", err)
 	}
 	<-arrived

@@ -189,3 +189,26 @@ func TestQuotaInACluster(t *testing.T) {
 		})
 	}
 }
+
+// TestQuotaHoldsFromItsFirstMoment: a new tenant gets no more than its quota while the shards are still looked through for it.
+func TestQuotaHoldsFromItsFirstMoment(t *testing.T) {
+	t.Parallel()
+	s := startServer(t, "")
+	for n := range 5 {
+		tenant := fmt.Sprint("new-", n)
+		batch := &carillonv1.BatchCreateJobsRequest{}
+		for i := range 60 {
+			batch.Items = append(batch.Items, later(tenant, fmt.Sprint("job-", i)))
+		}
+		call(t, s.tenants().CreateTenant, &carillonv1.CreateTenantRequest{Tenant: &carillonv1.Tenant{Name: tenant, MaxPendingJobs: 3}})
+		accepted := 0
+		for _, r := range call(t, s.jobs().BatchCreateJobs, batch).Results {
+			if r.GetReceipt() != nil {
+				accepted++
+			}
+		}
+		if accepted != 3 {
+			t.Errorf("%s: %d jobs were accepted, and the quota is 3", tenant, accepted)
+		}
+	}
+}

@@ -213,13 +213,17 @@ func (q *quotas) ledOf(tenant string) (s balance) {
 		if !ok || ref.Usage == nil {
 			continue
 		}
-		part := balance{version: ref.Settings.GetVersion(), quota: ref.Settings.GetQuota(), counting: !ref.Usage.Counted}
-		if ref.Usage.Counted {
-			part.usage = fsm.UsageOf(ref.Usage)
-		}
-		s.add(&part)
+		s.add(&balance{
+			version: ref.Settings.GetVersion(), quota: ref.Settings.GetQuota(), usage: leastUsage(ref.Usage), counting: !ref.Usage.Counted,
+		})
 	}
 	return s
+}
+
+// leastUsage is what a shard has at least. Until it is counted its row has only what has changed since the quota was set, which
+// may be less than nothing.
+func leastUsage(row *storagev1.Usage) fsm.Usage {
+	return fsm.Usage{PendingJobs: max(row.PendingJobs, 0), ReadyExecutions: max(row.ReadyExecutions, 0), StoredBytes: max(row.StoredBytes, 0)}
 }
 
 // of sums up the cluster. Locked.

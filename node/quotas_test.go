@@ -169,6 +169,16 @@ func TestQuotaAfterATakeover(t *testing.T) {
 	}
 }
 
+// What has come since the quota was set counts at once: a tenant that had nothing is held to it from its first job on.
+func TestQuotaHoldsWhileItIsCounted(t *testing.T) {
+	s := newQuotaScene()
+	s.established(1, 5)
+	s.established(2, 5)
+	s.applied(1, []fsm.UsageRef{has(7, 0, false)})
+	s.applied(2, []fsm.UsageRef{has(-3, -100, false)})
+	s.wantRoom(t, 3, "with 7 new jobs of 10")
+}
+
 // What is not counted yet lets work in; it is told, and roused for.
 func TestQuotaBeforeCounting(t *testing.T) {
 	s := newQuotaScene()

@@ -92,7 +92,7 @@ func firstWords(body []byte) string {
 // it says what that is.
 func retryAfter(h http.Header, now time.Time, limit time.Duration) (time.Duration, bool) {
 	text := strings.TrimSpace(h.Get("Retry-After"))
-	if seconds, err := strconv.ParseUint(text, 10, 63); err == nil {
+	if seconds, err := strconv.ParseUint(text, 10, 63); err == nil || errors.Is(err, strconv.ErrRange) {
 		if seconds > uint64(limit/time.Second) {
 			return limit, true
 		}

@@ -155,8 +155,9 @@ func (r *Relay) post(ctx context.Context, e *client.Execution) answer {
 	a := answer{sent: true, status: res.StatusCode, text: res.Status, location: res.Header.Get("Location")}
 	a.retryAfter, a.hasRetryAfter = retryAfter(res.Header, time.Now(), r.config.MaxRetryAfter)
 	a.body, err = io.ReadAll(io.LimitReader(res.Body, client.MaxResult+1))
-	if err != nil {
-		a.err = fmt.Errorf("read answer: %w", because(ctx, err))
+	// Only a result has to be whole: of other answers the status says all.
+	if err != nil && res.StatusCode < http.StatusMultipleChoices {
+		a.err = fmt.Errorf("read answer with status %d: %w", res.StatusCode, because(ctx, err))
 	}
 	return a
 }

@@ -167,6 +167,7 @@ func TestRetryAfterIsHonoured(t *testing.T) {
 		{after: " 7 ", want: 7 * time.Second, ok: true},
 		{after: "86400", want: time.Hour, ok: true},
 		{after: "9223372036854775807", want: time.Hour, ok: true},
+		{after: "99999999999999999999999", want: time.Hour, ok: true},
 		{after: "Sat, 31 Jan 2026 09:05:00 GMT", want: 5 * time.Minute, ok: true},
 		{after: "Sat, 31 Jan 2026 09:05:00 GMT", date: "Sat, 31 Jan 2026 09:04:00 GMT", want: time.Minute, ok: true},
 		{after: "Sat, 31 Jan 2026 08:00:00 GMT", want: 0, ok: true},
@@ -185,6 +186,29 @@ func TestRetryAfterIsHonoured(t *testing.T) {
 	})
 	if _, err := to(t, url, nil).Handle(t.Context(), &client.Execution{}); kindOf(err) != "after" {
 		t.Errorf("503 with Retry-After: %v", err)
+	}
+}
+
+func TestStatusDecidesThoughTheBodyIsCutShort(t *testing.T) {
+	for status, want := range map[int]string{200: "failure", 404: "final", 429: "after"} {
+		url := receiver(t, func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Retry-After", "100")
+			w.Header().Set("Content-Length", "9")
+			w.WriteHeader(status)
+			fmt.Fprint(w, "x")
+		})
+		_, err := to(t, url, nil).Handle(t.Context(), &client.Execution{})
+		if kindOf(err) != want || !strings.Contains(fmt.Sprint(err), fmt.Sprint(status)) {
+			t.Errorf("%d: %s: %v; want %s, and the status", status, kindOf(err), err, want)
+		}
+	}
+}
+
+func TestHeadersThatDifferByCaseAllArrive(t *testing.T) {
+	h := http.Header{}
+	setHeaders(h, &client.Execution{Headers: map[string]string{"b": "small", "B": "large"}})
+	if got := strings.Join(h.Values("Carillon-Header-B"), " "); got != "large small" {
+		t.Errorf("the values are %q", got)
 	}
 }
 

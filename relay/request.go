@@ -5,8 +5,10 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
+	"maps"
 	"mime"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -60,9 +62,10 @@ func setHeaders(h http.Header, e *client.Execution) {
 	}
 	h.Set("Content-Type", contentType)
 	h.Set("User-Agent", "carillon-relay")
-	for name, value := range e.Headers {
+	// Names that differ only by case are one in HTTP.
+	for _, name := range slices.Sorted(maps.Keys(e.Headers)) {
 		if isToken(name) {
-			h.Set("Carillon-Header-"+name, headerText(value))
+			h.Add("Carillon-Header-"+name, headerText(e.Headers[name]))
 		}
 	}
 	// Receivers look for the trace under its own names.

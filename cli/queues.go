@@ -47,20 +47,27 @@ func flagsOfSetting(field string) []string {
 	return []string{cmp.Or(fieldFlags[field], fieldFlags[field+".starts"], strings.ReplaceAll(field, "_", "-"))}
 }
 
+// nameToClear is a field's flag. One that has several goes by its own name: it is cleared as a whole, not what one of them has set.
+func nameToClear(field string) string {
+	if flags := flagsOfSetting(field); len(flags) == 1 {
+		return flags[0]
+	}
+	return strings.ReplaceAll(field, "_", "-")
+}
+
 // settingsMask names the fields of a patch that flags set or clear. --clear takes the name of a flag, or that of its field.
 func settingsMask(c *call, fields ...string) (*fieldmaskpb.FieldMask, error) {
 	mask := &fieldmaskpb.FieldMask{}
 	var known []string
 	for _, field := range fields {
-		flags := flagsOfSetting(field)
-		known = append(known, flags...)
-		if slices.ContainsFunc(flags, c.IsSet) {
+		known = append(known, nameToClear(field))
+		if slices.ContainsFunc(flagsOfSetting(field), c.IsSet) {
 			mask.Paths = append(mask.Paths, field)
 		}
 	}
 	for _, name := range c.StringSlice("clear") {
 		i := slices.IndexFunc(fields, func(field string) bool {
-			return field == strings.ReplaceAll(name, "-", "_") || slices.Contains(flagsOfSetting(field), name)
+			return field == strings.ReplaceAll(name, "-", "_") || name == nameToClear(field)
 		})
 		if i < 0 {
 			return nil, usage(c.Context, "--clear is %q; it must be one of %s", name, strings.Join(known, ", "))
@@ -83,7 +90,7 @@ func sayCreate(c *call, group string, err error) error {
 	case c.Command.Name == "undrain":
 		return fmt.Errorf("%w, so it is not draining", err)
 	}
-	return fmt.Errorf("%w; store some with 'carillon %s create %s'", err, group, c.Args().First())
+	return fmt.Errorf("%w; store settings with 'carillon %s create %s'", err, group, c.Args().First())
 }
 
 // sayUpdate adds to the error of a create what to do if there are settings already.

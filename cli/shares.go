@@ -20,7 +20,7 @@ func sharesFlags() []cli.Flag {
 }
 
 func weightFlag() cli.Flag {
-	return &cli.Int64Flag{Name: "weight", Usage: "`NUMBER` by which it shares workers with other tenants", DefaultText: "1"}
+	return &cli.Int64Flag{Name: "weight", Usage: "`NUMBER` by which it shares workers with other tenants", DefaultText: "as it is; at first 1"}
 }
 
 // readShares returns nil if no flag says anything.

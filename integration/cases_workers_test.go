@@ -183,6 +183,10 @@ func dueAtOnce(c *crew) {
 		return &carillonv1.JobSpec{Id: fmt.Sprint(c.queue, "-", i), Queue: c.queue, Schedule: at(due.Add(time.Duration(i) * time.Second / time.Duration(n)))}
 	})
 	c.awaitRan(n)
+	// One that ends between two pages would be listed in both of its states.
+	await(c.t, time.Minute, "all have succeeded", func() bool {
+		return len(c.list(&carillonv1.ListExecutionsRequest{State: succeededState, Queue: c.queue})) >= n
+	})
 	all := c.list(&carillonv1.ListExecutionsRequest{Queue: c.queue})
 	var latest time.Duration
 	for _, e := range all {
@@ -192,8 +196,8 @@ func dueAtOnce(c *crew) {
 		}
 	}
 	c.t.Logf("the latest of %d started %v late", n, latest)
-	if len(all) != n {
-		c.t.Errorf("%d have run; want %d", len(all), n)
+	if ran := len(c.ran()); len(all) != n || ran != n {
+		c.t.Errorf("%d are listed, and the worker has run %d; want %d", len(all), ran, n)
 	}
 }
 

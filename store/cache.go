@@ -137,7 +137,7 @@ func (c *Cache) holdsAny(s span) bool {
 	return false
 }
 
-// shrink sees to both bounds. A row that is kept no longer takes its chance with the others.
+// shrink sees to both bounds. A row that is no longer kept takes its chance with the others.
 func (c *Cache) shrink() {
 	for c.kept.bytes > c.budget/2 {
 		c.move(c.kept.oldest, false)

@@ -66,7 +66,7 @@ type Config struct {
 	// Patience tells new work from what accepted work needs: 0 is the latter, which goes first. A positive duration is new
 	// work, which is refused as overloaded if the new work before it has waited for longer. nil: nothing is new work.
 	Patience func(*storagev1.Command) time.Duration
-	// UrgentPatience is from which Patience on new work has a reserve while room is bounded, see Core.SetRoom. 0: none has.
+	// UrgentPatience is the least Patience of new work that has a reserve while room is bounded, see Core.SetRoom. 0: none has.
 	UrgentPatience time.Duration
 	// QueueCommands and QueueBytes bound the commands of one shard that wait for an entry, new and accepted work by
 	// themselves; StoreQueueBytes those of all shards.

@@ -143,13 +143,20 @@ func (c *Core) Propose(p Proposal) {
 // enqueue puts a proposal into its lane, or says that there is no room for it.
 func (c *Core) enqueue(r *replica, p Proposal) bool {
 	patience, room := c.cfg.patience(p.Command), c.cfg.StoreQueueBytes-c.queuedBytes
-	if c.takeReserve(r, p, patience) {
-		patience = 0
-	}
 	if patience > 0 {
 		room -= c.cfg.StoreQueueBytes / reservedPart
 	}
-	return len(p.Encoded) <= room && r.queue.push(p, patience, &c.cfg, c.nowMS)
+	isReserved := c.hasReserve(patience)
+	if isReserved {
+		patience = 0
+	}
+	if len(p.Encoded) > room || !r.queue.push(p, patience, &c.cfg, c.nowMS) {
+		return false
+	}
+	if isReserved {
+		c.spendReserve(p)
+	}
+	return true
 }
 
 // ReadIndex asks for a moment after which the applied state shows everything acknowledged before the call; done is told it

@@ -17,40 +17,52 @@ const (
 	pressedBytes = 4 << 20
 	// maxOverdraft bounds what is remembered of room that was overdrawn, and so for how long new work may wait for it.
 	maxOverdraft = 2 << 20
-	// reserveBytes of each room are there for urgent work even if others have overdrawn it: some 300 small jobs.
+	// reserveBytes bounds what each room has for urgent work even if others have overdrawn it: some 300 small jobs.
 	reserveBytes = 64 << 10
 )
 
 // SetRoom says how many bytes of new work may be taken in until it is said again; math.MaxInt: any. What has waited for too long is
 // refused as ever, see Config.Patience. While there is any room each shard takes a command of any size: what that overdraws comes off the next.
-// Urgent work does not wait for that, nor for the less urgent, as far as the reserve goes.
+// Half of each room, up to reserveBytes, is a reserve: as far as that goes, urgent work waits neither for an overdraft nor for the less
+// urgent, but goes with accepted work. The reserve is overdrawn in the same way.
 func (c *Core) SetRoom(bytes int) {
-	c.reserve = 0
-	if bytes < math.MaxInt {
-		c.reserve = min(bytes, reserveBytes)
-		bytes += min(max(c.freshRoom, -maxOverdraft), 0)
+	if bytes == math.MaxInt {
+		c.freshRoom, c.reserve = bytes, 0
+	} else {
+		c.freshRoom, c.reserve = bytes-overdraft(c.freshRoom), min(bytes/2, reserveBytes)-overdraft(c.reserve)
 	}
-	c.freshRoom = bytes
 	for _, r := range c.all {
 		if len(r.queue.fresh.waiting) > 0 {
+			c.advanceUrgent(r)
 			c.touch(r)
 		}
 	}
 }
 
-// takeReserve says whether new work is urgent and has room in the reserve; then it goes with accepted work. It passes none that
-// is as urgent, so that the chunks of a batch stay in their order.
-func (c *Core) takeReserve(r *replica, p Proposal, patience time.Duration) bool {
-	if c.cfg.UrgentPatience == 0 || patience < c.cfg.UrgentPatience {
-		return false
-	}
+// overdraft is what is remembered of a room of which so much is left.
+func overdraft(left int) int { return min(max(-left, 0), maxOverdraft) }
+
+// advanceUrgent spends the reserve on urgent work that waits, oldest first. So none waits while anything is left of the reserve, and
+// what comes then passes nothing of its own priority.
+func (c *Core) advanceUrgent(r *replica) {
+	r.queue.advance(func(w queued) bool {
+		if !c.hasReserve(w.patience) {
+			return false
+		}
+		c.spendReserve(w.Proposal)
+		return true
+	})
+}
+
+// hasReserve says whether new work of that patience may go with accepted work now.
+func (c *Core) hasReserve(patience time.Duration) bool {
+	return c.reserve > 0 && c.cfg.UrgentPatience > 0 && patience >= c.cfg.UrgentPatience
+}
+
+func (c *Core) spendReserve(p Proposal) {
 	bytes := roomOf([]Proposal{p})
-	if bytes > c.reserve || r.queue.fresh.hasAsUrgent(patience) {
-		return false
-	}
 	c.reserve -= bytes
 	c.freshRoom -= bytes
-	return true
 }
 
 // roomOf is how much room new work takes.

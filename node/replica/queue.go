@@ -1,9 +1,6 @@
 package replica
 
-import (
-	"slices"
-	"time"
-)
+import "time"
 
 // queue holds the commands of a shard that wait for an entry: what the work already accepted needs, and new work behind
 // it. The order within each is kept.
@@ -41,9 +38,26 @@ func (q *queue) push(p Proposal, patience time.Duration, cfg *Config, nowMS int6
 	if len(l.waiting) >= cfg.QueueCommands || l.bytes+len(p.Encoded) > cfg.QueueBytes {
 		return false
 	}
-	l.waiting = append(l.waiting, queued{Proposal: p, patience: patience})
-	l.bytes += len(p.Encoded)
+	l.add(queued{Proposal: p, patience: patience})
 	return true
+}
+
+// advance moves the new work that passes, which is asked in its order, behind the accepted work.
+func (q *queue) advance(passes func(queued) bool) {
+	var left lane
+	for _, w := range q.fresh.waiting {
+		if passes(w) {
+			q.accepted.add(w)
+		} else {
+			left.add(w)
+		}
+	}
+	q.fresh = left
+}
+
+func (l *lane) add(w queued) {
+	l.waiting = append(l.waiting, w)
+	l.bytes += len(w.Encoded)
 }
 
 // cut is what goes into an entry: so many commands from the head of each lane, with the size of their encodings.
@@ -116,11 +130,6 @@ func (l *lane) stamp(nowMS int64) {
 	for i := len(l.waiting) - 1; i >= 0 && l.waiting[i].sinceMS == 0; i-- {
 		l.waiting[i].sinceMS = nowMS
 	}
-}
-
-// hasAsUrgent says whether a command of that patience or more waits.
-func (l *lane) hasAsUrgent(patience time.Duration) bool {
-	return slices.ContainsFunc(l.waiting, func(w queued) bool { return w.patience >= patience })
 }
 
 // ageMS is how long the oldest command of the lane has waited.

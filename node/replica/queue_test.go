@@ -2,7 +2,6 @@ package replica
 
 import (
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -185,11 +184,15 @@ func TestRoomThatWasOverdrawnComesOffTheNext(t *testing.T) {
 	}
 }
 
-// Commands named new… of more than 4,000 letters are urgent here.
 func TestUrgentWorkHasAReserve(t *testing.T) {
 	s := newSolo(t, func(c *Config) {
-		newWork(c)
-		c.UrgentPatience = 4 * time.Second
+		c.UrgentPatience = time.Hour
+		c.Patience = func(cmd *storagev1.Command) time.Duration {
+			if strings.HasPrefix(cmd.RequestId, "low") {
+				return time.Minute
+			}
+			return time.Hour
+		}
 	}).established()
 	propose := func(name string, size int) { s.propose(name + strings.Repeat(" ", size-len(name))) }
 	want := func(when string, names ...string) {
@@ -204,36 +207,55 @@ func TestUrgentWorkHasAReserve(t *testing.T) {
 		}
 	}
 	s.core.SetRoom(10_000)
-	propose("newHuge", 100_000)
-	want("a room is overdrawn", "newHuge")
+	propose("lowHuge", 100_000)
+	want("a room is overdrawn", "lowHuge")
 
 	s.core.SetRoom(10_000)
-	propose("newLow", 100)
-	s.turn()
-	s.stamp += 60_000
-	standNow(s.core, 1)
-	s.turn()
-	propose("newUrgent", 4000)
-	want("the less urgent has long waited", "newUrgent")
+	propose("lowSmall", 100)
+	propose("urgent", 4000)
+	want("the less urgent waits", "urgent")
 
-	s.core.SetRoom(math.MaxInt)
-	want("no bound", "newLow")
-	s.core.SetRoom(0)
-	propose("newFirst", 5000)
-	want("the engine takes nothing")
-	s.core.freshRoom = -maxOverdraft
-	s.core.SetRoom(10_000)
-	propose("newSecond", 5000)
-	want("one as urgent waits")
-	s.core.SetRoom(math.MaxInt)
-	want("no bound again", "newFirst", "newSecond")
-
-	s.core.freshRoom = -maxOverdraft
-	s.core.SetRoom(10_000)
-	for _, name := range []string{"newA", "newB", "newC"} {
+	for _, name := range []string{"a", "b", "c"} {
 		propose(name, 4000)
 	}
-	want("the reserve is used up", "newA", "newB")
+	want("the reserve is overdrawn by 3,000", "a")
+	s.core.SetRoom(10_000)
+	propose("d", 4000)
+	want("the oldest goes first", "b")
+	s.core.SetRoom(0)
+	want("the engine takes nothing")
+	s.core.SetRoom(10_000)
+	want("the reserve was overdrawn", "c")
+	s.core.SetRoom(10_000)
+	want("the next reserve", "d")
+
+	// The overdraft is paid off with the other half of each room, however much urgent work comes.
+	for range 20 {
+		s.core.SetRoom(10_000)
+		propose("more", 5000)
+		s.settle()
+	}
+	if !slices.ContainsFunc(s.got, func(answer string) bool { return strings.HasPrefix(answer, "lowSmall") }) {
+		t.Error("the less urgent starves")
+	}
+}
+
+func TestUrgentWorkIsNotRefusedForWhatWaitsBeforeIt(t *testing.T) {
+	s := newSolo(t, func(c *Config) {
+		newWork(c)
+		c.UrgentPatience = 10 * time.Millisecond
+	}).established()
+	s.core.SetRoom(0)
+	s.propose("new low")
+	s.settle()
+	s.stamp += 60_000
+	s.core.freshRoom = -maxOverdraft
+	s.core.SetRoom(10_000)
+	s.settle()
+	s.propose("new late")
+	s.propose("new urgent")
+	s.settle()
+	s.wantGot("new late: "+ErrOverloaded.Error(), "new urgent: 1")
 }
 
 func TestSmallJobsTakeRoomByTheirNumber(t *testing.T) {

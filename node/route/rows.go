@@ -69,7 +69,7 @@ type rows struct {
 	stream *connect.BidiStreamForClient[clusterv1.RowsRequest, clusterv1.RowsResponse]
 	// silence ends the call when no answer has come for attemptTimeout.
 	silence *time.Timer
-	// callerErr is Err of the caller's context, which ends a moment before the call's own does; nil while the rows are opened.
+	// callerErr is Err of the caller's context, which ends a moment before the call's own does; nil until the rows are open.
 	callerErr func() error
 	err       error
 }

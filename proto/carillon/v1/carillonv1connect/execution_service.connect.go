@@ -56,7 +56,8 @@ type ExecutionServiceClient interface {
 	// REST the answer is the execution itself.
 	GetExecution(context.Context, *connect.Request[v1.GetExecutionRequest]) (*connect.Response[v1.GetExecutionResponse], error)
 	// ListExecutions reads executions of a tenant in pages, in an order of the server's own. Dead letters are those in
-	// state DEAD. Results are left out.
+	// state DEAD. Results are left out. Pages are no snapshot: an execution whose state changes between two of them may be
+	// listed in both states, or in neither.
 	ListExecutions(context.Context, *connect.Request[v1.ListExecutionsRequest]) (*connect.Response[v1.ListExecutionsResponse], error)
 	// CancelExecution ends an execution that waits, is ready or retries. If a worker holds it, the worker is told at its
 	// next heartbeat and cancel_requested is set; no further attempt follows. Repeating it changes nothing. Fails with
@@ -157,7 +158,8 @@ type ExecutionServiceHandler interface {
 	// REST the answer is the execution itself.
 	GetExecution(context.Context, *connect.Request[v1.GetExecutionRequest]) (*connect.Response[v1.GetExecutionResponse], error)
 	// ListExecutions reads executions of a tenant in pages, in an order of the server's own. Dead letters are those in
-	// state DEAD. Results are left out.
+	// state DEAD. Results are left out. Pages are no snapshot: an execution whose state changes between two of them may be
+	// listed in both states, or in neither.
 	ListExecutions(context.Context, *connect.Request[v1.ListExecutionsRequest]) (*connect.Response[v1.ListExecutionsResponse], error)
 	// CancelExecution ends an execution that waits, is ready or retries. If a worker holds it, the worker is told at its
 	// next heartbeat and cancel_requested is set; no further attempt follows. Repeating it changes nothing. Fails with

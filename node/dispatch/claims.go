@@ -278,11 +278,11 @@ func (s *slice) waits() bool {
 	})
 }
 
-// behind says whether t is more than laps behind other, or level with something more than ms older. Between two keys of a tenant age
+// behind says whether t is more than laps of other's own behind other, or level with something more than ms older. Between two keys of a tenant age
 // says nothing: they have their own turns.
 func (t *tenantStreams) behind(other *tenantStreams, laps uint64, ms int64) bool {
 	if a, b := t.turns.lap(), other.turns.lap(); a != b {
-		return a+laps < b
+		return a+other.turns.ownLaps(laps) < b
 	}
 	a, b := t.offers.first(), other.offers.first()
 	return (t.turns != other.turns || a.key == b.key) && b.oldest().nominal-a.oldest().nominal > ms

@@ -110,6 +110,46 @@ func TestStrictPriorityKeepsAFloor(t *testing.T) {
 	})
 }
 
+func TestTheHighestFloorIsKeptExactly(t *testing.T) {
+	inWorld(t, 1, dispatch.Config{}, func(t *testing.T, w *world) {
+		w.settings(&storagev1.Command{PutQueue: &storagev1.QueueSettings{
+			Name: "q", Version: 1, Shares: &storagev1.PriorityShares{Strict: true, FloorPercent: 10},
+		}})
+		for p, n := range countBy(saturated(w, everyPriority(300), 1000, 50), priorityOf) {
+			if n < 99 && p != 9 || n < 90 {
+				t.Errorf("priority %d has %d of 1000, its floor is 100", p, n)
+			}
+		}
+	})
+}
+
+// What the most urgent has had while it went first is not held against it afterwards.
+func TestWeightsHoldAtOnceAfterStrictPriorities(t *testing.T) {
+	inWorld(t, 2, dispatch.Config{}, func(t *testing.T, w *world) {
+		w.settings(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Shares: &storagev1.PriorityShares{Strict: true}}})
+		saturated(w, append(numbered(2000, job{id: "a", priority: 9}), numbered(2000, job{id: "b", priority: 8})...), 1000, 100)
+		w.settings(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 2}})
+		checkShares(t, countBy(w.poll("after", 200, time.Second), priorityOf), map[uint32]int{9: 75, 8: 50})
+	})
+}
+
+// Only the ratio of weights counts: large ones buy no more turns in a row.
+func TestLargeWeightsDoNotDelayANewcomer(t *testing.T) {
+	for _, weights := range [][2]uint32{{1, 1}, {100, 100}, {1000, 1000}, {1000, 1}} {
+		inWorld(t, 4, dispatch.Config{}, func(t *testing.T, w *world) {
+			for i, name := range []string{"flood", "single"} {
+				w.settings(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: name, Version: 1, Weight: weights[i]}})
+			}
+			saturated(w, numbered(1000, job{id: "f", tenant: "flood"}), 100, 10)
+			w.create(job{id: "single", tenant: "single"})
+			time.Sleep(time.Second)
+			if next := countBy(w.poll("next", 24, time.Second), tenantOf); next["single"] != 1 {
+				t.Errorf("weights %v: the next turns are %v", weights, next)
+			}
+		})
+	}
+}
+
 // A priority that had nothing to do has not saved turns up, and one that comes does not wait behind those that are there.
 func TestWhoComesAnewHasItsShareAndNoMore(t *testing.T) {
 	inWorld(t, 2, dispatch.Config{}, func(t *testing.T, w *world) {

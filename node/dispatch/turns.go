@@ -21,7 +21,8 @@ type account struct {
 	name   string
 	// pass only grows. served is the pass of the children's last turn.
 	pass, served uint64
-	step         uint64
+	// step is what a turn costs it. finest is the least step that a child has had since there were none: as it only shrinks, laps only grow.
+	step, finest uint64
 	// active counts the places, one a shard, that offer something of it; refs those that know it.
 	active, refs int
 	// children by name: those with refs, and some that still are ahead of the last turn. sweepAt is when to look for others.
@@ -31,7 +32,7 @@ type account struct {
 
 const (
 	// turnCost is how far one turn puts a party of weight 1 back. Among tenants and keys, passes within the same closeTurns
-	// turns count as equal, and the older goes first.
+	// turns of the heaviest of them count as equal, and the older goes first.
 	turnCost   = 1 << 20
 	closeTurns = 4
 	// maxWeight bounds weights, so that turnCost over it is precise enough.
@@ -47,7 +48,11 @@ func (a *account) child(name string, weight uint32) *account {
 	c := a.children[name]
 	if c == nil {
 		a.sweep()
-		c = &account{parent: a, name: name, step: stepOf(weight)}
+		if len(a.children) == 0 {
+			a.finest = turnCost
+		}
+		c = &account{parent: a, name: name}
+		c.weigh(weight)
 		if a.children == nil {
 			a.children = map[string]*account{}
 		}
@@ -55,6 +60,12 @@ func (a *account) child(name string, weight uint32) *account {
 	}
 	c.refs++
 	return c
+}
+
+// weigh gives a child its weight.
+func (a *account) weigh(weight uint32) {
+	a.step = stepOf(weight)
+	a.parent.finest = min(a.parent.finest, a.step)
 }
 
 // sweep drops children that nobody knows and that owe nothing. Where ever new ones come for one turn each, nobody's second turn moves served, and all
@@ -101,8 +112,11 @@ func (a *account) leave() {
 	}
 }
 
-// lap is the pass in steps of closeTurns.
-func (a *account) lap() uint64 { return a.pass / (closeTurns * turnCost) }
+// lap is a child's pass in steps of closeTurns turns of the heaviest child: no weight buys more turns in a row than these.
+func (a *account) lap() uint64 { return a.pass / (closeTurns * a.parent.finest) }
+
+// ownLaps is how many laps the child goes in n times closeTurns turns of its own.
+func (a *account) ownLaps(n uint64) uint64 { return n * a.step / a.parent.finest }
 
 // charge takes a turn.
 func (a *account) charge() {
@@ -146,9 +160,14 @@ func sharesFrom(s *storagev1.PriorityShares) (Shares, bool) {
 
 // setShares puts new shares into force. Locked.
 func (q *queue) setShares(s Shares) {
+	wasStrict := q.shares.Strict
 	q.shares = s
 	for rank := range q.classes {
-		q.classes[rank].step = stepOf(s.Weights[priorities-1-rank])
+		c := &q.classes[rank]
+		c.step = stepOf(s.Weights[priorities-1-rank])
+		if wasStrict { // passes have run apart, and nobody is owed turns for that
+			c.pass = max(c.pass, c.parent.served)
+		}
 	}
 }
 
@@ -170,7 +189,7 @@ func (d *Dispatcher) shareTurns(shares map[string]Shares, weights map[string]uin
 		q.setShares(d.sharesOf(q.name))
 		for rank := range q.classes {
 			for name, tenant := range q.classes[rank].children {
-				tenant.step = stepOf(weights[name])
+				tenant.weigh(weights[name])
 			}
 		}
 	}
@@ -192,7 +211,7 @@ func (q *queue) next(mask uint16) int {
 
 // nextStrict is the most urgent rank unless another one has waited for its floor, the longest first.
 func (q *queue) nextStrict(mask uint16, best int) int {
-	first, longest := best, uint64(max(q.shares.FloorEvery, 1))
+	first, longest := best, uint64(max(q.shares.FloorEvery, 2)-1) // the turns of others between two of its own
 	for rest := mask & (mask - 1); rest != 0; rest &= rest - 1 {
 		rank := bits.TrailingZeros16(rest)
 		if waited := q.turns - q.classes[rank].lastTurn; waited >= longest {

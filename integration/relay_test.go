@@ -165,6 +165,31 @@ func TestRelayStopsClaimingWhileTheHostIsDown(t *testing.T) {
 	}
 }
 
+// Old executions at which a host always fails open the breaker. They must not be every probe: the host is well.
+func TestRelayGetsPastExecutionsThatAlwaysFail(t *testing.T) {
+	t.Parallel()
+	s := startServer(t, "", "--shards", "1")
+	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.ContentLength > 0 {
+			w.WriteHeader(http.StatusInternalServerError)
+		}
+	}))
+	defer receiver.Close()
+	s.createMany(5, func(i int) *carillonv1.JobSpec {
+		retry := &carillonv1.RetryPolicy{FirstDelay: durationpb.New(100 * time.Millisecond)}
+		return &carillonv1.JobSpec{Id: fmt.Sprint("bad-", i), Queue: "mixed", Schedule: in(0), Payload: []byte("bad"), Retry: retry}
+	})
+	metrics := freeAddr(t)
+	s.relay("mixed", receiver.URL, "--allow-private", "--breaker-failures", "3", "--breaker-pause", "300ms", "--metrics-listen", metrics)
+	await(t, 20*time.Second, "the breaker is open", func() bool { return metric(t, metrics, "carillon_relay_breaker_state") == "2" })
+	s.createMany(3, func(i int) *carillonv1.JobSpec {
+		return &carillonv1.JobSpec{Id: fmt.Sprint("good-", i), Queue: "mixed", Schedule: in(0)}
+	})
+	await(t, 30*time.Second, "the others have succeeded", func() bool {
+		return len(s.list(&carillonv1.ListExecutionsRequest{Queue: "mixed", State: succeededState})) == 3
+	})
+}
+
 // metric is the value of a metric at an address; empty: none.
 func metric(t *testing.T, addr, name string) string {
 	t.Helper()

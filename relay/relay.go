@@ -122,7 +122,7 @@ func (r *Relay) Handle(ctx context.Context, e *client.Execution) ([]byte, error)
 	result, err := r.outcome(ctx, a, verdict)
 	if probe && errors.Is(verdict, errUnavailable) {
 		// It is the host that is away: one execution after the other would use up its attempts to find that out.
-		err = fmt.Errorf("%w: probe failed: %w", client.SnoozeFor(max(r.config.Pause, a.retryAfter)), err)
+		err = fmt.Errorf("%w: probe failed: %w", client.SnoozeFor(r.afterProbe(e, a)), err)
 	}
 	log := r.config.Logger.With("execution", e.ID, "attempt", e.Attempt, "took", time.Since(began).Round(time.Millisecond))
 	if err != nil {
@@ -131,6 +131,19 @@ func (r *Relay) Handle(ctx context.Context, e *client.Execution) ([]byte, error)
 		log.Info("delivered", "status", a.status)
 	}
 	return result, err
+}
+
+// afterProbe is how long an execution waits whose probe has failed. If the host got it, the execution may be what fails, and as the
+// oldest it would be every next probe, too: so it waits longer with each attempt, and others show whether the host is well.
+func (r *Relay) afterProbe(e *client.Execution, a answer) time.Duration {
+	if !a.sent {
+		return r.config.Pause
+	}
+	wait := 2 * r.config.Pause
+	for n := e.Attempt; n > 1 && wait < r.config.MaxRetryAfter; n-- {
+		wait = min(2*wait, r.config.MaxRetryAfter)
+	}
+	return max(wait, a.retryAfter)
 }
 
 // post sends the request and reads the answer.

@@ -7,13 +7,18 @@ import (
 )
 
 // OldestReady is since when something of a queue is ready in a shard; ok is false if nothing is. It looks at the first execution
-// of streams execution streams at most, those of the lowest priority first: they wait longest.
+// of streams execution streams at most, those of the lowest priority first: they wait longest. Tenants that are paused or have a start rate
+// are passed over, as one stream each: what they have does not wait for workers.
 func OldestReady(r Reader, queue string, streams int) (sinceMS int64, ok bool) {
 	for priority := uint32(0); priority <= maxPriority && streams > 0; priority++ {
 		start := ReadyPriorityPrefix(queue, priority)
 		for end := PrefixEnd(start); start != nil && bytes.Compare(start, end) < 0 && streams > 0; streams-- {
 			var next []byte
 			ScanReady(r, start, end, func(ref ReadyRef) bool {
+				if t := ReadTenant(r, ref.Tenant); TenantPaused(t) || t.GetLimits().GetRate() != nil {
+					next = PrefixEnd(appendName(ReadyPriorityPrefix(queue, priority), ref.Tenant))
+					return false
+				}
 				if !ok || ref.ReadyMS < sinceMS {
 					sinceMS, ok = ref.ReadyMS, true
 				}

@@ -206,6 +206,9 @@ func (a *apply) stepDeleteTenant(t *storagev1.Task, limit int) {
 			prefix := appendName(endedBucket(bucket), tenant)
 			s.DeleteRange(prefix, PrefixEnd(prefix))
 		}
+		// Payloads that stand apart do not wait for their jobs' tombstones to go.
+		blobs := tenantPrefix(KindBlob, tenant)
+		a.sweepBlobs(blobs, PrefixEnd(blobs))
 		t.Cursor, t.Finished = nil, true
 		return
 	}

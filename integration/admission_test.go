@@ -1,6 +1,7 @@
 package integration
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -23,7 +24,11 @@ func TestAgedQueueShedsThroughTheBinary(t *testing.T) {
 		}}))
 		return err
 	}
-	if err := create("slow", 5); err != nil {
+	put := func(id string) error {
+		_, err := try(s.jobs().PutJob, &carillonv1.PutJobRequest{Id: id, Job: &carillonv1.JobSpec{Queue: "slow", Schedule: in(time.Hour)}})
+		return err
+	}
+	if err := errors.Join(put("known"), create("slow", 5)); err != nil {
 		t.Fatal(err)
 	}
 	accepted := 1
@@ -39,6 +44,9 @@ func TestAgedQueueShedsThroughTheBinary(t *testing.T) {
 		t.Errorf("another queue refuses: %v", err)
 	}
 	await(t, 20*time.Second, "work of priority 9 is refused, too", func() bool { return refuses(9) })
+	if known, unknown := put("known"), put("unknown"); known != nil || connect.CodeOf(unknown) != connect.CodeResourceExhausted {
+		t.Errorf("a put of a job that exists: %v; of a new one: %v", known, unknown)
+	}
 	if n := s.metric(`carillon_admission_refused_total{why="age"}`); n < 2 {
 		t.Errorf("%v refusals are counted", n)
 	}

@@ -212,3 +212,24 @@ func TestQuotaHoldsFromItsFirstMoment(t *testing.T) {
 		}
 	}
 }
+
+// TestOneBatchDoesNotPassTheQuotaOfBytes: all that a job stores counts while it is under way, not only its payload.
+func TestOneBatchDoesNotPassTheQuotaOfBytes(t *testing.T) {
+	t.Parallel()
+	const quota = 10_000
+	s := startServer(t, "")
+	for tenant, header := range map[string]int{"small": 0, "large": 3000} {
+		call(t, s.tenants().CreateTenant, &carillonv1.CreateTenantRequest{Tenant: &carillonv1.Tenant{Name: tenant, MaxStoredBytes: quota}})
+		batch := &carillonv1.BatchCreateJobsRequest{}
+		for i := range 500 {
+			item := later(tenant, fmt.Sprint("job-", i))
+			item.Job.Headers = map[string]string{"h": strings.Repeat("x", header)}
+			batch.Items = append(batch.Items, item)
+		}
+		call(t, s.jobs().BatchCreateJobs, batch)
+		// The last job that finds room may be larger than that.
+		if has := int(s.tenant(tenant).GetUsage().GetStoredBytes()); has < quota || has > quota+header+300 {
+			t.Errorf("%s has %d bytes of %d", tenant, has, quota)
+		}
+	}
+}

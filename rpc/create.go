@@ -115,10 +115,11 @@ func (s *server) batchCreateJobs(ctx context.Context, req *carillonv1.BatchCreat
 }
 
 // proposeCreates proposes those creates that are not nil, and hands the answer of each to done. Retries of accepted creates take
-// room in a quota until their answer says that they made nothing. So what was refused for a quota gets that room, and another answer.
+// room in a quota until their answer says that they made nothing, and new jobs more bytes than they have then. So what was refused for a quota gets that room, and another answer.
 func (s *server) proposeCreates(ctx context.Context, creates []*storagev1.CreateJob, done func(i int, item fsm.Item, err error)) {
 	call := callOf(ctx)
-	left := slices.Clone(creates)
+	// left are to be proposed, refused have been and wait for room.
+	left, refused := slices.Clone(creates), make([]bool, len(creates))
 	give := make([]func(made bool), len(left))
 	for i, c := range left {
 		if c != nil {
@@ -143,23 +144,21 @@ func (s *server) proposeCreates(ctx context.Context, creates []*storagev1.Create
 			return cmd
 		}, func(i int, item fsm.Item, err error) {
 			give[i](madeNew(item, err))
-			if err != nil || item.Refusal == nil || item.Refusal.Code != fsm.ResourceExhausted {
-				left[i] = nil
-			}
+			left[i], refused[i] = nil, err == nil && item.Refusal != nil && item.Refusal.Code == fsm.ResourceExhausted
 			done(i, item, err)
 		})
 		// Only who holds no room may wait for it. Each turn makes a job at least.
 		isOpen = false
-		patience := quotaPatience
-		for i, c := range left {
-			if c == nil {
+		patience, isFull := quotaPatience, map[string]bool{}
+		for i, c := range creates {
+			if !refused[i] || isFull[c.Tenant] {
 				continue
 			}
 			give[i] = s.takeQuota(ctx, c, patience)
 			if patience = 0; c.OverQuota == "" {
-				isOpen = true
+				left[i], isOpen = c, true
 			} else {
-				left[i] = nil
+				isFull[c.Tenant] = true
 			}
 		}
 	}
@@ -227,9 +226,12 @@ func (s *server) admitJob(c *storagev1.CreateJob) error {
 // quotaPatience is how long a call waits for others under way that may leave room in its tenant's quota.
 const quotaPatience = time.Second
 
+// jobRowsBytes is more than a job's rows have beside its create and its name once more. What is taken too much comes back with the answer.
+const jobRowsBytes = 100
+
 // takeQuota takes room for what may be a new job in its tenant's quota, until the function that it returns is called.
 func (s *server) takeQuota(ctx context.Context, c *storagev1.CreateJob, patience time.Duration) (done func(made bool)) {
-	work := fsm.Usage{PendingJobs: 1, StoredBytes: int64(len(c.Template.GetPayload()))}
+	work := fsm.Usage{PendingJobs: 1, StoredBytes: int64(c.SizeVT() + len(c.Tenant) + len(c.JobId) + jobRowsBytes)}
 	c.OverQuota, done = s.backend.TakeQuota(ctx, patience, s.backend.ShardOf(c.Tenant, c.JobId), c.Tenant, work)
 	return done
 }

@@ -18,8 +18,11 @@ func (s *server) putJob(ctx context.Context, req *carillonv1.PutJobRequest) (*ca
 	if err != nil {
 		return nil, err
 	}
-	done := s.takeQuota(ctx, put.Job, quotaPatience)
 	ref := jobRef{put.Job.Tenant, put.Job.JobId}
+	if err := s.admitJob(put.Job); err != nil && !req.ValidateOnly && !s.jobExists(ctx, ref) {
+		return nil, err
+	}
+	done := s.takeQuota(ctx, put.Job, quotaPatience)
 	if req.ValidateOnly {
 		done(false)
 		return s.planPut(ctx, ref, put, now)
@@ -35,6 +38,16 @@ func (s *server) putJob(ctx context.Context, req *carillonv1.PutJobRequest) (*ca
 		return nil, err
 	}
 	return &carillonv1.PutJobResponse{Job: jobOfResult(ref, &result), Outcome: putOutcomes[result.Put]}, nil
+}
+
+// jobExists says whether a put would find its job; false, too, if that cannot be read now.
+func (s *server) jobExists(ctx context.Context, ref jobRef) (exists bool) {
+	err := s.backend.View(ctx, s.backend.ShardOf(ref.tenant, ref.id), false, func(r fsm.Reader) error {
+		j := fsm.ReadJob(r, ref.tenant, ref.id)
+		exists = j != nil && j.State != storagev1.JobState_JOB_STATE_DELETED
+		return nil
+	})
+	return err == nil && exists
 }
 
 // putOf validates and translates a put, with the horizon of its schedule.

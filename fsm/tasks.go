@@ -208,7 +208,7 @@ func (a *apply) stepDeleteTenant(t *storagev1.Task, limit int) {
 		}
 		// Payloads that stand apart do not wait for their jobs' tombstones to go.
 		blobs := tenantPrefix(KindBlob, tenant)
-		a.sweepBlobs(blobs, PrefixEnd(blobs))
+		s.DeleteRange(blobs, PrefixEnd(blobs))
 		t.Cursor, t.Finished = nil, true
 		return
 	}

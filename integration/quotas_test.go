@@ -218,17 +218,20 @@ func TestOneBatchDoesNotPassTheQuotaOfBytes(t *testing.T) {
 	t.Parallel()
 	const quota = 10_000
 	s := startServer(t, "")
-	for tenant, header := range map[string]int{"small": 0, "large": 3000} {
+	for tenant, header := range map[string]int{"small": 0, "named": 0, "large": 3000} {
 		call(t, s.tenants().CreateTenant, &carillonv1.CreateTenantRequest{Tenant: &carillonv1.Tenant{Name: tenant, MaxStoredBytes: quota}})
 		batch := &carillonv1.BatchCreateJobsRequest{}
 		for i := range 500 {
 			item := later(tenant, fmt.Sprint("job-", i))
 			item.Job.Headers = map[string]string{"h": strings.Repeat("x", header)}
+			if tenant == "named" {
+				item.Job.Queue, item.Job.FairnessKey = strings.Repeat("q", 128), strings.Repeat("k", 128)
+			}
 			batch.Items = append(batch.Items, item)
 		}
 		call(t, s.jobs().BatchCreateJobs, batch)
 		// The last job that finds room may be larger than that.
-		if has := int(s.tenant(tenant).GetUsage().GetStoredBytes()); has < quota || has > quota+header+300 {
+		if has := int(s.tenant(tenant).GetUsage().GetStoredBytes()); has < quota || has > quota+header+4*len(batch.Items[0].Job.Queue)+300 {
 			t.Errorf("%s has %d bytes of %d", tenant, has, quota)
 		}
 	}

@@ -67,6 +67,8 @@ type Relay struct {
 	http    *http.Client
 	breaker *breaker
 	metrics *metrics
+	// failedProbes counts those that reached the host since it last did its work.
+	failedProbes atomic.Int64
 }
 
 // New makes a relay. It fails if the configuration is wrong, and names the field.
@@ -117,6 +119,9 @@ func (r *Relay) Handle(ctx context.Context, e *client.Execution) ([]byte, error)
 		// It was interrupted, which says nothing of the host.
 		verdict = errInterrupted
 	}
+	if verdict == nil {
+		r.failedProbes.Store(0)
+	}
 	done(verdict)
 	r.metrics.answered(a, time.Since(began))
 	result, err := r.outcome(ctx, a, verdict)
@@ -133,17 +138,18 @@ func (r *Relay) Handle(ctx context.Context, e *client.Execution) ([]byte, error)
 	return result, err
 }
 
+// maxProbePauses bounds for how many pauses a failed probe waits, and so how many executions that always fail can stand before others.
+const maxProbePauses = 360
+
 // afterProbe is how long an execution waits whose probe has failed. If the host got it, the execution may be what fails, and as the
-// oldest it would be every next probe, too: so it waits longer with each attempt, and others show whether the host is well.
+// oldest it would be every next probe, too. So it waits twice as long with each attempt, but only a pause more than such probes have
+// failed in a row: that is enough for another one to be tried.
 func (r *Relay) afterProbe(e *client.Execution, a answer) time.Duration {
 	if !a.sent {
 		return r.config.Pause
 	}
-	wait := 2 * r.config.Pause
-	for n := e.Attempt; n > 1 && wait < r.config.MaxRetryAfter; n-- {
-		wait = min(2*wait, r.config.MaxRetryAfter)
-	}
-	return max(wait, a.retryAfter)
+	pauses := min(1<<min(e.Attempt, 16), r.failedProbes.Add(1)+1, maxProbePauses)
+	return max(time.Duration(pauses)*r.config.Pause, a.retryAfter)
 }
 
 // post sends the request and reads the answer.

@@ -403,26 +403,29 @@ func TestBreakerStopsClaimsAndProbes(t *testing.T) {
 	})
 }
 
-// A probe that somebody cancels says nothing, and another may go; a gate that waits ends with its context.
 func TestFailedProbeWaitsLongerWithEachAttempt(t *testing.T) {
 	r := to(t, "http://host.example/", nil)
 	for _, test := range []struct {
-		execution client.Execution
-		answer    answer
-		want      time.Duration
+		failedBefore int64
+		execution    *client.Execution
+		answer       answer
+		want         time.Duration
 	}{
-		{client.Execution{Attempt: 1}, answer{sent: true}, 20 * time.Second},
-		{client.Execution{Attempt: 3}, answer{sent: true}, 80 * time.Second},
-		{client.Execution{Attempt: 1000}, answer{sent: true}, time.Hour},
-		{client.Execution{Attempt: 1}, answer{sent: true, retryAfter: time.Minute}, time.Minute},
-		{client.Execution{Attempt: 3}, answer{}, 10 * time.Second},
+		{100, &client.Execution{Attempt: 1}, answer{sent: true}, 20 * time.Second},
+		{100, &client.Execution{Attempt: 3}, answer{sent: true}, 80 * time.Second},
+		{0, &client.Execution{Attempt: 30}, answer{sent: true}, 20 * time.Second},
+		{1000, &client.Execution{Attempt: 1000}, answer{sent: true}, time.Hour},
+		{0, &client.Execution{Attempt: 1}, answer{sent: true, retryAfter: time.Minute}, time.Minute},
+		{100, &client.Execution{Attempt: 3}, answer{}, 10 * time.Second},
 	} {
-		if got := r.afterProbe(&test.execution, test.answer); got != test.want {
+		r.failedProbes.Store(test.failedBefore)
+		if got := r.afterProbe(test.execution, test.answer); got != test.want {
 			t.Errorf("attempt %d, %+v: it waits %s, want %s", test.execution.Attempt, test.answer, got, test.want)
 		}
 	}
 }
 
+// A probe that somebody cancels says nothing, and another may go; a gate that waits ends with its context.
 func TestBreakerAfterACancelledProbe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := &fakeHost{status: 500}

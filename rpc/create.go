@@ -114,8 +114,9 @@ func (s *server) batchCreateJobs(ctx context.Context, req *carillonv1.BatchCreat
 	return res, nil
 }
 
-// proposeCreates proposes those creates that are not nil, and hands the answer of each to done. Retries of accepted creates take
-// room in a quota until their answer says that they made nothing, and new jobs more bytes than they have then. So what was refused for a quota gets that room, and another answer.
+// proposeCreates proposes those creates that are not nil, and hands the answer of each to done. Answers give room in a quota back:
+// that of retries, which make nothing, and what the size of new jobs was overestimated by. So what was refused for a quota gets that
+// room, and another answer, for as long as jobs come of it.
 func (s *server) proposeCreates(ctx context.Context, creates []*storagev1.CreateJob, done func(i int, item fsm.Item, err error)) {
 	call := callOf(ctx)
 	// left are to be proposed, refused have been and wait for room.
@@ -126,7 +127,9 @@ func (s *server) proposeCreates(ctx context.Context, creates []*storagev1.Create
 			give[i] = s.takeQuota(ctx, c, 0)
 		}
 	}
-	for isOpen := true; isOpen; {
+	patience := quotaPatience
+	for round, isOpen := 0, true; isOpen; round++ {
+		made := false
 		all := chunks(len(left), func(i int) (place, int, bool) {
 			c := left[i]
 			if c == nil {
@@ -144,12 +147,16 @@ func (s *server) proposeCreates(ctx context.Context, creates []*storagev1.Create
 			return cmd
 		}, func(i int, item fsm.Item, err error) {
 			give[i](madeNew(item, err))
+			made = made || err == nil && madeNew(item, nil)
 			left[i], refused[i] = nil, err == nil && item.Refusal != nil && item.Refusal.Code == fsm.ResourceExhausted
 			done(i, item, err)
 		})
-		// Only who holds no room may wait for it. Each turn makes a job at least.
+		if round > 0 && !made || ctx.Err() != nil {
+			return
+		}
+		// Only who holds no room may wait for it, and only once.
 		isOpen = false
-		patience, isFull := quotaPatience, map[string]bool{}
+		isFull := map[string]bool{}
 		for i, c := range creates {
 			if !refused[i] || isFull[c.Tenant] {
 				continue
@@ -226,12 +233,18 @@ func (s *server) admitJob(c *storagev1.CreateJob) error {
 // quotaPatience is how long a call waits for others under way that may leave room in its tenant's quota.
 const quotaPatience = time.Second
 
-// jobRowsBytes is more than a job's rows have beside its create and its name once more. What is taken too much comes back with the answer.
-const jobRowsBytes = 100
+// storedBytes is about the most that a create stores: itself, the names that stand in a second row and in a payload's key, and what
+// else rows have.
+func storedBytes(c *storagev1.CreateJob) int64 {
+	const rest = 100
+	t := c.Template
+	return int64(c.SizeVT() + 2*(len(c.Tenant)+len(c.JobId)) + len(t.GetQueue()) + len(t.GetFairnessKey()) + rest)
+}
 
 // takeQuota takes room for what may be a new job in its tenant's quota, until the function that it returns is called.
 func (s *server) takeQuota(ctx context.Context, c *storagev1.CreateJob, patience time.Duration) (done func(made bool)) {
-	work := fsm.Usage{PendingJobs: 1, StoredBytes: int64(c.SizeVT() + len(c.Tenant) + len(c.JobId) + jobRowsBytes)}
+	c.OverQuota = "" // of a round before
+	work := fsm.Usage{PendingJobs: 1, StoredBytes: storedBytes(c)}
 	c.OverQuota, done = s.backend.TakeQuota(ctx, patience, s.backend.ShardOf(c.Tenant, c.JobId), c.Tenant, work)
 	return done
 }

@@ -19,14 +19,14 @@ func (s *server) putJob(ctx context.Context, req *carillonv1.PutJobRequest) (*ca
 		return nil, err
 	}
 	ref := jobRef{put.Job.Tenant, put.Job.JobId}
-	if err := s.admitJob(put.Job); err != nil && !req.ValidateOnly && !s.jobExists(ctx, ref) {
+	if req.ValidateOnly {
+		s.takeQuota(ctx, put.Job, quotaPatience)(false)
+		return s.planPut(ctx, ref, put, now)
+	}
+	if err := s.admitJob(put.Job); err != nil && !s.jobExists(ctx, ref) {
 		return nil, err
 	}
 	done := s.takeQuota(ctx, put.Job, quotaPatience)
-	if req.ValidateOnly {
-		done(false)
-		return s.planPut(ctx, ref, put, now)
-	}
 	cmd := callOf(ctx).command()
 	cmd.PutJob = put
 	result, err := s.propose(ctx, s.backend.ShardOf(ref.tenant, ref.id), cmd)

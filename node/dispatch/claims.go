@@ -278,7 +278,7 @@ func (s *slice) waits() bool {
 	})
 }
 
-// behind says whether t is more than laps of other's own behind other, or level with something more than ms older. Between two keys of a tenant age
+// behind says whether other is ahead of t by more than so many laps of its own, or level while t has something more than ms older. Between two keys of a tenant age
 // says nothing: they have their own turns.
 func (t *tenantStreams) behind(other *tenantStreams, laps uint64, ms int64) bool {
 	if a, b := t.turns.lap(), other.turns.lap(); a != b {

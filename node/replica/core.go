@@ -38,8 +38,10 @@ type Core struct {
 	freshShare int
 	// freshRoom is how many bytes of it may still be taken in, all shards together, until SetRoom is called again.
 	freshRoom int
-	// reserve is how many bytes of urgent work may still come until then, whatever is left of freshRoom.
+	// reserve is how many bytes of urgent work may still come until then, whatever is left of freshRoom. Both are negative when overdrawn.
 	reserve int
+	// rooms counts the calls of SetRoom.
+	rooms int
 	// queuedBytes is the size of the commands in all queues.
 	queuedBytes int
 	counters    Counters

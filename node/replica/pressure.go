@@ -31,8 +31,10 @@ func (c *Core) SetRoom(bytes int) {
 	} else {
 		c.freshRoom, c.reserve = bytes-overdraft(c.freshRoom), min(bytes/2, reserveBytes)-overdraft(c.reserve)
 	}
-	for _, r := range c.all {
-		if len(r.queue.fresh.waiting) > 0 {
+	// Another shard has the first of the reserve each time.
+	c.rooms++
+	for i := range c.all {
+		if r := c.all[(c.rooms+i)%len(c.all)]; len(r.queue.fresh.waiting) > 0 {
 			c.advanceUrgent(r)
 			c.touch(r)
 		}
@@ -42,9 +44,12 @@ func (c *Core) SetRoom(bytes int) {
 // overdraft is what is remembered of a room of which so much is left.
 func overdraft(left int) int { return min(max(-left, 0), maxOverdraft) }
 
-// advanceUrgent spends the reserve on urgent work that waits, oldest first. So none waits while anything is left of the reserve, and
+// advanceUrgent spends the reserve on a shard's urgent work that waits, oldest first. So none waits while anything is left of the reserve, and
 // what comes then passes nothing of its own priority.
 func (c *Core) advanceUrgent(r *replica) {
+	if c.reserve <= 0 {
+		return
+	}
 	r.queue.advance(func(w queued) bool {
 		if !c.hasReserve(w.patience) {
 			return false

@@ -3,7 +3,7 @@ package replica
 import "time"
 
 // queue holds the commands of a shard that wait for an entry: what the work already accepted needs, and new work behind
-// it. The order within each is kept.
+// it. The order within each is kept; urgent work may advance from the second to the first.
 type queue struct {
 	accepted, fresh lane
 }

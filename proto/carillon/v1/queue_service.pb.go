@@ -70,7 +70,8 @@ type Queue struct {
 	KeyConcurrency uint32 `protobuf:"varint,32,opt,name=key_concurrency,json=keyConcurrency,proto3" json:"key_concurrency,omitempty"`
 	KeyStartRate   *Rate  `protobuf:"bytes,33,opt,name=key_start_rate,json=keyStartRate,proto3" json:"key_start_rate,omitempty"`
 	// New work (CreateJob, BatchCreateJobs, a PutJob that creates) of priority 0 is refused with resource_exhausted and a retry hint once something of the queue
-	// has been ready for that long, of each higher priority a tenth of it later. 1 second to 30 days. Unset: a backlog is no reason to refuse.
+	// has been ready for that long, of each higher priority a tenth of it later. Tenants that are paused or have a start rate do not count.
+	// 1 second to 30 days. Unset: a backlog is no reason to refuse.
 	ShedAfter     *durationpb.Duration `protobuf:"bytes,41,opt,name=shed_after,json=shedAfter,proto3" json:"shed_after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

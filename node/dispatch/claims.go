@@ -211,8 +211,9 @@ func (s *slice) goesOn() bool {
 		return false
 	case s.taken%sliceLeast == 1:
 		return !s.overtaken(0, olderMS) && !s.waits()
-	default: // the shard was not chosen for the tenants of another priority
-		return s.rank == last || !s.overtaken(sliceLaps, neverByAge)
+	default: // the shard was not chosen for the tenants of another priority, and one turn of a light tenant is many of a heavy one
+		own := s.sq.bands[s.rank].offers.first().turns
+		return s.rank == last && own.step == own.parent.finest || !s.overtaken(sliceLaps, neverByAge)
 	}
 }
 
@@ -278,11 +279,11 @@ func (s *slice) waits() bool {
 	})
 }
 
-// behind says whether other is ahead of t by more than so many laps of its own, or level while t has something more than ms older. Between two keys of a tenant age
+// behind says whether other is ahead of t by more than so many laps of the heavier of them, or level while t has something more than ms older. Between two keys of a tenant age
 // says nothing: they have their own turns.
 func (t *tenantStreams) behind(other *tenantStreams, laps uint64, ms int64) bool {
 	if a, b := t.turns.lap(), other.turns.lap(); a != b {
-		return a+other.turns.ownLaps(laps) < b
+		return a+lapsOf(laps, t.turns, other.turns) < b
 	}
 	a, b := t.offers.first(), other.offers.first()
 	return (t.turns != other.turns || a.key == b.key) && b.oldest().nominal-a.oldest().nominal > ms

@@ -328,9 +328,9 @@ type Want struct {
 	// Concurrency is in all, what runs included. Parts: of the rate.
 	Concurrency uint32
 	Parts       bool
-	// OldestMS is the nominal instant of what is next; math.MaxInt64: nothing waits.
+	// OldestMS is the nominal instant of what is next, or as waitSince has it; math.MaxInt64: nothing waits.
 	OldestMS int64
-	// PassedOver: what is next here is next in turn of all that the shards led here have, and none of them has permits for such.
+	// PassedOver: what waits here is kept from its turn by where the permits are, see wantInTurn.
 	PassedOver bool
 }
 
@@ -354,56 +354,20 @@ func (d *Dispatcher) Wants() (wants []Want) {
 	}
 	tenants := make([]map[string]int64, len(d.led))
 	for name := range starved {
-		next := d.passedOver(name)
+		first := len(wants)
 		for i, sh := range d.led {
 			if l := sh.limitsOf(name); l != nil && sh.ready {
 				if name.of == storagev1.LimitOf_LIMIT_OF_TENANT && tenants[i] == nil {
 					tenants[i] = d.waitingTenants(sh, starved)
 				}
-				w := sh.want(name, l, tenants[i])
-				w.PassedOver = slices.Contains(next, sh)
-				wants = append(wants, w)
+				wants = append(wants, sh.want(name, l, tenants[i]))
 			}
+		}
+		if q := d.queues[name.name]; name.of == storagev1.LimitOf_LIMIT_OF_QUEUE && q != nil {
+			d.wantInTurn(q, wants[first:])
 		}
 	}
 	return wants
-}
-
-// passedOver are the shards led here that have what is next in turn of a queue, limits aside, if none of those that have permits
-// has any of that: of its priority, and of a tenant as far behind. Locked.
-func (d *Dispatcher) passedOver(name limitName) (next []*shard) {
-	q := d.queues[name.name]
-	if name.of != storagev1.LimitOf_LIMIT_OF_QUEUE || q == nil {
-		return nil
-	}
-	var waits uint16
-	for _, sh := range d.led {
-		if sq := sh.queues[name.name]; sq != nil {
-			waits |= sq.has
-		}
-	}
-	if waits == 0 {
-		return nil
-	}
-	rank, lap, permitted := q.next(waits), uint64(math.MaxUint64), false
-	for _, sh := range d.led {
-		sq := sh.queues[name.name]
-		if sq == nil || sq.has&(1<<rank) == 0 {
-			continue
-		}
-		switch first := sq.bands[rank].offers.first().turns.lap(); {
-		case first > lap:
-			continue
-		case first < lap:
-			lap, permitted, next = first, false, nil
-		}
-		permitted = permitted || sh.hasPermits(name)
-		next = append(next, sh)
-	}
-	if permitted {
-		return nil
-	}
-	return next
 }
 
 // hasPermits says whether a shard has a part of each limit there is. Locked.

@@ -23,6 +23,8 @@ type queue struct {
 	congestedUntil time.Time
 	// heldAt is when its limits were last found to hold something back, by Config.Clock; zero: never.
 	heldAt time.Time
+	// spell is how this leader stands among the others while there are few permits.
+	spell spell
 	// offers are the shards' queues that have something to offer.
 	offers []*shardQueue
 	// heads counts ready keys in memory, due timers that are due and not yet fired: what a poll could get.

@@ -5,6 +5,7 @@ import (
 	"container/heap"
 	"maps"
 	"math/bits"
+	"slices"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -37,6 +38,8 @@ const (
 	closeTurns = 4
 	// maxWeight bounds weights, so that turnCost over it is precise enough.
 	maxWeight = 1000
+	// floorSlack is how many turns of its floor a priority may be ahead or behind: it waits less than ten times its fair time.
+	floorSlack = 8
 	// sweepFrom is how many children an account has at least before it looks for needless ones.
 	sweepFrom = 64
 )
@@ -115,8 +118,11 @@ func (a *account) leave() {
 // lap is a child's pass in steps of closeTurns turns of the heaviest child: no weight buys more turns in a row than these.
 func (a *account) lap() uint64 { return a.pass / (closeTurns * a.parent.finest) }
 
-// ownLaps is how many laps the child goes in n times closeTurns turns of its own.
-func (a *account) ownLaps(n uint64) uint64 { return n * a.step / a.parent.finest }
+// lapsOf is how many laps the heavier of two children goes in n times closeTurns turns of its own.
+func lapsOf(n uint64, a, b *account) uint64 { return n * min(a.step, b.step) / a.parent.finest }
+
+// missed is how many turns of its own it is behind the one that was served furthest.
+func (a *account) missed() uint64 { return (max(a.parent.served, a.pass) - a.pass) / a.step }
 
 // charge takes a turn.
 func (a *account) charge() {
@@ -138,10 +144,25 @@ func DefaultShares() Shares {
 	return Shares{Weights: [priorities]uint32{2, 3, 5, 7, 10, 15, 22, 33, 50, 75}}
 }
 
-// class is one priority's account in a queue, and the number of the queue's turn that it last had, or at which it came.
+// class is one priority's account in a queue.
 type class struct {
 	account
-	lastTurn uint64
+	// lastTurn is the number of the queue's turn that it last had, but later by those during which it had nothing: since leftAt, if it has
+	// nothing now. So its wait for a floor adds up, however often its tenants' rates hold it back. See hadTurn, too.
+	lastTurn, leftAt uint64
+}
+
+func (c *class) enterAt(turn uint64) {
+	if c.active == 0 {
+		c.lastTurn += turn - c.leftAt
+	}
+	c.enter()
+}
+
+func (c *class) leaveAt(turn uint64) {
+	if c.leave(); c.active == 0 {
+		c.leftAt = turn
+	}
 }
 
 // sharesFrom reads a queue's settings.
@@ -214,32 +235,40 @@ func (q *queue) nextStrict(mask uint16, best int) int {
 	first, longest := best, uint64(max(q.shares.FloorEvery, 2)-1) // the turns of others between two of its own
 	for rest := mask & (mask - 1); rest != 0; rest &= rest - 1 {
 		rank := bits.TrailingZeros16(rest)
-		if waited := q.turns - q.classes[rank].lastTurn; waited >= longest {
-			first, longest = rank, waited+1
+		if last := q.classes[rank].lastTurn; q.turns >= last+longest {
+			first, longest = rank, q.turns-last+1
 		}
 	}
 	return first
 }
 
-// setMask notes which bands of a shard's queue have something; it is offered unless a limit holds all of it back. Locked.
+// hadTurn notes the turn of a rank. By where permits are, and which shards are busy, a turn of a floor may come early or late: it counts as
+// of when it was due.
+func (q *queue) hadTurn(rank int) {
+	c, every := &q.classes[rank], uint64(0)
+	if q.shares.Strict && slices.ContainsFunc(q.classes[:rank], func(other class) bool { return other.active > 0 }) {
+		every = uint64(q.shares.FloorEvery)
+	}
+	slack := floorSlack * every
+	c.lastTurn = min(max(c.lastTurn+every, q.turns-min(slack, q.turns)), q.turns+slack)
+}
+
+// setMask notes which bands of a shard's queue have something; it is offered unless a limit holds all of it back. A priority that the
+// limit holds back waits all the same, and is owed the turns that it misses. Locked.
 func (d *Dispatcher) setMask(sq *shardQueue, mask uint16) {
 	q := sq.queue
+	for changed := mask ^ sq.has; changed != 0; changed &= changed - 1 {
+		if c := &q.classes[bits.TrailingZeros16(changed)]; mask&changed&-changed == 0 {
+			c.leaveAt(q.turns)
+		} else {
+			c.enterAt(q.turns)
+		}
+	}
 	switch sq.has = mask; {
 	case mask == 0:
 		delete(sq.shard.limits.queues, sq)
 	case d.holdsQueue(sq):
 		mask = 0
-	}
-	for changed := mask ^ sq.mask; changed != 0; changed &= changed - 1 {
-		c := &q.classes[bits.TrailingZeros16(changed)]
-		if mask&changed&-changed == 0 {
-			c.leave()
-			continue
-		}
-		if c.active == 0 {
-			c.lastTurn = q.turns
-		}
-		c.enter()
 	}
 	sq.mask = mask
 	d.offer(sq)
@@ -249,7 +278,7 @@ func (d *Dispatcher) setMask(sq *shardQueue, mask uint16) {
 func (b *band) charge(s *stream) {
 	q := b.sq.queue
 	q.turns++
-	q.classes[b.rank].lastTurn = q.turns
+	q.hadTurn(b.rank)
 	s.taken++
 	s.tenant.taken++
 	s.key.charge()

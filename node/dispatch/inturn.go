@@ -1,0 +1,128 @@
+package dispatch
+
+import (
+	"math"
+	"math/bits"
+	"slices"
+)
+
+// The keeper of a limit deals permits out evenly among the shards that want them, and knows nothing of turns. That gives everybody their
+// share while all parties are in all shards. Where they are not, a leader steers permits by what it says that its shards want.
+
+// overdueTurns is how many turns of its own a party may miss for want of permits before other shards give theirs up. Each move leaves
+// permits unused for a while.
+const overdueTurns = 8
+
+// spellMS is how long a spell lasts: as long as the keeper lets a shard keep what it got.
+const spellMS = 1000
+
+// wantInTurn changes what the shards led here want of a queue's limit, so that permits go where turns are owed. Locked.
+func (d *Dispatcher) wantInTurn(q *queue, wants []Want) {
+	var waiting []*shardQueue
+	var waits uint16
+	for _, sh := range d.led {
+		if sq := sh.queues[q.name]; sq != nil && sq.has != 0 {
+			waiting, waits = append(waiting, sq), waits|sq.has
+		}
+	}
+	if waits == 0 {
+		return
+	}
+	rank := q.next(waits)
+	owed := those(waiting, (*shardQueue).isOverdue)
+	if len(owed) == 0 && q.shares.Strict {
+		owed = those(waiting, func(sq *shardQueue) bool { return sq.has&(1<<rank) != 0 })
+	}
+	// A shard that has permits to spare is not helped by more.
+	othersYield := len(owed) < len(waiting) && slices.ContainsFunc(owed, func(sq *shardQueue) bool { return sq.mask == 0 })
+	if !othersYield {
+		owed = passedOver(waiting, rank)
+	}
+	for i := range wants {
+		w := &wants[i]
+		w.PassedOver = slices.ContainsFunc(owed, func(sq *shardQueue) bool { return sq.shard.id == w.Shard })
+		if othersYield && !w.PassedOver {
+			w.Concurrency, w.Parts = 0, false
+		}
+	}
+	waitSince(wants, q.spell.lastEnd(q.turns, d.host.Now()), priorities-1-rank)
+}
+
+// spell is the time for which a leader that has begun to take turns keeps its place among the leaders: permits move between its shards
+// meanwhile, and do not leave with the first move. The zero value is ready to use.
+type spell struct {
+	// turns is how many the queue had taken here when it was last looked at.
+	turns uint64
+	// beganMS is 0 between two spells.
+	beganMS, endedMS int64
+}
+
+// lastEnd is when the last spell ended, given how many turns the queue has taken by now.
+func (s *spell) lastEnd(turns uint64, nowMS int64) int64 {
+	switch {
+	case s.beganMS == 0 && turns != s.turns:
+		s.beganMS = nowMS
+	case s.beganMS != 0 && nowMS-s.beganMS >= spellMS:
+		s.beganMS, s.endedMS = 0, s.beganMS+spellMS
+	}
+	s.turns = turns
+	return s.endedMS
+}
+
+// waitSince has leaders take turns. The keeper goes by age, so those that are passed over here say that they wait only since this leader's last spell,
+// in their order, and a spell longer for each step of the priority that is next.
+func waitSince(wants []Want, spellEndMS int64, priority int) {
+	oldestMS, firstMS := int64(math.MaxInt64), int64(math.MaxInt64)
+	for _, w := range wants {
+		if oldestMS = min(oldestMS, w.OldestMS); w.PassedOver {
+			firstMS = min(firstMS, w.OldestMS)
+		}
+	}
+	for i, w := range wants {
+		if w.PassedOver {
+			wants[i].OldestMS = max(oldestMS, spellEndMS) - int64(priority)*spellMS + w.OldestMS - firstMS
+		}
+	}
+}
+
+func those(all []*shardQueue, are func(*shardQueue) bool) []*shardQueue {
+	return slices.DeleteFunc(slices.Clone(all), func(sq *shardQueue) bool { return !are(sq) })
+}
+
+// isOverdue says whether a priority, tenant or fairness key that waits here has missed many turns. Passes say nothing of strict
+// priorities, nor of the keys that a window goes round.
+func (sq *shardQueue) isOverdue() bool {
+	q := sq.queue
+	for rest := sq.has; rest != 0; rest &= rest - 1 {
+		rank := bits.TrailingZeros16(rest)
+		t := sq.bands[rank].offers.first()
+		if !q.shares.Strict && q.classes[rank].missed() >= overdueTurns || t.turns.missed() >= overdueTurns ||
+			!t.unseen.some && t.offers.first().key.missed() >= overdueTurns {
+			return true
+		}
+	}
+	return false
+}
+
+// passedOver are those of a queue's shards that have what is next in turn, limits aside, if none of those that have permits has any of
+// that: of its rank, and of a tenant as far behind.
+func passedOver(waiting []*shardQueue, rank int) (next []*shardQueue) {
+	lap, permitted := uint64(math.MaxUint64), false
+	for _, sq := range waiting {
+		if sq.has&(1<<rank) == 0 {
+			continue
+		}
+		switch first := sq.bands[rank].offers.first().turns.lap(); {
+		case first > lap:
+			continue
+		case first < lap:
+			lap, permitted, next = first, false, nil
+		}
+		permitted = permitted || sq.shard.hasPermits(queueLimit(sq.queue.name))
+		next = append(next, sq)
+	}
+	if permitted {
+		return nil
+	}
+	return next
+}

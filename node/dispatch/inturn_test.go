@@ -1,0 +1,166 @@
+package dispatch_test
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/dispatch"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// ask gets the shards what they want of limits, as a node does.
+func (w *world) ask() {
+	var shards []uint32
+	for _, sh := range w.shards {
+		shards = append(shards, sh.id)
+	}
+	asking := dispatch.NewAsking(w.d.Wants(), shards, w.ShardOf)
+	for words := asking.Next(); len(words) > 0; words = asking.Next() {
+		results := make([]fsm.Result, len(words))
+		for i, word := range words {
+			results[i] = w.do(word.Shard, word.Command)
+		}
+		asking.Answered(results)
+	}
+}
+
+// work has workers, more than any limit allows, start n executions of about 200 ms each. It returns them, and how long that took.
+func (w *world) work(n int) (started []*storagev1.Execution, took time.Duration) {
+	var (
+		mu      sync.Mutex
+		workers sync.WaitGroup
+	)
+	began := time.Now()
+	goesOn := func() bool {
+		mu.Lock()
+		defer mu.Unlock()
+		return len(started) < n && time.Since(began) < 10*time.Minute
+	}
+	for worker := range 30 {
+		workers.Go(func() {
+			for claim := 0; goesOn(); claim++ {
+				for _, e := range w.poll(fmt.Sprint(worker, "-", claim), 1, time.Second) {
+					mu.Lock()
+					started = append(started, e)
+					mu.Unlock()
+					time.Sleep(time.Duration(150+worker*100/30) * time.Millisecond)
+					w.complete(e)
+				}
+			}
+		})
+	}
+	for ; goesOn(); time.Sleep(dispatch.AskingPace) {
+		w.ask()
+	}
+	took = time.Since(began)
+	workers.Wait()
+	if len(started) < n {
+		w.t.Fatalf("only %d have started", len(started))
+	}
+	return started[:n], took
+}
+
+func isOfB(e *storagev1.Execution) bool { return e.JobId[0] == '{' }
+
+// Party A has an old backlog in all shards, B a younger one in a single shard. Whatever the limit, B has its share, and the limit is used.
+func TestSharesHoldUnderLimits(t *testing.T) {
+	strict := &storagev1.PriorityShares{Strict: true, FloorPercent: 10}
+	for _, parties := range []struct {
+		name    string
+		a, b    job
+		shares  *storagev1.PriorityShares
+		percent int
+	}{
+		{name: "tenants", a: job{tenant: "a"}, b: job{tenant: "b"}, percent: 50},
+		{name: "keys", a: job{fairness: "a"}, b: job{fairness: "b"}, percent: 50},
+		{name: "urgent", a: job{priority: 5}, b: job{priority: 9}, percent: 83},
+		{name: "not urgent", a: job{priority: 9}, b: job{priority: 7}, percent: 31},
+		{name: "strict, urgent", a: job{priority: 0}, b: job{priority: 9}, shares: strict, percent: 90},
+		{name: "strict, floor", a: job{priority: 9}, b: job{priority: 0}, shares: strict, percent: 10},
+	} {
+		for _, limit := range []struct {
+			name      string
+			limits    *storagev1.Limits
+			perSecond float64
+		}{
+			{"one at once", &storagev1.Limits{Era: 1, Concurrency: 1}, 5},
+			{"20 at once", &storagev1.Limits{Era: 1, Concurrency: 20}, 100},
+			{"a rate", &storagev1.Limits{Era: 1, Rate: &storagev1.Rate{Starts: 100, PerMs: 1000}}, 100},
+		} {
+			t.Run(parties.name+", "+limit.name, func(t *testing.T) {
+				inWorld(t, 16, dispatch.Config{}, func(t *testing.T, w *world) {
+					w.settings(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Shares: parties.shares, Limits: limit.limits}})
+					a, b := parties.a, parties.b
+					a.id, b.id, b.in = "a", "{b}", time.Second
+					n := max(500, 20*int(limit.perSecond))
+					w.create(slices.Concat(numbered(n+200, a), numbered(n+200, b))...)
+					time.Sleep(2 * time.Second)
+					started, took := w.work(n)
+					rate := float64(n) / took.Seconds()
+					t.Logf("B has %d of %d; %.1f start a second", countBy(started, isOfB)[true], n, rate)
+					checkShares(t, countBy(started, isOfB), map[bool]int{true: parties.percent, false: 100 - parties.percent})
+					if rate < 0.9*limit.perSecond {
+						t.Errorf("%.1f start a second, of %.0f that may", rate, limit.perSecond)
+					}
+				})
+			})
+		}
+	}
+}
+
+// The floor holds where a limit holds back now all shards, now none.
+func TestTheFloorHoldsUnderALimit(t *testing.T) {
+	inWorld(t, 16, dispatch.Config{}, func(t *testing.T, w *world) {
+		w.settings(&storagev1.Command{PutQueue: &storagev1.QueueSettings{
+			Name: "q", Version: 1, Shares: &storagev1.PriorityShares{Strict: true, FloorPercent: 2}, Limits: &storagev1.Limits{Era: 1, Concurrency: 16},
+		}})
+		w.create(slices.Concat(numbered(1500, job{id: "high", priority: 9}), numbered(500, job{id: "low"}))...)
+		time.Sleep(time.Second)
+		started, _ := w.work(1000)
+		checkShares(t, countBy(started, priorityOf), map[uint32]int{9: 98, 0: 2})
+	})
+}
+
+// Between leaders the keeper goes by age: who is next at one of them waits as long as that leader has, for anything, and longer if it is urgent.
+func TestWhoIsPassedOverWaitsAsLongAsItsLeader(t *testing.T) {
+	inWorld(t, 4, dispatch.Config{}, func(t *testing.T, w *world) {
+		w.limit(1, &storagev1.Limits{Concurrency: 1}, 0, 0)
+		w.create(append(numbered(40, job{}), job{id: "young", priority: 9, in: time.Second})...)
+		time.Sleep(2 * time.Second)
+		w.poll("a", 1, time.Second)
+		wants := w.d.Wants()
+		i := slices.IndexFunc(wants, func(want dispatch.Want) bool { return want.PassedOver })
+		if i < 0 || slices.ContainsFunc(wants, func(other dispatch.Want) bool { return !other.PassedOver && other.OldestMS-9000 < wants[i].OldestMS }) {
+			t.Fatalf("wants are %+v", wants)
+		}
+		w.permit(wants[i].Shard, 1, 2, 1, 0)
+		w.complete(w.poll("b", 1, time.Second)...)
+		w.permit(wants[i].Shard, 1, 3, 0, 0)
+		turnMS := w.Now()
+		if wants = w.d.Wants(); len(wants) == 0 || wants[0].OldestMS >= turnMS {
+			t.Errorf("it has lost its place with its first turn: %+v", wants)
+		}
+		w.poll("c", 1, time.Second)
+		wants = w.d.Wants()
+		if len(wants) == 0 || slices.ContainsFunc(wants, func(want dispatch.Want) bool { return !want.PassedOver || want.OldestMS < turnMS }) {
+			t.Errorf("a second after a turn at %d wants are %+v", turnMS, wants)
+		}
+	})
+}
+
+// A light tenant's turns in a row would be thousands of a heavy one's, which who comes anew would have to wait for.
+func TestALightTenantDoesNotRunAheadOfAHeavyOne(t *testing.T) {
+	inWorld(t, 8, dispatch.Config{}, func(t *testing.T, w *world) {
+		w.settings(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "heavy", Version: 1, Weight: 1000}})
+		saturated(w, slices.Concat(numbered(100, job{id: "l", tenant: "light"}), numbered(3000, job{id: "{h}", tenant: "heavy", in: time.Second})), 300, 50)
+		w.create(job{id: "single", tenant: "single"})
+		time.Sleep(time.Second)
+		if next := countBy(w.poll("next", 50, time.Second), tenantOf); next["single"] != 1 {
+			t.Errorf("the next turns are %v", next)
+		}
+	})
+}

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -157,28 +158,42 @@ func (r *run) beat(executions []*Execution) {
 	for i, e := range executions {
 		beats[i] = e.beat()
 	}
-	r.sendBeats(executions, beats)
+	_ = r.sendBeats(executions, beats) // the next beat is its retry
 }
 
 // tellProgress sees to it that the server has what e has saved before it hears of the attempt's end: the next attempt is to
-// begin where this one stopped.
+// begin where this one stopped. It tries until the server has answered, be it with a refusal or a lost lease, or the work ends.
 func (r *run) tellProgress(e *Execution) {
+	for tries := 1; ; tries++ {
+		b := r.lastBeat(e)
+		if b.changes == 0 {
+			return
+		}
+		var failed *Error
+		err := r.sendBeats([]*Execution{e}, []heartbeat{b})
+		if !errors.As(err, &failed) || !failed.mayRepeat(true) || !sleep(r.work, backoff(tries, failed.RetryAfter)) {
+			return
+		}
+	}
+}
+
+// lastBeat waits until no heartbeat of e is under way with progress. The one it returns has none if nothing is left to tell, or
+// if the work has ended meanwhile.
+func (r *run) lastBeat(e *Execution) heartbeat {
 	b := e.beat()
 	for ; b.behind != nil; b = e.beat() {
 		select {
 		case <-b.behind:
 		case <-r.work.Done():
-			return
+			return b
 		}
 	}
-	if b.changes > 0 {
-		r.sendBeats([]*Execution{e}, []heartbeat{b})
-	}
+	return b
 }
 
 // sendBeats makes the call. It ends before the next beat of any of them is due, unless that is brought forward. If it fails the
-// leases are as they were, and the next beat is due while they last.
-func (r *run) sendBeats(executions []*Execution, beats []heartbeat) {
+// leases are as they were, and the next beat is due while they last. It returns why some had no answer, and sees to the log.
+func (r *run) sendBeats(executions []*Execution, beats []heartbeat) error {
 	req := &carillonv1.HeartbeatRequest{Worker: r.worker.config.Name}
 	limit := interval(executions[0])
 	for i, e := range executions {
@@ -213,7 +228,7 @@ func (r *run) sendBeats(executions []*Execution, beats []heartbeat) {
 		r.beaten(executions[i], result, sent, beats[i])
 	}
 	if r.work.Err() != nil {
-		return
+		return err
 	}
 	switch began, ended := r.held.heard(executions, silent); {
 	case began:
@@ -221,6 +236,7 @@ func (r *run) sendBeats(executions []*Execution, beats []heartbeat) {
 	case ended:
 		r.log.Info("heartbeats are answered again")
 	}
+	return err
 }
 
 // beaten does what the server's answer to a heartbeat asks for.

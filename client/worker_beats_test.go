@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"connectrpc.com/connect"
+
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -119,6 +121,53 @@ func TestProgressIsNotOvertaken(t *testing.T) {
 		}
 		stop()
 	})
+}
+
+// Completions may get through sooner than heartbeats do: the attempt's end waits for its last progress.
+func TestLastProgressOutlastsAnOutage(t *testing.T) {
+	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+		id := create(t, c, client.Job{ID: "a", Lease: 3 * time.Second})
+		back := time.Now().Add(10 * time.Second)
+		s.Before(func(_ context.Context, call fake.Call) error {
+			if call.Method == "Heartbeat" && time.Now().Before(back) {
+				return fake.Fail(connect.CodeUnavailable, "away")
+			}
+			return nil
+		})
+		stop := work(t, c, client.WorkerConfig{}, savesAndFails)
+		if e := until(t, s, id, succeeded); string(e.GetResult()) != "last" {
+			t.Errorf("the second attempt found %q", e.GetResult())
+		}
+		stop()
+	})
+}
+
+// savesAndFails is a handler whose second attempt returns what it finds of the first.
+func savesAndFails(_ context.Context, e *client.Execution) ([]byte, error) {
+	if e.Attempt == 2 {
+		return e.Progress, nil
+	}
+	return nil, errors.Join(errors.New("no"), e.SetProgress([]byte("last")))
+}
+
+func TestLastProgressThatIsRefusedIsNotRepeated(t *testing.T) {
+	for _, code := range []connect.Code{connect.CodeInvalidArgument, connect.CodeResourceExhausted, connect.CodeInternal} {
+		in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+			id := create(t, c, client.Job{ID: "a"})
+			s.Before(func(_ context.Context, call fake.Call) error {
+				if call.Method == "Heartbeat" {
+					return fake.Fail(code, "never")
+				}
+				return nil
+			})
+			stop := work(t, c, client.WorkerConfig{}, savesAndFails)
+			until(t, s, id, succeeded)
+			stop()
+			if calls := s.Calls("Heartbeat"); calls != 1 {
+				t.Errorf("%s: %d heartbeat calls", code, calls)
+			}
+		})
+	}
 }
 
 // A beat that hangs is one call's trouble: the next claim's short lease lives, whatever becomes of the long one's beat.

@@ -196,12 +196,12 @@ func (r *run) claims(ctx context.Context) error {
 			}
 			n = min(free, r.worker.config.ClaimBatch)
 		}
-		res, err := r.claim(ctx, id, failures == 0, n, r.worker.config.Wait)
+		res, repeated, err := r.claim(ctx, id, failures == 0, n, r.worker.config.Wait)
 		switch {
 		case err == nil:
 			r.sayAnswered()
 			id, n, failures = newKey(), 0, 0
-			r.start(ctx, res.GetLeases())
+			r.start(ctx, res.GetLeases(), repeated)
 			if res.GetHeartbeatNow() {
 				r.held.hurry(time.Now())
 			}
@@ -233,7 +233,10 @@ func (r *run) gate(ctx context.Context, free int) int {
 	return admitted
 }
 
-func (r *run) claim(ctx context.Context, id string, firstTry bool, n int, wait time.Duration) (*carillonv1.ClaimResponse, error) {
+// claim makes the call, and reports whether it was sent more than once under its id.
+func (r *run) claim(
+	ctx context.Context, id string, firstTry bool, n int, wait time.Duration,
+) (res *carillonv1.ClaimResponse, repeated bool, err error) {
 	req := &carillonv1.ClaimRequest{
 		Worker: r.worker.config.Name, ClaimId: id, Queues: r.worker.config.Queues, Weights: r.worker.weights,
 		MaxExecutions: uint32(n), Wait: durationpb.New(wait), FirstTry: firstTry,
@@ -249,11 +252,11 @@ func (r *run) claim(ctx context.Context, id string, firstTry bool, n int, wait t
 		r.sayUnanswered(failed, address, delay)
 	}}
 	began := time.Now()
-	res, err := unary(ctx, c, p, c.workers.Claim, req)
+	res, err = unary(ctx, c, p, c.workers.Claim, req)
 	if ctx.Err() == nil {
 		r.metrics().claimAnswered(len(res.GetLeases()), time.Since(began), err)
 	}
-	return res, err
+	return res, !req.FirstTry, err
 }
 
 // sayUnanswered tells at once that a claim failed and what comes next, but not again until one was answered. It runs on the
@@ -281,7 +284,7 @@ func (r *run) reclaim(id string, n int) {
 	}
 	ctx, cancel := context.WithTimeout(r.work, drainTimeout)
 	defer cancel()
-	res, err := r.claim(ctx, id, false, n, 0)
+	res, _, err := r.claim(ctx, id, false, n, 0)
 	if err != nil {
 		r.log.Debug("last claim not settled", "error", err)
 		return

@@ -61,6 +61,18 @@ func (h *held) hurry(now time.Time) {
 	h.wake()
 }
 
+// hurryThese makes the beats of some due now, if they are still held.
+func (h *held) hurryThese(executions []*Execution, now time.Time) {
+	h.mu.Lock()
+	for _, e := range executions {
+		if _, ok := h.next[e]; ok {
+			h.next[e] = now
+		}
+	}
+	h.mu.Unlock()
+	h.wake()
+}
+
 // soon brings the beat of e forward, which has new progress. However often that is, and of however many, such calls are
 // progressDelay apart.
 func (h *held) soon(e *Execution, now time.Time) {

@@ -62,6 +62,34 @@ func TestAShortLeaseBesideALongOneIsKept(t *testing.T) {
 	})
 }
 
+// The answer to a repeated claim has leases that began with its first try: they may have less than a third left.
+func TestLeasesOfARepeatedClaimAreExtendedAtOnce(t *testing.T) {
+	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+		ids := []string{create(t, c, client.Job{ID: "a"}), create(t, c, client.Job{ID: "b"})}
+		s.After(func(_ context.Context, call fake.Call) error {
+			if call.Method == "Claim" && call.N == 1 {
+				time.Sleep(5 * time.Second)
+				return fake.Fail(connect.CodeUnavailable, "the answer is lost")
+			}
+			return nil
+		})
+		stop := work(t, c, client.WorkerConfig{Lease: 6 * time.Second}, func(_ context.Context, e *client.Execution) ([]byte, error) {
+			time.Sleep(time.Second)
+			if left := time.Until(s.Execution(e.ID).GetDeadline().AsTime()); left != 5*time.Second {
+				t.Errorf("a second after its begin the lease has %s left", left)
+			}
+			return nil, nil
+		})
+		for _, id := range ids {
+			until(t, s, id, succeeded)
+		}
+		stop()
+		if calls := s.Calls("Heartbeat"); calls != 1 {
+			t.Errorf("%d heartbeat calls", calls)
+		}
+	})
+}
+
 // What a handler saves is at the server a second later, however long the lease, and however many save how often: they share
 // their calls.
 func TestProgressReachesTheServerWhileTheHandlerRuns(t *testing.T) {

@@ -49,16 +49,19 @@ func newRun(ctx context.Context, w *Worker) *run {
 	return r
 }
 
-// start runs what a claim brought, or lets it wait in line.
-func (r *run) start(ctx context.Context, leases []*carillonv1.Lease) {
+// start runs what a claim brought, or lets it wait in line. The leases of a repeated claim may be as old as its first try, so
+// they are extended at once.
+func (r *run) start(ctx context.Context, leases []*carillonv1.Lease, repeated bool) {
 	if ctx.Err() != nil {
 		r.release(leases)
 		return
 	}
 	now := time.Now()
 	r.slots.take(len(leases))
-	for _, lease := range leases {
-		d := r.deliver(newExecution(lease, now))
+	executions := make([]*Execution, len(leases))
+	for i, lease := range leases {
+		executions[i] = newExecution(lease, now)
+		d := r.deliver(executions[i])
 		r.metrics().claimedOne(d.execution)
 		r.held.add(d.execution, now)
 		r.handlers.Add(1)
@@ -67,6 +70,9 @@ func (r *run) start(ctx context.Context, leases []*carillonv1.Lease) {
 		if r.line.join(d) {
 			r.begin(d)
 		}
+	}
+	if repeated {
+		r.held.hurryThese(executions, now)
 	}
 }
 

@@ -60,6 +60,8 @@ type Execution struct {
 	changes, reported uint64
 	// carrying is closed when the heartbeat that is under way with progress has ended; nil: there is none.
 	carrying chan struct{}
+	// carried is when a heartbeat last set out with progress.
+	carried time.Time
 }
 
 func newExecution(l *carillonv1.Lease, now time.Time) *Execution {
@@ -93,7 +95,8 @@ func (e *Execution) Deadline() time.Time {
 }
 
 // SetProgress keeps b, of which it makes a copy, for the next attempt, should there be one. The server has it within about a
-// second, together with what others of this worker have saved meanwhile. It fails if b is longer than MaxProgress.
+// second, together with what others of this worker have saved meanwhile; if that is more than 1 MiB they take turns. It
+// fails if b is longer than MaxProgress.
 func (e *Execution) SetProgress(b []byte) error {
 	if len(b) > MaxProgress {
 		return fmt.Errorf("set progress: %d bytes are more than %d", len(b), MaxProgress)
@@ -116,11 +119,13 @@ type heartbeat struct {
 	changes uint64
 	// behind is closed when the heartbeat has ended that keeps this one from carrying what is new; nil: there is none.
 	behind <-chan struct{}
+	// full: the call had no room for what is new.
+	full bool
 }
 
-// beat is the execution's next heartbeat. One at a time carries progress, so that none is overtaken by an older one; landed
-// must be called when it has ended.
-func (e *Execution) beat() heartbeat {
+// beat is the execution's next heartbeat, with at most room bytes of progress. One at a time carries progress, so that none is
+// overtaken by an older one; landed must be called when it has ended.
+func (e *Execution) beat(room int) heartbeat {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	b := heartbeat{item: &carillonv1.HeartbeatItem{ExecutionId: e.ID, LeaseToken: e.token}}
@@ -128,11 +133,19 @@ func (e *Execution) beat() heartbeat {
 	case e.changes == e.reported:
 	case e.carrying != nil:
 		b.behind = e.carrying
+	case len(e.progress) > room:
+		b.full = true
 	default:
-		e.carrying = make(chan struct{})
+		e.carrying, e.carried = make(chan struct{}), time.Now()
 		b.item.Progress, b.changes = e.progress, e.changes
 	}
 	return b
+}
+
+func (e *Execution) lastCarried() time.Time {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.carried
 }
 
 // beaten notes an accepted heartbeat that was sent at a time.
@@ -145,7 +158,7 @@ func (e *Execution) beaten(sent time.Time, b heartbeat) {
 // landed notes that a heartbeat has ended, accepted or not, and reports whether it has left progress that the server does not have.
 func (e *Execution) landed(b heartbeat) (news bool) {
 	if b.changes == 0 {
-		return false
+		return b.full
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -34,6 +34,8 @@ const (
 	maxErrorBytes = 4096
 	// maxBeats bounds one heartbeat call.
 	maxBeats = 1000
+	// maxBeatProgress bounds the bytes of progress in it: leases must not depend on a large call.
+	maxBeatProgress = 1 << 20
 	// progressDelay is how far apart heartbeats are that are sent for new progress.
 	progressDelay = time.Second
 

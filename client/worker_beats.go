@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -164,11 +165,14 @@ func (r *run) beats() {
 	}
 }
 
-// beat sends one heartbeat for several executions.
+// beat sends one heartbeat for several executions. Its room for progress goes to those that had none for longest; the others'
+// leases are extended all the same.
 func (r *run) beat(executions []*Execution) {
-	beats := make([]heartbeat, len(executions))
+	slices.SortFunc(executions, func(a, b *Execution) int { return a.lastCarried().Compare(b.lastCarried()) })
+	beats, room := make([]heartbeat, len(executions)), maxBeatProgress
 	for i, e := range executions {
-		beats[i] = e.beat()
+		beats[i] = e.beat(room)
+		room -= len(beats[i].item.GetProgress())
 	}
 	_ = r.sendBeats(executions, beats) // the next beat is its retry
 }
@@ -192,8 +196,8 @@ func (r *run) tellProgress(e *Execution) {
 // lastBeat waits until no heartbeat of e is under way with progress. The one it returns has none if nothing is left to tell, or
 // if the work has ended meanwhile.
 func (r *run) lastBeat(e *Execution) heartbeat {
-	b := e.beat()
-	for ; b.behind != nil; b = e.beat() {
+	b := e.beat(MaxProgress)
+	for ; b.behind != nil; b = e.beat(MaxProgress) {
 		select {
 		case <-b.behind:
 		case <-r.work.Done():

@@ -122,6 +122,62 @@ func TestProgressReachesTheServerWhileTheHandlerRuns(t *testing.T) {
 	})
 }
 
+// More progress than a call takes goes in turns, though all have more to tell all the time, and no lease waits for its turn.
+func TestMuchProgressGoesInTurns(t *testing.T) {
+	const executions = 200 // 64 to a call
+	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+		var ids []string
+		for i := range executions {
+			ids = append(ids, create(t, c, client.Job{ID: fmt.Sprint(i)}))
+		}
+		s.Before(func(_ context.Context, call fake.Call) error {
+			if req, ok := call.Request.(*carillonv1.HeartbeatRequest); ok && (req.SizeVT() > 1<<20+64<<10 || len(req.GetItems()) != executions) {
+				t.Errorf("heartbeat %d has %d items and %d bytes", call.N, len(req.GetItems()), req.SizeVT())
+			}
+			return nil
+		})
+		stop := work(t, c, client.WorkerConfig{Concurrency: executions}, func(_ context.Context, e *client.Execution) ([]byte, error) {
+			for range 14 {
+				if err := e.SetProgress(make([]byte, client.MaxProgress)); err != nil {
+					t.Error(err)
+				}
+				time.Sleep(300 * time.Millisecond)
+			}
+			if len(s.Execution(e.ID).GetProgress()) == 0 {
+				t.Errorf("%s had no turn in four calls", e.ID)
+			}
+			return nil, nil
+		})
+		for _, id := range ids {
+			until(t, s, id, succeeded)
+		}
+		stop()
+	})
+}
+
+// What a call has left out follows by itself, however far away the next beat is.
+func TestProgressThatWasLeftOutFollows(t *testing.T) {
+	const executions = 200
+	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+		var ids []string
+		for i := range executions {
+			ids = append(ids, create(t, c, client.Job{ID: fmt.Sprint(i), Lease: time.Hour}))
+		}
+		stop := work(t, c, client.WorkerConfig{Concurrency: executions}, func(_ context.Context, e *client.Execution) ([]byte, error) {
+			err := e.SetProgress(make([]byte, client.MaxProgress))
+			time.Sleep(5 * time.Second)
+			if len(s.Execution(e.ID).GetProgress()) == 0 {
+				t.Errorf("the server has no progress of %s", e.ID)
+			}
+			return nil, err
+		})
+		for _, id := range ids {
+			until(t, s, id, succeeded)
+		}
+		stop()
+	})
+}
+
 // An older checkpoint does not take the place of a newer one, though its heartbeat takes long.
 func TestProgressIsNotOvertaken(t *testing.T) {
 	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {

@@ -8,6 +8,9 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -46,8 +49,6 @@ type Execution struct {
 
 	token string
 	lease time.Duration
-	// ahead is by how much the server's clock was ahead of this worker's when the execution was received, or a little less.
-	ahead time.Duration
 	// cancel ends the handler's context.
 	cancel context.CancelCauseFunc
 	// hasProgress brings the next heartbeat forward; nil in a test of a handler.
@@ -66,7 +67,7 @@ type Execution struct {
 
 func newExecution(l *carillonv1.Lease, now time.Time) *Execution {
 	lease := l.GetLeaseLength().AsDuration()
-	e := &Execution{
+	return &Execution{
 		ID: l.GetExecutionId(), JobID: l.GetJobId(), Tenant: l.GetTenant(), Queue: l.GetQueue(),
 		Attempt: l.GetAttempt(), MaxAttempts: l.GetMaxAttempts(), FencingNumber: l.GetFencingNumber(),
 		NominalTime: l.GetNominalTime().AsTime(), ReceivedTime: now,
@@ -75,10 +76,6 @@ func newExecution(l *carillonv1.Lease, now time.Time) *Execution {
 		Progress: l.GetProgress(),
 		token:    l.GetLeaseToken(), lease: lease, deadline: now.Add(lease),
 	}
-	if l.GetDeadline() != nil {
-		e.ahead = l.GetDeadline().AsTime().Add(-lease).Sub(now)
-	}
-	return e
 }
 
 // KindName is where the execution comes from, in a word: schedule, trigger or backfill.
@@ -207,7 +204,7 @@ func (e *released) Unwrap() error { return e.error }
 // never makes a dead letter.
 func SnoozeUntil(t time.Time) error { return &snoozed{until: t} }
 
-// SnoozeFor is SnoozeUntil, d after the handler's end, by the server's clock.
+// SnoozeFor is SnoozeUntil, d after the server has heard of the handler's end, by its clock.
 func SnoozeFor(d time.Duration) error { return &snoozed{delay: d} }
 
 type snoozed struct {
@@ -232,10 +229,10 @@ func isFailure(err error) bool {
 	return err != nil && !errors.As(err, &snooze) && !errors.As(err, &back)
 }
 
-// of is until when e is snoozed at now.
-func (s *snoozed) of(e *Execution, now time.Time) time.Time {
+// message is the snooze as the server takes it.
+func (s *snoozed) message() *carillonv1.Snoozed {
 	if s.until.IsZero() {
-		return now.Add(e.ahead).Add(max(0, s.delay))
+		return &carillonv1.Snoozed{Delay: durationpb.New(max(0, s.delay))}
 	}
-	return s.until
+	return &carillonv1.Snoozed{Until: timestamppb.New(s.until)}
 }

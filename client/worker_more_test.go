@@ -5,9 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
-	"net/http"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,8 +13,6 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
@@ -170,56 +166,24 @@ func TestGateHoldsClaimsBack(t *testing.T) {
 	})
 }
 
-// A server may have another idea of what time it is, as one whose clock is virtual has.
+// The server counts the delay: a lease tells nothing of its clock when the claim was repeated, or when that clock is virtual.
 func TestSnoozeForGoesByTheServersClock(t *testing.T) {
 	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
-		create(t, c, client.Job{ID: "a", Lease: time.Minute})
-		var until time.Time
-		s.Before(func(_ context.Context, call fake.Call) error {
-			if req, ok := call.Request.(*carillonv1.CompleteRequest); ok {
-				until = req.GetItems()[0].GetSnoozed().GetUntil().AsTime()
+		id := create(t, c, client.Job{ID: "a"})
+		s.After(func(_ context.Context, call fake.Call) error {
+			if call.Method == "Claim" && call.N == 1 {
+				time.Sleep(8 * time.Second)
+				return fake.Fail(connect.CodeUnavailable, "the answer is lost")
 			}
 			return nil
 		})
-		c = newClient(t, nil, client.WithTransport(aheadBy{s, 100 * time.Hour}))
-		began := time.Now()
-		ended := make(chan struct{})
 		stop := work(t, c, client.WorkerConfig{}, func(context.Context, *client.Execution) ([]byte, error) {
-			defer close(ended)
-			time.Sleep(10 * time.Second)
 			return nil, client.SnoozeFor(time.Minute)
 		})
-		<-ended
+		e := until(t, s, id, retrying)
 		stop()
-		if late := until.Sub(began); late != 100*time.Hour+70*time.Second {
-			t.Errorf("snoozed until %s after its begin", late)
+		if delay := e.GetNextTime().AsTime().Sub(e.GetAttempts()[0].GetEndTime().AsTime()); delay != time.Minute {
+			t.Errorf("snoozed for %s", delay)
 		}
 	})
-}
-
-// aheadBy is a server whose leases begin and end that much later than they do.
-type aheadBy struct {
-	*fake.Server
-	by time.Duration
-}
-
-func (a aheadBy) Do(req *http.Request) (*http.Response, error) {
-	res, err := a.Server.Do(req)
-	if err != nil || !strings.HasSuffix(req.URL.Path, "/Claim") || res.StatusCode != http.StatusOK {
-		return res, err
-	}
-	body, err := io.ReadAll(res.Body)
-	if err != nil {
-		return nil, err
-	}
-	var claimed carillonv1.ClaimResponse
-	if err := proto.Unmarshal(body, &claimed); err != nil {
-		return nil, err
-	}
-	for _, lease := range claimed.GetLeases() {
-		lease.Deadline = timestamppb.New(lease.GetDeadline().AsTime().Add(a.by))
-	}
-	body, err = proto.Marshal(&claimed)
-	res.Body = io.NopCloser(bytes.NewReader(body))
-	return res, err
 }

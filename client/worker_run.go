@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -198,8 +197,7 @@ func outcomeOf(ctx context.Context, e *Execution, result []byte, err error) *out
 	end.text = errorText(err)
 	switch {
 	case errors.As(err, &snooze):
-		until := timestamppb.New(snooze.of(e, time.Now()))
-		end.name, end.item.Outcome = "snoozed", &carillonv1.CompleteItem_Snoozed{Snoozed: &carillonv1.Snoozed{Until: until}}
+		end.name, end.item.Outcome = "snoozed", &carillonv1.CompleteItem_Snoozed{Snoozed: snooze.message()}
 	case errors.As(err, &final):
 		end.name, end.item.Outcome = "failed_final", failure(&carillonv1.Failed{Error: end.text, NonRetryable: true})
 	case errors.Is(context.Cause(ctx), ErrShutdown), errors.As(err, &back):

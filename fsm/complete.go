@@ -86,7 +86,11 @@ func (a *apply) settle(e *storagev1.Execution, c *storagev1.Completion, digest u
 	case storagev1.Outcome_OUTCOME_SNOOZED:
 		// Attempt numbers go on, the budget is not used.
 		e.BudgetBase++
-		a.waitUntil(e, at, max(c.UntilMs, a.stamp), storagev1.EventType_EVENT_TYPE_SNOOZED)
+		until := c.UntilMs
+		if c.HasRetryAfter {
+			until = a.stamp + c.RetryAfterMs
+		}
+		a.waitUntil(e, at, max(until, a.stamp), storagev1.EventType_EVENT_TYPE_SNOOZED)
 	default:
 		e.Error = message
 		a.meta.FailedTotal++

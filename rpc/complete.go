@@ -92,10 +92,7 @@ func (c *completion) read(s *server, idField, executionID string, r report, work
 			c.cmd.RetryAfterMs, c.cmd.HasRetryAfter = after, true
 		}
 	case r.GetSnoozed() != nil:
-		if r.GetSnoozed().Until == nil {
-			v.add("snoozed.until", "is required")
-		}
-		c.cmd.Outcome, c.cmd.UntilMs = storagev1.Outcome_OUTCOME_SNOOZED, v.instant("snoozed.until", r.GetSnoozed().Until, nowMS)
+		c.snoozed(&v, r.GetSnoozed(), nowMS)
 	case r.GetReleased() != nil:
 		c.cmd.Outcome = storagev1.Outcome_OUTCOME_RELEASED
 	default:
@@ -114,6 +111,21 @@ func (c *completion) succeeded(result []byte) {
 	c.cmd.Outcome, c.cmd.Error = storagev1.Outcome_OUTCOME_FAILED, text
 	c.tooLarge = invalidField("succeeded.result", "has %d bytes; at most %d are allowed: the attempt is recorded as failed",
 		len(result), maxResultBytes)
+}
+
+// snoozed reports an instant or a delay. A delay stays one in the command, so that a retry says the same.
+func (c *completion) snoozed(v *violations, s *carillonv1.Snoozed, nowMS int64) {
+	c.cmd.Outcome = storagev1.Outcome_OUTCOME_SNOOZED
+	switch {
+	case s.Until != nil && s.Delay != nil:
+		v.add("snoozed.delay", "must not be given together with until")
+	case s.Until != nil:
+		c.cmd.UntilMs = v.instant("snoozed.until", s.Until, nowMS)
+	case s.Delay != nil:
+		c.cmd.RetryAfterMs, c.cmd.HasRetryAfter = v.duration("snoozed.delay", s.Delay, 0, 0, horizon), true
+	default:
+		v.add("snoozed.until", "is required, or delay")
+	}
 }
 
 // proposeCompletions proposes what is valid. Those whose lease has gone are looked up, and proposed again with a hint

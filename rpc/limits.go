@@ -163,7 +163,7 @@ var limitTable = []Limit{
 	{"headers_total", "`headers`", "at most 16 KiB, keys and values together", "", refused},
 	{"priority", "`priority`", "0 to 9", "5", refused},
 	{"instant", "`schedule.at`, `every.anchor`, `every.start`, `every.end`, `cron.start`, `cron.end`, `snoozed.until`, `from`, `to`", "from 1970 to 100 years ahead; rounded up to the millisecond", "", refused},
-	{"delay", "`schedule.delay`", "0 to 100 years; rounded up to the millisecond", "", refused},
+	{"delay", "`schedule.delay`, `snoozed.delay`", "0 to 100 years; rounded up to the millisecond", "", refused},
 	{"interval", "`every.interval`", "1 s to 100 years, in whole milliseconds", "", refused},
 	{"cron_lines", "`cron.lines`", "1 to 16 patterns", "", refused},
 	{"cron_line", "`cron.lines`, `cron.exclude.lines`", "2,048 bytes; lists of at most 160; it fires between 1970 and 2199", "", refused},

@@ -209,6 +209,13 @@ func failedOf(after time.Duration) *carillonv1.CompleteExecutionRequest {
 	}
 }
 
+func snoozedOf(delay time.Duration) *carillonv1.CompleteExecutionRequest {
+	return &carillonv1.CompleteExecutionRequest{
+		Id: someExecution, LeaseToken: someToken,
+		Outcome: &carillonv1.CompleteExecutionRequest_Snoozed{Snoozed: &carillonv1.Snoozed{Delay: durationpb.New(delay)}},
+	}
+}
+
 func claimOf(change func(*carillonv1.ClaimRequest)) *carillonv1.ClaimRequest {
 	req := &carillonv1.ClaimRequest{Worker: "w", Queues: []string{"q"}}
 	change(req)
@@ -307,8 +314,10 @@ func limitEdges() map[string][]edge {
 				j.Schedule = every(&carillonv1.Every{Interval: durationpb.New(time.Hour), End: timestamppb.New(t)})
 			}),
 		},
-		"delay": spanEdges("job.schedule.delay", 0, horizon,
+		"delay": append(spanEdges("job.schedule.delay", 0, horizon,
 			func(j spec, d *durationpb.Duration) { j.Schedule.When = &carillonv1.Schedule_Delay{Delay: d} }),
+			callEdge("snoozed.delay", (*server).completeExecution, snoozedOf(horizon), snoozedOf(horizon+time.Millisecond)),
+			callEdge("snoozed.delay", (*server).completeExecution, snoozedOf(0), snoozedOf(-time.Second))),
 		"interval": append(spanEdges("job.schedule.every.interval", time.Second, horizon,
 			func(j spec, d *durationpb.Duration) { j.Schedule = every(&carillonv1.Every{Interval: d}) }),
 			jobEdge("job.schedule.every.interval", time.Second+time.Millisecond, time.Second+time.Microsecond,

@@ -191,6 +191,29 @@ func TestOutcomes(t *testing.T) {
 	}
 }
 
+// A delay counts from the first report: its retry is the same report, however late it comes.
+func TestSnoozeForADelay(t *testing.T) {
+	s := newScene(t, 1)
+	lease := s.claimOne(&carillonv1.JobSpec{Id: "j"})
+	minute := durationpb.New(time.Minute)
+	_, err := s.finish(lease, &carillonv1.Snoozed{Delay: minute, Until: timestamppb.New(time.UnixMilli(s.b.NowMS()))})
+	wantViolation(t, err, "snoozed.delay")
+	want := s.b.NowMS() + 60_000
+	for range 2 {
+		res := must(s.finish(lease, &carillonv1.Snoozed{Delay: minute}))
+		if e := s.execution(lease.ExecutionId); res.State != carillonv1.ExecutionState_EXECUTION_STATE_RETRYING || e.NextTime.AsTime().UnixMilli() != want {
+			t.Errorf("snoozed into %v until %v", res.State, e.NextTime)
+		}
+		s.b.pass(5000)
+	}
+	_, err = s.finish(lease, &carillonv1.Snoozed{Delay: durationpb.New(time.Hour)})
+	wantCode(t, err, connect.CodeAlreadyExists)
+	res := must(s.finish(s.claimOne(&carillonv1.JobSpec{Id: "k"}), &carillonv1.Snoozed{Delay: durationpb.New(0)}))
+	if res.State != carillonv1.ExecutionState_EXECUTION_STATE_READY {
+		t.Errorf("snoozed for no time into %v", res.State)
+	}
+}
+
 // W11: a Claim whose answer is lost and that is retried elsewhere gets the same leases again.
 func TestW11RetriedClaim(t *testing.T) {
 	s := newScene(t, 4)

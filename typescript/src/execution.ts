@@ -1,4 +1,4 @@
-import { durationMs, timestampDate, timestampMs } from "@bufbuild/protobuf/wkt";
+import { durationMs, timestampDate } from "@bufbuild/protobuf/wkt";
 import type { ExecutionKind } from "./gen/carillon/v1/execution_pb.js";
 import type { Lease } from "./gen/carillon/v1/worker_service_pb.js";
 
@@ -23,7 +23,7 @@ export class RetryAfter extends Error {
 
 /**
  * Thrown by a handler: nothing failed, but it is not the time yet. The next attempt comes at a time, or after so many
- * milliseconds. It never makes a dead letter.
+ * milliseconds by the server's clock. It never makes a dead letter.
  */
 export class Snooze extends Error {
   override readonly name = "Snooze";
@@ -81,7 +81,6 @@ export class Execution {
 
   /** @internal */ readonly token: string;
   /** @internal */ readonly leaseMs: number;
-  /** @internal By how much the server's clock was ahead of this one when the execution came. */ readonly aheadMs: number;
   /** @internal */ readonly control = new AbortController();
   /** @internal What the server does not have yet. */ news: Uint8Array | undefined;
   /** @internal Is told of news. */ hasNews: () => void = () => {};
@@ -107,7 +106,6 @@ export class Execution {
     this.progress = lease.progress;
     this.token = lease.leaseToken;
     this.leaseMs = Math.max(1000, lease.leaseLength ? durationMs(lease.leaseLength) : 0);
-    this.aheadMs = lease.deadline ? timestampMs(lease.deadline) - this.leaseMs - Date.now() : 0;
   }
 
   /** The payload as text. */

@@ -48,8 +48,9 @@ function read(e: Execution, error: unknown, stopping: boolean): CompleteItem {
   const snooze = said.find((one) => one instanceof Snooze);
   if (snooze) {
     const { until } = snooze;
-    const ms = until instanceof Date ? until.getTime() : Date.now() + e.aheadMs + Math.max(0, until);
-    return item(e, { case: "snoozed", value: { until: timestampFromMs(Math.round(ms)) } });
+    const value =
+      until instanceof Date ? { until: timestampFromMs(until.getTime()) } : { delay: durationFromMs(Math.ceil(Math.max(0, until))) };
+    return item(e, { case: "snoozed", value });
   }
   const text = errorText(error);
   if (said.some((one) => one instanceof NonRetryable)) {

@@ -216,6 +216,7 @@ test("progress is at the server soon, however long the lease", async () => {
 test("a handler's mistake fails its attempt and no other", async () => {
   const mistakes: Record<string, [end: () => unknown, error: RegExp]> = {
     "a-date-too-far": [() => Promise.reject(new Snooze(new Date(8.64e15))), /^outcome refused: /],
+    "a-delay-too-long": [() => Promise.reject(new Snooze(200 * 365 * 24 * 3_600_000)), /^outcome refused: .*snoozed\.delay/],
     "a-date-that-is-none": [() => Promise.reject(new Snooze(new Date("soon"))), /^what the handler has thrown cannot be read: /],
     "an-error-without-text": [() => Promise.reject(Object.create(null)), /^what the handler has thrown cannot be read: /],
     "an-object": [() => ({ done: true }), /^a handler returns a string, a Uint8Array or nothing, not object/],

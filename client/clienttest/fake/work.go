@@ -273,11 +273,15 @@ func (s *Server) complete(item *carillonv1.CompleteItem) (carillonv1.ExecutionSt
 		s.end(e, outcome, o.Failed.GetError())
 		s.failed(e, o.Failed, now)
 	case *carillonv1.CompleteItem_Snoozed:
-		if !o.Snoozed.GetUntil().IsValid() {
+		until := o.Snoozed.GetUntil()
+		if delay := o.Snoozed.GetDelay(); delay != nil {
+			until = timestamppb.New(now.Add(delay.AsDuration()))
+		}
+		if !until.IsValid() {
 			return 0, invalid("snoozed.until", "is not a valid instant")
 		}
 		s.end(e, carillonv1.Outcome_OUTCOME_SNOOZED, "")
-		e.State, e.dueAt, e.NextTime = retrying, o.Snoozed.GetUntil().AsTime(), o.Snoozed.GetUntil()
+		e.State, e.dueAt, e.NextTime = retrying, until.AsTime(), until
 	case *carillonv1.CompleteItem_Released:
 		s.end(e, carillonv1.Outcome_OUTCOME_RELEASED, "")
 		e.Attempt--

@@ -962,11 +962,13 @@ func (x *Failed) GetRetryAfter() *durationpb.Duration {
 	return nil
 }
 
-// Snoozed ends the attempt; the next comes at an instant. Never makes a dead letter.
+// Snoozed ends the attempt; the next comes at an instant or after a delay: exactly one of them. Never makes a dead letter.
 type Snoozed struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most 100 years ahead; in the past: at once. Required.
-	Until         *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=until,proto3" json:"until,omitempty"`
+	// After 1970 and at most 100 years ahead; in the past: at once.
+	Until *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=until,proto3" json:"until,omitempty"`
+	// Counted by the server's clock from when it accepts the completion; a retry does not move that. 0 to 100 years.
+	Delay         *durationpb.Duration `protobuf:"bytes,2,opt,name=delay,proto3" json:"delay,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1004,6 +1006,13 @@ func (*Snoozed) Descriptor() ([]byte, []int) {
 func (x *Snoozed) GetUntil() *timestamppb.Timestamp {
 	if x != nil {
 		return x.Until
+	}
+	return nil
+}
+
+func (x *Snoozed) GetDelay() *durationpb.Duration {
+	if x != nil {
+		return x.Delay
 	}
 	return nil
 }
@@ -1658,9 +1667,10 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12#\n" +
 	"\rnon_retryable\x18\x02 \x01(\bR\fnonRetryable\x12:\n" +
 	"\vretry_after\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"retryAfter\";\n" +
+	"retryAfter\"l\n" +
 	"\aSnoozed\x120\n" +
-	"\x05until\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"\n" +
+	"\x05until\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12/\n" +
+	"\x05delay\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05delay\"\n" +
 	"\n" +
 	"\bReleased\"Z\n" +
 	"\x0fCompleteRequest\x12\x16\n" +
@@ -1770,34 +1780,35 @@ var file_carillon_v1_worker_service_proto_depIdxs = []int32{
 	23, // 17: carillon.v1.HeartbeatExecutionResponse.deadline:type_name -> google.protobuf.Timestamp
 	22, // 18: carillon.v1.Failed.retry_after:type_name -> google.protobuf.Duration
 	23, // 19: carillon.v1.Snoozed.until:type_name -> google.protobuf.Timestamp
-	15, // 20: carillon.v1.CompleteRequest.items:type_name -> carillon.v1.CompleteItem
-	10, // 21: carillon.v1.CompleteItem.succeeded:type_name -> carillon.v1.Succeeded
-	11, // 22: carillon.v1.CompleteItem.failed:type_name -> carillon.v1.Failed
-	12, // 23: carillon.v1.CompleteItem.snoozed:type_name -> carillon.v1.Snoozed
-	13, // 24: carillon.v1.CompleteItem.released:type_name -> carillon.v1.Released
-	17, // 25: carillon.v1.CompleteResponse.results:type_name -> carillon.v1.CompleteResult
-	26, // 26: carillon.v1.CompleteResult.state:type_name -> carillon.v1.ExecutionState
-	25, // 27: carillon.v1.CompleteResult.error:type_name -> carillon.v1.ItemError
-	10, // 28: carillon.v1.CompleteExecutionRequest.succeeded:type_name -> carillon.v1.Succeeded
-	11, // 29: carillon.v1.CompleteExecutionRequest.failed:type_name -> carillon.v1.Failed
-	12, // 30: carillon.v1.CompleteExecutionRequest.snoozed:type_name -> carillon.v1.Snoozed
-	13, // 31: carillon.v1.CompleteExecutionRequest.released:type_name -> carillon.v1.Released
-	26, // 32: carillon.v1.CompleteExecutionResponse.state:type_name -> carillon.v1.ExecutionState
-	1,  // 33: carillon.v1.WorkerService.Claim:input_type -> carillon.v1.ClaimRequest
-	4,  // 34: carillon.v1.WorkerService.Heartbeat:input_type -> carillon.v1.HeartbeatRequest
-	14, // 35: carillon.v1.WorkerService.Complete:input_type -> carillon.v1.CompleteRequest
-	8,  // 36: carillon.v1.WorkerService.HeartbeatExecution:input_type -> carillon.v1.HeartbeatExecutionRequest
-	18, // 37: carillon.v1.WorkerService.CompleteExecution:input_type -> carillon.v1.CompleteExecutionRequest
-	2,  // 38: carillon.v1.WorkerService.Claim:output_type -> carillon.v1.ClaimResponse
-	6,  // 39: carillon.v1.WorkerService.Heartbeat:output_type -> carillon.v1.HeartbeatResponse
-	16, // 40: carillon.v1.WorkerService.Complete:output_type -> carillon.v1.CompleteResponse
-	9,  // 41: carillon.v1.WorkerService.HeartbeatExecution:output_type -> carillon.v1.HeartbeatExecutionResponse
-	19, // 42: carillon.v1.WorkerService.CompleteExecution:output_type -> carillon.v1.CompleteExecutionResponse
-	38, // [38:43] is the sub-list for method output_type
-	33, // [33:38] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	22, // 20: carillon.v1.Snoozed.delay:type_name -> google.protobuf.Duration
+	15, // 21: carillon.v1.CompleteRequest.items:type_name -> carillon.v1.CompleteItem
+	10, // 22: carillon.v1.CompleteItem.succeeded:type_name -> carillon.v1.Succeeded
+	11, // 23: carillon.v1.CompleteItem.failed:type_name -> carillon.v1.Failed
+	12, // 24: carillon.v1.CompleteItem.snoozed:type_name -> carillon.v1.Snoozed
+	13, // 25: carillon.v1.CompleteItem.released:type_name -> carillon.v1.Released
+	17, // 26: carillon.v1.CompleteResponse.results:type_name -> carillon.v1.CompleteResult
+	26, // 27: carillon.v1.CompleteResult.state:type_name -> carillon.v1.ExecutionState
+	25, // 28: carillon.v1.CompleteResult.error:type_name -> carillon.v1.ItemError
+	10, // 29: carillon.v1.CompleteExecutionRequest.succeeded:type_name -> carillon.v1.Succeeded
+	11, // 30: carillon.v1.CompleteExecutionRequest.failed:type_name -> carillon.v1.Failed
+	12, // 31: carillon.v1.CompleteExecutionRequest.snoozed:type_name -> carillon.v1.Snoozed
+	13, // 32: carillon.v1.CompleteExecutionRequest.released:type_name -> carillon.v1.Released
+	26, // 33: carillon.v1.CompleteExecutionResponse.state:type_name -> carillon.v1.ExecutionState
+	1,  // 34: carillon.v1.WorkerService.Claim:input_type -> carillon.v1.ClaimRequest
+	4,  // 35: carillon.v1.WorkerService.Heartbeat:input_type -> carillon.v1.HeartbeatRequest
+	14, // 36: carillon.v1.WorkerService.Complete:input_type -> carillon.v1.CompleteRequest
+	8,  // 37: carillon.v1.WorkerService.HeartbeatExecution:input_type -> carillon.v1.HeartbeatExecutionRequest
+	18, // 38: carillon.v1.WorkerService.CompleteExecution:input_type -> carillon.v1.CompleteExecutionRequest
+	2,  // 39: carillon.v1.WorkerService.Claim:output_type -> carillon.v1.ClaimResponse
+	6,  // 40: carillon.v1.WorkerService.Heartbeat:output_type -> carillon.v1.HeartbeatResponse
+	16, // 41: carillon.v1.WorkerService.Complete:output_type -> carillon.v1.CompleteResponse
+	9,  // 42: carillon.v1.WorkerService.HeartbeatExecution:output_type -> carillon.v1.HeartbeatExecutionResponse
+	19, // 43: carillon.v1.WorkerService.CompleteExecution:output_type -> carillon.v1.CompleteExecutionResponse
+	39, // [39:44] is the sub-list for method output_type
+	34, // [34:39] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_worker_service_proto_init() }

@@ -2319,7 +2319,8 @@ type Completion struct {
 	Hint   []byte `protobuf:"bytes,7,opt,name=hint,proto3" json:"hint,omitempty"`
 	Worker string `protobuf:"bytes,8,opt,name=worker,proto3" json:"worker,omitempty"`
 	// FAILED: the delay before the next attempt, counted from the entry's stamp, in place of the policy's; has_retry_after
-	// tells 0 (at once) from none. It is not an instant, so that a retried completion says the same.
+	// tells 0 (at once) from none. It is not an instant, so that a retried completion says the same. SNOOZED: the same, in place
+	// of until_ms.
 	RetryAfterMs  int64 `protobuf:"varint,9,opt,name=retry_after_ms,json=retryAfterMs,proto3" json:"retry_after_ms,omitempty"`
 	HasRetryAfter bool  `protobuf:"varint,10,opt,name=has_retry_after,json=hasRetryAfter,proto3" json:"has_retry_after,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -47,6 +47,10 @@ type Execution struct {
 	// Progress is what the previous attempt reported last; nil: nothing.
 	Progress []byte
 
+	// id, queue and attempt are the library's own copies: a handler may change the exported ones.
+	id, queue string
+	attempt   uint32
+
 	token string
 	lease time.Duration
 	// cancel ends the handler's context.
@@ -74,7 +78,8 @@ func newExecution(l *carillonv1.Lease, now time.Time) *Execution {
 		Payload: l.GetPayload(), ContentType: l.GetContentType(), PayloadRef: l.GetPayloadRef(),
 		Headers: l.GetHeaders(), Priority: l.GetPriority(), Kind: l.GetKind(), JobVersion: l.GetJobVersion(),
 		Progress: l.GetProgress(),
-		token:    l.GetLeaseToken(), lease: lease, deadline: now.Add(lease),
+		id:       l.GetExecutionId(), queue: l.GetQueue(), attempt: l.GetAttempt(),
+		token: l.GetLeaseToken(), lease: lease, deadline: now.Add(lease),
 	}
 }
 
@@ -125,7 +130,7 @@ type heartbeat struct {
 func (e *Execution) beat(room int) heartbeat {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	b := heartbeat{item: &carillonv1.HeartbeatItem{ExecutionId: e.ID, LeaseToken: e.token}}
+	b := heartbeat{item: &carillonv1.HeartbeatItem{ExecutionId: e.id, LeaseToken: e.token}}
 	switch {
 	case e.changes == e.reported:
 	case e.carrying != nil:
@@ -201,7 +206,7 @@ type released struct{ error }
 func (e *released) Unwrap() error { return e.error }
 
 // SnoozeUntil as a handler's error says that nothing failed but it is not the time yet: the next attempt comes at t. It
-// never makes a dead letter.
+// never makes a dead letter. A t in the past is at once.
 func SnoozeUntil(t time.Time) error { return &snoozed{until: t} }
 
 // SnoozeFor is SnoozeUntil, d after the server has heard of the handler's end, by its clock.
@@ -231,7 +236,8 @@ func isFailure(err error) bool {
 
 // message is the snooze as the server takes it.
 func (s *snoozed) message() *carillonv1.Snoozed {
-	if s.until.IsZero() {
+	// It takes no instant up to 1970: those have no delay, and are at once.
+	if !s.until.After(time.Unix(0, 0)) {
 		return &carillonv1.Snoozed{Delay: durationpb.New(max(0, s.delay))}
 	}
 	return &carillonv1.Snoozed{Until: timestamppb.New(s.until)}

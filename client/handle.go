@@ -17,8 +17,9 @@ import (
 //
 //   - []byte is passed on as it is.
 //   - A generated protobuf message, as a pointer, is protobuf's JSON, or its binary form where the payload's content type
-//     says protobuf (application/protobuf, application/x-protobuf). A result has the form that the payload has.
-//   - struct{} as the result's type: none.
+//     says protobuf (application/protobuf, application/x-protobuf). A result has the form that the payload has. Unknown
+//     fields are ignored.
+//   - struct{} as the result's type: none. As the payload's: there need be none.
 //   - Every other type is JSON, as encoding/json has it.
 //
 // A payload that cannot be decoded is NonRetryable, as no further attempt can help, and so is a result that cannot be
@@ -49,6 +50,10 @@ func decodePayload[T any](e *Execution) (payload T, err error) {
 	case *[]byte:
 		*p = e.Payload
 		return payload, nil
+	case *struct{}:
+		if len(e.Payload) == 0 {
+			return payload, nil
+		}
 	case *proto.Message:
 		return payload, fmt.Errorf("the function's type must be a message's, not proto.Message")
 	}
@@ -57,7 +62,7 @@ func decodePayload[T any](e *Execution) (payload T, err error) {
 		if isProtobuf(e.ContentType) {
 			err = proto.Unmarshal(e.Payload, message)
 		} else {
-			err = protojson.Unmarshal(e.Payload, message)
+			err = protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(e.Payload, message)
 		}
 		return message.(T), err
 	}

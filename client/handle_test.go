@@ -12,6 +12,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 type mail struct {
@@ -52,6 +53,10 @@ func TestHandleDecodesThePayloadAndEncodesTheResult(t *testing.T) {
 		{"or binary", client.Handle(double), string(second), "application/x-protobuf; x=y", string(twoSeconds)},
 		{"no result", client.Handle(func(context.Context, *client.Execution, mail) (struct{}, error) { return struct{}{}, nil }),
 			`{}`, "", ""},
+		{"no payload", client.Handle(func(context.Context, *client.Execution, struct{}) (int, error) { return 1, nil }), "", "", "1"},
+		{"a message with a newer field", client.Handle(func(_ context.Context, _ *client.Execution, f *carillonv1.Failed) (string, error) {
+			return f.GetError(), nil
+		}), `{"error":"x","newer":1}`, "", `"x"`},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {

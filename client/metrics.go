@@ -85,33 +85,33 @@ func (m *Metrics) claimAnswered(executions int, took time.Duration, err error) {
 
 func (m *Metrics) claimedOne(e *Execution) {
 	if m != nil {
-		m.claimed.WithLabelValues(e.Queue).Inc()
+		m.claimed.WithLabelValues(e.queue).Inc()
 	}
 }
 
 func (m *Metrics) waits(e *Execution, n float64) {
 	if m != nil {
-		m.prefetched.WithLabelValues(e.Queue).Add(n)
+		m.prefetched.WithLabelValues(e.queue).Add(n)
 	}
 }
 
 func (m *Metrics) began(e *Execution) {
 	if m != nil {
-		m.running.WithLabelValues(e.Queue).Inc()
+		m.running.WithLabelValues(e.queue).Inc()
 	}
 }
 
 func (m *Metrics) endedOne(e *Execution, took time.Duration, outcome string) {
 	if m != nil {
-		m.running.WithLabelValues(e.Queue).Dec()
-		m.handlerSeconds.WithLabelValues(e.Queue).Observe(took.Seconds())
-		m.ended.WithLabelValues(e.Queue, outcome).Inc()
+		m.running.WithLabelValues(e.queue).Dec()
+		m.handlerSeconds.WithLabelValues(e.queue).Observe(took.Seconds())
+		m.ended.WithLabelValues(e.queue, outcome).Inc()
 	}
 }
 
 func (m *Metrics) leaseLost(e *Execution) {
 	if m != nil {
-		m.lost.WithLabelValues(e.Queue).Inc()
+		m.lost.WithLabelValues(e.queue).Inc()
 	}
 }
 

@@ -61,7 +61,7 @@ type loggerKey struct{}
 // given or one made of it; slog.Default() from any other.
 func Logger(ctx context.Context) *slog.Logger {
 	if e, ok := ctx.Value(loggerKey{}).(executionLogger); ok {
-		return e.logger.With("execution", e.execution.ID, "attempt", e.execution.Attempt)
+		return e.logger.With("execution", e.execution.id, "attempt", e.execution.attempt)
 	}
 	return slog.Default()
 }

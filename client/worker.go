@@ -128,6 +128,8 @@ func (c WorkerConfig) validate(handler Handler) *Error {
 		return invalid("lease", "want 1 s to 24 h, is %s", c.Lease)
 	case c.Wait < 0 || c.Wait > time.Minute:
 		return invalid("wait", "want at most 60 s, is %s", c.Wait)
+	case slices.ContainsFunc(c.Middleware, func(m Middleware) bool { return m == nil }):
+		return invalid("middleware", "one of them is nil")
 	}
 	for _, queue := range slices.Sorted(maps.Keys(c.Weights)) {
 		switch weight := c.Weights[queue]; {

@@ -258,7 +258,7 @@ func (r *run) sendBeats(executions []*Execution, beats []heartbeat) error {
 // beaten does what the server's answer to a heartbeat asks for.
 func (r *run) beaten(e *Execution, result *carillonv1.HeartbeatResult, sent time.Time, b heartbeat) {
 	if failed := result.GetError(); failed != nil {
-		r.log.Warn("heartbeat refused", "execution", e.ID, "error", newItemError(failed))
+		r.log.Warn("heartbeat refused", "execution", e.id, "error", newItemError(failed))
 		return
 	}
 	switch result.GetStatus() {

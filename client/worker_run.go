@@ -103,7 +103,7 @@ func (r *run) giveBack(d *delivery) {
 			return
 		}
 		r.settle(&carillonv1.CompleteItem{
-			ExecutionId: d.execution.ID, LeaseToken: d.execution.token,
+			ExecutionId: d.execution.id, LeaseToken: d.execution.token,
 			Outcome: &carillonv1.CompleteItem_Released{Released: &carillonv1.Released{}},
 		})
 	})
@@ -166,7 +166,8 @@ func (r *run) ended(ctx context.Context, e *Execution, began time.Time, end *out
 		return
 	}
 	r.metrics().endedOne(e, took, end.name)
-	if !end.succeeded() {
+	// A result that is too long is a failure to the server.
+	if !end.succeeded() || len(end.item.GetSucceeded().GetResult()) > MaxResult {
 		r.tellProgress(e)
 	}
 	r.settle(end.item)
@@ -183,7 +184,7 @@ func (o *outcome) succeeded() bool { return o.item.GetSucceeded() != nil }
 
 // outcomeOf reads how e's attempt ended from what its handler returned. It calls the error's methods, which may panic.
 func outcomeOf(ctx context.Context, e *Execution, result []byte, err error) *outcome {
-	end := &outcome{name: "succeeded", item: &carillonv1.CompleteItem{ExecutionId: e.ID, LeaseToken: e.token}}
+	end := &outcome{name: "succeeded", item: &carillonv1.CompleteItem{ExecutionId: e.id, LeaseToken: e.token}}
 	if err == nil {
 		end.item.Outcome = &carillonv1.CompleteItem_Succeeded{Succeeded: &carillonv1.Succeeded{Result: result}}
 		return end

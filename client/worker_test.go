@@ -482,6 +482,54 @@ func TestResultThatIsTooLongFailsTheAttempt_W7(t *testing.T) {
 	})
 }
 
+func TestResultThatIsTooLongLeavesItsProgress(t *testing.T) {
+	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+		id := create(t, c, client.Job{ID: "a"})
+		stop := work(t, c, client.WorkerConfig{}, func(_ context.Context, e *client.Execution) ([]byte, error) {
+			if e.Attempt == 2 {
+				return e.Progress, nil
+			}
+			return make([]byte, client.MaxResult+1), e.SetProgress([]byte("last"))
+		})
+		if e := until(t, s, id, succeeded); string(e.GetResult()) != "last" {
+			t.Errorf("the second attempt found %q", e.GetResult())
+		}
+		stop()
+	})
+}
+
+// The server takes no instant before 1970, and none needs it.
+func TestSnoozeUntilLongAgoIsAtOnce(t *testing.T) {
+	for _, year := range []int{1970, 1960, -1} {
+		in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+			id := create(t, c, client.Job{ID: "a"})
+			stop := work(t, c, client.WorkerConfig{}, func(_ context.Context, e *client.Execution) ([]byte, error) {
+				if e.Attempt == 2 {
+					return nil, nil
+				}
+				return nil, client.SnoozeUntil(time.Date(year, 1, 1, 0, 0, 0, 0, time.UTC))
+			})
+			if first := until(t, s, id, succeeded).GetAttempts()[0]; first.GetOutcome() != carillonv1.Outcome_OUTCOME_SNOOZED {
+				t.Errorf("until %d: %v", year, first)
+			}
+			stop()
+		})
+	}
+}
+
+func TestHandlerMayChangeItsExecution(t *testing.T) {
+	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+		id := create(t, c, client.Job{ID: "a"})
+		stop := work(t, c, client.WorkerConfig{}, func(ctx context.Context, e *client.Execution) ([]byte, error) {
+			e.ID, e.Queue, e.Attempt = "mine", "mine", 7
+			time.Sleep(time.Minute)
+			return nil, ctx.Err()
+		})
+		until(t, s, id, succeeded)
+		stop()
+	})
+}
+
 func TestSnoozeThatIsRefusedFailsTheAttempt(t *testing.T) {
 	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
 		id := create(t, c, client.Job{ID: "a", Retry: &client.RetryPolicy{MaxAttempts: 1}})
@@ -537,6 +585,7 @@ func TestWorkerConfigNamesTheFieldAtFault(t *testing.T) {
 		"lease":       {Queues: []string{"q"}, Lease: time.Millisecond},
 		"wait":        {Queues: []string{"q"}, Wait: 61 * time.Second},
 		"weights":     {Queues: []string{"q"}, Weights: map[string]int{"q": 1001}},
+		"middleware":  {Queues: []string{"q"}, Middleware: []client.Middleware{nil}},
 	}
 	c := newClient(t, fake.NewServer())
 	for field, config := range tests {

@@ -277,7 +277,7 @@ func (s *Server) complete(item *carillonv1.CompleteItem) (carillonv1.ExecutionSt
 		if delay := o.Snoozed.GetDelay(); delay != nil {
 			until = timestamppb.New(now.Add(delay.AsDuration()))
 		}
-		if !until.IsValid() {
+		if !until.IsValid() || !until.AsTime().After(time.Unix(0, 0)) {
 			return 0, invalid("snoozed.until", "is not a valid instant")
 		}
 		s.end(e, carillonv1.Outcome_OUTCOME_SNOOZED, "")

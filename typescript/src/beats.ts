@@ -81,28 +81,32 @@ export class Beats {
       }
     }
     if (due.length > 0) {
-      void this.beat(due);
+      void this.beat(due); // The next beat is its retry.
     }
     this.#arm();
   }
 
-  /** Sends one heartbeat for several. One at a time carries an execution's progress, so that none is overtaken by an older one. */
-  async beat(executions: Execution[]): Promise<void> {
+  /**
+   * Sends one heartbeat for several, and says why some had no answer. One at a time carries an execution's progress, so that none
+   * is overtaken by an older one.
+   */
+  async beat(executions: Execution[]): Promise<CarillonError | undefined> {
     const news = executions.map((e) => (e.carrying ? undefined : e.news));
     const call = this.#send(executions, news);
     const carried = executions.filter((_, i) => news[i] !== undefined);
     carried.forEach((e) => (e.carrying = call));
-    await call;
+    const failed = await call;
     for (const e of carried) {
       e.carrying = undefined;
       if (e.news !== undefined) {
         this.soon(e);
       }
     }
+    return failed;
   }
 
   /** Makes the call. It ends before the next one is due, unless that is brought forward; if it fails the leases are as they were. */
-  async #send(executions: Execution[], news: (Uint8Array | undefined)[]): Promise<void> {
+  async #send(executions: Execution[], news: (Uint8Array | undefined)[]): Promise<CarillonError | undefined> {
     const { carillon, config } = this.#worker;
     const items = executions.map((e, i) => ({ executionId: e.id, leaseToken: e.token, progress: news[i] }));
     const timeoutMs = Math.min(...executions.map(interval)) * (7 / 8);
@@ -121,8 +125,10 @@ export class Beats {
         }
       });
       this.#heard(executions, silent, error);
+      return error;
     } catch (error) {
       this.#heard(executions, executions, error);
+      return CarillonError.from(error);
     }
   }
 

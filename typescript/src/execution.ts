@@ -84,7 +84,7 @@ export class Execution {
   /** @internal */ readonly control = new AbortController();
   /** @internal What the server does not have yet. */ news: Uint8Array | undefined;
   /** @internal Is told of news. */ hasNews: () => void = () => {};
-  /** @internal The heartbeat that is under way with progress. */ carrying: Promise<void> | undefined;
+  /** @internal The heartbeat that is under way with progress. */ carrying: Promise<unknown> | undefined;
 
   /** Made of what a claim brings; a test of a handler may make one, too. */
   constructor(lease: Lease) {

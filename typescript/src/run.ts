@@ -1,5 +1,5 @@
 import { Beats } from "./beats.js";
-import { CarillonError, Code, isFinal, isRefused } from "./errors.js";
+import { CarillonError, Code, isFinal, isRefused, mayRepeat } from "./errors.js";
 import { Execution, Interrupted } from "./execution.js";
 import type { CompleteItem, Lease } from "./gen/carillon/v1/worker_service_pb.js";
 import { refused, released, succeeded, thrown } from "./outcome.js";
@@ -153,13 +153,22 @@ export class Run {
     this.#beats.remove(e);
   }
 
-  /** The next attempt is to begin where this one stopped. */
+  /**
+   * The next attempt is to begin where this one stopped. It tries until the server has answered, be it with a refusal or a lost
+   * lease, or the run's work ends.
+   */
   async #tellProgress(e: Execution): Promise<void> {
-    while (e.carrying) {
-      await e.carrying;
-    }
-    if (e.news !== undefined) {
-      await this.#beats.beat([e]);
+    for (let tries = 1; ; tries++) {
+      while (e.carrying) {
+        await e.carrying;
+      }
+      if (e.news === undefined) {
+        return;
+      }
+      const failed = await this.#beats.beat([e]);
+      if (!failed || !mayRepeat(failed, true) || !(await sleep(backoff(tries, failed.retryAfterMs), this.#work.signal))) {
+        return;
+      }
     }
   }
 

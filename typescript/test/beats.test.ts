@@ -1,0 +1,82 @@
+// Heartbeats, against a server that answers as each test says.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { ConnectError, createRouterTransport, type ServiceImpl } from "@connectrpc/connect";
+import { Carillon, Code, durationFromMs, Worker, type Execution, type Handler } from "@carillon-scheduler/client";
+import { HeartbeatStatus, WorkerService } from "@carillon-scheduler/client/v1";
+import { eventually } from "./server.js";
+
+type Methods = ServiceImpl<typeof WorkerService>;
+
+const quiet = { info() {}, warn() {}, error() {} };
+const hourMs = 3_600_000;
+
+const lease = (executionId: string, ms: number) => ({ executionId, leaseToken: "t", leaseLength: durationFromMs(ms) });
+const complete: Methods["complete"] = ({ items }) => ({ results: items.map(() => ({})) });
+const untilAborted = (signal: AbortSignal) => new Promise<void>((resolve) => signal.addEventListener("abort", () => resolve()));
+
+/** Answers claims in turn with these leases or errors; those that follow wait for work. */
+function claims(...answers: (ReturnType<typeof lease>[] | ConnectError)[]): Methods["claim"] {
+  return async ({ firstTry }, { signal }) => {
+    const answer = answers.shift();
+    if (answer instanceof ConnectError) {
+      throw answer;
+    }
+    if (answer === undefined && firstTry) {
+      await untilAborted(signal);
+    }
+    return { leases: answer };
+  };
+}
+
+/** Runs a worker until something is so. */
+async function workUntil(methods: Partial<Methods>, handler: Handler, done: () => boolean, what: string): Promise<void> {
+  const transport = createRouterTransport(({ service }) => service(WorkerService, { complete, ...methods }));
+  const stop = new AbortController();
+  const config = { queues: ["q"], concurrency: 1000, graceMs: 0, logger: quiet };
+  const run = new Worker(new Carillon([transport]), config, handler).run(stop.signal);
+  try {
+    await eventually(done, () => what, 10_000);
+  } finally {
+    stop.abort();
+    await run;
+  }
+}
+
+test("the last progress is repeated until it is answered, and the attempt's end comes after it", async (t) => {
+  const fails = (code: Code) => () => Promise.reject(new ConnectError("no", code));
+  const cases: [name: string, leaseMs: number, answer: Methods["heartbeat"], times: number, heard: string[]][] = [
+    // More often than the transport tries within a third of this lease.
+    ["the node is away", 1000, fails(Code.Unavailable), 6, ["half", "end"]],
+    ["the shard is away", hourMs, () => ({ results: [{ error: { code: "unavailable" } }] }), 3, ["half", "end"]],
+    ["the call is refused", hourMs, fails(Code.PermissionDenied), 1, ["end"]],
+    ["the item is refused", hourMs, () => ({ results: [{ error: { code: "invalid_argument" } }] }), 1, ["end"]],
+    ["the lease is lost", hourMs, () => ({ results: [{ status: HeartbeatStatus.LOST }] }), 1, ["end"]],
+  ];
+  const handler = (e: Execution) => {
+    e.setProgress("half");
+    throw new Error("the other half");
+  };
+  for (const [name, leaseMs, answer, times, want] of cases) {
+    await t.test(name, async () => {
+      const heard: string[] = [];
+      let calls = 0;
+      const methods: Partial<Methods> = {
+        claim: claims([lease("e", leaseMs)]),
+        heartbeat: (request, context) => {
+          if (++calls <= times) {
+            return answer(request, context);
+          }
+          request.items.forEach(({ progress }) => progress?.length && heard.push(new TextDecoder().decode(progress)));
+          return { results: [{}] };
+        },
+        complete: (request, context) => {
+          heard.push("end");
+          return complete(request, context);
+        },
+      };
+      await workUntil(methods, handler, () => heard.includes("end"), "the attempt has ended");
+      assert.deepEqual(heard, want);
+    });
+  }
+});

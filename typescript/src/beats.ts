@@ -41,9 +41,9 @@ export class Beats {
     this.#arm();
   }
 
-  /** Makes the beats of all due now. */
-  hurry(): void {
-    this.#next.forEach((_, e) => this.#next.set(e, performance.now()));
+  /** Makes the beats of some that it holds due now, or of all. */
+  hurry(executions = [...this.#next.keys()]): void {
+    executions.forEach((e) => this.#next.set(e, performance.now()));
     this.#arm();
   }
 

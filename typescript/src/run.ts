@@ -62,14 +62,20 @@ export class Run {
         return;
       }
       claim ??= { id: newKey(), n: free };
+      let repeated = failures > 0;
       try {
-        const answer = await this.#worker.claim(claim.id, failures === 0, claim.n, waitMs, stop, this.#sayUnanswered);
+        const answer = await this.#worker.claim(claim.id, failures === 0, claim.n, waitMs, stop, (failed) => {
+          repeated = true;
+          this.#sayUnanswered(failed);
+        });
         this.#sayAnswered();
         claim = undefined;
         failures = 0;
-        answer.leases.forEach((lease) => this.#start(lease));
+        const started = answer.leases.map((lease) => this.#start(lease));
         if (answer.heartbeatNow) {
           this.#beats.hurry();
+        } else if (repeated) {
+          this.#beats.hurry(started); // Their leases may be as old as the first try.
         }
       } catch (error) {
         if (stop.aborted) {
@@ -123,7 +129,7 @@ export class Run {
     }
   }
 
-  #start(lease: Lease): void {
+  #start(lease: Lease): Execution {
     const e = new Execution(lease);
     this.#handling.add(e);
     this.#beats.add(e);
@@ -132,6 +138,7 @@ export class Run {
       e.control.abort(new Interrupted("shutdown"));
     }
     this.#track(this.#execute(e));
+    return e;
   }
 
   #track(promise: Promise<void>): void {

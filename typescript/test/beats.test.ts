@@ -80,3 +80,20 @@ test("the last progress is repeated until it is answered, and the attempt's end 
     });
   }
 });
+
+test("the leases of a repeated claim are extended at once, and no others", async (t) => {
+  for (const [by, code] of [["the transport", Code.Unavailable], ["the worker", Code.AlreadyExists]] as const) {
+    await t.test(`repeated by ${by}`, async () => {
+      const beaten: string[] = [];
+      const methods: Partial<Methods> = {
+        claim: claims([lease("before", hourMs)], new ConnectError("no", code), [lease("repeated", hourMs)], [lease("after", hourMs)]),
+        heartbeat: ({ items }) => {
+          beaten.push(...items.map((item) => item.executionId));
+          return { results: items.map(() => ({})) };
+        },
+      };
+      await workUntil(methods, (_, signal) => untilAborted(signal), () => beaten.length > 0, "a heartbeat has come");
+      assert.deepEqual(beaten, ["repeated"]);
+    });
+  }
+});

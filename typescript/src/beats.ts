@@ -6,6 +6,8 @@ import type { Worker } from "./worker.js";
 
 /** Bounds one call. */
 const maxBeats = 1000;
+/** Bounds the bytes of progress in it: leases must not depend on a large call. */
+const maxBeatProgress = 1 << 20;
 /** How far apart calls are that are made for new progress. */
 const progressMs = 1000;
 
@@ -91,17 +93,17 @@ export class Beats {
    * is overtaken by an older one.
    */
   async beat(executions: Execution[]): Promise<CarillonError | undefined> {
-    const news = executions.map((e) => (e.carrying ? undefined : e.news));
+    const carried = whoseTurn(executions);
+    const news = executions.map((e) => (carried.has(e) ? e.news : undefined));
     const call = this.#send(executions, news);
-    const carried = executions.filter((_, i) => news[i] !== undefined);
-    carried.forEach((e) => (e.carrying = call));
-    const failed = await call;
+    const now = performance.now();
     for (const e of carried) {
-      e.carrying = undefined;
-      if (e.news !== undefined) {
-        this.soon(e);
-      }
+      e.carrying = call;
+      e.lastCarried = now;
     }
+    const failed = await call;
+    carried.forEach((e) => (e.carrying = undefined));
+    executions.filter((e) => e.news !== undefined).forEach((e) => this.soon(e));
     return failed;
   }
 
@@ -166,4 +168,17 @@ export class Beats {
       e.control.abort(new Interrupted("cancelled"));
     }
   }
+}
+
+/** Those whose progress a call takes along. Its room goes to those that had none for longest. */
+function whoseTurn(executions: Execution[]): Set<Execution> {
+  const carried = new Set<Execution>();
+  let room = maxBeatProgress;
+  for (const e of [...executions].sort((a, b) => a.lastCarried - b.lastCarried)) {
+    if (e.news !== undefined && !e.carrying && e.news.length <= room) {
+      carried.add(e);
+      room -= e.news.length;
+    }
+  }
+  return carried;
 }

@@ -85,6 +85,7 @@ export class Execution {
   /** @internal What the server does not have yet. */ news: Uint8Array | undefined;
   /** @internal Is told of news. */ hasNews: () => void = () => {};
   /** @internal The heartbeat that is under way with progress. */ carrying: Promise<unknown> | undefined;
+  /** @internal When one last set out with progress, on the clock of performance.now. */ lastCarried = 0;
 
   /** Made of what a claim brings; a test of a handler may make one, too. */
   constructor(lease: Lease) {
@@ -122,7 +123,10 @@ export class Execution {
     }
   }
 
-  /** Keeps at most 16 KiB for the next attempt, should there be one. The server has them within about a second. */
+  /**
+   * Keeps at most 16 KiB for the next attempt, should there be one. The server has them within about a second; if the worker's
+   * handlers have set more than 1 MiB meanwhile they take turns.
+   */
   setProgress(progress: Uint8Array | string): void {
     const bytes = typeof progress === "string" ? new TextEncoder().encode(progress) : progress.slice();
     if (bytes.length > maxProgress) {

@@ -97,3 +97,31 @@ test("the leases of a repeated claim are extended at once, and no others", async
     });
   }
 });
+
+test("a heartbeat carries at most 1 MiB of progress, in turns, and extends the other leases all the same", async (t) => {
+  const leases = Array.from({ length: 150 }, (_, i) => lease(`e${i}`, hourMs));
+  for (const [name, again] of [["saved once", false], ["saved again and again", true]] as const) {
+    await t.test(name, async () => {
+      const running: Execution[] = [];
+      const save = (e: Execution) => e.setProgress(new Uint8Array(16 << 10));
+      const handler = (e: Execution, signal: AbortSignal) => {
+        running.push(e);
+        save(e);
+        return untilAborted(signal);
+      };
+      const calls: { items: number; bytes: number }[] = [];
+      const saved = new Set<string>();
+      const heartbeat: Methods["heartbeat"] = ({ items }) => {
+        calls.push({ items: items.length, bytes: items.reduce((sum, { progress }) => sum + (progress?.length ?? 0), 0) });
+        items.forEach(({ executionId, progress }) => progress?.length && saved.add(executionId));
+        if (again) {
+          running.forEach(save);
+        }
+        return { results: items.map(() => ({})) };
+      };
+      await workUntil({ claim: claims(leases), heartbeat }, handler, () => saved.size === leases.length, "all progress has come");
+      assert.deepEqual(calls[0], { items: leases.length, bytes: 1 << 20 });
+      assert.ok(calls.every(({ bytes }) => bytes <= 1 << 20), JSON.stringify(calls));
+    });
+  }
+});

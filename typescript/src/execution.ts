@@ -23,7 +23,7 @@ export class RetryAfter extends Error {
 
 /**
  * Thrown by a handler: nothing failed, but it is not the time yet. The next attempt comes at a time, or after so many
- * milliseconds by the server's clock. It never makes a dead letter.
+ * milliseconds by the server's clock. It never makes a dead letter. A time in the past is at once.
  */
 export class Snooze extends Error {
   override readonly name = "Snooze";

@@ -47,7 +47,8 @@ function read(e: Execution, error: unknown, stopping: boolean): CompleteItem {
   const said = causes(error);
   const snooze = said.find((one) => one instanceof Snooze);
   if (snooze) {
-    const { until } = snooze;
+    // The server takes no instant up to 1970: those have no delay, and are at once.
+    const until = snooze.until instanceof Date && snooze.until.getTime() <= 0 ? 0 : snooze.until;
     const value =
       until instanceof Date ? { until: timestampFromMs(until.getTime()) } : { delay: durationFromMs(Math.ceil(Math.max(0, until))) };
     return item(e, { case: "snoozed", value });

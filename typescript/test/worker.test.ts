@@ -125,6 +125,22 @@ test("what a handler throws decides what comes next", async (t) => {
   }
 });
 
+test("a snooze until long ago is at once", async () => {
+  const dates = [new Date(1), new Date(0), new Date(-1), new Date(-8.64e15)];
+  const handler = () => {
+    const date = dates.shift();
+    if (date) {
+      throw new Snooze(date);
+    }
+  };
+  await working(carillon, { queues: ["long-ago"] }, handler, async () => {
+    await carillon.jobs.createJob({ job: { id: "long-ago", queue: "long-ago", schedule: after(0) } });
+    await reaches(carillon, "long-ago", ExecutionState.SUCCEEDED);
+  });
+  const outcomes = (await execution(carillon, "long-ago")).attempts.map((a) => Outcome[a.outcome]);
+  assert.deepEqual(outcomes, ["SNOOZED", "SNOOZED", "SNOOZED", "SNOOZED", "SUCCEEDED"]);
+});
+
 test("a release is not counted", async () => {
   let deliveries = 0;
   const handler = (e: Execution) => {

@@ -16,9 +16,9 @@ import (
 const (
 	// askedForMS is for how long what a shard asked for counts.
 	askedForMS = 400
-	// sliceMS is how long a shard keeps what it got last when there is too little for all that ask, as each move leaves it unused
+	// SliceMS is how long a shard keeps what it got last when there is too little for all that ask, as each move leaves it unused
 	// for a while. After it, or when something else is passed over, what waits longest goes first.
-	sliceMS = 1000
+	SliceMS = 1000
 	// maxLimitShards bounds the shards in a row of grants.
 	maxLimitShards = 4096
 )
@@ -225,7 +225,7 @@ func (g *grants) due(r *resource, limit int64) map[uint32]int64 {
 // longest.
 func (g *grants) before(x, y *storagev1.Grant) int {
 	keeps := func(s *storagev1.Grant) int {
-		if s.SinceMs != 0 && g.nowMS-s.SinceMs < sliceMS && (s.Concurrency > 0 || s.Parts > 0) {
+		if s.SinceMs != 0 && g.nowMS-s.SinceMs < SliceMS && (s.Concurrency > 0 || s.Parts > 0) {
 			return 0
 		}
 		return 1

@@ -213,7 +213,7 @@ func (s *slice) goesOn() bool {
 		return !s.overtaken(0, olderMS) && !s.waits()
 	default: // the shard was not chosen for the tenants of another priority, and one turn of a light tenant is many of a heavy one
 		own := s.sq.bands[s.rank].offers.first().turns
-		return s.rank == last && own.step == own.parent.finest || !s.overtaken(sliceLaps, neverByAge)
+		return (s.rank == last && own.step == own.parent.finest) || !s.overtaken(sliceLaps, neverByAge)
 	}
 }
 

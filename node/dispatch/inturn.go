@@ -4,6 +4,8 @@ import (
 	"math"
 	"math/bits"
 	"slices"
+
+	"github.com/carillon-scheduler/carillon/fsm"
 )
 
 // The keeper of a limit deals permits out evenly among the shards that want them, and knows nothing of turns. That gives everybody their
@@ -14,14 +16,14 @@ import (
 const overdueTurns = 8
 
 // spellMS is how long a spell lasts: as long as the keeper lets a shard keep what it got.
-const spellMS = 1000
+const spellMS = fsm.SliceMS
 
 // wantInTurn changes what the shards led here want of a queue's limit, so that permits go where turns are owed. Locked.
 func (d *Dispatcher) wantInTurn(q *queue, wants []Want) {
 	var waiting []*shardQueue
 	var waits uint16
 	for _, sh := range d.led {
-		if sq := sh.queues[q.name]; sq != nil && sq.has != 0 {
+		if sq := sh.queues[q.name]; sh.ready && sq != nil && sq.has != 0 {
 			waiting, waits = append(waiting, sq), waits|sq.has
 		}
 	}
@@ -29,23 +31,62 @@ func (d *Dispatcher) wantInTurn(q *queue, wants []Want) {
 		return
 	}
 	rank := q.next(waits)
-	owed := those(waiting, (*shardQueue).isOverdue)
-	if len(owed) == 0 && q.shares.Strict {
-		owed = those(waiting, func(sq *shardQueue) bool { return sq.has&(1<<rank) != 0 })
-	}
+	first := q.owed(waiting, rank)
 	// A shard that has permits to spare is not helped by more.
-	othersYield := len(owed) < len(waiting) && slices.ContainsFunc(owed, func(sq *shardQueue) bool { return sq.mask == 0 })
+	held := filter(first, func(sq *shardQueue) bool { return sq.mask == 0 })
+	othersYield := len(held) > 0 && len(first) < len(waiting)
 	if !othersYield {
-		owed = passedOver(waiting, rank)
+		first = passedOver(waiting, rank)
 	}
+	// It may be long until concurrency comes free, and the rate must not wait with it.
+	yieldRate := slices.ContainsFunc(held, (*shardQueue).hasConcurrency)
 	for i := range wants {
 		w := &wants[i]
-		w.PassedOver = slices.ContainsFunc(owed, func(sq *shardQueue) bool { return sq.shard.id == w.Shard })
+		w.PassedOver = slices.ContainsFunc(first, func(sq *shardQueue) bool { return sq.shard.id == w.Shard })
 		if othersYield && !w.PassedOver {
-			w.Concurrency, w.Parts = 0, false
+			w.Concurrency, w.Parts = 0, w.Parts && !yieldRate
 		}
 	}
 	waitSince(wants, q.spell.lastEnd(q.turns, d.host.Now()), priorities-1-rank)
+}
+
+// owed are the shards in which somebody waits who has missed many turns. Of strict priorities only the rank that is next counts, and that always.
+func (q *queue) owed(waiting []*shardQueue, next int) []*shardQueue {
+	if !q.shares.Strict {
+		return filter(waiting, (*shardQueue).isOverdue)
+	}
+	withRank := filter(waiting, func(sq *shardQueue) bool { return sq.has&(1<<next) != 0 })
+	if overdue := filter(withRank, func(sq *shardQueue) bool { return sq.bands[next].isOverdue() }); len(overdue) > 0 {
+		return overdue
+	}
+	return withRank
+}
+
+// isOverdue says whether a priority, tenant or fairness key that waits here has missed many turns.
+func (sq *shardQueue) isOverdue() bool {
+	for rest := sq.has; rest != 0; rest &= rest - 1 {
+		if rank := bits.TrailingZeros16(rest); sq.queue.classes[rank].missed() >= overdueTurns || sq.bands[rank].isOverdue() {
+			return true
+		}
+	}
+	return false
+}
+
+// isOverdue says the same of the tenant that is next in a band, and of its next key unless a window goes round its keys.
+func (b *band) isOverdue() bool {
+	t := b.offers.first()
+	return t.turns.missed() >= overdueTurns || (!t.unseen.some && t.offers.first().key.missed() >= overdueTurns)
+}
+
+// hasConcurrency says whether one more could run here, the rate aside. Locked.
+func (sq *shardQueue) hasConcurrency() bool {
+	sh, name := sq.shard, queueLimit(sq.queue.name)
+	l := sh.limitsOf(name)
+	return l.GetConcurrency() == 0 || int(sh.permitsOf(name, l).GetConcurrency()) > sh.limits.running.limits[name]+sh.limits.picked.limits[name]
+}
+
+func filter(all []*shardQueue, keep func(*shardQueue) bool) []*shardQueue {
+	return slices.DeleteFunc(slices.Clone(all), func(sq *shardQueue) bool { return !keep(sq) })
 }
 
 // spell is the time for which a leader that has begun to take turns keeps its place among the leaders: permits move between its shards
@@ -74,7 +115,8 @@ func (s *spell) lastEnd(turns uint64, nowMS int64) int64 {
 func waitSince(wants []Want, spellEndMS int64, priority int) {
 	oldestMS, firstMS := int64(math.MaxInt64), int64(math.MaxInt64)
 	for _, w := range wants {
-		if oldestMS = min(oldestMS, w.OldestMS); w.PassedOver {
+		oldestMS = min(oldestMS, w.OldestMS)
+		if w.PassedOver {
 			firstMS = min(firstMS, w.OldestMS)
 		}
 	}
@@ -83,25 +125,6 @@ func waitSince(wants []Want, spellEndMS int64, priority int) {
 			wants[i].OldestMS = max(oldestMS, spellEndMS) - int64(priority)*spellMS + w.OldestMS - firstMS
 		}
 	}
-}
-
-func those(all []*shardQueue, are func(*shardQueue) bool) []*shardQueue {
-	return slices.DeleteFunc(slices.Clone(all), func(sq *shardQueue) bool { return !are(sq) })
-}
-
-// isOverdue says whether a priority, tenant or fairness key that waits here has missed many turns. Passes say nothing of strict
-// priorities, nor of the keys that a window goes round.
-func (sq *shardQueue) isOverdue() bool {
-	q := sq.queue
-	for rest := sq.has; rest != 0; rest &= rest - 1 {
-		rank := bits.TrailingZeros16(rest)
-		t := sq.bands[rank].offers.first()
-		if !q.shares.Strict && q.classes[rank].missed() >= overdueTurns || t.turns.missed() >= overdueTurns ||
-			!t.unseen.some && t.offers.first().key.missed() >= overdueTurns {
-			return true
-		}
-	}
-	return false
 }
 
 // passedOver are those of a queue's shards that have what is next in turn, limits aside, if none of those that have permits has any of

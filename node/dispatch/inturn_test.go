@@ -90,6 +90,7 @@ func TestSharesHoldUnderLimits(t *testing.T) {
 			{"one at once", &storagev1.Limits{Era: 1, Concurrency: 1}, 5},
 			{"20 at once", &storagev1.Limits{Era: 1, Concurrency: 20}, 100},
 			{"a rate", &storagev1.Limits{Era: 1, Rate: &storagev1.Rate{Starts: 100, PerMs: 1000}}, 100},
+			{"both", &storagev1.Limits{Era: 1, Concurrency: 10, Rate: &storagev1.Rate{Starts: 1000, PerMs: 1000}}, 50},
 		} {
 			t.Run(parties.name+", "+limit.name, func(t *testing.T) {
 				inWorld(t, 16, dispatch.Config{}, func(t *testing.T, w *world) {
@@ -122,6 +123,45 @@ func TestTheFloorHoldsUnderALimit(t *testing.T) {
 		time.Sleep(time.Second)
 		started, _ := w.work(1000)
 		checkShares(t, countBy(started, priorityOf), map[uint32]int{9: 98, 0: 2})
+	})
+}
+
+// What is urgent waits for concurrency that a long execution may hold. The others must not give up the rate meanwhile.
+func TestTheRateDoesNotWaitWhereConcurrencyIsLacking(t *testing.T) {
+	inWorld(t, 4, dispatch.Config{}, func(t *testing.T, w *world) {
+		l := &storagev1.Limits{Era: 1, Concurrency: 3, Rate: &storagev1.Rate{Starts: 1000, PerMs: 1000}}
+		w.settings(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Shares: &storagev1.PriorityShares{Strict: true}, Limits: l}})
+		w.create(append(numbered(100, job{}), job{id: "urgent", priority: 9})...)
+		time.Sleep(time.Second)
+		w.poll("a", 1, time.Second)
+		wants := w.d.Wants()
+		if len(wants) != 4 || slices.ContainsFunc(wants, func(want dispatch.Want) bool { return !want.Parts || want.PassedOver != (want.Concurrency > 0) }) {
+			t.Errorf("wants are %+v", wants)
+		}
+	})
+}
+
+// Of strict priorities the most urgent has the permits, whoever of the others has missed turns.
+func TestStrictPriorityGoesBeforeWhoIsOverdue(t *testing.T) {
+	inWorld(t, 3, dispatch.Config{}, func(t *testing.T, w *world) {
+		l := &storagev1.Limits{Era: 1, Concurrency: 20}
+		w.settings(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Shares: &storagev1.PriorityShares{Strict: true}, Limits: l}})
+		in := func(shard uint32, j job) job {
+			for j.id = "j"; w.ShardOf(j.tenant, j.id) != shard; {
+				j.id += "j"
+			}
+			return j
+		}
+		w.permit(0, 1, 1, 20, 0)
+		w.create(append(numbered(200, job{tenant: "flood"}), in(1, job{tenant: "overdue"}))...)
+		time.Sleep(time.Second)
+		w.poll("a", 20, time.Second)
+		w.create(in(2, job{tenant: "urgent", priority: 9}))
+		w.poll("b", 1, time.Second)
+		wants := w.d.Wants()
+		if len(wants) != 3 || slices.ContainsFunc(wants, func(want dispatch.Want) bool { return want.PassedOver != (want.Shard == 2) }) {
+			t.Errorf("wants are %+v", wants)
+		}
 	})
 }
 

@@ -325,7 +325,7 @@ type Want struct {
 	Of    storagev1.LimitOf
 	Name  string
 	Era   uint64
-	// Concurrency is in all, what runs included. Parts: of the rate.
+	// Concurrency is in all, what runs included; 0 while it yields to other shards. Parts: of the rate.
 	Concurrency uint32
 	Parts       bool
 	// OldestMS is the nominal instant of what is next, or as waitSince has it; math.MaxInt64: nothing waits.
@@ -334,7 +334,8 @@ type Want struct {
 	PassedOver bool
 }
 
-// Wants are what the shards led here would use of limits of which one of them has too little; none if all have enough.
+// Wants are what the shards led here would use of limits of which one of them has too little; none if all have enough. Spells are
+// seen to begin and end by these calls.
 func (d *Dispatcher) Wants() (wants []Want) {
 	now := d.cfg.Clock()
 	d.mu.Lock()

@@ -40,6 +40,8 @@ const (
 	maxWeight = 1000
 	// floorSlack is how many turns of its floor a priority may be ahead or behind: it waits less than ten times its fair time.
 	floorSlack = 8
+	// maxMissed bounds the turns that a party makes up for, during which those who came anew wait.
+	maxMissed = 1000
 	// sweepFrom is how many children an account has at least before it looks for needless ones.
 	sweepFrom = 64
 )
@@ -124,8 +126,11 @@ func lapsOf(n uint64, a, b *account) uint64 { return n * min(a.step, b.step) / a
 // missed is how many turns of its own it is behind the one that was served furthest.
 func (a *account) missed() uint64 { return (max(a.parent.served, a.pass) - a.pass) / a.step }
 
-// charge takes a turn.
+// charge takes a turn. What it has missed beyond maxMissed is forgone.
 func (a *account) charge() {
+	if most := maxMissed * a.step; a.parent.served > a.pass+most {
+		a.pass = a.parent.served - most
+	}
 	a.parent.served = max(a.parent.served, a.pass)
 	a.pass += a.step
 }
@@ -147,8 +152,8 @@ func DefaultShares() Shares {
 // class is one priority's account in a queue.
 type class struct {
 	account
-	// lastTurn is the number of the queue's turn that it last had, but later by those during which it had nothing: since leftAt, if it has
-	// nothing now. So its wait for a floor adds up, however often its tenants' rates hold it back. See hadTurn, too.
+	// lastTurn is from which of the queue's turns its wait for a floor is counted, see hadTurn. Turns during which it has nothing, from
+	// leftAt on, do not count; those before do, however often its tenants' rates hold it back.
 	lastTurn, leftAt uint64
 }
 

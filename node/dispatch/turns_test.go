@@ -22,3 +22,14 @@ func TestThoseWhoCameOnceAreForgotten(t *testing.T) {
 		t.Errorf("%d are remembered; the one that stays is at %d, newcomers at %d", n, stays.pass, tenant.served)
 	}
 }
+
+func TestMissedTurnsAreMadeUpForOnlySoFar(t *testing.T) {
+	class := &account{}
+	light, heavy := class.child("light", 1), class.child("heavy", maxWeight)
+	for range 20 {
+		light.charge()
+	}
+	if heavy.charge(); heavy.missed() != maxMissed-1 {
+		t.Errorf("it is to make up for %d turns", heavy.missed())
+	}
+}

@@ -823,8 +823,9 @@ type Want struct {
 	Shard       uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
 	Concurrency uint32                 `protobuf:"varint,2,opt,name=concurrency,proto3" json:"concurrency,omitempty"`
 	Parts       bool                   `protobuf:"varint,3,opt,name=parts,proto3" json:"parts,omitempty"`
-	OldestMs    int64                  `protobuf:"varint,4,opt,name=oldest_ms,json=oldestMs,proto3" json:"oldest_ms,omitempty"`
-	// What waits there is next in turn, and no shard of the same leader may start such.
+	// Since when it waits, as its leader counts that: the least goes first.
+	OldestMs int64 `protobuf:"varint,4,opt,name=oldest_ms,json=oldestMs,proto3" json:"oldest_ms,omitempty"`
+	// What waits there is kept from its turn by where the permits of its leader's shards are.
 	PassedOver    bool `protobuf:"varint,5,opt,name=passed_over,json=passedOver,proto3" json:"passed_over,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -8,7 +8,7 @@ import (
 
 // OldestReady is since when something of a queue is ready in a shard; ok is false if nothing is. It looks at the first execution
 // of streams execution streams at most, those of the lowest priority first: they wait longest. Tenants that are paused or have a start rate
-// are passed over, as one stream each: what they have does not wait for workers.
+// are skipped, as one stream each: what they have does not wait for workers.
 func OldestReady(r Reader, queue string, streams int) (sinceMS int64, ok bool) {
 	for priority := uint32(0); priority <= maxPriority && streams > 0; priority++ {
 		start := ReadyPriorityPrefix(queue, priority)

@@ -126,7 +126,7 @@ func (r *Relay) Handle(ctx context.Context, e *client.Execution) ([]byte, error)
 	r.metrics.answered(a, time.Since(began))
 	result, err := r.outcome(ctx, a, verdict)
 	if probe && errors.Is(verdict, errUnavailable) {
-		// It is the host that is away: one execution after the other would use up its attempts to find that out.
+		// It may be the host that is away: one execution after the other would use up its attempts to find that out.
 		err = fmt.Errorf("%w: probe failed: %w", client.SnoozeFor(r.afterProbe(e, a)), err)
 	}
 	log := r.config.Logger.With("execution", e.ID, "attempt", e.Attempt, "took", time.Since(began).Round(time.Millisecond))

@@ -233,9 +233,9 @@ func (s *server) admitJob(c *storagev1.CreateJob) error {
 // quotaPatience is how long a call waits for others under way that may leave room in its tenant's quota.
 const quotaPatience = time.Second
 
-// storedBytes is about the most that a create stores: itself, the names that stand in a second row and in a payload's key, and what
+// mostStoredBytes is about the most that a create stores: itself, the names that stand in a second row and in a payload's key, and what
 // else rows have.
-func storedBytes(c *storagev1.CreateJob) int64 {
+func mostStoredBytes(c *storagev1.CreateJob) int64 {
 	const rest = 100
 	t := c.Template
 	return int64(c.SizeVT() + 2*(len(c.Tenant)+len(c.JobId)) + len(t.GetQueue()) + len(t.GetFairnessKey()) + rest)
@@ -244,7 +244,7 @@ func storedBytes(c *storagev1.CreateJob) int64 {
 // takeQuota takes room for what may be a new job in its tenant's quota, until the function that it returns is called.
 func (s *server) takeQuota(ctx context.Context, c *storagev1.CreateJob, patience time.Duration) (done func(made bool)) {
 	c.OverQuota = "" // of a round before
-	work := fsm.Usage{PendingJobs: 1, StoredBytes: storedBytes(c)}
+	work := fsm.Usage{PendingJobs: 1, StoredBytes: mostStoredBytes(c)}
 	c.OverQuota, done = s.backend.TakeQuota(ctx, patience, s.backend.ShardOf(c.Tenant, c.JobId), c.Tenant, work)
 	return done
 }

@@ -279,8 +279,8 @@ func (s *slice) waits() bool {
 	})
 }
 
-// behind says whether other is ahead of t by more than so many laps of the heavier of them, or level while t has something more than ms older. Between two keys of a tenant age
-// says nothing: they have their own turns.
+// behind says whether other is ahead of t by more than so many laps of the heavier of them, or level while t has something more than
+// ms older. Between two keys of a tenant age says nothing: they have their own turns.
 func (t *tenantStreams) behind(other *tenantStreams, laps uint64, ms int64) bool {
 	if a, b := t.turns.lap(), other.turns.lap(); a != b {
 		return a+lapsOf(laps, t.turns, other.turns) < b

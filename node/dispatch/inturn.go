@@ -9,7 +9,8 @@ import (
 )
 
 // The keeper of a limit deals permits out evenly among the shards that want them, and knows nothing of turns. That gives everybody their
-// share while all parties are in all shards. Where they are not, a leader steers permits by what it says that its shards want.
+// share while all parties are in all shards. Where they are not, a leader steers permits among its own shards by what it says that they
+// want (ADR 0024).
 
 // overdueTurns is how many turns of its own a party may miss for want of permits before other shards give theirs up. Each move leaves
 // permits unused for a while.
@@ -31,18 +32,18 @@ func (d *Dispatcher) wantInTurn(q *queue, wants []Want) {
 		return
 	}
 	rank := q.next(waits)
-	first := q.owed(waiting, rank)
+	favoured := q.owed(waiting, rank)
 	// A shard that has permits to spare is not helped by more.
-	held := filter(first, func(sq *shardQueue) bool { return sq.mask == 0 })
-	othersYield := len(held) > 0 && len(first) < len(waiting)
+	held := filter(favoured, func(sq *shardQueue) bool { return sq.mask == 0 })
+	othersYield := len(held) > 0 && len(favoured) < len(waiting)
 	if !othersYield {
-		first = passedOver(waiting, rank)
+		favoured = passedOver(waiting, rank)
 	}
 	// It may be long until concurrency comes free, and the rate must not wait with it.
 	yieldRate := slices.ContainsFunc(held, (*shardQueue).hasConcurrency)
 	for i := range wants {
 		w := &wants[i]
-		w.PassedOver = slices.ContainsFunc(first, func(sq *shardQueue) bool { return sq.shard.id == w.Shard })
+		w.PassedOver = slices.ContainsFunc(favoured, func(sq *shardQueue) bool { return sq.shard.id == w.Shard })
 		if othersYield && !w.PassedOver {
 			w.Concurrency, w.Parts = 0, w.Parts && !yieldRate
 		}

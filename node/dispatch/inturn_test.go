@@ -28,7 +28,8 @@ func (w *world) ask() {
 	}
 }
 
-// work has workers, more than any limit allows, start n executions of about 200 ms each. It returns them, and how long that took.
+// work has workers, more than any limit allows, start n executions of about 200 ms each. It returns them, and how long that took
+// on the world's clock, which is synctest's.
 func (w *world) work(n int) (started []*storagev1.Execution, took time.Duration) {
 	var (
 		mu      sync.Mutex

@@ -40,8 +40,8 @@ type Core struct {
 	freshRoom int
 	// reserve is how many bytes of urgent work may still come until then, whatever is left of freshRoom. Both are negative when overdrawn.
 	reserve int
-	// rooms counts the calls of SetRoom.
-	rooms int
+	// reserveFirst moves on with each room: it says which replica is the first to be offered the reserve.
+	reserveFirst int
 	// queuedBytes is the size of the commands in all queues.
 	queuedBytes int
 	counters    Counters

@@ -31,10 +31,9 @@ func (c *Core) SetRoom(bytes int) {
 	} else {
 		c.freshRoom, c.reserve = bytes-overdraft(c.freshRoom), min(bytes/2, reserveBytes)-overdraft(c.reserve)
 	}
-	// Another shard has the first of the reserve each time.
-	c.rooms++
+	c.reserveFirst++
 	for i := range c.all {
-		if r := c.all[(c.rooms+i)%len(c.all)]; len(r.queue.fresh.waiting) > 0 {
+		if r := c.all[(c.reserveFirst+i)%len(c.all)]; len(r.queue.fresh.waiting) > 0 {
 			c.advanceUrgent(r)
 			c.touch(r)
 		}

@@ -48,6 +48,7 @@ cases: ## play the cases of workers at their full size: through both kinds of wo
 	CARILLON_CASES=full $(GO) test -count=1 -p 1 -parallel 1 -timeout 30m -v -run 'TestWorkerCases|TestCase[WR]' ./integration/...
 	@# Ten minutes of this are the outage of W13.
 	CARILLON_CASES=full $(GO) test -count=1 -timeout 30m -v -run 'TestW[0-9]' ./integration
+	CARILLON_CASES=full $(GO) test -count=1 -timeout 30m -v -run TestSharesUnderLimits ./integration
 
 FUZZTIME ?= 30s
 fuzz: ## fuzz every decoder for FUZZTIME each

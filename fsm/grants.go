@@ -52,7 +52,7 @@ func (a *apply) ask(c *storagev1.AskItem) Item {
 		g.took(taken)
 	}
 	for _, want := range c.Wants {
-		g.wanted(want)
+		g.wanted(want, c.Wants[0].Shard)
 	}
 	g.giveWay(c.Wants)
 	g.rated = l.Rate != nil
@@ -87,6 +87,8 @@ type resource struct {
 	target, held func(*storagev1.Grant) *uint32
 	// want is how much a shard would use of limit.
 	want func(g *grants, s *storagev1.Grant, limit int64) int64
+	// owedMS is when a shard was last owed it.
+	owedMS func(*storagev1.Grant) int64
 }
 
 var (
@@ -99,6 +101,7 @@ var (
 			}
 			return min(int64(s.WantConcurrency), limit)
 		},
+		owedMS: (*storagev1.Grant).GetOwedConcurrencyMs,
 	}
 	parts = resource{
 		target: func(g *storagev1.Grant) *uint32 { return &g.Parts },
@@ -109,6 +112,7 @@ var (
 			}
 			return 0
 		},
+		owedMS: (*storagev1.Grant).GetOwedPartsMs,
 	}
 )
 
@@ -149,9 +153,19 @@ func (g *grants) took(t *storagev1.PermitsTaken) {
 	s.Taken, s.HeldConcurrency, s.HeldParts = t.Version, held, t.Parts
 }
 
-func (g *grants) wanted(w *storagev1.Want) {
-	if s := GrantOf(g.Grants, w.Shard); s != nil {
-		s.WantConcurrency, s.WantParts, s.OldestMs, s.PassedOver, s.AskedMs = w.Concurrency, w.Parts, w.OldestMs, w.PassedOver, g.nowMS
+// wanted notes what a shard asked for, and with which one first.
+func (g *grants) wanted(w *storagev1.Want, with uint32) {
+	s := GrantOf(g.Grants, w.Shard)
+	if s == nil {
+		return
+	}
+	s.WantConcurrency, s.WantParts, s.OldestMs, s.PassedOver = w.Concurrency, w.Parts, w.OldestMs, w.PassedOver
+	s.AskedMs, s.AskedWith = g.nowMS, with
+	if w.OwedConcurrency {
+		s.OwedConcurrencyMs = g.nowMS
+	}
+	if w.OwedParts {
+		s.OwedPartsMs = g.nowMS
 	}
 }
 
@@ -190,35 +204,93 @@ func (g *grants) share(r *resource, limit int64) {
 	}
 }
 
-// due is what those that ask are to have: as much as they want, and where that is more than there is, all the same.
+// due is what those that ask are to have: all the same as far as they want it, but that of what the shards of one leader have together
+// the favoured have theirs first.
 func (g *grants) due(r *resource, limit int64) map[uint32]int64 {
 	var asking []*storagev1.Grant
+	var leaders [][]*storagev1.Grant
 	for _, s := range g.Shards {
-		if g.asks(s) && r.want(g, s, limit) > 0 {
-			asking = append(asking, s)
+		if !g.asks(s) || r.want(g, s, limit) == 0 {
+			continue
 		}
+		at := slices.IndexFunc(leaders, func(led []*storagev1.Grant) bool { return led[0].AskedWith == s.AskedWith })
+		if at < 0 {
+			at, leaders = len(leaders), append(leaders, nil)
+		}
+		asking, leaders[at] = append(asking, s), append(leaders[at], s)
 	}
-	slices.SortFunc(asking, func(x, y *storagev1.Grant) int { return cmp.Compare(r.want(g, x, limit), r.want(g, y, limit)) })
-	due, left, level := make(map[uint32]int64, len(asking)), limit, int64(-1)
-	for i, s := range asking {
-		if even := left / int64(len(asking)-i); level < 0 && r.want(g, s, limit) > even {
-			level = even // the others want no less
-		}
-		n := r.want(g, s, limit)
-		if level >= 0 {
-			n = level
-		}
-		due[s.Shard] = n
-		left -= n
-	}
-	slices.SortFunc(asking, g.before)
-	for _, s := range asking {
-		if left > 0 && due[s.Shard] < r.want(g, s, limit) {
-			due[s.Shard]++
-			left--
+	due := make(map[uint32]int64, len(asking))
+	g.level(r, limit, asking, due)
+	for _, led := range leaders {
+		if favoured, others := g.favoured(r, led); len(favoured) > 0 {
+			part := int64(0)
+			for _, s := range led {
+				part += due[s.Shard]
+			}
+			g.level(r, g.level(r, part, favoured, due), others, due)
 		}
 	}
 	return due
+}
+
+// favoured are those of a leader's shards that were last owed turns, for SliceMS from then on: who has just caught up would fall behind
+// again at once. With them go those that are passed over.
+func (g *grants) favoured(r *resource, led []*storagev1.Grant) (favoured, others []*storagev1.Grant) {
+	lastMS := int64(0)
+	for _, s := range led {
+		lastMS = max(lastMS, r.owedMS(s))
+	}
+	if lastMS == 0 || g.nowMS-lastMS >= SliceMS {
+		return nil, led
+	}
+	for _, s := range led {
+		if r.owedMS(s) == lastMS || s.PassedOver {
+			favoured = append(favoured, s)
+		} else {
+			others = append(others, s)
+		}
+	}
+	return favoured, others
+}
+
+// level sets what shards are due of n: as much as they want, and where that is more than there is, all the same. It returns what is left.
+func (g *grants) level(r *resource, n int64, shards []*storagev1.Grant, due map[uint32]int64) (left int64) {
+	slices.SortFunc(shards, func(x, y *storagev1.Grant) int { return cmp.Compare(r.want(g, x, n), r.want(g, y, n)) })
+	left, level := n, int64(-1)
+	for i, s := range shards {
+		if even := left / int64(len(shards)-i); level < 0 && r.want(g, s, n) > even {
+			level = even // the others want no less
+		}
+		due[s.Shard] = r.want(g, s, n)
+		if level >= 0 {
+			due[s.Shard] = level
+		}
+		left -= due[s.Shard]
+	}
+	lacking := slices.DeleteFunc(slices.Clone(shards), func(s *storagev1.Grant) bool { return due[s.Shard] == r.want(g, s, n) })
+	for _, s := range g.firstOf(lacking, left) {
+		due[s.Shard]++
+		left--
+	}
+	return left
+}
+
+// firstOf are n of the shards, or all: of each leader at least its part of n, rounded down, and else those that come first.
+func (g *grants) firstOf(shards []*storagev1.Grant, n int64) (first []*storagev1.Grant) {
+	slices.SortFunc(shards, g.before)
+	led, had := map[uint32]int64{}, map[uint32]int64{}
+	for _, s := range shards {
+		led[s.AskedWith]++
+	}
+	var others []*storagev1.Grant
+	for _, s := range shards {
+		if had[s.AskedWith]++; had[s.AskedWith] <= n*led[s.AskedWith]/int64(len(shards)) {
+			first = append(first, s)
+		} else {
+			others = append(others, s)
+		}
+	}
+	return append(first, others...)[:min(n, int64(len(shards)))]
 }
 
 // before orders shards by who is to have one more: those whose time is not over, those that were passed over, then by what waits

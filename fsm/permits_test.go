@@ -120,9 +120,14 @@ func (c *crowd) keep(item *storagev1.AskItem) *storagev1.Grants {
 	return c.shards[0].apply(&storagev1.Command{AskPermits: &storagev1.AskPermits{Items: []*storagev1.AskItem{item}}}).Items[0].Grants
 }
 
-// ask asks the first shard for what sh would use, and brings what came of it to all.
+// ask asks the first shard for what sh would use, and for another one of the same leader, either of which may be owed turns. It brings what
+// came of it to all.
 func (c *crowd) ask(sh *crowdShard, taken []*storagev1.PermitsTaken) {
 	item := c.askItem(sh, taken)
+	item.Wants = append(item.Wants, c.askItem(c.shards[c.r.IntN(len(c.shards))], nil).Wants...)
+	for _, w := range item.Wants {
+		w.OwedConcurrency, w.OwedParts = c.r.IntN(4) == 0, c.r.IntN(4) == 0
+	}
 	c.send(func() {
 		g := c.keep(item)
 		c.send(func() { c.bring(sh, g) })
@@ -432,20 +437,76 @@ func TestPermitsGoWhereTheRateIs(t *testing.T) {
 	}
 }
 
+// deal has each leader ask for what its shards want until all have taken their grants, and returns the concurrency of each shard.
+func (c *crowd) deal(leaders ...[]*storagev1.Want) (has []uint32) {
+	var taken []*storagev1.PermitsTaken
+	for range 4 {
+		for _, wants := range leaders {
+			item := c.askItem(c.shards[0], taken)
+			item.Wants = wants
+			g := c.keep(item)
+			taken, has = nil, nil
+			for i, grant := range g.Shards {
+				taken, has = append(taken, c.shards[i].take(g, grant)), append(has, grant.Concurrency)
+			}
+		}
+	}
+	return has
+}
+
+// wantsOf has shards want n each.
+func wantsOf(n uint32, shards ...uint32) (wants []*storagev1.Want) {
+	for _, id := range shards {
+		wants = append(wants, &storagev1.Want{Shard: id, Concurrency: n})
+	}
+	return wants
+}
+
+// A shard that is owed turns has what it wants of its leader's part, and nothing of another leader's. It keeps that for a while.
+func TestWhoIsOwedHasItsLeadersPart(t *testing.T) {
+	c := newCrowd(t, 1, 6, &storagev1.Limits{Era: 7, Concurrency: 12})
+	here, there := wantsOf(12, 1, 2, 3), wantsOf(12, 4, 5, 6)
+	for _, step := range []struct {
+		name   string
+		change func()
+		want   []uint32
+	}{
+		{"nobody is owed", func() {}, []uint32{2, 2, 2, 2, 2, 2}},
+		{"one is owed", func() { here[1].OwedConcurrency = true }, []uint32{0, 6, 0, 2, 2, 2}},
+		{"it wants less", func() { here[1].Concurrency = 4 }, []uint32{1, 4, 1, 2, 2, 2}},
+		{"it has caught up", func() { here[1].Concurrency, here[1].OwedConcurrency = 12, false }, []uint32{0, 6, 0, 2, 2, 2}},
+		{"another is passed over", func() { here[2].PassedOver = true }, []uint32{0, 3, 3, 2, 2, 2}},
+		{"another is owed", func() { here[2].PassedOver, here[0].OwedConcurrency = false, true }, []uint32{6, 0, 0, 2, 2, 2}},
+		{"that is long ago", func() { here[0].OwedConcurrency, c.nowMS = false, c.nowMS+SliceMS }, []uint32{2, 2, 2, 2, 2, 2}},
+	} {
+		c.nowMS += 10
+		step.change()
+		if has := c.deal(here, there); !slices.Equal(has, step.want) {
+			t.Errorf("%s: shards have %v, want %v", step.name, has, step.want)
+		}
+	}
+}
+
+// Of what is too little for one each, every leader has its part, though all that is oldest waits at one.
+func TestEachLeaderHasItsPart(t *testing.T) {
+	c := newCrowd(t, 1, 6, &storagev1.Limits{Era: 7, Concurrency: 3})
+	wants := wantsOf(3, 1, 2, 3, 4, 5, 6)
+	for i, w := range wants {
+		w.OldestMs = int64(i)
+	}
+	if has, want := c.deal(wants[:4], wants[4:]), []uint32{1, 1, 0, 0, 1, 0}; !slices.Equal(has, want) {
+		t.Errorf("shards have %v, want %v", has, want)
+	}
+}
+
 // Of a limit that is too little for all, shards have one each: those that were passed over first, then those where something waits
 // longest, and not those with the most work.
 func TestWhoHasALittle(t *testing.T) {
 	c := newCrowd(t, 1, 4, &storagev1.Limits{Era: 7, Concurrency: 2})
 	granted := func(wants ...*storagev1.Want) (has []uint32) {
-		item := &storagev1.AskItem{Of: ofQueueLimit, Name: "q", Era: c.limits.Era, Shards: []uint32{1, 2, 3, 4}, Wants: wants}
-		for range 4 {
-			g := c.keep(item)
-			item.Taken, has = nil, nil
-			for i, grant := range g.Shards {
-				item.Taken = append(item.Taken, c.shards[i].take(g, grant))
-				if grant.Concurrency > 0 {
-					has = append(has, grant.Shard)
-				}
+		for i, n := range c.deal(wants) {
+			if n > 0 {
+				has = append(has, uint32(i+1))
 			}
 		}
 		return has

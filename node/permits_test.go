@@ -108,6 +108,8 @@ func TestPermitsToSpareEndTheRest(t *testing.T) {
 		"all slots are used":         {slots, dispatch.Want{Shard: 1, Concurrency: 2}, &storagev1.Grant{Concurrency: 2}, false},
 		"a slot is used no more":     {slots, dispatch.Want{Shard: 1, Concurrency: 1}, &storagev1.Grant{Concurrency: 2}, true},
 		"more slots than were asked": {slots, slots, &storagev1.Grant{Concurrency: 9}, false},
+		"slots to give up are used":  {slots, dispatch.Want{Shard: 1, Concurrency: 5, Running: 3}, &storagev1.Grant{Concurrency: 1, HeldConcurrency: 3}, false},
+		"a slot to give up is free":  {slots, dispatch.Want{Shard: 1, Concurrency: 5, Running: 2}, &storagev1.Grant{Concurrency: 1, HeldConcurrency: 3}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -61,6 +61,7 @@ func NewAsking(wants []Want, shards []uint32, shardOf func(tenant, jobID string)
 		if item.Era == w.Era {
 			item.Wants = append(item.Wants, &storagev1.Want{
 				Shard: w.Shard, Concurrency: w.Concurrency, Parts: w.Parts, OldestMs: w.OldestMS, PassedOver: w.PassedOver,
+				OwedConcurrency: w.OwedConcurrency, OwedParts: w.OwedParts,
 			})
 		}
 	}
@@ -101,11 +102,14 @@ func (a *Asking) Rest(last time.Duration) time.Duration {
 	return min(max(2*last, AskingPace), askingIdle)
 }
 
-// Spares says whether a shard was granted permits that it asked for and wants no more. They lie unused until the keeper hears of it.
+// Spares says whether a shard was granted permits that it asked for and wants no more, or has ended executions whose permits it was to
+// give up. They lie unused until the keeper hears of it.
 func (a *Asking) Spares(wants []Want) bool {
 	return slices.ContainsFunc(wants, func(w Want) bool {
 		g := fsm.GrantOf(a.grants[limitName{w.Of, w.Name}], w.Shard)
-		return g != nil && (g.Parts > 0 && g.WantParts && !w.Parts || w.Concurrency < min(g.Concurrency, g.WantConcurrency))
+		return g != nil && (g.Parts > 0 && g.WantParts && !w.Parts ||
+			w.Concurrency < min(g.Concurrency, g.WantConcurrency) ||
+			max(w.Running, g.Concurrency) < g.HeldConcurrency)
 	})
 }
 

@@ -9,8 +9,8 @@ import (
 )
 
 // The keeper of a limit deals permits out evenly among the shards that want them, and knows nothing of turns. That gives everybody their
-// share while all parties are in all shards. Where they are not, a leader steers permits among its own shards by what it says that they
-// want (ADR 0024).
+// share while all parties are in all shards. Where they are not, a leader says in which of its shards turns are owed, and the keeper
+// gives those what the leader's shards have together (ADR 0024).
 
 // overdueTurns is how many turns of its own a party may miss for want of permits before other shards give theirs up. Each move leaves
 // permits unused for a while.
@@ -19,7 +19,7 @@ const overdueTurns = 8
 // spellMS is how long a spell lasts: as long as the keeper lets a shard keep what it got.
 const spellMS = fsm.SliceMS
 
-// wantInTurn changes what the shards led here want of a queue's limit, so that permits go where turns are owed. Locked.
+// wantInTurn adds to what the shards led here want of a queue's limit where turns are owed. Locked.
 func (d *Dispatcher) wantInTurn(q *queue, wants []Want) {
 	var waiting []*shardQueue
 	var waits uint16
@@ -32,23 +32,25 @@ func (d *Dispatcher) wantInTurn(q *queue, wants []Want) {
 		return
 	}
 	rank := q.next(waits)
-	favoured := q.owed(waiting, rank)
+	owed := q.owed(waiting, rank)
 	// A shard that has permits to spare is not helped by more.
-	held := filter(favoured, func(sq *shardQueue) bool { return sq.mask == 0 })
-	othersYield := len(held) > 0 && len(favoured) < len(waiting)
-	if !othersYield {
-		favoured = passedOver(waiting, rank)
+	held := filter(owed, func(sq *shardQueue) bool { return sq.mask == 0 })
+	passed := owed
+	if len(held) == 0 || len(owed) == len(waiting) {
+		owed, passed = nil, passedOver(waiting, rank)
 	}
 	// It may be long until concurrency comes free, and the rate must not wait with it.
-	yieldRate := slices.ContainsFunc(held, (*shardQueue).hasConcurrency)
+	lacksRate := slices.ContainsFunc(held, (*shardQueue).hasConcurrency)
 	for i := range wants {
 		w := &wants[i]
-		w.PassedOver = slices.ContainsFunc(favoured, func(sq *shardQueue) bool { return sq.shard.id == w.Shard })
-		if othersYield && !w.PassedOver {
-			w.Concurrency, w.Parts = 0, w.Parts && !yieldRate
-		}
+		w.PassedOver, w.OwedConcurrency = hasShard(passed, w.Shard), hasShard(owed, w.Shard)
+		w.OwedParts = w.OwedConcurrency && lacksRate
 	}
 	waitSince(wants, q.spell.lastEnd(q.turns, d.host.Now()), priorities-1-rank)
+}
+
+func hasShard(all []*shardQueue, shard uint32) bool {
+	return slices.ContainsFunc(all, func(sq *shardQueue) bool { return sq.shard.id == shard })
 }
 
 // owed are the shards in which somebody waits who has missed many turns. Of strict priorities only the rank that is next counts, and that always.
@@ -73,10 +75,15 @@ func (sq *shardQueue) isOverdue() bool {
 	return false
 }
 
-// isOverdue says the same of the tenant that is next in a band, and of its next key unless a window goes round its keys.
+// isOverdue says the same of the tenant that is next in a band, and of its next key.
 func (b *band) isOverdue() bool {
 	t := b.offers.first()
-	return t.turns.missed() >= overdueTurns || (!t.unseen.some && t.offers.first().key.missed() >= overdueTurns)
+	return t.turns.missed() >= overdueTurns || t.hasOverdueKey()
+}
+
+// hasOverdueKey says the same of a tenant's next key, unless a window goes round its keys.
+func (t *tenantStreams) hasOverdueKey() bool {
+	return !t.unseen.some && t.offers.first().key.missed() >= overdueTurns
 }
 
 // hasConcurrency says whether one more could run here, the rate aside. Locked.
@@ -86,8 +93,8 @@ func (sq *shardQueue) hasConcurrency() bool {
 	return l.GetConcurrency() == 0 || int(sh.permitsOf(name, l).GetConcurrency()) > sh.limits.running.limits[name]+sh.limits.picked.limits[name]
 }
 
-func filter(all []*shardQueue, keep func(*shardQueue) bool) []*shardQueue {
-	return slices.DeleteFunc(slices.Clone(all), func(sq *shardQueue) bool { return !keep(sq) })
+func filter[T any](all []T, keep func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(all), func(e T) bool { return !keep(e) })
 }
 
 // spell is the time for which a leader that has begun to take turns keeps its place among the leaders: permits move between its shards

@@ -1,6 +1,7 @@
 package dispatch_test
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"sync"
@@ -65,6 +66,10 @@ func (w *world) work(n int) (started []*storagev1.Execution, took time.Duration)
 	return started[:n], took
 }
 
+func rateOf(perSecond uint32) *storagev1.Limits {
+	return &storagev1.Limits{Era: 1, Rate: &storagev1.Rate{Starts: perSecond, PerMs: 1000}}
+}
+
 func isOfB(e *storagev1.Execution) bool { return e.JobId[0] == '{' }
 
 // Party A has an old backlog in all shards, B a younger one in a single shard. Whatever the limit, B has its share, and the limit is used.
@@ -84,19 +89,27 @@ func TestSharesHoldUnderLimits(t *testing.T) {
 		{name: "strict, floor", a: job{priority: 9}, b: job{priority: 0}, shares: strict, percent: 10},
 	} {
 		for _, limit := range []struct {
-			name      string
-			limits    *storagev1.Limits
-			perSecond float64
+			name string
+			// ofTenant are A's and B's tenant's.
+			limits, ofTenant *storagev1.Limits
+			perSecond        float64
 		}{
-			{"one at once", &storagev1.Limits{Era: 1, Concurrency: 1}, 5},
-			{"20 at once", &storagev1.Limits{Era: 1, Concurrency: 20}, 100},
-			{"a rate", &storagev1.Limits{Era: 1, Rate: &storagev1.Rate{Starts: 100, PerMs: 1000}}, 100},
-			{"both", &storagev1.Limits{Era: 1, Concurrency: 10, Rate: &storagev1.Rate{Starts: 1000, PerMs: 1000}}, 50},
+			{"one at once", &storagev1.Limits{Era: 1, Concurrency: 1}, nil, 5},
+			{"20 at once", &storagev1.Limits{Era: 1, Concurrency: 20}, nil, 100},
+			{"a rate", rateOf(100), nil, 100},
+			{"both", &storagev1.Limits{Era: 1, Concurrency: 10, Rate: rateOf(1000).Rate}, nil, 50},
+			{"a tenant's small rate", nil, rateOf(10), 10},
+			{"a tenant's rate", nil, rateOf(100), 100},
 		} {
+			if limit.ofTenant != nil && parties.a.tenant != parties.b.tenant {
+				continue
+			}
 			t.Run(parties.name+", "+limit.name, func(t *testing.T) {
 				inWorld(t, 16, dispatch.Config{}, func(t *testing.T, w *world) {
 					w.settings(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Shares: parties.shares, Limits: limit.limits}})
+					w.settings(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "t", Version: 1, Limits: limit.ofTenant}})
 					a, b := parties.a, parties.b
+					a.tenant, b.tenant = cmp.Or(a.tenant, "t"), cmp.Or(b.tenant, "t")
 					a.id, b.id, b.in = "a", "{b}", time.Second
 					n := max(500, 20*int(limit.perSecond))
 					w.create(slices.Concat(numbered(n+200, a), numbered(n+200, b))...)
@@ -111,6 +124,25 @@ func TestSharesHoldUnderLimits(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+// A key or tenant that has used up its limit is held back at all its priorities: one that was still picked would lose that turn, and every one.
+func TestALimitOfAKeyOrTenantKeepsItsPrioritiesShares(t *testing.T) {
+	for name, settings := range map[string]*storagev1.Command{
+		"key concurrency": {PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Limits: &storagev1.Limits{Era: 1, KeyConcurrency: 1}}},
+		"key rate":        {PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Limits: &storagev1.Limits{Era: 1, KeyRate: rateOf(20).Rate}}},
+		"tenant rate":     {PutTenant: &storagev1.TenantSettings{Name: "a", Version: 1, Limits: rateOf(20)}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, 1, dispatch.Config{}, func(t *testing.T, w *world) {
+				w.settings(settings)
+				w.create(slices.Concat(numbered(400, job{id: "high", tenant: "a", fairness: "k", priority: 9}), numbered(400, job{id: "low", tenant: "a", fairness: "k", priority: 5}))...)
+				time.Sleep(time.Second)
+				started, _ := w.work(300)
+				checkShares(t, countBy(started, priorityOf), map[uint32]int{9: 75, 5: 15})
+			})
+		})
 	}
 }
 
@@ -136,7 +168,8 @@ func TestTheRateDoesNotWaitWhereConcurrencyIsLacking(t *testing.T) {
 		time.Sleep(time.Second)
 		w.poll("a", 1, time.Second)
 		wants := w.d.Wants()
-		if len(wants) != 4 || slices.ContainsFunc(wants, func(want dispatch.Want) bool { return !want.Parts || want.PassedOver != (want.Concurrency > 0) }) {
+		if len(wants) != 4 || slices.ContainsFunc(wants, func(want dispatch.Want) bool { return want.OwedParts || want.PassedOver != want.OwedConcurrency }) ||
+			!slices.ContainsFunc(wants, func(want dispatch.Want) bool { return want.OwedConcurrency }) {
 			t.Errorf("wants are %+v", wants)
 		}
 	})

@@ -3,6 +3,7 @@ package dispatch
 import (
 	"maps"
 	"math"
+	"math/bits"
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -129,15 +130,44 @@ func (d *Dispatcher) freed(sh *shard, ref *fsm.LeaseRef) {
 	}
 	sh.limits.changed = true
 	signal(d.wakePlanner)
-	sq := sh.queues[ref.Queue]
-	if sq == nil || l.KeyConcurrency == 0 {
+	if sq := sh.queues[ref.Queue]; sq != nil && l.KeyConcurrency > 0 {
+		d.settleKey(sq, allRanks, ref.Tenant, ref.FairnessKey)
+	}
+}
+
+// holdElsewhere holds back what a key or tenant has at other priorities, and a tenant in other queues, if a pick was the last that its limit
+// allows. That would be picked next, be passed over by the state machine, and have lost its turn. Locked.
+func (d *Dispatcher) holdElsewhere(t *taken) {
+	sq := t.band.sq
+	sh := sq.shard
+	if l := sh.limitsOf(queueLimit(sq.queue.name)); l.GetKeyConcurrency() > 0 || l.GetKeyRate() != nil {
+		d.settleKey(sq, sq.has&^(1<<t.band.rank), t.tenant, t.fairnessKey())
+	}
+	name := tenantLimit(t.tenant)
+	l := sh.limitsOf(name)
+	if l == nil {
 		return
 	}
+	if left, _ := sh.left(name, l, d.host.Now()); left > 0 {
+		return
+	}
+	for _, sq := range sh.queues {
+		for rest := sq.has; rest != 0; rest &= rest - 1 {
+			b := sq.bands[bits.TrailingZeros16(rest)]
+			if other := b.tenants[t.tenant]; other != nil && other.at >= 0 {
+				d.settleTenant(b, other)
+			}
+		}
+	}
+}
+
+// settleKey settles a fairness key's streams in the bands of mask. Locked.
+func (d *Dispatcher) settleKey(sq *shardQueue, mask uint16, tenant, key string) {
 	for rank, b := range sq.bands {
-		if b == nil {
+		if b == nil || mask&(1<<rank) == 0 {
 			continue
 		}
-		prefix := fsm.ReadyStreamPrefix(ref.Queue, uint32(priorities-1-rank), ref.Tenant, ref.FairnessKey)
+		prefix := fsm.ReadyStreamPrefix(sq.queue.name, uint32(priorities-1-rank), tenant, key)
 		if s := b.streams[string(prefix)]; s != nil {
 			d.settleStream(b, s)
 		}
@@ -325,13 +355,15 @@ type Want struct {
 	Of    storagev1.LimitOf
 	Name  string
 	Era   uint64
-	// Concurrency is in all, what runs included; 0 while it yields to other shards. Parts: of the rate.
-	Concurrency uint32
-	Parts       bool
+	// Concurrency is in all, what is Running included. Parts: of the rate.
+	Concurrency, Running uint32
+	Parts                bool
 	// OldestMS is the nominal instant of what is next, or as waitSince has it; math.MaxInt64: nothing waits.
 	OldestMS int64
 	// PassedOver: what waits here is kept from its turn by where the permits are, see wantInTurn.
 	PassedOver bool
+	// OwedConcurrency, OwedParts: somebody waits here who is owed turns, and is to have that before the other shards led here.
+	OwedConcurrency, OwedParts bool
 }
 
 // Wants are what the shards led here would use of limits of which one of them has too little; none if all have enough. Spells are
@@ -353,7 +385,7 @@ func (d *Dispatcher) Wants() (wants []Want) {
 			}
 		}
 	}
-	tenants := make([]map[string]int64, len(d.led))
+	tenants, backlogs := make([]map[string]int64, len(d.led)), d.tenantBacklogs(starved)
 	for name := range starved {
 		first := len(wants)
 		for i, sh := range d.led {
@@ -364,7 +396,9 @@ func (d *Dispatcher) Wants() (wants []Want) {
 				wants = append(wants, sh.want(name, l, tenants[i]))
 			}
 		}
-		if q := d.queues[name.name]; name.of == storagev1.LimitOf_LIMIT_OF_QUEUE && q != nil {
+		if name.of == storagev1.LimitOf_LIMIT_OF_TENANT {
+			backlogs[name.name].wantInTurn(wants[first:])
+		} else if q := d.queues[name.name]; q != nil {
 			d.wantInTurn(q, wants[first:])
 		}
 	}
@@ -403,7 +437,8 @@ func (sh *shard) want(name limitName, l *storagev1.Limits, tenants map[string]in
 		}
 	}
 	w.Parts = l.Rate != nil && waiting > 0
-	w.Concurrency = uint32(min(int64(l.Concurrency), int64(sh.limits.running.limits[name])+waiting))
+	w.Running = uint32(sh.limits.running.limits[name])
+	w.Concurrency = uint32(min(int64(l.Concurrency), int64(w.Running)+waiting))
 	return w
 }
 

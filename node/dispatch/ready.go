@@ -7,7 +7,11 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 )
 
-const priorities = 10
+const (
+	priorities = 10
+	// allRanks is the mask of all bands.
+	allRanks = 1<<priorities - 1
+)
 
 // missedLimit bounds what is remembered of what became ready during a load. Tests lower it.
 var missedLimit = 8192
@@ -275,6 +279,9 @@ func (d *Dispatcher) takeFirst(b *band) taken {
 	b.inflight++
 	b.sq.shard.pick(&t)
 	d.settleStream(b, s)
+	if t.counted {
+		d.holdElsewhere(&t)
+	}
 	return t
 }
 

@@ -826,9 +826,13 @@ type Want struct {
 	// Since when it waits, as its leader counts that: the least goes first.
 	OldestMs int64 `protobuf:"varint,4,opt,name=oldest_ms,json=oldestMs,proto3" json:"oldest_ms,omitempty"`
 	// What waits there is kept from its turn by where the permits of its leader's shards are.
-	PassedOver    bool `protobuf:"varint,5,opt,name=passed_over,json=passedOver,proto3" json:"passed_over,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	PassedOver bool `protobuf:"varint,5,opt,name=passed_over,json=passedOver,proto3" json:"passed_over,omitempty"`
+	// Somebody waits there who is owed turns: of the concurrency, and of the rate, that its leader's shards have together it is to
+	// have what it wants first.
+	OwedConcurrency bool `protobuf:"varint,6,opt,name=owed_concurrency,json=owedConcurrency,proto3" json:"owed_concurrency,omitempty"`
+	OwedParts       bool `protobuf:"varint,7,opt,name=owed_parts,json=owedParts,proto3" json:"owed_parts,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Want) Reset() {
@@ -892,6 +896,20 @@ func (x *Want) GetOldestMs() int64 {
 func (x *Want) GetPassedOver() bool {
 	if x != nil {
 		return x.PassedOver
+	}
+	return false
+}
+
+func (x *Want) GetOwedConcurrency() bool {
+	if x != nil {
+		return x.OwedConcurrency
+	}
+	return false
+}
+
+func (x *Want) GetOwedParts() bool {
+	if x != nil {
+		return x.OwedParts
 	}
 	return false
 }
@@ -3153,14 +3171,17 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x03era\x18\x03 \x01(\x04R\x03era\x12\x16\n" +
 	"\x06shards\x18\x04 \x03(\rR\x06shards\x12/\n" +
 	"\x05wants\x18\x05 \x03(\v2\x19.carillon.storage.v1.WantR\x05wants\x127\n" +
-	"\x05taken\x18\x06 \x03(\v2!.carillon.storage.v1.PermitsTakenR\x05taken\"\x92\x01\n" +
+	"\x05taken\x18\x06 \x03(\v2!.carillon.storage.v1.PermitsTakenR\x05taken\"\xdc\x01\n" +
 	"\x04Want\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12 \n" +
 	"\vconcurrency\x18\x02 \x01(\rR\vconcurrency\x12\x14\n" +
 	"\x05parts\x18\x03 \x01(\bR\x05parts\x12\x1b\n" +
 	"\toldest_ms\x18\x04 \x01(\x03R\boldestMs\x12\x1f\n" +
 	"\vpassed_over\x18\x05 \x01(\bR\n" +
-	"passedOver\"\x8f\x01\n" +
+	"passedOver\x12)\n" +
+	"\x10owed_concurrency\x18\x06 \x01(\bR\x0fowedConcurrency\x12\x1d\n" +
+	"\n" +
+	"owed_parts\x18\a \x01(\bR\towedParts\"\x8f\x01\n" +
 	"\fPermitsTaken\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12 \n" +

@@ -3899,9 +3899,14 @@ type Grant struct {
 	// When it last got more.
 	SinceMs int64 `protobuf:"varint,12,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
 	// It asked for something that is next in turn, and that no shard of the same leader may start.
-	PassedOver    bool `protobuf:"varint,13,opt,name=passed_over,json=passedOver,proto3" json:"passed_over,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	PassedOver bool `protobuf:"varint,13,opt,name=passed_over,json=passedOver,proto3" json:"passed_over,omitempty"`
+	// The first of the shards with which it last asked: shards with the same have one leader.
+	AskedWith uint32 `protobuf:"varint,14,opt,name=asked_with,json=askedWith,proto3" json:"asked_with,omitempty"`
+	// When it was last owed concurrency, and the rate; 0: never.
+	OwedConcurrencyMs int64 `protobuf:"varint,15,opt,name=owed_concurrency_ms,json=owedConcurrencyMs,proto3" json:"owed_concurrency_ms,omitempty"`
+	OwedPartsMs       int64 `protobuf:"varint,16,opt,name=owed_parts_ms,json=owedPartsMs,proto3" json:"owed_parts_ms,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Grant) Reset() {
@@ -4023,6 +4028,27 @@ func (x *Grant) GetPassedOver() bool {
 		return x.PassedOver
 	}
 	return false
+}
+
+func (x *Grant) GetAskedWith() uint32 {
+	if x != nil {
+		return x.AskedWith
+	}
+	return 0
+}
+
+func (x *Grant) GetOwedConcurrencyMs() int64 {
+	if x != nil {
+		return x.OwedConcurrencyMs
+	}
+	return 0
+}
+
+func (x *Grant) GetOwedPartsMs() int64 {
+	if x != nil {
+		return x.OwedPartsMs
+	}
+	return 0
 }
 
 // PauseRule pauses the jobs that have all of its labels, as long as it is not deleted or over.
@@ -5174,7 +5200,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x03era\x18\x01 \x01(\x04R\x03era\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x122\n" +
 	"\x06shards\x18\x03 \x03(\v2\x1a.carillon.storage.v1.GrantR\x06shards\x12\x17\n" +
-	"\anext_ms\x18\x04 \x01(\x03R\x06nextMs\"\x8d\x03\n" +
+	"\anext_ms\x18\x04 \x01(\x03R\x06nextMs\"\x80\x04\n" +
 	"\x05Grant\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12 \n" +
@@ -5192,7 +5218,11 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\toldest_ms\x18\v \x01(\x03R\boldestMs\x12\x19\n" +
 	"\bsince_ms\x18\f \x01(\x03R\asinceMs\x12\x1f\n" +
 	"\vpassed_over\x18\r \x01(\bR\n" +
-	"passedOver\"\xab\x02\n" +
+	"passedOver\x12\x1d\n" +
+	"\n" +
+	"asked_with\x18\x0e \x01(\rR\taskedWith\x12.\n" +
+	"\x13owed_concurrency_ms\x18\x0f \x01(\x03R\x11owedConcurrencyMs\x12\"\n" +
+	"\rowed_parts_ms\x18\x10 \x01(\x03R\vowedPartsMs\"\xab\x02\n" +
 	"\tPauseRule\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +

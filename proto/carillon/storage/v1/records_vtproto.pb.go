@@ -847,6 +847,9 @@ func (m *Grant) CloneVT() *Grant {
 	r.OldestMs = m.OldestMs
 	r.SinceMs = m.SinceMs
 	r.PassedOver = m.PassedOver
+	r.AskedWith = m.AskedWith
+	r.OwedConcurrencyMs = m.OwedConcurrencyMs
+	r.OwedPartsMs = m.OwedPartsMs
 	if len(m.unknownFields) > 0 {
 		r.unknownFields = make([]byte, len(m.unknownFields))
 		copy(r.unknownFields, m.unknownFields)
@@ -3898,6 +3901,23 @@ func (m *Grant) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.OwedPartsMs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.OwedPartsMs))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0x80
+	}
+	if m.OwedConcurrencyMs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.OwedConcurrencyMs))
+		i--
+		dAtA[i] = 0x78
+	}
+	if m.AskedWith != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.AskedWith))
+		i--
+		dAtA[i] = 0x70
+	}
 	if m.PassedOver {
 		i--
 		if m.PassedOver {
@@ -5907,6 +5927,15 @@ func (m *Grant) SizeVT() (n int) {
 	}
 	if m.PassedOver {
 		n += 2
+	}
+	if m.AskedWith != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.AskedWith))
+	}
+	if m.OwedConcurrencyMs != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.OwedConcurrencyMs))
+	}
+	if m.OwedPartsMs != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.OwedPartsMs))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -14308,6 +14337,63 @@ func (m *Grant) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.PassedOver = bool(v != 0)
+		case 14:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field AskedWith", wireType)
+			}
+			m.AskedWith = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.AskedWith |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 15:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field OwedConcurrencyMs", wireType)
+			}
+			m.OwedConcurrencyMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.OwedConcurrencyMs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 16:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field OwedPartsMs", wireType)
+			}
+			m.OwedPartsMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.OwedPartsMs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -24669,6 +24755,63 @@ func (m *Grant) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 			}
 			m.PassedOver = bool(v != 0)
+		case 14:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field AskedWith", wireType)
+			}
+			m.AskedWith = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.AskedWith |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 15:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field OwedConcurrencyMs", wireType)
+			}
+			m.OwedConcurrencyMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.OwedConcurrencyMs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 16:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field OwedPartsMs", wireType)
+			}
+			m.OwedPartsMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.OwedPartsMs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

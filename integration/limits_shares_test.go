@@ -1,0 +1,219 @@
+package integration
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/carillon-scheduler/carillon/client"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+const (
+	contestQueue = "contested"
+	// A contest is judged over contestSpan, from contestLead after its first start.
+	contestLead = time.Second
+	contestSpan = 10 * time.Second
+)
+
+// party is whose jobs they are.
+type party struct {
+	tenant, key string
+	priority    uint32
+}
+
+// rivals are a party with an old backlog in all shards, and one with a younger backlog under one {tag}, which is to have share of the starts.
+type rivals struct {
+	name           string
+	spread, tagged party
+	// flags are the queue's.
+	flags string
+	share float64
+}
+
+var (
+	equalTenants = rivals{name: "tenants", spread: party{tenant: "a"}, tagged: party{tenant: "b"}, share: 0.5}
+	equalKeys    = rivals{name: "keys", spread: party{key: "a"}, tagged: party{key: "b"}, share: 0.5}
+	urgentRival  = rivals{name: "urgent", spread: party{priority: 5}, tagged: party{priority: 9}, share: 75.0 / 90}
+	strictFloor  = rivals{name: "floor", spread: party{priority: 9}, tagged: party{priority: 0}, flags: "--strict --floor 10", share: 0.1}
+)
+
+// bound is a limit that is what is scarce, for executions that take about so long.
+type bound struct {
+	name string
+	// concurrency and rate, a second, are the queue's; tenantRate is the default tenant's.
+	concurrency, rate, tenantRate int
+	each                          time.Duration
+}
+
+var (
+	slowSlots   = bound{name: "20 of 1 s", concurrency: 20, each: time.Second}
+	quickSlots  = bound{name: "20 of 0.2 s", concurrency: 20, each: 200 * time.Millisecond}
+	queueRate   = bound{name: "100 a second", rate: 100, each: 20 * time.Millisecond}
+	tenantsRate = bound{name: "50 a second of the tenant", tenantRate: 50, each: 20 * time.Millisecond}
+)
+
+// perSecond is how many start at most.
+func (b bound) perSecond() float64 {
+	return cmp.Or(float64(b.rate), float64(b.tenantRate), float64(b.concurrency)/b.each.Seconds())
+}
+
+type contest struct {
+	nodes int
+	bound
+	rivals
+}
+
+// TestSharesUnderLimits: a limit takes nobody's share, though its permits are the shards' and a party may be in one of them. With several nodes that
+// party has at least its share of its leader's part. "make cases" plays all contests.
+func TestSharesUnderLimits(t *testing.T) {
+	t.Parallel()
+	var all []contest
+	for _, nodes := range []int{1, 3} {
+		for _, b := range []bound{slowSlots, quickSlots, queueRate, tenantsRate} {
+			for _, r := range []rivals{equalTenants, equalKeys, urgentRival, strictFloor} {
+				if b != tenantsRate || r != equalTenants {
+					all = append(all, contest{nodes, b, r})
+				}
+			}
+		}
+	}
+	for _, c := range sized([]contest{{1, tenantsRate, urgentRival}, {3, slowSlots, urgentRival}}, all) {
+		t.Run(fmt.Sprintf("%d/%s/%s", c.nodes, c.bound.name, c.rivals.name), c.play)
+	}
+}
+
+func (c contest) play(t *testing.T) {
+	s, addrs := c.start(t)
+	n := int(c.perSecond()*(contestLead+contestSpan).Seconds()) + 200
+	s.fill("spread", c.spread, n)
+	s.fill("{tagged}", c.tagged, n)
+	await(t, time.Minute, "all of it is ready", func() bool { return s.backlog().GetReady() == uint64(2*n) })
+	part := partOfTheFullest(s.status())
+	c.work(t, addrs)
+	var executions []*carillonv1.Execution
+	for _, tenant := range slices.Compact([]string{c.spread.tenant, c.tagged.tenant}) {
+		executions = append(executions, s.list(&carillonv1.ListExecutionsRequest{Tenant: tenant, Queue: contestQueue, PageSize: 1000})...)
+	}
+	starts, tagged, busy := tallyContest(executions)
+	used := starts / contestSpan.Seconds() / c.perSecond()
+	if c.concurrency > 0 {
+		used = busy.Seconds() / contestSpan.Seconds() / float64(c.concurrency)
+	}
+	least, most := c.share*part*starts, c.share*starts
+	t.Logf("the tagged party had %.0f of %.0f starts; its share is %.0f, of its leader's part %.0f; %.0f %% of the limit were used", tagged, starts, most, least, 100*used)
+	if tagged < 0.9*least || tagged > 1.1*most {
+		t.Errorf("the tagged party had %.0f starts, want %.0f to %.0f within a tenth", tagged, least, most)
+	}
+	if c.concurrency > 0 && used < 0.9 {
+		t.Errorf("%.0f %% of the concurrency were used", 100*used)
+	}
+}
+
+// start starts the nodes and sets the limit.
+func (c contest) start(t *testing.T) (first *server, addrs []string) {
+	if c.nodes == 1 {
+		first = startServer(t, "")
+		addrs = []string{first.addr}
+	} else {
+		f := startFleet(t, c.nodes)
+		first = f.nodes[0]
+		first.awaitStatus(40*time.Second, "three voters everywhere, and even leaders", func(c *carillonv1.GetClusterResponse) bool {
+			return whole(c) && !slices.ContainsFunc(c.GetNodes(), func(n *carillonv1.Node) bool { return n.GetShardsLed() > 6 })
+		})
+		for _, node := range f.nodes {
+			addrs = append(addrs, node.addr)
+		}
+	}
+	command := fmt.Sprintf("queues create %s --concurrency %d %s", contestQueue, c.concurrency, c.flags)
+	if c.rate > 0 {
+		command += fmt.Sprintf(" --rate %d/s", c.rate)
+	}
+	first.cli(strings.Fields(command)...)
+	if c.tenantRate > 0 {
+		first.cli("tenants", "create", "default", "--rate", fmt.Sprint(c.tenantRate, "/s"))
+	}
+	return first, addrs
+}
+
+// fill makes n jobs of a party due at once, whose ids begin with prefix.
+func (s *server) fill(prefix string, p party, n int) {
+	s.t.Helper()
+	var items []*carillonv1.CreateJobRequest
+	for i := range n {
+		items = append(items, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{
+			Id: fmt.Sprint(prefix, "-", i), Tenant: p.tenant, Queue: contestQueue, Priority: &p.priority, FairnessKey: p.key,
+			Schedule: &carillonv1.Schedule{When: &carillonv1.Schedule_Delay{Delay: &durationpb.Duration{}}},
+		}})
+	}
+	for batch := range slices.Chunk(items, 1000) {
+		for _, r := range call(s.t, s.jobs().BatchCreateJobs, &carillonv1.BatchCreateJobsRequest{Items: batch}).GetResults() {
+			if r.GetError() != nil {
+				s.t.Fatal(r.GetError())
+			}
+		}
+	}
+}
+
+// partOfTheFullest is which part of all shards its leader has of the shard with the most that is ready.
+func partOfTheFullest(status *carillonv1.GetClusterResponse) float64 {
+	shards := status.GetShards()
+	fullest := slices.MaxFunc(shards, func(x, y *carillonv1.Shard) int {
+		return cmp.Compare(x.GetBacklog().GetReady(), y.GetBacklog().GetReady())
+	})
+	led := 0
+	for _, sh := range shards {
+		if sh.GetLeader() == fullest.GetLeader() {
+			led++
+		}
+	}
+	return float64(led) / float64(len(shards))
+}
+
+// work has more workers than the limit allows run executions, each within a quarter of its time, until the contest is over.
+func (c contest) work(t *testing.T, addrs []string) {
+	t.Helper()
+	cl, err := client.New(strings.Join(addrs, ","))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cl.Close()
+	ctx, stop := context.WithTimeout(t.Context(), 2*contestLead+contestSpan)
+	defer stop()
+	config := client.WorkerConfig{Queues: []string{contestQueue}, Concurrency: 60, Logger: slog.New(slog.DiscardHandler)}
+	err = client.NewWorker(cl, config, func(ctx context.Context, _ *client.Execution) ([]byte, error) {
+		select {
+		case <-ctx.Done():
+		case <-time.After(c.each*3/4 + rand.N(c.each/2)):
+		}
+		return nil, nil
+	}).Run(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// tallyContest counts the starts within the span of a contest, those of the tagged party among them, and for how long leases were held in it.
+func tallyContest(executions []*carillonv1.Execution) (starts, tagged float64, busy time.Duration) {
+	executions = slices.DeleteFunc(executions, func(e *carillonv1.Execution) bool { return len(e.GetAttempts()) == 0 })
+	began := func(e *carillonv1.Execution) time.Time { return e.GetAttempts()[0].GetStartTime().AsTime() }
+	from := began(slices.MinFunc(executions, func(x, y *carillonv1.Execution) int { return began(x).Compare(began(y)) })).Add(contestLead)
+	for _, e := range executions {
+		start, end := began(e).Sub(from), e.GetAttempts()[0].GetEndTime().AsTime().Sub(from)
+		busy += max(0, min(end, contestSpan)-max(start, 0))
+		if start >= 0 && start < contestSpan {
+			if starts++; strings.HasPrefix(e.GetJobId(), "{") {
+				tagged++
+			}
+		}
+	}
+	return starts, tagged, busy
+}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -19,9 +20,10 @@ import (
 
 const (
 	contestQueue = "contested"
-	// A contest is judged over contestSpan, from contestLead after its first start.
-	contestLead = time.Second
+	// contestSpan is for how long workers work, and over how long shares are to hold.
 	contestSpan = 10 * time.Second
+	// owedTurns is how many turns a party may miss before permits move.
+	owedTurns = 8
 )
 
 // party is whose jobs they are.
@@ -73,7 +75,7 @@ type contest struct {
 }
 
 // TestSharesUnderLimits: a limit takes nobody's share, though its permits are the shards' and a party may be in one of them. With several nodes that
-// party has at least its share of its leader's part. "make cases" plays all contests.
+// party has its share of its leader's starts. "make cases" plays all contests.
 func TestSharesUnderLimits(t *testing.T) {
 	t.Parallel()
 	var all []contest
@@ -93,28 +95,32 @@ func TestSharesUnderLimits(t *testing.T) {
 
 func (c contest) play(t *testing.T) {
 	s, addrs := c.start(t)
-	n := int(c.perSecond()*(contestLead+contestSpan).Seconds()) + 200
+	n := int(c.perSecond()*contestSpan.Seconds()) + 200
 	s.fill("spread", c.spread, n)
 	s.fill("{tagged}", c.tagged, n)
 	await(t, time.Minute, "all of it is ready", func() bool { return s.backlog().GetReady() == uint64(2*n) })
-	part := partOfTheFullest(s.status())
+	before := s.status().GetShards()
 	c.work(t, addrs)
-	var executions []*carillonv1.Execution
-	for _, tenant := range slices.Compact([]string{c.spread.tenant, c.tagged.tenant}) {
-		executions = append(executions, s.list(&carillonv1.ListExecutionsRequest{Tenant: tenant, Queue: contestQueue, PageSize: 1000})...)
+	started := c.started(s)
+	tagged := 0
+	for _, e := range started {
+		if strings.HasPrefix(e.GetJobId(), "{") {
+			tagged++
+		}
 	}
-	starts, tagged, busy := tallyContest(executions)
-	used := starts / contestSpan.Seconds() / c.perSecond()
+	atLeader := startedAtLeaderOfFullest(before, s.status().GetShards())
+	most, average := leasedOf(started)
+	used := float64(len(started)) / contestSpan.Seconds() / c.perSecond()
 	if c.concurrency > 0 {
-		used = busy.Seconds() / contestSpan.Seconds() / float64(c.concurrency)
+		used = average / float64(c.concurrency)
 	}
-	least, most := c.share*part*starts, c.share*starts
-	t.Logf("the tagged party had %.0f of %.0f starts; its share is %.0f, of its leader's part %.0f; %.0f %% of the limit were used", tagged, starts, most, least, 100*used)
-	if tagged < 0.9*least || tagged > 1.1*most {
-		t.Errorf("the tagged party had %.0f starts, want %.0f to %.0f within a tenth", tagged, least, most)
+	share := c.share * float64(atLeader)
+	t.Logf("of %d starts %d were at its leader, and %d the tagged party's, whose share is %.0f; %.0f %% of the limit were used", len(started), atLeader, tagged, share, 100*used)
+	if math.Abs(float64(tagged)-share) > max(share/10, owedTurns) {
+		t.Errorf("the tagged party had %d starts, want %.0f", tagged, share)
 	}
-	if c.concurrency > 0 && used < 0.9 {
-		t.Errorf("%.0f %% of the concurrency were used", 100*used)
+	if c.concurrency > 0 && (most > c.concurrency || used < 0.9) {
+		t.Errorf("at most %d were leased at once, %.1f on average; want %d", most, average, c.concurrency)
 	}
 }
 
@@ -163,19 +169,17 @@ func (s *server) fill(prefix string, p party, n int) {
 	}
 }
 
-// partOfTheFullest is which part of all shards its leader has of the shard with the most that is ready.
-func partOfTheFullest(status *carillonv1.GetClusterResponse) float64 {
-	shards := status.GetShards()
-	fullest := slices.MaxFunc(shards, func(x, y *carillonv1.Shard) int {
+// startedAtLeaderOfFullest is how many fewer are ready in the shards of the node that led the one with the most.
+func startedAtLeaderOfFullest(before, after []*carillonv1.Shard) (n uint64) {
+	fullest := slices.MaxFunc(before, func(x, y *carillonv1.Shard) int {
 		return cmp.Compare(x.GetBacklog().GetReady(), y.GetBacklog().GetReady())
 	})
-	led := 0
-	for _, sh := range shards {
+	for i, sh := range before {
 		if sh.GetLeader() == fullest.GetLeader() {
-			led++
+			n += sh.GetBacklog().GetReady() - after[i].GetBacklog().GetReady()
 		}
 	}
-	return float64(led) / float64(len(shards))
+	return n
 }
 
 // work has more workers than the limit allows run executions, each within a quarter of its time, until the contest is over.
@@ -186,7 +190,7 @@ func (c contest) work(t *testing.T, addrs []string) {
 		t.Fatal(err)
 	}
 	defer cl.Close()
-	ctx, stop := context.WithTimeout(t.Context(), 2*contestLead+contestSpan)
+	ctx, stop := context.WithTimeout(t.Context(), contestSpan)
 	defer stop()
 	config := client.WorkerConfig{Queues: []string{contestQueue}, Concurrency: 60, Logger: slog.New(slog.DiscardHandler)}
 	err = client.NewWorker(cl, config, func(ctx context.Context, _ *client.Execution) ([]byte, error) {
@@ -201,19 +205,10 @@ func (c contest) work(t *testing.T, addrs []string) {
 	}
 }
 
-// tallyContest counts the starts within the span of a contest, those of the tagged party among them, and for how long leases were held in it.
-func tallyContest(executions []*carillonv1.Execution) (starts, tagged float64, busy time.Duration) {
-	executions = slices.DeleteFunc(executions, func(e *carillonv1.Execution) bool { return len(e.GetAttempts()) == 0 })
-	began := func(e *carillonv1.Execution) time.Time { return e.GetAttempts()[0].GetStartTime().AsTime() }
-	from := began(slices.MinFunc(executions, func(x, y *carillonv1.Execution) int { return began(x).Compare(began(y)) })).Add(contestLead)
-	for _, e := range executions {
-		start, end := began(e).Sub(from), e.GetAttempts()[0].GetEndTime().AsTime().Sub(from)
-		busy += max(0, min(end, contestSpan)-max(start, 0))
-		if start >= 0 && start < contestSpan {
-			if starts++; strings.HasPrefix(e.GetJobId(), "{") {
-				tagged++
-			}
-		}
+// started are the executions of both parties that have had a worker.
+func (c contest) started(s *server) (started []*carillonv1.Execution) {
+	for _, tenant := range slices.Compact([]string{c.spread.tenant, c.tagged.tenant}) {
+		started = append(started, s.list(&carillonv1.ListExecutionsRequest{Tenant: tenant, Queue: contestQueue, PageSize: 1000})...)
 	}
-	return starts, tagged, busy
+	return slices.DeleteFunc(started, func(e *carillonv1.Execution) bool { return len(e.GetAttempts()) == 0 })
 }

@@ -242,16 +242,21 @@ func TestConcurrencyOfThreeNodes(t *testing.T) {
 	}
 }
 
-// leased is how many executions of a queue were leased at once, at most, and on average until the last one began.
+// leased is leasedOf the default tenant's executions in a queue.
 func (s *server) leased(queue string) (most int, average float64) {
 	s.t.Helper()
+	return leasedOf(s.list(&carillonv1.ListExecutionsRequest{Queue: queue}))
+}
+
+// leasedOf is how many of the executions were leased at once, at most, and on average until the last one began.
+func leasedOf(executions []*carillonv1.Execution) (most int, average float64) {
 	type change struct {
 		at time.Time
 		by int
 	}
 	var changes []change
 	var last time.Time
-	for _, e := range s.list(&carillonv1.ListExecutionsRequest{Queue: queue}) {
+	for _, e := range executions {
 		for _, a := range e.GetAttempts() {
 			began := a.GetStartTime().AsTime()
 			changes = append(changes, change{began, 1}, change{a.GetEndTime().AsTime(), -1})

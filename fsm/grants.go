@@ -153,14 +153,14 @@ func (g *grants) took(t *storagev1.PermitsTaken) {
 	s.Taken, s.HeldConcurrency, s.HeldParts = t.Version, held, t.Parts
 }
 
-// wanted notes what a shard asked for, and with which one first.
-func (g *grants) wanted(w *storagev1.Want, with uint32) {
+// wanted notes what a shard asked for. The first shard of an asking stands for its leader.
+func (g *grants) wanted(w *storagev1.Want, leader uint32) {
 	s := GrantOf(g.Grants, w.Shard)
 	if s == nil {
 		return
 	}
 	s.WantConcurrency, s.WantParts, s.OldestMs, s.PassedOver = w.Concurrency, w.Parts, w.OldestMs, w.PassedOver
-	s.AskedMs, s.AskedWith = g.nowMS, with
+	s.AskedMs, s.AskedWith = g.nowMS, leader
 	if w.OwedConcurrency {
 		s.OwedConcurrencyMs = g.nowMS
 	}
@@ -204,8 +204,8 @@ func (g *grants) share(r *resource, limit int64) {
 	}
 }
 
-// due is what those that ask are to have: all the same as far as they want it, but that of what the shards of one leader have together
-// the favoured have theirs first.
+// due is what those that ask are to have. It is levelled among all of them; then what the shards of each leader have together is dealt again, to the
+// favoured first.
 func (g *grants) due(r *resource, limit int64) map[uint32]int64 {
 	var asking []*storagev1.Grant
 	var leaders [][]*storagev1.Grant
@@ -234,7 +234,7 @@ func (g *grants) due(r *resource, limit int64) map[uint32]int64 {
 }
 
 // favoured are those of a leader's shards that were last owed turns, for SliceMS from then on: who has just caught up would fall behind
-// again at once. With them go those that are passed over.
+// again at once. With them go those that are passed over, which could start nothing without a part of each limit.
 func (g *grants) favoured(r *resource, led []*storagev1.Grant) (favoured, others []*storagev1.Grant) {
 	lastMS := int64(0)
 	for _, s := range led {
@@ -275,16 +275,16 @@ func (g *grants) level(r *resource, n int64, shards []*storagev1.Grant, due map[
 	return left
 }
 
-// firstOf are n of the shards, or all: of each leader at least its part of n, rounded down, and else those that come first.
+// firstOf chooses n of the shards, or all, by before. Each leader has its part of n among them at least, rounded down.
 func (g *grants) firstOf(shards []*storagev1.Grant, n int64) (first []*storagev1.Grant) {
 	slices.SortFunc(shards, g.before)
-	led, had := map[uint32]int64{}, map[uint32]int64{}
+	count, had := map[uint32]int64{}, map[uint32]int64{}
 	for _, s := range shards {
-		led[s.AskedWith]++
+		count[s.AskedWith]++
 	}
 	var others []*storagev1.Grant
 	for _, s := range shards {
-		if had[s.AskedWith]++; had[s.AskedWith] <= n*led[s.AskedWith]/int64(len(shards)) {
+		if had[s.AskedWith]++; had[s.AskedWith] <= n*count[s.AskedWith]/int64(len(shards)) {
 			first = append(first, s)
 		} else {
 			others = append(others, s)

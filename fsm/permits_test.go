@@ -487,6 +487,20 @@ func TestWhoIsOwedHasItsLeadersPart(t *testing.T) {
 	}
 }
 
+// The rate follows who is owed the rate, not who is owed concurrency.
+func TestTheRateIsOwedByItself(t *testing.T) {
+	c := newCrowd(t, 1, 2, &storagev1.Limits{Era: 7, Concurrency: 4, Rate: &storagev1.Rate{Starts: 4 * startsPerPart, PerMs: 1000}})
+	wants := wantsOf(4, 1, 2)
+	wants[0].Parts, wants[1].Parts, wants[1].OwedConcurrency = true, true, true
+	for _, parts := range []uint32{2, 4} {
+		has := c.deal(wants)
+		if got := GrantOf(ReadGrants(c.shards[0].s, ofQueueLimit, "q"), 2).Parts; got != parts || has[1] != 4 {
+			t.Errorf("it has %d parts and a concurrency of %d, want %d and 4", got, has[1], parts)
+		}
+		wants[1].OwedParts = true
+	}
+}
+
 // Of what is too little for one each, every leader has its part, though all that is oldest waits at one.
 func TestEachLeaderHasItsPart(t *testing.T) {
 	c := newCrowd(t, 1, 6, &storagev1.Limits{Era: 7, Concurrency: 3})

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"hash/crc32"
 	"log/slog"
 	"math"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -116,11 +116,12 @@ func (c contest) play(t *testing.T) {
 	}
 	share := c.share * float64(atLeader)
 	t.Logf("of %d starts %d were at its leader, and %d the tagged party's, whose share is %.0f; %.0f %% of the limit were used", len(started), atLeader, tagged, share, 100*used)
-	if math.Abs(float64(tagged)-share) > max(share/10, owedTurns) {
+	if tagged == 0 || math.Abs(float64(tagged)-share) > max(share/10, owedTurns) {
 		t.Errorf("the tagged party had %d starts, want %.0f", tagged, share)
 	}
-	if c.concurrency > 0 && (most > c.concurrency || used < 0.9) {
-		t.Errorf("at most %d were leased at once, %.1f on average; want %d", most, average, c.concurrency)
+	// Beside other tests the servers wait for processors, and permits with them.
+	if used < sized(0.5, 0.9) || used > 1.1 || c.concurrency > 0 && most > c.concurrency {
+		t.Errorf("%.0f %% of the limit were used, and %d leased at once", 100*used, most)
 	}
 }
 
@@ -182,7 +183,7 @@ func startedAtLeaderOfFullest(before, after []*carillonv1.Shard) (n uint64) {
 	return n
 }
 
-// work has more workers than the limit allows run executions, each within a quarter of its time, until the contest is over.
+// work runs executions for the span of a contest, with more workers than the limit allows. Each takes its time within a quarter, by its id.
 func (c contest) work(t *testing.T, addrs []string) {
 	t.Helper()
 	cl, err := client.New(strings.Join(addrs, ","))
@@ -193,10 +194,10 @@ func (c contest) work(t *testing.T, addrs []string) {
 	ctx, stop := context.WithTimeout(t.Context(), contestSpan)
 	defer stop()
 	config := client.WorkerConfig{Queues: []string{contestQueue}, Concurrency: 60, Logger: slog.New(slog.DiscardHandler)}
-	err = client.NewWorker(cl, config, func(ctx context.Context, _ *client.Execution) ([]byte, error) {
+	err = client.NewWorker(cl, config, func(ctx context.Context, e *client.Execution) ([]byte, error) {
 		select {
 		case <-ctx.Done():
-		case <-time.After(c.each*3/4 + rand.N(c.each/2)):
+		case <-time.After(c.each*3/4 + c.each*time.Duration(crc32.ChecksumIEEE([]byte(e.JobID))%50)/100):
 		}
 		return nil, nil
 	}).Run(ctx)

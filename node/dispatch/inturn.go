@@ -35,9 +35,11 @@ func (d *Dispatcher) wantInTurn(q *queue, wants []Want) {
 	owed := q.owed(waiting, rank)
 	// A shard that has permits to spare is not helped by more.
 	held := filter(owed, func(sq *shardQueue) bool { return sq.mask == 0 })
-	passed := owed
-	if len(held) == 0 || len(owed) == len(waiting) {
-		owed, passed = nil, passedOver(waiting, rank)
+	var passed []*shardQueue
+	if len(held) > 0 && len(owed) < len(waiting) {
+		passed = owed
+	} else {
+		passed, owed = passedOver(waiting, rank), nil
 	}
 	// It may be long until concurrency comes free, and the rate must not wait with it.
 	lacksRate := slices.ContainsFunc(held, (*shardQueue).hasConcurrency)
@@ -91,6 +93,51 @@ func (sq *shardQueue) hasConcurrency() bool {
 	sh, name := sq.shard, queueLimit(sq.queue.name)
 	l := sh.limitsOf(name)
 	return l.GetConcurrency() == 0 || int(sh.permitsOf(name, l).GetConcurrency()) > sh.limits.running.limits[name]+sh.limits.picked.limits[name]
+}
+
+// tenantInBand is what a tenant has of a priority in a shard's queue.
+type tenantInBand struct {
+	*tenantStreams
+	band *band
+}
+
+// tenantWantsInTurn is wantInTurn for a tenant's rate. Each of its queues that has workers names the shards in which its next turn waits, so that none
+// keeps the rate from another. Locked.
+func (d *Dispatcher) tenantWantsInTurn(tenant string, wants []Want) {
+	now, waiting := d.cfg.Clock(), map[*queue][]tenantInBand{}
+	for _, sh := range d.led {
+		for t, b := range sh.limits.rated[tenant] {
+			if q := b.sq.queue; sh.ready && len(t.offers) > 0 && q.hasWorkers(now) {
+				waiting[q] = append(waiting[q], tenantInBand{t, b})
+			}
+		}
+	}
+	owed := map[uint32]bool{}
+	for q, bands := range waiting {
+		for _, t := range q.nextAmong(bands) {
+			owed[t.band.sq.shard.id] = true
+		}
+	}
+	if !slices.ContainsFunc(wants, func(w Want) bool { return w.Parts && !owed[w.Shard] }) {
+		return
+	}
+	for i := range wants {
+		wants[i].OwedParts = owed[wants[i].Shard]
+	}
+}
+
+// nextAmong are the bands of a tenant's next priority, and of these those with a key that has missed many turns, if any has one.
+func (q *queue) nextAmong(waiting []tenantInBand) []tenantInBand {
+	var waits uint16
+	for _, t := range waiting {
+		waits |= 1 << t.band.rank
+	}
+	rank := q.next(waits)
+	next := filter(waiting, func(t tenantInBand) bool { return t.band.rank == rank })
+	if overdue := filter(next, tenantInBand.hasOverdueKey); len(overdue) > 0 {
+		return overdue
+	}
+	return next
 }
 
 func filter[T any](all []T, keep func(T) bool) []T {

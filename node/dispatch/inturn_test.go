@@ -146,6 +146,38 @@ func TestALimitOfAKeyOrTenantKeepsItsPrioritiesShares(t *testing.T) {
 	}
 }
 
+// A tenant that has used up its rate in one queue is not picked in another.
+func TestATenantIsHeldBackInAllItsQueues(t *testing.T) {
+	inWorld(t, 1, dispatch.Config{}, func(t *testing.T, w *world) {
+		w.settings(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "a", Version: 1, Limits: rateOf(1)}})
+		w.create(slices.Concat(numbered(5, job{id: "q", tenant: "a"}), numbered(5, job{id: "r", tenant: "a", queue: "r"}))...)
+		time.Sleep(time.Second)
+		w.ask()
+		if got := w.pollFor(dispatch.PollRequest{ClaimID: "a", Worker: "w", Queues: []string{"q", "r"}, Max: 10, Wait: time.Second}); len(got) != 1 || w.d.Stats().PassedOver != 0 {
+			t.Errorf("%v are leased, %d picks were passed over", ids(got), w.d.Stats().PassedOver)
+		}
+	})
+}
+
+// A priority that a tenant's rate held back is owed nothing once the tenant has nothing of it.
+func TestArrearsEndWithTheBacklog(t *testing.T) {
+	inWorld(t, 1, dispatch.Config{}, func(t *testing.T, w *world) {
+		w.settings(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "a", Version: 1, Limits: rateOf(30)}})
+		w.settings(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Limits: &storagev1.Limits{Era: 1, KeyConcurrency: 1}}})
+		w.create(numbered(2, job{id: "low", tenant: "a", fairness: "k", priority: 5})...)
+		time.Sleep(time.Second)
+		w.ask()
+		first := w.poll("first", 1, time.Second)
+		w.create(numbered(400, job{id: "high", tenant: "a", priority: 9})...)
+		w.work(200)
+		w.complete(first...)
+		w.work(1)
+		w.create(slices.Concat(numbered(60, job{id: "l", tenant: "b", priority: 5}), numbered(60, job{id: "h", tenant: "b", priority: 9}))...)
+		time.Sleep(time.Second)
+		checkShares(t, countBy(w.poll("next", 60, time.Second), priorityOf), map[uint32]int{9: 75, 5: 15})
+	})
+}
+
 // The floor holds where a limit holds back now all shards, now none.
 func TestTheFloorHoldsUnderALimit(t *testing.T) {
 	inWorld(t, 16, dispatch.Config{}, func(t *testing.T, w *world) {
@@ -168,7 +200,9 @@ func TestTheRateDoesNotWaitWhereConcurrencyIsLacking(t *testing.T) {
 		time.Sleep(time.Second)
 		w.poll("a", 1, time.Second)
 		wants := w.d.Wants()
-		if len(wants) != 4 || slices.ContainsFunc(wants, func(want dispatch.Want) bool { return want.OwedParts || want.PassedOver != want.OwedConcurrency }) ||
+		if len(wants) != 4 || slices.ContainsFunc(wants, func(want dispatch.Want) bool {
+			return !want.Parts || want.OwedParts || want.PassedOver != want.OwedConcurrency
+		}) ||
 			!slices.ContainsFunc(wants, func(want dispatch.Want) bool { return want.OwedConcurrency }) {
 			t.Errorf("wants are %+v", wants)
 		}

@@ -3,7 +3,6 @@ package dispatch
 import (
 	"maps"
 	"math"
-	"math/bits"
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -22,6 +21,8 @@ type limits struct {
 	queues  map[*shardQueue]struct{}
 	tenants map[*tenantStreams]*band
 	streams map[*stream]*band
+	// rated is what the tenants that have a rate have here, held back or not, by name.
+	rated map[string]map[*tenantStreams]*band
 	// nextMS is when one of them may go on, by its rate. changed: one may now.
 	nextMS  int64
 	changed bool
@@ -64,7 +65,7 @@ func newLimits() limits {
 		permits: map[limitName]*storagev1.Permits{}, buckets: map[keyName]*storagev1.Bucket{},
 		running: newCounts(), picked: newCounts(),
 		queues: map[*shardQueue]struct{}{}, tenants: map[*tenantStreams]*band{}, streams: map[*stream]*band{},
-		nextMS: math.MaxInt64,
+		rated: map[string]map[*tenantStreams]*band{}, nextMS: math.MaxInt64,
 	}
 }
 
@@ -100,9 +101,20 @@ func (sh *shard) decided(t *taken) {
 // unpick takes off the counts what was picked and has not started: what that held back may go on. Locked.
 func (d *Dispatcher) unpick(t *taken) {
 	sh := t.band.sq.shard
-	if sh.decided(t); t.counted {
-		d.freed(sh, &fsm.LeaseRef{Queue: t.band.sq.queue.name, Tenant: t.tenant, FairnessKey: t.fairnessKey()})
+	if sh.decided(t); !t.counted {
+		return
 	}
+	sh.limits.changed = true
+	signal(d.wakePlanner)
+	if sq := t.band.sq; sq.limitsKeys() {
+		d.settleKey(sq, allRanks, t.tenant, t.fairnessKey())
+	}
+}
+
+// limitsKeys says whether the queue limits each fairness key. Locked.
+func (sq *shardQueue) limitsKeys() bool {
+	l := sq.shard.limitsOf(queueLimit(sq.queue.name))
+	return l.GetKeyConcurrency() > 0 || l.GetKeyRate() != nil
 }
 
 func (sh *shard) picked(t *taken, by int) {
@@ -122,7 +134,7 @@ func (s *stream) fairnessKey(b *band) string {
 	return s.prefix[len(b.prefix)+len(s.tenant.name)+1 : len(s.prefix)-1]
 }
 
-// freed says that a lease of a queue and key ended, or that there is to be none. Locked.
+// freed says that a lease of a queue and key ended. Locked.
 func (d *Dispatcher) freed(sh *shard, ref *fsm.LeaseRef) {
 	l := sh.limitsOf(queueLimit(ref.Queue))
 	if l == nil {
@@ -135,29 +147,21 @@ func (d *Dispatcher) freed(sh *shard, ref *fsm.LeaseRef) {
 	}
 }
 
-// holdElsewhere holds back what a key or tenant has at other priorities, and a tenant in other queues, if a pick was the last that its limit
-// allows. That would be picked next, be passed over by the state machine, and have lost its turn. Locked.
+// holdElsewhere follows a pick: if the limit of its key or tenant allows no more, what these have in other bands is held back too. It would be
+// picked next, be passed over by the state machine, and have lost its turn. Locked.
 func (d *Dispatcher) holdElsewhere(t *taken) {
 	sq := t.band.sq
-	sh := sq.shard
-	if l := sh.limitsOf(queueLimit(sq.queue.name)); l.GetKeyConcurrency() > 0 || l.GetKeyRate() != nil {
-		d.settleKey(sq, sq.has&^(1<<t.band.rank), t.tenant, t.fairnessKey())
+	if others := sq.has &^ (1 << t.band.rank); others != 0 && sq.limitsKeys() && t.fairnessKey() != "" {
+		d.settleKey(sq, others, t.tenant, t.fairnessKey())
 	}
-	name := tenantLimit(t.tenant)
-	l := sh.limitsOf(name)
-	if l == nil {
-		return
-	}
-	if left, _ := sh.left(name, l, d.host.Now()); left > 0 {
-		return
-	}
-	for _, sq := range sh.queues {
-		for rest := sq.has; rest != 0; rest &= rest - 1 {
-			b := sq.bands[bits.TrailingZeros16(rest)]
-			if other := b.tenants[t.tenant]; other != nil && other.at >= 0 {
-				d.settleTenant(b, other)
-			}
+	for other, b := range sq.shard.limits.rated[t.tenant] {
+		if b == t.band || other.at < 0 {
+			continue
 		}
+		if !d.holdsTenant(b, other) {
+			return // nor in any other band
+		}
+		d.settleTenant(b, other)
 	}
 }
 
@@ -258,6 +262,10 @@ func (d *Dispatcher) holdsTenant(b *band, t *tenantStreams) bool {
 	if l == nil {
 		return false
 	}
+	if sh.limits.rated[t.name] == nil {
+		sh.limits.rated[t.name] = map[*tenantStreams]*band{}
+	}
+	sh.limits.rated[t.name][t] = b
 	nowMS := d.host.Now()
 	left, nextMS := sh.left(name, l, nowMS)
 	if left > 0 {
@@ -344,157 +352,18 @@ func (b *band) forgetHeld() {
 		delete(l.streams, s)
 	}
 	for _, t := range b.tenants {
-		delete(l.tenants, t)
+		l.forgetTenant(t)
 	}
 	delete(l.queues, b.sq)
 }
 
-// Want is what a shard led here would use of a limit.
-type Want struct {
-	Shard uint32
-	Of    storagev1.LimitOf
-	Name  string
-	Era   uint64
-	// Concurrency is in all, what is Running included. Parts: of the rate.
-	Concurrency, Running uint32
-	Parts                bool
-	// OldestMS is the nominal instant of what is next, or as waitSince has it; math.MaxInt64: nothing waits.
-	OldestMS int64
-	// PassedOver: what waits here is kept from its turn by where the permits are, see wantInTurn.
-	PassedOver bool
-	// OwedConcurrency, OwedParts: somebody waits here who is owed turns, and is to have that before the other shards led here.
-	OwedConcurrency, OwedParts bool
-}
-
-// Wants are what the shards led here would use of limits of which one of them has too little; none if all have enough. Spells are
-// seen to begin and end by these calls.
-func (d *Dispatcher) Wants() (wants []Want) {
-	now := d.cfg.Clock()
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	starved := map[limitName]bool{}
-	for _, sh := range d.led {
-		for sq := range sh.limits.queues {
-			if q := sq.queue; sq.has != 0 && (q.hasWorkers(now) || now.Sub(q.heldAt) < unattendedFor) {
-				starved[queueLimit(q.name)] = true
-			}
-		}
-		for t := range sh.limits.tenants {
-			if len(t.offers) > 0 {
-				starved[tenantLimit(t.name)] = true
-			}
+func (l *limits) forgetTenant(t *tenantStreams) {
+	delete(l.tenants, t)
+	if rated := l.rated[t.name]; rated != nil {
+		if delete(rated, t); len(rated) == 0 {
+			delete(l.rated, t.name)
 		}
 	}
-	tenants, backlogs := make([]map[string]int64, len(d.led)), d.tenantBacklogs(starved)
-	for name := range starved {
-		first := len(wants)
-		for i, sh := range d.led {
-			if l := sh.limitsOf(name); l != nil && sh.ready {
-				if name.of == storagev1.LimitOf_LIMIT_OF_TENANT && tenants[i] == nil {
-					tenants[i] = d.waitingTenants(sh, starved)
-				}
-				wants = append(wants, sh.want(name, l, tenants[i]))
-			}
-		}
-		if name.of == storagev1.LimitOf_LIMIT_OF_TENANT {
-			backlogs[name.name].wantInTurn(wants[first:])
-		} else if q := d.queues[name.name]; q != nil {
-			d.wantInTurn(q, wants[first:])
-		}
-	}
-	return wants
-}
-
-// hasPermits says whether a shard has a part of each limit there is. Locked.
-func (sh *shard) hasPermits(n limitName) bool {
-	l := sh.limitsOf(n)
-	if l == nil {
-		return true
-	}
-	p := sh.permitsOf(n, l)
-	return (l.Concurrency == 0 || p.GetConcurrency() > 0) && (l.Rate == nil || p.GetParts() > 0)
-}
-
-// want is what a shard would use of a limit; tenants are its waitingTenants. Locked.
-func (sh *shard) want(name limitName, l *storagev1.Limits, tenants map[string]int64) Want {
-	w := Want{Shard: sh.id, Of: name.of, Name: name.name, Era: l.Era, OldestMS: math.MaxInt64}
-	if name.of == storagev1.LimitOf_LIMIT_OF_TENANT {
-		sinceMS, waits := tenants[name.name]
-		if waits {
-			// Only since the shard last had permits: an old backlog in a queue that is slow, or limited, must not keep them from other work.
-			w.OldestMS = max(sinceMS, sh.limits.permits[name].GetBucket().GetAtMs())
-		}
-		w.Parts = waits || sh.waitsForQueue(name.name)
-		return w
-	}
-	waiting := int64(0)
-	if sq := sh.queues[name.name]; sq != nil {
-		for _, b := range sq.bands {
-			if b != nil && len(b.offers) > 0 {
-				waiting += max(b.depth, int64(b.items))
-				w.OldestMS = min(w.OldestMS, b.offers.first().offers.first().oldest().nominal)
-			}
-		}
-	}
-	w.Parts = l.Rate != nil && waiting > 0
-	w.Running = uint32(sh.limits.running.limits[name])
-	w.Concurrency = uint32(min(int64(l.Concurrency), int64(w.Running)+waiting))
-	return w
-}
-
-// waitingTenants says since when each of the starved tenants waits that would use a part of its rate in a shard: that is held back there, or
-// only waits for its turn. Locked.
-func (d *Dispatcher) waitingTenants(sh *shard, starved map[limitName]bool) map[string]int64 {
-	waiting := map[string]int64{}
-	for t := range sh.limits.tenants {
-		if len(t.offers) > 0 {
-			keepLeast(waiting, t.name, t.offers.first().oldest().nominal)
-		}
-	}
-	for _, sq := range sh.queues {
-		if !d.couldStart(sq) {
-			continue
-		}
-		for _, b := range sq.bands {
-			if b == nil {
-				continue
-			}
-			for _, t := range b.offers {
-				if starved[tenantLimit(t.name)] {
-					keepLeast(waiting, t.name, t.oldest().nominal)
-				}
-			}
-		}
-	}
-	return waiting
-}
-
-func keepLeast(least map[string]int64, name string, ms int64) {
-	if was, ok := least[name]; !ok || ms < was {
-		least[name] = ms
-	}
-}
-
-// waitsForQueue says whether a tenant has something in a queue that is held back. A shard gets the tenant's permits first and the queue's then.
-// It goes on asking for the former while it waits for the latter, or two shards swap the two for ever. Locked.
-func (sh *shard) waitsForQueue(tenant string) bool {
-	for sq := range sh.limits.queues {
-		if slices.ContainsFunc(sq.bands[:], func(b *band) bool { return b != nil && b.tenants[tenant] != nil }) {
-			return true
-		}
-	}
-	return false
-}
-
-// couldStart says whether a shard's queue has workers, and permits to spare. Locked.
-func (d *Dispatcher) couldStart(sq *shardQueue) bool {
-	name := queueLimit(sq.queue.name)
-	if l := sq.shard.limitsOf(name); l != nil {
-		if left, _ := sq.shard.left(name, l, d.host.Now()); left <= 0 {
-			return false
-		}
-	}
-	return sq.queue.hasWorkers(d.cfg.Clock())
 }
 
 // readPermits reads a shard's permits, and what fairness keys have left of their rates.
@@ -517,6 +386,7 @@ func (d *Dispatcher) setLimits(sh *shard, permits map[limitName]*storagev1.Permi
 	clear(sh.limits.queues)
 	clear(sh.limits.tenants)
 	clear(sh.limits.streams)
+	clear(sh.limits.rated)
 	for name, p := range permits {
 		if sh.limits.permits[name] == nil {
 			sh.limits.permits[name] = p

@@ -263,10 +263,22 @@ func TestHintsGoByLimits(t *testing.T) {
 
 // What was picked counts as running until it is decided on. If it is gone by then, what that held back starts.
 func TestWhatDoesNotStartHoldsNothingBack(t *testing.T) {
+	hourly := &storagev1.Rate{Starts: 1, PerMs: time.Hour.Milliseconds()}
+	for name, settings := range map[string]*storagev1.Command{
+		"key concurrency": {PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Limits: &storagev1.Limits{Era: 1, KeyConcurrency: 1}}},
+		"key rate":        {PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Limits: &storagev1.Limits{Era: 1, KeyRate: hourly}}},
+		"tenant rate":     {PutTenant: &storagev1.TenantSettings{Name: "default", Version: 1, Limits: &storagev1.Limits{Era: 1, Rate: hourly}}},
+	} {
+		t.Run(name, func(t *testing.T) { pickWhatIsGone(t, settings) })
+	}
+}
+
+func pickWhatIsGone(t *testing.T, settings *storagev1.Command) {
 	inWorld(t, 1, dispatch.Config{}, func(t *testing.T, w *world) {
-		w.limit(1, &storagev1.Limits{KeyConcurrency: 1}, 0, 0)
+		w.settings(settings)
 		w.create(job{id: "gone", priority: 9, fairness: "a"}, job{id: "next", fairness: "a", in: time.Hour})
 		time.Sleep(time.Second)
+		w.ask()
 		w.held.Store(true)
 		hash := []byte("0123456789abcdef")
 		for _, cmd := range []*storagev1.Command{

@@ -50,8 +50,10 @@ func (d *Dispatcher) forgetTenant(b *band, t *tenantStreams) {
 	}
 	b.setLow(&t.low, false)
 	delete(b.tenants, t.name)
-	delete(b.sq.shard.limits.tenants, t)
-	t.turns.unrefer()
+	b.sq.shard.limits.forgetTenant(t)
+	if t.turns.unrefer(); t.turns.refs == 0 {
+		b.sq.queue.classes[b.rank].arrears = 0 // nobody saves turns up by having nothing to do
+	}
 	d.memory--
 	d.tenants--
 	d.roomMade()

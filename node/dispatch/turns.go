@@ -42,8 +42,8 @@ const (
 	floorSlack = 8
 	// maxMissed bounds the turns that a party makes up for, during which those who came anew wait.
 	maxMissed = 1000
-	// maxCredit is the same for a priority that offers nothing meanwhile. It is less, as the limit of a key may be what holds it.
-	maxCredit = 32
+	// maxArrears is the same for a priority that offers nothing meanwhile. It is less, as the limit of a key may be what holds it.
+	maxArrears = 32
 	// sweepFrom is how many children an account has at least before it looks for needless ones.
 	sweepFrom = 64
 )
@@ -101,10 +101,10 @@ func (a *account) unrefer() {
 	}
 }
 
-// enter notes one more place that offers something.
-func (a *account) enter() {
+// enter notes one more place that offers something. With the first it is behind by arrears at most.
+func (a *account) enter(arrears uint64) {
 	if a.active++; a.active == 1 {
-		a.pass = max(a.pass, a.parent.served)
+		a.pass = max(a.pass, a.parent.served-min(arrears, a.parent.served))
 	}
 }
 
@@ -157,15 +157,15 @@ type class struct {
 	// lastTurn is from which of the queue's turns its wait for a floor is counted, see hadTurn. Turns during which it has nothing, from
 	// leftAt on, do not count; those before do, however often its tenants' rates hold it back.
 	lastTurn, leftAt uint64
-	// credit is how far behind it may come again, for turns through which it was held, see queue.charge.
-	credit uint64
+	// arrears is how far behind it may come again, for turns through which it was held, see queue.charge.
+	arrears uint64
 }
 
 func (c *class) enterAt(turn uint64) {
-	if c.active++; c.active == 1 {
+	if c.active == 0 {
 		c.lastTurn += turn - c.leftAt
-		c.pass = max(c.pass, c.parent.served-min(c.credit, c.parent.served))
 	}
+	c.enter(c.arrears)
 }
 
 func (c *class) leaveAt(turn uint64) {
@@ -196,7 +196,7 @@ func (q *queue) setShares(s Shares) {
 		c := &q.classes[rank]
 		c.step = stepOf(s.Weights[priorities-1-rank])
 		if wasStrict { // passes have run apart, and nobody is owed turns for that
-			c.pass, c.credit = max(c.pass, c.parent.served), 0
+			c.pass, c.arrears = max(c.pass, c.parent.served), 0
 		}
 	}
 }
@@ -253,9 +253,9 @@ func (q *queue) nextStrict(mask uint16, best int) int {
 
 // hadTurn notes the turn of a rank. By where permits are, and which shards are busy, a turn of a floor may come early or late: it counts as
 // of when it was due.
-func (q *queue) hadTurn(rank int, held uint16) {
+func (q *queue) hadTurn(rank int, absent uint16) {
 	c, every := &q.classes[rank], uint64(0)
-	if q.shares.Strict && (bits.TrailingZeros16(held) < rank || slices.ContainsFunc(q.classes[:rank], func(other class) bool { return other.active > 0 })) {
+	if q.shares.Strict && (bits.TrailingZeros16(absent) < rank || slices.ContainsFunc(q.classes[:rank], func(other class) bool { return other.active > 0 })) {
 		every = uint64(q.shares.FloorEvery)
 	}
 	slack := floorSlack * every
@@ -285,19 +285,19 @@ func (d *Dispatcher) setMask(sq *shardQueue, mask uint16) {
 
 // charge takes a turn of the stream's key, tenant and priority. Locked.
 func (b *band) charge(s *stream) {
-	q, held := b.sq.queue, uint16(0)
+	q, absent := b.sq.queue, uint16(0)
 	if b.sq.shard.limitsOf(tenantLimit(s.tenant.name)) != nil {
-		held = q.heldRanks(s.tenant.name)
+		absent = q.absentRanks(s.tenant.name)
 	}
-	q.charge(b.rank, held)
+	q.charge(b.rank, absent)
 	s.taken++
 	s.tenant.taken++
 	s.key.charge()
 	s.tenant.turns.charge()
 }
 
-// heldRanks are those that offer nothing though a tenant has something of them.
-func (q *queue) heldRanks(tenant string) (mask uint16) {
+// absentRanks are those that offer nothing though a tenant has something of them.
+func (q *queue) absentRanks(tenant string) (mask uint16) {
 	for rank := range q.classes {
 		if c := &q.classes[rank]; c.active == 0 && c.children[tenant] != nil && c.children[tenant].refs > 0 {
 			mask |= 1 << rank
@@ -306,18 +306,18 @@ func (q *queue) heldRanks(tenant string) (mask uint16) {
 	return mask
 }
 
-// charge takes a turn of a rank. The held ones wait for the rate of the tenant whose turn it is, in shards without a part of it: this turn counts
+// charge takes a turn of a rank. The absent ones wait for the rate of the tenant whose turn it is, in shards without a part of it: this turn counts
 // for them as if they offered something, unlike those of other tenants.
-func (q *queue) charge(rank int, held uint16) {
+func (q *queue) charge(rank int, absent uint16) {
 	c, served := &q.classes[rank], q.turn.served
 	q.turns++
-	q.hadTurn(rank, held)
+	q.hadTurn(rank, absent)
 	c.charge()
-	c.credit -= min(c.credit, c.step)
-	for ; held != 0; held &= held - 1 {
-		other := &q.classes[bits.TrailingZeros16(held)]
+	c.arrears -= min(c.arrears, c.step)
+	for ; absent != 0; absent &= absent - 1 {
+		other := &q.classes[bits.TrailingZeros16(absent)]
 		other.leftAt++
-		other.credit = min(other.credit+q.turn.served-served, maxCredit*other.step)
+		other.arrears = min(other.arrears+q.turn.served-served, maxArrears*other.step)
 	}
 }
 
@@ -349,7 +349,7 @@ func (h *turnHeap[T]) settle(e T, empty bool) {
 		heap.Remove(h, p.at)
 		e.turn().leave()
 	case !empty && p.at < 0:
-		e.turn().enter()
+		e.turn().enter(0)
 		p.lap, p.nominal = e.turn().lap(), e.oldest().nominal
 		heap.Push(h, e)
 	case !empty:

@@ -226,6 +226,9 @@ func (n *Node) Clock(ctx context.Context) (rpc.ClockStatus, error) {
 	if n.advancer == nil {
 		return status, nil
 	}
+	if at := n.dispatcher.NextByRate(); at != math.MaxInt64 {
+		status.NextDueMS = at
+	}
 	for _, shard := range n.slots.shards {
 		at, ok, err := n.firstTimer(shard)
 		if err != nil {

@@ -28,9 +28,12 @@ const (
 // end. From now on Advance waits for its queues: see there. A worker that ends with an error fails the test.
 func (s *Server) Work(config client.WorkerConfig, handler client.Handler) (stop func()) {
 	s.t.Helper()
+	worker := client.NewWorker(s.client, config, handler)
+	if err := worker.Validate(); err != nil {
+		s.t.Fatalf("clienttest: worker: %v", err)
+	}
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
-	worker := client.NewWorker(s.client, config, handler)
 	go func() { ended <- worker.Run(ctx) }()
 	stop = func() {
 		cancel()
@@ -47,7 +50,7 @@ func (s *Server) Work(config client.WorkerConfig, handler client.Handler) (stop 
 	missing := ""
 	if !s.until(func(w node.Work) bool {
 		missing = without(w, config.Queues)
-		return missing == "" || len(ended) > 0 // a configuration beyond a limit ends it at once
+		return missing == "" || len(ended) > 0 // as when the server refuses its claim
 	}) {
 		s.t.Fatalf("clienttest: the worker does not wait for work of queue %q", missing)
 	}

@@ -144,7 +144,8 @@ func (s *Server) Now() time.Time {
 
 func (s *Server) clock() *carillonv1.Clock {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(s.t.Context(), callTimeout)
+	// Not the test's context: that ends before its cleanup, in which handlers still run and ask for the time.
+	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	clock, err := s.client.GetClock(ctx, &carillonv1.GetClockRequest{})
 	if err != nil {

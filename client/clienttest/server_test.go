@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest"
@@ -149,6 +150,50 @@ func TestAdvanceWaitsForPermits(t *testing.T) {
 			t.Fatalf("after %d hours %d have run, want %d", hour, len(ran), 8*hour)
 		}
 	}
+}
+
+// The clock stops where a rate lets the next one start, though no timer stands there.
+func TestAdvanceStopsForRates(t *testing.T) {
+	rate := &carillonv1.Rate{Starts: 1, Per: durationpb.New(7 * time.Minute)}
+	for name, limits := range map[string]struct{ queue, key, tenant *carillonv1.Rate }{
+		"queue": {queue: rate}, "key": {key: rate}, "tenant": {tenant: rate},
+	} {
+		t.Run(name, func(t *testing.T) {
+			srv := clienttest.Start(t)
+			c := srv.Client()
+			queue := &carillonv1.Queue{Name: "default", StartRate: limits.queue, KeyStartRate: limits.key}
+			if _, err := c.CreateQueue(t.Context(), &carillonv1.CreateQueueRequest{Queue: queue}); err != nil {
+				t.Fatal(err)
+			}
+			tenant := &carillonv1.Tenant{Name: "acme", StartRate: limits.tenant}
+			if _, err := c.CreateTenant(t.Context(), &carillonv1.CreateTenantRequest{Tenant: tenant}); err != nil {
+				t.Fatal(err)
+			}
+			var got, want []time.Duration
+			for i := range 5 {
+				job := client.Job{ID: fmt.Sprint("{one}", i), Tenant: "acme", FairnessKey: "one", Schedule: client.After(time.Second)}
+				if _, err := c.Create(t.Context(), job); err != nil {
+					t.Fatal(err)
+				}
+				want = append(want, time.Second+time.Duration(i)*7*time.Minute)
+			}
+			stop := srv.Work(client.WorkerConfig{Queues: []string{"default"}, Concurrency: 1},
+				func(context.Context, *client.Execution) ([]byte, error) {
+					got = append(got, srv.Now().Sub(clienttest.Epoch))
+					return nil, nil
+				})
+			srv.Advance(time.Hour)
+			if stop(); !slices.Equal(got, want) {
+				t.Errorf("started after %v, want %v", got, want)
+			}
+		})
+	}
+}
+
+// A handler that outlives its test's function may ask for the time.
+func TestNowWhileTheTestEnds(t *testing.T) {
+	srv := clienttest.Start(t)
+	t.Cleanup(func() { srv.Now() })
 }
 
 // What a pause withholds is not waited for, nor a worker that was stopped.

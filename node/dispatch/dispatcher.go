@@ -216,6 +216,17 @@ func (d *Dispatcher) Quiet(shards []uint32) (nextMS int64, unknown []uint32, qui
 	return nextMS, unknown, quiet
 }
 
+// NextByRate is when something that a rate holds back may go on; math.MaxInt64: no rate holds anything back. No timer stands for that.
+func (d *Dispatcher) NextByRate() (nextMS int64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	nextMS = math.MaxInt64
+	for _, sh := range d.led {
+		nextMS = min(nextMS, sh.limits.nextMS)
+	}
+	return nextMS
+}
+
 // MayOfferMore says whether something that is ready may be offered in a moment: its rows or settings are being read, or the limits that
 // hold it back have changed.
 func (d *Dispatcher) MayOfferMore() bool {

@@ -44,7 +44,10 @@ export class Carillon {
     this.tenants = createClient(TenantService, transport);
     this.pauses = createClient(PauseService, transport);
     this.cluster = createClient(ClusterService, transport);
-    this.#close = close;
+    this.#close = () => {
+      transport.drop();
+      close();
+    };
   }
 
   /** Drops connections, and calls that are under way. */

@@ -128,7 +128,7 @@ export class Execution {
    * handlers have set more than 1 MiB meanwhile they take turns.
    */
   setProgress(progress: Uint8Array | string): void {
-    const bytes = typeof progress === "string" ? new TextEncoder().encode(progress) : progress.slice();
+    const bytes = typeof progress === "string" ? new TextEncoder().encode(progress) : new Uint8Array(progress);
     if (bytes.length > maxProgress) {
       throw new RangeError(`progress of ${bytes.length} bytes is more than ${maxProgress}`);
     }

@@ -3,9 +3,9 @@ export { Carillon, type ConnectOptions } from "./client.js";
 export { CarillonError, Code, type Violation } from "./errors.js";
 export { Execution, Interrupted, NonRetryable, Release, RetryAfter, Snooze } from "./execution.js";
 export { after, at, cron, every } from "./schedule.js";
+export { durationFromMs } from "./time.js";
 export { Worker, type Handler, type WorkerConfig } from "./worker.js";
 export {
-  durationFromMs,
   durationMs,
   timestampDate,
   timestampFromDate,

@@ -20,10 +20,13 @@ const transports = { connect: createConnectTransport, grpc: createGrpcTransport,
 
 /**
  * Makes a client of the nodes at `addresses`: `host:port` or URLs with commas between, tried in turn when one is unavailable.
- * Empty: the environment's `CARILLON_ADDR`, else `127.0.0.1:7070`. It does not connect. Throws if an address is malformed.
+ * Empty: the environment's `CARILLON_ADDR`, else `127.0.0.1:7070`. It does not connect. Throws if an address is malformed, or the protocol unknown.
  */
 export function connect(addresses = "", options: NodeOptions = {}): Carillon {
   const make = transports[options.protocol ?? "connect"];
+  if (make === undefined) {
+    throw new TypeError(`protocol ${options.protocol}: want connect, grpc or grpc-web`);
+  }
   const urls = parseAddresses(addresses || process.env.CARILLON_ADDR || "127.0.0.1:7070");
   // A peer that vanished without a word is noticed by a ping.
   const sessions = urls.map((url) => new Http2SessionManager(url, { pingIntervalMs: 15_000, pingTimeoutMs: 5_000 }));

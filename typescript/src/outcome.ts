@@ -1,7 +1,8 @@
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
-import { durationFromMs, timestampFromMs } from "@bufbuild/protobuf/wkt";
+import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { CompleteItemSchema, type CompleteItem } from "./gen/carillon/v1/worker_service_pb.js";
 import { NonRetryable, Release, RetryAfter, Snooze, type Execution } from "./execution.js";
+import { durationFromMs } from "./time.js";
 
 /** What the server keeps of an error, in bytes. */
 const maxErrorBytes = 4096;
@@ -50,7 +51,7 @@ function read(e: Execution, error: unknown, stopping: boolean): CompleteItem {
     // The server takes no instant up to 1970: those have no delay, and are at once.
     const until = snooze.until instanceof Date && snooze.until.getTime() <= 0 ? 0 : snooze.until;
     const value =
-      until instanceof Date ? { until: timestampFromMs(until.getTime()) } : { delay: durationFromMs(Math.ceil(Math.max(0, until))) };
+      until instanceof Date ? { until: timestampFromMs(until.getTime()) } : { delay: durationFromMs(Math.max(0, until)) };
     return item(e, { case: "snoozed", value });
   }
   const text = errorText(error);
@@ -80,7 +81,8 @@ function causes(error: unknown): unknown[] {
 
 /** An error as the server takes it: UTF-8, without NUL, not too long. */
 export function errorText(error: unknown): string {
-  const text = error instanceof Error ? error.message || error.name : String(error);
+  const message = (error as { message?: unknown } | null | undefined)?.message;
+  const text = (typeof message === "string" && message) || (error instanceof Error ? error.name : String(error));
   const bytes = new TextEncoder().encode(text.replaceAll("\0", "\uFFFD")).subarray(0, maxErrorBytes);
   // A character cut in two goes whole.
   return new TextDecoder().decode(bytes, { stream: true });

@@ -53,12 +53,18 @@ export class RetryingTransport implements Transport {
   readonly #budget = new Budget();
   #current = 0;
   #returns = 0;
+  #drops = 0;
 
   constructor(nodes: Transport[]) {
     if (nodes.length === 0) {
       throw new TypeError("no address is given");
     }
     this.#nodes = nodes;
+  }
+
+  /** Calls that are under way are not repeated any more. */
+  drop(): void {
+    this.#drops++;
   }
 
   async unary<I extends DescMessage, O extends DescMessage>(
@@ -71,8 +77,12 @@ export class RetryingTransport implements Transport {
   ): Promise<UnaryResponse<I, O>> {
     const call = identify(method, input);
     const deadline = performance.now() + (timeoutMs ?? Math.max(defaultTimeoutMs, call.tryMs));
+    const drops = this.#drops;
     this.#budget.called();
     for (let tries = 1; ; tries++) {
+      if (drops !== this.#drops) {
+        throw new CarillonError("the client was closed", Code.Canceled);
+      }
       const node = this.#node();
       const limit = Math.max(1, Math.min(call.tryMs, deadline - performance.now()));
       const sent = call.message as MessageInitShape<I>;

@@ -1,6 +1,7 @@
 import type { MessageInitShape } from "@bufbuild/protobuf";
-import { durationFromMs, timestampFromDate } from "@bufbuild/protobuf/wkt";
+import { timestampFromDate } from "@bufbuild/protobuf/wkt";
 import type { ScheduleSchema } from "./gen/carillon/v1/job_pb.js";
+import { durationFromMs } from "./time.js";
 
 type Schedule = MessageInitShape<typeof ScheduleSchema>;
 

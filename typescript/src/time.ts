@@ -1,3 +1,10 @@
+import { durationFromMs as fromWholeMs, type Duration } from "@bufbuild/protobuf/wkt";
+
+/** The duration of so many milliseconds, rounded up: of a fraction protobuf's own makes a message that cannot be encoded. */
+export function durationFromMs(ms: number): Duration {
+  return fromWholeMs(Math.ceil(ms));
+}
+
 /** Waits, and reports false if the signal was aborted first. */
 export function sleep(ms: number, signal?: AbortSignal): Promise<boolean> {
   if (signal?.aborted || ms <= 0) {

@@ -1,10 +1,10 @@
 import { createContextValues } from "@connectrpc/connect";
-import { durationFromMs } from "@bufbuild/protobuf/wkt";
 import type { Carillon } from "./client.js";
 import type { CarillonError } from "./errors.js";
 import type { Execution } from "./execution.js";
 import { retryingKey, tryMs } from "./retry.js";
 import { Run } from "./run.js";
+import { durationFromMs } from "./time.js";
 
 /**
  * Runs one execution. The signal is aborted when the lease is lost, the execution is cancelled or the worker has stopped for
@@ -51,6 +51,12 @@ export class Worker {
 
   /** Throws a RangeError that names the field if the configuration is beyond a limit. */
   constructor(carillon: Carillon, config: WorkerConfig, handler: Handler) {
+    if (!Array.isArray(config.queues)) {
+      throw new RangeError(`queues: want a list of names, is ${typeof config.queues}`);
+    }
+    if (typeof handler !== "function") {
+      throw new RangeError(`handler: want a function, is ${typeof handler}`);
+    }
     this.carillon = carillon;
     this.handler = handler;
     this.config = {

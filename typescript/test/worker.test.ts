@@ -398,6 +398,56 @@ test("a configuration beyond a limit names the field", () => {
   new Worker(carillon, { queues: ["q"], graceMs: 2 ** 31 - 1 }, () => {});
 });
 
+test("what only plain JavaScript can get wrong is named", () => {
+  assert.throws(() => node.connect("", { protocol: "http" as never }), /^TypeError: protocol http: want/);
+  assert.throws(() => new Worker(carillon, { queues: ["mail"] }, undefined as never), /^RangeError: handler: want a function/);
+  assert.throws(() => new Worker(carillon, { queues: "mail" as never }, () => {}), /^RangeError: queues: want a list/);
+});
+
+test("delays with a fraction of a millisecond are taken, as jitter has them", async () => {
+  const stop = new AbortController();
+  await carillon.jobs.createJob({ job: { id: "jitter", queue: "jitter", schedule: after(0) } });
+  const handler = (e: Execution) => {
+    if (e.attempt === 1) {
+      throw new RetryAfter(100 / 3, "busy");
+    }
+  };
+  const run = new Worker(carillon, { queues: ["jitter"], logger: quiet, graceMs: 0 }, handler).run(stop.signal);
+  await reaches(carillon, "jitter", ExecutionState.SUCCEEDED).finally(() => (stop.abort(), run));
+  await carillon.jobs.createJob({ job: { schedule: after(100 / 3), lease: durationFromMs(10_000 / 3) } });
+});
+
+test("progress is what a Buffer held when it was set", async () => {
+  await carillon.jobs.createJob({ job: { id: "reused", queue: "reused", schedule: after(0) } });
+  let found = "";
+  const handler = (e: Execution) => {
+    found = new TextDecoder().decode(e.progress);
+    if (e.attempt === 1) {
+      const buffer = Buffer.from("saved");
+      e.setProgress(buffer);
+      buffer.write("later");
+      throw new RetryAfter(0, "again");
+    }
+  };
+  await working(carillon, { queues: ["reused"] }, handler, () => reaches(carillon, "reused", ExecutionState.SUCCEEDED));
+  assert.equal(found, "saved");
+});
+
+test("a thrown object that is no Error keeps its message", async () => {
+  await carillon.jobs.createJob({ job: { id: "plain", queue: "plain", schedule: after(0), retry: { maxAttempts: 1 } } });
+  const handler = () => Promise.reject({ code: 42, message: "card declined" });
+  await working(carillon, { queues: ["plain"] }, handler, () => reaches(carillon, "plain", ExecutionState.DEAD));
+  assert.equal((await execution(carillon, "plain")).error, "card declined");
+});
+
+test("a call that close drops is not repeated", async () => {
+  const closing = node.connect(server.address);
+  await closing.queues.listQueues({});
+  const claim = closing.workers.claim({ worker: "w", queues: ["idle"], maxExecutions: 1, wait: durationFromMs(2000) });
+  setTimeout(() => closing.close(), 100);
+  await assert.rejects(claim, { code: Code.Canceled });
+});
+
 test("queues share a worker by its weights", async () => {
   const queues = ["often", "seldom"];
   const items = queues.flatMap((queue) => Array.from({ length: 60 }, () => ({ job: { queue, schedule: after(0) } })));

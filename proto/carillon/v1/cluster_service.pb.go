@@ -2242,8 +2242,8 @@ type Clock struct {
 	Time *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=time,proto3" json:"time,omitempty"`
 	// It stands still until AdvanceClock is called.
 	Virtual bool `protobuf:"varint,2,opt,name=virtual,proto3" json:"virtual,omitempty"`
-	// When something is due next on a virtual clock: an occurrence, a retry, the end of a lease or another deadline. Not later
-	// than time while what is due there fires. Unset: nothing is, or the clock is not virtual.
+	// When something is due next on a virtual clock: an occurrence, a retry, the end of a lease or another deadline, a start that a
+	// rate holds back. Not later than time while what is due there fires. Unset: nothing is, or the clock is not virtual.
 	NextDueTime   *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=next_due_time,json=nextDueTime,proto3" json:"next_due_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

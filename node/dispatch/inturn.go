@@ -77,10 +77,9 @@ func (sq *shardQueue) isOverdue() bool {
 	return false
 }
 
-// isOverdue says the same of the tenant that is next in a band, and of its next key.
+// isOverdue says the same of the tenant that is next in a band, and of each tenant's next key: one that has its turns elsewhere is never next here.
 func (b *band) isOverdue() bool {
-	t := b.offers.first()
-	return t.turns.missed() >= overdueTurns || t.hasOverdueKey()
+	return b.offers.first().turns.missed() >= overdueTurns || slices.ContainsFunc(b.offers, (*tenantStreams).hasOverdueKey)
 }
 
 // hasOverdueKey says the same of a tenant's next key, unless a window goes round its keys.
@@ -102,7 +101,7 @@ type tenantInBand struct {
 }
 
 // tenantWantsInTurn is wantInTurn for a tenant's rate. Each of its queues that has workers names the shards in which its next turn waits, so that none
-// keeps the rate from another. Locked.
+// keeps the rate from another's shards. Locked.
 func (d *Dispatcher) tenantWantsInTurn(tenant string, wants []Want) {
 	now, waiting := d.cfg.Clock(), map[*queue][]tenantInBand{}
 	for _, sh := range d.led {
@@ -132,7 +131,7 @@ func (q *queue) nextAmong(waiting []tenantInBand) []tenantInBand {
 	for _, t := range waiting {
 		waits |= 1 << t.band.rank
 	}
-	rank := q.next(waits)
+	rank := q.tenantLadder(waiting[0].name).next(waits)
 	next := filter(waiting, func(t tenantInBand) bool { return t.band.rank == rank })
 	if overdue := filter(next, tenantInBand.hasOverdueKey); len(overdue) > 0 {
 		return overdue

@@ -127,23 +127,60 @@ func TestSharesHoldUnderLimits(t *testing.T) {
 	}
 }
 
-// A key or tenant that has used up its limit is held back at all its priorities: one that was still picked would lose that turn, and every one.
+// A key or tenant that is at its limit shares its starts among its priorities as the queue says: alone, and beside a tenant that fills one of them.
 func TestALimitOfAKeyOrTenantKeepsItsPrioritiesShares(t *testing.T) {
-	for name, settings := range map[string]*storagev1.Command{
-		"key concurrency": {PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Limits: &storagev1.Limits{Era: 1, KeyConcurrency: 1}}},
-		"key rate":        {PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Limits: &storagev1.Limits{Era: 1, KeyRate: rateOf(20).Rate}}},
-		"tenant rate":     {PutTenant: &storagev1.TenantSettings{Name: "a", Version: 1, Limits: rateOf(20)}},
+	for _, limit := range []struct {
+		name            string
+		queue, ofTenant *storagev1.Limits
+		// lowTag is where the lower priority waits, the higher one under {high}.
+		lowTag string
+	}{
+		{"key concurrency", &storagev1.Limits{Era: 1, KeyConcurrency: 2}, nil, "{high}"},
+		{"key rate", &storagev1.Limits{Era: 1, KeyRate: rateOf(20).Rate}, nil, "{high}"},
+		{"tenant rate", nil, rateOf(20), "{high}"},
+		{"tenant rate, two shards", nil, rateOf(20), "{low}"},
 	} {
-		t.Run(name, func(t *testing.T) {
-			inWorld(t, 1, dispatch.Config{}, func(t *testing.T, w *world) {
-				w.settings(settings)
-				w.create(slices.Concat(numbered(400, job{id: "high", tenant: "a", fairness: "k", priority: 9}), numbered(400, job{id: "low", tenant: "a", fairness: "k", priority: 5}))...)
-				time.Sleep(time.Second)
-				started, _ := w.work(300)
-				checkShares(t, countBy(started, priorityOf), map[uint32]int{9: 75, 5: 15})
+		for _, c := range []struct {
+			name   string
+			beside []job
+			shares *storagev1.PriorityShares
+			want   map[uint32]int
+		}{
+			{"alone", nil, nil, map[uint32]int{9: 75, 5: 15}},
+			{"beside its lower one", numbered(2000, job{id: "b", tenant: "b", priority: 5}), nil, map[uint32]int{9: 75, 5: 15}},
+			{"beside its higher one", numbered(2000, job{id: "b", tenant: "b", priority: 9}), nil, map[uint32]int{9: 75, 5: 15}},
+			{"strict", numbered(2000, job{id: "b", tenant: "b", priority: 5}), &storagev1.PriorityShares{Strict: true, FloorPercent: 10}, map[uint32]int{9: 90, 5: 10}},
+		} {
+			t.Run(limit.name+", "+c.name, func(t *testing.T) {
+				inWorld(t, 8, dispatch.Config{}, func(t *testing.T, w *world) {
+					w.settings(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Shares: c.shares, Limits: limit.queue}})
+					w.settings(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "a", Version: 1, Limits: limit.ofTenant}})
+					w.create(slices.Concat(c.beside,
+						numbered(400, job{id: "{high}9-", tenant: "a", fairness: "k", priority: 9}),
+						numbered(400, job{id: limit.lowTag + "5-", tenant: "a", fairness: "k", priority: 5}))...)
+					time.Sleep(time.Second)
+					started, _ := w.work(max(200, len(c.beside)))
+					ofA := slices.DeleteFunc(started, func(e *storagev1.Execution) bool { return e.Tenant != "a" })
+					if len(ofA) < 100 {
+						t.Errorf("only %d of the limited party have started", len(ofA))
+					}
+					checkShares(t, countBy(ofA, priorityOf), c.want)
+				})
 			})
-		})
+		}
 	}
+}
+
+// A tenant that has all its turns in one shard is never next in another, where its other key waits.
+func TestAKeyIsOwedBehindAnotherTenant(t *testing.T) {
+	inWorld(t, 8, dispatch.Config{}, func(t *testing.T, w *world) {
+		w.settings(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Limits: &storagev1.Limits{Era: 1, Concurrency: 2}}})
+		w.create(slices.Concat(numbered(400, job{id: "{l}", tenant: "b", fairness: "l"}), numbered(800, job{id: "a", tenant: "a", in: 100 * time.Millisecond}),
+			numbered(400, job{id: "{z}", tenant: "b", fairness: "z", in: 200 * time.Millisecond}))...)
+		time.Sleep(time.Second)
+		started, _ := w.work(500)
+		checkShares(t, countBy(started, func(e *storagev1.Execution) string { return e.Template.FairnessKey }), map[string]int{"": 2, "l": 1, "z": 1})
+	})
 }
 
 // A tenant that has used up its rate in one queue is not picked in another.
@@ -159,8 +196,8 @@ func TestATenantIsHeldBackInAllItsQueues(t *testing.T) {
 	})
 }
 
-// A priority that a tenant's rate held back is owed nothing once the tenant has nothing of it.
-func TestArrearsEndWithTheBacklog(t *testing.T) {
+// A priority is owed nothing for the time in which a key's or tenant's limit held it back.
+func TestWhatALimitHeldBackIsNotOwedToOthers(t *testing.T) {
 	inWorld(t, 1, dispatch.Config{}, func(t *testing.T, w *world) {
 		w.settings(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "a", Version: 1, Limits: rateOf(30)}})
 		w.settings(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Limits: &storagev1.Limits{Era: 1, KeyConcurrency: 1}}})

@@ -3,6 +3,7 @@ package dispatch
 import (
 	"maps"
 	"math"
+	"math/bits"
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -167,13 +168,10 @@ func (d *Dispatcher) holdElsewhere(t *taken) {
 
 // settleKey settles a fairness key's streams in the bands of mask. Locked.
 func (d *Dispatcher) settleKey(sq *shardQueue, mask uint16, tenant, key string) {
-	for rank, b := range sq.bands {
-		if b == nil || mask&(1<<rank) == 0 {
-			continue
-		}
-		prefix := fsm.ReadyStreamPrefix(sq.queue.name, uint32(priorities-1-rank), tenant, key)
-		if s := b.streams[string(prefix)]; s != nil {
-			d.settleStream(b, s)
+	for ; mask != 0; mask &= mask - 1 {
+		rank := bits.TrailingZeros16(mask)
+		if s := sq.stream(rank, tenant, key); s != nil {
+			d.settleStream(sq.bands[rank], s)
 		}
 	}
 }
@@ -268,6 +266,9 @@ func (d *Dispatcher) holdsTenant(b *band, t *tenantStreams) bool {
 	sh.limits.rated[t.name][t] = b
 	nowMS := d.host.Now()
 	left, nextMS := sh.left(name, l, nowMS)
+	if left <= 0 || sh.limits.tenants[t] != nil {
+		t.heldMS = nowMS
+	}
 	if left > 0 {
 		delete(sh.limits.tenants, t)
 		return false
@@ -297,6 +298,9 @@ func (d *Dispatcher) holdsStream(b *band, s *stream) bool {
 			sh.limits.nextMS = min(sh.limits.nextMS, nextMS)
 			held = true
 		}
+	}
+	if held || sh.limits.streams[s] != nil {
+		s.heldMS = d.host.Now()
 	}
 	if held {
 		sh.limits.streams[s] = b

@@ -8,11 +8,7 @@ import (
 // queue is a queue as the whole node sees it. It lives while something refers to it. Guarded by Dispatcher.mu.
 type queue struct {
 	name string
-	// turn is above the accounts of its priorities, which are classes, by urgency; turns counts all that were taken.
-	turn    account
-	classes [priorities]class
-	shares  Shares
-	turns   uint64
+	ladder
 	// refs counts polls, timers in wheels, shards' queues and other nodes' interests that refer to it.
 	refs int
 	// hungry are the waiting polls that may take more, first come first.
@@ -49,10 +45,7 @@ func (d *Dispatcher) refer(name string) *queue {
 	q := d.queues[name]
 	if q == nil {
 		q = &queue{name: name}
-		for rank := range q.classes {
-			q.classes[rank].parent = &q.turn
-		}
-		q.setShares(d.sharesOf(name))
+		q.init(d.sharesOf(name))
 		d.queues[name] = q
 	}
 	q.refs++

@@ -156,6 +156,14 @@ func (d *Dispatcher) band(sh *shard, name string, priority uint32) *band {
 	return sq.bands[rank]
 }
 
+// stream is a fairness key's in a band; nil: none is known. Locked.
+func (sq *shardQueue) stream(rank int, tenant, key string) *stream {
+	if sq.bands[rank] == nil {
+		return nil
+	}
+	return sq.bands[rank].streams[string(fsm.ReadyStreamPrefix(sq.queue.name, uint32(priorities-1-rank), tenant, key))]
+}
+
 func rankOf(priority uint32) int { return priorities - 1 - int(min(priority, priorities-1)) }
 
 // streamLen is the length of a ready key's stream prefix: kind, queue, priority, tenant, fairness key.
@@ -269,10 +277,19 @@ func (sq *shardQueue) empty() bool {
 	return true
 }
 
-// takeFirst removes the key whose turn it is; there must be one. Locked.
+// takeFirst removes the key whose turn it is; there must be one. It may be of another band of the shard's queue, see own.go. Locked.
 func (d *Dispatcher) takeFirst(b *band) taken {
-	s := b.offers.first().offers.first()
-	b.charge(s)
+	tenant := b.offers.first()
+	b.sq.queue.charge(b.rank)
+	tenant.turns.charge()
+	if other := d.amongTenant(b, tenant); other != b {
+		b, tenant = other, other.tenants[tenant.name]
+	}
+	s := tenant.offers.first()
+	s.key.charge()
+	b, s = d.amongKey(b, s)
+	s.taken++
+	s.tenant.taken++
 	t := takenKey(b, s)
 	s.items = s.items[1:]
 	d.account(b, -1)

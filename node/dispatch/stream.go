@@ -23,6 +23,9 @@ type stream struct {
 	low bool
 	// taken counts its turns since it came into memory.
 	taken int
+	// heldMS is until when its key's limit is known to have held it back; 0: never. own is the key's since.
+	heldMS int64
+	own    *ownLadder
 }
 
 // newStream adds an empty stream of which nothing is left in rows. Locked.

@@ -12,6 +12,8 @@ type tenantStreams struct {
 	low bool
 	// taken counts its turns since it came into memory.
 	taken int
+	// heldMS is until when its rate is known to have held it back; 0: never.
+	heldMS int64
 	// place is its own among the band's offers.
 	place
 }
@@ -51,9 +53,7 @@ func (d *Dispatcher) forgetTenant(b *band, t *tenantStreams) {
 	b.setLow(&t.low, false)
 	delete(b.tenants, t.name)
 	b.sq.shard.limits.forgetTenant(t)
-	if t.turns.unrefer(); t.turns.refs == 0 {
-		b.sq.queue.classes[b.rank].arrears = 0 // nobody saves turns up by having nothing to do
-	}
+	t.turns.unrefer()
 	d.memory--
 	d.tenants--
 	d.roomMade()

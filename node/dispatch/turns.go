@@ -4,10 +4,6 @@ import (
 	"bytes"
 	"container/heap"
 	"maps"
-	"math/bits"
-	"slices"
-
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // Whose turn is next is decided by start-time fair queueing (Goyal, Vin, Cheng: Start-time Fair Queueing, SIGCOMM 1996), at each
@@ -29,6 +25,10 @@ type account struct {
 	// children by name: those with refs, and some that still are ahead of the last turn. sweepAt is when to look for others.
 	children map[string]*account
 	sweepAt  int
+	// activeChildren counts those that offer something.
+	activeChildren int
+	// own is a tenant's, once it has been at its rate.
+	own *ownLadder
 }
 
 const (
@@ -42,8 +42,6 @@ const (
 	floorSlack = 8
 	// maxMissed bounds the turns that a party makes up for, during which those who came anew wait.
 	maxMissed = 1000
-	// maxArrears is the same for a priority that offers nothing meanwhile. It is less, as the limit of a key may be what holds it.
-	maxArrears = 32
 	// sweepFrom is how many children an account has at least before it looks for needless ones.
 	sweepFrom = 64
 )
@@ -101,16 +99,18 @@ func (a *account) unrefer() {
 	}
 }
 
-// enter notes one more place that offers something. With the first it is behind by arrears at most.
-func (a *account) enter(arrears uint64) {
+// enter notes one more place that offers something.
+func (a *account) enter() {
 	if a.active++; a.active == 1 {
-		a.pass = max(a.pass, a.parent.served-min(arrears, a.parent.served))
+		a.pass = max(a.pass, a.parent.served)
+		a.parent.activeChildren++
 	}
 }
 
 // leave notes one place less. With the last one nobody is ahead of anybody.
 func (a *account) leave() {
 	if a.active--; a.active == 0 {
+		a.parent.activeChildren--
 		for name, c := range a.children {
 			if c.refs == 0 {
 				delete(a.children, name)
@@ -135,190 +135,6 @@ func (a *account) charge() {
 	}
 	a.parent.served = max(a.parent.served, a.pass)
 	a.pass += a.step
-}
-
-// Shares is how a queue's priorities share its turns.
-type Shares struct {
-	// Weights are those of priorities 0 to 9, each 1 to 1,000.
-	Weights [priorities]uint32
-	// Strict: the most urgent goes first, whatever its weight, but each other one that waits has one turn in FloorEvery.
-	Strict     bool
-	FloorEvery uint32
-}
-
-// DefaultShares gives each priority about one and a half times the share of the one below.
-func DefaultShares() Shares {
-	return Shares{Weights: [priorities]uint32{2, 3, 5, 7, 10, 15, 22, 33, 50, 75}}
-}
-
-// class is one priority's account in a queue.
-type class struct {
-	account
-	// lastTurn is from which of the queue's turns its wait for a floor is counted, see hadTurn. Turns during which it has nothing, from
-	// leftAt on, do not count; those before do, however often its tenants' rates hold it back.
-	lastTurn, leftAt uint64
-	// arrears is how far behind it may come again, for turns through which it was held, see queue.charge.
-	arrears uint64
-}
-
-func (c *class) enterAt(turn uint64) {
-	if c.active == 0 {
-		c.lastTurn += turn - c.leftAt
-	}
-	c.enter(c.arrears)
-}
-
-func (c *class) leaveAt(turn uint64) {
-	if c.leave(); c.active == 0 {
-		c.leftAt = turn
-	}
-}
-
-// sharesFrom reads a queue's settings.
-func sharesFrom(s *storagev1.PriorityShares) (Shares, bool) {
-	shares := DefaultShares()
-	switch {
-	case s == nil:
-		return shares, false
-	case s.Strict:
-		shares.Strict, shares.FloorEvery = true, 100/min(max(s.FloorPercent, 1), 100)
-	default:
-		copy(shares.Weights[:], s.Weights)
-	}
-	return shares, true
-}
-
-// setShares puts new shares into force. Locked.
-func (q *queue) setShares(s Shares) {
-	wasStrict := q.shares.Strict
-	q.shares = s
-	for rank := range q.classes {
-		c := &q.classes[rank]
-		c.step = stepOf(s.Weights[priorities-1-rank])
-		if wasStrict { // passes have run apart, and nobody is owed turns for that
-			c.pass, c.arrears = max(c.pass, c.parent.served), 0
-		}
-	}
-}
-
-// sharesOf are a queue's. Locked.
-func (d *Dispatcher) sharesOf(name string) Shares {
-	if s, ok := d.shares[name]; ok {
-		return s
-	}
-	return DefaultShares()
-}
-
-// shareTurns has queues and tenants share as they say. Locked.
-func (d *Dispatcher) shareTurns(shares map[string]Shares, weights map[string]uint32) {
-	if maps.Equal(d.shares, shares) && maps.Equal(d.weights, weights) {
-		return
-	}
-	d.shares, d.weights = shares, weights
-	for _, q := range d.queues {
-		q.setShares(d.sharesOf(q.name))
-		for rank := range q.classes {
-			for name, tenant := range q.classes[rank].children {
-				tenant.weigh(weights[name])
-			}
-		}
-	}
-}
-
-// next is the rank whose turn it is among those in mask, which is not empty.
-func (q *queue) next(mask uint16) int {
-	best := bits.TrailingZeros16(mask)
-	if q.shares.Strict {
-		return q.nextStrict(mask, best)
-	}
-	for rest := mask & (mask - 1); rest != 0; rest &= rest - 1 {
-		if rank := bits.TrailingZeros16(rest); q.classes[rank].pass < q.classes[best].pass {
-			best = rank
-		}
-	}
-	return best
-}
-
-// nextStrict is the most urgent rank unless another one has waited for its floor, the longest first.
-func (q *queue) nextStrict(mask uint16, best int) int {
-	first, longest := best, uint64(max(q.shares.FloorEvery, 2)-1) // the turns of others between two of its own
-	for rest := mask & (mask - 1); rest != 0; rest &= rest - 1 {
-		rank := bits.TrailingZeros16(rest)
-		if last := q.classes[rank].lastTurn; q.turns >= last+longest {
-			first, longest = rank, q.turns-last+1
-		}
-	}
-	return first
-}
-
-// hadTurn notes the turn of a rank. By where permits are, and which shards are busy, a turn of a floor may come early or late: it counts as
-// of when it was due.
-func (q *queue) hadTurn(rank int, absent uint16) {
-	c, every := &q.classes[rank], uint64(0)
-	if q.shares.Strict && (bits.TrailingZeros16(absent) < rank || slices.ContainsFunc(q.classes[:rank], func(other class) bool { return other.active > 0 })) {
-		every = uint64(q.shares.FloorEvery)
-	}
-	slack := floorSlack * every
-	c.lastTurn = min(max(c.lastTurn+every, q.turns-min(slack, q.turns)), q.turns+slack)
-}
-
-// setMask notes which bands of a shard's queue have something; it is offered unless a limit holds all of it back. A priority that the
-// limit holds back waits all the same, and is owed the turns that it misses. Locked.
-func (d *Dispatcher) setMask(sq *shardQueue, mask uint16) {
-	q := sq.queue
-	for changed := mask ^ sq.has; changed != 0; changed &= changed - 1 {
-		if c := &q.classes[bits.TrailingZeros16(changed)]; mask&changed&-changed == 0 {
-			c.leaveAt(q.turns)
-		} else {
-			c.enterAt(q.turns)
-		}
-	}
-	switch sq.has = mask; {
-	case mask == 0:
-		delete(sq.shard.limits.queues, sq)
-	case d.holdsQueue(sq):
-		mask = 0
-	}
-	sq.mask = mask
-	d.offer(sq)
-}
-
-// charge takes a turn of the stream's key, tenant and priority. Locked.
-func (b *band) charge(s *stream) {
-	q, absent := b.sq.queue, uint16(0)
-	if b.sq.shard.limitsOf(tenantLimit(s.tenant.name)) != nil {
-		absent = q.absentRanks(s.tenant.name)
-	}
-	q.charge(b.rank, absent)
-	s.taken++
-	s.tenant.taken++
-	s.key.charge()
-	s.tenant.turns.charge()
-}
-
-// absentRanks are those that offer nothing though a tenant has something of them.
-func (q *queue) absentRanks(tenant string) (mask uint16) {
-	for rank := range q.classes {
-		if c := &q.classes[rank]; c.active == 0 && c.children[tenant] != nil && c.children[tenant].refs > 0 {
-			mask |= 1 << rank
-		}
-	}
-	return mask
-}
-
-// charge takes a turn of a rank. The absent ones wait for the rate of the tenant whose turn it is, in shards without a part of it: this turn counts
-// for them as if they offered something, unlike those of other tenants.
-func (q *queue) charge(rank int, absent uint16) {
-	c, served := &q.classes[rank], q.turn.served
-	q.turns++
-	q.hadTurn(rank, absent)
-	c.charge()
-	c.arrears -= min(c.arrears, c.step)
-	for ; absent != 0; absent &= absent - 1 {
-		other := &q.classes[bits.TrailingZeros16(absent)]
-		other.leftAt++
-		other.arrears = min(other.arrears+q.turn.served-served, maxArrears*other.step)
-	}
 }
 
 // place is where something stands in a turnHeap: its lap as the heap knows it, which may be behind the account's.
@@ -349,7 +165,7 @@ func (h *turnHeap[T]) settle(e T, empty bool) {
 		heap.Remove(h, p.at)
 		e.turn().leave()
 	case !empty && p.at < 0:
-		e.turn().enter(0)
+		e.turn().enter()
 		p.lap, p.nominal = e.turn().lap(), e.oldest().nominal
 		heap.Push(h, e)
 	case !empty:

@@ -9,11 +9,11 @@ import (
 func TestThoseWhoCameOnceAreForgotten(t *testing.T) {
 	var tenant account
 	stays := tenant.child("stays", 1)
-	stays.enter(0)
+	stays.enter()
 	stays.charge()
 	for i := range 10_000 {
 		key := tenant.child(fmt.Sprint(i), 1)
-		key.enter(0)
+		key.enter()
 		key.charge()
 		key.leave()
 		key.unrefer()

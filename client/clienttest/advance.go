@@ -93,7 +93,7 @@ func (s *Server) await(queues []string, by int) {
 // Advance moves the clock ahead by d. It goes from one due instant to the next, so that everything fires at its own time and
 // in order. If workers were announced, by Work or AwaitWorker, then at each instant, the first and the last among them, it
 // waits until they have done what there is: no execution is leased, and none is ready in their queues unless a pause
-// withholds it. So a test may assert when Advance returns, and no lease ends on the way: a handler has all the real time it
+// withholds it or a rate holds it back. So a test may assert when Advance returns, and no lease ends on the way: a handler has all the real time it
 // needs, and takes none of the clock's.
 //
 // It fails the test if workers are not done with an instant after half a minute, as when a test has claimed something by

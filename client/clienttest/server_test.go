@@ -171,7 +171,10 @@ func TestAdvanceStopsForRates(t *testing.T) {
 			}
 			var got, want []time.Duration
 			for i := range 5 {
-				job := client.Job{ID: fmt.Sprint("{one}", i), Tenant: "acme", FairnessKey: "one", Schedule: client.After(time.Second)}
+				job := client.Job{ID: fmt.Sprint("job-", i), Tenant: "acme", FairnessKey: "one", Schedule: client.After(time.Second)}
+				if limits.key != nil {
+					job.ID += "{one}" // a key is limited in each shard
+				}
 				if _, err := c.Create(t.Context(), job); err != nil {
 					t.Fatal(err)
 				}

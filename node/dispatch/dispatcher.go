@@ -216,7 +216,8 @@ func (d *Dispatcher) Quiet(shards []uint32) (nextMS int64, unknown []uint32, qui
 	return nextMS, unknown, quiet
 }
 
-// NextByRate is when something that a rate holds back may go on; math.MaxInt64: no rate holds anything back. No timer stands for that.
+// NextByRate is when something that a rate holds back may go on, for which no timer stands; it may be earlier than that. math.MaxInt64: there is nothing
+// of the kind in a shard that has a part of the rate.
 func (d *Dispatcher) NextByRate() (nextMS int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -19,6 +19,9 @@ const overdueTurns = 8
 // spellMS is how long a spell lasts: as long as the keeper lets a shard keep what it got.
 const spellMS = fsm.SliceMS
 
+// unsteeredMS is for how long a tenant's rate goes round its shards after the priority that was next has left it unused.
+const unsteeredMS = 10 * fsm.SliceMS
+
 // wantInTurn adds to what the shards led here want of a queue's limit where turns are owed. Locked.
 func (d *Dispatcher) wantInTurn(q *queue, wants []Want) {
 	var waiting []*shardQueue
@@ -113,7 +116,7 @@ func (d *Dispatcher) tenantWantsInTurn(tenant string, wants []Want) {
 	}
 	owed := map[uint32]bool{}
 	for q, bands := range waiting {
-		for _, t := range q.nextAmong(bands) {
+		for _, t := range d.nextAmong(q, bands) {
 			owed[t.band.sq.shard.id] = true
 		}
 	}
@@ -125,14 +128,23 @@ func (d *Dispatcher) tenantWantsInTurn(tenant string, wants []Want) {
 	}
 }
 
-// nextAmong are the bands of a tenant's next priority, and of these those with a key that has missed many turns, if any has one.
-func (q *queue) nextAmong(waiting []tenantInBand) []tenantInBand {
+// nextAmong are the bands of a tenant's next priority, and of these those with a key that has missed many turns, if any has one. Once that priority has left
+// the rate unused while other tenants had many turns, they are all its bands for a while: its other priorities would wait with it. Locked.
+func (d *Dispatcher) nextAmong(q *queue, waiting []tenantInBand) []tenantInBand {
 	var waits uint16
 	for _, t := range waiting {
 		waits |= 1 << t.band.rank
 	}
-	rank := q.tenantLadder(waiting[0].name).next(waits)
+	own, nowMS := q.tenantLadder(waiting[0].name), d.host.Now()
+	rank := own.next(waits)
 	next := filter(waiting, func(t tenantInBand) bool { return t.band.rank == rank })
+	spares := func(t tenantInBand) bool { return t.at >= 0 && !d.isBound(t.heldMS) }
+	if q.turns-own.queueTurn >= overdueTurns && slices.ContainsFunc(next, spares) {
+		own.unsteeredUntilMS = nowMS + unsteeredMS
+	}
+	if nowMS < own.unsteeredUntilMS {
+		return waiting
+	}
 	if overdue := filter(next, tenantInBand.hasOverdueKey); len(overdue) > 0 {
 		return overdue
 	}

@@ -171,6 +171,40 @@ func TestALimitOfAKeyOrTenantKeepsItsPrioritiesShares(t *testing.T) {
 	}
 }
 
+// Where workers are what is scarce, the one part of a tenant's rate goes to its priorities by their shares, and does not stay with one that waits for its turn
+// among many tenants.
+func TestARateThatIsNotUsedUp(t *testing.T) {
+	for _, c := range []struct {
+		others int
+		// high and low are how many of 1,200 turns its priorities 9 and 5 are to have at least.
+		high, low int
+	}{{0, 900, 180}, {200, 400, 1}} {
+		t.Run(fmt.Sprint("beside ", c.others), func(t *testing.T) {
+			inWorld(t, 8, dispatch.Config{}, func(t *testing.T, w *world) {
+				w.settings(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "a", Version: 1, Limits: rateOf(79)}})
+				jobs := slices.Concat(numbered(1200, job{id: "{high}", tenant: "a", priority: 9}), numbered(1200, job{id: "{low}", tenant: "a", priority: 5}))
+				for i := range c.others {
+					jobs = append(jobs, numbered(10, job{id: "o", tenant: fmt.Sprint("o", i), priority: 5})...)
+				}
+				w.create(jobs...)
+				time.Sleep(time.Second)
+				had := map[string]int{}
+				for turn := range 1200 {
+					w.ask()
+					for _, e := range w.poll(fmt.Sprint(turn), 1, 0) {
+						had[fmt.Sprint(e.Tenant, e.Template.Priority)]++
+						w.complete(e)
+					}
+					time.Sleep(50 * time.Millisecond)
+				}
+				if had["a9"] < c.high || had["a5"] < c.low {
+					t.Errorf("priority 9 had %d turns, and 5 had %d; want %d and %d at least", had["a9"], had["a5"], c.high, c.low)
+				}
+			})
+		})
+	}
+}
+
 // A tenant that has all its turns in one shard is never next in another, where its other key waits.
 func TestAKeyIsOwedBehindAnotherTenant(t *testing.T) {
 	inWorld(t, 8, dispatch.Config{}, func(t *testing.T, w *world) {

@@ -59,7 +59,7 @@ func (l *ladder) charge(rank int) {
 // class is one priority's account in a ladder.
 type class struct {
 	account
-	// lastTurn is from which of the queue's turns its wait for a floor is counted, see hadTurn. Turns during which it has nothing, from
+	// lastTurn is from which of the ladder's turns its wait for a floor is counted, see hadTurn. Turns during which it has nothing, from
 	// leftAt on, do not count; those before do, however often its tenants' rates hold it back.
 	lastTurn, leftAt uint64
 }
@@ -163,18 +163,4 @@ func (l *ladder) hadTurn(rank int) {
 	}
 	slack := floorSlack * every
 	c.lastTurn = min(max(c.lastTurn+every, l.turns-min(slack, l.turns)), l.turns+slack)
-}
-
-// setMask notes which bands of a shard's queue have something; it is offered unless a limit holds all of it back. A priority that the
-// limit holds back waits all the same, and is owed the turns that it misses. Locked.
-func (d *Dispatcher) setMask(sq *shardQueue, mask uint16) {
-	sq.queue.change(sq.has, mask)
-	switch sq.has = mask; {
-	case mask == 0:
-		delete(sq.shard.limits.queues, sq)
-	case d.holdsQueue(sq):
-		mask = 0
-	}
-	sq.mask = mask
-	d.offer(sq)
 }

@@ -22,13 +22,13 @@ type limits struct {
 	queues  map[*shardQueue]struct{}
 	tenants map[*tenantStreams]*band
 	streams map[*stream]*band
-	// rated is what the tenants that have a rate have here, held back or not, by name.
-	rated map[string]map[*tenantStreams]*band
 	// nextMS is when one of them may go on, by its rate. changed: one may now.
 	nextMS  int64
 	changed bool
 	// remindMS is when the queues are next looked at whatever has happened, see remindEveryMS.
 	remindMS int64
+	// rated is what the tenants that have a rate have here, held back or not, by name.
+	rated map[string]map[*tenantStreams]*band
 }
 
 // counts are executions by what limits them. Those that run are not counted by tenant.
@@ -102,9 +102,10 @@ func (sh *shard) decided(t *taken) {
 // unpick takes off the counts what was picked and has not started: what that held back may go on. Locked.
 func (d *Dispatcher) unpick(t *taken) {
 	sh := t.band.sq.shard
-	if sh.decided(t); !t.counted {
+	if !t.counted {
 		return
 	}
+	sh.decided(t)
 	sh.limits.changed = true
 	signal(d.wakePlanner)
 	if sq := t.band.sq; sq.limitsKeys() {
@@ -179,7 +180,12 @@ func (d *Dispatcher) settleKey(sq *shardQueue, mask uint16, tenant, key string) 
 // permitted takes in what an entry changed. Locked.
 func (d *Dispatcher) permitted(sh *shard, effects *fsm.Effects) {
 	for _, p := range effects.Permits {
-		sh.limits.permits[limitName{p.Of, p.Name}] = p.Permits
+		name := limitName{p.Of, p.Name}
+		was := sh.limits.permits[name]
+		sh.limits.permits[name] = p.Permits
+		if p.Permits.Concurrency < was.GetConcurrency() || p.Permits.Parts < was.GetParts() {
+			d.lowered(sh, name)
+		}
 	}
 	for _, b := range effects.KeyBuckets {
 		sh.limits.buckets[keyName{b.Queue, b.Tenant, b.Key}] = b.Bucket
@@ -190,6 +196,17 @@ func (d *Dispatcher) permitted(sh *shard, effects *fsm.Effects) {
 	}
 	if len(sh.limits.buckets) > max(sweepBuckets, 2*sh.limits.bucketsKept) {
 		d.sweepBuckets(sh)
+	}
+}
+
+// lowered holds back what a shard has given up the permits for. Left on offer it would not be asked for, and lose its next turn. Locked.
+func (d *Dispatcher) lowered(sh *shard, n limitName) {
+	if n.of == storagev1.LimitOf_LIMIT_OF_TENANT {
+		for t, b := range sh.limits.rated[n.name] {
+			d.settleTenant(b, t)
+		}
+	} else if sq := sh.queues[n.name]; sq != nil {
+		d.setMask(sq, sq.has)
 	}
 }
 
@@ -252,12 +269,13 @@ func (d *Dispatcher) holdsQueue(sq *shardQueue) bool {
 	return true
 }
 
-// holdsTenant says whether nothing of a tenant may start now. Locked.
+// holdsTenant says whether nothing of a tenant may start now. One that has a rate is among the rated from then on. Locked.
 func (d *Dispatcher) holdsTenant(b *band, t *tenantStreams) bool {
 	sh := b.sq.shard
 	name := tenantLimit(t.name)
 	l := sh.limitsOf(name)
 	if l == nil {
+		t.heldMS = 0
 		return false
 	}
 	if sh.limits.rated[t.name] == nil {
@@ -266,7 +284,7 @@ func (d *Dispatcher) holdsTenant(b *band, t *tenantStreams) bool {
 	sh.limits.rated[t.name][t] = b
 	nowMS := d.host.Now()
 	left, nextMS := sh.left(name, l, nowMS)
-	if left <= 0 || sh.limits.tenants[t] != nil {
+	if left <= 0 || sh.limits.tenants[t] != nil || t.heldMS == 0 {
 		t.heldMS = nowMS
 	}
 	if left > 0 {

@@ -261,6 +261,18 @@ func TestHintsGoByLimits(t *testing.T) {
 	})
 }
 
+func TestWhatHasLostItsPermitsIsNotPicked(t *testing.T) {
+	inWorld(t, 1, dispatch.Config{}, func(t *testing.T, w *world) {
+		w.limit(1, &storagev1.Limits{Concurrency: 10}, 3, 0)
+		w.create(numbered(10, job{})...)
+		time.Sleep(time.Second)
+		w.permit(0, 1, 2, 0, 0)
+		if got := w.poll("a", 1, time.Second); len(got) != 0 || w.d.Stats().PassedOver != 0 {
+			t.Errorf("%v are leased, %d picks were passed over", ids(got), w.d.Stats().PassedOver)
+		}
+	})
+}
+
 // What was picked counts as running until it is decided on. If it is gone by then, what that held back starts.
 func TestWhatDoesNotStartHoldsNothingBack(t *testing.T) {
 	hourly := &storagev1.Rate{Starts: 1, PerMs: time.Hour.Milliseconds()}

@@ -70,6 +70,20 @@ func (d *Dispatcher) heat(q *queue) {
 	}
 }
 
+// setMask notes which bands of a shard's queue have something; it is offered unless a limit holds all of it back. A priority that the
+// limit holds back waits all the same, and is owed the turns that it misses. Locked.
+func (d *Dispatcher) setMask(sq *shardQueue, mask uint16) {
+	sq.queue.change(sq.has, mask)
+	switch sq.has = mask; {
+	case mask == 0:
+		delete(sq.shard.limits.queues, sq)
+	case d.holdsQueue(sq):
+		mask = 0
+	}
+	sq.mask = mask
+	d.offer(sq)
+}
+
 // offer puts a shard's queue among those that have something, or takes it away. Locked.
 func (d *Dispatcher) offer(sq *shardQueue) {
 	q := sq.queue

@@ -23,7 +23,7 @@ type stream struct {
 	low bool
 	// taken counts its turns since it came into memory.
 	taken int
-	// heldMS is until when its key's limit is known to have held it back; 0: never. own is the key's since.
+	// heldMS is when its key's limit last held it back; 0: never. own is that key's ladder; nil: it has needed none.
 	heldMS int64
 	own    *ownLadder
 }

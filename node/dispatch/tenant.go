@@ -12,7 +12,7 @@ type tenantStreams struct {
 	low bool
 	// taken counts its turns since it came into memory.
 	taken int
-	// heldMS is until when its rate is known to have held it back; 0: never.
+	// heldMS is when its rate last held it back, or else when it came; 0: it has none.
 	heldMS int64
 	// place is its own among the band's offers.
 	place

@@ -27,7 +27,7 @@ type account struct {
 	sweepAt  int
 	// activeChildren counts those that offer something.
 	activeChildren int
-	// own is a tenant's, once it has been at its rate.
+	// own is the ladder of a tenant that has a rate; nil: it has needed none.
 	own *ownLadder
 }
 

@@ -13,7 +13,7 @@ export function succeeded(e: Execution, result: Uint8Array | string | void): Com
   if (result != null && typeof result !== "string" && !(result instanceof Uint8Array)) {
     throw new NonRetryable(`a handler returns a string, a Uint8Array or nothing, not ${typeof result}: see JSON.stringify`);
   }
-  const bytes = typeof result === "string" ? new TextEncoder().encode(result) : (result ?? new Uint8Array());
+  const bytes = typeof result === "string" ? new TextEncoder().encode(result) : new Uint8Array(result ?? []); // a copy: it is sent later
   return item(e, { case: "succeeded", value: { result: bytes } });
 }
 

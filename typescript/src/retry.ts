@@ -53,7 +53,7 @@ export class RetryingTransport implements Transport {
   readonly #budget = new Budget();
   #current = 0;
   #returns = 0;
-  #drops = 0;
+  #dropped = new AbortController();
 
   constructor(nodes: Transport[]) {
     if (nodes.length === 0) {
@@ -64,7 +64,8 @@ export class RetryingTransport implements Transport {
 
   /** Calls that are under way are not repeated any more. */
   drop(): void {
-    this.#drops++;
+    this.#dropped.abort();
+    this.#dropped = new AbortController();
   }
 
   async unary<I extends DescMessage, O extends DescMessage>(
@@ -77,12 +78,9 @@ export class RetryingTransport implements Transport {
   ): Promise<UnaryResponse<I, O>> {
     const call = identify(method, input);
     const deadline = performance.now() + (timeoutMs ?? Math.max(defaultTimeoutMs, call.tryMs));
-    const drops = this.#drops;
+    const dropped = this.#dropped.signal;
     this.#budget.called();
     for (let tries = 1; ; tries++) {
-      if (drops !== this.#drops) {
-        throw new CarillonError("the client was closed", Code.Canceled);
-      }
       const node = this.#node();
       const limit = Math.max(1, Math.min(call.tryMs, deadline - performance.now()));
       const sent = call.message as MessageInitShape<I>;
@@ -92,6 +90,9 @@ export class RetryingTransport implements Transport {
       } catch (thrown) {
         if (signal?.aborted) {
           throw new CarillonError("the call was aborted", Code.Canceled, { cause: signal.reason });
+        }
+        if (dropped.aborted) {
+          throw new CarillonError("the client was closed", Code.Canceled);
         }
         const failed = CarillonError.from(thrown);
         if (failed.code === Code.Internal && !failed.answered) {
@@ -109,7 +110,7 @@ export class RetryingTransport implements Transport {
           call.message = { ...call.message, firstTry: false };
         }
         contextValues?.get(retryingKey)(failed);
-        if (!(await sleep(delay, signal))) {
+        if (!(await sleep(delay, AbortSignal.any(signal ? [signal, dropped] : [dropped])))) {
           throw failed;
         }
       }

@@ -49,7 +49,7 @@ export class Worker {
   /** @internal */ readonly handler: Handler;
   /** @internal */ readonly config: Required<Omit<WorkerConfig, "leaseMs">> & Pick<WorkerConfig, "leaseMs">;
 
-  /** Throws a RangeError that names the field if the configuration is beyond a limit. */
+  /** Throws a RangeError that names the field if the configuration is beyond a limit, or of the wrong kind. */
   constructor(carillon: Carillon, config: WorkerConfig, handler: Handler) {
     if (!Array.isArray(config.queues)) {
       throw new RangeError(`queues: want a list of names, is ${typeof config.queues}`);

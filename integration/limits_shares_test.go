@@ -61,6 +61,8 @@ var (
 	quickSlots  = bound{name: "20 of 0.2 s", concurrency: 20, each: 200 * time.Millisecond}
 	queueRate   = bound{name: "100 a second", rate: 100, each: 20 * time.Millisecond}
 	tenantsRate = bound{name: "50 a second of the tenant", tenantRate: 50, each: 20 * time.Millisecond}
+	// Of fewer parts a leader of three may have none within a contest: they go round the shards.
+	fourParts = bound{name: "160 a second of the tenant", tenantRate: 160, each: 20 * time.Millisecond}
 )
 
 // perSecond is how many start at most.
@@ -79,13 +81,12 @@ type contest struct {
 func TestSharesUnderLimits(t *testing.T) {
 	t.Parallel()
 	var all []contest
-	for _, nodes := range []int{1, 3} {
-		for _, b := range []bound{slowSlots, quickSlots, queueRate, tenantsRate} {
-			for _, r := range []rivals{equalTenants, equalKeys, urgentRival, strictFloor} {
-				if b != tenantsRate || r != equalTenants {
-					all = append(all, contest{nodes, b, r})
-				}
-			}
+	for _, r := range []rivals{equalTenants, equalKeys, urgentRival, strictFloor} {
+		for _, b := range []bound{slowSlots, quickSlots, queueRate} {
+			all = append(all, contest{1, b, r}, contest{3, b, r})
+		}
+		if r != equalTenants {
+			all = append(all, contest{1, tenantsRate, r}, contest{3, fourParts, r})
 		}
 	}
 	for _, c := range sized([]contest{{1, tenantsRate, urgentRival}, {3, slowSlots, urgentRival}}, all) {

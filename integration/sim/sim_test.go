@@ -10,6 +10,8 @@ import (
 
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/replica"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 var (
@@ -162,8 +164,20 @@ func TestPlantedFaultStaleTokenAcceptedIsCaught(t *testing.T) {
 	caught(t, Faults{StaleTokenAccepted: true})
 }
 
+// A script, as random runs catch this one only by luck: any later timer of the shard fires what was lost with it.
 func TestPlantedFaultDueTimersLostIsCaught(t *testing.T) {
-	caught(t, Faults{Dispatch: dispatch.Faults{DueTimersLost: true}})
+	for _, planted := range []bool{false, true} {
+		play(t, 3, func(s *script) {
+			s.cfg.Faults.Dispatch.DueTimersLost = planted
+			s.create("j", &storagev1.Schedule{AtMs: s.trueMS() + 5000}, longLease)
+			s.outage(20 * second)
+			leased := false
+			s.worker("a", func([]*storagev1.Execution) { leased = true })
+			if s.pass(10 * second); leased == planted {
+				s.t.Errorf("what fell due in an outage is leased: %t; the fault is planted: %t", leased, planted)
+			}
+		})
+	}
 }
 
 func TestPlantedFaultReadyKeysLostIsCaught(t *testing.T) {

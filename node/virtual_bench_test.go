@@ -2,6 +2,7 @@ package node
 
 import (
 	"fmt"
+	"strconv"
 	"testing"
 	"time"
 )
@@ -42,8 +43,18 @@ func TestVirtualClockPassesManyInstants(t *testing.T) {
 		"every": map[string]any{"interval": "60s", "anchor": march.Add(7 * time.Second).Format(time.RFC3339)},
 	}})
 	syncs, began := n.metric("carillon_raft_syncs_total"), time.Now()
-	if res := n.advance(20 * time.Minute); res["fired"] != "20020" {
-		t.Errorf("answered %v", res)
+	fired, goal := 0, map[string]any{"to": march.Add(20 * time.Minute).Format(time.RFC3339)}
+	for done := false; !done && time.Since(began) < time.Minute; { // one call takes 20 s at most
+		res := n.must("POST", "/v1/clock/advance", goal)
+		text, _ := res["fired"].(string) // left out if none has
+		more, err := strconv.Atoi("0" + text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		fired, done = fired+more, res["done"] == true
+	}
+	if fired != 20020 {
+		t.Errorf("%d fired, want 20020", fired)
 	}
 	if took := time.Since(began); took > 30*time.Second {
 		t.Errorf("it took %v", took)

@@ -367,6 +367,11 @@ func (s *Server) SetPeerURL(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
+	// A new leader's raft drops a change, without a word, until it has heard that the entries from before its election are applied. The
+	// server may be ready sooner; a read is answered only after that.
+	if err := s.etcd.Server.LinearizableReadNotify(ctx); err != nil {
+		return fmt.Errorf("set peer URL %s: %w", s.cfg.PeerURL, unavailable(err))
+	}
 	_, err := s.etcd.Server.UpdateMember(ctx, membership.Member{
 		ID: s.etcd.Server.MemberID(), RaftAttributes: membership.RaftAttributes{PeerURLs: []string{s.cfg.PeerURL}},
 	})

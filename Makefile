@@ -82,7 +82,7 @@ typescript/node_modules: typescript/package.json typescript/package-lock.json
 	cd typescript && npm ci
 	@touch $@
 
-build-ts: typescript/node_modules ## generate and build the TypeScript client (needs Node.js 20 and npm)
+build-ts: typescript/node_modules ## generate and build the TypeScript client (needs Node.js 20.3 and npm)
 	$(TOOL) buf generate --template typescript/buf.gen.yaml
 	rm -rf typescript/dist
 	cd typescript && npm run --silent build

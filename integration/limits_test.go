@@ -8,9 +8,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
@@ -205,6 +207,47 @@ func TestStartRatesOfTenantsAndKeys(t *testing.T) {
 				t.Errorf("%d started, %d of them in one second; want %d and at most %d", len(starts), most, c.n, c.most)
 			}
 		})
+	}
+}
+
+// TestATenantsRateReachesABusyQueue: the only worker of one queue is never idle, those of another always are, and the tenant has a backlog in both.
+func TestATenantsRateReachesABusyQueue(t *testing.T) {
+	t.Parallel()
+	s := startServer(t, "", "--shards", "1")
+	s.cli("tenants", "create", "default", "--rate", "25/s")
+	s.load("idle", 2000)
+	s.fill("own", party{}, 20)
+	s.fill("other", party{tenant: "other"}, 2000)
+	c, err := client.New(s.addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	defer stop()
+	var own, others atomic.Int64
+	var workers errgroup.Group
+	for queue, concurrency := range map[string]int{"idle": 10, contestQueue: 1} {
+		config := client.WorkerConfig{Queues: []string{queue}, Concurrency: concurrency, Logger: slog.New(slog.DiscardHandler)}
+		worker := client.NewWorker(c, config, func(ctx context.Context, e *client.Execution) ([]byte, error) {
+			if e.Tenant == "other" {
+				others.Add(1)
+				select {
+				case <-ctx.Done():
+				case <-time.After(10 * time.Millisecond):
+				}
+			} else if e.Queue == contestQueue && own.Add(1) == 20 {
+				stop()
+			}
+			return nil, nil
+		})
+		workers.Go(func() error { return worker.Run(ctx) })
+	}
+	if err := workers.Wait(); err != nil {
+		t.Fatal(err)
+	}
+	if own.Load() != 20 || others.Load() > 1500 {
+		t.Errorf("%d of the tenant's 20 ran in the busy queue, beside %d of another's 2,000", own.Load(), others.Load())
 	}
 }
 

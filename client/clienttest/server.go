@@ -77,6 +77,9 @@ func Start(t testing.TB, opts ...Option) *Server {
 	for _, opt := range opts {
 		opt(&o)
 	}
+	if !o.real && o.at.IsZero() {
+		t.Fatal("clienttest: At was given the zero time; leave it out to begin at Epoch, or use RealClock")
+	}
 	ready := make(chan *node.Running, 1)
 	cfg := o.config()
 	cfg.Ready = func(running *node.Running) { ready <- running }

@@ -145,10 +145,17 @@ func (d *Dispatcher) nextAmong(q *queue, waiting []tenantInBand) []tenantInBand 
 	if nowMS < own.unsteeredUntilMS {
 		return waiting
 	}
-	if overdue := filter(next, tenantInBand.hasOverdueKey); len(overdue) > 0 {
+	if overdue := filter(next, d.owesKey); len(overdue) > 0 {
 		return overdue
 	}
 	return next
+}
+
+// owesKey says whether a tenant's next key is overdue. One at its own limit is as soon as it is next: it forgets what it has missed with each start,
+// which holds it back. Locked.
+func (d *Dispatcher) owesKey(t tenantInBand) bool {
+	next := t.offers.first()
+	return t.hasOverdueKey() || d.isBound(next.heldMS) && next.key.pass <= t.turns.served
 }
 
 func filter[T any](all []T, keep func(T) bool) []T {

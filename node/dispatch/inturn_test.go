@@ -32,6 +32,11 @@ func (w *world) ask() {
 // work has workers, more than any limit allows, start n executions of about 200 ms each. It returns them, and how long that took
 // on the world's clock, which is synctest's.
 func (w *world) work(n int) (started []*storagev1.Execution, took time.Duration) {
+	return w.workOn(slices.Repeat([]string{"q"}, 30), n)
+}
+
+// workOn is work by one worker for each element of queues.
+func (w *world) workOn(queues []string, n int) (started []*storagev1.Execution, took time.Duration) {
 	var (
 		mu      sync.Mutex
 		workers sync.WaitGroup
@@ -42,14 +47,15 @@ func (w *world) work(n int) (started []*storagev1.Execution, took time.Duration)
 		defer mu.Unlock()
 		return len(started) < n && time.Since(began) < 10*time.Minute
 	}
-	for worker := range 30 {
+	for worker, queue := range queues {
 		workers.Go(func() {
 			for claim := 0; goesOn(); claim++ {
-				for _, e := range w.poll(fmt.Sprint(worker, "-", claim), 1, time.Second) {
+				req := dispatch.PollRequest{ClaimID: fmt.Sprint(worker, "-", claim), Worker: "w", Queues: []string{queue}, Max: 1, Wait: time.Second}
+				for _, e := range w.pollFor(req) {
 					mu.Lock()
 					started = append(started, e)
 					mu.Unlock()
-					time.Sleep(time.Duration(150+worker*100/30) * time.Millisecond)
+					time.Sleep(time.Duration(150+worker*100/len(queues)) * time.Millisecond)
 					w.complete(e)
 				}
 			}
@@ -214,6 +220,20 @@ func TestAKeyIsOwedBehindAnotherTenant(t *testing.T) {
 		time.Sleep(time.Second)
 		started, _ := w.work(500)
 		checkShares(t, countBy(started, func(e *storagev1.Execution) string { return e.Template.FairnessKey }), map[string]int{"": 2, "l": 1, "z": 1})
+	})
+}
+
+// A key that its own limit holds back after each start gets the tenant's rate back soon, not only after the other shards' second.
+func TestALimitedKeyHasItsTenantsRateBack(t *testing.T) {
+	inWorld(t, 8, dispatch.Config{}, func(t *testing.T, w *world) {
+		w.settings(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Limits: &storagev1.Limits{Era: 1, KeyConcurrency: 1}}})
+		w.settings(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "a", Version: 1, Limits: rateOf(10)}})
+		w.create(slices.Concat(numbered(300, job{id: "a", tenant: "a"}), numbered(300, job{id: "{k}", tenant: "a", fairness: "k", in: time.Second}))...)
+		time.Sleep(2 * time.Second)
+		started, took := w.work(200)
+		if ofKey := countBy(started, isOfB)[true]; ofKey < 50 || took > 22*time.Second {
+			t.Errorf("the key had %d of 200 starts, which took %v", ofKey, took)
+		}
 	})
 }
 

@@ -29,6 +29,8 @@ type limits struct {
 	remindMS int64
 	// rated is what the tenants that have a rate have here, held back or not, by name.
 	rated map[string]map[*tenantStreams]*band
+	// missed is how many turns at its rate the queues of such a tenant have missed, by tenant and queue; see kept.go.
+	missed map[string]map[string]int
 }
 
 // counts are executions by what limits them. Those that run are not counted by tenant.
@@ -66,7 +68,7 @@ func newLimits() limits {
 		permits: map[limitName]*storagev1.Permits{}, buckets: map[keyName]*storagev1.Bucket{},
 		running: newCounts(), picked: newCounts(),
 		queues: map[*shardQueue]struct{}{}, tenants: map[*tenantStreams]*band{}, streams: map[*stream]*band{},
-		rated: map[string]map[*tenantStreams]*band{}, nextMS: math.MaxInt64,
+		rated: map[string]map[*tenantStreams]*band{}, missed: map[string]map[string]int{}, nextMS: math.MaxInt64,
 	}
 }
 
@@ -156,15 +158,7 @@ func (d *Dispatcher) holdElsewhere(t *taken) {
 	if others := sq.has &^ (1 << t.band.rank); others != 0 && sq.limitsKeys() && t.fairnessKey() != "" {
 		d.settleKey(sq, others, t.tenant, t.fairnessKey())
 	}
-	for other, b := range sq.shard.limits.rated[t.tenant] {
-		if b == t.band || other.at < 0 {
-			continue
-		}
-		if !d.holdsTenant(b, other) {
-			return // nor in any other band
-		}
-		d.settleTenant(b, other)
-	}
+	d.spendRate(sq, t.tenant)
 }
 
 // settleKey settles a fairness key's streams in the bands of mask. Locked.
@@ -202,9 +196,7 @@ func (d *Dispatcher) permitted(sh *shard, effects *fsm.Effects) {
 // lowered holds back what a shard has given up the permits for. Left on offer it would not be asked for, and lose its next turn. Locked.
 func (d *Dispatcher) lowered(sh *shard, n limitName) {
 	if n.of == storagev1.LimitOf_LIMIT_OF_TENANT {
-		for t, b := range sh.limits.rated[n.name] {
-			d.settleTenant(b, t)
-		}
+		d.settleRated(sh, n.name)
 	} else if sq := sh.queues[n.name]; sq != nil {
 		d.setMask(sq, sq.has)
 	}
@@ -284,6 +276,11 @@ func (d *Dispatcher) holdsTenant(b *band, t *tenantStreams) bool {
 	sh.limits.rated[t.name][t] = b
 	nowMS := d.host.Now()
 	left, nextMS := sh.left(name, l, nowMS)
+	if left == 1 {
+		if untilMS := d.keptUntil(b.sq, t.name, nowMS); untilMS > nowMS {
+			left, nextMS = 0, untilMS
+		}
+	}
 	if left <= 0 || sh.limits.tenants[t] != nil || t.heldMS == 0 {
 		t.heldMS = nowMS
 	}
@@ -384,6 +381,7 @@ func (l *limits) forgetTenant(t *tenantStreams) {
 	if rated := l.rated[t.name]; rated != nil {
 		if delete(rated, t); len(rated) == 0 {
 			delete(l.rated, t.name)
+			delete(l.missed, t.name)
 		}
 	}
 }
@@ -409,6 +407,8 @@ func (d *Dispatcher) setLimits(sh *shard, permits map[limitName]*storagev1.Permi
 	clear(sh.limits.tenants)
 	clear(sh.limits.streams)
 	clear(sh.limits.rated)
+	clear(sh.limits.missed)
+	maps.DeleteFunc(d.patience, func(tenant string, _ patience) bool { return sh.limitsOf(tenantLimit(tenant)) == nil })
 	for name, p := range permits {
 		if sh.limits.permits[name] == nil {
 			sh.limits.permits[name] = p

@@ -1,0 +1,66 @@
+package dispatch_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/node/dispatch"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// Tenant a has a rate and a backlog in two queues. The workers of "idle" take whatever may start at once; q has a part all the same, and the rate is used.
+func TestATenantsRateIsSharedAmongItsQueues(t *testing.T) {
+	four := &storagev1.Limits{Era: 1, Concurrency: 4}
+	for _, c := range []struct {
+		name string
+		rate uint32
+		// workers are q's, and others is the backlog of tenant b in it.
+		workers, others int
+		limits          *storagev1.Limits
+		// least is how many percent of a's starts q is to have, used how many of a's rate they are to be.
+		least, used int
+	}{
+		{name: "idle", rate: 10, workers: 20, least: 45, used: 98},
+		{name: "idle", rate: 100, workers: 20, least: 45, used: 98},
+		{name: "busy", rate: 10, workers: 8, others: 1000, least: 25, used: 88},
+		{name: "busy", rate: 30, workers: 8, others: 1000, least: 45, used: 97},
+		{name: "at its concurrency", rate: 10, workers: 20, others: 1000, limits: four, least: 2, used: 88},
+		{name: "at its concurrency", rate: 30, workers: 20, others: 1000, limits: four, least: 8, used: 97},
+		{name: "at its rate", rate: 10, workers: 20, others: 1000, limits: rateOf(20), least: 10, used: 88},
+		{name: "at its rate", rate: 30, workers: 20, others: 1000, limits: rateOf(20), least: 28, used: 97},
+		{name: "without workers", rate: 10, used: 98},
+	} {
+		t.Run(fmt.Sprintf("%s, %d a second", c.name, c.rate), func(t *testing.T) {
+			inWorld(t, 8, dispatch.Config{}, func(t *testing.T, w *world) {
+				w.settings(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Limits: c.limits}})
+				w.settings(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "a", Version: 1, Limits: rateOf(c.rate)}})
+				w.create(slices.Concat(numbered(1200, job{id: "i", tenant: "a", queue: "idle"}), numbered(1000, job{id: "q", tenant: "a"}),
+					numbered(c.others, job{id: "b", tenant: "b"}))...)
+				time.Sleep(time.Second)
+				started, took := w.workOn(slices.Concat(slices.Repeat([]string{"idle"}, 30), slices.Repeat([]string{"q"}, c.workers)), 1000)
+				had := countBy(started, func(e *storagev1.Execution) byte { return e.JobId[0] })
+				ofA := had['i'] + had['q']
+				used := 100 * float64(ofA) / took.Seconds() / float64(c.rate)
+				t.Logf("q had %d of a's %d starts, which are %.0f %% of its rate; b had %d", had['q'], ofA, used, had['b'])
+				if 100*had['q'] < c.least*ofA || used < float64(c.used) {
+					t.Errorf("want %d %% of them at least, and %d %% of the rate", c.least, c.used)
+				}
+			})
+		})
+	}
+}
+
+// A queue whose worker never comes back for more costs a small rate a tenth, however many shards it waits in.
+func TestAStartIsNotKeptForEver(t *testing.T) {
+	inWorld(t, 16, dispatch.Config{}, func(t *testing.T, w *world) {
+		w.settings(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "a", Version: 1, Limits: rateOf(10)}})
+		w.create(slices.Concat(numbered(600, job{id: "q", tenant: "a"}), numbered(100, job{id: "s", tenant: "a", queue: "stuck"}))...)
+		w.d.SetInterest("elsewhere", []string{"stuck"})
+		time.Sleep(time.Second)
+		if _, took := w.work(400); took < 42*time.Second || took > 46*time.Second {
+			t.Errorf("400 starts took %v, want 44 s", took)
+		}
+	})
+}

@@ -359,7 +359,7 @@ func (s *Server) promote(ctx context.Context) {
 }
 
 // SetPeerURL puts the configured PeerURL into this member's record, if another one stands there: that of a member that was
-// alone until now, or of a node that has moved. It takes a majority. Errors: ErrBusy, ErrUnavailable.
+// alone until now, or of a node that has moved. To be called after Ready; it takes a majority. Errors: ErrBusy, ErrUnavailable.
 func (s *Server) SetPeerURL(ctx context.Context) error {
 	self := s.etcd.Server.Cluster().Member(s.etcd.Server.MemberID())
 	if s.cfg.PeerURL == "" || self != nil && len(self.PeerURLs) == 1 && self.PeerURLs[0] == s.cfg.PeerURL {
@@ -367,8 +367,8 @@ func (s *Server) SetPeerURL(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
-	// A new leader's raft drops a change, without a word, until it has heard that the entries from before its election are applied. The
-	// server may be ready sooner; a read is answered only after that.
+	// A new leader's raft drops a change, without a word, until it has heard that the entries from before its election are applied. It may not have
+	// when Ready returns; it has before it answers a read that begins later.
 	if err := s.etcd.Server.LinearizableReadNotify(ctx); err != nil {
 		return fmt.Errorf("set peer URL %s: %w", s.cfg.PeerURL, unavailable(err))
 	}

@@ -3,7 +3,6 @@ package control
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -15,7 +14,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"go.etcd.io/etcd/api/v3/version"
 	"go.etcd.io/raft/v3/raftpb"
@@ -36,7 +34,7 @@ func TestTheLivesOfThreeMembers(t *testing.T) {
 
 	n1.start("")
 	equal(t, n1.server.MemberID(), loneID)
-	must(t, n1.server.SetPeerURL(t.Context()))
+	retried(t, func() error { return n1.server.SetPeerURL(t.Context()) })
 	equal(t, n1.server.LocalMembers(), []Member{{ID: loneID, Name: "n1-11111111", PeerURL: n1.url(), Started: true, Leader: true}})
 	equal(t, n1.get("/first"), "1")
 
@@ -52,8 +50,7 @@ func TestTheLivesOfThreeMembers(t *testing.T) {
 	n3.start(stale)
 	becomeVoters(t, n2, n3, n1)
 	equal(t, voters(t, n3), []string{"n1-11111111", "n2-22222222", "n3-33333333"})
-	full, err := n1.server.Admit(t.Context(), Joiner{Name: "n4", StoreUUID: "44444444", PeerURL: "https://127.0.0.1:2"})
-	must(t, err)
+	full := newNode(t, "n4", "44444444-a").admitted(n1)
 	equal(t, full.InitialCluster, "")
 	equal(t, len(full.Members), 3)
 
@@ -68,12 +65,12 @@ func TestTheLivesOfThreeMembers(t *testing.T) {
 	equal(t, n2.get("/first")+n2.get("/second")+n2.get("/third"), "123")
 
 	// A member learns that it was removed, also if it was down.
-	must(t, n2.removeMember(n1.store))
+	n2.removeMember(n1.store)
 	n1.open("")
 	wantError(t, n1.server.Ready(t.Context()), ErrRemoved)
 	stopped := make(chan error, 1)
 	go func() { stopped <- n3.server.Run(t.Context()) }()
-	must(t, n2.removeMember(n3.store))
+	n2.removeMember(n3.store)
 	wantError(t, next(t, stopped), ErrRemoved)
 	equal(t, voters(t, n2), []string{"n2-2b2b2b2b"})
 	equal(t, n2.get("/third"), "3")
@@ -170,18 +167,9 @@ func (n *node) losesItsDisk(by *node, oldID uint64, stale string) {
 	equal(t, n.get("/second"), "2")
 }
 
-func (n *node) removeMember(store string) error {
-	for {
-		err := n.server.RemoveMember(n.t.Context(), store)
-		if !errors.Is(err, ErrBusy) && !errors.Is(err, ErrUnavailable) {
-			return err
-		}
-		select {
-		case <-n.t.Context().Done():
-			return err
-		case <-time.After(100 * time.Millisecond):
-		}
-	}
+func (n *node) removeMember(store string) {
+	n.t.Helper()
+	retried(n.t, func() error { return n.server.RemoveMember(n.t.Context(), store) })
 }
 
 // postRaft sends n a raft message as another member would.

@@ -22,6 +22,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 // testTLS makes the certificates of a cluster, once for all tests.
@@ -167,45 +169,57 @@ func (n *node) join(by *node) {
 	n.start(n.admitted(by).InitialCluster)
 }
 
-func (n *node) admitted(by *node) Admission {
-	n.t.Helper()
-	for {
-		admission, err := by.server.Admit(n.t.Context(), n.joiner())
-		if err == nil {
-			return admission
-		}
-		wantError(n.t, err, ErrBusy)
+// retried calls again after errors that say so, as a node does, for a minute at most.
+func retried(t *testing.T, call func() error) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	err := call()
+	for errors.Is(err, ErrBusy) || errors.Is(err, ErrUnavailable) {
 		select {
-		case <-n.t.Context().Done():
-			n.t.Fatal(err)
+		case <-ctx.Done():
+			t.Fatal(err)
 		case <-time.After(100 * time.Millisecond):
+			err = call()
 		}
 	}
+	must(t, err)
+}
+
+func (n *node) admitted(by *node) (admission Admission) {
+	n.t.Helper()
+	retried(n.t, func() (err error) {
+		admission, err = by.server.Admit(n.t.Context(), n.joiner())
+		return err
+	})
+	return admission
+}
+
+// do has an operation done, also while the members elect a leader.
+func (n *node) do(op clientv3.Op) (response clientv3.OpResponse) {
+	n.t.Helper()
+	retried(n.t, func() (err error) {
+		ctx, cancel := context.WithTimeout(n.t.Context(), 2*time.Second)
+		defer cancel()
+		if response, err = n.server.Client().Do(ctx, op); err != nil {
+			return unavailable(err)
+		}
+		return nil
+	})
+	return response
 }
 
 func (n *node) put(key, value string) {
 	n.t.Helper()
-	for {
-		ctx, cancel := context.WithTimeout(n.t.Context(), 2*time.Second)
-		_, err := n.server.Client().Put(ctx, key, value)
-		cancel()
-		if err == nil {
-			return
-		}
-		if n.t.Context().Err() != nil {
-			n.t.Fatal(err)
-		}
-	}
+	n.do(clientv3.OpPut(key, value))
 }
 
 func (n *node) get(key string) string {
 	n.t.Helper()
-	response, err := n.server.Client().Get(n.t.Context(), key)
-	must(n.t, err)
-	if len(response.Kvs) == 0 {
-		return ""
+	if found := n.do(clientv3.OpGet(key)).Get().Kvs; len(found) > 0 {
+		return string(found[0].Value)
 	}
-	return string(response.Kvs[0].Value)
+	return ""
 }
 
 func becomeVoters(t *testing.T, nodes ...*node) {
@@ -219,11 +233,11 @@ func becomeVoters(t *testing.T, nodes ...*node) {
 
 func voters(t *testing.T, n *node) (names []string) {
 	t.Helper()
-	members, err := n.server.Members(t.Context())
-	for errors.Is(err, ErrUnavailable) && t.Context().Err() == nil {
-		members, err = n.server.Members(t.Context()) // after the loss of a leader
-	}
-	must(t, err)
+	var members []Member
+	retried(t, func() (err error) {
+		members, err = n.server.Members(t.Context())
+		return err
+	})
 	for _, m := range members {
 		if !m.Learner {
 			names = append(names, m.Name)

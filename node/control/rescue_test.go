@@ -41,6 +41,7 @@ func TestTheLastOfThreeMembersIsRescued(t *testing.T) {
 	n1, n2, n3 := threeVoters(t)
 	id := n3.server.MemberID()
 	n1.put("/last", "1")
+	equal(t, n3.get("/last"), "1") // the other two are a majority without it
 	n1.stop()
 	n2.stop()
 	n3.stop()

@@ -43,7 +43,7 @@ func (p Pace) Left(b *storagev1.Bucket, nowMS int64) int64 {
 	return max(p.level(b, nowMS), 0) / p.cost
 }
 
-// Most is how many starts a full bucket holds.
+// Most is how many starts a full bucket holds; not for the zero Pace.
 func (p Pace) Most() int64 { return p.most / p.cost }
 
 // Full says whether a bucket holds as much at an instant as it can.

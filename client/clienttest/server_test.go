@@ -193,6 +193,43 @@ func TestAdvanceStopsForRates(t *testing.T) {
 	}
 }
 
+// No start of a tenant's rate waits for a queue whose worker has just stopped.
+func TestAdvanceKeepsNoStartForAStoppedWorker(t *testing.T) {
+	srv := clienttest.Start(t)
+	tenant := &carillonv1.Tenant{Name: "acme", StartRate: &carillonv1.Rate{Starts: 10, Per: durationpb.New(time.Second)}}
+	if _, err := srv.Client().CreateTenant(t.Context(), &carillonv1.CreateTenantRequest{Tenant: tenant}); err != nil {
+		t.Fatal(err)
+	}
+	for i := range 40 {
+		job := client.Job{ID: fmt.Sprint("{one}", i), Tenant: "acme", Queue: []string{"served", "left"}[i%2], Schedule: client.After(time.Second)}
+		if _, err := srv.Client().Create(t.Context(), job); err != nil {
+			t.Fatal(err)
+		}
+	}
+	ran := 0
+	count := func(context.Context, *client.Execution) ([]byte, error) { ran++; return nil, nil }
+	srv.Work(client.WorkerConfig{Queues: []string{"left"}}, count)()
+	stop := srv.Work(client.WorkerConfig{Queues: []string{"served"}, Concurrency: 1}, count)
+	srv.Advance(1900 * time.Millisecond)
+	if stop(); ran != 10 {
+		t.Errorf("%d ran, want 10", ran)
+	}
+}
+
+// failing is a test whose failure is expected.
+type failing struct{ testing.TB }
+
+func (failing) Fatal(why ...any) { panic(fmt.Sprint(why...)) }
+
+func TestAtRefusesTheZeroTime(t *testing.T) {
+	defer func() {
+		if why := fmt.Sprint(recover()); !strings.Contains(why, "zero time") {
+			t.Errorf("it failed with %s", why)
+		}
+	}()
+	clienttest.Start(failing{t}, clienttest.At(time.Time{}))
+}
+
 // A handler that outlives its test's function may ask for the time.
 func TestNowWhileTheTestEnds(t *testing.T) {
 	srv := clienttest.Start(t)

@@ -36,8 +36,8 @@ type Dispatcher struct {
 	// weights are the tenants' that are not 1, shares the queues' that are not the default.
 	weights map[string]uint32
 	shares  map[string]Shares
-	// patience is that of the tenants for which a start is kept, or was lately.
-	patience map[string]patience
+	// kept are the tenants for which a start is kept, or was lately.
+	kept map[string]keeping
 	// polls that are not settled yet, by claim id.
 	polls   map[string]*poll
 	pollSeq uint64
@@ -79,10 +79,10 @@ func New(cfg Config, host Host) (*Dispatcher, error) {
 		cfg: cfg, host: host, log: cfg.Logger,
 		wakePlanner: make(chan struct{}, 1), wakeLoader: make(chan struct{}, 1),
 		shards: map[uint32]*shard{}, queues: map[string]*queue{}, polls: map[string]*poll{}, peers: map[string]*peer{},
-		mixes:    mixes{byKey: map[string]*mix{}},
-		patience: map[string]patience{},
-		outbox:   outbox{wanted: map[string]struct{}{}},
-		pace:     pace{rate: float64(cfg.RoundsPerSecond), burst: float64(cfg.RoundBurst)},
+		mixes:  mixes{byKey: map[string]*mix{}},
+		kept:   map[string]keeping{},
+		outbox: outbox{wanted: map[string]struct{}{}},
+		pace:   pace{rate: float64(cfg.RoundsPerSecond), burst: float64(cfg.RoundBurst)},
 	}, nil
 }
 

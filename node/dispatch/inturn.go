@@ -128,7 +128,7 @@ func (d *Dispatcher) tenantWantsInTurn(tenant string, wants []Want) {
 	}
 }
 
-// nextAmong are the bands of a tenant's next priority, and of these those with a key that has missed many turns, if any has one. Once that priority has left
+// nextAmong are the bands of a tenant's next priority, and of these those with a key that is owed turns, if any has one. Once that priority has left
 // the rate unused while other tenants had many turns, they are all its bands for a while: its other priorities would wait with it. Locked.
 func (d *Dispatcher) nextAmong(q *queue, waiting []tenantInBand) []tenantInBand {
 	var waits uint16
@@ -151,11 +151,11 @@ func (d *Dispatcher) nextAmong(q *queue, waiting []tenantInBand) []tenantInBand 
 	return next
 }
 
-// owesKey says whether a tenant's next key is overdue. One at its own limit is as soon as it is next: it forgets what it has missed with each start,
-// which holds it back. Locked.
+// owesKey says whether a tenant's next key is owed turns. One that its own limit holds back forgets those that it has missed with each start, so
+// it is owed as soon as it is next. Locked.
 func (d *Dispatcher) owesKey(t tenantInBand) bool {
 	next := t.offers.first()
-	return t.hasOverdueKey() || d.isBound(next.heldMS) && next.key.pass <= t.turns.served
+	return t.hasOverdueKey() || !t.unseen.some && d.isBound(next.heldMS) && next.key.pass <= t.turns.served
 }
 
 func filter[T any](all []T, keep func(T) bool) []T {

@@ -1,52 +1,61 @@
 package dispatch
 
-import "github.com/carillon-scheduler/carillon/fsm"
+import (
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+)
 
 // A tenant's rate brings one start after another, and a queue with idle workers would take each as it comes: one whose workers are busy, or that is at its
 // own limit, could start something only if both came free in the same instant. So the tenant's queues in a shard take turns, and the last start that the
 // bucket has is kept for those that have missed some (ADR 0025).
 
 const (
-	// patienceMS is how long a start is kept at most by a bucket that holds no second one, and so does not fill meanwhile.
-	patienceMS = fsm.SliceMS
+	// keepMS is how long a start is kept at most by a bucket that holds no second one, and so does not fill meanwhile.
+	keepMS = fsm.SliceMS
 	// usedPerLost is how much of a rate is used for each start of it that is lost by such waits.
 	usedPerLost = 9
+	// maxQueueMissed bounds the turns that a queue makes up for.
+	maxQueueMissed = 32
+	// busyMemory is for how long after its last poll a queue takes turns: workers that are all busy do not poll.
+	busyMemory = time.Hour
 )
 
-// patience is what it has cost a tenant to keep its starts, at this node: its one part of the rate goes round the shards. The zero value is ready to use.
-type patience struct {
+// keeping is what it has cost a tenant to keep its starts, at this node: its one part of the rate goes round the shards. The zero value is ready to use.
+type keeping struct {
 	// sinceMS is since when the next start is kept; 0: it is not.
 	sinceMS int64
-	// lostMS is how much of the rate's time later starts have still to make up for, before another one is kept.
-	lostMS float64
+	// owedMS is how much of the rate's time later starts have still to make up for, before another one is kept.
+	owedMS float64
 }
 
-// keptUntil is until when the tenant's last start in a shard is not for this queue; nowMS or less: it is. Locked.
+// keptUntil is until when the tenant's last start in a shard is not for this queue; nowMS or less: it is. On a clock that stands workers take no
+// time, so none comes free for waiting. Locked.
 func (d *Dispatcher) keptUntil(sq *shardQueue, tenant string, nowMS int64) int64 {
 	sh, name := sq.shard, tenantLimit(tenant)
-	if missed := sh.limits.missed[tenant]; len(missed) == 0 || missed[sq.queue.name] > 0 {
+	if missed := sh.limits.missed[tenant]; len(missed) == 0 || missed[sq.queue.name] > 0 || d.cfg.ClockStands {
 		return nowMS
 	}
 	l := sh.limitsOf(name)
 	permits := sh.permitsOf(name, l)
-	if pace := fsm.PaceOf(l.Rate, permits.GetParts(), fsm.RateParts(l.Rate)); pace.Most() > 1 {
+	if pace := paceOf(l, permits); pace.Most() > 1 {
 		secondMS, _ := pace.NextMS(permits.GetBucket(), nowMS, int64(sh.limits.picked.limits[name])+2)
 		return secondMS
 	}
-	p := d.patience[tenant]
-	if p.lostMS > 0 {
+	p := d.kept[tenant]
+	if p.owedMS > 0 {
 		return nowMS
 	}
 	if p.sinceMS == 0 {
 		p.sinceMS = nowMS
-		d.patience[tenant] = p
+		d.kept[tenant] = p
 	}
-	return p.sinceMS + patienceMS
+	return p.sinceMS + keepMS
 }
 
-// spendRate follows a pick of a tenant in a queue. If its rate is scarce by now, the turn is counted, and all that it has in the shard is held back or
+// countTurn follows a pick of a tenant in a queue. If its rate is scarce by now, the turn is counted, and all that it has in the shard is held back or
 // offered as that says. Locked.
-func (d *Dispatcher) spendRate(sq *shardQueue, tenant string) {
+func (d *Dispatcher) countTurn(sq *shardQueue, tenant string) {
 	sh, name := sq.shard, tenantLimit(tenant)
 	l := sh.limitsOf(name)
 	if l == nil {
@@ -57,7 +66,9 @@ func (d *Dispatcher) spendRate(sq *shardQueue, tenant string) {
 		return
 	}
 	d.endWait(tenant, float64(l.Rate.GetPerMs())/float64(l.Rate.GetStarts()), nowMS)
-	if sh.limits.missed[tenant] = d.missedAfter(sq, tenant); sh.limits.missed[tenant] == nil {
+	if missed := d.missedAfter(sq, tenant); missed != nil {
+		sh.limits.missed[tenant] = missed
+	} else {
 		delete(sh.limits.missed, tenant)
 	}
 	d.settleRated(sh, tenant)
@@ -65,19 +76,19 @@ func (d *Dispatcher) spendRate(sq *shardQueue, tenant string) {
 
 // endWait notes a start of a tenant that may have one every so many milliseconds. Locked.
 func (d *Dispatcher) endWait(tenant string, everyMS float64, nowMS int64) {
-	p := d.patience[tenant]
+	p := d.kept[tenant]
 	if p.sinceMS != 0 {
-		p.lostMS = float64(min(nowMS-p.sinceMS, patienceMS))
+		p.owedMS = float64(min(nowMS-p.sinceMS, keepMS))
 	}
-	if lostMS := p.lostMS - everyMS/usedPerLost; lostMS > 0 {
-		d.patience[tenant] = patience{lostMS: lostMS}
+	if owedMS := p.owedMS - everyMS/usedPerLost; owedMS > 0 {
+		d.kept[tenant] = keeping{owedMS: owedMS}
 	} else {
-		delete(d.patience, tenant)
+		delete(d.kept, tenant)
 	}
 }
 
 // missedAfter is how many turns a tenant's queues in a shard have missed after a start in one of them: that makes up for one, or else all others miss one.
-// Only those count that have workers and something to offer. Locked.
+// Only those count that have something to offer, and workers that may be busy. Locked.
 func (d *Dispatcher) missedAfter(started *shardQueue, tenant string) (missed map[string]int) {
 	sh, now := started.shard, d.cfg.Clock()
 	before := sh.limits.missed[tenant]
@@ -90,13 +101,13 @@ func (d *Dispatcher) missedAfter(started *shardQueue, tenant string) (missed map
 		case before[started.queue.name] == 0:
 			n++
 		}
-		if n <= 0 || len(t.offers) == 0 || !q.hasWorkers(now) {
+		if n <= 0 || len(t.offers) == 0 || !q.hasWorkers(now) && now.Sub(q.lastPoll) >= busyMemory {
 			continue
 		}
 		if missed == nil {
 			missed = map[string]int{}
 		}
-		missed[q.name] = min(n, maxOwnMissed)
+		missed[q.name] = min(n, maxQueueMissed)
 	}
 	return missed
 }

@@ -151,14 +151,13 @@ func (d *Dispatcher) freed(sh *shard, ref *fsm.LeaseRef) {
 	}
 }
 
-// holdElsewhere follows a pick: if the limit of its key or tenant allows no more, what these have in other bands is held back too. It would be
-// picked next, be passed over by the state machine, and have lost its turn. Locked.
+// holdElsewhere follows a pick: if the limit of its key allows no more, what that has in other bands is held back too. It would be picked next, be
+// passed over by the state machine, and have lost its turn. Locked.
 func (d *Dispatcher) holdElsewhere(t *taken) {
 	sq := t.band.sq
 	if others := sq.has &^ (1 << t.band.rank); others != 0 && sq.limitsKeys() && t.fairnessKey() != "" {
 		d.settleKey(sq, others, t.tenant, t.fairnessKey())
 	}
-	d.spendRate(sq, t.tenant)
 }
 
 // settleKey settles a fairness key's streams in the bands of mask. Locked.
@@ -222,6 +221,11 @@ func (sh *shard) permitsOf(n limitName, l *storagev1.Limits) *storagev1.Permits 
 	return nil
 }
 
+// paceOf is that of a shard's part of a rate.
+func paceOf(l *storagev1.Limits, p *storagev1.Permits) fsm.Pace {
+	return fsm.PaceOf(l.Rate, p.GetParts(), fsm.RateParts(l.Rate))
+}
+
 // left is how many more may start at once of what has a shard's part of a limit, and when one more may by its rate alone: now,
 // if that holds nothing back, math.MaxInt64 if it has no part of it. Locked.
 func (sh *shard) left(n limitName, l *storagev1.Limits, nowMS int64) (left, nextMS int64) {
@@ -232,7 +236,7 @@ func (sh *shard) left(n limitName, l *storagev1.Limits, nowMS int64) (left, next
 		left = int64(p.GetConcurrency()) - int64(sh.limits.running.limits[n]) - picked
 	}
 	if l.Rate != nil {
-		pace := fsm.PaceOf(l.Rate, p.GetParts(), fsm.RateParts(l.Rate))
+		pace := paceOf(l, p)
 		left = min(left, pace.Left(p.GetBucket(), nowMS)-picked)
 		if nextMS = math.MaxInt64; p.GetParts() > 0 {
 			nextMS, _ = pace.NextMS(p.GetBucket(), nowMS, picked+1)
@@ -408,7 +412,7 @@ func (d *Dispatcher) setLimits(sh *shard, permits map[limitName]*storagev1.Permi
 	clear(sh.limits.streams)
 	clear(sh.limits.rated)
 	clear(sh.limits.missed)
-	maps.DeleteFunc(d.patience, func(tenant string, _ patience) bool { return sh.limitsOf(tenantLimit(tenant)) == nil })
+	maps.DeleteFunc(d.kept, func(tenant string, _ keeping) bool { return sh.limitsOf(tenantLimit(tenant)) == nil })
 	for name, p := range permits {
 		if sh.limits.permits[name] == nil {
 			sh.limits.permits[name] = p

@@ -298,6 +298,7 @@ func (d *Dispatcher) takeFirst(b *band) taken {
 	d.settleStream(b, s)
 	if t.counted {
 		d.holdElsewhere(&t)
+		d.countTurn(b.sq, t.tenant)
 	}
 	return t
 }

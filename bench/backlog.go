@@ -44,12 +44,16 @@ func runBacklog(ctx context.Context, s *session) ([]Result, error) {
 		if err != nil {
 			return nil, err
 		}
+		if err := s.noteMemory(ctx, &r); err != nil {
+			return nil, err
+		}
 		first, claimed = end, claimed+n
 		results = append(results, r)
 	}
 	part, whole := &results[0], &results[1]
 	part.judge(through)
 	whole.MemoryGrowth = growth(part.ServerRSSMB, whole.ServerRSSMB)
+	whole.PeakMemoryGrowth = growth(part.ServerPeakRSSMB, whole.ServerPeakRSSMB)
 	if part.ClaimMS != nil && whole.ClaimMS != nil {
 		whole.ClaimGrowth = growth(&part.ClaimMS.P99, &whole.ClaimMS.P99)
 	}
@@ -135,10 +139,27 @@ func (s *session) timeClaims(ctx context.Context, r *Result, w *workers, before 
 		}
 	}
 	r.ClaimMS = quantiles(took)
+	s.log.Info("claims are timed", "ready", r.N-before-n, "took", spread(r.ClaimMS))
+	return n, nil
+}
+
+// noteMemory notes what the server has now, which depends on where in its cycle the collector is and on what compactions have left in the block
+// cache, and the most that it has had, which is what a machine must have for it.
+func (s *session) noteMemory(ctx context.Context, r *Result) error {
 	u, err := s.usage(ctx)
+	if err != nil {
+		return err
+	}
 	r.ServerRSSMB = megabytes(u.rssBytes)
-	s.log.Info("claims are timed", "ready", r.N-before-n, "took", spread(r.ClaimMS), "server_memory", number(r.ServerRSSMB, " MB"))
-	return n, err
+	if s.fleet != nil {
+		peak, err := peakMemory(s.fleet.pids())
+		if err != nil {
+			return err
+		}
+		r.ServerPeakRSSMB = megabytes(peak)
+	}
+	s.log.Info("server memory", "now", number(r.ServerRSSMB, " MB"), "peak", number(r.ServerPeakRSSMB, " MB"))
+	return nil
 }
 
 // clear lets workers run what is left of l, and judges all of it. Memory stays that of the backlog, lateness says nothing.

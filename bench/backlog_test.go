@@ -2,6 +2,9 @@ package bench
 
 import (
 	"errors"
+	"math"
+	"os"
+	"runtime"
 	"testing"
 	"time"
 )
@@ -28,5 +31,20 @@ func TestBacklogMissesWhatIsLost(t *testing.T) {
 	results, err := measure(t, Config{Workload: "backlog", Target: serveFake(t, f), N: 5000, For: 50 * time.Millisecond})
 	if !errors.Is(err, ErrViolated) || len(results) != 2 || results[1].Lost != 1 {
 		t.Errorf("%v, %+v", err, results)
+	}
+}
+
+func TestBacklogHasThePeakOfItsOwnServer(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("the peak is read from /proc")
+	}
+	t.Parallel()
+	results, err := measure(t, Config{Workload: "backlog", Binary: os.Args[0], N: 5000, For: 50 * time.Millisecond})
+	if err != nil {
+		t.Fatal(err)
+	}
+	part, whole := &results[0], &results[1]
+	if want := value(whole.ServerPeakRSSMB) / value(part.ServerPeakRSSMB); !(math.Abs(value(whole.PeakMemoryGrowth)-want) < 0.01) {
+		t.Errorf("%+v, %+v", part, whole)
 	}
 }

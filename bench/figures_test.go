@@ -106,6 +106,18 @@ func TestParseStat(t *testing.T) {
 	}
 }
 
+func TestParsePeak(t *testing.T) {
+	peak, err := parsePeak("Name:\tcarillon\nVmPeak:\t 3122656 kB\nVmHWM:\t  524288 kB\nVmRSS:\t  320720 kB\n")
+	if err != nil || peak != 512<<20 {
+		t.Errorf("peak %d, error %v", peak, err)
+	}
+	for _, bad := range []string{"", "Name:\tx\nVmRSS:\t 1 kB\n", "Name:\tx\nVmHWM:\t 1 MB\n"} {
+		if _, err := parsePeak(bad); err == nil {
+			t.Errorf("%q is taken for a status", bad)
+		}
+	}
+}
+
 func TestPhaseCost(t *testing.T) {
 	cpu := func(d time.Duration) *time.Duration { return &d }
 	from := usage{serverCPU: cpu(time.Second), ownCPU: time.Second, metrics: samples{

@@ -73,10 +73,13 @@ type Result struct {
 	UnfairPercent *float64 `json:"unfair_percent,omitempty"`
 	// WaitFactor is how many times longer than its fair time somebody waited at most.
 	WaitFactor *float64 `json:"wait_factor,omitempty"`
-	// Of backlog: how long a claim took, and how many times the memory and the p99 of claims are those with a tenth of the backlog.
-	ClaimMS      *Quantiles `json:"claim_ms,omitempty"`
-	MemoryGrowth *float64   `json:"memory_growth,omitempty"`
-	ClaimGrowth  *float64   `json:"claim_growth,omitempty"`
+	// Of backlog: how long a claim took, the most memory that the server has had so far, and how many times that, the memory after the claims and
+	// their p99 are those with a tenth of the backlog.
+	ClaimMS          *Quantiles `json:"claim_ms,omitempty"`
+	ServerPeakRSSMB  *float64   `json:"server_peak_rss_mb,omitempty"`
+	PeakMemoryGrowth *float64   `json:"peak_memory_growth,omitempty"`
+	MemoryGrowth     *float64   `json:"memory_growth,omitempty"`
+	ClaimGrowth      *float64   `json:"claim_growth,omitempty"`
 	// Of read: how many there were, how long each took, what one cost, of all processes and of the servers.
 	Reads                  *int       `json:"reads,omitempty"`
 	ReadsPerSecond         *float64   `json:"reads_per_s,omitempty"`

@@ -83,6 +83,7 @@ func (r *Result) rows() [][2]string {
 	add("expansions/s", number(r.ExpansionsPerSecond, ""))
 	add("server memory, from start to end", course(r.ServerRSSCourseMB))
 	add("server memory", number(r.ServerRSSMB, " MB"))
+	add("server memory at its peak", number(r.ServerPeakRSSMB, " MB"))
 	add("disk per "+per, number(r.DiskBytesPerJob, " bytes"))
 	add("restart after kill -9, to firing", number(r.RestartSeconds, " s"))
 	for i := range r.Shares {
@@ -92,6 +93,7 @@ func (r *Result) rows() [][2]string {
 	add("longest wait against the fair one", number(r.WaitFactor, " times"))
 	add("a claim takes", spread(r.ClaimMS))
 	add("memory against a tenth of it", number(r.MemoryGrowth, " times"))
+	add("peak memory against a tenth of it", number(r.PeakMemoryGrowth, " times"))
 	add("p99 of claims against a tenth of it", number(r.ClaimGrowth, " times"))
 	add("reads", count(r.Reads))
 	add("reads/s", number(r.ReadsPerSecond, ""))

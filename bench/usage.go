@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
@@ -93,6 +94,35 @@ func parseStat(stat string) (cpu time.Duration, rssBytes int64, err error) {
 		}
 	}
 	return time.Duration(n[0]+n[1]) * clockTick, n[2] * int64(os.Getpagesize()), nil
+}
+
+// peakMemory is the most resident memory that one of the processes has had since it began, in bytes; 0 on a system without /proc.
+func peakMemory(pids []int) (most int64, err error) {
+	if runtime.GOOS != "linux" {
+		return 0, nil
+	}
+	for _, pid := range pids {
+		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+		if err != nil {
+			return 0, fmt.Errorf("read process %d: %w", pid, err)
+		}
+		peak, err := parsePeak(string(status))
+		if err != nil {
+			return 0, err
+		}
+		most = max(most, peak)
+	}
+	return most, nil
+}
+
+// parsePeak reads the high-water mark of resident memory from /proc/PID/status, in bytes.
+func parsePeak(status string) (int64, error) {
+	_, rest, _ := strings.Cut(status, "\nVmHWM:")
+	var kib int64
+	if _, err := fmt.Sscanf(rest, "%d kB", &kib); err != nil {
+		return 0, fmt.Errorf("parse VmHWM of process status: %w", err)
+	}
+	return kib << 10, nil
 }
 
 // diskBytes is what the files under dir occupy on the disk. Files that vanish meanwhile are passed over: the server works.

@@ -79,10 +79,22 @@ function causes(error: unknown): unknown[] {
   return all;
 }
 
-/** An error as the server takes it: UTF-8, without NUL, not too long. */
-export function errorText(error: unknown): string {
+/** What an error says by itself; empty: nothing. */
+function messageOf(error: unknown): string {
   const message = (error as { message?: unknown } | null | undefined)?.message;
-  const text = (typeof message === "string" && message) || (error instanceof Error ? error.name : String(error));
+  return (typeof message === "string" && message) || (error instanceof Error ? "" : String(error));
+}
+
+/** An error, and what its causes add to it, as the server takes it: UTF-8, without NUL, not too long. */
+export function errorText(error: unknown): string {
+  let text = messageOf(error) || (error instanceof Error ? error.name : "");
+  for (const cause of causes(error).slice(1)) {
+    // A cause of another kind, such as a response, has nothing to say in words.
+    const message = cause instanceof Error || typeof cause === "string" ? messageOf(cause) : "";
+    if (!text.includes(message)) {
+      text += `: ${message}`;
+    }
+  }
   const bytes = new TextEncoder().encode(text.replaceAll("\0", "\uFFFD")).subarray(0, maxErrorBytes);
   // A character cut in two goes whole.
   return new TextDecoder().decode(bytes, { stream: true });

@@ -51,9 +51,10 @@ const repeatable = new Set([
 export class RetryingTransport implements Transport {
   readonly #nodes: Transport[];
   readonly #budget = new Budget();
+  /** Calls that are under way. */
+  readonly #calls = new Set<AbortController>();
   #current = 0;
   #returns = 0;
-  #dropped = new AbortController();
 
   constructor(nodes: Transport[]) {
     if (nodes.length === 0) {
@@ -62,10 +63,9 @@ export class RetryingTransport implements Transport {
     this.#nodes = nodes;
   }
 
-  /** Calls that are under way are not repeated any more. */
+  /** Ends the calls that are under way. */
   drop(): void {
-    this.#dropped.abort();
-    this.#dropped = new AbortController();
+    this.#calls.forEach((call) => call.abort(new CarillonError("the client was closed", Code.Canceled)));
   }
 
   async unary<I extends DescMessage, O extends DescMessage>(
@@ -76,9 +76,34 @@ export class RetryingTransport implements Transport {
     input: MessageInitShape<I>,
     contextValues?: ContextValues,
   ): Promise<UnaryResponse<I, O>> {
+    const call = new AbortController();
+    const abort = () => call.abort(new CarillonError("the call was aborted", Code.Canceled, { cause: signal?.reason }));
+    if (signal?.aborted) {
+      abort();
+    }
+    signal?.addEventListener("abort", abort);
+    this.#calls.add(call);
+    try {
+      return await this.#repeat(method, call.signal, timeoutMs, header, input, contextValues);
+    } finally {
+      this.#calls.delete(call);
+      signal?.removeEventListener("abort", abort);
+    }
+  }
+
+  /** Tries a call until it succeeds or may not be repeated. A try that `signal` ends throws its reason. */
+  async #repeat<I extends DescMessage, O extends DescMessage>(
+    method: DescMethodUnary<I, O>,
+    signal: AbortSignal,
+    timeoutMs: number | undefined,
+    header: HeadersInit | undefined,
+    input: MessageInitShape<I>,
+    contextValues?: ContextValues,
+  ): Promise<UnaryResponse<I, O>> {
     const call = identify(method, input);
-    const deadline = performance.now() + (timeoutMs ?? Math.max(defaultTimeoutMs, call.tryMs));
-    const dropped = this.#dropped.signal;
+    const allowedMs = timeoutMs ?? Math.max(defaultTimeoutMs, call.tryMs);
+    // As with Connect's own transports, 0 or less is no timeout.
+    const deadline = allowedMs <= 0 ? Infinity : performance.now() + allowedMs;
     this.#budget.called();
     for (let tries = 1; ; tries++) {
       const node = this.#node();
@@ -88,12 +113,7 @@ export class RetryingTransport implements Transport {
         // Awaited here, so that what fails is caught here.
         return await this.#nodes[node]!.unary(method, signal, Math.ceil(limit), header, sent, contextValues);
       } catch (thrown) {
-        if (signal?.aborted) {
-          throw new CarillonError("the call was aborted", Code.Canceled, { cause: signal.reason });
-        }
-        if (dropped.aborted) {
-          throw new CarillonError("the client was closed", Code.Canceled);
-        }
+        signal.throwIfAborted();
         const failed = CarillonError.from(thrown);
         if (failed.code === Code.Internal && !failed.answered) {
           checkEncoding(method.input, call.message);
@@ -110,7 +130,7 @@ export class RetryingTransport implements Transport {
           call.message = { ...call.message, firstTry: false };
         }
         contextValues?.get(retryingKey)(failed);
-        if (!(await sleep(delay, AbortSignal.any(signal ? [signal, dropped] : [dropped])))) {
+        if (!(await sleep(delay, signal))) {
           throw failed;
         }
       }

@@ -203,3 +203,20 @@ test("an aborted call ends with the reason", async () => {
   assert.deepEqual([failed.code, failed.cause], [Code.Canceled, "enough"]);
   carillon.close();
 });
+
+for (const [way, connect] of [["Node.js", node.connect], ["fetch", web.connect]] as const) {
+  test(`closing ends a call that waits: ${way}`, async () => {
+    const carillon = connect(server.address);
+    const waiting = failure(carillon.workers.claim({ worker: "w", queues: ["none"], wait: { seconds: 30n } }));
+    await carillon.jobs.listJobs({});
+    carillon.close();
+    const failed = await waiting;
+    assert.deepEqual([failed.code, failed.message], [Code.Canceled, "the client was closed"]);
+  });
+}
+
+test("a timeout of 0 is none", async () => {
+  const calls: string[] = [];
+  await new Carillon([flaky(2, false, calls)]).jobs.createJob({ job: { schedule: after(0) } }, { timeoutMs: 0 });
+  assert.equal(calls.length, 3);
+});

@@ -29,11 +29,11 @@ type keeping struct {
 	owedMS float64
 }
 
-// keptUntil is until when the tenant's last start in a shard is not for this queue; nowMS or less: it is. On a clock that stands workers take no
-// time, so none comes free for waiting. Locked.
-func (d *Dispatcher) keptUntil(sq *shardQueue, tenant string, nowMS int64) int64 {
+// keepStart keeps the tenant's last start in a shard from this queue, if others have missed turns and it has not, and returns until when; nowMS or less:
+// the queue may have it. Locked.
+func (d *Dispatcher) keepStart(sq *shardQueue, tenant string, nowMS int64) (untilMS int64) {
 	sh, name := sq.shard, tenantLimit(tenant)
-	if missed := sh.limits.missed[tenant]; len(missed) == 0 || missed[sq.queue.name] > 0 || d.cfg.ClockStands {
+	if missed := sh.limits.missed[tenant]; len(missed) == 0 || missed[sq.queue.name] > 0 {
 		return nowMS
 	}
 	l := sh.limitsOf(name)
@@ -88,8 +88,11 @@ func (d *Dispatcher) endWait(tenant string, everyMS float64, nowMS int64) {
 }
 
 // missedAfter is how many turns a tenant's queues in a shard have missed after a start in one of them: that makes up for one, or else all others miss one.
-// Only those count that have something to offer, and workers that may be busy. Locked.
+// Only those count that have something to offer, and workers that may be busy: on a clock that stands they take no time. Locked.
 func (d *Dispatcher) missedAfter(started *shardQueue, tenant string) (missed map[string]int) {
+	if d.cfg.ClockStands {
+		return nil
+	}
 	sh, now := started.shard, d.cfg.Clock()
 	before := sh.limits.missed[tenant]
 	for t, b := range sh.limits.rated[tenant] {

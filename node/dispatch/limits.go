@@ -281,7 +281,7 @@ func (d *Dispatcher) holdsTenant(b *band, t *tenantStreams) bool {
 	nowMS := d.host.Now()
 	left, nextMS := sh.left(name, l, nowMS)
 	if left == 1 {
-		if untilMS := d.keptUntil(b.sq, t.name, nowMS); untilMS > nowMS {
+		if untilMS := d.keepStart(b.sq, t.name, nowMS); untilMS > nowMS {
 			left, nextMS = 0, untilMS
 		}
 	}

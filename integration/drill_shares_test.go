@@ -87,11 +87,7 @@ func (f *fleet) runAll(queue string, n, places int) (order []int) {
 	var workers sync.WaitGroup
 	done := 0
 	for _, node := range f.nodes {
-		c, err := client.New(node.addr)
-		if err != nil {
-			f.t.Fatal(err)
-		}
-		defer c.Close()
+		c := goClient(f.t, node.addr)
 		w := client.NewWorker(c, client.WorkerConfig{
 			Queues: []string{queue}, Concurrency: places, Wait: 2 * time.Second, Logger: slog.New(slog.DiscardHandler),
 		}, func(ctx context.Context, e *client.Execution) ([]byte, error) {

@@ -71,6 +71,21 @@ func (n *cable) Do(req *http.Request) (*http.Response, error) {
 	return res, err
 }
 
+// goClient is a client of the nodes at addrs until the test ends.
+func goClient(t *testing.T, addrs ...string) *client.Client {
+	t.Helper()
+	c, err := client.New(strings.Join(addrs, ","))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := c.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	return c
+}
+
 // goWorker runs a worker of queue at addr until the test ends or stop is called, which waits for its end.
 func goWorker(t *testing.T, addr string, config client.WorkerConfig, handler client.Handler, opts ...client.Option) (stop func()) {
 	t.Helper()

@@ -187,15 +187,11 @@ func startedAtLeaderOfFullest(before, after []*carillonv1.Shard) (n uint64) {
 // work runs executions for the span of a contest, with more workers than the limit allows. Each takes its time within a quarter, by its id.
 func (c contest) work(t *testing.T, addrs []string) {
 	t.Helper()
-	cl, err := client.New(strings.Join(addrs, ","))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer cl.Close()
+	cl := goClient(t, addrs...)
 	ctx, stop := context.WithTimeout(t.Context(), contestSpan)
 	defer stop()
 	config := client.WorkerConfig{Queues: []string{contestQueue}, Concurrency: 60, Logger: slog.New(slog.DiscardHandler)}
-	err = client.NewWorker(cl, config, func(ctx context.Context, e *client.Execution) ([]byte, error) {
+	err := client.NewWorker(cl, config, func(ctx context.Context, e *client.Execution) ([]byte, error) {
 		select {
 		case <-ctx.Done():
 		case <-time.After(c.each*3/4 + c.each*time.Duration(crc32.ChecksumIEEE([]byte(e.JobID))%50)/100):

@@ -76,15 +76,11 @@ func (s *server) load(queue string, n int) {
 // work runs all of n executions of a queue, each for a time, with many more workers than the limit allows.
 func (b *busyQueue) work(t *testing.T, addrs []string, queue string, n int, each time.Duration) {
 	t.Helper()
-	c, err := client.New(strings.Join(addrs, ","))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
+	c := goClient(t, addrs...)
 	b.runningOf, b.mostOf = map[string]int{}, map[string]int{}
 	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()
-	err = client.NewWorker(c, client.WorkerConfig{
+	err := client.NewWorker(c, client.WorkerConfig{
 		Queues: []string{queue}, Concurrency: 200, Wait: 2 * time.Second, Logger: slog.New(slog.DiscardHandler),
 	}, func(ctx context.Context, e *client.Execution) ([]byte, error) {
 		key, _, _ := strings.Cut(e.JobID, "}") // the tag is the fairness key's
@@ -218,11 +214,7 @@ func TestATenantsRateReachesABusyQueue(t *testing.T) {
 	s.load("idle", 2000)
 	s.fill("own", party{}, 20)
 	s.fill("other", party{tenant: "other"}, 2000)
-	c, err := client.New(s.addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
+	c := goClient(t, s.addr)
 	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()
 	var own, others atomic.Int64
@@ -328,16 +320,12 @@ func TestTheUrgentPassesALimitedBacklog(t *testing.T) {
 	s := startServer(t, "")
 	s.cli("queues", "create", "narrow", "--concurrency", "2")
 	s.pile("narrow", 0, backlog)
-	c, err := client.New(s.addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
+	c := goClient(t, s.addr)
 	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()
 	var mu sync.Mutex
 	began, between, done := 0, 0, 0
-	err = client.NewWorker(c, client.WorkerConfig{
+	err := client.NewWorker(c, client.WorkerConfig{
 		Queues: []string{"narrow"}, Concurrency: 4, Wait: 2 * time.Second, Logger: slog.New(slog.DiscardHandler),
 	}, func(ctx context.Context, e *client.Execution) ([]byte, error) {
 		mu.Lock()

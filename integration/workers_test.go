@@ -97,15 +97,7 @@ func TestW3ReleasedAttemptIsNotCounted(t *testing.T) {
 func TestW3StoppedWorker(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, "", "--shards", "4")
-	c, err := client.New(s.addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := c.Close(); err != nil {
-			t.Error(err)
-		}
-	})
+	c := goClient(t, s.addr)
 	work := func(grace time.Duration, handler client.Handler) {
 		t.Helper()
 		ctx, stop := context.WithCancel(context.Background())

@@ -27,10 +27,14 @@ func threeVoters(t *testing.T) (n1, n2, n3 *node) {
 	n3.join(n1)
 	becomeVoters(t, n2, n3)
 	for at, uuid := range map[*node]string{n1: "a", n2: "b", n3: "c"} {
-		_, err := openEtcd(t, at.server).Register(t.Context(), store(uuid, 1))
-		must(t, err)
+		plane := openEtcd(t, at.server)
+		retried(t, func() error {
+			_, err := plane.Register(t.Context(), store(uuid, 1))
+			return err
+		})
 	}
-	must(t, openEtcd(t, n1.server).Bootstrap(t.Context(), Seed{ClusterID: "c", Shards: 2, Stores: []string{"a", "b", "c"}}))
+	plane := openEtcd(t, n1.server)
+	retried(t, func() error { return plane.Bootstrap(t.Context(), Seed{ClusterID: "c", Shards: 2, Stores: []string{"a", "b", "c"}}) })
 	return n1, n2, n3
 }
 

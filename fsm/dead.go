@@ -265,6 +265,7 @@ func (q *requeuer) setPayload(e *storagev1.Execution, j *storagev1.Job) {
 	if e.OneShot && t.BlobVersion != 0 {
 		q.dropBlob(e.Tenant, e.JobId, j, t)
 	}
+	e.Progress = nil // it says how far the other payload was worked off
 	t.Payload, t.PayloadRef, t.BlobVersion, t.BlobSize = q.order.Payload, "", 0, 0
 	if len(q.order.Payload) > inlinePayloadBytes {
 		t.Payload, t.BlobVersion, t.BlobSize = nil, q.putPayload(e), uint64(len(q.order.Payload))

@@ -149,14 +149,25 @@ func (a *apply) sweepJob(tenant, jobID string, j *storagev1.Job, payloads bool) 
 }
 
 // sweepPayloads removes the payloads of a job that is gone, or of the deleted ones before j, which was created over their
-// tombstone.
+// tombstone. While dead letters of these are left, which can be exported, they are looked at again a day later.
 func (a *apply) sweepPayloads(tenant, jobID string, j *storagev1.Job) {
-	start := namedKey(KindBlob, tenant, jobID)
-	end := PrefixEnd(start)
-	if j != nil {
-		end = blobPrefix(tenant, jobID, j.Incarnation)
+	// deleted are the deleted jobs' rows of a kind.
+	deleted := func(kind byte) (start, end []byte) {
+		start = namedKey(kind, tenant, jobID)
+		if j == nil {
+			return start, PrefixEnd(start)
+		}
+		return start, binary.BigEndian.AppendUint64(bytes.Clone(start), j.Incarnation)
 	}
-	a.sweepBlobs(start, end)
+	f := newFinder(a.s, 0)
+	if payload, _ := f.first(deleted(KindBlob)); payload == nil {
+		return
+	}
+	if dead, _ := f.first(deleted(KindDead)); dead != nil {
+		a.putExpiry(a.stamp+dayMS, expireJob, JobKey(tenant, jobID)[1:])
+		return
+	}
+	a.s.DeleteRange(deleted(KindBlob))
 }
 
 // sweepBlobs removes payloads. Few jobs have any apart, and a range delete costs more than to look.

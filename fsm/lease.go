@@ -182,9 +182,9 @@ func (a *apply) endLeases(t *dueTimer, d *matcher) {
 }
 
 // leaseEnd is when a lease is over. An outage of the servers never expires a living worker: a leadership grants each
-// lease its full length anew.
+// lease its full length anew, and so does a leader that has stood still.
 func (a *apply) leaseEnd(e *storagev1.Execution) int64 {
-	return max(e.DeadlineMs, a.meta.LeaderSinceMs+e.LeaseLengthMs)
+	return max(e.DeadlineMs, max(a.meta.LeaderSinceMs, a.resumedMS)+e.LeaseLengthMs)
 }
 
 // errorLeaseLost is the error of an execution whose last lease ended without a word. It stands in rows: a promise, on which

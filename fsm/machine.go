@@ -73,7 +73,7 @@ func (m *Machine) Meta() *storagev1.Meta { return m.meta }
 // says; it panics when a row cannot be read (CorruptRow) or when the log asks for what this binary does not know
 // (UnsupportedLevel): the node stops. e must not change as long as the results are in use.
 func (m *Machine) Apply(s State, index uint64, e *storagev1.Entry) ([]Result, Effects) {
-	a := &apply{m: m, s: s, meta: m.meta, index: index, stamp: e.StampMs}
+	a := &apply{m: m, s: s, meta: m.meta, index: index, stamp: e.StampMs, resumedMS: e.ResumedMs}
 	if len(m.metering.tenants) > 0 {
 		a.s = meter{s, &m.metering}
 	}
@@ -107,6 +107,9 @@ type apply struct {
 	// stamp decides what is due and where new instants stand; meta.clock_ms orders what is recorded.
 	stamp   int64
 	effects Effects
+
+	// resumedMS is the entry's.
+	resumedMS int64
 
 	command *storagev1.Command
 	// open is the job that the command has in hand, if it has one whose executions may end meanwhile.

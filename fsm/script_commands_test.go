@@ -452,6 +452,9 @@ var reads = map[string]func(*script, *strings.Builder, args){
 		}
 		payload, whole := Payload(sc.s, e.Tenant, e.JobId, e.Incarnation, e.Template)
 		fmt.Fprintf(out, "queue %s, payload of %d, there %v, type %q\n", e.Template.Queue, len(payload), whole, e.Template.ContentType)
+		if len(e.Progress) > 0 {
+			fmt.Fprintf(out, "progress %q\n", e.Progress)
+		}
 	},
 	// How many payloads stand apart from their rows.
 	"payloads": func(sc *script, out *strings.Builder, _ args) {

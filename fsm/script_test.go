@@ -53,6 +53,8 @@ type script struct {
 	fx     Effects
 	replay *replay
 	seen   uint64
+	// resumed is what the line under way says of a standstill.
+	resumed int64
 	// before is what the leader reads to count usages from before metering.
 	before *memState
 }
@@ -69,7 +71,7 @@ func (sc *script) apply(cmds ...*storagev1.Command) []Result {
 	for _, c := range cmds {
 		c.RequestId = fmt.Sprintf("r%d", len(sc.log))
 	}
-	return sc.entry(&storagev1.Entry{Term: sc.term, StampMs: sc.now, Commands: cmds})
+	return sc.entry(&storagev1.Entry{Term: sc.term, StampMs: sc.now, ResumedMs: sc.resumed, Commands: cmds})
 }
 
 func (sc *script) entry(e *storagev1.Entry) []Result {
@@ -234,6 +236,7 @@ func (sc *script) line(out *strings.Builder, line string) {
 	if a.has("now") {
 		sc.now = a.instant("now")
 	}
+	sc.resumed = a.instant("resumed")
 	if fn, ok := reads[a.cmd]; ok {
 		fn(sc, out, a)
 		return

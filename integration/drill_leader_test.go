@@ -103,7 +103,7 @@ func (d *drill) freeze(round int) {
 	old := leader.claimOne("old", "held")
 	before := leader.epochs()
 	d.k.lateness()
-	d.signal(leader, syscall.SIGSTOP)
+	leader.signal(syscall.SIGSTOP)
 	var frozen errgroup.Group
 	frozen.Go(func() error { return d.staleWrite(leader, changed) })
 	frozen.Go(func() error { return d.staleToken(leader, old) })
@@ -130,7 +130,7 @@ func (d *drill) freeze(round int) {
 	if err != nil {
 		d.t.Errorf("update at the next leader: %v", err)
 	}
-	d.signal(leader, syscall.SIGCONT)
+	leader.signal(syscall.SIGCONT)
 	if err := frozen.Wait(); err != nil {
 		d.t.Error(err)
 	}
@@ -166,16 +166,16 @@ func (d *drill) staleToken(leader *server, lease *carillonv1.Lease) error {
 	return nil
 }
 
-func (d *drill) signal(s *server, sig syscall.Signal) {
-	d.t.Helper()
+func (s *server) signal(sig syscall.Signal) {
+	s.t.Helper()
 	if err := s.cmd.Process.Signal(sig); err != nil {
-		d.t.Fatal(err)
+		s.t.Fatal(err)
 	}
 	if sig != syscall.SIGSTOP {
 		return
 	}
 	// Its threads stop one after the other, a moment later: what is asked of it until then may still be done.
-	await(d.t, 10*time.Second, "every thread of the process stands still", func() bool {
+	await(s.t, 10*time.Second, "every thread of the process stands still", func() bool {
 		threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", s.cmd.Process.Pid))
 		return err == nil && len(threads) > 0 && !slices.ContainsFunc(threads, func(file string) bool {
 			stat, err := os.ReadFile(file)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"syscall"
 	"testing"
 	"time"
 
@@ -90,6 +91,21 @@ func TestW3ReleasedAttemptIsNotCounted(t *testing.T) {
 	if got := e.GetAttempts()[0].GetOutcome(); got != carillonv1.Outcome_OUTCOME_RELEASED {
 		t.Errorf("the first delivery ended as %v; want released", got)
 	}
+}
+
+// W13 without a restart: the server is frozen for longer than the lease of a worker that lives, and is the same leader afterwards.
+func TestW13FrozenServerEndsNoLease(t *testing.T) {
+	t.Parallel()
+	const length = 3 * time.Second
+	s := startServer(t, "", "--shards", "1")
+	s.create(&carillonv1.JobSpec{Id: "w13", Schedule: in(0), Lease: durationpb.New(length), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1}})
+	s.create(&carillonv1.JobSpec{Id: "later", Queue: "later", Schedule: in(length + time.Second)})
+	lease := s.claimOne("living", "default")
+	s.signal(syscall.SIGSTOP)
+	pauseCtx(t.Context(), length+2*time.Second) // the outage
+	s.signal(syscall.SIGCONT)
+	s.claimOne("witness", "later") // what fell due meanwhile has fired
+	s.complete(succeeded(lease, "living", ""), succeededState)
 }
 
 // The library's worker is told to stop in the middle of a job: its handler is interrupted after the grace and the execution

@@ -139,7 +139,7 @@ func (n *Node) assemble() error {
 			ReadAhead:      n.ahead.Want,
 		},
 		Now: n.guard.Now, Keeper: n.keeper, Listener: listener{n}, OnVerify: n.verifier.ask, StopTimeout: n.cfg.ShutdownTimeout / 3,
-		Room: n.steering(),
+		Room: n.steering(), Standstills: n.advancer == nil,
 	}
 	if n.inner != nil {
 		n.placement, n.controller, n.snapshots = newPlacement(n), n.newController(), newSnapshots(n)

@@ -34,7 +34,9 @@ func threeVoters(t *testing.T) (n1, n2, n3 *node) {
 		})
 	}
 	plane := openEtcd(t, n1.server)
-	retried(t, func() error { return plane.Bootstrap(t.Context(), Seed{ClusterID: "c", Shards: 2, Stores: []string{"a", "b", "c"}}) })
+	retried(t, func() error {
+		return plane.Bootstrap(t.Context(), Seed{ClusterID: "c", Shards: 2, Stores: []string{"a", "b", "c"}})
+	})
 	return n1, n2, n3
 }
 

@@ -31,7 +31,8 @@ type Core struct {
 	// ticks since the start.
 	ticks int
 	// nowMS is the stamp of the last turn.
-	nowMS int64
+	nowMS      int64
+	standstill standstill
 	// acceptedMS is the stamp of the last turn that found accepted work waiting.
 	acceptedMS int64
 	// freshShare is how many bytes of new work a shard's entry may take in this turn.

@@ -41,6 +41,8 @@ type HostConfig struct {
 	Config
 	// Now is the disciplined clock: milliseconds since 1970. It stamps the entries.
 	Now func() int64
+	// Standstills says that Now is real time, so that a gap in it is one in which nobody was served; see standstill.go.
+	Standstills bool
 	// Keeper may be nil: leaderships are then recorded nowhere and established under raft alone.
 	Keeper LeaseKeeper
 	// Listener may be nil.
@@ -85,6 +87,8 @@ type Host struct {
 	// tick stands for so many ticks; quiet counts those since a turn wrote something.
 	tick         <-chan time.Time
 	ticks, quiet int
+	// awake fires when the clock is to be looked at.
+	awake <-chan time.Time
 	// stagger fires when the next replica in line may stand for election.
 	stagger *time.Timer
 

@@ -31,6 +31,9 @@ func (h *Host) loop(ctx context.Context) error {
 		}
 		h.setTicker(h.core.NeedsTick())
 		h.setStagger(h.core.Staggered())
+		if h.cfg.Standstills && h.awake == nil {
+			h.awake = clock.Next(awakeEvery)
+		}
 		event, err := h.next(stop, deadline, busy)
 		switch {
 		case err != nil:
@@ -76,6 +79,9 @@ func (h *Host) next(stop <-chan struct{}, deadline <-chan time.Time, busy bool) 
 		for range h.ticks {
 			h.core.Tick()
 		}
+	case <-h.awake:
+		h.awake = nil
+		h.now()
 	case <-stagger:
 		h.stagger = nil
 		h.core.Stagger()
@@ -104,10 +110,22 @@ func (h *Host) syncDone(done synced) error {
 	return nil
 }
 
+// now looks at the clock, and finds out whether the loop has stood still.
+func (h *Host) now() int64 {
+	nowMS := h.cfg.Now()
+	if !h.cfg.Standstills {
+		return nowMS
+	}
+	if stoodMS := h.core.Awake(nowMS); stoodMS > 0 {
+		h.cfg.Logger.Warn("the node stood still, or its clock was put forward; that ends no lease", "for", time.Duration(stoodMS)*time.Millisecond)
+	}
+	return nowMS
+}
+
 // turn does one turn and hands out what came of it.
 func (h *Host) turn() error {
 	began := time.Now()
-	turn, err := h.core.Turn(h.cfg.Now())
+	turn, err := h.core.Turn(h.now())
 	if err != nil {
 		return err
 	}

@@ -48,6 +48,7 @@ func (c *Core) proposeNext(r *replica, stampMS int64) {
 	f := &flight{term: r.lead.term, proposals: batch}
 	f.entry = &storagev1.Entry{
 		Term: f.term, StampMs: stampMS, Commands: make([]*storagev1.Command, len(batch)), Everywhere: r.matched(),
+		ResumedMs: c.standstill.resumedAt(stampMS),
 	}
 	data := appendEntryHead(make([]byte, 0, cut.bytes()+len(batch)*4+32), f.term, stampMS)
 	f.relaxed = r.onlyVoter() && len(r.conf.Learners) == 0
@@ -56,7 +57,7 @@ func (c *Core) proposeNext(r *replica, stampMS int64) {
 		f.relaxed = f.relaxed && p.Relaxed
 		data = appendEntryCommand(data, p.Encoded)
 	}
-	data = appendEntryTail(data, f.entry.Everywhere)
+	data = appendEntryTail(data, f.entry)
 	if !r.propose(f, data) {
 		return
 	}
@@ -208,9 +209,12 @@ func appendEntryCommand(b, command []byte) []byte {
 	return append(b, command...)
 }
 
-func appendEntryTail(b []byte, everywhere uint64) []byte {
-	if everywhere == 0 {
-		return b
+func appendEntryTail(b []byte, e *storagev1.Entry) []byte {
+	if e.Everywhere != 0 {
+		b = binary.AppendUvarint(append(b, 4<<3), e.Everywhere)
 	}
-	return binary.AppendUvarint(append(b, 4<<3), everywhere)
+	if e.ResumedMs != 0 {
+		b = binary.AppendUvarint(append(b, 5<<3), uint64(e.ResumedMs))
+	}
+	return b
 }

@@ -83,7 +83,10 @@ type Entry struct {
 	Commands []*Command `protobuf:"bytes,3,rep,name=commands,proto3" json:"commands,omitempty"`
 	// Entries up to this index were known to be on every replica when this one was proposed: nobody will ask for them. No part
 	// of the state depends on it.
-	Everywhere    uint64 `protobuf:"varint,4,opt,name=everywhere,proto3" json:"everywhere,omitempty"`
+	Everywhere uint64 `protobuf:"varint,4,opt,name=everywhere,proto3" json:"everywhere,omitempty"`
+	// When the proposing node went on after it had stood still, if that was lately; else 0. A lease that the entry would end has its
+	// length anew from then on, as from the start of a leadership.
+	ResumedMs     int64 `protobuf:"varint,5,opt,name=resumed_ms,json=resumedMs,proto3" json:"resumed_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -142,6 +145,13 @@ func (x *Entry) GetCommands() []*Command {
 func (x *Entry) GetEverywhere() uint64 {
 	if x != nil {
 		return x.Everywhere
+	}
+	return 0
+}
+
+func (x *Entry) GetResumedMs() int64 {
+	if x != nil {
+		return x.ResumedMs
 	}
 	return 0
 }
@@ -3087,14 +3097,16 @@ var File_carillon_storage_v1_commands_proto protoreflect.FileDescriptor
 
 const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\n" +
-	"\"carillon/storage/v1/commands.proto\x12\x13carillon.storage.v1\x1a!carillon/storage/v1/records.proto\"\x90\x01\n" +
+	"\"carillon/storage/v1/commands.proto\x12\x13carillon.storage.v1\x1a!carillon/storage/v1/records.proto\"\xaf\x01\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x19\n" +
 	"\bstamp_ms\x18\x02 \x01(\x03R\astampMs\x128\n" +
 	"\bcommands\x18\x03 \x03(\v2\x1c.carillon.storage.v1.CommandR\bcommands\x12\x1e\n" +
 	"\n" +
 	"everywhere\x18\x04 \x01(\x04R\n" +
-	"everywhere\"\xe2\x0e\n" +
+	"everywhere\x12\x1d\n" +
+	"\n" +
+	"resumed_ms\x18\x05 \x01(\x03R\tresumedMs\"\xe2\x0e\n" +
 	"\aCommand\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\tR\trequestId\x12\x19\n" +

@@ -28,6 +28,7 @@ func (m *Entry) CloneVT() *Entry {
 	r.Term = m.Term
 	r.StampMs = m.StampMs
 	r.Everywhere = m.Everywhere
+	r.ResumedMs = m.ResumedMs
 	if rhs := m.Commands; rhs != nil {
 		tmpContainer := make([]*Command, len(rhs))
 		for k, v := range rhs {
@@ -998,6 +999,11 @@ func (m *Entry) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.ResumedMs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.ResumedMs))
+		i--
+		dAtA[i] = 0x28
 	}
 	if m.Everywhere != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Everywhere))
@@ -3768,6 +3774,9 @@ func (m *Entry) SizeVT() (n int) {
 	if m.Everywhere != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Everywhere))
 	}
+	if m.ResumedMs != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.ResumedMs))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -4992,6 +5001,25 @@ func (m *Entry) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.Everywhere |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 5:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ResumedMs", wireType)
+			}
+			m.ResumedMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.ResumedMs |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -12509,6 +12537,25 @@ func (m *Entry) UnmarshalVTUnsafe(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.Everywhere |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 5:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ResumedMs", wireType)
+			}
+			m.ResumedMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.ResumedMs |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

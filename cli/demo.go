@@ -141,7 +141,7 @@ func (d *demonstration) work(ctx context.Context, jobs []demoJob) error {
 	for _, job := range jobs {
 		failures[job.ID] = job.failures
 	}
-	w := client.NewWorker(d.api, client.WorkerConfig{Queues: []string{"demo"}, Name: "demo-worker"},
+	w := client.NewWorker(d.api, client.WorkerConfig{Queues: []string{"demo"}, Name: "demo-worker", QuietFailures: true},
 		func(_ context.Context, e *client.Execution) ([]byte, error) {
 			var err error
 			if int(e.Attempt) <= failures[e.JobID] {

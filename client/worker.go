@@ -59,9 +59,11 @@ type WorkerConfig struct {
 	// Hurry ends what is left of the grace when it is closed, or at once if it was closed before: for a second signal. It
 	// does not stop a worker by itself. Default: nil, never.
 	Hurry <-chan struct{}
-	// Logger is told of lost leases, panics and calls that fail; of claims the first time and when one is answered again.
+	// Logger is told of failed attempts, lost leases, panics and calls that fail; of claims the first time and when one is answered again.
 	// Default: the client's if it was given one, else slog.Default().
 	Logger *slog.Logger
+	// QuietFailures keeps failed attempts out of the log, for a handler or middleware that logs them itself. Default: each is a warning.
+	QuietFailures bool
 }
 
 // Worker claims executions and runs them. Make it with NewWorker.

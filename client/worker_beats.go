@@ -31,6 +31,9 @@ func newHeld() *held {
 // interval is a third of the lease: two beats may be lost.
 func interval(e *Execution) time.Duration { return max(e.lease, time.Second) / 3 }
 
+// beatAgain is when a beat without an answer is followed by the next at the latest: the lease may end before that is due by its interval.
+const beatAgain = time.Second
+
 // early is how much before its time a beat may go along with others, to save calls.
 func early(e *Execution) time.Duration { return interval(e) / 8 }
 
@@ -99,8 +102,9 @@ func (h *held) remove(e *Execution) {
 	delete(h.silent, e)
 }
 
-// heard notes which executions of a call had no answer, and reports whether an outage has begun or ended with it.
-func (h *held) heard(executions, silent []*Execution) (began, ended bool) {
+// heard notes which executions of a call had no answer, brings their next beat forward, and reports whether an outage has begun or ended
+// with it.
+func (h *held) heard(executions, silent []*Execution, now time.Time) (began, ended bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	before := len(h.silent)
@@ -108,8 +112,14 @@ func (h *held) heard(executions, silent []*Execution) (began, ended bool) {
 		delete(h.silent, e)
 	}
 	for _, e := range silent {
-		if _, ok := h.next[e]; ok {
-			h.silent[e] = true
+		at, ok := h.next[e]
+		if !ok {
+			continue
+		}
+		h.silent[e] = true
+		if again := now.Add(beatAgain); again.Before(at) {
+			h.next[e] = again
+			h.wake()
 		}
 	}
 	return before == 0 && len(h.silent) > 0, before > 0 && len(h.silent) == 0
@@ -246,7 +256,7 @@ func (r *run) sendBeats(executions []*Execution, beats []heartbeat) error {
 	if r.work.Err() != nil {
 		return err
 	}
-	switch began, ended := r.held.heard(executions, silent); {
+	switch began, ended := r.held.heard(executions, silent, time.Now()); {
 	case began:
 		r.log.Warn("heartbeat failed, trying until one is answered", "executions", len(silent), "error", err)
 	case ended:

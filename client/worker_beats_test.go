@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -223,6 +224,34 @@ func TestLastProgressOutlastsAnOutage(t *testing.T) {
 			t.Errorf("the second attempt found %q", e.GetResult())
 		}
 		stop()
+	})
+}
+
+// The beats at 10 s and 20 s of a lease of 30 s fall into an outage, in which claims use up the retries that the client allows itself.
+func TestABeatWithoutAnAnswerIsSoonFollowedByAnother(t *testing.T) {
+	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+		id := create(t, c, client.Job{ID: "a", Lease: 30 * time.Second})
+		began := time.Now()
+		var answered atomic.Int64
+		s.Before(func(_ context.Context, call fake.Call) error {
+			after := time.Since(began)
+			if after > 5*time.Second && after < 23*time.Second {
+				return fake.Fail(connect.CodeUnavailable, "away")
+			}
+			if call.Method == "Heartbeat" {
+				answered.CompareAndSwap(0, int64(after))
+			}
+			return nil
+		})
+		stop := work(t, c, client.WorkerConfig{Wait: time.Second}, func(context.Context, *client.Execution) ([]byte, error) {
+			time.Sleep(40 * time.Second)
+			return nil, nil
+		})
+		until(t, s, id, succeeded)
+		stop()
+		if after := time.Duration(answered.Load()); after == 0 || after > 27*time.Second {
+			t.Errorf("the first beat was answered after %v", after)
+		}
 	})
 }
 

@@ -22,7 +22,7 @@ type completion struct {
 func (c *completion) bytes() int { return c.size }
 
 // settle tells the server how an attempt ended, until it is answered or the run's work ends. An answer that the item can
-// never be taken as it is, a result that is too long say, fails the attempt instead, so that it is not left hanging.
+// never be taken as it is, a snooze that is too long say, fails the attempt instead, so that it is not left hanging.
 func (r *run) settle(item *carillonv1.CompleteItem) {
 	replaced := false
 	for tries := 1; ; tries++ {
@@ -43,11 +43,7 @@ func (r *run) settle(item *carillonv1.CompleteItem) {
 			return
 		case errors.Is(err, ErrInvalid) && !replaced:
 			log.Warn("outcome refused, the attempt fails instead", "error", err)
-			what := "outcome"
-			if item.GetSucceeded() != nil {
-				what = fmt.Sprintf("result of %d bytes", len(item.GetSucceeded().GetResult()))
-			}
-			item.Outcome = failure(&carillonv1.Failed{Error: errorText(fmt.Errorf("%s refused: %w", what, err))})
+			item.Outcome = failure(&carillonv1.Failed{Error: errorText(fmt.Errorf("outcome refused: %w", err))})
 			replaced = true
 		case isFinal(err):
 			log.Error("completion refused", "error", err)

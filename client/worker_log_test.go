@@ -3,6 +3,7 @@ package client_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	stdlog "log"
 	"log/slog"
 	"net/http"
@@ -88,6 +89,25 @@ func TestWorkerSaysOnceThatHeartbeatsFail(t *testing.T) {
 			t.Errorf("after %d heartbeats the log has:\n%s", s.Calls("Heartbeat"), &log)
 		}
 	})
+}
+
+func TestAFailedAttemptIsAWarningUnlessItIsToBeQuiet(t *testing.T) {
+	for quiet, want := range map[bool]int{false: 1, true: 0} {
+		in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+			id := create(t, c, client.Job{ID: "a"})
+			var log bytes.Buffer
+			config := client.WorkerConfig{QuietFailures: quiet, Logger: slog.New(slog.NewTextHandler(locked{new(sync.Mutex), &log}, nil))}
+			stop := work(t, c, config, func(_ context.Context, e *client.Execution) ([]byte, error) {
+				outcomes := []error{client.SnoozeFor(time.Second), errors.New("smtp down\nat length"), nil}
+				return nil, outcomes[e.Attempt-1]
+			})
+			until(t, s, id, succeeded)
+			stop()
+			if said := log.String(); strings.Count(said, "\n") != want || strings.Count(said, `error="smtp down" non_retryable=false`) != want {
+				t.Errorf("quiet %v: the log has:\n%s", quiet, said)
+			}
+		})
+	}
 }
 
 // Whoever gives no logger hears of it by the program's own.

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"strings"
 	"sync"
@@ -166,8 +167,11 @@ func (r *run) ended(ctx context.Context, e *Execution, began time.Time, end *out
 		return
 	}
 	r.metrics().endedOne(e, took, end.name)
-	// A result that is too long is a failure to the server.
-	if !end.succeeded() || len(end.item.GetSucceeded().GetResult()) > MaxResult {
+	if end.item.GetFailed() != nil && !r.worker.config.QuietFailures {
+		first, _, _ := strings.Cut(end.text, "\n")
+		Logger(ctx).Warn("attempt failed", "error", first, "non_retryable", end.item.GetFailed().GetNonRetryable())
+	}
+	if !end.succeeded() {
 		r.tellProgress(e)
 	}
 	r.settle(end.item)
@@ -185,6 +189,11 @@ func (o *outcome) succeeded() bool { return o.item.GetSucceeded() != nil }
 // outcomeOf reads how e's attempt ended from what its handler returned. It calls the error's methods, which may panic.
 func outcomeOf(ctx context.Context, e *Execution, result []byte, err error) *outcome {
 	end := &outcome{name: "succeeded", item: &carillonv1.CompleteItem{ExecutionId: e.id, LeaseToken: e.token}}
+	if err == nil && len(result) > MaxResult {
+		end.name, end.text = "failed", fmt.Sprintf("result of %d bytes refused: %d are the most", len(result), MaxResult)
+		end.item.Outcome = failure(&carillonv1.Failed{Error: end.text})
+		return end
+	}
 	if err == nil {
 		end.item.Outcome = &carillonv1.CompleteItem_Succeeded{Succeeded: &carillonv1.Succeeded{Result: result}}
 		return end

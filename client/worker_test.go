@@ -476,8 +476,8 @@ func TestResultThatIsTooLongFailsTheAttempt_W7(t *testing.T) {
 		})
 		e := until(t, s, id, dead)
 		stop()
-		if !strings.Contains(e.GetError(), "result of 262145 bytes refused") {
-			t.Errorf("error is %q", e.GetError())
+		if !strings.Contains(e.GetError(), "result of 262145 bytes refused") || s.Calls("Complete") != 1 {
+			t.Errorf("after %d completions the error is %q", s.Calls("Complete"), e.GetError())
 		}
 	})
 }

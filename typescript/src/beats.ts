@@ -10,6 +10,8 @@ const maxBeats = 1000;
 const maxBeatProgress = 1 << 20;
 /** How far apart calls are that are made for new progress. */
 const progressMs = 1000;
+/** A beat without an answer is followed by the next so soon at the latest: the lease may end before that is due by its interval. */
+const againMs = 1000;
 
 /** A third of the lease: two beats may be lost. */
 const interval = (e: Execution) => e.leaseMs / 3;
@@ -134,7 +136,7 @@ export class Beats {
     }
   }
 
-  /** Notes which executions of a call had no answer. An outage is told once, and its end. */
+  /** Notes which executions of a call had no answer, and brings their next beat forward. An outage is told once, and its end. */
   #heard(executions: Execution[], silent: Execution[], error: unknown): void {
     if (this.#work.aborted) {
       return;
@@ -142,7 +144,14 @@ export class Beats {
     const { logger } = this.#worker.config;
     const before = this.#silent.size;
     executions.forEach((e) => this.#silent.delete(e));
-    silent.filter((e) => this.#next.has(e)).forEach((e) => this.#silent.add(e));
+    for (const e of silent) {
+      const at = this.#next.get(e);
+      if (at !== undefined) {
+        this.#silent.add(e);
+        this.#next.set(e, Math.min(at, performance.now() + againMs));
+      }
+    }
+    this.#arm();
     if (before === 0 && this.#silent.size > 0) {
       logger.warn("heartbeat failed, trying until one is answered", { executions: silent.length, error });
     } else if (before > 0 && this.#silent.size === 0) {

@@ -212,7 +212,7 @@ export class Run {
         return;
       }
       if (isRefused(failed) && !replaced) {
-        // A result that is too long, say, must not leave the attempt hanging.
+        // A snooze that is too long, say, must not leave the attempt hanging.
         logger.warn("outcome refused, the attempt fails instead", { execution, error: failed });
         item = refused(item, failed.message);
         replaced = true;

@@ -125,3 +125,13 @@ test("a heartbeat carries at most 1 MiB of progress, in turns, and extends the o
     });
   }
 });
+
+test("a beat without an answer is soon followed by another", async () => {
+  let beats = 0;
+  const methods: Partial<Methods> = {
+    // The leases of a repeated claim are extended at once.
+    claim: claims(new ConnectError("lost", Code.Unavailable), [lease("e", hourMs)]),
+    heartbeat: () => ({ results: [++beats === 1 ? { error: { code: "unavailable" } } : {}] }),
+  };
+  await workUntil(methods, (_, signal) => untilAborted(signal), () => beats === 2, "a second beat");
+});

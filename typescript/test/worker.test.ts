@@ -339,7 +339,7 @@ test("a claim says that it is a first try only when its id is new", async () => 
 test("a result that is too long fails the attempt with an error that says so", async () => {
   // The server knows what to do with the first; the second is more than it reads.
   for (const [length, error] of [
-    [256 * 1024 + 1, /^result has 262145 bytes/],
+    [256 * 1024 + 1, /^result of 262145 bytes refused/],
     [33 << 20, /^result of 34603008 bytes refused: /],
   ] as const) {
     const job = { id: `too-long-${length}`, queue: "too-long", schedule: after(0), retry: { maxAttempts: 1 } };

@@ -42,10 +42,10 @@ func (a answer) verdict() error {
 	return nil
 }
 
-// retryable reports whether a status says that the same request may succeed later.
+// retryable reports whether a status says that the same request may succeed later. 401 is about the secret, which all executions share.
 func retryable(status int) bool {
 	switch status {
-	case http.StatusRequestTimeout, http.StatusTooEarly, http.StatusTooManyRequests:
+	case http.StatusUnauthorized, http.StatusRequestTimeout, http.StatusTooEarly, http.StatusTooManyRequests:
 		return true
 	}
 	return status >= 500

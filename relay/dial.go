@@ -26,12 +26,15 @@ func newHTTPClient(config Config) *http.Client {
 			MaxResponseHeaderBytes: 64 << 10,
 			// Results come as they are, and not larger than they look.
 			DisableCompression: true,
+			// A request that times out leaves an HTTP/2 connection open: without pings all probes would go into one that is dead.
+			HTTP2: &http.HTTP2Config{SendPingTimeout: 15 * time.Second, PingTimeout: 5 * time.Second},
 		},
 		CheckRedirect: func(next *http.Request, via []*http.Request) error {
 			last := via[len(via)-1]
 			if len(via) > config.MaxRedirects || next.Method != last.Method || next.URL.Scheme != last.URL.Scheme && next.URL.Scheme != "https" {
 				return http.ErrUseLastResponse
 			}
+			next.Header.Del("Referer") // a URL may have a secret in it
 			return nil
 		},
 	}

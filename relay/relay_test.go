@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -130,7 +132,7 @@ func TestSignatureIsThatOfStandardWebhooks(t *testing.T) {
 
 func TestStatusDecides(t *testing.T) {
 	tests := map[int]string{
-		200: "success", 204: "success", 299: "success", 301: "failure", 304: "failure", 307: "failure", 400: "final", 401: "final",
+		200: "success", 204: "success", 299: "success", 301: "failure", 304: "failure", 307: "failure", 400: "final", 401: "failure", 403: "final",
 		404: "final", 408: "failure", 409: "final", 410: "final", 422: "final", 425: "failure", 429: "failure", 500: "failure",
 		501: "failure", 503: "failure", 599: "failure",
 	}
@@ -229,7 +231,7 @@ func TestRedirectsAreFollowedIfTheyAreAllowedTo(t *testing.T) {
 	var paths []string
 	url := receiver(t, func(w http.ResponseWriter, req *http.Request) {
 		body, _ := io.ReadAll(req.Body)
-		paths = append(paths, req.Method+" "+req.URL.Path+" "+string(body))
+		paths = append(paths, req.Method+" "+req.URL.Path+" "+string(body)+req.Referer())
 		switch req.URL.Path {
 		case "/307":
 			http.Redirect(w, req, "/308", http.StatusTemporaryRedirect)
@@ -532,4 +534,29 @@ func TestSwitchOfProtocolsIsNotWaitedFor(t *testing.T) {
 	if err := <-closed; err != nil {
 		t.Errorf("the connection was kept beyond the timeout: %v", err)
 	}
+}
+
+func TestAConnectionThatFellSilentIsGivenUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := to(t, "http://shop.example", func(c *Config) { c.Timeout = time.Second })
+		transport := r.http.Transport.(*http.Transport)
+		transport.Protocols = new(http.Protocols)
+		transport.Protocols.SetUnencryptedHTTP2(true)
+		var dialled atomic.Int32
+		transport.DialContext = func(context.Context, string, string) (net.Conn, error) {
+			dialled.Add(1)
+			ours, theirs := net.Pipe()
+			go func() { _, _ = io.Copy(io.Discard, theirs) }() // until ours is closed
+			return ours, nil
+		}
+		for range 2 {
+			if _, err := r.Handle(t.Context(), &client.Execution{}); err == nil {
+				t.Error("it was answered")
+			}
+			time.Sleep(30 * time.Second)
+		}
+		if dialled.Load() != 2 {
+			t.Errorf("%d connections, want one for each request", dialled.Load())
+		}
+	})
 }

@@ -148,6 +148,7 @@ func (p *program) runWorker(
 	ctx, hurry, release := untilSignals(c.Context, config.Logger)
 	defer release()
 	config.Hurry, config.Metrics = hurry, client.NewMetrics()
+	config.QuietFailures = true // these handlers say more of them
 	worker := client.NewWorker(api, config, handle)
 	if err := worker.Validate(); err != nil {
 		return errors.Join(inFlags(c.Command, err), api.Close())
@@ -205,6 +206,9 @@ func withMetrics(address string, metrics []prometheus.Collector, work func() err
 	return errors.Join(err, server.Shutdown(ctx), serving.Wait())
 }
 
+// sameSignal is for how long after the first signal others count as the same: timeout(1) sends one to the process and one to its group.
+const sameSignal = 200 * time.Millisecond
+
 // untilSignals is a context that a signal ends as well as parent, and a channel that is closed by the second signal. Signals
 // are as they were after release.
 func untilSignals(parent context.Context, log *slog.Logger) (ctx context.Context, second <-chan struct{}, release func()) {
@@ -214,25 +218,33 @@ func untilSignals(parent context.Context, log *slog.Logger) (ctx context.Context
 	if !signal.Ignored(syscall.SIGHUP) { // to listen would undo nohup
 		signal.Notify(signals, syscall.SIGHUP)
 	}
+	// Who reads the log may end first, by the same Ctrl-C; the work is to be finished all the same. Programs would inherit an Ignore.
+	unread := make(chan os.Signal, 1)
+	signal.Notify(unread, syscall.SIGPIPE)
 	var watching sync.WaitGroup
 	watching.Go(func() {
-		for n := 1; n <= 2; n++ {
+		var first time.Time
+		for {
 			select {
 			case <-released:
 				return
 			case got := <-signals:
-				if n == 2 {
+				switch {
+				case first.IsZero():
+					first = time.Now()
+					log.Info("stopping: what runs may finish, a second signal ends it", "signal", got.String())
+					stop()
+				case time.Since(first) >= sameSignal:
 					log.Info("ending what runs", "signal", got.String())
 					close(hurry)
 					return
 				}
-				log.Info("stopping: what runs may finish, a second signal ends it", "signal", got.String())
-				stop()
 			}
 		}
 	})
 	return ctx, hurry, func() {
 		signal.Stop(signals)
+		signal.Stop(unread)
 		close(released)
 		watching.Wait()
 		stop()

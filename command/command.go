@@ -41,7 +41,7 @@ type Config struct {
 // Runner runs a program per execution. Make it with New.
 type Runner struct{ config Config }
 
-// New makes a runner. It fails if the configuration names no program, or one that is not there: the error has
+// New makes a runner. It fails if the configuration names no program, or one that is not there or cannot be run: the error has
 // an *exec.Error then.
 func New(config Config) (*Runner, error) {
 	switch {
@@ -62,8 +62,12 @@ func New(config Config) (*Runner, error) {
 	if slices.Contains(config.FatalCodes, ExitTempFail) {
 		return nil, fmt.Errorf("fatal-exit: %d asks for another attempt", ExitTempFail)
 	}
-	if _, err := exec.LookPath(config.Args[0]); err != nil {
+	path, err := exec.LookPath(config.Args[0])
+	if err != nil {
 		return nil, fmt.Errorf("find program: %w", err)
+	}
+	if err := checkScript(path); err != nil {
+		return nil, fmt.Errorf("check program: %w", &exec.Error{Name: config.Args[0], Err: err})
 	}
 	return &Runner{config: config}, nil
 }
@@ -92,6 +96,9 @@ func (r *Runner) Handle(ctx context.Context, e *client.Execution) ([]byte, error
 		log.Warn("standard input or output not closed in order", "error", err)
 	}
 	log = log.With("state", cmd.ProcessState, "took", time.Since(began).Round(time.Millisecond))
+	if ctx.Err() != nil {
+		log = log.With("stopped", context.Cause(ctx))
+	}
 	result, err := r.outcome(ctx, p)
 	if err != nil && isFailure(ctx, p) {
 		first, _, _ := strings.Cut(err.Error(), "\n") // the rest is standard error, which the log has

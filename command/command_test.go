@@ -240,6 +240,35 @@ func TestStopIsForwardedToTheGroup(t *testing.T) {
 	}
 }
 
+func TestAChildThatWritesElsewhereHasItsTimeToo(t *testing.T) {
+	log := filepath.Join(t.TempDir(), "log")
+	child := `sh -c 'trap "sleep 0.2; echo tidied up; exit 0" TERM; echo > '$READY'; while :; do sleep 0.01; done'`
+	if err := stopping(t, child+" > "+log+" 2>&1; :", client.ErrShutdown, nil); !errors.Is(err, client.ErrShutdown) {
+		t.Errorf("error is %v", err)
+	}
+	if said, err := os.ReadFile(log); err != nil || !strings.Contains(string(said), "tidied up") {
+		t.Errorf("it wrote %q, %v", said, err)
+	}
+}
+
+func TestScriptThatNoKernelRunsIsRefusedAtOnce(t *testing.T) {
+	for script, says := range map[string]string{
+		"echo hello\n":            "its first line is not like #!/bin/sh",
+		"#!\n":                    "its first line is not like #!/bin/sh",
+		"#!/usr/bin/env sh\r\n":   "CR LF",
+		"#! /nowhere/python -u\n": "its interpreter: stat /nowhere/python",
+	} {
+		name := filepath.Join(t.TempDir(), "program")
+		if err := os.WriteFile(name, []byte(script), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		var cannot *exec.Error
+		if _, err := New(Config{Args: []string{name}}); !errors.As(err, &cannot) || !strings.Contains(err.Error(), says) {
+			t.Errorf("%q: %v", script, err)
+		}
+	}
+}
+
 func TestProgramThatDoesNotStopIsKilled(t *testing.T) {
 	err := stopping(t, `trap '' TERM; echo > $READY; while :; do sleep 0.01; done`, client.ErrLeaseLost,
 		func(c *Config) { c.KillAfter = 50 * time.Millisecond })

@@ -14,6 +14,9 @@ import (
 // leftover is how long the pipes of a program that has ended are read when something that left its group holds them open.
 const leftover = time.Second
 
+// lookEvery is how often it is looked whether a group that was asked to end has done so: nothing tells that.
+const lookEvery = 50 * time.Millisecond
+
 // process is a running program, which leads a process group of its own, and what it writes. One goroutine starts and ends
 // it.
 type process struct {
@@ -88,7 +91,7 @@ func (p *process) end(stop context.Context, killAfter time.Duration) error {
 	return err
 }
 
-// terminate asks the group to end and gives it time. Those who outlive the leader are known by the pipes they hold.
+// terminate asks the group to end and gives it time. Most who outlive the leader are known by the pipes they hold; others are looked for.
 func (p *process) terminate(exited <-chan struct{}, killAfter time.Duration) {
 	terminateGroup(p.cmd)
 	timer := time.NewTimer(killAfter)
@@ -96,6 +99,13 @@ func (p *process) terminate(exited <-chan struct{}, killAfter time.Duration) {
 	for _, gone := range []<-chan struct{}{exited, p.drained} {
 		select {
 		case <-gone:
+		case <-timer.C:
+			return
+		}
+	}
+	for groupLives(p.cmd) {
+		select {
+		case <-time.After(lookEvery):
 		case <-timer.C:
 			return
 		}

@@ -1,8 +1,14 @@
 package command
 
 import (
+	"bytes"
 	"errors"
+	"os"
 	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -29,3 +35,15 @@ func (reaped) awaitExit(cmd *exec.Cmd) {
 }
 
 func (reaped) wait(cmd *exec.Cmd) error { return cmd.Wait() }
+
+// groupLives says whether a process of the program's group has not ended. A signal could not tell: the dead that are not reaped take it, too.
+func groupLives(cmd *exec.Cmd) bool {
+	files, _ := filepath.Glob("/proc/[0-9]*/stat") // it fails only for a bad pattern
+	group := strconv.Itoa(cmd.Process.Pid)
+	return slices.ContainsFunc(files, func(file string) bool {
+		stat, err := os.ReadFile(file)
+		// After the name, which may hold anything, come the state, the parent and the group.
+		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
+		return err == nil && len(fields) > 2 && fields[0] != "Z" && fields[2] == group
+	})
+}

@@ -21,3 +21,8 @@ func (r *reaped) wait(*exec.Cmd) error { return r.err }
 // terminateGroup and killGroup end the program, which may have ended already.
 func terminateGroup(cmd *exec.Cmd) { killGroup(cmd) }
 func killGroup(cmd *exec.Cmd)      { _ = cmd.Process.Kill() }
+
+func groupLives(*exec.Cmd) bool { return false }
+
+// checkScript has no rules to go by here.
+func checkScript(string) error { return nil }

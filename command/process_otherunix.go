@@ -17,3 +17,6 @@ type reaped struct{ err error }
 func (r *reaped) awaitExit(cmd *exec.Cmd) { r.err = cmd.Wait() }
 
 func (r *reaped) wait(*exec.Cmd) error { return r.err }
+
+// groupLives says whether the group of a program that was waited for has a process left.
+func groupLives(cmd *exec.Cmd) bool { return syscall.Kill(-cmd.Process.Pid, 0) == nil }

@@ -3,7 +3,12 @@
 package command
 
 import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
 	"os/exec"
+	"strings"
 	"syscall"
 )
 
@@ -21,3 +26,37 @@ func killGroup(cmd *exec.Cmd) {
 
 // signalGroup fails only when there is nobody left to signal.
 func signalGroup(cmd *exec.Cmd, s syscall.Signal) { _ = syscall.Kill(-cmd.Process.Pid, s) }
+
+// checkScript says why the kernel would not run a file of text: it names no interpreter, or one that is not there. What cannot be read may
+// be run all the same.
+func checkScript(path string) error {
+	head := headOf(path)
+	line, _, _ := strings.Cut(head, "\n")
+	rest, named := strings.CutPrefix(line, "#!")
+	words := strings.FieldsFunc(rest, func(r rune) bool { return r == ' ' || r == '\t' })
+	switch {
+	case head == "" || strings.Contains(head, "\x00"):
+		return nil
+	case !named || len(words) == 0:
+		return errors.New("it is text, and its first line is not like #!/bin/sh")
+	case strings.HasSuffix(line, "\r"):
+		return errors.New("its lines end with CR LF: change that to LF")
+	}
+	if _, err := os.Stat(words[0]); err != nil {
+		return fmt.Errorf("its interpreter: %w", err)
+	}
+	return nil
+}
+
+// headOf is as much of a file as a kernel looks at for its first line; empty if it cannot be read.
+func headOf(path string) string {
+	file, err := os.Open(path)
+	if err != nil {
+		return ""
+	}
+	head, err := io.ReadAll(io.LimitReader(file, 256))
+	if errors.Join(err, file.Close()) != nil {
+		return ""
+	}
+	return string(head)
+}

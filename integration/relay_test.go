@@ -257,9 +257,7 @@ func TestRelayInterruptsRequests(t *testing.T) {
 	})
 	w := s.relay("w3", receiver.URL, "--allow-private", "--timeout", "1h", "--grace", "1h")
 	<-arrived
-	w.signal(syscall.SIGTERM)
-	await(t, 10*time.Second, "it has heard the first signal", func() bool { return strings.Contains(w.log.String(), "stopping:") })
-	w.signal(syscall.SIGTERM)
+	w.hurry()
 	if code := w.ends(); code != 0 {
 		t.Errorf("the relay ended with %d", code)
 	}

@@ -1,6 +1,7 @@
 package integration
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -38,7 +39,10 @@ func (s *server) startWorker(args ...string) *programWorker {
 func (s *server) startProcess(cmd *exec.Cmd) *programWorker {
 	s.t.Helper()
 	w := &programWorker{t: s.t, cmd: cmd, log: &logTail{}}
-	w.cmd.Stdout, w.cmd.Stderr = w.log, w.log
+	w.cmd.Stdout = w.log
+	if w.cmd.Stderr == nil {
+		w.cmd.Stderr = w.log
+	}
 	if w.cmd.SysProcAttr == nil {
 		w.cmd.SysProcAttr = &syscall.SysProcAttr{}
 	}
@@ -61,6 +65,18 @@ func (s *server) startProcess(cmd *exec.Cmd) *programWorker {
 
 // signal fails only if the process has ended.
 func (w *programWorker) signal(sig os.Signal) { _ = w.cmd.Process.Signal(sig) }
+
+// hurry signals until the worker has heard it twice: signals that come close together count as one.
+func (w *programWorker) hurry() {
+	w.t.Helper()
+	await(w.t, 10*time.Second, "it has heard a second signal", func() bool {
+		heard := strings.Contains(w.log.String(), "ending what runs")
+		if !heard {
+			w.signal(syscall.SIGTERM)
+		}
+		return heard
+	})
+}
 
 // ends waits for the process, which is to end by itself, and returns its exit code.
 func (w *programWorker) ends() int {
@@ -239,9 +255,7 @@ func TestW3StoppedWorkOfAProgram(t *testing.T) {
 	script := fmt.Sprintf("echo $$ > %s; cat %s; echo ' done'", began, goOn)
 	w := s.work("w3", script, "--grace", "1h")
 	program := said(t, began)
-	w.signal(syscall.SIGTERM)
-	await(t, 10*time.Second, "it has heard the first signal", func() bool { return strings.Contains(w.log.String(), "stopping:") })
-	w.signal(syscall.SIGTERM)
+	w.hurry()
 	if code := w.ends(); code != 0 {
 		t.Errorf("the worker ended with %d", code)
 	}
@@ -263,6 +277,29 @@ func TestW3StoppedWorkOfAProgram(t *testing.T) {
 	e := s.execution(s.onlyExecution("w3").GetId())
 	if e.GetState() != succeededState || string(e.GetResult()) != "worked done\n" || e.GetAttempt() != 1 {
 		t.Errorf("it ended as %v", e)
+	}
+}
+
+// Ctrl-C at "carillon work 2>&1 | tee log": who reads the log ends first.
+func TestWorkIsFinishedThoughNobodyReadsTheLog(t *testing.T) {
+	t.Parallel()
+	s := startServer(t, "", "--shards", "1")
+	s.create(&carillonv1.JobSpec{Id: "a", Queue: "a", Schedule: in(0)})
+	reader, log, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	began, goOn := fifo(t), fifo(t)
+	cmd := exec.Command(binary, "work", "--addr", s.addr, "--queue", "a", "--", "sh", "-c", fmt.Sprintf("echo > %s; cat %s", began, goOn))
+	cmd.Stderr = log
+	w := s.startProcess(cmd)
+	said(t, began)
+	if err := errors.Join(reader.Close(), log.Close(), os.WriteFile(goOn, nil, 0)); err != nil {
+		t.Fatal(err)
+	}
+	w.signal(syscall.SIGTERM)
+	if code, e := w.ends(), s.onlyExecution("a"); code != 0 || e.GetState() != succeededState {
+		t.Errorf("the worker ended with %d, and the execution is %v", code, e.GetState())
 	}
 }
 

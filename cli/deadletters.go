@@ -3,10 +3,12 @@ package cli
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 
 	"github.com/urfave/cli/v2"
@@ -25,6 +27,10 @@ func (p *program) deadLettersCommand() *cli.Command {
 			&cli.StringFlag{Name: "by", Usage: "`WHO` asks for it, for people", DefaultText: "user@host"},
 		)
 	}
+	export := p.calling(cli.Command{
+		Name: "export", Usage: "write dead letters with their payloads, each a line of JSON", Flags: deadFilterFlags(),
+	}, p.exportDeadLetters)
+	perRequest(export)
 	return &cli.Command{
 		Name: "dead-letters", Usage: "look after executions that failed for good",
 		Description: "'carillon executions get ID' shows one with its attempts; its payload is in what export writes.",
@@ -32,9 +38,7 @@ func (p *program) deadLettersCommand() *cli.Command {
 			p.calling(cli.Command{
 				Name: "list", Usage: "list dead letters", Flags: append(deadFilterFlags(), limitFlag()),
 			}, p.listDeadLetters),
-			p.calling(cli.Command{
-				Name: "export", Usage: "write dead letters with their payloads, each a line of JSON", Flags: deadFilterFlags(),
-			}, p.exportDeadLetters),
+			export,
 			p.calling(cli.Command{
 				Name: "requeue", Usage: "make dead letters ready again, with a fresh attempt budget", ArgsUsage: "[ID...]",
 				Flags: append(selection(),
@@ -93,8 +97,8 @@ func (p *program) listDeadLetters(ctx context.Context, c *call) error {
 	return p.printExecutions(ctx, c, "deadLetters", deadListing(filter))
 }
 
-// exportDeadLetters writes as many as there are, so that what is purged afterwards can be looked up.
-func (p *program) exportDeadLetters(ctx context.Context, c *call) error {
+// exportDeadLetters writes as many as there are, so that what is purged afterwards can be looked up. The timeout is that of each request.
+func (p *program) exportDeadLetters(_ context.Context, c *call) error {
 	filter, err := readDeadFilter(c)
 	if err != nil {
 		return err
@@ -102,7 +106,7 @@ func (p *program) exportDeadLetters(ctx context.Context, c *call) error {
 	req := deadListing(filter)
 	req.Payloads = true
 	out := bufio.NewWriter(p.stdout)
-	for e, err := range c.client.ListExecutions(ctx, req) {
+	for e, err := range c.client.ListExecutions(c.Context.Context, req) {
 		if err != nil {
 			return errors.Join(err, out.Flush())
 		}
@@ -141,12 +145,12 @@ func (p *program) requeueDeadLetters(ctx context.Context, c *call) error {
 		req.ContentType = proto.String(c.String("content-type"))
 	}
 	task, err := c.client.RequeueDeadLetters(ctx, req)
-	if err := p.showDeadLetterTask(c, "requeued", task, err); err != nil {
+	if err := p.showDeadLetterTask(c, "requeued", req.RequestId, task, err); err != nil {
 		return err
 	}
 	if task.GetDoneCount() == 0 && task.GetSeenCount() > 0 {
 		// A task does not say whether nothing matched or all was refused.
-		_, err = fmt.Fprintln(p.stderr, "None was requeued. If 'carillon dead-letters list' shows some with this filter, "+
+		_, err = fmt.Fprintln(p.stderr, "None of the tenant "+cmp.Or(c.tenant, defaultTenant)+" was requeued. If 'carillon dead-letters list' shows some with this filter, "+
 			"their queue is draining (undrain it, or give --to-queue) or their job was deleted.")
 	}
 	return err
@@ -157,10 +161,11 @@ func (p *program) purgeDeadLetters(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	task, err := c.client.PurgeDeadLetters(ctx, &carillonv1.PurgeDeadLettersRequest{
+	req := &carillonv1.PurgeDeadLettersRequest{
 		ExecutionIds: ids, Filter: filter, RequestId: c.String("request-id"), RequestedBy: byFlag(c.Context),
-	})
-	return p.showDeadLetterTask(c, "purged", task, err)
+	}
+	task, err := c.client.PurgeDeadLetters(ctx, req)
+	return p.showDeadLetterTask(c, "purged", req.RequestId, task, err)
 }
 
 // deadLetters are the ids given or the filter that the flags make; one of them must be there, and nothing means all but
@@ -182,14 +187,18 @@ func deadLetters(c *call) ([]string, *carillonv1.DeadLetterFilter, error) {
 	case !filtered:
 		return nil, nil, usage(c.Context, "name ids, a filter or --all")
 	}
+	// It would be the default tenant's. An empty variable of the environment is one that is not set, as usual.
+	if value, set := os.LookupEnv("CARILLON_TENANT"); c.tenant == "" && (!set || value != "") {
+		return nil, nil, usage(c.Context, "--tenant is empty; give it a value, or leave it out")
+	}
 	filter, err := readDeadFilter(c)
 	return nil, filter, err
 }
 
 // showDeadLetterTask also tells of ids that were passed over, which to the server is no error. Here it is one if all were.
-func (p *program) showDeadLetterTask(c *call, done string, task *carillonv1.Task, err error) error {
+func (p *program) showDeadLetterTask(c *call, done, requestID string, task *carillonv1.Task, err error) error {
 	if err := p.showTask(c, done, task, err); err != nil {
-		return err
+		return askAgain(c, requestID, err)
 	}
 	ids := slices.Sorted(slices.Values(c.Args().Slice()))
 	named := uint64(len(slices.Compact(ids))) // the server counts each once
@@ -202,6 +211,19 @@ func (p *program) showDeadLetterTask(c *call, done string, task *carillonv1.Task
 	_, err = fmt.Fprintf(p.stderr, "Not %s: %d of %d. 'carillon executions get ID' shows whether one is a dead letter, and in which queue.\n",
 		done, named-task.GetDoneCount(), named)
 	return err
+}
+
+// askAgain adds to an error that leaves open what was done the flags that make a second command the same request. A time from now would be
+// another one by then.
+func askAgain(c *call, requestID string, err error) error {
+	if code := exitCode(c.Context.Context, err); code != exitUnavailable && code != exitInterrupted {
+		return err
+	}
+	flags := "--request-id " + requestID
+	if c.IsSet("before") {
+		flags += " --before " + c.String("before")
+	}
+	return fmt.Errorf("%w; it may go on at the server: the same command with %s tells how far it is, and does nothing twice", err, flags)
 }
 
 // showTask prints how far a task came. If the wait for it ended early the task goes on, and its id tells it again.

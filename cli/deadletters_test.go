@@ -2,9 +2,11 @@ package cli
 
 import (
 	"context"
+	"regexp"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"connectrpc.com/connect"
 
@@ -32,6 +34,58 @@ func TestPurgeByIDFailsOnlyIfThereWasNoDeadLetter(t *testing.T) {
 		}
 		if out := run(purge); !strings.HasSuffix(out, "exit 3\n") {
 			t.Errorf("asked anew:\n%s", out)
+		}
+	})
+}
+
+func TestAnEmptyTenantPurgesNothing(t *testing.T) {
+	t.Setenv("CARILLON_ADDR", "")
+	t.Setenv("CARILLON_TENANT", "acme")
+	synctest.Test(t, func(t *testing.T) {
+		server := fake.NewServer()
+		out := session(t.Context(), server, words("dead-letters purge --all --tenant="), nil)
+		if !strings.Contains(out, "--tenant is empty") || server.Calls("PurgeDeadLetters") != 0 {
+			t.Errorf("it said:\n%s", out)
+		}
+	})
+}
+
+func TestARequeueWithoutAnAnswerSaysHowToAskAgain(t *testing.T) {
+	t.Setenv("CARILLON_ADDR", "")
+	t.Setenv("CARILLON_TENANT", "")
+	synctest.Test(t, func(t *testing.T) {
+		server := fake.NewServer()
+		server.After(func(_ context.Context, call fake.Call) error {
+			if call.Method != "RequeueDeadLetters" {
+				return nil
+			}
+			return fake.Fail(connect.CodeUnavailable, "the answer is lost")
+		})
+		out := session(t.Context(), server, words("dead-letters requeue --before -1h"), nil)
+		if !regexp.MustCompile(`--request-id \S+ --before 1999-12-31T23:00:00Z tells`).MatchString(out) {
+			t.Errorf("it said:\n%s", out)
+		}
+	})
+}
+
+func TestAnExportTakesAsLongAsItTakes(t *testing.T) {
+	t.Setenv("CARILLON_ADDR", "")
+	t.Setenv("CARILLON_TENANT", "")
+	synctest.Test(t, func(t *testing.T) {
+		server := fake.NewServer()
+		run := func(line string) string { return session(t.Context(), server, words(line), nil) }
+		const n = 101 // two pages
+		for range n {
+			run("jobs create --in 0s --max-attempts 1")
+			runWorker(t, server, true)
+		}
+		server.Before(func(context.Context, fake.Call) error {
+			time.Sleep(2 * time.Second)
+			return nil
+		})
+		began := time.Now()
+		if out := run("dead-letters export --timeout 3s"); strings.Count(out, "\n") != n || time.Since(began) <= 3*time.Second {
+			t.Errorf("after %v it has written:\n%s", time.Since(began), out)
 		}
 	})
 }

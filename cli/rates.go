@@ -64,6 +64,14 @@ func concurrencyText(n uint32) string {
 	return fmt.Sprint(n)
 }
 
+// perShard says of a fairness key's limit, if it is set, where it holds.
+func perShard(text string, set bool) string {
+	if !set {
+		return text
+	}
+	return text + " in each shard; in all if the key's job ids share a {tag}"
+}
+
 // queueLimitsText is the limits that a queue has, by the names of their flags.
 func queueLimitsText(q *carillonv1.Queue) string {
 	var set []string

@@ -291,6 +291,11 @@ func TestPurgeIsLoggedIfAPartFails(t *testing.T) {
 	if wantCode(t, err, connect.CodeUnavailable); !strings.Contains(log.String(), `msg="dead letters purged" by=ann`) {
 		t.Errorf("a part was purged, and the log says %q", log.String())
 	}
+	clear(down)
+	must(s.purgeDeadLetters(t.Context(), &carillonv1.PurgeDeadLettersRequest{Filter: &carillonv1.DeadLetterFilter{Queue: "mail"}}))
+	if !strings.Contains(log.String(), "filter.tenant=default filter.queue=mail") {
+		t.Errorf("a filter was purged, and the log says %q", log.String())
+	}
 }
 
 // What cannot be requeued at all says why; beside others that can it is passed over.

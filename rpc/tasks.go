@@ -81,7 +81,7 @@ func (s *server) deadLetters(
 	if filter == nil {
 		task, err := s.deadLettersByID(ctx, kind, order, ids)
 		if err == nil || task.GetDoneCount() > 0 {
-			s.logOrder(kind, order, task)
+			s.logOrder(kind, order, task, slog.Int("ids", len(ids)))
 		}
 		if err != nil {
 			return nil, err
@@ -97,18 +97,19 @@ func (s *server) deadLetters(
 	}
 	task := taskOf(progress)
 	task.Id = id
-	s.logOrder(kind, order, task)
+	s.logOrder(kind, order, task, slog.Group("filter", "tenant", selected.Tenant, "queue", selected.Queue, "job", selected.JobId,
+		"before_ms", selected.BeforeMs, "error_contains", selected.ErrorContains, "reason", selected.Reason.String()))
 	return task, nil
 }
 
 // logOrder leaves a line where people look for who did what: a purged dead letter has no row that could tell it.
-func (s *server) logOrder(kind storagev1.TaskKind, order *storagev1.DeadLetterOrder, task *carillonv1.Task) {
+func (s *server) logOrder(kind storagev1.TaskKind, order *storagev1.DeadLetterOrder, task *carillonv1.Task, which slog.Attr) {
 	message := "dead letters requeued"
 	if kind == storagev1.TaskKind_TASK_KIND_PURGE_DEAD {
 		message = "dead letters purged"
 	}
 	s.log.Info(message, slog.String("by", order.By), slog.String("request", order.RequestId), slog.Uint64("done", task.DoneCount),
-		slog.Bool("finished", task.Finished))
+		slog.Bool("finished", task.Finished), which)
 }
 
 var taskPrefix = map[storagev1.TaskKind]string{

@@ -855,7 +855,8 @@ type JobSpec struct {
 	Retry *RetryPolicy `protobuf:"bytes,14,opt,name=retry,proto3" json:"retry,omitempty"`
 	// Length of the lease a worker gets, unless its claim asks for another. 1 s to 24 h. Unset: 30 s.
 	Lease *durationpb.Duration `protobuf:"bytes,15,opt,name=lease,proto3" json:"lease,omitempty"`
-	// An execution that has not started this long after its nominal time expires. Unset: never.
+	// An execution that has not started this long after its nominal time expires. Unset: never. It has started once a worker has
+	// claimed it, also if that gave it back.
 	StartDeadline *durationpb.Duration `protobuf:"bytes,16,opt,name=start_deadline,json=startDeadline,proto3" json:"start_deadline,omitempty"`
 	// How long ended executions, and a one-shot job with them, are kept. Unset: the queue's or tenant's, else the server's.
 	Retention *durationpb.Duration `protobuf:"bytes,17,opt,name=retention,proto3" json:"retention,omitempty"`
@@ -1079,7 +1080,8 @@ type Job struct {
 	Retry *RetryPolicy `protobuf:"bytes,14,opt,name=retry,proto3" json:"retry,omitempty"`
 	// Length of the lease a worker gets, unless its claim asks for another. 1 s to 24 h. Unset: 30 s.
 	Lease *durationpb.Duration `protobuf:"bytes,15,opt,name=lease,proto3" json:"lease,omitempty"`
-	// An execution that has not started this long after its nominal time expires. Unset: never.
+	// An execution that has not started this long after its nominal time expires. Unset: never. It has started once a worker has
+	// claimed it, also if that gave it back.
 	StartDeadline *durationpb.Duration `protobuf:"bytes,16,opt,name=start_deadline,json=startDeadline,proto3" json:"start_deadline,omitempty"`
 	// How long ended executions, and a one-shot job with them, are kept. Unset: the queue's or tenant's, else the server's.
 	Retention *durationpb.Duration `protobuf:"bytes,17,opt,name=retention,proto3" json:"retention,omitempty"`

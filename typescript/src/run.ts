@@ -151,6 +151,10 @@ export class Run {
     const item = await this.#handle(e);
     this.#handling.delete(e);
     this.#freed();
+    if (item?.outcome.case === "failed") {
+      const { error, nonRetryable } = item.outcome.value;
+      this.#worker.config.logger.warn("attempt failed", { execution: e.id, attempt: e.attempt, error, nonRetryable });
+    }
     if (item !== undefined) {
       if (item.outcome.case !== "succeeded") {
         await this.#tellProgress(e);

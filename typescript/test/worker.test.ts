@@ -115,12 +115,15 @@ test("what a handler throws decides what comes next", async (t) => {
         throw thrown;
       };
       const began = Date.now();
-      await working(carillon, { queues: [id] }, handler, async () => {
+      const warnings: string[] = [];
+      const logger = { ...quiet, warn: (message: string) => void warnings.push(message) };
+      await working(carillon, { queues: [id], logger }, handler, async () => {
         await carillon.jobs.createJob({ job: { id, queue: id, schedule: after(0) } });
         await reaches(carillon, id, state);
       });
       const seen = await execution(carillon, id);
       assert.equal(seen.error, error);
+      assert.equal(warnings.includes("attempt failed"), error !== "");
       if (nextMs > 0) {
         const delay = timestampMs(seen.nextTime!) - began;
         assert.ok(delay >= nextMs / 2 && delay < nextMs * 1.5 + 20_000, `next attempt after ${delay} ms`);
@@ -263,12 +266,13 @@ test("a stopped worker lets handlers finish, then gives back uncounted", async (
   const given = await execution(carillon, job.id);
   assert.deepEqual([given.state, given.attempts[0]?.outcome], [ExecutionState.READY, Outcome.RELEASED]);
 
-  let finish = () => {};
+  let finish: (() => void) | undefined;
   const patient = () => new Promise<string>((resolve) => (finish = () => resolve("finished")));
   await working(carillon, { queues: [job.queue] }, patient, async (stop) => {
-    await reaches(carillon, job.id, ExecutionState.LEASED);
+    // The server says "leased" before the worker has it, which would give it back.
+    await eventually(() => finish !== undefined, () => "the handler runs");
     stop();
-    finish();
+    finish!();
   });
   assert.equal((await execution(carillon, job.id)).state, ExecutionState.SUCCEEDED);
 });

@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 
 	"github.com/urfave/cli/v2"
@@ -187,9 +186,8 @@ func deadLetters(c *call) ([]string, *carillonv1.DeadLetterFilter, error) {
 	case !filtered:
 		return nil, nil, usage(c.Context, "name ids, a filter or --all")
 	}
-	// It would be the default tenant's. An empty variable of the environment is one that is not set, as usual.
-	if value, set := os.LookupEnv("CARILLON_TENANT"); c.tenant == "" && (!set || value != "") {
-		return nil, nil, usage(c.Context, "--tenant is empty; give it a value, or leave it out")
+	if c.tenant == "" { // to the server that is the default one
+		return nil, nil, usage(c.Context, "--tenant or CARILLON_TENANT is empty; give it a value, or leave it out")
 	}
 	filter, err := readDeadFilter(c)
 	return nil, filter, err

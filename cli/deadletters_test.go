@@ -16,7 +16,7 @@ import (
 // A purge whose answer is lost is tried again and gets that answer. A new purge of the same id is a failure.
 func TestPurgeByIDFailsOnlyIfThereWasNoDeadLetter(t *testing.T) {
 	t.Setenv("CARILLON_ADDR", "")
-	t.Setenv("CARILLON_TENANT", "")
+	t.Setenv("CARILLON_TENANT", defaultTenant)
 	synctest.Test(t, func(t *testing.T) {
 		server := fake.NewServer()
 		run := func(line string) string { return session(t.Context(), server, words(line), nil) }
@@ -40,11 +40,11 @@ func TestPurgeByIDFailsOnlyIfThereWasNoDeadLetter(t *testing.T) {
 
 func TestAnEmptyTenantPurgesNothing(t *testing.T) {
 	t.Setenv("CARILLON_ADDR", "")
-	t.Setenv("CARILLON_TENANT", "acme")
+	t.Setenv("CARILLON_TENANT", "")
 	synctest.Test(t, func(t *testing.T) {
 		server := fake.NewServer()
 		out := session(t.Context(), server, words("dead-letters purge --all --tenant="), nil)
-		if !strings.Contains(out, "--tenant is empty") || server.Calls("PurgeDeadLetters") != 0 {
+		if !strings.Contains(out, "--tenant or CARILLON_TENANT is empty") || server.Calls("PurgeDeadLetters") != 0 {
 			t.Errorf("it said:\n%s", out)
 		}
 	})
@@ -52,7 +52,7 @@ func TestAnEmptyTenantPurgesNothing(t *testing.T) {
 
 func TestARequeueWithoutAnAnswerSaysHowToAskAgain(t *testing.T) {
 	t.Setenv("CARILLON_ADDR", "")
-	t.Setenv("CARILLON_TENANT", "")
+	t.Setenv("CARILLON_TENANT", defaultTenant)
 	synctest.Test(t, func(t *testing.T) {
 		server := fake.NewServer()
 		server.After(func(_ context.Context, call fake.Call) error {
@@ -70,7 +70,7 @@ func TestARequeueWithoutAnAnswerSaysHowToAskAgain(t *testing.T) {
 
 func TestAnExportTakesAsLongAsItTakes(t *testing.T) {
 	t.Setenv("CARILLON_ADDR", "")
-	t.Setenv("CARILLON_TENANT", "")
+	t.Setenv("CARILLON_TENANT", defaultTenant)
 	synctest.Test(t, func(t *testing.T) {
 		server := fake.NewServer()
 		run := func(line string) string { return session(t.Context(), server, words(line), nil) }

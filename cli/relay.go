@@ -16,7 +16,7 @@ func (p *program) relayCommand() *cli.Command {
 	return &cli.Command{
 		Name: "relay", Usage: "post each execution of a queue to a URL",
 		Description: "The payload is the body and the rest in headers, signed with the secret. Status 2xx: succeeded, with the answer's\n" +
-			"body as result; 408, 425, 429 and 5xx: failed, by the retry policy or Retry-After; other 4xx: failed for good. The first\n" +
+			"body as result; 401, 408, 425, 429 and 5xx: failed, by the retry policy or Retry-After; other 4xx: failed for good. The first\n" +
 			"SIGINT or SIGTERM lets requests finish within --grace, the second ends them. docs/workers.md has all of it.",
 		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "url", Usage: "`URL` to post to, https:// or http://"},

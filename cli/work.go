@@ -231,9 +231,9 @@ func untilSignals(parent context.Context, log *slog.Logger) (ctx context.Context
 			case got := <-signals:
 				switch {
 				case first.IsZero():
-					first = time.Now()
 					log.Info("stopping: what runs may finish, a second signal ends it", "signal", got.String())
 					stop()
+					first = time.Now()
 				case time.Since(first) >= sameSignal:
 					log.Info("ending what runs", "signal", got.String())
 					close(hurry)

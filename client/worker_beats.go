@@ -31,8 +31,8 @@ func newHeld() *held {
 // interval is a third of the lease: two beats may be lost.
 func interval(e *Execution) time.Duration { return max(e.lease, time.Second) / 3 }
 
-// beatAgain is when a beat without an answer is followed by the next at the latest: the lease may end before that is due by its interval.
-const beatAgain = time.Second
+// afterSilence is when a beat without an answer is followed by the next at the latest: the lease may end before that is due by its interval.
+func afterSilence(e *Execution) time.Duration { return max(interval(e)/10, time.Second) }
 
 // early is how much before its time a beat may go along with others, to save calls.
 func early(e *Execution) time.Duration { return interval(e) / 8 }
@@ -117,7 +117,7 @@ func (h *held) heard(executions, silent []*Execution, now time.Time) (began, end
 			continue
 		}
 		h.silent[e] = true
-		if again := now.Add(beatAgain); again.Before(at) {
+		if again := now.Add(afterSilence(e)); again.Before(at) {
 			h.next[e] = again
 			h.wake()
 		}

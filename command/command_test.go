@@ -254,6 +254,7 @@ func TestAChildThatWritesElsewhereHasItsTimeToo(t *testing.T) {
 func TestScriptThatNoKernelRunsIsRefusedAtOnce(t *testing.T) {
 	for script, says := range map[string]string{
 		"echo hello\n":            "its first line is not like #!/bin/sh",
+		"#!/bin/sh\r\n":           "CR LF",
 		"#!\n":                    "its first line is not like #!/bin/sh",
 		"#!/usr/bin/env sh\r\n":   "CR LF",
 		"#! /nowhere/python -u\n": "its interpreter: stat /nowhere/python",

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"syscall"
 )
@@ -39,7 +40,7 @@ func checkScript(path string) error {
 		return nil
 	case !named || len(words) == 0:
 		return errors.New("it is text, and its first line is not like #!/bin/sh")
-	case strings.HasSuffix(line, "\r"):
+	case strings.HasSuffix(words[0], "\r"), len(words) == 2 && filepath.Base(words[0]) == "env" && strings.HasSuffix(line, "\r"):
 		return errors.New("its lines end with CR LF: change that to LF")
 	}
 	if _, err := os.Stat(words[0]); err != nil {

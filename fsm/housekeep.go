@@ -3,6 +3,7 @@ package fsm
 import (
 	"bytes"
 	"encoding/binary"
+	"math"
 	"sort"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -149,25 +150,23 @@ func (a *apply) sweepJob(tenant, jobID string, j *storagev1.Job, payloads bool) 
 }
 
 // sweepPayloads removes the payloads of a job that is gone, or of the deleted ones before j, which was created over their
-// tombstone. While dead letters of these are left, which can be exported, they are looked at again a day later.
+// tombstone. Dead letters can be exported: those of the first job that has one, and of later ones, are looked at again the next day.
 func (a *apply) sweepPayloads(tenant, jobID string, j *storagev1.Job) {
-	// deleted are the deleted jobs' rows of a kind.
-	deleted := func(kind byte) (start, end []byte) {
-		start = namedKey(kind, tenant, jobID)
-		if j == nil {
-			return start, PrefixEnd(start)
-		}
-		return start, binary.BigEndian.AppendUint64(bytes.Clone(start), j.Incarnation)
+	below := uint64(math.MaxUint64)
+	if j != nil {
+		below = j.Incarnation
 	}
 	f := newFinder(a.s, 0)
-	if payload, _ := f.first(deleted(KindBlob)); payload == nil {
+	payloads, dead := namedKey(KindBlob, tenant, jobID), namedKey(KindDead, tenant, jobID)
+	if payload, _ := f.first(payloads, blobPrefix(tenant, jobID, below)); payload == nil {
 		return
 	}
-	if dead, _ := f.first(deleted(KindDead)); dead != nil {
-		a.putExpiry(a.stamp+dayMS, expireJob, JobKey(tenant, jobID)[1:])
-		return
+	if letter, _ := f.first(dead, binary.BigEndian.AppendUint64(bytes.Clone(dead), below)); letter != nil {
+		below = binary.BigEndian.Uint64(letter[len(dead):])
+		// At the day's begin, so that the looks for several deleted jobs become one.
+		a.putExpiry((a.stamp/dayMS+1)*dayMS, expireJob, JobKey(tenant, jobID)[1:])
 	}
-	a.s.DeleteRange(deleted(KindBlob))
+	a.sweepBlobs(payloads, blobPrefix(tenant, jobID, below))
 }
 
 // sweepBlobs removes payloads. Few jobs have any apart, and a range delete costs more than to look.

@@ -46,7 +46,7 @@ func (s *server) shell(t *testing.T, dir string, d *datadriven.TestData) string 
 	var out, errs bytes.Buffer
 	cmd := exec.Command("sh", "-e", "-c", d.Input)
 	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, &out, &errs
-	cmd.Env = append(os.Environ(), "CARILLON_ADDR="+s.addr, "CARILLON_TENANT=", "PATH="+filepath.Dir(binary)+":"+os.Getenv("PATH"))
+	cmd.Env = append(os.Environ(), "CARILLON_ADDR="+s.addr, "CARILLON_TENANT=default", "PATH="+filepath.Dir(binary)+":"+os.Getenv("PATH"))
 	err := cmd.Run()
 	text := out.String()
 	for line := range strings.Lines(errs.String()) {

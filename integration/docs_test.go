@@ -64,7 +64,7 @@ func (r *reader) shell(dir, block string) *exec.Cmd {
 	block = strings.NewReplacer(append(r.ports, "localhost:7070", r.addr)...).Replace(block)
 	cmd := exec.Command("bash", "-e", "-c", block)
 	cmd.Dir = dir
-	cmd.Env = append(os.Environ(), "CARILLON_LISTEN="+r.addr, "CARILLON_ADDR="+r.addr, "CARILLON_TENANT=",
+	cmd.Env = append(os.Environ(), "CARILLON_LISTEN="+r.addr, "CARILLON_ADDR="+r.addr, "CARILLON_TENANT=default",
 		"PATH="+r.dir+":"+os.Getenv("PATH"))
 	return cmd
 }

@@ -20,7 +20,7 @@ import (
 func (s *server) cli(args ...string) string {
 	s.t.Helper()
 	cmd := exec.Command(binary, args...)
-	cmd.Env = append(os.Environ(), "CARILLON_ADDR="+s.addr, "CARILLON_TENANT=")
+	cmd.Env = append(os.Environ(), "CARILLON_ADDR="+s.addr, "CARILLON_TENANT=default")
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		s.t.Errorf("carillon %s: %v\n%s", strings.Join(args, " "), err, out)

@@ -96,7 +96,7 @@ func TestW3ReleasedAttemptIsNotCounted(t *testing.T) {
 // W13 without a restart: the server is frozen for longer than the lease of a worker that lives, and is the same leader afterwards.
 func TestW13FrozenServerEndsNoLease(t *testing.T) {
 	t.Parallel()
-	const length = 3 * time.Second
+	const length = 6 * time.Second
 	s := startServer(t, "", "--shards", "1")
 	s.create(&carillonv1.JobSpec{Id: "w13", Schedule: in(0), Lease: durationpb.New(length), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1}})
 	s.create(&carillonv1.JobSpec{Id: "later", Queue: "later", Schedule: in(length + time.Second)})

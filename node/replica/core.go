@@ -31,8 +31,9 @@ type Core struct {
 	// ticks since the start.
 	ticks int
 	// nowMS is the stamp of the last turn.
-	nowMS      int64
-	standstill standstill
+	nowMS int64
+	// standstills is the Host's to keep up; without one there are none.
+	standstills standstills
 	// acceptedMS is the stamp of the last turn that found accepted work waiting.
 	acceptedMS int64
 	// freshShare is how many bytes of new work a shard's entry may take in this turn.

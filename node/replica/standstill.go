@@ -1,6 +1,9 @@
 package replica
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // A node that stands still (frozen, its machine paused or asleep) hears no heartbeats, and may go on as the leader that it was. So that this
 // ends no lease, its entries say when it went on, for as long again as it stood still: a lease that ends later has had that time for a
@@ -13,30 +16,39 @@ const (
 	standstillMS = 1000
 )
 
-// standstill finds out that the loop has stood still. The zero value is ready to use.
-type standstill struct {
+// standstills finds out that the loop has stood still. The zero value is ready to use.
+type standstills struct {
 	// awakeMS is the last look; 0: there was none.
 	awakeMS int64
-	// resumedMS is the end of the last standstill, of which entries tell until untilMS.
-	resumedMS, untilMS int64
+	// told are those that entries tell of, the latest last. Each is told of for longer than the next.
+	told []standstill
 }
 
-// Awake tells the time at least each awakeEvery, and before each turn. It returns for how many milliseconds the Core has stood still until
-// now; 0: it has not. A Core that is never told takes no time for a standstill.
-func (c *Core) Awake(nowMS int64) (stoodMS int64) {
-	s := &c.standstill
+// standstill has ended at resumedMS, and entries tell of it until untilMS.
+type standstill struct{ resumedMS, untilMS int64 }
+
+// look is told the time at least each awakeEvery, and before each turn. It returns for how many milliseconds the loop has stood still until
+// now; 0: it has not.
+func (s *standstills) look(nowMS int64) (stoodMS int64) {
 	if s.awakeMS != 0 && nowMS-s.awakeMS >= standstillMS {
 		stoodMS = nowMS - s.awakeMS
-		s.resumedMS, s.untilMS = nowMS, max(s.untilMS, nowMS+stoodMS)
+		s.forget(nowMS + stoodMS)
+		s.told = append(s.told, standstill{nowMS, nowMS + stoodMS})
 	}
 	s.awakeMS = nowMS
+	s.forget(nowMS)
 	return stoodMS
 }
 
-// resumedAt is Entry.resumed_ms of an entry with the stamp.
-func (s *standstill) resumedAt(stampMS int64) int64 {
-	if stampMS >= s.untilMS {
+// forget drops those that are not told of after an instant.
+func (s *standstills) forget(atMS int64) {
+	s.told = slices.DeleteFunc(s.told, func(one standstill) bool { return one.untilMS <= atMS })
+}
+
+// resumedMS is Entry.resumed_ms as of the last look.
+func (s *standstills) resumedMS() int64 {
+	if len(s.told) == 0 {
 		return 0
 	}
-	return s.resumedMS
+	return s.told[len(s.told)-1].resumedMS
 }

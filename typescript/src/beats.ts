@@ -11,7 +11,7 @@ const maxBeatProgress = 1 << 20;
 /** How far apart calls are that are made for new progress. */
 const progressMs = 1000;
 /** A beat without an answer is followed by the next so soon at the latest: the lease may end before that is due by its interval. */
-const againMs = 1000;
+const afterSilence = (e: Execution) => Math.max(interval(e) / 10, 1000);
 
 /** A third of the lease: two beats may be lost. */
 const interval = (e: Execution) => e.leaseMs / 3;
@@ -148,7 +148,7 @@ export class Beats {
       const at = this.#next.get(e);
       if (at !== undefined) {
         this.#silent.add(e);
-        this.#next.set(e, Math.min(at, performance.now() + againMs));
+        this.#next.set(e, Math.min(at, performance.now() + afterSilence(e)));
       }
     }
     this.#arm();

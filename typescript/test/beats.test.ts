@@ -130,7 +130,7 @@ test("a beat without an answer is soon followed by another", async () => {
   let beats = 0;
   const methods: Partial<Methods> = {
     // The leases of a repeated claim are extended at once.
-    claim: claims(new ConnectError("lost", Code.Unavailable), [lease("e", hourMs)]),
+    claim: claims(new ConnectError("lost", Code.Unavailable), [lease("e", 45_000)]),
     heartbeat: () => ({ results: [++beats === 1 ? { error: { code: "unavailable" } } : {}] }),
   };
   await workUntil(methods, (_, signal) => untilAborted(signal), () => beats === 2, "a second beat");

@@ -341,7 +341,6 @@ test("a claim says that it is a first try only when its id is new", async () => 
 });
 
 test("a result that is too long fails the attempt with an error that says so", async () => {
-  // The server knows what to do with the first; the second is more than it reads.
   for (const [length, error] of [
     [256 * 1024 + 1, /^result of 262145 bytes refused/],
     [33 << 20, /^result of 34603008 bytes refused: /],
@@ -376,13 +375,13 @@ test("many jobs run at once, each once, never more than there are places", async
 });
 
 test("work goes on while the server is away", async () => {
-  let finish = () => {};
+  let finish: (() => void) | undefined;
   const handler = () => new Promise<string>((resolve) => (finish = () => resolve("done")));
   await working(carillon, { queues: ["outage"] }, handler, async () => {
     await carillon.jobs.createJob({ job: { id: "outage", queue: "outage", schedule: after(0) } });
-    await reaches(carillon, "outage", ExecutionState.LEASED);
+    await eventually(() => finish !== undefined, () => "the handler runs");
     await server.kill();
-    finish();
+    finish!();
     await server.start();
     await reaches(carillon, "outage", ExecutionState.SUCCEEDED);
   });

@@ -3,11 +3,18 @@ package node
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/clock"
+	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/store"
 
@@ -91,6 +98,91 @@ func TestPressure(t *testing.T) {
 	if p.any.Load() {
 		t.Error("the pressure does not end")
 	}
+}
+
+// Nothing fires here. The lag is the age of the oldest timer, but what fell due in an outage counts only since the node leads.
+func TestWorkIsRefusedWhileFiringIsBehind(t *testing.T) {
+	c := &handClock{now: time.UnixMilli(1_800_000_000_000)}
+	n, apply := stuckNode(t, c)
+	apply(&storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: "s1"}})
+	for id, in := range map[string]time.Duration{"old": -time.Hour, "new": 3 * time.Second} {
+		apply(&storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{{
+			Tenant: "default", JobId: id, Hash: []byte("8 bytes."), CatchUp: storagev1.CatchUp_CATCH_UP_ALL,
+			Schedule: &storagev1.Schedule{AtMs: c.now.Add(in).UnixMilli()},
+			Template: &storagev1.Template{Queue: "q", LeaseMs: 30_000, Retry: &storagev1.RetryPolicy{MaxAttempts: 1, FactorThousandths: 1000}},
+		}}}})
+	}
+	n.dispatcher.Takeover(0, 1)
+	_, err := n.dispatcher.Load(t.Context())
+	ok(t, err)
+	n.dispatcher.Plan()
+	after := func(d time.Duration, lagSeconds float64, refused int) {
+		t.Helper()
+		c.now = c.now.Add(d)
+		s, err := n.strain()
+		ok(t, err)
+		if got := firingLagMetric(t, n.pressure); got != lagSeconds || s.lag != refused {
+			t.Errorf("the lag is %v s and %d priorities are refused; want %v s and %d", got, s.lag, lagSeconds, refused)
+		}
+	}
+	fireOne := &storagev1.Command{Advance: &storagev1.Advance{Limit: 1}}
+	after(time.Second, 0, 0)
+	after(4*time.Second, 5, 2)
+	apply(fireOne)
+	after(time.Second, 3, 1)
+	apply(fireOne)
+	after(time.Second, 0, 0)
+}
+
+// stuckNode has a dispatcher whose proposals come to nothing. apply changes the rows of shard 0 behind its back.
+func stuckNode(t *testing.T, c *handClock) (n *Node, apply func(*storagev1.Command)) {
+	t.Helper()
+	quiet := slog.New(slog.DiscardHandler)
+	guard, err := clock.New(clock.Config{StepLimit: time.Second, Sources: c, Logger: quiet}, 0)
+	ok(t, err)
+	engine, err := store.OpenPebble(t.TempDir(), store.Options{Logger: quiet, OnFatal: func(err error) { panic(err) }})
+	ok(t, err)
+	t.Cleanup(func() { ok(t, engine.Close()) })
+	n = &Node{engine: engine, guard: guard, host: &replica.Host{}, pressure: newPressure()}
+	n.dispatcher, err = dispatch.New(dispatch.Config{Clock: func() time.Time { return c.now }, Logger: quiet}, stuckHost{dispatchHost{n}})
+	ok(t, err)
+	rows := store.NewShard(engine, 0, store.NewCache(1<<20))
+	machine, index := fsm.Open(0, rows), uint64(0)
+	return n, func(cmd *storagev1.Command) {
+		t.Helper()
+		index++
+		machine.Apply(rows, index, &storagev1.Entry{Term: 1, StampMs: guard.Now(), Commands: []*storagev1.Command{cmd}})
+		batch := engine.NewBatch()
+		ok(t, rows.Flush(batch))
+		_, err := engine.Commit(batch, false)
+		ok(t, err)
+		rows.Committed()
+	}
+}
+
+type stuckHost struct{ dispatchHost }
+
+func (stuckHost) ProposeAll([]dispatch.Proposal) {}
+
+// handClock stands until a test moves it.
+type handClock struct{ now time.Time }
+
+func (c *handClock) Wall() int64 { return c.now.UnixNano() }
+func (c *handClock) Boot() int64 { return c.now.UnixNano() }
+
+func firingLagMetric(t *testing.T, p *pressure) float64 {
+	t.Helper()
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(prometheus.CollectorFunc(p.collect))
+	families, err := registry.Gather()
+	ok(t, err)
+	for _, f := range families {
+		if f.GetName() == "carillon_firing_lag_seconds" {
+			return f.GetMetric()[0].GetGauge().GetValue()
+		}
+	}
+	t.Fatal("the lag is not among the metrics")
+	return 0
 }
 
 // What could not be read of the settings, because the shard is led no more, is read again.

@@ -224,7 +224,7 @@ func TestCaseW13OutageEndsNoLease(t *testing.T) {
 }
 
 // R4: an outage of 144 of a job's intervals: sixty times faster than a day and a job of each ten minutes, which are the same
-// otherwise.
+// otherwise. What is caught up with starts at the job's pace, though workers wait for all of it.
 func TestCaseR4LongOutage(t *testing.T) {
 	for _, test := range []struct {
 		catchUp  storagev1.CatchUp
@@ -241,19 +241,30 @@ func TestCaseR4LongOutage(t *testing.T) {
 				began := s.trueMS()
 				s.outage(1440 * second)
 				ended := s.trueMS()
+				// The last minute's are late, and not missed.
+				missed := func(nominalMS int64) bool { return nominalMS > began && nominalMS < ended-60_000 }
+				var startsMS []int64
 				for i := range 200 {
-					s.worker(fmt.Sprintf("w%d", i), func([]*storagev1.Execution) {})
+					s.worker(fmt.Sprintf("w%d", i), func(leases []*storagev1.Execution) {
+						if missed(leases[0].NominalMs) {
+							startsMS = append(startsMS, s.trueMS())
+						}
+					})
 				}
 				s.pass(60 * second)
 				started := 0
 				for id := range s.model.shards[j.shard].executions {
-					// The last minute's are late, and not missed.
-					if id.NominalMS > began && id.NominalMS < ended-60_000 {
+					if missed(id.NominalMS) {
 						started++
 					}
 				}
-				if started < test.min || started > test.max {
-					s.t.Errorf("%d of what was missed started; want %d to %d", started, test.min, test.max)
+				if started < test.min || started > test.max || len(startsMS) != started {
+					s.t.Errorf("%d of what was missed fired and %d started; want %d to %d", started, len(startsMS), test.min, test.max)
+				}
+				if n := int64(len(startsMS)); n > 1 {
+					if gap := (startsMS[n-1] - startsMS[0]) / (n - 1); gap < 90 || gap > 110 {
+						s.t.Errorf("%d of what was missed started, %d ms apart on average; 600 a minute are 100 ms", n, gap)
+					}
 				}
 			})
 		})

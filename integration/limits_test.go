@@ -348,24 +348,58 @@ func TestTheUrgentPassesALimitedBacklog(t *testing.T) {
 	}
 }
 
-// TestLimitsOutliveALeader: the limit holds while a node of three is killed and comes back.
+// TestLimitsOutliveALeader: leases keep their permits while each node of three in turn is killed and comes back, and so the keeper's leader
+// and their own. When they end the rest runs, within the limit, though a node is killed just then.
 func TestLimitsOutliveALeader(t *testing.T) {
 	t.Parallel()
+	const limit, jobs = 10, 100
 	f := startFleet(t, 3)
-	f.nodes[0].cli("queues", "create", "narrow", "--concurrency", "10")
-	f.nodes[0].load("narrow", 300)
-	killed := make(chan struct{})
-	go func() {
-		defer close(killed)
-		pause(t, 1500*time.Millisecond)
-		f.nodes[2].kill()
-	}()
-	var b busyQueue
-	b.work(t, []string{f.nodes[0].addr, f.nodes[1].addr}, "narrow", 300, 200*time.Millisecond)
-	<-killed
-	t.Logf("at most %d at once, %.1f on average", b.most, b.used())
-	if b.most > 10 {
-		t.Errorf("%d ran at once, the limit is 10", b.most)
+	f.nodes[0].awaitStatus(20*time.Second, "three voters everywhere", whole)
+	f.nodes[0].cli("queues", "create", "narrow", "--concurrency", fmt.Sprint(limit))
+	f.nodes[0].createMany(jobs, func(int) *carillonv1.JobSpec { return &carillonv1.JobSpec{Queue: "narrow", Schedule: in(0)} })
+	var started atomic.Int64
+	held, release := context.WithCancel(t.Context())
+	config := client.WorkerConfig{Queues: []string{"narrow"}, Concurrency: jobs, Wait: 2 * time.Second, Logger: slog.New(slog.DiscardHandler)}
+	worker := client.NewWorker(goClient(t, f.nodes[0].addr, f.nodes[1].addr, f.nodes[2].addr), config,
+		func(context.Context, *client.Execution) ([]byte, error) {
+			started.Add(1)
+			<-held.Done()
+			return nil, nil
+		})
+	var workers errgroup.Group
+	workers.Go(func() error { return worker.Run(t.Context()) })
+	t.Cleanup(func() {
+		if err := workers.Wait(); err != nil {
+			t.Error(err)
+		}
+	})
+	await(t, time.Minute, "the limit is used", func() bool { return started.Load() >= limit })
+
+	for i, node := range f.nodes {
+		other := f.nodes[(i+1)%3]
+		node.kill()
+		other.awaitStatus(time.Minute, "the others lead every shard", func(c *carillonv1.GetClusterResponse) bool {
+			return !slices.ContainsFunc(c.GetShards(), func(s *carillonv1.Shard) bool {
+				return !s.GetEstablished() || s.GetLeader() == fmt.Sprint("n", i+1)
+			})
+		})
+		more := other.claim("another", "narrow", 1, time.Second)
+		node.start()
+		other.awaitStatus(time.Minute, "three voters everywhere", whole)
+		if n := int(started.Load()) + len(more); n != limit {
+			t.Fatalf("%d were leased when n%d was back, and none has ended; the limit is %d", n, i+1, limit)
+		}
+	}
+
+	release()
+	f.nodes[2].kill()
+	await(t, 2*time.Minute, "all is done", func() bool {
+		done, err := try(f.nodes[0].executions().ListExecutions, &carillonv1.ListExecutionsRequest{PageSize: jobs})
+		return err == nil && len(done.GetExecutions()) == jobs &&
+			!slices.ContainsFunc(done.GetExecutions(), func(e *carillonv1.Execution) bool { return e.GetState() != succeededState })
+	})
+	if most, _ := f.nodes[0].leased("narrow"); most != limit {
+		t.Errorf("%d were leased at once; the limit is %d", most, limit)
 	}
 }
 

@@ -281,11 +281,14 @@ func TestShellDocsAsTheyStand(t *testing.T) {
 	once := &carillonv1.RetryPolicy{MaxAttempts: 1}
 	r.create(&carillonv1.JobSpec{Id: "good", Queue: "mail", Schedule: in(0), Payload: []byte("hello \x00\n")})
 	r.create(&carillonv1.JobSpec{Id: "bad", Queue: "mail", Schedule: in(0), Retry: once})
+	r.create(&carillonv1.JobSpec{Id: "unread", Queue: "mail", Schedule: in(0), Retry: once,
+		Payload: []byte("hello\n" + strings.Repeat("more than a pipe holds\n", 10_000))})
 	r.writes(filepath.Join(r.dir, "work"), "#!/bin/sh\nread -r word && echo \"$word\" | tr a-z A-Z\n") // fails without a line
 	curl := fences(t, "../docs/api.md", "A worker with curl", 2)
 	r.leaves(r.dir, curl[0].text)
 	r.ends("good", succeededState)
 	r.ends("bad", deadState)
+	r.ends("unread", succeededState)
 
 	r.create(&carillonv1.JobSpec{Id: "long", Queue: "long", Schedule: in(0)})
 	lease := r.claimOne("shell", "long")

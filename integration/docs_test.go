@@ -307,6 +307,21 @@ func TestShellDocsAsTheyStand(t *testing.T) {
 	w.ctrlC()
 }
 
+// The queue, the tenant, the job, the worker and the limits of docs/dispatch.md.
+func TestDispatchDocsAsTheyStand(t *testing.T) {
+	t.Parallel()
+	r := newReader(t, startServer(t, "", "--shards", "4"))
+	r.types(fences(t, "../docs/dispatch.md", "Turns", 1)[0].text)
+	r.writes(filepath.Join(r.dir, "handle"), "#!/bin/sh\n")
+	w := r.leaves(r.dir, fences(t, "../docs/dispatch.md", "Several queues", 1)[0].text)
+	await(t, 30*time.Second, "the tenant's job is done", func() bool {
+		all := r.list(&carillonv1.ListExecutionsRequest{Tenant: "acme"})
+		return len(all) == 1 && all[0].GetState() == succeededState
+	})
+	w.ctrlC()
+	r.types(fences(t, "../docs/dispatch.md", "Limits", 2)[0].text) // the other one is a drawing
+}
+
 // ends waits until the job's only execution is in its last state.
 func (r *reader) ends(id string, want carillonv1.ExecutionState) *carillonv1.Execution {
 	r.t.Helper()

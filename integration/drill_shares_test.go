@@ -131,8 +131,8 @@ func (s *server) awaitReadyIn(queue string, n int) {
 	})
 }
 
-// checkClasses wants each priority to have its share of the order within a tenth, or four turns, and its k-th within ten times the turns after
-// which that is fair.
+// checkClasses wants each priority to have its share of the order within a twentieth, or four turns. Its k-th comes within ten times the turns after
+// which that is fair, and within ten times its fair gap after the one before, or 100 turns: the starts of all that are leased together come in any order.
 func checkClasses(t *testing.T, order []int) {
 	t.Helper()
 	sum := 0
@@ -140,18 +140,21 @@ func checkClasses(t *testing.T, order []int) {
 		sum += w
 	}
 	for p, w := range classWeights {
-		had, longest := 0, 0.0
+		had, since, gap, wait := 0, 0, 0, 0.0
 		share := float64(w) / float64(sum)
 		for i, priority := range order {
+			since++
+			gap = max(gap, since)
 			if priority == p {
-				had++
-				longest = max(longest, float64(i+1)*share/float64(had))
+				had, since = had+1, 0
+				wait = max(wait, float64(i+1)*share/float64(had))
 			}
 		}
-		want := share * float64(len(order))
-		t.Logf("priority %d: %d of %d, its share is %.1f; the longest wait was %.1f times the fair one", p, had, len(order), want, longest)
-		if miss := float64(had) - want; max(miss, -miss) > max(want/10, 4) || longest > 10 {
-			t.Errorf("priority %d had %d of %d, its share is %.1f; the longest wait was %.1f times the fair one", p, had, len(order), want, longest)
+		want, say := share*float64(len(order)), t.Logf
+		if miss := float64(had) - want; max(miss, -miss) > max(want/20, 4) || wait > 10 || float64(gap) > max(10/share, 100) {
+			say = t.Errorf
 		}
+		say("priority %d had %d of %d, its share is %.1f; the longest wait was %.1f times the fair one, the longest gap %.1f times (%d turns)",
+			p, had, len(order), want, wait, float64(gap)*share, gap)
 	}
 }

@@ -160,7 +160,7 @@ var workloads = []*workload{
 	{name: recurringWorkload, about: "jobs that recur each --interval, by intervals or --cron lines: rate, drift, flat memory",
 		n: 1_000_000, span: recurringSpan, run: runRecurring, headline: byLateness},
 	{name: "fair", about: "a flooding tenant, nine ordinary ones and all priorities in one queue: the share and the wait of each",
-		n: 200_000, run: runFair, headline: byUnfairness},
+		n: fairJobs, run: runFair, headline: byUnfairness},
 	{name: "backlog", about: "jobs that all wait in one queue for workers: memory and claims against a tenth of them", n: 10_000_000,
 		span: 10 * time.Second, run: runBacklog, headline: byRSS},
 	{name: "read", about: "64 readers of one job, of any, of none, and of a queue's settings", n: 10_000, span: 5 * time.Second,

@@ -17,6 +17,8 @@ const (
 	fairFrom = 0.02
 	// fairWindow is over how long shares are to hold.
 	fairWindow = 10 * time.Second
+	// fairJobs is enough for a fairWindow: the ordinary tenants run out of priority 9 after 15 % of all deliveries.
+	fairJobs = 450_000
 	// Workers are what is scarce: each claim loop gets fairClaim executions each fairPace, 5,000 a second in all.
 	fairClaim = 25
 	fairPace  = 20 * time.Millisecond
@@ -116,6 +118,7 @@ func (r *Result) fairness(l *ledger) {
 	if end <= from {
 		return // too few jobs, or somebody was served alone
 	}
+	r.StretchSeconds = rounded(float64(all[end-1].waitUS-all[from].waitUS) / 1e6)
 	sum := 0.0
 	for _, w := range priorityWeights {
 		sum += w
@@ -161,7 +164,7 @@ func (r *Result) share(of string, stretch []served, declared float64, is func(it
 	}
 }
 
-// windows cuts a stretch into parts of fairWindow each; a shorter one is its own.
+// windows cuts a stretch into parts of fairWindow each, and leaves out the rest; a shorter one is its own.
 func windows(stretch []served) (parts [][]served) {
 	for start := 0; start < len(stretch); {
 		until := stretch[start].waitUS + int(fairWindow.Microseconds())

@@ -50,3 +50,19 @@ func TestFairnessIsCounted(t *testing.T) {
 		t.Errorf("%+v, worst %v", r.Shares, *r.UnfairPercent)
 	}
 }
+
+// Where everybody has the declared share of 5,000 turns a second, the default run has a whole window.
+func TestTheDefaultFairRunCoversAWindow(t *testing.T) {
+	const turnUS, weights = 200, 222
+	l := newLedger(newPlan(1, fairJobs, "", at(time.Now())), fairJobs)
+	turns := map[[2]int]float64{}
+	for i := range l.items {
+		turns[party(i)] += rivalTenants * weights / priorityWeights[rivalPriority(i)]
+		l.items[i] = account{attempt: 1, latenessUS: int32(min(turns[party(i)], fairJobs) * turnUS)}
+	}
+	var r Result
+	r.fairness(l)
+	if seconds := value(r.StretchSeconds); seconds < 11 || seconds > 12 || value(r.UnfairPercent) > 2 {
+		t.Errorf("everybody waited for %v s, the worst miss is %v %%", seconds, value(r.UnfairPercent))
+	}
+}

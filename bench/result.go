@@ -69,7 +69,9 @@ type Result struct {
 	ExpansionsPerSecond *float64 `json:"expansions_per_s,omitempty"`
 	// Shares are those of fair, of priorities and of tenants, over the stretch in which all of them had something ready.
 	Shares []Share `json:"shares,omitempty"`
-	// UnfairPercent is by how much the worst of them missed in 10 s what was declared, in percent of that.
+	// StretchSeconds is how long that stretch was.
+	StretchSeconds *float64 `json:"stretch_s,omitempty"`
+	// UnfairPercent is by how much the worst of them missed what was declared, in percent of that: in 10 s, or all of a shorter stretch.
 	UnfairPercent *float64 `json:"unfair_percent,omitempty"`
 	// WaitFactor is how many times longer than its fair time somebody waited at most.
 	WaitFactor *float64 `json:"wait_factor,omitempty"`

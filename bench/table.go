@@ -89,7 +89,8 @@ func (r *Result) rows() [][2]string {
 	for i := range r.Shares {
 		add("share of "+r.Shares[i].Of, r.Shares[i].words())
 	}
-	add("worst miss of a declared share in 10 s", number(r.UnfairPercent, " %"))
+	add("everybody waited for", number(r.StretchSeconds, " s"))
+	add("worst miss of a declared share in up to 10 s", number(r.UnfairPercent, " %"))
 	add("longest wait against the fair one", number(r.WaitFactor, " times"))
 	add("a claim takes", spread(r.ClaimMS))
 	add("memory against a tenth of it", number(r.MemoryGrowth, " times"))

@@ -41,7 +41,7 @@ func wantShare(t *testing.T, what string, got, want int) {
 }
 
 // The bench's flooding tenant and nine others, in all priorities: each has its share within a tenth, and nobody waits ten times too long. It
-// runs alone, as shares hold while workers are what is scarce.
+// runs alone, as shares hold while workers are what is scarce. With so few jobs everybody waits for some 1.5 s, not the bench's 10.
 func TestSharesOfTheBenchHold(t *testing.T) {
 	bench, log := exec.Command(binary, "bench", "fair", "--n", "60000", "-o", "json"), &logTail{}
 	bench.Stderr = log
@@ -51,13 +51,14 @@ func TestSharesOfTheBenchHold(t *testing.T) {
 	}
 	r := struct {
 		Shares        []json.RawMessage
+		Stretch       float64 `json:"stretch_s"`
 		UnfairPercent float64 `json:"unfair_percent"`
 		WaitFactor    float64 `json:"wait_factor"`
 	}{UnfairPercent: math.Inf(1), WaitFactor: math.Inf(1)} // if they are missing
 	if err := json.Unmarshal(out, &r); err != nil {
 		t.Fatal(err)
 	}
-	t.Logf("the worst miss of a share is %.1f %%, the longest wait %.1f times the fair one", r.UnfairPercent, r.WaitFactor)
+	t.Logf("in %.1f s the worst miss of a share is %.1f %%, the longest wait %.1f times the fair one", r.Stretch, r.UnfairPercent, r.WaitFactor)
 	if len(r.Shares) != 20 || r.UnfairPercent > 10 || r.WaitFactor > 10 {
 		t.Errorf("want ten priorities and ten tenants, within 10 %% and ten times: %s", out)
 	}

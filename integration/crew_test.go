@@ -153,6 +153,9 @@ func (c *crew) ran() (all []ran) {
 		c.t.Fatal(err)
 	}
 	for line := range strings.Lines(string(body)) {
+		if !strings.HasSuffix(line, "\n") {
+			break // it is being written: a read may see a part of one write
+		}
 		var r ran
 		var nominal string
 		_, err := fmt.Sscan(line, &r.job, &r.attempt, &nominal)

@@ -35,15 +35,18 @@ func TestBacklogMissesWhatIsLost(t *testing.T) {
 }
 
 func TestBacklogHasThePeakOfItsOwnServer(t *testing.T) {
-	if runtime.GOOS != "linux" {
-		t.Skip("the peak is read from /proc")
-	}
 	t.Parallel()
 	results, err := measure(t, Config{Workload: "backlog", Binary: os.Args[0], N: 5000, For: 50 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
 	part, whole := &results[0], &results[1]
+	if runtime.GOOS != "linux" { // the peak is read from /proc
+		if whole.ServerPeakRSSMB != nil || whole.PeakMemoryGrowth != nil {
+			t.Errorf("%+v", whole)
+		}
+		return
+	}
 	if want := value(whole.ServerPeakRSSMB) / value(part.ServerPeakRSSMB); !(math.Abs(value(whole.PeakMemoryGrowth)-want) < 0.01) {
 		t.Errorf("%+v, %+v", part, whole)
 	}

@@ -150,7 +150,7 @@ func (a *apply) sweepJob(tenant, jobID string, j *storagev1.Job, payloads bool) 
 }
 
 // sweepPayloads removes the payloads of a job that is gone, or of the deleted ones before j, which was created over their
-// tombstone. Dead letters can be exported: those of the first job that has one, and of later ones, are looked at again the next day.
+// tombstone. A dead letter can be exported with its payload, so from the first incarnation on that has one, payloads stay for another day.
 func (a *apply) sweepPayloads(tenant, jobID string, j *storagev1.Job) {
 	below := uint64(math.MaxUint64)
 	if j != nil {

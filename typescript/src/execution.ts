@@ -65,7 +65,7 @@ export class Execution {
   /** From 1; released deliveries do not count. */
   readonly attempt: number;
   readonly maxAttempts: number;
-  /** Only grows from delivery to delivery: hand it to your own store to refuse what a stale holder writes. */
+  /** Grows from delivery to delivery of one job: hand it to your own store to refuse what a stale holder writes. */
   readonly fencingNumber: bigint;
   /** The instant the execution stands for. */
   readonly nominalTime: Date;

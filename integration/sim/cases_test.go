@@ -223,6 +223,52 @@ func TestCaseW13OutageEndsNoLease(t *testing.T) {
 	})
 }
 
+// All nodes stand still for longer than a lease, and go on as the leaders that they were. One worker lives, another has died.
+func TestCaseStandstillEndsNoLease(t *testing.T) {
+	const lease, still = 3 * second, 8 * second
+	test := func(s *script) {
+		withLease := func(item *storagev1.CreateJob) { item.Template.LeaseMs = lease / millisecond }
+		s.pass(5 * second) // leaderships are where they stay
+		s.create("lives", s.due(), withLease)
+		living := s.lease("a")
+		s.create("dies", s.due(), withLease)
+		dead := s.lease("b")
+		elected := s.report.Counts[Elected]
+		s.standstill(still)
+		resumed := s.now
+		var again *storagev1.Execution
+		var after int64
+		s.worker("c", func(leases []*storagev1.Execution) {
+			again, after = leases[0], s.now-resumed
+			s.crew.work(s.shardOf(again.Tenant, again.JobId), again)
+		})
+		// The timers come before the first heartbeat, and the last one after entries have ceased to tell of the standstill.
+		for s.now < resumed+still+lease {
+			s.pass(lease * 2 / 3)
+			if r := s.beat(living).Refusal; r != nil {
+				s.t.Fatalf("the heartbeat %d ms after the standstill: %+v", (s.now-resumed)/millisecond, r)
+			}
+		}
+		s.succeeded(living)
+		if again == nil || fsm.ExecutionID(again) != fsm.ExecutionID(dead) || after < lease-millisecond || after > lease+second {
+			s.t.Errorf("%d ms after the standstill %v was leased; want the dead worker's, one lease after it", after/millisecond, again)
+		}
+		if lost, left := s.report.Counts[LeaseLost], s.model.unfinished(); lost != 1 || left != "" {
+			s.t.Errorf("%d leases were lost; not at its end: %q", lost, left)
+		}
+		if s.report.Counts[Elected] != elected {
+			s.t.Error("a new leadership has granted the leases anew: the case shows nothing")
+		}
+	}
+	for _, nodes := range []int{1, 3} {
+		for seed := range uint64(5) {
+			t.Run(fmt.Sprintf("%d nodes, seed %d", nodes, seed), func(t *testing.T) {
+				playOn(t, nodes, Config{Seed: seed, Quiet: true, Standstills: true}, test)
+			})
+		}
+	}
+}
+
 // R4: an outage of 144 of a job's intervals: sixty times faster than a day and a job of each ten minutes, which are the same
 // otherwise. What is caught up with starts at the job's pace, though workers wait for all of it.
 func TestCaseR4LongOutage(t *testing.T) {

@@ -36,6 +36,7 @@ const (
 	DiskWiped
 	NodeLost
 	Paused
+	LeaderStoodStill
 	ClockStepped
 	PlaneAway
 	PlaneCut
@@ -78,8 +79,8 @@ func (k Kind) String() string {
 		"jobs created", "jobs updated", "jobs deleted", "jobs triggered", "jobs put", "backfills started", "pauses put and ended", "limits changed", "executions cancelled", "leases", "completions",
 		"stale words refused", "leases lost", "acknowledgements", "retries", "elections",
 		"frames dropped", "frames repeated", "frames delayed", "cuts", "cuts of one direction", "crashes before a sync",
-		"crashes after a sync", "commits lost", "disks failed", "disks full", "disks slow", "disks wiped", "nodes lost", "pauses", "clock steps",
-		"control plane away", "control plane cut off", "answers lost", "leases lapsed early", "leases lapsed late", "events late",
+		"crashes after a sync", "commits lost", "disks failed", "disks full", "disks slow", "disks wiped", "nodes lost", "pauses",
+		"standstills of leaders", "clock steps", "control plane away", "control plane cut off", "answers lost", "leases lapsed early", "leases lapsed late", "events late",
 		"events repeated", "shards told late", "controllers changed", "drains",
 		"shards moved", "replicas wanted again", "replicas made", "replicas removed", "configurations changed", "snapshots sent", "snapshots installed",
 		"logs truncated", "leaders transferred", "reads at followers", "looks at rows",

@@ -35,6 +35,14 @@ type shardModel struct {
 	executions map[fsm.Identity]*execution
 	leases     map[uint64]*lease
 	limits     shardLimits
+	// standstills are those of its leaders.
+	standstills []standstill
+}
+
+// standstill of the leader of a term has ended at resumedMS, and counts until untilMS, both by that node's clock.
+type standstill struct {
+	term               uint64
+	resumedMS, untilMS int64
 }
 
 type execution struct {
@@ -60,11 +68,26 @@ func newModel(c *cluster) model {
 	return m
 }
 
+// stoodStill takes in that a node goes on. The model does not go by what entries say of it. Steps of the node's clock may make a
+// standstill look shorter, and once more the time after it.
+func (m *model) stoodStill(n *node, length int64) {
+	const step = 2*clockLimit + millisecond
+	if length-step < second {
+		return
+	}
+	for shard, l := range n.leaderships {
+		m.c.count(LeaderStoodStill)
+		s := m.shards[shard]
+		s.standstills = append(s.standstills, standstill{l.term, n.clockMS(), n.clockMS() + (length-2*step)/millisecond})
+	}
+}
+
 // entry is one entry as the model takes it in.
 type entry struct {
 	c       *cluster
 	shard   uint32
 	s       *shardModel
+	term    uint64
 	stampMS int64
 	// tokens are what its completions carried.
 	tokens map[uint64]bool
@@ -79,7 +102,10 @@ func (m *model) applied(by *machine, rows fsm.Reader, index uint64, e *storagev1
 		return
 	}
 	s.index = index
-	in := entry{c: m.c, shard: by.shard, s: s, stampMS: e.StampMs, tokens: map[uint64]bool{}, given: map[jobVersion]*storagev1.Schedule{}}
+	in := entry{
+		c: m.c, shard: by.shard, s: s, term: e.Term, stampMS: e.StampMs,
+		tokens: map[uint64]bool{}, given: map[jobVersion]*storagev1.Schedule{},
+	}
 	for i, cmd := range e.Commands {
 		if cmd.LeaderStart != nil && results[i].Refusal == nil {
 			s.since = e.StampMs
@@ -235,7 +261,8 @@ func (in *entry) due(id fsm.Identity, x *execution) {
 	}
 }
 
-// lost: a lease ends without a word only after its time, which every leadership grants anew.
+// lost: a lease ends without a word only after its time, which every leadership grants anew, and a leader that has stood still
+// for as long again.
 func (in *entry) lost(id fsm.Identity, x *execution) {
 	l := in.s.leases[x.token]
 	if l == nil {
@@ -245,6 +272,11 @@ func (in *entry) lost(id fsm.Identity, x *execution) {
 	if end := max(l.deadline, in.s.since+l.length); in.stampMS < end {
 		in.c.fail("shard %d: the lease of %s was lost at %d, %d ms before its end; its leadership began at %d",
 			in.shard, id, in.stampMS, end-in.stampMS, in.s.since)
+	}
+	for _, still := range in.s.standstills {
+		if still.term == in.term && still.resumedMS <= in.stampMS && in.stampMS < min(still.untilMS, still.resumedMS+l.length) {
+			in.c.fail("shard %d: the lease of %s was lost %d ms after a standstill", in.shard, id, in.stampMS-still.resumedMS)
+		}
 	}
 	in.c.count(LeaseLost)
 	in.ended(l)

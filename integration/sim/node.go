@@ -32,8 +32,9 @@ type node struct {
 	life int
 	// pausedUntil: it stands still until then. offset is by how much its disciplined clock is wrong.
 	pausedUntil, offset int64
-	// frozen is what has come up meanwhile.
-	frozen []func()
+	// frozen is what has come up meanwhile, since frozenAt; 0: it has gone on.
+	frozen   []func()
+	frozenAt int64
 	// syncDelay is the longest a sync takes; failed: the disk answers nothing but errors; full: it will until there is room.
 	syncDelay    int64
 	failed, full bool
@@ -94,15 +95,32 @@ func (n *node) after(d int64, do func()) {
 	n.c.after(d, run)
 }
 
+// freeze lets the node stand still for that long.
+func (n *node) freeze(length int64) {
+	n.frozenAt, n.pausedUntil = n.c.now, n.c.now+length
+	n.c.after(length, n.thaw)
+}
+
 // thaw lets what has come up while the node stood still happen.
 func (n *node) thaw() {
 	if n.pausedUntil > n.c.now {
 		return
 	}
+	if n.c.cfg.Standstills && n.up() && n.frozenAt != 0 {
+		n.c.model.stoodStill(n, n.c.now-n.frozenAt)
+	}
+	n.frozenAt = 0
 	due := n.frozen
 	n.frozen = nil
 	for _, run := range due {
 		run()
+	}
+}
+
+// awake looks at the clock, as the replicas' loop does.
+func (n *node) awake() {
+	if n.c.cfg.Standstills {
+		n.core.Awake(n.clockMS())
 	}
 }
 
@@ -144,7 +162,8 @@ func (n *node) start() {
 		return
 	}
 	n.core, n.turnDue, n.waits = core, false, nil
-	n.syncDelay, n.pausedUntil = 2*millisecond, 0
+	n.syncDelay, n.pausedUntil, n.frozenAt = 2*millisecond, 0, 0
+	n.awake()
 	n.before, n.placed = map[uint32]replica.Conf{}, map[*storagev1.Command]uint64{}
 	n.evaluator = n.c.evaluator()
 	n.heard, n.leaderships = map[string]int64{}, map[uint32]*leadership{}
@@ -181,6 +200,7 @@ func (n *node) crash(down int64) {
 
 // tick is every 100 ms.
 func (n *node) tick() {
+	n.awake()
 	n.core.Tick()
 	for _, other := range n.c.peers {
 		if other == n {
@@ -228,6 +248,7 @@ func (n *node) turn() {
 			n.before[shard] = at.Conf
 		}
 	}
+	n.awake()
 	turn, err := n.core.Turn(n.clockMS())
 	if err != nil {
 		n.stopped(err)

@@ -23,18 +23,21 @@ type script struct {
 // play plays a script under several seeds: clusters of three to five nodes, each with other dispatchers.
 func play(t *testing.T, seeds int, test func(s *script)) {
 	for seed := range uint64(seeds) {
-		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
-			defer repeatable(seed)()
-			s := &script{cluster: newCluster(Config{Seed: seed, Quiet: true}), t: t}
-			if err := s.form(3 + int(seed%3)); err != nil {
-				t.Fatal(err)
-			}
-			s.plane.start(s.cluster)
-			s.until("every shard is led", s.led)
-			test(s)
-			s.pass(second)
-		})
+		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) { playOn(t, 3+int(seed%3), Config{Seed: seed, Quiet: true}, test) })
 	}
+}
+
+// playOn plays a script once, on that many nodes.
+func playOn(t *testing.T, nodes int, cfg Config, test func(s *script)) {
+	defer repeatable(cfg.Seed)()
+	s := &script{cluster: newCluster(cfg), t: t}
+	if err := s.form(nodes); err != nil {
+		t.Fatal(err)
+	}
+	s.plane.start(s.cluster)
+	s.until("every shard is led", s.led)
+	test(s)
+	s.pass(second)
 }
 
 // until lets time pass until something is so.
@@ -191,4 +194,13 @@ func (s *script) outage(length int64) {
 	}
 	s.pass(length)
 	s.until("every shard is led", s.led)
+}
+
+// standstill freezes every node for that long.
+func (s *script) standstill(length int64) {
+	s.t.Helper()
+	for _, n := range s.nodes {
+		n.freeze(length)
+	}
+	s.pass(length)
 }

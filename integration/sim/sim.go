@@ -36,8 +36,10 @@ type Config struct {
 	// Steps is how many events are played before the trouble ends.
 	Steps int
 	// Quiet leaves the trouble out.
-	Quiet  bool
-	Faults Faults
+	Quiet bool
+	// Standstills has nodes find out that they stood still, and all of them stand still at once at times. It makes another run of a seed.
+	Standstills bool
+	Faults      Faults
 	// Log takes what happens, a line each; nil: nobody.
 	Log io.Writer
 }
@@ -178,6 +180,9 @@ func (c *cluster) play() error {
 	if c.trouble {
 		c.after(second, c.upset)
 	}
+	if c.trouble && c.cfg.Standstills {
+		c.after(c.between(2*second, 6*second), c.pauseAll)
+	}
 	for c.report.Steps < c.cfg.Steps && c.err == nil {
 		c.step()
 	}
@@ -240,7 +245,7 @@ func (c *cluster) form(count int) error {
 		c.nodes = append(c.nodes, newNode(c, fmt.Sprintf("n%d", i+1)))
 	}
 	c.peers = slices.Clone(c.nodes)
-	first := c.nodes[:3]
+	first := c.nodes[:min(count, 3)]
 	seed := control.Seed{ClusterID: clusterID, Shards: int(c.shards)}
 	for _, n := range first {
 		seed.Stores = append(seed.Stores, n.store)

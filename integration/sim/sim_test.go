@@ -24,6 +24,9 @@ var (
 // leastSeeds is how many seeds are played at least: every kind of thing is to happen in so many.
 const leastSeeds = 150
 
+// standstillsEach says which seeds are played a second time, with standstills.
+const standstillsEach = 5
+
 // TestSim plays fresh seeds for SIM_FOR, or one. Without SIM_FOR it plays the same ones each time, however fast the machine
 // is: whoever changes something else is not to be stopped by a seed that nobody has seen.
 func TestSim(t *testing.T) {
@@ -43,17 +46,24 @@ func TestSim(t *testing.T) {
 		first = *oneSeed
 	}
 	var total Report
+	run := func(cfg Config) {
+		r, err := Run(cfg)
+		if err != nil {
+			t.Fatalf("seed %d, standstills %t: %v\nagain: go test ./integration/sim -run TestSim -seed %d -steps %d",
+				cfg.Seed, cfg.Standstills, err, cfg.Seed, *steps)
+		}
+		total.add(r)
+	}
 	seeds := uint64(0)
 	for ; seeds == 0 || *oneSeed == 0 && (seeds < leastSeeds || time.Since(began) < length); seeds++ {
 		cfg := Config{Seed: first + seeds, Steps: *steps}
 		if *verbose {
 			cfg.Log = os.Stdout
 		}
-		r, err := Run(cfg)
-		if err != nil {
-			t.Fatalf("seed %d: %v\nagain: go test ./integration/sim -run TestSim -seed %d -steps %d", cfg.Seed, err, cfg.Seed, *steps)
+		run(cfg)
+		if cfg.Standstills = cfg.Seed%standstillsEach == 0; cfg.Standstills {
+			run(cfg)
 		}
-		total.add(r)
 	}
 	took := time.Since(began).Seconds()
 	t.Logf("%d seeds from %d, %d steps, %d s of virtual time: %.1f seeds and %.0f steps a second", seeds, first, total.Steps,

@@ -97,8 +97,21 @@ func (c *cluster) pause(n *node) {
 	if c.rng.IntN(3) == 0 {
 		length = c.between(second, 8*second)
 	}
-	n.pausedUntil = c.now + length
-	c.after(length, n.thaw)
+	n.freeze(length)
+}
+
+// pauseAll lets all nodes stand still, as when they share a machine that is paused, and comes back. Leaders go on as what they were.
+func (c *cluster) pauseAll() {
+	if !c.trouble {
+		return
+	}
+	length := c.between(500*millisecond, 5*second)
+	c.after(length+c.between(100*millisecond, 6*second), c.pauseAll)
+	for _, n := range c.nodes {
+		if n.live() {
+			n.freeze(length)
+		}
+	}
 }
 
 // cutOff cuts a node off from one other or from all, in one direction or both, and heals it after a while.

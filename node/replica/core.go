@@ -32,7 +32,7 @@ type Core struct {
 	ticks int
 	// nowMS is the stamp of the last turn.
 	nowMS int64
-	// standstills is the Host's to keep up; without one there are none.
+	// standstills is kept up by Awake; without it there are none.
 	standstills standstills
 	// acceptedMS is the stamp of the last turn that found accepted work waiting.
 	acceptedMS int64

@@ -116,7 +116,7 @@ func (h *Host) now() int64 {
 	if !h.cfg.Standstills {
 		return nowMS
 	}
-	if stoodMS := h.core.standstills.look(nowMS); stoodMS > 0 {
+	if stoodMS := h.core.Awake(nowMS); stoodMS > 0 {
 		h.cfg.Logger.Warn("the node stood still, or its clock was put forward; that ends no lease", "for", time.Duration(stoodMS)*time.Millisecond)
 	}
 	return nowMS

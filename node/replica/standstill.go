@@ -16,6 +16,10 @@ const (
 	standstillMS = 1000
 )
 
+// Awake is to be told the time twice a second at least, and before each turn, or never. It returns for how many milliseconds the node has
+// stood still until now; 0: it has not.
+func (c *Core) Awake(nowMS int64) (stoodMS int64) { return c.standstills.look(nowMS) }
+
 // standstills finds out that the loop has stood still. The zero value is ready to use.
 type standstills struct {
 	// awakeMS is the last look; 0: there was none.
@@ -27,8 +31,7 @@ type standstills struct {
 // standstill has ended at resumedMS, and entries tell of it until untilMS.
 type standstill struct{ resumedMS, untilMS int64 }
 
-// look is told the time at least each awakeEvery, and before each turn. It returns for how many milliseconds the loop has stood still until
-// now; 0: it has not.
+// look is Core.Awake.
 func (s *standstills) look(nowMS int64) (stoodMS int64) {
 	if s.awakeMS != 0 && nowMS-s.awakeMS >= standstillMS {
 		stoodMS = nowMS - s.awakeMS

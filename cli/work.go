@@ -222,31 +222,34 @@ func untilSignals(parent context.Context, log *slog.Logger) (ctx context.Context
 	unread := make(chan os.Signal, 1)
 	signal.Notify(unread, syscall.SIGPIPE)
 	var watching sync.WaitGroup
-	watching.Go(func() {
-		var first time.Time
-		for {
-			select {
-			case <-released:
-				return
-			case got := <-signals:
-				switch {
-				case first.IsZero():
-					log.Info("stopping: what runs may finish, a second signal ends it", "signal", got.String())
-					stop()
-					first = time.Now()
-				case time.Since(first) >= sameSignal:
-					log.Info("ending what runs", "signal", got.String())
-					close(hurry)
-					return
-				}
-			}
-		}
-	})
+	watching.Go(func() { watchSignals(signals, released, log, stop, func() { close(hurry) }) })
 	return ctx, hurry, func() {
 		signal.Stop(signals)
 		signal.Stop(unread)
 		close(released)
 		watching.Wait()
 		stop()
+	}
+}
+
+// watchSignals calls stop at the first signal and hurry at the second. It returns then, or when released is closed.
+func watchSignals(signals <-chan os.Signal, released <-chan struct{}, log *slog.Logger, stop, hurry func()) {
+	var first time.Time
+	for {
+		select {
+		case <-released:
+			return
+		case got := <-signals:
+			switch {
+			case first.IsZero():
+				log.Info("stopping: what runs may finish, a second signal ends it", "signal", got.String())
+				stop()
+				first = time.Now()
+			case time.Since(first) >= sameSignal:
+				log.Info("ending what runs", "signal", got.String())
+				hurry()
+				return
+			}
+		}
 	}
 }

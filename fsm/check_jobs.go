@@ -8,16 +8,20 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// payloadOf checks that the payload of an execution is there. One of a job that is deleted may have lost it.
+// payloadOf checks that the payload of an execution is there. What is alive of a deleted job may have lost it, with its tenant.
+// A dead letter has it while its job's tombstone stands. After that it keeps what it has, but the rows do not tell whether it had any:
+// a lease that the job's deletion missed may outlive the payload, and fail then.
 func (c *checker) payloadOf(key []byte, e *storagev1.Execution) {
 	if e.Template.GetBlobVersion() == 0 {
 		return
 	}
 	j := c.job(e.Tenant, e.JobId)
-	if j == nil || j.Incarnation != e.Incarnation || j.State == storagev1.JobState_JOB_STATE_DELETED {
+	if j == nil || j.Incarnation != e.Incarnation {
 		return
 	}
-	c.payload(key, e.Tenant, e.JobId, e.Incarnation, e.Template)
+	if j.State != storagev1.JobState_JOB_STATE_DELETED || key[0] == KindDead {
+		c.payload(key, e.Tenant, e.JobId, e.Incarnation, e.Template)
+	}
 }
 
 func (c *checker) payload(key []byte, tenant, jobID string, incarnation uint64, t *storagev1.Template) {

@@ -273,6 +273,17 @@ var plantings = []planting{
 			return true
 		})
 	}},
+	{"a deleted job's dead letter without its payload", RulePayload, func(s *memState) bool {
+		return firstRow(s, KindDead, func(key, _ []byte) bool {
+			_, e := readHint(s, key)
+			j := getJob(s, JobKey(e.Tenant, e.JobId))
+			if e.Template.GetBlobVersion() == 0 || j.GetIncarnation() != e.Incarnation || j.State != storagev1.JobState_JOB_STATE_DELETED {
+				return false
+			}
+			s.Delete(BlobKey(e.Tenant, e.JobId, e.Incarnation, e.Template.BlobVersion))
+			return true
+		})
+	}},
 	{"a payload of nobody", RulePayload, added(BlobKey("t", "nobody", 1, 1), []byte("x"))},
 	{"a payload that was replaced", RulePayload, func(s *memState) bool {
 		return firstRow(s, KindJob, func(key, _ []byte) bool {
@@ -377,6 +388,31 @@ func TestCheckEndsAtACorruptRow(t *testing.T) {
 	Check(s, func(v Violation) { ended = ended || v.Rule == RuleRow && strings.Contains(v.Detail, "ends the check") })
 	if !ended {
 		t.Error("it goes on")
+	}
+}
+
+// TestCheckBearsADeadLetterThatCameAfterItsPayloadWent: a deleted job has more leases than housekeeping cancels at once, and the last
+// one fails. Every entry of a script is checked.
+func TestCheckBearsADeadLetterThatCameAfterItsPayloadWent(t *testing.T) {
+	const leases = inlineResume + 1
+	sc := newScript(t)
+	var out strings.Builder
+	do := func(format string, args ...any) { sc.line(&out, fmt.Sprintf(format, args...)) }
+	do("create id=d at=100d attempts=1 big-payload=2000")
+	for i := range leases {
+		do("trigger id=d key=k%d", i)
+	}
+	do("claim max=%d", leases)
+	sc.apply(&storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: "t", JobId: "d"}}) // without hints
+	do("housekeep now=2d")
+	do("complete lease=%d outcome=failed", leases)
+	lost := firstRow(sc.s, KindDead, func(key, _ []byte) bool {
+		_, e := readHint(sc.s, key)
+		_, there := Payload(sc.s, e.Tenant, e.JobId, e.Incarnation, e.Template)
+		return !there
+	})
+	if !lost {
+		t.Errorf("no dead letter is without its payload after\n%s", &out)
 	}
 }
 

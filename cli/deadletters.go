@@ -195,8 +195,11 @@ func deadLetters(c *call) ([]string, *carillonv1.DeadLetterFilter, error) {
 
 // showDeadLetterTask also tells of ids that were passed over, which to the server is no error. Here it is one if all were.
 func (p *program) showDeadLetterTask(c *call, done, requestID string, task *carillonv1.Task, err error) error {
+	if leavesOpen(c, err) { // askAgain says all that showTask would of it
+		return errors.Join(askAgain(c, requestID, err), p.showTask(c, done, task, nil))
+	}
 	if err := p.showTask(c, done, task, err); err != nil {
-		return askAgain(c, requestID, err)
+		return err
 	}
 	ids := slices.Sorted(slices.Values(c.Args().Slice()))
 	named := uint64(len(slices.Compact(ids))) // the server counts each once
@@ -211,12 +214,17 @@ func (p *program) showDeadLetterTask(c *call, done, requestID string, task *cari
 	return err
 }
 
-// askAgain adds to an error that leaves open what was done the flags that make a second command the same request. A time from now would be
-// another one by then.
-func askAgain(c *call, requestID string, err error) error {
-	if code := exitCode(c.Context.Context, err); code != exitUnavailable && code != exitInterrupted {
-		return err
+// leavesOpen reports whether err leaves open what was done.
+func leavesOpen(c *call, err error) bool {
+	if err == nil {
+		return false
 	}
+	code := exitCode(c.Context.Context, err)
+	return code == exitUnavailable || code == exitInterrupted
+}
+
+// askAgain adds to an error the flags that make a second command the same request. A time from now would be another one by then.
+func askAgain(c *call, requestID string, err error) error {
 	flags := "--request-id " + requestID
 	if c.IsSet("before") {
 		flags += " --before " + c.String("before")

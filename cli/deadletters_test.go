@@ -2,6 +2,8 @@ package cli
 
 import (
 	"context"
+	"net/http"
+	"net/http/httptest"
 	"regexp"
 	"strings"
 	"testing"
@@ -11,6 +13,8 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
 // A purge whose answer is lost is tried again and gets that answer. A new purge of the same id is a failure.
@@ -64,6 +68,40 @@ func TestARequeueWithoutAnAnswerSaysHowToAskAgain(t *testing.T) {
 		out := session(t.Context(), server, words("dead-letters requeue --before -1h"), nil)
 		if !regexp.MustCompile(`--request-id \S+ --before 1999-12-31T23:00:00Z tells`).MatchString(out) {
 			t.Errorf("it said:\n%s", out)
+		}
+	})
+}
+
+// endlessPurge is a server, and the transport to it, whose purge never finishes.
+type endlessPurge struct {
+	carillonv1connect.UnimplementedExecutionServiceHandler
+}
+
+func (endlessPurge) PurgeDeadLetters(
+	context.Context, *connect.Request[carillonv1.PurgeDeadLettersRequest],
+) (*connect.Response[carillonv1.PurgeDeadLettersResponse], error) {
+	return connect.NewResponse(&carillonv1.PurgeDeadLettersResponse{Task: &carillonv1.Task{Id: "r", DoneCount: 7}}), nil
+}
+
+func (s endlessPurge) Do(req *http.Request) (*http.Response, error) {
+	_, handler := carillonv1connect.NewExecutionServiceHandler(s)
+	out := httptest.NewRecorder()
+	handler.ServeHTTP(out, req)
+	return out.Result(), nil
+}
+
+func TestAPurgeThatOutlastsTheWaitSaysOnceThatItGoesOn(t *testing.T) {
+	t.Setenv("CARILLON_ADDR", "")
+	t.Setenv("CARILLON_TENANT", defaultTenant)
+	synctest.Test(t, func(t *testing.T) {
+		var out, said strings.Builder
+		p := &program{stdout: &out, stderr: &said, transport: endlessPurge{}}
+		code := p.run(t.Context(), words("carillon dead-letters purge --all --request-id r --timeout 3s"))
+		if code != exitUnavailable || !strings.Contains(out.String(), "purged     7") {
+			t.Errorf("exit %d after:\n%s", code, &out)
+		}
+		if n := len(regexp.MustCompile(`go(es)? on`).FindAllString(said.String(), -1)); n != 1 || !strings.Contains(said.String(), "--request-id r tells") {
+			t.Errorf("it said:\n%s", &said)
 		}
 	})
 }

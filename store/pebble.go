@@ -49,7 +49,6 @@ func OpenPebble(dir string, options Options) (*Pebble, error) {
 	if err := options.complete(); err != nil {
 		return nil, fmt.Errorf("open store %s: %w", dir, err)
 	}
-	shareArena()
 	p := &Pebble{onFatal: options.OnFatal, memTableBytes: options.MemTableBytes, importFileBytes: importFileBytes}
 	if err := p.open(dir, options.pebbleOptions(p)); err != nil {
 		return nil, errors.Join(fmt.Errorf("open store %s: %w", dir, err), p.release())

@@ -7,15 +7,51 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"testing"
 	"time"
 
 	"connectrpc.com/connect"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/errgroup"
 
+	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
+
+// Jobs fall due just after their leader has lost its majority. It leases them to a waiting claim and never hears of it; the next leader
+// commits those leases. They reach the worker: it is the jobs' only attempt.
+func TestLeasesOfALostMajorityAreDelivered(t *testing.T) {
+	t.Parallel()
+	const jobs = 24
+	f := startFleet(t, 3, "--shards", "6")
+	s, due := f.nodes[0], time.Now().Add(3*time.Second)
+	for i := range jobs {
+		s.create(&carillonv1.JobSpec{Id: fmt.Sprint("once-", i), Schedule: at(due), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1}})
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	config := client.WorkerConfig{Queues: []string{"default"}, Concurrency: jobs}
+	worker := client.NewWorker(goClient(t, s.addr), config, func(context.Context, *client.Execution) ([]byte, error) { return nil, nil })
+	var working errgroup.Group
+	working.Go(func() error { return worker.Run(ctx) })
+	defer func() {
+		stop()
+		if err := working.Wait(); err != nil {
+			t.Error(err)
+		}
+	}()
+	pauseUntil(t, due.Add(-200*time.Millisecond))
+	for _, n := range f.nodes[1:] {
+		n.signal(syscall.SIGSTOP)
+	}
+	pause(t, 2*time.Second) // the outage
+	for _, n := range f.nodes[1:] {
+		n.signal(syscall.SIGCONT)
+	}
+	f.awaitReady()
+	s.awaitStates(map[carillonv1.ExecutionState]int{succeededState: jobs})
+}
 
 // Two of three nodes are killed: the last one refuses what it cannot vouch for, at once and with a hint, and answers stale
 // reads. When they are back everything goes on.

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -196,7 +197,8 @@ func (n *Node) expanding() expand.Config {
 func (n *Node) dispatching() dispatch.Config {
 	cfg := dispatch.Config{
 		Logger: n.logger, Starved: n.permits.wake.poke,
-		NewHeads: func(shard uint32, runs []fsm.KeyRun) { n.host.KeepRows(shard, runs) },
+		IsAmbiguous: func(err error) bool { return errors.Is(err, replica.ErrAmbiguous) },
+		NewHeads:    func(shard uint32, runs []fsm.KeyRun) { n.host.KeepRows(shard, runs) },
 	}
 	if n.inner != nil {
 		cfg.Hint = n.hint
@@ -238,7 +240,7 @@ func (n *Node) openRoutes() error {
 		Leader: n.leaderOf, Logger: n.logger,
 	})
 	n.poller = route.NewPoller(n.router, route.PollerConfig{
-		Leaders: n.leaderStores, Stores: n.inner.others, ShardOf: n.slots.shardOf, Interested: n.interested,
+		Leaders: n.leaderStores, Stores: n.inner.others, Shards: len(n.slots.shards), ShardOf: n.slots.shardOf, Interested: n.interested,
 	})
 	return nil
 }

@@ -10,9 +10,11 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/replica"
+	"github.com/carillon-scheduler/carillon/node/route"
 	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/store"
 
+	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -119,6 +121,15 @@ func (n *Node) poll(ctx context.Context, req rpc.PollRequest) ([]*storagev1.Exec
 	if n.poller != nil {
 		return n.poller.Poll(ctx, req)
 	}
+	if !req.FirstTry { // after a restart its leases may be in a shard that is not loaded yet
+		leases, _, err := route.FindLeases(ctx, len(n.slots.shards), func() (*clusterv1.HeldResponse, error) {
+			leases, shards, err := n.dispatcher.Held(req.ClaimID)
+			return &clusterv1.HeldResponse{Executions: leases, Shards: shards}, err
+		})
+		if err != nil || len(leases) > 0 {
+			return leases[:min(len(leases), req.Max)], backendError(err)
+		}
+	}
 	leases, err := n.dispatcher.Poll(ctx, dispatch.PollRequest{
 		ClaimID: req.ClaimID, Worker: req.Worker, Queues: req.Queues, Weights: req.Weights, Max: req.Max, LeaseMS: req.LeaseMS,
 		Wait: req.Wait,
@@ -126,6 +137,8 @@ func (n *Node) poll(ctx context.Context, req rpc.PollRequest) ([]*storagev1.Exec
 	switch {
 	case err == nil:
 		return leases, nil
+	case errors.Is(err, dispatch.ErrInDoubt):
+		return nil, &rpc.Unavailable{Reason: err.Error(), RetryAfter: retryAfter, Ambiguous: true}
 	case errors.Is(err, dispatch.ErrTooManyPolls):
 		return nil, &rpc.Overloaded{Reason: err.Error(), RetryAfter: time.Second}
 	case errors.Is(err, dispatch.ErrClaimInUse):

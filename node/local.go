@@ -53,7 +53,7 @@ func (l *local) Poll(ctx context.Context, req dispatch.PollRequest) ([]*storagev
 
 func (l *local) Offers(queues []string) []string { return l.n.dispatcher.Offers(queues) }
 
-func (l *local) Held(claimID string) ([]*storagev1.Execution, error) {
+func (l *local) Held(claimID string) ([]*storagev1.Execution, []uint32, error) {
 	return l.n.dispatcher.Held(claimID)
 }
 

@@ -83,7 +83,7 @@ func (w *crew) held(k claim) (leases []*storagev1.Execution) {
 		if !n.live() || w.c.chance(20) {
 			continue
 		}
-		own, err := n.dispatcher.real.Held(k.id)
+		own, _, err := n.dispatcher.real.Held(k.id)
 		if err != nil {
 			n.stopped(err)
 			continue

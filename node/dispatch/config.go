@@ -18,6 +18,8 @@ var (
 	ErrInvalidPoll = errors.New("invalid poll")
 	// ErrClaimInUse: a poll with this claim id, but of another worker or size, is waiting.
 	ErrClaimInUse = errors.New("claim id is in use by another poll")
+	// ErrInDoubt: a leadership ended while it leased something to the poll. The shard's next leader knows whether it did: see Held.
+	ErrInDoubt = errors.New("a leader changed while it leased executions to this claim")
 )
 
 // Limits that are not for configuration.
@@ -126,8 +128,10 @@ type Config struct {
 	// NewHeads is told of the ready keys that an entry or a load of a band has brought into memory: theirs are the rows that
 	// claims ask for next. It is called by Applied and by the loader, without a lock: it must not block. The default tells nobody.
 	NewHeads func(shard uint32, runs []fsm.KeyRun)
-	Logger   *slog.Logger
-	Faults   Faults
+	// IsAmbiguous says whether a proposal that ended with err may be applied all the same, by the next leadership. The default says no.
+	IsAmbiguous func(err error) bool
+	Logger      *slog.Logger
+	Faults      Faults
 }
 
 // Faults are deliberate mistakes. Tests switch one on to prove that they would notice it; nothing else sets them.
@@ -178,6 +182,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.NewHeads == nil {
 		c.NewHeads = func(uint32, []fsm.KeyRun) {}
+	}
+	if c.IsAmbiguous == nil {
+		c.IsAmbiguous = func(error) bool { return false }
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)

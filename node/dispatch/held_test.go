@@ -1,6 +1,7 @@
 package dispatch_test
 
 import (
+	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -17,11 +18,11 @@ func TestHeldFindsLeasesAndTakesNone(t *testing.T) {
 		if len(got) != 4 {
 			t.Fatalf("%d leases", len(got))
 		}
-		held, err := w.d.Held("c")
+		held, _, err := w.d.Held("c")
 		if err != nil || !slices.Equal(ids(held), ids(got)) {
 			t.Errorf("held %v, %v; leased %v", ids(held), err, ids(got))
 		}
-		if held, err := w.d.Held("another"); err != nil || len(held) != 0 {
+		if held, _, err := w.d.Held("another"); err != nil || len(held) != 0 {
 			t.Errorf("another claim holds %v, %v", ids(held), err)
 		}
 		// The retry has them now: the first call cannot give them back.
@@ -31,4 +32,39 @@ func TestHeldFindsLeasesAndTakesNone(t *testing.T) {
 			t.Errorf("%d leased after the first call gave back what its retry has", n)
 		}
 	})
+}
+
+// A lease is applied, and its leadership ends before it hears of it.
+func TestAPollEndsInDoubtWithItsLeadership(t *testing.T) {
+	cfg := dispatch.Config{IsAmbiguous: func(err error) bool { return errors.Is(err, errLost) }}
+	for name, waited := range map[string]time.Duration{"ready": time.Minute, "leased as it fires": 0} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, 1, cfg, func(t *testing.T, w *world) {
+				told := func(when string, wantLeases, wantShards int) {
+					t.Helper()
+					if held, shards, err := w.d.Held("c"); err != nil || len(held) != wantLeases || len(shards) != wantShards {
+						t.Errorf("%s: %v are held in shards %v, %v; want %d in %d", when, ids(held), shards, err, wantLeases, wantShards)
+					}
+				}
+				w.create(numbered(3, job{in: time.Second})...)
+				time.Sleep(waited)
+				w.turn.Store(int64(4 * time.Second))
+				ended := make(chan error)
+				go func() {
+					_, err := w.d.Poll(t.Context(), dispatch.PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: 5, Wait: time.Minute})
+					ended <- err
+				}()
+				time.Sleep(2 * time.Second)
+				told("on their way", 0, 0)
+				w.depose(w.shards[0])
+				if err := <-ended; !errors.Is(err, dispatch.ErrInDoubt) {
+					t.Errorf("the poll ended with %v", err)
+				}
+				told("without a leader", 0, 0)
+				w.lead(w.shards[0])
+				time.Sleep(time.Second)
+				told("by the next leader", 3, 1)
+			})
+		})
+	}
 }

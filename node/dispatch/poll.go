@@ -59,6 +59,8 @@ type poll struct {
 	waiters int
 	// joined: there has been more than one. Fixed once done is closed.
 	joined bool
+	// inDoubt: it may have more leases than it got. Fixed once done is closed.
+	inDoubt bool
 	// closing: takes no more than what is reserved. settled: done is closed.
 	closing, settled bool
 	// waits: a call of it waits for what is not there yet.
@@ -77,8 +79,8 @@ func (p *poll) lacks() int {
 
 // Poll returns at least one lease, or none when the wait is over. It never returns more than req.Max. A retry of a claim
 // whose leases are live gets the same again, and one whose first call is still waiting waits with it. If ctx ends before
-// the leases are handed over they are given back, not counted, and ctx's error is returned. The executions are shared and
-// must not be changed.
+// the leases are handed over they are given back, not counted, and ctx's error is returned. ErrInDoubt comes with the leases
+// that are known. The executions are shared and must not be changed.
 func (d *Dispatcher) Poll(ctx context.Context, req PollRequest) ([]*storagev1.Execution, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -213,6 +215,9 @@ func (d *Dispatcher) received(ctx context.Context, p *poll) ([]*storagev1.Execut
 	if ctx.Err() != nil {
 		d.leave(p)
 		return nil, ctx.Err()
+	}
+	if p.inDoubt {
+		return d.handOver(p), ErrInDoubt
 	}
 	return d.handOver(p), nil
 }

@@ -145,6 +145,7 @@ func (d *Dispatcher) claimDone(r *round, c *claim, result fsm.Result, err error)
 	}
 	d.finishOne(r)
 	d.endMalformed(c.poll, &result)
+	d.endInDoubt(r, c.poll, err)
 	d.noteDelay(r, result.Leases)
 	d.credit(c.poll, len(c.taken), result.Leases)
 }
@@ -217,6 +218,7 @@ func (d *Dispatcher) advanceDone(r *round, result fsm.Result, err error) {
 	}
 	for _, s := range r.advance.shares {
 		d.endMalformed(s.poll, &result)
+		d.endInDoubt(r, s.poll, err)
 		leases := byClaim[s.poll.req.ClaimID]
 		d.noteDelay(r, leases)
 		d.credit(s.poll, s.n, leases)

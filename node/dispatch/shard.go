@@ -20,6 +20,8 @@ type shard struct {
 	dropped bool
 	// ready: loaded, so that rounds may be made.
 	ready bool
+	// doubted: the outcome of a round is not known, as the leadership ends.
+	doubted bool
 
 	timers timers
 

@@ -53,6 +53,8 @@ type node struct {
 	// dropAnswers makes the server cut the connection instead of answering.
 	dropAnswers bool
 	work        *work
+	// onHeld, if set, is called when Held has its answer.
+	onHeld func()
 	// local, if set, takes the node's place.
 	local Local
 }
@@ -155,7 +157,22 @@ func (n *node) Poll(ctx context.Context, req dispatch.PollRequest) ([]*storagev1
 
 func (n *node) Offers(queues []string) []string { return n.work.offers(queues) }
 
-func (n *node) Held(claimID string) ([]*storagev1.Execution, error) { return n.work.held(claimID), nil }
+// Held tells of the shards that the node leads.
+func (n *node) Held(claimID string) (leases []*storagev1.Execution, shards []uint32, err error) {
+	n.mu.Lock()
+	for shard, leads := range n.leads {
+		if leads {
+			shards = append(shards, shard)
+		}
+	}
+	onHeld := n.onHeld
+	n.mu.Unlock()
+	leases = slices.DeleteFunc(n.work.held(claimID), func(e *storagev1.Execution) bool { return !slices.Contains(shards, shardOf("", e.JobId)) })
+	if onHeld != nil {
+		onHeld()
+	}
+	return leases, shards, nil
+}
 
 func (n *node) Release(leases []*storagev1.Execution) { n.work.release(leases) }
 
@@ -221,7 +238,7 @@ func (c *cluster) withPollers(stores ...string) {
 	}
 	for _, n := range c.nodes {
 		n.poller = NewPoller(n.router, PollerConfig{
-			Leaders: func() []string { return stores }, ShardOf: shardOf,
+			Leaders: func() []string { return stores }, Shards: len(stores), ShardOf: shardOf,
 			Stores: func() []string {
 				return slices.DeleteFunc(slices.Clone(stores), func(s string) bool { return s == n.store })
 			},

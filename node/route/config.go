@@ -21,7 +21,7 @@ type Local interface {
 	// Poll, Offers, Held and Release are dispatch.Dispatcher's.
 	Poll(ctx context.Context, req dispatch.PollRequest) ([]*storagev1.Execution, error)
 	Offers(queues []string) []string
-	Held(claimID string) ([]*storagev1.Execution, error)
+	Held(claimID string) (leases []*storagev1.Execution, shards []uint32, err error)
 	Release(leases []*storagev1.Execution)
 	// View is rpc.Backend's, of this node's own replica; it fails if there is none, or none that has ever been filled.
 	View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error

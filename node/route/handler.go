@@ -236,7 +236,8 @@ func (s *server) Poll(
 		ClaimID: req.ClaimId, Worker: req.Worker, Queues: req.Queues, Weights: req.Weights,
 		Max: int(min(req.Max, dispatch.MaxLeasesPerPoll+1)), LeaseMS: req.LeaseMs, Wait: time.Duration(req.WaitMs) * time.Millisecond,
 	})
-	if err != nil {
+	inDoubt := errors.Is(err, dispatch.ErrInDoubt)
+	if err != nil && !inDoubt {
 		return nil, connect.NewError(pollCode(err), err)
 	}
 	if fit := fitting(leases); fit < len(leases) {
@@ -244,7 +245,7 @@ func (s *server) Poll(
 		leases = leases[:fit]
 	}
 	undeliverable(ctx, local.Release, leases)
-	return connect.NewResponse(&clusterv1.PollResponse{Executions: leases, More: local.Offers(req.Queues)}), nil
+	return connect.NewResponse(&clusterv1.PollResponse{Executions: leases, More: local.Offers(req.Queues), InDoubt: inDoubt}), nil
 }
 
 // fitting is how many of the executions an answer can hold: at least one.
@@ -296,11 +297,11 @@ func (s *server) Held(
 	if err != nil {
 		return nil, err
 	}
-	leases, err := local.Held(req.ClaimId)
+	leases, shards, err := local.Held(req.ClaimId)
 	if err != nil {
 		return nil, connect.NewError(connect.CodeInternal, err)
 	}
-	return connect.NewResponse(&clusterv1.HeldResponse{Executions: leases[:fitting(leases)]}), nil
+	return connect.NewResponse(&clusterv1.HeldResponse{Executions: leases[:fitting(leases)], Shards: shards}), nil
 }
 
 // Release implements the service.

@@ -58,6 +58,11 @@ const (
 	// claimMemory is how long a claim may be retried and find its leases wherever they are: twice that at most, and as
 	// long as memory allows.
 	claimMemory = 30 * time.Second
+	// heldPatience is how long a claim that may have leases waits for a shard to tell: longer than an election takes. The pauses between
+	// its looks double from heldFirstPause to heldMaxPause.
+	heldPatience   = 3 * time.Second
+	heldFirstPause = 25 * time.Millisecond
+	heldMaxPause   = 200 * time.Millisecond
 	// maxClaims bounds one generation of claims, of which there are two.
 	maxClaims = 50_000
 

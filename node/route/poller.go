@@ -6,11 +6,8 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
@@ -27,6 +24,8 @@ type PollerConfig struct {
 	Leaders func() []string
 	// Stores are the other stores of the cluster. It is asked when a leader is not heard.
 	Stores func() []string
+	// Shards is how many there are.
+	Shards int
 	// ShardOf returns the shard of a job.
 	ShardOf func(tenant, jobID string) uint32
 	// Interested is called when Interest has grown, for the leaders to be told at once. It must not block.
@@ -85,18 +84,13 @@ func (p *Poller) Poll(ctx context.Context, req rpc.PollRequest) ([]*storagev1.Ex
 		return nil, errCutOff
 	}
 	f := &filling{p: p, ctx: ctx, req: &req, until: time.Now().Add(req.Wait), turn: p.turn.Add(1)}
-	others := f.others()
-	if len(others) == 0 && !p.router.anySuspected() { // also a node on its own
-		err := f.askHere(req.Max, req.Wait, nil)
+	if err := f.recall(); err != nil || len(f.got) > 0 {
 		return f.got, pollError(err)
 	}
-	// What calls itself a first try may have been sent again as it was, by a proxy.
-	if !req.FirstTry || p.claims.maybeRetried(req.ClaimID, time.Now()) || p.router.disturbedWithin(claimMemory) {
-		if leases, err := p.held(ctx, &req, others); err != nil || len(leases) > 0 {
-			return leases, pollError(err)
-		}
+	err := f.fill()
+	if err == nil && f.doubt != nil {
+		err = f.settle()
 	}
-	err := f.fill(others)
 	if err == nil {
 		err = ctx.Err()
 	}
@@ -160,31 +154,6 @@ func (p *Poller) heard(store string) (*peer, error) {
 	return p.router.peer(store)
 }
 
-// held returns the live leases of a claim, asking every leader that can be asked, at once.
-func (p *Poller) held(ctx context.Context, req *rpc.PollRequest, others []string) ([]*storagev1.Execution, error) {
-	got, err := p.local.Held(req.ClaimID)
-	if err != nil {
-		return nil, err
-	}
-	var mu sync.Mutex
-	var wait errgroup.Group
-	for _, store := range others {
-		wait.Go(func() error {
-			leases, err := p.heldAt(ctx, store, p.via(store), req.ClaimID)
-			if err != nil {
-				p.log.Debug("leases of a claim not asked for", slog.String("store", store), slog.Any("error", err))
-				return nil
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			got = append(got, leases...)
-			return nil
-		})
-	}
-	_ = wait.Wait() // what cannot be reached cannot be asked
-	return got[:min(len(got), req.Max)], ctx.Err()
-}
-
 // filling is one poll on its way through the leaders.
 type filling struct {
 	p     *Poller
@@ -196,10 +165,23 @@ type filling struct {
 	turn uint64
 	// asked are the other leaders that were asked before it waits.
 	asked []string
+	// doubt, if not nil, is why a leader may have leased more than it has told.
+	doubt error
 }
 
 // lacks is how many more leases it may take on.
-func (f *filling) lacks() int { return f.req.Max - len(f.got) }
+func (f *filling) lacks() int {
+	if f.doubt != nil {
+		return 0
+	}
+	return f.req.Max - len(f.got)
+}
+
+// over says that it has something to answer, or to settle.
+func (f *filling) over() bool { return len(f.got) > 0 || f.doubt != nil }
+
+// alone says that there is no other leader, and none is to come.
+func (f *filling) alone() bool { return len(f.others()) == 0 && !f.p.router.anySuspected() }
 
 // others are the other leaders, in turn.
 func (f *filling) others() []string {
@@ -233,7 +215,11 @@ func (f *filling) inTurn(ok func(store string) bool) (list []string) {
 
 // fill takes what is there, or waits for the first. Those that are known to have something are asked in turn, this node
 // among them, so that much work here does not starve theirs; for the same reason all are thought to have some once in a while.
-func (f *filling) fill(others []string) error {
+func (f *filling) fill() error {
+	if f.alone() {
+		return f.askHere(f.req.Max, f.req.Wait, nil)
+	}
+	others := f.others()
 	if f.p.hints.neglected(f.req.Queues, time.Now(), neglectAfter) {
 		f.p.hints.suppose(others, f.req.Queues)
 	}
@@ -241,14 +227,14 @@ func (f *filling) fill(others []string) error {
 		return err
 	}
 	for _, store := range others {
-		if len(f.got) > 0 {
+		if f.over() {
 			break
 		}
 		if err := f.askOnce(store); err != nil {
 			return err
 		}
 	}
-	if len(f.got) > 0 || f.req.Wait <= 0 {
+	if f.over() || f.req.Wait <= 0 {
 		return nil
 	}
 	return f.wait()
@@ -263,7 +249,7 @@ func (f *filling) askOnce(store string) error {
 }
 
 // ask takes from one leader, without waiting, what is still lacking. Errors are this node's own or the caller's: a peer
-// that does not answer is passed over, unless nothing else was got and it may have leased something.
+// that does not answer is passed over, unless it may have leased something.
 func (f *filling) ask(store string) error {
 	lacks := f.lacks()
 	if lacks <= 0 {
@@ -277,22 +263,28 @@ func (f *filling) ask(store string) error {
 	}
 	f.asked = append(f.asked, store)
 	f.p.hints.visit(store, f.req.Queues)
-	leases, more, err := f.p.askPeer(f.ctx, store, f.req, lacks)
-	f.p.hints.empty(store, without(f.req.Queues, more))
-	if len(leases) > 0 { // one that has something and gives nothing, as its clock is in doubt, is not gone to at once again
-		f.p.hints.mark(store, more)
-	}
+	res, err := f.p.askPeer(f.ctx, store, f.req, lacks)
+	f.p.hints.empty(store, without(f.req.Queues, res.GetMore()))
 	if err != nil {
 		f.p.log.Debug("leader not polled", slog.String("store", store), slog.Any("error", err))
 		var unavailable *rpc.Unavailable
-		if errors.As(err, &unavailable) && unavailable.Ambiguous && len(f.got) == 0 {
-			return unavailable // it may have leased something: "nothing" would be wrong, and a retry of the claim finds it
+		if errors.As(err, &unavailable) && unavailable.Ambiguous {
+			f.doubt = unavailable
 		}
 		return nil
 	}
-	f.got = append(f.got, leases...)
+	if len(res.Executions) > 0 { // one that has something and gives nothing, as its clock is in doubt, is not gone to at once again
+		f.p.hints.mark(store, res.More)
+	}
+	if res.InDoubt {
+		f.doubt = errInDoubt
+	}
+	f.got = append(f.got, res.Executions...)
 	return nil
 }
+
+// errInDoubt is dispatch.ErrInDoubt in the API's terms.
+var errInDoubt = &rpc.Unavailable{Reason: dispatch.ErrInDoubt.Error(), RetryAfter: retryAfter, Ambiguous: true}
 
 // askHere polls the local dispatcher; hurry ends the wait.
 func (f *filling) askHere(lacks int, wait time.Duration, hurry <-chan struct{}) error {
@@ -304,6 +296,10 @@ func (f *filling) askHere(lacks int, wait time.Duration, hurry <-chan struct{}) 
 		return nil // another call of the claim waits here; this one has something to answer
 	}
 	f.got = append(f.got, leases...)
+	if errors.Is(err, dispatch.ErrInDoubt) {
+		f.doubt = errInDoubt
+		return nil
+	}
 	return err
 }
 
@@ -330,7 +326,7 @@ func (f *filling) wait() error {
 		woken := f.p.hints.disarm(w)
 		wake()
 		switch {
-		case len(f.got) > 0:
+		case f.over():
 			return nil
 		case f.ctx.Err() != nil:
 			return f.ctx.Err()
@@ -345,7 +341,7 @@ func (f *filling) wait() error {
 			f.turn = f.p.turn.Add(1)
 			early, err = 0, f.askAll(f.others())
 		}
-		if err != nil || len(f.got) > 0 {
+		if err != nil || f.over() {
 			return err
 		}
 	}
@@ -372,15 +368,14 @@ func without(names, others []string) (list []string) {
 	return list
 }
 
-// askPeer polls another leader without waiting, through a third node if this one does not hear it; more are the queues of which it has
-// more. The call goes on when
+// askPeer polls another leader without waiting, through a third node if this one does not hear it. The call goes on when
 // the caller leaves, so that what it brings is known and can be given back; if its answer is lost it is made once more, which finds the
 // same leases.
-func (p *Poller) askPeer(ctx context.Context, store string, req *rpc.PollRequest, most int) (leases []*storagev1.Execution, more []string, err error) {
+func (p *Poller) askPeer(ctx context.Context, store string, req *rpc.PollRequest, most int) (*clusterv1.PollResponse, error) {
 	via := p.via(store)
 	peer, err := p.heard(via)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	p.router.counters.polls.Add(1)
 	if via != store {
@@ -397,16 +392,16 @@ func (p *Poller) askPeer(ctx context.Context, store string, req *rpc.PollRequest
 	if errors.As(err, &unavailable) && unavailable.Ambiguous {
 		doubt := unavailable
 		if res, err = call(ctx, peer, peer.client.Poll, msg); err != nil {
-			return nil, nil, doubt
+			return nil, doubt
 		}
 	}
 	switch {
 	case err != nil:
-		return nil, nil, err
+		return nil, err
 	case len(res.Executions) > most:
 		p.Release(res.Executions)
-		return nil, nil, fmt.Errorf("poll store %s: %d leases for %d", store, len(res.Executions), most)
+		return nil, fmt.Errorf("poll store %s: %d leases for %d", store, len(res.Executions), most)
 	}
 	p.router.counters.leases.Add(uint64(len(res.Executions)))
-	return res.Executions, res.More, nil
+	return res, nil
 }

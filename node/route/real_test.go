@@ -57,7 +57,7 @@ func (l *leader) Release(leases []*storagev1.Execution) { l.dispatcher.Release(l
 
 func (l *leader) Offers(queues []string) []string { return l.dispatcher.Offers(queues) }
 
-func (l *leader) Held(claimID string) ([]*storagev1.Execution, error) {
+func (l *leader) Held(claimID string) ([]*storagev1.Execution, []uint32, error) {
 	return l.dispatcher.Held(claimID)
 }
 

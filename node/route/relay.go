@@ -16,9 +16,9 @@ import (
 // Relayer asks a leader for a node that does not hear it. Its methods must be safe for concurrent use.
 type Relayer interface {
 	// Relay makes the poll at req.Store, as from this node; req is its own to change. Its errors are those of the called side.
-	Relay(ctx context.Context, req *clusterv1.PollRequest) ([]*storagev1.Execution, error)
+	Relay(ctx context.Context, req *clusterv1.PollRequest) (*clusterv1.PollResponse, error)
 	// RelayHeld asks a store for the live leases of a claim.
-	RelayHeld(ctx context.Context, store, claimID string) ([]*storagev1.Execution, error)
+	RelayHeld(ctx context.Context, store, claimID string) (*clusterv1.HeldResponse, error)
 	// Release gives leases back whose way ended here.
 	Release(leases []*storagev1.Execution)
 }
@@ -39,7 +39,7 @@ func (p *Poller) via(store string) string {
 }
 
 // Relay implements Relayer. It asks no fourth node.
-func (p *Poller) Relay(ctx context.Context, req *clusterv1.PollRequest) ([]*storagev1.Execution, error) {
+func (p *Poller) Relay(ctx context.Context, req *clusterv1.PollRequest) (*clusterv1.PollResponse, error) {
 	peer, err := p.heard(req.Store)
 	if err != nil {
 		return nil, connect.NewError(connect.CodeUnavailable, err)
@@ -49,22 +49,22 @@ func (p *Poller) Relay(ctx context.Context, req *clusterv1.PollRequest) ([]*stor
 	if err != nil {
 		return nil, relayError(err)
 	}
-	return res.Executions, nil
+	res.More = nil // no hints come this way
+	return res, nil
 }
 
 // RelayHeld implements Relayer.
-func (p *Poller) RelayHeld(ctx context.Context, store, claimID string) ([]*storagev1.Execution, error) {
+func (p *Poller) RelayHeld(ctx context.Context, store, claimID string) (*clusterv1.HeldResponse, error) {
 	return p.heldAt(ctx, store, store, claimID)
 }
 
 // heldAt asks via for the live leases of a claim at store.
-func (p *Poller) heldAt(ctx context.Context, store, via, claimID string) ([]*storagev1.Execution, error) {
+func (p *Poller) heldAt(ctx context.Context, store, via, claimID string) (*clusterv1.HeldResponse, error) {
 	peer, err := p.heard(via)
 	if err != nil {
 		return nil, err
 	}
-	res, err := call(ctx, peer, peer.client.Held, &clusterv1.HeldRequest{Store: store, From: p.self, ClaimId: claimID, Relay: via != store})
-	return res.GetExecutions(), err
+	return call(ctx, peer, peer.client.Held, &clusterv1.HeldRequest{Store: store, From: p.self, ClaimId: claimID, Relay: via != store})
 }
 
 // relayError passes on what a leader answered, and whether it may have leased something.
@@ -86,12 +86,12 @@ func (s *server) relay(ctx context.Context, req *clusterv1.PollRequest) (*connec
 	if err != nil {
 		return nil, err
 	}
-	leases, err := relayer.Relay(ctx, req)
+	res, err := relayer.Relay(ctx, req)
 	if err != nil {
 		return nil, err
 	}
-	undeliverable(ctx, relayer.Release, leases)
-	return connect.NewResponse(&clusterv1.PollResponse{Executions: leases}), nil
+	undeliverable(ctx, relayer.Release, res.Executions)
+	return connect.NewResponse(res), nil
 }
 
 // relayHeld does so for the leases of a claim.
@@ -100,11 +100,11 @@ func (s *server) relayHeld(ctx context.Context, req *clusterv1.HeldRequest) (*co
 	if err != nil {
 		return nil, err
 	}
-	leases, err := relayer.RelayHeld(ctx, req.Store, req.ClaimId)
+	res, err := relayer.RelayHeld(ctx, req.Store, req.ClaimId)
 	if err != nil {
 		return nil, relayError(err)
 	}
-	return connect.NewResponse(&clusterv1.HeldResponse{Executions: leases}), nil
+	return connect.NewResponse(res), nil
 }
 
 func (s *server) relayerTo(store string) (Relayer, error) {

@@ -1386,7 +1386,9 @@ type PollResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Executions []*v1.Execution        `protobuf:"bytes,1,rep,name=executions,proto3" json:"executions,omitempty"`
 	// The queues in which there is more.
-	More          []string `protobuf:"bytes,2,rep,name=more,proto3" json:"more,omitempty"`
+	More []string `protobuf:"bytes,2,rep,name=more,proto3" json:"more,omitempty"`
+	// A leadership ended while it leased more: the shard's next leader knows whether it did.
+	InDoubt       bool `protobuf:"varint,3,opt,name=in_doubt,json=inDoubt,proto3" json:"in_doubt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1433,6 +1435,13 @@ func (x *PollResponse) GetMore() []string {
 		return x.More
 	}
 	return nil
+}
+
+func (x *PollResponse) GetInDoubt() bool {
+	if x != nil {
+		return x.InDoubt
+	}
+	return false
 }
 
 // HeldRequest names a claim.
@@ -1508,8 +1517,10 @@ func (x *HeldRequest) GetRelay() bool {
 
 // HeldResponse has the claim's live leases.
 type HeldResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Executions    []*v1.Execution        `protobuf:"bytes,1,rep,name=executions,proto3" json:"executions,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Executions []*v1.Execution        `protobuf:"bytes,1,rep,name=executions,proto3" json:"executions,omitempty"`
+	// The shards in which it has no others.
+	Shards        []uint32 `protobuf:"varint,2,rep,packed,name=shards,proto3" json:"shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1547,6 +1558,13 @@ func (*HeldResponse) Descriptor() ([]byte, []int) {
 func (x *HeldResponse) GetExecutions() []*v1.Execution {
 	if x != nil {
 		return x.Executions
+	}
+	return nil
+}
+
+func (x *HeldResponse) GetShards() []uint32 {
+	if x != nil {
+		return x.Shards
 	}
 	return nil
 }
@@ -3754,21 +3772,23 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	" \x03(\v2-.carillon.cluster.v1.PollRequest.WeightsEntryR\aweights\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"b\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"}\n" +
 	"\fPollResponse\x12>\n" +
 	"\n" +
 	"executions\x18\x01 \x03(\v2\x1e.carillon.storage.v1.ExecutionR\n" +
 	"executions\x12\x12\n" +
-	"\x04more\x18\x02 \x03(\tR\x04more\"h\n" +
+	"\x04more\x18\x02 \x03(\tR\x04more\x12\x19\n" +
+	"\bin_doubt\x18\x03 \x01(\bR\ainDoubt\"h\n" +
 	"\vHeldRequest\x12\x14\n" +
 	"\x05store\x18\x01 \x01(\tR\x05store\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x19\n" +
 	"\bclaim_id\x18\x03 \x01(\tR\aclaimId\x12\x14\n" +
-	"\x05relay\x18\x04 \x01(\bR\x05relay\"N\n" +
+	"\x05relay\x18\x04 \x01(\bR\x05relay\"f\n" +
 	"\fHeldResponse\x12>\n" +
 	"\n" +
 	"executions\x18\x01 \x03(\v2\x1e.carillon.storage.v1.ExecutionR\n" +
-	"executions\"q\n" +
+	"executions\x12\x16\n" +
+	"\x06shards\x18\x02 \x03(\rR\x06shards\"q\n" +
 	"\x0eReleaseRequest\x12\x14\n" +
 	"\x05store\x18\x01 \x01(\tR\x05store\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x125\n" +

@@ -1,0 +1,126 @@
+package route
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/rpc"
+
+	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// A claim is over once it has an answer. What was leased under it and is not in that answer reaches no worker: it holds a place under its
+// queue's limit until the lease ends, and has then cost an attempt. So a claim that may have leases is answered when every shard has told.
+
+// errNobodyTells keeps a claim open while no shard has a leader.
+var errNobodyTells = &rpc.Unavailable{Reason: "no shard has a leader to tell which leases this claim has", RetryAfter: retryAfter, Ambiguous: true}
+
+// FindLeases looks for the live leases of a claim until all shards, of which there are so many, have told; whole says that they have. A shard
+// that stays away does not stop the others: it is waited for for 3 s from when any tells, and for a third of a lease that was found. If none
+// tells for 3 s the error is an rpc.Unavailable; other errors are look's and ctx's.
+func FindLeases(
+	ctx context.Context, shards int, look func() (*clusterv1.HeldResponse, error),
+) (leases []*storagev1.Execution, whole bool, err error) {
+	until, anyTold := time.Now().Add(heldPatience), false
+	for pause := heldFirstPause; ; pause = min(2*pause, heldMaxPause) {
+		found, err := look()
+		if err != nil {
+			return nil, false, err
+		}
+		slices.Sort(found.Shards)
+		told, now := len(slices.Compact(found.Shards)), time.Now()
+		if told > 0 && !anyTold {
+			until = now.Add(heldPatience)
+		}
+		anyTold = told > 0
+		for _, e := range found.Executions {
+			if third := now.Add(time.Duration(e.LeaseLengthMs) * time.Millisecond / 3); third.Before(until) {
+				until = third
+			}
+		}
+		switch {
+		case told >= shards, anyTold && !now.Before(until):
+			return found.Executions, told >= shards, nil
+		case !now.Before(until):
+			return nil, false, errNobodyTells
+		}
+		select {
+		case <-ctx.Done():
+			return nil, false, ctx.Err()
+		case <-time.After(pause):
+		}
+	}
+}
+
+// held asks every leader that can be asked for the live leases of the claim, all at once.
+func (f *filling) held() (*clusterv1.HeldResponse, error) {
+	p := f.p
+	if p.cutOff() {
+		return nil, errCutOff
+	}
+	leases, shards, err := p.local.Held(f.req.ClaimID)
+	if err != nil {
+		return nil, err
+	}
+	var mu sync.Mutex
+	var asking sync.WaitGroup
+	for _, store := range f.others() {
+		asking.Go(func() {
+			found, err := p.heldAt(f.ctx, store, p.via(store), f.req.ClaimID)
+			if err != nil {
+				p.log.Debug("leases of a claim not asked for", slog.String("store", store), slog.Any("error", err))
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			leases, shards = append(leases, found.Executions...), append(shards, found.Shards...)
+		})
+	}
+	asking.Wait()
+	return &clusterv1.HeldResponse{Executions: leases, Shards: shards}, f.ctx.Err()
+}
+
+// recall takes the leases that earlier calls of the claim have left.
+func (f *filling) recall() error {
+	shards := f.p.cfg.Shards
+	if f.req.FirstTry {
+		// It may have been sent again as it was, by a proxy. Few are, and the others are not to wait for a shard.
+		shards = 0
+		if f.alone() || !f.p.claims.maybeRetried(f.req.ClaimID, time.Now()) && !f.p.router.disturbedWithin(claimMemory) {
+			return nil
+		}
+	}
+	leases, _, err := FindLeases(f.ctx, shards, f.held)
+	f.add(leases)
+	return err
+}
+
+// settle takes what was leased by a leader that did not answer, or did not live to know.
+func (f *filling) settle() error {
+	leases, whole, err := FindLeases(f.ctx, f.p.cfg.Shards, f.held)
+	f.add(leases)
+	if err == nil && !whole && len(f.got) == 0 {
+		return f.doubt // "nothing" might be wrong, and a retry of the claim looks again
+	}
+	return err
+}
+
+// add takes leases that were found, each once, as far as they are lacking.
+func (f *filling) add(leases []*storagev1.Execution) {
+	type lease struct {
+		tenant, jobID string
+		fencing       uint64
+	}
+	has := map[lease]bool{}
+	all := slices.DeleteFunc(append(f.got, leases...), func(e *storagev1.Execution) bool {
+		l := lease{e.Tenant, e.JobId, e.Fencing}
+		twice := has[l]
+		has[l] = true
+		return twice
+	})
+	f.got = all[:min(len(all), f.req.Max)]
+}

@@ -1,0 +1,120 @@
+package route
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/node/dispatch"
+
+	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+func TestHowLongShardsAreWaitedFor(t *testing.T) {
+	const never = time.Hour
+	for _, test := range []struct {
+		name string
+		// tell is from when on each shard tells; the first has a lease of that length, if any.
+		tell  []time.Duration
+		lease time.Duration
+		took  time.Duration
+		whole bool
+		err   error
+	}{
+		{name: "all are there", tell: []time.Duration{0, 0}, whole: true},
+		{name: "an election", tell: []time.Duration{0, time.Second}, lease: time.Minute, took: time.Second, whole: true},
+		{name: "one stays away", tell: []time.Duration{0, never}, took: heldPatience},
+		{name: "one stays away from a short lease", tell: []time.Duration{0, never}, lease: 3 * time.Second, took: time.Second},
+		{name: "an outage ends late", tell: []time.Duration{2 * time.Second, 4 * time.Second}, took: 4 * time.Second, whole: true},
+		{name: "an outage goes on", tell: []time.Duration{never, never}, took: heldPatience, err: errNobodyTells},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				began := time.Now()
+				leases, whole, err := FindLeases(t.Context(), len(test.tell), func() (*clusterv1.HeldResponse, error) {
+					found := &clusterv1.HeldResponse{}
+					for shard, from := range test.tell {
+						if time.Since(began) >= from {
+							found.Shards = append(found.Shards, uint32(shard), uint32(shard)) // also by the leader before
+						}
+					}
+					if test.lease > 0 {
+						found.Executions = []*storagev1.Execution{{LeaseLengthMs: test.lease.Milliseconds()}}
+					}
+					return found, nil
+				})
+				if !errors.Is(err, test.err) || whole != test.whole || (len(leases) > 0) != (test.lease > 0) {
+					t.Errorf("%d leases, whole: %v, %v", len(leases), whole, err)
+				}
+				if took := time.Since(began); took < test.took || took >= test.took+heldMaxPause {
+					t.Errorf("took %v, want %v", took, test.took)
+				}
+			})
+		})
+	}
+}
+
+// electLate leaves a shard without a leader until n, which leads it then, has been asked for leases once.
+func (n *node) electLate(shard uint32) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.leads[shard] = false
+	n.onHeld = func() { n.c.lead(shard, n.store) }
+}
+
+func TestARetriedClaimWaitsForAnElection(t *testing.T) {
+	_, a, b, other := three(t)
+	b.work.add(2, "q", 2)
+	first, err := a.poller.Poll(t.Context(), poll("c1", 5, time.Minute))
+	if err != nil || len(first) != 2 {
+		t.Fatalf("%v, %v", jobs(first), err)
+	}
+	other.work.add(3, "q", 20)
+	b.electLate(2)
+	retry := poll("c1", 5, time.Minute)
+	retry.FirstTry = false
+	if again, err := other.poller.Poll(t.Context(), retry); err != nil || !slices.Equal(jobs(again), jobs(first)) {
+		t.Errorf("%v became %v, %v", jobs(first), jobs(again), err)
+	}
+}
+
+// deposed is a leader that hears of no more than one of the leases that it makes.
+type deposed struct{ *node }
+
+func (d deposed) Poll(ctx context.Context, req dispatch.PollRequest) ([]*storagev1.Execution, error) {
+	leases, err := d.node.Poll(ctx, req)
+	if err != nil || len(leases) == 0 {
+		return nil, err
+	}
+	d.electLate(shardOf("", leases[0].JobId))
+	return leases[:1], dispatch.ErrInDoubt
+}
+
+func TestWhatADeposedLeaderHasLeasedIsDelivered(t *testing.T) {
+	for _, way := range []string{"here", "at another node", "through a third node"} {
+		t.Run(way, func(t *testing.T) {
+			_, at, b, other := three(t)
+			b.local = deposed{b}
+			switch way {
+			case "here":
+				at, b.poller.local = b, b.local
+			case "through a third node":
+				cut(at, b, true)
+			}
+			b.work.add(2, "q", 3)
+			b.work.onTake = func() { other.work.addQuietly(3, "q", 20) }
+			got, err := at.poller.Poll(t.Context(), poll("c1", 4, time.Minute))
+			if ids := strings.Join(jobs(got), " "); err != nil || ids != "2:b:1 2:b:2 2:b:3" {
+				t.Errorf("%s, %v", ids, err)
+			}
+			if _, leased := other.work.counts(); leased != 0 {
+				t.Errorf("%d were leased beside those in doubt", leased)
+			}
+		})
+	}
+}

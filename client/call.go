@@ -17,6 +17,8 @@ type policy struct {
 	identified bool
 	// try bounds one try.
 	try time.Duration
+	// polls: it waits at the server, so that only other calls can show that its node has fallen silent.
+	polls bool
 	// counted: the retry budget knows of it already.
 	counted bool
 	// retrying, if set, is told on the caller's goroutine what failed before each retry, and where and when that will be.
@@ -47,14 +49,21 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 		c.budget.called()
 	}
 	for tries := 1; ; tries++ {
-		at := c.endpoints.current(time.Now())
-		res, err := try(withEndpoint(ctx, c.endpoints.urls[at]), p.try, call, req)
+		c.lookBack()
+		at, send := c.endpoints.current(), call
+		if p.polls && len(c.endpoints.urls) > 1 {
+			send = watched(c, at, call)
+		}
+		res, err := try(withEndpoint(ctx, c.endpoints.urls[at]), p.try, send, req)
 		if err == nil {
 			return res, nil
 		}
 		failed := newError(err)
 		if failed.elsewhere() && !errors.Is(ctx.Err(), context.Canceled) {
 			c.endpoints.leave(at, time.Now())
+			if !failed.answered {
+				c.endpoints.doubt(at)
+			}
 		}
 		if !failed.mayRepeat(p.identified) || ctx.Err() != nil {
 			return nil, failed
@@ -64,7 +73,7 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 			delay = 0
 		}
 		if p.retrying != nil {
-			p.retrying(failed, c.endpoints.urls[c.endpoints.current(time.Now())].String(), delay)
+			p.retrying(failed, c.endpoints.urls[c.endpoints.current()].String(), delay)
 		}
 		if err := c.beforeRetry(ctx, delay, failed); err != nil {
 			return nil, err

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net/http"
 	"strings"
+	"sync"
 	"time"
 
 	"connectrpc.com/connect"
@@ -36,11 +37,14 @@ type Client struct {
 	cluster    carillonv1connect.ClusterServiceClient
 	schedules  carillonv1connect.ScheduleServiceClient
 
-	// closed ends what the merger sends after Close.
+	// closed ends what the merger sends, and a look, after Close.
 	closed context.Context
 	close  context.CancelFunc
-	// idle drops the connections that New opened; nil for a transport of the caller's.
-	idle func()
+	// closing keeps a look from beginning while Close waits for looks.
+	closing sync.Mutex
+	looks   sync.WaitGroup
+	// own is the transport that New made; nil for one of the caller's.
+	own *http.Transport
 }
 
 type options struct {
@@ -56,6 +60,8 @@ type options struct {
 type Option func(*options)
 
 // WithTransport sends requests with t instead of an HTTP/2 client of the library's own: for TLS, proxies and tests.
+// The library's own finds a frozen node by pings, within 5 s if there are several addresses: t should ping too (see
+// http.HTTP2Config).
 func WithTransport(t connect.HTTPClient) Option { return func(o *options) { o.transport = t } }
 
 // WithTimeout bounds calls whose context has no deadline; the default is DefaultTimeout.
@@ -69,7 +75,7 @@ func WithLogger(l *slog.Logger) Option { return func(o *options) { o.logger = l 
 func WithoutMerging() Option { return func(o *options) { o.merge = false } }
 
 // New makes a client of the nodes at address: a comma-separated list of "host:port" or URLs, which are tried in turn when
-// one is unavailable. Empty: DefaultAddress. It does not connect. It fails if an address is malformed.
+// one is unavailable or silent. Empty: DefaultAddress. It does not connect. It fails if an address is malformed.
 func New(address string, opts ...Option) (*Client, error) {
 	o := options{timeout: DefaultTimeout, merge: true}
 	for _, opt := range opts {
@@ -88,8 +94,8 @@ func New(address string, opts ...Option) (*Client, error) {
 	c := &Client{options: o, endpoints: eps, budget: newBudget()}
 	transport := o.transport
 	if transport == nil {
-		own := newTransport()
-		transport, c.idle = &http.Client{Transport: own}, own.CloseIdleConnections
+		c.own = newTransport(len(eps.urls))
+		transport = &http.Client{Transport: c.own}
 	}
 	c.connect(&endpointDoer{next: transport})
 	c.closed, c.close = context.WithCancel(context.Background())
@@ -119,10 +125,13 @@ func (c *Client) connect(doer connect.HTTPClient) {
 // Close ends merged creates that are being sent, waits for them and drops idle connections. Creates after it fail with
 // ErrClosed. It may be called more than once.
 func (c *Client) Close() error {
+	c.closing.Lock()
 	c.close()
+	c.closing.Unlock()
 	c.creates.close()
-	if c.idle != nil {
-		c.idle()
+	c.looks.Wait()
+	if c.own != nil {
+		c.own.CloseIdleConnections()
 	}
 	return nil
 }

@@ -5,6 +5,6 @@
 // again. Every changing call carries an identity that is kept over its retries, so that it happens once however often it
 // is sent.
 //
-// A Client is safe for concurrent use, and meant to be shared. It starts goroutines only while it sends merged creates;
-// Close waits for them. A Worker owns its goroutines inside Run.
+// A Client is safe for concurrent use, and meant to be shared. It starts goroutines only while it sends merged creates or
+// looks whether its first address answers again; Close waits for them. A Worker owns its goroutines inside Run.
 package client

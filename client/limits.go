@@ -19,6 +19,13 @@ const (
 	taskTimeout         = 2 * time.Minute
 	verificationTimeout = 15 * time.Minute
 
+	// With several addresses a connection that was quiet for pingAfter is pinged, and closed if pingTimeout brings no answer:
+	// its calls go to another node. Every idle worker pings that often.
+	pingAfter   = 3 * time.Second
+	pingTimeout = 2 * time.Second
+	// lookTimeout is how long a node has to answer a look: as long as its peers wait before they suspect it.
+	lookTimeout = time.Second
+
 	// Delays between tries double from the first to the last; each is lengthened by up to half of itself.
 	firstDelay = 20 * time.Millisecond
 	lastDelay  = 2 * time.Second

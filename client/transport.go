@@ -17,9 +17,13 @@ import (
 
 // newTransport speaks HTTP/2 alone, also without TLS. Its calls share a connection, and another is opened only when those
 // there are carry as many calls as the server allows.
-func newTransport() *http.Transport {
+func newTransport(addresses int) *http.Transport {
 	plain := &net.Dialer{Timeout: 3 * time.Second, KeepAlive: 15 * time.Second}
-	return newTransportOver(plain.DialContext, secureDial(plain, new(tls.Config)))
+	t := newTransportOver(plain.DialContext, secureDial(plain, new(tls.Config)))
+	if addresses > 1 {
+		t.HTTP2.SendPingTimeout, t.HTTP2.PingTimeout = pingAfter, pingTimeout
+	}
+	return t
 }
 
 func secureDial(plain *net.Dialer, config *tls.Config) dial {
@@ -76,16 +80,19 @@ func sharingFailures(next dial) dial {
 }
 
 // endpoints are the addresses of a cluster's nodes. One is in use until it is found unavailable; then the next one is. After a
-// while away the first one is tried again: otherwise all clients would gather at one node as nodes are restarted one after
-// the other.
+// while away the first one is looked at, and used again if it answers: otherwise all clients would gather at one node as
+// nodes are restarted one after the other.
 type endpoints struct {
 	urls []*url.URL
 	used atomic.Uint32
 
 	mu sync.Mutex
-	// returns is when the first one is tried again, back when it was last: in vain so soon after, it is left alone for longer.
+	// returns is when the first one is looked at, back when it was last returned to: in vain so soon after, it is left alone
+	// for longer.
 	returns, back time.Time
 	away          time.Duration
+	// doubts has a channel for each, which is closed and replaced when a try there had no answer.
+	doubts []chan struct{}
 }
 
 // A client stays away from its first endpoint for minAway, and for twice as long, up to maxAway, each time that it is found
@@ -113,24 +120,34 @@ func parseEndpoints(address string) (*endpoints, error) {
 			return nil, fmt.Errorf("parse address %q: want host:port or http(s)://host:port", part)
 		}
 		u.Path = strings.TrimSuffix(u.Path, "/")
-		e.urls = append(e.urls, u)
+		e.urls, e.doubts = append(e.urls, u), append(e.doubts, make(chan struct{}))
 	}
 	return e, nil
 }
 
-// current is the index of the endpoint in use at an instant.
-func (e *endpoints) current(now time.Time) uint32 {
-	used := e.used.Load()
-	if used == 0 {
-		return 0
+// current is the index of the endpoint in use.
+func (e *endpoints) current() uint32 { return e.used.Load() }
+
+// lookIsDue reports, to one caller, that it is time to look at the first one. The next look is due after as long again.
+func (e *endpoints) lookIsDue(now time.Time) bool {
+	if e.current() == 0 {
+		return false
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if now.Before(e.returns) || !e.used.CompareAndSwap(used, 0) {
-		return e.used.Load()
+	if now.Before(e.returns) {
+		return false
 	}
+	e.returns = now.Add(e.away)
+	return true
+}
+
+// goBack returns to the first one, which has answered.
+func (e *endpoints) goBack(now time.Time) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.used.Store(0)
 	e.back = now
-	return 0
 }
 
 // leave moves on from the endpoint at index, unless another call did so already.
@@ -144,6 +161,21 @@ func (e *endpoints) leave(index uint32, now time.Time) {
 		e.away = minAway
 	}
 	e.returns = now.Add(e.away)
+}
+
+// doubt says that a try at index had no answer.
+func (e *endpoints) doubt(index uint32) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	close(e.doubts[index])
+	e.doubts[index] = make(chan struct{})
+}
+
+// doubted is closed by the next doubt of index.
+func (e *endpoints) doubted(index uint32) <-chan struct{} {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.doubts[index]
 }
 
 type endpointKey struct{}

@@ -86,24 +86,31 @@ func TestEndpointsReturnToTheFirst(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The first one answers every look.
+	usedAt := func(now time.Time) uint32 {
+		if e.lookIsDue(now) {
+			e.goBack(now)
+		}
+		return e.current()
+	}
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	for n, away := range []time.Duration{minAway, 2 * minAway, 4 * minAway, 8 * minAway, maxAway, maxAway} {
 		e.leave(0, now)
 		e.leave(0, now) // another call that had used it
-		if at := e.current(now.Add(away - 1)); at != 1 {
+		if at := usedAt(now.Add(away - 1)); at != 1 {
 			t.Errorf("%d: just before the return it uses %d", n, at)
 		}
 		e.leave(1, now.Add(away-1))
-		if at := e.current(now.Add(away - 1)); at != 2 {
+		if at := usedAt(now.Add(away - 1)); at != 2 {
 			t.Errorf("%d: after the second one it uses %d", n, at)
 		}
-		if now = now.Add(away); e.current(now) != 0 {
+		if now = now.Add(away); usedAt(now) != 0 {
 			t.Errorf("%d: it does not return after %s", n, away)
 		}
 	}
 	now = now.Add(maxAway + 1)
 	e.leave(0, now)
-	if e.current(now.Add(minAway)) != 0 {
+	if usedAt(now.Add(minAway)) != 0 {
 		t.Error("a long stay does not count as a return that worked")
 	}
 }
@@ -114,7 +121,7 @@ func TestOneEndpointStays(t *testing.T) {
 		t.Fatal(err)
 	}
 	e.leave(0, time.Now())
-	if e.current(time.Now()) != 0 {
+	if e.current() != 0 || e.lookIsDue(time.Now().Add(maxAway)) {
 		t.Error("there is no other")
 	}
 }

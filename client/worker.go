@@ -251,7 +251,7 @@ func (r *run) claim(
 	ctx, cancel := context.WithTimeout(ctx, wait+3*tryTimeout)
 	defer cancel()
 	c := r.worker.client
-	p := policy{identified: true, try: wait + tryTimeout, retrying: func(failed *Error, address string, delay time.Duration) {
+	p := policy{identified: true, polls: true, try: wait + tryTimeout, retrying: func(failed *Error, address string, delay time.Duration) {
 		req.FirstTry = false
 		r.sayUnanswered(failed, address, delay)
 	}}

@@ -28,8 +28,9 @@ export function connect(addresses = "", options: NodeOptions = {}): Carillon {
     throw new TypeError(`protocol ${options.protocol}: want connect, grpc or grpc-web`);
   }
   const urls = parseAddresses(addresses || process.env.CARILLON_ADDR || "127.0.0.1:7070");
-  // A peer that vanished without a word is noticed by a ping.
-  const sessions = urls.map((url) => new Http2SessionManager(url, { pingIntervalMs: 15_000, pingTimeoutMs: 5_000 }));
+  // A peer that vanished without a word is noticed by a ping: soon, if its calls can go to another.
+  const pings = urls.length > 1 ? { pingIntervalMs: 3_000, pingTimeoutMs: 2_000 } : { pingIntervalMs: 15_000, pingTimeoutMs: 5_000 };
+  const sessions = urls.map((url) => new Http2SessionManager(url, pings));
   const nodes = urls.map((baseUrl, i) =>
     make({
       baseUrl,

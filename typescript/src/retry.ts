@@ -17,6 +17,7 @@ import {
   type UnaryResponse,
 } from "@connectrpc/connect";
 import { CarillonError, elsewhere, mayRepeat } from "./errors.js";
+import { ClusterService } from "./gen/carillon/v1/cluster_service_pb.js";
 import { backoff, sleep } from "./time.js";
 
 /** Bounds one try of a call, so that a frozen node costs a try and not the call. */
@@ -37,6 +38,8 @@ export const retryingKey = createContextKey<(failed: CarillonError) => void>(() 
 
 /** How long the first address is left alone once it was found unavailable. */
 const awayMs = 30_000;
+/** How long it has to answer a look. */
+const lookMs = 1000;
 
 /** Fields that are a call's identity, by their local names; an empty one gets a random value. */
 const identities = ["idempotencyKey", "claimId", "requestId", "backfillId"];
@@ -151,12 +154,29 @@ export class RetryingTransport implements Transport {
     return this.#nodes[this.#node()]!.stream(...args);
   }
 
-  /** The node in use. After a while away it is the first again, or all would gather at one as nodes are restarted in turn. */
+  /** The node in use. After a while away the first is looked at, or all would gather at one as nodes are restarted in turn. */
   #node(): number {
     if (this.#current !== 0 && performance.now() >= this.#returns) {
-      this.#current = 0;
+      this.#returns = performance.now() + awayMs;
+      void this.#lookBack();
     }
     return this.#current;
+  }
+
+  /** Returns to the first node if it answers. No call waits for that. */
+  async #lookBack(): Promise<void> {
+    const look = new AbortController();
+    this.#calls.add(look);
+    try {
+      await this.#nodes[0]!.unary(ClusterService.method.getClock, look.signal, lookMs, undefined, {});
+      this.#current = 0;
+    } catch (thrown) {
+      if (!look.signal.aborted && !elsewhere(CarillonError.from(thrown))) {
+        this.#current = 0;
+      }
+    } finally {
+      this.#calls.delete(look);
+    }
   }
 
   /** Moves on from a node, unless another call did so already. */

@@ -1,6 +1,9 @@
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { readdir, readFile } from "node:fs/promises";
+import { createServer, type AddressInfo } from "node:net";
 import { test } from "node:test";
+import { setImmediate } from "node:timers/promises";
 import { ConnectError, createRouterTransport, type Transport } from "@connectrpc/connect";
 import * as node from "@carillon-scheduler/client/node";
 import * as web from "@carillon-scheduler/client/web";
@@ -171,6 +174,53 @@ test("retries end with the budget", async () => {
   const carillon = new Carillon(Array.from({ length: 20 }, () => flaky(1000, false, calls)));
   await failure(carillon.jobs.createJob({ job: {} }));
   assert.ok(calls.length >= 10 && calls.length <= 13, `${calls.length} calls`);
+});
+
+test("a claim leaves a frozen node within seconds", async (t) => {
+  const frozen = createServer((socket) => socket.on("error", () => {}).resume()).listen(0, "127.0.0.1");
+  await once(frozen, "listening");
+  const carillon = node.connect(`127.0.0.1:${(frozen.address() as AddressInfo).port},${server.address}`);
+  t.after(() => {
+    carillon.close();
+    frozen.close();
+  });
+  const direct = node.connect(server.address);
+  await direct.jobs.createJob({ job: { queue: "frozen", schedule: after(0) } });
+  direct.close();
+  const { leases } = await carillon.workers.claim({ worker: "w", queues: ["frozen"], wait: { seconds: 30n } }, { timeoutMs: 15_000 });
+  assert.equal(leases.length, 1);
+});
+
+test("calls return to the first node when it has answered", async (t) => {
+  let now = performance.now();
+  t.mock.method(performance, "now", () => now);
+  const calls: string[] = [];
+  let away = true;
+  const nodes = ["a", "b"].map((name) =>
+    createRouterTransport(({ service }) => {
+      const answer = (call: string) => () => {
+        calls.push(`${name} ${call}`);
+        if (name === "a" && away) {
+          throw new ConnectError("away", Code.Unavailable);
+        }
+        return {};
+      };
+      service(v1.ClusterService, { getCluster: answer("call"), getClock: answer("look") });
+    }),
+  );
+  const carillon = new Carillon(nodes);
+  const callAfter = async (ms: number) => {
+    now += ms;
+    await carillon.cluster.getCluster({});
+    await setImmediate();
+    return calls.splice(0).sort();
+  };
+  assert.deepEqual(await callAfter(0), ["a call", "b call"]);
+  assert.deepEqual(await callAfter(30_000), ["a look", "b call"]);
+  away = false;
+  assert.deepEqual(await callAfter(29_000), ["b call"]);
+  assert.deepEqual(await callAfter(2000), ["a look", "b call"]);
+  assert.deepEqual(await callAfter(0), ["a call"]);
 });
 
 test("a message that cannot be sent is refused at once", async () => {

@@ -123,7 +123,7 @@ type Effects struct {
 	KeyBuckets []KeyBucketRef
 	// Usage is what changed of metered tenants, or of their quotas.
 	Usage []UsageRef
-	// TasksStarted says that a bulk operation was left that has to be stepped, other than by StartTask, whose caller sees to it.
+	// TasksStarted says that a bulk operation was left that has to be stepped.
 	TasksStarted bool
 	// LatenessMS is first start minus nominal of each execution that started.
 	LatenessMS []int64

@@ -212,4 +212,7 @@ func TestEffects(t *testing.T) {
 	if fx := do("queue name=q version=3 paused"); !fx.SettingsChanged {
 		t.Errorf("queue: %+v", fx)
 	}
+	if fx := do("start-task id=pg kind=purge queue=q"); !fx.TasksStarted {
+		t.Errorf("start of a task: %+v", fx)
+	}
 }

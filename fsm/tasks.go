@@ -72,6 +72,7 @@ func (a *apply) startTask(c *storagev1.StartTask) Result {
 	}
 	t := &storagev1.Task{Id: c.Id, Kind: c.Kind, Filter: filter, CreatedMs: a.meta.ClockMs, UpdatedMs: a.meta.ClockMs, Order: c.Order}
 	a.putTask(t)
+	a.effects.TasksStarted = true
 	return Result{Task: t}
 }
 

@@ -33,7 +33,8 @@ type taskRef struct {
 }
 
 // tasks advances bulk operations: durable rows in the shards, stepped by the node that leads them. What was under way when
-// a leadership began is found in the rows and goes on.
+// a leadership began is found in the rows and goes on. The node that was asked steps them too, to hear of their end: the cursor and
+// the counts are in the row, so that a step more does nothing twice.
 type tasks struct {
 	// ended is told when there may be nothing to advance any more.
 	ended  func()

@@ -229,7 +229,8 @@ func askAgain(c *call, requestID string, err error) error {
 	if c.IsSet("before") {
 		flags += " --before " + c.String("before")
 	}
-	return fmt.Errorf("%w; it may go on at the server: the same command with %s tells how far it is, and does nothing twice", err, flags)
+	return fmt.Errorf("%w; a part may go on at the server: the same command with %s tells how far it is, does the rest, and nothing twice",
+		err, flags)
 }
 
 // showTask prints how far a task came. If the wait for it ended early the task goes on, and its id tells it again.

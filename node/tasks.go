@@ -24,6 +24,8 @@ const (
 	taskRetryMax = 5 * time.Second
 	// taskParallel bounds the bulk operations, counted by shard, that advance at once.
 	taskParallel = 4
+	// taskStartTimeout is how long a shard has to answer the start of one.
+	taskStartTimeout = 5 * time.Second
 )
 
 // taskRef is a bulk operation in one shard.
@@ -213,38 +215,48 @@ func handIn(step *storagev1.StepTask, b *storagev1.Backfill) error {
 	return nil
 }
 
-// RunTask starts a bulk operation on every shard, or finds it there, and waits until it is finished or ctx ends. It
-// goes on in the background then.
+// RunTask starts a bulk operation on every shard, or finds it there, and waits until it is finished or ctx ends; see
+// rpc.Backend. Shards are started in order: where the id stands for something else, the first one refuses.
 func (n *Node) RunTask(ctx context.Context, task *storagev1.StartTask) (rpc.TaskProgress, error) {
-	progress := rpc.TaskProgress{ID: task.Id, Finished: true}
+	progress := rpc.TaskProgress{ID: task.Id}
 	var runs []*taskRun
-	for _, shard := range n.slots.shards {
-		res, err := n.Do(ctx, shard, &storagev1.Command{StartTask: task.CloneVT()})
-		if err != nil {
-			return rpc.TaskProgress{}, err
+	for i, shard := range n.slots.shards {
+		started, err := n.tasks.start(ctx, shard, task)
+		switch {
+		case err != nil && i == 0:
+			return progress, err
+		case err != nil:
+			return progress, rpc.PartlyDone(err)
+		case started.GetFinished():
+			progress.Done += started.GetDoneCount()
+			progress.Seen += started.GetSeenCount()
+		default:
+			runs = append(runs, n.tasks.enqueue(taskRef{shard, task.Id}))
 		}
-		if res.Refusal != nil {
-			return rpc.TaskProgress{}, &rpc.Refused{Refusal: res.Refusal}
-		}
-		if res.Task.GetFinished() {
-			progress.Done += res.Task.GetDoneCount()
-			progress.Seen += res.Task.GetSeenCount()
-			continue
-		}
-		runs = append(runs, n.tasks.enqueue(taskRef{shard, task.Id}))
 	}
 	for _, run := range runs {
 		select {
 		case <-run.done:
 			if run.err != nil {
-				return rpc.TaskProgress{}, run.err
+				return progress, rpc.PartlyDone(run.err)
 			}
 			progress.Done += run.task.GetDoneCount()
 			progress.Seen += run.task.GetSeenCount()
 		case <-ctx.Done():
-			progress.Finished = false
 			return progress, nil
 		}
 	}
+	progress.Finished = true
 	return progress, nil
+}
+
+// start starts a task in a shard, also if ctx has ended: a caller that leaves is not to leave it in some shards only.
+func (t *tasks) start(ctx context.Context, shard uint32, task *storagev1.StartTask) (*storagev1.Task, error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), taskStartTimeout)
+	defer cancel()
+	res, err := t.do(ctx, shard, &storagev1.Command{StartTask: task.CloneVT()})
+	if err == nil && res.Refusal != nil {
+		err = &rpc.Refused{Refusal: res.Refusal}
+	}
+	return res.Task, err
 }

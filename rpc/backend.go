@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -64,7 +65,8 @@ type Backend interface {
 	DeleteTenant(ctx context.Context, name string, expected uint64) (TaskProgress, error)
 
 	// RunTask starts a bulk operation on every shard (or finds it there) and advances it until it is finished or ctx
-	// ends; it goes on in the background then, and the same id asks again.
+	// ends; it goes on in the background then, and the same id asks again. After an error it may stand in some shards only, until
+	// it is asked for again: the error is PartlyDone then, and beside it is what is known to be done.
 	RunTask(ctx context.Context, task *storagev1.StartTask) (TaskProgress, error)
 
 	Operator
@@ -230,6 +232,23 @@ type Overloaded struct {
 }
 
 func (e *Overloaded) Error() string { return "overloaded: " + e.Reason }
+
+// PartlyDone is err for a call that may have done a part of its work: it does not say that nothing was done.
+func PartlyDone(err error) error {
+	if !nothingDone(err) {
+		return err
+	}
+	return &Unavailable{Reason: strings.TrimPrefix(err.Error(), "unavailable: "), Ambiguous: true}
+}
+
+// nothingDone reports whether err says that nothing was done.
+func nothingDone(err error) bool {
+	var unavailable *Unavailable
+	if errors.As(err, &unavailable) {
+		return !unavailable.Ambiguous
+	}
+	return errors.As(err, new(*Overloaded)) || errors.As(err, new(*Refused))
+}
 
 // Lagging says that a change of settings stands, but has not reached these shards yet; it will.
 type Lagging struct{ Shards []uint32 }

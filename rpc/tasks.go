@@ -80,7 +80,7 @@ func (s *server) deadLetters(
 	order.By, order.RequestId = req.GetRequestedBy(), id
 	if filter == nil {
 		task, err := s.deadLettersByID(ctx, kind, order, ids)
-		if err == nil || task.GetDoneCount() > 0 {
+		if task != nil && !nothingDone(err) {
 			s.logOrder(kind, order, task, slog.Int("ids", len(ids)))
 		}
 		if err != nil {
@@ -92,13 +92,15 @@ func (s *server) deadLetters(
 	progress, err := s.await(ctx, func(ctx context.Context) (TaskProgress, error) {
 		return s.backend.RunTask(ctx, &storagev1.StartTask{Id: taskPrefix[kind] + id, Kind: kind, Filter: selected, Order: order})
 	})
+	task := taskOf(progress)
+	task.Id = id
+	if !nothingDone(err) {
+		s.logOrder(kind, order, task, slog.Group("filter", "tenant", selected.Tenant, "queue", selected.Queue, "job", selected.JobId,
+			"before_ms", selected.BeforeMs, "error_contains", selected.ErrorContains, "reason", selected.Reason.String()))
+	}
 	if err != nil {
 		return nil, err
 	}
-	task := taskOf(progress)
-	task.Id = id
-	s.logOrder(kind, order, task, slog.Group("filter", "tenant", selected.Tenant, "queue", selected.Queue, "job", selected.JobId,
-		"before_ms", selected.BeforeMs, "error_contains", selected.ErrorContains, "reason", selected.Reason.String()))
 	return task, nil
 }
 
@@ -168,6 +170,7 @@ func (s *server) deadLettersByID(
 	call := callOf(ctx)
 	task := &carillonv1.Task{Id: order.RequestId, SeenCount: uint64(len(ids)), Finished: true}
 	var failed, refused error
+	open := false // an error leaves open what was done
 	s.proposeChunks(ctx, parts, func(c *chunk) *storagev1.Command {
 		cmd := call.command()
 		part := make([]string, len(c.items))
@@ -183,14 +186,16 @@ func (s *server) deadLettersByID(
 	}, func(_ int, item fsm.Item, err error) {
 		switch {
 		case err != nil:
-			failed = cmp.Or(failed, err)
+			failed, open = cmp.Or(failed, err), open || !nothingDone(err)
 		case item.Refusal == nil:
 			task.DoneCount++
 		case item.Refusal.Code != fsm.NotFound:
 			refused = cmp.Or(refused, error(&Refused{item.Refusal}))
 		}
 	})
-	if task.DoneCount == 0 {
+	if task.DoneCount > 0 || open {
+		failed = PartlyDone(failed)
+	} else {
 		failed = cmp.Or(failed, refused)
 	}
 	task.Finished = failed == nil
@@ -203,8 +208,8 @@ func (s *server) await(ctx context.Context, run func(context.Context) (TaskProgr
 	defer cancel()
 	progress, err := run(waitCtx)
 	if err != nil && ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {
-		// Our own time is up, not the caller's.
-		err = nil
+		// Our own time is up, not the caller's. It may not have begun everywhere, which an answer would say.
+		err = &Unavailable{Reason: "no answer in time", Ambiguous: true}
 	}
 	return progress, err
 }

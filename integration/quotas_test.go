@@ -236,3 +236,35 @@ func TestOneBatchDoesNotPassTheQuotaOfBytes(t *testing.T) {
 		}
 	}
 }
+
+// TestQuotaAtANodeThatHasRestarted: it takes no work before it knows what the others have, also of a quota that was set while it was away.
+func TestQuotaAtANodeThatHasRestarted(t *testing.T) {
+	t.Parallel()
+	f := startFleet(t, 3)
+	stays, back := f.nodes[0], f.nodes[2]
+	call(t, stays.jobs().CreateJob, later("acme", "job"))
+	for round := range 2 {
+		back.kill()
+		if round == 0 {
+			await(t, 30*time.Second, "the quota is set", func() bool {
+				_, err := try(stays.tenants().CreateTenant, &carillonv1.CreateTenantRequest{Tenant: &carillonv1.Tenant{Name: "acme", MaxPendingJobs: 1}})
+				return err == nil || connect.CodeOf(err) == connect.CodeAlreadyExists
+			})
+		}
+		await(t, 30*time.Second, "the others lead all shards", func() bool {
+			for i := range 100 {
+				if _, err := try(stays.jobs().CreateJob, later("free", fmt.Sprint("job-", i))); err != nil {
+					return false
+				}
+			}
+			return stays.tenant("acme").GetUsage().GetPendingJobs() >= 1
+		})
+		back.start()
+		var err error
+		await(t, 30*time.Second, "the node answers", func() bool {
+			_, err = try(back.jobs().CreateJob, later("acme", fmt.Sprint("more-", round)))
+			return connect.CodeOf(err) != connect.CodeUnavailable
+		})
+		overQuota(t, err, `tenant "acme" has`)
+	}
+}

@@ -267,6 +267,8 @@ func (n *Node) serve(serving context.Context) {
 		n.parts.start("leases of other nodes", n.poller.Run)
 		n.parts.start("interest", n.tellInterest)
 		n.parts.start("what is led", n.tellLeads)
+		n.quotas.unheard.Store(true)
+		n.parts.start("usage at other nodes", n.hearQuotas)
 		n.parts.start("loop's age", n.watchLoop)
 		n.parts.start("snapshots", n.snapshots.run)
 		n.parts.start("placement", n.placement.run)

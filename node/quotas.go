@@ -24,6 +24,9 @@ const quotasFor = 3 * time.Second
 // stop the others.
 const quotasStart = 30 * time.Second
 
+// quotasAsk is how long a node that starts waits for the control plane to say whether there are quotas; then it takes it that there are.
+const quotasAsk = time.Second
+
 // quotas adds up what tenants with a quota have in the whole cluster, and says at the door which new work has no room. Of the shards
 // led here the sum is exact, calls under way included; what other nodes lead is as they last told, and what was let in here for
 // them since.
@@ -37,6 +40,8 @@ type quotas struct {
 	partial atomic.Bool
 	shards  int
 	began   time.Time
+	// unheard: the node is one of several and may not know yet what the others have; see hear.
+	unheard atomic.Bool
 
 	// busy is false as long as no tenant has a quota.
 	busy    atomic.Bool
@@ -119,8 +124,48 @@ func newQuotas(n *Node) *quotas {
 	return q
 }
 
-// starting says that the sums of a lone node still lack shards: new work would find room that is not there.
-func (q *quotas) starting() bool { return q.partial.Load() && time.Since(q.began) < quotasStart }
+// starting says that the sums still lack shards: new work would find room that is not there.
+func (q *quotas) starting() bool {
+	return q.unheard.Load() || q.partial.Load() && time.Since(q.began) < quotasStart
+}
+
+// hear ends unheard: at once if no tenant has a quota, else when all shards are led and their leaders have told since. It waits for
+// that no longer than quotasFor from the first leader on, before which no work could be taken anyway.
+func (q *quotas) hear(ctx context.Context, tenants func(context.Context) ([]*storagev1.TenantSettings, error), leaders func() []string) {
+	defer q.unheard.Store(false)
+	asking, cancel := context.WithTimeout(ctx, quotasAsk)
+	defer cancel()
+	all, err := tenants(asking)
+	if err == nil && !slices.ContainsFunc(all, func(t *storagev1.TenantSettings) bool { return fsm.QuotaOf(t) != nil }) {
+		return
+	}
+	if awaitReady(ctx, func() bool { return len(leaders()) > 0 }) != nil {
+		return
+	}
+	ctx, cancel = context.WithTimeout(ctx, quotasFor)
+	defer cancel()
+	if awaitReady(ctx, func() bool { return len(leaders()) == q.shards }) != nil {
+		return
+	}
+	led := time.Now()
+	_ = awaitReady(ctx, func() bool { return q.toldSince(led, leaders()) }) // who is silent is not waited for any longer
+}
+
+// toldSince says whether all of these stores but this one have told something after an instant.
+func (q *quotas) toldSince(at time.Time, stores []string) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, store := range stores {
+		heard := store == q.self
+		for _, t := range q.told[store] {
+			heard = heard || t.until.After(at.Add(quotasFor))
+		}
+		if !heard {
+			return false
+		}
+	}
+	return true
+}
 
 // established says that this node leads shard from now on. Its rows are read by whoever needs them first.
 func (q *quotas) established(shard uint32, epoch uint64) {

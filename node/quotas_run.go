@@ -54,6 +54,20 @@ func (n *Node) TenantUsage(tenant string) (usage fsm.Usage, isCounting bool) {
 	return s.usage, s.counting || s.quota == nil
 }
 
+// hearQuotas keeps new work from a node that starts until it knows what the others have of metered tenants. The control plane is asked
+// whether there are any: the replicas here lack what was set while the node was away.
+func (n *Node) hearQuotas(ctx context.Context) error {
+	n.quotas.hear(ctx, n.Tenants, func() (stores []string) {
+		for _, shard := range n.slots.shards {
+			if n.led(shard) {
+				stores = append(stores, n.leaderOf(shard))
+			}
+		}
+		return stores
+	})
+	return nil
+}
+
 // tellQuotas tells the other nodes again and again what the shards led here have of metered tenants.
 func (n *Node) tellQuotas(ctx context.Context) error {
 	var last []*clusterv1.MeteredTenant

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"maps"
 	"slices"
@@ -265,6 +266,53 @@ func TestQuotaOfALoneNodeThatStarts(t *testing.T) {
 		time.Sleep(time.Minute)
 		admits(n, true, "a shard stays away")
 	})
+}
+
+// A node among others waits for what they tell, but only where there are quotas, and not long.
+func TestQuotaOfANodeThatStartsAmongOthers(t *testing.T) {
+	const ms, never = time.Millisecond, time.Hour
+	metered := has(0, 0, true).Settings
+	for name, c := range map[string]struct {
+		tenant                 *storagev1.TenantSettings // nil: the control plane is silent
+		firstLed, allLed, told time.Duration
+		want                   time.Duration
+	}{
+		"no quotas":               {&storagev1.TenantSettings{Name: "acme"}, never, never, never, 0},
+		"the others tell":         {metered, 0, 0, 400 * ms, 400 * ms},
+		"one is silent":           {metered, 0, 0, never, quotasFor},
+		"a shard stays away":      {metered, 0, never, 400 * ms, quotasFor},
+		"told before it led":      {metered, 0, 600 * ms, 400 * ms, quotasFor},
+		"the others come late":    {metered, time.Minute, time.Minute, time.Minute + 400*ms, time.Minute + 400*ms},
+		"no word of the settings": {nil, 0, 0, 1400 * ms, 1400 * ms},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newQuotaScene()
+				s.shards = 2
+				s.unheard.Store(true)
+				defer time.AfterFunc(c.told, func() {
+					s.learn("there", &clusterv1.MeteredTenants{Tenants: []*clusterv1.MeteredTenant{{Tenant: "acme"}}}, time.Now())
+				}).Stop()
+				s.hear(t.Context(), func(ctx context.Context) ([]*storagev1.TenantSettings, error) {
+					if c.tenant == nil {
+						<-ctx.Done()
+					}
+					return []*storagev1.TenantSettings{c.tenant}, ctx.Err()
+				}, func() (stores []string) {
+					if time.Since(s.now) >= c.firstLed {
+						stores = append(stores, "here")
+					}
+					if time.Since(s.now) >= c.allLed {
+						stores = append(stores, "there")
+					}
+					return stores
+				})
+				if took := time.Since(s.now); s.starting() || took < c.want || took > c.want+readyLater {
+					t.Errorf("starting is %v after %v; want it over after %v", s.starting(), took, c.want)
+				}
+			})
+		})
+	}
 }
 
 func TestQuotaCountsForALeaderThatHasNotToldYet(t *testing.T) {

@@ -111,6 +111,10 @@ func (n *Node) Poll(ctx context.Context, req rpc.PollRequest) ([]*storagev1.Exec
 	ctx, leave := n.callers.enter(ctx, req.Worker)
 	defer leave()
 	leases, err := n.poll(ctx, req)
+	var open *rpc.Unavailable
+	if errors.As(err, &open) && open.Ambiguous {
+		return nil, err // an answer would end a claim that may have leases
+	}
 	if err != nil && errors.Is(context.Cause(ctx), rpc.ErrHeartbeatNow) {
 		return nil, rpc.ErrHeartbeatNow
 	}

@@ -8,7 +8,7 @@ package store
 #include <malloc.h>
 
 // Pebble's block cache has its blocks of C's allocator. glibc gives each thread an arena, and what is freed in one serves no other: together
-// they come to hold twice what the cache may. So all threads share one, unless the environment says otherwise. A thread keeps the arena
+// they come to hold twice what the cache may. So all threads share one, unless MALLOC_ARENA_MAX is set. A thread keeps the arena
 // that it took when it started, and Go starts threads before any init function: only a constructor is early enough.
 __attribute__((constructor)) static void shareArena(void) {
 	if (getenv("MALLOC_ARENA_MAX") == NULL) mallopt(M_ARENA_MAX, 1);

@@ -2,6 +2,7 @@ package route
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"sync"
@@ -16,12 +17,11 @@ import (
 // A claim is over once it has an answer. What was leased under it and is not in that answer reaches no worker: it holds a place under its
 // queue's limit until the lease ends, and has then cost an attempt. So a claim that may have leases is answered when every shard has told.
 
-// errNobodyTells keeps a claim open while no shard has a leader.
-var errNobodyTells = &rpc.Unavailable{Reason: "no shard has a leader to tell which leases this claim has", RetryAfter: retryAfter, Ambiguous: true}
+var errNobodyTells = errors.New("no shard has a leader")
 
 // FindLeases looks for the live leases of a claim until all shards, of which there are so many, have told; whole says that they have. A shard
-// that stays away does not stop the others: it is waited for for 3 s from when any tells, and for a third of a lease that was found. If none
-// tells for 3 s the error is an rpc.Unavailable; other errors are look's and ctx's.
+// that stays away does not stop the others: it is waited for for 3 s from when any tells, and for a third of a lease that was found. The error,
+// if none tells for 3 s, look fails or ctx ends, is an ambiguous rpc.Unavailable: the claim is to be made again.
 func FindLeases(
 	ctx context.Context, shards int, look func() (*clusterv1.HeldResponse, error),
 ) (leases []*storagev1.Execution, whole bool, err error) {
@@ -29,31 +29,55 @@ func FindLeases(
 	for pause := heldFirstPause; ; pause = min(2*pause, heldMaxPause) {
 		found, err := look()
 		if err != nil {
-			return nil, false, err
+			return nil, false, stillOpen(err)
 		}
 		slices.Sort(found.Shards)
 		told, now := len(slices.Compact(found.Shards)), time.Now()
+		if told >= shards {
+			return distinct(found.Executions), true, nil
+		}
 		if told > 0 && !anyTold {
 			until = now.Add(heldPatience)
 		}
-		anyTold = told > 0
-		for _, e := range found.Executions {
+		anyTold, leases = told > 0, distinct(append(found.Executions, leases...)) // who has told may miss a look
+		for _, e := range leases {
 			if third := now.Add(time.Duration(e.LeaseLengthMs) * time.Millisecond / 3); third.Before(until) {
 				until = third
 			}
 		}
 		switch {
-		case told >= shards, anyTold && !now.Before(until):
-			return found.Executions, told >= shards, nil
-		case !now.Before(until):
-			return nil, false, errNobodyTells
+		case now.Before(until):
+		case anyTold:
+			return leases, false, nil
+		default:
+			return nil, false, stillOpen(errNobodyTells)
 		}
 		select {
 		case <-ctx.Done():
-			return nil, false, ctx.Err()
+			return nil, false, stillOpen(context.Cause(ctx))
 		case <-time.After(pause):
 		}
 	}
+}
+
+// stillOpen tells the worker to keep its claim.
+func stillOpen(why error) error {
+	return &rpc.Unavailable{Reason: "the leases of this claim are not known yet: " + why.Error(), RetryAfter: retryAfter, Ambiguous: true}
+}
+
+// distinct leaves out the leases that have come before.
+func distinct(leases []*storagev1.Execution) []*storagev1.Execution {
+	type lease struct {
+		tenant, jobID string
+		fencing       uint64
+	}
+	has := map[lease]bool{}
+	return slices.DeleteFunc(leases, func(e *storagev1.Execution) bool {
+		l := lease{e.Tenant, e.JobId, e.Fencing}
+		twice := has[l]
+		has[l] = true
+		return twice
+	})
 }
 
 // held asks every leader that can be asked for the live leases of the claim, all at once.
@@ -111,16 +135,6 @@ func (f *filling) settle() error {
 
 // add takes leases that were found, each once, as far as they are lacking.
 func (f *filling) add(leases []*storagev1.Execution) {
-	type lease struct {
-		tenant, jobID string
-		fencing       uint64
-	}
-	has := map[lease]bool{}
-	all := slices.DeleteFunc(append(f.got, leases...), func(e *storagev1.Execution) bool {
-		l := lease{e.Tenant, e.JobId, e.Fencing}
-		twice := has[l]
-		has[l] = true
-		return twice
-	})
+	all := distinct(append(f.got, leases...))
 	f.got = all[:min(len(all), f.req.Max)]
 }

@@ -10,10 +10,16 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/rpc"
 
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
+
+func isOpen(err error) bool {
+	var unavailable *rpc.Unavailable
+	return errors.As(err, &unavailable) && unavailable.Ambiguous
+}
 
 func TestHowLongShardsAreWaitedFor(t *testing.T) {
 	const never = time.Hour
@@ -24,14 +30,14 @@ func TestHowLongShardsAreWaitedFor(t *testing.T) {
 		lease time.Duration
 		took  time.Duration
 		whole bool
-		err   error
+		open  bool
 	}{
 		{name: "all are there", tell: []time.Duration{0, 0}, whole: true},
 		{name: "an election", tell: []time.Duration{0, time.Second}, lease: time.Minute, took: time.Second, whole: true},
 		{name: "one stays away", tell: []time.Duration{0, never}, took: heldPatience},
 		{name: "one stays away from a short lease", tell: []time.Duration{0, never}, lease: 3 * time.Second, took: time.Second},
 		{name: "an outage ends late", tell: []time.Duration{2 * time.Second, 4 * time.Second}, took: 4 * time.Second, whole: true},
-		{name: "an outage goes on", tell: []time.Duration{never, never}, took: heldPatience, err: errNobodyTells},
+		{name: "an outage goes on", tell: []time.Duration{never, never}, took: heldPatience, open: true},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -43,12 +49,12 @@ func TestHowLongShardsAreWaitedFor(t *testing.T) {
 							found.Shards = append(found.Shards, uint32(shard), uint32(shard)) // also by the leader before
 						}
 					}
-					if test.lease > 0 {
+					if test.lease > 0 && (test.whole || time.Since(began) == 0) { // its leader misses the later looks
 						found.Executions = []*storagev1.Execution{{LeaseLengthMs: test.lease.Milliseconds()}}
 					}
 					return found, nil
 				})
-				if !errors.Is(err, test.err) || whole != test.whole || (len(leases) > 0) != (test.lease > 0) {
+				if isOpen(err) != test.open || whole != test.whole || len(leases) != min(int(test.lease), 1) {
 					t.Errorf("%d leases, whole: %v, %v", len(leases), whole, err)
 				}
 				if took := time.Since(began); took < test.took || took >= test.took+heldMaxPause {
@@ -116,5 +122,41 @@ func TestWhatADeposedLeaderHasLeasedIsDelivered(t *testing.T) {
 				t.Errorf("%d were leased beside those in doubt", leased)
 			}
 		})
+	}
+}
+
+// The answer is lost, and when the call is made once more the shard has moved with its leases.
+func TestLeasesAreFoundThatMovedBetweenTwoCalls(t *testing.T) {
+	c, a, b, other := three(t)
+	b.work.add(2, "q", 3)
+	b.dropAnswers = true
+	b.work.onTake = func() {
+		b.work.mu.Lock()
+		moved := b.work.leases
+		b.work.leases = map[string][]*storagev1.Execution{}
+		b.work.mu.Unlock()
+		other.work.mu.Lock()
+		other.work.leases = moved
+		other.work.mu.Unlock()
+		a.work.addQuietly(1, "q", 20)
+		c.lead(2, "c")
+		b.restoreAfterThis()
+	}
+	a.poller.turn.Store(1) // the next poll asks c, then a, then b
+	got, err := a.poller.Poll(t.Context(), poll("c1", 5, time.Minute))
+	if ids := strings.Join(jobs(got), " "); err != nil || ids != "2:b:1 2:b:2 2:b:3" {
+		t.Errorf("%s, %v", ids, err)
+	}
+}
+
+// A cancel ends its worker's long poll with an answer, after which the worker would make another claim.
+func TestAClaimThatIsInterruptedInDoubtStaysOpen(t *testing.T) {
+	_, a, b, _ := three(t)
+	ctx, interrupt := context.WithCancelCause(t.Context())
+	b.leads[2], b.onHeld = false, func() { interrupt(rpc.ErrHeartbeatNow) }
+	retry := poll("c1", 5, time.Minute)
+	retry.FirstTry = false
+	if got, err := a.poller.Poll(ctx, retry); !isOpen(err) {
+		t.Errorf("%v, %v", jobs(got), err)
 	}
 }

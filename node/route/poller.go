@@ -88,7 +88,7 @@ func (p *Poller) Poll(ctx context.Context, req rpc.PollRequest) ([]*storagev1.Ex
 		return f.got, pollError(err)
 	}
 	err := f.fill()
-	if err == nil && f.doubt != nil {
+	if f.doubt != nil {
 		err = f.settle()
 	}
 	if err == nil {
@@ -394,6 +394,7 @@ func (p *Poller) askPeer(ctx context.Context, store string, req *rpc.PollRequest
 		if res, err = call(ctx, peer, peer.client.Poll, msg); err != nil {
 			return nil, doubt
 		}
+		res.InDoubt = true // a shard of the first call may have another leader by now
 	}
 	switch {
 	case err != nil:

@@ -102,7 +102,7 @@ type ClaimRequest struct {
 	Weights map[string]uint32 `protobuf:"bytes,7,rep,name=weights,proto3" json:"weights,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// This claim_id has never been sent before, which spares a node of a cluster asking the others for its leases. Unset it for
 	// retries: at another node they could get new leases otherwise. To leave it unset is always right, but
-	// such a claim waits for a shard that has no leader, up to 3 s.
+	// such a claim waits for a shard that has no leader, for some seconds.
 	FirstTry      bool `protobuf:"varint,8,opt,name=first_try,json=firstTry,proto3" json:"first_try,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -20,7 +20,7 @@ import (
 var errNobodyTells = errors.New("no shard has a leader")
 
 // FindLeases looks for the live leases of a claim until all shards, of which there are so many, have told; whole says that they have. A shard
-// that stays away does not stop the others: it is waited for for 3 s from when any tells, and for a third of a lease that was found. The error,
+// that stays away does not stop the others: it is waited for for 3 s from when any tells, or a third of a found lease if that is less. The error,
 // if none tells for 3 s, look fails or ctx ends, is an ambiguous rpc.Unavailable: the claim is to be made again.
 func FindLeases(
 	ctx context.Context, shards int, look func() (*clusterv1.HeldResponse, error),
@@ -114,7 +114,7 @@ func (f *filling) recall() error {
 	if f.req.FirstTry {
 		// It may have been sent again as it was, by a proxy. Few are, and the others are not to wait for a shard.
 		shards = 0
-		if f.alone() || !f.p.claims.maybeRetried(f.req.ClaimID, time.Now()) && !f.p.router.disturbedWithin(claimMemory) {
+		if !f.p.claims.maybeRetried(f.req.ClaimID, time.Now()) && !f.p.router.disturbedWithin(claimMemory) || f.alone(f.others()) {
 			return nil
 		}
 	}

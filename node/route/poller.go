@@ -180,8 +180,8 @@ func (f *filling) lacks() int {
 // over says that it has something to answer, or to settle.
 func (f *filling) over() bool { return len(f.got) > 0 || f.doubt != nil }
 
-// alone says that there is no other leader, and none is to come.
-func (f *filling) alone() bool { return len(f.others()) == 0 && !f.p.router.anySuspected() }
+// alone says that there are no other leaders, and none is to come.
+func (f *filling) alone(others []string) bool { return len(others) == 0 && !f.p.router.anySuspected() }
 
 // others are the other leaders, in turn.
 func (f *filling) others() []string {
@@ -216,10 +216,10 @@ func (f *filling) inTurn(ok func(store string) bool) (list []string) {
 // fill takes what is there, or waits for the first. Those that are known to have something are asked in turn, this node
 // among them, so that much work here does not starve theirs; for the same reason all are thought to have some once in a while.
 func (f *filling) fill() error {
-	if f.alone() {
+	others := f.others()
+	if f.alone(others) {
 		return f.askHere(f.req.Max, f.req.Wait, nil)
 	}
-	others := f.others()
 	if f.p.hints.neglected(f.req.Queues, time.Now(), neglectAfter) {
 		f.p.hints.suppose(others, f.req.Queues)
 	}

@@ -1,7 +1,7 @@
 // Package sim plays a whole cluster below its RPC layer in one goroutine, from a seed: nodes with the real replica.Core and
 // state machine on engines in memory, the real placement rules over a control plane in memory, the real dispatcher, producers,
 // workers and operators, under a virtual clock. Meanwhile it does to them what REPLICATION.md 4.4 lists: networks that
-// lose, repeat, delay and cut; crashes that lose what was not synced; wiped, failed and full disks; nodes lost for good; paused
+// lose, repeat, delay and cut; crashes that lose what was not synced; wiped, failed, full and rolled-back disks; nodes lost for good; paused
 // nodes, also all at once; clock steps; dispatchers that are thrown away, and that have next to no memory; a control plane that is away, forgets leases, and answers late or not at all.
 //
 // What must hold is checked while it goes: the invariants of replication (checks.go), that followers show what was

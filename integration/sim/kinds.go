@@ -70,6 +70,7 @@ const (
 	ClaimedAgain
 	PermitsAsked
 	PermitsUsed
+	DiskRolledBack
 	Kinds
 )
 
@@ -86,6 +87,6 @@ func (k Kind) String() string {
 		"logs truncated", "leaders transferred", "reads at followers", "looks at rows",
 		"expansions", "expansions out of date", "missed instants passed over", "shards brought to newer zone data",
 		"dispatchers thrown away", "polls left by their callers", "hints followed", "claims that had their leases already",
-		"askings for permits", "starts under limits",
+		"askings for permits", "starts under limits", "disks rolled back",
 	}[k]
 }

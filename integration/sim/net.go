@@ -12,49 +12,55 @@ type network struct{ cut map[[2]string]bool }
 
 func (w *network) open(from, to string) bool { return !w.cut[[2]string{from, to}] }
 
+// packet is an encoded frame and the announcement that precedes it.
+type packet struct {
+	frame    []byte
+	announce func(to *node)
+}
+
 // send puts a frame on its way.
 func (w *network) send(from *node, f replica.Frame) {
 	c := from.c
-	b := replica.AppendFrame(nil, f)
+	p := packet{replica.AppendFrame(nil, f), from.announcement()}
 	if c.chance(40) {
 		c.count(Dropped)
 		return
 	}
-	w.carry(from, f.To, b)
+	w.carry(from, f.To, p)
 	if c.chance(40) {
 		c.count(Duplicated)
 		// The copy may come when others lead.
-		c.after(c.between(1, 4*second), func() { w.arrive(from, f.To, bytes.Clone(b)) })
+		c.after(c.between(1, 4*second), func() { w.arrive(from, f.To, packet{bytes.Clone(p.frame), p.announce}) })
 	}
 }
 
-func (w *network) carry(from *node, to string, b []byte) {
+func (w *network) carry(from *node, to string, p packet) {
 	c := from.c
 	delay := c.between(100, 2*millisecond)
 	if c.chance(50) {
 		c.count(Delayed)
 		delay = c.between(2*millisecond, 800*millisecond)
 	}
-	c.after(delay, func() { w.arrive(from, to, b) })
+	c.after(delay, func() { w.arrive(from, to, p) })
 }
 
 // hold keeps a frame until its way is open again: a connection that is not given up keeps what it was given.
-func (w *network) hold(from *node, to string, b []byte) {
+func (w *network) hold(from *node, to string, p packet) {
 	c := from.c
 	c.count(Delayed)
 	c.after(c.between(50*millisecond, 200*millisecond), func() {
 		if n := c.byStore(to); n != nil && !w.open(from.name, n.name) {
-			w.hold(from, to, b)
+			w.hold(from, to, p)
 			return
 		}
-		w.arrive(from, to, b)
+		w.arrive(from, to, p)
 	})
 }
 
-func (w *network) arrive(from *node, to string, b []byte) {
+func (w *network) arrive(from *node, to string, p packet) {
 	n := from.c.byStore(to)
 	if n != nil && !w.open(from.name, n.name) && from.c.chance(2) {
-		w.hold(from, to, b)
+		w.hold(from, to, p)
 		return
 	}
 	if n == nil || !n.up() || !w.open(from.name, n.name) {
@@ -66,14 +72,15 @@ func (w *network) arrive(from *node, to string, b []byte) {
 			from.c.count(Dropped) // the connection broke meanwhile
 			return
 		}
-		n.after(1, func() { w.arrive(from, to, b) }) // it waits in a buffer
+		n.after(1, func() { w.arrive(from, to, p) }) // it waits in a buffer
 		return
 	}
-	f, err := replica.DecodeFrame(b)
+	f, err := replica.DecodeFrame(p.frame)
 	if err != nil {
 		from.c.fail("frame from %s: %w", from.name, err)
 		return
 	}
+	p.announce(n)
 	for _, m := range f.Messages {
 		n.core.Step(f.From, m)
 	}

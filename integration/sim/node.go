@@ -27,6 +27,8 @@ type node struct {
 	store  string
 	engine *store.Memory
 	boots  uint64
+	// history belongs to the disk, too.
+	history diskHistory
 	// core is nil while the node is down. life counts its starts and ends: what was begun in another one has no effect.
 	core *replica.Core
 	life int
@@ -65,7 +67,7 @@ func newNode(c *cluster, name string) *node {
 
 // newDisk gives the node an empty disk.
 func (n *node) newDisk(uuid string) {
-	n.store, n.engine, n.boots = uuid, store.OpenMemory(), 0
+	n.store, n.engine, n.boots, n.history = uuid, store.OpenMemory(), 0, diskHistory{}
 }
 
 func (n *node) up() bool { return n.core != nil }
@@ -156,7 +158,7 @@ func (n *node) start() {
 		Store: n.store, Logger: n.c.logger, OpenMachine: n.openMachine, Faults: n.c.cfg.Faults.Replica,
 		LogBytes: 16 << 10 << (n.c.cfg.Seed % 3),
 		Cache:    store.NewCache(4<<10<<(n.c.cfg.Seed%4*2), fsm.KindReady, fsm.KindLeased),
-	}, n.engine, states)
+	}, n.beginRun(), states)
 	if err != nil {
 		n.c.fail("%s: start: %w", n.name, err)
 		return
@@ -302,6 +304,7 @@ func (n *node) carryOut(turn replica.Turn) {
 	}
 	if turn.Wait != nil {
 		n.waits = append(n.waits, turn)
+		n.history.syncBegun()
 		n.after(n.c.between(50, n.syncDelay), n.sync)
 	}
 	for _, e := range turn.Events {
@@ -325,6 +328,7 @@ func (n *node) sync() {
 		n.stopped(err)
 		return
 	}
+	n.history.syncDone()
 	if n.c.chance(2000) {
 		n.c.count(CrashedAfterSync)
 		n.crash(n.c.downtime())

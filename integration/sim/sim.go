@@ -39,7 +39,9 @@ type Config struct {
 	Quiet bool
 	// Standstills has nodes find out that they stood still, and all of them stand still at once at times. It makes another run of a seed.
 	Standstills bool
-	Faults      Faults
+	// Rollbacks restores disks from earlier copies. It also makes another run of a seed.
+	Rollbacks bool
+	Faults    Faults
 	// Log takes what happens, a line each; nil: nobody.
 	Log io.Writer
 }
@@ -62,6 +64,8 @@ type Faults struct {
 	PermitsOutliveLimits bool
 	// RowLost has the disk of one node lose rows without a word, a job's each time it is to look at them.
 	RowLost bool
+	// RollbackUnchecked admits a disk that was restored from an earlier copy.
+	RollbackUnchecked bool
 }
 
 // Report is what a run did.
@@ -182,6 +186,9 @@ func (c *cluster) play() error {
 	}
 	if c.trouble && c.cfg.Standstills {
 		c.after(c.between(2*second, 6*second), c.pauseAll)
+	}
+	if c.trouble && c.cfg.Rollbacks {
+		c.after(second/2, c.backUp)
 	}
 	for c.report.Steps < c.cfg.Steps && c.err == nil {
 		c.step()

@@ -25,6 +25,7 @@ var (
 const leastSeeds = 150
 
 // standstillsEach says which seeds are played a second time, with standstills.
+// As many others are played a second time with rolled-back disks.
 const standstillsEach = 5
 
 // TestSim plays fresh seeds for SIM_FOR, or one. Without SIM_FOR it plays the same ones each time, however fast the machine
@@ -49,8 +50,8 @@ func TestSim(t *testing.T) {
 	run := func(cfg Config) {
 		r, err := Run(cfg)
 		if err != nil {
-			t.Fatalf("seed %d, standstills %t: %v\nagain: go test ./integration/sim -run TestSim -seed %d -steps %d",
-				cfg.Seed, cfg.Standstills, err, cfg.Seed, *steps)
+			t.Fatalf("seed %d, standstills %t, rollbacks %t: %v\nagain: go test ./integration/sim -run TestSim -seed %d -steps %d",
+				cfg.Seed, cfg.Standstills, cfg.Rollbacks, err, cfg.Seed, *steps)
 		}
 		total.add(r)
 	}
@@ -61,7 +62,8 @@ func TestSim(t *testing.T) {
 			cfg.Log = os.Stdout
 		}
 		run(cfg)
-		if cfg.Standstills = cfg.Seed%standstillsEach == 0; cfg.Standstills {
+		cfg.Standstills, cfg.Rollbacks = cfg.Seed%standstillsEach == 0, cfg.Seed%standstillsEach == 2
+		if cfg.Standstills || cfg.Rollbacks {
 			run(cfg)
 		}
 	}
@@ -121,7 +123,7 @@ func caughtBy(t *testing.T, faults Faults, complaint string) {
 	const seeds = 200 // and not a time: a busy machine plays the same ones
 	began := time.Now()
 	for seed := uint64(1); seed <= seeds; seed++ {
-		cfg := Config{Seed: seed, Steps: 10_000, Faults: faults}
+		cfg := Config{Seed: seed, Steps: 10_000, Faults: faults, Rollbacks: faults.RollbackUnchecked}
 		first, err := Run(cfg)
 		if err == nil {
 			continue
@@ -137,7 +139,7 @@ func caughtBy(t *testing.T, faults Faults, complaint string) {
 		if repeated == nil || first != again {
 			t.Fatalf("seed %d failed by %v; played again it gave %v", seed, err, repeated)
 		}
-		if _, err := Run(Config{Seed: seed, Steps: cfg.Steps}); err != nil {
+		if _, err := Run(Config{Seed: seed, Steps: cfg.Steps, Rollbacks: cfg.Rollbacks}); err != nil {
 			t.Fatalf("seed %d fails without the fault too: %v", seed, err)
 		}
 		t.Logf("seed %d, step %d, after %s: %.300s", seed, first.Steps, time.Since(began).Round(time.Millisecond), err)
@@ -168,6 +170,10 @@ func TestPlantedFaultReusedReplicaIDIsCaught(t *testing.T) {
 
 func TestPlantedFaultAmnesiacVoterIsCaught(t *testing.T) {
 	caught(t, Faults{Replica: replica.Faults{AmnesiacVoter: true}})
+}
+
+func TestPlantedFaultRollbackUncheckedIsCaught(t *testing.T) {
+	caught(t, Faults{RollbackUnchecked: true})
 }
 
 func TestPlantedFaultStaleTokenAcceptedIsCaught(t *testing.T) {

@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -201,6 +202,7 @@ func (l *link) write(ctx context.Context, conn net.Conn) error {
 		case <-l.box.wake:
 		}
 		items = l.box.take(items)
+		out.announce() // after take, so that it is at least as new as the frames
 		for n, i := range items {
 			if err := out.add(i); err != nil {
 				l.box.drop(len(items) - n)
@@ -219,6 +221,17 @@ type writer struct {
 	conn   net.Conn
 	buf    []byte
 	frames uint64
+	// announced is the last announcement sent on this connection, and scratch a buffer for the next one.
+	announced, scratch []byte
+}
+
+// announce adds the node's announcement if it has changed.
+func (w *writer) announce() {
+	w.scratch = w.l.t.cfg.Announce(w.scratch[:0], len(w.announced) == 0)
+	if !bytes.Equal(w.scratch, w.announced) {
+		w.buf = appendMessage(w.buf, KindAnnouncement, w.scratch)
+		w.announced, w.scratch = w.scratch, w.announced
+	}
 }
 
 func (w *writer) add(i item) error {

@@ -26,6 +26,9 @@ type Health struct {
 	ClockOK bool
 }
 
+// KindAnnouncement is the message kind that is reserved for Config.Announce.
+const KindAnnouncement = 255
+
 // Config is what a Transport needs. Callbacks may be nil, except Health; none may block.
 type Config struct {
 	// Store is this node's store, Boot the number of this start, from 1 on.
@@ -38,6 +41,10 @@ type Config struct {
 	OnFrame func(replica.Frame)
 	// OnMessage gets what others gave to SendMessage. The payload is its own.
 	OnMessage func(from string, kind byte, payload []byte)
+	// Announce appends this node's announcement to b; first is set until something has been appended for a connection. It is
+	// called before every write to a peer, on any goroutine. An announcement that differs from the previous one is sent ahead
+	// of the frames in that write, and arrives at OnMessage as kind KindAnnouncement.
+	Announce func(b []byte, first bool) []byte
 	// OnSuspect and OnAlive are told of every change, on one goroutine, in order. A peer is not suspect at first; one that
 	// has started anew is suspect once, and alive again with its next beat.
 	OnSuspect, OnAlive func(store string)
@@ -64,6 +71,9 @@ func (c *Config) validate() error {
 	}
 	if c.OnMessage == nil {
 		c.OnMessage = func(string, byte, []byte) {}
+	}
+	if c.Announce == nil {
+		c.Announce = func(b []byte, _ bool) []byte { return b }
 	}
 	if c.OnSuspect == nil {
 		c.OnSuspect = func(string) {}

@@ -86,7 +86,8 @@ type responses struct {
 }
 
 // New opens the groups of replicas, as Load returned them. A group with one voter campaigns in the first turn.
-func New(cfg Config, engine store.Engine, replicas []ReplicaState) (*Core, error) {
+func New(cfg Config, engine store.Engine, replicas []ReplicaState) (_ *Core, err error) {
+	defer recoverStorageError(&err)
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}

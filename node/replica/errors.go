@@ -20,6 +20,14 @@ var (
 	ErrStopped = errors.New("replica host has stopped")
 )
 
+// Errors that end a Core because its log does not fit the rest of its group.
+var (
+	// ErrLogBehind means that the log lacks entries which this replica has acknowledged to its leader.
+	ErrLogBehind = errors.New("a shard's log lacks entries that this node has acknowledged")
+	// ErrLogDiverged means that the leader's log lacks entries which this replica knows to be committed.
+	ErrLogDiverged = errors.New("a shard's leader lacks entries that are committed on this node")
+)
+
 // NotLeaderError says that this replica does not lead the shard, so that nothing happened. Store is the leader's store as
 // far as this one knows, else empty.
 type NotLeaderError struct {

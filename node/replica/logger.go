@@ -2,8 +2,10 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 
 	"go.etcd.io/raft/v3"
 )
@@ -36,8 +38,23 @@ func (l raftLogger) Warningf(format string, v ...any) { l.printf(slog.LevelWarn,
 func (l raftLogger) Error(v ...any)                   { l.print(slog.LevelError, v) }
 func (l raftLogger) Errorf(format string, v ...any)   { l.printf(slog.LevelError, format, v) }
 
-// Fatal and Panic are raft's broken invariants: going on would serve what it cannot vouch for.
-func (l raftLogger) Fatal(v ...any)                 { panic("raft: " + fmt.Sprint(v...)) }
-func (l raftLogger) Fatalf(format string, v ...any) { panic("raft: " + fmt.Sprintf(format, v...)) }
-func (l raftLogger) Panic(v ...any)                 { panic("raft: " + fmt.Sprint(v...)) }
-func (l raftLogger) Panicf(format string, v ...any) { panic("raft: " + fmt.Sprintf(format, v...)) }
+// Fatal and Panic report raft's broken invariants. The Core recovers the panic and fails its next turn with the error.
+func (l raftLogger) Fatal(v ...any) { panic(brokenInvariant(fmt.Sprint(v...))) }
+func (l raftLogger) Fatalf(format string, v ...any) {
+	panic(brokenInvariant(fmt.Sprintf(format, v...)))
+}
+func (l raftLogger) Panic(v ...any) { panic(brokenInvariant(fmt.Sprint(v...))) }
+func (l raftLogger) Panicf(format string, v ...any) {
+	panic(brokenInvariant(fmt.Sprintf(format, v...)))
+}
+
+// brokenInvariant classifies a message of raft, which has no error values for these cases.
+func brokenInvariant(message string) *storageError {
+	switch {
+	case strings.HasPrefix(message, "tocommit("):
+		return &storageError{ErrLogBehind}
+	case strings.Contains(message, "conflict with committed entry"):
+		return &storageError{ErrLogDiverged}
+	}
+	return &storageError{errors.New("raft: " + message)}
+}

@@ -1,0 +1,139 @@
+package sim
+
+import (
+	"maps"
+
+	"github.com/carillon-scheduler/carillon/internal/lineage"
+	"github.com/carillon-scheduler/carillon/store"
+)
+
+// diskHistory is a node's part in runs with Config.Rollbacks. Beside the production tracker it counts syncs by itself, so
+// that the simulation knows independently which rollbacks the tracker has to detect.
+type diskHistory struct {
+	tracker *lineage.Tracker
+	// syncs counts the turns that have become durable on this disk.
+	syncs uint64
+	// witnessed is, for each other store, its syncs when it sent the latest frame that arrived here. inFlight is a copy for
+	// each turn that waits for its sync, and saved the copy of the last durable turn.
+	witnessed, saved map[string]uint64
+	inFlight         []map[string]uint64
+}
+
+// backup is a copy of a disk, taken while its node runs or is down.
+type backup struct {
+	store        string
+	engine       *store.Memory
+	boots, syncs uint64
+}
+
+// beginRun checks the disk with the other nodes and records the start. It returns the engine that the replicas are to use.
+func (n *node) beginRun() store.Engine {
+	if !n.c.cfg.Rollbacks {
+		return n.engine
+	}
+	h := &n.history
+	h.tracker, h.inFlight, h.witnessed = n.loadTracker(n.engine), nil, map[string]uint64{}
+	maps.Copy(h.witnessed, h.saved)
+	if by := n.refusedBy(h.tracker); by != nil {
+		n.c.fail("R13: %s refuses the intact disk of %s", by, n)
+	}
+	if err := h.tracker.Begin(n.engine, n.boots, uint64(n.life)); err != nil {
+		n.c.fail("%s: start: %w", n.name, err)
+	}
+	return h.tracker.Count(n.engine)
+}
+
+func (n *node) loadTracker(engine *store.Memory) *lineage.Tracker {
+	tracker, err := lineage.Load(engine)
+	if err != nil {
+		n.c.fail("%s: %w", n.name, err)
+		return lineage.New()
+	}
+	return tracker
+}
+
+// refusedBy returns a node that knows more about n's store than the tracker's history covers. A node that is down responds
+// from its disk, as one does that is starting.
+func (n *node) refusedBy(tracker *lineage.Tracker) *node {
+	if n.c.cfg.Faults.RollbackUnchecked {
+		return nil
+	}
+	for _, other := range n.c.nodes {
+		theirs := other.history.tracker
+		if !other.up() {
+			theirs = other.loadTracker(other.engine)
+		}
+		if other != n && !tracker.History().Covers(theirs.Seen(n.store)) {
+			return other
+		}
+	}
+	return nil
+}
+
+// syncBegun and syncDone follow a turn that waits for its sync.
+func (h *diskHistory) syncBegun() { h.inFlight = append(h.inFlight, maps.Clone(h.witnessed)) }
+
+func (h *diskHistory) syncDone() {
+	h.syncs++
+	h.saved, h.inFlight = h.inFlight[0], h.inFlight[1:]
+}
+
+// announcement returns what happens at the receiver of a frame that n sends now, before the frame is stepped.
+func (n *node) announcement() func(to *node) {
+	if !n.c.cfg.Rollbacks {
+		return func(*node) {}
+	}
+	life, syncs, encoded := n.life, n.history.syncs, n.history.tracker.Announcement(nil, true)
+	return func(to *node) {
+		if n.life != life {
+			return // the connection has ended with its process
+		}
+		to.history.witnessed[n.store] = max(to.history.witnessed[n.store], syncs)
+		history, err := lineage.Decode(encoded)
+		if err == nil {
+			err = to.history.tracker.Hear(n.store, history)
+		}
+		if err != nil && !n.c.cfg.Faults.RollbackUnchecked {
+			n.c.fail("R13: %s takes %s for rolled back: %w", to, n, err)
+		}
+	}
+}
+
+// backUp copies a node's disk, restores the copy a few milliseconds to a few seconds later, and schedules the next backup.
+func (c *cluster) backUp() {
+	if !c.trouble {
+		return
+	}
+	c.after(c.between(200*millisecond, 3*second), c.backUp)
+	n := c.nodes[c.rng.IntN(len(c.nodes))]
+	copied := backup{store: n.store, engine: n.engine.Crash(0), boots: n.boots, syncs: n.history.syncs + uint64(len(n.waits))}
+	c.after(c.between(millisecond, 10*millisecond<<c.rng.IntN(10)), func() { n.restore(copied) })
+}
+
+// restore replaces the node's disk by a backup, if another node has received a frame that the backup cannot account for.
+// Any other rollback is indistinguishable from a crash. The start must be refused, and the operator then empties the disk.
+func (n *node) restore(copied backup) {
+	c := n.c
+	witnessed := false
+	for _, other := range c.nodes {
+		witnessed = witnessed || other.up() && other.history.witnessed[n.store] > copied.syncs
+	}
+	if !c.trouble || n.lost || n.store != copied.store || !witnessed {
+		return
+	}
+	c.count(DiskRolledBack)
+	c.logf("%s is restored from a backup of boot %d", n, copied.boots)
+	switch refused := n.refusedBy(n.loadTracker(copied.engine)) != nil; {
+	case refused && c.whole():
+		n.lose()
+	case refused: // the cluster cannot spare a disk, so the operator puts the current one back
+	case !c.cfg.Faults.RollbackUnchecked:
+		c.fail("R13: nobody refuses the rolled-back disk of %s", n)
+	default:
+		if n.up() {
+			n.end(0)
+		}
+		n.engine = copied.engine
+		c.after(c.downtime(), n.start)
+	}
+}

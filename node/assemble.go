@@ -36,10 +36,19 @@ const (
 
 // open brings up everything that serve needs. Until it is done callers are told to wait.
 func (n *Node) open(ctx context.Context) (err error) {
+	if err := n.checkWithPeers(ctx); err != nil {
+		return err
+	}
+	if err := n.commitStart(); err != nil {
+		return err
+	}
 	opening, openCtx := errgroup.WithContext(ctx)
 	opening.Go(func() error { return n.openControl(openCtx) })
 	opening.Go(n.openStore)
 	if err := opening.Wait(); err != nil {
+		return err
+	}
+	if err := recordRun(n.dir, n.lineage, n.engine); err != nil {
 		return err
 	}
 	if n.plane, err = n.openPlane(); err != nil {
@@ -71,21 +80,26 @@ func (n *Node) openPlane() (control.Plane, error) {
 }
 
 func (n *Node) openStore() (err error) {
-	defer close(n.storeOpen)
+	n.engine, err = store.OpenPebble(n.dir.PebbleDir(), n.storeOptions())
+	return err
+}
+
+func (n *Node) storeOptions() store.Options {
 	options := store.Options{
 		CacheBytes: n.cfg.CacheBytes, MemTableBytes: uint64(n.cfg.MemTableBytes), Logger: n.logger, OnFatal: n.fatal,
 	}
 	if n.cfg.InMemory {
 		options.FS = store.NewMemoryFS()
 	}
-	n.engine, err = store.OpenPebble(n.dir.PebbleDir(), options)
-	return err
+	return options
 }
 
 // runReplicas has the replicas work until ctx ends. What they fail with is the store's: a write, a sync or a row.
 func (n *Node) runReplicas(ctx context.Context) error {
 	err := n.host.Run(ctx)
-	if err != nil {
+	if refusal := n.refuseIfRolledBack(err); refusal != nil {
+		n.refuse(refusal)
+	} else if err != nil {
 		n.fatal(err)
 	}
 	return nil
@@ -142,18 +156,18 @@ func (n *Node) assemble() error {
 		Now: n.guard.Now, Keeper: n.keeper, Listener: listener{n}, OnVerify: n.verifier.ask, StopTimeout: n.cfg.ShutdownTimeout / 3,
 		Room: n.steering(), Standstills: n.advancer == nil,
 	}
+	var engine store.Engine = n.engine
 	if n.inner != nil {
+		engine = n.lineage.Count(engine)
 		n.placement, n.controller, n.snapshots = newPlacement(n), n.newController(), newSnapshots(n)
 		hosting.LogBytes, hosting.LogTailBytes = memberLogBytes, loneLogBytes
 		hosting.Send, hosting.SendSnapshot, hosting.OnChanged = n.inner.transport.Send, n.snapshots.send, n.placement.changed
 	}
-	if n.host, err = replica.NewHost(hosting, n.engine, replicas); err != nil {
+	if n.host, err = replica.NewHost(hosting, engine, replicas); err != nil {
 		return err
 	}
 	if n.inner != nil {
-		if err := n.openRoutes(); err != nil {
-			return err
-		}
+		n.openRoutes()
 	}
 	n.api, err = rpc.NewHandler(n, rpc.Options{
 		Logger: n.logger, CORSOrigins: n.cfg.CORSOrigins, Ready: n.readiness,
@@ -229,12 +243,8 @@ func (n *Node) loadReplicas() (replicas []replica.ReplicaState, lastStampMS int6
 }
 
 // openRoutes makes what takes calls to other nodes.
-func (n *Node) openRoutes() error {
-	stores, err := n.loadStores()
-	if err != nil {
-		return err
-	}
-	n.inner.setStores(stores)
+func (n *Node) openRoutes() {
+	n.inner.setStores(n.known)
 	n.router = route.New(route.Config{
 		Self: n.dir.Ident().StoreUUID, Local: &local{n}, Dial: n.inner.addr, HTTP: n.inner.client,
 		Leader: n.leaderOf, Logger: n.logger,
@@ -242,5 +252,4 @@ func (n *Node) openRoutes() error {
 	n.poller = route.NewPoller(n.router, route.PollerConfig{
 		Leaders: n.leaderStores, Stores: n.inner.others, Shards: len(n.slots.shards), ShardOf: n.slots.shardOf, Interested: n.interested,
 	})
-	return nil
 }

@@ -63,12 +63,16 @@ func decodeNames(payload []byte) (names []string) {
 
 // receiveFrame takes in raft messages; before the replicas run they are lost, and sent again.
 func (n *Node) receiveFrame(f replica.Frame) {
-	if n.serving.Load() {
+	if n.serving.Load() && !n.refused.Load() {
 		n.host.Receive(f)
 	}
 }
 
 func (n *Node) receiveMessage(from string, kind byte, payload []byte) {
+	if kind == peer.KindAnnouncement {
+		n.receiveAnnouncement(from, payload)
+		return
+	}
 	if !n.serving.Load() {
 		return
 	}

@@ -61,6 +61,8 @@ type Ident struct {
 	CreatedMS int64  `json:"created_ms"`
 	// Formed: its shards have been made. If there are none later, they are lost.
 	Formed bool `json:"formed,omitempty"`
+	// RunID identifies the latest start that pebble/ has recorded. A pebble/ without it is older, or from another directory.
+	RunID uint64 `json:"run_id,omitempty"`
 	// BootID tells this start from any other; it is not kept.
 	BootID string `json:"-"`
 }
@@ -74,12 +76,14 @@ type DataDir struct {
 
 	mu    sync.Mutex
 	ident Ident // guarded by mu
+	// storedBoots is Boots in the ident file, which is one less than in ident until countStart. Guarded by mu.
+	storedBoots uint64
 }
 
 // OpenDataDir locks the directory at path, makes it if need be, and counts one more start of its store, durably. A
 // directory that belongs to another process, to a newer binary or to nobody known is refused. Its files are:
 //
-//	LOCK    held while a process runs on the directory; its id
+//	LOCK    held while a process runs on the directory; its id, and the reason if the directory is permanently refused
 //	FORMAT  the number of the directory's layout
 //	ident   who the store is
 //	etcd/   the control plane's member
@@ -87,6 +91,18 @@ type DataDir struct {
 //	pebble/ the shards
 //	RESCUE  there while a rescue is not done
 func OpenDataDir(path, name string) (*DataDir, error) {
+	d, err := lockDataDir(path, name)
+	if err != nil {
+		return nil, err
+	}
+	if err := errors.Join(d.writePID(), d.countStart()); err != nil {
+		return nil, errors.Join(err, d.Close())
+	}
+	return d, nil
+}
+
+// lockDataDir is the part of OpenDataDir that changes no existing file. The start is counted only in memory.
+func lockDataDir(path, name string) (*DataDir, error) {
 	d := &DataDir{path: path}
 	if err := d.open(name); err != nil {
 		return nil, errors.Join(fmt.Errorf("open data directory %s: %w", path, err), d.Close())
@@ -129,7 +145,10 @@ func (d *DataDir) openStanding() (err error) {
 		return err
 	}
 	d.ident, err = d.readIdent()
-	return err
+	if err != nil {
+		return err
+	}
+	return d.writePID()
 }
 
 func (d *DataDir) open(name string) error {
@@ -153,11 +172,25 @@ func (d *DataDir) open(name string) error {
 	if err != nil {
 		return err
 	}
-	ident = ident.started(name)
-	if err := d.writeFile(identFile, ident.encode()); err != nil {
+	if err := d.checkRefusal(ident); err != nil {
 		return err
 	}
-	d.ident = ident
+	d.storedBoots, d.ident = ident.Boots, ident.started(name)
+	return nil
+}
+
+// countStart makes this start durable in the ident file, and stamps a new directory with its format.
+func (d *DataDir) countStart() error {
+	var err error
+	if !isFile(d.file(formatFile)) {
+		err = d.writeFile(formatFile, []byte(strconv.Itoa(dataFormat)+"\n"))
+	}
+	if err == nil {
+		err = d.replaceIdent(d.Ident())
+	}
+	if err != nil {
+		return fmt.Errorf("open data directory %s: %w", d.path, err)
+	}
 	return nil
 }
 
@@ -234,7 +267,7 @@ func (d *DataDir) replaceIdent(ident Ident) error {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.ident = ident
+	d.ident, d.storedBoots = ident, ident.Boots
 	return nil
 }
 
@@ -250,34 +283,7 @@ func (d *DataDir) Close() error {
 
 func (d *DataDir) file(name string) string { return filepath.Join(d.path, name) }
 
-func (d *DataDir) takeLock() error {
-	lock, err := fileutil.TryLockFile(d.file(lockFile), os.O_RDWR|os.O_CREATE, 0o600)
-	if errors.Is(err, fileutil.ErrLocked) {
-		return fmt.Errorf("%w by %s", ErrDataDirInUse, lockHolder(d.file(lockFile)))
-	}
-	if err != nil {
-		return fmt.Errorf("lock: %w", err)
-	}
-	d.lock = lock
-	if err := lock.Truncate(0); err != nil {
-		return fmt.Errorf("lock: %w", err)
-	}
-	if _, err := lock.WriteAt([]byte(strconv.Itoa(os.Getpid())+"\n"), 0); err != nil {
-		return fmt.Errorf("lock: %w", err)
-	}
-	return nil
-}
-
-// lockHolder names the process that wrote the lock file, for people: it may be gone or just be starting.
-func lockHolder(path string) string {
-	content, err := os.ReadFile(path)
-	if pid, convErr := strconv.Atoi(strings.TrimSpace(string(content))); err == nil && convErr == nil {
-		return fmt.Sprintf("process %d", pid)
-	}
-	return "another process"
-}
-
-// checkFormat stamps a new directory and refuses one it cannot read.
+// checkFormat refuses a directory that this binary cannot read.
 func (d *DataDir) checkFormat() error {
 	content, err := os.ReadFile(d.file(formatFile))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -288,7 +294,7 @@ func (d *DataDir) checkFormat() error {
 		if found != "" {
 			return fmt.Errorf("it holds %s but no file %s; it is no data directory, or was damaged", found, formatFile)
 		}
-		return d.writeFile(formatFile, []byte(strconv.Itoa(dataFormat)+"\n"))
+		return nil
 	}
 	if err != nil {
 		return err

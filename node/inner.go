@@ -70,12 +70,6 @@ func (n *Node) openInner(l net.Listener, waiting int) (net.Listener, error) {
 	if in.creds, err = peer.NewCredentials(secret, ident.StoreUUID); err != nil {
 		return nil, err
 	}
-	if err := os.MkdirAll(n.dir.TLSDir(), 0o700); err != nil {
-		return nil, fmt.Errorf("make directory of certificates: %w", err)
-	}
-	if err := in.creds.WriteTLSFiles(n.dir.TLSDir()); err != nil {
-		return nil, err
-	}
 	in.mux, err = peer.NewMux(peer.MuxConfig{
 		Listener: l, TLS: in.creds, Logger: n.logger, MostPending: waiting, Backlog: waiting,
 	})
@@ -84,7 +78,7 @@ func (n *Node) openInner(l net.Listener, waiting int) (net.Listener, error) {
 	}
 	in.transport, err = peer.New(peer.Config{
 		Store: ident.StoreUUID, Boot: ident.Boots, TLS: in.creds, Logger: n.logger, Health: n.health,
-		OnFrame: n.receiveFrame, OnMessage: n.receiveMessage,
+		OnFrame: n.receiveFrame, OnMessage: n.receiveMessage, Announce: n.lineage.Announcement,
 		OnSuspect: func(store string) { n.suspect(store, true) },
 		OnAlive:   func(store string) { n.suspect(store, false) },
 	})
@@ -102,6 +96,14 @@ func (n *Node) openInner(l net.Listener, waiting int) (net.Listener, error) {
 	})
 	n.inner = in
 	return in.mux.Public(), nil
+}
+
+// writeTLSFiles stores this start's certificate for etcd, which reads it from files.
+func (in *inner) writeTLSFiles(dir string) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return fmt.Errorf("make directory of certificates: %w", err)
+	}
+	return in.creds.WriteTLSFiles(dir)
 }
 
 func (in *inner) localOrNil() route.Local {
@@ -146,6 +148,9 @@ func (in *inner) setStores(all []control.StoreRecord) {
 		if s.UUID != self && s.State != control.StoreGone && s.Addr != "" {
 			stores[s.UUID], addrs[s.UUID] = s, s.Addr
 		}
+		if s.State == control.StoreGone {
+			in.n.lineage.Retire(s.UUID)
+		}
 	}
 	in.mu.Lock()
 	in.stores, in.all = stores, slices.Clone(all)
@@ -159,6 +164,14 @@ func (in *inner) addr(store string) (addr string, ok bool) {
 	defer in.mu.Unlock()
 	s, ok := in.stores[store]
 	return s.Addr, ok
+}
+
+// knowsAll reports whether every address is that of a store of this cluster, present or past.
+func (in *inner) knowsAll(addrs []string) bool {
+	records := in.records()
+	return !slices.ContainsFunc(addrs, func(addr string) bool {
+		return !slices.ContainsFunc(records, func(s control.StoreRecord) bool { return s.Addr == addr })
+	})
 }
 
 // known is what can be said of a store's node that does not answer.

@@ -181,19 +181,6 @@ func (n *Node) askOneToJoin(ctx context.Context, p Peer) (admission, error) {
 	return admitted, nil
 }
 
-// Probe answers who the node is. It is served from the start on.
-func (n *Node) Probe(context.Context, *clusterv1.ProbeRequest) (*clusterv1.ProbeResponse, error) {
-	ident := n.dir.Ident()
-	res := &clusterv1.ProbeResponse{
-		Name: n.cfg.Name, StoreUuid: ident.StoreUUID, PeersHash: peersHash(n.cfg.Peers), Formed: ident.Formed,
-		Boot: ident.Boots, Version: Version, Address: n.cfg.clusterAddr(),
-	}
-	if n.member.Load() {
-		res.ClusterId = ident.ClusterID
-	}
-	return res, nil
-}
-
 // Join admits another node, or says why not. A node that bears the name of one that lives is refused: the start of a second
 // process must not evict a healthy one.
 func (n *Node) Join(ctx context.Context, req *clusterv1.JoinRequest) (*clusterv1.JoinResponse, error) {

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/lineage"
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
@@ -38,6 +39,10 @@ type Node struct {
 	started time.Time
 
 	dir *DataDir
+	// lineage detects rolled-back disks. refusal receives the one error with which refused is set.
+	lineage *lineage.Tracker
+	refusal chan error
+	refused atomic.Bool
 	// etcd is this node's member, nil until it has one; remote reaches the members of others, and is nil with a member from
 	// the start.
 	etcd   atomic.Pointer[control.Server]
@@ -49,9 +54,7 @@ type Node struct {
 
 	engine *store.Pebble
 	ahead  *store.Ahead
-	// storeOpen is closed when engine is there, or cannot be.
-	storeOpen chan struct{}
-	guard     timekeeper
+	guard  timekeeper
 	// advancer is nil unless the clock is a virtual one.
 	advancer   *advancer
 	host       *replica.Host
@@ -78,7 +81,7 @@ type Node struct {
 	placement *placement
 	// controller is nil until the node is assembled.
 	controller *control.Controller
-	// known are the stores that were known before this start, of a node that has to ask others.
+	// known are the stores that were known before this start.
 	known []control.StoreRecord
 	leads *leads
 	// pressure is which new work is refused.
@@ -143,7 +146,7 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	}
 	n := &Node{
 		cfg: cfg, logger: cfg.Logger, started: time.Now(), metrics: newMetrics(), parts: newParts(), links: newParts(),
-		interestGrown: newWake(), receiving: make(chan struct{}, 1), leads: newLeads(), pressure: newPressure(), storeOpen: make(chan struct{}),
+		interestGrown: newWake(), receiving: make(chan struct{}, 1), leads: newLeads(), pressure: newPressure(), refusal: make(chan error, 1),
 	}
 	defer func() { err = errors.Join(err, n.close()) }()
 	if err := n.bind(); err != nil {
@@ -177,16 +180,19 @@ func (n *Node) bind() (err error) {
 	return nil
 }
 
-// openDir takes the data directory; a node in memory has the identity of a new one.
+// openDir locks and checks the data directory; a node in memory has the identity of a new one.
 func (n *Node) openDir() (err error) {
 	if n.cfg.InMemory {
-		n.dir = memoryDir(n.cfg.Name)
+		n.dir, n.lineage = memoryDir(n.cfg.Name), lineage.New()
 		return nil
 	}
-	if n.dir, err = OpenDataDir(n.cfg.DataDir, n.cfg.Name); err != nil {
+	if n.dir, err = lockDataDir(n.cfg.DataDir, n.cfg.Name); err != nil {
 		return err
 	}
-	return unpublish(n.cfg.DataDir)
+	if err := n.inspectDir(); err != nil {
+		return err
+	}
+	return n.dir.writePID()
 }
 
 // run starts everything, serves until ctx ends or a part fails, and stops in reverse: first no new calls, while leaderships go
@@ -203,6 +209,7 @@ func (n *Node) run(ctx context.Context) error {
 		defer stopServing()
 		return n.web.serve(serving, n.cfg.ShutdownTimeout/2)
 	})
+	n.parts.start("data directory "+n.dir.String(), n.awaitRefusal)
 	if n.inner != nil {
 		n.links.start("port", n.inner.mux.Run)
 		n.links.start("other nodes' calls", n.inner.serve)
@@ -274,6 +281,8 @@ func (n *Node) serve(serving context.Context) {
 		n.parts.start("placement", n.placement.run)
 		n.parts.start("leaderships of a held clock", n.yieldWhileHeld)
 		n.parts.start("controller", n.controller.Run)
+		n.parts.start("histories of peers", n.saveHistories)
+		n.parts.start("data directory "+n.dir.String(), n.watchForeignPeers)
 	}
 	if n.advancer != nil {
 		n.advancer.stopping = serving.Done()

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/lineage"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/store"
@@ -41,6 +42,9 @@ type Rescue struct {
 
 // rescueNumbers is how far above all numbers known here those of a shard begin of which nothing is left.
 const rescueNumbers = 1 << 32
+
+// rescueBoots is how many starts a rescue skips, so that the count exceeds that of any newer copy of the directory.
+const rescueBoots = 1_000_000
 
 // RescueFindings is what a data directory has.
 type RescueFindings struct {
@@ -233,10 +237,24 @@ func (r *Rescue) Run(ctx context.Context, acceptLost bool) error {
 	if err := r.rescueShards(wanted); err != nil {
 		return err
 	}
+	if err := r.startNewHistory(); err != nil {
+		return err
+	}
 	if err := r.dir.endRescue(); err != nil {
 		return fmt.Errorf("end rescue: %w", err)
 	}
 	return nil
+}
+
+// startNewHistory makes this disk the authoritative one, even if it is an old backup or was refused: what the other stores
+// remember of it lies before its new history, and it forgets what it remembered of them.
+func (r *Rescue) startNewHistory() error {
+	ident := r.dir.Ident()
+	ident.Boots += rescueBoots
+	if err := r.dir.replaceIdent(ident); err != nil {
+		return fmt.Errorf("end rescue: %w", err)
+	}
+	return recordRun(r.dir, lineage.New(), r.engine)
 }
 
 // Possible says whether Run would do anything. Errors: ErrNoRescue.

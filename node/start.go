@@ -65,7 +65,7 @@ func (n *Node) memberConfig() control.ServerConfig {
 	ident := n.dir.Ident()
 	cfg := control.ServerConfig{
 		Dir: n.dir.EtcdDir(), Name: control.MemberName(n.cfg.Name, ident.StoreUUID), Token: ident.ClusterID,
-		ClientSocket: n.cfg.EtcdSocket, OnFatal: n.fatal, Logger: n.logger,
+		ClientSocket: n.cfg.EtcdSocket, OnFatal: n.etcdFailed, Logger: n.logger,
 	}
 	if n.inner != nil {
 		cfg.PeerURL, cfg.TLS = peerURL(n.cfg.clusterAddr()), n.dir.TLSFiles()
@@ -118,9 +118,6 @@ func (n *Node) admit(ctx context.Context, cfg *control.ServerConfig) error {
 	if err != nil || holds {
 		return err
 	}
-	if err := n.recallStores(ctx); err != nil {
-		return err
-	}
 	admitted, err := n.passGate(ctx)
 	if err == nil && admitted.form && n.dir.Ident().Formed {
 		return fmt.Errorf("form cluster: the store in %s has shards of cluster %s, but no peer knows of it and its control plane's data is gone; "+
@@ -145,9 +142,6 @@ func (n *Node) admit(ctx context.Context, cfg *control.ServerConfig) error {
 func (n *Node) startAlone(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, controlTimeout)
 	defer cancel()
-	if err := n.loadSlots(); err != nil {
-		return err
-	}
 	if n.slots == nil {
 		ident := n.dir.Ident()
 		seed := control.Seed{ClusterID: ident.ClusterID, Shards: n.cfg.Shards, Stores: []string{ident.StoreUUID}}
@@ -172,9 +166,6 @@ func (n *Node) startAlone(ctx context.Context) (err error) {
 // startAmongOthers registers the store and finds the shards; where the cluster has none yet, it makes them once there are
 // enough stores.
 func (n *Node) startAmongOthers(ctx context.Context) error {
-	if err := n.loadSlots(); err != nil {
-		return err
-	}
 	n.web.waitFor("the control plane")
 	for {
 		err := n.register(ctx)
@@ -211,23 +202,15 @@ func (n *Node) startSession() {
 	n.parts.start("heartbeat", n.beat)
 }
 
-// loadSlots reads the slot map kept on this store. One that had shards and has none is not to make new ones.
-func (n *Node) loadSlots() (err error) {
-	if n.slots, err = loadSlotMap(n.engine); err != nil {
-		return err
-	}
-	if n.slots == nil && n.dir.Ident().Formed {
-		return fmt.Errorf("open store %s: %w; restore the whole data directory from a backup", n.dir.PebbleDir(), ErrShardsLost)
-	}
-	return nil
-}
-
 func (n *Node) register(ctx context.Context) error {
 	ident := n.dir.Ident()
 	reg, err := n.plane.Register(ctx, control.Store{
 		ClusterID: ident.ClusterID, UUID: ident.StoreUUID, Name: n.cfg.Name, Addr: n.address(), Boots: ident.Boots, BootID: ident.BootID,
 		Level: fsm.MaxLevel,
 	})
+	if refusal := n.refuseIfRolledBack(err); refusal != nil {
+		return fmt.Errorf("data directory %s: %w", n.dir, refusal)
+	}
 	if err != nil {
 		return fmt.Errorf("register store: %w", err)
 	}

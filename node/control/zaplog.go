@@ -2,10 +2,12 @@ package control
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"go.uber.org/zap"
@@ -26,23 +28,32 @@ func newZapLogger(log *slog.Logger, options ...zap.Option) *zap.Logger {
 	return zap.New(zapcore.NewSamplerWithOptions(bridge, time.Minute, 1, 0), options...)
 }
 
-// fatalHook has fatal called instead of os.Exit(1).
+// ErrMemberBehind is passed to ServerConfig.OnFatal when the leader shows that this member's log has lost entries.
+var ErrMemberBehind = errors.New("the control plane's log lacks entries that this node has acknowledged")
+
+// fatalHook makes etcd call fatal instead of exiting or panicking.
 func fatalHook(fatal func(error)) []zap.Option {
 	if fatal == nil {
 		return nil
 	}
-	return []zap.Option{zap.WithFatalHook(onFatal(fatal))}
+	return []zap.Option{zap.WithFatalHook(onFatal(fatal)), zap.WithPanicHook(onFatal(fatal))}
 }
 
-// onFatal is told of the last word that etcd writes.
+// onFatal receives the log entry with which etcd gives up.
 type onFatal func(error)
 
 func (f onFatal) OnWrite(entry *zapcore.CheckedEntry, fields []zapcore.Field) {
-	encoder := zapcore.NewMapObjectEncoder()
-	for _, field := range fields {
-		field.AddTo(encoder)
+	if strings.HasPrefix(entry.Message, "tocommit(") { // raft has no error value for this
+		f(ErrMemberBehind)
+		return
 	}
-	f(fmt.Errorf("etcd: %s: %v", entry.Message, encoder.Fields["error"]))
+	for _, field := range fields {
+		if cause, ok := field.Interface.(error); ok {
+			f(fmt.Errorf("etcd: %s: %w", entry.Message, cause))
+			return
+		}
+	}
+	f(fmt.Errorf("etcd: %s", entry.Message))
 }
 
 func slogLevel(level zapcore.Level) slog.Level {

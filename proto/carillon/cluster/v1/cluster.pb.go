@@ -231,7 +231,9 @@ type ProbeRequest struct {
 	Name      string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	StoreUuid string                 `protobuf:"bytes,2,opt,name=store_uuid,json=storeUuid,proto3" json:"store_uuid,omitempty"`
 	// Hash of the list of peers that the asking node was started with; empty if it has none.
-	PeersHash     string `protobuf:"bytes,3,opt,name=peers_hash,json=peersHash,proto3" json:"peers_hash,omitempty"`
+	PeersHash string `protobuf:"bytes,3,opt,name=peers_hash,json=peersHash,proto3" json:"peers_hash,omitempty"`
+	// The address at which the asking node wants to be reached. Set by a node that restarts with an existing data directory.
+	Address       string `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -287,6 +289,13 @@ func (x *ProbeRequest) GetPeersHash() string {
 	return ""
 }
 
+func (x *ProbeRequest) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
 // ProbeResponse says who answers.
 type ProbeResponse struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -306,9 +315,17 @@ type ProbeResponse struct {
 	// The highest level of the state machine that the node's binary supports.
 	Level uint32 `protobuf:"varint,9,opt,name=level,proto3" json:"level,omitempty"`
 	// The node's address on the cluster listener, host:port.
-	Address       string `protobuf:"bytes,10,opt,name=address,proto3" json:"address,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Address string `protobuf:"bytes,10,opt,name=address,proto3" json:"address,omitempty"`
+	// Identifies the answering process. Two processes with one store_uuid run on copies of one data directory.
+	BootId string `protobuf:"bytes,11,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
+	// The store's history of runs, encoded by internal/lineage. Empty until the node has passed its start checks.
+	History []byte `protobuf:"bytes,12,opt,name=history,proto3" json:"history,omitempty"`
+	// The latest run of the asking store that this node has heard of, in the same encoding. Empty if there is none.
+	AskerRun []byte `protobuf:"bytes,13,opt,name=asker_run,json=askerRun,proto3" json:"asker_run,omitempty"`
+	// Set if this node currently hears the asking store at another address than the one in the request: that address.
+	AskerRunningAt string `protobuf:"bytes,14,opt,name=asker_running_at,json=askerRunningAt,proto3" json:"asker_running_at,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ProbeResponse) Reset() {
@@ -407,6 +424,34 @@ func (x *ProbeResponse) GetLevel() uint32 {
 func (x *ProbeResponse) GetAddress() string {
 	if x != nil {
 		return x.Address
+	}
+	return ""
+}
+
+func (x *ProbeResponse) GetBootId() string {
+	if x != nil {
+		return x.BootId
+	}
+	return ""
+}
+
+func (x *ProbeResponse) GetHistory() []byte {
+	if x != nil {
+		return x.History
+	}
+	return nil
+}
+
+func (x *ProbeResponse) GetAskerRun() []byte {
+	if x != nil {
+		return x.AskerRun
+	}
+	return nil
+}
+
+func (x *ProbeResponse) GetAskerRunningAt() string {
+	if x != nil {
+		return x.AskerRunningAt
 	}
 	return ""
 }
@@ -3665,13 +3710,14 @@ var File_carillon_cluster_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"!carillon/cluster/v1/cluster.proto\x12\x13carillon.cluster.v1\x1a\"carillon/storage/v1/commands.proto\x1a!carillon/storage/v1/records.proto\"`\n" +
+	"!carillon/cluster/v1/cluster.proto\x12\x13carillon.cluster.v1\x1a\"carillon/storage/v1/commands.proto\x1a!carillon/storage/v1/records.proto\"z\n" +
 	"\fProbeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
 	"store_uuid\x18\x02 \x01(\tR\tstoreUuid\x12\x1d\n" +
 	"\n" +
-	"peers_hash\x18\x03 \x01(\tR\tpeersHash\"\xad\x02\n" +
+	"peers_hash\x18\x03 \x01(\tR\tpeersHash\x12\x18\n" +
+	"\aaddress\x18\x04 \x01(\tR\aaddress\"\xa7\x03\n" +
 	"\rProbeResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -3686,7 +3732,11 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\aversion\x18\b \x01(\tR\aversion\x12\x14\n" +
 	"\x05level\x18\t \x01(\rR\x05level\x12\x18\n" +
 	"\aaddress\x18\n" +
-	" \x01(\tR\aaddress\"\x80\x01\n" +
+	" \x01(\tR\aaddress\x12\x17\n" +
+	"\aboot_id\x18\v \x01(\tR\x06bootId\x12\x18\n" +
+	"\ahistory\x18\f \x01(\fR\ahistory\x12\x1b\n" +
+	"\tasker_run\x18\r \x01(\fR\baskerRun\x12(\n" +
+	"\x10asker_running_at\x18\x0e \x01(\tR\x0easkerRunningAt\"\x80\x01\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x19\n" +

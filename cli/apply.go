@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -51,7 +50,6 @@ func (p *program) apply(_ context.Context, c *call) error {
 	if err := checkApply(c.Context); err != nil {
 		return err
 	}
-	c.tenant = cmp.Or(c.tenant, defaultTenant)
 	jobs, err := p.readJobs(c)
 	if err != nil {
 		return err
@@ -108,7 +106,7 @@ func (p *program) readJobs(c *call) ([]manifest.Job, error) {
 		return nil, err
 	}
 	for _, job := range jobs {
-		if tenant := job.Spec.GetTenant(); c.String("tenant") != "" && c.IsSet("tenant") && tenant != c.tenant {
+		if tenant := job.Spec.GetTenant(); c.IsSet("tenant") && tenant != c.tenant {
 			return nil, usage(c.Context, "%s:%d: tenant is %q, --tenant is %q", job.File, job.Line, tenant, c.tenant)
 		}
 	}

@@ -101,8 +101,8 @@ func (p *program) app() *cli.App {
 	return app
 }
 
-// prepare gives commands what they have in common: usage errors that say where help is, and groups that refuse words they
-// do not know.
+// prepare gives commands what they have in common: usage errors that say where help is, the check for empty values, and
+// groups that refuse words they do not know.
 func prepare(parent string, commands []*cli.Command) {
 	for _, c := range commands {
 		name := parent + " " + c.Name
@@ -114,6 +114,8 @@ func prepare(parent string, commands []*cli.Command) {
 		if c.Action == nil {
 			c.UsageText = name + " COMMAND"
 			c.Action = group(name)
+		} else {
+			c.Action = refusingEmpty(c.Action)
 		}
 		prepare(name, c.Subcommands)
 	}

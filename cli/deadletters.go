@@ -3,7 +3,6 @@ package cli
 import (
 	"bufio"
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -149,7 +148,7 @@ func (p *program) requeueDeadLetters(ctx context.Context, c *call) error {
 	}
 	if task.GetDoneCount() == 0 && task.GetSeenCount() > 0 {
 		// A task does not say whether nothing matched or all was refused.
-		_, err = fmt.Fprintln(p.stderr, "None of the tenant "+cmp.Or(c.tenant, defaultTenant)+" was requeued. If 'carillon dead-letters list' shows some with this filter, "+
+		_, err = fmt.Fprintln(p.stderr, "None of the tenant "+c.tenant+" was requeued. If 'carillon dead-letters list' shows some with this filter, "+
 			"their queue is draining (undrain it, or give --to-queue) or their job was deleted.")
 	}
 	return err
@@ -171,12 +170,6 @@ func (p *program) purgeDeadLetters(ctx context.Context, c *call) error {
 // --all.
 func deadLetters(c *call) ([]string, *carillonv1.DeadLetterFilter, error) {
 	filters := []string{"queue", "job", "before", "error-contains", "reason"}
-	for _, flag := range filters {
-		// To the server an empty filter is none: a script's variable that is not set would purge everything.
-		if c.IsSet(flag) && c.String(flag) == "" {
-			return nil, nil, usage(c.Context, "--%s is empty; give it a value, or leave it out", flag)
-		}
-	}
 	filtered := c.Bool("all") || slices.ContainsFunc(filters, c.IsSet)
 	switch ids := c.Args().Slice(); {
 	case len(ids) > 0 && filtered:
@@ -185,9 +178,6 @@ func deadLetters(c *call) ([]string, *carillonv1.DeadLetterFilter, error) {
 		return ids, nil, nil
 	case !filtered:
 		return nil, nil, usage(c.Context, "name ids, a filter or --all")
-	}
-	if c.tenant == "" { // to the server that is the default one
-		return nil, nil, usage(c.Context, "--tenant or CARILLON_TENANT is empty; give it a value, or leave it out")
 	}
 	filter, err := readDeadFilter(c)
 	return nil, filter, err

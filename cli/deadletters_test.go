@@ -19,7 +19,7 @@ import (
 
 // A purge whose answer is lost is tried again and gets that answer. A new purge of the same id is a failure.
 func TestPurgeByIDFailsOnlyIfThereWasNoDeadLetter(t *testing.T) {
-	t.Setenv("CARILLON_ADDR", "")
+	unsetenv(t, "CARILLON_ADDR")
 	t.Setenv("CARILLON_TENANT", defaultTenant)
 	synctest.Test(t, func(t *testing.T) {
 		server := fake.NewServer()
@@ -43,7 +43,7 @@ func TestPurgeByIDFailsOnlyIfThereWasNoDeadLetter(t *testing.T) {
 }
 
 func TestAnEmptyTenantPurgesNothing(t *testing.T) {
-	t.Setenv("CARILLON_ADDR", "")
+	unsetenv(t, "CARILLON_ADDR")
 	t.Setenv("CARILLON_TENANT", "")
 	synctest.Test(t, func(t *testing.T) {
 		server := fake.NewServer()
@@ -55,7 +55,7 @@ func TestAnEmptyTenantPurgesNothing(t *testing.T) {
 }
 
 func TestARequeueWithoutAnAnswerSaysHowToAskAgain(t *testing.T) {
-	t.Setenv("CARILLON_ADDR", "")
+	unsetenv(t, "CARILLON_ADDR")
 	t.Setenv("CARILLON_TENANT", defaultTenant)
 	synctest.Test(t, func(t *testing.T) {
 		server := fake.NewServer()
@@ -91,7 +91,7 @@ func (s endlessPurge) Do(req *http.Request) (*http.Response, error) {
 }
 
 func TestAPurgeThatOutlastsTheWaitSaysOnceThatItGoesOn(t *testing.T) {
-	t.Setenv("CARILLON_ADDR", "")
+	unsetenv(t, "CARILLON_ADDR")
 	t.Setenv("CARILLON_TENANT", defaultTenant)
 	synctest.Test(t, func(t *testing.T) {
 		var out, said strings.Builder
@@ -107,7 +107,7 @@ func TestAPurgeThatOutlastsTheWaitSaysOnceThatItGoesOn(t *testing.T) {
 }
 
 func TestAnExportTakesAsLongAsItTakes(t *testing.T) {
-	t.Setenv("CARILLON_ADDR", "")
+	unsetenv(t, "CARILLON_ADDR")
 	t.Setenv("CARILLON_TENANT", defaultTenant)
 	synctest.Test(t, func(t *testing.T) {
 		server := fake.NewServer()

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -112,7 +111,7 @@ func (p *program) createPauseRule(ctx context.Context, c *call) error {
 		return usage(c.Context, "--label is missing: a rule names at least one")
 	}
 	rule := &carillonv1.PauseRule{
-		Id: c.String("id"), Tenant: cmp.Or(c.tenant, defaultTenant), Label: c.StringSlice("label"), Reason: said.reason, PausedBy: said.by,
+		Id: c.String("id"), Tenant: c.tenant, Label: c.StringSlice("label"), Reason: said.reason, PausedBy: said.by,
 		Until: said.until, ResumeRule: said.resume,
 	}
 	if c.Bool("all-tenants") {

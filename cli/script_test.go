@@ -47,7 +47,7 @@ func TestMain(m *testing.M) {
 //
 // Run "go test ./cli -rewrite" to write the answers anew, and read the difference.
 func TestScripts(t *testing.T) {
-	t.Setenv("CARILLON_ADDR", "")
+	unsetenv(t, "CARILLON_ADDR")
 	t.Setenv("CARILLON_TENANT", defaultTenant)
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) < 5 {
@@ -190,7 +190,7 @@ func runWorker(t *testing.T, server *fake.Server, fail bool) string {
 
 // TestHelp keeps the help of every command.
 func TestHelp(t *testing.T) {
-	t.Setenv("CARILLON_ADDR", "")
+	unsetenv(t, "CARILLON_ADDR")
 	t.Setenv("CARILLON_TENANT", defaultTenant)
 	datadriven.RunTest(t, "testdata/help", func(t *testing.T, _ *datadriven.TestData) string {
 		var all strings.Builder

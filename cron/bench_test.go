@@ -90,7 +90,7 @@ func BenchmarkCompile(b *testing.B) {
 func BenchmarkLoadZone(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
-		zones.Delete("America/New_York")
+		BuiltinZoneData().zones.Delete("America/New_York")
 		if _, err := LoadZone("America/New_York"); err != nil {
 			b.Fatal(err)
 		}

@@ -86,8 +86,12 @@ func elementError(field string, i int, err error) error {
 	return &FieldError{fmt.Sprintf("%s[%d]", field, i), err}
 }
 
-// Compile checks a Spec. Its errors are *FieldError. A schedule that never fires is an error.
-func Compile(spec Spec) (*Schedule, error) {
+// Compile checks a Spec and binds it to the built-in time zone data. Its errors are *FieldError. A schedule that never fires
+// is an error.
+func Compile(spec Spec) (*Schedule, error) { return BuiltinZoneData().Compile(spec) }
+
+// Compile is like the function Compile, but takes the time zone from d.
+func (d *ZoneData) Compile(spec Spec) (*Schedule, error) {
 	if len(spec.Lines) == 0 || len(spec.Lines) > MaxLines {
 		return nil, fieldError("lines", fmt.Errorf("%d lines; allowed are 1 to %d", len(spec.Lines), MaxLines))
 	}
@@ -100,7 +104,7 @@ func Compile(spec Spec) (*Schedule, error) {
 		s.lines = append(s.lines, p)
 	}
 	var err error
-	if s.zone, err = LoadZone(spec.Zone); err != nil {
+	if s.zone, err = d.Load(spec.Zone); err != nil {
 		return nil, fieldError("zone", err)
 	}
 	if spec.Rules.Gap > GapSkip || spec.Rules.Repeat > RepeatBoth {

@@ -1,7 +1,6 @@
 package cron
 
 import (
-	"io"
 	"maps"
 	"slices"
 	"strconv"
@@ -30,13 +29,9 @@ func slowZone(t fataler, name string) *time.Location {
 type fataler interface{ Fatal(args ...any) }
 
 func zoneBytes(t fataler, name string) []byte {
-	f, err := zoneFiles()[name].Open()
-	if err != nil {
-		t.Fatal(err)
-	}
-	data, err := io.ReadAll(f)
-	if err != nil {
-		t.Fatal(err)
+	data, ok := BuiltinZoneData().files[name]
+	if !ok {
+		t.Fatal("no zone ", name)
 	}
 	return data
 }
@@ -202,8 +197,6 @@ func slowWeekday(list string, c time.Time) (matches, unrestricted bool) {
 	}
 	return matches, false
 }
-
-func abs(n int) int { return max(n, -n) }
 
 // slowSchedule is one or more patterns in a zone.
 type slowSchedule struct {

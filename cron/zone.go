@@ -1,35 +1,11 @@
 package cron
 
 import (
-	"archive/zip"
-	"bytes"
-	_ "embed"
 	"fmt"
-	"io"
-	"maps"
 	"slices"
 	"sort"
-	"strings"
-	"sync"
 	"time"
 )
-
-//go:generate go run gen.go
-
-// The zones are those of the archive beside this file. time.LoadLocation is not used, because it prefers the machine's
-// own files, and neither is time/tzdata, which it asks last.
-var (
-	//go:embed zoneinfo.zip
-	zoneArchive []byte
-	//go:embed zoneinfo.version
-	zoneVersion string
-)
-
-// ZoneVersion is the version of the IANA data that is built in, like 2025c.
-func ZoneVersion() string {
-	version, _, _ := strings.Cut(zoneVersion, " ")
-	return version
-}
 
 // Zone is a named time zone: its offsets from UTC over the years of this package.
 type Zone struct {
@@ -39,7 +15,7 @@ type Zone struct {
 
 // segment is a time without change of offset: [start, end) in seconds since 1970 UTC.
 //
-// All of this package relies on what TestZoneData checks of the data: neighbours have different offsets, and a segment
+// All of this package relies on what Zone.check verifies: neighbours have different offsets, and a segment
 // is longer than the clock jumps at both its ends together. So a civil time has at most two instants, and what one
 // transition takes or doubles the next one does not touch.
 type segment struct {
@@ -49,67 +25,6 @@ type segment struct {
 
 func (s *segment) civilStart() Civil { return Civil(s.start + s.offset) }
 func (s *segment) civilEnd() Civil   { return Civil(s.end + s.offset) }
-
-var (
-	zoneFiles = sync.OnceValue(openZones)
-	// zones caches decoded zones by name; the archive's names bound it.
-	zones sync.Map
-)
-
-func openZones() map[string]*zip.File {
-	archive, err := zip.NewReader(bytes.NewReader(zoneArchive), int64(len(zoneArchive)))
-	if err != nil {
-		panic(fmt.Sprintf("cron: embedded zone archive: %v", err))
-	}
-	files := make(map[string]*zip.File, len(archive.File))
-	for _, f := range archive.File {
-		if !strings.HasSuffix(f.Name, "/") {
-			files[f.Name] = f
-		}
-	}
-	return files
-}
-
-// ZoneNames lists the names that LoadZone takes, aliases included, in order.
-func ZoneNames() []string { return slices.Sorted(maps.Keys(zoneFiles())) }
-
-// LoadZone returns the zone of a name of the IANA database, like Europe/Berlin, UTC or the old alias Europe/Kiev.
-func LoadZone(name string) (*Zone, error) {
-	if z, ok := zones.Load(name); ok {
-		return z.(*Zone), nil
-	}
-	f, ok := zoneFiles()[name]
-	if !ok {
-		return nil, unknownZone(name)
-	}
-	r, err := f.Open()
-	if err != nil {
-		return nil, fmt.Errorf("open zone %s: %w", name, err)
-	}
-	data, err := io.ReadAll(r)
-	if err != nil {
-		return nil, fmt.Errorf("read zone %s: %w", name, err)
-	}
-	location, err := time.LoadLocationFromTZData(name, data)
-	if err != nil {
-		return nil, fmt.Errorf("decode zone %s: %w", name, err)
-	}
-	z, _ := zones.LoadOrStore(name, newZone(name, location))
-	return z.(*Zone), nil
-}
-
-func unknownZone(name string) error {
-	const maxShown = 64
-	if len(name) > maxShown {
-		name = name[:maxShown]
-	}
-	for known := range zoneFiles() {
-		if strings.EqualFold(known, name) {
-			return fmt.Errorf("zone %q is unknown; it is written %s", name, known)
-		}
-	}
-	return fmt.Errorf("zone %q is unknown to the IANA data %s; allowed are names like Europe/Berlin, and UTC", name, ZoneVersion())
-}
 
 // newZone lists a location's segments from before the first local year to after the last.
 func newZone(name string, location *time.Location) *Zone {
@@ -138,6 +53,34 @@ func newZone(name string, location *time.Location) *Zone {
 		}
 		at = end
 	}
+}
+
+// check verifies the properties of segments that the package relies on.
+func (z *Zone) check() error {
+	for i, seg := range z.segments {
+		jumps := 0
+		if i > 0 {
+			jumps += abs(int(seg.offset - z.segments[i-1].offset))
+		}
+		if i+1 < len(z.segments) {
+			jumps += abs(int(z.segments[i+1].offset - seg.offset))
+		}
+		from := time.Unix(seg.start, 0).UTC()
+		switch {
+		case abs(int(seg.offset)) >= daySeconds:
+			return fmt.Errorf("its offset from UTC is a day or more from %s", from.Format(time.RFC3339))
+		case seg.end-seg.start <= int64(jumps):
+			return fmt.Errorf("its clock changes twice in too short a time after %s", from.Format(time.RFC3339))
+		}
+	}
+	return nil
+}
+
+// SameOffsets reports whether two zones have the same offset from UTC at every instant from a given one on.
+func (z *Zone) SameOffsets(other *Zone, from time.Time) bool {
+	return slices.EqualFunc(z.segments[z.at(from.Unix()):], other.segments[other.at(from.Unix()):], func(a, b segment) bool {
+		return a.end == b.end && a.offset == b.offset
+	})
 }
 
 // Name is the name the zone was loaded by.
@@ -177,3 +120,5 @@ func (z *Zone) reaching(c Civil, i int) (j int, ok bool) {
 	j = i + sort.Search(len(z.segments)-i, func(k int) bool { return z.segments[i+k].civilEnd() > c })
 	return j, j < len(z.segments)
 }
+
+func abs(n int) int { return max(n, -n) }

@@ -17,9 +17,10 @@ import (
 
 // TestZoneData checks of the embedded data what the code takes for granted, so that new data cannot break it unseen.
 func TestZoneData(t *testing.T) {
-	version, sum, _ := strings.Cut(strings.TrimSpace(zoneVersion), " ")
+	fields := strings.Fields(zoneVersion)
+	version, sum := fields[0], fields[2]
 	if got := fmt.Sprintf("%x", sha256.Sum256(zoneArchive)); got != sum {
-		t.Errorf("zoneinfo.version belongs to other data: run go generate ./cron")
+		t.Errorf("zoneinfo.version belongs to other data: run internal/tzdata/gen")
 	}
 	if ZoneVersion() != version || len(version) != 5 {
 		t.Errorf("version %q", ZoneVersion())
@@ -48,13 +49,9 @@ func TestZoneData(t *testing.T) {
 			if back := time.Duration(before.offset-seg.offset) * time.Second; back > longestRepeat || back > 0 && back%time.Minute != 0 {
 				t.Errorf("%s: clocks jump back by %v", name, back)
 			}
-			jumps := abs(int(seg.offset - before.offset))
-			if i+1 < len(z.segments) {
-				jumps += abs(int(z.segments[i+1].offset - seg.offset))
-			}
-			if seg.end-seg.start <= int64(jumps) {
-				t.Errorf("%s: segment %d from %v is shorter than the jumps around it", name, i, time.Unix(seg.start, 0).UTC())
-			}
+		}
+		if err := z.check(); err != nil {
+			t.Errorf("%s: %v", name, err)
 		}
 	}
 }
@@ -107,7 +104,7 @@ func TestTheMachinesZonesHaveNoInfluence(t *testing.T) {
 	t.Cleanup(func() { time.Local = local })
 	time.Local = time.FixedZone("machine", 5*3600)
 
-	zones.Delete("Pacific/Honolulu")
+	BuiltinZoneData().zones.Delete("Pacific/Honolulu")
 	s := mustCompile(t, Spec{Lines: []string{"0 9 * * *"}, Zone: "Pacific/Honolulu"})
 	o, _ := s.Next(instant(t, "2026-06-01T00:00:00Z"))
 	if got := o.At.Format(time.RFC3339); got != "2026-06-01T19:00:00Z" || o.Local.String() != "2026-06-01 09:00:00" {
@@ -121,7 +118,7 @@ func TestZonesAreSafeForConcurrentUse(t *testing.T) {
 	for range 4 {
 		wait.Go(func() {
 			for _, name := range jumpyZones {
-				zones.Delete(name)
+				BuiltinZoneData().zones.Delete(name)
 				s, err := Compile(Spec{Lines: []string{"30 2 * * *"}, Zone: name})
 				if err != nil {
 					t.Error(err)
@@ -163,7 +160,7 @@ func TestPure(t *testing.T) {
 		"time": {"Now", "Since", "Until", "Local", "LoadLocation", "Sleep", "After", "AfterFunc", "NewTimer", "NewTicker", "Tick"},
 	}
 	for _, name := range files {
-		if strings.HasSuffix(name, "_test.go") || name == "gen.go" {
+		if strings.HasSuffix(name, "_test.go") {
 			continue
 		}
 		f, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution)

@@ -5,17 +5,22 @@ TOOL     = $(GO) tool -modfile=tools.mod
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS  = -X github.com/carillon-scheduler/carillon/node.Version=$(VERSION)
 # Packages whose goroutines the race detector watches in CI.
-RACE     = ./fsm ./wheel ./cron ./schedule ./store ./node/... ./rpc ./client ./command ./relay
+RACE     = ./fsm ./wheel ./cron ./schedule ./store ./node/... ./rpc ./client ./command ./relay ./internal/...
+# The last release, which the working tree must stay compatible with (docs/compatibility.md), and a copy of its source.
+# The dot hides the copy from the tests that walk the source tree.
+RELEASE        = 1dfba2b
+RELEASE_SOURCE = bin/.release-$(RELEASE)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build demo cluster test test-race integration sim drills cases fuzz bench lint fmt gen check-gen build-ts test-ts clean
+.PHONY: help setup build demo cluster test test-race integration sim drills cases fuzz bench lint fmt gen check-gen check-compat compat-baselines build-ts test-ts clean
 
 help: ## print this help
-	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 setup: ## fetch modules and build the pinned tools
 	$(GO) mod download
 	$(TOOL) buf --version
+	$(TOOL) -n apidiff
 
 build: ## build ./carillon
 	$(GO) build -ldflags '$(LDFLAGS)' -o carillon .
@@ -77,6 +82,18 @@ gen: ## generate the Go beside the .proto files
 
 check-gen: gen ## fail if the generated code is not what the .proto files say
 	@git diff --exit-code -- proto || { echo 'generated code is out of date: run make gen and commit'; exit 1; }
+
+check-compat: ## fail if the schemas, Go API, REST routes, command line or TypeScript exports break the last release
+	$(GO) run ./integration/compat check
+
+compat-baselines: $(RELEASE_SOURCE) ## record the baselines of check-compat from the last release (needs the git history)
+	$(GO) run ./integration/compat record $(RELEASE_SOURCE)
+
+$(RELEASE_SOURCE):
+	@git cat-file -e '$(RELEASE)^{commit}' || { echo 'this clone lacks the release $(RELEASE): run git fetch --unshallow'; exit 1; }
+	rm -rf $@.tmp && mkdir -p $@.tmp
+	git archive $(RELEASE) | tar -x -C $@.tmp
+	mv $@.tmp $@
 
 typescript/node_modules: typescript/package.json typescript/package-lock.json
 	cd typescript && npm ci

@@ -1,0 +1,86 @@
+package main
+
+import (
+	"context"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+var (
+	// helpEntry matches an entry of a list in a help page: its names and, after two spaces or more, its description.
+	helpEntry = regexp.MustCompile(`^   (\S.*?)(?:  +(.*))?$`)
+	// flagName matches one spelling of a flag and the placeholder of its value, as in "--output FORMAT, -o FORMAT".
+	flagName = regexp.MustCompile(`(?:^|, )(--?[\w-]+)( [^\s,\[])?`)
+	// flagVariables matches the environment variables at the end of a flag's description.
+	flagVariables = regexp.MustCompile(`\[(\$\w+(?:, \$\w+)*)\]$`)
+)
+
+// listCommandLine lists the commands, aliases, flags and environment variables of the tree's binary. It reads the help pages,
+// so it works on any version and sees what a user sees.
+func listCommandLine(ctx context.Context, t *tree) ([]string, error) {
+	binary, err := t.build(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return walkHelp(nil, func(command []string) ([]byte, error) {
+		return output(ctx, t.scratch, binary, append(slices.Clone(command), "--help")...)
+	})
+}
+
+// walkHelp lists a command and everything below it. An alias is walked like a command of its own, so a command may be renamed
+// as long as the old name remains as an alias. The same holds for flags.
+func walkHelp(command []string, help func(command []string) ([]byte, error)) ([]string, error) {
+	page, err := help(command)
+	if err != nil {
+		return nil, err
+	}
+	name := strings.Join(append([]string{"carillon"}, command...), " ")
+	items := []string{name}
+	section := ""
+	for _, line := range lines(page) {
+		if !strings.HasPrefix(line, " ") {
+			section = line
+		}
+		entry := helpEntry.FindStringSubmatch(line)
+		switch {
+		case entry == nil:
+		case strings.HasSuffix(section, "OPTIONS:"):
+			items = append(items, flagItems(name, entry[1], entry[2])...)
+		case section == "COMMANDS:" && entry[1] == "help, h":
+			items = append(items, name+" help", name+" h")
+		case section == "COMMANDS:":
+			for sub := range strings.SplitSeq(entry[1], ", ") {
+				below, err := walkHelp(append(slices.Clone(command), sub), help)
+				if err != nil {
+					return nil, err
+				}
+				items = append(items, below...)
+			}
+		}
+	}
+	return items, nil
+}
+
+// flagItems returns a line for each spelling of a flag, which says whether it takes a value, and further lines if the flag can
+// be repeated or set in the environment.
+func flagItems(command, names, description string) []string {
+	var items []string
+	names, _, repeatable := strings.Cut(names, " [ ")
+	for _, match := range flagName.FindAllStringSubmatch(names, -1) {
+		flag := command + " " + match[1]
+		if match[2] != "" {
+			flag += " VALUE"
+		}
+		items = append(items, flag)
+		if repeatable {
+			items = append(items, flag+" (repeatable)")
+		}
+		if variables := flagVariables.FindStringSubmatch(description); variables != nil {
+			for variable := range strings.SplitSeq(variables[1], ", ") {
+				items = append(items, flag+" from "+variable)
+			}
+		}
+	}
+	return items
+}

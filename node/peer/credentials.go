@@ -52,7 +52,9 @@ const (
 // Credentials are what this start of a node shows to others and checks others by. They do not change.
 type Credentials struct {
 	store string
+	// ca has signed the leaf. roots are the certificates that peers are verified against, and pool holds the same.
 	ca    *x509.Certificate
+	roots []*x509.Certificate
 	leaf  tls.Certificate
 	pool  *x509.CertPool
 	// keyDER is the leaf's key in PKCS #8.
@@ -72,7 +74,7 @@ func newCredentials(secret Secret, store string) (*Credentials, error) {
 	if store == "" || len(store) > maxStoreName {
 		return nil, fmt.Errorf("a store's name has 1 to %d bytes, not %d", maxStoreName, len(store))
 	}
-	ca, caKey, err := deriveCA(secret)
+	trust, err := deriveTrust(secret)
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +95,7 @@ func newCredentials(secret Secret, store string) (*Credentials, error) {
 		KeyUsage:     x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth},
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, ca, public, caKey)
+	der, err := x509.CreateCertificate(rand.Reader, template, trust.issuer, public, trust.issuerKey)
 	if err != nil {
 		return nil, err
 	}
@@ -102,10 +104,12 @@ func newCredentials(secret Secret, store string) (*Credentials, error) {
 		return nil, err
 	}
 	pool := x509.NewCertPool()
-	pool.AddCert(ca)
+	for _, root := range trust.roots {
+		pool.AddCert(root)
+	}
 	return &Credentials{
-		store: store, ca: ca, pool: pool, keyDER: keyDER,
-		leaf: tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key},
+		store: store, ca: trust.issuer, roots: trust.roots, pool: pool, keyDER: keyDER,
+		leaf: tls.Certificate{Certificate: append([][]byte{der}, trust.intermediates...), PrivateKey: key},
 	}, nil
 }
 
@@ -176,15 +180,22 @@ func (c *Credentials) clientConfig(protos ...string) *tls.Config {
 // owner only), for etcd's connections to its peers, which verify the name ServerName. Each file is replaced at once. A
 // start's key is of no use to the next one, so they need not survive a crash.
 func (c *Credentials) WriteTLSFiles(dir string) error {
+	var roots [][]byte
+	for _, root := range c.roots {
+		roots = append(roots, root.Raw)
+	}
 	for _, f := range []struct {
 		name, kind string
-		der        []byte
+		blocks     [][]byte
 	}{
-		{KeyFile, "PRIVATE KEY", c.keyDER},
-		{CertFile, "CERTIFICATE", c.leaf.Certificate[0]},
-		{CAFile, "CERTIFICATE", c.ca.Raw},
+		{KeyFile, "PRIVATE KEY", [][]byte{c.keyDER}},
+		{CertFile, "CERTIFICATE", c.leaf.Certificate},
+		{CAFile, "CERTIFICATE", roots},
 	} {
-		text := pem.EncodeToMemory(&pem.Block{Type: f.kind, Bytes: f.der})
+		var text []byte
+		for _, der := range f.blocks {
+			text = append(text, pem.EncodeToMemory(&pem.Block{Type: f.kind, Bytes: der})...)
+		}
 		if err := replaceFile(filepath.Join(dir, f.name), text); err != nil {
 			return fmt.Errorf("write node certificate: %w", err)
 		}

@@ -10,20 +10,38 @@ import (
 	"log/slog"
 	"os"
 	"runtime"
+	"syscall"
+	"time"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 // ErrSecretExposed: others than its owner can read the secret's file.
 var ErrSecretExposed = errors.New("the file can be read by others than its owner")
 
+const (
+	// maxSecretFile leaves room for the longest secret in UTF-16, and for white space around it.
+	maxSecretFile = 4 * maxSecret
+	// secretReadTimeout bounds the wait for a secret that comes through a pipe.
+	secretReadTimeout = 30 * time.Second
+	pipePollEvery     = 20 * time.Millisecond
+)
+
 // Secret is what makes a process a node of its cluster. It prints as a placeholder.
-type Secret struct{ value []byte }
+type Secret struct {
+	// value is the secret as text, without a byte order mark and surrounding white space.
+	value []byte
+	// raw is what earlier releases made of a file with a byte order mark: its undecoded bytes. It is nil for other files.
+	raw []byte
+}
 
 var _ slog.LogValuer = Secret{}
 
-// LoadSecret reads a secret from a file, which nobody but its owner may be able to read (ErrSecretExposed). White space
-// around it does not count; 16 bytes to 64 KiB must remain.
+// LoadSecret reads a secret from a file of at most 256 KiB, which only its owner may be able to read (ErrSecretExposed). See
+// ParseSecret for the content.
 func LoadSecret(path string) (Secret, error) {
-	text, err := readSecret(path)
+	text, err := readSecret(path, secretReadTimeout)
 	if err != nil {
 		return Secret{}, fmt.Errorf("load cluster secret: %w", err)
 	}
@@ -34,8 +52,9 @@ func LoadSecret(path string) (Secret, error) {
 	return s, nil
 }
 
-func readSecret(path string) ([]byte, error) {
-	f, err := os.Open(path)
+func readSecret(path string, timeout time.Duration) ([]byte, error) {
+	// Without O_NONBLOCK, opening a named pipe waits for a writer indefinitely.
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, err // names the path
 	}
@@ -48,23 +67,43 @@ func readSecret(path string) ([]byte, error) {
 	if mode := info.Mode().Perm(); mode&0o077 != 0 && runtime.GOOS != "windows" {
 		return nil, fmt.Errorf("%s has mode %#o: %w (chmod 600 %s)", path, mode, ErrSecretExposed, path)
 	}
-	// Twice the limit leaves room for white space.
-	return io.ReadAll(io.LimitReader(f, 2*maxSecret))
+	deadline := time.Now().Add(timeout)
+	_ = f.SetReadDeadline(deadline) // regular files do not support one
+	for {
+		text, err := io.ReadAll(io.LimitReader(f, maxSecretFile+1))
+		switch {
+		case errors.Is(err, os.ErrDeadlineExceeded), len(text) == 0 && time.Now().After(deadline):
+			return nil, fmt.Errorf("%s was not written and closed within %v; check the program that supplies it", path, timeout)
+		case len(text) > maxSecretFile:
+			return nil, fmt.Errorf("%s has more than %d bytes; check that it is the right file", path, maxSecretFile)
+		case err != nil, len(text) > 0, info.Mode()&os.ModeNamedPipe == 0:
+			return text, err
+		}
+		time.Sleep(pipePollEvery) // a pipe reads as empty until its writer has opened it
+	}
 }
 
-// ParseSecret makes a Secret of text. White space around it does not count; 16 bytes to 64 KiB must remain.
+// ParseSecret makes a Secret of text. Text that starts with a byte order mark is decoded as UTF-8 or UTF-16. White space around
+// the secret does not count; 16 bytes to 64 KiB must remain. The minimum applies before decoding, as it did in earlier releases.
 func ParseSecret(text []byte) (Secret, error) {
-	value := bytes.TrimSpace(text)
+	decoded, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), text)
+	if err != nil {
+		return Secret{}, fmt.Errorf("parse cluster secret: %w", err)
+	}
+	value, raw := bytes.TrimSpace(decoded), bytes.TrimSpace(text)
 	switch {
 	case len(value) == 0:
 		return Secret{}, errors.New("parse cluster secret: it is empty (make one with: openssl rand -hex 32)")
-	case len(value) < minSecret:
+	case len(raw) < minSecret:
 		return Secret{}, fmt.Errorf("parse cluster secret: it has %d bytes, must have at least %d (make one with: openssl rand -hex 32)",
 			len(value), minSecret)
 	case len(value) > maxSecret:
 		return Secret{}, fmt.Errorf("parse cluster secret: it has more than %d bytes", maxSecret)
 	}
-	return Secret{bytes.Clone(value)}, nil
+	if bytes.Equal(value, raw) {
+		return Secret{value: bytes.Clone(value)}, nil
+	}
+	return Secret{value: bytes.Clone(value), raw: bytes.Clone(raw)}, nil
 }
 
 // String does not tell the secret.

@@ -30,7 +30,7 @@ type settings struct {
 	plane  control.Plane
 	shards []uint32
 	doAll  func(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome
-	view   func(shard uint32, fn func(fsm.Reader) error) error
+	view   shardViewer
 	now    func() int64
 	logger *slog.Logger
 
@@ -38,6 +38,8 @@ type settings struct {
 	mu   sync.Mutex
 	// Guarded by mu: the shards led here, and those of them that may lack settings. All others are their leaders' business.
 	led, behind map[uint32]bool
+	// newlyLed, also guarded by mu, are the shards that restoreFromNewlyLed has yet to read.
+	newlyLed []uint32
 }
 
 func newSettings(n *Node) *settings {
@@ -51,6 +53,9 @@ func newSettings(n *Node) *settings {
 func (s *settings) established(shard uint32) {
 	s.mu.Lock()
 	s.led[shard] = true
+	if !slices.Contains(s.newlyLed, shard) {
+		s.newlyLed = append(s.newlyLed, shard)
+	}
 	s.mu.Unlock()
 	s.mayLack([]uint32{shard})
 }
@@ -113,6 +118,10 @@ func (s *settings) catchUp(ctx context.Context) error {
 	if len(shards) == 0 {
 		return nil
 	}
+	if err := s.restoreFromNewlyLed(ctx); err != nil {
+		s.mayLack(shards)
+		return err
+	}
 	var all []control.Setting
 	for _, kind := range control.SettingKinds {
 		list, err := s.plane.ListSettings(ctx, kind)
@@ -130,6 +139,22 @@ func (s *settings) catchUp(ctx context.Context) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// restoreFromNewlyLed checks that the control plane is not behind the shards that this node has begun to lead. A new leader has
+// applied its whole log, so it knows every setting that is in effect in its shard.
+func (s *settings) restoreFromNewlyLed(ctx context.Context) error {
+	s.mu.Lock()
+	shards := s.newlyLed
+	s.newlyLed = nil
+	s.mu.Unlock()
+	err := restoreSettings(ctx, s.plane, s.view, shards, s.logger)
+	if err != nil {
+		s.mu.Lock()
+		s.newlyLed = slices.Compact(slices.Sorted(slices.Values(append(s.newlyLed, shards...))))
+		s.mu.Unlock()
+	}
+	return err
 }
 
 // bring proposes to a shard those settings that are newer than the shard's own.

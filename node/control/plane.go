@@ -22,6 +22,8 @@ import (
 	"fmt"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -323,6 +325,8 @@ func (s Setting) value() settingValue {
 
 // settingValue is what the kinds have in common.
 type settingValue interface {
+	proto.Message
+	GetPause() *storagev1.Pause
 	GetVersion() uint64
 	GetDeleted() bool
 	GetCreatedMs() int64

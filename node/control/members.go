@@ -144,9 +144,18 @@ func (s *Server) admit(ctx context.Context, j Joiner) (Admission, error) {
 	if err != nil {
 		return Admission{}, err
 	}
+	// A joiner keeps the addresses that it is given, so at least one of them has to be current.
+	current := []string{s.cfg.PeerURL, aliasURL(s.cfg.PeerURL)}
+	if slices.ContainsFunc(members, func(m Member) bool { return m.ID == s.MemberID() && !slices.Contains(current, m.PeerURL) }) {
+		return Admission{}, fmt.Errorf("%w: this member has not recorded its address %s yet", ErrBusy, s.cfg.PeerURL)
+	}
 	plan := planAdmission(members, j)
 	for _, m := range plan.remove {
-		if m.ID == s.MemberID() || slices.Contains(j.Living, m.Name) {
+		living := slices.Contains(j.Living, m.Name)
+		if living && m.ID != s.MemberID() && !m.ofNode(j.Name) {
+			return Admission{}, fmt.Errorf("%w: its address is recorded for member %s, which lives and may have moved", ErrBusy, m.Name)
+		}
+		if living || m.ID == s.MemberID() {
 			return Admission{}, fmt.Errorf("its name or address is that of member %s, which lives", m.Name)
 		}
 		if members, err = s.removeMember(ctx, m.ID); err != nil {
@@ -372,11 +381,21 @@ func (s *Server) SetPeerURL(ctx context.Context) error {
 	if err := s.etcd.Server.LinearizableReadNotify(ctx); err != nil {
 		return fmt.Errorf("set peer URL %s: %w", s.cfg.PeerURL, unavailable(err))
 	}
-	_, err := s.etcd.Server.UpdateMember(ctx, membership.Member{
-		ID: s.etcd.Server.MemberID(), RaftAttributes: membership.RaftAttributes{PeerURLs: []string{s.cfg.PeerURL}},
-	})
+	err := s.recordPeerURL(ctx, s.cfg.PeerURL)
+	// etcd refuses a URL that another member still has. Members that swap addresses would wait for each other, so this one gives
+	// up its old URL first.
+	if alias := aliasURL(s.cfg.PeerURL); errors.Is(err, membership.ErrPeerURLexists) && self != nil && !slices.Contains(self.PeerURLs, alias) {
+		err = errors.Join(err, s.recordPeerURL(ctx, alias))
+	}
 	if err != nil {
 		return fmt.Errorf("set peer URL %s: %w", s.cfg.PeerURL, changeError(err))
 	}
 	return nil
+}
+
+func (s *Server) recordPeerURL(ctx context.Context, peerURL string) error {
+	_, err := s.etcd.Server.UpdateMember(ctx, membership.Member{
+		ID: s.etcd.Server.MemberID(), RaftAttributes: membership.RaftAttributes{PeerURLs: []string{peerURL}},
+	})
+	return err
 }

@@ -83,6 +83,7 @@ type node struct {
 	t                *testing.T
 	name, store, dir string
 	addr             string
+	quota            int64
 	server           *Server
 	web              *http.Server
 	served           chan struct{}
@@ -118,7 +119,7 @@ func (n *node) joiner() Joiner { return Joiner{Name: n.name, StoreUUID: n.store,
 func (n *node) config(initialCluster string) ServerConfig {
 	return ServerConfig{
 		Dir: n.dir, Name: MemberName(n.name, n.store), Token: "cluster-1", PeerURL: n.url(), TLS: testTLS(),
-		InitialCluster: initialCluster, Logger: slog.New(slog.DiscardHandler),
+		InitialCluster: initialCluster, QuotaBytes: n.quota, Logger: slog.New(slog.DiscardHandler),
 	}
 }
 
@@ -245,4 +246,14 @@ func voters(t *testing.T, n *node) (names []string) {
 	}
 	slices.Sort(names)
 	return names
+}
+
+// formCluster starts the nodes as the voters of one cluster.
+func formCluster(t *testing.T, nodes ...*node) {
+	t.Helper()
+	nodes[0].start("")
+	for _, n := range nodes[1:] {
+		n.join(nodes[0])
+	}
+	becomeVoters(t, nodes...)
 }

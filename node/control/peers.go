@@ -79,6 +79,7 @@ func (s *Server) PeerHandler() http.Handler {
 			s.api.ServeHTTP(w, r)
 			return
 		}
+		s.moves.observe(r)
 		timed := &peerWriter{ResponseWriter: w, control: http.NewResponseController(w)}
 		timed.extend()
 		peers.ServeHTTP(timed, r)
@@ -170,6 +171,7 @@ func (c ServerConfig) peerClient() (*http.Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("load TLS files: %w", err)
 	}
+	rt.Proxy = nil
 	return &http.Client{Transport: rt, Timeout: peerCallTimeout}, nil
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 )
 
 const (
@@ -56,7 +57,7 @@ func OpenRemote(cfg RemoteConfig) (*Remote, error) {
 	}
 	client, err := clientv3.New(clientv3.Config{
 		Endpoints: cfg.Endpoints, TLS: tlsConfig, Logger: newZapLogger(cfg.Logger), AutoSyncInterval: remoteSync,
-		DialKeepAliveTime: remoteProbe, DialKeepAliveTimeout: remoteProbeTimeout,
+		DialKeepAliveTime: remoteProbe, DialKeepAliveTimeout: remoteProbeTimeout, DialOptions: []grpc.DialOption{grpc.WithNoProxy()},
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open remote etcd: %w", err)

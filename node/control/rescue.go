@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -67,7 +68,7 @@ func openSurvivor(cfg ServerConfig, alone bool) (*Server, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	cfg.QuotaBytes = DefaultQuotaBytes
+	cfg.QuotaBytes = cmp.Or(cfg.QuotaBytes, DefaultQuotaBytes)
 	etcdConfig, err := cfg.embedded()
 	if err != nil {
 		return nil, err
@@ -151,6 +152,9 @@ func rescueMember(ctx context.Context, cfg ServerConfig, r Rescue) ([]Shard, err
 	}
 	if members := s.LocalMembers(); len(members) != 1 || members[0].Learner {
 		return nil, fmt.Errorf("its members are %+v, must be itself", members)
+	}
+	if err := s.space.reclaim(ctx); err != nil {
+		return nil, err
 	}
 	view, err := readPlacement(ctx, s.client)
 	if err != nil {

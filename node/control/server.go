@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"go.etcd.io/etcd/client/pkg/v3/types"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.etcd.io/etcd/server/v3/etcdserver"
@@ -24,7 +25,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// DefaultQuotaBytes bounds etcd's database. Ours stays below 20 MB; past the quota etcd turns read-only.
+// DefaultQuotaBytes bounds etcd's database, which normally stays below 20 MB. A Server reclaims space before it is reached.
 const DefaultQuotaBytes = 512 << 20
 
 // maxSocketPath is what a unix socket's address can hold.
@@ -125,6 +126,8 @@ type Server struct {
 		Stop()
 	}
 	quota  int64
+	space  *spaceReclaimer
+	moves  *moves
 	close  sync.Once
 	closed chan struct{}
 	// admission holds one token: members are admitted and removed one at a time.
@@ -193,13 +196,21 @@ func newServer(cfg ServerConfig, etcd *embed.Etcd) *Server {
 	return &Server{
 		cfg: cfg, etcd: etcd, client: v3client.New(etcd.Server), api: v3rpc.Server(etcd.Server, nil, nil), quota: cfg.QuotaBytes,
 		closed: make(chan struct{}), admission: make(chan struct{}, 1),
+		space: &spaceReclaimer{server: etcd.Server, quota: cfg.QuotaBytes, logger: cfg.Logger},
+		moves: &moves{server: etcd.Server, logger: cfg.Logger, current: map[types.ID]string{}},
 	}
 }
 
 // Ready waits until the server can serve, which takes a majority of the members. Errors: ErrRemoved, or that of ctx; a
-// server that has no others to wait for has to be ready within half a minute.
+// server that has no others to wait for has to be ready within half a minute. A database that has reached its quota
+// is compacted and defragmented before Ready returns.
 func (s *Server) Ready(ctx context.Context) error {
 	if err := s.awaitReady(ctx); err != nil {
+		return fmt.Errorf("start etcd in %s: %w", s.cfg.Dir, err)
+	}
+	if s.cfg.PeerURL != "" {
+		s.space.reclaimOrWarn(ctx) // it can lose its majority at any time, and Run tries again
+	} else if err := s.space.reclaim(ctx); err != nil {
 		return fmt.Errorf("start etcd in %s: %w", s.cfg.Dir, err)
 	}
 	return nil
@@ -273,6 +284,7 @@ func (c ServerConfig) embedded() (*embed.Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("parse PeerURL: %w", err)
 	}
+	c.bypassProxy()
 	e := embed.NewConfig()
 	e.Dir, e.Name = c.Dir, c.Name
 	// Nothing listens here for peers: what they want is served by PeerHandler.
@@ -311,16 +323,22 @@ func (c ServerConfig) embedded() (*embed.Config, error) {
 // Client is an etcd client that calls the server directly; it is closed with the server.
 func (s *Server) Client() *clientv3.Client { return s.client }
 
-// Run returns nil when ctx ends, ErrRemoved if the member was removed from its cluster, or another error if etcd stops by
-// itself. It does not close the server.
+// Run keeps the database below its quota, and must be called after Ready. It returns nil when ctx ends, ErrRemoved if the member
+// was removed from its cluster, or another error if etcd stops by itself. It does not close the server.
 func (s *Server) Run(ctx context.Context) error {
-	select {
-	case <-ctx.Done():
-		return nil
-	case <-s.etcd.Server.StopNotify():
-		return fmt.Errorf("run etcd: %w", s.whyStopped(ctx))
-	case err := <-s.etcd.Err():
-		return fmt.Errorf("run etcd: %w", err)
+	check := time.NewTicker(spaceCheckEvery)
+	defer check.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-s.etcd.Server.StopNotify():
+			return fmt.Errorf("run etcd: %w", s.whyStopped(ctx))
+		case err := <-s.etcd.Err():
+			return fmt.Errorf("run etcd: %w", err)
+		case <-check.C:
+			s.space.reclaimOrWarn(ctx)
+		}
 	}
 }
 

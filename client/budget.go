@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// budget is a token bucket of retries, so that clients do not multiply the load of a server that sheds it: a retry takes a
-// token, calls and time bring them. A client with few calls may retry once a second nevertheless, or it could not outlast
-// an outage.
+// budget is a token bucket that keeps clients from multiplying the load of an overloaded server. A retry after overload takes a
+// token; calls and the passing of time add tokens. Retries that wait for a leader or for a node to start take none: they cost the
+// cluster almost nothing, and a leader change fails many calls at once that all succeed a moment later.
 type budget struct {
 	mu     sync.Mutex
 	tokens float64

@@ -40,8 +40,8 @@ var (
 
 type method[Req, Res any] = func(context.Context, *connect.Request[Req]) (*connect.Response[Res], error)
 
-// unary makes a call and repeats it, as p allows, until it has an answer, its context or the default timeout ends, or the
-// retry budget is spent. Errors are *Error.
+// unary makes a call and repeats it, as p allows, until it has a response, its context or the default timeout ends, or an
+// overloaded server has used up the retry budget. Errors are *Error.
 func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[Req, Res], req *Req) (*Res, error) {
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
@@ -69,13 +69,14 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 			return nil, failed
 		}
 		delay := backoff(tries, failed.RetryAfter)
-		if failed.elsewhere() && tries < len(c.endpoints.urls) {
+		failover := failed.elsewhere() && tries < len(c.endpoints.urls)
+		if failover {
 			delay = 0
 		}
 		if p.retrying != nil {
 			p.retrying(failed, c.endpoints.urls[c.endpoints.current()].String(), delay)
 		}
-		if err := c.beforeRetry(ctx, delay, failed); err != nil {
+		if err := c.beforeRetry(ctx, delay, failed, failed.overload() && !failover); err != nil {
 			return nil, err
 		}
 	}
@@ -91,12 +92,20 @@ func try[Req, Res any](ctx context.Context, limit time.Duration, call method[Req
 	return res.Msg, nil
 }
 
-// beforeRetry takes a retry from the budget and waits. It fails, with what failed, if there must be no retry.
-func (c *Client) beforeRetry(ctx context.Context, delay time.Duration, failed *Error) error {
-	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= delay {
-		return failed
+// beforeRetry waits until the next try is due, or returns the call's error if there will be none. A budgeted retry needs a token
+// from the retry budget. Any other retry is limited only by its backoff and the caller's deadline.
+func (c *Client) beforeRetry(ctx context.Context, delay time.Duration, failed *Error, budgeted bool) error {
+	if deadline, ok := ctx.Deadline(); ok {
+		left := time.Until(deadline)
+		if latest := left - lastTryMargin; !budgeted && latest >= max(failed.RetryAfter, firstDelay) {
+			// A long backoff must not skip the last seconds in which a leader may appear.
+			delay = min(delay, latest)
+		}
+		if left <= delay {
+			return failed
+		}
 	}
-	if !c.budget.retry() {
+	if budgeted && !c.budget.retry() {
 		return fmt.Errorf("retry budget is spent: %w", failed)
 	}
 	c.options.logger.Debug("retrying call", "delay", delay, "error", failed)

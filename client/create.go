@@ -12,9 +12,9 @@ import (
 )
 
 // Create accepts a job and returns its receipt once it is durable. It is sent again, under one identity, until it is
-// answered, ctx or the default timeout ends, or the retry budget is spent. Concurrent creates share requests; what job
-// refers to must not be changed before the call returns. Errors are *Error: ErrInvalid, ErrAlreadyExists, ErrOverloaded,
-// ErrUnavailable among them.
+// answered, ctx or the default timeout ends, or an overloaded server has used up the retry budget. Concurrent creates share
+// requests; what job refers to must not be changed before the call returns. Errors are *Error: ErrInvalid, ErrAlreadyExists,
+// ErrOverloaded, ErrUnavailable among them.
 func (c *Client) Create(ctx context.Context, job Job) (Receipt, error) {
 	receipt, err := c.CreateJob(ctx, job.Spec(), WithIdempotencyKey(job.IdempotencyKey))
 	if err != nil {
@@ -57,7 +57,7 @@ func (c *Client) CreateJob(
 		if !failed.mayRepeat(true) {
 			return nil, failed
 		}
-		if err := c.beforeRetry(ctx, backoff(tries, failed.RetryAfter), failed); err != nil {
+		if err := c.beforeRetry(ctx, backoff(tries, failed.RetryAfter), failed, failed.overload()); err != nil {
 			return nil, err
 		}
 	}

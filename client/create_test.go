@@ -267,12 +267,12 @@ func TestDeadlineThatTheServerReportsIsThatOfTheContext(t *testing.T) {
 func TestRetriesAreAtMostATenthOfTheCalls(t *testing.T) {
 	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
 		s.Before(func(context.Context, fake.Call) error {
-			return fake.Fail(connect.CodeUnavailable, "no leader", hint(time.Millisecond))
+			return fake.Fail(connect.CodeResourceExhausted, "full", hint(time.Millisecond))
 		})
 		began := time.Now()
 		const calls = 1500
 		for range calls {
-			if _, err := c.GetJob(t.Context(), &carillonv1.GetJobRequest{Id: "a"}); !errors.Is(err, client.ErrUnavailable) {
+			if _, err := c.GetJob(t.Context(), &carillonv1.GetJobRequest{Id: "a"}); !errors.Is(err, client.ErrOverloaded) {
 				t.Fatal(err)
 			}
 		}

@@ -31,8 +31,8 @@ var (
 	// ErrOverloaded: the server sheds load, or the tenant's quota is full; nothing was done. A full quota is returned at once and
 	// has no Error.RetryAfter: there is room when work of the tenant has ended.
 	ErrOverloaded = errors.New("overloaded")
-	// ErrUnavailable: no node could serve the call, and what was left of its time or of the retry budget allowed no further
-	// try. A try that found no end before the deadline is context.DeadlineExceeded instead. Unless Error.NotApplied says
+	// ErrUnavailable: no node could serve the call, and too little time was left for another try.
+	// A try that found no end before the deadline is context.DeadlineExceeded instead. Unless Error.NotApplied says
 	// otherwise, either may have been applied: repeat it with the same identity.
 	ErrUnavailable = errors.New("unavailable")
 	// ErrUnauthenticated: no credentials, or ones that are not accepted.
@@ -188,6 +188,11 @@ func (e *Error) elsewhere() bool {
 	default:
 		return false
 	}
+}
+
+// overload reports whether the server shed the call or was too slow for it, so that a retry would add to its load.
+func (e *Error) overload() bool {
+	return e.Code == connect.CodeResourceExhausted || e.Code == connect.CodeDeadlineExceeded
 }
 
 // mayRepeat reports whether the call may be sent again. One without identity may only if it was not applied.

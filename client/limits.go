@@ -29,8 +29,10 @@ const (
 	// Delays between tries double from the first to the last; each is lengthened by up to half of itself.
 	firstDelay = 20 * time.Millisecond
 	lastDelay  = 2 * time.Second
+	// lastTryMargin is how long before its deadline a call that waits for a leader is tried for the last time.
+	lastTryMargin = 500 * time.Millisecond
 
-	// Retries may be a tenth of the calls, and one a second: see budget.
+	// Retries after overload may be a tenth of the calls, and one a second: see budget.
 	budgetPerCall   = 0.1
 	budgetPerSecond = 1.0
 	budgetMax       = 10.0

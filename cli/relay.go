@@ -2,7 +2,6 @@ package cli
 
 import (
 	"log/slog"
-	"os"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -60,13 +59,9 @@ func newRelay(c *cli.Context, logger *slog.Logger) (*relay.Relay, error) {
 		Failures: c.Int("breaker-failures"), Pause: c.Duration("breaker-pause"), Logger: logger,
 	}
 	for _, name := range c.StringSlice("secret-file") {
-		text, err := os.ReadFile(name)
+		secret, err := relay.ReadSecretFile(name, logger)
 		if err != nil {
 			return nil, usage(c, "--secret-file: %s", err)
-		}
-		secret, err := relay.ParseSecret(text)
-		if err != nil {
-			return nil, usage(c, "--secret-file: %s: %s", name, err)
 		}
 		config.Secrets = append(config.Secrets, secret)
 	}

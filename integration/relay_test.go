@@ -70,12 +70,12 @@ func TestRelayCompletesByStatus(t *testing.T) {
 	}))
 	defer receiver.Close()
 	once := &carillonv1.RetryPolicy{MaxAttempts: 1}
-	for _, id := range []string{"ok", "gone", "busy", "broken", "moved", "long"} {
+	for _, id := range []string{"ok", "gone", "broken", "moved", "long"} {
 		spec := &carillonv1.JobSpec{Id: id, Queue: "hooks", Schedule: in(0), Retry: once}
 		switch id {
 		case "ok":
 			spec.Payload, spec.Headers = []byte("hello"), map[string]string{"trace": "t1"}
-		case "gone", "busy":
+		case "gone":
 			spec.Retry = nil
 		}
 		s.create(spec)
@@ -90,10 +90,13 @@ func TestRelayCompletesByStatus(t *testing.T) {
 		{"broken", deadState, "500 Internal Server Error"},
 		{"moved", deadState, `308 Permanent Redirect: redirect to "/elsewhere" is not followed`},
 		{"long", deadState, "result is too long"},
-		{"busy", carillonv1.ExecutionState_EXECUTION_STATE_RETRYING, "429 Too Many Requests"},
 		{"ok", succeededState, ""},
+		{"busy", carillonv1.ExecutionState_EXECUTION_STATE_RETRYING, "429 Too Many Requests"},
 	}
 	for _, test := range tests {
+		if test.id == "busy" { // created last, because its response throttles the host
+			s.create(&carillonv1.JobSpec{Id: "busy", Queue: "hooks", Schedule: in(0)})
+		}
 		await(t, 30*time.Second, test.id+" has ended", func() bool { return s.onlyExecution(test.id).GetState() == test.state })
 		if e := s.onlyExecution(test.id); !strings.HasPrefix(e.GetError(), test.text) || e.GetAttempt() != 1 {
 			t.Errorf("%s: attempt %d, %q; want %q", test.id, e.GetAttempt(), e.GetError(), test.text)

@@ -24,20 +24,56 @@ type answer struct {
 	text, location string
 	body           []byte
 	retryAfter     time.Duration
-	hasRetryAfter  bool
 }
 
-// What an answer says of the host, as the breaker's error.
+// What a response says about the host, as the breaker's error. nil means that the host works, even if it rejects this execution.
 var (
 	errUnavailable = errors.New("host is unavailable")
-	// errInterrupted: nothing.
+	// errEndpointDown is the endpoint error that completes a run of them, and errEndpointStillDown is each one after it.
+	errEndpointDown      = errors.New("endpoint rejects every request")
+	errEndpointStillDown = fmt.Errorf("%w, still", errEndpointDown)
+	// errInterrupted and errThrottled say nothing new about the host. errThrottled is the response to a request that was already
+	// in flight when the host asked for a pause.
 	errInterrupted = errors.New("interrupted")
+	errThrottled   = errors.New("host is throttled")
 )
 
-// verdict is nil if the host does its work, also when it refuses this execution.
-func (a answer) verdict() error {
-	if a.err != nil || retryable(a.status) {
+// endpointError reports whether a status may be about the URL, which all executions share, rather than about one execution.
+func endpointError(status int) bool {
+	switch status {
+	case http.StatusForbidden, http.StatusNotFound, http.StatusMethodNotAllowed:
+		return true
+	}
+	return status >= 300 && status < 400
+}
+
+// throttles reports whether the response asks for a pause in all requests to the host.
+func (a answer) throttles() bool {
+	return a.retryAfter > 0 && (a.status == http.StatusTooManyRequests || a.status == http.StatusServiceUnavailable)
+}
+
+// judge records a response in the throttle and in the run of endpoint errors, and returns what it says about the host.
+func (r *Relay) judge(ctx context.Context, a answer) error {
+	switch {
+	case a.err != nil && ctx.Err() != nil:
+		return errInterrupted
+	case a.throttles():
+		if r.throttle.extend(a.retryAfter) {
+			return errThrottled
+		}
+		r.config.Logger.Warn("host is throttled by Retry-After", "status", a.status, "for", a.retryAfter)
 		return errUnavailable
+	case a.err != nil || retryable(a.status):
+		return errUnavailable
+	case !endpointError(a.status):
+		r.endpointErrors.Store(0)
+		return nil
+	}
+	switch run, limit := r.endpointErrors.Add(1), int64(r.config.Failures); {
+	case run > limit:
+		return errEndpointStillDown
+	case run == limit:
+		return errEndpointDown
 	}
 	return nil
 }
@@ -71,7 +107,7 @@ func (r *Relay) outcome(ctx context.Context, a answer, verdict error) ([]byte, e
 	switch {
 	case !retryable(a.status):
 		return nil, client.NonRetryable(err)
-	case a.hasRetryAfter:
+	case a.retryAfter > 0:
 		return nil, client.RetryAfter(err, a.retryAfter)
 	}
 	return nil, err

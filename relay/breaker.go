@@ -27,12 +27,13 @@ type breaker struct {
 	openings uint64
 }
 
-func newBreaker(host string, config Config) *breaker {
+// newBreaker makes a breaker that opens after config.Failures consecutive failures, or at the first one while endpointDown is true.
+func newBreaker(host string, config Config, endpointDown func() bool) *breaker {
 	b := &breaker{pause: config.Pause, log: config.Logger, changed: make(chan struct{}, 1)}
 	b.states = gobreaker.NewTwoStepCircuitBreaker[struct{}](gobreaker.Settings{
 		Name: host, MaxRequests: 1, Timeout: config.Pause,
-		ReadyToTrip:   func(c gobreaker.Counts) bool { return int(c.ConsecutiveFailures) >= config.Failures },
-		IsExcluded:    func(err error) bool { return errors.Is(err, errInterrupted) },
+		ReadyToTrip:   func(c gobreaker.Counts) bool { return int(c.ConsecutiveFailures) >= config.Failures || endpointDown() },
+		IsExcluded:    func(err error) bool { return errors.Is(err, errInterrupted) || errors.Is(err, errThrottled) },
 		OnStateChange: b.moved,
 	})
 	return b

@@ -8,12 +8,12 @@ import (
 )
 
 type metrics struct {
-	requests        *prometheus.CounterVec
-	seconds         prometheus.Histogram
-	state, openings prometheus.Collector
+	requests                   *prometheus.CounterVec
+	seconds                    prometheus.Histogram
+	state, openings, throttled prometheus.Collector
 }
 
-func newMetrics(host string, b *breaker) *metrics {
+func newMetrics(host string, b *breaker, t *throttle) *metrics {
 	labels := prometheus.Labels{"host": host}
 	return &metrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
@@ -30,11 +30,14 @@ func newMetrics(host string, b *breaker) *metrics {
 		openings: prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "carillon_relay_breaker_opened_total", ConstLabels: labels, Help: "How often the breaker has opened.",
 		}, b.opens),
+		throttled: prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "carillon_relay_throttled_seconds", ConstLabels: labels, Help: "Time left of the pause that the host asked for with Retry-After.",
+		}, func() float64 { return t.remaining().Seconds() }),
 	}
 }
 
 func (m *metrics) all() []prometheus.Collector {
-	return []prometheus.Collector{m.requests, m.seconds, m.state, m.openings}
+	return []prometheus.Collector{m.requests, m.seconds, m.state, m.openings, m.throttled}
 }
 
 func (m *metrics) answered(a answer, took time.Duration) {

@@ -62,13 +62,16 @@ func (c *Config) validate() error {
 
 // Relay posts executions. Make it with New.
 type Relay struct {
-	config  Config
-	url     *url.URL
-	http    *http.Client
-	breaker *breaker
-	metrics *metrics
+	config   Config
+	url      *url.URL
+	http     *http.Client
+	breaker  *breaker
+	throttle throttle
+	metrics  *metrics
 	// failedProbes counts those that reached the host since it last did its work.
 	failedProbes atomic.Int64
+	// endpointErrors counts those since the host last accepted an execution or rejected one for its content.
+	endpointErrors atomic.Int64
 }
 
 // New makes a relay. It fails if the configuration is wrong, and names the field.
@@ -90,22 +93,38 @@ func New(config Config) (*Relay, error) {
 		return nil, fmt.Errorf("url: %w", notPublic(address))
 	}
 	config.Logger = config.Logger.With("host", u.Host)
-	r := &Relay{config: config, url: u, breaker: newBreaker(u.Host, config), http: newHTTPClient(config)}
-	r.metrics = newMetrics(u.Host, r.breaker)
+	r := &Relay{config: config, url: u, http: newHTTPClient(config)}
+	r.breaker = newBreaker(u.Host, config, func() bool { return r.endpointErrors.Load() >= int64(config.Failures) })
+	r.metrics = newMetrics(u.Host, r.breaker, &r.throttle)
 	return r, nil
 }
 
 // Collectors are the relay's metrics.
 func (r *Relay) Collectors() []prometheus.Collector { return r.metrics.all() }
 
-// Gate is the worker's: it admits nothing while the breaker is open, and one execution to see whether the host is back.
-func (r *Relay) Gate(ctx context.Context, free int) int { return r.breaker.gate(ctx, free) }
+// Gate is the worker's. It admits nothing while the host is throttled or the breaker is open, and a single execution as a probe
+// while the breaker is half-open.
+func (r *Relay) Gate(ctx context.Context, free int) int {
+	for {
+		admitted := r.breaker.gate(ctx, free)
+		wait := r.throttle.remaining()
+		if wait == 0 {
+			return admitted
+		}
+		if !r.breaker.sleep(ctx, wait) {
+			return 0
+		}
+	}
+}
 
 // Close drops idle connections.
 func (r *Relay) Close() { r.http.CloseIdleConnections() }
 
 // Handle is a client.Handler. It posts the execution, and completes it by the answer's status: see docs/workers.md.
 func (r *Relay) Handle(ctx context.Context, e *client.Execution) ([]byte, error) {
+	if wait := r.throttle.remaining(); wait > 0 {
+		return nil, client.Release(fmt.Errorf("%w for another %s", errThrottled, wait.Round(time.Millisecond)))
+	}
 	done, probe, err := r.breaker.allow()
 	if err != nil {
 		return nil, client.Release(err)
@@ -114,20 +133,21 @@ func (r *Relay) Handle(ctx context.Context, e *client.Execution) ([]byte, error)
 	limited, cancel := context.WithTimeoutCause(ctx, r.config.Timeout, fmt.Errorf("timeout after %s: no whole answer", r.config.Timeout))
 	defer cancel()
 	a := r.post(limited, e)
-	verdict := a.verdict()
-	if ctx.Err() != nil && a.err != nil {
-		// It was interrupted, which says nothing of the host.
-		verdict = errInterrupted
-	}
+	verdict := r.judge(ctx, a)
 	if verdict == nil {
 		r.failedProbes.Store(0)
 	}
 	done(verdict)
 	r.metrics.answered(a, time.Since(began))
 	result, err := r.outcome(ctx, a, verdict)
-	if probe && errors.Is(verdict, errUnavailable) {
+	switch {
+	case probe && (errors.Is(verdict, errUnavailable) || errors.Is(verdict, errEndpointStillDown)):
 		// It may be the host that is away: one execution after the other would use up its attempts to find that out.
 		err = fmt.Errorf("%w: probe failed: %w", client.SnoozeFor(r.afterProbe(e, a)), err)
+	case errors.Is(verdict, errEndpointStillDown):
+		err = fmt.Errorf("%w: %w: %w", client.SnoozeFor(r.config.Pause), errEndpointDown, err)
+	case errors.Is(verdict, errThrottled):
+		err = fmt.Errorf("%w: %w: %w", client.SnoozeFor(a.retryAfter), errThrottled, err)
 	}
 	log := r.config.Logger.With("execution", e.ID, "attempt", e.Attempt, "took", time.Since(began).Round(time.Millisecond))
 	if err != nil {
@@ -172,7 +192,7 @@ func (r *Relay) post(ctx context.Context, e *client.Execution) answer {
 		return answer{err: errors.New("the host switches protocols unasked"), sent: true}
 	}
 	a := answer{sent: true, status: res.StatusCode, text: res.Status, location: res.Header.Get("Location")}
-	a.retryAfter, a.hasRetryAfter = retryAfter(res.Header, time.Now(), r.config.MaxRetryAfter)
+	a.retryAfter, _ = retryAfter(res.Header, time.Now(), r.config.MaxRetryAfter)
 	a.body, err = io.ReadAll(io.LimitReader(res.Body, client.MaxResult+1))
 	// Only a result has to be whole: of other answers the status says all.
 	if err != nil && res.StatusCode < http.StatusMultipleChoices {

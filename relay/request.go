@@ -16,27 +16,6 @@ import (
 	"github.com/carillon-scheduler/carillon/client"
 )
 
-// minSecretBytes is the shortest key that is taken.
-const minSecretBytes = 16
-
-// ParseSecret reads a secret as it stands in a file: "whsec_" and base64, as Standard Webhooks has it, or any other text,
-// which is the key itself without white space around it. It fails if the key has less than 16 bytes.
-func ParseSecret(text []byte) ([]byte, error) {
-	trimmed := strings.TrimSpace(string(text))
-	key := []byte(trimmed)
-	if encoded, ok := strings.CutPrefix(trimmed, "whsec_"); ok {
-		decoded, err := base64.StdEncoding.DecodeString(encoded)
-		if err != nil {
-			return nil, fmt.Errorf("what follows whsec_ is not base64")
-		}
-		key = decoded
-	}
-	if len(key) < minSecretBytes {
-		return nil, fmt.Errorf("the key has %d bytes: want at least %d", len(key), minSecretBytes)
-	}
-	return key, nil
-}
-
 // sign adds the headers of Standard Webhooks: identity, time and a signature of both and the body for each secret.
 func sign(h http.Header, secrets [][]byte, id string, now time.Time, body []byte) {
 	at := strconv.FormatInt(now.Unix(), 10)

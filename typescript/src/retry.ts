@@ -18,12 +18,14 @@ import {
 } from "@connectrpc/connect";
 import { CarillonError, elsewhere, mayRepeat } from "./errors.js";
 import { ClusterService } from "./gen/carillon/v1/cluster_service_pb.js";
-import { backoff, sleep } from "./time.js";
+import { backoff, firstDelayMs, sleep } from "./time.js";
 
 /** Bounds one try of a call, so that a frozen node costs a try and not the call. */
 export const tryMs = 10_000;
 /** Bounds calls that say nothing of their time. */
 const defaultTimeoutMs = 30_000;
+/** How long before its deadline a call that waits for a leader is tried for the last time. */
+const lastTryMarginMs = 500;
 /** Tries of calls that wait for work to be done. */
 const longTriesMs: Record<string, number> = {
   AdvanceClock: 25_000,
@@ -125,8 +127,15 @@ export class RetryingTransport implements Transport {
         if (other) {
           this.#leave(node);
         }
-        const delay = other && tries < this.#nodes.length ? 0 : backoff(tries, failed.retryAfterMs);
-        if (!mayRepeat(failed, call.identified) || deadline - performance.now() <= delay || !this.#budget.retry()) {
+        const failover = other && tries < this.#nodes.length;
+        const budgeted = !failover && (failed.code === Code.ResourceExhausted || failed.code === Code.DeadlineExceeded);
+        const left = deadline - performance.now();
+        let delay = failover ? 0 : backoff(tries, failed.retryAfterMs);
+        if (!budgeted && left - lastTryMarginMs >= Math.max(failed.retryAfterMs ?? 0, firstDelayMs)) {
+          // A long backoff must not skip the last seconds in which a leader may appear.
+          delay = Math.min(delay, left - lastTryMarginMs);
+        }
+        if (!mayRepeat(failed, call.identified) || left <= delay || (budgeted && !this.#budget.retry())) {
           throw failed;
         }
         if ("firstTry" in call.message) {
@@ -244,8 +253,8 @@ export function newKey(): string {
 }
 
 /**
- * Retries may be a tenth of the calls, and one a second, so that clients do not multiply the load of a server that sheds
- * it and can outlast an outage nevertheless.
+ * Limits retries after overload to a tenth of the calls plus one a second, so that clients do not multiply the load of a
+ * server that sheds it. Retries that wait for a leader, or for a node to start, are not limited by it.
  */
 class Budget {
   #tokens = 10;

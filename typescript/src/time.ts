@@ -22,7 +22,7 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<boolean> {
 }
 
 /** Delays between tries double from the first to the last, in milliseconds. */
-const firstDelayMs = 20;
+export const firstDelayMs = 20;
 const lastDelayMs = 2000;
 
 /** The delay after so many tries; never less than the server asks for. Callers that failed together come back apart. */

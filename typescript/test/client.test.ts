@@ -168,12 +168,28 @@ test("a call without identity is repeated only if nothing was done", async () =>
   assert.equal(calls.length, 6);
 });
 
-test("retries end with the budget", async () => {
-  const calls: string[] = [];
-  // Ten retries at once and one a second after that: within this call's time the budget is the bound.
-  const carillon = new Carillon(Array.from({ length: 20 }, () => flaky(1000, false, calls)));
-  await failure(carillon.jobs.createJob({ job: {} }));
-  assert.ok(calls.length >= 10 && calls.length <= 13, `${calls.length} calls`);
+test("retries after overload end with the budget", async () => {
+  let calls = 0;
+  const overloaded = createRouterTransport(({ service }) =>
+    service(JobService, {
+      createJob: () => {
+        calls++;
+        throw new ConnectError("full", Code.ResourceExhausted, undefined, [{ desc: RetryHintSchema, value: {} }]);
+      },
+    }),
+  );
+  const carillon = new Carillon([overloaded]);
+  const errors = await Promise.all(Array.from({ length: 30 }, () => failure(carillon.jobs.createJob({ job: {} }))));
+  assert.ok(errors.every((e) => e.code === Code.ResourceExhausted));
+  // Ten retries are saved up; the calls themselves and each second add a few.
+  assert.ok(calls >= 40 && calls < 60, `${calls} requests for 30 calls`);
+});
+
+test("a wait for a leader does not use the budget", async () => {
+  for (const notApplied of [true, false]) {
+    const carillon = new Carillon([flaky(90, notApplied, [])]);
+    await Promise.all(Array.from({ length: 30 }, () => carillon.jobs.createJob({ job: {} })));
+  }
 });
 
 test("a claim leaves a frozen node within seconds", async (t) => {

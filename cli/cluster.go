@@ -204,11 +204,23 @@ func nodeRows(res *carillonv1.GetClusterResponse) [][]string {
 			role = strings.ToLower(strings.TrimPrefix(n.GetControlRole().String(), "CONTROL_ROLE_"))
 		}
 		rows = append(rows, []string{
-			n.GetName(), stateText(n.GetState()), orDash(n.GetAddress()), orDash(n.GetVersion()), fmt.Sprint(n.GetReady()), clock, offset,
+			n.GetName(), nodeStateText(n), orDash(n.GetAddress()), orDash(n.GetVersion()), fmt.Sprint(n.GetReady()), clock, offset,
 			role, fmt.Sprint(n.GetShardsLed()), fmt.Sprint(n.GetReplicas()), instant(n.GetStartTime()), instant(n.GetSilentSince()),
 		})
 	}
 	return rows
+}
+
+// nodeStateText is the STATE column. A node without a start time did not respond to the status request; that test also works with
+// servers of earlier versions.
+func nodeStateText(n *carillonv1.Node) string {
+	switch state := n.GetState(); {
+	case n.GetStartTime() != nil, state == carillonv1.StoreState_STORE_STATE_GONE:
+		return stateText(state)
+	case state == carillonv1.StoreState_STORE_STATE_DRAINING:
+		return "draining,unreachable"
+	}
+	return "unreachable"
 }
 
 func shardRows(res *carillonv1.GetClusterResponse) [][]string {

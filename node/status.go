@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -14,8 +15,13 @@ import (
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 )
 
-// statusTimeout is how long another node may take to say how it is.
-const statusTimeout = 2 * time.Second
+const (
+	// statusTimeout is how long another node may take to report its status.
+	statusTimeout = 2 * time.Second
+	// silentStatusTimeout applies instead to a node whose heartbeats have stopped. Such a node is still asked, because one that is
+	// starting responds before it sends heartbeats.
+	silentStatusTimeout = 250 * time.Millisecond
+)
 
 // Cluster describes the cluster as this node sees it: itself, what the other nodes say of themselves, and every shard as
 // its leader describes it, or else as whoever has it does.
@@ -27,7 +33,10 @@ func (n *Node) Cluster(ctx context.Context, topTenants, topHot int) (rpc.Cluster
 		return rpc.ClusterStatus{}, err
 	}
 	status := rpc.ClusterStatus{ClusterID: ident.ClusterID, Version: Version}
-	answers := append([]*clusterv1.NodeStatusResponse{own}, n.askStatus(ctx, req)...)
+	answers := []*clusterv1.NodeStatusResponse{own}
+	if n.inner != nil {
+		answers = append(answers, n.gatherStatus(ctx, req, silentStores(n.inner.transport.Peers()))...)
+	}
 	shards := map[uint32]rpc.ShardStatus{}
 	counts := map[uint32]*clusterv1.ShardTenants{}
 	for _, a := range answers {
@@ -44,6 +53,9 @@ func (n *Node) Cluster(ctx context.Context, topTenants, topHot int) (rpc.Cluster
 			}
 		}
 	}
+	if n.inner != nil {
+		addUnreportedShards(shards, n.slots.shards, n.placement.stores)
+	}
 	for _, s := range shards {
 		status.Shards = append(status.Shards, s)
 	}
@@ -59,18 +71,37 @@ func (n *Node) Cluster(ctx context.Context, topTenants, topHot int) (rpc.Cluster
 	return status, nil
 }
 
-// askStatus asks all other nodes at once; one that does not answer is shown as not ready.
+// addUnreportedShards adds the shards whose replicas are all on unreachable nodes, with the stores that they are placed on.
+func addUnreportedShards(reported map[uint32]rpc.ShardStatus, all []uint32, placed func(shard uint32) map[uint64]string) {
+	for _, shard := range all {
+		if _, ok := reported[shard]; !ok {
+			reported[shard] = rpc.ShardStatus{ID: shard, ReplicaStores: slices.Sorted(maps.Values(placed(shard)))}
+		}
+	}
+}
+
+// askStatus asks all other nodes at once, and gives each the full statusTimeout.
 func (n *Node) askStatus(ctx context.Context, req *clusterv1.NodeStatusRequest) []*clusterv1.NodeStatusResponse {
+	return n.gatherStatus(ctx, req, nil)
+}
+
+// gatherStatus asks all other nodes at once, and waits only briefly for the silent stores. The entry of a node that does not
+// respond has its name and address, but no start time.
+func (n *Node) gatherStatus(ctx context.Context, req *clusterv1.NodeStatusRequest, silent []string) []*clusterv1.NodeStatusResponse {
 	if n.inner == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
-	defer cancel()
 	stores := n.inner.others()
 	answers := make([]*clusterv1.NodeStatusResponse, len(stores))
 	group := new(errgroup.Group)
 	for i, store := range stores {
 		group.Go(func() error {
+			timeout := statusTimeout
+			if slices.Contains(silent, store) {
+				timeout = silentStatusTimeout
+			}
+			ctx, cancel := context.WithTimeout(ctx, timeout)
+			defer cancel()
 			res, err := n.router.NodeStatus(ctx, store, req)
 			if err != nil {
 				res = &clusterv1.NodeStatusResponse{Node: n.inner.known(store)}

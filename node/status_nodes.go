@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/node/peer"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/rpc"
 
@@ -13,6 +14,17 @@ import (
 
 // silentAfter is how long nothing must have been heard of a node to be shown as silent: beats come five times a second.
 const silentAfter = time.Second
+
+// silentStores are the peers whose heartbeats have stopped. A peer that only seems silent because this process was paused is not
+// suspect, and so is not among them.
+func silentStores(peers []peer.PeerStatus) (stores []string) {
+	for _, p := range peers {
+		if p.Suspect && p.SilentFor >= silentAfter {
+			stores = append(stores, p.Store)
+		}
+	}
+	return stores
+}
 
 // describeNodes adds to a status what this node knows of the others: what is wanted of their stores, how their clocks are,
 // who is silent, and lost stores that have not been replaced yet.

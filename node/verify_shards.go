@@ -27,6 +27,8 @@ const (
 	// verifyAttempts is how often a shard is verified that not all replicas could be looked at of: a leader changes, a
 	// snapshot replaces the rows.
 	verifyAttempts = 2
+	// verifyRetryPause is the pause before a repeated attempt.
+	verifyRetryPause = time.Second
 	// findingsFirst and findingsLast are the pauses between two questions whether a replica has looked; they double.
 	findingsFirst = 10 * time.Millisecond
 	findingsLast  = time.Second
@@ -59,12 +61,12 @@ func (n *Node) VerifyShards(ctx context.Context, shards []uint32) ([]rpc.ShardVe
 			return nil, refuse(fsm.NotFound, "shards", "there is no shard %d", shard)
 		}
 	}
-	reports := make([]rpc.ShardVerification, len(shards))
+	reports, voters := make([]rpc.ShardVerification, len(shards)), &voterCache{describe: n.Cluster}
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(verifyAtOnce)
 	for i, shard := range shards {
 		group.Go(func() (err error) {
-			reports[i], err = n.verifyShard(groupCtx, shard)
+			reports[i], err = n.verifyShard(groupCtx, voters, shard)
 			return err
 		})
 	}
@@ -74,16 +76,19 @@ func (n *Node) VerifyShards(ctx context.Context, shards []uint32) ([]rpc.ShardVe
 	return reports, nil
 }
 
-// verifyShard verifies one shard, again if that was incomplete. Its error is that of ctx, or of this node.
-func (n *Node) verifyShard(ctx context.Context, shard uint32) (report rpc.ShardVerification, err error) {
+// verifyShard verifies one shard, and tries again if that may complete an incomplete result. Its error is that of ctx, or of this
+// node.
+func (n *Node) verifyShard(ctx context.Context, cache *voterCache, shard uint32) (report rpc.ShardVerification, err error) {
 	for attempt := range verifyAttempts {
-		if attempt > 0 && pause(ctx, time.Second) != nil {
+		if attempt > 0 && pause(ctx, verifyRetryPause) != nil {
 			break
 		}
-		if report, err = n.verifyOnce(ctx, shard); err != nil {
+		voters, err := cache.of(ctx, shard)
+		if err != nil {
 			return report, err
 		}
-		if report.Result != rpc.VerifyIncomplete {
+		var retry bool
+		if report, retry = n.verifyOnce(ctx, shard, voters); !retry {
 			break
 		}
 	}
@@ -94,16 +99,22 @@ func (n *Node) verifyShard(ctx context.Context, shard uint32) (report rpc.ShardV
 	return report, nil
 }
 
-func (n *Node) verifyOnce(ctx context.Context, shard uint32) (rpc.ShardVerification, error) {
-	voters, err := n.votersOf(ctx, shard)
-	if err != nil {
-		return rpc.ShardVerification{}, err
+// verifyOnce makes one attempt, without waiting for unreachable voters. retry is set if the result is incomplete for any other
+// reason than those.
+func (n *Node) verifyOnce(ctx context.Context, shard uint32, voters []voter) (report rpc.ShardVerification, retry bool) {
+	report = rpc.ShardVerification{Shard: shard, Replicas: unreachableReplicas(voters)}
+	reachable := slices.DeleteFunc(slices.Clone(voters), func(v voter) bool { return v.unreachable })
+	giveUp := func(problem string) {
+		judge(&report)
+		report.Result, report.Problems = rpc.VerifyIncomplete, append(report.Problems, problem)
 	}
-	report := rpc.ShardVerification{Shard: shard}
-	if len(voters) == 0 {
-		report.Problems = []string{"its replicas are not known: no node that has one answers"}
-		report.Result = rpc.VerifyIncomplete
-		return report, nil
+	switch {
+	case len(voters) == 0:
+		giveUp("its replicas are not known: no node that has one answers")
+		return report, true
+	case len(reachable) <= len(voters)/2:
+		giveUp("no replica was verified: that needs a majority of them")
+		return report, false
 	}
 	id := rand.Text()
 	res, err := n.Do(ctx, shard, &storagev1.Command{RequestId: id, Verify: &storagev1.Verify{Id: id}})
@@ -111,46 +122,20 @@ func (n *Node) verifyOnce(ctx context.Context, shard uint32) (rpc.ShardVerificat
 		err = errors.New(res.Refusal.Message)
 	}
 	if err != nil {
-		report.Problems = []string{"nothing could be put into its log: " + err.Error()}
-		report.Result = rpc.VerifyIncomplete
-		return report, nil
+		giveUp("nothing could be put into its log: " + err.Error())
+		return report, true
 	}
-	report.Replicas = make([]rpc.ReplicaVerification, len(voters))
-	group := new(errgroup.Group)
-	for i, voter := range voters {
-		group.Go(func() error {
-			report.Replicas[i] = n.awaitFindings(ctx, voter, shard, id)
-			return nil
-		})
+	found := make([]rpc.ReplicaVerification, len(reachable))
+	var asking sync.WaitGroup
+	for i, voter := range reachable {
+		asking.Go(func() { found[i] = n.awaitFindings(ctx, voter, shard, id) })
 	}
-	_ = group.Wait() // nobody fails
+	asking.Wait()
+	report.Replicas = append(report.Replicas, found...)
 	slices.SortFunc(report.Replicas, func(a, b rpc.ReplicaVerification) int { return cmp.Compare(a.Node, b.Node) })
 	judge(&report)
-	return report, nil
-}
-
-// voter is where a replica with a vote is.
-type voter struct{ store, node string }
-
-// votersOf are the shard's voters as its leader has them, or else as anybody does.
-func (n *Node) votersOf(ctx context.Context, shard uint32) (voters []voter, err error) {
-	status, err := n.Cluster(ctx, 0, 0)
-	if err != nil {
-		return nil, err
-	}
-	names := map[string]string{}
-	for _, node := range status.Nodes {
-		names[node.Store] = node.Name
-	}
-	for _, s := range status.Shards {
-		if s.ID != shard {
-			continue
-		}
-		for _, store := range s.ReplicaStores {
-			voters = append(voters, voter{store, cmp.Or(names[store], store)})
-		}
-	}
-	return voters, nil
+	missing := slices.ContainsFunc(found, func(r rpc.ReplicaVerification) bool { return !r.Done })
+	return report, missing && report.Result == rpc.VerifyIncomplete
 }
 
 // awaitFindings asks a voter's node until its replica has looked, or cannot be waited for any longer.
@@ -304,7 +289,7 @@ func (n *Node) verifyQuietly(ctx context.Context) error {
 			next = led[i]
 		}
 		last = int64(next)
-		if _, err := n.verifyShard(ctx, next); err != nil && ctx.Err() == nil {
+		if _, err := n.verifyShard(ctx, &voterCache{describe: n.Cluster}, next); err != nil && ctx.Err() == nil {
 			n.logger.Debug("verification waits", "shard", next, "error", err)
 		}
 	}

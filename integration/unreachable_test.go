@@ -1,0 +1,60 @@
+package integration
+
+import (
+	"os/exec"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// clusterCommand runs a subcommand of "carillon cluster" and returns all of its output and its exit code.
+func (s *server) clusterCommand(name string) (string, int) {
+	s.t.Helper()
+	cmd := exec.Command(binary, "cluster", name, "--addr", s.addr)
+	out, err := cmd.CombinedOutput()
+	if cmd.ProcessState == nil {
+		s.t.Fatal(err)
+	}
+	return string(out), cmd.ProcessState.ExitCode()
+}
+
+func TestStatusAndVerifyNameUnreachableNodes(t *testing.T) {
+	t.Parallel()
+	f := startFleet(t, 3, "--shards", "4")
+	asked := f.nodes[2]
+	asked.awaitStatus(30*time.Second, "three voters everywhere", whole)
+	wantUnreachable := func(names ...string) {
+		t.Helper()
+		status, _ := asked.clusterCommand("status")
+		verify, code := asked.clusterCommand("verify")
+		if !regexp.MustCompile(`(?m)^n3 +up `).MatchString(status) {
+			t.Errorf("n3 is not shown as up:\n%s", status)
+		}
+		for _, name := range names {
+			if !regexp.MustCompile(`(?m)^` + name + ` +unreachable `).MatchString(status) {
+				t.Errorf("%s is not shown as unreachable:\n%s", name, status)
+			}
+			if strings.Count(verify, "the replica on "+name+" was not looked at: the node is unreachable") != 4 {
+				t.Errorf("%s is not named for each shard:\n%s", name, verify)
+			}
+		}
+		if code != 1 {
+			t.Errorf("exit code %d:\n%s", code, verify)
+		}
+	}
+
+	if err := f.nodes[0].cmd.Process.Signal(syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	asked.awaitStatus(30*time.Second, "the others lead all shards", func(c *carillonv1.GetClusterResponse) bool {
+		return c.GetNodes()[1].GetShardsLed()+c.GetNodes()[2].GetShardsLed() == 4
+	})
+	wantUnreachable("n1")
+
+	f.nodes[1].kill()
+	wantUnreachable("n1", "n2")
+}

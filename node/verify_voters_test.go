@@ -1,0 +1,34 @@
+package node
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/rpc"
+)
+
+func TestShardsOfAVerificationShareOneStatusUntilARetry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		requests := 0
+		cache := &voterCache{describe: func(context.Context, int, int) (rpc.ClusterStatus, error) {
+			requests++
+			time.Sleep(statusTimeout)
+			return rpc.ClusterStatus{
+				Nodes:  []rpc.NodeStatus{{Name: "n1", Store: "a", StartedMS: 1}, {Name: "n2", Store: "b"}},
+				Shards: []rpc.ShardStatus{{ID: 1, ReplicaStores: []string{"a"}}, {ID: 2, ReplicaStores: []string{"b", "c"}}},
+			}, nil
+		}}
+		for shard, want := range map[uint32][]voter{1: {{"a", "n1", false}}, 2: {{"b", "n2", true}, {"c", "c", false}}, 3: nil} {
+			if got, err := cache.of(t.Context(), shard); err != nil || !slices.Equal(got, want) || requests != 1 {
+				t.Errorf("shard %d: voters %v, %v, after %d status requests", shard, got, err, requests)
+			}
+		}
+		time.Sleep(verifyRetryPause)
+		if _, err := cache.of(t.Context(), 1); err != nil || requests != 2 {
+			t.Errorf("a retry: %v, after %d status requests", err, requests)
+		}
+	})
+}

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/store"
@@ -236,6 +237,10 @@ func TestCloseReportsAnIteratorLeftOpen(t *testing.T) {
 		it, err := engine.NewIter(nil, nil)
 		if err != nil {
 			t.Fatal(err)
+		}
+		if onDisk, ok := engine.(*store.Pebble); ok {
+			onDisk.SetCloseTimeout(time.Millisecond)
+			defer mustClose(t, engine) // the first Close leaves the database open
 		}
 		if err := engine.Close(); err == nil {
 			t.Error("close said nothing")

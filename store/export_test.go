@@ -1,6 +1,9 @@
 package store
 
-import "context"
+import (
+	"context"
+	"time"
+)
 
 // ImportDir is where imports write, inside the database's directory.
 const ImportDir = importDir
@@ -15,3 +18,12 @@ func (p *Pebble) Sink(lowest bool) error {
 	}
 	return p.db.Flush()
 }
+
+// RecordSynced updates the ledger without waiting for its interval.
+func (p *Pebble) RecordSynced() { p.tracker.record() }
+
+// SetCloseTimeout changes how long Close waits for the engine's users.
+func (p *Pebble) SetCloseTimeout(d time.Duration) { p.gate.timeout = d }
+
+// AwaitCleanup returns when Pebble has removed the files that are obsolete now.
+func (p *Pebble) AwaitCleanup() { p.db.TestOnlyWaitForCleaning() }

@@ -52,7 +52,8 @@ func TestAFailedLogWriteOrSyncIsFinal(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			fs := vfs.NewCrashableMem()
-			engine := openPebble(t, errorfs.Wrap(fs, f), nil)
+			fatal := make(chan error, 1)
+			engine := openPebble(t, errorfs.Wrap(fs, f), func(err error) { fatal <- err })
 			h := newHistory(engine)
 			h.commit(t, true, randomOp{kind: "set", key: "zz", value: "acknowledged"})
 			h.wait(t)
@@ -60,6 +61,10 @@ func TestAFailedLogWriteOrSyncIsFinal(t *testing.T) {
 			h.commit(t, true, randomOp{kind: "set", key: "zz", value: "lost"})
 			if err := h.waits[0](); !errors.Is(err, f.err) {
 				t.Fatalf("wait: %v, want %v", err, f.err)
+			}
+			// Pebble panics at the next write to a failed log, so the owner must already know.
+			if len(fatal) == 0 || !errors.Is(<-fatal, f.err) {
+				t.Error("OnFatal was not called with the log's error")
 			}
 			// The disk is well again, but nobody knows what it kept.
 			f.on.Store(false)

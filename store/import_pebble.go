@@ -32,9 +32,10 @@ type pebbleImport struct {
 
 // NewImport begins an import of the rows in [start, end), both of which are given.
 func (p *Pebble) NewImport(start, end []byte) (Import, error) {
-	if err := p.failed(); err != nil {
+	if err := p.enter(); err != nil {
 		return nil, fmt.Errorf("begin import: %w", err)
 	}
+	defer p.gate.leave()
 	order, err := newImportOrder(start, end)
 	if err != nil {
 		return nil, fmt.Errorf("begin import: %w", err)
@@ -54,9 +55,10 @@ func (i *pebbleImport) Set(key, value []byte) error {
 }
 
 func (i *pebbleImport) set(key, value []byte) error {
-	if err := i.engine.failed(); err != nil {
+	if err := i.engine.enter(); err != nil {
 		return err
 	}
+	defer i.engine.gate.leave()
 	if err := i.order.next(key); err != nil {
 		return err
 	}
@@ -125,9 +127,10 @@ func (i *pebbleImport) Abort() error {
 // wait as may, for their flush. Iterators that are open keep the old rows, snapshots lose them: see replaced.
 func (p *Pebble) Install(im Import) error {
 	i := im.(*pebbleImport)
-	if err := p.failed(); err != nil {
+	if err := p.enter(); err != nil {
 		return fmt.Errorf("install rows: %w", err)
 	}
+	defer p.gate.leave()
 	if i.err == nil {
 		i.err = i.closeTable()
 	}

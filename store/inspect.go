@@ -1,10 +1,14 @@
 package store
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"log/slog"
+	"strings"
+	"syscall"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -13,29 +17,62 @@ import (
 // Inspect opens the database in dir read-only, checks it, and calls read with it. It changes nothing on disk and takes no
 // lock: the caller must keep writers away. A directory that is missing or empty, or in which the creation of a database was
 // interrupted, is not an error: read is not called. The engine is valid until read returns, and read must not close it.
-// Options.OnFatal is not called: every failure is returned.
+// Options.OnFatal is not called: every failure is returned, and one that damage caused wraps ErrDamaged.
 func Inspect(dir string, options Options, read func(Engine) error) error {
-	options.OnFatal = func(error) {}
 	if err := options.complete(); err != nil {
 		return fmt.Errorf("open store %s: %w", dir, err)
 	}
-	if options.FS == nil {
-		options.FS = vfs.Default
+	// An incomplete end of the log is reported by OpenPebble, which drops it.
+	p, err := openReadOnly(dir, options, slog.New(slog.DiscardHandler))
+	if err != nil {
+		return fmt.Errorf("open store %s: %w", dir, err)
+	} else if p == nil {
+		return nil
 	}
-	options.FS = unlockedFS{options.FS}
-	p := &Pebble{onFatal: options.OnFatal, memTableBytes: options.MemTableBytes}
+	err = cmp.Or(read(p), p.Close())
+	if failure := p.failed(); failure != nil {
+		return fmt.Errorf("open store %s: %w", dir, failure)
+	}
+	return err
+}
+
+// checkDatabase makes Inspect's checks before the database is opened for writing, and logs what the opening will drop.
+func checkDatabase(dir string, options Options) error {
+	p, err := openReadOnly(dir, options, options.Logger)
+	if p == nil {
+		return err
+	}
+	return cmp.Or(p.Close(), p.failed())
+}
+
+// openReadOnly checks and opens the database in dir. It returns nil if there is none. log receives the check's warnings.
+func openReadOnly(dir string, options Options, log *slog.Logger) (*Pebble, error) {
+	options.OnFatal = func(error) {}
+	options.FS = unlockedFS{cmp.Or(options.FS, vfs.Default)}
+	if exists, err := checkFiles(options.FS, dir, log); err != nil || !exists {
+		return nil, err
+	}
+	p := newPebble(options)
 	settings := options.pebbleOptions(p)
 	settings.ReadOnly = true
-	if _, err := options.FS.Stat(dir); errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
 	var err error
-	if p.db, err = pebble.Open(dir, settings); errors.Is(err, pebble.ErrDBDoesNotExist) {
-		return nil
-	} else if err != nil {
-		return fmt.Errorf("open store %s: %w", dir, err)
+	if p.db, err = pebble.Open(dir, settings); err != nil {
+		return nil, classify(err)
 	}
-	return errors.Join(read(p), p.Close())
+	return p, nil
+}
+
+// classify marks an error from reading a database as damage, unless the operating system refused an operation or the
+// database has the format of another release.
+func classify(err error) error {
+	var errno syscall.Errno
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return damaged("a table (*.sst) is missing: %w", err)
+	case errors.As(err, &errno), strings.Contains(err.Error(), "format major version"):
+		return oneLine{err}
+	}
+	return damaged("%w", err)
 }
 
 // unlockedFS is a file system whose locks do nothing. Taking Pebble's lock creates or truncates a file.

@@ -24,7 +24,7 @@ type Options struct {
 	// Logger takes Pebble's own lines: its routine at debug, its complaints at warn. The default drops them.
 	Logger *slog.Logger
 	// OnFatal is called once, on any goroutine and perhaps inside Pebble's locks, when the engine fails with nobody to
-	// return the error to: a flush, a compaction or a new log file that cannot be written, a checksum that does not match, a
+	// return the error to: a flush, a compaction or a log file that cannot be written, a checksum that does not match, a
 	// disk that hangs. It must end the process (os.Exit: Pebble does not survive unwinding) and must not call the engine. If
 	// it returns, everything after it fails, and Commit and Close may block or panic. The default panics.
 	OnFatal func(error)
@@ -135,13 +135,22 @@ func (o *Options) listener(p *Pebble) pebble.EventListener {
 		p.fatal(fmt.Errorf("maintain store: %w", err))
 	}
 	routine.DataCorruption = func(info pebble.DataCorruptionInfo) {
-		p.fatal(fmt.Errorf("read store: %w: %s", pebble.ErrCorruption, info))
+		p.fatal(damaged("%s is corrupt or missing: %w", info.Path, info.Details))
 	}
 	created := routine.WALCreated
 	routine.WALCreated = func(info pebble.WALCreateInfo) {
 		created(info)
 		if info.Err != nil {
 			p.fatal(fmt.Errorf("create log of store: %w", info.Err))
+			return
+		}
+		p.tracker.logCreated(uint64(info.FileNum))
+	}
+	manifestCreated := routine.ManifestCreated
+	routine.ManifestCreated = func(info pebble.ManifestCreateInfo) {
+		manifestCreated(info)
+		if info.Err == nil {
+			p.tracker.manifestCreated(uint64(info.FileNum))
 		}
 	}
 	var hang hangWatch
@@ -190,7 +199,13 @@ func (l *pebbleLogger) Infof(format string, args ...any) { l.line(slog.LevelDebu
 func (l *pebbleLogger) Errorf(format string, args ...any) { l.line(slog.LevelWarn, format, args) }
 
 func (l *pebbleLogger) Fatalf(format string, args ...any) {
-	l.engine.fatal(fmt.Errorf(format, args...))
+	failure := fatalMessage{text: fmt.Sprintf(format, args...)}
+	for _, arg := range args {
+		if err, ok := arg.(error); ok {
+			failure.cause = err
+		}
+	}
+	l.engine.fatal(failure)
 }
 
 func (l *pebbleLogger) line(level slog.Level, format string, args []any) {

@@ -2,10 +2,12 @@ package store
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -23,9 +25,16 @@ type Pebble struct {
 	db *pebble.DB
 	// held is closed after db: the directory's lock, and the watch over a file system of the machine.
 	held []io.Closer
-	// failure is the first error, for good. It is ErrClosed after Close.
-	failure atomic.Pointer[error]
-	onFatal func(error)
+	// gate counts iterators, snapshots and calls in flight.
+	gate *gate
+	// tracker maintains the ledger of dir. It is nil in a read-only engine.
+	tracker *tracker
+	dir     string
+	// failure is the first error, which is permanent. broken is closed when it is set.
+	failure   atomic.Pointer[error]
+	broken    chan struct{}
+	onFatal   func(error)
+	fatalOnce sync.Once
 	// memTableBytes is the size of a memtable that has come to its full size.
 	memTableBytes uint64
 
@@ -44,29 +53,76 @@ type Pebble struct {
 	replaced        replaced
 }
 
-// OpenPebble opens or creates the engine in dir, which it locks. The error of a directory in use is ErrInUse.
+// OpenPebble opens or creates the engine in dir, which it locks. The error of a directory in use is ErrInUse. A damaged
+// directory is left unchanged, and its error wraps ErrDamaged.
 func OpenPebble(dir string, options Options) (*Pebble, error) {
 	if err := options.complete(); err != nil {
 		return nil, fmt.Errorf("open store %s: %w", dir, err)
 	}
-	p := &Pebble{onFatal: options.OnFatal, memTableBytes: options.MemTableBytes, importFileBytes: importFileBytes}
-	if err := p.open(dir, options.pebbleOptions(p)); err != nil {
+	p := newPebble(options)
+	p.tracker, p.dir = newTracker(p.fatal), dir
+	if err := p.open(options); err != nil {
 		return nil, errors.Join(fmt.Errorf("open store %s: %w", dir, err), p.release())
 	}
 	return p, nil
 }
 
-func (p *Pebble) open(dir string, settings *pebble.Options) error {
+func newPebble(options Options) *Pebble {
+	return &Pebble{
+		gate: newGate(), broken: make(chan struct{}), onFatal: options.OnFatal,
+		memTableBytes: options.MemTableBytes, importFileBytes: importFileBytes,
+	}
+}
+
+func (p *Pebble) open(options Options) (err error) {
+	settings := options.pebbleOptions(p)
 	if settings.FS == nil {
 		watched, watch := vfs.WithDiskHealthChecks(vfs.Default, diskSlow, nil, settings.EventListener.DiskSlow)
 		settings.FS, p.held = watched, append(p.held, watch)
 	}
-	settings.FS = &tableBuffers{settings.FS, p.rest} // Pebble compares file systems
-	if err := settings.FS.MkdirAll(dir, 0o700); err != nil {
+	settings.FS = &tableBuffers{&trackedFS{settings.FS, p.tracker}, p.rest} // Pebble compares file systems
+	if err := p.lockAndCheck(options, settings); err != nil {
+		return err
+	}
+	if err := p.openImports(p.dir, settings); err != nil {
+		return fmt.Errorf("remove what imports left: %w", err)
+	}
+	if p.db, err = pebble.Open(p.dir, settings); err != nil {
+		return oneLine{err}
+	}
+	// The flush gives this run a manifest of its own for the tracker. It also ends a new database's first log, which Pebble
+	// writes without the synced offsets that reveal damage.
+	if err = p.flush(); err == nil {
+		err = p.tracker.start(p.fs, p.dir)
+	}
+	if err != nil {
+		_ = p.db.Close() // the first error is the one to report
+	}
+	return err
+}
+
+// lockAndCheck locks the directory and checks the database in it, if there is one.
+func (p *Pebble) lockAndCheck(options Options, settings *pebble.Options) error {
+	if _, err := settings.FS.Stat(settings.FS.PathJoin(p.dir, "LOCK")); errors.Is(err, fs.ErrNotExist) {
+		// Nobody has the directory open, and a refusal must not leave a new lock file behind.
+		if err := checkDatabase(p.dir, options); err != nil {
+			return err
+		}
+		return p.lock(settings)
+	}
+	if err := p.lock(settings); err != nil {
+		return err
+	}
+	return checkDatabase(p.dir, options)
+}
+
+func (p *Pebble) lock(settings *pebble.Options) error {
+	if err := settings.FS.MkdirAll(p.dir, 0o700); err != nil {
 		return fmt.Errorf("create directory: %w", err)
 	}
-	lock, err := pebble.LockDirectory(dir, settings.FS)
-	if errors.Is(err, fs.ErrPermission) {
+	lock, err := pebble.LockDirectory(p.dir, settings.FS)
+	var unwritable *fs.PathError // the lock file cannot be created; a lock that is held gives another error
+	if errors.Is(err, fs.ErrPermission) || errors.As(err, &unwritable) {
 		return fmt.Errorf("lock directory: %w", err)
 	}
 	if err != nil {
@@ -74,15 +130,6 @@ func (p *Pebble) open(dir string, settings *pebble.Options) error {
 	}
 	settings.Lock = lock
 	p.held = append([]io.Closer{lock}, p.held...)
-	if err := p.openImports(dir, settings); err != nil {
-		return fmt.Errorf("remove what imports left: %w", err)
-	}
-	if p.db, err = pebble.Open(dir, settings); err != nil {
-		return err
-	}
-	if err := p.failed(); err != nil {
-		return errors.Join(err, p.db.Close())
-	}
 	return nil
 }
 
@@ -106,9 +153,10 @@ func (p *Pebble) release() error {
 }
 
 func (p *Pebble) Get(key []byte) (value []byte, ok bool, err error) {
-	if err := p.failed(); err != nil {
+	if err := p.enter(); err != nil {
 		return nil, false, fmt.Errorf("get row: %w", err)
 	}
+	defer p.gate.leave()
 	p.gets.Add(1)
 	return p.get(p.db, key)
 }
@@ -131,13 +179,13 @@ func (p *Pebble) get(from pebble.Reader, key []byte) (value []byte, ok bool, err
 }
 
 func (p *Pebble) NewIter(start, end []byte) (Iterator, error) {
-	if err := p.failed(); err != nil {
-		return nil, fmt.Errorf("open iterator: %w", err)
-	}
 	return p.iter(p.db, start, end)
 }
 
 func (p *Pebble) iter(from pebble.Reader, start, end []byte) (Iterator, error) {
+	if err := p.enter(); err != nil {
+		return nil, fmt.Errorf("open iterator: %w", err)
+	}
 	p.iters.Add(1)
 	if end != nil && bytes.Compare(start, end) > 0 {
 		// Pebble wants bounds in order.
@@ -145,24 +193,26 @@ func (p *Pebble) iter(from pebble.Reader, start, end []byte) (Iterator, error) {
 	}
 	it, err := from.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end, UseL6Filters: true})
 	if err != nil {
+		p.gate.leave()
 		return nil, fmt.Errorf("open iterator: %w", p.fail(err))
 	}
-	return &pebbleIter{it, p}, nil
+	return &pebbleIter{Iterator: it, engine: p}, nil
 }
 
 func (p *Pebble) NewSnapshot() (Snapshot, error) {
-	if err := p.failed(); err != nil {
+	if err := p.enter(); err != nil {
 		return nil, fmt.Errorf("open snapshot: %w", err)
 	}
 	number := p.replaced.number.Load()
-	return &pebbleSnapshot{p.db.NewSnapshot(), p, number}, nil
+	return &pebbleSnapshot{snapshot: p.db.NewSnapshot(), engine: p, number: number}, nil
 }
 
 // DiskBytes estimates how much of the disk the rows in [start, end) take; what is still in memtables is left out.
 func (p *Pebble) DiskBytes(start, end []byte) (uint64, error) {
-	if err := p.failed(); err != nil {
+	if err := p.enter(); err != nil {
 		return 0, fmt.Errorf("estimate disk bytes: %w", err)
 	}
+	defer p.gate.leave()
 	n, err := p.db.EstimateDiskUsage(start, end)
 	if err != nil {
 		return 0, fmt.Errorf("estimate disk bytes: %w", err)
@@ -173,9 +223,10 @@ func (p *Pebble) DiskBytes(start, end []byte) (uint64, error) {
 func (p *Pebble) NewBatch() Batch { return &pebbleBatch{batch: p.db.NewBatch()} }
 
 func (p *Pebble) Commit(b Batch, sync bool) (wait func() error, err error) {
-	if err := p.failed(); err != nil {
+	if err := p.enter(); err != nil {
 		return nil, fmt.Errorf("commit batch: %w", err)
 	}
+	defer p.gate.leave()
 	batch := b.(*pebbleBatch)
 	if err := p.apply(batch, sync); err != nil {
 		return nil, fmt.Errorf("commit batch: %w", p.fail(err))
@@ -225,6 +276,10 @@ func (p *Pebble) syncWait(b *pebble.Batch) error {
 }
 
 func (p *Pebble) Metrics() Metrics {
+	if !p.gate.enter() {
+		return Metrics{}
+	}
+	defer p.gate.leave()
 	m := p.db.Metrics()
 	return Metrics{
 		DiskBytes:      m.DiskSpaceUsage(),
@@ -252,14 +307,57 @@ func pressure(sublevels int, unflushed, memTableBytes uint64) int {
 	return min(100, max(behind, (sublevels-l0Held)*100/(l0Full-l0Held)))
 }
 
-// Close ends the engine; nothing may use it, or is using it. It reports iterators that were left open.
+// Close waits for iterators, snapshots and calls in flight, flushes all rows to tables, and closes the database. From the
+// moment it is called, new calls and the moves of open iterators fail with ErrClosed. If a user has not finished after
+// closeTimeout, Close returns an error and leaves the database open, which loses nothing that was synced; it can be called again.
 func (p *Pebble) Close() error {
-	closed := error(ErrClosed)
-	if before := p.failure.Swap(&closed); before != nil && errors.Is(*before, ErrClosed) {
-		return fmt.Errorf("close store: %w", ErrClosed)
+	err := p.gate.close()
+	if err == nil && p.tracker == nil {
+		err = p.db.Close()
+	} else if err == nil {
+		err = errors.Join(p.closeWritable(), p.release())
 	}
-	if err := errors.Join(p.db.Close(), p.release()); err != nil {
+	if err != nil {
 		return fmt.Errorf("close store: %w", err)
+	}
+	return nil
+}
+
+// closeWritable closes the database and, unless it has failed, records that it needs none of its logs.
+func (p *Pebble) closeWritable() error {
+	if p.failed() != nil {
+		return errors.Join(p.db.Close(), p.tracker.stop(0))
+	}
+	flushErr := p.flush()
+	closeErr := p.db.Close()
+	files, listErr := listFiles(p.fs, p.dir)
+	if err := cmp.Or(flushErr, closeErr, listErr); err != nil {
+		return errors.Join(err, p.tracker.stop(0))
+	}
+	return p.tracker.stop(files.newest(optionsFile))
+}
+
+// flush writes the memtables to tables. Pebble retries a failed flush for ever, so a failure of the engine ends the wait.
+func (p *Pebble) flush() error {
+	flushed, err := p.db.AsyncFlush()
+	if err != nil {
+		return p.fail(err)
+	}
+	select {
+	case <-flushed:
+	case <-p.broken:
+	}
+	return p.failed()
+}
+
+// enter admits a user to an engine that is neither closing nor failed. The user must call p.gate.leave.
+func (p *Pebble) enter() error {
+	if !p.gate.enter() {
+		return ErrClosed
+	}
+	if err := p.failed(); err != nil {
+		p.gate.leave()
+		return err
 	}
 	return nil
 }
@@ -274,31 +372,64 @@ func (p *Pebble) failed() error {
 
 // fail makes the engine failed and returns its first error.
 func (p *Pebble) fail(err error) error {
-	p.failure.CompareAndSwap(nil, &err)
+	short := error(oneLine{err})
+	if p.failure.CompareAndSwap(nil, &short) {
+		close(p.broken)
+	}
 	return *p.failure.Load()
 }
 
-// fatal makes the engine failed because of an error that no caller is told, and tells the owner of the first one.
+// fatal makes the engine failed because of an error that cannot be returned to a caller, and calls OnFatal once. Concurrent
+// calls wait for that one: if they returned, Pebble could panic before OnFatal has ended the process.
 func (p *Pebble) fatal(err error) {
-	if p.failure.CompareAndSwap(nil, &err) {
-		p.onFatal(err)
-	}
+	first := p.fail(err)
+	p.fatalOnce.Do(func() { p.onFatal(first) })
 }
 
-// pebbleIter is Pebble's iterator; its error is the engine's.
+// pebbleIter is Pebble's iterator; its error is the engine's. It stops moving when the engine is closing.
 type pebbleIter struct {
 	*pebble.Iterator
 	engine *Pebble
+	// interrupted is set when a move was refused, so that an incomplete scan is not taken for a complete one.
+	interrupted, closed bool
 }
+
+func (i *pebbleIter) mayMove() bool {
+	if i.engine.gate.closing.Load() {
+		i.interrupted = true
+	}
+	return !i.interrupted
+}
+
+func (i *pebbleIter) First() bool { return i.mayMove() && i.Iterator.First() }
+
+func (i *pebbleIter) Next() bool { return i.mayMove() && i.Iterator.Next() }
+
+func (i *pebbleIter) Valid() bool { return !i.interrupted && i.Iterator.Valid() }
 
 func (i *pebbleIter) Find(key []byte) bool {
 	i.engine.gets.Add(1)
-	return i.SeekPrefixGE(key)
+	return i.mayMove() && i.SeekPrefixGE(key)
+}
+
+func (i *pebbleIter) Error() error {
+	if i.interrupted {
+		return ErrClosed
+	}
+	return i.Iterator.Error()
 }
 
 func (i *pebbleIter) Close() error {
+	if i.closed {
+		return fmt.Errorf("close iterator: %w", ErrClosed)
+	}
+	i.closed = true
+	defer i.engine.gate.leave()
 	if err := i.Iterator.Close(); err != nil {
 		return fmt.Errorf("close iterator: %w", i.engine.fail(err))
+	}
+	if i.interrupted {
+		return fmt.Errorf("close iterator: %w", ErrClosed)
 	}
 	return nil
 }
@@ -308,12 +439,14 @@ type pebbleSnapshot struct {
 	engine   *Pebble
 	// number is how many installs had ended when it was made, or fewer.
 	number uint64
+	closed atomic.Bool
 }
 
 func (s *pebbleSnapshot) Get(key []byte) (value []byte, ok bool, err error) {
-	if err := s.engine.failed(); err != nil {
+	if err := s.engine.enter(); err != nil {
 		return nil, false, fmt.Errorf("get row: %w", err)
 	}
+	defer s.engine.gate.leave()
 	s.engine.gets.Add(1)
 	if value, ok, err = s.engine.get(s.snapshot, key); err != nil {
 		return nil, false, err
@@ -325,9 +458,6 @@ func (s *pebbleSnapshot) Get(key []byte) (value []byte, ok bool, err error) {
 }
 
 func (s *pebbleSnapshot) NewIter(start, end []byte) (Iterator, error) {
-	if err := s.engine.failed(); err != nil {
-		return nil, fmt.Errorf("open iterator: %w", err)
-	}
 	it, err := s.engine.iter(s.snapshot, start, end)
 	if err != nil {
 		return nil, err
@@ -339,6 +469,10 @@ func (s *pebbleSnapshot) NewIter(start, end []byte) (Iterator, error) {
 }
 
 func (s *pebbleSnapshot) Close() error {
+	if s.closed.Swap(true) {
+		return fmt.Errorf("close snapshot: %w", ErrClosed)
+	}
+	defer s.engine.gate.leave()
 	if err := s.snapshot.Close(); err != nil {
 		return fmt.Errorf("close snapshot: %w", err)
 	}

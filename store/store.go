@@ -5,8 +5,10 @@
 //
 // A store's loop writes: per turn one Batch, filled by its shards' views (Shard, which is fsm's State) and by the log. Others
 // read: through a Reader on a Snapshot, from any goroutine. Engines are safe for concurrent use; a Shard, its Cache, a
-// Reader, a Batch and an Iterator belong to one goroutine at a time. Only Pebble's own goroutines run here, and those of
-// Ahead.Run until it returns.
+// Reader, a Batch and an Iterator belong to one goroutine at a time. The goroutines here are Pebble's own, one per open
+// Pebble that updates its ledger, and those of Ahead.Run until it returns.
+//
+// Inspect and OpenPebble refuse a damaged directory without changing it: see check.go and ledger.go.
 package store
 
 import (

@@ -14,6 +14,10 @@ const (
 // Yield has compactions leave the processors to others for half a second, unless they are behind. They go on slowly meanwhile;
 // flushes go on as ever. It may be called on any goroutine.
 func (p *Pebble) Yield() {
+	if !p.gate.enter() {
+		return
+	}
+	defer p.gate.leave()
 	if p.db.Metrics().Levels[0].Sublevels < l0Yield {
 		until := time.Now().Add(yieldFor)
 		p.yieldUntil.Store(&until)

@@ -8,7 +8,6 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/schedule"
 )
 
 // backfillPoll is how often a backfill is looked at that its call waits for.
@@ -108,7 +107,7 @@ func (s *server) counted(ctx context.Context, shard uint32, start *storagev1.Sta
 		return nil, err
 	}
 	defer done()
-	_, _, n, more, err := schedule.Pass(cron, start.FromMs-1, start.ToMs, fsm.MaxBackfill)
+	_, _, n, more, err := s.calendar().Pass(cron, start.FromMs-1, start.ToMs, fsm.MaxBackfill)
 	switch {
 	case err != nil:
 		return nil, err

@@ -11,6 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/schedule"
 )
 
 // nullBackend accepts everything and does nothing, so that what is measured are the handlers.
@@ -127,6 +128,6 @@ func BenchmarkShowTimes(b *testing.B) {
 	row := &storagev1.Job{NextMs: startMS, Schedule: &storagev1.Schedule{Cron: &storagev1.Cron{Lines: []string{"*/5 9-17 * * MON-FRI"}, Zone: "America/New_York"}}}
 	b.ReportAllocs()
 	for b.Loop() {
-		showTimes(&carillonv1.Job{State: carillonv1.JobState_JOB_STATE_ACTIVE}, row)
+		showTimes(schedule.Builtin(), &carillonv1.Job{State: carillonv1.JobState_JOB_STATE_ACTIVE}, row)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/schedule"
 )
 
 // timeOf is an instant of the records, which count milliseconds since 1970, as the API shows it.
@@ -106,9 +107,9 @@ func jobOf(view *fsm.JobView) *carillonv1.Job {
 }
 
 // jobOfResult is the job that an update or delete answered.
-func jobOfResult(ref jobRef, result *fsm.Result) *carillonv1.Job {
+func jobOfResult(cal *schedule.Calendar, ref jobRef, result *fsm.Result) *carillonv1.Job {
 	out := jobOfRow(ref, result.Job)
-	showTimes(out, result.Job)
+	showTimes(cal, out, result.Job)
 	return out
 }
 

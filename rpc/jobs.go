@@ -7,6 +7,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/schedule"
 )
 
 // jobRef names a job.
@@ -39,7 +40,7 @@ func (s *server) getJob(ctx context.Context, req *carillonv1.GetJobRequest) (*ca
 		found, row = jobOf(&view), view.Job
 		found.Payload = view.Payload
 		found.StoppedBy = stoppedBy(fsm.NewStops(r, ref.tenant), &view)
-		found.LastRun = lastRunOf(r, &view)
+		found.LastRun = lastRunOf(s.calendar(), r, &view)
 		return nil
 	})
 	switch {
@@ -48,7 +49,7 @@ func (s *server) getJob(ctx context.Context, req *carillonv1.GetJobRequest) (*ca
 	case found == nil:
 		return nil, notFound("no job %q in tenant %q", ref.id, ref.tenant)
 	}
-	showTimes(found, row)
+	showTimes(s.calendar(), found, row)
 	return &carillonv1.GetJobResponse{Job: found}, nil
 }
 
@@ -60,7 +61,7 @@ func stoppedBy(stops *fsm.Stops, view *fsm.JobView) []string {
 	return stops.Of(view.Job)
 }
 
-func lastRunOf(r fsm.Reader, view *fsm.JobView) *carillonv1.LastRun {
+func lastRunOf(cal *schedule.Calendar, r fsm.Reader, view *fsm.JobView) *carillonv1.LastRun {
 	last, removed := fsm.LastRun(r, view)
 	switch {
 	case removed:
@@ -70,7 +71,7 @@ func lastRunOf(r fsm.Reader, view *fsm.JobView) *carillonv1.LastRun {
 	}
 	e := executionOf(last, fsm.ExecutionID(last), false)
 	return &carillonv1.LastRun{
-		Time: e.NominalTime, Local: localOf(zoneOf(view.Job.Schedule), last.NominalMs), State: e.State, Verdict: verdictWith(last),
+		Time: e.NominalTime, Local: localOf(zoneOf(cal, view.Job.Schedule), last.NominalMs), State: e.State, Verdict: verdictWith(last),
 		ExecutionId: e.Id, StartTime: e.StartTime, FinishTime: e.FinishTime, Error: e.Error,
 	}
 }
@@ -120,7 +121,7 @@ func (s *server) updateOf(
 	if err := s.tooOften(update.Schedule, now); err != nil {
 		return nil, err
 	}
-	update.Horizon, update.HorizonFromMs = horizonOf(update.Schedule, now)
+	update.Horizon, update.HorizonFromMs = horizonOf(s.calendar(), update.Schedule, now)
 	return update, nil
 }
 
@@ -201,7 +202,7 @@ func (s *server) proposeUpdate(
 	if err != nil {
 		return nil, err
 	}
-	return jobOfResult(ref, &result), nil
+	return jobOfResult(s.calendar(), ref, &result), nil
 }
 
 func (s *server) deleteJob(ctx context.Context, req *carillonv1.DeleteJobRequest) (*carillonv1.DeleteJobResponse, error) {
@@ -235,7 +236,7 @@ func (s *server) deleteJob(ctx context.Context, req *carillonv1.DeleteJobRequest
 	if err != nil {
 		return nil, err
 	}
-	return &carillonv1.DeleteJobResponse{Job: jobOfResult(ref, &result)}, nil
+	return &carillonv1.DeleteJobResponse{Job: jobOfResult(s.calendar(), ref, &result)}, nil
 }
 
 // untilFound tries again, at most maxTries times, when what was found for the command has moved on.

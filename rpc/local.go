@@ -9,15 +9,16 @@ import (
 	"github.com/carillon-scheduler/carillon/cron"
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/schedule"
 )
 
 // zoneOf is whose clock a schedule goes by; nil, for UTC, if it has none, or one that the zone data does not know any more.
-func zoneOf(s *storagev1.Schedule) *cron.Zone {
+func zoneOf(cal *schedule.Calendar, s *storagev1.Schedule) *cron.Zone {
 	name := s.GetCron().GetZone()
 	if name == "" {
 		return nil
 	}
-	zone, err := cron.LoadZone(name)
+	zone, err := cal.ZoneData().Load(name)
 	if err != nil {
 		return nil
 	}
@@ -47,13 +48,13 @@ func (s *server) instantsOf(
 	if err := v.err(); err != nil {
 		return err
 	}
-	zone, err := cron.LoadZone("UTC")
+	zone, err := s.calendar().ZoneData().Load("UTC")
 	if err != nil {
 		return err
 	}
 	err = s.backend.View(ctx, s.backend.ShardOf(ref.tenant, ref.id), true, func(r fsm.Reader) error {
-		if view, ok := fsm.GetJob(r, ref.tenant, ref.id); ok && zoneOf(view.Job.Schedule) != nil {
-			zone = zoneOf(view.Job.Schedule)
+		if view, ok := fsm.GetJob(r, ref.tenant, ref.id); ok && zoneOf(s.calendar(), view.Job.Schedule) != nil {
+			zone = zoneOf(s.calendar(), view.Job.Schedule)
 		}
 		return nil
 	})

@@ -8,6 +8,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/schedule"
 )
 
 func (s *server) listOccurrences(
@@ -54,12 +55,12 @@ func (s *server) listOccurrences(
 	case page == nil:
 		return nil, notFound("no job %q in tenant %q", ref.id, ref.tenant)
 	}
-	return occurrencesOf(&query, page, pageToken{list: list, shard: shard, cursor: page.Next}), nil
+	return occurrencesOf(s.calendar(), &query, page, pageToken{list: list, shard: shard, cursor: page.Next}), nil
 }
 
-func occurrencesOf(query *fsm.OccurrenceQuery, page *fsm.Occurrences, next pageToken) *carillonv1.ListOccurrencesResponse {
+func occurrencesOf(cal *schedule.Calendar, query *fsm.OccurrenceQuery, page *fsm.Occurrences, next pageToken) *carillonv1.ListOccurrencesResponse {
 	out := &carillonv1.ListOccurrencesResponse{}
-	zone := zoneOf(page.Job.Schedule)
+	zone := zoneOf(cal, page.Job.Schedule)
 	for i := range page.List {
 		o := occurrenceOf(&page.List[i])
 		o.Local = localOf(zone, page.List[i].FromMS)

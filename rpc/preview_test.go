@@ -16,6 +16,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cron"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/schedule"
 )
 
 // preview is a preview as lines: what happens, when, on which clock.
@@ -225,11 +226,11 @@ func FuzzCron(f *testing.F) {
 			c.Exclude.Lines = []string{excluded}
 		}
 		var v violations
-		sched := v.schedule(cronJob(c), startMS)
+		sched := v.schedule(schedule.Builtin(), cronJob(c), startMS)
 		if len(v.list) > 0 {
 			return
 		}
-		h, from := horizonOf(sched, startMS)
+		h, from := horizonOf(schedule.Builtin(), sched, startMS)
 		last := from
 		for _, at := range h.NextMs {
 			if at <= last || at > h.ToMs {
@@ -237,11 +238,11 @@ func FuzzCron(f *testing.F) {
 			}
 			last = at
 		}
-		again := v.schedule(scheduleOf(sched), startMS)
+		again := v.schedule(schedule.Builtin(), scheduleOf(sched), startMS)
 		if len(v.list) > 0 || !proto.Equal(again, sched) {
 			t.Fatalf("%v is read as %v: %v", sched, again, v.list)
 		}
-		if other, _ := horizonOf(again, startMS); !proto.Equal(other, h) {
+		if other, _ := horizonOf(schedule.Builtin(), again, startMS); !proto.Equal(other, h) {
 			t.Fatalf("%v: %v, and in its canonical form %v", sched, h, other)
 		}
 	})

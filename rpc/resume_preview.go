@@ -28,10 +28,13 @@ func (s *server) previewResume(
 		return nil, err
 	}
 	defer done()
+	count := func(sched *storagev1.Schedule, fromMS, toMS int64) (uint64, bool, error) {
+		return countInstants(s.calendar(), sched, fromMS, toMS)
+	}
 	var preview fsm.ResumePreview
 	exists, nowMS := false, s.backend.NowMS()
 	err = s.backend.View(ctx, s.backend.ShardOf(ref.tenant, ref.id), req.Stale, func(r fsm.Reader) (err error) {
-		preview, exists, err = fsm.PreviewResume(r, ref.tenant, ref.id, rule, nowMS, countInstants)
+		preview, exists, err = fsm.PreviewResume(r, ref.tenant, ref.id, rule, nowMS, count)
 		return err
 	})
 	switch {
@@ -49,10 +52,10 @@ func (s *server) previewResume(
 	return res, nil
 }
 
-func countInstants(s *storagev1.Schedule, fromMS, toMS int64) (n uint64, more bool, err error) {
+func countInstants(cal *schedule.Calendar, s *storagev1.Schedule, fromMS, toMS int64) (n uint64, more bool, err error) {
 	if s.Every != nil {
 		return fsm.CountEvery(s.Every, fromMS, toMS), false, nil
 	}
-	_, _, n, more, err = schedule.Pass(s.Cron, fromMS, toMS, maxPreviewInstants)
+	_, _, n, more, err = cal.Pass(s.Cron, fromMS, toMS, maxPreviewInstants)
 	return n, more, err
 }

@@ -22,7 +22,7 @@ func isRecurring(s *carillonv1.Schedule) bool {
 
 // schedule translates a schedule; the job's share of its spread is not set yet. A delay stays a delay: it counts from the
 // stamp of the entry that accepts the job.
-func (v *violations) schedule(s *carillonv1.Schedule, nowMS int64) *storagev1.Schedule {
+func (v *violations) schedule(cal *schedule.Calendar, s *carillonv1.Schedule, nowMS int64) *storagev1.Schedule {
 	var out *storagev1.Schedule
 	switch when := s.GetWhen().(type) {
 	case *carillonv1.Schedule_At:
@@ -41,7 +41,7 @@ func (v *violations) schedule(s *carillonv1.Schedule, nowMS int64) *storagev1.Sc
 	case *carillonv1.Schedule_Every:
 		out = &storagev1.Schedule{Every: v.every(when.Every, nowMS)}
 	case *carillonv1.Schedule_Cron:
-		out = &storagev1.Schedule{Cron: v.cron(when.Cron, nowMS)}
+		out = &storagev1.Schedule{Cron: v.cron(cal, when.Cron, nowMS)}
 	default:
 		v.add(pathSchedule, "is required: one of at, delay, every, cron")
 		return nil
@@ -99,7 +99,7 @@ func (v *violations) every(e *carillonv1.Every, nowMS int64) *storagev1.Every {
 const pathCron = "job.schedule.cron."
 
 // cron translates a calendar schedule: lines in canonical form, defaults filled in. It is one that fires.
-func (v *violations) cron(c *carillonv1.Cron, nowMS int64) *storagev1.Cron {
+func (v *violations) cron(cal *schedule.Calendar, c *carillonv1.Cron, nowMS int64) *storagev1.Cron {
 	faults := len(v.list)
 	if len(c.GetLines()) == 0 {
 		v.add(pathCron+"lines", "is required: 1 to %d patterns", cron.MaxLines)
@@ -116,7 +116,7 @@ func (v *violations) cron(c *carillonv1.Cron, nowMS int64) *storagev1.Cron {
 	if len(v.list) > faults {
 		return out
 	}
-	compiled, err := schedule.Compile(out)
+	compiled, err := cal.Compile(out)
 	if err != nil {
 		var at *cron.FieldError
 		if !errors.As(err, &at) {

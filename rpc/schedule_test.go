@@ -14,6 +14,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cron"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/schedule"
 )
 
 const newYork = "America/New_York"
@@ -482,7 +483,7 @@ func TestTimesWithoutAHorizon(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := receiptOf(create, item)
-	if times := firstTimes(sched, r.CreateTime.AsTime().UnixMilli(), result.Items[0].FirstMS); r.NextTime.AsTime().Format(time.RFC3339) != first ||
+	if times := firstTimes(schedule.Builtin(), sched, r.CreateTime.AsTime().UnixMilli(), result.Items[0].FirstMS); r.NextTime.AsTime().Format(time.RFC3339) != first ||
 		times.next[0].Local != first {
 		t.Errorf("the receipt: %v, %v", r, times)
 	}

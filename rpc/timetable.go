@@ -31,6 +31,9 @@ const (
 	batchHorizonMS = 250
 )
 
+// calendar evaluates cron schedules with this node's time zone data.
+func (s *server) calendar() *schedule.Calendar { return schedule.Builtin() }
+
 // timetable is the instants of a recurring schedule: every has an anchor, or cron is set.
 type timetable struct {
 	every *storagev1.Every
@@ -39,9 +42,9 @@ type timetable struct {
 
 // timetableOf returns nil for one-shots, and for what this version cannot evaluate any more. An interval without anchor is
 // taken to begin now.
-func timetableOf(s *storagev1.Schedule, nowMS int64) *timetable {
+func timetableOf(cal *schedule.Calendar, s *storagev1.Schedule, nowMS int64) *timetable {
 	if c := s.GetCron(); c != nil {
-		compiled, err := schedule.Compile(c)
+		compiled, err := cal.Compile(c)
 		if err != nil {
 			return nil
 		}
@@ -113,8 +116,8 @@ func (t *timetable) local(ms int64) string {
 }
 
 // firstAfter is the first time of a recurring schedule after an instant; 0 if there is none, and for one-shots.
-func firstAfter(s *storagev1.Schedule, ms int64) int64 {
-	t := timetableOf(s, ms)
+func firstAfter(cal *schedule.Calendar, s *storagev1.Schedule, ms int64) int64 {
+	t := timetableOf(cal, s, ms)
 	if t == nil {
 		return 0
 	}
@@ -162,8 +165,8 @@ func runsLeft(s *storagev1.Schedule, runs uint64) int {
 }
 
 // showTimes adds the next times to the answer of a call about one job: those that its row knows, and what follows them.
-func showTimes(job *carillonv1.Job, j *storagev1.Job) {
-	t := timetableOf(j.GetSchedule(), j.GetCreatedMs())
+func showTimes(cal *schedule.Calendar, job *carillonv1.Job, j *storagev1.Job) {
+	t := timetableOf(cal, j.GetSchedule(), j.GetCreatedMs())
 	if t == nil || job.State != carillonv1.JobState_JOB_STATE_ACTIVE {
 		return
 	}
@@ -183,8 +186,8 @@ func showTimes(job *carillonv1.Job, j *storagev1.Job) {
 
 // firstTimes is what a create answers: the same at each retry, whatever became of the job since. firstMS is the first
 // nominal; 0: it was not known then.
-func firstTimes(s *storagev1.Schedule, createdMS, firstMS int64) (out upcoming) {
-	t := timetableOf(s, createdMS)
+func firstTimes(cal *schedule.Calendar, s *storagev1.Schedule, createdMS, firstMS int64) (out upcoming) {
+	t := timetableOf(cal, s, createdMS)
 	if t == nil {
 		return out
 	}
@@ -208,7 +211,7 @@ func (s *server) oftenFault(sched *storagev1.Schedule, nowMS int64) *carillonv1.
 	if s.allows(sched, 1<<63) {
 		return nil // there is no bound
 	}
-	t := timetableOf(sched, nowMS)
+	t := timetableOf(s.calendar(), sched, nowMS)
 	if t == nil || t.cron != nil && s.allows(sched, uint64(t.cron.MostPerDay())) {
 		return nil
 	}
@@ -251,15 +254,15 @@ func (s *server) isAccepted(ctx context.Context, c *storagev1.CreateJob) (accept
 }
 
 // horizonOf is what a command says of a schedule's next instants; nil for those that are no cron schedules.
-func horizonOf(s *storagev1.Schedule, nowMS int64) (h *storagev1.Horizon, fromMS int64) {
+func horizonOf(cal *schedule.Calendar, s *storagev1.Schedule, nowMS int64) (h *storagev1.Horizon, fromMS int64) {
 	c := s.GetCron()
 	if c == nil {
 		return nil, 0
 	}
 	fromMS = nowMS - horizonSlackMS
-	_, _, past, _, err := schedule.Pass(c, fromMS, nowMS, schedule.MaxHorizon-horizonInstants)
+	_, _, past, _, err := cal.Pass(c, fromMS, nowMS, schedule.MaxHorizon-horizonInstants)
 	if err == nil {
-		h, err = schedule.Horizon(c, fromMS, horizonInstants+int(past))
+		h, err = cal.Horizon(c, fromMS, horizonInstants+int(past))
 	}
 	if err != nil {
 		panic(fmt.Sprintf("evaluate a schedule that compiled: %v", err))

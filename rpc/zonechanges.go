@@ -6,6 +6,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/schedule"
 )
 
 func (s *server) listZoneChanges(
@@ -32,7 +33,7 @@ func (s *server) listZoneChanges(
 			views, next := fsm.ZoneChanges(r, tenant, cursor, limit, maxRowsPerPage)
 			page := shardPage[*carillonv1.ZoneChange]{next: next}
 			for i := range views {
-				page.items = append(page.items, zoneChangeOf(&views[i], now))
+				page.items = append(page.items, zoneChangeOf(s.calendar(), &views[i], now))
 			}
 			return page
 		},
@@ -44,9 +45,9 @@ func (s *server) listZoneChanges(
 	return &carillonv1.ListZoneChangesResponse{Changes: changes, NextPageToken: next}, nil
 }
 
-func zoneChangeOf(view *fsm.JobView, nowMS int64) *carillonv1.ZoneChange {
+func zoneChangeOf(cal *schedule.Calendar, view *fsm.JobView, nowMS int64) *carillonv1.ZoneChange {
 	z := view.Job.ZoneChange
-	t := timetableOf(view.Job.Schedule, nowMS)
+	t := timetableOf(cal, view.Job.Schedule, nowMS)
 	fireTime := func(ms int64) *carillonv1.FireTime {
 		if ms == 0 {
 			return nil

@@ -11,10 +11,8 @@ import (
 // maxCached bounds a generation of the cache. An ordinary schedule has half a kilobyte, the largest 12 KiB beside its text.
 const maxCached = 1024
 
-// compiled holds schedules by their content. What is used stays: when the young generation is full it becomes the old one,
+// cache holds schedules by their content. What is used stays: when the young generation is full it becomes the old one,
 // and what is asked for there moves on.
-var compiled cache
-
 type cache struct {
 	mu         sync.Mutex
 	young, old map[string]*cron.Schedule

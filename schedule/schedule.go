@@ -6,8 +6,8 @@
 // neither may import the other; fsm cannot hold it, because fsm never evaluates cron, and cron must stay free of records.
 //
 // It is no timer, and it does not know which instants a job has had: who calls it says from where on. Everything here may be
-// called from any goroutine; there are none of its own, and no clock. The only state is a bounded cache of compiled
-// schedules.
+// called from any goroutine; there are none of its own, and no clock. The only state is each Calendar's bounded cache
+// of compiled schedules.
 package schedule
 
 import (
@@ -24,6 +24,9 @@ const (
 	MaxHorizon = 64
 	// enoughSkipped is after how many skipped instants a horizon ends, so that it is found in milliseconds.
 	enoughSkipped = 10_000
+	// guardMS is how far a horizon reaches beyond its last instant where the schedule names nothing for twice as long. A node with
+	// other time zone data continues from the horizon's end, and would otherwise find the last occurrence again, an hour later.
+	guardMS = 60 * 60 * 1000
 )
 
 // Why a range of nominal instants does not fire.
@@ -34,16 +37,16 @@ const (
 
 // Compile returns the schedule of a record, from the cache if it was compiled before. Max_runs has no part in it. Its errors
 // are cron's: *cron.FieldError.
-func Compile(c *storagev1.Cron) (*cron.Schedule, error) {
+func (cal *Calendar) Compile(c *storagev1.Cron) (*cron.Schedule, error) {
 	key := keyOf(c)
-	if s := compiled.get(key); s != nil {
+	if s := cal.compiled.get(key); s != nil {
 		return s, nil
 	}
-	s, err := cron.Compile(specOf(c))
+	s, err := cal.data.Compile(specOf(c))
 	if err != nil {
 		return nil, err
 	}
-	compiled.put(key, s)
+	cal.compiled.put(key, s)
 	return s, nil
 }
 
@@ -68,22 +71,28 @@ func optionalTime(ms int64) time.Time {
 
 // Horizon is what c does after fromMS: its next n instants, at most MaxHorizon, and what it names but does not fire up to
 // the last of them, or up to its end if it has no more. There may be fewer than n without an end, if much is skipped among
-// them; who needs more asks again from to_ms.
+// them; who needs more asks again from to_ms. Outside UTC, to_ms may lie up to an hour after the last instant.
 //
 // The skipped ranges stand in the order of their beginnings. What gaps take has no instants of its own and stands at the
 // first one after the gap, where another line may fire. What several gaps in a row take is one range, and one of excluded
 // instants may lie around it. A range is whole, but the count of its excluded instants stops at 10,000.
-func Horizon(c *storagev1.Cron, fromMS int64, n int) (*storagev1.Horizon, error) {
-	s, err := Compile(c)
+func (cal *Calendar) Horizon(c *storagev1.Cron, fromMS int64, n int) (*storagev1.Horizon, error) {
+	s, err := cal.Compile(c)
 	if err != nil {
 		return nil, err
 	}
 	n = min(n, MaxHorizon)
-	h := &storagev1.Horizon{ToMs: fromMS, ZoneVersion: cron.ZoneVersion(), NextMs: make([]int64, 0, n)}
+	h := &storagev1.Horizon{ToMs: fromMS, ZoneVersion: cal.data.Version(), NextMs: make([]int64, 0, n)}
 	// silent is what is skipped since the last instant, and counted how many were since fromMS.
 	var silent []*silence
-	counted := 0
+	counted, full := 0, false
 	for e := range s.Walk(time.UnixMilli(fromMS)) {
+		if full {
+			if e.At.UnixMilli() > h.ToMs+2*guardMS {
+				h.ToMs += guardMS
+			}
+			return h, nil
+		}
 		if e.Verdict != cron.Fires {
 			silent = fold(silent, &e)
 			counted += e.Count
@@ -94,7 +103,7 @@ func Horizon(c *storagev1.Cron, fromMS int64, n int) (*storagev1.Horizon, error)
 			return h, nil
 		}
 		h.NextMs, h.ToMs, silent = append(h.NextMs, at), at, nil
-		if len(h.NextMs) == n || counted >= enoughSkipped {
+		if full = len(h.NextMs) == n; full && s.Zone().Name() == "UTC" || counted >= enoughSkipped {
 			return h, nil
 		}
 	}
@@ -145,8 +154,8 @@ func add(h *storagev1.Horizon, silent []*silence, untilMS int64) bool {
 
 // Pass counts the instants of c in (fromMS, untilMS] that fire, at most limit, and names the first and the last that it
 // counted. more says that limit ended the count. It is for spans that are passed over as a whole.
-func Pass(c *storagev1.Cron, fromMS, untilMS int64, limit int) (firstMS, lastMS int64, count uint64, more bool, err error) {
-	s, err := Compile(c)
+func (cal *Calendar) Pass(c *storagev1.Cron, fromMS, untilMS int64, limit int) (firstMS, lastMS int64, count uint64, more bool, err error) {
+	s, err := cal.Compile(c)
 	if err != nil {
 		return 0, 0, 0, false, err
 	}

@@ -211,7 +211,7 @@ func TestCache(t *testing.T) {
 			t.Fatalf("after %d others the schedule in use is gone", i)
 		}
 	}
-	if n := len(compiled.young) + len(compiled.old); n > 2*maxCached {
+	if n := len(Builtin().compiled.young) + len(Builtin().compiled.old); n > 2*maxCached {
 		t.Errorf("%d schedules are cached", n)
 	}
 }

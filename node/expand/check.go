@@ -42,10 +42,28 @@ func (e *Evaluator) checkJob(j *storagev1.Job, fromMS int64) string {
 			break
 		}
 	}
-	if !slices.Equal(known, want) {
-		return fmt.Sprintf("between %d and %d it is to fire at %v, its schedule says %v", fromMS, h.ToMs, known, want)
+	if slices.Equal(known, want) || e.isHandedOver(j, known, want) {
+		return ""
 	}
-	return ""
+	return fmt.Sprintf("between %d and %d it is to fire at %v, its schedule says %v", fromMS, h.ToMs, known, want)
+}
+
+// isHandedOver reports whether a horizon differs from its schedule only by a handover from other zone data: it has the same
+// occurrences, the first of them at the other data's times. It asks for a sign of other data, because an instant that is missing
+// from an hourly schedule would look the same.
+func (e *Evaluator) isHandedOver(j *storagev1.Job, known, want []int64) bool {
+	isForeign := func(at int64) bool { return !slices.Contains(want, at) }
+	if j.ZoneChange == nil && !slices.ContainsFunc(known, isForeign) && !e.lastRunMoved(j) {
+		return false
+	}
+	p, err := e.pair(j)
+	return err == nil && p.complete && (j.Horizon.Ended || p.shift(len(p.stored)-1) == 0)
+}
+
+// lastRunMoved reports whether the job has run and its watermark is not an instant of its schedule.
+func (e *Evaluator) lastRunMoved(j *storagev1.Job) bool {
+	own, err := e.instants(j.Schedule.Cron, j.WatermarkMs-1, 1)
+	return err == nil && j.Runs > 0 && len(own) == 1 && own[0] != j.WatermarkMs
 }
 
 // within are the instants after fromMS up to toMS.

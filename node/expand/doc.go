@@ -9,6 +9,9 @@
 // an argument. Expander runs one Queue per shard that its node leads. Package node makes it and tells it of leaderships and
 // of what entries changed; integration/sim plays the core under a clock of its own.
 //
+// When a horizon was computed with other zone data than the evaluator's, handover.go joins the two so that each occurrence runs
+// once, and pairing.go finds out which of their instants are the same occurrence.
+//
 // # Goroutines and locks
 //
 // Expander.Run owns one goroutine, which reads rows, evaluates and proposes. Takeover, StepDown, Applied and the callbacks

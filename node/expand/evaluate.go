@@ -2,6 +2,7 @@ package expand
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -100,6 +101,8 @@ type expansion struct {
 	enough func() bool
 	// more: the job needs another expansion at once, as this one does not say all.
 	more bool
+	// resumeMS is where the evaluator's own instants begin after a handover from other zone data; 0: there is none.
+	resumeMS int64
 }
 
 // run returns what to propose; nil: nothing.
@@ -117,21 +120,26 @@ func (x *expansion) run() (*storagev1.ExpandJob, error) {
 	case !isActive || h.GetEnded() || len(known) > enoughAhead:
 		return nil, nil
 	}
+	carried, err := x.handOver(from)
+	if err != nil {
+		return nil, err
+	}
+	known, resume := slices.Concat(known, carried), max(from, x.resumeMS)
 	var p passed
 	if isActive { // what a pause holds up is decided when it ends
-		var err error
-		if p, err = x.passOver(known, from); err != nil {
+		if p, err = x.passOver(known, resume); err != nil {
 			return nil, err
 		}
 	}
 	if p.count > 0 {
 		return x.replace(p)
 	}
-	next, err := x.Horizon(j.Schedule.Cron, from, min(horizon, maxHorizon-len(known)))
+	next, err := x.Horizon(j.Schedule.Cron, resume, min(horizon, maxHorizon-len(known)))
 	if err != nil {
 		return nil, err
 	}
 	x.more = !next.Ended && len(known)+len(next.NextMs) <= enoughAhead
+	prepend(next, carried, h, from)
 	return &storagev1.ExpandJob{FromMs: from, Horizon: next}, nil
 }
 
@@ -144,7 +152,7 @@ func (x *expansion) replace(p passed) (*storagev1.ExpandJob, error) {
 	if x.more { // as little as shows that there is more
 		n = 1
 	}
-	next, err := x.Horizon(x.job.Schedule.Cron, p.last, n)
+	next, err := x.Horizon(x.job.Schedule.Cron, max(p.last, x.resumeMS), n)
 	if err != nil {
 		return nil, err
 	}

@@ -29,7 +29,8 @@ func (p *program) applyCommand() *cli.Command {
 			&cli.BoolFlag{Name: "prune", Usage: "delete jobs that have the labels of -l and are in no file"},
 			&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"}, Usage: "with --prune: `KEY=VALUE`, or KEY; repeatable"},
 			&cli.BoolFlag{Name: "yes", Usage: "prune without asking"},
-			&cli.BoolFlag{Name: "allow-empty", Usage: "go on if the files have no jobs, or pruning would leave none with the labels"},
+			&cli.BoolFlag{Name: "allow-empty", Usage: "go on if the files have no jobs, a file is empty, or pruning would leave none with the labels"},
+			inputTimeoutFlag(),
 		},
 	}, p.apply)
 	perRequest(c)
@@ -97,13 +98,16 @@ func checkApply(c *cli.Context) error {
 
 // readJobs reads the files and refuses those that would do what nobody means.
 func (p *program) readJobs(c *call) ([]manifest.Job, error) {
-	jobs, err := manifest.Read(c.StringSlice("file"), p.stdin, c.tenant)
+	jobs, err := manifest.ReadContext(c.Context.Context, c.StringSlice("file"), manifest.Options{
+		Stdin: p.stdin, Tenant: c.tenant, IdleTimeout: c.Duration("input-timeout"),
+		RefuseEmpty: c.Bool("prune") && !c.Bool("allow-empty"),
+	})
 	if err != nil {
 		var faults manifest.Faults
 		if errors.As(err, &faults) {
-			return nil, &usageError{text: "nothing was done, the files are wrong\n" + faults.Error()}
+			return nil, &filesError{faults}
 		}
-		return nil, err
+		return nil, withInputRemedy(err)
 	}
 	for _, job := range jobs {
 		if tenant := job.Spec.GetTenant(); c.IsSet("tenant") && tenant != c.tenant {
@@ -125,6 +129,16 @@ func (p *program) readJobs(c *call) ([]manifest.Job, error) {
 	return jobs, nil
 }
 
+// filesError is a usage error that lists what is wrong in the files.
+type filesError struct{ faults manifest.Faults }
+
+func (e *filesError) Lines() []string {
+	return append([]string{"nothing was done, the files are wrong"}, e.faults.Lines()...)
+}
+
+func (e *filesError) Error() string { return strings.Join(e.Lines(), "\n") }
+func (e *filesError) Unwrap() error { return &usageError{text: e.Error()} }
+
 // hasLabels says whether labels have all that filters name, as ListJobs does: "key=value", or "key" for any value.
 func hasLabels(labels map[string]string, filters []string) bool {
 	for _, filter := range filters {
@@ -143,7 +157,7 @@ func (p *program) confirmPrune(ctx context.Context, c *call, plan *plan) error {
 	}
 	for _, s := range plan.steps {
 		if s.action == actionDelete {
-			if _, err := fmt.Fprintf(p.stderr, "delete %s\n", s.id()); err != nil {
+			if err := printLine(p.stderr, "delete %s", s.id()); err != nil {
 				return err
 			}
 		}

@@ -136,8 +136,10 @@ func specIn(job *carillonv1.Job) *carillonv1.JobSpec {
 // planError are the steps that cannot be done, of which the first decides the exit code.
 type planError struct{ steps []*step }
 
-// Error is a line per job, at most twenty.
-func (e *planError) Error() string {
+func (e *planError) Error() string { return strings.Join(e.Lines(), "\n") }
+
+// Lines returns a line per job, at most twenty.
+func (e *planError) Lines() []string {
 	const most = 20
 	lines := []string{"nothing was done"}
 	for _, s := range e.steps[:min(len(e.steps), most)] {
@@ -146,7 +148,7 @@ func (e *planError) Error() string {
 	if more := len(e.steps) - most; more > 0 {
 		lines = append(lines, fmt.Sprintf("and %d more", more))
 	}
-	return strings.Join(lines, "\n")
+	return lines
 }
 
 func (e *planError) Unwrap() error { return e.steps[0].err }

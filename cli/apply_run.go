@@ -120,8 +120,7 @@ func (e *raceError) Unwrap() error { return client.ErrVersionConflict }
 // tell prints what became of a step: on standard output what was done, on standard error what was not.
 func (p *program) tell(c *call, s *step) error {
 	if s.err != nil {
-		_, err := fmt.Fprintln(p.stderr, s.failure())
-		return err
+		return printLine(p.stderr, "%s", s.failure())
 	}
 	text := map[string]string{
 		actionCreate: "created ", actionUpdate: "updated ", actionDelete: "deleted ", actionPast: "past ",
@@ -142,8 +141,7 @@ func (p *program) tell(c *call, s *step) error {
 		}
 		text += ": " + strings.Join(fields, ", ")
 	}
-	_, err := fmt.Fprintln(c.print.w, text)
-	return err
+	return printLine(c.print.w, "%s", text)
 }
 
 func (p *plan) failed() (n int) {

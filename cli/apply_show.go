@@ -144,7 +144,7 @@ func (p *printer) step(s *step) error {
 	case s.action != actionUnchanged && isPaused(s.current):
 		line += ": it is paused, and stays so"
 	}
-	if _, err := fmt.Fprintln(p.w, line); err != nil {
+	if err := printLine(p.w, "%s", line); err != nil {
 		return err
 	}
 	var rows [][]string
@@ -171,11 +171,11 @@ func orNone(s string) string {
 var marks = map[string]string{"added": "+", "removed": "-", "kept": " "}
 
 func (f *fireChange) print(w io.Writer) error {
-	if _, err := fmt.Fprintf(w, "    next fires, %s\n", strings.Join(f.zones, " → ")); err != nil {
+	if err := printLine(w, "    next fires, %s", strings.Join(f.zones, " → ")); err != nil {
 		return err
 	}
 	for _, one := range f.fires {
-		if _, err := fmt.Fprintf(w, "      %s %s\n", marks[one.Change], localTime(one.Local)); err != nil {
+		if err := printLine(w, "      %s %s", marks[one.Change], localTime(one.Local)); err != nil {
 			return err
 		}
 	}

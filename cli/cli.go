@@ -46,12 +46,16 @@ func (p *program) run(ctx context.Context, args []string) int {
 		return exitOK
 	}
 	code := exitCode(ctx, err)
-	text := err.Error()
+	lines := errorLines(err)
 	if code == exitInterrupted && errors.Is(err, context.Canceled) {
-		text = "interrupted"
+		lines = []string{"interrupted"}
 	}
-	if text != "" {
-		fmt.Fprintf(p.stderr, "carillon: %s\n", text)
+	if err.Error() != "" {
+		prefix := "carillon: "
+		for _, line := range lines {
+			_ = printLine(p.stderr, "%s%s", prefix, line) // there is nowhere left to report a failure
+			prefix = ""
+		}
 	}
 	var usage *usageError
 	if errors.As(err, &usage) && usage.command != "" {

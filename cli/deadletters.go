@@ -116,7 +116,7 @@ func (p *program) exportDeadLetters(_ context.Context, c *call) error {
 		if err := json.Compact(&line, body); err != nil { // protojson's spaces differ from run to run
 			return fmt.Errorf("encode dead letter %s: %w", e.GetId(), err)
 		}
-		if _, err := fmt.Fprintf(out, "%s\n", line.Bytes()); err != nil {
+		if _, err := fmt.Fprintf(jsonWriter{out}, "%s\n", line.Bytes()); err != nil {
 			return fmt.Errorf("write dead letters: %w", err)
 		}
 	}
@@ -148,8 +148,8 @@ func (p *program) requeueDeadLetters(ctx context.Context, c *call) error {
 	}
 	if task.GetDoneCount() == 0 && task.GetSeenCount() > 0 {
 		// A task does not say whether nothing matched or all was refused.
-		_, err = fmt.Fprintln(p.stderr, "None of the tenant "+c.tenant+" was requeued. If 'carillon dead-letters list' shows some with this filter, "+
-			"their queue is draining (undrain it, or give --to-queue) or their job was deleted.")
+		err = printLine(p.stderr, "None of the tenant %s was requeued. If 'carillon dead-letters list' shows some with this filter, "+
+			"their queue is draining (undrain it, or give --to-queue) or their job was deleted.", c.tenant)
 	}
 	return err
 }
@@ -215,9 +215,9 @@ func leavesOpen(c *call, err error) bool {
 
 // askAgain adds to an error the flags that make a second command the same request. A time from now would be another one by then.
 func askAgain(c *call, requestID string, err error) error {
-	flags := "--request-id " + requestID
+	flags := shellWords("--request-id", requestID)
 	if c.IsSet("before") {
-		flags += " --before " + c.String("before")
+		flags += " " + shellWords("--before", c.String("before"))
 	}
 	return fmt.Errorf("%w; a part may go on at the server: the same command with %s tells how far it is, does the rest, and nothing twice",
 		err, flags)

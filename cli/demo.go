@@ -45,7 +45,7 @@ func (p *program) demo(ctx context.Context) (err error) {
 		return fmt.Errorf("make directory: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	fmt.Fprintf(p.stdout, "Starting a server in %s\n", dir)
+	fmt.Fprintf(p.stdout, "Starting a server in %s\n", escape(dir))
 	server, err := startChild(ctx, dir)
 	if err != nil {
 		return err
@@ -63,7 +63,7 @@ func (p *program) demo(ctx context.Context) (err error) {
 		}
 		return fmt.Errorf("%w\n%s", err, server.lastWords())
 	}
-	fmt.Fprintf(p.stdout, "\nThat took %s. For a server of your own: %s serve\n", short(time.Since(began)), p.name)
+	fmt.Fprintf(p.stdout, "\nThat took %s. For a server of your own: %s serve\n", short(time.Since(began)), shellWords(p.name))
 	return nil
 }
 

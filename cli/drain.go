@@ -35,7 +35,7 @@ func (p *program) drainQueue(ctx context.Context, c *call) error {
 		}
 		if text := leftText(q.GetBacklog()); text != told {
 			told = text
-			if _, err := fmt.Fprintf(p.stderr, "%s: %s\n", q.GetName(), text); err != nil {
+			if err := printLine(p.stderr, "%s: %s", q.GetName(), text); err != nil {
 				return err
 			}
 		}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"os"
@@ -39,20 +40,26 @@ func unsetenv(t *testing.T, name string) {
 	}
 }
 
-// noRequests is a transport that fails the test when it is used.
-type noRequests struct{ t *testing.T }
+// noRequests is a transport that fails the test and stops the command when it is used.
+type noRequests struct {
+	t    *testing.T
+	stop func()
+}
 
 func (n noRequests) Do(req *http.Request) (*http.Response, error) {
 	n.t.Errorf("unexpected request: %s", req.URL.Path)
+	n.stop()
 	return nil, errors.New("unexpected request")
 }
 
 // wantRefused checks that a command line is a usage error that mentions want, and that it sends no request.
 func wantRefused(t *testing.T, line, want string) {
 	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
 	var out strings.Builder
-	p := &program{stdin: strings.NewReader(""), stdout: &out, stderr: &out, transport: noRequests{t}}
-	if code := p.run(t.Context(), words("carillon "+line)); code != exitUsage || !strings.Contains(out.String(), want) {
+	p := &program{stdin: strings.NewReader(""), stdout: &out, stderr: &out, transport: noRequests{t, cancel}}
+	if code := p.run(ctx, words("carillon "+line)); code != exitUsage || !strings.Contains(out.String(), want) {
 		t.Errorf("%s: exit %d, want %d and %q in:\n%s", line, code, exitUsage, want, &out)
 	}
 }

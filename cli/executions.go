@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"unicode"
 
 	"github.com/urfave/cli/v2"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -81,8 +80,7 @@ func (p *program) showResult(result []byte) error {
 	if text == "" || !isText(result) || firstLine(text) == text {
 		return nil
 	}
-	_, err := fmt.Fprintf(p.stdout, "\nResult:\n%s\n", printable(text))
-	return err
+	return printBlock(p.stdout, "Result:", text)
 }
 
 // lifeRows are an execution's attempts, with its requeues between them.
@@ -134,21 +132,11 @@ func (p *program) showErrors(e *carillonv1.Execution) error {
 		if last != first {
 			head = fmt.Sprintf("Error of attempts %d to %d:", first, last)
 		}
-		if _, err := fmt.Fprintf(p.stdout, "\n%s\n%s\n", head, printable(text)); err != nil {
+		if err := printBlock(p.stdout, head, text); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// printable is a text whose lines stay, without what a terminal would obey.
-func printable(s string) string {
-	return strings.Map(func(r rune) rune {
-		if r == '\n' || r == '\t' || unicode.IsPrint(r) {
-			return r
-		}
-		return ' '
-	}, strings.TrimRight(s, "\n"))
 }
 
 func executionRows(e *carillonv1.Execution) [][]string {

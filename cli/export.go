@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"errors"
-	"slices"
 
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sync/errgroup"
@@ -11,6 +10,12 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/manifest"
 	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// What an export keeps in memory.
+const (
+	exportBlock   = 2 * applyInFlight // jobs with their payloads
+	exportSortRun = 200_000           // ids
 )
 
 func (p *program) exportCommand() *cli.Command {
@@ -37,43 +42,66 @@ func (p *program) exportJobs(_ context.Context, c *call) error {
 			}
 		}
 	}
-	w := manifest.NewJSON(p.stdout)
+	w := manifest.NewJSON(c.print.w)
 	if !c.print.json {
 		var err error
-		if w, err = manifest.NewYAML(p.stdout); err != nil {
+		if w, err = manifest.NewYAML(c.print.w); err != nil {
 			return err
 		}
+	}
+	// The file is begun before the first request, so that no failure leaves one that looks complete.
+	if err := w.Begin(); err != nil {
+		return err
 	}
 	// An export takes as long as it takes; the timeout is that of each request.
-	ctx, ids := c.Context.Context, c.Args().Slice()
-	if c.NArg() == 0 {
-		var err error
-		if ids, err = idsToExport(ctx, c); err != nil {
-			return err
-		}
-	}
-	for block := range slices.Chunk(ids, applyBlock) {
-		if err := export(ctx, c, w, block); err != nil {
-			return err
-		}
+	if err := exportAll(c.Context.Context, c, w); err != nil {
+		_ = w.Abort() // the missing end marks the file even if this cannot be written
+		return err
 	}
 	return w.Close()
 }
 
-// idsToExport are those of the jobs that the flags select, in their order, so that two exports can be compared.
-func idsToExport(ctx context.Context, c *call) (ids []string, err error) {
+// exportAll writes the selected jobs, a block at a time.
+func exportAll(ctx context.Context, c *call, w *manifest.Writer) error {
+	var block []string
+	err := eachToExport(ctx, c, func(id string) error {
+		if block = append(block, id); len(block) < exportBlock {
+			return nil
+		}
+		full := block
+		block = nil
+		return export(ctx, c, w, full)
+	})
+	if err != nil {
+		return err
+	}
+	return export(ctx, c, w, block)
+}
+
+// eachToExport calls do with the ids that were named, or else with those that the flags select. These are sorted, so that two
+// exports can be compared.
+func eachToExport(ctx context.Context, c *call, do func(id string) error) (err error) {
+	if c.NArg() > 0 {
+		for _, id := range c.Args().Slice() {
+			if err := do(id); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	ids := &idSorter{runSize: exportSortRun}
+	defer func() { err = errors.Join(err, ids.close()) }()
 	for job, err := range c.client.ListJobs(ctx, &carillonv1.ListJobsRequest{
 		Tenant: c.tenant, Queue: c.String("queue"), IdPrefix: c.String("prefix"), Label: c.StringSlice("label"), PageSize: 1000,
 	}) {
-		if err != nil {
-			return nil, err
+		if err == nil && !isHistory(job) {
+			err = ids.add(job.GetId())
 		}
-		if !isHistory(job) {
-			ids = append(ids, job.GetId())
+		if err != nil {
+			return err
 		}
 	}
-	slices.Sort(ids)
-	return ids, nil
+	return ids.each(do)
 }
 
 // export writes some jobs. A list has no payloads, so that each is read. Who was listed and is gone by then is left out.

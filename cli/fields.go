@@ -72,11 +72,12 @@ func hasFlag(c *cli.Command, name string) bool {
 // flaggedError is a server's error about fields of a request, in the words of who typed flags.
 type flaggedError struct {
 	error
-	text string
+	lines []string
 }
 
-func (e *flaggedError) Error() string { return e.text }
-func (e *flaggedError) Unwrap() error { return e.error }
+func (e *flaggedError) Lines() []string { return slices.Clone(e.lines) }
+func (e *flaggedError) Error() string   { return strings.Join(e.lines, "\n") }
+func (e *flaggedError) Unwrap() error   { return e.error }
 
 // inFlags names flags in place of the fields of an error, where the command has them.
 func inFlags(c *cli.Command, err error) error {
@@ -90,13 +91,15 @@ func inFlags(c *cli.Command, err error) error {
 	}
 	// Longer ones first: one may be the beginning of another.
 	slices.SortFunc(fields, func(a, b string) int { return cmp.Compare(len(b), len(a)) })
-	text := err.Error()
+	lines := errorLines(err)
 	for _, field := range fields {
 		if flag := flagOf(c, field); flag != "" {
-			text = replaceField(text, field, flag)
+			for i := range lines {
+				lines[i] = replaceField(lines[i], field, flag)
+			}
 		}
 	}
-	return &flaggedError{err, text}
+	return &flaggedError{err, lines}
 }
 
 // replaceField replaces a field where it stands at the begin of a message or of what is said of one field.

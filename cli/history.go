@@ -32,8 +32,7 @@ func (p *program) sayResult(c *call, h *carillonv1.GetJobHistoryResponse) error 
 	executions := h.GetExecutions()
 	for i := len(executions) - 1; i >= 0 && !c.print.json; i-- {
 		if e := executions[i]; len(e.GetAttempts()) > 0 {
-			_, err := fmt.Fprintln(p.stderr, "Result: carillon executions get "+e.GetId())
-			return err
+			return printLine(p.stderr, "Result: %s", suggest("executions get", e.GetId()))
 		}
 	}
 	return nil

@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -18,9 +17,9 @@ import (
 	"github.com/schollz/progressbar/v3"
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/term"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/input"
 	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -31,6 +30,8 @@ const (
 	importBatchItems = 1000
 	importBatchBytes = 4 << 20
 	importInFlight   = 4
+	// importSkipBytes is how far the end of a line that is too long is searched for.
+	importSkipBytes = 64 << 20
 )
 
 func (p *program) importCommand() *cli.Command {
@@ -42,6 +43,7 @@ func (p *program) importCommand() *cli.Command {
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "name", Usage: "`NAME` of the import (default: FILE without its directory)"},
 			&cli.IntFlag{Name: "max-errors", Value: 1000, Usage: "give up at so many bad lines; 0: never"},
+			inputTimeoutFlag(),
 		},
 	}, p.importJobs)
 	perRequest(c)
@@ -71,25 +73,17 @@ var errTooManyBad = errors.New("too many bad lines")
 
 func (p *program) importJobs(_ context.Context, c *call) error {
 	file := c.Args().First()
-	in, size := p.stdin, int64(-1)
-	if file != "-" {
-		f, err := os.Open(file)
-		if err != nil {
-			return fmt.Errorf("open import: %w", err)
-		}
-		defer f.Close()
-		info, err := f.Stat()
-		if err != nil {
-			return fmt.Errorf("open import: %w", err)
-		}
-		in, size = f, info.Size()
+	in, err := input.Opener{Stdin: p.stdin, Idle: c.Duration("input-timeout")}.Open(c.Context.Context, file)
+	if err != nil {
+		return withInputRemedy(fmt.Errorf("open import: %w", err))
 	}
+	defer in.Close()
 	im := &importing{call: c, name: c.String("name"), limit: c.Int("max-errors"), stderr: p.stderr}
 	if im.name == "" {
 		im.name = filepath.Base(file)
 	}
-	im.bar = p.bar(size, "importing", progressbar.OptionShowBytes(true))
-	err := im.run(c.Context.Context, in)
+	im.bar = p.bar(in.Size, "importing", progressbar.OptionShowBytes(true))
+	err = withInputRemedy(im.run(c.Context.Context, in))
 	return errors.Join(err, im.report(err))
 }
 
@@ -104,10 +98,7 @@ func (p *program) bar(size int64, doing string, more ...progressbar.Option) *pro
 }
 
 // isTerminal reports whether a stream is one; only then may a progress bar be drawn or a question be asked.
-func isTerminal(stream any) bool {
-	f, ok := stream.(*os.File)
-	return ok && term.IsTerminal(int(f.Fd()))
-}
+func isTerminal(stream any) bool { return input.IsTerminal(stream) }
 
 // run reads lines into batches and sends several at a time.
 func (im *importing) run(ctx context.Context, in io.Reader) error {
@@ -166,7 +157,10 @@ func (im *importing) progress(n int) {
 	}
 }
 
-var errLongLine = fmt.Errorf("line is longer than %d bytes", importLineBytes)
+var (
+	errLongLine    = fmt.Errorf("line is longer than %d bytes", importLineBytes)
+	errEndlessLine = fmt.Errorf("no line end within %d bytes; the file must have one job per line", importSkipBytes)
+)
 
 // readLine reads the next line without its end, and how many bytes it took. Of a line that is too long it keeps nothing.
 func readLine(r *bufio.Reader) (line []byte, n int, err error) {
@@ -179,6 +173,8 @@ func readLine(r *bufio.Reader) (line []byte, n int, err error) {
 			line = nil
 		}
 		switch {
+		case n > importSkipBytes:
+			return nil, n, errEndlessLine
 		case errors.Is(err, bufio.ErrBufferFull):
 			continue
 		case err == io.EOF && n == 0:
@@ -229,7 +225,7 @@ func (im *importing) reject(number int, err error) error {
 	im.mu.Lock()
 	defer im.mu.Unlock()
 	im.bad++
-	if _, err := fmt.Fprintf(im.stderr, "line %d: %s\n", number, err); err != nil {
+	if err := printLine(im.stderr, "line %d: %s", number, err); err != nil {
 		return err
 	}
 	if im.limit > 0 && im.bad >= im.limit {

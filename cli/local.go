@@ -88,7 +88,7 @@ func (l *local) run(ctx context.Context, nodes, port int, level string) error {
 			"serve", "--name", name, "--data", filepath.Join(l.dir, name), "--listen", fmt.Sprintf("127.0.0.1:%d", port+i),
 			"--peers", strings.Join(peers, ","), "--cluster-secret-file", secret, "--log-level", level,
 		}
-		l.print(name, binary+" "+strings.Join(args, " "))
+		l.print(name, shellWords(append([]string{binary}, args...)...))
 		group.Go(func() error { return l.node(ctx, name, binary, args) })
 	}
 	return group.Wait()
@@ -166,5 +166,5 @@ func (l *local) print(name, line string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	// A terminal that is gone is no reason to end the cluster.
-	_, _ = fmt.Fprintf(l.out, "%-3s| %s\n", name, line)
+	_ = printLine(l.out, "%-3s| %s", name, line)
 }

@@ -87,7 +87,7 @@ func (p *program) changingNode(
 			}
 			if text := change.GetMessage(); text != told {
 				told = text
-				if _, err := fmt.Fprintf(p.stderr, "%s: %s\n", change.GetNode(), text); err != nil {
+				if err := printLine(p.stderr, "%s: %s", change.GetNode(), text); err != nil {
 					return err
 				}
 			}

@@ -32,8 +32,10 @@ type printer struct {
 
 func newPrinter(c *cli.Context, w io.Writer) (*printer, error) {
 	switch format := c.String("output"); format {
-	case "table", "json":
-		return &printer{w: w, json: format == "json"}, nil
+	case "table":
+		return &printer{w: w}, nil
+	case "json":
+		return &printer{w: jsonWriter{w}, json: true}, nil
 	default:
 		return nil, usage(c, "--output must be table or json, is %q", format)
 	}
@@ -65,11 +67,15 @@ func marshal(m proto.Message, prefix string) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// table prints rows in columns.
+// table prints rows in columns, with every cell escaped.
 func (p *printer) table(rows [][]string) error {
 	t := tabwriter.NewWriter(p.w, 0, 0, 2, ' ', 0)
 	for _, row := range rows {
-		if _, err := fmt.Fprintln(t, strings.TrimRight(strings.Join(row, "\t"), "\t")); err != nil {
+		cells := make([]string, len(row))
+		for i, cell := range row {
+			cells[i] = escape(cell)
+		}
+		if _, err := fmt.Fprintln(t, strings.TrimRight(strings.Join(cells, "\t"), "\t")); err != nil {
 			return err
 		}
 	}
@@ -211,12 +217,9 @@ func orDash(s string) string {
 func firstLine(s string) string {
 	const most = 60
 	line, _, cut := strings.Cut(s, "\n")
-	line = strings.Map(func(r rune) rune {
-		if unicode.IsPrint(r) {
-			return r
-		}
-		return ' '
-	}, line)
+	if cut {
+		line = strings.TrimSuffix(line, "\r")
+	}
 	if runes := []rune(line); len(runes) > most {
 		line, cut = string(runes[:most]), true
 	}

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"log/slog"
 	"sync"
@@ -32,7 +31,7 @@ func (p *patience) Handle(_ context.Context, r slog.Record) (err error) {
 			}
 			return true
 		})
-		_, err = fmt.Fprintf(p.w, "Trying again for up to %s%s\n", short(p.timeout), why)
+		err = printLine(p.w, "Trying again for up to %s%s", short(p.timeout), why)
 	})
 	return err
 }

@@ -90,7 +90,7 @@ func sayCreate(c *call, group string, err error) error {
 	case c.Command.Name == "undrain":
 		return fmt.Errorf("%w, so it is not draining", err)
 	}
-	return fmt.Errorf("%w; store settings with 'carillon %s create %s'", err, group, c.Args().First())
+	return fmt.Errorf("%w; store settings with: %s", err, suggest(group+" create", c.Args().First()))
 }
 
 // sayUpdate adds to the error of a create what to do if there are settings already.
@@ -98,7 +98,7 @@ func sayUpdate(c *call, group string, err error) error {
 	if !errors.Is(err, client.ErrAlreadyExists) {
 		return err
 	}
-	return fmt.Errorf("%w; change it with 'carillon %s update %s'", err, group, c.Args().First())
+	return fmt.Errorf("%w; change it with: %s", err, suggest(group+" update", c.Args().First()))
 }
 
 // sayPending tells on standard error which shards have not applied a change yet.

@@ -6,11 +6,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/input"
 	"github.com/carillon-scheduler/carillon/node"
 )
 
@@ -68,15 +70,14 @@ func (p *program) rescue(c *cli.Context, print *printer, rescue *node.Rescue) er
 	if err := rescue.Run(c.Context, c.Bool("accept-lost-shards")); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintf(p.stderr, "Done. Start %s as ever, then the others with empty data directories and their command lines.\n",
+	return printLine(p.stderr, "Done. Start %s as ever, then the others with empty data directories and their command lines.",
 		rescue.Found.Node)
-	return err
 }
 
 func rescueWarning(f node.RescueFindings) string {
 	var names []string
 	for _, s := range f.Others {
-		names = append(names, s.Node)
+		names = append(names, escape(s.Node))
 	}
 	others := strings.Join(names, " and ")
 	if others == "" {
@@ -93,25 +94,27 @@ func (p *program) confirmRescue(ctx context.Context, name string) error {
 	return p.confirm(ctx, fmt.Sprintf("To go on, type the name of the node that is left (%s): ", name), name)
 }
 
+// maxAnswer is how much of an answer to a question is read.
+const maxAnswer = 4 << 10
+
 // confirm asks, and has a word typed.
 func (p *program) confirm(ctx context.Context, question, word string) error {
-	if _, err := fmt.Fprint(p.stderr, question); err != nil {
+	if _, err := fmt.Fprint(p.stderr, escape(question)); err != nil {
 		return err
 	}
-	typed := make(chan string, 1)
-	go func() { // a terminal that nobody types at keeps it until the process ends
-		line, _ := bufio.NewReader(p.stdin).ReadString('\n') // what cannot be read is not the word
-		typed <- strings.TrimSpace(line)
-	}()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case line := <-typed:
-		if line != word {
-			return errors.New("not confirmed: nothing was changed")
-		}
-		return nil
+	in, err := input.Opener{Stdin: p.stdin, Idle: defaultInputTimeout}.Open(ctx, input.Stdin)
+	if err != nil {
+		return err
 	}
+	defer in.Close()
+	line, err := bufio.NewReader(io.LimitReader(in, maxAnswer)).ReadString('\n')
+	switch {
+	case err != nil && err != io.EOF:
+		return fmt.Errorf("not confirmed: nothing was changed: %w", err)
+	case strings.TrimSpace(line) != word:
+		return errors.New("not confirmed: nothing was changed")
+	}
+	return nil
 }
 
 func (p *printer) rescueFindings(f node.RescueFindings) error {

@@ -1,13 +1,13 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
-	"io"
-	"os"
 	"slices"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/input"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -159,21 +159,15 @@ func (p *program) payload(c *cli.Context) ([]byte, error) {
 	if !c.IsSet("payload-file") {
 		return []byte(c.String("payload")), nil
 	}
-	name, in := c.String("payload-file"), p.stdin
-	if name != "-" {
-		file, err := os.Open(name)
-		if err != nil {
-			return nil, fmt.Errorf("open payload: %w", err)
-		}
-		defer file.Close()
-		in = file
-	}
-	body, err := io.ReadAll(io.LimitReader(in, maxPayloadFile+1))
-	if err != nil {
-		return nil, fmt.Errorf("read payload: %w", err)
-	}
-	if len(body) > maxPayloadFile {
+	name := c.String("payload-file")
+	body, err := input.Opener{Stdin: p.stdin, Idle: c.Duration("timeout")}.ReadAll(c.Context, name, maxPayloadFile)
+	switch {
+	case errors.Is(err, input.ErrTooLong):
 		return nil, usage(c, "--payload-file: %s is longer than %d bytes", name, maxPayloadFile)
+	case errors.Is(err, input.ErrIdle):
+		return nil, fmt.Errorf("--payload-file: %w; check the program that writes it, or raise --timeout", err)
+	case err != nil:
+		return nil, fmt.Errorf("--payload-file: %w", err)
 	}
 	return body, nil
 }

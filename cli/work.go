@@ -60,7 +60,8 @@ func (p *program) workCommand() *cli.Command {
 			case len(args) == 0:
 				return usage(c, "CMD is missing: the program to run, after --")
 			case !c.IsSet("queue") && slices.ContainsFunc(args, func(s string) bool { return strings.HasPrefix(s, "--queue") }):
-				return usage(c, "--queue stands behind the program and is the program's: write carillon work --queue QUEUE -- %s", args[0])
+				return usage(c, "--queue stands behind the program and is the program's: write carillon work --queue QUEUE -- %s",
+					shellWords(args[0]))
 			}
 			logger, err := newLogger(p.stderr, c.String("log-format"), c.String("log-level"))
 			if err != nil {

@@ -40,7 +40,9 @@ type decoder struct {
 }
 
 func (d *decoder) fault(line int, path, format string, args ...any) {
-	d.faults = append(d.faults, Fault{File: d.file, Line: line, Field: path, Text: fmt.Sprintf(format, args...)})
+	if len(d.faults) < maxFaults {
+		d.faults = append(d.faults, Fault{File: d.file, Line: line, Field: path, Text: fmt.Sprintf(format, args...)})
+	}
 }
 
 // job makes a job of a document's node.
@@ -58,6 +60,8 @@ func (d *decoder) job(n *node) Job {
 		case fieldPayload, fieldPayloadText, fieldPayloadJSON, fieldPayloadFile:
 			if payloads++; payloads == 2 {
 				d.fault(k.line, k.name, "is one payload too many: a job has one")
+			} else if payloads > 2 {
+				continue // each could wait for a file
 			}
 		}
 		switch k.name {
@@ -83,6 +87,11 @@ func (d *decoder) check(spec *carillonv1.JobSpec, n *node) {
 		d.fault(n.line, "id", "is missing: a file's jobs are known by it")
 	} else if spec.GetId() == "" && n.get("id").kind == text {
 		d.fault(n.get("id").line, "id", "is empty: a file's jobs are known by it")
+	}
+	for _, name := range []string{"tenant", "queue"} { // a template's unset variable must not select the default one
+		if value := n.get(name); value != nil && value.kind == text && value.text == "" {
+			d.fault(value.line, name, "is empty; give it a value, or leave it out")
+		}
 	}
 	schedule := n.get("schedule")
 	switch {
@@ -125,6 +134,9 @@ func (d *decoder) message(n *node, m protoreflect.Message, path string) {
 	}
 	chosen := map[protoreflect.FullName]string{}
 	for i, k := range n.keys {
+		if len(d.faults) >= maxFaults {
+			return
+		}
 		field := m.Descriptor().Fields().ByJSONName(k.name)
 		if field == nil {
 			d.fault(k.line, join(path, k.name), "is an unknown field%s", d.meant(m.Descriptor(), path, k.name))
@@ -338,6 +350,10 @@ func (d *decoder) base64(n *node, path string) ([]byte, bool) {
 // payload reads what only files have.
 func (d *decoder) payload(name string, n *node) []byte {
 	if name == fieldPayloadJSON {
+		if n.bytes+n.values > maxPayload {
+			d.fault(n.line, name, "is longer than %d bytes, which no server accepts; store it elsewhere and use payloadRef", maxPayload)
+			return nil
+		}
 		b, err := compactJSON(n)
 		if err != nil {
 			d.fault(err.line, name, "%s", err.text)

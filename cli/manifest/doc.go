@@ -2,7 +2,7 @@
 // or {"jobs": [...]}. Fields have the names that JSON has in the API (JobSpec), durations are written like 90s, 24h or 7d,
 // rules by their short names, and a payload as text, JSON, base64 or a file. It is strict: what it does not know or cannot
 // read is a fault with file, line and field. It calls no server: whether a schedule makes sense is for that to say. Package
-// cli calls it. It has no goroutines and no state.
+// cli calls it. It keeps no state between calls. Files are read one document at a time, within the limits of limits.go.
 package manifest
 
 import (
@@ -10,20 +10,6 @@ import (
 	"strings"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-)
-
-// Bounds of what is read.
-const (
-	maxFileBytes = 32 << 20
-	maxJobs      = 100_000
-	// maxDepth is how deep lists and mappings stand inside each other; that of a job is 5, a payload may have more.
-	maxDepth = 100
-	// maxNodes bounds a document after its aliases have been replaced by what they stand for.
-	maxNodes = 2_000_000
-	// maxPayloadFile is more than any server takes; the server names its limit.
-	maxPayloadFile = 2 << 20
-	// maxShownFaults is how many faults an error tells of.
-	maxShownFaults = 20
 )
 
 // Job is a job as a file has it.
@@ -64,7 +50,10 @@ func (f Fault) String() string {
 type Faults []Fault
 
 // Error is a line per fault, at most twenty.
-func (f Faults) Error() string {
+func (f Faults) Error() string { return strings.Join(f.Lines(), "\n") }
+
+// Lines returns the lines of Error. They quote file names and keys as they are, which may include line breaks.
+func (f Faults) Lines() []string {
 	var lines []string
 	for _, fault := range f[:min(len(f), maxShownFaults)] {
 		lines = append(lines, fault.String())
@@ -72,5 +61,5 @@ func (f Faults) Error() string {
 	if more := len(f) - len(lines); more > 0 {
 		lines = append(lines, fmt.Sprintf("and %d more", more))
 	}
-	return strings.Join(lines, "\n")
+	return lines
 }

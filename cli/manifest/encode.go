@@ -100,17 +100,32 @@ func encodeValue(field protoreflect.FieldDescriptor, v protoreflect.Value) *node
 func encodePayload(spec *carillonv1.JobSpec) (name string, n *node) {
 	body := spec.GetPayload()
 	if kind := spec.GetContentType(); kind == "application/json" || strings.HasSuffix(kind, "+json") {
-		docs, err := fromJSON(body)
-		if err == nil && len(docs) == 1 {
-			if again, fault := compactJSON(docs[0]); fault == nil && bytes.Equal(again, body) {
-				return fieldPayloadJSON, docs[0]
-			}
+		if n := payloadAsJSON(body); n != nil {
+			return fieldPayloadJSON, n
 		}
 	}
 	if isText(body) {
 		return fieldPayloadText, &node{kind: text, text: string(body)}
 	}
 	return fieldPayload, &node{kind: text, text: base64.StdEncoding.EncodeToString(body)}
+}
+
+// payloadAsJSON parses a payload. It returns nil unless the result can be written in a job and read back to the same bytes.
+func payloadAsJSON(body []byte) (n *node) {
+	keep := func(doc *node) error { n = doc; return nil }
+	if err := parseJSON(newSource(bytes.NewReader(body), newBudget(defaultLimits)), keep, nil); err != nil || n == nil {
+		return nil
+	}
+	// In a file the payload is nested in a job, and every value is indented on a line or two of its own.
+	const jobDepth = 3
+	indented := n.values * 4 * int64(n.height+jobDepth+1)
+	if n.height+jobDepth > maxDepth || indented > defaultLimits.unitBytes/2 {
+		return nil
+	}
+	if again, fault := compactJSON(n); fault != nil || !bytes.Equal(again, body) {
+		return nil
+	}
+	return n
 }
 
 // isText reports whether bytes are what a person may have written.

@@ -1,52 +1,76 @@
 package manifest
 
 import (
+	"bufio"
+	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
-	"strings"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/input"
 )
 
 // Stdin is the path of standard input.
-const Stdin = "-"
+const Stdin = input.Stdin
 
-// extensions are the names' ends by which a directory's files are taken.
-var extensions = []string{".yaml", ".yml", ".json"}
+// Options configures ReadContext.
+type Options struct {
+	// Stdin is read for the path "-".
+	Stdin io.Reader
+	// Tenant is given to jobs that name none.
+	Tenant string
+	// IdleTimeout is how long a file or pipe may deliver nothing. Zero means no limit.
+	IdleTimeout time.Duration
+	// RefuseEmpty makes a file of zero bytes a fault when there are other files, among which it would go unnoticed. It is what a
+	// redirection leaves when its command could not run.
+	RefuseEmpty bool
+}
 
 // Read reads all jobs of files, of directories with all that is below them, and of standard input. A job without a tenant
 // gets the one given. What is wrong in the files is one error, Faults; then there are no jobs.
 func Read(paths []string, stdin io.Reader, tenant string) ([]Job, error) {
-	var all []Job
-	var faults Faults
-	for _, path := range paths {
-		files, err := filesOf(path)
-		if err != nil {
+	return ReadContext(context.Background(), paths, Options{Stdin: stdin, Tenant: tenant})
+}
+
+// ReadContext is like Read, with options. It stops when ctx ends.
+func ReadContext(ctx context.Context, paths []string, options Options) ([]Job, error) {
+	return read(ctx, paths, options, defaultLimits)
+}
+
+func read(ctx context.Context, paths []string, options Options, l limits) ([]Job, error) {
+	files, err := findFiles(ctx, paths, l.entries)
+	if err != nil {
+		return nil, err
+	}
+	options.RefuseEmpty = options.RefuseEmpty && len(files) > 1
+	r := &reading{options: options, budget: newBudget(l), payloads: map[string][]byte{}}
+	for _, f := range files {
+		if err := r.file(ctx, f.name); err != nil {
 			return nil, err
 		}
-		for _, file := range files {
-			jobs, wrong, err := readFile(file, stdin)
-			if err != nil {
-				return nil, err
-			}
-			all, faults = append(all, jobs...), append(faults, wrong...)
-			if len(all) > maxJobs {
-				return nil, fmt.Errorf("read jobs: more than %d in the files", maxJobs)
-			}
+		if r.budget.exhausted() || len(r.faults) >= maxFaults {
+			return nil, r.faults
 		}
 	}
-	for _, job := range all {
+	// Kubernetes updates a mounted ConfigMap by replacing a link. A job that moves between files then could be missed in both.
+	if again, err := findFiles(ctx, paths, l.entries); err != nil {
+		return nil, err
+	} else if !slices.Equal(files, again) {
+		return nil, errors.New("read jobs: files were added, removed or relinked while they were read; run it again")
+	}
+	for _, job := range r.jobs {
 		if job.Spec.GetTenant() == "" {
-			job.Spec.Tenant = tenant
+			job.Spec.Tenant = options.Tenant
 		}
 	}
-	if faults = append(faults, twice(all)...); len(faults) > 0 {
+	if faults := append(r.faults, twice(r.jobs)...); len(faults) > 0 {
 		return nil, faults
 	}
-	return all, nil
+	return r.jobs, nil
 }
 
 // twice finds jobs that stand in the files more than once.
@@ -67,63 +91,98 @@ func twice(jobs []Job) (faults Faults) {
 	return faults
 }
 
-// filesOf is the file of a path, or those of a directory in the order of their names. What begins with a dot is left out.
-func filesOf(path string) (files []string, err error) {
-	if path == Stdin {
-		return []string{path}, nil
-	}
-	info, err := os.Stat(path)
-	if err != nil {
-		return nil, fmt.Errorf("read jobs: %w", err)
-	}
-	if !info.IsDir() {
-		return []string{path}, nil
-	}
-	err = filepath.WalkDir(path, func(at string, entry fs.DirEntry, err error) error {
-		switch {
-		case err != nil:
-			return err
-		case at != path && strings.HasPrefix(entry.Name(), "."):
-			if entry.IsDir() {
-				return filepath.SkipDir
-			}
-		case !entry.IsDir() && slices.Contains(extensions, strings.ToLower(filepath.Ext(at))):
-			files = append(files, at)
-		}
-		return nil
-	})
-	if err != nil {
-		return nil, fmt.Errorf("read jobs: %w", err)
-	}
-	if len(files) == 0 {
-		return nil, fmt.Errorf("read jobs: %s has no files that end in %s", path, strings.Join(extensions, ", "))
-	}
-	return files, nil
+// reading collects the jobs and faults of one call of Read.
+type reading struct {
+	options  Options
+	budget   *budget
+	payloads map[string][]byte // by path, so that jobs share the bytes of a file
+	jobs     []Job
+	faults   Faults
 }
 
-// readFile reads the jobs of one file.
-func readFile(path string, stdin io.Reader) ([]Job, Faults, error) {
-	body, err := readAll(path, stdin, maxFileBytes)
+// file reads the jobs of one file.
+func (r *reading) file(ctx context.Context, path string) error {
+	in, err := input.Opener{Stdin: r.options.Stdin, Idle: r.options.IdleTimeout}.Open(ctx, path)
 	if err != nil {
-		return nil, nil, err
+		return fmt.Errorf("read file: %w", err)
 	}
-	d := &decoder{file: path, readFile: func(name string) ([]byte, error) { return readPayload(path, name) }}
-	docs, err := documents(body)
+	defer in.Close()
+	d := &decoder{file: path, readFile: func(name string) ([]byte, error) { return r.payload(ctx, path, name) }}
+	err = r.parse(in, d)
 	var syntax *syntaxError
 	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
 	case errors.As(err, &syntax):
 		d.fault(syntax.line, "", "%s", syntax.text)
-	case err != nil:
-		return nil, nil, fmt.Errorf("read %s: %w", path, err)
-	}
-	var jobs []Job
-	for _, doc := range docs {
-		for _, n := range d.jobsOf(doc) {
-			jobs = append(jobs, d.job(n))
-		}
+	case err != nil && err != errStop:
+		return fmt.Errorf("read %s: %w", path, err)
 	}
 	slices.SortStableFunc(d.faults, func(a, b Fault) int { return a.Line - b.Line })
-	return jobs, d.faults, nil
+	r.faults = append(r.faults, d.faults...)
+	return nil
+}
+
+// errStop ends a file early for a reason that is already among the faults.
+var errStop = errors.New("stop reading")
+
+// parse decodes a file: as JSON if it begins like that, else as YAML.
+func (r *reading) parse(in *input.Reader, d *decoder) error {
+	if in.Size > r.budget.left.bytes {
+		return r.budget.spendBytes(int(in.Size))
+	}
+	const sniff = 64 << 10
+	buffered := bufio.NewReaderSize(in, sniff)
+	start, _ := buffered.Peek(sniff) // the input repeats its error at the next read
+	if bom := []byte("\xef\xbb\xbf"); bytes.HasPrefix(start, bom) {
+		start = start[len(bom):]
+		_, _ = buffered.Discard(len(bom)) // it is buffered
+	}
+	empty := len(start) == 0
+	start = bytes.TrimLeft(start, " \t\r\n")
+	src := newSource(buffered, r.budget)
+	job := func(n *node) error { return r.job(d, n) }
+	document := func(doc *node) error {
+		for _, n := range d.jobsOf(doc) {
+			if err := job(n); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	var err error
+	if len(start) > 0 && (start[0] == '{' || start[0] == '[') {
+		err = parseJSON(src, document, job)
+	} else {
+		err = parseYAML(src, document)
+	}
+	if src.err != nil {
+		return src.err
+	}
+	// After an error the end mark may be in the part that was not read.
+	if _, rest := buffered.Peek(1); rest == io.EOF {
+		if line := src.marks.incomplete(); line > 0 {
+			d.faults = nil // those of a job that was cut short would only distract
+			return &syntaxError{line: line, text: fmt.Sprintf("is an incomplete export: the line %q is missing; export again, "+
+				"or delete this line if you shortened the file on purpose", exportEnd)}
+		}
+	}
+	if empty && r.options.RefuseEmpty {
+		return &syntaxError{text: "is empty, as a failed export would leave it; remove it, or write \"jobs: []\" in it"}
+	}
+	return err
+}
+
+// job decodes one job.
+func (r *reading) job(d *decoder, n *node) error {
+	if over := r.budget.spendJob(n.line); over != nil {
+		return over
+	}
+	r.jobs = append(r.jobs, d.job(n))
+	if r.budget.exhausted() || len(r.faults)+len(d.faults) >= maxFaults {
+		return errStop
+	}
+	return nil
 }
 
 // jobsOf are the nodes of a document's jobs: itself, or those in its one field "jobs".
@@ -143,42 +202,26 @@ func (d *decoder) jobsOf(doc *node) []*node {
 	return nil
 }
 
-// readPayload reads a payload file, whose path is relative to the directory of the file that names it.
-func readPayload(file, name string) ([]byte, error) {
+// payload reads a payload file, whose path is relative to the directory of the file that names it.
+func (r *reading) payload(ctx context.Context, file, name string) (body []byte, err error) {
 	if !filepath.IsAbs(name) && file != Stdin {
-		name = filepath.Join(filepath.Dir(file), name)
+		dir := filepath.Dir(file)
+		if !filepath.IsLocal(name) { // ".." is the parent of the directory itself, not of a link to it
+			if dir, err = resolve(dir); err != nil {
+				return nil, fmt.Errorf("read file: %w", err)
+			}
+		}
+		name = filepath.Join(dir, name)
 	}
-	return readAll(name, nil, maxPayloadFile)
-}
-
-func readAll(path string, stdin io.Reader, limit int64) ([]byte, error) {
-	in := stdin
-	if path != Stdin || stdin == nil {
-		file, err := os.Open(path)
-		if err != nil {
+	body, ok := r.payloads[name]
+	if !ok {
+		if body, err = (input.Opener{Idle: r.options.IdleTimeout}).ReadAll(ctx, name, maxPayload); err != nil {
 			return nil, fmt.Errorf("read file: %w", err)
 		}
-		defer file.Close()
-		info, err := file.Stat()
-		if err != nil {
-			return nil, fmt.Errorf("read file: %w", err)
-		}
-		if info.Size() > limit {
-			return nil, tooLong(path, limit)
-		}
-		in = file
+		r.payloads[name] = body
 	}
-	// What is no file has no size: its end is looked for up to the limit.
-	body, err := io.ReadAll(io.LimitReader(in, limit+1))
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", path, err)
-	}
-	if int64(len(body)) > limit {
-		return nil, tooLong(path, limit)
+	if over := r.budget.spendBytes(len(body)); over != nil {
+		return nil, fmt.Errorf("is one too many: %w", over)
 	}
 	return body, nil
-}
-
-func tooLong(path string, limit int64) error {
-	return fmt.Errorf("read %s: it is longer than %d bytes", path, limit)
 }

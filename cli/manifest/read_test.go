@@ -85,27 +85,3 @@ func TestSurrogates(t *testing.T) {
 		t.Errorf("YAML: %q", got)
 	}
 }
-
-// A file that is too long is refused by its length, before it is read.
-func TestFilesAreBounded(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "jobs.yaml")
-	if err := os.WriteFile(file, []byte("0123456789"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if body, err := readAll(file, nil, 10); err != nil || len(body) != 10 {
-		t.Errorf("at the limit: %q, %v", body, err)
-	}
-	_, err := readAll(file, nil, 9)
-	_, stdinErr := readAll(Stdin, strings.NewReader("0123456789"), 9)
-	for _, err := range []error{err, stdinErr} {
-		if err == nil || !strings.Contains(err.Error(), "longer than 9 bytes") {
-			t.Errorf("beyond it: %v", err)
-		}
-	}
-	if err := os.Truncate(file, maxFileBytes+1); err != nil {
-		t.Fatal(err)
-	}
-	if n := testing.AllocsPerRun(1, func() { _, err = Read([]string{file}, nil, "default") }); err == nil || n > 100 {
-		t.Errorf("a file of one byte too many: %v, %v allocations", err, n)
-	}
-}

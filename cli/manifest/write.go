@@ -3,71 +3,134 @@ package manifest
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"unicode"
+	"unicode/utf8"
 
 	"go.yaml.in/yaml/v4"
 )
 
-// Writer writes jobs as one file: YAML with a document per job, or JSON with all of them in one.
+// Writer writes jobs as one file: YAML with a document per job, or JSON with all of them in one. It keeps nothing of a job after
+// writing it.
 type Writer struct {
-	w    io.Writer
-	yaml *yaml.Dumper
-	n    int
+	w      io.Writer
+	isYAML bool
+	begun  bool
+	n      int
 }
 
 // NewYAML is a Writer of YAML.
-func NewYAML(w io.Writer) (*Writer, error) {
-	dumper, err := yaml.NewDumper(w, yaml.WithIndent(2), yaml.WithLineWidth(-1))
-	if err != nil {
-		return nil, fmt.Errorf("make dumper: %w", err)
-	}
-	return &Writer{w: w, yaml: dumper}, nil
-}
+func NewYAML(w io.Writer) (*Writer, error) { return &Writer{w: w, isYAML: true}, nil }
 
 // NewJSON is a Writer of JSON: {"jobs": [...]}.
 func NewJSON(w io.Writer) *Writer { return &Writer{w: w} }
 
+// Begin writes the start of the file, after which Read refuses it unless Close has ended it. It is optional, and must come before
+// the first Write.
+func (w *Writer) Begin() error {
+	w.begun = true
+	if w.isYAML {
+		return w.put(exportBegin + "\n")
+	}
+	return w.put("{\n  \"jobs\": [")
+}
+
 // Write writes a job. Read, given what is written, has the same.
 func (w *Writer) Write(job Job) error {
-	n := encode(job)
-	w.n++
-	if w.yaml != nil {
-		if err := w.yaml.Dump(yamlNode(n)); err != nil {
-			return fmt.Errorf("write job %s: %w", job.Spec.GetId(), err)
-		}
-		return nil
+	write := w.writeJSON
+	if w.isYAML {
+		write = w.writeYAML
 	}
+	if err := write(encode(job)); err != nil {
+		return fmt.Errorf("write job %s: %w", job.Spec.GetId(), err)
+	}
+	w.n++
+	return nil
+}
+
+func (w *Writer) writeYAML(n *node) error {
+	var b bytes.Buffer
+	if w.n > 0 {
+		b.WriteString("---\n")
+	}
+	// A dumper keeps every event of its stream, so each document gets a new one.
+	dumper, err := yaml.NewDumper(&b, yaml.WithIndent(2), yaml.WithLineWidth(-1))
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(dumper.Dump(yamlNode(n)), dumper.Close()); err != nil {
+		return err
+	}
+	_, err = w.w.Write(escapeInvisible(b.Bytes()))
+	return err
+}
+
+// escapeInvisible escapes the characters that the library writes raw although they do not print, such as bidirectional overrides.
+// They occur only inside double quotes: see textStyle and keyStyle.
+func escapeInvisible(document []byte) []byte {
+	out := make([]byte, 0, len(document))
+	for _, r := range string(document) {
+		switch {
+		case r < utf8.RuneSelf || unicode.IsGraphic(r):
+			out = utf8.AppendRune(out, r)
+		case r <= 0xffff:
+			out = fmt.Appendf(out, `\u%04X`, r)
+		default:
+			out = fmt.Appendf(out, `\U%08X`, r)
+		}
+	}
+	return out
+}
+
+func (w *Writer) writeJSON(n *node) error {
 	compact, fault := compactJSON(n)
 	if fault != nil {
-		return fmt.Errorf("write job %s: %w", job.Spec.GetId(), fault)
+		return fault
+	}
+	if !w.begun {
+		if err := w.Begin(); err != nil {
+			return err
+		}
 	}
 	var b bytes.Buffer
-	if w.n == 1 {
-		b.WriteString("{\n  \"jobs\": [\n    ")
-	} else {
-		b.WriteString(",\n    ")
+	if w.n > 0 {
+		b.WriteByte(',')
 	}
+	b.WriteString("\n    ")
 	if err := json.Indent(&b, compact, "    ", "  "); err != nil {
-		return fmt.Errorf("indent job %s: %w", job.Spec.GetId(), err)
+		return err
 	}
 	_, err := w.w.Write(b.Bytes())
 	return err
 }
 
-// Close ends the file.
+// Close ends the file and marks it as complete.
 func (w *Writer) Close() error {
 	switch {
-	case w.yaml != nil && w.n == 0: // the library does not know how to end what has not begun
+	case w.isYAML && w.begun:
+		return w.put(exportEnd + "\n")
+	case w.isYAML:
 		return nil
-	case w.yaml != nil:
-		return w.yaml.Close()
+	case !w.begun:
+		return w.put("{\n  \"jobs\": []\n}\n")
 	case w.n == 0:
-		_, err := io.WriteString(w.w, "{\n  \"jobs\": []\n}\n")
-		return err
+		return w.put("]\n}\n")
 	}
-	_, err := io.WriteString(w.w, "\n  ]\n}\n")
+	return w.put("\n  ]\n}\n")
+}
+
+// Abort is called in place of Close when jobs are missing. It leaves a file that no YAML or JSON parser accepts.
+func (w *Writer) Abort() error {
+	if w.isYAML {
+		return w.put(exportFailed + "\n")
+	}
+	return w.put("\n")
+}
+
+func (w *Writer) put(text string) error {
+	_, err := io.WriteString(w.w, text)
 	return err
 }
 

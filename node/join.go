@@ -194,6 +194,7 @@ func (n *Node) Join(ctx context.Context, req *clusterv1.JoinRequest) (*clusterv1
 	if err != nil {
 		return busy(err.Error())
 	}
+	registered := slices.ContainsFunc(stores, func(s control.StoreRecord) bool { return s.UUID == req.GetStoreUuid() })
 	var living []string
 	for _, s := range stores {
 		if s.UUID == req.GetStoreUuid() && s.State == control.StoreGone {
@@ -209,6 +210,8 @@ func (n *Node) Join(ctx context.Context, req *clusterv1.JoinRequest) (*clusterv1
 		switch {
 		case s.UUID == n.dir.Ident().StoreUUID:
 			return &clusterv1.JoinResponse{Reason: fmt.Sprintf("%s at %s is this node, and it lives", s.Name, s.Addr)}, nil
+		case s.Live && heard && registered && s.Name != req.GetName():
+			return busy(fmt.Sprintf("%s has not recorded that it has left %s", s.Name, s.Addr))
 		case s.Live && heard:
 			return &clusterv1.JoinResponse{Reason: fmt.Sprintf("%s at %s lives: two nodes of one name or address cannot be; "+
 				"end that process first, or give this one another --name and address", s.Name, s.Addr)}, nil

@@ -1,10 +1,12 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/node/control"
@@ -19,6 +21,40 @@ func (n *Node) members() control.Membership {
 		return etcd
 	}
 	return n.remote
+}
+
+// awaitMember returns when this node's member can serve. While it waits, it looks for members that have moved.
+func (n *Node) awaitMember(ctx context.Context, etcd *control.Server) error {
+	if n.inner != nil {
+		searching, stop := context.WithCancel(ctx)
+		var search sync.WaitGroup
+		search.Go(func() { n.findMovedMembers(searching, etcd) })
+		defer search.Wait()
+		defer stop()
+	}
+	return etcd.Ready(ctx)
+}
+
+// findMovedMembers probes the configured and the recorded addresses until ctx ends, and tells etcd where each node of this
+// cluster responds. Nodes are recognised by their stores, not by their names or positions in --peers.
+func (n *Node) findMovedMembers(ctx context.Context, etcd *control.Server) {
+	logged := time.Now()
+	for pause(ctx, probeEvery) == nil {
+		s := n.surveyPeers(ctx, n.knownAddrs(etcd.LocalMembers()))
+		if ctx.Err() != nil {
+			return
+		}
+		var errs []error
+		for _, r := range s.own {
+			// Earlier releases do not report their address.
+			errs = append(errs, etcd.Redirect(r.res.GetStoreUuid(), peerURL(cmp.Or(r.res.GetAddress(), r.addr))))
+		}
+		if time.Since(logged) > waitLogEvery {
+			n.logger.Warn("waiting for a majority of the control plane's members; if nodes have moved, give their new addresses in --peers",
+				"responding", len(s.own), "unreachable", s.describeSilent(), "error", errors.Join(errs...))
+			logged = time.Now()
+		}
+	}
 }
 
 // keepMember brings the member's record up to date, and makes it a voter when the cluster has its members.

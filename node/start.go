@@ -81,7 +81,7 @@ func (n *Node) runMember(ctx context.Context, etcd *control.Server) error {
 		n.inner.etcd.Store(&handler)
 		n.web.waitFor("a majority of the control plane's members")
 	}
-	if err := etcd.Ready(ctx); err != nil {
+	if err := n.awaitMember(ctx, etcd); err != nil {
 		return err
 	}
 	n.parts.start("etcd", etcd.Run)
@@ -155,6 +155,8 @@ func (n *Node) startAlone(ctx context.Context) (err error) {
 		if err := n.makeReplicas(m); err != nil {
 			return err
 		}
+	} else if err := n.restoreControlPlane(ctx); err != nil {
+		return err
 	}
 	if err := n.register(ctx); err != nil {
 		return err

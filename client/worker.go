@@ -37,6 +37,9 @@ type WorkerConfig struct {
 	Concurrency int
 	// ClaimBatch is how many executions one call asks for at most, 1 to 1,000. Default: Concurrency and Prefetch, at most 1,000.
 	ClaimBatch int
+	// ClaimBytes limits the total size of the executions that one call brings, at most 32 MiB. A call always brings at least one
+	// if any is ready. Default: the server's, 3 MiB.
+	ClaimBytes int
 	// Prefetch is how many more executions than there are places may be claimed, at most 1,000: they wait here with their leases
 	// kept alive, so that handlers much shorter than a call find their next one at once. Others cannot have them meanwhile.
 	// What was not begun is given back when the worker stops. Default: 0.
@@ -126,6 +129,8 @@ func (c WorkerConfig) validate(handler Handler) *Error {
 		return invalid("prefetch", "want at most 1,000, is %d", c.Prefetch)
 	case c.ClaimBatch < 1 || c.ClaimBatch > 1000:
 		return invalid("claim batch", "want 1 to 1,000, is %d", c.ClaimBatch)
+	case c.ClaimBytes < 0 || c.ClaimBytes > 32<<20:
+		return invalid("claim bytes", "want at most 32 MiB, is %d", c.ClaimBytes)
 	case c.Lease != 0 && (c.Lease < time.Second || c.Lease > 24*time.Hour):
 		return invalid("lease", "want 1 s to 24 h, is %s", c.Lease)
 	case c.Wait < 0 || c.Wait > time.Minute:
@@ -243,7 +248,7 @@ func (r *run) claim(
 ) (res *carillonv1.ClaimResponse, repeated bool, err error) {
 	req := &carillonv1.ClaimRequest{
 		Worker: r.worker.config.Name, ClaimId: id, Queues: r.worker.config.Queues, Weights: r.worker.weights,
-		MaxExecutions: uint32(n), Wait: durationpb.New(wait), FirstTry: firstTry,
+		MaxExecutions: uint32(n), MaxBytes: uint32(r.worker.config.ClaimBytes), Wait: durationpb.New(wait), FirstTry: firstTry,
 	}
 	if r.worker.config.Lease > 0 {
 		req.Lease = durationpb.New(r.worker.config.Lease)

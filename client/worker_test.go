@@ -581,6 +581,7 @@ func TestWorkerConfigNamesTheFieldAtFault(t *testing.T) {
 	tests := map[string]client.WorkerConfig{
 		"queues":      {},
 		"concurrency": {Queues: []string{"q"}, Concurrency: -1},
+		"claim bytes": {Queues: []string{"q"}, ClaimBytes: 32<<20 + 1},
 		"claim batch": {Queues: []string{"q"}, ClaimBatch: 1001},
 		"lease":       {Queues: []string{"q"}, Lease: time.Millisecond},
 		"wait":        {Queues: []string{"q"}, Wait: 61 * time.Second},

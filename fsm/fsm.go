@@ -140,6 +140,8 @@ type TimerRef struct {
 	Kind TimerKind
 	// Queue is set for timers that make an execution ready.
 	Queue string
+	// LeaseBytes is RowLeaseBytes of a row that holds its execution, that of a one-shot job or a retry; otherwise 0.
+	LeaseBytes int
 }
 
 // ReadyRef is a ready execution, as the dispatcher needs it.
@@ -151,6 +153,8 @@ type ReadyRef struct {
 	FairnessKey string
 	NominalMS   int64
 	ReadyMS     int64
+	// LeaseBytes is RowLeaseBytes of the row.
+	LeaseBytes int
 }
 
 // KeyRun is keys in ascending order that have hardly a row between them.

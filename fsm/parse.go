@@ -198,7 +198,7 @@ func parseEndedKey(key []byte) (ref endedRef, ok bool) {
 	return ref, k.end()
 }
 
-// DecodeReady reads a ready row's key. ReadyMS stands in the value and is left 0.
+// DecodeReady reads a ready row's key. ReadyMS and LeaseBytes come from the value and are left 0.
 func DecodeReady(key []byte) (ReadyRef, error) {
 	id, queue, fairness, priority, ok := parseReadyKey(key)
 	if !ok {

@@ -48,7 +48,11 @@ func encodeNamed(e *storagev1.Execution) []byte {
 func (a *apply) putTimer(atMS int64, key, value []byte, kind TimerKind, queue string) {
 	a.s.Set(key, value)
 	a.lowerTimers(atMS, key)
-	a.effects.Timers = append(a.effects.Timers, TimerRef{AtMS: atMS, Kind: kind, Queue: queue})
+	ref := TimerRef{AtMS: atMS, Kind: kind, Queue: queue}
+	if kind == TimerOneShot || kind == TimerRetry {
+		ref.LeaseBytes = RowLeaseBytes(key, value)
+	}
+	a.effects.Timers = append(a.effects.Timers, ref)
 }
 
 func (a *apply) lowerTimers(atMS int64, key []byte) {
@@ -82,14 +86,14 @@ func (a *apply) dropWaiting(key []byte) {
 func (a *apply) putReady(e *storagev1.Execution) {
 	e.State = storagev1.ExecutionState_EXECUTION_STATE_READY
 	e.ReadyMs = a.meta.ClockMs
-	key := ReadyKey(e)
-	a.s.Set(key, mustEncode(e.MarshalVT()))
+	key, value := ReadyKey(e), mustEncode(e.MarshalVT())
+	a.s.Set(key, value)
 	a.meta.Ready++
 	a.emit(storagev1.EventType_EVENT_TYPE_READY, e)
 	t := e.Template
 	a.effects.Ready = append(a.effects.Ready, ReadyRef{
 		Key: key, Queue: t.GetQueue(), Priority: t.GetPriority(), Tenant: e.Tenant, FairnessKey: t.GetFairnessKey(),
-		NominalMS: e.NominalMs, ReadyMS: e.ReadyMs,
+		NominalMS: e.NominalMs, ReadyMS: e.ReadyMs, LeaseBytes: RowLeaseBytes(key, value),
 	})
 }
 

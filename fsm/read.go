@@ -130,7 +130,7 @@ func ScanReady(r Reader, start, end []byte, fn func(ReadyRef) bool) {
 		if err != nil || !ok {
 			panic(corrupt(key))
 		}
-		ref.ReadyMS = int64(readyMS)
+		ref.ReadyMS, ref.LeaseBytes = int64(readyMS), RowLeaseBytes(key, value)
 		return fn(ref)
 	})
 }

@@ -156,7 +156,10 @@ func TestScans(t *testing.T) {
 			t.Fatalf("no row at %q", ref.Key)
 		}
 		e := decodeExecution(ref.Key, value)
-		want := ReadyRef{ref.Key, e.Template.Queue, e.Template.Priority, e.Tenant, e.Template.FairnessKey, e.NominalMs, e.ReadyMs}
+		want := ReadyRef{ref.Key, e.Template.Queue, e.Template.Priority, e.Tenant, e.Template.FairnessKey, e.NominalMs, e.ReadyMs, ref.LeaseBytes}
+		if ref.LeaseBytes < LeaseBytes(e) {
+			t.Fatalf("the row's bound is %d bytes, the execution's %d", ref.LeaseBytes, LeaseBytes(e))
+		}
 		if fmt.Sprint(ref) != fmt.Sprint(want) {
 			t.Fatalf("%+v, want %+v", ref, want)
 		}
@@ -187,7 +190,8 @@ func TestEffects(t *testing.T) {
 		sc.apply(commands[a.cmd](sc, a))
 		return sc.fx
 	}
-	if fx := do("create id=a at=10s"); len(fx.Timers) != 1 || fx.Timers[0] != (TimerRef{epochMS + 10_000, TimerOneShot, "q"}) {
+	if fx := do("create id=a at=10s"); len(fx.Timers) != 1 || fx.Timers[0].LeaseBytes == 0 ||
+		fx.Timers[0] != (TimerRef{epochMS + 10_000, TimerOneShot, "q", fx.Timers[0].LeaseBytes}) {
 		t.Errorf("create: %+v", fx)
 	}
 	if fx := do("advance now=12s"); len(fx.Ready) != 1 || fx.Ready[0].ReadyMS != epochMS+12_000 || fx.Ready[0].Queue != "q" || len(fx.LatenessMS) != 0 {

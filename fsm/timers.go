@@ -81,7 +81,7 @@ func DecodeTimer(key, value []byte) (TimerRef, error) {
 		if !ok {
 			return TimerRef{}, fmt.Errorf("decode timer %q: %w", key, errValue)
 		}
-		ref.Queue = string(queue)
+		ref.Queue, ref.LeaseBytes = string(queue), RowLeaseBytes(key, value)
 	case TimerRecurring:
 		ref.Queue = string(value)
 	case TimerLeaseEnd, TimerStartDeadline, TimerExpand, TimerPauseEnd, TimerResume:

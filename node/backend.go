@@ -136,7 +136,7 @@ func (n *Node) poll(ctx context.Context, req rpc.PollRequest) ([]*storagev1.Exec
 	}
 	leases, err := n.dispatcher.Poll(ctx, dispatch.PollRequest{
 		ClaimID: req.ClaimID, Worker: req.Worker, Queues: req.Queues, Weights: req.Weights, Max: req.Max, LeaseMS: req.LeaseMS,
-		Wait: req.Wait,
+		MaxBytes: req.MaxBytes, Wait: req.Wait,
 	})
 	switch {
 	case err == nil:

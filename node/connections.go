@@ -1,8 +1,12 @@
 package node
 
 import (
+	"container/list"
+	"errors"
 	"net"
+	"net/http"
 	"sync"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/node/peer"
 )
@@ -23,31 +27,76 @@ func callersWithin(connections int) (served, waiting int) {
 	return connections - 2*waiting, waiting
 }
 
-// boundListener accepts no more connections than may be open; others wait until one is closed.
+const (
+	// minIdle is how long a connection must have been without a request before it is closed to admit another.
+	minIdle = time.Second
+	// idleRecheck is how often a connection that waits for a slot looks for an idle one.
+	idleRecheck = 100 * time.Millisecond
+)
+
+// boundListener limits the number of open connections. A connection beyond the limit replaces the one that has been idle
+// longest, so that connections which send nothing cannot lock workers out. If none is idle it waits.
 type boundListener struct {
 	net.Listener
 	places chan struct{}
 	closed chan struct{}
 	close  sync.Once
+
+	mu sync.Mutex
+	// idle holds the *boundConn that have no request, longest idle first.
+	idle list.List
 }
 
 func newBoundListener(l net.Listener, most int) *boundListener {
 	return &boundListener{Listener: l, places: make(chan struct{}, most), closed: make(chan struct{})}
 }
 
-// Accept waits for a place, then for a connection.
+// Accept waits for a connection, then for a slot.
 func (l *boundListener) Accept() (net.Conn, error) {
-	select {
-	case l.places <- struct{}{}:
-	case <-l.closed:
-		return nil, net.ErrClosed
-	}
 	conn, err := l.Listener.Accept()
 	if err != nil {
-		<-l.places
 		return nil, err
 	}
-	return &boundConn{Conn: conn, leave: sync.OnceFunc(func() { <-l.places })}, nil
+	for !l.tryAcquire() {
+		if l.closeIdlest() {
+			continue
+		}
+		select {
+		case l.places <- struct{}{}:
+			return l.wrap(conn), nil
+		case <-time.After(idleRecheck):
+		case <-l.closed:
+			return nil, errors.Join(net.ErrClosed, conn.Close())
+		}
+	}
+	return l.wrap(conn), nil
+}
+
+func (l *boundListener) tryAcquire() bool {
+	select {
+	case l.places <- struct{}{}:
+		return true
+	default:
+		return false
+	}
+}
+
+func (l *boundListener) wrap(conn net.Conn) net.Conn {
+	return &boundConn{Conn: conn, listener: l, leave: sync.OnceFunc(func() { <-l.places })}
+}
+
+// closeIdlest closes the connection that has been idle longest, if that is at least minIdle, and reports whether it did.
+func (l *boundListener) closeIdlest() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	first := l.idle.Front()
+	if first == nil || time.Since(first.Value.(*boundConn).idleSince) < minIdle {
+		return false
+	}
+	c := l.idle.Remove(first).(*boundConn)
+	c.idle = nil
+	_ = c.Close() // it fails only if the server has just closed it
+	return true
 }
 
 func (l *boundListener) Close() error {
@@ -55,10 +104,33 @@ func (l *boundListener) Close() error {
 	return l.Listener.Close()
 }
 
-// boundConn gives its place back when it is closed.
+// trackIdle is the http.Server.ConnState hook that tells a boundListener which of its connections have no request. One whose
+// headers are incomplete has none yet.
+func trackIdle(conn net.Conn, state http.ConnState) {
+	c, ok := conn.(*boundConn)
+	if !ok {
+		return
+	}
+	l := c.listener
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if c.idle != nil {
+		l.idle.Remove(c.idle)
+		c.idle = nil
+	}
+	if state == http.StateNew || state == http.StateIdle {
+		c.idle, c.idleSince = l.idle.PushBack(c), time.Now()
+	}
+}
+
+// boundConn frees its slot when it is closed.
 type boundConn struct {
 	net.Conn
-	leave func()
+	listener *boundListener
+	leave    func()
+	// idle is its element of listener.idle, or nil. It and idleSince are guarded by listener.mu.
+	idle      *list.Element
+	idleSince time.Time
 }
 
 func (c *boundConn) Close() error {

@@ -1,9 +1,16 @@
 package node
 
 import (
+	"context"
 	"errors"
+	"io"
+	"log/slog"
 	"net"
+	"net/http"
 	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
 )
 
 // Beyond the bound a connection waits until another is closed; closing twice makes no second place.
@@ -48,6 +55,61 @@ func TestConnectionsAreBounded(t *testing.T) {
 	}
 	if err := <-ended; !errors.Is(err, net.ErrClosed) {
 		t.Errorf("ended with %v", err)
+	}
+}
+
+// At the limit, a connection that sends nothing gives way to a new one. An older one with a long poll does not.
+func TestIdleConnectionsGiveWay(t *testing.T) {
+	front, err := listen("127.0.0.1:0", slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	front.bound(front.listener, 2)
+	polling, finish := make(chan struct{}), make(chan struct{})
+	front.open(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/poll" {
+			close(polling)
+			<-finish
+		}
+	}))
+	addr := front.listener.Addr().String()
+	get := func(path string) error {
+		transport := &http.Transport{Protocols: new(http.Protocols)}
+		transport.Protocols.SetUnencryptedHTTP2(true)
+		defer transport.CloseIdleConnections()
+		res, err := (&http.Client{Transport: transport}).Get("http://" + addr + path)
+		if err != nil {
+			return err
+		}
+		return res.Body.Close()
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	var group errgroup.Group
+	group.Go(func() error { return front.serve(ctx, minIdle) })
+	group.Go(func() error {
+		defer stop()
+		return get("/poll")
+	})
+	<-polling
+	idle, err := net.Dial("tcp", addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer idle.Close()
+	// After one request only the idle timeout, which is minutes away, would close it.
+	if _, err := io.WriteString(idle, "GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"); err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(idle.SetDeadline(time.Now().Add(time.Minute)), get("/heartbeat")); err != nil {
+		t.Error(err)
+	}
+	if _, err := io.ReadAll(idle); err != nil {
+		t.Errorf("the idle connection was not closed: %v", err)
+	}
+	close(finish)
+	if err := group.Wait(); err != nil {
+		t.Error(err)
 	}
 }
 

@@ -15,17 +15,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
-	"golang.org/x/sync/errgroup"
+
+	"github.com/carillon-scheduler/carillon/internal/httpserver"
 )
 
-const (
-	// maxStreams bounds the calls one connection may have under way.
-	maxStreams        = 4096
-	readHeaderTimeout = 10 * time.Second
-	idleTimeout       = 5 * time.Minute
-	// writeByteTimeout ends a connection that takes no byte for so long: its calls may hold rows open.
-	writeByteTimeout = 30 * time.Second
-)
+// maxProbeBytes bounds the body of a request for health or metrics, which nothing reads.
+const maxProbeBytes = 64 << 10
 
 // web is the node's one port: the API, health and metrics. It answers from the start: until the node can serve it says what
 // is waited for.
@@ -81,6 +76,11 @@ func (w *web) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 		(*handler).ServeHTTP(rw, r)
 		return
 	}
+	httpserver.Limit(http.HandlerFunc(w.serveStarting), maxProbeBytes).ServeHTTP(rw, r)
+}
+
+// serveStarting answers with what the start waits for.
+func (w *web) serveStarting(rw http.ResponseWriter, r *http.Request) {
 	reason := "starting"
 	if waiting := w.waiting.Load(); waiting != nil {
 		reason += ": " + *waiting
@@ -102,64 +102,34 @@ func (w *web) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 
 // serve answers until ctx ends, then lets calls under way finish for at most grace.
 func (w *web) serve(ctx context.Context, grace time.Duration) error {
-	server := newServer(w, w.logger)
+	server := httpserver.New(w, w.logger)
+	server.ConnState = trackIdle
 	server.Protocols = new(http.Protocols)
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetUnencryptedHTTP2(true)
-	return serveHTTP(ctx, server, w.listener, grace)
+	return httpserver.Serve(ctx, server, w.listener, grace)
 }
 
-// newServer is a server within the node's limits.
-func newServer(handler http.Handler, logger *slog.Logger) *http.Server {
-	return &http.Server{
-		Handler:           handler,
-		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReadFrameSize: 256 << 10, WriteByteTimeout: writeByteTimeout},
-		ReadHeaderTimeout: readHeaderTimeout,
-		IdleTimeout:       idleTimeout,
-		ErrorLog:          slog.NewLogLogger(logger.Handler(), slog.LevelDebug),
-	}
-}
-
-// serveHTTP has server answer on l until ctx ends, with which others may close l too. It returns when the calls under way have
-// ended; those that last longer than grace are cut off.
-func serveHTTP(ctx context.Context, server *http.Server, l net.Listener, grace time.Duration) error {
-	group, ended := errgroup.WithContext(ctx)
-	group.Go(func() error {
-		err := server.Serve(l)
-		if ctx.Err() != nil {
-			return nil
-		}
-		return fmt.Errorf("serve on %s: %w", l.Addr(), err)
-	})
-	group.Go(func() error {
-		<-ended.Done()
-		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), grace)
-		defer cancel()
-		err := server.Shutdown(end)
-		if errors.Is(err, context.DeadlineExceeded) {
-			err = server.Close()
-		}
-		return err
-	})
-	return group.Wait()
-}
+// The peer port is served with the same limits and the same shutdown as the public one.
+var (
+	newServer = httpserver.New
+	serveHTTP = httpserver.Serve
+)
 
 // routes puts health and metrics beside the API. It looks at whole paths, unlike http.ServeMux, which redirects those with
 // "." and ".." in them: the ids of jobs may be just that. note is what health is to tell besides.
 func routes(api http.Handler, registry *prometheus.Registry, ready func() []string, note string) http.Handler {
-	exposition := promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})
+	probes := map[string]http.Handler{
+		"/healthz": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { writeHealth(w, nil, note) }),
+		"/readyz":  http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { writeHealth(w, ready(), note) }),
+		"/metrics": promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}),
+	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		reads := r.Method == http.MethodGet || r.Method == http.MethodHead
-		switch {
-		case reads && r.URL.Path == "/healthz":
-			writeHealth(w, nil, note)
-		case reads && r.URL.Path == "/readyz":
-			writeHealth(w, ready(), note)
-		case reads && r.URL.Path == "/metrics":
-			exposition.ServeHTTP(w, r)
-		default:
-			api.ServeHTTP(w, r)
+		if probe := probes[r.URL.Path]; probe != nil && (r.Method == http.MethodGet || r.Method == http.MethodHead) {
+			httpserver.Limit(probe, maxProbeBytes).ServeHTTP(w, r)
+			return
 		}
+		api.ServeHTTP(w, r) // it applies the limits of each method itself
 	})
 }
 

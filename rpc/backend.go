@@ -107,6 +107,8 @@ type PollRequest struct {
 	// Weights of queues by name; those without one have 1.
 	Weights map[string]uint32
 	Max     int
+	// MaxBytes bounds the sum of the leases' fsm.LeaseBytes, unless there is only one; 0: no bound.
+	MaxBytes int
 	// LeaseMS is the lease's length; 0: each job's own.
 	LeaseMS int64
 	Wait    time.Duration

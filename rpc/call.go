@@ -10,8 +10,12 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/internal/httpserver"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
+
+// bufferedBytes of a response stay in net/http's buffer until its handler returns.
+const bufferedBytes = 2 << 10
 
 // Metrics is told of each call. Implementations must be safe for concurrent use and must not block.
 type Metrics interface {
@@ -22,13 +26,11 @@ type Metrics interface {
 // call is one HTTP request on its way through the handlers. It is the response writer, too, so that an answer that could
 // not be written is noticed. Not safe for concurrent use; handlers run on the request's goroutine.
 type call struct {
-	http.ResponseWriter
+	*httpserver.Transfer
 	writeErr error
 	written  int
 	// body is where the request's message comes from.
 	body intake
-	// maxDelivery is how long writing a part of the answer may take.
-	maxDelivery time.Duration
 
 	// requestID is the caller's, or made here; it stands in the log and in the answer.
 	requestID string
@@ -51,7 +53,7 @@ func callOf(ctx context.Context) *call {
 
 // newCall takes identity and trace from the request's headers. Malformed ones are ignored: they are for people.
 func newCall(w http.ResponseWriter, r *http.Request) *call {
-	c := &call{ResponseWriter: w}
+	c := &call{Transfer: httpserver.NewTransfer(w, r)}
 	var v violations
 	if id := r.Header.Get("X-Request-Id"); id != "" {
 		if v.key("X-Request-Id", id); len(v.list) == 0 {
@@ -81,16 +83,9 @@ func traceID(traceparent string) string {
 	return id
 }
 
-// Write gives up on a caller that does not take a large answer: what the answer holds must not stay for ever.
+// Write notes whether the response could be written.
 func (c *call) Write(b []byte) (int, error) {
-	if len(b) > quietBytes && c.maxDelivery > 0 {
-		control := http.NewResponseController(c.ResponseWriter)
-		if control.SetWriteDeadline(time.Now().Add(c.maxDelivery)) == nil {
-			// What the caller sends next has all the time again; a broken connection tells itself.
-			defer func() { _ = control.SetWriteDeadline(time.Time{}) }()
-		}
-	}
-	n, err := c.ResponseWriter.Write(b)
+	n, err := c.Transfer.Write(b)
 	c.written += n
 	if err != nil {
 		c.writeErr = err
@@ -100,13 +95,10 @@ func (c *call) Write(b []byte) (int, error) {
 
 // Flush is needed by the gRPC protocols.
 func (c *call) Flush() {
-	if err := http.NewResponseController(c.ResponseWriter).Flush(); err != nil && !errors.Is(err, http.ErrNotSupported) {
+	if err := c.FlushError(); err != nil && !errors.Is(err, http.ErrNotSupported) {
 		c.writeErr = err
 	}
 }
-
-// Unwrap lets http.ResponseController reach the server's writer.
-func (c *call) Unwrap() http.ResponseWriter { return c.ResponseWriter }
 
 // command starts a command that carries the call's identity into the events.
 func (c *call) command() *storagev1.Command {
@@ -127,7 +119,7 @@ func observed[Req, Res any](
 			}
 			err = s.finish(ctx, procedure, start, err)
 		}()
-		callOf(ctx).body.complete()
+		callOf(ctx).body.decoded(req)
 		return handle(ctx, req)
 	}
 }

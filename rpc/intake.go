@@ -2,77 +2,47 @@ package rpc
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/httpserver"
 )
 
-const (
-	// quietBytes is the room that a message may take without being watched while it arrives.
-	quietBytes = 64 << 10
-	// maxSilence bounds the pauses within a larger message: a caller that has stopped must not keep room from others.
-	maxSilence = 20 * time.Second
-	// maxDelivery bounds how long one write of a larger answer takes: 32 MiB need half a megabyte a second.
-	maxDelivery = time.Minute
-	// maxDrainBytes and maxDrain bound what is read of a message after its answer: see drain.
-	maxDrainBytes = 64 << 20
-	maxDrain      = 10 * time.Second
-	// bufferedBytes of an answer stay in net/http's buffer until its handler returns.
-	bufferedBytes = 2 << 10
-)
+// envelopeBytes is the prefix of a gRPC or gRPC-web message.
+const envelopeBytes = 5
 
-var errNoRoom = &Overloaded{Reason: "the node works on as much as it can hold", RetryAfter: time.Second}
+var errNoRoom = &Overloaded{Reason: "the node has no memory left for more requests", RetryAfter: time.Second}
 
-// intake is a request's body on its way in. The room it takes in the node's bound on messages under way is what it
-// announced; or what has arrived, if that is more; and while it may have to be decompressed, as much as it may become.
-// The zero value takes no room. Not safe for concurrent use, as a body is not.
+// intake is a request's body. It limits the body's size and charges what arrives to the node's budget. Like any body it is
+// not safe for concurrent use.
 type intake struct {
-	io.ReadCloser
-	s       *server
-	control *http.ResponseController
-	arrived int64
-	room    int64
-	// surplus is the room for what may come of decompression.
-	surplus int64
-	watched bool
-	// ended: nothing more is to be read, or came in time.
-	ended bool
+	body   io.Reader
+	budget *budget
+	charge charge
+	// maxBytes and report are those of the method that is called.
+	maxBytes   int64
+	report     bool
+	compressed bool
+	announced  int64
+	arrived    int64
 }
 
-// admit makes room for a request's message of at most maxBytes and watches over its arrival; it is false if there is none.
-func (s *server) admit(c *call, r *http.Request, maxBytes int64) bool {
-	// Who announces more than is allowed is refused later, and takes no room from the others.
-	room, surplus := max(0, r.ContentLength), int64(0)
-	if room > maxBytes {
-		room = 0
+// open makes in the body of r. Until expect is called its limit is that of health checks and reflection.
+func (in *intake) open(b *budget, t *httpserver.Transfer, r *http.Request) {
+	*in = intake{
+		body: t, budget: b, charge: charge{caller: t}, maxBytes: maxOtherBytes,
+		compressed: isCompressed(r.Header), announced: r.ContentLength,
 	}
-	if isCompressed(r.Header) {
-		surplus = maxBytes
-	}
-	if !s.take(room + surplus) {
-		return false
-	}
-	c.body = intake{
-		ReadCloser: r.Body, s: s, control: http.NewResponseController(c.ResponseWriter), room: room, surplus: surplus,
-	}
-	r.Body = &c.body
-	return true
+	r.Body = in
 }
 
-// take takes room for n more bytes, or none. A message always has room if there is no other.
-func (s *server) take(n int64) bool {
-	if total := s.inflight.Add(n); n == 0 || total <= maxInflightBytes || total == n {
-		return true
-	}
-	s.inflight.Add(-n)
-	return false
-}
+// expect says which method's message the body is, before it is read.
+func (in *intake) expect(m *method) { in.maxBytes, in.report = int64(m.maxBytes), m.report }
 
-// isCompressed looks where the protocols say so.
+// isCompressed checks the headers in which Connect and gRPC name a request's compression.
 func isCompressed(h http.Header) bool {
-	for _, name := range []string{"Content-Encoding", "Grpc-Encoding"} {
+	for _, name := range []string{"Content-Encoding", "Grpc-Encoding", "Connect-Content-Encoding"} {
 		if encoding := h.Get(name); encoding != "" && encoding != "identity" {
 			return true
 		}
@@ -80,75 +50,61 @@ func isCompressed(h http.Header) bool {
 	return false
 }
 
-// Read reads the body, and sees to it that a large one keeps coming.
+// Read reads the body. It fails just past the size limit, because Connect reads an oversized body to its end.
 func (in *intake) Read(p []byte) (int, error) {
-	if in.room > quietBytes {
-		in.watched = true
-		if err := in.limitSilence(time.Now().Add(in.s.maxSilence)); err != nil {
-			return 0, err
-		}
+	if in.arrived > in.maxBytes+envelopeBytes {
+		return 0, &http.MaxBytesError{Limit: in.maxBytes}
 	}
-	n, err := in.ReadCloser.Read(p)
+	n, err := in.body.Read(p)
+	switch {
+	case errors.Is(err, httpserver.ErrTooSlow):
+		return 0, asAnswer(&Unavailable{Reason: err.Error(), RetryAfter: time.Second})
+	case errors.Is(err, httpserver.ErrInterrupted):
+		return 0, asAnswer(errNoRoom)
+	case n == 0:
+		return 0, err
+	}
 	in.arrived += int64(n)
-	in.ended = err != nil
-	if more := in.arrived - in.room; more > 0 {
-		if !in.s.take(more) {
-			answer, _ := callError(errNoRoom)
-			return n, answer
-		}
-		in.room += more
+	size := in.arrived
+	if in.compressed {
+		size += min(in.arrived*maxGzipRatio, in.maxBytes)
 	}
-	if errors.Is(err, os.ErrDeadlineExceeded) {
-		answer, _ := callError(&Unavailable{
-			Reason: fmt.Sprintf("nothing of the message arrived for %s", in.s.maxSilence), RetryAfter: time.Second,
-		})
-		return n, answer
+	if !in.budget.resize(&in.charge, size, in.tier(size)) {
+		return 0, asAnswer(errNoRoom)
 	}
 	return n, err
 }
 
-// complete is called when the message is decoded: what its call does now may take as long as it likes.
-func (in *intake) complete() {
-	if in.surplus != 0 {
-		in.s.inflight.Add(-in.surplus)
-		in.surplus = 0
+// Close does nothing: the request's Transfer deals with the rest of the body.
+func (in *intake) Close() error { return nil }
+
+func (in *intake) tier(size int64) tier {
+	switch {
+	case !in.report:
+		return ordinary
+	case max(size, in.announced) > smallReportBytes:
+		return largeReport
 	}
-	if in.watched {
-		in.watched = false
-		// A connection that refuses is broken, and says so when it is used next.
-		_ = in.limitSilence(time.Time{})
+	return smallReport
+}
+
+// decoded replaces the estimate for a compressed message with its real size, if that is smaller.
+func (in *intake) decoded(message any) {
+	if m, ok := message.(interface{ SizeVT() int }); ok && in.compressed {
+		size := min(int64(m.SizeVT()), in.arrived*maxGzipRatio, in.maxBytes)
+		in.budget.resize(&in.charge, in.arrived+size, ordinary)
 	}
 }
 
-// drain reads and forgets the rest of a message that was answered before it was read. Over HTTP/1 a caller may send all of it
-// before he looks for the answer, and would find that the connection was reset.
-func (in *intake) drain(r *http.Request) {
-	if r.ProtoMajor != 1 || in.ended || in.arrived == r.ContentLength || r.ContentLength > maxDrainBytes {
-		return
-	}
-	if r.Header.Get("Expect") != "" {
-		return // the caller waits to be asked for the message, and will not be
-	}
-	// Whoever looks for the answer first finds it. Errors here are the connection's, which tells them when it is used next.
-	if in.control.Flush() != nil || in.limitSilence(time.Now().Add(maxDrain)) != nil {
-		return
-	}
-	if n, err := io.CopyN(io.Discard, in.ReadCloser, maxDrainBytes); n == maxDrainBytes || !errors.Is(err, io.EOF) {
-		return
-	}
-	_ = in.limitSilence(time.Time{})
-}
-
-// release gives all room back.
+// release returns the request's memory to the budget.
 func (in *intake) release() {
-	in.s.inflight.Add(-in.room - in.surplus)
-	in.room, in.surplus = 0, 0
+	if in.arrived > 0 {
+		in.budget.resize(&in.charge, 0, ordinary)
+	}
 }
 
-// limitSilence sets when a read gives up; the zero time is never.
-func (in *intake) limitSilence(until time.Time) error {
-	if err := in.control.SetReadDeadline(until); err != nil && !errors.Is(err, http.ErrNotSupported) {
-		return err
-	}
-	return nil // not supported: a request that is in memory
+// asAnswer maps an error to the API's form, which Connect passes on to the caller unchanged.
+func asAnswer(err error) error {
+	answer, _ := callError(err)
+	return answer
 }

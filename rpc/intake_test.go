@@ -11,7 +11,9 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -36,64 +38,176 @@ func zip(t *testing.T, text []byte) []byte {
 	return out.Bytes()
 }
 
-// A caller that announces much and then falls silent gives its room back, through each way in.
-func TestSilentCallersKeepNoRoom(t *testing.T) {
-	s := newTestServer(t, newFakeBackend(1))
-	s.maxSilence = 20 * time.Millisecond
-	srv := httptest.NewServer(s)
-	defer srv.Close()
-	for _, path := range []string{"/v1/jobs:batchCreate", carillonv1connect.JobServiceBatchCreateJobsProcedure} {
-		conn, err := net.Dial("tcp", srv.Listener.Addr().String())
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer conn.Close()
-		fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n{", path, maxBatchBytes)
-		res, err := http.ReadResponse(bufio.NewReader(conn), nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		body, _ := io.ReadAll(res.Body)
-		if res.StatusCode != 503 || !strings.Contains(string(body), "nothing of the message arrived") {
-			t.Errorf("%s: %d %s", path, res.StatusCode, body)
-		}
+// pipeWriter is a response writer with the deadlines of a connection. The response is recorded unless blocks is set, when it
+// goes to the connection.
+type pipeWriter struct {
+	*httptest.ResponseRecorder
+	conn   net.Conn
+	blocks bool
+}
+
+func (w pipeWriter) SetReadDeadline(at time.Time) error  { return w.conn.SetReadDeadline(at) }
+func (w pipeWriter) SetWriteDeadline(at time.Time) error { return w.conn.SetWriteDeadline(at) }
+
+func (w pipeWriter) Write(p []byte) (int, error) {
+	if w.blocks {
+		return w.conn.Write(p)
 	}
-	srv.Close() // waits for the handlers
-	if left := s.inflight.Load(); left != 0 {
-		t.Errorf("%d bytes left behind", left)
+	return w.ResponseRecorder.Write(p)
+}
+
+// stall starts a request that announces 32 MiB, sends part, and then sends nothing. It runs inside a synctest bubble. The
+// recorder may be read when calls have ended.
+func stall(s *server, calls *sync.WaitGroup, path, encoding string, part []byte) *httptest.ResponseRecorder {
+	conn, _ := net.Pipe()
+	r := httptest.NewRequest("POST", path, io.MultiReader(bytes.NewReader(part), conn))
+	r.ContentLength = maxBatchBytes
+	r.Header.Set("Content-Type", "application/json")
+	r.Header.Set("Content-Encoding", encoding)
+	w := pipeWriter{ResponseRecorder: httptest.NewRecorder(), conn: conn}
+	calls.Go(func() { s.ServeHTTP(w, r) })
+	synctest.Wait()
+	return w.ResponseRecorder
+}
+
+func postJSON(s *server, path, body string) *httptest.ResponseRecorder {
+	r, w := httptest.NewRequest("POST", path, strings.NewReader(body)), httptest.NewRecorder()
+	r.Header.Set("Content-Type", "application/json")
+	s.ServeHTTP(w, r)
+	return w
+}
+
+// What callers only announce costs nothing, and they are cut off with an error that can be retried.
+func TestStalledCallersKeepNoMemory(t *testing.T) {
+	for _, path := range []string{"/v1/jobs:batchCreate", carillonv1connect.JobServiceBatchCreateJobsProcedure} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newTestServer(t, newFakeBackend(1))
+			var calls sync.WaitGroup
+			var stalled []*httptest.ResponseRecorder
+			for range 2 * maxInflightBytes / maxBatchBytes {
+				stalled = append(stalled, stall(s, &calls, path, "", []byte("{")))
+			}
+			if w := postJSON(s, "/v1/jobs", oneJob); w.Code != 200 {
+				t.Errorf("beside stalled callers: %d %s", w.Code, w.Body)
+			}
+			calls.Wait()
+			for _, w := range stalled {
+				if w.Code != 503 || !strings.Contains(w.Body.String(), "less than 64 KiB per second") {
+					t.Errorf("%s: %d %s", path, w.Code, w.Body)
+				}
+			}
+			if s.inflight.used != 0 || s.inflight.charges.Len() != 0 {
+				t.Errorf("%d bytes left behind", s.inflight.used)
+			}
+		})
 	}
 }
 
-// A message that was watched while it arrived may wait as long as it likes afterwards.
-func TestCallsAreNotHurriedOnceTheirMessageIsThere(t *testing.T) {
-	b := newFakeBackend(1)
-	s := newTestServer(t, b)
-	s.maxSilence = 30 * time.Millisecond
-	srv := httptest.NewServer(s)
-	defer srv.Close()
-	b.onPoll = func(PollRequest) {
-		waited := make(chan struct{})
-		time.AfterFunc(4*s.maxSilence, func() { close(waited) })
-		<-waited
+// reportRoutes are all paths of heartbeats and completions.
+var reportRoutes = []string{
+	"/v1/workers/heartbeat", "/v1/workers/complete", "/v1/executions/e/heartbeat", "/v1/executions/e/complete",
+	carillonv1connect.WorkerServiceHeartbeatProcedure, carillonv1connect.WorkerServiceCompleteProcedure,
+	carillonv1connect.WorkerServiceHeartbeatExecutionProcedure, carillonv1connect.WorkerServiceCompleteExecutionProcedure,
+}
+
+// An empty report that is admitted gets as far as validation, which answers 400.
+func wantReportsAdmitted(t *testing.T, s *server) {
+	t.Helper()
+	for _, path := range reportRoutes {
+		if w := postJSON(s, path, "{}"); w.Code != 400 {
+			t.Errorf("%s: %d %s", path, w.Code, w.Body)
+		}
 	}
-	body := `{"worker":"w","queues":["q"]` + strings.Repeat(" ", 2*quietBytes) + `}`
-	res, err := http.Post(srv.URL+"/v1/workers/claim", "application/json", strings.NewReader(body))
-	if err != nil {
-		t.Fatal(err)
+}
+
+// busy is a request that is being worked on, and so cannot be interrupted.
+type busy struct{}
+
+func (busy) Interrupt(time.Duration) bool { return false }
+
+// occupy fills the budget up to total bytes, and returns the function that undoes it.
+func occupy(s *server, total int64) (free func()) {
+	c := &charge{caller: busy{}}
+	s.inflight.resize(c, total-s.inflight.used, smallReport)
+	return func() { s.inflight.resize(c, 0, ordinary) }
+}
+
+func TestHeartbeatsAndCompletionsHaveAReserve(t *testing.T) {
+	s := newTestServer(t, newFakeBackend(1))
+	occupy(s, maxInflightBytes)
+	if w := postJSON(s, "/v1/jobs", oneJob); w.Code != 429 {
+		t.Errorf("an ordinary call: %d %s", w.Code, w.Body)
 	}
-	defer res.Body.Close()
-	if res.StatusCode != 200 {
-		text, _ := io.ReadAll(res.Body)
-		t.Errorf("%d %s", res.StatusCode, text)
+	wantReportsAdmitted(t, s)
+
+	occupy(s, maxInflightBytes+reportReserveBytes/2)
+	for size, want := range map[int]int{smallReportBytes: 400, smallReportBytes + 1: 429} {
+		if w := postJSON(s, "/v1/workers/complete", "x"+strings.Repeat(" ", size-1)); w.Code != want {
+			t.Errorf("a completion of %d bytes: %d %s", size, w.Code, w.Body)
+		}
 	}
+}
+
+// Callers that stall on the reserved routes themselves, in sending or in reading, lose their memory to a worker at once.
+func TestHeartbeatsDisplaceStalledCallers(t *testing.T) {
+	for name, hold := range map[string]func(*server, *sync.WaitGroup){
+		"sender": func(s *server, calls *sync.WaitGroup) {
+			stall(s, calls, "/v1/workers/heartbeat", "", make([]byte, 1000))
+		},
+		"compressing sender": func(s *server, calls *sync.WaitGroup) {
+			stall(s, calls, carillonv1connect.WorkerServiceCompleteProcedure, "gzip", []byte{0x1f})
+		},
+		"reader": func(s *server, calls *sync.WaitGroup) {
+			conn, _ := net.Pipe()
+			r := httptest.NewRequest("POST", "/v1/workers/heartbeat", bytes.NewReader(make([]byte, 1000)))
+			calls.Go(func() { s.ServeHTTP(pipeWriter{httptest.NewRecorder(), conn, true}, r) })
+			synctest.Wait()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s, began := newTestServer(t, newFakeBackend(1)), time.Now()
+				var calls sync.WaitGroup
+				hold(s, &calls)
+				occupy(s, maxInflightBytes+reportReserveBytes)
+				wantReportsAdmitted(t, s)
+				calls.Wait()
+				if waited := time.Since(began); waited != 0 {
+					t.Errorf("the stalled caller was cut off after %v", waited)
+				}
+			})
+		})
+	}
+}
+
+func TestOrdinaryCallsDisplaceOnlyCallersThatLag(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newTestServer(t, newFakeBackend(1))
+		var calls sync.WaitGroup
+		stalled := stall(s, &calls, "/v1/jobs:batchCreate", "", make([]byte, 1000))
+		occupy(s, maxInflightBytes)
+		if w := postJSON(s, "/v1/jobs", oneJob); w.Code != 429 {
+			t.Errorf("at first: %d %s", w.Code, w.Body)
+		}
+		time.Sleep(shedLag)
+		if w := postJSON(s, "/v1/jobs", oneJob); w.Code != 200 {
+			t.Errorf("after %v: %d %s", shedLag, w.Code, w.Body)
+		}
+		if calls.Wait(); stalled.Code != 429 {
+			t.Errorf("the displaced caller: %d %s", stalled.Code, stalled.Body)
+		}
+	})
 }
 
 // A caller that does not read its answer does not keep it, nor the leases in it.
 func TestAnswersThatAreNotTakenAreGivenUp(t *testing.T) {
+	synctest.Test(t, testAnswersThatAreNotTaken)
+}
+
+func testAnswersThatAreNotTaken(t *testing.T) {
 	b := newFakeBackend(1)
 	s := newTestServer(t, b)
-	s.maxDelivery = 50 * time.Millisecond
-	const jobs = 100 // of a quarter of a megabyte: more than sockets hold
+	const jobs = 3
 	for i := range jobs {
 		_, err := s.createJob(t.Context(), &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{
 			Id: fmt.Sprint(i), Schedule: in(0), Payload: make([]byte, DefaultMaxPayloadBytes),
@@ -103,18 +217,10 @@ func TestAnswersThatAreNotTakenAreGivenUp(t *testing.T) {
 		}
 	}
 	b.pass(1)
-	srv := httptest.NewServer(s)
-	conn, err := net.Dial("tcp", srv.Listener.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	const claim = `{"worker":"w","queues":["default"],"max_executions":1000}`
-	fmt.Fprintf(conn, "POST /v1/workers/claim HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s", len(claim), claim)
-	if _, err := conn.Read(make([]byte, 1)); err != nil { // its answer is on the way
-		t.Fatal(err)
-	}
-	srv.Close() // waits for the handlers, but not for this caller
+	conn, _ := net.Pipe()
+	r := httptest.NewRequest("POST", "/v1/workers/claim", strings.NewReader(`{"worker":"w","queues":["default"],"max_executions":1000}`))
+	r.Header.Set("Content-Type", "application/json")
+	s.ServeHTTP(pipeWriter{httptest.NewRecorder(), conn, true}, r)
 	if len(b.released) != jobs {
 		t.Errorf("%d of %d leases released", len(b.released), jobs)
 	}
@@ -136,7 +242,7 @@ func TestRoomIsTakenForWhatIsNotAnnounced(t *testing.T) {
 	unannounced := func(text string) io.Reader { return io.MultiReader(strings.NewReader(text)) }
 	const create = carillonv1connect.JobServiceCreateJobProcedure
 	job := `{"job":` + oneJob + `}`
-	s.inflight.Store(maxInflightBytes - 5)
+	free := occupy(s, maxInflightBytes-5)
 	for _, w := range []*httptest.ResponseRecorder{
 		post("/v1/jobs", unannounced(oneJob), ""), post(create, unannounced(job), ""),
 		post(create, bytes.NewReader(zip(t, []byte(job))[:4]), "gzip"),
@@ -145,9 +251,9 @@ func TestRoomIsTakenForWhatIsNotAnnounced(t *testing.T) {
 			t.Errorf("without room: %d %s", w.Code, w.Body)
 		}
 	}
-	s.inflight.Store(0)
+	free()
 	var waiting int64
-	b.onPoll = func(PollRequest) { waiting = s.inflight.Load() }
+	b.onPoll = func(PollRequest) { waiting = s.inflight.used }
 	body := zip(t, []byte(`{"worker":"w","queues":["q"]}`))
 	for _, w := range []*httptest.ResponseRecorder{
 		post("/v1/jobs", unannounced(oneJob), ""), post(create, unannounced(job), ""),
@@ -157,8 +263,8 @@ func TestRoomIsTakenForWhatIsNotAnnounced(t *testing.T) {
 			t.Errorf("with room: %d %s", w.Code, w.Body)
 		}
 	}
-	if waiting != int64(len(body)) || s.inflight.Load() != 0 {
-		t.Errorf("a claim of %d bytes takes room for %d while it waits; %d left behind", len(body), waiting, s.inflight.Load())
+	if waiting != int64(len(body)+(&carillonv1.ClaimRequest{Worker: "w", Queues: []string{"q"}}).SizeVT()) || s.inflight.used != 0 {
+		t.Errorf("a claim of %d bytes takes room for %d while it waits; %d left behind", len(body), waiting, s.inflight.used)
 	}
 }
 
@@ -238,7 +344,7 @@ func TestTooLargeMessagesGetTheirAnswer(t *testing.T) {
 		{"/v1/jobs", 8, true, 413},
 		{"/v1/jobs:batchCreate", 33, false, 413},
 		{"/v1/jobs:batchCreate", 33, true, 413},
-		{"/v1/jobs", maxDrainBytes / chunk, false, 413},
+		{"/v1/jobs", 64, false, 413},
 		{carillonv1connect.JobServiceCreateJobProcedure, 8, false, 400},
 		{carillonv1connect.JobServiceCreateJobProcedure, 8, true, 429},
 	} {

@@ -33,6 +33,13 @@ const (
 	maxHeaderValueBytes = 4 << 10
 	maxHeadersBytes     = 16 << 10
 
+	// maxOtherBytes bounds the body of a health check or of a reflection stream.
+	maxOtherBytes = 64 << 10
+	// reportReserveBytes is what heartbeats and completions may use beyond maxInflightBytes. Half of it is kept for those of
+	// up to smallReportBytes, which is more than the SDKs send in one call.
+	reportReserveBytes = 64 << 20
+	smallReportBytes   = 10 << 20
+
 	maxBatchItems    = 10_000
 	maxBatchBytes    = 32 << 20
 	maxInflightBytes = 256 << 20
@@ -40,8 +47,10 @@ const (
 	maxClaim         = 1_000
 	maxClaimQueues   = 64
 	maxClaimBytes    = 32 << 20
-	maxPageSize      = 1_000
-	defaultPageSize  = 100
+	// defaultClaimBytes is safely below the 4 MiB that gRPC clients accept by default.
+	defaultClaimBytes = 3 << 20
+	maxPageSize       = 1_000
+	defaultPageSize   = 100
 	// maxPayloadPage executions with the largest payloads that a server may accept fit into a message.
 	maxPayloadPage    = 16
 	maxTopTenants     = 100
@@ -195,13 +204,16 @@ var limitTable = []Limit{
 	{"batch_items", "`items`", "1 to 10,000 items", "", refused},
 	{"batch_bytes", "the message of a batch call", "at most 32 MiB", "", refused + " if its length was announced, else `resource_exhausted`"},
 	{"refused_bytes", "what is sent of a message that is refused by its size, over HTTP/1.1", "64 MiB of it, within 10 s, are read and forgotten, so that the answer arrives", "", "the connection is closed"},
-	{"unread_answer", "an answer of which the caller takes no byte, over HTTP/2", "for 30 s", "", "the connection is closed"},
+	{"other_bytes", "the body of a health check, a reflection stream or a request for metrics", "at most 64 KiB, also after decompression", "", "`resource_exhausted`; `/healthz`, `/readyz` and `/metrics` ignore the body"},
+	{"request_headers", "the request line and HTTP headers", "at most 32 KiB, within 10 s; over HTTP/2 within 35 s", "", "HTTP 431, or the connection is closed"},
+	{"slow_body", "sending a request's body", "at most 10 s behind a rate of 64 KiB/s", "", "`unavailable` with a retry hint"},
+	{"unread_answer", "reading a response", "at most 30 s behind a rate of 64 KiB/s", "", "the stream or connection is closed, and a claim's leases are released"},
 	{"parts", "messages within a message, at any depth", "at most 200,000", "", refused},
-	{"inflight_bytes", "all messages that a node is working on", "256 MiB together: as announced, or as much as has arrived; while compressed, as much as they may become", "", "`resource_exhausted` with a retry hint"},
+	{"inflight_bytes", "all messages that a node is receiving or working on", "256 MiB together, counted as they arrive; while compressed, as much as they may become. Heartbeats and completions may use 64 MiB more (32 MiB if larger than 10 MiB), and then displace callers that the node is waiting for", "", "`resource_exhausted` with a retry hint"},
 	{"turns", "`schedule` with exclusions or `GAP_SKIP`, previews, and what counts a job's times", "half of the processors evaluate them, in turn, a batch's one by one; a turn is waited for 2 s", "", "`resource_exhausted` with a retry hint, and nothing of the call was done"},
 	{"dead_letter_ids", "`execution_ids`", "at most 1,000", "", refused},
 	{"claim", "`max_executions`", "1 to 1,000", "1", refused},
-	{"claim_bytes", "the answer of a claim", "at most 32 MiB", "", "what does not fit is given back, uncounted"},
+	{"claim_bytes", "`max_bytes`, the size of a claim's leases", "at most 32 MiB; the first lease may exceed it", "3 MiB", refused},
 	{"claim_queues", "`queues`", "1 to 64", "", refused},
 	{"claim_weights", "`weights` of a claim", "1 to 1,000, of queues that the claim names", "1", refused},
 	{"wait", "`wait`", "0 to 60 s", "0", refused},

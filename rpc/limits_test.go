@@ -277,7 +277,7 @@ func limitEdges() map[string][]edge {
 			jobEdge("job.payload_ref", "", "ref", func(j spec, s string) { j.PayloadRef, j.Payload = s, []byte("p") }),
 		},
 		// What lies beyond these two is accepted, and has tests of its own.
-		"result": nil, "error": nil, "claim_bytes": nil,
+		"result": nil, "error": nil,
 		"progress": {callEdge("progress", (*server).heartbeatExecution, heartbeatOf(16<<10, time.Second), heartbeatOf(16<<10+1, time.Second))},
 		"reason": {callEdge("reason", (*server).pauseJob, &carillonv1.PauseJobRequest{Id: "j", Reason: chars(1024)},
 			&carillonv1.PauseJobRequest{Id: "j", Reason: chars(1025)})},
@@ -446,8 +446,10 @@ func limitEdges() map[string][]edge {
 		},
 		// The transport's, tested in transport_test.go, intake_test.go and turns_test.go, and package manifest's.
 		"batch_bytes": nil, "inflight_bytes": nil, "refused_bytes": nil, "turns": nil, "parts": nil, "apply_file": nil,
-		// Package node's, in serve_http_test.go.
-		"unread_answer": nil,
+		// Tested in gzip_test.go and package httpserver.
+		"other_bytes": nil, "request_headers": nil, "slow_body": nil, "unread_answer": nil,
+		"claim_bytes": {callEdge("max_bytes", (*server).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.MaxBytes = 32 << 20 }),
+			claimOf(func(r *carillonv1.ClaimRequest) { r.MaxBytes = 32<<20 + 1 }))},
 		"dead_letter_ids": {callEdge("execution_ids", (*server).purgeDeadLetters, &carillonv1.PurgeDeadLettersRequest{ExecutionIds: ids(1000)},
 			&carillonv1.PurgeDeadLettersRequest{ExecutionIds: ids(1001)})},
 		"claim": {callEdge("max_executions", (*server).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.MaxExecutions = 1000 }),

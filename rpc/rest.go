@@ -43,6 +43,7 @@ func (t *rest) serve(w http.ResponseWriter, r *http.Request) {
 			fmt.Errorf("%s is not served here; allowed: %s", r.Method, strings.Join(allowed, ", "))))
 		return
 	}
+	callOf(r.Context()).body.expect(found.method)
 	req := found.method.newRequest()
 	if status, err := found.decode(w, r, values, req); err != nil {
 		answer, _ := callError(err)

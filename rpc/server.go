@@ -7,8 +7,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"sync/atomic"
-	"time"
 
 	"connectrpc.com/connect"
 	connectcors "connectrpc.com/cors"
@@ -38,7 +36,7 @@ type Options struct {
 	MaxFiresPerDay int
 }
 
-// server holds what the handlers share. Of state it has a counter only.
+// server holds what the handlers share.
 type server struct {
 	backend    Backend
 	log        *slog.Logger
@@ -56,10 +54,8 @@ type server struct {
 	claims claimsWaiting
 	turns  turns
 
-	// inflight is the room that the messages under way take; see intake.
-	inflight atomic.Int64
-	// maxSilence and maxDelivery are the constants, except in tests.
-	maxSilence, maxDelivery time.Duration
+	// inflight bounds the memory of the requests being served.
+	inflight budget
 }
 
 // method is one procedure of the API, as each transport needs it.
@@ -73,6 +69,8 @@ type method struct {
 	call       func(context.Context, proto.Message) (proto.Message, error)
 	// maxBytes bounds the request's message.
 	maxBytes int
+	// report marks heartbeats and completions, for which memory is reserved; see budget.
+	report bool
 }
 
 // NewHandler serves the public API on one handler: Connect, gRPC and gRPC-web at their procedures' paths, REST below
@@ -81,7 +79,7 @@ type method struct {
 func NewHandler(backend Backend, opts Options) (http.Handler, error) {
 	s := &server{
 		turns: newTurns(), backend: backend, log: opts.Logger, metrics: opts.Metrics, maxPayload: opts.MaxPayloadBytes,
-		procedures: map[string]*method{}, others: http.NewServeMux(), maxSilence: maxSilence, maxDelivery: maxDelivery,
+		procedures: map[string]*method{}, others: http.NewServeMux(),
 	}
 	if s.log == nil {
 		s.log = slog.Default()
@@ -123,20 +121,14 @@ func NewHandler(backend Backend, opts Options) (http.Handler, error) {
 // ServeHTTP sends a request to its transport. Connect and gRPC calls are found by one map lookup.
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c := newCall(w, r)
-	c.maxDelivery = s.maxDelivery
 	r = r.WithContext(context.WithValue(r.Context(), callKey{}, c))
-	m := s.procedures[r.URL.Path]
-	maxBytes := int64(maxBatchBytes)
-	if m != nil {
-		maxBytes = int64(m.maxBytes)
-	}
-	if !s.admit(c, r, maxBytes) {
-		s.refuse(c, r, errNoRoom)
-		return
-	}
+	c.body.open(&s.inflight, c.Transfer, r)
+	defer c.Finish()
 	defer c.body.release()
+	m := s.procedures[r.URL.Path]
 	switch {
 	case m != nil:
+		c.body.expect(m)
 		s.serveProcedure(m, c, r)
 	case strings.HasPrefix(r.URL.Path, "/v1/"):
 		s.rest.serve(c, r)
@@ -153,7 +145,6 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if c.undelivered != nil && isGone {
 		c.undelivered()
 	}
-	c.body.drain(r)
 }
 
 // serveProcedure serves a Connect or gRPC call. A message that announces to be too large is refused before it is read.
@@ -180,11 +171,11 @@ func (s *server) refuse(w http.ResponseWriter, r *http.Request, err error) {
 
 // mountOthers mounts health and reflection.
 func (s *server) mountOthers(ready func() error) {
-	services := serviceNames()
-	s.others.Handle(grpchealth.NewHandler(healthChecker{ready: ready, services: services}))
+	services, limit := serviceNames(), withMaxBytes(maxOtherBytes)
+	s.others.Handle(grpchealth.NewHandler(healthChecker{ready: ready, services: services}, limit))
 	reflector := grpcreflect.NewStaticReflector(append(services, grpchealth.HealthV1ServiceName)...)
-	s.others.Handle(grpcreflect.NewHandlerV1(reflector))
-	s.others.Handle(grpcreflect.NewHandlerV1Alpha(reflector))
+	s.others.Handle(grpcreflect.NewHandlerV1(reflector, limit))
+	s.others.Handle(grpcreflect.NewHandlerV1Alpha(reflector, limit))
 }
 
 func serviceNames() []string {
@@ -288,6 +279,7 @@ func unary[Req, Res any, ReqMsg interface {
 		procedure:  procedure,
 		schema:     methodSchema(procedure),
 		maxBytes:   maxBytes,
+		report:     isReport(procedure),
 		newRequest: func() proto.Message { return ReqMsg(new(Req)) },
 	}
 	m.call = func(ctx context.Context, req proto.Message) (proto.Message, error) {
@@ -299,12 +291,22 @@ func unary[Req, Res any, ReqMsg interface {
 	}
 	m.connect = connect.NewUnaryHandlerSimple(procedure, run,
 		connect.WithSchema(m.schema),
-		connect.WithReadMaxBytes(maxBytes),
+		withMaxBytes(maxBytes),
 		connect.WithCodec(binaryCodec{}),
 		connect.WithCodec(jsonCodec{name: "json"}),
 		connect.WithCodec(jsonCodec{name: "json; charset=utf-8"}),
 	)
 	return m
+}
+
+// isReport reports whether a procedure is one by which workers extend or end their leases.
+func isReport(procedure string) bool {
+	switch procedure {
+	case carillonv1connect.WorkerServiceHeartbeatProcedure, carillonv1connect.WorkerServiceHeartbeatExecutionProcedure,
+		carillonv1connect.WorkerServiceCompleteProcedure, carillonv1connect.WorkerServiceCompleteExecutionProcedure:
+		return true
+	}
+	return false
 }
 
 // methodSchema finds the descriptor of "/package.Service/Method". The procedures are generated from the same files.

@@ -193,15 +193,15 @@ func TestBytesUnderWayAreBounded(t *testing.T) {
 		s.ServeHTTP(w, r)
 		return w
 	}
-	s.inflight.Store(maxInflightBytes)
+	free := occupy(s, maxInflightBytes)
 	for _, path := range []string{"/v1/jobs", carillonv1connect.JobServiceCreateJobProcedure} {
 		if w := post(path); w.Code != 429 || w.Header().Get("Retry-After") != "1" || !strings.Contains(w.Body.String(), "resource_exhausted") {
 			t.Errorf("%s: %d %s", path, w.Code, w.Body)
 		}
 	}
-	s.inflight.Store(0)
-	if w := post("/v1/jobs"); w.Code != 200 || s.inflight.Load() != 0 {
-		t.Errorf("with room again: %d, %d bytes left behind", w.Code, s.inflight.Load())
+	free()
+	if w := post("/v1/jobs"); w.Code != 200 || s.inflight.used != 0 {
+		t.Errorf("with room again: %d, %d bytes left behind", w.Code, s.inflight.used)
 	}
 }
 

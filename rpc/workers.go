@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,8 +34,8 @@ func (s *server) claim(ctx context.Context, req *carillonv1.ClaimRequest) (*cari
 		s.backend.Release(granted)
 		return nil, ctx.Err()
 	}
-	// Payloads that stand apart are large: what cannot be delivered is given back before they are read.
-	if fit := fitting(granted); fit < len(granted) {
+	// Leaders keep within the limit, except those of an older version during a rolling upgrade.
+	if fit := fsm.LeasesWithin(granted, poll.MaxBytes); fit < len(granted) {
 		s.backend.Release(granted[fit:])
 		granted = granted[:fit]
 	}
@@ -47,21 +48,15 @@ func (s *server) claim(ctx context.Context, req *carillonv1.ClaimRequest) (*cari
 		return nil, fmt.Errorf("read payloads: %w", err)
 	}
 	res := &carillonv1.ClaimResponse{ClaimId: poll.ClaimID}
-	size, delivered := 0, 0
+	delivered := 0
 	for i, e := range granted {
 		if payloads[i] == nil {
 			// Giving it back would hand it out again at once; its lease ends and counts instead.
 			s.log.Error("payload is missing", slog.String("execution", fsm.ExecutionID(e)))
 			continue
 		}
-		lease := s.leaseOf(e, *payloads[i])
-		size += lease.SizeVT() + 8
-		if size > maxClaimBytes && len(res.Leases) > 0 {
-			s.backend.Release(granted[i:])
-			break
-		}
 		delivered = i + 1
-		res.Leases = append(res.Leases, lease)
+		res.Leases = append(res.Leases, s.leaseOf(e, *payloads[i]))
 	}
 	callOf(ctx).undelivered = func() { s.backend.Release(granted[:delivered]) }
 	return res, nil
@@ -74,18 +69,6 @@ func (s *server) poll(ctx context.Context, poll PollRequest) ([]*storagev1.Execu
 		defer s.claims.add(poll.Queues, -1)
 	}
 	return s.backend.Poll(ctx, poll)
-}
-
-// fitting is how many of the executions' payloads an answer can hold: at least one.
-func fitting(executions []*storagev1.Execution) int {
-	size := 0
-	for i, e := range executions {
-		size += len(e.Template.GetPayload()) + int(e.Template.GetBlobSize())
-		if size > maxClaimBytes && i > 0 {
-			return i
-		}
-	}
-	return len(executions)
 }
 
 // pollOf validates a claim.
@@ -103,8 +86,12 @@ func pollOf(req *carillonv1.ClaimRequest) (PollRequest, error) {
 	if req.MaxExecutions > maxClaim {
 		v.add("max_executions", "is %d; at most %d are allowed", req.MaxExecutions, maxClaim)
 	}
+	if req.MaxBytes > maxClaimBytes {
+		v.add("max_bytes", "is %d; at most %d are allowed", req.MaxBytes, maxClaimBytes)
+	}
 	poll := PollRequest{
 		ClaimID: req.ClaimId, Worker: req.Worker, Queues: req.Queues, Weights: req.Weights, Max: max(1, int(req.MaxExecutions)),
+		MaxBytes: cmp.Or(int(req.MaxBytes), defaultClaimBytes),
 		LeaseMS:  v.duration("lease", req.Lease, 0, minLease, maxLease),
 		Wait:     time.Duration(v.duration("wait", req.Wait, 0, 0, maxWait)) * time.Millisecond,
 		FirstTry: req.FirstTry || req.ClaimId == "",

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -307,40 +308,39 @@ type brokenWriter struct{ http.ResponseWriter }
 
 func (brokenWriter) Write([]byte) (int, error) { return 0, errors.New("connection reset") }
 
-// A claim answers at most 32 MiB, and gives the rest back.
+// The fake backend ignores the byte limit, as a leader of the previous version does. The excess is released.
 func TestClaimsAreBoundedInBytes(t *testing.T) {
-	s := newScene(t, 4)
-	const jobs = 150
-	for i := range jobs {
-		s.create(&carillonv1.JobSpec{Id: fmt.Sprint(i), Schedule: in(0), Payload: make([]byte, DefaultMaxPayloadBytes)})
-	}
-	s.b.pass(1)
-	leases := s.claimAll()
-	size := proto.Size(&carillonv1.ClaimResponse{Leases: leases})
-	if size > maxClaimBytes || size < maxClaimBytes-DefaultMaxPayloadBytes-4096 || len(leases)+len(s.b.released) != jobs {
-		t.Errorf("%d leases of %d bytes, %d released", len(leases), size, len(s.b.released))
+	const jobs = 20
+	for maxBytes, want := range map[uint32]int{0: 11, 1: 1, 1 << 20: 3, maxClaimBytes: jobs} {
+		s := newScene(t, 4)
+		for i := range jobs {
+			s.create(&carillonv1.JobSpec{Id: fmt.Sprint(i), Schedule: in(0), Payload: make([]byte, DefaultMaxPayloadBytes)})
+		}
+		s.b.pass(1)
+		res := must(s.claim(t.Context(), &carillonv1.ClaimRequest{
+			Worker: "w", Queues: []string{defaultName}, MaxExecutions: 1000, MaxBytes: maxBytes,
+		}))
+		if len(res.Leases) != want || len(s.b.released) != jobs-want {
+			t.Errorf("max_bytes %d: %d leases of %d bytes, %d released", maxBytes, len(res.Leases), proto.Size(res), len(s.b.released))
+		}
 	}
 }
 
-// What a claim cannot deliver is known before payloads are read.
-func TestPayloadsThatDoNotFitAreNotRead(t *testing.T) {
-	sized := func(n int, bytes uint64) (list []*storagev1.Execution) {
-		for range n {
-			list = append(list, &storagev1.Execution{Template: &storagev1.Template{BlobVersion: 1, BlobSize: bytes}})
+// The size by which leases are counted is never below their real size, even with every field at its longest.
+func TestLeaseBytesIsAnUpperBound(t *testing.T) {
+	s := newTestServer(t, newFakeBackend(1))
+	for _, name := range []string{"", strings.Repeat("x", maxIDBytes)} {
+		e := &storagev1.Execution{
+			Tenant: name, JobId: name, Discriminator: name, Kind: storagev1.ExecutionKind_EXECUTION_KIND_TRIGGER, Progress: []byte(name),
+			Incarnation: math.MaxUint64, JobVersion: math.MaxUint64, Fencing: math.MaxUint64, Attempt: math.MaxUint32,
+			NominalMs: 253402300799999, DeadlineMs: 253402300799999, LeaseLengthMs: 86399999,
+			Template: &storagev1.Template{
+				Queue: name, ContentType: name, PayloadRef: name, Headers: []*storagev1.KeyValue{{Key: "k"}}, BlobVersion: 1, BlobSize: 1 << 20,
+			},
 		}
-		return list
-	}
-	for _, c := range []struct {
-		executions []*storagev1.Execution
-		want       int
-	}{
-		{nil, 0},
-		{sized(1000, 1<<20), maxClaimBytes >> 20},
-		{sized(3, 1<<20), 3},
-		{sized(2, 2*maxClaimBytes), 1},
-	} {
-		if got := fitting(c.executions); got != c.want {
-			t.Errorf("of %d executions %d fit, want %d", len(c.executions), got, c.want)
+		res := &carillonv1.ClaimResponse{Leases: []*carillonv1.Lease{s.leaseOf(e, make([]byte, 1<<20))}}
+		if size, bound := proto.Size(res), fsm.LeaseBytes(e); size > bound {
+			t.Errorf("a lease of %d bytes is counted as %d", size, bound)
 		}
 	}
 }

@@ -100,16 +100,25 @@ func (pl *plan) fill(p *poll) {
 		if s == nil {
 			return
 		}
+		if p.capacity(s.sq.largest) == 0 {
+			pl.d.close(p)
+			return
+		}
 		r := pl.open(s.sq.shard)
 		c := r.claim(p)
-		had := len(c.taken)
+		had, bytes := len(c.taken), 0
 		for n := min(p.lacks(), s.most, roundLimit-r.rows); n > 0 && s.goesOn(); n-- {
-			c.taken = append(c.taken, pl.d.takeFirst(s.sq.bands[s.rank]))
+			t := pl.d.takeFirst(s.sq.bands[s.rank])
+			c.taken = append(c.taken, t)
+			if bytes += t.leaseBytes; p.freeBytes()-bytes < s.sq.largest {
+				break
+			}
 		}
 		n := len(c.taken) - had
 		r.rows += n
+		c.bytes += bytes
 		p.mix.charge(s.at, n, s.next)
-		pl.d.reserve(p, n)
+		pl.d.reserve(p, n, bytes)
 	}
 }
 

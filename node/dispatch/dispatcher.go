@@ -41,6 +41,8 @@ type Dispatcher struct {
 	// polls that are not settled yet, by claim id.
 	polls   map[string]*poll
 	pollSeq uint64
+	// plannedMS is the disciplined clock at the last plan, for code that holds the lock and so cannot ask the host.
+	plannedMS int64
 	// hot are queues that may have both something to offer and a poll to take it.
 	hot []*queue
 	// peers are other nodes at which polls wait; outbox is what they, and our own node, are to be told.

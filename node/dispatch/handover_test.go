@@ -28,7 +28,7 @@ func TestLeasesThatAnotherCallOfTheClaimHasAreNotGivenBack(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			m.d.credit(p, 0, []*storagev1.Execution{{Tenant: "t", JobId: "a", ClaimId: "c", Fencing: 1}})
+			m.d.credit(p, 0, 0, []*storagev1.Execution{{Tenant: "t", JobId: "a", ClaimId: "c", Fencing: 1}})
 			m.d.mu.Unlock()
 			if got, err := m.d.wait(gone, p, &req); len(got) != 0 || !errors.Is(err, context.Canceled) {
 				t.Fatalf("the call that is gone got %v, %v", got, err)
@@ -73,7 +73,7 @@ func TestACallCannotGiveBackWhatAnotherHas(t *testing.T) {
 			t.Fatal(err)
 		}
 		m.sh.addLease(&storagev1.Execution{ClaimId: "c", Fencing: 1})
-		m.d.credit(p, 0, []*storagev1.Execution{{Tenant: "t", JobId: "a", ClaimId: "c", Fencing: 1}})
+		m.d.credit(p, 0, 0, []*storagev1.Execution{{Tenant: "t", JobId: "a", ClaimId: "c", Fencing: 1}})
 		m.d.mu.Unlock()
 		got, err := m.d.wait(t.Context(), p, &req)
 		if err != nil || len(got) != 1 {
@@ -143,8 +143,8 @@ func TestATakeoverLeavesAWaitingPollWhatItHas(t *testing.T) {
 		for range 3 {
 			d.readyAdded(m.sh, m.newRef()) // so that it does not end with what it has
 		}
-		d.reserve(p, 1)
-		d.credit(p, 0, leases[:1])
+		d.reserve(p, 1, 0)
+		d.credit(p, 0, 0, leases[:1])
 		d.mu.Unlock()
 		d.StepDown(0)
 		d.Takeover(0, 2)

@@ -329,6 +329,8 @@ type job struct {
 	fairness string
 	// in is how long from now it is due.
 	in time.Duration
+	// payloadBytes is the size of its payload.
+	payloadBytes int
 }
 
 // create accepts jobs: those of one shard in one command.
@@ -348,7 +350,7 @@ func (h *host) create(jobs ...job) {
 			Schedule: &storagev1.Schedule{AtMs: now + j.in.Milliseconds()},
 			CatchUp:  storagev1.CatchUp_CATCH_UP_ALL, CatchUpWindowMs: 1 << 40,
 			Template: &storagev1.Template{
-				Queue: j.queue, Priority: j.priority, FairnessKey: j.fairness, LeaseMs: 30_000,
+				Queue: j.queue, Priority: j.priority, FairnessKey: j.fairness, LeaseMs: 30_000, Payload: make([]byte, j.payloadBytes),
 				Retry: &storagev1.RetryPolicy{MaxAttempts: 1000, FirstDelayMs: 1000, FactorThousandths: 2000, MaxDelayMs: 60_000},
 			},
 		})

@@ -81,8 +81,8 @@ func (d *Dispatcher) adopt(sh *shard) error {
 		d.mu.Lock()
 		if p := d.polls[claimID]; p != nil && !sh.dropped {
 			leases = d.without(leases, sh, p)
-			n := max(0, min(len(leases), p.lacks()))
-			d.credit(p, 0, leases[:n])
+			n := max(0, min(p.fitting(leases), p.lacks()))
+			d.credit(p, 0, 0, leases[:n])
 			d.release(leases[n:])
 		}
 		d.mu.Unlock()
@@ -114,23 +114,30 @@ func (d *Dispatcher) Release(leases []*storagev1.Execution) {
 // Locked.
 func (d *Dispatcher) release(leases []*storagev1.Execution) {
 	for _, e := range leases {
-		sh := d.shards[d.host.ShardOf(e.Tenant, e.JobId)]
-		if sh == nil || len(sh.releases) >= releaseLimit {
-			d.counts.ReleasesDropped++
-			continue
+		if sh := d.shards[d.host.ShardOf(e.Tenant, e.JobId)]; sh != nil {
+			if _, shared := sh.shared[e.ClaimId]; shared {
+				continue
+			}
 		}
-		if _, shared := sh.shared[e.ClaimId]; shared {
-			continue
-		}
-		sh.endLease(&fsm.LeaseRef{
-			ClaimID: e.ClaimId, Fencing: e.Fencing, Queue: e.Template.GetQueue(), Tenant: e.Tenant, FairnessKey: e.Template.GetFairnessKey(),
-		})
-		sh.releases = append(sh.releases, &storagev1.Completion{
-			ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Worker: e.Worker,
-			Outcome: storagev1.Outcome_OUTCOME_RELEASED,
-		})
+		d.releaseLease(e)
 	}
 	if len(leases) > 0 {
 		signal(d.wakePlanner)
 	}
+}
+
+// releaseLease queues a lease that no call of its claim has delivered. The caller wakes the planner. Locked.
+func (d *Dispatcher) releaseLease(e *storagev1.Execution) {
+	sh := d.shards[d.host.ShardOf(e.Tenant, e.JobId)]
+	if sh == nil || len(sh.releases) >= releaseLimit {
+		d.counts.ReleasesDropped++
+		return
+	}
+	sh.endLease(&fsm.LeaseRef{
+		ClaimID: e.ClaimId, Fencing: e.Fencing, Queue: e.Template.GetQueue(), Tenant: e.Tenant, FairnessKey: e.Template.GetFairnessKey(),
+	})
+	sh.releases = append(sh.releases, &storagev1.Completion{
+		ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Worker: e.Worker,
+		Outcome: storagev1.Outcome_OUTCOME_RELEASED,
+	})
 }

@@ -52,6 +52,7 @@ func (d *Dispatcher) plan(now time.Time) ([]Proposal, time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.counts.Plans++
+	d.plannedMS = nowMS
 	pl := &plan{d: d, number: d.counts.Plans, nowMS: nowMS, now: now, sleep: math.MaxInt64}
 	pl.endLingering()
 	pl.interest()
@@ -204,7 +205,7 @@ func (pl *plan) advance(sh *shard) {
 	if sh.round != nil {
 		limit -= sh.round.rows
 	}
-	adv := &advance{before: t.total, shareOf: map[*poll]int{}}
+	adv := &advance{nowMS: pl.nowMS, before: t.total, shareOf: map[*poll]int{}}
 	waiting := 0
 	for _, c := range t.due {
 		if !sh.handsOver(c.queue) {
@@ -243,8 +244,8 @@ func (pl *plan) advance(sh *shard) {
 	r.advance = adv
 	adv.promise()
 	r.commands++
-	for i := range adv.shares {
-		pl.d.reserve(adv.shares[i].poll, adv.shares[i].n)
+	for _, s := range adv.shares {
+		pl.d.reserve(s.poll, s.n, s.n*s.leaseBytes)
 	}
 }
 
@@ -279,7 +280,7 @@ func (a *advance) demand(c dueCount, limit int) (left int) {
 		if s == nil {
 			break
 		}
-		n := min(left, limit, p.lacks()-s.n)
+		n := min(left, limit, p.lacks()-s.n, p.capacity(s.leaseBytes)-s.n)
 		if n <= 0 {
 			continue
 		}
@@ -302,7 +303,7 @@ func (a *advance) share(p *poll) *share {
 			return nil
 		}
 		at = len(a.shares)
-		a.shares, a.shareOf[p] = append(a.shares, share{poll: p}), at
+		a.shares, a.shareOf[p] = append(a.shares, share{poll: p, leaseBytes: p.largestTimer(a.nowMS)}), at
 	}
 	return &a.shares[at]
 }

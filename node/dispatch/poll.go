@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -20,6 +21,10 @@ type PollRequest struct {
 	Weights map[string]uint32
 	// Max is 1 to MaxLeasesPerPoll.
 	Max int
+	// MaxBytes bounds the sum of the leases' fsm.LeaseBytes; 0: no bound. The first lease may exceed it, unless Continued
+	// says that the claim already has leases from another leader and MaxBytes is what they leave.
+	MaxBytes  int
+	Continued bool
 	// LeaseMS is the length of the leases; 0: each job's own.
 	LeaseMS int64
 	// Wait is how long to wait for the first; 0 asks for what is there, which takes an entry to get.
@@ -34,6 +39,8 @@ func (r *PollRequest) validate() error {
 		return fmt.Errorf("%w: no claim id", ErrInvalidPoll)
 	case r.Max < 1 || r.Max > MaxLeasesPerPoll:
 		return fmt.Errorf("%w: max %d is not from 1 to %d", ErrInvalidPoll, r.Max, MaxLeasesPerPoll)
+	case r.MaxBytes < 0:
+		return fmt.Errorf("%w: negative byte limit", ErrInvalidPoll)
 	case r.LeaseMS < 0:
 		return fmt.Errorf("%w: negative lease", ErrInvalidPoll)
 	case len(r.Queues) == 0 || len(r.Queues) > MaxQueuesPerPoll:
@@ -54,6 +61,8 @@ type poll struct {
 	got []*storagev1.Execution
 	// reserved is what rounds under way may still bring.
 	reserved int
+	// gotBytes and reservedBytes are the sizes of got and of what is reserved.
+	gotBytes, reservedBytes int
 	// waiters are the calls that wait, or have been handed the leases: retries of one claim wait together. With none left
 	// the leases are given back.
 	waiters int
@@ -305,9 +314,10 @@ func (d *Dispatcher) rise(p *poll) {
 	}
 }
 
-// reserve promises the poll n executions of a round. Locked.
-func (d *Dispatcher) reserve(p *poll, n int) {
+// reserve promises the poll n executions of a round, of so many bytes in all. Locked.
+func (d *Dispatcher) reserve(p *poll, n, bytes int) {
 	p.reserved += n
+	p.reservedBytes += bytes
 	if p.lacks() <= 0 {
 		d.rise(p)
 	}
@@ -315,8 +325,12 @@ func (d *Dispatcher) reserve(p *poll, n int) {
 
 // credit returns what was reserved and hands over what was granted. A poll that has something takes more only while much
 // is waiting, so that at low load nothing delays it. Locked.
-func (d *Dispatcher) credit(p *poll, reserved int, leases []*storagev1.Execution) {
+func (d *Dispatcher) credit(p *poll, reserved, reservedBytes int, leases []*storagev1.Execution) {
 	p.reserved -= reserved
+	p.reservedBytes -= reservedBytes
+	for _, e := range leases {
+		p.gotBytes += fsm.LeaseBytes(e)
+	}
 	if len(leases) > 0 && len(p.got) == 0 {
 		p.lingerUntil = d.cfg.Clock().Add(d.cfg.Linger)
 		d.lingering = append(d.lingering, p)

@@ -13,6 +13,8 @@ type queue struct {
 	refs int
 	// hungry are the waiting polls that may take more, first come first.
 	hungry list.List
+	// timerSizes are the sizes of the executions that fall due soon.
+	timerSizes timerSizes
 	// lastPoll is when a poll last came or left.
 	lastPoll time.Time
 	// congestedUntil: its workers wait for this node, not the other way round; see noteDelay.

@@ -30,6 +30,8 @@ type shardQueue struct {
 	offeredAt int
 	// paused: nothing is held and nothing is offered.
 	paused bool
+	// largest is the largest leaseBytes of the items that have been in memory since the shard's queue was last empty.
+	largest int
 }
 
 // band is a shard's ready executions of one queue and priority. Each of its rows is either a key in memory, or belongs to a stream with more at
@@ -66,6 +68,8 @@ type band struct {
 type item struct {
 	key     []byte
 	nominal int64
+	// leaseBytes is an upper bound on the size of its lease.
+	leaseBytes int
 }
 
 // entry is an item with what is needed to find its stream: the first prefix bytes of its key.
@@ -78,7 +82,7 @@ type entry struct {
 func (e *entry) stream() []byte { return e.key[:e.prefix] }
 
 func entryOf(ref *fsm.ReadyRef) entry {
-	return entry{item{ref.Key, ref.NominalMS}, streamLen(ref), ref.Tenant}
+	return entry{item{ref.Key, ref.NominalMS, ref.LeaseBytes}, streamLen(ref), ref.Tenant}
 }
 
 // missed remembers what became ready during a load, up to a bound.
@@ -199,6 +203,7 @@ func (d *Dispatcher) insert(b *band, e entry) bool {
 		return false
 	}
 	s.items = slices.Insert(s.items, at, e.item)
+	b.sq.largest = max(b.sq.largest, e.leaseBytes)
 	d.account(b, 1)
 	if len(s.items) > d.streamLimit() || d.crowded() {
 		d.evict(b, s, len(s.items)-1)

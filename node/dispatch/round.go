@@ -25,11 +25,14 @@ type round struct {
 type claim struct {
 	poll  *poll
 	taken []taken
+	// bytes is the size of taken.
+	bytes int
 }
 
 // advance fires due timers; shares are what polls may get of them.
 type advance struct {
 	limit int
+	nowMS int64
 	// before is how many timers were counted as due.
 	before int
 	// shares, and where each poll's is among them.
@@ -44,6 +47,8 @@ type share struct {
 	poll   *poll
 	queues []string
 	n      int
+	// leaseBytes is the size that is reserved for each of the n.
+	leaseBytes int
 }
 
 // claim returns the poll's claim of the round. A poll's picks are made in one go, so that it is the last one.
@@ -146,8 +151,9 @@ func (d *Dispatcher) claimDone(r *round, c *claim, result fsm.Result, err error)
 	d.finishOne(r)
 	d.endMalformed(c.poll, &result)
 	d.endInDoubt(r, c.poll, err)
-	d.noteDelay(r, result.Leases)
-	d.credit(c.poll, len(c.taken), result.Leases)
+	leases := d.releaseExcess(c.poll, result.Leases)
+	d.noteDelay(r, leases)
+	d.credit(c.poll, len(c.taken), c.bytes, leases)
 }
 
 // endMalformed ends a poll whose wish the fsm refuses to read, so that it does not come back with every plan and hold up
@@ -219,9 +225,9 @@ func (d *Dispatcher) advanceDone(r *round, result fsm.Result, err error) {
 	for _, s := range r.advance.shares {
 		d.endMalformed(s.poll, &result)
 		d.endInDoubt(r, s.poll, err)
-		leases := byClaim[s.poll.req.ClaimID]
+		leases := d.releaseExcess(s.poll, byClaim[s.poll.req.ClaimID])
 		d.noteDelay(r, leases)
-		d.credit(s.poll, s.n, leases)
+		d.credit(s.poll, s.n, s.n*s.leaseBytes, leases)
 	}
 }
 

@@ -199,7 +199,7 @@ func (s *sweep) findStreams(v *visit) {
 	for at := v.start; at != nil; {
 		start := at
 		at = nil
-		s.rows.Scan(start, end, func(key, _ []byte) bool {
+		s.rows.Scan(start, end, func(key, value []byte) bool {
 			if stream == nil || !bytes.HasPrefix(key, stream) {
 				ref, ok := s.decode(key)
 				if !ok {
@@ -213,7 +213,7 @@ func (s *sweep) findStreams(v *visit) {
 				r = s.beginRun(v, stream, ref.NominalMS)
 			}
 			s.reads++
-			if r != nil && s.take(r, key) {
+			if r != nil && s.take(r, key, value) {
 				return true
 			}
 			if skips++; skips == sweepSkips {
@@ -239,16 +239,16 @@ func (s *sweep) beginRun(v *visit, prefix []byte, nominalMS int64) *run {
 // readOn reads a known stream from where memory ends. What was taken from its head is gone, but costs as much as if it were there until the
 // engine has merged it away: it must not be gone through.
 func (s *sweep) readOn(r *run) {
-	s.rows.Scan(r.from, fsm.PrefixEnd(r.prefix), func(key, _ []byte) bool { return s.take(r, key) })
+	s.rows.Scan(r.from, fsm.PrefixEnd(r.prefix), func(key, value []byte) bool { return s.take(r, key, value) })
 }
 
 // take adds a key to a run if there is room, and says so.
-func (s *sweep) take(r *run, key []byte) bool {
+func (s *sweep) take(r *run, key, value []byte) bool {
 	if r.cut = len(r.keys) == r.room || s.left == 0; r.cut {
 		return false
 	}
 	s.left--
-	r.keys = append(r.keys, item{bytes.Clone(key), nominalOf(key, len(r.prefix))})
+	r.keys = append(r.keys, item{bytes.Clone(key), nominalOf(key, len(r.prefix)), fsm.RowLeaseBytes(key, value)})
 	return true
 }
 
@@ -358,6 +358,7 @@ func (d *Dispatcher) takeRun(b *band, s *stream, r *run, incomplete bool) {
 	for _, it := range r.keys {
 		if !b.gone[string(it.key)] {
 			s.items, r.heads = append(s.items, it), append(r.heads, it.key)
+			b.sq.largest = max(b.sq.largest, it.leaseBytes)
 		}
 	}
 	d.account(b, len(r.heads))

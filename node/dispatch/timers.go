@@ -67,6 +67,9 @@ func (d *Dispatcher) addTimers(sh *shard, refs []fsm.TimerRef) (earlier bool) {
 		var q *queue
 		if refs[i].Queue != "" {
 			q = d.refer(refs[i].Queue)
+			if size := refs[i].LeaseBytes; size > 0 {
+				q.timerSizes.add(size, max(at, d.plannedMS))
+			}
 		}
 		t.wheel.Add(at, q)
 		if at < t.next {

@@ -11,6 +11,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/internal/httpserver"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
@@ -59,7 +60,14 @@ func NewHandler(cfg HandlerConfig) (path string, handler http.Handler) {
 		connect.WithReadMaxBytes(maxMessageBytes),
 		connect.WithRecover(s.recovered),
 	)
-	return path, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.serve(inner, w, r) })
+	unary := httpserver.Limit(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.serve(inner, w, r) }), maxMessageBytes)
+	return path, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == clusterv1connect.NodeServiceRowsProcedure {
+			serveRows(inner, w, r) // a stream, with deadlines of its own
+			return
+		}
+		unary.ServeHTTP(w, r)
+	})
 }
 
 // server implements the service.
@@ -93,10 +101,6 @@ func (d *delivery) Unwrap() http.ResponseWriter { return d.ResponseWriter }
 // serve serves a call and gives leases back whose answer did not leave. A small answer stands in a buffer until this
 // returns: of a caller that is gone only the context tells.
 func (s *server) serve(inner http.Handler, w http.ResponseWriter, r *http.Request) {
-	if r.URL.Path == clusterv1connect.NodeServiceRowsProcedure {
-		serveRows(inner, w, r)
-		return
-	}
 	d := &delivery{ResponseWriter: w}
 	inner.ServeHTTP(d, r.WithContext(context.WithValue(r.Context(), deliveryKey{}, d)))
 	isGone := d.err != nil || d.written <= bufferedBytes && r.Context().Err() != nil
@@ -235,6 +239,7 @@ func (s *server) Poll(
 	leases, err := local.Poll(ctx, dispatch.PollRequest{
 		ClaimID: req.ClaimId, Worker: req.Worker, Queues: req.Queues, Weights: req.Weights,
 		Max: int(min(req.Max, dispatch.MaxLeasesPerPoll+1)), LeaseMS: req.LeaseMs, Wait: time.Duration(req.WaitMs) * time.Millisecond,
+		MaxBytes: int(min(req.MaxBytes, maxAnswerBytes)), Continued: req.Continued,
 	})
 	inDoubt := errors.Is(err, dispatch.ErrInDoubt)
 	if err != nil && !inDoubt {

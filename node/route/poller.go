@@ -171,10 +171,29 @@ type filling struct {
 
 // lacks is how many more leases it may take on.
 func (f *filling) lacks() int {
-	if f.doubt != nil {
+	if f.doubt != nil || f.req.MaxBytes > 0 && f.gotBytes() >= f.req.MaxBytes {
 		return 0
 	}
 	return f.req.Max - len(f.got)
+}
+
+func (f *filling) gotBytes() (n int) {
+	for _, e := range f.got {
+		n += fsm.LeaseBytes(e)
+	}
+	return n
+}
+
+// remainder is the request for what the poll still lacks, in leases and in bytes.
+func (f *filling) remainder(lacks int) dispatch.PollRequest {
+	req := dispatch.PollRequest{
+		ClaimID: f.req.ClaimID, Worker: f.req.Worker, Queues: f.req.Queues, Weights: f.req.Weights, Max: lacks, LeaseMS: f.req.LeaseMS,
+		Continued: len(f.got) > 0,
+	}
+	if f.req.MaxBytes > 0 {
+		req.MaxBytes = f.req.MaxBytes - f.gotBytes()
+	}
+	return req
 }
 
 // over says that it has something to answer, or to settle.
@@ -263,7 +282,7 @@ func (f *filling) ask(store string) error {
 	}
 	f.asked = append(f.asked, store)
 	f.p.hints.visit(store, f.req.Queues)
-	res, err := f.p.askPeer(f.ctx, store, f.req, lacks)
+	res, err := f.p.askPeer(f.ctx, store, f.remainder(lacks))
 	f.p.hints.empty(store, without(f.req.Queues, res.GetMore()))
 	if err != nil {
 		f.p.log.Debug("leader not polled", slog.String("store", store), slog.Any("error", err))
@@ -288,10 +307,9 @@ var errInDoubt = &rpc.Unavailable{Reason: dispatch.ErrInDoubt.Error(), RetryAfte
 
 // askHere polls the local dispatcher; hurry ends the wait.
 func (f *filling) askHere(lacks int, wait time.Duration, hurry <-chan struct{}) error {
-	leases, err := f.p.local.Poll(f.ctx, dispatch.PollRequest{
-		ClaimID: f.req.ClaimID, Worker: f.req.Worker, Queues: f.req.Queues, Weights: f.req.Weights, Max: lacks, LeaseMS: f.req.LeaseMS,
-		Wait: wait, Hurry: hurry,
-	})
+	req := f.remainder(lacks)
+	req.Wait, req.Hurry = wait, hurry
+	leases, err := f.p.local.Poll(f.ctx, req)
 	if errors.Is(err, dispatch.ErrClaimInUse) && len(f.got) > 0 {
 		return nil // another call of the claim waits here; this one has something to answer
 	}
@@ -371,7 +389,7 @@ func without(names, others []string) (list []string) {
 // askPeer polls another leader without waiting, through a third node if this one does not hear it. The call goes on when
 // the caller leaves, so that what it brings is known and can be given back; if its answer is lost it is made once more, which finds the
 // same leases.
-func (p *Poller) askPeer(ctx context.Context, store string, req *rpc.PollRequest, most int) (*clusterv1.PollResponse, error) {
+func (p *Poller) askPeer(ctx context.Context, store string, req dispatch.PollRequest) (*clusterv1.PollResponse, error) {
 	via := p.via(store)
 	peer, err := p.heard(via)
 	if err != nil {
@@ -384,8 +402,8 @@ func (p *Poller) askPeer(ctx context.Context, store string, req *rpc.PollRequest
 	p.claims.remember(req.ClaimID, time.Now())
 	ctx = context.WithoutCancel(ctx)
 	msg := &clusterv1.PollRequest{
-		Store: store, From: p.self, ClaimId: req.ClaimID, Worker: req.Worker, Queues: req.Queues, Weights: req.Weights, Max: uint32(most),
-		LeaseMs: req.LeaseMS, Relay: via != store,
+		Store: store, From: p.self, ClaimId: req.ClaimID, Worker: req.Worker, Queues: req.Queues, Weights: req.Weights, Max: uint32(req.Max),
+		MaxBytes: uint32(req.MaxBytes), Continued: req.Continued, LeaseMs: req.LeaseMS, Relay: via != store,
 	}
 	res, err := call(ctx, peer, peer.client.Poll, msg)
 	var unavailable *rpc.Unavailable
@@ -399,9 +417,9 @@ func (p *Poller) askPeer(ctx context.Context, store string, req *rpc.PollRequest
 	switch {
 	case err != nil:
 		return nil, err
-	case len(res.Executions) > most:
+	case len(res.Executions) > req.Max:
 		p.Release(res.Executions)
-		return nil, fmt.Errorf("poll store %s: %d leases for %d", store, len(res.Executions), most)
+		return nil, fmt.Errorf("poll store %s: %d leases for %d", store, len(res.Executions), req.Max)
 	}
 	p.router.counters.leases.Add(uint64(len(res.Executions)))
 	return res, nil

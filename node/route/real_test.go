@@ -12,6 +12,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/store"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -24,6 +25,8 @@ type leader struct {
 	dispatcher *dispatch.Dispatcher
 	engine     *store.Memory
 	wake       chan struct{}
+	// payloadBytes is the size of the payloads that create uses.
+	payloadBytes int
 
 	mu      sync.Mutex
 	mailbox []dispatch.Proposal
@@ -124,7 +127,9 @@ func (l *leader) create(t *testing.T, from, n int) {
 		cmd.Items = append(cmd.Items, &storagev1.CreateJob{
 			Tenant: "t", JobId: fmt.Sprintf("%d:%d", l.shard, from+i), Hash: []byte("01234567"),
 			Schedule: &storagev1.Schedule{AtMs: l.Now()}, CatchUp: storagev1.CatchUp_CATCH_UP_ALL,
-			Template: &storagev1.Template{Queue: "q", LeaseMs: 3600_000, Retry: &storagev1.RetryPolicy{MaxAttempts: 1}},
+			Template: &storagev1.Template{
+				Queue: "q", LeaseMs: 3600_000, Retry: &storagev1.RetryPolicy{MaxAttempts: 1}, Payload: make([]byte, l.payloadBytes),
+			},
 		})
 	}
 	done := make(chan error, 1)
@@ -140,20 +145,19 @@ func (l *leader) create(t *testing.T, from, n int) {
 }
 
 // leased is how many leases stand in the rows.
-func (l *leader) leased() (n int) {
-	l.Rows(l.shard).Scan([]byte{fsm.KindLeased}, []byte{fsm.KindLeased + 1}, func(_, _ []byte) bool {
+func (l *leader) leased() int { return l.count(fsm.KindLeased) }
+
+// count is the number of rows of a kind.
+func (l *leader) count(kind byte) (n int) {
+	l.Rows(l.shard).Scan([]byte{kind}, []byte{kind + 1}, func(_, _ []byte) bool {
 		n++
 		return true
 	})
 	return n
 }
 
-// TestPollsOverRealDispatchers lets polls, some of whose callers leave at any moment, race for the work of three leaders.
-// In the end every execution has been delivered once, and no lease stands that nobody has.
-func TestPollsOverRealDispatchers(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
-	random := rand.New(rand.NewPCG(seed, 2))
+// threeLeaders starts three nodes that each lead one shard, until the test ends.
+func threeLeaders(t *testing.T) (*cluster, []*leader) {
 	c, a, b, other := three(t)
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -178,8 +182,47 @@ func TestPollsOverRealDispatchers(t *testing.T) {
 			}
 		})
 	}
-	defer running.Wait()
-	defer stop()
+	t.Cleanup(func() {
+		stop()
+		running.Wait()
+	})
+	return c, leaders
+}
+
+// The byte limit holds for the leases of all leaders together, and no leader leases what does not fit.
+func TestTheByteLimitSpansLeaders(t *testing.T) {
+	const each, maxBytes = 3, 500 << 10 // five leases fit
+	_, leaders := threeLeaders(t)
+	for _, l := range leaders {
+		l.payloadBytes = 99 << 10
+		l.create(t, 0, each)
+		for l.count(fsm.KindReady) < each {
+			time.Sleep(time.Millisecond)
+		}
+	}
+	for claim, delivered := 0, 0; delivered < each*len(leaders); claim++ {
+		req := rpc.PollRequest{ClaimID: fmt.Sprint("c", claim), Worker: "w", Queues: []string{"q"}, Max: 100, MaxBytes: maxBytes, Wait: time.Minute}
+		leases, err := leaders[0].poller.Poll(t.Context(), req)
+		if err != nil || len(leases) < 1 || len(leases) > 5 {
+			t.Fatalf("claim %d: %d leases, %v", claim, len(leases), err)
+		}
+		if again, err := leaders[1].poller.Poll(t.Context(), req); err != nil || len(again) != len(leases) {
+			t.Errorf("repeated at another node: %d leases after %d, %v", len(again), len(leases), err)
+		}
+		delivered += len(leases)
+		if leased := leaders[0].leased() + leaders[1].leased() + leaders[2].leased(); leased != delivered {
+			t.Fatalf("%d leased, %d delivered", leased, delivered)
+		}
+	}
+}
+
+// TestPollsOverRealDispatchers lets polls, some of whose callers leave at any moment, race for the work of three leaders.
+// In the end every execution has been delivered once, and no lease stands that nobody has.
+func TestPollsOverRealDispatchers(t *testing.T) {
+	seed := rand.Uint64()
+	t.Logf("seed %d", seed)
+	random := rand.New(rand.NewPCG(seed, 2))
+	c, leaders := threeLeaders(t)
 	const total = 3000
 	d := &deliveries{total: total, seen: map[string]int{}, all: make(chan struct{})}
 	polling, end := context.WithCancel(context.Background())

@@ -33,6 +33,11 @@ export interface WorkerConfig {
   name?: string;
   /** How many handlers run at once, 1 to 1,000. Default: 10. */
   concurrency?: number;
+  /**
+   * Limit on the total size of the executions that one call brings, at most 32 MiB. A call always brings at least one if any is
+   * ready. Default, or 0: the server's, 3 MiB.
+   */
+  claimBytes?: number;
   /** How long an execution stays with a worker that has fallen silent, 1 s to 24 h. Default: each job's own. */
   leaseMs?: number;
   /** How long a call waits for work, at most 60 s. Default: 30 s. */
@@ -63,6 +68,7 @@ export class Worker {
       name: "typescript",
       weights: {},
       concurrency: 10,
+      claimBytes: 0,
       waitMs: 30_000,
       graceMs: 20_000,
       logger: console,
@@ -77,6 +83,7 @@ export class Worker {
       whole(`weights.${queue}`, weight, 1, 1000);
     }
     whole("concurrency", this.config.concurrency, 1, 1000);
+    whole("claimBytes", this.config.claimBytes, 0, 32 << 20);
     within("waitMs", this.config.waitMs, 0, 60_000);
     within("graceMs", this.config.graceMs, 0, maxTimerMs);
     if (this.config.leaseMs !== undefined) {
@@ -102,9 +109,9 @@ export class Worker {
     signal: AbortSignal,
     told: (failed: CarillonError) => void,
   ) {
-    const { name: worker, queues, weights, leaseMs } = this.config;
+    const { name: worker, queues, weights, leaseMs, claimBytes: maxBytes } = this.config;
     const lease = leaseMs === undefined ? undefined : durationFromMs(leaseMs);
-    const request = { worker, queues, weights, claimId, firstTry, maxExecutions, lease, wait: durationFromMs(waitMs) };
+    const request = { worker, queues, weights, claimId, firstTry, maxExecutions, maxBytes, lease, wait: durationFromMs(waitMs) };
     const contextValues = createContextValues().set(retryingKey, told);
     return this.carillon.workers.claim(request, { signal, timeoutMs: waitMs + 3 * tryMs, contextValues });
   }

@@ -396,6 +396,7 @@ test("a worker whose claims are refused for good ends with that", async () => {
 test("a configuration beyond a limit names the field", () => {
   assert.throws(() => new Worker(carillon, { queues: [] }, () => {}), /^RangeError: queues\.length: want 1 to 64, is 0/);
   assert.throws(() => new Worker(carillon, { queues: ["q"], concurrency: 0 }, () => {}), /^RangeError: concurrency: /);
+  assert.throws(() => new Worker(carillon, { queues: ["q"], claimBytes: 2 ** 25 + 1 }, () => {}), /^RangeError: claimBytes: /);
   assert.throws(() => new Worker(carillon, { queues: ["q"], leaseMs: 10 }, () => {}), /^RangeError: leaseMs: /);
   assert.throws(() => new Worker(carillon, { queues: ["q"], weights: { q: 1001 } }, () => {}), /^RangeError: weights\.q: want 1 to 1000/);
   assert.throws(() => new Worker(carillon, { queues: ["q"], weights: { r: 2 } }, () => {}), /^RangeError: weights: r is not among/);

@@ -103,7 +103,11 @@ type ClaimRequest struct {
 	// This claim_id has never been sent before, which spares a node of a cluster asking the others for its leases. Unset it for
 	// retries: at another node they could get new leases otherwise. To leave it unset is always right, but
 	// such a claim waits for a shard that has no leader, for some seconds.
-	FirstTry      bool `protobuf:"varint,8,opt,name=first_try,json=firstTry,proto3" json:"first_try,omitempty"`
+	FirstTry bool `protobuf:"varint,8,opt,name=first_try,json=firstTry,proto3" json:"first_try,omitempty"`
+	// Limit on the total size of the leases in the binary encoding, at most 32 MiB. 0: 3 MiB, which fits the 4 MiB that gRPC
+	// clients accept by default. The first lease is delivered even if it is larger. Executions that do not fit stay in their
+	// queue for the next claim.
+	MaxBytes      uint32 `protobuf:"varint,9,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -194,10 +198,17 @@ func (x *ClaimRequest) GetFirstTry() bool {
 	return false
 }
 
+func (x *ClaimRequest) GetMaxBytes() uint32 {
+	if x != nil {
+		return x.MaxBytes
+	}
+	return 0
+}
+
 // ClaimResponse has the leases granted.
 type ClaimResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most max_executions; also cut at 32 MiB.
+	// At most max_executions, and within max_bytes unless there is only one.
 	Leases []*Lease `protobuf:"bytes,1,rep,name=leases,proto3" json:"leases,omitempty"`
 	// The claim's identity, given or made.
 	ClaimId string `protobuf:"bytes,2,opt,name=claim_id,json=claimId,proto3" json:"claim_id,omitempty"`
@@ -1590,7 +1601,7 @@ var File_carillon_v1_worker_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\n" +
-	" carillon/v1/worker_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xfb\x02\n" +
+	" carillon/v1/worker_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x98\x03\n" +
 	"\fClaimRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x19\n" +
 	"\bclaim_id\x18\x02 \x01(\tR\aclaimId\x12\x16\n" +
@@ -1599,7 +1610,8 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\x05lease\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x12-\n" +
 	"\x04wait\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12@\n" +
 	"\aweights\x18\a \x03(\v2&.carillon.v1.ClaimRequest.WeightsEntryR\aweights\x12\x1b\n" +
-	"\tfirst_try\x18\b \x01(\bR\bfirstTry\x1a:\n" +
+	"\tfirst_try\x18\b \x01(\bR\bfirstTry\x12\x1b\n" +
+	"\tmax_bytes\x18\t \x01(\rR\bmaxBytes\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"{\n" +

@@ -1321,7 +1321,11 @@ type PollRequest struct {
 	// The called node, which is not the store that is meant, is to ask that one without waiting, as from itself.
 	Relay bool `protobuf:"varint,9,opt,name=relay,proto3" json:"relay,omitempty"`
 	// Weights of queues by name; those without one have 1.
-	Weights       map[string]uint32 `protobuf:"bytes,10,rep,name=weights,proto3" json:"weights,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Weights map[string]uint32 `protobuf:"bytes,10,rep,name=weights,proto3" json:"weights,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// Limit on the total size of the leases; 0: none. Older nodes ignore it, and the caller then releases the excess.
+	MaxBytes uint32 `protobuf:"varint,11,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	// The claim already has leases from another leader, so not even the first lease may exceed max_bytes.
+	Continued     bool `protobuf:"varint,12,opt,name=continued,proto3" json:"continued,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1424,6 +1428,20 @@ func (x *PollRequest) GetWeights() map[string]uint32 {
 		return x.Weights
 	}
 	return nil
+}
+
+func (x *PollRequest) GetMaxBytes() uint32 {
+	if x != nil {
+		return x.MaxBytes
+	}
+	return 0
+}
+
+func (x *PollRequest) GetContinued() bool {
+	if x != nil {
+		return x.Continued
+	}
+	return false
 }
 
 // PollResponse has the leases: at most max.
@@ -3807,7 +3825,7 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x14\n" +
 	"\x05shard\x18\x03 \x01(\rR\x05shard\x12\x12\n" +
 	"\x04term\x18\x04 \x01(\x04R\x04term\x12!\n" +
-	"\fleader_store\x18\x05 \x01(\tR\vleaderStore\"\xe3\x02\n" +
+	"\fleader_store\x18\x05 \x01(\tR\vleaderStore\"\x9e\x03\n" +
 	"\vPollRequest\x12\x14\n" +
 	"\x05store\x18\x01 \x01(\tR\x05store\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x19\n" +
@@ -3819,7 +3837,9 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\await_ms\x18\b \x01(\x03R\x06waitMs\x12\x14\n" +
 	"\x05relay\x18\t \x01(\bR\x05relay\x12G\n" +
 	"\aweights\x18\n" +
-	" \x03(\v2-.carillon.cluster.v1.PollRequest.WeightsEntryR\aweights\x1a:\n" +
+	" \x03(\v2-.carillon.cluster.v1.PollRequest.WeightsEntryR\aweights\x12\x1b\n" +
+	"\tmax_bytes\x18\v \x01(\rR\bmaxBytes\x12\x1c\n" +
+	"\tcontinued\x18\f \x01(\bR\tcontinued\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"}\n" +

@@ -1,0 +1,122 @@
+package httpserver
+
+import (
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/rs/cors"
+)
+
+// Guard answers 403 to requests that a web page may have made without the operator's consent, and passes the others to next.
+//
+// A page can reach a loopback server in two ways. It can send a request to the server's address, which the browser marks
+// with Origin or Sec-Fetch-Site. Or it can make its own DNS name resolve to that address, which shows in Host. So Host must
+// be a loopback name or one of hosts, whose ports are ignored, and a request from another origin must match origins, which
+// may contain wildcards as for CORS.
+func Guard(next http.Handler, hosts, origins []string) http.Handler {
+	g := &guard{next: next, anyOrigin: slices.Contains(origins, "*")}
+	for _, host := range hosts {
+		g.hosts = append(g.hosts, hostName(host))
+	}
+	if len(origins) > 0 { // package cors takes an empty list to allow everything
+		g.origins = cors.New(cors.Options{AllowedOrigins: origins})
+	}
+	return g
+}
+
+type guard struct {
+	next      http.Handler
+	hosts     []string
+	origins   *cors.Cors
+	anyOrigin bool
+}
+
+func (g *guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	reason := g.refusal(r)
+	if reason == "" {
+		g.next.ServeHTTP(w, r)
+		return
+	}
+	t := NewTransfer(w, r)
+	forbid(t, r, reason)
+	t.Finish()
+}
+
+// refusal returns why a request is refused and how to allow it, or "" if it is allowed.
+func (g *guard) refusal(r *http.Request) string {
+	if name := hostName(r.Host); !isLocal(name) && !slices.Contains(g.hosts, name) {
+		return fmt.Sprintf("the host name %.255q is not allowed; call the server as localhost, or start it with --allowed-host %.255s",
+			name, name)
+	}
+	if g.anyOrigin {
+		return ""
+	}
+	if origin := r.Header.Get("Origin"); origin != "" {
+		_, host, _ := strings.Cut(origin, "://")
+		if host != "" && strings.EqualFold(host, r.Host) || g.origins != nil && g.origins.OriginAllowed(r) {
+			return ""
+		}
+		return fmt.Sprintf("web pages of the origin %.255q may not call this server; to allow it, start the server with --cors-origin %.255s",
+			origin, origin)
+	}
+	// Browsers send no Origin for links, images and scripts. "same-site" includes the other ports of localhost.
+	if site := r.Header.Get("Sec-Fetch-Site"); site == "cross-site" || site == "same-site" {
+		return "web pages of other origins may not link to or embed this server; enter its address in the browser, " +
+			"or call it with fetch from an origin allowed by --cors-origin"
+	}
+	return ""
+}
+
+// forbid answers 403 with the reason where the caller's protocol looks for it.
+func forbid(w http.ResponseWriter, r *http.Request, reason string) {
+	h := w.Header()
+	if kind := r.Header.Get("Content-Type"); strings.HasPrefix(kind, "application/grpc") {
+		const permissionDenied = "7"
+		h.Set("Content-Type", kind)
+		h.Set("Grpc-Status", permissionDenied)
+		h.Set("Grpc-Message", url.PathEscape(reason))
+		w.WriteHeader(http.StatusForbidden)
+		return
+	}
+	h.Set("Content-Type", "application/json")
+	h.Set("X-Content-Type-Options", "nosniff")
+	w.WriteHeader(http.StatusForbidden)
+	// An error here means that the caller has gone.
+	_ = json.NewEncoder(w).Encode(map[string]string{"code": "permission_denied", "message": reason})
+}
+
+// hostName returns host or host:port in the form in which names are compared: in lower case, and without port, brackets
+// or a final dot.
+func hostName(hostPort string) string {
+	host, _, err := net.SplitHostPort(hostPort)
+	if err != nil {
+		host = strings.Trim(hostPort, "[]")
+	}
+	return strings.ToLower(strings.TrimSuffix(host, "."))
+}
+
+// isLocal reports whether a host name means this machine whatever DNS says. Only HTTP/1.0 clients send none.
+func isLocal(name string) bool {
+	if name == "" || name == "localhost" || strings.HasSuffix(name, ".localhost") {
+		return true
+	}
+	addr, err := netip.ParseAddr(name)
+	return err == nil && (addr.IsLoopback() || addr.IsUnspecified())
+}
+
+var dnsName = regexp.MustCompile(`^[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*\.?$`)
+
+// CheckHost returns an error unless host is a DNS name or an IP address, without scheme, port or wildcard.
+func CheckHost(host string) error {
+	if _, err := netip.ParseAddr(strings.Trim(host, "[]")); err == nil || dnsName.MatchString(host) {
+		return nil
+	}
+	return fmt.Errorf("%q must be a host name or IP address without scheme, port or wildcard, such as carillon.example.com", host)
+}

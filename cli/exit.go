@@ -28,6 +28,7 @@ const (
 	exitUnavailable  = 5
 	exitPrecondition = 6
 	exitDenied       = 7
+	exitStorage      = 70  // a node whose storage fails while it runs exits with the same code
 	exitNotRunnable  = 126 // these two are what programs that run others say
 	exitNoProgram    = 127
 	exitInterrupted  = 130
@@ -44,6 +45,8 @@ func exitCode(ctx context.Context, err error) int {
 	switch {
 	case errors.Is(err, errDiffers):
 		return exitDiffers
+	case errors.Is(err, node.ErrStorageFailed):
+		return exitStorage
 	case errors.As(err, &wrong):
 		return exitFailed
 	case isNoProgram(err):

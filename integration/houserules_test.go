@@ -19,8 +19,9 @@ const module = "github.com/carillon-scheduler/carillon"
 // adds an arrow here changes the architecture and says so in docs/architecture.md.
 var arrows = map[string][]string{
 	"":                                    {"cli"},
-	"cli":                                 {"cli/manifest", "client", "command", "relay", "node", "bench", "proto/carillon/v1", "proto/carillon/v1/carillonv1connect"},
-	"cli/manifest":                        {"proto/carillon/v1", "proto/codec"},
+	"cli":                                 {"cli/internal/input", "cli/manifest", "client", "command", "relay", "node", "bench", "proto/carillon/v1", "proto/carillon/v1/carillonv1connect"},
+	"cli/internal/input":                  {},
+	"cli/manifest":                        {"cli/internal/input", "proto/carillon/v1", "proto/codec"},
 	"client":                              {"proto/carillon/v1", "proto/carillon/v1/carillonv1connect", "proto/codec"},
 	"client/clienttest":                   {"client", "node", "proto/carillon/v1"},
 	"client/clienttest/fake":              {"client", "cron", "proto/carillon/v1", "proto/carillon/v1/carillonv1connect"},

@@ -218,7 +218,7 @@ var limitTable = []Limit{
 	{"claim_weights", "`weights` of a claim", "1 to 1,000, of queues that the claim names", "1", refused},
 	{"wait", "`wait`", "0 to 60 s", "0", refused},
 	{"backfill", "`max_occurrences`", "1 to 100,000; 1 to 1,000 one after the other", "1,000", refused + "; a range with more is refused as well, with their number"},
-	{"apply_file", "the files of `carillon apply`", "each at most 32 MiB, refused before it is read; 100,000 jobs in all", "", "refused by the command"},
+	{"apply_file", "the files of `carillon apply`", "1 GiB and 1,000,000 jobs in all, 32 MiB per document; see [input limits](cli.md#input-limits)", "", "refused by the command"},
 	{"page_size", "`page_size`", "1 to 1,000", "100", refused},
 	{"top_tenants", "`top_tenants`", "0 to 100; of a shard at most 200,000 jobs are counted", "0: none are counted", refused},
 	{"top_hot", "`top_hot`", "0 to 100; a leader remembers some 1,000 tenants and fairness keys of each shard, and of each ten seconds", "0: none are told", refused},

@@ -12,7 +12,7 @@ RELEASE        = 1dfba2b
 RELEASE_SOURCE = bin/.release-$(RELEASE)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build demo cluster test test-race integration sim drills cases fuzz bench lint fmt gen check-gen check-compat compat-baselines build-ts test-ts clean
+.PHONY: help setup build demo cluster test test-race integration sim drills cases fuzz bench lint fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts clean
 
 help: ## print this help
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -69,6 +69,7 @@ bench: build ## measure the budgets on one node (median of 3) and print the tabl
 lint: ## vet, staticcheck, buf lint, formatting
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { echo 'gofmt needed:'; gofmt -l $$(git ls-files '*.go'); exit 1; }
 	$(GO) vet ./...
+	$(GO) vet -tags upgrade ./integration
 	$(TOOL) staticcheck ./...
 	$(TOOL) buf lint
 
@@ -88,6 +89,14 @@ check-compat: ## fail if the schemas, Go API, REST routes, command line or TypeS
 
 compat-baselines: $(RELEASE_SOURCE) ## record the baselines of check-compat from the last release (needs the git history)
 	$(GO) run ./integration/compat record $(RELEASE_SOURCE)
+
+compat-data: $(RELEASE_SOURCE) ## have the last release write the data directory that the tests open (needs the git history)
+	$(GO) run ./integration/compat record-data $(RELEASE_SOURCE)
+
+upgrade-test: $(RELEASE_SOURCE) ## upgrade three nodes of the last release one by one under load (needs the git history)
+	cd $(RELEASE_SOURCE) && $(GO) build -buildvcs=false -o carillon .
+	CARILLON_RELEASED_BINARY='$(abspath $(RELEASE_SOURCE))/carillon' \
+	  $(GO) test -tags upgrade -count=1 -timeout 20m -v -run TestRollingUpgradeFromTheRelease ./integration
 
 $(RELEASE_SOURCE):
 	@git cat-file -e '$(RELEASE)^{commit}' || { echo 'this clone lacks the release $(RELEASE): run git fetch --unshallow'; exit 1; }

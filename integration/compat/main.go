@@ -1,10 +1,12 @@
 // Command compat checks that the working tree is compatible with the last release, and records the baselines that it is
 // compared with. The Makefile calls it from the root of the repository:
 //
-//	go run ./integration/compat check          # make check-compat
-//	go run ./integration/compat record SOURCE  # make compat-baselines; SOURCE holds the source of the release
+//	go run ./integration/compat check               # make check-compat
+//	go run ./integration/compat record SOURCE       # make compat-baselines; SOURCE holds the source of the release
+//	go run ./integration/compat record-data SOURCE  # make compat-data
 //
-// The baselines are committed under testdata, so a check needs no git history. See docs/compatibility.md.
+// record-data has the released binary write a data directory, which this package's tests open with the current binary. The
+// baselines and that directory are committed under testdata, so a check needs no git history. See docs/compatibility.md.
 package main
 
 import (
@@ -67,8 +69,10 @@ func run(ctx context.Context, args []string) error {
 		return check(ctx, &tree{dir: ".", repo: ".", scratch: scratch}, surfaces, baselines, os.Stdout)
 	case len(args) == 2 && args[0] == "record":
 		return record(ctx, &tree{dir: args[1], repo: ".", scratch: scratch}, baselines)
+	case len(args) == 2 && args[0] == "record-data":
+		return recordFixture(ctx, &tree{dir: args[1], repo: ".", scratch: scratch}, baselines)
 	}
-	return errors.New("usage: compat check | compat record SOURCE")
+	return errors.New("usage: compat check | compat record SOURCE | compat record-data SOURCE")
 }
 
 // check compares all surfaces, even after one has failed, and prints the differences.

@@ -1,0 +1,214 @@
+package main
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protodesc"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/descriptorpb"
+	"google.golang.org/protobuf/types/dynamicpb"
+)
+
+// waitLimit bounds every wait for a server. It is generous because only a failure reaches it.
+const waitLimit = time.Minute
+
+// object is a decoded JSON object.
+type object = map[string]any
+
+// A server is a carillon process on a loopback port, as a client built for the release sees it: responses are decoded with the
+// released schema, so fields that were added later are dropped.
+//
+// The first failure is kept in err and turns all later calls into no-ops, so a script checks once, at its end.
+type server struct {
+	ctx    context.Context
+	schema *protoregistry.Files
+	cmd    *exec.Cmd
+	log    bytes.Buffer  // may be read once exited is closed
+	exited chan struct{} // closed when the process has ended
+	url    string
+	err    error
+}
+
+// startServer runs binary on a data directory and waits until it is ready. On success the caller must call stop.
+func startServer(ctx context.Context, baselines, binary, dir string, flags ...string) (*server, error) {
+	schema, err := releasedSchema(filepath.Join(baselines, "proto.binpb.gz"))
+	if err != nil {
+		return nil, err
+	}
+	s := &server{ctx: ctx, schema: schema, exited: make(chan struct{})}
+	s.cmd = exec.CommandContext(ctx, binary, append([]string{"serve", "--data", dir, "--listen", "127.0.0.1:0"}, flags...)...)
+	s.cmd.Stdout, s.cmd.Stderr = &s.log, &s.log
+	if err := s.cmd.Start(); err != nil {
+		return nil, err
+	}
+	go func() {
+		_ = s.cmd.Wait() // stop reads the result from ProcessState.
+		close(s.exited)
+	}()
+	s.await("the server is ready", func() bool {
+		address, err := os.ReadFile(filepath.Join(dir, "address"))
+		s.url = "http://" + strings.TrimSpace(string(address))
+		return err == nil && s.status("/readyz") == http.StatusOK
+	})
+	if s.err != nil {
+		return nil, s.stop(os.Kill)
+	}
+	return s, nil
+}
+
+func releasedSchema(image string) (*protoregistry.Files, error) {
+	compressed, err := os.ReadFile(image)
+	if err != nil {
+		return nil, err
+	}
+	r, err := gzip.NewReader(bytes.NewReader(compressed))
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", image, err)
+	}
+	encoded, err := io.ReadAll(r)
+	var set descriptorpb.FileDescriptorSet
+	if err = errors.Join(err, proto.Unmarshal(encoded, &set)); err != nil {
+		return nil, fmt.Errorf("read %s: %w", image, err)
+	}
+	return protodesc.NewFiles(&set)
+}
+
+// stop sends a signal, waits for the process to end, and returns the first failure together with the server's log.
+func (s *server) stop(signal os.Signal) error {
+	_ = s.cmd.Process.Signal(signal) // It may have ended already.
+	select {
+	case <-s.exited:
+	case <-time.After(waitLimit):
+		_ = s.cmd.Process.Kill()
+		<-s.exited
+	}
+	if signal != os.Kill && !s.cmd.ProcessState.Success() {
+		s.fail("the server ended with %v", s.cmd.ProcessState)
+	}
+	if s.err != nil {
+		return fmt.Errorf("%w\nserver log:\n%s", s.err, &s.log)
+	}
+	return nil
+}
+
+func (s *server) fail(format string, args ...any) {
+	if s.err == nil {
+		s.err = fmt.Errorf(format, args...)
+	}
+}
+
+// await polls until done reports true.
+func (s *server) await(what string, done func() bool) {
+	for deadline := time.After(waitLimit); s.err == nil && !done(); {
+		select {
+		case <-s.exited:
+			s.fail("the server ended with %v before %s", s.cmd.ProcessState, what)
+		case <-deadline:
+			s.fail("timed out waiting until %s", what)
+		case <-time.After(100 * time.Millisecond):
+		}
+	}
+}
+
+// status returns the HTTP status of a GET, or 0 if there is no response.
+func (s *server) status(path string) int {
+	status, _, _ := s.send(http.MethodGet, path, "")
+	return status
+}
+
+func (s *server) send(method, path, body string) (int, []byte, error) {
+	ctx, cancel := context.WithTimeout(s.ctx, waitLimit)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, method, s.url+path, strings.NewReader(body))
+	if err != nil {
+		return 0, nil, err
+	}
+	req.Header.Set("Content-Type", "application/json")
+	res, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return 0, nil, err
+	}
+	defer res.Body.Close()
+	content, err := io.ReadAll(res.Body)
+	return res.StatusCode, content, err
+}
+
+// call makes a call that must succeed, such as "JobService.GetJob". The request is JSON, formatted as by fmt.Sprintf.
+func (s *server) call(procedure, request string, args ...any) object {
+	response := s.try(procedure, request, args...)
+	if code, failed := response["errorCode"]; failed {
+		s.fail("%s %s: %v: %v", procedure, fmt.Sprintf(request, args...), code, response["errorMessage"])
+	}
+	return response
+}
+
+// try is like call, but returns an error response as {"errorCode": …, "errorMessage": …}.
+func (s *server) try(procedure, request string, args ...any) object {
+	if s.err != nil {
+		return object{}
+	}
+	response, err := s.roundTrip(procedure, fmt.Sprintf(request, args...))
+	if err != nil {
+		s.fail("%s: %w", procedure, err)
+		return object{}
+	}
+	return response
+}
+
+func (s *server) roundTrip(procedure, request string) (object, error) {
+	method, err := s.schema.FindDescriptorByName(protoreflect.FullName("carillon.v1." + procedure))
+	if err != nil {
+		return nil, err
+	}
+	status, body, err := s.send(http.MethodPost, "/carillon.v1."+strings.Replace(procedure, ".", "/", 1), request)
+	if err != nil {
+		return nil, err
+	}
+	var response object
+	if status != http.StatusOK {
+		err := json.Unmarshal(body, &response)
+		return object{"errorCode": response["code"], "errorMessage": response["message"]}, err
+	}
+	message := dynamicpb.NewMessage(method.(protoreflect.MethodDescriptor).Output())
+	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(body, message); err != nil {
+		return nil, err
+	}
+	if body, err = protojson.Marshal(message); err != nil {
+		return nil, err
+	}
+	return response, json.Unmarshal(body, &response)
+}
+
+// objects returns the elements of a JSON array of objects, or none if the value is absent.
+func objects(array any) []object {
+	var all []object
+	elements, _ := array.([]any)
+	for _, element := range elements {
+		all = append(all, element.(object))
+	}
+	return all
+}
+
+// field returns the value at a path of nested objects, or nil.
+func field(value any, path ...string) any {
+	for _, name := range path {
+		parent, _ := value.(object)
+		value = parent[name]
+	}
+	return value
+}

@@ -1,0 +1,138 @@
+//go:build upgrade
+
+package integration
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/fsm"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// releasedBinaryEnv names the binary of the last release. make upgrade-test builds it and sets the variable.
+const releasedBinaryEnv = "CARILLON_RELEASED_BINARY"
+
+// Three nodes of the last release are upgraded one at a time while recurring jobs fire and a client submits one-shot jobs.
+// Every acknowledged job and every occurrence must complete exactly once, and the replicas must agree at every stage.
+func TestRollingUpgradeFromTheReleaseLosesNothing(t *testing.T) {
+	released := os.Getenv(releasedBinaryEnv)
+	if released == "" {
+		t.Fatalf("%s is not set: run make upgrade-test", releasedBinaryEnv)
+	}
+	f := newFleet(t, 3, "--shards", "4", "--raise-level-after", "2s")
+	for _, s := range f.nodes {
+		s.binary = released
+		s.launch()
+	}
+	f.awaitReady()
+	d := f.drill(8)
+	load := f.submit()
+	load.awaitMore()
+
+	for i, s := range f.nodes {
+		if code := s.stop(); code != 0 {
+			t.Fatalf("%s ended with exit code %d\n%s", f.name(s), code, s.log)
+		}
+		load.awaitMore()
+		s.binary = ""
+		s.start()
+		d.awaitWhole(s, time.Minute)
+		// An upgraded node must also lead replicas of the release, not only follow them.
+		await(t, time.Minute, f.name(s)+" leads a shard", func() bool {
+			shard := s.status().GetShards()[i]
+			// A transfer is refused while the replica catches up, so it is repeated.
+			_, _ = try(s.cluster().TransferLeader, &carillonv1.TransferLeaderRequest{Shards: []uint32{shard.GetId()}, To: f.name(s)})
+			return shard.GetEstablished() && shard.GetLeader() == f.name(s)
+		})
+		load.awaitMore()
+		f.verify()
+		t.Logf("%s is upgraded; %d jobs acknowledged so far", f.name(s), load.acknowledged.Load())
+	}
+	await(t, time.Minute, "every shard is at the newest level", func() bool { return f.levels() == fmt.Sprint(fsm.MaxLevel) })
+	load.awaitMore()
+
+	acknowledged := load.finish()
+	d.end()
+	for i := range acknowledged {
+		id := submittedID(i)
+		if e := f.nodes[i%3].onlyExecution(id); e.GetState() != succeededState {
+			t.Errorf("%s was acknowledged, and its execution is %v", id, e.GetState())
+		}
+		f.once(id)
+	}
+	t.Logf("checked %d acknowledged jobs", acknowledged)
+}
+
+// A submitter creates one-shot jobs, one after the other, in the queue of the drill's workers.
+type submitter struct {
+	t     *testing.T
+	stop  context.CancelFunc
+	group errgroup.Group
+	// acknowledged is n when the jobs submittedID(0) to submittedID(n-1) have been acknowledged.
+	acknowledged atomic.Int64
+}
+
+func submittedID(i int64) string { return fmt.Sprint("submitted-", i) }
+
+// submit starts a submitter that knows all nodes and fails over between them, as an application would.
+func (f *fleet) submit() *submitter {
+	f.t.Helper()
+	var addrs []string
+	for _, s := range f.nodes {
+		addrs = append(addrs, s.addr)
+	}
+	c, err := client.New(strings.Join(addrs, ","), client.WithTimeout(time.Minute), client.WithLogger(slog.New(slog.DiscardHandler)))
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	running, stop := context.WithCancel(f.t.Context())
+	s := &submitter{t: f.t, stop: stop}
+	f.t.Cleanup(func() { _ = s.group.Wait() }) // finish reports the error.
+	s.group.Go(func() error {
+		defer c.Close()
+		pace := time.NewTicker(10 * time.Millisecond)
+		defer pace.Stop()
+		for i := int64(0); running.Err() == nil; i++ {
+			// Delays of up to 2 s leave jobs pending across each restart.
+			job := client.Job{ID: submittedID(i), Queue: "tick", Schedule: client.After(time.Duration(i%20) * 100 * time.Millisecond)}
+			if _, err := c.Create(f.t.Context(), job); err != nil {
+				return fmt.Errorf("create %s: %w", job.ID, err)
+			}
+			s.acknowledged.Add(1)
+			<-pace.C
+		}
+		return nil
+	})
+	return s
+}
+
+// awaitMore waits until 300 more jobs have been acknowledged, so that each stage of the upgrade carries load.
+func (s *submitter) awaitMore() {
+	s.t.Helper()
+	goal := s.acknowledged.Load() + 300
+	for deadline := time.Now().Add(2 * time.Minute); s.acknowledged.Load() < goal; pause(s.t, 50*time.Millisecond) {
+		if time.Now().After(deadline) {
+			s.t.Fatalf("the cluster stopped accepting jobs after %d", s.finish())
+		}
+	}
+}
+
+// finish stops submitting and returns the number of acknowledged jobs.
+func (s *submitter) finish() int64 {
+	s.t.Helper()
+	s.stop()
+	if err := s.group.Wait(); err != nil {
+		s.t.Error(err)
+	}
+	return s.acknowledged.Load()
+}

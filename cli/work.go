@@ -23,6 +23,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/command"
+	"github.com/carillon-scheduler/carillon/internal/httpserver"
 )
 
 // Defaults of workers that are commands.
@@ -180,6 +181,9 @@ func parseQueues(list []string) (queues []string, weights map[string]int, err er
 	return queues, weights, nil
 }
 
+// maxScrapeBytes bounds the body of a request for metrics, which nothing reads.
+const maxScrapeBytes = 64 << 10
+
 // withMetrics serves metrics while work goes on, if there is an address.
 func withMetrics(address string, metrics []prometheus.Collector, work func() error) error {
 	if address == "" {
@@ -193,18 +197,18 @@ func withMetrics(address string, metrics []prometheus.Collector, work func() err
 	}
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
-	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
+	server := httpserver.New(httpserver.Limit(mux, maxScrapeBytes), slog.Default())
+	ctx, stop := context.WithCancel(context.Background())
 	var serving errgroup.Group
 	serving.Go(func() error {
-		if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
+		if err := httpserver.Serve(ctx, server, listener, time.Second); err != nil {
 			return fmt.Errorf("serve metrics: %w", err)
 		}
 		return nil
 	})
 	err = work()
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-	defer cancel()
-	return errors.Join(err, server.Shutdown(ctx), serving.Wait())
+	stop()
+	return errors.Join(err, serving.Wait())
 }
 
 // sameSignal is for how long after the first signal others count as the same: timeout(1) sends one to the process and one to its group.

@@ -1,0 +1,42 @@
+package cli
+
+import (
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+)
+
+// The listener of work and relay has the same limits as a node's.
+func TestTheMetricsListenerIsBounded(t *testing.T) {
+	free, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	address := free.Addr().String()
+	if err := free.Close(); err != nil {
+		t.Fatal(err)
+	}
+	err = withMetrics(address, nil, func() error {
+		for size, want := range map[int]int{1: http.StatusOK, 64 << 10: http.StatusRequestHeaderFieldsTooLarge} {
+			req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+address+"/metrics", nil)
+			if err != nil {
+				return err
+			}
+			req.Close = true
+			req.Header.Set("Padding", strings.Repeat("x", size))
+			res, err := http.DefaultClient.Do(req)
+			if err != nil {
+				return err
+			}
+			_ = res.Body.Close()
+			if res.StatusCode != want {
+				t.Errorf("%d bytes of headers: status %d, want %d", size, res.StatusCode, want)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		t.Error(err)
+	}
+}

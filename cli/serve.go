@@ -37,8 +37,11 @@ func (p *program) serveCommand() *cli.Command {
 				Name: "cluster-secret-file", Category: cluster, EnvVars: []string{"CARILLON_CLUSTER_SECRET_FILE"},
 				Usage: "`FILE` with the secret that makes a node one of the cluster",
 			},
-			&cli.BoolFlag{Name: "insecure", Usage: "allow an address that other machines reach: there is no authentication"},
+			&cli.BoolFlag{Name: "insecure", Usage: "allow an address that other machines reach, and any host name and origin: there is no authentication"},
 			&cli.StringSliceFlag{Name: "cors-origin", Usage: "`ORIGIN` that may call from a browser; repeatable"},
+			&cli.StringSliceFlag{
+				Name: "allowed-host", Usage: "host `NAME` that requests may be addressed to besides localhost, such as a reverse proxy's; repeatable",
+			},
 			&cli.IntFlag{Name: "shards", Value: d.Shards, Usage: "`NUMBER` of shards; taken at the first start only"},
 			&cli.IntFlag{Name: "max-payload-bytes", Value: d.MaxPayloadBytes, Usage: "`BYTES` of a payload at most"},
 			&cli.IntFlag{
@@ -103,6 +106,7 @@ func (p *program) nodeConfig(c *cli.Context) (node.Config, error) {
 	}
 	config.Join, config.ClusterSecretFile = c.StringSlice("join"), c.String("cluster-secret-file")
 	config.Insecure, config.CORSOrigins = c.Bool("insecure"), c.StringSlice("cors-origin")
+	config.AllowedHosts = c.StringSlice("allowed-host")
 	config.Shards, config.MaxPayloadBytes = c.Int("shards"), c.Int("max-payload-bytes")
 	config.MaxFiresPerDay = c.Int("max-fires-per-day")
 	config.CacheBytes, config.MemTableBytes = c.Int64("cache-bytes"), c.Int64("memtable-bytes")

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/httpserver"
 )
 
 // Version is the build's version, set by the linker.
@@ -35,6 +37,9 @@ type Config struct {
 	Insecure bool
 	// CORSOrigins may call from browsers; none by default.
 	CORSOrigins []string
+	// AllowedHosts are the host names that requests may be addressed to, besides loopback names and the hosts in Listen, Peers
+	// and Join. With Insecure any host and origin is allowed.
+	AllowedHosts []string
 	// Shards is the number of shards made at the first start, 1 to 1,024. Later starts keep what stands.
 	Shards int
 	// CacheBytes and MemTableBytes bound Pebble's memory; RowCacheBytes the cache of ready and leased rows.
@@ -106,6 +111,11 @@ func (c *Config) Validate() error {
 	if !c.Insecure && !isLoopback(host) {
 		return fmt.Errorf("listen: %q is reachable from other machines and there is no authentication yet; "+
 			"listen on 127.0.0.1, or add --insecure if the network is trusted", c.Listen)
+	}
+	for _, allowed := range c.AllowedHosts {
+		if err := httpserver.CheckHost(allowed); err != nil {
+			return fmt.Errorf("allowed-host: %w", err)
+		}
 	}
 	if err := c.validateCluster(host, port); err != nil {
 		return err

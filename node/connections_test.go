@@ -86,7 +86,7 @@ func TestIdleConnectionsGiveWay(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	var group errgroup.Group
-	group.Go(func() error { return front.serve(ctx, minIdle) })
+	group.Go(func() error { return front.serve(ctx, front, minIdle) })
 	group.Go(func() error {
 		defer stop()
 		return get("/poll")

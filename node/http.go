@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -100,9 +101,9 @@ func (w *web) serveStarting(rw http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serve answers until ctx ends, then lets calls under way finish for at most grace.
-func (w *web) serve(ctx context.Context, grace time.Duration) error {
-	server := httpserver.New(w, w.logger)
+// serve answers with handler, which is w or wraps it, until ctx ends, then lets calls under way finish for at most grace.
+func (w *web) serve(ctx context.Context, handler http.Handler, grace time.Duration) error {
+	server := httpserver.New(handler, w.logger)
 	server.ConnState = trackIdle
 	server.Protocols = new(http.Protocols)
 	server.Protocols.SetHTTP1(true)
@@ -110,11 +111,17 @@ func (w *web) serve(ctx context.Context, grace time.Duration) error {
 	return httpserver.Serve(ctx, server, w.listener, grace)
 }
 
-// The peer port is served with the same limits and the same shutdown as the public one.
-var (
-	newServer = httpserver.New
-	serveHTTP = httpserver.Serve
-)
+// guarded keeps web pages away from handler, unless the operator has declared the network trusted.
+func guarded(handler http.Handler, cfg *Config) http.Handler {
+	if cfg.Insecure {
+		return handler
+	}
+	hosts := slices.Concat([]string{cfg.Listen}, cfg.Join, cfg.AllowedHosts)
+	for _, p := range cfg.Peers {
+		hosts = append(hosts, p.Addr)
+	}
+	return httpserver.Guard(handler, hosts, cfg.CORSOrigins)
+}
 
 // routes puts health and metrics beside the API. It looks at whole paths, unlike http.ServeMux, which redirects those with
 // "." and ".." in them: the ids of jobs may be just that. note is what health is to tell besides.

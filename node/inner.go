@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/httpserver"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/peer"
 	"github.com/carillon-scheduler/carillon/node/route"
@@ -124,7 +125,7 @@ func (n *Node) relayer() route.Relayer {
 // serve answers the other nodes until ctx ends.
 func (in *inner) serve(ctx context.Context) error {
 	defer in.client.CloseIdleConnections()
-	return serveHTTP(ctx, newServer(in, in.n.logger), in.mux.Cluster(), innerGrace)
+	return httpserver.Serve(ctx, httpserver.New(in, in.n.logger), in.mux.Cluster(), innerGrace)
 }
 
 // ServeHTTP tells the nodes' own calls from etcd's.

@@ -207,7 +207,7 @@ func (n *Node) run(ctx context.Context) error {
 	front := new(errgroup.Group)
 	front.Go(func() error {
 		defer stopServing()
-		return n.web.serve(serving, n.cfg.ShutdownTimeout/2)
+		return n.web.serve(serving, guarded(n.web, &n.cfg), n.cfg.ShutdownTimeout/2)
 	})
 	n.parts.start("data directory "+n.dir.String(), n.awaitRefusal)
 	if n.inner != nil {

@@ -77,7 +77,7 @@ func (c *Core) applyEntry(r *replica, e *raftpb.Entry) (verifies []string, err e
 	r.everywhere = max(r.everywhere, entry.GetEverywhere())
 	var results []fsm.Result
 	var effects fsm.Effects
-	err = guard(r.rows, func() { results, effects = r.machine.Apply(&r.state, e.GetIndex(), entry) })
+	err = guard(r.rows, func() { results, effects = c.applyCounting(r, e.GetIndex(), e.GetTerm(), entry) })
 	if err != nil {
 		r.flight = mine // its callers are still to be answered
 		return nil, err

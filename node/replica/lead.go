@@ -55,6 +55,7 @@ func (c *Core) noteSoftState(r *replica, s raft.SoftState) {
 
 func (c *Core) takeLead(r *replica) {
 	r.lead = &leadership{term: r.hard.term, heard: map[uint64]int{}}
+	r.tally.ledTerms = append(r.tally.ledTerms, r.lead.term)
 	r.members.told, r.members.changeIn, r.members.caughtUp, r.members.seals = 0, 0, nil, 0
 	r.campaignIn = -1
 	r.skipTicks = (heartbeatTicks - c.ticks%heartbeatTicks) % heartbeatTicks

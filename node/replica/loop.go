@@ -211,6 +211,7 @@ func (h *Host) publish() {
 	defer h.mu.Unlock()
 	for _, r := range h.core.worked {
 		h.statuses[r.shard] = h.core.statusOf(r)
+		h.core.countRows(r)
 	}
 	if h.shape != h.core.shape {
 		h.shape = h.core.shape

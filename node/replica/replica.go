@@ -82,6 +82,7 @@ type replica struct {
 	queue  queue
 	flight *flight
 	reads  reads
+	tally  tally
 }
 
 func openReplica(c *Core, s ReplicaState) (*replica, error) {

@@ -106,4 +106,8 @@ type Counters struct {
 	Refused, Shed uint64
 	// Snapshots that were asked of this store, installed on it, and received without need.
 	SnapshotsAsked, SnapshotsInstalled, SnapshotsRefused uint64
+	// Events are those of the applied entries that this process proposed. Each event of a cluster is counted on one store only.
+	Events fsm.Totals
+	// Rows is what the state machines of a Host have cost, including those of replicas that were removed since.
+	Rows store.Counters
 }

@@ -1,0 +1,57 @@
+package replica
+
+import (
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/store"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// totaler is a Machine that counts events.
+type totaler interface{ Totals() fsm.Totals }
+
+// tally moves what one replica counts into the store's Counters, where it outlives the replica.
+//
+// Every replica applies every entry, but its events must be counted on one node only. That is the node whose process led the
+// entry's term. A term has one leader, so no entry counts twice, whichever replica leads when it is applied. A restarted process
+// has led no term yet, so it does not count the log that it replays.
+type tally struct {
+	// ledTerms are the terms, in ascending order, that this process led and whose entries may still be applied.
+	ledTerms []uint64
+	// rows is the part of the replica's row counters that is in Counters already.
+	rows store.Counters
+}
+
+// led reports whether this process led the term of the entry that is being applied, and forgets earlier terms.
+func (t *tally) led(term uint64) bool {
+	at, found := slices.BinarySearch(t.ledTerms, term)
+	t.ledTerms = t.ledTerms[at:]
+	return found
+}
+
+// applyCounting applies an entry of the given term, and counts its events if this process proposed it.
+func (c *Core) applyCounting(r *replica, index, term uint64, entry *storagev1.Entry) ([]fsm.Result, fsm.Effects) {
+	machine, counts := r.machine.(totaler)
+	if !r.tally.led(term) || !counts {
+		return r.machine.Apply(&r.state, index, entry)
+	}
+	before := machine.Totals()
+	results, effects := r.machine.Apply(&r.state, index, entry)
+	c.counters.Events.AddGrowth(before, machine.Totals())
+	return results, effects
+}
+
+// countRows adds the replica's reads and writes since the last call.
+func (c *Core) countRows(r *replica) {
+	sum, before, after := &c.counters.Rows, r.tally.rows, r.rows.Counters()
+	sum.Gets += after.Gets - before.Gets
+	sum.OverlayHits += after.OverlayHits - before.OverlayHits
+	sum.CacheHits += after.CacheHits - before.CacheHits
+	sum.Scans += after.Scans - before.Scans
+	sum.ScannedRows += after.ScannedRows - before.ScannedRows
+	sum.KeyWrites += after.KeyWrites - before.KeyWrites
+	sum.RangeDeletes += after.RangeDeletes - before.RangeDeletes
+	r.tally.rows = after
+}

@@ -73,22 +73,8 @@ func (m *metrics) register(n *Node) *prometheus.Registry {
 // collector reads the node's parts when somebody scrapes.
 type collector struct{ n *Node }
 
-// metaCounters are sums over the shards' own rows: they count accepted operations and survive restarts.
-var metaCounters = append([]metaMetric{
-	counterOf("carillon_jobs_accepted_total", "Jobs accepted.", (*storagev1.Meta).GetAcceptedTotal),
-	counterOf("carillon_fired_total", "Occurrences that became executions.", (*storagev1.Meta).GetFiredTotal),
-	counterOf("carillon_claimed_total", "Leases granted.", (*storagev1.Meta).GetFencing),
-	counterOf("carillon_succeeded_total", "Executions that succeeded.", (*storagev1.Meta).GetSucceededTotal),
-	counterOf("carillon_failed_total", "Attempts that failed.", (*storagev1.Meta).GetFailedTotal),
-	counterOf("carillon_retried_total", "Attempts that were followed by another one.", (*storagev1.Meta).GetRetriedTotal),
-	deadCounter("failed", func(m *storagev1.Meta) uint64 { return m.GetDeadTotal() - m.GetPoisonedTotal() }),
-	deadCounter("poisoned", (*storagev1.Meta).GetPoisonedTotal),
-	counterOf("carillon_late_total", "Occurrences that were missed and became executions by the catch-up rule.", (*storagev1.Meta).GetLateTotal),
-	counterOf("carillon_jobs_auto_paused_total", "Jobs paused after failures in a row.", (*storagev1.Meta).GetAutoPausedTotal),
-	counterOf("carillon_leases_lost_total", "Leases that ended without a word.", (*storagev1.Meta).GetLostTotal),
-	counterOf("carillon_stale_tokens_total", "Heartbeats and completions refused because their lease was over.", (*storagev1.Meta).GetStaleTotal),
-	counterOf("carillon_conflicts_total", "Requests refused because their identity was used with another body.", (*storagev1.Meta).GetConflictsTotal),
-	counterOf("carillon_duplicates_suppressed_total", "Retries answered with the first answer.", (*storagev1.Meta).GetDuplicatesTotal),
+// metaGauges are sums over the meta rows of the replicas on this node.
+var metaGauges = []metaGauge{
 	gaugeOf("carillon_jobs", "Jobs that exist.", (*storagev1.Meta).GetJobs),
 	gaugeOf("carillon_executions_waiting", "One-shots before their time.", (*storagev1.Meta).GetWaiting),
 	gaugeOf("carillon_executions_ready", "Executions waiting for a worker.", (*storagev1.Meta).GetReady),
@@ -97,46 +83,15 @@ var metaCounters = append([]metaMetric{
 	gaugeOf("carillon_executions_held", "Executions that could start and wait for a pause of their job to end.", (*storagev1.Meta).GetHeld),
 	gaugeOf("carillon_jobs_parked", "Recurring jobs that are due and wait for a pause to end.", (*storagev1.Meta).GetParked),
 	gaugeOf("carillon_dead_letters", "Dead letters kept.", (*storagev1.Meta).GetDead),
-}, skippedCounters()...)
-
-// skippedCounters are a counter for each reason why an occurrence gets no execution.
-func skippedCounters() []metaMetric {
-	var counters []metaMetric
-	for i, why := range fsm.Whys {
-		counters = append(counters, metaMetric{
-			prometheus.NewDesc("carillon_skipped_total", "Occurrences that got no execution.", nil, prometheus.Labels{"why": why}),
-			prometheus.CounterValue,
-			func(m *storagev1.Meta) uint64 {
-				if i >= len(m.SkippedBy) {
-					return 0
-				}
-				return m.SkippedBy[i]
-			},
-		})
-	}
-	return counters
 }
 
-// deadCounter counts the dead letters of a reason.
-func deadCounter(why string, value func(*storagev1.Meta) uint64) metaMetric {
-	return metaMetric{
-		prometheus.NewDesc("carillon_dead_total", "Executions that became dead letters.", nil, prometheus.Labels{"why": why}),
-		prometheus.CounterValue, value,
-	}
-}
-
-type metaMetric = struct {
+type metaGauge struct {
 	desc  *prometheus.Desc
-	kind  prometheus.ValueType
 	value func(*storagev1.Meta) uint64
 }
 
-func counterOf(name, help string, value func(*storagev1.Meta) uint64) metaMetric {
-	return metaMetric{prometheus.NewDesc(name, help, nil, nil), prometheus.CounterValue, value}
-}
-
-func gaugeOf(name, help string, value func(*storagev1.Meta) uint64) metaMetric {
-	return metaMetric{prometheus.NewDesc(name, help, nil, nil), prometheus.GaugeValue, value}
+func gaugeOf(name, help string, value func(*storagev1.Meta) uint64) metaGauge {
+	return metaGauge{prometheus.NewDesc(name, help, nil, nil), value}
 }
 
 var (
@@ -176,8 +131,12 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	gauge(out, "carillon_control_db_bytes", "Bytes of the control plane's database.", float64(h.DBBytes))
 }
 
+// collectMeta sends what the shards' meta rows say. The event counters of a standalone node are among that: it has the only
+// replica of every shard, so the stored totals are exact and survive a restart. In a cluster they would count each event once
+// per replica, and fall when a replica moves away.
 func (c collector) collectMeta(out chan<- prometheus.Metric) {
-	sums := make([]uint64, len(metaCounters))
+	sums := make([]uint64, len(metaGauges))
+	var stored fsm.Totals
 	level := uint32(fsm.MaxLevel)
 	for _, shard := range c.n.slots.shards {
 		r := store.NewReader(c.n.engine, shard)
@@ -185,29 +144,29 @@ func (c collector) collectMeta(out chan<- prometheus.Metric) {
 		if r.Err() != nil {
 			return // no figure rather than one that is too low: counters must not fall
 		}
-		for i, m := range metaCounters {
-			sums[i] += m.value(meta)
+		for i, g := range metaGauges {
+			sums[i] += g.value(meta)
 		}
+		stored.AddGrowth(fsm.Totals{}, fsm.TotalsOf(meta))
 		if _, here := c.n.host.StatusOf(shard); here {
 			level = min(level, meta.GetLevel())
 		}
 	}
 	gauge(out, "carillon_level", "Lowest level of the state machine among the replicas here.", float64(level))
-	for i, m := range metaCounters {
-		out <- prometheus.MustNewConstMetric(m.desc, m.kind, float64(sums[i]))
+	for i, g := range metaGauges {
+		out <- prometheus.MustNewConstMetric(g.desc, prometheus.GaugeValue, float64(sums[i]))
+	}
+	if c.n.inner == nil {
+		collectEvents(out, stored)
 	}
 }
 
 func (c collector) collectReplicas(out chan<- prometheus.Metric) {
-	var rows store.Counters
+	n := c.n.host.Counters()
+	rows := n.Rows
 	var logBytes uint64
 	established, degraded := 0, 0
 	for _, s := range c.n.host.Status() {
-		rows.Gets += s.Rows.Gets
-		rows.CacheHits += s.Rows.CacheHits
-		rows.KeyWrites += s.Rows.KeyWrites
-		rows.Scans += s.Rows.Scans
-		rows.ScannedRows += s.Rows.ScannedRows
 		logBytes += s.LogBytes
 		if s.Established {
 			established++
@@ -224,7 +183,6 @@ func (c collector) collectReplicas(out chan<- prometheus.Metric) {
 	gauge(out, "carillon_raft_log_bytes", "Bytes of raft logs kept.", float64(logBytes))
 	gauge(out, "carillon_shards_led", "Shards with an established leader here.", float64(established))
 	gauge(out, "carillon_shards_degraded", "Shards led without a lease in the control plane.", float64(degraded))
-	n := c.n.host.Counters()
 	counter(out, "carillon_raft_entries_total", "Log entries proposed.", float64(n.EntriesProposed))
 	counter(out, "carillon_raft_commands_total", "Commands proposed.", float64(n.CommandsProposed))
 	counter(out, "carillon_raft_bytes_total", "Bytes of log entries proposed.", float64(n.BytesProposed))

@@ -37,6 +37,7 @@ func (c collector) collectCluster(out chan<- prometheus.Metric) {
 	gauge(out, "carillon_peers_suspect", "Other nodes that are taken for dead or stuck.", float64(suspect))
 	gauge(out, "carillon_peers_silent", "Other nodes of which nothing was heard for ten seconds.", float64(silent))
 	gauge(out, "carillon_peers_breaker_open", "Other nodes to which calls fail at once for now.", float64(open))
+	collectEvents(out, n.host.Counters().Events)
 	c.collectTraffic(out)
 	c.collectLag(out)
 	var control clusterv1.NodeStatus

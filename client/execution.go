@@ -46,6 +46,9 @@ type Execution struct {
 	JobVersion   uint64
 	// Progress is what the previous attempt reported last; nil: nothing.
 	Progress []byte
+	// Backoff is the delay that the job's retry policy applies if this attempt fails, and that RetryAfter would replace. It is 0
+	// if the server is too old to report it.
+	Backoff time.Duration
 
 	// id, queue and attempt are the library's own copies: a handler may change the exported ones.
 	id, queue string
@@ -77,8 +80,8 @@ func newExecution(l *carillonv1.Lease, now time.Time) *Execution {
 		NominalTime: l.GetNominalTime().AsTime(), ReceivedTime: now,
 		Payload: l.GetPayload(), ContentType: l.GetContentType(), PayloadRef: l.GetPayloadRef(),
 		Headers: l.GetHeaders(), Priority: l.GetPriority(), Kind: l.GetKind(), JobVersion: l.GetJobVersion(),
-		Progress: l.GetProgress(),
-		id:       l.GetExecutionId(), queue: l.GetQueue(), attempt: l.GetAttempt(),
+		Progress: l.GetProgress(), Backoff: l.GetBackoff().AsDuration(),
+		id: l.GetExecutionId(), queue: l.GetQueue(), attempt: l.GetAttempt(),
 		token: l.GetLeaseToken(), lease: lease, deadline: now.Add(lease),
 	}
 }

@@ -280,3 +280,25 @@ func TestRelayInterruptsRequests(t *testing.T) {
 	}
 	s.complete(succeeded(second, "second", ""), succeededState)
 }
+
+func TestRelayWaitsForTheLongerOfRetryAfterAndBackoff(t *testing.T) {
+	t.Parallel()
+	s := startServer(t, "", "--shards", "1")
+	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		w.Header().Set("Retry-After", req.Header.Get("Carillon-Job-Id"))
+		w.WriteHeader(http.StatusInternalServerError)
+	}))
+	defer receiver.Close()
+	const backoff = 20 * time.Minute
+	s.relay("later", receiver.URL, "--allow-private")
+	for retryAfter, want := range map[string]time.Duration{"0": backoff, "60": backoff, "3000": 50 * time.Minute} {
+		s.create(&carillonv1.JobSpec{
+			Id: retryAfter, Queue: "later", Schedule: in(0), Retry: &carillonv1.RetryPolicy{FirstDelay: durationpb.New(backoff)},
+		})
+		await(t, 30*time.Second, "the attempt has failed", func() bool { return s.onlyExecution(retryAfter).GetError() != "" })
+		// The margin is for the backoff's jitter.
+		if next := time.Until(s.onlyExecution(retryAfter).GetNextTime().AsTime()); (next - want).Abs() > 6*time.Minute {
+			t.Errorf("Retry-After %s: the next attempt comes in %v, want about %v", retryAfter, next, want)
+		}
+	}
+}

@@ -88,7 +88,7 @@ func retryable(status int) bool {
 }
 
 // outcome is what a handler says of an answer.
-func (r *Relay) outcome(ctx context.Context, a answer, verdict error) ([]byte, error) {
+func (r *Relay) outcome(ctx context.Context, e *client.Execution, a answer, verdict error) ([]byte, error) {
 	switch {
 	case errors.Is(verdict, errInterrupted):
 		return nil, fmt.Errorf("stopped, %w", context.Cause(ctx))
@@ -107,7 +107,7 @@ func (r *Relay) outcome(ctx context.Context, a answer, verdict error) ([]byte, e
 	switch {
 	case !retryable(a.status):
 		return nil, client.NonRetryable(err)
-	case a.retryAfter > 0:
+	case a.retryAfter > e.Backoff:
 		return nil, client.RetryAfter(err, a.retryAfter)
 	}
 	return nil, err

@@ -87,6 +87,16 @@ func TestRetryAfterZeroLeavesTheBackoffToTheJob(t *testing.T) {
 	}
 }
 
+func TestRetryAfterOnlyLengthensTheBackoff(t *testing.T) {
+	for response, outcome := range map[string]string{"429 1": "failure", "500 60": "failure", "500 61": "after"} {
+		withScriptedRelay(t, response, func(t *testing.T, r scriptedRelay) {
+			if _, err := r.Handle(t.Context(), &client.Execution{JobID: response, Backoff: time.Minute}); kindOf(err) != outcome {
+				t.Errorf("outcome %s (%v), want %s", kindOf(err), err, outcome)
+			}
+		})
+	}
+}
+
 func TestRetryAfterThrottlesTheHost(t *testing.T) {
 	for response, pause := range map[string]time.Duration{
 		"429 120": 2 * time.Minute, "503 120": 2 * time.Minute, "429 3601": time.Hour,

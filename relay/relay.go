@@ -139,7 +139,7 @@ func (r *Relay) Handle(ctx context.Context, e *client.Execution) ([]byte, error)
 	}
 	done(verdict)
 	r.metrics.answered(a, time.Since(began))
-	result, err := r.outcome(ctx, a, verdict)
+	result, err := r.outcome(ctx, e, a, verdict)
 	switch {
 	case probe && (errors.Is(verdict, errUnavailable) || errors.Is(verdict, errEndpointStillDown)):
 		// It may be the host that is away: one execution after the other would use up its attempts to find that out.
@@ -147,7 +147,7 @@ func (r *Relay) Handle(ctx context.Context, e *client.Execution) ([]byte, error)
 	case errors.Is(verdict, errEndpointStillDown):
 		err = fmt.Errorf("%w: %w: %w", client.SnoozeFor(r.config.Pause), errEndpointDown, err)
 	case errors.Is(verdict, errThrottled):
-		err = fmt.Errorf("%w: %w: %w", client.SnoozeFor(a.retryAfter), errThrottled, err)
+		err = fmt.Errorf("%w: %w: %w", client.SnoozeFor(max(a.retryAfter, e.Backoff)), errThrottled, err)
 	}
 	log := r.config.Logger.With("execution", e.ID, "attempt", e.Attempt, "took", time.Since(began).Round(time.Millisecond))
 	if err != nil {

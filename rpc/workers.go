@@ -157,7 +157,7 @@ func (s *server) leaseOf(e *storagev1.Execution, payload []byte) *carillonv1.Lea
 		Queue: t.GetQueue(), Attempt: e.Attempt, MaxAttempts: t.GetRetry().GetMaxAttempts(), NominalTime: timeOf(e.NominalMs),
 		Deadline: timeOf(e.DeadlineMs), LeaseLength: durationOf(e.LeaseLengthMs), Payload: payload,
 		ContentType: t.GetContentType(), PayloadRef: t.GetPayloadRef(), Headers: mapOf(t.GetHeaders()), Priority: t.GetPriority(),
-		Kind: carillonv1.ExecutionKind(e.Kind), JobVersion: e.JobVersion, Progress: e.Progress,
+		Kind: carillonv1.ExecutionKind(e.Kind), JobVersion: e.JobVersion, Progress: e.Progress, Backoff: optionalDuration(fsm.BackoffMS(e)),
 	}
 }
 

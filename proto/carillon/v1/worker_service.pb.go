@@ -310,7 +310,10 @@ type Lease struct {
 	// Version of the job the execution was accepted with.
 	JobVersion uint64 `protobuf:"varint,18,opt,name=job_version,json=jobVersion,proto3" json:"job_version,omitempty"`
 	// What the previous attempt reported last.
-	Progress      []byte `protobuf:"bytes,19,opt,name=progress,proto3" json:"progress,omitempty"`
+	Progress []byte `protobuf:"bytes,19,opt,name=progress,proto3" json:"progress,omitempty"`
+	// The delay that the job's retry policy applies if this attempt fails, jitter included. Compare a delay of your own with it
+	// before you report one as Failed.retry_after, which replaces it. Unset: none, or the server is too old to say.
+	Backoff       *durationpb.Duration `protobuf:"bytes,20,opt,name=backoff,proto3" json:"backoff,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -474,6 +477,13 @@ func (x *Lease) GetJobVersion() uint64 {
 func (x *Lease) GetProgress() []byte {
 	if x != nil {
 		return x.Progress
+	}
+	return nil
+}
+
+func (x *Lease) GetBackoff() *durationpb.Duration {
+	if x != nil {
+		return x.Backoff
 	}
 	return nil
 }
@@ -1618,7 +1628,7 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\rClaimResponse\x12*\n" +
 	"\x06leases\x18\x01 \x03(\v2\x12.carillon.v1.LeaseR\x06leases\x12\x19\n" +
 	"\bclaim_id\x18\x02 \x01(\tR\aclaimId\x12#\n" +
-	"\rheartbeat_now\x18\x03 \x01(\bR\fheartbeatNow\"\x87\x06\n" +
+	"\rheartbeat_now\x18\x03 \x01(\bR\fheartbeatNow\"\xbc\x06\n" +
 	"\x05Lease\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
@@ -1642,7 +1652,8 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\x04kind\x18\x11 \x01(\x0e2\x1a.carillon.v1.ExecutionKindR\x04kind\x12\x1f\n" +
 	"\vjob_version\x18\x12 \x01(\x04R\n" +
 	"jobVersion\x12\x1a\n" +
-	"\bprogress\x18\x13 \x01(\fR\bprogress\x1a:\n" +
+	"\bprogress\x18\x13 \x01(\fR\bprogress\x123\n" +
+	"\abackoff\x18\x14 \x01(\v2\x19.google.protobuf.DurationR\abackoff\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\\\n" +
@@ -1782,46 +1793,47 @@ var file_carillon_v1_worker_service_proto_depIdxs = []int32{
 	22, // 6: carillon.v1.Lease.lease_length:type_name -> google.protobuf.Duration
 	21, // 7: carillon.v1.Lease.headers:type_name -> carillon.v1.Lease.HeadersEntry
 	24, // 8: carillon.v1.Lease.kind:type_name -> carillon.v1.ExecutionKind
-	5,  // 9: carillon.v1.HeartbeatRequest.items:type_name -> carillon.v1.HeartbeatItem
-	22, // 10: carillon.v1.HeartbeatItem.extend:type_name -> google.protobuf.Duration
-	7,  // 11: carillon.v1.HeartbeatResponse.results:type_name -> carillon.v1.HeartbeatResult
-	0,  // 12: carillon.v1.HeartbeatResult.status:type_name -> carillon.v1.HeartbeatStatus
-	23, // 13: carillon.v1.HeartbeatResult.deadline:type_name -> google.protobuf.Timestamp
-	25, // 14: carillon.v1.HeartbeatResult.error:type_name -> carillon.v1.ItemError
-	22, // 15: carillon.v1.HeartbeatExecutionRequest.extend:type_name -> google.protobuf.Duration
-	0,  // 16: carillon.v1.HeartbeatExecutionResponse.status:type_name -> carillon.v1.HeartbeatStatus
-	23, // 17: carillon.v1.HeartbeatExecutionResponse.deadline:type_name -> google.protobuf.Timestamp
-	22, // 18: carillon.v1.Failed.retry_after:type_name -> google.protobuf.Duration
-	23, // 19: carillon.v1.Snoozed.until:type_name -> google.protobuf.Timestamp
-	22, // 20: carillon.v1.Snoozed.delay:type_name -> google.protobuf.Duration
-	15, // 21: carillon.v1.CompleteRequest.items:type_name -> carillon.v1.CompleteItem
-	10, // 22: carillon.v1.CompleteItem.succeeded:type_name -> carillon.v1.Succeeded
-	11, // 23: carillon.v1.CompleteItem.failed:type_name -> carillon.v1.Failed
-	12, // 24: carillon.v1.CompleteItem.snoozed:type_name -> carillon.v1.Snoozed
-	13, // 25: carillon.v1.CompleteItem.released:type_name -> carillon.v1.Released
-	17, // 26: carillon.v1.CompleteResponse.results:type_name -> carillon.v1.CompleteResult
-	26, // 27: carillon.v1.CompleteResult.state:type_name -> carillon.v1.ExecutionState
-	25, // 28: carillon.v1.CompleteResult.error:type_name -> carillon.v1.ItemError
-	10, // 29: carillon.v1.CompleteExecutionRequest.succeeded:type_name -> carillon.v1.Succeeded
-	11, // 30: carillon.v1.CompleteExecutionRequest.failed:type_name -> carillon.v1.Failed
-	12, // 31: carillon.v1.CompleteExecutionRequest.snoozed:type_name -> carillon.v1.Snoozed
-	13, // 32: carillon.v1.CompleteExecutionRequest.released:type_name -> carillon.v1.Released
-	26, // 33: carillon.v1.CompleteExecutionResponse.state:type_name -> carillon.v1.ExecutionState
-	1,  // 34: carillon.v1.WorkerService.Claim:input_type -> carillon.v1.ClaimRequest
-	4,  // 35: carillon.v1.WorkerService.Heartbeat:input_type -> carillon.v1.HeartbeatRequest
-	14, // 36: carillon.v1.WorkerService.Complete:input_type -> carillon.v1.CompleteRequest
-	8,  // 37: carillon.v1.WorkerService.HeartbeatExecution:input_type -> carillon.v1.HeartbeatExecutionRequest
-	18, // 38: carillon.v1.WorkerService.CompleteExecution:input_type -> carillon.v1.CompleteExecutionRequest
-	2,  // 39: carillon.v1.WorkerService.Claim:output_type -> carillon.v1.ClaimResponse
-	6,  // 40: carillon.v1.WorkerService.Heartbeat:output_type -> carillon.v1.HeartbeatResponse
-	16, // 41: carillon.v1.WorkerService.Complete:output_type -> carillon.v1.CompleteResponse
-	9,  // 42: carillon.v1.WorkerService.HeartbeatExecution:output_type -> carillon.v1.HeartbeatExecutionResponse
-	19, // 43: carillon.v1.WorkerService.CompleteExecution:output_type -> carillon.v1.CompleteExecutionResponse
-	39, // [39:44] is the sub-list for method output_type
-	34, // [34:39] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	22, // 9: carillon.v1.Lease.backoff:type_name -> google.protobuf.Duration
+	5,  // 10: carillon.v1.HeartbeatRequest.items:type_name -> carillon.v1.HeartbeatItem
+	22, // 11: carillon.v1.HeartbeatItem.extend:type_name -> google.protobuf.Duration
+	7,  // 12: carillon.v1.HeartbeatResponse.results:type_name -> carillon.v1.HeartbeatResult
+	0,  // 13: carillon.v1.HeartbeatResult.status:type_name -> carillon.v1.HeartbeatStatus
+	23, // 14: carillon.v1.HeartbeatResult.deadline:type_name -> google.protobuf.Timestamp
+	25, // 15: carillon.v1.HeartbeatResult.error:type_name -> carillon.v1.ItemError
+	22, // 16: carillon.v1.HeartbeatExecutionRequest.extend:type_name -> google.protobuf.Duration
+	0,  // 17: carillon.v1.HeartbeatExecutionResponse.status:type_name -> carillon.v1.HeartbeatStatus
+	23, // 18: carillon.v1.HeartbeatExecutionResponse.deadline:type_name -> google.protobuf.Timestamp
+	22, // 19: carillon.v1.Failed.retry_after:type_name -> google.protobuf.Duration
+	23, // 20: carillon.v1.Snoozed.until:type_name -> google.protobuf.Timestamp
+	22, // 21: carillon.v1.Snoozed.delay:type_name -> google.protobuf.Duration
+	15, // 22: carillon.v1.CompleteRequest.items:type_name -> carillon.v1.CompleteItem
+	10, // 23: carillon.v1.CompleteItem.succeeded:type_name -> carillon.v1.Succeeded
+	11, // 24: carillon.v1.CompleteItem.failed:type_name -> carillon.v1.Failed
+	12, // 25: carillon.v1.CompleteItem.snoozed:type_name -> carillon.v1.Snoozed
+	13, // 26: carillon.v1.CompleteItem.released:type_name -> carillon.v1.Released
+	17, // 27: carillon.v1.CompleteResponse.results:type_name -> carillon.v1.CompleteResult
+	26, // 28: carillon.v1.CompleteResult.state:type_name -> carillon.v1.ExecutionState
+	25, // 29: carillon.v1.CompleteResult.error:type_name -> carillon.v1.ItemError
+	10, // 30: carillon.v1.CompleteExecutionRequest.succeeded:type_name -> carillon.v1.Succeeded
+	11, // 31: carillon.v1.CompleteExecutionRequest.failed:type_name -> carillon.v1.Failed
+	12, // 32: carillon.v1.CompleteExecutionRequest.snoozed:type_name -> carillon.v1.Snoozed
+	13, // 33: carillon.v1.CompleteExecutionRequest.released:type_name -> carillon.v1.Released
+	26, // 34: carillon.v1.CompleteExecutionResponse.state:type_name -> carillon.v1.ExecutionState
+	1,  // 35: carillon.v1.WorkerService.Claim:input_type -> carillon.v1.ClaimRequest
+	4,  // 36: carillon.v1.WorkerService.Heartbeat:input_type -> carillon.v1.HeartbeatRequest
+	14, // 37: carillon.v1.WorkerService.Complete:input_type -> carillon.v1.CompleteRequest
+	8,  // 38: carillon.v1.WorkerService.HeartbeatExecution:input_type -> carillon.v1.HeartbeatExecutionRequest
+	18, // 39: carillon.v1.WorkerService.CompleteExecution:input_type -> carillon.v1.CompleteExecutionRequest
+	2,  // 40: carillon.v1.WorkerService.Claim:output_type -> carillon.v1.ClaimResponse
+	6,  // 41: carillon.v1.WorkerService.Heartbeat:output_type -> carillon.v1.HeartbeatResponse
+	16, // 42: carillon.v1.WorkerService.Complete:output_type -> carillon.v1.CompleteResponse
+	9,  // 43: carillon.v1.WorkerService.HeartbeatExecution:output_type -> carillon.v1.HeartbeatExecutionResponse
+	19, // 44: carillon.v1.WorkerService.CompleteExecution:output_type -> carillon.v1.CompleteExecutionResponse
+	40, // [40:45] is the sub-list for method output_type
+	35, // [35:40] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_worker_service_proto_init() }

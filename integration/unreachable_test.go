@@ -3,6 +3,7 @@ package integration
 import (
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -40,6 +41,11 @@ func TestStatusAndVerifyNameUnreachableNodes(t *testing.T) {
 			}
 			if strings.Count(verify, "the replica on "+name+" was not looked at: the node is unreachable") != 4 {
 				t.Errorf("%s is not named for each shard:\n%s", name, verify)
+			}
+		}
+		for _, node := range asked.status().GetNodes() {
+			if node.GetUnreachable() != slices.Contains(names, node.GetName()) || node.GetState() != carillonv1.StoreState_STORE_STATE_UP {
+				t.Errorf("the API reports %v", node)
 			}
 		}
 		if code != 1 {

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"os"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cron"
@@ -30,8 +28,6 @@ const (
 	// expandPace is the least time between two expansions of cron jobs in a shard: under load they grow rather than become
 	// many.
 	expandPace = 20 * time.Millisecond
-	// exitStoreFailed is the process's exit code when the store can no longer be trusted.
-	exitStoreFailed = 70
 )
 
 // open brings up everything that serve needs. Until it is done callers are told to wait.
@@ -103,19 +99,6 @@ func (n *Node) runReplicas(ctx context.Context) error {
 		n.fatal(err)
 	}
 	return nil
-}
-
-// fatal ends the process: the store cannot vouch for what it would answer from here on, and its locks may be held.
-func (n *Node) fatal(err error) {
-	if n.cfg.InMemory {
-		panic(err) // the process is a user's test: it shall say why it ends, whatever becomes of the log
-	}
-	fatal(n.logger, err)
-}
-
-func fatal(logger *slog.Logger, err error) {
-	logger.Error("the store has failed; the process ends", "error", err)
-	os.Exit(exitStoreFailed)
 }
 
 // assemble makes the parts and ties them together.

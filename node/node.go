@@ -148,7 +148,7 @@ func Run(ctx context.Context, cfg Config) (err error) {
 		cfg: cfg, logger: cfg.Logger, started: time.Now(), metrics: newMetrics(), parts: newParts(), links: newParts(),
 		interestGrown: newWake(), receiving: make(chan struct{}, 1), leads: newLeads(), pressure: newPressure(), refusal: make(chan error, 1),
 	}
-	defer func() { err = errors.Join(err, n.close()) }()
+	defer func() { err = explainStorageError(errors.Join(err, n.close()), n.remedy()) }()
 	if err := n.bind(); err != nil {
 		return err
 	}

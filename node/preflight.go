@@ -49,7 +49,7 @@ func (n *Node) inspectDir() error {
 	if err := control.CheckMember(n.dir.EtcdDir()); err != nil {
 		return fmt.Errorf("%w; %s", err, n.remedy())
 	}
-	return nil
+	return checkFreeSpace(n.cfg.DataDir)
 }
 
 // belongTogether reports whether the ident file, with this start counted, and the store's history have seen the same starts.

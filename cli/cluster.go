@@ -56,7 +56,7 @@ func (p *program) clusterStatus(ctx context.Context, c *call) error {
 	if c.print.json {
 		return c.print.message(res, nil)
 	}
-	blocks := [][][]string{clusterRows(res), nodeRows(res)}
+	blocks := [][][]string{append(clusterRows(res), zoneDataRows(res.GetNodes())...), nodeRows(res)}
 	if c.Bool("shards") {
 		blocks = append(blocks, shardRows(res))
 	}

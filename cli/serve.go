@@ -47,6 +47,10 @@ func (p *program) serveCommand() *cli.Command {
 			&cli.IntFlag{
 				Name: "max-fires-per-day", Usage: "refuse schedules that fire more than `N` times on their busiest day; 0: no bound",
 			},
+			&cli.StringFlag{
+				Name: "tzdata", EnvVars: []string{"CARILLON_TZDATA"},
+				Usage: "`PATH` of a zoneinfo directory or zip file with newer time zone data (default: the built-in data)",
+			},
 			&cli.DurationFlag{
 				Name: "verify-every", Value: d.VerifyEvery,
 				Usage: "compare and check the replicas of each shard led here once in this `DURATION`; 0: never",
@@ -108,7 +112,7 @@ func (p *program) nodeConfig(c *cli.Context) (node.Config, error) {
 	config.Insecure, config.CORSOrigins = c.Bool("insecure"), c.StringSlice("cors-origin")
 	config.AllowedHosts = c.StringSlice("allowed-host")
 	config.Shards, config.MaxPayloadBytes = c.Int("shards"), c.Int("max-payload-bytes")
-	config.MaxFiresPerDay = c.Int("max-fires-per-day")
+	config.MaxFiresPerDay, config.TZData = c.Int("max-fires-per-day"), c.String("tzdata")
 	config.CacheBytes, config.MemTableBytes = c.Int64("cache-bytes"), c.Int64("memtable-bytes")
 	config.RowCacheBytes = c.Int64("row-cache-bytes")
 	config.ClockStepLimit, config.ClockHold = c.Duration("clock-step-limit"), c.Duration("clock-hold")

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/cron"
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/control"
@@ -15,7 +14,6 @@ import (
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/node/route"
 	"github.com/carillon-scheduler/carillon/rpc"
-	"github.com/carillon-scheduler/carillon/schedule"
 	"github.com/carillon-scheduler/carillon/store"
 	"golang.org/x/sync/errgroup"
 )
@@ -118,7 +116,7 @@ func (n *Node) assemble() error {
 		Superseded: func(shard uint32, r control.LeaderRecord) { n.host.HigherEpoch(shard, r.Epoch) },
 		Logger:     n.logger,
 	})
-	n.settings, n.tasks, n.verifier, n.permits = newSettings(n), newTasks(n), newVerifier(n.logger), newPermits(n)
+	n.settings, n.tasks, n.verifier, n.permits = newSettings(n), newTasks(n), newVerifier(n.logger, n.zones.evaluator()), newPermits(n)
 	n.quotas = newQuotas(n)
 	if n.dispatcher, err = dispatch.New(n.dispatching(), dispatchHost{n}); err != nil {
 		return err
@@ -155,6 +153,7 @@ func (n *Node) assemble() error {
 	n.api, err = rpc.NewHandler(n, rpc.Options{
 		Logger: n.logger, CORSOrigins: n.cfg.CORSOrigins, Ready: n.readiness,
 		MaxPayloadBytes: n.cfg.MaxPayloadBytes, MaxFiresPerDay: n.cfg.MaxFiresPerDay, Metrics: n.metrics,
+		Calendar: n.zones.calendar,
 	})
 	return err
 }
@@ -176,13 +175,10 @@ func (n *Node) openClock(lastStampMS int64) error {
 	return err
 }
 
-// cronEvaluator says when cron jobs fire.
-var cronEvaluator = expand.Evaluator{ZoneVersion: cron.ZoneVersion(), Horizon: schedule.Horizon, Pass: schedule.Pass}
-
 // expanding configures the expander. A virtual clock waits for it.
 func (n *Node) expanding() expand.Config {
 	cfg := expand.Config{
-		Evaluator: cronEvaluator, Pace: expandPace, Logger: n.logger,
+		Evaluator: n.zones.evaluator(), Pace: expandPace, Logger: n.logger,
 	}
 	if n.advancer != nil {
 		cfg.Pace, cfg.Settled = 0, n.advancer.changed.poke

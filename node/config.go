@@ -50,6 +50,8 @@ type Config struct {
 	MaxPayloadBytes int
 	// MaxFiresPerDay bounds how often a recurring job may fire on its busiest day; 0: no bound.
 	MaxFiresPerDay int
+	// TZData is a zoneinfo directory, or a zip file of one, to use instead of the built-in time zone data. It must not be older.
+	TZData string
 	// ClockStepLimit is the step of the wall clock that stops firing; ClockHold how long a lone node then waits for it to
 	// be put right before it believes it.
 	ClockStepLimit time.Duration

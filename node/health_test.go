@@ -107,7 +107,7 @@ func TestStatusIsToldDuringTheStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	n := &Node{dir: dir, cfg: Config{Name: "n1"}, web: &web{listener: l}, plane: control.NewMemory().Plane()}
+	n := &Node{zones: builtinZones(), dir: dir, cfg: Config{Name: "n1"}, web: &web{listener: l}, plane: control.NewMemory().Plane()}
 	var g errgroup.Group
 	g.Go(func() error { return n.register(t.Context()) })
 	g.Go(func() error {

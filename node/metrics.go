@@ -108,6 +108,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	c.collectReplicas(out)
 	c.collectDispatcher(out)
 	c.collectExpander(out)
+	c.n.zones.collect(out, c.n.guard.Now())
 	if c.n.inner != nil {
 		c.collectCluster(out)
 	}

@@ -60,6 +60,7 @@ type Node struct {
 	host       *replica.Host
 	dispatcher *dispatch.Dispatcher
 	expander   *expand.Expander
+	zones      *timeZones
 	settings   *settings
 	permits    *permits
 	quotas     *quotas
@@ -144,8 +145,13 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
+	zones, err := loadTimeZones(cfg.TZData, cfg.Logger)
+	if err != nil {
+		return err
+	}
 	n := &Node{
-		cfg: cfg, logger: cfg.Logger, started: time.Now(), metrics: newMetrics(), parts: newParts(), links: newParts(),
+		zones: zones,
+		cfg:   cfg, logger: cfg.Logger, started: time.Now(), metrics: newMetrics(), parts: newParts(), links: newParts(),
 		interestGrown: newWake(), receiving: make(chan struct{}, 1), leads: newLeads(), pressure: newPressure(), refusal: make(chan error, 1),
 	}
 	defer func() { err = explainStorageError(errors.Join(err, n.close()), n.remedy()) }()
@@ -260,6 +266,7 @@ func (n *Node) serve(serving context.Context) {
 		{"verification", n.verifyQuietly},
 		{"slot map", n.watchMap},
 		{"alarms", n.watchAlarms},
+		{"time zone data", func(ctx context.Context) error { return n.zones.watch(ctx, n.guard.Now, n.askStatus) }},
 		{"level", n.raiseLevels},
 		{"pressure", n.watchPressure},
 		{"quotas", n.tellQuotas},

@@ -119,6 +119,7 @@ func nodeStatus(s *clusterv1.NodeStatus) rpc.NodeStatus {
 		ID: s.GetId(), Name: s.GetName(), Store: s.GetStore(), Address: s.GetAddress(), Version: s.GetVersion(),
 		StartedMS: s.GetStartedMs(), Ready: s.GetReady(), ClockOK: s.GetClockOk(), ClockVirtual: s.GetClockVirtual(),
 		EtcdVoter: s.GetEtcdVoter(), EtcdLearner: s.GetEtcdLearner(), Controller: s.GetController(),
+		ZoneVersion: zoneVersionOf(s), ZoneDataStale: s.GetZoneDataStale(),
 	}
 }
 
@@ -136,13 +137,13 @@ func (n *Node) NodeStatus(ctx context.Context, req *clusterv1.NodeStatusRequest)
 	ident := n.dir.Ident()
 	res := &clusterv1.NodeStatusResponse{Node: &clusterv1.NodeStatus{
 		Id: n.nodeID.Load(), Name: n.cfg.Name, Store: ident.StoreUUID, Address: n.address(), Version: Version,
-		StartedMs: n.started.UnixMilli(), Boot: ident.Boots,
+		StartedMs: n.started.UnixMilli(), Boot: ident.Boots, ZoneVersion: n.zones.version(),
 	}}
 	if !n.serving.Load() {
 		return res, nil
 	}
 	res.Node.Ready, res.Node.ClockOk, res.Node.NowMs = len(n.notReady()) == 0, n.guard.MayFire(), n.guard.Now()
-	res.Node.ClockVirtual = n.advancer != nil
+	res.Node.ClockVirtual, res.Node.ZoneDataStale = n.advancer != nil, n.zones.isStale(n.guard.Now())
 	n.describeControl(res.Node)
 	for _, a := range n.alarms.list() {
 		res.Alarms = append(res.Alarms, &clusterv1.Alarm{Name: a.Name, Message: a.Message, SinceMs: a.SinceMS})

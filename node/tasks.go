@@ -44,6 +44,8 @@ type tasks struct {
 	open   func(shard uint32) ([]*storagev1.Task, error)
 	leads  func(shard uint32) bool
 	logger *slog.Logger
+	// calendar evaluates the schedules of backfills.
+	calendar *schedule.Calendar
 
 	wake wake
 	mu   sync.Mutex
@@ -66,7 +68,7 @@ type taskRun struct {
 func newTasks(n *Node) *tasks {
 	return &tasks{
 		ended: func() { n.advancer.look() }, do: n.Do, open: n.openTasks, leads: n.serves, logger: n.logger,
-		wake: newWake(), queued: map[taskRef]*taskRun{},
+		calendar: n.zones.calendar, wake: newWake(), queued: map[taskRef]*taskRun{},
 	}
 }
 
@@ -164,7 +166,7 @@ func (t *tasks) advance(ctx context.Context, run *taskRun) {
 	var last *storagev1.Task
 	for failures := 0; ; {
 		step := &storagev1.StepTask{Id: run.ref.id, Limit: taskStep}
-		if run.err = handIn(step, last.GetBackfill()); run.err != nil {
+		if run.err = handIn(t.calendar, step, last.GetBackfill()); run.err != nil {
 			return
 		}
 		res, err := t.do(ctx, run.ref.shard, &storagev1.Command{StepTask: step})
@@ -191,12 +193,12 @@ func (t *tasks) advance(ctx context.Context, run *taskRun) {
 }
 
 // handIn gives a backfill's step the next instants of its cron schedule, which the state machine does not evaluate.
-func handIn(step *storagev1.StepTask, b *storagev1.Backfill) error {
+func handIn(cal *schedule.Calendar, step *storagev1.StepTask, b *storagev1.Backfill) error {
 	cron := b.GetSchedule().GetCron()
 	if cron == nil {
 		return nil
 	}
-	s, err := schedule.Compile(cron)
+	s, err := cal.Compile(cron)
 	if err != nil {
 		return fmt.Errorf("compile the schedule of task %s: %w", step.Id, err)
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/store"
 
@@ -34,6 +35,8 @@ const (
 type verifier struct {
 	logger *slog.Logger
 	looks  chan lookJob
+	// schedules checks the horizons of cron jobs.
+	schedules expand.Evaluator
 
 	mu     sync.Mutex
 	closed bool
@@ -53,9 +56,9 @@ type lookJob struct {
 	rows  store.Snapshot
 }
 
-func newVerifier(logger *slog.Logger) *verifier {
+func newVerifier(logger *slog.Logger, schedules expand.Evaluator) *verifier {
 	return &verifier{
-		logger: logger, looks: make(chan lookJob, maxLooks), findings: map[lookKey]*clusterv1.VerificationResponse{},
+		logger: logger, schedules: schedules, looks: make(chan lookJob, maxLooks), findings: map[lookKey]*clusterv1.VerificationResponse{},
 	}
 }
 
@@ -92,7 +95,7 @@ func (v *verifier) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case job := <-v.looks:
-			found, err := look(ctx, job)
+			found, err := v.look(ctx, job)
 			if err != nil {
 				v.fail(job.asked, err)
 				continue
@@ -157,7 +160,7 @@ func (v *verifier) result(shard uint32, id string) *clusterv1.VerificationRespon
 }
 
 // look hashes and checks the rows, and closes them.
-func look(ctx context.Context, job lookJob) (found *clusterv1.VerificationResponse, err error) {
+func (v *verifier) look(ctx context.Context, job lookJob) (found *clusterv1.VerificationResponse, err error) {
 	defer func() { err = errors.Join(err, job.rows.Close()) }()
 	asked := job.asked
 	index, chain, err := replica.AppliedAt(job.rows, asked.Shard)
@@ -180,7 +183,7 @@ func look(ctx context.Context, job lookJob) (found *clusterv1.VerificationRespon
 	}
 	fsm.Check(r, note)
 	if found.ViolationCount == 0 { // else rows may not be readable
-		cronEvaluator.Check(r, asked.Index, note)
+		v.schedules.Check(r, asked.Index, note)
 	}
 	if err := errors.Join(r.Err(), ctx.Err()); err != nil {
 		return nil, err

@@ -103,7 +103,7 @@ func (s *countedSnapshot) Close() error { s.closed++; return s.Snapshot.Close() 
 // A look counts and hashes every row and closes what it was given, also when it ends early.
 func TestLook(t *testing.T) {
 	asked, rows := snapshotOf(t, 2500)
-	found, err := look(t.Context(), lookJob{asked, rows})
+	found, err := newVerifier(nil, builtinZones().evaluator()).look(t.Context(), lookJob{asked, rows})
 	if err != nil || found.Rows != 2500 || found.Digest == 0 || found.ViolationCount != 0 || rows.closed != 1 {
 		t.Errorf("%v %v, closed %d times", found, err, rows.closed)
 	}
@@ -115,14 +115,14 @@ func TestLook(t *testing.T) {
 	}
 	asked, rows = snapshotOf(t, 1)
 	asked.Index++
-	if _, err = look(t.Context(), lookJob{asked, rows}); err == nil || rows.closed != 1 {
+	if _, err = newVerifier(nil, builtinZones().evaluator()).look(t.Context(), lookJob{asked, rows}); err == nil || rows.closed != 1 {
 		t.Errorf("%v, closed %d times", err, rows.closed)
 	}
 }
 
 // What is too much at once fails and is closed at once, and so is what comes after the end.
 func TestVerifierIsBounded(t *testing.T) {
-	v := newVerifier(slog.New(slog.DiscardHandler))
+	v := newVerifier(slog.New(slog.DiscardHandler), builtinZones().evaluator())
 	if found := v.result(3, "0"); found.State != clusterv1.VerificationState_VERIFICATION_STATE_PENDING || found.Index != 0 {
 		t.Errorf("%v", found)
 	}

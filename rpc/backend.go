@@ -184,6 +184,9 @@ type NodeStatus struct {
 	ClockKnown    bool
 	// Replicas on it, learners included.
 	Replicas int
+	// ZoneVersion is the version of its time zone data, and ZoneDataStale that the data is more than a year old.
+	ZoneVersion   string
+	ZoneDataStale bool
 }
 
 // ShardStatus describes one shard at its leader.

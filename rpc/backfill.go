@@ -107,7 +107,7 @@ func (s *server) counted(ctx context.Context, shard uint32, start *storagev1.Sta
 		return nil, err
 	}
 	defer done()
-	_, _, n, more, err := s.calendar().Pass(cron, start.FromMs-1, start.ToMs, fsm.MaxBackfill)
+	_, _, n, more, err := s.calendar.Pass(cron, start.FromMs-1, start.ToMs, fsm.MaxBackfill)
 	switch {
 	case err != nil:
 		return nil, err

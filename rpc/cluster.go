@@ -45,6 +45,7 @@ func (s *server) getCluster(ctx context.Context, req *carillonv1.GetClusterReque
 			Name: n.Name, StoreId: n.Store, Address: n.Address, Version: n.Version, Ready: n.Ready, ClockHeld: !n.ClockOK, ClockVirtual: n.ClockVirtual,
 			StartTime: optionalTime(n.StartedMS), State: storeStates[n.State], SilentSince: optionalTime(n.SilentSinceMS),
 			Controller: n.Controller, ControlRole: controlRole(&n), Replicas: uint32(n.Replicas), Unreachable: n.StartedMS == 0,
+			ZoneVersion: n.ZoneVersion, ZoneDataStale: n.ZoneDataStale,
 		}
 		if n.ClockKnown {
 			node.ClockOffset = durationpb.New(time.Duration(n.ClockOffsetMS) * time.Millisecond)

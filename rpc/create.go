@@ -31,7 +31,7 @@ func (s *server) createJob(ctx context.Context, req *carillonv1.CreateJobRequest
 	if refusal := items[0].Refusal; refusal != nil {
 		return nil, s.createConflict(ctx, create, refusal)
 	}
-	times := firstTimes(s.calendar(), create.Schedule, items[0].CreatedMS, items[0].FirstMS)
+	times := firstTimes(s.calendar, create.Schedule, items[0].CreatedMS, items[0].FirstMS)
 	if items[0].FirstMS == 0 && len(times.next) > 0 {
 		items[0].FirstMS = times.next[0].Time.AsTime().UnixMilli()
 	}
@@ -54,7 +54,7 @@ func (s *server) createWithHorizon(ctx context.Context, req *carillonv1.CreateJo
 	if err != nil {
 		return nil, err
 	}
-	create.Horizon, create.HorizonFromMs = horizonOf(s.calendar(), create.Schedule, now)
+	create.Horizon, create.HorizonFromMs = horizonOf(s.calendar, create.Schedule, now)
 	return create, nil
 }
 
@@ -184,9 +184,9 @@ func (s *server) batchItem(
 		return nil, 0, err
 	}
 	if c.Schedule.GetCron() != nil && s.backend.NowMS() > nowMS+batchHorizonMS {
-		return c, firstAfter(s.calendar(), c.Schedule, nowMS), nil
+		return c, firstAfter(s.calendar, c.Schedule, nowMS), nil
 	}
-	c.Horizon, c.HorizonFromMs = horizonOf(s.calendar(), c.Schedule, nowMS)
+	c.Horizon, c.HorizonFromMs = horizonOf(s.calendar, c.Schedule, nowMS)
 	return c, 0, nil
 }
 
@@ -287,7 +287,7 @@ func (s *server) firstOf(
 		return 0, err
 	}
 	defer done()
-	return firstAfter(s.calendar(), c.Schedule, createdMS), nil
+	return firstAfter(s.calendar, c.Schedule, createdMS), nil
 }
 
 // receiptOf is the receipt of an accepted create.

@@ -40,7 +40,7 @@ func (s *server) getJob(ctx context.Context, req *carillonv1.GetJobRequest) (*ca
 		found, row = jobOf(&view), view.Job
 		found.Payload = view.Payload
 		found.StoppedBy = stoppedBy(fsm.NewStops(r, ref.tenant), &view)
-		found.LastRun = lastRunOf(s.calendar(), r, &view)
+		found.LastRun = lastRunOf(s.calendar, r, &view)
 		return nil
 	})
 	switch {
@@ -49,7 +49,7 @@ func (s *server) getJob(ctx context.Context, req *carillonv1.GetJobRequest) (*ca
 	case found == nil:
 		return nil, notFound("no job %q in tenant %q", ref.id, ref.tenant)
 	}
-	showTimes(s.calendar(), found, row)
+	showTimes(s.calendar, found, row)
 	return &carillonv1.GetJobResponse{Job: found}, nil
 }
 
@@ -121,7 +121,7 @@ func (s *server) updateOf(
 	if err := s.tooOften(update.Schedule, now); err != nil {
 		return nil, err
 	}
-	update.Horizon, update.HorizonFromMs = horizonOf(s.calendar(), update.Schedule, now)
+	update.Horizon, update.HorizonFromMs = horizonOf(s.calendar, update.Schedule, now)
 	return update, nil
 }
 
@@ -202,7 +202,7 @@ func (s *server) proposeUpdate(
 	if err != nil {
 		return nil, err
 	}
-	return jobOfResult(s.calendar(), ref, &result), nil
+	return jobOfResult(s.calendar, ref, &result), nil
 }
 
 func (s *server) deleteJob(ctx context.Context, req *carillonv1.DeleteJobRequest) (*carillonv1.DeleteJobResponse, error) {
@@ -236,7 +236,7 @@ func (s *server) deleteJob(ctx context.Context, req *carillonv1.DeleteJobRequest
 	if err != nil {
 		return nil, err
 	}
-	return &carillonv1.DeleteJobResponse{Job: jobOfResult(s.calendar(), ref, &result)}, nil
+	return &carillonv1.DeleteJobResponse{Job: jobOfResult(s.calendar, ref, &result)}, nil
 }
 
 // untilFound tries again, at most maxTries times, when what was found for the command has moved on.

@@ -188,7 +188,7 @@ func (s *server) getJobHistory(
 		exists = ok
 		res = historyOf(fsm.ReadHistory(r, ref.tenant, ref.id, at.cursor, limit), list, shard)
 		if exists {
-			addLocal(res, zoneOf(s.calendar(), view.Job.Schedule))
+			addLocal(res, zoneOf(s.calendar, view.Job.Schedule))
 		}
 		return nil
 	})

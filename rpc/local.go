@@ -48,13 +48,13 @@ func (s *server) instantsOf(
 	if err := v.err(); err != nil {
 		return err
 	}
-	zone, err := s.calendar().ZoneData().Load("UTC")
+	zone, err := s.calendar.ZoneData().Load("UTC")
 	if err != nil {
 		return err
 	}
 	err = s.backend.View(ctx, s.backend.ShardOf(ref.tenant, ref.id), true, func(r fsm.Reader) error {
-		if view, ok := fsm.GetJob(r, ref.tenant, ref.id); ok && zoneOf(s.calendar(), view.Job.Schedule) != nil {
-			zone = zoneOf(s.calendar(), view.Job.Schedule)
+		if view, ok := fsm.GetJob(r, ref.tenant, ref.id); ok && zoneOf(s.calendar, view.Job.Schedule) != nil {
+			zone = zoneOf(s.calendar, view.Job.Schedule)
 		}
 		return nil
 	})

@@ -55,7 +55,7 @@ func (s *server) listOccurrences(
 	case page == nil:
 		return nil, notFound("no job %q in tenant %q", ref.id, ref.tenant)
 	}
-	return occurrencesOf(s.calendar(), &query, page, pageToken{list: list, shard: shard, cursor: page.Next}), nil
+	return occurrencesOf(s.calendar, &query, page, pageToken{list: list, shard: shard, cursor: page.Next}), nil
 }
 
 func occurrencesOf(cal *schedule.Calendar, query *fsm.OccurrenceQuery, page *fsm.Occurrences, next pageToken) *carillonv1.ListOccurrencesResponse {

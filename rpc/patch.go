@@ -38,7 +38,7 @@ func (s *server) patchField(v *violations, u *storagev1.UpdateJob, p *carillonv1
 		v.name(pathQueue, p.GetQueue())
 		t.Queue = p.GetQueue()
 	case "schedule":
-		u.Schedule = v.schedule(s.calendar(), p.Schedule, s.backend.NowMS())
+		u.Schedule = v.schedule(s.calendar, p.Schedule, s.backend.NowMS())
 	case "overlap":
 		u.Overlap = v.overlap(p.GetOverlap())
 	case "catch_up_per_minute":

@@ -33,7 +33,7 @@ func (s *server) previewSchedule(ctx context.Context, req *carillonv1.PreviewSch
 	if req.After == nil {
 		after = now
 	}
-	sched := v.schedule(s.calendar(), req.Schedule, now)
+	sched := v.schedule(s.calendar, req.Schedule, now)
 	for _, fault := range v.list {
 		withoutJob(fault)
 	}
@@ -42,13 +42,13 @@ func (s *server) previewSchedule(ctx context.Context, req *carillonv1.PreviewSch
 	}
 	sched = resolved(sched, now)
 	res := &carillonv1.PreviewScheduleResponse{
-		Schedule: scheduleOf(sched), ZoneVersion: s.calendar().ZoneData().Version(), TooOften: withoutJob(s.oftenFault(sched, now)),
+		Schedule: scheduleOf(sched), ZoneVersion: s.calendar.ZoneData().Version(), TooOften: withoutJob(s.oftenFault(sched, now)),
 	}
 	if req.JobId != "" {
 		setOffset(sched, req.JobId)
 		res.Offset = optionalDuration(sched.OffsetMs)
 	}
-	t := timetableOf(s.calendar(), sched, now)
+	t := timetableOf(s.calendar, sched, now)
 	if t == nil {
 		if res.Ended = true; sched.AtMs > after {
 			res.Times = []*carillonv1.PreviewedTime{firesAt(sched.AtMs, timeOf(sched.AtMs).AsTime().Format(time.RFC3339Nano))}

@@ -37,7 +37,7 @@ func (s *server) putJob(ctx context.Context, req *carillonv1.PutJobRequest) (*ca
 	if err != nil {
 		return nil, err
 	}
-	return &carillonv1.PutJobResponse{Job: jobOfResult(s.calendar(), ref, &result), Outcome: putOutcomes[result.Put]}, nil
+	return &carillonv1.PutJobResponse{Job: jobOfResult(s.calendar, ref, &result), Outcome: putOutcomes[result.Put]}, nil
 }
 
 // jobExists says whether a put would find its job; false, too, if that cannot be read now.
@@ -75,7 +75,7 @@ func (s *server) putOf(ctx context.Context, req *carillonv1.PutJobRequest, now i
 	put := &storagev1.PutJob{Job: create, MustNotExist: req.MustNotExist}
 	put.Hash = hashOf("put", put)
 	put.IdempotencyKey, put.ExpectedVersion = req.IdempotencyKey, req.ExpectedVersion
-	create.Horizon, create.HorizonFromMs = horizonOf(s.calendar(), create.Schedule, now)
+	create.Horizon, create.HorizonFromMs = horizonOf(s.calendar, create.Schedule, now)
 	return put, nil
 }
 
@@ -92,7 +92,7 @@ func (s *server) planPut(ctx context.Context, ref jobRef, put *storagev1.PutJob,
 	case result.Refusal != nil:
 		return nil, &Refused{ofJob(result.Refusal)}
 	}
-	job := jobOfResult(s.calendar(), ref, &result)
+	job := jobOfResult(s.calendar, ref, &result)
 	job.Payload = put.Job.Template.Payload
 	return &carillonv1.PutJobResponse{Job: job, Outcome: putOutcomes[result.Put]}, nil
 }

@@ -29,7 +29,7 @@ func (s *server) previewResume(
 	}
 	defer done()
 	count := func(sched *storagev1.Schedule, fromMS, toMS int64) (uint64, bool, error) {
-		return countInstants(s.calendar(), sched, fromMS, toMS)
+		return countInstants(s.calendar, sched, fromMS, toMS)
 	}
 	var preview fsm.ResumePreview
 	exists, nowMS := false, s.backend.NowMS()

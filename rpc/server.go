@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -18,6 +19,7 @@ import (
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
+	"github.com/carillon-scheduler/carillon/schedule"
 )
 
 // Options tune the handler. The zero value is usable.
@@ -34,6 +36,8 @@ type Options struct {
 	MaxPayloadBytes int
 	// MaxFiresPerDay bounds how often a recurring job may fire on its busiest day. 0: no bound.
 	MaxFiresPerDay int
+	// Calendar evaluates cron schedules; nil: with the built-in time zone data.
+	Calendar *schedule.Calendar
 }
 
 // server holds what the handlers share.
@@ -44,6 +48,7 @@ type server struct {
 	maxPayload int
 	// maxFires bounds the fires per day of recurring jobs; 0: nothing does.
 	maxFires uint64
+	calendar *schedule.Calendar
 
 	// procedures by the path of their Connect and gRPC calls.
 	procedures map[string]*method
@@ -91,6 +96,7 @@ func NewHandler(backend Backend, opts Options) (http.Handler, error) {
 		return nil, fmt.Errorf("check MaxFiresPerDay: %d is negative", opts.MaxFiresPerDay)
 	}
 	s.maxFires = uint64(opts.MaxFiresPerDay)
+	s.calendar = cmp.Or(opts.Calendar, schedule.Builtin())
 	if s.maxPayload < 0 || s.maxPayload > LargestMaxPayloadBytes {
 		return nil, fmt.Errorf("check MaxPayloadBytes: %d is not 0 to %d", s.maxPayload, LargestMaxPayloadBytes)
 	}

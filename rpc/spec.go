@@ -54,7 +54,7 @@ func (s *server) jobSpec(v *violations, spec *carillonv1.JobSpec, nowMS int64) *
 	c := &storagev1.CreateJob{
 		Tenant:   cmp.Or(spec.Tenant, defaultName),
 		JobId:    spec.Id,
-		Schedule: v.schedule(s.calendar(), spec.Schedule, nowMS),
+		Schedule: v.schedule(s.calendar, spec.Schedule, nowMS),
 		Labels:   v.labels(pathLabels, spec.Labels),
 		Template: &storagev1.Template{
 			Queue:           cmp.Or(spec.Queue, defaultName),

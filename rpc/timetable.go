@@ -31,9 +31,6 @@ const (
 	batchHorizonMS = 250
 )
 
-// calendar evaluates cron schedules with this node's time zone data.
-func (s *server) calendar() *schedule.Calendar { return schedule.Builtin() }
-
 // timetable is the instants of a recurring schedule: every has an anchor, or cron is set.
 type timetable struct {
 	every *storagev1.Every
@@ -211,7 +208,7 @@ func (s *server) oftenFault(sched *storagev1.Schedule, nowMS int64) *carillonv1.
 	if s.allows(sched, 1<<63) {
 		return nil // there is no bound
 	}
-	t := timetableOf(s.calendar(), sched, nowMS)
+	t := timetableOf(s.calendar, sched, nowMS)
 	if t == nil || t.cron != nil && s.allows(sched, uint64(t.cron.MostPerDay())) {
 		return nil
 	}

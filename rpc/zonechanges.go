@@ -33,7 +33,7 @@ func (s *server) listZoneChanges(
 			views, next := fsm.ZoneChanges(r, tenant, cursor, limit, maxRowsPerPage)
 			page := shardPage[*carillonv1.ZoneChange]{next: next}
 			for i := range views {
-				page.items = append(page.items, zoneChangeOf(s.calendar(), &views[i], now))
+				page.items = append(page.items, zoneChangeOf(s.calendar, &views[i], now))
 			}
 			return page
 		},

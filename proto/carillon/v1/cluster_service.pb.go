@@ -613,7 +613,11 @@ type Node struct {
 	// Its clock is virtual: time stands still until it is advanced.
 	ClockVirtual bool `protobuf:"varint,15,opt,name=clock_virtual,json=clockVirtual,proto3" json:"clock_virtual,omitempty"`
 	// It did not respond to the answering node's status request. state is what is wanted of its store, and does not change by that.
-	Unreachable   bool `protobuf:"varint,16,opt,name=unreachable,proto3" json:"unreachable,omitempty"`
+	Unreachable bool `protobuf:"varint,16,opt,name=unreachable,proto3" json:"unreachable,omitempty"`
+	// Version of its time zone data, like 2026f. Empty if the node does not respond.
+	ZoneVersion string `protobuf:"bytes,20,opt,name=zone_version,json=zoneVersion,proto3" json:"zone_version,omitempty"`
+	// Its time zone data is more than a year old.
+	ZoneDataStale bool `protobuf:"varint,21,opt,name=zone_data_stale,json=zoneDataStale,proto3" json:"zone_data_stale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -756,6 +760,20 @@ func (x *Node) GetClockVirtual() bool {
 func (x *Node) GetUnreachable() bool {
 	if x != nil {
 		return x.Unreachable
+	}
+	return false
+}
+
+func (x *Node) GetZoneVersion() string {
+	if x != nil {
+		return x.ZoneVersion
+	}
+	return ""
+}
+
+func (x *Node) GetZoneDataStale() bool {
+	if x != nil {
+		return x.ZoneDataStale
 	}
 	return false
 }
@@ -2504,7 +2522,7 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"TenantLoad\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04jobs\x18\x02 \x01(\x04R\x04jobs\x12\x12\n" +
-	"\x04more\x18\x03 \x01(\bR\x04more\"\xe4\x04\n" +
+	"\x04more\x18\x03 \x01(\bR\x04more\"\xaf\x05\n" +
 	"\x04Node\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bstore_id\x18\x02 \x01(\tR\astoreId\x12\x18\n" +
@@ -2527,7 +2545,9 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\fclock_offset\x18\r \x01(\v2\x19.google.protobuf.DurationR\vclockOffset\x12\x1a\n" +
 	"\breplicas\x18\x0e \x01(\rR\breplicas\x12#\n" +
 	"\rclock_virtual\x18\x0f \x01(\bR\fclockVirtual\x12 \n" +
-	"\vunreachable\x18\x10 \x01(\bR\vunreachable\"\xa4\x02\n" +
+	"\vunreachable\x18\x10 \x01(\bR\vunreachable\x12!\n" +
+	"\fzone_version\x18\x14 \x01(\tR\vzoneVersion\x12&\n" +
+	"\x0fzone_data_stale\x18\x15 \x01(\bR\rzoneDataStale\"\xa4\x02\n" +
 	"\x05Shard\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x14\n" +

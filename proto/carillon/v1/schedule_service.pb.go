@@ -233,7 +233,7 @@ type PreviewScheduleResponse struct {
 	FiresPerYear uint64 `protobuf:"varint,3,opt,name=fires_per_year,json=firesPerYear,proto3" json:"fires_per_year,omitempty"`
 	// The schedule as a job would have it: patterns in canonical form, defaults filled in.
 	Schedule *Schedule `protobuf:"bytes,4,opt,name=schedule,proto3" json:"schedule,omitempty"`
-	// Version of the zone data that is built into the server, like 2025c.
+	// Version of the time zone data that the responding node uses, like 2026f.
 	ZoneVersion string `protobuf:"bytes,5,opt,name=zone_version,json=zoneVersion,proto3" json:"zone_version,omitempty"`
 	// How long after each of its times an occurrence of this job starts: its share of the spread.
 	Offset *durationpb.Duration `protobuf:"bytes,6,opt,name=offset,proto3" json:"offset,omitempty"`

@@ -2632,7 +2632,11 @@ type NodeStatus struct {
 	// The node is the controller.
 	Controller bool `protobuf:"varint,14,opt,name=controller,proto3" json:"controller,omitempty"`
 	// The node's clock is virtual.
-	ClockVirtual  bool `protobuf:"varint,15,opt,name=clock_virtual,json=clockVirtual,proto3" json:"clock_virtual,omitempty"`
+	ClockVirtual bool `protobuf:"varint,15,opt,name=clock_virtual,json=clockVirtual,proto3" json:"clock_virtual,omitempty"`
+	// The version of the node's time zone data. Empty if its release does not report it.
+	ZoneVersion string `protobuf:"bytes,20,opt,name=zone_version,json=zoneVersion,proto3" json:"zone_version,omitempty"`
+	// The node's time zone data is more than a year old.
+	ZoneDataStale bool `protobuf:"varint,21,opt,name=zone_data_stale,json=zoneDataStale,proto3" json:"zone_data_stale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2768,6 +2772,20 @@ func (x *NodeStatus) GetController() bool {
 func (x *NodeStatus) GetClockVirtual() bool {
 	if x != nil {
 		return x.ClockVirtual
+	}
+	return false
+}
+
+func (x *NodeStatus) GetZoneVersion() string {
+	if x != nil {
+		return x.ZoneVersion
+	}
+	return ""
+}
+
+func (x *NodeStatus) GetZoneDataStale() bool {
+	if x != nil {
+		return x.ZoneDataStale
 	}
 	return false
 }
@@ -3923,7 +3941,7 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12!\n" +
 	"\ffairness_key\x18\x03 \x01(\tR\vfairnessKey\x12\x18\n" +
 	"\astarted\x18\x04 \x01(\x03R\astarted\x12\x14\n" +
-	"\x05ready\x18\x05 \x01(\x03R\x05ready\"\x92\x03\n" +
+	"\x05ready\x18\x05 \x01(\x03R\x05ready\"\xdd\x03\n" +
 	"\n" +
 	"NodeStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
@@ -3945,7 +3963,9 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"controller\x18\x0e \x01(\bR\n" +
 	"controller\x12#\n" +
-	"\rclock_virtual\x18\x0f \x01(\bR\fclockVirtual\"\xf4\x05\n" +
+	"\rclock_virtual\x18\x0f \x01(\bR\fclockVirtual\x12!\n" +
+	"\fzone_version\x18\x14 \x01(\tR\vzoneVersion\x12&\n" +
+	"\x0fzone_data_stale\x18\x15 \x01(\bR\rzoneDataStale\"\xf4\x05\n" +
 	"\vShardStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12!\n" +
 	"\fleader_store\x18\x02 \x01(\tR\vleaderStore\x12%\n" +

@@ -70,13 +70,29 @@ const (
 	ClaimedAgain
 	PermitsAsked
 	PermitsUsed
-	DiskRolledBack
+	// Kinds is the length of Report.Counts. It is released, so later kinds follow it.
 	Kinds
 )
 
+// Kinds that Report.Counts has no room for. Report.Count returns the count of any kind.
+const (
+	DiskRolledBack Kind = Kinds + iota
+	allKinds
+)
+
+// Count returns how often something happened in a run.
+func (r *Report) Count(k Kind) int { return *r.counter(k) }
+
+func (r *Report) counter(k Kind) *int {
+	if k < Kinds {
+		return &r.Counts[k]
+	}
+	return &r.laterCounts[k-Kinds]
+}
+
 // String names the kind as reports do.
 func (k Kind) String() string {
-	return [Kinds]string{
+	return [allKinds]string{
 		"jobs created", "jobs updated", "jobs deleted", "jobs triggered", "jobs put", "backfills started", "pauses put and ended", "limits changed", "executions cancelled", "leases", "completions",
 		"stale words refused", "leases lost", "acknowledgements", "retries", "elections",
 		"frames dropped", "frames repeated", "frames delayed", "cuts", "cuts of one direction", "crashes before a sync",

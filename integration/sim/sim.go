@@ -77,6 +77,8 @@ type Report struct {
 	// Trace is a hash of everything that happened in its order.
 	Trace  uint64
 	Counts [Kinds]int
+	// laterCounts continues Counts for the kinds from Kinds on.
+	laterCounts [allKinds - Kinds]int
 	// LedMS is how long after the end of the trouble every shard was served, EndedMS until everything had come to its end.
 	LedMS, EndedMS int64
 }
@@ -229,7 +231,7 @@ func (c *cluster) note(numbers ...uint64) {
 	}
 }
 
-func (c *cluster) count(k Kind) { c.report.Counts[k]++ }
+func (c *cluster) count(k Kind) { *c.report.counter(k)++ }
 
 // trueMS is the true time.
 func (c *cluster) trueMS() int64 { return epochMS + c.now/millisecond }

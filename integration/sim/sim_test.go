@@ -71,10 +71,11 @@ func TestSim(t *testing.T) {
 	t.Logf("%d seeds from %d, %d steps, %d s of virtual time: %.1f seeds and %.0f steps a second", seeds, first, total.Steps,
 		total.VirtualMS/1000, float64(seeds)/took, float64(total.Steps)/took)
 	t.Logf("slowest: every shard served after %d ms, everything at its end after %d ms", total.LedMS, total.EndedMS)
-	for k, n := range total.Counts {
-		t.Logf("%s: %d", Kind(k), n)
+	for k := range allKinds {
+		n := total.Count(k)
+		t.Logf("%s: %d", k, n)
 		if n == 0 && seeds >= leastSeeds && *steps >= 5000 {
-			t.Errorf("%s: never: the simulation shows less than it says", Kind(k))
+			t.Errorf("%s: never: the simulation shows less than it says", k)
 		}
 	}
 }
@@ -84,8 +85,8 @@ func (r *Report) add(other Report) {
 	r.Steps += other.Steps
 	r.VirtualMS += other.VirtualMS
 	r.LedMS, r.EndedMS = max(r.LedMS, other.LedMS), max(r.EndedMS, other.EndedMS)
-	for k, n := range other.Counts {
-		r.Counts[k] += n
+	for k := range allKinds {
+		*r.counter(k) += other.Count(k)
 	}
 }
 

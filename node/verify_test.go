@@ -110,7 +110,7 @@ func TestLook(t *testing.T) {
 	asked, rows = snapshotOf(t, 2500)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err = look(ended, lookJob{asked, rows}); !errors.Is(err, context.Canceled) || rows.closed != 1 {
+	if _, err = newVerifier(nil, builtinZones().evaluator()).look(ended, lookJob{asked, rows}); !errors.Is(err, context.Canceled) || rows.closed != 1 {
 		t.Errorf("%v, closed %d times", err, rows.closed)
 	}
 	asked, rows = snapshotOf(t, 1)

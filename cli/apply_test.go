@@ -94,10 +94,18 @@ func TestApplyThatWasInterruptedGoesOn(t *testing.T) {
 			}
 			return nil
 		})
+		// After it has lost those responses, the server stays down for the retries.
+		server.Before(func(context.Context, fake.Call) error {
+			if changes.Load() > 100 {
+				return fake.Fail(connect.CodeUnavailable, "gone")
+			}
+			return nil
+		})
 		got := applied(t, server, manyJobs(200, "a"))
 		if !strings.Contains(got, "apply stopped, run it again to go on: create job") || !strings.HasSuffix(got, "exit 5\n") {
 			t.Errorf("cut off it says\n%s", got)
 		}
+		server.Before(nil)
 		server.After(nil)
 		got = applied(t, server, manyJobs(200, "a"))
 		if !strings.Contains(got, " unchanged, 0 deleted\n") || strings.Contains(got, "exit") || strings.HasPrefix(got, "0 created") {

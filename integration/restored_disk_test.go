@@ -275,3 +275,34 @@ func TestPartsOfDifferentBackupsAreRefused(t *testing.T) {
 	s.start()
 	s.hasJobs("job-", 5)
 }
+
+func TestAForeignOrNewerControlPlaneIsRefused(t *testing.T) {
+	t.Parallel()
+	other, s := startServer(t, "", "--shards", "2"), startServer(t, "", "--shards", "2")
+	other.stop()
+	s.stop()
+	old := s.snapshotDir()
+	s.start()
+	s.stop()
+	for _, from := range []string{other.dir, s.snapshotDir()} {
+		copyTree(t, old, s.dir)
+		copyTree(t, filepath.Join(from, "etcd"), filepath.Join(s.dir, "etcd"))
+		s.startIsRefused("directory etcd are from different backups or nodes", "restore the whole data directory")
+	}
+}
+
+func TestASingleNodeWithoutItsControlPlanesLogIsToldToRebuildIt(t *testing.T) {
+	t.Parallel()
+	s := startServer(t, "", "--shards", "2")
+	s.createLater("job-", 5)
+	s.stop()
+	if err := os.RemoveAll(filepath.Join(s.dir, "etcd", "member", "wal")); err != nil {
+		t.Fatal(err)
+	}
+	s.startIsRefused("its log is missing", "rebuilt from the shards")
+	if err := os.RemoveAll(filepath.Join(s.dir, "etcd")); err != nil {
+		t.Fatal(err)
+	}
+	s.start()
+	s.hasJobs("job-", 5)
+}

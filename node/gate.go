@@ -58,7 +58,8 @@ func decide(self string, peers []Peer, answers []answer) verdict {
 	}
 	switch {
 	case len(clusters) > 1:
-		return verdict{Refuse: fmt.Errorf("peers: they belong to different clusters: %s; correct --peers", describe(clusters))}
+		return verdict{Refuse: fmt.Errorf("peers: they belong to different clusters: %s; clusters cannot be merged: "+
+			"keep the data of one and start the other nodes with empty directories, or correct --peers", describe(clusters))}
 	case len(clusters) == 1:
 		return verdict{Join: v.Join}
 	case len(v.Wait) > 0:

@@ -292,7 +292,7 @@ func (d *DataDir) checkFormat() error {
 			return err
 		}
 		if found != "" {
-			return fmt.Errorf("it holds %s but no file %s; it is no data directory, or was damaged", found, formatFile)
+			return fmt.Errorf("it holds %s but no file %s; it is no data directory, or was damaged; check --data, or restore the whole directory", found, formatFile)
 		}
 		return nil
 	}

@@ -97,7 +97,11 @@ func (n *Node) checkWithPeers(ctx context.Context) error {
 	needed := witnessesNeeded(members, control.MemberName(n.cfg.Name, n.dir.Ident().StoreUUID))
 	var enoughSince, logged time.Time
 	for {
+		began := time.Now()
 		s := n.surveyPeers(ctx, n.knownAddrs(members))
+		if len(s.own) >= needed && enoughSince.IsZero() {
+			enoughSince = began
+		}
 		if err := n.judge(s); err != nil {
 			return err
 		}
@@ -115,8 +119,6 @@ func (n *Node) checkWithPeers(ctx context.Context) error {
 				n.logger.Info("waiting for other nodes", "for", reason)
 				logged = time.Now()
 			}
-		case enoughSince.IsZero():
-			enoughSince = time.Now()
 		case time.Since(enoughSince) >= stragglerWait:
 			return nil
 		}

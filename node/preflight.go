@@ -46,10 +46,27 @@ func (n *Node) inspectDir() error {
 		return fmt.Errorf("data directory %s belongs to a cluster of several nodes; start it with that cluster's --peers or --join, "+
 			"or run 'carillon cluster rescue' if the other nodes are permanently lost", n.dir)
 	}
-	if err := control.CheckMember(n.dir.EtcdDir()); err != nil {
-		return fmt.Errorf("%w; %s", err, n.remedy())
+	if err := n.inspectControlPlane(ident); err != nil {
+		return err
 	}
 	return checkFreeSpace(n.cfg.DataDir)
+}
+
+// inspectControlPlane checks that etcd's directory is intact and belongs to this store.
+func (n *Node) inspectControlPlane(ident Ident) error {
+	dir := n.dir.EtcdDir()
+	if err := control.CheckMember(dir); err != nil {
+		if n.cfg.clustered() {
+			return fmt.Errorf("%w; %s", err, n.remedy())
+		}
+		return fmt.Errorf("%w; move %s away and start again, so that it is rebuilt from the shards", err, dir)
+	}
+	err := control.CheckOwner(dir, control.Store{ClusterID: ident.ClusterID, UUID: ident.StoreUUID, Boots: ident.Boots, BootID: ident.BootID})
+	if err != nil {
+		return fmt.Errorf("data directory %s: its file %s and its directory %s are from different backups or nodes (%w); %s",
+			n.dir, identFile, etcdDir, err, n.remedy())
+	}
+	return nil
 }
 
 // belongTogether reports whether the ident file, with this start counted, and the store's history have seen the same starts.

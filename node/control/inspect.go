@@ -12,22 +12,21 @@ import (
 	"time"
 
 	"go.etcd.io/bbolt"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 	"go.etcd.io/etcd/server/v3/storage/datadir"
 	"go.etcd.io/etcd/server/v3/storage/schema"
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
 	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
 )
 
 // CheckMember reads the log and the database of the member in dir, and returns an error if they are damaged or do not belong
 // together. etcd would find the same faults, but only after writing to the directory, and often with a panic. CheckMember
 // changes nothing. A directory without a member is not an error.
 func CheckMember(dir string) error {
-	holds, err := HoldsMember(dir)
-	if err == nil && holds {
-		err = withoutPanic(func() error { return checkMember(dir) })
-	}
+	err := withoutPanic(func() error { return checkMember(dir) })
 	if err != nil {
 		return fmt.Errorf("the control plane's data in %s is damaged: %w", dir, err)
 	}
@@ -35,9 +34,9 @@ func CheckMember(dir string) error {
 }
 
 func checkMember(dir string) error {
-	snapshot, err := checkLog(datadir.ToWALDir(dir))
+	holds, err := HoldsMember(dir)
 	if err != nil {
-		return fmt.Errorf("log: %w", err)
+		return err
 	}
 	var applied uint64
 	err = viewDatabase(dir, func(tx *bbolt.Tx) error {
@@ -51,8 +50,17 @@ func checkMember(dir string) error {
 			return bucket.ForEach(func(_, _ []byte) error { return nil })
 		})
 	})
-	if err != nil {
+	switch {
+	case !holds && applied == 0:
+		return nil // no member, or a first start that was interrupted
+	case err != nil:
 		return fmt.Errorf("database: %w", err)
+	case !holds:
+		return fmt.Errorf("its database has %d entries, but its log is missing", applied)
+	}
+	snapshot, err := checkLog(datadir.ToWALDir(dir))
+	if err != nil {
+		return fmt.Errorf("log: %w", err)
 	}
 	if applied >= snapshot {
 		return nil
@@ -76,6 +84,40 @@ func checkLog(dir string) (uint64, error) {
 	}
 	_, err = wal.Verify(zap.NewNop(), dir, latest)
 	return latest.GetIndex(), err
+}
+
+// CheckOwner returns ErrOtherCluster or ErrRolledBack if the database in dir belongs to another cluster than store, or has seen
+// later starts of it. Register would find the same, but only after etcd has written to the directory.
+func CheckOwner(dir string, store Store) error {
+	latest := map[string][]byte{}
+	err := viewDatabase(dir, func(tx *bbolt.Tx) error {
+		revisions := tx.Bucket(schema.Key.Name())
+		if revisions == nil {
+			return nil
+		}
+		return revisions.ForEach(func(_, value []byte) error {
+			var kv mvccpb.KeyValue
+			err := proto.Unmarshal(value, &kv)
+			if key := string(kv.Key); key == keyCluster || key == keyNodes+store.UUID {
+				latest[key] = kv.Value
+			}
+			return err
+		})
+	})
+	var cluster clusterRecord
+	var node nodeRecord
+	for key, record := range map[string]any{keyCluster: &cluster, keyNodes + store.UUID: &node} {
+		if err == nil && len(latest[key]) > 0 {
+			err = decodeJSON(key, latest[key], record)
+		}
+	}
+	switch {
+	case err != nil:
+		return err
+	case cluster.ID != "" && cluster.ID != store.ClusterID:
+		return fmt.Errorf("its cluster is %s: %w: %s", store.ClusterID, ErrOtherCluster, cluster.ID)
+	}
+	return checkBoots(store, node.Boots, node.BootID)
 }
 
 // StoredMembers returns the control plane's members as the database in dir lists them, without starting etcd or changing the

@@ -241,3 +241,18 @@ func TestALongOutageAcrossNewRulesCountsEachOccurrenceOnce(t *testing.T) {
 		}
 	}
 }
+
+// An update moves the watermark to its own time. Taking that for a run would drop the next occurrence.
+func TestTheTimeOfAnUpdateIsNotPairedWithAnOccurrence(t *testing.T) {
+	older, newer := newRelease(t, "2025a", "America/Los_Angeles"), newRelease(t, "2025b", "America/Phoenix")
+	every3h := &storagev1.Cron{Lines: []string{"0 */3 * * *"}, Zone: testZone}
+	updated := instant(t, "2025-01-15T09:00:07Z") + 250 // 01:00:07.250 by the older rules
+	h, err := older.Horizon(every3h, updated, horizon)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p, err := newer.pair(&storagev1.Job{Schedule: &storagev1.Schedule{Cron: every3h}, Horizon: h, Runs: 1, WatermarkMs: updated})
+	if err != nil || p.hasLastRun || p.shift(0) != -time.Hour.Milliseconds() {
+		t.Errorf("%s are paired with %s: %v", shows(p.stored), shows(p.own), err)
+	}
+}

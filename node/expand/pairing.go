@@ -52,8 +52,9 @@ func (p *pairing) isBetter(than *pairing) bool {
 // pair finds the best pairing for a job. It is empty if no stored instant has a partner.
 func (e *Evaluator) pair(j *storagev1.Job) (best pairing, err error) {
 	sequences := [][]int64{j.Horizon.NextMs}
-	if j.Runs > 0 {
-		// The watermark is the last occurrence, unless an update has moved it. Then it finds no partner.
+	if j.Runs > 0 && j.WatermarkMs%1000 == 0 {
+		// The watermark is the last occurrence, unless an update has moved it to its own time. Occurrences are on whole seconds,
+		// and updates almost never are.
 		sequences = append(sequences, slices.Concat([]int64{j.WatermarkMs}, j.Horizon.NextMs))
 	}
 	for i, stored := range sequences {

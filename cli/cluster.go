@@ -104,7 +104,7 @@ func clusterRows(res *carillonv1.GetClusterResponse) [][]string {
 
 // controlText is who votes in the control plane and who places replicas.
 func controlText(res *carillonv1.GetClusterResponse) string {
-	voters, learners, controller := 0, 0, "-"
+	voters, learners, unreachable, controller := 0, 0, 0, "-"
 	for _, n := range res.GetNodes() {
 		switch n.GetControlRole() {
 		case carillonv1.ControlRole_CONTROL_ROLE_VOTER:
@@ -116,14 +116,23 @@ func controlText(res *carillonv1.GetClusterResponse) string {
 		if n.GetController() {
 			controller = n.GetName()
 		}
+		if n.GetUnreachable() {
+			unreachable++
+		}
+	}
+	if unreachable > 0 { // each node reports its own role
+		return fmt.Sprintf("%d voters, %d learners among the reachable nodes (%d unreachable); controller %s", voters, learners, unreachable, controller)
 	}
 	return fmt.Sprintf("%d voters, %d learners; controller %s", voters, learners, controller)
 }
 
 // replicasText is how far replicas are behind.
 func replicasText(res *carillonv1.GetClusterResponse) string {
-	all, learners, lag := 0, 0, uint64(0)
+	all, learners, unknown, lag := 0, 0, 0, uint64(0)
 	for _, s := range res.GetShards() {
+		if !s.GetEstablished() && len(s.GetMembers()) == 0 {
+			unknown++
+		}
 		for _, r := range s.GetMembers() {
 			all++
 			if r.GetLearner() {
@@ -132,7 +141,11 @@ func replicasText(res *carillonv1.GetClusterResponse) string {
 			lag = max(lag, r.GetLag())
 		}
 	}
-	return fmt.Sprintf("%d, of which %d are learners; at most %d entries behind", all, learners, lag)
+	text := fmt.Sprintf("%d, of which %d are learners; at most %d entries behind", all, learners, lag)
+	if unknown > 0 { // only a leader reports a shard's replicas
+		return fmt.Sprintf("unknown for %d shards without a leader; the others have %s", unknown, text)
+	}
+	return text
 }
 
 // skewText is how unevenly jobs are spread over the shards, and over the tenants if they were asked for.

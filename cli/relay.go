@@ -14,9 +14,10 @@ func (p *program) relayCommand() *cli.Command {
 	const breaker = "breaker:"
 	return &cli.Command{
 		Name: "relay", Usage: "post each execution of a queue to a URL",
-		Description: "The payload is the body and the rest in headers, signed with the secret. Status 2xx: succeeded, with the answer's\n" +
-			"body as result; 401, 408, 425, 429 and 5xx: failed, by the retry policy or Retry-After; other 4xx: failed for good. The first\n" +
-			"SIGINT or SIGTERM lets requests finish within --grace, the second ends them. docs/workers.md has all of it.",
+		Description: "Posts each execution's payload to the URL, signed with the secret. A 2xx status succeeds, with the response body as\n" +
+			"the result. 401, 408, 425, 429 and 5xx are retried after the job's backoff or Retry-After, whichever is longer; 429 and 503\n" +
+			"with Retry-After pause all requests. Other 4xx statuses fail permanently, but a run of 403, 404 or 405 opens the circuit\n" +
+			"breaker. The first SIGINT or SIGTERM lets requests finish within --grace, the second aborts them. See docs/workers.md.",
 		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "url", Usage: "`URL` to post to, https:// or http://"},
 			&cli.StringSliceFlag{

@@ -63,7 +63,7 @@ func found(report *carillonv1.VerifyClusterResponse) error {
 	if report.Result == carillonv1.VerifyResult_VERIFY_RESULT_OK {
 		return nil
 	}
-	err := fmt.Errorf("%d of %d shards are not as they should be", notOK(report), len(report.Shards))
+	err := fmt.Errorf("%d of %d shards have problems or could not be verified completely", notOK(report), len(report.Shards))
 	if report.Result == carillonv1.VerifyResult_VERIFY_RESULT_WRONG {
 		return &wrongError{err}
 	}

@@ -1,6 +1,7 @@
 package integration
 
 import (
+	"fmt"
 	"os/exec"
 	"regexp"
 	"slices"
@@ -34,6 +35,9 @@ func TestStatusAndVerifyNameUnreachableNodes(t *testing.T) {
 		verify, code := asked.clusterCommand("verify")
 		if !regexp.MustCompile(`(?m)^n3 +up `).MatchString(status) {
 			t.Errorf("n3 is not shown as up:\n%s", status)
+		}
+		if !strings.Contains(status, fmt.Sprintf("among the reachable nodes (%d unreachable)", len(names))) {
+			t.Errorf("the control plane's line does not say that its count is partial:\n%s", status)
 		}
 		for _, name := range names {
 			if !regexp.MustCompile(`(?m)^` + name + ` +unreachable `).MatchString(status) {

@@ -63,6 +63,9 @@ func (g *guard) refusal(r *http.Request) string {
 		if host != "" && strings.EqualFold(host, r.Host) || g.origins != nil && g.origins.OriginAllowed(r) {
 			return ""
 		}
+		if origin == "null" { // any page can send it, so it must not be suggested as one to allow
+			return "local files and sandboxed frames may not call this server; serve the page from an origin allowed by --cors-origin"
+		}
 		return fmt.Sprintf("web pages of the origin %.255q may not call this server; to allow it, start the server with --cors-origin %.255s",
 			origin, origin)
 	}

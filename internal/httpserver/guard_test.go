@@ -39,7 +39,7 @@ func TestGuardRefusesWebPages(t *testing.T) {
 		{guard: closed, host: "10.0.0.5:7070", remedy: "--allowed-host 10.0.0.5"},
 		{guard: closed, host: local, origin: "https://page.example", remedy: "--cors-origin https://page.example"},
 		{guard: closed, host: local, origin: "http://localhost:3000", remedy: "--cors-origin http://localhost:3000"},
-		{guard: closed, host: local, origin: "null", remedy: "--cors-origin"},
+		{guard: closed, host: local, origin: "null", remedy: "serve the page from an origin"},
 		{guard: closed, host: "", origin: "null", remedy: "--cors-origin"},
 		{guard: closed, host: local, site: "cross-site", remedy: "--cors-origin"},
 		{guard: closed, host: local, site: "same-site", remedy: "--cors-origin"},

@@ -155,11 +155,12 @@ func (t *Transfer) Interrupt(minLag time.Duration) bool {
 // Finish reads a bounded amount of that rest itself. An HTTP/1 caller may send its whole body before it looks for a
 // response, and would otherwise find the connection reset instead of the reason why its request was refused.
 func (t *Transfer) Finish() {
-	if t.write.err != nil {
+	r := t.request
+	// A deadline on a closed HTTP/2 stream would start a timer that nothing stops.
+	if t.write.err != nil || r.ProtoMajor == 2 && r.Context().Err() != nil {
 		return
 	}
 	_ = t.control.SetWriteDeadline(time.Now().Add(writeAllowance))
-	r := t.request
 	if r.ProtoMajor != 1 || t.bodyEnded {
 		return
 	}

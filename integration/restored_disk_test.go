@@ -190,6 +190,10 @@ func TestAnOldOrDamagedDirectoryIsRefusedByAHealthyCluster(t *testing.T) {
 	if err != nil || len(logs) == 0 {
 		t.Fatalf("no write-ahead log: %v", err)
 	}
+	// Without its record of what was synced, the store cannot see the damage by itself. The peers must.
+	if err := os.Remove(filepath.Join(n3.dir, "pebble", "SYNCED")); err != nil {
+		t.Fatal(err)
+	}
 	content, err := os.ReadFile(logs[len(logs)-1])
 	if err != nil {
 		t.Fatal(err)

@@ -34,7 +34,7 @@ var arrows = map[string][]string{
 	"node/dispatch":                       {"fsm", "wheel", "proto/carillon/storage/v1"},
 	"node/expand":                         {"fsm", "proto/carillon/storage/v1"},
 	"node/peer":                           {"node/clock", "node/replica"},
-	"node/route":                          {"internal/httpserver", "fsm", "node/dispatch", "node/replica", "rpc", "proto/carillon/storage/v1", "proto/carillon/cluster/v1", "proto/carillon/cluster/v1/clusterv1connect", "proto/codec"},
+	"node/route":                          {"internal/httpserver", "fsm", "node/dispatch", "node/replica", "rpc", "store", "proto/carillon/storage/v1", "proto/carillon/cluster/v1", "proto/carillon/cluster/v1/clusterv1connect", "proto/codec"},
 	"node/replica":                        {"fsm", "node/clock", "store", "proto/carillon/storage/v1"},
 	"rpc":                                 {"internal/httpserver", "fsm", "cron", "schedule", "proto/carillon/v1", "proto/carillon/v1/carillonv1connect", "proto/carillon/storage/v1", "proto/codec"},
 	"store":                               {"fsm"},

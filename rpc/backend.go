@@ -16,70 +16,128 @@ import (
 // ErrHeartbeatNow ends the poll of a worker one of whose executions was cancelled: its heartbeat says which.
 var ErrHeartbeatNow = errors.New("an execution of the worker was cancelled")
 
-// Backend is what the handlers need of a node. Errors are *Unavailable, *Overloaded, *fsm.Refusal wrapped in Refused, or
-// the context's; anything else is answered as internal and logged.
+// Backend is everything that the API needs from a node. Each handler uses only the small interfaces that it is made of.
+//
+// The methods return *Unavailable, *Overloaded, *Refused or the context's error. Any other error is logged and reported to
+// the caller as internal.
 type Backend interface {
-	// Shards are the numbers of the cluster's shards, in order; they start at 1. The caller must not change the slice.
+	Sharding
+	Proposer
+	Viewer
+	Admitter
+	Poller
+	QueueStore
+	TenantStore
+	PauseStore
+	TaskRunner
+	Operator
+	Verifier
+	StatusReporter
+	Timekeeper
+}
+
+// Sharding maps jobs to shards.
+type Sharding interface {
+	// Shards returns the ids of the cluster's shards in ascending order, starting at 1. The caller must not change the slice.
 	Shards() []uint32
-	// ShardOf is the shard of a job and of its executions.
+	// ShardOf returns the shard that holds a job and its executions.
 	ShardOf(tenant, jobID string) uint32
-	// Do puts cmd through the log of shard and returns what it did. It retries nothing; an *Unavailable with Ambiguous set
-	// says that it may have been applied, so that only a retry with the same identity is safe.
+}
+
+// Proposer applies commands to shards, on whichever node leads them.
+type Proposer interface {
+	// Do appends cmd to the shard's log and returns its result. An *Unavailable with Ambiguous set means that the command may
+	// have been applied, so only a retry with the same identity is safe.
 	Do(ctx context.Context, shard uint32, cmd *storagev1.Command) (fsm.Result, error)
-	// DoAll does several at once; the outcomes are in the order of the commands.
+	// DoAll is Do for several commands at once. The outcomes are in the order of the commands.
 	DoAll(ctx context.Context, cmds []ShardCommand) []Outcome
-	// Admit says whether new work may come: nil, an *Overloaded or an *Unavailable. It is asked before a create or a trigger is
-	// proposed. An empty queue is one that is not known.
+}
+
+// Viewer reads the state of shards.
+type Viewer interface {
+	// View calls fn with a snapshot of the shard's committed rows. Unless stale is set, it includes everything that was
+	// acknowledged before the call.
+	View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error
+}
+
+// Admitter decides whether new work is accepted.
+type Admitter interface {
+	// Admit returns nil, an *Overloaded or an *Unavailable. It is called before a create or a trigger is proposed. The queue is
+	// empty if it is not known.
 	Admit(shard uint32, queue string, priority uint32) error
-	// TakeQuota takes room for what may be new work, which is to go to shard, in its tenant's quota; done, never nil, is called as
-	// soon as it is known whether something was made. full says of what the tenant has as much as it may have: the command carries
-	// it, and the state machine refuses with it what was not accepted before. Empty: there is room, or no quota. While only calls
-	// under way leave no room, it waits up to patience for what becomes of them; who holds room must have none.
+	// TakeQuota reserves part of a tenant's quota for work that is about to be proposed to shard. The caller must call done,
+	// which is never nil, as soon as it knows whether the work was created.
+	//
+	// If the quota is exhausted, full describes which part. The command then carries that text, and the state machine rejects it
+	// unless it repeats an accepted request. If only other reservations are in the way, TakeQuota waits up to patience for them
+	// to end. A caller that already holds a reservation must pass 0.
 	TakeQuota(
 		ctx context.Context, patience time.Duration, shard uint32, tenant string, work fsm.Usage,
 	) (full string, done func(made bool))
-	// TenantUsage is what a tenant with a quota has in the whole cluster; isCounting: what it had before is not all in it yet.
+	// TenantUsage returns the cluster-wide usage of a tenant that has a quota. isCounting is set while the usage from before the
+	// quota is still being counted.
 	TenantUsage(tenant string) (usage fsm.Usage, isCounting bool)
-	// View calls fn with the shard's committed rows: everything acknowledged before the call unless stale is set.
-	View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error
+}
 
-	// Poll waits for work. See PollRequest. It fails with ErrHeartbeatNow when an execution of the worker is cancelled meanwhile. Release gives leases back, uncounted, when the answer could not be delivered.
+// Poller leases executions to workers.
+type Poller interface {
+	// Poll waits for executions as req describes. It fails with ErrHeartbeatNow if one of the worker's executions is cancelled
+	// during the wait.
 	Poll(ctx context.Context, req PollRequest) ([]*storagev1.Execution, error)
+	// Release returns leases that could not be delivered. They do not count as attempts.
 	Release(leases []*storagev1.Execution)
+}
 
-	// Settings of queues and tenants stand in the control plane and reach every shard before these return; with shards
-	// that have not applied a change yet it is returned beside a *Lagging. expected is the version to replace; 0 creates
-	// and refuses an existing name; AnyVersion replaces whatever stands there.
+// QueueStore keeps the settings of queues.
+//
+// Settings are stored in the control plane and applied to every shard before a change returns. If some shards have not applied
+// it yet, the stored value is returned together with a *Lagging. expected is the version to replace: 0 creates the settings and
+// fails if they exist, and AnyVersion replaces any version.
+type QueueStore interface {
 	PutQueue(ctx context.Context, s *storagev1.QueueSettings, expected uint64) (*storagev1.QueueSettings, error)
 	Queue(ctx context.Context, name string) (*storagev1.QueueSettings, error)
 	Queues(ctx context.Context) ([]*storagev1.QueueSettings, error)
 	DeleteQueue(ctx context.Context, name string, expected uint64) error
+}
+
+// TenantStore keeps the settings of tenants, under the rules of QueueStore.
+type TenantStore interface {
 	PutTenant(ctx context.Context, s *storagev1.TenantSettings, expected uint64) (*storagev1.TenantSettings, error)
 	Tenant(ctx context.Context, name string) (*storagev1.TenantSettings, error)
 	Tenants(ctx context.Context) ([]*storagev1.TenantSettings, error)
-	// Pause rules are kept the same way; one is deleted by putting its tombstone.
+	// DeleteTenant marks the tenant as being deleted, removes its jobs from every shard, and returns when that is done.
+	DeleteTenant(ctx context.Context, name string, expected uint64) (TaskProgress, error)
+}
+
+// PauseStore keeps pause rules, under the rules of QueueStore. A rule is deleted by storing its tombstone.
+type PauseStore interface {
 	PutPauseRule(ctx context.Context, r *storagev1.PauseRule, expected uint64) (*storagev1.PauseRule, error)
 	PauseRule(ctx context.Context, id string) (*storagev1.PauseRule, error)
 	PauseRules(ctx context.Context) ([]*storagev1.PauseRule, error)
-	// DeleteTenant marks the tenant as deleting, and runs the task on every shard; it returns when that is done.
-	DeleteTenant(ctx context.Context, name string, expected uint64) (TaskProgress, error)
+}
 
-	// RunTask starts a bulk operation on every shard (or finds it there) and advances it until it is finished or ctx
-	// ends; it goes on in the background then, and the same id asks again. After an error it may stand in some shards only, until
-	// it is asked for again: the error is PartlyDone then, and beside it is what is known to be done.
+// TaskRunner runs bulk operations.
+type TaskRunner interface {
+	// RunTask starts a bulk operation in every shard, or finds it there, and waits until it has finished or ctx ends. In the latter
+	// case it continues in the background, and a call with the same id waits again. After an error it may exist in only some
+	// shards until it is requested again. The error is then PartlyDone, and the progress covers what is known to be done.
 	RunTask(ctx context.Context, task *storagev1.StartTask) (TaskProgress, error)
+}
 
-	Operator
-	Verifier
-
-	// Cluster describes the cluster as this node sees it, with the topTenants tenants that have most jobs, and the topHot
-	// tenants and fairness keys that have most work. 0: nothing is counted for them.
+// StatusReporter describes the cluster.
+type StatusReporter interface {
+	// Cluster describes the cluster as this node sees it. It includes the topTenants tenants with the most jobs, and the topHot
+	// tenants and fairness keys with the most work. A value of 0 skips that count.
 	Cluster(ctx context.Context, topTenants, topHot int) (ClusterStatus, error)
-	// NowMS is the node's disciplined clock.
+}
+
+// Timekeeper is the clock that jobs are scheduled by.
+type Timekeeper interface {
+	// NowMS returns the node's monotonic time, in milliseconds since 1970.
 	NowMS() int64
-	// Clock is the same with what is to be known of it. AdvanceClock moves one that is virtual ahead, and returns early,
-	// without an error, before ctx's deadline.
+	// Clock returns the time and whether the clock is virtual.
 	Clock(ctx context.Context) (ClockStatus, error)
+	// AdvanceClock moves a virtual clock forward. Shortly before ctx's deadline it returns how far it has come, without an error.
 	AdvanceClock(ctx context.Context, goal ClockGoal) (ClockAdvance, error)
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/rpc"
+	"github.com/carillon-scheduler/carillon/store"
 
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -330,6 +331,9 @@ func (r *Router) settle(store string, out rpc.Outcome) rpc.Outcome {
 	return out
 }
 
+// APIError maps an error of this node's replicas or store to the errors of rpc.Backend. Other errors are returned unchanged.
+func APIError(err error) error { return apiError(err, true) }
+
 // apiError says in the API's terms what a replica, here or elsewhere, answered; what it does not know it leaves.
 func apiError(err error, here bool) error {
 	var notLeader *replica.NotLeaderError
@@ -337,7 +341,8 @@ func apiError(err error, here bool) error {
 	switch {
 	case errors.As(err, &unavailable):
 		return unavailable // without what the call returned
-	case errors.As(err, &notLeader), errors.Is(err, replica.ErrNoReplica), errors.Is(err, replica.ErrStopped) && !here:
+	case errors.As(err, &notLeader), errors.Is(err, replica.ErrNoReplica), errors.Is(err, store.ErrReplaced),
+		errors.Is(err, replica.ErrStopped) && !here:
 		return &rpc.Unavailable{Reason: err.Error(), RetryAfter: retryAfter}
 	case errors.Is(err, replica.ErrAmbiguous):
 		return &rpc.Unavailable{Reason: err.Error(), RetryAfter: retryAfter, Ambiguous: true}

@@ -10,7 +10,7 @@ import (
 func TestTheThreeMachineExampleFormsACluster(t *testing.T) {
 	t.Parallel()
 	r := newReader(t, &server{t: t, addr: freeAddr(t), http: newHTTPClient()})
-	shown := fences(t, "../docs/cluster.md", "Three machines", 5)
+	shown := fences(t, "../docs/operations/cluster.md", "Three machines", 5)
 	r.types(shown[0].text)
 
 	// The test listens on loopback, which needs fewer flags than the example. So each command is first validated with its own

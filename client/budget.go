@@ -5,9 +5,11 @@ import (
 	"time"
 )
 
-// budget is a token bucket that keeps clients from multiplying the load of an overloaded server. A retry after overload takes a
-// token; calls and the passing of time add tokens. Retries that wait for a leader or for a node to start take none: they cost the
-// cluster almost nothing, and a leader change fails many calls at once that all succeed a moment later.
+// budget is a token bucket that keeps retries from multiplying the load on an
+// overloaded server. A retry after overload takes a token; new calls and the passage
+// of time add tokens. Retries that wait for a leader or for a node to start are free:
+// they cost the cluster almost nothing, and a leader change fails many calls at once
+// that all succeed a moment later.
 type budget struct {
 	mu     sync.Mutex
 	tokens float64
@@ -16,7 +18,7 @@ type budget struct {
 
 func newBudget() *budget { return &budget{tokens: budgetMax, filled: time.Now()} }
 
-// called adds a call's part.
+// called credits the budget for one new call.
 func (b *budget) called() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -10,38 +10,42 @@ import (
 	"connectrpc.com/connect"
 )
 
-// policy is how a call may be repeated.
+// policy describes how a call is retried.
 type policy struct {
-	// identified: sending it twice does what sending it once does. Without that it is repeated only if the server, or a
-	// refused connection, says that nothing was done.
-	identified bool
-	// try bounds one try.
+	// idempotent means that sending the call twice has the same effect as sending it
+	// once. Other calls are retried only if the server's response, or a refused
+	// connection, proves that nothing was applied.
+	idempotent bool
+	// try is the timeout of a single try.
 	try time.Duration
-	// polls: it waits at the server, so that only other calls can show that its node has fallen silent.
-	polls bool
-	// counted: the retry budget knows of it already.
+	// longPoll means that the call blocks at the server, so only other calls can
+	// reveal that its node has stopped responding.
+	longPoll bool
+	// counted means that the call has already been credited to the retry budget.
 	counted bool
-	// retrying, if set, is told on the caller's goroutine what failed before each retry, and where and when that will be.
+	// retrying, if set, is called on the caller's goroutine before each retry, with
+	// the failure and the address and delay of the next try.
 	retrying func(failed *Error, address string, delay time.Duration)
 }
 
 var (
-	identified   = policy{identified: true, try: tryTimeout}
-	unidentified = policy{try: tryTimeout}
-	// merged is for creates, each of which counts as a call.
-	merged = policy{identified: true, try: tryTimeout, counted: true}
-	// task is for bulk operations, which the server waits for.
-	task = policy{identified: true, try: taskTimeout}
-	// advance waits for the server, which takes a part of the way at a time.
+	idempotent    = policy{idempotent: true, try: tryTimeout}
+	nonIdempotent = policy{try: tryTimeout}
+	// merged is for batched creates, which are credited to the budget one by one.
+	merged = policy{idempotent: true, try: tryTimeout, counted: true}
+	// task is for bulk operations, whose responses wait for the work.
+	task = policy{idempotent: true, try: taskTimeout}
+	// advance is for AdvanceClock, which moves the clock in steps and waits for each.
 	advance = policy{try: advanceTimeout}
-	// verification reads every row of a shard.
-	verification = policy{identified: true, try: verificationTimeout}
+	// verification is for calls that read every row of a shard.
+	verification = policy{idempotent: true, try: verificationTimeout}
 )
 
 type method[Req, Res any] = func(context.Context, *connect.Request[Req]) (*connect.Response[Res], error)
 
-// unary makes a call and repeats it, as p allows, until it has a response, its context or the default timeout ends, or an
-// overloaded server has used up the retry budget. Errors are *Error.
+// unary makes a call and retries it as p allows. It stops when it has a response, when
+// ctx or the default timeout expires, or when an overloaded server has used up the
+// retry budget. Errors are or wrap an *Error.
 func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[Req, Res], req *Req) (*Res, error) {
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
@@ -49,27 +53,27 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 		c.budget.called()
 	}
 	for tries := 1; ; tries++ {
-		c.lookBack()
+		c.probePrimary()
 		at, send := c.endpoints.current(), call
-		if p.polls && len(c.endpoints.urls) > 1 {
-			send = watched(c, at, call)
+		if p.longPoll && len(c.endpoints.urls) > 1 {
+			send = withFailureDetection(c, at, call)
 		}
 		res, err := try(withEndpoint(ctx, c.endpoints.urls[at]), p.try, send, req)
 		if err == nil {
 			return res, nil
 		}
 		failed := newError(err)
-		if failed.elsewhere() && !errors.Is(ctx.Err(), context.Canceled) {
+		if failed.shouldFailOver() && !errors.Is(ctx.Err(), context.Canceled) {
 			c.endpoints.leave(at, time.Now())
-			if !failed.answered {
-				c.endpoints.doubt(at)
+			if !failed.fromServer {
+				c.endpoints.suspect(at)
 			}
 		}
-		if !failed.mayRepeat(p.identified) || ctx.Err() != nil {
+		if !failed.retryable(p.idempotent) || ctx.Err() != nil {
 			return nil, failed
 		}
 		delay := backoff(tries, failed.RetryAfter)
-		failover := failed.elsewhere() && tries < len(c.endpoints.urls)
+		failover := failed.shouldFailOver() && tries < len(c.endpoints.urls)
 		if failover {
 			delay = 0
 		}
@@ -106,7 +110,7 @@ func (c *Client) beforeRetry(ctx context.Context, delay time.Duration, failed *E
 		}
 	}
 	if budgeted && !c.budget.retry() {
-		return fmt.Errorf("retry budget is spent: %w", failed)
+		return fmt.Errorf("retry budget exhausted: %w", failed)
 	}
 	c.options.logger.Debug("retrying call", "delay", delay, "error", failed)
 	if !sleep(ctx, delay) {
@@ -115,7 +119,7 @@ func (c *Client) beforeRetry(ctx context.Context, delay time.Duration, failed *E
 	return nil
 }
 
-// bounded gives ctx the default deadline if it has none.
+// bounded applies the default timeout to ctx if it has no deadline.
 func (c *Client) bounded(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return ctx, func() {}
@@ -123,14 +127,15 @@ func (c *Client) bounded(ctx context.Context) (context.Context, context.CancelFu
 	return context.WithTimeout(ctx, c.options.timeout)
 }
 
-// backoff is the delay after so many tries; never less than the server asks for.
+// backoff returns the delay after the given number of tries. It is never shorter than
+// the server's hint.
 func backoff(tries int, hint time.Duration) time.Duration {
 	delay := lastDelay
 	if tries < 10 {
 		delay = min(lastDelay, firstDelay<<(tries-1))
 	}
 	delay = max(delay, hint)
-	// Callers that failed together must not come back together.
+	// Add jitter so that callers that failed together do not retry together.
 	return delay + rand.N(delay/2+1)
 }
 

@@ -18,10 +18,15 @@ import (
 	"github.com/carillon-scheduler/carillon/proto/codec"
 )
 
-// DefaultAddress is where a node listens unless told otherwise.
+// DefaultAddress is the address on which a node listens by default.
 const DefaultAddress = "http://127.0.0.1:7070"
 
-// Client calls a Carillon server or cluster. Make it with New.
+// Client is a client of a Carillon server or cluster. Create one with [New] and share
+// it: it is safe for concurrent use.
+//
+// [Client.Create] takes and returns plain Go types. Most other methods correspond to
+// the API call of the same name and use its protobuf messages. All of them retry
+// transient failures, as the package documentation describes.
 type Client struct {
 	options   options
 	endpoints *endpoints
@@ -37,13 +42,13 @@ type Client struct {
 	cluster    carillonv1connect.ClusterServiceClient
 	schedules  carillonv1connect.ScheduleServiceClient
 
-	// closed ends what the merger sends, and a look, after Close.
+	// closed is cancelled by Close, which aborts batched creates and probes.
 	closed context.Context
 	close  context.CancelFunc
-	// closing keeps a look from beginning while Close waits for looks.
+	// closing keeps a probe from starting while Close waits for probes to finish.
 	closing sync.Mutex
-	looks   sync.WaitGroup
-	// own is the transport that New made; nil for one of the caller's.
+	probes  sync.WaitGroup
+	// own is the transport that New created, or nil if the caller supplied one.
 	own *http.Transport
 }
 
@@ -52,30 +57,40 @@ type options struct {
 	timeout   time.Duration
 	logger    *slog.Logger
 	merge     bool
-	// workerLogger is of workers that are given none: a program should hear of what they meet without asking for it.
+	// workerLogger is the default logger of workers. Unlike logger, it does not
+	// discard by default, because worker failures should be visible without setup.
 	workerLogger *slog.Logger
 }
 
-// Option changes how New sets a client up.
+// Option configures a [Client]. Pass options to [New].
 type Option func(*options)
 
-// WithTransport sends requests with t instead of an HTTP/2 client of the library's own: for TLS, proxies and tests.
-// The library's own finds a frozen node by pings, within 5 s if there are several addresses: t should ping too (see
-// http.HTTP2Config).
+// WithTransport sends requests through t instead of the default HTTP/2 client. Use it
+// for custom TLS settings, proxies and tests.
+//
+// With several addresses, the default transport uses HTTP/2 pings to detect a frozen
+// node within 5 seconds. Configure t to send pings too; see [http.HTTP2Config].
 func WithTransport(t connect.HTTPClient) Option { return func(o *options) { o.transport = t } }
 
-// WithTimeout bounds calls whose context has no deadline; the default is DefaultTimeout.
+// WithTimeout sets the timeout, including retries, of calls whose context has no
+// deadline. The default is [DefaultTimeout].
 func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout = d } }
 
-// WithLogger is told of retries and of what a worker meets. The default says nothing of retries; a worker's is
-// slog.Default().
+// WithLogger sets the logger for the client's retries, which are logged at debug
+// level, and for its workers. By default retries are not logged and workers use
+// [slog.Default].
 func WithLogger(l *slog.Logger) Option { return func(o *options) { o.logger = l } }
 
-// WithoutMerging sends every CreateJob in a request of its own.
+// WithoutMerging sends each Create or CreateJob call in its own request. By default,
+// concurrent creates are batched.
 func WithoutMerging() Option { return func(o *options) { o.merge = false } }
 
-// New makes a client of the nodes at address: a comma-separated list of "host:port" or URLs, which are tried in turn when
-// one is unavailable or silent. Empty: DefaultAddress. It does not connect. It fails if an address is malformed.
+// New returns a client for the nodes at address, a comma-separated list of "host:port"
+// pairs or URLs. An empty address means [DefaultAddress]. The client uses the first
+// address and fails over to the next one when a node is unavailable or stops
+// responding.
+//
+// New does not connect. It returns an error if an address or option is invalid.
 func New(address string, opts ...Option) (*Client, error) {
 	o := options{timeout: DefaultTimeout, merge: true}
 	for _, opt := range opts {
@@ -104,11 +119,12 @@ func New(address string, opts ...Option) (*Client, error) {
 }
 
 func (c *Client) connect(doer connect.HTTPClient) {
-	// The host is put in by endpointDoer, per try.
+	// endpointDoer replaces this placeholder host on each try.
 	const base = "http://carillon"
 	opts := connect.WithClientOptions(
 		connect.WithCodec(codec.Proto{}),
-		// Payloads are small or opaque, and the network is near: gzip costs more than it saves.
+		// Payloads are small or opaque and the network is usually local, so gzip costs
+		// more than it saves.
 		connect.WithAcceptCompression("gzip", nil, nil),
 		connect.WithReadMaxBytes(maxResponseBytes),
 	)
@@ -122,14 +138,15 @@ func (c *Client) connect(doer connect.HTTPClient) {
 	c.schedules = carillonv1connect.NewScheduleServiceClient(doer, base, opts)
 }
 
-// Close ends merged creates that are being sent, waits for them and drops idle connections. Creates after it fail with
-// ErrClosed. It may be called more than once.
+// Close aborts batched creates that are in flight, waits for the client's goroutines
+// and closes idle connections. Batched creates fail with [ErrClosed] afterwards. Close
+// may be called more than once.
 func (c *Client) Close() error {
 	c.closing.Lock()
 	c.close()
 	c.closing.Unlock()
 	c.creates.close()
-	c.looks.Wait()
+	c.probes.Wait()
 	if c.own != nil {
 		c.own.CloseIdleConnections()
 	}
@@ -138,10 +155,11 @@ func (c *Client) Close() error {
 
 var _ io.Closer = (*Client)(nil)
 
-// ErrClosed says that the client was closed.
+// ErrClosed is returned by a batched create on a client that has been closed.
 var ErrClosed = errors.New("client is closed")
 
-// newKey makes the identity of a call: 130 random bits, 26 lower-case letters and digits.
+// newKey returns a random idempotency key: 130 bits, as 26 lower-case letters and
+// digits.
 func newKey() string { return strings.ToLower(rand.Text()) }
 
 // keyOr returns key, or a new one if it is empty.

@@ -6,20 +6,24 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// GetClock says what time it is for jobs, by the node in use.
+// GetClock returns the time by which the connected node schedules jobs. It differs
+// from real time if the server has a virtual clock.
 func (c *Client) GetClock(ctx context.Context, req *carillonv1.GetClockRequest) (*carillonv1.Clock, error) {
-	res, err := unary(ctx, c, identified, c.cluster.GetClock, req)
+	res, err := unary(ctx, c, idempotent, c.cluster.GetClock, req)
 	return res.GetClock(), err
 }
 
-// AdvanceClock moves a virtual clock ahead and returns when everything that is due up to the goal has fired, or how far it
-// has come by then: call it again, with the answer's goal as To, until the answer says that it is done. With By it is not
-// repeated by itself where it may have been applied. Fails with ErrFailedPrecondition on a server that was not started with
-// --virtual-clock, and for a goal that the clock has passed.
+// AdvanceClock moves a virtual clock forward and fires everything that falls due on
+// the way. A long advance may return early: if the response is not Done, call again
+// with its goal as To. A request that uses By is not retried if it may have been
+// applied.
+//
+// AdvanceClock returns [ErrFailedPrecondition] if the server was not started with
+// --virtual-clock or the goal is in the past.
 func (c *Client) AdvanceClock(
 	ctx context.Context, req *carillonv1.AdvanceClockRequest,
 ) (*carillonv1.AdvanceClockResponse, error) {
 	p := advance
-	_, p.identified = req.GetGoal().(*carillonv1.AdvanceClockRequest_To)
+	_, p.idempotent = req.GetGoal().(*carillonv1.AdvanceClockRequest_To)
 	return unary(ctx, c, p, c.cluster.AdvanceClock, req)
 }

@@ -6,40 +6,45 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// GetCluster reads nodes, shards, backlog and alarms as the node in use knows them.
+// GetCluster returns the nodes, shards, backlog and alarms of the cluster, as seen by
+// the connected node.
 func (c *Client) GetCluster(
 	ctx context.Context, req *carillonv1.GetClusterRequest,
 ) (*carillonv1.GetClusterResponse, error) {
-	return unary(ctx, c, identified, c.cluster.GetCluster, req)
+	return unary(ctx, c, idempotent, c.cluster.GetCluster, req)
 }
 
-// TransferLeader moves leaderships to another node. The answer says of each whether it is there, or why not.
+// TransferLeader moves the leadership of shards to another node. The response reports
+// for each shard whether it moved, and if not, why.
 func (c *Client) TransferLeader(
 	ctx context.Context, req *carillonv1.TransferLeaderRequest,
 ) (*carillonv1.TransferLeaderResponse, error) {
-	return unary(ctx, c, identified, c.cluster.TransferLeader, req)
+	return unary(ctx, c, idempotent, c.cluster.TransferLeader, req)
 }
 
-// DrainNode moves replicas and leaderships off a node. It is done when the answer says so: until then, call it again.
+// DrainNode moves replicas and shard leadership off a node. Call it repeatedly until
+// the response reports that the drain is done.
 func (c *Client) DrainNode(ctx context.Context, req *carillonv1.DrainNodeRequest) (*carillonv1.NodeChange, error) {
-	res, err := unary(ctx, c, identified, c.cluster.DrainNode, req)
+	res, err := unary(ctx, c, idempotent, c.cluster.DrainNode, req)
 	return res.GetChange(), err
 }
 
-// UndrainNode ends a drain.
+// UndrainNode cancels a drain, so that the node can take replicas again.
 func (c *Client) UndrainNode(ctx context.Context, req *carillonv1.UndrainNodeRequest) (*carillonv1.NodeChange, error) {
-	res, err := unary(ctx, c, identified, c.cluster.UndrainNode, req)
+	res, err := unary(ctx, c, idempotent, c.cluster.UndrainNode, req)
 	return res.GetChange(), err
 }
 
-// RemoveNode takes a node out of the cluster for good. It is done when the answer says so: until then, call it again.
+// RemoveNode permanently removes a node from the cluster. Call it repeatedly until the
+// response reports that the removal is done.
 func (c *Client) RemoveNode(ctx context.Context, req *carillonv1.RemoveNodeRequest) (*carillonv1.NodeChange, error) {
-	res, err := unary(ctx, c, identified, c.cluster.RemoveNode, req)
+	res, err := unary(ctx, c, idempotent, c.cluster.RemoveNode, req)
 	return res.GetChange(), err
 }
 
-// ReplaceStore declares a node's store lost for good. It is done when the answer says so: until then, call it again.
+// ReplaceStore declares a node's store permanently lost, so that its replicas are
+// rebuilt. Call it repeatedly until the response reports that it is done.
 func (c *Client) ReplaceStore(ctx context.Context, req *carillonv1.ReplaceStoreRequest) (*carillonv1.NodeChange, error) {
-	res, err := unary(ctx, c, identified, c.cluster.ReplaceStore, req)
+	res, err := unary(ctx, c, idempotent, c.cluster.ReplaceStore, req)
 	return res.GetChange(), err
 }

@@ -11,10 +11,16 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// Create accepts a job and returns its receipt once it is durable. It is sent again, under one identity, until it is
-// answered, ctx or the default timeout ends, or an overloaded server has used up the retry budget. Concurrent creates share
-// requests; what job refers to must not be changed before the call returns. Errors are *Error: ErrInvalid, ErrAlreadyExists,
-// ErrOverloaded, ErrUnavailable among them.
+// Create creates a job and returns its receipt once the job is stored durably. To
+// enqueue work that should run right away, use the schedule After(0).
+//
+// Create retries with the same idempotency key until it gets a response, ctx or the
+// default timeout expires, or an overloaded server has used up the retry budget.
+// Concurrent calls are batched into shared requests. The caller must not modify the
+// job's slices, maps or pointers until Create returns.
+//
+// Common errors are [ErrInvalid], [ErrAlreadyExists], [ErrOverloaded] and
+// [ErrUnavailable]; see [Error] for their details.
 func (c *Client) Create(ctx context.Context, job Job) (Receipt, error) {
 	receipt, err := c.CreateJob(ctx, job.Spec(), WithIdempotencyKey(job.IdempotencyKey))
 	if err != nil {
@@ -23,17 +29,21 @@ func (c *Client) Create(ctx context.Context, job Job) (Receipt, error) {
 	return newReceipt(receipt), nil
 }
 
-// CreateOption changes how CreateJob creates.
+// CreateOption configures a call of [Client.CreateJob].
 type CreateOption func(*carillonv1.CreateJobRequest)
 
-// WithIdempotencyKey makes the create safe to repeat from another process: the same key and the same job get the same
-// receipt, the same key and another job ErrAlreadyExists.
+// WithIdempotencyKey makes a create safe to repeat, even from another process.
+// Repeating it with the same key and the same job returns the original receipt. The
+// same key with a different job fails with [ErrAlreadyExists].
 func WithIdempotencyKey(key string) CreateOption {
 	return func(r *carillonv1.CreateJobRequest) { r.IdempotencyKey = key }
 }
 
-// CreateJob is Create in the words of the API. Without an idempotency key it gets a random one. A job with an id is its own
-// identity while it stands; its key keeps a late retry from creating it again after another caller has deleted it.
+// CreateJob is like [Client.Create] but uses the API's protobuf messages.
+//
+// If no idempotency key is given, CreateJob generates a random one. A job's id already
+// prevents duplicates while the job exists; the key also keeps a late retry from
+// recreating the job after another caller has deleted it.
 func (c *Client) CreateJob(
 	ctx context.Context, job *JobSpec, opts ...CreateOption,
 ) (*carillonv1.JobReceipt, error) {
@@ -43,7 +53,7 @@ func (c *Client) CreateJob(
 	}
 	req.IdempotencyKey = keyOr(req.GetIdempotencyKey())
 	if !c.options.merge {
-		return c.createOne(ctx, identified, req)
+		return c.createOne(ctx, idempotent, req)
 	}
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
@@ -54,7 +64,7 @@ func (c *Client) CreateJob(
 			return got.receipt, got.err
 		}
 		failed := got.refused
-		if !failed.mayRepeat(true) {
+		if !failed.retryable(true) {
 			return nil, failed
 		}
 		if err := c.beforeRetry(ctx, backoff(tries, failed.RetryAfter), failed, failed.overload()); err != nil {
@@ -77,16 +87,18 @@ func (c *Client) createOne(
 	}, nil
 }
 
-// pendingCreate is one caller's create on its way through the merger.
+// pendingCreate is one caller's create, queued in the merger or in flight.
 type pendingCreate struct {
 	ctx     context.Context
 	request *carillonv1.CreateJobRequest
 	size    int
-	// settled has room for the one answer, so that settling never waits for a caller that has left.
+	// settled is buffered, so that delivering the result never blocks on a caller that
+	// has given up.
 	settled chan created
 }
 
-// created has one of a receipt; the item's own error, which may be repeated; and an error that is final.
+// created is the result of a pendingCreate. Exactly one field is set: the receipt, the
+// item's own error, which may be retryable, or a final error.
 type created struct {
 	receipt *carillonv1.JobReceipt
 	refused *Error
@@ -95,7 +107,7 @@ type created struct {
 
 func (p *pendingCreate) bytes() int { return p.size }
 
-// createMerged sends req in a batch and waits for its part of the answer.
+// createMerged sends req as part of a batch and waits for its result.
 func (c *Client) createMerged(ctx context.Context, req *carillonv1.CreateJobRequest) created {
 	p := &pendingCreate{ctx: ctx, request: req, size: req.SizeVT() + 8, settled: make(chan created, 1)}
 	if err := c.creates.add(p); err != nil {
@@ -109,7 +121,8 @@ func (c *Client) createMerged(ctx context.Context, req *carillonv1.CreateJobRequ
 	}
 }
 
-// sendCreates settles a batch, within the latest deadline among its callers. Those that have left are not sent.
+// sendCreates sends a batch, using the latest of its callers' deadlines. It leaves out
+// creates whose callers have given up.
 func (c *Client) sendCreates(batch []*pendingCreate) {
 	waiting := batch[:0:0]
 	var latest time.Time
@@ -118,7 +131,7 @@ func (c *Client) sendCreates(batch []*pendingCreate) {
 			p.settled <- created{err: newError(p.ctx.Err())}
 			continue
 		}
-		// CreateJob bounds every context.
+		// CreateJob gives every context a deadline.
 		deadline, _ := p.ctx.Deadline()
 		if deadline.After(latest) {
 			latest = deadline
@@ -133,8 +146,10 @@ func (c *Client) sendCreates(batch []*pendingCreate) {
 	c.createBatch(ctx, waiting)
 }
 
-// createBatch sends a batch. If the server refuses it whole, its halves are tried, so that what is wrong with one caller's
-// job (text that is no UTF-8 cannot even be decoded) does not fail another's.
+// createBatch sends a batch and delivers the results. If the server rejects the whole
+// request as invalid, createBatch retries each half, so that one caller's bad job does
+// not fail the others. (Invalid UTF-8, for example, keeps the server from decoding the
+// request at all.)
 func (c *Client) createBatch(ctx context.Context, batch []*pendingCreate) {
 	if len(batch) == 1 {
 		receipt, err := c.createOne(ctx, merged, batch[0].request)
@@ -156,7 +171,7 @@ func (c *Client) createBatch(ctx context.Context, batch []*pendingCreate) {
 			receipt, refused := createResult(result)
 			batch[i].settled <- created{receipt: receipt, refused: refused}
 		}
-	case errors.As(err, &failed) && failed.answered && failed.Code == connect.CodeInvalidArgument:
+	case errors.As(err, &failed) && failed.fromServer && failed.Code == connect.CodeInvalidArgument:
 		half := len(batch) / 2
 		c.createBatch(ctx, batch[:half])
 		c.createBatch(ctx, batch[half:])
@@ -177,25 +192,30 @@ func createResult(result *carillonv1.BatchCreateJobsResult) (*carillonv1.JobRece
 	return result.GetReceipt(), nil
 }
 
-// CreateResult is the receipt or the error of one item of a batch.
+// CreateResult is the result of one item of [Client.BatchCreateJobs]: a receipt or an
+// error.
 type CreateResult struct {
 	Receipt Receipt
 	// Err is an *Error, or nil.
 	Err error
 }
 
-// BatchCreateJobs accepts up to 10,000 jobs or 32 MiB in one request and returns a result per item, in their order. Items
-// without idempotency key get a random one in req, unless it has a request id, so that req may be sent again after an
-// error. Items that the server could not take now (ErrOverloaded, ErrUnavailable) are not repeated here. The error is that
-// of the whole call.
+// BatchCreateJobs creates up to 10,000 jobs, or 32 MiB, in one request and returns one
+// result per item, in order. The error is non-nil only if the call as a whole failed.
+//
+// Unless req has a request id, items without an idempotency key are given a random one
+// in place, so that the same req can safely be sent again. Items that fail
+// individually with [ErrOverloaded] or [ErrUnavailable] are not retried; that is up to
+// the caller.
 func (c *Client) BatchCreateJobs(ctx context.Context, req *carillonv1.BatchCreateJobsRequest) ([]CreateResult, error) {
 	for _, item := range req.GetItems() {
-		// An item takes its identity from the request's id and its place there, unless it has a key.
+		// With a request id, the server identifies a keyless item by that id and its
+		// index.
 		if req.GetRequestId() == "" {
 			item.IdempotencyKey = keyOr(item.GetIdempotencyKey())
 		}
 	}
-	res, err := unary(ctx, c, policy{identified: true, try: 4 * tryTimeout}, c.jobs.BatchCreateJobs, req)
+	res, err := unary(ctx, c, policy{idempotent: true, try: 4 * tryTimeout}, c.jobs.BatchCreateJobs, req)
 	if err != nil {
 		return nil, err
 	}

@@ -1,10 +1,73 @@
-// Package client is the Go library of Carillon: producers create and look after jobs with a Client, workers run them with
-// a Worker. It speaks Connect over HTTP/2 to any node of a cluster.
+// Package client is the Go client library for Carillon, a distributed job scheduler.
+// Producers create and manage jobs with a [Client], and a [Worker] runs them. The
+// library talks to any node of a cluster, using Connect over HTTP/2.
 //
-// It is not a second place of decisions: the server says what happened, and the library makes its answers safe to ask for
-// again. Every changing call carries an identity that is kept over its retries, so that it happens once however often it
-// is sent.
+// # Creating jobs
 //
-// A Client is safe for concurrent use, and meant to be shared. It starts goroutines only while it sends merged creates or
-// looks whether its first address answers again; Close waits for them. A Worker owns its goroutines inside Run.
+// A job has a schedule, a queue and a payload. Each time the schedule fires, the
+// server enqueues an execution of the job for a worker to claim.
+//
+//	c, err := client.New("127.0.0.1:7070")
+//	if err != nil {
+//		return err
+//	}
+//	defer c.Close()
+//
+//	receipt, err := c.Create(ctx, client.Job{
+//		Queue:    "mail",
+//		Schedule: client.After(time.Hour),
+//		Payload:  []byte(`{"to": "ada@example.com"}`),
+//	})
+//
+// Use [After] or [At] for a job that runs once (After(0) enqueues it immediately),
+// [Every] for a fixed interval, and [Cron] for cron expressions in a time zone. When
+// [Client.Create] returns without an error, the job is stored durably.
+//
+// # Running jobs
+//
+// A worker claims executions from its queues, calls a [Handler] for each, renews their
+// leases with heartbeats and reports the results.
+//
+//	w := client.NewWorker(c, client.WorkerConfig{Queues: []string{"mail"}},
+//		func(ctx context.Context, e *client.Execution) ([]byte, error) {
+//			return nil, sendMail(ctx, e.Payload)
+//		})
+//	err = w.Run(ctx) // blocks until ctx is cancelled
+//
+// Delivery is at least once: if a worker crashes, its executions are delivered again
+// when their leases expire. Handlers should therefore be idempotent. [Execution.ID] is
+// the same for every attempt and makes a good deduplication key.
+//
+// If a handler returns an error, the execution is retried with backoff according to
+// the job's [RetryPolicy], and becomes a dead letter after the last attempt. A handler
+// can change this with [NonRetryable], [RetryAfter], [SnoozeFor] or [Release].
+// [Handle] builds a handler with typed payloads, and [Mux] routes several kinds of job
+// in one queue.
+//
+// # Retries and idempotency keys
+//
+// The client retries a call with exponential backoff while the cluster is unavailable,
+// and fails over to the next address if it has several. It stops at the context's
+// deadline, or after [DefaultTimeout] if there is none. Calls that change a job carry
+// an idempotency key that stays the same across retries, so the change is applied only
+// once. The key is random by default. Set [Job.IdempotencyKey] if your own program may
+// repeat the call, for example after a crash.
+//
+// # Errors
+//
+// Use [errors.Is] to compare an error with [ErrInvalid], [ErrNotFound],
+// [ErrUnavailable] and the other sentinel errors. Use [errors.As] with an [*Error] for
+// details, such as the invalid field.
+//
+// # Concurrency
+//
+// A Client is safe for concurrent use, and a program should share one. It starts
+// goroutines only to send batched creates and to probe its first address after a
+// failover; [Client.Close] waits for them. A Worker's goroutines have all ended when
+// [Worker.Run] returns.
+//
+// # Testing
+//
+// Package [github.com/carillon-scheduler/carillon/client/clienttest] runs a real
+// server with a virtual clock inside a test.
 package client

@@ -13,36 +13,45 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// What a call's error is, for errors.Is. The details stand in the *Error, for errors.As.
+// Sentinel errors for failed calls. Test for them with [errors.Is], and use
+// [errors.As] with an [*Error] for the details.
 var (
-	// ErrInvalid: a field is malformed or beyond its limit; see Error.Violations.
+	// ErrInvalid means that a field is malformed or out of range. See
+	// [Error.Violations].
 	ErrInvalid = errors.New("invalid argument")
-	// ErrNotFound: no such job, execution, queue or tenant.
+	// ErrNotFound means that the job, execution, queue or tenant does not exist.
 	ErrNotFound = errors.New("not found")
-	// ErrAlreadyExists: the id or idempotency key was used with another body; see Error.Fields.
+	// ErrAlreadyExists means that the id or idempotency key was already used for a
+	// different request. See [Error.Fields].
 	ErrAlreadyExists = errors.New("already exists")
-	// ErrVersionConflict: the expected version is not the current one; see Error.CurrentVersion.
+	// ErrVersionConflict means that the expected version is not the current one. See
+	// [Error.CurrentVersion].
 	ErrVersionConflict = errors.New("version conflict")
-	// ErrFailedPrecondition: the state forbids it.
+	// ErrFailedPrecondition means that the current state does not allow the operation.
 	ErrFailedPrecondition = errors.New("failed precondition")
-	// ErrStaleLease: the lease token is no longer good: another holds the execution, or it has ended. It is an
-	// ErrFailedPrecondition too.
+	// ErrStaleLease means that a lease token is no longer valid, because the execution
+	// has ended or was delivered again. It also matches [ErrFailedPrecondition].
 	ErrStaleLease = fmt.Errorf("stale lease: %w", ErrFailedPrecondition)
-	// ErrOverloaded: the server sheds load, or the tenant's quota is full; nothing was done. A full quota is returned at once and
-	// has no Error.RetryAfter: there is room when work of the tenant has ended.
+	// ErrOverloaded means that the server is shedding load or the tenant's quota is
+	// full. Nothing was applied. A full quota is not retried and has no
+	// [Error.RetryAfter], because capacity returns only when some of the tenant's work
+	// ends.
 	ErrOverloaded = errors.New("overloaded")
-	// ErrUnavailable: no node could serve the call, and too little time was left for another try.
-	// A try that found no end before the deadline is context.DeadlineExceeded instead. Unless Error.NotApplied says
-	// otherwise, either may have been applied: repeat it with the same identity.
+	// ErrUnavailable means that no node could serve the call and there was no time
+	// left to retry. A try that was still running at the deadline gives
+	// [context.DeadlineExceeded] instead. In both cases the call may have been
+	// applied, unless [Error.NotApplied] is set, so repeat it with the same
+	// idempotency key.
 	ErrUnavailable = errors.New("unavailable")
-	// ErrUnauthenticated: no credentials, or ones that are not accepted.
+	// ErrUnauthenticated means that credentials are missing or were not accepted.
 	ErrUnauthenticated = errors.New("unauthenticated")
-	// ErrPermissionDenied: the credentials do not allow it.
+	// ErrPermissionDenied means that the credentials do not allow the operation.
 	ErrPermissionDenied = errors.New("permission denied")
 )
 
-// kinds is the inverse of the server's table of errors. A deadline that passed is the context's error whoever says so first:
-// the server is told of it and may.
+// kinds maps API codes to sentinel errors; it is the inverse of the server's table.
+// The deadline is sent to the server, which may notice its expiry first, so that code
+// maps to the context's error.
 var kinds = map[connect.Code]error{
 	connect.CodeInvalidArgument:    ErrInvalid,
 	connect.CodeNotFound:           ErrNotFound,
@@ -56,28 +65,34 @@ var kinds = map[connect.Code]error{
 	connect.CodePermissionDenied:   ErrPermissionDenied,
 }
 
-// Error is how a call, or an item of a batch, failed.
+// Error describes why a call, or one item of a batch, failed. It matches the package's
+// sentinel errors with [errors.Is].
 type Error struct {
-	// Code is Connect's.
+	// Code is the Connect status code.
 	Code connect.Code
-	// Message is one sentence for a person.
+	// Message is a human-readable description.
 	Message string
-	// Violations are the fields at fault of an ErrInvalid, and of an ErrFailedPrecondition if one is.
+	// Violations lists the invalid fields for [ErrInvalid], and for
+	// [ErrFailedPrecondition] if a field caused it.
 	Violations []Violation
-	// Fields are those in which the two requests of an ErrAlreadyExists differ, as far as the server can tell.
+	// Fields lists, for [ErrAlreadyExists], the fields in which this request differs
+	// from the earlier one, as far as the server can tell.
 	Fields []string
-	// CurrentVersion is the version that stands, of an ErrVersionConflict.
+	// CurrentVersion is the stored version, for [ErrVersionConflict].
 	CurrentVersion uint64
-	// RetryAfter is how long to wait at least before the next try; 0: the server does not say.
+	// RetryAfter is the minimum time to wait before retrying, or 0 if the server gave
+	// no hint.
 	RetryAfter time.Duration
-	// NotApplied: the call certainly did nothing.
+	// NotApplied is true if the call is known to have had no effect. If it is false,
+	// the call may or may not have been applied.
 	NotApplied bool
 
-	// kind is a sentinel beyond the code's own, or nil.
+	// kind is a sentinel error to match in addition to the code's own, or nil.
 	kind error
-	// answered: the server said it, not the way to it.
-	answered bool
-	cause    error
+	// fromServer is true if the server sent the error, and false if it arose in
+	// transport.
+	fromServer bool
+	cause      error
 }
 
 // Violation names a field of a request and what is wrong with it.
@@ -85,7 +100,7 @@ type Violation struct {
 	Field, Description string
 }
 
-// Error names the code, the message and the fields at fault.
+// Error returns the code, the message and any offending fields.
 func (e *Error) Error() string {
 	var b strings.Builder
 	b.WriteString(e.Code.String())
@@ -93,7 +108,8 @@ func (e *Error) Error() string {
 		b.WriteString(": " + e.Message)
 	}
 	for _, v := range e.Violations {
-		// Servers may have said it all in the message, and have so for a failed precondition.
+		// Leave out violations that the message already covers, as it always does for
+		// a failed precondition.
 		if e.Code != connect.CodeFailedPrecondition && (!strings.Contains(e.Message, v.Description) || !strings.Contains(e.Message, v.Field)) {
 			fmt.Fprintf(&b, "; %s: %s", v.Field, v.Description)
 		}
@@ -101,27 +117,27 @@ func (e *Error) Error() string {
 	if len(e.Fields) > 0 {
 		fmt.Fprintf(&b, " (differs in %s)", strings.Join(e.Fields, ", "))
 	}
-	if said := fmt.Sprintf("version %d", e.CurrentVersion); e.CurrentVersion > 0 && !strings.Contains(e.Message, said) {
+	if version := fmt.Sprintf("version %d", e.CurrentVersion); e.CurrentVersion > 0 && !strings.Contains(e.Message, version) {
 		fmt.Fprintf(&b, " (current version is %d)", e.CurrentVersion)
 	}
 	return b.String()
 }
 
-// Is matches the sentinels above.
+// Is reports whether e matches one of the package's sentinel errors.
 func (e *Error) Is(target error) bool {
 	return target == kinds[e.Code] || e.kind != nil && errors.Is(e.kind, target)
 }
 
-// Unwrap is the transport's or the context's error, if that is what it was.
+// Unwrap returns the underlying Connect, transport or context error, if any.
 func (e *Error) Unwrap() error { return e.cause }
 
-// newError reads what Connect says of a failed call.
+// newError converts the error of a Connect call to an *Error.
 func newError(err error) *Error {
-	e := &Error{Code: connect.CodeOf(err), Message: err.Error(), cause: err, answered: connect.IsWireError(err)}
+	e := &Error{Code: connect.CodeOf(err), Message: err.Error(), cause: err, fromServer: connect.IsWireError(err)}
 	var refused *net.OpError
 	e.NotApplied = errors.As(err, &refused) && refused.Op == "dial"
-	var said *connect.Error
-	if !errors.As(err, &said) {
+	var connectErr *connect.Error
+	if !errors.As(err, &connectErr) {
 		switch {
 		case errors.Is(err, context.Canceled):
 			e.Code = connect.CodeCanceled
@@ -130,11 +146,12 @@ func newError(err error) *Error {
 		}
 		return e
 	}
-	e.Message = said.Message()
-	for _, detail := range said.Details() {
+	e.Message = connectErr.Message()
+	for _, detail := range connectErr.Details() {
 		value, err := detail.Value()
 		if err != nil {
-			// A detail of a newer server: the code and message still stand.
+			// Ignore details added by a newer server; the code and message still
+			// apply.
 			continue
 		}
 		switch d := value.(type) {
@@ -151,9 +168,10 @@ func newError(err error) *Error {
 	return e
 }
 
-// newItemError reads why one item of a batch failed. A code that this library does not know is CodeUnknown.
+// newItemError converts the error of one batch item. A code that this library does not
+// know becomes CodeUnknown.
 func newItemError(item *carillonv1.ItemError) *Error {
-	e := &Error{Code: connect.CodeUnknown, Message: item.GetMessage(), answered: true}
+	e := &Error{Code: connect.CodeUnknown, Message: item.GetMessage(), fromServer: true}
 	if err := e.Code.UnmarshalText([]byte(item.GetCode())); err != nil {
 		e.Code, e.Message = connect.CodeUnknown, item.GetCode()+": "+item.GetMessage()
 	}
@@ -170,7 +188,8 @@ func newItemError(item *carillonv1.ItemError) *Error {
 	return e
 }
 
-// ofLease marks a failed precondition of a heartbeat or completion as what it is.
+// ofLease marks a failed precondition as ErrStaleLease, which is what it means for a
+// heartbeat or completion.
 func (e *Error) ofLease() *Error {
 	if e.Code == connect.CodeFailedPrecondition {
 		e.kind = ErrStaleLease
@@ -178,13 +197,13 @@ func (e *Error) ofLease() *Error {
 	return e
 }
 
-// elsewhere reports whether another node may do better.
-func (e *Error) elsewhere() bool {
+// shouldFailOver reports whether the call might succeed on another node.
+func (e *Error) shouldFailOver() bool {
 	switch e.Code {
 	case connect.CodeUnavailable:
 		return true
 	case connect.CodeUnknown, connect.CodeInternal, connect.CodeCanceled, connect.CodeDeadlineExceeded:
-		return !e.answered
+		return !e.fromServer
 	default:
 		return false
 	}
@@ -195,20 +214,23 @@ func (e *Error) overload() bool {
 	return e.Code == connect.CodeResourceExhausted || e.Code == connect.CodeDeadlineExceeded
 }
 
-// mayRepeat reports whether the call may be sent again. One without identity may only if it was not applied.
-func (e *Error) mayRepeat(identified bool) bool {
-	if !identified && !e.NotApplied {
+// retryable reports whether the call may be sent again. A call that is not idempotent
+// is retried only if it is known not to have been applied.
+func (e *Error) retryable(idempotent bool) bool {
+	if !idempotent && !e.NotApplied {
 		return false
 	}
 	switch e.Code {
 	case connect.CodeUnavailable, connect.CodeDeadlineExceeded:
 		return true
 	case connect.CodeResourceExhausted:
-		// Without a hint it is about a quota or the size of a message, and another try finds the same.
+		// Without a retry hint, the cause is a quota or a message size limit, and a
+		// retry would fail in the same way.
 		return e.NotApplied
 	case connect.CodeUnknown, connect.CodeInternal, connect.CodeCanceled:
-		// The connection broke, or the server reset it, while the answer was read.
-		return !e.answered
+		// The connection broke, or the server reset it, while the response was being
+		// read.
+		return !e.fromServer
 	default:
 		return false
 	}

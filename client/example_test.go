@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/client"
@@ -15,8 +16,8 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// A producer creates a job, and creates it again: the receipt is the same. Another job under the same id is a conflict that
-// names the difference.
+// Creating the same job twice returns the same receipt. Creating a different job with
+// the same id fails, and the error names the fields that differ.
 func ExampleClient_Create() {
 	// Against a real server: client.New("127.0.0.1:7070").
 	c, err := client.New("", client.WithTransport(fake.NewServer()))
@@ -48,7 +49,8 @@ func ExampleClient_Create() {
 	// it differs in: [payload]
 }
 
-// A worker runs executions until its context ends. The first attempt fails and is retried.
+// A worker runs until its context is cancelled. Here the first attempt fails and is
+// retried.
 func ExampleWorker() {
 	c, err := client.New("", client.WithTransport(fake.NewServer()))
 	if err != nil {
@@ -79,7 +81,8 @@ func ExampleWorker() {
 	// greeting, attempt 2
 }
 
-// A typed handler gets its payload decoded, and its result is encoded. Several kinds of work may share a queue.
+// Handle decodes the payload and encodes the result. Mux lets several kinds of job
+// share a queue, and a middleware prints each outcome.
 func ExampleHandle() {
 	type Mail struct {
 		To string `json:"to"`
@@ -106,7 +109,7 @@ func ExampleHandle() {
 	welcome := client.Handle(func(_ context.Context, e *client.Execution, mail Mail) (Receipt, error) {
 		return Receipt{Parts: len(strings.Split(mail.To, "@"))}, nil
 	})
-	saying := func(next client.Handler) client.Handler {
+	printOutcome := func(next client.Handler) client.Handler {
 		ended := 0
 		return func(ctx context.Context, e *client.Execution) ([]byte, error) {
 			result, err := next(ctx, e)
@@ -118,7 +121,7 @@ func ExampleHandle() {
 		}
 	}
 	w := client.NewWorker(c, client.WorkerConfig{
-		Queues: []string{"mail"}, Concurrency: 1, Middleware: []client.Middleware{saying},
+		Queues: []string{"mail"}, Concurrency: 1, Middleware: []client.Middleware{printOutcome},
 	}, client.Mux(map[string]client.Handler{"welcome": welcome}))
 	if err := w.Run(ctx); err != nil {
 		log.Fatal(err)
@@ -128,7 +131,8 @@ func ExampleHandle() {
 	// welcome-bob: result , error decode payload as client_test.Mail: json: cannot unmarshal number into Go struct field Mail.to of type string
 }
 
-// An attempt that fails leaves behind how far it has come: the next one goes on from there.
+// A handler saves its progress, so that a retry resumes where the failed attempt
+// stopped.
 func ExampleCheckpoint() {
 	c, err := client.New("", client.WithTransport(fake.NewServer()))
 	if err != nil {
@@ -152,7 +156,7 @@ func ExampleCheckpoint() {
 					return nil, err
 				}
 				if row == "bob" {
-					return nil, client.RetryAfter(errors.New("the database is away"), 10*time.Millisecond)
+					return nil, client.RetryAfter(errors.New("the database is unavailable"), 10*time.Millisecond)
 				}
 			}
 			stop()
@@ -167,7 +171,7 @@ func ExampleCheckpoint() {
 	// attempt 2 imports eve
 }
 
-// Lists are sequences: pages are read as the loop goes on.
+// ListJobs returns an iterator that fetches pages as the loop needs them.
 func ExampleClient_ListJobs() {
 	c, err := client.New("", client.WithTransport(fake.NewServer()))
 	if err != nil {
@@ -191,7 +195,9 @@ func ExampleClient_ListJobs() {
 	// report-us JOB_STATE_ACTIVE
 }
 
-// A cron job fires on the clock of its zone. A preview shows what that clock's jumps do, before there is a job.
+// A cron job fires by the local time in its time zone. On 8 March 2026, daylight
+// saving time skips 02:30 in New York; a preview shows the effect before the job is
+// created.
 func ExampleCron() {
 	c, err := client.New("", client.WithTransport(fake.NewServer()))
 	if err != nil {
@@ -215,10 +221,121 @@ func ExampleCron() {
 		log.Fatal(err)
 	}
 	_, err = c.Create(ctx, client.Job{Schedule: client.Cron("", "0 0 31 2 *")})
-	fmt.Println("refused:", errors.Is(err, client.ErrInvalid))
+	fmt.Println("rejected:", errors.Is(err, client.ErrInvalid))
 	// Output:
 	// 2026-03-07T02:30:00-05:00 PREVIEW_VERDICT_FIRES
 	// 2026-03-08T03:00:00-04:00 PREVIEW_VERDICT_SKIPPED_GAP
 	// 2026-03-09T02:30:00-04:00 PREVIEW_VERDICT_FIRES
-	// refused: true
+	// rejected: true
+}
+
+// This example enqueues a job and runs it with a worker.
+func Example() {
+	// Against a real server: client.New("127.0.0.1:7070").
+	c, err := client.New("", client.WithTransport(fake.NewServer()))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+
+	_, err = c.Create(ctx, client.Job{Queue: "mail", Schedule: client.After(0), Payload: []byte("ada@example.com")})
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	w := client.NewWorker(c, client.WorkerConfig{Queues: []string{"mail"}},
+		func(_ context.Context, e *client.Execution) ([]byte, error) {
+			fmt.Printf("sending mail to %s\n", e.Payload)
+			stop() // A real worker keeps running.
+			return nil, nil
+		})
+	if err := w.Run(ctx); err != nil {
+		log.Fatal(err)
+	}
+	// Output: sending mail to ada@example.com
+}
+
+// An idempotency key derived from your own data makes it safe to repeat a create, for
+// example when the program crashed before it could record the receipt.
+func ExampleClient_Create_idempotencyKey() {
+	c, err := client.New("", client.WithTransport(fake.NewServer()))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+	ctx := context.Background()
+
+	job := client.Job{Queue: "invoices", Schedule: client.After(time.Hour), IdempotencyKey: "invoice-for-order-1042"}
+	first, err := c.Create(ctx, job)
+	if err != nil {
+		log.Fatal(err)
+	}
+	second, err := c.Create(ctx, job)
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("same job:", first.ID == second.ID)
+	// Output: same job: true
+}
+
+// The handler's error decides what happens next. An ordinary error is retried according
+// to the job's retry policy, and a NonRetryable error makes a dead letter immediately.
+func ExampleRetryPolicy() {
+	c, err := client.New("", client.WithTransport(fake.NewServer()))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+
+	_, err = c.Create(ctx, client.Job{
+		Queue:    "payments",
+		Schedule: client.After(0),
+		Retry:    &client.RetryPolicy{MaxAttempts: 10, FirstDelay: durationpb.New(10 * time.Millisecond)},
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	w := client.NewWorker(c, client.WorkerConfig{Queues: []string{"payments"}},
+		func(_ context.Context, e *client.Execution) ([]byte, error) {
+			fmt.Printf("attempt %d of %d\n", e.Attempt, e.MaxAttempts)
+			if e.Attempt == 1 {
+				return nil, errors.New("the bank timed out")
+			}
+			stop()
+			return nil, client.NonRetryable(errors.New("the card has expired"))
+		})
+	if err := w.Run(ctx); err != nil {
+		log.Fatal(err)
+	}
+	// Output:
+	// attempt 1 of 10
+	// attempt 2 of 10
+}
+
+// Use errors.Is for the kind of an error and errors.As for its details.
+func ExampleError() {
+	c, err := client.New("", client.WithTransport(fake.NewServer()))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+
+	_, err = c.Create(context.Background(), client.Job{ID: "no-schedule"})
+	var details *client.Error
+	switch {
+	case errors.Is(err, client.ErrInvalid) && errors.As(err, &details):
+		for _, v := range details.Violations {
+			fmt.Println("invalid field:", v.Field)
+		}
+	case errors.Is(err, client.ErrUnavailable), errors.Is(err, context.DeadlineExceeded):
+		fmt.Println("the job may exist; repeat the call with the same id or idempotency key")
+	case err != nil:
+		log.Fatal(err)
+	}
+	// Output: invalid field: job.schedule
 }

@@ -14,28 +14,38 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// Why a handler's context ended, as context.Cause tells.
+// Reasons for cancelling a handler's context, as returned by [context.Cause].
 var (
-	// ErrLeaseLost: the server has given the execution to another, or it has ended. What the handler does now is no use.
+	// ErrLeaseLost means that the execution has ended or was given to another worker.
+	// The handler should stop, because its work no longer counts.
 	ErrLeaseLost = errors.New("lease is lost")
-	// ErrCancelled: somebody cancelled the execution.
+	// ErrCancelled means that a user cancelled the execution.
 	ErrCancelled = errors.New("execution is cancelled")
-	// ErrShutdown: the worker stops and its grace is over. An error returned now gives the execution back uncounted.
-	ErrShutdown = errors.New("worker stops")
+	// ErrShutdown means that the worker is shutting down and its grace period is over.
+	// If the handler now returns an ordinary error, the execution is released and the
+	// attempt is not counted.
+	ErrShutdown = errors.New("worker is shutting down")
 )
 
-// Execution is one delivery to a handler. Its exported fields are not used by the library after that.
+// Execution is one attempt at running a job, as delivered to a [Handler]. Fields
+// without a comment are copied from the job; see [Job]. The worker keeps its own
+// copies of what it needs, so a handler may modify the exported fields. The methods
+// are safe for concurrent use.
 type Execution struct {
-	// ID is the execution's: the same for all its attempts.
+	// ID identifies the execution and is the same for all its attempts. JobID, Tenant
+	// and Queue are those of its job.
 	ID, JobID, Tenant, Queue string
-	// Attempt counts from 1; released deliveries do not count.
+	// Attempt is the number of this attempt, starting at 1, and MaxAttempts is the
+	// limit set by the retry policy. Released deliveries are not counted.
 	Attempt, MaxAttempts uint32
-	// FencingNumber only grows from delivery to delivery of an execution: hand it to your own store to refuse what a stale
-	// holder writes.
+	// FencingNumber is a fencing token: it increases with each delivery of the
+	// execution. Pass it to your own database to reject writes from a worker whose
+	// lease has expired.
 	FencingNumber uint64
-	// NominalTime is the instant the execution stands for.
+	// NominalTime is the time for which the execution was scheduled. It does not
+	// change if the execution runs late or is retried.
 	NominalTime time.Time
-	// ReceivedTime is when this worker received it, by its own clock.
+	// ReceivedTime is when this worker received the execution, by the local clock.
 	ReceivedTime time.Time
 	Payload      []byte
 	ContentType  string
@@ -44,7 +54,8 @@ type Execution struct {
 	Priority     uint32
 	Kind         carillonv1.ExecutionKind
 	JobVersion   uint64
-	// Progress is what the previous attempt reported last; nil: nothing.
+	// Progress is the last value that an earlier attempt saved with SetProgress, or
+	// nil.
 	Progress []byte
 	// Backoff is the delay that the job's retry policy applies if this attempt fails, and that RetryAfter would replace. It is 0
 	// if the server is too old to report it.
@@ -56,20 +67,23 @@ type Execution struct {
 
 	token string
 	lease time.Duration
-	// cancel ends the handler's context.
+	// cancel cancels the handler's context.
 	cancel context.CancelCauseFunc
-	// hasProgress brings the next heartbeat forward; nil in a test of a handler.
+	// hasProgress schedules an early heartbeat. It is nil in an Execution that a test
+	// built by hand.
 	hasProgress func()
 
 	mu       sync.Mutex
 	deadline time.Time
 	progress []byte
-	// changes counts SetProgress, reported those that the server has.
+	// changes counts calls of SetProgress, and reported is how many of them the server
+	// has acknowledged.
 	changes, reported uint64
-	// carrying is closed when the heartbeat that is under way with progress has ended; nil: there is none.
-	carrying chan struct{}
-	// carried is when a heartbeat last set out with progress.
-	carried time.Time
+	// progressInFlight is non-nil while a heartbeat with progress is in flight, and is
+	// closed when that heartbeat ends.
+	progressInFlight chan struct{}
+	// progressSentAt is when a heartbeat with progress was last sent.
+	progressSentAt time.Time
 }
 
 func newExecution(l *carillonv1.Lease, now time.Time) *Execution {
@@ -86,112 +100,125 @@ func newExecution(l *carillonv1.Lease, now time.Time) *Execution {
 	}
 }
 
-// KindName is where the execution comes from, in a word: schedule, trigger or backfill.
+// KindName returns what created the execution: "schedule", "trigger" or "backfill".
 func (e *Execution) KindName() string {
 	return strings.ToLower(strings.TrimPrefix(e.Kind.String(), "EXECUTION_KIND_"))
 }
 
-// Deadline is when the lease ends unless a heartbeat extends it, by this worker's clock. An outage of the servers extends
-// it beyond that: only they say that a lease is lost.
+// Deadline returns when the lease expires unless a heartbeat renews it, by the local
+// clock. It is an estimate: a server outage extends leases, and only the server
+// decides that a lease is lost.
 func (e *Execution) Deadline() time.Time {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.deadline
 }
 
-// SetProgress keeps b, of which it makes a copy, for the next attempt, should there be one. The server has it within about a
-// second, together with what others of this worker have saved meanwhile; if that is more than 1 MiB they take turns. It
-// fails if b is longer than MaxProgress.
+// SetProgress saves a copy of b as a checkpoint, which the next attempt, if there is
+// one, finds in [Execution.Progress]. It returns an error if b is longer than
+// [MaxProgress].
+//
+// SetProgress does not block. The value normally reaches the server within about a
+// second, in a heartbeat shared by all of the worker's executions. A heartbeat carries
+// at most 1 MiB of progress; beyond that, executions take turns.
 func (e *Execution) SetProgress(b []byte) error {
 	if len(b) > MaxProgress {
-		return fmt.Errorf("set progress: %d bytes are more than %d", len(b), MaxProgress)
+		return fmt.Errorf("set progress: %d bytes exceeds the limit of %d", len(b), MaxProgress)
 	}
 	e.mu.Lock()
 	e.progress = append([]byte{}, b...)
 	e.changes++
-	tell := e.hasProgress != nil && e.carrying == nil // else the end of that heartbeat does
+	notify := e.hasProgress != nil && e.progressInFlight == nil // otherwise it is scheduled when that heartbeat ends
 	e.mu.Unlock()
-	if tell {
+	if notify {
 		e.hasProgress()
 	}
 	return nil
 }
 
-// heartbeat is one execution's part of a call.
+// heartbeat is one execution's item in a Heartbeat request.
 type heartbeat struct {
 	item *carillonv1.HeartbeatItem
-	// changes is how many of them item's progress has; 0: it has none.
+	// changes is the value of Execution.changes that item's progress reflects, or 0 if
+	// item has no progress.
 	changes uint64
-	// behind is closed when the heartbeat has ended that keeps this one from carrying what is new; nil: there is none.
+	// behind is non-nil if new progress was left out because an earlier heartbeat with
+	// progress is still in flight. It is closed when that one ends.
 	behind <-chan struct{}
-	// full: the call had no room for what is new.
+	// full means that new progress was left out because the request had no space for
+	// it.
 	full bool
 }
 
-// beat is the execution's next heartbeat, with at most room bytes of progress. One at a time carries progress, so that none is
-// overtaken by an older one; landed must be called when it has ended.
-func (e *Execution) beat(room int) heartbeat {
+// beat builds the execution's next heartbeat, with at most capacity bytes of progress.
+// Only one heartbeat at a time carries progress, so that an older value never
+// overwrites a newer one. The caller must call finishHeartbeat afterwards.
+func (e *Execution) beat(capacity int) heartbeat {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	b := heartbeat{item: &carillonv1.HeartbeatItem{ExecutionId: e.id, LeaseToken: e.token}}
 	switch {
 	case e.changes == e.reported:
-	case e.carrying != nil:
-		b.behind = e.carrying
-	case len(e.progress) > room:
+	case e.progressInFlight != nil:
+		b.behind = e.progressInFlight
+	case len(e.progress) > capacity:
 		b.full = true
 	default:
-		e.carrying, e.carried = make(chan struct{}), time.Now()
+		e.progressInFlight, e.progressSentAt = make(chan struct{}), time.Now()
 		b.item.Progress, b.changes = e.progress, e.changes
 	}
 	return b
 }
 
-func (e *Execution) lastCarried() time.Time {
+func (e *Execution) lastProgressSent() time.Time {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.carried
+	return e.progressSentAt
 }
 
-// beaten notes an accepted heartbeat that was sent at a time.
-func (e *Execution) beaten(sent time.Time, b heartbeat) {
+// applyHeartbeat records that the server accepted a heartbeat sent at the given time.
+func (e *Execution) applyHeartbeat(sent time.Time, b heartbeat) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.deadline, e.reported = sent.Add(e.lease), max(e.reported, b.changes)
 }
 
-// landed notes that a heartbeat has ended, accepted or not, and reports whether it has left progress that the server does not have.
-func (e *Execution) landed(b heartbeat) (news bool) {
+// finishHeartbeat records that a heartbeat has ended, accepted or not, and reports
+// whether progress remains to be sent.
+func (e *Execution) finishHeartbeat(b heartbeat) (unsent bool) {
 	if b.changes == 0 {
 		return b.full
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	close(e.carrying)
-	e.carrying = nil
+	close(e.progressInFlight)
+	e.progressInFlight = nil
 	return e.changes > e.reported
 }
 
-// errUnsaid stands where a handler gives no error to say why.
-var errUnsaid = errors.New("the handler gave no reason")
+// errNoReason replaces a nil error passed to NonRetryable, RetryAfter or Release.
+var errNoReason = errors.New("the handler gave no reason")
 
-func orUnsaid(err error) error {
+func orNoReason(err error) error {
 	if err == nil {
-		return errUnsaid
+		return errNoReason
 	}
 	return err
 }
 
-// NonRetryable makes err one that no further attempt can help: the execution becomes a dead letter at once. It is a failure
-// also if err is nil, as are those of RetryAfter.
-func NonRetryable(err error) error { return &nonRetryable{orUnsaid(err)} }
+// NonRetryable wraps a handler's error to mark the failure as permanent. The execution
+// is not retried and becomes a dead letter immediately. The attempt fails even if err
+// is nil.
+func NonRetryable(err error) error { return &nonRetryable{orNoReason(err)} }
 
 type nonRetryable struct{ error }
 
 func (e *nonRetryable) Unwrap() error { return e.error }
 
-// RetryAfter makes the next attempt after err come after d, at most 7 days, instead of the retry policy's delay.
-func RetryAfter(err error, d time.Duration) error { return &retryAfter{orUnsaid(err), d} }
+// RetryAfter wraps a handler's error so that the next attempt, if any are left, starts
+// after d instead of the retry policy's backoff. The delay is capped at 7 days. The
+// attempt fails even if err is nil.
+func RetryAfter(err error, d time.Duration) error { return &retryAfter{orNoReason(err), d} }
 
 type retryAfter struct {
 	error
@@ -200,23 +227,29 @@ type retryAfter struct {
 
 func (e *retryAfter) Unwrap() error { return e.error }
 
-// Release as a handler's error gives the execution back as if it had not been claimed: it is ready again at once, for any
-// worker, and the attempt is not counted. A worker that gives back because it cannot work now needs a Gate: else it claims the execution again at once.
-func Release(err error) error { return &released{orUnsaid(err)} }
+// Release wraps a handler's error to return the execution to its queue as if it had
+// never been claimed. It is immediately available to any worker, and the attempt is
+// not counted.
+//
+// A worker that releases executions because it cannot work at the moment should also
+// set [WorkerConfig.Gate]; otherwise it claims them again right away.
+func Release(err error) error { return &released{orNoReason(err)} }
 
 type released struct{ error }
 
 func (e *released) Unwrap() error { return e.error }
 
-// SnoozeUntil as a handler's error says that nothing failed but it is not the time yet: the next attempt comes at t. It
-// never makes a dead letter. A t in the past is at once.
+// SnoozeUntil returns an error with which a handler postpones the execution until t. A
+// snooze is not a failure and never produces a dead letter. If t is in the past, the
+// next attempt starts immediately.
 func SnoozeUntil(t time.Time) error { return &snoozed{until: t} }
 
-// SnoozeFor is SnoozeUntil, d after the server has heard of the handler's end, by its clock.
+// SnoozeFor is like [SnoozeUntil], but postpones the execution by d, counted on the
+// server's clock from when it receives the report.
 func SnoozeFor(d time.Duration) error { return &snoozed{delay: d} }
 
 type snoozed struct {
-	// until is the instant, or zero.
+	// until is the time of the next attempt. If it is zero, delay applies.
 	until time.Time
 	delay time.Duration
 }
@@ -228,7 +261,8 @@ func (s *snoozed) Error() string {
 	return "snoozed until " + s.until.UTC().Format(time.RFC3339Nano)
 }
 
-// isFailure reports whether a handler's error is a failure of its attempt: nil, a snooze and a release are none.
+// isFailure reports whether a handler's error fails the attempt. Nil, a snooze and a
+// release do not.
 func isFailure(err error) bool {
 	var (
 		snooze *snoozed
@@ -237,9 +271,10 @@ func isFailure(err error) bool {
 	return err != nil && !errors.As(err, &snooze) && !errors.As(err, &back)
 }
 
-// message is the snooze as the server takes it.
+// message converts the snooze to its protobuf message.
 func (s *snoozed) message() *carillonv1.Snoozed {
-	// It takes no instant up to 1970: those have no delay, and are at once.
+	// The server rejects times up to 1970. Send those as a zero delay, which means
+	// immediately.
 	if !s.until.After(time.Unix(0, 0)) {
 		return &carillonv1.Snoozed{Delay: durationpb.New(max(0, s.delay))}
 	}

@@ -9,37 +9,43 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// GetExecution reads an execution with its attempts and result. ErrNotFound also after its retention.
+// GetExecution returns an execution with its attempts and result. It returns
+// [ErrNotFound] once the execution's retention period has passed.
 func (c *Client) GetExecution(
 	ctx context.Context, req *carillonv1.GetExecutionRequest,
 ) (*carillonv1.Execution, error) {
-	res, err := unary(ctx, c, identified, c.executions.GetExecution, req)
+	res, err := unary(ctx, c, idempotent, c.executions.GetExecution, req)
 	return res.GetExecution(), err
 }
 
-// ListExecutions reads the executions that req selects, page after page: see ListJobs. Dead letters are those in state
-// DEAD.
+// ListExecutions iterates over the executions that match req, paging like
+// [Client.ListJobs]. To list dead letters, filter by the state DEAD.
 func (c *Client) ListExecutions(
 	ctx context.Context, req *carillonv1.ListExecutionsRequest,
 ) iter.Seq2[*carillonv1.Execution, error] {
 	req = proto.CloneOf(req)
 	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.Execution, string, error) {
 		req.PageToken = token
-		res, err := unary(ctx, c, identified, c.executions.ListExecutions, req)
+		res, err := unary(ctx, c, idempotent, c.executions.ListExecutions, req)
 		return res.GetExecutions(), res.GetNextPageToken(), err
 	})
 }
 
-// CancelExecution ends an execution, or asks the worker that holds it to stop. Repeating it changes nothing.
+// CancelExecution cancels a pending execution, or asks the worker that is running it
+// to stop. It is idempotent.
 func (c *Client) CancelExecution(
 	ctx context.Context, req *carillonv1.CancelExecutionRequest,
 ) (*carillonv1.Execution, error) {
-	res, err := unary(ctx, c, identified, c.executions.CancelExecution, req)
+	res, err := unary(ctx, c, idempotent, c.executions.CancelExecution, req)
 	return res.GetExecution(), err
 }
 
-// RequeueDeadLetters makes dead letters ready again and waits until the task is finished. If ctx or the default timeout
-// ends first, the task goes on: the answer so far comes with the error, and req, which has the task's id, asks again.
+// RequeueDeadLetters puts dead letters back in their queues and waits until the server
+// has finished that task.
+//
+// If ctx or the default timeout expires first, the task continues on the server, and
+// its last known status, if any, is returned with the error. The task's id is stored
+// in req, so calling again with the same req resumes waiting.
 func (c *Client) RequeueDeadLetters(
 	ctx context.Context, req *carillonv1.RequeueDeadLettersRequest,
 ) (*carillonv1.Task, error) {
@@ -50,7 +56,8 @@ func (c *Client) RequeueDeadLetters(
 	})
 }
 
-// PurgeDeadLetters removes dead letters for good and waits until the task is finished: see RequeueDeadLetters.
+// PurgeDeadLetters permanently deletes dead letters. It waits for the task like
+// [Client.RequeueDeadLetters].
 func (c *Client) PurgeDeadLetters(
 	ctx context.Context, req *carillonv1.PurgeDeadLettersRequest,
 ) (*carillonv1.Task, error) {
@@ -61,22 +68,23 @@ func (c *Client) PurgeDeadLetters(
 	})
 }
 
-// finish asks for a task until it is finished. With an error comes the last answer, or nil.
+// finish polls a task until it is finished. On error it also returns the last status
+// it saw, or nil.
 func (c *Client) finish(
-	ctx context.Context, ask func(context.Context) (*carillonv1.Task, error),
+	ctx context.Context, poll func(context.Context) (*carillonv1.Task, error),
 ) (*carillonv1.Task, error) {
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
 	var last *carillonv1.Task
-	for asked := 1; ; asked++ {
-		got, err := ask(ctx)
+	for polls := 1; ; polls++ {
+		got, err := poll(ctx)
 		if err != nil {
 			return last, err
 		}
 		if last = got; got.GetFinished() {
 			return got, nil
 		}
-		if !sleep(ctx, backoff(asked, 0)) {
+		if !sleep(ctx, backoff(polls, 0)) {
 			return last, newError(ctx.Err())
 		}
 	}

@@ -12,18 +12,27 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Handle makes a Handler of a function that gets its payload decoded and returns a result to be encoded. Both types are
-// taken from the function: Handle(func(ctx context.Context, e *Execution, mail Mail) (Receipt, error) { … }).
+// Handle adapts a function with a typed payload and result to a [Handler]. Both types
+// are inferred from the function:
 //
-//   - []byte is passed on as it is.
-//   - A generated protobuf message, as a pointer, is protobuf's JSON, or its binary form where the payload's content type
-//     says protobuf (application/protobuf, application/x-protobuf). A result has the form that the payload has. Unknown
+//	client.Handle(func(ctx context.Context, e *client.Execution, m Mail) (Receipt, error) {
+//		return send(ctx, m)
+//	})
+//
+// The encoding depends on the type:
+//
+//   - []byte is passed through unchanged.
+//   - A pointer to a generated protobuf message uses protobuf JSON, or the binary
+//     format if the job's content type is application/protobuf or
+//     application/x-protobuf. The result uses the same format as the payload. Unknown
 //     fields are ignored.
-//   - struct{} as the result's type: none. As the payload's: there need be none.
-//   - Every other type is JSON, as encoding/json has it.
+//   - struct{} as the result type means no result. As the payload type, it allows an
+//     empty payload.
+//   - Any other type uses encoding/json.
 //
-// A payload that cannot be decoded is NonRetryable, as no further attempt can help, and so is a result that cannot be
-// encoded: the handler would do its work again for nothing. Of a nil function it makes a nil Handler, which no worker takes.
+// A payload that cannot be decoded, or a result that cannot be encoded, is a
+// [NonRetryable] error, because another attempt would fail in the same way. If f is
+// nil, Handle returns a nil Handler, which [Worker.Validate] rejects.
 func Handle[T, R any](f func(ctx context.Context, e *Execution, payload T) (R, error)) Handler {
 	if f == nil {
 		return nil
@@ -55,7 +64,7 @@ func decodePayload[T any](e *Execution) (payload T, err error) {
 			return payload, nil
 		}
 	case *proto.Message:
-		return payload, fmt.Errorf("the function's type must be a message's, not proto.Message")
+		return payload, fmt.Errorf("the payload type must be a concrete message type, not proto.Message")
 	}
 	if message, ok := any(payload).(proto.Message); ok {
 		message = message.ProtoReflect().New().Interface()
@@ -88,7 +97,7 @@ func encodeResult(e *Execution, result any) ([]byte, error) {
 	}
 }
 
-// isProtobuf reports whether a content type is of protobuf's binary form.
+// isProtobuf reports whether a content type denotes the protobuf binary format.
 func isProtobuf(contentType string) bool {
 	media, _, err := mime.ParseMediaType(contentType)
 	if err != nil {
@@ -97,12 +106,16 @@ func isProtobuf(contentType string) bool {
 	return media == "application/protobuf" || media == "application/x-protobuf"
 }
 
-// HandlerHeader is the job's header by which Mux chooses.
+// HandlerHeader is the name of the job header that [Mux] uses to choose a handler.
 const HandlerHeader = "handler"
 
-// Mux is for a queue that carries several kinds of work: it calls the handler that the job's header "handler" names. The one
-// under "" takes jobs without that header. An execution whose handler is not there fails by its retry policy, so that it
-// outlasts a deployment in which only some of the workers know it. The map must not be changed after that.
+// Mux returns a handler for a queue that carries several kinds of job. It calls the
+// handler named by the job's [HandlerHeader] header, or the one registered under "" if
+// the job has no such header.
+//
+// An unknown name is an ordinary, retryable failure, so that the job survives a
+// rolling deployment in which only some workers have the new handler. The map must not
+// be modified after the call.
 func Mux(handlers map[string]Handler) Handler {
 	return func(ctx context.Context, e *Execution) ([]byte, error) {
 		name := e.Headers[HandlerHeader]
@@ -114,8 +127,10 @@ func Mux(handlers map[string]Handler) Handler {
 	}
 }
 
-// Checkpoint is SetProgress for a value in JSON. It returns what the previous attempt saved last, T's zero value if there is
-// nothing, and a function that saves for the next one. It fails, NonRetryable, if what was saved is no T.
+// Checkpoint is a typed wrapper around [Execution.SetProgress] that stores values as
+// JSON. It returns the last value saved by an earlier attempt, or the zero value if
+// there is none, and a function that saves a new one. If the saved progress cannot be
+// decoded as a T, the error is [NonRetryable].
 func Checkpoint[T any](e *Execution) (last T, save func(T) error, err error) {
 	save = func(next T) error {
 		encoded, err := json.Marshal(next)

@@ -9,48 +9,72 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// Messages that a producer writes, under short names. Their fields and limits are described in the API.
+// Aliases for the protobuf messages that producers use most. Their fields and limits
+// are documented in package carillonv1.
 type (
-	// JobSpec is what a producer says of a job, as the API has it. Only its Schedule is required.
+	// JobSpec is the API's form of a [Job]. Only its Schedule is required.
 	JobSpec = carillonv1.JobSpec
-	// RetryPolicy decides on the attempts after a failure.
+	// RetryPolicy sets the number of attempts and the backoff between them. The
+	// default is 5 attempts, with a delay that starts at 1 second and doubles.
 	RetryPolicy = carillonv1.RetryPolicy
-	// Schedule says when a job fires: see At, After, Every and Cron.
+	// Schedule determines when a job fires. Build one with [At], [After], [Every] or
+	// [Cron].
 	Schedule = carillonv1.Schedule
 )
 
-// Job is a job to create. Only its Schedule is required; zero fields take the defaults of the API.
+// Job describes a job for [Client.Create]. Only Schedule is required; fields left at
+// zero take the server's defaults.
 type Job struct {
-	// ID is unique in the tenant. Empty: derived from the idempotency key.
+	// ID identifies the job within its tenant. If empty, it is derived from the
+	// idempotency key.
 	ID string
-	// Tenant and Queue are "default" if empty.
+	// Tenant owns the job, and Queue is where workers claim its executions. Both
+	// default to "default".
 	Tenant, Queue string
-	Schedule      *Schedule
-	// CatchUp says what happens to occurrences that nobody could fire at their time, CatchUpWindow how old they may be.
+	// Schedule determines when the job fires.
+	Schedule *Schedule
+	// CatchUp is the policy for occurrences that were missed, for example during an
+	// outage. By default a recurring job runs only the latest, and a one-shot job runs
+	// late. Missed occurrences older than CatchUpWindow are skipped; 0 means no limit.
 	CatchUp       carillonv1.CatchUp
 	CatchUpWindow time.Duration
-	// CatchUpPerMinute is the pace of catching up with all of them; 0: 60. Overlap says what happens to an occurrence that
-	// falls due while an earlier one lives. PauseAfterFailures pauses the job after so many dead letters in a row; 0: never.
-	// Recurring jobs only.
+	// CatchUpPerMinute limits how fast missed occurrences start when all of them are
+	// caught up; the default is 60. PauseAfterFailures pauses the job after that many
+	// consecutive dead letters; 0 means never. Both apply only to recurring jobs.
 	CatchUpPerMinute, PauseAfterFailures uint32
-	Overlap                              carillonv1.Overlap
-	// Payload is given to the worker unchanged. PayloadRef says where it is instead.
-	Payload                 []byte
+	// Overlap is the policy for an occurrence of a recurring job that falls due while
+	// an earlier one is unfinished. By default both run.
+	Overlap carillonv1.Overlap
+	// Payload is passed to the worker unchanged. It may be at most 256 KiB.
+	Payload []byte
+	// ContentType is the payload's media type. PayloadRef, an alternative to Payload,
+	// tells the worker where to find the data, such as a URL.
 	ContentType, PayloadRef string
-	Labels, Headers         map[string]string
-	// Priority is 0 to 9, the most urgent; nil: 5.
-	Priority    *uint32
+	// Labels are for filtering jobs and for pause rules. Headers are passed to the
+	// worker.
+	Labels, Headers map[string]string
+	// Priority ranges from 0 to 9, where 9 is the most urgent. Nil means 5.
+	Priority *uint32
+	// FairnessKey groups jobs, for example by customer. Within a queue, priority and
+	// tenant, each key gets an equal share of the deliveries.
 	FairnessKey string
-	Retry       *RetryPolicy
-	// Lease is how long a worker keeps the job without a word.
-	Lease                    time.Duration
+	// Retry is the retry policy. Nil means the default; see [RetryPolicy].
+	Retry *RetryPolicy
+	// Lease is how long a worker may go without a heartbeat before it loses the
+	// execution. The default is 30 seconds.
+	Lease time.Duration
+	// StartDeadline expires an execution that has not started this long after its
+	// scheduled time; 0 means never. Retention is how long finished executions are
+	// kept; 0 means the queue's, tenant's or server's setting.
 	StartDeadline, Retention time.Duration
-	// IdempotencyKey makes the create safe to repeat from another process. Empty: a random one, kept over the retries of
-	// one call.
+	// IdempotencyKey makes the create safe to repeat, even from another process; see
+	// [WithIdempotencyKey]. If it is empty, each call of Create generates a random key
+	// and uses it for its own retries.
 	IdempotencyKey string
 }
 
-// Spec is the job as the API has it.
+// Spec converts the job to its protobuf message. The idempotency key is not part of
+// it.
 func (j Job) Spec() *JobSpec {
 	return &JobSpec{
 		Id: j.ID, Tenant: j.Tenant, Queue: j.Queue, Schedule: j.Schedule, CatchUp: j.CatchUp,
@@ -62,7 +86,7 @@ func (j Job) Spec() *JobSpec {
 	}
 }
 
-// duration leaves a zero one unset.
+// duration converts d to its protobuf message, or to nil if d is zero.
 func duration(d time.Duration) *durationpb.Duration {
 	if d == 0 {
 		return nil
@@ -70,14 +94,16 @@ func duration(d time.Duration) *durationpb.Duration {
 	return durationpb.New(d)
 }
 
-// Receipt is the stable answer to a create: every retry gets the same one, whatever became of the job since.
+// Receipt confirms that a job was created. Every repetition of the create returns the
+// same receipt, whatever has happened to the job since.
 type Receipt struct {
 	ID, Tenant string
-	// Incarnation tells apart jobs that had the same id one after the other.
+	// Incarnation distinguishes jobs that have had the same id at different times.
+	// Version increases with each update of the job.
 	Incarnation, Version uint64
 	// CreateTime is when the job was accepted.
 	CreateTime time.Time
-	// NextTime is the first nominal time; zero: none.
+	// NextTime is the job's first scheduled time, or zero if it has none.
 	NextTime time.Time
 }
 
@@ -92,25 +118,31 @@ func newReceipt(r *carillonv1.JobReceipt) Receipt {
 	return receipt
 }
 
-// At is once, at t. An instant in the past fires at once.
+// At returns a schedule that fires once, at t. A time in the past fires immediately.
 func At(t time.Time) *Schedule {
 	return &Schedule{When: &carillonv1.Schedule_At{At: timestamppb.New(t)}}
 }
 
-// After is once, d after the job was accepted.
+// After returns a schedule that fires once, d after the server accepts the job.
+// After(0) enqueues the job immediately.
 func After(d time.Duration) *Schedule {
 	return &Schedule{When: &carillonv1.Schedule_Delay{Delay: durationpb.New(d)}}
 }
 
-// Every is at regular intervals from the instant the job was accepted. For an anchor, a start, an end or a number of runs
-// fill in the message itself.
+// Every returns a schedule that fires at a fixed interval, counted from when the
+// server accepts the job. To set an anchor, a start or end time or a maximum number of
+// runs, modify the returned message.
 func Every(interval time.Duration) *Schedule {
 	return &Schedule{When: &carillonv1.Schedule_Every{Every: &carillonv1.Every{Interval: durationpb.New(interval)}}}
 }
 
-// Cron is whenever one of the patterns says so, on the clock of a zone of the IANA database, like Europe/Berlin; empty: UTC.
-// For rules about the jumps of that clock, exclusions, a start, an end, a number of runs or a spread fill in the message
-// itself. docs/schedules.md is the whole model.
+// Cron returns a schedule that fires whenever one of the cron expressions matches. The
+// expressions are evaluated in zone, an IANA time zone such as "Europe/Berlin"; an
+// empty zone means UTC.
+//
+// To set daylight saving time rules, exclusions, a start or end time, a maximum number
+// of runs or jitter (the spread field), modify the returned message. See
+// docs/guides/schedules.md for the syntax and the rules.
 func Cron(zone string, lines ...string) *Schedule {
 	return &Schedule{When: &carillonv1.Schedule_Cron{Cron: &carillonv1.Cron{Zone: zone, Lines: lines}}}
 }

@@ -2,62 +2,73 @@ package client
 
 import "time"
 
-// DefaultTimeout bounds calls whose context has no deadline.
+// DefaultTimeout is the timeout, including retries, of calls whose context has no
+// deadline.
 const DefaultTimeout = 30 * time.Second
 
-// MaxProgress bounds what SetProgress takes.
+// MaxProgress is the maximum size in bytes of a value passed to
+// [Execution.SetProgress].
 const MaxProgress = 16 << 10
 
-// MaxResult is how many bytes of a handler's result the server takes.
+// MaxResult is the maximum size in bytes of a handler's result. A larger result fails
+// the attempt.
 const MaxResult = 256 << 10
 
 const (
-	// tryTimeout bounds one try of a call, so that a frozen node costs a try and not the call; those of bulk operations, of
-	// verifications and of a clock's advance wait for work to be done.
+	// tryTimeout limits one try of a call, so that a frozen node costs one try rather
+	// than the whole call. Clock advances, bulk operations and verification wait for
+	// work on the server and get longer.
 	tryTimeout          = 10 * time.Second
 	advanceTimeout      = 25 * time.Second
 	taskTimeout         = 2 * time.Minute
 	verificationTimeout = 15 * time.Minute
 
-	// With several addresses a connection that was quiet for pingAfter is pinged, and closed if pingTimeout brings no answer:
-	// its calls go to another node. Every idle worker pings that often.
+	// With several addresses, a connection that has been idle for pingAfter is pinged.
+	// If there is no reply within pingTimeout, it is closed and its calls fail over.
+	// Every idle worker pings this often.
 	pingAfter   = 3 * time.Second
 	pingTimeout = 2 * time.Second
-	// lookTimeout is how long a node has to answer a look: as long as its peers wait before they suspect it.
-	lookTimeout = time.Second
+	// probeTimeout is how long a node has to respond to a probe. It matches how long
+	// its peers wait before they suspect it.
+	probeTimeout = time.Second
 
-	// Delays between tries double from the first to the last; each is lengthened by up to half of itself.
+	// The delay between tries doubles from firstDelay to lastDelay, plus up to 50%
+	// jitter.
 	firstDelay = 20 * time.Millisecond
 	lastDelay  = 2 * time.Second
 	// lastTryMargin is how long before its deadline a call that waits for a leader is tried for the last time.
 	lastTryMargin = 500 * time.Millisecond
 
-	// Retries after overload may be a tenth of the calls, and one a second: see budget.
+	// The retry budget allows retries after overload for a tenth of all calls, plus
+	// one per second. See budget.
 	budgetPerCall   = 0.1
 	budgetPerSecond = 1.0
 	budgetMax       = 10.0
 
-	// maxResponseBytes bounds what the library reads of one answer: a full Claim is 32 MiB.
+	// maxResponseBytes limits the size of a response. A full Claim response is 32 MiB.
 	maxResponseBytes = 48 << 20
-	// maxErrorBytes is what the server keeps of an error.
+	// maxErrorBytes is how much of an attempt's error text the server stores.
 	maxErrorBytes = 4096
-	// maxBeats bounds one heartbeat call.
+	// maxBeats limits the number of executions in one Heartbeat request.
 	maxBeats = 1000
-	// maxBeatProgress bounds the bytes of progress in it: leases must not depend on a large call.
+	// maxBeatProgress limits the bytes of progress in one Heartbeat request, so that
+	// leases do not depend on a large request.
 	maxBeatProgress = 1 << 20
-	// progressDelay is how far apart heartbeats are that are sent for new progress.
+	// progressDelay is the minimum interval between heartbeats sent for new progress.
 	progressDelay = time.Second
 
-	// slotsLinger is how long a busy worker lets slots come together, so that it does not claim them one by one.
+	// slotsLinger is how long a busy worker waits for more slots to free up, so that
+	// it does not claim executions one by one.
 	slotsLinger = 10 * time.Millisecond
-	// gateDelay is when a gate that admits nothing is asked again.
+	// gateDelay is how long to wait before calling a Gate again that admitted nothing.
 	gateDelay = time.Second
-	// drainTimeout is how long completions are tried at least after the last handler of a stopping worker has ended.
+	// drainTimeout is the minimum time for which a stopping worker retries completions
+	// after its last handler has returned.
 	drainTimeout = 10 * time.Second
 )
 
-// Batches of creates and of completions that share requests. Completions linger longer: no caller waits for one, and what it costs the
-// server falls with how many come together.
+// Batching limits for creates and completions. Completions linger longer, because no
+// caller waits for them and larger batches are cheaper for the server.
 var (
 	createLimits     = mergeLimits{items: 1000, bytes: 8 << 20, linger: time.Millisecond, inFlight: 8}
 	completionLimits = mergeLimits{items: 1000, bytes: 8 << 20, linger: 10 * time.Millisecond, inFlight: 4}

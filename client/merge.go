@@ -6,28 +6,31 @@ import (
 	"time"
 )
 
-// mergeLimits bound a merger.
+// mergeLimits configures a merger.
 type mergeLimits struct {
-	// items and bytes of one batch at most; a larger item goes alone.
+	// items and bytes limit the size of a batch. An item larger than bytes is sent
+	// alone.
 	items, bytes int
-	// linger is how long an item waits at most for others while a batch is on its way.
+	// linger is the longest that an item waits for others while a batch is in flight.
 	linger time.Duration
-	// inFlight batches at most.
+	// inFlight is the maximum number of concurrent batches.
 	inFlight int
 }
 
-// merger collects the items of concurrent callers into batches. While nothing is on its way an item is sent at once;
-// otherwise it waits for the batch to return, for a full batch or for the linger, whichever is first. So a lone caller
-// pays nothing and many callers share their calls. Callers wait for their items, which bounds what is pending.
+// merger collects items from concurrent callers into batches. If no batch is in
+// flight, an item is sent immediately. Otherwise it waits until that batch returns, a
+// full batch has accumulated or the linger time passes. A single caller therefore sees
+// no added latency, and many callers share requests. Callers block until their items
+// are done, which bounds the number of pending items.
 type merger[T interface{ bytes() int }] struct {
-	// send must settle every item it is given, whatever happens.
+	// send must deliver a result for every item it is given, even on failure.
 	send   func([]T)
 	limits mergeLimits
 
 	mu      sync.Mutex
 	pending []T
 	size    int
-	// oldest is when the first of pending came.
+	// oldest is when the first pending item was added.
 	oldest   time.Time
 	inFlight int
 	timer    *time.Timer
@@ -39,7 +42,7 @@ func newMerger[T interface{ bytes() int }](send func([]T), limits mergeLimits) *
 	return &merger[T]{send: send, limits: limits}
 }
 
-// add hands an item over to be sent. It fails with ErrClosed.
+// add queues an item for sending. It returns ErrClosed after close.
 func (m *merger[T]) add(item T) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -55,7 +58,7 @@ func (m *merger[T]) add(item T) error {
 	return nil
 }
 
-// close refuses further items and waits until those it has are settled.
+// close rejects further items and waits until the queued ones have their results.
 func (m *merger[T]) close() {
 	m.mu.Lock()
 	m.closed = true
@@ -67,7 +70,8 @@ func (m *merger[T]) close() {
 	m.sending.Wait()
 }
 
-// launch starts a batch if one should go now, or sees to it that one goes when the linger ends. The lock is held.
+// launch starts a batch if one is due, or sets a timer for the end of the linger time.
+// The caller must hold m.mu.
 func (m *merger[T]) launch() {
 	if len(m.pending) == 0 || m.inFlight >= m.limits.inFlight {
 		return
@@ -91,11 +95,11 @@ func (m *merger[T]) launch() {
 
 // run sends one batch.
 func (m *merger[T]) run() {
-	// Callers that an answer has just woken are about to come: let them in.
+	// Yield, so that callers just woken by a response can add their next items.
 	runtime.Gosched()
 	m.mu.Lock()
 	batch := m.take()
-	// What did not fit may be due as well.
+	// Items that did not fit in this batch may be due as well.
 	m.launch()
 	m.mu.Unlock()
 
@@ -109,7 +113,7 @@ func (m *merger[T]) run() {
 	m.launch()
 }
 
-// take removes the next batch from pending. The lock is held.
+// take removes the next batch from pending. The caller must hold m.mu.
 func (m *merger[T]) take() []T {
 	n, size := 0, 0
 	for n < len(m.pending) && n < m.limits.items {

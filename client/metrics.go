@@ -6,8 +6,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Metrics are those of workers, for a Prometheus registry: make them with NewMetrics, register them, and give them to one
-// worker or several by WorkerConfig.Metrics.
+// Metrics is a Prometheus collector for worker metrics. Create it with [NewMetrics],
+// register it, and set it as [WorkerConfig.Metrics]. Several workers may share one.
 type Metrics struct {
 	running, prefetched   *prometheus.GaugeVec
 	claimed, ended, lost  *prometheus.CounterVec
@@ -16,7 +16,8 @@ type Metrics struct {
 	claimsFailed, settled prometheus.Counter
 }
 
-// NewMetrics makes metrics of workers, whose names begin with carillon_worker_; docs/client.md lists them.
+// NewMetrics returns a new set of worker metrics. Their names begin with
+// carillon_worker_ and are listed in docs/guides/go-client.md.
 func NewMetrics() *Metrics {
 	queue := []string{"queue"}
 	gauge := func(name, help string) *prometheus.GaugeVec {
@@ -26,25 +27,25 @@ func NewMetrics() *Metrics {
 		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: "carillon_worker_" + name, Help: help}, append(queue, labels...))
 	}
 	return &Metrics{
-		running:    gauge("running", "Handlers that run."),
-		prefetched: gauge("prefetched", "Executions that are claimed and wait for a free place."),
-		claimed:    counter("claimed_total", "Executions that claims have brought."),
+		running:    gauge("running", "Number of handlers currently running."),
+		prefetched: gauge("prefetched", "Number of claimed executions waiting for a free handler slot."),
+		claimed:    counter("claimed_total", "Total number of executions claimed."),
 		ended: counter("ended_total",
-			"Attempts whose handler has ended: succeeded, failed, failed_final, snoozed, released, abandoned (the lease was lost).", "outcome"),
-		lost: counter("leases_lost_total", "Executions whose lease was lost before their handler had ended."),
+			"Total number of finished attempts, by outcome: succeeded, failed, failed_final, snoozed, released, abandoned (the lease was lost).", "outcome"),
+		lost: counter("leases_lost_total", "Total number of leases lost before the handler returned."),
 		handlerSeconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "carillon_worker_handler_seconds", Help: "From a handler's begin to its end.",
+			Name: "carillon_worker_handler_seconds", Help: "Handler run time in seconds.",
 			Buckets: []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60, 300},
 		}, queue),
 		claimSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "carillon_worker_claim_seconds", Help: "How long claims took that have brought something, their wait for work included.",
+			Name: "carillon_worker_claim_seconds", Help: "Duration in seconds of claims that returned executions, including the wait for work.",
 			Buckets: []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60},
 		}),
 		claimsFailed: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "carillon_worker_claims_failed_total", Help: "Claims that had no answer after all their tries.",
+			Name: "carillon_worker_claims_failed_total", Help: "Total number of claims that failed after all retries.",
 		}),
 		settled: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "carillon_worker_completions_total", Help: "Completions that the server has accepted.",
+			Name: "carillon_worker_completions_total", Help: "Total number of completions accepted by the server.",
 		}),
 	}
 }
@@ -71,9 +72,10 @@ func (m *Metrics) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
-// What a worker tells its metrics; nil ones are told nothing.
+// The worker records events through the methods below, which do nothing on a nil
+// *Metrics.
 
-func (m *Metrics) claimAnswered(executions int, took time.Duration, err error) {
+func (m *Metrics) claimFinished(executions int, took time.Duration, err error) {
 	switch {
 	case m == nil:
 	case err != nil:

@@ -8,11 +8,12 @@ import (
 	"strings"
 )
 
-// Middleware wraps a Handler: it sees every execution before it and every end after it.
+// Middleware wraps a [Handler] to run code before and after every attempt, for example
+// for logging or tracing. See [WorkerConfig.Middleware].
 type Middleware = func(next Handler) Handler
 
-// wrapped is the handler within its middleware, the first outermost. A panic of the handler is an error to them; one of
-// their own is left to the worker.
+// wrapped applies middleware to h, the first one outermost. Middleware sees a panic in
+// the handler as an error. A panic in middleware is recovered by the worker.
 func wrapped(h Handler, middleware []Middleware) Handler {
 	if len(middleware) > 0 {
 		h = recovering(h)
@@ -23,7 +24,7 @@ func wrapped(h Handler, middleware []Middleware) Handler {
 	return h
 }
 
-// recovering makes an error of a panic.
+// recovering converts a panic in next to an error.
 func recovering(next Handler) Handler {
 	return func(ctx context.Context, e *Execution) (result []byte, err error) {
 		defer func() {
@@ -35,18 +36,19 @@ func recovering(next Handler) Handler {
 	}
 }
 
-// panicked is the failure of a handler that panicked with p. A deferred function calls it.
+// panicked logs the panic value p and returns it as an error with a stack trace. It
+// must be called from a deferred function.
 func panicked(ctx context.Context, p any) error {
 	Logger(ctx).Error("handler panicked", "panic", p)
 	return fmt.Errorf("panic: %v\n%s", p, panicStack())
 }
 
-// panicStack is the first lines of the stack below the panic.
+// panicStack returns the top of the stack, starting at the function that panicked.
 func panicStack() string {
 	const lines = 20
 	stack := strings.Split(string(debug.Stack()), "\n")
 	for i, line := range stack {
-		// What stands before it is the recovery's own; its second line is the runtime's file.
+		// Skip the recovery's own frames and the two lines of the panic frame.
 		if strings.HasPrefix(line, "panic(") && i+2 < len(stack) {
 			stack = stack[i+2:]
 			break
@@ -57,8 +59,9 @@ func panicStack() string {
 
 type loggerKey struct{}
 
-// Logger is the worker's logger with the attributes worker, execution and attempt, from the context that a handler was
-// given or one made of it; slog.Default() from any other.
+// Logger returns the worker's logger with the attributes worker, execution and
+// attempt, if ctx is or derives from a handler's context. Otherwise it returns
+// [slog.Default].
 func Logger(ctx context.Context) *slog.Logger {
 	if e, ok := ctx.Value(loggerKey{}).(executionLogger); ok {
 		return e.logger.With("execution", e.execution.id, "attempt", e.execution.attempt)
@@ -66,7 +69,8 @@ func Logger(ctx context.Context) *slog.Logger {
 	return slog.Default()
 }
 
-// executionLogger makes its logger when it is asked for: most executions log nothing.
+// executionLogger lets Logger build the logger on demand, because most executions log
+// nothing.
 type executionLogger struct {
 	logger    *slog.Logger
 	execution *Execution

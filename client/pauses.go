@@ -9,8 +9,9 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// CreatePauseRule pauses all jobs that have a rule's labels. A rule without an id gets a random one. The answer names the
-// shards that have not applied it yet: until they have, jobs of theirs may start.
+// CreatePauseRule pauses all jobs that have the rule's labels. A rule without an id
+// gets a random one. The response lists the shards that have not applied the rule yet;
+// jobs on those shards may still start until they do.
 func (c *Client) CreatePauseRule(
 	ctx context.Context, req *carillonv1.CreatePauseRuleRequest,
 ) (*carillonv1.CreatePauseRuleResponse, error) {
@@ -18,30 +19,31 @@ func (c *Client) CreatePauseRule(
 		req = proto.CloneOf(req)
 		req.Rule.Id = newKey()
 	}
-	return unary(ctx, c, identified, c.pauses.CreatePauseRule, req)
+	return unary(ctx, c, idempotent, c.pauses.CreatePauseRule, req)
 }
 
-// GetPauseRule reads a rule. ErrNotFound if there is none of this id.
+// GetPauseRule returns a pause rule, or [ErrNotFound] if there is none with that id.
 func (c *Client) GetPauseRule(ctx context.Context, req *carillonv1.GetPauseRuleRequest) (*carillonv1.PauseRule, error) {
-	res, err := unary(ctx, c, identified, c.pauses.GetPauseRule, req)
+	res, err := unary(ctx, c, idempotent, c.pauses.GetPauseRule, req)
 	return res.GetRule(), err
 }
 
-// ListPauseRules reads all rules, page after page: see ListJobs.
+// ListPauseRules iterates over all pause rules, paging like [Client.ListJobs].
 func (c *Client) ListPauseRules(
 	ctx context.Context, req *carillonv1.ListPauseRulesRequest,
 ) iter.Seq2[*carillonv1.PauseRule, error] {
 	req = proto.CloneOf(req)
 	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.PauseRule, string, error) {
 		req.PageToken = token
-		res, err := unary(ctx, c, identified, c.pauses.ListPauseRules, req)
+		res, err := unary(ctx, c, idempotent, c.pauses.ListPauseRules, req)
 		return res.GetRules(), res.GetNextPageToken(), err
 	})
 }
 
-// DeletePauseRule ends a pause. It is repeated only if nothing was done.
+// DeletePauseRule deletes a pause rule, which lifts its pause. It is retried only if
+// the failed try is known to have had no effect.
 func (c *Client) DeletePauseRule(
 	ctx context.Context, req *carillonv1.DeletePauseRuleRequest,
 ) (*carillonv1.DeletePauseRuleResponse, error) {
-	return unary(ctx, c, unidentified, c.pauses.DeletePauseRule, req)
+	return unary(ctx, c, nonIdempotent, c.pauses.DeletePauseRule, req)
 }

@@ -6,13 +6,15 @@ import (
 	"time"
 )
 
-// slots bound what a worker holds: executions whose handler runs or waits for a place by its concurrency and prefetch, those
-// whose completion is not settled yet by that and another claim's worth. One goroutine waits on them.
+// slots limits how many executions a worker claims. Executions that are running or
+// prefetched (handling) are limited to concurrency plus prefetch. Those plus the ones
+// whose completion is unacknowledged (holding) may exceed that by one claim batch.
+// Only one goroutine may call wait.
 type slots struct {
 	mu       sync.Mutex
 	handling int
 	holding  int
-	// wanted is how many free slots wake who waits, changed has a token when there are.
+	// changed is signalled when at least wanted slots are free.
 	wanted  int
 	changed chan struct{}
 
@@ -26,10 +28,11 @@ func newSlots(handlers, claimBatch int) *slots {
 	}
 }
 
-// free is how many slots are. The lock is held.
+// free returns the number of free slots. The caller must hold s.mu.
 func (s *slots) free() int { return min(s.handlers-s.handling, s.executions-s.holding) }
 
-// want returns how many slots are free, and has changed tell when n are.
+// want returns the number of free slots, and arranges for changed to be signalled when
+// n are free.
 func (s *slots) want(n int) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -44,7 +47,8 @@ func (s *slots) take(n int) {
 	s.holding += n
 }
 
-// handled says that a handler has ended, settled that its completion is answered.
+// handled records that a handler has returned, and settled that its completion is
+// done.
 func (s *slots) handled() { s.give(1, 0) }
 func (s *slots) settled() { s.give(0, 1) }
 
@@ -63,8 +67,8 @@ func (s *slots) give(handling, holding int) {
 	}
 }
 
-// wait returns how many slots are free once there is one, or some after a linger while most are taken. It returns early
-// when ctx ends.
+// wait blocks until a slot is free and returns the number of free slots. If only a few
+// are free, it waits up to slotsLinger for more. It returns early when ctx ends.
 func (s *slots) wait(ctx context.Context) int {
 	for ctx.Err() == nil && s.want(1) < 1 {
 		select {

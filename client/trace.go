@@ -13,12 +13,13 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// traceContext is the W3C's: the headers traceparent and tracestate.
+// traceContext propagates the W3C Trace Context headers, traceparent and tracestate.
 var traceContext propagation.TraceContext
 
-// traced is job with the trace of ctx in its headers, if there is one and job has none: a one-shot belongs to the trace that
-// made it. A recurring job does not: its executions of years to come would all be of that trace. What is created again has
-// other headers then, which the server does not count as a difference.
+// traced returns a one-shot job with the trace context of ctx added to its headers,
+// unless it already has one. Recurring jobs are left alone, because years of
+// executions would otherwise belong to one trace. A repeated create may carry
+// different trace headers; the server does not treat that as a conflict.
 func traced(ctx context.Context, job *JobSpec) *JobSpec {
 	switch job.GetSchedule().GetWhen().(type) {
 	case *carillonv1.Schedule_At, *carillonv1.Schedule_Delay:
@@ -38,7 +39,8 @@ func traced(ctx context.Context, job *JobSpec) *JobSpec {
 	return with
 }
 
-// traceOf is ctx with the trace that the job's headers name as the remote one.
+// traceOf returns ctx with the trace context from the job's headers as the remote
+// parent.
 func traceOf(ctx context.Context, e *Execution) context.Context {
 	if e.Headers["traceparent"] == "" {
 		return ctx
@@ -46,8 +48,10 @@ func traceOf(ctx context.Context, e *Execution) context.Context {
 	return traceContext.Extract(ctx, propagation.MapCarrier(e.Headers))
 }
 
-// Tracing is a Middleware that makes a span of each attempt, named after the queue, within the trace of the job's headers.
-// Without it handlers find that trace's context all the same, and make their own spans of it.
+// Tracing returns a [Middleware] that records an OpenTelemetry span for each attempt.
+// The span is named after the queue and belongs to the trace in the job's headers.
+// Even without this middleware, a handler's context carries that trace, so the handler
+// can start its own spans in it.
 func Tracing(tracer trace.Tracer) Middleware {
 	return func(next Handler) Handler {
 		return func(ctx context.Context, e *Execution) ([]byte, error) {

@@ -15,8 +15,9 @@ import (
 	"connectrpc.com/connect"
 )
 
-// newTransport speaks HTTP/2 alone, also without TLS. Its calls share a connection, and another is opened only when those
-// there are carry as many calls as the server allows.
+// newTransport returns a transport that uses only HTTP/2, with or without TLS. Calls
+// share one connection; another is opened only when the existing ones have reached the
+// server's stream limit.
 func newTransport(addresses int) *http.Transport {
 	plain := &net.Dialer{Timeout: 3 * time.Second, KeepAlive: 15 * time.Second}
 	t := newTransportOver(plain.DialContext, secureDial(plain, new(tls.Config)))
@@ -40,19 +41,21 @@ func newTransportOver(plain, secure dial) *http.Transport {
 		Protocols:      protocols,
 		DialContext:    sharingFailures(plain),
 		DialTLSContext: sharingFailures(secure),
-		// Not the connections to a node but those that are not full: without it each call of a first burst dials.
+		// For HTTP/2 this limits only connections with spare streams. Without it,
+		// every call in an initial burst would dial.
 		MaxConnsPerHost:    1,
 		IdleConnTimeout:    90 * time.Second,
 		DisableCompression: true,
-		// A peer that vanished without a word is noticed by a ping.
+		// Pings detect a peer that disappeared without closing the connection.
 		HTTP2: &http.HTTP2Config{SendPingTimeout: 15 * time.Second, PingTimeout: 5 * time.Second},
 	}
 }
 
 type dial = func(ctx context.Context, network, address string) (net.Conn, error)
 
-// sharingFailures lets tries that waited for a dial that failed fail with it. Otherwise they would dial one after the
-// other, and find out about a node that is away only in turn.
+// sharingFailures makes a failed dial also fail the tries that were queued behind it.
+// Otherwise they would dial one after another, and each would wait to learn that the
+// node is down.
 func sharingFailures(next dial) dial {
 	type failure struct {
 		at  time.Time
@@ -79,27 +82,31 @@ func sharingFailures(next dial) dial {
 	}
 }
 
-// endpoints are the addresses of a cluster's nodes. One is in use until it is found unavailable; then the next one is. After a
-// while away the first one is looked at, and used again if it answers: otherwise all clients would gather at one node as
-// nodes are restarted one after the other.
+// endpoints tracks which of a cluster's addresses is in use. The client uses one until
+// it is unavailable and then moves to the next. After a failover it periodically
+// probes the first address and switches back if it responds; otherwise a rolling
+// restart would leave all clients on the same node. It is safe for concurrent use.
 type endpoints struct {
 	urls []*url.URL
 	used atomic.Uint32
 
 	mu sync.Mutex
-	// returns is when the first one is looked at, back when it was last returned to: in vain so soon after, it is left alone
-	// for longer.
-	returns, back time.Time
-	away          time.Duration
-	// doubts has a channel for each, which is closed and replaced when a try there had no answer.
-	doubts []chan struct{}
+	// nextProbe is when the first endpoint is probed next, and returnedAt is when the
+	// client last switched back to it. If it fails again soon after that, probeDelay
+	// grows.
+	nextProbe, returnedAt time.Time
+	probeDelay            time.Duration
+	// suspicions has one channel per endpoint, which is closed and replaced when a try
+	// there gets no response.
+	suspicions []chan struct{}
 }
 
-// A client stays away from its first endpoint for minAway, and for twice as long, up to maxAway, each time that it is found
-// unavailable within maxAway of the return.
+// After a failover, the first endpoint is probed every minProbeDelay. The delay
+// doubles, up to maxProbeDelay, each time the endpoint fails again within
+// maxProbeDelay of the client's return to it.
 const (
-	minAway = 30 * time.Second
-	maxAway = 5 * time.Minute
+	minProbeDelay = 30 * time.Second
+	maxProbeDelay = 5 * time.Minute
 )
 
 func parseEndpoints(address string) (*endpoints, error) {
@@ -120,67 +127,68 @@ func parseEndpoints(address string) (*endpoints, error) {
 			return nil, fmt.Errorf("parse address %q: want host:port or http(s)://host:port", part)
 		}
 		u.Path = strings.TrimSuffix(u.Path, "/")
-		e.urls, e.doubts = append(e.urls, u), append(e.doubts, make(chan struct{}))
+		e.urls, e.suspicions = append(e.urls, u), append(e.suspicions, make(chan struct{}))
 	}
 	return e, nil
 }
 
-// current is the index of the endpoint in use.
+// current returns the index of the endpoint in use.
 func (e *endpoints) current() uint32 { return e.used.Load() }
 
-// lookIsDue reports, to one caller, that it is time to look at the first one. The next look is due after as long again.
-func (e *endpoints) lookIsDue(now time.Time) bool {
+// probeIsDue reports whether the caller should probe the first endpoint now. If so, it
+// schedules the next probe, so that only one caller gets true.
+func (e *endpoints) probeIsDue(now time.Time) bool {
 	if e.current() == 0 {
 		return false
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if now.Before(e.returns) {
+	if now.Before(e.nextProbe) {
 		return false
 	}
-	e.returns = now.Add(e.away)
+	e.nextProbe = now.Add(e.probeDelay)
 	return true
 }
 
-// goBack returns to the first one, which has answered.
+// goBack switches back to the first endpoint after a successful probe.
 func (e *endpoints) goBack(now time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.used.Store(0)
-	e.back = now
+	e.returnedAt = now
 }
 
-// leave moves on from the endpoint at index, unless another call did so already.
+// leave fails over from the endpoint at index, unless another call already did.
 func (e *endpoints) leave(index uint32, now time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if !e.used.CompareAndSwap(index, (index+1)%uint32(len(e.urls))) || index != 0 {
 		return
 	}
-	if e.away = min(2*e.away, maxAway); e.away == 0 || now.Sub(e.back) > maxAway {
-		e.away = minAway
+	if e.probeDelay = min(2*e.probeDelay, maxProbeDelay); e.probeDelay == 0 || now.Sub(e.returnedAt) > maxProbeDelay {
+		e.probeDelay = minProbeDelay
 	}
-	e.returns = now.Add(e.away)
+	e.nextProbe = now.Add(e.probeDelay)
 }
 
-// doubt says that a try at index had no answer.
-func (e *endpoints) doubt(index uint32) {
+// suspect signals that a try at the endpoint at index got no response.
+func (e *endpoints) suspect(index uint32) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	close(e.doubts[index])
-	e.doubts[index] = make(chan struct{})
+	close(e.suspicions[index])
+	e.suspicions[index] = make(chan struct{})
 }
 
-// doubted is closed by the next doubt of index.
-func (e *endpoints) doubted(index uint32) <-chan struct{} {
+// nextSuspicion returns a channel that the next call of suspect for index closes.
+func (e *endpoints) nextSuspicion(index uint32) <-chan struct{} {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.doubts[index]
+	return e.suspicions[index]
 }
 
 type endpointKey struct{}
 
-// chosenEndpoint is the endpoint of a try, and when it began.
+// chosenEndpoint records the endpoint of a try and when the try began.
 type chosenEndpoint struct {
 	url   *url.URL
 	since time.Time
@@ -190,7 +198,7 @@ func withEndpoint(ctx context.Context, u *url.URL) context.Context {
 	return context.WithValue(ctx, endpointKey{}, chosenEndpoint{u, time.Now()})
 }
 
-// endpointDoer puts the endpoint chosen for a try into its request.
+// endpointDoer sends each request to the endpoint stored in its context.
 type endpointDoer struct{ next connect.HTTPClient }
 
 func (d *endpointDoer) Do(req *http.Request) (*http.Response, error) {

@@ -88,13 +88,13 @@ func TestEndpointsReturnToTheFirst(t *testing.T) {
 	}
 	// The first one answers every look.
 	usedAt := func(now time.Time) uint32 {
-		if e.lookIsDue(now) {
+		if e.probeIsDue(now) {
 			e.goBack(now)
 		}
 		return e.current()
 	}
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	for n, away := range []time.Duration{minAway, 2 * minAway, 4 * minAway, 8 * minAway, maxAway, maxAway} {
+	for n, away := range []time.Duration{minProbeDelay, 2 * minProbeDelay, 4 * minProbeDelay, 8 * minProbeDelay, maxProbeDelay, maxProbeDelay} {
 		e.leave(0, now)
 		e.leave(0, now) // another call that had used it
 		if at := usedAt(now.Add(away - 1)); at != 1 {
@@ -108,9 +108,9 @@ func TestEndpointsReturnToTheFirst(t *testing.T) {
 			t.Errorf("%d: it does not return after %s", n, away)
 		}
 	}
-	now = now.Add(maxAway + 1)
+	now = now.Add(maxProbeDelay + 1)
 	e.leave(0, now)
-	if usedAt(now.Add(minAway)) != 0 {
+	if usedAt(now.Add(minProbeDelay)) != 0 {
 		t.Error("a long stay does not count as a return that worked")
 	}
 }
@@ -121,7 +121,7 @@ func TestOneEndpointStays(t *testing.T) {
 		t.Fatal(err)
 	}
 	e.leave(0, time.Now())
-	if e.current() != 0 || e.lookIsDue(time.Now().Add(maxAway)) {
+	if e.current() != 0 || e.probeIsDue(time.Now().Add(maxProbeDelay)) {
 		t.Error("there is no other")
 	}
 }

@@ -6,9 +6,10 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// VerifyCluster has all replicas of shards compared and checked, of all shards if none is named. What is wrong stands in the
-// answer and is no error. It takes as long as reading every row of theirs does: give it few shards at a time, and ctx a
-// deadline.
+// VerifyCluster checks the consistency of the given shards, or of all shards if none
+// is given, and compares their replicas. Problems are reported in the response, not as
+// an error. Verification reads every row, so pass a few shards at a time and give ctx
+// a generous deadline.
 func (c *Client) VerifyCluster(
 	ctx context.Context, req *carillonv1.VerifyClusterRequest,
 ) (*carillonv1.VerifyClusterResponse, error) {

@@ -18,68 +18,96 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// Handler runs one execution. ctx ends when the lease is lost, the execution is cancelled or the worker has stopped for
-// longer than its grace; context.Cause tells which. A nil error completes the execution with result; another fails the
-// attempt, unless it is made by NonRetryable, RetryAfter, SnoozeUntil, SnoozeFor or Release. A panic is a failure. A handler must end when ctx
-// does: the worker keeps its lease until then.
+// Handler runs one attempt of an execution. A worker calls it concurrently, from up to
+// [WorkerConfig.Concurrency] goroutines.
+//
+// Returning a nil error completes the execution and stores result, which may be nil.
+// Returning an error or panicking fails the attempt, and the job's retry policy
+// decides what happens next. Use [NonRetryable], [RetryAfter], [SnoozeUntil],
+// [SnoozeFor] or [Release] for other outcomes.
+//
+// ctx is cancelled when the lease is lost, the execution is cancelled, or the worker's
+// shutdown grace period ends; [context.Cause] returns [ErrLeaseLost], [ErrCancelled]
+// or [ErrShutdown]. The handler must then return promptly: the worker waits for it,
+// and keeps renewing a lease that it still has.
 type Handler func(ctx context.Context, e *Execution) (result []byte, err error)
 
-// WorkerConfig says what a worker takes and how. Only Queues is required.
+// WorkerConfig configures a [Worker]. Only Queues is required.
 type WorkerConfig struct {
-	// Queues to take from, 1 to 64.
+	// Queues lists the queues to claim from, 1 to 64 of them.
 	Queues []string
-	// Weights of Queues by name, 1 to 1,000; those without one have 1. With 3 and 1 three of four executions are of the first while
-	// both have some ready.
+	// Weights gives queues a relative weight from 1 to 1,000; the default is 1. With
+	// weights 3 and 1, the first queue supplies three of every four executions while
+	// both have work ready.
 	Weights map[string]int
-	// Name is shown in history. Default: host name and process id.
+	// Name identifies the worker in execution history. Default: the host name and
+	// process id.
 	Name string
-	// Concurrency is how many handlers run at once. Default: 10.
+	// Concurrency is the maximum number of handlers that run at once. Default: 10.
 	Concurrency int
-	// ClaimBatch is how many executions one call asks for at most, 1 to 1,000. Default: Concurrency and Prefetch, at most 1,000.
+	// ClaimBatch is the maximum number of executions per claim request, 1 to 1,000.
+	// Default: Concurrency plus Prefetch, capped at 1,000.
 	ClaimBatch int
-	// ClaimBytes limits the total size of the executions that one call brings, at most 32 MiB. A call always brings at least one
-	// if any is ready. Default: the server's, 3 MiB.
+	// ClaimBytes limits the total size of the executions in one claim, up to 32 MiB. A
+	// claim always returns at least one execution if any is ready. Default: the
+	// server's limit of 3 MiB.
 	ClaimBytes int
-	// Prefetch is how many more executions than there are places may be claimed, at most 1,000: they wait here with their leases
-	// kept alive, so that handlers much shorter than a call find their next one at once. Others cannot have them meanwhile.
-	// What was not begun is given back when the worker stops. Default: 0.
+	// Prefetch is how many executions to claim beyond Concurrency, up to 1,000. It
+	// helps when handlers are much faster than a round trip to the server. Prefetched
+	// executions wait in the worker with their leases renewed, so other workers cannot
+	// run them. They are released if the worker stops before starting them. Default:
+	// 0.
 	Prefetch int
-	// Middleware wraps the handler, the first outermost.
+	// Middleware wraps the handler. The first element is the outermost.
 	Middleware []Middleware
-	// Metrics are told what happens, if they are set: see NewMetrics.
+	// Metrics, if set, receives the worker's metrics. See [NewMetrics].
 	Metrics *Metrics
-	// Lease is how long an execution stays with a worker that has fallen silent, 1 s to 24 h. Default: each job's own.
+	// Lease is how long the worker may go without a heartbeat before it loses an
+	// execution, from 1 second to 24 hours. Default: each job's own lease duration.
 	Lease time.Duration
-	// Wait is how long a call waits for work, at most 60 s. Default: 30 s.
+	// Wait is how long a claim long-polls for work, up to 60 seconds. Default: 30
+	// seconds.
 	Wait time.Duration
-	// Gate, if it is set, is asked before each claim how many of the free places may be filled now, for a worker that depends
-	// on something which may be away. It waits until that is at least one or ctx ends; after another answer it is asked again
-	// a second later. What a claim brings that was sent before is given to the handler all the same: see Release.
+	// Gate, if set, is called before each claim with the number of free slots, and
+	// returns how many executions to claim. Use it to stop claiming while a dependency
+	// is down. It should block until it can return at least 1 or ctx ends; if it
+	// returns less, it is called again a second later. Executions from a claim that
+	// was already in flight still reach the handler, which can [Release] them.
 	Gate func(ctx context.Context, free int) int
-	// Grace is how long handlers may go on after Run's context has ended. A server that is away is told how they ended when it
-	// is back within the grace, or within 10 s after the last handler has ended. Default: 20 s; negative: none.
+	// Grace is the graceful shutdown period: how long running handlers may continue
+	// after Run's context is cancelled. If the server is unreachable, the worker keeps
+	// trying to report their outcomes until the grace period is over and 10 seconds
+	// have passed since the last handler returned. Default: 20 seconds. A negative
+	// value means no grace period.
 	Grace time.Duration
-	// Hurry ends what is left of the grace when it is closed, or at once if it was closed before: for a second signal. It
-	// does not stop a worker by itself. Default: nil, never.
+	// Hurry, when closed, ends the grace period early, for example on a second
+	// interrupt signal. If it is already closed at shutdown, there is no grace period.
+	// Closing it does not by itself stop the worker. Default: nil.
 	Hurry <-chan struct{}
-	// Logger is told of failed attempts, lost leases, panics and calls that fail; of claims the first time and when one is answered again.
-	// Default: the client's if it was given one, else slog.Default().
+	// Logger receives failed attempts, lost leases, panics and failed calls. Retries
+	// of a failing claim are logged once, and again on recovery. Default: the logger
+	// passed to [WithLogger], or else [slog.Default].
 	Logger *slog.Logger
-	// QuietFailures keeps failed attempts out of the log, for a handler or middleware that logs them itself. Default: each is a warning.
+	// QuietFailures turns off the warning logged for each failed attempt. Set it if
+	// the handler or a middleware logs failures itself.
 	QuietFailures bool
 }
 
-// Worker claims executions and runs them. Make it with NewWorker.
+// Worker claims executions from queues and runs a [Handler] for each. It renews their
+// leases with heartbeats while they run and reports their outcomes to the server.
+// Create one with [NewWorker] and start it with [Worker.Run].
 type Worker struct {
 	client  *Client
 	config  WorkerConfig
 	handler Handler
-	// invalid is what is wrong with the configuration or the handler, or nil.
+	// invalid is the validation error for the configuration or the handler, or nil.
 	invalid *Error
 	weights map[string]uint32
 }
 
-// NewWorker makes a worker of config's queues. If config is beyond a limit or there is no handler, Validate and Run say so.
+// NewWorker returns a worker that runs handler for the executions in config.Queues. An
+// invalid configuration or a nil handler is reported by [Worker.Validate] and
+// [Worker.Run].
 func NewWorker(c *Client, config WorkerConfig, handler Handler) *Worker {
 	if config.Name == "" {
 		config.Name = defaultName()
@@ -102,7 +130,8 @@ func NewWorker(c *Client, config WorkerConfig, handler Handler) *Worker {
 	return &Worker{client: c, config: config, handler: handler, invalid: config.validate(handler), weights: config.weights()}
 }
 
-// Validate is the error, an ErrInvalid that names the field, with which Run would end at once, or nil.
+// Validate checks the worker's configuration without running it. It returns nil, or an
+// [ErrInvalid] error that names the field.
 func (w *Worker) Validate() error {
 	if w.invalid != nil {
 		return w.invalid
@@ -149,7 +178,7 @@ func (c WorkerConfig) validate(handler Handler) *Error {
 	return nil
 }
 
-// weights are Weights as claims have them.
+// weights converts Weights to the type used in claim requests.
 func (c WorkerConfig) weights() map[string]uint32 {
 	weights := make(map[string]uint32, len(c.Weights))
 	for queue, weight := range c.Weights {
@@ -158,7 +187,8 @@ func (c WorkerConfig) weights() map[string]uint32 {
 	return weights
 }
 
-// defaultName is the host's name, as far as names allow its characters, and the process id.
+// defaultName returns the host name, with characters that worker names do not allow
+// replaced, followed by the process id.
 func defaultName() string {
 	host, err := os.Hostname()
 	if err != nil {
@@ -173,11 +203,16 @@ func defaultName() string {
 	return fmt.Sprintf("%.100s-%d", host, os.Getpid())
 }
 
-// Run claims and runs executions until ctx ends or the server refuses the claims for good, which is the error it returns; a
-// configuration beyond a limit is an ErrInvalid that names the field.
-// Then it claims no more, lets handlers go on for the grace, ends their contexts with ErrShutdown, waits for them, and
-// gives back uncounted what they did not finish. It returns nil if ctx ended it, whatever was left. A Worker can be run
-// again, and more than once at a time.
+// Run claims and runs executions until ctx is cancelled or the server permanently
+// rejects a claim. It keeps retrying while the server is unreachable.
+//
+// Run then shuts down gracefully. It stops claiming, gives running handlers
+// [WorkerConfig.Grace] to finish, cancels their contexts with [ErrShutdown] and waits
+// for them to return. Unfinished executions are released without counting an attempt.
+//
+// Run returns nil if ctx was cancelled, even if work was left unfinished. Otherwise it
+// returns the server's error, or the error of [Worker.Validate]. Run may be called
+// again, and concurrently.
 func (w *Worker) Run(ctx context.Context) error {
 	if err := w.Validate(); err != nil {
 		return fmt.Errorf("run worker: %w", err)
@@ -189,8 +224,9 @@ func (w *Worker) Run(ctx context.Context) error {
 	return err
 }
 
-// claims takes executions while there are slots for them. A claim whose answer is lost keeps its id and its size until it
-// has one, so that what was leased is not left to expire.
+// claims is the claim loop: it claims executions whenever slots are free. If a
+// response is lost, the claim is retried with the same id and size, so that leases the
+// server already granted are recovered instead of left to expire.
 func (r *run) claims(ctx context.Context) error {
 	id, n := newKey(), 0 // n is 0 until the claim is sent
 	for failures := 0; ; {
@@ -208,11 +244,11 @@ func (r *run) claims(ctx context.Context) error {
 		res, repeated, err := r.claim(ctx, id, failures == 0, n, r.worker.config.Wait)
 		switch {
 		case err == nil:
-			r.sayAnswered()
+			r.logClaimRecovery()
 			id, n, failures = newKey(), 0, 0
 			r.start(ctx, res.GetLeases(), repeated)
 			if res.GetHeartbeatNow() {
-				r.held.hurry(time.Now())
+				r.activeLeases.expediteAll(time.Now())
 			}
 		case ctx.Err() != nil:
 			r.executions.Go(func() { r.reclaim(id, n) })
@@ -227,7 +263,8 @@ func (r *run) claims(ctx context.Context) error {
 	}
 }
 
-// gate is how many of the free places may be filled; none if ctx has ended.
+// gate returns how many of the free slots WorkerConfig.Gate admits, or 0 if ctx ended
+// while it waited.
 func (r *run) gate(ctx context.Context, free int) int {
 	if r.worker.config.Gate == nil {
 		return free
@@ -242,7 +279,7 @@ func (r *run) gate(ctx context.Context, free int) int {
 	return admitted
 }
 
-// claim makes the call, and reports whether it was sent more than once under its id.
+// claim calls Claim and reports whether this claim id was sent more than once.
 func (r *run) claim(
 	ctx context.Context, id string, firstTry bool, n int, wait time.Duration,
 ) (res *carillonv1.ClaimResponse, repeated bool, err error) {
@@ -256,37 +293,37 @@ func (r *run) claim(
 	ctx, cancel := context.WithTimeout(ctx, wait+3*tryTimeout)
 	defer cancel()
 	c := r.worker.client
-	p := policy{identified: true, polls: true, try: wait + tryTimeout, retrying: func(failed *Error, address string, delay time.Duration) {
+	p := policy{idempotent: true, longPoll: true, try: wait + tryTimeout, retrying: func(failed *Error, address string, delay time.Duration) {
 		req.FirstTry = false
-		r.sayUnanswered(failed, address, delay)
+		r.logClaimFailure(failed, address, delay)
 	}}
 	began := time.Now()
 	res, err = unary(ctx, c, p, c.workers.Claim, req)
 	if ctx.Err() == nil {
-		r.metrics().claimAnswered(len(res.GetLeases()), time.Since(began), err)
+		r.metrics().claimFinished(len(res.GetLeases()), time.Since(began), err)
 	}
 	return res, !req.FirstTry, err
 }
 
-// sayUnanswered tells at once that a claim failed and what comes next, but not again until one was answered. It runs on the
-// goroutine of claims.
-func (r *run) sayUnanswered(failed *Error, address string, delay time.Duration) {
-	if r.unanswered {
+// logClaimFailure logs the first failed claim of an outage and suppresses the rest. It
+// runs on the claim loop's goroutine.
+func (r *run) logClaimFailure(failed *Error, address string, delay time.Duration) {
+	if r.claimFailing {
 		return
 	}
-	r.unanswered = true
-	r.log.Warn("claim failed, trying until one is answered", "error", failed, "next", address, "delay", delay)
+	r.claimFailing = true
+	r.log.Warn("claim failed, retrying until the server responds", "error", failed, "next", address, "delay", delay)
 }
 
-func (r *run) sayAnswered() {
-	if r.unanswered {
-		r.unanswered = false
-		r.log.Info("claims are answered again")
+func (r *run) logClaimRecovery() {
+	if r.claimFailing {
+		r.claimFailing = false
+		r.log.Info("claims are succeeding again")
 	}
 }
 
-// reclaim asks for what the claim that the end of the run interrupted, if it was sent, may have been granted, to give it
-// back at once.
+// reclaim repeats a claim that shutdown interrupted, and releases any leases that the
+// server had granted for it. n is 0 if the claim was never sent.
 func (r *run) reclaim(id string, n int) {
 	if n == 0 {
 		return
@@ -295,16 +332,17 @@ func (r *run) reclaim(id string, n int) {
 	defer cancel()
 	res, _, err := r.claim(ctx, id, false, n, 0)
 	if err != nil {
-		r.log.Debug("last claim not settled", "error", err)
+		r.log.Debug("could not recover the claim interrupted by shutdown", "error", err)
 		return
 	}
 	r.release(res.GetLeases())
 }
 
-// isFinal reports whether a call must fail again: the request is at fault.
+// isFinal reports whether the server rejected the request itself, so that a retry
+// would fail too.
 func isFinal(err error) bool {
 	var failed *Error
-	if !errors.As(err, &failed) || !failed.answered {
+	if !errors.As(err, &failed) || !failed.fromServer {
 		return false
 	}
 	switch failed.Code {

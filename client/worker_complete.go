@@ -11,18 +11,20 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// completion is an attempt's end on its way to the server.
+// completion is an attempt's outcome, queued in the merger or in flight.
 type completion struct {
 	item *carillonv1.CompleteItem
 	size int
-	// settled has room for the one answer.
+	// settled is buffered and receives the one result.
 	settled chan error
 }
 
 func (c *completion) bytes() int { return c.size }
 
-// settle tells the server how an attempt ended, until it is answered or the run's work ends. An answer that the item can
-// never be taken as it is, a snooze that is too long say, fails the attempt instead, so that it is not left hanging.
+// settle reports an attempt's outcome, retrying until the server responds or r.work is
+// cancelled. If the server rejects the outcome as invalid, such as a snooze that is
+// too long, settle reports a failure instead, so that the execution is not left
+// leased.
 func (r *run) settle(item *carillonv1.CompleteItem) {
 	replaced := false
 	for tries := 1; ; tries++ {
@@ -35,18 +37,18 @@ func (r *run) settle(item *carillonv1.CompleteItem) {
 		var failed *Error
 		switch {
 		case r.work.Err() != nil:
-			log.Warn("completion not delivered: when the lease has ended the attempt counts as lost, and the next one follows if one is left",
+			log.Warn("completion not delivered: the attempt will count as lost when its lease expires, and will be retried if attempts remain",
 				"succeeded", item.GetSucceeded() != nil, "error", err)
 			return
 		case errors.Is(err, ErrStaleLease), errors.Is(err, ErrAlreadyExists), errors.Is(err, ErrNotFound):
-			log.Warn("completion refused", "error", err)
+			log.Warn("completion rejected", "error", err)
 			return
 		case errors.Is(err, ErrInvalid) && !replaced:
-			log.Warn("outcome refused, the attempt fails instead", "error", err)
+			log.Warn("outcome rejected, reporting the attempt as failed instead", "error", err)
 			item.Outcome = failure(&carillonv1.Failed{Error: errorText(fmt.Errorf("outcome refused: %w", err))})
 			replaced = true
 		case isFinal(err):
-			log.Error("completion refused", "error", err)
+			log.Error("completion rejected", "error", err)
 			return
 		}
 		errors.As(err, &failed)
@@ -66,7 +68,7 @@ func (r *run) completeMerged(item *carillonv1.CompleteItem) error {
 	return <-c.settled
 }
 
-// sendCompletions settles a batch.
+// sendCompletions sends a batch and delivers each item's result.
 func (r *run) sendCompletions(batch []*completion) {
 	req := &carillonv1.CompleteRequest{
 		Worker: r.worker.config.Name, Items: make([]*carillonv1.CompleteItem, len(batch)),
@@ -77,13 +79,14 @@ func (r *run) sendCompletions(batch []*completion) {
 	ctx, cancel := context.WithTimeout(r.work, 2*tryTimeout)
 	defer cancel()
 	client := r.worker.client
-	res, err := unary(ctx, client, identified, client.workers.Complete, req)
+	res, err := unary(ctx, client, idempotent, client.workers.Complete, req)
 	if err == nil && len(res.GetResults()) != len(batch) {
 		err = fmt.Errorf("complete executions: %d results for %d items", len(res.GetResults()), len(batch))
 	}
-	// Refused whole for one of them: each must hear what is wrong with its own.
+	// One invalid item can fail the whole request. Split the batch so that only that
+	// item gets the error.
 	var failed *Error
-	if len(batch) > 1 && errors.As(err, &failed) && failed.answered && failed.Code == connect.CodeInvalidArgument {
+	if len(batch) > 1 && errors.As(err, &failed) && failed.fromServer && failed.Code == connect.CodeInvalidArgument {
 		half := len(batch) / 2
 		r.sendCompletions(batch[:half])
 		r.sendCompletions(batch[half:])

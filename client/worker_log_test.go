@@ -45,7 +45,7 @@ func TestWorkerSaysThatNoServerAnswers(t *testing.T) {
 			return log.String()
 		}
 		first := said()
-		for _, part := range []string{"level=WARN", "claim failed, trying until one is answered", "away", "next=http://10.0.0.2:2", "delay=0s"} {
+		for _, part := range []string{"level=WARN", "claim failed, retrying until the server responds", "away", "next=http://10.0.0.2:2", "delay=0s"} {
 			if !strings.Contains(first, part) {
 				t.Errorf("after a millisecond the log has no %q: %s", part, first)
 			}
@@ -58,7 +58,7 @@ func TestWorkerSaysThatNoServerAnswers(t *testing.T) {
 		id := create(t, c, client.Job{ID: "a"})
 		until(t, s, id, succeeded)
 		stop()
-		if now := said(); strings.Count(now, "\n") != 2 || !strings.Contains(now, "level=INFO msg=\"claims are answered again\"") {
+		if now := said(); strings.Count(now, "\n") != 2 || !strings.Contains(now, "level=INFO msg=\"claims are succeeding again\"") {
 			t.Errorf("when it was over the log had: %s", now)
 		}
 		if err := c.Close(); err != nil {
@@ -84,8 +84,8 @@ func TestWorkerSaysOnceThatHeartbeatsFail(t *testing.T) {
 		until(t, s, id, succeeded)
 		stop()
 		if s.Calls("Heartbeat") < 60 || strings.Count(log.String(), "\n") != 2 ||
-			!strings.Contains(log.String(), `level=WARN msg="heartbeat failed, trying until one is answered"`) ||
-			!strings.Contains(log.String(), `level=INFO msg="heartbeats are answered again"`) {
+			!strings.Contains(log.String(), `level=WARN msg="heartbeat failed, retrying until the server responds"`) ||
+			!strings.Contains(log.String(), `level=INFO msg="heartbeats are succeeding again"`) {
 			t.Errorf("after %d heartbeats the log has:\n%s", s.Calls("Heartbeat"), &log)
 		}
 	})
@@ -195,8 +195,8 @@ func TestWorkerSaysOnceThatAShardIsAway(t *testing.T) {
 		}
 		stop()
 		if s.beats.Load() < 10 || strings.Count(log.String(), "\n") != 2 ||
-			!strings.Contains(log.String(), `level=WARN msg="heartbeat failed, trying until one is answered"`) ||
-			!strings.Contains(log.String(), `level=INFO msg="heartbeats are answered again"`) {
+			!strings.Contains(log.String(), `level=WARN msg="heartbeat failed, retrying until the server responds"`) ||
+			!strings.Contains(log.String(), `level=INFO msg="heartbeats are succeeding again"`) {
 			t.Errorf("after %d heartbeats the log has: %s", s.beats.Load(), log.String())
 		}
 		if err := c.Close(); err != nil {

@@ -14,34 +14,39 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// run is one Run of a worker.
+// run is the state of one call of Worker.Run. The caller's goroutine runs the claim
+// loop, one background goroutine schedules heartbeats, and each execution gets a
+// goroutine that calls the handler and then reports the outcome. stop waits for all of
+// them.
 type run struct {
-	worker *Worker
-	log    *slog.Logger
-	slots  *slots
-	line   *line
-	held   *held
-	// handler is the worker's within its middleware.
+	worker       *Worker
+	log          *slog.Logger
+	slots        *slots
+	runQueue     *runQueue
+	activeLeases *activeLeases
+	// handler is the worker's handler wrapped in its middleware.
 	handler Handler
-	// unanswered: the last claim failed, and that was told.
-	unanswered bool
+	// claimFailing is set from when a claim failure is logged until a claim succeeds.
+	claimFailing bool
 
-	// work outlives Run's context: heartbeats and completions go on under it until everything is settled.
+	// work is the context of heartbeats and completions. It outlives Run's context, so
+	// that they continue during shutdown.
 	work    context.Context
 	endWork context.CancelFunc
-	// handling is what handlers' contexts are made of.
+	// handling is the parent of all handler contexts.
 	handling    context.Context
 	endHandling context.CancelCauseFunc
 
 	completions *merger[*completion]
-	// handlers run user code; executions go on until their completion is settled.
+	// handlers counts executions until their handler returns, and executions until
+	// their completion is done. background counts all other goroutines.
 	handlers, executions, background sync.WaitGroup
 }
 
 func newRun(ctx context.Context, w *Worker) *run {
-	r := &run{worker: w, log: w.config.Logger.With("worker", w.config.Name), held: newHeld()}
+	r := &run{worker: w, log: w.config.Logger.With("worker", w.config.Name), activeLeases: newActiveLeases()}
 	r.slots = newSlots(w.config.Concurrency+w.config.Prefetch, w.config.ClaimBatch)
-	r.line = newLine(w.config.Concurrency)
+	r.runQueue = newRunQueue(w.config.Concurrency)
 	r.handler = wrapped(w.handler, w.config.Middleware)
 	r.work, r.endWork = context.WithCancel(context.WithoutCancel(ctx))
 	r.handling, r.endHandling = context.WithCancelCause(r.work)
@@ -49,8 +54,8 @@ func newRun(ctx context.Context, w *Worker) *run {
 	return r
 }
 
-// start runs what a claim brought, or lets it wait in line. The leases of a repeated claim may be as old as its first try, so
-// they are extended at once.
+// start runs or queues the executions returned by a claim. The leases of a repeated
+// claim may date from its first try, so they are renewed immediately.
 func (r *run) start(ctx context.Context, leases []*carillonv1.Lease, repeated bool) {
 	if ctx.Err() != nil {
 		r.release(leases)
@@ -63,36 +68,37 @@ func (r *run) start(ctx context.Context, leases []*carillonv1.Lease, repeated bo
 		executions[i] = newExecution(lease, now)
 		d := r.deliver(executions[i])
 		r.metrics().claimedOne(d.execution)
-		r.held.add(d.execution, now)
+		r.activeLeases.add(d.execution, now)
 		r.handlers.Add(1)
 		r.executions.Add(1)
 		r.metrics().waits(d.execution, 1)
-		if r.line.join(d) {
+		if r.runQueue.join(d) {
 			r.begin(d)
 		}
 	}
 	if repeated {
-		r.held.hurryThese(executions, now)
+		r.activeLeases.expedite(executions, now)
 	}
 }
 
-// deliver makes the context of e's handler.
+// deliver creates the context for e's handler.
 func (r *run) deliver(e *Execution) *delivery {
 	ctx, cancel := context.WithCancelCause(r.handling)
 	e.cancel = cancel
-	e.hasProgress = func() { r.held.soon(e, time.Now()) }
+	e.hasProgress = func() { r.activeLeases.scheduleProgress(e, time.Now()) }
 	ctx = context.WithValue(traceOf(ctx, e), loggerKey{}, executionLogger{r.log, e})
 	return &delivery{ctx: ctx, execution: e}
 }
 
-// begin runs an execution that has a place.
+// begin starts an execution that has a handler slot.
 func (r *run) begin(d *delivery) {
 	r.metrics().waits(d.execution, -1)
 	r.metrics().began(d.execution)
 	r.executions.Go(func() { r.execute(d.ctx, d.execution) })
 }
 
-// giveBack ends an execution that was never begun: it is uncounted, unless its lease is lost or it was cancelled.
+// giveBack releases an execution whose handler never started. No attempt is counted,
+// unless its lease was lost or it was cancelled.
 func (r *run) giveBack(d *delivery) {
 	r.metrics().waits(d.execution, -1)
 	r.slots.handled()
@@ -110,9 +116,9 @@ func (r *run) giveBack(d *delivery) {
 	})
 }
 
-// dropped says that nothing more comes of an execution.
+// dropped frees everything that the worker still holds for a finished execution.
 func (r *run) dropped(e *Execution) {
-	r.held.remove(e)
+	r.activeLeases.remove(e)
 	r.slots.settled()
 	e.cancel(nil)
 	r.executions.Done()
@@ -120,21 +126,24 @@ func (r *run) dropped(e *Execution) {
 
 func (r *run) metrics() *Metrics { return r.worker.config.Metrics }
 
-// errNotReturned is the failure of a handler that ended its goroutine, as t.FailNow and runtime.Goexit do.
+// errNotReturned fails an attempt whose handler called runtime.Goexit, as t.FailNow
+// does.
 var errNotReturned = errors.New("the handler ended its goroutine instead of returning")
 
-// execute runs the handler and settles the execution. The heartbeats go on until that is done.
+// execute runs the handler and reports the outcome. Heartbeats continue until both are
+// done.
 func (r *run) execute(ctx context.Context, e *Execution) {
 	defer r.dropped(e)
 
 	var end *outcome
 	began := time.Now()
-	defer func() { r.ended(ctx, e, began, end) }() // also if the handler does not return
+	defer func() { r.ended(ctx, e, began, end) }() // deferred so that it also runs after runtime.Goexit
 	end = r.handle(ctx, e)
 }
 
-// handle calls the handler and reads what it returns. A panic on the way is a failure, also one of the returned error's
-// methods: those of a nil pointer in it do.
+// handle calls the handler and converts its return values to an outcome. A panic fails
+// the attempt. That includes a panic in the returned error's methods, which happens if
+// the error is a nil pointer.
 func (r *run) handle(ctx context.Context, e *Execution) (end *outcome) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -145,10 +154,11 @@ func (r *run) handle(ctx context.Context, e *Execution) (end *outcome) {
 	return outcomeOf(ctx, e, result, err)
 }
 
-// ended settles an execution whose handler has ended; end is nil if it did not return.
+// ended frees the handler slot and reports the attempt's outcome. end is nil if the
+// handler did not return.
 func (r *run) ended(ctx context.Context, e *Execution, began time.Time, end *outcome) {
 	took, lost := time.Since(began), errors.Is(context.Cause(ctx), ErrLeaseLost)
-	if next := r.line.leave(); next != nil {
+	if next := r.runQueue.leave(); next != nil {
 		r.begin(next)
 	}
 	r.slots.handled()
@@ -172,25 +182,27 @@ func (r *run) ended(ctx context.Context, e *Execution, began time.Time, end *out
 		Logger(ctx).Warn("attempt failed", "error", first, "non_retryable", end.item.GetFailed().GetNonRetryable())
 	}
 	if !end.succeeded() {
-		r.tellProgress(e)
+		r.flushProgress(e)
 	}
 	r.settle(end.item)
 }
 
-// outcome is how an attempt ended. It has nothing of the handler's but text and bytes.
+// outcome describes how an attempt ended. It holds only text and bytes, so using it
+// never runs the handler's code.
 type outcome struct {
-	// name is what metrics call it, text that of the handler's error.
+	// name is the outcome label in metrics, and text is the handler's error message.
 	name, text string
 	item       *carillonv1.CompleteItem
 }
 
 func (o *outcome) succeeded() bool { return o.item.GetSucceeded() != nil }
 
-// outcomeOf reads how e's attempt ended from what its handler returned. It calls the error's methods, which may panic.
+// outcomeOf converts a handler's return values to an outcome. It calls the error's
+// methods, which may panic.
 func outcomeOf(ctx context.Context, e *Execution, result []byte, err error) *outcome {
 	end := &outcome{name: "succeeded", item: &carillonv1.CompleteItem{ExecutionId: e.id, LeaseToken: e.token}}
 	if err == nil && len(result) > MaxResult {
-		end.name, end.text = "failed", fmt.Sprintf("result of %d bytes refused: %d are the most", len(result), MaxResult)
+		end.name, end.text = "failed", fmt.Sprintf("result of %d bytes exceeds the limit of %d", len(result), MaxResult)
 		end.item.Outcome = failure(&carillonv1.Failed{Error: end.text})
 		return end
 	}
@@ -226,18 +238,19 @@ func failure(f *carillonv1.Failed) *carillonv1.CompleteItem_Failed {
 	return &carillonv1.CompleteItem_Failed{Failed: f}
 }
 
-// errorText is err as the server takes it: UTF-8, without NUL, not too long.
+// errorText returns err's message in a form that the server accepts: valid UTF-8,
+// without NUL bytes and at most maxErrorBytes long.
 func errorText(err error) string {
 	text := strings.ReplaceAll(err.Error(), "\x00", "\uFFFD")
 	text = strings.ToValidUTF8(text, "\uFFFD")
 	if len(text) > maxErrorBytes {
-		// A rune cut in two goes whole.
+		// Drop a rune that the cut has split.
 		text = strings.ToValidUTF8(text[:maxErrorBytes], "")
 	}
 	return text
 }
 
-// release gives leases back that were never started.
+// release returns leases for which no handler was started.
 func (r *run) release(leases []*carillonv1.Lease) {
 	for _, lease := range leases {
 		item := &carillonv1.CompleteItem{
@@ -248,9 +261,9 @@ func (r *run) release(leases []*carillonv1.Lease) {
 	}
 }
 
-// stop sees a run to its end, see Worker.Run.
+// stop performs the graceful shutdown described at Worker.Run.
 func (r *run) stop() {
-	for _, d := range r.line.clear() {
+	for _, d := range r.runQueue.clear() {
 		r.giveBack(d)
 	}
 	grace := time.AfterFunc(max(0, r.worker.config.Grace), func() { r.endHandling(ErrShutdown) })
@@ -264,7 +277,8 @@ func (r *run) stop() {
 	r.background.Wait()
 }
 
-// drain ends the work, with what is not settled yet, when the grace is over and completions were tried for drainTimeout.
+// drain cancels r.work, abandoning unsent completions, once drainTimeout has passed
+// and the grace period is over.
 func (r *run) drain() {
 	if sleep(r.work, drainTimeout) {
 		<-r.handling.Done()
@@ -272,7 +286,7 @@ func (r *run) drain() {
 	}
 }
 
-// hurry ends the grace when it is told to.
+// hurry ends the grace period when WorkerConfig.Hurry is closed.
 func (r *run) hurry() {
 	select {
 	case <-r.worker.config.Hurry:

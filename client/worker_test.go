@@ -476,7 +476,7 @@ func TestResultThatIsTooLongFailsTheAttempt_W7(t *testing.T) {
 		})
 		e := until(t, s, id, dead)
 		stop()
-		if !strings.Contains(e.GetError(), "result of 262145 bytes refused") || s.Calls("Complete") != 1 {
+		if !strings.Contains(e.GetError(), "result of 262145 bytes exceeds the limit") || s.Calls("Complete") != 1 {
 			t.Errorf("after %d completions the error is %q", s.Calls("Complete"), e.GetError())
 		}
 	})

@@ -17,15 +17,18 @@ import (
 )
 
 const (
-	// patience is for how long, in real time, Advance and AwaitWorker wait for workers at one instant.
-	patience = 30 * time.Second
-	// A server that has to be looked at again is looked at after lookFirst, and less and less often down to lookLast.
-	lookFirst = 200 * time.Microsecond
-	lookLast  = 20 * time.Millisecond
+	// workerTimeout is how long, in real time, to wait for workers at one virtual
+	// instant.
+	workerTimeout = 30 * time.Second
+	// The interval at which the server is polled doubles from minPollInterval to
+	// maxPollInterval.
+	minPollInterval = 200 * time.Microsecond
+	maxPollInterval = 20 * time.Millisecond
 )
 
-// Work runs a worker of the server until its test ends or the function it returns is called, which waits for the worker's
-// end. From now on Advance waits for its queues: see there. A worker that ends with an error fails the test.
+// Work starts a worker and registers its queues, so that [Server.Advance] waits for
+// their executions. The worker runs until the test ends or stop is called; stop waits
+// for it to exit. If the worker exits with an error, the test fails.
 func (s *Server) Work(config client.WorkerConfig, handler client.Handler) (stop func()) {
 	s.t.Helper()
 	worker := client.NewWorker(s.client, config, handler)
@@ -49,30 +52,33 @@ func (s *Server) Work(config client.WorkerConfig, handler client.Handler) (stop 
 	s.await(config.Queues, 1)
 	missing := ""
 	if !s.until(func(w node.Work) bool {
-		missing = without(w, config.Queues)
-		return missing == "" || len(ended) > 0 // as when the server refuses its claim
+		missing = unpolledQueue(w, config.Queues)
+		return missing == "" || len(ended) > 0 // the worker exits if the server rejects its claim
 	}) {
-		s.t.Fatalf("clienttest: the worker does not wait for work of queue %q", missing)
+		s.t.Fatalf("clienttest: the worker did not start polling queue %q", missing)
 	}
 	return stop
 }
 
-// AwaitWorker returns when a worker that the test has started by itself, such as its program's, waits for work of each of the
-// queues. From now on Advance waits for them: see there. It fails the test if none comes within half a minute.
+// AwaitWorker is the counterpart of [Server.Work] for a worker that the test starts
+// itself, such as the program under test. It blocks until a worker is polling each of
+// the queues, and registers them so that [Server.Advance] waits for their executions.
+// It fails the test after 30 seconds.
 func (s *Server) AwaitWorker(queues ...string) {
 	s.t.Helper()
 	missing := ""
 	if !s.until(func(w node.Work) bool {
-		missing = without(w, queues)
+		missing = unpolledQueue(w, queues)
 		return missing == ""
 	}) {
-		s.t.Fatalf("clienttest: no worker waits for work of queue %q", missing)
+		s.t.Fatalf("clienttest: no worker is polling queue %q", missing)
 	}
 	s.await(queues, 1)
 }
 
-// without is the first of the queues that no worker waits for, "" if there is none. Workers that hold something are busy.
-func without(w node.Work, queues []string) string {
+// unpolledQueue returns the first queue that no worker is polling, or "" if there is
+// none. While any execution is leased, workers are assumed to be present but busy.
+func unpolledQueue(w node.Work, queues []string) string {
 	for _, name := range queues {
 		if w.Queues[name].Claims == 0 && w.Leased == 0 {
 			return name
@@ -81,7 +87,7 @@ func without(w node.Work, queues []string) string {
 	return ""
 }
 
-// await has Advance wait for a worker more, or less, of the queues.
+// await adjusts the number of registered workers of each queue.
 func (s *Server) await(queues []string, by int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -90,22 +96,27 @@ func (s *Server) await(queues []string, by int) {
 	}
 }
 
-// Advance moves the clock ahead by d. It goes from one due instant to the next, so that everything fires at its own time and
-// in order. If workers were announced, by Work or AwaitWorker, then at each instant, the first and the last among them, it
-// waits until they have done what there is: no execution is leased, and none is ready in their queues unless a pause
-// withholds it or a rate holds it back. So a test may assert when Advance returns, and no lease ends on the way: a handler has all the real time it
-// needs, and takes none of the clock's.
+// Advance moves the virtual clock forward by d. It steps from one due time to the
+// next, so that jobs fire in order and each at its scheduled time.
 //
-// It fails the test if workers are not done with an instant after half a minute, as when a test has claimed something by
-// itself, or a worker has ended. To have time pass meanwhile, so that leases end, call Client().AdvanceClock, which waits for
-// nobody. With no workers announced Advance does the same. A handler must not call it.
+// If workers were registered with [Server.Work] or [Server.AwaitWorker], Advance waits
+// at every step, including the first and last, until they are idle: no execution is
+// leased, and none is ready in their queues except those that are paused or rate
+// limited. A test can therefore check results as soon as Advance returns. The clock
+// does not move while a handler runs, so no lease expires.
+//
+// Advance fails the test if the workers are not idle after 30 seconds of real time at
+// one step, for example because the test claimed an execution itself or a worker has
+// exited. To move the clock without waiting, so that leases can expire, call
+// Client().AdvanceClock. Advance behaves that way too if no workers are registered. It
+// must not be called from a handler.
 func (s *Server) Advance(d time.Duration) {
 	s.t.Helper()
 	s.settle()
 	now := s.Now()
 	for goal := now.Add(d); ; {
 		to := goal
-		if next := s.clock().GetNextDueTime(); s.attended() && next != nil && next.AsTime().Before(goal) {
+		if next := s.clock().GetNextDueTime(); s.hasWorkers() && next != nil && next.AsTime().Before(goal) {
 			to = later(next.AsTime(), now)
 		}
 		s.advanceTo(to)
@@ -124,7 +135,7 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// advanceTo moves the clock, however many calls that takes.
+// advanceTo calls AdvanceClock until the clock has reached to.
 func (s *Server) advanceTo(to time.Time) {
 	s.t.Helper()
 	for done := false; !done; {
@@ -140,8 +151,8 @@ func (s *Server) advanceTo(to time.Time) {
 	}
 }
 
-// attended says whether there are workers to wait for.
-func (s *Server) attended() bool {
+// hasWorkers reports whether any workers are registered.
+func (s *Server) hasWorkers() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, workers := range s.queues {
@@ -152,10 +163,10 @@ func (s *Server) attended() bool {
 	return false
 }
 
-// settle returns when the announced workers have nothing to do.
+// settle blocks until the registered workers are idle.
 func (s *Server) settle() {
 	s.t.Helper()
-	if !s.attended() {
+	if !s.hasWorkers() {
 		return
 	}
 	var last node.Work
@@ -168,7 +179,8 @@ func (s *Server) settle() {
 	}
 }
 
-// left are the executions that announced workers have yet to take, by queue.
+// left returns, by queue, the number of executions that registered workers have yet to
+// claim.
 func (s *Server) left(w node.Work) map[string]int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -184,7 +196,7 @@ func (s *Server) left(w node.Work) map[string]int {
 func describe(left map[string]int) string {
 	var parts []string
 	for _, name := range slices.Sorted(maps.Keys(left)) {
-		parts = append(parts, fmt.Sprintf("%d are ready in queue %q, whose worker has not come back", left[name], name))
+		parts = append(parts, fmt.Sprintf("%d are ready in queue %q, which no worker is polling", left[name], name))
 	}
 	if len(parts) == 0 {
 		return "none is ready"
@@ -192,14 +204,15 @@ func describe(left map[string]int) string {
 	return strings.Join(parts, ", ")
 }
 
-// until looks at the server until done says so, or patience has passed: false.
+// until polls the server until done returns true. It returns false after
+// workerTimeout.
 func (s *Server) until(done func(node.Work) bool) bool {
 	s.t.Helper()
-	wait := lookFirst
-	for deadline := time.Now().Add(patience); ; wait = min(2*wait, lookLast) {
+	wait := minPollInterval
+	for deadline := time.Now().Add(workerTimeout); ; wait = min(2*wait, maxPollInterval) {
 		work, err := s.node.Work(s.t.Context())
 		if err != nil {
-			s.t.Fatalf("clienttest: look at the server's work: %v", err)
+			s.t.Fatalf("clienttest: read the server's pending work: %v", err)
 		}
 		if done(work) {
 			return true

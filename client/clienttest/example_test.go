@@ -36,7 +36,7 @@ func TestHourlyJob(t *testing.T) {
 	}
 }
 
-// Retries go by the clock: hours of backoff take as long as the handler's attempts.
+// Retries follow the virtual clock, so hours of backoff take no real time.
 func TestRetriesTakeNoTime(t *testing.T) {
 	srv := clienttest.Start(t)
 	_, err := srv.Client().Create(t.Context(), client.Job{ID: "sync", Schedule: client.After(0), Retry: &client.RetryPolicy{MaxAttempts: 5}})

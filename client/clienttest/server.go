@@ -1,14 +1,18 @@
-// Package clienttest runs a Carillon server inside of a test: the real one, with its state in memory and its clock in the
-// test's hand, so that a month of schedules, retries and leases takes as long as the handlers do.
+// Package clienttest runs a real Carillon server inside a Go test. The server keeps
+// its state in memory and has a virtual clock that the test controls, so a month of
+// schedules, retries and leases takes only as long as the handlers need to run.
 //
 //	srv := clienttest.Start(t)
 //	_, err := srv.Client().Create(ctx, client.Job{ID: "report", Schedule: client.Every(time.Hour)})
 //	srv.Work(client.WorkerConfig{Queues: []string{"default"}}, handler)
-//	srv.Advance(24 * time.Hour) // 24 calls of handler have returned
+//	srv.Advance(24 * time.Hour) // returns after handler has run 24 times
 //
-// A server is ready within a fifth of a second, listens on a free port of the loopback, writes no file, and ends with its
-// test. Tests may run in parallel, each with a server of its own. Methods are for any goroutine, except that those that can
-// fail the test are, like t.FailNow, for the test's own.
+// A server starts in about a fifth of a second, listens on a free loopback port,
+// writes no files and stops when its test ends. Parallel tests can each have their
+// own. Methods are safe for concurrent use, but those that can fail the test should,
+// like t.FailNow, be called from the test's goroutine.
+//
+// See docs/guides/testing.md for more.
 package clienttest
 
 import (
@@ -25,20 +29,24 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// Epoch is where the clock stands at the start unless At says otherwise.
+// Epoch is the virtual clock's initial time, unless [At] sets another.
 var Epoch = time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC)
 
 const (
-	// startTimeout bounds the start, callTimeout one call of this package's own.
+	// startTimeout limits server startup, and callTimeout each call made by this
+	// package.
 	startTimeout = time.Minute
 	callTimeout  = time.Minute
-	// shards are few, so that a start is short, and more than one, so that tests meet what comes of several.
+	// shards is small so that startup is fast, but more than one so that tests see the
+	// effects of sharding.
 	shards = 4
 )
 
-// Server is a server that runs as long as its test. Make it with Start.
+// Server is an in-process Carillon server that runs until its test ends. Create one
+// with [Start].
 type Server struct {
-	// Addr is the server's host:port, for clients in any language and for the command line's --addr.
+	// Addr is the server's host:port, for use by clients in any language and by the
+	// CLI's --addr flag.
 	Addr string
 
 	t      testing.TB
@@ -46,7 +54,7 @@ type Server struct {
 	client *client.Client
 
 	mu sync.Mutex
-	// queues are those with workers that Advance waits for, and how many there are of each.
+	// queues counts, by queue, the registered workers that Advance waits for.
 	queues map[string]int // guarded by mu
 }
 
@@ -56,21 +64,24 @@ type options struct {
 	level slog.Level
 }
 
-// Option changes how Start sets a server up.
+// Option configures a [Server]. Pass options to [Start].
 type Option func(*options)
 
-// At has the clock begin at an instant from 1970 to 9999; the default is Epoch.
+// At sets the virtual clock's initial time, which must be in the years 1970 to 9999.
+// The default is [Epoch].
 func At(instant time.Time) Option { return func(o *options) { o.at = instant } }
 
-// RealClock has the server keep the machine's time: what is due falls due by itself, and Advance fails.
+// RealClock makes the server use the system clock. Jobs then fire in real time, and
+// [Server.Advance] fails the test.
 func RealClock() Option { return func(o *options) { o.real = true } }
 
-// LogLevel has the server log to the test from that level on, which is shown when the test fails or under go test -v. The
-// default is slog.LevelWarn.
+// LogLevel sets the minimum level of server log records written to the test's log,
+// which is shown on failure or with go test -v. The default is [slog.LevelWarn].
 func LogLevel(level slog.Level) Option { return func(o *options) { o.level = level } }
 
-// Start starts a server and returns when it is ready. It ends after the test, and after what was registered with t.Cleanup
-// later than it. A server that does not start, or does not end well, fails the test.
+// Start starts a server and returns when it is ready. The server stops when the test
+// ends, after any cleanup functions registered later. If it fails to start or to stop
+// cleanly, the test fails.
 func Start(t testing.TB, opts ...Option) *Server {
 	t.Helper()
 	o := options{at: Epoch, level: slog.LevelWarn}
@@ -110,7 +121,7 @@ func Start(t testing.TB, opts ...Option) *Server {
 	return nil
 }
 
-// config is that of a small node.
+// config returns the configuration of a small in-memory node.
 func (o *options) config() node.Config {
 	cfg := node.DefaultConfig()
 	cfg.InMemory, cfg.Listen, cfg.Shards, cfg.VerifyEvery = true, "127.0.0.1:0", shards, 0
@@ -121,10 +132,11 @@ func (o *options) config() node.Config {
 	return cfg
 }
 
-// Client is a client of the server, which is closed with it.
+// Client returns a shared client of the server. It is closed when the test ends.
 func (s *Server) Client() *client.Client { return s.client }
 
-// NewClient makes another client of the server, which is closed with it.
+// NewClient returns a new client of the server with the given options. It is closed
+// when the test ends.
 func (s *Server) NewClient(opts ...client.Option) *client.Client {
 	s.t.Helper()
 	c, err := client.New(s.Addr, opts...)
@@ -139,7 +151,8 @@ func (s *Server) NewClient(opts ...client.Option) *client.Client {
 	return c
 }
 
-// Now is what time it is for jobs. A test gives absolute times relative to it, not to time.Now.
+// Now returns the server's current time. Tests should compute absolute times from it
+// rather than from [time.Now].
 func (s *Server) Now() time.Time {
 	s.t.Helper()
 	return s.clock().GetTime().AsTime()
@@ -147,7 +160,8 @@ func (s *Server) Now() time.Time {
 
 func (s *Server) clock() *carillonv1.Clock {
 	s.t.Helper()
-	// Not the test's context: that ends before its cleanup, in which handlers still run and ask for the time.
+	// Do not use the test's context. It is cancelled before cleanup, when handlers may
+	// still be running and calling Now.
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	clock, err := s.client.GetClock(ctx, &carillonv1.GetClockRequest{})
@@ -157,7 +171,7 @@ func (s *Server) clock() *carillonv1.Clock {
 	return clock
 }
 
-// testLog writes a server's log to its test's.
+// testLog forwards the server's log to the test's log.
 type testLog struct{ t testing.TB }
 
 func (l testLog) Write(line []byte) (int, error) {

@@ -101,7 +101,7 @@ func TestAdvancePastWhatTheServerRefuses(t *testing.T) {
 	}
 	srv := clienttest.Start(t, clienttest.LogLevel(slog.LevelError))
 	ends := map[string]end{
-		"result of 34603008 bytes refused: 262144 are the most":  {result: make([]byte, 33<<20)},
+		"result of 34603008 bytes exceeds the limit of 262144":   {result: make([]byte, 33<<20)},
 		"outcome refused: invalid_argument: snoozed.until":       {err: client.SnoozeUntil(time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC))},
 		"outcome refused: invalid_argument: snoozed.until is 23": {err: client.SnoozeUntil(time.Date(2300, 1, 1, 0, 0, 0, 0, time.UTC))},
 	}

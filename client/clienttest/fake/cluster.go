@@ -18,7 +18,7 @@ import (
 
 const fakeReplicas = 2
 
-// fakeNode is what operators have done to a node.
+// fakeNode records the changes that operator calls have made to a node.
 type fakeNode struct {
 	state    carillonv1.StoreState
 	replicas uint32

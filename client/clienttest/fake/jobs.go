@@ -18,7 +18,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// job is a job with what its create said.
+// job is a stored job together with the request that created it.
 type job struct {
 	*carillonv1.Job
 	spec    *carillonv1.JobSpec
@@ -28,7 +28,8 @@ type job struct {
 	cron *cron.Schedule
 }
 
-// execution is an execution with what a worker needs of its job, and its lease.
+// execution is a stored execution with its lease and the job fields that a worker
+// needs.
 type execution struct {
 	*carillonv1.Execution
 	job     *job

@@ -10,7 +10,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// pauseService keeps rules; they pause nothing here.
+// pauseService stores pause rules but does not enforce them.
 type pauseService struct{ *Server }
 
 func (s pauseService) CreatePauseRule(

@@ -1,9 +1,11 @@
-// Package fake is a stand-in for a server, for tests of the client library and of the command line: it serves the public API
-// over in-process calls or HTTP, can be told to fail and to lose answers, and can be a cluster of several nodes. It keeps
-// nothing, checks little and is no judge of what a server may do: tests of programs that use Carillon take package clienttest,
-// which is a server.
+// Package fake is a fake Carillon server for testing the client library and the CLI.
+// It serves the public API in process or over HTTP, can inject failures and lost
+// responses, and can simulate a cluster of several nodes. It persists nothing,
+// validates little and does not define how a real server behaves. To test a program
+// that uses Carillon, use package clienttest, which runs a real server.
 //
-// It reads the time package's clock and starts no goroutine, so that tests can run it under testing/synctest.
+// The fake reads the time package's clock and starts no goroutines, so it works under
+// testing/synctest.
 package fake
 
 import (
@@ -22,7 +24,8 @@ import (
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
-// Server is the fake. It is an http.Handler and, by Do, a transport of clients.
+// Server is the fake server. It is an http.Handler, and its Do method lets a client
+// use it directly as a transport. It is safe for concurrent use.
 type Server struct {
 	mux http.Handler
 
@@ -47,7 +50,7 @@ type Server struct {
 	changed chan struct{}
 }
 
-// Call is one call that the server got.
+// Call describes one call that the server received.
 type Call struct {
 	// Method is the rpc's name: "CreateJob".
 	Method string

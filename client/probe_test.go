@@ -42,9 +42,9 @@ func (p *pair) Do(req *http.Request) (res *http.Response, err error) {
 	p.mu.Lock()
 	p.sent[req.URL.Host+" "+path.Base(req.URL.Path)]++
 	p.mu.Unlock()
-	silent := func() bool { return req.URL.Host == "a" && p.frozen.Load() }
-	if !silent() {
-		if res, err = p.Server.Do(req); !silent() {
+	unreachable := func() bool { return req.URL.Host == "a" && p.frozen.Load() }
+	if !unreachable() {
+		if res, err = p.Server.Do(req); !unreachable() {
 			return res, err
 		}
 	}
@@ -244,10 +244,10 @@ func TestClaimStays(t *testing.T) {
 		address string
 		answer  func(context.Context) error
 		frozen  bool
-		looks   int
+		probes  int
 	}{
 		"at a node that says unavailable": {address: "a,b", answer: unavailable},
-		"at a node where one call hangs":  {address: "a,b", answer: hangs, looks: 1},
+		"at a node where one call hangs":  {address: "a,b", answer: hangs, probes: 1},
 		"at the only node":                {address: "a", answer: hangs, frozen: true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -267,8 +267,8 @@ func TestClaimStays(t *testing.T) {
 					t.Fatal("the call succeeded")
 				}
 				time.Sleep(20 * time.Second)
-				if claims, looks := p.count("a Claim")+p.count("b Claim"), p.count("a GetClock"); claims != 1 || looks != tc.looks {
-					t.Errorf("%d claims and %d looks, want 1 and %d", claims, looks, tc.looks)
+				if claims, probes := p.count("a Claim")+p.count("b Claim"), p.count("a GetClock"); claims != 1 || probes != tc.probes {
+					t.Errorf("%d claims and %d looks, want 1 and %d", claims, probes, tc.probes)
 				}
 			})
 		})
@@ -286,12 +286,12 @@ func TestCallsReturnToTheFirstNodeWhenItHasAnswered(t *testing.T) {
 			}
 		}
 		p.frozen.Store(true)
-		callFor(tryTimeout + 3*minAway + minAway/2)
-		if calls, looks := p.count("a GetCluster"), p.count("a GetClock"); calls != 1 || looks != 3 {
-			t.Errorf("the frozen node had %d calls and %d looks, want 1 and 3", calls, looks)
+		callFor(tryTimeout + 3*minProbeDelay + minProbeDelay/2)
+		if calls, probes := p.count("a GetCluster"), p.count("a GetClock"); calls != 1 || probes != 3 {
+			t.Errorf("the frozen node had %d calls and %d looks, want 1 and 3", calls, probes)
 		}
 		p.frozen.Store(false)
-		callFor(minAway)
+		callFor(minProbeDelay)
 		if c.endpoints.current() != 0 {
 			t.Error("calls have not returned")
 		}
@@ -302,7 +302,7 @@ func TestCloseEndsALook(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, c := withoutPings(t, "a,b")
 		p.frozen.Store(true)
-		c.endpoints.leave(0, time.Now().Add(-minAway))
+		c.endpoints.leave(0, time.Now().Add(-minProbeDelay))
 		began := time.Now()
 		if _, err := c.GetCluster(t.Context(), &carillonv1.GetClusterRequest{}); err != nil {
 			t.Fatal(err)

@@ -1,0 +1,72 @@
+package client
+
+import (
+	"context"
+	"slices"
+	"sync"
+)
+
+// delivery is a claimed execution together with its handler's context.
+type delivery struct {
+	ctx       context.Context
+	execution *Execution
+}
+
+// runQueue limits how many handlers run at once. Prefetched executions wait in it,
+// first in first out, for a handler slot. It is safe for concurrent use.
+type runQueue struct {
+	mu      sync.Mutex
+	free    int
+	waiting []*delivery
+}
+
+func newRunQueue(slots int) *runQueue { return &runQueue{free: slots} }
+
+// join takes a handler slot for d and returns true, or queues d if none is free.
+func (l *runQueue) join(d *delivery) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.free > 0 {
+		l.free--
+		return true
+	}
+	l.waiting = append(l.waiting, d)
+	return false
+}
+
+// leave gives up a handler slot. If a delivery is waiting, the slot passes to it and
+// leave returns it; otherwise leave returns nil.
+func (l *runQueue) leave() *delivery {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.waiting) == 0 {
+		l.free++
+		return nil
+	}
+	next := l.waiting[0]
+	l.waiting = l.waiting[1:]
+	return next
+}
+
+// remove removes e from the queue and returns its delivery, or nil if e is not
+// waiting.
+func (l *runQueue) remove(e *Execution) *delivery {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	at := slices.IndexFunc(l.waiting, func(d *delivery) bool { return d.execution == e })
+	if at < 0 {
+		return nil
+	}
+	d := l.waiting[at]
+	l.waiting = slices.Delete(l.waiting, at, at+1)
+	return d
+}
+
+// clear removes and returns all waiting deliveries.
+func (l *runQueue) clear() []*delivery {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	waiting := l.waiting
+	l.waiting = nil
+	return waiting
+}

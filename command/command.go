@@ -1,7 +1,18 @@
-// Package command runs a program per execution: a Runner's Handle is the handler of a client.Worker, which makes any program
-// a worker. It knows nothing of claims, leases and heartbeats, which are the worker's. "carillon work" is its one user. Each
-// call of Handle owns one process, the process group that it leads, and the goroutines that read what it writes; all of that
-// has ended when Handle returns.
+// Package command turns any program into a Carillon worker by running it once per
+// execution. It implements "carillon work".
+//
+// [Runner.Handle] is a [client.Handler]; claims, leases and heartbeats are left to the
+// [client.Worker] that calls it:
+//
+//	runner, err := command.New(command.Config{Args: []string{"./send-mail"}, Logger: slog.Default()})
+//	if err != nil {
+//		return err
+//	}
+//	return client.NewWorker(c, client.WorkerConfig{Queues: []string{"mail"}}, runner.Handle).Run(ctx)
+//
+// A Runner is safe for concurrent use. Each call of Handle owns one process, its
+// process group and the goroutines that read its output, and all of them have ended
+// when Handle returns.
 package command
 
 import (
@@ -17,36 +28,42 @@ import (
 	"github.com/carillon-scheduler/carillon/client"
 )
 
-// ExitTempFail is the exit code by which a program says that it is not the time yet: EX_TEMPFAIL of sysexits.h.
+// ExitTempFail is the exit code with which a program snoozes its execution: nothing
+// failed, but it should run again later. It is EX_TEMPFAIL from sysexits.h.
 const ExitTempFail = 75
 
-// Config says which program runs, and how its end is understood. Only Args is required.
+// Config specifies the program to run and how to interpret its exit code. Args and
+// Logger are required.
 type Config struct {
-	// Args are the program, looked up in PATH if its name has no slash, and its arguments.
+	// Args holds the program and its arguments. A program name without a slash is
+	// looked up in PATH.
 	Args []string
-	// Timeout is how long a run may take until it is told to stop. Default: for ever.
+	// Timeout is how long the program may run before it is sent SIGTERM. Default: no
+	// limit.
 	Timeout time.Duration
-	// KillAfter is how long a program may go on after SIGTERM until SIGKILL ends it. Default: at once.
+	// KillAfter is the time between SIGTERM and SIGKILL. Default: 0.
 	KillAfter time.Duration
-	// TempFailDelay is when the next attempt comes after ExitTempFail. Default: at once.
+	// TempFailDelay is the delay before the next attempt after ExitTempFail. Default:
+	// 0.
 	TempFailDelay time.Duration
-	// FatalCodes are the exit codes that no further attempt can help, 1 to 255. Default: none.
+	// FatalCodes lists exit codes, 1 to 255, that mean a permanent failure, which is
+	// not retried. Default: none.
 	FatalCodes []int
-	// Address of the servers, which the program finds in CARILLON_ADDR.
+	// Address is the server address, passed to the program in CARILLON_ADDR.
 	Address string
-	// Logger is told what programs write to standard error, and how each ended.
+	// Logger receives the program's standard error and a record of how each run ended.
 	Logger *slog.Logger
 }
 
-// Runner runs a program per execution. Make it with New.
+// Runner runs a program once per execution. Create one with [New].
 type Runner struct{ config Config }
 
-// New makes a runner. It fails if the configuration names no program, or one that is not there or cannot be run: the error has
-// an *exec.Error then.
+// New returns a Runner, or an error if the configuration is invalid. If the program
+// does not exist or cannot be executed, the error wraps an [*exec.Error].
 func New(config Config) (*Runner, error) {
 	switch {
 	case len(config.Args) == 0:
-		return nil, errors.New("args: a program is missing")
+		return nil, errors.New("args: no program was given")
 	case config.Timeout < 0:
 		return nil, fmt.Errorf("timeout: must not be negative, is %s", config.Timeout)
 	case config.KillAfter < 0:
@@ -60,7 +77,7 @@ func New(config Config) (*Runner, error) {
 		}
 	}
 	if slices.Contains(config.FatalCodes, ExitTempFail) {
-		return nil, fmt.Errorf("fatal-exit: %d asks for another attempt", ExitTempFail)
+		return nil, fmt.Errorf("fatal-exit: %d is reserved for requesting another attempt", ExitTempFail)
 	}
 	path, err := exec.LookPath(config.Args[0])
 	if err != nil {
@@ -72,11 +89,12 @@ func New(config Config) (*Runner, error) {
 	return &Runner{config: config}, nil
 }
 
-// errTimeout is why a run's context ends after the timeout.
-var errTimeout = errors.New("it took too long")
+// errTimeout is the context's cause when Config.Timeout expires.
+var errTimeout = errors.New("the program timed out")
 
-// Handle is a client.Handler. The program gets the payload on standard input and the rest in its environment; what it writes
-// to standard output is the result if it ends with exit code 0.
+// Handle is a [client.Handler] that runs the program. The program receives the payload
+// on standard input and the execution's other fields in CARILLON_* environment
+// variables. If it exits with code 0, its standard output is the result.
 func (r *Runner) Handle(ctx context.Context, e *client.Execution) ([]byte, error) {
 	log := r.config.Logger.With("execution", e.ID, "attempt", e.Attempt)
 	began := time.Now()
@@ -89,11 +107,11 @@ func (r *Runner) Handle(ctx context.Context, e *client.Execution) ([]byte, error
 	cmd.Env = environment(cmd.Environ(), e, r.config.Address)
 	p, err := start(cmd, e.Payload, func(line string) { log.Info("stderr", "line", line) })
 	if err != nil {
-		log.Error("program not started", "error", err)
+		log.Error("could not start program", "error", err)
 		return nil, fmt.Errorf("start program: %w", err)
 	}
 	if err := p.end(ctx, r.config.KillAfter); err != nil {
-		log.Warn("standard input or output not closed in order", "error", err)
+		log.Warn("could not close the program's pipes cleanly", "error", err)
 	}
 	log = log.With("state", cmd.ProcessState, "took", time.Since(began).Round(time.Millisecond))
 	if ctx.Err() != nil {
@@ -101,7 +119,7 @@ func (r *Runner) Handle(ctx context.Context, e *client.Execution) ([]byte, error
 	}
 	result, err := r.outcome(ctx, p)
 	if err != nil && isFailure(ctx, p) {
-		first, _, _ := strings.Cut(err.Error(), "\n") // the rest is standard error, which the log has
+		first, _, _ := strings.Cut(err.Error(), "\n") // the rest is standard error, which is already logged
 		log.Warn("program failed", "error", first)
 	} else {
 		log.Info("program ended")
@@ -109,7 +127,8 @@ func (r *Runner) Handle(ctx context.Context, e *client.Execution) ([]byte, error
 	return result, err
 }
 
-// isFailure reports whether a program without success has failed: it neither said "not now" nor was stopped by the worker.
+// isFailure reports whether an unsuccessful run counts as a failure, as opposed to a
+// snooze or being stopped by the worker.
 func isFailure(ctx context.Context, p *process) bool {
 	if ctx.Err() != nil {
 		return errors.Is(context.Cause(ctx), errTimeout)
@@ -117,12 +136,12 @@ func isFailure(ctx context.Context, p *process) bool {
 	return p.cmd.ProcessState.ExitCode() != ExitTempFail
 }
 
-// outcome is what a handler says of a program that ended as it did.
+// outcome converts the program's exit status to a handler's return values.
 func (r *Runner) outcome(ctx context.Context, p *process) ([]byte, error) {
-	code := p.cmd.ProcessState.ExitCode() // -1: by a signal
+	code := p.cmd.ProcessState.ExitCode() // -1 if killed by a signal
 	switch {
 	case code == 0 && p.result.total > client.MaxResult:
-		return nil, fmt.Errorf("result is too long: %d bytes of standard output, %d are the most", p.result.total, client.MaxResult)
+		return nil, fmt.Errorf("result is too long: %d bytes of standard output, the limit is %d", p.result.total, client.MaxResult)
 	case code == 0:
 		return p.result.kept, nil
 	case code == ExitTempFail && ctx.Err() == nil:
@@ -132,7 +151,7 @@ func (r *Runner) outcome(ctx context.Context, p *process) ([]byte, error) {
 	if meaning := meanings[code]; meaning != "" {
 		text += " (" + meaning + ")"
 	}
-	err := errors.New(withLastWords(text, p.last.String()))
+	err := errors.New(withStderrTail(text, p.last.String()))
 	switch {
 	case errors.Is(context.Cause(ctx), errTimeout):
 		return nil, fmt.Errorf("timeout after %s: %w", r.config.Timeout, err)
@@ -144,19 +163,20 @@ func (r *Runner) outcome(ctx context.Context, p *process) ([]byte, error) {
 	return nil, err
 }
 
-// meanings of exit codes that are the shell's, not the program's.
+// meanings explains the exit codes that shells reserve.
 var meanings = map[int]string{126: "a command cannot be executed", 127: "a command was not found"}
 
-// withLastWords puts the last line that a program wrote to standard error behind how it ended, and all that was kept below.
-func withLastWords(text, words string) string {
-	words = strings.TrimRight(words, "\n")
-	last := words[strings.LastIndexByte(words, '\n')+1:]
+// withStderrTail appends the last line of standard error to text, followed by the
+// whole tail if that has more lines.
+func withStderrTail(text, tail string) string {
+	tail = strings.TrimRight(tail, "\n")
+	last := tail[strings.LastIndexByte(tail, '\n')+1:]
 	if last == "" {
 		return text
 	}
 	text += ": " + last
-	if last != words {
-		text += "\nstandard error:\n" + words
+	if last != tail {
+		text += "\nstandard error:\n" + tail
 	}
 	return text
 }

@@ -139,7 +139,7 @@ func TestResultHasALimit_W7(t *testing.T) {
 		t.Errorf("%d bytes, %v", len(got), err)
 	}
 	_, err := run(t, write(client.MaxResult+1), &client.Execution{}, nil)
-	if err == nil || err.Error() != "result is too long: 262145 bytes of standard output, 262144 are the most" {
+	if err == nil || err.Error() != "result is too long: 262145 bytes of standard output, the limit is 262144" {
 		t.Errorf("beyond it: %v", err)
 	}
 	if _, err := run(t, write(64<<20), &client.Execution{}, nil); err == nil || !strings.Contains(err.Error(), "67108864 bytes") {
@@ -199,10 +199,10 @@ func TestStandardErrorGoesToTheLogLineByLine(t *testing.T) {
 	}
 }
 
-func TestLastWordsAreTheEndOfAllLines(t *testing.T) {
+func TestErrorEndsWithTheTailOfStderr(t *testing.T) {
 	_, err := run(t, "seq 100000 >&2; exit 1", &client.Execution{}, nil)
 	if err == nil || !strings.HasPrefix(err.Error(), "exit status 1: 100000\nstandard error:\n") ||
-		!strings.HasSuffix(err.Error(), "\n99999\n100000") || len(err.Error()) > maxLastWords+100 {
+		!strings.HasSuffix(err.Error(), "\n99999\n100000") || len(err.Error()) > maxStderrTail+100 {
 		t.Errorf("error is %v", err)
 	}
 }
@@ -253,9 +253,9 @@ func TestAChildThatWritesElsewhereHasItsTimeToo(t *testing.T) {
 
 func TestScriptThatNoKernelRunsIsRefusedAtOnce(t *testing.T) {
 	for script, says := range map[string]string{
-		"echo hello\n":            "its first line is not like #!/bin/sh",
+		"echo hello\n":            "does not start with an interpreter line such as #!/bin/sh",
 		"#!/bin/sh\r\n":           "CR LF",
-		"#!\n":                    "its first line is not like #!/bin/sh",
+		"#!\n":                    "does not start with an interpreter line such as #!/bin/sh",
 		"#!/usr/bin/env sh\r\n":   "CR LF",
 		"#! /nowhere/python -u\n": "its interpreter: stat /nowhere/python",
 	} {
@@ -335,7 +335,7 @@ func TestProcessThatLeavesTheGroupHoldsNothingUp(t *testing.T) {
 	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		t.Errorf("the process that left: %v", err)
 	}
-	if !strings.Contains(log.String(), "a process that left the group holds them open") {
+	if !strings.Contains(log.String(), "a process that left the process group is keeping the output pipes open") {
 		t.Errorf("log is %s", log)
 	}
 }

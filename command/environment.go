@@ -11,10 +11,11 @@ import (
 	"github.com/carillon-scheduler/carillon/client"
 )
 
-// prefix is what the names of our variables begin with. None of them is inherited: what stands there is of this execution.
+// prefix starts the name of every variable that describes an execution. Variables with
+// this prefix are never inherited, so their values always belong to this execution.
 const prefix = "CARILLON_"
 
-// environment is base, and what a program is told of its execution.
+// environment returns base plus the variables that describe e.
 func environment(base []string, e *client.Execution, address string) []string {
 	env := slices.DeleteFunc(slices.Clone(base), func(v string) bool { return strings.HasPrefix(v, prefix) })
 	set := func(name, value string) { env = append(env, prefix+name+"="+value) }
@@ -39,20 +40,20 @@ func environment(base []string, e *client.Execution, address string) []string {
 	return env
 }
 
-// headersJSON is all headers as one object, its keys in order.
+// headersJSON encodes headers as a JSON object with sorted keys.
 func headersJSON(headers map[string]string) string {
 	if headers == nil {
 		headers = map[string]string{}
 	}
 	body, err := json.Marshal(headers)
 	if err != nil {
-		panic(err) // strings can be written
+		panic(err) // a map of strings always encodes
 	}
 	return string(body)
 }
 
-// headerVariables are headers by what their names become in an environment: capital letters, digits and "_". Headers whose
-// names become the same are left out.
+// headerVariables converts header names to variable names made of upper-case letters,
+// digits and "_". Headers whose converted names collide are left out.
 func headerVariables(headers map[string]string) map[string]string {
 	variables := make(map[string]string, len(headers))
 	seen := make(map[string]int, len(headers))

@@ -10,13 +10,15 @@ import (
 )
 
 const (
-	// maxLine is how many bytes of standard error one log record has at most; a longer line is in several.
+	// maxLine limits the bytes of standard error in one log record. Longer lines are
+	// split.
 	maxLine = 4 << 10
-	// maxLastWords is how much of the end of standard error an attempt's error has.
-	maxLastWords = 2 << 10
+	// maxStderrTail limits the bytes of standard error included in an attempt's error.
+	maxStderrTail = 2 << 10
 )
 
-// result keeps what may be a result and counts the rest, so that a program is not held up by it.
+// result collects standard output up to client.MaxResult. It counts and discards the
+// rest, so that the program never blocks on a write.
 type result struct {
 	kept  []byte
 	total int
@@ -29,19 +31,20 @@ func (r *result) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// lastWords keeps the last lines that were added.
-type lastWords struct{ text []byte }
+// stderrTail keeps the last maxStderrTail bytes of the lines added to it.
+type stderrTail struct{ text []byte }
 
-func (l *lastWords) add(line []byte) {
+func (l *stderrTail) add(line []byte) {
 	l.text = append(append(l.text, line...), '\n')
-	if over := len(l.text) - maxLastWords; over > 0 {
+	if over := len(l.text) - maxStderrTail; over > 0 {
 		l.text = append(l.text[:0], l.text[over:]...)
 	}
 }
 
-func (l *lastWords) String() string { return string(l.text) }
+func (l *stderrTail) String() string { return string(l.text) }
 
-// readLines calls each with every line, without its end, until r has no more. It keeps the bytes to itself.
+// readLines calls each for every line of r, without the line ending. The slice is
+// valid only during the call.
 func readLines(r io.Reader, each func(line []byte)) error {
 	b := bufio.NewReaderSize(r, maxLine)
 	for {

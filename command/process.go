@@ -11,28 +11,31 @@ import (
 	"time"
 )
 
-// leftover is how long the pipes of a program that has ended are read when something that left its group holds them open.
-const leftover = time.Second
+// pipeDrainTimeout is how long to keep reading after the program has exited, if a
+// process that left its group still has the pipes open.
+const pipeDrainTimeout = time.Second
 
-// lookEvery is how often it is looked whether a group that was asked to end has done so: nothing tells that.
-const lookEvery = 50 * time.Millisecond
+// groupPollInterval is how often to check whether a process group has exited. The
+// operating system gives no notification of that.
+const groupPollInterval = 50 * time.Millisecond
 
-// process is a running program, which leads a process group of its own, and what it writes. One goroutine starts and ends
-// it.
+// process is a running program, in its own process group, and its output. The
+// goroutine that calls start must call end.
 type process struct {
 	cmd    *exec.Cmd
 	pipes  [2]*os.File
 	result result
-	last   lastWords
-	// reading are the goroutines that read the pipes; drained is closed when they have ended, and then what they read may
-	// be looked at.
+	last   stderrTail
+	// reading counts the goroutines that read the pipes. drained is closed when they
+	// have returned; only then may result, last and faults be read.
 	reading sync.WaitGroup
 	drained chan struct{}
 	faults  [3]error
 	reaped
 }
 
-// start runs cmd with stdin, and calls each with every line that it writes to standard error.
+// start starts cmd with the given standard input, and calls each for every line that
+// it writes to standard error.
 func start(cmd *exec.Cmd, stdin []byte, each func(line string)) (*process, error) {
 	p := &process{cmd: cmd, drained: make(chan struct{})}
 	stdout, writeOut, err := os.Pipe()
@@ -45,9 +48,9 @@ func start(cmd *exec.Cmd, stdin []byte, each func(line string)) (*process, error
 	}
 	p.pipes = [2]*os.File{stdout, stderr}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(stdin), writeOut, writeErr
-	cmd.SysProcAttr, cmd.WaitDelay = ownGroup(), leftover
+	cmd.SysProcAttr, cmd.WaitDelay = ownGroup(), pipeDrainTimeout
 	err = cmd.Start()
-	p.faults[2] = errors.Join(writeOut.Close(), writeErr.Close()) // they are the program's now
+	p.faults[2] = errors.Join(writeOut.Close(), writeErr.Close()) // the program has its own copies
 	if err != nil {
 		return nil, errors.Join(err, p.faults[2], stdout.Close(), stderr.Close())
 	}
@@ -61,8 +64,9 @@ func start(cmd *exec.Cmd, stdin []byte, each func(line string)) (*process, error
 	return p, nil
 }
 
-// end waits until the program has ended, which it is asked to once stop is done, and leaves nothing of its group. The error
-// is of the pipes: how the program ended stands in cmd.ProcessState.
+// end waits for the program to exit, terminating it if stop is cancelled, and then
+// kills the rest of its process group. The error concerns the pipes; the exit status
+// is in cmd.ProcessState.
 func (p *process) end(stop context.Context, killAfter time.Duration) error {
 	var waiting sync.WaitGroup
 	defer waiting.Wait()
@@ -80,7 +84,7 @@ func (p *process) end(stop context.Context, killAfter time.Duration) error {
 	case <-stop.Done():
 		p.terminate(exited, killAfter)
 	}
-	// Also of one that has ended: what it left behind.
+	// Kill any children left behind, even if the program exited by itself.
 	killGroup(p.cmd)
 	<-exited
 	err := p.drain()
@@ -91,7 +95,9 @@ func (p *process) end(stop context.Context, killAfter time.Duration) error {
 	return err
 }
 
-// terminate asks the group to end and gives it time. Most who outlive the leader are known by the pipes they hold; others are looked for.
+// terminate sends SIGTERM to the group and waits up to killAfter for it to exit. Most
+// children are detected by the pipes that they keep open; the others are found by
+// polling.
 func (p *process) terminate(exited <-chan struct{}, killAfter time.Duration) {
 	terminateGroup(p.cmd)
 	timer := time.NewTimer(killAfter)
@@ -105,27 +111,27 @@ func (p *process) terminate(exited <-chan struct{}, killAfter time.Duration) {
 	}
 	for groupLives(p.cmd) {
 		select {
-		case <-time.After(lookEvery):
+		case <-time.After(groupPollInterval):
 		case <-timer.C:
 			return
 		}
 	}
 }
 
-// drain reads what is left in the pipes and closes them.
+// drain reads the remaining output and closes the pipes.
 func (p *process) drain() error {
-	timer := time.NewTimer(leftover)
+	timer := time.NewTimer(pipeDrainTimeout)
 	defer timer.Stop()
-	var held error
+	var stillOpen error
 	select {
 	case <-p.drained:
 	case <-timer.C:
-		held = errors.New("a process that left the group holds them open")
+		stillOpen = errors.New("a process that left the process group is keeping the output pipes open")
 	}
-	closed := errors.Join(p.pipes[0].Close(), p.pipes[1].Close()) // ends the reading
+	closed := errors.Join(p.pipes[0].Close(), p.pipes[1].Close()) // unblocks the readers
 	<-p.drained
-	if held != nil {
-		return held
+	if stillOpen != nil {
+		return stillOpen
 	}
 	return errors.Join(append(p.faults[:], closed)...)
 }

@@ -14,17 +14,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ownGroup makes the program lead a process group, so that all of it can be told to stop, and die with this process, however
-// that ends. (The kernel counts from the thread that started it; Go's threads end with the process.)
+// ownGroup puts the program in its own process group, so that it can be signalled
+// together with its children, and has the kernel kill it if this process dies.
+// (Pdeathsig is tied to the starting thread, and Go's threads last as long as the
+// process.)
 func ownGroup() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 }
 
-// reaped is how a program is waited for: first without taking it off the kernel's list, so that its number, which is its
-// group's as well, can be no other's while the group is signalled.
+// reaped waits for a program in two steps. awaitExit leaves it a zombie, so that its
+// pid, which is also the group id, cannot be reused while the group is being
+// signalled. wait then reaps it.
 type reaped struct{}
 
-// awaitExit returns when the program has ended. Should it not be this process's to wait for, wait says so.
+// awaitExit blocks until the program has exited. Any error is left for wait to report.
 func (reaped) awaitExit(cmd *exec.Cmd) {
 	for {
 		err := unix.Waitid(unix.P_PID, cmd.Process.Pid, nil, unix.WEXITED|unix.WNOWAIT, nil)
@@ -36,13 +39,15 @@ func (reaped) awaitExit(cmd *exec.Cmd) {
 
 func (reaped) wait(cmd *exec.Cmd) error { return cmd.Wait() }
 
-// groupLives says whether a process of the program's group has not ended. A signal could not tell: the dead that are not reaped take it, too.
+// groupLives reports whether any process in the program's group is still running.
+// Signal 0 cannot tell, because it also succeeds for zombies.
 func groupLives(cmd *exec.Cmd) bool {
 	files, _ := filepath.Glob("/proc/[0-9]*/stat") // it fails only for a bad pattern
 	group := strconv.Itoa(cmd.Process.Pid)
 	return slices.ContainsFunc(files, func(file string) bool {
 		stat, err := os.ReadFile(file)
-		// After the name, which may hold anything, come the state, the parent and the group.
+		// The command name may contain anything. After it come the state, parent pid
+		// and group id.
 		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
 		return err == nil && len(fields) > 2 && fields[0] != "Z" && fields[2] == group
 	})

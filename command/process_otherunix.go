@@ -7,16 +7,18 @@ import (
 	"syscall"
 )
 
-// ownGroup makes the program lead a process group, so that all of it can be told to stop.
+// ownGroup puts the program in its own process group, so that it can be signalled
+// together with its children.
 func ownGroup() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
 
-// reaped is how a program that was waited for ended.
+// reaped stores the result of waiting for a program.
 type reaped struct{ err error }
 
-// awaitExit returns when the program has ended.
+// awaitExit blocks until the program has exited.
 func (r *reaped) awaitExit(cmd *exec.Cmd) { r.err = cmd.Wait() }
 
 func (r *reaped) wait(*exec.Cmd) error { return r.err }
 
-// groupLives says whether the group of a program that was waited for has a process left.
+// groupLives reports whether any process remains in the group of a program that has
+// been reaped.
 func groupLives(cmd *exec.Cmd) bool { return syscall.Kill(-cmd.Process.Pid, 0) == nil }

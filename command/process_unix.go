@@ -13,23 +13,25 @@ import (
 	"syscall"
 )
 
-// terminateGroup asks the program and all of its group to end, also what is stopped.
+// terminateGroup sends SIGTERM to the program's group, and SIGCONT so that stopped
+// processes receive it too.
 func terminateGroup(cmd *exec.Cmd) {
 	signalGroup(cmd, syscall.SIGTERM)
 	signalGroup(cmd, syscall.SIGCONT)
 }
 
-// killGroup ends the program and all of its group.
+// killGroup kills the program and its process group.
 func killGroup(cmd *exec.Cmd) {
 	signalGroup(cmd, syscall.SIGKILL)
-	_ = cmd.Process.Kill() // it may have joined another group, or have ended
+	_ = cmd.Process.Kill() // in case it joined another group; it may have exited already
 }
 
-// signalGroup fails only when there is nobody left to signal.
+// signalGroup ignores the error, which only means that the group is empty.
 func signalGroup(cmd *exec.Cmd, s syscall.Signal) { _ = syscall.Kill(-cmd.Process.Pid, s) }
 
-// checkScript says why the kernel would not run a file of text: it names no interpreter, or one that is not there. What cannot be read may
-// be run all the same.
+// checkScript returns an error if path is a text file that the kernel would not
+// execute, because its #! line is missing or names an interpreter that does not exist.
+// An unreadable file passes, since it may still be executable.
 func checkScript(path string) error {
 	head := headOf(path)
 	line, _, _ := strings.Cut(head, "\n")
@@ -39,9 +41,9 @@ func checkScript(path string) error {
 	case head == "" || strings.Contains(head, "\x00"):
 		return nil
 	case !named || len(words) == 0:
-		return errors.New("it is text, and its first line is not like #!/bin/sh")
+		return errors.New("the script does not start with an interpreter line such as #!/bin/sh")
 	case strings.HasSuffix(words[0], "\r"), len(words) == 2 && filepath.Base(words[0]) == "env" && strings.HasSuffix(line, "\r"):
-		return errors.New("its lines end with CR LF: change that to LF")
+		return errors.New("the script has CR LF line endings; convert them to LF")
 	}
 	if _, err := os.Stat(words[0]); err != nil {
 		return fmt.Errorf("its interpreter: %w", err)
@@ -49,7 +51,8 @@ func checkScript(path string) error {
 	return nil
 }
 
-// headOf is as much of a file as a kernel looks at for its first line; empty if it cannot be read.
+// headOf returns the part of a file in which the kernel looks for a #! line, or "" if
+// the file cannot be read.
 func headOf(path string) string {
 	file, err := os.Open(path)
 	if err != nil {

@@ -11,19 +11,21 @@ import (
 	"github.com/sony/gobreaker/v2"
 )
 
-// breaker keeps requests from a host that does not do its work: closed until several fail in a row, open for a pause,
-// and half-open while one request shows whether the host is back. The states are gobreaker's; this adds that a worker can
-// wait until there is something to do.
+// breaker is a circuit breaker for the host. It is closed until several requests fail
+// in a row, then open for a pause, then half-open while one probe request tests the
+// host. gobreaker implements the states; this type adds gate, with which a worker
+// waits until requests are allowed.
 type breaker struct {
 	states *gobreaker.TwoStepCircuitBreaker[struct{}]
 	pause  time.Duration
 	log    *slog.Logger
-	// changed has a token when the gate should look again. One goroutine waits on it.
+	// changed is signalled when gate should recheck the state. One goroutine waits on
+	// it.
 	changed chan struct{}
 
 	mu     sync.Mutex
 	opened time.Time
-	// openings counts how often it has opened.
+	// openings counts how many times the breaker has opened.
 	openings uint64
 }
 
@@ -34,13 +36,14 @@ func newBreaker(host string, config Config, endpointDown func() bool) *breaker {
 		Name: host, MaxRequests: 1, Timeout: config.Pause,
 		ReadyToTrip:   func(c gobreaker.Counts) bool { return int(c.ConsecutiveFailures) >= config.Failures || endpointDown() },
 		IsExcluded:    func(err error) bool { return errors.Is(err, errInterrupted) || errors.Is(err, errThrottled) },
-		OnStateChange: b.moved,
+		OnStateChange: b.stateChanged,
 	})
 	return b
 }
 
-// moved is called under gobreaker's lock.
-func (b *breaker) moved(_ string, from, to gobreaker.State) {
+// stateChanged logs a state change and wakes gate. It is called under gobreaker's
+// lock.
+func (b *breaker) stateChanged(_ string, from, to gobreaker.State) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	level := slog.LevelInfo
@@ -49,19 +52,20 @@ func (b *breaker) moved(_ string, from, to gobreaker.State) {
 		b.opened = time.Now()
 		b.openings++
 	}
-	b.log.Log(context.Background(), level, "breaker moved", "from", from.String(), "to", to.String())
-	b.look()
+	b.log.Log(context.Background(), level, "circuit breaker changed state", "from", from.String(), "to", to.String())
+	b.notify()
 }
 
-// look wakes the gate.
-func (b *breaker) look() {
+// notify wakes gate.
+func (b *breaker) notify() {
 	select {
 	case b.changed <- struct{}{}:
 	default:
 	}
 }
 
-// allow lets a request go, whose verdict done is told, or says why it must not. A probe shows whether the host is back.
+// allow admits a request, or returns an error if the breaker rejects it. The caller
+// must pass the request's verdict to done. probe is true if the breaker is half-open.
 func (b *breaker) allow() (done func(verdict error), probe bool, err error) {
 	probe = b.states.State() == gobreaker.StateHalfOpen
 	finished, err := b.states.Allow()
@@ -70,11 +74,11 @@ func (b *breaker) allow() (done func(verdict error), probe bool, err error) {
 	}
 	return func(verdict error) {
 		finished(verdict)
-		b.look()
+		b.notify()
 	}, probe, nil
 }
 
-// gate waits until requests may go, and says how many.
+// gate blocks until requests are allowed and returns how many, or 0 if ctx ends.
 func (b *breaker) gate(ctx context.Context, free int) int {
 	for {
 		wait := time.Duration(-1)
@@ -87,7 +91,7 @@ func (b *breaker) gate(ctx context.Context, free int) int {
 			}
 		case gobreaker.StateOpen:
 			b.mu.Lock()
-			wait = max(0, time.Until(b.opened.Add(b.pause))) + time.Millisecond // it moves after its time, not at it
+			wait = max(0, time.Until(b.opened.Add(b.pause))) + time.Millisecond // gobreaker changes state only after the timeout, not at it
 			b.mu.Unlock()
 		}
 		if !b.sleep(ctx, wait) {
@@ -96,7 +100,8 @@ func (b *breaker) gate(ctx context.Context, free int) int {
 	}
 }
 
-// sleep waits until something has changed, or for a time if that is not negative. It reports false if ctx ended.
+// sleep blocks until changed is signalled or, unless it is negative, wait has passed.
+// It returns false if ctx ended.
 func (b *breaker) sleep(ctx context.Context, wait time.Duration) bool {
 	var timeUp <-chan time.Time
 	if wait >= 0 {

@@ -9,11 +9,13 @@ import (
 	"time"
 )
 
-// newHTTPClient makes a client that goes where it may. It knows no proxy: that would dial in its place.
+// newHTTPClient returns a client that enforces the address and redirect rules in
+// config. It uses no proxy, because a proxy would bypass the address check.
 func newHTTPClient(config Config) *http.Client {
 	dialer := &net.Dialer{Timeout: 10 * time.Second, KeepAlive: 15 * time.Second}
 	if !config.AllowPrivate {
-		// After names were resolved, so that no name leads to where it must not.
+		// Check after DNS resolution, so that a host name cannot lead to a private
+		// address.
 		dialer.Control = func(_, address string, _ syscall.RawConn) error { return checkPublic(address) }
 	}
 	return &http.Client{
@@ -24,9 +26,10 @@ func newHTTPClient(config Config) *http.Client {
 			MaxIdleConnsPerHost:    100,
 			IdleConnTimeout:        90 * time.Second,
 			MaxResponseHeaderBytes: 64 << 10,
-			// Results come as they are, and not larger than they look.
+			// Store results as sent, and keep a small compressed body from expanding.
 			DisableCompression: true,
-			// A request that times out leaves an HTTP/2 connection open: without pings all probes would go into one that is dead.
+			// A timed-out request leaves its HTTP/2 connection open. Without pings,
+			// every probe would reuse the dead connection.
 			HTTP2: &http.HTTP2Config{SendPingTimeout: 15 * time.Second, PingTimeout: 5 * time.Second},
 		},
 		CheckRedirect: func(next *http.Request, via []*http.Request) error {
@@ -34,13 +37,14 @@ func newHTTPClient(config Config) *http.Client {
 			if len(via) > config.MaxRedirects || next.Method != last.Method || next.URL.Scheme != last.URL.Scheme && next.URL.Scheme != "https" {
 				return http.ErrUseLastResponse
 			}
-			next.Header.Del("Referer") // a URL may have a secret in it
+			next.Header.Del("Referer") // the URL may contain a secret
 			return nil
 		},
 	}
 }
 
-// checkPublic refuses an address, "ip:port", that is not one of the public Internet.
+// checkPublic returns an error unless address, in the form "ip:port", is on the public
+// Internet.
 func checkPublic(address string) error {
 	at, err := netip.ParseAddrPort(address)
 	if err != nil {
@@ -53,11 +57,11 @@ func checkPublic(address string) error {
 }
 
 func notPublic(a netip.Addr) error {
-	return fmt.Errorf("address %s is not public, and only --allow-private lets requests go there", a)
+	return fmt.Errorf("address %s is not public; use --allow-private to send requests to it", a)
 }
 
-// special are the ranges that IANA's registries of special-purpose addresses keep from the public Internet, and those
-// that lead to IPv4 addresses by another way.
+// special lists the non-public ranges in IANA's special-purpose address registries,
+// and the IPv6 ranges that embed IPv4 addresses.
 var special = prefixes(
 	"0.0.0.0/8", "10.0.0.0/8", "100.64.0.0/10", "127.0.0.0/8", "169.254.0.0/16", "172.16.0.0/12", "192.0.0.0/24",
 	"192.0.2.0/24", "192.88.99.0/24", "192.168.0.0/16", "198.18.0.0/15", "198.51.100.0/24", "203.0.113.0/24",

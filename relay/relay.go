@@ -1,6 +1,14 @@
-// Package relay posts executions to a URL: a Relay's Handle and Gate are those of a client.Worker, which makes whatever listens
-// there a worker. It knows nothing of claims, leases and heartbeats, which are the worker's. "carillon relay" is its one user. A
-// Relay is safe for concurrent use and has no goroutines of its own.
+// Package relay delivers executions as webhooks: it POSTs each payload to a URL, which
+// turns any HTTP endpoint into a Carillon worker. It implements "carillon relay".
+// Requests can be signed as Standard Webhooks specifies, and a circuit breaker stops
+// them while the endpoint is failing.
+//
+// Claims, leases and heartbeats are left to a [client.Worker], which uses
+// [Relay.Handle] as its handler and [Relay.Gate] as its gate:
+//
+//	w := client.NewWorker(c, client.WorkerConfig{Queues: []string{"hooks"}, Gate: r.Gate}, r.Handle)
+//
+// A Relay is safe for concurrent use and starts no goroutines of its own.
 package relay
 
 import (
@@ -22,25 +30,31 @@ import (
 	"github.com/carillon-scheduler/carillon/client"
 )
 
-// Config says where executions go, and how. All but Secrets, AllowPrivate and MaxRedirects is required.
+// Config specifies where and how executions are delivered. All fields except Secrets,
+// AllowPrivate and MaxRedirects are required.
 type Config struct {
-	// URL to post to, http or https.
+	// URL is the http or https endpoint to post to.
 	URL string
-	// Secrets sign each request, in the form in which ParseSecret returns them; a receiver may verify any of the signatures.
-	// None: requests are not signed.
+	// Secrets are the signing keys, as returned by [ParseSecret]. Each request carries
+	// one signature per key, and a receiver may verify any of them. Without keys,
+	// requests are not signed.
 	Secrets [][]byte
-	// Timeout is how long an answer may take.
+	// Timeout limits each request, including reading the response.
 	Timeout time.Duration
-	// AllowPrivate lets requests go to addresses that are not public: loopback, private, link-local and so on.
+	// AllowPrivate allows requests to non-public addresses, such as loopback, private
+	// and link-local ones.
 	AllowPrivate bool
-	// MaxRedirects is how many redirects of one request are followed, if they ask for the same request elsewhere.
+	// MaxRedirects is the number of redirects to follow per request, 0 to 10.
+	// Redirects that change the method or downgrade from https are never followed.
 	MaxRedirects int
-	// MaxRetryAfter bounds what an answer's Retry-After asks for.
+	// MaxRetryAfter caps the delay that a Retry-After header can request.
 	MaxRetryAfter time.Duration
-	// Failures in a row open the breaker: no request is sent for Pause, and then one to see.
+	// Failures is the number of consecutive failures that opens the circuit breaker.
+	// No requests are then sent for Pause, after which one probe request tests the
+	// endpoint.
 	Failures int
 	Pause    time.Duration
-	// Logger is told how each execution ended, and of the breaker's states.
+	// Logger receives the outcome of each execution and the breaker's state changes.
 	Logger *slog.Logger
 }
 
@@ -60,7 +74,7 @@ func (c *Config) validate() error {
 	return nil
 }
 
-// Relay posts executions. Make it with New.
+// Relay posts executions to one URL. Create one with [New].
 type Relay struct {
 	config   Config
 	url      *url.URL
@@ -68,13 +82,15 @@ type Relay struct {
 	breaker  *breaker
 	throttle throttle
 	metrics  *metrics
-	// failedProbes counts those that reached the host since it last did its work.
+	// failedProbes counts the failed probes that reached the host since it last
+	// worked.
 	failedProbes atomic.Int64
-	// endpointErrors counts those since the host last accepted an execution or rejected one for its content.
+	// endpointErrors counts endpoint errors since the host last accepted an execution
+	// or rejected one for its content.
 	endpointErrors atomic.Int64
 }
 
-// New makes a relay. It fails if the configuration is wrong, and names the field.
+// New returns a Relay. If the configuration is invalid, the error names the setting.
 func New(config Config) (*Relay, error) {
 	if err := config.validate(); err != nil {
 		return nil, err
@@ -86,9 +102,10 @@ func New(config Config) (*Relay, error) {
 	case u.Scheme != "https" && u.Scheme != "http", u.Hostname() == "":
 		return nil, fmt.Errorf("url: want one that begins with https:// or http://, is %q", u.Redacted())
 	case u.Fragment != "":
-		return nil, fmt.Errorf("url: a fragment is not sent: %q", u.Redacted())
+		return nil, fmt.Errorf("url: must not have a fragment: %q", u.Redacted())
 	}
-	// What a name stands for may change, and is looked at for each connection; an address would be refused for ever.
+	// A host name may resolve differently later, so it is checked on each connection.
+	// A literal private address would always be rejected, so fail now.
 	if address, err := netip.ParseAddr(u.Hostname()); err == nil && !config.AllowPrivate && !isPublic(address) {
 		return nil, fmt.Errorf("url: %w", notPublic(address))
 	}
@@ -99,11 +116,12 @@ func New(config Config) (*Relay, error) {
 	return r, nil
 }
 
-// Collectors are the relay's metrics.
+// Collectors returns the relay's Prometheus metrics.
 func (r *Relay) Collectors() []prometheus.Collector { return r.metrics.all() }
 
-// Gate is the worker's. It admits nothing while the host is throttled or the breaker is open, and a single execution as a probe
-// while the breaker is half-open.
+// Gate is for use as [client.WorkerConfig.Gate]. It admits nothing while the host is
+// throttled or the breaker is open, and a single execution as a probe while the
+// breaker is half-open.
 func (r *Relay) Gate(ctx context.Context, free int) int {
 	for {
 		admitted := r.breaker.gate(ctx, free)
@@ -117,10 +135,14 @@ func (r *Relay) Gate(ctx context.Context, free int) int {
 	}
 }
 
-// Close drops idle connections.
+// Close closes idle connections.
 func (r *Relay) Close() { r.http.CloseIdleConnections() }
 
-// Handle is a client.Handler. It posts the execution, and completes it by the answer's status: see docs/workers.md.
+// Handle is a [client.Handler] that posts the execution and derives the outcome from
+// the HTTP status. A 2xx response succeeds, with the body as the result. Redirects
+// that are not followed, 401, 408, 425, 429 and 5xx are retried, and other 4xx
+// statuses fail permanently. While the host is unreachable or the breaker is probing,
+// executions are snoozed instead. See docs/guides/workers.md.
 func (r *Relay) Handle(ctx context.Context, e *client.Execution) ([]byte, error) {
 	if wait := r.throttle.remaining(); wait > 0 {
 		return nil, client.Release(fmt.Errorf("%w for another %s", errThrottled, wait.Round(time.Millisecond)))
@@ -130,7 +152,7 @@ func (r *Relay) Handle(ctx context.Context, e *client.Execution) ([]byte, error)
 		return nil, client.Release(err)
 	}
 	began := time.Now()
-	limited, cancel := context.WithTimeoutCause(ctx, r.config.Timeout, fmt.Errorf("timeout after %s: no whole answer", r.config.Timeout))
+	limited, cancel := context.WithTimeoutCause(ctx, r.config.Timeout, fmt.Errorf("timeout after %s: no complete response", r.config.Timeout))
 	defer cancel()
 	a := r.post(limited, e)
 	verdict := r.judge(ctx, a)
@@ -138,11 +160,12 @@ func (r *Relay) Handle(ctx context.Context, e *client.Execution) ([]byte, error)
 		r.failedProbes.Store(0)
 	}
 	done(verdict)
-	r.metrics.answered(a, time.Since(began))
+	r.metrics.observe(a, time.Since(began))
 	result, err := r.outcome(ctx, e, a, verdict)
 	switch {
 	case probe && (errors.Is(verdict, errUnavailable) || errors.Is(verdict, errEndpointStillDown)):
-		// It may be the host that is away: one execution after the other would use up its attempts to find that out.
+		// The host may be down. Snooze, so that probes do not use up the attempts of
+		// one execution after another.
 		err = fmt.Errorf("%w: probe failed: %w", client.SnoozeFor(r.afterProbe(e, a)), err)
 	case errors.Is(verdict, errEndpointStillDown):
 		err = fmt.Errorf("%w: %w: %w", client.SnoozeFor(r.config.Pause), errEndpointDown, err)
@@ -158,13 +181,16 @@ func (r *Relay) Handle(ctx context.Context, e *client.Execution) ([]byte, error)
 	return result, err
 }
 
-// maxProbePauses bounds for how many pauses a failed probe waits, and so how many executions that always fail can stand before others.
+// maxProbePauses limits the snooze after a failed probe, in multiples of Config.Pause.
+// It thereby also limits how many always-failing executions the relay can get past.
 const maxProbePauses = 360
 
-// afterProbe is how long an execution waits whose probe has failed. If the host got it, the execution may be what fails, and as the
-// oldest it would be every next probe, too. So it waits twice as long with each attempt, but only a pause more than such probes have
-// failed in a row: that is enough for another one to be tried.
-func (r *Relay) afterProbe(e *client.Execution, a answer) time.Duration {
+// afterProbe returns how long to snooze an execution whose probe failed. If the host
+// received the request, the execution itself may be the problem, and as the oldest it
+// would be picked for every following probe. The snooze therefore doubles with each
+// attempt, but is capped at one pause more than the number of consecutive failed
+// probes, which is enough for another execution to be tried.
+func (r *Relay) afterProbe(e *client.Execution, a response) time.Duration {
 	if !a.sent {
 		return r.config.Pause
 	}
@@ -172,36 +198,38 @@ func (r *Relay) afterProbe(e *client.Execution, a answer) time.Duration {
 	return max(time.Duration(pauses)*r.config.Pause, a.retryAfter)
 }
 
-// post sends the request and reads the answer.
-func (r *Relay) post(ctx context.Context, e *client.Execution) answer {
+// post sends the request and reads the response.
+func (r *Relay) post(ctx context.Context, e *client.Execution) response {
 	var sent atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }})
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, r.url.String(), bytes.NewReader(e.Payload))
 	if err != nil {
-		return answer{err: fmt.Errorf("make request: %w", err)}
+		return response{err: fmt.Errorf("make request: %w", err)}
 	}
 	setHeaders(req.Header, e)
 	sign(req.Header, r.config.Secrets, e.ID, time.Now(), e.Payload)
 	res, err := r.http.Do(req)
 	if err != nil {
-		return answer{err: because(ctx, err), sent: sent.Load()}
+		return response{err: because(ctx, err), sent: sent.Load()}
 	}
 	defer res.Body.Close()
 	if res.StatusCode == http.StatusSwitchingProtocols {
-		// Its body is the bare connection, which no context ends.
-		return answer{err: errors.New("the host switches protocols unasked"), sent: true}
+		// The body of such a response is the raw connection, which ignores ctx.
+		return response{err: errors.New("unexpected response 101 Switching Protocols"), sent: true}
 	}
-	a := answer{sent: true, status: res.StatusCode, text: res.Status, location: res.Header.Get("Location")}
+	a := response{sent: true, status: res.StatusCode, text: res.Status, location: res.Header.Get("Location")}
 	a.retryAfter, _ = retryAfter(res.Header, time.Now(), r.config.MaxRetryAfter)
 	a.body, err = io.ReadAll(io.LimitReader(res.Body, client.MaxResult+1))
-	// Only a result has to be whole: of other answers the status says all.
+	// Only a successful response needs its whole body. For others the status is
+	// enough.
 	if err != nil && res.StatusCode < http.StatusMultipleChoices {
-		a.err = fmt.Errorf("read answer with status %d: %w", res.StatusCode, because(ctx, err))
+		a.err = fmt.Errorf("read response with status %d: %w", res.StatusCode, because(ctx, err))
 	}
 	return a
 }
 
-// because is err, or why the context ended if that is what it says, without the URL, which may have a password.
+// because returns the cause of a failed request: the context's cause if it ended, or
+// else err without the URL, which may contain a password.
 func because(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)

@@ -44,9 +44,9 @@ func to(t *testing.T, url string, change func(*Config)) *Relay {
 }
 
 // receiver is a server that answers with answer.
-func receiver(t *testing.T, answer http.HandlerFunc) string {
+func receiver(t *testing.T, response http.HandlerFunc) string {
 	t.Helper()
-	s := httptest.NewServer(answer)
+	s := httptest.NewServer(response)
 	t.Cleanup(s.Close)
 	return s.URL
 }
@@ -322,7 +322,7 @@ func TestAnswerThatDoesNotCome(t *testing.T) {
 	})
 	defer close(ended)
 	_, err := to(t, url, func(c *Config) { c.Timeout = 50 * time.Millisecond }).Handle(t.Context(), &client.Execution{})
-	if kindOf(err) != "failure" || err.Error() != "timeout after 50ms: no whole answer" {
+	if kindOf(err) != "failure" || err.Error() != "timeout after 50ms: no complete response" {
 		t.Errorf("timeout: %v", err)
 	}
 	<-arrived
@@ -410,19 +410,19 @@ func TestFailedProbeWaitsLongerWithEachAttempt(t *testing.T) {
 	for _, test := range []struct {
 		failedBefore int64
 		execution    *client.Execution
-		answer       answer
+		response     response
 		want         time.Duration
 	}{
-		{100, &client.Execution{Attempt: 1}, answer{sent: true}, 20 * time.Second},
-		{100, &client.Execution{Attempt: 3}, answer{sent: true}, 80 * time.Second},
-		{0, &client.Execution{Attempt: 30}, answer{sent: true}, 20 * time.Second},
-		{1000, &client.Execution{Attempt: 1000}, answer{sent: true}, time.Hour},
-		{0, &client.Execution{Attempt: 1}, answer{sent: true, retryAfter: time.Minute}, time.Minute},
-		{100, &client.Execution{Attempt: 3}, answer{}, 10 * time.Second},
+		{100, &client.Execution{Attempt: 1}, response{sent: true}, 20 * time.Second},
+		{100, &client.Execution{Attempt: 3}, response{sent: true}, 80 * time.Second},
+		{0, &client.Execution{Attempt: 30}, response{sent: true}, 20 * time.Second},
+		{1000, &client.Execution{Attempt: 1000}, response{sent: true}, time.Hour},
+		{0, &client.Execution{Attempt: 1}, response{sent: true, retryAfter: time.Minute}, time.Minute},
+		{100, &client.Execution{Attempt: 3}, response{}, 10 * time.Second},
 	} {
 		r.failedProbes.Store(test.failedBefore)
-		if got := r.afterProbe(test.execution, test.answer); got != test.want {
-			t.Errorf("attempt %d, %+v: it waits %s, want %s", test.execution.Attempt, test.answer, got, test.want)
+		if got := r.afterProbe(test.execution, test.response); got != test.want {
+			t.Errorf("attempt %d, %+v: it waits %s, want %s", test.execution.Attempt, test.response, got, test.want)
 		}
 	}
 }

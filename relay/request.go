@@ -16,7 +16,8 @@ import (
 	"github.com/carillon-scheduler/carillon/client"
 )
 
-// sign adds the headers of Standard Webhooks: identity, time and a signature of both and the body for each secret.
+// sign adds the Standard Webhooks headers: the id, the timestamp and, for each secret,
+// a signature of both and the body.
 func sign(h http.Header, secrets [][]byte, id string, now time.Time, body []byte) {
 	at := strconv.FormatInt(now.Unix(), 10)
 	h.Set("Webhook-Id", id)
@@ -33,7 +34,7 @@ func sign(h http.Header, secrets [][]byte, id string, now time.Time, body []byte
 	}
 }
 
-// setHeaders tells of an execution.
+// setHeaders adds the headers that describe an execution.
 func setHeaders(h http.Header, e *client.Execution) {
 	contentType := e.ContentType
 	if contentType == "" {
@@ -41,13 +42,13 @@ func setHeaders(h http.Header, e *client.Execution) {
 	}
 	h.Set("Content-Type", contentType)
 	h.Set("User-Agent", "carillon-relay")
-	// Names that differ only by case are one in HTTP.
+	// HTTP merges names that differ only in case, so add them in a fixed order.
 	for _, name := range slices.Sorted(maps.Keys(e.Headers)) {
 		if isToken(name) {
 			h.Add("Carillon-Header-"+name, headerText(e.Headers[name]))
 		}
 	}
-	// Receivers look for the trace under its own names.
+	// Receivers expect trace context under its standard names.
 	for _, name := range []string{"traceparent", "tracestate"} {
 		if value := e.Headers[name]; value != "" {
 			h.Set(name, headerText(value))
@@ -71,10 +72,11 @@ func setHeaders(h http.Header, e *client.Execution) {
 	}
 }
 
-// headerText is s as it can stand in a header: unchanged if it is printable ASCII, else as encoded words of RFC 2047.
+// headerText returns s unchanged if it is printable ASCII, and otherwise encodes it as
+// RFC 2047 specifies.
 func headerText(s string) string { return mime.QEncoding.Encode("utf-8", s) }
 
-// isToken reports whether s can be a part of a header's name.
+// isToken reports whether s is valid in an HTTP header name.
 func isToken(s string) bool {
 	for _, r := range s {
 		switch {

@@ -13,13 +13,14 @@ import (
 	"github.com/carillon-scheduler/carillon/client"
 )
 
-// answer is what became of a request.
-type answer struct {
-	// err is why there is no answer, or not all of one.
+// response is the result of one HTTP request.
+type response struct {
+	// err is set if the response is missing or incomplete.
 	err error
-	// sent: the host may have got the request.
+	// sent means that the host may have received the request.
 	sent bool
-	// status is 0 if there was no answer; text is the status in words.
+	// status is the HTTP status code, or 0 if there was no response. text is the
+	// status line.
 	status         int
 	text, location string
 	body           []byte
@@ -29,9 +30,10 @@ type answer struct {
 // What a response says about the host, as the breaker's error. nil means that the host works, even if it rejects this execution.
 var (
 	errUnavailable = errors.New("host is unavailable")
-	// errEndpointDown is the endpoint error that completes a run of them, and errEndpointStillDown is each one after it.
+	// errEndpointDown is for the endpoint error that brings the consecutive count to
+	// Config.Failures, and errEndpointStillDown for each one after that.
 	errEndpointDown      = errors.New("endpoint rejects every request")
-	errEndpointStillDown = fmt.Errorf("%w, still", errEndpointDown)
+	errEndpointStillDown = fmt.Errorf("%w (repeated)", errEndpointDown)
 	// errInterrupted and errThrottled say nothing new about the host. errThrottled is the response to a request that was already
 	// in flight when the host asked for a pause.
 	errInterrupted = errors.New("interrupted")
@@ -48,12 +50,13 @@ func endpointError(status int) bool {
 }
 
 // throttles reports whether the response asks for a pause in all requests to the host.
-func (a answer) throttles() bool {
+func (a response) throttles() bool {
 	return a.retryAfter > 0 && (a.status == http.StatusTooManyRequests || a.status == http.StatusServiceUnavailable)
 }
 
-// judge records a response in the throttle and in the run of endpoint errors, and returns what it says about the host.
-func (r *Relay) judge(ctx context.Context, a answer) error {
+// judge updates the throttle and the count of consecutive endpoint errors for a
+// response, and returns what it says about the host.
+func (r *Relay) judge(ctx context.Context, a response) error {
 	switch {
 	case a.err != nil && ctx.Err() != nil:
 		return errInterrupted
@@ -87,8 +90,8 @@ func retryable(status int) bool {
 	return status >= 500
 }
 
-// outcome is what a handler says of an answer.
-func (r *Relay) outcome(ctx context.Context, e *client.Execution, a answer, verdict error) ([]byte, error) {
+// outcome converts a response to a handler's return values.
+func (r *Relay) outcome(ctx context.Context, e *client.Execution, a response, verdict error) ([]byte, error) {
 	switch {
 	case errors.Is(verdict, errInterrupted):
 		return nil, fmt.Errorf("stopped, %w", context.Cause(ctx))
@@ -103,7 +106,7 @@ func (r *Relay) outcome(ctx context.Context, e *client.Execution, a answer, verd
 	case a.status < 400:
 		return nil, fmt.Errorf("%s: redirect to %q is not followed", a.text, a.location)
 	}
-	err := errors.New(a.text + firstWords(a.body))
+	err := errors.New(a.text + bodyExcerpt(a.body))
 	switch {
 	case !retryable(a.status):
 		return nil, client.NonRetryable(err)
@@ -113,8 +116,8 @@ func (r *Relay) outcome(ctx context.Context, e *client.Execution, a answer, verd
 	return nil, err
 }
 
-// firstWords is the begin of an answer as one line of an error.
-func firstWords(body []byte) string {
+// bodyExcerpt formats the start of a response body as a one-line suffix for an error.
+func bodyExcerpt(body []byte) string {
 	const most = 512
 	text := strings.ToValidUTF8(string(body[:min(len(body), most)]), "")
 	text = strings.Join(strings.FieldsFunc(text, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }), " ")
@@ -124,8 +127,9 @@ func firstWords(body []byte) string {
 	return ": " + text
 }
 
-// retryAfter reads how long an answer asks to wait, at most limit: seconds, or a date, which is by the answer's own clock if
-// it says what that is.
+// retryAfter parses the Retry-After header and caps it at limit. The header holds
+// seconds or a date. A date is taken relative to the response's Date header, if there
+// is one, so that clock skew does not matter.
 func retryAfter(h http.Header, now time.Time, limit time.Duration) (time.Duration, bool) {
 	text := strings.TrimSpace(h.Get("Retry-After"))
 	if seconds, err := strconv.ParseUint(text, 10, 63); err == nil || errors.Is(err, strconv.ErrRange) {

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// throttle remembers until when the host has asked, with Retry-After, to receive no requests.
+// throttle records the end of the pause that the host requested with Retry-After. It
+// is safe for concurrent use.
 type throttle struct {
 	mu    sync.Mutex
 	until time.Time

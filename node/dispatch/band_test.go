@@ -57,8 +57,8 @@ func newModel(t testing.TB, seed uint64) *model {
 	}
 	m.d = d
 	d.Takeover(0, 1)
-	m.sh = d.shards[0]
-	d.jobs.takeovers = nil
+	m.sh = d.shards.byID[0]
+	d.loader.jobs.takeovers = nil
 	m.sh.discovered, m.sh.ready = true, true
 	return m
 }
@@ -107,7 +107,7 @@ func (m *model) Scan(start, end []byte, fn func(key, value []byte) bool) {
 // loadSome lets the loader work.
 func (m *model) loadSome() {
 	for range m.random.IntN(4) {
-		job := m.d.nextJob()
+		job := m.d.loader.nextJob()
 		if job == nil {
 			return
 		}
@@ -123,12 +123,12 @@ func (m *model) rest() {
 	m.quiet = true
 	defer func() { m.quiet = false }()
 	for n := 0; ; n++ {
-		job := m.d.nextJob()
+		job := m.d.loader.nextJob()
 		if job == nil {
 			return
 		}
 		if n == 200 {
-			m.t.Fatalf("seed %d: the loader works on and on: %d in memory, %d rows, %d claims under way", m.seed, m.d.memory, len(m.rows), len(m.flying))
+			m.t.Fatalf("seed %d: the loader works on and on: %d in memory, %d rows, %d claims under way", m.seed, m.d.budget.used, len(m.rows), len(m.flying))
 		}
 		if err := job(m.t.Context()); err != nil {
 			m.t.Fatal(err)
@@ -138,16 +138,16 @@ func (m *model) rest() {
 
 // drain leases everything: nothing may stay behind, in the rows or in memory.
 func (m *model) drain() {
-	m.d.setSettings(m.sh, settings{})
+	m.d.ready.setSettings(m.sh, settings{})
 	m.quiet = true
 	for round := 0; len(m.rows) > 0 || len(m.sh.queues) > 0 || len(m.flying) > 0; round++ {
 		if round == 2000 {
-			m.t.Fatalf("seed %d: %d rows are left, %d in memory, %v", m.seed, len(m.rows), m.d.memory, m.sh.queues)
+			m.t.Fatalf("seed %d: %d rows are left, %d in memory, %v", m.seed, len(m.rows), m.d.budget.used, m.sh.queues)
 		}
 		m.loadSome()
 		m.d.mu.Lock()
 		for _, sq := range m.sh.queues {
-			m.d.rouse(sq.queue)
+			m.d.ready.rouse(sq.queue)
 			if sq.mask != 0 {
 				m.flying = append(m.flying, m.take(sq, 20))
 			}
@@ -158,15 +158,15 @@ func (m *model) drain() {
 		m.d.mu.Unlock()
 		m.check("draining")
 	}
-	if m.d.memory != 0 || m.d.bands != 0 || m.d.tenants != 0 || m.d.streams != 0 || len(m.d.queues) != 0 {
-		m.t.Fatalf("seed %d: drained, and yet %d in memory, queues %v", m.seed, m.d.memory, m.d.queues)
+	if m.d.budget.used != 0 || m.d.budget.bands != 0 || m.d.budget.tenants != 0 || m.d.budget.streams != 0 || len(m.d.queues.byName) != 0 {
+		m.t.Fatalf("seed %d: drained, and yet %d in memory, queues %v", m.seed, m.d.budget.used, m.d.queues.byName)
 	}
 }
 
 // take takes up to n turns of a shard's queue. Locked.
 func (m *model) take(sq *shardQueue, n int) (list []taken) {
 	for ; n > 0 && sq.mask != 0; n-- {
-		list = append(list, m.d.takeFirst(sq.bands[sq.queue.next(sq.mask)]))
+		list = append(list, m.d.ready.takeFirst(sq.bands[sq.queue.next(sq.mask)]))
 	}
 	return list
 }
@@ -181,11 +181,11 @@ func (m *model) change() {
 		what = "an addition"
 		ref := m.newRef()
 		m.rows[string(ref.Key)] = true
-		d.readyAdded(m.sh, ref)
+		d.ready.readyAdded(m.sh, ref)
 	case n < 13:
 		what = "a claim"
 		for _, sq := range m.sh.queues {
-			d.rouse(sq.queue)
+			d.ready.rouse(sq.queue)
 			if sq.mask != 0 {
 				m.flying = append(m.flying, m.take(sq, 1+m.random.IntN(12)))
 			}
@@ -198,14 +198,14 @@ func (m *model) change() {
 		keys := slices.Sorted(maps.Keys(m.rows))
 		key := keys[m.random.IntN(len(keys))]
 		delete(m.rows, key)
-		d.readyRemoved(m.sh, []byte(key))
+		d.ready.readyRemoved(m.sh, []byte(key))
 	case n == 19 && (m.scanning || m.random.IntN(4) == 0):
 		what = "a pause or its end"
 		p := settings{pausedQueues: map[string]bool{"q": m.random.IntN(3) == 0}, pausedTenants: map[string]bool{}}
 		if m.random.IntN(2) == 0 {
 			p.pausedTenants["t1"] = true
 		}
-		d.setSettings(m.sh, p)
+		d.ready.setSettings(m.sh, p)
 	}
 	d.mu.Unlock()
 	m.check(what)
@@ -239,7 +239,7 @@ func (m *model) land() {
 	c := &claim{taken: m.flying[0]}
 	m.flying = m.flying[1:]
 	if m.random.IntN(4) == 0 {
-		m.d.putBack(c)
+		m.d.ready.putBack(c)
 		return
 	}
 	var leased []*storagev1.Execution
@@ -256,7 +256,7 @@ func (m *model) land() {
 			delete(m.rows, string(key))
 		}
 	}
-	m.d.claimed(c, leased)
+	m.d.ready.claimed(c, leased)
 }
 
 // executionAt is an execution whose ready key is key.
@@ -301,8 +301,8 @@ func (m *model) check(after string) {
 			m.t.Fatalf("seed %d, after %s: queue %s counts %d keys, holds %d; offers %b", m.seed, after, name, q.heads, heads, sq.mask)
 		}
 	}
-	if memory != m.d.memory || memory > m.d.cfg.MaxReady+8 {
-		m.t.Fatalf("seed %d, after %s: %d in memory, counted %d, bound %d", m.seed, after, memory, m.d.memory, m.d.cfg.MaxReady)
+	if memory != m.d.budget.used || memory > m.d.cfg.MaxReady+8 {
+		m.t.Fatalf("seed %d, after %s: %d in memory, counted %d, bound %d", m.seed, after, memory, m.d.budget.used, m.d.cfg.MaxReady)
 	}
 }
 

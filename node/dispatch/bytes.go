@@ -52,14 +52,14 @@ func (d *Dispatcher) releaseExcess(p *poll, leases []*storagev1.Execution) []*st
 		return leases
 	}
 	for _, e := range leases[n:] {
-		if q := d.queues[e.Template.GetQueue()]; q != nil {
-			q.timerSizes.add(fsm.LeaseBytes(e), d.plannedMS)
+		if q := d.queues.byName[e.Template.GetQueue()]; q != nil {
+			q.timerSizes.add(fsm.LeaseBytes(e), d.timers.plannedMS)
 		}
-		d.releaseLease(e)
+		d.leases.releaseLease(e)
 	}
 	signal(d.wakePlanner)
 	p.closing = true
-	d.rise(p)
+	d.polls.rise(p)
 	return leases[:n]
 }
 

@@ -16,7 +16,7 @@ func (pl *plan) claims() {
 		if p.lacks() == 0 {
 			continue
 		}
-		if !slices.ContainsFunc(pl.d.led, pl.mayOpen) {
+		if !slices.ContainsFunc(pl.d.shards.led, pl.mayOpen) {
 			return
 		}
 		for _, q := range p.queues {
@@ -40,8 +40,8 @@ type heads []head
 func (pl *plan) heads() heads {
 	d := pl.d
 	var h heads
-	kept := d.hot[:0]
-	for _, q := range d.hot {
+	kept := d.queues.hot[:0]
+	for _, q := range d.queues.hot {
 		if q.hot = len(q.offers) > 0 && q.hungry.Len() > 0; !q.hot {
 			continue
 		}
@@ -51,8 +51,8 @@ func (pl *plan) heads() heads {
 			h = append(h, head{q, seat, seat.Value.(*poll).seq})
 		}
 	}
-	clear(d.hot[len(kept):])
-	d.hot = kept
+	clear(d.queues.hot[len(kept):])
+	d.queues.hot = kept
 	heap.Init(&h)
 	return h
 }
@@ -101,14 +101,14 @@ func (pl *plan) fill(p *poll) {
 			return
 		}
 		if p.capacity(s.sq.largest) == 0 {
-			pl.d.close(p)
+			pl.d.polls.close(p)
 			return
 		}
 		r := pl.open(s.sq.shard)
 		c := r.claim(p)
 		had, bytes := len(c.taken), 0
 		for n := min(p.lacks(), s.most, roundLimit-r.rows); n > 0 && s.goesOn(); n-- {
-			t := pl.d.takeFirst(s.sq.bands[s.rank])
+			t := pl.d.ready.takeFirst(s.sq.bands[s.rank])
 			c.taken = append(c.taken, t)
 			if bytes += t.leaseBytes; p.freeBytes()-bytes < s.sq.largest {
 				break
@@ -118,7 +118,7 @@ func (pl *plan) fill(p *poll) {
 		r.rows += n
 		c.bytes += bytes
 		p.mix.charge(s.at, n, s.next)
-		pl.d.reserve(p, n, bytes)
+		pl.d.polls.reserve(p, n, bytes)
 	}
 }
 

@@ -21,9 +21,9 @@ func loaded(t testing.TB, shards int) *Dispatcher {
 	}
 	for id := range uint32(shards) {
 		d.Takeover(id, 1)
-		d.shards[id].discovered, d.shards[id].ready = true, true
+		d.shards.byID[id].discovered, d.shards.byID[id].ready = true, true
 	}
-	d.jobs.takeovers = nil
+	d.loader.jobs.takeovers = nil
 	return d
 }
 
@@ -44,7 +44,7 @@ func (d *Dispatcher) becomeReady(t testing.TB, shard uint32, queue string, nomin
 	if err != nil {
 		t.Fatal(err)
 	}
-	d.readyAdded(d.shards[shard], ref)
+	d.ready.readyAdded(d.shards.byID[shard], ref)
 }
 
 // TestPollsAreServedInTheOrderInWhichTheyCame, whatever queues they name: each takes from the queue that has had the fewest
@@ -63,7 +63,7 @@ func TestPollsAreServedInTheOrderInWhichTheyCame(t *testing.T) {
 		}
 		ready := map[place][]int64{}
 		for nominal := range int64(random.IntN(40)) {
-			at := place{queues[random.IntN(len(queues))], uint32(random.IntN(len(d.led)))}
+			at := place{queues[random.IntN(len(queues))], uint32(random.IntN(len(d.shards.led)))}
 			ready[at] = append(ready[at], nominal)
 			d.becomeReady(t, at.shard, at.queue, nominal)
 		}
@@ -162,11 +162,11 @@ func BenchmarkPlanOfReady(b *testing.B) {
 	})
 	b.Run("one shard takes part and has nothing", func(b *testing.B) {
 		d := ready(b)
-		for _, sh := range d.led {
+		for _, sh := range d.shards.led {
 			sh.round = &round{shard: sh}
 		}
 		d.Takeover(benchmarkShards, 1)
-		d.shards[benchmarkShards].discovered, d.shards[benchmarkShards].ready = true, true
+		d.shards.byID[benchmarkShards].discovered, d.shards.byID[benchmarkShards].ready = true, true
 		for b.Loop() {
 			if proposals, _ := d.plan(time.Now()); len(proposals) != 0 {
 				b.Fatalf("%d claims", len(proposals))
@@ -180,9 +180,9 @@ func BenchmarkPlanOfDue(b *testing.B) {
 	for range b.N {
 		b.StopTimer()
 		d := manyQueues(b)
-		for _, sh := range d.led {
-			d.addTimers(sh, timersOfManyQueues(benchmarkQueues))
-			d.tick(sh, 1, time.Now())
+		for _, sh := range d.shards.led {
+			d.timers.addTimers(sh, timersOfManyQueues(benchmarkQueues))
+			d.timers.tick(sh, 1, time.Now())
 		}
 		b.StartTimer()
 		if proposals, _ := d.plan(time.Now()); len(proposals) != benchmarkShards {
@@ -196,9 +196,9 @@ func BenchmarkTick(b *testing.B) {
 	for range b.N {
 		b.StopTimer()
 		d := loaded(b, 1)
-		d.addTimers(d.led[0], timersOfManyQueues(60_000))
+		d.timers.addTimers(d.shards.led[0], timersOfManyQueues(60_000))
 		b.StartTimer()
-		d.tick(d.led[0], 1, time.Now())
+		d.timers.tick(d.shards.led[0], 1, time.Now())
 	}
 }
 

@@ -25,7 +25,7 @@ func (d *Dispatcher) SetBusy(busy bool) {
 func (d *Dispatcher) noteDelay(r *round, leases []*storagev1.Execution) {
 	now, of := d.cfg.Clock(), countByQueue(leases)
 	for name, n := range of {
-		if q := d.queues[name]; q != nil {
+		if q := d.queues.byName[name]; q != nil {
 			delay := now.Sub(r.began) * time.Duration(min(n*len(of), len(leases))) / time.Duration(d.cfg.CongestedLeases)
 			q.congestedUntil = now.Add(min(max(q.congestedUntil.Sub(now), 0)+delay, congestedGraces*d.cfg.Grace))
 		}
@@ -73,7 +73,7 @@ func (d *Dispatcher) Overrun() (overrun bool, leases uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := d.cfg.Clock()
-	for _, q := range d.queues {
+	for _, q := range d.queues.byName {
 		if len(q.offers) > 0 && q.heads > congestedDepth && q.congestedUntil.After(now) {
 			return true, d.counts.LeasesGranted
 		}

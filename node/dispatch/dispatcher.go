@@ -26,44 +26,21 @@ type Dispatcher struct {
 	wakePlanner chan struct{}
 	wakeLoader  chan struct{}
 
-	mu sync.Mutex
-	// shards led here, by id; led holds the same in order of id.
-	shards map[uint32]*shard
-	led    []*shard
-	queues map[string]*queue
-	// mixes are how polls of several queues take turns among them.
-	mixes mixes
-	// weights are the tenants' that are not 1, shares the queues' that are not the default.
-	weights map[string]uint32
-	shares  map[string]Shares
-	// kept are the tenants for which a start is kept, or was lately.
-	kept map[string]keeping
-	// polls that are not settled yet, by claim id.
-	polls   map[string]*poll
-	pollSeq uint64
-	// plannedMS is the disciplined clock at the last plan, for code that holds the lock and so cannot ask the host.
-	plannedMS int64
-	// hot are queues that may have both something to offer and a poll to take it.
-	hot []*queue
-	// peers are other nodes at which polls wait; outbox is what they, and our own node, are to be told.
-	peers  map[string]*peer
-	outbox outbox
-	// lingering are polls that wait for more leases, in the order in which their time ends.
-	lingering []*poll
-	// memory is how many ready keys, streams and tenants are held, bounded by Config.MaxReady. retiredAt is when retire last looked for room.
-	memory    int
-	retiredAt time.Time
-	// bands, tenants and streams count those in memory, a tenant once in each band; shrunkTo is the least limit of keys to which all were trimmed.
-	bands, tenants, streams, shrunkTo int
-	// stalled: a window is filled with what limits hold back. movedAt is when such last gave way.
-	stalled bool
-	movedAt time.Time
-	// starved: something is held back for want of permits that others have.
-	starved bool
-	jobs    jobs
-	pace    pace
-	counts  Counters
-	starts  starts
+	mu       sync.Mutex
+	shards   shardSet
+	queues   queueTable
+	fair     fairQueue
+	limiter  limiter
+	budget   memoryBudget
+	ready    readyIndex
+	timers   timerIndex
+	interest interestTable
+	leases   leaseIndex
+	polls    pollTable
+	loader   loader
+
+	pace   pace
+	counts Counters
 	// busy is what SetBusy said. Until overrunUntil due timers count as a backlog: congestion has held them for long.
 	busy         bool
 	overrunUntil time.Time
@@ -77,15 +54,61 @@ func New(cfg Config, host Host) (*Dispatcher, error) {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
-	return &Dispatcher{
+	d := &Dispatcher{
 		cfg: cfg, host: host, log: cfg.Logger,
 		wakePlanner: make(chan struct{}, 1), wakeLoader: make(chan struct{}, 1),
-		shards: map[uint32]*shard{}, queues: map[string]*queue{}, polls: map[string]*poll{}, peers: map[string]*peer{},
-		mixes:  mixes{byKey: map[string]*mix{}},
-		kept:   map[string]keeping{},
-		outbox: outbox{wanted: map[string]struct{}{}},
-		pace:   pace{rate: float64(cfg.RoundsPerSecond), burst: float64(cfg.RoundBurst)},
-	}, nil
+		pace: pace{rate: float64(cfg.RoundsPerSecond), burst: float64(cfg.RoundBurst)},
+	}
+	d.connect(host)
+	return d, nil
+}
+
+// connect initializes the components and gives each one its dependencies.
+func (d *Dispatcher) connect(host Host) {
+	d.shards = shardSet{
+		byID: map[uint32]*shard{},
+	}
+	d.queues = queueTable{
+		fair:   &d.fair,
+		byName: map[string]*queue{},
+	}
+	d.fair = fairQueue{
+		host:  host,
+		mixes: mixes{byKey: map[string]*mix{}},
+	}
+	d.limiter = limiter{
+		cfg: &d.cfg, host: host,
+		shards: &d.shards, queues: &d.queues, fair: &d.fair,
+		kept: map[string]keeping{},
+	}
+	d.budget = memoryBudget{
+		cfg: &d.cfg,
+	}
+	d.ready = readyIndex{
+		cfg: &d.cfg, log: d.log, counts: &d.counts, wakePlanner: d.wakePlanner, wakeLoader: d.wakeLoader,
+		shards: &d.shards, queues: &d.queues, fair: &d.fair, limiter: &d.limiter, budget: &d.budget, interest: &d.interest,
+	}
+	d.timers = timerIndex{
+		cfg:    &d.cfg,
+		shards: &d.shards, queues: &d.queues, interest: &d.interest,
+	}
+	d.interest = interestTable{
+		wakePlanner: d.wakePlanner,
+		peers:       map[string]*peer{}, outbox: outbox{wanted: map[string]struct{}{}},
+	}
+	d.leases = leaseIndex{
+		host: host, counts: &d.counts, wakePlanner: d.wakePlanner,
+		shards: &d.shards,
+	}
+	d.polls = pollTable{
+		cfg: &d.cfg, counts: &d.counts,
+		queues: &d.queues, fair: &d.fair, interest: &d.interest, leases: &d.leases,
+		byClaim: map[string]*poll{},
+	}
+	d.loader = loader{
+		cfg: &d.cfg, host: host, log: d.log, mu: &d.mu, counts: &d.counts, wakePlanner: d.wakePlanner,
+		budget: &d.budget, ready: &d.ready, timers: &d.timers, interest: &d.interest, leases: &d.leases, polls: &d.polls,
+	}
 }
 
 // Run plans and loads until ctx ends or a shard's rows cannot be read, which is returned: the node stops then.
@@ -104,10 +127,10 @@ func (d *Dispatcher) Takeover(id uint32, term uint64) {
 	defer d.mu.Unlock()
 	d.drop(id)
 	sh := newShard(id, term, now, d.cfg.Horizon.Milliseconds())
-	d.shards[id] = sh
-	at, _ := slices.BinarySearchFunc(d.led, id, compareShard)
-	d.led = slices.Insert(d.led, at, sh)
-	d.jobs.takeovers = append(d.jobs.takeovers, sh)
+	d.shards.byID[id] = sh
+	at, _ := slices.BinarySearchFunc(d.shards.led, id, compareShard)
+	d.shards.led = slices.Insert(d.shards.led, at, sh)
+	d.loader.jobs.takeovers = append(d.loader.jobs.takeovers, sh)
 	signal(d.wakeLoader)
 }
 
@@ -121,19 +144,19 @@ func (d *Dispatcher) StepDown(id uint32) {
 
 // drop forgets a shard. Rounds under way still return what they reserved, through their callbacks. Locked.
 func (d *Dispatcher) drop(id uint32) {
-	sh := d.shards[id]
+	sh := d.shards.byID[id]
 	if sh == nil {
 		return
 	}
 	sh.dropped, sh.ready = true, false
-	delete(d.shards, id)
-	if at, ok := slices.BinarySearchFunc(d.led, id, compareShard); ok {
-		d.led = slices.Delete(d.led, at, at+1)
+	delete(d.shards.byID, id)
+	if at, ok := slices.BinarySearchFunc(d.shards.led, id, compareShard); ok {
+		d.shards.led = slices.Delete(d.shards.led, at, at+1)
 	}
 	for _, sq := range sh.inOrder() {
-		d.forgetQueue(sq)
+		d.ready.forgetQueue(sq)
 	}
-	d.forgetTimers(sh)
+	d.timers.forgetTimers(sh)
 }
 
 // Applied keeps a shard current with what an entry changed. It is called on the replica loop's goroutine, after the
@@ -148,29 +171,29 @@ func (d *Dispatcher) Applied(id uint32, effects *fsm.Effects) {
 func (d *Dispatcher) takeEffects(id uint32, effects *fsm.Effects) (heads []fsm.KeyRun) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	sh := d.shards[id]
+	sh := d.shards.byID[id]
 	if sh == nil {
 		return nil
 	}
-	wake := d.addTimers(sh, effects.Timers)
+	wake := d.timers.addTimers(sh, effects.Timers)
 	for _, ref := range effects.Ready {
-		if d.readyAdded(sh, ref) {
+		if d.ready.readyAdded(sh, ref) {
 			heads = append(heads, fsm.KeyRun{ref.Key})
 		}
 	}
 	for _, key := range effects.Unready {
-		d.readyRemoved(sh, key)
+		d.ready.readyRemoved(sh, key)
 	}
 	for i := range effects.Ended {
 		sh.endLease(&effects.Ended[i])
-		d.freed(sh, &effects.Ended[i])
+		d.ready.freed(sh, &effects.Ended[i])
 	}
-	d.permitted(sh, effects)
-	if effects.SettingsChanged && !slices.Contains(d.jobs.settings, sh) {
-		d.jobs.settings = append(d.jobs.settings, sh)
+	d.ready.permitted(sh, effects)
+	if effects.SettingsChanged && !slices.Contains(d.loader.jobs.settings, sh) {
+		d.loader.jobs.settings = append(d.loader.jobs.settings, sh)
 		signal(d.wakeLoader)
 	}
-	if wake || len(effects.Ready) > 0 && len(d.hot)+len(d.outbox.warm) > 0 {
+	if wake || len(effects.Ready) > 0 && len(d.queues.hot)+len(d.interest.outbox.warm) > 0 {
 		signal(d.wakePlanner)
 	}
 	return heads
@@ -183,8 +206,8 @@ func (d *Dispatcher) Stop() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.stopped = true
-	for _, p := range slices.SortedFunc(maps.Values(d.polls), func(a, b *poll) int { return cmp.Compare(a.seq, b.seq) }) {
-		d.close(p)
+	for _, p := range slices.SortedFunc(maps.Values(d.polls.byClaim), func(a, b *poll) int { return cmp.Compare(a.seq, b.seq) }) {
+		d.polls.close(p)
 	}
 }
 
@@ -201,11 +224,11 @@ func (d *Dispatcher) Quiet(shards []uint32) (nextMS int64, unknown []uint32, qui
 	defer d.mu.Unlock()
 	nextMS = math.MaxInt64
 	for _, id := range shards {
-		sh := d.shards[id]
+		sh := d.shards.byID[id]
 		if sh == nil || !sh.ready || sh.round != nil || len(sh.releases) > 0 {
 			return 0, nil, false
 		}
-		if len(d.polls) > 0 {
+		if len(d.polls.byClaim) > 0 {
 			nextMS = min(nextMS, sh.limits.nextMS)
 		}
 		t := &sh.timers
@@ -217,7 +240,7 @@ func (d *Dispatcher) Quiet(shards []uint32) (nextMS int64, unknown []uint32, qui
 		}
 		nextMS = min(nextMS, t.next)
 	}
-	quiet = !slices.ContainsFunc(d.hot, func(q *queue) bool { return len(q.offers) > 0 && q.hungry.Len() > 0 })
+	quiet = !slices.ContainsFunc(d.queues.hot, func(q *queue) bool { return len(q.offers) > 0 && q.hungry.Len() > 0 })
 	return nextMS, unknown, quiet
 }
 
@@ -227,7 +250,7 @@ func (d *Dispatcher) NextByRate() (nextMS int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	nextMS = math.MaxInt64
-	for _, sh := range d.led {
+	for _, sh := range d.shards.led {
 		nextMS = min(nextMS, sh.limits.nextMS)
 	}
 	return nextMS
@@ -238,19 +261,19 @@ func (d *Dispatcher) NextByRate() (nextMS int64) {
 func (d *Dispatcher) MayOfferMore() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for b := range d.allBands() {
-		if l := &b.sq.shard.limits; b.loading || b.queued && !d.full() || l.changed && len(l.queues)+len(l.tenants) > 0 {
+	for b := range d.ready.allBands() {
+		if l := &b.sq.shard.limits; b.loading || b.queued && !d.budget.full() || l.changed && len(l.queues)+len(l.tenants) > 0 {
 			return true
 		}
 	}
-	return len(d.jobs.settings) > 0 || d.jobs.loadingSettings
+	return len(d.loader.jobs.settings) > 0 || d.loader.jobs.loadingSettings
 }
 
 // Ready returns an error that names a shard that is led but not loaded yet, nil if there is none.
 func (d *Dispatcher) Ready() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for _, sh := range d.led {
+	for _, sh := range d.shards.led {
 		if !sh.ready {
 			return fmt.Errorf("shard %d is still loading its timers and ready executions", sh.id)
 		}
@@ -262,7 +285,7 @@ func (d *Dispatcher) Ready() error {
 func (d *Dispatcher) ShardReady(id uint32) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	sh := d.shards[id]
+	sh := d.shards.byID[id]
 	return sh != nil && sh.ready
 }
 

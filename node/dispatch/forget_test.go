@@ -20,7 +20,7 @@ func (m *model) addOf(tenant, key string) fsm.ReadyRef {
 		m.t.Fatal(err)
 	}
 	m.rows[string(ref.Key)] = true
-	m.d.readyAdded(m.sh, ref)
+	m.d.ready.readyAdded(m.sh, ref)
 	return ref
 }
 
@@ -29,9 +29,9 @@ func TestAHeldTenantWithoutStreamsIsForgottenOnce(t *testing.T) {
 	m := newModel(t, 0)
 	m.sh.settings.limits = map[limitName]*storagev1.Limits{tenantLimit("t"): {Era: 1, Concurrency: 1}}
 	m.addOf("t", "k")
-	b := m.d.band(m.sh, "q", 0)
-	m.d.dismiss(b, b.tenants["t"].offers.first())
-	m.d.resetBand(b)
+	b := m.d.ready.band(m.sh, "q", 0)
+	m.d.ready.dismiss(b, b.tenants["t"].offers.first())
+	m.d.ready.resetBand(b)
 	m.rest()
 	if n := len(m.sh.limits.tenants); n != 1 {
 		t.Errorf("%d tenants are held back, of one", n)
@@ -44,13 +44,13 @@ func TestATenantThatGivesWayToItsOwnStreamKeepsItsRows(t *testing.T) {
 	for range 30 {
 		m.addOf("t", "k")
 	}
-	b := m.d.band(m.sh, "q", 0)
+	b := m.d.ready.band(m.sh, "q", 0)
 	m.flying = append(m.flying, m.take(b.sq, stayTurns))
-	for i := 0; m.d.memory < m.d.cfg.MaxReady/4*3; i++ {
+	for i := 0; m.d.budget.used < m.d.cfg.MaxReady/4*3; i++ {
 		m.addOf(fmt.Sprint("a", i%4), "k")
 	}
 	m.addOf("b", "k")
-	m.d.unsee(b, "z", nil)
+	m.d.ready.unsee(b, "z", nil)
 	m.addOf("t", "new")
 	m.check("making room")
 	m.drain()
@@ -60,15 +60,15 @@ func TestATenantThatGivesWayToItsOwnStreamKeepsItsRows(t *testing.T) {
 func TestRoomOfAStreamWakesTheLoader(t *testing.T) {
 	m := newModel(t, 0)
 	ref := m.addOf("t", "k")
-	m.d.memory = m.d.cfg.MaxReady - 1
-	m.d.unsee(m.d.band(m.sh, "other", 0), "t", nil)
+	m.d.budget.used = m.d.cfg.MaxReady - 1
+	m.d.ready.unsee(m.d.ready.band(m.sh, "other", 0), "t", nil)
 	select {
 	case <-m.d.wakeLoader:
 	default:
 	}
-	m.d.readyRemoved(m.sh, ref.Key)
-	if m.d.full() || len(m.d.wakeLoader) == 0 {
-		t.Errorf("the loader sleeps; full: %v", m.d.full())
+	m.d.ready.readyRemoved(m.sh, ref.Key)
+	if m.d.budget.full() || len(m.d.wakeLoader) == 0 {
+		t.Errorf("the loader sleeps; full: %v", m.d.budget.full())
 	}
 }
 
@@ -78,13 +78,13 @@ func TestALoadLeavesNothingMissed(t *testing.T) {
 	for range 40 {
 		m.addOf("t", "k")
 	}
-	b := m.d.band(m.sh, "q", 0)
+	b := m.d.ready.band(m.sh, "q", 0)
 	m.flying = append(m.flying, m.take(b.sq, 30))
 	for i := range 10 {
 		m.addOf("t", fmt.Sprint("z", i))
 	}
 	m.quiet = true
-	if err := m.d.loadBand(b); err != nil || len(b.missed.list) > 0 {
+	if err := m.d.loader.loadBand(b); err != nil || len(b.missed.list) > 0 {
 		t.Errorf("%d keys are kept; error %v", len(b.missed.list), err)
 	}
 }
@@ -95,10 +95,10 @@ func TestAWheelThatHasEmptiedGivesItsMemoryBack(t *testing.T) {
 	for i := range refs {
 		refs[i] = fsm.TimerRef{AtMS: int64(i + 1), Queue: "q"}
 	}
-	m.d.addTimers(m.sh, refs)
+	m.d.timers.addTimers(m.sh, refs)
 	timers := &m.sh.timers
 	for now := int64(1000); now <= 50_000; now += 1000 {
-		m.d.tick(m.sh, now, time.Time{})
+		m.d.timers.tick(m.sh, now, time.Time{})
 		if timers.total != int(now) || timers.wheel.Cap() > max(smallWheel, 8*timers.wheel.Len()+7) {
 			t.Fatalf("at %d: %d are due; memory for %d holds %d", now, timers.total, timers.wheel.Cap(), timers.wheel.Len())
 		}

@@ -28,7 +28,7 @@ func TestLeasesThatAnotherCallOfTheClaimHasAreNotGivenBack(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			m.d.credit(p, 0, 0, []*storagev1.Execution{{Tenant: "t", JobId: "a", ClaimId: "c", Fencing: 1}})
+			m.d.polls.credit(p, 0, 0, []*storagev1.Execution{{Tenant: "t", JobId: "a", ClaimId: "c", Fencing: 1}})
 			m.d.mu.Unlock()
 			if got, err := m.d.wait(gone, p, &req); len(got) != 0 || !errors.Is(err, context.Canceled) {
 				t.Fatalf("the call that is gone got %v, %v", got, err)
@@ -73,7 +73,7 @@ func TestACallCannotGiveBackWhatAnotherHas(t *testing.T) {
 			t.Fatal(err)
 		}
 		m.sh.addLease(&storagev1.Execution{ClaimId: "c", Fencing: 1})
-		m.d.credit(p, 0, 0, []*storagev1.Execution{{Tenant: "t", JobId: "a", ClaimId: "c", Fencing: 1}})
+		m.d.polls.credit(p, 0, 0, []*storagev1.Execution{{Tenant: "t", JobId: "a", ClaimId: "c", Fencing: 1}})
 		m.d.mu.Unlock()
 		got, err := m.d.wait(t.Context(), p, &req)
 		if err != nil || len(got) != 1 {
@@ -81,7 +81,7 @@ func TestACallCannotGiveBackWhatAnotherHas(t *testing.T) {
 		}
 		if c.retries {
 			m.d.mu.Lock()
-			m.d.share("c")
+			m.d.leases.share("c")
 			m.d.mu.Unlock()
 		}
 		m.d.Release(got)
@@ -124,7 +124,7 @@ func TestATakeoverLeavesAWaitingPollWhatItHas(t *testing.T) {
 		m := newModel(t, 1)
 		d := m.d
 		l := leasedRows{m, map[string][]byte{}}
-		d.host = l
+		d.leases.host = l
 		leases := []*storagev1.Execution{
 			{Tenant: "t", JobId: "a", ClaimId: "c", Fencing: 1}, {Tenant: "t", JobId: "b", ClaimId: "c", Fencing: 2},
 		}
@@ -141,18 +141,18 @@ func TestATakeoverLeavesAWaitingPollWhatItHas(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 3 {
-			d.readyAdded(m.sh, m.newRef()) // so that it does not end with what it has
+			d.ready.readyAdded(m.sh, m.newRef()) // so that it does not end with what it has
 		}
-		d.reserve(p, 1, 0)
-		d.credit(p, 0, 0, leases[:1])
+		d.polls.reserve(p, 1, 0)
+		d.polls.credit(p, 0, 0, leases[:1])
 		d.mu.Unlock()
 		d.StepDown(0)
 		d.Takeover(0, 2)
-		sh := d.shards[0]
+		sh := d.shards.byID[0]
 		for _, e := range leases {
 			sh.addLease(e)
 		}
-		if err := d.adopt(sh); err != nil {
+		if err := d.loader.adopt(sh); err != nil {
 			t.Fatal(err)
 		}
 		var got, released []uint64

@@ -115,12 +115,12 @@ func (b *band) waits(ref *fsm.ReadyRef, n int64) {
 func (d *Dispatcher) Loads() (loads map[Party]Load, all Load) {
 	loads = map[Party]Load{}
 	d.mu.Lock()
-	led, last := slices.Clone(d.led), periodOf(d.cfg.Clock())
+	led, last := slices.Clone(d.shards.led), periodOf(d.cfg.Clock())
 	d.mu.Unlock()
-	for i := range d.starts {
+	for i := range d.polls.starts {
 		d.mu.Lock()
-		started := d.starts[i].tally.clone()
-		if d.starts[i].number <= last-startPeriods {
+		started := d.polls.starts[i].tally.clone()
+		if d.polls.starts[i].number <= last-startPeriods {
 			started = tally{}
 		}
 		d.mu.Unlock()

@@ -7,16 +7,16 @@ import storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/
 // others, and none on their way. The executions are shared and must not be changed.
 func (d *Dispatcher) Held(claimID string) (leases []*storagev1.Execution, shards []uint32, err error) {
 	d.mu.Lock()
-	held := d.leasesOf(claimID)
-	d.share(claimID)
-	p := d.polls[claimID]
-	for _, sh := range d.led {
+	held := d.leases.leasesOf(claimID)
+	d.leases.share(claimID)
+	p := d.polls.byClaim[claimID]
+	for _, sh := range d.shards.led {
 		if sh.ready && !sh.doubted && (p == nil || p.reserved == 0 || sh.round == nil) {
 			shards = append(shards, sh.id)
 		}
 	}
 	d.mu.Unlock()
-	leases, err = d.readLeases(claimID, held)
+	leases, err = d.leases.readLeases(claimID, held)
 	return leases, shards, err
 }
 
@@ -24,6 +24,6 @@ func (d *Dispatcher) Held(claimID string) (leases []*storagev1.Execution, shards
 func (d *Dispatcher) endInDoubt(r *round, p *poll, err error) {
 	if err != nil && d.cfg.IsAmbiguous(err) {
 		r.shard.doubted, p.inDoubt, p.closing = true, true, true
-		d.rise(p)
+		d.polls.rise(p)
 	}
 }

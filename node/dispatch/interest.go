@@ -21,6 +21,16 @@ const (
 	interestEvery = 5 * time.Millisecond
 )
 
+// interestTable tracks which queues have waiting polls, on this node and on others, and collects the notifications that
+// the planner sends about them. Guarded by Dispatcher.mu.
+type interestTable struct {
+	wakePlanner chan struct{}
+
+	// peers holds the other nodes that have waiting polls, by name.
+	peers  map[string]*peer
+	outbox outbox
+}
+
 // peer is another node, as far as polls wait there. Guarded by Dispatcher.mu.
 type peer struct {
 	name   string
@@ -64,13 +74,13 @@ func (d *Dispatcher) SetInterest(node string, queues []string) {
 	queues = queues[:min(len(queues), MaxInterest)]
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	p := d.peers[node]
+	p := d.interest.peers[node]
 	switch {
-	case p == nil && (len(queues) == 0 || len(d.peers) == maxPeers):
+	case p == nil && (len(queues) == 0 || len(d.interest.peers) == maxPeers):
 		return
 	case p == nil:
 		p = &peer{name: node, queues: map[string]*interest{}}
-		d.peers[node] = p
+		d.interest.peers[node] = p
 	case slices.Equal(p.list, queues):
 		return
 	}
@@ -88,19 +98,19 @@ func (d *Dispatcher) SetInterest(node string, queues []string) {
 		}
 	}
 	if len(p.queues) == 0 {
-		delete(d.peers, node)
+		delete(d.interest.peers, node)
 	}
 	signal(d.wakePlanner)
 }
 
 // interested adds a node's interest in a queue. Locked.
 func (d *Dispatcher) interested(p *peer, name string) {
-	q := d.refer(name)
+	q := d.queues.refer(name)
 	d.attend(q, d.cfg.Clock())
 	in := &interest{peer: p, queue: q, news: true}
 	p.queues[name] = in
 	q.interests = append(q.interests, in)
-	d.warmUp(q)
+	d.interest.warmUp(q)
 }
 
 // uninterested ends it. Locked.
@@ -108,7 +118,7 @@ func (d *Dispatcher) uninterested(in *interest) {
 	q := in.queue
 	delete(in.peer.queues, q.name)
 	q.interests = slices.DeleteFunc(q.interests, func(other *interest) bool { return other == in })
-	d.unrefer(q, 1)
+	d.queues.unrefer(q, 1)
 }
 
 // Interest returns the queues for which polls wait here that lack something, sorted, at most MaxInterest. Polls without a
@@ -116,7 +126,7 @@ func (d *Dispatcher) uninterested(in *interest) {
 func (d *Dispatcher) Interest() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	o := &d.outbox
+	o := &d.interest.outbox
 	o.told, o.unsaid = maps.Clone(o.wanted), false
 	list := slices.Sorted(maps.Keys(o.wanted))
 	return list[:min(len(list), MaxInterest)]
@@ -137,7 +147,7 @@ func (d *Dispatcher) Offers(queues []string) (some []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, name := range queues {
-		if q := d.queues[name]; q != nil && q.something() > 0 {
+		if q := d.queues.byName[name]; q != nil && q.something() > 0 {
 			some = append(some, name)
 		}
 	}
@@ -145,24 +155,24 @@ func (d *Dispatcher) Offers(queues []string) (some []string) {
 }
 
 // news notes that the queue may have more than it had. Locked.
-func (d *Dispatcher) news(q *queue) {
+func (it *interestTable) news(q *queue) {
 	for _, in := range q.interests {
 		in.news = true
 	}
-	d.warmUp(q)
+	it.warmUp(q)
 }
 
 // warmUp has the planner see whether other nodes are to be told of the queue. Locked.
-func (d *Dispatcher) warmUp(q *queue) {
+func (it *interestTable) warmUp(q *queue) {
 	if !q.warm && len(q.interests) > 0 && q.something() > 0 {
 		q.warm = true
-		d.outbox.warm = append(d.outbox.warm, q)
+		it.outbox.warm = append(it.outbox.warm, q)
 	}
 }
 
 // seated counts the hungry polls of a queue that wait here: by 1 or -1 as one comes or goes. Locked.
-func (d *Dispatcher) seated(q *queue, by int) {
-	o := &d.outbox
+func (it *interestTable) seated(q *queue, by int) {
+	o := &it.outbox
 	q.waiting += by
 	switch {
 	case q.waiting == 0:
@@ -177,15 +187,15 @@ func (d *Dispatcher) seated(q *queue, by int) {
 
 // left notes that a poll no longer takes part in a queue: what it leaves is for others. A poll that took nothing shows that
 // there may be nothing to take: what it leaves is told of again, but not as news. Locked.
-func (d *Dispatcher) left(q *queue, p *poll) {
+func (it *interestTable) left(q *queue, p *poll) {
 	if q.hungry.Len() > 0 || len(q.interests) == 0 || q.something() == 0 {
 		return
 	}
 	if p.waits || len(p.got)+p.reserved > 0 {
-		d.news(q)
+		it.news(q)
 	}
-	d.warmUp(q)
-	signal(d.wakePlanner)
+	it.warmUp(q)
+	signal(it.wakePlanner)
 }
 
 // promise is how many due timers of a queue an advance is to put into the hands of polls.
@@ -202,16 +212,16 @@ func (a *advance) promise() {
 }
 
 // endPromises makes what was promised and not delivered available to others. Locked.
-func (d *Dispatcher) endPromises(a *advance) {
+func (it *interestTable) endPromises(a *advance) {
 	for _, p := range a.promises {
 		p.queue.promised -= p.n
-		d.warmUp(p.queue)
+		it.warmUp(p.queue)
 	}
 }
 
 // interest has others told of what is wanted here and not told yet.
 func (pl *plan) interest() {
-	o := &pl.d.outbox
+	o := &pl.d.interest.outbox
 	if !o.unsaid {
 		return
 	}
@@ -224,7 +234,7 @@ func (pl *plan) interest() {
 
 // hints gathers what other nodes are to be told: of the queues that have something that no poll here takes.
 func (pl *plan) hints() {
-	o := &pl.d.outbox
+	o := &pl.d.interest.outbox
 	if len(o.warm) == 0 {
 		return
 	}
@@ -264,11 +274,11 @@ func (pl *plan) hints() {
 // tell makes the calls that a plan has gathered, without the lock.
 func (d *Dispatcher) tell() {
 	d.mu.Lock()
-	o := &d.outbox
+	o := &d.interest.outbox
 	hints, changed := o.hints, o.changed
 	o.hints, o.changed = nil, false
-	starved := d.starved
-	d.starved = false
+	starved := d.limiter.starved
+	d.limiter.starved = false
 	for _, h := range hints {
 		d.counts.Hints += uint64(len(h.queues))
 	}

@@ -23,10 +23,10 @@ const spellMS = fsm.SliceMS
 const unsteeredMS = 10 * fsm.SliceMS
 
 // wantInTurn adds to what the shards led here want of a queue's limit where turns are owed. Locked.
-func (d *Dispatcher) wantInTurn(q *queue, wants []Want) {
+func (lim *limiter) wantInTurn(q *queue, wants []Want) {
 	var waiting []*shardQueue
 	var waits uint16
-	for _, sh := range d.led {
+	for _, sh := range lim.shards.led {
 		if sq := sh.queues[q.name]; sh.ready && sq != nil && sq.has != 0 {
 			waiting, waits = append(waiting, sq), waits|sq.has
 		}
@@ -51,7 +51,7 @@ func (d *Dispatcher) wantInTurn(q *queue, wants []Want) {
 		w.PassedOver, w.OwedConcurrency = hasShard(passed, w.Shard), hasShard(owed, w.Shard)
 		w.OwedParts = w.OwedConcurrency && lacksRate
 	}
-	waitSince(wants, q.spell.lastEnd(q.turns, d.host.Now()), priorities-1-rank)
+	waitSince(wants, q.spell.lastEnd(q.turns, lim.host.Now()), priorities-1-rank)
 }
 
 func hasShard(all []*shardQueue, shard uint32) bool {
@@ -105,9 +105,9 @@ type tenantInBand struct {
 
 // tenantWantsInTurn is wantInTurn for a tenant's rate. Each of its queues that has workers names the shards in which its next turn waits, so that none
 // keeps the rate from another's shards. Locked.
-func (d *Dispatcher) tenantWantsInTurn(tenant string, wants []Want) {
-	now, waiting := d.cfg.Clock(), map[*queue][]tenantInBand{}
-	for _, sh := range d.led {
+func (lim *limiter) tenantWantsInTurn(tenant string, wants []Want) {
+	now, waiting := lim.cfg.Clock(), map[*queue][]tenantInBand{}
+	for _, sh := range lim.shards.led {
 		for t, b := range sh.limits.rated[tenant] {
 			if q := b.sq.queue; sh.ready && len(t.offers) > 0 && q.hasWorkers(now) {
 				waiting[q] = append(waiting[q], tenantInBand{t, b})
@@ -116,7 +116,7 @@ func (d *Dispatcher) tenantWantsInTurn(tenant string, wants []Want) {
 	}
 	owed := map[uint32]bool{}
 	for q, bands := range waiting {
-		for _, t := range d.nextAmong(q, bands) {
+		for _, t := range lim.nextAmong(q, bands) {
 			owed[t.band.sq.shard.id] = true
 		}
 	}
@@ -130,22 +130,22 @@ func (d *Dispatcher) tenantWantsInTurn(tenant string, wants []Want) {
 
 // nextAmong are the bands of a tenant's next priority, and of these those with a key that is owed turns, if any has one. Once that priority has left
 // the rate unused while other tenants had many turns, they are all its bands for a while: its other priorities would wait with it. Locked.
-func (d *Dispatcher) nextAmong(q *queue, waiting []tenantInBand) []tenantInBand {
+func (lim *limiter) nextAmong(q *queue, waiting []tenantInBand) []tenantInBand {
 	var waits uint16
 	for _, t := range waiting {
 		waits |= 1 << t.band.rank
 	}
-	own, nowMS := q.tenantLadder(waiting[0].name), d.host.Now()
+	own, nowMS := q.tenantLadder(waiting[0].name), lim.host.Now()
 	rank := own.next(waits)
 	next := filter(waiting, func(t tenantInBand) bool { return t.band.rank == rank })
-	spares := func(t tenantInBand) bool { return t.at >= 0 && !d.isBound(t.heldMS) }
+	spares := func(t tenantInBand) bool { return t.at >= 0 && !lim.fair.isBound(t.heldMS) }
 	if q.turns-own.queueTurn >= overdueTurns && slices.ContainsFunc(next, spares) {
 		own.unsteeredUntilMS = nowMS + unsteeredMS
 	}
 	if nowMS < own.unsteeredUntilMS {
 		return waiting
 	}
-	if overdue := filter(next, d.owesKey); len(overdue) > 0 {
+	if overdue := filter(next, lim.owesKey); len(overdue) > 0 {
 		return overdue
 	}
 	return next
@@ -153,9 +153,9 @@ func (d *Dispatcher) nextAmong(q *queue, waiting []tenantInBand) []tenantInBand 
 
 // owesKey says whether a tenant's next key is owed turns. One that its own limit holds back forgets those that it has missed with each start, so
 // it is owed as soon as it is next. Locked.
-func (d *Dispatcher) owesKey(t tenantInBand) bool {
+func (lim *limiter) owesKey(t tenantInBand) bool {
 	next := t.offers.first()
-	return t.hasOverdueKey() || !t.unseen.some && d.isBound(next.heldMS) && next.key.pass <= t.turns.served
+	return t.hasOverdueKey() || !t.unseen.some && lim.fair.isBound(next.heldMS) && next.key.pass <= t.turns.served
 }
 
 func filter[T any](all []T, keep func(T) bool) []T {

@@ -31,7 +31,7 @@ type keeping struct {
 
 // keepStart keeps the tenant's last start in a shard from this queue, if others have missed turns and it has not, and returns until when; nowMS or less:
 // the queue may have it. Locked.
-func (d *Dispatcher) keepStart(sq *shardQueue, tenant string, nowMS int64) (untilMS int64) {
+func (lim *limiter) keepStart(sq *shardQueue, tenant string, nowMS int64) (untilMS int64) {
 	sh, name := sq.shard, tenantLimit(tenant)
 	if missed := sh.limits.missed[tenant]; len(missed) == 0 || missed[sq.queue.name] > 0 {
 		return nowMS
@@ -42,58 +42,58 @@ func (d *Dispatcher) keepStart(sq *shardQueue, tenant string, nowMS int64) (unti
 		secondMS, _ := pace.NextMS(permits.GetBucket(), nowMS, int64(sh.limits.picked.limits[name])+2)
 		return secondMS
 	}
-	p := d.kept[tenant]
+	p := lim.kept[tenant]
 	if p.owedMS > 0 {
 		return nowMS
 	}
 	if p.sinceMS == 0 {
 		p.sinceMS = nowMS
-		d.kept[tenant] = p
+		lim.kept[tenant] = p
 	}
 	return p.sinceMS + keepMS
 }
 
 // countTurn follows a pick of a tenant in a queue. If its rate is scarce by now, the turn is counted, and all that it has in the shard is held back or
 // offered as that says. Locked.
-func (d *Dispatcher) countTurn(sq *shardQueue, tenant string) {
+func (lim *limiter) countTurn(sq *shardQueue, tenant string) bool {
 	sh, name := sq.shard, tenantLimit(tenant)
 	l := sh.limitsOf(name)
 	if l == nil {
-		return
+		return false
 	}
-	nowMS := d.host.Now()
+	nowMS := lim.host.Now()
 	if left, _ := sh.left(name, l, nowMS); left > 1 {
-		return
+		return false
 	}
-	d.endWait(tenant, float64(l.Rate.GetPerMs())/float64(l.Rate.GetStarts()), nowMS)
-	if missed := d.missedAfter(sq, tenant); missed != nil {
+	lim.endWait(tenant, float64(l.Rate.GetPerMs())/float64(l.Rate.GetStarts()), nowMS)
+	if missed := lim.missedAfter(sq, tenant); missed != nil {
 		sh.limits.missed[tenant] = missed
 	} else {
 		delete(sh.limits.missed, tenant)
 	}
-	d.settleRated(sh, tenant)
+	return true
 }
 
 // endWait notes a start of a tenant that may have one every so many milliseconds. Locked.
-func (d *Dispatcher) endWait(tenant string, everyMS float64, nowMS int64) {
-	p := d.kept[tenant]
+func (lim *limiter) endWait(tenant string, everyMS float64, nowMS int64) {
+	p := lim.kept[tenant]
 	if p.sinceMS != 0 {
 		p.owedMS = float64(min(nowMS-p.sinceMS, keepMS))
 	}
 	if owedMS := p.owedMS - everyMS/usedPerLost; owedMS > 0 {
-		d.kept[tenant] = keeping{owedMS: owedMS}
+		lim.kept[tenant] = keeping{owedMS: owedMS}
 	} else {
-		delete(d.kept, tenant)
+		delete(lim.kept, tenant)
 	}
 }
 
 // missedAfter is how many turns a tenant's queues in a shard have missed after a start in one of them: that makes up for one, or else all others miss one.
 // Only those count that have something to offer, and workers that may be busy: on a clock that stands they take no time. Locked.
-func (d *Dispatcher) missedAfter(started *shardQueue, tenant string) (missed map[string]int) {
-	if d.cfg.ClockStands {
+func (lim *limiter) missedAfter(started *shardQueue, tenant string) (missed map[string]int) {
+	if lim.cfg.ClockStands {
 		return nil
 	}
-	sh, now := started.shard, d.cfg.Clock()
+	sh, now := started.shard, lim.cfg.Clock()
 	before := sh.limits.missed[tenant]
 	for t, b := range sh.limits.rated[tenant] {
 		q := b.sq.queue
@@ -116,8 +116,8 @@ func (d *Dispatcher) missedAfter(started *shardQueue, tenant string) (missed map
 }
 
 // settleRated settles all that a tenant with a rate has in a shard. Locked.
-func (d *Dispatcher) settleRated(sh *shard, tenant string) {
+func (ix *readyIndex) settleRated(sh *shard, tenant string) {
 	for t, b := range sh.limits.rated[tenant] {
-		d.settleTenant(b, t)
+		ix.settleTenant(b, t)
 	}
 }

@@ -105,21 +105,21 @@ func (l *ladder) setShares(s Shares) {
 }
 
 // sharesOf are a queue's. Locked.
-func (d *Dispatcher) sharesOf(name string) Shares {
-	if s, ok := d.shares[name]; ok {
+func (fq *fairQueue) sharesOf(name string) Shares {
+	if s, ok := fq.shares[name]; ok {
 		return s
 	}
 	return DefaultShares()
 }
 
 // shareTurns has queues and tenants share as they say. Locked.
-func (d *Dispatcher) shareTurns(shares map[string]Shares, weights map[string]uint32) {
-	if maps.Equal(d.shares, shares) && maps.Equal(d.weights, weights) {
+func (fq *fairQueue) shareTurns(queues map[string]*queue, shares map[string]Shares, weights map[string]uint32) {
+	if maps.Equal(fq.shares, shares) && maps.Equal(fq.weights, weights) {
 		return
 	}
-	d.shares, d.weights = shares, weights
-	for _, q := range d.queues {
-		q.setShares(d.sharesOf(q.name))
+	fq.shares, fq.weights = shares, weights
+	for _, q := range queues {
+		q.setShares(fq.sharesOf(q.name))
 		for rank := range q.classes {
 			for name, tenant := range q.classes[rank].children {
 				tenant.weigh(weights[name])

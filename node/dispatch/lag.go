@@ -9,7 +9,7 @@ func (d *Dispatcher) Behind(limit time.Duration) map[uint32]time.Duration {
 	defer d.mu.Unlock()
 	now := d.cfg.Clock()
 	var behind map[uint32]time.Duration
-	for _, sh := range d.led {
+	for _, sh := range d.shards.led {
 		if sh.timers.total == 0 {
 			continue
 		}

@@ -12,6 +12,15 @@ import (
 // releaseLimit bounds the leases that wait to be given back, per shard. What is beyond ends by its deadline.
 const releaseLimit = 10_000
 
+// leaseIndex finds the active leases of a claim (shard.claims) and queues undelivered leases for release. Guarded by
+// Dispatcher.mu.
+type leaseIndex struct {
+	host        Host
+	counts      *Counters
+	wakePlanner chan struct{}
+	shards      *shardSet
+}
+
 // held are live leases of one claim in one shard.
 type held struct {
 	shard    uint32
@@ -19,8 +28,8 @@ type held struct {
 }
 
 // leasesOf returns the live leases of a claim. Locked.
-func (d *Dispatcher) leasesOf(claimID string) (list []held) {
-	for _, sh := range d.led {
+func (li *leaseIndex) leasesOf(claimID string) (list []held) {
+	for _, sh := range li.shards.led {
 		if fencings := sh.claims[claimID]; len(fencings) > 0 {
 			list = append(list, held{sh.id, slices.Clone(fencings)})
 		}
@@ -29,8 +38,8 @@ func (d *Dispatcher) leasesOf(claimID string) (list []held) {
 }
 
 // share notes that another call of the claim is handed its leases: none of them can give back what the others have. Locked.
-func (d *Dispatcher) share(claimID string) {
-	for _, sh := range d.led {
+func (li *leaseIndex) share(claimID string) {
+	for _, sh := range li.shards.led {
 		if len(sh.claims[claimID]) > 0 {
 			sh.shared[claimID] = struct{}{}
 		}
@@ -38,9 +47,9 @@ func (d *Dispatcher) share(claimID string) {
 }
 
 // readLeases reads the executions of a claim's leases as they stand now; those that ended meanwhile are left out.
-func (d *Dispatcher) readLeases(claimID string, list []held) (leases []*storagev1.Execution, err error) {
+func (li *leaseIndex) readLeases(claimID string, list []held) (leases []*storagev1.Execution, err error) {
 	for _, h := range list {
-		rows := d.host.Rows(h.shard)
+		rows := li.host.Rows(h.shard)
 		for _, fencing := range h.fencings {
 			value, ok := rows.Get(fsm.LeasedKey(fencing))
 			if !ok {
@@ -63,39 +72,39 @@ func (d *Dispatcher) readLeases(claimID string, list []held) (leases []*storagev
 
 // adopt gives polls that wait the leases that a takeover found under their claim ids: their first call was answered by an
 // earlier leadership, or the answer was lost with it.
-func (d *Dispatcher) adopt(sh *shard) error {
-	d.mu.Lock()
+func (ld *loader) adopt(sh *shard) error {
+	ld.mu.Lock()
 	found := map[string][]uint64{}
-	for claimID := range d.polls {
+	for claimID := range ld.polls.byClaim {
 		if fencings := sh.claims[claimID]; len(fencings) > 0 {
 			found[claimID] = slices.Clone(fencings)
 		}
 	}
-	d.mu.Unlock()
+	ld.mu.Unlock()
 	for _, claimID := range slices.Sorted(maps.Keys(found)) {
 		fencings := found[claimID]
-		leases, err := d.readLeases(claimID, []held{{shard: sh.id, fencings: fencings}})
+		leases, err := ld.leases.readLeases(claimID, []held{{shard: sh.id, fencings: fencings}})
 		if err != nil {
 			return err
 		}
-		d.mu.Lock()
-		if p := d.polls[claimID]; p != nil && !sh.dropped {
-			leases = d.without(leases, sh, p)
+		ld.mu.Lock()
+		if p := ld.polls.byClaim[claimID]; p != nil && !sh.dropped {
+			leases = ld.leases.without(leases, sh, p)
 			n := max(0, min(p.fitting(leases), p.lacks()))
-			d.credit(p, 0, 0, leases[:n])
-			d.release(leases[n:])
+			ld.polls.credit(p, 0, 0, leases[:n])
+			ld.leases.release(leases[n:])
 		}
-		d.mu.Unlock()
+		ld.mu.Unlock()
 	}
 	return nil
 }
 
 // without leaves out the leases of a shard that a poll has already: it waits on for another shard's round and delivers
 // them then. Locked.
-func (d *Dispatcher) without(leases []*storagev1.Execution, sh *shard, p *poll) []*storagev1.Execution {
+func (li *leaseIndex) without(leases []*storagev1.Execution, sh *shard, p *poll) []*storagev1.Execution {
 	has := map[uint64]bool{}
 	for _, e := range p.got {
-		if d.host.ShardOf(e.Tenant, e.JobId) == sh.id {
+		if li.host.ShardOf(e.Tenant, e.JobId) == sh.id {
 			has[e.Fencing] = true
 		}
 	}
@@ -107,30 +116,30 @@ func (d *Dispatcher) without(leases []*storagev1.Execution, sh *shard, p *poll) 
 func (d *Dispatcher) Release(leases []*storagev1.Execution) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.release(leases)
+	d.leases.release(leases)
 }
 
 // release queues leases to be given back, if their shards are still led here. A retry of the claim no longer finds them.
 // Locked.
-func (d *Dispatcher) release(leases []*storagev1.Execution) {
+func (li *leaseIndex) release(leases []*storagev1.Execution) {
 	for _, e := range leases {
-		if sh := d.shards[d.host.ShardOf(e.Tenant, e.JobId)]; sh != nil {
+		if sh := li.shards.byID[li.host.ShardOf(e.Tenant, e.JobId)]; sh != nil {
 			if _, shared := sh.shared[e.ClaimId]; shared {
 				continue
 			}
 		}
-		d.releaseLease(e)
+		li.releaseLease(e)
 	}
 	if len(leases) > 0 {
-		signal(d.wakePlanner)
+		signal(li.wakePlanner)
 	}
 }
 
 // releaseLease queues a lease that no call of its claim has delivered. The caller wakes the planner. Locked.
-func (d *Dispatcher) releaseLease(e *storagev1.Execution) {
-	sh := d.shards[d.host.ShardOf(e.Tenant, e.JobId)]
+func (li *leaseIndex) releaseLease(e *storagev1.Execution) {
+	sh := li.shards.byID[li.host.ShardOf(e.Tenant, e.JobId)]
 	if sh == nil || len(sh.releases) >= releaseLimit {
-		d.counts.ReleasesDropped++
+		li.counts.ReleasesDropped++
 		return
 	}
 	sh.endLease(&fsm.LeaseRef{

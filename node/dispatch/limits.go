@@ -10,6 +10,22 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
+// limiter decides whether a concurrency or rate limit throttles a queue, tenant or fairness key, and works out how many
+// permits the shards need. The ready index consults it before it offers an execution; the limiter never adds or removes
+// offers itself. Its per-shard state is in shard.limits. Guarded by Dispatcher.mu.
+type limiter struct {
+	cfg    *Config
+	host   Host
+	shards *shardSet
+	queues *queueTable
+	fair   *fairQueue
+
+	// kept has an entry for each tenant whose next start is reserved, or was recently.
+	kept map[string]keeping
+	// starved is set when work is throttled for lack of permits that other shards may have. The planner clears it when it calls Config.Starved.
+	starved bool
+}
+
 // limits is what is known of a shard's limits, so that what may not start is not offered: the state machine would pass it
 // over. What it leases here is counted as it says, what is picked and not decided yet beside it. Guarded by Dispatcher.mu.
 type limits struct {
@@ -102,16 +118,16 @@ func (sh *shard) decided(t *taken) {
 }
 
 // unpick takes off the counts what was picked and has not started: what that held back may go on. Locked.
-func (d *Dispatcher) unpick(t *taken) {
+func (ix *readyIndex) unpick(t *taken) {
 	sh := t.band.sq.shard
 	if !t.counted {
 		return
 	}
 	sh.decided(t)
 	sh.limits.changed = true
-	signal(d.wakePlanner)
+	signal(ix.wakePlanner)
 	if sq := t.band.sq; sq.limitsKeys() {
-		d.settleKey(sq, allRanks, t.tenant, t.fairnessKey())
+		ix.settleKey(sq, allRanks, t.tenant, t.fairnessKey())
 	}
 }
 
@@ -139,45 +155,45 @@ func (s *stream) fairnessKey(b *band) string {
 }
 
 // freed says that a lease of a queue and key ended. Locked.
-func (d *Dispatcher) freed(sh *shard, ref *fsm.LeaseRef) {
+func (ix *readyIndex) freed(sh *shard, ref *fsm.LeaseRef) {
 	l := sh.limitsOf(queueLimit(ref.Queue))
 	if l == nil {
 		return
 	}
 	sh.limits.changed = true
-	signal(d.wakePlanner)
+	signal(ix.wakePlanner)
 	if sq := sh.queues[ref.Queue]; sq != nil && l.KeyConcurrency > 0 {
-		d.settleKey(sq, allRanks, ref.Tenant, ref.FairnessKey)
+		ix.settleKey(sq, allRanks, ref.Tenant, ref.FairnessKey)
 	}
 }
 
 // holdElsewhere follows a pick: if the limit of its key allows no more, what that has in other bands is held back too. It would be picked next, be
 // passed over by the state machine, and have lost its turn. Locked.
-func (d *Dispatcher) holdElsewhere(t *taken) {
+func (ix *readyIndex) holdElsewhere(t *taken) {
 	sq := t.band.sq
 	if others := sq.has &^ (1 << t.band.rank); others != 0 && sq.limitsKeys() && t.fairnessKey() != "" {
-		d.settleKey(sq, others, t.tenant, t.fairnessKey())
+		ix.settleKey(sq, others, t.tenant, t.fairnessKey())
 	}
 }
 
 // settleKey settles a fairness key's streams in the bands of mask. Locked.
-func (d *Dispatcher) settleKey(sq *shardQueue, mask uint16, tenant, key string) {
+func (ix *readyIndex) settleKey(sq *shardQueue, mask uint16, tenant, key string) {
 	for ; mask != 0; mask &= mask - 1 {
 		rank := bits.TrailingZeros16(mask)
 		if s := sq.stream(rank, tenant, key); s != nil {
-			d.settleStream(sq.bands[rank], s)
+			ix.settleStream(sq.bands[rank], s)
 		}
 	}
 }
 
 // permitted takes in what an entry changed. Locked.
-func (d *Dispatcher) permitted(sh *shard, effects *fsm.Effects) {
+func (ix *readyIndex) permitted(sh *shard, effects *fsm.Effects) {
 	for _, p := range effects.Permits {
 		name := limitName{p.Of, p.Name}
 		was := sh.limits.permits[name]
 		sh.limits.permits[name] = p.Permits
 		if p.Permits.Concurrency < was.GetConcurrency() || p.Permits.Parts < was.GetParts() {
-			d.lowered(sh, name)
+			ix.lowered(sh, name)
 		}
 	}
 	for _, b := range effects.KeyBuckets {
@@ -185,25 +201,25 @@ func (d *Dispatcher) permitted(sh *shard, effects *fsm.Effects) {
 	}
 	if len(effects.Permits) > 0 {
 		sh.limits.changed = true
-		signal(d.wakePlanner)
+		signal(ix.wakePlanner)
 	}
 	if len(sh.limits.buckets) > max(sweepBuckets, 2*sh.limits.bucketsKept) {
-		d.sweepBuckets(sh)
+		ix.limiter.sweepBuckets(sh)
 	}
 }
 
 // lowered holds back what a shard has given up the permits for. Left on offer it would not be asked for, and lose its next turn. Locked.
-func (d *Dispatcher) lowered(sh *shard, n limitName) {
+func (ix *readyIndex) lowered(sh *shard, n limitName) {
 	if n.of == storagev1.LimitOf_LIMIT_OF_TENANT {
-		d.settleRated(sh, n.name)
+		ix.settleRated(sh, n.name)
 	} else if sq := sh.queues[n.name]; sq != nil {
-		d.setMask(sq, sq.has)
+		ix.setMask(sq, sq.has)
 	}
 }
 
 // sweepBuckets forgets the buckets of fairness keys that are full again. Locked.
-func (d *Dispatcher) sweepBuckets(sh *shard) {
-	nowMS := d.host.Now()
+func (lim *limiter) sweepBuckets(sh *shard) {
+	nowMS := lim.host.Now()
 	for name, b := range sh.limits.buckets {
 		rate := sh.limitsOf(queueLimit(name.queue)).GetKeyRate()
 		if rate == nil || fsm.PaceOf(rate, 1, 1).Full(b, nowMS) {
@@ -246,27 +262,27 @@ func (sh *shard) left(n limitName, l *storagev1.Limits, nowMS int64) (left, next
 }
 
 // holdsQueue says whether nothing of a shard's queue may start now. Locked.
-func (d *Dispatcher) holdsQueue(sq *shardQueue) bool {
+func (lim *limiter) holdsQueue(sq *shardQueue) bool {
 	sh := sq.shard
 	name := queueLimit(sq.queue.name)
 	l := sh.limitsOf(name)
 	if l == nil || l.Concurrency == 0 && l.Rate == nil {
 		return false
 	}
-	nowMS := d.host.Now()
+	nowMS := lim.host.Now()
 	left, nextMS := sh.left(name, l, nowMS)
 	if left > 0 {
 		delete(sh.limits.queues, sq)
 		return false
 	}
 	sh.limits.queues[sq] = struct{}{}
-	sq.queue.heldAt = d.cfg.Clock()
-	d.hold(sh, name, l, nowMS, nextMS)
+	sq.queue.heldAt = lim.cfg.Clock()
+	lim.hold(sh, name, l, nowMS, nextMS)
 	return true
 }
 
 // holdsTenant says whether nothing of a tenant may start now. One that has a rate is among the rated from then on. Locked.
-func (d *Dispatcher) holdsTenant(b *band, t *tenantStreams) bool {
+func (lim *limiter) holdsTenant(b *band, t *tenantStreams) bool {
 	sh := b.sq.shard
 	name := tenantLimit(t.name)
 	l := sh.limitsOf(name)
@@ -278,10 +294,10 @@ func (d *Dispatcher) holdsTenant(b *band, t *tenantStreams) bool {
 		sh.limits.rated[t.name] = map[*tenantStreams]*band{}
 	}
 	sh.limits.rated[t.name][t] = b
-	nowMS := d.host.Now()
+	nowMS := lim.host.Now()
 	left, nextMS := sh.left(name, l, nowMS)
 	if left == 1 {
-		if untilMS := d.keepStart(b.sq, t.name, nowMS); untilMS > nowMS {
+		if untilMS := lim.keepStart(b.sq, t.name, nowMS); untilMS > nowMS {
 			left, nextMS = 0, untilMS
 		}
 	}
@@ -293,12 +309,12 @@ func (d *Dispatcher) holdsTenant(b *band, t *tenantStreams) bool {
 		return false
 	}
 	sh.limits.tenants[t] = b
-	d.hold(sh, name, l, nowMS, nextMS)
+	lim.hold(sh, name, l, nowMS, nextMS)
 	return true
 }
 
 // holdsStream says whether nothing of a fairness key may start now. Locked.
-func (d *Dispatcher) holdsStream(b *band, s *stream) bool {
+func (lim *limiter) holdsStream(b *band, s *stream) bool {
 	sh := b.sq.shard
 	l := sh.limitsOf(queueLimit(b.sq.queue.name))
 	if l == nil || l.KeyConcurrency == 0 && l.KeyRate == nil {
@@ -311,7 +327,7 @@ func (d *Dispatcher) holdsStream(b *band, s *stream) bool {
 	picked := sh.limits.picked.keys[key]
 	held := l.KeyConcurrency > 0 && sh.limits.running.keys[key]+picked >= int(l.KeyConcurrency)
 	if l.KeyRate != nil {
-		pace, nowMS := fsm.PaceOf(l.KeyRate, 1, 1), d.host.Now()
+		pace, nowMS := fsm.PaceOf(l.KeyRate, 1, 1), lim.host.Now()
 		if pace.Left(sh.limits.buckets[key], nowMS) <= int64(picked) {
 			nextMS, _ := pace.NextMS(sh.limits.buckets[key], nowMS, int64(picked)+1)
 			sh.limits.nextMS = min(sh.limits.nextMS, nextMS)
@@ -319,7 +335,7 @@ func (d *Dispatcher) holdsStream(b *band, s *stream) bool {
 		}
 	}
 	if held || sh.limits.streams[s] != nil {
-		s.heldMS = d.host.Now()
+		s.heldMS = lim.host.Now()
 	}
 	if held {
 		sh.limits.streams[s] = b
@@ -331,9 +347,9 @@ func (d *Dispatcher) holdsStream(b *band, s *stream) bool {
 
 // hold notes when to look again, and whether permits that others may have would help before: for concurrency always, for a rate
 // unless all of it is here. Locked.
-func (d *Dispatcher) hold(sh *shard, n limitName, l *storagev1.Limits, nowMS, nextMS int64) {
+func (lim *limiter) hold(sh *shard, n limitName, l *storagev1.Limits, nowMS, nextMS int64) {
 	if nextMS <= nowMS || sh.permitsOf(n, l).GetParts() < fsm.RateParts(l.Rate) {
-		d.starved = true
+		lim.starved = true
 	}
 	if nextMS > nowMS {
 		sh.limits.nextMS = min(sh.limits.nextMS, nextMS)
@@ -355,14 +371,14 @@ func (pl *plan) reoffer(sh *shard) {
 		if due {
 			l.nextMS = math.MaxInt64
 			for s, b := range l.streams {
-				pl.d.settleStream(b, s)
+				pl.d.ready.settleStream(b, s)
 			}
 		}
 		for t, b := range l.tenants {
-			pl.d.settleTenant(b, t)
+			pl.d.ready.settleTenant(b, t)
 		}
 		for sq := range l.queues {
-			pl.d.setMask(sq, sq.has)
+			pl.d.ready.setMask(sq, sq.has)
 		}
 	}
 	pl.withinMS(l.nextMS)
@@ -406,13 +422,28 @@ func readPermits(rows Rows) (permits map[limitName]*storagev1.Permits, buckets m
 
 // setLimits takes over what was read, but for what entries have brought, which is never older, and looks at all that limits may hold back.
 // Locked.
-func (d *Dispatcher) setLimits(sh *shard, permits map[limitName]*storagev1.Permits, buckets map[keyName]*storagev1.Bucket) {
+func (ix *readyIndex) setLimits(sh *shard, permits map[limitName]*storagev1.Permits, buckets map[keyName]*storagev1.Bucket) {
+	ix.limiter.reset(sh, permits, buckets)
+	for _, sq := range sh.inOrder() {
+		for _, b := range sq.bands {
+			if b == nil {
+				continue
+			}
+			for _, prefix := range slices.Sorted(maps.Keys(b.streams)) {
+				ix.settleStream(b, b.streams[prefix])
+			}
+		}
+	}
+}
+
+// reset takes over what was read. Locked.
+func (lim *limiter) reset(sh *shard, permits map[limitName]*storagev1.Permits, buckets map[keyName]*storagev1.Bucket) {
 	clear(sh.limits.queues)
 	clear(sh.limits.tenants)
 	clear(sh.limits.streams)
 	clear(sh.limits.rated)
 	clear(sh.limits.missed)
-	maps.DeleteFunc(d.kept, func(tenant string, _ keeping) bool { return sh.limitsOf(tenantLimit(tenant)) == nil })
+	maps.DeleteFunc(lim.kept, func(tenant string, _ keeping) bool { return sh.limitsOf(tenantLimit(tenant)) == nil })
 	for name, p := range permits {
 		if sh.limits.permits[name] == nil {
 			sh.limits.permits[name] = p
@@ -421,16 +452,6 @@ func (d *Dispatcher) setLimits(sh *shard, permits map[limitName]*storagev1.Permi
 	for name, b := range buckets {
 		if has := sh.limits.buckets[name]; has == nil || has.AtMs < b.AtMs {
 			sh.limits.buckets[name] = b
-		}
-	}
-	for _, sq := range sh.inOrder() {
-		for _, b := range sq.bands {
-			if b == nil {
-				continue
-			}
-			for _, prefix := range slices.Sorted(maps.Keys(b.streams)) {
-				d.settleStream(b, b.streams[prefix])
-			}
 		}
 	}
 }

@@ -13,17 +13,17 @@ func TestPermitsOfEntriesStand(t *testing.T) {
 	m := newModel(t, 1)
 	name := queueLimit("q")
 	set := func(p *storagev1.Permits) {
-		m.d.permitted(m.sh, &fsm.Effects{Permits: []fsm.PermitRef{{Of: name.of, Name: name.name, Permits: p}}})
+		m.d.ready.permitted(m.sh, &fsm.Effects{Permits: []fsm.PermitRef{{Of: name.of, Name: name.name, Permits: p}}})
 	}
 	read := map[limitName]*storagev1.Permits{name: {Era: 1, Version: 7}}
 	m.d.mu.Lock()
 	defer m.d.mu.Unlock()
-	m.d.setLimits(m.sh, read, nil)
+	m.d.ready.setLimits(m.sh, read, nil)
 	if p := m.sh.limits.permits[name]; p.GetVersion() != 7 {
 		t.Fatalf("read %v", p)
 	}
 	set(&storagev1.Permits{Era: 2, Version: 1})
-	m.d.setLimits(m.sh, read, nil)
+	m.d.ready.setLimits(m.sh, read, nil)
 	if p := m.sh.limits.permits[name]; p.GetEra() != 2 {
 		t.Errorf("what was read before replaced the permits of an entry: %v", p)
 	}
@@ -38,11 +38,11 @@ func TestNothingHeldIsForgotten(t *testing.T) {
 	ref := fsm.ReadyRef{Key: fsm.ReadyKey(&storagev1.Execution{
 		Tenant: "t", JobId: "j", Template: &storagev1.Template{Queue: "q"},
 	}), Queue: "q", Tenant: "t"}
-	m.d.readyAdded(m.sh, ref)
+	m.d.ready.readyAdded(m.sh, ref)
 	if len(m.sh.limits.queues) != 1 {
 		t.Fatalf("%d queues are held back, without permits", len(m.sh.limits.queues))
 	}
-	m.d.readyRemoved(m.sh, ref.Key)
+	m.d.ready.readyRemoved(m.sh, ref.Key)
 	if len(m.sh.limits.queues) != 0 || len(m.sh.queues) != 0 {
 		t.Errorf("%d queues are held back, %d known: nothing is left", len(m.sh.limits.queues), len(m.sh.queues))
 	}
@@ -59,7 +59,7 @@ func TestPermitsOfTenantAndQueueMeet(t *testing.T) {
 			m.sh.limits.permits[tenant].Bucket = &storagev1.Bucket{AtMs: 500}
 		}
 		m.add(readyRef(t, "q", "t", "", "j"))
-		if w := m.sh.want(tenant, rate, m.d.waitingTenants(m.sh, map[limitName]bool{tenant: true})); !w.Parts || w.OldestMS != oldestMS {
+		if w := m.sh.want(tenant, rate, m.d.limiter.waitingTenants(m.sh, map[limitName]bool{tenant: true})); !w.Parts || w.OldestMS != oldestMS {
 			t.Errorf("with %d parts it wants %+v", parts, w)
 		}
 	}

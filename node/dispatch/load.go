@@ -5,7 +5,9 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"log/slog"
 	"math"
+	"sync"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -20,11 +22,30 @@ const (
 	longRun = 8
 )
 
+// loader reads settings, leases, timers and ready keys from storage into the other components. It runs on one
+// goroutine, reads without the lock, and takes the lock to store what it has read. Its state is guarded by
+// Dispatcher.mu.
+type loader struct {
+	cfg         *Config
+	host        Host
+	log         *slog.Logger
+	mu          *sync.Mutex
+	counts      *Counters
+	wakePlanner chan struct{}
+	budget      *memoryBudget
+	ready       *readyIndex
+	timers      *timerIndex
+	interest    *interestTable
+	leases      *leaseIndex
+	polls       *pollTable
+
+	jobs jobs
+}
+
 // jobs are what the loader is to read, each kind first come first served. Guarded by Dispatcher.mu.
 type jobs struct {
 	takeovers []*shard
 	settings  []*shard
-	bands     []*band
 	timers    []*shard
 	// run counts bands loaded in a row.
 	run int
@@ -54,26 +75,26 @@ func (d *Dispatcher) runLoader(ctx context.Context) error {
 }
 
 // nextJob returns what to read next, nil if nothing.
-func (d *Dispatcher) nextJob() func(context.Context) error {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	j := &d.jobs
+func (ld *loader) nextJob() func(context.Context) error {
+	ld.mu.Lock()
+	defer ld.mu.Unlock()
+	j := &ld.jobs
 	switch {
 	case len(j.takeovers) > 0:
 		sh := shift(&j.takeovers)
-		return func(ctx context.Context) error { return d.loadShard(ctx, sh) }
+		return func(ctx context.Context) error { return ld.loadShard(ctx, sh) }
 	case len(j.settings) > 0:
 		sh := shift(&j.settings)
 		j.loadingSettings = true
-		return func(context.Context) error { return d.loadSettings(sh) }
-	case len(j.timers) > 0 && (j.run >= longRun || len(j.bands) == 0 || d.full()):
+		return func(context.Context) error { return ld.loadSettings(sh) }
+	case len(j.timers) > 0 && (j.run >= longRun || len(ld.ready.toLoad) == 0 || ld.budget.full()):
 		j.run = 0
 		sh := shift(&j.timers)
-		return func(context.Context) error { return d.loadTimers(sh) }
-	case len(j.bands) > 0 && (!d.full() || d.retire()):
+		return func(context.Context) error { return ld.loadTimers(sh) }
+	case len(ld.ready.toLoad) > 0 && (!ld.budget.full() || ld.ready.retire()):
 		j.run++
-		b := shift(&j.bands)
-		return func(context.Context) error { return d.loadBand(b) }
+		b := shift(&ld.ready.toLoad)
+		return func(context.Context) error { return ld.loadBand(b) }
 	default:
 		return nil
 	}
@@ -88,46 +109,46 @@ func shift[T any](list *[]T) T {
 }
 
 // loadShard does all that a takeover has to read.
-func (d *Dispatcher) loadShard(ctx context.Context, sh *shard) error {
-	began := d.cfg.Clock()
-	if d.isDropped(sh) {
+func (ld *loader) loadShard(ctx context.Context, sh *shard) error {
+	began := ld.cfg.Clock()
+	if ld.isDropped(sh) {
 		return nil
 	}
-	for _, load := range []func(*shard) error{d.loadSettings, d.loadLeases, d.loadTimers, d.discover} {
+	for _, load := range []func(*shard) error{ld.loadSettings, ld.loadLeases, ld.loadTimers, ld.discover} {
 		if err := load(sh); err != nil {
 			return err
 		}
-		if ctx.Err() != nil || d.isDropped(sh) {
+		if ctx.Err() != nil || ld.isDropped(sh) {
 			return nil
 		}
 	}
-	if err := d.loadBands(ctx, sh); err != nil {
+	if err := ld.loadBands(ctx, sh); err != nil {
 		return err
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
+	ld.mu.Lock()
+	defer ld.mu.Unlock()
 	if sh.dropped {
 		return nil
 	}
 	sh.ready = true
 	for _, sq := range sh.inOrder() {
-		d.news(sq.queue)
+		ld.interest.news(sq.queue)
 	}
-	signal(d.wakePlanner)
-	d.log.Debug("shard loaded", "shard", sh.id, "term", sh.term, "timers", sh.timers.wheel.Len(),
-		"leases", sh.leases, "took", d.cfg.Clock().Sub(began))
+	signal(ld.wakePlanner)
+	ld.log.Debug("shard loaded", "shard", sh.id, "term", sh.term, "timers", sh.timers.wheel.Len(),
+		"leases", sh.leases, "took", ld.cfg.Clock().Sub(began))
 	return nil
 }
 
-func (d *Dispatcher) isDropped(sh *shard) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+func (ld *loader) isDropped(sh *shard) bool {
+	ld.mu.Lock()
+	defer ld.mu.Unlock()
 	return sh.dropped
 }
 
 // loadSettings reads what is said of queues and tenants.
-func (d *Dispatcher) loadSettings(sh *shard) error {
-	rows := d.host.Rows(sh.id)
+func (ld *loader) loadSettings(sh *shard) error {
+	rows := ld.host.Rows(sh.id)
 	said := settings{
 		pausedQueues: map[string]bool{}, pausedTenants: map[string]bool{}, shares: map[string]Shares{}, weights: map[string]uint32{},
 		limits: map[limitName]*storagev1.Limits{},
@@ -172,16 +193,16 @@ func (d *Dispatcher) loadSettings(sh *shard) error {
 	if err != nil {
 		return fmt.Errorf("load settings of shard %d: %w", sh.id, err)
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.jobs.loadingSettings = false
+	ld.mu.Lock()
+	defer ld.mu.Unlock()
+	ld.jobs.loadingSettings = false
 	if !sh.dropped {
 		limited := len(said.limits)+len(sh.settings.limits) > 0
-		d.setSettings(sh, said)
+		ld.ready.setSettings(sh, said)
 		if limited {
-			d.setLimits(sh, permits, buckets)
+			ld.ready.setLimits(sh, permits, buckets)
 		}
-		signal(d.wakePlanner)
+		signal(ld.wakePlanner)
 	}
 	return nil
 }
@@ -196,38 +217,38 @@ func scanSettings(rows fsm.Reader, unnamed []byte, fn func(value []byte)) {
 }
 
 // loadTimers reads the timers from where memory ends up to the horizon, or as far as there is room.
-func (d *Dispatcher) loadTimers(sh *shard) error {
-	now := d.host.Now()
-	d.mu.Lock()
+func (ld *loader) loadTimers(sh *shard) error {
+	now := ld.host.Now()
+	ld.mu.Lock()
 	t := &sh.timers
-	from, until := t.loadedUntil+1, now+d.cfg.Horizon.Milliseconds()
+	from, until := t.loadedUntil+1, now+ld.cfg.Horizon.Milliseconds()
 	first := !sh.ready
-	room := max(loadChunk/16, d.timerLimit()*3/4-t.wheel.Len()-t.total)
+	room := max(loadChunk/16, ld.timers.timerLimit()*3/4-t.wheel.Len()-t.total)
 	// From here on what is added up to until is taken in at once; the load may find it a second time.
 	t.loadedUntil, t.cut, t.loading = max(until, t.loadedUntil), false, true
 	until = t.loadedUntil
-	d.mu.Unlock()
+	ld.mu.Unlock()
 
-	rows := d.host.Rows(sh.id)
+	rows := ld.host.Rows(sh.id)
 	if first {
 		from = lowWater(rows)
-		if d.cfg.Faults.DueTimersLost {
+		if ld.cfg.Faults.DueTimersLost {
 			from = now + 1
 		}
 	}
-	read, last, err := d.scanTimers(sh, rows, from, until, room)
+	read, last, err := ld.scanTimers(sh, rows, from, until, room)
 	if err != nil {
 		return fmt.Errorf("load timers of shard %d: %w", sh.id, err)
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.counts.TimerRowsRead += uint64(read)
+	ld.mu.Lock()
+	defer ld.mu.Unlock()
+	ld.counts.TimerRowsRead += uint64(read)
 	t.loading = false
-	t.reloadAt = until - d.cfg.Horizon.Milliseconds()/2
+	t.reloadAt = until - ld.cfg.Horizon.Milliseconds()/2
 	if read >= room {
 		t.cut, t.loadedUntil = true, min(t.loadedUntil, last)
 	}
-	signal(d.wakePlanner)
+	signal(ld.wakePlanner)
 	return nil
 }
 
@@ -242,7 +263,7 @@ func lowWater(rows fsm.Reader) int64 {
 }
 
 // scanTimers adds the timers of [from, until] to the wheel, at most limit rows. last is the instant of the last one.
-func (d *Dispatcher) scanTimers(sh *shard, rows Rows, from, until int64, limit int) (read int, last int64, err error) {
+func (ld *loader) scanTimers(sh *shard, rows Rows, from, until int64, limit int) (read int, last int64, err error) {
 	chunk := make([]fsm.TimerRef, 0, loadChunk)
 	rows.Scan(timerKey(from), timerKey(until+1), func(key, value []byte) bool {
 		ref, e := fsm.DecodeTimer(key, value)
@@ -253,12 +274,12 @@ func (d *Dispatcher) scanTimers(sh *shard, rows Rows, from, until int64, limit i
 		chunk = append(chunk, ref)
 		read, last = read+1, ref.AtMS
 		if len(chunk) == loadChunk {
-			d.addLoaded(sh, chunk)
+			ld.addLoaded(sh, chunk)
 			chunk = chunk[:0]
 		}
 		return read < limit
 	})
-	d.addLoaded(sh, chunk)
+	ld.addLoaded(sh, chunk)
 	if err == nil {
 		err = rows.Err()
 	}
@@ -266,11 +287,11 @@ func (d *Dispatcher) scanTimers(sh *shard, rows Rows, from, until int64, limit i
 }
 
 // addLoaded puts timers that were read into the wheel.
-func (d *Dispatcher) addLoaded(sh *shard, refs []fsm.TimerRef) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+func (ld *loader) addLoaded(sh *shard, refs []fsm.TimerRef) {
+	ld.mu.Lock()
+	defer ld.mu.Unlock()
 	if !sh.dropped {
-		d.addTimers(sh, refs)
+		ld.timers.addTimers(sh, refs)
 	}
 }
 
@@ -280,10 +301,10 @@ func timerKey(ms int64) []byte {
 }
 
 // loadLeases rebuilds the index of live leases by claim, and gives a waiting poll what its claim got before.
-func (d *Dispatcher) loadLeases(sh *shard) error {
+func (ld *loader) loadLeases(sh *shard) error {
 	var leases []*storagev1.Execution
 	var err error
-	rows := d.host.Rows(sh.id)
+	rows := ld.host.Rows(sh.id)
 	rows.Scan([]byte{fsm.KindLeased}, []byte{fsm.KindLeased + 1}, func(_, value []byte) bool {
 		var e storagev1.Execution
 		if err = e.UnmarshalVT(value); err != nil {
@@ -303,32 +324,32 @@ func (d *Dispatcher) loadLeases(sh *shard) error {
 	}
 	for len(leases) > 0 {
 		n := min(len(leases), loadChunk)
-		d.mu.Lock()
+		ld.mu.Lock()
 		for _, l := range leases[:n] {
 			if _, ended := sh.loadingLeases[l.Fencing]; !ended {
 				sh.addLease(l)
 			}
 		}
-		d.mu.Unlock()
+		ld.mu.Unlock()
 		leases = leases[n:]
 	}
-	d.mu.Lock()
+	ld.mu.Lock()
 	sh.loadingLeases = nil
-	d.mu.Unlock()
-	return d.adopt(sh)
+	ld.mu.Unlock()
+	return ld.adopt(sh)
 }
 
 // discover finds the bands that have rows, skipping from one to the next.
-func (d *Dispatcher) discover(sh *shard) error {
+func (ld *loader) discover(sh *shard) error {
 	for done := false; !done; {
-		rows := d.host.Rows(sh.id)
+		rows := ld.host.Rows(sh.id)
 		found, err := scanBands(rows)
 		if err != nil {
 			return fmt.Errorf("discover ready executions of shard %d: %w", sh.id, err)
 		}
-		d.mu.Lock()
-		done = sh.dropped || d.discovered(sh, found)
-		d.mu.Unlock()
+		ld.mu.Lock()
+		done = sh.dropped || ld.ready.discovered(sh, found)
+		ld.mu.Unlock()
 	}
 	return nil
 }
@@ -355,9 +376,9 @@ func scanBands(rows Rows) (found []fsm.ReadyRef, err error) {
 }
 
 // discovered makes the bands that were found. It returns false if too much became ready meanwhile. Locked.
-func (d *Dispatcher) discovered(sh *shard, found []fsm.ReadyRef) bool {
+func (ix *readyIndex) discovered(sh *shard, found []fsm.ReadyRef) bool {
 	for i := range found {
-		b := d.band(sh, found[i].Queue, found[i].Priority)
+		b := ix.band(sh, found[i].Queue, found[i].Priority)
 		b.unseen.add(b.prefix, b.loading)
 		b.uncounted = true
 	}
@@ -368,14 +389,14 @@ func (d *Dispatcher) discovered(sh *shard, found []fsm.ReadyRef) bool {
 	}
 	sh.discovered = true
 	for i := range missed.list {
-		d.readyAdded(sh, missed.list[i])
+		ix.readyAdded(sh, missed.list[i])
 	}
 	return true
 }
 
 // loadBands counts and reads what is ready, until all is seen or memory is full.
-func (d *Dispatcher) loadBands(ctx context.Context, sh *shard) error {
-	d.mu.Lock()
+func (ld *loader) loadBands(ctx context.Context, sh *shard) error {
+	ld.mu.Lock()
 	var bands []*band
 	for _, sq := range sh.inOrder() {
 		for _, b := range sq.bands {
@@ -384,10 +405,10 @@ func (d *Dispatcher) loadBands(ctx context.Context, sh *shard) error {
 			}
 		}
 	}
-	d.mu.Unlock()
+	ld.mu.Unlock()
 	budget := depthLimit
 	for _, b := range bands {
-		n, err := d.countBand(b, budget)
+		n, err := ld.countBand(b, budget)
 		if err != nil {
 			return err
 		}
@@ -396,20 +417,20 @@ func (d *Dispatcher) loadBands(ctx context.Context, sh *shard) error {
 			if ctx.Err() != nil {
 				return nil
 			}
-			if err := d.loadBand(b); err != nil {
+			if err := ld.loadBand(b); err != nil {
 				return err
 			}
-			d.mu.Lock()
-			more = d.lacks(b) && !d.full()
-			d.mu.Unlock()
+			ld.mu.Lock()
+			more = ld.budget.lacks(b) && !ld.budget.full()
+			ld.mu.Unlock()
 		}
 	}
 	return nil
 }
 
 // countBand counts a band's rows, up to limit, and who has them.
-func (d *Dispatcher) countBand(b *band, limit int) (n int, err error) {
-	rows := d.host.Rows(b.sq.shard.id)
+func (ld *loader) countBand(b *band, limit int) (n int, err error) {
+	rows := ld.host.Rows(b.sq.shard.id)
 	var found tally
 	var ref fsm.ReadyRef
 	var stream []byte
@@ -432,8 +453,8 @@ func (d *Dispatcher) countBand(b *band, limit int) (n int, err error) {
 	if err != nil {
 		return n, fmt.Errorf("count ready executions of shard %d: %w", b.sq.shard.id, err)
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
+	ld.mu.Lock()
+	defer ld.mu.Unlock()
 	b.depth += int64(n)
 	if b.uncounted {
 		b.uncounted = false

@@ -28,24 +28,37 @@ const (
 	retireEvery = time.Second
 )
 
+// memoryBudget counts what the ready index holds in memory and decides how much more it may load. Guarded by
+// Dispatcher.mu.
+type memoryBudget struct {
+	cfg *Config
+
+	// used counts ready keys, streams and tenants. Config.MaxReady bounds it.
+	used int
+	// bands, tenants and streams count those in memory. A tenant counts once in each band.
+	bands, tenants, streams int
+	// shrunkTo is the lowest key limit to which all streams have been trimmed.
+	shrunkTo int
+}
+
 // crowded: only loads may add keys; they bring what has waited longest. Locked.
-func (d *Dispatcher) crowded() bool { return d.memory > d.cfg.MaxReady/4*3 }
+func (mb *memoryBudget) crowded() bool { return mb.used > mb.cfg.MaxReady/4*3 }
 
 // full: no load begins, as there is no room for what it might find. Locked.
-func (d *Dispatcher) full() bool { return d.memory > d.cfg.MaxReady-newcomer }
+func (mb *memoryBudget) full() bool { return mb.used > mb.cfg.MaxReady-newcomer }
 
 // streamLimit bounds the keys of one stream in memory: the more streams there are the fewer, so that all have something to offer. Locked.
-func (d *Dispatcher) streamLimit() int {
-	limit := min(streamMost, max(streamLeast, (d.cfg.MaxReady/2-d.tenants)/max(1, d.streams)))
-	d.shrunkTo = max(d.shrunkTo, limit)
+func (mb *memoryBudget) streamLimit() int {
+	limit := min(streamMost, max(streamLeast, (mb.cfg.MaxReady/2-mb.tenants)/max(1, mb.streams)))
+	mb.shrunkTo = max(mb.shrunkTo, limit)
 	return limit
 }
 
 // pool is the memory for tenants, whose owners are bands, or for streams, whose owners are tenants.
 type pool struct{ size, used, owners int }
 
-func (d *Dispatcher) tenantPool() pool { return pool{d.cfg.MaxReady / 8, d.tenants, d.bands} }
-func (d *Dispatcher) streamPool() pool { return pool{d.cfg.MaxReady / 8, d.streams, d.tenants} }
+func (mb *memoryBudget) tenantPool() pool { return pool{mb.cfg.MaxReady / 8, mb.tenants, mb.bands} }
+func (mb *memoryBudget) streamPool() pool { return pool{mb.cfg.MaxReady / 8, mb.streams, mb.tenants} }
 
 // tight says whether those who are not known may have to wait until others give way.
 func (p pool) tight() bool { return p.used > p.size/2 }
@@ -65,50 +78,50 @@ func (p pool) room(known, offering int) int {
 }
 
 // tenantRoom is how many more tenants of a band may come into memory. Locked.
-func (d *Dispatcher) tenantRoom(b *band) int {
-	return d.tenantPool().room(len(b.tenants), len(b.offers))
+func (mb *memoryBudget) tenantRoom(b *band) int {
+	return mb.tenantPool().room(len(b.tenants), len(b.offers))
 }
 
 // streamRoom is how many more streams of a tenant may. One that gives way ends its round of them first, as memory of how far that has come goes
 // with it. Locked.
-func (d *Dispatcher) streamRoom(b *band, t *tenantStreams) int {
-	if d.tenantGivesWay(b, t) && t.unseen.at == nil {
+func (mb *memoryBudget) streamRoom(b *band, t *tenantStreams) int {
+	if mb.tenantGivesWay(b, t) && t.unseen.at == nil {
 		return 0
 	}
-	return d.streamPool().room(t.streams, len(t.offers))
+	return mb.streamPool().room(t.streams, len(t.offers))
 }
 
 // admits says whether a stream that is not known may come into memory without a load. Locked.
-func (d *Dispatcher) admits(b *band, tenant string) bool {
-	if d.crowded() && !d.makeRoom() {
+func (ix *readyIndex) admits(b *band, tenant string) bool {
+	if ix.budget.crowded() && !ix.makeRoom() {
 		return false
 	}
 	if t := b.tenants[tenant]; t != nil {
-		return d.streamRoom(b, t) > 0
+		return ix.budget.streamRoom(b, t) > 0
 	}
 	// Making room may have left this very tenant to the rows: only a load brings it back.
-	return d.tenantRoom(b) > 0 && !b.unseen.hides(b.tenantPrefix(tenant))
+	return ix.budget.tenantRoom(b) > 0 && !b.unseen.hides(b.tenantPrefix(tenant))
 }
 
 // tenantGivesWay says whether a tenant has had its turns while others wait to be known. Locked.
-func (d *Dispatcher) tenantGivesWay(b *band, t *tenantStreams) bool {
-	return b.unseen.some && t.taken >= stayTurns*int(turnCost/t.turns.step) && d.tenantPool().tight()
+func (mb *memoryBudget) tenantGivesWay(b *band, t *tenantStreams) bool {
+	return b.unseen.some && t.taken >= stayTurns*int(turnCost/t.turns.step) && mb.tenantPool().tight()
 }
 
 // streamGivesWay says so of a stream. Locked.
-func (d *Dispatcher) streamGivesWay(b *band, s *stream) bool {
-	return s.taken >= stayTurns && (s.tenant.unseen.some && d.streamPool().tight() || d.tenantGivesWay(b, s.tenant))
+func (mb *memoryBudget) streamGivesWay(b *band, s *stream) bool {
+	return s.taken >= stayTurns && (s.tenant.unseen.some && mb.streamPool().tight() || mb.tenantGivesWay(b, s.tenant))
 }
 
 // lastsItsStay says whether a stream has keys enough until it gives way: more would be read in vain. Locked.
-func (d *Dispatcher) lastsItsStay(s *stream) bool {
-	return s.taken+len(s.items) >= stayTurns && s.tenant.unseen.some && d.streamPool().tight()
+func (mb *memoryBudget) lastsItsStay(s *stream) bool {
+	return s.taken+len(s.items) >= stayTurns && s.tenant.unseen.some && mb.streamPool().tight()
 }
 
 // allBands are those of all shards, in an order that does not depend on maps. Locked.
-func (d *Dispatcher) allBands() iter.Seq[*band] {
+func (ix *readyIndex) allBands() iter.Seq[*band] {
 	return func(yield func(*band) bool) {
-		for _, sh := range d.led {
+		for _, sh := range ix.shards.led {
 			for _, sq := range sh.inOrder() {
 				for _, b := range sq.bands {
 					if b != nil && !yield(b) {
@@ -122,19 +135,19 @@ func (d *Dispatcher) allBands() iter.Seq[*band] {
 
 // makeRoom leaves to the rows what streams have beyond the limit, if that has fallen by a quarter since this was done. It says whether there is
 // room then for another stream. Locked.
-func (d *Dispatcher) makeRoom() bool {
-	limit := d.streamLimit()
-	if 4*limit > 3*d.shrunkTo {
+func (ix *readyIndex) makeRoom() bool {
+	limit := ix.budget.streamLimit()
+	if 4*limit > 3*ix.budget.shrunkTo {
 		return false
 	}
-	d.shrunkTo = limit
-	for b := range d.allBands() {
+	ix.budget.shrunkTo = limit
+	for b := range ix.allBands() {
 		for _, s := range b.streamsThat(func(s *stream) bool { return len(s.items) > limit }) {
-			d.evict(b, s, limit)
-			d.settleStream(b, s)
+			ix.evict(b, s, limit)
+			ix.settleStream(b, s)
 		}
 	}
-	return !d.crowded()
+	return !ix.budget.crowded()
 }
 
 // streamsThat returns some of a band's streams, in the order of the rows. Locked.
@@ -145,27 +158,24 @@ func (b *band) streamsThat(are func(*stream) bool) []*stream {
 }
 
 // stall notes that a window is filled, and not only with parties that can take their turns. Locked.
-func (d *Dispatcher) stall() {
-	if !d.stalled {
-		d.stalled = true
-		signal(d.wakePlanner)
+func (ix *readyIndex) stall() {
+	if !ix.stalled {
+		ix.stalled = true
+		signal(ix.wakePlanner)
 	}
 }
 
 // moveWindows has what limits hold back give way to those who wait to be known, once in retireEvery. Locked.
-func (pl *plan) moveWindows() {
-	d := pl.d
-	if d.stalled && pl.now.Sub(d.movedAt) >= retireEvery {
-		d.stalled, d.movedAt = false, pl.now
-		for b := range d.allBands() {
+func (ix *readyIndex) moveWindows(now time.Time) (wait time.Duration, stalled bool) {
+	if ix.stalled && now.Sub(ix.movedAt) >= retireEvery {
+		ix.stalled, ix.movedAt = false, now
+		for b := range ix.allBands() {
 			for _, s := range b.streamsThat(b.blockedBy) {
-				d.dismiss(b, s)
+				ix.dismiss(b, s)
 			}
 		}
 	}
-	if d.stalled {
-		pl.within(retireEvery - pl.now.Sub(d.movedAt))
-	}
+	return retireEvery - now.Sub(ix.movedAt), ix.stalled
 }
 
 // blockedBy says whether a stream, or its tenant, is held back while others wait for its place. Locked.
@@ -175,36 +185,36 @@ func (b *band) blockedBy(s *stream) bool {
 }
 
 // dismiss leaves a stream to the rows as if it had had its turns, and its tenant too if that offers nothing. Locked.
-func (d *Dispatcher) dismiss(b *band, s *stream) {
+func (ix *readyIndex) dismiss(b *band, s *stream) {
 	t := s.tenant
 	if t.at < 0 {
 		t.taken = stayTurns * maxWeight
 	}
-	d.forgetStream(b, s)
-	d.settleTenant(b, t)
+	ix.forgetStream(b, s)
+	ix.settleTenant(b, t)
 }
 
 // retire makes room while memory is full, and says whether there is some now. What queues without workers hold is left to the rows until one comes.
 // If that is not enough, the largest bands are read anew, after those that wait. Locked.
-func (d *Dispatcher) retire() bool {
-	now := d.cfg.Clock()
-	if !d.retiredAt.IsZero() && now.Sub(d.retiredAt) < retireEvery {
+func (ix *readyIndex) retire() bool {
+	now := ix.cfg.Clock()
+	if !ix.retiredAt.IsZero() && now.Sub(ix.retiredAt) < retireEvery {
 		return false
 	}
-	d.retiredAt = now
-	bands := slices.Collect(d.allBands())
+	ix.retiredAt = now
+	bands := slices.Collect(ix.allBands())
 	for _, b := range bands {
 		if q := b.sq.queue; !q.livedIn(now) {
 			q.dormant = true
-			d.resetBand(b)
+			ix.resetBand(b)
 		}
 	}
-	d.makeRoom()
-	if d.full() {
+	ix.makeRoom()
+	if ix.budget.full() {
 		slices.SortStableFunc(bands, func(x, y *band) int { return cmp.Compare(y.items+len(y.streams), x.items+len(x.streams)) })
-		for len(bands) > 0 && d.crowded() {
-			d.resetBand(shift(&bands))
+		for len(bands) > 0 && ix.budget.crowded() {
+			ix.resetBand(shift(&bands))
 		}
 	}
-	return !d.full()
+	return !ix.budget.full()
 }

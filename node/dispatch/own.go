@@ -74,13 +74,13 @@ func (q *queue) tenantLadder(tenant string) *ownLadder {
 
 // amongTenant is the band of a shard's queue from which something starts in a turn of t in b. Turns of a tenant that has a rate count also while it is not at
 // that, as they steer where the rate goes. Locked.
-func (d *Dispatcher) amongTenant(b *band, t *tenantStreams) *band {
+func (fq *fairQueue) amongTenant(b *band, t *tenantStreams) *band {
 	if t.heldMS == 0 {
 		return b
 	}
 	sq := b.sq
 	own := sq.queue.tenantLadder(t.name)
-	if d.isBound(t.heldMS) {
+	if fq.isBound(t.heldMS) {
 		b = sq.bands[own.next(sq.offeredOf(t.name))]
 	}
 	own.take(b.rank)
@@ -100,9 +100,9 @@ func (sq *shardQueue) offeredOf(tenant string) (mask uint16) {
 }
 
 // amongKey is the stream from which something starts in a turn of s, and its band. Locked.
-func (d *Dispatcher) amongKey(b *band, s *stream) (*band, *stream) {
+func (fq *fairQueue) amongKey(b *band, s *stream) (*band, *stream) {
 	sq := b.sq
-	if sq.has == 1<<b.rank && s.own == nil || !d.isBound(s.heldMS) {
+	if sq.has == 1<<b.rank && s.own == nil || !fq.isBound(s.heldMS) {
 		return b, s
 	}
 	var streams [priorities]*stream
@@ -120,6 +120,19 @@ func (d *Dispatcher) amongKey(b *band, s *stream) (*band, *stream) {
 }
 
 // isBound says whether a party that was last held back at heldMS (0: never) counts as at its limit.
-func (d *Dispatcher) isBound(heldMS int64) bool {
-	return heldMS != 0 && d.host.Now()-heldMS < boundForMS
+func (fq *fairQueue) isBound(heldMS int64) bool {
+	return heldMS != 0 && fq.host.Now()-heldMS < boundForMS
+}
+
+// nextStream charges one turn.
+func (fq *fairQueue) nextStream(b *band) (*band, *stream) {
+	tenant := b.offers.first()
+	b.sq.queue.charge(b.rank)
+	tenant.turns.charge()
+	if other := fq.amongTenant(b, tenant); other != b {
+		b, tenant = other, other.tenants[tenant.name]
+	}
+	s := tenant.offers.first()
+	s.key.charge()
+	return fq.amongKey(b, s)
 }

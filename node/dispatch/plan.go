@@ -52,7 +52,7 @@ func (d *Dispatcher) plan(now time.Time) ([]Proposal, time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.counts.Plans++
-	d.plannedMS = nowMS
+	d.timers.plannedMS = nowMS
 	pl := &plan{d: d, number: d.counts.Plans, nowMS: nowMS, now: now, sleep: math.MaxInt64}
 	pl.endLingering()
 	pl.interest()
@@ -60,13 +60,15 @@ func (d *Dispatcher) plan(now time.Time) ([]Proposal, time.Duration) {
 		pl.within(heldRecheck)
 		return nil, pl.sleep
 	}
-	if len(d.jobs.bands) > 0 && d.full() {
+	if len(d.ready.toLoad) > 0 && d.budget.full() {
 		signal(d.wakeLoader) // a queue's workers may have gone, whose memory others can use
 		pl.within(retireEvery)
 	}
-	pl.moveWindows()
+	if wait, stalled := d.ready.moveWindows(now); stalled {
+		pl.within(wait)
+	}
 	d.pace.refill(now)
-	for _, sh := range d.led {
+	for _, sh := range d.shards.led {
 		pl.look(sh)
 	}
 	if !d.stopped {
@@ -103,15 +105,15 @@ func (pl *plan) withinMS(at int64) {
 // endLingering closes the polls that waited long enough for more.
 func (pl *plan) endLingering() {
 	d := pl.d
-	for len(d.lingering) > 0 {
-		p := d.lingering[0]
+	for len(d.polls.lingering) > 0 {
+		p := d.polls.lingering[0]
 		if rest := p.lingerUntil.Sub(pl.now); rest > 0 && !p.settled {
 			pl.within(rest)
 			return
 		}
-		shift(&d.lingering)
+		shift(&d.polls.lingering)
 		if !p.settled {
-			d.close(p)
+			d.polls.close(p)
 		}
 	}
 }
@@ -122,13 +124,13 @@ func (pl *plan) look(sh *shard) {
 	if !sh.ready {
 		return
 	}
-	d.tick(sh, pl.nowMS, pl.now)
+	d.timers.tick(sh, pl.nowMS, pl.now)
 	pl.reoffer(sh)
 	t := &sh.timers
 	switch {
-	case d.wantsTimers(sh, pl.nowMS):
+	case d.timers.wantsTimers(sh, pl.nowMS):
 		t.loading = true
-		d.jobs.timers = append(d.jobs.timers, sh)
+		d.loader.jobs.timers = append(d.loader.jobs.timers, sh)
 		signal(d.wakeLoader)
 	case !t.loading && !t.cut:
 		pl.withinMS(t.reloadAt)
@@ -181,7 +183,7 @@ func (pl *plan) open(sh *shard) *round {
 // polls for all.
 func (pl *plan) advances() {
 	var due []*shard
-	for _, sh := range pl.d.led {
+	for _, sh := range pl.d.shards.led {
 		if sh.ready && (sh.timers.total > 0 || sh.timers.moreDue) {
 			due = append(due, sh)
 		}
@@ -245,7 +247,7 @@ func (pl *plan) advance(sh *shard) {
 	adv.promise()
 	r.commands++
 	for _, s := range adv.shares {
-		pl.d.reserve(s.poll, s.n, s.n*s.leaseBytes)
+		pl.d.polls.reserve(s.poll, s.n, s.n*s.leaseBytes)
 	}
 }
 

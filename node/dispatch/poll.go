@@ -49,6 +49,26 @@ func (r *PollRequest) validate() error {
 	return nil
 }
 
+// pollTable holds the waiting polls. It keeps each one on the wait lists of its queues, accounts for what rounds
+// reserve and grant, and completes the poll. Guarded by Dispatcher.mu.
+type pollTable struct {
+	cfg      *Config
+	counts   *Counters
+	queues   *queueTable
+	fair     *fairQueue
+	interest *interestTable
+	leases   *leaseIndex
+
+	// byClaim holds the polls that have not completed, by claim id.
+	byClaim map[string]*poll
+	// seq is the arrival number of the latest poll.
+	seq uint64
+	// lingering lists the polls that have leases and wait for more, in order of deadline.
+	lingering []*poll
+	// starts counts the leases granted in the last minute.
+	starts starts
+}
+
 // poll is a waiting request. Guarded by Dispatcher.mu; got is fixed once done is closed.
 type poll struct {
 	req PollRequest
@@ -108,11 +128,11 @@ func (d *Dispatcher) begin(req *PollRequest) ([]*storagev1.Execution, *poll, err
 	}
 	nowMS, mayFire := d.host.Now(), d.host.MayFire()
 	d.mu.Lock()
-	if d.polls[req.ClaimID] == nil {
-		if held := d.leasesOf(req.ClaimID); len(held) > 0 {
-			d.share(req.ClaimID)
+	if d.polls.byClaim[req.ClaimID] == nil {
+		if held := d.leases.leasesOf(req.ClaimID); len(held) > 0 {
+			d.leases.share(req.ClaimID)
 			d.mu.Unlock()
-			leases, err := d.readLeases(req.ClaimID, held)
+			leases, err := d.leases.readLeases(req.ClaimID, held)
 			if err != nil || len(leases) > 0 {
 				return leases[:min(len(leases), req.Max)], nil, err
 			}
@@ -133,18 +153,18 @@ func (d *Dispatcher) enter(req *PollRequest, nowMS int64, mayFire bool) (*poll, 
 	if d.stopped {
 		return nil, nil
 	}
-	if p := d.polls[req.ClaimID]; p != nil {
+	if p := d.polls.byClaim[req.ClaimID]; p != nil {
 		if p.req.Worker != req.Worker || p.req.Max != req.Max {
 			return nil, ErrClaimInUse
 		}
 		p.waiters++
 		p.joined = true
 		if req.Wait > 0 {
-			d.stay(p)
+			d.polls.stay(p)
 		}
 		return p, nil
 	}
-	if len(d.polls) >= d.cfg.MaxPolls {
+	if len(d.polls.byClaim) >= d.cfg.MaxPolls {
 		return nil, ErrTooManyPolls
 	}
 	now, waits := d.cfg.Clock(), req.Wait > 0
@@ -155,31 +175,31 @@ func (d *Dispatcher) enter(req *PollRequest, nowMS int64, mayFire bool) (*poll, 
 		// What is there takes a plan and an entry to get.
 		req.Wait = d.cfg.Linger
 	}
-	d.pollSeq++
-	p := &poll{req: *req, seq: d.pollSeq, waiters: 1, waits: waits, done: make(chan struct{})}
+	d.polls.seq++
+	p := &poll{req: *req, seq: d.polls.seq, waiters: 1, waits: waits, done: make(chan struct{})}
 	p.req.Queues = slices.Compact(slices.Sorted(slices.Values(req.Queues)))
 	for _, name := range p.req.Queues {
-		q := d.refer(name)
+		q := d.queues.refer(name)
 		d.attend(q, now)
 		q.lastPoll = now
 		p.queues = append(p.queues, q)
 	}
 	p.seats = make([]*list.Element, len(p.queues))
-	p.mix = d.mixes.join(p.req.Queues, req.Weights)
-	d.polls[req.ClaimID] = p
-	d.sit(p)
+	p.mix = d.fair.mixes.join(p.req.Queues, req.Weights)
+	d.polls.byClaim[req.ClaimID] = p
+	d.polls.sit(p)
 	return p, nil
 }
 
 // anythingFor says whether a poll of these queues may get something at once. Locked.
 func (d *Dispatcher) anythingFor(names []string, nowMS int64, now time.Time) bool {
-	for _, sh := range d.led {
+	for _, sh := range d.shards.led {
 		if sh.ready {
-			d.tick(sh, nowMS, now)
+			d.timers.tick(sh, nowMS, now)
 		}
 	}
 	return slices.ContainsFunc(names, func(name string) bool {
-		q := d.queues[name]
+		q := d.queues.byName[name]
 		return q != nil && (q.dormant || q.something() > 0)
 	})
 }
@@ -215,7 +235,7 @@ func (d *Dispatcher) expire(p *poll) bool {
 		p.waiters--
 		return true
 	}
-	d.close(p)
+	d.polls.close(p)
 	return false
 }
 
@@ -235,7 +255,7 @@ func (d *Dispatcher) received(ctx context.Context, p *poll) ([]*storagev1.Execut
 func (d *Dispatcher) handOver(p *poll) []*storagev1.Execution {
 	if p.joined {
 		d.mu.Lock()
-		d.share(p.req.ClaimID)
+		d.leases.share(p.req.ClaimID)
 		d.mu.Unlock()
 	}
 	return p.got
@@ -250,21 +270,21 @@ func (d *Dispatcher) leave(p *poll) {
 	switch {
 	case p.waiters > 0:
 	case p.settled:
-		d.release(p.got)
+		d.leases.release(p.got)
 	default:
-		d.close(p)
+		d.polls.close(p)
 	}
 }
 
 // close stops the poll from taking more; it is settled when nothing is reserved for it. Locked.
-func (d *Dispatcher) close(p *poll) {
+func (pt *pollTable) close(p *poll) {
 	p.closing = true
-	d.rise(p)
-	d.settle(p)
+	pt.rise(p)
+	pt.settle(p)
 }
 
 // sit puts the poll among the hungry of its queues, in order of arrival. Locked.
-func (d *Dispatcher) sit(p *poll) {
+func (pt *pollTable) sit(p *poll) {
 	for i, q := range p.queues {
 		if p.seats[i] != nil {
 			continue
@@ -280,76 +300,76 @@ func (d *Dispatcher) sit(p *poll) {
 			}
 			p.seats[i] = q.hungry.InsertBefore(p, next)
 		}
-		d.heat(q)
+		pt.queues.heat(q)
 		if p.waits {
-			d.seated(q, 1)
+			pt.interest.seated(q, 1)
 		}
 	}
 }
 
 // stay turns a poll that asked without a wait into one that waits. Locked.
-func (d *Dispatcher) stay(p *poll) {
+func (pt *pollTable) stay(p *poll) {
 	if p.waits {
 		return
 	}
 	p.waits = true
 	for i, q := range p.queues {
 		if p.seats[i] != nil {
-			d.seated(q, 1)
+			pt.interest.seated(q, 1)
 		}
 	}
 }
 
 // rise takes the poll away from the hungry. Locked.
-func (d *Dispatcher) rise(p *poll) {
+func (pt *pollTable) rise(p *poll) {
 	for i, q := range p.queues {
 		if p.seats[i] != nil {
 			q.hungry.Remove(p.seats[i])
 			p.seats[i] = nil
 			if p.waits {
-				d.seated(q, -1)
+				pt.interest.seated(q, -1)
 			}
-			d.left(q, p)
+			pt.interest.left(q, p)
 		}
 	}
 }
 
 // reserve promises the poll n executions of a round, of so many bytes in all. Locked.
-func (d *Dispatcher) reserve(p *poll, n, bytes int) {
+func (pt *pollTable) reserve(p *poll, n, bytes int) {
 	p.reserved += n
 	p.reservedBytes += bytes
 	if p.lacks() <= 0 {
-		d.rise(p)
+		pt.rise(p)
 	}
 }
 
 // credit returns what was reserved and hands over what was granted. A poll that has something takes more only while much
 // is waiting, so that at low load nothing delays it. Locked.
-func (d *Dispatcher) credit(p *poll, reserved, reservedBytes int, leases []*storagev1.Execution) {
+func (pt *pollTable) credit(p *poll, reserved, reservedBytes int, leases []*storagev1.Execution) {
 	p.reserved -= reserved
 	p.reservedBytes -= reservedBytes
 	for _, e := range leases {
 		p.gotBytes += fsm.LeaseBytes(e)
 	}
 	if len(leases) > 0 && len(p.got) == 0 {
-		p.lingerUntil = d.cfg.Clock().Add(d.cfg.Linger)
-		d.lingering = append(d.lingering, p)
+		p.lingerUntil = pt.cfg.Clock().Add(pt.cfg.Linger)
+		pt.lingering = append(pt.lingering, p)
 	}
 	p.got = append(p.got, leases...)
-	d.counts.LeasesGranted += uint64(len(leases))
-	d.starts.count(leases, d.cfg.Clock())
-	if len(p.got) > 0 && d.backlog(p) < min(p.lacks(), d.cfg.MinBatch) {
+	pt.counts.LeasesGranted += uint64(len(leases))
+	pt.starts.count(leases, pt.cfg.Clock())
+	if len(p.got) > 0 && p.backlog() < min(p.lacks(), pt.cfg.MinBatch) {
 		p.closing = true
-		d.rise(p)
+		pt.rise(p)
 	}
 	if p.lacks() > 0 {
-		d.sit(p)
+		pt.sit(p)
 	}
-	d.settle(p)
+	pt.settle(p)
 }
 
 // backlog is how much is waiting that the poll accepts. Locked.
-func (d *Dispatcher) backlog(p *poll) (n int) {
+func (p *poll) backlog() (n int) {
 	for _, q := range p.queues {
 		if n += q.due; len(q.offers) > 0 {
 			n += q.heads
@@ -359,29 +379,29 @@ func (d *Dispatcher) backlog(p *poll) (n int) {
 }
 
 // settle ends the poll if nothing is reserved and it takes no more: the leases go to those who wait, or back. Locked.
-func (d *Dispatcher) settle(p *poll) {
+func (pt *pollTable) settle(p *poll) {
 	if p.settled || p.reserved > 0 || p.lacks() > 0 {
 		return
 	}
 	if p.waiters > 0 {
-		d.finish(p)
+		pt.finish(p)
 		return
 	}
-	d.release(p.got)
+	pt.leases.release(p.got)
 	p.got = nil
-	d.finish(p)
+	pt.finish(p)
 }
 
 // finish closes the poll for good. Locked.
-func (d *Dispatcher) finish(p *poll) {
-	now := d.cfg.Clock()
+func (pt *pollTable) finish(p *poll) {
+	now := pt.cfg.Clock()
 	p.settled = true
-	d.rise(p)
+	pt.rise(p)
 	for _, q := range p.queues {
 		q.lastPoll = now
-		d.unrefer(q, 1)
+		pt.queues.unrefer(q, 1)
 	}
-	d.mixes.leave(p.mix)
-	delete(d.polls, p.req.ClaimID)
+	pt.fair.mixes.leave(p.mix)
+	delete(pt.byClaim, p.req.ClaimID)
 	close(p.done)
 }

@@ -5,6 +5,15 @@ import (
 	"time"
 )
 
+// queueTable holds the queues that are in use on this node. Queues are reference counted. Guarded by Dispatcher.mu.
+type queueTable struct {
+	fair *fairQueue
+
+	byName map[string]*queue
+	// hot lists the queues that may have both a ready execution and a poll to take it.
+	hot []*queue
+}
+
 // queue is a queue as the whole node sees it. It lives while something refers to it. Guarded by Dispatcher.mu.
 type queue struct {
 	name string
@@ -43,59 +52,59 @@ type queue struct {
 }
 
 // refer returns the queue of that name, with one more reference. Locked.
-func (d *Dispatcher) refer(name string) *queue {
-	q := d.queues[name]
+func (qt *queueTable) refer(name string) *queue {
+	q := qt.byName[name]
 	if q == nil {
 		q = &queue{name: name}
-		q.init(d.sharesOf(name))
-		d.queues[name] = q
+		q.init(qt.fair.sharesOf(name))
+		qt.byName[name] = q
 	}
 	q.refs++
 	return q
 }
 
 // unrefer takes n references back; q may be nil. Locked.
-func (d *Dispatcher) unrefer(q *queue, n int) {
+func (qt *queueTable) unrefer(q *queue, n int) {
 	if q == nil || n == 0 {
 		return
 	}
 	if q.refs -= n; q.refs == 0 {
-		delete(d.queues, q.name)
+		delete(qt.byName, q.name)
 	}
 }
 
 // heat notes that q may have something for a poll. The planner drops what is not so. Locked.
-func (d *Dispatcher) heat(q *queue) {
+func (qt *queueTable) heat(q *queue) {
 	if !q.hot && len(q.offers) > 0 && q.hungry.Len() > 0 {
 		q.hot = true
-		d.hot = append(d.hot, q)
+		qt.hot = append(qt.hot, q)
 	}
 }
 
 // setMask notes which bands of a shard's queue have something; it is offered unless a limit holds all of it back. A priority that the
 // limit holds back waits all the same, and is owed the turns that it misses. Locked.
-func (d *Dispatcher) setMask(sq *shardQueue, mask uint16) {
+func (ix *readyIndex) setMask(sq *shardQueue, mask uint16) {
 	sq.queue.change(sq.has, mask)
 	switch sq.has = mask; {
 	case mask == 0:
 		delete(sq.shard.limits.queues, sq)
-	case d.holdsQueue(sq):
+	case ix.limiter.holdsQueue(sq):
 		mask = 0
 	}
 	sq.mask = mask
-	d.offer(sq)
+	ix.offer(sq)
 }
 
 // offer puts a shard's queue among those that have something, or takes it away. Locked.
-func (d *Dispatcher) offer(sq *shardQueue) {
+func (ix *readyIndex) offer(sq *shardQueue) {
 	q := sq.queue
 	has := sq.mask != 0
 	switch {
 	case has && sq.offeredAt < 0:
 		sq.offeredAt = len(q.offers)
 		q.offers = append(q.offers, sq)
-		d.heat(q)
-		d.news(q)
+		ix.queues.heat(q)
+		ix.interest.news(q)
 	case !has && sq.offeredAt >= 0:
 		last := q.offers[len(q.offers)-1]
 		q.offers[sq.offeredAt] = last
@@ -107,16 +116,16 @@ func (d *Dispatcher) offer(sq *shardQueue) {
 }
 
 // rouse has what a dormant queue has read again, and says whether it was dormant. Locked.
-func (d *Dispatcher) rouse(q *queue) bool {
+func (ix *readyIndex) rouse(q *queue) bool {
 	if !q.dormant {
 		return false
 	}
 	q.dormant = false
-	for _, sh := range d.led {
+	for _, sh := range ix.shards.led {
 		if sq := sh.queues[q.name]; sq != nil {
 			for _, b := range sq.bands {
 				if b != nil {
-					d.wantLoad(b)
+					ix.wantLoad(b)
 				}
 			}
 		}
@@ -134,6 +143,6 @@ func (q *queue) hasWorkers(now time.Time) bool { return q.hungry.Len() > 0 || q.
 
 // attend is called before a worker of q is noted, here or at another node: what was left to rest for want of one goes on. Locked.
 func (d *Dispatcher) attend(q *queue, now time.Time) {
-	d.rouse(q)
-	d.starved = d.starved || !q.heldAt.IsZero() && !q.hasWorkers(now)
+	d.ready.rouse(q)
+	d.limiter.starved = d.limiter.starved || !q.heldAt.IsZero() && !q.hasWorkers(now)
 }

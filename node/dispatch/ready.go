@@ -2,7 +2,9 @@ package dispatch
 
 import (
 	"bytes"
+	"log/slog"
 	"slices"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 )
@@ -15,6 +17,32 @@ const (
 
 // missedLimit bounds what is remembered of what became ready during a load. Tests lower it.
 var missedLimit = 8192
+
+// readyIndex caches the keys of the ready executions that are next in line, in a tree of shard, queue, band, tenant and
+// stream. Applied entries and the loader add keys, and the planner takes them. After each change the index updates the
+// fair-queueing heaps, withdraws what the limiter throttles, and schedules a load if it is running low. Guarded by
+// Dispatcher.mu.
+type readyIndex struct {
+	cfg         *Config
+	log         *slog.Logger
+	counts      *Counters
+	wakePlanner chan struct{}
+	wakeLoader  chan struct{}
+	shards      *shardSet
+	queues      *queueTable
+	fair        *fairQueue
+	limiter     *limiter
+	budget      *memoryBudget
+	interest    *interestTable
+
+	// toLoad lists the bands that wait for the loader, in order of arrival.
+	toLoad []*band
+	// retiredAt is when retire last tried to free memory.
+	retiredAt time.Time
+	// stalled is set when throttled entries fill a window. movedAt is when such entries were last evicted.
+	stalled bool
+	movedAt time.Time
+}
 
 // shardQueue is a queue's ready executions in one shard. Guarded by Dispatcher.mu.
 type shardQueue struct {
@@ -103,22 +131,22 @@ func (m *missed[T]) add(v T) {
 }
 
 // readyAdded takes in an execution that became ready, and says whether its key came into memory. Locked.
-func (d *Dispatcher) readyAdded(sh *shard, ref fsm.ReadyRef) bool {
+func (ix *readyIndex) readyAdded(sh *shard, ref fsm.ReadyRef) bool {
 	if !sh.discovered {
 		sh.missed.add(ref)
 		return false
 	}
-	b := d.band(sh, ref.Queue, ref.Priority)
+	b := ix.band(sh, ref.Queue, ref.Priority)
 	b.depth++
 	b.waits(&ref, 1)
-	return d.insert(b, entryOf(&ref))
+	return ix.insert(b, entryOf(&ref))
 }
 
 // readyRemoved takes out one that went otherwise than through our claims. Locked.
-func (d *Dispatcher) readyRemoved(sh *shard, key []byte) {
+func (ix *readyIndex) readyRemoved(sh *shard, key []byte) {
 	ref, err := fsm.DecodeReady(key)
 	if err != nil {
-		d.log.Error("effects hold a malformed ready key", "shard", sh.id, "err", err)
+		ix.log.Error("effects hold a malformed ready key", "shard", sh.id, "err", err)
 		return
 	}
 	sq := sh.queues[ref.Queue]
@@ -138,24 +166,24 @@ func (d *Dispatcher) readyRemoved(sh *shard, key []byte) {
 	}
 	if at, ok := s.find(key); ok {
 		s.items = slices.Delete(s.items, at, at+1)
-		d.account(b, -1)
-		d.settleStream(b, s)
-		d.settleBand(b)
+		ix.account(b, -1)
+		ix.settleStream(b, s)
+		ix.settleBand(b)
 	}
 }
 
 // band returns a shard's band of a queue and priority, made if need be. Locked.
-func (d *Dispatcher) band(sh *shard, name string, priority uint32) *band {
+func (ix *readyIndex) band(sh *shard, name string, priority uint32) *band {
 	sq := sh.queues[name]
 	if sq == nil {
-		sq = &shardQueue{shard: sh, queue: d.refer(name), offeredAt: -1, paused: sh.settings.pausedQueues[name]}
+		sq = &shardQueue{shard: sh, queue: ix.queues.refer(name), offeredAt: -1, paused: sh.settings.pausedQueues[name]}
 		sh.queues[name] = sq
 	}
 	rank := rankOf(priority)
 	if sq.bands[rank] == nil {
 		prefix := fsm.ReadyPriorityPrefix(name, priority)
 		sq.bands[rank] = &band{sq: sq, rank: rank, prefix: prefix, streams: map[string]*stream{}, tenants: map[string]*tenantStreams{}}
-		d.bands++
+		ix.budget.bands++
 	}
 	return sq.bands[rank]
 }
@@ -177,7 +205,7 @@ func streamLen(ref *fsm.ReadyRef) int {
 
 // insert takes a key into memory, or leaves it to be found by a load, and says whether it is new there. It may be called again
 // for a key that is there. Locked.
-func (d *Dispatcher) insert(b *band, e entry) bool {
+func (ix *readyIndex) insert(b *band, e entry) bool {
 	if b.pauses(e.tenant) {
 		return false
 	}
@@ -187,12 +215,12 @@ func (d *Dispatcher) insert(b *band, e entry) bool {
 			b.leave(e)
 			return false
 		}
-		if b.sq.paused || !d.admits(b, e.tenant) {
-			d.unsee(b, e.tenant, e.stream())
+		if b.sq.paused || !ix.admits(b, e.tenant) {
+			ix.unsee(b, e.tenant, e.stream())
 			b.leave(e)
 			return false
 		}
-		s = d.newStream(b, e.tenant, string(e.stream()))
+		s = ix.newStream(b, e.tenant, string(e.stream()))
 	}
 	if s.more && bytes.Compare(e.key, s.from) >= 0 {
 		b.leave(e)
@@ -204,11 +232,11 @@ func (d *Dispatcher) insert(b *band, e entry) bool {
 	}
 	s.items = slices.Insert(s.items, at, e.item)
 	b.sq.largest = max(b.sq.largest, e.leaseBytes)
-	d.account(b, 1)
-	if len(s.items) > d.streamLimit() || d.crowded() {
-		d.evict(b, s, len(s.items)-1)
+	ix.account(b, 1)
+	if len(s.items) > ix.budget.streamLimit() || ix.budget.crowded() {
+		ix.evict(b, s, len(s.items)-1)
 	}
-	d.settleStream(b, s)
+	ix.settleStream(b, s)
 	return at < len(s.items)
 }
 
@@ -230,27 +258,27 @@ func (b *band) went(key []byte) {
 }
 
 // account adds n keys to the counts. Locked.
-func (d *Dispatcher) account(b *band, n int) {
-	d.memory += n
+func (ix *readyIndex) account(b *band, n int) {
+	ix.budget.used += n
 	b.items += n
 	b.sq.queue.heads += n
 	if n > 0 {
-		d.news(b.sq.queue)
+		ix.interest.news(b.sq.queue)
 	}
 	if n < 0 {
-		d.roomMade()
+		ix.roomMade()
 	}
 }
 
 // roomMade wakes the loader if it may have waited for that. Locked.
-func (d *Dispatcher) roomMade() {
-	if len(d.jobs.bands) > 0 && !d.full() {
-		signal(d.wakeLoader)
+func (ix *readyIndex) roomMade() {
+	if len(ix.toLoad) > 0 && !ix.budget.full() {
+		signal(ix.wakeLoader)
 	}
 }
 
 // settleBand drops a band, and its shard's queue, of which nothing is left. Locked.
-func (d *Dispatcher) settleBand(b *band) {
+func (ix *readyIndex) settleBand(b *band) {
 	sq := b.sq
 	if b.unseen.some || len(b.tenants) > 0 || b.inflight > 0 || b.loading || b.queued || len(sq.shard.settings.pausedTenants) > 0 {
 		return
@@ -259,13 +287,13 @@ func (d *Dispatcher) settleBand(b *band) {
 		return
 	}
 	sq.bands[b.rank] = nil
-	d.bands--
+	ix.budget.bands--
 	if sq.bands == [priorities]*band{} {
 		delete(sq.shard.queues, sq.queue.name)
 		if len(sq.shard.queues) == 0 {
 			sq.shard.waiting = tally{} // whatever went past it
 		}
-		d.unrefer(sq.queue, 1)
+		ix.queues.unrefer(sq.queue, 1)
 	}
 }
 
@@ -283,27 +311,21 @@ func (sq *shardQueue) empty() bool {
 }
 
 // takeFirst removes the key whose turn it is; there must be one. It may be of another band of the shard's queue, see own.go. Locked.
-func (d *Dispatcher) takeFirst(b *band) taken {
-	tenant := b.offers.first()
-	b.sq.queue.charge(b.rank)
-	tenant.turns.charge()
-	if other := d.amongTenant(b, tenant); other != b {
-		b, tenant = other, other.tenants[tenant.name]
-	}
-	s := tenant.offers.first()
-	s.key.charge()
-	b, s = d.amongKey(b, s)
+func (ix *readyIndex) takeFirst(b *band) taken {
+	b, s := ix.fair.nextStream(b)
 	s.taken++
 	s.tenant.taken++
 	t := takenKey(b, s)
 	s.items = s.items[1:]
-	d.account(b, -1)
+	ix.account(b, -1)
 	b.inflight++
 	b.sq.shard.pick(&t)
-	d.settleStream(b, s)
+	ix.settleStream(b, s)
 	if t.counted {
-		d.holdElsewhere(&t)
-		d.countTurn(b.sq, t.tenant)
+		ix.holdElsewhere(&t)
+		if ix.limiter.countTurn(b.sq, t.tenant) {
+			ix.settleRated(b.sq.shard, t.tenant)
+		}
 	}
 	return t
 }

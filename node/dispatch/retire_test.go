@@ -24,7 +24,7 @@ func readyRef(t *testing.T, queue, tenant, key, id string) fsm.ReadyRef {
 
 func (m *model) add(ref fsm.ReadyRef) {
 	m.rows[string(ref.Key)] = true
-	m.d.readyAdded(m.sh, ref)
+	m.d.ready.readyAdded(m.sh, ref)
 }
 
 // A queue without workers fills memory: what becomes ready in another one is offered all the same, and what the first has is offered when a
@@ -39,14 +39,14 @@ func TestAQueueWithoutWorkersKeepsNobodyOut(t *testing.T) {
 	m.rest()
 	m.check("the first poll of another queue")
 	if sq := m.sh.queues["live"]; sq.mask == 0 {
-		t.Errorf("nothing of queue live is offered; memory %d of %d", m.d.memory, m.d.cfg.MaxReady)
+		t.Errorf("nothing of queue live is offered; memory %d of %d", m.d.budget.used, m.d.cfg.MaxReady)
 	}
 	if _, err := m.d.enter(&PollRequest{ClaimID: "1", Queues: []string{"dead"}, Max: 1}, 0, true); err != nil {
 		t.Fatal(err)
 	}
 	m.rest()
-	if sq := m.sh.queues["dead"]; sq.mask == 0 || len(m.d.polls) != 1 {
-		t.Errorf("nothing of queue dead is offered to a poll without a wait; memory %d of %d", m.d.memory, m.d.cfg.MaxReady)
+	if sq := m.sh.queues["dead"]; sq.mask == 0 || len(m.d.polls.byClaim) != 1 {
+		t.Errorf("nothing of queue dead is offered to a poll without a wait; memory %d of %d", m.d.budget.used, m.d.cfg.MaxReady)
 	}
 }
 
@@ -59,16 +59,16 @@ func TestPassedOverDuringALoad(t *testing.T) {
 	m.add(read)
 	b := m.sh.queues["q"].bands[rankOf(0)]
 	b.unseen.add(b.prefix, false) // as after another stream was forgotten while memory was crowded
-	d.wantLoad(b)
-	s, _ := d.beginSweep(b)
+	d.ready.wantLoad(b)
+	s, _ := d.loader.beginSweep(b)
 	s.rows = &model{t: t, random: m.random, quiet: true, rows: map[string]bool{string(read.Key): true}}
 	m.add(late) // after the snapshot
 	c := &claim{taken: m.take(m.sh.queues["q"], 2)}
 	s.read()
 	delete(m.rows, string(read.Key))
-	d.claimed(c, []*storagev1.Execution{executionAt(t, read.Key)})
+	d.ready.claimed(c, []*storagev1.Execution{executionAt(t, read.Key)})
 	m.check("the claim")
-	d.endSweep(s)
+	d.loader.endSweep(s)
 	m.check("the load")
 }
 
@@ -77,15 +77,15 @@ func TestABusyShardHoldsUpItsOwnQueueOnly(t *testing.T) {
 	m := newModel(t, 0)
 	d := m.d
 	d.Takeover(1, 1)
-	d.jobs.takeovers = nil
-	busy := d.shards[1]
+	d.loader.jobs.takeovers = nil
+	busy := d.shards.byID[1]
 	busy.discovered, busy.ready = true, true
 	for i := range 5 {
 		m.add(readyRef(t, "a", "ahead", "", fmt.Sprint("x", i)))
 		m.add(readyRef(t, "b", "other", "", fmt.Sprint("z", i)))
-		d.readyAdded(busy, readyRef(t, "a", "behind", "", fmt.Sprint("y", i)))
+		d.ready.readyAdded(busy, readyRef(t, "a", "behind", "", fmt.Sprint("y", i)))
 	}
-	d.queues["a"].classes[rankOf(0)].children["ahead"].pass += 1000 * turnCost
+	d.queues.byName["a"].classes[rankOf(0)].children["ahead"].pass += 1000 * turnCost
 	now := time.Now()
 	busy.round = &round{shard: busy, began: now}
 	both, err := d.enter(&PollRequest{ClaimID: "1", Queues: []string{"a", "b"}, Max: 1, Wait: time.Minute}, 0, true)
@@ -116,10 +116,10 @@ func TestABusyShardWithSomethingFarOlderIsWaitedForAWhile(t *testing.T) {
 		m := newModel(t, 0)
 		d, now := m.d, time.Now()
 		d.Takeover(1, 1)
-		busy := d.shards[1]
+		busy := d.shards.byID[1]
 		busy.discovered, busy.ready, busy.round = true, true, &round{shard: busy, began: now.Add(-c.busy)}
 		m.add(readyRef(t, "q", "t", "", "young"))
-		d.readyAdded(busy, readyRef(t, "q", "t", c.key, "old"))
+		d.ready.readyAdded(busy, readyRef(t, "q", "t", c.key, "old"))
 		busy.queues["q"].bands[rankOf(0)].offers.first().oldest().nominal -= c.olderMS
 		p, err := d.enter(&PollRequest{ClaimID: "1", Queues: []string{"q"}, Max: 1, Wait: time.Minute}, 0, true)
 		if err != nil {
@@ -135,11 +135,11 @@ func TestABusyShardWithSomethingFarOlderIsWaitedForAWhile(t *testing.T) {
 func TestALoadAfterAStepDown(t *testing.T) {
 	m := newModel(t, 0)
 	m.add(readyRef(t, "q", "t", "", "x"))
-	m.d.distrust(m.sh.queues["q"].bands[rankOf(0)], entryOf(new(readyRef(t, "q", "t", "", "x"))))
-	q := m.d.refer("q")
+	m.d.ready.distrust(m.sh.queues["q"].bands[rankOf(0)], entryOf(new(readyRef(t, "q", "t", "", "x"))))
+	q := m.d.queues.refer("q")
 	m.d.StepDown(0)
 	m.rest()
-	if m.d.queues["q"] != q || q.refs != 1 {
+	if m.d.queues.byName["q"] != q || q.refs != 1 {
 		t.Errorf("the queue has %d references, want one", q.refs)
 	}
 }

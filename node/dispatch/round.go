@@ -139,9 +139,9 @@ func (d *Dispatcher) claimDone(r *round, c *claim, result fsm.Result, err error)
 	refused := d.refused(r, &result, err)
 	if !sh.dropped {
 		if refused {
-			d.putBack(c)
+			d.ready.putBack(c)
 		} else {
-			d.claimed(c, result.Leases)
+			d.ready.claimed(c, result.Leases)
 			sh.waiting.addLeases(result.Leases, -1)
 			for _, e := range result.Leases {
 				sh.addLease(e)
@@ -153,7 +153,7 @@ func (d *Dispatcher) claimDone(r *round, c *claim, result fsm.Result, err error)
 	d.endInDoubt(r, c.poll, err)
 	leases := d.releaseExcess(c.poll, result.Leases)
 	d.noteDelay(r, leases)
-	d.credit(c.poll, len(c.taken), c.bytes, leases)
+	d.polls.credit(c.poll, len(c.taken), c.bytes, leases)
 }
 
 // endMalformed ends a poll whose wish the fsm refuses to read, so that it does not come back with every plan and hold up
@@ -162,23 +162,23 @@ func (d *Dispatcher) endMalformed(p *poll, result *fsm.Result) {
 	if r := result.Refusal; r != nil && r.Code == fsm.InvalidArgument {
 		d.log.Error("a poll was refused", "claim", p.req.ClaimID, "field", r.Field, "reason", r.Message)
 		p.closing = true
-		d.rise(p)
+		d.polls.rise(p)
 	}
 }
 
 // putBack offers again what a refused claim had picked. Locked.
-func (d *Dispatcher) putBack(c *claim) {
+func (ix *readyIndex) putBack(c *claim) {
 	for i := range c.taken {
 		b := c.taken[i].band
 		b.inflight--
-		d.unpick(&c.taken[i])
-		d.insert(b, c.taken[i].entry)
-		d.settleBand(b)
+		ix.unpick(&c.taken[i])
+		ix.insert(b, c.taken[i].entry)
+		ix.settleBand(b)
 	}
 }
 
 // claimed takes leased executions off the depths. What was passed over may be gone or may not: the rows are asked. Locked.
-func (d *Dispatcher) claimed(c *claim, leases []*storagev1.Execution) {
+func (ix *readyIndex) claimed(c *claim, leases []*storagev1.Execution) {
 	leased := map[string]bool{}
 	if len(leases) < len(c.taken) {
 		for _, e := range leases {
@@ -194,11 +194,11 @@ func (d *Dispatcher) claimed(c *claim, leases []*storagev1.Execution) {
 			t.band.depth = max(0, t.band.depth-1)
 			t.band.went(t.key)
 		} else {
-			d.counts.PassedOver++
-			d.unpick(t)
-			d.distrust(t.band, t.entry)
+			ix.counts.PassedOver++
+			ix.unpick(t)
+			ix.distrust(t.band, t.entry)
 		}
-		d.settleBand(t.band)
+		ix.settleBand(t.band)
 	}
 }
 
@@ -210,13 +210,13 @@ func (d *Dispatcher) advanceDone(r *round, result fsm.Result, err error) {
 	if !d.refused(r, &result, err) {
 		d.counts.Fired += uint64(result.Fired)
 		if !sh.dropped {
-			d.advanced(sh, &result, r.advance.before, r.began)
+			d.timers.advanced(sh, &result, r.advance.before, r.began)
 			for _, e := range result.Leases {
 				sh.addLease(e)
 			}
 		}
 	}
-	d.endPromises(r.advance)
+	d.interest.endPromises(r.advance)
 	d.finishOne(r)
 	byClaim := map[string][]*storagev1.Execution{}
 	for _, e := range result.Leases {
@@ -227,7 +227,7 @@ func (d *Dispatcher) advanceDone(r *round, result fsm.Result, err error) {
 		d.endInDoubt(r, s.poll, err)
 		leases := d.releaseExcess(s.poll, byClaim[s.poll.req.ClaimID])
 		d.noteDelay(r, leases)
-		d.credit(s.poll, s.n, s.n*s.leaseBytes, leases)
+		d.polls.credit(s.poll, s.n, s.n*s.leaseBytes, leases)
 	}
 }
 

@@ -12,6 +12,13 @@ import (
 	"github.com/carillon-scheduler/carillon/wheel"
 )
 
+// shardSet holds the shards that this node leads. Guarded by Dispatcher.mu.
+type shardSet struct {
+	byID map[uint32]*shard
+	// led holds the same shards, sorted by id.
+	led []*shard
+}
+
 // shard is one leadership of one shard. Guarded by Dispatcher.mu.
 type shard struct {
 	id   uint32

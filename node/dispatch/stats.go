@@ -46,16 +46,16 @@ func (d *Dispatcher) Stats() Stats {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	s := Stats{
-		Counters: d.counts, Queues: make(map[string]QueueStats, len(d.queues)),
-		Shards: len(d.led), ReadyInMemory: d.memory, PollsWaiting: len(d.polls),
+		Counters: d.counts, Queues: make(map[string]QueueStats, len(d.queues.byName)),
+		Shards: len(d.shards.led), ReadyInMemory: d.budget.used, PollsWaiting: len(d.polls.byClaim),
 	}
-	for name, q := range d.queues {
+	for name, q := range d.queues.byName {
 		if q.refs == len(q.interests) {
 			continue // nothing of it is here
 		}
 		s.Queues[name] = QueueStats{Due: q.due}
 	}
-	for _, sh := range d.led {
+	for _, sh := range d.shards.led {
 		if sh.ready {
 			s.ShardsReady++
 		}
@@ -65,7 +65,7 @@ func (d *Dispatcher) Stats() Stats {
 			s.Queues[name] = sq.addTo(s.Queues[name])
 		}
 	}
-	for _, p := range d.polls {
+	for _, p := range d.polls.byClaim {
 		for _, q := range p.queues {
 			qs := s.Queues[q.name]
 			qs.Polls++
@@ -111,7 +111,7 @@ func (d *Dispatcher) OldestWaiting() map[uint32]int64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	oldest := map[uint32]int64{}
-	for _, sh := range d.led {
+	for _, sh := range d.shards.led {
 		for _, sq := range sh.queues {
 			if ms := sq.oldest(); ms != 0 && (oldest[sh.id] == 0 || ms < oldest[sh.id]) {
 				oldest[sh.id] = ms

@@ -23,7 +23,7 @@ func (d *Dispatcher) Plan() (sleep time.Duration) {
 // Load reads the next of what is to be read, and says whether there was any: then there may be more. An error says that a
 // shard's rows cannot be read. Run's loader calls it; who calls it in place of Run does when Woken says so.
 func (d *Dispatcher) Load(ctx context.Context) (more bool, err error) {
-	job := d.nextJob()
+	job := d.loader.nextJob()
 	if job == nil {
 		return false, nil
 	}

@@ -29,63 +29,63 @@ type stream struct {
 }
 
 // newStream adds an empty stream of which nothing is left in rows. Locked.
-func (d *Dispatcher) newStream(b *band, tenant, prefix string) *stream {
+func (ix *readyIndex) newStream(b *band, tenant, prefix string) *stream {
 	t := b.tenants[tenant]
 	if t == nil {
-		t = d.newTenant(b, tenant)
+		t = ix.newTenant(b, tenant)
 	}
 	t.streams++
 	key := prefix[len(b.prefix)+len(tenant)+1 : len(prefix)-1]
 	s := &stream{prefix: prefix, tenant: t, key: t.turns.child(key, 1), place: place{at: -1}}
 	b.streams[prefix] = s
-	d.memory++
-	d.streams++
+	ix.budget.used++
+	ix.budget.streams++
 	return s
 }
 
 // evict leaves the stream's keys from place n on to the rows. A load under way may have begun before they became ready, and the
 // stream may be forgotten before it ends. Locked.
-func (d *Dispatcher) evict(b *band, s *stream, n int) {
+func (ix *readyIndex) evict(b *band, s *stream, n int) {
 	if n < len(s.items) {
 		for _, it := range s.items[n:] {
 			b.leave(entry{it, len(s.prefix), s.tenant.name})
 		}
-		d.account(b, n-len(s.items))
+		ix.account(b, n-len(s.items))
 		s.from = s.items[n].key
 		clear(s.items[n:])
 		s.items = s.items[:n]
-		s.more, s.changed = !d.cfg.Faults.ReadyKeysLost, true
+		s.more, s.changed = !ix.cfg.Faults.ReadyKeysLost, true
 	}
 }
 
 // distrust leaves the keys of e's stream from e on to the rows, whether or not anything is there. Locked.
-func (d *Dispatcher) distrust(b *band, e entry) {
+func (ix *readyIndex) distrust(b *band, e entry) {
 	b.leave(e)
 	s := b.streams[string(e.stream())]
 	if s == nil {
 		if b.hides(e.tenant, e.stream()) || b.pauses(e.tenant) {
 			return
 		}
-		s = d.newStream(b, e.tenant, string(e.stream()))
+		s = ix.newStream(b, e.tenant, string(e.stream()))
 	}
 	if s.more && bytes.Compare(s.from, e.key) <= 0 {
 		return
 	}
 	at, _ := s.find(e.key)
-	d.evict(b, s, at)
+	ix.evict(b, s, at)
 	s.more, s.from, s.changed = true, e.key, true
-	d.settleStream(b, s)
+	ix.settleStream(b, s)
 }
 
 // settleStream puts the stream where it belongs after its keys or bounds changed. Locked.
-func (d *Dispatcher) settleStream(b *band, s *stream) {
-	if len(s.items) == 0 && (!s.more || d.full()) || d.streamGivesWay(b, s) {
-		d.forgetStream(b, s)
+func (ix *readyIndex) settleStream(b *band, s *stream) {
+	if len(s.items) == 0 && (!s.more || ix.budget.full()) || ix.budget.streamGivesWay(b, s) {
+		ix.forgetStream(b, s)
 	} else {
-		s.tenant.offers.settle(s, len(s.items) == 0 || d.holdsStream(b, s))
-		b.setLow(&s.low, s.more && len(s.items) <= min(streamLow, d.streamLimit()/2) && !d.lastsItsStay(s))
+		s.tenant.offers.settle(s, len(s.items) == 0 || ix.limiter.holdsStream(b, s))
+		b.setLow(&s.low, s.more && len(s.items) <= min(streamLow, ix.budget.streamLimit()/2) && !ix.budget.lastsItsStay(s))
 	}
-	d.settleTenant(b, s.tenant)
+	ix.settleTenant(b, s.tenant)
 }
 
 // setLow changes a mark that b.low counts. Locked.
@@ -100,9 +100,9 @@ func (b *band) setLow(mark *bool, low bool) {
 }
 
 // forgetStream leaves a stream to the rows, where it is found again with the unseen ones. Its tenant is to be settled. Locked.
-func (d *Dispatcher) forgetStream(b *band, s *stream) {
+func (ix *readyIndex) forgetStream(b *band, s *stream) {
 	s.tenant.offers.settle(s, true)
-	d.evict(b, s, 0)
+	ix.evict(b, s, 0)
 	if s.more {
 		s.tenant.unseen.add([]byte(s.prefix), b.loading)
 	}
@@ -111,18 +111,18 @@ func (d *Dispatcher) forgetStream(b *band, s *stream) {
 	delete(b.sq.shard.limits.streams, s)
 	s.key.unrefer()
 	s.tenant.streams--
-	d.memory--
-	d.streams--
-	d.roomMade()
+	ix.budget.used--
+	ix.budget.streams--
+	ix.roomMade()
 }
 
 // clearBand drops all that is in memory of a band. Locked.
-func (d *Dispatcher) clearBand(b *band) {
-	d.account(b, -b.items)
-	d.memory -= len(b.streams) + len(b.tenants)
-	d.streams -= len(b.streams)
-	d.tenants -= len(b.tenants)
-	d.roomMade()
+func (ix *readyIndex) clearBand(b *band) {
+	ix.account(b, -b.items)
+	ix.budget.used -= len(b.streams) + len(b.tenants)
+	ix.budget.streams -= len(b.streams)
+	ix.budget.tenants -= len(b.tenants)
+	ix.roomMade()
 	b.forgetHeld()
 	for _, s := range b.streams {
 		s.key.unrefer()

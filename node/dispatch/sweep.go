@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 )
@@ -21,7 +22,8 @@ const (
 // sweep is one step of reading a band: over tenants that are not known, over streams that are not known of tenants that are, and on in the streams
 // that have little left in memory. Each goes on where the last sweep ended, as far as there is room.
 type sweep struct {
-	d    *Dispatcher
+	// mu is the dispatcher's lock, which guards band.
+	mu   *sync.Mutex
 	band *band
 	rows Rows
 	// resets is the band's count of resets at the start: after one more, what was read is of no use.
@@ -65,12 +67,12 @@ type run struct {
 }
 
 // loadBand sweeps a band once.
-func (d *Dispatcher) loadBand(b *band) error {
-	s, ok := d.beginSweep(b)
+func (ld *loader) loadBand(b *band) error {
+	s, ok := ld.beginSweep(b)
 	if !ok {
 		return nil
 	}
-	s.rows = d.host.Rows(b.sq.shard.id)
+	s.rows = ld.host.Rows(b.sq.shard.id)
 	s.rows.Together(s.read)
 	if s.err == nil {
 		s.err = s.rows.Err()
@@ -78,37 +80,37 @@ func (d *Dispatcher) loadBand(b *band) error {
 	if s.err != nil {
 		return fmt.Errorf("load ready executions of shard %d: %w", b.sq.shard.id, s.err)
 	}
-	if heads := d.endSweep(s); len(heads) > 0 {
-		d.cfg.NewHeads(b.sq.shard.id, heads)
+	if heads := ld.endSweep(s); len(heads) > 0 {
+		ld.cfg.NewHeads(b.sq.shard.id, heads)
 	}
 	return nil
 }
 
-func (d *Dispatcher) beginSweep(b *band) (*sweep, bool) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+func (ld *loader) beginSweep(b *band) (*sweep, bool) {
+	ld.mu.Lock()
+	defer ld.mu.Unlock()
 	b.queued = false
-	if d.crowded() {
-		d.makeRoom()
+	if ld.budget.crowded() {
+		ld.ready.makeRoom()
 	}
-	if !d.lacks(b) {
-		d.wantLoad(b)
-		d.settleBand(b)
+	if !ld.budget.lacks(b) {
+		ld.ready.wantLoad(b)
+		ld.ready.settleBand(b)
 		return nil, false
 	}
 	b.loading, b.gone = true, map[string]bool{}
 	s := &sweep{
-		d: d, band: b, resets: b.resets, room: max(newcomer, min(loadChunk, d.cfg.MaxReady/8, d.cfg.MaxReady-d.memory)),
-		streamRoom: d.streamPool().room(0, 0), keyRoom: d.streamLimit(), nowMS: d.host.Now(),
+		mu: ld.mu, band: b, resets: b.resets, room: max(newcomer, min(loadChunk, ld.cfg.MaxReady/8, ld.cfg.MaxReady-ld.budget.used)),
+		streamRoom: ld.budget.streamPool().room(0, 0), keyRoom: ld.budget.streamLimit(), nowMS: ld.host.Now(),
 	}
-	if w, room := b.unseen.begin(s.nowMS), d.tenantRoom(b); room > 0 {
+	if w, room := b.unseen.begin(s.nowMS), ld.budget.tenantRoom(b); room > 0 {
 		w.room = room
 		s.walk = w
 	}
 	// Limits may have fallen since they were found low: one more it is then.
 	for _, t := range b.tenants {
 		if w := t.unseen.begin(s.nowMS); t.low {
-			w.room = max(1, d.streamRoom(b, t))
+			w.room = max(1, ld.budget.streamRoom(b, t))
 			s.known = append(s.known, visit{walk: w, tenant: t, name: t.name, prefix: b.tenantPrefix(t.name)})
 		}
 	}
@@ -186,8 +188,8 @@ func (s *sweep) decode(key []byte) (fsm.ReadyRef, bool) {
 }
 
 func (s *sweep) tenantIsUnseen(name string, prefix []byte) bool {
-	s.d.mu.Lock()
-	defer s.d.mu.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	return s.band.tenants[name] == nil && !s.band.pauses(name) && s.band.unseen.hides(prefix)
 }
 
@@ -226,8 +228,8 @@ func (s *sweep) findStreams(v *visit) {
 
 // beginRun adds the run of a stream to a visit, nil if the stream is known or left to the next round.
 func (s *sweep) beginRun(v *visit, prefix []byte, nominalMS int64) *run {
-	s.d.mu.Lock()
-	defer s.d.mu.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	if s.band.streams[string(prefix)] != nil || v.defers(prefix, nominalMS) {
 		return nil
 	}
@@ -257,22 +259,22 @@ func nominalOf(key []byte, prefix int) int64 {
 }
 
 // endSweep takes over what was read, and returns the keys that came into memory.
-func (d *Dispatcher) endSweep(s *sweep) (heads []fsm.KeyRun) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+func (ld *loader) endSweep(s *sweep) (heads []fsm.KeyRun) {
+	ld.mu.Lock()
+	defer ld.mu.Unlock()
 	b := s.band
 	missed := b.missed
 	b.sq.shard.round.each(b, func(t *taken) { b.gone[string(t.key)] = true })
 	if !b.sq.shard.dropped && !b.sq.paused && b.resets == s.resets {
-		d.takeTenants(s, missed.over)
+		ld.takeTenants(s, missed.over)
 		for i := range s.known {
 			if v := &s.known[i]; b.tenants[v.name] == v.tenant {
-				d.takeStreams(b, v, missed.over)
+				ld.takeStreams(b, v, missed.over)
 			}
 		}
 		for i := range s.lacking {
 			if r := &s.lacking[i]; b.streams[string(r.prefix)] != nil {
-				d.takeRun(b, b.streams[string(r.prefix)], r, missed.over)
+				ld.takeRun(b, b.streams[string(r.prefix)], r, missed.over)
 			}
 		}
 	}
@@ -282,14 +284,14 @@ func (d *Dispatcher) endSweep(s *sweep) (heads []fsm.KeyRun) {
 	}
 	heads = s.newHeads()
 	for _, e := range missed.list {
-		if d.insert(b, e) {
+		if ld.ready.insert(b, e) {
 			heads = append(heads, fsm.KeyRun{e.key})
 		}
 	}
-	d.recount(b)
-	d.wantLoad(b)
-	d.settleBand(b)
-	signal(d.wakePlanner)
+	b.recount()
+	ld.ready.wantLoad(b)
+	ld.ready.settleBand(b)
+	signal(ld.wakePlanner)
 	return heads
 }
 
@@ -308,51 +310,51 @@ func (s *sweep) newHeads() (heads []fsm.KeyRun) {
 }
 
 // takeTenants takes over the tenants that were found, as far as there still is room. Locked.
-func (d *Dispatcher) takeTenants(s *sweep, incomplete bool) {
+func (ld *loader) takeTenants(s *sweep, incomplete bool) {
 	b := s.band
 	if s.walk.start == nil {
 		return
 	}
 	for i := range s.found {
 		v := &s.found[i]
-		if d.full() {
+		if ld.budget.full() {
 			s.walk.resume = v.prefix
 			break
 		}
-		v.tenant = d.newTenant(b, v.name)
+		v.tenant = ld.ready.newTenant(b, v.name)
 		v.tenant.unseen.add(v.prefix, false)
-		d.takeStreams(b, v, incomplete)
+		ld.takeStreams(b, v, incomplete)
 	}
 	b.unseen.conclude(s.walk, incomplete)
 }
 
 // takeStreams takes over the streams that were found of a tenant, as far as there still is room. Locked.
-func (d *Dispatcher) takeStreams(b *band, v *visit, incomplete bool) {
+func (ld *loader) takeStreams(b *band, v *visit, incomplete bool) {
 	t := v.tenant
 	t.streams++ // it is not forgotten meanwhile, with a stream whose keys have all gone
 	for i := range v.runs {
 		r := &v.runs[i]
-		if d.cfg.MaxReady-d.memory < newcomer-1 {
+		if ld.cfg.MaxReady-ld.budget.used < newcomer-1 {
 			v.resume = r.prefix
 			break
 		}
-		s := d.newStream(b, v.name, string(r.prefix))
+		s := ld.ready.newStream(b, v.name, string(r.prefix))
 		s.more, s.from = true, r.prefix
-		d.takeRun(b, s, r, incomplete)
+		ld.takeRun(b, s, r, incomplete)
 	}
 	t.streams--
 	t.unseen.conclude(v.walk, incomplete)
-	d.settleTenant(b, t)
+	ld.ready.settleTenant(b, t)
 }
 
 // takeRun takes over the keys of one stream, unless it changed since, as far as there still is room. If what became ready meanwhile is not known
 // completely, something may belong before or between them: they are read again. Locked.
-func (d *Dispatcher) takeRun(b *band, s *stream, r *run, incomplete bool) {
-	defer d.settleStream(b, s)
+func (ld *loader) takeRun(b *band, s *stream, r *run, incomplete bool) {
+	defer ld.ready.settleStream(b, s)
 	if incomplete || !s.more || s.changed || !bytes.Equal(s.from, r.from) {
 		return
 	}
-	if room := max(0, d.cfg.MaxReady-d.memory); len(r.keys) > room {
+	if room := max(0, ld.cfg.MaxReady-ld.budget.used); len(r.keys) > room {
 		r.keys, r.cut = r.keys[:room], true
 	}
 	for _, it := range r.keys {
@@ -361,7 +363,7 @@ func (d *Dispatcher) takeRun(b *band, s *stream, r *run, incomplete bool) {
 			b.sq.largest = max(b.sq.largest, it.leaseBytes)
 		}
 	}
-	d.account(b, len(r.heads))
+	ld.ready.account(b, len(r.heads))
 	if !r.cut {
 		s.more, s.from = false, nil
 	} else if n := len(r.keys); n > 0 {
@@ -370,7 +372,7 @@ func (d *Dispatcher) takeRun(b *band, s *stream, r *run, incomplete bool) {
 }
 
 // recount makes the depth exact if all of the band is in memory. Locked.
-func (d *Dispatcher) recount(b *band) {
+func (b *band) recount() {
 	if b.unseen.some || len(b.sq.shard.settings.pausedTenants) > 0 {
 		return
 	}
@@ -388,31 +390,31 @@ func (d *Dispatcher) recount(b *band) {
 }
 
 // lacks says whether a band's rows hold what memory should. Locked.
-func (d *Dispatcher) lacks(b *band) bool {
-	return !b.sq.shard.dropped && !b.sq.paused && !b.sq.queue.dormant && (b.low > 0 || b.unseen.some && d.tenantRoom(b) > 0)
+func (mb *memoryBudget) lacks(b *band) bool {
+	return !b.sq.shard.dropped && !b.sq.paused && !b.sq.queue.dormant && (b.low > 0 || b.unseen.some && mb.tenantRoom(b) > 0)
 }
 
 // wantLoad queues the band for a load if it lacks something. Locked.
-func (d *Dispatcher) wantLoad(b *band) {
-	if b.unseen.some && len(b.tenants) > len(b.offers) && d.tenantRoom(b) == 0 {
-		d.stall()
+func (ix *readyIndex) wantLoad(b *band) {
+	if b.unseen.some && len(b.tenants) > len(b.offers) && ix.budget.tenantRoom(b) == 0 {
+		ix.stall()
 	}
-	if b.queued || b.loading || !b.sq.shard.discovered || !d.lacks(b) {
+	if b.queued || b.loading || !b.sq.shard.discovered || !ix.budget.lacks(b) {
 		return
 	}
 	b.queued = true
-	d.jobs.bands = append(d.jobs.bands, b)
-	if !d.full() {
-		signal(d.wakeLoader)
+	ix.toLoad = append(ix.toLoad, b)
+	if !ix.budget.full() {
+		signal(ix.wakeLoader)
 	}
 }
 
 // setSettings puts a shard's settings into force: what is paused leaves memory, what is no longer is loaded. Of shares, which
 // are the node's, the last shard's that was read count: all get the same. Locked.
-func (d *Dispatcher) setSettings(sh *shard, said settings) {
+func (ix *readyIndex) setSettings(sh *shard, said settings) {
 	before := sh.settings
 	sh.settings = said
-	d.shareTurns(said.shares, said.weights)
+	ix.fair.shareTurns(ix.queues.byName, said.shares, said.weights)
 	tenants := !maps.Equal(before.pausedTenants, said.pausedTenants)
 	for _, sq := range sh.inOrder() {
 		name := sq.queue.name
@@ -423,32 +425,32 @@ func (d *Dispatcher) setSettings(sh *shard, said settings) {
 		}
 		for _, b := range sq.bands {
 			if b != nil {
-				d.resetBand(b)
+				ix.resetBand(b)
 			}
 		}
 	}
 }
 
 // resetBand leaves all of a band to the rows, to be read again. Locked.
-func (d *Dispatcher) resetBand(b *band) {
-	d.clearBand(b)
-	if !d.cfg.Faults.ReadyKeysLost {
+func (ix *readyIndex) resetBand(b *band) {
+	ix.clearBand(b)
+	if !ix.cfg.Faults.ReadyKeysLost {
 		b.unseen.add(b.prefix, b.loading)
 	}
 	b.resets++
-	d.setMask(b.sq, b.sq.has&^(1<<b.rank))
-	d.wantLoad(b)
+	ix.setMask(b.sq, b.sq.has&^(1<<b.rank))
+	ix.wantLoad(b)
 }
 
 // forgetQueue drops a shard's queue. Locked.
-func (d *Dispatcher) forgetQueue(sq *shardQueue) {
+func (ix *readyIndex) forgetQueue(sq *shardQueue) {
 	for _, b := range sq.bands {
 		if b != nil {
-			d.clearBand(b)
-			d.bands--
+			ix.clearBand(b)
+			ix.budget.bands--
 		}
 	}
-	d.setMask(sq, 0)
+	ix.setMask(sq, 0)
 	delete(sq.shard.limits.queues, sq)
-	d.unrefer(sq.queue, 1)
+	ix.queues.unrefer(sq.queue, 1)
 }

@@ -19,34 +19,34 @@ type tenantStreams struct {
 }
 
 // newTenant adds a tenant of which nothing is left in rows. Locked.
-func (d *Dispatcher) newTenant(b *band, name string) *tenantStreams {
-	t := &tenantStreams{name: name, turns: b.sq.queue.classes[b.rank].child(name, d.weights[name]), place: place{at: -1}}
+func (ix *readyIndex) newTenant(b *band, name string) *tenantStreams {
+	t := &tenantStreams{name: name, turns: b.sq.queue.classes[b.rank].child(name, ix.fair.weights[name]), place: place{at: -1}}
 	b.tenants[name] = t
-	d.memory++
-	d.tenants++
+	ix.budget.used++
+	ix.budget.tenants++
 	return t
 }
 
 // settleTenant puts a tenant where it belongs after its streams, or what is seen of them, changed. Locked.
-func (d *Dispatcher) settleTenant(b *band, t *tenantStreams) {
-	b.offers.settle(t, len(t.offers) == 0 || d.holdsTenant(b, t))
+func (ix *readyIndex) settleTenant(b *band, t *tenantStreams) {
+	b.offers.settle(t, len(t.offers) == 0 || ix.limiter.holdsTenant(b, t))
 	has := b.sq.has &^ (1 << b.rank)
 	if len(b.offers) > 0 {
 		has |= 1 << b.rank
 	}
-	d.setMask(b.sq, has)
-	b.setLow(&t.low, t.unseen.some && d.streamRoom(b, t) > 0)
+	ix.setMask(b.sq, has)
+	b.setLow(&t.low, t.unseen.some && ix.budget.streamRoom(b, t) > 0)
 	switch {
-	case t.streams == 0 && (!t.low || d.full()):
-		d.forgetTenant(b, t)
+	case t.streams == 0 && (!t.low || ix.budget.full()):
+		ix.forgetTenant(b, t)
 	case t.unseen.some && !t.low && t.streams > len(t.offers):
-		d.stall()
+		ix.stall()
 	}
-	d.wantLoad(b)
+	ix.wantLoad(b)
 }
 
 // forgetTenant drops a tenant without streams. What it has in rows is found again with the unseen ones. Locked.
-func (d *Dispatcher) forgetTenant(b *band, t *tenantStreams) {
+func (ix *readyIndex) forgetTenant(b *band, t *tenantStreams) {
 	if t.unseen.some {
 		b.unseen.add(b.tenantPrefix(t.name), b.loading)
 	}
@@ -54,9 +54,9 @@ func (d *Dispatcher) forgetTenant(b *band, t *tenantStreams) {
 	delete(b.tenants, t.name)
 	b.sq.shard.limits.forgetTenant(t)
 	t.turns.unrefer()
-	d.memory--
-	d.tenants--
-	d.roomMade()
+	ix.budget.used--
+	ix.budget.tenants--
+	ix.roomMade()
 }
 
 // tenantPrefix is what the rows of a tenant begin with.

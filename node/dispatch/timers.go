@@ -14,6 +14,18 @@ const maxTimersPerShard = 65_536
 // smallWheel is how many entries a wheel may keep memory for, however few it has.
 const smallWheel = 4096
 
+// timerIndex maintains the timing wheel and the due counts of each shard (shard.timers), and divides Config.MaxTimers
+// among the shards. Guarded by Dispatcher.mu.
+type timerIndex struct {
+	cfg      *Config
+	shards   *shardSet
+	queues   *queueTable
+	interest *interestTable
+
+	// plannedMS is Host.Now at the last plan.
+	plannedMS int64
+}
+
 // timers are a shard's timers inside the horizon. They say when to propose an advance and how much demand may meet what
 // it fires. They may hold timers that are gone from the rows, or hold one twice: that costs an advance that fires nothing.
 // What must not happen is that a due timer has nothing in here at or before its instant. Guarded by Dispatcher.mu.
@@ -52,12 +64,12 @@ type dueCount struct {
 }
 
 // timerLimit is how many timers each shard may hold. Locked.
-func (d *Dispatcher) timerLimit() int {
-	return max(64, min(d.cfg.MaxTimers/max(1, len(d.led)), maxTimersPerShard))
+func (ti *timerIndex) timerLimit() int {
+	return max(64, min(ti.cfg.MaxTimers/max(1, len(ti.shards.led)), maxTimersPerShard))
 }
 
 // addTimers takes in new timers inside the horizon and returns whether one comes before all others. Locked.
-func (d *Dispatcher) addTimers(sh *shard, refs []fsm.TimerRef) (earlier bool) {
+func (ti *timerIndex) addTimers(sh *shard, refs []fsm.TimerRef) (earlier bool) {
 	t := &sh.timers
 	for i := range refs {
 		at := refs[i].AtMS
@@ -66,17 +78,17 @@ func (d *Dispatcher) addTimers(sh *shard, refs []fsm.TimerRef) (earlier bool) {
 		}
 		var q *queue
 		if refs[i].Queue != "" {
-			q = d.refer(refs[i].Queue)
+			q = ti.queues.refer(refs[i].Queue)
 			if size := refs[i].LeaseBytes; size > 0 {
-				q.timerSizes.add(size, max(at, d.plannedMS))
+				q.timerSizes.add(size, max(at, ti.plannedMS))
 			}
 		}
 		t.wheel.Add(at, q)
 		if at < t.next {
 			t.next, earlier = at, true
 		}
-		if t.wheel.Len() > d.timerLimit() {
-			d.shrinkTimers(sh)
+		if t.wheel.Len() > ti.timerLimit() {
+			ti.shrinkTimers(sh)
 		}
 	}
 	return earlier
@@ -84,13 +96,13 @@ func (d *Dispatcher) addTimers(sh *shard, refs []fsm.TimerRef) (earlier bool) {
 
 // shrinkTimers drops the later half of a full wheel: it will be loaded again as the wheel empties. Each call is paid for
 // by the additions that filled the half. Locked.
-func (d *Dispatcher) shrinkTimers(sh *shard) {
+func (ti *timerIndex) shrinkTimers(sh *shard) {
 	t := &sh.timers
-	full, keep, last := t.wheel, d.timerLimit()/2, t.loadedUntil
+	full, keep, last := t.wheel, ti.timerLimit()/2, t.loadedUntil
 	t.wheel = wheel.New[*queue](t.next)
 	full.Advance(math.MaxInt64, func(at int64, q *queue) {
 		if t.wheel.Len() == keep {
-			d.unrefer(q, 1)
+			ti.queues.unrefer(q, 1)
 			return
 		}
 		t.wheel.Add(at, q)
@@ -100,7 +112,7 @@ func (d *Dispatcher) shrinkTimers(sh *shard) {
 }
 
 // tick moves what is due at nowMS from the wheel to the due counts. Locked.
-func (d *Dispatcher) tick(sh *shard, nowMS int64, now time.Time) {
+func (ti *timerIndex) tick(sh *shard, nowMS int64, now time.Time) {
 	t := &sh.timers
 	if t.next > nowMS {
 		return
@@ -112,7 +124,7 @@ func (d *Dispatcher) tick(sh *shard, nowMS int64, now time.Time) {
 		t.cohorts.add(at)
 		t.count(q)
 		if q != nil {
-			d.news(q)
+			ti.interest.news(q)
 		}
 	})
 	t.trim(nowMS)
@@ -149,16 +161,16 @@ func (t *timers) count(q *queue) {
 
 // settleDue takes n timers off the counts: first those of the queues that leases came from, then of whatever is left, as
 // nothing says where the others went. Locked.
-func (d *Dispatcher) settleDue(t *timers, n int, leased map[string]int) {
+func (ti *timerIndex) settleDue(t *timers, n int, leased map[string]int) {
 	t.cohorts.remove(n)
 	for i := range t.due {
 		taken := min(n, t.due[i].n, leased[t.due[i].queue.name])
-		d.uncount(t, i, taken)
+		ti.uncount(t, i, taken)
 		n -= taken
 	}
 	for i := range t.due {
 		taken := min(n, t.due[i].n)
-		d.uncount(t, i, taken)
+		ti.uncount(t, i, taken)
 		n -= taken
 	}
 	taken := min(n, t.other)
@@ -177,39 +189,39 @@ func (d *Dispatcher) settleDue(t *timers, n int, leased map[string]int) {
 	t.due = kept
 }
 
-func (d *Dispatcher) uncount(t *timers, i, n int) {
+func (ti *timerIndex) uncount(t *timers, i, n int) {
 	c := &t.due[i]
 	c.n -= n
 	t.total -= n
 	c.queue.due -= n
-	d.unrefer(c.queue, n)
+	ti.queues.unrefer(c.queue, n)
 }
 
 // forgetTimers gives back what a shard's timers refer to. Locked.
-func (d *Dispatcher) forgetTimers(sh *shard) {
+func (ti *timerIndex) forgetTimers(sh *shard) {
 	t := &sh.timers
-	d.settleDue(t, t.total, nil)
-	t.wheel.Advance(math.MaxInt64, func(_ int64, q *queue) { d.unrefer(q, 1) })
+	ti.settleDue(t, t.total, nil)
+	t.wheel.Advance(math.MaxInt64, func(_ int64, q *queue) { ti.queues.unrefer(q, 1) })
 	t.next = math.MaxInt64
 }
 
 // wantsTimers says whether more timers are to be loaded now. Locked.
-func (d *Dispatcher) wantsTimers(sh *shard, nowMS int64) bool {
+func (ti *timerIndex) wantsTimers(sh *shard, nowMS int64) bool {
 	t := &sh.timers
 	if t.loading || !sh.ready {
 		return false
 	}
 	if t.cut {
-		return t.wheel.Len()+t.total <= d.timerLimit()/4
+		return t.wheel.Len()+t.total <= ti.timerLimit()/4
 	}
 	return nowMS >= t.reloadAt
 }
 
 // advanced updates the counts by the result of an advance that was proposed at proposed, when before timers were counted
 // as due. Locked.
-func (d *Dispatcher) advanced(sh *shard, result *fsm.Result, before int, proposed time.Time) {
+func (ti *timerIndex) advanced(sh *shard, result *fsm.Result, before int, proposed time.Time) {
 	t := &sh.timers
-	d.settleDue(t, min(before, result.Fired), countByQueue(result.Leases))
+	ti.settleDue(t, min(before, result.Fired), countByQueue(result.Leases))
 	if result.Fired >= before {
 		t.since = proposed
 	}
@@ -218,13 +230,13 @@ func (d *Dispatcher) advanced(sh *shard, result *fsm.Result, before int, propose
 		t.moreDue, t.doubted = true, false
 	case result.Fired >= before:
 		t.moreDue, t.doubted = false, false
-	case t.doubted || d.cfg.ClockStands:
+	case t.doubted || ti.cfg.ClockStands:
 		// Nothing is due in the rows: what is left of the counts stood for timers that are gone.
-		d.settleDue(t, before-result.Fired, nil)
+		ti.settleDue(t, before-result.Fired, nil)
 		t.moreDue, t.doubted = false, false
 	default:
 		// Gone, or the entry's stamp was a little behind the clock that this was counted by. Ask once more.
 		t.moreDue, t.doubted = false, true
-		sh.restUntil = d.cfg.Clock().Add(2 * time.Millisecond)
+		sh.restUntil = ti.cfg.Clock().Add(2 * time.Millisecond)
 	}
 }

@@ -10,6 +10,19 @@ import (
 // of four levels: among a poll's queues, among a queue's priorities, among a priority's tenants, and among a tenant's fairness keys.
 // Each party has an account, which all shards of the node share. Queues have one in each mix, see there.
 
+// fairQueue chooses which ready execution starts next, and holds the configured weights. The virtual times that it
+// charges are kept in the accounts of each queue. Guarded by Dispatcher.mu.
+type fairQueue struct {
+	host Host
+
+	// shares holds the priority shares of the queues that do not use the default.
+	shares map[string]Shares
+	// weights holds the tenant weights that are not 1.
+	weights map[string]uint32
+	// mixes schedules the queues of polls that name more than one.
+	mixes mixes
+}
+
 // account is one party's. Its pass is the virtual time at which its next turn begins: the party with the least goes next, and
 // each turn puts it back by turnCost over its weight. One that comes anew begins at the turn that is being served, so that
 // nobody saves turns up by having nothing to do, and one that left and comes again still has its pass.

@@ -86,12 +86,12 @@ func (b *band) hides(tenant string, stream []byte) bool {
 }
 
 // unsee notes that a stream which is not known may have rows. Locked.
-func (d *Dispatcher) unsee(b *band, tenant string, stream []byte) {
+func (ix *readyIndex) unsee(b *band, tenant string, stream []byte) {
 	if t := b.tenants[tenant]; t != nil {
 		t.unseen.add(stream, b.loading)
-		d.settleTenant(b, t)
+		ix.settleTenant(b, t)
 		return
 	}
 	b.unseen.add(b.tenantPrefix(tenant), b.loading)
-	d.wantLoad(b)
+	ix.wantLoad(b)
 }

@@ -3,6 +3,7 @@ package dispatch
 import (
 	"math"
 	"slices"
+	"time"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -31,8 +32,13 @@ func (d *Dispatcher) Wants() (wants []Want) {
 	now := d.cfg.Clock()
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	return d.limiter.wants(now)
+}
+
+// wants implements Wants. Locked.
+func (lim *limiter) wants(now time.Time) (wants []Want) {
 	starved := map[limitName]bool{}
-	for _, sh := range d.led {
+	for _, sh := range lim.shards.led {
 		for sq := range sh.limits.queues {
 			if q := sq.queue; sq.has != 0 && (q.hasWorkers(now) || now.Sub(q.heldAt) < unattendedFor) {
 				starved[queueLimit(q.name)] = true
@@ -44,21 +50,21 @@ func (d *Dispatcher) Wants() (wants []Want) {
 			}
 		}
 	}
-	tenants := make([]map[string]int64, len(d.led))
+	tenants := make([]map[string]int64, len(lim.shards.led))
 	for name := range starved {
 		first := len(wants)
-		for i, sh := range d.led {
+		for i, sh := range lim.shards.led {
 			if l := sh.limitsOf(name); l != nil && sh.ready {
 				if name.of == storagev1.LimitOf_LIMIT_OF_TENANT && tenants[i] == nil {
-					tenants[i] = d.waitingTenants(sh, starved)
+					tenants[i] = lim.waitingTenants(sh, starved)
 				}
 				wants = append(wants, sh.want(name, l, tenants[i]))
 			}
 		}
 		if name.of == storagev1.LimitOf_LIMIT_OF_TENANT {
-			d.tenantWantsInTurn(name.name, wants[first:])
-		} else if q := d.queues[name.name]; q != nil {
-			d.wantInTurn(q, wants[first:])
+			lim.tenantWantsInTurn(name.name, wants[first:])
+		} else if q := lim.queues.byName[name.name]; q != nil {
+			lim.wantInTurn(q, wants[first:])
 		}
 	}
 	return wants
@@ -103,7 +109,7 @@ func (sh *shard) want(name limitName, l *storagev1.Limits, tenants map[string]in
 
 // waitingTenants says since when each of the starved tenants waits that would use a part of its rate in a shard: that is held back there, or
 // only waits for its turn. Locked.
-func (d *Dispatcher) waitingTenants(sh *shard, starved map[limitName]bool) map[string]int64 {
+func (lim *limiter) waitingTenants(sh *shard, starved map[limitName]bool) map[string]int64 {
 	waiting := map[string]int64{}
 	for t := range sh.limits.tenants {
 		if len(t.offers) > 0 {
@@ -111,7 +117,7 @@ func (d *Dispatcher) waitingTenants(sh *shard, starved map[limitName]bool) map[s
 		}
 	}
 	for _, sq := range sh.queues {
-		if !d.couldStart(sq) {
+		if !lim.couldStart(sq) {
 			continue
 		}
 		for _, b := range sq.bands {
@@ -146,12 +152,12 @@ func (sh *shard) waitsForQueue(tenant string) bool {
 }
 
 // couldStart says whether a shard's queue has workers, and permits to spare. Locked.
-func (d *Dispatcher) couldStart(sq *shardQueue) bool {
+func (lim *limiter) couldStart(sq *shardQueue) bool {
 	name := queueLimit(sq.queue.name)
 	if l := sq.shard.limitsOf(name); l != nil {
-		if left, _ := sq.shard.left(name, l, d.host.Now()); left <= 0 {
+		if left, _ := sq.shard.left(name, l, lim.host.Now()); left <= 0 {
 			return false
 		}
 	}
-	return sq.queue.hasWorkers(d.cfg.Clock())
+	return sq.queue.hasWorkers(lim.cfg.Clock())
 }

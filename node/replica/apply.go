@@ -13,8 +13,9 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// applyWaiting applies committed entries, which are durable in the own log already, in their order. Behind one that every
-// replica is to verify its rows at it stops until they are committed: the next turn goes on.
+// applyWaiting applies, in order, the committed entries that are already durable in the local log. It stops after an
+// entry that requests a verification, because the rows must be committed exactly as that entry left them. The next
+// turn continues from there.
 func (c *Core) applyWaiting(r *replica) error {
 	if len(r.applies) == 0 {
 		return nil
@@ -34,13 +35,13 @@ func (c *Core) applyWaiting(r *replica) error {
 	return nil
 }
 
-// applyEntries applies what is left of the entries of m, and drops them from it.
+// applyEntries applies the remaining entries of m and removes them from m.
 func (c *Core) applyEntries(r *replica, m *raftpb.Message) error {
 	for len(m.Entries) > 0 && !r.verifying {
 		e := m.Entries[0]
 		m.Entries = m.Entries[1:]
 		if e.GetIndex() != r.applied.index+1 {
-			panic(fmt.Sprintf("replica: shard %d: entry %d handed out after %d", r.shard, e.GetIndex(), r.applied.index))
+			panic(fmt.Sprintf("replica: shard %d: entry %d was passed to apply after entry %d", r.shard, e.GetIndex(), r.applied.index))
 		}
 		r.state.begin(r.applied.chain, e)
 		verifies, err := c.applyEntry(r, e)
@@ -48,7 +49,7 @@ func (c *Core) applyEntries(r *replica, m *raftpb.Message) error {
 			return fmt.Errorf("apply entry %d: %w", e.GetIndex(), err)
 		}
 		r.applied = appliedState{position: position{index: e.GetIndex(), term: e.GetTerm()}, chain: r.state.sum()}
-		r.appliedMoved = true
+		r.appliedDirty = true
 		c.requestVerifies(r, verifies)
 	}
 	if len(m.Entries) > 0 {
@@ -60,7 +61,7 @@ func (c *Core) applyEntries(r *replica, m *raftpb.Message) error {
 	return nil
 }
 
-// applyEntry applies e and returns the verifications that it asks for.
+// applyEntry applies e and returns the ids of the verifications that it requests.
 func (c *Core) applyEntry(r *replica, e *raftpb.Entry) (verifies []string, err error) {
 	switch e.GetType() {
 	case raftpb.EntryConfChange, raftpb.EntryConfChangeV2:
@@ -69,7 +70,7 @@ func (c *Core) applyEntry(r *replica, e *raftpb.Entry) (verifies []string, err e
 	if len(e.Data) == 0 {
 		return nil, nil
 	}
-	mine := r.takeFlight(e)
+	mine := r.takeInflight(e)
 	entry, err := decodeEntry(mine, e)
 	if err != nil {
 		return nil, err
@@ -79,16 +80,16 @@ func (c *Core) applyEntry(r *replica, e *raftpb.Entry) (verifies []string, err e
 	var effects fsm.Effects
 	err = guard(r.rows, func() { results, effects = c.applyCounting(r, e.GetIndex(), e.GetTerm(), entry) })
 	if err != nil {
-		r.flight = mine // its callers are still to be answered
+		r.inflight = mine // its callers still need a response
 		return nil, err
 	}
 	if len(results) != len(entry.Commands) {
-		panic(fmt.Sprintf("replica: shard %d: %d results of %d commands", r.shard, len(results), len(entry.Commands)))
+		panic(fmt.Sprintf("replica: shard %d: %d results for %d commands", r.shard, len(results), len(entry.Commands)))
 	}
 	c.counters.EntriesApplied++
 	c.counters.CommandsApplied += uint64(len(results))
 	if r.lead != nil && r.lead.established {
-		c.tell(Event{Kind: Applied, Shard: r.shard, Term: r.lead.term, Effects: &effects})
+		c.emit(Event{Kind: Applied, Shard: r.shard, Term: r.lead.term, Effects: &effects})
 	}
 	if mine == nil {
 		return effects.Verifies, nil
@@ -96,7 +97,7 @@ func (c *Core) applyEntry(r *replica, e *raftpb.Entry) (verifies []string, err e
 	for i, p := range mine.proposals {
 		c.out.Results = append(c.out.Results, Delivery{done: p.Done, result: results[i]})
 	}
-	// They share the queue's memory, which may live on.
+	// The proposals share the queue's backing array, which may outlive them.
 	clear(mine.proposals)
 	if mine.leaderStart {
 		r.lead.started = true
@@ -105,9 +106,9 @@ func (c *Core) applyEntry(r *replica, e *raftpb.Entry) (verifies []string, err e
 	return effects.Verifies, nil
 }
 
-// guard runs a piece of a state machine and returns as an error what stops the shard without being our own mistake: rows
-// that could not be read, are corrupt, or are a newer binary's. What a machine computes after a failed read means nothing,
-// a panic included.
+// guard runs state machine code and converts to an error the failures that are not programming errors: rows that
+// cannot be read, are corrupt, or were written by a newer binary. A read error takes precedence over a panic, because
+// nothing that a machine computes after a failed read is meaningful.
 func guard(rows *store.Shard, fn func()) (err error) {
 	defer func() {
 		p := recover()
@@ -129,8 +130,8 @@ func guard(rows *store.Shard, fn func()) (err error) {
 	return nil
 }
 
-// decodeEntry spares the leader the decoding of what it has just encoded.
-func decodeEntry(mine *flight, e *raftpb.Entry) (*storagev1.Entry, error) {
+// decodeEntry decodes e. If this leader proposed it (mine is not nil), the decoded form that it kept is reused.
+func decodeEntry(mine *inflightEntry, e *raftpb.Entry) (*storagev1.Entry, error) {
 	if mine != nil {
 		return mine.entry, nil
 	}
@@ -155,11 +156,11 @@ func (c *Core) applyConfChange(r *replica, e *raftpb.Entry) error {
 		return fmt.Errorf("decode configuration change: %w", err)
 	}
 	r.noteConf(r.node.ApplyConfChange(change), change.AsV2().GetContext())
-	r.identityMoved = true
+	r.identityDirty = true
 	return nil
 }
 
-// keepInMemory is how many bytes of applied entries stay in memory for peers that catch up.
+// keepInMemory returns how many bytes of applied entries r caches for peers that are catching up.
 func (c *Core) keepInMemory(r *replica) uint64 {
 	if r.onlyVoter() && len(r.conf.Learners) == 0 {
 		return 0
@@ -167,7 +168,7 @@ func (c *Core) keepInMemory(r *replica) uint64 {
 	return c.cfg.LogCacheBytes / uint64(len(c.all))
 }
 
-// recorder is the state as a machine sees it while an entry is applied. It takes what is written into the hash chain.
+// recorder is the fsm.State that a machine uses while an entry is applied. It adds every write to the hash chain.
 type recorder struct {
 	rows *store.Shard
 	hash xxhash.Digest
@@ -175,7 +176,7 @@ type recorder struct {
 
 var _ fsm.State = (*recorder)(nil)
 
-// begin starts the link of entry e.
+// begin starts the hash of entry e, continuing from the previous value of the chain.
 func (s *recorder) begin(chain uint64, e *raftpb.Entry) {
 	s.hash.Reset()
 	s.number(chain)

@@ -50,7 +50,7 @@ func benchHost(b *testing.B) *Host {
 	return h
 }
 
-// cpu is what the process has used so far.
+// cpu returns the CPU time that the process has used so far.
 func cpu(b *testing.B) time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {

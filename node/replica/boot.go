@@ -10,7 +10,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// A new group's log begins behind this position, so that no replica ever mistakes an empty disk for an empty group.
+// groupStart is the position after which a new group's log begins. It is not zero, so that no replica can mistake an
+// empty disk for an empty group.
 var groupStart = position{index: 10, term: 5}
 
 // Seed describes a replica to be written by Bootstrap. Every store of a group writes the same Voters and its own ID.
@@ -20,12 +21,12 @@ type Seed struct {
 	Voters []uint64
 }
 
-// ReplicaState is a replica as it stands on disk, checked for consistency. It comes from Load and goes to New.
+// ReplicaState is a replica's state as stored on disk, checked for consistency. Load returns it and New takes it.
 type ReplicaState struct {
 	Shard uint32
-	// ID is the replica's own id in its group, never reused.
+	// ID is the replica's id within its group. Ids are never reused.
 	ID uint64
-	// Stores names the stores of the group's replicas by their ids, as far as they were known when it ran last; see Core.Want.
+	// Stores maps the group's replica ids to store names, as known when the replica last ran; see Core.Want.
 	Stores map[uint64]string
 
 	conf    *raftpb.ConfState
@@ -35,14 +36,14 @@ type ReplicaState struct {
 	log     *raftLog
 }
 
-// Applied is the index up to which the rows of the shard's state stand.
+// Applied returns the index of the last entry applied to the shard's rows.
 func (s *ReplicaState) Applied() uint64 { return s.applied.index }
 
-// Conf is the group's configuration as applied; empty: the replica waits for a snapshot.
+// Conf returns the group's applied configuration. It is empty while the replica waits for its first snapshot.
 func (s *ReplicaState) Conf() Conf { return confOf(s.conf) }
 
-// Bootstrap writes the initial rows of new replicas and returns when they are durable. A shard that already stands on this
-// store is an error, and then nothing is written.
+// Bootstrap writes the initial rows of new replicas and returns when they are durable. If this store already has a
+// replica of one of the shards, it writes nothing and returns an error.
 func Bootstrap(engine store.Engine, seeds []Seed) error {
 	b := engine.NewBatch()
 	for _, s := range seeds {
@@ -54,7 +55,7 @@ func Bootstrap(engine store.Engine, seeds []Seed) error {
 			return fmt.Errorf("bootstrap shard %d: %w", s.Shard, err)
 		}
 		if exists {
-			return fmt.Errorf("bootstrap shard %d: it already stands on this store", s.Shard)
+			return fmt.Errorf("bootstrap shard %d: a replica already exists on this store", s.Shard)
 		}
 		s.write(b)
 	}
@@ -76,8 +77,8 @@ func (s Seed) write(b store.Batch) {
 	b.Set(rowKey(s.Shard, fsm.KindTruncated), encodePosition(groupStart))
 }
 
-// Load reads a shard's replica; ok is false if none stands on this store. Of one whose removal a crash interrupted it deletes
-// the rest. An error names the row that is missing, cannot be read or contradicts another one.
+// Load reads a shard's replica; ok is false if this store has none. If a crash interrupted the replica's removal, Load
+// deletes the remaining rows. An error names the row that is missing, unreadable or inconsistent with another.
 func Load(engine store.Engine, shard uint32) (s ReplicaState, ok bool, err error) {
 	defer func() {
 		if err != nil {
@@ -133,7 +134,8 @@ func loadRow[T any](source store.Source, shard uint32, kind byte, decode func([]
 	return decode(row)
 }
 
-// loadLog reads what the log holds above truncated. The entries themselves stay on disk until raft asks for them.
+// loadLog reads the terms and sizes of the log entries after truncated. The entries themselves stay on disk until raft
+// requests them.
 func loadLog(engine store.Engine, shard uint32, truncated position) (*raftLog, error) {
 	l := &raftLog{engine: engine, shard: shard, truncated: truncated, last: truncated.index, terms: []position{truncated}}
 	iter, err := engine.NewIter(logKey(shard, truncated.index+1), logKeyEnd(shard))
@@ -160,7 +162,7 @@ func loadLog(engine store.Engine, shard uint32, truncated position) (*raftLog, e
 	return l, nil
 }
 
-// check compares the rows with each other.
+// check verifies that the rows are consistent with each other.
 func (s *ReplicaState) check() error {
 	l := s.log
 	switch {

@@ -33,7 +33,7 @@ func TestBootstrapWritesAGroupsFirstState(t *testing.T) {
 	}
 }
 
-// Each contradiction between a replica's rows is an error that says what is wrong.
+// Every inconsistency between a replica's rows produces an error that describes it.
 func TestLoadRefusesContradictions(t *testing.T) {
 	set := func(kind byte, value []byte) func(store.Batch) {
 		return func(b store.Batch) { b.Set(rowKey(1, kind), value) }
@@ -49,11 +49,11 @@ func TestLoadRefusesContradictions(t *testing.T) {
 	for want, writes := range map[string][]func(store.Batch){
 		"hard state: row is missing":          {func(b store.Batch) { b.Delete(rowKey(1, fsm.KindHardState)) }},
 		"applied index: row is missing":       {func(b store.Batch) { b.Delete(rowKey(1, fsm.KindApplied)) }},
-		"truncated index: row is cut short":   {set(fsm.KindTruncated, []byte{1})},
+		"truncated index: row is truncated":   {set(fsm.KindTruncated, []byte{1})},
 		"configuration: row has version 9":    {set(fsm.KindConfState, []byte{9})},
 		"log: row 11 is missing":              {logRow(12, 5)},
 		"row 12 has term 5, the one before 6": {logRow(11, 6), logRow(12, 5)},
-		"log: row 11: row is cut short":       {func(b store.Batch) { b.Set(logKey(1, 11), []byte{1}) }},
+		"log: row 11: row is truncated":       {func(b store.Batch) { b.Set(logKey(1, 11), []byte{1}) }},
 		"applied index is 12, but the log":    {set(fsm.KindApplied, applied(12, 5))},
 		"applied index 10 has term 7":         {set(fsm.KindApplied, applied(10, 7))},
 		"hard state has term 5, the last log": {logRow(11, 6)},

@@ -49,8 +49,8 @@ func benchCores(b *testing.B) []*Core {
 	return cores
 }
 
-// BenchmarkIdleTick is a tick, a tenth of a second, of three stores with benchShards idle shards each: heartbeats, their
-// frames and answers. cpu-%/store is what that is of a core.
+// BenchmarkIdleTick measures one tick (0.1 s) of three stores with benchShards idle shards each: the heartbeats, their
+// frames and the responses. cpu-%/store is that cost as a percentage of one core.
 func BenchmarkIdleTick(b *testing.B) {
 	cores := benchCores(b)
 	before, turns := cpu(b), cores[0].Counters().Turns
@@ -64,8 +64,8 @@ func BenchmarkIdleTick(b *testing.B) {
 	b.ReportMetric(float64(cores[0].Counters().Turns-turns)/float64(b.N), "turns/store")
 }
 
-// BenchmarkReplicate is a command of 200 bytes on its way through all three stores: entry, frames, log, apply, on engines in
-// memory. An operation is a command; so many go into an entry.
+// BenchmarkReplicate measures a 200-byte command on its way through three stores with in-memory engines: entry,
+// frames, log and apply. One operation is one command, and the sub-benchmarks vary the commands per entry.
 func BenchmarkReplicate(b *testing.B) {
 	for _, size := range []int{1, 32} {
 		b.Run(fmt.Sprintf("commands=%d", size), func(b *testing.B) {
@@ -95,7 +95,7 @@ func BenchmarkReplicate(b *testing.B) {
 	}
 }
 
-// tickAll lets a tick pass and everything that comes of it happen.
+// tickAll advances all cores by one tick and runs them until they are idle.
 func tickAll(b *testing.B, cores []*Core) {
 	for _, core := range cores {
 		core.Tick()
@@ -103,7 +103,7 @@ func tickAll(b *testing.B, cores []*Core) {
 	rest(b, cores)
 }
 
-// rest lets everything happen that can.
+// rest runs the cores until they are idle.
 func rest(b *testing.B, cores []*Core) {
 	for busy := true; busy; {
 		busy = false

@@ -11,8 +11,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// checks are the invariants of a simulated cluster, by the numbers of docs/cluster.md's protocol: what must hold after each
-// step, whatever happened.
+// checks verifies the invariants of a simulated cluster after each step. Their numbers are those of
+// docs/internals/replication.md.
 type checks struct {
 	// leaders are replica ids by shard and term (R1).
 	leaders map[[2]uint64]uint64
@@ -21,7 +21,8 @@ type checks struct {
 	highest   map[uint32]uint64
 	// states are hash chain and rows by shard and applied index (R4, R10).
 	states map[[2]uint64]stateSum
-	// promised is the highest term a replica spoke in, votes whom it voted for, by shard, id and term (R6).
+	// promised is the highest term in which a replica has sent a message, and votes is whom it voted for, by shard, id
+	// and term (R6).
 	promised map[[2]uint64]uint64
 	votes    map[[3]uint64]uint64
 	// owners are the stores of replica ids, by shard and id (R7).
@@ -30,7 +31,8 @@ type checks struct {
 	removed map[string]uint64
 	// confs are the configurations by shard and index (R8).
 	confs map[[2]uint64]Conf
-	// lost are the disks that were wiped, as they were: what was committed with them counts as it did.
+	// lost holds the wiped disks as they were before, because they still count toward the commits that they took part
+	// in.
 	lost map[string]*store.Memory
 }
 
@@ -73,7 +75,7 @@ func (k *checks) elected(c *cluster, m *member, e Event) {
 	k.leaders[at] = r.id
 }
 
-// established: R3, a leader has everything that was committed in earlier terms.
+// established checks R3: a leader has every entry that was committed in earlier terms.
 func (k *checks) established(c *cluster, m *member, e Event) {
 	r := m.core.byID[e.Shard]
 	if r == nil {
@@ -88,7 +90,8 @@ func (k *checks) established(c *cluster, m *member, e Event) {
 	}
 }
 
-// changed: R8, what is published stands on the disks of all its voters: nobody needs the replicas any more that go then.
+// changed checks R8: a published configuration is on the disks of all its voters, so the removed replicas are no
+// longer needed.
 func (k *checks) changed(c *cluster, e Event) {
 	for _, id := range e.Conf.Voters {
 		owner := k.owners[[2]uint64{uint64(e.Shard), id}]
@@ -108,8 +111,8 @@ func (k *checks) changed(c *cluster, e Event) {
 	}
 }
 
-// sent: R6, nobody speaks in a term below one he spoke in, or votes twice in one. What one turn sends has no order between
-// stores.
+// sent checks R6: no replica sends a message in a lower term than before, or votes twice in one term. The frames of
+// one turn are not ordered across stores.
 func (k *checks) sent(c *cluster, frames []Frame) {
 	spoken := map[[2]uint64]uint64{}
 	for _, f := range frames {
@@ -282,7 +285,8 @@ func sameIDs(a, b []uint64) bool {
 	return slices.Equal(a, b)
 }
 
-// intersect tries all sets of replicas: those that are a majority of one configuration and their rest one of the other.
+// intersect checks that the majorities of two configurations intersect, by trying every split of the replicas into a
+// majority of one and a majority of the other.
 func intersect(a, b Conf) bool {
 	var ids []uint64
 	for _, set := range [][]uint64{a.Voters, a.Outgoing, b.Voters, b.Outgoing} {

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// put sends a frame, if the network has a good moment.
+// put sends a frame through the unreliable network.
 func (c *cluster) put(f Frame) {
 	if c.cut[[2]string{f.From, f.To}] || c.lossy && c.rng.IntN(20) == 0 {
 		c.happened[dropped]++
@@ -19,7 +19,7 @@ func (c *cluster) put(f Frame) {
 	}
 }
 
-// deliver hands over one frame, any of those on the wire.
+// deliver delivers a random frame of those in flight.
 func (c *cluster) deliver() {
 	if len(c.wire) == 0 {
 		return
@@ -46,7 +46,7 @@ func (c *cluster) deliver() {
 	}
 }
 
-// sendSnapshot streams the rows as they stand after the turn.
+// sendSnapshot streams the rows in their state after the turn.
 func (c *cluster) sendSnapshot(m *member, req SnapshotRequest) {
 	c.happened[snapshotSent]++
 	source, err := m.engine.NewSnapshot()

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// plane is the control plane of a simulated cluster: it knows what is wanted of every shard and what was published.
+// plane is the control plane of a simulated cluster. It holds every shard's desired and published configuration.
 type plane struct {
 	// stores is how many stores there ever were.
 	stores int
@@ -21,7 +21,7 @@ type planned struct {
 	removed []Placed
 }
 
-// published is the configuration a leader has told of.
+// published is a configuration that a leader has reported.
 type published struct {
 	gen, term uint64
 	conf      Conf
@@ -69,7 +69,7 @@ func (c *cluster) replace(shard uint32, from, to string) bool {
 	return true
 }
 
-// place does what every store does with what it hears of the control plane.
+// place makes every store act on the control plane's records.
 func (c *cluster) place() error {
 	for _, m := range c.members {
 		if m.paused > 0 {
@@ -111,7 +111,7 @@ func (c *cluster) placeOne(m *member, shard uint32) error {
 		})
 		return nil
 	}
-	// Each wish is told once, and after a start.
+	// Each desired membership is passed once, and again after a restart.
 	if m.core.byID[shard] != nil && m.told[shard] != p.wanted.Gen {
 		m.told[shard] = p.wanted.Gen
 		m.core.Want(shard, p.wanted)
@@ -179,8 +179,8 @@ func (c *cluster) move() {
 	}
 }
 
-// whole says that every wanted replica stands on a store that is there, with its group as wanted: only then another disk
-// may be lost without losing a majority.
+// whole reports whether every desired replica exists on a present store and every group has its desired membership.
+// Only then can another disk be lost without losing a majority.
 func (c *cluster) whole() bool {
 	for _, p := range c.plane.shards {
 		if p.actual.gen != p.wanted.Gen {

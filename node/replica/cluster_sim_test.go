@@ -20,7 +20,7 @@ var stormSteps = flag.Int("steps", 3000, "how many steps a storm has")
 // which end without a winner.
 const recoveryTicks = 60
 
-// storm plays random events against a cluster and returns the first thing that is wrong.
+// storm runs random events against a cluster and returns the first violation.
 func storm(seed uint64, faults Faults) (c *cluster, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -107,7 +107,7 @@ func (c *cluster) tickRunning() {
 	}
 }
 
-// upset is one of the rarer events.
+// upset injects one of the rarer faults.
 func (c *cluster) upset(m *member, shard uint32, n int) error {
 	other := c.members[c.rng.IntN(len(c.members))]
 	switch {
@@ -157,7 +157,7 @@ func (c *cluster) crash(m *member) error {
 	return c.start(m)
 }
 
-// failDisk lets a store's disk fail in the middle of what it does: the process answers everybody and ends.
+// failDisk makes a store's disk fail in the middle of its work. The process fails all pending requests and exits.
 func (c *cluster) failDisk(m *member) error {
 	c.happened[diskFailed]++
 	m.engine.Fail(errors.New("disk is broken"))
@@ -172,7 +172,7 @@ func (c *cluster) failDisk(m *member) error {
 	return c.crash(m)
 }
 
-// calm is a spell in which leaders come up and work gets done.
+// calm runs a period without faults, in which leaders are elected and work completes.
 func (c *cluster) calm() error {
 	for range 12 + c.rng.IntN(20) {
 		c.round()
@@ -248,7 +248,8 @@ func TestPlantedFaultAmnesiacVoterIsCaught(t *testing.T) {
 	stormCatches(t, Faults{AmnesiacVoter: true})
 }
 
-// The plain story: three replicas elect, replicate, lose their leader, elect another, and nothing is lost.
+// The basic scenario: three replicas elect a leader, replicate, lose the leader and elect another, without losing
+// data.
 func TestClusterLosesItsLeader(t *testing.T) {
 	seedElections(t, 7)
 	c, err := newCluster(7, Faults{})

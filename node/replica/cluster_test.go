@@ -18,14 +18,15 @@ type member struct {
 	engine *store.Memory
 	core   *Core
 	waits  []Turn
-	// installs are under way; paused counts the steps it stands still for.
+	// installs are the snapshot installations in progress. paused counts the steps for which the member is still
+	// stalled.
 	installs []Install
 	paused   int
 	// before are the configurations its replicas had before its last turn.
 	before map[uint32]Conf
-	// told are the generations of what it was told is wanted.
+	// told holds the last generation passed to Want, by shard.
 	told map[uint32]uint64
-	// life counts its starts: what was begun in an earlier one has no effect.
+	// life counts the member's starts. Work begun before the latest start has no effect.
 	life int
 }
 
@@ -199,7 +200,7 @@ func (c *cluster) propose(m *member, shard uint32) {
 	}})
 }
 
-// read checks that the rows show at least what was acknowledged before the read was asked for.
+// read checks that the rows include everything that was acknowledged before the read was requested.
 func (c *cluster) read(m *member, shard uint32) {
 	expect := c.newest[shard]
 	core, r := m.core, m.core.byID[shard]
@@ -271,7 +272,7 @@ func (c *cluster) turn(m *member) {
 	}
 }
 
-// look checks that the rows that a turn asks to be looked at are those of the entry.
+// look checks that the rows at a verification request are those that its entry produced.
 func (c *cluster) look(m *member, v Verify) {
 	c.happened[verified]++
 	index, chain, err := AppliedAt(m.engine, v.Shard)
@@ -310,7 +311,7 @@ func (c *cluster) sync(m *member) {
 	m.core.SyncDone(turn.Seq)
 }
 
-// round lets everything happen that can: turns, syncs, and what is under way now.
+// round runs everything that is currently possible: turns, syncs and deliveries.
 func (c *cluster) round() {
 	for _, m := range c.members {
 		c.turn(m)
@@ -404,7 +405,7 @@ func (c *cluster) settled() bool {
 	return true
 }
 
-// describe says how every replica stands.
+// describe returns the state of every replica as text.
 func (c *cluster) describe() string {
 	var b bytes.Buffer
 	for shard := uint32(1); shard <= simShards; shard++ {

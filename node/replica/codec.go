@@ -11,41 +11,43 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// codecVersion is the first byte of every row of this package. A row of another version is refused: it was written by a
-// newer binary.
+// codecVersion is the first byte of every row that this package writes. A row with another version was written by a
+// newer binary and is rejected.
 const codecVersion = 1
 
-// errShortRow says that a row ends before its fields do.
-var errShortRow = errors.New("row is cut short")
+// errShortRow reports that a row ends in the middle of its fields.
+var errShortRow = errors.New("row is truncated")
 
-// hardState is what raft must find again after a crash. The commit index on disk may be older than the applied one: a leader
-// finds it again. But with each change of the configuration that is appended it is there: a replica that forgot that the
-// change before that one is committed could be elected by those whom it removed.
+// hardState is the raft state that must survive a crash.
+//
+// The stored commit index may be older than the applied index, because a leader can recover it. It is, however,
+// written with every appended configuration change: a replica that forgot that the previous change is committed could
+// be elected by the replicas that the change removed.
 type hardState struct {
 	term, vote uint64
 	commit     uint64
 }
 
-// position names an entry of the log.
+// position identifies a log entry.
 type position struct {
 	index, term uint64
 }
 
-// appliedState is how far a shard's state is, with the hash chain over the entries that made it and the rows they wrote.
-// Equal indexes have equal chains on all replicas.
+// appliedState is the last applied entry of a shard, with the hash chain over all applied entries and the rows that
+// they wrote. At equal indexes, all replicas have equal chains.
 type appliedState struct {
 	position
 	chain uint64
 }
 
-// identity is the replica's own id and the configuration of its group as applied.
+// identity is the replica's own id and the applied configuration of its group.
 type identity struct {
 	id   uint64
 	conf *raftpb.ConfState
-	// gen is the highest generation of the control plane's wishes that made the replica or changed its configuration; 0: the
-	// first.
+	// gen is the highest placement generation (Wanted.Gen) that created the replica or changed its configuration. 0
+	// means the first generation.
 	gen uint64
-	// stores are where the group's replicas are, as far as known.
+	// stores maps the group's replica ids to their stores, as far as they are known.
 	stores map[uint64]string
 }
 
@@ -141,7 +143,7 @@ func decodeIdentity(row []byte) (identity, error) {
 	return i, r.finish()
 }
 
-// encodeLogRow is the value of an entry's log row; the index stands in its key.
+// encodeLogRow returns the value of an entry's log row. The index is part of the key.
 func encodeLogRow(e *raftpb.Entry) []byte {
 	b := make([]byte, 0, 2+binary.MaxVarintLen64+len(e.Data))
 	b = append(b, codecVersion, byte(e.GetType()))
@@ -174,13 +176,13 @@ func appendBool(b []byte, v bool) []byte {
 	return append(b, 0)
 }
 
-// rowReader takes fields off a row. The first fault sticks and every later field is zero.
+// rowReader decodes the fields of a row in sequence. It keeps the first error, after which every field is zero.
 type rowReader struct {
 	rest []byte
 	err  error
 }
 
-// openRow checks the version byte.
+// openRow returns a reader for row and checks the version byte.
 func openRow(row []byte) rowReader {
 	r := rowReader{rest: row}
 	if v := r.byte(); r.err == nil && v != codecVersion {
@@ -250,7 +252,8 @@ func (r *rowReader) uint64() uint64 {
 	return v
 }
 
-// count is the length of a list whose elements take at least one byte each, so that a wrong one cannot make us allocate.
+// count reads the length of a list whose elements take at least one byte each. It rejects a length greater than the
+// remaining bytes, so that a corrupt row cannot cause a large allocation.
 func (r *rowReader) count() int {
 	v := r.uvarint()
 	if v > uint64(len(r.rest)) {
@@ -260,7 +263,7 @@ func (r *rowReader) count() int {
 	return int(v)
 }
 
-// bytes aliases the row.
+// bytes reads a length-prefixed byte string. The result aliases the row.
 func (r *rowReader) bytes() []byte {
 	n := r.count()
 	v := r.rest[:n:n]
@@ -271,7 +274,7 @@ func (r *rowReader) bytes() []byte {
 	return v
 }
 
-// finish reports the first fault; bytes left over are one.
+// finish returns the first decoding error. Trailing bytes are an error too.
 func (r *rowReader) finish() error {
 	if r.err == nil && len(r.rest) > 0 {
 		return fmt.Errorf("%d bytes left over", len(r.rest))

@@ -14,7 +14,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// The bytes on disk are a promise.
+// The encoding on disk is a compatibility promise.
 func TestRowsHaveGoldenBytes(t *testing.T) {
 	conf := &raftpb.ConfState{Voters: []uint64{1, 2, 3}, Learners: []uint64{4}, AutoLeave: new(true)}
 	applied := appliedState{position: position{index: 300, term: 6}, chain: 0x0102030405060708}
@@ -141,7 +141,7 @@ func TestDamagedFramesAreRefused(t *testing.T) {
 	}
 }
 
-// What a decoder takes it writes the same again; what it does not take it refuses without harm.
+// Input that a decoder accepts encodes to the same bytes again. Other input is rejected without a panic.
 func FuzzRows(f *testing.F) {
 	f.Add(encodeHardState(hardState{term: 5}))
 	f.Add(encodePosition(groupStart))

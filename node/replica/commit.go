@@ -7,26 +7,26 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// write is a turn's batch in the making.
+// write is the batch that a turn builds, with the actions that depend on its sync.
 type write struct {
 	batch   store.Batch
 	stampMS int64
-	// responses wait for the sync; a turn without any needs none.
+	// responses are the messages to release after the sync.
 	responses []responses
-	// early: some responses did not wait for the sync, with that fault only.
+	// early forces a sync although responses were released before it. Only Faults.ReplyBeforeSync sets it.
 	early bool
-	// tombstones become durable with the sync, after which installs may begin.
+	// tombstones become durable with the sync, and installs may begin after it.
 	tombstones []*removal
 	installs   []*replica
-	// apart is what a fault keeps out of the batch; nil without one.
+	// apart collects the writes that an injected fault keeps out of batch. It is nil without faults.
 	apart store.Batch
 }
 
-// commit writes the batch and returns how to wait for it, if anything depends on it.
+// commit writes the batch. If anything depends on its durability, commit returns a function that waits for the sync.
 func (c *Core) commit(w *write) (wait func() error, err error) {
 	sync := len(w.responses) > 0 || len(w.tombstones) > 0 || len(w.installs) > 0 || w.early
 	if w.batch.Len() == 0 {
-		// A sync of what earlier turns wrote: an empty batch would not make the engine wait for them.
+		// The writes of earlier turns may need a sync. The engine does not sync for an empty batch, so rewrite a row.
 		var r *replica
 		switch {
 		case len(w.responses) > 0:
@@ -46,7 +46,7 @@ func (c *Core) commit(w *write) (wait func() error, err error) {
 	}
 	if sync {
 		if wait == nil {
-			return nil, errors.New("engine has no wait for a synced batch")
+			return nil, errors.New("engine returned no wait function for a synced batch")
 		}
 		c.counters.Syncs++
 		c.unsynced = append(c.unsynced, unsynced{
@@ -56,7 +56,7 @@ func (c *Core) commit(w *write) (wait func() error, err error) {
 	return wait, nil
 }
 
-// commitApart commits what a fault kept out of the batch.
+// commitApart commits the writes that an injected fault kept out of the turn's batch.
 func (c *Core) commitApart(apart store.Batch) error {
 	if apart == nil || apart.Len() == 0 {
 		return nil
@@ -65,7 +65,7 @@ func (c *Core) commitApart(apart store.Batch) error {
 	return err
 }
 
-// splitBatch is the fault IdempotencyApart: records of idempotency keys go to another batch.
+// splitBatch implements Faults.IdempotencyApart by diverting idempotency records to another batch.
 type splitBatch struct {
 	store.Batch
 	apart store.Batch

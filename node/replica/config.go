@@ -14,17 +14,17 @@ import (
 
 // Limits that do not depend on the machine.
 const (
-	// maxEntryCommands and maxEntryBytes cap what is put together into one entry.
+	// maxEntryCommands and maxEntryBytes limit the commands that are batched into one entry.
 	maxEntryCommands = 512
 	maxEntryBytes    = 256 << 10
-	// freshTurnBytes is about how much new work all shards together take in with one turn: 10 to 20 ms of it on the machine
-	// of docs/performance.md, so that claims and completions never wait long for a turn to end. Where there have been none
-	// for quietMS it is freshOnlyTurnBytes: larger entries cost less.
-	freshTurnBytes     = 256 << 10
-	freshOnlyTurnBytes = 1 << 20
-	quietMS            = 1000
-	// MaxCommandBytes is the size of the largest single command: a payload of 1 MiB and what comes with it. One above
-	// maxEntryBytes has an entry to itself.
+	// sheddableTurnBytes is roughly how much new work all shards together admit in one turn. It takes 10 to 20 ms on
+	// the machine described in docs/performance.md, so claims and completions never wait long for a turn to end. After
+	// quietMS without any of those, the limit rises to sheddableOnlyTurnBytes, because larger entries are cheaper.
+	sheddableTurnBytes     = 256 << 10
+	sheddableOnlyTurnBytes = 1 << 20
+	quietMS                = 1000
+	// MaxCommandBytes is the maximum size of one command: a payload of 1 MiB plus its metadata. A command larger than
+	// maxEntryBytes gets an entry to itself.
 	MaxCommandBytes = 1<<20 + 64<<10
 	// maxTurnsInFlight is how many turns may wait for their syncs at once.
 	maxTurnsInFlight = 4
@@ -34,55 +34,60 @@ const (
 
 // Durations in ticks of TickInterval.
 const (
-	// TickInterval is how often Tick is due while NeedsTick.
+	// TickInterval is how often Tick must be called while NeedsTick reports true.
 	TickInterval = 100 * time.Millisecond
 
 	electionTicks = 10
-	// heartbeatTicks: a lost leader is seen by the beats of its node, not by these. All leaders of a store send theirs with the
-	// same tick, so that an idle store wakes its peers seldom.
+	// heartbeatTicks is the interval of raft heartbeats. A failed leader is detected by its node's heartbeats, not by
+	// these. All leaders on a store send theirs on the same tick, so that an idle store rarely wakes its peers.
 	heartbeatTicks = 3
-	// leaseWaitTicks is how long a fresh leader waits for the control plane before it goes on under raft alone.
+	// leaseWaitTicks is how long a new leader waits for the control plane before it continues on raft's authority
+	// alone.
 	leaseWaitTicks = 3
-	// leaseRetryTicks is how often a degraded leader asks the control plane again.
+	// leaseRetryTicks is how often a degraded leader requests its lease again.
 	leaseRetryTicks = 10
-	// campaignTicks is the pause of a group's only voter between a leadership it gave up and the next one.
+	// campaignTicks is how long a group's only voter waits after giving up leadership before it campaigns again.
 	campaignTicks = 3
 	// quietTicks is how long after its last write a store counts as idle.
 	quietTicks = 10
-	// readTicks is how long a read index is waited for.
+	// readTicks is how long a follower waits for a read index.
 	readTicks = 20
 )
 
-// Config is what New and NewHost need. Store, Logger and OpenMachine are required.
+// Config holds the settings for New and NewHost. Store, Logger and OpenMachine are required.
 type Config struct {
-	// Store is this store's name in LeaderStart, in frames and in hints to callers.
+	// Store is this store's name, as used in LeaderStart commands, frames and leader hints.
 	Store string
-	// OpenMachine makes the state machine of a shard from its rows.
+	// OpenMachine creates a shard's state machine from its rows.
 	OpenMachine func(shard uint32, rows fsm.Reader) Machine
 	Logger      *slog.Logger
-	// Cache holds rows of all shards that were written lately or are to be kept; nil: none.
+	// Cache holds recently written and explicitly retained rows of all shards. If nil, nothing is cached.
 	Cache *store.Cache
 
-	// Patience tells new work from what accepted work needs: 0 is the latter, which goes first. A positive duration is new
-	// work, which is refused as overloaded if the new work before it has waited for longer. nil: nothing is new work.
+	// Patience returns a command's maximum queue delay, which also classifies it. Zero marks a command that already
+	// accepted work depends on, such as a claim or completion; these go first. A positive duration marks sheddable new
+	// work, which is rejected with ErrOverloaded if the oldest new work in the queue has waited longer than that. If
+	// nil, no command counts as new work.
 	Patience func(*storagev1.Command) time.Duration
-	// UrgentPatience is the least Patience of new work that has a reserve while room is bounded, see Core.SetRoom. 0: none has.
+	// UrgentPatience is the smallest Patience at which new work counts as urgent and may use the reserve while
+	// capacity is limited; see Core.SetRoom. If 0, no work is urgent.
 	UrgentPatience time.Duration
-	// QueueCommands and QueueBytes bound the commands of one shard that wait for an entry, new and accepted work by
-	// themselves; StoreQueueBytes those of all shards.
+	// QueueCommands and QueueBytes limit one shard's queued commands, separately for new and for accepted work.
+	// StoreQueueBytes limits the queued commands of all shards together.
 	QueueCommands   int
 	QueueBytes      int
 	StoreQueueBytes int
-	// LogBytes is how much log all shards together keep before the largest is truncated, up to what is applied.
+	// LogBytes is the total log size of all shards above which the largest log is truncated, at most up to its applied
+	// index.
 	LogBytes uint64
-	// LogTailBytes is how much log all shards together keep of what is known to be on every replica: the less, the more of
-	// it is gone before it is flushed. 0: LogBytes.
+	// LogTailBytes is the total log size above which entries that every replica is known to have are truncated. The
+	// smaller it is, the more entries are deleted before the engine flushes them. If 0, it equals LogBytes.
 	LogTailBytes uint64
-	// LogCacheBytes bounds the entries kept in memory for peers that catch up, all shards together.
+	// LogCacheBytes limits the entries that all shards together keep in memory for peers that are catching up.
 	LogCacheBytes uint64
 
-	// ReadAhead is told of rows that an entry which was just proposed will ask the engine for, so that they can be read meanwhile:
-	// the loop is everybody's and must not wait for the disk. It must not block; nil: nobody reads ahead.
+	// ReadAhead is called with the keys that a newly proposed entry will read, so that they can be prefetched. All
+	// shards share the loop, which therefore must not wait for the disk. ReadAhead must not block, and may be nil.
 	ReadAhead func(shard uint32, key []byte)
 	Hooks     Hooks
 	Faults    Faults
@@ -94,37 +99,38 @@ type Machine interface {
 	Apply(s fsm.State, index uint64, e *storagev1.Entry) ([]fsm.Result, fsm.Effects)
 }
 
-// Hooks are told figures as they arise, on the goroutine that runs the turns. Any of them may be nil.
+// Hooks receive measurements as they are taken. Turn and Entry are called on the goroutine that runs the turns, and
+// Sync on the one that waits for syncs. Any of them may be nil.
 type Hooks struct {
-	// Turn is how long a turn took, its wait for the sync not included.
+	// Turn receives the duration of a turn, excluding the wait for its sync.
 	Turn func(time.Duration)
-	// Sync is how long a turn waited until it was durable.
+	// Sync receives how long a turn took to become durable.
 	Sync func(time.Duration)
-	// Entry is the size of a proposed entry.
+	// Entry receives the size of a proposed entry.
 	Entry func(commands, bytes int)
 }
 
-// Faults are deliberate mistakes. Tests switch one on to prove that they would notice it; nothing else sets them.
+// Faults are deliberate bugs. A test enables one to prove that its checks detect it. Production never sets them.
 type Faults struct {
 	// ReplyBeforeSync treats appends as durable before they are.
 	ReplyBeforeSync bool
 	// AppliedIndexApart commits the applied index in a batch of its own, after the state it belongs to.
 	AppliedIndexApart bool
-	// IdempotencyApart commits the records of idempotency keys in a batch of their own, after what they are for.
+	// IdempotencyApart commits idempotency records in a batch of their own, after the writes that they protect.
 	IdempotencyApart bool
-	// TruncateByIndexAlone keeps entries of the own log that stand at the indexes of what a leader sends, whatever their
-	// terms.
+	// TruncateByIndexAlone keeps local entries at the indexes that a leader sends, even if their terms differ.
 	TruncateByIndexAlone bool
-	// ReusedReplicaID lets a replica be made under an id that has been removed.
+	// ReusedReplicaID allows a replica to be created with an id that has been removed.
 	ReusedReplicaID bool
-	// AmnesiacVoter takes messages of a replica from any store, so that a wiped one that comes back under its old id counts.
+	// AmnesiacVoter accepts a replica's messages from any store, so that a wiped store that returns under its old
+	// replica id counts toward a majority.
 	AmnesiacVoter bool
-	// NoFencing takes messages of ended terms for messages of the current one, and lets no leader hear that its term has
-	// ended, so that a deposed one goes on and is still obeyed.
+	// NoFencing treats messages of past terms as current and hides higher terms from a leader, so that a deposed
+	// leader continues and is still obeyed.
 	NoFencing bool
 }
 
-// withDefaults fills in what was left zero.
+// withDefaults returns c with defaults in place of zero values.
 func (c Config) withDefaults() Config {
 	setDefault(&c.QueueCommands, 8192)
 	setDefault(&c.QueueBytes, 8<<20)
@@ -145,14 +151,14 @@ func setDefault[T comparable](field *T, value T) {
 	}
 }
 
-func (c *Config) patience(cmd *storagev1.Command) time.Duration {
+func (c *Config) maxDelay(cmd *storagev1.Command) time.Duration {
 	if c.Patience == nil {
 		return 0
 	}
 	return c.Patience(cmd)
 }
 
-// Validate names the field that is wrong.
+// Validate returns an error that names the first invalid field.
 func (c Config) Validate() error {
 	switch {
 	case c.Store == "":

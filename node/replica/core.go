@@ -11,81 +11,84 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// Core is the replicas of one store as a deterministic state machine: inputs are method calls, what comes of them is done
-// by Turn. It must be used by one goroutine at a time. Given the same inputs it does the same, up to raft's random election
-// timeouts.
+// Core holds the replicas of one store as a deterministic state machine. Its methods record inputs, and Turn processes
+// everything recorded since the previous turn. Host drives it in production, and simulations drive it directly.
+//
+// A Core must be used by one goroutine at a time. Given the same inputs it behaves the same way, except for raft's
+// random election timeouts.
 type Core struct {
 	cfg    Config
 	engine store.Engine
 	byID   map[uint32]*replica
-	// all is in order of shards.
+	// all is sorted by shard.
 	all   []*replica
 	dirty []*replica
 
 	seq uint64
-	// unsynced are the turns whose sync is awaited, oldest first.
+	// unsynced are the turns that are waiting for their sync, oldest first.
 	unsynced []unsynced
 	out      Turn
 	readSeq  uint64
 	stopping bool
-	// ticks since the start.
+	// ticks counts the ticks since the start.
 	ticks int
-	// nowMS is the stamp of the last turn.
+	// nowMS is the timestamp of the last turn.
 	nowMS int64
-	// standstills is kept up by Awake; without it there are none.
-	standstills standstills
-	// acceptedMS is the stamp of the last turn that found accepted work waiting.
+	// stalls is updated by Awake. If Awake is never called, no stall is detected.
+	stalls stallDetector
+	// acceptedMS is the timestamp of the last turn that found accepted work in a queue.
 	acceptedMS int64
-	// freshShare is how many bytes of new work a shard's entry may take in this turn.
-	freshShare int
-	// freshRoom is how many bytes of it may still be taken in, all shards together, until SetRoom is called again.
-	freshRoom int
-	// reserve is how many bytes of urgent work may still come until then, whatever is left of freshRoom. Both are negative when overdrawn.
+	// sheddableShare is how many bytes of new work one shard's entry may hold in this turn.
+	sheddableShare int
+	// sheddableCapacity is how many more bytes of new work all shards together may admit until the next SetRoom.
+	sheddableCapacity int
+	// reserve is how many more bytes of urgent work may be admitted until then, regardless of sheddableCapacity. Both
+	// are negative when overdrawn.
 	reserve int
-	// reserveFirst moves on with each room: it says which replica is the first to be offered the reserve.
+	// reserveFirst selects the replica that is offered the reserve first. It advances with each SetRoom.
 	reserveFirst int
 	// queuedBytes is the size of the commands in all queues.
 	queuedBytes int
 	counters    Counters
-	// toKeep are rows that wait to be cached, oldest first.
+	// toKeep are the pending requests to cache rows, oldest first.
 	toKeep []keepOrder
-	// worked are the replicas of the last turn.
+	// worked are the replicas that took part in the last turn.
 	worked []*replica
-	// shape counts the replicas that came and went.
-	shape uint64
-	// nonce tells this run's questions for a read index from an earlier run's.
+	// setVersion is incremented whenever a replica is added or removed.
+	setVersion uint64
+	// nonce distinguishes this process's read index requests from those made before a restart.
 	nonce [8]byte
 
-	// suspects are the stores taken for dead or stuck.
+	// suspects are the stores that are suspected to be dead or stuck.
 	suspects map[string]bool
-	// standing is how many replicas wait for their turn to stand for election.
-	standing int
-	// draining: leaderships are handed over; drained are told when none is left.
+	// scheduledCandidacies is the number of replicas that are waiting to start a staggered candidacy.
+	scheduledCandidacies int
+	// draining is true once leaderships are being handed over. The callbacks in drained run when none is left.
 	draining bool
 	drained  []func(error)
 	removals []*removal
-	// sending is the snapshot on its way out, installs the shards whose snapshots are on their way into the engine.
+	// sending tracks the one outgoing snapshot. installs holds the shards whose snapshots are being installed.
 	sending  sendGate
 	installs map[uint32]bool
-	// broken is why nothing can go on.
+	// broken is a fatal error that occurred between turns. Turn returns it.
 	broken error
 }
 
 type unsynced struct {
 	seq       uint64
 	responses []responses
-	// tombstones and installs become possible or final with the sync.
+	// The sync makes tombstones durable and allows installs to begin.
 	tombstones []*removal
 	installs   []*replica
 }
 
-// responses are the messages of a replica that may go once their turn is durable.
+// responses are messages of a replica that may be released once their turn is durable.
 type responses struct {
 	replica  *replica
 	messages []*raftpb.Message
 }
 
-// New opens the groups of replicas, as Load returned them. A group with one voter campaigns in the first turn.
+// New returns a Core for the replicas that Load returned. A group with one voter campaigns in the first turn.
 func New(cfg Config, engine store.Engine, replicas []ReplicaState) (_ *Core, err error) {
 	defer recoverStorageError(&err)
 	if err := cfg.Validate(); err != nil {
@@ -93,14 +96,14 @@ func New(cfg Config, engine store.Engine, replicas []ReplicaState) (_ *Core, err
 	}
 	c := &Core{
 		cfg: cfg.withDefaults(), engine: engine, byID: make(map[uint32]*replica, len(replicas)),
-		suspects: make(map[string]bool), installs: make(map[uint32]bool), freshRoom: math.MaxInt,
+		suspects: make(map[string]bool), installs: make(map[uint32]bool), sheddableCapacity: math.MaxInt,
 	}
 	if _, err := rand.Read(c.nonce[:]); err != nil {
 		return nil, fmt.Errorf("open replicas: %w", err)
 	}
 	for _, s := range replicas {
 		if c.byID[s.Shard] != nil {
-			return nil, fmt.Errorf("open replicas: shard %d is there twice", s.Shard)
+			return nil, fmt.Errorf("open replicas: shard %d is listed twice", s.Shard)
 		}
 		r, err := openReplica(c, s)
 		if err != nil {
@@ -108,7 +111,7 @@ func New(cfg Config, engine store.Engine, replicas []ReplicaState) (_ *Core, err
 		}
 		c.byID[s.Shard] = r
 		c.all = append(c.all, r)
-		c.touch(r)
+		c.markDirty(r)
 	}
 	slices.SortFunc(c.all, byShard)
 	return c, nil
@@ -116,7 +119,7 @@ func New(cfg Config, engine store.Engine, replicas []ReplicaState) (_ *Core, err
 
 func byShard(a, b *replica) int { return cmp.Compare(a.shard, b.shard) }
 
-// Propose queues a command for the next entry of its shard. Its Done comes with a later turn's Results.
+// Propose queues a command for the next entry of its shard. The outcome is delivered in a later turn's Results.
 func (c *Core) Propose(p Proposal) {
 	r := c.byID[p.Shard]
 	if p.Encoded == nil {
@@ -141,21 +144,21 @@ func (c *Core) Propose(p Proposal) {
 		c.refuse(p, ErrOverloaded)
 	default:
 		c.queuedBytes += len(p.Encoded)
-		c.touch(r)
+		c.markDirty(r)
 	}
 }
 
-// enqueue puts a proposal into its lane, or says that there is no room for it.
+// enqueue adds a proposal to its lane, and reports whether there was capacity for it.
 func (c *Core) enqueue(r *replica, p Proposal) bool {
-	patience, room := c.cfg.patience(p.Command), c.cfg.StoreQueueBytes-c.queuedBytes
-	if patience > 0 {
-		room -= c.cfg.StoreQueueBytes / reservedPart
+	maxDelay, capacity := c.cfg.maxDelay(p.Command), c.cfg.StoreQueueBytes-c.queuedBytes
+	if maxDelay > 0 {
+		capacity -= c.cfg.StoreQueueBytes / reservedDivisor
 	}
-	isReserved := c.hasReserve(patience)
+	isReserved := c.hasReserve(maxDelay)
 	if isReserved {
-		patience = 0
+		maxDelay = 0
 	}
-	if len(p.Encoded) > room || !r.queue.push(p, patience, &c.cfg, c.nowMS) {
+	if len(p.Encoded) > capacity || !r.queue.push(p, maxDelay, &c.cfg, c.nowMS) {
 		return false
 	}
 	if isReserved {
@@ -164,31 +167,32 @@ func (c *Core) enqueue(r *replica, p Proposal) bool {
 	return true
 }
 
-// ReadIndex asks for a moment after which the applied state shows everything acknowledged before the call; done is told it
-// with a later turn's Results. A replica that does not lead asks the leader; NotLeaderError says that no answer came in time.
+// ReadIndex starts a linearizable read. It calls done, through a later turn's Results, once the applied state includes
+// everything acknowledged before the call. A follower forwards the request to its leader, and fails with a
+// NotLeaderError if no response arrives in time.
 func (c *Core) ReadIndex(shard uint32, done func(error)) {
 	r := c.byID[shard]
 	switch {
 	case r == nil:
-		c.answerRead(done, ErrNoReplica)
+		c.deliverDone(done, ErrNoReplica)
 	case c.stopping:
-		c.answerRead(done, ErrStopped)
+		c.deliverDone(done, ErrStopped)
 	case !r.leads() && r.onlyVoter():
-		c.answerRead(done, r.notLeader())
+		c.deliverDone(done, r.notLeader())
 	case r.reads.count() >= maxWaitingReads:
-		c.answerRead(done, ErrOverloaded)
+		c.deliverDone(done, ErrOverloaded)
 	default:
-		r.reads.fresh = append(r.reads.fresh, done)
-		c.touch(r)
+		r.reads.pending = append(r.reads.pending, done)
+		c.markDirty(r)
 	}
 }
 
-// Step takes in a message of a peer on the store from. What is not for a replica here, or what this version cannot use, is
-// dropped, as if the network had.
+// Step processes a raft message from the store named from. A message that is not addressed to a local replica, or that
+// this version cannot use, is dropped as if the network had lost it.
 func (c *Core) Step(from string, m PeerMessage) {
 	defer c.noteStorageError()
 	r := c.byID[m.Shard]
-	if r == nil || m.Message.GetTo() != r.id || m.Message.GetType() == raftpb.MsgSnap || !c.knows(r, from, m.Message) {
+	if r == nil || m.Message.GetTo() != r.id || m.Message.GetType() == raftpb.MsgSnap || !c.acceptsSender(r, from, m.Message) {
 		return
 	}
 	if c.cfg.Faults.NoFencing && m.Message.GetTerm() != r.hard.term && m.Message.GetTerm() != 0 {
@@ -199,10 +203,10 @@ func (c *Core) Step(from string, m PeerMessage) {
 	}
 	// An error means that raft dropped the message, which it may.
 	_ = r.node.Step(m.Message)
-	c.touch(r)
+	c.markDirty(r)
 }
 
-// SyncDone says that the turn seq is durable. Turns must be reported in order.
+// SyncDone reports that turn seq is durable. Turns must be reported in order.
 func (c *Core) SyncDone(seq uint64) {
 	defer c.noteStorageError()
 	if len(c.unsynced) == 0 || c.unsynced[0].seq != seq {
@@ -226,15 +230,15 @@ func (c *Core) SyncDone(seq uint64) {
 	}
 }
 
-// release lets go messages that waited for a sync.
+// release delivers messages that were waiting for a sync, unless their replica has been removed.
 func (c *Core) release(rs responses) {
 	if !rs.replica.gone {
 		c.pass(rs)
-		c.touch(rs.replica)
+		c.markDirty(rs.replica)
 	}
 }
 
-// pass hands out messages that wait for nothing.
+// pass delivers messages immediately, to the local replica or to its peers.
 func (c *Core) pass(rs responses) {
 	for _, m := range rs.messages {
 		if m.GetTo() == rs.replica.id {
@@ -245,7 +249,7 @@ func (c *Core) pass(rs responses) {
 	}
 }
 
-// Tick lets TickInterval pass for the replicas that need it.
+// Tick advances time by TickInterval for the replicas that need it.
 func (c *Core) Tick() {
 	defer c.noteStorageError()
 	c.ticks++
@@ -253,17 +257,17 @@ func (c *Core) Tick() {
 		if r.needsTick() {
 			r.tick()
 			c.tickMembership(r)
-			c.touch(r)
+			c.markDirty(r)
 		}
 	}
 }
 
-// NeedsTick says whether any replica waits for time to pass. A store whose groups have one voter each, all established,
-// does not.
+// NeedsTick reports whether any replica needs Tick to be called. It is false if every group has a single voter with an
+// established leadership and a recorded lease.
 func (c *Core) NeedsTick() bool { return slices.ContainsFunc(c.all, (*replica).needsTick) }
 
-// TransferLeader hands the leadership to replica id of the shard, if that is a voter and its store not suspect. Commands wait
-// until it has happened, or an election timeout has passed without.
+// TransferLeader transfers the shard's leadership to replica id, if that is a voter and its store is not suspected.
+// Commands stay queued until the transfer completes or an election timeout has passed.
 func (c *Core) TransferLeader(shard uint32, id uint64) {
 	defer c.noteStorageError()
 	r := c.byID[shard]
@@ -272,10 +276,10 @@ func (c *Core) TransferLeader(shard uint32, id uint64) {
 	}
 }
 
-// InFlight is how many turns wait for their syncs.
+// InFlight returns the number of turns that are waiting for their syncs.
 func (c *Core) InFlight() int { return len(c.unsynced) }
 
-// HasWork says that a turn would do something.
+// HasWork reports whether a turn would do anything.
 func (c *Core) HasWork() bool {
 	out := &c.out
 	return len(c.dirty) > 0 || len(out.Results) > 0 || len(out.Frames) > 0 || len(out.Events) > 0 ||
@@ -283,19 +287,20 @@ func (c *Core) HasWork() bool {
 		c.removalsWait() || c.broken != nil
 }
 
-// Counters returns what was counted so far.
+// Counters returns the current counters.
 func (c *Core) Counters() Counters { return c.counters }
 
-// touch marks r for the next turn.
-func (c *Core) touch(r *replica) {
+// markDirty includes r in the next turn.
+func (c *Core) markDirty(r *replica) {
 	if !r.dirty {
 		r.dirty = true
 		c.dirty = append(c.dirty, r)
 	}
 }
 
-// Turn does what the inputs since the last one ask for, under stampMS, the node's disciplined clock. After an error, which
-// is an engine's fault or a broken log, the Core must not be used any more and the process should end.
+// Turn processes the inputs since the previous turn and commits the resulting writes as one batch. stampMS is the time
+// on the node's disciplined clock. An error means that the engine failed or a log is inconsistent: the Core must not
+// be used again and the process should exit.
 func (c *Core) Turn(stampMS int64) (turn Turn, err error) {
 	defer recoverStorageError(&err)
 	if c.broken != nil {
@@ -336,25 +341,25 @@ func (c *Core) Turn(stampMS int64) (turn Turn, err error) {
 	return turn, nil
 }
 
-// shareTurn divides what a turn takes of new work among the shards that have some.
+// shareTurn divides a turn's budget for new work among the shards that have some queued.
 func (c *Core) shareTurn(work []*replica) {
 	shards := 0
 	for _, r := range work {
 		if len(r.queue.accepted.waiting) > 0 {
 			c.acceptedMS = c.nowMS
 		}
-		if len(r.queue.fresh.waiting) > 0 {
+		if len(r.queue.sheddable.waiting) > 0 {
 			shards++
 		}
 	}
-	bytes := freshTurnBytes
+	bytes := sheddableTurnBytes
 	if c.nowMS-c.acceptedMS > quietMS {
-		bytes = freshOnlyTurnBytes
+		bytes = sheddableOnlyTurnBytes
 	}
-	c.freshShare = min(bytes, c.freshRoom) / max(1, shards)
+	c.sheddableShare = min(bytes, c.sheddableCapacity) / max(1, shards)
 }
 
-// recoverStorageError turns the engine's error that raft panicked with back into an error.
+// recoverStorageError converts a storage error that raft panicked with back into an error.
 func recoverStorageError(err *error) {
 	switch p := recover().(type) {
 	case nil:
@@ -365,8 +370,8 @@ func recoverStorageError(err *error) {
 	}
 }
 
-// noteStorageError does so for what is called between turns, where raft reads the log for whom it sends to: the next turn
-// fails by it.
+// noteStorageError is recoverStorageError for methods called between turns, in which raft may read the log to send
+// entries to a peer. It saves the error, and the next turn fails with it.
 func (c *Core) noteStorageError() {
 	switch p := recover().(type) {
 	case nil:
@@ -384,6 +389,6 @@ func (c *Core) refuse(p Proposal, err error) {
 	c.out.Results = append(c.out.Results, Delivery{done: p.Done, err: err})
 }
 
-func (c *Core) answerRead(done func(error), err error) {
+func (c *Core) deliverDone(done func(error), err error) {
 	c.out.Results = append(c.out.Results, Delivery{read: done, err: err})
 }

@@ -27,7 +27,7 @@ func (d memoryDisk) crashed(rng *rand.Rand) (disk, error) {
 	return memoryDisk{d.Crash(rng.IntN(d.Unsynced() + 1))}, nil
 }
 
-// life is one store that runs, crashes and runs again, with what its callers were told.
+// life is one store that runs, crashes and restarts, with the outcomes that its callers received.
 type life struct {
 	faults Faults
 	engine disk
@@ -87,7 +87,7 @@ func (l *life) restart(left disk) error {
 	return l.start()
 }
 
-// propose proposes a request. Nobody is told what comes of a relaxed one.
+// propose proposes a request. The outcome of a relaxed one is not recorded.
 func (l *life) propose(shard uint32, relaxed bool) {
 	l.next++
 	id := fmt.Sprintf("%d-%d", l.crashes, l.next)
@@ -169,7 +169,7 @@ func (l *life) check() error {
 	return nil
 }
 
-// live does a random life of one store and returns the first thing that is wrong with it.
+// live runs one store through random work and crashes, and returns the first violation.
 func live(seed uint64, engine disk, faults Faults) (acked int, err error) {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	l, err := newLife(engine, faults)

@@ -1,28 +1,41 @@
-// Package replica runs the raft groups of one store: one replica per shard, log and state in the store's one engine.
+// Package replica runs the raft groups of one store. A store has at most one replica of each shard, and keeps the logs
+// and the state of all its replicas in one storage engine. Package node and the simulations call this package.
+// docs/internals/replication.md describes the protocol and its invariants.
 //
-// It comes in two layers. Core is deterministic and single-threaded: it holds the raft state machines, takes inputs by
-// method calls, and does everything that came of them in one Turn, whose writes are one batch of the engine with at most
-// one sync. It reads no clock and starts no goroutine, so that a simulation can drive it through every order of events.
-// Host is the runner: it owns the goroutine that feeds Core, the one that waits for syncs, the one that installs snapshots,
-// the one that asks the engine how it keeps up, the clock ticks, and the mailbox other goroutines write to.
+// # Core and Host
 //
-// What a group is to be is told by the control plane (Want); its leader takes it there, by changes of the configuration that
-// are entries of its log. Replicas come (CreateLearner, Add) and go (Remove) at run time. A replica whose leader has no
-// longer the entries it lacks gets the shard's rows instead: WriteSnapshot streams them, ReadSnapshot puts them beside the
-// engine's, and when raft takes them up they replace the rows in one step.
+// [Core] is deterministic and single-threaded. It holds the raft state machines, takes inputs as method calls, and
+// processes them together in a turn: one iteration of the store's loop, whose writes form one batch with at most one
+// sync (see [Turn]). Core reads no clock and starts no goroutine, so a simulation can drive it through any order of
+// events.
 //
-// What a shard's commands mean is fsm's business, how rows are kept is store's, where peers are and who recorded which
-// leadership is package node's and its control plane's. These rules hold throughout:
+// [Host] runs a Core in production and is safe for concurrent use. It owns the loop goroutine, the timers, the mailbox
+// through which other goroutines reach the loop, and three more goroutines that wait for syncs, install snapshots and
+// sample the engine's write pressure.
 //
-//   - Nothing that depends on an append leaves before that append is synced: no vote, no acknowledgement to a leader, no
-//     commit counted from the own disk. raft says what depends (the responses of MsgStorageAppend), Turn.Wait and SyncDone
-//     say when it may go.
-//   - A log append, the state it changed, and the applied index with its hash chain are in one batch: after a crash they
-//     are the same prefix, and replay starts at the applied index.
-//   - A replica serves only while its leadership is established: raft elected it, the epoch (the raft term) is recorded in
-//     the control plane or the wait for that has ended, and its own first entry is applied.
-//   - A replica's id belongs to one store for ever and is never used again: one is made from the control plane's record
-//     only, its tombstone outlives it, and what another store sends under its id is dropped.
-//   - A snapshot is installed after the hard state that goes with it is durable; until it is installed nothing is written
-//     into its span and nothing is said that depends on it.
+// # Membership and snapshots
+//
+// The control plane supplies each group's desired membership through [Core.Want]. The group's leader reaches it with
+// configuration changes, which are entries in its log. Replicas are created ([CreateLearner], [Core.Add]) and removed
+// ([Core.Remove]) at run time. A replica that needs entries which its leader has already truncated receives a snapshot
+// of the shard's rows instead. [WriteSnapshot] streams it, [ReadSnapshot] stages it, and once raft accepts it, it
+// replaces the shard's rows atomically.
+//
+// Package fsm defines what commands mean, and package store how rows are stored. Package node and the control plane
+// know the addresses of peers and record leaderships.
+//
+// # Invariants
+//
+// The following always hold:
+//   - Nothing that depends on an append takes effect before that append is synced. This covers votes, acknowledgements
+//     to a leader, and counting the local disk toward a commit. The responses of raft's MsgStorageAppend identify
+//     these messages, and Turn.Wait and SyncDone determine when they are released.
+//   - A turn's log appends, its state changes and the applied index with its hash chain are written in one batch.
+//     After a crash they reflect the same prefix of turns, and replay starts at the applied index.
+//   - A replica serves only while its leadership is established: raft has elected it, its first entry is applied, and
+//     the control plane has recorded its epoch (the raft term) or the wait for that has timed out.
+//   - A replica id belongs to one store permanently and is never reused. A replica is created only from the control
+//     plane's record, its tombstone outlives it, and messages that another store sends under its id are dropped.
+//   - A snapshot is installed only after the accompanying hard state is durable. Until the installation ends, nothing
+//     is written to its key span and no message that depends on it is sent.
 package replica

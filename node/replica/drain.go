@@ -6,18 +6,19 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// DrainLeaders hands every leadership of this store to the most caught-up voter that is not suspect, and those it gets later
-// too; done is told with a turn's Results when there is none left that could be handed over to another voter.
+// DrainLeaders transfers each of this store's leaderships, including any that it gains later, to the most caught-up
+// voter that is not suspected. It calls done, through a turn's Results, when the store leads no group that has another
+// voter.
 func (c *Core) DrainLeaders(done func(error)) {
 	c.draining = true
 	c.drained = append(c.drained, done)
 	for _, r := range c.all {
-		c.touch(r)
+		c.markDirty(r)
 	}
 }
 
-// pursueDrain hands a leadership over, again if the last attempt came to nothing.
-func (c *Core) pursueDrain(r *replica) {
+// advanceDrain starts a leadership transfer while draining, or retries one that did not succeed.
+func (c *Core) advanceDrain(r *replica) {
 	if !c.draining || r.transferTicks > 0 || !r.lead.established || len(r.conf.GetVoters()) < 2 {
 		return
 	}
@@ -26,21 +27,21 @@ func (c *Core) pursueDrain(r *replica) {
 	}
 }
 
-// finishDrain answers those who wait for the store to lead nothing.
+// finishDrain notifies the callers of DrainLeaders once no transferable leadership is left.
 func (c *Core) finishDrain() {
 	stays := func(r *replica) bool { return r.lead != nil && len(r.conf.GetVoters()) > 1 }
 	if len(c.drained) == 0 || slices.ContainsFunc(c.all, stays) {
 		return
 	}
 	for _, done := range c.drained {
-		c.answerRead(done, nil)
+		c.deliverDone(done, nil)
 	}
 	c.drained = nil
 }
 
-// transfer hands the leadership to replica id; proposals wait meanwhile.
+// transfer starts transferring the leadership to the replica with id to. Proposals stay queued meanwhile.
 func (c *Core) transfer(r *replica, to uint64) {
 	r.transferTicks = electionTicks
 	r.node.TransferLeader(to)
-	c.touch(r)
+	c.markDirty(r)
 }

@@ -5,22 +5,23 @@ import (
 	"fmt"
 )
 
-// What a caller may be told instead of a result.
+// Errors that a caller may receive instead of a result.
 var (
-	// ErrAmbiguous: the command was proposed, and leadership or process ended before its result was known. It may have
-	// been applied or not; the caller retries with the same identity.
+	// ErrAmbiguous means that the command was proposed, but the leadership or the process ended before its result was
+	// known. It may or may not have been applied, so the caller should retry with the same identity.
 	ErrAmbiguous = errors.New("outcome unknown: leadership ended while the command was in flight")
-	// ErrOverloaded: the shard's queue is full, or too long for new work of this priority. Nothing happened.
+	// ErrOverloaded means that the shard's queue is full, or that its delay is too long for new work of this priority.
+	// The command had no effect.
 	ErrOverloaded = errors.New("shard is overloaded: its queue is full, or too long for new work of this priority")
-	// ErrTooLarge: the command is above MaxCommandBytes. Nothing happened.
+	// ErrTooLarge means that the command exceeds MaxCommandBytes. It had no effect.
 	ErrTooLarge = errors.New("command is too large")
-	// ErrNoReplica: this store has no replica of the shard. Nothing happened.
+	// ErrNoReplica means that this store has no replica of the shard. The command had no effect.
 	ErrNoReplica = errors.New("no replica of the shard on this store")
-	// ErrStopped: the host is stopping or has stopped. Nothing happened.
+	// ErrStopped means that the host is stopping or has stopped. The command had no effect.
 	ErrStopped = errors.New("replica host has stopped")
 )
 
-// Errors that end a Core because its log does not fit the rest of its group.
+// Errors that stop a Core because its log is inconsistent with the rest of its group.
 var (
 	// ErrLogBehind means that the log lacks entries which this replica has acknowledged to its leader.
 	ErrLogBehind = errors.New("a shard's log lacks entries that this node has acknowledged")
@@ -28,8 +29,8 @@ var (
 	ErrLogDiverged = errors.New("a shard's leader lacks entries that are committed on this node")
 )
 
-// NotLeaderError says that this replica does not lead the shard, so that nothing happened. Store is the leader's store as
-// far as this one knows, else empty.
+// NotLeaderError reports that this replica does not lead the shard. The request had no effect. Store is the leader's
+// store, or empty if the leader is unknown.
 type NotLeaderError struct {
 	Shard uint32
 	Term  uint64

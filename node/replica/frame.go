@@ -9,11 +9,11 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// Frame is what one turn sends to one store: the messages of all its shards. From and Boot let the receiver tell frames of
-// an earlier run of the sender.
+// Frame holds the raft messages of all shards that one turn sends to one store. From and Boot let the receiver
+// recognize frames that were sent before the sender restarted.
 type Frame struct {
 	To, From string
-	// Boot numbers the sender's starts; the sender's transport fills it in.
+	// Boot counts the sender's process starts. The sender's transport sets it.
 	Boot     uint64
 	Messages []PeerMessage
 }
@@ -61,8 +61,8 @@ func DecodeFrame(b []byte) (Frame, error) {
 	return f, nil
 }
 
-// appendMessage writes every field of a message but those that stay on its node (vote, responses) and the snapshot, which
-// travels on a connection of its own.
+// appendMessage encodes every field of a message except the node-local ones (vote, responses) and the snapshot, which
+// is sent on its own connection.
 func appendMessage(b []byte, m *raftpb.Message) []byte {
 	b = append(b, byte(m.GetType()))
 	for _, v := range []uint64{
@@ -96,7 +96,8 @@ func readMessage(r *rowReader) *raftpb.Message {
 	return m
 }
 
-// readMessageType refuses what no peer sends: messages between raft and its own node.
+// readMessageType reads a message type and rejects the types that never appear in a frame, such as raft's local
+// messages.
 func readMessageType(r *rowReader) raftpb.MessageType {
 	t := raftpb.MessageType(r.byte())
 	switch t {

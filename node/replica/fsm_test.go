@@ -123,8 +123,8 @@ func updateAndRetry(t *testing.T, faults Faults) error {
 	return nil
 }
 
-// An update that was answered is not applied a second time, whatever the crash after it left.
-func TestRetriedUpdateGetsItsFirstAnswerAfterAnyCrash(t *testing.T) {
+// An acknowledged update is not applied a second time, whatever survives a crash after it.
+func TestRetriedUpdateGetsItsFirstResultAfterAnyCrash(t *testing.T) {
 	if err := updateAndRetry(t, Faults{}); err != nil {
 		t.Fatal(err)
 	}

@@ -18,94 +18,99 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// LeaseKeeper records leaderships in the control plane. Its methods must not block; it answers through the Host's LeaseHeld
-// and HigherEpoch. Acquire may be called again for the same term.
+// LeaseKeeper records leaderships in the control plane. Its methods must not block. It reports the outcome by calling
+// Host.LeaseHeld or Host.HigherEpoch. Acquire may be called repeatedly for the same term.
 type LeaseKeeper interface {
 	Acquire(shard uint32, term uint64)
 	Release(shard uint32)
 }
 
-// Listener is told what the leaders of this store do. It is called on the loop's goroutine and must not block; it may call
-// the Host's Propose.
+// Listener is notified of events on the shards that this store leads. Its methods are called on the loop goroutine and
+// must not block. They may call Host.Propose.
 type Listener interface {
-	// OnEstablished: the shard is served from here on. The state's rows are committed.
+	// OnEstablished is called when this store starts serving the shard. The shard's rows are committed by then.
 	OnEstablished(shard uint32, term uint64)
-	// OnApplied: an entry changed an established shard.
+	// OnApplied is called after an entry has been applied to an established shard.
 	OnApplied(shard uint32, effects *fsm.Effects)
-	// OnStepDown: an established shard is no longer served here.
+	// OnStepDown is called when this store stops serving an established shard.
 	OnStepDown(shard uint32)
 }
 
-// HostConfig is what NewHost needs beside the Core's Config.
+// HostConfig holds the settings for NewHost.
 type HostConfig struct {
 	Config
-	// Now is the disciplined clock: milliseconds since 1970. It stamps the entries.
+	// Now returns the time on the disciplined clock, in Unix milliseconds. Entries are stamped with it.
 	Now func() int64
-	// Standstills says that Now is real time, so that a gap in it is one in which nobody was served; see standstill.go.
+	// Standstills enables stall detection; see stall.go. Set it only if Now follows real time, so that a gap between
+	// two readings is a period in which no request was served.
 	Standstills bool
-	// Keeper may be nil: leaderships are then recorded nowhere and established under raft alone.
+	// Keeper may be nil. Leaderships are then not recorded, and are established on raft's authority alone.
 	Keeper LeaseKeeper
 	// Listener may be nil.
 	Listener Listener
-	// Send hands a frame to the transport and must not block; nil: there are no peers.
+	// Send passes a frame to the transport and must not block. It may be nil if there are no peers.
 	Send func(Frame)
-	// SendSnapshot streams a shard's rows from source to another store, with WriteSnapshot, and must not block: it closes
-	// source and calls SnapshotSent when it is done. nil: none is sent.
+	// SendSnapshot starts streaming a shard's rows from source to another store with WriteSnapshot. It must not block.
+	// When the transfer ends, it must close source and call Host.SnapshotSent. If nil, no snapshots are sent.
 	SendSnapshot func(req SnapshotRequest, source store.Snapshot)
-	// OnChanged tells that a group led from here is as Want asked. It is called on the loop's goroutine and must not block;
-	// nil: nobody is told.
+	// OnChanged is called when a group that this store leads has reached the membership passed to Want. It is called
+	// on the loop goroutine and must not block. It may be nil.
 	OnChanged func(shard uint32, term, gen uint64, conf Conf)
-	// OnVerify is handed a replica's rows to look at, which it closes. It is called on the loop's goroutine and must not
-	// block; nil: nobody looks.
+	// OnVerify receives a snapshot of the rows to verify, and must close it. It is called on the loop goroutine and
+	// must not block. If nil, nothing is verified.
 	OnVerify func(v Verify, rows store.Snapshot)
-	// Room says how many bytes of new work may be taken in until it is asked again, math.MaxInt for any; busy is the part of the time
-	// since it was last asked that the loop was at work. It is asked four times a second while there is work, on a goroutine of its
-	// own; nil: only the engine bounds it.
+	// Room returns the capacity for new work: how many bytes may be admitted until the next call, or math.MaxInt for
+	// no limit. busy is the fraction of the time since the previous call that the loop spent working. Room is called
+	// four times a second while there is work, on a goroutine of its own. If nil, only the engine's pressure limits
+	// new work.
 	Room func(busy float64) int
-	// StopTimeout bounds how long callers of what is in flight wait for it when Run is asked to stop; 0: 5 s. Run itself
-	// returns when the disk has answered every sync.
+	// StopTimeout limits how long in-flight commands may take to finish after Run's context ends. The default is 5 s.
+	// Run itself returns only when every pending sync has completed.
 	StopTimeout time.Duration
 }
 
-// Host runs a Core. Its methods may be called from any goroutine, before Run too: what they ask for then waits for it.
+// Host runs a Core on a single loop goroutine. Other goroutines reach the loop through a bounded mailbox, and read the
+// status that it publishes after each turn. Host's methods may be called from any goroutine. Requests made before Run
+// are queued until it starts.
 type Host struct {
 	cfg  HostConfig
 	core *Core
 	mail *mailbox
-	// syncs are turns on their way to the waiter, durable their way back. Both have room for all turns in flight.
+	// syncs carries turns to waitForSyncs, and durable carries the results back. Both can buffer all turns in flight.
 	syncs   chan Turn
 	durable chan synced
 	// imports are received snapshots to be installed or aborted.
 	imports chan importJob
-	// turned has a token when a turn has written something since the engine was last asked how it keeps up.
+	// turned holds a token if a turn has written something since the engine's pressure was last sampled.
 	turned chan struct{}
-	// worked is the time that turns took, and what was read ahead of them, in nanoseconds.
+	// worked is the total time, in nanoseconds, spent on turns and on reading rows ahead of them.
 	worked atomic.Int64
-	// syncing is since when a sync is awaited, counted from began on the monotonic clock; 0: none is.
+	// syncing is when the current wait for a sync started, in monotonic nanoseconds since began. It is 0 if there is
+	// none.
 	syncing atomic.Int64
 	began   time.Time
-	// tick stands for so many ticks; quiet counts those since a turn wrote something.
+	// When tick fires, the Core advances by ticks ticks. quiet counts the ticks since a turn last wrote something.
 	tick         <-chan time.Time
 	ticks, quiet int
-	// awake fires when the clock is to be looked at.
+	// awake fires when stall detection must sample the clock.
 	awake <-chan time.Time
-	// stagger fires when the next replica in line may stand for election.
+	// stagger fires when the next staggered candidacy may start.
 	stagger *time.Timer
 
 	mu       sync.RWMutex
 	statuses map[uint32]Status
-	// shape is the Core's when statuses was made.
-	shape    uint64
-	counters Counters
+	// setVersion is the Core's setVersion when statuses was last updated.
+	setVersion uint64
+	counters   Counters
 }
 
-// synced is the waiter's word on a turn.
+// synced is the result of waiting for a turn's sync.
 type synced struct {
 	seq uint64
 	err error
 }
 
-// NewHost opens replicas, as Load returned them; Run runs them.
+// NewHost returns a Host for the replicas that Load returned. Call Run to start it.
 func NewHost(cfg HostConfig, engine store.Engine, replicas []ReplicaState) (*Host, error) {
 	if cfg.Now == nil {
 		return nil, errors.New("config: Now is nil")
@@ -126,18 +131,20 @@ func NewHost(cfg HostConfig, engine store.Engine, replicas []ReplicaState) (*Hos
 	return h, nil
 }
 
-// Propose puts cmd, which must not be changed any more, into the shard's log. done is called exactly once with what came of
-// it, on the loop's goroutine, which it must not block; before Propose returns, on the caller's, where too much waits for
-// the loop already (ErrOverloaded) or Run has ended.
+// Propose submits cmd to the shard's log. The caller must not modify cmd afterwards.
+//
+// done is called exactly once with the outcome. It normally runs on the loop goroutine and must not block. If the
+// mailbox is full (ErrOverloaded) or Run has ended (ErrStopped), it runs on the caller's goroutine before Propose
+// returns.
 func (h *Host) Propose(shard uint32, cmd *storagev1.Command, done func(fsm.Result, error)) {
 	h.ProposeAll([]Proposal{{Shard: shard, Command: cmd, Done: done}})
 }
 
-// ProposeAll is Propose for several commands, which reach the loop together: what goes to one shard becomes one entry.
-// Encoded is made here.
+// ProposeAll is like Propose for several commands. They reach the loop together, so that those for one shard can share
+// an entry. ProposeAll sets each proposal's Encoded field.
 func (h *Host) ProposeAll(ps []Proposal) {
 	for i := range ps {
-		// Encoding here takes it off the loop. What cannot be encoded is refused there.
+		// Encoding here keeps that work off the loop. If it fails, the loop tries again and rejects the command.
 		ps[i].Encoded, _ = ps[i].Command.MarshalVT()
 	}
 	refused, ok := h.mail.propose(ps...)
@@ -166,8 +173,8 @@ func (h *Host) Do(ctx context.Context, shard uint32, cmd *storagev1.Command) (fs
 	}
 }
 
-// Read returns when the shard's committed rows on this store show everything that was acknowledged before the call; then
-// read them with store.Reader. With stale it only says whether the store has the shard at all.
+// Read returns when the shard's committed rows on this store include everything that was acknowledged before the call.
+// The caller can then read them with store.Reader. If stale is true, Read only checks that the store has the shard.
 func (h *Host) Read(ctx context.Context, shard uint32, stale bool) error {
 	if _, ok := h.StatusOf(shard); !ok {
 		return ErrNoReplica
@@ -187,13 +194,13 @@ func (h *Host) Read(ctx context.Context, shard uint32, stale bool) error {
 	return await(ctx, ch)
 }
 
-// Alive returns when the loop has come round: the proof of life that keeps the store's lease.
+// Alive returns when the loop has run once more. The store's lease is renewed only on this proof of liveness.
 func (h *Host) Alive(ctx context.Context) error {
-	return h.ask(ctx, func(_ *Core, done func(error)) { done(nil) })
+	return h.callAndWait(ctx, func(_ *Core, done func(error)) { done(nil) })
 }
 
-// ask has the loop call fn and returns what done is told, or the error of a ctx that ends first.
-func (h *Host) ask(ctx context.Context, fn func(c *Core, done func(error))) error {
+// callAndWait runs fn on the loop and returns the error that fn passes to done, or ctx's error if ctx ends first.
+func (h *Host) callAndWait(ctx context.Context, fn func(c *Core, done func(error))) error {
 	ch := make(chan error, 1)
 	if !h.mail.call(func(c *Core) { fn(c, func(err error) { ch <- err }) }) {
 		return ErrStopped
@@ -210,7 +217,7 @@ func await(ctx context.Context, ch <-chan error) error {
 	}
 }
 
-// Receive takes in a peer's frame. One that is meant for another store is dropped.
+// Receive queues a peer's frame for the loop. A frame addressed to another store is dropped.
 func (h *Host) Receive(f Frame) {
 	if f.To != h.cfg.Store {
 		return
@@ -222,7 +229,8 @@ func (h *Host) Receive(f Frame) {
 	})
 }
 
-// LeaseHeld and HigherEpoch are the control plane's answers; see Core.
+// LeaseHeld and HigherEpoch report the control plane's response to a lease request; see the Core methods of the same
+// names.
 func (h *Host) LeaseHeld(shard uint32, term uint64) {
 	h.mail.call(func(c *Core) { c.LeaseHeld(shard, term) })
 }
@@ -231,19 +239,19 @@ func (h *Host) HigherEpoch(shard uint32, epoch uint64) {
 	h.mail.call(func(c *Core) { c.HigherEpoch(shard, epoch) })
 }
 
-// TransferLeader moves a leadership; see Core.
+// TransferLeader starts a leadership transfer; see Core.TransferLeader.
 func (h *Host) TransferLeader(shard uint32, id uint64) {
 	h.mail.call(func(c *Core) { c.TransferLeader(shard, id) })
 }
 
-// Status returns how every replica stood after its last turn, in order of shards.
+// Status returns the status of every replica as of its last turn, sorted by shard.
 func (h *Host) Status() []Status {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
 	return slices.SortedFunc(maps.Values(h.statuses), func(a, b Status) int { return cmp.Compare(a.Shard, b.Shard) })
 }
 
-// StatusOf returns how one shard's replica stood after its last turn.
+// StatusOf returns the status of one shard's replica as of its last turn.
 func (h *Host) StatusOf(shard uint32) (Status, bool) {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
@@ -251,15 +259,15 @@ func (h *Host) StatusOf(shard uint32) (Status, bool) {
 	return s, ok
 }
 
-// Counters returns what was counted up to the last turn.
+// Counters returns the counters as of the last turn.
 func (h *Host) Counters() Counters {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
 	return h.counters
 }
 
-// Run runs the replicas until ctx ends, then finishes what is in flight and refuses the rest. It may be called once. An
-// error means that the store cannot be vouched for any more: the process should end.
+// Run runs the replicas until ctx ends. It then finishes the commands in flight and rejects the rest. It may be called
+// only once. An error means that the store can no longer be trusted, and the process should exit.
 func (h *Host) Run(ctx context.Context) error {
 	watching, unwatch := context.WithCancel(ctx)
 	engine := h.core.engine
@@ -271,13 +279,13 @@ func (h *Host) Run(ctx context.Context) error {
 		defer unwatch()
 		defer close(h.syncs)
 		defer close(h.imports)
-		defer h.answerEverybody()
+		defer h.failPending()
 		return h.loop(ctx)
 	})
 	return g.Wait()
 }
 
-// SyncAge is for how long the disk has owed an answer to a sync; 0: it owes none.
+// SyncAge returns how long the current sync has been pending, or 0 if there is none.
 func (h *Host) SyncAge() time.Duration {
 	since := h.syncing.Load()
 	if since == 0 {
@@ -286,7 +294,7 @@ func (h *Host) SyncAge() time.Duration {
 	return time.Since(h.began) - time.Duration(since)
 }
 
-// waitForSyncs waits for one turn after the other, in their order. Its errors go to the loop, which reports them.
+// waitForSyncs waits for each turn's sync, in order. It passes errors to the loop, which reports them.
 func (h *Host) waitForSyncs() error {
 	for turn := range h.syncs {
 		began := time.Now()

@@ -8,7 +8,7 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// maxImportJobs is how many received snapshots may wait to be installed or aborted before the loop waits for them.
+// maxImportJobs is how many received snapshots may be queued for installation or abort before the loop blocks.
 const maxImportJobs = 64
 
 // importJob is a received snapshot to be installed, or aborted.
@@ -18,39 +18,41 @@ type importJob struct {
 	install bool
 }
 
-// Want tells what the control plane wants a shard's group to be; see Core.
+// Want sets the desired membership of a shard's group; see Core.Want.
 func (h *Host) Want(shard uint32, w Wanted) {
 	h.mail.call(func(c *Core) { c.Want(shard, w) })
 }
 
-// Add takes in a replica that CreateLearner has made, as Load returned it, and returns when it runs.
+// Add starts a replica that CreateLearner created and Load read. It returns when the replica is running.
 func (h *Host) Add(ctx context.Context, s ReplicaState) error {
-	return h.ask(ctx, func(c *Core, done func(error)) { done(c.Add(s)) })
+	return h.callAndWait(ctx, func(c *Core, done func(error)) { done(c.Add(s)) })
 }
 
-// Remove destroys the shard's replica on this store and returns when its rows are gone; if ctx ends first it goes on.
+// Remove destroys this store's replica of the shard and returns when its rows are deleted. If ctx ends first, the
+// removal continues in the background.
 func (h *Host) Remove(ctx context.Context, shard uint32) error {
-	return h.ask(ctx, func(c *Core, done func(error)) { c.Remove(shard, done) })
+	return h.callAndWait(ctx, func(c *Core, done func(error)) { c.Remove(shard, done) })
 }
 
-// Suspect says that a store is taken for dead or stuck, or no longer so; see Core.
+// Suspect sets whether a store is suspected to be dead or stuck; see Core.Suspect.
 func (h *Host) Suspect(store string, suspect bool) {
 	h.mail.call(func(c *Core) { c.Suspect(store, suspect) })
 }
 
-// TransferAll hands every leadership that another voter can take to one, and returns when it is done or ctx ends. It is for
-// a store that is about to stop: those it gets later are handed over too.
+// TransferAll transfers every leadership that another voter can take, and returns when that is done or ctx ends. It is
+// meant for a store that is about to stop: leaderships gained later are transferred too.
 func (h *Host) TransferAll(ctx context.Context) error {
-	return h.ask(ctx, (*Core).DrainLeaders)
+	return h.callAndWait(ctx, (*Core).DrainLeaders)
 }
 
-// ReplicaID is the id of the shard's replica on this store, as ReadSnapshot wants to know it.
+// ReplicaID returns the id of this store's replica of the shard. It can be passed to ReadSnapshot.
 func (h *Host) ReplicaID(shard uint32) (id uint64, ok bool) {
 	s, ok := h.StatusOf(shard)
 	return s.ReplicaID, ok
 }
 
-// ReceiveSnapshot takes over what ReadSnapshot has read. It is installed if raft wants it, else dropped.
+// ReceiveSnapshot takes ownership of a snapshot from ReadSnapshot. The snapshot is installed if raft accepts it, and
+// discarded otherwise.
 func (h *Host) ReceiveSnapshot(got Received) error {
 	if !h.mail.call(func(c *Core) { c.StepSnapshot(got) }) {
 		return errors.Join(ErrStopped, got.Abort())
@@ -58,12 +60,12 @@ func (h *Host) ReceiveSnapshot(got Received) error {
 	return nil
 }
 
-// SnapshotSent says how a snapshot that SendSnapshot was asked for went.
+// SnapshotSent reports the result of a transfer that HostConfig.SendSnapshot started.
 func (h *Host) SnapshotSent(req SnapshotRequest, err error) {
 	h.mail.call(func(c *Core) { c.SnapshotSent(req, err == nil) })
 }
 
-// passSnapshots hands a turn's snapshots to those who do what takes long.
+// passSnapshots hands a turn's slow snapshot work to other goroutines.
 func (h *Host) passSnapshots(turn Turn) error {
 	for _, req := range turn.Snapshots {
 		if h.cfg.SendSnapshot == nil {
@@ -85,8 +87,8 @@ func (h *Host) passSnapshots(turn Turn) error {
 	return nil
 }
 
-// doImports installs and aborts what was received, one after the other. After an error of the engine nothing is done any
-// more: the loop, which is told of it, ends with it.
+// doImports installs or aborts received snapshots one at a time. After a failed installation it skips the remaining
+// jobs; the loop is notified and exits with that error.
 func (h *Host) doImports() error {
 	var failed error
 	for job := range h.imports {
@@ -94,9 +96,9 @@ func (h *Host) doImports() error {
 			continue
 		}
 		if !job.install {
-			// What stays behind takes up space until the next start, and is no reason to stop.
+			// The leftover files use disk space until the next start, which is no reason to stop.
 			if err := job.rows.Abort(); err != nil {
-				h.cfg.Logger.Warn("abort snapshot", "error", err)
+				h.cfg.Logger.Warn("cannot discard a received snapshot", "error", err)
 			}
 			continue
 		}

@@ -38,7 +38,7 @@ func (f *fleet) host(name string) *fleetHost {
 	return f.hosts[name]
 }
 
-// start runs a store's Host with the replicas that stand on it.
+// start runs a store's Host with the replicas on its engine.
 func (f *fleet) start(name string, engine store.Engine) *fleetHost {
 	f.t.Helper()
 	states, err := LoadAll(engine)

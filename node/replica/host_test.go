@@ -15,7 +15,7 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// recording is a Listener and a LeaseKeeper that writes down what it is told.
+// recording is a Listener and a LeaseKeeper that records its calls.
 type recording struct {
 	mu    sync.Mutex
 	lines []string
@@ -155,7 +155,7 @@ func TestHostKeepsLeases(t *testing.T) {
 		wantLines(t, rec.take(), "release 1", "stepped down from 1")
 		time.Sleep(time.Second)
 		synctest.Wait()
-		// The control plane says nothing, so the leader went on without it.
+		// The control plane did not respond, so the leader continued without it.
 		wantLines(t, rec.take(), "acquire 1 at 9", "established 1 at 9")
 		if err := rig.stopped(); err != nil {
 			t.Fatal(err)
@@ -205,7 +205,7 @@ func TestHostStopsGracefully(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			rig := startHost(t, 1, nil)
 			disk := &slowDisk{Engine: rig.engine, letGo: make(chan struct{})}
-			rig.host.core.engine = disk // the loop sleeps: nobody else looks
+			rig.host.core.engine = disk // the loop is asleep, so there is no concurrent access
 			var outcomes recording
 			note := func(id string) func(fsm.Result, error) {
 				return func(r fsm.Result, err error) { outcomes.note("%s: %d %v", id, r.Fired, err) }
@@ -251,7 +251,7 @@ func TestHostEndsWhenTheDiskFails(t *testing.T) {
 	})
 }
 
-// The pipeline has room for four turns: with a disk that does not answer, the loop stops taking more.
+// At most four turns are in flight. If the disk does not respond, the loop starts no more.
 func TestHostBoundsItsPipeline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rig := startHost(t, 8, nil)
@@ -280,7 +280,7 @@ func TestHostBoundsItsPipeline(t *testing.T) {
 	})
 }
 
-// Three hosts with peers are more of the same: frames instead of nothing.
+// Three hosts serve one shard by exchanging frames.
 func TestThreeHostsServeOneShard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stores := map[uint64]string{1: "a", 2: "b", 3: "c"}
@@ -335,7 +335,7 @@ func TestThreeHostsServeOneShard(t *testing.T) {
 	})
 }
 
-// A loop that stands still is not piled up with what waits for it: who comes when there is enough of it hears so at once.
+// Requests do not pile up behind a stalled loop. Once the mailbox is full, callers are rejected immediately.
 func TestStalledLoopRefusesAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := newHost(t, store.OpenMemory(), 1, nil)
@@ -385,8 +385,8 @@ func (e *pressedEngine) Metrics() store.Metrics {
 	return store.Metrics{Pressure: int(e.percent.Load())}
 }
 
-// The host asks the engine how it keeps up, as long as there is work that hangs on the answer.
-func TestHostHeedsTheEnginesPressure(t *testing.T) {
+// The host samples the engine's pressure as long as there is work that depends on it.
+func TestHostRespectsEnginePressure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		engine := &pressedEngine{Engine: store.OpenMemory()}
 		engine.percent.Store(100)
@@ -415,8 +415,8 @@ func TestHostHeedsTheEnginesPressure(t *testing.T) {
 	})
 }
 
-// The node is told how busy the loop was, and its bound holds as the engine's does.
-func TestHostHeedsTheNodesRoom(t *testing.T) {
+// HostConfig.Room receives how busy the loop was, and its limit applies like the engine's.
+func TestHostRespectsNodeCapacity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var room, percentBusy, turn atomic.Int64
 		rig := startHost(t, 1, func(c *HostConfig) {

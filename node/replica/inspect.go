@@ -6,10 +6,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// What stands in this file is for whoever checks a whole cluster's invariants from outside: simulations call it, nothing else
-// does.
+// This file lets simulations check a cluster's invariants from outside. Production code does not use it.
 
-// Inspection is how a shard's replica stands.
+// Inspection is the state of a shard's replica.
 type Inspection struct {
 	Status
 	// AppliedTerm and Chain belong to Status.Applied: equal indexes have equal terms and chains on all replicas.
@@ -17,7 +16,7 @@ type Inspection struct {
 	Chain       uint64
 }
 
-// Inspect says how the shard's replica stands; ok is false if there is none here.
+// Inspect returns the state of the shard's replica; ok is false if this store has none.
 func (c *Core) Inspect(shard uint32) (at Inspection, ok bool) {
 	r := c.byID[shard]
 	if r == nil {
@@ -26,7 +25,7 @@ func (c *Core) Inspect(shard uint32) (at Inspection, ok bool) {
 	return Inspection{Status: c.statusOf(r), AppliedTerm: r.applied.term, Chain: r.applied.chain}, true
 }
 
-// LogTerm is the term of the entry at index; ok is false if the shard's log here does not know it, or not any more.
+// LogTerm returns the term of the entry at index; ok is false if the index is beyond the local log or truncated.
 func (c *Core) LogTerm(shard uint32, index uint64) (term uint64, ok bool) {
 	r := c.byID[shard]
 	if r == nil || index < r.log.truncated.index || index > r.log.last {
@@ -35,7 +34,7 @@ func (c *Core) LogTerm(shard uint32, index uint64) (term uint64, ok bool) {
 	return r.log.termAt(index), true
 }
 
-// CreateLearner is the function of that name, on this Core's engine and with its faults.
+// CreateLearner is like the function CreateLearner, but uses this Core's engine and injected faults.
 func (c *Core) CreateLearner(shard uint32, id, gen uint64) error {
 	return createLearner(c.engine, shard, id, gen, c.cfg.Faults)
 }
@@ -46,10 +45,11 @@ func (s *ReplicaState) Chain() uint64 { return s.applied.chain }
 // Term is the highest term the replica has seen.
 func (s *ReplicaState) Term() uint64 { return s.hard.term }
 
-// Vote is whom the replica voted for at Term; 0: nobody.
+// Vote returns the replica that this one voted for in Term, or 0 if it has not voted.
 func (s *ReplicaState) Vote() uint64 { return s.hard.vote }
 
-// Holds says whether rows hold the entry at index of a shard: in the log, with the given term unless that is 0, or applied.
+// Holds reports whether rows contain a shard's entry at index, either in the log or already applied. An entry in the
+// log must have the given term, unless term is 0.
 func Holds(rows store.Source, shard uint32, index, term uint64) (bool, error) {
 	row, ok, err := rows.Get(logKey(shard, index))
 	if err != nil {
@@ -67,14 +67,14 @@ func Holds(rows store.Source, shard uint32, index, term uint64) (bool, error) {
 	return err == nil && applied.index >= index, err
 }
 
-// Promise is what a message between replicas binds its sender to. Appended: the entry at Index is on its disk. Voted: it has
-// voted for the addressee at Term.
+// Promise is what a raft message asserts about its sender's durable state. Appended means that the entry at Index is
+// on the sender's disk. Voted means that the sender has voted for the recipient in Term.
 type Promise struct {
 	From, To, Term, Index uint64
 	Appended, Voted       bool
 }
 
-// Promise says what m promises; ok is false for messages that may be of any term.
+// Promise returns what m asserts; ok is false for messages whose term need not be the sender's own.
 func (m PeerMessage) Promise() (p Promise, ok bool) {
 	p = Promise{From: m.Message.GetFrom(), To: m.Message.GetTo(), Term: m.Message.GetTerm(), Index: m.Message.GetIndex()}
 	accepted := !m.Message.GetReject()
@@ -91,12 +91,12 @@ func (m PeerMessage) Promise() (p Promise, ok bool) {
 	return Promise{}, false
 }
 
-// Kept says whether synced rows of the sender's shard are as an acknowledgement or a vote on its way says.
+// Kept reports whether the sender's synced rows support an acknowledgement or vote that it has sent.
 //
-// Those of a later term are: what a replica does in one term comes before what it does in a later one, and the disk keeps that
-// order. The entry may be gone by then, as a later leader has overwritten it; and when the appends of both came in one turn, it
-// never was on the disk by itself. Nobody can tell this from an entry that was synced, acknowledged slowly, and overwritten
-// meanwhile.
+// Rows of a later term always do: a replica's actions in one term precede those in a later term, and the disk
+// preserves that order. A later leader may have overwritten the entry by then, and if both appends came in one turn,
+// the entry was never on disk by itself. That is indistinguishable from an entry that was synced, acknowledged slowly,
+// and overwritten in the meantime.
 func (p Promise) Kept(rows store.Source, shard uint32) (bool, error) {
 	hard, err := loadRow(rows, shard, fsm.KindHardState, decodeHardState)
 	switch {

@@ -34,7 +34,7 @@ func newFollower(t *testing.T) *follower {
 	return &follower{t, engine, core}
 }
 
-// hear takes in a leader's entry of its term, which follows one of an earlier term.
+// hear delivers a leader's entry of its own term, which follows an entry of an earlier term.
 func (f *follower) hear(leader, term, index, termBefore uint64) {
 	to, before := uint64(3), index-1
 	f.core.Step(storeName(int(leader)), PeerMessage{Shard: 1, Message: &raftpb.Message{
@@ -61,8 +61,8 @@ func (f *follower) turn() (Turn, []Promise) {
 	return turn, promises
 }
 
-// An entry that a later leader overwrites in the turn in which it came is never on the disk. Its acknowledgement leaves all the
-// same, in the term in which it was taken in, but not before the disk is at the later one.
+// An entry that a later leader overwrites in the turn in which it arrived never reaches the disk. It is still
+// acknowledged, in the term in which it was received, but only once the later term is durable.
 func TestEntryOverwrittenInItsTurnIsAcknowledgedInItsTerm(t *testing.T) {
 	f := newFollower(t)
 	f.hear(1, 6, 11, 5)

@@ -12,7 +12,7 @@ func rowKey(shard uint32, kind byte) []byte {
 	return store.AppendKey(make([]byte, 0, 5), shard, []byte{kind})
 }
 
-// kindAt is where a row's kind stands in its key, behind the shard.
+// kindAt is the offset of the kind byte in a row's key, after the shard number.
 const kindAt = 4
 
 // logKeyLen is the length of a log row's key: shard, kind, index.

@@ -5,43 +5,45 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// leaseState is what the control plane has said of a leadership.
+// leaseState is the state of a leadership's record in the control plane.
 type leaseState uint8
 
 const (
-	// leaseWaiting: it has been asked; establishment waits for the answer.
+	// leaseWaiting means that the lease has been requested. The leadership is not established until the response or a
+	// timeout.
 	leaseWaiting leaseState = iota
 	leaseHeld
-	// leaseNone: it did not answer in time; the leader goes on under raft alone and asks again.
+	// leaseNone means that the request timed out. The leader continues on raft's authority alone and keeps retrying.
 	leaseNone
 )
 
-// maxFloor is the highest epoch a leadership can be raised above. Nothing but a mistake gets there; such a shard stays
-// without an established leader.
+// maxFloor is the highest epoch that a replica's term can be raised to. Only a bug can reach it, and such a shard then
+// stays without an established leader.
 const maxFloor = 1 << 62
 
 // leadership is one term in which raft made this replica the leader.
 type leadership struct {
 	term  uint64
 	lease leaseState
-	// ticks since it began, and when the control plane was last asked.
-	ticks, askedAt int
-	// heard is for each replica the last of the ticks at which raft had heard of it. raft forgets that with each election timeout.
-	heard map[uint64]int
-	// startProposed and started: its first entry is in the log, is applied.
+	// ticks counts the ticks since the leadership began. requestedAt is its value at the last lease request.
+	ticks, requestedAt int
+	// lastSeen holds, for each replica, the last tick at which raft considered it active. Raft itself resets that flag
+	// after every election timeout.
+	lastSeen map[uint64]int
+	// startProposed and started are true once the LeaderStart entry is proposed and applied, respectively.
 	startProposed, started bool
-	// established: it serves.
+	// established is true once the leader serves requests.
 	established bool
 }
 
-// noteSoftState follows raft's elections.
+// noteSoftState reacts to a change of raft's role or leader.
 func (c *Core) noteSoftState(r *replica, s raft.SoftState) {
 	r.soft = s
 	switch {
 	case s.Lead != raft.None:
-		c.stopStanding(r)
+		c.cancelCandidacy(r)
 	case !r.campaigned && (s.RaftState == raft.StatePreCandidate || s.RaftState == raft.StateCandidate):
-		c.standAgain(r)
+		c.retryCandidacy(r)
 	}
 	r.campaigned = false
 	leads := s.RaftState == raft.StateLeader
@@ -54,9 +56,9 @@ func (c *Core) noteSoftState(r *replica, s raft.SoftState) {
 }
 
 func (c *Core) takeLead(r *replica) {
-	r.lead = &leadership{term: r.hard.term, heard: map[uint64]int{}}
+	r.lead = &leadership{term: r.hard.term, lastSeen: map[uint64]int{}}
 	r.tally.ledTerms = append(r.tally.ledTerms, r.lead.term)
-	r.members.told, r.members.changeIn, r.members.caughtUp, r.members.seals = 0, 0, nil, 0
+	r.members.reportedGen, r.members.changeIn, r.members.caughtUp, r.members.seals = 0, 0, nil, 0
 	r.campaignIn = -1
 	r.skipTicks = (heartbeatTicks - c.ticks%heartbeatTicks) % heartbeatTicks
 	c.counters.LeadershipsGained++
@@ -64,34 +66,36 @@ func (c *Core) takeLead(r *replica) {
 		c.giveUp(r)
 		return
 	}
-	c.tell(Event{Kind: LeaseWanted, Shard: r.shard, Term: r.lead.term})
+	c.emit(Event{Kind: LeaseWanted, Shard: r.shard, Term: r.lead.term})
 }
 
-// stepDown ends this replica's leadership: what was proposed is ambiguous, what was not is refused.
+// stepDown ends this replica's leadership. Proposed commands fail as ambiguous, and queued commands are rejected.
 func (c *Core) stepDown(r *replica) {
 	was := r.lead
 	r.lead = nil
 	r.transferTicks = 0
-	c.failFlight(r)
+	c.failInflight(r)
 	c.refuseQueue(r, r.notLeader())
 	c.failReads(r, r.notLeader())
-	c.tell(Event{Kind: SteppedDown, Shard: r.shard, Term: was.term, WasEstablished: was.established})
+	c.emit(Event{Kind: SteppedDown, Shard: r.shard, Term: was.term, WasEstablished: was.established})
 	if r.onlyVoter() && r.floor < maxFloor {
 		r.campaignIn = campaignTicks
 	}
 }
 
-// giveUp makes raft drop a leadership that a higher epoch has overtaken. The term is raised to that epoch, so that the
-// next leadership stands above it. raft has no call for it; the message is what a peer of that term would answer.
+// giveUp makes raft abandon a leadership that a higher epoch has superseded. It raises the term to that epoch, so that
+// the next leadership has a higher one. Raft has no method for this, so giveUp steps the response that a peer in that
+// term would send.
 func (c *Core) giveUp(r *replica) {
 	term := max(min(r.floor, maxFloor), r.hard.term+1)
 	// An error means that this replica is no longer in its group, and so does not lead.
 	_ = r.node.Step(&raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: &r.id, To: &r.id, Term: &term})
-	c.touch(r)
+	c.markDirty(r)
 }
 
-// HigherEpoch says that the control plane shows epoch for the shard, recorded by somebody else. A leadership at or below
-// it ends with the next turn; a group's only voter then stands for election above it, after campaignTicks.
+// HigherEpoch reports that another store has recorded epoch for the shard in the control plane. A leadership whose
+// term is at or below epoch ends in the next turn. If the replica is its group's only voter, it campaigns for a higher
+// term after campaignTicks.
 func (c *Core) HigherEpoch(shard uint32, epoch uint64) {
 	r := c.byID[shard]
 	if r == nil || epoch <= r.floor {
@@ -103,7 +107,7 @@ func (c *Core) HigherEpoch(shard uint32, epoch uint64) {
 	}
 }
 
-// LeaseHeld says that the control plane has recorded term as the shard's epoch.
+// LeaseHeld reports that the control plane has recorded term as the shard's epoch.
 func (c *Core) LeaseHeld(shard uint32, term uint64) {
 	r := c.byID[shard]
 	if r == nil || r.lead == nil || r.lead.term != term {
@@ -111,30 +115,30 @@ func (c *Core) LeaseHeld(shard uint32, term uint64) {
 	}
 	r.lead.lease = leaseHeld
 	c.establish(r)
-	c.touch(r)
+	c.markDirty(r)
 }
 
-// pursueLease ends the wait for the control plane in time, and asks again while there was no answer.
-func (c *Core) pursueLease(r *replica) {
+// advanceLease times out the wait for the control plane, and repeats the request until it succeeds.
+func (c *Core) advanceLease(r *replica) {
 	l := r.lead
 	if l.lease == leaseWaiting && l.ticks >= leaseWaitTicks {
 		l.lease = leaseNone
 		c.establish(r)
 	}
-	if l.lease == leaseNone && l.ticks-l.askedAt >= leaseRetryTicks {
-		l.askedAt = l.ticks
-		c.tell(Event{Kind: LeaseWanted, Shard: r.shard, Term: l.term})
+	if l.lease == leaseNone && l.ticks-l.requestedAt >= leaseRetryTicks {
+		l.requestedAt = l.ticks
+		c.emit(Event{Kind: LeaseWanted, Shard: r.shard, Term: l.term})
 	}
 }
 
-// establish lets the leadership serve once it may.
+// establish starts serving if the leadership meets all conditions for it.
 func (c *Core) establish(r *replica) {
 	l := r.lead
 	if l.established || !l.started || l.lease == leaseWaiting || l.term <= r.floor {
 		return
 	}
 	l.established = true
-	c.tell(Event{Kind: Established, Shard: r.shard, Term: l.term})
+	c.emit(Event{Kind: Established, Shard: r.shard, Term: l.term})
 }
 
-func (c *Core) tell(e Event) { c.out.Events = append(c.out.Events, e) }
+func (c *Core) emit(e Event) { c.out.Events = append(c.out.Events, e) }

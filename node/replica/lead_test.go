@@ -126,7 +126,7 @@ func TestLeaderWaitsForItsLease(t *testing.T) {
 	s.propose("early")
 	s.settle()
 	s.wantGot()
-	s.core.LeaseHeld(1, 5) // an answer to somebody else
+	s.core.LeaseHeld(1, 5) // a response for another term
 	s.settle()
 	s.wantEvents()
 	s.core.LeaseHeld(1, 6)
@@ -351,7 +351,7 @@ func TestReadsOfOneMomentShareAQuestion(t *testing.T) {
 	}
 }
 
-func TestStopAnswersEverybody(t *testing.T) {
+func TestStopLeavesNoCallerWaiting(t *testing.T) {
 	s := newSolo(t, nil).established()
 	s.propose("in flight")
 	s.turn()
@@ -379,7 +379,7 @@ func TestFailedEngineEndsTheCore(t *testing.T) {
 	s.wantGot("doomed: " + ErrAmbiguous.Error())
 }
 
-// breaking is a state machine that panics with what it is told to.
+// breaking is a state machine that panics with a given value.
 type breaking struct{ with *any }
 
 func (b breaking) Apply(fsm.State, uint64, *storagev1.Entry) ([]fsm.Result, fsm.Effects) {
@@ -389,7 +389,7 @@ func (b breaking) Apply(fsm.State, uint64, *storagev1.Entry) ([]fsm.Result, fsm.
 	return make([]fsm.Result, 1), fsm.Effects{}
 }
 
-// Rows that cannot be vouched for end the core with an error; our own mistakes with a panic.
+// Untrustworthy rows stop the Core with an error, whereas a programming error panics.
 func TestBrokenRowsEndTheCore(t *testing.T) {
 	for _, with := range []any{fsm.CorruptRow{Key: []byte("m")}, fsm.UnsupportedLevel{Level: 99}, "own mistake"} {
 		var planted any

@@ -13,8 +13,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// ledger is a small state machine that forgives nothing: it counts how often each request was applied and in which order.
-// Only the current leadership's entries count, as in fsm. It asks for a look at its rows every few entries.
+// ledger is a small, strict state machine that records how often and in which order each request was applied. As in
+// fsm, only the current leadership's entries count. It requests a verification every few entries.
 type ledger struct{ term, total uint64 }
 
 const (

@@ -11,13 +11,15 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// kindTombstone is the store's own row, under shard 0, that says below which id its replicas of a shard are gone for good.
+// kindTombstone is the kind of a store-level row, under shard 0. It records the id below which this store's replicas
+// of a shard have been removed permanently.
 const kindTombstone = 'X'
 
 var (
-	// ErrReplicaStands: a replica of the shard stands on this store, or is still being removed.
-	ErrReplicaStands = errors.New("a replica of the shard stands on this store")
-	// ErrReplicaGone: a replica of this id, or of a higher one, was on this store and has been removed. Ids are not reused.
+	// ErrReplicaStands means that this store already has a replica of the shard, or is still removing one.
+	ErrReplicaStands = errors.New("a replica of the shard already exists on this store")
+	// ErrReplicaGone means that a replica with this id or a higher one has been removed from this store. Ids are not
+	// reused.
 	ErrReplicaGone = errors.New("the replica has been removed from this store")
 )
 
@@ -27,7 +29,7 @@ func tombstoneKey(shard uint32) []byte {
 
 func encodeTombstone(next uint64) []byte { return binary.AppendUvarint([]byte{codecVersion}, next) }
 
-// loadTombstone returns the lowest id a replica of the shard may have on this store; 0: any.
+// loadTombstone returns the lowest id that a replica of the shard may have on this store, or 0 if any id is allowed.
 func loadTombstone(source store.Source, shard uint32) (next uint64, err error) {
 	row, ok, err := source.Get(tombstoneKey(shard))
 	if err != nil || !ok {
@@ -38,10 +40,12 @@ func loadTombstone(source store.Source, shard uint32) (next uint64, err error) {
 	return next, r.finish()
 }
 
-// CreateLearner writes an empty replica that knows nothing of its group, and returns when it is durable. It is to be made
-// from a record of the control plane that lists it, of generation gen, never from a message. Its group's leader fills it by
-// a snapshot. It may be removed again when a configuration of at least that generation (Status.Gen) has been published
-// that is without it. ErrReplicaStands and ErrReplicaGone say why it may not be made.
+// CreateLearner writes an empty replica that knows nothing about its group, and returns when it is durable. The
+// group's leader then initializes it with a snapshot.
+//
+// Call it only for a replica listed in a control plane record of generation gen, never in response to a message. The
+// replica may be removed once a configuration without it has been published at that generation (Status.Gen) or later.
+// CreateLearner returns ErrReplicaStands or ErrReplicaGone if the replica must not be created.
 func CreateLearner(engine store.Engine, shard uint32, id, gen uint64) error {
 	if err := createLearner(engine, shard, id, gen, Faults{}); err != nil {
 		return fmt.Errorf("create replica %d of shard %d: %w", id, shard, err)
@@ -59,11 +63,11 @@ func createLearner(engine store.Engine, shard uint32, id, gen uint64, faults Fau
 	case id < next && !faults.ReusedReplicaID:
 		return ErrReplicaGone
 	}
-	_, stands, err := engine.Get(rowKey(shard, fsm.KindConfState))
+	_, exists, err := engine.Get(rowKey(shard, fsm.KindConfState))
 	switch {
 	case err != nil:
 		return err
-	case stands:
+	case exists:
 		return ErrReplicaStands
 	}
 	b := engine.NewBatch()
@@ -81,7 +85,7 @@ func createLearner(engine store.Engine, shard uint32, id, gen uint64, faults Fau
 	return wait()
 }
 
-// LoadAll loads every replica that stands on the store, in order of shards.
+// LoadAll loads every replica on the store, sorted by shard.
 func LoadAll(engine store.Engine) ([]ReplicaState, error) {
 	var states []ReplicaState
 	for next := uint32(1); next <= store.MaxShard; next++ {
@@ -93,18 +97,18 @@ func LoadAll(engine store.Engine) ([]ReplicaState, error) {
 			break
 		}
 		next = shard
-		s, stands, err := Load(engine, shard)
+		s, exists, err := Load(engine, shard)
 		if err != nil {
 			return nil, err
 		}
-		if stands {
+		if exists {
 			states = append(states, s)
 		}
 	}
 	return states, nil
 }
 
-// nextShard is the first shard from from on that has rows.
+// nextShard returns the lowest shard at or above from that has rows.
 func nextShard(engine store.Engine, from uint32) (shard uint32, ok bool, err error) {
 	start, _ := store.Span(from)
 	iter, err := engine.NewIter(start, nil)
@@ -117,7 +121,7 @@ func nextShard(engine store.Engine, from uint32) (shard uint32, ok bool, err err
 	return shard, ok, closeAfter(iter, iter.Error())
 }
 
-// sweep deletes what a removal left behind when a crash came between its tombstone and its end.
+// sweep deletes the rows of a replica whose removal was interrupted by a crash after its tombstone was written.
 func sweep(engine store.Engine, shard uint32) error {
 	b := engine.NewBatch()
 	b.DeleteRange(store.Span(shard))
@@ -127,7 +131,7 @@ func sweep(engine store.Engine, shard uint32) error {
 	return nil
 }
 
-// abandonImports returns the received snapshots that nobody will install any more, after the last turn.
+// abandonImports returns the received snapshots that will never be installed. It is called after the last turn.
 func (c *Core) abandonImports() []store.Import {
 	rows := c.out.Aborts
 	for _, in := range c.out.Installs {
@@ -146,16 +150,16 @@ func (c *Core) abandonImports() []store.Import {
 	return rows
 }
 
-// removal is a replica on its way out: its tombstone is written and synced, then its rows are deleted.
+// removal tracks a replica that is being removed. Its tombstone is written and synced, and then its rows are deleted.
 type removal struct {
 	shard uint32
 	next  uint64
-	// written and durable say how far the tombstone is.
+	// written and durable track the progress of the tombstone.
 	written, durable bool
 	done             []func(error)
 }
 
-// Add takes in a replica that has been created at run time, as Load returned it.
+// Add starts a replica that was created at run time and read by Load.
 func (c *Core) Add(s ReplicaState) error {
 	if c.byID[s.Shard] != nil || c.removalOf(s.Shard) != nil {
 		return fmt.Errorf("add replica of shard %d: %w", s.Shard, ErrReplicaStands)
@@ -170,13 +174,13 @@ func (c *Core) Add(s ReplicaState) error {
 	c.byID[s.Shard] = r
 	c.all = append(c.all, r)
 	slices.SortFunc(c.all, byShard)
-	c.shape++
-	c.touch(r)
+	c.setVersion++
+	c.markDirty(r)
 	return nil
 }
 
-// Remove destroys the shard's replica: its tombstone is synced, then its rows are deleted. Callers that wait for it are
-// answered; done is told when the rows are gone.
+// Remove destroys the shard's replica: it syncs a tombstone and then deletes the rows. Pending commands and reads
+// fail. done is called when the rows are deleted.
 func (c *Core) Remove(shard uint32, done func(error)) {
 	if gone := c.removalOf(shard); gone != nil {
 		gone.done = append(gone.done, done)
@@ -184,7 +188,7 @@ func (c *Core) Remove(shard uint32, done func(error)) {
 	}
 	r := c.byID[shard]
 	if r == nil {
-		c.answerRead(done, ErrNoReplica)
+		c.deliverDone(done, ErrNoReplica)
 		return
 	}
 	gone := &removal{shard: shard, next: r.id + 1, done: []func(error){done}}
@@ -194,13 +198,13 @@ func (c *Core) Remove(shard uint32, done func(error)) {
 	delete(c.byID, shard)
 	c.all = slices.DeleteFunc(c.all, func(other *replica) bool { return other == r })
 	c.dirty = slices.DeleteFunc(c.dirty, func(other *replica) bool { return other == r })
-	c.shape++
-	c.stopStanding(r)
-	c.failFlight(r)
+	c.setVersion++
+	c.cancelCandidacy(r)
+	c.failInflight(r)
 	c.refuseQueue(r, ErrNoReplica)
 	c.failReads(r, ErrNoReplica)
 	if r.lead != nil {
-		c.tell(Event{Kind: SteppedDown, Shard: shard, Term: r.lead.term, WasEstablished: r.lead.established})
+		c.emit(Event{Kind: SteppedDown, Shard: shard, Term: r.lead.term, WasEstablished: r.lead.established})
 		r.lead = nil
 	}
 	c.dropTransfers(r)
@@ -215,8 +219,8 @@ func (c *Core) removalOf(shard uint32) *removal {
 	return nil
 }
 
-// driveRemovals writes the tombstones of replicas that go, and deletes the rows of those whose tombstones are durable and
-// whose rows nobody writes any more.
+// driveRemovals writes the tombstones of removed replicas. It deletes a replica's rows once the tombstone is durable
+// and no snapshot is being installed over them.
 func (c *Core) driveRemovals(w *write) error {
 	c.removals = slices.DeleteFunc(c.removals, func(gone *removal) bool {
 		if !gone.durable || c.installs[gone.shard] {
@@ -224,7 +228,7 @@ func (c *Core) driveRemovals(w *write) error {
 		}
 		w.batch.DeleteRange(store.Span(gone.shard))
 		for _, done := range gone.done {
-			c.answerRead(done, nil)
+			c.deliverDone(done, nil)
 		}
 		return true
 	})
@@ -243,7 +247,7 @@ func (c *Core) driveRemovals(w *write) error {
 	return nil
 }
 
-// removalsWait says that a turn has something to do for them.
+// removalsWait reports whether a turn could advance a removal.
 func (c *Core) removalsWait() bool {
 	return slices.ContainsFunc(c.removals, func(gone *removal) bool {
 		return !gone.written || gone.durable && !c.installs[gone.shard]

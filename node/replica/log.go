@@ -11,11 +11,11 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// raftLog is one shard's log: rows in the engine, the youngest of them in memory too. It is the raft.Storage of its
-// group, used by the goroutine that runs the turns only.
+// raftLog is one shard's log. Entries are stored as rows in the engine, and the most recent ones are also cached in
+// memory. It implements raft.Storage and is used only by the goroutine that runs the turns.
 //
-// Entries that were appended in a turn are visible here at once, before the batch that carries them is committed; raft
-// reads them from here only after it was told that they are durable.
+// Entries appended in a turn are visible here immediately, before their batch is committed. Raft reads them from here
+// only after it has been notified that they are durable.
 type raftLog struct {
 	engine store.Engine
 	shard  uint32
@@ -25,18 +25,19 @@ type raftLog struct {
 		conf *raftpb.ConfState
 	}
 
-	// sending and state are for raft's request of a snapshot.
+	// sending and state are used when raft requests a snapshot.
 	sending *sendGate
 	state   func() (position, *raftpb.ConfState)
-	// keepsTail is the fault TruncateByIndexAlone.
+	// keepsTail is Faults.TruncateByIndexAlone.
 	keepsTail bool
 
-	// truncated is the last entry whose row is gone; rows stand from the next index to last.
+	// truncated is the last entry whose row has been deleted. Rows exist from the next index through last.
 	truncated position
 	last      uint64
-	// terms are the runs of equal terms, ascending; the first one begins at or below truncated.
+	// terms holds the start of each run of entries with equal terms, in ascending order. The first run starts at or
+	// below truncated.
 	terms []position
-	// sizes of the rows, from truncated+1 on; their sum is bytes.
+	// sizes are the sizes of the rows from truncated+1 on, and bytes is their sum.
 	sizes []uint32
 	bytes uint64
 
@@ -45,7 +46,7 @@ type raftLog struct {
 	recentBytes uint64
 }
 
-// storageError marks a fault of the engine on its way through raft, which can only panic with it.
+// storageError wraps a fatal error on its way through raft, which can only report it by panicking.
 type storageError struct{ err error }
 
 func (e *storageError) Error() string { return e.err.Error() }
@@ -59,7 +60,7 @@ func (l *raftLog) InitialState() (*raftpb.HardState, *raftpb.ConfState, error) {
 func (l *raftLog) FirstIndex() (uint64, error) { return l.truncated.index + 1, nil }
 func (l *raftLog) LastIndex() (uint64, error)  { return l.last, nil }
 
-// Term is answered from memory for every entry of the log.
+// Term returns the term of the entry at index. It never reads the disk.
 func (l *raftLog) Term(index uint64) (uint64, error) {
 	switch {
 	case index < l.truncated.index:
@@ -134,7 +135,7 @@ func (l *raftLog) readRows(lo, hi, maxSize uint64) (entries []*raftpb.Entry, err
 	return limitSize(entries, maxSize), nil
 }
 
-// closeAfter closes iter and returns err, or if that is nil the error of closing.
+// closeAfter closes iter. It returns err, or the error from Close if err is nil.
 func closeAfter(iter store.Iterator, err error) error {
 	if closeErr := iter.Close(); err == nil {
 		return closeErr
@@ -154,7 +155,7 @@ func decodeLogPair(key, value []byte) (*raftpb.Entry, error) {
 	return e, nil
 }
 
-// append puts consecutive entries at the end of the log, replacing from the first one's index on what stood there.
+// append adds consecutive entries to the log, replacing all existing entries from the first one's index on.
 func (l *raftLog) append(b store.Batch, entries []*raftpb.Entry) {
 	first := entries[0].GetIndex()
 	if first <= l.truncated.index || first > l.last+1 {
@@ -187,7 +188,7 @@ func (l *raftLog) push(b store.Batch, e *raftpb.Entry) {
 	l.recentBytes += entrySize(e)
 }
 
-// note accounts for the row at index, which is the next one.
+// note records the term and size of the row at index, which must directly follow the last one.
 func (l *raftLog) note(index, term uint64, size int) {
 	l.last = index
 	l.sizes = append(l.sizes, uint32(size))
@@ -231,7 +232,7 @@ func (l *raftLog) truncate(b store.Batch, index uint64) {
 	b.Set(rowKey(l.shard, fsm.KindTruncated), encodePosition(l.truncated))
 }
 
-// evict drops entries up to index from memory while those in memory take more than keepBytes.
+// evict drops cached entries up to index until the cache holds at most keepBytes.
 func (l *raftLog) evict(index, keepBytes uint64) {
 	drop := 0
 	for drop < len(l.recent) && l.recentBytes > keepBytes && l.recent[drop].GetIndex() <= index {
@@ -242,10 +243,10 @@ func (l *raftLog) evict(index, keepBytes uint64) {
 	l.recent = l.recent[drop:]
 }
 
-// entrySize is about what an entry takes in a message.
+// entrySize estimates the size of an entry in a message.
 func entrySize(e *raftpb.Entry) uint64 { return uint64(len(e.Data)) + 24 }
 
-// limitSize shortens entries to maxSize, but not below one.
+// limitSize returns the longest prefix of entries that fits in maxSize, but at least one entry.
 func limitSize(entries []*raftpb.Entry, maxSize uint64) []*raftpb.Entry {
 	size := uint64(0)
 	for i, e := range entries {

@@ -10,7 +10,8 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// raftLogger passes raft's lines on. What raft calls information is debugging to an operator.
+// raftLogger adapts raft's logging to slog. Raft's info messages are logged at debug level, because operators do not
+// need them.
 type raftLogger struct{ to *slog.Logger }
 
 var _ raft.Logger = raftLogger{}

@@ -9,7 +9,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/clock"
 )
 
-// loop is the one goroutine that uses the Core.
+// loop is the only goroutine that uses the Core.
 func (h *Host) loop(ctx context.Context) error {
 	defer h.setTicker(false)
 	defer h.setStagger(false)
@@ -38,7 +38,7 @@ func (h *Host) loop(ctx context.Context) error {
 		switch {
 		case err != nil:
 			return err
-		case event == stopAsked:
+		case event == stopRequested:
 			stop, deadline = nil, time.After(h.cfg.StopTimeout)
 			h.core.Stop()
 		case event == stopOverdue:
@@ -50,29 +50,29 @@ func (h *Host) loop(ctx context.Context) error {
 type loopEvent uint8
 
 const (
-	somethingCame loopEvent = iota
-	stopAsked
+	inputArrived loopEvent = iota
+	stopRequested
 	stopOverdue
 )
 
-// next waits for something to do; if the loop is busy it only looks.
+// next waits for the next event. If busy is true, it polls without blocking.
 func (h *Host) next(stop <-chan struct{}, deadline <-chan time.Time, busy bool) (loopEvent, error) {
 	var stagger <-chan time.Time
 	if h.stagger != nil {
 		stagger = h.stagger.C
 	}
-	var look chan struct{}
+	var poll chan struct{}
 	if busy {
-		look = alwaysReady
+		poll = alwaysReady
 	}
 	select {
 	case done := <-h.durable:
-		return somethingCame, h.syncDone(done)
+		return inputArrived, h.syncDone(done)
 	default:
 	}
 	select {
 	case done := <-h.durable:
-		return somethingCame, h.syncDone(done)
+		return inputArrived, h.syncDone(done)
 	case <-h.tick:
 		h.tick = nil
 		h.quiet += h.ticks
@@ -86,16 +86,16 @@ func (h *Host) next(stop <-chan struct{}, deadline <-chan time.Time, busy bool) 
 		h.stagger = nil
 		h.core.Stagger()
 	case <-stop:
-		return stopAsked, nil
+		return stopRequested, nil
 	case <-deadline:
 		return stopOverdue, nil
 	case <-h.mail.wake:
-	case <-look:
+	case <-poll:
 	}
-	return somethingCame, nil
+	return inputArrived, nil
 }
 
-// alwaysReady is closed.
+// alwaysReady is a closed channel, so a receive from it never blocks.
 var alwaysReady = func() chan struct{} {
 	ch := make(chan struct{})
 	close(ch)
@@ -110,19 +110,19 @@ func (h *Host) syncDone(done synced) error {
 	return nil
 }
 
-// now looks at the clock, and finds out whether the loop has stood still.
+// now reads the clock and checks whether the loop has stalled since the previous reading.
 func (h *Host) now() int64 {
 	nowMS := h.cfg.Now()
 	if !h.cfg.Standstills {
 		return nowMS
 	}
-	if stoodMS := h.core.Awake(nowMS); stoodMS > 0 {
-		h.cfg.Logger.Warn("the node stood still, or its clock was put forward; that ends no lease", "for", time.Duration(stoodMS)*time.Millisecond)
+	if stalledMS := h.core.Awake(nowMS); stalledMS > 0 {
+		h.cfg.Logger.Warn("the node stalled or its clock jumped forward; no lease expires because of this", "for", time.Duration(stalledMS)*time.Millisecond)
 	}
 	return nowMS
 }
 
-// turn does one turn and hands out what came of it.
+// turn runs one turn and distributes its output.
 func (h *Host) turn() error {
 	began := time.Now()
 	turn, err := h.core.Turn(h.now())
@@ -165,7 +165,7 @@ func (h *Host) turn() error {
 	return nil
 }
 
-// checkNewIDs does a piece of a later turn's work, and says whether there was any.
+// checkNewIDs runs Core.CheckNewIDs and counts the time as work.
 func (h *Host) checkNewIDs() bool {
 	began := time.Now()
 	checked := h.core.CheckNewIDs()
@@ -174,17 +174,17 @@ func (h *Host) checkNewIDs() bool {
 }
 
 func (h *Host) dispatch(e Event) {
-	listener, keeper := h.cfg.Listener, h.cfg.Keeper
+	listener, leases := h.cfg.Listener, h.cfg.Keeper
 	switch e.Kind {
 	case LeaseWanted:
-		if keeper == nil {
+		if leases == nil {
 			h.core.LeaseHeld(e.Shard, e.Term)
 			return
 		}
-		keeper.Acquire(e.Shard, e.Term)
+		leases.Acquire(e.Shard, e.Term)
 	case SteppedDown:
-		if keeper != nil {
-			keeper.Release(e.Shard)
+		if leases != nil {
+			leases.Release(e.Shard)
 		}
 		if listener != nil && e.WasEstablished {
 			listener.OnStepDown(e.Shard)
@@ -205,7 +205,7 @@ func (h *Host) dispatch(e Event) {
 	}
 }
 
-// publish shows the last turn's replicas and the counters to other goroutines.
+// publish makes the counters and the status of the last turn's replicas visible to other goroutines.
 func (h *Host) publish() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -213,15 +213,15 @@ func (h *Host) publish() {
 		h.statuses[r.shard] = h.core.statusOf(r)
 		h.core.countRows(r)
 	}
-	if h.shape != h.core.shape {
-		h.shape = h.core.shape
+	if h.setVersion != h.core.setVersion {
+		h.setVersion = h.core.setVersion
 		maps.DeleteFunc(h.statuses, func(shard uint32, _ Status) bool { return h.core.byID[shard] == nil })
 	}
 	h.counters = h.core.Counters()
 }
 
-// setTicker starts or stops the clock ticks. An idle store has none if it is alone, and among others two at a time: to wake up is most of
-// what it costs.
+// setTicker starts or stops the tick timer. Wakeups are the main cost of an idle store, so it processes two ticks per
+// wakeup. An idle store without peers needs no ticks at all.
 func (h *Host) setTicker(on bool) {
 	switch {
 	case !on:
@@ -235,7 +235,7 @@ func (h *Host) setTicker(on bool) {
 	}
 }
 
-// setStagger starts or stops the clock of those that stand for election one after the other.
+// setStagger starts or stops the timer for staggered candidacies.
 func (h *Host) setStagger(on bool) {
 	switch {
 	case on && h.stagger == nil:
@@ -246,8 +246,8 @@ func (h *Host) setStagger(on bool) {
 	}
 }
 
-// answerEverybody leaves nobody waiting when the loop ends.
-func (h *Host) answerEverybody() {
+// failPending fails every outstanding request when the loop ends, so that no caller is left waiting.
+func (h *Host) failPending() {
 	h.mail.close()
 	h.core.Stop()
 	h.mail.drain(h.core)

@@ -2,7 +2,7 @@ package replica
 
 import "sync"
 
-// A loop that stands still must not pile up what others hand over.
+// These limits keep the mailbox from growing without bound while the loop is stalled.
 const (
 	// maxMailBytes bounds the commands that wait for the loop.
 	maxMailBytes = 64 << 20
@@ -22,19 +22,19 @@ type mailbox struct {
 	proposals []Proposal
 	bytes     int
 	calls     []func(*Core)
-	// frames and reads count those of calls that bring frames of peers, and that ask for a read.
+	// frames and reads count the elements of calls that deliver a peer's frame and that request a read, respectively.
 	frames, reads int
-	// shed counts the proposals there was no room for.
+	// shed counts the proposals that were rejected because the mailbox was full.
 	shed uint64
-	// spare slices are what the loop has emptied.
+	// spareProposals and spareCalls are drained slices kept for reuse.
 	spareProposals []Proposal
 	spareCalls     []func(*Core)
 }
 
 func newMailbox() *mailbox { return &mailbox{wake: make(chan struct{}, 1)} }
 
-// propose hands over ps together, so that the loop's next turn sees all of them, and returns those there is no room for. ok
-// is false once the mailbox is closed.
+// propose queues ps together, so that the next turn sees all of them, and returns those that did not fit. ok is false
+// once the mailbox is closed.
 func (m *mailbox) propose(ps ...Proposal) (overloaded []Proposal, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -54,7 +54,7 @@ func (m *mailbox) propose(ps ...Proposal) (overloaded []Proposal, ok bool) {
 	return overloaded, true
 }
 
-// frame is call for a peer's frame, which may be lost: it is, while maxMailFrames wait.
+// frame is like call, for a peer's frame. Raft tolerates lost messages, so fn is dropped if maxMailFrames are queued.
 func (m *mailbox) frame(fn func(*Core)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -66,7 +66,7 @@ func (m *mailbox) frame(fn func(*Core)) {
 	m.signal()
 }
 
-// read is call for a caller that waits to read.
+// read is like call, for a read request. It fails if maxMailReads are queued or the mailbox is closed.
 func (m *mailbox) read(fn func(*Core)) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -82,7 +82,7 @@ func (m *mailbox) read(fn func(*Core)) error {
 	return nil
 }
 
-// call is false once the mailbox is closed.
+// call queues fn to run on the loop. It returns false once the mailbox is closed.
 func (m *mailbox) call(fn func(*Core)) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -124,7 +124,7 @@ func (m *mailbox) drain(core *Core) {
 	m.mu.Unlock()
 }
 
-// close lets nothing more in; what is in is drained as usual.
+// close rejects further input. What is already queued can still be drained.
 func (m *mailbox) close() {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -11,19 +11,19 @@ import (
 )
 
 const (
-	// caughtUpEntries is how far behind the log's end a learner may be to become a voter, and caughtUpTicks for how long it
-	// must have been no further behind.
+	// A learner may become a voter once it has stayed within caughtUpEntries of the end of the log for caughtUpTicks.
 	caughtUpEntries = 1000
 	caughtUpTicks   = 20
-	// changeTicks is how long a proposed change of the configuration may take before it is proposed again: raft replaces
-	// by an empty entry, without saying so, what it cannot take just then.
+	// changeTicks is how long to wait for a proposed configuration change before proposing it again. Raft silently
+	// replaces a change that it cannot currently accept with an empty entry.
 	changeTicks = 10
 )
 
-// Wanted is what the control plane wants a shard's group to be, all of its replicas voters. Gen grows with every change.
+// Wanted is the membership that the control plane desires for a shard's group, with every replica a voter. Gen is the
+// placement generation, which increases with every change.
 type Wanted struct {
 	Gen uint64
-	// Replicas: the first one is to lead where nobody does.
+	// Replicas lists the members. The first is the preferred leader when the group has none.
 	Replicas []Placed
 }
 
@@ -37,8 +37,8 @@ func (w *Wanted) has(id uint64) bool {
 	return slices.ContainsFunc(w.Replicas, func(p Placed) bool { return p.ID == id })
 }
 
-// Conf is a group's configuration as applied. Outgoing is there while two configurations hold together. The slices must not
-// be changed.
+// Conf is a group's applied configuration. Outgoing is set only during a joint configuration, and holds the old
+// voters. The slices must not be modified.
 type Conf struct {
 	Voters, Learners, Outgoing []uint64
 }
@@ -50,32 +50,35 @@ func confOf(cs *raftpb.ConfState) Conf {
 	}
 }
 
-// membership is what a replica knows of what its group is to be, and on a leader how far it is on the way there.
+// membership holds a group's desired membership and, on the leader, the progress toward it.
 type membership struct {
 	wanted *Wanted
-	// told is the generation of the last Changed event of this leadership; 0: none.
-	told uint64
+	// reportedGen is the generation of this leadership's last Changed event, or 0 if there was none.
+	reportedGen uint64
 	// changeIn counts the ticks until a change may be proposed (again).
 	changeIn int
-	// caughtUp counts for each wanted learner the ticks it has not been behind.
+	// caughtUp counts, for each learner, the consecutive ticks for which it has been caught up.
 	caughtUp map[uint64]int
-	// seals is how many of sealEntries have been proposed since the configuration was applied, the last one behind sealedAt.
+	// seals is how many of the sealEntries have been proposed since the configuration was applied. sealedAt is the
+	// last index of the log just before the latest one was appended.
 	seals    int
 	sealedAt uint64
 }
 
-// sealEntries is how many empty entries follow a configuration before it counts as everybody's. Whoever has the first one
-// on its disk has been told that the configuration is committed, and so applies it; who has the second one, which was
-// sent after that was known, has what it applied on its disk too.
+// sealEntries is how many empty entries must follow a configuration before every voter is known to have it durably. A
+// replica that has the first on disk has learned that the configuration is committed, and therefore applies it. The
+// second is sent only after that is known, so a replica that has it on disk has also synced the applied configuration.
 const sealEntries = 2
 
 func (m *membership) wants(id uint64) bool { return m.wanted != nil && m.wanted.has(id) }
 
-// Want says what the control plane wants the shard's group to be; it is to be told after the start, after Add, and of every
-// change, and may be told more often. What is older than what is known, and a list that is empty, is ignored. The leader
-// drives its group there: it adds what is missing as learners, when all of them have caught up makes them voters and removes
-// what is not wanted in one change, and then tells Changed. A replica that is the first of the list and hears of no leader
-// stands for election when it is told for the first time.
+// Want sets the desired membership of the shard's group. Call it at startup, after Add, and on every change; extra
+// calls are harmless. An older generation or an empty list is ignored.
+//
+// The leader moves its group to that membership. It adds the missing replicas as learners. When all have caught up, it
+// promotes them and removes the surplus replicas in one change, and then emits a Changed event.
+//
+// On the first call, a replica that is first in the list and knows of no leader campaigns.
 func (c *Core) Want(shard uint32, w Wanted) {
 	r := c.byID[shard]
 	if r == nil || len(w.Replicas) == 0 || r.members.wanted != nil && w.Gen < r.members.wanted.Gen {
@@ -88,12 +91,12 @@ func (c *Core) Want(shard uint32, w Wanted) {
 	if first && w.Replicas[0].ID == r.id && r.votes() && r.soft.Lead == raft.None {
 		r.campaignIn = 0
 	}
-	c.touch(r)
+	c.markDirty(r)
 }
 
-// learnStores notes where replicas are, and forgets those that are neither placed nor wanted nor in the configuration. It
-// stands on disk: after a restart a group must find together also when the control plane is away, or wants something else
-// already.
+// learnStores records the stores of the placed replicas, and forgets replicas that are neither placed, desired nor in
+// the configuration. The mapping is stored on disk, because after a restart the members must find each other even if
+// the control plane is unavailable or already desires a different membership.
 func (r *replica) learnStores(placed []Placed) {
 	stores := make(map[uint64]string, len(placed))
 	for id, store := range r.stores {
@@ -105,11 +108,11 @@ func (r *replica) learnStores(placed []Placed) {
 		stores[p.ID] = p.Store
 	}
 	if !maps.Equal(stores, r.stores) {
-		r.stores, r.identityMoved = stores, true
+		r.stores, r.identityDirty = stores, true
 	}
 }
 
-// votes says whether the replica is a voter of its group as far as it knows.
+// votes reports whether the replica is a voter in its applied configuration.
 func (r *replica) votes() bool {
 	return slices.Contains(r.conf.GetVoters(), r.id) || slices.Contains(r.conf.GetVotersOutgoing(), r.id)
 }
@@ -119,14 +122,14 @@ func (r *replica) inGroup(id uint64) bool {
 		slices.Contains(r.conf.GetVotersOutgoing(), id)
 }
 
-// changing says that the leader's group is on its way to what is wanted. A leader that has heard of less than the group has
-// come to already waits to be told.
+// changing reports whether this replica leads a group that is moving to its desired membership. If the group is
+// already at a later generation than the last Want, the leader waits for a newer Want.
 func (r *replica) changing() bool {
 	wanted := r.members.wanted
-	return r.lead != nil && wanted != nil && wanted.Gen >= r.gen && r.members.told != wanted.Gen
+	return r.lead != nil && wanted != nil && wanted.Gen >= r.gen && r.members.reportedGen != wanted.Gen
 }
 
-// tickMembership lets time pass for a leader whose group is on its way.
+// tickMembership advances the timers of a membership change on the leader.
 func (c *Core) tickMembership(r *replica) {
 	if !r.changing() {
 		return
@@ -144,8 +147,8 @@ func (c *Core) tickMembership(r *replica) {
 	r.seal()
 }
 
-// seal proposes the next of sealEntries when every voter has the last one. It is called between turns, so that what stands
-// behind the log's end then was proposed after the configuration was applied.
+// seal proposes the next of the sealEntries once every voter has the previous one. It is called between turns, so any
+// entry after the current end of the log was proposed after the configuration was applied.
 func (r *replica) seal() {
 	m := &r.members
 	if !r.lead.established || r.transferTicks > 0 || m.seals == sealEntries || !r.arrived() {
@@ -154,19 +157,20 @@ func (r *replica) seal() {
 	if m.seals > 0 && !r.allHave(m.sealedAt+1) {
 		return
 	}
-	// An error means that raft does not take it now; it is proposed with the next tick.
+	// An error means that raft cannot accept the proposal now. The next tick retries it.
 	if r.node.Propose(nil) == nil {
 		m.seals, m.sealedAt = m.seals+1, r.log.last
 	}
 }
 
-// sealed says that every voter has the applied configuration on its disk. Before that the replicas that it removed must stay:
-// one that has not applied it yet would need their votes, for ever.
+// sealed reports whether every voter has the applied configuration on disk. Until then the removed replicas must not
+// be destroyed: a voter that has not applied the configuration still needs their votes, and would wait for them
+// forever.
 func (r *replica) sealed() bool {
 	return r.onlyVoter() || r.members.seals == sealEntries && r.allHave(r.members.sealedAt+1)
 }
 
-// allHave says whether every voter has the log up to index on its disk.
+// allHave reports whether every voter has the log up to index on disk.
 func (r *replica) allHave(index uint64) bool {
 	return !slices.ContainsFunc(r.conf.GetVoters(), func(id uint64) bool {
 		pr, ok := r.progress(id)
@@ -174,19 +178,20 @@ func (r *replica) allHave(index uint64) bool {
 	})
 }
 
-// asWanted says that the applied configuration is the one wanted.
+// asWanted reports whether the applied configuration has exactly the desired members.
 func (r *replica) asWanted() bool {
 	missing, learners, surplus := r.compare()
 	return len(missing)+len(learners)+len(surplus)+len(r.conf.GetVotersOutgoing()) == 0
 }
 
-// arrived says that the applied configuration is the one wanted, and that the log says so of this generation. A later leader
-// that has not heard of it yet then goes after no older one, whose replicas may be destroyed when this one has been told.
+// arrived reports whether the applied configuration is the desired one and the log has recorded its generation. That
+// record stops a later leader with an outdated Want from returning to an older membership, whose replicas may be
+// destroyed once Changed has been emitted.
 func (r *replica) arrived() bool { return r.asWanted() && r.gen == r.members.wanted.Gen }
 
-// pursueWanted does the next step towards the wanted configuration. What it proposes is taken up by raft in order; one
-// change is in flight at a time.
-func (c *Core) pursueWanted(r *replica) {
+// advanceMembership takes the next step toward the desired configuration. Raft processes its proposals in order, and
+// only one change is in flight at a time.
+func (c *Core) advanceMembership(r *replica) {
 	m := &r.members
 	if !r.changing() || !r.lead.established || len(r.conf.GetVotersOutgoing()) > 0 {
 		return
@@ -195,8 +200,8 @@ func (c *Core) pursueWanted(r *replica) {
 		if !r.sealed() {
 			return
 		}
-		m.told = m.wanted.Gen
-		c.tell(Event{Kind: Changed, Shard: r.shard, Term: r.lead.term, Gen: m.told, Conf: confOf(r.conf)})
+		m.reportedGen = m.wanted.Gen
+		c.emit(Event{Kind: Changed, Shard: r.shard, Term: r.lead.term, Gen: m.reportedGen, Conf: confOf(r.conf)})
 		return
 	}
 	if m.changeIn > 0 || r.transferTicks > 0 || c.stopping || c.anySuspect(r) {
@@ -205,7 +210,7 @@ func (c *Core) pursueWanted(r *replica) {
 	missing, learners, surplus := r.compare()
 	switch {
 	case r.asWanted():
-		c.change(r, addVoter(r.id)) // it is one: only the generation changes
+		c.change(r, addVoter(r.id)) // already a voter, so only the generation changes
 	case len(missing) > 0:
 		c.change(r, addLearner(missing[0]))
 	case !r.allCaughtUp(learners):
@@ -215,7 +220,8 @@ func (c *Core) pursueWanted(r *replica) {
 	}
 }
 
-// compare returns which wanted replicas are not in the group, which are learners, and which members are not wanted.
+// compare returns the desired replicas that are not in the group, the desired replicas that are still learners, and
+// the members that are not desired.
 func (r *replica) compare() (missing, learners, surplus []uint64) {
 	w := r.members.wanted
 	for _, p := range w.Replicas {
@@ -237,7 +243,7 @@ func (r *replica) compare() (missing, learners, surplus []uint64) {
 	return missing, learners, surplus
 }
 
-// anySuspect says whether a voter that stays is suspect: then nothing is changed.
+// anySuspect reports whether a voter that is to remain in the group is suspected. No change is made while one is.
 func (c *Core) anySuspect(r *replica) bool {
 	return slices.ContainsFunc(r.conf.GetVoters(), func(id uint64) bool {
 		return r.members.wanted.has(id) && c.suspects[r.stores[id]]
@@ -247,23 +253,25 @@ func (c *Core) anySuspect(r *replica) bool {
 func (r *replica) allCaughtUp(learners []uint64) bool {
 	return !slices.ContainsFunc(learners, func(id uint64) bool {
 		pr, ok := r.progress(id)
-		return !ok || !pr.RecentActive && !r.lead.heardOf(id) || r.members.caughtUp[id] < caughtUpTicks
+		return !ok || !pr.RecentActive && !r.lead.recentlySeen(id) || r.members.caughtUp[id] < caughtUpTicks
 	})
 }
 
-// handOver gives the leadership to a replica that stays; false if there is none to give it to.
+// handOver transfers the leadership to a voter that is to remain in the group. It returns false if there is no such
+// voter, and true if the transfer has started or must wait for one to become eligible.
 func (c *Core) handOver(r *replica) bool {
 	to := c.successor(r, r.members.wanted.has)
 	if to == raft.None {
-		// Nobody who stays is a voter yet: the next change makes some, and this replica goes with the one after it.
+		// If no remaining replica is a voter yet, the next change promotes some, and the change after it removes this
+		// replica.
 		return slices.ContainsFunc(r.conf.GetVoters(), func(id uint64) bool { return id != r.id && r.members.wanted.has(id) })
 	}
 	c.transfer(r, to)
 	return true
 }
 
-// finalChange promotes learners and removes what is surplus. A leader never removes itself: it has handed over before, or
-// makes those voters that it can hand over to.
+// finalChange returns the changes that promote the learners and remove the surplus replicas. A leader never removes
+// itself: it has either transferred its leadership already, or first promotes replicas that it can transfer it to.
 func (r *replica) finalChange(learners, surplus []uint64) []*raftpb.ConfChangeSingle {
 	var changes []*raftpb.ConfChangeSingle
 	for _, id := range learners {
@@ -285,29 +293,29 @@ func addLearner(id uint64) *raftpb.ConfChangeSingle {
 	return &raftpb.ConfChangeSingle{Type: raftpb.ConfChangeAddLearnerNode.Enum(), NodeId: &id}
 }
 
-// change proposes one change of the configuration; of more than one part, it is a joint one that ends by itself.
+// change proposes one configuration change. With several parts it is a joint change, which raft leaves automatically.
 func (c *Core) change(r *replica, changes ...*raftpb.ConfChangeSingle) {
 	if len(changes) == 0 {
 		return
 	}
 	r.members.changeIn = changeTicks
-	// An error means that raft does not take it now; it is proposed again.
+	// An error means that raft cannot accept the change now. It is proposed again after changeTicks.
 	_ = r.node.ProposeConfChange(&raftpb.ConfChangeV2{
 		Changes: changes, Context: binary.AppendUvarint(nil, r.members.wanted.Gen),
 	})
 }
 
-// noteConf takes in a configuration that an entry or a snapshot brought. A change without a generation, as the end of a
-// joint one is, leaves it.
+// noteConf records a configuration from an entry or a snapshot. A change that carries no generation, such as the end
+// of a joint configuration, leaves r.gen unchanged.
 func (r *replica) noteConf(conf *raftpb.ConfState, context []byte) {
 	r.conf, r.view = conf, confOf(conf)
 	if gen, n := binary.Uvarint(context); n > 0 {
 		r.gen = max(r.gen, gen)
 	}
-	r.members.changeIn, r.members.told, r.members.seals = 0, 0, 0
+	r.members.changeIn, r.members.reportedGen, r.members.seals = 0, 0, 0
 }
 
-// progress is what a leader knows of a replica.
+// progress returns the leader's replication progress for one replica.
 func (r *replica) progress(of uint64) (found tracker.Progress, ok bool) {
 	r.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
 		if id == of {
@@ -317,8 +325,8 @@ func (r *replica) progress(of uint64) (found tracker.Progress, ok bool) {
 	return found, ok
 }
 
-// successor is the voter a leadership is best handed to among those allowed: the one whose log is longest, not suspect; 0 if
-// there is none.
+// successor returns the best target for a leadership transfer: among the allowed voters that are replicating and not
+// suspected, the one with the longest log. It returns 0 if there is none.
 func (c *Core) successor(r *replica, allowed func(uint64) bool) uint64 {
 	best, match := raft.None, uint64(0)
 	r.node.WithProgress(func(id uint64, kind raft.ProgressType, pr tracker.Progress) {

@@ -28,7 +28,7 @@ func calmCluster(t *testing.T, seed uint64, empty int) *cluster {
 	return c
 }
 
-// until lets rounds go by, ticks with them if asked to, until something holds.
+// until runs rounds, with ticks if requested, until a condition holds.
 func (c *cluster) until(t *testing.T, rounds int, ticks bool, holds func() bool) {
 	t.Helper()
 	for range rounds {
@@ -46,8 +46,8 @@ func (c *cluster) until(t *testing.T, rounds int, ticks bool, holds func() bool)
 	t.Fatalf("it never came to that:%s", c.describe())
 }
 
-// One replica becomes three, as a node's own groups do when others join it; nothing is lost, and what comes to stand on
-// disk says where it comes from.
+// One replica grows to three, as happens when other nodes join a single node. Nothing is lost, and the stored
+// configuration records its generation.
 func TestOneReplicaBecomesThree(t *testing.T) {
 	seedElections(t, 1)
 	c, err := newCluster(1, Faults{})
@@ -99,7 +99,8 @@ func TestOneReplicaBecomesThree(t *testing.T) {
 	}
 }
 
-// The leader itself goes: it hands over first, so that its group is never without one for an election timeout.
+// A leader that is to be removed first transfers its leadership, so that its group is never leaderless for an election
+// timeout.
 func TestLeaderThatGoesHandsOverFirst(t *testing.T) {
 	c := calmCluster(t, 2, 1)
 	leader := c.leader(1)
@@ -121,7 +122,7 @@ func TestLeaderThatGoesHandsOverFirst(t *testing.T) {
 	}
 }
 
-// Nothing is changed while a voter that stays is suspect; what is behind does not become a voter.
+// Nothing changes while a remaining voter is suspected, and a lagging learner is not promoted.
 func TestChangesWaitForASuspectVoter(t *testing.T) {
 	c := calmCluster(t, 3, 1)
 	leader := c.leader(1)
@@ -144,8 +145,8 @@ func TestChangesWaitForASuspectVoter(t *testing.T) {
 	}
 }
 
-// What is older than what is known changes nothing.
-func TestOlderWishesAreIgnored(t *testing.T) {
+// A Want with an older generation changes nothing.
+func TestOlderGenerationsAreIgnored(t *testing.T) {
 	c := calmCluster(t, 4, 1)
 	was := c.plane.shards[1].wanted
 	c.replace(1, storeName(3), storeName(4))
@@ -163,8 +164,8 @@ func TestOlderWishesAreIgnored(t *testing.T) {
 	}
 }
 
-// A generation that changes nothing is in the log all the same before it is told: a leader that comes later, and has heard only
-// of the one before, does not go after that.
+// A generation that changes no member is still written to the log before it is reported, so that a later leader which
+// knows only the previous generation does not return to it.
 func TestAGenerationThatChangesNothingIsInTheLog(t *testing.T) {
 	c := calmCluster(t, 9, 1)
 	p := c.plane.shards[1]
@@ -201,7 +202,7 @@ func TestAGenerationThatChangesNothingIsInTheLog(t *testing.T) {
 	}
 }
 
-// A store that comes back under a replica's id without its disk is not listened to, nor is one that nobody knows.
+// Messages are dropped if they come from a wiped store that reuses a replica id, or from an unknown store.
 func TestMessagesOfAnotherStoreAreDropped(t *testing.T) {
 	c := calmCluster(t, 5, 0)
 	leader := c.leader(1)
@@ -233,7 +234,7 @@ func TestReplicaRemovedWithAVoteUnderWay(t *testing.T) {
 	if err := r.node.ForgetLeader(); err != nil {
 		t.Fatal(err)
 	}
-	standNow(m.core, 1)
+	campaignNow(m.core, 1)
 	c.turn(m)
 	if len(m.waits) == 0 {
 		t.Fatal("no vote waits for its sync")
@@ -245,7 +246,7 @@ func TestReplicaRemovedWithAVoteUnderWay(t *testing.T) {
 	}
 }
 
-// A stranger's message makes nobody forget where a wanted replica is that is not in the group yet.
+// A message from an unknown store does not erase the store of a desired replica that is not in the group yet.
 func TestStrangersDisplaceNobody(t *testing.T) {
 	c := calmCluster(t, 6, 1)
 	leader := c.leader(1)
@@ -282,7 +283,7 @@ func TestReplicasAreMadeOnce(t *testing.T) {
 	if err := core.Add(s); !errors.Is(err, ErrReplicaStands) {
 		t.Fatalf("added twice: %v", err)
 	}
-	core.Tick() // an empty replica stands for nothing
+	core.Tick() // an empty replica does not campaign
 	turn, err := core.Turn(1)
 	if err != nil || len(turn.Frames) > 0 {
 		t.Fatalf("turn: %+v, %v", turn, err)
@@ -332,7 +333,7 @@ func TestRemovedReplicaLeavesTheCache(t *testing.T) {
 	}
 }
 
-// Whatever a crash leaves of a removal: either the replica stands as it was, or it is gone for good with its id.
+// After a crash at any point of a removal, the replica is either intact or permanently gone, together with its id.
 func TestCrashInARemoval(t *testing.T) {
 	for stop := range 4 {
 		for keep := 0; ; keep++ {

@@ -10,47 +10,51 @@ import (
 )
 
 const (
-	// pressureInterval is how often an engine that is written to is asked how it keeps up.
+	// pressureInterval is how often the engine's write pressure is sampled while there are writes.
 	pressureInterval = 250 * time.Millisecond
-	// pressedBytes is how much new work is taken in between two answers under the slightest pressure: about what the machine
-	// of docs/performance.md takes in at its best.
+	// pressedBytes is the capacity for new work per pressureInterval under the lowest nonzero pressure. It is about
+	// the peak rate of the machine described in docs/performance.md.
 	pressedBytes = 4 << 20
-	// maxOverdraft bounds what is remembered of room that was overdrawn, and so for how long new work may wait for it.
+	// maxOverdraft limits the overdraft that is carried over to the next interval, and thus how long it can delay new
+	// work.
 	maxOverdraft = 2 << 20
-	// reserveBytes bounds what each room has for urgent work even if others have overdrawn it: some 300 small jobs.
+	// reserveBytes limits the capacity that each interval reserves for urgent work, even if other work has overdrawn
+	// the rest. It is enough for about 300 small jobs.
 	reserveBytes = 64 << 10
 )
 
-// SetRoom says how many bytes of new work may be taken in until it is said again; math.MaxInt: any. What has waited for too long is
-// refused as ever, see Config.Patience. While there is any room each shard takes a command of any size: what that overdraws comes off the next.
-// Half of each room, up to reserveBytes, is a reserve: as far as that goes, urgent work waits neither for an overdraft nor for the less
-// urgent, but goes with accepted work. The reserve is overdrawn in the same way.
+// SetRoom sets the capacity for new work: how many bytes may be admitted until the next call, or math.MaxInt for no
+// limit. New work is still rejected when the queue delay is too long; see Config.Patience. While any capacity remains,
+// each shard admits at least one command of any size, and the overdraft is subtracted from the next capacity.
+//
+// Half of the capacity, up to reserveBytes, is a reserve. While it lasts, urgent work is queued with accepted work,
+// and so waits neither for an overdraft nor for less urgent work. The reserve can be overdrawn in the same way.
 func (c *Core) SetRoom(bytes int) {
 	if bytes == math.MaxInt {
-		c.freshRoom, c.reserve = bytes, 0
+		c.sheddableCapacity, c.reserve = bytes, 0
 	} else {
-		c.freshRoom, c.reserve = bytes-overdraft(c.freshRoom), min(bytes/2, reserveBytes)-overdraft(c.reserve)
+		c.sheddableCapacity, c.reserve = bytes-overdraft(c.sheddableCapacity), min(bytes/2, reserveBytes)-overdraft(c.reserve)
 	}
 	c.reserveFirst++
 	for i := range c.all {
-		if r := c.all[(c.reserveFirst+i)%len(c.all)]; len(r.queue.fresh.waiting) > 0 {
+		if r := c.all[(c.reserveFirst+i)%len(c.all)]; len(r.queue.sheddable.waiting) > 0 {
 			c.advanceUrgent(r)
-			c.touch(r)
+			c.markDirty(r)
 		}
 	}
 }
 
-// overdraft is what is remembered of a room of which so much is left.
+// overdraft returns the deficit to carry over from an interval that ended with left bytes of capacity.
 func overdraft(left int) int { return min(max(-left, 0), maxOverdraft) }
 
-// advanceUrgent spends the reserve on a shard's urgent work that waits, oldest first. So none waits while anything is left of the reserve, and
-// what comes then passes nothing of its own priority.
+// advanceUrgent spends the reserve on a shard's queued urgent work, oldest first. No urgent work therefore waits while
+// some reserve remains, so a new arrival cannot overtake work of its own priority.
 func (c *Core) advanceUrgent(r *replica) {
 	if c.reserve <= 0 {
 		return
 	}
 	r.queue.advance(func(w queued) bool {
-		if !c.hasReserve(w.patience) {
+		if !c.hasReserve(w.maxDelay) {
 			return false
 		}
 		c.spendReserve(w.Proposal)
@@ -58,54 +62,54 @@ func (c *Core) advanceUrgent(r *replica) {
 	})
 }
 
-// hasReserve says whether new work of that patience may go with accepted work now.
-func (c *Core) hasReserve(patience time.Duration) bool {
-	return c.reserve > 0 && c.cfg.UrgentPatience > 0 && patience >= c.cfg.UrgentPatience
+// hasReserve reports whether new work with the given maximum queue delay may use the reserve now.
+func (c *Core) hasReserve(maxDelay time.Duration) bool {
+	return c.reserve > 0 && c.cfg.UrgentPatience > 0 && maxDelay >= c.cfg.UrgentPatience
 }
 
 func (c *Core) spendReserve(p Proposal) {
-	bytes := roomOf([]Proposal{p})
+	bytes := capacityUsed([]Proposal{p})
 	c.reserve -= bytes
-	c.freshRoom -= bytes
+	c.sheddableCapacity -= bytes
 }
 
-// roomOf is how much room new work takes.
-func roomOf(fresh []Proposal) (bytes int) {
-	for _, p := range fresh {
+// capacityUsed returns how much capacity the given new work consumes.
+func capacityUsed(sheddable []Proposal) (bytes int) {
+	for _, p := range sheddable {
 		bytes += max(len(p.Encoded), len(p.Command.GetCreateJobs().GetItems())*fsm.LeastJobBytes)
 	}
 	return bytes
 }
 
-// roomUnder is the room under an engine's pressure, in percent: one that does not keep up would soon hold back everything, and with it
-// the loop.
-func roomUnder(percent int) int {
+// capacityUnder returns the capacity for new work at the given engine pressure, in percent. Without this limit, an
+// engine that falls behind would soon stall all writes, and the loop with them.
+func capacityUnder(percent int) int {
 	if percent <= 0 {
 		return math.MaxInt
 	}
 	return pressedBytes * max(0, 100-percent) / 100
 }
 
-// watchPressure asks how the engine and the node keep up: after turns that have written something, so that an idle store is left
-// alone, and for as long as they do not.
+// watchPressure samples the load on the engine and the node, and sets the capacity for new work. It samples after
+// turns that wrote something, so that an idle store costs nothing, and continuously while the capacity is limited.
 func (h *Host) watchPressure(ctx context.Context, engine store.Engine) error {
-	asked, worked := time.Now(), h.worked.Load()
-	for room := math.MaxInt; ; {
-		if room == math.MaxInt {
+	sampled, worked := time.Now(), h.worked.Load()
+	for capacity := math.MaxInt; ; {
+		if capacity == math.MaxInt {
 			select {
 			case <-ctx.Done():
 				return nil
 			case <-h.turned:
 			}
 		}
-		bytes := roomUnder(engine.Metrics().Pressure)
+		bytes := capacityUnder(engine.Metrics().Pressure)
 		if h.cfg.Room != nil {
 			now, total := time.Now(), h.worked.Load()
-			bytes = min(bytes, h.cfg.Room(float64(total-worked)/float64(max(now.Sub(asked), 1))))
-			asked, worked = now, total
+			bytes = min(bytes, h.cfg.Room(float64(total-worked)/float64(max(now.Sub(sampled), 1))))
+			sampled, worked = now, total
 		}
 		h.mail.call(func(c *Core) { c.SetRoom(bytes) })
-		room = bytes
+		capacity = bytes
 		select {
 		case <-ctx.Done():
 			return nil

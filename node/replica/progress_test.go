@@ -12,9 +12,9 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// A leader knows how far each replica of its group is: those that answer have everything, the one that is gone lacks what came
-// since. A follower knows nothing, and a host that has ended says so.
-func TestALeaderTellsHowFarReplicasAre(t *testing.T) {
+// A leader knows the progress of each replica: those that respond have the whole log, and a stopped one lacks the
+// entries since it stopped. A follower reports nothing, and a stopped host returns an error.
+func TestALeaderReportsReplicaProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fleet{t: t, hosts: map[string]*fleetHost{}, changed: map[string]Conf{}}
 		wanted := Wanted{Gen: 1, Replicas: []Placed{{1, "store-1"}, {2, "store-2"}, {3, "store-3"}}}

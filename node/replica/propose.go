@@ -11,26 +11,26 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// flight is the entry of this leadership that is proposed and not yet applied; there is at most one. It keeps the
-// commands decoded, so that the leader need not decode its own entry.
-type flight struct {
+// inflightEntry is an entry that this leader has proposed and not yet applied. A shard has at most one. It keeps the
+// commands in decoded form, so that the leader need not decode its own entry.
+type inflightEntry struct {
 	term uint64
 	// index is 0 until raft has placed the entry in the log.
 	index       uint64
 	entry       *storagev1.Entry
 	proposals   []Proposal
 	leaderStart bool
-	// relaxed: all of the proposals are.
+	// relaxed is true if the replica is its group's only member and all the proposals are Relaxed.
 	relaxed bool
-	// idsChecked: CheckNewIDs has seen it.
+	// idsChecked is true once CheckNewIDs has processed the entry.
 	idsChecked bool
 }
 
-// proposeNext proposes the shard's next entry, unless one is in flight: first the leadership's own, then, once it is
-// established, what waits in the queue.
+// proposeNext proposes the shard's next entry, unless one is in flight. The first entry of a leadership is
+// LeaderStart. Queued commands follow once the leadership is established.
 func (c *Core) proposeNext(r *replica, stampMS int64) {
-	r.queue.fresh.stamp(stampMS)
-	if r.flight != nil || r.transferTicks > 0 || c.stopping {
+	r.queue.sheddable.stamp(stampMS)
+	if r.inflight != nil || r.transferTicks > 0 || c.stopping {
 		return
 	}
 	if !r.lead.startProposed {
@@ -40,15 +40,15 @@ func (c *Core) proposeNext(r *replica, stampMS int64) {
 	if !r.lead.established {
 		return
 	}
-	cut := r.queue.next(c.freshShare)
+	cut := r.queue.next(c.sheddableShare)
 	if cut.commands() == 0 {
 		return
 	}
 	batch := r.queue.proposals(cut)
-	f := &flight{term: r.lead.term, proposals: batch}
+	f := &inflightEntry{term: r.lead.term, proposals: batch}
 	f.entry = &storagev1.Entry{
 		Term: f.term, StampMs: stampMS, Commands: make([]*storagev1.Command, len(batch)), Everywhere: r.matched(),
-		ResumedMs: c.standstills.resumedMS(),
+		ResumedMs: c.stalls.resumedMS(),
 	}
 	data := appendEntryHead(make([]byte, 0, cut.bytes()+len(batch)*4+32), f.term, stampMS)
 	f.relaxed = r.onlyVoter() && len(r.conf.Learners) == 0
@@ -62,7 +62,7 @@ func (c *Core) proposeNext(r *replica, stampMS int64) {
 		return
 	}
 	c.readAhead(r, f.entry)
-	c.freshRoom -= roomOf(batch[cut.accepted:])
+	c.sheddableCapacity -= capacityUsed(batch[cut.accepted:])
 	for i := range batch {
 		batch[i].Encoded = nil
 	}
@@ -71,7 +71,7 @@ func (c *Core) proposeNext(r *replica, stampMS int64) {
 	c.countEntry(len(batch), len(data))
 }
 
-// readAhead has the rows read that claims pick and that the cache had no room for.
+// readAhead prefetches the rows that the entry's claims select and that are not in the cache.
 func (c *Core) readAhead(r *replica, e *storagev1.Entry) {
 	if c.cfg.ReadAhead == nil {
 		return
@@ -85,11 +85,12 @@ func (c *Core) readAhead(r *replica, e *storagev1.Entry) {
 	}
 }
 
-// CheckNewIDs uses a moment in which there is nothing to do: for one entry that waits for the disk or for its peers, it finds out whether
-// the ids of new jobs are free. It returns whether there was such an entry. Nothing depends on it.
+// CheckNewIDs uses idle time to do part of a later turn's work. For one entry that is waiting for the disk or for
+// peers, it checks whether the ids of the new jobs are unused. It reports whether there was such an entry. This is
+// only an optimization and affects no result.
 func (c *Core) CheckNewIDs() bool {
 	for _, r := range c.worked {
-		if f := r.flight; f != nil && !f.idsChecked && !r.gone && slices.ContainsFunc(f.entry.Commands, createsJobs) {
+		if f := r.inflight; f != nil && !f.idsChecked && !r.gone && slices.ContainsFunc(f.entry.Commands, createsJobs) {
 			f.idsChecked = true
 			r.rows.NoteMissing(newJobKeys(f.entry))
 			return true
@@ -114,11 +115,11 @@ func newJobKeys(e *storagev1.Entry) iter.Seq[[]byte] {
 
 func (c *Core) proposeLeaderStart(r *replica, stampMS int64) {
 	start := &storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: r.lead.term, Store: c.cfg.Store}}
-	f := &flight{term: r.lead.term, leaderStart: true}
+	f := &inflightEntry{term: r.lead.term, leaderStart: true}
 	f.entry = &storagev1.Entry{Term: f.term, StampMs: stampMS, Commands: []*storagev1.Command{start}}
 	data, err := f.entry.MarshalVT()
 	if err != nil {
-		panic(err) // our own message
+		panic(err) // we built this message, so it always encodes
 	}
 	r.lead.startProposed = r.propose(f, data)
 }
@@ -132,19 +133,20 @@ func (c *Core) countEntry(commands, bytes int) {
 	}
 }
 
-// propose is false if raft does not take it: it has stepped down, which the next Ready tells, or hands over leadership.
-func (r *replica) propose(f *flight, data []byte) bool {
+// propose passes an entry to raft. It returns false if raft drops it, either because it is transferring leadership or
+// because it has stepped down, which the next Ready reports.
+func (r *replica) propose(f *inflightEntry, data []byte) bool {
 	if err := r.node.Propose(data); err != nil {
 		return false
 	}
-	r.flight = f
+	r.inflight = f
 	return true
 }
 
-// placeFlight finds the index of the flight among entries that are appended. Entries of this term that carry commands
-// are this leadership's, in the order they were proposed.
-func (r *replica) placeFlight(entries []*raftpb.Entry) {
-	f := r.flight
+// locateInflight finds the index of the in-flight entry among newly appended entries. Entries of this term that carry
+// commands were proposed by this leadership, and appear in the order of their proposal.
+func (r *replica) locateInflight(entries []*raftpb.Entry) {
+	f := r.inflight
 	if f == nil || f.index != 0 {
 		return
 	}
@@ -156,36 +158,37 @@ func (r *replica) placeFlight(entries []*raftpb.Entry) {
 	}
 }
 
-// appendsRelaxed says whether entries are the flight, and that need not wait for the disk.
+// appendsRelaxed reports whether entries consists of just the in-flight entry, and that entry need not wait for a
+// sync.
 func (r *replica) appendsRelaxed(entries []*raftpb.Entry) bool {
-	return r.flight != nil && r.flight.relaxed && len(entries) == 1 && r.flight.index == entries[0].GetIndex()
+	return r.inflight != nil && r.inflight.relaxed && len(entries) == 1 && r.inflight.index == entries[0].GetIndex()
 }
 
-// takeFlight returns the flight if e is its entry.
-func (r *replica) takeFlight(e *raftpb.Entry) *flight {
-	f := r.flight
+// takeInflight clears and returns the in-flight entry if it is e, and returns nil otherwise.
+func (r *replica) takeInflight(e *raftpb.Entry) *inflightEntry {
+	f := r.inflight
 	if f == nil || f.index != e.GetIndex() || f.term != e.GetTerm() {
 		return nil
 	}
-	r.flight = nil
+	r.inflight = nil
 	return f
 }
 
-// failFlight answers the callers of an entry whose fate is not known.
-func (c *Core) failFlight(r *replica) {
-	if r.flight == nil {
+// failInflight fails the commands of the in-flight entry with ErrAmbiguous.
+func (c *Core) failInflight(r *replica) {
+	if r.inflight == nil {
 		return
 	}
-	for _, p := range r.flight.proposals {
+	for _, p := range r.inflight.proposals {
 		c.counters.Ambiguous++
 		c.out.Results = append(c.out.Results, Delivery{done: p.Done, err: ErrAmbiguous})
 	}
-	r.flight = nil
+	r.inflight = nil
 }
 
-// refuseQueue answers the callers of commands that were never proposed.
+// refuseQueue fails all queued commands, none of which has been proposed, with err.
 func (c *Core) refuseQueue(r *replica, err error) {
-	for _, l := range []lane{r.queue.accepted, r.queue.fresh} {
+	for _, l := range []lane{r.queue.accepted, r.queue.sheddable} {
 		for _, p := range l.waiting {
 			c.refuse(p.Proposal, err)
 		}
@@ -194,8 +197,8 @@ func (c *Core) refuseQueue(r *replica, err error) {
 	r.queue = queue{}
 }
 
-// appendEntryHead, appendEntryCommand and appendEntryTail write a storagev1.Entry around commands that are encoded already;
-// the bytes are those MarshalVT would make.
+// appendEntryHead, appendEntryCommand and appendEntryTail encode a storagev1.Entry from commands that are already
+// encoded. They produce the same bytes as MarshalVT.
 func appendEntryHead(b []byte, term uint64, stampMS int64) []byte {
 	b = binary.AppendUvarint(append(b, 1<<3), term)
 	if stampMS == 0 {

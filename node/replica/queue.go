@@ -2,10 +2,11 @@ package replica
 
 import "time"
 
-// queue holds the commands of a shard that wait for an entry: what the work already accepted needs, and new work behind
-// it. The order within each is kept; urgent work may advance from the second to the first.
+// queue holds a shard's commands until they are proposed. It has two lanes. The accepted lane holds commands that
+// already accepted work depends on, and is served first. The sheddable lane holds new work, which may be rejected
+// under load. Each lane preserves order, but urgent work may move from the sheddable lane to the accepted one.
 type queue struct {
-	accepted, fresh lane
+	accepted, sheddable lane
 }
 
 // lane is a first-in, first-out part of a queue.
@@ -16,43 +17,43 @@ type lane struct {
 
 type queued struct {
 	Proposal
-	patience time.Duration
-	// sinceMS is the stamp of the first turn that found it here, 0 before that.
+	maxDelay time.Duration
+	// sinceMS is the timestamp of the first turn that saw the command, or 0 before that turn.
 	sinceMS int64
 }
 
-// reservedPart of the store's queues, one in so many, is room that new work leaves to accepted work.
-const reservedPart = 4
+// New work must leave 1/reservedDivisor of Config.StoreQueueBytes free for accepted work.
+const reservedDivisor = 4
 
-func (q *queue) len() int { return len(q.accepted.waiting) + len(q.fresh.waiting) }
+func (q *queue) len() int { return len(q.accepted.waiting) + len(q.sheddable.waiting) }
 
-// push lets a proposal in, or says that there is no room for it. See Config.Patience.
-func (q *queue) push(p Proposal, patience time.Duration, cfg *Config, nowMS int64) bool {
+// push adds a proposal to its lane, and reports whether it was admitted. See Config.Patience.
+func (q *queue) push(p Proposal, maxDelay time.Duration, cfg *Config, nowMS int64) bool {
 	l := &q.accepted
-	if patience > 0 {
-		l = &q.fresh
-		if l.ageMS(nowMS) > patience.Milliseconds() {
+	if maxDelay > 0 {
+		l = &q.sheddable
+		if l.ageMS(nowMS) > maxDelay.Milliseconds() {
 			return false
 		}
 	}
 	if len(l.waiting) >= cfg.QueueCommands || l.bytes+len(p.Encoded) > cfg.QueueBytes {
 		return false
 	}
-	l.add(queued{Proposal: p, patience: patience})
+	l.add(queued{Proposal: p, maxDelay: maxDelay})
 	return true
 }
 
-// advance moves the new work that passes, which is asked in its order, behind the accepted work.
+// advance calls passes for each sheddable command in order, and moves those that pass to the end of the accepted lane.
 func (q *queue) advance(passes func(queued) bool) {
 	var left lane
-	for _, w := range q.fresh.waiting {
+	for _, w := range q.sheddable.waiting {
 		if passes(w) {
 			q.accepted.add(w)
 		} else {
 			left.add(w)
 		}
 	}
-	q.fresh = left
+	q.sheddable = left
 }
 
 func (l *lane) add(w queued) {
@@ -60,38 +61,39 @@ func (l *lane) add(w queued) {
 	l.bytes += len(w.Encoded)
 }
 
-// cut is what goes into an entry: so many commands from the head of each lane, with the size of their encodings.
+// cut selects the commands for one entry: a count from the head of each lane, and their encoded size.
 type cut struct {
-	accepted, fresh           int
-	acceptedBytes, freshBytes int
+	accepted, sheddable           int
+	acceptedBytes, sheddableBytes int
 }
 
-func (c cut) commands() int { return c.accepted + c.fresh }
+func (c cut) commands() int { return c.accepted + c.sheddable }
 
-func (c cut) bytes() int { return c.acceptedBytes + c.freshBytes }
+func (c cut) bytes() int { return c.acceptedBytes + c.sheddableBytes }
 
-// next is what the next entry takes: accepted work as much as fits, new work of at most freshBytes, with a command or more
-// whenever there is any, unless freshBytes is 0 or less.
-func (q *queue) next(freshBytes int) (c cut) {
+// next selects the commands for the next entry: as much accepted work as fits, then up to sheddableBytes of new work.
+// If sheddableBytes is positive and accepted work has not reached maxEntryBytes, it takes at least one queued command
+// of new work.
+func (q *queue) next(sheddableBytes int) (c cut) {
 	commands := maxEntryCommands
-	if len(q.fresh.waiting) > 0 && freshBytes > 0 {
+	if len(q.sheddable.waiting) > 0 && sheddableBytes > 0 {
 		commands--
 	}
 	c.accepted, c.acceptedBytes = q.accepted.fit(commands, maxEntryBytes)
-	if freshBytes <= 0 || c.accepted > 0 && c.acceptedBytes >= maxEntryBytes {
-		return c // a large one goes alone
+	if sheddableBytes <= 0 || c.accepted > 0 && c.acceptedBytes >= maxEntryBytes {
+		return c // a large command gets an entry to itself
 	}
-	c.fresh, c.freshBytes = q.fresh.fit(maxEntryCommands-c.accepted, min(freshBytes, maxEntryBytes-c.acceptedBytes))
+	c.sheddable, c.sheddableBytes = q.sheddable.fit(maxEntryCommands-c.accepted, min(sheddableBytes, maxEntryBytes-c.acceptedBytes))
 	return c
 }
 
-// proposals are those of a cut.
+// proposals returns the proposals that c selects.
 func (q *queue) proposals(c cut) []Proposal {
 	batch := make([]Proposal, 0, c.commands())
 	for _, w := range q.accepted.waiting[:c.accepted] {
 		batch = append(batch, w.Proposal)
 	}
-	for _, w := range q.fresh.waiting[:c.fresh] {
+	for _, w := range q.sheddable.waiting[:c.sheddable] {
 		batch = append(batch, w.Proposal)
 	}
 	return batch
@@ -100,14 +102,14 @@ func (q *queue) proposals(c cut) []Proposal {
 // drop removes a cut.
 func (q *queue) drop(c cut) {
 	q.accepted.drop(c.accepted, c.acceptedBytes)
-	q.fresh.drop(c.fresh, c.freshBytes)
+	q.sheddable.drop(c.sheddable, c.sheddableBytes)
 }
 
-// fit is how many commands from the head of the lane there is room for; the first goes whatever its size.
-func (l *lane) fit(commands, room int) (n, bytes int) {
+// fit returns how many commands from the head of the lane fit the limits. The first is included whatever its size.
+func (l *lane) fit(commands, capacity int) (n, bytes int) {
 	for n < len(l.waiting) && n < commands {
 		size := len(l.waiting[n].Encoded)
-		if n > 0 && bytes+size > room {
+		if n > 0 && bytes+size > capacity {
 			break
 		}
 		bytes += size
@@ -125,7 +127,7 @@ func (l *lane) drop(n, bytes int) {
 	}
 }
 
-// stamp notes when a turn first saw what has come since the last one.
+// stamp sets sinceMS on the commands that have arrived since the previous turn.
 func (l *lane) stamp(nowMS int64) {
 	for i := len(l.waiting) - 1; i >= 0 && l.waiting[i].sinceMS == 0; i-- {
 		l.waiting[i].sinceMS = nowMS

@@ -11,7 +11,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// newWork treats commands named new… as new work, with as many milliseconds of patience as the name has letters.
+// newWork treats commands named new… as new work, with a maximum queue delay of one millisecond per letter of the
+// name.
 func newWork(c *Config) {
 	c.Patience = func(cmd *storagev1.Command) time.Duration {
 		if !strings.HasPrefix(cmd.RequestId, "new") {
@@ -21,7 +22,7 @@ func newWork(c *Config) {
 	}
 }
 
-// What accepted work needs overtakes new work, which has its part of every turn all the same.
+// Commands for accepted work overtake new work, which still gets its share of every turn.
 func TestAcceptedWorkGoesFirst(t *testing.T) {
 	var entries []int
 	s := newSolo(t, func(c *Config) {
@@ -31,7 +32,7 @@ func TestAcceptedWorkGoesFirst(t *testing.T) {
 	s.propose("flight")
 	s.turn()
 	for i := range 3 {
-		s.propose(fmt.Sprintf("new %d", i) + strings.Repeat(" ", freshTurnBytes/2))
+		s.propose(fmt.Sprintf("new %d", i) + strings.Repeat(" ", sheddableTurnBytes/2))
 	}
 	for i := range 2 * maxEntryCommands {
 		s.propose(fmt.Sprint("old ", i))
@@ -56,16 +57,16 @@ func TestAcceptedWorkGoesFirst(t *testing.T) {
 	}
 }
 
-// New work is refused once what stands before it has waited for longer than it would: the less urgent sooner. Accepted work
-// is not.
-func TestNewWorkIsShedByItsPatience(t *testing.T) {
+// New work is shed once the queue delay exceeds its maximum, so less urgent work is shed sooner. Accepted work is
+// never shed for delay.
+func TestNewWorkIsShedByQueueDelay(t *testing.T) {
 	s := newSolo(t, newWork)
 	s.settle()
 	s.propose("new head") // waits for the lease
 	s.turn()
 	waited := func(ms int) {
 		s.stamp += int64(ms) - 1
-		standNow(s.core, 1) // work for a turn
+		campaignNow(s.core, 1) // work for a turn
 		s.turn()
 	}
 	waited(7)
@@ -104,8 +105,8 @@ func TestIdleTimeIsNotWaited(t *testing.T) {
 	}
 }
 
-// Accepted work has room in the store when new work has filled its part.
-func TestNewWorkLeavesRoom(t *testing.T) {
+// Accepted work can still be queued when new work has filled its share of the store's queues.
+func TestNewWorkLeavesCapacityForAcceptedWork(t *testing.T) {
 	s := newSolo(t, func(c *Config) {
 		newWork(c)
 		c.StoreQueueBytes = 4 << 20
@@ -132,32 +133,32 @@ func TestNewWorkLeavesRoom(t *testing.T) {
 	}
 }
 
-// An engine that does not keep up holds new work back, in part or wholly, until it says that it does. Accepted work goes on.
+// Engine pressure throttles or stops new work until it subsides. Accepted work continues.
 func TestPressureHoldsNewWorkBack(t *testing.T) {
 	var entries []int
 	s := newSolo(t, func(c *Config) {
 		newWork(c)
 		c.Hooks.Entry = func(commands, _ int) { entries = append(entries, commands) }
 	}).established()
-	s.core.SetRoom(roomUnder(100))
+	s.core.SetRoom(capacityUnder(100))
 	for range 4 {
 		s.propose("new" + strings.Repeat(" ", pressedBytes/100*2/3))
 	}
 	s.propose("old")
 	s.settle()
 	s.wantGot("old: 1")
-	s.core.SetRoom(roomUnder(100))
+	s.core.SetRoom(capacityUnder(100))
 	if !s.core.HasWork() {
 		t.Error("no turn follows, in which the next question is asked")
 	}
 	s.settle()
 	s.wantGot()
-	s.core.SetRoom(roomUnder(99))
+	s.core.SetRoom(capacityUnder(99))
 	s.settle()
 	if len(s.got) != 2 {
 		t.Errorf("%d commands went into the room for one and a half", len(s.got))
 	}
-	s.core.SetRoom(roomUnder(0))
+	s.core.SetRoom(capacityUnder(0))
 	s.settle()
 	if len(s.got) != 4 {
 		t.Errorf("%d of 4 commands were answered without pressure", len(s.got))
@@ -170,7 +171,7 @@ func TestPressureHoldsNewWorkBack(t *testing.T) {
 	}
 }
 
-func TestRoomThatWasOverdrawnComesOffTheNext(t *testing.T) {
+func TestOverdraftReducesTheNextCapacity(t *testing.T) {
 	s := newSolo(t, newWork).established()
 	s.core.SetRoom(1000)
 	for range 2 {
@@ -229,7 +230,7 @@ func TestUrgentWorkHasAReserve(t *testing.T) {
 	s.core.SetRoom(10_000)
 	want("the next reserve", "d")
 
-	// The overdraft is paid off with the other half of each room, however much urgent work comes.
+	// The overdraft is paid off with the other half of each interval's capacity, however much urgent work arrives.
 	for range 20 {
 		s.core.SetRoom(10_000)
 		propose("more", 5000)
@@ -249,7 +250,7 @@ func TestUrgentWorkIsNotRefusedForWhatWaitsBeforeIt(t *testing.T) {
 	s.propose("new low")
 	s.settle()
 	s.stamp += 60_000
-	s.core.freshRoom = -maxOverdraft
+	s.core.sheddableCapacity = -maxOverdraft
 	s.core.SetRoom(10_000)
 	s.settle()
 	s.propose("new late")
@@ -258,10 +259,10 @@ func TestUrgentWorkIsNotRefusedForWhatWaitsBeforeIt(t *testing.T) {
 	s.wantGot("new late: "+ErrOverloaded.Error(), "new urgent: 1")
 }
 
-func TestSmallJobsTakeRoomByTheirNumber(t *testing.T) {
+func TestSmallJobsUseCapacityByTheirNumber(t *testing.T) {
 	create := &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: make([]*storagev1.CreateJob, 10)}}
 	for encoded, want := range map[int]int{500: 10 * fsm.LeastJobBytes, 5000: 5000} {
-		if got := roomOf([]Proposal{{Command: create, Encoded: make([]byte, encoded)}}); got != want {
+		if got := capacityUsed([]Proposal{{Command: create, Encoded: make([]byte, encoded)}}); got != want {
 			t.Errorf("ten jobs in %d bytes take %d, want %d", encoded, got, want)
 		}
 	}

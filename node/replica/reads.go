@@ -8,131 +8,133 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// reads are a shard's callers that wait until the applied state shows everything acknowledged before they asked.
+// reads holds a shard's pending linearizable reads. Each waits until the applied state includes everything that was
+// acknowledged before it arrived.
 type reads struct {
-	// fresh have not been asked for yet.
-	fresh []func(error)
-	asked []readBatch
+	// pending are the reads for which no read index has been requested yet.
+	pending   []func(error)
+	requested []readBatch
 }
 
-// readBatch is those who came for one question to raft.
+// readBatch holds the reads that share one read index request.
 type readBatch struct {
 	id    uint64
 	dones []func(error)
-	// index is the answer, 0 while there is none.
+	// index is the read index that raft returned, or 0 until it has.
 	index uint64
-	// ticks since it was asked: a question may be lost without notice.
+	// ticks counts the ticks since the latest request. Raft may silently lose a request.
 	ticks int
-	// age is the ticks since the first question.
+	// age counts the ticks since the first request.
 	age int
 }
 
 func (q *reads) count() int {
-	n := len(q.fresh)
-	for _, b := range q.asked {
+	n := len(q.pending)
+	for _, b := range q.requested {
 		n += len(b.dones)
 	}
 	return n
 }
 
-// overdue says that a question has had no answer for a tick, and counts anew.
+// overdue reports whether a request has had no response for a tick. If so, it restarts the timers.
 func (q *reads) overdue() bool {
-	if !slices.ContainsFunc(q.asked, func(b readBatch) bool { return b.index == 0 && b.ticks > 0 }) {
+	if !slices.ContainsFunc(q.requested, func(b readBatch) bool { return b.index == 0 && b.ticks > 0 }) {
 		return false
 	}
-	for i := range q.asked {
-		q.asked[i].ticks = 0
+	for i := range q.requested {
+		q.requested[i].ticks = 0
 	}
 	return true
 }
 
 func (q *reads) tick() {
-	for i := range q.asked {
-		q.asked[i].ticks++
-		q.asked[i].age++
+	for i := range q.requested {
+		q.requested[i].ticks++
+		q.requested[i].age++
 	}
 }
 
-// learn notes raft's answer to a question. It is one for everybody who had come when it was asked.
+// learn records a read index from raft. It is valid for every read that had arrived when it was requested.
 func (q *reads) learn(rs raft.ReadState, nonce [8]byte) {
 	if len(rs.RequestCtx) != readContextLen || !bytes.Equal(rs.RequestCtx[8:], nonce[:]) {
 		return
 	}
 	id := binary.BigEndian.Uint64(rs.RequestCtx)
-	for i := range q.asked {
-		if b := &q.asked[i]; b.id <= id && b.index == 0 {
+	for i := range q.requested {
+		if b := &q.requested[i]; b.id <= id && b.index == 0 {
 			b.index = rs.Index
 		}
 	}
 }
 
-// askReadIndex asks raft for those who came since the last turn, and again for those whose question got no answer. A
-// leader asks nothing before it is established: raft may know less as committed than was acknowledged. A follower's
-// question goes to its leader, if it has one, and is given up after readTicks.
-func (c *Core) askReadIndex(r *replica) {
-	if r.lead != nil && !r.lead.established || len(r.reads.fresh)+len(r.reads.asked) == 0 {
+// requestReads requests a read index for the reads that arrived since the last turn, and repeats overdue requests. A
+// leader makes no request until it is established, because until then raft's commit index may be behind what was
+// acknowledged. A follower's request goes to its leader, if it has one, and expires after readTicks.
+func (c *Core) requestReads(r *replica) {
+	if r.lead != nil && !r.lead.established || len(r.reads.pending)+len(r.reads.requested) == 0 {
 		return
 	}
 	if r.lead == nil {
-		c.giveUpReads(r)
+		c.expireReads(r)
 	}
 	if r.reads.overdue() {
-		c.ask(r)
+		c.requestReadIndex(r)
 	}
-	if len(r.reads.fresh) > 0 {
-		r.reads.asked = append(r.reads.asked, readBatch{id: c.ask(r), dones: r.reads.fresh})
-		r.reads.fresh = nil
+	if len(r.reads.pending) > 0 {
+		r.reads.requested = append(r.reads.requested, readBatch{id: c.requestReadIndex(r), dones: r.reads.pending})
+		r.reads.pending = nil
 	}
 }
 
-// giveUpReads fails what a follower has waited too long for.
-func (c *Core) giveUpReads(r *replica) {
-	r.reads.asked = slices.DeleteFunc(r.reads.asked, func(b readBatch) bool {
+// expireReads fails a follower's reads that have waited for readTicks.
+func (c *Core) expireReads(r *replica) {
+	r.reads.requested = slices.DeleteFunc(r.reads.requested, func(b readBatch) bool {
 		if b.age < readTicks || b.index != 0 && b.index <= r.applied.index {
 			return false
 		}
 		for _, done := range b.dones {
-			c.answerRead(done, r.notLeader())
+			c.deliverDone(done, r.notLeader())
 		}
 		return true
 	})
 }
 
-// readContextLen is the length of a question's context: its number, and the nonce of the run that asks. Without the nonce
-// the answer to a question of an earlier run could be taken for one of this run's, and show less than it must.
+// readContextLen is the length of a read index request's context: a sequence number and this process's nonce. Without
+// the nonce, the response to a request made before a restart could be mistaken for a current one and allow a stale
+// read.
 const readContextLen = 16
 
-func (c *Core) ask(r *replica) uint64 {
+func (c *Core) requestReadIndex(r *replica) uint64 {
 	c.readSeq++
 	context := binary.BigEndian.AppendUint64(make([]byte, 0, readContextLen), c.readSeq)
 	r.node.ReadIndex(append(context, c.nonce[:]...))
 	return c.readSeq
 }
 
-// releaseReads answers those whose index is applied.
+// releaseReads completes the reads whose read index has been applied.
 func (c *Core) releaseReads(r *replica) {
-	kept := r.reads.asked[:0]
-	for _, b := range r.reads.asked {
+	kept := r.reads.requested[:0]
+	for _, b := range r.reads.requested {
 		if b.index == 0 || b.index > r.applied.index {
 			kept = append(kept, b)
 			continue
 		}
 		for _, done := range b.dones {
-			c.answerRead(done, nil)
+			c.deliverDone(done, nil)
 		}
 	}
-	clear(r.reads.asked[len(kept):])
-	r.reads.asked = kept
+	clear(r.reads.requested[len(kept):])
+	r.reads.requested = kept
 }
 
 func (c *Core) failReads(r *replica, err error) {
-	for _, b := range r.reads.asked {
+	for _, b := range r.reads.requested {
 		for _, done := range b.dones {
-			c.answerRead(done, err)
+			c.deliverDone(done, err)
 		}
 	}
-	for _, done := range r.reads.fresh {
-		c.answerRead(done, err)
+	for _, done := range r.reads.pending {
+		c.deliverDone(done, err)
 	}
 	r.reads = reads{}
 }

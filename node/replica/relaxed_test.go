@@ -7,7 +7,7 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// relax proposes a request of which nobody outside is told.
+// relax proposes a Relaxed request.
 func (s *solo) relax(id string) {
 	s.core.Propose(Proposal{Shard: 1, Command: request(id), Relaxed: true, Done: func(_ fsm.Result, err error) {
 		if err != nil {
@@ -17,8 +17,8 @@ func (s *solo) relax(id string) {
 	}})
 }
 
-// A relaxed entry of a lone voter is applied in the turn that proposes it, without a sync; one that is to be durable makes
-// it so.
+// A lone voter applies a relaxed entry in the turn that proposes it, without a sync. The next ordinary entry makes it
+// durable.
 func TestRelaxedEntriesWaitForNoSync(t *testing.T) {
 	s := newSolo(t, nil).established()
 	syncs, turns := s.core.Counters().Syncs, s.core.Counters().Turns

@@ -11,23 +11,25 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// raft's own limits, REPLICATION.md 2.2.
+// Limits on raft's messages and buffers, which bound the memory that a group uses.
 const (
 	maxMessageBytes     = 256 << 10
 	maxInflightMessages = 64
 	maxInflightBytes    = 4 << 20
 	maxUncommittedBytes = 16 << 20
 	maxApplyingBytes    = 4 << 20
-	// maxPasses bounds the Readys of one replica in one turn, and so the batch; the rest waits for the next turn.
+	// maxPasses limits how many raft.Ready values one replica handles per turn, and thus the size of the batch. The
+	// rest waits for the next turn.
 	maxPasses = 4
 )
 
-// replica is one shard's member of its raft group on this store.
+// replica is this store's member of one shard's raft group. It belongs to a Core and has no locks of its own.
 type replica struct {
 	shard  uint32
 	id     uint64
 	stores map[uint64]string
-	// conf is the configuration as applied, view the same for others to read, gen the generation it comes from.
+	// conf is the applied configuration, view is a copy that other goroutines may read, and gen is its placement
+	// generation.
 	conf *raftpb.ConfState
 	view Conf
 	gen  uint64
@@ -44,45 +46,47 @@ type replica struct {
 	everywhere uint64
 	// dirty replicas take part in the next turn.
 	dirty bool
-	// gone: it has been removed.
+	// gone is true once the replica has been removed.
 	gone bool
-	// appliedMoved says that the applied index is to be written with this turn.
-	appliedMoved bool
-	// identityMoved says the same of the identity: configuration, generation and stores.
-	identityMoved bool
+	// appliedDirty is true if this turn must write the applied index.
+	appliedDirty bool
+	// identityDirty is true if this turn must write the identity: configuration, generation and stores.
+	identityDirty bool
 
 	soft raft.SoftState
-	// lead is the leadership raft gave this replica, nil if none.
+	// lead is the current leadership, or nil if raft has not made this replica the leader.
 	lead *leadership
 	// floor is the highest epoch seen in the control plane: a leadership at or below it is given up.
 	floor uint64
-	// campaignIn counts the ticks to the next candidacy; below zero: none is planned.
+	// campaignIn counts down the ticks to the next campaign. It is negative if none is scheduled.
 	campaignIn int
-	// transferTicks is how long a transfer of leadership may still take; 0: none is going on.
+	// transferTicks counts down the ticks until a leadership transfer times out. It is 0 if none is in progress.
 	transferTicks int
-	// standIn counts the StaggerIntervals to a candidacy, 0: none is planned; standTries how many there are left; voteWait those
-	// that the present one has lasted. campaigned: it was planned, not raft's own.
-	standIn, standTries, voteWait int
-	campaigned                    bool
-	// skipTicks of raft's are left out, so that its heartbeats come with those of the store's other leaders.
+	// candidacyIn counts down the StaggerIntervals to the next candidacy, and is 0 if none is scheduled.
+	// candidacyTries is the number of attempts left, and voteWait the intervals for which the current one has waited
+	// for votes. campaigned is true if this package started the candidacy, rather than raft's election timeout.
+	candidacyIn, candidacyTries, voteWait int
+	campaigned                            bool
+	// skipTicks is how many ticks to withhold from raft, to align its heartbeats with those of the store's other
+	// leaders.
 	skipTicks int
 	members   membership
 
-	// incoming is a received snapshot that raft has been told of, installing one that is on its way into the engine, held
-	// raft's message that waited for it.
-	incoming   *Received
-	installing *installation
-	held       *raftpb.Message
+	// incoming is a received snapshot that has been offered to raft, and installing is one that is being installed.
+	// deferredAppend is raft's append message that had to wait for the installation.
+	incoming       *Received
+	installing     *installation
+	deferredAppend *raftpb.Message
 
-	// applies are raft's messages with committed entries that are still to be applied. verifying: the rest waits until this
-	// turn is committed.
+	// applies are raft's messages whose committed entries are not yet applied. While verifying is true, they wait
+	// until the current turn is committed.
 	applies   []*raftpb.Message
 	verifying bool
 
-	queue  queue
-	flight *flight
-	reads  reads
-	tally  tally
+	queue    queue
+	inflight *inflightEntry
+	reads    reads
+	tally    tally
 }
 
 func openReplica(c *Core, s ReplicaState) (*replica, error) {
@@ -126,7 +130,7 @@ func openReplica(c *Core, s ReplicaState) (*replica, error) {
 	return r, nil
 }
 
-// openMachine makes the replica's state machine from its rows.
+// openMachine creates the replica's state machine from its rows.
 func (r *replica) openMachine(c *Core) error {
 	if err := guard(r.rows, func() { r.machine = c.cfg.OpenMachine(r.shard, r.rows) }); err != nil {
 		return fmt.Errorf("open state machine: %w", err)
@@ -134,7 +138,7 @@ func (r *replica) openMachine(c *Core) error {
 	return nil
 }
 
-// onlyVoter says that the group has no other voter: it elects itself and needs no heartbeats.
+// onlyVoter reports whether the group has no other voter. Such a replica elects itself and needs no heartbeats.
 func (r *replica) onlyVoter() bool {
 	return len(r.conf.Voters) == 1 && r.conf.Voters[0] == r.id && len(r.conf.VotersOutgoing) == 0
 }
@@ -145,15 +149,15 @@ func (r *replica) notLeader() error {
 	return &NotLeaderError{Shard: r.shard, Term: r.hard.term, Store: r.stores[r.soft.Lead]}
 }
 
-// stepLocal hands raft a message of its own storage. What a replica has said to itself means nothing any more when it has
-// meanwhile been removed from its group, and raft then knows no such peer.
+// stepLocal passes raft a response from its own storage. If the replica has meanwhile been removed from its group,
+// raft returns ErrStepPeerNotFound and the message no longer matters.
 func (r *replica) stepLocal(m *raftpb.Message) {
 	if err := r.node.Step(m); err != nil && !errors.Is(err, raft.ErrStepPeerNotFound) {
-		panic(fmt.Sprintf("replica: shard %d: raft refused %s of its own: %v", r.shard, m.GetType(), err))
+		panic(fmt.Sprintf("replica: shard %d: raft rejected its local message %s: %v", r.shard, m.GetType(), err))
 	}
 }
 
-// needsTick says whether time matters to the replica now.
+// needsTick reports whether the replica currently has a timer running.
 func (r *replica) needsTick() bool {
 	if !r.onlyVoter() || len(r.conf.Learners) > 0 || r.changing() {
 		return true
@@ -175,7 +179,7 @@ func (r *replica) tick() {
 	}
 	if r.lead != nil {
 		r.lead.ticks++
-		r.noteHeard()
+		r.noteLastSeen()
 	}
 	r.reads.tick()
 }
@@ -186,30 +190,31 @@ func (r *replica) campaign() {
 		return
 	}
 	r.campaigned = true
-	// An error is impossible: raft answers a candidacy it does not want by doing nothing.
+	// This cannot fail: raft silently ignores a campaign that it does not allow.
 	_ = r.node.Campaign()
 }
 
-// drive does a turn of one replica: propose, and handle what raft has ready, until there is nothing or enough.
+// drive runs one replica's part of a turn. It proposes and handles raft's output until there is none left or maxPasses
+// is reached.
 func (c *Core) drive(r *replica, w *write) error {
 	if r.campaignIn == 0 {
 		r.campaign()
 	}
-	if r.held != nil {
-		c.appendLog(r, r.held, w)
-		r.held = nil
+	if r.deferredAppend != nil {
+		c.appendLog(r, r.deferredAppend, w)
+		r.deferredAppend = nil
 	}
 	if err := c.applyWaiting(r); err != nil {
 		return err
 	}
 	for range maxPasses {
 		if r.lead != nil {
-			c.pursueLease(r)
-			c.pursueWanted(r)
-			c.pursueDrain(r)
+			c.advanceLease(r)
+			c.advanceMembership(r)
+			c.advanceDrain(r)
 			c.proposeNext(r, w.stampMS)
 		}
-		c.askReadIndex(r)
+		c.requestReads(r)
 		if r.installing != nil || !r.node.HasReady() {
 			break
 		}
@@ -220,17 +225,19 @@ func (c *Core) drive(r *replica, w *write) error {
 	c.releaseReads(r)
 	c.refuseUnwanted(r)
 	if r.installing == nil && r.node.HasReady() || len(r.applies) > 0 {
-		c.touch(r)
+		c.markDirty(r)
 	}
-	// While a snapshot is installed nothing is written into its span, but what belongs to an applied index goes with it.
-	if r.identityMoved && (r.installing == nil || r.appliedMoved) {
-		r.identityMoved = false
-		// Not through the recorder: the row holds the own id, and the chain must be the same on every replica.
+	// Nothing is written to a snapshot's span during its installation, except that an applied index must be written
+	// together with the identity that belongs to it.
+	if r.identityDirty && (r.installing == nil || r.appliedDirty) {
+		r.identityDirty = false
+		// This bypasses the recorder: the row holds the replica's own id, and the hash chain must be equal on all
+		// replicas.
 		own := identity{id: r.id, conf: r.conf, gen: r.gen, stores: r.stores}
 		r.rows.Set([]byte{fsm.KindConfState}, encodeIdentity(own))
 	}
-	if r.appliedMoved {
-		r.appliedMoved = false
+	if r.appliedDirty {
+		r.appliedDirty = false
 		c.writeApplied(r, w)
 	}
 	if c.cfg.Faults.IdempotencyApart {
@@ -254,7 +261,7 @@ func (r *replica) committed() {
 	r.rows.Committed()
 }
 
-// handle does what one Ready asks for.
+// handle processes one raft.Ready.
 func (c *Core) handle(r *replica, rd raft.Ready, w *write) error {
 	if !raft.IsEmptyHardState(rd.HardState) {
 		c.noteHardState(r, rd, w.batch)
@@ -280,8 +287,9 @@ func (c *Core) handle(r *replica, rd raft.Ready, w *write) error {
 			}
 		default:
 			if m.GetType() == raftpb.MsgVote {
-				// Its answers count for this term and this log: both must outlive a crash, or an answer to a candidacy
-				// before it could count for another one after it.
+				// The responses to a vote request count for this term and this log, so both must be durable before it
+				// is sent. Otherwise a vote for a candidacy before a crash could be counted for a different candidacy
+				// after it.
 				votes = append(votes, m)
 				continue
 			}
@@ -297,9 +305,12 @@ func (c *Core) handle(r *replica, rd raft.Ready, w *write) error {
 	return nil
 }
 
-// noteHardState writes term and vote when they changed. The commit index alone is not worth a row: it is found again, but for
-// what keepCommit is for. That of a snapshot says nothing of the log that stands until the snapshot is installed, whose end
-// may never have been committed: after a crash before that it must not count as if it had.
+// noteHardState writes the hard state if the term or vote changed. A new commit index alone is not written, because it
+// can be recovered; keepCommit handles the exception.
+//
+// The commit index that comes with a snapshot is ignored. It says nothing about the old log, which stays on disk until
+// the snapshot is installed and whose tail may never have been committed. After a crash before the installation, that
+// tail must not appear committed.
 func (c *Core) noteHardState(r *replica, rd raft.Ready, b store.Batch) {
 	was, hs := r.hard, rd.HardState
 	r.hard = hardState{term: hs.GetTerm(), vote: hs.GetVote(), commit: hs.GetCommit()}
@@ -311,11 +322,11 @@ func (c *Core) noteHardState(r *replica, rd raft.Ready, b store.Batch) {
 	}
 }
 
-// appendLog puts entries into the log and their responses behind the turn's sync.
+// appendLog appends m's entries to the log and defers its responses until the turn is synced.
 func (c *Core) appendLog(r *replica, m *raftpb.Message, w *write) {
 	if len(m.GetEntries()) > 0 {
 		r.log.append(w.batch, m.GetEntries())
-		r.placeFlight(m.GetEntries())
+		r.locateInflight(m.GetEntries())
 		r.keepCommit(m.GetEntries(), w.batch)
 	}
 	if len(m.GetResponses()) == 0 {
@@ -334,10 +345,11 @@ func (c *Core) appendLog(r *replica, m *raftpb.Message, w *write) {
 	w.responses = append(w.responses, rs)
 }
 
-// keepCommit writes the commit index with entries that change the configuration. Their leader has applied the change before,
-// and says so with them. raft goes by the configuration as applied, and lets nobody stand for election who knows of a
-// committed change that he has not applied: whoever holds this change must know of the one before after a crash, too, or he
-// could be elected by a majority that is none any more.
+// keepCommit writes the commit index together with entries that change the configuration. The leader has applied the
+// previous change by then, and the commit index sent with the entries covers it. Raft uses the applied configuration,
+// and does not let a replica campaign while it knows of a committed change that it has not applied. A replica that has
+// this change must therefore still know after a crash that the previous one is committed, or an obsolete majority
+// could elect it.
 func (r *replica) keepCommit(entries []*raftpb.Entry, b store.Batch) {
 	for _, e := range entries {
 		if e.GetType() != raftpb.EntryNormal {
@@ -347,7 +359,7 @@ func (r *replica) keepCommit(entries []*raftpb.Entry, b store.Batch) {
 	}
 }
 
-// send puts a message into the frame of its addressee's store.
+// send adds a message to the frame for its recipient's store.
 func (c *Core) send(r *replica, m *raftpb.Message) {
 	to, ok := r.stores[m.GetTo()]
 	if m.GetType() == raftpb.MsgSnap {

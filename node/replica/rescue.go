@@ -11,56 +11,58 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// rescueTerms is by how much a rescue raises a group's term: what replicas send that were taken for lost is of an older one,
-// whatever elections they hold among themselves meanwhile.
+// rescueTerms is how far a rescue raises a group's term. It keeps the messages of replicas that were presumed lost in
+// an older term, even if those replicas have held elections among themselves in the meantime.
 const rescueTerms = 1000
 
-// Sole is a replica that is to be its group's only one.
+// Sole describes a replica that is to become the only member of its group.
 type Sole struct {
 	State ReplicaState
-	// Store is the one it stands on, Gen the generation under which it is wanted as the only one.
+	// Store is the replica's store. Gen is the placement generation in which it is the only member.
 	Store string
 	Gen   uint64
-	// Epoch is the highest one of the shard that the control plane has heard of.
+	// Epoch is the shard's highest epoch known to the control plane.
 	Epoch uint64
 }
 
-// LogEnd is the index of the log's last entry, Commit the highest one that is known here to be committed.
+// LogEnd returns the index of the last log entry, and Commit the highest index locally known to be committed.
 func (s *ReplicaState) LogEnd() uint64 { return s.log.last }
 func (s *ReplicaState) Commit() uint64 { return s.hard.commit }
 
-// Gen is as Status has it.
+// Gen returns the placement generation; see Status.Gen.
 func (s *ReplicaState) Gen() uint64 { return s.gen }
 
-// LastID is the highest replica id of the group that is known here.
+// LastID returns the highest replica id of the group that this replica knows of.
 func (s *ReplicaState) LastID() uint64 {
 	ids := slices.Concat(s.conf.GetVoters(), s.conf.GetLearners(), s.conf.GetVotersOutgoing(), slices.Collect(maps.Keys(s.Stores)))
 	return max(s.ID, slices.Max(append(ids, 0)))
 }
 
-// CanBeSole says why a replica cannot stand for its whole group. Only a voter can: what the group has acknowledged was on a
-// majority of those, so that it has as much of it as a single disk can have.
+// CanBeSole returns an error if the replica cannot become the only member of its group. Only a voter can: everything
+// that the group acknowledged was on a majority of the voters, so a voter has as much of it as any single disk can
+// have.
 func (s *ReplicaState) CanBeSole() error {
 	switch {
 	case len(s.conf.GetVoters()) == 0:
-		return errors.New("its replica here was never filled")
+		return errors.New("the local replica was never filled by a snapshot")
 	case slices.Contains(s.conf.GetLearners(), s.ID):
-		return errors.New("its replica here is a learner")
+		return errors.New("the local replica is a learner")
 	case !slices.Contains(s.conf.GetVoters(), s.ID) && !slices.Contains(s.conf.GetVotersOutgoing(), s.ID):
-		return errors.New("its replica here is out of the group")
+		return errors.New("the local replica is not a member of the group")
 	}
 	return nil
 }
 
-// MakeSole makes replicas the only voters of their groups, all of them at once, and returns when that is durable. What their
-// logs hold counts as committed from then on, but for changes of the configuration that have not been applied: those name
-// replicas that are lost. Nothing may run on the store, and nothing of it can be undone: what other replicas of the groups
-// have beyond these logs is lost. Repeated, it raises the terms once more and changes nothing else.
+// MakeSole atomically makes each replica the only voter of its group, and returns when that is durable. Every entry in
+// their logs then counts as committed, except for unapplied configuration changes, which refer to lost replicas.
+//
+// The store must not be running. MakeSole cannot be undone: entries that only other replicas have are lost. Repeating
+// it raises the terms again and changes nothing else.
 func MakeSole(engine store.Engine, soles []Sole) error {
 	b := engine.NewBatch()
 	for _, s := range soles {
 		if err := makeSole(b, s); err != nil {
-			return fmt.Errorf("make replica %d the only one of shard %d: %w", s.State.ID, s.State.Shard, err)
+			return fmt.Errorf("make replica %d the only member of shard %d: %w", s.State.ID, s.State.Shard, err)
 		}
 	}
 	wait, err := engine.Commit(b, true)
@@ -68,20 +70,21 @@ func MakeSole(engine store.Engine, soles []Sole) error {
 		err = wait()
 	}
 	if err != nil {
-		return fmt.Errorf("make replicas the only ones of their shards: %w", err)
+		return fmt.Errorf("make replicas the only members of their shards: %w", err)
 	}
 	return nil
 }
 
-// BeginAnew gives up what stands of a shard and makes a group of one replica in its place, whose id none had before and whose
-// state is the rows that state writes; for MakeSole. It returns when that is durable. Nothing may run on the store.
+// BeginAnew deletes a shard's rows and replaces its replica with a new single-member group, in preparation for
+// MakeSole. The id must never have been used, and state writes the initial rows. BeginAnew returns when the result is
+// durable. The store must not be running.
 func BeginAnew(engine store.Engine, shard uint32, id uint64, state func(store.Batch)) error {
 	next, err := loadTombstone(engine, shard)
 	if err == nil && id < next {
 		err = ErrReplicaGone
 	}
 	if err != nil {
-		return fmt.Errorf("begin shard %d anew: %w", shard, err)
+		return fmt.Errorf("recreate shard %d: %w", shard, err)
 	}
 	b := engine.NewBatch()
 	b.DeleteRange(store.Span(shard))
@@ -93,7 +96,7 @@ func BeginAnew(engine store.Engine, shard uint32, id uint64, state func(store.Ba
 		err = wait()
 	}
 	if err != nil {
-		return fmt.Errorf("begin shard %d anew: %w", shard, err)
+		return fmt.Errorf("recreate shard %d: %w", shard, err)
 	}
 	return nil
 }
@@ -116,7 +119,7 @@ func makeSole(b store.Batch, s Sole) error {
 	return self.voidChanges(b)
 }
 
-// voidChanges puts empty entries in the place of the changes of the configuration that are still to be applied.
+// voidChanges replaces the unapplied configuration changes in the log with empty entries.
 func (s *ReplicaState) voidChanges(b store.Batch) error {
 	for next := s.applied.index + 1; next <= s.log.last; {
 		entries, err := s.log.Entries(next, s.log.last+1, maxMessageBytes)

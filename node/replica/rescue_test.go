@@ -75,7 +75,7 @@ func TestTheLastOfThreeReplicasBecomesTheOnlyOne(t *testing.T) {
 	}
 }
 
-// babble lets a store that is not in the cluster any more say all that it has to say for half a minute.
+// babble lets a store that has left the cluster send messages for half a minute.
 func (c *cluster) babble(t *testing.T, m *member) {
 	t.Helper()
 	m.engine = m.engine.Crash(0)
@@ -107,7 +107,7 @@ func (c *cluster) babble(t *testing.T, m *member) {
 	}
 }
 
-// rescueStore makes what stands on a store the whole cluster, twice.
+// rescueStore rescues a store's replicas as the whole cluster, twice.
 func rescueStore(t *testing.T, c *cluster, m *member) {
 	t.Helper()
 	c.members = append(c.members, m)
@@ -170,13 +170,13 @@ func TestARescueVoidsChangesThatWait(t *testing.T) {
 	}
 }
 
-// Only a voter can stand for its group, and not under a generation that it has left behind.
+// Only a voter can become its group's only member, and not under an older generation than its own.
 func TestWhichReplicasCanBeTheOnlyOnes(t *testing.T) {
 	for want, self := range map[string]identity{
 		"":             {id: 1, gen: 4, conf: &raftpb.ConfState{Voters: []uint64{1, 2, 3}}},
 		"was never":    {id: 4, gen: 4, conf: &raftpb.ConfState{}},
 		"is a learner": {id: 4, gen: 4, conf: &raftpb.ConfState{Voters: []uint64{1, 2, 3}, Learners: []uint64{4}}},
-		"is out of":    {id: 3, gen: 4, conf: &raftpb.ConfState{Voters: []uint64{1, 2, 4}}},
+		"not a member": {id: 3, gen: 4, conf: &raftpb.ConfState{Voters: []uint64{1, 2, 4}}},
 		"generation 4": {id: 1, gen: 5, conf: &raftpb.ConfState{Voters: []uint64{1, 2, 3}}},
 	} {
 		engine := store.OpenMemory()
@@ -205,8 +205,8 @@ func TestWhichReplicasCanBeTheOnlyOnes(t *testing.T) {
 	}
 }
 
-// A shard of which nothing is left begins anew, under an id that none had.
-func TestAShardBeginsAnew(t *testing.T) {
+// A shard with no surviving replica is recreated with an id that was never used.
+func TestALostShardIsRecreated(t *testing.T) {
 	engine := store.OpenMemory()
 	if err := Bootstrap(engine, []Seed{{Shard: 2, ID: 1, Voters: []uint64{1}}, {Shard: 3, ID: 1, Voters: []uint64{1}}}); err != nil {
 		t.Fatal(err)

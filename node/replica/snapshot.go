@@ -8,27 +8,29 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// SnapshotRequest asks for the shard's rows to be streamed to another store, by WriteSnapshot from a snapshot of the engine
-// that is taken before the next turn. SnapshotSent is to be told how it went; until then no other one is asked for.
+// SnapshotRequest requests that a shard's rows be streamed to another store. The caller must take a snapshot of the
+// engine before the next turn, send it with WriteSnapshot, and report the result to SnapshotSent. No other snapshot is
+// requested until then.
 type SnapshotRequest struct {
 	Shard uint32
-	// To is the replica that needs it, Store where it is.
+	// To is the id of the replica that needs the snapshot, and Store is its store.
 	To    uint64
 	Store string
 
 	from, term uint64
 }
 
-// sendGate lets one snapshot out of the store at a time. It is taken when raft is told that it may send one.
+// sendGate limits a store to one outgoing snapshot at a time. It is taken when raftLog.Snapshot grants raft a
+// snapshot.
 type sendGate struct {
 	taken bool
 	shard uint32
-	// asked says that the request has been made.
-	asked bool
+	// requested is true once the SnapshotRequest has been issued.
+	requested bool
 }
 
-// Snapshot is what raft asks for when a peer needs entries that are gone: where the applied state stands. What is sent is
-// at least that new; see SnapshotRequest.
+// Snapshot is called by raft when a peer needs entries that have been truncated. It returns only the applied position
+// and configuration. The rows that are actually sent are at least that recent; see SnapshotRequest.
 func (l *raftLog) Snapshot() (*raftpb.Snapshot, error) {
 	if l.sending == nil || l.sending.taken {
 		return nil, raft.ErrSnapshotTemporarilyUnavailable
@@ -52,12 +54,12 @@ func (c *Core) requestSnapshot(r *replica, m *raftpb.Message, to string) {
 		c.SnapshotSent(req, false)
 		return
 	}
-	c.sending.asked = true
+	c.sending.requested = true
 	c.out.Snapshots = append(c.out.Snapshots, req)
 	c.counters.SnapshotsAsked++
 }
 
-// SnapshotSent says that a requested snapshot has arrived and is being installed, or that it has not.
+// SnapshotSent reports whether a requested snapshot has reached its recipient for installation.
 func (c *Core) SnapshotSent(req SnapshotRequest, arrived bool) {
 	c.sending = sendGate{}
 	r := c.byID[req.Shard]
@@ -69,12 +71,13 @@ func (c *Core) SnapshotSent(req SnapshotRequest, arrived bool) {
 		status = raft.SnapshotFailure
 	}
 	r.node.ReportSnapshot(req.To, status)
-	c.touch(r)
+	c.markDirty(r)
 }
 
-// dropTransfers frees the gate if a replica that goes has taken it and nobody has been asked to send yet.
+// dropTransfers cleans up after a removed replica. It frees the send gate if the replica took it but issued no request
+// yet, and aborts the replica's incoming snapshot.
 func (c *Core) dropTransfers(r *replica) {
-	if c.sending.taken && c.sending.shard == r.shard && !c.sending.asked {
+	if c.sending.taken && c.sending.shard == r.shard && !c.sending.requested {
 		c.sending = sendGate{}
 	}
 	if r.incoming != nil {
@@ -83,13 +86,13 @@ func (c *Core) dropTransfers(r *replica) {
 	}
 }
 
-// Install is a received snapshot to be installed in the engine. Installed is to be told when that is durable.
+// Install is a received snapshot to install in the engine. The caller must call Core.Installed once it is durable.
 type Install struct {
 	Shard uint32
 	Rows  store.Import
 }
 
-// StepSnapshot takes in a snapshot that ReadSnapshot has received. Should raft not want it, its import comes back with a
+// StepSnapshot offers raft a snapshot from ReadSnapshot. If raft does not accept it, its import is returned in a
 // turn's Aborts.
 func (c *Core) StepSnapshot(got Received) {
 	r := c.byID[got.Shard]
@@ -98,8 +101,8 @@ func (c *Core) StepSnapshot(got Received) {
 		return
 	}
 	r.incoming = &got
-	// The rows are those of committed entries, whoever leads by now: they need not be sent again because the sender has lost
-	// its leadership meanwhile.
+	// The rows result from committed entries, so they are valid whoever leads now. Attribute them to the current
+	// leader, so that they need not be sent again just because the sender has lost its leadership.
 	if now := r.node.BasicStatus(); now.GetTerm() > got.term && now.Lead != raft.None {
 		got.from, got.term = now.Lead, now.GetTerm()
 	}
@@ -108,18 +111,18 @@ func (c *Core) StepSnapshot(got Received) {
 		Type: raftpb.MsgSnap.Enum(), From: &got.from, To: &got.to, Term: &got.term,
 		Snapshot: newSnapshot(got.applied.position, got.conf),
 	})
-	c.touch(r)
+	c.markDirty(r)
 }
 
-// beginInstall is called when raft hands out a snapshot. The hard state that comes with it has to be durable before it is
-// installed; until that is done no Ready is taken from the replica.
+// beginInstall is called when raft accepts a snapshot. The accompanying hard state must be durable before the snapshot
+// is installed. No Ready is taken from the replica until the installation is complete.
 func (c *Core) beginInstall(r *replica, m *raftpb.Message, w *write) error {
 	if err := c.applyAll(r); err != nil {
 		return err
 	}
 	at := m.GetSnapshot().GetMetadata()
 	if r.incoming == nil || r.incoming.applied.index != at.GetIndex() || r.incoming.applied.term != at.GetTerm() {
-		panic(fmt.Sprintf("replica: shard %d: raft hands out a snapshot at %d that nobody sent", r.shard, at.GetIndex()))
+		panic(fmt.Sprintf("replica: shard %d: raft accepted a snapshot at index %d that was never received", r.shard, at.GetIndex()))
 	}
 	r.installing = &installation{got: r.incoming, append: m}
 	r.incoming = nil
@@ -128,13 +131,13 @@ func (c *Core) beginInstall(r *replica, m *raftpb.Message, w *write) error {
 	return nil
 }
 
-// installation is a snapshot on its way into the engine, with raft's message that waits for it.
+// installation is a snapshot that is being installed, with raft's append message that waits for it.
 type installation struct {
 	got    *Received
 	append *raftpb.Message
 }
 
-// refuseUnwanted aborts an import that raft did not take up: it would have come with the first Ready.
+// refuseUnwanted aborts an import that raft did not accept. An accepted one appears in the first Ready.
 func (c *Core) refuseUnwanted(r *replica) {
 	if r.incoming == nil {
 		return
@@ -144,8 +147,8 @@ func (c *Core) refuseUnwanted(r *replica) {
 	c.counters.SnapshotsRefused++
 }
 
-// Installed says that a snapshot's rows have replaced those of the shard, durably: the replica goes on from there. An error
-// is the engine's, and ends the next turn.
+// Installed reports that a snapshot has durably replaced the shard's rows, and resumes the replica from there. A
+// non-nil err is the engine's error, and makes the next turn fail.
 func (c *Core) Installed(shard uint32, err error) {
 	delete(c.installs, shard)
 	if err == nil {
@@ -156,31 +159,31 @@ func (c *Core) Installed(shard uint32, err error) {
 	}
 }
 
-// resume lets a replica go on from the snapshot it has been given.
+// resume resets a replica to the snapshot that was just installed.
 func (c *Core) resume(shard uint32) error {
 	r := c.byID[shard]
 	if r == nil || r.installing == nil {
 		return nil
 	}
-	got, held := r.installing.got, r.installing.append
+	got, deferredAppend := r.installing.got, r.installing.append
 	r.installing = nil
-	r.held = held
+	r.deferredAppend = deferredAppend
 	r.log.reset(got.applied.position)
 	r.applied, r.gen = got.applied, got.gen
 	r.noteConf(got.conf, nil)
 	r.learnStores(got.placed(r.stores))
-	r.identityMoved = true
-	r.hard.commit = max(r.hard.commit, got.applied.index, held.GetCommit())
+	r.identityDirty = true
+	r.hard.commit = max(r.hard.commit, got.applied.index, deferredAppend.GetCommit())
 	r.rows.Forget()
 	if err := r.openMachine(c); err != nil {
 		return err
 	}
 	c.counters.SnapshotsInstalled++
-	c.touch(r)
+	c.markDirty(r)
 	return nil
 }
 
-// placed are the sender's replicas of which this store does not know better where they are.
+// placed returns the sender's replicas and their stores. A store in known takes precedence over the sender's.
 func (r *Received) placed(known map[uint64]string) []Placed {
 	var placed []Placed
 	for id, at := range r.stores {
@@ -192,7 +195,7 @@ func (r *Received) placed(known map[uint64]string) []Placed {
 	return placed
 }
 
-// reset makes the log empty behind a position.
+// reset empties the log so that it continues after the given position.
 func (l *raftLog) reset(at position) {
 	l.truncated, l.last, l.terms = at, at.index, []position{at}
 	l.sizes, l.bytes, l.recent, l.recentBytes = nil, 0, nil, 0

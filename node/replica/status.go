@@ -5,30 +5,31 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// Status is how a shard's replica stands.
+// Status is the state of a shard's replica.
 type Status struct {
 	Shard     uint32
 	ReplicaID uint64
-	// Leader: raft made this replica the leader, of Term. LeaderStore is the store of whoever leads, if known.
+	// Leader is true if raft elected this replica in Term. LeaderStore is the current leader's store, if known.
 	Leader      bool
 	LeaderStore string
 	Term        uint64
-	// Established: it serves. Degraded: it leads without the control plane having recorded it.
+	// Established is true if the replica serves requests. Degraded is true if it does so although the control plane
+	// has not recorded its leadership.
 	Established bool
 	Degraded    bool
 
 	Applied, Commit uint64
-	// Conf is the group's configuration as applied. Gen is the generation it comes from; without one yet, that which the
-	// replica was made from. One that was published at Gen or above without this replica has dropped it for good. Installing: a
-	// snapshot is being put in the place of the rows.
+	// Conf is the group's applied configuration, and Gen is its placement generation. Before the replica has a
+	// configuration, Gen is the generation that created it. A configuration published at Gen or later without this
+	// replica has removed it permanently. Installing is true while a snapshot is replacing the rows.
 	Conf       Conf
 	Gen        uint64
 	Installing bool
-	// LogFirst to LogLast are on disk and take LogBytes.
+	// The log entries from LogFirst through LogLast are on disk, and their total size is LogBytes.
 	LogFirst, LogLast, LogBytes uint64
-	// Queued commands wait for an entry.
+	// Queued is the number of commands waiting to be proposed.
 	Queued int
-	// Rows is what the state machine cost.
+	// Rows counts the state machine's reads and writes.
 	Rows store.Counters
 }
 

@@ -6,7 +6,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 )
 
-// Stop refuses what is queued and everything that comes: what is in flight goes on. See Idle.
+// Stop rejects all queued and future requests. Commands already in flight continue; see Idle.
 func (c *Core) Stop() {
 	c.stopping = true
 	for _, r := range c.all {
@@ -15,14 +15,14 @@ func (c *Core) Stop() {
 	}
 }
 
-// Idle says that no command is in flight, no sync awaited and nothing left to hand out.
+// Idle reports whether no command is in flight, no sync is pending and no result is undelivered.
 func (c *Core) Idle() bool {
 	return len(c.unsynced) == 0 && len(c.out.Results) == 0 &&
-		!slices.ContainsFunc(c.all, func(r *replica) bool { return r.flight != nil })
+		!slices.ContainsFunc(c.all, func(r *replica) bool { return r.inflight != nil })
 }
 
-// Abandon gives up: it returns an answer for everybody who still waits for one. It may be called after a failed Turn, and is
-// the last call.
+// Abandon returns an outcome for every caller that is still waiting. It may be called after a failed Turn, and must be
+// the last call on the Core.
 func (c *Core) Abandon() []Delivery {
 	// Results of a turn that failed are not known to be on disk.
 	for i := range c.out.Results {
@@ -32,14 +32,14 @@ func (c *Core) Abandon() []Delivery {
 	}
 	c.Stop()
 	for _, r := range c.all {
-		c.failFlight(r)
+		c.failInflight(r)
 	}
 	for _, done := range c.drained {
-		c.answerRead(done, ErrStopped)
+		c.deliverDone(done, ErrStopped)
 	}
 	for _, gone := range c.removals {
 		for _, done := range gone.done {
-			c.answerRead(done, ErrStopped)
+			c.deliverDone(done, ErrStopped)
 		}
 	}
 	c.drained, c.removals = nil, nil

@@ -17,13 +17,13 @@ import (
 // A snapshot on the wire is a sequence of blocks, each {length u32, CRC32C of the payload u32, payload}: a header, rows,
 // and an empty block followed by the number of rows.
 const (
-	// snapshotBlockBytes is about how much a block of rows holds; maxSnapshotBlock how much one may hold at most, which
-	// leaves room for the largest row.
+	// snapshotBlockBytes is the target size of a block of rows. maxSnapshotBlock is the hard limit, which allows for
+	// the largest row.
 	snapshotBlockBytes = 256 << 10
 	maxSnapshotBlock   = 16 << 20
 )
 
-// Received is a snapshot that ReadSnapshot has taken in: its rows stand beside the engine's until it is installed.
+// Received is a snapshot that ReadSnapshot has read. Its rows are staged outside the engine until it is installed.
 type Received struct {
 	Shard uint32
 
@@ -38,14 +38,15 @@ type Received struct {
 // Applied is the index at which the snapshot was taken.
 func (r *Received) Applied() uint64 { return r.applied.index }
 
-// Abort drops it: for a receiver that does not hand it to a Host.
+// Abort discards the snapshot. A receiver that does not pass the snapshot to a Host must call it.
 func (r *Received) Abort() error { return r.rows.Abort() }
 
-// snapshotStart is the first key of what a snapshot replaces: all of a shard's rows behind its hard state.
+// snapshotStart returns the first key that a snapshot replaces. It replaces all of a shard's rows after the hard
+// state.
 func snapshotStart(shard uint32) []byte { return rowKey(shard, fsm.KindHardState+1) }
 
-// isOwn says that rows of a kind are a store's own and not part of a snapshot.
-func isOwn(kind byte) bool {
+// isLocal reports whether rows of the given kind are local to a store, and therefore not sent in a snapshot.
+func isLocal(kind byte) bool {
 	switch kind {
 	case fsm.KindHardState, fsm.KindConfState, fsm.KindLog, fsm.KindApplied, fsm.KindTruncated:
 		return true
@@ -53,8 +54,8 @@ func isOwn(kind byte) bool {
 	return false
 }
 
-// WriteSnapshot streams a shard's rows as they stand in source. The position it writes is that of source, which may be
-// newer than what raft asked for.
+// WriteSnapshot streams a shard's rows from source. It writes source's applied position, which may be newer than the
+// one that raft requested.
 func WriteSnapshot(w io.Writer, source store.Source, req SnapshotRequest) error {
 	if err := writeSnapshot(w, source, req); err != nil {
 		return fmt.Errorf("write snapshot of shard %d: %w", req.Shard, err)
@@ -96,7 +97,7 @@ func writeRows(w io.Writer, iter store.Iterator) (rows uint64, err error) {
 		if !valid || len(key) == 0 {
 			return rows, fmt.Errorf("key %x belongs to no shard", iter.Key())
 		}
-		if isOwn(key[0]) {
+		if isLocal(key[0]) {
 			continue
 		}
 		block = appendBytes(appendBytes(block, key), iter.Value())
@@ -150,7 +151,7 @@ func decodeSnapshotHeader(b []byte) (got Received, err error) {
 	got.conf, got.gen, got.stores = sender.conf, sender.gen, sender.stores
 	switch {
 	case got.applied.index == 0:
-		return got, errors.New("it was taken of an empty replica")
+		return got, errors.New("the snapshot is of an empty replica")
 	case got.Shard == 0 || got.Shard > store.MaxShard:
 		return got, fmt.Errorf("shard number %d is out of range", got.Shard)
 	case len(got.conf.Voters) == 0:
@@ -159,8 +160,8 @@ func decodeSnapshotHeader(b []byte) (got Received, err error) {
 	return got, nil
 }
 
-// ReadSnapshot takes in what WriteSnapshot wrote and puts the rows beside the engine's. self names the replica of a shard on
-// this store; a snapshot for another one is refused. After an error nothing is left behind.
+// ReadSnapshot reads the output of WriteSnapshot and stages the rows for import into engine. self returns the id of
+// this store's replica of a shard; a snapshot for any other replica is rejected. On error, nothing stays staged.
 func ReadSnapshot(r io.Reader, engine store.Engine, self func(shard uint32) (id uint64, ok bool)) (Received, error) {
 	in := blockReader{from: bufio.NewReaderSize(r, 64<<10)}
 	head, err := in.next()
@@ -184,7 +185,7 @@ func ReadSnapshot(r io.Reader, engine store.Engine, self func(shard uint32) (id 
 	return got, nil
 }
 
-// fill writes the receiver's own rows, which sort before those of the state, and then the state's.
+// fill stages the receiver's local rows, which sort first, and then the state machine's rows.
 func (r *Received) fill(in *blockReader) error {
 	own := identity{id: r.to, conf: r.conf, gen: r.gen, stores: r.stores}
 	for _, row := range []struct {
@@ -219,7 +220,7 @@ func (r *Received) fill(in *blockReader) error {
 		return err
 	}
 	if !bytes.Equal(trailer, binary.AppendUvarint(nil, rows)) {
-		return fmt.Errorf("%d rows came, not as many as were sent", rows)
+		return fmt.Errorf("received %d rows, which differs from the number sent", rows)
 	}
 	return nil
 }
@@ -234,8 +235,8 @@ func (r *Received) fillBlock(block []byte) (rows uint64, err error) {
 			return rows, b.err
 		case len(row) == 0:
 			return rows, errors.New("a row has no key")
-		case isOwn(row[0]):
-			return rows, fmt.Errorf("row of kind %q is the sender's own", row[0])
+		case isLocal(row[0]):
+			return rows, fmt.Errorf("row of kind %q is local to the sender and must not be in a snapshot", row[0])
 		}
 		key = store.AppendKey(key[:0], r.Shard, row)
 		if err := r.rows.Set(key, value); err != nil {
@@ -274,7 +275,7 @@ func (r *blockReader) next() ([]byte, error) {
 	return r.buf, nil
 }
 
-// unexpected: a stream that ends between blocks has been cut too.
+// unexpected converts io.EOF to io.ErrUnexpectedEOF, because a stream that ends between two blocks is truncated too.
 func unexpected(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF

@@ -126,7 +126,7 @@ func FuzzReadSnapshot(f *testing.F) {
 	})
 }
 
-// Without what the engine could not install, nothing goes on.
+// The Core stops if the engine cannot install a snapshot.
 func TestFailedInstallEndsTheCore(t *testing.T) {
 	engine := store.OpenMemory()
 	if err := CreateLearner(engine, 1, 2, 1); err != nil {

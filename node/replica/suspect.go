@@ -7,25 +7,26 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// StaggerInterval is how often Stagger is due while Staggered: the distance between the candidacies of a lost leader's
-// followers, so that the first one has most likely won before the next one stands.
+// StaggerInterval is how often Stagger must be called while Staggered reports true. It is the delay between the
+// candidacies of a failed leader's followers, so that the first has most likely won before the next one starts.
 const StaggerInterval = 50 * time.Millisecond
 
-// standTries is how often a replica stands for election after its leader's store became suspect, before it leaves that to
-// raft's own timeouts. Once would not do: nodes become suspicious at slightly different moments, and one that is not yet
-// does not vote.
-const standTries = 8
+// candidacyTries is how many times a replica campaigns after its leader's store becomes suspected, before it falls
+// back to raft's election timeout. One attempt is not enough: nodes detect the failure at slightly different times,
+// and a node that has not detected it yet does not vote.
+const candidacyTries = 8
 
-// timeoutTries is how often it stands again after raft's own timeout; without a majority that comes every one to two seconds.
+// timeoutTries is how many times a replica campaigns again after raft's election timeout. Without a majority, that
+// timeout fires every one to two seconds.
 const timeoutTries = 3
 
-// votePatience is how many StaggerIntervals a candidate waits for votes before it stands again: they take a sync on either
-// side.
-const votePatience = 4
+// voteTimeout is how many StaggerIntervals a candidate waits for votes before it campaigns again. A vote takes a sync
+// on each side.
+const voteTimeout = 4
 
-// Suspect says that a store is taken for dead or stuck, or no longer so. The groups it leads forget it as their leader, so
-// that they vote, and their replicas stand for election one after the other, by their ids: the first with the next turn,
-// each next one a StaggerInterval later, and in the same order again while nobody has won.
+// Suspect sets whether a store is suspected to be dead or stuck. Local followers of a suspected store forget their
+// leader, so that they grant votes. They campaign in the order of their replica ids: the first in the next turn, and
+// each further one a StaggerInterval later. The sequence repeats until one wins or candidacyTries is reached.
 func (c *Core) Suspect(store string, suspect bool) {
 	if !suspect {
 		delete(c.suspects, store)
@@ -36,95 +37,97 @@ func (c *Core) Suspect(store string, suspect bool) {
 		if r.lead != nil || r.soft.Lead == raft.None || r.stores[r.soft.Lead] != store {
 			continue
 		}
-		// An error is impossible: raft forgets, or had forgotten already.
+		// This cannot fail: raft forgets the leader, or had none.
 		_ = r.node.ForgetLeader()
-		c.touch(r)
-		if !r.votes() || r.standIn > 0 {
+		c.markDirty(r)
+		if !r.votes() || r.candidacyIn > 0 {
 			continue
 		}
-		r.standTries = standTries
-		if place := c.placeInLine(r); place > 0 {
-			c.standLater(r, place)
+		r.candidacyTries = candidacyTries
+		if order := c.candidacyOrder(r); order > 0 {
+			c.scheduleCandidacy(r, order)
 		} else {
-			c.stand(r)
+			c.startCandidacy(r)
 		}
 	}
 }
 
-// standAgain is called when raft's own timeout has made a replica a candidate: should it not win, because another one stood
-// in the same moment or has a longer log, the next tries follow soon and one after the other, instead of after another timeout.
-func (c *Core) standAgain(r *replica) {
-	if r.standIn > 0 {
+// retryCandidacy is called when raft's election timeout has made a replica a candidate. The replica may lose because
+// another one campaigned at the same moment or has a longer log. Staggered retries then follow soon, instead of after
+// another full timeout.
+func (c *Core) retryCandidacy(r *replica) {
+	if r.candidacyIn > 0 {
 		return
 	}
-	r.standTries, r.voteWait = timeoutTries, votePatience
-	c.standLater(r, votePatience+2*c.placeInLine(r))
+	r.candidacyTries, r.voteWait = timeoutTries, voteTimeout
+	c.scheduleCandidacy(r, voteTimeout+2*c.candidacyOrder(r))
 }
 
-// placeInLine is how many of the group's voters stand for election before this one.
-func (c *Core) placeInLine(r *replica) int {
-	place := 0
+// candidacyOrder returns how many of the group's voters campaign before this one.
+func (c *Core) candidacyOrder(r *replica) int {
+	order := 0
 	for _, id := range r.conf.GetVoters() {
 		if id < r.id && !c.suspects[r.stores[id]] {
-			place++
+			order++
 		}
 	}
-	return place
+	return order
 }
 
-// stand makes a replica a candidate with the next turn, and plans the next try.
-func (c *Core) stand(r *replica) {
+// startCandidacy makes a replica campaign in the next turn, and schedules the next attempt.
+func (c *Core) startCandidacy(r *replica) {
 	r.campaignIn, r.voteWait = 0, 0
-	if r.standTries--; r.standTries > 0 {
-		c.standLater(r, max(2, len(r.conf.GetVoters())))
+	if r.candidacyTries--; r.candidacyTries > 0 {
+		c.scheduleCandidacy(r, max(2, len(r.conf.GetVoters())))
 	}
-	c.touch(r)
+	c.markDirty(r)
 }
 
-func (c *Core) standLater(r *replica, intervals int) {
-	r.standIn = intervals
-	c.standing++
+func (c *Core) scheduleCandidacy(r *replica, intervals int) {
+	r.candidacyIn = intervals
+	c.scheduledCandidacies++
 }
 
-// stopStanding is called when there is a leader, or the replica goes.
-func (c *Core) stopStanding(r *replica) {
-	if r.standIn > 0 {
-		r.standIn = 0
-		c.standing--
+// cancelCandidacy cancels a scheduled candidacy. It is called when a leader is known or the replica is removed.
+func (c *Core) cancelCandidacy(r *replica) {
+	if r.candidacyIn > 0 {
+		r.candidacyIn = 0
+		c.scheduledCandidacies--
 	}
 }
 
-// Staggered says that replicas wait for their turn to stand for election.
-func (c *Core) Staggered() bool { return c.standing > 0 }
+// Staggered reports whether any replica is waiting to start a staggered candidacy.
+func (c *Core) Staggered() bool { return c.scheduledCandidacies > 0 }
 
-// Stagger lets StaggerInterval pass for them.
+// Stagger advances the staggered candidacies by StaggerInterval.
 func (c *Core) Stagger() {
-	if c.standing == 0 {
+	if c.scheduledCandidacies == 0 {
 		return
 	}
 	for _, r := range c.all {
-		if r.standIn == 0 {
+		if r.candidacyIn == 0 {
 			continue
 		}
-		if r.standIn--; r.standIn > 0 {
+		if r.candidacyIn--; r.candidacyIn > 0 {
 			continue
 		}
-		c.standing--
+		c.scheduledCandidacies--
 		switch {
 		case r.soft.Lead != raft.None:
-		case r.soft.RaftState == raft.StateCandidate && r.voteWait < votePatience:
+		case r.soft.RaftState == raft.StateCandidate && r.voteWait < voteTimeout:
 			r.voteWait++
-			c.standLater(r, 1) // votes are on their way
+			c.scheduleCandidacy(r, 1) // votes may still arrive
 		default:
-			c.stand(r)
+			c.startCandidacy(r)
 		}
 	}
 }
 
-// knows says whether a message may come from the store it came from. A replica id belongs to one store for ever: what
-// another one sends under it comes from a disk that was wiped or copied, and counts for nothing. Of ids that are not known
-// yet, members and leaders are believed: this store may hear of its group before it hears of what is wanted.
-func (c *Core) knows(r *replica, from string, m *raftpb.Message) bool {
+// acceptsSender reports whether the store named from may send m. A replica id belongs to one store permanently. A
+// message under that id from another store comes from a wiped or copied disk, and must be ignored. If the id's store
+// is not known yet, messages from group members and leaders are trusted, because this store may receive them before it
+// learns the desired membership.
+func (c *Core) acceptsSender(r *replica, from string, m *raftpb.Message) bool {
 	if c.cfg.Faults.AmnesiacVoter {
 		return true
 	}

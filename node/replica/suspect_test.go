@@ -17,11 +17,11 @@ func (c *cluster) followers() (leader *member, followers []*member) {
 	return leader, followers
 }
 
-// standNow makes a shard's replica stand for election with the next turn, unless it leads already.
-func standNow(c *Core, shard uint32) {
+// campaignNow makes a shard's replica campaign in the next turn, unless it leads already.
+func campaignNow(c *Core, shard uint32) {
 	r := c.byID[shard]
 	r.campaignIn = 0
-	c.touch(r)
+	c.markDirty(r)
 }
 
 // Without a tick: the followers of a suspect store elect the first of them.
@@ -45,9 +45,9 @@ func TestSuspicionElectsTheFirstInLine(t *testing.T) {
 	}
 }
 
-// Nodes do not become suspicious at the same moment: who stood too early stands again, so that the one whose log is
-// longest wins without waiting for an election timeout.
-func TestCandidateThatWasTooEarlyStandsAgain(t *testing.T) {
+// Nodes do not detect a failure at the same moment. A replica that campaigned too early tries again, so that the one
+// with the longest log wins without waiting for an election timeout.
+func TestEarlyCandidateCampaignsAgain(t *testing.T) {
 	c := calmCluster(t, 17, 0)
 	leader, followers := c.followers()
 	c.cut[[2]string{leader.name, followers[1].name}] = true
@@ -77,7 +77,7 @@ func TestCandidateThatWasTooEarlyStandsAgain(t *testing.T) {
 	t.Fatalf("the first follower does not lead:%s", c.describe())
 }
 
-// A suspicion that proves wrong costs nothing: a leader that is heard goes on leading.
+// A wrong suspicion is harmless: a reachable leader keeps leading.
 func TestWrongSuspicionOfOneNodeChangesNothing(t *testing.T) {
 	c := calmCluster(t, 13, 0)
 	leader, followers := c.followers()
@@ -92,7 +92,7 @@ func TestWrongSuspicionOfOneNodeChangesNothing(t *testing.T) {
 	}
 }
 
-// Followers answer reads as current as their leader does, and say so when nobody can be asked.
+// Reads at a follower are as current as at the leader, and fail if no leader can be reached.
 func TestReadsAtFollowers(t *testing.T) {
 	c := calmCluster(t, 14, 0)
 	leader, followers := c.followers()
@@ -201,8 +201,8 @@ func TestDrainLeavesNoLeadership(t *testing.T) {
 	}
 }
 
-// Two that raft's own timeouts make candidates in the same moment split the votes. They stand again soon, one after the other,
-// instead of after another timeout.
+// Two replicas whose election timeouts fire together split the vote. They retry soon, one after the other, instead of
+// after another timeout.
 func TestSplitVotesAreSettledSoon(t *testing.T) {
 	c := calmCluster(t, 19, 0)
 	leader, followers := c.followers()
@@ -215,7 +215,7 @@ func TestSplitVotesAreSettledSoon(t *testing.T) {
 		if err := errors.Join(r.node.ForgetLeader(), r.node.Campaign()); err != nil {
 			t.Fatal(err)
 		}
-		m.core.touch(r)
+		m.core.markDirty(r)
 	}
 	for range 20 { // a second
 		for range 10 {

@@ -12,21 +12,22 @@ import (
 // maxTruncations bounds the range deletes of one turn.
 const maxTruncations = 4
 
-// truncateLogs keeps the logs of all shards within their budgets, the largest first: what every replica is known to have
-// goes beyond Config.LogTailBytes; beyond Config.LogBytes what is applied here goes too, though a replica may lack it that is
-// lost or hopelessly behind: it will get a snapshot.
+// truncateLogs keeps the logs of all shards within their budgets, truncating the largest first. Above
+// Config.LogTailBytes, it removes entries that every replica is known to have. Above Config.LogBytes, it also removes
+// locally applied entries that a lost or far-behind replica may still lack. That replica will receive a snapshot.
 func (c *Core) truncateLogs(b store.Batch) {
-	c.truncateTo(b, c.cfg.LogTailBytes, (*Core).known)
+	c.truncateTo(b, c.cfg.LogTailBytes, (*Core).replicatedIndex)
 	c.truncateTo(b, c.cfg.LogBytes, (*Core).truncatable)
 }
 
-// truncateTo removes from the largest logs what limit lets go, while all take more than budget.
+// truncateTo truncates the largest logs, each up to the index that limit returns, until their total size is within
+// budget.
 func (c *Core) truncateTo(b store.Batch, budget uint64, limit func(*Core, *replica) uint64) {
 	total := c.logBytes()
 	if total <= budget {
 		return
 	}
-	// A step below half of a shard's share would come too often.
+	// Skip truncations smaller than half of a shard's share of the budget, which would be too frequent.
 	step, truncated := budget/uint64(2*len(c.all)+1), 0
 	for _, r := range c.largestLogs() {
 		if total <= budget || truncated == maxTruncations {
@@ -34,7 +35,7 @@ func (c *Core) truncateTo(b store.Batch, budget uint64, limit func(*Core, *repli
 		}
 		before, upTo := r.log.bytes, limit(c, r)
 		if upTo <= r.log.truncated.index || r.log.bytesTo(upTo) < step {
-			continue // the others' need not wait for what holds this one up
+			continue // whatever holds this log back need not delay the others
 		}
 		r.log.truncate(b, upTo)
 		truncated++
@@ -43,20 +44,22 @@ func (c *Core) truncateTo(b store.Batch, budget uint64, limit func(*Core, *repli
 	}
 }
 
-// known is the last applied index that every replica is known to have: a leader sees it, and tells the others with its
-// entries, so that none of them lets go of what its successor as leader may have to send.
-func (c *Core) known(r *replica) uint64 {
+// replicatedIndex returns the last applied index that every replica is known to have. The leader computes it and
+// passes it to the followers in its entries, so that no follower truncates entries that it might have to send as the
+// next leader.
+func (c *Core) replicatedIndex(r *replica) uint64 {
 	if r.keepsLog() {
 		return 0
 	}
 	return min(r.everywhere, r.applied.index)
 }
 
-// keepsLog says that the log must stay as it is: its rows are being replaced, or what waits to be applied includes entries
-// that raft still counts as unapplied, though they are, and reads when it stands for election.
+// keepsLog reports whether the log must not be truncated now. That is the case while a snapshot replaces its rows, and
+// while an apply message is only partly processed: raft then still counts applied entries as unapplied, and reads them
+// when it campaigns.
 func (r *replica) keepsLog() bool { return r.installing != nil || len(r.applies) > 0 }
 
-// matched is the index up to which every replica of a leader's group has the log.
+// matched returns the index up to which every replica has the log. Only the leader knows it.
 func (r *replica) matched() uint64 {
 	least := r.log.last
 	r.node.WithProgress(func(_ uint64, _ raft.ProgressType, pr tracker.Progress) { least = min(least, pr.Match) })
@@ -71,16 +74,16 @@ func (c *Core) logBytes() uint64 {
 	return total
 }
 
-// largestLogs are all replicas, those with the largest logs first.
+// largestLogs returns all replicas, sorted by descending log size.
 func (c *Core) largestLogs() []*replica {
 	all := slices.Clone(c.all)
 	slices.SortStableFunc(all, func(a, b *replica) int { return cmp.Compare(b.log.bytes, a.log.bytes) })
 	return all
 }
 
-// truncatable is the last index whose row nobody needs any more, as far as is known here: a follower does not know what the
-// others have, so that its successor as leader may have to bring them up by a snapshot. So does a leader those whose store
-// is suspect, and those that lack more than a shard's share of the log.
+// truncatable returns the last index that no replica still needs, as far as this one knows. A follower does not know
+// the progress of the others, so if it becomes the leader it may have to send them snapshots. A leader keeps no
+// entries for replicas whose store is suspected, or that lag by more than one shard's share of the log budget.
 func (c *Core) truncatable(r *replica) uint64 {
 	if r.keepsLog() {
 		return 0

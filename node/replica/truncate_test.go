@@ -8,8 +8,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// What every replica has goes from every log, the followers' too. What one lacks stays, on the followers too, so that
-// whoever leads next brings it up from the log.
+// Entries that every replica has are truncated from every log, including the followers'. Entries that one replica
+// lacks are kept everywhere, so that the next leader can send them from its log.
 func TestLogTailIsKeptForWhoLacksIt(t *testing.T) {
 	seedElections(t, 11)
 	c, err := newCluster(11, Faults{})

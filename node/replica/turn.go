@@ -7,46 +7,48 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Turn is what one turn did and asks for.
+// Turn is the output of one turn, which is one iteration of the store's loop. It lists what the caller of Core.Turn
+// must do next.
 type Turn struct {
 	// Seq numbers the turns.
 	Seq uint64
-	// Wait blocks until the turn is durable; then SyncDone(Seq) is due. nil: there is nothing to wait for. Waits must be
-	// called in the order of the turns.
+	// Wait blocks until the turn is durable, after which the caller must call Core.SyncDone(Seq). It is nil if there
+	// is nothing to wait for. The Wait functions must be called in the order of their turns.
 	Wait func() error
-	// Wrote says that something was written, durable or not.
+	// Wrote is true if the turn wrote anything, whether or not it is synced.
 	Wrote bool
 	// Frames are to be sent now.
 	Frames []Frame
-	// Events come before Results, in order.
+	// Events must be handled in order, and before Results are delivered.
 	Events  []Event
 	Results []Delivery
-	// Snapshots are asked for, Installs and Aborts of received ones to be done. None of it belongs on the goroutine that runs
-	// the turns.
+	// Snapshots are the snapshots to send. Installs and Aborts are received snapshots to install and to discard. None
+	// of this work should run on the goroutine that runs the turns.
 	Snapshots []SnapshotRequest
 	Installs  []Install
 	Aborts    []store.Import
-	// Verifies are looks at rows as they stand now: take a snapshot of the engine for each before the next turn.
+	// Verifies are requests to verify rows in their current state. Take a snapshot of the engine for each before the
+	// next turn.
 	Verifies []Verify
-	// More says that another turn has work already.
+	// More is true if another turn already has work to do.
 	More bool
 }
 
-// Proposal is a command on its way into its shard's log.
+// Proposal is a command to be appended to its shard's log.
 type Proposal struct {
 	Shard uint32
-	// Command is handed over: it must not be changed any more.
+	// Command must not be modified once it has been proposed.
 	Command *storagev1.Command
-	// Encoded is Command's encoding, if the caller has made it already.
+	// Encoded is the encoding of Command, if the caller already has it.
 	Encoded []byte
-	// Relaxed says that nobody outside is told what comes of it: where the replica is the only voter, its entry need not be
-	// durable before it is applied. It becomes so with the next entry of the store that is to be.
+	// Relaxed means that the result is not reported outside the process. If the replica is its group's only member,
+	// the entry may then be applied before it is durable. It becomes durable with the store's next sync.
 	Relaxed bool
-	// Done is told the outcome exactly once.
+	// Done is called exactly once with the outcome.
 	Done func(fsm.Result, error)
 }
 
-// Delivery is an outcome to hand out: to the caller of Propose, or of ReadIndex.
+// Delivery is an outcome to pass to a waiting caller, such as that of Propose or ReadIndex.
 type Delivery struct {
 	done   func(fsm.Result, error)
 	read   func(error)
@@ -54,7 +56,7 @@ type Delivery struct {
 	err    error
 }
 
-// Deliver calls the caller back.
+// Deliver invokes the caller's callback.
 func (d Delivery) Deliver() {
 	if d.read != nil {
 		d.read(d.err)
@@ -63,25 +65,26 @@ func (d Delivery) Deliver() {
 	d.done(d.result, d.err)
 }
 
-// EventKind says what an Event tells.
+// EventKind is the type of an Event.
 type EventKind uint8
 
 const (
-	// LeaseWanted: raft elected this replica; the control plane is to record Term as the shard's epoch and the outcome to
-	// be told by LeaseHeld or HigherEpoch. Without an answer the leader goes on soon, degraded, and wants the lease again.
+	// LeaseWanted means that raft has elected this replica. The caller should record Term as the shard's epoch in the
+	// control plane, and report the result with LeaseHeld or HigherEpoch. Without a response, the leader soon
+	// continues in degraded mode and repeats the event.
 	LeaseWanted EventKind = iota + 1
-	// Established: the replica serves from now on, under Term.
+	// Established means that the replica now serves requests, in Term.
 	Established
-	// SteppedDown: the leadership of Term has ended. WasEstablished says whether it served.
+	// SteppedDown means that the leadership of Term has ended. WasEstablished is true if it had served requests.
 	SteppedDown
-	// Applied: an entry was applied while established; Effects says what it changed.
+	// Applied means that an established leader has applied an entry. Effects describes the changes.
 	Applied
-	// Changed: the configuration is the one wanted, Gen, and every voter has it on its disk: what it is without may go. Conf
-	// says what it is.
+	// Changed means that the group has reached Conf, the desired configuration of generation Gen, and that every voter
+	// has it on disk. Replicas that are not in it may now be removed.
 	Changed
 )
 
-// Event tells what happened to a shard.
+// Event describes something that happened to a shard.
 type Event struct {
 	Kind    EventKind
 	Shard   uint32
@@ -94,20 +97,21 @@ type Event struct {
 	Conf Conf
 }
 
-// Counters only grow.
+// Counters are a store's cumulative statistics. They never decrease.
 type Counters struct {
 	Turns, Syncs                      uint64
 	EntriesProposed, CommandsProposed uint64
 	EntriesApplied, CommandsApplied   uint64
 	BytesProposed, TruncatedBytes     uint64
 	Ambiguous, LeadershipsGained      uint64
-	// Refused commands were not proposed; those of them that were Shed had no room in a queue, or would have waited too
-	// long.
+	// Refused counts the commands that were rejected without being proposed. Shed counts those among them for which a
+	// queue was full or its delay too long.
 	Refused, Shed uint64
-	// Snapshots that were asked of this store, installed on it, and received without need.
+	// These count the snapshots that this store was asked to send, has installed, and has received but did not need.
 	SnapshotsAsked, SnapshotsInstalled, SnapshotsRefused uint64
 	// Events are those of the applied entries that this process proposed. Each event of a cluster is counted on one store only.
 	Events fsm.Totals
-	// Rows is what the state machines of a Host have cost, including those of replicas that were removed since.
+	// Rows counts the reads and writes of a Host's state machines, including those of replicas that have since been
+	// removed.
 	Rows store.Counters
 }

@@ -8,18 +8,20 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// Verify asks for a look at a replica's rows as the entry at Index left them: as they stand when the turn that asks is
-// committed and before the next one. Every replica of the shard asks, with the same Index, Term and Chain.
+// Verify requests a check of a replica's rows as the entry at Index left them. The rows are in that state from the
+// commit of the requesting turn until the next turn. Every replica of the shard makes the request, with the same
+// Index, Term and Chain.
 type Verify struct {
 	Shard uint32
-	// ID is the command's.
+	// ID is the verification id from the command.
 	ID          string
 	Index, Term uint64
 	// Chain is the hash chain over the entries up to Index and what they wrote.
 	Chain uint64
 }
 
-// requestVerifies asks for what the entry that was just applied wants; nothing more is applied in this turn then.
+// requestVerifies emits the verifications that the last applied entry requested. If there are any, nothing more is
+// applied in this turn.
 func (c *Core) requestVerifies(r *replica, ids []string) {
 	for _, id := range ids {
 		r.verifying = true
@@ -29,7 +31,8 @@ func (c *Core) requestVerifies(r *replica, ids []string) {
 	}
 }
 
-// applyAll applies all that waits, and forgets what was to be verified: a snapshot is to replace the rows.
+// applyAll applies all pending entries and drops the shard's verification requests, because a snapshot is about to
+// replace the rows.
 func (c *Core) applyAll(r *replica) error {
 	for len(r.applies) > 0 {
 		r.verifying = false
@@ -41,7 +44,7 @@ func (c *Core) applyAll(r *replica) error {
 	return nil
 }
 
-// passVerifies hands the rows to be looked at to those who have the time.
+// passVerifies passes a snapshot of the engine to OnVerify for each verification request.
 func (h *Host) passVerifies(turn Turn) error {
 	if h.cfg.OnVerify == nil {
 		return nil
@@ -56,7 +59,7 @@ func (h *Host) passVerifies(turn Turn) error {
 	return nil
 }
 
-// AppliedAt returns up to which entry a shard's rows are applied, and the hash chain there.
+// AppliedAt returns the applied index stored in a shard's rows, and the hash chain at that index.
 func AppliedAt(rows store.Source, shard uint32) (index, chain uint64, err error) {
 	applied, err := loadRow(rows, shard, fsm.KindApplied, decodeApplied)
 	if err != nil {

@@ -57,7 +57,7 @@ func newTrio(t *testing.T, logBytes uint64) *trio {
 		}
 		c.cores[i].Want(1, w)
 	}
-	standNow(c.cores[0], 1)
+	campaignNow(c.cores[0], 1)
 	c.run()
 	return c
 }
@@ -180,8 +180,8 @@ func (c *trio) verify(id string) {
 	c.do(&storagev1.Command{Verify: &storagev1.Verify{Id: id}})
 }
 
-// Every replica looks at its rows exactly as the entry leaves them, also one that catches up with many entries at once; what
-// differs by one row shows.
+// Every replica verifies its rows exactly as the entry left them, even one that catches up with many entries at once.
+// A difference of one row is detected.
 func TestReplicasVerifyAtOneIndex(t *testing.T) {
 	c := newTrio(t, 0)
 	c.create("before")
@@ -242,8 +242,8 @@ func TestReplicasVerifyAtOneIndex(t *testing.T) {
 	}
 }
 
-// A replica that stops at a Verify in the middle of what it was given to apply may stand for election before it goes on: raft
-// then reads all that it has not been told is applied, so that none of it may have been truncated.
+// A replica that pauses at a verification in the middle of an apply message may campaign before it continues. Raft
+// then reads all entries that it does not know to be applied, so none of them may have been truncated.
 func TestCandidateThatVerifiesKeepsItsLog(t *testing.T) {
 	c := newTrio(t, 1)
 	c.held = true

@@ -2,13 +2,13 @@ package replica
 
 import "testing"
 
-func TestAStandstillIsToldOfForAsLongAgain(t *testing.T) {
-	var s standstills
+func TestAStallIsReportedForAsLongAsItLasted(t *testing.T) {
+	var s stallDetector
 	nowMS := int64(0)
 	for _, step := range []struct {
 		what string
-		// The loop is awake until awakeMS, and looks next at atMS.
-		awakeMS, atMS, stoodMS, resumedMS int64
+		// The loop runs until awakeMS, and next samples the clock at atMS.
+		awakeMS, atMS, stalledMS, resumedMS int64
 	}{
 		{"the first look", 0, 5000, 0, 0},
 		{"not quite one", 6000, 6999, 0, 0},
@@ -21,11 +21,11 @@ func TestAStandstillIsToldOfForAsLongAgain(t *testing.T) {
 	} {
 		for nowMS < step.awakeMS {
 			nowMS = min(nowMS+awakeEvery.Milliseconds(), step.awakeMS)
-			s.look(nowMS)
+			s.sample(nowMS)
 		}
 		nowMS = step.atMS
-		if stoodMS := s.look(nowMS); stoodMS != step.stoodMS || s.resumedMS() != step.resumedMS {
-			t.Errorf("%s: stood for %d ms, resumed at %d", step.what, stoodMS, s.resumedMS())
+		if stalledMS := s.sample(nowMS); stalledMS != step.stalledMS || s.resumedMS() != step.resumedMS {
+			t.Errorf("%s: stood for %d ms, resumed at %d", step.what, stalledMS, s.resumedMS())
 		}
 	}
 }

@@ -7,29 +7,31 @@ import (
 )
 
 const (
-	// maxKeepOrders bounds the calls of KeepRows that wait; more are left out.
+	// maxKeepOrders limits the pending KeepRows requests. Further requests are dropped.
 	maxKeepOrders = 1024
-	// keepPieceRows is after how many rows a piece ends, with the run under way.
+	// keepPieceRows is the number of rows after which KeepPiece stops, once it has finished the current run.
 	keepPieceRows = 64
-	// keepBetweenTurns is for how long the loop keeps rows before it looks for other work: about a turn's time.
+	// keepBetweenTurns is how long the loop caches rows before it checks for other work. It is about the length of a
+	// turn.
 	keepBetweenTurns = 10 * time.Millisecond
 )
 
-// keepOrder is what is left of a call of KeepRows.
+// keepOrder is the unfinished part of a KeepRows request.
 type keepOrder struct {
 	shard uint32
 	runs  []fsm.KeyRun
 }
 
-// KeepRows asks for rows of a shard that is led here to be held in the cache: see store.Shard.Keep. KeepPiece does it. No result
-// depends on it.
+// KeepRows requests that rows of a shard led by this store be retained in the cache; see store.Shard.Keep. KeepPiece
+// does the work. This is only an optimization and affects no result.
 func (c *Core) KeepRows(shard uint32, runs []fsm.KeyRun) {
 	if len(c.toKeep) < maxKeepOrders {
 		c.toKeep = append(c.toKeep, keepOrder{shard, runs})
 	}
 }
 
-// KeepPiece does a little of what KeepRows has asked for, and says whether there was anything. A read that fails ends the shard's next turn.
+// KeepPiece does a small part of the work that KeepRows requested, and reports whether there was any. A failed read
+// makes the shard's next turn fail.
 func (c *Core) KeepPiece() bool {
 	if len(c.toKeep) == 0 {
 		return false
@@ -52,12 +54,12 @@ func (c *Core) KeepPiece() bool {
 	return true
 }
 
-// KeepRows has rows cached that commands will ask for; see Core. It does not block.
+// KeepRows caches rows that upcoming commands will read; see Core.KeepRows. It does not block.
 func (h *Host) KeepRows(shard uint32, runs []fsm.KeyRun) {
 	h.mail.call(func(c *Core) { c.KeepRows(shard, runs) })
 }
 
-// keepPieces does pieces for a while, and says whether more are left.
+// keepPieces calls KeepPiece for up to keepBetweenTurns, and reports whether work remains.
 func (h *Host) keepPieces() bool {
 	if len(h.core.toKeep) == 0 {
 		return false

@@ -7,24 +7,26 @@ import (
 )
 
 const (
-	// MaxTransfers bounds the leaderships that one call of BalanceLeaders moves.
+	// MaxTransfers is the most leadership transfers that one call of BalanceLeaders returns.
 	MaxTransfers = 5
-	// maxSkew is by how many leaderships the busiest store may exceed the idlest.
+	// maxSkew is how many more leaderships the busiest store may have than the idlest.
 	maxSkew = 2
-	// settleTime is for how long a store has to be live before leaderships are sent to it.
+	// settleTime is how long a store must have been live before it receives leaderships.
 	settleTime = time.Minute
 )
 
-// Transfer is a leadership to be handed over.
+// Transfer is a planned move of a shard's leadership from one store to another.
 type Transfer struct {
 	Shard    uint32
 	From, To string
 }
 
-// BalanceLeaders decides which leaderships to move: all of those on draining stores, then from the store with the most
-// towards the one with the fewest, by way of others where the two share no shard, until they differ by two at most. None
-// goes to a store that has not been live for a minute, or of a shard that is on its way to other replicas. At most
-// MaxTransfers a call; the same view gives the same answer.
+// BalanceLeaders plans leadership transfers. It first empties the draining stores. It then moves leaderships from the
+// store with the most toward the store with the fewest, through intermediate stores if the two share no shard, until
+// they differ by at most two.
+//
+// It never picks a store that has been live for less than a minute, or a shard whose replicas are changing. It returns
+// at most MaxTransfers transfers, and always the same ones for the same view.
 func BalanceLeaders(v View) []Transfer {
 	b := newBalancer(v)
 	b.drain()
@@ -35,10 +37,10 @@ func BalanceLeaders(v View) []Transfer {
 
 type balancer struct {
 	v View
-	// targets are the stores that may lead more, in order of their node ids; leads is how many each of them has.
+	// targets are the stores that may receive leaderships, sorted by node id. leads counts each store's leaderships.
 	targets []string
 	leads   map[string]int
-	// leader is the store that leads each shard that may be moved, as planned so far; moved ones are not there.
+	// leader holds the leading store of each shard that may be moved. A shard is deleted once its move is planned.
 	leader    map[uint32]string
 	shards    []uint32
 	transfers []Transfer
@@ -65,7 +67,7 @@ func newBalancer(v View) *balancer {
 	return b
 }
 
-// drain empties stores that are to lead nothing.
+// drain plans transfers away from the draining stores.
 func (b *balancer) drain() {
 	for _, s := range b.v.Stores {
 		if s.State != StoreDraining {
@@ -82,7 +84,7 @@ func (b *balancer) drain() {
 	}
 }
 
-// idlest is the target with the fewest leaderships of those that vote in a shard.
+// idlest returns the target with the fewest leaderships among the shard's voters.
 func (b *balancer) idlest(shard uint32) (string, bool) {
 	best, ok := "", false
 	for _, store := range b.targets {
@@ -105,8 +107,8 @@ func (b *balancer) transfer(shard uint32, to string) {
 	delete(b.leader, shard)
 }
 
-// level takes one leadership from a store with the most that it can, and says whether there was any. A store with too
-// few that no path leads to does not keep the others from being leveled.
+// level moves one leadership away from the busiest store that can give one up, and reports whether it did. An
+// underloaded store that no path reaches does not prevent the others from being balanced.
 func (b *balancer) level() bool {
 	from := slices.Clone(b.targets)
 	slices.SortStableFunc(from, func(x, y string) int { return cmp.Compare(b.leads[y], b.leads[x]) })
@@ -123,8 +125,9 @@ func (b *balancer) level() bool {
 	return false
 }
 
-// pathDown finds the shortest way from a store to the one with the fewest leaderships, if that has too few beside it, breadth
-// first: each hop is a shard that the one leads and the next votes in. What lies between has afterwards what it had before.
+// pathDown searches breadth first for the shortest chain of transfers from a store to the least loaded reachable
+// store. It returns nil if the two differ by at most maxSkew. Each hop is a shard that one store leads and the next
+// votes in, so the intermediate stores end up with as many leaderships as before.
 func (b *balancer) pathDown(from string) []Transfer {
 	cameBy := map[string]Transfer{from: {}}
 	fewest := from

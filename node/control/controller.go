@@ -12,51 +12,53 @@ import (
 )
 
 const (
-	// placeEvery is how often the controller looks, whatever it hears; placePause is the least between two looks.
+	// placeEvery is how often the controller checks placement when nothing changes. placePause is the minimum time
+	// between two checks.
 	placeEvery = 5 * time.Second
 	placePause = 200 * time.Millisecond
-	// balanceEvery is how often leaderships are balanced; balancePause, while there is more to move.
+	// balanceEvery is how often leaderships are balanced. balancePause replaces it while there are more to move.
 	balanceEvery = 10 * time.Second
 	balancePause = time.Second
-	// campaignPause stands before another attempt to become the controller, after one that failed.
+	// campaignPause is the delay after a failed attempt to become the controller.
 	campaignPause = time.Second
-	// resignTimeout bounds the farewell of a controller that stops.
+	// resignTimeout limits how long a stopping controller tries to resign.
 	resignTimeout = time.Second
 )
 
-// ControllerConfig is what a Controller needs; all of it is required.
+// ControllerConfig holds the settings for NewController. All fields are required.
 type ControllerConfig struct {
 	Plane Plane
-	// Members is the way to etcd's members just now.
+	// Members returns the current client for etcd's membership.
 	Members func() Membership
-	// Transfer hands a leadership over, or has its leader do it, and returns when that has been begun. It is called on Run's
-	// goroutine, with a context that ends with the controller's term.
+	// Transfer starts a leadership transfer, or has the shard's leader start it, and returns once it has started. It
+	// is called by one of Run's goroutines, with a context that ends with the controller's term.
 	Transfer func(ctx context.Context, t Transfer) error
 	Logger   *slog.Logger
 }
 
-// Controller decides, in one node at a time, where replicas and leaderships go: see Place and BalanceLeaders. Every node
-// runs one; those whose store is not the controller wait.
+// Controller places replicas and balances leaderships by carrying out the decisions of Place and BalanceLeaders. Every
+// node runs one, but only the winner of an election in the control plane is active. The others wait to take over. Run
+// must be called by only one goroutine.
 type Controller struct {
 	cfg       ControllerConfig
 	sightings Sightings
-	// balanced is when leaderships were balanced last, and moved whether there was anything to move.
+	// balanced is when leaderships were last balanced, and moved is whether that round moved any.
 	balanced time.Time
 	moved    bool
 	wake     chan struct{}
-	// active: a term lasts.
+	// active is true during a term.
 	active atomic.Bool
 }
 
-// NewController returns a controller that Run runs.
+// NewController returns a Controller. Call Run to start it.
 func NewController(cfg ControllerConfig) *Controller {
 	return &Controller{cfg: cfg, wake: make(chan struct{}, 1)}
 }
 
-// Active says whether this is the controller that acts, as far as it knows. Safe for use by any goroutine.
+// Active reports whether this controller believes that it is the elected one. It is safe for concurrent use.
 func (c *Controller) Active() bool { return c.active.Load() }
 
-// Run campaigns, and acts while it is the controller, until ctx ends; then it resigns and returns nil.
+// Run campaigns for the controller role and performs it whenever elected. When ctx ends, it resigns and returns nil.
 func (c *Controller) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		term, err := c.cfg.Plane.Campaign(ctx)
@@ -68,7 +70,7 @@ func (c *Controller) Run(ctx context.Context) error {
 		c.cfg.Logger.Info("this store is the controller")
 		err = c.serve(ctx, term)
 		if ctx.Err() == nil {
-			c.cfg.Logger.Warn("this store is the controller no more", "reason", err)
+			c.cfg.Logger.Warn("this store is no longer the controller", "reason", err)
 		}
 		c.resign(ctx, term)
 	}
@@ -82,18 +84,18 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// resign lets another store take over at once. If it does not get through, the lease ends by itself.
+// resign lets another store take over immediately. If the request fails, the term ends when the store's lease expires.
 func (c *Controller) resign(ctx context.Context, term *Term) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), resignTimeout)
 	defer cancel()
 	if err := c.cfg.Plane.Resign(ctx, term); err != nil {
-		c.cfg.Logger.Debug("controller's term not ended", "error", err)
+		c.cfg.Logger.Debug("cannot resign as controller", "error", err)
 	}
 }
 
-// serve acts for as long as term lasts.
+// serve acts as the controller until term ends.
 func (c *Controller) serve(ctx context.Context, term *Term) error {
-	// What an earlier term has seen is long ago.
+	// Observations from an earlier term are out of date.
 	c.sightings, c.balanced, c.moved = Sightings{}, time.Time{}, false
 	c.active.Store(true)
 	defer c.active.Store(false)
@@ -116,9 +118,9 @@ func (c *Controller) serve(ctx context.Context, term *Term) error {
 			case errors.Is(err, ErrDeposed):
 				return err
 			case errors.Is(err, ErrUnavailable):
-				c.cfg.Logger.Debug("placement waits", "error", err)
+				c.cfg.Logger.Debug("placement is waiting for the control plane", "error", err)
 			default:
-				c.cfg.Logger.Error("placement stands still", "error", err)
+				c.cfg.Logger.Error("replica placement failed and will be retried", "error", err)
 			}
 			pause(ctx, placePause)
 			select {
@@ -146,7 +148,7 @@ func (c *Controller) untilNext() time.Duration {
 	return placeEvery
 }
 
-// round looks once and does what is to be done.
+// round reads the placement once and makes the necessary changes.
 func (c *Controller) round(ctx context.Context, term *Term) error {
 	v, err := c.cfg.Plane.Placement(ctx)
 	if err != nil {
@@ -167,22 +169,23 @@ func (c *Controller) place(ctx context.Context, term *Term, v View) error {
 		if err := c.cfg.Plane.SetStoreState(ctx, term, store, StoreGone); err != nil {
 			return err
 		}
-		c.cfg.Logger.Warn("store is gone: its node is back with another one", "store", store)
+		c.cfg.Logger.Warn("store declared gone because its node returned with a new store", "store", store)
 	}
 	for _, next := range plan.Changes {
 		err := c.cfg.Plane.ChangeShard(ctx, term, next, v.BasisOf(next))
 		if errors.Is(err, ErrMoved) {
-			continue // the watch that tells of it has this looked at again
+			continue // the watch on that change triggers another round
 		}
 		if err != nil {
 			return err
 		}
-		c.cfg.Logger.Info("shard is to change its replicas", "shard", next.ID, "generation", next.Gen, "replicas", fmt.Sprint(next.Replicas))
+		c.cfg.Logger.Info("changing the replicas of a shard", "shard", next.ID, "generation", next.Gen, "replicas", fmt.Sprint(next.Replicas))
 	}
 	return nil
 }
 
-// balance moves leaderships, if it is time; those of a store that is to be drained, at any time.
+// balance transfers leaderships if a round is due. Rounds are more frequent while a draining store still leads a
+// shard.
 func (c *Controller) balance(ctx context.Context, v View, now time.Time) {
 	every := balanceEvery
 	if c.moved || drains(v) {
@@ -194,14 +197,14 @@ func (c *Controller) balance(ctx context.Context, v View, now time.Time) {
 	c.balanced, c.moved = now, false
 	for _, t := range BalanceLeaders(v) {
 		if err := c.cfg.Transfer(ctx, t); err != nil {
-			c.cfg.Logger.Debug("leadership not handed over", "shard", t.Shard, "from", t.From, "to", t.To, "error", err)
+			c.cfg.Logger.Debug("leadership transfer failed", "shard", t.Shard, "from", t.From, "to", t.To, "error", err)
 			return
 		}
 		c.moved = true
 	}
 }
 
-// drains says whether a store leads that is to be drained.
+// drains reports whether a draining store leads any shard.
 func drains(v View) bool {
 	draining := map[string]bool{}
 	for _, s := range v.Stores {

@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// fleet is a cluster of stores in memory whose shards do at once what is wanted of them, on fake time; every store runs a
-// controller.
+// fleet is an in-memory cluster on virtual time, whose shards reach their desired placement immediately. Every store
+// runs a controller.
 type fleet struct {
 	t      *testing.T
 	m      *Memory
@@ -101,7 +101,7 @@ func (f *fleet) lead(shard uint32, store string) error {
 	return err
 }
 
-// pass lets time pass; each second shards elect leaders where there are none and come to what is wanted of them.
+// pass advances time. Each second, leaderless shards elect a leader and all shards reach their desired placement.
 func (f *fleet) pass(d time.Duration) View {
 	f.t.Helper()
 	for range d / time.Second {
@@ -126,7 +126,7 @@ func (f *fleet) pass(d time.Duration) View {
 	return f.view()
 }
 
-// may is for what is done again anyway if its answer is lost.
+// may checks the error of a request that is retried anyway if its response is lost.
 func (f *fleet) may(err error) {
 	f.t.Helper()
 	if !errors.Is(err, ErrUnavailable) {
@@ -168,7 +168,7 @@ func TestALoneStoresShardsAreSpreadOverThree(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t, 64, "a", "a", "b", "c")
 		f.pass(5 * time.Second)
-		// Some are on their way, not all at once; nobody has been here for long enough to lead.
+		// Some shards are moving, but not all at once. No new store has been live long enough to lead.
 		v := f.pass(time.Second)
 		if replicas, _ := spread(v, "b"); replicas[0] == 64 {
 			t.Error("all shards were on their way at once")
@@ -223,18 +223,18 @@ func TestAnotherStoreTakesOverAsTheController(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t, 4, "a", "a", "b", "c", "d")
 		synctest.Wait()
-		first := f.m.officer
+		first := f.m.controller
 		for uuid, p := range f.planes {
 			if p == first {
 				f.stop(uuid)
 			}
 		}
 		synctest.Wait()
-		if f.m.officer == nil || f.m.officer == first {
+		if f.m.controller == nil || f.m.controller == first {
 			t.Fatal("nobody took over")
 		}
-		// One whose lease lapses and comes back may be it again, or another is: somebody acts.
-		f.m.officer.Lapse()
+		// After the controller's lease expires, the same store or another one becomes the controller.
+		f.m.controller.Lapse()
 		for _, p := range f.planes {
 			p.Beat()
 		}
@@ -276,7 +276,7 @@ func TestATransferThatFailsIsTriedAgainLater(t *testing.T) {
 	})
 }
 
-// The member of a store that is lost for good goes when a node without one is there to take its place, and not before.
+// The member of a permanently lost store is removed only once a node without a member can replace it.
 func TestALostVoterIsRetired(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t, 3, "abc", "a", "b", "c")

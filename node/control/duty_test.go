@@ -43,9 +43,9 @@ func TestActualOf(t *testing.T) {
 	}
 }
 
-// A node that has two stores for a moment, the old one not known to be dead yet, gets no second replica of a shard; nor does a
-// store that its group has still to leave.
-func TestPlaceTakesNoRoomThatIsNone(t *testing.T) {
+// A node that briefly has two stores, the old one not yet known to be dead, gets no second replica of a shard. Neither
+// does a store that the shard's group has yet to leave.
+func TestPlaceSkipsOccupiedNodesAndStores(t *testing.T) {
 	v := viewFrom("a~ b c d'", "Abc")
 	if plan := Place(v); len(plan.Changes) > 0 {
 		t.Errorf("two copies on one node: %+v", plan.Changes)

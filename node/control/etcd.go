@@ -13,41 +13,44 @@ import (
 )
 
 const (
-	// DefaultLeaseTTL is how long a store's lease outlives its last beat. It is no failure detector.
+	// DefaultLeaseTTL is how long a store's lease lasts after its last Beat. The lease is not what detects failed
+	// leaders.
 	DefaultLeaseTTL = 10 * time.Second
 	// requestTimeout bounds a request whose caller set no earlier deadline.
 	requestTimeout = 5 * time.Second
 	// bootstrapPerTxn keeps a bootstrap transaction below etcd's limit of 128 operations.
 	bootstrapPerTxn = 100
-	// casAttempts bounds how often a change is tried anew because another one came between its read and its write.
+	// casAttempts limits the retries of a compare-and-swap that conflicts with other writers.
 	casAttempts = 16
 )
 
-// EtcdConfig is what a plane over etcd needs.
+// EtcdConfig holds the settings for NewEtcd.
 type EtcdConfig struct {
-	// Server is the etcd member in this process, or Remote what others have; it must outlive the plane. One is required.
+	// Server is the etcd member in this process, and Remote is a client for the members on other nodes. Exactly one
+	// must be set, and it must outlive the plane.
 	Server *Server
 	Remote *Remote
 	// Logger is required.
 	Logger *slog.Logger
-	// LeaseTTL of the store's lease, whole seconds; 0: DefaultLeaseTTL.
+	// LeaseTTL is the lifetime of the store's lease, in whole seconds. The default is DefaultLeaseTTL.
 	LeaseTTL time.Duration
 }
 
-// Etcd is the control plane over etcd; it implements Plane.
+// Etcd implements Plane on etcd. It is safe for concurrent use. Run must be running for the store's lease to be
+// renewed and for the controller election to work.
 type Etcd struct {
 	client *clientv3.Client
 	log    *slog.Logger
 	quota  int64
-	// remote: the client is not of a member in this process.
-	remote  bool
-	session session
-	office  office
+	// remote is true if client talks to members in other processes.
+	remote   bool
+	session  session
+	election election
 }
 
 var _ Plane = (*Etcd)(nil)
 
-// NewEtcd returns a plane. Nothing is asked of etcd yet.
+// NewEtcd returns a Plane backed by etcd. It makes no request yet.
 func NewEtcd(cfg EtcdConfig) (*Etcd, error) {
 	if cfg.LeaseTTL == 0 {
 		cfg.LeaseTTL = DefaultLeaseTTL
@@ -67,11 +70,11 @@ func NewEtcd(cfg EtcdConfig) (*Etcd, error) {
 		p.client, p.remote = cfg.Remote.client, true
 	}
 	p.session.ttl = cfg.LeaseTTL
-	p.office = office{wake: make(chan struct{}, 1), changed: make(chan struct{})}
+	p.election = election{wake: make(chan struct{}, 1), changed: make(chan struct{})}
 	return p, nil
 }
 
-// unavailable wraps an error of a request, whose outcome is unknown.
+// unavailable wraps the error of a request whose outcome is unknown in ErrUnavailable.
 func unavailable(err error) error { return fmt.Errorf("%w: %w", ErrUnavailable, err) }
 
 func (p *Etcd) Bootstrap(ctx context.Context, seed Seed) error {
@@ -94,8 +97,8 @@ func (p *Etcd) bootstrap(ctx context.Context, seed Seed) error {
 	if record.ID != seed.ClusterID {
 		return fmt.Errorf("%w: %s", ErrOtherCluster, record.ID)
 	}
-	// The first seed decides, also when somebody else finishes its work. The map comes last: once it stands, the shards
-	// are what the controller makes of them.
+	// The first stored seed wins, even if another store finishes the bootstrap. The map is written last: once it
+	// exists, only the controller changes the shards.
 	m := record.seed().firstMap()
 	noMap := clientv3.Compare(clientv3.CreateRevision(keyMap), "=", 0)
 	for start := 0; start < len(m.Shards); start += bootstrapPerTxn {
@@ -118,7 +121,7 @@ func (p *Etcd) bootstrap(ctx context.Context, seed Seed) error {
 	return nil
 }
 
-// claimCluster writes the cluster's record if there is none and returns the one that stands.
+// claimCluster writes the cluster record if there is none, and returns the stored record.
 func (p *Etcd) claimCluster(ctx context.Context, seed Seed) (clusterRecord, error) {
 	own := seed.record()
 	response, err := p.client.Txn(ctx).
@@ -131,14 +134,14 @@ func (p *Etcd) claimCluster(ctx context.Context, seed Seed) (clusterRecord, erro
 	if response.Succeeded {
 		return own, nil
 	}
-	var standing clusterRecord
-	if err := decodeJSON(keyCluster, response.Responses[0].GetResponseRange().Kvs[0].Value, &standing); err != nil {
+	var stored clusterRecord
+	if err := decodeJSON(keyCluster, response.Responses[0].GetResponseRange().Kvs[0].Value, &stored); err != nil {
 		return clusterRecord{}, err
 	}
-	if err := standing.seed().validate(); err != nil {
+	if err := stored.seed().validate(); err != nil {
 		return clusterRecord{}, fmt.Errorf("read %s: %w", keyCluster, err)
 	}
-	return standing, nil
+	return stored, nil
 }
 
 // createOp puts key unless it exists.
@@ -196,14 +199,14 @@ func (p *Etcd) Health(ctx context.Context) Health {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	h := Health{LeaseLive: p.session.current() != clientv3.NoLease, QuotaBytes: p.quota}
-	// The status is the member's own opinion; a linearizable read takes a quorum.
+	// Status reports only the member's own view, whereas a linearizable read proves that there is a quorum.
 	if _, err := p.client.Get(ctx, keyCluster, clientv3.WithCountOnly()); err != nil {
 		h.Alarms = append(h.Alarms, err.Error())
 		return h
 	}
 	h.Quorum = true
 	if p.remote {
-		h.Leader = "remote" // sizes and alarms are told by the members
+		h.Leader = "remote" // the members report their own sizes and alarms
 		return h
 	}
 	status, err := p.client.Status(ctx, "")
@@ -219,5 +222,5 @@ func (p *Etcd) Health(ctx context.Context) Health {
 	return h
 }
 
-// isLeaseNotFound says that the lease a request named has ended.
+// isLeaseNotFound reports whether a request failed because its lease has expired.
 func isLeaseNotFound(err error) bool { return errors.Is(err, rpctypes.ErrLeaseNotFound) }

@@ -45,9 +45,10 @@ func (p *Etcd) AcquireLeaders(ctx context.Context, claims []LeaderClaim) ([]Lead
 	return grants, nil
 }
 
-// leaderOp puts the claim's record if there is none, or else one of a lower epoch, or else the same one, which binds it to
-// this lease; otherwise it reads what stands. A compare with a missing key's value fails, hence the nesting. A record is
-// greater than its own bare epoch, so that of two records of one epoch the first one stays.
+// leaderOp writes the claim's record if the key is missing, holds a lower epoch, or holds the same record, which is
+// then attached to this lease. Otherwise it reads the stored record. The transactions are nested because comparing the
+// value of a missing key always fails. A record sorts after its bare epoch prefix, so the first record of an epoch
+// wins.
 func leaderOp(c LeaderClaim, store Store, lease clientv3.LeaseID) clientv3.Op {
 	key := shardKey(keyLeaders, c.Shard)
 	record := LeaderRecord{Shard: c.Shard, Epoch: c.Epoch, Store: store.UUID, Addr: store.Addr}.encode()
@@ -61,7 +62,7 @@ func leaderOp(c LeaderClaim, store Store, lease clientv3.LeaseID) clientv3.Op {
 				clientv3.OpGet(key))))
 }
 
-// leaderGrant reads the answer to leaderOp.
+// leaderGrant decodes the response to leaderOp.
 func leaderGrant(c LeaderClaim, txn *pb.TxnResponse) (LeaderGrant, error) {
 	for txn != nil {
 		if txn.Succeeded {
@@ -69,12 +70,12 @@ func leaderGrant(c LeaderClaim, txn *pb.TxnResponse) (LeaderGrant, error) {
 		}
 		otherwise := txn.Responses[0]
 		if read := otherwise.GetResponseRange(); read != nil {
-			standing, err := decodeLeader(string(read.Kvs[0].Key), string(read.Kvs[0].Value))
-			return LeaderGrant{LeaderClaim: c, Standing: standing}, err
+			stored, err := decodeLeader(string(read.Kvs[0].Key), string(read.Kvs[0].Value))
+			return LeaderGrant{LeaderClaim: c, Standing: stored}, err
 		}
 		txn = otherwise.GetResponseTxn()
 	}
-	return LeaderGrant{}, fmt.Errorf("shard %d: answer without a result", c.Shard)
+	return LeaderGrant{}, fmt.Errorf("shard %d: etcd response has no result", c.Shard)
 }
 
 func (p *Etcd) WatchLeaders(ctx context.Context, fn func(LeaderRecord)) error {

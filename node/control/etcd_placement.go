@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-var errAlwaysChanging = errors.New("it changes all the time")
+var errContention = errors.New("too many conflicting concurrent updates")
 
 func (p *Etcd) Stores(ctx context.Context) ([]StoreRecord, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
@@ -38,13 +38,13 @@ func readStores(options ...clientv3.OpOption) []clientv3.Op {
 	}
 }
 
-// decodeStores reads the answers to readStores.
-func decodeStores(answers []*pb.ResponseOp) (stores []StoreRecord, err error) {
+// decodeStores decodes the responses to readStores.
+func decodeStores(responses []*pb.ResponseOp) (stores []StoreRecord, err error) {
 	live := map[string]bool{}
-	for _, kv := range answers[1].GetResponseRange().Kvs {
+	for _, kv := range responses[1].GetResponseRange().Kvs {
 		live[strings.TrimPrefix(string(kv.Key), keyLive)] = true
 	}
-	for _, kv := range answers[0].GetResponseRange().Kvs {
+	for _, kv := range responses[0].GetResponseRange().Kvs {
 		uuid := strings.TrimPrefix(string(kv.Key), keyNodes)
 		var record nodeRecord
 		if err := decodeJSON(string(kv.Key), kv.Value, &record); err != nil {
@@ -78,8 +78,8 @@ func readPlacement(ctx context.Context, client *clientv3.Client, options ...clie
 	return decodePlacement(response.Responses)
 }
 
-func decodePlacement(answers []*pb.ResponseOp) (View, error) {
-	stores, err := decodeStores(answers)
+func decodePlacement(responses []*pb.ResponseOp) (View, error) {
+	stores, err := decodeStores(responses)
 	if err != nil {
 		return View{}, err
 	}
@@ -87,21 +87,21 @@ func decodePlacement(answers []*pb.ResponseOp) (View, error) {
 	for _, s := range stores {
 		v.Stores = append(v.Stores, StoreView{StoreRecord: s})
 	}
-	for _, kv := range answers[2].GetResponseRange().Kvs {
+	for _, kv := range responses[2].GetResponseRange().Kvs {
 		s, err := decodeShard(kv)
 		if err != nil {
 			return View{}, err
 		}
 		v.Wanted = append(v.Wanted, s)
 	}
-	for _, kv := range answers[3].GetResponseRange().Kvs {
+	for _, kv := range responses[3].GetResponseRange().Kvs {
 		a, err := decodeActual(string(kv.Key), string(kv.Value))
 		if err != nil {
 			return View{}, err
 		}
 		v.Actual[a.Shard] = a
 	}
-	for _, kv := range answers[4].GetResponseRange().Kvs {
+	for _, kv := range responses[4].GetResponseRange().Kvs {
 		r, err := decodeLeader(string(kv.Key), string(kv.Value))
 		if err != nil {
 			return View{}, err
@@ -124,8 +124,8 @@ func decodeShard(kv *mvccpb.KeyValue) (Shard, error) {
 }
 
 func (p *Etcd) WatchStores(ctx context.Context, fn func()) error {
-	var one sync.Mutex // two watches, and fn is called by one at a time
-	tell := func() error {
+	var one sync.Mutex // serializes the calls of fn from the two watches
+	notify := func() error {
 		one.Lock()
 		defer one.Unlock()
 		fn()
@@ -135,8 +135,8 @@ func (p *Etcd) WatchStores(ctx context.Context, fn func()) error {
 	for _, prefix := range []string{keyNodes, keyLive} {
 		group.Go(func() error {
 			return p.follow(groupCtx, prefix,
-				func(*mvccpb.KeyValue) error { return tell() },
-				func(string) error { return tell() })
+				func(*mvccpb.KeyValue) error { return notify() },
+				func(string) error { return notify() })
 		})
 	}
 	return group.Wait()
@@ -168,14 +168,14 @@ func (p *Etcd) setStoreState(ctx context.Context, term *Term, key string, state 
 			return ErrStoreGone
 		}
 		record.State = state
-		if done, err := p.guarded(ctx, term, clientv3.OpPut(key, encodeJSON(record)), standsAt(key, revision)); done || err != nil {
+		if done, err := p.guarded(ctx, term, clientv3.OpPut(key, encodeJSON(record)), unchangedSince(key, revision)); done || err != nil {
 			return err
 		}
 	}
-	return unavailable(errAlwaysChanging)
+	return unavailable(errContention)
 }
 
-// readRecord decodes what stands at key and returns its revision; 0: nothing.
+// readRecord decodes the value of key and returns its revision, or 0 if the key does not exist.
 func (p *Etcd) readRecord(ctx context.Context, key string, into any) (int64, error) {
 	response, err := p.client.Get(ctx, key)
 	if err != nil {
@@ -197,8 +197,8 @@ func (p *Etcd) WatchShards(ctx context.Context, fn func(Shard)) error {
 	}, removedByHand)
 }
 
-// removedByHand is about keys that we never remove: whoever was told of them keeps the last value.
-func removedByHand(key string) error { return fmt.Errorf("%s was removed from etcd by hand", key) }
+// removedByHand reports the deletion of a key that Carillon never deletes. Watchers keep its last value.
+func removedByHand(key string) error { return fmt.Errorf("%s was deleted from etcd manually", key) }
 
 func (p *Etcd) ChangeShard(ctx context.Context, term *Term, next Shard, by Basis) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
@@ -219,11 +219,11 @@ func (p *Etcd) changeShard(ctx context.Context, term *Term, next Shard, by Basis
 		if err != nil {
 			return unavailable(err)
 		}
-		standing, wantedAt, err := decodeFirst(response.Responses[0], decodeShard)
+		stored, wantedAt, err := decodeFirst(response.Responses[0], decodeShard)
 		if err != nil {
 			return err
 		}
-		is, actualAt, err := decodeFirst(response.Responses[1], func(kv *mvccpb.KeyValue) (Actual, error) {
+		published, actualAt, err := decodeFirst(response.Responses[1], func(kv *mvccpb.KeyValue) (Actual, error) {
 			return decodeActual(string(kv.Key), string(kv.Value))
 		})
 		if err != nil {
@@ -232,21 +232,21 @@ func (p *Etcd) changeShard(ctx context.Context, term *Term, next Shard, by Basis
 		if wantedAt == 0 {
 			return ErrNoShard
 		}
-		if done, err := successorShard(standing, is, next, by); done || err != nil {
+		if done, err := successorShard(stored, published, next, by); done || err != nil {
 			return err
 		}
 		put := clientv3.OpPut(wanted, encodeJSON(next.record()))
-		done, err := p.guarded(ctx, term, put, standsAt(wanted, wantedAt), standsAt(actual, actualAt))
+		done, err := p.guarded(ctx, term, put, unchangedSince(wanted, wantedAt), unchangedSince(actual, actualAt))
 		if done || err != nil {
 			return err
 		}
 	}
-	return unavailable(errAlwaysChanging)
+	return unavailable(errContention)
 }
 
-// decodeFirst reads the answer to a get of one key, and the revision at which that stands; 0: nothing does.
-func decodeFirst[T any](answer *pb.ResponseOp, decode func(*mvccpb.KeyValue) (T, error)) (value T, revision int64, err error) {
-	kvs := answer.GetResponseRange().Kvs
+// decodeFirst decodes the response to a get of one key. It also returns the key's revision, or 0 if it does not exist.
+func decodeFirst[T any](response *pb.ResponseOp, decode func(*mvccpb.KeyValue) (T, error)) (value T, revision int64, err error) {
+	kvs := response.GetResponseRange().Kvs
 	if len(kvs) == 0 {
 		return value, 0, nil
 	}
@@ -257,7 +257,7 @@ func decodeFirst[T any](answer *pb.ResponseOp, decode func(*mvccpb.KeyValue) (T,
 func (p *Etcd) PublishShards(ctx context.Context, actuals []Actual) ([]bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	stand := make([]bool, 0, len(actuals))
+	accepted := make([]bool, 0, len(actuals))
 	for chunk := range slices.Chunk(actuals, shardsPerTxn) {
 		ops := make([]clientv3.Op, 0, len(chunk))
 		for _, a := range chunk {
@@ -269,14 +269,14 @@ func (p *Etcd) PublishShards(ctx context.Context, actuals []Actual) ([]bool, err
 		}
 		for i := range chunk {
 			txn := response.Responses[i].GetResponseTxn()
-			stand = append(stand, txn.Succeeded || txn.Responses[0].GetResponseTxn().Succeeded)
+			accepted = append(accepted, txn.Succeeded || txn.Responses[0].GetResponseTxn().Succeeded)
 		}
 	}
-	return stand, nil
+	return accepted, nil
 }
 
-// publishOp puts a's record while its generation is wanted, if there is none, or one that a is newer than or of the same
-// epoch and generation.
+// publishOp writes a's record, provided that its generation is still the desired one and the stored record, if any, is
+// not newer. A record with the same epoch and generation is overwritten.
 func publishOp(a Actual) clientv3.Op {
 	key, wanted := shardKey(keyActual, a.Shard), shardKey(keyShards, a.Shard)
 	first, beyond := genBounds(a.Gen)

@@ -22,7 +22,7 @@ func (p *Etcd) RestoreMap(ctx context.Context, m *Map, store string) (restored b
 	for _, s := range m.Shards {
 		ops = append(ops, clientv3.OpPut(shardKey(keyShards, s.ID), encodeJSON(s.record())))
 	}
-	// The identity comes last: it marks the work as done.
+	// The identity is written last, because it marks the restore as complete.
 	seed := Seed{ClusterID: m.ClusterID, Shards: len(m.Shards), Stores: []string{store}}
 	ops = append(ops, clientv3.OpPut(keyMap, encodeJSON(m.record())), clientv3.OpPut(keyCluster, encodeJSON(seed.record())))
 	noIdentity := clientv3.Compare(clientv3.CreateRevision(keyCluster), "=", 0)
@@ -69,7 +69,7 @@ func (p *Etcd) RestoreSettings(ctx context.Context, applied []Setting) (restored
 			return restored, nil
 		}
 	}
-	return restored, fmt.Errorf("restore settings: %w", unavailable(errAlwaysChanging))
+	return restored, fmt.Errorf("restore settings: %w", unavailable(errContention))
 }
 
 // settingChange is a write that is valid while its key has not been modified.

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// session is the store's lease. It is kept alive and granted again only on beats, so that a process whose working loop is
-// stuck loses it even while every other goroutine of it is well.
+// session is the store's lease in etcd. It is renewed, or granted again, only after a call of Beat. A process whose
+// main loop is stuck therefore loses the lease even if all its other goroutines are healthy.
 type session struct {
 	ttl   time.Duration
 	beats atomic.Uint64
@@ -42,7 +42,7 @@ func (s *session) set(store Store, lease clientv3.LeaseID) {
 	s.store, s.lease = store, lease
 }
 
-// lost forgets lease if it is the current one, and says whether it was.
+// lost forgets lease if it is the current one, and reports whether it was.
 func (s *session) lost(lease clientv3.LeaseID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -103,10 +103,10 @@ func (p *Etcd) register(ctx context.Context, store Store) (Registration, error) 
 			return Registration{NodeID: next.NodeID, Boots: found.node.Boots}, nil
 		}
 	}
-	return Registration{}, unavailable(errors.New("other stores register at the same time"))
+	return Registration{}, unavailable(errors.New("too many conflicts with other stores that are registering"))
 }
 
-// foundStore is what etcd knows when a store registers.
+// foundStore holds the records that are read when a store registers.
 type foundStore struct {
 	node                        nodeRecord
 	nodeRevision, allocRevision int64
@@ -150,7 +150,7 @@ func (p *Etcd) readStore(ctx context.Context, key string, store Store) (foundSto
 	return found, err
 }
 
-// grant gets a new lease and shows the store as live under it.
+// grant obtains a new lease and attaches the store's liveness record to it.
 func (p *Etcd) grant(ctx context.Context, store Store) (clientv3.LeaseID, error) {
 	granted, err := p.client.Grant(ctx, int64(p.session.ttl/time.Second))
 	if err != nil {
@@ -163,11 +163,11 @@ func (p *Etcd) grant(ctx context.Context, store Store) (clientv3.LeaseID, error)
 	return granted.ID, nil
 }
 
-// Run keeps the store's lease alive and learns when the controller changes, until ctx ends.
+// Run keeps the store's lease alive and watches the controller election until ctx ends.
 func (p *Etcd) Run(ctx context.Context) error {
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.Go(func() error { return p.keepLease(groupCtx) })
-	group.Go(func() error { return p.watchOffice(groupCtx) })
+	group.Go(func() error { return p.watchElection(groupCtx) })
 	group.Go(func() error { return p.keepTerm(groupCtx) })
 	if err := group.Wait(); ctx.Err() == nil {
 		return fmt.Errorf("run control plane: %w", err)
@@ -175,7 +175,7 @@ func (p *Etcd) Run(ctx context.Context) error {
 	return nil
 }
 
-// keepLease renews the store's lease five times in its life, if there was a beat since the last time.
+// keepLease renews the store's lease five times per TTL, each time only if Beat has been called since the last.
 func (p *Etcd) keepLease(ctx context.Context) error {
 	ticker := time.NewTicker(p.session.ttl / 5)
 	defer ticker.Stop()
@@ -193,8 +193,8 @@ func (p *Etcd) keepLease(ctx context.Context) error {
 	}
 }
 
-// renew keeps the lease alive, or gets a new one if it has lapsed. Not to reach etcd is no event of its own: it shows in
-// Health, and the lease lapses or not.
+// renew renews the lease, or obtains a new one if it has expired. A failure to reach etcd is logged only at debug
+// level, because Health reports it and an expired lease is logged separately.
 func (p *Etcd) renew(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, p.session.ttl/5)
 	defer cancel()

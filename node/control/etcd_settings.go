@@ -25,16 +25,16 @@ func (p *Etcd) PutSetting(ctx context.Context, s Setting, expected uint64) (Sett
 func (p *Etcd) putSetting(ctx context.Context, s Setting, expected uint64) (Setting, error) {
 	key := settingPrefix(s.Kind()) + s.Name()
 	for range casAttempts {
-		standing, revision, err := p.readSetting(ctx, s.Kind(), s.Name())
+		stored, revision, err := p.readSetting(ctx, s.Kind(), s.Name())
 		if err != nil {
 			return Setting{}, err
 		}
-		next, err := successor(standing, revision != 0, s, expected)
+		next, err := successor(stored, revision != 0, s, expected)
 		if err != nil {
 			return Setting{}, err
 		}
 		if revision == 0 {
-			if err := p.checkRoom(ctx, s.Kind()); err != nil {
+			if err := p.checkCapacity(ctx, s.Kind()); err != nil {
 				return Setting{}, err
 			}
 		}
@@ -52,10 +52,10 @@ func (p *Etcd) putSetting(ctx context.Context, s Setting, expected uint64) (Sett
 			return next, nil
 		}
 	}
-	return Setting{}, unavailable(errAlwaysChanging)
+	return Setting{}, unavailable(errContention)
 }
 
-// readSetting reads one and its revision in etcd; 0: it does not exist.
+// readSetting returns a setting and its etcd revision, which is 0 if it does not exist.
 func (p *Etcd) readSetting(ctx context.Context, kind SettingKind, name string) (Setting, int64, error) {
 	response, err := p.client.Get(ctx, settingPrefix(kind)+name)
 	if err != nil {
@@ -68,8 +68,9 @@ func (p *Etcd) readSetting(ctx context.Context, kind SettingKind, name string) (
 	return s, response.Kvs[0].ModRevision, err
 }
 
-// checkRoom is not in one transaction with the put: concurrent creates may pass the limit by their number.
-func (p *Etcd) checkRoom(ctx context.Context, kind SettingKind) error {
+// checkCapacity enforces MaxSettings. It is not in the same transaction as the write, so concurrent creations can each
+// exceed the limit by one.
+func (p *Etcd) checkCapacity(ctx context.Context, kind SettingKind) error {
 	response, err := p.client.Get(ctx, settingPrefix(kind), clientv3.WithPrefix(), clientv3.WithCountOnly())
 	if err != nil {
 		return unavailable(err)
@@ -110,7 +111,7 @@ func (p *Etcd) ListSettings(ctx context.Context, kind SettingKind) ([]Setting, e
 }
 
 func (p *Etcd) WatchSettings(ctx context.Context, fn func(Setting)) error {
-	tell := func(kv *mvccpb.KeyValue) error {
+	notify := func(kv *mvccpb.KeyValue) error {
 		kind, name := settingOfKey(string(kv.Key))
 		s, err := unmarshalSetting(kind, name, kv.Value)
 		if err == nil {
@@ -118,5 +119,5 @@ func (p *Etcd) WatchSettings(ctx context.Context, fn func(Setting)) error {
 		}
 		return err
 	}
-	return p.follow(ctx, keySettings, tell, removedByHand)
+	return p.follow(ctx, keySettings, notify, removedByHand)
 }

@@ -162,7 +162,7 @@ func TestALeaseWithBeatsOutlivesItsTTL(t *testing.T) {
 	must(t, err)
 	running(t, p.Run)
 	lease := p.session.current()
-	// A second store that nobody keeps alive tells the time, twice in a row.
+	// A second store whose lease is not renewed serves as a timer, twice in a row.
 	beat := time.NewTicker(p.session.ttl / 10)
 	defer beat.Stop()
 	for boot := range 2 {
@@ -289,8 +289,8 @@ func TestAPlantedEpochReachesTheKeeperWithinASecond(t *testing.T) {
 	}
 }
 
-// A restarted member applies its log and lets go of entries before its raft hears of it; to campaign in between is a
-// panic. It is asked without a pause here, and with a log of any length, so that it would meet that moment.
+// A restarted member applies its log and compacts entries before its raft knows of it, and a campaign in between
+// panics. The test tries without a pause, with logs of many lengths, in order to hit that moment.
 func TestAMemberElectsItselfWhateverItsLog(t *testing.T) {
 	dir := t.TempDir()
 	for start := range 40 {

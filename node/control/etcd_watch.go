@@ -13,24 +13,25 @@ import (
 )
 
 const (
-	// A watch that hears nothing for so long, not even that it is alive, is given up and begun anew.
-	watchSilence = 3 * progressInterval
-	// watchPause stands between two attempts, so that a control plane that is away is not hammered. It is well below the
-	// second within which a higher epoch must reach its shard.
+	// watchTimeout is how long a watch may go without events or progress notifications before it is restarted.
+	watchTimeout = 3 * progressInterval
+	// watchPause is the delay between two attempts, which protects an unavailable control plane from a flood of
+	// requests. It is well below the one second within which a higher epoch must reach its shard.
 	watchPause = 200 * time.Millisecond
 )
 
-// follow calls put for every key below prefix and then for every change, and gone for keys that went, until ctx ends.
-// Whatever ends a watch (compaction, a cancel, a closed channel, silence), everything is read again and compared with what
-// was told before, so that no change is missed. An error of put or gone is about one record and is logged.
+// follow calls put for every key under prefix and then for every change, and gone for every deleted key, until ctx
+// ends. Whenever the watch ends (compaction, cancellation, a closed channel or a timeout), follow lists all keys again
+// and compares them with what it has reported, so that no change is missed. An error from put or gone concerns a
+// single record and is only logged.
 func (p *Etcd) follow(ctx context.Context, prefix string, put func(*mvccpb.KeyValue) error, gone func(string) error) error {
-	f := follower{p: p, prefix: prefix, put: put, gone: gone, told: map[string]int64{}}
+	f := follower{p: p, prefix: prefix, put: put, gone: gone, reported: map[string]int64{}}
 	for {
 		err := f.once(ctx)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		p.log.Debug("control plane watch begun anew", "prefix", prefix, "error", err)
+		p.log.Debug("restarting control plane watch", "prefix", prefix, "error", err)
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -44,11 +45,11 @@ type follower struct {
 	prefix string
 	put    func(*mvccpb.KeyValue) error
 	gone   func(string) error
-	// told is the revision last told of each key that stands.
-	told map[string]int64
+	// reported holds the last reported revision of each existing key.
+	reported map[string]int64
 }
 
-// once reads everything and follows the changes until the watch ends, which it always does with an error.
+// once lists all keys and then follows their changes until the watch ends. It always returns an error.
 func (f *follower) once(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -56,11 +57,11 @@ func (f *follower) once(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// A remote member that is cut off would let the watch live and say nothing.
+	// Without WithRequireLeader, a watch on a partitioned remote member would stay open and deliver nothing.
 	changes := f.p.client.Watch(clientv3.WithRequireLeader(ctx), f.prefix,
 		clientv3.WithPrefix(), clientv3.WithRev(revision+1), clientv3.WithProgressNotify())
-	silence := time.NewTimer(watchSilence)
-	defer silence.Stop()
+	timeout := time.NewTimer(watchTimeout)
+	defer timeout.Stop()
 	for {
 		select {
 		case response, ok := <-changes:
@@ -72,16 +73,16 @@ func (f *follower) once(ctx context.Context) error {
 				return fmt.Errorf("watch: %w", err)
 			}
 			for _, event := range response.Events {
-				f.tell(event)
+				f.notify(event)
 			}
-			silence.Reset(watchSilence)
-		case <-silence.C:
-			return errors.New("watch fell silent")
+			timeout.Reset(watchTimeout)
+		case <-timeout.C:
+			return errors.New("watch timed out without a progress notification")
 		}
 	}
 }
 
-// list tells what changed since it was told last and returns the revision it read at.
+// list reports what has changed since the last report, and returns the revision that it read.
 func (f *follower) list(ctx context.Context) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -89,41 +90,41 @@ func (f *follower) list(ctx context.Context) (int64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("list: %w", err)
 	}
-	standing := make(map[string]bool, len(response.Kvs))
+	exists := make(map[string]bool, len(response.Kvs))
 	for _, kv := range response.Kvs {
-		standing[string(kv.Key)] = true
-		f.tellPut(kv)
+		exists[string(kv.Key)] = true
+		f.notifyPut(kv)
 	}
-	for _, key := range slices.Sorted(maps.Keys(f.told)) {
-		if !standing[key] {
-			f.tellGone(key)
+	for _, key := range slices.Sorted(maps.Keys(f.reported)) {
+		if !exists[key] {
+			f.notifyGone(key)
 		}
 	}
 	return response.Header.Revision, nil
 }
 
-func (f *follower) tell(event *clientv3.Event) {
+func (f *follower) notify(event *clientv3.Event) {
 	if event.Type == clientv3.EventTypeDelete {
-		f.tellGone(string(event.Kv.Key))
+		f.notifyGone(string(event.Kv.Key))
 		return
 	}
-	f.tellPut(event.Kv)
+	f.notifyPut(event.Kv)
 }
 
-func (f *follower) tellPut(kv *mvccpb.KeyValue) {
+func (f *follower) notifyPut(kv *mvccpb.KeyValue) {
 	key := string(kv.Key)
-	if f.told[key] == kv.ModRevision {
+	if f.reported[key] == kv.ModRevision {
 		return
 	}
-	f.told[key] = kv.ModRevision
+	f.reported[key] = kv.ModRevision
 	if err := f.put(kv); err != nil {
-		f.p.log.Error("control plane record not understood", "key", key, "error", err)
+		f.p.log.Error("cannot process a control plane record", "key", key, "error", err)
 	}
 }
 
-func (f *follower) tellGone(key string) {
-	delete(f.told, key)
+func (f *follower) notifyGone(key string) {
+	delete(f.reported, key)
 	if err := f.gone(key); err != nil {
-		f.p.log.Error("control plane record not understood", "key", key, "error", err)
+		f.p.log.Error("cannot process a control plane record", "key", key, "error", err)
 	}
 }

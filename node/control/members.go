@@ -16,69 +16,72 @@ import (
 )
 
 const (
-	// Voters is how many members a cluster of three and more nodes has, all of them voters; further nodes have none. With two
-	// nodes there is one voter and one learner: two voters would stop at the loss of either.
+	// Voters is the number of etcd members, all of them voters, in a cluster of three or more nodes. Further nodes run
+	// no member. A cluster of two nodes has one voter and one learner, because two voters would stop if either were
+	// lost.
 	Voters = 3
-	// maxLearners: the second and the third node may wait for one another.
+	// maxLearners lets the second and third nodes both be learners while they wait for each other.
 	maxLearners = Voters - 1
-	// memberTimeout bounds one change of the membership. etcd drops a change that meets another one, without a word.
+	// memberTimeout bounds one membership change. etcd silently drops a change that overlaps with another.
 	memberTimeout = 3 * time.Second
 	// promoteEvery is the pause between attempts of a learner to become a voter.
 	promoteEvery = 200 * time.Millisecond
-	// storeDigits of a store's uuid are part of its member's name.
+	// storeDigits is how many characters of a store's UUID are part of its member's name.
 	storeDigits = 8
 )
 
-// ErrBusy: the membership cannot be changed right now, because another change is under way or members have not been
-// connected for long enough (five seconds); to be tried again.
+// ErrBusy means that the membership cannot be changed now, because another change is in progress or the members have
+// been connected for less than five seconds. The caller should retry.
 var ErrBusy = errors.New("membership is busy, try again")
 
 // Member is one etcd member.
 type Member struct {
 	ID uint64
-	// Name is as MemberName makes it; PeerURL is where it is reached.
+	// Name is the result of MemberName, and PeerURL is the member's address.
 	Name    string
 	PeerURL string
-	// Learner: it does not vote yet.
+	// Learner is true if the member does not vote yet.
 	Learner bool
-	// Started: it has been ready at least once.
+	// Started is true if the member has been ready at least once.
 	Started bool
-	// Leader of etcd, as far as is known here.
+	// Leader is true if the member is etcd's leader, as far as this node knows.
 	Leader bool
 }
 
-// Joiner is a node that has no member and wants one.
+// Joiner describes a node that has no etcd member and requests one.
 type Joiner struct {
-	// Name of the node, and the uuid of its store, which is how a node that lost its disk is told from its former self.
+	// Name is the node's name. StoreUUID identifies its store, and so distinguishes a node that has lost its disk from
+	// its earlier incarnation.
 	Name      string
 	StoreUUID string
-	// PeerURL is where its member will be reached, "https://host:port".
+	// PeerURL is the new member's address, in the form "https://host:port".
 	PeerURL string
-	// Living are the names of members that must stay: their nodes live.
+	// Living names the members that must not be removed, because their nodes are alive.
 	Living []string
 }
 
-// Admission is what a joiner starts with.
+// Admission holds what a joiner needs to start its member.
 type Admission struct {
 	ClusterID string
-	// InitialCluster is for ServerConfig. Empty: the cluster has its voters, the node has no member.
+	// InitialCluster is the value for ServerConfig.InitialCluster. It is empty if the cluster already has enough
+	// voters, in which case the node runs no member.
 	InitialCluster string
-	// Members as they stand, the joiner's own included.
+	// Members is the current membership, including the joiner's member.
 	Members []Member
 }
 
-// MemberName is that of the etcd member of a node with a store.
+// MemberName returns the name of the etcd member for a node and its store.
 func MemberName(node, storeUUID string) string {
 	return node + "-" + storeUUID[:min(storeDigits, len(storeUUID))]
 }
 
-// ofNode says whether a member's name is that of a node, with whatever store.
+// ofNode reports whether the member's name belongs to the given node, with any store.
 func (m Member) ofNode(node string) bool {
 	digits, ok := strings.CutPrefix(m.Name, node+"-")
 	return ok && len(digits) == storeDigits
 }
 
-// Members reads the membership; it takes a majority. Errors: ErrUnavailable.
+// Members reads the membership, which requires a majority. Errors: ErrUnavailable.
 func (s *Server) Members(ctx context.Context) ([]Member, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -89,7 +92,7 @@ func (s *Server) Members(ctx context.Context) ([]Member, error) {
 	return s.members(members), nil
 }
 
-// LocalMembers is the membership as this member knows it, whatever it can reach.
+// LocalMembers returns this member's own view of the membership, without contacting the others.
 func (s *Server) LocalMembers() []Member { return s.members(s.etcd.Server.Cluster().Members()) }
 
 func (s *Server) members(from []*membership.Member) []Member {
@@ -111,12 +114,12 @@ func memberOf(m *membership.Member) Member {
 	return one
 }
 
-// MemberID is this member's own.
+// MemberID returns this member's id.
 func (s *Server) MemberID() uint64 { return uint64(s.etcd.Server.MemberID()) }
 
-// Admit makes room for the member of a joiner and adds it, as a learner: a member at its address, or one of its node's
-// name, that is not the joiner's is removed; the caller has made sure that it is silent. To ask again, for a joiner that
-// has not started yet, changes nothing. Errors: ErrBusy, ErrUnavailable.
+// Admit adds a joiner's member as a learner. It first removes any earlier member that has the joiner's address or node
+// name; the caller must have checked that this member is unreachable. Repeating the call for a joiner that has not
+// started yet changes nothing. Errors: ErrBusy, ErrUnavailable.
 func (s *Server) Admit(ctx context.Context, j Joiner) (Admission, error) {
 	admission, err := s.admit(ctx, j)
 	if err != nil {
@@ -153,13 +156,13 @@ func (s *Server) admit(ctx context.Context, j Joiner) (Admission, error) {
 	for _, m := range plan.remove {
 		living := slices.Contains(j.Living, m.Name)
 		if living && m.ID != s.MemberID() && !m.ofNode(j.Name) {
-			return Admission{}, fmt.Errorf("%w: its address is recorded for member %s, which lives and may have moved", ErrBusy, m.Name)
+			return Admission{}, fmt.Errorf("%w: its address is recorded for member %s, which is alive and may have moved", ErrBusy, m.Name)
 		}
 		if living || m.ID == s.MemberID() {
-			return Admission{}, fmt.Errorf("its name or address is that of member %s, which lives", m.Name)
+			return Admission{}, fmt.Errorf("its name or address is in use by member %s, which is alive", m.Name)
 		}
 		if members, err = s.removeMember(ctx, m.ID); err != nil {
-			return Admission{}, fmt.Errorf("remove member %s in its place: %w", m.Name, err)
+			return Admission{}, fmt.Errorf("remove previous member %s: %w", m.Name, err)
 		}
 	}
 	if plan.add {
@@ -174,10 +177,11 @@ func (s *Server) admit(ctx context.Context, j Joiner) (Admission, error) {
 	return admission, nil
 }
 
-// admissionPlan is what has to be done for a joiner.
+// admissionPlan lists the membership changes for a joiner.
 type admissionPlan struct {
 	remove []Member
-	// admitted: its member is there and has not started; otherwise one is to be added, or there are enough.
+	// admitted is true if the joiner's member exists and has not started, and add is true if it must be added. Neither
+	// is set if there are enough members already.
 	admitted, add bool
 }
 
@@ -191,7 +195,8 @@ func planAdmission(members []Member, j Joiner) admissionPlan {
 		case m.PeerURL == j.PeerURL && m.Name == MemberName(j.Name, j.StoreUUID) && m.Learner && !m.Started:
 			plan.admitted = true
 		default:
-			// Also the joiner's own member of before, if it has started: its log is lost, with what it has promised.
+			// This includes the joiner's own earlier member if that has started, because its log and its votes are
+			// lost.
 			plan.remove = append(plan.remove, m)
 		}
 	}
@@ -205,7 +210,7 @@ func initialCluster(members []Member) string {
 	for _, m := range members {
 		name := m.Name
 		if seen[name] {
-			name = strconv.FormatUint(m.ID, 16) // etcd takes members of one name for one member
+			name = strconv.FormatUint(m.ID, 16) // etcd treats members with the same name as one
 		}
 		seen[name] = true
 		parts = append(parts, name+"="+m.PeerURL)
@@ -213,7 +218,7 @@ func initialCluster(members []Member) string {
 	return strings.Join(parts, ",")
 }
 
-// beginChange lets one change of the membership be under way from this member.
+// beginChange ensures that this member runs only one membership change at a time.
 func (s *Server) beginChange() (release func(), err error) {
 	select {
 	case s.admission <- struct{}{}:
@@ -230,7 +235,7 @@ func (s *Server) addLearner(ctx context.Context, j Joiner) ([]Member, error) {
 	if err != nil {
 		return nil, fmt.Errorf("parse its address: %w", err)
 	}
-	// The id is a hash of these: never one that was given before.
+	// The member id is a hash of these values, which makes it different from every earlier id.
 	now := time.Now()
 	salt := s.cfg.Token + j.StoreUUID + strconv.FormatInt(now.UnixNano(), 16)
 	m := membership.NewMemberAsLearner(MemberName(j.Name, j.StoreUUID), urls, salt, &now)
@@ -264,17 +269,17 @@ func (s *Server) RemoveMember(ctx context.Context, storeUUID string) error {
 	return nil
 }
 
-// membersOf are those of a store that may be removed.
+// membersOf returns the members that belong to a store. It returns an error if that is the cluster's only member.
 func membersOf(members []Member, storeUUID string) (doomed []Member, err error) {
 	if len(storeUUID) < storeDigits {
-		return nil, fmt.Errorf("remove member: %q is no store's uuid", storeUUID)
+		return nil, fmt.Errorf("remove member: %q is not a store UUID", storeUUID)
 	}
 	for _, m := range members {
 		if !strings.HasSuffix(m.Name, "-"+storeUUID[:storeDigits]) {
 			continue
 		}
 		if len(members) == 1 {
-			return nil, fmt.Errorf("remove member %s: it is the only one", m.Name)
+			return nil, fmt.Errorf("remove member %s: it is the only member", m.Name)
 		}
 		doomed = append(doomed, m)
 	}
@@ -294,7 +299,7 @@ func (s *Server) removeMember(ctx context.Context, id uint64) ([]Member, error) 
 	return s.members(members), nil
 }
 
-// changeError tells what may be tried again at once from what takes a majority first.
+// changeError wraps err in ErrBusy if the change can simply be retried, and in ErrUnavailable otherwise.
 func changeError(err error) error {
 	for _, busy := range []error{
 		etcderrors.ErrUnhealthy, etcderrors.ErrNotEnoughStartedMembers, membership.ErrTooManyLearners,
@@ -307,9 +312,9 @@ func changeError(err error) error {
 	return unavailable(err)
 }
 
-// EnsureVoter returns when this member is a voter, which it makes itself once it has what the leader has and the cluster's
-// three members have all been there; until then, and for as long as there are three voters without it, it waits. It is to be
-// called at every start. Errors: ErrRemoved, or ctx's.
+// EnsureVoter returns when this member is a voter, and must be called at every start. A learner promotes itself once
+// it has caught up with the leader and three members have started. It keeps waiting while there are three other
+// voters. Errors: ErrRemoved, or ctx's error.
 func (s *Server) EnsureVoter(ctx context.Context) error {
 	retry := time.NewTicker(promoteEvery)
 	defer retry.Stop()
@@ -330,15 +335,15 @@ func (s *Server) EnsureVoter(ctx context.Context) error {
 	}
 }
 
-// voter says whether this member knows itself as a voter. One that has just begun may not find itself at all.
+// voter reports whether this member knows that it is a voter. A new member may not be in its own member list yet.
 func (s *Server) voter() bool {
 	self := s.etcd.Server.Cluster().Member(s.etcd.Server.MemberID())
 	return self != nil && !self.IsLearner
 }
 
-// mayVote says whether a learner may become a voter: three members have been ready (one that was admitted may never come), and
-// with the learners that come before it there is still a vote to be had. Two that were admitted at once, where one was missing,
-// must not both have it.
+// mayVote reports whether a learner may become a voter. Three members must have started, because one that was only
+// admitted may never start. A voter's seat must also remain after counting the started learners with lower ids, so
+// that two learners admitted for a single vacancy are not both promoted.
 func mayVote(members []Member, self uint64) bool {
 	started, votes := 0, 0
 	for _, m := range members {
@@ -352,12 +357,13 @@ func mayVote(members []Member, self uint64) bool {
 	return started >= Voters && votes < Voters
 }
 
-// promote asks once. A refusal is what an attempt before its time gets: the next one follows.
+// promote makes one attempt to promote this member. etcd refuses an attempt that comes too early, and the caller
+// retries.
 func (s *Server) promote(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
-	// A learner takes a dead leader for the leader until there is another, and PromoteMember calls that one again and again without
-	// a pause. A read waits for it.
+	// A learner keeps following a dead leader until a new one is elected, and PromoteMember would call the dead one in
+	// a tight loop. A linearizable read waits for a working leader first.
 	err := s.etcd.Server.LinearizableReadNotify(ctx)
 	if err == nil {
 		_, err = s.etcd.Server.PromoteMember(ctx, s.MemberID())
@@ -367,8 +373,9 @@ func (s *Server) promote(ctx context.Context) {
 	}
 }
 
-// SetPeerURL puts the configured PeerURL into this member's record, if another one stands there: that of a member that was
-// alone until now, or of a node that has moved. To be called after Ready; it takes a majority. Errors: ErrBusy, ErrUnavailable.
+// SetPeerURL writes the configured PeerURL to this member's record if the record holds a different one. That is the
+// case for a member that has run alone until now, and for a node that has moved. It must be called after Ready and
+// requires a majority. Errors: ErrBusy, ErrUnavailable.
 func (s *Server) SetPeerURL(ctx context.Context) error {
 	self := s.etcd.Server.Cluster().Member(s.etcd.Server.MemberID())
 	if s.cfg.PeerURL == "" || self != nil && len(self.PeerURLs) == 1 && self.PeerURLs[0] == s.cfg.PeerURL {
@@ -376,8 +383,8 @@ func (s *Server) SetPeerURL(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
-	// A new leader's raft drops a change, without a word, until it has heard that the entries from before its election are applied. It may not have
-	// when Ready returns; it has before it answers a read that begins later.
+	// A new leader's raft silently drops a membership change until it knows that the entries from before its election
+	// are applied. That may not be so when Ready returns, but it is once a later linearizable read has completed.
 	if err := s.etcd.Server.LinearizableReadNotify(ctx); err != nil {
 		return fmt.Errorf("set peer URL %s: %w", s.cfg.PeerURL, unavailable(err))
 	}

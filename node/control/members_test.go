@@ -153,7 +153,7 @@ func (n *node) losesItsDisk(by *node, oldID uint64, stale string) {
 		}
 	}
 	admission := n.admitted(by)
-	// An answer from before is not good enough even now that the address is that of a new member.
+	// An earlier admission is not accepted, even though the address now belongs to a new member.
 	other := n.config(stale)
 	other.Name = MemberName(n.name, "2c2c2c2c")
 	_, err := OpenServer(t.Context(), other)
@@ -192,8 +192,8 @@ func postRaft(t *testing.T, n *node, from, to uint64) int {
 	return response.StatusCode
 }
 
-// A member that lags behind may take another one at the same address for its predecessor. Whatever it is told, it must
-// not be the word to a removed member, at which it would stop and give up its data.
+// A lagging member may mistake a new member for its predecessor at the same address. It must not get the response
+// meant for a removed member, on which it would stop and abandon its data.
 func TestAMessageForAPredecessorIsNotAnsweredAsToARemovedMember(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, "n1", "11111111-a")
@@ -228,8 +228,8 @@ func TestNodesThatJoinAtTheSameTimeBothGetIn(t *testing.T) {
 	}
 }
 
-// A member that has just joined goes through the cluster's past, and tells of the members of that time. etcd believes the peer with
-// the lowest address.
+// A member that has just joined replays the cluster's history, and reports the members of that time. etcd trusts the
+// peer with the lowest address.
 func TestAJoinerDoesNotTakeItsPredecessorsIDFromAPeerThatLags(t *testing.T) {
 	t.Parallel()
 	for name, store := range map[string]string{"another store": "3b3b3b3b-b", "the same store": "33333333-a"} {
@@ -248,7 +248,7 @@ func joinBesideAPeerThatLags(t *testing.T, store string) {
 	leader.server.PeerHandler().ServeHTTP(past, httptest.NewRequest(http.MethodGet, "/members", nil))
 	lagging.serve(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		maps.Copy(w.Header(), past.Header())
-		_, _ = w.Write(past.Body.Bytes()) // who has gone needs no answer
+		_, _ = w.Write(past.Body.Bytes()) // a client that has gone needs no response
 	}))
 
 	_, err := leader.server.removeMember(t.Context(), predecessor.ID)

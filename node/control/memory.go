@@ -8,9 +8,9 @@ import (
 	"sync"
 )
 
-// Memory is a control plane in memory: the state that the processes of one simulated cluster share. Each process has its
-// own view of it, made by Plane. It is synchronous, keeps no time and starts no goroutine: leases lapse when Lapse is
-// called. Safe for concurrent use.
+// Memory is an in-memory control plane: the state that the processes of one simulated cluster share. Each process gets
+// its own view from the Plane method. Memory is synchronous, reads no clock and starts no goroutine, so a lease
+// expires only when MemoryPlane.Lapse is called. It is safe for concurrent use.
 type Memory struct {
 	mu sync.Mutex
 	// Guarded by mu.
@@ -19,34 +19,35 @@ type Memory struct {
 	actual  map[uint32]Actual
 	nodes   map[string]memoryNode
 	leaders map[uint32]memoryLeader
-	// office is the controller's term, nil: none, and whose it is; vacated is closed and made anew when a term ends.
-	office      *Term
-	officer     *MemoryPlane
+	// term is the controller's term, or nil, and controller is its holder. vacated is closed and replaced when a term
+	// ends.
+	term        *Term
+	controller  *MemoryPlane
 	vacated     chan struct{}
 	lastTerm    int64
 	settings    map[SettingKind]map[string]Setting
 	unavailable bool
-	// loseAnswers is how many changes to apply and yet to answer with ErrUnavailable.
-	loseAnswers int
-	watchers    map[*memoryWatcher]struct{}
-	lastNode    uint64
-	lastLease   uint64
+	// loseResponses is how many more changes will be applied and yet fail with ErrUnavailable.
+	loseResponses int
+	watchers      map[*memoryWatcher]struct{}
+	lastNode      uint64
+	lastLease     uint64
 }
 
 type memoryNode struct {
 	StoreRecord
-	// plane is that of its last registration: it is live while that has a lease.
+	// plane is the view through which the store last registered. The store is live while that view has a lease.
 	plane *MemoryPlane
 }
 
 type memoryLeader struct {
 	record LeaderRecord
-	// lease it is bound to; 0: planted, bound to none.
+	// lease is the lease that the record is attached to, or 0 for a record from PlantLeader.
 	lease uint64
 }
 
-// memoryWatcher is told of changes one at a time, under its own lock only.
-// Lock order: memoryWatcher.mu, then Memory.mu.
+// memoryWatcher is notified of changes one at a time, with only its own lock held. Lock order: memoryWatcher.mu, then
+// Memory.mu.
 type memoryWatcher struct {
 	mu      sync.Mutex
 	leader  func(LeaderRecord)
@@ -69,29 +70,29 @@ func NewMemory() *Memory {
 	}
 }
 
-// SetUnavailable makes every call fail with ErrUnavailable, and watchers hear nothing, until it is set back; then they
-// hear everything that stands.
+// SetUnavailable(true) makes every call fail with ErrUnavailable and suspends notifications. After
+// SetUnavailable(false), watchers are notified of all current records.
 func (m *Memory) SetUnavailable(unavailable bool) {
 	m.mu.Lock()
 	m.unavailable = unavailable
 	events := m.everythingLocked()
 	m.mu.Unlock()
-	m.tell(events)
+	m.notify(events)
 }
 
-// LoseAnswers lets the next n changes happen and yet fail with ErrUnavailable, as when an answer is lost.
+// LoseAnswers makes the next n changes take effect and yet fail with ErrUnavailable, as if their responses were lost.
 func (m *Memory) LoseAnswers(n int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.loseAnswers = n
+	m.loseResponses = n
 }
 
-// PlantLeader overwrites a shard's leader record, whatever stands there.
+// PlantLeader overwrites a shard's leader record unconditionally.
 func (m *Memory) PlantLeader(r LeaderRecord) {
 	m.mu.Lock()
 	m.leaders[r.Shard] = memoryLeader{record: r}
 	m.mu.Unlock()
-	m.tell([]memoryEvent{{leader: &r}})
+	m.notify([]memoryEvent{{leader: &r}})
 }
 
 // DropMap removes the cluster's identity, shards and map, as if the control plane had been wiped.
@@ -102,20 +103,20 @@ func (m *Memory) DropMap() {
 	clear(m.shards)
 }
 
-// Plane is a process's view of m.
+// Plane returns a new view of m for one process.
 func (m *Memory) Plane() *MemoryPlane { return &MemoryPlane{m: m} }
 
-// memoryEvent is one thing a watcher is told; one of them is set.
+// memoryEvent is one notification for watchers. Exactly one field is set.
 type memoryEvent struct {
 	leader  *LeaderRecord
 	setting *Setting
-	// wanted and actual are the ids of shards; stores says that any store has changed.
+	// wanted and actual are shard ids. stores is true if any store has changed.
 	wanted uint32
 	actual uint32
 	stores bool
 }
 
-// everythingLocked is what a watcher hears when it starts, in a fixed order.
+// everythingLocked returns events for all current records, in a fixed order. A new watcher starts with these.
 func (m *Memory) everythingLocked() []memoryEvent {
 	var events []memoryEvent
 	for _, shard := range slices.Sorted(maps.Keys(m.leaders)) {
@@ -140,9 +141,9 @@ func (m *Memory) everythingLocked() []memoryEvent {
 	return events
 }
 
-// tell calls the watchers, without m's lock. Concurrent changes may be told in either order, so that for each event what
-// stands by then is told, as a watch that reads again would.
-func (m *Memory) tell(events []memoryEvent) {
+// notify calls the watchers without holding m's lock. Concurrent changes may be reported in either order, so each
+// callback receives the record's current value rather than the value at the time of the change.
+func (m *Memory) notify(events []memoryEvent) {
 	m.mu.Lock()
 	if m.unavailable {
 		m.mu.Unlock()
@@ -154,11 +155,11 @@ func (m *Memory) tell(events []memoryEvent) {
 	}
 	m.mu.Unlock()
 	for _, w := range watchers {
-		m.tellOne(w, events)
+		m.notifyOne(w, events)
 	}
 }
 
-func (m *Memory) tellOne(w *memoryWatcher, events []memoryEvent) {
+func (m *Memory) notifyOne(w *memoryWatcher, events []memoryEvent) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, e := range events {
@@ -199,14 +200,14 @@ func (m *Memory) settingNow(kind SettingKind, name string) (Setting, bool) {
 	return s.clone(), ok
 }
 
-// watch registers w, tells it everything and keeps it until ctx ends.
+// watch registers w until ctx ends, and first notifies it of all current records.
 func (m *Memory) watch(ctx context.Context, w *memoryWatcher) error {
 	m.mu.Lock()
 	m.watchers[w] = struct{}{}
-	events, silent := m.everythingLocked(), m.unavailable
+	events, suspended := m.everythingLocked(), m.unavailable
 	m.mu.Unlock()
-	if !silent {
-		m.tellOne(w, events)
+	if !suspended {
+		m.notifyOne(w, events)
 	}
 	<-ctx.Done()
 	m.mu.Lock()
@@ -215,11 +216,11 @@ func (m *Memory) watch(ctx context.Context, w *memoryWatcher) error {
 	return ctx.Err()
 }
 
-// changedLocked ends a change: its error is the answer when that is to get lost.
+// changedLocked returns the result of a change that has been applied: nil, or an error if LoseAnswers is in effect.
 func (m *Memory) changedLocked() error {
-	if m.loseAnswers > 0 {
-		m.loseAnswers--
-		return fmt.Errorf("answer lost: %w", ErrUnavailable)
+	if m.loseResponses > 0 {
+		m.loseResponses--
+		return fmt.Errorf("response lost: %w", ErrUnavailable)
 	}
 	return nil
 }

@@ -24,11 +24,11 @@ func (m *Memory) actualNow(id uint32) (Actual, bool) {
 
 // vacateLocked ends the controller's term, if there is one.
 func (m *Memory) vacateLocked() {
-	if m.office == nil {
+	if m.term == nil {
 		return
 	}
-	m.office.end()
-	m.office, m.officer = nil, nil
+	m.term.end()
+	m.term, m.controller = nil, nil
 	close(m.vacated)
 	m.vacated = make(chan struct{})
 }
@@ -87,7 +87,7 @@ func (p *MemoryPlane) SetStoreState(ctx context.Context, term *Term, store strin
 	m.mu.Lock()
 	err := p.setStoreStateLocked(ctx, term, store, state)
 	m.mu.Unlock()
-	m.tell([]memoryEvent{{stores: true}})
+	m.notify([]memoryEvent{{stores: true}})
 	if err != nil {
 		return fmt.Errorf("set state of store %s: %w", store, err)
 	}
@@ -103,7 +103,7 @@ func (p *MemoryPlane) setStoreStateLocked(ctx context.Context, term *Term, store
 	switch {
 	case !ok:
 		return ErrNoStore
-	case term != nil && term != m.office:
+	case term != nil && term != m.term:
 		return ErrDeposed
 	case node.State == StoreGone && state != StoreGone:
 		return ErrStoreGone
@@ -122,7 +122,7 @@ func (p *MemoryPlane) ChangeShard(ctx context.Context, term *Term, next Shard, b
 	m.mu.Lock()
 	err := p.changeShardLocked(ctx, term, next.clone(), by)
 	m.mu.Unlock()
-	m.tell([]memoryEvent{{wanted: next.ID}})
+	m.notify([]memoryEvent{{wanted: next.ID}})
 	if err != nil {
 		return fmt.Errorf("change shard %d: %w", next.ID, err)
 	}
@@ -134,14 +134,14 @@ func (p *MemoryPlane) changeShardLocked(ctx context.Context, term *Term, next Sh
 	if err := p.enterLocked(ctx); err != nil {
 		return err
 	}
-	standing, ok := m.shards[next.ID]
+	stored, ok := m.shards[next.ID]
 	if !ok {
 		return ErrNoShard
 	}
-	if done, err := successorShard(standing, m.actual[next.ID], next, by); done || err != nil {
+	if done, err := successorShard(stored, m.actual[next.ID], next, by); done || err != nil {
 		return err
 	}
-	if term == nil || term != m.office {
+	if term == nil || term != m.term {
 		return ErrDeposed
 	}
 	m.shards[next.ID] = next
@@ -155,24 +155,24 @@ func (p *MemoryPlane) PublishShards(ctx context.Context, actuals []Actual) ([]bo
 		m.mu.Unlock()
 		return nil, fmt.Errorf("publish shards: %w", err)
 	}
-	stand := make([]bool, 0, len(actuals))
+	accepted := make([]bool, 0, len(actuals))
 	var events []memoryEvent
 	for _, a := range actuals {
-		standing, ok := m.actual[a.Shard]
-		stands := m.shards[a.Shard].Gen == a.Gen && (!ok || a.newerThan(standing))
-		if stands {
+		stored, ok := m.actual[a.Shard]
+		accept := m.shards[a.Shard].Gen == a.Gen && (!ok || a.newerThan(stored))
+		if accept {
 			m.actual[a.Shard] = a.clone()
 			events = append(events, memoryEvent{actual: a.Shard})
 		}
-		stand = append(stand, stands)
+		accepted = append(accepted, accept)
 	}
 	err := m.changedLocked()
 	m.mu.Unlock()
-	m.tell(events)
+	m.notify(events)
 	if err != nil {
 		return nil, fmt.Errorf("publish shards: %w", err)
 	}
-	return stand, nil
+	return accepted, nil
 }
 
 func (p *MemoryPlane) WatchActual(ctx context.Context, fn func(Actual)) error {
@@ -196,13 +196,14 @@ func (p *MemoryPlane) Campaign(ctx context.Context) (*Term, error) {
 	}
 }
 
-// TryCampaign is Campaign for a simulation in one goroutine: it does not wait. A nil term: another store has it.
+// TryCampaign is a non-blocking Campaign for single-threaded simulations. It returns a nil term if another store is
+// the controller.
 func (p *MemoryPlane) TryCampaign(ctx context.Context) (*Term, error) {
 	term, _, err := p.tryCampaign(ctx)
 	return term, err
 }
 
-// tryCampaign takes the office if it is free; otherwise vacated tells when it is worth another try.
+// tryCampaign starts a term if there is no controller. Otherwise vacated is closed when the current term ends.
 func (p *MemoryPlane) tryCampaign(ctx context.Context) (term *Term, vacated <-chan struct{}, err error) {
 	m := p.m
 	m.mu.Lock()
@@ -214,16 +215,16 @@ func (p *MemoryPlane) tryCampaign(ctx context.Context) (term *Term, vacated <-ch
 		return nil, nil, err
 	}
 	switch {
-	case m.officer == p:
-		return m.office, nil, nil
-	case m.officer != nil && m.officer.store.UUID == p.store.UUID:
-		m.vacateLocked() // of an earlier start of this store
-	case m.officer != nil:
+	case m.controller == p:
+		return m.term, nil, nil
+	case m.controller != nil && m.controller.store.UUID == p.store.UUID:
+		m.vacateLocked() // the term belongs to an earlier start of this store
+	case m.controller != nil:
 		return nil, m.vacated, nil
 	}
 	m.lastTerm++
-	m.office, m.officer = newTerm(m.lastTerm), p
-	return m.office, nil, m.changedLocked()
+	m.term, m.controller = newTerm(m.lastTerm), p
+	return m.term, nil, m.changedLocked()
 }
 
 func (p *MemoryPlane) Resign(ctx context.Context, term *Term) error {
@@ -233,7 +234,7 @@ func (p *MemoryPlane) Resign(ctx context.Context, term *Term) error {
 	if err := p.enterLocked(ctx); err != nil {
 		return fmt.Errorf("resign as controller: %w", err)
 	}
-	if m.office == term {
+	if m.term == term {
 		m.vacateLocked()
 	}
 	return m.changedLocked()

@@ -15,14 +15,14 @@ type MemoryPlane struct {
 	// Guarded by m.mu: set by Register.
 	store Store
 	lease uint64
-	// beatsAtLapse: the lease comes back with the first beat after.
+	// beatsAtLapse is the value of beats when the lease expired. A new lease can be granted after the next beat.
 	beatsAtLapse uint64
 }
 
 var _ Plane = (*MemoryPlane)(nil)
 
-// Lapse ends the store's lease: its leader records go, and its term as the controller. The first AcquireLeaders or Campaign
-// after the next beat gets a new one.
+// Lapse expires the store's lease, which deletes its leader records and ends its term as the controller. The first
+// AcquireLeaders or Campaign after the next Beat obtains a new lease.
 func (p *MemoryPlane) Lapse() {
 	m := p.m
 	m.mu.Lock()
@@ -34,11 +34,11 @@ func (p *MemoryPlane) Lapse() {
 		}
 	}
 	p.lease, p.beatsAtLapse = 0, p.beats.Load()
-	if m.officer == p {
+	if m.controller == p {
 		m.vacateLocked()
 	}
 	m.mu.Unlock()
-	m.tell(append(events, memoryEvent{stores: true}))
+	m.notify(append(events, memoryEvent{stores: true}))
 }
 
 // Beats counts the calls of Beat, for tests of the loop that must call it.
@@ -46,7 +46,7 @@ func (p *MemoryPlane) Beats() uint64 { return p.beats.Load() }
 
 func (p *MemoryPlane) Beat() { p.beats.Add(1) }
 
-// enterLocked checks what every request checks first.
+// enterLocked makes the checks that are common to all requests.
 func (p *MemoryPlane) enterLocked(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("%w: %w", ErrUnavailable, err)
@@ -88,7 +88,7 @@ func (p *MemoryPlane) Register(ctx context.Context, store Store) (Registration, 
 	m.mu.Lock()
 	registration, err := p.registerLocked(ctx, store)
 	m.mu.Unlock()
-	m.tell([]memoryEvent{{stores: true}})
+	m.notify([]memoryEvent{{stores: true}})
 	return registration, err
 }
 
@@ -122,7 +122,7 @@ func (p *MemoryPlane) registerLocked(ctx context.Context, store Store) (Registra
 	return Registration{NodeID: node.NodeID, Boots: before}, m.changedLocked()
 }
 
-// checkReturn refuses a store that was declared gone, and one whose disk is not the newest that it has had.
+// checkReturn rejects a known store that was declared gone, or whose disk has been rolled back or copied.
 func checkReturn(store Store, known StoreRecord) error {
 	if known.State == StoreGone {
 		return ErrStoreGone
@@ -130,11 +130,11 @@ func checkReturn(store Store, known StoreRecord) error {
 	return checkBoots(store, known.Boots, known.BootID)
 }
 
-// checkBoots refuses a store whose disk knows of fewer starts than were recorded. An equal number is the same start asking
-// again, after an answer was lost, or else a copy of the disk.
+// checkBoots rejects a store whose disk has recorded fewer starts than the control plane. With equal counts, the same
+// boot id means a retry after a lost response, and a different one means a copy of the disk.
 func checkBoots(store Store, boots uint64, bootID string) error {
 	if boots > store.Boots || boots == store.Boots && bootID != store.BootID {
-		return fmt.Errorf("%w: its disk counts %d starts, the control plane knows of %d", ErrRolledBack, store.Boots, boots)
+		return fmt.Errorf("%w: its disk has recorded %d starts, but the control plane has recorded %d", ErrRolledBack, store.Boots, boots)
 	}
 	return nil
 }
@@ -144,7 +144,8 @@ func (p *MemoryPlane) grantLocked() {
 	p.lease = p.m.lastLease
 }
 
-// leaseLocked says whether the store's lease is held, and grants it again if there was a beat since it lapsed.
+// leaseLocked returns an error unless the store holds a lease. It grants a new one if there was a beat since the last
+// expired.
 func (p *MemoryPlane) leaseLocked() error {
 	switch {
 	case p.store.UUID == "":
@@ -168,15 +169,16 @@ func (p *MemoryPlane) Map(ctx context.Context) (*Map, error) {
 	if m.seed == nil {
 		return nil, fmt.Errorf("read slot map: %w", ErrNoMap)
 	}
-	standing := m.seed.firstMap()
-	for i, s := range standing.Shards {
-		standing.Shards[i] = m.shards[s.ID].clone()
+	stored := m.seed.firstMap()
+	for i, s := range stored.Shards {
+		stored.Shards[i] = m.shards[s.ID].clone()
 	}
-	return standing, nil
+	return stored, nil
 }
 
-// firstMap spreads the slots over the shards in runs of equal length, and the replicas over the stores: each shard begins at
-// another store, and every other round goes backwards, so that the shards of a store that is lost do not all go to one.
+// firstMap divides the slots among the shards in runs of equal length, and spreads the replicas over the stores. Each
+// shard's replica list starts at the next store, and every other round lists the stores in reverse, so that a failed
+// store's leaderships do not all move to the same store.
 func (s Seed) firstMap() *Map {
 	m := &Map{ClusterID: s.ClusterID, Version: 1}
 	for slot := range m.Slots {
@@ -220,7 +222,7 @@ func (p *MemoryPlane) AcquireLeaders(ctx context.Context, claims []LeaderClaim) 
 	}
 	err := m.changedLocked()
 	m.mu.Unlock()
-	m.tell(events)
+	m.notify(events)
 	if err != nil {
 		return nil, fmt.Errorf("acquire leader leases: %w", err)
 	}
@@ -229,13 +231,13 @@ func (p *MemoryPlane) AcquireLeaders(ctx context.Context, claims []LeaderClaim) 
 
 func (p *MemoryPlane) acquireLocked(c LeaderClaim) (g LeaderGrant, changed bool) {
 	own := LeaderRecord{Shard: c.Shard, Epoch: c.Epoch, Store: p.store.UUID, Addr: p.store.Addr}
-	standing := p.m.leaders[c.Shard].record
-	ours := standing.Epoch == c.Epoch && standing.Store == own.Store
-	if standing.Epoch >= c.Epoch && !ours {
-		return LeaderGrant{LeaderClaim: c, Standing: standing}, false
+	stored := p.m.leaders[c.Shard].record
+	ours := stored.Epoch == c.Epoch && stored.Store == own.Store
+	if stored.Epoch >= c.Epoch && !ours {
+		return LeaderGrant{LeaderClaim: c, Standing: stored}, false
 	}
 	p.m.leaders[c.Shard] = memoryLeader{record: own, lease: p.lease}
-	return LeaderGrant{LeaderClaim: c, Held: true}, standing != own
+	return LeaderGrant{LeaderClaim: c, Held: true}, stored != own
 }
 
 func (p *MemoryPlane) WatchLeaders(ctx context.Context, fn func(LeaderRecord)) error {
@@ -255,7 +257,7 @@ func (p *MemoryPlane) PutSetting(ctx context.Context, s Setting, expected uint64
 	}
 	err = m.changedLocked()
 	m.mu.Unlock()
-	m.tell([]memoryEvent{{setting: &next}})
+	m.notify([]memoryEvent{{setting: &next}})
 	if err != nil {
 		return Setting{}, fmt.Errorf("put %s %q: %w", s.Kind(), s.Name(), err)
 	}
@@ -267,8 +269,8 @@ func (p *MemoryPlane) putLocked(ctx context.Context, s Setting, expected uint64)
 		return Setting{}, err
 	}
 	all := p.m.settings[s.Kind()]
-	standing, ok := all[s.Name()]
-	next, err := successor(standing, ok, s, expected)
+	stored, ok := all[s.Name()]
+	next, err := successor(stored, ok, s, expected)
 	if err != nil {
 		return Setting{}, err
 	}
@@ -318,7 +320,7 @@ func (p *MemoryPlane) Health(ctx context.Context) Health {
 	return Health{Quorum: true, Leader: "memory", LeaseLive: p.lease != 0}
 }
 
-// Run only waits: leases in memory lapse when Lapse says so.
+// Run only waits for ctx to end, because a lease in memory needs no renewal; see Lapse.
 func (p *MemoryPlane) Run(ctx context.Context) error {
 	<-ctx.Done()
 	return nil

@@ -90,7 +90,7 @@ func raftTransport(server *etcdserver.EtcdServer) (rafthttp.Transporter, error) 
 		field = field.FieldByName("transport")
 	}
 	if !field.IsValid() || field.Type() != reflect.TypeFor[rafthttp.Transporter]() {
-		return nil, errors.New("this version of etcd keeps its transport elsewhere")
+		return nil, errors.New("this version of etcd does not have the expected raft transport field")
 	}
 	return *(*rafthttp.Transporter)(unsafe.Pointer(field.UnsafeAddr())), nil
 }

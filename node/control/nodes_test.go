@@ -98,7 +98,8 @@ func newNode(t *testing.T, name, store string) *node {
 
 var portsTried atomic.Int32
 
-// freeAddr is one that no other node has. Its port is below those that the kernel hands out, which it would again while the node is down.
+// freeAddr returns an address that no other node has. Its port is below the ephemeral range, so the kernel cannot
+// reassign it while the node is down.
 func freeAddr(t *testing.T) string {
 	t.Helper()
 	for range 1000 {
@@ -164,7 +165,7 @@ func (n *node) stop() {
 	n.server, n.web = nil, nil
 }
 
-// join starts n as what by admits it to be, and asks until it may.
+// join requests admission from by until it succeeds, and starts n with it.
 func (n *node) join(by *node) {
 	n.t.Helper()
 	n.start(n.admitted(by).InitialCluster)

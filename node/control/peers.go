@@ -21,23 +21,26 @@ import (
 )
 
 const (
-	// peerServerName is the name in every node's certificate: who knows the cluster's secret is a node, wherever it runs.
+	// peerServerName is the name in every node's certificate. Any process that knows the cluster's secret is a node,
+	// whatever its address.
 	peerServerName = "carillon-node"
-	// peerDialTimeout and peerCallTimeout bound what this package asks of a peer by itself.
+	// peerDialTimeout and peerCallTimeout bound the requests that this package itself sends to a peer.
 	peerDialTimeout = 2 * time.Second
 	peerCallTimeout = 5 * time.Second
-	// peerWriteTimeout is for how long a peer may take nothing of what it is sent, before its connection is given up: a stream
-	// to a peer that is frozen or cut off would hold the place of the one that it opens when it is back.
+	// peerWriteTimeout is how long a write to a peer may block before the connection is closed. Without it, a stream
+	// to a frozen or partitioned peer would block the new stream that the peer opens when it returns.
 	peerWriteTimeout = 5 * time.Second
-	// maxPeerAnswer bounds the list of members that a peer answers with.
-	maxPeerAnswer = 1 << 20
+	// maxPeerResponse limits the size in bytes of a peer's member list.
+	maxPeerResponse = 1 << 20
 )
 
 var (
-	// ErrRemoved: the member is no longer one of its cluster. Its directory is of no use; the node has to join anew.
+	// ErrRemoved means that the member has been removed from its cluster. Its directory is useless, and the node must
+	// join again.
 	ErrRemoved = errors.New("member was removed from its cluster")
-	// ErrNotAdmitted: the cluster does not wait for this member to start for the first time. It has to ask for admission: a
-	// member that has been one before and lost its directory would vote without knowing what it has promised.
+	// ErrNotAdmitted means that the cluster is not expecting this member's first start. The node must request
+	// admission, because a former member that has lost its directory would vote without remembering its earlier votes
+	// and log.
 	ErrNotAdmitted = errors.New("member is not admitted")
 )
 
@@ -68,10 +71,11 @@ func checkPeerURL(text string) error {
 	return nil
 }
 
-// PeerHandler serves what other members ask of this one, etcd's peer protocol, at /raft, /members, /leases, /version and
-// /downgrade; and over HTTP/2 what a Remote asks, etcd's own API. It is to be served, to nodes only, from before Ready until
-// after Close. Its streams last as long as the members do: the server of it must set neither a ReadTimeout nor a
-// WriteTimeout.
+// PeerHandler returns the handler for etcd's peer protocol, at /raft, /members, /leases, /version and /downgrade. Over
+// HTTP/2 it also serves etcd's client API, which a Remote uses.
+//
+// The handler must be served only to other nodes, from before Ready until after Close. Its streams last as long as the
+// members run, so the HTTP server must set neither a ReadTimeout nor a WriteTimeout.
 func (s *Server) PeerHandler() http.Handler {
 	peers := etcdhttp.NewPeerHandler(s.etcd.GetLogger(), s.etcd.Server)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -83,19 +87,19 @@ func (s *Server) PeerHandler() http.Handler {
 		timed := &peerWriter{ResponseWriter: w, control: http.NewResponseController(w)}
 		timed.extend()
 		peers.ServeHTTP(timed, r)
-		// What the server still has to write, and the next request on the connection, have their own time. A connection
-		// that takes no deadline, as in tests, has none to lift.
+		// Clear the deadline, so that it does not apply to the server's remaining writes or to the next request on the
+		// connection. An error means that the connection does not support deadlines, as in tests.
 		_ = timed.control.SetWriteDeadline(time.Time{})
 	})
 }
 
-// peerWriter gives each write its time.
+// peerWriter gives every write its own deadline.
 type peerWriter struct {
 	http.ResponseWriter
 	control *http.ResponseController
 }
 
-// extend has no use for an error: a connection that takes no deadline, as in tests, has none.
+// extend renews the write deadline. An error means that the connection does not support deadlines, as in tests.
 func (w *peerWriter) extend() { _ = w.control.SetWriteDeadline(time.Now().Add(peerWriteTimeout)) }
 
 func (w *peerWriter) WriteHeader(status int) {
@@ -108,7 +112,7 @@ func (w *peerWriter) Write(b []byte) (int, error) {
 	return w.ResponseWriter.Write(b)
 }
 
-// Flush is what etcd's streams are made of. An error shows at the next write.
+// Flush implements http.Flusher, which etcd's streams require. An error surfaces at the next write.
 func (w *peerWriter) Flush() {
 	w.extend()
 	_ = w.control.Flush()
@@ -116,8 +120,9 @@ func (w *peerWriter) Flush() {
 
 func (w *peerWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// whyStopped is called when etcd has stopped by itself. It does so only when told that its member was removed; but as what
-// follows on ErrRemoved is that its data is given up, that is asked again of whoever answers.
+// whyStopped returns the reason why etcd has stopped. etcd stops by itself only when it learns that its member was
+// removed. Because ErrRemoved causes the member's data to be abandoned, the removal must be confirmed by the local
+// membership or by a peer.
 func (s *Server) whyStopped(ctx context.Context) error {
 	select {
 	case <-s.closed:
@@ -147,8 +152,8 @@ func (s *Server) whyStopped(ctx context.Context) error {
 	return errors.New("it stopped by itself, and no peer says that it was removed")
 }
 
-// saysRemoved asks a peer for a stream, which is how a removed member is told; that it names no addressee keeps the peer
-// from granting it.
+// saysRemoved reports whether a peer considers member id removed. It requests a raft stream, which a peer refuses to a
+// removed member with status 410. The request names no recipient, so the peer never actually opens a stream.
 func saysRemoved(ctx context.Context, client *http.Client, peer string, id, cluster types.ID) bool {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, peer+rafthttp.RaftStreamPrefix+"/message/"+id.String(), nil)
 	if err != nil {
@@ -175,10 +180,13 @@ func (c ServerConfig) peerClient() (*http.Client, error) {
 	return &http.Client{Transport: rt, Timeout: peerCallTimeout}, nil
 }
 
-// admitted asks the members whom an empty directory is about to join whether they wait for it: its address must be that of
-// a learner of its name that has never started. etcd itself would take any member's place at that address. The answer is
-// that learner's id, and the initial cluster as it is by now: etcd refuses one in which a member is missing that was admitted meanwhile.
-// All are asked, and must agree on the id: a peer that lags is found out only if another one answers.
+// admitted checks, before an empty directory joins a cluster, that the other members expect it. Its address must
+// belong to a learner that has its name and has never started. etcd itself would take the place of any member at that
+// address.
+//
+// It returns that learner's id and the current initial cluster, because etcd rejects a list that lacks a member
+// admitted in the meantime. All peers are queried and must agree on the id. A lagging peer is detected only if another
+// one responds.
 func (c ServerConfig) admitted(ctx context.Context) (id uint64, initial string, err error) {
 	cluster, err := types.NewURLsMap(c.InitialCluster)
 	if err != nil {
@@ -195,7 +203,7 @@ func (c ServerConfig) admitted(ctx context.Context) (id uint64, initial string, 
 			continue
 		}
 		var found uint64
-		members, err := askMembers(ctx, client, peer)
+		members, err := fetchMembers(ctx, client, peer)
 		if err == nil {
 			found, err = c.findAdmitted(members)
 		}
@@ -204,8 +212,8 @@ func (c ServerConfig) admitted(ctx context.Context) (id uint64, initial string, 
 			refusals = append(refusals, fmt.Errorf("%s: %w", peer, err))
 		case id == 0:
 			id, initial = found, initialCluster(members)
-		case id != found: // a store that joins again has its predecessor's name
-			return 0, "", fmt.Errorf("%w: one peer waits for member %x, another for %x: one of them lags", ErrNotAdmitted, id, found)
+		case id != found: // a store that joins again has the same name as its previous member
+			return 0, "", fmt.Errorf("%w: one peer expects member %x and another expects %x, so one of them is out of date", ErrNotAdmitted, id, found)
 		}
 	}
 	switch {
@@ -226,31 +234,31 @@ func (c ServerConfig) findAdmitted(members []Member) (id uint64, err error) {
 		if m.Name == c.Name && m.Learner && !m.Started {
 			return m.ID, nil
 		}
-		return 0, fmt.Errorf("%w: %s is that of member %x %q, which has started before or is another",
+		return 0, fmt.Errorf("%w: address %s belongs to member %x %q, which has already started or is a different member",
 			ErrNotAdmitted, c.PeerURL, m.ID, m.Name)
 	}
 	return 0, fmt.Errorf("%w: no member has the address %s", ErrNotAdmitted, c.PeerURL)
 }
 
-func askMembers(ctx context.Context, client *http.Client, peer string) ([]Member, error) {
+func fetchMembers(ctx context.Context, client *http.Client, peer string) ([]Member, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, peer+"/members", nil)
 	if err != nil {
-		return nil, fmt.Errorf("ask for members: %w", err)
+		return nil, fmt.Errorf("request member list: %w", err)
 	}
 	response, err := client.Do(r)
 	if err != nil {
-		return nil, fmt.Errorf("ask for members: %w", err)
+		return nil, fmt.Errorf("request member list: %w", err)
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
-		return nil, errors.New("ask for members: status " + strconv.Itoa(response.StatusCode))
+		return nil, errors.New("request member list: status " + strconv.Itoa(response.StatusCode))
 	}
-	var answer []*membership.Member
-	if err := json.NewDecoder(io.LimitReader(response.Body, maxPeerAnswer)).Decode(&answer); err != nil {
+	var listed []*membership.Member
+	if err := json.NewDecoder(io.LimitReader(response.Body, maxPeerResponse)).Decode(&listed); err != nil {
 		return nil, fmt.Errorf("decode members: %w", err)
 	}
-	members := make([]Member, 0, len(answer))
-	for _, m := range answer {
+	members := make([]Member, 0, len(listed))
+	for _, m := range listed {
 		members = append(members, memberOf(m))
 	}
 	return members, nil

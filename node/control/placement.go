@@ -8,25 +8,28 @@ import (
 	"sync"
 )
 
-// MaxReplicas is how many copies a shard has, of as many stores.
+// MaxReplicas is the replication factor of a shard. Each replica is on a different store.
 const MaxReplicas = 3
 
 var (
-	// ErrDeposed: the controller's term has ended; another store may hold it. Nothing was changed.
+	// ErrDeposed means that the controller's term has ended, and another store may be the controller. Nothing was
+	// changed.
 	ErrDeposed = errors.New("controller's term has ended")
-	// ErrNoShard and ErrNoStore: there is none of that name.
+	// ErrNoShard and ErrNoStore mean that the named shard or store does not exist.
 	ErrNoShard = errors.New("no such shard")
 	ErrNoStore = errors.New("no such store")
-	// ErrMoved: a shard was to be changed by what its group was last told to be, which has changed. Nothing was changed.
-	ErrMoved = errors.New("shard's group has come further")
-	// ErrStoreGone: the store was declared lost and its replicas are replaced. It may not come back; its node can, with an
-	// empty data directory.
+	// ErrMoved means that a shard change was based on a published configuration that has since changed. Nothing was
+	// changed.
+	ErrMoved = errors.New("shard's published configuration has changed")
+	// ErrStoreGone means that the store was declared lost and its replicas are being replaced. The store cannot
+	// return, but its node can, with an empty data directory.
 	ErrStoreGone = errors.New("store was declared gone")
-	// ErrOldBinary: the store is new, and its binary does not support what all others do, and so may write already.
+	// ErrOldBinary means that a new store's binary does not support the state machine level that all other stores
+	// support, and may therefore be using already.
 	ErrOldBinary = errors.New("binary is older than the cluster's")
 )
 
-// GenError says that a shard was to be changed from a generation that does not stand.
+// GenError reports that a shard change was based on a generation that is not the current one.
 type GenError struct {
 	Shard    uint32
 	Expected uint64
@@ -37,14 +40,15 @@ func (e *GenError) Error() string {
 	return fmt.Sprintf("shard %d has generation %d, not %d", e.Shard, e.Current, e.Expected)
 }
 
-// StoreState is what is wanted of a store.
+// StoreState is the desired state of a store.
 type StoreState string
 
 const (
 	StoreUp StoreState = "up"
-	// StoreDraining: it keeps what it has until that is elsewhere, and gets nothing more.
+	// StoreDraining means that the store receives nothing new, and keeps its replicas only until they have moved
+	// elsewhere.
 	StoreDraining StoreState = "draining"
-	// StoreGone: it is lost for good; its replicas are replaced and it may not register again.
+	// StoreGone means that the store is lost permanently. Its replicas are replaced, and it cannot register again.
 	StoreGone StoreState = "gone"
 )
 
@@ -59,22 +63,23 @@ func (s StoreState) validate() error {
 // StoreRecord is a registered store.
 type StoreRecord struct {
 	UUID string
-	// Name and NodeID of its node; a node that lost its disk has two stores of one name, the later one with the higher id.
+	// Name and NodeID identify the store's node. A node that has lost its disk has two stores with the same name, of
+	// which the newer has the higher id.
 	Name   string
 	NodeID uint64
 	Addr   string
-	// Boots counts its starts; BootID is that of the last one that registered.
+	// Boots counts the store's starts, and BootID identifies the last one that registered.
 	Boots  uint64
 	BootID string
 	State  StoreState
-	// Level is the highest level of the state machine that its binary supported at its last start.
+	// Level is the highest state machine level that the store's binary supported at its last start.
 	Level uint32
-	// Live: its lease is held.
+	// Live is true while the store holds its lease.
 	Live bool
 }
 
-// CommonLevel is the highest level of the state machine that the binaries of all stores support, gone ones aside; 0 without
-// stores.
+// CommonLevel returns the highest state machine level that all stores support, ignoring stores that are gone. It
+// returns 0 if there are no stores.
 func CommonLevel(stores []StoreRecord) (level uint32) {
 	first := true
 	for _, s := range stores {
@@ -85,47 +90,50 @@ func CommonLevel(stores []StoreRecord) (level uint32) {
 	return level
 }
 
-// checkLevel refuses a new store whose binary could not read what the others may have begun to write.
+// checkLevel rejects a new store whose binary cannot read what the other stores may already have written.
 func checkLevel(store Store, others []StoreRecord) error {
 	if level := CommonLevel(others); store.Level < level {
-		return fmt.Errorf("%w: it supports level %d, the cluster is at %d; start a newer one", ErrOldBinary, store.Level, level)
+		return fmt.Errorf("%w: it supports level %d, the cluster is at %d; start the node with a newer binary", ErrOldBinary, store.Level, level)
 	}
 	return nil
 }
 
-// Actual is a shard as it is, told by its leader.
+// Actual is a shard's actual configuration, as published by its leader.
 type Actual struct {
 	Shard uint32
-	// Epoch is the leadership under which it is told, Gen the generation of the wanted record that it has come to.
+	// Epoch identifies the leadership that published the record. Gen is the desired generation that the group has
+	// reached.
 	Epoch uint64
 	Gen   uint64
-	// Voters and Learners as applied, in order of their ids.
+	// Voters and Learners are the applied configuration, sorted by replica id.
 	Voters   []Replica
 	Learners []Replica
 }
 
-// newerThan says whether a may follow on standing: an older epoch never does, nor an older generation within one.
-func (a Actual) newerThan(standing Actual) bool {
-	if a.Epoch != standing.Epoch {
-		return a.Epoch > standing.Epoch
+// newerThan reports whether a may replace stored. It may unless it has an older epoch, or the same epoch and an older
+// generation.
+func (a Actual) newerThan(stored Actual) bool {
+	if a.Epoch != stored.Epoch {
+		return a.Epoch > stored.Epoch
 	}
-	return a.Gen >= standing.Gen
+	return a.Gen >= stored.Gen
 }
 
-// Basis is what the change of a shard is decided by; it happens only while both stand.
+// Basis identifies the records on which a shard change was based. The change succeeds only if both are still current.
 type Basis struct {
-	// Wanted is the generation to be succeeded. Told is the one that the group was last told to have come to; 0: none yet.
+	// Wanted is the desired generation that the change replaces. Told is the generation of the published Actual
+	// record, or 0 if there is none yet.
 	Wanted, Told uint64
 }
 
-// BasisOf is what a change was decided by that Place made of v.
+// BasisOf returns the basis of a change that Place computed from v.
 func (v View) BasisOf(next Shard) Basis {
 	return Basis{Wanted: next.Gen - 1, Told: v.Actual[next.ID].Gen}
 }
 
-// Term is a store's time as the controller.
+// Term is one store's tenure as the controller.
 type Term struct {
-	// guard is what stands in the control plane for as long as the term lasts, and never again.
+	// guard is the term's fencing token. The control plane holds it while the term lasts, and never reuses it.
 	guard int64
 	lost  chan struct{}
 	once  sync.Once
@@ -133,52 +141,52 @@ type Term struct {
 
 func newTerm(guard int64) *Term { return &Term{guard: guard, lost: make(chan struct{})} }
 
-// Lost is closed when the term is known to have ended. Whatever is written under it is refused from the moment on at
-// which it really did.
+// Lost returns a channel that is closed when the term is known to have ended. Writes under the term are rejected from
+// the moment it really ended, which may be earlier.
 func (t *Term) Lost() <-chan struct{} { return t.lost }
 
 func (t *Term) end() { t.once.Do(func() { close(t.lost) }) }
 
-// successorShard checks that next may follow on standing, whose group was last told to be as is; done says that next stands
-// already. It is the one place that knows the rule; both planes call it.
+// successorShard checks that next may replace stored, given the published configuration actual. done is true if next
+// is already stored. Both Plane implementations call it, so the rule is defined only here.
 //
-// A replica that was dropped may be wanted again until the group is told to have come to what is wanted without it. Nobody
-// destroys it before: what is told is told of what is wanted just then, or refused.
-func successorShard(standing Shard, is Actual, next Shard, by Basis) (done bool, err error) {
-	if next.Gen == by.Wanted+1 && reflect.DeepEqual(standing, next) {
+// A dropped replica may be desired again until a desired configuration without it has been published. It is not
+// destroyed before then, because only the currently desired generation can be published.
+func successorShard(stored Shard, actual Actual, next Shard, by Basis) (done bool, err error) {
+	if next.Gen == by.Wanted+1 && reflect.DeepEqual(stored, next) {
 		return true, nil
 	}
-	if standing.Gen != by.Wanted {
-		return false, &GenError{Shard: next.ID, Expected: by.Wanted, Current: standing.Gen}
+	if stored.Gen != by.Wanted {
+		return false, &GenError{Shard: next.ID, Expected: by.Wanted, Current: stored.Gen}
 	}
 	switch {
-	case is.Gen != by.Told:
+	case actual.Gen != by.Told:
 		return false, ErrMoved
 	case next.Gen != by.Wanted+1:
-		return false, fmt.Errorf("change shard %d: generation %d does not follow on %d", next.ID, next.Gen, by.Wanted)
-	case next.NextRID < standing.NextRID:
-		return false, fmt.Errorf("change shard %d: NextRID goes back from %d to %d", next.ID, standing.NextRID, next.NextRID)
+		return false, fmt.Errorf("change shard %d: generation %d does not follow %d", next.ID, next.Gen, by.Wanted)
+	case next.NextRID < stored.NextRID:
+		return false, fmt.Errorf("change shard %d: NextRID decreases from %d to %d", next.ID, stored.NextRID, next.NextRID)
 	case len(next.Replicas) == 0:
 		return false, fmt.Errorf("change shard %d: no replica is left", next.ID)
 	}
 	before := map[Replica]bool{}
-	for _, r := range standing.Replicas {
+	for _, r := range stored.Replicas {
 		before[r] = true
 	}
-	if is.Gen != standing.Gen {
-		for _, r := range slices.Concat(is.Voters, standing.Dropped) {
+	if actual.Gen != stored.Gen {
+		for _, r := range slices.Concat(actual.Voters, stored.Dropped) {
 			before[r] = true
 		}
 	}
 	stores := make(map[string]bool, len(next.Replicas))
 	ids := make(map[uint64]bool, len(next.Replicas))
 	for _, r := range next.Replicas {
-		fresh := r.RID >= standing.NextRID && r.RID < next.NextRID
-		if !before[r] && !fresh {
-			return false, fmt.Errorf("change shard %d: replica id %d is used before or never given", next.ID, r.RID)
+		isNew := r.RID >= stored.NextRID && r.RID < next.NextRID
+		if !before[r] && !isNew {
+			return false, fmt.Errorf("change shard %d: replica id %d was used before or has not been assigned", next.ID, r.RID)
 		}
 		if r.Store == "" || stores[r.Store] || ids[r.RID] {
-			return false, fmt.Errorf("change shard %d: replica %d on store %q is there twice", next.ID, r.RID, r.Store)
+			return false, fmt.Errorf("change shard %d: replica %d on store %q is listed twice", next.ID, r.RID, r.Store)
 		}
 		stores[r.Store], ids[r.RID] = true, true
 	}

@@ -87,14 +87,14 @@ func TestASeedIsEvenForAnyNumberOfStores(t *testing.T) {
 	}
 }
 
-func TestStoresAreListedWithWhatIsWantedOfThem(t *testing.T) {
+func TestStoresAreListedWithTheirDesiredState(t *testing.T) {
 	both(t, func(t *testing.T, c cluster) {
 		a, b := openRegistered(t, c, "a"), openRegistered(t, c, "b")
 		changed := make(chan struct{}, 100)
 		running(t, func(ctx context.Context) error {
 			return a.WatchStores(ctx, func() { changed <- struct{}{} })
 		})
-		// until stores are as wanted: the signal says only that they may be.
+		// Wait until the stores match, because the signal only means that they may have changed.
 		wait := func(ok func([]StoreRecord) bool) {
 			t.Helper()
 			for {
@@ -274,7 +274,7 @@ func TestPlacementIsReadAtOnce(t *testing.T) {
 	})
 }
 
-func TestAnOlderEpochNeverOverwritesWhatANewerOneTold(t *testing.T) {
+func TestAnOlderEpochNeverOverwritesANewerRecord(t *testing.T) {
 	everywhere(t, func(t *testing.T, c cluster) {
 		p := openRegistered(t, c, "a")
 		must(t, p.Bootstrap(t.Context(), Seed{ClusterID: "c", Shards: 150, Stores: []string{"a"}}))
@@ -313,7 +313,7 @@ func TestAnOlderEpochNeverOverwritesWhatANewerOneTold(t *testing.T) {
 	})
 }
 
-func TestOnlyWhatIsWantedIsTold(t *testing.T) {
+func TestOnlyTheDesiredGenerationIsPublished(t *testing.T) {
 	everywhere(t, func(t *testing.T, c cluster) {
 		p := bootstrapped(t, c, "a")
 		term := controller(t, p)
@@ -341,7 +341,8 @@ func TestOnlyWhatIsWantedIsTold(t *testing.T) {
 	})
 }
 
-// A shard of three of four stores: one is silent for long, the fourth is lost while it takes over, the first comes back.
+// takeover is a shard on three of four stores. One store is unreachable for a long time, the fourth is lost while it
+// takes over, and the first returns.
 type takeover struct {
 	t    *testing.T
 	p    Plane
@@ -359,7 +360,7 @@ func newTakeover(t *testing.T, c cluster) takeover {
 	return x
 }
 
-// view is what stands, with stores that have been silent for long.
+// view returns the current View, with the given stores long unreachable.
 func (x takeover) view(silent ...string) View {
 	x.t.Helper()
 	v, err := x.p.Placement(x.t.Context())
@@ -398,8 +399,8 @@ func TestAShardGoesBackToWhatItsGroupHas(t *testing.T) {
 		equal(t, back, Shard{ID: 1, Gen: 3, NextRID: 5, Replicas: []Replica{{1, "a"}, {2, "b"}, {3, "c"}}, Dropped: []Replica{{4, "d"}}})
 		must(t, x.p.ChangeShard(t.Context(), x.term, back, Basis{Wanted: 2, Told: 1})) // the answer was lost
 
-		// The group had come to d after all, and only that it has was not yet told: now it must not be, by no leader, or c
-		// would destroy what is wanted of it.
+		// The group had reached d after all, but had not published that yet. Now no leader may publish it, or c would
+		// destroy a replica that is desired again.
 		came := Actual{Gen: 2, Voters: onD.Replicas}
 		equal(t, x.tell(6, came), false)
 		equal(t, x.tell(7, came), false)
@@ -427,7 +428,8 @@ func TestAGroupThatHasComeFurtherDoesNotGoBack(t *testing.T) {
 		x := newTakeover(t, c)
 		onD, err := x.carryOut(x.view("c"))
 		must(t, err)
-		// The controller decides, the leader tells, and the controller acts: c may have destroyed its replica by then.
+		// The controller decides, the leader publishes, and then the controller acts. By then c may have destroyed its
+		// replica.
 		decided := x.view("d")
 		equal(t, x.tell(6, Actual{Gen: 2, Voters: onD.Replicas}), true)
 		equal(t, DutyOf(onD, x.view().Actual[1], "c", 3, 1).Remove, true)
@@ -437,7 +439,7 @@ func TestAGroupThatHasComeFurtherDoesNotGoBack(t *testing.T) {
 		must(t, err)
 		equal(t, onC, Shard{ID: 1, Gen: 3, NextRID: 6, Replicas: []Replica{{1, "a"}, {2, "b"}, {5, "c"}}})
 
-		// And back to d, which was given up: its replica is none that c could have destroyed.
+		// Back to d, which was dropped. Its replica cannot have been destroyed yet.
 		onD, err = x.carryOut(x.view("c"))
 		must(t, err)
 		equal(t, onD, Shard{ID: 1, Gen: 4, NextRID: 6, Replicas: []Replica{{1, "a"}, {2, "b"}, {4, "d"}}, Dropped: []Replica{{5, "c"}}})

@@ -7,46 +7,51 @@ import (
 )
 
 const (
-	// MaxChanging bounds the shards that are on their way from one set of replicas to another, in the whole cluster.
+	// MaxChanging limits how many shards in the cluster may be changing their replicas at once.
 	MaxChanging = 8
-	// maxRebalancing bounds those of them that move only to even out: they must not stand in the way of a repair.
+	// maxRebalancing is the lower limit for changes that only balance load, so that they do not delay repairs.
 	maxRebalancing = 2
-	// lostAfter is for how long a store has to be silent until its replicas are made elsewhere, if there is somewhere.
+	// lostAfter is how long a store must be unreachable before its replicas are recreated on other stores, if there
+	// are any.
 	lostAfter = 5 * time.Minute
 )
 
 // StoreView is a store as a controller sees it.
 type StoreView struct {
 	StoreRecord
-	// For is how long it has been as it is, live or not, as far as this controller has seen.
+	// For is how long Live has had its current value, as far as this controller has observed.
 	For time.Duration
 }
 
-// View is what a controller decides by.
+// View is the cluster state on which a controller bases its decisions.
 type View struct {
-	// Stores that are registered, gone ones included, in order of their node ids.
+	// Stores are all registered stores, including those that are gone, sorted by node id.
 	Stores []StoreView
-	// Wanted shards in order of their ids.
+	// Wanted is the desired placement of every shard, sorted by id.
 	Wanted []Shard
-	// Actual by shard; one that was never published is not there.
+	// Actual holds each shard's published configuration, if it has one.
 	Actual map[uint32]Actual
-	// Leaders is the store that leads each shard; a shard without a leader is not there.
+	// Leaders holds the leading store of each shard that has a leader.
 	Leaders map[uint32]string
 }
 
-// Plan is what has to be done about placement.
+// Plan lists the placement changes to make.
 type Plan struct {
-	// Gone are stores to be declared gone: their node is back with another store.
+	// Gone are the stores to declare gone, because their node has returned with a new store.
 	Gone []string
-	// Changes are the successors of wanted shards, each of the generation that stands in the view.
+	// Changes are the new desired placements. Each succeeds the shard's generation in the view.
 	Changes []Shard
 }
 
-// Place decides where replicas have to go. Every shard gets MaxReplicas, on different live stores that have the fewest; a
-// shard never goes to two, because two stop at the loss of either. Replicas on stores that are lost or drain are replaced;
-// with nothing else to do, replicas move from full stores to emptier ones. A shard that has not come to what is
-// wanted of it is left alone, unless that can never be: it waits for a replica on a store that is lost. Then another store
-// gets one, or where none has room, one that was given up on the way is wanted again. The same view gives the same plan.
+// Place plans where replicas go. It always returns the same plan for the same view.
+//
+// Every shard gets MaxReplicas replicas on different live stores, preferring the stores with the fewest. A shard never
+// grows to only two replicas, because it would then stop if either were lost. Replicas on lost or draining stores are
+// replaced. When nothing else needs doing, replicas move from fuller stores to emptier ones.
+//
+// A shard that has not yet reached its desired placement is left alone, unless it is waiting for a replica on a lost
+// store and so never will. That replica is then assigned to another store. If no store is available, a replica that
+// the unfinished change had dropped is desired again.
 func Place(v View) Plan {
 	p := newPlacer(v)
 	var plan Plan
@@ -55,37 +60,37 @@ func Place(v View) Plan {
 			plan.Gone = append(plan.Gone, s.UUID)
 		}
 	}
-	// First what has lost something, then what wants more or something else.
-	for _, repair := range []bool{true, false} {
+	// Repair the shards that have lost a replica before making any other change.
+	for _, lostFirst := range []bool{true, false} {
 		for _, s := range v.Wanted {
-			if p.hasLost(s) == repair && (p.settled(s) && p.changing < MaxChanging || p.stuck(s)) {
-				p.mend(s)
+			if p.hasLost(s) == lostFirst && (p.settled(s) && p.changing < MaxChanging || p.stuck(s)) {
+				p.repair(s)
 			}
 		}
 	}
-	if len(p.changes) == 0 && !p.ailing {
+	if len(p.changes) == 0 && !p.unhealthy {
 		p.rebalance(v.Wanted)
 	}
 	plan.Changes = p.changes
 	return plan
 }
 
-// placer is the state of one decision.
+// placer holds the working state of one call of Place.
 type placer struct {
 	v      View
 	stores map[string]StoreView
-	// usable are the stores that may get replicas, in order of their node ids.
+	// usable are the stores that may receive replicas, sorted by node id.
 	usable []string
-	// replaced stores belong to nodes that have another one now.
+	// replaced marks the unreachable stores whose node now has a newer store.
 	replaced map[string]bool
-	// replicas wanted on each store, as planned so far.
+	// replicas counts the desired replicas on each store, including planned changes.
 	replicas map[string]int
-	// changing counts the shards on their way, the planned ones included.
+	// changing counts the shards whose replicas are changing, including planned changes.
 	changing int
-	// ailing: there is a shard that does not have what it should and could.
-	ailing  bool
-	changes []Shard
-	changed map[uint32]bool
+	// unhealthy is true if a shard was found with a replica on a lost or draining store.
+	unhealthy bool
+	changes   []Shard
+	changed   map[uint32]bool
 }
 
 func newPlacer(v View) *placer {
@@ -105,7 +110,7 @@ func newPlacer(v View) *placer {
 		for _, r := range s.Replicas {
 			p.replicas[r.Store]++
 		}
-		// Without a leader it is not on its way anywhere.
+		// A shard without a leader makes no progress, so it does not count as changing.
 		if _, led := v.Leaders[s.ID]; led && !p.settled(s) {
 			p.changing++
 		}
@@ -113,15 +118,16 @@ func newPlacer(v View) *placer {
 	return p
 }
 
-// isReplaced says that a store is silent and its node has come back with a later one.
+// isReplaced reports whether a store is unreachable and its node has returned with a newer store.
 func (p *placer) isReplaced(s StoreView) bool { return !s.Live && p.superseded(s) }
 
-// superseded says that a store's node has had a later one: this one is lost, although its lease may not have lapsed yet.
+// superseded reports whether the store's node has a newer store. If so, this one is lost even if its lease has not
+// expired yet.
 func (p *placer) superseded(s StoreView) bool {
 	return slices.ContainsFunc(p.v.Stores, func(o StoreView) bool { return o.Name == s.Name && o.NodeID > s.NodeID })
 }
 
-// lost says that what a store holds has to be made again elsewhere. A store that nobody knows any more is lost too.
+// lost reports whether a store's replicas must be recreated elsewhere. An unregistered store counts as lost.
 func (p *placer) lost(store string) bool {
 	s, known := p.stores[store]
 	return !known || s.State == StoreGone || p.replaced[store] || !s.Live && s.For >= lostAfter
@@ -131,33 +137,33 @@ func (p *placer) hasLost(s Shard) bool {
 	return slices.ContainsFunc(s.Replicas, func(r Replica) bool { return p.lost(r.Store) })
 }
 
-// settled says that a shard is as it is wanted.
+// settled reports whether a shard has reached its desired generation.
 func (p *placer) settled(s Shard) bool {
 	a, published := p.v.Actual[s.ID]
 	return published && a.Gen == s.Gen
 }
 
-// stuck says that a shard has not come to what is wanted and will not: it waits for a replica on a store that is lost, to be
-// made there, or to have what makes it a voter for good.
+// stuck reports whether a shard can never reach its desired generation, because it waits for a replica on a lost
+// store: either to be created, or to receive the entries that make its promotion to voter durable.
 func (p *placer) stuck(s Shard) bool { return !p.settled(s) && p.hasLost(s) }
 
-// mend replaces what a shard has on lost and draining stores and gives it what it lacks. A replica that nothing can
-// replace stays: it counts for the majority, and may come back.
-func (p *placer) mend(s Shard) {
+// repair replaces a shard's replicas on lost and draining stores, and adds missing ones. A replica that cannot be
+// replaced is kept, because it counts toward the majority and may return.
+func (p *placer) repair(s Shard) {
 	next := s.clone()
 	for i := 0; i < len(next.Replicas); i++ {
 		old := next.Replicas[i].Store
 		if !p.lost(old) && p.stores[old].State != StoreDraining {
 			continue
 		}
-		p.ailing = true
+		p.unhealthy = true
 		if to, ok := p.emptiest(next, old); ok {
 			p.move(&next, i, to)
-		} else if r, ok := p.givenUp(next, old); ok && p.lost(old) {
+		} else if r, ok := p.restorable(next, old); ok && p.lost(old) {
 			p.put(&next, i, r)
 		}
 	}
-	if lack := MaxReplicas - len(next.Replicas); lack > 0 && p.room(next) >= lack {
+	if lack := MaxReplicas - len(next.Replicas); lack > 0 && p.freeNodes(next) >= lack {
 		for range lack {
 			to, _ := p.emptiest(next, "")
 			next.Replicas = append(next.Replicas, Replica{RID: next.NextRID, Store: to})
@@ -180,7 +186,7 @@ func (p *placer) propose(s, next Shard) {
 	}
 }
 
-// dropped are the replicas that next, which follows on s, leaves behind on the way.
+// dropped returns the Dropped list for next, which succeeds s.
 func (p *placer) dropped(s, next Shard) (gone []Replica) {
 	if p.settled(s) {
 		return nil
@@ -193,7 +199,7 @@ func (p *placer) dropped(s, next Shard) (gone []Replica) {
 	return gone
 }
 
-// move puts a new replica in the place of the one at i.
+// move replaces the replica at index i with a new one on the store named to.
 func (p *placer) move(s *Shard, i int, to string) {
 	p.put(s, i, Replica{RID: s.NextRID, Store: to})
 	s.NextRID++
@@ -205,9 +211,10 @@ func (p *placer) put(s *Shard, i int, r Replica) {
 	s.Replicas[i] = r
 }
 
-// givenUp is a replica that may be wanted again in the place of the one on another store: its shard has not come to what is
-// wanted without it, so that nobody has destroyed it. One on a store that drains is better than none.
-func (p *placer) givenUp(s Shard, instead string) (Replica, bool) {
+// restorable returns a dropped replica that can replace the one on the store named instead. The shard has not yet
+// reached a desired configuration without that replica, so it has not been destroyed. A replica on a draining store is
+// the last resort.
+func (p *placer) restorable(s Shard, instead string) (Replica, bool) {
 	if p.settled(s) {
 		return Replica{}, false
 	}
@@ -222,8 +229,8 @@ func (p *placer) givenUp(s Shard, instead string) (Replica, bool) {
 	return Replica{}, false
 }
 
-// room is how many nodes have a usable store that is free for another replica of s.
-func (p *placer) room(s Shard) int {
+// freeNodes counts the nodes that have a usable store which is free for another replica of s.
+func (p *placer) freeNodes(s Shard) int {
 	n, names := 0, map[string]bool{}
 	for _, store := range p.usable {
 		name := p.stores[store].Name
@@ -235,9 +242,9 @@ func (p *placer) room(s Shard) int {
 	return n
 }
 
-// free says that a replica of s may be made on a store, in the place of the one on another store, if any. None is there,
-// wanted, still in its group or dropped on the way: one that is on its way out goes only when the group has come to what is
-// wanted.
+// free reports whether a replica of s may be created on store, replacing the one on instead if that is set. The store
+// must not have a replica of s that is desired, still in the group, or dropped by an unfinished change. An outgoing
+// replica is destroyed only once the group has reached its desired configuration.
 func (p *placer) free(s Shard, store, instead string) bool {
 	here := func(r Replica) bool { return r.Store == store }
 	a := p.v.Actual[s.ID]
@@ -245,8 +252,8 @@ func (p *placer) free(s Shard, store, instead string) bool {
 		(p.settled(s) || !slices.ContainsFunc(s.Dropped, here))
 }
 
-// apart says that no replica of s is wanted on a store, and none on another store of the same node, dead or not, but the one
-// that is to be replaced: two copies of one machine are one.
+// apart reports whether s has no desired replica on store, nor on any other store of the same node, live or not,
+// except instead. Two replicas on one machine provide no redundancy.
 func (p *placer) apart(s Shard, store, instead string) bool {
 	return !s.on(store) && !slices.ContainsFunc(s.Replicas, func(r Replica) bool {
 		name := p.stores[r.Store].Name
@@ -254,7 +261,7 @@ func (p *placer) apart(s Shard, store, instead string) bool {
 	})
 }
 
-// emptiest is the usable store with the fewest replicas of those that are free for one of s.
+// emptiest returns the usable store with the fewest replicas among those that are free for a replica of s.
 func (p *placer) emptiest(s Shard, instead string) (string, bool) {
 	best, ok := "", false
 	for _, store := range p.usable {
@@ -269,13 +276,14 @@ func (s Shard) on(store string) bool {
 	return slices.ContainsFunc(s.Replicas, func(r Replica) bool { return r.Store == store })
 }
 
-// rebalance moves replicas from full stores to such with two fewer or less, a few at a time.
+// rebalance moves replicas, a few at a time, to stores that have at least two fewer than their source.
 func (p *placer) rebalance(wanted []Shard) {
 	for p.changing < maxRebalancing && (p.moveOne(wanted, false) || p.moveOne(wanted, true)) {
 	}
 }
 
-// moveOne moves one replica, of those that lead or of those that do not: to move one that leads costs a change of leader.
+// moveOne plans the move of one leader replica if leads is true, and of one follower otherwise. Followers are tried
+// first, because moving a leader also costs a leadership transfer.
 func (p *placer) moveOne(wanted []Shard, leads bool) bool {
 	full := slices.Clone(p.usable)
 	slices.SortStableFunc(full, func(a, b string) int { return cmp.Compare(p.replicas[b], p.replicas[a]) })

@@ -10,8 +10,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A view in words: stores are single letters with marks, "a" is up and live for long; "a-" is silent since a moment, "a--"
-// for long; "a~" drains; "a!" is gone; "a+" is live since a moment; "a'" is on the node of the store before it.
+// storesFrom parses stores written as single letters with marks: "a" is up and long live, "a-" is briefly unreachable,
+// "a--" is long unreachable, "a~" is draining, "a!" is gone, "a+" is newly live, and "a'" is on the same node as the
+// store before it.
 func storesFrom(words string) (stores []StoreView) {
 	for i, word := range strings.Fields(words) {
 		s := StoreView{For: time.Hour}
@@ -36,8 +37,8 @@ func storesFrom(words string) (stores []StoreView) {
 	return stores
 }
 
-// Shards are the letters of their replicas' stores, the leader's in upper case: "Abc". With "Abc>abd" it is not yet what it
-// should be: it was told last that the voters are a, b and d.
+// viewFrom parses shards written as the letters of their replicas' stores, with the leader's in upper case: "Abc".
+// "Abc>abd" is a shard that has not reached its desired placement: its last published voters are a, b and d.
 func viewFrom(stores, shards string) View {
 	v := View{Stores: storesFrom(stores), Actual: map[uint32]Actual{}, Leaders: map[uint32]string{}}
 	for i, word := range strings.Fields(shards) {
@@ -131,10 +132,10 @@ func TestPlace(t *testing.T) {
 	}
 }
 
-func TestOnlySoManyShardsAreOnTheirWay(t *testing.T) {
+func TestConcurrentShardChangesAreLimited(t *testing.T) {
 	equal(t, len(Place(viewFrom("a b c", strings.Repeat("A ", 64))).Changes), MaxChanging)
 	equal(t, len(Place(viewFrom("a b c", strings.Repeat("A ", 64)+strings.Repeat("Abc>a ", 5))).Changes), MaxChanging-5)
-	// Those that are stuck do not keep one another from being helped; those without a leader hold up nobody.
+	// Stuck shards do not block each other's repair, and leaderless shards block nothing.
 	equal(t, len(Place(viewFrom("a b c! d", strings.Repeat("Abc>ab ", 20))).Changes), 20)
 	equal(t, len(Place(viewFrom("a b c d", strings.Repeat("abc>ab ", 20)+"A A ")).Changes), 2)
 }
@@ -145,8 +146,8 @@ func TestAShardThatWasNeverPublishedIsLeftAlone(t *testing.T) {
 	equal(t, Place(v).Changes, nil)
 }
 
-// A shard that waits for a store that is lost gets another one as often as it takes, but never a new replica on one that may
-// have been given one on the way: that one is wanted again.
+// A shard that waits for a lost store gets another store as often as necessary. A store that may already have received
+// a replica during the change never gets a new one: the earlier replica is desired again.
 func TestAStuckShardGoesOnToAnotherStore(t *testing.T) {
 	v := viewFrom("a b c! d e f", "Abc>abc")
 	v.Actual[1] = Actual{Shard: 1, Epoch: 9, Gen: 5, Voters: v.Wanted[0].Replicas}
@@ -226,8 +227,8 @@ func TestPlacementKeepsItsRulesAndComesToRest(t *testing.T) {
 	})
 }
 
-// settle lets shards come to what is wanted of them, as their leaders would; one that is lost with all its stores cannot. The
-// stores destroy what their groups have come to be without.
+// settle moves shards to their desired placement, as their leaders would, unless all their stores are lost. The stores
+// then destroy the replicas that their groups have dropped.
 func settle(v *View, destroyed map[string]bool, does func() bool) {
 	for _, s := range v.Wanted {
 		if does() {
@@ -302,7 +303,7 @@ func rested(t *rapid.T, v View) {
 			}
 		}
 	}
-	// Stores that are silent for a moment keep what they have, which can be anything.
+	// Briefly unreachable stores keep their replicas, however many those are.
 	if len(p.usable) == len(v.Stores) && most-fewest > 1 {
 		t.Fatalf("replicas per store: %v", p.replicas)
 	}
@@ -331,8 +332,8 @@ func TestBalanceLeaders(t *testing.T) {
 	}
 }
 
-// On any placement, transfers are of voters to stores that may lead, a few at a time, and they come to an end with no two
-// stores more than two apart that a hand-over could bring nearer.
+// For any placement, transfers go to eligible voters, a few at a time. They end when no transfer could bring two
+// stores closer that differ by more than two.
 func TestBalancingComesToRest(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		n := rapid.IntRange(1, 6).Draw(t, "stores")

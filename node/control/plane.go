@@ -1,19 +1,25 @@
-// Package control is the control plane: which cluster this is, which stores it has, which shards there are, where their
-// replicas are wanted and are, who leads them, and the settings of queues and tenants, and pause rules. Never jobs, executions or leases of
-// workers: those belong to the shards.
+// Package control implements the control plane. It stores the cluster's identity, its stores and shards, the desired
+// and actual placement of replicas, the leader of each shard, the settings of queues and tenants, and the pause rules.
+// Jobs, executions and worker leases belong to the shards and are never stored here.
 //
-// Two implementations stand behind Plane: Etcd, over the etcd server this process embeds (Server), and Memory, which is
-// synchronous, starts no goroutine and can be told to misbehave, for tests, simulation and embedded test servers. Package
-// node makes one Plane per process; Keeper holds the leader leases of the shards that process leads.
+// The [Plane] interface has two implementations. [Etcd] uses the etcd member embedded in this process ([Server]) or
+// the members on other nodes ([Remote]). [Memory] is synchronous, starts no goroutine and can inject failures; it
+// serves tests, simulations and embedded test servers. Package node creates one Plane per process, and a [Keeper] that
+// manages the leader leases of the shards which that process leads.
 //
-// No safety rests on it: what fences a leader is its raft term inside the shard's own state. A shard with a raft majority
-// goes on while the control plane is away.
+// [Place] and [BalanceLeaders] are pure functions that decide where replicas and leaderships go. A [Controller],
+// active on one elected node at a time, carries out their decisions. Each change to a shard's desired replicas
+// ([Shard]) increments its generation, and the shard's leader publishes the generation that its group has reached
+// ([Actual]).
 //
-// Place and BalanceLeaders are what a controller decides by, pure functions of what is known; Controller carries it out, in
-// one node at a time.
+// Leader fencing does not depend on the control plane: a leader is fenced by its raft term in the shard's own state. A
+// shard with a raft majority keeps working while the control plane is unavailable. See docs/internals/replication.md.
 //
-// Goroutines: Run of Server, Etcd, Keeper and Controller, and the Watch methods, which all block until their context ends, as does
-// Campaign while it has to wait. Every other method is a request that ends with its context, safe for use by any goroutine.
+// # Concurrency
+//
+// The Run methods of Server, Etcd, Keeper and Controller, and the Watch methods, block until their context ends.
+// Campaign blocks until it wins or its context ends. Every other method that takes a context is a request that ends
+// with it, and is safe for concurrent use.
 package control
 
 import (
@@ -30,39 +36,42 @@ import (
 // Slots is how many slots job ids hash to. It is part of the disk format.
 const Slots = 4096
 
-// Bounds of what the control plane takes.
+// Limits of the control plane.
 const (
-	// MaxShards bounds a cluster's shards; no shard can have less than one slot.
+	// MaxShards limits the shards in a cluster. Every shard needs at least one slot.
 	MaxShards = Slots
-	// MaxSettings bounds the queues, the tenants and the pause rules, each, deleted ones included.
+	// MaxSettings limits the number of queues, of tenants and of pause rules, each including deleted ones.
 	MaxSettings = 20_000
 	// shardsPerTxn keeps a nested leader transaction below etcd's limit of 128 operations.
 	shardsPerTxn = 60
 )
 
 var (
-	// ErrUnavailable: no quorum, no answer in time, or shutting down. What was asked may have happened or not.
+	// ErrUnavailable means that there is no quorum, the request timed out, or the process is shutting down. The
+	// request may or may not have taken effect.
 	ErrUnavailable = errors.New("control plane unavailable")
-	// ErrNoMap: the slot map does not exist or makes no sense. On a store that has been initialised that is an alarm, never a default.
+	// ErrNoMap means that the slot map is missing or invalid. On an initialized store this raises an alarm, and a
+	// default map must never be used instead.
 	ErrNoMap = errors.New("slot map missing or damaged")
-	// ErrOtherCluster: the control plane belongs to another cluster than the store's disk.
+	// ErrOtherCluster means that the control plane and the store's disk belong to different clusters.
 	ErrOtherCluster = errors.New("control plane belongs to another cluster")
-	// ErrRolledBack: the control plane knows of more starts of this store than its disk does.
+	// ErrRolledBack means that the control plane has recorded more starts of this store than its disk has.
 	ErrRolledBack = errors.New("disk was rolled back or copied")
-	// ErrLapsed: the store's lease has ended and no beat has brought a new one yet; it is also an ErrUnavailable.
+	// ErrLapsed means that the store's lease has expired and no Beat has led to a new one yet. It wraps
+	// ErrUnavailable.
 	ErrLapsed = fmt.Errorf("store lease lapsed: %w", ErrUnavailable)
-	// ErrNotRegistered: the call needs the store's lease, and Register has not succeeded yet.
+	// ErrNotRegistered means that the call needs the store's lease, but Register has not succeeded yet.
 	ErrNotRegistered = errors.New("store not registered")
-	// ErrTooMany: MaxSettings is reached.
+	// ErrTooMany means that MaxSettings has been reached.
 	ErrTooMany = errors.New("too many settings")
 )
 
-// VersionError says that settings were put with an expected version that does not stand.
+// VersionError reports that the version passed to PutSetting is not the current one.
 type VersionError struct {
 	Kind     SettingKind
 	Name     string
 	Expected uint64
-	// Current is the version that stands; 0: the name does not exist or was deleted.
+	// Current is the stored version, or 0 if the name does not exist or was deleted.
 	Current uint64
 }
 
@@ -70,81 +79,85 @@ func (e *VersionError) Error() string {
 	return fmt.Sprintf("%s %q has version %d, not %d", e.Kind, e.Name, e.Current, e.Expected)
 }
 
-// Plane is the control plane as one process sees it.
+// Plane is one process's client of the control plane. Its methods are safe for concurrent use.
 type Plane interface {
-	// Bootstrap creates the cluster's identity, its shards and its slot map, once. Run again, also by another store or
-	// with another number of shards, it finishes what a crash left half done and otherwise changes nothing. It must be
-	// called only for a store that holds no shard yet. Errors: ErrOtherCluster, ErrUnavailable.
+	// Bootstrap creates the cluster's identity, shards and slot map, once. A later call, even by another store or with
+	// a different number of shards, only completes a bootstrap that a crash interrupted. It must be called only for a
+	// store that holds no shard yet. Errors: ErrOtherCluster, ErrUnavailable.
 	Bootstrap(ctx context.Context, seed Seed) error
-	// Register makes the store known, gives it its node id, the same for ever, and grants its lease. Errors:
-	// ErrRolledBack, ErrOtherCluster, ErrStoreGone, ErrOldBinary, ErrUnavailable.
+	// Register records the store, assigns it a permanent node id and grants its lease. Errors: ErrRolledBack,
+	// ErrOtherCluster, ErrStoreGone, ErrOldBinary, ErrUnavailable.
 	Register(ctx context.Context, store Store) (Registration, error)
 	// Map reads the slot map and the shards. Errors: ErrNoMap, ErrUnavailable.
 	Map(ctx context.Context) (*Map, error)
 
-	// Beat says that the loop that does the work is alive; cheap, any goroutine. Without a beat the store's lease lapses
-	// after LeaseTTL, and with it the leader leases bound to it. It is granted again when the beats come back.
+	// Beat reports that the store's main loop is alive. It is cheap. Without beats, the store's lease expires after
+	// LeaseTTL, together with the leader leases attached to it. The lease is granted again when the beats resume.
 	Beat()
-	// AcquireLeaders takes the leader lease of each claimed shard unless an epoch at or above the claim's stands there
-	// for somebody else, or above it for this store. The answers are in the order of the claims; with an error, none
-	// is. Taking a lease again that is held is no change. Errors: ErrNotRegistered, ErrLapsed, ErrUnavailable.
+	// AcquireLeaders acquires the leader lease of each claimed shard, unless the stored record has a higher epoch, or
+	// the same epoch and another store. The grants are in the order of the claims, and none is returned with an error.
+	// Acquiring a lease that is already held changes nothing. Errors: ErrNotRegistered, ErrLapsed, ErrUnavailable.
 	AcquireLeaders(ctx context.Context, claims []LeaderClaim) ([]LeaderGrant, error)
-	// WatchLeaders calls fn for every leader record that stands and then, one at a time, for each change, until ctx
-	// ends; it returns ctx's error. It survives compaction and loss of the control plane by reading everything again, so
-	// that fn may see a record twice but always sees the newest. fn must neither block nor call the plane.
+	// WatchLeaders calls fn for every existing leader record and then for each change, one at a time. When ctx ends,
+	// it returns ctx's error. After a compaction or an outage of the control plane it reads all records again, so fn
+	// may see a record twice but always sees the newest. fn must neither block nor call the plane.
 	WatchLeaders(ctx context.Context, fn func(LeaderRecord)) error
 
 	// Stores lists all registered stores in order of their node ids. Errors: ErrUnavailable.
 	Stores(ctx context.Context) ([]StoreRecord, error)
-	// WatchStores calls fn whenever Stores may answer differently than before, also for what stands when it begins, until
-	// ctx ends; it returns ctx's error. fn must neither block nor call the plane.
+	// WatchStores calls fn for the existing stores and then whenever the result of Stores may have changed. When ctx
+	// ends, it returns ctx's error. fn must neither block nor call the plane.
 	WatchStores(ctx context.Context, fn func()) error
-	// SetStoreState says what is wanted of a store: under the controller's term, or with a nil term as an operator. A store that
-	// is gone stays gone. Errors: ErrDeposed, ErrNoStore, ErrStoreGone, ErrUnavailable.
+	// SetStoreState sets a store's desired state. The controller passes its term, and an operator's request passes
+	// nil. A store that is gone stays gone. Errors: ErrDeposed, ErrNoStore, ErrStoreGone, ErrUnavailable.
 	SetStoreState(ctx context.Context, term *Term, store string, state StoreState) error
-	// WatchShards is for shards as they are wanted what WatchLeaders is for leaders.
+	// WatchShards is like WatchLeaders, for the desired placement of shards.
 	WatchShards(ctx context.Context, fn func(Shard)) error
-	// ChangeShard stores next as the successor of what it was decided by. Its replicas are those of before, or such that the
-	// group has given up since it was last told of, or have ids that were never given. To ask again for what stands is no
-	// error. Errors: ErrDeposed, *GenError, ErrMoved, ErrNoShard, ErrUnavailable.
+	// ChangeShard stores next as a shard's desired placement, provided that the basis by is still current. Each
+	// replica in next must be desired already, have been dropped since the group's last published configuration, or
+	// have a new id. Repeating a change that is already stored is not an error. Errors: ErrDeposed, *GenError,
+	// ErrMoved, ErrNoShard, ErrUnavailable.
 	ChangeShard(ctx context.Context, term *Term, next Shard, by Basis) error
-	// Placement reads at once what a controller decides by; For of the stores is left at zero. Errors: ErrUnavailable.
+	// Placement reads a consistent View. It leaves each StoreView.For at zero. Errors: ErrUnavailable.
 	Placement(ctx context.Context) (View, error)
-	// PublishShards tells how shards are; called by their leaders. The answers, in order, say which stand now: false where
-	// another generation is wanted by now, or a later epoch was there before. Errors: ErrUnavailable.
+	// PublishShards stores the actual configurations of shards, and is called by their leaders. The results report, in
+	// order, which were stored. One is rejected if another generation is now desired or a later epoch has already
+	// published. Errors: ErrUnavailable.
 	PublishShards(ctx context.Context, actuals []Actual) ([]bool, error)
-	// WatchActual is for shards as they are what WatchLeaders is for leaders.
+	// WatchActual is like WatchLeaders, for the published configurations of shards.
 	WatchActual(ctx context.Context, fn func(Actual)) error
-	// Campaign waits while another store is the controller and returns with this one as it, for as long as its lease is held.
-	// It needs Run. Errors: ErrNotRegistered, ErrLapsed, ErrUnavailable.
+	// Campaign waits until this store is elected as the controller. The term lasts as long as the store's lease, or
+	// until Resign. Run must be running. Errors: ErrNotRegistered, ErrLapsed, ErrUnavailable.
 	Campaign(ctx context.Context) (*Term, error)
 	// Resign ends a term. Errors: ErrUnavailable.
 	Resign(ctx context.Context, term *Term) error
 
-	// PutSetting stores s as the successor of version expected (0: it must not exist) and returns it with its new
-	// version. Versions of a name only grow, across deletion too: a deletion is put with Deleted set and stays as a
-	// tombstone. Errors: *VersionError, ErrTooMany, ErrUnavailable.
+	// PutSetting stores s if its current version is expected, where 0 means that it must not exist. It returns s with
+	// its new version. A name's version only increases, even across deletion: to delete a setting, put it with Deleted
+	// set, and it remains as a tombstone. Errors: *VersionError, ErrTooMany, ErrUnavailable.
 	PutSetting(ctx context.Context, s Setting, expected uint64) (Setting, error)
-	// GetSetting reads one; ok is false if it never existed. A deleted one is returned with its Deleted set.
+	// GetSetting reads one setting; ok is false if it never existed. A deleted setting is returned with Deleted set.
 	GetSetting(ctx context.Context, kind SettingKind, name string) (s Setting, ok bool, err error)
-	// ListSettings reads all of a kind in order of their names, deleted ones included: shards must learn of deletions.
+	// ListSettings reads all settings of a kind, sorted by name. It includes deleted ones, because shards must learn
+	// of deletions.
 	ListSettings(ctx context.Context, kind SettingKind) ([]Setting, error)
-	// WatchSettings is for settings what WatchLeaders is for leaders.
+	// WatchSettings is like WatchLeaders, for settings.
 	WatchSettings(ctx context.Context, fn func(Setting)) error
 
-	// Health tells how it stands. It never fails: being unavailable is an answer.
+	// Health reports the state of the control plane. It never fails, because unavailability is part of the report.
 	Health(ctx context.Context) Health
-	// Run keeps the store's lease alive, as the beats allow, until ctx ends; then it returns nil.
+	// Run renews the store's lease as long as Beat is called. When ctx ends, it returns nil.
 	Run(ctx context.Context) error
 }
 
-// Seed is what a cluster is made of.
+// Seed describes a new cluster for Bootstrap.
 type Seed struct {
 	ClusterID string
-	// Shards is how many; from 1 to MaxShards. They are numbered from 1: 0 is the store's own key span.
+	// Shards is the number of shards, from 1 to MaxShards. They are numbered from 1, because 0 is the store's own key
+	// span.
 	Shards int
-	// Stores are the uuids of the stores that hold the first replicas: of each shard on up to MaxReplicas of them, in such
-	// an order that the first one of each, which is to lead, is everybody's turn.
+	// Stores are the UUIDs of the stores that hold the initial replicas. Each shard is placed on up to MaxReplicas of
+	// them. The first replica, which is the preferred leader, rotates among the stores.
 	Stores []string
 }
 
@@ -155,21 +168,21 @@ func (s Seed) validate() error {
 	case len(s.Stores) == 0 || slices.Contains(s.Stores, ""):
 		return errors.New("bootstrap cluster: Stores is empty")
 	case len(slices.Compact(slices.Sorted(slices.Values(s.Stores)))) != len(s.Stores):
-		return errors.New("bootstrap cluster: Stores names one twice")
+		return errors.New("bootstrap cluster: Stores contains a duplicate")
 	case s.Shards < 1 || s.Shards > MaxShards:
 		return fmt.Errorf("bootstrap cluster: Shards is %d, must be 1 to %d", s.Shards, MaxShards)
 	}
 	return nil
 }
 
-// Store is this process's disk.
+// Store identifies this process's data directory to the control plane.
 type Store struct {
 	ClusterID string
 	UUID      string
-	// Name is the operator's name of the node; Addr is where other nodes and clients reach it.
+	// Name is the name that the operator gave the node. Addr is where other nodes and clients reach it.
 	Name string
 	Addr string
-	// Boots counts the starts with this disk, this one included; BootID tells this start from any other.
+	// Boots counts the starts with this disk, including the current one. BootID uniquely identifies the current start.
 	Boots  uint64
 	BootID string
 	// Level is the highest level of the state machine that this process's binary supports.
@@ -190,36 +203,36 @@ func (s Store) validate() error {
 	return nil
 }
 
-// Registration is what the control plane knows of a registered store.
+// Registration is the result of Register.
 type Registration struct {
 	// NodeID is a small number, never reused.
 	NodeID uint64
-	// Boots is the number of starts that was recorded before this one; 0: a new store.
+	// Boots is the number of starts recorded before this one, or 0 for a new store.
 	Boots uint64
 }
 
-// Map says which shard a slot belongs to and where the shards are.
+// Map assigns each slot to a shard and lists the desired placement of the shards.
 type Map struct {
 	ClusterID string
 	// Version grows with every change.
 	Version uint64
 	// Slots[i] is the shard of slot i.
 	Slots [Slots]uint32
-	// Shards in order of their ids.
+	// Shards is sorted by id.
 	Shards []Shard
 }
 
-// Shard is one raft group as it is wanted.
+// Shard is the desired placement of one raft group.
 type Shard struct {
 	ID uint32
-	// Gen grows with every change of the replicas.
+	// Gen is the placement generation. It increases with every change of the replicas.
 	Gen      uint64
 	Replicas []Replica
-	// NextRID is the replica id to be given next; ids are never reused.
+	// NextRID is the next replica id to assign. Ids are never reused.
 	NextRID uint64
-	// Dropped are replicas that were wanted since the generation that the group was last told to have come to, and no longer
-	// are. Each may have been made meanwhile, and the group may have taken it in: its store has no room for another one. Each
-	// may be wanted again.
+	// Dropped are the replicas that were desired at some point since the group's last published generation, but no
+	// longer are. Each may have been created and added to the group meanwhile, so its store cannot take another
+	// replica of the shard. Each may be desired again.
 	Dropped []Replica
 }
 
@@ -229,31 +242,31 @@ type Replica struct {
 	Store string
 }
 
-// LeaderClaim asks for a shard's leader lease at an epoch, which is the raft term of the leadership.
+// LeaderClaim requests a shard's leader lease at an epoch, which is the raft term of the leadership.
 type LeaderClaim struct {
 	Shard uint32
 	Epoch uint64
 }
 
-// LeaderGrant answers a claim.
+// LeaderGrant is the response to a LeaderClaim.
 type LeaderGrant struct {
 	LeaderClaim
 	Held bool
-	// Standing is the record that stood in the way when Held is false. Its epoch is at least the claim's: a leadership
-	// that wants to go on needs a higher one.
+	// Standing is the conflicting record if Held is false. Its epoch is at least the claim's, so the store needs a
+	// higher epoch to continue leading.
 	Standing LeaderRecord
 }
 
-// LeaderRecord is a shard's leader lease as it stands.
+// LeaderRecord is a shard's stored leader lease.
 type LeaderRecord struct {
 	Shard uint32
-	// Epoch 0: there is none, because it lapsed.
+	// Epoch is 0 if the lease has expired.
 	Epoch uint64
 	Store string
 	Addr  string
 }
 
-// SettingKind tells queues, tenants and pause rules apart.
+// SettingKind distinguishes queues, tenants and pause rules.
 type SettingKind uint8
 
 const (
@@ -262,7 +275,7 @@ const (
 	PauseRule
 )
 
-// SettingKinds are all of them.
+// SettingKinds lists every SettingKind.
 var SettingKinds = [...]SettingKind{Queue, Tenant, PauseRule}
 
 func (k SettingKind) String() string {
@@ -278,14 +291,14 @@ func (k SettingKind) String() string {
 	}
 }
 
-// Setting is the settings of one queue, of one tenant, or one pause rule; exactly one of them is set.
+// Setting holds the settings of one queue, the settings of one tenant, or one pause rule. Exactly one field is set.
 type Setting struct {
 	Queue  *storagev1.QueueSettings
 	Tenant *storagev1.TenantSettings
 	Rule   *storagev1.PauseRule
 }
 
-// Kind says which of them is set; 0: none.
+// Kind returns the kind of the field that is set, or 0 if none is.
 func (s Setting) Kind() SettingKind {
 	switch {
 	case s.Queue != nil:
@@ -299,7 +312,7 @@ func (s Setting) Kind() SettingKind {
 	}
 }
 
-// Name is the queue's or tenant's, or the rule's id.
+// Name returns the name of the queue or tenant, or the id of the rule.
 func (s Setting) Name() string {
 	switch s.Kind() {
 	case Queue:
@@ -311,7 +324,7 @@ func (s Setting) Name() string {
 	}
 }
 
-// value is whichever is set.
+// value returns the field that is set.
 func (s Setting) value() settingValue {
 	switch s.Kind() {
 	case Queue:
@@ -323,7 +336,7 @@ func (s Setting) value() settingValue {
 	}
 }
 
-// settingValue is what the kinds have in common.
+// settingValue holds the methods that all kinds of settings share.
 type settingValue interface {
 	proto.Message
 	GetPause() *storagev1.Pause
@@ -334,24 +347,24 @@ type settingValue interface {
 	UnmarshalVT([]byte) error
 }
 
-// Version is that of the value; 0: none yet.
+// Version returns the setting's version, or 0 if it has none yet.
 func (s Setting) Version() uint64 { return s.value().GetVersion() }
 
-// Deleted says that it is a tombstone.
+// Deleted reports whether the setting is a tombstone.
 func (s Setting) Deleted() bool { return s.value().GetDeleted() }
 
-// Health is how the control plane stands.
+// Health is the state of the control plane.
 type Health struct {
-	// Quorum: a leader is known and answered.
+	// Quorum is true if a leader is known and has responded.
 	Quorum bool
-	// Leader is the control plane's own leader; empty: none known.
+	// Leader is the control plane's own leader, or empty if none is known.
 	Leader string
-	// LeaseLive: this store's lease is held.
+	// LeaseLive is true if this store holds its lease.
 	LeaseLive bool
-	// Sizes of the database; 0 where there is none.
+	// The database's size, used size and quota are 0 if there is no local database.
 	DBBytes      int64
 	DBInUseBytes int64
 	QuotaBytes   int64
-	// Alarms and errors it reports of itself, such as NOSPACE.
+	// Alarms are the alarms and errors that the control plane reports, such as NOSPACE.
 	Alarms []string
 }

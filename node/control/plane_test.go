@@ -22,7 +22,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 type cluster struct {
 	open  func(t *testing.T) Plane
 	plant func(t *testing.T, r LeaderRecord)
-	// lapse makes the lease of a plane end, which was made to want beats.
+	// lapse expires the lease of a plane that was configured to require beats.
 	lapse func(t *testing.T, p Plane)
 	// fill makes as many queues as there may be.
 	fill func(t *testing.T)
@@ -37,7 +37,7 @@ func both(t *testing.T, spec func(t *testing.T, c cluster)) {
 	})
 }
 
-// everywhere runs a specification over etcd once more as a node without a member has it.
+// everywhere is like both, and also runs the specification through a Remote.
 func everywhere(t *testing.T, spec func(t *testing.T, c cluster)) {
 	both(t, spec)
 	t.Run("remote", func(t *testing.T) {
@@ -196,7 +196,7 @@ func next[T any](t *testing.T, ch <-chan T) T {
 	}
 }
 
-// until takes values until one is want; what is told twice or in between is allowed.
+// until receives values until one equals want. Repeated and intermediate values are allowed.
 func until[T any](t *testing.T, ch <-chan T, want T) {
 	t.Helper()
 	for !reflect.DeepEqual(next(t, ch), want) {
@@ -364,7 +364,7 @@ func TestLeadersNeedARegisteredStore(t *testing.T) {
 	})
 }
 
-func TestWatchTellsWhatStandsAndThenEveryChange(t *testing.T) {
+func TestWatchReportsExistingRecordsAndThenEveryChange(t *testing.T) {
 	everywhere(t, func(t *testing.T, c cluster) {
 		a := openRegistered(t, c, "a")
 		_, err := a.AcquireLeaders(t.Context(), []LeaderClaim{{Shard: 1, Epoch: 6}})

@@ -25,13 +25,14 @@ const (
 	keyRules     = keySettings + "pause/"
 )
 
-// Values but leader records and settings are JSON, for operators to read and for later versions to add fields to.
+// Most values are JSON, so that operators can read them and later versions can add fields. Leader records and settings
+// are not.
 
 // clusterRecord is written by the first Bootstrap and never changes.
 type clusterRecord struct {
 	ID     string `json:"id"`
 	Shards int    `json:"shards"`
-	// Store is the first of the stores, Stores all of them if there are more.
+	// Store is the first of the seed's stores. Stores lists all of them if there is more than one.
 	Store  string   `json:"store"`
 	Stores []string `json:"stores,omitempty"`
 }
@@ -63,7 +64,7 @@ type slotRun struct {
 	Shard uint32 `json:"shard"`
 }
 
-// shardRecord begins with its generation, for genBounds.
+// shardRecord is a stored Shard. Gen must stay the first field, because genBounds depends on that.
 type shardRecord struct {
 	Gen      uint64          `json:"gen"`
 	Replicas []replicaRecord `json:"replicas"`
@@ -84,7 +85,7 @@ type nodeRecord struct {
 	BootID string `json:"boot_id"`
 	// State is empty for StoreUp.
 	State StoreState `json:"state,omitempty"`
-	// Level is missing in records that binaries without one have written.
+	// Level is absent from records written by older binaries.
 	Level uint32 `json:"level,omitempty"`
 }
 
@@ -95,13 +96,13 @@ func (r nodeRecord) store(uuid string, live bool) StoreRecord {
 	}
 }
 
-// termRecord is who the controller is; bound to its store's lease.
+// termRecord identifies the controller. It is attached to that store's lease.
 type termRecord struct {
 	Store  string `json:"store"`
 	BootID string `json:"boot_id"`
 }
 
-// liveRecord is bound to the store's lease.
+// liveRecord marks a store as live. It is attached to the store's lease.
 type liveRecord struct {
 	BootID string `json:"boot_id"`
 	Addr   string `json:"addr"`
@@ -110,7 +111,7 @@ type liveRecord struct {
 func encodeJSON(v any) string {
 	b, err := json.Marshal(v)
 	if err != nil {
-		// Only types of this file get here, and none of them can fail.
+		// Only the types in this file are encoded, and none of them can fail.
 		panic(fmt.Sprintf("control: encode %T: %v", v, err))
 	}
 	return string(b)
@@ -135,7 +136,7 @@ func (m *Map) record() mapRecord {
 	return r
 }
 
-// fill sets m's slots from r, which must give each slot to one of m's shards.
+// fill sets m's slots from r, which must assign every slot to one of m's shards.
 func (m *Map) fill(r mapRecord) error {
 	shards := make(map[uint32]bool, len(m.Shards))
 	for _, s := range m.Shards {
@@ -144,7 +145,7 @@ func (m *Map) fill(r mapRecord) error {
 	next := 0
 	for _, run := range r.Runs {
 		if run.First != next || run.Last < run.First || run.Last >= Slots {
-			return fmt.Errorf("slots %d to %d follow on slot %d", run.First, run.Last, next-1)
+			return fmt.Errorf("slots %d to %d do not directly follow slot %d", run.First, run.Last, next-1)
 		}
 		if !shards[run.Shard] {
 			return fmt.Errorf("slots %d to %d belong to shard %d, which does not exist", run.First, run.Last, run.Shard)
@@ -169,7 +170,7 @@ func (r shardRecord) shard(id uint32) Shard {
 	return Shard{ID: id, Gen: r.Gen, NextRID: r.NextRID, Replicas: replicas(r.Replicas), Dropped: replicas(r.Dropped)}
 }
 
-// genBounds are such that of all records of shards those of a generation lie between them, compared as strings.
+// genBounds returns two strings between which exactly the encoded shard records of generation gen sort.
 func genBounds(gen uint64) (first, beyond string) {
 	begins := fmt.Sprintf(`{"gen":%d`, gen)
 	return begins + ",", begins + "-"
@@ -189,7 +190,7 @@ func replicas(records []replicaRecord) (all []Replica) {
 	return all
 }
 
-// Shard ids are of fixed width in keys, so that they list in order.
+// shardKey returns a shard's key under prefix. The id has a fixed width, so that keys sort by id.
 func shardKey(prefix string, shard uint32) string { return fmt.Sprintf("%s%08x", prefix, shard) }
 
 func parseShardKey(prefix, key string) (uint32, error) {
@@ -201,8 +202,8 @@ func parseShardKey(prefix, key string) (uint32, error) {
 	return uint32(id), nil
 }
 
-// A leader record starts with its epoch in fixed width, because etcd compares values as strings; later versions may add
-// fields at the end.
+// leaderPrefix returns the start of a leader record: its epoch, at a fixed width because etcd compares values as
+// strings. Later versions may add fields at the end of the record.
 
 func leaderPrefix(epoch uint64) string { return fmt.Sprintf("%016x", epoch) }
 
@@ -224,7 +225,8 @@ func decodeLeader(key, value string) (LeaderRecord, error) {
 	return LeaderRecord{Shard: shard, Epoch: epoch, Store: fields[1], Addr: fields[2]}, nil
 }
 
-// The record of a shard as it is starts with epoch and generation in fixed width, compared as a leader record's epoch is.
+// actualRecord is the JSON part of a stored Actual. It is preceded by the epoch and generation at a fixed width, so
+// that etcd can compare them as it does a leader record's epoch.
 
 type actualRecord struct {
 	Voters   []replicaRecord `json:"voters"`
@@ -273,7 +275,7 @@ func settingPrefix(kind SettingKind) string {
 	}
 }
 
-// settingOfKey is settingPrefix and a name, taken apart; kind 0: it is no setting's key.
+// settingOfKey splits a setting's key into its kind and name. The kind is 0 if key is not a setting's key.
 func settingOfKey(key string) (kind SettingKind, name string) {
 	for _, kind := range SettingKinds {
 		if name, ok := strings.CutPrefix(key, settingPrefix(kind)); ok {

@@ -14,8 +14,8 @@ func TestLeaderRecordsSortByEpoch(t *testing.T) {
 	equal(t, high.encode() < leaderPrefix(high.Epoch), false)
 }
 
-// What stands in etcd is a promise: these values are read by every later version.
-func TestRecordsAsTheyStandInEtcd(t *testing.T) {
+// The values in etcd are a compatibility promise: every later version must read them.
+func TestRecordsHaveGoldenValues(t *testing.T) {
 	m := Seed{ClusterID: "c", Shards: 2, Stores: []string{"s"}}.firstMap()
 	for want, record := range map[string]any{
 		`{"id":"c","shards":2,"store":"s"}`:                                                          Seed{ClusterID: "c", Shards: 2, Stores: []string{"s"}}.record(),

@@ -15,16 +15,17 @@ import (
 )
 
 const (
-	// remoteSync is how often a node without a member learns which members there are.
+	// remoteSync is how often a node without a member refreshes the member list.
 	remoteSync = 30 * time.Second
-	// remoteProbe and remoteProbeTimeout find out that a member is gone whose machine does not say so.
+	// remoteProbe and remoteProbeTimeout configure the keepalives that detect a member which died without closing its
+	// connection.
 	remoteProbe        = 2 * time.Second
 	remoteProbeTimeout = 2 * time.Second
 )
 
-// RemoteConfig says how a node without a member reaches the control plane.
+// RemoteConfig holds the settings for OpenRemote.
 type RemoteConfig struct {
-	// Endpoints are the PeerURLs of members, one at least that is there. Required.
+	// Endpoints are the PeerURLs of members. At least one of them must be reachable.
 	Endpoints []string
 	// TLS is required.
 	TLS TLSFiles
@@ -32,10 +33,11 @@ type RemoteConfig struct {
 	Logger *slog.Logger
 }
 
-// Remote is the control plane's etcd for a node without a member: what the members serve beside their peers.
+// Remote is the etcd client of a node that runs no member. It connects to the members' PeerHandler, and is safe for
+// concurrent use.
 type Remote struct{ client *clientv3.Client }
 
-// OpenRemote makes the client; it connects when it is first used.
+// OpenRemote creates a Remote, which connects on first use.
 func OpenRemote(cfg RemoteConfig) (*Remote, error) {
 	if len(cfg.Endpoints) == 0 {
 		return nil, errors.New("open remote etcd: Endpoints is empty")
@@ -65,8 +67,9 @@ func OpenRemote(cfg RemoteConfig) (*Remote, error) {
 	return &Remote{client: client}, nil
 }
 
-// remoteConfig verifies a member's certificate itself: etcd's client wants it to name the host, whatever the configuration
-// says, and ours all bear the one name.
+// remoteConfig returns a TLS configuration that verifies a member's certificate itself. etcd's client would require
+// the certificate to name the host regardless of the configuration, but all node certificates have the name
+// peerServerName.
 func (f TLSFiles) remoteConfig() (*tls.Config, error) {
 	c, err := f.info().ClientConfig()
 	if err != nil {
@@ -76,7 +79,7 @@ func (f TLSFiles) remoteConfig() (*tls.Config, error) {
 	c.InsecureSkipVerify = true
 	c.VerifyConnection = func(state tls.ConnectionState) error {
 		if len(state.PeerCertificates) == 0 {
-			return errors.New("verify member: it shows no certificate")
+			return errors.New("verify member: it presented no certificate")
 		}
 		intermediates := x509.NewCertPool()
 		for _, cert := range state.PeerCertificates[1:] {
@@ -90,7 +93,7 @@ func (f TLSFiles) remoteConfig() (*tls.Config, error) {
 	return c, nil
 }
 
-// Members reads the membership; it takes a majority. Errors: ErrUnavailable.
+// Members reads the membership, which requires a majority. Errors: ErrUnavailable.
 func (r *Remote) Members(ctx context.Context) ([]Member, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -140,8 +143,8 @@ func (r *Remote) remove(ctx context.Context, id uint64) error {
 	return unavailable(err)
 }
 
-// Close ends the client. Planes over it must not be running any more.
+// Close closes the client. Planes that use it must have stopped running.
 func (r *Remote) Close() {
-	// The client's only error is that it was cancelled, which is how it closes.
+	// The client reports a normal close as a cancellation error, and returns no other.
 	_ = r.client.Close()
 }

@@ -17,23 +17,23 @@ import (
 	"go.uber.org/zap"
 )
 
-// What stands in this file makes the member that is left of a control plane whose majority is lost for good its only one. It
-// is for a directory on which no node runs.
+// This file recovers a control plane that has permanently lost its majority, by making the surviving member its only
+// one. No node may be running on the directory.
 
-// replayTimeout bounds how long a member may take to apply what its log holds, which takes no other member.
+// replayTimeout bounds how long a member may take to replay its log, which needs no other member.
 const replayTimeout = 30 * time.Second
 
-// Remains is what a member's directory has of its control plane.
+// Remains is the control plane state that survives in one member's directory.
 type Remains struct {
-	// Self is the member itself, Members all of them, itself included.
+	// Self is the surviving member, and Members are all members, including Self.
 	Self    Member
 	Members []Member
 	View    View
 }
 
-// ReadRemains reads what stands in the directory of a member, whatever the others are, and changes nothing of it. Of cfg
-// nobody is to be reached: PeerURL and InitialCluster are empty. No other member may start in this process meanwhile: etcd tells how far
-// its raft is only of the one that started last. Errors: ErrRemoved.
+// ReadRemains reads the state in a member's directory without contacting other members or changing that state.
+// cfg.PeerURL and cfg.InitialCluster must be empty. No other member may start in this process meanwhile, because etcd
+// exposes the raft status only of the member that started last. Errors: ErrRemoved.
 func ReadRemains(ctx context.Context, cfg ServerConfig) (Remains, error) {
 	r, err := readRemains(ctx, cfg)
 	if err != nil {
@@ -61,9 +61,9 @@ func readRemains(ctx context.Context, cfg ServerConfig) (Remains, error) {
 	return r, err
 }
 
-// openSurvivor starts etcd without anybody whom it could reach. With alone it makes itself the only member: it drops what
-// its log holds beyond what it knows as committed and removes all others, whose ids are refused for ever after; its own
-// stays. Interrupted, that has to be done again.
+// openSurvivor starts etcd without any connection to other members. If alone is true, it makes itself the only member.
+// It then drops the log entries that it does not know to be committed and removes all other members, whose ids are
+// rejected permanently. It keeps its own id. If this is interrupted, it must be repeated.
 func openSurvivor(cfg ServerConfig, alone bool) (*Server, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
@@ -82,7 +82,7 @@ func openSurvivor(cfg ServerConfig, alone bool) (*Server, error) {
 	return newServer(cfg, etcd), nil
 }
 
-// awaitReplay waits until the member has applied what it knows as committed.
+// awaitReplay waits until the member has applied every entry that it knows to be committed.
 func (s *Server) awaitReplay(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, replayTimeout)
 	defer cancel()
@@ -103,26 +103,29 @@ func (s *Server) awaitReplay(ctx context.Context) error {
 	}
 }
 
-// Rescue is what is left of a cluster.
+// Rescue describes the surviving store of a cluster.
 type Rescue struct {
-	// Store is the one that is left, Replicas are its own by their shards: each becomes its shard's only one.
+	// Store is the surviving store, and Replicas holds its replicas by shard. Each becomes its shard's only replica.
 	Store    string
 	Replicas map[uint32]Survivor
 }
 
-// Survivor is a replica that is left of its group.
+// Survivor is the surviving replica of a group.
 type Survivor struct {
-	// RID is its id. 0: none is left, the shard begins anew with the next one.
+	// RID is the replica's id. If it is 0, no replica survived and the shard is recreated with the next unused id.
 	RID uint64
-	// Gen is the generation it comes from, LastRID the highest replica id it knows of: this member may be behind.
+	// Gen is the replica's generation and LastRID the highest replica id that it knows of. They are needed because the
+	// etcd member's records may be out of date.
 	Gen     uint64
 	LastRID uint64
 }
 
-// RescueMember makes the member in cfg's directory the only one, all other stores gone, and every shard wanted on the store
-// that is left alone, under a generation above any that was wanted or told. It returns the shards as they are wanted then. Not
-// done to its end, it is to be repeated; the replicas must not run before it is. Of cfg nobody is to be reached, as
-// in ReadRemains.
+// RescueMember makes the member in cfg's directory the only one and declares all other stores gone. It places every
+// shard on the surviving store alone, with a generation above any that was desired or published, and returns those
+// placements.
+//
+// If it does not complete, it must be repeated before the replicas run. As in ReadRemains, cfg.PeerURL and
+// cfg.InitialCluster must be empty.
 func RescueMember(ctx context.Context, cfg ServerConfig, r Rescue) ([]Shard, error) {
 	shards, err := rescueMember(ctx, cfg, r)
 	if err != nil {
@@ -137,7 +140,7 @@ func rescueMember(ctx context.Context, cfg ServerConfig, r Rescue) ([]Shard, err
 		return nil, err
 	}
 	if remains.Self.Learner {
-		return nil, errors.New("its member has no vote, and etcd cannot be left without one")
+		return nil, errors.New("its etcd member is a learner, and only a voter can become the only member")
 	}
 	if err := commitLog(cfg.Dir); err != nil {
 		return nil, fmt.Errorf("commit its log: %w", err)
@@ -151,7 +154,7 @@ func rescueMember(ctx context.Context, cfg ServerConfig, r Rescue) ([]Shard, err
 		return nil, err
 	}
 	if members := s.LocalMembers(); len(members) != 1 || members[0].Learner {
-		return nil, fmt.Errorf("its members are %+v, must be itself", members)
+		return nil, fmt.Errorf("its members are %+v, but it must be the only voter", members)
 	}
 	if err := s.space.reclaim(ctx); err != nil {
 		return nil, err
@@ -172,7 +175,7 @@ func rescueMember(ctx context.Context, cfg ServerConfig, r Rescue) ([]Shard, err
 	return shards, nil
 }
 
-// plan is what has to be written, none of it less right for being written twice.
+// plan returns the writes of a rescue and the resulting placements. The writes are safe to repeat.
 func (r Rescue) plan(v View) (ops []clientv3.Op, shards []Shard, err error) {
 	for _, s := range v.Wanted {
 		left, ok := r.Replicas[s.ID]
@@ -199,13 +202,13 @@ func (r Rescue) plan(v View) (ops []clientv3.Op, shards []Shard, err error) {
 		}
 		ops = append(ops, clientv3.OpPut(keyNodes+s.UUID, encodeJSON(gone)), clientv3.OpDelete(keyLive+s.UUID))
 	}
-	// Whoever was the controller: its lease would keep the office for a while.
+	// Delete the election key, or the previous controller would hold it until its lease expired.
 	return append(ops, clientv3.OpDelete(keyTerm)), shards, nil
 }
 
-// commitLog makes what the log of a member holds count as committed: what it does not know to be may have been all the
-// same, and nobody else can tell any more. It ends before a change of the membership, which starts from members that are
-// lost.
+// commitLog marks the entries in a member's log as committed. They may have been committed without this member's
+// knowledge, and no other member is left to confirm it. It stops before the first membership change, which would refer
+// to lost members.
 func commitLog(dir string) (err error) {
 	path := filepath.Join(dir, "member", "wal")
 	snapshots, err := wal.ValidSnapshotEntries(zap.NewNop(), path)
@@ -220,7 +223,7 @@ func commitLog(dir string) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, log.Close()) }() // it is written with that
+	defer func() { err = errors.Join(err, log.Close()) }() // Close flushes the write
 	_, state, entries, err := log.ReadAll()
 	if err != nil {
 		return err

@@ -88,7 +88,7 @@ func TestTheLastOfThreeMembersIsRescued(t *testing.T) {
 	equal(t, states, map[string]StoreState{"a": StoreGone, "b": StoreGone, "c": StoreUp})
 	equal(t, view.Wanted[1], Shard{ID: 2, Gen: 3, NextRID: 6, Replicas: []Replica{{5, "c"}}})
 
-	// A lost one that comes back after all is none any more; with empty directories they join.
+	// A lost member that returns after all is no longer a member. With empty directories, the lost nodes can join.
 	n1.open("")
 	wantError(t, n1.server.Ready(t.Context()), ErrRemoved)
 	n1.stop()
@@ -100,7 +100,7 @@ func TestTheLastOfThreeMembersIsRescued(t *testing.T) {
 	equal(t, n2.get("/last"), "1")
 }
 
-// A member without a vote cannot be the last one, and a first member that is alone already is what it was.
+// A learner cannot be rescued, and a member that is already alone stays as it was.
 func TestWhichMembersAreRescued(t *testing.T) {
 	// Not parallel: see ReadRemains.
 	n1, n2 := newNode(t, "n1", "11111111-a"), newNode(t, "n2", "22222222-a")
@@ -122,7 +122,7 @@ func TestWhichMembersAreRescued(t *testing.T) {
 	equal(t, len(n1.server.LocalMembers()), 1)
 }
 
-// What stands in the log counts as committed, up to the first change of the membership.
+// The entries in the log count as committed, up to the first membership change.
 func TestALogIsCommitted(t *testing.T) {
 	for _, c := range []struct {
 		known, want uint64

@@ -28,59 +28,62 @@ import (
 // DefaultQuotaBytes bounds etcd's database, which normally stays below 20 MB. A Server reclaims space before it is reached.
 const DefaultQuotaBytes = 512 << 20
 
-// maxSocketPath is what a unix socket's address can hold.
+// maxSocketPath is the maximum length in bytes of a Unix socket's path.
 const maxSocketPath = 107
 
 const (
-	// A lone member has nobody to hear from: its ticks are slow, so that it costs little when idle, and it does not wait for
-	// an election timeout (electSelf). etcd grants no lease shorter than one and a half timeouts.
+	// A member that runs alone has no peers to monitor. It ticks slowly to stay cheap when idle, and does not wait for
+	// an election timeout (see electSelf). etcd grants no lease shorter than one and a half election timeouts.
 	loneTickMS     = 250
 	loneElectionMS = 1250
-	// electEvery is how often it tries, while it still applies what its log holds.
+	// electEvery is how often a lone member tries to elect itself while it is still replaying its log.
 	electEvery = 5 * time.Millisecond
-	// commitInterval is how often etcd's database file is brought up to its log; the log alone makes a write durable.
+	// commitInterval is how often etcd commits its database file. A write is durable as soon as it is in the log.
 	commitInterval = time.Second
-	// walSegmentBytes: etcd preallocates two segments of its log. Its default of 64 MB each is meant for a server whose
-	// work is to write; ours writes a few entries at a start.
+	// walSegmentBytes is the size of etcd's log segments, of which it preallocates two. The default of 64 MB suits a
+	// write-heavy server, but ours writes only a few entries at each start.
 	walSegmentBytes = 4 << 20
-	// Entries until etcd snapshots and lets go of older ones, in memory and at a restart.
+	// etcd takes a snapshot every snapshotEntries entries and then retains only catchUpEntries older ones. This bounds
+	// its memory and the replay at a restart.
 	snapshotEntries = 2_000
 	catchUpEntries  = 500
-	// progressInterval is how often a silent watch is told that it is alive.
+	// progressInterval is how often etcd sends a progress notification to an idle watch.
 	progressInterval = time.Minute
-	// readyTimeout bounds the start of a lone member. With others it may have to wait for them, however long.
+	// readyTimeout bounds the start of a lone member. A member with peers may have to wait for them indefinitely.
 	readyTimeout = 30 * time.Second
 
-	// A member among others: etcd is not in the way of a shard's failover, so that stability and an idle node's rest are worth
-	// more than haste.
+	// These apply to a member with peers. A shard's failover does not depend on etcd, so stability and a low idle cost
+	// matter more than fast elections.
 	memberTickMS     = 500
 	memberElectionMS = 2500
-	// loneURL stands in the record of a member that nobody can reach. A second one comes only after SetPeerURL.
+	// loneURL is the placeholder address of a member without a PeerURL. No second member can join before SetPeerURL
+	// replaces it.
 	loneURL = "http://127.0.0.1:1"
 )
 
-// ServerConfig says how to run the embedded etcd.
+// ServerConfig holds the settings of the embedded etcd.
 type ServerConfig struct {
-	// Dir holds its data; created if missing. Required.
+	// Dir is etcd's data directory, which is created if it is missing. Required.
 	Dir string
-	// Name of the member (see MemberName) and Token, the id of its cluster. The token makes the cluster at the first start
-	// and is what Admit tells others to belong to. Required.
+	// Name is the member's name (see MemberName), and Token is the id of its cluster. The token identifies the cluster
+	// that the first start creates, and Admit passes it to joiners. Both are required.
 	Name  string
 	Token string
-	// PeerURL is where the other members reach this one, "https://host:port"; whoever listens there serves PeerHandler.
-	// Empty: alone, and nobody can join.
+	// PeerURL is where other members reach this one, in the form "https://host:port". The listener at that address
+	// must serve PeerHandler. If empty, the member runs alone and no other can join.
 	PeerURL string
 	// TLS is required with a PeerURL.
 	TLS TLSFiles
-	// InitialCluster is what Admit has told a node without a member: it joins that cluster. Without it, a first start makes a
-	// new cluster. Ignored by a directory that holds a member.
+	// InitialCluster is the value that Admit returned, and makes a new member join that cluster. Without it, a first
+	// start creates a new cluster. It is ignored if Dir already holds a member.
 	InitialCluster string
-	// QuotaBytes bounds its database; 0: DefaultQuotaBytes.
+	// QuotaBytes limits the size of the database. The default is DefaultQuotaBytes.
 	QuotaBytes int64
-	// ClientSocket is the path of a unix socket to serve etcd's own API at, for operators and drills; empty: none. This
-	// process needs none.
+	// ClientSocket is the path of a Unix socket on which to serve etcd's client API, for operators and recovery
+	// drills. If empty, there is no socket. This process does not need one.
 	ClientSocket string
-	// OnFatal is called where etcd would end the process: it cannot write what it must. It must not return. Nil: exit code 1.
+	// OnFatal is called where etcd would exit the process, for example after a failed write. It must not return. If
+	// nil, the process exits with code 1.
 	OnFatal func(error)
 	// Logger gets etcd's log. Required.
 	Logger *slog.Logger
@@ -115,12 +118,14 @@ func (c ServerConfig) validate() error {
 	return nil
 }
 
-// Server is an etcd member inside this process. It listens on nothing, unless told to serve a client socket.
+// Server is an etcd member embedded in this process. It opens no listener except the optional client socket: the
+// caller serves PeerHandler for its peers. The lifecycle is OpenServer, Ready, Run and Close. The other methods are
+// safe for concurrent use.
 type Server struct {
 	cfg    ServerConfig
 	etcd   *embed.Etcd
 	client *clientv3.Client
-	// api is etcd's own, for nodes without a member.
+	// api serves etcd's client API to nodes without a member.
 	api interface {
 		http.Handler
 		Stop()
@@ -130,11 +135,11 @@ type Server struct {
 	moves  *moves
 	close  sync.Once
 	closed chan struct{}
-	// admission holds one token: members are admitted and removed one at a time.
+	// admission is a semaphore with one slot, so that members are admitted and removed one at a time.
 	admission chan struct{}
 }
 
-// StartServer is OpenServer and Ready in one.
+// StartServer calls OpenServer and then Ready.
 func StartServer(ctx context.Context, cfg ServerConfig) (*Server, error) {
 	s, err := OpenServer(ctx, cfg)
 	if err != nil {
@@ -147,10 +152,13 @@ func StartServer(ctx context.Context, cfg ServerConfig) (*Server, error) {
 	return s, nil
 }
 
-// OpenServer starts etcd on cfg.Dir and does not wait until it can serve: with other members that takes a majority, which
-// takes that PeerHandler is served. A first start makes a new cluster of one member, or joins with cfg.InitialCluster, and
-// if that fails, also because others joined meanwhile, has to ask for admission again; later ones go by what the directory
-// says. A write that fails ends the process, as etcd cannot vouch for its data then. Errors: ErrNotAdmitted.
+// OpenServer starts etcd on cfg.Dir. It does not wait until etcd is ready, because with other members that requires a
+// majority, which in turn requires the caller to serve PeerHandler.
+//
+// A first start creates a cluster of one member, or joins the one in cfg.InitialCluster. If joining fails, for example
+// because other members joined meanwhile, the node must request admission again. Later starts use the membership
+// stored in the directory. A failed write ends the process, because etcd's data can then no longer be trusted. Errors:
+// ErrNotAdmitted.
 func OpenServer(ctx context.Context, cfg ServerConfig) (*Server, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
@@ -180,14 +188,14 @@ func OpenServer(ctx context.Context, cfg ServerConfig) (*Server, error) {
 	}
 	s := newServer(cfg, etcd)
 	if id := s.MemberID(); admittedID != 0 && id != admittedID {
-		// etcd takes its id from the first peer that answers, which may still be in the cluster's past. No peer has been served yet,
-		// so the directory is unformed and the next start discards it.
+		// etcd takes its id from the first peer that responds, whose member list may be out of date. No peer has been
+		// served yet, so the directory is unformed and the next start discards it.
 		s.Close()
-		return nil, fmt.Errorf("start etcd in %s: %w: a peer that lags takes member %x for its predecessor %x", cfg.Dir, ErrNotAdmitted, admittedID, id)
+		return nil, fmt.Errorf("start etcd in %s: %w: an out-of-date peer mistook member %x for its predecessor %x", cfg.Dir, ErrNotAdmitted, admittedID, id)
 	}
 	if members := s.LocalMembers(); cfg.PeerURL == "" && len(members) > 1 {
 		s.Close()
-		return nil, fmt.Errorf("start etcd in %s: it is one of %d members, and was not told where the others reach it", cfg.Dir, len(members))
+		return nil, fmt.Errorf("start etcd in %s: it is one of %d members, but has no peer address at which the others can reach it", cfg.Dir, len(members))
 	}
 	return s, nil
 }
@@ -201,15 +209,15 @@ func newServer(cfg ServerConfig, etcd *embed.Etcd) *Server {
 	}
 }
 
-// Ready waits until the server can serve, which takes a majority of the members. Errors: ErrRemoved, or that of ctx; a
-// server that has no others to wait for has to be ready within half a minute. A database that has reached its quota
-// is compacted and defragmented before Ready returns.
+// Ready waits until the server can serve requests, which requires a majority of the members. A member without a
+// PeerURL must be ready within 30 seconds. A database that has reached its quota is compacted and defragmented before
+// Ready returns. Errors: ErrRemoved, or ctx's error.
 func (s *Server) Ready(ctx context.Context) error {
 	if err := s.awaitReady(ctx); err != nil {
 		return fmt.Errorf("start etcd in %s: %w", s.cfg.Dir, err)
 	}
 	if s.cfg.PeerURL != "" {
-		s.space.reclaimOrWarn(ctx) // it can lose its majority at any time, and Run tries again
+		s.space.reclaimOrWarn(ctx) // the majority can be lost at any time, and Run retries
 	} else if err := s.space.reclaim(ctx); err != nil {
 		return fmt.Errorf("start etcd in %s: %w", s.cfg.Dir, err)
 	}
@@ -234,7 +242,7 @@ func (s *Server) awaitReady(ctx context.Context) error {
 			if s.cfg.PeerURL != "" {
 				return fmt.Errorf("wait for a majority of its members: %w", ctx.Err())
 			}
-			return fmt.Errorf("wait until it leads; if it never does, its log is damaged and its directory has to be restored: %w", ctx.Err())
+			return fmt.Errorf("wait until it becomes the leader; if it never does, its log is damaged and its directory must be restored: %w", ctx.Err())
 		case <-elect.C:
 			if err := electSelf(ctx, s.etcd.Server); err != nil {
 				return err
@@ -243,8 +251,9 @@ func (s *Server) awaitReady(ctx context.Context) error {
 	}
 }
 
-// electSelf makes a lone member campaign now instead of after an election timeout, by the message with which a leader
-// hands over. It needs all it knows of its cluster applied; until then, and with other members, it does nothing.
+// electSelf makes a lone member campaign now instead of after an election timeout, by sending it the message that
+// transfers leadership. It does nothing until the member has applied all committed entries, or if there are other
+// members.
 func electSelf(ctx context.Context, server *etcdserver.EtcdServer) error {
 	applied := server.AppliedIndex()
 	if server.Leader() != 0 || applied == 0 || applied < server.CommittedIndex() || len(server.Cluster().Members()) != 1 ||
@@ -259,10 +268,12 @@ func electSelf(ctx context.Context, server *etcdserver.EtcdServer) error {
 	return nil
 }
 
-// raftCaughtUp says whether the server's raft knows that what the server has applied is applied. It hears of that a sync
-// later, and a campaign before that looks for configuration changes among entries that the server may have let go of
-// already, which is a panic. etcd shows its raft's status in a process variable only; a status of another server in this
-// process is none of ours, and the election timeout has to do.
+// raftCaughtUp reports whether the server's raft knows about everything that the server has applied. Raft learns of
+// that one sync later. A campaign before then would search for configuration changes in entries that may already be
+// compacted, and panic.
+//
+// etcd exposes its raft status only in a process-wide variable. If that belongs to another server in this process, the
+// result is false and the member waits for its election timeout.
 func raftCaughtUp(server *etcdserver.EtcdServer) bool {
 	published, ok := expvar.Get("raft.status").(expvar.Func)
 	if !ok {
@@ -287,7 +298,7 @@ func (c ServerConfig) embedded() (*embed.Config, error) {
 	c.bypassProxy()
 	e := embed.NewConfig()
 	e.Dir, e.Name = c.Dir, c.Name
-	// Nothing listens here for peers: what they want is served by PeerHandler.
+	// etcd opens no listener for peers, because PeerHandler serves them.
 	e.ListenPeerUrls, e.ListenClientUrls = nil, nil
 	e.AdvertisePeerUrls, e.AdvertiseClientUrls = []url.URL{*peer}, []url.URL{*peer}
 	e.InitialCluster = e.InitialClusterFromName(c.Name)
@@ -320,7 +331,7 @@ func (c ServerConfig) embedded() (*embed.Config, error) {
 	return e, nil
 }
 
-// Client is an etcd client that calls the server directly; it is closed with the server.
+// Client returns an etcd client that calls the server directly. It is closed with the server.
 func (s *Server) Client() *clientv3.Client { return s.client }
 
 // Run keeps the database below its quota, and must be called after Ready. It returns nil when ctx ends, ErrRemoved if the member
@@ -342,12 +353,12 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 }
 
-// Close stops the server and waits until its files are closed. Planes over its client must not be running any more. Safe
-// to call twice.
+// Close stops the server and waits until its files are closed. Planes that use its client must have stopped running.
+// It is safe to call Close more than once.
 func (s *Server) Close() {
 	s.close.Do(func() {
 		close(s.closed)
-		// The client's only error is that it was cancelled, which is how it closes.
+		// The client reports a normal close as a cancellation error, and returns no other.
 		_ = s.client.Close()
 		s.api.Stop()
 		s.etcd.Close()

@@ -8,13 +8,13 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// successor decides what follows on standing (ok: there is one) when s is put with an expected version. It is the one
-// place that knows the version rule; both planes call it.
-func successor(standing Setting, ok bool, s Setting, expected uint64) (Setting, error) {
+// successor returns the value to store when s is put with an expected version. stored is the current value, if ok is
+// true. Both Plane implementations call it, so the version rule is defined only here.
+func successor(stored Setting, ok bool, s Setting, expected uint64) (Setting, error) {
 	var last, current uint64
 	if ok {
-		last = standing.Version()
-		if !standing.Deleted() {
+		last = stored.Version()
+		if !stored.Deleted() {
 			current = last
 		}
 	}
@@ -22,7 +22,7 @@ func successor(standing Setting, ok bool, s Setting, expected uint64) (Setting, 
 		return Setting{}, &VersionError{Kind: s.Kind(), Name: s.Name(), Expected: expected, Current: current}
 	}
 	if current == 0 && s.Deleted() {
-		return Setting{}, fmt.Errorf("put %s %q: cannot delete what does not exist", s.Kind(), s.Name())
+		return Setting{}, fmt.Errorf("put %s %q: cannot delete a setting that does not exist", s.Kind(), s.Name())
 	}
 	next := s.clone()
 	next.setVersion(last + 1)
@@ -56,7 +56,7 @@ func (s Setting) setVersion(v uint64) {
 	}
 }
 
-// Stamp sets when it was changed, and when it was created unless it says so already.
+// Stamp sets the setting's update time, and its creation time if that is not set yet.
 func (s Setting) Stamp(nowMS int64) {
 	created := cmp.Or(s.value().GetCreatedMs(), nowMS)
 	switch s.Kind() {

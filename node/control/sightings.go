@@ -2,8 +2,9 @@ package control
 
 import "time"
 
-// Sightings remembers since when each store is as it is, live or not. The zero value has seen nothing, so that whoever has
-// just become the controller waits anew before it holds a store for lost or for settled. Not safe for concurrent use.
+// Sightings tracks how long each store has been live or unreachable. The zero value has observed nothing, so a newly
+// elected controller waits the full period before it considers a store lost or stable. It is not safe for concurrent
+// use.
 type Sightings struct {
 	seen map[string]sighting
 }
@@ -14,8 +15,8 @@ type sighting struct {
 	since  time.Time
 }
 
-// Observe sets For of stores as they are at now: the time that has passed since they were first seen so, at least settleTime
-// for a live one on its first start.
+// Observe sets each store's For to the time since it was first observed with its current liveness and boot id. A live
+// store on its first start gets at least settleTime.
 func (s *Sightings) Observe(stores []StoreView, now time.Time) {
 	seen := make(map[string]sighting, len(stores))
 	for i := range stores {
@@ -27,7 +28,7 @@ func (s *Sightings) Observe(stores []StoreView, now time.Time) {
 		seen[store.UUID] = one
 		store.For = now.Sub(one.since)
 		if store.Live && store.Boots == 1 {
-			// On its first start it has not come back from anything: leaderships may go to it at once.
+			// A store on its first start is not recovering from a failure, so it may receive leaderships immediately.
 			store.For = max(store.For, settleTime)
 		}
 	}

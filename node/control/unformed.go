@@ -14,22 +14,22 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
 )
 
-// discardUnformed removes what a first start has left that ended before the member had its cluster in its log. etcd takes
-// such a directory for that of a member, and then waits for ever for others whom it does not know. As nothing was committed
-// there, nothing is lost.
+// discardUnformed removes the files of a first start that was interrupted before the cluster's membership was
+// committed to the log. etcd would treat such a directory as a member's, and wait forever for peers that it does not
+// know. Nothing was committed, so nothing is lost.
 func discardUnformed(dir string, logger *slog.Logger) error {
 	has, err := findMember(dir)
 	if err != nil || has != unformedMember {
 		return err
 	}
-	logger.Info("the first start was interrupted; etcd starts anew", "directory", dir)
+	logger.Info("the first start was interrupted; initializing etcd again", "directory", dir)
 	if err := os.RemoveAll(filepath.Join(dir, "member")); err != nil {
 		return fmt.Errorf("remove interrupted start: %w", err)
 	}
 	return nil
 }
 
-// What a directory holds of a member.
+// memberState describes whether a directory holds an etcd member.
 type memberState int
 
 const (
@@ -38,16 +38,16 @@ const (
 	formedMember
 )
 
-// HoldsMember says whether etcd's directory is that of a member: a start goes on as that member, whatever it is told. A
-// directory without one, also one whose first start was interrupted before anything was committed, has to pass the start
-// gate.
+// HoldsMember reports whether etcd's directory holds a member. If so, etcd resumes as that member regardless of its
+// configuration. Otherwise, including after a first start that was interrupted before anything was committed, the node
+// must pass the start gate, which decides whether it may create or join a cluster.
 func HoldsMember(dir string) (bool, error) {
 	has, err := findMember(dir)
 	return has == formedMember, err
 }
 
-// SetAside moves what a member that was removed from its cluster has left in etcd's directory out of the way, in the place of
-// an earlier one's. The node may then ask to be admitted anew.
+// SetAside moves the files of a removed member to the subdirectory "removed", replacing any earlier ones there. The
+// node can then request admission again.
 func SetAside(dir string) error {
 	aside := filepath.Join(dir, "removed")
 	if err := os.RemoveAll(aside); err != nil {
@@ -69,7 +69,7 @@ func findMember(dir string) (memberState, error) {
 		return noMember, nil
 	case 1:
 	default:
-		return formedMember, nil // more than a first start writes
+		return formedMember, nil // a first start writes only one segment
 	}
 	unformed, err := isUnformed(segments[0])
 	if err != nil {
@@ -81,8 +81,8 @@ func findMember(dir string) (memberState, error) {
 	return formedMember, nil
 }
 
-// isUnformed says that a segment of the log is whole, commits nothing and was never written beyond that. What is damaged
-// or torn is not: that is for etcd to judge.
+// isUnformed reports whether a log segment is intact, commits no entry, and has no data after its last record. A
+// damaged or torn segment is not considered unformed, and is left for etcd to handle.
 func isUnformed(path string) (bool, error) {
 	segment, err := os.Open(path)
 	if err != nil {

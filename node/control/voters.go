@@ -5,14 +5,15 @@ import (
 	"slices"
 )
 
-// Membership is etcd's members, as far as the controller needs them.
+// Membership is the part of etcd's membership API that the controller needs. Server and Remote implement it.
 type Membership interface {
 	Members(ctx context.Context) ([]Member, error)
 	RemoveMember(ctx context.Context, storeUUID string) error
 }
 
-// VoterToRetire is the store whose member of etcd is to be removed, so that a node without one takes its place; empty: none.
-// The store is lost, a living node has no member, and the members that stay have a living majority.
+// VoterToRetire returns the store whose etcd member should be removed so that a node without one can take its place,
+// or "" if there is none. The store must be lost, a live node must have no member, and a majority of the remaining
+// members must be live.
 func VoterToRetire(v View, members []Member) (store string) {
 	p := newPlacer(v)
 	of := func(s StoreView) int {
@@ -36,7 +37,7 @@ func VoterToRetire(v View, members []Member) (store string) {
 	return store
 }
 
-// replaceVoter retires the member of a lost store, if that may be.
+// replaceVoter removes the member of a lost store, if VoterToRetire allows it.
 func (c *Controller) replaceVoter(ctx context.Context, v View) error {
 	p := newPlacer(v)
 	if len(v.Stores) <= Voters || !slices.ContainsFunc(v.Stores, func(s StoreView) bool { return p.lost(s.UUID) }) {
@@ -50,6 +51,6 @@ func (c *Controller) replaceVoter(ctx context.Context, v View) error {
 	if store == "" {
 		return nil
 	}
-	c.cfg.Logger.Warn("member of a lost store is removed, another node takes its place", "store", store)
+	c.cfg.Logger.Warn("removing the etcd member of a lost store so that another node can replace it", "store", store)
 	return c.cfg.Members().RemoveMember(ctx, store)
 }

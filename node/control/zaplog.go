@@ -14,15 +14,15 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// zapBridge is a zap core that writes to slog. etcd tells much at info that is of interest only to somebody who debugs
-// it, so that its levels go down by one: info becomes debug. Warnings and errors keep theirs.
+// zapBridge is a zap core that writes to slog. etcd's info messages are useful only for debugging etcd, so they are
+// logged at debug level. Warnings and errors keep their levels.
 type zapBridge struct {
 	log    *slog.Logger
 	fields []zapcore.Field
 }
 
-// newZapLogger returns a zap logger that writes to log, each message at most once a minute, because etcd repeats its
-// warnings with every request that meets their cause.
+// newZapLogger returns a zap logger that writes to log. It logs each message at most once a minute, because etcd
+// repeats a warning for every affected request.
 func newZapLogger(log *slog.Logger, options ...zap.Option) *zap.Logger {
 	bridge := zapBridge{log: log.With("component", "etcd")}
 	return zap.New(zapcore.NewSamplerWithOptions(bridge, time.Minute, 1, 0), options...)
@@ -100,8 +100,9 @@ func (b zapBridge) Write(entry zapcore.Entry, fields []zapcore.Field) error {
 
 func (b zapBridge) Sync() error { return nil }
 
-// expectedWarnings are about how we configure etcd, on purpose, or what a first start always says: the storage version is
-// written once the member has a term. A learner asks to be promoted until it may.
+// expectedWarnings are etcd warnings that are suppressed. They result from our deliberate configuration, from a first
+// start (the storage version is written only once the member has a term), or from a learner that retries its promotion
+// until it succeeds.
 var expectedWarnings = map[string]bool{
 	"Failed to detect schema version":                                                      true,
 	"failed to update storage version":                                                     true,

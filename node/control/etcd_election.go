@@ -10,28 +10,29 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// The controller's office is one key, bound to the lease of the store that holds it. Each term creates the key anew, so
-// that the revision of its creation tells the term from every other; a write that compares it is fenced by etcd itself.
+// The controller is elected through a single key, which is attached to the lease of the store that holds it. Every
+// term creates the key again, so the key's creation revision identifies the term. A write that compares that revision
+// is fenced by etcd itself.
 
-// office is what this process knows of the office.
-type office struct {
-	// wake says that the key has changed.
+// election caches this process's view of the controller election key.
+type election struct {
+	// wake signals that the key has changed.
 	wake chan struct{}
 
 	mu sync.Mutex
-	// Guarded by mu. term is this process's own; changed is closed and made anew with each change of the key.
+	// Guarded by mu. term is this process's term, if any. changed is closed and replaced whenever the key changes.
 	term    *Term
 	changed chan struct{}
 }
 
-func (o *office) current() (*Term, <-chan struct{}) {
+func (o *election) current() (*Term, <-chan struct{}) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.term, o.changed
 }
 
-// take makes the term with a guard this process's own, the same one if it is already.
-func (o *office) take(guard int64) *Term {
+// take records that this process holds the term identified by guard. It returns the existing Term if it already does.
+func (o *election) take(guard int64) *Term {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.term == nil || o.term.guard != guard {
@@ -44,7 +45,7 @@ func (o *office) take(guard int64) *Term {
 }
 
 // leave ends a term.
-func (o *office) leave(term *Term) {
+func (o *election) leave(term *Term) {
 	term.end()
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -53,17 +54,17 @@ func (o *office) leave(term *Term) {
 	}
 }
 
-func (o *office) broadcast() {
+func (o *election) broadcast() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	close(o.changed)
 	o.changed = make(chan struct{})
 }
 
-// Campaign is woken by keepTerm.
+// Campaign implements Plane. While it waits, keepTerm wakes it after each change of the election key.
 func (p *Etcd) Campaign(ctx context.Context) (*Term, error) {
 	for {
-		_, changed := p.office.current()
+		_, changed := p.election.current()
 		term, err := p.campaign(ctx)
 		if err != nil {
 			return nil, fmt.Errorf("campaign for controller: %w", err)
@@ -79,7 +80,8 @@ func (p *Etcd) Campaign(ctx context.Context) (*Term, error) {
 	}
 }
 
-// campaign takes the office if it is free, or was left by this store in an earlier lease. A nil term: it is taken.
+// campaign takes the election key if it is free, or left over from an earlier lease of this store. It returns a nil
+// term if another store holds the key.
 func (p *Etcd) campaign(ctx context.Context) (*Term, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -104,24 +106,24 @@ func (p *Etcd) campaign(ctx context.Context) (*Term, error) {
 			return nil, unavailable(err)
 		}
 		if response.Succeeded {
-			return p.office.take(response.Header.Revision), nil
+			return p.election.take(response.Header.Revision), nil
 		}
-		standing := response.Responses[0].GetResponseRange().Kvs[0]
+		stored := response.Responses[0].GetResponseRange().Kvs[0]
 		var record termRecord
-		if err := decodeJSON(keyTerm, standing.Value, &record); err != nil {
+		if err := decodeJSON(keyTerm, stored.Value, &record); err != nil {
 			return nil, err
 		}
 		if record.Store != store.UUID {
 			return nil, nil
 		}
-		if record.BootID == store.BootID && clientv3.LeaseID(standing.Lease) == lease {
-			return p.office.take(standing.CreateRevision), nil // the answer was lost
+		if record.BootID == store.BootID && clientv3.LeaseID(stored.Lease) == lease {
+			return p.election.take(stored.CreateRevision), nil // an earlier attempt won, but its response was lost
 		}
-		if err := p.dropTerm(ctx, standing.CreateRevision); err != nil {
+		if err := p.dropTerm(ctx, stored.CreateRevision); err != nil {
 			return nil, err
 		}
 	}
-	return nil, unavailable(fmt.Errorf("%s changes all the time", keyTerm))
+	return nil, unavailable(fmt.Errorf("too many conflicting concurrent updates of %s", keyTerm))
 }
 
 func (p *Etcd) dropTerm(ctx context.Context, guard int64) error {
@@ -137,17 +139,17 @@ func (p *Etcd) dropTerm(ctx context.Context, guard int64) error {
 func (p *Etcd) Resign(ctx context.Context, term *Term) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	p.office.leave(term)
+	p.election.leave(term)
 	if err := p.dropTerm(ctx, term.guard); err != nil {
 		return fmt.Errorf("resign as controller: %w", err)
 	}
 	return nil
 }
 
-func (p *Etcd) watchOffice(ctx context.Context) error {
+func (p *Etcd) watchElection(ctx context.Context) error {
 	wake := func() {
 		select {
-		case p.office.wake <- struct{}{}:
+		case p.election.wake <- struct{}{}:
 		default:
 		}
 	}
@@ -156,28 +158,29 @@ func (p *Etcd) watchOffice(ctx context.Context) error {
 		func(string) error { wake(); return nil })
 }
 
-// keepTerm reads the office whenever it has changed: what a watch tells may be older than a term that has just been won.
+// keepTerm reads the election key after every change. It cannot rely on the watch event, which may be older than a
+// term that has just been won.
 func (p *Etcd) keepTerm(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-p.office.wake:
+		case <-p.election.wake:
 		}
 		for err := p.checkTerm(ctx); err != nil; err = p.checkTerm(ctx) {
-			p.log.Debug("controller not read", "error", err)
+			p.log.Debug("cannot read the controller election key", "error", err)
 			select {
 			case <-ctx.Done():
 				return ctx.Err()
 			case <-time.After(watchPause):
 			}
 		}
-		p.office.broadcast()
+		p.election.broadcast()
 	}
 }
 
 func (p *Etcd) checkTerm(ctx context.Context) error {
-	term, _ := p.office.current()
+	term, _ := p.election.current()
 	if term == nil {
 		return nil
 	}
@@ -188,18 +191,18 @@ func (p *Etcd) checkTerm(ctx context.Context) error {
 		return unavailable(err)
 	}
 	if len(response.Kvs) == 0 || response.Kvs[0].CreateRevision != term.guard {
-		p.office.leave(term)
+		p.election.leave(term)
 	}
 	return nil
 }
 
-// standsAt says that a key was written last at a revision; 0: it is not there.
-func standsAt(key string, revision int64) clientv3.Cmp {
+// unchangedSince returns the condition that key was last written at revision. Revision 0 means that it does not exist.
+func unchangedSince(key string, revision int64) clientv3.Cmp {
 	return clientv3.Compare(clientv3.ModRevision(key), "=", revision)
 }
 
-// guarded is a transaction that happens only while term lasts and also the guards hold. ErrDeposed: it does not; false: they
-// do not.
+// guarded executes op only if term is still current and all guards hold. It returns ErrDeposed if the term has ended,
+// and false if a guard failed. A nil term is not checked.
 func (p *Etcd) guarded(ctx context.Context, term *Term, op clientv3.Op, guards ...clientv3.Cmp) (bool, error) {
 	if term != nil {
 		guards = append(guards, clientv3.Compare(clientv3.CreateRevision(keyTerm), "=", term.guard))
@@ -211,9 +214,9 @@ func (p *Etcd) guarded(ctx context.Context, term *Term, op clientv3.Op, guards .
 	if response.Succeeded || term == nil {
 		return response.Succeeded, nil
 	}
-	standing := response.Responses[0].GetResponseRange().Kvs
-	if len(standing) == 0 || standing[0].CreateRevision != term.guard {
-		p.office.leave(term)
+	stored := response.Responses[0].GetResponseRange().Kvs
+	if len(stored) == 0 || stored[0].CreateRevision != term.guard {
+		p.election.leave(term)
 		return false, ErrDeposed
 	}
 	return false, nil

@@ -13,37 +13,40 @@ import (
 )
 
 const (
-	// keeperRetry and keeperRetryMax bound the pause before leases are asked for again; it doubles.
+	// The delay before a failed lease request is retried starts at keeperRetry and doubles up to keeperRetryMax.
 	keeperRetry    = 100 * time.Millisecond
 	keeperRetryMax = time.Second
 )
 
-// KeeperConfig says whom a Keeper works for.
+// KeeperConfig holds the settings for NewKeeper.
 type KeeperConfig struct {
 	Plane Plane
-	// Granted is called when the control plane has answered for a leadership that is still wanted: its lease is held.
-	// It may be called again for the same epoch, after the lease lapsed and was taken again.
+	// Granted is called when the control plane has granted the lease for a leadership that has not been released. It
+	// may be called again for the same epoch if the lease expired and was acquired again.
 	Granted func(shard uint32, epoch uint64)
-	// Superseded is called when an epoch stands for a shard, of this store or another, that a leadership of this store
-	// must exceed to be wanted: higher than its own, or its own in the name of another store.
-	Superseded func(shard uint32, standing LeaderRecord)
+	// Superseded is called when the control plane holds a record that this store's leadership must exceed: a higher
+	// epoch, from this store or another, or the same epoch from another store.
+	Superseded func(shard uint32, conflict LeaderRecord)
 	Logger     *slog.Logger
 }
 
-// Keeper holds the leader leases of the shards this store leads: it asks for them in batches, again while the control
-// plane is away, takes those that lapsed again, and tells at once when a higher epoch stands. Both callbacks run on Run's
-// goroutines and must neither block nor call the plane.
+// Keeper manages the leader leases of the shards that this store leads. It requests them in batches, retries while the
+// control plane is unavailable, acquires expired leases again, and reports a higher epoch immediately.
+//
+// Its methods are safe for concurrent use. Both callbacks run on Run's goroutines, and must neither block nor call the
+// plane.
 type Keeper struct {
 	cfg  KeeperConfig
 	wake chan struct{}
 
 	mu sync.Mutex
-	// Guarded by mu. wanted is every leadership to hold, pending those to ask for.
+	// Guarded by mu. wanted maps each shard whose lease to hold to its epoch. pending is the subset still to be
+	// requested.
 	wanted  map[uint32]uint64
 	pending map[uint32]uint64
 }
 
-// NewKeeper returns a keeper that wants nothing yet.
+// NewKeeper returns a Keeper that holds no leases. Call Run to start it.
 func NewKeeper(cfg KeeperConfig) *Keeper {
 	return &Keeper{
 		cfg:     cfg,
@@ -53,7 +56,7 @@ func NewKeeper(cfg KeeperConfig) *Keeper {
 	}
 }
 
-// Acquire says that this store leads shard at epoch from now on and wants its lease. It never blocks.
+// Acquire requests the lease for shard, which this store now leads at epoch. It never blocks.
 func (k *Keeper) Acquire(shard uint32, epoch uint64) {
 	k.mu.Lock()
 	k.wanted[shard], k.pending[shard] = epoch, epoch
@@ -61,7 +64,8 @@ func (k *Keeper) Acquire(shard uint32, epoch uint64) {
 	k.poke()
 }
 
-// Release says that this store no longer leads shard. The lease stays until it lapses or a higher epoch takes it.
+// Release records that this store no longer leads shard. The lease remains until it expires or a higher epoch replaces
+// it.
 func (k *Keeper) Release(shard uint32) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -76,11 +80,11 @@ func (k *Keeper) poke() {
 	}
 }
 
-// Run asks and watches until ctx ends; then it returns nil.
+// Run requests leases and watches the leader records until ctx ends, and then returns nil.
 func (k *Keeper) Run(ctx context.Context) error {
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.Go(func() error { return k.cfg.Plane.WatchLeaders(groupCtx, k.observe) })
-	group.Go(func() error { return k.ask(groupCtx) })
+	group.Go(func() error { return k.requestLoop(groupCtx) })
 	err := group.Wait()
 	if ctx.Err() != nil {
 		return nil
@@ -88,8 +92,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 	return fmt.Errorf("keep leader leases: %w", err)
 }
 
-// ask sends what is pending, one request at a time, so that what arrives meanwhile becomes the next batch.
-func (k *Keeper) ask(ctx context.Context) error {
+// requestLoop sends the pending claims, one request at a time, so that claims arriving meanwhile form the next batch.
+func (k *Keeper) requestLoop(ctx context.Context) error {
 	pause := keeperRetry
 	for {
 		select {
@@ -105,7 +109,7 @@ func (k *Keeper) ask(ctx context.Context) error {
 		if err == nil {
 			pause = keeperRetry
 			for _, g := range grants {
-				k.answer(g)
+				k.handleGrant(g)
 			}
 			continue
 		}
@@ -132,7 +136,7 @@ func (k *Keeper) takePending() []LeaderClaim {
 	return claims
 }
 
-// putBack makes claims pending again that are still wanted.
+// putBack marks the claims that are still wanted as pending again.
 func (k *Keeper) putBack(claims []LeaderClaim) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -143,7 +147,7 @@ func (k *Keeper) putBack(claims []LeaderClaim) {
 	}
 }
 
-func (k *Keeper) answer(g LeaderGrant) {
+func (k *Keeper) handleGrant(g LeaderGrant) {
 	k.mu.Lock()
 	wanted := k.wanted[g.Shard] == g.Epoch
 	if wanted && !g.Held {
@@ -159,7 +163,8 @@ func (k *Keeper) answer(g LeaderGrant) {
 	}
 }
 
-// observe gets every change of a leader record: a lease that lapsed is asked for again, a higher epoch ends ours.
+// observe handles a change of a leader record. An expired lease is requested again, and a higher epoch supersedes
+// ours.
 func (k *Keeper) observe(r LeaderRecord) {
 	k.mu.Lock()
 	epoch, wanted := k.wanted[r.Shard]

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// keeperRig is a keeper over a plane in memory, on fake time; what it calls back is written down.
+// keeperRig is a Keeper over an in-memory plane on virtual time. It records the callbacks.
 type keeperRig struct {
 	m          *Memory
 	p          *MemoryPlane
@@ -35,7 +35,7 @@ func newKeeperRig(t *testing.T) *keeperRig {
 	return r
 }
 
-// heard is what was called back by now.
+// heard returns the callbacks recorded so far.
 func heard[T any](ch chan T) (all []T) {
 	synctest.Wait()
 	for len(ch) > 0 {
@@ -60,7 +60,7 @@ func TestKeeperAcquires(t *testing.T) {
 	})
 }
 
-func TestKeeperTellsWhoStandsInTheWay(t *testing.T) {
+func TestKeeperReportsTheConflictingRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newKeeperRig(t)
 		theirs := LeaderRecord{Shard: 2, Epoch: 6, Store: "b", Addr: "b:1"}
@@ -73,7 +73,7 @@ func TestKeeperTellsWhoStandsInTheWay(t *testing.T) {
 	})
 }
 
-func TestKeeperTellsOfAHigherEpochAtOnceAndOnce(t *testing.T) {
+func TestKeeperReportsAHigherEpochImmediatelyAndOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newKeeperRig(t)
 		r.k.Acquire(2, 6)
@@ -98,7 +98,7 @@ func TestKeeperSaysNothingOfShardsItDoesNotLead(t *testing.T) {
 	})
 }
 
-func TestKeeperAsksAgainUntilThePlaneIsBack(t *testing.T) {
+func TestKeeperRetriesUntilThePlaneIsBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newKeeperRig(t)
 		r.m.SetUnavailable(true)
@@ -114,7 +114,7 @@ func TestKeeperAsksAgainUntilThePlaneIsBack(t *testing.T) {
 	})
 }
 
-func TestKeeperSurvivesALostAnswer(t *testing.T) {
+func TestKeeperSurvivesALostResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newKeeperRig(t)
 		r.m.LoseAnswers(1)
@@ -133,7 +133,7 @@ func TestKeeperTakesALapsedLeaseAgain(t *testing.T) {
 
 		r.p.Lapse()
 		time.Sleep(time.Minute)
-		// Its working loop is stuck: no beat, no lease.
+		// The main loop is stuck, so there is no beat and no lease.
 		wantHeard(t, r.granted)
 
 		r.p.Beat()
@@ -172,7 +172,7 @@ func (c *counting) AcquireLeaders(ctx context.Context, claims []LeaderClaim) ([]
 	return c.MemoryPlane.AcquireLeaders(ctx, claims)
 }
 
-func TestKeeperAsksForManyInOneRequest(t *testing.T) {
+func TestKeeperBatchesRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newKeeperRig(t)
 		plane := &counting{MemoryPlane: r.p}

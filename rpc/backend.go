@@ -1,5 +1,3 @@
-// Package rpc serves the public API: Connect, gRPC, gRPC-web and REST on one port. Its handlers authenticate, validate,
-// translate, call the Backend and map errors; they decide nothing about jobs. Handlers run on the HTTP server's goroutines.
 package rpc
 
 import (
@@ -13,10 +11,12 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// ErrHeartbeatNow ends the poll of a worker one of whose executions was cancelled: its heartbeat says which.
+// ErrHeartbeatNow ends a worker's poll early because one of its executions was cancelled. The worker learns which one from
+// its next heartbeat.
 var ErrHeartbeatNow = errors.New("an execution of the worker was cancelled")
 
-// Backend is everything that the API needs from a node. Each handler uses only the small interfaces that it is made of.
+// Backend is everything that the API needs from a node. It must be safe for concurrent use. Each service receives only those
+// of the embedded interfaces that it uses.
 //
 // The methods return *Unavailable, *Overloaded, *Refused or the context's error. Any other error is logged and reported to
 // the caller as internal.
@@ -68,11 +68,11 @@ type Admitter interface {
 	// TakeQuota reserves part of a tenant's quota for work that is about to be proposed to shard. The caller must call done,
 	// which is never nil, as soon as it knows whether the work was created.
 	//
-	// If the quota is exhausted, full describes which part. The command then carries that text, and the state machine rejects it
-	// unless it repeats an accepted request. If only other reservations are in the way, TakeQuota waits up to patience for them
-	// to end. A caller that already holds a reservation must pass 0.
+	// If the quota is exhausted, full describes which part. The command then carries that text, and the state machine
+	// rejects it unless it repeats an accepted request. If only other reservations are in the way, TakeQuota waits up to
+	// timeout for them to end. A caller that already holds a reservation must pass 0.
 	TakeQuota(
-		ctx context.Context, patience time.Duration, shard uint32, tenant string, work fsm.Usage,
+		ctx context.Context, timeout time.Duration, shard uint32, tenant string, work fsm.Usage,
 	) (full string, done func(made bool))
 	// TenantUsage returns the cluster-wide usage of a tenant that has a quota. isCounting is set while the usage from before the
 	// quota is still being counted.
@@ -147,34 +147,34 @@ type ShardCommand struct {
 	Command *storagev1.Command
 }
 
-// Outcome is what came of a command: Result, or Err as of Do.
+// Outcome is the result or error of one command, as Proposer.Do would return them.
 type Outcome struct {
 	Result fsm.Result
 	Err    error
 }
 
-// AnyVersion as an expected version replaces whatever stands there.
+// AnyVersion is the expected version that matches any stored version.
 const AnyVersion = ^uint64(0)
 
-// PollRequest asks for up to Max executions of Queues and waits up to Wait for the first. A request with the ClaimID of
-// leases that are still live gets those again.
+// PollRequest asks for up to Max executions from Queues, waiting up to Wait for the first. A request that repeats the
+// ClaimID of leases that are still active receives those leases again.
 type PollRequest struct {
 	ClaimID string
 	Worker  string
 	Queues  []string
-	// Weights of queues by name; those without one have 1.
+	// Weights maps queue names to their weights. A queue without an entry has weight 1.
 	Weights map[string]uint32
 	Max     int
-	// MaxBytes bounds the sum of the leases' fsm.LeaseBytes, unless there is only one; 0: no bound.
+	// MaxBytes limits the sum of fsm.LeaseBytes over the leases, except that a single lease may exceed it. 0 means no limit.
 	MaxBytes int
-	// LeaseMS is the lease's length; 0: each job's own.
+	// LeaseMS is the lease duration. 0 selects each job's own.
 	LeaseMS int64
 	Wait    time.Duration
-	// FirstTry: its sender says that no node has had it before.
+	// FirstTry reports that the client has never sent this ClaimID to any node before.
 	FirstTry bool
 }
 
-// TaskProgress sums a bulk operation over the shards.
+// TaskProgress is the progress of a bulk operation, summed over the shards.
 type TaskProgress struct {
 	ID       string
 	Done     uint64
@@ -189,10 +189,12 @@ type ClusterStatus struct {
 	Shards    []ShardStatus
 	Alarms    []Alarm
 	Version   string
-	// Tenants are those with most jobs, those with most first. UncountedShards have jobs that are in none of the counts.
+	// Tenants lists the tenants with the most jobs, largest first. UncountedShards is the number of shards whose jobs were
+	// not all counted.
 	Tenants         []TenantLoad
 	UncountedShards int
-	// HotTenants and HotKeys have most starts or most ready executions, Started are all starts of the last minute.
+	// HotTenants and HotKeys have the most starts or the most ready executions. Started counts all starts in the last
+	// minute.
 	HotTenants, HotKeys []HotSpot
 	Started             int64
 }
@@ -203,7 +205,7 @@ type HotSpot struct {
 	Started, Ready             int64
 }
 
-// TenantLoad is how many jobs a tenant has; More: that is not all.
+// TenantLoad is a tenant's number of jobs. More is set if the count is only a lower bound.
 type TenantLoad struct {
 	Tenant string
 	Jobs   uint64
@@ -229,18 +231,19 @@ type NodeStatus struct {
 	StartedMS int64
 	Ready     bool
 	ClockOK   bool
-	// ClockVirtual: it stands still until it is advanced.
+	// ClockVirtual reports that the node's clock moves only when it is advanced.
 	ClockVirtual bool
-	// State is what is wanted of its store; StateUnknown if the control plane has not told.
+	// State is the desired state of the node's store, or StateUnknown if it could not be read from the control plane.
 	State StoreState
-	// SilentSinceMS is since when nothing was heard of it; 0: it is heard.
+	// SilentSinceMS is the time since which the node has been unreachable, or 0 if it is reachable.
 	SilentSinceMS int64
-	// EtcdVoter and EtcdLearner say what its part in the control plane is, Controller that it places replicas.
+	// EtcdVoter and EtcdLearner give the node's role in the control plane. Controller is set on the node that places
+	// replicas.
 	EtcdVoter, EtcdLearner, Controller bool
-	// ClockOffsetMS is its clock minus this node's, if ClockKnown.
+	// ClockOffsetMS is that node's clock minus the local clock. It is valid only if ClockKnown is set.
 	ClockOffsetMS int64
 	ClockKnown    bool
-	// Replicas on it, learners included.
+	// Replicas counts the replicas on the node, including learners.
 	Replicas int
 	// ZoneVersion is the version of its time zone data, and ZoneDataStale that the data is more than a year old.
 	ZoneVersion   string
@@ -264,7 +267,7 @@ type ShardStatus struct {
 	Dead            uint64
 	Held            uint64
 	OldestWaitingMS int64
-	// Members are all its replicas as the leader sees them; none where no leader has said.
+	// Members lists all replicas as the leader sees them. It is empty if no leader has reported.
 	Members []ReplicaStatus
 }
 
@@ -272,23 +275,23 @@ type ShardStatus struct {
 type ReplicaStatus struct {
 	Store   string
 	Learner bool
-	// Lag is how many log entries it is not known to have.
+	// Lag is the number of log entries that the replica has not confirmed.
 	Lag uint64
-	// Snapshot: it is being filled. Active: it was heard of within the last seconds.
+	// Snapshot reports that the replica is receiving a snapshot, and Active that it responded within the last few seconds.
 	Snapshot, Active bool
 }
 
-// Unavailable says that the shard cannot be served now.
+// Unavailable is the error for a request that cannot be served right now, for example because its shard has no leader.
 type Unavailable struct {
 	Reason     string
 	RetryAfter time.Duration
-	// Ambiguous: the command may have been applied.
+	// Ambiguous reports that the command may have been applied despite the error.
 	Ambiguous bool
 }
 
 func (e *Unavailable) Error() string { return "unavailable: " + e.Reason }
 
-// Overloaded says that a bounded queue is full; nothing was accepted.
+// Overloaded is the error for a request that was rejected because a bounded queue is full. Nothing was accepted.
 type Overloaded struct {
 	Reason     string
 	RetryAfter time.Duration
@@ -296,7 +299,8 @@ type Overloaded struct {
 
 func (e *Overloaded) Error() string { return "overloaded: " + e.Reason }
 
-// PartlyDone is err for a call that may have done a part of its work: it does not say that nothing was done.
+// PartlyDone adapts err for a call that may have done part of its work. An error that promises that nothing was done becomes
+// an ambiguous *Unavailable. Any other error is returned unchanged.
 func PartlyDone(err error) error {
 	if !nothingDone(err) {
 		return err
@@ -304,7 +308,7 @@ func PartlyDone(err error) error {
 	return &Unavailable{Reason: strings.TrimPrefix(err.Error(), "unavailable: "), Ambiguous: true}
 }
 
-// nothingDone reports whether err says that nothing was done.
+// nothingDone reports whether err guarantees that the request had no effect.
 func nothingDone(err error) bool {
 	var unavailable *Unavailable
 	if errors.As(err, &unavailable) {
@@ -313,39 +317,40 @@ func nothingDone(err error) bool {
 	return errors.As(err, new(*Overloaded)) || errors.As(err, new(*Refused))
 }
 
-// Lagging says that a change of settings stands, but has not reached these shards yet; it will.
+// Lagging is the error for a settings change that is stored but that Shards have not applied yet. They will apply it later.
 type Lagging struct{ Shards []uint32 }
 
 func (e *Lagging) Error() string {
 	return fmt.Sprintf("the change is stored, but shards %v have not applied it yet", e.Shards)
 }
 
-// Refused carries a refusal of the state machine or of the control plane as an error.
+// Refused wraps a rejection by the state machine or the control plane as an error.
 type Refused struct{ Refusal *fsm.Refusal }
 
 func (e *Refused) Error() string {
 	return fmt.Sprintf("refused: %s", e.Refusal.Message)
 }
 
-// ClockStatus is what time it is for jobs.
+// ClockStatus describes the clock that jobs are scheduled by.
 type ClockStatus struct {
 	NowMS int64
-	// Virtual: it stands still until it is advanced. NextDueMS is then when something is due next; 0: nothing is.
+	// Virtual reports that the clock moves only when it is advanced. NextDueMS is then the next due time, or 0 if there is
+	// none.
 	Virtual   bool
 	NextDueMS int64
 }
 
-// ClockGoal is where a virtual clock is to go: to an instant, or, with ToMS 0, so far ahead.
+// ClockGoal is the target of AdvanceClock: the time ToMS or, if that is 0, the current time plus ByMS.
 type ClockGoal struct {
 	ToMS, ByMS int64
 }
 
-// ClockAdvance is how far a virtual clock has come.
+// ClockAdvance is the progress of AdvanceClock.
 type ClockAdvance struct {
 	Clock ClockStatus
-	// ToMS is the goal. Done: everything due up to there has fired.
+	// ToMS is the target time. Done reports that everything due by then has fired.
 	ToMS int64
 	Done bool
-	// Fired is how many occurrences became executions meanwhile.
+	// Fired counts the occurrences that became executions during the call.
 	Fired uint64
 }

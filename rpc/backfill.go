@@ -10,10 +10,10 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// backfillPoll is how often a backfill is looked at that its call waits for.
+// backfillPoll is how often a waiting call checks the progress of its backfill.
 const backfillPoll = 50 * time.Millisecond
 
-func (s *server) backfillJob(
+func (s *jobService) backfillJob(
 	ctx context.Context, req *carillonv1.BackfillJobRequest,
 ) (*carillonv1.BackfillJobResponse, error) {
 	var v violations
@@ -21,30 +21,30 @@ func (s *server) backfillJob(
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	if err := s.instantsOf(ctx, ref, req.FromLocal, req.ToLocal, &req.From, &req.To); err != nil {
+	if err := s.resolveLocalRange(ctx, ref, req.FromLocal, req.ToLocal, &req.From, &req.To); err != nil {
 		return nil, err
 	}
-	start := v.backfill(req, s.backend.NowMS())
+	start := v.backfill(req, s.clock.NowMS())
 	if err := v.err(); err != nil {
 		return nil, err
 	}
 	start.Tenant, start.JobId = ref.tenant, ref.id
 	start.Id = cmp.Or(req.BackfillId, newID())
 	start.Hash = hashOf("backfill", start)
-	shard := s.backend.ShardOf(ref.tenant, ref.id)
+	shard := s.shards.ShardOf(ref.tenant, ref.id)
 	var done func(made bool)
-	start.OverQuota, done = s.backend.TakeQuota(ctx, quotaPatience, shard, ref.tenant, fsm.Usage{ReadyExecutions: 1})
+	start.OverQuota, done = s.admitter.TakeQuota(ctx, quotaTimeout, shard, ref.tenant, fsm.Usage{ReadyExecutions: 1})
 	var task *storagev1.Task
-	err := untilFound(func() (err error) {
+	err := retryIfMoved(func() (err error) {
 		cmd := callOf(ctx).command()
-		if cmd.StartBackfill, err = s.counted(ctx, shard, start); err != nil {
+		if cmd.StartBackfill, err = s.checkBackfillSize(ctx, shard, start); err != nil {
 			return err
 		}
-		result, err := s.propose(ctx, shard, cmd)
+		result, err := s.shards.propose(ctx, shard, cmd)
 		task = result.Task
 		return err
 	})
-	done(madeNew(fsm.Item{}, err))
+	done(mayHaveCreated(fsm.Item{}, err))
 	if err == nil && !task.Finished && !start.InTurn {
 		task, err = s.awaitBackfill(ctx, shard, task)
 	}
@@ -54,7 +54,7 @@ func (s *server) backfillJob(
 	return &carillonv1.BackfillJobResponse{Task: backfillOf(task)}, nil
 }
 
-// backfill validates and translates what a backfill asks for.
+// backfill validates a backfill request and translates it into a command.
 func (v *violations) backfill(req *carillonv1.BackfillJobRequest, nowMS int64) *storagev1.StartBackfill {
 	v.optionalName("backfill_id", req.BackfillId)
 	out := &storagev1.StartBackfill{
@@ -77,7 +77,7 @@ func (v *violations) backfill(req *carillonv1.BackfillJobRequest, nowMS int64) *
 	case carillonv1.Overlap_OVERLAP_QUEUE_ALL:
 		out.InTurn, most = true, fsm.MaxBackfillInTurn
 	default:
-		v.add("overlap", "is %s; a backfill knows OVERLAP_ALLOW and OVERLAP_QUEUE_ALL", req.Overlap)
+		v.add("overlap", "is %s; a backfill supports only OVERLAP_ALLOW and OVERLAP_QUEUE_ALL", req.Overlap)
 	}
 	if out.Max > most {
 		v.add("max_occurrences", "is %d; it must be 1 to %d", out.Max, most)
@@ -88,12 +88,12 @@ func (v *violations) backfill(req *carillonv1.BackfillJobRequest, nowMS int64) *
 	return out
 }
 
-// counted is a backfill for the job as it stands: of a cron schedule, whose instants the state machine does not know, they are
-// counted here.
-func (s *server) counted(ctx context.Context, shard uint32, start *storagev1.StartBackfill) (*storagev1.StartBackfill, error) {
+// checkBackfillSize checks that the range holds no more than start.Max occurrences of a cron job, which the state machine
+// cannot count itself. It returns a copy of start that is tied to the job version that was checked.
+func (s *jobService) checkBackfillSize(ctx context.Context, shard uint32, start *storagev1.StartBackfill) (*storagev1.StartBackfill, error) {
 	start = start.CloneVT()
 	var cron *storagev1.Cron
-	err := s.backend.View(ctx, shard, false, func(r fsm.Reader) error {
+	err := s.shards.View(ctx, shard, false, func(r fsm.Reader) error {
 		if view, ok := fsm.GetJob(r, start.Tenant, start.JobId); ok {
 			cron, start.ExpectedVersion = view.Job.Schedule.GetCron(), view.Job.Version
 		}
@@ -102,25 +102,25 @@ func (s *server) counted(ctx context.Context, shard uint32, start *storagev1.Sta
 	if err != nil || cron == nil {
 		return start, err
 	}
-	done, err := s.turns.take(ctx, turnPatience)
+	done, err := s.eval.slots.take(ctx, evalSlotTimeout)
 	if err != nil {
 		return nil, err
 	}
 	defer done()
-	_, _, n, more, err := s.calendar.Pass(cron, start.FromMs-1, start.ToMs, fsm.MaxBackfill)
+	_, _, n, more, err := s.eval.calendar.Pass(cron, start.FromMs-1, start.ToMs, fsm.MaxBackfill)
 	switch {
 	case err != nil:
 		return nil, err
 	case more:
-		return nil, invalidField("max_occurrences", "is %d, and the range has more than %d", start.Max, n)
+		return nil, invalidField("max_occurrences", "is %d, but the range contains more than %d occurrences", start.Max, n)
 	case n > uint64(start.Max):
-		return nil, invalidField("max_occurrences", "is %d, and the range has %d", start.Max, n)
+		return nil, invalidField("max_occurrences", "is %d, but the range contains %d occurrences", start.Max, n)
 	}
 	return start, nil
 }
 
-// awaitBackfill waits until a backfill has made what it is to make, for at most taskWait, and answers how far it is.
-func (s *server) awaitBackfill(ctx context.Context, shard uint32, task *storagev1.Task) (*storagev1.Task, error) {
+// awaitBackfill waits up to taskWait for a backfill to finish and returns its latest progress.
+func (s *jobService) awaitBackfill(ctx context.Context, shard uint32, task *storagev1.Task) (*storagev1.Task, error) {
 	end := time.NewTimer(taskWait)
 	defer end.Stop()
 	tick := time.NewTicker(backfillPoll)
@@ -133,7 +133,7 @@ func (s *server) awaitBackfill(ctx context.Context, shard uint32, task *storagev
 			return task, nil
 		case <-tick.C:
 		}
-		err := s.backend.View(ctx, shard, false, func(r fsm.Reader) error {
+		err := s.shards.View(ctx, shard, false, func(r fsm.Reader) error {
 			if now := fsm.ReadTask(r, task.Id); now != nil {
 				task = now
 			}
@@ -146,7 +146,7 @@ func (s *server) awaitBackfill(ctx context.Context, shard uint32, task *storagev
 	return task, nil
 }
 
-func (s *server) cancelBackfill(
+func (s *jobService) cancelBackfill(
 	ctx context.Context, req *carillonv1.CancelBackfillRequest,
 ) (*carillonv1.CancelBackfillResponse, error) {
 	var v violations
@@ -157,14 +157,14 @@ func (s *server) cancelBackfill(
 	}
 	cmd := callOf(ctx).command()
 	cmd.CancelBackfill = &storagev1.CancelBackfill{Tenant: ref.tenant, JobId: ref.id, Id: req.BackfillId}
-	result, err := s.propose(ctx, s.backend.ShardOf(ref.tenant, ref.id), cmd)
+	result, err := s.shards.propose(ctx, s.shards.ShardOf(ref.tenant, ref.id), cmd)
 	if err != nil {
 		return nil, err
 	}
 	return &carillonv1.CancelBackfillResponse{Task: backfillOf(result.Task)}, nil
 }
 
-// backfillOf is a backfill's task as the API shows it, by the id that its caller knows.
+// backfillOf converts a backfill's task to its API form, with the backfill id that the caller knows.
 func backfillOf(t *storagev1.Task) *carillonv1.Task {
 	return &carillonv1.Task{
 		Id: t.Backfill.GetId(), DoneCount: t.DoneCount, SeenCount: t.SeenCount, Finished: t.Finished,

@@ -9,16 +9,16 @@ import (
 )
 
 const (
-	// maxChunkBytes bounds a chunk of a batch, so that the log's turns stay short; a single larger item goes alone.
+	// maxChunkBytes limits the size of a chunk, so that no log entry takes long to apply. A larger item gets a chunk to
+	// itself.
 	maxChunkBytes = 64 << 10
-	// maxProposals bounds how many chunks of one call are under way at once, and how many of them at one shard.
+	// maxProposals and maxProposalsPerShard limit the chunks that one call has in flight.
 	maxProposals         = 64
 	maxProposalsPerShard = 8
 )
 
-// place is where an item of a batch goes: items of several priorities are not put together, because an overloaded shard
-// refuses by priority.
-type place struct {
+// chunkKey groups the items of a batch. Priorities are kept apart because an overloaded shard sheds load by priority.
+type chunkKey struct {
 	shard    uint32
 	priority uint32
 }
@@ -30,15 +30,15 @@ type chunk struct {
 	items []int
 }
 
-// chunks groups n items by place, each chunk of at most fsm.MaxBatch items and about maxChunkBytes. at says where an item
-// goes and how many bytes it has; ok false leaves it out. The order of one place's items is kept.
-func chunks(n int, at func(i int) (to place, size int, ok bool)) []*chunk {
+// chunks groups n items by key into chunks of at most fsm.MaxBatch items and about maxChunkBytes. The function at returns an
+// item's key and size, or false to omit it. Items with the same key keep their order.
+func chunks(n int, at func(i int) (to chunkKey, size int, ok bool)) []*chunk {
 	type open struct {
 		chunk *chunk
 		bytes int
 	}
 	var all []*chunk
-	current := map[place]*open{}
+	current := map[chunkKey]*open{}
 	for i := range n {
 		to, size, ok := at(i)
 		if !ok {
@@ -59,9 +59,9 @@ func chunks(n int, at func(i int) (to place, size int, ok bool)) []*chunk {
 	return all
 }
 
-// proposeChunks proposes all chunks, as many at once as the shards' queues surely take, and hands each item's result, or
-// the error of its chunk, to done. When ctx ends, chunks that were not proposed yet never are.
-func (s *server) proposeChunks(
+// proposeChunks proposes all chunks, in rounds small enough for the shards' queues, and calls done with each item's result
+// or its chunk's error. Once ctx ends, the remaining chunks fail without being proposed.
+func (s shardClient) proposeChunks(
 	ctx context.Context, all []*chunk, command func(c *chunk) *storagev1.Command, done func(i int, item fsm.Item, err error),
 ) {
 	for len(all) > 0 {
@@ -85,7 +85,7 @@ func (s *server) proposeChunks(
 			now = append(now, c)
 			cmds = append(cmds, ShardCommand{c.shard, command(c)})
 		}
-		for n, outcome := range s.backend.DoAll(ctx, cmds) {
+		for n, outcome := range s.DoAll(ctx, cmds) {
 			items, err := itemsOf(now[n].shard, outcome.Result, outcome.Err, len(now[n].items))
 			for k, i := range now[n].items {
 				if err != nil {
@@ -100,12 +100,12 @@ func (s *server) proposeChunks(
 }
 
 // proposeItems proposes a command that has a result for each of n items.
-func (s *server) proposeItems(ctx context.Context, shard uint32, cmd *storagev1.Command, n int) ([]fsm.Item, error) {
-	result, err := s.backend.Do(ctx, shard, cmd)
+func (s shardClient) proposeItems(ctx context.Context, shard uint32, cmd *storagev1.Command, n int) ([]fsm.Item, error) {
+	result, err := s.Do(ctx, shard, cmd)
 	return itemsOf(shard, result, err, n)
 }
 
-// itemsOf is the results of a command's n items; a refusal of the whole command is an error.
+// itemsOf returns the results of a command's n items. A rejection of the whole command becomes an error.
 func itemsOf(shard uint32, result fsm.Result, err error, n int) ([]fsm.Item, error) {
 	switch {
 	case err != nil:
@@ -118,9 +118,9 @@ func itemsOf(shard uint32, result fsm.Result, err error, n int) ([]fsm.Item, err
 	return result.Items, nil
 }
 
-// propose proposes a command; a refusal of the whole command is an error.
-func (s *server) propose(ctx context.Context, shard uint32, cmd *storagev1.Command) (fsm.Result, error) {
-	result, err := s.backend.Do(ctx, shard, cmd)
+// propose proposes a command. A rejection of the whole command becomes an error.
+func (s shardClient) propose(ctx context.Context, shard uint32, cmd *storagev1.Command) (fsm.Result, error) {
+	result, err := s.Do(ctx, shard, cmd)
 	if err == nil && result.Refusal != nil {
 		err = &Refused{result.Refusal}
 	}

@@ -37,7 +37,7 @@ func BenchmarkBatchCreate(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	s, req := h.(*server), benchBatch(1000)
+	s, req := withHandlers(h), benchBatch(1000)
 	b.ReportAllocs()
 	for b.Loop() {
 		if _, err := s.batchCreateJobs(b.Context(), req); err != nil {
@@ -63,7 +63,7 @@ func BenchmarkBatchCreateCron(b *testing.B) {
 			}
 			b.ReportAllocs()
 			for b.Loop() {
-				if _, err := h.(*server).batchCreateJobs(b.Context(), req); err != nil {
+				if _, err := withHandlers(h).batchCreateJobs(b.Context(), req); err != nil {
 					b.Fatal(err)
 				}
 			}
@@ -115,7 +115,7 @@ func BenchmarkPreview(b *testing.B) {
 			req := &carillonv1.PreviewScheduleRequest{Schedule: cronJob(c), Count: 1000}
 			b.ReportAllocs()
 			for b.Loop() {
-				if _, err := h.(*server).previewSchedule(b.Context(), req); err != nil {
+				if _, err := withHandlers(h).previewSchedule(b.Context(), req); err != nil {
 					b.Fatal(err)
 				}
 			}

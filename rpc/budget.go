@@ -21,7 +21,7 @@ const (
 type budget struct {
 	mu   sync.Mutex
 	used int64
-	// charges are those with a size, oldest first.
+	// charges lists the nonzero charges, oldest first.
 	charges  list.List
 	nextShed time.Time
 }
@@ -55,15 +55,16 @@ func (t tier) limit() int64 { return maxInflightBytes + int64(t)*reportReserveBy
 func (b *budget) resize(c *charge, size int64, t tier) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if size > c.size && !b.makeRoom(c, t.limit()-(size-c.size), t) {
+	if size > c.size && !b.reclaim(c, t.limit()-(size-c.size), t) {
 		return false
 	}
 	b.set(c, size)
 	return true
 }
 
-// makeRoom reports whether at most target bytes are used, after interrupting the callers that tier t may. mu must be held.
-func (b *budget) makeRoom(c *charge, target int64, t tier) bool {
+// reclaim tries to bring usage down to target bytes by interrupting the slow callers that tier t may evict, and reports
+// whether it succeeded. mu must be held.
+func (b *budget) reclaim(c *charge, target int64, t tier) bool {
 	if b.used <= target {
 		return true
 	}

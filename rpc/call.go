@@ -14,30 +14,30 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// bufferedBytes of a response stay in net/http's buffer until its handler returns.
+// bufferedBytes is how much of a response net/http buffers until the handler returns.
 const bufferedBytes = 2 << 10
 
-// Metrics is told of each call. Implementations must be safe for concurrent use and must not block.
+// Metrics records finished calls. Implementations must be safe for concurrent use and must not block.
 type Metrics interface {
 	// Called reports a finished call: code is "ok" or a Connect code in lower case.
 	Called(procedure, code string, took time.Duration)
 }
 
-// call is one HTTP request on its way through the handlers. It is the response writer, too, so that an answer that could
-// not be written is noticed. Not safe for concurrent use; handlers run on the request's goroutine.
+// call holds the state of one HTTP request. It also wraps the response writer, to detect a response that could not be
+// delivered. It is not safe for concurrent use; handlers run on the request's goroutine.
 type call struct {
 	*httpserver.Transfer
 	writeErr error
 	written  int
-	// body is where the request's message comes from.
+	// body is the request's body.
 	body intake
 
-	// requestID is the caller's, or made here; it stands in the log and in the answer.
+	// requestID is the caller's X-Request-Id or a generated one. It appears in the log and in the response.
 	requestID string
-	// givenID is the caller's only: it goes into the events of what the call did.
+	// givenID is the request id only if the caller supplied it. It is recorded in the events that the call causes.
 	givenID string
 	traceID string
-	// undelivered, if set, undoes what a handler granted when its answer could not be written.
+	// undelivered, if set, releases what the handler granted when the response cannot be delivered.
 	undelivered func()
 }
 
@@ -51,7 +51,7 @@ func callOf(ctx context.Context) *call {
 	return &call{}
 }
 
-// newCall takes identity and trace from the request's headers. Malformed ones are ignored: they are for people.
+// newCall reads the request id and trace id from the headers. Malformed values are ignored, since they are only diagnostic.
 func newCall(w http.ResponseWriter, r *http.Request) *call {
 	c := &call{Transfer: httpserver.NewTransfer(w, r)}
 	var v violations
@@ -68,7 +68,7 @@ func newCall(w http.ResponseWriter, r *http.Request) *call {
 	return c
 }
 
-// traceID returns the trace id of a W3C traceparent, or nothing.
+// traceID returns the trace id of a W3C traceparent header, or "" if the header is malformed.
 func traceID(traceparent string) string {
 	// version "-" 32 hex digits "-" 16 hex digits "-" flags
 	if len(traceparent) < 55 || traceparent[2] != '-' || traceparent[35] != '-' {
@@ -100,7 +100,7 @@ func (c *call) Flush() {
 	}
 }
 
-// command starts a command that carries the call's identity into the events.
+// command returns an empty command that carries the call's request id and trace id into the event log.
 func (c *call) command() *storagev1.Command {
 	return &storagev1.Command{RequestId: c.givenID, TraceId: c.traceID}
 }
@@ -127,14 +127,14 @@ func observed[Req, Res any](
 // finish maps the error of a call, counts and logs it.
 func (s *server) finish(ctx context.Context, procedure string, start time.Time, err error) error {
 	took, code := time.Since(start), "ok"
-	var answer error
+	var apiErr error
 	if err != nil {
 		connectErr, known := callError(err)
 		if !known {
-			s.log.Error("call failed", slog.String("procedure", procedure),
+			s.log.Error("request failed with an internal error", slog.String("procedure", procedure),
 				slog.String("request_id", callOf(ctx).requestID), slog.Any("error", err))
 		}
-		answer, code = connectErr, connectErr.Code().String()
+		apiErr, code = connectErr, connectErr.Code().String()
 	}
 	if s.metrics != nil {
 		s.metrics.Called(procedure, code, took)
@@ -143,5 +143,5 @@ func (s *server) finish(ctx context.Context, procedure string, start time.Time, 
 		s.log.LogAttrs(ctx, slog.LevelDebug, "call", slog.String("procedure", procedure), slog.String("code", code),
 			slog.Duration("took", took), slog.String("request_id", callOf(ctx).requestID))
 	}
-	return answer
+	return apiErr
 }

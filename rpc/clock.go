@@ -6,15 +6,15 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-func (s *server) getClock(ctx context.Context, _ *carillonv1.GetClockRequest) (*carillonv1.GetClockResponse, error) {
-	clock, err := s.backend.Clock(ctx)
+func (s *clusterService) getClock(ctx context.Context, _ *carillonv1.GetClockRequest) (*carillonv1.GetClockResponse, error) {
+	clock, err := s.clock.Clock(ctx)
 	if err != nil {
 		return nil, err
 	}
 	return &carillonv1.GetClockResponse{Clock: clockOf(clock)}, nil
 }
 
-func (s *server) advanceClock(
+func (s *clusterService) advanceClock(
 	ctx context.Context, req *carillonv1.AdvanceClockRequest,
 ) (*carillonv1.AdvanceClockResponse, error) {
 	var v violations
@@ -23,19 +23,19 @@ func (s *server) advanceClock(
 	case *carillonv1.AdvanceClockRequest_By:
 		goal.ByMS = v.duration("by", g.By, 0, 0, horizon)
 	case *carillonv1.AdvanceClockRequest_To:
-		goal.ToMS = v.instant("to", g.To, s.backend.NowMS())
+		goal.ToMS = v.instant("to", g.To, s.clock.NowMS())
 	default:
-		v.add("to", "or by is required: where is the clock to go?")
+		v.add("to", "or by is required: give a target time or a duration to advance by")
 	}
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	came, err := s.backend.AdvanceClock(ctx, goal)
+	advance, err := s.clock.AdvanceClock(ctx, goal)
 	if err != nil {
 		return nil, err
 	}
 	return &carillonv1.AdvanceClockResponse{
-		Clock: clockOf(came.Clock), Goal: timeOf(came.ToMS), Done: came.Done, Fired: came.Fired,
+		Clock: clockOf(advance.Clock), Goal: timeOf(advance.ToMS), Done: advance.Done, Fired: advance.Fired,
 	}, nil
 }
 

@@ -11,7 +11,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-func (s *server) getCluster(ctx context.Context, req *carillonv1.GetClusterRequest) (*carillonv1.GetClusterResponse, error) {
+func (s *clusterService) getCluster(ctx context.Context, req *carillonv1.GetClusterRequest) (*carillonv1.GetClusterResponse, error) {
 	var v violations
 	if req.TopTenants > maxTopTenants {
 		v.add("top_tenants", "is %d; it must be at most %d", req.TopTenants, maxTopTenants)
@@ -22,12 +22,12 @@ func (s *server) getCluster(ctx context.Context, req *carillonv1.GetClusterReque
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	status, err := s.backend.Cluster(ctx, int(req.TopTenants), int(req.TopHot))
+	status, err := s.status.Cluster(ctx, int(req.TopTenants), int(req.TopHot))
 	if err != nil {
 		return nil, err
 	}
 	res := &carillonv1.GetClusterResponse{
-		ClusterId: status.ClusterID, Backlog: &carillonv1.Backlog{}, Time: timeOf(s.backend.NowMS()),
+		ClusterId: status.ClusterID, Backlog: &carillonv1.Backlog{}, Time: timeOf(s.clock.NowMS()),
 		UncountedShards: uint32(status.UncountedShards),
 	}
 	for _, t := range status.Tenants {
@@ -97,7 +97,7 @@ func controlRole(n *NodeStatus) carillonv1.ControlRole {
 	return carillonv1.ControlRole_CONTROL_ROLE_UNSPECIFIED
 }
 
-// members are a shard's replicas in order of the nodes' names.
+// members converts a shard's replicas to their API form, sorted by node name.
 func members(from []ReplicaStatus, nameOfStore map[string]string) (list []*carillonv1.Replica) {
 	for _, r := range from {
 		list = append(list, &carillonv1.Replica{
@@ -115,7 +115,7 @@ func backlogOf(s *ShardStatus) *carillonv1.Backlog {
 	}
 }
 
-// addBacklog adds b to sum; the oldest of both is the oldest.
+// addBacklog adds the counts of b to sum and keeps the earlier of their oldest waiting times.
 func addBacklog(sum, b *carillonv1.Backlog) {
 	sum.Jobs += b.Jobs
 	sum.Waiting += b.Waiting

@@ -26,7 +26,8 @@ func (c binaryCodec) Unmarshal(data []byte, message any) error {
 	return c.Proto.Unmarshal(data, message)
 }
 
-// jsonCodec is Connect's "json" codec, which refuses unknown fields: a misspelt one must not be taken for an unset one.
+// jsonCodec is Connect's "json" codec. It rejects unknown fields, so that a misspelled field is not mistaken for an unset
+// one.
 type jsonCodec struct{ name string }
 
 func (c jsonCodec) Name() string { return c.name }
@@ -54,7 +55,7 @@ func (jsonCodec) Unmarshal(data []byte, message any) error {
 	return nil
 }
 
-// decodeJSON decodes strictly. If it cannot, text says why and field names what it is about, as far as that is known.
+// decodeJSON decodes data strictly into m. On failure, text describes the problem and field is its path, if known.
 func decodeJSON(data []byte, m proto.Message) (field, text string) {
 	if err := boundObjects(data); err != nil {
 		return "", err.Error()
@@ -67,26 +68,26 @@ func decodeJSON(data []byte, m proto.Message) (field, text string) {
 		return "", ""
 	}
 	if at := codec.LoneSurrogate(data); at >= 0 {
-		place := schemaPlaceOf(m.ProtoReflect().Descriptor(), placeAt(data, at).open)
-		return place.path, fmt.Sprintf("has %s, half of a surrogate pair without the other half", data[at:at+6])
+		pos := schemaPositionOf(m.ProtoReflect().Descriptor(), positionAt(data, at).open)
+		return pos.path, fmt.Sprintf("has %s, half of a surrogate pair without the other half", data[at:at+6])
 	}
-	// The library's prefix has a random kind of space, so that nobody relies on the text.
+	// protojson randomizes the kind of space in its messages to discourage parsing them.
 	text = strings.ReplaceAll(err.Error(), "\u00a0", " ")
 	text = strings.TrimSpace(strings.TrimPrefix(text, "proto:"))
-	at := errorPlace(data, text)
-	place := schemaPlaceOf(m.ProtoReflect().Descriptor(), at.open)
-	if fault := faultOf(data, at, place); fault != "" {
-		return place.path, fault
+	at := errorPosition(data, text)
+	pos := schemaPositionOf(m.ProtoReflect().Descriptor(), at.open)
+	if fault := describeJSONError(data, at, pos); fault != "" {
+		return pos.path, fault
 	}
-	return place.path, "cannot be read: " + text
+	return pos.path, "cannot be read: " + text
 }
 
-var errParts = fmt.Errorf("consists of more than %d messages", maxParts)
+var errParts = fmt.Errorf("contains more than %d nested messages", maxParts)
 
-// boundFields refuses a binary message of more than maxParts fields; what they hold in turn is limited by field. What is
-// malformed is left to the decoder.
+// boundFields rejects a binary message with more than maxParts top-level fields. Their contents are limited field by field
+// later. Malformed input is left for the decoder to report.
 func boundFields(data []byte) error {
-	if len(data) <= 2*maxParts { // the least that so many fields take
+	if len(data) <= 2*maxParts { // a field takes at least two bytes
 		return nil
 	}
 	for n := 0; len(data) > 0; n++ {
@@ -136,8 +137,8 @@ func skipString(data []byte) []byte {
 	}
 }
 
-// invalidUTF8 returns the path of the string that is not UTF-8: it decodes with a mark in place of the broken bytes and
-// looks where the mark is. Empty if the JSON is broken besides.
+// invalidUTF8 returns the path of the string that is not valid UTF-8. It replaces the invalid bytes with a marker, decodes,
+// and searches for the marker. It returns "" if the JSON has other errors too.
 func invalidUTF8(data []byte, m proto.Message) string {
 	const mark = "\ufdd0\ufdd1" // two noncharacters, which mean nothing in any text
 	if protojson.Unmarshal(bytes.ToValidUTF8(data, []byte(mark)), m) != nil {

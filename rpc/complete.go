@@ -9,27 +9,27 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// completion is one item of a batch of completions on its way.
+// completion tracks one item of a Complete request from validation to its result.
 type completion struct {
 	cmd   *storagev1.Completion
 	id    fsm.Identity
 	shard uint32
-	// tooLarge is the answer to a result beyond its limit, whose attempt is recorded as failed: it must not stay stuck
-	// until its lease ends.
+	// tooLarge is the error for an oversized result. The attempt is still recorded, as failed, so that the execution does
+	// not stay leased until the lease expires.
 	tooLarge error
 
 	state storagev1.ExecutionState
 	err   error
 }
 
-func (s *server) complete(ctx context.Context, req *carillonv1.CompleteRequest) (*carillonv1.CompleteResponse, error) {
+func (s *workerService) complete(ctx context.Context, req *carillonv1.CompleteRequest) (*carillonv1.CompleteResponse, error) {
 	var v violations
 	v.batch(len(req.Items))
 	v.optionalName("worker", req.Worker)
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	now := s.backend.NowMS()
+	now := s.clock.NowMS()
 	all := make([]completion, len(req.Items))
 	for i, item := range req.Items {
 		all[i].read(s, "execution_id", item.GetExecutionId(), item, req.Worker, now)
@@ -48,7 +48,7 @@ func (s *server) complete(ctx context.Context, req *carillonv1.CompleteRequest) 
 	return res, nil
 }
 
-func (s *server) completeExecution(
+func (s *workerService) completeExecution(
 	ctx context.Context, req *carillonv1.CompleteExecutionRequest,
 ) (*carillonv1.CompleteExecutionResponse, error) {
 	var v violations
@@ -56,7 +56,7 @@ func (s *server) completeExecution(
 		return nil, v.err()
 	}
 	all := make([]completion, 1)
-	all[0].read(s, "id", req.Id, req, req.Worker, s.backend.NowMS())
+	all[0].read(s, "id", req.Id, req, req.Worker, s.clock.NowMS())
 	s.proposeCompletions(ctx, all)
 	if err := all[0].err; err != nil {
 		return nil, err
@@ -64,7 +64,7 @@ func (s *server) completeExecution(
 	return &carillonv1.CompleteExecutionResponse{State: carillonv1.ExecutionState(all[0].state)}, nil
 }
 
-// report is what an item of a batch and a single completion have in common. Exactly one is set.
+// report is implemented by CompleteItem and CompleteExecutionRequest. Exactly one outcome is set.
 type report interface {
 	GetLeaseToken() string
 	GetSucceeded() *carillonv1.Succeeded
@@ -74,7 +74,7 @@ type report interface {
 }
 
 // read validates and translates a report.
-func (c *completion) read(s *server, idField, executionID string, r report, worker string, nowMS int64) {
+func (c *completion) read(s *workerService, idField, executionID string, r report, worker string, nowMS int64) {
 	var v violations
 	h := s.holder(&v, idField, executionID, r.GetLeaseToken())
 	c.id, c.shard = h.id, h.shard
@@ -101,7 +101,7 @@ func (c *completion) read(s *server, idField, executionID string, r report, work
 	c.err = v.err()
 }
 
-// succeeded reports a result, or that it is too large: then the attempt has failed, and the worker is told why.
+// succeeded records a successful outcome. An oversized result fails the attempt instead, and the worker gets an error.
 func (c *completion) succeeded(result []byte) {
 	if len(result) <= maxResultBytes {
 		c.cmd.Outcome, c.cmd.Result = storagev1.Outcome_OUTCOME_SUCCEEDED, result
@@ -113,7 +113,7 @@ func (c *completion) succeeded(result []byte) {
 		len(result), maxResultBytes)
 }
 
-// snoozed reports an instant or a delay. A delay stays one in the command, so that a retry says the same.
+// snoozed records a snooze. A delay is not converted to a timestamp, so that a retry produces the same command.
 func (c *completion) snoozed(v *violations, s *carillonv1.Snoozed, nowMS int64) {
 	c.cmd.Outcome = storagev1.Outcome_OUTCOME_SNOOZED
 	switch {
@@ -124,13 +124,13 @@ func (c *completion) snoozed(v *violations, s *carillonv1.Snoozed, nowMS int64) 
 	case s.Delay != nil:
 		c.cmd.RetryAfterMs, c.cmd.HasRetryAfter = v.duration("snoozed.delay", s.Delay, 0, 0, horizon), true
 	default:
-		v.add("snoozed.until", "is required, or delay")
+		v.add("snoozed.until", "is required unless delay is set")
 	}
 }
 
-// proposeCompletions proposes what is valid. Those whose lease has gone are looked up, and proposed again with a hint
-// where their execution stands, so that a retry gets the first answer.
-func (s *server) proposeCompletions(ctx context.Context, all []completion) {
+// proposeCompletions proposes the valid completions. If a lease no longer exists, it looks up the execution's row and
+// proposes again with that key as a hint, so that a retried completion gets its original result.
+func (s *workerService) proposeCompletions(ctx context.Context, all []completion) {
 	pending := make([]*completion, 0, len(all))
 	for i := range all {
 		if all[i].err == nil {
@@ -152,10 +152,12 @@ func (s *server) proposeCompletions(ctx context.Context, all []completion) {
 }
 
 // proposeOnce proposes each completion once and returns those that need a hint.
-func (s *server) proposeOnce(ctx context.Context, pending []*completion) (moved []*completion) {
-	parts := chunks(len(pending), func(i int) (place, int, bool) { return place{shard: pending[i].shard}, pending[i].cmd.SizeVT(), true })
+func (s *workerService) proposeOnce(ctx context.Context, pending []*completion) (moved []*completion) {
+	parts := chunks(len(pending), func(i int) (chunkKey, int, bool) {
+		return chunkKey{shard: pending[i].shard}, pending[i].cmd.SizeVT(), true
+	})
 	call := callOf(ctx)
-	s.proposeChunks(ctx, parts, func(c *chunk) *storagev1.Command {
+	s.shards.proposeChunks(ctx, parts, func(c *chunk) *storagev1.Command {
 		cmd := call.command()
 		items := make([]*storagev1.Completion, len(c.items))
 		for k, i := range c.items {
@@ -177,23 +179,23 @@ func (s *server) proposeOnce(ctx context.Context, pending []*completion) (moved 
 	return moved
 }
 
-// addHints finds the executions and returns the completions that can be tried again. What cannot be found has gone with
-// its retention, or never was.
-func (s *server) addHints(ctx context.Context, moved []*completion) (again []*completion) {
-	parts := chunks(len(moved), func(i int) (place, int, bool) { return place{shard: moved[i].shard}, 0, true })
+// addHints looks up the executions and returns the completions that can be proposed again. An execution that is not found
+// never existed or was removed by retention.
+func (s *workerService) addHints(ctx context.Context, moved []*completion) (again []*completion) {
+	parts := chunks(len(moved), func(i int) (chunkKey, int, bool) { return chunkKey{shard: moved[i].shard}, 0, true })
 	for _, part := range parts {
 		ids := make([]string, len(part.items))
 		for k, i := range part.items {
 			ids[k] = moved[i].cmd.ExecutionId
 		}
-		err := s.backend.View(ctx, part.shard, false, func(r fsm.Reader) error {
+		err := s.shards.View(ctx, part.shard, false, func(r fsm.Reader) error {
 			fsm.FindAll(r, ids, func(k int, e *storagev1.Execution, key []byte) {
 				c := moved[part.items[k]]
 				if e == nil {
 					c.err = notFound("no execution %q", c.cmd.ExecutionId)
 					return
 				}
-				// The command of the first try may still be in use: it is the log's now.
+				// The log owns the first command and may still be using it.
 				c.cmd = c.cmd.CloneVT()
 				c.cmd.Hint = append([]byte(nil), key...)
 				c.err = nil

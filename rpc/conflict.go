@@ -12,21 +12,21 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// onlyIdentityDiffers says whether the state machine found nothing that differs in what it compares. It does not read the
-// execution of a one-shot that has fired, where the rest of the job stands by then.
+// onlyIdentityDiffers reports whether the state machine found no differing field other than the idempotency key. The jobs
+// may still differ: once a one-shot job has fired, its template is in the execution, which the state machine does not read.
 func onlyIdentityDiffers(r *fsm.Refusal) bool {
 	return slices.Equal(r.Fields, []string{"idempotency_key"})
 }
 
-// createConflict is the refusal of a create whose job exists from another request, as the caller sees it. The key is no
-// part of the body, so that it never is what differs.
-func (s *server) createConflict(ctx context.Context, create *storagev1.CreateJob, refusal *fsm.Refusal) error {
+// createConflict returns the API error for a rejected create. If the job was created by another request, the error names the
+// differing fields where possible. It never names the idempotency key, which is not part of the body.
+func (s *jobService) createConflict(ctx context.Context, create *storagev1.CreateJob, refusal *fsm.Refusal) error {
 	if !onlyIdentityDiffers(refusal) {
-		return refusalError(ofJob(refusal))
+		return refusalError(withJobPrefix(refusal))
 	}
 	var fields []string
 	changed := false
-	err := s.backend.View(ctx, s.backend.ShardOf(create.Tenant, create.JobId), false, func(r fsm.Reader) error {
+	err := s.shards.View(ctx, s.shards.ShardOf(create.Tenant, create.JobId), false, func(r fsm.Reader) error {
 		view, ok := fsm.GetJob(r, create.Tenant, create.JobId)
 		changed = ok && view.Job.Version > 1
 		if ok && view.Execution != nil {
@@ -41,24 +41,24 @@ func (s *server) createConflict(ctx context.Context, create *storagev1.CreateJob
 	switch conflict.Fields = fields; {
 	case len(fields) > 0:
 	case changed:
-		conflict.Message += ", and was changed since"
+		conflict.Message += ", and has been updated since"
 	default:
-		conflict.Message += "; what was different in it is not kept any more"
+		conflict.Message += "; the original request is no longer stored, so the difference cannot be shown"
 	}
 	return refusalError(conflict)
 }
 
-// existsFromAnother is a refusal that does not say what differs: for batches, where looking would cost a read an item.
+// existsFromAnother returns a conflict that names no fields. Batches use it because finding them costs one read per item.
 func existsFromAnother(jobID string) *fsm.Refusal {
 	return &fsm.Refusal{Code: fsm.AlreadyExists, Message: fmt.Sprintf("job %q exists from another request", jobID)}
 }
 
-// templateDifference names the fields in which a request's template differs from a stored one, whose payload may stand
-// apart.
+// templateDifference returns the fields in which a requested template differs from a stored one. The stored payload is
+// passed separately because it may live in a row of its own.
 func templateDifference(want, have *storagev1.Template, payload []byte) (fields []string) {
 	have = have.CloneVT()
 	if have.BlobVersion != 0 && payload == nil {
-		payload = want.Payload // it has gone: nothing can be said about it
+		payload = want.Payload // the stored payload is gone, so it cannot be compared
 	}
 	have.Payload, have.BlobVersion, have.BlobSize = payload, 0, 0
 	a, b := want.ProtoReflect(), have.ProtoReflect()
@@ -71,7 +71,7 @@ func templateDifference(want, have *storagev1.Template, payload []byte) (fields 
 	return fields
 }
 
-// publicName is the API's name of a field of the records, which have the unit in theirs.
+// publicName returns the API name of a storage field, which lacks the unit suffix.
 func publicName(field protoreflect.FieldDescriptor) string {
 	return strings.TrimSuffix(string(field.Name()), "_ms")
 }

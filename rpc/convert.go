@@ -13,7 +13,7 @@ import (
 	"github.com/carillon-scheduler/carillon/schedule"
 )
 
-// timeOf is an instant of the records, which count milliseconds since 1970, as the API shows it.
+// timeOf converts Unix milliseconds to a Timestamp.
 func timeOf(ms int64) *timestamppb.Timestamp {
 	seconds := ms / 1000
 	rest := ms % 1000
@@ -31,7 +31,7 @@ func optionalTime(ms int64) *timestamppb.Timestamp {
 	return timeOf(ms)
 }
 
-// durationOf is a length in milliseconds as the API shows it.
+// durationOf converts milliseconds to a Duration.
 func durationOf(ms int64) *durationpb.Duration {
 	return &durationpb.Duration{Seconds: ms / 1000, Nanos: int32(ms%1000) * int32(time.Millisecond)}
 }
@@ -98,7 +98,7 @@ func retryOf(r *storagev1.RetryPolicy) *carillonv1.RetryPolicy {
 	}
 }
 
-// jobOf is a job as the API shows it, without its payload.
+// jobOf converts a job to its API form, without the payload.
 func jobOf(view *fsm.JobView) *carillonv1.Job {
 	out := jobOfRow(jobRef{view.Tenant, view.JobID}, view.Job)
 	out.State = jobStates[view.State]
@@ -106,15 +106,15 @@ func jobOf(view *fsm.JobView) *carillonv1.Job {
 	return out
 }
 
-// jobOfResult is the job that an update or delete answered.
+// jobOfResult converts the job in a command's result to its API form.
 func jobOfResult(cal *schedule.Calendar, ref jobRef, result *fsm.Result) *carillonv1.Job {
 	out := jobOfRow(ref, result.Job)
 	showTimes(cal, out, result.Job)
 	return out
 }
 
-// jobOfRow shows a job's row, its template included. Of a one-shot that has fired the template is gone from the row, but
-// not where its execution went: queue, priority and fairness key.
+// jobOfRow converts a job's row and template to the API form. A one-shot job that has fired no longer has a template, but
+// its row keeps the queue, priority and fairness key.
 func jobOfRow(ref jobRef, j *storagev1.Job) *carillonv1.Job {
 	t := j.GetTemplate()
 	out := &carillonv1.Job{
@@ -144,7 +144,7 @@ func jobOfRow(ref jobRef, j *storagev1.Job) *carillonv1.Job {
 	return out
 }
 
-// jobStates are the states of a job's row as the API names them.
+// jobStates maps stored job states to API states.
 var jobStates = map[storagev1.JobState]carillonv1.JobState{
 	storagev1.JobState_JOB_STATE_ACTIVE:    carillonv1.JobState_JOB_STATE_ACTIVE,
 	storagev1.JobState_JOB_STATE_PAUSED:    carillonv1.JobState_JOB_STATE_PAUSED,
@@ -152,8 +152,8 @@ var jobStates = map[storagev1.JobState]carillonv1.JobState{
 	storagev1.JobState_JOB_STATE_EXHAUSTED: carillonv1.JobState_JOB_STATE_EXHAUSTED,
 }
 
-// executionOf is an execution as the API shows it. The states, kinds, outcomes and reasons of records and API have the same
-// numbers; a test says so.
+// executionOf converts an execution to its API form. The storage and API enums for states, kinds, outcomes and reasons use
+// the same numbers, which a test verifies.
 func executionOf(e *storagev1.Execution, id string, withResult bool) *carillonv1.Execution {
 	out := &carillonv1.Execution{
 		Id: id, JobId: e.JobId, Tenant: e.Tenant, Queue: e.Template.GetQueue(), Kind: carillonv1.ExecutionKind(e.Kind),
@@ -215,7 +215,7 @@ func verdictOf(r *storagev1.RangeVerdict) *carillonv1.RangeVerdict {
 	}
 }
 
-// historyOf is a page of a job's history.
+// historyOf converts a page of a job's history to its API form.
 func historyOf(h *fsm.History, list uint64, shard uint32) *carillonv1.GetJobHistoryResponse {
 	out := &carillonv1.GetJobHistoryResponse{}
 	for _, e := range h.Executions {
@@ -233,7 +233,7 @@ func historyOf(h *fsm.History, list uint64, shard uint32) *carillonv1.GetJobHist
 	return out
 }
 
-// lateOf is a late attempt's row: an execution's identity with the one attempt that was refused.
+// lateOf converts the row of a late attempt, which holds an execution's identity and the one rejected attempt.
 func lateOf(e *storagev1.Execution) *carillonv1.LateAttempt {
 	out := &carillonv1.LateAttempt{ExecutionId: fsm.ExecutionID(e)}
 	for _, a := range e.Attempts {

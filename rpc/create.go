@@ -11,7 +11,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-func (s *server) createJob(ctx context.Context, req *carillonv1.CreateJobRequest) (*carillonv1.CreateJobResponse, error) {
+func (s *jobService) createJob(ctx context.Context, req *carillonv1.CreateJobRequest) (*carillonv1.CreateJobResponse, error) {
 	create, err := s.createWithHorizon(ctx, req)
 	if err != nil {
 		return nil, err
@@ -19,19 +19,19 @@ func (s *server) createJob(ctx context.Context, req *carillonv1.CreateJobRequest
 	if err := s.admitJob(create); err != nil {
 		return nil, err
 	}
-	done := s.takeQuota(ctx, create, quotaPatience)
+	done := s.takeQuota(ctx, create, quotaTimeout)
 	cmd := callOf(ctx).command()
 	cmd.CreateJobs = &storagev1.CreateJobs{Items: []*storagev1.CreateJob{create}}
-	items, err := s.proposeItems(ctx, s.backend.ShardOf(create.Tenant, create.JobId), cmd, 1)
+	items, err := s.shards.proposeItems(ctx, s.shards.ShardOf(create.Tenant, create.JobId), cmd, 1)
 	if err != nil {
-		done(madeNew(fsm.Item{}, err))
+		done(mayHaveCreated(fsm.Item{}, err))
 		return nil, err
 	}
-	done(madeNew(items[0], nil))
+	done(mayHaveCreated(items[0], nil))
 	if refusal := items[0].Refusal; refusal != nil {
 		return nil, s.createConflict(ctx, create, refusal)
 	}
-	times := firstTimes(s.calendar, create.Schedule, items[0].CreatedMS, items[0].FirstMS)
+	times := firstTimes(s.eval.calendar, create.Schedule, items[0].CreatedMS, items[0].FirstMS)
 	if items[0].FirstMS == 0 && len(times.next) > 0 {
 		items[0].FirstMS = times.next[0].Time.AsTime().UnixMilli()
 	}
@@ -42,32 +42,33 @@ func (s *server) createJob(ctx context.Context, req *carillonv1.CreateJobRequest
 	}, nil
 }
 
-// createWithHorizon is createOf for a call of its own, with the horizon.
-func (s *server) createWithHorizon(ctx context.Context, req *carillonv1.CreateJobRequest) (*storagev1.CreateJob, error) {
-	done, err := s.turns.takeFor(ctx, req.GetJob().GetSchedule())
+// createWithHorizon builds the command for a single create, including the horizon: the precomputed next times of a cron
+// schedule.
+func (s *jobService) createWithHorizon(ctx context.Context, req *carillonv1.CreateJobRequest) (*storagev1.CreateJob, error) {
+	done, err := s.eval.slots.takeFor(ctx, req.GetJob().GetSchedule())
 	if err != nil {
 		return nil, err
 	}
 	defer done()
-	now := s.backend.NowMS()
+	now := s.clock.NowMS()
 	create, err := s.createOf(ctx, req, now, "", 0)
 	if err != nil {
 		return nil, err
 	}
-	create.Horizon, create.HorizonFromMs = horizonOf(s.calendar, create.Schedule, now)
+	create.Horizon, create.HorizonFromMs = horizonOf(s.eval.calendar, create.Schedule, now)
 	return create, nil
 }
 
-func (s *server) batchCreateJobs(ctx context.Context, req *carillonv1.BatchCreateJobsRequest) (*carillonv1.BatchCreateJobsResponse, error) {
+func (s *jobService) batchCreateJobs(ctx context.Context, req *carillonv1.BatchCreateJobsRequest) (*carillonv1.BatchCreateJobsResponse, error) {
 	var v violations
 	v.batch(len(req.Items))
 	v.key("request_id", req.RequestId)
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	now := s.backend.NowMS()
+	now := s.clock.NowMS()
 	creates := make([]*storagev1.CreateJob, len(req.Items))
-	// firsts are the first times after now of the jobs whose horizon is left to the leader's evaluator.
+	// firsts holds the next occurrence of each job whose horizon is left for the shard's leader to compute.
 	firsts := make([]int64, len(req.Items))
 	results := make([]carillonv1.BatchCreateJobsResult, len(req.Items))
 	res := &carillonv1.BatchCreateJobsResponse{Results: make([]*carillonv1.BatchCreateJobsResult, len(req.Items))}
@@ -82,7 +83,7 @@ func (s *server) batchCreateJobs(ctx context.Context, req *carillonv1.BatchCreat
 			err = s.admitJob(creates[i])
 		}
 		switch {
-		case errors.Is(err, errTurns):
+		case errors.Is(err, errEvalBusy):
 			return nil, err
 		case err != nil:
 			creates[i] = nil
@@ -97,13 +98,13 @@ func (s *server) batchCreateJobs(ctx context.Context, req *carillonv1.BatchCreat
 			if onlyIdentityDiffers(refusal) {
 				refusal = existsFromAnother(creates[i].JobId)
 			}
-			err = refusalError(ofJob(refusal))
+			err = refusalError(withJobPrefix(refusal))
 		}
 		if err == nil && item.FirstMS == 0 {
 			item.FirstMS, err = s.firstOf(ctx, creates[i], req.Items[i], item.CreatedMS, now, firsts[i])
 		}
 		if err != nil {
-			if err != lastErr { // a chunk's items share theirs: an overloaded server refuses cheaply
+			if err != lastErr { // items of a chunk share one error, which keeps rejections cheap under overload
 				lastErr, lastItem = err, itemError(err)
 			}
 			results[i].Result = &carillonv1.BatchCreateJobsResult_Error{Error: lastItem}
@@ -114,30 +115,32 @@ func (s *server) batchCreateJobs(ctx context.Context, req *carillonv1.BatchCreat
 	return res, nil
 }
 
-// proposeCreates proposes those creates that are not nil, and hands the answer of each to done. Answers give room in a quota back:
-// that of retries, which make nothing, and what the size of new jobs was overestimated by. So what was refused for a quota gets that
-// room, and another answer, for as long as jobs come of it.
-func (s *server) proposeCreates(ctx context.Context, creates []*storagev1.CreateJob, done func(i int, item fsm.Item, err error)) {
+// proposeCreates proposes the non-nil creates and calls done with each result.
+//
+// Finished proposals can free reserved quota, because retries create nothing and the size of new jobs is overestimated.
+// Items that were rejected for quota are therefore proposed again, and done is called for them again, as long as each round
+// creates a job.
+func (s *jobService) proposeCreates(ctx context.Context, creates []*storagev1.CreateJob, done func(i int, item fsm.Item, err error)) {
 	call := callOf(ctx)
-	// left are to be proposed, refused have been and wait for room.
+	// left holds the creates still to propose. refused marks those that were rejected for quota.
 	left, refused := slices.Clone(creates), make([]bool, len(creates))
-	give := make([]func(made bool), len(left))
+	release := make([]func(made bool), len(left))
 	for i, c := range left {
 		if c != nil {
-			give[i] = s.takeQuota(ctx, c, 0)
+			release[i] = s.takeQuota(ctx, c, 0)
 		}
 	}
-	patience := quotaPatience
+	timeout := quotaTimeout
 	for round, isOpen := 0, true; isOpen; round++ {
 		made := false
-		all := chunks(len(left), func(i int) (place, int, bool) {
+		all := chunks(len(left), func(i int) (chunkKey, int, bool) {
 			c := left[i]
 			if c == nil {
-				return place{}, 0, false
+				return chunkKey{}, 0, false
 			}
-			return place{s.backend.ShardOf(c.Tenant, c.JobId), c.Template.GetPriority()}, max(c.SizeVT(), fsm.LeastJobBytes), true
+			return chunkKey{s.shards.ShardOf(c.Tenant, c.JobId), c.Template.GetPriority()}, max(c.SizeVT(), fsm.LeastJobBytes), true
 		})
-		s.proposeChunks(ctx, all, func(c *chunk) *storagev1.Command {
+		s.shards.proposeChunks(ctx, all, func(c *chunk) *storagev1.Command {
 			cmd := call.command()
 			items := make([]*storagev1.CreateJob, len(c.items))
 			for k, i := range c.items {
@@ -146,23 +149,23 @@ func (s *server) proposeCreates(ctx context.Context, creates []*storagev1.Create
 			cmd.CreateJobs = &storagev1.CreateJobs{Items: items}
 			return cmd
 		}, func(i int, item fsm.Item, err error) {
-			give[i](madeNew(item, err))
-			made = made || err == nil && madeNew(item, nil)
+			release[i](mayHaveCreated(item, err))
+			made = made || err == nil && mayHaveCreated(item, nil)
 			left[i], refused[i] = nil, err == nil && item.Refusal != nil && item.Refusal.Code == fsm.ResourceExhausted
 			done(i, item, err)
 		})
 		if round > 0 && !made || ctx.Err() != nil {
 			return
 		}
-		// Only who holds no room may wait for it, and only once.
+		// A caller may wait for quota only while it holds no reservation, so only the first item waits.
 		isOpen = false
 		isFull := map[string]bool{}
 		for i, c := range creates {
 			if !refused[i] || isFull[c.Tenant] {
 				continue
 			}
-			give[i] = s.takeQuota(ctx, c, patience)
-			if patience = 0; c.OverQuota == "" {
+			release[i] = s.takeQuota(ctx, c, timeout)
+			if timeout = 0; c.OverQuota == "" {
 				left[i], isOpen = c, true
 			} else {
 				isFull[c.Tenant] = true
@@ -171,11 +174,12 @@ func (s *server) proposeCreates(ctx context.Context, creates []*storagev1.Create
 	}
 }
 
-// batchItem is createOf for an item of a batch: with the horizon, or with its first time after nowMS if the batch has taken long.
-func (s *server) batchItem(
+// batchItem builds the command for one item of a batch. Once the batch has run for batchHorizonMS, it omits the horizon and
+// returns only the first occurrence after nowMS.
+func (s *jobService) batchItem(
 	ctx context.Context, req *carillonv1.CreateJobRequest, nowMS int64, requestID string, index int,
 ) (c *storagev1.CreateJob, firstMS int64, err error) {
-	done, err := s.turns.takeFor(ctx, req.GetJob().GetSchedule())
+	done, err := s.eval.slots.takeFor(ctx, req.GetJob().GetSchedule())
 	if err != nil {
 		return nil, 0, err
 	}
@@ -183,16 +187,17 @@ func (s *server) batchItem(
 	if c, err = s.createOf(ctx, req, nowMS, requestID, index); err != nil {
 		return nil, 0, err
 	}
-	if c.Schedule.GetCron() != nil && s.backend.NowMS() > nowMS+batchHorizonMS {
-		return c, firstAfter(s.calendar, c.Schedule, nowMS), nil
+	if c.Schedule.GetCron() != nil && s.clock.NowMS() > nowMS+batchHorizonMS {
+		return c, firstAfter(s.eval.calendar, c.Schedule, nowMS), nil
 	}
-	c.Horizon, c.HorizonFromMs = horizonOf(s.calendar, c.Schedule, nowMS)
+	c.Horizon, c.HorizonFromMs = horizonOf(s.eval.calendar, c.Schedule, nowMS)
 	return c, 0, nil
 }
 
-// createOf validates a create and gives it its identity: the id as given, or derived from its key, or from the batch's
-// request id and its index there, or made. The horizon is left to the caller: it is no part of what was asked for.
-func (s *server) createOf(
+// createOf validates a create and determines the job id: the given one, one derived from the idempotency key, one derived
+// from the batch's request id and the item's index, or else a random one. The caller adds the horizon, which is not part of
+// the request hash.
+func (s *jobService) createOf(
 	ctx context.Context, req *carillonv1.CreateJobRequest, nowMS int64, requestID string, index int,
 ) (*storagev1.CreateJob, error) {
 	var v violations
@@ -219,38 +224,39 @@ func (s *server) createOf(
 	setOffset(create.Schedule, create.JobId)
 	create.Hash = hashCreate(create)
 	create.KeyHash = keyHash // not part of the body
-	if err := s.tooOften(create.Schedule, nowMS); err != nil && !s.isAccepted(ctx, create) {
+	if err := s.eval.checkFrequency(create.Schedule, nowMS); err != nil && !s.isAccepted(ctx, create) {
 		return nil, err
 	}
 	return create, nil
 }
 
-// admitJob says whether a new job may come. A retry of an accepted create is asked the same: it gets its answer when it comes again.
-func (s *server) admitJob(c *storagev1.CreateJob) error {
-	return s.backend.Admit(s.backend.ShardOf(c.Tenant, c.JobId), c.Template.GetQueue(), c.Template.GetPriority())
+// admitJob applies admission control to a new job. A retry of an accepted create can be rejected too; a later retry still
+// gets the original result.
+func (s *jobService) admitJob(c *storagev1.CreateJob) error {
+	return s.admitter.Admit(s.shards.ShardOf(c.Tenant, c.JobId), c.Template.GetQueue(), c.Template.GetPriority())
 }
 
-// quotaPatience is how long a call waits for others under way that may leave room in its tenant's quota.
-const quotaPatience = time.Second
+// quotaTimeout is how long a call waits for concurrent calls to release their quota reservations.
+const quotaTimeout = time.Second
 
-// mostStoredBytes is about the most that a create stores: itself, the names that stand in a second row and in a payload's key, and what
-// else rows have.
-func mostStoredBytes(c *storagev1.CreateJob) int64 {
+// estimateStoredBytes returns an approximate upper bound on the bytes that a create stores: the command, the names that are
+// repeated in a second row and in the payload's key, and the overhead of the rows.
+func estimateStoredBytes(c *storagev1.CreateJob) int64 {
 	const rest = 100
 	t := c.Template
 	return int64(c.SizeVT() + 2*(len(c.Tenant)+len(c.JobId)) + len(t.GetQueue()) + len(t.GetFairnessKey()) + rest)
 }
 
-// takeQuota takes room for what may be a new job in its tenant's quota, until the function that it returns is called.
-func (s *server) takeQuota(ctx context.Context, c *storagev1.CreateJob, patience time.Duration) (done func(made bool)) {
-	c.OverQuota = "" // of a round before
-	work := fsm.Usage{PendingJobs: 1, StoredBytes: mostStoredBytes(c)}
-	c.OverQuota, done = s.backend.TakeQuota(ctx, patience, s.backend.ShardOf(c.Tenant, c.JobId), c.Tenant, work)
+// takeQuota reserves tenant quota for a job that may be new. The returned function ends the reservation.
+func (s *jobService) takeQuota(ctx context.Context, c *storagev1.CreateJob, timeout time.Duration) (done func(made bool)) {
+	c.OverQuota = "" // may be set from an earlier round
+	work := fsm.Usage{PendingJobs: 1, StoredBytes: estimateStoredBytes(c)}
+	c.OverQuota, done = s.admitter.TakeQuota(ctx, timeout, s.shards.ShardOf(c.Tenant, c.JobId), c.Tenant, work)
 	return done
 }
 
-// madeNew says whether an answer means that there is something new, or may be.
-func madeNew(item fsm.Item, err error) bool {
+// mayHaveCreated reports whether a proposal created something new or might have.
+func mayHaveCreated(item fsm.Item, err error) bool {
 	var (
 		unavailable *Unavailable
 		overloaded  *Overloaded
@@ -273,21 +279,21 @@ func (v *violations) batch(n int) {
 	}
 }
 
-// firstOf is the first time of a job that was accepted without one, 0 if there is none. known is the first after nowMS, if
-// that is known; a create that was accepted before this call has another.
-func (s *server) firstOf(
+// firstOf returns the first occurrence of a job whose result did not include one, or 0 if there is none. known is the first
+// occurrence after nowMS, or 0. It does not apply to a retry of a create that was accepted before this call.
+func (s *jobService) firstOf(
 	ctx context.Context, c *storagev1.CreateJob, req *carillonv1.CreateJobRequest, createdMS, nowMS, known int64,
 ) (int64, error) {
 	if nowMS <= createdMS && createdMS < known {
 		return known, nil
 	}
-	// The job is accepted: all that is left is to wait.
-	done, err := s.turns.await(ctx, req.GetJob().GetSchedule())
+	// The job is already accepted, so wait for a slot instead of failing as overloaded.
+	done, err := s.eval.slots.await(ctx, req.GetJob().GetSchedule())
 	if err != nil {
 		return 0, err
 	}
 	defer done()
-	return firstAfter(s.calendar, c.Schedule, createdMS), nil
+	return firstAfter(s.eval.calendar, c.Schedule, createdMS), nil
 }
 
 // receiptOf is the receipt of an accepted create.

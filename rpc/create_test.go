@@ -111,7 +111,7 @@ func TestConflictWithAChangedJobSaysSo(t *testing.T) {
 	second := proto.CloneOf(first)
 	second.Queue = queue
 	_, err := s.createJob(t.Context(), &carillonv1.CreateJobRequest{Job: second})
-	if got := conflictFields(t, err); got != nil || !strings.Contains(answered(err).Error(), "was changed since") {
+	if got := conflictFields(t, err); got != nil || !strings.Contains(answered(err).Error(), "has been updated since") {
 		t.Errorf("%v, naming %v", err, got)
 	}
 }
@@ -243,7 +243,7 @@ func TestChunksAreBounded(t *testing.T) {
 	}
 	sizes[500] = maxChunkBytes + 1
 	seen, last := map[int]bool{}, map[uint32]int{}
-	for _, c := range chunks(len(sizes), func(i int) (place, int, bool) { return place{shard: shards[i]}, sizes[i], i%10 != 0 }) {
+	for _, c := range chunks(len(sizes), func(i int) (chunkKey, int, bool) { return chunkKey{shard: shards[i]}, sizes[i], i%10 != 0 }) {
 		total := 0
 		for _, i := range c.items {
 			if i%10 == 0 || shards[i] != c.shard || seen[i] || i < last[c.shard] {

@@ -10,12 +10,12 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// showBacklog adds to a queue that is draining what it has yet to work off.
-func (s *server) showBacklog(ctx context.Context, queue *carillonv1.Queue, req *carillonv1.GetQueueRequest) error {
+// showBacklog fills in the remaining work of a draining queue.
+func (s *queueService) showBacklog(ctx context.Context, queue *carillonv1.Queue, req *carillonv1.GetQueueRequest) error {
 	var mu sync.Mutex
-	var ready *queueWaiting
+	var ready *readyCount
 	left, err := s.countLeft(ctx, []string{queue.Name}, req.Stale, req.CountAll, func(r fsm.Reader) {
-		found := readyOf(r, queue.Name)
+		found := countReady(r, queue.Name)
 		mu.Lock()
 		defer mu.Unlock()
 		switch {
@@ -34,9 +34,9 @@ func (s *server) showBacklog(ctx context.Context, queue *carillonv1.Queue, req *
 	return nil
 }
 
-// countLeft sums over the shards what queues have yet to work off. also is called with the rows of each shard, from several
-// goroutines at once, that were counted. To count all takes long, and is done in one shard at a time.
-func (s *server) countLeft(
+// countLeft sums the remaining work of queues over all shards. It also calls the function also with each shard's reader,
+// possibly from several goroutines at once. A full count (all) is slow, so it reads one shard at a time.
+func (s *queueService) countLeft(
 	ctx context.Context, queues []string, stale, all bool, also func(fsm.Reader),
 ) (map[string]*fsm.QueueLeft, error) {
 	sums := newLeft(queues)
@@ -51,9 +51,9 @@ func (s *server) countLeft(
 		group.SetLimit(1)
 		enough = func(int) bool { return groupCtx.Err() != nil }
 	}
-	for _, shard := range s.backend.Shards() {
+	for _, shard := range s.shards.Shards() {
 		group.Go(func() error {
-			return s.backend.View(groupCtx, shard, stale, func(r fsm.Reader) error {
+			return s.shards.View(groupCtx, shard, stale, func(r fsm.Reader) error {
 				found := newLeft(queues)
 				fsm.CountLeft(r, found, enough)
 				also(r)
@@ -77,7 +77,7 @@ func newLeft(queues []string) map[string]*fsm.QueueLeft {
 	return all
 }
 
-// leftOf is what is left of a queue as the API shows it; nil for one that is not draining.
+// leftOf converts a draining queue's remaining work to its API form. It returns nil for nil.
 func leftOf(l *fsm.QueueLeft) *carillonv1.QueueLeft {
 	if l == nil {
 		return nil

@@ -17,8 +17,8 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// connectCodes maps what the state machine refuses to what callers see. It is the only such table; package client holds
-// its inverse.
+// connectCodes maps the state machine's rejection codes to API codes. It is the only such table; package client has its
+// inverse.
 var connectCodes = map[fsm.Code]connect.Code{
 	fsm.InvalidArgument:    connect.CodeInvalidArgument,
 	fsm.NotFound:           connect.CodeNotFound,
@@ -26,13 +26,14 @@ var connectCodes = map[fsm.Code]connect.Code{
 	fsm.Aborted:            connect.CodeAborted,
 	fsm.FailedPrecondition: connect.CodeFailedPrecondition,
 	fsm.ResourceExhausted:  connect.CodeResourceExhausted,
-	// A leadership that has ended applied nothing; the next one will.
+	// The old leader applied nothing, so a retry reaches the new one safely.
 	fsm.StaleTerm: connect.CodeUnavailable,
-	// What the command was about keeps moving; another try finds it.
+	// The row changed between lookup and proposal. A retry looks it up again.
 	fsm.Moved: connect.CodeUnavailable,
 }
 
-// httpStatus is the status of a code in REST. It differs from Connect's where HTTP has a word of its own.
+// httpStatus maps API codes to the HTTP statuses of REST. It differs from Connect's mapping where HTTP has a more specific
+// status.
 var httpStatus = map[connect.Code]int{
 	connect.CodeCanceled:           499,
 	connect.CodeInvalidArgument:    http.StatusBadRequest,
@@ -47,10 +48,10 @@ var httpStatus = map[connect.Code]int{
 	connect.CodeInternal:           http.StatusInternalServerError,
 }
 
-// movedRetryAfter is the hint that goes with a refusal that a new try is likely to pass.
+// movedRetryAfter is the retry hint for a rejection that an immediate retry is likely to get past.
 const movedRetryAfter = 100 * time.Millisecond
 
-// invalidArgument says what is wrong with a request, one detail per field.
+// invalidArgument returns an invalid_argument error with one detail per violation.
 func invalidArgument(list []*carillonv1.FieldViolation) error {
 	first := list[0]
 	text := first.Description
@@ -78,7 +79,7 @@ func notFound(format string, args ...any) error {
 	return connect.NewError(connect.CodeNotFound, fmt.Errorf(format, args...))
 }
 
-// addDetail attaches msg to err. A message of ours always marshals.
+// addDetail attaches msg to err. It panics if msg cannot be marshaled, which cannot happen for the API's own messages.
 func addDetail(err *connect.Error, msg proto.Message) {
 	detail, detailErr := connect.NewErrorDetail(msg)
 	if detailErr != nil {
@@ -87,14 +88,14 @@ func addDetail(err *connect.Error, msg proto.Message) {
 	err.AddDetail(detail)
 }
 
-// addRetryHint says when to try again, in a detail and in the header that HTTP clients know.
+// addRetryHint adds a RetryHint detail and a Retry-After header to err.
 func addRetryHint(err *connect.Error, after time.Duration) {
 	addDetail(err, &carillonv1.RetryHint{RetryAfter: durationpb.New(after)})
 	seconds := max(1, int64(math.Ceil(after.Seconds())))
 	err.Meta().Set("Retry-After", strconv.FormatInt(seconds, 10))
 }
 
-// refusalError is a refusal as the caller of a whole call sees it.
+// refusalError converts a rejection by the state machine to an API error.
 func refusalError(r *fsm.Refusal) error {
 	code, ok := connectCodes[r.Code]
 	if !ok {
@@ -116,13 +117,14 @@ func refusalError(r *fsm.Refusal) error {
 	case connect.CodeUnavailable:
 		addRetryHint(err, movedRetryAfter)
 	case connect.CodeResourceExhausted:
-		// A full quota has no hint, by which clients know it from overload: it lasts as long as the tenant's work does.
+		// An exhausted quota has no retry hint, because it lasts until the tenant's work finishes. Clients use the missing
+		// hint to distinguish it from overload.
 	}
 	return err
 }
 
-// ofJob is a refusal of a job's field with the path that the field has in the request.
-func ofJob(r *fsm.Refusal) *fsm.Refusal {
+// withJobPrefix prefixes the field of an invalid_argument rejection with "job.", to match its path in the request.
+func withJobPrefix(r *fsm.Refusal) *fsm.Refusal {
 	if r.Code != fsm.InvalidArgument || r.Field == "" {
 		return r
 	}
@@ -131,11 +133,11 @@ func ofJob(r *fsm.Refusal) *fsm.Refusal {
 	return &out
 }
 
-// callError turns any error of a handler into a *connect.Error. known is false for one that the table does not cover:
-// it is answered as internal without its text, which is for the log.
-func callError(err error) (answer *connect.Error, known bool) {
-	if errors.As(err, &answer) {
-		return answer, true
+// callError converts any handler error to a *connect.Error. If the error is unexpected, known is false and the result is a
+// generic internal error; the original text belongs only in the log.
+func callError(err error) (apiErr *connect.Error, known bool) {
+	if errors.As(err, &apiErr) {
+		return apiErr, true
 	}
 	var (
 		unavailable *Unavailable
@@ -144,37 +146,37 @@ func callError(err error) (answer *connect.Error, known bool) {
 	)
 	switch {
 	case errors.As(err, &unavailable):
-		answer = connect.NewError(connect.CodeUnavailable, unavailable)
+		apiErr = connect.NewError(connect.CodeUnavailable, unavailable)
 		if unavailable.Ambiguous {
-			// No hint: it would say that nothing was applied.
-			answer = connect.NewError(connect.CodeUnavailable,
-				fmt.Errorf("%w; it may have been applied: retry with the same identity", unavailable))
+			// A retry hint would promise that nothing was applied.
+			apiErr = connect.NewError(connect.CodeUnavailable,
+				fmt.Errorf("%w; it may have been applied: retry with the same identity (id or idempotency key)", unavailable))
 		} else {
-			addRetryHint(answer, unavailable.RetryAfter)
+			addRetryHint(apiErr, unavailable.RetryAfter)
 		}
-		return answer, true
+		return apiErr, true
 	case errors.As(err, &overloaded):
-		answer = connect.NewError(connect.CodeResourceExhausted, overloaded)
-		addRetryHint(answer, overloaded.RetryAfter)
-		return answer, true
+		apiErr = connect.NewError(connect.CodeResourceExhausted, overloaded)
+		addRetryHint(apiErr, overloaded.RetryAfter)
+		return apiErr, true
 	case errors.As(err, &refused):
-		if errors.As(refusalError(refused.Refusal), &answer) {
-			return answer, true
+		if errors.As(refusalError(refused.Refusal), &apiErr) {
+			return apiErr, true
 		}
 	case errors.Is(err, context.Canceled):
-		return connect.NewError(connect.CodeCanceled, errors.New("the caller went away")), true
+		return connect.NewError(connect.CodeCanceled, errors.New("the caller cancelled the request or disconnected")), true
 	case errors.Is(err, context.DeadlineExceeded):
 		return connect.NewError(connect.CodeDeadlineExceeded,
-			errors.New("the deadline passed; the outcome is unknown: retry with the same identity")), true
+			errors.New("the deadline passed; the outcome is unknown: retry with the same identity (id or idempotency key)")), true
 	}
 	return connect.NewError(connect.CodeInternal, errors.New("internal error")), false
 }
 
-// itemError is an error as the result of one item of a batch.
+// itemError converts an error to the result of one batch item.
 func itemError(err error) *carillonv1.ItemError {
-	answer, _ := callError(err)
-	item := &carillonv1.ItemError{Code: answer.Code().String(), Message: answer.Message()}
-	for _, detail := range answer.Details() {
+	apiErr, _ := callError(err)
+	item := &carillonv1.ItemError{Code: apiErr.Code().String(), Message: apiErr.Message()}
+	for _, detail := range apiErr.Details() {
 		value, err := detail.Value()
 		if err != nil {
 			panic(fmt.Sprintf("read own error detail: %v", err))

@@ -2,13 +2,15 @@ package rpc
 
 import (
 	"context"
+	"slices"
+	"strconv"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-func (s *server) getExecution(ctx context.Context, req *carillonv1.GetExecutionRequest) (*carillonv1.GetExecutionResponse, error) {
+func (s *executionService) getExecution(ctx context.Context, req *carillonv1.GetExecutionRequest) (*carillonv1.GetExecutionResponse, error) {
 	var v violations
 	id := v.execution("id", req.Id)
 	if err := v.err(); err != nil {
@@ -22,9 +24,9 @@ func (s *server) getExecution(ctx context.Context, req *carillonv1.GetExecutionR
 }
 
 // readExecution reads an execution with its result.
-func (s *server) readExecution(ctx context.Context, id fsm.Identity, text string, stale bool) (*carillonv1.Execution, error) {
+func (s *executionService) readExecution(ctx context.Context, id fsm.Identity, text string, stale bool) (*carillonv1.Execution, error) {
 	var found *carillonv1.Execution
-	err := s.backend.View(ctx, s.shardOf(id), stale, func(r fsm.Reader) error {
+	err := s.shards.View(ctx, s.shards.shardOfExecution(id), stale, func(r fsm.Reader) error {
 		found = nil
 		if e, _, ok := fsm.Find(r, text); ok {
 			found = executionOf(e, text, true)
@@ -37,7 +39,7 @@ func (s *server) readExecution(ctx context.Context, id fsm.Identity, text string
 	return found, err
 }
 
-func (s *server) cancelExecution(
+func (s *executionService) cancelExecution(
 	ctx context.Context, req *carillonv1.CancelExecutionRequest,
 ) (*carillonv1.CancelExecutionResponse, error) {
 	var v violations
@@ -46,10 +48,10 @@ func (s *server) cancelExecution(
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	shard := s.shardOf(id)
-	err := untilFound(func() error {
+	shard := s.shards.shardOfExecution(id)
+	err := retryIfMoved(func() error {
 		var hint []byte
-		err := s.backend.View(ctx, shard, false, func(r fsm.Reader) error {
+		err := s.shards.View(ctx, shard, false, func(r fsm.Reader) error {
 			_, key, ok := fsm.Find(r, req.Id)
 			if !ok {
 				return notFound("no execution %q", req.Id)
@@ -62,7 +64,7 @@ func (s *server) cancelExecution(
 		}
 		cmd := callOf(ctx).command()
 		cmd.CancelExecution = &storagev1.CancelExecution{ExecutionId: req.Id, Hint: hint, Reason: req.Reason}
-		items, err := s.proposeItems(ctx, shard, cmd, 1)
+		items, err := s.shards.proposeItems(ctx, shard, cmd, 1)
 		if err == nil && items[0].Refusal != nil {
 			err = &Refused{items[0].Refusal}
 		}
@@ -76,4 +78,63 @@ func (s *server) cancelExecution(
 		return nil, err
 	}
 	return &carillonv1.CancelExecutionResponse{Execution: found}, nil
+}
+
+func (s *executionService) listExecutions(
+	ctx context.Context, req *carillonv1.ListExecutionsRequest,
+) (*carillonv1.ListExecutionsResponse, error) {
+	var v violations
+	limit := v.pageSize(req.PageSize)
+	if req.Payloads {
+		limit = min(limit, maxPayloadPage)
+	}
+	v.optionalName("tenant", req.Tenant)
+	v.optionalName("job_id", req.JobId)
+	v.optionalName("queue", req.Queue)
+	if _, ok := carillonv1.ExecutionState_name[int32(req.State)]; !ok {
+		v.add("state", "is %d, which is not a valid state", req.State)
+	}
+	if _, ok := carillonv1.ExecutionKind_name[int32(req.Kind)]; !ok {
+		v.add("kind", "is %d, which is not a valid kind", req.Kind)
+	}
+	v.deadReason("dead_reason", req.DeadReason)
+	v.text("error_contains", req.ErrorContains, maxReasonBytes)
+	before := v.instant("dead_before", req.DeadBefore, s.clock.NowMS())
+	if err := v.err(); err != nil {
+		return nil, err
+	}
+	filter := fsm.ExecutionFilter{
+		Tenant: req.Tenant, JobID: req.JobId, Queue: req.Queue, State: storagev1.ExecutionState(req.State),
+		Kind: storagev1.ExecutionKind(req.Kind), Reason: storagev1.DeadReason(req.DeadReason),
+		DeadBeforeMS: before, ErrorContains: req.ErrorContains,
+	}
+	if filter.Tenant == "" {
+		filter.Tenant = defaultName
+	}
+	shards := s.shards.Shards()
+	if filter.JobID != "" {
+		shards = []uint32{s.shards.ShardOf(filter.Tenant, filter.JobID)}
+	}
+	list := listing[*carillonv1.Execution]{
+		id: listID("executions", filter.Tenant, filter.JobID, filter.Queue, strconv.Itoa(int(filter.State)),
+			strconv.Itoa(int(filter.Kind)), strconv.Itoa(int(filter.Reason)), strconv.FormatInt(before, 10), filter.ErrorContains),
+		shards: slices.Clone(shards), stale: req.Stale, limit: limit,
+		read: func(r fsm.Reader, cursor []byte, limit int) shardPage[*carillonv1.Execution] {
+			found, next := fsm.ListExecutions(r, filter, cursor, limit, maxRowsPerPage)
+			page := shardPage[*carillonv1.Execution]{next: next}
+			for _, e := range found {
+				shown := executionOf(e, fsm.ExecutionID(e), false)
+				if req.Payloads {
+					shown.Payload, _ = fsm.Payload(r, e.Tenant, e.JobId, e.Incarnation, e.Template)
+				}
+				page.items = append(page.items, shown)
+			}
+			return page
+		},
+	}
+	executions, next, err := list.page(ctx, s.shards, req.PageToken)
+	if err != nil {
+		return nil, err
+	}
+	return &carillonv1.ListExecutionsResponse{Executions: executions, NextPageToken: next}, nil
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 	"sync"
 	"testing"
@@ -217,19 +218,19 @@ func (b *fakeBackend) Release(leases []*storagev1.Execution) {
 
 // put replaces settings as the control plane does.
 func put[S interface{ GetVersion() uint64 }](all map[string]S, name string, expected uint64, s S, stamp func(version uint64) S) (S, error) {
-	standing, ok := all[name]
+	current, ok := all[name]
 	var none S
 	switch {
 	case ok && expected == 0:
 		return none, &Refused{&fsm.Refusal{Code: fsm.AlreadyExists, Message: name + " exists"}}
 	case !ok && expected != 0:
 		return none, &Refused{&fsm.Refusal{Code: fsm.NotFound, Message: name + " is unknown"}}
-	case ok && expected != AnyVersion && expected != standing.GetVersion():
-		return none, &Refused{&fsm.Refusal{Code: fsm.Aborted, Message: "stale version", Version: standing.GetVersion()}}
+	case ok && expected != AnyVersion && expected != current.GetVersion():
+		return none, &Refused{&fsm.Refusal{Code: fsm.Aborted, Message: "stale version", Version: current.GetVersion()}}
 	}
 	version := uint64(1)
 	if ok {
-		version = standing.GetVersion() + 1
+		version = current.GetVersion() + 1
 	}
 	all[name] = stamp(version)
 	return all[name], nil
@@ -260,12 +261,12 @@ func (b *fakeBackend) Queues(context.Context) ([]*storagev1.QueueSettings, error
 }
 
 func (b *fakeBackend) DeleteQueue(_ context.Context, name string, expected uint64) error {
-	standing := b.queues[name]
+	current := b.queues[name]
 	switch {
-	case standing == nil:
+	case current == nil:
 		return &Refused{&fsm.Refusal{Code: fsm.NotFound, Message: "no queue " + name}}
-	case expected != AnyVersion && expected != standing.Version:
-		return &Refused{&fsm.Refusal{Code: fsm.Aborted, Message: "stale version", Version: standing.Version}}
+	case expected != AnyVersion && expected != current.Version:
+		return &Refused{&fsm.Refusal{Code: fsm.Aborted, Message: "stale version", Version: current.Version}}
 	}
 	delete(b.queues, name)
 	return nil
@@ -321,11 +322,11 @@ func (b *fakeBackend) PauseRules(context.Context) ([]*storagev1.PauseRule, error
 }
 
 func (b *fakeBackend) DeleteTenant(ctx context.Context, name string, expected uint64) (TaskProgress, error) {
-	standing, err := b.Tenant(ctx, name)
+	current, err := b.Tenant(ctx, name)
 	if err != nil {
 		return TaskProgress{}, err
 	}
-	marked := standing.CloneVT()
+	marked := current.CloneVT()
 	marked.Deleting = true
 	if _, err := b.PutTenant(ctx, marked, expected); err != nil {
 		return TaskProgress{}, err
@@ -445,11 +446,30 @@ func (m memoryState) rows(kind byte) (values [][]byte) {
 }
 
 // newTestServer is the handlers without a transport.
-func newTestServer(t *testing.T, b *fakeBackend) *server {
+func newTestServer(t *testing.T, b *fakeBackend) *testServer {
 	t.Helper()
 	h, err := NewHandler(b, Options{Logger: testLogger(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return h.(*server)
+	return withHandlers(h)
+}
+
+// testServer is a server on which tests can call the handlers of all services directly.
+type testServer struct {
+	*server
+	*jobService
+	*scheduleService
+	*workerService
+	*executionService
+	*queueService
+	*tenantService
+	*pauseService
+	*clusterService
+}
+
+func withHandlers(h http.Handler) *testServer {
+	s := h.(*server)
+	api := s.services
+	return &testServer{s, api.jobs, api.schedules, api.workers, api.executions, api.queues, api.tenants, api.pauses, api.cluster}
 }

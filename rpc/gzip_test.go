@@ -15,7 +15,7 @@ import (
 const healthCheck = "/grpc.health.v1.Health/Check"
 
 // callRaw sends body over HTTP/2 and returns all text of the response, including headers and trailers.
-func callRaw(s *server, path, kind, encoding string, body io.Reader) string {
+func callRaw(s *testServer, path, kind, encoding string, body io.Reader) string {
 	r, w := httptest.NewRequest("POST", path, body), httptest.NewRecorder()
 	r.ProtoMajor = 2
 	r.Header.Set("Content-Type", kind)

@@ -10,13 +10,12 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// idDigits may stand in ids and are safe wherever a person may have to put one.
+// idDigits is the alphabet of generated ids. It needs no escaping in URLs, shells or file names.
 const idDigits = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 
-// spell writes 16 random bytes as an id: 16 digits, 95 bits. Ids stand in the keys of every row, so that their length is
-// what a job costs on disk; the chance that two of a billion jobs get the same one is below 10^-10, and then the second
-// is refused.
-func spell(b [16]byte) string {
+// encodeID encodes 16 random bytes as 16 base-62 digits, or 95 bits. Ids appear in the key of every row, so short ids save
+// disk space. The chance of any collision among a billion jobs is below 10^-10, and the second job would be rejected.
+func encodeID(b [16]byte) string {
 	var id [16]byte
 	for half := range 2 {
 		n := binary.BigEndian.Uint64(b[8*half:])
@@ -28,16 +27,16 @@ func spell(b [16]byte) string {
 	return string(id[:])
 }
 
-// newID makes an id of 128 random bits.
+// newID returns a random id.
 func newID() string {
 	var b [16]byte
 	// Read never fails: it crashes the process if the system has no randomness.
 	_, _ = rand.Read(b[:])
-	return spell(b)
+	return encodeID(b)
 }
 
-// deriveID computes an id from a domain and the parts that identify it. Parts are length-prefixed, so that no two lists
-// of parts encode alike. The result is a promise: retries meet the same job only as long as it does not change.
+// deriveID computes an id from a domain and identifying parts. The parts are length-prefixed so that the encoding is
+// unambiguous. The result must never change between versions, or a retry would create a second job.
 func deriveID(domain string, parts ...string) string {
 	var buf [512]byte
 	b := appendPart(buf[:0], "carillon/"+domain+"/1")
@@ -45,7 +44,7 @@ func deriveID(domain string, parts ...string) string {
 		b = appendPart(b, part)
 	}
 	sum := sha256.Sum256(b)
-	return spell([16]byte(sum[:16]))
+	return encodeID([16]byte(sum[:16]))
 }
 
 func appendPart(b []byte, part string) []byte {
@@ -60,8 +59,8 @@ func jobIDFromBatch(tenant, requestID string, index int) string {
 	return deriveID("job-batch", tenant, requestID, strconv.Itoa(index))
 }
 
-// discriminatorFromKey tells one trigger of a job from the others. It becomes part of the execution id, so that a key
-// with characters that may not stand there is replaced by its hash.
+// discriminatorFromKey returns the value that distinguishes one trigger of a job from the others. It becomes part of the
+// execution id, so a key with characters that ids do not allow is replaced by its hash.
 func discriminatorFromKey(key string) string {
 	for i := range len(key) {
 		if !isName(key[i]) {
@@ -77,8 +76,8 @@ type marshaler interface {
 	MarshalToSizedBufferVT([]byte) (int, error)
 }
 
-// hashOf is what tells a retry from another request under the same identity: 16 bytes over the request as it was
-// validated, with defaults filled in, so that an explicit default equals an omitted one.
+// hashOf returns the 16-byte hash that distinguishes a retry from a different request with the same identity. It covers the
+// validated request with defaults filled in, so an explicit default equals an omitted one.
 func hashOf(domain string, m marshaler) []byte {
 	prefix, size := "carillon/"+domain+"/1\x00", m.SizeVT()
 	b := append(make([]byte, 0, len(prefix)+size), prefix...)[:len(prefix)+size]
@@ -93,8 +92,8 @@ func hashOf(domain string, m marshaler) []byte {
 // request under the same id.
 const createHashBytes = 8
 
-// hashCreate hashes a create whose hash is not set yet. The headers of the trace in which it was made are no part of it: who
-// creates a job again does so within another one.
+// hashCreate hashes a create whose Hash is not set yet. Trace headers are excluded, because a retry may belong to another
+// trace.
 func hashCreate(c *storagev1.CreateJob) []byte {
 	if headers := c.Template.GetHeaders(); slices.ContainsFunc(headers, isTraceHeader) {
 		c.Template.Headers = withoutTrace(headers)
@@ -112,7 +111,7 @@ func withoutTrace(headers []*storagev1.KeyValue) []*storagev1.KeyValue {
 	return slices.DeleteFunc(slices.Clone(headers), isTraceHeader)
 }
 
-// keyInID stands for the hash of a key that the job's id is derived from.
+// keyInID is the key hash of a job whose id was derived from its idempotency key.
 const keyInID = 1
 
 // hashKey is the hash of an idempotency key that came with an id: never 0, never keyInID.
@@ -121,8 +120,8 @@ func hashKey(key string) uint64 {
 	return binary.BigEndian.Uint64(sum[:8]) | 2
 }
 
-// hashUpdate hashes what an update changes. The key is its identity and expected_version its precondition: neither is
-// part of what it asks for.
+// hashUpdate hashes the changes in an update. It excludes the idempotency key and the expected version, which are the
+// request's identity and precondition.
 func hashUpdate(u *storagev1.UpdateJob) []byte {
 	body := u.CloneVT()
 	body.IdempotencyKey, body.ExpectedVersion, body.Hash = "", 0, nil

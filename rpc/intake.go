@@ -12,7 +12,7 @@ import (
 // envelopeBytes is the prefix of a gRPC or gRPC-web message.
 const envelopeBytes = 5
 
-var errNoRoom = &Overloaded{Reason: "the node has no memory left for more requests", RetryAfter: time.Second}
+var errNoMemory = &Overloaded{Reason: "the node has no memory left for more requests", RetryAfter: time.Second}
 
 // intake is a request's body. It limits the body's size and charges what arrives to the node's budget. Like any body it is
 // not safe for concurrent use.
@@ -28,7 +28,7 @@ type intake struct {
 	arrived    int64
 }
 
-// open makes in the body of r. Until expect is called its limit is that of health checks and reflection.
+// open installs in as the body of r. Until expect is called, the size limit for health checks and reflection applies.
 func (in *intake) open(b *budget, t *httpserver.Transfer, r *http.Request) {
 	*in = intake{
 		body: t, budget: b, charge: charge{caller: t}, maxBytes: maxOtherBytes,
@@ -37,7 +37,7 @@ func (in *intake) open(b *budget, t *httpserver.Transfer, r *http.Request) {
 	r.Body = in
 }
 
-// expect says which method's message the body is, before it is read.
+// expect applies the limits of method m. It must be called before the body is read.
 func (in *intake) expect(m *method) { in.maxBytes, in.report = int64(m.maxBytes), m.report }
 
 // isCompressed checks the headers in which Connect and gRPC name a request's compression.
@@ -58,9 +58,9 @@ func (in *intake) Read(p []byte) (int, error) {
 	n, err := in.body.Read(p)
 	switch {
 	case errors.Is(err, httpserver.ErrTooSlow):
-		return 0, asAnswer(&Unavailable{Reason: err.Error(), RetryAfter: time.Second})
+		return 0, asAPIError(&Unavailable{Reason: err.Error(), RetryAfter: time.Second})
 	case errors.Is(err, httpserver.ErrInterrupted):
-		return 0, asAnswer(errNoRoom)
+		return 0, asAPIError(errNoMemory)
 	case n == 0:
 		return 0, err
 	}
@@ -70,7 +70,7 @@ func (in *intake) Read(p []byte) (int, error) {
 		size += min(in.arrived*maxGzipRatio, in.maxBytes)
 	}
 	if !in.budget.resize(&in.charge, size, in.tier(size)) {
-		return 0, asAnswer(errNoRoom)
+		return 0, asAPIError(errNoMemory)
 	}
 	return n, err
 }
@@ -103,8 +103,8 @@ func (in *intake) release() {
 	}
 }
 
-// asAnswer maps an error to the API's form, which Connect passes on to the caller unchanged.
-func asAnswer(err error) error {
-	answer, _ := callError(err)
-	return answer
+// asAPIError maps an error to the API's form, which Connect passes on to the caller unchanged.
+func asAPIError(err error) error {
+	apiErr, _ := callError(err)
+	return apiErr
 }

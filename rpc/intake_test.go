@@ -58,7 +58,7 @@ func (w pipeWriter) Write(p []byte) (int, error) {
 
 // stall starts a request that announces 32 MiB, sends part, and then sends nothing. It runs inside a synctest bubble. The
 // recorder may be read when calls have ended.
-func stall(s *server, calls *sync.WaitGroup, path, encoding string, part []byte) *httptest.ResponseRecorder {
+func stall(s *testServer, calls *sync.WaitGroup, path, encoding string, part []byte) *httptest.ResponseRecorder {
 	conn, _ := net.Pipe()
 	r := httptest.NewRequest("POST", path, io.MultiReader(bytes.NewReader(part), conn))
 	r.ContentLength = maxBatchBytes
@@ -70,7 +70,7 @@ func stall(s *server, calls *sync.WaitGroup, path, encoding string, part []byte)
 	return w.ResponseRecorder
 }
 
-func postJSON(s *server, path, body string) *httptest.ResponseRecorder {
+func postJSON(s *testServer, path, body string) *httptest.ResponseRecorder {
 	r, w := httptest.NewRequest("POST", path, strings.NewReader(body)), httptest.NewRecorder()
 	r.Header.Set("Content-Type", "application/json")
 	s.ServeHTTP(w, r)
@@ -111,7 +111,7 @@ var reportRoutes = []string{
 }
 
 // An empty report that is admitted gets as far as validation, which answers 400.
-func wantReportsAdmitted(t *testing.T, s *server) {
+func wantReportsAdmitted(t *testing.T, s *testServer) {
 	t.Helper()
 	for _, path := range reportRoutes {
 		if w := postJSON(s, path, "{}"); w.Code != 400 {
@@ -126,7 +126,7 @@ type busy struct{}
 func (busy) Interrupt(time.Duration) bool { return false }
 
 // occupy fills the budget up to total bytes, and returns the function that undoes it.
-func occupy(s *server, total int64) (free func()) {
+func occupy(s *testServer, total int64) (free func()) {
 	c := &charge{caller: busy{}}
 	s.inflight.resize(c, total-s.inflight.used, smallReport)
 	return func() { s.inflight.resize(c, 0, ordinary) }
@@ -150,14 +150,14 @@ func TestHeartbeatsAndCompletionsHaveAReserve(t *testing.T) {
 
 // Callers that stall on the reserved routes themselves, in sending or in reading, lose their memory to a worker at once.
 func TestHeartbeatsDisplaceStalledCallers(t *testing.T) {
-	for name, hold := range map[string]func(*server, *sync.WaitGroup){
-		"sender": func(s *server, calls *sync.WaitGroup) {
+	for name, hold := range map[string]func(*testServer, *sync.WaitGroup){
+		"sender": func(s *testServer, calls *sync.WaitGroup) {
 			stall(s, calls, "/v1/workers/heartbeat", "", make([]byte, 1000))
 		},
-		"compressing sender": func(s *server, calls *sync.WaitGroup) {
+		"compressing sender": func(s *testServer, calls *sync.WaitGroup) {
 			stall(s, calls, carillonv1connect.WorkerServiceCompleteProcedure, "gzip", []byte{0x1f})
 		},
-		"reader": func(s *server, calls *sync.WaitGroup) {
+		"reader": func(s *testServer, calls *sync.WaitGroup) {
 			conn, _ := net.Pipe()
 			r := httptest.NewRequest("POST", "/v1/workers/heartbeat", bytes.NewReader(make([]byte, 1000)))
 			calls.Go(func() { s.ServeHTTP(pipeWriter{httptest.NewRecorder(), conn, true}, r) })
@@ -290,7 +290,7 @@ func TestPartsAreBounded(t *testing.T) {
 		"rest":    post("/v1/jobs:batchCreate", "application/json", "", objects),
 		"quoting": post("/v1/jobs:batchCreate", "application/json", "", append([]byte(`{"request_id":"\\\"",`), objects[1:]...)),
 	} {
-		if w.Code != 400 || !strings.Contains(w.Body.String(), "more than 200000 messages") {
+		if w.Code != 400 || !strings.Contains(w.Body.String(), "more than 200000 nested messages") {
 			t.Errorf("%s: %d %.200s", name, w.Code, w.Body)
 		}
 	}
@@ -315,7 +315,7 @@ func TestGoneCallersProposeNoMore(t *testing.T) {
 	}
 	proposed := 0
 	failed := map[int]error{}
-	s.proposeChunks(ctx, all, func(*chunk) *storagev1.Command {
+	s.jobService.shards.proposeChunks(ctx, all, func(*chunk) *storagev1.Command {
 		if proposed++; proposed == maxProposalsPerShard {
 			cancel()
 		}

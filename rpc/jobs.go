@@ -23,7 +23,7 @@ func (v *violations) job(id, tenant string) jobRef {
 	return jobRef{tenant: tenant, id: id}
 }
 
-func (s *server) getJob(ctx context.Context, req *carillonv1.GetJobRequest) (*carillonv1.GetJobResponse, error) {
+func (s *jobService) getJob(ctx context.Context, req *carillonv1.GetJobRequest) (*carillonv1.GetJobResponse, error) {
 	var v violations
 	ref := v.job(req.Id, req.Tenant)
 	if err := v.err(); err != nil {
@@ -31,7 +31,7 @@ func (s *server) getJob(ctx context.Context, req *carillonv1.GetJobRequest) (*ca
 	}
 	var found *carillonv1.Job
 	var row *storagev1.Job
-	err := s.backend.View(ctx, s.backend.ShardOf(ref.tenant, ref.id), req.Stale, func(r fsm.Reader) error {
+	err := s.shards.View(ctx, s.shards.ShardOf(ref.tenant, ref.id), req.Stale, func(r fsm.Reader) error {
 		found = nil
 		view, ok := fsm.GetJob(r, ref.tenant, ref.id)
 		if !ok || view.State == storagev1.JobState_JOB_STATE_DELETED {
@@ -40,7 +40,7 @@ func (s *server) getJob(ctx context.Context, req *carillonv1.GetJobRequest) (*ca
 		found, row = jobOf(&view), view.Job
 		found.Payload = view.Payload
 		found.StoppedBy = stoppedBy(fsm.NewStops(r, ref.tenant), &view)
-		found.LastRun = lastRunOf(s.calendar, r, &view)
+		found.LastRun = lastRunOf(s.eval.calendar, r, &view)
 		return nil
 	})
 	switch {
@@ -49,11 +49,11 @@ func (s *server) getJob(ctx context.Context, req *carillonv1.GetJobRequest) (*ca
 	case found == nil:
 		return nil, notFound("no job %q in tenant %q", ref.id, ref.tenant)
 	}
-	showTimes(s.calendar, found, row)
+	showTimes(s.eval.calendar, found, row)
 	return &carillonv1.GetJobResponse{Job: found}, nil
 }
 
-// stoppedBy names the pauses that stop a job which its own state does not stop for good.
+// stoppedBy lists the queue, tenant and rule pauses that apply to a job. It returns nil for an exhausted or deleted job.
 func stoppedBy(stops *fsm.Stops, view *fsm.JobView) []string {
 	if view.State != storagev1.JobState_JOB_STATE_ACTIVE && view.State != storagev1.JobState_JOB_STATE_PAUSED {
 		return nil
@@ -71,12 +71,12 @@ func lastRunOf(cal *schedule.Calendar, r fsm.Reader, view *fsm.JobView) *carillo
 	}
 	e := executionOf(last, fsm.ExecutionID(last), false)
 	return &carillonv1.LastRun{
-		Time: e.NominalTime, Local: localOf(zoneOf(cal, view.Job.Schedule), last.NominalMs), State: e.State, Verdict: verdictWith(last),
+		Time: e.NominalTime, Local: localOf(zoneOf(cal, view.Job.Schedule), last.NominalMs), State: e.State, Verdict: verdictOfExecution(last),
 		ExecutionId: e.Id, StartTime: e.StartTime, FinishTime: e.FinishTime, Error: e.Error,
 	}
 }
 
-func (s *server) updateJob(ctx context.Context, req *carillonv1.UpdateJobRequest) (*carillonv1.UpdateJobResponse, error) {
+func (s *jobService) updateJob(ctx context.Context, req *carillonv1.UpdateJobRequest) (*carillonv1.UpdateJobResponse, error) {
 	var v violations
 	ref := v.job(req.Id, req.Tenant)
 	v.key("idempotency_key", req.IdempotencyKey)
@@ -90,7 +90,7 @@ func (s *server) updateJob(ctx context.Context, req *carillonv1.UpdateJobRequest
 		return err
 	})
 	if refused := (*Refused)(nil); errors.As(err, &refused) {
-		return nil, &Refused{ofJob(refused.Refusal)}
+		return nil, &Refused{withJobPrefix(refused.Refusal)}
 	}
 	if err != nil {
 		return nil, err
@@ -99,10 +99,10 @@ func (s *server) updateJob(ctx context.Context, req *carillonv1.UpdateJobRequest
 }
 
 // updateOf validates and translates an update, with the horizon of its schedule.
-func (s *server) updateOf(
+func (s *jobService) updateOf(
 	ctx context.Context, v *violations, ref jobRef, req *carillonv1.UpdateJobRequest,
 ) (*storagev1.UpdateJob, error) {
-	done, err := s.turns.takeFor(ctx, req.GetJob().GetSchedule())
+	done, err := s.eval.slots.takeFor(ctx, req.GetJob().GetSchedule())
 	if err != nil {
 		return nil, err
 	}
@@ -117,23 +117,24 @@ func (s *server) updateOf(
 		setOffset(update.Schedule, ref.id)
 	}
 	update.Hash = hashUpdate(update)
-	now := s.backend.NowMS()
-	if err := s.tooOften(update.Schedule, now); err != nil {
+	now := s.clock.NowMS()
+	if err := s.eval.checkFrequency(update.Schedule, now); err != nil {
 		return nil, err
 	}
-	update.Horizon, update.HorizonFromMs = horizonOf(s.calendar, update.Schedule, now)
+	update.Horizon, update.HorizonFromMs = horizonOf(s.eval.calendar, update.Schedule, now)
 	return update, nil
 }
 
-func (s *server) pauseJob(ctx context.Context, req *carillonv1.PauseJobRequest) (*carillonv1.PauseJobResponse, error) {
+func (s *jobService) pauseJob(ctx context.Context, req *carillonv1.PauseJobRequest) (*carillonv1.PauseJobResponse, error) {
 	var v violations
 	ref := v.job(req.Id, req.Tenant)
 	v.key("idempotency_key", req.IdempotencyKey)
 	v.text("reason", req.Reason, maxReasonBytes)
 	v.text("paused_by", req.PausedBy, maxByBytes)
 	pause := &storagev1.Pause{
-		// Whether it has passed is the state machine's to say: the retry of a pause that is over gets the first answer.
-		By: req.PausedBy, UntilMs: v.instant("until", req.Until, s.backend.NowMS()),
+		// The state machine checks whether until is in the past, so that a retry after the pause has ended still gets the
+		// original result.
+		By: req.PausedBy, UntilMs: v.instant("until", req.Until, s.clock.NowMS()),
 		Resume: v.resumeRule("resume_rule", req.ResumeRule),
 	}
 	if err := v.err(); err != nil {
@@ -150,7 +151,7 @@ func (s *server) pauseJob(ctx context.Context, req *carillonv1.PauseJobRequest) 
 	return &carillonv1.PauseJobResponse{Job: job}, nil
 }
 
-func (s *server) resumeJob(ctx context.Context, req *carillonv1.ResumeJobRequest) (*carillonv1.ResumeJobResponse, error) {
+func (s *jobService) resumeJob(ctx context.Context, req *carillonv1.ResumeJobRequest) (*carillonv1.ResumeJobResponse, error) {
 	var v violations
 	ref := v.job(req.Id, req.Tenant)
 	v.key("idempotency_key", req.IdempotencyKey)
@@ -164,9 +165,9 @@ func (s *server) resumeJob(ctx context.Context, req *carillonv1.ResumeJobRequest
 	if rule != storagev1.CatchUp_CATCH_UP_UNSPECIFIED {
 		update.Fields, update.Pause = append(update.Fields, "pause"), &storagev1.Pause{Resume: rule}
 	}
-	// What else stops the job is read first: a resume that was accepted has its answer.
+	// Read the other pauses first, so that a failed read cannot turn an accepted resume into an error.
 	var stopped []string
-	err := s.backend.View(ctx, s.backend.ShardOf(ref.tenant, ref.id), false, func(r fsm.Reader) error {
+	err := s.shards.View(ctx, s.shards.ShardOf(ref.tenant, ref.id), false, func(r fsm.Reader) error {
 		stopped = nil
 		if view, ok := fsm.GetJob(r, ref.tenant, ref.id); ok {
 			stopped = stoppedBy(fsm.NewStops(r, ref.tenant), &view)
@@ -184,9 +185,9 @@ func (s *server) resumeJob(ctx context.Context, req *carillonv1.ResumeJobRequest
 	return &carillonv1.ResumeJobResponse{Job: job}, nil
 }
 
-// proposeUpdate gives an update its identity and proposes it. A key counts for its method: the state machine knows one
-// kind of update only.
-func (s *server) proposeUpdate(
+// proposeUpdate sets an update's hash and idempotency key and proposes it. The key is prefixed with the method, because
+// update, pause and resume are all the same command to the state machine.
+func (s *jobService) proposeUpdate(
 	ctx context.Context, ref jobRef, update *storagev1.UpdateJob, method, key string,
 ) (*carillonv1.Job, error) {
 	update.Tenant, update.JobId = ref.tenant, ref.id
@@ -198,30 +199,30 @@ func (s *server) proposeUpdate(
 	}
 	cmd := callOf(ctx).command()
 	cmd.UpdateJob = update
-	result, err := s.propose(ctx, s.backend.ShardOf(ref.tenant, ref.id), cmd)
+	result, err := s.shards.propose(ctx, s.shards.ShardOf(ref.tenant, ref.id), cmd)
 	if err != nil {
 		return nil, err
 	}
-	return jobOfResult(s.calendar, ref, &result), nil
+	return jobOfResult(s.eval.calendar, ref, &result), nil
 }
 
-func (s *server) deleteJob(ctx context.Context, req *carillonv1.DeleteJobRequest) (*carillonv1.DeleteJobResponse, error) {
+func (s *jobService) deleteJob(ctx context.Context, req *carillonv1.DeleteJobRequest) (*carillonv1.DeleteJobResponse, error) {
 	var v violations
 	ref := v.job(req.Id, req.Tenant)
 	v.key("idempotency_key", req.IdempotencyKey)
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	shard := s.backend.ShardOf(ref.tenant, ref.id)
+	shard := s.shards.ShardOf(ref.tenant, ref.id)
 	remove := &storagev1.DeleteJob{
 		Tenant: ref.tenant, JobId: ref.id, IdempotencyKey: req.IdempotencyKey, ExpectedVersion: req.ExpectedVersion,
 	}
 	remove.Hash = hashOf("delete", &storagev1.DeleteJob{Tenant: ref.tenant, JobId: ref.id})
 	var result fsm.Result
-	err := untilFound(func() error {
-		err := s.backend.View(ctx, shard, false, func(r fsm.Reader) error {
+	err := retryIfMoved(func() error {
+		err := s.shards.View(ctx, shard, false, func(r fsm.Reader) error {
 			remove = remove.CloneVT()
-			// What is beyond the limit is cancelled by the job's marker when it is next touched.
+			// Executions beyond the limit are cancelled lazily, when they are next touched and the job's tombstone is found.
 			remove.Hints, _ = fsm.LiveExecutionKeys(r, ref.tenant, ref.id, fsm.MaxBatch)
 			return nil
 		})
@@ -230,17 +231,17 @@ func (s *server) deleteJob(ctx context.Context, req *carillonv1.DeleteJobRequest
 		}
 		cmd := callOf(ctx).command()
 		cmd.DeleteJob = remove
-		result, err = s.propose(ctx, shard, cmd)
+		result, err = s.shards.propose(ctx, shard, cmd)
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &carillonv1.DeleteJobResponse{Job: jobOfResult(s.calendar, ref, &result)}, nil
+	return &carillonv1.DeleteJobResponse{Job: jobOfResult(s.eval.calendar, ref, &result)}, nil
 }
 
-// untilFound tries again, at most maxTries times, when what was found for the command has moved on.
-func untilFound(try func() error) error {
+// retryIfMoved calls try up to maxTries times, for as long as it fails because a row changed between lookup and proposal.
+func retryIfMoved(try func() error) error {
 	var err error
 	for range maxTries {
 		if err = try(); !refusedWith(err, fsm.Moved) {
@@ -250,7 +251,7 @@ func untilFound(try func() error) error {
 	return err
 }
 
-func (s *server) triggerJob(ctx context.Context, req *carillonv1.TriggerJobRequest) (*carillonv1.TriggerJobResponse, error) {
+func (s *jobService) triggerJob(ctx context.Context, req *carillonv1.TriggerJobRequest) (*carillonv1.TriggerJobResponse, error) {
 	var v violations
 	ref := v.job(req.Id, req.Tenant)
 	v.key("idempotency_key", req.IdempotencyKey)
@@ -262,17 +263,17 @@ func (s *server) triggerJob(ctx context.Context, req *carillonv1.TriggerJobReque
 		trigger.Discriminator = newID()
 	}
 	trigger.Hash = hashOf("trigger", trigger)
-	shard := s.backend.ShardOf(ref.tenant, ref.id)
-	if err := s.backend.Admit(shard, "", triggerPriority); err != nil {
+	shard := s.shards.ShardOf(ref.tenant, ref.id)
+	if err := s.admitter.Admit(shard, "", triggerPriority); err != nil {
 		return nil, err
 	}
 	var done func(made bool)
-	trigger.OverQuota, done = s.backend.TakeQuota(ctx, quotaPatience, shard, ref.tenant, fsm.Usage{ReadyExecutions: 1})
+	trigger.OverQuota, done = s.admitter.TakeQuota(ctx, quotaTimeout, shard, ref.tenant, fsm.Usage{ReadyExecutions: 1})
 	cmd := callOf(ctx).command()
 	cmd.TriggerJob = trigger
-	result, err := s.propose(ctx, shard, cmd)
+	result, err := s.shards.propose(ctx, shard, cmd)
 	isRetry := len(result.Items) > 0 && result.Items[0].Duplicate
-	done(madeNew(fsm.Item{Duplicate: isRetry}, err))
+	done(mayHaveCreated(fsm.Item{Duplicate: isRetry}, err))
 	if err != nil {
 		return nil, err
 	}

@@ -11,13 +11,14 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// protojson says where it stopped, `(line 1:24)` in characters from 1, but not of every error in which field.
-var jsonErrorPlace = regexp.MustCompile(`\(line (\d+):(\d+)\)`)
+// jsonErrorPosition matches the position in a protojson error, such as "(line 1:24)", counted in characters from 1. The
+// error does not always name the field, so this file derives the field from the position.
+var jsonErrorPosition = regexp.MustCompile(`\(line (\d+):(\d+)\)`)
 
-// maxPathSteps bounds the path of an error: nesting is bounded by nothing else.
+// maxPathSteps limits the length of the path in an error, since nothing else limits the nesting of a document.
 const maxPathSteps = 16
 
-// jsonStep is an object or a list that is open at some place of a document.
+// jsonStep is an object or list that encloses a position in a document.
 type jsonStep struct {
 	list  bool
 	index int    // of the list's element, from 0; -1 before the first
@@ -25,28 +26,28 @@ type jsonStep struct {
 	value bool   // a name was read and its value comes next
 }
 
-// jsonPlace is where reading stopped: what was open there and, if it is a member's or an element's value, that.
-type jsonPlace struct {
+// jsonPosition is where decoding stopped: the enclosing objects and lists, and the value there, if any.
+type jsonPosition struct {
 	open []jsonStep
-	// value is the token it begins with; nil: it stopped at a name, at a bracket that closes, or broke off.
+	// value is the value's first token. It is nil if decoding stopped at a name, a closing bracket or the end of the input.
 	value json.Token
 }
 
-// errorPlace is where a protojson error about data stopped.
-func errorPlace(data []byte, text string) jsonPlace {
-	match := jsonErrorPlace.FindStringSubmatch(text)
+// errorPosition is where a protojson error about data stopped.
+func errorPosition(data []byte, text string) jsonPosition {
+	match := jsonErrorPosition.FindStringSubmatch(text)
 	if match == nil {
-		return placeAt(data, len(data)) // it breaks off
+		return positionAt(data, len(data)) // the input is truncated
 	}
 	line, lineErr := strconv.Atoi(match[1])
 	column, columnErr := strconv.Atoi(match[2])
 	if lineErr != nil || columnErr != nil {
-		return jsonPlace{}
+		return jsonPosition{}
 	}
-	return placeAt(data, offsetOf(data, line, column))
+	return positionAt(data, offsetOf(data, line, column))
 }
 
-// offsetOf is the byte at which a line and column stand; the end if there is no such place.
+// offsetOf returns the byte offset of a line and column, or len(data) if they are out of range.
 func offsetOf(data []byte, line, column int) int {
 	offset := 0
 	for ; line > 1; line-- {
@@ -63,21 +64,21 @@ func offsetOf(data []byte, line, column int) int {
 	return offset
 }
 
-// placeAt is what is open around the token at offset, or around the place where the document breaks off before that.
-func placeAt(data []byte, offset int) jsonPlace {
+// positionAt returns the position of the token at offset, or of the first syntax error before it.
+func positionAt(data []byte, offset int) jsonPosition {
 	var open []jsonStep
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.UseNumber()
 	for {
 		token, err := d.Token()
 		if err != nil {
-			return jsonPlace{open: open}
+			return jsonPosition{open: open}
 		}
 		delim, isDelim := token.(json.Delim)
 		reached := d.InputOffset() > int64(offset)
 		if closes := isDelim && (delim == '}' || delim == ']'); closes {
 			if reached {
-				return jsonPlace{open: open}
+				return jsonPosition{open: open}
 			}
 			open = open[:len(open)-1]
 			continue
@@ -89,7 +90,7 @@ func placeAt(data []byte, offset int) jsonPlace {
 			case !top.value:
 				top.name, top.value = token.(string), true
 				if reached {
-					return jsonPlace{open: open}
+					return jsonPosition{open: open}
 				}
 				continue
 			default:
@@ -97,7 +98,7 @@ func placeAt(data []byte, offset int) jsonPlace {
 			}
 		}
 		if reached {
-			return jsonPlace{open: open, value: token}
+			return jsonPosition{open: open, value: token}
 		}
 		if isDelim {
 			open = append(open, jsonStep{list: delim == '[', index: -1})
@@ -105,51 +106,51 @@ func placeAt(data []byte, offset int) jsonPlace {
 	}
 }
 
-// schemaPlace is a place as the schema knows it.
-type schemaPlace struct {
-	// path of the field, with the schema's names for what the schema knows.
+// schemaPosition is a jsonPosition resolved against the message's schema.
+type schemaPosition struct {
+	// path is the field's path, using proto names for known fields.
 	path string
-	// in is the message that the last name of path stands in; nil if the schema does not know it.
+	// in is the message that contains the last name in path, or nil if that message is unknown.
 	in protoreflect.MessageDescriptor
-	// field is what that name stands for; nil if in has no such field.
+	// field is the descriptor of that name, or nil if in has no such field.
 	field protoreflect.FieldDescriptor
-	// element: the place is an element of field, a list or map, and not field as a whole.
+	// element reports that the position is an element of the list or map field rather than the whole field.
 	element bool
 }
 
-// schemaPlaceOf follows what is open through the schema.
-func schemaPlaceOf(md protoreflect.MessageDescriptor, open []jsonStep) schemaPlace {
-	place := schemaPlace{in: md}
+// schemaPositionOf resolves the enclosing objects and lists against the schema md.
+func schemaPositionOf(md protoreflect.MessageDescriptor, open []jsonStep) schemaPosition {
+	pos := schemaPosition{in: md}
 	var b strings.Builder
 	for _, step := range open[:min(len(open), maxPathSteps)] {
 		switch {
 		case step.list && step.index >= 0:
 			b.WriteString("[" + strconv.Itoa(step.index) + "]")
-			place.element = true
+			pos.element = true
 		case !step.list && step.name != "":
 			if b.Len() > 0 {
 				b.WriteByte('.')
 			}
-			if place.field != nil && place.field.IsMap() && !place.element {
-				place.element = true
-				md = place.field.MapValue().Message()
+			if pos.field != nil && pos.field.IsMap() && !pos.element {
+				pos.element = true
+				md = pos.field.MapValue().Message()
 				b.WriteString(step.name)
 				continue
 			}
-			place.in, place.field, place.element = md, fieldNamed(md, step.name), false
+			pos.in, pos.field, pos.element = md, fieldNamed(md, step.name), false
 			md = nil
-			if place.field == nil {
+			if pos.field == nil {
 				b.WriteString(step.name)
 				continue
 			}
-			if !place.field.IsMap() {
-				md = place.field.Message()
+			if !pos.field.IsMap() {
+				md = pos.field.Message()
 			}
-			b.WriteString(string(place.field.Name()))
+			b.WriteString(string(pos.field.Name()))
 		}
 	}
-	place.path = b.String()
-	return place
+	pos.path = b.String()
+	return pos
 }
 
 // fieldNamed finds a field by either spelling; nil if there is none, or no schema.

@@ -2,8 +2,8 @@ package rpc
 
 import "time"
 
-// Limits of the public API, all of them. They stand here once: the handlers check these constants, limitTable describes
-// them, docs/limits.md is printed from the table and a test holds each against the handlers at both sides of its edge.
+// These are the limits of the public API. The handlers enforce them, limitTable describes them, docs/reference/limits.md is
+// generated from that table, and a test checks each limit from both sides.
 const (
 	maxIDBytes          = 128
 	maxKeyBytes         = 128
@@ -58,13 +58,13 @@ const (
 	maxViolations     = 32
 	maxViolationBytes = 1 << 10
 	maxRowsPerPage    = 20_000
-	// maxReadyCounted bounds how many executions of a queue are counted in a shard: who needs the exact number has metrics.
+	// maxReadyCounted limits how many ready executions of a queue are counted per shard. Metrics have the exact number.
 	maxReadyCounted = 1_000
-	// maxLeftCounted bounds how many rows of a shard are looked at to see what is left of queues that are draining.
+	// maxLeftCounted limits how many rows per shard are scanned to count the remaining work of draining queues.
 	maxLeftCounted    = 10_000
 	maxPageTokenBytes = 4 << 10
-	// maxParts bounds the messages that a message is decoded to, before anything else is known of it: an empty item takes
-	// two bytes on the wire and a hundred in memory. Ten thousand items with all that they can hold have fewer.
+	// maxParts limits the nested messages in a request, and is checked before decoding: an empty item takes two bytes on the
+	// wire but a hundred in memory. A batch of 10,000 fully populated items stays below it.
 	maxParts = 200_000
 
 	// maxCronBytes bounds a calendar schedule as it is stored.
@@ -75,30 +75,31 @@ const (
 	maxPreviewed            = 1_000
 	defaultPreviewed        = 10
 
-	// maxPauseRules bounds what every shard keeps in memory, and looks at before something may start.
+	// maxPauseRules is limited because every shard keeps all rules in memory and checks them before an execution starts.
 	maxPauseRules = 1_000
 
-	// defaultBackfill is how many occurrences a backfill may make unless it asks for more; fsm.MaxBackfill are the most.
+	// defaultBackfill is the default for a backfill's max_occurrences. The maximum is fsm.MaxBackfill.
 	defaultBackfill = 1_000
 
 	maxPriority     = 9
 	defaultPriority = 5
-	// triggerPriority is what a trigger counts as where new work is refused: its job's is not known yet.
+	// triggerPriority is the priority that admission control assumes for a trigger, because the job has not been read yet.
 	triggerPriority = defaultPriority
-	// maxShareWeight is dispatch's, too.
+	// maxShareWeight must match the limit in package dispatch.
 	maxShareWeight      = 1_000
 	maxFloorPercent     = 10
 	defaultFloorPercent = 1
 	// maxConcurrency bounds how many executions of a queue are to run at once.
 	maxConcurrency = 1_000_000
-	// maxQuota bounds what a tenant's quota says: 1 Pi.
+	// maxQuota is the largest value of a tenant's quota, 1 Pi.
 	maxQuota = 1 << 50
 
 	minAttempts     = 1
 	maxAttempts     = 1_000
 	defaultAttempts = 5
-	// defaultMaxLost: one lease is lost when a machine dies, two when a restart meets the same execution again; a third in a row
-	// is blamed on the execution. It is less than defaultAttempts, so that poisoned is what such an execution becomes.
+	// defaultMaxLost allows for one lease lost to a crashed machine and a second to a restart. A third consecutive loss is
+	// blamed on the execution. It is less than defaultAttempts, so that such an execution ends as poisoned rather than as
+	// failed.
 	defaultMaxLost = 3
 	minFactor      = 1_000
 	maxFactor      = 10_000
@@ -134,38 +135,38 @@ const (
 type Limit struct {
 	// Name is stable: tests and docs refer to it.
 	Name string
-	// Fields it holds for, as error details name them.
+	// Fields lists the fields that the limit applies to, as error details name them.
 	Fields string
-	// Range that is accepted, with its unit.
+	// Range describes the accepted values, with their unit.
 	Range string
-	// Default that stands in for an unset field; empty: there is none.
+	// Default is the value used for an unset field. It is empty if there is none.
 	Default string
-	// Beyond says what happens beyond the limit.
+	// Beyond describes what happens when the limit is exceeded.
 	Beyond string
 }
 
 const refused = "`invalid_argument`"
 
-// limitTable is what docs/limits.md is printed from.
+// limitTable is the source of docs/reference/limits.md.
 var limitTable = []Limit{
-	{"id", "`id`, `job_id`, `tenant`, `queue`, `worker`, `name`", "1 to 128 characters of `[A-Za-z0-9._:@+{}-]`", "tenant and queue: `default`; a job's id is derived or made", refused},
+	{"id", "`id`, `job_id`, `tenant`, `queue`, `worker`, `name`", "1 to 128 characters of `[A-Za-z0-9._:@+{}-]`", "tenant and queue: `default`; job id: derived from the idempotency key, or generated", refused},
 	{"idempotency_key", "`idempotency_key`, `request_id`, `claim_id`", "at most 128 printable ASCII characters", "", refused},
-	{"execution_id", "`execution_id`, `id` of an execution", "at most 512 characters, as the server gave it", "", refused},
+	{"execution_id", "`execution_id`, `id` of an execution", "at most 512 characters, exactly as returned by the server", "", refused},
 	{"fairness_key", "`fairness_key`", "at most 128 bytes of UTF-8 without NUL", "", refused},
-	{"payload", "`payload`", "at most 256 KiB; the server's operator can set up to 1 MiB", "", refused},
+	{"payload", "`payload`", "at most 256 KiB; an operator can raise the limit to 1 MiB", "", refused},
 	{"content_type", "`content_type`", "at most 256 printable ASCII characters", "", refused},
-	{"payload_ref", "`payload_ref`", "at most 2,048 bytes of UTF-8 without NUL; not together with a payload", "", refused},
+	{"payload_ref", "`payload_ref`", "at most 2,048 bytes of UTF-8 without NUL; cannot be combined with `payload`", "", refused},
 	{"result", "`succeeded.result`", "at most 256 KiB", "", refused + ", and the attempt is recorded as failed"},
 	{"progress", "`progress`", "at most 16 KiB", "", refused},
-	{"error", "`failed.error`", "at most 4,096 bytes of UTF-8", "", "cut; bytes that are not UTF-8 are replaced"},
+	{"error", "`failed.error`", "at most 4,096 bytes of UTF-8", "", "truncated; invalid UTF-8 is replaced"},
 	{"reason", "`reason`, `pause_reason`, `error_contains`", "at most 1,024 bytes of UTF-8 without NUL", "", refused},
 	{"paused_by", "`paused_by`, `requested_by`", "at most 256 bytes of UTF-8 without NUL", "", refused},
-	{"pause_until", "`until` and `pause_until` of a pause", "later than now, at most 100 years ahead; rounded up to the millisecond", "when somebody ends it", refused},
+	{"pause_until", "`until` and `pause_until` of a pause", "in the future, at most 100 years ahead; rounded up to the millisecond", "paused until resumed", refused},
 	{"labels", "`labels`", "at most 64 labels", "", refused},
-	{"label_key", "`labels`", "1 to 63 bytes of UTF-8 without NUL and `=`", "", refused},
+	{"label_key", "`labels`", "1 to 63 bytes of UTF-8 without NUL or `=`", "", refused},
 	{"label_value", "`labels`", "at most 256 bytes of UTF-8 without NUL", "", refused},
-	{"label_filters", "`label`", "at most 16 filters; of a pause rule at least 1, and no key twice", "", refused},
-	{"pause_rules", "`rule` of CreatePauseRule", "1,000 pause rules in the cluster, until they are deleted, also those whose time has passed", "", "`failed_precondition`"},
+	{"label_filters", "`label`", "at most 16 filters; a pause rule needs at least 1 and cannot repeat a key", "", refused},
+	{"pause_rules", "`rule` of CreatePauseRule", "at most 1,000 pause rules per cluster; expired rules count until they are deleted", "", "`failed_precondition`"},
 	{"headers", "`headers`", "at most 64 headers", "", refused},
 	{"header_key", "`headers`", "1 to 128 bytes of UTF-8 without NUL", "", refused},
 	{"header_value", "`headers`", "at most 4,096 bytes of UTF-8 without NUL", "", refused},
@@ -174,52 +175,52 @@ var limitTable = []Limit{
 	{"instant", "`schedule.at`, `every.anchor`, `every.start`, `every.end`, `cron.start`, `cron.end`, `snoozed.until`, `from`, `to`", "from 1970 to 100 years ahead; rounded up to the millisecond", "", refused},
 	{"delay", "`schedule.delay`, `snoozed.delay`", "0 to 100 years; rounded up to the millisecond", "", refused},
 	{"interval", "`every.interval`", "1 s to 100 years, in whole milliseconds", "", refused},
-	{"cron_lines", "`cron.lines`", "1 to 16 patterns", "", refused},
-	{"cron_line", "`cron.lines`, `cron.exclude.lines`", "2,048 bytes; lists of at most 160; it fires between 1970 and 2199", "", refused},
-	{"cron_zone", "`cron.zone`", "a name of the IANA database", "UTC", refused},
+	{"cron_lines", "`cron.lines`", "1 to 16 cron expressions", "", refused},
+	{"cron_line", "`cron.lines`, `cron.exclude.lines`", "at most 2,048 bytes, and 160 items per list; must match a time between 1970 and 2199", "", refused},
+	{"cron_zone", "`cron.zone`", "an IANA time zone name, such as `Europe/Berlin`", "UTC", refused},
 	{"exclude_dates", "`cron.exclude.dates`", "at most 400, years 1970 to 2199", "", refused},
-	{"exclude_lines", "`cron.exclude.lines`", "at most 4 patterns", "", refused},
-	{"cron_bytes", "`schedule.cron`", "at most 32 KiB in all", "", refused},
-	{"spread", "`schedule.spread`", "0 to 24 h; recurring jobs", "0", refused},
-	{"max_fires_per_day", "`schedule.max_fires_per_day`, and the server's `--max-fires-per-day`", "the fires on the busiest day of the year to come; recurring jobs", "no bound", refused + " with the number and the next times"},
+	{"exclude_lines", "`cron.exclude.lines`", "at most 4 cron expressions", "", refused},
+	{"cron_bytes", "`schedule.cron`", "at most 32 KiB in total", "", refused},
+	{"spread", "`schedule.spread` (jitter)", "0 to 24 h; recurring jobs only", "0", refused},
+	{"max_fires_per_day", "`schedule.max_fires_per_day`, and the server's `--max-fires-per-day`", "compared with the number of occurrences on the busiest day of the next year; recurring jobs only", "no limit", refused + ", with the count and the next times"},
 	{"catch_up_per_minute", "`catch_up_per_minute`", "1 to 60,000; recurring jobs with `CATCH_UP_ALL`", "60", refused},
-	{"pause_after_failures", "`pause_after_failures`", "at most 1,000; recurring jobs", "0: never", refused},
-	{"preview", "`count` of PreviewSchedule", "1 to 1,000; fewer are answered when more than 100,000 times are skipped among them", "10", refused},
-	{"catch_up_window", "`catch_up_window`", "more than 0, at most 1 year", "no bound", refused},
+	{"pause_after_failures", "`pause_after_failures`", "at most 1,000; recurring jobs only", "0: never", refused},
+	{"preview", "`count` of PreviewSchedule", "1 to 1,000; fewer are returned if more than 100,000 times are skipped in between", "10", refused},
+	{"catch_up_window", "`catch_up_window`", "more than 0, at most 1 year", "no limit", refused},
 	{"max_attempts", "`retry.max_attempts`", "1 to 1,000", "5", refused},
 	{"max_lost", "`retry.max_lost`", "1 to 20", "3", refused},
 	{"first_delay", "`retry.first_delay`", "0 to 24 h", "1 s", refused},
 	{"factor", "`retry.factor_thousandths`", "1,000 to 10,000", "2,000: doubling", refused},
 	{"max_delay", "`retry.max_delay`", "0 to 7 days", "1 h", refused},
 	{"jitter", "`retry.jitter_thousandths`", "0 to 1,000", "100", refused},
-	{"retry_after", "`failed.retry_after`", "0 to 7 days", "by the retry policy", refused},
-	{"lease", "`lease`, `extend`", "1 s to 24 h", "a job: 30 s; a claim: each job's own; a heartbeat: as granted", refused},
+	{"retry_after", "`failed.retry_after`", "0 to 7 days", "the retry policy's backoff", refused},
+	{"lease", "`lease`, `extend`", "1 s to 24 h", "job: 30 s; claim: each job's own lease; heartbeat: the duration originally granted", refused},
 	{"start_deadline", "`start_deadline`", "more than 0, at most 1 year", "never", refused},
 	{"retention", "`retention`, `dead_retention`", "1 h to 1 year", "the queue's, else the tenant's, else 3 days; `dead_retention`: 30 days", refused},
-	{"shares", "`priority_shares.weights`, a tenant's `weight`", "1 to 1,000; of priorities ten or none", "priorities: 2, 3, 5, 7, 10, 15, 22, 33, 50, 75; a tenant: 1", refused},
-	{"floor", "`priority_shares.floor_percent`", "1 to 10; with `strict`", "1", refused},
-	{"concurrency", "`concurrency`, `key_concurrency` of a queue", "1 to 1,000,000", "any number", refused},
-	{"start_rate", "`start_rate` of a queue or tenant, `key_start_rate` of a queue", "1 to 1,000,000 starts in 1 ms to 24 h", "any number; `per`: 1 s", refused},
-	{"quota", "`max_pending_jobs`, `max_ready_executions`, `max_stored_bytes` of a tenant", "1 to 1,125,899,906,842,624 (1 PiB)", "any number", refused},
+	{"shares", "`priority_shares.weights`, a tenant's `weight`", "1 to 1,000; give either ten priority weights or none", "priorities: 2, 3, 5, 7, 10, 15, 22, 33, 50, 75; a tenant: 1", refused},
+	{"floor", "`priority_shares.floor_percent`", "1 to 10; only with `strict`", "1", refused},
+	{"concurrency", "`concurrency`, `key_concurrency` of a queue", "1 to 1,000,000", "no limit", refused},
+	{"start_rate", "`start_rate` of a queue or tenant, `key_start_rate` of a queue (rate limits)", "1 to 1,000,000 starts per period of 1 ms to 24 h", "no limit; `per`: 1 s", refused},
+	{"quota", "`max_pending_jobs`, `max_ready_executions`, `max_stored_bytes` of a tenant", "1 to 1,125,899,906,842,624 (1 PiB)", "no limit", refused},
 	{"batch_items", "`items`", "1 to 10,000 items", "", refused},
-	{"batch_bytes", "the message of a batch call", "at most 32 MiB", "", refused + " if its length was announced, else `resource_exhausted`"},
-	{"refused_bytes", "what is sent of a message that is refused by its size, over HTTP/1.1", "64 MiB of it, within 10 s, are read and forgotten, so that the answer arrives", "", "the connection is closed"},
-	{"other_bytes", "the body of a health check, a reflection stream or a request for metrics", "at most 64 KiB, also after decompression", "", "`resource_exhausted`; `/healthz`, `/readyz` and `/metrics` ignore the body"},
+	{"batch_bytes", "the request message of a batch call", "at most 32 MiB", "", refused + " if `Content-Length` was sent, otherwise `resource_exhausted`"},
+	{"refused_bytes", "the body of an oversized request over HTTP/1.1", "up to 64 MiB are read and discarded within 10 s, so that the client receives the error", "", "the connection is closed"},
+	{"other_bytes", "the body of a health check, a reflection stream or a request for metrics", "at most 64 KiB, before and after decompression", "", "`resource_exhausted`; `/healthz`, `/readyz` and `/metrics` ignore the body"},
 	{"request_headers", "the request line and HTTP headers", "at most 32 KiB, within 10 s; over HTTP/2 within 35 s", "", "HTTP 431, or the connection is closed"},
-	{"slow_body", "sending a request's body", "at most 10 s behind a rate of 64 KiB/s", "", "`unavailable` with a retry hint"},
-	{"unread_answer", "reading a response", "at most 30 s behind a rate of 64 KiB/s", "", "the stream or connection is closed, and a claim's leases are released"},
-	{"parts", "messages within a message, at any depth", "at most 200,000", "", refused},
-	{"inflight_bytes", "all messages that a node is receiving or working on", "256 MiB together, counted as they arrive; while compressed, as much as they may become. Heartbeats and completions may use 64 MiB more (32 MiB if larger than 10 MiB), and then displace callers that the node is waiting for", "", "`resource_exhausted` with a retry hint"},
-	{"turns", "`schedule` with exclusions or `GAP_SKIP`, previews, and what counts a job's times", "half of the processors evaluate them, in turn, a batch's one by one; a turn is waited for 2 s", "", "`resource_exhausted` with a retry hint, and nothing of the call was done"},
+	{"slow_body", "sending a request's body", "at most 10 s behind a minimum rate of 64 KiB/s", "", "`unavailable` with a retry hint"},
+	{"unread_answer", "reading a response", "at most 30 s behind a minimum rate of 64 KiB/s", "", "the stream or connection is closed, and a claim's leases are released"},
+	{"parts", "nested messages in one request, at any depth", "at most 200,000", "", refused},
+	{"inflight_bytes", "all requests that a node is receiving or processing", "256 MiB in total, counted as the bytes arrive; a compressed request counts at its largest possible size until it is decoded. Heartbeats and completions may use another 64 MiB (32 MiB if the request exceeds 10 MiB), and beyond that evict requests from slow clients", "", "`resource_exhausted` with a retry hint"},
+	{"turns", "`schedule` with exclusions or `GAP_SKIP`, previews, and calls that count a job's occurrences", "at most half of the CPUs evaluate schedules at once, a batch's items one at a time; a call waits up to 2 s for a free slot", "", "`resource_exhausted` with a retry hint; the call has no effect"},
 	{"dead_letter_ids", "`execution_ids`", "at most 1,000", "", refused},
 	{"claim", "`max_executions`", "1 to 1,000", "1", refused},
-	{"claim_bytes", "`max_bytes`, the size of a claim's leases", "at most 32 MiB; the first lease may exceed it", "3 MiB", refused},
+	{"claim_bytes", "`max_bytes`, the total size of a claim's leases", "at most 32 MiB; the first lease may exceed it", "3 MiB", refused},
 	{"claim_queues", "`queues`", "1 to 64", "", refused},
-	{"claim_weights", "`weights` of a claim", "1 to 1,000, of queues that the claim names", "1", refused},
+	{"claim_weights", "`weights` of a claim", "1 to 1,000, only for queues listed in the claim", "1", refused},
 	{"wait", "`wait`", "0 to 60 s", "0", refused},
-	{"backfill", "`max_occurrences`", "1 to 100,000; 1 to 1,000 one after the other", "1,000", refused + "; a range with more is refused as well, with their number"},
-	{"apply_file", "the files of `carillon apply`", "1 GiB and 1,000,000 jobs in all, 32 MiB per document; see [input limits](cli.md#input-limits)", "", "refused by the command"},
+	{"backfill", "`max_occurrences`", "1 to 100,000; 1 to 1,000 with `OVERLAP_QUEUE_ALL`", "1,000", refused + "; a range with more occurrences is also rejected, with their count"},
+	{"apply_file", "the files of `carillon apply`", "1 GiB and 1,000,000 jobs in total, 32 MiB per document; see [input limits](cli.md#input-limits)", "", "rejected by the command"},
 	{"page_size", "`page_size`", "1 to 1,000", "100", refused},
-	{"top_tenants", "`top_tenants`", "0 to 100; of a shard at most 200,000 jobs are counted", "0: none are counted", refused},
-	{"top_hot", "`top_hot`", "0 to 100; a leader remembers some 1,000 tenants and fairness keys of each shard, and of each ten seconds", "0: none are told", refused},
+	{"top_tenants", "`top_tenants`", "0 to 100; at most 200,000 jobs are counted per shard", "0: none are counted", refused},
+	{"top_hot", "`top_hot`", "0 to 100; a leader tracks about 1,000 tenants and fairness keys per shard and per ten-second window", "0: none are returned", refused},
 }

@@ -27,13 +27,14 @@ func testLogger(t testing.TB) *slog.Logger {
 	return slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
-// docs/limits.md is printed from the table.
+// docs/reference/limits.md is printed from the table.
 func TestLimitsAreDocumented(t *testing.T) {
-	const path = "../docs/limits.md"
+	const path = "../docs/reference/limits.md"
 	var doc strings.Builder
-	doc.WriteString("# Limits\n\nEverything a call may carry, and what happens beyond it. Generated from `rpc/limits.go`; " +
-		"rewrite it with\n`go test ./rpc -run Limits -update`. Errors name the field at fault, see [api.md](api.md).\n\n" +
-		"| limit | fields | accepted | unset | beyond it |\n| --- | --- | --- | --- | --- |\n")
+	doc.WriteString("# Limits\n\nThis page lists every limit of the API, the default for an unset field, and what happens when a " +
+		"request exceeds the limit.\nErrors name the offending field; see the [API reference](api.md).\n\n" +
+		"The table is generated from `rpc/limits.go`. To update it, run `go test ./rpc -run Limits -update`.\n\n" +
+		"| Limit | Applies to | Accepted | Default | When exceeded |\n| --- | --- | --- | --- | --- |\n")
 	for _, l := range limitTable {
 		unset := l.Default
 		if unset == "" {
@@ -47,20 +48,20 @@ func TestLimitsAreDocumented(t *testing.T) {
 		}
 	}
 	if got, err := os.ReadFile(path); err != nil || string(got) != doc.String() {
-		t.Errorf("docs/limits.md is not what limitTable says (%v): go test ./rpc -run Limits -update", err)
+		t.Errorf("docs/reference/limits.md is not what limitTable says (%v): go test ./rpc -run Limits -update", err)
 	}
 }
 
 // edge is both sides of a limit. field is what the error names; empty: the call as a whole. good may fail otherwise, but
 // not with invalid_argument.
 type edge struct {
-	good, bad func(*server) error
+	good, bad func(*testServer) error
 	field     string
 }
 
 // job makes a call that creates a job changed by fn.
-func job(fn func(*carillonv1.JobSpec)) func(*server) error {
-	return func(s *server) error {
+func job(fn func(*carillonv1.JobSpec)) func(*testServer) error {
+	return func(s *testServer) error {
 		spec := &carillonv1.JobSpec{Schedule: in(time.Hour)}
 		fn(spec)
 		_, err := s.createJob(context.Background(), &carillonv1.CreateJobRequest{Job: spec})
@@ -88,7 +89,7 @@ func hourly() *carillonv1.Schedule { return cronJob(&carillonv1.Cron{Lines: []st
 
 // cronEdge is an edge of a calendar schedule.
 func cronEdge(field string, good, bad func(*carillonv1.Cron)) edge {
-	of := func(fill func(*carillonv1.Cron)) func(*server) error {
+	of := func(fill func(*carillonv1.Cron)) func(*testServer) error {
 		return job(func(j *carillonv1.JobSpec) {
 			c := &carillonv1.Cron{}
 			fill(c)
@@ -158,8 +159,8 @@ func spanEdges(field string, low, high time.Duration, set func(*carillonv1.JobSp
 
 // backfillEdge is the most occurrences of a backfill, and one more.
 func backfillEdge(most uint32, overlap carillonv1.Overlap) edge {
-	call := func(n uint32) func(*server) error {
-		return func(s *server) error {
+	call := func(n uint32) func(*testServer) error {
+		return func(s *testServer) error {
 			_, err := s.backfillJob(context.Background(), &carillonv1.BackfillJobRequest{
 				Id: "nobody", From: timestamppb.New(time.UnixMilli(startMS)), To: timestamppb.New(time.UnixMilli(startMS)),
 				MaxOccurrences: n, Overlap: overlap,
@@ -186,9 +187,9 @@ const someExecution = "default~j~1~s~1"
 var someToken = leaseToken{newFakeBackend(4).ShardOf(defaultName, "j"), 1}.String()
 
 // callEdge makes an edge of one request message.
-func callEdge[Req, Res any](field string, handle func(*server, context.Context, *Req) (*Res, error), good, bad *Req) edge {
-	run := func(req *Req) func(*server) error {
-		return func(s *server) error {
+func callEdge[Req, Res any](field string, handle func(*testServer, context.Context, *Req) (*Res, error), good, bad *Req) edge {
+	run := func(req *Req) func(*testServer) error {
+		return func(s *testServer) error {
 			_, err := handle(s, context.Background(), req)
 			return err
 		}
@@ -251,21 +252,21 @@ func limitEdges() map[string][]edge {
 			jobEdge("job.id", "aZ0._:@+{}-", "a~b", func(j spec, s string) { j.Id = s }),
 			jobEdge("job.tenant", chars(128), chars(129), func(j spec, s string) { j.Tenant = s }),
 			jobEdge("job.queue", chars(128), "a b", func(j spec, s string) { j.Queue = s }),
-			callEdge("worker", (*server).claim, claimOf(func(*carillonv1.ClaimRequest) {}),
+			callEdge("worker", (*testServer).claim, claimOf(func(*carillonv1.ClaimRequest) {}),
 				claimOf(func(r *carillonv1.ClaimRequest) { r.Worker = "" })),
-			callEdge("name", (*server).getQueue, &carillonv1.GetQueueRequest{Name: chars(128)}, &carillonv1.GetQueueRequest{Name: chars(129)}),
+			callEdge("name", (*testServer).getQueue, &carillonv1.GetQueueRequest{Name: chars(128)}, &carillonv1.GetQueueRequest{Name: chars(129)}),
 		},
 		"idempotency_key": {
-			callEdge("idempotency_key", (*server).createJob,
+			callEdge("idempotency_key", (*testServer).createJob,
 				&carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Schedule: in(1)}, IdempotencyKey: strings.Repeat("~", 128)},
 				&carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Schedule: in(1)}, IdempotencyKey: chars(129)}),
-			callEdge("claim_id", (*server).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.ClaimId = "a b" }),
+			callEdge("claim_id", (*testServer).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.ClaimId = "a b" }),
 				claimOf(func(r *carillonv1.ClaimRequest) { r.ClaimId = "a\tb" })),
 		},
 		"execution_id": {
-			callEdge("id", (*server).getExecution, &carillonv1.GetExecutionRequest{Id: someExecution},
+			callEdge("id", (*testServer).getExecution, &carillonv1.GetExecutionRequest{Id: someExecution},
 				&carillonv1.GetExecutionRequest{Id: someExecution + "~" + chars(513)}),
-			callEdge("id", (*server).getExecution, &carillonv1.GetExecutionRequest{Id: someExecution + "~x"},
+			callEdge("id", (*testServer).getExecution, &carillonv1.GetExecutionRequest{Id: someExecution + "~x"},
 				&carillonv1.GetExecutionRequest{Id: "nonsense"}),
 		},
 		"fairness_key": {jobEdge("job.fairness_key", chars(128), chars(129), func(j spec, s string) { j.FairnessKey = s })},
@@ -278,24 +279,24 @@ func limitEdges() map[string][]edge {
 		},
 		// What lies beyond these two is accepted, and has tests of its own.
 		"result": nil, "error": nil,
-		"progress": {callEdge("progress", (*server).heartbeatExecution, heartbeatOf(16<<10, time.Second), heartbeatOf(16<<10+1, time.Second))},
-		"reason": {callEdge("reason", (*server).pauseJob, &carillonv1.PauseJobRequest{Id: "j", Reason: chars(1024)},
+		"progress": {callEdge("progress", (*testServer).heartbeatExecution, heartbeatOf(16<<10, time.Second), heartbeatOf(16<<10+1, time.Second))},
+		"reason": {callEdge("reason", (*testServer).pauseJob, &carillonv1.PauseJobRequest{Id: "j", Reason: chars(1024)},
 			&carillonv1.PauseJobRequest{Id: "j", Reason: chars(1025)})},
-		"paused_by": {callEdge("paused_by", (*server).pauseJob, &carillonv1.PauseJobRequest{Id: "j", PausedBy: chars(256)},
+		"paused_by": {callEdge("paused_by", (*testServer).pauseJob, &carillonv1.PauseJobRequest{Id: "j", PausedBy: chars(256)},
 			&carillonv1.PauseJobRequest{Id: "j", PausedBy: chars(257)}),
-			callEdge("requested_by", (*server).purgeDeadLetters,
+			callEdge("requested_by", (*testServer).purgeDeadLetters,
 				&carillonv1.PurgeDeadLettersRequest{Filter: &carillonv1.DeadLetterFilter{}, RequestedBy: chars(256)},
 				&carillonv1.PurgeDeadLettersRequest{Filter: &carillonv1.DeadLetterFilter{}, RequestedBy: chars(257)})},
 		"pause_until": {
-			callEdge("until", (*server).pauseJob, &carillonv1.PauseJobRequest{Id: "j", Until: timestamppb.New(now.Add(horizon))},
+			callEdge("until", (*testServer).pauseJob, &carillonv1.PauseJobRequest{Id: "j", Until: timestamppb.New(now.Add(horizon))},
 				&carillonv1.PauseJobRequest{Id: "j", Until: timestamppb.New(now.Add(horizon + 1))}),
-			callEdge("rule.until", (*server).createPauseRule, ruleUntil(now.Add(time.Millisecond)), ruleUntil(now)),
+			callEdge("rule.until", (*testServer).createPauseRule, ruleUntil(now.Add(time.Millisecond)), ruleUntil(now)),
 		},
 		"labels":    {jobEdge("job.labels", 64, 65, func(j spec, n int) { j.Labels = entries(n) })},
 		"label_key": {jobEdge("job.labels", chars(63), chars(64), func(j spec, s string) { j.Labels = map[string]string{s: ""} })},
 		"label_value": {jobEdge("job.labels[k]", chars(256), chars(257),
 			func(j spec, s string) { j.Labels = map[string]string{"k": s} })},
-		"label_filters": {callEdge("label", (*server).listJobs, &carillonv1.ListJobsRequest{Label: ids(16)},
+		"label_filters": {callEdge("label", (*testServer).listJobs, &carillonv1.ListJobsRequest{Label: ids(16)},
 			&carillonv1.ListJobsRequest{Label: ids(17)})},
 		"pause_rules": nil, // see TestPauseRulesAreBounded
 		"headers":     {jobEdge("job.headers", 64, 65, func(j spec, n int) { j.Headers = entries(n) })},
@@ -316,8 +317,8 @@ func limitEdges() map[string][]edge {
 		},
 		"delay": append(spanEdges("job.schedule.delay", 0, horizon,
 			func(j spec, d *durationpb.Duration) { j.Schedule.When = &carillonv1.Schedule_Delay{Delay: d} }),
-			callEdge("snoozed.delay", (*server).completeExecution, snoozedOf(horizon), snoozedOf(horizon+time.Millisecond)),
-			callEdge("snoozed.delay", (*server).completeExecution, snoozedOf(0), snoozedOf(-time.Second))),
+			callEdge("snoozed.delay", (*testServer).completeExecution, snoozedOf(horizon), snoozedOf(horizon+time.Millisecond)),
+			callEdge("snoozed.delay", (*testServer).completeExecution, snoozedOf(0), snoozedOf(-time.Second))),
 		"interval": append(spanEdges("job.schedule.every.interval", time.Second, horizon,
 			func(j spec, d *durationpb.Duration) { j.Schedule = every(&carillonv1.Every{Interval: d}) }),
 			jobEdge("job.schedule.every.interval", time.Second+time.Millisecond, time.Second+time.Microsecond,
@@ -376,7 +377,7 @@ func limitEdges() map[string][]edge {
 		"pause_after_failures": {jobEdge("job.pause_after_failures", 1000, 1001, func(j spec, n uint32) {
 			j.Schedule, j.PauseAfterFailures = hourly(), n
 		})},
-		"preview": {callEdge("count", (*server).previewSchedule, &carillonv1.PreviewScheduleRequest{Schedule: hourly(), Count: 1000},
+		"preview": {callEdge("count", (*testServer).previewSchedule, &carillonv1.PreviewScheduleRequest{Schedule: hourly(), Count: 1000},
 			&carillonv1.PreviewScheduleRequest{Schedule: hourly(), Count: 1001})},
 		"catch_up_window": spanEdges("job.catch_up_window", time.Millisecond, year,
 			func(j spec, d *durationpb.Duration) { j.CatchUpWindow = d }),
@@ -397,94 +398,94 @@ func limitEdges() map[string][]edge {
 		"jitter": {jobEdge("job.retry.jitter_thousandths", 1000, 1001,
 			func(j spec, n uint32) { j.Retry = &carillonv1.RetryPolicy{JitterThousandths: ptr(n)} })},
 		"retry_after": {
-			callEdge("failed.retry_after", (*server).completeExecution, failedOf(7*24*time.Hour), failedOf(7*24*time.Hour+time.Millisecond)),
-			callEdge("failed.retry_after", (*server).completeExecution, failedOf(0), failedOf(-time.Second)),
+			callEdge("failed.retry_after", (*testServer).completeExecution, failedOf(7*24*time.Hour), failedOf(7*24*time.Hour+time.Millisecond)),
+			callEdge("failed.retry_after", (*testServer).completeExecution, failedOf(0), failedOf(-time.Second)),
 		},
 		"lease": append(spanEdges("job.lease", time.Second, 24*time.Hour, func(j spec, d *durationpb.Duration) { j.Lease = d }),
-			callEdge("extend", (*server).heartbeatExecution, heartbeatOf(0, time.Second), heartbeatOf(0, time.Second-time.Millisecond)),
-			callEdge("lease", (*server).claim,
+			callEdge("extend", (*testServer).heartbeatExecution, heartbeatOf(0, time.Second), heartbeatOf(0, time.Second-time.Millisecond)),
+			callEdge("lease", (*testServer).claim,
 				claimOf(func(r *carillonv1.ClaimRequest) { r.Lease = durationpb.New(24 * time.Hour) }),
 				claimOf(func(r *carillonv1.ClaimRequest) { r.Lease = durationpb.New(25 * time.Hour) }))),
 		"start_deadline": spanEdges("job.start_deadline", time.Millisecond, year,
 			func(j spec, d *durationpb.Duration) { j.StartDeadline = d }),
 		"retention": spanEdges("job.retention", time.Hour, year, func(j spec, d *durationpb.Duration) { j.Retention = d }),
 		"shares": {
-			callEdge("queue.priority_shares.weights", (*server).createQueue, sharing(&carillonv1.PriorityShares{Weights: weights(1000)}),
+			callEdge("queue.priority_shares.weights", (*testServer).createQueue, sharing(&carillonv1.PriorityShares{Weights: weights(1000)}),
 				sharing(&carillonv1.PriorityShares{Weights: weights(1001)})),
-			callEdge("tenant.weight", (*server).createTenant,
+			callEdge("tenant.weight", (*testServer).createTenant,
 				&carillonv1.CreateTenantRequest{Tenant: &carillonv1.Tenant{Name: "t", Weight: 1000}},
 				&carillonv1.CreateTenantRequest{Tenant: &carillonv1.Tenant{Name: "t", Weight: 1001}}),
 		},
-		"floor": {callEdge("queue.priority_shares.floor_percent", (*server).createQueue,
+		"floor": {callEdge("queue.priority_shares.floor_percent", (*testServer).createQueue,
 			sharing(&carillonv1.PriorityShares{Strict: true, FloorPercent: 10}),
 			sharing(&carillonv1.PriorityShares{Strict: true, FloorPercent: 11}))},
 		"concurrency": {
-			callEdge("queue.concurrency", (*server).createQueue, limited(&carillonv1.Queue{Concurrency: 1_000_000}),
+			callEdge("queue.concurrency", (*testServer).createQueue, limited(&carillonv1.Queue{Concurrency: 1_000_000}),
 				limited(&carillonv1.Queue{Concurrency: 1_000_001})),
-			callEdge("queue.key_concurrency", (*server).createQueue, limited(&carillonv1.Queue{KeyConcurrency: 1_000_000}),
+			callEdge("queue.key_concurrency", (*testServer).createQueue, limited(&carillonv1.Queue{KeyConcurrency: 1_000_000}),
 				limited(&carillonv1.Queue{KeyConcurrency: 1_000_001})),
 		},
 		"start_rate": {
-			callEdge("queue.start_rate.starts", (*server).createQueue, limited(&carillonv1.Queue{StartRate: starts(1_000_000, time.Second)}),
+			callEdge("queue.start_rate.starts", (*testServer).createQueue, limited(&carillonv1.Queue{StartRate: starts(1_000_000, time.Second)}),
 				limited(&carillonv1.Queue{StartRate: starts(1_000_001, time.Second)})),
-			callEdge("queue.start_rate.starts", (*server).createQueue, limited(&carillonv1.Queue{StartRate: starts(1, time.Second)}),
+			callEdge("queue.start_rate.starts", (*testServer).createQueue, limited(&carillonv1.Queue{StartRate: starts(1, time.Second)}),
 				limited(&carillonv1.Queue{StartRate: starts(0, time.Second)})),
-			callEdge("queue.key_start_rate.per", (*server).createQueue, limited(&carillonv1.Queue{KeyStartRate: starts(1, 24*time.Hour)}),
+			callEdge("queue.key_start_rate.per", (*testServer).createQueue, limited(&carillonv1.Queue{KeyStartRate: starts(1, 24*time.Hour)}),
 				limited(&carillonv1.Queue{KeyStartRate: starts(1, 24*time.Hour+time.Millisecond)})),
-			callEdge("tenant.start_rate.per", (*server).createTenant,
+			callEdge("tenant.start_rate.per", (*testServer).createTenant,
 				&carillonv1.CreateTenantRequest{Tenant: &carillonv1.Tenant{Name: "t", StartRate: starts(1, time.Millisecond)}},
 				&carillonv1.CreateTenantRequest{Tenant: &carillonv1.Tenant{Name: "t", StartRate: starts(1, 0)}}),
 		},
 		"quota": {
-			callEdge("tenant.max_pending_jobs", (*server).createTenant, withQuota(1<<50, 0, 0), withQuota(1<<50+1, 0, 0)),
-			callEdge("tenant.max_ready_executions", (*server).createTenant, withQuota(0, 1<<50, 0), withQuota(0, 1<<50+1, 0)),
-			callEdge("tenant.max_stored_bytes", (*server).createTenant, withQuota(0, 0, 1<<50), withQuota(0, 0, 1<<50+1)),
+			callEdge("tenant.max_pending_jobs", (*testServer).createTenant, withQuota(1<<50, 0, 0), withQuota(1<<50+1, 0, 0)),
+			callEdge("tenant.max_ready_executions", (*testServer).createTenant, withQuota(0, 1<<50, 0), withQuota(0, 1<<50+1, 0)),
+			callEdge("tenant.max_stored_bytes", (*testServer).createTenant, withQuota(0, 0, 1<<50), withQuota(0, 0, 1<<50+1)),
 		},
 		"batch_items": {
-			callEdge("items", (*server).batchCreateJobs, batchOf(1), batchOf(0)),
-			callEdge("items", (*server).batchCreateJobs, batchOf(10_000), batchOf(10_001)),
+			callEdge("items", (*testServer).batchCreateJobs, batchOf(1), batchOf(0)),
+			callEdge("items", (*testServer).batchCreateJobs, batchOf(10_000), batchOf(10_001)),
 		},
 		// The transport's, tested in transport_test.go, intake_test.go and turns_test.go, and package manifest's.
 		"batch_bytes": nil, "inflight_bytes": nil, "refused_bytes": nil, "turns": nil, "parts": nil, "apply_file": nil,
 		// Tested in gzip_test.go and package httpserver.
 		"other_bytes": nil, "request_headers": nil, "slow_body": nil, "unread_answer": nil,
-		"claim_bytes": {callEdge("max_bytes", (*server).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.MaxBytes = 32 << 20 }),
+		"claim_bytes": {callEdge("max_bytes", (*testServer).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.MaxBytes = 32 << 20 }),
 			claimOf(func(r *carillonv1.ClaimRequest) { r.MaxBytes = 32<<20 + 1 }))},
-		"dead_letter_ids": {callEdge("execution_ids", (*server).purgeDeadLetters, &carillonv1.PurgeDeadLettersRequest{ExecutionIds: ids(1000)},
+		"dead_letter_ids": {callEdge("execution_ids", (*testServer).purgeDeadLetters, &carillonv1.PurgeDeadLettersRequest{ExecutionIds: ids(1000)},
 			&carillonv1.PurgeDeadLettersRequest{ExecutionIds: ids(1001)})},
-		"claim": {callEdge("max_executions", (*server).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.MaxExecutions = 1000 }),
+		"claim": {callEdge("max_executions", (*testServer).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.MaxExecutions = 1000 }),
 			claimOf(func(r *carillonv1.ClaimRequest) { r.MaxExecutions = 1001 }))},
 		"claim_queues": {
-			callEdge("queues", (*server).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.Queues = strings.Split(chars(64), "") }),
+			callEdge("queues", (*testServer).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.Queues = strings.Split(chars(64), "") }),
 				claimOf(func(r *carillonv1.ClaimRequest) { r.Queues = strings.Split(chars(65), "") })),
-			callEdge("queues[1]", (*server).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.Queues = []string{"a", "b"} }),
+			callEdge("queues[1]", (*testServer).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.Queues = []string{"a", "b"} }),
 				claimOf(func(r *carillonv1.ClaimRequest) { r.Queues = []string{"a", "\xff"} })),
 		},
 		"claim_weights": {
-			callEdge("weights", (*server).claim, weighing(map[string]uint32{"a": 1000, "b": 1}), weighing(map[string]uint32{"a": 1001})),
-			callEdge("weights", (*server).claim, weighing(nil), weighing(map[string]uint32{"a": 0})),
-			callEdge("weights", (*server).claim, weighing(map[string]uint32{"b": 2}), weighing(map[string]uint32{"c": 2})),
-			callEdge("weights", (*server).claim, weighing(map[string]uint32{"a": 2, "b": 2}), weighing(map[string]uint32{"a": 2, "b": 2, "c": 2})),
+			callEdge("weights", (*testServer).claim, weighing(map[string]uint32{"a": 1000, "b": 1}), weighing(map[string]uint32{"a": 1001})),
+			callEdge("weights", (*testServer).claim, weighing(nil), weighing(map[string]uint32{"a": 0})),
+			callEdge("weights", (*testServer).claim, weighing(map[string]uint32{"b": 2}), weighing(map[string]uint32{"c": 2})),
+			callEdge("weights", (*testServer).claim, weighing(map[string]uint32{"a": 2, "b": 2}), weighing(map[string]uint32{"a": 2, "b": 2, "c": 2})),
 		},
 		"wait": {
-			callEdge("wait", (*server).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.Wait = durationpb.New(time.Minute) }),
+			callEdge("wait", (*testServer).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.Wait = durationpb.New(time.Minute) }),
 				claimOf(func(r *carillonv1.ClaimRequest) { r.Wait = durationpb.New(time.Minute + time.Millisecond) })),
-			callEdge("wait", (*server).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.Wait = durationpb.New(0) }),
+			callEdge("wait", (*testServer).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.Wait = durationpb.New(0) }),
 				claimOf(func(r *carillonv1.ClaimRequest) { r.Wait = durationpb.New(-1) })),
 		},
 		"backfill": {
 			backfillEdge(fsm.MaxBackfill, carillonv1.Overlap_OVERLAP_ALLOW), backfillEdge(fsm.MaxBackfillInTurn, carillonv1.Overlap_OVERLAP_QUEUE_ALL),
 		},
 		"page_size": {
-			callEdge("page_size", (*server).listJobs, &carillonv1.ListJobsRequest{PageSize: 1000}, &carillonv1.ListJobsRequest{PageSize: 1001}),
-			callEdge("page_size", (*server).listZoneChanges, &carillonv1.ListZoneChangesRequest{PageSize: 1000}, &carillonv1.ListZoneChangesRequest{PageSize: 1001}),
-			callEdge("page_size", (*server).listJobs, &carillonv1.ListJobsRequest{PageSize: 0}, &carillonv1.ListJobsRequest{PageSize: -1}),
+			callEdge("page_size", (*testServer).listJobs, &carillonv1.ListJobsRequest{PageSize: 1000}, &carillonv1.ListJobsRequest{PageSize: 1001}),
+			callEdge("page_size", (*testServer).listZoneChanges, &carillonv1.ListZoneChangesRequest{PageSize: 1000}, &carillonv1.ListZoneChangesRequest{PageSize: 1001}),
+			callEdge("page_size", (*testServer).listJobs, &carillonv1.ListJobsRequest{PageSize: 0}, &carillonv1.ListJobsRequest{PageSize: -1}),
 		},
 		"top_tenants": {
-			callEdge("top_tenants", (*server).getCluster, &carillonv1.GetClusterRequest{TopTenants: 100}, &carillonv1.GetClusterRequest{TopTenants: 101}),
+			callEdge("top_tenants", (*testServer).getCluster, &carillonv1.GetClusterRequest{TopTenants: 100}, &carillonv1.GetClusterRequest{TopTenants: 101}),
 		},
 		"top_hot": {
-			callEdge("top_hot", (*server).getCluster, &carillonv1.GetClusterRequest{TopHot: 100}, &carillonv1.GetClusterRequest{TopHot: 101}),
+			callEdge("top_hot", (*testServer).getCluster, &carillonv1.GetClusterRequest{TopHot: 100}, &carillonv1.GetClusterRequest{TopHot: 101}),
 		},
 	}
 }

@@ -2,7 +2,6 @@ package rpc
 
 import (
 	"context"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -18,13 +17,14 @@ import (
 // maxShardWindow bounds how many shards a list reads at once.
 const maxShardWindow = 16
 
-// shardPage is what one shard has of a list: its items from a cursor on, and where it goes on; next nil: nowhere.
+// shardPage holds one shard's items from a cursor onward. next is the cursor to continue from, or nil at the end of the
+// shard.
 type shardPage[T any] struct {
 	items []T
 	next  []byte
 }
 
-// listing is a list over shards.
+// listing is a paginated list that spans shards.
 type listing[T any] struct {
 	id     uint64
 	shards []uint32
@@ -34,13 +34,13 @@ type listing[T any] struct {
 	read func(r fsm.Reader, cursor []byte, limit int) shardPage[T]
 }
 
-// page reads one page: shard after shard, in the order of their numbers. The more shards have nothing, the more are
-// read at once. token is where the page before ended.
-func (l *listing[T]) page(ctx context.Context, s *server, token string) (items []T, next string, err error) {
+// page returns the page that starts at token, visiting the shards in ascending order. It doubles the number of shards that
+// it reads concurrently for as long as the page is not full.
+func (l *listing[T]) page(ctx context.Context, viewer Viewer, token string) (items []T, next string, err error) {
 	var at pageToken
 	if token != "" {
 		if at, err = parsePageToken(token, l.id); err != nil {
-			return nil, "", invalidField("page_token", "is malformed, or of a list with other filters")
+			return nil, "", invalidField("page_token", "is malformed or belongs to a list with different filters")
 		}
 	}
 	rest := l.shards
@@ -54,13 +54,13 @@ func (l *listing[T]) page(ctx context.Context, s *server, token string) (items [
 	window := 1
 	for len(rest) > 0 {
 		now := rest[:min(window, len(rest))]
-		pages, err := l.readWindow(ctx, s, now, cursor, l.limit-len(items))
+		pages, err := l.readWindow(ctx, viewer, now, cursor, l.limit-len(items))
 		if err != nil {
 			return nil, "", err
 		}
 		for k, page := range pages {
 			fit := min(len(page.items), l.limit-len(items))
-			// Of a page that does not fit whole there is no cursor in its middle: it is left for the next call.
+			// There is no cursor into the middle of a shard's page, so one that does not fit is left for the next call.
 			if fit < len(page.items) {
 				return items, pageToken{list: l.id, shard: now[k]}.String(), nil
 			}
@@ -78,18 +78,18 @@ func (l *listing[T]) page(ctx context.Context, s *server, token string) (items [
 	return items, "", nil
 }
 
-// readWindow reads a page of each of the shards at once. cursor is the first one's.
-func (l *listing[T]) readWindow(ctx context.Context, s *server, shards []uint32, cursor []byte, limit int) ([]shardPage[T], error) {
+// readWindow reads one page from each shard concurrently. cursor applies to the first shard only.
+func (l *listing[T]) readWindow(ctx context.Context, viewer Viewer, shards []uint32, cursor []byte, limit int) ([]shardPage[T], error) {
 	pages := make([]shardPage[T], len(shards))
 	group, groupCtx := errgroup.WithContext(ctx)
 	for k, shard := range shards {
-		var from []byte
+		var start []byte
 		if k == 0 {
-			from = cursor
+			start = cursor
 		}
 		group.Go(func() error {
-			return s.backend.View(groupCtx, shard, l.stale, func(r fsm.Reader) error {
-				pages[k] = l.read(r, from, limit)
+			return viewer.View(groupCtx, shard, l.stale, func(r fsm.Reader) error {
+				pages[k] = l.read(r, start, limit)
 				return nil
 			})
 		})
@@ -97,15 +97,15 @@ func (l *listing[T]) readWindow(ctx context.Context, s *server, shards []uint32,
 	return pages, group.Wait()
 }
 
-func (s *server) listJobs(ctx context.Context, req *carillonv1.ListJobsRequest) (*carillonv1.ListJobsResponse, error) {
+func (s *jobService) listJobs(ctx context.Context, req *carillonv1.ListJobsRequest) (*carillonv1.ListJobsResponse, error) {
 	filter, limit, err := jobFilter(req)
 	if err != nil {
 		return nil, err
 	}
 	list := listing[*carillonv1.Job]{
 		id: listID(append([]string{"jobs", filter.Tenant, filter.Queue, filter.IDPrefix, strconv.Itoa(int(filter.State))}, req.Label...)...),
-		// Ids hash to shards, so that a prefix is in all of them.
-		shards: s.backend.Shards(), stale: req.Stale, limit: limit,
+		// Ids are hashed to shards, so any shard may hold ids with the prefix.
+		shards: s.shards.Shards(), stale: req.Stale, limit: limit,
 		read: func(r fsm.Reader, cursor []byte, limit int) shardPage[*carillonv1.Job] {
 			views, next := fsm.ListJobs(r, filter, cursor, limit, maxRowsPerPage)
 			page := shardPage[*carillonv1.Job]{next: next}
@@ -118,7 +118,7 @@ func (s *server) listJobs(ctx context.Context, req *carillonv1.ListJobsRequest) 
 			return page
 		},
 	}
-	jobs, next, err := list.page(ctx, s, req.PageToken)
+	jobs, next, err := list.page(ctx, s.shards, req.PageToken)
 	if err != nil {
 		return nil, err
 	}
@@ -145,7 +145,7 @@ func jobFilter(req *carillonv1.ListJobsRequest) (fsm.JobFilter, int, error) {
 			}
 		}
 		if filter.State == storagev1.JobState_JOB_STATE_UNSPECIFIED {
-			v.add("state", "is %d, which is none of the states", req.State)
+			v.add("state", "is %d, which is not a valid state", req.State)
 		}
 	}
 	filter.Labels = v.labelFilters("label", req.Label)
@@ -165,7 +165,7 @@ func (v *violations) labelFilters(field string, labels []string) (filters []fsm.
 	return filters
 }
 
-func (s *server) getJobHistory(
+func (s *jobService) getJobHistory(
 	ctx context.Context, req *carillonv1.GetJobHistoryRequest,
 ) (*carillonv1.GetJobHistoryResponse, error) {
 	var v violations
@@ -174,21 +174,21 @@ func (s *server) getJobHistory(
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	shard, list := s.backend.ShardOf(ref.tenant, ref.id), listID("history", ref.tenant, ref.id)
+	shard, list := s.shards.ShardOf(ref.tenant, ref.id), listID("history", ref.tenant, ref.id)
 	var at pageToken
 	if req.PageToken != "" {
 		var err error
 		if at, err = parsePageToken(req.PageToken, list); err != nil {
-			return nil, invalidField("page_token", "is malformed, or of another job")
+			return nil, invalidField("page_token", "is malformed or belongs to a different job")
 		}
 	}
 	res, exists := &carillonv1.GetJobHistoryResponse{}, false
-	err := s.backend.View(ctx, shard, req.Stale, func(r fsm.Reader) error {
+	err := s.shards.View(ctx, shard, req.Stale, func(r fsm.Reader) error {
 		view, ok := fsm.GetJob(r, ref.tenant, ref.id)
 		exists = ok
 		res = historyOf(fsm.ReadHistory(r, ref.tenant, ref.id, at.cursor, limit), list, shard)
 		if exists {
-			addLocal(res, zoneOf(s.calendar, view.Job.Schedule))
+			addLocal(res, zoneOf(s.eval.calendar, view.Job.Schedule))
 		}
 		return nil
 	})
@@ -202,7 +202,7 @@ func (s *server) getJobHistory(
 	return res, nil
 }
 
-// addLocal adds to a page of history what the clock of a zone shows.
+// addLocal fills in the local times on a page of history.
 func addLocal(page *carillonv1.GetJobHistoryResponse, zone *cron.Zone) {
 	local := func(t *timestamppb.Timestamp) string { return localOf(zone, t.AsTime().UnixMilli()) }
 	for _, e := range page.Executions {
@@ -211,63 +211,4 @@ func addLocal(page *carillonv1.GetJobHistoryResponse, zone *cron.Zone) {
 	for _, v := range page.Verdicts {
 		v.FromLocal, v.ToLocal = local(v.From), local(v.To)
 	}
-}
-
-func (s *server) listExecutions(
-	ctx context.Context, req *carillonv1.ListExecutionsRequest,
-) (*carillonv1.ListExecutionsResponse, error) {
-	var v violations
-	limit := v.pageSize(req.PageSize)
-	if req.Payloads {
-		limit = min(limit, maxPayloadPage)
-	}
-	v.optionalName("tenant", req.Tenant)
-	v.optionalName("job_id", req.JobId)
-	v.optionalName("queue", req.Queue)
-	if _, ok := carillonv1.ExecutionState_name[int32(req.State)]; !ok {
-		v.add("state", "is %d, which is none of the states", req.State)
-	}
-	if _, ok := carillonv1.ExecutionKind_name[int32(req.Kind)]; !ok {
-		v.add("kind", "is %d, which is none of the kinds", req.Kind)
-	}
-	v.deadReason("dead_reason", req.DeadReason)
-	v.text("error_contains", req.ErrorContains, maxReasonBytes)
-	before := v.instant("dead_before", req.DeadBefore, s.backend.NowMS())
-	if err := v.err(); err != nil {
-		return nil, err
-	}
-	filter := fsm.ExecutionFilter{
-		Tenant: req.Tenant, JobID: req.JobId, Queue: req.Queue, State: storagev1.ExecutionState(req.State),
-		Kind: storagev1.ExecutionKind(req.Kind), Reason: storagev1.DeadReason(req.DeadReason),
-		DeadBeforeMS: before, ErrorContains: req.ErrorContains,
-	}
-	if filter.Tenant == "" {
-		filter.Tenant = defaultName
-	}
-	shards := s.backend.Shards()
-	if filter.JobID != "" {
-		shards = []uint32{s.backend.ShardOf(filter.Tenant, filter.JobID)}
-	}
-	list := listing[*carillonv1.Execution]{
-		id: listID("executions", filter.Tenant, filter.JobID, filter.Queue, strconv.Itoa(int(filter.State)),
-			strconv.Itoa(int(filter.Kind)), strconv.Itoa(int(filter.Reason)), strconv.FormatInt(before, 10), filter.ErrorContains),
-		shards: slices.Clone(shards), stale: req.Stale, limit: limit,
-		read: func(r fsm.Reader, cursor []byte, limit int) shardPage[*carillonv1.Execution] {
-			found, next := fsm.ListExecutions(r, filter, cursor, limit, maxRowsPerPage)
-			page := shardPage[*carillonv1.Execution]{next: next}
-			for _, e := range found {
-				shown := executionOf(e, fsm.ExecutionID(e), false)
-				if req.Payloads {
-					shown.Payload, _ = fsm.Payload(r, e.Tenant, e.JobId, e.Incarnation, e.Template)
-				}
-				page.items = append(page.items, shown)
-			}
-			return page
-		},
-	}
-	executions, next, err := list.page(ctx, s, req.PageToken)
-	if err != nil {
-		return nil, err
-	}
-	return &carillonv1.ListExecutionsResponse{Executions: executions, NextPageToken: next}, nil
 }

@@ -12,7 +12,8 @@ import (
 	"github.com/carillon-scheduler/carillon/schedule"
 )
 
-// zoneOf is whose clock a schedule goes by; nil, for UTC, if it has none, or one that the zone data does not know any more.
+// zoneOf returns a schedule's time zone. It returns nil, meaning UTC, if the schedule has none or the time zone database no
+// longer contains it.
 func zoneOf(cal *schedule.Calendar, s *storagev1.Schedule) *cron.Zone {
 	name := s.GetCron().GetZone()
 	if name == "" {
@@ -25,7 +26,7 @@ func zoneOf(cal *schedule.Calendar, s *storagev1.Schedule) *cron.Zone {
 	return zone
 }
 
-// localOf is what the clock of a zone shows, with its offset; nil is UTC.
+// localOf formats a time in RFC 3339 with the offset of zone. A nil zone means UTC.
 func localOf(zone *cron.Zone, ms int64) string {
 	at := time.UnixMilli(ms).UTC()
 	if zone != nil {
@@ -35,8 +36,9 @@ func localOf(zone *cron.Zone, ms int64) string {
 	return at.Format(time.RFC3339Nano)
 }
 
-// instantsOf puts instants in place of what the clock of a job's zone shows. The job may be missing: who asks finds that out.
-func (s *server) instantsOf(
+// resolveLocalRange sets from and to by interpreting fromLocal and toLocal in the job's time zone. A missing job is not an
+// error here; the caller detects it later.
+func (s *jobService) resolveLocalRange(
 	ctx context.Context, ref jobRef, fromLocal, toLocal string, from, to **timestamppb.Timestamp,
 ) error {
 	if fromLocal == "" && toLocal == "" {
@@ -48,13 +50,13 @@ func (s *server) instantsOf(
 	if err := v.err(); err != nil {
 		return err
 	}
-	zone, err := s.calendar.ZoneData().Load("UTC")
+	zone, err := s.eval.calendar.ZoneData().Load("UTC")
 	if err != nil {
 		return err
 	}
-	err = s.backend.View(ctx, s.backend.ShardOf(ref.tenant, ref.id), true, func(r fsm.Reader) error {
-		if view, ok := fsm.GetJob(r, ref.tenant, ref.id); ok && zoneOf(s.calendar, view.Job.Schedule) != nil {
-			zone = zoneOf(s.calendar, view.Job.Schedule)
+	err = s.shards.View(ctx, s.shards.ShardOf(ref.tenant, ref.id), true, func(r fsm.Reader) error {
+		if view, ok := fsm.GetJob(r, ref.tenant, ref.id); ok && zoneOf(s.eval.calendar, view.Job.Schedule) != nil {
+			zone = zoneOf(s.eval.calendar, view.Job.Schedule)
 		}
 		return nil
 	})
@@ -78,19 +80,19 @@ func (s *server) instantsOf(
 
 const daySeconds = 24 * 60 * 60
 
-// civil reads a day, or a day and a time, that takes the place of an instant.
+// civil parses a local date, or date and time, that is given instead of the timestamp other.
 func (v *violations) civil(field, text string, other *timestamppb.Timestamp) (c cron.Civil, isDay bool) {
 	if text == "" {
 		return 0, false
 	}
 	if other != nil {
-		v.add(field, "is given together with the instant that it stands for: one of them is enough")
+		v.add(field, "cannot be combined with the corresponding timestamp field; set only one of them")
 	}
 	for _, layout := range []string{time.DateOnly, "2006-01-02T15:04", "2006-01-02T15:04:05"} {
 		if at, err := time.Parse(layout, text); err == nil && at.Year() >= cron.FirstYear && at.Year() <= cron.LastYear {
 			return cron.Civil(at.Unix()), layout == time.DateOnly
 		}
 	}
-	v.add(field, "is %q; it must be like 2026-03-08 or 2026-03-08T02:30, in the years %d to %d", cutText(text, 64), cron.FirstYear, cron.LastYear)
+	v.add(field, "is %q; it must be a local date or time such as 2026-03-08 or 2026-03-08T02:30, in the years %d to %d", cutText(text, 64), cron.FirstYear, cron.LastYear)
 	return 0, false
 }

@@ -25,7 +25,7 @@ func TestRangesByTheClockOfTheZone(t *testing.T) {
 		{"nobody", "2026-03-08T02:30", "", "2026-03-08T02:30:00Z", ""},
 	} {
 		var from, to *timestamppb.Timestamp
-		if err := s.instantsOf(t.Context(), jobRef{defaultName, c.id}, c.from, c.to, &from, &to); err != nil {
+		if err := s.resolveLocalRange(t.Context(), jobRef{defaultName, c.id}, c.from, c.to, &from, &to); err != nil {
 			t.Fatal(err)
 		}
 		text := func(at *timestamppb.Timestamp) string {
@@ -44,7 +44,7 @@ func TestRangesByTheClockOfTheZone(t *testing.T) {
 	}{
 		{&carillonv1.ListOccurrencesRequest{Id: "j", FromLocal: "today"}, "from_local is \"today\""},
 		{&carillonv1.ListOccurrencesRequest{Id: "j", ToLocal: "2300-01-01"}, "to_local is"},
-		{&carillonv1.ListOccurrencesRequest{Id: "j", From: instantAfter(0), FromLocal: "2026-01-01"}, "from_local is given together"},
+		{&carillonv1.ListOccurrencesRequest{Id: "j", From: instantAfter(0), FromLocal: "2026-01-01"}, "from_local cannot be combined"},
 		{&carillonv1.ListOccurrencesRequest{Id: "j", FromLocal: "2026-01-02", ToLocal: "2026-01-01"}, "to is before from"},
 	} {
 		err := second(s.listOccurrences(t.Context(), c.req))

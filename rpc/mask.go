@@ -5,14 +5,14 @@ import (
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 )
 
-// mask returns the names of the patch's fields to change, in the order of the proto: those that the mask names, or
-// without one those that are present. field is the patch's own name in the request.
+// mask returns the names of the fields to update, in declaration order: those in the mask or, if it is empty, those present
+// in patch. field is the patch's path in the request.
 func (v *violations) mask(field string, mask *fieldmaskpb.FieldMask, patch protoreflect.Message) []string {
 	named := map[protoreflect.Name]bool{}
 	for _, path := range mask.GetPaths() {
 		name := protoreflect.Name(path)
 		if patch.Descriptor().Fields().ByName(name) == nil {
-			v.add("update_mask", "names %q, which is no field of %s", path, field)
+			v.add("update_mask", "names %q, which is not a field of %s", path, field)
 			continue
 		}
 		named[name] = true
@@ -26,7 +26,7 @@ func (v *violations) mask(field string, mask *fieldmaskpb.FieldMask, patch proto
 		}
 	}
 	if len(names) == 0 && len(v.list) == 0 {
-		v.add(field, "names no field to change")
+		v.add(field, "has no fields to update")
 	}
 	return names
 }

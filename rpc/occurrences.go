@@ -11,7 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/schedule"
 )
 
-func (s *server) listOccurrences(
+func (s *jobService) listOccurrences(
 	ctx context.Context, req *carillonv1.ListOccurrencesRequest,
 ) (*carillonv1.ListOccurrencesResponse, error) {
 	var v violations
@@ -20,10 +20,10 @@ func (s *server) listOccurrences(
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	if err := s.instantsOf(ctx, ref, req.FromLocal, req.ToLocal, &req.From, &req.To); err != nil {
+	if err := s.resolveLocalRange(ctx, ref, req.FromLocal, req.ToLocal, &req.From, &req.To); err != nil {
 		return nil, err
 	}
-	now := s.backend.NowMS()
+	now := s.clock.NowMS()
 	query := fsm.OccurrenceQuery{
 		Tenant: ref.tenant, JobID: ref.id, FromMS: v.instant("from", req.From, now), ToMS: v.instant("to", req.To, now),
 		AllKinds: req.AllKinds, NowMS: now,
@@ -40,12 +40,12 @@ func (s *server) listOccurrences(
 	if req.PageToken != "" {
 		var err error
 		if at, err = parsePageToken(req.PageToken, list); err != nil {
-			return nil, invalidField("page_token", "is malformed, or of another list")
+			return nil, invalidField("page_token", "is malformed or belongs to a different list")
 		}
 	}
 	var page *fsm.Occurrences
-	shard := s.backend.ShardOf(ref.tenant, ref.id)
-	err := s.backend.View(ctx, shard, req.Stale, func(r fsm.Reader) error {
+	shard := s.shards.ShardOf(ref.tenant, ref.id)
+	err := s.shards.View(ctx, shard, req.Stale, func(r fsm.Reader) error {
 		page, _ = fsm.ReadOccurrences(r, query, at.cursor, limit)
 		return nil
 	})
@@ -55,7 +55,7 @@ func (s *server) listOccurrences(
 	case page == nil:
 		return nil, notFound("no job %q in tenant %q", ref.id, ref.tenant)
 	}
-	return occurrencesOf(s.calendar, &query, page, pageToken{list: list, shard: shard, cursor: page.Next}), nil
+	return occurrencesOf(s.eval.calendar, &query, page, pageToken{list: list, shard: shard, cursor: page.Next}), nil
 }
 
 func occurrencesOf(cal *schedule.Calendar, query *fsm.OccurrenceQuery, page *fsm.Occurrences, next pageToken) *carillonv1.ListOccurrencesResponse {
@@ -90,11 +90,11 @@ func occurrenceOf(o *fsm.Occurrence) *carillonv1.Occurrence {
 		out.Until = timeOf(o.ToMS)
 	}
 	if o.Execution == nil {
-		out.Verdict, out.Why = verdictWithout(o.Why)
+		out.Verdict, out.Why = verdictOfReason(o.Why)
 		return out
 	}
 	e := executionOf(o.Execution, fsm.ExecutionID(o.Execution), false)
-	out.Verdict = verdictWith(o.Execution)
+	out.Verdict = verdictOfExecution(o.Execution)
 	if out.Verdict == carillonv1.Verdict_VERDICT_SKIPPED {
 		out.Why = "missed"
 	}
@@ -103,8 +103,8 @@ func occurrenceOf(o *fsm.Occurrence) *carillonv1.Occurrence {
 	return out
 }
 
-// verdictWithout is the verdict of an occurrence without an execution, and the rest of why that is.
-func verdictWithout(why string) (carillonv1.Verdict, string) {
+// verdictOfReason returns the verdict for an occurrence that has no execution, and the reason to show with it.
+func verdictOfReason(why string) (carillonv1.Verdict, string) {
 	switch why {
 	case fsm.WhyWaiting:
 		return carillonv1.Verdict_VERDICT_WAITING, ""
@@ -118,8 +118,8 @@ func verdictWithout(why string) (carillonv1.Verdict, string) {
 	return carillonv1.Verdict_VERDICT_SKIPPED, strings.TrimPrefix(why, "skipped_")
 }
 
-// verdictWith is the verdict of an occurrence by its execution.
-func verdictWith(e *storagev1.Execution) carillonv1.Verdict {
+// verdictOfExecution returns the verdict for the occurrence that became e.
+func verdictOfExecution(e *storagev1.Execution) carillonv1.Verdict {
 	switch e.State {
 	case storagev1.ExecutionState_EXECUTION_STATE_WAITING:
 		return carillonv1.Verdict_VERDICT_WAITING

@@ -7,7 +7,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// maxTransfers bounds the shards of one TransferLeader: a cluster has no more.
+// maxTransfers limits the shards in one TransferLeader request. No cluster has more.
 const maxTransfers = 4096
 
 var storeStates = map[StoreState]carillonv1.StoreState{
@@ -15,7 +15,7 @@ var storeStates = map[StoreState]carillonv1.StoreState{
 	StateDraining: carillonv1.StoreState_STORE_STATE_DRAINING, StateGone: carillonv1.StoreState_STORE_STATE_GONE,
 }
 
-func (s *server) transferLeader(
+func (s *clusterService) transferLeader(
 	ctx context.Context, req *carillonv1.TransferLeaderRequest,
 ) (*carillonv1.TransferLeaderResponse, error) {
 	var v violations
@@ -25,7 +25,7 @@ func (s *server) transferLeader(
 	case len(req.GetShards()) > maxTransfers:
 		v.add("shards", "has %d; at most %d are allowed", len(req.GetShards()), maxTransfers)
 	case len(req.GetShards()) == 0 && req.GetFrom() == "":
-		v.add("shards", "is required without from: which leaderships are to be moved?")
+		v.add("shards", "is required unless from is set")
 	case req.GetFrom() != "" && req.GetFrom() == req.GetTo():
 		v.add("to", "is the same node as from")
 	}
@@ -33,7 +33,7 @@ func (s *server) transferLeader(
 		return nil, err
 	}
 	shards := slices.Compact(slices.Sorted(slices.Values(req.GetShards())))
-	moved, err := s.backend.TransferLeaders(ctx, TransferRequest{Shards: shards, From: req.GetFrom(), To: req.GetTo()})
+	moved, err := s.operator.TransferLeaders(ctx, TransferRequest{Shards: shards, From: req.GetFrom(), To: req.GetTo()})
 	if err != nil {
 		return nil, err
 	}
@@ -46,32 +46,32 @@ func (s *server) transferLeader(
 	return res, nil
 }
 
-func (s *server) drainNode(ctx context.Context, req *carillonv1.DrainNodeRequest) (*carillonv1.DrainNodeResponse, error) {
-	change, err := changeNode(ctx, req.GetNode(), s.backend.Drain)
+func (s *clusterService) drainNode(ctx context.Context, req *carillonv1.DrainNodeRequest) (*carillonv1.DrainNodeResponse, error) {
+	change, err := changeNode(ctx, req.GetNode(), s.operator.Drain)
 	if err != nil {
 		return nil, err
 	}
 	return &carillonv1.DrainNodeResponse{Change: change}, nil
 }
 
-func (s *server) undrainNode(ctx context.Context, req *carillonv1.UndrainNodeRequest) (*carillonv1.UndrainNodeResponse, error) {
-	change, err := changeNode(ctx, req.GetNode(), s.backend.Undrain)
+func (s *clusterService) undrainNode(ctx context.Context, req *carillonv1.UndrainNodeRequest) (*carillonv1.UndrainNodeResponse, error) {
+	change, err := changeNode(ctx, req.GetNode(), s.operator.Undrain)
 	if err != nil {
 		return nil, err
 	}
 	return &carillonv1.UndrainNodeResponse{Change: change}, nil
 }
 
-func (s *server) removeNode(ctx context.Context, req *carillonv1.RemoveNodeRequest) (*carillonv1.RemoveNodeResponse, error) {
-	change, err := changeNode(ctx, req.GetNode(), s.backend.RemoveNode)
+func (s *clusterService) removeNode(ctx context.Context, req *carillonv1.RemoveNodeRequest) (*carillonv1.RemoveNodeResponse, error) {
+	change, err := changeNode(ctx, req.GetNode(), s.operator.RemoveNode)
 	if err != nil {
 		return nil, err
 	}
 	return &carillonv1.RemoveNodeResponse{Change: change}, nil
 }
 
-func (s *server) replaceStore(ctx context.Context, req *carillonv1.ReplaceStoreRequest) (*carillonv1.ReplaceStoreResponse, error) {
-	change, err := changeNode(ctx, req.GetNode(), s.backend.ReplaceStore)
+func (s *clusterService) replaceStore(ctx context.Context, req *carillonv1.ReplaceStoreRequest) (*carillonv1.ReplaceStoreResponse, error) {
+	change, err := changeNode(ctx, req.GetNode(), s.operator.ReplaceStore)
 	if err != nil {
 		return nil, err
 	}

@@ -2,54 +2,56 @@ package rpc
 
 import "context"
 
-// Operator changes the cluster. Nodes are named by their names or by the ids of their stores. Errors are those of Backend.
+// Operator carries out administrative changes to the cluster. A node is identified by its name or its store id. The methods
+// return the errors described for Backend.
 type Operator interface {
-	// TransferLeaders moves leaderships and waits a moment for them; the answers, in order of the shards, say which are there
-	// and why the others are not. To ask again is harmless.
+	// TransferLeaders moves the leadership of shards and waits briefly for the transfers. The results, ordered by shard,
+	// report which succeeded and why the others did not. It is safe to repeat.
 	TransferLeaders(ctx context.Context, req TransferRequest) ([]LeaderTransfer, error)
-	// Drain begins the drain of a node, or goes on with it, and says how far it is; Undrain ends it.
+	// Drain starts or continues draining a node and reports the progress. Undrain cancels the drain.
 	Drain(ctx context.Context, node string) (NodeChange, error)
 	Undrain(ctx context.Context, node string) (NodeChange, error)
-	// RemoveNode takes a node out of the cluster, ReplaceStore declares its store lost; both do what can be done at once and
-	// say how far it is.
+	// RemoveNode removes a node from the cluster, and ReplaceStore declares its store lost. Both do what is possible
+	// immediately and report the progress.
 	RemoveNode(ctx context.Context, node string) (NodeChange, error)
 	ReplaceStore(ctx context.Context, node string) (NodeChange, error)
 }
 
-// TransferRequest names leaderships and where they are to go: Shards, or all that From leads; those of From only, unless it is
-// empty; to To, or to whoever votes and leads fewest.
+// TransferRequest selects the leaderships to move: those of Shards or, if Shards is empty, all that From leads. If From is
+// set, shards led by other nodes are left alone. If To is empty, each shard goes to the voter that leads the fewest shards.
 type TransferRequest struct {
 	Shards   []uint32
 	From, To string
 }
 
-// LeaderTransfer is a leadership that was to be moved, between nodes by name.
+// LeaderTransfer is the result of one leadership transfer. From and To are node names.
 type LeaderTransfer struct {
 	Shard    uint32
 	From, To string
-	// Reason says why To does not lead; empty: it does.
+	// Reason explains why the transfer failed. It is empty on success.
 	Reason string
 }
 
-// StoreState is what is wanted of a store.
+// StoreState is the desired state of a store.
 type StoreState uint8
 
 const (
-	// StateUnknown: the control plane has not told.
+	// StateUnknown means that the state could not be read from the control plane.
 	StateUnknown StoreState = iota
 	StateUp
 	StateDraining
 	StateGone
 )
 
-// NodeChange is how far a change of a node is.
+// NodeChange is the progress of draining, removing or replacing a node.
 type NodeChange struct {
 	Node, Store string
 	State       StoreState
-	// Done: nothing is left to be done.
+	// Done reports that the operation is complete.
 	Done bool
-	// Led shards and Replicas it has still; Staying of the replicas have nowhere to go.
+	// Led and Replicas count the leaderships and replicas still on the node. Staying counts the replicas that no other node
+	// can take.
 	Led, Replicas, Staying int
-	// Message says what is waited for, or what that leaves.
+	// Message explains what the operation is waiting for, or what state it leaves the cluster in.
 	Message string
 }

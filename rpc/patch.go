@@ -10,7 +10,7 @@ import (
 )
 
 // patch validates and translates what an update changes. Only the named fields are set, so that the hash is over them.
-func (s *server) patch(v *violations, req *carillonv1.UpdateJobRequest) *storagev1.UpdateJob {
+func (s *jobService) patch(v *violations, req *carillonv1.UpdateJobRequest) *storagev1.UpdateJob {
 	p := req.Job
 	if p == nil {
 		v.add("job", "is required")
@@ -22,23 +22,23 @@ func (s *server) patch(v *violations, req *carillonv1.UpdateJobRequest) *storage
 	}
 	s.payload(v, u.Template.Payload, u.Template.ContentType, u.Template.PayloadRef)
 	if u.CatchUp != 0 && u.CatchUp != storagev1.CatchUp_CATCH_UP_ALL && p.GetCatchUpPerMinute() != 0 {
-		v.add(pathPerMinute, "goes with CATCH_UP_ALL only")
+		v.add(pathPerMinute, "can only be used with CATCH_UP_ALL")
 	}
 	if u.State == storagev1.JobState_JOB_STATE_ACTIVE && p.GetPauseReason() != "" {
-		v.add(pathPauseReason, "goes with a pause, not with a resume")
+		v.add(pathPauseReason, "can only be set when pausing, not when resuming")
 	}
 	return u
 }
 
 // patchField sets one named field. Absent ones take their default, except those that have none.
-func (s *server) patchField(v *violations, u *storagev1.UpdateJob, p *carillonv1.JobPatch, field string) {
+func (s *jobService) patchField(v *violations, u *storagev1.UpdateJob, p *carillonv1.JobPatch, field string) {
 	t := u.Template
 	switch field {
 	case "queue":
 		v.name(pathQueue, p.GetQueue())
 		t.Queue = p.GetQueue()
 	case "schedule":
-		u.Schedule = v.schedule(s.calendar, p.Schedule, s.backend.NowMS())
+		u.Schedule = v.schedule(s.eval.calendar, p.Schedule, s.clock.NowMS())
 	case "overlap":
 		u.Overlap = v.overlap(p.GetOverlap())
 	case "catch_up_per_minute":
@@ -80,12 +80,13 @@ func (s *server) patchField(v *violations, u *storagev1.UpdateJob, p *carillonv1
 	}
 }
 
-// catchUpPatch translates a new rule. Reset, it stays unspecified: the default depends on the kind of the job.
+// catchUpPatch translates a new catch-up policy. Resetting it requires a schedule, because the default depends on the kind
+// of job.
 func (v *violations) catchUpPatch(p *carillonv1.JobPatch) storagev1.CatchUp {
 	rule := p.GetCatchUp()
 	if rule == carillonv1.CatchUp_CATCH_UP_UNSPECIFIED {
 		if p.Schedule == nil {
-			v.add(pathCatchUp, "cannot be reset without a schedule: name the rule")
+			v.add(pathCatchUp, "cannot be reset without a schedule; specify a catch-up policy")
 			return storagev1.CatchUp_CATCH_UP_UNSPECIFIED
 		}
 		return v.catchUp(rule, p.Schedule)
@@ -101,13 +102,14 @@ func (v *violations) pauseState(state carillonv1.JobState) storagev1.JobState {
 	case carillonv1.JobState_JOB_STATE_PAUSED:
 		return storagev1.JobState_JOB_STATE_PAUSED
 	}
-	v.add(pathState, "is %s; an update sets JOB_STATE_ACTIVE or JOB_STATE_PAUSED", state)
+	v.add(pathState, "is %s; an update can only set JOB_STATE_ACTIVE or JOB_STATE_PAUSED", state)
 	return storagev1.JobState_JOB_STATE_UNSPECIFIED
 }
 
-// withPayload runs propose with payload, content type and reference complete, as the state machine replaces all three or
-// none: what the update does not name is read first, and holds only for the version it was read at.
-func (s *server) withPayload(ctx context.Context, update *storagev1.UpdateJob, propose func(*storagev1.UpdateJob) error) error {
+// withPayload calls propose with the payload, content type and payload reference all filled in, because the state machine
+// replaces them together. It reads the values that the update omits and makes the update conditional on the version that it
+// read.
+func (s *jobService) withPayload(ctx context.Context, update *storagev1.UpdateJob, propose func(*storagev1.UpdateJob) error) error {
 	named := func(field string) bool { return slices.Contains(update.Fields, field) }
 	hasPayload, hasType, hasRef := named("payload"), named("content_type"), named("payload_ref")
 	if !hasPayload && !hasType && !hasRef {
@@ -124,10 +126,10 @@ func (s *server) withPayload(ctx context.Context, update *storagev1.UpdateJob, p
 	var err error
 	for range maxTries {
 		try := whole.CloneVT()
-		viewErr := s.backend.View(ctx, s.backend.ShardOf(update.Tenant, update.JobId), false, func(r fsm.Reader) error {
+		viewErr := s.shards.View(ctx, s.shards.ShardOf(update.Tenant, update.JobId), false, func(r fsm.Reader) error {
 			view, ok := fsm.GetJob(r, update.Tenant, update.JobId)
 			if !ok {
-				// The state machine says so, or knows the answer to an earlier try.
+				// The state machine reports the missing job, or returns the result of an earlier try.
 				return nil
 			}
 			if !hasType {

@@ -14,32 +14,32 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-func (s *server) createPauseRule(
+func (s *pauseService) createPauseRule(
 	ctx context.Context, req *carillonv1.CreatePauseRuleRequest,
 ) (*carillonv1.CreatePauseRuleResponse, error) {
 	var v violations
-	rule := v.pauseRule(req.Rule, s.backend.NowMS())
+	rule := v.pauseRule(req.Rule, s.clock.NowMS())
 	if err := v.err(); err != nil {
 		return nil, err
 	}
 	if rule.Id == "" {
 		rule.Id = newID()
 	}
-	if err := s.roomForRule(ctx, rule.Id); err != nil {
+	if err := s.checkRuleLimit(ctx, rule.Id); err != nil {
 		return nil, err
 	}
-	created, err := s.backend.PutPauseRule(ctx, rule, 0)
+	created, err := s.store.PutPauseRule(ctx, rule, 0)
 	pending, err := lagging(err)
 	if exists(err) {
-		// A retry of the same create gets the same answer.
-		standing, getErr := s.backend.PauseRule(ctx, rule.Id)
+		// A retry of the same create gets the same response.
+		current, getErr := s.store.PauseRule(ctx, rule.Id)
 		if getErr != nil {
 			return nil, getErr
 		}
-		if !sameRule(standing, rule) {
+		if !sameRule(current, rule) {
 			return nil, err
 		}
-		created, err = standing, nil
+		created, err = current, nil
 	}
 	if err != nil {
 		return nil, err
@@ -47,9 +47,9 @@ func (s *server) createPauseRule(
 	return &carillonv1.CreatePauseRuleResponse{Rule: s.ruleOf(created), PendingShards: pending}, nil
 }
 
-// roomForRule refuses a new rule when as many stand as may. Creates at the same time may pass the limit by their number.
-func (s *server) roomForRule(ctx context.Context, id string) error {
-	all, err := s.backend.PauseRules(ctx)
+// checkRuleLimit rejects a new rule if maxPauseRules already exist. Concurrent creates can each exceed the limit by one.
+func (s *pauseService) checkRuleLimit(ctx context.Context, id string) error {
+	all, err := s.store.PauseRules(ctx)
 	if err != nil {
 		return err
 	}
@@ -57,28 +57,28 @@ func (s *server) roomForRule(ctx context.Context, id string) error {
 		return nil
 	}
 	return &Refused{&fsm.Refusal{
-		Code: fsm.FailedPrecondition, Field: "rule", Message: fmt.Sprintf("%d pause rules stand, as many as may: delete some", len(all)),
+		Code: fsm.FailedPrecondition, Field: "rule", Message: fmt.Sprintf("the cluster has %d pause rules and allows no more; delete some first", len(all)),
 	}}
 }
 
-func (s *server) getPauseRule(
+func (s *pauseService) getPauseRule(
 	ctx context.Context, req *carillonv1.GetPauseRuleRequest,
 ) (*carillonv1.GetPauseRuleResponse, error) {
 	var v violations
 	if v.name("id", req.Id); len(v.list) > 0 {
 		return nil, v.err()
 	}
-	rule, err := s.backend.PauseRule(ctx, req.Id)
+	rule, err := s.store.PauseRule(ctx, req.Id)
 	if err != nil {
 		return nil, err
 	}
 	return &carillonv1.GetPauseRuleResponse{Rule: s.ruleOf(rule)}, nil
 }
 
-func (s *server) listPauseRules(
+func (s *pauseService) listPauseRules(
 	ctx context.Context, req *carillonv1.ListPauseRulesRequest,
 ) (*carillonv1.ListPauseRulesResponse, error) {
-	all, err := s.backend.PauseRules(ctx)
+	all, err := s.store.PauseRules(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -94,7 +94,7 @@ func (s *server) listPauseRules(
 	return res, nil
 }
 
-func (s *server) deletePauseRule(
+func (s *pauseService) deletePauseRule(
 	ctx context.Context, req *carillonv1.DeletePauseRuleRequest,
 ) (*carillonv1.DeletePauseRuleResponse, error) {
 	var v violations
@@ -103,7 +103,7 @@ func (s *server) deletePauseRule(
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	// The tombstone keeps the rule for what fell due: a shard may hear of the pause's end from it alone.
+	// The tombstone keeps the resume policy, because it may be all that a shard ever sees of the end of the pause.
 	change := func(r *storagev1.PauseRule) *storagev1.PauseRule {
 		gone := &storagev1.PauseRule{
 			Id: r.Id, Tenant: r.Tenant, Deleted: true, CreatedMs: r.CreatedMs,
@@ -114,7 +114,7 @@ func (s *server) deletePauseRule(
 		}
 		return gone
 	}
-	_, err := replaceSettings(ctx, req.Id, req.ExpectedVersion, s.backend.PauseRule, s.backend.PutPauseRule, change)
+	_, err := replaceSettings(ctx, req.Id, req.ExpectedVersion, s.store.PauseRule, s.store.PutPauseRule, change)
 	pending, err := lagging(err)
 	if err != nil {
 		return nil, err
@@ -140,7 +140,7 @@ func (v *violations) pauseRule(r *carillonv1.PauseRule, nowMS int64) *storagev1.
 		isSet bool
 	}{{"rule.version", r.Version != 0}, {"rule.over", r.Over}, {"rule.create_time", r.CreateTime != nil}} {
 		if own.isSet {
-			v.add(own.field, "is the server's to say, and must not be set")
+			v.add(own.field, "is output only and must not be set")
 		}
 	}
 	if len(r.Label) == 0 {
@@ -149,7 +149,7 @@ func (v *violations) pauseRule(r *carillonv1.PauseRule, nowMS int64) *storagev1.
 	keys := map[string]bool{}
 	for _, f := range v.labelFilters("rule.label", r.Label) {
 		if keys[f.Key] {
-			v.add("rule.label", "has %q twice; a job matches that has all of the labels, and has each key once", f.Key)
+			v.add("rule.label", "has %q twice; each label key may appear only once", f.Key)
 		}
 		keys[f.Key] = true
 		rule.Labels = append(rule.Labels, &storagev1.LabelSelector{Key: f.Key, Value: f.Value, AnyValue: f.AnyValue})
@@ -160,22 +160,22 @@ func (v *violations) pauseRule(r *carillonv1.PauseRule, nowMS int64) *storagev1.
 	return rule
 }
 
-// pause validates and translates what is said of a pause of a queue, a tenant or by a rule, besides its reason.
+// pause validates and translates the author, end time and resume policy of a queue, tenant or rule pause.
 func (v *violations) pause(
 	prefix, by, untilField string, until *timestamppb.Timestamp, rule carillonv1.CatchUp, nowMS int64,
 ) *storagev1.Pause {
 	v.text(prefix+"paused_by", by, maxByBytes)
 	p := &storagev1.Pause{By: by, UntilMs: v.instant(untilField, until, nowMS), Resume: v.resumeRule(prefix+"resume_rule", rule)}
 	if p.UntilMs != 0 && p.UntilMs <= nowMS {
-		v.add(untilField, "is %s, which has passed", until.AsTime().Format(time.RFC3339))
+		v.add(untilField, "is %s, which is in the past", until.AsTime().Format(time.RFC3339))
 	}
 	return p
 }
 
-// resumeRule translates the rule for what falls due in a pause.
+// resumeRule translates the policy for occurrences that fall due during a pause.
 func (v *violations) resumeRule(field string, rule carillonv1.CatchUp) storagev1.CatchUp {
 	if _, ok := carillonv1.CatchUp_name[int32(rule)]; !ok {
-		v.add(field, "is %d, which is none of the rules", rule)
+		v.add(field, "is %d, which is not a valid policy", rule)
 	}
 	return storagev1.CatchUp(rule)
 }
@@ -197,11 +197,11 @@ func samePause(a, b *storagev1.Pause) bool {
 	return a.GetBy() == b.GetBy() && a.GetUntilMs() == b.GetUntilMs() && a.GetResume() == b.GetResume()
 }
 
-func (s *server) ruleOf(r *storagev1.PauseRule) *carillonv1.PauseRule {
+func (s *pauseService) ruleOf(r *storagev1.PauseRule) *carillonv1.PauseRule {
 	out := &carillonv1.PauseRule{
 		Id: r.Id, Version: r.Version, Tenant: r.Tenant, Reason: r.Reason, PausedBy: r.GetPause().GetBy(),
 		Until: optionalTime(r.GetPause().GetUntilMs()), ResumeRule: carillonv1.CatchUp(r.GetPause().GetResume()),
-		CreateTime: optionalTime(r.CreatedMs), Over: hasPassed(r.Pause, s.backend.NowMS()),
+		CreateTime: optionalTime(r.CreatedMs), Over: hasPassed(r.Pause, s.clock.NowMS()),
 	}
 	for _, l := range r.Labels {
 		out.Label = append(out.Label, selectorText(l))
@@ -209,19 +209,19 @@ func (s *server) ruleOf(r *storagev1.PauseRule) *carillonv1.PauseRule {
 	return out
 }
 
-// hasPassed says whether a pause that was to end by itself has.
+// hasPassed reports whether a pause has an end time and has reached it.
 func hasPassed(p *storagev1.Pause, nowMS int64) bool {
 	return p.GetUntilMs() != 0 && p.GetUntilMs() <= nowMS
 }
 
-// paused is what settings of queues and tenants say of a pause.
+// paused is the pause state that queue and tenant settings have in common.
 type paused struct {
 	paused bool
 	reason string
 	pause  *storagev1.Pause
 }
 
-// at is what stands at an instant: a pause that was to end by then has.
+// at returns the effective state at nowMS, treating an expired pause as ended.
 func (p paused) at(nowMS int64) paused {
 	if !p.paused || hasPassed(p.pause, nowMS) {
 		return paused{pause: &storagev1.Pause{Resume: p.pause.GetResume()}}
@@ -229,16 +229,16 @@ func (p paused) at(nowMS int64) paused {
 	return p
 }
 
-// patched is p with the named fields of a patch. A pause that begins has only what is said of it now; one that ends leaves its
-// rule, by which the shards let go on what fell due.
-func (p paused) patched(fields []string, said paused, nowMS int64) paused {
+// patched returns p with the named fields taken from patch. A new pause inherits nothing from an earlier one. An ended pause
+// keeps its resume policy, which the shards apply to the occurrences that fell due.
+func (p paused) patched(fields []string, patch paused, nowMS int64) paused {
 	p = p.at(nowMS)
 	out := paused{paused: p.paused, reason: p.reason, pause: p.pause.CloneVT()}
 	if out.pause == nil {
 		out.pause = &storagev1.Pause{}
 	}
 	if slices.Contains(fields, "paused") {
-		out.paused = said.paused
+		out.paused = patch.paused
 		if out.paused && !p.paused {
 			out.pause = &storagev1.Pause{}
 		}
@@ -246,13 +246,13 @@ func (p paused) patched(fields []string, said paused, nowMS int64) paused {
 	for _, field := range fields {
 		switch field {
 		case "pause_reason":
-			out.reason = said.reason
+			out.reason = patch.reason
 		case "paused_by":
-			out.pause.By = said.pause.GetBy()
+			out.pause.By = patch.pause.GetBy()
 		case "pause_until":
-			out.pause.UntilMs = said.pause.GetUntilMs()
+			out.pause.UntilMs = patch.pause.GetUntilMs()
 		case "resume_rule":
-			out.pause.Resume = said.pause.GetResume()
+			out.pause.Resume = patch.pause.GetResume()
 		}
 	}
 	return out.at(nowMS)

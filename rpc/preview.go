@@ -10,21 +10,21 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// maxPreviewSkipped is after how many skipped times a preview ends, so that it takes well below a second.
+// maxPreviewSkipped ends a preview after this many skipped times, so that it takes well under a second.
 const maxPreviewSkipped = 100_000
 
-func (s *server) previewSchedule(ctx context.Context, req *carillonv1.PreviewScheduleRequest) (*carillonv1.PreviewScheduleResponse, error) {
-	done, err := s.turns.take(ctx, turnPatience)
+func (s *scheduleService) previewSchedule(ctx context.Context, req *carillonv1.PreviewScheduleRequest) (*carillonv1.PreviewScheduleResponse, error) {
+	done, err := s.eval.slots.take(ctx, evalSlotTimeout)
 	if err != nil {
 		return nil, err
 	}
 	defer done()
 	var v violations
-	now := s.backend.NowMS()
+	now := s.clock.NowMS()
 	count := int(req.Count)
 	switch {
 	case req.Count > maxPreviewed:
-		v.add("count", "is %d; it must be 1 to %d, or 0 for %d", req.Count, maxPreviewed, defaultPreviewed)
+		v.add("count", "is %d; it must be 1 to %d, or 0 for the default of %d", req.Count, maxPreviewed, defaultPreviewed)
 	case count == 0:
 		count = defaultPreviewed
 	}
@@ -33,22 +33,22 @@ func (s *server) previewSchedule(ctx context.Context, req *carillonv1.PreviewSch
 	if req.After == nil {
 		after = now
 	}
-	sched := v.schedule(s.calendar, req.Schedule, now)
-	for _, fault := range v.list {
-		withoutJob(fault)
+	sched := v.schedule(s.eval.calendar, req.Schedule, now)
+	for _, violation := range v.list {
+		withoutJobPrefix(violation)
 	}
 	if err := v.err(); err != nil {
 		return nil, err
 	}
 	sched = resolved(sched, now)
 	res := &carillonv1.PreviewScheduleResponse{
-		Schedule: scheduleOf(sched), ZoneVersion: s.calendar.ZoneData().Version(), TooOften: withoutJob(s.oftenFault(sched, now)),
+		Schedule: scheduleOf(sched), ZoneVersion: s.eval.calendar.ZoneData().Version(), TooOften: withoutJobPrefix(s.eval.frequencyViolation(sched, now)),
 	}
 	if req.JobId != "" {
 		setOffset(sched, req.JobId)
 		res.Offset = optionalDuration(sched.OffsetMs)
 	}
-	t := timetableOf(s.calendar, sched, now)
+	t := timetableOf(s.eval.calendar, sched, now)
 	if t == nil {
 		if res.Ended = true; sched.AtMs > after {
 			res.Times = []*carillonv1.PreviewedTime{firesAt(sched.AtMs, timeOf(sched.AtMs).AsTime().Format(time.RFC3339Nano))}
@@ -81,12 +81,12 @@ func (s *server) previewSchedule(ctx context.Context, req *carillonv1.PreviewSch
 	return res, nil
 }
 
-// withoutJob is a fault of a job's field, nil if there is none, in a request that has a schedule and no job.
-func withoutJob(fault *carillonv1.FieldViolation) *carillonv1.FieldViolation {
-	if fault != nil {
-		fault.Field = strings.TrimPrefix(fault.Field, "job.")
+// withoutJobPrefix removes "job." from a violation's field, for requests that carry a schedule but no job. It accepts nil.
+func withoutJobPrefix(violation *carillonv1.FieldViolation) *carillonv1.FieldViolation {
+	if violation != nil {
+		violation.Field = strings.TrimPrefix(violation.Field, "job.")
 	}
-	return fault
+	return violation
 }
 
 // resolved is a schedule as the state machine would store it now.
@@ -100,7 +100,8 @@ func resolved(s *storagev1.Schedule, nowMS int64) *storagev1.Schedule {
 	return s
 }
 
-// preview is what the schedule does after an instant, until it has fired limit times or ends, and how often it fires.
+// preview lists the fired and skipped times after afterMS, until limit times have fired or the schedule ends. It also
+// returns the number that fired.
 func (t *timetable) preview(ctx context.Context, limit int, afterMS int64) (out []*carillonv1.PreviewedTime, fired int, err error) {
 	if t.every != nil {
 		for _, at := range t.times(limit, afterMS, nil) {
@@ -132,7 +133,7 @@ func firesAt(ms int64, local string) *carillonv1.PreviewedTime {
 	}
 }
 
-// previewVerdicts and fireRules are package cron's as the API names them.
+// previewVerdicts and fireRules map the values of package cron to API enums.
 var (
 	previewVerdicts = map[cron.Verdict]carillonv1.PreviewVerdict{
 		cron.Fires:    carillonv1.PreviewVerdict_PREVIEW_VERDICT_FIRES,

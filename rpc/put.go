@@ -12,37 +12,37 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-func (s *server) putJob(ctx context.Context, req *carillonv1.PutJobRequest) (*carillonv1.PutJobResponse, error) {
-	now := s.backend.NowMS()
+func (s *jobService) putJob(ctx context.Context, req *carillonv1.PutJobRequest) (*carillonv1.PutJobResponse, error) {
+	now := s.clock.NowMS()
 	put, err := s.putOf(ctx, req, now)
 	if err != nil {
 		return nil, err
 	}
 	ref := jobRef{put.Job.Tenant, put.Job.JobId}
 	if req.ValidateOnly {
-		s.takeQuota(ctx, put.Job, quotaPatience)(false)
+		s.takeQuota(ctx, put.Job, quotaTimeout)(false)
 		return s.planPut(ctx, ref, put, now)
 	}
 	if err := s.admitJob(put.Job); err != nil && !s.jobExists(ctx, ref) {
 		return nil, err
 	}
-	done := s.takeQuota(ctx, put.Job, quotaPatience)
+	done := s.takeQuota(ctx, put.Job, quotaTimeout)
 	cmd := callOf(ctx).command()
 	cmd.PutJob = put
-	result, err := s.propose(ctx, s.backend.ShardOf(ref.tenant, ref.id), cmd)
-	done(madeNew(fsm.Item{Duplicate: result.Put != storagev1.PutOutcome_PUT_OUTCOME_CREATED}, err))
+	result, err := s.shards.propose(ctx, s.shards.ShardOf(ref.tenant, ref.id), cmd)
+	done(mayHaveCreated(fsm.Item{Duplicate: result.Put != storagev1.PutOutcome_PUT_OUTCOME_CREATED}, err))
 	if refused := (*Refused)(nil); errors.As(err, &refused) {
-		return nil, &Refused{ofJob(refused.Refusal)}
+		return nil, &Refused{withJobPrefix(refused.Refusal)}
 	}
 	if err != nil {
 		return nil, err
 	}
-	return &carillonv1.PutJobResponse{Job: jobOfResult(s.calendar, ref, &result), Outcome: putOutcomes[result.Put]}, nil
+	return &carillonv1.PutJobResponse{Job: jobOfResult(s.eval.calendar, ref, &result), Outcome: putOutcomes[result.Put]}, nil
 }
 
-// jobExists says whether a put would find its job; false, too, if that cannot be read now.
-func (s *server) jobExists(ctx context.Context, ref jobRef) (exists bool) {
-	err := s.backend.View(ctx, s.backend.ShardOf(ref.tenant, ref.id), false, func(r fsm.Reader) error {
+// jobExists reports whether the job exists and is not deleted. It returns false if the read fails.
+func (s *jobService) jobExists(ctx context.Context, ref jobRef) (exists bool) {
+	err := s.shards.View(ctx, s.shards.ShardOf(ref.tenant, ref.id), false, func(r fsm.Reader) error {
 		j := fsm.ReadJob(r, ref.tenant, ref.id)
 		exists = j != nil && j.State != storagev1.JobState_JOB_STATE_DELETED
 		return nil
@@ -51,8 +51,8 @@ func (s *server) jobExists(ctx context.Context, ref jobRef) (exists bool) {
 }
 
 // putOf validates and translates a put, with the horizon of its schedule.
-func (s *server) putOf(ctx context.Context, req *carillonv1.PutJobRequest, now int64) (*storagev1.PutJob, error) {
-	done, err := s.turns.takeFor(ctx, req.GetJob().GetSchedule())
+func (s *jobService) putOf(ctx context.Context, req *carillonv1.PutJobRequest, now int64) (*storagev1.PutJob, error) {
+	done, err := s.eval.slots.takeFor(ctx, req.GetJob().GetSchedule())
 	if err != nil {
 		return nil, err
 	}
@@ -62,27 +62,27 @@ func (s *server) putOf(ctx context.Context, req *carillonv1.PutJobRequest, now i
 	create := s.jobSpec(&v, job, now)
 	v.key("idempotency_key", req.IdempotencyKey)
 	if req.MustNotExist && req.ExpectedVersion != 0 {
-		v.add("must_not_exist", "excludes expected_version")
+		v.add("must_not_exist", "cannot be combined with expected_version")
 	}
 	if err := v.err(); err != nil {
 		return nil, err
 	}
 	setOffset(create.Schedule, create.JobId)
 	create.Hash = hashCreate(create)
-	if err := s.tooOften(create.Schedule, now); err != nil && !s.isAccepted(ctx, create) {
+	if err := s.eval.checkFrequency(create.Schedule, now); err != nil && !s.isAccepted(ctx, create) {
 		return nil, err
 	}
 	put := &storagev1.PutJob{Job: create, MustNotExist: req.MustNotExist}
 	put.Hash = hashOf("put", put)
 	put.IdempotencyKey, put.ExpectedVersion = req.IdempotencyKey, req.ExpectedVersion
-	create.Horizon, create.HorizonFromMs = horizonOf(s.calendar, create.Schedule, now)
+	create.Horizon, create.HorizonFromMs = horizonOf(s.eval.calendar, create.Schedule, now)
 	return put, nil
 }
 
-// planPut answers what a put would do, and does nothing.
-func (s *server) planPut(ctx context.Context, ref jobRef, put *storagev1.PutJob, nowMS int64) (*carillonv1.PutJobResponse, error) {
+// planPut returns what a put would do, without changing anything.
+func (s *jobService) planPut(ctx context.Context, ref jobRef, put *storagev1.PutJob, nowMS int64) (*carillonv1.PutJobResponse, error) {
 	var result fsm.Result
-	err := s.backend.View(ctx, s.backend.ShardOf(ref.tenant, ref.id), false, func(r fsm.Reader) error {
+	err := s.shards.View(ctx, s.shards.ShardOf(ref.tenant, ref.id), false, func(r fsm.Reader) error {
 		result = fsm.PlanPut(r, put, nowMS)
 		return nil
 	})
@@ -90,14 +90,14 @@ func (s *server) planPut(ctx context.Context, ref jobRef, put *storagev1.PutJob,
 	case err != nil:
 		return nil, err
 	case result.Refusal != nil:
-		return nil, &Refused{ofJob(result.Refusal)}
+		return nil, &Refused{withJobPrefix(result.Refusal)}
 	}
-	job := jobOfResult(s.calendar, ref, &result)
+	job := jobOfResult(s.eval.calendar, ref, &result)
 	job.Payload = put.Job.Template.Payload
 	return &carillonv1.PutJobResponse{Job: job, Outcome: putOutcomes[result.Put]}, nil
 }
 
-// putSpec is the job that is put, with the id and the tenant of the request; its own may be left out.
+// putSpec returns the job to put, with the id and tenant filled in from the request.
 func (v *violations) putSpec(req *carillonv1.PutJobRequest) *carillonv1.JobSpec {
 	v.name("id", req.Id)
 	v.optionalName("tenant", req.Tenant)
@@ -105,10 +105,10 @@ func (v *violations) putSpec(req *carillonv1.PutJobRequest) *carillonv1.JobSpec 
 		return nil
 	}
 	if id := req.Job.Id; id != "" && id != req.Id {
-		v.add("job.id", "is %q; the id of the call is %q", id, req.Id)
+		v.add("job.id", "is %q; it must match the request's id %q", id, req.Id)
 	}
 	if tenant := req.Job.Tenant; tenant != "" && req.Tenant != "" && tenant != req.Tenant {
-		v.add("job.tenant", "is %q; the tenant of the call is %q", tenant, req.Tenant)
+		v.add("job.tenant", "is %q; it must match the request's tenant %q", tenant, req.Tenant)
 	}
 	job := proto.CloneOf(req.Job)
 	job.Id, job.Tenant = req.Id, cmp.Or(req.Tenant, job.Tenant)

@@ -12,24 +12,24 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-func (s *server) createQueue(ctx context.Context, req *carillonv1.CreateQueueRequest) (*carillonv1.CreateQueueResponse, error) {
+func (s *queueService) createQueue(ctx context.Context, req *carillonv1.CreateQueueRequest) (*carillonv1.CreateQueueResponse, error) {
 	var v violations
-	settings := v.queue(req.Queue, s.backend.NowMS())
+	settings := v.queue(req.Queue, s.clock.NowMS())
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	created, err := s.backend.PutQueue(ctx, settings, 0)
+	created, err := s.store.PutQueue(ctx, settings, 0)
 	pending, err := lagging(err)
 	if exists(err) {
-		// A retry of the same create gets the same answer.
-		standing, getErr := s.backend.Queue(ctx, settings.Name)
+		// A retry of the same create gets the same response.
+		current, getErr := s.store.Queue(ctx, settings.Name)
 		if getErr != nil {
 			return nil, getErr
 		}
-		if !sameQueue(standing, settings) {
+		if !sameQueue(current, settings) {
 			return nil, err
 		}
-		created, err = standing, nil
+		created, err = current, nil
 	}
 	if err != nil {
 		return nil, err
@@ -37,12 +37,12 @@ func (s *server) createQueue(ctx context.Context, req *carillonv1.CreateQueueReq
 	return &carillonv1.CreateQueueResponse{Queue: s.queueOf(created), PendingShards: pending}, nil
 }
 
-func (s *server) getQueue(ctx context.Context, req *carillonv1.GetQueueRequest) (*carillonv1.GetQueueResponse, error) {
+func (s *queueService) getQueue(ctx context.Context, req *carillonv1.GetQueueRequest) (*carillonv1.GetQueueResponse, error) {
 	var v violations
 	if v.name("name", req.Name); len(v.list) > 0 {
 		return nil, v.err()
 	}
-	settings, err := s.backend.Queue(ctx, req.Name)
+	settings, err := s.store.Queue(ctx, req.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -56,12 +56,12 @@ func (s *server) getQueue(ctx context.Context, req *carillonv1.GetQueueRequest) 
 }
 
 // listQueues lists the queues that have settings, and those where executions wait.
-func (s *server) listQueues(ctx context.Context, req *carillonv1.ListQueuesRequest) (*carillonv1.ListQueuesResponse, error) {
+func (s *queueService) listQueues(ctx context.Context, req *carillonv1.ListQueuesRequest) (*carillonv1.ListQueuesResponse, error) {
 	page, err := parseNamedPage("queues", req.PageSize, req.PageToken)
 	if err != nil {
 		return nil, err
 	}
-	stored, err := s.backend.Queues(ctx)
+	stored, err := s.store.Queues(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -107,7 +107,7 @@ func (s *server) listQueues(ctx context.Context, req *carillonv1.ListQueuesReque
 	return res, nil
 }
 
-func (s *server) updateQueue(ctx context.Context, req *carillonv1.UpdateQueueRequest) (*carillonv1.UpdateQueueResponse, error) {
+func (s *queueService) updateQueue(ctx context.Context, req *carillonv1.UpdateQueueRequest) (*carillonv1.UpdateQueueResponse, error) {
 	var v violations
 	v.name("name", req.Name)
 	patch := req.Queue
@@ -122,11 +122,11 @@ func (s *server) updateQueue(ctx context.Context, req *carillonv1.UpdateQueueReq
 		DeadRetention: patch.DeadRetention, Labels: patch.Labels, PriorityShares: patch.PriorityShares,
 		Concurrency: patch.GetConcurrency(), StartRate: patch.StartRate, KeyConcurrency: patch.GetKeyConcurrency(), KeyStartRate: patch.KeyStartRate,
 		Draining: patch.GetDraining(), ShedAfter: patch.ShedAfter,
-	}, s.backend.NowMS())
+	}, s.clock.NowMS())
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	nowMS := s.backend.NowMS()
+	nowMS := s.clock.NowMS()
 	change := func(q *storagev1.QueueSettings) *storagev1.QueueSettings {
 		q = q.CloneVT()
 		limits := &storagev1.Limits{}
@@ -157,14 +157,14 @@ func (s *server) updateQueue(ctx context.Context, req *carillonv1.UpdateQueueReq
 				q.ShedAfterMs = values.ShedAfterMs
 			}
 		}
-		q.Limits = withEra(limitsOrNil(limits), q.Limits, nowMS)
+		q.Limits = withGeneration(limitsOrNil(limits), q.Limits, nowMS)
 		p := pausedOfQueue(q).patched(fields, pausedOfQueue(values), nowMS)
 		q.Paused, q.PauseReason, q.Pause = p.paused, p.reason, p.pause
 		return q
 	}
 	stops := values.Paused && slices.Contains(fields, "paused") || values.Draining && slices.Contains(fields, "draining")
-	get := getToPatch(s.backend.Queue, &storagev1.QueueSettings{Name: req.Name}, req.ExpectedVersion, stops)
-	settings, err := replaceSettings(ctx, req.Name, req.ExpectedVersion, get, s.backend.PutQueue, change)
+	get := getForUpdate(s.store.Queue, &storagev1.QueueSettings{Name: req.Name}, req.ExpectedVersion, stops)
+	settings, err := replaceSettings(ctx, req.Name, req.ExpectedVersion, get, s.store.PutQueue, change)
 	pending, err := lagging(err)
 	if err != nil {
 		return nil, err
@@ -172,12 +172,12 @@ func (s *server) updateQueue(ctx context.Context, req *carillonv1.UpdateQueueReq
 	return &carillonv1.UpdateQueueResponse{Queue: s.queueOf(settings), PendingShards: pending}, nil
 }
 
-func (s *server) deleteQueue(ctx context.Context, req *carillonv1.DeleteQueueRequest) (*carillonv1.DeleteQueueResponse, error) {
+func (s *queueService) deleteQueue(ctx context.Context, req *carillonv1.DeleteQueueRequest) (*carillonv1.DeleteQueueResponse, error) {
 	var v violations
 	if v.name("name", req.Name); len(v.list) > 0 {
 		return nil, v.err()
 	}
-	pending, err := lagging(s.backend.DeleteQueue(ctx, req.Name, anyIfZero(req.ExpectedVersion)))
+	pending, err := lagging(s.store.DeleteQueue(ctx, req.Name, anyIfZero(req.ExpectedVersion)))
 	if err != nil {
 		return nil, err
 	}
@@ -200,7 +200,7 @@ func (v *violations) queue(q *carillonv1.Queue, nowMS int64) *storagev1.QueueSet
 		Labels:          v.labels("queue.labels", q.Labels),
 		Shares:          v.shares("queue.priority_shares", q.PriorityShares),
 		Draining:        q.Draining,
-		Limits: withEra(limitsOrNil(&storagev1.Limits{
+		Limits: withGeneration(limitsOrNil(&storagev1.Limits{
 			Concurrency:    v.concurrency("queue.concurrency", q.Concurrency),
 			Rate:           v.rate("queue.start_rate", q.StartRate),
 			KeyConcurrency: v.concurrency("queue.key_concurrency", q.KeyConcurrency),
@@ -220,8 +220,8 @@ func samePairs(a, b []*storagev1.KeyValue) bool {
 	return slices.EqualFunc(a, b, func(x, y *storagev1.KeyValue) bool { return x.Key == y.Key && x.Value == y.Value })
 }
 
-func (s *server) queueOf(q *storagev1.QueueSettings) *carillonv1.Queue {
-	p := pausedOfQueue(q).at(s.backend.NowMS())
+func (s *queueService) queueOf(q *storagev1.QueueSettings) *carillonv1.Queue {
+	p := pausedOfQueue(q).at(s.clock.NowMS())
 	out := &carillonv1.Queue{
 		Name: q.Name, Version: q.Version, Paused: p.paused, PauseReason: p.reason, Retention: optionalDuration(q.RetentionMs),
 		DeadRetention: optionalDuration(q.DeadRetentionMs), Labels: mapOf(q.Labels), CreateTime: optionalTime(q.CreatedMs),

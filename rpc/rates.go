@@ -11,15 +11,15 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// concurrency validates how many may run at once; 0: any number.
+// concurrency validates a concurrency limit. 0 means no limit.
 func (v *violations) concurrency(field string, n uint32) uint32 {
 	if n > maxConcurrency {
-		v.add(field, "is %d; it must be 1 to %d, or 0 for any number", n, maxConcurrency)
+		v.add(field, "is %d; it must be 1 to %d, or 0 for no limit", n, maxConcurrency)
 	}
 	return n
 }
 
-// rate validates and translates how many may start in a time; nil: any number.
+// rate validates and translates a rate limit. nil means no limit.
 func (v *violations) rate(field string, r *carillonv1.Rate) *storagev1.Rate {
 	if r == nil {
 		return nil
@@ -39,7 +39,7 @@ func rateOf(r *storagev1.Rate) *carillonv1.Rate {
 	return &carillonv1.Rate{Starts: r.Starts, Per: durationpb.New(time.Duration(r.PerMs) * time.Millisecond)}
 }
 
-// limitsOrNil leaves out limits that limit nothing.
+// limitsOrNil returns nil if l sets no limit, and l otherwise.
 func limitsOrNil(l *storagev1.Limits) *storagev1.Limits {
 	if l.Concurrency == 0 && l.Rate == nil && l.KeyConcurrency == 0 && l.KeyRate == nil {
 		return nil
@@ -47,8 +47,9 @@ func limitsOrNil(l *storagev1.Limits) *storagev1.Limits {
 	return l
 }
 
-// withEra returns limits that are to replace old ones: under other limits nothing that was permitted holds, which the era tells.
-func withEra(l, old *storagev1.Limits, nowMS int64) *storagev1.Limits {
+// withGeneration sets the generation (the Era field) of limits that replace old. It increases whenever the limits change,
+// which invalidates the permits granted under the old ones.
+func withGeneration(l, old *storagev1.Limits, nowMS int64) *storagev1.Limits {
 	if l == nil {
 		return nil
 	}
@@ -59,7 +60,7 @@ func withEra(l, old *storagev1.Limits, nowMS int64) *storagev1.Limits {
 	return l
 }
 
-// sameLimits compares but for the era.
+// sameLimits compares limits, ignoring their generation.
 func sameLimits(a, b *storagev1.Limits) bool {
 	a, b = a.CloneVT(), b.CloneVT()
 	if a == nil || b == nil {

@@ -30,7 +30,7 @@ type rest struct {
 	log    *slog.Logger
 }
 
-// serve answers a request. Nothing outside the routes' table is served.
+// serve handles a REST request. Only paths in the route table are served.
 func (t *rest) serve(w http.ResponseWriter, r *http.Request) {
 	found, values, allowed := matchRoute(t.routes, r.Method, r.URL.EscapedPath())
 	if found == nil {
@@ -40,34 +40,34 @@ func (t *rest) serve(w http.ResponseWriter, r *http.Request) {
 		}
 		w.Header().Set("Allow", strings.Join(allowed, ", "))
 		t.fail(w, http.StatusMethodNotAllowed, connect.NewError(connect.CodeUnimplemented,
-			fmt.Errorf("%s is not served here; allowed: %s", r.Method, strings.Join(allowed, ", "))))
+			fmt.Errorf("%s is not supported for this path; allowed: %s", r.Method, strings.Join(allowed, ", "))))
 		return
 	}
 	callOf(r.Context()).body.expect(found.method)
 	req := found.method.newRequest()
 	if status, err := found.decode(w, r, values, req); err != nil {
-		answer, _ := callError(err)
-		t.fail(w, status, answer)
+		apiErr, _ := callError(err)
+		t.fail(w, status, apiErr)
 		return
 	}
 	res, err := found.method.call(r.Context(), req)
 	if err != nil {
-		answer, _ := callError(err)
-		t.fail(w, httpStatus[answer.Code()], answer)
+		apiErr, _ := callError(err)
+		t.fail(w, httpStatus[apiErr.Code()], apiErr)
 		return
 	}
-	t.answer(w, found, res)
+	t.respond(w, found, res)
 }
 
-// notFound answers for a path that nothing is served at, and says where the API is. Connect clients take what they call and
-// the server does not know for unimplemented.
+// notFound responds to an unknown path with a hint about the right one. An unknown procedure gets the code unimplemented, as
+// Connect clients expect.
 func (t *rest) notFound(w http.ResponseWriter, r *http.Request) {
 	first, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
 	if isProcedure := strings.Contains(strings.Trim(first, "."), "."); isProcedure {
 		t.fail(w, http.StatusNotFound, connect.NewError(connect.CodeUnimplemented, fmt.Errorf("no such procedure: %s", r.URL.Path)))
 		return
 	}
-	hint := "; the API is below /v1, such as GET /v1/jobs"
+	hint := "; the API is under /v1, such as GET /v1/jobs"
 	if found, _, allowed := matchRoute(t.routes, r.Method, "/v1"+r.URL.EscapedPath()); found != nil || len(allowed) > 0 {
 		hint = "; did you mean /v1" + r.URL.Path + "?"
 	} else if strings.HasPrefix(r.URL.Path, "/v1/") {
@@ -76,21 +76,21 @@ func (t *rest) notFound(w http.ResponseWriter, r *http.Request) {
 	t.fail(w, http.StatusNotFound, connect.NewError(connect.CodeNotFound, fmt.Errorf("no such path: %s%s", r.URL.Path, hint)))
 }
 
-// answer writes the response message, or the field of it that the binding names.
-func (t *rest) answer(w http.ResponseWriter, found *route, res proto.Message) {
-	if found.answer != nil {
-		res = res.ProtoReflect().Get(found.answer).Message().Interface()
+// respond writes the response message, or the field of it that the binding selects.
+func (t *rest) respond(w http.ResponseWriter, found *route, res proto.Message) {
+	if found.responseBody != nil {
+		res = res.ProtoReflect().Get(found.responseBody).Message().Interface()
 	}
 	body, err := marshalJSON(res)
 	if err != nil {
-		t.log.Error("encode answer", slog.String("procedure", found.method.procedure), slog.Any("error", err))
+		t.log.Error("failed to encode the response", slog.String("procedure", found.method.procedure), slog.Any("error", err))
 		t.fail(w, http.StatusInternalServerError, connect.NewError(connect.CodeInternal, errors.New("internal error")))
 		return
 	}
 	t.write(w, http.StatusOK, body)
 }
 
-// restError is the body of an answer that is not 200.
+// restError is the body of an error response.
 type restError struct {
 	Code    string            `json:"code"`
 	Message string            `json:"message"`
@@ -136,7 +136,7 @@ func (t *rest) write(w http.ResponseWriter, status int, body []byte) {
 	h.Set("Content-Length", strconv.Itoa(len(body)+1))
 	h.Set("X-Content-Type-Options", "nosniff")
 	w.WriteHeader(status)
-	// A caller that went away is noticed by the call, which is w.
+	// w is the call, which records a failed write itself.
 	_, _ = w.Write(append(body, '\n'))
 }
 
@@ -154,7 +154,7 @@ func marshalJSON(m proto.Message) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// decode fills req from body, path and query. status goes with an error.
+// decode fills req from the body, path and query. status is meaningful only with an error.
 func (rt *route) decode(w http.ResponseWriter, r *http.Request, values []string, req proto.Message) (status int, err error) {
 	body, status, err := rt.readBody(w, r)
 	if err != nil {
@@ -191,12 +191,12 @@ func (rt *route) readBody(w http.ResponseWriter, r *http.Request) (body []byte, 
 	}
 	body, err = io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
 	var maxBytes *http.MaxBytesError
-	var answer *connect.Error
+	var apiErr *connect.Error
 	switch {
 	case errors.As(err, &maxBytes):
 		return nil, http.StatusRequestEntityTooLarge, tooLarge()
-	case errors.As(err, &answer):
-		return nil, httpStatus[answer.Code()], answer
+	case errors.As(err, &apiErr):
+		return nil, httpStatus[apiErr.Code()], apiErr
 	case err != nil:
 		return nil, http.StatusBadRequest, connect.NewError(connect.CodeInvalidArgument, fmt.Errorf("read body: %w", err))
 	case len(body) == 0:
@@ -215,7 +215,7 @@ func (rt *route) readBody(w http.ResponseWriter, r *http.Request) (body []byte, 
 	return body, 0, nil
 }
 
-// setPath puts the path's values into the message. A body that says otherwise is refused.
+// setPath copies the path parameters into the message. A conflicting value in the body is a violation.
 func (rt *route) setPath(m protoreflect.Message, values []string, v *violations) {
 	for i, field := range rt.params {
 		if has := m.Get(field).String(); has != "" && has != values[i] {
@@ -232,7 +232,7 @@ func (rt *route) setKey(m protoreflect.Message, keys []string, v *violations) {
 		return
 	}
 	if has := m.Get(rt.key).String(); len(keys) > 1 || has != "" && has != keys[0] {
-		v.add(string(rt.key.Name()), "is given more than once, and not the same")
+		v.add(string(rt.key.Name()), "is given more than once; set it in only one place")
 		return
 	}
 	m.Set(rt.key, protoreflect.ValueOfString(keys[0]))
@@ -287,18 +287,18 @@ func parseScalar(field protoreflect.FieldDescriptor, text string, v *violations)
 		if n, err := strconv.ParseUint(text, 10, 32); err == nil {
 			return protoreflect.ValueOfUint32(uint32(n)), true
 		}
-		v.add(name, "is %q; it must be a number that is not negative", text)
+		v.add(name, "is %q; it must be a non-negative integer", text)
 	case protoreflect.Uint64Kind:
 		if n, err := strconv.ParseUint(text, 10, 64); err == nil {
 			return protoreflect.ValueOfUint64(n), true
 		}
-		v.add(name, "is %q; it must be a number that is not negative", text)
+		v.add(name, "is %q; it must be a non-negative integer", text)
 	case protoreflect.EnumKind:
 		enum := field.Enum().Values().ByName(protoreflect.Name(text))
 		if enum != nil {
 			return protoreflect.ValueOfEnum(enum.Number()), true
 		}
-		v.add(name, "is %q; it must be a name of %s such as %s", text, field.Enum().Name(), field.Enum().Values().Get(1).Name())
+		v.add(name, "is %q; it must be a %s value such as %s", text, field.Enum().Name(), field.Enum().Values().Get(1).Name())
 	case protoreflect.MessageKind:
 		if field.Message().FullName() == fieldMaskName {
 			mask := &fieldmaskpb.FieldMask{Paths: strings.Split(text, ",")}
@@ -307,7 +307,7 @@ func parseScalar(field protoreflect.FieldDescriptor, text string, v *violations)
 		if t, err := time.Parse(time.RFC3339Nano, text); err == nil {
 			return protoreflect.ValueOfMessage(timestamppb.New(t).ProtoReflect()), true
 		}
-		v.add(name, "is %q; it must be an instant such as 2026-01-31T09:00:00Z", text)
+		v.add(name, "is %q; it must be an RFC 3339 timestamp such as 2026-01-31T09:00:00Z", text)
 	}
 	return protoreflect.Value{}, false
 }

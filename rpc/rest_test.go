@@ -137,7 +137,7 @@ func TestRESTRefusals(t *testing.T) {
 		texts                            []string
 	}{
 		{"unknown path", "GET", "/v1/nothing", "", "", 404, []string{`"not_found"`}},
-		{"root", "GET", "/", "", "", 404, []string{`"not_found"`, "no such path: /; the API is below /v1, such as GET /v1/jobs"}},
+		{"root", "GET", "/", "", "", 404, []string{`"not_found"`, "no such path: /; the API is under /v1, such as GET /v1/jobs"}},
 		{"no version", "POST", "/jobs", "{}", "", 404, []string{`"not_found"`, "no such path: /jobs; did you mean /v1/jobs?"}},
 		{"no version, wrong verb", "PUT", "/jobs/a", "{}", "", 404, []string{"did you mean /v1/jobs/a?"}},
 		{"unknown procedure", "POST", "/carillon.v1.JobService/Create", "{}", "", 404,
@@ -151,7 +151,7 @@ func TestRESTRefusals(t *testing.T) {
 		{"compressed", "POST", "/v1/jobs", "{}", "Content-Encoding: gzip", 415, nil},
 		{"no JSON", "POST", "/v1/jobs", "hello", "", 400, []string{"cannot be read"}},
 		{"two documents", "POST", "/v1/jobs", `{} {}`, "", 400, []string{"cannot be read"}},
-		{"unknown field", "POST", "/v1/jobs", job(`"colour":"red"`), "", 400, []string{`"field":"job.colour"`, "unknown field; known here: id, tenant, queue"}},
+		{"unknown field", "POST", "/v1/jobs", job(`"colour":"red"`), "", 400, []string{`"field":"job.colour"`, "unknown field; valid fields: id, tenant, queue"}},
 		{"unknown nested field", "POST", "/v1/jobs", job(`"retry":{"often":true}`), "", 400, []string{"often"}},
 		{"field given twice", "POST", "/v1/jobs", job(`"queue":"a","queue":"b"`), "", 400, []string{"queue"}},
 		{"two schedules", "POST", "/v1/jobs", `{"schedule":{"delay":"1s","at":"2026-01-01T00:00:00Z"}}`, "", 400, []string{"when"}},

@@ -11,10 +11,10 @@ import (
 	"github.com/carillon-scheduler/carillon/schedule"
 )
 
-// maxPreviewInstants is how many instants of a cron job a preview counts.
+// maxPreviewInstants limits how many occurrences of a cron job a resume preview counts.
 const maxPreviewInstants = 100_000
 
-func (s *server) previewResume(
+func (s *jobService) previewResume(
 	ctx context.Context, req *carillonv1.PreviewResumeRequest,
 ) (*carillonv1.PreviewResumeResponse, error) {
 	var v violations
@@ -23,17 +23,17 @@ func (s *server) previewResume(
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	done, err := s.turns.take(ctx, turnPatience)
+	done, err := s.eval.slots.take(ctx, evalSlotTimeout)
 	if err != nil {
 		return nil, err
 	}
 	defer done()
 	count := func(sched *storagev1.Schedule, fromMS, toMS int64) (uint64, bool, error) {
-		return countInstants(s.calendar, sched, fromMS, toMS)
+		return countInstants(s.eval.calendar, sched, fromMS, toMS)
 	}
 	var preview fsm.ResumePreview
-	exists, nowMS := false, s.backend.NowMS()
-	err = s.backend.View(ctx, s.backend.ShardOf(ref.tenant, ref.id), req.Stale, func(r fsm.Reader) (err error) {
+	exists, nowMS := false, s.clock.NowMS()
+	err = s.shards.View(ctx, s.shards.ShardOf(ref.tenant, ref.id), req.Stale, func(r fsm.Reader) (err error) {
 		preview, exists, err = fsm.PreviewResume(r, ref.tenant, ref.id, rule, nowMS, count)
 		return err
 	})

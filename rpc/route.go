@@ -18,18 +18,18 @@ type route struct {
 	verb    string
 	pattern string
 	method  *method
-	// segments of the path; an empty one takes a value for the next of params.
+	// segments are the parts of the path. An empty segment is a placeholder for the next field in params.
 	segments []string
 	params   []protoreflect.FieldDescriptor
-	// hasBody: there is a body, for all fields but params or, if body is not nil, for that field only. The other fields
-	// come from the query, by either spelling.
+	// hasBody reports that the route takes a request body. The body sets the field body or, if that is nil, every field not
+	// in params. The remaining fields come from the query, under their proto or JSON names.
 	hasBody bool
 	body    protoreflect.FieldDescriptor
 	query   map[string]protoreflect.FieldDescriptor
-	// key is the field that the header Idempotency-Key fills; nil: there is none.
+	// key is the field that the Idempotency-Key header sets, or nil.
 	key protoreflect.FieldDescriptor
-	// answer is the field of the response that is answered; nil: the whole message.
-	answer protoreflect.FieldDescriptor
+	// responseBody is the field of the response to send, or nil for the whole message.
+	responseBody protoreflect.FieldDescriptor
 }
 
 // newRoute reads the binding of a method. It fails for what rest cannot serve, so that a mistake in the proto shows when
@@ -77,7 +77,7 @@ func (rt *route) bindBodies(rule *annotations.HttpRule) error {
 		}
 	}
 	if rule.ResponseBody != "" {
-		if rt.answer = out.ByName(protoreflect.Name(rule.ResponseBody)); !isSingleMessage(rt.answer) {
+		if rt.responseBody = out.ByName(protoreflect.Name(rule.ResponseBody)); !isSingleMessage(rt.responseBody) {
 			return fmt.Errorf("bind %s: response body %q is not a message field", rt.method.procedure, rule.ResponseBody)
 		}
 	}
@@ -119,7 +119,7 @@ func (rt *route) bindQuery() error {
 			continue
 		}
 		if !isQueryKind(field) {
-			return fmt.Errorf("bind %s: field %s cannot stand in a query", rt.method.procedure, field.Name())
+			return fmt.Errorf("bind %s: field %s cannot be a query parameter", rt.method.procedure, field.Name())
 		}
 		rt.query[string(field.Name())] = field
 		rt.query[field.JSONName()] = field
@@ -127,7 +127,7 @@ func (rt *route) bindQuery() error {
 	return nil
 }
 
-// isQueryKind says whether parseScalar reads the field's kind.
+// isQueryKind reports whether parseScalar reads the field's kind.
 func isQueryKind(field protoreflect.FieldDescriptor) bool {
 	switch field.Kind() {
 	case protoreflect.StringKind, protoreflect.BoolKind, protoreflect.Int32Kind, protoreflect.Uint32Kind,
@@ -140,11 +140,12 @@ func isQueryKind(field protoreflect.FieldDescriptor) bool {
 	return false
 }
 
-// fieldMaskName is one of the two messages that stand in queries: as names with commas between them. The other is an instant.
+// fieldMaskName identifies FieldMask, which a query gives as comma-separated names. The only other message that a query may
+// set is Timestamp.
 var fieldMaskName = (&fieldmaskpb.FieldMask{}).ProtoReflect().Descriptor().FullName()
 
-// matchRoute finds the route of a request and the values of its path. If only the verb does not match, allowed has those
-// that do. A path without values goes before one with them: routes are in that order.
+// matchRoute finds a request's route and path parameters. If the path matches but the verb does not, allowed lists the verbs
+// that would. The first match wins, so routes must be sorted with the fewest parameters first.
 func matchRoute(routes []*route, verb, escapedPath string) (found *route, values, allowed []string) {
 	segments := strings.Split(strings.TrimPrefix(escapedPath, "/"), "/")
 	for _, rt := range routes {

@@ -11,14 +11,14 @@ import (
 
 // scene is a server with its backend, and shorthands for what tests do most.
 type scene struct {
-	*server
+	*testServer
 	t *testing.T
 	b *fakeBackend
 }
 
 func newScene(t *testing.T, shards int) *scene {
 	b := newFakeBackend(shards)
-	return &scene{server: newTestServer(t, b), t: t, b: b}
+	return &scene{testServer: newTestServer(t, b), t: t, b: b}
 }
 
 // create creates a job that must be accepted.

@@ -11,7 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/schedule"
 )
 
-// isRecurring says whether a request's schedule is one of those that recur.
+// isRecurring reports whether a request's schedule is one of those that recur.
 func isRecurring(s *carillonv1.Schedule) bool {
 	switch s.GetWhen().(type) {
 	case *carillonv1.Schedule_Every, *carillonv1.Schedule_Cron:
@@ -20,8 +20,8 @@ func isRecurring(s *carillonv1.Schedule) bool {
 	return false
 }
 
-// schedule translates a schedule; the job's share of its spread is not set yet. A delay stays a delay: it counts from the
-// stamp of the entry that accepts the job.
+// schedule validates and translates a schedule, without the job's jitter offset. A delay is not converted to a time, because
+// it counts from the timestamp of the log entry that accepts the job.
 func (v *violations) schedule(cal *schedule.Calendar, s *carillonv1.Schedule, nowMS int64) *storagev1.Schedule {
 	var out *storagev1.Schedule
 	switch when := s.GetWhen().(type) {
@@ -36,7 +36,7 @@ func (v *violations) schedule(cal *schedule.Calendar, s *carillonv1.Schedule, no
 			v.add("job.schedule.delay", "is required")
 			return nil
 		}
-		// No delay is the shortest one: 0 would mean that there is none set.
+		// A zero delay is stored as 1 ms, because 0 means unset.
 		out = &storagev1.Schedule{DelayMs: max(1, v.duration("job.schedule.delay", when.Delay, 0, 0, horizon))}
 	case *carillonv1.Schedule_Every:
 		out = &storagev1.Schedule{Every: v.every(when.Every, nowMS)}
@@ -59,7 +59,7 @@ func (v *violations) schedule(cal *schedule.Calendar, s *carillonv1.Schedule, no
 // onlyRecurring refuses a field that is set and means nothing for a one-shot.
 func (v *violations) onlyRecurring(field string, set bool) {
 	if set {
-		v.add(field, "is for recurring jobs only: those with every or cron")
+		v.add(field, "applies only to recurring jobs (schedules with every or cron)")
 	}
 }
 
@@ -81,10 +81,10 @@ func (v *violations) every(e *carillonv1.Every, nowMS int64) *storagev1.Every {
 	}
 	switch a := e.Anchor; {
 	case a == nil:
-		// Unset here, too: anchored where it is accepted.
+		// If start is unset too, the state machine anchors the schedule at the time of acceptance.
 		out.AnchorMs = out.StartMs
 	case a.Seconds == 0 && a.Nanos == 0:
-		// 1970 itself is a natural anchor, but 0 says that there is none. One interval on is the same grid.
+		// The Unix epoch is a natural anchor, but 0 means unset. One interval later gives the same times.
 		out.AnchorMs = out.IntervalMs
 	default:
 		out.AnchorMs = v.instant(path+"anchor", a, nowMS)
@@ -98,7 +98,8 @@ func (v *violations) every(e *carillonv1.Every, nowMS int64) *storagev1.Every {
 // pathCron is where the fields of a calendar schedule are.
 const pathCron = "job.schedule.cron."
 
-// cron translates a calendar schedule: lines in canonical form, defaults filled in. It is one that fires.
+// cron validates and translates a cron schedule, with canonical expressions and defaults filled in. A schedule that never
+// fires is rejected.
 func (v *violations) cron(cal *schedule.Calendar, c *carillonv1.Cron, nowMS int64) *storagev1.Cron {
 	faults := len(v.list)
 	if len(c.GetLines()) == 0 {
@@ -122,7 +123,7 @@ func (v *violations) cron(cal *schedule.Calendar, c *carillonv1.Cron, nowMS int6
 		if !errors.As(err, &at) {
 			at = &cron.FieldError{Field: "lines", Err: err}
 		}
-		v.add(pathCron+at.Field, "is refused: %v", at.Err)
+		v.add(pathCron+at.Field, "is invalid: %v", at.Err)
 		return out
 	}
 	out.Lines, out.ExcludeLines = compiled.Lines(), compiled.ExcludedLines()
@@ -132,18 +133,18 @@ func (v *violations) cron(cal *schedule.Calendar, c *carillonv1.Cron, nowMS int6
 	return out
 }
 
-// gap translates a rule for times that do not exist, as the records number them.
+// gap converts the policy for times that daylight saving time skips to its stored number.
 func (v *violations) gap(g carillonv1.Gap) uint32 {
 	if g < carillonv1.Gap_GAP_UNSPECIFIED || g > carillonv1.Gap_GAP_SKIP {
-		v.add(pathCron+"gap", "is %d, which is none of the rules", g)
+		v.add(pathCron+"gap", "is %d, which is not a valid policy", g)
 	}
 	return uint32(max(g, carillonv1.Gap_GAP_SHIFT) - carillonv1.Gap_GAP_SHIFT)
 }
 
-// repeat translates a rule for times that come twice, as the records number them.
+// repeat converts the policy for times that daylight saving time repeats to its stored number.
 func (v *violations) repeat(r carillonv1.Repeat) uint32 {
 	if r < carillonv1.Repeat_REPEAT_UNSPECIFIED || r > carillonv1.Repeat_REPEAT_BOTH {
-		v.add(pathCron+"repeat", "is %d, which is none of the rules", r)
+		v.add(pathCron+"repeat", "is %d, which is not a valid policy", r)
 	}
 	return uint32(max(r, carillonv1.Repeat_REPEAT_FIRST) - carillonv1.Repeat_REPEAT_FIRST)
 }
@@ -159,12 +160,12 @@ func (v *violations) catchUp(c carillonv1.CatchUp, s *carillonv1.Schedule) stora
 	case carillonv1.CatchUp_CATCH_UP_NONE, carillonv1.CatchUp_CATCH_UP_LATEST, carillonv1.CatchUp_CATCH_UP_ALL:
 		return storagev1.CatchUp(c)
 	}
-	v.add(pathCatchUp, "is %d, which is none of the rules", c)
+	v.add(pathCatchUp, "is %d, which is not a valid policy", c)
 	return storagev1.CatchUp_CATCH_UP_UNSPECIFIED
 }
 
-// recurring translates what only recurring jobs have. The pace stands in every such job, so that a later change of the rule
-// finds one.
+// recurring translates the fields that only recurring jobs have. The catch-up rate is always stored, so that it is there if
+// the catch-up policy changes later.
 func (v *violations) recurring(c *storagev1.CreateJob, spec *carillonv1.JobSpec) {
 	if !isRecurring(spec.Schedule) {
 		v.onlyRecurring(pathOverlap, spec.Overlap != 0)
@@ -173,7 +174,7 @@ func (v *violations) recurring(c *storagev1.CreateJob, spec *carillonv1.JobSpec)
 		return
 	}
 	if spec.CatchUpPerMinute != 0 && c.CatchUp != storagev1.CatchUp_CATCH_UP_ALL {
-		v.add(pathPerMinute, "goes with CATCH_UP_ALL only")
+		v.add(pathPerMinute, "can only be used with CATCH_UP_ALL")
 	}
 	c.Overlap = v.overlap(spec.Overlap)
 	c.CatchUpPerMinute = v.perMinute(spec.CatchUpPerMinute)
@@ -183,20 +184,20 @@ func (v *violations) recurring(c *storagev1.CreateJob, spec *carillonv1.JobSpec)
 // overlap translates the rule for occurrences that overlap.
 func (v *violations) overlap(o carillonv1.Overlap) storagev1.Overlap {
 	if o < carillonv1.Overlap_OVERLAP_UNSPECIFIED || o > carillonv1.Overlap_OVERLAP_CANCEL_RUNNING {
-		v.add(pathOverlap, "is %d, which is none of the rules", o)
+		v.add(pathOverlap, "is %d, which is not a valid policy", o)
 	}
 	return storagev1.Overlap(cmp.Or(o, carillonv1.Overlap_OVERLAP_ALLOW))
 }
 
-// perMinute translates the pace of catching up.
+// perMinute validates the catch-up rate and applies its default.
 func (v *violations) perMinute(n uint32) uint32 {
 	if n > maxCatchUpPerMinute {
-		v.add(pathPerMinute, "is %d; it must be 1 to %d, or 0 for %d", n, maxCatchUpPerMinute, defaultCatchUpPerMinute)
+		v.add(pathPerMinute, "is %d; it must be 1 to %d, or 0 for the default of %d", n, maxCatchUpPerMinute, defaultCatchUpPerMinute)
 	}
 	return cmp.Or(n, defaultCatchUpPerMinute)
 }
 
-// failures translates the bound of failures in a row.
+// failures validates the number of consecutive failures that pauses a job.
 func (v *violations) failures(n uint32) uint32 {
 	if n > maxFailuresInARow {
 		v.add(pathFailures, "is %d; it must be 0 to %d", n, maxFailuresInARow)
@@ -204,7 +205,7 @@ func (v *violations) failures(n uint32) uint32 {
 	return n
 }
 
-// setOffset sets the job's share of its schedule's spread.
+// setOffset sets the job's fixed jitter offset within the schedule's spread.
 func setOffset(s *storagev1.Schedule, jobID string) {
 	s.OffsetMs = cron.Spread(jobID, time.Duration(s.SpreadMs)*time.Millisecond).Milliseconds()
 }

@@ -207,7 +207,7 @@ func TestT8FiresPerDay(t *testing.T) {
 	// The server's own bound; what was accepted before keeps its answer.
 	req := &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Id: "j", Schedule: cronJob(&carillonv1.Cron{Lines: []string{"*/30 * * * *"}})}}
 	first := must(s.createJob(t.Context(), req))
-	s.maxFires = 24
+	s.jobService.eval.maxFires = 24
 	if again := must(s.createJob(t.Context(), req)); !proto.Equal(again, first) {
 		t.Errorf("the retry answers %v", again)
 	}
@@ -286,7 +286,7 @@ func TestOnlyRecurringJobsRecur(t *testing.T) {
 		for _, sched := range []*carillonv1.Schedule{in(time.Hour), at(time.Unix(1.9e9, 0))} {
 			spec := &carillonv1.JobSpec{Schedule: sched}
 			set(spec)
-			if text := s.refusedAt(field, spec); !strings.Contains(text, "recurring jobs only") {
+			if text := s.refusedAt(field, spec); !strings.Contains(text, "only to recurring jobs") {
 				t.Errorf("refused: %s", text)
 			}
 		}

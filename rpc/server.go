@@ -24,40 +24,35 @@ import (
 
 // Options tune the handler. The zero value is usable.
 type Options struct {
-	// Logger; nil: slog.Default().
+	// Logger receives the handler's log. The default is slog.Default().
 	Logger *slog.Logger
-	// Metrics is told of each call; nil: nobody is.
+	// Metrics, if not nil, is notified of each finished call.
 	Metrics Metrics
-	// Ready says why the node does not serve, for the gRPC health service; nil: it always does.
+	// Ready returns why the node cannot serve, or nil if it can. It backs the gRPC health service. If Ready is nil, the node
+	// always reports that it is serving.
 	Ready func() error
-	// CORSOrigins may call from a browser ("https://console.example", "*"); empty: none may.
+	// CORSOrigins lists the origins that may call from a browser, such as "https://console.example" or "*". The default is
+	// none.
 	CORSOrigins []string
-	// MaxPayloadBytes bounds a job's payload, at most LargestMaxPayloadBytes. 0: DefaultMaxPayloadBytes.
+	// MaxPayloadBytes limits a job's payload, up to LargestMaxPayloadBytes. 0 selects DefaultMaxPayloadBytes.
 	MaxPayloadBytes int
-	// MaxFiresPerDay bounds how often a recurring job may fire on its busiest day. 0: no bound.
+	// MaxFiresPerDay limits how often a recurring job may fire on its busiest day. 0 means no limit.
 	MaxFiresPerDay int
-	// Calendar evaluates cron schedules; nil: with the built-in time zone data.
+	// Calendar evaluates cron schedules. The default uses the built-in time zone data.
 	Calendar *schedule.Calendar
 }
 
-// server holds what the handlers share.
+// server is the API's transport layer. It routes each HTTP request to a method of one of the services, and applies size
+// limits, the memory budget, logging and metrics. It is safe for concurrent use.
 type server struct {
-	backend    Backend
-	log        *slog.Logger
-	metrics    Metrics
-	maxPayload int
-	// maxFires bounds the fires per day of recurring jobs; 0: nothing does.
-	maxFires uint64
-	calendar *schedule.Calendar
-
-	// procedures by the path of their Connect and gRPC calls.
+	services *services
+	log      *slog.Logger
+	metrics  Metrics
+	// procedures maps Connect and gRPC paths to methods.
 	procedures map[string]*method
 	rest       rest
-	// others are health and reflection.
+	// others serves gRPC health and reflection.
 	others *http.ServeMux
-
-	claims claimsWaiting
-	turns  turns
 
 	// inflight bounds the memory of the requests being served.
 	inflight budget
@@ -69,7 +64,7 @@ type method struct {
 	schema    protoreflect.MethodDescriptor
 	// connect serves Connect, gRPC and gRPC-web.
 	connect http.Handler
-	// newRequest and call serve REST: the same handler behind the same observation.
+	// newRequest and call serve REST, using the same handler, logging and metrics.
 	newRequest func() proto.Message
 	call       func(context.Context, proto.Message) (proto.Message, error)
 	// maxBytes bounds the request's message.
@@ -78,28 +73,16 @@ type method struct {
 	report bool
 }
 
-// NewHandler serves the public API on one handler: Connect, gRPC and gRPC-web at their procedures' paths, REST below
-// /v1/, gRPC health and reflection. gRPC needs HTTP/2, so that the server must allow it without TLS. Everything else is
-// 404 in REST's form; the caller mounts what it has besides.
+// NewHandler returns a handler for the whole public API: Connect, gRPC and gRPC-Web at their procedure paths, REST under
+// /v1/, and gRPC health and reflection. Any other path gets a 404 with a REST error body, so the caller must route its own
+// endpoints first. gRPC requires that the HTTP server accept HTTP/2 without TLS (h2c).
 func NewHandler(backend Backend, opts Options) (http.Handler, error) {
-	s := &server{
-		turns: newTurns(), backend: backend, log: opts.Logger, metrics: opts.Metrics, maxPayload: opts.MaxPayloadBytes,
-		procedures: map[string]*method{}, others: http.NewServeMux(),
+	log := cmp.Or(opts.Logger, slog.Default())
+	api, err := newServices(backend, opts, log)
+	if err != nil {
+		return nil, err
 	}
-	if s.log == nil {
-		s.log = slog.Default()
-	}
-	if s.maxPayload == 0 {
-		s.maxPayload = DefaultMaxPayloadBytes
-	}
-	if opts.MaxFiresPerDay < 0 {
-		return nil, fmt.Errorf("check MaxFiresPerDay: %d is negative", opts.MaxFiresPerDay)
-	}
-	s.maxFires = uint64(opts.MaxFiresPerDay)
-	s.calendar = cmp.Or(opts.Calendar, schedule.Builtin())
-	if s.maxPayload < 0 || s.maxPayload > LargestMaxPayloadBytes {
-		return nil, fmt.Errorf("check MaxPayloadBytes: %d is not 0 to %d", s.maxPayload, LargestMaxPayloadBytes)
-	}
+	s := &server{services: api, log: log, metrics: opts.Metrics, procedures: map[string]*method{}, others: http.NewServeMux()}
 	s.rest.log = s.log
 	for _, m := range s.methods() {
 		s.procedures[m.procedure] = m
@@ -109,7 +92,7 @@ func NewHandler(backend Backend, opts Options) (http.Handler, error) {
 		}
 		s.rest.routes = append(s.rest.routes, rt)
 	}
-	// Routes without values first: of two that match, the more precise wins.
+	// Try routes with fewer parameters first, so that the more specific of two matches wins.
 	slices.SortStableFunc(s.rest.routes, func(a, b *route) int { return len(a.params) - len(b.params) })
 	s.mountOthers(opts.Ready)
 	if len(opts.CORSOrigins) == 0 {
@@ -145,15 +128,16 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			s.others.ServeHTTP(c, r)
 		}
 	}
-	// A small answer stands in a buffer until this returns: of a caller that is gone only the context tells. One who has a
-	// large answer may be done with it by now and have closed the connection.
+	// A small response stays buffered until this function returns, so only the context shows that the caller has
+	// disconnected. For a large response the context proves nothing: the caller may have read all of it and then closed the
+	// connection.
 	isGone := c.writeErr != nil || c.written <= bufferedBytes && r.Context().Err() != nil
 	if c.undelivered != nil && isGone {
 		c.undelivered()
 	}
 }
 
-// serveProcedure serves a Connect or gRPC call. A message that announces to be too large is refused before it is read.
+// serveProcedure serves a Connect or gRPC call. A request whose Content-Length exceeds the limit is rejected unread.
 func (s *server) serveProcedure(m *method, w http.ResponseWriter, r *http.Request) {
 	if r.ContentLength <= int64(m.maxBytes) {
 		m.connect.ServeHTTP(w, r)
@@ -162,16 +146,16 @@ func (s *server) serveProcedure(m *method, w http.ResponseWriter, r *http.Reques
 	s.refuse(w, r, invalidField("", "the message has %d bytes; at most %d are allowed", r.ContentLength, m.maxBytes))
 }
 
-// refuse answers a request that is not looked into, in the form of its protocol.
+// refuse writes an error in the request's protocol, without reading the request.
 func (s *server) refuse(w http.ResponseWriter, r *http.Request, err error) {
-	answer, _ := callError(err)
+	apiErr, _ := callError(err)
 	writer := connect.NewErrorWriter()
 	if !writer.IsSupported(r) || strings.HasPrefix(r.URL.Path, "/v1/") {
-		s.rest.fail(w, httpStatus[answer.Code()], answer)
+		s.rest.fail(w, httpStatus[apiErr.Code()], apiErr)
 		return
 	}
-	if writeErr := writer.Write(w, r, answer); writeErr != nil {
-		s.log.Debug("write error", slog.String("path", r.URL.Path), slog.Any("error", writeErr))
+	if writeErr := writer.Write(w, r, apiErr); writeErr != nil {
+		s.log.Debug("failed to write the error response", slog.String("path", r.URL.Path), slog.Any("error", writeErr))
 	}
 }
 
@@ -192,7 +176,7 @@ func serviceNames() []string {
 	}
 }
 
-// healthChecker answers for the node as a whole: all services are ready or none is.
+// healthChecker reports the health of the node as a whole: either all services are ready or none is.
 type healthChecker struct {
 	ready    func() error
 	services []string
@@ -208,67 +192,68 @@ func (h healthChecker) Check(_ context.Context, req *grpchealth.CheckRequest) (*
 	return &grpchealth.CheckResponse{Status: grpchealth.StatusServing}, nil
 }
 
-// methods is the whole API. A test holds it against the proto.
+// methods lists every method of the API. A test compares the list with the proto files.
 func (s *server) methods() []*method {
-	single := s.maxPayload*3/2 + 1<<20
+	api := s.services
+	single := api.jobs.maxPayload*3/2 + 1<<20
 	return []*method{
-		unary(s, carillonv1connect.JobServiceCreateJobProcedure, single, s.createJob),
-		unary(s, carillonv1connect.JobServiceBatchCreateJobsProcedure, maxBatchBytes, s.batchCreateJobs),
-		unary(s, carillonv1connect.JobServiceGetJobProcedure, single, s.getJob),
-		unary(s, carillonv1connect.JobServiceListJobsProcedure, single, s.listJobs),
-		unary(s, carillonv1connect.JobServiceUpdateJobProcedure, single, s.updateJob),
-		unary(s, carillonv1connect.JobServicePutJobProcedure, single, s.putJob),
-		unary(s, carillonv1connect.JobServicePauseJobProcedure, single, s.pauseJob),
-		unary(s, carillonv1connect.JobServiceResumeJobProcedure, single, s.resumeJob),
-		unary(s, carillonv1connect.JobServiceDeleteJobProcedure, single, s.deleteJob),
-		unary(s, carillonv1connect.JobServiceTriggerJobProcedure, single, s.triggerJob),
-		unary(s, carillonv1connect.JobServiceGetJobHistoryProcedure, single, s.getJobHistory),
-		unary(s, carillonv1connect.JobServiceListOccurrencesProcedure, single, s.listOccurrences),
-		unary(s, carillonv1connect.JobServiceBackfillJobProcedure, single, s.backfillJob),
-		unary(s, carillonv1connect.JobServiceCancelBackfillProcedure, single, s.cancelBackfill),
-		unary(s, carillonv1connect.JobServicePreviewResumeProcedure, single, s.previewResume),
+		unary(s, carillonv1connect.JobServiceCreateJobProcedure, single, api.jobs.createJob),
+		unary(s, carillonv1connect.JobServiceBatchCreateJobsProcedure, maxBatchBytes, api.jobs.batchCreateJobs),
+		unary(s, carillonv1connect.JobServiceGetJobProcedure, single, api.jobs.getJob),
+		unary(s, carillonv1connect.JobServiceListJobsProcedure, single, api.jobs.listJobs),
+		unary(s, carillonv1connect.JobServiceUpdateJobProcedure, single, api.jobs.updateJob),
+		unary(s, carillonv1connect.JobServicePutJobProcedure, single, api.jobs.putJob),
+		unary(s, carillonv1connect.JobServicePauseJobProcedure, single, api.jobs.pauseJob),
+		unary(s, carillonv1connect.JobServiceResumeJobProcedure, single, api.jobs.resumeJob),
+		unary(s, carillonv1connect.JobServiceDeleteJobProcedure, single, api.jobs.deleteJob),
+		unary(s, carillonv1connect.JobServiceTriggerJobProcedure, single, api.jobs.triggerJob),
+		unary(s, carillonv1connect.JobServiceGetJobHistoryProcedure, single, api.jobs.getJobHistory),
+		unary(s, carillonv1connect.JobServiceListOccurrencesProcedure, single, api.jobs.listOccurrences),
+		unary(s, carillonv1connect.JobServiceBackfillJobProcedure, single, api.jobs.backfillJob),
+		unary(s, carillonv1connect.JobServiceCancelBackfillProcedure, single, api.jobs.cancelBackfill),
+		unary(s, carillonv1connect.JobServicePreviewResumeProcedure, single, api.jobs.previewResume),
 
-		unary(s, carillonv1connect.ScheduleServicePreviewScheduleProcedure, single, s.previewSchedule),
-		unary(s, carillonv1connect.ScheduleServiceListZoneChangesProcedure, single, s.listZoneChanges),
+		unary(s, carillonv1connect.ScheduleServicePreviewScheduleProcedure, single, api.schedules.previewSchedule),
+		unary(s, carillonv1connect.ScheduleServiceListZoneChangesProcedure, single, api.schedules.listZoneChanges),
 
-		unary(s, carillonv1connect.WorkerServiceClaimProcedure, single, s.claim),
-		unary(s, carillonv1connect.WorkerServiceHeartbeatProcedure, maxBatchBytes, s.heartbeat),
-		unary(s, carillonv1connect.WorkerServiceCompleteProcedure, maxBatchBytes, s.complete),
-		unary(s, carillonv1connect.WorkerServiceHeartbeatExecutionProcedure, single, s.heartbeatExecution),
-		unary(s, carillonv1connect.WorkerServiceCompleteExecutionProcedure, single, s.completeExecution),
+		unary(s, carillonv1connect.WorkerServiceClaimProcedure, single, api.workers.claim),
+		unary(s, carillonv1connect.WorkerServiceHeartbeatProcedure, maxBatchBytes, api.workers.heartbeat),
+		unary(s, carillonv1connect.WorkerServiceCompleteProcedure, maxBatchBytes, api.workers.complete),
+		unary(s, carillonv1connect.WorkerServiceHeartbeatExecutionProcedure, single, api.workers.heartbeatExecution),
+		unary(s, carillonv1connect.WorkerServiceCompleteExecutionProcedure, single, api.workers.completeExecution),
 
-		unary(s, carillonv1connect.ExecutionServiceGetExecutionProcedure, single, s.getExecution),
-		unary(s, carillonv1connect.ExecutionServiceListExecutionsProcedure, single, s.listExecutions),
-		unary(s, carillonv1connect.ExecutionServiceCancelExecutionProcedure, single, s.cancelExecution),
-		unary(s, carillonv1connect.ExecutionServiceRequeueDeadLettersProcedure, single, s.requeueDeadLetters),
-		unary(s, carillonv1connect.ExecutionServicePurgeDeadLettersProcedure, single, s.purgeDeadLetters),
+		unary(s, carillonv1connect.ExecutionServiceGetExecutionProcedure, single, api.executions.getExecution),
+		unary(s, carillonv1connect.ExecutionServiceListExecutionsProcedure, single, api.executions.listExecutions),
+		unary(s, carillonv1connect.ExecutionServiceCancelExecutionProcedure, single, api.executions.cancelExecution),
+		unary(s, carillonv1connect.ExecutionServiceRequeueDeadLettersProcedure, single, api.executions.requeueDeadLetters),
+		unary(s, carillonv1connect.ExecutionServicePurgeDeadLettersProcedure, single, api.executions.purgeDeadLetters),
 
-		unary(s, carillonv1connect.QueueServiceCreateQueueProcedure, single, s.createQueue),
-		unary(s, carillonv1connect.QueueServiceGetQueueProcedure, single, s.getQueue),
-		unary(s, carillonv1connect.QueueServiceListQueuesProcedure, single, s.listQueues),
-		unary(s, carillonv1connect.QueueServiceUpdateQueueProcedure, single, s.updateQueue),
-		unary(s, carillonv1connect.QueueServiceDeleteQueueProcedure, single, s.deleteQueue),
+		unary(s, carillonv1connect.QueueServiceCreateQueueProcedure, single, api.queues.createQueue),
+		unary(s, carillonv1connect.QueueServiceGetQueueProcedure, single, api.queues.getQueue),
+		unary(s, carillonv1connect.QueueServiceListQueuesProcedure, single, api.queues.listQueues),
+		unary(s, carillonv1connect.QueueServiceUpdateQueueProcedure, single, api.queues.updateQueue),
+		unary(s, carillonv1connect.QueueServiceDeleteQueueProcedure, single, api.queues.deleteQueue),
 
-		unary(s, carillonv1connect.TenantServiceCreateTenantProcedure, single, s.createTenant),
-		unary(s, carillonv1connect.TenantServiceGetTenantProcedure, single, s.getTenant),
-		unary(s, carillonv1connect.TenantServiceListTenantsProcedure, single, s.listTenants),
-		unary(s, carillonv1connect.TenantServiceUpdateTenantProcedure, single, s.updateTenant),
-		unary(s, carillonv1connect.TenantServiceDeleteTenantProcedure, single, s.deleteTenant),
+		unary(s, carillonv1connect.TenantServiceCreateTenantProcedure, single, api.tenants.createTenant),
+		unary(s, carillonv1connect.TenantServiceGetTenantProcedure, single, api.tenants.getTenant),
+		unary(s, carillonv1connect.TenantServiceListTenantsProcedure, single, api.tenants.listTenants),
+		unary(s, carillonv1connect.TenantServiceUpdateTenantProcedure, single, api.tenants.updateTenant),
+		unary(s, carillonv1connect.TenantServiceDeleteTenantProcedure, single, api.tenants.deleteTenant),
 
-		unary(s, carillonv1connect.PauseServiceCreatePauseRuleProcedure, single, s.createPauseRule),
-		unary(s, carillonv1connect.PauseServiceGetPauseRuleProcedure, single, s.getPauseRule),
-		unary(s, carillonv1connect.PauseServiceListPauseRulesProcedure, single, s.listPauseRules),
-		unary(s, carillonv1connect.PauseServiceDeletePauseRuleProcedure, single, s.deletePauseRule),
+		unary(s, carillonv1connect.PauseServiceCreatePauseRuleProcedure, single, api.pauses.createPauseRule),
+		unary(s, carillonv1connect.PauseServiceGetPauseRuleProcedure, single, api.pauses.getPauseRule),
+		unary(s, carillonv1connect.PauseServiceListPauseRulesProcedure, single, api.pauses.listPauseRules),
+		unary(s, carillonv1connect.PauseServiceDeletePauseRuleProcedure, single, api.pauses.deletePauseRule),
 
-		unary(s, carillonv1connect.ClusterServiceGetClusterProcedure, single, s.getCluster),
-		unary(s, carillonv1connect.ClusterServiceTransferLeaderProcedure, single, s.transferLeader),
-		unary(s, carillonv1connect.ClusterServiceDrainNodeProcedure, single, s.drainNode),
-		unary(s, carillonv1connect.ClusterServiceUndrainNodeProcedure, single, s.undrainNode),
-		unary(s, carillonv1connect.ClusterServiceRemoveNodeProcedure, single, s.removeNode),
-		unary(s, carillonv1connect.ClusterServiceReplaceStoreProcedure, single, s.replaceStore),
-		unary(s, carillonv1connect.ClusterServiceVerifyClusterProcedure, single, s.verifyCluster),
-		unary(s, carillonv1connect.ClusterServiceGetClockProcedure, single, s.getClock),
-		unary(s, carillonv1connect.ClusterServiceAdvanceClockProcedure, single, s.advanceClock),
+		unary(s, carillonv1connect.ClusterServiceGetClusterProcedure, single, api.cluster.getCluster),
+		unary(s, carillonv1connect.ClusterServiceTransferLeaderProcedure, single, api.cluster.transferLeader),
+		unary(s, carillonv1connect.ClusterServiceDrainNodeProcedure, single, api.cluster.drainNode),
+		unary(s, carillonv1connect.ClusterServiceUndrainNodeProcedure, single, api.cluster.undrainNode),
+		unary(s, carillonv1connect.ClusterServiceRemoveNodeProcedure, single, api.cluster.removeNode),
+		unary(s, carillonv1connect.ClusterServiceReplaceStoreProcedure, single, api.cluster.replaceStore),
+		unary(s, carillonv1connect.ClusterServiceVerifyClusterProcedure, single, api.cluster.verifyCluster),
+		unary(s, carillonv1connect.ClusterServiceGetClockProcedure, single, api.cluster.getClock),
+		unary(s, carillonv1connect.ClusterServiceAdvanceClockProcedure, single, api.cluster.advanceClock),
 	}
 }
 

@@ -16,7 +16,8 @@ import (
 // defaultName is the tenant and the queue of a job that names none.
 const defaultName = "default"
 
-// paths are the fields' paths in error details. They are constants, so that a valid request costs no string building.
+// These are the field paths used in error details. They are constants so that validating a correct request builds no
+// strings.
 const (
 	pathTenant        = "job.tenant"
 	pathQueue         = "job.queue"
@@ -43,7 +44,7 @@ const (
 )
 
 // jobSpec validates a job and translates it, with defaults filled in. The id is set as given; the hash is not set yet.
-func (s *server) jobSpec(v *violations, spec *carillonv1.JobSpec, nowMS int64) *storagev1.CreateJob {
+func (s *jobService) jobSpec(v *violations, spec *carillonv1.JobSpec, nowMS int64) *storagev1.CreateJob {
 	if spec == nil {
 		v.add("job", "is required")
 		return nil
@@ -54,7 +55,7 @@ func (s *server) jobSpec(v *violations, spec *carillonv1.JobSpec, nowMS int64) *
 	c := &storagev1.CreateJob{
 		Tenant:   cmp.Or(spec.Tenant, defaultName),
 		JobId:    spec.Id,
-		Schedule: v.schedule(s.calendar, spec.Schedule, nowMS),
+		Schedule: v.schedule(s.eval.calendar, spec.Schedule, nowMS),
 		Labels:   v.labels(pathLabels, spec.Labels),
 		Template: &storagev1.Template{
 			Queue:           cmp.Or(spec.Queue, defaultName),
@@ -79,12 +80,12 @@ func (s *server) jobSpec(v *violations, spec *carillonv1.JobSpec, nowMS int64) *
 }
 
 // payload checks a payload and what describes it.
-func (s *server) payload(v *violations, payload []byte, contentType, ref string) {
+func (s *jobService) payload(v *violations, payload []byte, contentType, ref string) {
 	v.size(pathPayload, len(payload), s.maxPayload)
 	v.printable(pathContentType, contentType, maxContentTypeBytes)
 	v.text(pathPayloadRef, ref, maxPayloadRefBytes)
 	if len(payload) > 0 && ref != "" {
-		v.add(pathPayloadRef, "excludes payload: a job has one of them")
+		v.add(pathPayloadRef, "cannot be combined with payload; set only one of them")
 	}
 }
 
@@ -128,7 +129,7 @@ func (v *violations) retry(r *carillonv1.RetryPolicy) *storagev1.RetryPolicy {
 	return out
 }
 
-// positive is duration for fields whose unset value is "no bound": what is set must be more than 0.
+// positive is like duration, for fields where unset means no limit and a set value must be greater than 0.
 func (v *violations) positive(field string, d *durationpb.Duration, high time.Duration) int64 {
 	if d == nil {
 		return 0
@@ -146,7 +147,7 @@ func (v *violations) labels(field string, labels map[string]string) []*storagev1
 	for _, kv := range out {
 		v.pair(field, kv, maxLabelKeyBytes, maxLabelValueBytes)
 		if strings.Contains(kv.Key, "=") {
-			v.add(field, "has key %q; a label's key has no \"=\"", kv.Key)
+			v.add(field, "has key %q; a label key must not contain \"=\"", kv.Key)
 		}
 	}
 	return out
@@ -164,7 +165,7 @@ func (v *violations) headers(headers map[string]string) []*storagev1.KeyValue {
 		total += len(kv.Key) + len(kv.Value)
 	}
 	if total > maxHeadersBytes {
-		v.add(pathHeaders, "have %d bytes together; at most %d are allowed", total, maxHeadersBytes)
+		v.add(pathHeaders, "total %d bytes; at most %d are allowed", total, maxHeadersBytes)
 	}
 	return out
 }
@@ -184,7 +185,7 @@ func (v *violations) pair(field string, kv *storagev1.KeyValue, maxKey, maxValue
 	}
 }
 
-// sortedPairs is a map as storage keeps it.
+// sortedPairs converts a map to its stored form, a list sorted by key.
 func sortedPairs(m map[string]string) []*storagev1.KeyValue {
 	if len(m) == 0 {
 		return nil

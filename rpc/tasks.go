@@ -15,10 +15,10 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// taskWait is how long a call waits for the end of its bulk operation before it answers how far it is.
+// taskWait is how long a call waits for its bulk operation to finish before it returns the progress so far.
 const taskWait = 20 * time.Second
 
-func (s *server) requeueDeadLetters(
+func (s *executionService) requeueDeadLetters(
 	ctx context.Context, req *carillonv1.RequeueDeadLettersRequest,
 ) (*carillonv1.RequeueDeadLettersResponse, error) {
 	var v violations
@@ -35,7 +35,7 @@ func (s *server) requeueDeadLetters(
 	return &carillonv1.RequeueDeadLettersResponse{Task: task}, nil
 }
 
-func (s *server) purgeDeadLetters(
+func (s *executionService) purgeDeadLetters(
 	ctx context.Context, req *carillonv1.PurgeDeadLettersRequest,
 ) (*carillonv1.PurgeDeadLettersResponse, error) {
 	task, err := s.deadLetters(ctx, violations{}, storagev1.TaskKind_TASK_KIND_PURGE_DEAD, req, &storagev1.DeadLetterOrder{})
@@ -53,9 +53,10 @@ type selection interface {
 	GetRequestedBy() string
 }
 
-// deadLetters works on dead letters by ids at once, or by filter as a task. v is what is wrong with the order, which says what
-// requeued ones get; who asks is filled in here.
-func (s *server) deadLetters(
+// deadLetters requeues or purges dead letters, immediately if they are given by id and as a durable task if by filter. order
+// holds the changes for requeued executions, and v the violations already found in it. The requester and request id are
+// added to order here.
+func (s *executionService) deadLetters(
 	ctx context.Context, v violations, kind storagev1.TaskKind, req selection, order *storagev1.DeadLetterOrder,
 ) (*carillonv1.Task, error) {
 	v.key("request_id", req.GetRequestId())
@@ -63,13 +64,13 @@ func (s *server) deadLetters(
 	ids, filter := req.GetExecutionIds(), req.GetFilter()
 	switch {
 	case len(ids) > 0 && filter != nil:
-		v.add("filter", "excludes execution_ids: give one of them")
+		v.add("filter", "cannot be combined with execution_ids; set only one of them")
 	case len(ids) == 0 && filter == nil:
 		v.add("filter", "is required unless execution_ids are given")
 	case len(ids) > maxDeadLetterIDs:
 		v.add("execution_ids", "has %d ids; at most %d are allowed", len(ids), maxDeadLetterIDs)
 	}
-	selected := v.filter(filter, s.backend.NowMS())
+	selected := v.filter(filter, s.clock.NowMS())
 	if err := v.err(); err != nil {
 		return nil, err
 	}
@@ -81,21 +82,21 @@ func (s *server) deadLetters(
 	if filter == nil {
 		task, err := s.deadLettersByID(ctx, kind, order, ids)
 		if task != nil && !nothingDone(err) {
-			s.logOrder(kind, order, task, slog.Int("ids", len(ids)))
+			s.logDeadLetterRequest(kind, order, task, slog.Int("ids", len(ids)))
 		}
 		if err != nil {
 			return nil, err
 		}
 		return task, nil
 	}
-	// The same request id may stand for a requeue and for a purge.
-	progress, err := s.await(ctx, func(ctx context.Context) (TaskProgress, error) {
-		return s.backend.RunTask(ctx, &storagev1.StartTask{Id: taskPrefix[kind] + id, Kind: kind, Filter: selected, Order: order})
+	// The task id has a prefix because the same request id may be used for a requeue and for a purge.
+	progress, err := awaitTask(ctx, func(ctx context.Context) (TaskProgress, error) {
+		return s.tasks.RunTask(ctx, &storagev1.StartTask{Id: taskPrefix[kind] + id, Kind: kind, Filter: selected, Order: order})
 	})
 	task := taskOf(progress)
 	task.Id = id
 	if !nothingDone(err) {
-		s.logOrder(kind, order, task, slog.Group("filter", "tenant", selected.Tenant, "queue", selected.Queue, "job", selected.JobId,
+		s.logDeadLetterRequest(kind, order, task, slog.Group("filter", "tenant", selected.Tenant, "queue", selected.Queue, "job", selected.JobId,
 			"before_ms", selected.BeforeMs, "error_contains", selected.ErrorContains, "reason", selected.Reason.String()))
 	}
 	if err != nil {
@@ -104,8 +105,8 @@ func (s *server) deadLetters(
 	return task, nil
 }
 
-// logOrder leaves a line where people look for who did what: a purged dead letter has no row that could tell it.
-func (s *server) logOrder(kind storagev1.TaskKind, order *storagev1.DeadLetterOrder, task *carillonv1.Task, which slog.Attr) {
+// logDeadLetterRequest writes an audit line, because a purged dead letter leaves no row that records who removed it.
+func (s *executionService) logDeadLetterRequest(kind storagev1.TaskKind, order *storagev1.DeadLetterOrder, task *carillonv1.Task, which slog.Attr) {
 	message := "dead letters requeued"
 	if kind == storagev1.TaskKind_TASK_KIND_PURGE_DEAD {
 		message = "dead letters purged"
@@ -143,35 +144,36 @@ func (v *violations) filter(f *carillonv1.DeadLetterFilter, nowMS int64) *storag
 
 func (v *violations) deadReason(field string, reason carillonv1.DeadReason) {
 	if _, ok := carillonv1.DeadReason_name[int32(reason)]; !ok {
-		v.add(field, "is %d, which is none of the reasons", reason)
+		v.add(field, "is %d, which is not a valid reason", reason)
 	}
 }
 
-// deadLettersByID works on the named dead letters. Those that are none are passed over; those that this
-// request has requeued or purged count as done and are left as they are. If nothing could be done, the answer is why. The task is returned beside
-// an error, too: it says what was done in spite of it.
-func (s *server) deadLettersByID(
+// deadLettersByID requeues or purges the given dead letters. Ids that are not dead letters are ignored, and those already
+// handled under this request id count as done. If nothing could be done, the error says why. A task may be returned together
+// with an error, and then reports the work that was done anyway.
+func (s *executionService) deadLettersByID(
 	ctx context.Context, kind storagev1.TaskKind, order *storagev1.DeadLetterOrder, ids []string,
 ) (*carillonv1.Task, error) {
 	var v violations
 	shards := make(map[string]uint32, len(ids))
 	for i, executionID := range ids {
-		shards[executionID] = s.shardOf(v.execution(fmt.Sprintf("execution_ids[%d]", i), executionID))
+		shards[executionID] = s.shards.shardOfExecution(v.execution(fmt.Sprintf("execution_ids[%d]", i), executionID))
 	}
 	if err := v.err(); err != nil {
 		return nil, err
 	}
 	ids = slices.Sorted(maps.Keys(shards)) // each once
-	// A command has the payload once, and the state machine writes it for every id: a chunk is full when that is all it may write.
+	// The command carries the payload once, but the state machine writes it for every id. Scale the item size so that a full
+	// chunk writes at most fsm.MaxRequeuedBytes.
 	written := len(order.Payload) / (fsm.MaxRequeuedBytes / maxChunkBytes)
-	parts := chunks(len(ids), func(i int) (place, int, bool) {
-		return place{shard: shards[ids[i]]}, len(ids[i]) + written, true
+	parts := chunks(len(ids), func(i int) (chunkKey, int, bool) {
+		return chunkKey{shard: shards[ids[i]]}, len(ids[i]) + written, true
 	})
 	call := callOf(ctx)
 	task := &carillonv1.Task{Id: order.RequestId, SeenCount: uint64(len(ids)), Finished: true}
 	var failed, refused error
-	open := false // an error leaves open what was done
-	s.proposeChunks(ctx, parts, func(c *chunk) *storagev1.Command {
+	open := false // set if an error leaves the outcome unknown
+	s.shards.proposeChunks(ctx, parts, func(c *chunk) *storagev1.Command {
 		cmd := call.command()
 		part := make([]string, len(c.items))
 		for k, i := range c.items {
@@ -202,14 +204,15 @@ func (s *server) deadLettersByID(
 	return task, failed
 }
 
-// await runs a bulk operation for at most taskWait. If it is not finished then, it goes on without the call.
-func (s *server) await(ctx context.Context, run func(context.Context) (TaskProgress, error)) (TaskProgress, error) {
+// awaitTask runs a bulk operation and waits up to taskWait for it. An unfinished operation continues in the background.
+func awaitTask(ctx context.Context, run func(context.Context) (TaskProgress, error)) (TaskProgress, error) {
 	waitCtx, cancel := context.WithTimeout(ctx, taskWait)
 	defer cancel()
 	progress, err := run(waitCtx)
 	if err != nil && ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {
-		// Our own time is up, not the caller's. It may not have begun everywhere, which an answer would say.
-		err = &Unavailable{Reason: "no answer in time", Ambiguous: true}
+		// taskWait expired, not the caller's deadline. A successful response would claim that the task has started in every
+		// shard, which is not known.
+		err = &Unavailable{Reason: "timed out waiting for the shards", Ambiguous: true}
 	}
 	return progress, err
 }

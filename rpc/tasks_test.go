@@ -36,7 +36,7 @@ func TestAPurgeThatFailsTellsWhetherItBegan(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newScene(t, 2)
 			var log bytes.Buffer
-			s.log = slog.New(slog.NewTextHandler(&log, nil))
+			s.executionService.log = slog.New(slog.NewTextHandler(&log, nil))
 			req := &carillonv1.PurgeDeadLettersRequest{RequestedBy: "ann"}
 			for i, at := 0, map[uint32]bool{}; len(at) < 2; i++ {
 				job := fmt.Sprint("job-", i)
@@ -64,7 +64,7 @@ func TestAPurgeThatFailsTellsWhetherItBegan(t *testing.T) {
 // An answer says that the task goes on, which is not known of one that had not begun everywhere.
 func TestAWaitThatEndsBeforeTheStartIsNoProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, err := new(server).await(t.Context(), func(ctx context.Context) (TaskProgress, error) {
+		_, err := awaitTask(t.Context(), func(ctx context.Context) (TaskProgress, error) {
 			<-ctx.Done()
 			return TaskProgress{}, ctx.Err()
 		})

@@ -11,24 +11,24 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-func (s *server) createTenant(ctx context.Context, req *carillonv1.CreateTenantRequest) (*carillonv1.CreateTenantResponse, error) {
+func (s *tenantService) createTenant(ctx context.Context, req *carillonv1.CreateTenantRequest) (*carillonv1.CreateTenantResponse, error) {
 	var v violations
-	settings := v.tenant(req.Tenant, s.backend.NowMS())
+	settings := v.tenant(req.Tenant, s.clock.NowMS())
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	created, err := s.backend.PutTenant(ctx, settings, 0)
+	created, err := s.store.PutTenant(ctx, settings, 0)
 	pending, err := lagging(err)
 	if exists(err) {
-		// A retry of the same create gets the same answer.
-		standing, getErr := s.backend.Tenant(ctx, settings.Name)
+		// A retry of the same create gets the same response.
+		current, getErr := s.store.Tenant(ctx, settings.Name)
 		if getErr != nil {
 			return nil, getErr
 		}
-		if !sameTenant(standing, settings) {
+		if !sameTenant(current, settings) {
 			return nil, err
 		}
-		created, err = standing, nil
+		created, err = current, nil
 	}
 	if err != nil {
 		return nil, err
@@ -36,20 +36,20 @@ func (s *server) createTenant(ctx context.Context, req *carillonv1.CreateTenantR
 	return &carillonv1.CreateTenantResponse{Tenant: s.tenantOf(created), PendingShards: pending}, nil
 }
 
-func (s *server) getTenant(ctx context.Context, req *carillonv1.GetTenantRequest) (*carillonv1.GetTenantResponse, error) {
+func (s *tenantService) getTenant(ctx context.Context, req *carillonv1.GetTenantRequest) (*carillonv1.GetTenantResponse, error) {
 	var v violations
 	if v.name("name", req.Name); len(v.list) > 0 {
 		return nil, v.err()
 	}
-	settings, err := s.backend.Tenant(ctx, req.Name)
+	settings, err := s.store.Tenant(ctx, req.Name)
 	if err != nil {
 		return nil, err
 	}
 	return &carillonv1.GetTenantResponse{Tenant: s.tenantOf(settings)}, nil
 }
 
-func (s *server) listTenants(ctx context.Context, req *carillonv1.ListTenantsRequest) (*carillonv1.ListTenantsResponse, error) {
-	all, err := s.backend.Tenants(ctx)
+func (s *tenantService) listTenants(ctx context.Context, req *carillonv1.ListTenantsRequest) (*carillonv1.ListTenantsResponse, error) {
+	all, err := s.store.Tenants(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +65,7 @@ func (s *server) listTenants(ctx context.Context, req *carillonv1.ListTenantsReq
 	return res, nil
 }
 
-func (s *server) updateTenant(ctx context.Context, req *carillonv1.UpdateTenantRequest) (*carillonv1.UpdateTenantResponse, error) {
+func (s *tenantService) updateTenant(ctx context.Context, req *carillonv1.UpdateTenantRequest) (*carillonv1.UpdateTenantResponse, error) {
 	var v violations
 	v.name("name", req.Name)
 	patch := req.Tenant
@@ -79,11 +79,11 @@ func (s *server) updateTenant(ctx context.Context, req *carillonv1.UpdateTenantR
 		PauseUntil: patch.PauseUntil, ResumeRule: patch.GetResumeRule(), Retention: patch.Retention,
 		Labels: patch.Labels, Weight: patch.GetWeight(), StartRate: patch.StartRate, MaxPendingJobs: patch.GetMaxPendingJobs(),
 		MaxReadyExecutions: patch.GetMaxReadyExecutions(), MaxStoredBytes: patch.GetMaxStoredBytes(),
-	}, s.backend.NowMS())
+	}, s.clock.NowMS())
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	nowMS := s.backend.NowMS()
+	nowMS := s.clock.NowMS()
 	change := func(t *storagev1.TenantSettings) *storagev1.TenantSettings {
 		t = t.CloneVT()
 		for _, field := range fields {
@@ -95,7 +95,7 @@ func (s *server) updateTenant(ctx context.Context, req *carillonv1.UpdateTenantR
 			case "weight":
 				t.Weight = values.Weight
 			case "start_rate":
-				t.Limits = withEra(values.Limits.CloneVT(), t.Limits, nowMS)
+				t.Limits = withGeneration(values.Limits.CloneVT(), t.Limits, nowMS)
 			}
 		}
 		t.Quota = patchedQuota(t.Quota, fields, values.Quota)
@@ -103,9 +103,9 @@ func (s *server) updateTenant(ctx context.Context, req *carillonv1.UpdateTenantR
 		t.Paused, t.PauseReason, t.Pause = p.paused, p.reason, p.pause
 		return t
 	}
-	get := getToPatch(s.backend.Tenant, &storagev1.TenantSettings{Name: req.Name}, req.ExpectedVersion,
+	get := getForUpdate(s.store.Tenant, &storagev1.TenantSettings{Name: req.Name}, req.ExpectedVersion,
 		values.Paused && slices.Contains(fields, "paused"))
-	settings, err := replaceSettings(ctx, req.Name, req.ExpectedVersion, get, s.backend.PutTenant, change)
+	settings, err := replaceSettings(ctx, req.Name, req.ExpectedVersion, get, s.store.PutTenant, change)
 	pending, err := lagging(err)
 	if err != nil {
 		return nil, err
@@ -113,13 +113,13 @@ func (s *server) updateTenant(ctx context.Context, req *carillonv1.UpdateTenantR
 	return &carillonv1.UpdateTenantResponse{Tenant: s.tenantOf(settings), PendingShards: pending}, nil
 }
 
-func (s *server) deleteTenant(ctx context.Context, req *carillonv1.DeleteTenantRequest) (*carillonv1.DeleteTenantResponse, error) {
+func (s *tenantService) deleteTenant(ctx context.Context, req *carillonv1.DeleteTenantRequest) (*carillonv1.DeleteTenantResponse, error) {
 	var v violations
 	if v.name("name", req.Name); len(v.list) > 0 {
 		return nil, v.err()
 	}
-	progress, err := s.await(ctx, func(ctx context.Context) (TaskProgress, error) {
-		return s.backend.DeleteTenant(ctx, req.Name, anyIfZero(req.ExpectedVersion))
+	progress, err := awaitTask(ctx, func(ctx context.Context) (TaskProgress, error) {
+		return s.store.DeleteTenant(ctx, req.Name, anyIfZero(req.ExpectedVersion))
 	})
 	if err != nil {
 		return nil, err
@@ -141,7 +141,7 @@ func (v *violations) tenant(t *carillonv1.Tenant, nowMS int64) *storagev1.Tenant
 		RetentionMs: v.duration("tenant.retention", t.Retention, 0, minRetention, maxRetention),
 		Labels:      v.labels("tenant.labels", t.Labels),
 		Weight:      v.tenantWeight("tenant.weight", t.Weight),
-		Limits:      withEra(limitsOrNil(&storagev1.Limits{Rate: v.rate("tenant.start_rate", t.StartRate)}), nil, nowMS),
+		Limits:      withGeneration(limitsOrNil(&storagev1.Limits{Rate: v.rate("tenant.start_rate", t.StartRate)}), nil, nowMS),
 		Quota: quotaOrNil(&storagev1.Quota{
 			MaxPendingJobs:     v.quota("tenant.max_pending_jobs", t.MaxPendingJobs),
 			MaxReadyExecutions: v.quota("tenant.max_ready_executions", t.MaxReadyExecutions),
@@ -150,10 +150,10 @@ func (v *violations) tenant(t *carillonv1.Tenant, nowMS int64) *storagev1.Tenant
 	}
 }
 
-// quota validates how much a tenant may have; 0: any number.
+// quota validates one of a tenant's quotas. 0 means no limit.
 func (v *violations) quota(field string, most uint64) uint64 {
 	if most > maxQuota {
-		v.add(field, "is %d; it must be 1 to %d, or 0 for any number", most, uint64(maxQuota))
+		v.add(field, "is %d; it must be 1 to %d, or 0 for no limit", most, uint64(maxQuota))
 	}
 	return most
 }
@@ -177,7 +177,7 @@ func patchedQuota(q *storagev1.Quota, fields []string, values *storagev1.Quota) 
 	return quotaOrNil(patched)
 }
 
-// quotaOrNil leaves out a quota that allows everything.
+// quotaOrNil returns nil if q sets no limit, and q otherwise.
 func quotaOrNil(q *storagev1.Quota) *storagev1.Quota {
 	if q.MaxPendingJobs == 0 && q.MaxReadyExecutions == 0 && q.MaxStoredBytes == 0 {
 		return nil
@@ -190,8 +190,8 @@ func sameTenant(a, b *storagev1.TenantSettings) bool {
 		samePairs(a.Labels, b.Labels) && a.Weight == b.Weight && sameLimits(a.Limits, b.Limits) && proto.Equal(a.Quota, b.Quota)
 }
 
-func (s *server) tenantOf(t *storagev1.TenantSettings) *carillonv1.Tenant {
-	p := pausedOfTenant(t).at(s.backend.NowMS())
+func (s *tenantService) tenantOf(t *storagev1.TenantSettings) *carillonv1.Tenant {
+	p := pausedOfTenant(t).at(s.clock.NowMS())
 	out := &carillonv1.Tenant{
 		Name: t.Name, Version: t.Version, Paused: p.paused, PauseReason: p.reason, Retention: optionalDuration(t.RetentionMs),
 		Labels: mapOf(t.Labels), CreateTime: optionalTime(t.CreatedMs),
@@ -200,7 +200,7 @@ func (s *server) tenantOf(t *storagev1.TenantSettings) *carillonv1.Tenant {
 		MaxReadyExecutions: t.Quota.GetMaxReadyExecutions(), MaxStoredBytes: t.Quota.GetMaxStoredBytes(),
 	}
 	if fsm.QuotaOf(t) != nil {
-		usage, isCounting := s.backend.TenantUsage(t.Name)
+		usage, isCounting := s.usage.TenantUsage(t.Name)
 		out.Usage = &carillonv1.TenantUsage{
 			PendingJobs: uint64(max(usage.PendingJobs, 0)), ReadyExecutions: uint64(max(usage.ReadyExecutions, 0)),
 			StoredBytes: uint64(max(usage.StoredBytes, 0)), Counting: isCounting,

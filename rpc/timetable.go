@@ -16,29 +16,29 @@ import (
 )
 
 const (
-	// shownTimes is how many times answers show, and shownInError how many a refusal does.
+	// shownTimes and shownInError are the numbers of upcoming times included in a response and in an error message.
 	shownTimes   = 5
 	shownInError = 3
 
 	dayMS = 24 * 60 * 60 * 1000
 
-	// horizonInstants is how many instants after now a cron job's command carries, and horizonSlackMS how far before this
-	// node's clock it begins, so that it begins before the stamp of the entry that accepts it.
+	// horizonInstants is the number of future times in the horizon of a cron job's command. The horizon starts
+	// horizonSlackMS before this node's clock, so that it starts before the timestamp of the log entry that accepts it.
 	horizonInstants = 16
 	horizonSlackMS  = 10_000
-	// batchHorizonMS is how long a batch may evaluate schedules for its commands. The leader's evaluator does it for the
-	// jobs that are left.
+	// batchHorizonMS is how long a batch may spend computing horizons. The shard's leader computes those of the remaining
+	// jobs.
 	batchHorizonMS = 250
 )
 
-// timetable is the instants of a recurring schedule: every has an anchor, or cron is set.
+// timetable computes the times of a recurring schedule. Either every is set, with an anchor, or cron is.
 type timetable struct {
 	every *storagev1.Every
 	cron  *cron.Schedule
 }
 
-// timetableOf returns nil for one-shots, and for what this version cannot evaluate any more. An interval without anchor is
-// taken to begin now.
+// timetableOf returns a schedule's timetable, or nil for a one-shot schedule or one that this version can no longer
+// evaluate. An interval without an anchor is anchored at nowMS.
 func timetableOf(cal *schedule.Calendar, s *storagev1.Schedule, nowMS int64) *timetable {
 	if c := s.GetCron(); c != nil {
 		compiled, err := cal.Compile(c)
@@ -58,7 +58,7 @@ func timetableOf(cal *schedule.Calendar, s *storagev1.Schedule, nowMS int64) *ti
 	return &timetable{every: e}
 }
 
-// after is the first nominal instant after another; ok is false if there is none.
+// after returns the first nominal time after ms, or false if there is none.
 func (t *timetable) after(ms int64) (at int64, ok bool) {
 	if t.every != nil {
 		return fsm.EveryAfter(t.every, ms)
@@ -67,8 +67,7 @@ func (t *timetable) after(ms int64) (at int64, ok bool) {
 	return o.At.UnixMilli(), ok
 }
 
-// times are the n first times after an instant. known, in order, are those that are known already: all after that instant
-// up to the last of them.
+// times returns the first n times after afterMS. known is a prefix of those times that was computed earlier.
 func (t *timetable) times(n int, afterMS int64, known []int64) []*carillonv1.FireTime {
 	var out []*carillonv1.FireTime
 	add := func(at int64) bool {
@@ -87,7 +86,7 @@ func (t *timetable) times(n int, afterMS int64, known []int64) []*carillonv1.Fir
 	return out
 }
 
-// all are the nominal instants after another.
+// all iterates over the nominal times after afterMS.
 func (t *timetable) all(afterMS int64) iter.Seq[int64] {
 	return func(yield func(int64) bool) {
 		if t.every != nil {
@@ -104,7 +103,7 @@ func (t *timetable) all(afterMS int64) iter.Seq[int64] {
 	}
 }
 
-// local is what the schedule's clock shows, with its offset.
+// local formats a time in the schedule's time zone, with its offset.
 func (t *timetable) local(ms int64) string {
 	if t.every != nil {
 		return localOf(nil, ms)
@@ -133,13 +132,13 @@ func (t *timetable) rate(fromMS int64) cron.Rate {
 	return t.cron.PerDay(time.UnixMilli(fromMS))
 }
 
-// upcoming is what answers about one job show of its times.
+// upcoming holds the next times and the frequency shown in a response about a single job.
 type upcoming struct {
 	next        []*carillonv1.FireTime
 	firesPerDay uint32
 }
 
-// show are the first times after an instant: see times.
+// show returns the first n times after afterMS and the schedule's frequency. known is as for times.
 func (t *timetable) show(n int, afterMS int64, known []int64) (out upcoming) {
 	if out.next = t.times(n, afterMS, known); len(out.next) > 0 {
 		out.firesPerDay = uint32(t.rate(out.next[0].Time.AsTime().UnixMilli()).BusiestDay)
@@ -147,12 +146,12 @@ func (t *timetable) show(n int, afterMS int64, known []int64) (out upcoming) {
 	return out
 }
 
-// maxRuns is how often a schedule fires at most; 0: there is no bound.
+// maxRuns returns a schedule's limit on occurrences, or 0 if it has none.
 func maxRuns(s *storagev1.Schedule) uint64 {
 	return s.GetEvery().GetMaxRuns() + s.GetCron().GetMaxRuns()
 }
 
-// runsLeft is how many times are shown of a schedule that has had runs.
+// runsLeft returns how many upcoming times to show for a schedule that has already fired runs times.
 func runsLeft(s *storagev1.Schedule, runs uint64) int {
 	limit := maxRuns(s)
 	if limit == 0 {
@@ -161,7 +160,8 @@ func runsLeft(s *storagev1.Schedule, runs uint64) int {
 	return int(min(shownTimes, limit-min(limit, runs)))
 }
 
-// showTimes adds the next times to the answer of a call about one job: those that its row knows, and what follows them.
+// showTimes adds the next times to a response about a single job. It uses those stored in the job's row and computes the
+// rest.
 func showTimes(cal *schedule.Calendar, job *carillonv1.Job, j *storagev1.Job) {
 	t := timetableOf(cal, j.GetSchedule(), j.GetCreatedMs())
 	if t == nil || job.State != carillonv1.JobState_JOB_STATE_ACTIVE {
@@ -169,7 +169,7 @@ func showTimes(cal *schedule.Calendar, job *carillonv1.Job, j *storagev1.Job) {
 	}
 	after, known := j.NextMs-1, j.Horizon.GetNextMs()
 	if j.NextMs == 0 {
-		// It waits for its horizon.
+		// The leader has not computed the job's next times yet.
 		after, known = j.WatermarkMs, nil
 	}
 	for len(known) > 0 && known[0] <= after {
@@ -181,8 +181,8 @@ func showTimes(cal *schedule.Calendar, job *carillonv1.Job, j *storagev1.Job) {
 	}
 }
 
-// firstTimes is what a create answers: the same at each retry, whatever became of the job since. firstMS is the first
-// nominal; 0: it was not known then.
+// firstTimes returns the upcoming times for a create response. They depend only on the original request, so every retry gets
+// the same ones. firstMS is the first nominal time, or 0 if it was not known at creation.
 func firstTimes(cal *schedule.Calendar, s *storagev1.Schedule, createdMS, firstMS int64) (out upcoming) {
 	t := timetableOf(cal, s, createdMS)
 	if t == nil {
@@ -195,21 +195,21 @@ func firstTimes(cal *schedule.Calendar, s *storagev1.Schedule, createdMS, firstM
 	return t.show(runsLeft(s, 0), after, nil)
 }
 
-// tooOften refuses a schedule that fires more often on its busiest day than it, or the server, allows.
-func (s *server) tooOften(sched *storagev1.Schedule, nowMS int64) error {
-	if fault := s.oftenFault(sched, nowMS); fault != nil {
-		return invalidArgument([]*carillonv1.FieldViolation{fault})
+// checkFrequency refuses a schedule that fires more often on its busiest day than it, or the server, allows.
+func (e *evaluator) checkFrequency(sched *storagev1.Schedule, nowMS int64) error {
+	if violation := e.frequencyViolation(sched, nowMS); violation != nil {
+		return invalidArgument([]*carillonv1.FieldViolation{violation})
 	}
 	return nil
 }
 
-// oftenFault says why a schedule is refused for how often it fires; nil if it is not.
-func (s *server) oftenFault(sched *storagev1.Schedule, nowMS int64) *carillonv1.FieldViolation {
-	if s.allows(sched, 1<<63) {
+// frequencyViolation returns the violation for a schedule that fires too often, or nil.
+func (e *evaluator) frequencyViolation(sched *storagev1.Schedule, nowMS int64) *carillonv1.FieldViolation {
+	if e.allows(sched, 1<<63) {
 		return nil // there is no bound
 	}
-	t := timetableOf(s.calendar, sched, nowMS)
-	if t == nil || t.cron != nil && s.allows(sched, uint64(t.cron.MostPerDay())) {
+	t := timetableOf(e.calendar, sched, nowMS)
+	if t == nil || t.cron != nil && e.allows(sched, uint64(t.cron.MostPerDay())) {
 		return nil
 	}
 	first, ok := t.after(nowMS)
@@ -217,7 +217,7 @@ func (s *server) oftenFault(sched *storagev1.Schedule, nowMS int64) *carillonv1.
 		return nil // the state machine refuses it
 	}
 	fires := uint64(t.rate(first).BusiestDay)
-	if s.allows(sched, fires) {
+	if e.allows(sched, fires) {
 		return nil
 	}
 	var next []string
@@ -229,20 +229,21 @@ func (s *server) oftenFault(sched *storagev1.Schedule, nowMS int64) *carillonv1.
 	if own := uint64(sched.MaxFiresPerDay); own > 0 && fires > own {
 		v.add(pathMaxFires, "is %d, but "+format, own, fires, strings.Join(next, ", "))
 	} else {
-		v.add(pathSchedule, format+"; this server allows %d a day", fires, strings.Join(next, ", "), s.maxFires)
+		v.add(pathSchedule, format+"; this server allows %d a day", fires, strings.Join(next, ", "), e.maxFires)
 	}
 	return v.list[0]
 }
 
-// allows says whether neither the schedule's own bound nor the server's is below a number of fires per day.
-func (s *server) allows(sched *storagev1.Schedule, fires uint64) bool {
+// allows reports whether fires per day is within both the schedule's own limit and the server's.
+func (e *evaluator) allows(sched *storagev1.Schedule, fires uint64) bool {
 	own := uint64(sched.GetMaxFiresPerDay())
-	return (own == 0 || fires <= own) && (s.maxFires == 0 || fires <= s.maxFires)
+	return (own == 0 || fires <= own) && (e.maxFires == 0 || fires <= e.maxFires)
 }
 
-// isAccepted says whether this very create was accepted before: then it has its answer, whatever the bounds are now.
-func (s *server) isAccepted(ctx context.Context, c *storagev1.CreateJob) (accepted bool) {
-	err := s.backend.View(ctx, s.backend.ShardOf(c.Tenant, c.JobId), true, func(r fsm.Reader) error {
+// isAccepted reports whether this same create was accepted before. A retry then gets its original result, even if the limits
+// have been lowered since.
+func (s *jobService) isAccepted(ctx context.Context, c *storagev1.CreateJob) (accepted bool) {
+	err := s.shards.View(ctx, s.shards.ShardOf(c.Tenant, c.JobId), true, func(r fsm.Reader) error {
 		view, ok := fsm.GetJob(r, c.Tenant, c.JobId)
 		accepted = ok && (bytes.Equal(view.Job.CreateHash, c.Hash) || bytes.Equal(view.Job.PutHash, c.Hash))
 		return nil
@@ -250,7 +251,8 @@ func (s *server) isAccepted(ctx context.Context, c *storagev1.CreateJob) (accept
 	return err == nil && accepted
 }
 
-// horizonOf is what a command says of a schedule's next instants; nil for those that are no cron schedules.
+// horizonOf computes the next times of a cron schedule for a command, because the state machine cannot evaluate cron
+// expressions or time zones. It returns nil for other schedules.
 func horizonOf(cal *schedule.Calendar, s *storagev1.Schedule, nowMS int64) (h *storagev1.Horizon, fromMS int64) {
 	c := s.GetCron()
 	if c == nil {

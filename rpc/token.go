@@ -8,8 +8,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// Tokens are opaque to callers: base64url without padding, with a version first. They carry a checksum against damage
-// and mix-ups, not against forgery: what they say is checked against the state before it counts.
+// Tokens are opaque to callers: unpadded base64url, starting with a version byte. The checksum detects corruption and
+// mix-ups, not forgery, so a token's content is always checked against the state.
 const (
 	leaseTokenVersion = 1
 	pageTokenVersion  = 1
@@ -61,9 +61,9 @@ func parseLeaseToken(s string) (leaseToken, error) {
 
 // pageToken says where the next page of a list starts.
 type pageToken struct {
-	// list is the list it belongs to: a token of one list is no token of another, nor of other filters.
+	// list identifies the list and its filters, so that the token cannot be used with any other.
 	list uint64
-	// shard to go on with, and the cursor in it; empty: from its start.
+	// shard and cursor say where to continue. An empty cursor means the start of the shard.
 	shard  uint32
 	cursor []byte
 }
@@ -116,7 +116,7 @@ func seal(b []byte) string {
 	return base64.RawURLEncoding.EncodeToString(b)
 }
 
-// unseal decodes, checks version and checksum, and returns what stands between them.
+// unseal decodes a token, checks its version and checksum, and returns the bytes between them.
 func unseal(s string, version byte) ([]byte, error) {
 	b, err := base64.RawURLEncoding.Strict().DecodeString(s)
 	if err != nil || len(b) < 1+checksumBytes {

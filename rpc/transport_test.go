@@ -186,7 +186,7 @@ func TestBytesUnderWayAreBounded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := h.(*server)
+	s := withHandlers(h)
 	post := func(path string) *httptest.ResponseRecorder {
 		r, w := httptest.NewRequest("POST", path, strings.NewReader(`{"schedule":{"delay":"1s"}}`)), httptest.NewRecorder()
 		r.Header.Set("Content-Type", "application/json")

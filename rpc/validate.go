@@ -12,12 +12,13 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// violations collects what is wrong with a request, at most maxViolations of it. The zero value is ready to use.
+// violations collects up to maxViolations problems with a request. Its methods check one field each, and many also return
+// the field's stored form. The zero value is ready to use.
 type violations struct {
 	list []*carillonv1.FieldViolation
 }
 
-// add records that field, a path in proto names, breaks a rule. Names that come from a query may be any bytes.
+// add records a violation. field is a path of proto names, and is sanitized because a name from a query may hold any bytes.
 func (v *violations) add(field, format string, args ...any) {
 	if len(v.list) < maxViolations {
 		v.list = append(v.list, &carillonv1.FieldViolation{
@@ -34,7 +35,8 @@ func (v *violations) err() error {
 	return invalidArgument(v.list)
 }
 
-// isName reports whether c may stand in an id or a name. The execution id's separator and the keys' terminator may not.
+// isName reports whether c is allowed in an id or name. The separator in execution ids and the terminator in storage keys
+// are not.
 func isName(c byte) bool {
 	switch {
 	case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9':
@@ -47,7 +49,7 @@ func isName(c byte) bool {
 	return false
 }
 
-// name checks an id or a name that must be there.
+// name checks a required id or name.
 func (v *violations) name(field, s string) {
 	if s == "" {
 		v.add(field, "is required: 1 to %d characters of [A-Za-z0-9._:@+{}-]", maxIDBytes)
@@ -59,7 +61,7 @@ func (v *violations) name(field, s string) {
 	}
 	for i := range len(s) {
 		if !isName(s[i]) {
-			v.add(field, "has %q at position %d; allowed are [A-Za-z0-9._:@+{}-]", s[i:i+1], i)
+			v.add(field, "has %q at position %d; allowed characters are [A-Za-z0-9._:@+{}-]", s[i:i+1], i)
 			return
 		}
 	}
@@ -127,7 +129,7 @@ func (v *violations) instant(field string, t *timestamppb.Timestamp, nowMS int64
 		return 0
 	}
 	if t.CheckValid() != nil {
-		v.add(field, "is not a valid instant")
+		v.add(field, "is not a valid timestamp")
 		return 0
 	}
 	ms := t.Seconds*1000 + (int64(t.Nanos)+999_999)/1_000_000
@@ -148,13 +150,13 @@ func (v *violations) pageSize(n int32) int {
 	case n == 0:
 		return defaultPageSize
 	case n < 0 || n > maxPageSize:
-		v.add("page_size", "is %d; it must be 1 to %d, or 0 for %d", n, maxPageSize, defaultPageSize)
+		v.add("page_size", "is %d; it must be 1 to %d, or 0 for the default of %d", n, maxPageSize, defaultPageSize)
 	}
 	return int(n)
 }
 
-// durationMS converts to milliseconds, rounding away from zero, so that nothing is early and a negative length stays one.
-// It fails for what no Go duration can hold or is malformed.
+// durationMS converts d to milliseconds, rounding away from zero so that nothing runs early and a negative duration stays
+// negative. It returns false if d is malformed or too large for a time.Duration.
 func durationMS(d *durationpb.Duration) (int64, bool) {
 	// An int64 of nanoseconds ends after 292 years; d.AsDuration would saturate silently.
 	const most = 290 * 366 * 24 * 3600
@@ -178,7 +180,7 @@ func showDuration(d *durationpb.Duration) string {
 	return d.AsDuration().String()
 }
 
-// showSpan prints a bound as a person would.
+// showSpan formats a limit in the largest convenient unit.
 func showSpan(d time.Duration) string {
 	switch {
 	case d >= year && d%year == 0:
@@ -191,8 +193,8 @@ func showSpan(d time.Duration) string {
 	return d.String()
 }
 
-// cutText returns s as valid UTF-8 of at most limit bytes, without NULs. It is for texts that come with a report that must
-// not be refused for its wording.
+// cutText returns s as valid UTF-8 of at most limit bytes, without NULs. It is for text that must be repaired rather than
+// rejected, such as a worker's error message.
 func cutText(s string, limit int) string {
 	if !utf8.ValidString(s) {
 		s = strings.ToValidUTF8(s, "�")

@@ -11,13 +11,13 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// maxVerified bounds the shards of one VerifyCluster: a cluster has no more.
+// maxVerified limits the shards in one VerifyCluster request. No cluster has more.
 const maxVerified = 4096
 
-// Verifier looks at the replicas of shards.
+// Verifier checks the consistency of replicas.
 type Verifier interface {
-	// VerifyShards has every replica of each shard look at its rows as one entry of the log leaves them, and compares. No
-	// shards are all of them. The reports are in the order of the shards.
+	// VerifyShards makes every replica of each shard check its rows at the same log index, and compares the results. An
+	// empty list means all shards. The reports are ordered by shard.
 	VerifyShards(ctx context.Context, shards []uint32) ([]ShardVerification, error)
 }
 
@@ -25,15 +25,15 @@ type Verifier interface {
 type VerifyResult uint8
 
 const (
-	// VerifyOK: the replicas agree and everything holds.
+	// VerifyOK means that the replicas agree and all invariants hold.
 	VerifyOK VerifyResult = iota + 1
-	// VerifyIncomplete: not every replica could be looked at.
+	// VerifyIncomplete means that some replicas could not be checked.
 	VerifyIncomplete
-	// VerifyWrong: replicas differ, or something does not hold.
+	// VerifyWrong means that replicas differ or an invariant is violated.
 	VerifyWrong
 )
 
-// ShardVerification is what was found of a shard at the entry at Index; 0: nothing was looked at.
+// ShardVerification is the result of checking a shard at the log entry Index, which is 0 if nothing was checked.
 type ShardVerification struct {
 	Shard    uint32
 	Result   VerifyResult
@@ -42,14 +42,14 @@ type ShardVerification struct {
 	Replicas []ReplicaVerification
 }
 
-// ReplicaVerification is what one replica found; if it is not Done, Reason says why.
+// ReplicaVerification is one replica's result. If Done is false, Reason explains why.
 type ReplicaVerification struct {
 	Node   string
 	Done   bool
 	Reason string
 
 	Index, Chain, Digest, Rows uint64
-	// ViolationCount is exact, Violations are the first of them.
+	// ViolationCount is the total, and Violations holds the first few.
 	ViolationCount uint64
 	Violations     []fsm.Violation
 }
@@ -59,7 +59,7 @@ var verifyResults = map[VerifyResult]carillonv1.VerifyResult{
 	VerifyWrong: carillonv1.VerifyResult_VERIFY_RESULT_WRONG,
 }
 
-func (s *server) verifyCluster(
+func (s *clusterService) verifyCluster(
 	ctx context.Context, req *carillonv1.VerifyClusterRequest,
 ) (*carillonv1.VerifyClusterResponse, error) {
 	var v violations
@@ -69,7 +69,7 @@ func (s *server) verifyCluster(
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	reports, err := s.backend.VerifyShards(ctx, slices.Compact(slices.Sorted(slices.Values(req.GetShards()))))
+	reports, err := s.verifier.VerifyShards(ctx, slices.Compact(slices.Sorted(slices.Values(req.GetShards()))))
 	if err != nil {
 		return nil, err
 	}

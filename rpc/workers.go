@@ -17,7 +17,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-func (s *server) claim(ctx context.Context, req *carillonv1.ClaimRequest) (*carillonv1.ClaimResponse, error) {
+func (s *workerService) claim(ctx context.Context, req *carillonv1.ClaimRequest) (*carillonv1.ClaimResponse, error) {
 	poll, err := pollOf(req)
 	if err != nil {
 		return nil, err
@@ -27,48 +27,48 @@ func (s *server) claim(ctx context.Context, req *carillonv1.ClaimRequest) (*cari
 		return &carillonv1.ClaimResponse{ClaimId: poll.ClaimID, HeartbeatNow: true}, nil
 	}
 	if err != nil {
-		s.backend.Release(granted)
+		s.poller.Release(granted)
 		return nil, err
 	}
 	if ctx.Err() != nil {
-		s.backend.Release(granted)
+		s.poller.Release(granted)
 		return nil, ctx.Err()
 	}
 	// Leaders keep within the limit, except those of an older version during a rolling upgrade.
 	if fit := fsm.LeasesWithin(granted, poll.MaxBytes); fit < len(granted) {
-		s.backend.Release(granted[fit:])
+		s.poller.Release(granted[fit:])
 		granted = granted[:fit]
 	}
 	payloads, err := s.payloads(ctx, granted)
 	if err == nil {
-		err = ctx.Err() // reading takes its time
+		err = ctx.Err() // the caller may have left during the read
 	}
 	if err != nil {
-		s.backend.Release(granted)
+		s.poller.Release(granted)
 		return nil, fmt.Errorf("read payloads: %w", err)
 	}
 	res := &carillonv1.ClaimResponse{ClaimId: poll.ClaimID}
 	delivered := 0
 	for i, e := range granted {
 		if payloads[i] == nil {
-			// Giving it back would hand it out again at once; its lease ends and counts instead.
-			s.log.Error("payload is missing", slog.String("execution", fsm.ExecutionID(e)))
+			// A released execution would be claimed again at once. Let the lease expire instead, which counts as an attempt.
+			s.log.Error("cannot deliver an execution because its payload is missing", slog.String("execution", fsm.ExecutionID(e)))
 			continue
 		}
 		delivered = i + 1
 		res.Leases = append(res.Leases, s.leaseOf(e, *payloads[i]))
 	}
-	callOf(ctx).undelivered = func() { s.backend.Release(granted[:delivered]) }
+	callOf(ctx).undelivered = func() { s.poller.Release(granted[:delivered]) }
 	return res, nil
 }
 
-// poll waits for work, and is counted as long as it does.
-func (s *server) poll(ctx context.Context, poll PollRequest) ([]*storagev1.Execution, error) {
+// poll waits for work and counts the claim as waiting meanwhile.
+func (s *workerService) poll(ctx context.Context, poll PollRequest) ([]*storagev1.Execution, error) {
 	if poll.Wait > 0 {
 		s.claims.add(poll.Queues, 1)
 		defer s.claims.add(poll.Queues, -1)
 	}
-	return s.backend.Poll(ctx, poll)
+	return s.poller.Poll(ctx, poll)
 }
 
 // pollOf validates a claim.
@@ -102,10 +102,10 @@ func pollOf(req *carillonv1.ClaimRequest) (PollRequest, error) {
 	return poll, v.err()
 }
 
-// weights checks those that a claim gives its queues.
+// weights validates the queue weights of a claim.
 func (v *violations) weights(weights map[string]uint32, queues []string) {
 	if len(weights) > len(queues) {
-		v.add("weights", "has %d queues, more than the claim", len(weights))
+		v.add("weights", "has %d entries, more than the number of queues in the claim", len(weights))
 		return
 	}
 	for _, queue := range slices.Sorted(maps.Keys(weights)) {
@@ -119,7 +119,7 @@ func (v *violations) weights(weights map[string]uint32, queues []string) {
 }
 
 // payloads returns each execution's payload, those in blob rows included; nil for one that is gone.
-func (s *server) payloads(ctx context.Context, executions []*storagev1.Execution) ([]*[]byte, error) {
+func (s *workerService) payloads(ctx context.Context, executions []*storagev1.Execution) ([]*[]byte, error) {
 	out := make([]*[]byte, len(executions))
 	for i, e := range executions {
 		if e.Template.GetBlobVersion() == 0 {
@@ -127,12 +127,12 @@ func (s *server) payloads(ctx context.Context, executions []*storagev1.Execution
 			out[i] = &payload
 		}
 	}
-	blobs := chunks(len(executions), func(i int) (place, int, bool) {
+	blobs := chunks(len(executions), func(i int) (chunkKey, int, bool) {
 		e := executions[i]
-		return place{shard: s.backend.ShardOf(e.Tenant, e.JobId)}, 0, out[i] == nil
+		return chunkKey{shard: s.shards.ShardOf(e.Tenant, e.JobId)}, 0, out[i] == nil
 	})
 	for _, c := range blobs {
-		err := s.backend.View(ctx, c.shard, false, func(r fsm.Reader) error {
+		err := s.shards.View(ctx, c.shard, false, func(r fsm.Reader) error {
 			for _, i := range c.items {
 				e := executions[i]
 				if payload, ok := fsm.Payload(r, e.Tenant, e.JobId, e.Incarnation, e.Template); ok {
@@ -149,9 +149,9 @@ func (s *server) payloads(ctx context.Context, executions []*storagev1.Execution
 }
 
 // leaseOf is a leased execution as its worker sees it.
-func (s *server) leaseOf(e *storagev1.Execution, payload []byte) *carillonv1.Lease {
+func (s *workerService) leaseOf(e *storagev1.Execution, payload []byte) *carillonv1.Lease {
 	t := e.Template
-	token := leaseToken{shard: s.backend.ShardOf(e.Tenant, e.JobId), fencing: e.Fencing}
+	token := leaseToken{shard: s.shards.ShardOf(e.Tenant, e.JobId), fencing: e.Fencing}
 	return &carillonv1.Lease{
 		ExecutionId: fsm.ExecutionID(e), LeaseToken: token.String(), FencingNumber: e.Fencing, JobId: e.JobId, Tenant: e.Tenant,
 		Queue: t.GetQueue(), Attempt: e.Attempt, MaxAttempts: t.GetRetry().GetMaxAttempts(), NominalTime: timeOf(e.NominalMs),
@@ -161,7 +161,7 @@ func (s *server) leaseOf(e *storagev1.Execution, payload []byte) *carillonv1.Lea
 	}
 }
 
-// holder names a lease as a worker presents it.
+// holder identifies the lease that a worker refers to.
 type holder struct {
 	id      fsm.Identity
 	shard   uint32
@@ -169,9 +169,9 @@ type holder struct {
 }
 
 // holder checks an execution id and a lease token.
-func (s *server) holder(v *violations, idField, id, token string) holder {
+func (s *workerService) holder(v *violations, idField, id, token string) holder {
 	h := holder{id: v.execution(idField, id)}
-	h.shard = s.shardOf(h.id)
+	h.shard = s.shards.shardOfExecution(h.id)
 	t, err := parseLeaseToken(token)
 	switch {
 	case token == "":
@@ -179,8 +179,8 @@ func (s *server) holder(v *violations, idField, id, token string) holder {
 	case err != nil:
 		v.add("lease_token", "is not a lease token")
 	case len(v.list) == 0 && t.shard != h.shard:
-		// Fencing numbers are a shard's: another's may happen to be that of this execution's lease.
-		v.add("lease_token", "is the token of another execution")
+		// Fencing numbers are per shard, so a token from another shard could match this execution's lease by accident.
+		v.add("lease_token", "belongs to a different execution")
 	}
 	h.fencing = t.fencing
 	return h
@@ -206,9 +206,7 @@ func (v *violations) execution(field, id string) fsm.Identity {
 	return identity
 }
 
-func (s *server) shardOf(id fsm.Identity) uint32 { return s.backend.ShardOf(id.Tenant, id.JobID) }
-
-func (s *server) heartbeat(ctx context.Context, req *carillonv1.HeartbeatRequest) (*carillonv1.HeartbeatResponse, error) {
+func (s *workerService) heartbeat(ctx context.Context, req *carillonv1.HeartbeatRequest) (*carillonv1.HeartbeatResponse, error) {
 	var v violations
 	v.batch(len(req.Items))
 	v.optionalName("worker", req.Worker)
@@ -229,14 +227,14 @@ func (s *server) heartbeat(ctx context.Context, req *carillonv1.HeartbeatRequest
 		}
 		beats[i], shards[i] = beat, h.shard
 	}
-	all := chunks(len(beats), func(i int) (place, int, bool) {
+	all := chunks(len(beats), func(i int) (chunkKey, int, bool) {
 		if beats[i] == nil {
-			return place{}, 0, false
+			return chunkKey{}, 0, false
 		}
-		return place{shard: shards[i]}, beats[i].SizeVT(), true
+		return chunkKey{shard: shards[i]}, beats[i].SizeVT(), true
 	})
 	call := callOf(ctx)
-	s.proposeChunks(ctx, all, func(c *chunk) *storagev1.Command {
+	s.shards.proposeChunks(ctx, all, func(c *chunk) *storagev1.Command {
 		cmd := call.command()
 		items := make([]*storagev1.Heartbeat, len(c.items))
 		for k, i := range c.items {
@@ -266,7 +264,7 @@ func (v *violations) beat(h holder, id string, item interface {
 	return beat
 }
 
-// beatResult is the answer to one heartbeat: what the worker is to do.
+// beatResult converts the result of one heartbeat into the status that tells the worker what to do.
 func beatResult(out *carillonv1.HeartbeatResult, item fsm.Item, err error) {
 	switch {
 	case err != nil:
@@ -282,7 +280,7 @@ func beatResult(out *carillonv1.HeartbeatResult, item fsm.Item, err error) {
 	}
 }
 
-func (s *server) heartbeatExecution(
+func (s *workerService) heartbeatExecution(
 	ctx context.Context, req *carillonv1.HeartbeatExecutionRequest,
 ) (*carillonv1.HeartbeatExecutionResponse, error) {
 	var v violations
@@ -294,7 +292,7 @@ func (s *server) heartbeatExecution(
 	}
 	cmd := callOf(ctx).command()
 	cmd.Heartbeats = &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{beat}}
-	items, err := s.proposeItems(ctx, h.shard, cmd, 1)
+	items, err := s.shards.proposeItems(ctx, h.shard, cmd, 1)
 	if err != nil {
 		return nil, err
 	}
@@ -302,7 +300,7 @@ func (s *server) heartbeatExecution(
 	beatResult(&out, items[0], nil)
 	switch {
 	case out.Status == carillonv1.HeartbeatStatus_HEARTBEAT_STATUS_LOST:
-		return nil, connect.NewError(connect.CodeFailedPrecondition, errors.New("the lease is lost: stop"))
+		return nil, connect.NewError(connect.CodeFailedPrecondition, errors.New("the lease is lost: stop working on this execution"))
 	case out.Error != nil:
 		return nil, refusalError(items[0].Refusal)
 	}

@@ -123,8 +123,8 @@ func TestW2I4Completions(t *testing.T) {
 		t.Errorf("late attempt: %v", late)
 	}
 	absent := fsm.Identity{Tenant: defaultName, JobID: "absent"}
-	token := leaseToken{shard: s.shardOf(absent), fencing: stale.FencingNumber}
-	if s.shardOf(absent) != s.b.ShardOf(defaultName, "j") {
+	token := leaseToken{shard: s.jobService.shards.shardOfExecution(absent), fencing: stale.FencingNumber}
+	if s.jobService.shards.shardOfExecution(absent) != s.b.ShardOf(defaultName, "j") {
 		t.Fatal("choose an id of the shard that granted the token")
 	}
 	_, err = s.finish(&carillonv1.Lease{ExecutionId: "default~absent~1~s~1", LeaseToken: token.String()}, &carillonv1.Released{})

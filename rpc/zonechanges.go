@@ -9,14 +9,14 @@ import (
 	"github.com/carillon-scheduler/carillon/schedule"
 )
 
-func (s *server) listZoneChanges(
+func (s *scheduleService) listZoneChanges(
 	ctx context.Context, req *carillonv1.ListZoneChangesRequest,
 ) (*carillonv1.ListZoneChangesResponse, error) {
 	var v violations
 	limit := v.pageSize(req.PageSize)
 	v.optionalName("tenant", req.Tenant)
 	if req.Tenant != "" && req.AllTenants {
-		v.add("all_tenants", "is set together with tenant %q", req.Tenant)
+		v.add("all_tenants", "cannot be combined with tenant %q", req.Tenant)
 	}
 	if err := v.err(); err != nil {
 		return nil, err
@@ -25,20 +25,20 @@ func (s *server) listZoneChanges(
 	if tenant == "" && !req.AllTenants {
 		tenant = defaultName
 	}
-	now := s.backend.NowMS()
+	now := s.clock.NowMS()
 	list := listing[*carillonv1.ZoneChange]{
 		id:     listID("zone changes", tenant, strconv.FormatBool(req.AllTenants)),
-		shards: s.backend.Shards(), stale: req.Stale, limit: limit,
+		shards: s.shards.Shards(), stale: req.Stale, limit: limit,
 		read: func(r fsm.Reader, cursor []byte, limit int) shardPage[*carillonv1.ZoneChange] {
 			views, next := fsm.ZoneChanges(r, tenant, cursor, limit, maxRowsPerPage)
 			page := shardPage[*carillonv1.ZoneChange]{next: next}
 			for i := range views {
-				page.items = append(page.items, zoneChangeOf(s.calendar, &views[i], now))
+				page.items = append(page.items, zoneChangeOf(s.eval.calendar, &views[i], now))
 			}
 			return page
 		},
 	}
-	changes, next, err := list.page(ctx, s, req.PageToken)
+	changes, next, err := list.page(ctx, s.shards, req.PageToken)
 	if err != nil {
 		return nil, err
 	}
@@ -53,7 +53,7 @@ func zoneChangeOf(cal *schedule.Calendar, view *fsm.JobView, nowMS int64) *caril
 			return nil
 		}
 		at := &carillonv1.FireTime{Time: timeOf(ms)}
-		if t != nil { // else this version does not know the zone
+		if t != nil { // nil if the time zone is unknown to this version
 			at.Local = t.local(ms)
 		}
 		return at

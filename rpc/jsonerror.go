@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// Examples stand in errors, so that a reader can write what is wanted without looking it up.
+// These examples appear in error messages to show the expected format.
 const (
 	exampleInstant  = `"2030-01-01T08:00:00Z"`
 	exampleDuration = `"300s"`
@@ -18,10 +18,10 @@ const (
 	exampleBytes    = `"aGVsbG8="`
 )
 
-// maxShapeDepth bounds how many messages stand inside each other in an example.
+// maxShapeDepth limits the nesting of messages in an example.
 const maxShapeDepth = 3
 
-// maxShownBytes bounds how much of a value is repeated to who sent it.
+// maxShownBytes limits how much of an invalid value is quoted in an error.
 const maxShownBytes = 60
 
 var (
@@ -29,21 +29,21 @@ var (
 	timestampName = (&timestamppb.Timestamp{}).ProtoReflect().Descriptor().FullName()
 )
 
-// faultOf says what is wrong at a place of a JSON document and what belongs there; empty if the library says it better:
-// the document is no JSON, or the fault is not in the kind of a value.
-func faultOf(data []byte, at jsonPlace, place schemaPlace) string {
+// describeJSONError describes the invalid value at a position in a JSON document and what was expected there. It returns ""
+// if protojson's own message is better: the document is not valid JSON, or the value has the right type.
+func describeJSONError(data []byte, at jsonPosition, pos schemaPosition) string {
 	switch {
-	case !json.Valid(data), place.in == nil, len(at.open) > maxPathSteps:
+	case !json.Valid(data), pos.in == nil, len(at.open) > maxPathSteps:
 		return ""
-	case place.field == nil:
+	case pos.field == nil:
 		if len(at.open) == 0 {
-			return "" // the document itself is no object
+			return "" // the document itself is not an object
 		}
-		return "is an unknown field; " + knownFields(place.in)
-	case at.value == nil || isOfKind(at.value, place):
+		return "is an unknown field; " + knownFields(pos.in)
+	case at.value == nil || isOfKind(at.value, pos):
 		return ""
 	}
-	wanted := wantedAt(place)
+	wanted := expectedAt(pos)
 	if wanted == "" {
 		return ""
 	}
@@ -54,16 +54,16 @@ func faultOf(data []byte, at jsonPlace, place schemaPlace) string {
 func knownFields(md protoreflect.MessageDescriptor) string {
 	fields := md.Fields()
 	if fields.Len() == 0 {
-		return "there are none here"
+		return "this object has no fields"
 	}
 	names := make([]string, fields.Len())
 	for i := range names {
 		names[i] = fields.Get(i).JSONName()
 	}
-	return "known here: " + strings.Join(names, ", ")
+	return "valid fields: " + strings.Join(names, ", ")
 }
 
-// shown is a value as the sender wrote it, cut.
+// shown formats a value for an error message, truncating long ones.
 func shown(value json.Token) string {
 	switch v := value.(type) {
 	case json.Delim:
@@ -82,17 +82,16 @@ func shown(value json.Token) string {
 	return fmt.Sprint(value)
 }
 
-// isOfKind says whether the value is of JSON's kind for the place, so that the fault is another one: inside it, or one of
-// its text.
-func isOfKind(value json.Token, place schemaPlace) bool {
+// isOfKind reports whether value has the JSON type that the position requires, in which case the error is in its content.
+func isOfKind(value json.Token, pos schemaPosition) bool {
 	delim, _ := value.(json.Delim)
 	switch {
-	case place.isWhole() && place.field.IsList():
+	case pos.isWhole() && pos.field.IsList():
 		return delim == '['
-	case place.isWhole() && place.field.IsMap():
+	case pos.isWhole() && pos.field.IsMap():
 		return delim == '{'
 	}
-	switch kind := place.elementField(); kind.Kind() {
+	switch kind := pos.elementField(); kind.Kind() {
 	case protoreflect.StringKind:
 		_, isText := value.(string)
 		return isText
@@ -102,18 +101,18 @@ func isOfKind(value json.Token, place schemaPlace) bool {
 	return false
 }
 
-// isWhole says whether the place is a list or map as a whole.
-func (p schemaPlace) isWhole() bool { return !p.element && (p.field.IsList() || p.field.IsMap()) }
+// isWhole reports whether the position refers to an entire list or map rather than to an element.
+func (p schemaPosition) isWhole() bool { return !p.element && (p.field.IsList() || p.field.IsMap()) }
 
-// elementField describes the value at the place: the field, or a map's value.
-func (p schemaPlace) elementField() protoreflect.FieldDescriptor {
+// elementField returns the descriptor of the value at the position: the field itself, or a map's value field.
+func (p schemaPosition) elementField() protoreflect.FieldDescriptor {
 	if p.field.IsMap() {
 		return p.field.MapValue()
 	}
 	return p.field
 }
 
-// isText says whether JSON has a message's value as a string.
+// isText reports whether a message is encoded as a JSON string.
 func isText(md protoreflect.MessageDescriptor) bool {
 	switch md.FullName() {
 	case durationName, timestampName, fieldMaskName:
@@ -122,18 +121,19 @@ func isText(md protoreflect.MessageDescriptor) bool {
 	return false
 }
 
-// wantedAt describes in words what belongs at a place, with an example; empty for kinds that the API does not use.
-func wantedAt(place schemaPlace) string {
-	field := place.elementField()
+// expectedAt describes the value that a position requires, with an example. It returns "" for kinds that the API does not
+// use.
+func expectedAt(pos schemaPosition) string {
+	field := pos.elementField()
 	switch {
-	case place.isWhole() && place.field.IsList():
+	case pos.isWhole() && pos.field.IsList():
 		return "a list such as [" + exampleOf(field, 0) + "]"
-	case place.isWhole():
+	case pos.isWhole():
 		return `an object such as {"key": ` + exampleOf(field, 0) + `}`
 	}
 	switch field.Kind() {
 	case protoreflect.StringKind:
-		return "a text in quotes"
+		return "a string"
 	case protoreflect.BytesKind:
 		return "base64, such as " + exampleBytes + ` for "hello"`
 	case protoreflect.BoolKind:
@@ -141,28 +141,28 @@ func wantedAt(place schemaPlace) string {
 	case protoreflect.EnumKind:
 		return "one of " + strings.Join(enumNames(field.Enum()), ", ")
 	case protoreflect.Int32Kind, protoreflect.Int64Kind:
-		return "a whole number"
+		return "an integer"
 	case protoreflect.Uint32Kind, protoreflect.Uint64Kind:
-		return "a whole number that is not negative"
+		return "a non-negative integer"
 	case protoreflect.MessageKind:
-		return wantedMessage(field.Message())
+		return expectedMessage(field.Message())
 	}
 	return ""
 }
 
-func wantedMessage(md protoreflect.MessageDescriptor) string {
+func expectedMessage(md protoreflect.MessageDescriptor) string {
 	switch md.FullName() {
 	case durationName:
 		return "a duration in seconds, such as " + exampleDuration
 	case timestampName:
-		return "an instant as RFC 3339 has it, such as " + exampleInstant
+		return "an RFC 3339 timestamp, such as " + exampleInstant
 	case fieldMaskName:
-		return `names of fields with commas between them, such as "queue,priority"`
+		return `a comma-separated list of field names, such as "queue,priority"`
 	}
 	return "an object such as " + strings.Join(shapesOf(md, 0), " or ")
 }
 
-// enumNames are an enum's values that may be sent; the first says that there is none.
+// enumNames returns the names of an enum's values, except the first, which means unspecified.
 func enumNames(enum protoreflect.EnumDescriptor) []string {
 	var names []string
 	for i := 1; i < enum.Values().Len(); i++ {
@@ -171,8 +171,8 @@ func enumNames(enum protoreflect.EnumDescriptor) []string {
 	return names
 }
 
-// shapesOf are examples of a message: with its first field or, where that is one of several of which exactly one must be
-// there, one with each.
+// shapesOf returns JSON examples of a message: one with its first field or, if that field is in a oneof, one per
+// alternative.
 func shapesOf(md protoreflect.MessageDescriptor, depth int) []string {
 	fields := md.Fields()
 	if fields.Len() == 0 || depth == maxShapeDepth {

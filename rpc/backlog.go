@@ -10,15 +10,15 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// queueWaiting is what waits in a queue.
-type queueWaiting struct {
+// readyCount summarizes the ready executions of a queue.
+type readyCount struct {
 	name     string
 	ready    uint64
-	more     bool // than were counted
+	more     bool // ready is only a lower bound
 	oldestMS int64
 }
 
-func (w *queueWaiting) add(other *queueWaiting) {
+func (w *readyCount) add(other *readyCount) {
 	if w.ready == 0 || other.oldestMS < w.oldestMS {
 		w.oldestMS = other.oldestMS
 	}
@@ -26,9 +26,9 @@ func (w *queueWaiting) add(other *queueWaiting) {
 	w.more = w.more || other.more
 }
 
-// waitingIn counts a shard's ready executions by queue, in the order of names, from the one behind after on. Where it has
-// limit queues, or has read enough, it stops at the end of a queue and reports that there may be others.
-func waitingIn(r fsm.Reader, after string, limit int) (queues []queueWaiting, more bool) {
+// countReadyByQueue counts a shard's ready executions per queue, in name order, starting with the first name greater than
+// after. It stops between two queues once it has limit queues or has read maxRowsPerPage rows, and then sets more.
+func countReadyByQueue(r fsm.Reader, after string, limit int) (queues []readyCount, more bool) {
 	var start []byte
 	if after != "" {
 		start = fsm.PrefixEnd(fsm.ReadyQueuePrefix(after))
@@ -42,7 +42,7 @@ func waitingIn(r fsm.Reader, after string, limit int) (queues []queueWaiting, mo
 				if more = n == limit || rows >= maxRowsPerPage; more {
 					return false
 				}
-				queues, n = append(queues, queueWaiting{name: ref.Queue}), n+1
+				queues, n = append(queues, readyCount{name: ref.Queue}), n+1
 			}
 			queue := &queues[n-1]
 			if full = queue.ready == maxReadyCounted; full {
@@ -50,7 +50,7 @@ func waitingIn(r fsm.Reader, after string, limit int) (queues []queueWaiting, mo
 				return false
 			}
 			rows++
-			queue.add(&queueWaiting{ready: 1, oldestMS: ref.ReadyMS})
+			queue.add(&readyCount{ready: 1, oldestMS: ref.ReadyMS})
 			return true
 		})
 		if !full {
@@ -60,36 +60,36 @@ func waitingIn(r fsm.Reader, after string, limit int) (queues []queueWaiting, mo
 	}
 }
 
-// readyOf counts a queue's ready executions in a shard; nil: there are none.
-func readyOf(r fsm.Reader, name string) *queueWaiting {
+// countReady counts a queue's ready executions in one shard. It returns nil if there are none.
+func countReady(r fsm.Reader, name string) *readyCount {
 	prefix := fsm.ReadyQueuePrefix(name)
-	var found *queueWaiting
+	var found *readyCount
 	fsm.ScanReady(r, prefix, fsm.PrefixEnd(prefix), func(ref fsm.ReadyRef) bool {
 		if found == nil {
-			found = &queueWaiting{name: name}
+			found = &readyCount{name: name}
 		}
 		if found.ready == maxReadyCounted {
 			found.more = true
 			return false
 		}
-		found.add(&queueWaiting{ready: 1, oldestMS: ref.ReadyMS})
+		found.add(&readyCount{ready: 1, oldestMS: ref.ReadyMS})
 		return true
 	})
 	return found
 }
 
-// waiting sums what waits over the shards, by queue, from the one behind after on. It is complete up to the name until;
-// empty: to the end.
-func (s *server) waiting(ctx context.Context, after string, limit int, stale bool) (all map[string]*queueWaiting, until string, err error) {
-	shards := s.backend.Shards()
-	found := make([][]queueWaiting, len(shards))
+// waiting sums the ready executions per queue over all shards, for names greater than after. The sums are complete up to and
+// including the name until, or for all names if until is empty.
+func (s *queueService) waiting(ctx context.Context, after string, limit int, stale bool) (all map[string]*readyCount, until string, err error) {
+	shards := s.shards.Shards()
+	found := make([][]readyCount, len(shards))
 	more := make([]bool, len(shards))
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(maxShardWindow)
 	for i, shard := range shards {
 		group.Go(func() error {
-			return s.backend.View(groupCtx, shard, stale, func(r fsm.Reader) error {
-				found[i], more[i] = waitingIn(r, after, limit)
+			return s.shards.View(groupCtx, shard, stale, func(r fsm.Reader) error {
+				found[i], more[i] = countReadyByQueue(r, after, limit)
 				return nil
 			})
 		})
@@ -97,7 +97,7 @@ func (s *server) waiting(ctx context.Context, after string, limit int, stale boo
 	if err := group.Wait(); err != nil {
 		return nil, "", err
 	}
-	all = map[string]*queueWaiting{}
+	all = map[string]*readyCount{}
 	for i, queues := range found {
 		for k := range queues {
 			queue := &queues[k]
@@ -114,8 +114,8 @@ func (s *server) waiting(ctx context.Context, after string, limit int, stale boo
 	return all, until, nil
 }
 
-// backlogOfQueue is what waits in a queue as the API shows it. w is nil if nothing does.
-func backlogOfQueue(w *queueWaiting, claims int) *carillonv1.QueueBacklog {
+// backlogOfQueue converts a queue's backlog to its API form. w is nil if nothing is ready.
+func backlogOfQueue(w *readyCount, claims int) *carillonv1.QueueBacklog {
 	out := &carillonv1.QueueBacklog{WaitingClaims: uint32(claims)}
 	if w != nil {
 		out.Ready, out.ReadyIsMore, out.OldestReadyTime = w.ready, w.more, optionalTime(w.oldestMS)
@@ -123,13 +123,14 @@ func backlogOfQueue(w *queueWaiting, claims int) *carillonv1.QueueBacklog {
 	return out
 }
 
-// claimsWaiting counts the claims that wait for work, by queue. The zero value is ready to use.
+// claimsWaiting counts the claims that are waiting for work, per queue. It is safe for concurrent use, and the zero value is
+// ready.
 type claimsWaiting struct {
 	mu      sync.Mutex
 	byQueue map[string]int
 }
 
-// add counts n more, or with a negative n fewer, for each of the queues.
+// add adds n, which may be negative, to the count of each queue.
 func (c *claimsWaiting) add(queues []string, n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 // Who waits for a turn gets it, gives up, or is refused with a hint when it does not come.
 func TestTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		places := make(turns, 1)
+		places := make(evalSlots, 1)
 		done, err := places.take(t.Context(), time.Second)
 		if err != nil {
 			t.Fatal(err)
@@ -75,8 +75,8 @@ func TestCostlySchedulesTakeTurns(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := newScene(t, 2)
 				s.create(&carillonv1.JobSpec{Id: "there", Schedule: cronJob(&carillonv1.Cron{Lines: []string{"0 1 * * *"}})})
-				s.turns = make(turns, 1)
-				done, err := s.turns.take(t.Context(), time.Second)
+				s.jobService.eval.slots = make(evalSlots, 1)
+				done, err := s.jobService.eval.slots.take(t.Context(), time.Second)
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -1,0 +1,150 @@
+package rpc
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/schedule"
+)
+
+// services holds one implementation for each service of the API. Each has only the parts of the Backend that it calls. Their
+// fields do not change after newServices returns, so their handlers may run concurrently.
+type services struct {
+	jobs       *jobService
+	schedules  *scheduleService
+	workers    *workerService
+	executions *executionService
+	queues     *queueService
+	tenants    *tenantService
+	pauses     *pauseService
+	cluster    *clusterService
+}
+
+// newServices validates opts and gives each service its dependencies.
+func newServices(b Backend, opts Options, log *slog.Logger) (*services, error) {
+	if opts.MaxFiresPerDay < 0 {
+		return nil, fmt.Errorf("check MaxFiresPerDay: %d is negative", opts.MaxFiresPerDay)
+	}
+	maxPayload := cmp.Or(opts.MaxPayloadBytes, DefaultMaxPayloadBytes)
+	if maxPayload < 0 || maxPayload > LargestMaxPayloadBytes {
+		return nil, fmt.Errorf("check MaxPayloadBytes: %d is not 0 to %d", maxPayload, LargestMaxPayloadBytes)
+	}
+	shards := shardClient{Sharding: b, Viewer: b, Proposer: b}
+	claims := &claimsWaiting{}
+	eval := &evaluator{
+		calendar: cmp.Or(opts.Calendar, schedule.Builtin()),
+		slots:    newEvalSlots(),
+		maxFires: uint64(opts.MaxFiresPerDay),
+	}
+	return &services{
+		jobs:       &jobService{shards: shards, admitter: b, clock: b, eval: eval, maxPayload: maxPayload},
+		schedules:  &scheduleService{shards: b, clock: b, eval: eval},
+		workers:    &workerService{shards: shards, poller: b, clock: b, claims: claims, log: log},
+		executions: &executionService{shards: shards, tasks: b, clock: b, maxPayload: maxPayload, log: log},
+		queues:     &queueService{store: b, shards: b, clock: b, claims: claims},
+		tenants:    &tenantService{store: b, usage: b, clock: b},
+		pauses:     &pauseService{store: b, clock: b},
+		cluster:    &clusterService{status: b, operator: b, verifier: b, clock: b},
+	}, nil
+}
+
+// jobService implements JobService: it creates, changes, triggers and backfills jobs, and reads them and their history.
+type jobService struct {
+	shards     shardClient
+	admitter   Admitter
+	clock      timeSource
+	eval       *evaluator
+	maxPayload int
+}
+
+// scheduleService implements ScheduleService: it previews schedules and lists the effects of time zone updates.
+type scheduleService struct {
+	shards shardReader
+	clock  timeSource
+	eval   *evaluator
+}
+
+// workerService implements WorkerService: claims, heartbeats and completions.
+type workerService struct {
+	shards shardClient
+	poller Poller
+	clock  timeSource
+	// claims is updated here and read by queueService.
+	claims *claimsWaiting
+	log    *slog.Logger
+}
+
+// executionService implements ExecutionService: it reads and cancels executions, and requeues or purges dead letters.
+type executionService struct {
+	shards     shardClient
+	tasks      TaskRunner
+	clock      timeSource
+	maxPayload int
+	log        *slog.Logger
+}
+
+// queueService implements QueueService: it manages the settings of queues and reports their backlog.
+type queueService struct {
+	store  QueueStore
+	shards shardReader
+	clock  timeSource
+	claims *claimsWaiting
+}
+
+// tenantService implements TenantService: it manages the settings of tenants and reports their quota usage.
+type tenantService struct {
+	store TenantStore
+	usage usageReader
+	clock timeSource
+}
+
+// pauseService implements PauseService: it manages the rules that pause jobs by label.
+type pauseService struct {
+	store PauseStore
+	clock timeSource
+}
+
+// clusterService implements ClusterService: status, operator commands, verification and the virtual clock.
+type clusterService struct {
+	status   StatusReporter
+	operator Operator
+	verifier Verifier
+	clock    Timekeeper
+}
+
+// timeSource is the read-only part of Timekeeper.
+type timeSource interface {
+	NowMS() int64
+}
+
+// usageReader is the read-only part of Admitter.
+type usageReader interface {
+	TenantUsage(tenant string) (usage fsm.Usage, isCounting bool)
+}
+
+// shardReader finds and reads shards, but cannot change them.
+type shardReader interface {
+	Sharding
+	Viewer
+}
+
+// shardClient reads shards and proposes commands to them. Its methods in batch.go split batches into commands and turn the
+// state machine's rejections into errors.
+type shardClient struct {
+	Sharding
+	Viewer
+	Proposer
+}
+
+// shardOfExecution returns the shard that holds an execution.
+func (s shardClient) shardOfExecution(id fsm.Identity) uint32 { return s.ShardOf(id.Tenant, id.JobID) }
+
+// evaluator holds what the job and schedule services need to evaluate schedules, and the limits on doing so.
+type evaluator struct {
+	calendar *schedule.Calendar
+	slots    evalSlots
+	// maxFires is the server's limit on a recurring job's occurrences per day, or 0 for no limit.
+	maxFires uint64
+}

@@ -9,7 +9,7 @@ import (
 )
 
 func TestEveryCommandIsInTheDocs(t *testing.T) {
-	body, err := os.ReadFile("../docs/cli.md")
+	body, err := os.ReadFile("../docs/reference/cli.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -22,7 +22,7 @@ func TestEveryCommandIsInTheDocs(t *testing.T) {
 			}
 			line := "`" + strings.TrimSpace(name+" "+c.Name+" "+c.ArgsUsage) + "`"
 			if !strings.Contains(string(body), line) {
-				t.Errorf("docs/cli.md does not have %s", line)
+				t.Errorf("docs/reference/cli.md does not have %s", line)
 			}
 		}
 	}

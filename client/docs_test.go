@@ -16,7 +16,7 @@ import (
 const workers = "carillon.v1.WorkerService"
 
 func TestEveryCallOfTheAPIIsAMethodAndInTheDocs(t *testing.T) {
-	body, err := os.ReadFile("../docs/client.md")
+	body, err := os.ReadFile("../docs/guides/go-client.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,7 +31,7 @@ func TestEveryCallOfTheAPIIsAMethodAndInTheDocs(t *testing.T) {
 					t.Errorf("%s is no method of the client", name)
 				}
 				if !strings.Contains(string(body), "`"+name+"`") {
-					t.Errorf("docs/client.md does not have `%s`", name)
+					t.Errorf("docs/guides/go-client.md does not have `%s`", name)
 				}
 			}
 		}

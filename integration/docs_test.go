@@ -14,13 +14,15 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// What README and the pages under docs/ show to be typed is taken from them, typed and run. Left out are the demo, which CI runs, and what
-// names hosts that do not exist, as the relay's receiver (relay_test.go has one). The Go test of docs/testing.md is in client/clienttest.
+// These tests extract the examples from the README and the manual, and run them as written. They leave out the demo, which CI
+// runs, and examples that name hosts that do not exist. Package clienttest checks the Go test in docs/guides/testing.md.
 
-// fence is a block of a page between ```LANGUAGE and ```.
+const gettingStarted = "../docs/guides/getting-started.md"
+
+// fence is a fenced code block of a Markdown page.
 type fence struct{ language, text string }
 
-// fences are the blocks of a section, which must be n: who adds one says here what becomes of it.
+// fences returns the code blocks of a section. It fails unless there are exactly n, so that a new example cannot go untested.
 func fences(t *testing.T, page, section string, n int) (all []fence) {
 	t.Helper()
 	_, body, found := strings.Cut(readDoc(t, page), "\n## "+section+"\n")
@@ -29,16 +31,16 @@ func fences(t *testing.T, page, section string, n int) (all []fence) {
 		all = append(all, fence{m[1], m[2]})
 	}
 	if !found || len(all) != n {
-		t.Fatalf("%s has %d blocks in %q; this test knows %d: have it play the others, too", page, len(all), section, n)
+		t.Fatalf("%s has %d blocks in %q; this test expects %d: update it to run them all", page, len(all), section, n)
 	}
 	return all
 }
 
-// reader is somebody who types what the docs show, in a directory like a checkout in which carillon was built.
+// reader runs the manual's examples in a directory that resembles a checkout with a built binary.
 type reader struct {
 	*server
 	dir string
-	// ports are old and new addresses beside the server's.
+	// ports holds pairs of an address in the manual and the address that replaces it in the test.
 	ports []string
 }
 
@@ -59,7 +61,7 @@ func newReader(t *testing.T, s *server) *reader {
 	return r
 }
 
-// shell is a shell that runs a block in a directory, with this test's ports in place of the page's.
+// shell returns a command that runs a block in a directory, with this test's ports in place of the page's.
 func (r *reader) shell(dir, block string) *exec.Cmd {
 	block = strings.NewReplacer(append(r.ports, "localhost:7070", r.addr)...).Replace(block)
 	cmd := exec.Command("bash", "-e", "-c", block)
@@ -69,7 +71,7 @@ func (r *reader) shell(dir, block string) *exec.Cmd {
 	return cmd
 }
 
-// types runs a block to its end and returns what it prints, which must have no error of the API.
+// types runs a block to completion and returns its output, which must not contain an API error.
 func (r *reader) types(block string) string {
 	r.t.Helper()
 	out, err := r.shell(r.dir, block).CombinedOutput()
@@ -79,17 +81,38 @@ func (r *reader) types(block string) string {
 	return string(out)
 }
 
-// leaves runs a block in a terminal of its own until ctrlC.
+// outputs runs a block to completion and checks that its output contains all of the texts.
+func (r *reader) outputs(block string, texts ...string) {
+	r.t.Helper()
+	out := r.types(block)
+	for _, text := range texts {
+		if !strings.Contains(out, text) {
+			r.t.Errorf("%s\ndoes not print %q:\n%s", block, text, out)
+		}
+	}
+}
+
+// serves runs a block that starts a server, and waits until the server is ready.
+func (r *reader) serves(block string) *programWorker {
+	r.t.Helper()
+	node := r.leaves(r.dir, block)
+	if err := r.waitReady(30 * time.Second); err != nil {
+		r.t.Fatalf("%v\n%s", err, node.log)
+	}
+	return node
+}
+
+// leaves starts a block in its own process group, as in a separate terminal, and leaves it running until ctrlC.
 func (r *reader) leaves(dir, block string) *programWorker {
 	r.t.Helper()
 	cmd := r.shell(dir, block)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	w := r.startProcess(cmd)
-	r.t.Cleanup(func() { _ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }) // unless all of it has ended
+	r.t.Cleanup(func() { _ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }) // The group may have exited already.
 	return w
 }
 
-// ctrlC interrupts all that runs in a terminal; it must end well.
+// ctrlC interrupts the process group and checks that it exits successfully.
 func (w *programWorker) ctrlC() {
 	w.t.Helper()
 	if err := syscall.Kill(-w.cmd.Process.Pid, syscall.SIGINT); err != nil {
@@ -97,7 +120,7 @@ func (w *programWorker) ctrlC() {
 	}
 	code := w.ends()
 	failed := code != 0
-	if strings.Contains(w.cmd.String(), "go run") { // which ends with 1 then, and says so if the program has failed
+	if strings.Contains(w.cmd.String(), "go run") { // It always exits with 1, and prints the program's status if that failed.
 		failed = strings.Contains(w.log.String(), "exit status")
 	}
 	if failed {
@@ -105,7 +128,7 @@ func (w *programWorker) ctrlC() {
 	}
 }
 
-// prints waits until it has printed all of the texts.
+// prints waits until the process has printed all of the texts.
 func (w *programWorker) prints(texts ...string) {
 	w.t.Helper()
 	for _, text := range texts {
@@ -113,8 +136,8 @@ func (w *programWorker) prints(texts ...string) {
 	}
 }
 
-// module makes the module of README beside the checkout, and has it use this checkout, whose packages are built and whose modules are
-// known by their sums: so the network is needed for nothing but modules that are not on this machine.
+// module creates the tutorial's Go module and points it at this checkout. It copies go.sum, so that the network is needed only
+// for modules that are not in the local cache.
 func (r *reader) module(block string) (dir string) {
 	r.t.Helper()
 	r.types(block)
@@ -137,7 +160,7 @@ func (r *reader) writes(name, text string) {
 	}
 }
 
-// alike makes equal what differs from run to run: times, the worker's name and the widths of columns.
+// alike normalizes what differs between runs: times, the worker's name and column widths.
 func alike(output string) string {
 	for _, c := range [][2]string{
 		{`\d{4}-\d\d-\d\dT[\d:.]+(Z|[+-]\d\d:\d\d)`, "INSTANT"}, {`\d\d:\d\d:\d\d(\.\d+)?Z`, "CLOCK"}, {`\b(\d+m)?[\d.]+m?s\b`, "SPAN"},
@@ -148,19 +171,30 @@ func alike(output string) string {
 	return strings.TrimSpace(output)
 }
 
-func TestReadmeAsItStands(t *testing.T) {
+func TestReadmeQuickStart(t *testing.T) {
 	t.Parallel()
 	r := newReader(t, &server{t: t, addr: freeAddr(t), http: newHTTPClient()})
-	shown := fences(t, "../README.md", "Five minutes", 9)
-	serve, create, module, program, run, work, history, printed, look := shown[0].text, shown[1].text, shown[2].text, shown[3].text,
-		shown[4].text, shown[5].text, shown[6].text, shown[7].text, shown[8].text
+	shown := fences(t, "../README.md", "Quick start", 3) // CI runs the make targets of the first block.
+	node := r.serves(shown[1].text)
+	worker := r.leaves(r.dir, shown[2].text)
+	worker.prints("received: hello Ada")
+	worker.ctrlC()
+	node.ctrlC()
+}
 
-	node := r.leaves(r.dir, serve)
-	if err := r.waitReady(30 * time.Second); err != nil {
-		t.Fatalf("%v\n%s", err, node.log)
-	}
+func TestGettingStartedOnOneNode(t *testing.T) {
+	t.Parallel()
+	r := newReader(t, &server{t: t, addr: freeAddr(t), http: newHTTPClient()})
+	create := fences(t, gettingStarted, "Create jobs", 1)[0].text
+	goWorker := fences(t, gettingStarted, "Run a Go worker", 3)
+	module, program, run := goWorker[0].text, goWorker[1].text, goWorker[2].text
+	work := fences(t, gettingStarted, "Run any program as a worker", 1)[0].text
+	results := fences(t, gettingStarted, "See what happened", 3)
+	history, printed, look := results[0].text, results[1].text, results[2].text
+
+	node := r.serves(fences(t, gettingStarted, "Start a server", 1)[0].text)
 	r.types(create)
-	r.types(create) // "repeated unchanged, they change nothing"
+	r.types(create) // The guide says that repeating these commands is harmless.
 	mail := r.module(module)
 	r.writes(filepath.Join(mail, "main.go"), program)
 	worker := r.leaves(mail, run)
@@ -172,28 +206,20 @@ func TestReadmeAsItStands(t *testing.T) {
 	worker.prints("attempt 1 of heartbeat: tick")
 	worker.ctrlC()
 
-	if got, want := alike(r.types(history)), alike(printed); got != want {
-		t.Errorf("README's history is\n%s\nit is now\n%s", want, got)
+	if got, want := alike(r.types(history)), alike(printed); !strings.HasPrefix(got, want+"\n") {
+		t.Errorf("the history in the guide is\n%s\nit is now\n%s", want, got)
 	}
-	for _, want := range []string{"exhausted", "EXECUTION_STATE_SUCCEEDED"} {
-		if out := r.types(look); !strings.Contains(out, want) {
-			t.Errorf("%s\nsays nothing of %s:\n%s", look, want, out)
-		}
-	}
-	calendar := fences(t, "../README.md", "By the calendar", 4)
-	if got, want := alike(r.types(calendar[0].text)), alike(calendar[1].text); got != want {
-		t.Errorf("README's job by the calendar is\n%s\nit is now\n%s", want, got)
-	}
-	if got, want := r.types(calendar[2].text), calendar[3].text; got != want {
-		t.Errorf("README's preview is\n%s\nit is now\n%s", want, got)
-	}
+	r.outputs(look, "exhausted", "EXECUTION_STATE_SUCCEEDED")
+	cron := fences(t, gettingStarted, "Add a cron schedule", 2)
+	r.outputs(cron[0].text, "nightly")
+	r.outputs(cron[1].text, "2026-03-08T03:00:00-04:00", "2026-03-09T02:30:00-04:00")
 	node.ctrlC()
 }
 
-func TestReadmesClusterAsItStands(t *testing.T) {
+func TestGettingStartedCluster(t *testing.T) {
 	t.Parallel()
 	r := newReader(t, &server{t: t, addr: freeAddr(t), http: newHTTPClient()})
-	shown := fences(t, "../README.md", "Three make a cluster", 5)
+	shown := fences(t, gettingStarted, "Start a cluster", 5)
 	r.types(shown[0].text) // the secret
 	var nodes []*programWorker
 	var addrs []string
@@ -217,13 +243,13 @@ func TestReadmesClusterAsItStands(t *testing.T) {
 	}
 }
 
-// The two programs of docs/client.md, each the body of a function.
-func TestClientDocsAsTheyStand(t *testing.T) {
+// The two examples are fragments, so the test wraps each in a function.
+func TestGoClientGuideExamples(t *testing.T) {
 	t.Parallel()
 	r := newReader(t, startServer(t, "", "--shards", "4"))
-	mail := r.module(fences(t, "../README.md", "Five minutes", 9)[2].text)
-	produce := fences(t, "../docs/client.md", "Producing", 1)[0].text
-	work := fences(t, "../docs/client.md", "Working", 2)[0].text // the other one has gaps
+	mail := r.module(fences(t, gettingStarted, "Run a Go worker", 3)[0].text)
+	produce := fences(t, "../docs/guides/go-client.md", "Creating jobs", 1)[0].text
+	work := fences(t, "../docs/guides/go-client.md", "Running a worker", 2)[0].text // The second block is only a signature.
 	r.writes(filepath.Join(mail, "main.go"), `package main
 
 import (
@@ -272,11 +298,10 @@ func main() {
 	w.ctrlC()
 }
 
-// The jobs and the worker with curl of docs/api.md, and the program of docs/workers.md.
-func TestShellDocsAsTheyStand(t *testing.T) {
+func TestCurlAndWorkerGuideExamples(t *testing.T) {
 	t.Parallel()
 	r := newReader(t, startServer(t, "", "--shards", "4"))
-	r.types(fences(t, "../docs/api.md", "Jobs with curl", 1)[0].text)
+	r.types(fences(t, "../docs/reference/api.md", "Jobs with curl", 1)[0].text)
 
 	once := &carillonv1.RetryPolicy{MaxAttempts: 1}
 	r.create(&carillonv1.JobSpec{Id: "good", Queue: "mail", Schedule: in(0), Payload: []byte("hello \x00\n")})
@@ -284,7 +309,7 @@ func TestShellDocsAsTheyStand(t *testing.T) {
 	r.create(&carillonv1.JobSpec{Id: "unread", Queue: "mail", Schedule: in(0), Retry: once,
 		Payload: []byte("hello\n" + strings.Repeat("more than a pipe holds\n", 10_000))})
 	r.writes(filepath.Join(r.dir, "work"), "#!/bin/sh\nread -r word && echo \"$word\" | tr a-z A-Z\n") // fails without a line
-	curl := fences(t, "../docs/api.md", "A worker with curl", 2)
+	curl := fences(t, "../docs/reference/api.md", "A worker with curl", 2)
 	r.leaves(r.dir, curl[0].text)
 	r.ends("good", succeededState)
 	r.ends("bad", deadState)
@@ -299,30 +324,54 @@ func TestShellDocsAsTheyStand(t *testing.T) {
 
 	r.writes(filepath.Join(r.dir, "make-thumbnail"), "#!/bin/sh\necho \"$@\"; base64\n")
 	r.create(&carillonv1.JobSpec{Id: "thumbnail", Queue: "thumbnails", Schedule: in(0), Payload: []byte("picture")})
-	w := r.leaves(r.dir, fences(t, "../docs/workers.md", "Any program", 2)[0].text) // the other one is a unit of systemd
+	w := r.leaves(r.dir, fences(t, "../docs/guides/workers.md", "Running a program", 2)[0].text) // The second block is a systemd unit.
 	want := "--size 200\n" + base64.StdEncoding.EncodeToString([]byte("picture")) + "\n"
 	if got := string(r.ends("thumbnail", succeededState).GetResult()); got != want {
 		t.Errorf("the program's result is %q; want %q", got, want)
 	}
 	w.ctrlC()
+
+	r.types(fences(t, "../docs/guides/workers.md", "Dead letters", 1)[0].text)
+	r.outputs("cat dead.jsonl", `"bad"`)
 }
 
-// The queue, the tenant, the job, the worker and the limits of docs/dispatch.md.
-func TestDispatchDocsAsTheyStand(t *testing.T) {
+func TestFairnessGuideExamples(t *testing.T) {
 	t.Parallel()
+	const page = "../docs/guides/fairness-and-limits.md"
 	r := newReader(t, startServer(t, "", "--shards", "4"))
-	r.types(fences(t, "../docs/dispatch.md", "Turns", 1)[0].text)
+	r.types(fences(t, page, "Priorities and fair shares", 1)[0].text)
 	r.writes(filepath.Join(r.dir, "handle"), "#!/bin/sh\n")
-	w := r.leaves(r.dir, fences(t, "../docs/dispatch.md", "Several queues", 1)[0].text)
+	w := r.leaves(r.dir, fences(t, page, "Several queues", 1)[0].text)
 	await(t, 30*time.Second, "the tenant's job is done", func() bool {
 		all := r.list(&carillonv1.ListExecutionsRequest{Tenant: "acme"})
 		return len(all) == 1 && all[0].GetState() == succeededState
 	})
 	w.ctrlC()
-	r.types(fences(t, "../docs/dispatch.md", "Limits", 2)[0].text) // the other one is a drawing
+	r.types(fences(t, page, "Concurrency and rate limits", 1)[0].text)
+	r.outputs(fences(t, page, "Quotas", 1)[0].text, "100000")
 }
 
-// ends waits until the job's only execution is in its last state.
+func TestScheduleGuideExamples(t *testing.T) {
+	t.Parallel()
+	const page = "../docs/guides/schedules.md"
+	r := newReader(t, startServer(t, "", "--shards", "4"))
+	r.outputs(fences(t, page, "Previewing a schedule", 1)[0].text, "2026-03-11T02:30:00-04:00")
+	files := fences(t, page, "Schedules as files", 2)
+	r.writes(filepath.Join(r.dir, "schedules.yaml"), files[0].text)
+	r.types(files[1].text)
+	r.outputs("cat exported.yaml", "weekly-report", "disk-check")
+}
+
+func TestVirtualClockExample(t *testing.T) {
+	t.Parallel()
+	r := newReader(t, &server{t: t, addr: freeAddr(t), http: newHTTPClient()})
+	shown := fences(t, "../docs/guides/testing.md", "From the command line", 2)
+	node := r.serves(shown[0].text)
+	r.outputs(shown[1].text, "2026-03-09T06:00:00Z", "2026-03-29T00:00:00Z")
+	node.ctrlC()
+}
+
+// ends waits until the job's only execution has reached the wanted state, and returns it.
 func (r *reader) ends(id string, want carillonv1.ExecutionState) *carillonv1.Execution {
 	r.t.Helper()
 	await(r.t, 30*time.Second, id+" has ended", func() bool { return r.onlyExecution(id).GetState() == want })

@@ -17,7 +17,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// commands is how each call is made on the command line.
+// commands maps each API call to the command that makes it.
 var commands = map[protoreflect.Name]string{
 	"CreateJob": "jobs create", "BatchCreateJobs": "jobs import", "GetJob": "jobs get", "ListJobs": "jobs list",
 	"UpdateJob": "jobs update", "PutJob": "jobs put", "PauseJob": "jobs pause", "ResumeJob": "jobs resume", "DeleteJob": "jobs delete",
@@ -36,8 +36,7 @@ var commands = map[protoreflect.Name]string{
 	"VerifyCluster": "cluster verify", "GetClock": "clock show", "AdvanceClock": "clock advance",
 }
 
-// workerCalls have no command, and no client method of their own: a worker is a program, and client.Worker makes them.
-// docs/cli.md says so.
+// workerCalls are the calls that client.Worker makes. They have no command and no client method of their own.
 var workerCalls = map[protoreflect.Name]bool{
 	"Claim": true, "Heartbeat": true, "Complete": true, "HeartbeatExecution": true, "CompleteExecution": true,
 }
@@ -47,20 +46,20 @@ var workerCalls = map[protoreflect.Name]bool{
 func TestEveryCallIsReachable(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, "", "--shards", "2")
-	api := readDoc(t, "../docs/api.md")
-	cli := readDoc(t, "../docs/cli.md")
+	api := readDoc(t, "../docs/reference/api.md")
+	cli := readDoc(t, "../docs/reference/cli.md")
 	methods := 0
 	for _, m := range callsOf(t) {
 		methods++
 		name := m.Name()
 		verb, path := restOf(t, m)
 		if line := "| " + string(name) + " | `" + verb + " " + path + "` |"; !strings.Contains(api, line) {
-			t.Errorf("docs/api.md has no line %q", line)
+			t.Errorf("docs/reference/api.md has no line %q", line)
 		}
 		s.isServed(verb, path)
 		if workerCalls[name] {
 			if !strings.Contains(cli, "WorkerService") {
-				t.Errorf("docs/cli.md does not say that WorkerService has no commands")
+				t.Errorf("docs/reference/cli.md does not say that WorkerService has no commands")
 			}
 			continue
 		}
@@ -77,7 +76,7 @@ func TestEveryCallIsReachable(t *testing.T) {
 			t.Errorf("%s: carillon %s --help: %v\n%s", name, command, err, out)
 		}
 		if !strings.Contains(cli, "`carillon "+command) {
-			t.Errorf("docs/cli.md has no line for %q", command)
+			t.Errorf("docs/reference/cli.md has no line for %q", command)
 		}
 	}
 	if methods != len(commands)+len(workerCalls) {
@@ -85,7 +84,7 @@ func TestEveryCallIsReachable(t *testing.T) {
 	}
 }
 
-// callsOf is every call of the API.
+// callsOf returns every call of the API.
 func callsOf(t *testing.T) (calls []protoreflect.MethodDescriptor) {
 	t.Helper()
 	pkg := (&carillonv1.Job{}).ProtoReflect().Descriptor().ParentFile().Package()
@@ -101,7 +100,7 @@ func callsOf(t *testing.T) (calls []protoreflect.MethodDescriptor) {
 	return calls
 }
 
-// restOf is a call's REST binding.
+// restOf returns a call's REST binding.
 func restOf(t *testing.T, m protoreflect.MethodDescriptor) (verb, path string) {
 	t.Helper()
 	rule, ok := proto.GetExtension(m.Options(), annotations.E_Http).(*annotations.HttpRule)
@@ -124,7 +123,7 @@ func restOf(t *testing.T, m protoreflect.MethodDescriptor) (verb, path string) {
 	return "", ""
 }
 
-// isServed asks for something that does not exist: the answer must be the handler's and not the router's.
+// isServed requests a resource that does not exist. The response must come from the handler, not from the router.
 func (s *server) isServed(verb, path string) {
 	s.t.Helper()
 	path = strings.NewReplacer("{id}", "nothing", "{name}", "nothing", "{node}", "nothing").Replace(path)

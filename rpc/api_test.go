@@ -10,10 +10,10 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// Every call of the proto is served, has a REST route, and stands in docs/api.md with it.
+// Every call of the proto is served, has a REST route, and stands in docs/reference/api.md with it.
 func TestEveryCallIsServedAndDocumented(t *testing.T) {
 	s := newTestServer(t, newFakeBackend(1))
-	docs, err := os.ReadFile("../docs/api.md")
+	docs, err := os.ReadFile("../docs/reference/api.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +35,7 @@ func TestEveryCallIsServedAndDocumented(t *testing.T) {
 				}
 				line := fmt.Sprintf("| %s | `%s %s` |", name, routes[procedure].verb, routes[procedure].pattern)
 				if !strings.Contains(string(docs), line) {
-					t.Errorf("docs/api.md has no line %q", line)
+					t.Errorf("docs/reference/api.md has no line %q", line)
 				}
 			}
 		}

@@ -61,9 +61,9 @@ func TestRetriesTakeNoTime(t *testing.T) {
 	}
 }
 
-// The test that docs/testing.md shows is TestHourlyJob, line by line.
+// The test that docs/guides/testing.md shows is TestHourlyJob, line by line.
 func TestDocsShowTheExample(t *testing.T) {
-	page, err := os.ReadFile("../../docs/testing.md")
+	page, err := os.ReadFile("../../docs/guides/testing.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -74,6 +74,6 @@ func TestDocsShowTheExample(t *testing.T) {
 	_, shown, found := strings.Cut(string(page), "```go\n")
 	shown, _, closed := strings.Cut(shown, "```")
 	if !found || !closed || !strings.Contains(shown, "func TestHourlyJob") || !strings.Contains(string(source), shown) {
-		t.Errorf("docs/testing.md shows another test than TestHourlyJob in example_test.go:\n%s", shown)
+		t.Errorf("docs/guides/testing.md shows another test than TestHourlyJob in example_test.go:\n%s", shown)
 	}
 }

@@ -30,8 +30,8 @@ test("a producer creates what a worker runs, and the worker ends by SIGTERM", as
 });
 
 test("the documentation shows the examples as they are", async () => {
-  const page = await readFile("../docs/typescript.md", "utf8");
+  const page = await readFile("../docs/guides/typescript-client.md", "utf8");
   for (const example of ["worker", "producer"]) {
-    assert.ok(page.includes(await readFile(`examples/${example}.ts`, "utf8")), `docs/typescript.md has examples/${example}.ts`);
+    assert.ok(page.includes(await readFile(`examples/${example}.ts`, "utf8")), `docs/guides/typescript-client.md has examples/${example}.ts`);
   }
 });

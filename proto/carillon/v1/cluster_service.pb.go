@@ -24,17 +24,17 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// StoreState is what is wanted of a store.
+// StoreState is the desired state of a store.
 type StoreState int32
 
 const (
-	// Not known: the control plane does not answer.
+	// Unknown, because the control plane did not respond.
 	StoreState_STORE_STATE_UNSPECIFIED StoreState = 0
-	// It takes part.
+	// The store is a normal member of the cluster.
 	StoreState_STORE_STATE_UP StoreState = 1
-	// It gets no replicas and no leaderships any more.
+	// The store receives no new replicas or leaderships.
 	StoreState_STORE_STATE_DRAINING StoreState = 2
-	// It is lost or removed, and may not come back.
+	// The store was lost or removed and can never rejoin.
 	StoreState_STORE_STATE_GONE StoreState = 3
 )
 
@@ -81,15 +81,15 @@ func (StoreState) EnumDescriptor() ([]byte, []int) {
 	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{0}
 }
 
-// ControlRole is a node's part in the control plane.
+// ControlRole is a node's role in the control plane (etcd).
 type ControlRole int32
 
 const (
-	// It does not answer, or has none.
+	// The node is unreachable or is not a member of the control plane.
 	ControlRole_CONTROL_ROLE_UNSPECIFIED ControlRole = 0
-	// It has a copy, and no vote yet.
+	// The node replicates the control plane but does not vote yet.
 	ControlRole_CONTROL_ROLE_LEARNER ControlRole = 1
-	// It votes.
+	// The node is a voting member.
 	ControlRole_CONTROL_ROLE_VOTER ControlRole = 2
 )
 
@@ -140,11 +140,11 @@ type VerifyResult int32
 const (
 	// Unset.
 	VerifyResult_VERIFY_RESULT_UNSPECIFIED VerifyResult = 0
-	// Every replica has the same rows, and all that must hold does.
+	// All replicas have the same rows, and all invariants hold.
 	VerifyResult_VERIFY_RESULT_OK VerifyResult = 1
-	// Not every replica could be looked at; nothing wrong was found on the others.
+	// Some replicas could not be checked. No problem was found on the others.
 	VerifyResult_VERIFY_RESULT_INCOMPLETE VerifyResult = 2
-	// Replicas differ, or something does not hold.
+	// Replicas differ, or an invariant is violated.
 	VerifyResult_VERIFY_RESULT_WRONG VerifyResult = 3
 )
 
@@ -191,14 +191,13 @@ func (VerifyResult) EnumDescriptor() ([]byte, []int) {
 	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{2}
 }
 
-// GetClusterRequest says what is wanted beside what the nodes know without looking.
+// GetClusterRequest selects optional statistics.
 type GetClusterRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Count the jobs of every tenant, and answer with so many of them, those with most jobs: at most 100. 0: count nothing,
-	// which is cheaper, since rows are read for it.
+	// Return this many of the tenants with the most jobs, at most 100. Counting scans rows; the default of 0 skips it.
 	TopTenants uint32 `protobuf:"varint,1,opt,name=top_tenants,json=topTenants,proto3" json:"top_tenants,omitempty"`
-	// Answer with the hottest tenants and fairness keys: so many of those with most starts, and so many of those with most that
-	// is ready, at most 100. 0: none. Leaders know them; no rows are read.
+	// Return the busiest tenants and fairness keys: this many by starts and this many by ready executions, at most 100.
+	// Default: none. The leaders track these in memory, so no rows are read.
 	TopHot        uint32 `protobuf:"varint,2,opt,name=top_hot,json=topHot,proto3" json:"top_hot,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -248,27 +247,27 @@ func (x *GetClusterRequest) GetTopHot() uint32 {
 	return 0
 }
 
-// GetClusterResponse is the cluster at a glance.
+// GetClusterResponse is an overview of the cluster.
 type GetClusterResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Identity of the cluster, made at its first start.
+	// The cluster's id, generated when it first started.
 	ClusterId string `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// Every node that is known, ordered by name.
+	// All known nodes, ordered by name.
 	Nodes []*Node `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	// Every shard, ordered by id.
 	Shards []*Shard `protobuf:"bytes,3,rep,name=shards,proto3" json:"shards,omitempty"`
-	// Sum over the shards.
+	// The total backlog of all shards.
 	Backlog *Backlog `protobuf:"bytes,4,opt,name=backlog,proto3" json:"backlog,omitempty"`
-	// What needs a person's attention; empty: nothing.
+	// Conditions that need an operator's attention. Empty if there are none.
 	Alarms []*Alarm `protobuf:"bytes,5,rep,name=alarms,proto3" json:"alarms,omitempty"`
-	// When this was put together, by the answering node's disciplined clock.
+	// When this response was assembled, by the responding node's clock.
 	Time *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=time,proto3" json:"time,omitempty"`
-	// The tenants with most jobs, those with most first, if top_tenants asks for them.
+	// The tenants with the most jobs, largest first. Set only if top_tenants was requested.
 	Tenants []*TenantLoad `protobuf:"bytes,7,rep,name=tenants,proto3" json:"tenants,omitempty"`
-	// Shards of which not all jobs were counted by tenant, if top_tenants asks for it: they have more than 200,000, or no leader
-	// that answers, or the time was up. Above 0 there can be larger tenants than those in tenants.
+	// The number of shards whose jobs were not all counted for top_tenants, because the shard has more than 200,000 jobs,
+	// its leader did not respond, or time ran out. If it is not 0, tenants may be missing a larger tenant.
 	UncountedShards uint32 `protobuf:"varint,8,opt,name=uncounted_shards,json=uncountedShards,proto3" json:"uncounted_shards,omitempty"`
-	// Who has most of the work that waits and that started lately, if top_hot asks for it.
+	// The tenants and fairness keys with the most ready and recently started work. Set only if top_hot was requested.
 	Hot           *HotSpots `protobuf:"bytes,9,opt,name=hot,proto3" json:"hot,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -367,15 +366,15 @@ func (x *GetClusterResponse) GetHot() *HotSpots {
 	return nil
 }
 
-// HotSpots are the tenants and fairness keys with most work, over all leaders that answer. Those with most starts come first,
-// among equals those with most that is ready.
+// HotSpots lists the busiest tenants and fairness keys, over all leaders that responded. The lists are sorted by starts
+// and then by ready executions, both descending.
 type HotSpots struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The tenants.
+	// The busiest tenants.
 	Tenants []*HotSpot `protobuf:"bytes,1,rep,name=tenants,proto3" json:"tenants,omitempty"`
-	// The fairness keys, each of one tenant in one queue.
+	// The busiest fairness keys. Each belongs to one tenant and one queue.
 	FairnessKeys []*HotSpot `protobuf:"bytes,2,rep,name=fairness_keys,json=fairnessKeys,proto3" json:"fairness_keys,omitempty"`
-	// All executions that started within the last minute.
+	// The total number of executions started in the last minute.
 	Started       uint64 `protobuf:"varint,3,opt,name=started,proto3" json:"started,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -432,19 +431,19 @@ func (x *HotSpots) GetStarted() uint64 {
 	return 0
 }
 
-// HotSpot is a tenant's or a fairness key's part of the work. Among thousands that have work at once the counts may be too
-// low, never too high.
+// HotSpot is the load of one tenant or fairness key. When thousands are active at once, the counts may be too low, but
+// they are never too high.
 type HotSpot struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// The queue in which the fairness key is. Unset for a tenant, which has work in all queues.
+	// The queue of the fairness key. Empty for a tenant, whose counts cover all queues.
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	// The fairness key. Unset for a tenant.
 	FairnessKey string `protobuf:"bytes,3,opt,name=fairness_key,json=fairnessKey,proto3" json:"fairness_key,omitempty"`
-	// Executions that workers were given within the last minute, each attempt counted.
+	// Attempts delivered to workers in the last minute.
 	Started uint64 `protobuf:"varint,4,opt,name=started,proto3" json:"started,omitempty"`
-	// Executions that are ready and wait for a worker.
+	// Executions that are ready and waiting for a worker.
 	Ready         uint64 `protobuf:"varint,5,opt,name=ready,proto3" json:"ready,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -515,14 +514,14 @@ func (x *HotSpot) GetReady() uint64 {
 	return 0
 }
 
-// TenantLoad is a tenant's share of the work, over all shards.
+// TenantLoad is the number of jobs that a tenant has, over all shards.
 type TenantLoad struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name.
+	// The tenant's name.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Its jobs that are not deleted, as far as they were counted.
+	// The number of jobs counted, excluding deleted ones.
 	Jobs uint64 `protobuf:"varint,2,opt,name=jobs,proto3" json:"jobs,omitempty"`
-	// It may have more than that: not all were counted.
+	// Whether counting stopped early, so that jobs is only a lower bound.
 	More          bool `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -582,41 +581,42 @@ func (x *TenantLoad) GetMore() bool {
 // Node is one process of the cluster, with one store.
 type Node struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name.
+	// The node's name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Identity of its disk.
+	// The id of the node's store (its data directory).
 	StoreId string `protobuf:"bytes,2,opt,name=store_id,json=storeId,proto3" json:"store_id,omitempty"`
-	// Where it serves this API, host:port.
+	// The host:port at which the node serves this API.
 	Address string `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
-	// Version of its binary.
+	// The version of the node's binary.
 	Version string `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"`
-	// It serves: every shard it leads has scanned its timers within seconds, and its clock agrees.
+	// Whether the node is ready to serve: every shard that it leads has scanned its timers in the last few seconds, and
+	// its clock is trusted.
 	Ready bool `protobuf:"varint,5,opt,name=ready,proto3" json:"ready,omitempty"`
-	// Shards it leads.
+	// The number of shards that the node leads.
 	ShardsLed uint32 `protobuf:"varint,6,opt,name=shards_led,json=shardsLed,proto3" json:"shards_led,omitempty"`
-	// Its clock disagrees or has stepped: it fires nothing until that is settled.
+	// Whether the node has suspended firing jobs because its clock jumped or disagrees with the other nodes.
 	ClockHeld bool `protobuf:"varint,7,opt,name=clock_held,json=clockHeld,proto3" json:"clock_held,omitempty"`
-	// When it started. Unset: it does not answer.
+	// When the node started. Unset if it is unreachable.
 	StartTime *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
-	// What is wanted of its store.
+	// The desired state of the node's store.
 	State StoreState `protobuf:"varint,9,opt,name=state,proto3,enum=carillon.v1.StoreState" json:"state,omitempty"`
-	// Since when the answering node has heard nothing of it. Unset: it is heard.
+	// Since when the responding node has had no contact with this node. Unset if it is in contact.
 	SilentSince *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=silent_since,json=silentSince,proto3" json:"silent_since,omitempty"`
-	// Its part in the control plane.
+	// The node's role in the control plane (etcd).
 	ControlRole ControlRole `protobuf:"varint,11,opt,name=control_role,json=controlRole,proto3,enum=carillon.v1.ControlRole" json:"control_role,omitempty"`
-	// It is the one that places replicas.
+	// Whether the node is the controller, which decides where replicas are placed.
 	Controller bool `protobuf:"varint,12,opt,name=controller,proto3" json:"controller,omitempty"`
-	// Its clock minus that of the answering node, as the beats between them tell. Unset: not known.
+	// The node's clock minus the responding node's clock, estimated from heartbeats. Unset if unknown.
 	ClockOffset *durationpb.Duration `protobuf:"bytes,13,opt,name=clock_offset,json=clockOffset,proto3" json:"clock_offset,omitempty"`
-	// Replicas on it, learners included.
+	// The number of replicas on the node, including learners.
 	Replicas uint32 `protobuf:"varint,14,opt,name=replicas,proto3" json:"replicas,omitempty"`
-	// Its clock is virtual: time stands still until it is advanced.
+	// Whether the node uses a virtual clock, which moves only when AdvanceClock is called.
 	ClockVirtual bool `protobuf:"varint,15,opt,name=clock_virtual,json=clockVirtual,proto3" json:"clock_virtual,omitempty"`
-	// It did not respond to the answering node's status request. state is what is wanted of its store, and does not change by that.
+	// Whether the node failed to respond to the status request. This does not affect state, which is the desired state.
 	Unreachable bool `protobuf:"varint,16,opt,name=unreachable,proto3" json:"unreachable,omitempty"`
-	// Version of its time zone data, like 2026f. Empty if the node does not respond.
+	// The version of the node's time zone data, such as 2026f. Empty if the node is unreachable.
 	ZoneVersion string `protobuf:"bytes,20,opt,name=zone_version,json=zoneVersion,proto3" json:"zone_version,omitempty"`
-	// Its time zone data is more than a year old.
+	// Whether the node's time zone data is more than a year old.
 	ZoneDataStale bool `protobuf:"varint,21,opt,name=zone_data_stale,json=zoneDataStale,proto3" json:"zone_data_stale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -778,26 +778,26 @@ func (x *Node) GetZoneDataStale() bool {
 	return false
 }
 
-// Shard is one raft group, with a part of the jobs.
+// Shard is one Raft group, which holds a subset of the jobs.
 type Shard struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its number, from 0.
+	// The shard's id, starting at 1.
 	Id uint32 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Name of the node that leads it; empty: none.
+	// The name of the leader's node. Empty if there is no leader.
 	Leader string `protobuf:"bytes,2,opt,name=leader,proto3" json:"leader,omitempty"`
-	// Epoch of that leadership; only grows.
+	// The leader's epoch (Raft term). It only increases.
 	Epoch uint64 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// Names of the nodes that hold a replica which votes.
+	// The names of the nodes that hold a voting replica.
 	Replicas []string `protobuf:"bytes,4,rep,name=replicas,proto3" json:"replicas,omitempty"`
-	// Goes on without the control plane, under raft alone.
+	// Whether the shard is running on Raft alone, without the control plane.
 	Degraded bool `protobuf:"varint,5,opt,name=degraded,proto3" json:"degraded,omitempty"`
-	// Its leader's first entry is applied and it may dispatch.
+	// Whether the leader has applied its first log entry and may dispatch work.
 	Established bool `protobuf:"varint,6,opt,name=established,proto3" json:"established,omitempty"`
 	// Index of the last log entry applied at its leader.
 	AppliedIndex uint64 `protobuf:"varint,7,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
-	// Its share of the work.
+	// The shard's backlog.
 	Backlog *Backlog `protobuf:"bytes,8,opt,name=backlog,proto3" json:"backlog,omitempty"`
-	// Every replica, those that do not vote yet too, as the shard's leader sees it; in order of the nodes' names.
+	// All replicas as the leader sees them, including learners, ordered by node name.
 	Members       []*Replica `protobuf:"bytes,9,rep,name=members,proto3" json:"members,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -899,15 +899,15 @@ func (x *Shard) GetMembers() []*Replica {
 // Replica is one copy of a shard.
 type Replica struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Name of the node it is on.
+	// The name of the node that holds the replica.
 	Node string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	// It does not vote yet.
+	// Whether the replica is a learner, which does not vote yet.
 	Learner bool `protobuf:"varint,2,opt,name=learner,proto3" json:"learner,omitempty"`
-	// Log entries that it is not known to have; 0 at the leader.
+	// The number of log entries that the replica has not confirmed. 0 for the leader.
 	Lag uint64 `protobuf:"varint,3,opt,name=lag,proto3" json:"lag,omitempty"`
-	// It is being filled from a snapshot.
+	// Whether the replica is receiving a snapshot.
 	Snapshot bool `protobuf:"varint,4,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
-	// The leader has heard of it within the last seconds.
+	// Whether the replica responded to the leader in the last few seconds.
 	Active        bool `protobuf:"varint,5,opt,name=active,proto3" json:"active,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -985,17 +985,17 @@ type Backlog struct {
 	Jobs uint64 `protobuf:"varint,1,opt,name=jobs,proto3" json:"jobs,omitempty"`
 	// Executions that are not due yet.
 	Waiting uint64 `protobuf:"varint,2,opt,name=waiting,proto3" json:"waiting,omitempty"`
-	// Due, without a worker.
+	// Executions that are due and waiting for a worker.
 	Ready uint64 `protobuf:"varint,3,opt,name=ready,proto3" json:"ready,omitempty"`
-	// Held by workers.
+	// Executions that are leased to workers.
 	Leased uint64 `protobuf:"varint,4,opt,name=leased,proto3" json:"leased,omitempty"`
-	// Between two attempts.
+	// Executions that are waiting for their next attempt.
 	Retrying uint64 `protobuf:"varint,5,opt,name=retrying,proto3" json:"retrying,omitempty"`
 	// Dead letters.
 	Dead uint64 `protobuf:"varint,6,opt,name=dead,proto3" json:"dead,omitempty"`
-	// Due, but held by a pause.
+	// Executions that are due but paused.
 	Held uint64 `protobuf:"varint,7,opt,name=held,proto3" json:"held,omitempty"`
-	// When the oldest of the ready ones became ready. Unset: none is ready.
+	// When the oldest ready execution became ready. Unset if none is ready.
 	OldestWaitingTime *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=oldest_waiting_time,json=oldestWaitingTime,proto3" json:"oldest_waiting_time,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -1087,18 +1087,18 @@ func (x *Backlog) GetOldestWaitingTime() *timestamppb.Timestamp {
 	return nil
 }
 
-// Alarm is a condition that a person should look at. It goes by itself when the condition does.
+// Alarm is a condition that needs an operator's attention. It clears automatically when the condition ends.
 type Alarm struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Stable name, such as "clock" or "node-silent". docs/operations.md says what to do about each.
+	// A stable name, such as "clock" or "node-silent". docs/operations/runbook.md explains how to respond to each.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// One sentence for a person.
+	// A human-readable description.
 	Message string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
-	// Node that raises it. Several that see the same raise one each.
+	// The node that raised the alarm. Each node that observes a condition raises its own alarm.
 	Node string `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
-	// Shard it is about; unset: not about one.
+	// The affected shard. Unset if the alarm is not about a single shard.
 	Shard *uint32 `protobuf:"varint,4,opt,name=shard,proto3,oneof" json:"shard,omitempty"`
-	// Since when.
+	// When the condition began.
 	Since         *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=since,proto3" json:"since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1169,14 +1169,14 @@ func (x *Alarm) GetSince() *timestamppb.Timestamp {
 	return nil
 }
 
-// TransferLeaderRequest names leaderships, and where they are to go.
+// TransferLeaderRequest selects the leaderships to move and their destination.
 type TransferLeaderRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The shards to move. Empty: all that from leads; then from must be set.
+	// The shards to move. If empty, `from` is required and all shards that it leads are moved.
 	Shards []uint32 `protobuf:"varint,1,rep,packed,name=shards,proto3" json:"shards,omitempty"`
-	// Node whose leaderships are moved; others are left where they are. Empty: whoever leads.
+	// Move only shards that this node leads. Default: any leader.
 	From string `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
-	// Node that is to lead. Empty: for each shard another one that has a vote in it, the one that leads fewest.
+	// The node that should become leader. Default: for each shard, the other voter that leads the fewest shards.
 	To            string `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1233,7 +1233,7 @@ func (x *TransferLeaderRequest) GetTo() string {
 	return ""
 }
 
-// TransferLeaderResponse says what came of it, in order of the shards.
+// TransferLeaderResponse has one result per shard, ordered by shard id.
 type TransferLeaderResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Transfers     []*LeaderTransfer      `protobuf:"bytes,1,rep,name=transfers,proto3" json:"transfers,omitempty"`
@@ -1278,18 +1278,18 @@ func (x *TransferLeaderResponse) GetTransfers() []*LeaderTransfer {
 	return nil
 }
 
-// LeaderTransfer is one leadership that was to be moved.
+// LeaderTransfer is the result of one leadership transfer.
 type LeaderTransfer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The shard.
 	Shard uint32 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
-	// Node that led it before; empty: none.
+	// The previous leader. Empty if there was none.
 	From string `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
-	// Node that was to lead it; empty: there was none to take it.
+	// The intended leader. Empty if no node could take over.
 	To string `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`
-	// It leads.
+	// Whether the intended leader now leads the shard.
 	Done bool `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`
-	// Why it does not.
+	// Why the transfer failed. Empty on success.
 	Reason        string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1363,7 +1363,7 @@ func (x *LeaderTransfer) GetReason() string {
 // DrainNodeRequest names the node.
 type DrainNodeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name, or the id of its store.
+	// The node's name or store id.
 	Node          string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1409,7 +1409,7 @@ func (x *DrainNodeRequest) GetNode() string {
 // UndrainNodeRequest names the node.
 type UndrainNodeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name, or the id of its store.
+	// The node's name or store id.
 	Node          string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1455,7 +1455,7 @@ func (x *UndrainNodeRequest) GetNode() string {
 // RemoveNodeRequest names the node.
 type RemoveNodeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name, or the id of its store.
+	// The node's name or store id.
 	Node          string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1501,7 +1501,7 @@ func (x *RemoveNodeRequest) GetNode() string {
 // ReplaceStoreRequest names the node.
 type ReplaceStoreRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name, or the id of its store.
+	// The node's name or store id.
 	Node          string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1544,7 +1544,7 @@ func (x *ReplaceStoreRequest) GetNode() string {
 	return ""
 }
 
-// DrainNodeResponse says how far that is.
+// DrainNodeResponse reports the progress of the drain.
 type DrainNodeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Change        *NodeChange            `protobuf:"bytes,1,opt,name=change,proto3" json:"change,omitempty"`
@@ -1589,7 +1589,7 @@ func (x *DrainNodeResponse) GetChange() *NodeChange {
 	return nil
 }
 
-// UndrainNodeResponse says how far that is.
+// UndrainNodeResponse reports the node's new state.
 type UndrainNodeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Change        *NodeChange            `protobuf:"bytes,1,opt,name=change,proto3" json:"change,omitempty"`
@@ -1634,7 +1634,7 @@ func (x *UndrainNodeResponse) GetChange() *NodeChange {
 	return nil
 }
 
-// RemoveNodeResponse says how far that is.
+// RemoveNodeResponse reports the progress of the removal.
 type RemoveNodeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Change        *NodeChange            `protobuf:"bytes,1,opt,name=change,proto3" json:"change,omitempty"`
@@ -1679,7 +1679,7 @@ func (x *RemoveNodeResponse) GetChange() *NodeChange {
 	return nil
 }
 
-// ReplaceStoreResponse says how far that is.
+// ReplaceStoreResponse reports the progress of the replacement.
 type ReplaceStoreResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Change        *NodeChange            `protobuf:"bytes,1,opt,name=change,proto3" json:"change,omitempty"`
@@ -1724,24 +1724,24 @@ func (x *ReplaceStoreResponse) GetChange() *NodeChange {
 	return nil
 }
 
-// NodeChange is how far a change of a node is.
+// NodeChange is the progress of draining, undraining, removing or replacing a node.
 type NodeChange struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The node.
+	// The node's name.
 	Node string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	// Its store.
+	// The id of the node's store.
 	StoreId string `protobuf:"bytes,2,opt,name=store_id,json=storeId,proto3" json:"store_id,omitempty"`
-	// What is wanted of the store now.
+	// The store's desired state after the call.
 	State StoreState `protobuf:"varint,3,opt,name=state,proto3,enum=carillon.v1.StoreState" json:"state,omitempty"`
-	// Nothing is left to be done.
+	// Whether the operation is complete.
 	Done bool `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`
-	// Shards that it leads still.
+	// The number of shards that the node still leads.
 	ShardsLed uint32 `protobuf:"varint,5,opt,name=shards_led,json=shardsLed,proto3" json:"shards_led,omitempty"`
-	// Replicas that it has still, or that are not made elsewhere yet.
+	// The number of replicas that are still on the node or not yet rebuilt elsewhere.
 	Replicas uint32 `protobuf:"varint,6,opt,name=replicas,proto3" json:"replicas,omitempty"`
-	// Those of them that stay because no other node has room: each shard has one replica on a node.
+	// How many of those replicas cannot move, because every other node already has a replica of the same shard.
 	Staying uint32 `protobuf:"varint,7,opt,name=staying,proto3" json:"staying,omitempty"`
-	// One sentence for a person: what is waited for, or what that leaves.
+	// A human-readable note on what the operation is waiting for, or what state it leaves the cluster in.
 	Message       string `protobuf:"bytes,8,opt,name=message,proto3" json:"message,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1833,10 +1833,10 @@ func (x *NodeChange) GetMessage() string {
 	return ""
 }
 
-// VerifyClusterRequest says what to look at.
+// VerifyClusterRequest selects the shards to verify.
 type VerifyClusterRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Shards by number; none: all.
+	// The shard ids. Default: all shards.
 	Shards        []uint32 `protobuf:"varint,1,rep,packed,name=shards,proto3" json:"shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1882,7 +1882,7 @@ func (x *VerifyClusterRequest) GetShards() []uint32 {
 // VerifyClusterResponse has a report for each shard.
 type VerifyClusterResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// OK only if every shard is.
+	// OK only if the result of every shard is OK.
 	Result VerifyResult `protobuf:"varint,1,opt,name=result,proto3,enum=carillon.v1.VerifyResult" json:"result,omitempty"`
 	// Ordered by shard.
 	Shards        []*ShardVerification `protobuf:"bytes,2,rep,name=shards,proto3" json:"shards,omitempty"`
@@ -1934,18 +1934,18 @@ func (x *VerifyClusterResponse) GetShards() []*ShardVerification {
 	return nil
 }
 
-// ShardVerification is what was found of one shard.
+// ShardVerification is the result of verifying one shard.
 type ShardVerification struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its number.
+	// The shard's id.
 	Shard uint32 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
-	// The worst of what was found.
+	// The worst result among the checks.
 	Result VerifyResult `protobuf:"varint,2,opt,name=result,proto3,enum=carillon.v1.VerifyResult" json:"result,omitempty"`
-	// The log entry whose state was looked at; 0: none was.
+	// The log index at which the state was checked. 0 if nothing was checked.
 	Index uint64 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
-	// What is wrong or missing, in sentences for a person; what does not hold of a replica's rows stands with the replica.
+	// Human-readable descriptions of differences and missing results. Invariant violations are listed per replica.
 	Problems []string `protobuf:"bytes,4,rep,name=problems,proto3" json:"problems,omitempty"`
-	// Its voters, ordered by node.
+	// The results of the voting replicas, ordered by node name.
 	Replicas      []*ReplicaVerification `protobuf:"bytes,5,rep,name=replicas,proto3" json:"replicas,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2016,22 +2016,22 @@ func (x *ShardVerification) GetReplicas() []*ReplicaVerification {
 	return nil
 }
 
-// ReplicaVerification is what one replica found in its rows.
+// ReplicaVerification is the result of one replica's check.
 type ReplicaVerification struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Name of its node.
+	// The name of the replica's node.
 	Node string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	// It has looked; the other fields are unset otherwise.
+	// Whether the check finished. If not, the remaining fields are unset.
 	Done bool `protobuf:"varint,2,opt,name=done,proto3" json:"done,omitempty"`
-	// Hash over all its rows, in hexadecimal digits.
+	// A hash of all rows, in hexadecimal.
 	Digest string `protobuf:"bytes,3,opt,name=digest,proto3" json:"digest,omitempty"`
-	// Hash over the log entries so far and what they wrote, in hexadecimal digits.
+	// A hash chain over the applied log entries and their writes, in hexadecimal.
 	Chain string `protobuf:"bytes,4,opt,name=chain,proto3" json:"chain,omitempty"`
-	// How many rows it has.
+	// The number of rows.
 	Rows uint64 `protobuf:"varint,5,opt,name=rows,proto3" json:"rows,omitempty"`
-	// How many things do not hold.
+	// The total number of invariant violations.
 	ViolationCount uint64 `protobuf:"varint,6,opt,name=violation_count,json=violationCount,proto3" json:"violation_count,omitempty"`
-	// The first of them, at most 20.
+	// The first 20 violations.
 	Violations    []*Violation `protobuf:"bytes,7,rep,name=violations,proto3" json:"violations,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2116,14 +2116,14 @@ func (x *ReplicaVerification) GetViolations() []*Violation {
 	return nil
 }
 
-// Violation is something about a shard's rows that does not hold.
+// Violation is a broken invariant in a shard's rows.
 type Violation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What should hold: a stable name such as "timer", "counter", "occurrence". docs/operations.md lists them.
+	// The stable name of the invariant, such as "timer", "counter" or "occurrence". The operations manual lists them.
 	Rule string `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"`
-	// The row it shows at, with what cannot be printed escaped.
+	// The key of the affected row, with unprintable bytes escaped.
 	Row string `protobuf:"bytes,2,opt,name=row,proto3" json:"row,omitempty"`
-	// What is wrong, for a person.
+	// A human-readable description.
 	Detail        string `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2262,15 +2262,16 @@ func (x *GetClockResponse) GetClock() *Clock {
 	return nil
 }
 
-// Clock is the time that jobs go by.
+// Clock is the clock by which jobs are scheduled.
 type Clock struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What time it is, to the millisecond.
+	// The current time, with millisecond precision.
 	Time *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=time,proto3" json:"time,omitempty"`
-	// It stands still until AdvanceClock is called.
+	// Whether the clock is virtual, and so moves only when AdvanceClock is called.
 	Virtual bool `protobuf:"varint,2,opt,name=virtual,proto3" json:"virtual,omitempty"`
-	// When something is due next on a virtual clock: an occurrence, a retry, the end of a lease or another deadline, a start that a
-	// rate holds back. Not later than time while what is due there fires. Unset: nothing is, or the clock is not virtual.
+	// The next time at which anything is due on a virtual clock: an occurrence, a retry, a lease expiry or other
+	// deadline, or a start delayed by a rate limit. It is at or before `time` while due work is still firing. Unset if
+	// nothing is due or the clock is not virtual.
 	NextDueTime   *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=next_due_time,json=nextDueTime,proto3" json:"next_due_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2327,10 +2328,10 @@ func (x *Clock) GetNextDueTime() *timestamppb.Timestamp {
 	return nil
 }
 
-// AdvanceClockRequest says where the clock is to go.
+// AdvanceClockRequest gives the time to advance to.
 type AdvanceClockRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One of them must be set.
+	// Exactly one must be set.
 	//
 	// Types that are valid to be assigned to Goal:
 	//
@@ -2401,12 +2402,12 @@ type isAdvanceClockRequest_Goal interface {
 }
 
 type AdvanceClockRequest_By struct {
-	// So far ahead, not below 0.
+	// Advance by this duration, which must not be negative.
 	By *durationpb.Duration `protobuf:"bytes,1,opt,name=by,proto3,oneof"`
 }
 
 type AdvanceClockRequest_To struct {
-	// To an instant, not before the clock's.
+	// Advance to this time, which must not be before the clock's current time.
 	To *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=to,proto3,oneof"`
 }
 
@@ -2414,15 +2415,15 @@ func (*AdvanceClockRequest_By) isAdvanceClockRequest_Goal() {}
 
 func (*AdvanceClockRequest_To) isAdvanceClockRequest_Goal() {}
 
-// AdvanceClockResponse is how far the clock has come.
+// AdvanceClockResponse reports the progress of the advance.
 type AdvanceClockResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The clock as it stands now.
+	// The clock after the call.
 	Clock *Clock `protobuf:"bytes,1,opt,name=clock,proto3" json:"clock,omitempty"`
-	// Where it is to go.
+	// The target time.
 	Goal *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=goal,proto3" json:"goal,omitempty"`
-	// It is there, everything due by then has fired, and what has outlived its retention is gone. If not, call again with to
-	// set to goal.
+	// Whether the clock has reached the goal, everything due by then has fired, and expired history has been removed. If
+	// not, call again with `to` set to goal.
 	Done bool `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"`
 	// How many occurrences became executions during the call.
 	Fired         uint64 `protobuf:"varint,4,opt,name=fired,proto3" json:"fired,omitempty"`

@@ -23,15 +23,15 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// ExecutionKind is where an execution comes from.
+// ExecutionKind is what created an execution.
 type ExecutionKind int32
 
 const (
-	// Never answered. In filters: any.
+	// Never returned. In a filter, it matches any value.
 	ExecutionKind_EXECUTION_KIND_UNSPECIFIED ExecutionKind = 0
 	// The job's schedule.
 	ExecutionKind_EXECUTION_KIND_SCHEDULE ExecutionKind = 1
-	// TriggerJob.
+	// A call to TriggerJob.
 	ExecutionKind_EXECUTION_KIND_TRIGGER ExecutionKind = 2
 	// A backfill of past occurrences.
 	ExecutionKind_EXECUTION_KIND_BACKFILL ExecutionKind = 3
@@ -80,30 +80,31 @@ func (ExecutionKind) EnumDescriptor() ([]byte, []int) {
 	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{0}
 }
 
-// ExecutionState is where an execution is in its life:
-// waiting → ready → leased → succeeded, or retrying → ready, or dead, cancelled, expired, skipped.
+// ExecutionState is the stage of an execution's lifecycle. The normal path is WAITING, READY, LEASED, SUCCEEDED. After
+// a failed attempt, an execution goes to RETRYING and then READY again. The other final states are DEAD, CANCELLED,
+// EXPIRED and SKIPPED.
 type ExecutionState int32
 
 const (
-	// Never answered. In filters: any.
+	// Never returned. In a filter, it matches any value.
 	ExecutionState_EXECUTION_STATE_UNSPECIFIED ExecutionState = 0
 	// Not due yet.
 	ExecutionState_EXECUTION_STATE_WAITING ExecutionState = 1
-	// Due; waits for a worker.
+	// Due and waiting for a worker.
 	ExecutionState_EXECUTION_STATE_READY ExecutionState = 2
-	// A worker holds it under a lease.
+	// Leased to a worker, which is running it.
 	ExecutionState_EXECUTION_STATE_LEASED ExecutionState = 3
-	// Failed, lost or snoozed; waits for its next attempt at next_time.
+	// The last attempt failed, was lost or was snoozed. The next one is due at next_time.
 	ExecutionState_EXECUTION_STATE_RETRYING ExecutionState = 4
-	// Final: a worker completed it.
+	// Final: a worker completed it successfully.
 	ExecutionState_EXECUTION_STATE_SUCCEEDED ExecutionState = 5
-	// Final unless requeued: its attempts are used up, or it failed for good. A dead letter.
+	// A dead letter: it ran out of attempts or failed with a non-retryable error. Final unless it is requeued.
 	ExecutionState_EXECUTION_STATE_DEAD ExecutionState = 6
 	// Final: cancelled by a caller, or its job was deleted.
 	ExecutionState_EXECUTION_STATE_CANCELLED ExecutionState = 7
 	// Final: its start deadline passed before it started.
 	ExecutionState_EXECUTION_STATE_EXPIRED ExecutionState = 8
-	// Final: passed over by the catch-up rule.
+	// Final: skipped by the job's catch-up policy.
 	ExecutionState_EXECUTION_STATE_SKIPPED ExecutionState = 9
 )
 
@@ -166,12 +167,12 @@ func (ExecutionState) EnumDescriptor() ([]byte, []int) {
 type DeadReason int32
 
 const (
-	// It is none. In filters: any.
+	// The execution is not a dead letter. In a filter, it matches any reason.
 	DeadReason_DEAD_REASON_UNSPECIFIED DeadReason = 0
-	// Its attempts are used up, or a worker said that it failed for good.
+	// It ran out of attempts, or a worker reported a non-retryable failure.
 	DeadReason_DEAD_REASON_FAILED DeadReason = 1
-	// Poisoned: the leases of its last attempts, as many as its job's retry.max_lost, all ended without a word. It may be what
-	// kills its workers.
+	// It is a suspected poison pill: retry.max_lost consecutive leases expired without a result, so it may be crashing
+	// its workers.
 	DeadReason_DEAD_REASON_POISONED DeadReason = 2
 )
 
@@ -220,23 +221,23 @@ func (DeadReason) EnumDescriptor() ([]byte, []int) {
 type Outcome int32
 
 const (
-	// It has not ended.
+	// The attempt is still running.
 	Outcome_OUTCOME_UNSPECIFIED Outcome = 0
 	// Completed with success.
 	Outcome_OUTCOME_SUCCEEDED Outcome = 1
 	// Failed; another attempt may follow.
 	Outcome_OUTCOME_FAILED Outcome = 2
-	// Failed for good: the worker said that it is not retryable.
+	// Failed with a non-retryable error.
 	Outcome_OUTCOME_FAILED_FINAL Outcome = 3
-	// Put off until an instant; counted.
+	// Postponed by the worker. It counts as an attempt.
 	Outcome_OUTCOME_SNOOZED Outcome = 4
-	// Given back; not counted.
+	// Returned to the queue by the worker. It does not count as an attempt.
 	Outcome_OUTCOME_RELEASED Outcome = 5
-	// The lease ended without a word from the worker.
+	// The lease expired before the worker reported a result.
 	Outcome_OUTCOME_LOST Outcome = 6
-	// Ended after a cancel was asked for.
+	// Ended after cancellation was requested.
 	Outcome_OUTCOME_CANCELLED Outcome = 7
-	// Reported under a stale token: recorded, not applied.
+	// Reported with a stale lease token. The report was recorded but not applied.
 	Outcome_OUTCOME_LATE Outcome = 8
 )
 
@@ -296,7 +297,8 @@ func (Outcome) EnumDescriptor() ([]byte, []int) {
 // Attempt is one delivery of an execution under one lease.
 type Attempt struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Counts from 1 and goes on after a requeue. Attempts that were released do not count: the next has the same number.
+	// The attempt number, starting at 1 and continuing after a requeue. A released attempt does not count, so the next
+	// one has the same number.
 	Number uint32 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
 	// The lease's fencing number.
 	FencingNumber uint64 `protobuf:"varint,2,opt,name=fencing_number,json=fencingNumber,proto3" json:"fencing_number,omitempty"`
@@ -304,13 +306,13 @@ type Attempt struct {
 	Worker string `protobuf:"bytes,3,opt,name=worker,proto3" json:"worker,omitempty"`
 	// When the lease was granted.
 	StartTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
-	// When it ended. Unset: it runs.
+	// When the attempt ended. Unset while it is running.
 	EndTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
 	// How it ended.
 	Outcome Outcome `protobuf:"varint,6,opt,name=outcome,proto3,enum=carillon.v1.Outcome" json:"outcome,omitempty"`
-	// What the worker said of its failure.
+	// The error message that the worker reported.
 	Error string `protobuf:"bytes,7,opt,name=error,proto3" json:"error,omitempty"`
-	// start_time minus the execution's nominal time; never negative.
+	// How long after the execution was due (its nominal time plus any spread) the attempt started. Never negative.
 	Lateness      *durationpb.Duration `protobuf:"bytes,8,opt,name=lateness,proto3" json:"lateness,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -402,70 +404,71 @@ func (x *Attempt) GetLateness() *durationpb.Duration {
 	return nil
 }
 
-// Execution is the one accepted run of an occurrence.
+// Execution is the single run of one occurrence of a job, including all of its attempts.
 type Execution struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Opaque, at most 512 characters; percent-encode it in a URL. It carries its tenant and job, so that calls by
-	// execution id need no tenant.
+	// An opaque id of at most 512 characters; percent-encode it in URLs. It includes the tenant and job, so calls that
+	// take an execution id need no tenant.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Job it belongs to.
+	// The id of the job.
 	JobId string `protobuf:"bytes,2,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
 	// Tenant of the job.
 	Tenant string `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Queue it was accepted with.
+	// The queue that the execution is in.
 	Queue string `protobuf:"bytes,4,opt,name=queue,proto3" json:"queue,omitempty"`
-	// Where it comes from.
+	// What created the execution.
 	Kind ExecutionKind `protobuf:"varint,5,opt,name=kind,proto3,enum=carillon.v1.ExecutionKind" json:"kind,omitempty"`
-	// The instant it stands for: of the schedule, or of the trigger.
+	// The time for which the execution was scheduled, or at which it was triggered.
 	NominalTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=nominal_time,json=nominalTime,proto3" json:"nominal_time,omitempty"`
-	// Where it is in its life.
+	// The current state.
 	State ExecutionState `protobuf:"varint,7,opt,name=state,proto3,enum=carillon.v1.ExecutionState" json:"state,omitempty"`
-	// Number of the current or last attempt; 0: none yet.
+	// The number of the current or most recent attempt. 0 before the first.
 	Attempt uint32 `protobuf:"varint,8,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	// The first and the last 20 attempts, oldest first.
 	Attempts []*Attempt `protobuf:"bytes,9,rep,name=attempts,proto3" json:"attempts,omitempty"`
-	// Attempts in all, released ones included; more than attempts if some in the middle were left out.
+	// The total number of attempts, including released ones. It exceeds the length of attempts if some were omitted.
 	AttemptsTotal uint64 `protobuf:"varint,10,opt,name=attempts_total,json=attemptsTotal,proto3" json:"attempts_total,omitempty"`
-	// When its first attempt started. Unset: not yet.
+	// When the first attempt started. Unset until then.
 	StartTime *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
-	// When it reached its final state. Unset: not yet.
+	// When the execution reached a final state. Unset until then.
 	FinishTime *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=finish_time,json=finishTime,proto3" json:"finish_time,omitempty"`
-	// start_time minus nominal_time; unset until it starts.
+	// How long after it was due (nominal_time plus any spread) the first attempt started. Unset until then.
 	Lateness *durationpb.Duration `protobuf:"bytes,13,opt,name=lateness,proto3" json:"lateness,omitempty"`
 	// What the worker returned, unchanged; at most 256 KiB. Left out of lists and history.
 	Result []byte `protobuf:"bytes,14,opt,name=result,proto3" json:"result,omitempty"`
-	// The last failure.
+	// The error message of the most recent failure.
 	Error string `protobuf:"bytes,15,opt,name=error,proto3" json:"error,omitempty"`
 	// When it becomes ready: set while WAITING or RETRYING.
 	NextTime *timestamppb.Timestamp `protobuf:"bytes,16,opt,name=next_time,json=nextTime,proto3" json:"next_time,omitempty"`
-	// 0 to 9: 9 is the most urgent.
+	// The priority, from 0 (lowest) to 9 (highest).
 	Priority uint32 `protobuf:"varint,17,opt,name=priority,proto3" json:"priority,omitempty"`
-	// Worker that holds it, while LEASED.
+	// The worker that holds the lease. Set while LEASED.
 	Worker string `protobuf:"bytes,18,opt,name=worker,proto3" json:"worker,omitempty"`
-	// When the lease ends, while LEASED.
+	// When the lease expires. Set while LEASED.
 	Deadline *timestamppb.Timestamp `protobuf:"bytes,19,opt,name=deadline,proto3" json:"deadline,omitempty"`
-	// A cancel was asked for; the worker is told at its next heartbeat.
+	// Whether cancellation was requested. The worker is notified at its next heartbeat.
 	CancelRequested bool `protobuf:"varint,20,opt,name=cancel_requested,json=cancelRequested,proto3" json:"cancel_requested,omitempty"`
-	// Version of the job it was accepted with.
+	// The version of the job when the execution was created.
 	JobVersion uint64 `protobuf:"varint,21,opt,name=job_version,json=jobVersion,proto3" json:"job_version,omitempty"`
-	// Incarnation of the job.
+	// The job's incarnation; see Job.incarnation.
 	Incarnation uint64 `protobuf:"varint,22,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	// Attempts in all that its retry policy allows, counted from the last requeue.
+	// The maximum number of attempts under the retry policy, counted from the most recent requeue.
 	MaxAttempts uint32 `protobuf:"varint,23,opt,name=max_attempts,json=maxAttempts,proto3" json:"max_attempts,omitempty"`
-	// What a worker reported last; at most 16 KiB.
+	// The progress data most recently reported by a worker, at most 16 KiB.
 	Progress []byte `protobuf:"bytes,24,opt,name=progress,proto3" json:"progress,omitempty"`
-	// Identity of the trigger or backfill that made it; empty for the schedule's.
+	// The id of the trigger or backfill that created the execution. Empty for a scheduled execution.
 	Discriminator string `protobuf:"bytes,25,opt,name=discriminator,proto3" json:"discriminator,omitempty"`
-	// nominal_time on the clock of the zone of its job's schedule, in RFC 3339 with its offset; UTC for other schedules. Only in a
-	// job's history, and only while the job is there.
+	// nominal_time in the time zone of the job's schedule (UTC if it has none), in RFC 3339 format with offset. Set only
+	// in a job's history, and only while the job exists.
 	NominalLocal string `protobuf:"bytes,26,opt,name=nominal_local,json=nominalLocal,proto3" json:"nominal_local,omitempty"`
 	// Why it is DEAD; unspecified in any other state.
 	DeadReason DeadReason `protobuf:"varint,27,opt,name=dead_reason,json=deadReason,proto3,enum=carillon.v1.DeadReason" json:"dead_reason,omitempty"`
-	// What it runs with, unchanged. Only in a list that asks for it; empty also if its job was deleted, and the payload went with it.
+	// The payload that the execution runs with. Set only in lists that request payloads. Empty if the payload was removed
+	// with its deleted job.
 	Payload []byte `protobuf:"bytes,28,opt,name=payload,proto3" json:"payload,omitempty"`
-	// The last 10 times that it was requeued from the dead letters, oldest first: who asked for it, and what was changed.
+	// The last 10 requeues from the dead letters, oldest first.
 	Requeues []*Requeue `protobuf:"bytes,29,rep,name=requeues,proto3" json:"requeues,omitempty"`
-	// How often it was requeued in all.
+	// The total number of requeues.
 	RequeuesTotal uint64 `protobuf:"varint,30,opt,name=requeues_total,json=requeuesTotal,proto3" json:"requeues_total,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -711,24 +714,24 @@ func (x *Execution) GetRequeuesTotal() uint64 {
 	return 0
 }
 
-// Requeue is how an execution once left the dead letters.
+// Requeue records one requeue of a dead letter.
 type Requeue struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// When it became ready again.
+	// When the execution became ready again.
 	Time *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=time,proto3" json:"time,omitempty"`
-	// Number of the last attempt before it.
+	// The number of the last attempt before the requeue.
 	AfterAttempt uint32 `protobuf:"varint,2,opt,name=after_attempt,json=afterAttempt,proto3" json:"after_attempt,omitempty"`
-	// Who asked for it, as they said.
+	// The request's requested_by.
 	By string `protobuf:"bytes,3,opt,name=by,proto3" json:"by,omitempty"`
 	// The request's request_id.
 	RequestId string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The queue it was in, if it was put into another.
+	// The previous queue. Set only if the queue was changed.
 	FromQueue string `protobuf:"bytes,5,opt,name=from_queue,json=fromQueue,proto3" json:"from_queue,omitempty"`
-	// The queue it was put into. Empty: it stayed where it was.
+	// The new queue. Set only if the queue was changed.
 	ToQueue string `protobuf:"bytes,6,opt,name=to_queue,json=toQueue,proto3" json:"to_queue,omitempty"`
-	// It got another payload.
+	// Whether the payload was replaced.
 	PayloadChanged bool `protobuf:"varint,7,opt,name=payload_changed,json=payloadChanged,proto3" json:"payload_changed,omitempty"`
-	// It got another content type.
+	// Whether the content type was replaced.
 	ContentTypeChanged bool `protobuf:"varint,8,opt,name=content_type_changed,json=contentTypeChanged,proto3" json:"content_type_changed,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
@@ -820,24 +823,25 @@ func (x *Requeue) GetContentTypeChanged() bool {
 	return false
 }
 
-// RangeVerdict says what became of nominal times from..to of a job, which got no execution of their own.
+// RangeVerdict records why a range of a job's occurrences produced no executions.
 type RangeVerdict struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// First nominal time of the range.
 	From *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
 	// Last nominal time of the range.
 	To *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
-	// Occurrences in it. 0: they were not counted.
+	// The number of occurrences in the range. 0 if they were not counted.
 	Count uint64 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
-	// skipped_missed (catch-up none), coalesced (a later one stands for them), skipped_window (older than the window),
-	// skipped_paused, skipped_overlap (an earlier one was in the way), skipped_excluded, skipped_gap, skipped_deleted (it
-	// waited for an earlier one when its job was deleted) or skipped_replaced (it waited for its spread when its job got
-	// another schedule).
+	// The reason. One of: skipped_missed (missed, and the catch-up policy is NONE); coalesced (missed, and a later
+	// occurrence ran instead); skipped_window (older than the catch-up window); skipped_paused; skipped_overlap (an
+	// earlier occurrence had not ended); skipped_excluded; skipped_gap (the local time did not exist because of daylight
+	// saving time); skipped_deleted (the job was deleted while it was queued behind an earlier occurrence);
+	// skipped_replaced (the schedule was replaced while it was delayed by the spread).
 	Why string `protobuf:"bytes,4,opt,name=why,proto3" json:"why,omitempty"`
-	// When the verdict was given.
+	// When this was recorded.
 	RecordTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=record_time,json=recordTime,proto3" json:"record_time,omitempty"`
-	// from and to on the clock of the zone of the job's schedule, in RFC 3339 with its offset; UTC for other schedules. Empty if
-	// the job is not there any more.
+	// `from` and `to` in the time zone of the job's schedule (UTC if it has none), in RFC 3339 format with offset. Empty
+	// if the job no longer exists.
 	FromLocal     string `protobuf:"bytes,6,opt,name=from_local,json=fromLocal,proto3" json:"from_local,omitempty"`
 	ToLocal       string `protobuf:"bytes,7,opt,name=to_local,json=toLocal,proto3" json:"to_local,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -923,20 +927,21 @@ func (x *RangeVerdict) GetToLocal() string {
 	return ""
 }
 
-// LateAttempt is a completion that came under a stale token: refused, recorded, never applied.
+// LateAttempt records a completion that was rejected because its lease token was stale. It had no effect on the
+// execution.
 type LateAttempt struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Execution it was for.
+	// The id of the execution.
 	ExecutionId string `protobuf:"bytes,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
-	// The fencing number it came with.
+	// The fencing number of the stale lease.
 	FencingNumber uint64 `protobuf:"varint,2,opt,name=fencing_number,json=fencingNumber,proto3" json:"fencing_number,omitempty"`
 	// Name of the worker.
 	Worker string `protobuf:"bytes,3,opt,name=worker,proto3" json:"worker,omitempty"`
 	// What the worker reported.
 	Outcome Outcome `protobuf:"varint,4,opt,name=outcome,proto3,enum=carillon.v1.Outcome" json:"outcome,omitempty"`
-	// What it said of a failure.
+	// The error message that the worker reported.
 	Error string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
-	// When it came.
+	// When the completion arrived.
 	RecordTime    *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=record_time,json=recordTime,proto3" json:"record_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1014,22 +1019,22 @@ func (x *LateAttempt) GetRecordTime() *timestamppb.Timestamp {
 	return nil
 }
 
-// Task is a bulk operation that runs in bounded steps on the server: durable, and resumed after a restart.
+// Task is a bulk operation that the server runs in small steps. It is durable and resumes after a restart.
 type Task struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Repeat the call that started it with this id to see how far it is.
+	// The task's id. To check the progress, repeat the original call with this id.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// Items changed so far.
 	DoneCount uint64 `protobuf:"varint,2,opt,name=done_count,json=doneCount,proto3" json:"done_count,omitempty"`
-	// Items looked at so far.
+	// Items examined so far.
 	SeenCount uint64 `protobuf:"varint,3,opt,name=seen_count,json=seenCount,proto3" json:"seen_count,omitempty"`
-	// It has ended. Its record is kept for 24 h more.
+	// Whether the task has ended. Its record is kept for another 24 h.
 	Finished bool `protobuf:"varint,4,opt,name=finished,proto3" json:"finished,omitempty"`
 	// When it started.
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
-	// When it last moved.
+	// When the task last made progress.
 	UpdateTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=update_time,json=updateTime,proto3" json:"update_time,omitempty"`
-	// It was cancelled before its end: backfills only.
+	// Whether the task was cancelled before it completed. Only backfills can be cancelled.
 	Cancelled     bool `protobuf:"varint,7,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -28,7 +28,7 @@ type GetExecutionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The execution's id.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Answer from the nearest replica, which may lag behind or be cut off. Default: a current read.
+	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
 	Stale         bool `protobuf:"varint,2,opt,name=stale,proto3" json:"stale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -81,7 +81,7 @@ func (x *GetExecutionRequest) GetStale() bool {
 // GetExecutionResponse is the execution.
 type GetExecutionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// With its attempts and result.
+	// The execution, with its attempts and result.
 	Execution     *Execution `protobuf:"bytes,1,opt,name=execution,proto3" json:"execution,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -127,7 +127,7 @@ func (x *GetExecutionResponse) GetExecution() *Execution {
 // ListExecutionsRequest filters the executions of one tenant; empty fields match all.
 type ListExecutionsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty: "default".
+	// The tenant. Default: "default".
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// Only executions of this job.
 	JobId string `protobuf:"bytes,3,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
@@ -137,19 +137,20 @@ type ListExecutionsRequest struct {
 	State ExecutionState `protobuf:"varint,5,opt,name=state,proto3,enum=carillon.v1.ExecutionState" json:"state,omitempty"`
 	// Only executions of this kind.
 	Kind ExecutionKind `protobuf:"varint,6,opt,name=kind,proto3,enum=carillon.v1.ExecutionKind" json:"kind,omitempty"`
-	// At most 1,000. 0: 100.
+	// The maximum number of items to return, up to 1,000. Default: 100.
 	PageSize int32 `protobuf:"varint,7,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// next_page_token of the page before; empty: the first page. Other fields must not change between pages.
+	// The next_page_token of the previous page, or empty for the first page. The other fields must not change between
+	// pages.
 	PageToken string `protobuf:"bytes,8,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// Answer from the nearest replica, which may lag behind or be cut off. Default: a current read.
+	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
 	Stale bool `protobuf:"varint,9,opt,name=stale,proto3" json:"stale,omitempty"`
-	// Only dead letters that are so for this reason.
+	// Only dead letters with this reason.
 	DeadReason DeadReason `protobuf:"varint,10,opt,name=dead_reason,json=deadReason,proto3,enum=carillon.v1.DeadReason" json:"dead_reason,omitempty"`
-	// Each with the payload that it runs with. A page then has at most 16, so that it stays in bounds.
+	// Include each execution's payload. This limits a page to 16 executions.
 	Payloads bool `protobuf:"varint,11,opt,name=payloads,proto3" json:"payloads,omitempty"`
-	// Only dead letters that died before this instant: those that DeadLetterFilter.dead_before selects.
+	// Only dead letters that died before this time, as in DeadLetterFilter.dead_before.
 	DeadBefore *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=dead_before,json=deadBefore,proto3" json:"dead_before,omitempty"`
-	// Only dead letters whose error contains this text: those that DeadLetterFilter.error_contains selects. At most 1,024 bytes.
+	// Only dead letters whose error contains this text, as in DeadLetterFilter.error_contains. At most 1,024 bytes.
 	ErrorContains string `protobuf:"bytes,13,opt,name=error_contains,json=errorContains,proto3" json:"error_contains,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -272,9 +273,9 @@ func (x *ListExecutionsRequest) GetErrorContains() string {
 // ListExecutionsResponse is one page of executions.
 type ListExecutionsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most page_size, without results.
+	// Up to page_size executions, without their results.
 	Executions []*Execution `protobuf:"bytes,1,rep,name=executions,proto3" json:"executions,omitempty"`
-	// Where the next page starts; empty: this is the last page. A page may be short, or empty, and still carry it.
+	// The token for the next page, or empty on the last page. A page may be short or even empty without being the last.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -329,7 +330,7 @@ type CancelExecutionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The execution's id.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Why, for people; becomes the execution's error. At most 1,024 bytes.
+	// A human-readable reason, which becomes the execution's error. At most 1,024 bytes.
 	Reason        string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -382,7 +383,7 @@ func (x *CancelExecutionRequest) GetReason() string {
 // CancelExecutionResponse is the execution after the change.
 type CancelExecutionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In state CANCELLED, or LEASED with cancel_requested.
+	// The execution, either CANCELLED or still LEASED with cancel_requested set.
 	Execution     *Execution `protobuf:"bytes,1,opt,name=execution,proto3" json:"execution,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -428,17 +429,17 @@ func (x *CancelExecutionResponse) GetExecution() *Execution {
 // DeadLetterFilter selects dead letters of one tenant; other empty fields match all.
 type DeadLetterFilter struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty: "default".
+	// The tenant. Default: "default".
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Only those in this queue.
+	// Only dead letters in this queue.
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
-	// Only those of this job.
+	// Only dead letters of this job.
 	JobId string `protobuf:"bytes,3,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
-	// Only those that died before this instant. Unset: before the call.
+	// Only dead letters that died before this time. Default: the time of the call.
 	DeadBefore *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=dead_before,json=deadBefore,proto3" json:"dead_before,omitempty"`
-	// Only those whose error contains this text. At most 1,024 bytes.
+	// Only dead letters whose error contains this text. At most 1,024 bytes.
 	ErrorContains string `protobuf:"bytes,5,opt,name=error_contains,json=errorContains,proto3" json:"error_contains,omitempty"`
-	// Only those that are dead for this reason.
+	// Only dead letters with this reason.
 	Reason        DeadReason `protobuf:"varint,6,opt,name=reason,proto3,enum=carillon.v1.DeadReason" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -519,23 +520,23 @@ func (x *DeadLetterFilter) GetReason() DeadReason {
 // RequeueDeadLettersRequest names dead letters, either by execution_ids or by filter, not both.
 type RequeueDeadLettersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Up to 1,000 execution ids. One that is named twice counts once.
+	// Up to 1,000 execution ids. Duplicates are ignored.
 	ExecutionIds []string `protobuf:"bytes,1,rep,name=execution_ids,json=executionIds,proto3" json:"execution_ids,omitempty"`
-	// All that match. Set to an empty message: all of tenant "default".
+	// Selects all matching dead letters. An empty filter selects all of those in the tenant "default".
 	Filter *DeadLetterFilter `protobuf:"bytes,2,opt,name=filter,proto3" json:"filter,omitempty"`
-	// Identity of the task, at most 128 bytes. The same id again does not start a second task but answers how far the
-	// first is. With execution_ids an execution that the id has requeued counts as done and is not requeued again, whatever
-	// became of it since, and one that it has passed over is passed over again; kept at least 24 h.
-	// Empty: made by the server and answered as task.id.
+	// The idempotency key of the operation, at most 128 bytes. Repeating it returns the progress of the first call
+	// instead of starting another task. With execution_ids, each execution keeps its first result for at least 24 h,
+	// whatever has happened to it since: one that was requeued counts as done and is not requeued again, and one that was
+	// ignored is ignored again. Default: generated by the server and returned as task.id.
 	RequestId string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// Who asks, for people. At most 256 bytes. It is no part of the request's identity: somebody else may repeat it.
+	// Who is making the request, for the audit trail. At most 256 bytes. It may differ between retries of one request.
 	RequestedBy string `protobuf:"bytes,4,opt,name=requested_by,json=requestedBy,proto3" json:"requested_by,omitempty"`
-	// Queue that they are put into. Empty: each stays where it is.
+	// The queue to move the executions to. Default: each stays in its queue.
 	ToQueue string `protobuf:"bytes,5,opt,name=to_queue,json=toQueue,proto3" json:"to_queue,omitempty"`
-	// What they run with from now on, in place of their payload or payload_ref; it may be empty. Unset: each keeps its own.
-	// Limits as of a job's.
+	// A new payload, possibly empty, that replaces each execution's payload or payload_ref. It has the same limit as a
+	// job's payload. If unset, each keeps its own.
 	Payload []byte `protobuf:"bytes,6,opt,name=payload,proto3,oneof" json:"payload,omitempty"`
-	// Media type of the payload. Unset: each keeps its own.
+	// A new media type for the payload. If unset, each keeps its own.
 	ContentType   *string `protobuf:"bytes,7,opt,name=content_type,json=contentType,proto3,oneof" json:"content_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -620,11 +621,11 @@ func (x *RequeueDeadLettersRequest) GetContentType() string {
 	return ""
 }
 
-// RequeueDeadLettersResponse says how far the task is.
+// RequeueDeadLettersResponse reports the progress of the requeue.
 type RequeueDeadLettersResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// With counts. The call waits for the end for as long as is reasonable; if finished is false, repeat it with
-	// request_id set to task.id and the same body.
+	// The progress. The call waits up to 20 s for the task to end. If finished is false, repeat the request with
+	// request_id set to task.id.
 	Task          *Task `protobuf:"bytes,1,opt,name=task,proto3" json:"task,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -670,13 +671,13 @@ func (x *RequeueDeadLettersResponse) GetTask() *Task {
 // PurgeDeadLettersRequest names dead letters, either by execution_ids or by filter, not both.
 type PurgeDeadLettersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Up to 1,000 execution ids. One that is named twice counts once.
+	// Up to 1,000 execution ids. Duplicates are ignored.
 	ExecutionIds []string `protobuf:"bytes,1,rep,name=execution_ids,json=executionIds,proto3" json:"execution_ids,omitempty"`
-	// All that match. Set to an empty message: all of tenant "default".
+	// Selects all matching dead letters. An empty filter selects all of those in the tenant "default".
 	Filter *DeadLetterFilter `protobuf:"bytes,2,opt,name=filter,proto3" json:"filter,omitempty"`
 	// As in RequeueDeadLettersRequest.
 	RequestId string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// Who asks, for people: it stands in the server's event log and log. At most 256 bytes.
+	// Who is making the request. It is recorded in the server's log and event log. At most 256 bytes.
 	RequestedBy   string `protobuf:"bytes,4,opt,name=requested_by,json=requestedBy,proto3" json:"requested_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -740,7 +741,7 @@ func (x *PurgeDeadLettersRequest) GetRequestedBy() string {
 	return ""
 }
 
-// PurgeDeadLettersResponse says how far the task is.
+// PurgeDeadLettersResponse reports the progress of the purge.
 type PurgeDeadLettersResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// As in RequeueDeadLettersResponse.

@@ -28,13 +28,13 @@ const (
 type PutOutcome int32
 
 const (
-	// Never answered.
+	// Never returned.
 	PutOutcome_PUT_OUTCOME_UNSPECIFIED PutOutcome = 0
 	// The job was created.
 	PutOutcome_PUT_OUTCOME_CREATED PutOutcome = 1
-	// Its definition was changed, as its version was.
+	// The definition was replaced and the version increased.
 	PutOutcome_PUT_OUTCOME_CHANGED PutOutcome = 2
-	// It was as the call says already.
+	// The job already had this definition.
 	PutOutcome_PUT_OUTCOME_UNCHANGED PutOutcome = 3
 )
 
@@ -81,14 +81,14 @@ func (PutOutcome) EnumDescriptor() ([]byte, []int) {
 	return file_carillon_v1_job_service_proto_rawDescGZIP(), []int{0}
 }
 
-// CreateJobRequest is a job to accept, and the key that makes its retries safe.
+// CreateJobRequest is a job to create, with an optional idempotency key that makes retries safe.
 type CreateJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The job. Required; so are its schedule and nothing else.
+	// The job. Required, as is its schedule. All its other fields are optional.
 	Job *JobSpec `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	// At most 128 bytes. With an empty job.id the id is derived from tenant and key, so that a retry meets the same job.
-	// With a job.id the key counts for that id only: the same key with another id is another job. A retry gets the same
-	// receipt for as long as the job or its tombstone exists.
+	// The idempotency key, at most 128 bytes. If job.id is empty, the id is derived from the tenant and this key, so a
+	// retry finds the same job. If job.id is set, the key is scoped to that id, and the same key with another id creates
+	// another job. A retry gets the same receipt for as long as the job or its tombstone exists.
 	IdempotencyKey string `protobuf:"bytes,2,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -141,22 +141,22 @@ func (x *CreateJobRequest) GetIdempotencyKey() string {
 // CreateJobResponse is the job's receipt: the fields of JobReceipt, with the same names and numbers.
 type CreateJobResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The job's id, given, derived or made.
+	// The job's id, whether given, derived or generated.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Its tenant.
+	// The job's tenant.
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Tells apart jobs that had the same id one after the other.
+	// Distinguishes this job from earlier, deleted jobs with the same id.
 	Incarnation uint64 `protobuf:"varint,3,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	// The version of creation: 1.
+	// The version at creation, always 1.
 	Version uint64 `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`
-	// When it was accepted.
+	// When the job was accepted.
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
-	// First nominal time. Unset: none.
+	// The nominal time of the first occurrence. Unset if there is none.
 	NextTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=next_time,json=nextTime,proto3" json:"next_time,omitempty"`
-	// The first five times at which it fires, fewer if there are fewer. Only of a recurring job.
+	// Up to the first five times at which the job fires. Recurring jobs only.
 	NextTimes []*FireTime `protobuf:"bytes,7,rep,name=next_times,json=nextTimes,proto3" json:"next_times,omitempty"`
-	// How often it fires on its busiest day, from next_times on; start, end and max_runs do not count. Present together with
-	// next_times.
+	// The number of occurrences on the schedule's busiest day, from next_times onward, ignoring start, end and max_runs.
+	// Set together with next_times.
 	FiresPerDay   uint32 `protobuf:"varint,8,opt,name=fires_per_day,json=firesPerDay,proto3" json:"fires_per_day,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -251,10 +251,10 @@ func (x *CreateJobResponse) GetFiresPerDay() uint32 {
 // BatchCreateJobsRequest carries up to 10,000 items or 32 MiB.
 type BatchCreateJobsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The jobs, of any tenants. At least one.
+	// The jobs, at least one. They may belong to different tenants.
 	Items []*CreateJobRequest `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
-	// At most 128 bytes. An item without an idempotency key gets one made of this and its index, so that a retry of
-	// the same batch is safe. Empty: made by the server, and items without a key are not protected against a retry.
+	// Makes retries of the batch safe: an item without an idempotency key gets one derived from this id and the item's
+	// index. At most 128 bytes. If it is empty, a retry duplicates the items that have neither a key nor an id.
 	RequestId     string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -307,7 +307,7 @@ func (x *BatchCreateJobsRequest) GetRequestId() string {
 // BatchCreateJobsResponse has one result per item, in the order of the request.
 type BatchCreateJobsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As many as there were items.
+	// One result per item.
 	Results       []*BatchCreateJobsResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -424,12 +424,13 @@ type isBatchCreateJobsResult_Result interface {
 }
 
 type BatchCreateJobsResult_Receipt struct {
-	// The job is accepted.
+	// The job was created.
 	Receipt *JobReceipt `protobuf:"bytes,1,opt,name=receipt,proto3,oneof"`
 }
 
 type BatchCreateJobsResult_Error struct {
-	// It is not; for unavailable and deadline_exceeded that is not certain: send it again with the same identity.
+	// The item failed. After unavailable or deadline_exceeded the job may still have been created, so retry with the
+	// same id or idempotency key.
 	Error *ItemError `protobuf:"bytes,2,opt,name=error,proto3,oneof"`
 }
 
@@ -442,9 +443,9 @@ type GetJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The job's id.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Empty: "default".
+	// The tenant. Default: "default".
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Answer from the nearest replica, which may lag behind or be cut off. Default: a current read.
+	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
 	Stale         bool `protobuf:"varint,3,opt,name=stale,proto3" json:"stale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -504,7 +505,7 @@ func (x *GetJobRequest) GetStale() bool {
 // GetJobResponse is the job.
 type GetJobResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// With its payload.
+	// The job, with its payload.
 	Job           *Job `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -550,21 +551,22 @@ func (x *GetJobResponse) GetJob() *Job {
 // ListJobsRequest filters the jobs of one tenant; empty fields match all.
 type ListJobsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty: "default".
+	// The tenant. Default: "default".
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// Only jobs of this queue.
 	Queue string `protobuf:"bytes,3,opt,name=queue,proto3" json:"queue,omitempty"`
-	// Only jobs in this state. Unspecified: all but DELETED.
+	// Only jobs in this state. Default: every state except DELETED.
 	State JobState `protobuf:"varint,4,opt,name=state,proto3,enum=carillon.v1.JobState" json:"state,omitempty"`
-	// Only jobs whose id starts so. At most 128 characters.
+	// Only jobs whose id has this prefix. At most 128 characters.
 	IdPrefix string `protobuf:"bytes,5,opt,name=id_prefix,json=idPrefix,proto3" json:"id_prefix,omitempty"`
 	// Only jobs with all of these labels, each "key=value", or "key" for any value. At most 16.
 	Label []string `protobuf:"bytes,6,rep,name=label,proto3" json:"label,omitempty"`
-	// At most 1,000. 0: 100.
+	// The maximum number of items to return, up to 1,000. Default: 100.
 	PageSize int32 `protobuf:"varint,7,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// next_page_token of the page before; empty: the first page. Other fields must not change between pages.
+	// The next_page_token of the previous page, or empty for the first page. The other fields must not change between
+	// pages.
 	PageToken string `protobuf:"bytes,8,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// Answer from the nearest replica, which may lag behind or be cut off. Default: a current read.
+	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
 	Stale         bool `protobuf:"varint,9,opt,name=stale,proto3" json:"stale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -659,9 +661,9 @@ func (x *ListJobsRequest) GetStale() bool {
 // ListJobsResponse is one page of jobs.
 type ListJobsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most page_size, without payloads.
+	// Up to page_size jobs, without their payloads.
 	Jobs []*Job `protobuf:"bytes,1,rep,name=jobs,proto3" json:"jobs,omitempty"`
-	// Where the next page starts; empty: this is the last page. A page may be short, or empty, and still carry it.
+	// The token for the next page, or empty on the last page. A page may be short or even empty without being the last.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -716,17 +718,18 @@ type UpdateJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The job's id.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Empty: "default".
+	// The tenant. Default: "default".
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// The new values. Required.
 	Job *JobPatch `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`
 	// Fields of JobPatch to change, top-level names only. Empty: those present in job. A named field that is not present
 	// is reset to its default; schedule, queue and state cannot be reset.
 	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,4,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
-	// Fails with aborted and VersionConflict unless this is the current version. 0: any.
+	// For optimistic concurrency: the call fails with aborted and a VersionConflict unless this is the current version. 0
+	// skips the check.
 	ExpectedVersion uint64 `protobuf:"varint,5,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"`
-	// At most 128 bytes. A retry with the same key gets the same answer for at least 24 h; the same key with another
-	// body is already_exists. Empty: a retry is a new call.
+	// The idempotency key, at most 128 bytes. For at least 24 h, a retry with the same key gets the same response, and
+	// reusing the key with a different body fails with already_exists. Without a key, a retry is a new request.
 	IdempotencyKey string `protobuf:"bytes,6,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -807,7 +810,7 @@ func (x *UpdateJobRequest) GetIdempotencyKey() string {
 // UpdateJobResponse is the job after the change.
 type UpdateJobResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Without its payload.
+	// The job, without its payload.
 	Job           *Job `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -850,24 +853,26 @@ func (x *UpdateJobResponse) GetJob() *Job {
 	return nil
 }
 
-// PutJobRequest is a job as it shall be.
+// PutJobRequest is the desired definition of a job.
 type PutJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The job's id.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Empty: job.tenant, else "default".
+	// The tenant. Default: job.tenant, or "default" if that is empty too.
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// The whole definition. Required; its id may be left out.
 	Job *JobSpec `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`
-	// Fails with aborted and VersionConflict unless this is the current version, and with not_found if there is no such job.
-	// 0: any, or none.
+	// For optimistic concurrency: the call fails with aborted and a VersionConflict unless this is the current version,
+	// or with not_found if the job does not exist. 0 skips the check.
 	ExpectedVersion uint64 `protobuf:"varint,4,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"`
 	// Fails with aborted and VersionConflict if the job exists.
 	MustNotExist bool `protobuf:"varint,5,opt,name=must_not_exist,json=mustNotExist,proto3" json:"must_not_exist,omitempty"`
-	// At most 128 bytes. A retry with the same key gets the same answer for at least 24 h; the same key with another
-	// body is already_exists. Empty: a retry is a new call, and finds the job unchanged.
+	// The idempotency key, at most 128 bytes. For at least 24 h, a retry with the same key gets the same response, and
+	// reusing the key with a different body fails with already_exists. Without a key, a retry reports the job as
+	// unchanged.
 	IdempotencyKey string `protobuf:"bytes,6,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
-	// Checks everything and does nothing: the answer is the job as it would be, with its payload, and what the call would do.
+	// Dry run: validate the request and change nothing. The response has the job as it would be stored, with its payload,
+	// and the outcome that the call would have.
 	ValidateOnly  bool `protobuf:"varint,7,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -952,10 +957,10 @@ func (x *PutJobRequest) GetValidateOnly() bool {
 	return false
 }
 
-// PutJobResponse is the job as it stands.
+// PutJobResponse is the job after the call.
 type PutJobResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Without its payload, unless the call had validate_only.
+	// The job. Its payload is included only with validate_only.
 	Job *Job `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
 	// What the call did.
 	Outcome       PutOutcome `protobuf:"varint,2,opt,name=outcome,proto3,enum=carillon.v1.PutOutcome" json:"outcome,omitempty"`
@@ -1012,21 +1017,22 @@ type PauseJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The job's id.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Empty: "default".
+	// The tenant. Default: "default".
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Why, for people. At most 1,024 bytes.
+	// A human-readable reason for the pause. At most 1,024 bytes.
 	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
-	// Fails with aborted and VersionConflict unless this is the current version. 0: any.
+	// For optimistic concurrency: the call fails with aborted and a VersionConflict unless this is the current version. 0
+	// skips the check.
 	ExpectedVersion uint64 `protobuf:"varint,4,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"`
-	// At most 128 bytes. A retry with the same key gets the same answer for at least 24 h; the same key with another
-	// body is already_exists. Empty: a retry is a new call.
+	// The idempotency key, at most 128 bytes. For at least 24 h, a retry with the same key gets the same response, and
+	// reusing the key with a different body fails with already_exists. Without a key, a retry is a new request.
 	IdempotencyKey string `protobuf:"bytes,5,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
-	// Who pauses it, for people. At most 256 bytes.
+	// Who is pausing the job. At most 256 bytes.
 	PausedBy string `protobuf:"bytes,6,opt,name=paused_by,json=pausedBy,proto3" json:"paused_by,omitempty"`
-	// When it resumes by itself: later than now, at most 100 years ahead. Unset: when somebody resumes it.
+	// When to resume automatically: in the future, and at most 100 years ahead. Default: stay paused until resumed.
 	Until *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=until,proto3" json:"until,omitempty"`
-	// What becomes of the occurrences of a recurring job that fall due meanwhile: skip them all, run the latest, run all.
-	// Unspecified: as catch_up says, by which a one-shot goes in any case.
+	// The policy for a recurring job's occurrences that fall due during the pause: skip all, run the latest, or run all.
+	// Default: the job's catch_up. A one-shot job always follows its catch_up.
 	ResumeRule    CatchUp `protobuf:"varint,8,opt,name=resume_rule,json=resumeRule,proto3,enum=carillon.v1.CatchUp" json:"resume_rule,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1121,7 +1127,7 @@ func (x *PauseJobRequest) GetResumeRule() CatchUp {
 // PauseJobResponse is the job after the change.
 type PauseJobResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Without its payload.
+	// The job, without its payload.
 	Job           *Job `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1169,14 +1175,15 @@ type ResumeJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The job's id.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Empty: "default".
+	// The tenant. Default: "default".
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Fails with aborted and VersionConflict unless this is the current version. 0: any.
+	// For optimistic concurrency: the call fails with aborted and a VersionConflict unless this is the current version. 0
+	// skips the check.
 	ExpectedVersion uint64 `protobuf:"varint,3,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"`
-	// At most 128 bytes. A retry with the same key gets the same answer for at least 24 h; the same key with another
-	// body is already_exists. Empty: a retry is a new call.
+	// The idempotency key, at most 128 bytes. For at least 24 h, a retry with the same key gets the same response, and
+	// reusing the key with a different body fails with already_exists. Without a key, a retry is a new request.
 	IdempotencyKey string `protobuf:"bytes,4,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
-	// In place of the rule that the pause named. Unspecified: that one.
+	// Overrides the resume policy that was set when the job was paused.
 	ResumeRule    CatchUp `protobuf:"varint,5,opt,name=resume_rule,json=resumeRule,proto3,enum=carillon.v1.CatchUp" json:"resume_rule,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1250,7 +1257,7 @@ func (x *ResumeJobRequest) GetResumeRule() CatchUp {
 // ResumeJobResponse is the job after the change.
 type ResumeJobResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Without its payload.
+	// The job, without its payload.
 	Job           *Job `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1298,11 +1305,11 @@ type PreviewResumeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The job's id.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Empty: "default".
+	// The tenant. Default: "default".
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// The rule of the resume. Unspecified: that of the job's pause, else the job's own.
+	// The resume policy to preview. Default: the one set when the job was paused, or else the job's catch_up.
 	ResumeRule CatchUp `protobuf:"varint,3,opt,name=resume_rule,json=resumeRule,proto3,enum=carillon.v1.CatchUp" json:"resume_rule,omitempty"`
-	// Answer from the nearest replica, which may lag behind or be cut off. Default: a current read.
+	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
 	Stale         bool `protobuf:"varint,4,opt,name=stale,proto3" json:"stale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1366,21 +1373,22 @@ func (x *PreviewResumeRequest) GetStale() bool {
 	return false
 }
 
-// PreviewResumeResponse is what a resume would do. A job that is neither paused nor parked has nothing to resume. Whether an
-// occurrence would give way to another one under the job's overlap rule is not told: nobody knows how long they run.
+// PreviewResumeResponse is what resuming would do. A job that is neither paused nor parked has nothing to resume. The
+// counts ignore the job's overlap policy, whose effect depends on how long executions run.
 type PreviewResumeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Occurrences that fell due in the pause and would run, at the pace of catching up.
+	// The number of occurrences that fell due during the pause and would run, at the catch-up rate.
 	Fired uint64 `protobuf:"varint,1,opt,name=fired,proto3" json:"fired,omitempty"`
-	// Those that would not.
+	// The occurrences that would be skipped, by reason.
 	Skipped []*SkippedCount `protobuf:"bytes,2,rep,name=skipped,proto3" json:"skipped,omitempty"`
-	// Executions of the job that are ready and would go on: those that are held, and those that nobody has tried to start since
-	// the pause began and that would be held then. At most 1,000 of either are counted.
+	// The number of existing executions that would be delivered again. It includes those already set aside by the pause
+	// and those still marked ready because no worker has tried to claim them. At most 1,000 of each are counted.
 	Held uint64 `protobuf:"varint,3,opt,name=held,proto3" json:"held,omitempty"`
-	// There are more than were counted: executions, or instants of a cron job, of which 100,000 are.
+	// Whether the counts are lower bounds, because there are more than 1,000 executions or 100,000 cron occurrences.
 	IsMore bool `protobuf:"varint,4,opt,name=is_more,json=isMore,proto3" json:"is_more,omitempty"`
-	// Pauses that stop the job besides its own: queue:NAME, tenant:NAME, rule:ID. As long as there is one a resume starts and
-	// skips nothing, and the numbers are what the rule that was asked for would do if the last of them ended now.
+	// The pauses other than its own that apply to the job, each as queue:NAME, tenant:NAME or rule:ID. While any remains,
+	// resuming the job starts and skips nothing. The counts then show what the requested policy would do if all of them
+	// ended now.
 	StoppedBy     []string `protobuf:"bytes,5,rep,name=stopped_by,json=stoppedBy,proto3" json:"stopped_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1456,7 +1464,7 @@ type SkippedCount struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// As in RangeVerdict: skipped_paused, skipped_missed, skipped_window or coalesced.
 	Why string `protobuf:"bytes,1,opt,name=why,proto3" json:"why,omitempty"`
-	// How many.
+	// The number of occurrences.
 	Count         uint64 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1511,12 +1519,13 @@ type DeleteJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The job's id.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Empty: "default".
+	// The tenant. Default: "default".
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Fails with aborted and VersionConflict unless this is the current version. 0: any.
+	// For optimistic concurrency: the call fails with aborted and a VersionConflict unless this is the current version. 0
+	// skips the check.
 	ExpectedVersion uint64 `protobuf:"varint,3,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"`
-	// At most 128 bytes. A retry with the same key gets the same answer for at least 24 h; the same key with another
-	// body is already_exists. Empty: a retry is a new call.
+	// The idempotency key, at most 128 bytes. For at least 24 h, a retry with the same key gets the same response, and
+	// reusing the key with a different body fails with already_exists. Without a key, a retry is a new request.
 	IdempotencyKey string `protobuf:"bytes,4,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -1583,7 +1592,7 @@ func (x *DeleteJobRequest) GetIdempotencyKey() string {
 // DeleteJobResponse is the job as its tombstone.
 type DeleteJobResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In state DELETED, without its payload.
+	// The job in state DELETED, without its payload.
 	Job           *Job `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1626,15 +1635,15 @@ func (x *DeleteJobResponse) GetJob() *Job {
 	return nil
 }
 
-// TriggerJobRequest asks for one execution now.
+// TriggerJobRequest names a job to run now.
 type TriggerJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The job's id.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Empty: "default".
+	// The tenant. Default: "default".
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// At most 128 bytes. A retry with the same key gets the same answer for at least 24 h; the same key with another
-	// body is already_exists. Empty: a retry is a new call.
+	// The idempotency key, at most 128 bytes. For at least 24 h, a retry with the same key gets the same response, and
+	// reusing the key with a different body fails with already_exists. Without a key, a retry is a new request.
 	IdempotencyKey string `protobuf:"bytes,3,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -1694,7 +1703,7 @@ func (x *TriggerJobRequest) GetIdempotencyKey() string {
 // TriggerJobResponse names the execution that was accepted.
 type TriggerJobResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its id.
+	// The id of the new execution.
 	ExecutionId   string `protobuf:"bytes,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1742,13 +1751,14 @@ type GetJobHistoryRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The job's id.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Empty: "default".
+	// The tenant. Default: "default".
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// At most 1,000. 0: 100.
+	// The maximum number of items to return, up to 1,000. Default: 100.
 	PageSize int32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// next_page_token of the page before; empty: the first page. Other fields must not change between pages.
+	// The next_page_token of the previous page, or empty for the first page. The other fields must not change between
+	// pages.
 	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// Answer from the nearest replica, which may lag behind or be cut off. Default: a current read.
+	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
 	Stale         bool `protobuf:"varint,5,opt,name=stale,proto3" json:"stale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1819,16 +1829,16 @@ func (x *GetJobHistoryRequest) GetStale() bool {
 	return false
 }
 
-// GetJobHistoryResponse is one page of a job's history. The three lists belong together; page_size bounds their sum.
+// GetJobHistoryResponse is one page of a job's history. page_size limits the combined length of the three lists.
 type GetJobHistoryResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Executions, those not yet ended among them, with their attempts.
+	// Executions with their attempts, including executions that have not ended.
 	Executions []*Execution `protobuf:"bytes,1,rep,name=executions,proto3" json:"executions,omitempty"`
 	// Ranges of nominal times that got no execution.
 	Verdicts []*RangeVerdict `protobuf:"bytes,2,rep,name=verdicts,proto3" json:"verdicts,omitempty"`
-	// Completions that were refused because their token was stale.
+	// Completions that were rejected because their lease token was stale.
 	LateAttempts []*LateAttempt `protobuf:"bytes,3,rep,name=late_attempts,json=lateAttempts,proto3" json:"late_attempts,omitempty"`
-	// Where the next page starts; empty: this is the last page. A page may be short, or empty, and still carry it.
+	// The token for the next page, or empty on the last page. A page may be short or even empty without being the last.
 	NextPageToken string `protobuf:"bytes,4,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1892,29 +1902,32 @@ func (x *GetJobHistoryResponse) GetNextPageToken() string {
 	return ""
 }
 
-// ListOccurrencesRequest asks what became of a job's nominal instants.
+// ListOccurrencesRequest selects a job and a time range.
 type ListOccurrencesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The job's id.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Empty: "default".
+	// The tenant. Default: "default".
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// No instant before it. Unset: all that are kept.
+	// The start of the range, inclusive. Default: the oldest retained occurrence.
 	From *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`
-	// No instant after it. Unset: up to the next one that is pending.
+	// The end of the range, inclusive. Default: the next pending occurrence.
 	To *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=to,proto3" json:"to,omitempty"`
-	// Also what was triggered and backfilled. Default: only what the schedule names.
+	// Include triggered and backfilled executions. By default, only scheduled occurrences are returned.
 	AllKinds bool `protobuf:"varint,5,opt,name=all_kinds,json=allKinds,proto3" json:"all_kinds,omitempty"`
-	// At most 1,000. 0: 100.
+	// The maximum number of items to return, up to 1,000. Default: 100.
 	PageSize int32 `protobuf:"varint,6,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// next_page_token of the page before; empty: the first page. Other fields must not change between pages.
+	// The next_page_token of the previous page, or empty for the first page. The other fields must not change between
+	// pages.
 	PageToken string `protobuf:"bytes,7,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// Answer from the nearest replica, which may lag behind or be cut off. Default: a current read.
+	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
 	Stale bool `protobuf:"varint,8,opt,name=stale,proto3" json:"stale,omitempty"`
-	// In place of from, as the clock of the schedule's zone shows it: 2026-03-08, or 2026-03-08T02:30 with or without seconds. Of
-	// what the clock shows twice the first time counts, and what it leaves out is the first instant after.
+	// An alternative to `from`, as a local date or time in the schedule's time zone: 2026-03-08, 2026-03-08T02:30 or
+	// 2026-03-08T02:30:00. If daylight saving time repeats that time, the first is used. If it skips that time, the first
+	// instant after the gap is used.
 	FromLocal string `protobuf:"bytes,9,opt,name=from_local,json=fromLocal,proto3" json:"from_local,omitempty"`
-	// In place of to, likewise: a day is included whole, and of what the clock shows twice the second time counts.
+	// An alternative to `to`, in the format of from_local. A date includes the whole day. If daylight saving time repeats
+	// the time, the second is used.
 	ToLocal       string `protobuf:"bytes,10,opt,name=to_local,json=toLocal,proto3" json:"to_local,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2023,14 +2036,15 @@ func (x *ListOccurrencesRequest) GetToLocal() string {
 // ListOccurrencesResponse is one page of occurrences.
 type ListOccurrencesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most page_size, in the order of their instants.
+	// Up to page_size occurrences, in chronological order.
 	Occurrences []*Occurrence `protobuf:"bytes,1,rep,name=occurrences,proto3" json:"occurrences,omitempty"`
-	// Set if the range begins before it: of earlier instants some may be missing here, because retention removed them or the
-	// job did not exist. A range without begin does so only if retention may have removed some.
+	// Set if the range starts before this time. Earlier occurrences may be missing, because retention removed them or the
+	// job did not exist yet. For a range without a start, it is set only if retention may have removed some.
 	KnownFrom *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=known_from,json=knownFrom,proto3" json:"known_from,omitempty"`
-	// Set if the range ends after it: what a cron job fires later is not computed yet. PreviewSchedule tells.
+	// Set if the range ends after this time. Later occurrences of a cron job have not been computed yet; use
+	// PreviewSchedule to see them.
 	KnownTo *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=known_to,json=knownTo,proto3" json:"known_to,omitempty"`
-	// Where the next page starts; empty: this is the last page. A page may be short, or empty, and still carry it.
+	// The token for the next page, or empty on the last page. A page may be short or even empty without being the last.
 	NextPageToken string `protobuf:"bytes,4,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2094,28 +2108,29 @@ func (x *ListOccurrencesResponse) GetNextPageToken() string {
 	return ""
 }
 
-// BackfillJobRequest names a job and a range of the past.
+// BackfillJobRequest selects a job and a time range in the past.
 type BackfillJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The job's id.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Empty: "default".
+	// The tenant. Default: "default".
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// The first instant. Required, or from_local.
+	// The start of the range, inclusive. Either this or from_local is required.
 	From *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`
-	// The last instant, not in the future. Required, or to_local.
+	// The end of the range, inclusive, which must not be in the future. Either this or to_local is required.
 	To *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=to,proto3" json:"to,omitempty"`
-	// OVERLAP_ALLOW: all at once. OVERLAP_QUEUE_ALL: each starts when the one before has ended. Unspecified: OVERLAP_ALLOW,
-	// whatever the job's own rule is; the schedule's occurrences neither block nor are blocked.
+	// OVERLAP_ALLOW (the default) runs the occurrences concurrently, and OVERLAP_QUEUE_ALL runs them one after another.
+	// The job's own overlap policy does not apply, and backfilled and scheduled occurrences never block each other.
 	Overlap Overlap `protobuf:"varint,5,opt,name=overlap,proto3,enum=carillon.v1.Overlap" json:"overlap,omitempty"`
-	// Refused if the range has more occurrences. At most 100,000; 1,000 with OVERLAP_QUEUE_ALL. 0: 1,000.
+	// A safety check: the request is rejected if the range has more occurrences than this. At most 100,000, or 1,000 with
+	// OVERLAP_QUEUE_ALL. Default: 1,000.
 	MaxOccurrences uint32 `protobuf:"varint,6,opt,name=max_occurrences,json=maxOccurrences,proto3" json:"max_occurrences,omitempty"`
-	// 0 to 9. Unset: the job's.
+	// The priority of the executions, 0 to 9. Default: the job's priority.
 	Priority *uint32 `protobuf:"varint,7,opt,name=priority,proto3,oneof" json:"priority,omitempty"`
-	// Identity of the backfill; the discriminator of its executions. Same characters and length as id. Empty: made by the
-	// server, and answered as task.id.
+	// The backfill's id, in the same format as a job id. It serves as the idempotency key and as the discriminator of the
+	// executions. Default: generated by the server and returned as task.id.
 	BackfillId string `protobuf:"bytes,8,opt,name=backfill_id,json=backfillId,proto3" json:"backfill_id,omitempty"`
-	// In place of from and to, as the clock of the schedule's zone shows them: see ListOccurrencesRequest.
+	// Alternatives to `from` and `to`, as local times in the schedule's time zone; see ListOccurrencesRequest.
 	FromLocal     string `protobuf:"bytes,9,opt,name=from_local,json=fromLocal,proto3" json:"from_local,omitempty"`
 	ToLocal       string `protobuf:"bytes,10,opt,name=to_local,json=toLocal,proto3" json:"to_local,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2222,11 +2237,11 @@ func (x *BackfillJobRequest) GetToLocal() string {
 	return ""
 }
 
-// BackfillJobResponse says how far the backfill is.
+// BackfillJobResponse reports the progress of the backfill.
 type BackfillJobResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// done_count is how many executions were made. The call waits for all of them for as long as is reasonable, but not for
-	// those that go one after the other; if finished is false, repeat it with backfill_id set to task.id and the same body.
+	// The progress; done_count is the number of executions created. The call waits up to 20 s for all of them to be
+	// created, except with OVERLAP_QUEUE_ALL. If finished is false, repeat the request with backfill_id set to task.id.
 	Task          *Task `protobuf:"bytes,1,opt,name=task,proto3" json:"task,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2274,7 +2289,7 @@ type CancelBackfillRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The job's id.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Empty: "default".
+	// The tenant. Default: "default".
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// The backfill's id. Required.
 	BackfillId    string `protobuf:"bytes,3,opt,name=backfill_id,json=backfillId,proto3" json:"backfill_id,omitempty"`
@@ -2333,10 +2348,10 @@ func (x *CancelBackfillRequest) GetBackfillId() string {
 	return ""
 }
 
-// CancelBackfillResponse says how far it came.
+// CancelBackfillResponse reports the final progress of the backfill.
 type CancelBackfillResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Finished.
+	// The task, which is now finished.
 	Task          *Task `protobuf:"bytes,1,opt,name=task,proto3" json:"task,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -23,27 +23,28 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Verdict is what became of an occurrence.
+// Verdict is the outcome of an occurrence: whether it became an execution and, if not, why.
 type Verdict int32
 
 const (
-	// Never answered.
+	// Never returned.
 	Verdict_VERDICT_UNSPECIFIED Verdict = 0
-	// It was accepted in time: see its execution.
+	// It fired on time and has an execution.
 	Verdict_VERDICT_FIRED Verdict = 1
-	// It was missed, and accepted by the catch-up rule: see its execution.
+	// It was missed, then run by the catch-up policy, and has an execution.
 	Verdict_VERDICT_LATE Verdict = 2
-	// It got no execution: see why.
+	// It was skipped; Occurrence.why gives the reason.
 	Verdict_VERDICT_SKIPPED Verdict = 3
-	// It was missed, and a later one stands for it.
+	// It was missed, and a later occurrence ran in its place.
 	Verdict_VERDICT_COALESCED Verdict = 4
-	// It fell due, and waits until an earlier one has ended: the job's overlap rule. It is accepted then, as the job is then.
+	// It is due but queued behind an earlier occurrence by the overlap policy. It becomes an execution when that one
+	// ends, with the job's settings at that time.
 	Verdict_VERDICT_QUEUED Verdict = 5
-	// Its time has not come, or nobody has decided it yet.
+	// It is not due yet, or has not been processed yet.
 	Verdict_VERDICT_WAITING Verdict = 6
-	// It was accepted and did not start before its start deadline.
+	// Its execution did not start before the start deadline.
 	Verdict_VERDICT_EXPIRED Verdict = 7
-	// It was accepted and then cancelled, by a caller or because its job was deleted.
+	// Its execution was cancelled, by a caller or because the job was deleted.
 	Verdict_VERDICT_CANCELLED Verdict = 8
 )
 
@@ -100,40 +101,40 @@ func (Verdict) EnumDescriptor() ([]byte, []int) {
 	return file_carillon_v1_occurrence_proto_rawDescGZIP(), []int{0}
 }
 
-// Occurrence is a nominal instant of a job, or a range of them that share a verdict, and what became of it.
+// Occurrence is one scheduled time of a job, or a range of times with the same verdict.
 type Occurrence struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The nominal instant; of a range the first.
+	// The nominal time, or the first one in a range.
 	Time *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=time,proto3" json:"time,omitempty"`
-	// Of a range the last instant. Unset: it is one instant.
+	// The last nominal time in a range. Unset for a single occurrence.
 	Until *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=until,proto3" json:"until,omitempty"`
-	// Instants in the range; 1 if it is one.
+	// The number of occurrences: 1 unless this is a range.
 	Count uint64 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
-	// What became of it.
+	// The outcome.
 	Verdict Verdict `protobuf:"varint,4,opt,name=verdict,proto3,enum=carillon.v1.Verdict" json:"verdict,omitempty"`
-	// Of SKIPPED: missed (catch-up none), window (older than the catch-up window), paused, overlap, excluded, gap, deleted or
-	// replaced (its job got another schedule).
-	// Of WAITING: paused, if its job is, or its queue, its tenant or a rule stops it; else empty.
+	// The reason for the verdict. For SKIPPED, it is one of missed (the catch-up policy is NONE), window (older than the
+	// catch-up window), paused, overlap, excluded, gap (daylight saving time), deleted, or replaced (the schedule was
+	// changed). For WAITING, it is paused if a job, queue, tenant or rule pause applies. Otherwise it is empty.
 	Why string `protobuf:"bytes,5,opt,name=why,proto3" json:"why,omitempty"`
-	// When it was skipped or coalesced. Unset: it is known already, and its time has not come.
+	// When it was skipped or coalesced. Unset for a future time that is already known to be skipped.
 	RecordTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=record_time,json=recordTime,proto3" json:"record_time,omitempty"`
-	// Its execution. Empty: it has none.
+	// The id of the execution. Empty if there is none.
 	ExecutionId string `protobuf:"bytes,7,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
-	// Where its execution is in its life; so are the following fields the execution's.
+	// The state of the execution. The fields from here to error describe the execution.
 	State ExecutionState `protobuf:"varint,8,opt,name=state,proto3,enum=carillon.v1.ExecutionState" json:"state,omitempty"`
-	// Where it comes from.
+	// What created the execution.
 	Kind ExecutionKind `protobuf:"varint,9,opt,name=kind,proto3,enum=carillon.v1.ExecutionKind" json:"kind,omitempty"`
-	// When its first attempt started. Unset: not yet.
+	// When the first attempt started. Unset until then.
 	StartTime *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
-	// start_time minus the nominal instant, its job's spread included; unset until it starts.
+	// How long after it was due (the nominal time plus any spread) the first attempt started. Unset until then.
 	Lateness *durationpb.Duration `protobuf:"bytes,11,opt,name=lateness,proto3" json:"lateness,omitempty"`
-	// When it reached its final state. Unset: not yet.
+	// When the execution reached a final state. Unset until then.
 	FinishTime *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=finish_time,json=finishTime,proto3" json:"finish_time,omitempty"`
-	// Its last failure.
+	// The error message of the most recent failure.
 	Error string `protobuf:"bytes,13,opt,name=error,proto3" json:"error,omitempty"`
-	// time on the clock of the schedule's zone, in RFC 3339 with its offset. UTC for other schedules.
+	// `time` in the schedule's time zone (UTC if it has none), in RFC 3339 format with offset.
 	Local string `protobuf:"bytes,14,opt,name=local,proto3" json:"local,omitempty"`
-	// until, likewise. Empty: it is one instant.
+	// `until` in the same format. Empty for a single occurrence.
 	UntilLocal    string `protobuf:"bytes,15,opt,name=until_local,json=untilLocal,proto3" json:"until_local,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

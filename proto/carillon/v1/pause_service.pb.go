@@ -26,27 +26,30 @@ const (
 // PauseRule pauses the jobs that have all of its labels.
 type PauseRule struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1 to 128 characters of [A-Za-z0-9._:@+{}-]. When created empty, the server makes one; a retry makes another rule then.
+	// The rule's id: 1 to 128 characters of [A-Za-z0-9._:@+{}-]. If it is omitted, the server generates one, and a retry
+	// creates a second rule.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// 1 at creation. Must not be set in requests.
+	// The version, which starts at 1. Output only; must not be set in requests.
 	Version uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	// Only jobs of this tenant. Empty: of all tenants.
+	// Pause only jobs of this tenant. Default: all tenants.
 	Tenant string `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// Only jobs with all of these labels, each "key=value", or "key" for any value. 1 to 16, no
 	// key twice.
 	Label []string `protobuf:"bytes,4,rep,name=label,proto3" json:"label,omitempty"`
-	// Why, for people. At most 1,024 bytes.
+	// A human-readable reason for the pause. At most 1,024 bytes.
 	Reason string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
-	// Who made it, for people. At most 256 bytes.
+	// Who created the rule. At most 256 bytes.
 	PausedBy string `protobuf:"bytes,6,opt,name=paused_by,json=pausedBy,proto3" json:"paused_by,omitempty"`
-	// When it ends by itself: later than now, at most 100 years ahead. Unset: when it is deleted.
+	// When the pause ends automatically: in the future, and at most 100 years ahead. Default: when the rule is deleted.
 	Until *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=until,proto3" json:"until,omitempty"`
-	// What becomes of the occurrences of recurring jobs that fall due meanwhile: skip them all, run the latest of each job,
-	// run all. Unspecified: as each job's catch_up says. One-shots go by their catch_up, what is held by then runs.
+	// The policy for occurrences of recurring jobs that fall due during the pause: skip all, run the latest of each job,
+	// or run all. Default: each job's catch_up. One-shot jobs always follow their catch_up, and existing executions
+	// always run.
 	ResumeRule CatchUp `protobuf:"varint,8,opt,name=resume_rule,json=resumeRule,proto3,enum=carillon.v1.CatchUp" json:"resume_rule,omitempty"`
-	// Its time has passed: it pauses nothing any more, and stays until it is deleted. Must not be set in requests.
+	// Whether `until` has passed. An expired rule pauses nothing but remains until it is deleted. Output only; must not
+	// be set in requests.
 	Over bool `protobuf:"varint,9,opt,name=over,proto3" json:"over,omitempty"`
-	// When it was created. Must not be set in requests.
+	// When the rule was created. Output only; must not be set in requests.
 	CreateTime    *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -203,7 +206,7 @@ type CreatePauseRuleResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The rule.
 	Rule *PauseRule `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"`
-	// Shards that have not applied it yet; normally empty. They will: it stands in the control plane.
+	// Shards that have not applied the change yet, normally none. The change is stored and they will apply it later.
 	PendingShards []uint32 `protobuf:"varint,2,rep,packed,name=pending_shards,json=pendingShards,proto3" json:"pending_shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -345,12 +348,12 @@ func (x *GetPauseRuleResponse) GetRule() *PauseRule {
 	return nil
 }
 
-// ListPauseRulesRequest asks for one page.
+// ListPauseRulesRequest requests one page of rules.
 type ListPauseRulesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most 1,000. 0: 100.
+	// The maximum number of items to return, up to 1,000. Default: 100.
 	PageSize int32 `protobuf:"varint,1,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// next_page_token of the page before; empty: the first page.
+	// The next_page_token of the previous page, or empty for the first page.
 	PageToken     string `protobuf:"bytes,2,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -403,9 +406,9 @@ func (x *ListPauseRulesRequest) GetPageToken() string {
 // ListPauseRulesResponse is one page of rules.
 type ListPauseRulesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most page_size.
+	// One page of at most page_size items.
 	Rules []*PauseRule `protobuf:"bytes,1,rep,name=rules,proto3" json:"rules,omitempty"`
-	// Where the next page starts; empty: this is the last page.
+	// The token for the next page, or empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -460,9 +463,10 @@ type DeletePauseRuleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The rule's id.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Fails with aborted and VersionConflict unless this is the current version. 0: any.
+	// For optimistic concurrency: the call fails with aborted and a VersionConflict unless this is the current version. 0
+	// skips the check.
 	ExpectedVersion uint64 `protobuf:"varint,2,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"`
-	// In place of the rule's own. Unspecified: that one.
+	// Overrides the rule's own resume policy.
 	ResumeRule    CatchUp `protobuf:"varint,3,opt,name=resume_rule,json=resumeRule,proto3,enum=carillon.v1.CatchUp" json:"resume_rule,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -519,10 +523,10 @@ func (x *DeletePauseRuleRequest) GetResumeRule() CatchUp {
 	return CatchUp_CATCH_UP_UNSPECIFIED
 }
 
-// DeletePauseRuleResponse is empty but for shards that lag.
+// DeletePauseRuleResponse lists any shards that have not applied the deletion yet.
 type DeletePauseRuleResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Shards that have not applied the change yet; normally empty. They will: it stands in the control plane.
+	// Shards that have not applied the change yet, normally none. The change is stored and they will apply it later.
 	PendingShards []uint32 `protobuf:"varint,1,rep,packed,name=pending_shards,json=pendingShards,proto3" json:"pending_shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -30,48 +30,53 @@ type Queue struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1 to 128 characters of [A-Za-z0-9._:@+{}-]. Required.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// 1 at creation, +1 with every change. Ignored in requests.
+	// The version, which starts at 1 and increases by 1 with every change. Ignored in requests.
 	Version uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	// Nothing of it fires or is handed to workers; what is due waits. Not answered any more once pause_until has passed.
+	// Whether it is paused: its jobs do not fire and its executions are not delivered to workers. It reads as false once
+	// pause_until has passed.
 	Paused bool `protobuf:"varint,3,opt,name=paused,proto3" json:"paused,omitempty"`
-	// Why, for people. At most 1,024 bytes.
+	// A human-readable reason for the pause. At most 1,024 bytes.
 	PauseReason string `protobuf:"bytes,4,opt,name=pause_reason,json=pauseReason,proto3" json:"pause_reason,omitempty"`
-	// How long ended executions are kept where the job does not say. Unset: the default.
+	// How long to keep finished executions of jobs that set no retention of their own. If unset, the default applies.
 	Retention *durationpb.Duration `protobuf:"bytes,5,opt,name=retention,proto3" json:"retention,omitempty"`
-	// How long dead letters are kept. Unset: the default.
+	// How long to keep dead letters. Default: 30 days.
 	DeadRetention *durationpb.Duration `protobuf:"bytes,6,opt,name=dead_retention,json=deadRetention,proto3" json:"dead_retention,omitempty"`
-	// For people. Limits as for a job's.
+	// Descriptive labels, with the same limits as a job's labels.
 	Labels map[string]string `protobuf:"bytes,7,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// When it was created. Ignored in requests.
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
 	// When it last changed. Ignored in requests.
 	UpdateTime *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=update_time,json=updateTime,proto3" json:"update_time,omitempty"`
-	// What waits in it. Answered by ListQueues, and by GetQueue while it is draining. Ignored in requests.
+	// The queue's backlog. Set by ListQueues, and by GetQueue for a draining queue. Ignored in requests.
 	Backlog *QueueBacklog `protobuf:"bytes,10,opt,name=backlog,proto3" json:"backlog,omitempty"`
-	// Who paused it, for people. At most 256 bytes.
+	// Who paused it. At most 256 bytes.
 	PausedBy string `protobuf:"bytes,11,opt,name=paused_by,json=pausedBy,proto3" json:"paused_by,omitempty"`
-	// When it resumes by itself: later than now, at most 100 years ahead. Unset: when somebody resumes it.
+	// When to resume automatically: in the future, and at most 100 years ahead. Default: stay paused until resumed.
 	PauseUntil *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=pause_until,json=pauseUntil,proto3" json:"pause_until,omitempty"`
-	// What becomes of the occurrences of recurring jobs that fall due while it is paused: skip them all, run the latest of
-	// each job, run all. Unspecified: as each job's catch_up says. One-shots go by their catch_up, what is ready runs.
+	// The policy for occurrences of recurring jobs that fall due during the pause: skip all, run the latest of each job,
+	// or run all. Default: each job's catch_up. One-shot jobs always follow their catch_up, and ready executions always
+	// run.
 	ResumeRule CatchUp `protobuf:"varint,13,opt,name=resume_rule,json=resumeRule,proto3,enum=carillon.v1.CatchUp" json:"resume_rule,omitempty"`
-	// How its priorities share its workers while more than one has something ready. Unset: by the default weights.
+	// How workers are shared among priorities when several have ready executions. If unset, the default weights apply.
 	PriorityShares *PriorityShares `protobuf:"bytes,14,opt,name=priority_shares,json=priorityShares,proto3" json:"priority_shares,omitempty"`
-	// It takes no new work: what would bring some (a create, a put or an update that moves a job here, a trigger, a backfill, a
-	// requeue) fails with failed_precondition and the field queue. What was accepted is worked off, and recurring jobs of it
-	// go on: pause them or move them elsewhere.
+	// Whether the queue rejects new work. A create, trigger, backfill or requeue for this queue, or a put or update that
+	// moves a job into it, fails with failed_precondition on the field queue. Accepted work still runs. Recurring jobs
+	// keep firing, so pause them or move them to another queue.
 	Draining bool `protobuf:"varint,40,opt,name=draining,proto3" json:"draining,omitempty"`
-	// How many of its executions may be with workers at once, in the whole cluster: at most 1,000,000; 0: any number.
+	// The concurrency limit: how many of the queue's executions may be leased at once, cluster-wide. At most 1,000,000.
+	// Default: no limit.
 	Concurrency uint32 `protobuf:"varint,30,opt,name=concurrency,proto3" json:"concurrency,omitempty"`
-	// How many may start in a time, in the whole cluster; retries count. Unset: any number.
+	// The rate limit on starting attempts, including retries, cluster-wide. Default: no limit.
 	StartRate *Rate `protobuf:"bytes,31,opt,name=start_rate,json=startRate,proto3" json:"start_rate,omitempty"`
-	// The same of each fairness key of each tenant; what has no key is not limited by it. It holds within a shard: give the ids of a key's jobs one {tag}, so that
-	// they are in one shard, which then has all the key's work to do.
+	// The concurrency limit and rate limit for each fairness key of each tenant. Executions without a key are exempt.
+	// These limits are enforced per shard. To make one exact, put the same {tag} in the ids of all jobs with that key,
+	// which places them, and all of their load, in one shard.
 	KeyConcurrency uint32 `protobuf:"varint,32,opt,name=key_concurrency,json=keyConcurrency,proto3" json:"key_concurrency,omitempty"`
 	KeyStartRate   *Rate  `protobuf:"bytes,33,opt,name=key_start_rate,json=keyStartRate,proto3" json:"key_start_rate,omitempty"`
-	// New work (CreateJob, BatchCreateJobs, a PutJob that creates) of priority 0 is refused with resource_exhausted and a retry hint once something of the queue
-	// has been ready for that long, of each higher priority a tenth of it later. Tenants that are paused or have a start rate do not count.
-	// 1 second to 30 days. Unset: a backlog is no reason to refuse.
+	// The threshold for load shedding, 1 s to 30 days. Once an execution in the queue has been ready for this long, new
+	// jobs of priority 0 are rejected with resource_exhausted and a retry hint. Each higher priority is rejected a
+	// further tenth of this duration later. It applies to CreateJob, BatchCreateJobs and a PutJob that creates. The
+	// backlog of paused or rate-limited tenants is ignored. Default: never shed because of backlog.
 	ShedAfter     *durationpb.Duration `protobuf:"bytes,41,opt,name=shed_after,json=shedAfter,proto3" json:"shed_after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -247,17 +252,18 @@ func (x *Queue) GetShedAfter() *durationpb.Duration {
 	return nil
 }
 
-// PriorityShares is how the priorities of a queue share the turns in which its ready executions are handed out. One that
-// has nothing ready leaves its share to the others, and saves nothing up.
+// PriorityShares defines how a queue's dispatches are divided among its priorities. A priority with no ready executions
+// gives its share to the others and does not accumulate credit.
 type PriorityShares struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The weights of priorities 0 to 9: each has its weight's part of the sum of the weights of those that wait. Ten numbers of
-	// 1 to 1,000, or none: 2, 3, 5, 7, 10, 15, 22, 33, 50, 75, where each has about one and a half times the share of the one below.
+	// The weights of priorities 0 to 9: ten numbers from 1 to 1,000. Priorities with ready executions are served in
+	// proportion to their weights. Default: 2, 3, 5, 7, 10, 15, 22, 33, 50, 75, which gives each about 1.5 times the
+	// share of the one below.
 	Weights []uint32 `protobuf:"varint,1,rep,packed,name=weights,proto3" json:"weights,omitempty"`
-	// The highest priority that has something ready goes first, and weights are not to be given. Each lower one that waits
-	// has floor_percent of the turns all the same.
+	// Strict priority: serve the highest priority with ready executions first. To prevent starvation, each lower priority
+	// with ready executions still gets floor_percent of the dispatches. Cannot be combined with weights.
 	Strict bool `protobuf:"varint,2,opt,name=strict,proto3" json:"strict,omitempty"`
-	// 1 to 10 percent; 0: 1. Only with strict.
+	// The minimum share of each lower priority, 1 to 10 percent. Default: 1. Only with strict.
 	FloorPercent  uint32 `protobuf:"varint,3,opt,name=floor_percent,json=floorPercent,proto3" json:"floor_percent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -314,19 +320,19 @@ func (x *PriorityShares) GetFloorPercent() uint32 {
 	return 0
 }
 
-// QueueBacklog is what waits in a queue.
+// QueueBacklog describes a queue's pending work.
 type QueueBacklog struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Executions that are due and wait for a worker. At most 1,000 are counted in each shard.
+	// Executions that are due and waiting for a worker. At most 1,000 are counted per shard.
 	Ready uint64 `protobuf:"varint,1,opt,name=ready,proto3" json:"ready,omitempty"`
-	// There are more than were counted.
+	// Whether counting stopped early, so that ready is only a lower bound.
 	ReadyIsMore bool `protobuf:"varint,2,opt,name=ready_is_more,json=readyIsMore,proto3" json:"ready_is_more,omitempty"`
-	// When the oldest of those that were counted became ready. Unset: none waits.
+	// When the oldest counted execution became ready. Unset if none is ready.
 	OldestReadyTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=oldest_ready_time,json=oldestReadyTime,proto3" json:"oldest_ready_time,omitempty"`
-	// Claims that wait for work of this queue at the node that answers. 0 with ready executions: no worker takes them, or
-	// the workers are busy.
+	// The number of claims waiting for this queue at the responding node. If it is 0 while executions are ready, the
+	// workers are all busy or none is serving the queue.
 	WaitingClaims uint32 `protobuf:"varint,4,opt,name=waiting_claims,json=waitingClaims,proto3" json:"waiting_claims,omitempty"`
-	// What is left of a queue that is draining. Unset for others.
+	// The remaining work of a draining queue. Unset for other queues.
 	Left          *QueueLeft `protobuf:"bytes,40,opt,name=left,proto3" json:"left,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -397,18 +403,18 @@ func (x *QueueBacklog) GetLeft() *QueueLeft {
 	return nil
 }
 
-// QueueLeft is what a queue that is draining has to work off beside what is ready. At most 10,000 timers, leases and held
-// executions are looked at in each shard.
+// QueueLeft is the work that a draining queue has left, in addition to its ready executions. At most 10,000 timers,
+// leases and paused executions are examined per shard.
 type QueueLeft struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One-shots and retries whose time has not come, and executions that a pause holds. One-shots that are paused themselves,
-	// and occurrences that wait for an earlier one of their job, are not counted.
+	// One-shot jobs and retries that are not due yet, and paused executions. It excludes one-shot jobs that are
+	// themselves paused, and occurrences queued by an overlap policy.
 	Waiting uint64 `protobuf:"varint,1,opt,name=waiting,proto3" json:"waiting,omitempty"`
-	// Executions that workers hold.
+	// Executions that are leased to workers.
 	Running uint64 `protobuf:"varint,2,opt,name=running,proto3" json:"running,omitempty"`
-	// Recurring jobs of it that are active: each brings another occurrence.
+	// Active recurring jobs, which will keep adding occurrences.
 	RecurringJobs uint64 `protobuf:"varint,3,opt,name=recurring_jobs,json=recurringJobs,proto3" json:"recurring_jobs,omitempty"`
-	// There may be more: not everything was looked at.
+	// Whether counting stopped early, so that the counts are only lower bounds.
 	More          bool `protobuf:"varint,4,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -476,34 +482,35 @@ func (x *QueueLeft) GetMore() bool {
 // is present here. labels replaces the whole map; to clear it, name it in update_mask.
 type QueuePatch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Pauses or resumes. A pause that names no reason, by whom, until when or rule has none.
+	// Pauses or resumes. A new pause inherits no reason, author, end time or resume policy from an earlier one.
 	Paused *bool `protobuf:"varint,1,opt,name=paused,proto3,oneof" json:"paused,omitempty"`
-	// Why, for people.
+	// A human-readable reason for the pause.
 	PauseReason *string `protobuf:"bytes,2,opt,name=pause_reason,json=pauseReason,proto3,oneof" json:"pause_reason,omitempty"`
-	// New retention; named in update_mask but unset: the default.
+	// The new retention period. To restore the default, name it in update_mask and leave it unset.
 	Retention *durationpb.Duration `protobuf:"bytes,3,opt,name=retention,proto3" json:"retention,omitempty"`
-	// New retention of dead letters; named in update_mask but unset: the default.
+	// The new retention period for dead letters. To restore the default, name it in update_mask and leave it unset.
 	DeadRetention *durationpb.Duration `protobuf:"bytes,4,opt,name=dead_retention,json=deadRetention,proto3" json:"dead_retention,omitempty"`
-	// New labels, all of them.
+	// The new labels, which replace all existing ones.
 	Labels map[string]string `protobuf:"bytes,5,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Who pauses it, for people.
+	// Who is pausing it.
 	PausedBy *string `protobuf:"bytes,6,opt,name=paused_by,json=pausedBy,proto3,oneof" json:"paused_by,omitempty"`
-	// When it resumes by itself.
+	// When to resume automatically.
 	PauseUntil *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=pause_until,json=pauseUntil,proto3" json:"pause_until,omitempty"`
-	// What becomes of what fell due meanwhile; with a resume, in place of the rule that the pause named.
+	// The policy for occurrences that fall due during the pause. When resuming, it overrides the policy set by the pause.
 	ResumeRule *CatchUp `protobuf:"varint,8,opt,name=resume_rule,json=resumeRule,proto3,enum=carillon.v1.CatchUp,oneof" json:"resume_rule,omitempty"`
-	// How the priorities share the workers; named in update_mask but unset: the default.
+	// The new priority shares. To restore the default, name it in update_mask and leave it unset.
 	PriorityShares *PriorityShares `protobuf:"bytes,9,opt,name=priority_shares,json=priorityShares,proto3" json:"priority_shares,omitempty"`
-	// Whether it takes no new work. Makes settings for a queue that has none, unless there is an expected_version.
+	// Whether the queue rejects new work. Setting it creates settings for a queue that has none, unless expected_version
+	// is set.
 	Draining *bool `protobuf:"varint,40,opt,name=draining,proto3,oneof" json:"draining,omitempty"`
-	// How many may be with workers at once; 0: any number.
+	// The new concurrency limit, or 0 for no limit.
 	Concurrency *uint32 `protobuf:"varint,30,opt,name=concurrency,proto3,oneof" json:"concurrency,omitempty"`
-	// How many may start in a time; named in update_mask but unset: any number.
+	// The new rate limit. To remove it, name it in update_mask and leave it unset.
 	StartRate *Rate `protobuf:"bytes,31,opt,name=start_rate,json=startRate,proto3" json:"start_rate,omitempty"`
-	// Of each fairness key.
+	// The new concurrency limit and rate limit for each fairness key.
 	KeyConcurrency *uint32 `protobuf:"varint,32,opt,name=key_concurrency,json=keyConcurrency,proto3,oneof" json:"key_concurrency,omitempty"`
 	KeyStartRate   *Rate   `protobuf:"bytes,33,opt,name=key_start_rate,json=keyStartRate,proto3" json:"key_start_rate,omitempty"`
-	// When new work is refused; named in update_mask but unset: never.
+	// The new load shedding threshold. To remove it, name it in update_mask and leave it unset.
 	ShedAfter     *durationpb.Duration `protobuf:"bytes,41,opt,name=shed_after,json=shedAfter,proto3" json:"shed_after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -647,7 +654,7 @@ func (x *QueuePatch) GetShedAfter() *durationpb.Duration {
 // CreateQueueRequest is a queue to create.
 type CreateQueueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its settings. Required.
+	// The settings. Required.
 	Queue         *Queue `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -695,7 +702,7 @@ type CreateQueueResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The queue.
 	Queue *Queue `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
-	// Shards that have not applied the change yet; normally empty. They will: it stands in the control plane.
+	// Shards that have not applied the change yet, normally none. The change is stored and they will apply it later.
 	PendingShards []uint32 `protobuf:"varint,2,rep,packed,name=pending_shards,json=pendingShards,proto3" json:"pending_shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -750,10 +757,10 @@ type GetQueueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The queue's name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Answer from the nearest replica, which may lag behind or be cut off. Default: a current read.
+	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
 	Stale bool `protobuf:"varint,2,opt,name=stale,proto3" json:"stale,omitempty"`
-	// Of a queue that is draining, count all that is left, not only among the next 10,000 timers and leases of each shard. That reads those of all
-	// queues: seconds for millions of jobs.
+	// For a draining queue, count all remaining work instead of stopping after 10,000 timers and leases per shard. This
+	// scans the timers and leases of all queues, which takes seconds for millions of jobs.
 	CountAll      bool `protobuf:"varint,3,opt,name=count_all,json=countAll,proto3" json:"count_all,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -856,14 +863,15 @@ func (x *GetQueueResponse) GetQueue() *Queue {
 	return nil
 }
 
-// ListQueuesRequest asks for one page.
+// ListQueuesRequest requests one page of queues.
 type ListQueuesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most 1,000. 0: 100.
+	// The maximum number of items to return, up to 1,000. Default: 100.
 	PageSize int32 `protobuf:"varint,1,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// next_page_token of the page before; empty: the first page. Other fields must not change between pages.
+	// The next_page_token of the previous page, or empty for the first page. The other fields must not change between
+	// pages.
 	PageToken string `protobuf:"bytes,2,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// Answer from the nearest replica, which may lag behind or be cut off. Default: a current read.
+	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
 	Stale         bool `protobuf:"varint,3,opt,name=stale,proto3" json:"stale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -923,9 +931,9 @@ func (x *ListQueuesRequest) GetStale() bool {
 // ListQueuesResponse is one page of queues.
 type ListQueuesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most page_size.
+	// One page of at most page_size items.
 	Queues []*Queue `protobuf:"bytes,1,rep,name=queues,proto3" json:"queues,omitempty"`
-	// Where the next page starts; empty: this is the last page. A page may be short, or empty, and still carry it.
+	// The token for the next page, or empty on the last page. A page may be short or even empty without being the last.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -985,7 +993,8 @@ type UpdateQueueRequest struct {
 	// Fields of QueuePatch to change, top-level names only. Empty: those present in queue. A named field that is not present is
 	// reset to its default.
 	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,3,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
-	// Fails with aborted and VersionConflict unless this is the current version. 0: any.
+	// For optimistic concurrency: the call fails with aborted and a VersionConflict unless this is the current version. 0
+	// skips the check.
 	ExpectedVersion uint64 `protobuf:"varint,4,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -1054,7 +1063,7 @@ type UpdateQueueResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The queue.
 	Queue *Queue `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
-	// Shards that have not applied the change yet; normally empty. They will: it stands in the control plane.
+	// Shards that have not applied the change yet, normally none. The change is stored and they will apply it later.
 	PendingShards []uint32 `protobuf:"varint,2,rep,packed,name=pending_shards,json=pendingShards,proto3" json:"pending_shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1109,7 +1118,8 @@ type DeleteQueueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The queue's name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Fails with aborted and VersionConflict unless this is the current version. 0: any.
+	// For optimistic concurrency: the call fails with aborted and a VersionConflict unless this is the current version. 0
+	// skips the check.
 	ExpectedVersion uint64 `protobuf:"varint,2,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -1159,10 +1169,10 @@ func (x *DeleteQueueRequest) GetExpectedVersion() uint64 {
 	return 0
 }
 
-// DeleteQueueResponse is empty but for shards that lag.
+// DeleteQueueResponse lists any shards that have not applied the deletion yet.
 type DeleteQueueResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Shards that have not applied the change yet; normally empty. They will: it stands in the control plane.
+	// Shards that have not applied the change yet, normally none. The change is stored and they will apply it later.
 	PendingShards []uint32 `protobuf:"varint,1,rep,packed,name=pending_shards,json=pendingShards,proto3" json:"pending_shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

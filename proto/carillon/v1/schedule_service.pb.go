@@ -24,18 +24,18 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// PreviewVerdict is what becomes of a time that a schedule names.
+// PreviewVerdict is whether a time that matches a schedule fires or is skipped.
 type PreviewVerdict int32
 
 const (
-	// Never answered.
+	// Never returned.
 	PreviewVerdict_PREVIEW_VERDICT_UNSPECIFIED PreviewVerdict = 0
 	// It fires.
 	PreviewVerdict_PREVIEW_VERDICT_FIRES PreviewVerdict = 1
-	// The zone's clock leaves it out, and the schedule's rule says to skip it; or its line moves through the hours and names
-	// no time of the day on which it would come.
+	// Skipped because the local time falls in a daylight saving gap, and either the gap policy is GAP_SKIP or the
+	// expression follows elapsed time and the gap moves the time to a day that the expression does not match.
 	PreviewVerdict_PREVIEW_VERDICT_SKIPPED_GAP PreviewVerdict = 2
-	// The schedule's exclusions take it.
+	// Skipped by the schedule's exclusions.
 	PreviewVerdict_PREVIEW_VERDICT_SKIPPED_EXCLUDED PreviewVerdict = 3
 )
 
@@ -82,17 +82,17 @@ func (PreviewVerdict) EnumDescriptor() ([]byte, []int) {
 	return file_carillon_v1_schedule_service_proto_rawDescGZIP(), []int{0}
 }
 
-// FireRule is what the rules for the jumps of a zone's clock did to a time.
+// FireRule is how a daylight saving time transition affected an occurrence.
 type FireRule int32
 
 const (
-	// Never answered.
+	// Not applicable: the time was skipped because of a gap.
 	FireRule_FIRE_RULE_UNSPECIFIED FireRule = 0
-	// Nothing: it is the time that the line names.
+	// Not affected: it fires at the local time in the cron expression.
 	FireRule_FIRE_RULE_AS_NAMED FireRule = 1
-	// The clock leaves the named time out.
+	// The local time does not exist, so it fires at the first instant after the gap.
 	FireRule_FIRE_RULE_SHIFTED FireRule = 2
-	// The clock shows the named time twice, and this is the second.
+	// The local time occurs twice, and this is the second.
 	FireRule_FIRE_RULE_SECOND_OF_REPEAT FireRule = 3
 )
 
@@ -139,18 +139,18 @@ func (FireRule) EnumDescriptor() ([]byte, []int) {
 	return file_carillon_v1_schedule_service_proto_rawDescGZIP(), []int{1}
 }
 
-// PreviewScheduleRequest is a schedule and where to look.
+// PreviewScheduleRequest gives a schedule and the range to preview.
 type PreviewScheduleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As in a job. Required.
+	// The schedule, as in a job. Required.
 	Schedule *Schedule `protobuf:"bytes,1,opt,name=schedule,proto3" json:"schedule,omitempty"`
-	// The id of the job that the schedule is for: the spread depends on it. Empty: starts are not spread.
+	// The id of the job that would use the schedule, which determines its jitter offset. If empty, no spread is applied.
 	JobId string `protobuf:"bytes,2,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
-	// Only what comes after this instant. Unset: now.
+	// Return only times after this one. Default: now.
 	After *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`
-	// How many times it is to fire, at most 1,000. 0: 10.
+	// The number of firing times to return, at most 1,000. Default: 10.
 	Count uint32 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
-	// Occurrences that the job has had, which count for max_runs: Job.runs.
+	// The number of runs that already count toward max_runs; see Job.runs.
 	Runs          uint64 `protobuf:"varint,5,opt,name=runs,proto3" json:"runs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -221,26 +221,25 @@ func (x *PreviewScheduleRequest) GetRuns() uint64 {
 	return 0
 }
 
-// PreviewScheduleResponse is what a schedule does.
+// PreviewScheduleResponse describes when a schedule fires.
 type PreviewScheduleResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In the order of their times. Fewer fire than were asked for if the schedule ends, or if very much is excluded between
-	// them: then ask again after the last.
+	// The times in chronological order. There are fewer firing times than requested if the schedule ends or if very many
+	// times are excluded. In the latter case, call again with `after` set to the last time.
 	Times []*PreviewedTime `protobuf:"bytes,1,rep,name=times,proto3" json:"times,omitempty"`
-	// How often it fires on its busiest day of the 365 days from its first time here, and in all of them. Start, end and
-	// max_runs do not count. 0: nothing fires after that instant, or it is a one-shot.
+	// The number of occurrences on the busiest day, and in total, in the 365 days from the first previewed time, ignoring
+	// start, end and max_runs. Both are 0 for a one-shot schedule or one that does not fire again.
 	FiresPerDay  uint32 `protobuf:"varint,2,opt,name=fires_per_day,json=firesPerDay,proto3" json:"fires_per_day,omitempty"`
 	FiresPerYear uint64 `protobuf:"varint,3,opt,name=fires_per_year,json=firesPerYear,proto3" json:"fires_per_year,omitempty"`
-	// The schedule as a job would have it: patterns in canonical form, defaults filled in.
+	// The schedule as it would be stored, with canonical cron expressions and defaults filled in.
 	Schedule *Schedule `protobuf:"bytes,4,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	// Version of the time zone data that the responding node uses, like 2026f.
 	ZoneVersion string `protobuf:"bytes,5,opt,name=zone_version,json=zoneVersion,proto3" json:"zone_version,omitempty"`
-	// How long after each of its times an occurrence of this job starts: its share of the spread.
+	// The job's jitter offset within the spread: how long after each nominal time its occurrences start.
 	Offset *durationpb.Duration `protobuf:"bytes,6,opt,name=offset,proto3" json:"offset,omitempty"`
-	// Nothing fires after the last of these.
+	// Whether the schedule never fires after the last returned time.
 	Ended bool `protobuf:"varint,7,opt,name=ended,proto3" json:"ended,omitempty"`
-	// Why CreateJob would refuse the schedule for how often it fires: its own max_fires_per_day, or the server's bound. Unset: it
-	// would not.
+	// Set if CreateJob would reject the schedule for exceeding its own max_fires_per_day or the server's limit.
 	TooOften      *FieldViolation `protobuf:"bytes,8,opt,name=too_often,json=tooOften,proto3" json:"too_often,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -332,23 +331,24 @@ func (x *PreviewScheduleResponse) GetTooOften() *FieldViolation {
 	return nil
 }
 
-// PreviewedTime is one firing, or several times in a row that do not fire for the same reason.
+// PreviewedTime is one firing time, or a run of consecutive times that are skipped for the same reason.
 type PreviewedTime struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What becomes of it.
+	// Whether the time fires or is skipped.
 	Verdict PreviewVerdict `protobuf:"varint,1,opt,name=verdict,proto3,enum=carillon.v1.PreviewVerdict" json:"verdict,omitempty"`
-	// The nominal instant; of several, the first. What a gap takes has no instant: the first one after the gap.
+	// The nominal time, or the first of a run. For a time in a daylight saving gap, it is the first instant after the
+	// gap.
 	Time *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`
-	// The same on the clock of the schedule's zone, in RFC 3339 with its offset. UTC for schedules without a zone.
+	// The same time in the schedule's time zone (UTC if it has none), in RFC 3339 format with offset.
 	Local string `protobuf:"bytes,3,opt,name=local,proto3" json:"local,omitempty"`
-	// What the zone's rules did to it.
+	// How daylight saving time affected it.
 	Rule FireRule `protobuf:"varint,4,opt,name=rule,proto3,enum=carillon.v1.FireRule" json:"rule,omitempty"`
-	// What a line of the schedule names, like 2026-03-08T02:30:00: what the clock would show. Only if it does not: a gap took
-	// or shifted it.
+	// The local time that the cron expression specifies, such as 2026-03-08T02:30:00. Set only if that time does not
+	// exist, so that it was skipped or shifted.
 	Named string `protobuf:"bytes,5,opt,name=named,proto3" json:"named,omitempty"`
-	// The last, of several that do not fire.
+	// The last time of a run of skipped times.
 	LastTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=last_time,json=lastTime,proto3" json:"last_time,omitempty"`
-	// How many there are: 1 if it fires. Excluded times are counted up to 10,000.
+	// The number of times: 1 for a firing time. Excluded times are counted up to 10,000.
 	Count         uint32 `protobuf:"varint,7,opt,name=count,proto3" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -433,18 +433,20 @@ func (x *PreviewedTime) GetCount() uint32 {
 	return 0
 }
 
-// ListZoneChangesRequest asks for the jobs of a tenant, or of all.
+// ListZoneChangesRequest selects one tenant or all of them.
 type ListZoneChangesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty: "default", unless all_tenants is set; both are not allowed.
+	// The tenant. Default: "default". Cannot be combined with all_tenants.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Jobs of every tenant.
+	// List the jobs of all tenants.
 	AllTenants bool `protobuf:"varint,2,opt,name=all_tenants,json=allTenants,proto3" json:"all_tenants,omitempty"`
-	// At most 1,000. 0: 100.
+	// The maximum number of items to return, up to 1,000. Default: 100.
 	PageSize int32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// next_page_token of the page before; empty: the first page. Other fields must not change between pages.
+	// The next_page_token of the previous page, or empty for the first page. The other fields must not change between
+	// pages.
 	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// Answer from the nearest replicas, which may lag behind or be cut off. Default: a current read.
+	// Allow a stale read from the nearest replicas, which may be lagging or partitioned. By default, reads are up to
+	// date.
 	Stale         bool `protobuf:"varint,5,opt,name=stale,proto3" json:"stale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -519,7 +521,7 @@ func (x *ListZoneChangesRequest) GetStale() bool {
 type ListZoneChangesResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Changes []*ZoneChange          `protobuf:"bytes,1,rep,name=changes,proto3" json:"changes,omitempty"`
-	// Where the next page starts; empty: this is the last page.
+	// The token for the next page, or empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -569,22 +571,22 @@ func (x *ListZoneChangesResponse) GetNextPageToken() string {
 	return ""
 }
 
-// ZoneChange is what newer zone data changed of a job's times that were known already.
+// ZoneChange describes how an update of the time zone data moved a job's already computed times.
 type ZoneChange struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The job's id.
 	JobId string `protobuf:"bytes,1,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
-	// Its tenant.
+	// The job's tenant.
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// The zone of its schedule.
+	// The time zone of the job's schedule.
 	Zone string `protobuf:"bytes,3,opt,name=zone,proto3" json:"zone,omitempty"`
-	// The versions of the zone data before and after.
+	// The versions of the time zone data before and after the update.
 	FromVersion string `protobuf:"bytes,4,opt,name=from_version,json=fromVersion,proto3" json:"from_version,omitempty"`
 	ToVersion   string `protobuf:"bytes,5,opt,name=to_version,json=toVersion,proto3" json:"to_version,omitempty"`
-	// When the job was changed over.
+	// When the job's times were recomputed.
 	ChangeTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=change_time,json=changeTime,proto3" json:"change_time,omitempty"`
-	// The first time that is not what it was, as it was and as it became. Unset: there was none, or is none any more. local goes
-	// by the zone data of the answering node.
+	// The first time that changed, before and after the update. Either is unset if there was, or now is, no such time.
+	// Their `local` fields use the responding node's time zone data.
 	OldNext       *FireTime `protobuf:"bytes,7,opt,name=old_next,json=oldNext,proto3" json:"old_next,omitempty"`
 	NewNext       *FireTime `protobuf:"bytes,8,opt,name=new_next,json=newNext,proto3" json:"new_next,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -30,44 +30,46 @@ type Tenant struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1 to 128 characters of [A-Za-z0-9._:@+{}-]. Required.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// 1 at creation, +1 with every change. Ignored in requests.
+	// The version, which starts at 1 and increases by 1 with every change. Ignored in requests.
 	Version uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	// Nothing of it fires or is handed to workers; what is due waits. Not answered any more once pause_until has passed.
+	// Whether it is paused: its jobs do not fire and its executions are not delivered to workers. It reads as false once
+	// pause_until has passed.
 	Paused bool `protobuf:"varint,3,opt,name=paused,proto3" json:"paused,omitempty"`
-	// Why, for people. At most 1,024 bytes.
+	// A human-readable reason for the pause. At most 1,024 bytes.
 	PauseReason string `protobuf:"bytes,4,opt,name=pause_reason,json=pauseReason,proto3" json:"pause_reason,omitempty"`
-	// How long ended executions are kept where the job does not say. Unset: the default.
+	// How long to keep finished executions of jobs that set no retention of their own. If unset, the default applies.
 	Retention *durationpb.Duration `protobuf:"bytes,5,opt,name=retention,proto3" json:"retention,omitempty"`
-	// Its deletion runs: creates are refused with failed_precondition. Ignored in requests.
+	// Whether the tenant is being deleted, during which creates fail with failed_precondition. Ignored in requests.
 	Deleting bool `protobuf:"varint,6,opt,name=deleting,proto3" json:"deleting,omitempty"`
-	// For people. Limits as for a job's.
+	// Descriptive labels, with the same limits as a job's labels.
 	Labels map[string]string `protobuf:"bytes,7,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// When it was created. Ignored in requests.
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
 	// When it last changed. Ignored in requests.
 	UpdateTime *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=update_time,json=updateTime,proto3" json:"update_time,omitempty"`
-	// Who paused it, for people. At most 256 bytes.
+	// Who paused it. At most 256 bytes.
 	PausedBy string `protobuf:"bytes,10,opt,name=paused_by,json=pausedBy,proto3" json:"paused_by,omitempty"`
-	// When it resumes by itself: later than now, at most 100 years ahead. Unset: when somebody resumes it.
+	// When to resume automatically: in the future, and at most 100 years ahead. Default: stay paused until resumed.
 	PauseUntil *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=pause_until,json=pauseUntil,proto3" json:"pause_until,omitempty"`
-	// What becomes of the occurrences of recurring jobs that fall due while it is paused: skip them all, run the latest of
-	// each job, run all. Unspecified: as each job's catch_up says. One-shots go by their catch_up, what is ready runs.
+	// The policy for occurrences of recurring jobs that fall due during the pause: skip all, run the latest of each job,
+	// or run all. Default: each job's catch_up. One-shot jobs always follow their catch_up, and ready executions always
+	// run.
 	ResumeRule CatchUp `protobuf:"varint,12,opt,name=resume_rule,json=resumeRule,proto3,enum=carillon.v1.CatchUp" json:"resume_rule,omitempty"`
-	// Its part of the turns in which ready executions of a queue and priority are handed out, among the tenants that wait there:
-	// 1 to 1,000; 0: 1.
+	// The tenant's fair-share weight, 1 to 1,000. Within a queue and priority, tenants with ready executions are served
+	// in proportion to their weights. Default: 1.
 	Weight uint32 `protobuf:"varint,13,opt,name=weight,proto3" json:"weight,omitempty"`
-	// How many of its executions may start in a time, in the whole cluster; retries count. Unset: any number.
+	// The rate limit on starting the tenant's attempts, including retries, cluster-wide. Default: no limit.
 	StartRate *Rate `protobuf:"bytes,30,opt,name=start_rate,json=startRate,proto3" json:"start_rate,omitempty"`
-	// Its quota, in the whole cluster: once it has as much of any of these, its new work is refused with resource_exhausted. What
-	// was accepted stays and goes on. 0: any number.
+	// The next three fields are the tenant's cluster-wide quota. Once it reaches any of them, its new work is rejected
+	// with resource_exhausted, while accepted work continues. 0 means no limit.
 	//
-	// Jobs that are to fire: one-shots before their time and recurring jobs, paused ones included.
+	// The maximum number of pending jobs: one-shot jobs that have not fired and recurring jobs, including paused ones.
 	MaxPendingJobs uint64 `protobuf:"varint,60,opt,name=max_pending_jobs,json=maxPendingJobs,proto3" json:"max_pending_jobs,omitempty"`
-	// Executions that wait for a worker, or for the end of a pause.
+	// The maximum number of executions that are waiting for a worker or for the end of a pause.
 	MaxReadyExecutions uint64 `protobuf:"varint,61,opt,name=max_ready_executions,json=maxReadyExecutions,proto3" json:"max_ready_executions,omitempty"`
-	// Bytes of its jobs, payloads, executions and history, as they are stored, before compression and replication.
+	// The maximum stored size of the tenant's jobs, payloads, executions and history, before compression and replication.
 	MaxStoredBytes uint64 `protobuf:"varint,62,opt,name=max_stored_bytes,json=maxStoredBytes,proto3" json:"max_stored_bytes,omitempty"`
-	// What it has, if it has a quota. Ignored in requests.
+	// The current usage. Set only if the tenant has a quota. Ignored in requests.
 	Usage         *TenantUsage `protobuf:"bytes,63,opt,name=usage,proto3" json:"usage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -229,16 +231,16 @@ func (x *Tenant) GetUsage() *TenantUsage {
 	return nil
 }
 
-// TenantUsage is what a tenant with a quota has, in the whole cluster. What other nodes lead is up to a second old.
+// TenantUsage is a tenant's cluster-wide quota usage. Figures for shards led by other nodes may be up to a second old.
 type TenantUsage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Jobs that are to fire.
+	// One-shot jobs that have not fired, and recurring jobs.
 	PendingJobs uint64 `protobuf:"varint,1,opt,name=pending_jobs,json=pendingJobs,proto3" json:"pending_jobs,omitempty"`
-	// Executions that wait for a worker, or for the end of a pause.
+	// Executions that are waiting for a worker or for the end of a pause.
 	ReadyExecutions uint64 `protobuf:"varint,2,opt,name=ready_executions,json=readyExecutions,proto3" json:"ready_executions,omitempty"`
-	// Bytes that it has stored.
+	// The stored size in bytes.
 	StoredBytes uint64 `protobuf:"varint,3,opt,name=stored_bytes,json=storedBytes,proto3" json:"stored_bytes,omitempty"`
-	// What it had before it got a quota is still being counted: the figures are too low.
+	// Whether usage from before the quota was set is still being counted, so that the figures are too low.
 	Counting      bool `protobuf:"varint,4,opt,name=counting,proto3" json:"counting,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -306,29 +308,29 @@ func (x *TenantUsage) GetCounting() bool {
 // is present here. labels replaces the whole map; to clear it, name it in update_mask.
 type TenantPatch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Pauses or resumes. A pause that names no reason, by whom, until when or rule has none.
+	// Pauses or resumes. A new pause inherits no reason, author, end time or resume policy from an earlier one.
 	Paused *bool `protobuf:"varint,1,opt,name=paused,proto3,oneof" json:"paused,omitempty"`
-	// Why, for people.
+	// A human-readable reason for the pause.
 	PauseReason *string `protobuf:"bytes,2,opt,name=pause_reason,json=pauseReason,proto3,oneof" json:"pause_reason,omitempty"`
-	// New retention; named in update_mask but unset: the default.
+	// The new retention period. To restore the default, name it in update_mask and leave it unset.
 	Retention *durationpb.Duration `protobuf:"bytes,3,opt,name=retention,proto3" json:"retention,omitempty"`
-	// New labels, all of them.
+	// The new labels, which replace all existing ones.
 	Labels map[string]string `protobuf:"bytes,5,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Who pauses it, for people.
+	// Who is pausing it.
 	PausedBy *string `protobuf:"bytes,6,opt,name=paused_by,json=pausedBy,proto3,oneof" json:"paused_by,omitempty"`
-	// When it resumes by itself.
+	// When to resume automatically.
 	PauseUntil *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=pause_until,json=pauseUntil,proto3" json:"pause_until,omitempty"`
-	// What becomes of what fell due meanwhile; with a resume, in place of the rule that the pause named.
+	// The policy for occurrences that fall due during the pause. When resuming, it overrides the policy set by the pause.
 	ResumeRule *CatchUp `protobuf:"varint,8,opt,name=resume_rule,json=resumeRule,proto3,enum=carillon.v1.CatchUp,oneof" json:"resume_rule,omitempty"`
-	// Its part of the turns; 0: 1.
+	// The new fair-share weight, or 0 for the default of 1.
 	Weight *uint32 `protobuf:"varint,9,opt,name=weight,proto3,oneof" json:"weight,omitempty"`
-	// How many may start in a time; named in update_mask but unset: any number.
+	// The new rate limit. To remove it, name it in update_mask and leave it unset.
 	StartRate *Rate `protobuf:"bytes,30,opt,name=start_rate,json=startRate,proto3" json:"start_rate,omitempty"`
-	// Jobs that are to fire; 0: any number.
+	// The new quota of pending jobs, or 0 for no limit.
 	MaxPendingJobs *uint64 `protobuf:"varint,60,opt,name=max_pending_jobs,json=maxPendingJobs,proto3,oneof" json:"max_pending_jobs,omitempty"`
-	// Executions that wait; 0: any number.
+	// The new quota of ready executions, or 0 for no limit.
 	MaxReadyExecutions *uint64 `protobuf:"varint,61,opt,name=max_ready_executions,json=maxReadyExecutions,proto3,oneof" json:"max_ready_executions,omitempty"`
-	// Bytes stored; 0: any number.
+	// The new quota of stored bytes, or 0 for no limit.
 	MaxStoredBytes *uint64 `protobuf:"varint,62,opt,name=max_stored_bytes,json=maxStoredBytes,proto3,oneof" json:"max_stored_bytes,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -451,7 +453,7 @@ func (x *TenantPatch) GetMaxStoredBytes() uint64 {
 // CreateTenantRequest is a tenant to create.
 type CreateTenantRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its settings. Required.
+	// The settings. Required.
 	Tenant        *Tenant `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -499,7 +501,7 @@ type CreateTenantResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant.
 	Tenant *Tenant `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Shards that have not applied the change yet; normally empty. They will: it stands in the control plane.
+	// Shards that have not applied the change yet, normally none. The change is stored and they will apply it later.
 	PendingShards []uint32 `protobuf:"varint,2,rep,packed,name=pending_shards,json=pendingShards,proto3" json:"pending_shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -554,7 +556,7 @@ type GetTenantRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant's name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Answer from the nearest replica, which may lag behind or be cut off. Default: a current read.
+	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
 	Stale         bool `protobuf:"varint,2,opt,name=stale,proto3" json:"stale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -650,14 +652,15 @@ func (x *GetTenantResponse) GetTenant() *Tenant {
 	return nil
 }
 
-// ListTenantsRequest asks for one page.
+// ListTenantsRequest requests one page of tenants.
 type ListTenantsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most 1,000. 0: 100.
+	// The maximum number of items to return, up to 1,000. Default: 100.
 	PageSize int32 `protobuf:"varint,1,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// next_page_token of the page before; empty: the first page. Other fields must not change between pages.
+	// The next_page_token of the previous page, or empty for the first page. The other fields must not change between
+	// pages.
 	PageToken string `protobuf:"bytes,2,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// Answer from the nearest replica, which may lag behind or be cut off. Default: a current read.
+	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
 	Stale         bool `protobuf:"varint,3,opt,name=stale,proto3" json:"stale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -717,9 +720,9 @@ func (x *ListTenantsRequest) GetStale() bool {
 // ListTenantsResponse is one page of tenants.
 type ListTenantsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most page_size.
+	// One page of at most page_size items.
 	Tenants []*Tenant `protobuf:"bytes,1,rep,name=tenants,proto3" json:"tenants,omitempty"`
-	// Where the next page starts; empty: this is the last page. A page may be short, or empty, and still carry it.
+	// The token for the next page, or empty on the last page. A page may be short or even empty without being the last.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -779,7 +782,8 @@ type UpdateTenantRequest struct {
 	// Fields of TenantPatch to change, top-level names only. Empty: those present in tenant. A named field that is not present is
 	// reset to its default.
 	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,3,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
-	// Fails with aborted and VersionConflict unless this is the current version. 0: any.
+	// For optimistic concurrency: the call fails with aborted and a VersionConflict unless this is the current version. 0
+	// skips the check.
 	ExpectedVersion uint64 `protobuf:"varint,4,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -848,7 +852,7 @@ type UpdateTenantResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant.
 	Tenant *Tenant `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Shards that have not applied the change yet; normally empty. They will: it stands in the control plane.
+	// Shards that have not applied the change yet, normally none. The change is stored and they will apply it later.
 	PendingShards []uint32 `protobuf:"varint,2,rep,packed,name=pending_shards,json=pendingShards,proto3" json:"pending_shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -903,7 +907,8 @@ type DeleteTenantRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant's name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Fails with aborted and VersionConflict unless this is the current version. 0: any.
+	// For optimistic concurrency: the call fails with aborted and a VersionConflict unless this is the current version. 0
+	// skips the check.
 	ExpectedVersion uint64 `protobuf:"varint,2,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -953,10 +958,10 @@ func (x *DeleteTenantRequest) GetExpectedVersion() uint64 {
 	return 0
 }
 
-// DeleteTenantResponse says how far the task is.
+// DeleteTenantResponse reports the progress of the deletion.
 type DeleteTenantResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// With counts. The call waits for the end for as long as is reasonable; if finished is false, repeat it.
+	// The progress. The call waits up to 20 s for the task to end. If finished is false, repeat the request.
 	Task          *Task `protobuf:"bytes,1,opt,name=task,proto3" json:"task,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

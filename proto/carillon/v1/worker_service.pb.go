@@ -24,17 +24,17 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// HeartbeatStatus is what a worker is to do.
+// HeartbeatStatus tells a worker whether to continue.
 type HeartbeatStatus int32
 
 const (
 	// The item has an error instead.
 	HeartbeatStatus_HEARTBEAT_STATUS_UNSPECIFIED HeartbeatStatus = 0
-	// Go on; the lease ends at deadline.
+	// Continue. The lease expires at deadline.
 	HeartbeatStatus_HEARTBEAT_STATUS_OK HeartbeatStatus = 1
-	// Stop and complete (any outcome); the lease ends at deadline.
+	// The execution was cancelled. Stop and complete it with any outcome. The lease expires at deadline.
 	HeartbeatStatus_HEARTBEAT_STATUS_CANCEL_REQUESTED HeartbeatStatus = 2
-	// Stop: the lease is no longer yours, and completing is no use.
+	// The lease is lost. Stop; a completion would be rejected.
 	HeartbeatStatus_HEARTBEAT_STATUS_LOST HeartbeatStatus = 3
 )
 
@@ -81,28 +81,28 @@ func (HeartbeatStatus) EnumDescriptor() ([]byte, []int) {
 	return file_carillon_v1_worker_service_proto_rawDescGZIP(), []int{0}
 }
 
-// ClaimRequest says what a worker can take.
+// ClaimRequest describes the work that a worker wants.
 type ClaimRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of the worker, shown in history. 1 to 128 characters of [A-Za-z0-9._:@+{}-]. Required.
 	Worker string `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
-	// Identity of this claim, at most 128 bytes; a new one for each claim, the same for its retries. Empty: made by the
-	// server, and leases of a lost answer stay unused until they end.
+	// The idempotency key of the claim, at most 128 bytes. Use a new one for each claim and the same one for its retries.
+	// If it is empty, the server generates one, and the leases in a lost response stay unused until they expire.
 	ClaimId string `protobuf:"bytes,2,opt,name=claim_id,json=claimId,proto3" json:"claim_id,omitempty"`
-	// Queues to take from, 1 to 64. One that is named twice counts once.
+	// The queues to claim from, 1 to 64. Duplicates are ignored.
 	Queues []string `protobuf:"bytes,3,rep,name=queues,proto3" json:"queues,omitempty"`
-	// Leases wanted at most, 1 to 1,000. 0: 1.
+	// The maximum number of leases to return, 1 to 1,000. Default: 1.
 	MaxExecutions uint32 `protobuf:"varint,4,opt,name=max_executions,json=maxExecutions,proto3" json:"max_executions,omitempty"`
-	// Length of the leases, 1 s to 24 h. Unset: each job's own.
+	// The lease duration, 1 s to 24 h. Default: each job's own.
 	Lease *durationpb.Duration `protobuf:"bytes,5,opt,name=lease,proto3" json:"lease,omitempty"`
-	// How long to wait if nothing is ready, at most 60 s. Unset: not at all.
+	// How long to wait if nothing is ready, at most 60 s. Default: return immediately.
 	Wait *durationpb.Duration `protobuf:"bytes,6,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Weights of queues, by name, 1 to 1,000: with 3 and 1 three of four executions are of the first while both have some ready. A
-	// queue that has none here has 1. Each must be among the queues.
+	// The weights of the queues by name, 1 to 1,000. For example, with weights 3 and 1, three of every four executions
+	// come from the first queue while both have work. The default weight is 1. Every key must be listed in queues.
 	Weights map[string]uint32 `protobuf:"bytes,7,rep,name=weights,proto3" json:"weights,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	// This claim_id has never been sent before, which spares a node of a cluster asking the others for its leases. Unset it for
-	// retries: at another node they could get new leases otherwise. To leave it unset is always right, but
-	// such a claim waits for a shard that has no leader, for some seconds.
+	// Set this if claim_id has never been sent before, so that the node can skip asking the others for the claim's
+	// existing leases. Clear it on retries, or a retry at another node could get new leases. Leaving it unset is always
+	// correct, but the claim may then wait a few seconds for a shard that has no leader.
 	FirstTry bool `protobuf:"varint,8,opt,name=first_try,json=firstTry,proto3" json:"first_try,omitempty"`
 	// Limit on the total size of the leases in the binary encoding, at most 32 MiB. 0: 3 MiB, which fits the 4 MiB that gRPC
 	// clients accept by default. The first lease is delivered even if it is larger. Executions that do not fit stay in their
@@ -210,10 +210,11 @@ type ClaimResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// At most max_executions, and within max_bytes unless there is only one.
 	Leases []*Lease `protobuf:"bytes,1,rep,name=leases,proto3" json:"leases,omitempty"`
-	// The claim's identity, given or made.
+	// The claim's id, whether given or generated.
 	ClaimId string `protobuf:"bytes,2,opt,name=claim_id,json=claimId,proto3" json:"claim_id,omitempty"`
-	// While the claim waited an execution that this worker holds was cancelled: a heartbeat now says which. There are no leases
-	// then. A hint, which may be lost: heartbeats in time say the same.
+	// Set if one of this worker's executions was cancelled while the claim was waiting. The response then has no leases;
+	// send a heartbeat now to learn which execution it was. This is only a hint and may be lost, in which case the next
+	// regular heartbeat reports the cancellation.
 	HeartbeatNow  bool `protobuf:"varint,3,opt,name=heartbeat_now,json=heartbeatNow,proto3" json:"heartbeat_now,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -275,44 +276,46 @@ type Lease struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Id of the execution.
 	ExecutionId string `protobuf:"bytes,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
-	// Opaque; goes with every heartbeat and completion. Secret to the holder.
+	// An opaque token to send with every heartbeat and completion. Do not share it.
 	LeaseToken string `protobuf:"bytes,2,opt,name=lease_token,json=leaseToken,proto3" json:"lease_token,omitempty"`
-	// Only grows from lease to lease of an execution: hand it to your own store to refuse writes of stale holders.
+	// The fencing token, which increases with each lease of an execution. Pass it to your own data store to reject writes
+	// from a worker whose lease has expired.
 	FencingNumber uint64 `protobuf:"varint,3,opt,name=fencing_number,json=fencingNumber,proto3" json:"fencing_number,omitempty"`
 	// Job the execution belongs to.
 	JobId string `protobuf:"bytes,4,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
 	// Tenant of the job.
 	Tenant string `protobuf:"bytes,5,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Queue it was taken from.
+	// The queue that the execution was claimed from.
 	Queue string `protobuf:"bytes,6,opt,name=queue,proto3" json:"queue,omitempty"`
 	// Number of this attempt, from 1.
 	Attempt uint32 `protobuf:"varint,7,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// Attempts in all that its retry policy allows, counted from the last requeue.
+	// The maximum number of attempts under the retry policy, counted from the most recent requeue.
 	MaxAttempts uint32 `protobuf:"varint,8,opt,name=max_attempts,json=maxAttempts,proto3" json:"max_attempts,omitempty"`
-	// The instant the execution stands for.
+	// The time for which the execution was scheduled, or at which it was triggered.
 	NominalTime *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=nominal_time,json=nominalTime,proto3" json:"nominal_time,omitempty"`
-	// When the lease ends unless extended, by the server's clock.
+	// When the lease expires unless it is extended, by the server's clock.
 	Deadline *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=deadline,proto3" json:"deadline,omitempty"`
-	// Length it was granted with: count this from receipt if your clock may differ.
+	// The lease duration. If your clock may differ from the server's, count this from receipt instead of using deadline.
 	LeaseLength *durationpb.Duration `protobuf:"bytes,11,opt,name=lease_length,json=leaseLength,proto3" json:"lease_length,omitempty"`
 	// The job's payload, unchanged.
 	Payload []byte `protobuf:"bytes,12,opt,name=payload,proto3" json:"payload,omitempty"`
 	// Media type of payload.
 	ContentType string `protobuf:"bytes,13,opt,name=content_type,json=contentType,proto3" json:"content_type,omitempty"`
-	// Where the payload is, if it is not here.
+	// The reference to an externally stored payload, if the job has one.
 	PayloadRef string `protobuf:"bytes,14,opt,name=payload_ref,json=payloadRef,proto3" json:"payload_ref,omitempty"`
 	// The job's headers.
 	Headers map[string]string `protobuf:"bytes,15,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// 0 to 9: 9 is the most urgent.
+	// The priority, from 0 (lowest) to 9 (highest).
 	Priority uint32 `protobuf:"varint,16,opt,name=priority,proto3" json:"priority,omitempty"`
-	// Where the execution comes from.
+	// What created the execution.
 	Kind ExecutionKind `protobuf:"varint,17,opt,name=kind,proto3,enum=carillon.v1.ExecutionKind" json:"kind,omitempty"`
-	// Version of the job the execution was accepted with.
+	// The version of the job when the execution was created.
 	JobVersion uint64 `protobuf:"varint,18,opt,name=job_version,json=jobVersion,proto3" json:"job_version,omitempty"`
-	// What the previous attempt reported last.
+	// The progress data last reported by the previous attempt, for resuming from a checkpoint.
 	Progress []byte `protobuf:"bytes,19,opt,name=progress,proto3" json:"progress,omitempty"`
-	// The delay that the job's retry policy applies if this attempt fails, jitter included. Compare a delay of your own with it
-	// before you report one as Failed.retry_after, which replaces it. Unset: none, or the server is too old to say.
+	// The delay that the job's retry policy applies if this attempt fails, including jitter. Failed.retry_after replaces
+	// it, so compare the two before reporting a delay of your own. Unset if there is no delay or the server is too old to
+	// report it.
 	Backoff       *durationpb.Duration `protobuf:"bytes,20,opt,name=backoff,proto3" json:"backoff,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -550,10 +553,11 @@ type HeartbeatItem struct {
 	ExecutionId string `protobuf:"bytes,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
 	// The token of the lease, unchanged. Required.
 	LeaseToken string `protobuf:"bytes,2,opt,name=lease_token,json=leaseToken,proto3" json:"lease_token,omitempty"`
-	// The lease ends this long from now, if that is later than its present end: deadlines only grow. 1 s to 24 h. Unset:
-	// the length it was granted with.
+	// Extend the lease to this long from now, 1 s to 24 h. A heartbeat never shortens a lease. Default: the duration with
+	// which it was granted.
 	Extend *durationpb.Duration `protobuf:"bytes,3,opt,name=extend,proto3" json:"extend,omitempty"`
-	// Kept, and given to the next attempt. At most 16 KiB. Unset: the last one stays.
+	// Progress data or a checkpoint, which is stored and passed to the next attempt. At most 16 KiB. If unset, the
+	// previous value is kept.
 	Progress      []byte `protobuf:"bytes,4,opt,name=progress,proto3,oneof" json:"progress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -620,7 +624,7 @@ func (x *HeartbeatItem) GetProgress() []byte {
 // HeartbeatResponse has one result per item, in the order of the request.
 type HeartbeatResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As many as there were items.
+	// One result per item.
 	Results       []*HeartbeatResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -663,16 +667,16 @@ func (x *HeartbeatResponse) GetResults() []*HeartbeatResult {
 	return nil
 }
 
-// HeartbeatResult is the answer to one item.
+// HeartbeatResult is the result of one heartbeat.
 type HeartbeatResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Id of the execution.
 	ExecutionId string `protobuf:"bytes,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
-	// What to do.
+	// Whether to continue.
 	Status HeartbeatStatus `protobuf:"varint,2,opt,name=status,proto3,enum=carillon.v1.HeartbeatStatus" json:"status,omitempty"`
-	// When the lease ends; unset if LOST or in error.
+	// When the lease expires. Unset if the status is LOST or there is an error.
 	Deadline *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=deadline,proto3" json:"deadline,omitempty"`
-	// Set if the item was malformed or could not be applied now; the lease is as it was.
+	// Set if the item was malformed or could not be applied right now. The lease is unchanged.
 	Error         *ItemError `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -743,10 +747,11 @@ type HeartbeatExecutionRequest struct {
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// The token of the lease, unchanged. Required.
 	LeaseToken string `protobuf:"bytes,2,opt,name=lease_token,json=leaseToken,proto3" json:"lease_token,omitempty"`
-	// The lease ends this long from now, if that is later than its present end: deadlines only grow. 1 s to 24 h. Unset:
-	// the length it was granted with.
+	// Extend the lease to this long from now, 1 s to 24 h. A heartbeat never shortens a lease. Default: the duration with
+	// which it was granted.
 	Extend *durationpb.Duration `protobuf:"bytes,3,opt,name=extend,proto3" json:"extend,omitempty"`
-	// Kept, and given to the next attempt. At most 16 KiB. Unset: the last one stays.
+	// Progress data or a checkpoint, which is stored and passed to the next attempt. At most 16 KiB. If unset, the
+	// previous value is kept.
 	Progress []byte `protobuf:"bytes,4,opt,name=progress,proto3,oneof" json:"progress,omitempty"`
 	// Name of the worker, as in its claims.
 	Worker        string `protobuf:"bytes,5,opt,name=worker,proto3" json:"worker,omitempty"`
@@ -819,12 +824,12 @@ func (x *HeartbeatExecutionRequest) GetWorker() string {
 	return ""
 }
 
-// HeartbeatExecutionResponse is the answer to a heartbeat that was accepted.
+// HeartbeatExecutionResponse is the result of an accepted heartbeat.
 type HeartbeatExecutionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// OK or CANCEL_REQUESTED.
 	Status HeartbeatStatus `protobuf:"varint,1,opt,name=status,proto3,enum=carillon.v1.HeartbeatStatus" json:"status,omitempty"`
-	// When the lease ends.
+	// When the lease expires.
 	Deadline      *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=deadline,proto3" json:"deadline,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -874,10 +879,10 @@ func (x *HeartbeatExecutionResponse) GetDeadline() *timestamppb.Timestamp {
 	return nil
 }
 
-// Succeeded ends the execution.
+// Succeeded ends the execution successfully.
 type Succeeded struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Opaque, kept for its retention. At most 256 KiB.
+	// An opaque result, kept for the execution's retention period. At most 256 KiB.
 	Result        []byte `protobuf:"bytes,1,opt,name=result,proto3" json:"result,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -920,14 +925,14 @@ func (x *Succeeded) GetResult() []byte {
 	return nil
 }
 
-// Failed ends the attempt; the retry policy decides on the next, or the execution becomes a dead letter.
+// Failed ends the attempt with an error. The execution is retried under its retry policy, or becomes a dead letter.
 type Failed struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What went wrong, for people. Cut at 4,096 bytes.
+	// A human-readable error message. It is truncated to 4,096 bytes.
 	Error string `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
-	// No further attempt: a dead letter at once.
+	// Do not retry: make the execution a dead letter immediately.
 	NonRetryable bool `protobuf:"varint,2,opt,name=non_retryable,json=nonRetryable,proto3" json:"non_retryable,omitempty"`
-	// The next attempt comes after this long, instead of the retry policy's delay. At most 7 days. Unset: by the policy.
+	// The delay before the next attempt, at most 7 days. Default: the retry policy's backoff.
 	RetryAfter    *durationpb.Duration `protobuf:"bytes,3,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -984,12 +989,14 @@ func (x *Failed) GetRetryAfter() *durationpb.Duration {
 	return nil
 }
 
-// Snoozed ends the attempt; the next comes at an instant or after a delay: exactly one of them. Never makes a dead letter.
+// Snoozed ends the attempt and postpones the next one. Exactly one of until and delay must be set. Snoozing never makes
+// the execution a dead letter.
 type Snoozed struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// After 1970 and at most 100 years ahead; in the past: at once.
+	// When to run the next attempt: after 1970 and at most 100 years ahead. A time in the past means immediately.
 	Until *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=until,proto3" json:"until,omitempty"`
-	// Counted by the server's clock from when it accepts the completion; a retry does not move that. 0 to 100 years.
+	// The delay before the next attempt, 0 to 100 years. It counts from when the server first accepts the completion, so
+	// retrying the request does not extend it.
 	Delay         *durationpb.Duration `protobuf:"bytes,2,opt,name=delay,proto3" json:"delay,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1039,7 +1046,7 @@ func (x *Snoozed) GetDelay() *durationpb.Duration {
 	return nil
 }
 
-// Released gives the execution back at once: it is ready again and the attempt is not counted.
+// Released returns the execution to its queue, where it is ready again immediately. The attempt is not counted.
 type Released struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1253,12 +1260,12 @@ type CompleteItem_Failed struct {
 }
 
 type CompleteItem_Snoozed struct {
-	// Not now: another attempt later.
+	// The work is postponed to a later attempt.
 	Snoozed *Snoozed `protobuf:"bytes,5,opt,name=snoozed,proto3,oneof"`
 }
 
 type CompleteItem_Released struct {
-	// Given back, not counted.
+	// The execution is returned to its queue without using an attempt.
 	Released *Released `protobuf:"bytes,6,opt,name=released,proto3,oneof"`
 }
 
@@ -1273,7 +1280,7 @@ func (*CompleteItem_Released) isCompleteItem_Outcome() {}
 // CompleteResponse has one result per item, in the order of the request.
 type CompleteResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As many as there were items.
+	// One result per item.
 	Results       []*CompleteResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1316,7 +1323,7 @@ func (x *CompleteResponse) GetResults() []*CompleteResult {
 	return nil
 }
 
-// CompleteResult is the answer to one item.
+// CompleteResult is the result of one completion.
 type CompleteResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Id of the execution.
@@ -1399,13 +1406,13 @@ type isCompleteResult_Result interface {
 }
 
 type CompleteResult_State struct {
-	// Accepted: the state that the execution took.
+	// The completion was accepted, and the execution moved to this state.
 	State ExecutionState `protobuf:"varint,2,opt,name=state,proto3,enum=carillon.v1.ExecutionState,oneof"`
 }
 
 type CompleteResult_Error struct {
-	// Not accepted: failed_precondition for a stale token, already_exists if the attempt was completed with another
-	// outcome.
+	// The completion was rejected: with failed_precondition for a stale token, or with already_exists if the attempt
+	// was completed with a different outcome.
 	Error *ItemError `protobuf:"bytes,3,opt,name=error,proto3,oneof"`
 }
 
@@ -1544,12 +1551,12 @@ type CompleteExecutionRequest_Failed struct {
 }
 
 type CompleteExecutionRequest_Snoozed struct {
-	// Not now: another attempt later.
+	// The work is postponed to a later attempt.
 	Snoozed *Snoozed `protobuf:"bytes,5,opt,name=snoozed,proto3,oneof"`
 }
 
 type CompleteExecutionRequest_Released struct {
-	// Given back, not counted.
+	// The execution is returned to its queue without using an attempt.
 	Released *Released `protobuf:"bytes,6,opt,name=released,proto3,oneof"`
 }
 
@@ -1561,10 +1568,10 @@ func (*CompleteExecutionRequest_Snoozed) isCompleteExecutionRequest_Outcome() {}
 
 func (*CompleteExecutionRequest_Released) isCompleteExecutionRequest_Outcome() {}
 
-// CompleteExecutionResponse is the answer to a completion that was accepted.
+// CompleteExecutionResponse is the result of an accepted completion.
 type CompleteExecutionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The state that the execution took.
+	// The state that the execution moved to.
 	State         ExecutionState `protobuf:"varint,1,opt,name=state,proto3,enum=carillon.v1.ExecutionState" json:"state,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -63,43 +63,54 @@ const (
 
 // ClusterServiceClient is a client for the carillon.v1.ClusterService service.
 type ClusterServiceClient interface {
-	// GetCluster reads nodes, shards, leaders, epochs, backlog and alarms as the answering node knows them. Fails with
-	// unavailable only if that node knows nothing yet.
+	// GetCluster returns the nodes, shards, leaders, backlog and alarms as the responding node sees them. It fails with
+	// unavailable only if that node has no information about the cluster yet.
 	GetCluster(context.Context, *connect.Request[v1.GetClusterRequest]) (*connect.Response[v1.GetClusterResponse], error)
-	// TransferLeader moves leaderships to another node and returns when they are there, or says of each why not. A leadership
-	// that is there already is no error. Fails with invalid_argument, or not_found if there is no such node or shard, or
-	// failed_precondition on a node that is the whole cluster.
+	// TransferLeader moves the leadership of shards to another node. It waits for the transfers and reports the result of
+	// each. A shard that the target already leads is not an error.
+	//
+	// It fails with invalid_argument, with not_found for an unknown node or shard, or with failed_precondition on a
+	// single-node cluster.
 	TransferLeader(context.Context, *connect.Request[v1.TransferLeaderRequest]) (*connect.Response[v1.TransferLeaderResponse], error)
-	// DrainNode makes a node one that gets no replicas and no leaderships any more, and moves those it has to others as far as
-	// there are others. It returns how far that is: call it again until done is set. Fails with not_found, or
-	// failed_precondition if there is no other node that could take anything.
+	// DrainNode stops assigning replicas and leaderships to a node, and moves the ones it has to other nodes where
+	// possible. It returns the progress; call it again until done is set.
+	//
+	// It fails with not_found, or with failed_precondition if no other node could take over.
 	DrainNode(context.Context, *connect.Request[v1.DrainNodeRequest]) (*connect.Response[v1.DrainNodeResponse], error)
-	// UndrainNode ends a drain: the node gets replicas and leaderships again. Fails with not_found, or failed_precondition if
-	// the node's store was declared gone.
+	// UndrainNode cancels a drain, so that the node receives replicas and leaderships again. It fails with not_found, or
+	// with failed_precondition if the node's store was declared gone.
 	UndrainNode(context.Context, *connect.Request[v1.UndrainNodeRequest]) (*connect.Response[v1.UndrainNodeResponse], error)
-	// RemoveNode takes a node out of the cluster for good: its store is declared gone, its vote in the control plane ends, its
-	// replicas are made on other nodes where there is room. It returns how far that is: call it again until done is set. Fails
-	// with not_found, or failed_precondition for a node that lives and is not drained, for the node that is called, and where
-	// a shard or the control plane would be left without a majority.
+	// RemoveNode permanently removes a node from the cluster. Its store is declared gone, it loses its vote in the
+	// control plane, and its replicas are rebuilt on other nodes that can take them. It returns the progress; call it
+	// again until done is set.
+	//
+	// It fails with not_found. It fails with failed_precondition if the node is running and not drained, if it is the
+	// node serving this call, or if a shard or the control plane would lose its quorum.
 	RemoveNode(context.Context, *connect.Request[v1.RemoveNodeRequest]) (*connect.Response[v1.RemoveNodeResponse], error)
-	// ReplaceStore declares a node's store lost for good, at once instead of after five minutes of silence, so that its replicas
-	// are made on other nodes where there is room. The store may not come back; its node may, with an empty data directory. It
-	// returns how far that is: call it again until done is set. Fails with not_found, or failed_precondition for a store that
-	// lives, and where a shard would be left without a majority.
+	// ReplaceStore declares a node's store permanently lost, so that its replicas are rebuilt on other nodes now instead
+	// of after it has been unreachable for five minutes. The store can never rejoin, but the node can, with an empty data
+	// directory. It returns the progress; call it again until done is set.
+	//
+	// It fails with not_found, or with failed_precondition if the store is still running or a shard would lose its
+	// quorum.
 	ReplaceStore(context.Context, *connect.Request[v1.ReplaceStoreRequest]) (*connect.Response[v1.ReplaceStoreResponse], error)
-	// VerifyCluster has every replica of each shard look at its rows as one and the same entry of the shard's log leaves them,
-	// compares what they found, and checks what must hold of the state. It changes nothing, and what is wrong is an answer, not
-	// an error. A shard with millions of rows takes minutes: ask for a few at a time. Fails with not_found if there is no such
-	// shard.
+	// VerifyCluster checks the consistency of the stored data. All replicas of a shard hash their rows at the same log
+	// index and check the state's invariants, and the results are compared. It changes nothing, and reports problems in
+	// the response rather than as an error. A shard with millions of rows takes minutes, so verify a few shards per call.
+	//
+	// It fails with not_found for an unknown shard.
 	VerifyCluster(context.Context, *connect.Request[v1.VerifyClusterRequest]) (*connect.Response[v1.VerifyClusterResponse], error)
-	// GetClock says what time it is for jobs, which is what the answering node stamps its entries with.
+	// GetClock returns the time by which the responding node schedules jobs and timestamps log entries.
 	GetClock(context.Context, *connect.Request[v1.GetClockRequest]) (*connect.Response[v1.GetClockResponse], error)
-	// AdvanceClock moves a virtual clock ahead, from one due instant to the next, and returns when everything that is due up to
-	// its goal has become ready or has ended, in order of nominal time, each under the stamp at which it was due. It waits for
-	// no worker: a lease that ends meanwhile is lost. One call takes at most 20 s, or until shortly before its deadline: call
-	// it again, with the answer's goal, until done is set. A retry is safe with to, and not with by. Fails with
-	// invalid_argument, or failed_precondition on a server that was not started with a virtual clock, and for a goal that the
-	// clock has passed.
+	// AdvanceClock moves a virtual clock forward, for tests. The clock stops at each due time on the way, so occurrences
+	// fire in order and with the timestamps they would have had. The call returns when everything due by the goal has
+	// become ready or has ended. It does not wait for workers, so a lease that expires on the way is lost.
+	//
+	// One call runs for at most 20 s, or until shortly before its deadline. Call it again with the response's goal until
+	// done is set. A request with `to` is safe to retry; one with `by` is not.
+	//
+	// It fails with invalid_argument, or with failed_precondition if the server has no virtual clock or the goal is in
+	// the past.
 	AdvanceClock(context.Context, *connect.Request[v1.AdvanceClockRequest]) (*connect.Response[v1.AdvanceClockResponse], error)
 }
 
@@ -231,43 +242,54 @@ func (c *clusterServiceClient) AdvanceClock(ctx context.Context, req *connect.Re
 
 // ClusterServiceHandler is an implementation of the carillon.v1.ClusterService service.
 type ClusterServiceHandler interface {
-	// GetCluster reads nodes, shards, leaders, epochs, backlog and alarms as the answering node knows them. Fails with
-	// unavailable only if that node knows nothing yet.
+	// GetCluster returns the nodes, shards, leaders, backlog and alarms as the responding node sees them. It fails with
+	// unavailable only if that node has no information about the cluster yet.
 	GetCluster(context.Context, *connect.Request[v1.GetClusterRequest]) (*connect.Response[v1.GetClusterResponse], error)
-	// TransferLeader moves leaderships to another node and returns when they are there, or says of each why not. A leadership
-	// that is there already is no error. Fails with invalid_argument, or not_found if there is no such node or shard, or
-	// failed_precondition on a node that is the whole cluster.
+	// TransferLeader moves the leadership of shards to another node. It waits for the transfers and reports the result of
+	// each. A shard that the target already leads is not an error.
+	//
+	// It fails with invalid_argument, with not_found for an unknown node or shard, or with failed_precondition on a
+	// single-node cluster.
 	TransferLeader(context.Context, *connect.Request[v1.TransferLeaderRequest]) (*connect.Response[v1.TransferLeaderResponse], error)
-	// DrainNode makes a node one that gets no replicas and no leaderships any more, and moves those it has to others as far as
-	// there are others. It returns how far that is: call it again until done is set. Fails with not_found, or
-	// failed_precondition if there is no other node that could take anything.
+	// DrainNode stops assigning replicas and leaderships to a node, and moves the ones it has to other nodes where
+	// possible. It returns the progress; call it again until done is set.
+	//
+	// It fails with not_found, or with failed_precondition if no other node could take over.
 	DrainNode(context.Context, *connect.Request[v1.DrainNodeRequest]) (*connect.Response[v1.DrainNodeResponse], error)
-	// UndrainNode ends a drain: the node gets replicas and leaderships again. Fails with not_found, or failed_precondition if
-	// the node's store was declared gone.
+	// UndrainNode cancels a drain, so that the node receives replicas and leaderships again. It fails with not_found, or
+	// with failed_precondition if the node's store was declared gone.
 	UndrainNode(context.Context, *connect.Request[v1.UndrainNodeRequest]) (*connect.Response[v1.UndrainNodeResponse], error)
-	// RemoveNode takes a node out of the cluster for good: its store is declared gone, its vote in the control plane ends, its
-	// replicas are made on other nodes where there is room. It returns how far that is: call it again until done is set. Fails
-	// with not_found, or failed_precondition for a node that lives and is not drained, for the node that is called, and where
-	// a shard or the control plane would be left without a majority.
+	// RemoveNode permanently removes a node from the cluster. Its store is declared gone, it loses its vote in the
+	// control plane, and its replicas are rebuilt on other nodes that can take them. It returns the progress; call it
+	// again until done is set.
+	//
+	// It fails with not_found. It fails with failed_precondition if the node is running and not drained, if it is the
+	// node serving this call, or if a shard or the control plane would lose its quorum.
 	RemoveNode(context.Context, *connect.Request[v1.RemoveNodeRequest]) (*connect.Response[v1.RemoveNodeResponse], error)
-	// ReplaceStore declares a node's store lost for good, at once instead of after five minutes of silence, so that its replicas
-	// are made on other nodes where there is room. The store may not come back; its node may, with an empty data directory. It
-	// returns how far that is: call it again until done is set. Fails with not_found, or failed_precondition for a store that
-	// lives, and where a shard would be left without a majority.
+	// ReplaceStore declares a node's store permanently lost, so that its replicas are rebuilt on other nodes now instead
+	// of after it has been unreachable for five minutes. The store can never rejoin, but the node can, with an empty data
+	// directory. It returns the progress; call it again until done is set.
+	//
+	// It fails with not_found, or with failed_precondition if the store is still running or a shard would lose its
+	// quorum.
 	ReplaceStore(context.Context, *connect.Request[v1.ReplaceStoreRequest]) (*connect.Response[v1.ReplaceStoreResponse], error)
-	// VerifyCluster has every replica of each shard look at its rows as one and the same entry of the shard's log leaves them,
-	// compares what they found, and checks what must hold of the state. It changes nothing, and what is wrong is an answer, not
-	// an error. A shard with millions of rows takes minutes: ask for a few at a time. Fails with not_found if there is no such
-	// shard.
+	// VerifyCluster checks the consistency of the stored data. All replicas of a shard hash their rows at the same log
+	// index and check the state's invariants, and the results are compared. It changes nothing, and reports problems in
+	// the response rather than as an error. A shard with millions of rows takes minutes, so verify a few shards per call.
+	//
+	// It fails with not_found for an unknown shard.
 	VerifyCluster(context.Context, *connect.Request[v1.VerifyClusterRequest]) (*connect.Response[v1.VerifyClusterResponse], error)
-	// GetClock says what time it is for jobs, which is what the answering node stamps its entries with.
+	// GetClock returns the time by which the responding node schedules jobs and timestamps log entries.
 	GetClock(context.Context, *connect.Request[v1.GetClockRequest]) (*connect.Response[v1.GetClockResponse], error)
-	// AdvanceClock moves a virtual clock ahead, from one due instant to the next, and returns when everything that is due up to
-	// its goal has become ready or has ended, in order of nominal time, each under the stamp at which it was due. It waits for
-	// no worker: a lease that ends meanwhile is lost. One call takes at most 20 s, or until shortly before its deadline: call
-	// it again, with the answer's goal, until done is set. A retry is safe with to, and not with by. Fails with
-	// invalid_argument, or failed_precondition on a server that was not started with a virtual clock, and for a goal that the
-	// clock has passed.
+	// AdvanceClock moves a virtual clock forward, for tests. The clock stops at each due time on the way, so occurrences
+	// fire in order and with the timestamps they would have had. The call returns when everything due by the goal has
+	// become ready or has ended. It does not wait for workers, so a lease that expires on the way is lost.
+	//
+	// One call runs for at most 20 s, or until shortly before its deadline. Call it again with the response's goal until
+	// done is set. A request with `to` is safe to retry; one with `by` is not.
+	//
+	// It fails with invalid_argument, or with failed_precondition if the server has no virtual clock or the goal is in
+	// the past.
 	AdvanceClock(context.Context, *connect.Request[v1.AdvanceClockRequest]) (*connect.Response[v1.AdvanceClockResponse], error)
 }
 

@@ -52,25 +52,32 @@ const (
 
 // ExecutionServiceClient is a client for the carillon.v1.ExecutionService service.
 type ExecutionServiceClient interface {
-	// GetExecution reads an execution with its attempts and result. Fails with not_found, also after its retention. In
-	// REST the answer is the execution itself.
+	// GetExecution returns an execution with its attempts and result. It fails with not_found if the execution does not
+	// exist or its retention period has ended. In REST, the response body is the execution.
 	GetExecution(context.Context, *connect.Request[v1.GetExecutionRequest]) (*connect.Response[v1.GetExecutionResponse], error)
-	// ListExecutions reads executions of a tenant in pages, in an order of the server's own. Dead letters are those in
-	// state DEAD. Results are left out. Pages are no snapshot: an execution whose state changes between two of them may be
-	// listed in both states, or in neither.
+	// ListExecutions returns a tenant's executions in pages, in an unspecified order and without their results. To list
+	// dead letters, filter by the state DEAD. The pages are not a snapshot: an execution that changes state between two
+	// pages may appear twice or not at all.
 	ListExecutions(context.Context, *connect.Request[v1.ListExecutionsRequest]) (*connect.Response[v1.ListExecutionsResponse], error)
-	// CancelExecution ends an execution that waits, is ready or retries. If a worker holds it, the worker is told at its
-	// next heartbeat and cancel_requested is set; no further attempt follows. Repeating it changes nothing. Fails with
-	// not_found, and with failed_precondition if the execution has ended otherwise. In REST the answer is the execution
-	// itself.
+	// CancelExecution cancels an execution. One that is waiting, ready or retrying ends immediately. For a running one,
+	// cancel_requested is set, the worker is notified at its next heartbeat, and there is no further attempt. The call is
+	// idempotent.
+	//
+	// It fails with not_found, or with failed_precondition if the execution has already ended in another state. In REST,
+	// the response body is the execution.
 	CancelExecution(context.Context, *connect.Request[v1.CancelExecutionRequest]) (*connect.Response[v1.CancelExecutionResponse], error)
-	// RequeueDeadLetters makes dead executions ready again with a fresh attempt budget; attempt numbers go on. By ids or
-	// by filter; durable and resumable; as they are, or with another payload, content type or queue: a recurring job keeps its own.
-	// Each execution tells who requeued it, and what was changed. Ids that are not dead letters are passed over. Fails with
-	// already_exists if request_id was used with other changes, and with failed_precondition if to_queue is draining.
+	// RequeueDeadLetters retries dead letters, selected by id or by filter. Each becomes ready again with its full number
+	// of attempts, and its attempt numbers continue. The request can replace the payload, content type or queue of the
+	// executions; a recurring job keeps its own settings. Each execution records who requeued it and what changed. Ids
+	// that are not dead letters are ignored. The operation is durable and resumable. For example, in REST:
+	//
+	//	POST /v1/dead-letters/requeue {"filter": {"queue": "email", "errorContains": "timeout"}}
+	//
+	// It fails with already_exists if request_id was used with different changes, or with failed_precondition if to_queue
+	// is draining.
 	RequeueDeadLetters(context.Context, *connect.Request[v1.RequeueDeadLettersRequest]) (*connect.Response[v1.RequeueDeadLettersResponse], error)
-	// PurgeDeadLetters removes dead executions for good. By ids or by filter; durable and resumable. Ids that are not
-	// dead letters are passed over.
+	// PurgeDeadLetters permanently deletes dead letters, selected by id or by filter. Ids that are not dead letters are
+	// ignored. The operation is durable and resumable.
 	PurgeDeadLetters(context.Context, *connect.Request[v1.PurgeDeadLettersRequest]) (*connect.Response[v1.PurgeDeadLettersResponse], error)
 }
 
@@ -154,25 +161,32 @@ func (c *executionServiceClient) PurgeDeadLetters(ctx context.Context, req *conn
 
 // ExecutionServiceHandler is an implementation of the carillon.v1.ExecutionService service.
 type ExecutionServiceHandler interface {
-	// GetExecution reads an execution with its attempts and result. Fails with not_found, also after its retention. In
-	// REST the answer is the execution itself.
+	// GetExecution returns an execution with its attempts and result. It fails with not_found if the execution does not
+	// exist or its retention period has ended. In REST, the response body is the execution.
 	GetExecution(context.Context, *connect.Request[v1.GetExecutionRequest]) (*connect.Response[v1.GetExecutionResponse], error)
-	// ListExecutions reads executions of a tenant in pages, in an order of the server's own. Dead letters are those in
-	// state DEAD. Results are left out. Pages are no snapshot: an execution whose state changes between two of them may be
-	// listed in both states, or in neither.
+	// ListExecutions returns a tenant's executions in pages, in an unspecified order and without their results. To list
+	// dead letters, filter by the state DEAD. The pages are not a snapshot: an execution that changes state between two
+	// pages may appear twice or not at all.
 	ListExecutions(context.Context, *connect.Request[v1.ListExecutionsRequest]) (*connect.Response[v1.ListExecutionsResponse], error)
-	// CancelExecution ends an execution that waits, is ready or retries. If a worker holds it, the worker is told at its
-	// next heartbeat and cancel_requested is set; no further attempt follows. Repeating it changes nothing. Fails with
-	// not_found, and with failed_precondition if the execution has ended otherwise. In REST the answer is the execution
-	// itself.
+	// CancelExecution cancels an execution. One that is waiting, ready or retrying ends immediately. For a running one,
+	// cancel_requested is set, the worker is notified at its next heartbeat, and there is no further attempt. The call is
+	// idempotent.
+	//
+	// It fails with not_found, or with failed_precondition if the execution has already ended in another state. In REST,
+	// the response body is the execution.
 	CancelExecution(context.Context, *connect.Request[v1.CancelExecutionRequest]) (*connect.Response[v1.CancelExecutionResponse], error)
-	// RequeueDeadLetters makes dead executions ready again with a fresh attempt budget; attempt numbers go on. By ids or
-	// by filter; durable and resumable; as they are, or with another payload, content type or queue: a recurring job keeps its own.
-	// Each execution tells who requeued it, and what was changed. Ids that are not dead letters are passed over. Fails with
-	// already_exists if request_id was used with other changes, and with failed_precondition if to_queue is draining.
+	// RequeueDeadLetters retries dead letters, selected by id or by filter. Each becomes ready again with its full number
+	// of attempts, and its attempt numbers continue. The request can replace the payload, content type or queue of the
+	// executions; a recurring job keeps its own settings. Each execution records who requeued it and what changed. Ids
+	// that are not dead letters are ignored. The operation is durable and resumable. For example, in REST:
+	//
+	//	POST /v1/dead-letters/requeue {"filter": {"queue": "email", "errorContains": "timeout"}}
+	//
+	// It fails with already_exists if request_id was used with different changes, or with failed_precondition if to_queue
+	// is draining.
 	RequeueDeadLetters(context.Context, *connect.Request[v1.RequeueDeadLettersRequest]) (*connect.Response[v1.RequeueDeadLettersResponse], error)
-	// PurgeDeadLetters removes dead executions for good. By ids or by filter; durable and resumable. Ids that are not
-	// dead letters are passed over.
+	// PurgeDeadLetters permanently deletes dead letters, selected by id or by filter. Ids that are not dead letters are
+	// ignored. The operation is durable and resumable.
 	PurgeDeadLetters(context.Context, *connect.Request[v1.PurgeDeadLettersRequest]) (*connect.Response[v1.PurgeDeadLettersResponse], error)
 }
 

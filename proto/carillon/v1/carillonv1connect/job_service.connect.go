@@ -72,65 +72,88 @@ const (
 
 // JobServiceClient is a client for the carillon.v1.JobService service.
 type JobServiceClient interface {
-	// CreateJob accepts a job. A repeated call with the same id or idempotency key and the same body gets the same
-	// receipt; with another body it fails with already_exists and IdempotencyConflict. In REST the body is the job; the
-	// key is the header Idempotency-Key, or the query parameter idempotency_key.
+	// CreateJob creates a job. It is idempotent: repeating a request with the same id or idempotency key and the same
+	// body returns the same receipt. With a different body, it fails with already_exists and an IdempotencyConflict.
+	//
+	// In REST, the request body is the job, and the key goes in the Idempotency-Key header or the idempotency_key query
+	// parameter:
+	//
+	//	POST /v1/jobs {"id": "welcome-42", "queue": "email", "schedule": {"delay": "300s"}}
 	CreateJob(context.Context, *connect.Request[v1.CreateJobRequest]) (*connect.Response[v1.CreateJobResponse], error)
-	// BatchCreateJobs accepts up to 10,000 jobs or 32 MiB a call. Each item has its own result; one bad item fails alone.
-	// The whole call fails only if it is malformed or beyond these limits.
+	// BatchCreateJobs creates up to 10,000 jobs, in a request of at most 32 MiB. Each item succeeds or fails
+	// independently. The whole call fails if the request is malformed or exceeds these limits.
 	BatchCreateJobs(context.Context, *connect.Request[v1.BatchCreateJobsRequest]) (*connect.Response[v1.BatchCreateJobsResponse], error)
-	// GetJob reads a job. A deleted one is not_found. In REST the answer is the job itself.
+	// GetJob returns a job. It fails with not_found for a missing or deleted job. In REST, the response body is the job.
 	GetJob(context.Context, *connect.Request[v1.GetJobRequest]) (*connect.Response[v1.GetJobResponse], error)
-	// ListJobs reads the jobs of a tenant in pages, in an order of the server's own that is stable under change: a job
-	// that exists throughout is listed exactly once. Payloads are left out.
+	// ListJobs returns a tenant's jobs in pages, without payloads. The order is unspecified but stable: a job that exists
+	// during the whole listing appears exactly once.
 	ListJobs(context.Context, *connect.Request[v1.ListJobsRequest]) (*connect.Response[v1.ListJobsResponse], error)
-	// UpdateJob changes the named fields only, for later occurrences; executions keep the settings they were accepted
-	// with. Fails with not_found, with aborted on a stale expected_version, and with failed_precondition if the state
-	// forbids it. In REST the body is the JobPatch (its fields are the named ones), expected_version is a query parameter,
-	// and the answer is the job itself.
+	// UpdateJob changes the given fields of a job. The change applies to future occurrences; existing executions keep
+	// their settings.
+	//
+	// It fails with not_found, with aborted if expected_version is stale, or with failed_precondition if the job's state
+	// does not allow the change.
+	//
+	// In REST, the request body is the JobPatch, expected_version is a query parameter, and the response body is the job:
+	//
+	//	PATCH /v1/jobs/report?expected_version=3 {"priority": 8}
 	UpdateJob(context.Context, *connect.Request[v1.UpdateJobRequest]) (*connect.Response[v1.UpdateJobResponse], error)
-	// PutJob makes a job be what the call says, whether it exists or not: it creates the job, or replaces its whole definition,
-	// or changes nothing if the definition is the same. What is left out takes its default. It never makes a past occurrence:
-	// a schedule that is the same keeps its grid and what is pending, and an interval without an anchor keeps the job's. A job
-	// that is paused stays so. Fails with aborted and VersionConflict on a stale expected_version or where must_not_exist does
-	// not hold, with not_found where expected_version asks for a job that does not exist, and with failed_precondition for a
-	// one-shot that has fired and was defined otherwise. In REST the body is the job, the other fields are query parameters.
+	// PutJob creates a job or replaces its whole definition (an upsert). If the definition is the same, nothing changes.
+	// Omitted fields take their defaults. A put never creates a past occurrence: an unchanged schedule keeps its times
+	// and pending occurrence, and an interval without an anchor keeps the job's anchor. A paused job stays paused.
+	//
+	// It fails with aborted and a VersionConflict if expected_version is stale or must_not_exist is violated, with
+	// not_found if expected_version is set and the job does not exist, and with failed_precondition for a change to a
+	// one-shot job that has already fired.
+	//
+	// In REST, the request body is the job, and the other fields are query parameters.
 	PutJob(context.Context, *connect.Request[v1.PutJobRequest]) (*connect.Response[v1.PutJobResponse], error)
-	// PauseJob stops firing and holds the job's ready executions. Pausing a paused job replaces why, by whom, until when and
-	// with which rule, and nothing else. Fails with not_found, aborted, or failed_precondition if the job is exhausted and nothing
-	// of it waits or runs. In REST the answer is the job itself.
+	// PauseJob stops a job from firing and its ready executions from being delivered. Pausing a paused job only replaces
+	// the pause's reason, author, end time and resume policy.
+	//
+	// It fails with not_found, with aborted, or with failed_precondition if the job is exhausted and has no pending or
+	// running executions. In REST, the response body is the job.
 	PauseJob(context.Context, *connect.Request[v1.PauseJobRequest]) (*connect.Response[v1.PauseJobResponse], error)
-	// ResumeJob undoes a pause: what is held becomes ready again, what fell due meanwhile goes by the resume rule, the cadence
-	// is the old one. While another pause still stops the job it decides nothing: the one that ends last does. Resuming an active job
-	// changes nothing. Fails with not_found, aborted or failed_precondition. In REST the answer is the job itself.
+	// ResumeJob ends a job's pause. Its paused executions become ready again, occurrences that fell due during the pause
+	// follow the resume policy, and the schedule keeps its original times. If another pause still applies to the job, the
+	// policy of the pause that ends last is used. Resuming an active job changes nothing.
+	//
+	// It fails with not_found, aborted or failed_precondition. In REST, the response body is the job.
 	ResumeJob(context.Context, *connect.Request[v1.ResumeJobRequest]) (*connect.Response[v1.ResumeJobResponse], error)
-	// PreviewResume says what resuming the job would do now, and does nothing: how many of the occurrences that fell due in the
-	// pause would run, and how many not, and why. Of a parked job: what the end of the pause that stops it would do. Fails with
-	// not_found.
+	// PreviewResume is a dry run of ResumeJob. It reports how many of the occurrences that fell due during the pause
+	// would run, and how many would be skipped and why. For a parked job, it reports what ending the queue, tenant or
+	// rule pause would do. It fails with not_found.
 	PreviewResume(context.Context, *connect.Request[v1.PreviewResumeRequest]) (*connect.Response[v1.PreviewResumeResponse], error)
-	// DeleteJob cancels what waits, tells what runs to stop, and leaves a tombstone for at least 24 h. Fails with
-	// not_found or aborted. In REST the answer is the job itself.
+	// DeleteJob deletes a job, cancels its pending executions and asks workers to stop its running ones. A tombstone
+	// remains for at least 24 h. It fails with not_found or aborted. In REST, the response body is the job.
 	DeleteJob(context.Context, *connect.Request[v1.DeleteJobRequest]) (*connect.Response[v1.DeleteJobResponse], error)
-	// TriggerJob makes one execution now, apart from the schedule, which it never disturbs; also of a paused or exhausted
-	// job. Fails with not_found.
+	// TriggerJob runs a job now by creating one extra execution. It does not affect the schedule, and also works for a
+	// paused or exhausted job. It fails with not_found.
 	TriggerJob(context.Context, *connect.Request[v1.TriggerJobRequest]) (*connect.Response[v1.TriggerJobResponse], error)
-	// GetJobHistory reads what became of the job's occurrences, in pages, until their retention ends: executions with
-	// their attempts, ranges without an execution, and late attempts. Fails with not_found if neither the job nor any
-	// history of it exists.
+	// GetJobHistory returns a job's retained history in pages: executions with their attempts, ranges of occurrences that
+	// did not run, and completions that arrived too late. It fails with not_found if neither the job nor any history of
+	// it exists.
 	GetJobHistory(context.Context, *connect.Request[v1.GetJobHistoryRequest]) (*connect.Response[v1.GetJobHistoryResponse], error)
-	// ListOccurrences reads the job's nominal instants of a time range in their order, each with its verdict: what ran, what
-	// did not and why, what waits. Ranges of instants with one verdict stay ranges. It knows the job as it is now: of an
-	// earlier one of the same id GetJobHistory tells. Fails with not_found, but not of a job that was deleted within 24 h.
+	// ListOccurrences returns a job's occurrences in a time range, in order, each with its verdict: whether it ran, was
+	// skipped (and why), or is pending. Consecutive occurrences that were skipped together are returned as one range. It
+	// covers only the current job; use GetJobHistory for an earlier job with the same id.
+	//
+	// It fails with not_found, except for a job that was deleted in the last 24 h.
 	ListOccurrences(context.Context, *connect.Request[v1.ListOccurrencesRequest]) (*connect.Response[v1.ListOccurrencesResponse], error)
-	// BackfillJob runs past occurrences of a recurring job, apart from its schedule: each nominal instant of the range gets an
-	// execution of kind BACKFILL, whether it ran or not, by the schedule and the settings that the job has now. They are a
-	// stream of their own beside what falls due, and no start deadline counts for them; those of a paused job are held. As a
-	// task: durable, resumed after a restart. Repeated with the same backfill_id it makes none twice, as long as what it made may
-	// be kept, and tells how far it is; with another body it fails with already_exists. Fails with not_found, with
-	// failed_precondition for a one-shot, and with invalid_argument and the number of occurrences if the range has too many.
+	// BackfillJob runs the past occurrences of a recurring job. Every scheduled time in the range gets an execution of
+	// kind BACKFILL, whether or not it has run before, using the job's current schedule and settings. These executions
+	// share the workers fairly with regular ones and have no start deadline. If the job is paused, they wait until it is
+	// resumed.
+	//
+	// A backfill is a durable task that resumes after a restart. Repeating the request with the same backfill_id returns
+	// the progress and creates no duplicates, for as long as its executions may be retained.
+	//
+	// It fails with not_found, with already_exists if backfill_id was used with a different body, with
+	// failed_precondition for a one-shot job, and with invalid_argument, giving the count, if the range has too many
+	// occurrences.
 	BackfillJob(context.Context, *connect.Request[v1.BackfillJobRequest]) (*connect.Response[v1.BackfillJobResponse], error)
-	// CancelBackfill ends a backfill: what it has not made yet is not made, what it has made stays. Repeating it changes nothing.
-	// Fails with not_found.
+	// CancelBackfill stops a backfill from creating more executions. Those already created are not affected. The call is
+	// idempotent. It fails with not_found.
 	CancelBackfill(context.Context, *connect.Request[v1.CancelBackfillRequest]) (*connect.Response[v1.CancelBackfillResponse], error)
 }
 
@@ -334,65 +357,88 @@ func (c *jobServiceClient) CancelBackfill(ctx context.Context, req *connect.Requ
 
 // JobServiceHandler is an implementation of the carillon.v1.JobService service.
 type JobServiceHandler interface {
-	// CreateJob accepts a job. A repeated call with the same id or idempotency key and the same body gets the same
-	// receipt; with another body it fails with already_exists and IdempotencyConflict. In REST the body is the job; the
-	// key is the header Idempotency-Key, or the query parameter idempotency_key.
+	// CreateJob creates a job. It is idempotent: repeating a request with the same id or idempotency key and the same
+	// body returns the same receipt. With a different body, it fails with already_exists and an IdempotencyConflict.
+	//
+	// In REST, the request body is the job, and the key goes in the Idempotency-Key header or the idempotency_key query
+	// parameter:
+	//
+	//	POST /v1/jobs {"id": "welcome-42", "queue": "email", "schedule": {"delay": "300s"}}
 	CreateJob(context.Context, *connect.Request[v1.CreateJobRequest]) (*connect.Response[v1.CreateJobResponse], error)
-	// BatchCreateJobs accepts up to 10,000 jobs or 32 MiB a call. Each item has its own result; one bad item fails alone.
-	// The whole call fails only if it is malformed or beyond these limits.
+	// BatchCreateJobs creates up to 10,000 jobs, in a request of at most 32 MiB. Each item succeeds or fails
+	// independently. The whole call fails if the request is malformed or exceeds these limits.
 	BatchCreateJobs(context.Context, *connect.Request[v1.BatchCreateJobsRequest]) (*connect.Response[v1.BatchCreateJobsResponse], error)
-	// GetJob reads a job. A deleted one is not_found. In REST the answer is the job itself.
+	// GetJob returns a job. It fails with not_found for a missing or deleted job. In REST, the response body is the job.
 	GetJob(context.Context, *connect.Request[v1.GetJobRequest]) (*connect.Response[v1.GetJobResponse], error)
-	// ListJobs reads the jobs of a tenant in pages, in an order of the server's own that is stable under change: a job
-	// that exists throughout is listed exactly once. Payloads are left out.
+	// ListJobs returns a tenant's jobs in pages, without payloads. The order is unspecified but stable: a job that exists
+	// during the whole listing appears exactly once.
 	ListJobs(context.Context, *connect.Request[v1.ListJobsRequest]) (*connect.Response[v1.ListJobsResponse], error)
-	// UpdateJob changes the named fields only, for later occurrences; executions keep the settings they were accepted
-	// with. Fails with not_found, with aborted on a stale expected_version, and with failed_precondition if the state
-	// forbids it. In REST the body is the JobPatch (its fields are the named ones), expected_version is a query parameter,
-	// and the answer is the job itself.
+	// UpdateJob changes the given fields of a job. The change applies to future occurrences; existing executions keep
+	// their settings.
+	//
+	// It fails with not_found, with aborted if expected_version is stale, or with failed_precondition if the job's state
+	// does not allow the change.
+	//
+	// In REST, the request body is the JobPatch, expected_version is a query parameter, and the response body is the job:
+	//
+	//	PATCH /v1/jobs/report?expected_version=3 {"priority": 8}
 	UpdateJob(context.Context, *connect.Request[v1.UpdateJobRequest]) (*connect.Response[v1.UpdateJobResponse], error)
-	// PutJob makes a job be what the call says, whether it exists or not: it creates the job, or replaces its whole definition,
-	// or changes nothing if the definition is the same. What is left out takes its default. It never makes a past occurrence:
-	// a schedule that is the same keeps its grid and what is pending, and an interval without an anchor keeps the job's. A job
-	// that is paused stays so. Fails with aborted and VersionConflict on a stale expected_version or where must_not_exist does
-	// not hold, with not_found where expected_version asks for a job that does not exist, and with failed_precondition for a
-	// one-shot that has fired and was defined otherwise. In REST the body is the job, the other fields are query parameters.
+	// PutJob creates a job or replaces its whole definition (an upsert). If the definition is the same, nothing changes.
+	// Omitted fields take their defaults. A put never creates a past occurrence: an unchanged schedule keeps its times
+	// and pending occurrence, and an interval without an anchor keeps the job's anchor. A paused job stays paused.
+	//
+	// It fails with aborted and a VersionConflict if expected_version is stale or must_not_exist is violated, with
+	// not_found if expected_version is set and the job does not exist, and with failed_precondition for a change to a
+	// one-shot job that has already fired.
+	//
+	// In REST, the request body is the job, and the other fields are query parameters.
 	PutJob(context.Context, *connect.Request[v1.PutJobRequest]) (*connect.Response[v1.PutJobResponse], error)
-	// PauseJob stops firing and holds the job's ready executions. Pausing a paused job replaces why, by whom, until when and
-	// with which rule, and nothing else. Fails with not_found, aborted, or failed_precondition if the job is exhausted and nothing
-	// of it waits or runs. In REST the answer is the job itself.
+	// PauseJob stops a job from firing and its ready executions from being delivered. Pausing a paused job only replaces
+	// the pause's reason, author, end time and resume policy.
+	//
+	// It fails with not_found, with aborted, or with failed_precondition if the job is exhausted and has no pending or
+	// running executions. In REST, the response body is the job.
 	PauseJob(context.Context, *connect.Request[v1.PauseJobRequest]) (*connect.Response[v1.PauseJobResponse], error)
-	// ResumeJob undoes a pause: what is held becomes ready again, what fell due meanwhile goes by the resume rule, the cadence
-	// is the old one. While another pause still stops the job it decides nothing: the one that ends last does. Resuming an active job
-	// changes nothing. Fails with not_found, aborted or failed_precondition. In REST the answer is the job itself.
+	// ResumeJob ends a job's pause. Its paused executions become ready again, occurrences that fell due during the pause
+	// follow the resume policy, and the schedule keeps its original times. If another pause still applies to the job, the
+	// policy of the pause that ends last is used. Resuming an active job changes nothing.
+	//
+	// It fails with not_found, aborted or failed_precondition. In REST, the response body is the job.
 	ResumeJob(context.Context, *connect.Request[v1.ResumeJobRequest]) (*connect.Response[v1.ResumeJobResponse], error)
-	// PreviewResume says what resuming the job would do now, and does nothing: how many of the occurrences that fell due in the
-	// pause would run, and how many not, and why. Of a parked job: what the end of the pause that stops it would do. Fails with
-	// not_found.
+	// PreviewResume is a dry run of ResumeJob. It reports how many of the occurrences that fell due during the pause
+	// would run, and how many would be skipped and why. For a parked job, it reports what ending the queue, tenant or
+	// rule pause would do. It fails with not_found.
 	PreviewResume(context.Context, *connect.Request[v1.PreviewResumeRequest]) (*connect.Response[v1.PreviewResumeResponse], error)
-	// DeleteJob cancels what waits, tells what runs to stop, and leaves a tombstone for at least 24 h. Fails with
-	// not_found or aborted. In REST the answer is the job itself.
+	// DeleteJob deletes a job, cancels its pending executions and asks workers to stop its running ones. A tombstone
+	// remains for at least 24 h. It fails with not_found or aborted. In REST, the response body is the job.
 	DeleteJob(context.Context, *connect.Request[v1.DeleteJobRequest]) (*connect.Response[v1.DeleteJobResponse], error)
-	// TriggerJob makes one execution now, apart from the schedule, which it never disturbs; also of a paused or exhausted
-	// job. Fails with not_found.
+	// TriggerJob runs a job now by creating one extra execution. It does not affect the schedule, and also works for a
+	// paused or exhausted job. It fails with not_found.
 	TriggerJob(context.Context, *connect.Request[v1.TriggerJobRequest]) (*connect.Response[v1.TriggerJobResponse], error)
-	// GetJobHistory reads what became of the job's occurrences, in pages, until their retention ends: executions with
-	// their attempts, ranges without an execution, and late attempts. Fails with not_found if neither the job nor any
-	// history of it exists.
+	// GetJobHistory returns a job's retained history in pages: executions with their attempts, ranges of occurrences that
+	// did not run, and completions that arrived too late. It fails with not_found if neither the job nor any history of
+	// it exists.
 	GetJobHistory(context.Context, *connect.Request[v1.GetJobHistoryRequest]) (*connect.Response[v1.GetJobHistoryResponse], error)
-	// ListOccurrences reads the job's nominal instants of a time range in their order, each with its verdict: what ran, what
-	// did not and why, what waits. Ranges of instants with one verdict stay ranges. It knows the job as it is now: of an
-	// earlier one of the same id GetJobHistory tells. Fails with not_found, but not of a job that was deleted within 24 h.
+	// ListOccurrences returns a job's occurrences in a time range, in order, each with its verdict: whether it ran, was
+	// skipped (and why), or is pending. Consecutive occurrences that were skipped together are returned as one range. It
+	// covers only the current job; use GetJobHistory for an earlier job with the same id.
+	//
+	// It fails with not_found, except for a job that was deleted in the last 24 h.
 	ListOccurrences(context.Context, *connect.Request[v1.ListOccurrencesRequest]) (*connect.Response[v1.ListOccurrencesResponse], error)
-	// BackfillJob runs past occurrences of a recurring job, apart from its schedule: each nominal instant of the range gets an
-	// execution of kind BACKFILL, whether it ran or not, by the schedule and the settings that the job has now. They are a
-	// stream of their own beside what falls due, and no start deadline counts for them; those of a paused job are held. As a
-	// task: durable, resumed after a restart. Repeated with the same backfill_id it makes none twice, as long as what it made may
-	// be kept, and tells how far it is; with another body it fails with already_exists. Fails with not_found, with
-	// failed_precondition for a one-shot, and with invalid_argument and the number of occurrences if the range has too many.
+	// BackfillJob runs the past occurrences of a recurring job. Every scheduled time in the range gets an execution of
+	// kind BACKFILL, whether or not it has run before, using the job's current schedule and settings. These executions
+	// share the workers fairly with regular ones and have no start deadline. If the job is paused, they wait until it is
+	// resumed.
+	//
+	// A backfill is a durable task that resumes after a restart. Repeating the request with the same backfill_id returns
+	// the progress and creates no duplicates, for as long as its executions may be retained.
+	//
+	// It fails with not_found, with already_exists if backfill_id was used with a different body, with
+	// failed_precondition for a one-shot job, and with invalid_argument, giving the count, if the range has too many
+	// occurrences.
 	BackfillJob(context.Context, *connect.Request[v1.BackfillJobRequest]) (*connect.Response[v1.BackfillJobResponse], error)
-	// CancelBackfill ends a backfill: what it has not made yet is not made, what it has made stays. Repeating it changes nothing.
-	// Fails with not_found.
+	// CancelBackfill stops a backfill from creating more executions. Those already created are not affected. The call is
+	// idempotent. It fails with not_found.
 	CancelBackfill(context.Context, *connect.Request[v1.CancelBackfillRequest]) (*connect.Response[v1.CancelBackfillResponse], error)
 }
 

@@ -49,15 +49,18 @@ const (
 
 // PauseServiceClient is a client for the carillon.v1.PauseService service.
 type PauseServiceClient interface {
-	// CreatePauseRule pauses what matches, from now on. Repeating it with the same id and rule gets the same answer; with
-	// another rule it fails with already_exists, and with failed_precondition when 1,000 rules stand.
+	// CreatePauseRule pauses the matching jobs. Repeating it with the same id and rule returns the same response. It
+	// fails with already_exists if the id has a different rule, or with failed_precondition if the cluster already has
+	// 1,000 rules. For example, in REST:
+	//
+	//	POST /v1/pauses {"id": "db-upgrade", "label": ["team=billing"], "reason": "database upgrade"}
 	CreatePauseRule(context.Context, *connect.Request[v1.CreatePauseRuleRequest]) (*connect.Response[v1.CreatePauseRuleResponse], error)
-	// GetPauseRule reads a rule. Fails with not_found. In REST the answer is the rule itself.
+	// GetPauseRule returns a rule. It fails with not_found. In REST, the response body is the rule.
 	GetPauseRule(context.Context, *connect.Request[v1.GetPauseRuleRequest]) (*connect.Response[v1.GetPauseRuleResponse], error)
 	// ListPauseRules reads all rules in pages, ordered by id.
 	ListPauseRules(context.Context, *connect.Request[v1.ListPauseRulesRequest]) (*connect.Response[v1.ListPauseRulesResponse], error)
-	// DeletePauseRule ends a pause: what nothing else stops goes on, by the resume rule, as a durable task in bounded steps.
-	// Fails with not_found, and with aborted on a stale expected_version.
+	// DeletePauseRule ends a pause. Jobs that no other pause applies to are resumed by a durable background task,
+	// following the resume policy. It fails with not_found, or with aborted if expected_version is stale.
 	DeletePauseRule(context.Context, *connect.Request[v1.DeletePauseRuleRequest]) (*connect.Response[v1.DeletePauseRuleResponse], error)
 }
 
@@ -129,15 +132,18 @@ func (c *pauseServiceClient) DeletePauseRule(ctx context.Context, req *connect.R
 
 // PauseServiceHandler is an implementation of the carillon.v1.PauseService service.
 type PauseServiceHandler interface {
-	// CreatePauseRule pauses what matches, from now on. Repeating it with the same id and rule gets the same answer; with
-	// another rule it fails with already_exists, and with failed_precondition when 1,000 rules stand.
+	// CreatePauseRule pauses the matching jobs. Repeating it with the same id and rule returns the same response. It
+	// fails with already_exists if the id has a different rule, or with failed_precondition if the cluster already has
+	// 1,000 rules. For example, in REST:
+	//
+	//	POST /v1/pauses {"id": "db-upgrade", "label": ["team=billing"], "reason": "database upgrade"}
 	CreatePauseRule(context.Context, *connect.Request[v1.CreatePauseRuleRequest]) (*connect.Response[v1.CreatePauseRuleResponse], error)
-	// GetPauseRule reads a rule. Fails with not_found. In REST the answer is the rule itself.
+	// GetPauseRule returns a rule. It fails with not_found. In REST, the response body is the rule.
 	GetPauseRule(context.Context, *connect.Request[v1.GetPauseRuleRequest]) (*connect.Response[v1.GetPauseRuleResponse], error)
 	// ListPauseRules reads all rules in pages, ordered by id.
 	ListPauseRules(context.Context, *connect.Request[v1.ListPauseRulesRequest]) (*connect.Response[v1.ListPauseRulesResponse], error)
-	// DeletePauseRule ends a pause: what nothing else stops goes on, by the resume rule, as a durable task in bounded steps.
-	// Fails with not_found, and with aborted on a stale expected_version.
+	// DeletePauseRule ends a pause. Jobs that no other pause applies to are resumed by a durable background task,
+	// following the resume policy. It fails with not_found, or with aborted if expected_version is stale.
 	DeletePauseRule(context.Context, *connect.Request[v1.DeletePauseRuleRequest]) (*connect.Response[v1.DeletePauseRuleResponse], error)
 }
 

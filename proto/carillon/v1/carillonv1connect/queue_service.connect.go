@@ -50,19 +50,23 @@ const (
 
 // QueueServiceClient is a client for the carillon.v1.QueueService service.
 type QueueServiceClient interface {
-	// CreateQueue stores settings for a name that has none. Repeating it with the same settings gets the same answer; with
-	// others it fails with already_exists.
+	// CreateQueue stores settings for a queue that has none. Repeating it with the same settings returns the same
+	// response; with different settings, it fails with already_exists. For example, in REST:
+	//
+	//	POST /v1/queues {"name": "email", "concurrency": 20, "startRate": {"starts": 100, "per": "60s"}}
 	CreateQueue(context.Context, *connect.Request[v1.CreateQueueRequest]) (*connect.Response[v1.CreateQueueResponse], error)
-	// GetQueue reads the settings of one queue. Fails with not_found if it has none. In REST the answer is the queue itself.
+	// GetQueue returns a queue's settings. It fails with not_found if the queue has none. In REST, the response body is
+	// the queue.
 	GetQueue(context.Context, *connect.Request[v1.GetQueueRequest]) (*connect.Response[v1.GetQueueResponse], error)
-	// ListQueues reads queues in pages, ordered by name: those that have settings, and those where executions wait for a
-	// worker, which have version 0 if they have no settings.
+	// ListQueues returns queues in pages, ordered by name. It includes queues that have settings and queues that have
+	// ready executions. A queue without settings has version 0.
 	ListQueues(context.Context, *connect.Request[v1.ListQueuesRequest]) (*connect.Response[v1.ListQueuesResponse], error)
-	// UpdateQueue changes the named settings only (in REST: those in the body). A pause makes settings for a queue that has none, unless
-	// there is an expected_version. Fails with not_found, and with aborted on a stale expected_version.
+	// UpdateQueue changes the given settings (in REST, those in the body). Pausing or draining a queue that has no
+	// settings creates them, unless expected_version is set. It fails with not_found, or with aborted if expected_version
+	// is stale.
 	UpdateQueue(context.Context, *connect.Request[v1.UpdateQueueRequest]) (*connect.Response[v1.UpdateQueueResponse], error)
-	// DeleteQueue removes the settings of a queue; its jobs and executions stay, under the defaults. Fails with not_found,
-	// and with aborted on a stale expected_version.
+	// DeleteQueue removes a queue's settings. Its jobs and executions remain and use the default settings. It fails with
+	// not_found, or with aborted if expected_version is stale.
 	DeleteQueue(context.Context, *connect.Request[v1.DeleteQueueRequest]) (*connect.Response[v1.DeleteQueueResponse], error)
 }
 
@@ -146,19 +150,23 @@ func (c *queueServiceClient) DeleteQueue(ctx context.Context, req *connect.Reque
 
 // QueueServiceHandler is an implementation of the carillon.v1.QueueService service.
 type QueueServiceHandler interface {
-	// CreateQueue stores settings for a name that has none. Repeating it with the same settings gets the same answer; with
-	// others it fails with already_exists.
+	// CreateQueue stores settings for a queue that has none. Repeating it with the same settings returns the same
+	// response; with different settings, it fails with already_exists. For example, in REST:
+	//
+	//	POST /v1/queues {"name": "email", "concurrency": 20, "startRate": {"starts": 100, "per": "60s"}}
 	CreateQueue(context.Context, *connect.Request[v1.CreateQueueRequest]) (*connect.Response[v1.CreateQueueResponse], error)
-	// GetQueue reads the settings of one queue. Fails with not_found if it has none. In REST the answer is the queue itself.
+	// GetQueue returns a queue's settings. It fails with not_found if the queue has none. In REST, the response body is
+	// the queue.
 	GetQueue(context.Context, *connect.Request[v1.GetQueueRequest]) (*connect.Response[v1.GetQueueResponse], error)
-	// ListQueues reads queues in pages, ordered by name: those that have settings, and those where executions wait for a
-	// worker, which have version 0 if they have no settings.
+	// ListQueues returns queues in pages, ordered by name. It includes queues that have settings and queues that have
+	// ready executions. A queue without settings has version 0.
 	ListQueues(context.Context, *connect.Request[v1.ListQueuesRequest]) (*connect.Response[v1.ListQueuesResponse], error)
-	// UpdateQueue changes the named settings only (in REST: those in the body). A pause makes settings for a queue that has none, unless
-	// there is an expected_version. Fails with not_found, and with aborted on a stale expected_version.
+	// UpdateQueue changes the given settings (in REST, those in the body). Pausing or draining a queue that has no
+	// settings creates them, unless expected_version is set. It fails with not_found, or with aborted if expected_version
+	// is stale.
 	UpdateQueue(context.Context, *connect.Request[v1.UpdateQueueRequest]) (*connect.Response[v1.UpdateQueueResponse], error)
-	// DeleteQueue removes the settings of a queue; its jobs and executions stay, under the defaults. Fails with not_found,
-	// and with aborted on a stale expected_version.
+	// DeleteQueue removes a queue's settings. Its jobs and executions remain and use the default settings. It fails with
+	// not_found, or with aborted if expected_version is stale.
 	DeleteQueue(context.Context, *connect.Request[v1.DeleteQueueRequest]) (*connect.Response[v1.DeleteQueueResponse], error)
 }
 

@@ -43,12 +43,15 @@ const (
 
 // ScheduleServiceClient is a client for the carillon.v1.ScheduleService service.
 type ScheduleServiceClient interface {
-	// PreviewSchedule says when a schedule would fire, and what becomes of the times that it names and at which it does not,
-	// without creating anything. The same code decides when jobs fire. Fails with invalid_argument as CreateJob would, but
-	// a schedule that fires too often is shown all the same: see too_often.
+	// PreviewSchedule returns the times at which a schedule would fire, and the times that it would skip, without
+	// creating a job. It uses the same code as the scheduler. It fails with invalid_argument where CreateJob would,
+	// except that a schedule that fires too often is still shown; see too_often. For example, in REST:
+	//
+	//	POST /v1/schedules:preview {"schedule": {"cron": {"lines": ["30 2 * * *"], "zone": "America/New_York"}}}
 	PreviewSchedule(context.Context, *connect.Request[v1.PreviewScheduleRequest]) (*connect.Response[v1.PreviewScheduleResponse], error)
-	// ListZoneChanges lists the cron jobs whose next times newer zone data has moved, by tenant and id within each shard. A job
-	// keeps the last such change until it gets another schedule. Pages may be short, or empty, before the last.
+	// ListZoneChanges lists the cron jobs whose upcoming times were moved by an update of the time zone data, ordered by
+	// tenant and id within each shard. A job keeps its most recent change until its schedule is replaced. Pages before
+	// the last may be short or empty.
 	ListZoneChanges(context.Context, *connect.Request[v1.ListZoneChangesRequest]) (*connect.Response[v1.ListZoneChangesResponse], error)
 }
 
@@ -96,12 +99,15 @@ func (c *scheduleServiceClient) ListZoneChanges(ctx context.Context, req *connec
 
 // ScheduleServiceHandler is an implementation of the carillon.v1.ScheduleService service.
 type ScheduleServiceHandler interface {
-	// PreviewSchedule says when a schedule would fire, and what becomes of the times that it names and at which it does not,
-	// without creating anything. The same code decides when jobs fire. Fails with invalid_argument as CreateJob would, but
-	// a schedule that fires too often is shown all the same: see too_often.
+	// PreviewSchedule returns the times at which a schedule would fire, and the times that it would skip, without
+	// creating a job. It uses the same code as the scheduler. It fails with invalid_argument where CreateJob would,
+	// except that a schedule that fires too often is still shown; see too_often. For example, in REST:
+	//
+	//	POST /v1/schedules:preview {"schedule": {"cron": {"lines": ["30 2 * * *"], "zone": "America/New_York"}}}
 	PreviewSchedule(context.Context, *connect.Request[v1.PreviewScheduleRequest]) (*connect.Response[v1.PreviewScheduleResponse], error)
-	// ListZoneChanges lists the cron jobs whose next times newer zone data has moved, by tenant and id within each shard. A job
-	// keeps the last such change until it gets another schedule. Pages may be short, or empty, before the last.
+	// ListZoneChanges lists the cron jobs whose upcoming times were moved by an update of the time zone data, ordered by
+	// tenant and id within each shard. A job keeps its most recent change until its schedule is replaced. Pages before
+	// the last may be short or empty.
 	ListZoneChanges(context.Context, *connect.Request[v1.ListZoneChangesRequest]) (*connect.Response[v1.ListZoneChangesResponse], error)
 }
 

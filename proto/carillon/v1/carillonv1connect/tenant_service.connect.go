@@ -51,20 +51,23 @@ const (
 
 // TenantServiceClient is a client for the carillon.v1.TenantService service.
 type TenantServiceClient interface {
-	// CreateTenant stores settings for a name that has none. Repeating it with the same settings gets the same answer; with
-	// others it fails with already_exists.
+	// CreateTenant stores settings for a tenant that has none. Repeating it with the same settings returns the same
+	// response; with different settings, it fails with already_exists.
 	CreateTenant(context.Context, *connect.Request[v1.CreateTenantRequest]) (*connect.Response[v1.CreateTenantResponse], error)
-	// GetTenant reads the settings of one tenant. Fails with not_found if it has none. In REST the answer is the tenant itself.
+	// GetTenant returns a tenant's settings. It fails with not_found if the tenant has none. In REST, the response body
+	// is the tenant.
 	GetTenant(context.Context, *connect.Request[v1.GetTenantRequest]) (*connect.Response[v1.GetTenantResponse], error)
-	// ListTenants reads all settings in pages, ordered by name.
+	// ListTenants returns the tenants that have settings, in pages ordered by name.
 	ListTenants(context.Context, *connect.Request[v1.ListTenantsRequest]) (*connect.Response[v1.ListTenantsResponse], error)
-	// UpdateTenant changes the named settings only (in REST: those in the body). A pause makes settings for a tenant that has none, unless
-	// there is an expected_version. Fails with not_found, and with aborted on a stale expected_version.
+	// UpdateTenant changes the given settings (in REST, those in the body). Pausing a tenant that has no settings creates
+	// them, unless expected_version is set. It fails with not_found, or with aborted if expected_version is stale.
 	UpdateTenant(context.Context, *connect.Request[v1.UpdateTenantRequest]) (*connect.Response[v1.UpdateTenantResponse], error)
-	// DeleteTenant deletes all jobs, executions and history of a tenant and then its settings, as a durable task in bounded
-	// steps. Meanwhile its creates are refused. Workers that hold executions of it are told to stop by their next heartbeat;
-	// how those ended is kept for its retention. Repeating it answers how far the task is. Fails with not_found, and with
-	// aborted on a stale expected_version.
+	// DeleteTenant deletes all of a tenant's jobs, executions and history, and then its settings, as a durable task. New
+	// jobs for the tenant are rejected meanwhile. Workers running its executions are told to stop at their next
+	// heartbeat, and the outcomes of those executions are kept for the retention period. Repeating the call returns the
+	// task's progress.
+	//
+	// It fails with not_found, or with aborted if expected_version is stale.
 	DeleteTenant(context.Context, *connect.Request[v1.DeleteTenantRequest]) (*connect.Response[v1.DeleteTenantResponse], error)
 }
 
@@ -148,20 +151,23 @@ func (c *tenantServiceClient) DeleteTenant(ctx context.Context, req *connect.Req
 
 // TenantServiceHandler is an implementation of the carillon.v1.TenantService service.
 type TenantServiceHandler interface {
-	// CreateTenant stores settings for a name that has none. Repeating it with the same settings gets the same answer; with
-	// others it fails with already_exists.
+	// CreateTenant stores settings for a tenant that has none. Repeating it with the same settings returns the same
+	// response; with different settings, it fails with already_exists.
 	CreateTenant(context.Context, *connect.Request[v1.CreateTenantRequest]) (*connect.Response[v1.CreateTenantResponse], error)
-	// GetTenant reads the settings of one tenant. Fails with not_found if it has none. In REST the answer is the tenant itself.
+	// GetTenant returns a tenant's settings. It fails with not_found if the tenant has none. In REST, the response body
+	// is the tenant.
 	GetTenant(context.Context, *connect.Request[v1.GetTenantRequest]) (*connect.Response[v1.GetTenantResponse], error)
-	// ListTenants reads all settings in pages, ordered by name.
+	// ListTenants returns the tenants that have settings, in pages ordered by name.
 	ListTenants(context.Context, *connect.Request[v1.ListTenantsRequest]) (*connect.Response[v1.ListTenantsResponse], error)
-	// UpdateTenant changes the named settings only (in REST: those in the body). A pause makes settings for a tenant that has none, unless
-	// there is an expected_version. Fails with not_found, and with aborted on a stale expected_version.
+	// UpdateTenant changes the given settings (in REST, those in the body). Pausing a tenant that has no settings creates
+	// them, unless expected_version is set. It fails with not_found, or with aborted if expected_version is stale.
 	UpdateTenant(context.Context, *connect.Request[v1.UpdateTenantRequest]) (*connect.Response[v1.UpdateTenantResponse], error)
-	// DeleteTenant deletes all jobs, executions and history of a tenant and then its settings, as a durable task in bounded
-	// steps. Meanwhile its creates are refused. Workers that hold executions of it are told to stop by their next heartbeat;
-	// how those ended is kept for its retention. Repeating it answers how far the task is. Fails with not_found, and with
-	// aborted on a stale expected_version.
+	// DeleteTenant deletes all of a tenant's jobs, executions and history, and then its settings, as a durable task. New
+	// jobs for the tenant are rejected meanwhile. Workers running its executions are told to stop at their next
+	// heartbeat, and the outcomes of those executions are kept for the retention period. Repeating the call returns the
+	// task's progress.
+	//
+	// It fails with not_found, or with aborted if expected_version is stale.
 	DeleteTenant(context.Context, *connect.Request[v1.DeleteTenantRequest]) (*connect.Response[v1.DeleteTenantResponse], error)
 }
 

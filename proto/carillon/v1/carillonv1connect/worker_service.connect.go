@@ -49,18 +49,24 @@ const (
 
 // WorkerServiceClient is a client for the carillon.v1.WorkerService service.
 type WorkerServiceClient interface {
-	// Claim leases ready executions, most urgent first. If there is none it waits up to wait for the first, then answers
-	// with what is there; an empty answer is not an error. It waits no longer when one of the worker's executions is cancelled. A retried call with the same claim_id gets the same leases.
+	// Claim leases ready executions, favoring higher priorities. It is a long poll: if nothing is ready, it waits up to
+	// `wait` for the first execution. An empty response is not an error. The wait also ends if one of the worker's
+	// executions is cancelled. A retry with the same claim_id gets the same leases. For example, in REST:
+	//
+	//	POST /v1/workers/claim {"worker": "w1", "queues": ["email"], "maxExecutions": 10, "wait": "30s"}
 	Claim(context.Context, *connect.Request[v1.ClaimRequest]) (*connect.Response[v1.ClaimResponse], error)
-	// Heartbeat extends many leases at once, up to 10,000 items or 32 MiB, and says which are to stop.
+	// Heartbeat extends up to 10,000 leases, in a request of at most 32 MiB, and reports which executions should stop.
 	Heartbeat(context.Context, *connect.Request[v1.HeartbeatRequest]) (*connect.Response[v1.HeartbeatResponse], error)
-	// Complete ends many attempts at once, up to 10,000 items or 32 MiB. Each item has its own result.
+	// Complete reports the outcomes of up to 10,000 attempts, in a request of at most 32 MiB. Each item has its own
+	// result.
 	Complete(context.Context, *connect.Request[v1.CompleteRequest]) (*connect.Response[v1.CompleteResponse], error)
 	// HeartbeatExecution is Heartbeat for one execution. Fails with failed_precondition if the lease is lost.
 	HeartbeatExecution(context.Context, *connect.Request[v1.HeartbeatExecutionRequest]) (*connect.Response[v1.HeartbeatExecutionResponse], error)
-	// CompleteExecution is Complete for one execution. A repeated completion under the same token gets the same answer.
-	// Fails with failed_precondition if the token is stale, and with already_exists if the attempt was completed with
-	// another outcome.
+	// CompleteExecution is Complete for one execution. Repeating it with the same token returns the same response. It
+	// fails with failed_precondition if the token is stale, or with already_exists if the attempt was completed with a
+	// different outcome. For example, in REST:
+	//
+	//	POST /v1/executions/ID/complete {"leaseToken": "TOKEN", "succeeded": {}}
 	CompleteExecution(context.Context, *connect.Request[v1.CompleteExecutionRequest]) (*connect.Response[v1.CompleteExecutionResponse], error)
 }
 
@@ -144,18 +150,24 @@ func (c *workerServiceClient) CompleteExecution(ctx context.Context, req *connec
 
 // WorkerServiceHandler is an implementation of the carillon.v1.WorkerService service.
 type WorkerServiceHandler interface {
-	// Claim leases ready executions, most urgent first. If there is none it waits up to wait for the first, then answers
-	// with what is there; an empty answer is not an error. It waits no longer when one of the worker's executions is cancelled. A retried call with the same claim_id gets the same leases.
+	// Claim leases ready executions, favoring higher priorities. It is a long poll: if nothing is ready, it waits up to
+	// `wait` for the first execution. An empty response is not an error. The wait also ends if one of the worker's
+	// executions is cancelled. A retry with the same claim_id gets the same leases. For example, in REST:
+	//
+	//	POST /v1/workers/claim {"worker": "w1", "queues": ["email"], "maxExecutions": 10, "wait": "30s"}
 	Claim(context.Context, *connect.Request[v1.ClaimRequest]) (*connect.Response[v1.ClaimResponse], error)
-	// Heartbeat extends many leases at once, up to 10,000 items or 32 MiB, and says which are to stop.
+	// Heartbeat extends up to 10,000 leases, in a request of at most 32 MiB, and reports which executions should stop.
 	Heartbeat(context.Context, *connect.Request[v1.HeartbeatRequest]) (*connect.Response[v1.HeartbeatResponse], error)
-	// Complete ends many attempts at once, up to 10,000 items or 32 MiB. Each item has its own result.
+	// Complete reports the outcomes of up to 10,000 attempts, in a request of at most 32 MiB. Each item has its own
+	// result.
 	Complete(context.Context, *connect.Request[v1.CompleteRequest]) (*connect.Response[v1.CompleteResponse], error)
 	// HeartbeatExecution is Heartbeat for one execution. Fails with failed_precondition if the lease is lost.
 	HeartbeatExecution(context.Context, *connect.Request[v1.HeartbeatExecutionRequest]) (*connect.Response[v1.HeartbeatExecutionResponse], error)
-	// CompleteExecution is Complete for one execution. A repeated completion under the same token gets the same answer.
-	// Fails with failed_precondition if the token is stale, and with already_exists if the attempt was completed with
-	// another outcome.
+	// CompleteExecution is Complete for one execution. Repeating it with the same token returns the same response. It
+	// fails with failed_precondition if the token is stale, or with already_exists if the attempt was completed with a
+	// different outcome. For example, in REST:
+	//
+	//	POST /v1/executions/ID/complete {"leaseToken": "TOKEN", "succeeded": {}}
 	CompleteExecution(context.Context, *connect.Request[v1.CompleteExecutionRequest]) (*connect.Response[v1.CompleteExecutionResponse], error)
 }
 

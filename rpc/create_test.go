@@ -42,7 +42,7 @@ func TestW5RetriedCreate(t *testing.T) {
 }
 
 // Who creates a job again does so within another trace: that is no difference.
-func TestTraceOfACreateIsNoPartOfIt(t *testing.T) {
+func TestTraceHeadersDoNotAffectIdempotency(t *testing.T) {
 	s := newScene(t, 4)
 	req := func(headers map[string]string) *carillonv1.CreateJobRequest {
 		return &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Id: "a", Schedule: in(time.Hour), Headers: headers}, IdempotencyKey: "k"}

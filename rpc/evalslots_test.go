@@ -13,7 +13,7 @@ import (
 )
 
 // Who waits for a turn gets it, gives up, or is refused with a hint when it does not come.
-func TestTurns(t *testing.T) {
+func TestEvalSlots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		places := make(evalSlots, 1)
 		done, err := places.take(t.Context(), time.Second)
@@ -47,7 +47,7 @@ func costly() *carillonv1.Schedule {
 }
 
 // While somebody else evaluates, whatever may be costly waits, and is refused as a whole; the others are not kept.
-func TestCostlySchedulesTakeTurns(t *testing.T) {
+func TestExpensiveSchedulesWaitForASlot(t *testing.T) {
 	spec := func(s *carillonv1.Schedule) *carillonv1.JobSpec { return &carillonv1.JobSpec{Id: "j", Schedule: s} }
 	gapSkip := cronJob(&carillonv1.Cron{Lines: []string{"0 0 * * *"}, Gap: carillonv1.Gap_GAP_SKIP})
 	calls := map[string]func(*scene, *carillonv1.Schedule) error{

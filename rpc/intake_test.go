@@ -200,7 +200,7 @@ func TestOrdinaryCallsDisplaceOnlyCallersThatLag(t *testing.T) {
 }
 
 // A caller that does not read its answer does not keep it, nor the leases in it.
-func TestAnswersThatAreNotTakenAreGivenUp(t *testing.T) {
+func TestUnreadResponsesAreAbandoned(t *testing.T) {
 	synctest.Test(t, testAnswersThatAreNotTaken)
 }
 
@@ -227,7 +227,7 @@ func testAnswersThatAreNotTaken(t *testing.T) {
 }
 
 // What is not announced counts as it arrives, and what is compressed as what it may become, until that is known.
-func TestRoomIsTakenForWhatIsNotAnnounced(t *testing.T) {
+func TestBodiesWithoutALengthAreCharged(t *testing.T) {
 	b := newFakeBackend(1)
 	s := newTestServer(t, b)
 	post := func(path string, body io.Reader, encoding string) *httptest.ResponseRecorder {
@@ -306,7 +306,7 @@ func TestPartsAreBounded(t *testing.T) {
 }
 
 // A batch whose caller has gone is not worked through to its end.
-func TestGoneCallersProposeNoMore(t *testing.T) {
+func TestProposalsStopWhenTheCallerLeaves(t *testing.T) {
 	s := newTestServer(t, newFakeBackend(1))
 	ctx, cancel := context.WithCancel(t.Context())
 	all := make([]*chunk, 3*maxProposalsPerShard)
@@ -327,7 +327,7 @@ func TestGoneCallersProposeNoMore(t *testing.T) {
 }
 
 // Who sends a message that is too large, and looks for the answer when all of it is sent, finds it, up to a bound.
-func TestTooLargeMessagesGetTheirAnswer(t *testing.T) {
+func TestOversizedRequestsReceiveTheError(t *testing.T) {
 	s := newTestServer(t, newFakeBackend(1))
 	srv := httptest.NewServer(s)
 	defer srv.Close()

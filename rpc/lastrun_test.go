@@ -93,7 +93,7 @@ func TestLastRunThatIsRemoved(t *testing.T) {
 }
 
 // What stops a job besides its own pause is said wherever it is shown, and by its resume.
-func TestWhatStopsAJob(t *testing.T) {
+func TestJobsListThePausesThatApply(t *testing.T) {
 	s := newScene(t, 4)
 	for _, id := range []string{"a", "b"} {
 		s.create(&carillonv1.JobSpec{

@@ -12,7 +12,7 @@ import (
 )
 
 // Ranges by the clock of the job's zone: whole days of 23 and 25 hours, times that the clock leaves out or shows twice.
-func TestRangesByTheClockOfTheZone(t *testing.T) {
+func TestRangesInLocalTime(t *testing.T) {
 	s := newScene(t, 1)
 	s.create(&carillonv1.JobSpec{Id: "j", Schedule: cronJob(&carillonv1.Cron{Lines: []string{"0 * * * *"}, Zone: newYork})})
 	s.create(&carillonv1.JobSpec{Id: "utc", Schedule: in(time.Hour)})
@@ -56,7 +56,7 @@ func TestRangesByTheClockOfTheZone(t *testing.T) {
 }
 
 // Occurrences, history and the last run show what the clock of the job's zone shows; a backfill takes its days.
-func TestAnswersShowLocalTime(t *testing.T) {
+func TestResponsesShowLocalTime(t *testing.T) {
 	s := newScene(t, 1)
 	s.create(&carillonv1.JobSpec{Id: "j", Schedule: cronJob(&carillonv1.Cron{Lines: []string{"0 7 * * *"}, Zone: newYork})})
 	s.b.pass(13 * time.Hour.Milliseconds())

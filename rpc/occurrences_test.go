@@ -37,7 +37,7 @@ func (s *scene) verdicts(req *carillonv1.ListOccurrencesRequest) (list []string,
 }
 
 // An hour of a job's life: what fired, ran late, expired, was cancelled, skipped and why, and what waits.
-func TestOccurrencesTellWhy(t *testing.T) {
+func TestOccurrencesGiveTheSkipReason(t *testing.T) {
 	const minute = int64(time.Minute / time.Millisecond)
 	s := newScene(t, 4)
 	s.create(&carillonv1.JobSpec{

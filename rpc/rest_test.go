@@ -71,7 +71,7 @@ func (a *api) want(ans answer, status int, texts ...string) {
 }
 
 // The same life through REST, with nothing but JSON.
-func TestRESTServesALife(t *testing.T) {
+func TestRESTServesAJobLifecycle(t *testing.T) {
 	b := newFakeBackend(4)
 	a := newAPI(t, b, Options{})
 	receipt := a.json(a.do("POST", "/v1/jobs", `{"queue":"q","schedule":{"delay":"1.5s"},"payload":"aGk=","labels":{"k":"v"}}`,

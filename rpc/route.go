@@ -66,7 +66,7 @@ func newRoute(m *method) (*route, error) {
 	return rt, rt.bindQuery()
 }
 
-// bindBodies finds the fields that are the bodies of request and answer.
+// bindBodies finds the fields that form the request body and the response body.
 func (rt *route) bindBodies(rule *annotations.HttpRule) error {
 	in, out := rt.method.schema.Input().Fields(), rt.method.schema.Output().Fields()
 	rt.key = in.ByName("idempotency_key")

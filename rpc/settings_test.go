@@ -198,7 +198,7 @@ func TestCluster(t *testing.T) {
 }
 
 // What has no settings can be paused: they come into being with the pause.
-func TestPausesOfWhatHasNoSettings(t *testing.T) {
+func TestPausingCreatesMissingSettings(t *testing.T) {
 	s := newScene(t, 2)
 	yes, why := true, "why"
 	q := must(s.updateQueue(t.Context(), &carillonv1.UpdateQueueRequest{

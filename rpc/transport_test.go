@@ -60,7 +60,7 @@ func newAPI(t *testing.T, b Backend, opts Options) *api {
 }
 
 // One job's whole life, through each of the protocols.
-func TestEveryProtocolServesALife(t *testing.T) {
+func TestEveryProtocolServesAJobLifecycle(t *testing.T) {
 	protocols := map[string][]connect.ClientOption{
 		"connect":           nil,
 		"connect json":      {connect.WithProtoJSON()},
@@ -180,7 +180,7 @@ func TestMessagesAreBounded(t *testing.T) {
 }
 
 // What a node works on at once is bounded; beyond it calls are shed with a hint, in their protocol's form.
-func TestBytesUnderWayAreBounded(t *testing.T) {
+func TestInflightBytesAreBounded(t *testing.T) {
 	b := newFakeBackend(1)
 	h, err := NewHandler(b, Options{Logger: testLogger(t)})
 	if err != nil {

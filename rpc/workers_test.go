@@ -57,7 +57,7 @@ func TestW7PayloadsAndResults(t *testing.T) {
 }
 
 // A claim that ends because of a cancel is an answer, not an error.
-func TestAClaimThatACancelEndsSaysSo(t *testing.T) {
+func TestCancellationEndsAClaimWithHeartbeatNow(t *testing.T) {
 	s := newScene(t, 1)
 	s.b.failPoll = ErrHeartbeatNow
 	res := must(s.claim(t.Context(), &carillonv1.ClaimRequest{Worker: "w", Queues: []string{"q"}, ClaimId: "c", Wait: durationpb.New(time.Second)}))
@@ -274,7 +274,7 @@ func TestLeasesOfVanishedCallersAreReleased(t *testing.T) {
 }
 
 // A caller that has read its whole answer may close the connection before the handler has returned; what it was given is its.
-func TestLeasesOfQuickReadersAreTheirs(t *testing.T) {
+func TestLeasesSurviveADisconnectAfterDelivery(t *testing.T) {
 	s := newScene(t, 1)
 	const jobs = 50 // more than a buffer holds
 	for i := range jobs {

@@ -1,5 +1,6 @@
-// Package codec encodes messages for Connect by their generated code, which takes about half the time of reflection, and finds
-// in JSON what decoders do not name.
+// Package codec provides the Connect codec that the server and its clients share. It uses generated marshaling code, which
+// takes about half the time of reflection. The package also locates unpaired surrogates in JSON, which decoders do not
+// report clearly. It has no state and is safe for concurrent use.
 package codec
 
 import (
@@ -19,7 +20,7 @@ type vtMessage interface {
 	UnmarshalVT([]byte) error
 }
 
-// Name is the standard one.
+// Name returns "proto", the name of the standard codec that this one replaces.
 func (Proto) Name() string { return "proto" }
 
 // Marshal encodes a message.

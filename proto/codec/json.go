@@ -8,8 +8,8 @@ import (
 // escapeBytes is the length of an escape like \u00e9.
 const escapeBytes = 6
 
-// LoneSurrogate is the offset in a JSON text of the first escape like \ud800 that is half of a pair without the other half, so
-// no character; -1 if there is none. Decoders put something else in its place, or stop without saying why.
+// LoneSurrogate returns the offset of the first unpaired surrogate escape, such as \ud800, in a JSON text, or -1 if there
+// is none. Decoders either replace such an escape silently or fail without saying why.
 func LoneSurrogate(data []byte) int {
 	for i := 0; i < len(data); i++ {
 		if data[i] != '\\' {
@@ -18,7 +18,7 @@ func LoneSurrogate(data []byte) int {
 		r := escaped(data[i:])
 		switch {
 		case !utf16.IsSurrogate(r):
-			i++ // whatever is escaped begins no escape
+			i++ // an escaped character cannot start another escape
 		case utf16.DecodeRune(r, escaped(data[min(i+escapeBytes, len(data)):])) == '\uFFFD':
 			return i
 		default:
@@ -28,7 +28,7 @@ func LoneSurrogate(data []byte) int {
 	return -1
 }
 
-// escaped is the code of the escape at the start of data; -1 if there is none.
+// escaped returns the value of the Unicode escape at the start of data, or -1 if there is none.
 func escaped(data []byte) rune {
 	if len(data) < escapeBytes || data[0] != '\\' || data[1] != 'u' {
 		return -1

@@ -1,99 +1,132 @@
-# Carillon's tasks. `make` prints this help from the comments behind the targets.
+# Run `make` for a list of targets. The help is taken from the ## comments.
 
 GO      ?= go
 TOOL     = $(GO) tool -modfile=tools.mod
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS  = -X github.com/carillon-scheduler/carillon/node.Version=$(VERSION)
-# Packages whose goroutines the race detector watches in CI.
-RACE     = ./fsm ./wheel ./cron ./schedule ./store ./node/... ./rpc ./client ./command ./relay ./internal/...
-# The last release, which the working tree must stay compatible with (docs/compatibility.md), and a copy of its source.
+GO_TEST  = $(GO) test -timeout 20m $(TEST_FLAGS)
+
+PACKAGES = $(patsubst github.com/carillon-scheduler/carillon%,.%,$(shell $(GO) list ./...))
+# Pure packages start no goroutines, so the race detector would only slow their tests down.
+PURE = ./fsm ./wheel ./cron ./internal/tzdata ./internal/tzdata/gen ./integration/sim
+RACE = $(filter-out $(PURE),$(filter ./schedule ./store ./node ./node/% ./rpc ./client ./command ./relay ./internal/%,$(PACKAGES)))
+# These packages have tests of memory use that a race build leaves out.
+ALSO_WITHOUT_RACE = ./schedule ./store
+
+# test-short leaves out the packages that start processes, run etcd or simulate clusters, and the tests whose names begin
+# with a pattern in SLOW_TESTS: long randomized runs, exhaustive crash tests and tests that wait for real timeouts.
+SLOW_PACKAGES = ./bench ./integration ./integration/% ./node/control
+SLOW_TESTS = \
+  TestRandomLogs TestLimitsHold TestModel TestReplay TestCheckWhileTenantsGo TestCheckFindsWhatIsPlanted \
+  TestPreviewIsWhatResumes TestReadyIsFoundInItsJobsStream TestPermitsGoWhereTheRateIs TestGolden$$ TestNextAgainstScan \
+  TestACrash TestNoCrash TestCloseReportsAnIterator TestRowsStayOpen TestRowsAreLetGo TestRowsOfAStalledDisk TestDemo \
+  Test.*TheirShare TestSharesHold Test.*KeepsItsPriorities TestATenantsRateIsShared TestARateThatIsNotUsedUp TestAStartIs \
+  Test.*Congestion Test.*Overrun Test.*IsDrained TestLoadGathers TestEveryReadyRow TestEverythingIsDelivered
+space := $(subst ,, )
+
+# The last release, which the working tree must stay compatible with (docs/reference/compatibility.md), and a copy of its source.
 # The dot hides the copy from the tests that walk the source tree.
 RELEASE        = 1dfba2b
 RELEASE_SOURCE = bin/.release-$(RELEASE)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build demo cluster test test-race integration sim drills cases fuzz bench lint fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts clean
+.PHONY: help setup build demo cluster test-short test test-race ci-pure ci-other ci-processes integration sim drills cases fuzz bench lint fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts clean
 
-help: ## print this help
+help: ## Print this help
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-setup: ## fetch modules and build the pinned tools
+setup: ## Download the Go modules and build the pinned tools
 	$(GO) mod download
 	$(TOOL) buf --version
 	$(TOOL) -n apidiff
 
-build: ## build ./carillon
+build: ## Build ./carillon
 	$(GO) build -ldflags '$(LDFLAGS)' -o carillon .
 
-demo: build ## run the main job: a real server, jobs, a worker, a retry, a dead letter; ends by itself
+demo: build ## Run a short demonstration with a server, jobs, a worker, a retry and a dead letter
 	./carillon demo
 
-cluster: build ## run three nodes on this machine, from port 7171 on, until Ctrl-C
+cluster: build ## Run a three-node cluster on ports 7171 to 7173 until Ctrl-C
 	./carillon cluster local --port 7171
 
-test: ## run all tests (short drills included); those that type the command lines of the docs need bash, curl and jq
-	$(GO) test -timeout 20m $$($(GO) list ./... | grep -v '/integration$$')
-	@# Afterwards: the drills measure time, and the simulation would take one of two cores.
-	$(GO) test -timeout 20m ./integration
+test-short: ## Run the fast tests (about a minute with a warm build cache)
+	$(GO) test -p 4 -skip '^($(subst $(space),|,$(strip $(SLOW_TESTS))))' $(filter-out $(SLOW_PACKAGES),$(PACKAGES))
 
-test-race: ## run the unit tests under the race detector
-	$(GO) test -race -timeout 20m $(RACE)
+test: ## Run all Go tests (the examples in the docs need bash, curl and jq)
+	$(GO_TEST) $(filter-out ./integration,$(PACKAGES))
+	@# The drills measure failover time, so they run after the CPU-bound tests.
+	$(GO_TEST) ./integration
 
-integration: ## run only the tests with real processes
+test-race: ## Run the tests of concurrent packages under the race detector
+	$(GO_TEST) -race $(RACE)
+	$(GO_TEST) -race -run Concurrent ./cron
+
+# .ci/run calls test-race and the next three targets, which together cover every package.
+ci-pure:
+	SIM_FOR=90s $(GO_TEST) -count=1 ./integration/sim -from 1
+	$(GO_TEST) -p 1 $(filter-out ./integration/sim,$(PURE))
+
+ci-other:
+	$(GO_TEST) $(filter-out $(PURE) $(RACE) ./integration,$(PACKAGES)) $(ALSO_WITHOUT_RACE)
+
+ci-processes:
+	$(GO_TEST) ./integration
+
+integration: ## Run the integration tests, the simulation and the compatibility tests
 	$(GO) test -count=1 -timeout 10m ./integration/...
 
 SIM_FOR ?= 60s
-sim: ## play a whole cluster in one goroutine under trouble, over fresh seeds for SIM_FOR
+sim: ## Simulate clusters with injected faults, using fresh seeds for SIM_FOR (60s)
 	SIM_FOR=$(SIM_FOR) $(GO) test -count=1 -timeout 24h -v -run 'TestSim$$' ./integration/sim $(SIM_ARGS)
 
-drills: ## run the crash drills in their long form
+drills: ## Run the crash and failover drills in their long form
 	CARILLON_DRILL=10m $(GO) test -count=1 -timeout 60m -v -run 'Crash|Drill' ./integration/...
 
-cases: ## play the cases of workers at their full size: through both kinds of worker, and in the simulation
+cases: ## Run the worker scenarios at full size, with real processes and in the simulation
 	CARILLON_CASES=full $(GO) test -count=1 -p 1 -parallel 1 -timeout 30m -v -run 'TestWorkerCases|TestCase[WR]' ./integration/...
-	@# Ten minutes of this are the outage of W13.
+	@# Case W13 alone waits through a ten-minute outage.
 	CARILLON_CASES=full $(GO) test -count=1 -timeout 30m -v -run 'TestW[0-9]' ./integration
 	CARILLON_CASES=full $(GO) test -count=1 -timeout 30m -v -run TestSharesUnderLimits ./integration
 
 FUZZTIME ?= 30s
-fuzz: ## fuzz every decoder for FUZZTIME each
+fuzz: ## Run each fuzz test for FUZZTIME (30s)
 	@for p in $$($(GO) list ./...); do \
 	  for f in $$($(GO) test -list '^Fuzz' $$p 2>/dev/null | grep '^Fuzz' || true); do \
 	    echo "== $$p $$f"; $(GO) test -run '^$$' -fuzz "^$$f$$" -fuzztime $(FUZZTIME) $$p || exit 1; \
 	  done; \
 	done
 
-bench: build ## measure the budgets on one node (median of 3) and print the table
+bench: build ## Run the one-node benchmarks and compare them with their targets (about an hour)
 	./carillon bench all
 
-lint: ## vet, staticcheck, buf lint, formatting
+lint: ## Run gofmt, go vet, staticcheck and buf lint
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { echo 'gofmt needed:'; gofmt -l $$(git ls-files '*.go'); exit 1; }
 	$(GO) vet ./...
 	$(GO) vet -tags upgrade ./integration
 	$(TOOL) staticcheck ./...
 	$(TOOL) buf lint
 
-fmt: ## format Go and proto files
+fmt: ## Format the Go and proto files
 	gofmt -w $$(git ls-files '*.go')
 	$(TOOL) buf format -w --path proto/carillon
 
-gen: ## generate the Go beside the .proto files
+gen: ## Generate Go code from the proto files
 	$(TOOL) buf generate --template buf.gen.yaml --path proto/carillon/v1 --path proto/carillon/cluster
 	$(TOOL) buf generate --template buf.gen.storage.yaml --path proto/carillon/storage
 
-check-gen: gen ## fail if the generated code is not what the .proto files say
+check-gen: gen ## Check that the generated code is up to date
 	@git diff --exit-code -- proto || { echo 'generated code is out of date: run make gen and commit'; exit 1; }
 
-check-compat: ## fail if the schemas, Go API, REST routes, command line or TypeScript exports break the last release
+check-compat: ## Check that the public interfaces are compatible with the last release
 	$(GO) run ./integration/compat check
 
-compat-baselines: $(RELEASE_SOURCE) ## record the baselines of check-compat from the last release (needs the git history)
+compat-baselines: $(RELEASE_SOURCE) ## Record the baselines for check-compat from the last release (needs the git history)
 	$(GO) run ./integration/compat record $(RELEASE_SOURCE)
 
-compat-data: $(RELEASE_SOURCE) ## have the last release write the data directory that the tests open (needs the git history)
+compat-data: $(RELEASE_SOURCE) ## Record a data directory of the last release for the tests (needs the git history)
 	$(GO) run ./integration/compat record-data $(RELEASE_SOURCE)
 
-upgrade-test: $(RELEASE_SOURCE) ## upgrade three nodes of the last release one by one under load (needs the git history)
+upgrade-test: $(RELEASE_SOURCE) ## Test a rolling upgrade from the last release under load (needs the git history)
 	cd $(RELEASE_SOURCE) && $(GO) build -buildvcs=false -o carillon .
 	CARILLON_RELEASED_BINARY='$(abspath $(RELEASE_SOURCE))/carillon' \
 	  $(GO) test -tags upgrade -count=1 -timeout 20m -v -run TestRollingUpgradeFromTheRelease ./integration
@@ -108,13 +141,13 @@ typescript/node_modules: typescript/package.json typescript/package-lock.json
 	cd typescript && npm ci
 	@touch $@
 
-build-ts: typescript/node_modules ## generate and build the TypeScript client (needs Node.js 20.3 and npm)
+build-ts: typescript/node_modules ## Generate and build the TypeScript client (needs Node.js 20.3 and npm)
 	$(TOOL) buf generate --template typescript/buf.gen.yaml
 	rm -rf typescript/dist
 	cd typescript && npm run --silent build
 
-test-ts: build build-ts ## test the TypeScript client against a real server
+test-ts: build build-ts ## Test the TypeScript client against a real server
 	cd typescript && npm run --silent test
 
-clean: ## remove what was built
+clean: ## Remove all build output
 	rm -rf carillon bin typescript/dist typescript/src/gen typescript/node_modules

@@ -3,39 +3,42 @@ package cron
 import "time"
 
 const (
-	// FirstYear and LastYear bound the local years in which patterns are looked for: a century more than the API lets
-	// an instant lie ahead.
+	// FirstYear and LastYear are the range of local years in which patterns are
+	// evaluated. LastYear leaves a wide margin beyond the latest time that the API
+	// accepts.
 	FirstYear = 1970
 	LastYear  = 2199
 
 	daySeconds = 24 * 60 * 60
 )
 
-// Civil is what a clock with a calendar on a wall shows, as the seconds since it showed 1970-01-01 00:00:00. It is no
-// instant: a zone maps it to none, one or two.
+// Civil is a local date and time without a time zone, in seconds since 1970-01-01
+// 00:00:00. It is not an instant: because of daylight saving time, a zone maps it to
+// zero, one or two instants.
 type Civil int64
 
-// CivilOf is the reading with these parts. Parts out of range carry over, as in time.Date.
+// CivilOf returns the civil time with the given parts. Values out of range carry over,
+// as in time.Date.
 func CivilOf(year int, month time.Month, day, hour, minute, second int) Civil {
 	return Civil(time.Date(year, month, day, hour, minute, second, 0, time.UTC).Unix())
 }
 
-// Date returns the calendar's part.
+// Date returns the year, month and day of c.
 func (c Civil) Date() (year int, month time.Month, day int) { return c.wall().Date() }
 
-// Clock returns the clock's part.
+// Clock returns the hour, minute and second of c.
 func (c Civil) Clock() (hour, minute, second int) { return c.wall().Clock() }
 
 // Weekday returns the day of the week.
 func (c Civil) Weekday() time.Weekday { return c.wall().Weekday() }
 
-// String is the reading as 2006-01-02 15:04:05.
+// String formats c like "2006-01-02 15:04:05".
 func (c Civil) String() string { return c.wall().Format(time.DateTime) }
 
-// wall borrows UTC, which never jumps, to stand for a clock in no zone.
+// wall returns c as a time in UTC, which has no clock changes.
 func (c Civil) wall() time.Time { return time.Unix(int64(c), 0).UTC() }
 
-// day is the number of days since 1970-01-01, and second how far into that day.
+// split returns the number of days since 1970-01-01 and the second within that day.
 func (c Civil) split() (day, second int) {
 	day, second = int(c/daySeconds), int(c%daySeconds)
 	if second < 0 {
@@ -44,8 +47,8 @@ func (c Civil) split() (day, second int) {
 	return day, second
 }
 
-// A month's shape is its length and the weekday of its first day. There are 28, and which days a pattern matches depends
-// on nothing else.
+// A month's shape is its length and the weekday of its first day. There are 28 shapes,
+// and the days that a pattern matches in a month depend only on its shape.
 const shapes = 4 * 7
 
 func shapeOf(length, firstWeekday int) uint8 { return uint8((length-28)*7 + firstWeekday) }
@@ -56,10 +59,11 @@ type month struct {
 	shape uint8
 }
 
-// tableYear is the year of months[0]: one before the first, because zones west of Greenwich are still in it at instant 0.
+// tableYear is the year of months[0]. It is one before FirstYear because, at Unix time
+// 0, zones west of Greenwich are still in 1969.
 const tableYear = FirstYear - 1
 
-// months are those of tableYear to LastYear and the one after, in order.
+// months lists every month from tableYear to LastYear, plus one more.
 var months = tabulateMonths()
 
 func tabulateMonths() []month {
@@ -73,7 +77,8 @@ func tabulateMonths() []month {
 	return table
 }
 
-// monthOf is the index of the month of a day. Days beyond the table belong to its first or last month.
+// monthOf returns the index in months of a day's month. Days outside the table map to
+// its first or last month.
 func monthOf(day int) int {
 	// 4800 months have 146097 days in the Gregorian calendar; the guess is off by one at most.
 	i := min(max((day-int(months[0].first))*4800/146097, 0), len(months)-1)

@@ -2,21 +2,25 @@ package cron
 
 import "math/bits"
 
-// dayRule is what the two day fields of a pattern say. It depends on the calendar alone.
+// dayRule is the parsed day-of-month and day-of-week fields of a pattern.
 type dayRule struct {
-	// anyDay and anyWeekday say that the field is * or ?. If neither is, a day matches that satisfies either field.
+	// anyDay and anyWeekday mean that the field is * or ?. If neither is, a day
+	// matches when it satisfies either field.
 	anyDay, anyWeekday bool
 
-	// Of the day-of-month field: bit d for the d-th, bit n for n days before the last, bit d for dW; and LW.
+	// The day-of-month field. Bit d of days is day d, bit n of fromLast is L-n, bit d
+	// of nearest is dW, and lastWorkday is LW.
 	days, fromLast, nearest uint32
 	lastWorkday             bool
 
-	// Of the day-of-week field: bit d for each such weekday; nth has bit n for its n-th in the month, bit 0 for its last.
+	// The day-of-week field. Bit d of weekdays is every weekday d. Bit n of nth[d] is
+	// d#n, and bit 0 is dL.
 	weekdays uint8
 	nth      [7]uint8
 }
 
-// mask has bit d set if the d-th of a month matches that has length days and begins with a firstWeekday.
+// mask returns the matching days, bit d for day d, of a month with the given length
+// and first weekday.
 func (r *dayRule) mask(length, firstWeekday int) uint32 {
 	switch {
 	case r.anyDay && r.anyWeekday:
@@ -39,7 +43,7 @@ func (r *dayRule) byDay(length, firstWeekday int) uint32 {
 			mask |= 1 << d
 		}
 	}
-	// A day that the month lacks has no nearest workday: nothing is clamped.
+	// A day that the month does not have has no nearest workday; it is not clamped.
 	for rest := r.nearest & allDays(length); rest != 0; rest &= rest - 1 {
 		mask |= 1 << nearestWorkday(bits.TrailingZeros32(rest), length, firstWeekday)
 	}
@@ -58,7 +62,7 @@ func isWeekend(d, firstWeekday int) bool {
 	return weekday == 0 || weekday == 6
 }
 
-// nearestWorkday is the Monday to Friday nearest to the d-th that lies in the same month.
+// nearestWorkday returns the Monday to Friday nearest to day d within the same month.
 func nearestWorkday(d, length, firstWeekday int) int {
 	switch (firstWeekday + d - 1) % 7 {
 	case 6:

@@ -40,7 +40,7 @@ func ExampleParse() {
 	pattern, _ := cron.Parse("0,15,30,45 9-17 ? * mon-fri")
 	fmt.Println(pattern)
 	// Output:
-	// cron pattern "0 0 31 2 *": it never fires: no month that it names has such a day in any year
-	// cron pattern "0 25 * * *", column 3, hour: "25" is not allowed; allowed are 0 to 23
+	// cron pattern "0 0 31 2 *": it never fires: that day does not occur in any of its months
+	// cron pattern "0 25 * * *", column 3, hour: "25" is not allowed; use 0 to 23
 	// */15 9-17 * * 1-5
 }

@@ -9,30 +9,33 @@ import (
 	"time"
 )
 
-// Exclusions are civil times at which a schedule does not fire. They look at the time that a pattern names, also where a
-// gap shifts it.
+// Exclusions are civil times at which a schedule does not fire, such as holidays. They
+// apply to the time that the pattern specifies, even if daylight saving time shifts
+// the occurrence to another.
 type Exclusions struct {
 	// Dates are days like 2026-12-24 and ranges like 2026-12-24..2027-01-06, both ends included.
 	Dates []string
 	// Weekdays is a day-of-week field like SAT,SUN, or empty.
 	Weekdays string
-	// Lines are patterns. Without a field for seconds they stand for whole minutes.
+	// Lines are cron patterns. A pattern without a seconds field excludes whole
+	// minutes.
 	Lines []string
 }
 
-// wholeMinute has all seconds.
+// wholeMinute is the set of all 60 seconds.
 const wholeMinute = 1<<60 - 1
 
 // dayRange is a range of days since 1970, both ends included.
 type dayRange struct{ from, to int }
 
-// exclusions are compiled: what excludes whole days, and patterns.
+// exclusions is the compiled form of Exclusions.
 type exclusions struct {
-	// ranges are in order and do not touch.
+	// ranges are sorted, and neither overlap nor touch.
 	ranges   []dayRange
 	weekdays [shapes]uint32
 	lines    []Pattern
-	// inMonth has bit n if lines[n] names that month of the year; ofYears if it does not name all years.
+	// Bit n of inMonth[m] is set if lines[n] matches month m of the year. Bit n of
+	// ofYears is set if lines[n] restricts the year.
 	inMonth [12]uint8
 	ofYears uint8
 }
@@ -43,7 +46,7 @@ func compileExclusions(e Exclusions) (*exclusions, error) {
 	}
 	var x exclusions
 	if len(e.Dates) > MaxExcludedDates {
-		return nil, fieldError("exclude.dates", fmt.Errorf("%d of them; at most %d are allowed", len(e.Dates), MaxExcludedDates))
+		return nil, fieldError("exclude.dates", fmt.Errorf("%d dates; at most %d are allowed", len(e.Dates), MaxExcludedDates))
 	}
 	for i, text := range e.Dates {
 		r, err := parseDates(text)
@@ -55,7 +58,7 @@ func compileExclusions(e Exclusions) (*exclusions, error) {
 	x.ranges = merge(x.ranges)
 	if e.Weekdays != "" {
 		if strings.ContainsAny(e.Weekdays, " \t") {
-			return nil, fieldError("exclude.weekdays", fmt.Errorf("%.32q is not one field; allowed are weekdays like SAT,SUN or MON#1", e.Weekdays))
+			return nil, fieldError("exclude.weekdays", fmt.Errorf("%.32q is not a single field; use weekdays like SAT,SUN or MON#1", e.Weekdays))
 		}
 		p, err := Parse("* * * * " + e.Weekdays)
 		if err != nil {
@@ -111,7 +114,7 @@ func parseDates(text string) (dayRange, error) {
 func parseDate(text string) (int, error) {
 	t, err := time.Parse(time.DateOnly, text)
 	if err != nil || t.Year() < FirstYear || t.Year() > LastYear {
-		return 0, fmt.Errorf("%.32q is no date; allowed are dates like 2026-12-24 and ranges like 2026-12-24..2027-01-06, years %d to %d", text, FirstYear, LastYear)
+		return 0, fmt.Errorf("%.32q is not a valid date; use a date like 2026-12-24 or a range like 2026-12-24..2027-01-06, years %d to %d", text, FirstYear, LastYear)
 	}
 	day, _ := Civil(t.Unix()).split()
 	return day, nil
@@ -130,7 +133,7 @@ func merge(ranges []dayRange) []dayRange {
 	return out
 }
 
-// daysOf are the days of month i that are excluded whole, bit d for the d-th.
+// daysOf returns the days of month i that are excluded entirely, bit d for day d.
 func (x *exclusions) daysOf(i int) uint32 {
 	mask := x.weekdays[months[i].shape]
 	if len(x.ranges) == 0 {
@@ -148,7 +151,8 @@ func (x *exclusions) daysOf(i int) uint32 {
 	return mask
 }
 
-// linesIn are the excluding patterns whose month and year fields name month i, bit n for lines[n].
+// linesIn returns the exclusion patterns whose month and year fields match month i,
+// bit n for lines[n].
 func (x *exclusions) linesIn(i int) uint8 {
 	lines := x.inMonth[i%12]
 	for rest := lines & x.ofYears; rest != 0; rest &= rest - 1 {
@@ -159,7 +163,8 @@ func (x *exclusions) linesIn(i int) uint8 {
 	return lines
 }
 
-// linesOn are the excluding patterns of which some time lies on the d-th of month i, bit n for lines[n].
+// linesOn returns the exclusion patterns that match day d of month i, bit n for
+// lines[n].
 func (x *exclusions) linesOn(i, d int) uint8 {
 	var on uint8
 	for n := range x.lines {
@@ -170,7 +175,7 @@ func (x *exclusions) linesOn(i, d int) uint8 {
 	return on
 }
 
-// atHour are those of the patterns in lines that name an hour.
+// atHour returns the subset of lines that matches the hour.
 func (x *exclusions) atHour(lines uint8, hour int) uint8 {
 	for rest := lines; rest != 0; rest &= rest - 1 {
 		if n := bits.TrailingZeros8(rest); x.lines[n].hours>>hour&1 == 0 {
@@ -180,7 +185,8 @@ func (x *exclusions) atHour(lines uint8, hour int) uint8 {
 	return lines
 }
 
-// secondsAt are the seconds of a minute that the patterns in lines exclude, all of which name the hour.
+// secondsAt returns the seconds of a minute that lines exclude. All of lines must
+// match the hour.
 func (x *exclusions) secondsAt(lines uint8, minute int) uint64 {
 	var mask uint64
 	for ; lines != 0; lines &= lines - 1 {

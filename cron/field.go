@@ -6,15 +6,16 @@ import (
 	"strings"
 )
 
-// field is one of a pattern's columns.
+// field describes one of the seven fields of a pattern.
 type field struct {
 	name     string
 	min, max int
-	// cycle is how many values there are until they begin again, for fields whose ranges may run over the end; else 0.
+	// cycle is the number of distinct values of a field whose ranges may wrap around,
+	// such as 22-2 for hours. It is 0 for other fields.
 	cycle int
 	// names stand for min, min+1 and so on.
 	names []string
-	// allowed says in words what a value may be.
+	// allowed describes the valid values, for error messages.
 	allowed string
 }
 
@@ -40,34 +41,36 @@ var (
 	}()
 )
 
-// values is what a field names: bit n for min+n.
+// values is the set of values that a field matches, bit n for min+n.
 type values struct {
 	bits [4]uint64
-	// all says that a part of the list is * or ?, which makes the field unrestricted. steps says that one has a step.
+	// all means that an item of the list is * or ?, which makes the field
+	// unrestricted. steps means that an item has a step.
 	all, steps bool
 }
 
 func (v *values) add(n int) { v.bits[n/64] |= 1 << (n % 64) }
 
-// wrong is an error at a part of the field.
-func (f *field) wrong(at int, format string, args ...any) error {
+// errorAt returns a syntax error for this field at byte offset at.
+func (f *field) errorAt(at int, format string, args ...any) error {
 	return &SyntaxError{Column: at + 1, Field: f.name, Reason: fmt.Sprintf(format, args...)}
 }
 
-// parse reads a list. What special takes is left to it.
+// parse parses a comma-separated list. special, if not nil, gets the first chance to
+// parse each item.
 func (f *field) parse(w word, special func(item word) (bool, error)) (values, error) {
 	var v values
 	at, rest, more := w.at, w.text, true
 	for n := 1; more; n++ {
 		if n > MaxItems {
-			return v, f.wrong(at, "more than %d items in a list", MaxItems)
+			return v, f.errorAt(at, "more than %d items in a list", MaxItems)
 		}
 		var text string
 		text, rest, more = strings.Cut(rest, ",")
 		item := word{text, at}
 		at += len(text) + 1
 		if text == "" {
-			return v, f.wrong(item.at, "an item of the list is empty")
+			return v, f.errorAt(item.at, "an item of the list is empty")
 		}
 		if special != nil {
 			if taken, err := special(item); err != nil {
@@ -96,9 +99,9 @@ func (f *field) parseItem(item word, v *values) error {
 	from, to := f.min, f.top()
 	switch {
 	case body == "?" && f != dayField && f != weekdayField:
-		return f.wrong(item.at, "? is for day of month and day of week; write *")
+		return f.errorAt(item.at, "? is for day of month and day of week; write *")
 	case body == "?" && hasStep:
-		return f.wrong(item.at, "? takes no step")
+		return f.errorAt(item.at, "? takes no step")
 	case body == "*" || body == "?":
 		v.all = v.all || step == 1
 	default:
@@ -118,7 +121,7 @@ func (f *field) parseItem(item word, v *values) error {
 	return nil
 }
 
-// top is the last value that * stands for.
+// top returns the largest value that * stands for.
 func (f *field) top() int {
 	if f == weekdayField {
 		return 6
@@ -126,18 +129,18 @@ func (f *field) top() int {
 	return f.max
 }
 
-// step reads what stands behind the slash. A step longer than the field is a mistake: it would not carry into the next
-// hour or month.
+// step parses the number after a slash. A step larger than the field's range is
+// rejected, because it would not carry over into the next hour or month.
 func (f *field) step(w word) (int, error) {
 	most := f.top() - f.min + 1
 	n, err := strconv.Atoi(w.text)
 	if err != nil || w.text[0] == '+' || n < 1 || n > most {
-		return 0, f.wrong(w.at, "%.40q is no step; allowed are 1 to %d, and a step starts anew with each cycle of the field", w.text, most)
+		return 0, f.errorAt(w.at, "%.40q is not a valid step; use 1 to %d (a step restarts with each cycle of the field)", w.text, most)
 	}
 	return n, nil
 }
 
-// bounds reads a or a-b. A range that runs over the end of its cycle comes back with to beyond max.
+// bounds parses a or a-b. For a range that wraps around, to is greater than max.
 func (f *field) bounds(w word, hasStep bool) (from, to int, err error) {
 	first, last, isRange := strings.Cut(w.text, "-")
 	if from, err = f.value(word{first, w.at}); err != nil {
@@ -162,7 +165,7 @@ func (f *field) bounds(w word, hasStep bool) (from, to int, err error) {
 		return from, to, nil
 	}
 	if f.cycle == 0 {
-		return 0, 0, f.wrong(w.at, "the range %.40s runs backwards; write %s-%d,%d-%s", w.text, first, f.max, f.min, last)
+		return 0, 0, f.errorAt(w.at, "the range %.40s runs backwards; write %s-%d,%d-%s", w.text, first, f.max, f.min, last)
 	}
 	return from, to + f.cycle, nil
 }
@@ -175,14 +178,14 @@ func (f *field) value(w word) (int, error) {
 		}
 	}
 	n, err := strconv.Atoi(w.text)
-	// Atoi takes signs; a pattern has none.
+	// Atoi accepts a sign, but patterns do not.
 	if err != nil || w.text[0] == '+' || w.text[0] == '-' || n < f.min || n > f.max {
-		return 0, f.wrong(w.at, "%.40q is not allowed; allowed are %s", w.text, f.allowed)
+		return 0, f.errorAt(w.at, "%.40q is not allowed; use %s", w.text, f.allowed)
 	}
 	return n, nil
 }
 
-// specialDay takes L, L-n, LW and nW.
+// specialDay parses L, L-n, LW and nW, and reports whether item was one of them.
 func (r *dayRule) specialDay(item word) (bool, error) {
 	f := dayField
 	switch text := item.text; {
@@ -193,13 +196,13 @@ func (r *dayRule) specialDay(item word) (bool, error) {
 	case strings.HasPrefix(text, "L-"):
 		n, err := strconv.Atoi(text[2:])
 		if err != nil || text[2] == '+' || n < 1 || n > 30 {
-			return true, f.wrong(item.at, "%.40q is not allowed; L-n is n days before the last, with n from 1 to 30", text)
+			return true, f.errorAt(item.at, "%.40q is not allowed; L-n is n days before the last, with n from 1 to 30", text)
 		}
 		r.fromLast |= 1 << n
 	case strings.HasSuffix(text, "W"):
 		d, err := strconv.Atoi(text[:len(text)-1])
 		if err != nil || text[0] == '+' || d < 1 || d > 31 {
-			return true, f.wrong(item.at, "%.40q is not allowed; nW is the workday nearest to day n, with n from 1 to 31", text)
+			return true, f.errorAt(item.at, "%.40q is not allowed; nW is the workday nearest to day n, with n from 1 to 31", text)
 		}
 		r.nearest |= 1 << d
 	default:
@@ -208,11 +211,11 @@ func (r *dayRule) specialDay(item word) (bool, error) {
 	return true, nil
 }
 
-// specialWeekday takes d#n and dL.
+// specialWeekday parses d#n and dL, and reports whether item was one of them.
 func (r *dayRule) specialWeekday(item word) (bool, error) {
 	f := weekdayField
 	if item.text == "L" {
-		return true, f.wrong(item.at, `"L" needs a weekday here, as in 5L or FRIL; the last day of the week is SAT`)
+		return true, f.errorAt(item.at, `"L" needs a weekday here, as in 5L or FRIL; the last day of the week is SAT`)
 	}
 	name, nth, isNth := strings.Cut(item.text, "#")
 	name, isLast := strings.CutSuffix(name, "L")
@@ -227,7 +230,7 @@ func (r *dayRule) specialWeekday(item word) (bool, error) {
 	if isNth {
 		n, err = strconv.Atoi(nth)
 		if err != nil || nth[0] == '+' || isLast || n < 1 || n > 5 {
-			return true, f.wrong(item.at, "%.40q is not allowed; d#n is the n-th such weekday of the month, with n from 1 to 5", item.text)
+			return true, f.errorAt(item.at, "%.40q is not allowed; d#n is the n-th such weekday of the month, with n from 1 to 5", item.text)
 		}
 	}
 	r.nth[weekday%7] |= 1 << n

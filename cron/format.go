@@ -6,8 +6,9 @@ import (
 	"strings"
 )
 
-// String is the pattern in its canonical form: numbers in order, ranges and steps where they shorten it, and no field that
-// says nothing. It parses to the same pattern.
+// String returns the canonical form of the pattern: values are sorted, ranges and
+// steps are used where they are shorter, and optional fields with default values are
+// omitted. The result parses to an equal Pattern.
 func (p Pattern) String() string {
 	parts := make([]string, 0, 7)
 	years := p.years != everyYear
@@ -26,7 +27,8 @@ func (p Pattern) String() string {
 	return strings.Join(parts, " ")
 }
 
-// formatExcluding is the canonical form of a pattern that excludes: there, no field for seconds stands for all of them.
+// formatExcluding returns the canonical form of an exclusion pattern, in which a
+// missing seconds field means every second.
 func (p Pattern) formatExcluding() string {
 	switch {
 	case p.years != everyYear:
@@ -38,12 +40,14 @@ func (p Pattern) formatExcluding() string {
 	return p.String()
 }
 
-// formatHours keeps what the hours are and whether they move.
+// formatHours formats the hour field so that it preserves whether the pattern is
+// moving.
 func (p *Pattern) formatHours() string {
 	v := values{bits: [4]uint64{uint64(p.hours)}}
 	text := formatSet(v, &fields[2], p.moving)
 	if p.moving && !strings.ContainsAny(text, "*/") {
-		// Hours from several steps that are no regular series: a step over the whole day says that they move.
+		// The hours come from several steps and form no regular series. Add a step of
+		// 24 to keep the pattern moving.
 		first := bits.TrailingZeros32(p.hours)
 		v.bits[0] &^= 1 << first
 		text = strconv.Itoa(first) + "/24"
@@ -97,7 +101,8 @@ func (r *dayRule) formatWeekdays() string {
 	return strings.Join(items, ",")
 }
 
-// restricted never writes *: a day field that names all its values is still restricted.
+// restricted formats a day field without using *. A field that lists all its values
+// still counts as restricted, which affects how the two day fields combine.
 func restricted(v values, f *field) string {
 	if text := formatSet(v, f, true); text != "*" {
 		return text
@@ -136,7 +141,7 @@ func formatSet(v values, f *field, steps bool) string {
 	return strings.Join(items, ",")
 }
 
-// formatSeries writes equally distant values as a range with a step, or returns nothing.
+// formatSeries formats evenly spaced values as a range with a step, or returns "".
 func formatSeries(all []int, f *field) string {
 	if len(all) < 2 || all[1]-all[0] == 1 {
 		return ""

@@ -1,24 +1,27 @@
 package cron
 
-// line maps the civil times of one pattern to instants. It lives on the stack of one call, or in a cursor.
+// line maps the civil times of one pattern to instants. It belongs to one call or one
+// cursor.
 type line struct {
 	search
 	zone  *Zone
 	rules Rules
 }
 
-// next is the first instant after a second at which the pattern fires.
+// next returns the first instant after the given Unix second at which the pattern
+// fires.
 //
-// It goes through the zone's segments. Within one, clocks do not jump, so that the first named time at or after what
-// they show is the answer, as long as the segment lasts. Segments in which nothing can lie are leapt over: what was
-// found to be the first named time from lo on is also the first in all that follows, except where clocks go back behind
-// lo. That happens at most once, because segments are long.
+// It walks the zone's segments. Within a segment the offset is constant, so the result
+// is the first matching civil time at or after the current one, provided the segment
+// lasts that long. Segments that cannot contain a match are skipped: the first match
+// from lo on is also the first in every later segment, unless the clocks are set back
+// to before lo. Segments are long enough for that to happen at most once.
 func (l *line) next(after int64) (hit, bool) {
 	from := after + 1
 	for i := l.zone.at(from); i < len(l.zone.segments); {
 		seg := &l.zone.segments[i]
 		from = max(from, seg.start)
-		shifted, isShifted := l.swallowed(i, from)
+		shifted, isShifted := l.shiftedFromGap(i, from)
 
 		start, end := l.window(i)
 		lo := max(Civil(from+seg.offset), start)
@@ -41,7 +44,7 @@ func (l *line) next(after int64) (hit, bool) {
 			break
 		}
 		if start, _ := l.window(i); lo > start {
-			// Clocks go back behind lo: look again.
+			// The clocks are set back to before lo, so search again.
 			continue
 		}
 		if !ok {
@@ -54,8 +57,9 @@ func (l *line) next(after int64) (hit, bool) {
 	return hit{}, false
 }
 
-// window is which civil times of segment i the pattern may fire at. A moving pattern fires at all of them, a fixed one
-// leaves out the pass of a repeated hour that its rule does not want.
+// window returns the civil times of segment i at which the pattern may fire. A moving
+// pattern may fire at all of them. A fixed pattern omits the pass through a repeated
+// hour that its Repeat rule excludes.
 func (l *line) window(i int) (start, end Civil) {
 	seg := &l.zone.segments[i]
 	start, end = seg.civilStart(), seg.civilEnd()
@@ -71,9 +75,9 @@ func (l *line) window(i int) (start, end Civil) {
 	return start, end
 }
 
-// swallowed is the first hit at or after from, an instant of segment i, that is due to a named time in the gap before
-// that segment.
-func (l *line) swallowed(i int, from int64) (hit, bool) {
+// shiftedFromGap returns the first hit at or after from, an instant in segment i, that
+// results from a matching time in the gap before that segment.
+func (l *line) shiftedFromGap(i int, from int64) (hit, bool) {
 	lo, hi := l.zone.gap(i)
 	if lo >= hi {
 		return hit{}, false
@@ -86,7 +90,8 @@ func (l *line) swallowed(i int, from int64) (hit, bool) {
 		c, ok := l.from(lo)
 		return hit{seg.start, c, Shifted}, ok && c < hi
 	}
-	// Had the clock not jumped, it would have shown c at this instant, when it shows c + jump.
+	// Without the clock change, the local time at this instant would be c rather than
+	// c + jump.
 	jump := hi - lo
 	for lo = max(lo, Civil(from+seg.offset)-jump); lo < hi; {
 		c, ok := l.from(lo)
@@ -106,7 +111,8 @@ func nextDay(c Civil) Civil {
 	return Civil(day+1) * daySeconds
 }
 
-// gap is what clocks leave out before segment i: [lo, hi), empty if they do not jump ahead there.
+// gap returns the civil times [lo, hi) that are skipped before segment i. The range is
+// empty if the clocks are not set forward there.
 func (z *Zone) gap(i int) (lo, hi Civil) {
 	if i == 0 {
 		return 0, 0

@@ -6,9 +6,10 @@ import (
 	"strings"
 )
 
-// Bounds on a pattern's text.
+// Limits on the text of a pattern.
 const (
-	// MaxTextBytes is the longest pattern, and MaxItems the longest list in a field. The canonical form of what fits does.
+	// MaxTextBytes limits the length of a pattern, and MaxItems the length of a list
+	// in one field. The canonical form of a valid pattern is also within these limits.
 	MaxTextBytes = 2048
 	MaxItems     = 160
 
@@ -16,11 +17,12 @@ const (
 	shownBytes = 200
 )
 
-// SyntaxError says what is wrong with a pattern, and where.
+// SyntaxError describes an invalid pattern and the position of the problem.
 type SyntaxError struct {
 	// Text is the pattern as given.
 	Text string
-	// Column counts bytes from 1; 0 means the whole text. Field is a field's name, or empty.
+	// Column is the 1-based byte position, or 0 if the error concerns the whole
+	// pattern. Field is the name of the field, or empty.
 	Column int
 	Field  string
 	// Reason says what is wrong and what is allowed.
@@ -53,15 +55,16 @@ var macros = map[string]string{
 	"@HOURLY":   "0 * * * *",
 }
 
-// Parse reads a pattern of five fields (minute, hour, day of month, month, day of week), six (second first), seven (year
-// last), or one of the names @hourly, @daily, @midnight, @weekly, @monthly, @yearly, @annually. A pattern that names no
-// time of the years FirstYear to LastYear is an error. All errors are *SyntaxError.
+// Parse parses a cron pattern with five fields (minute, hour, day of month, month, day
+// of week), six (with seconds first) or seven (with the year last), or one of @hourly,
+// @daily, @midnight, @weekly, @monthly, @yearly and @annually. A pattern that never
+// matches between FirstYear and LastYear is an error. All errors are [*SyntaxError].
 func Parse(text string) (Pattern, error) {
 	p, _, err := parse(text)
 	return p, err
 }
 
-// parse says besides whether the text has a field for seconds.
+// parse is Parse, but also reports whether the text has a seconds field.
 func parse(text string) (p Pattern, seconds bool, err error) {
 	if len(text) > MaxTextBytes {
 		return Pattern{}, false, &SyntaxError{Text: text, Reason: fmt.Sprintf("longer than %d bytes", MaxTextBytes)}
@@ -93,7 +96,7 @@ func parse(text string) (p Pattern, seconds bool, err error) {
 	return p, seconds, nil
 }
 
-// word is a part of the pattern in upper case, and where it stands, from 0.
+// word is an upper-cased part of a pattern and its byte offset.
 type word struct {
 	text string
 	at   int
@@ -115,7 +118,7 @@ func split(text string) []word {
 	return words
 }
 
-// upper maps ASCII letters only, so that columns stay what they were.
+// upper converts only ASCII letters, so that byte offsets do not change.
 func upper(s string) string {
 	b := []byte(s)
 	for i, c := range b {
@@ -126,7 +129,8 @@ func upper(s string) string {
 	return string(b)
 }
 
-// expand replaces a name like @daily by its fields and refuses what other schedulers allow before or instead of them.
+// expand replaces a macro such as @daily with its fields. It rejects prefixes and
+// macros that other schedulers support and Carillon does not.
 func expand(text string, words []word) ([]word, error) {
 	first := words[0]
 	wrong := func(reason string) ([]word, error) {
@@ -134,21 +138,21 @@ func expand(text string, words []word) ([]word, error) {
 	}
 	switch {
 	case strings.HasPrefix(first.text, "TZ=") || strings.HasPrefix(first.text, "CRON_TZ="):
-		return wrong("a pattern names no zone: the schedule has a field for it")
+		return wrong("a pattern must not include a time zone; set the schedule's zone instead")
 	case first.text == "@EVERY":
-		return wrong("an interval is a schedule of its own kind: use every, not cron")
+		return wrong("@every is not supported; for a fixed interval use every, not cron")
 	case first.text == "@REBOOT":
-		return wrong("@reboot is not supported: a scheduler that restarts fires nothing twice")
+		return wrong("@reboot is not supported: restarting the scheduler never fires a job")
 	case first.text[0] != '@':
 		return words, nil
 	}
 	fields, known := macros[first.text]
 	switch {
 	case !known:
-		return wrong("not a name; allowed are @hourly, @daily, @midnight, @weekly, @monthly, @yearly, @annually")
+		return wrong("unknown macro; use one of @hourly, @daily, @midnight, @weekly, @monthly, @yearly, @annually")
 	case len(words) > 1:
 		first = words[1]
-		return wrong("nothing may follow a name")
+		return wrong("nothing may follow a macro such as @daily")
 	}
 	words = split(fields)
 	for i := range words {
@@ -191,7 +195,7 @@ func build(words []word) (Pattern, error) {
 	return p, nil
 }
 
-// possible refuses a pattern that names no time at all.
+// possible returns an error if the pattern never matches.
 func (p *Pattern) possible() error {
 	if p.monthWithDay(0) >= 0 {
 		return nil
@@ -200,12 +204,12 @@ func (p *Pattern) possible() error {
 	anyYear.years = everyYear
 	i := anyYear.monthWithDay(0)
 	if i < 0 {
-		return &SyntaxError{Reason: "it never fires: no month that it names has such a day in any year"}
+		return &SyntaxError{Reason: "it never fires: that day does not occur in any of its months"}
 	}
 	return &SyntaxError{Reason: fmt.Sprintf("it never fires: none of its years has such a day; the first year that has is %d", tableYear+i/12)}
 }
 
-// monthWithDay is the first month at or after month i that has a day that matches, or -1.
+// monthWithDay returns the first month at or after month i with a matching day, or -1.
 func (p *Pattern) monthWithDay(i int) int {
 	for i = p.monthFrom(i); i >= 0 && p.daysOf(i) == 0; {
 		i = p.monthFrom(i + 1)

@@ -1,19 +1,31 @@
-// Package cron says when a cron pattern fires: it parses patterns, finds the civil times they name, and maps those to
-// instants in a time zone by explicit rules for the hours that a zone leaves out or has twice.
+// Package cron parses cron patterns and computes when they fire in a time zone, with
+// explicit rules for the hours that daylight saving time skips or repeats.
 //
-// A Pattern is text turned into bit sets; a Zone is the offsets of a named zone from data that is built into the program;
-// a Schedule is patterns, exclusions, a zone and its rules. All three are immutable and safe for concurrent use. The same
-// schedule asked about the same instant gives the same answer on every machine: nothing here reads a clock, the
-// environment or a file, and there are no goroutines. The only state is a cache of zones already decoded.
+// A [Pattern] is a parsed cron expression. A [Zone] holds the UTC offsets of an IANA
+// time zone. A [Schedule] combines patterns, exclusions, a zone and daylight saving
+// [Rules]:
 //
-// It is not a timer and knows nothing of jobs, catch-up or overlap. The leader's expander and previews call it; the fsm
-// does not, because it must give one answer for ever and zone data changes (docs/schedules.md explains the model).
+//	s, err := cron.Compile(cron.Spec{Lines: []string{"30 2 * * *"}, Zone: "Europe/Berlin"})
+//	if err != nil {
+//		return err
+//	}
+//	next, ok := s.Next(time.Now())
+//
+// All three types are immutable and safe for concurrent use. Results are the same on
+// every machine, because the time zone database is built in and the package never
+// reads the clock, the environment or files. It starts no goroutines, and its only
+// state is a cache of decoded zones.
+//
+// The package knows nothing about jobs, catch-up or overlap. It is used by previews
+// and by the shard leader's expander, which computes upcoming occurrences. The state
+// machine does not use it, because replaying a log must always give the same result
+// and time zone data changes. See docs/guides/schedules.md for the syntax and rules.
 package cron
 
 import "math/bits"
 
-// Pattern is a parsed cron pattern. Patterns that name the same times by the same rules are equal by ==. The zero Pattern
-// names no time.
+// Pattern is a parsed cron pattern. Patterns that match the same times under the same
+// rules compare equal with ==. The zero Pattern matches nothing.
 type Pattern struct {
 	// Bit n stands for second, minute, hour and month n, and for year FirstYear+n.
 	seconds, minutes uint64
@@ -21,11 +33,11 @@ type Pattern struct {
 	months           uint16
 	years            yearSet
 
-	// moving says that the hour field has a wildcard or a step: see Rules.
+	// moving means that the hour field has a wildcard or a step. See Rules.
 	moving bool
 
 	days dayRule
-	// table holds the days that match by a month's shape, bit d for the d-th.
+	// table holds the matching days for each month shape, bit d for day d.
 	table [shapes]uint32
 }
 
@@ -51,7 +63,7 @@ func (s *yearSet) from(year int) int {
 	return LastYear + 1
 }
 
-// tabulate computes what the search looks up.
+// tabulate fills in p.table.
 func (p *Pattern) tabulate() {
 	for length := 28; length <= 31; length++ {
 		for weekday := range 7 {
@@ -60,7 +72,7 @@ func (p *Pattern) tabulate() {
 	}
 }
 
-// daysOf are the days of month i that match, bit d for the d-th.
+// daysOf returns the matching days of month i, bit d for day d.
 func (p *Pattern) daysOf(i int) uint32 {
 	if p.months>>(i%12+1)&1 == 0 || !p.years.has(tableYear+i/12) {
 		return 0
@@ -68,7 +80,8 @@ func (p *Pattern) daysOf(i int) uint32 {
 	return p.table[months[i].shape]
 }
 
-// monthFrom is the first month at or after month i of which the pattern's month and year fields allow, or -1.
+// monthFrom returns the first month at or after month i that matches the month and
+// year fields, or -1.
 func (p *Pattern) monthFrom(i int) int {
 	for {
 		year := tableYear + i/12
@@ -85,7 +98,7 @@ func (p *Pattern) monthFrom(i int) int {
 	}
 }
 
-// timeFrom is the first time of day at or after second that the pattern names.
+// timeFrom returns the first matching time of day at or after second.
 func (p *Pattern) timeFrom(second int) (int, bool) {
 	h, m, s := second/3600, second/60%60, second%60
 	if p.hours>>h&1 != 0 {
@@ -107,14 +120,14 @@ func (p *Pattern) timeFrom(second int) (int, bool) {
 	return h*3600 + bits.TrailingZeros64(p.minutes)*60 + bits.TrailingZeros64(p.seconds), true
 }
 
-// onDay says whether some time of the day of c is named.
+// onDay reports whether the pattern matches the day of c.
 func (p *Pattern) onDay(c Civil) bool {
 	day, _ := c.split()
 	i := monthOf(day)
 	return p.daysOf(i)>>(day-int(months[i].first)+1)&1 != 0
 }
 
-// perDay is how many times a day that matches has.
+// perDay returns how many times the pattern fires on a matching day.
 func (p *Pattern) perDay() int {
 	return bits.OnesCount32(p.hours) * bits.OnesCount64(p.minutes) * bits.OnesCount64(p.seconds)
 }

@@ -9,12 +9,13 @@ import (
 
 // Rate is how often a schedule fires.
 type Rate struct {
-	// BusiestDay is the most on one day, and Year what fires in 365 days.
+	// BusiestDay is the most occurrences on one day, and Year the total in 365 days.
 	BusiestDay, Year int
 }
 
-// PerDay estimates the rate over the 365 days from an instant's day on, for previews and limits. It goes by the calendar:
-// start, end and jumps of the clock do not count.
+// PerDay estimates the rate over the 365 days starting on the day of from, for
+// previews and limits. It ignores the schedule's start and end and daylight saving
+// time.
 func (s *Schedule) PerDay(from time.Time) Rate {
 	var r Rate
 	local, _ := s.zone.Local(from)
@@ -49,8 +50,8 @@ func (s *Schedule) PerDay(from time.Time) Rate {
 	return r
 }
 
-// MostPerDay is at least the BusiestDay of any year, and cheap: what the lines would fire if all of them did on one day, at
-// different times, and nothing was excluded.
+// MostPerDay returns a cheap upper bound on BusiestDay for any year. It assumes that
+// all patterns fire on the same day, at different times, without exclusions.
 func (s *Schedule) MostPerDay() int {
 	most := 0
 	for i := range s.lines {
@@ -59,7 +60,8 @@ func (s *Schedule) MostPerDay() int {
 	return most
 }
 
-// countDay is how many seconds of a day some of the lines name and none of the excluding ones.
+// countDay counts the seconds of a day that match one of lines and none of the
+// exclusion patterns in on.
 func (s *Schedule) countDay(lines uint16, on uint8) int {
 	if on == 0 && lines&(lines-1) == 0 {
 		if lines == 0 {
@@ -89,9 +91,12 @@ func (s *Schedule) countDay(lines uint16, on uint8) int {
 	return count
 }
 
-// Spread is how long after each of its nominal times a job starts, so that jobs of one schedule do not start at once: in
-// [0, window), in whole milliseconds, the same for ever. It is xxHash64 with seed 0 of "spread", a zero byte and the id,
-// as a fraction of 2^64, times the window. Golden vectors pin it.
+// Spread returns a job's jitter: a fixed delay after each scheduled time, so that jobs
+// with the same schedule do not all start at once. The delay is a whole number of
+// milliseconds in [0, window).
+//
+// It is the xxHash64 (seed 0) of "spread", a zero byte and id, taken as a fraction of
+// 2^64 and multiplied by window. This must never change; golden tests check it.
 func Spread(id string, window time.Duration) time.Duration {
 	ms := window.Milliseconds()
 	if ms <= 0 {

@@ -2,7 +2,7 @@ package cron
 
 import "fmt"
 
-// ParseGap reads skip or shift; nothing is shift.
+// ParseGap parses "skip" or "shift". The empty string means shift.
 func ParseGap(text string) (Gap, error) {
 	switch text {
 	case "", "shift":
@@ -10,13 +10,13 @@ func ParseGap(text string) (Gap, error) {
 	case "skip":
 		return GapSkip, nil
 	default:
-		return 0, fmt.Errorf("gap: %.32q is not allowed; allowed are skip and shift", text)
+		return 0, fmt.Errorf("gap: %.32q is not allowed; use skip or shift", text)
 	}
 }
 
 func (g Gap) String() string { return [...]string{"shift", "skip"}[g] }
 
-// ParseRepeat reads first, last or both; nothing is first.
+// ParseRepeat parses "first", "last" or "both". The empty string means first.
 func ParseRepeat(text string) (Repeat, error) {
 	switch text {
 	case "", "first":
@@ -26,7 +26,7 @@ func ParseRepeat(text string) (Repeat, error) {
 	case "both":
 		return RepeatBoth, nil
 	default:
-		return 0, fmt.Errorf("repeat: %.32q is not allowed; allowed are first, last and both", text)
+		return 0, fmt.Errorf("repeat: %.32q is not allowed; use first, last or both", text)
 	}
 }
 

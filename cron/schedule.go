@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// Bounds on a schedule. With them an answer takes at most about a millisecond.
+// Limits on a schedule. They keep the search for an occurrence to about a millisecond
+// at worst.
 const (
 	MaxLines         = 16
 	MaxExcludedLines = 4
@@ -17,7 +18,8 @@ const (
 // endOfYears is an instant after the last local year of every zone.
 var endOfYears = int64(CivilOf(LastYear+1, 1, 2, 0, 0, 0))
 
-// Gap says what becomes of a civil time that the zone's clock leaves out.
+// Gap is the rule for a local time that is skipped when the clocks are set forward, as
+// at the start of daylight saving time.
 type Gap uint8
 
 const (
@@ -27,7 +29,8 @@ const (
 	GapSkip
 )
 
-// Repeat says what becomes of a civil time that the zone's clock shows twice.
+// Repeat is the rule for a local time that occurs twice when the clocks are set back,
+// as at the end of daylight saving time.
 type Repeat uint8
 
 const (
@@ -39,10 +42,13 @@ const (
 	RepeatBoth
 )
 
-// Rules are how a schedule's fixed patterns meet the jumps of the zone's clock. A pattern is fixed if its hour field has
-// neither wildcard nor step. Moving patterns need no rules, they follow elapsed time: each instant at which the clock
-// shows a named time fires, in both passes of a repeated hour; and a named time in a gap fires when it would have come
-// had the clock not jumped, unless that lies on a day that the pattern does not name.
+// Rules determine how fixed patterns behave at daylight saving time changes. A pattern
+// is fixed if its hour field has no wildcard or step, like "30 2 * * *".
+//
+// Other patterns, like "*/15 * * * *", are called moving. They ignore the rules and
+// follow elapsed time. They fire in both passes through a repeated hour. A time in a
+// gap fires at the instant it would have had without the clock change, unless that
+// falls on a day that the pattern does not match.
 type Rules struct {
 	Gap    Gap
 	Repeat Repeat
@@ -50,17 +56,18 @@ type Rules struct {
 
 // Spec describes a schedule.
 type Spec struct {
-	// Lines are patterns: the schedule fires when any of them does, once at one instant.
+	// Lines are cron patterns. The schedule fires when any of them matches, at most
+	// once per instant.
 	Lines []string
-	// Zone is a name that LoadZone takes.
+	// Zone is an IANA time zone name, as accepted by LoadZone.
 	Zone    string
 	Rules   Rules
 	Exclude Exclusions
-	// Start and End bound the instants, both included. Zero: no bound.
+	// Start and End are inclusive bounds on the occurrences. Zero means no bound.
 	Start, End time.Time
 }
 
-// Schedule is a compiled Spec.
+// Schedule is a compiled [Spec]. It is immutable and safe for concurrent use.
 type Schedule struct {
 	lines      []Pattern
 	zone       *Zone
@@ -69,10 +76,11 @@ type Schedule struct {
 	start, end int64
 }
 
-// FieldError says which field of a Spec is at fault, and why.
+// FieldError describes an invalid field of a [Spec].
 type FieldError struct {
-	// Field is one of lines, lines[n], zone, rules, end, exclude.dates, exclude.dates[n], exclude.weekdays, exclude.lines
-	// and exclude.lines[n]. Of a schedule that never fires it is lines.
+	// Field is one of lines, lines[n], zone, rules, end, exclude.dates,
+	// exclude.dates[n], exclude.weekdays, exclude.lines and exclude.lines[n]. For a
+	// schedule that never fires, it is lines.
 	Field string
 	Err   error
 }
@@ -93,7 +101,7 @@ func Compile(spec Spec) (*Schedule, error) { return BuiltinZoneData().Compile(sp
 // Compile is like the function Compile, but takes the time zone from d.
 func (d *ZoneData) Compile(spec Spec) (*Schedule, error) {
 	if len(spec.Lines) == 0 || len(spec.Lines) > MaxLines {
-		return nil, fieldError("lines", fmt.Errorf("%d lines; allowed are 1 to %d", len(spec.Lines), MaxLines))
+		return nil, fieldError("lines", fmt.Errorf("%d lines; must be 1 to %d", len(spec.Lines), MaxLines))
 	}
 	s := &Schedule{rules: spec.Rules, end: endOfYears}
 	for i, text := range spec.Lines {
@@ -124,7 +132,7 @@ func (d *ZoneData) Compile(spec Spec) (*Schedule, error) {
 	// Nothing fires before 1970.
 	s.start = max(s.start, 0)
 	if s.end < s.start {
-		return nil, fieldError("end", errors.New("it lies before the start"))
+		return nil, fieldError("end", errors.New("it is before the start"))
 	}
 	if err := s.fires(); err != nil {
 		return nil, fieldError("lines", err)
@@ -132,7 +140,8 @@ func (d *ZoneData) Compile(spec Spec) (*Schedule, error) {
 	return s, nil
 }
 
-// fires is why the schedule never fires, or nil.
+// fires returns nil if the schedule fires at least once, or else an error that
+// explains why not.
 func (s *Schedule) fires() error {
 	if _, ok := s.next(s.start-1, s.exclude); ok {
 		return nil
@@ -150,13 +159,13 @@ func (s *Schedule) fires() error {
 	if _, ok := unbounded.next(-1, nil); ok {
 		return errors.New("it never fires: all its times lie before its start")
 	}
-	return fmt.Errorf("it never fires: %s leaves all its times out and the rule for gaps is skip", s.zone.name)
+	return fmt.Errorf("it never fires: daylight saving time in %s skips all its times, and the rule for gaps is skip", s.zone.name)
 }
 
-// Zone is the schedule's zone.
+// Zone returns the schedule's time zone.
 func (s *Schedule) Zone() *Zone { return s.zone }
 
-// Lines are the patterns in their canonical form.
+// Lines returns the patterns in canonical form.
 func (s *Schedule) Lines() []string {
 	texts := make([]string, len(s.lines))
 	for i := range s.lines {
@@ -165,7 +174,7 @@ func (s *Schedule) Lines() []string {
 	return texts
 }
 
-// ExcludedLines are the excluding patterns in their canonical form; nil if there are none.
+// ExcludedLines returns the exclusion patterns in canonical form, or nil.
 func (s *Schedule) ExcludedLines() []string {
 	if s.exclude == nil {
 		return nil
@@ -177,18 +186,20 @@ func (s *Schedule) ExcludedLines() []string {
 	return texts
 }
 
-// End is an instant after which nothing fires: the Spec's, or one after LastYear.
+// End returns an instant after which the schedule never fires: Spec.End, or a time
+// just after LastYear.
 func (s *Schedule) End() time.Time { return time.Unix(s.end, 0).UTC() }
 
-// Rule says what the rules did to an occurrence.
+// Rule records how daylight saving time affected an occurrence.
 type Rule uint8
 
 const (
-	// AsNamed: it fires at the time that the pattern names.
+	// AsNamed means that the occurrence is at the time the pattern specifies.
 	AsNamed Rule = iota
-	// Shifted: the zone's clock leaves the named time out.
+	// Shifted means that the specified time fell in a gap, and the occurrence was
+	// moved.
 	Shifted
-	// Second: the zone's clock shows the named time twice, and this is the second.
+	// Second means that the specified time occurs twice, and this is the second one.
 	Second
 )
 
@@ -198,15 +209,17 @@ func (r Rule) String() string { return [...]string{"as named", "shifted", "secon
 type Occurrence struct {
 	// At is the instant, in UTC.
 	At time.Time
-	// Local is what the zone's clock shows then, Named what the pattern asked for: another time only if Rule is Shifted.
-	// Of several times that a gap shifts to one instant it is the first.
+	// Local is the local time at At, and Named is the time that the pattern specified.
+	// They differ only if Rule is Shifted. If a gap shifts several times to the same
+	// instant, Named is the first of them.
 	Local, Named Civil
 	// OffsetSeconds is the zone's offset from UTC.
 	OffsetSeconds int
 	Rule          Rule
 }
 
-// Next is the first occurrence after an instant; ok is false if there is none, up to LastYear. Its At is always later.
+// Next returns the first occurrence strictly after the given time. ok is false if
+// there is none up to LastYear.
 func (s *Schedule) Next(after time.Time) (o Occurrence, ok bool) {
 	h, ok := s.next(after.Unix(), s.exclude)
 	if !ok {
@@ -215,8 +228,8 @@ func (s *Schedule) Next(after time.Time) (o Occurrence, ok bool) {
 	return s.occurrence(h), true
 }
 
-// All yields the occurrences after an instant in order, as Next finds them one after the other. It is the cheaper way to
-// many of them: what lies far ahead is searched for once.
+// All iterates in order over the occurrences after the given time. It is faster than
+// calling Next repeatedly, because it keeps the search state of each pattern.
 func (s *Schedule) All(after time.Time) iter.Seq[Occurrence] {
 	return func(yield func(Occurrence) bool) {
 		c := s.cursor(s.exclude)
@@ -226,7 +239,7 @@ func (s *Schedule) All(after time.Time) iter.Seq[Occurrence] {
 	}
 }
 
-// hit is an occurrence before it is dressed up.
+// hit is the internal form of an Occurrence.
 type hit struct {
 	at    int64
 	named Civil
@@ -239,7 +252,8 @@ func (s *Schedule) occurrence(h hit) Occurrence {
 	return Occurrence{At: at, Local: local, Named: h.named, OffsetSeconds: offset, Rule: h.rule}
 }
 
-// next is the first hit of any line after a second; of several at one instant the one that is most as named.
+// next returns the first hit of any pattern after the given Unix second. Among hits at
+// the same instant, it prefers one with the rule AsNamed.
 func (s *Schedule) next(after int64, x *exclusions) (hit, bool) {
 	if after = max(after, s.start-1); after >= s.end {
 		return hit{}, false
@@ -256,7 +270,7 @@ func (s *Schedule) line(i int, x *exclusions) line {
 	return line{search{p: &s.lines[i], x: x}, s.zone, s.rules}
 }
 
-// earliest is the best of the hits of several lines.
+// earliest tracks the earliest of several patterns' hits.
 type earliest struct {
 	hit
 	found bool
@@ -268,12 +282,13 @@ func (e *earliest) offer(h hit, ok bool) {
 	}
 }
 
-// cursor finds hits one after the other. What its lines have found stays known, so that the far ahead is searched once. Not
-// safe for concurrent use.
+// cursor finds successive hits. It remembers each pattern's next hit, so that a
+// distant one is searched for only once. It is not safe for concurrent use.
 type cursor struct {
 	s     *Schedule
 	lines []line
-	// ahead are the lines' last hits: the first after any second before them.
+	// ahead holds each pattern's most recently found hit, which remains its next one
+	// until the cursor passes it.
 	ahead []earliest
 	begun bool
 }
@@ -286,7 +301,7 @@ func (s *Schedule) cursor(x *exclusions) *cursor {
 	return c
 }
 
-// next is Schedule's. It must not be asked for earlier seconds than before.
+// next is like Schedule.next. after must not decrease from call to call.
 func (c *cursor) next(after int64) (hit, bool) {
 	if after = max(after, c.s.start-1); after >= c.s.end {
 		return hit{}, false

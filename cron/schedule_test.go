@@ -87,7 +87,7 @@ func TestCases(t *testing.T) {
 			"2026-03-08T05:00:00Z 2026-03-08T07:00:00Z 2026-03-08T08:00:00Z 2026-03-08T10:00:00Z"},
 		{"every two hours, autumn", "0 1-23/2 * * *", "America/New_York", Rules{}, "2026-11-01T04:00:00Z",
 			"2026-11-01T05:00:00Z 2026-11-01T06:00:00Z 2026-11-01T08:00:00Z"},
-		// The tables of docs/schedules.md.
+		// The tables of docs/guides/schedules.md.
 		{"hourly, spring", "0 * * * *", "America/New_York", Rules{}, "2026-03-08T05:59:00Z", "2026-03-08T06:00:00Z 2026-03-08T07:00:00Z 2026-03-08T08:00:00Z"},
 		{"hourly, autumn", "0 * * * *", "America/New_York", Rules{}, "2026-11-01T04:59:00Z", "2026-11-01T05:00:00Z 2026-11-01T06:00:00Z 2026-11-01T07:00:00Z"},
 		{"even hours, autumn", "0 */2 * * *", "America/New_York", Rules{}, "2026-11-01T03:59:00Z", "2026-11-01T04:00:00Z 2026-11-01T07:00:00Z 2026-11-01T09:00:00Z"},
@@ -269,13 +269,13 @@ func TestCompileErrors(t *testing.T) {
 		{Spec{Lines: day, Zone: "UTC", Exclude: Exclusions{Dates: []string{"1066-10-14"}}}, "years 1970 to 2199"},
 		{Spec{Lines: day, Zone: "UTC", Exclude: Exclusions{Dates: make([]string, MaxExcludedDates+1)}}, "at most 400"},
 		{Spec{Lines: day, Zone: "UTC", Exclude: Exclusions{Weekdays: "XYZ"}}, "exclude.weekdays"},
-		{Spec{Lines: day, Zone: "UTC", Exclude: Exclusions{Weekdays: "1 2"}}, "not one field"},
+		{Spec{Lines: day, Zone: "UTC", Exclude: Exclusions{Weekdays: "1 2"}}, "not a single field"},
 		{Spec{Lines: day, Zone: "UTC", Exclude: Exclusions{Lines: []string{"* * * *"}}}, "exclude.lines[0]"},
 		{Spec{Lines: day, Zone: "UTC", Exclude: Exclusions{Lines: make([]string, MaxExcludedLines+1)}}, "at most 4"},
 		{Spec{Lines: day, Zone: "UTC", Exclude: Exclusions{Weekdays: "0-6"}}, "all its times are excluded"},
 		{Spec{Lines: day, Zone: "UTC", Start: instant(t, "2026-01-02T00:00:00Z"), End: instant(t, "2026-01-01T00:00:00Z")}, "before the start"},
 		{Spec{Lines: day, Zone: "UTC", Start: instant(t, "2026-01-01T01:00:00Z"), End: instant(t, "2026-01-01T23:00:00Z")}, "between its start and its end"},
-		{Spec{Lines: []string{"0 30 2 8 3 * 2026"}, Zone: "America/New_York", Rules: Rules{Gap: GapSkip}}, "leaves all its times out"},
+		{Spec{Lines: []string{"0 30 2 8 3 * 2026"}, Zone: "America/New_York", Rules: Rules{Gap: GapSkip}}, "skips all its times"},
 		{Spec{Lines: []string{"30 2 * 3 SUN#2"}, Zone: "America/New_York", Rules: Rules{Gap: GapSkip}, Start: instant(t, "2010-01-01T00:00:00Z")}, "before its start"},
 	} {
 		if s, err := Compile(c.spec); err == nil || s != nil || !strings.Contains(err.Error(), c.says) {

@@ -2,46 +2,52 @@ package cron
 
 import "math/bits"
 
-// search finds the civil times that a pattern names and nothing excludes. It lives on the stack of one call, or in a cursor.
+// search finds the civil times that match a pattern and are not excluded. It belongs
+// to one call or one cursor.
 type search struct {
 	p *Pattern
 	// x is nil if there are no exclusions.
 	x *exclusions
 
-	// found is the answer of the last look, which began at looked: it is that of any other that begins between the two.
-	looked, found Civil
-	// hasLooked says that there was one, none that it found nothing.
-	hasLooked, none bool
+	// found caches the result of the last scan, which started at scanStart. It is also
+	// the result for any start between the two.
+	scanStart, found Civil
+	// scanned means that the cache is valid, and none that the scan found nothing.
+	scanned, none bool
 
-	// What follows bounds the search where excluding lines leave nothing of many days: no day is looked through twice for
-	// the same reason. covered has bit n if the set n of lines (by their bits) is known to leave nothing of a day,
-	// coveredHours the same of an hour that they name, and skip what that means for months of a shape.
+	// The remaining fields keep the search fast when exclusion patterns rule out many
+	// whole days. n is a set of exclusion patterns as a bit mask. Bit n of covered
+	// means that this set is known to leave no match in a day, and bit n of
+	// coveredHours the same for an hour that they all match. skip caches the resulting
+	// days by month shape.
 	covered, coveredHours uint16
 	skip                  [shapes][2]skip
-	// masks are the days of the excluding lines in the month looked at.
+	// masks holds the matching days of each exclusion pattern in the current month.
 	masks [MaxExcludedLines]uint32
 }
 
-// skip is days of a month of some shape of which nothing is left if lines, and maybe more, are in force in that month.
+// skip records days of a month shape that have no match whenever at least the
+// exclusion patterns in lines apply to the month.
 type skip struct {
 	lines uint8
 	days  uint32
 }
 
-// from is the first civil time at or after c; ok is false if there is none up to the last year.
+// from returns the first match at or after c. ok is false if there is none up to
+// LastYear.
 func (s *search) from(c Civil) (found Civil, ok bool) {
-	if !s.hasLooked || c < s.looked || !s.none && c > s.found {
-		found, ok = s.look(c)
-		s.hasLooked, s.looked, s.found, s.none = true, c, found, !ok
+	if !s.scanned || c < s.scanStart || !s.none && c > s.found {
+		found, ok = s.scan(c)
+		s.scanned, s.scanStart, s.found, s.none = true, c, found, !ok
 	}
 	return s.found, !s.none
 }
 
-// look is from without memory of the last answer.
-func (s *search) look(c Civil) (found Civil, ok bool) {
+// scan is like from but does not use the cached result.
+func (s *search) scan(c Civil) (found Civil, ok bool) {
 	day, second := c.split()
 	i := monthOf(day)
-	// Days of the first month that lie behind are left out.
+	// Leave out the days of the first month that are before c.
 	days := s.daysOf(i) &^ (1<<(day-int(months[i].first)+1) - 1)
 	for {
 		for ; days != 0; days &= days - 1 {
@@ -61,7 +67,8 @@ func (s *search) look(c Civil) (found Civil, ok bool) {
 	}
 }
 
-// daysOf are the days of month i that match and are not known to be excluded whole.
+// daysOf returns the days of month i that match and are not known to be entirely
+// excluded.
 func (s *search) daysOf(i int) uint32 {
 	days := s.p.daysOf(i)
 	if s.x == nil || days == 0 {
@@ -85,7 +92,8 @@ func (s *search) daysOf(i int) uint32 {
 		return 0
 	}
 	if known[0].lines != lines {
-		// What is learnt from here on goes to the first; the one before it is kept.
+		// Record new findings in the first entry, and keep the previous one as the
+		// second.
 		known[0], known[1] = skip{lines: lines}, known[0]
 	}
 	for n := range s.x.lines {
@@ -94,7 +102,8 @@ func (s *search) daysOf(i int) uint32 {
 	return days
 }
 
-// timeFrom is the first time at or after second on the d-th of month i, a day that matches.
+// timeFrom returns the first match at or after second on day d of month i, which must
+// be a matching day.
 func (s *search) timeFrom(i, d, second int) (int, bool) {
 	if s.x == nil {
 		return s.p.timeFrom(second)
@@ -116,7 +125,8 @@ func (s *search) timeFrom(i, d, second int) (int, bool) {
 	return 0, false
 }
 
-// freeFrom is the first time of day at or after second that the excluding lines leave.
+// freeFrom returns the first matching time of day at or after second that lines do not
+// exclude.
 func (s *search) freeFrom(lines uint8, second int) (int, bool) {
 	for h := second / 3600; h < 24; h++ {
 		if s.p.hours>>h&1 == 0 {
@@ -137,7 +147,8 @@ func (s *search) freeFrom(lines uint8, second int) (int, bool) {
 	return 0, false
 }
 
-// freeInHour is the first second of an hour at or after second that lines, which all name the hour, leave.
+// freeInHour returns the first matching second of an hour, at or after second, that
+// lines do not exclude. All of lines must match the hour.
 func (s *search) freeInHour(lines uint8, second int) (int, bool) {
 	for m := second / 60; m < 60; m++ {
 		if s.p.minutes>>m&1 == 0 {

@@ -7,18 +7,20 @@ import (
 	"time"
 )
 
-// maxFold bounds how many excluded occurrences one event counts, and so the time that an event takes.
+// maxFold limits how many excluded occurrences one Event counts, which bounds the time
+// needed to compute it.
 const maxFold = 10_000
 
-// Verdict is what becomes of the occurrences of an Event.
+// Verdict says whether the occurrences of an [Event] fire, and if not, why.
 type Verdict uint8
 
 const (
-	// Fires: the one occurrence happens.
+	// Fires means that the event is one occurrence that fires.
 	Fires Verdict = iota
-	// Excluded: the exclusions take them.
+	// Excluded means that the occurrences match the schedule's exclusions.
 	Excluded
-	// InGap: they have no instant, because the zone's clock leaves out the times that they name.
+	// InGap means that the occurrences are at local times that daylight saving time
+	// skips.
 	InGap
 )
 
@@ -27,17 +29,20 @@ func (v Verdict) String() string { return [...]string{"fires", "excluded", "in g
 // Event is an occurrence, or several in a row that do not fire for the same reason.
 type Event struct {
 	Verdict Verdict
-	// Occurrence is the first. Of occurrences in a gap, At is the first instant after it.
+	// Occurrence is the first occurrence. For InGap, its At is the first instant after
+	// the gap.
 	Occurrence
-	// LastAt and LastNamed belong to the last, Count says how many there are. Open says that counting stopped.
+	// LastAt and LastNamed describe the last occurrence, and Count is their number.
+	// Open means that counting stopped at a limit and there are more.
 	LastAt    time.Time
 	LastNamed Civil
 	Count     int
 	Open      bool
 }
 
-// Walk yields what happens after an instant, in order: each occurrence, and what does not fire before and after it. It
-// ends with the schedule; without an end of its own a schedule goes on to LastYear.
+// Walk iterates in order over the events after the given time: the occurrences that
+// fire, and the skipped ones between them. It continues to the schedule's end, or to
+// LastYear if it has none.
 func (s *Schedule) Walk(after time.Time) iter.Seq[Event] {
 	return func(yield func(Event) bool) {
 		at := max(after.Unix(), s.start-1)
@@ -48,7 +53,7 @@ func (s *Schedule) Walk(after time.Time) iter.Seq[Event] {
 			if !ok {
 				until = s.end
 			}
-			for _, e := range s.silent(fires, named, at, until, ok) {
+			for _, e := range s.skipped(fires, named, at, until, ok) {
 				if !yield(e) {
 					return
 				}
@@ -65,9 +70,10 @@ func (s *Schedule) Walk(after time.Time) iter.Seq[Event] {
 	}
 }
 
-// silent is what does not fire in (after, until], by cursors with and without exclusions. firesAt says that something does
-// at until.
-func (s *Schedule) silent(fires, named *cursor, after, until int64, firesAt bool) []Event {
+// skipped returns the events in (after, until] that do not fire. fires is a cursor
+// with exclusions and named one without. firesAt means that an occurrence fires at
+// until.
+func (s *Schedule) skipped(fires, named *cursor, after, until int64, firesAt bool) []Event {
 	var events []Event
 	for i := s.zone.at(after) + 1; i < len(s.zone.segments) && s.zone.segments[i].start <= until; i++ {
 		if e, ok := s.lost(fires, i); ok {
@@ -100,7 +106,8 @@ func (s *Schedule) silent(fires, named *cursor, after, until int64, firesAt bool
 	return events
 }
 
-// lost are the named times in the gap before segment i that fire nowhere.
+// lost returns the matching times in the gap before segment i that are not shifted to
+// another instant.
 func (s *Schedule) lost(fires *cursor, i int) (Event, bool) {
 	lo, hi := s.zone.gap(i)
 	jump := hi - lo

@@ -7,17 +7,19 @@ import (
 	"time"
 )
 
-// Zone is a named time zone: its offsets from UTC over the years of this package.
+// Zone is a named time zone, with its UTC offsets from FirstYear to LastYear. It is
+// immutable.
 type Zone struct {
 	name     string
 	segments []segment
 }
 
-// segment is a time without change of offset: [start, end) in seconds since 1970 UTC.
+// segment is a period [start, end), in Unix seconds, with a constant UTC offset.
 //
-// All of this package relies on what Zone.check verifies: neighbours have different offsets, and a segment
-// is longer than the clock jumps at both its ends together. So a civil time has at most two instants, and what one
-// transition takes or doubles the next one does not touch.
+// The package relies on two properties, which Zone.check enforces or newZone ensures:
+// neighbouring segments have different offsets, and a segment is longer than the clock
+// changes at its two ends combined. A civil time therefore has at most two instants,
+// and the times skipped or repeated by consecutive transitions never overlap.
 type segment struct {
 	start, end int64
 	offset     int64
@@ -42,7 +44,7 @@ func newZone(name string, location *time.Location) *Zone {
 			end = at.Add(time.Hour)
 		}
 		next := segment{at.Unix(), end.Unix(), int64(offset)}
-		// What changes only the abbreviation, or nothing, is no transition here.
+		// A transition that leaves the offset unchanged does not start a new segment.
 		if n := len(z.segments); n > 0 && z.segments[n-1].offset == next.offset {
 			z.segments[n-1].end = next.end
 		} else {
@@ -83,18 +85,18 @@ func (z *Zone) SameOffsets(other *Zone, from time.Time) bool {
 	})
 }
 
-// Name is the name the zone was loaded by.
+// Name returns the name by which the zone was loaded.
 func (z *Zone) Name() string { return z.name }
 
-// Local is what clocks in the zone show at an instant, and their offset from UTC. Instants beyond the years of this
-// package have the offset of the nearest year.
+// Local returns the local time and UTC offset at an instant. Outside FirstYear to
+// LastYear it uses the nearest known offset.
 func (z *Zone) Local(at time.Time) (local Civil, offsetSeconds int) {
 	offset := z.segments[z.at(at.Unix())].offset
 	return Civil(at.Unix() + offset), int(offset)
 }
 
-// Instants are the first and the last instant at which clocks in the zone show a civil time: two if they show it twice, else
-// one. What they leave out is the first instant after the gap.
+// Instants returns the first and last instant with local time c. They differ only if c
+// occurs twice. If c is in a gap, both are the first instant after the gap.
 func (z *Zone) Instants(c Civil) (first, last time.Time) {
 	i, ok := z.reaching(c, 0)
 	if !ok {
@@ -109,13 +111,14 @@ func (z *Zone) Instants(c Civil) (first, last time.Time) {
 	return first, last
 }
 
-// at is the segment of an instant.
+// at returns the index of the segment that contains a Unix second.
 func (z *Zone) at(second int64) int {
 	i := sort.Search(len(z.segments), func(i int) bool { return z.segments[i].end > second })
 	return min(i, len(z.segments)-1)
 }
 
-// reaching is the first segment from i on in which clocks have not passed c when it begins; ok is false if there is none.
+// reaching returns the first segment, from i on, that ends after local time c. ok is
+// false if there is none.
 func (z *Zone) reaching(c Civil, i int) (j int, ok bool) {
 	j = i + sort.Search(len(z.segments)-i, func(k int) bool { return z.segments[i+k].civilEnd() > c })
 	return j, j < len(z.segments)

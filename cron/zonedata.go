@@ -127,5 +127,5 @@ func (d *ZoneData) unknownZone(name string) error {
 			return fmt.Errorf("zone %q is unknown; it is written %s", name, known)
 		}
 	}
-	return fmt.Errorf("zone %q is unknown to the IANA data %s; allowed are names like Europe/Berlin, and UTC", name, d.version)
+	return fmt.Errorf("zone %q is unknown to the IANA database %s; use a name like Europe/Berlin, or UTC", name, d.version)
 }

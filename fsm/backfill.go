@@ -50,13 +50,13 @@ func (a *apply) startBackfill(c *storagev1.StartBackfill) Result {
 			return Result{Task: old}
 		}
 		a.meta.ConflictsTotal++
-		r := refuse(AlreadyExists, "backfill %q is another one", c.Id)
+		r := refuse(AlreadyExists, "backfill %q already exists with different parameters", c.Id)
 		r.Fields = backfillDifference(c, old.Backfill)
 		return Result{Refusal: r}
 	}
 	switch {
 	case isOneShot(j):
-		return Result{Refusal: refuse(FailedPrecondition, "a one-shot has no occurrences to backfill: trigger it")}
+		return Result{Refusal: refuse(FailedPrecondition, "a one-shot job cannot be backfilled; trigger it instead")}
 	case j.Schedule.Cron != nil && c.ExpectedVersion != j.Version:
 		return Result{Refusal: refuse(Moved, "the job is at version %d", j.Version)}
 	}

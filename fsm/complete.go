@@ -28,7 +28,7 @@ func (a *apply) complete(c *storagev1.Completion) Item {
 	case storagev1.Outcome_OUTCOME_SUCCEEDED, storagev1.Outcome_OUTCOME_FAILED, storagev1.Outcome_OUTCOME_FAILED_FINAL,
 		storagev1.Outcome_OUTCOME_SNOOZED, storagev1.Outcome_OUTCOME_RELEASED:
 	default:
-		return Item{Refusal: refuseField("outcome", "not one a worker reports")}
+		return Item{Refusal: refuseField("outcome", "is not an outcome that a worker can report")}
 	}
 	if c.UntilMs != 0 && !isInstant(c.UntilMs) {
 		return Item{Refusal: refuseField("until", "out of range")}
@@ -166,7 +166,7 @@ func (a *apply) completeStale(c *storagev1.Completion, id *Identity) Item {
 	}
 	_, e := readHint(a.s, c.Hint)
 	if e == nil || IdentityOf(e) != *id {
-		return Item{Refusal: refuse(Moved, "the lease is not there; the execution has to be found")}
+		return Item{Refusal: refuse(Moved, "the lease was not found; the execution must be looked up")}
 	}
 	digest := completionDigest(c)
 	for _, at := range e.Attempts {
@@ -183,7 +183,7 @@ func (a *apply) completeStale(c *storagev1.Completion, id *Identity) Item {
 		}
 		a.meta.ConflictsTotal++
 		a.putLate(e, c, digest)
-		conflict := refuse(AlreadyExists, "this lease was completed with another outcome")
+		conflict := refuse(AlreadyExists, "this lease was already completed with a different outcome")
 		conflict.Fields = []string{"outcome"}
 		return Item{State: e.State, Refusal: conflict}
 	}

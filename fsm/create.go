@@ -117,7 +117,7 @@ func (a *apply) placeNewJob(j *storagev1.Job, c *storagev1.CreateJob) *Refusal {
 	case unknown(j):
 		j.WatermarkMs = a.stamp
 	default:
-		return refuseField("schedule", "has no occurrence from now on")
+		return refuseField("schedule", "has no future occurrences")
 	}
 	j.Template = a.storeTemplate(c.Template, c.Tenant, c.JobId, j)
 	if !c.Paused {
@@ -149,7 +149,7 @@ func (a *apply) createConflict(c *storagev1.CreateJob, j *storagev1.Job) *Refusa
 		// Everything that can still be compared agrees: it is another request all the same.
 		fields = []string{"idempotency_key"}
 	}
-	r := refuse(AlreadyExists, "job %q exists from another request", c.JobId)
+	r := refuse(AlreadyExists, "job %q was already created by a different request", c.JobId)
 	r.Fields = fields
 	return r
 }

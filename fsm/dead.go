@@ -18,7 +18,7 @@ func (a *apply) requeueDead(c *storagev1.RequeueDead) Result {
 		return Result{Refusal: r}
 	}
 	if len(c.ExecutionIds) > 1 && len(c.ExecutionIds)*len(c.Order.GetPayload()) > MaxRequeuedBytes {
-		return Result{Refusal: refuseField("execution_ids", "too many at once for a payload of this size")}
+		return Result{Refusal: refuseField("execution_ids", "has too many entries for a payload of this size; requeue fewer at a time")}
 	}
 	change := changeOf(c.Order)
 	differ := func(rec *storagev1.IdempotencyRecord) []string { return changeDifference(change, rec.Order) }
@@ -140,7 +140,7 @@ func (a *apply) orderRefusal(o *storagev1.DeadLetterOrder) *Refusal {
 	case len(o.GetContentType()) > maxNameBytes:
 		return refuseField("content_type", "more than %d bytes", maxNameBytes)
 	case o.GetPayloadDigest() != 0:
-		return refuseField("payload", "a digest is not a request's")
+		return refuseField("payload", "a request must not set the digest")
 	}
 	r := a.m.drainRefusal(o.GetQueue())
 	if r != nil {
@@ -180,7 +180,7 @@ func changeDifference(a, b *storagev1.DeadLetterOrder) (fields []string) {
 }
 
 func otherOrder(fields []string) *Refusal {
-	r := refuse(AlreadyExists, "the request id was used by a requeue with other changes")
+	r := refuse(AlreadyExists, "the request id was already used by a requeue with different changes")
 	r.Fields = fields
 	return r
 }

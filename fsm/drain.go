@@ -16,7 +16,7 @@ func drainRefusal(q *storagev1.QueueSettings) *Refusal {
 	}
 	return &Refusal{
 		Code: FailedPrecondition, Field: "queue",
-		Message: fmt.Sprintf("queue %q is draining: it takes no new work", q.Name),
+		Message: fmt.Sprintf("queue %q is draining and accepts no new work", q.Name),
 	}
 }
 

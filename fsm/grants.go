@@ -39,7 +39,7 @@ func (a *apply) ask(c *storagev1.AskItem) Item {
 	l := a.m.limitsOf(n)
 	switch {
 	case l == nil || l.Era != c.Era:
-		return Item{Refusal: refuse(Moved, "the limits of %q are not those of %d here", c.Name, c.Era)}
+		return Item{Refusal: refuse(Moved, "the limits of %q on this shard are not of generation %d", c.Name, c.Era)}
 	case len(c.Shards) == 0 || len(c.Shards) > maxLimitShards || !slices.IsSorted(c.Shards):
 		return Item{Refusal: refuseField("shards", "out of range or order")}
 	}

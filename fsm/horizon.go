@@ -72,7 +72,7 @@ func (a *apply) expand(c *storagev1.Expand) Result {
 	items := make([]Item, len(c.Items))
 	for i, item := range c.Items {
 		if a.work >= MaxBatch {
-			items[i].Refusal = refuse(Aborted, "the entry has done enough: more than %d rows", MaxBatch)
+			items[i].Refusal = refuse(Aborted, "the log entry has reached its limit of %d rows", MaxBatch)
 			continue
 		}
 		items[i].Refusal = a.expandJob(item)
@@ -98,7 +98,7 @@ func (a *apply) expandJob(c *storagev1.ExpandJob) *Refusal {
 	replaces := c.FromMs == j.WatermarkMs
 	switch h := j.Horizon; {
 	case j.State == storagev1.JobState_JOB_STATE_EXHAUSTED:
-		return refuse(FailedPrecondition, "the job is exhausted")
+		return refuse(FailedPrecondition, "the job is exhausted: its schedule has no more occurrences")
 	case replaces && len(h.GetNextMs()) > 0 && c.Horizon.ZoneVersion < h.ZoneVersion && c.PassedToMs < h.ToMs:
 		return refuse(FailedPrecondition, "the job's horizon was computed with newer zone data: %s", h.ZoneVersion)
 	case !replaces && (c.FromMs != h.GetToMs() || h.GetEnded()):
@@ -146,7 +146,7 @@ func (a *apply) mayPass(c *storagev1.ExpandJob, j *storagev1.Job, replaces bool)
 	case rule == storagev1.CatchUp_CATCH_UP_LATEST && len(next) > 0 && next[0] <= missedTo:
 		return nil
 	}
-	return refuseField("passed", "the job's catch-up rule wants them")
+	return refuseField("passed", "the job's catch-up policy requires these occurrences to run")
 }
 
 // replaceHorizon puts what is known of the instants after j's watermark in place of what was. Newer zone data takes none away

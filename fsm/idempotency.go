@@ -18,7 +18,7 @@ func (a *apply) firstAnswer(method byte, tenant, jobID, key string, hash []byte,
 		return Result{Job: rec.Job, ExecutionID: rec.ExecutionId, Put: rec.Put}, true
 	}
 	a.meta.ConflictsTotal++
-	r := refuse(AlreadyExists, "the idempotency key was used by another request")
+	r := refuse(AlreadyExists, "the idempotency key was already used by a different request")
 	r.Fields = differ(rec)
 	return Result{Refusal: r}, true
 }

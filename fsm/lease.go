@@ -134,7 +134,7 @@ func (a *apply) heartbeatStale(h *storagev1.Heartbeat, id *Identity) Item {
 		ev := a.emitJob(storagev1.EventType_EVENT_TYPE_LATE_ATTEMPT, id.Tenant, id.JobID, id.Incarnation, 0)
 		ev.Kind, ev.NominalMs, ev.Discriminator, ev.Fencing = id.Kind, id.NominalMS, id.Discriminator, h.Fencing
 	}
-	return Item{Refusal: refuse(FailedPrecondition, "the lease has ended: stop")}
+	return Item{Refusal: refuse(FailedPrecondition, "the lease has ended; stop working on this execution")}
 }
 
 // endLeases looks at the leases of one entry. Those whose end has come are lost; for the others the timer re-arms.

@@ -203,7 +203,7 @@ func (a *apply) run(c *storagev1.Command) Result {
 	case c.CountUsage != nil:
 		return a.countUsage(c.CountUsage)
 	case c.LeaderStart != nil:
-		return Result{Refusal: refuse(InvalidArgument, "a leadership starts with its entry's first command")}
+		return Result{Refusal: refuse(InvalidArgument, "the start of a leadership must be the first command of its log entry")}
 	default:
 		return Result{Refusal: refuse(InvalidArgument, "empty command")}
 	}

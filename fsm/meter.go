@@ -134,7 +134,7 @@ func (a *apply) countUsage(c *storagev1.CountUsage) Result {
 		u := a.m.metering.tenants[item.Tenant]
 		switch {
 		case u == nil || u.Era != item.Era:
-			items[i].Refusal = refuse(Moved, "tenant %q is not metered since %d here", item.Tenant, item.Era)
+			items[i].Refusal = refuse(Moved, "the usage of tenant %q on this shard is not of generation %d", item.Tenant, item.Era)
 		case !u.Counted:
 			u = a.m.metering.of([]byte(item.Tenant))
 			addUsage(u, Usage{item.PendingJobs, item.ReadyExecutions, item.StoredBytes}, 1)

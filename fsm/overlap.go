@@ -230,7 +230,7 @@ func (u *update) checkOverlap() *Refusal {
 	if !complete {
 		return &Refusal{
 			Code: FailedPrecondition, Field: "overlap",
-			Message: fmt.Sprintf("more than %d executions of the job live: pause it until they have ended, or cancel them", maxTakenIn),
+			Message: fmt.Sprintf("the job has more than %d unfinished executions; pause it until they have ended, or cancel them", maxTakenIn),
 		}
 	}
 	return nil

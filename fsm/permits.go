@@ -330,7 +330,7 @@ func (a *apply) takePermits(c *storagev1.PermitItem) Item {
 	n := limitName{c.Of, c.Name}
 	l := a.m.limitsOf(n)
 	if l == nil || l.Era != c.Era {
-		return Item{Refusal: refuse(Moved, "the limits of %q are not those of %d here", c.Name, c.Era)}
+		return Item{Refusal: refuse(Moved, "the limits of %q on this shard are not of generation %d", c.Name, c.Era)}
 	}
 	p := a.m.permitsOf(n, l)
 	if p == nil || p.Version < c.Version {

@@ -56,7 +56,7 @@ func PlanPut(r Reader, c *storagev1.PutJob, nowMS int64) Result {
 		return res // what is pending stays
 	}
 	if !planNext(planned, want, nowMS) {
-		return Result{Refusal: refuseField("schedule", "has no occurrence from now on")}
+		return Result{Refusal: refuseField("schedule", "has no future occurrences")}
 	}
 	if planned.State == storagev1.JobState_JOB_STATE_EXHAUSTED {
 		planned.State = storagev1.JobState_JOB_STATE_ACTIVE

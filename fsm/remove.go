@@ -144,7 +144,7 @@ func (a *apply) cancelExecution(c *storagev1.CancelExecution) Result {
 	}
 	_, e := readHint(a.s, c.Hint)
 	if e == nil || IdentityOf(e) != id {
-		return Result{Refusal: refuse(Moved, "the execution is not where it was found")}
+		return Result{Refusal: refuse(Moved, "the execution changed state after it was looked up")}
 	}
 	state := a.cancel(c.Hint, e, clip(c.Reason))
 	item := Item{State: state, CancelRequested: state == storagev1.ExecutionState_EXECUTION_STATE_LEASED}
@@ -182,7 +182,7 @@ func (a *apply) triggerJob(c *storagev1.TriggerJob) Result {
 	}
 	t := a.triggerTemplate(c, j)
 	if t == nil {
-		return Result{Refusal: refuse(FailedPrecondition, "the one-shot's execution has not ended: it can be triggered before it fires or after it ended")}
+		return Result{Refusal: refuse(FailedPrecondition, "the one-shot job is in progress; it can be triggered only before it fires or after it ends")}
 	}
 	if r := a.m.newWork(c.OverQuota, t.Queue); r != nil {
 		return Result{Refusal: r}

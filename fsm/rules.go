@@ -278,7 +278,7 @@ func validPause(p *storagev1.Pause) *Refusal {
 	case p.Resume < storagev1.CatchUp_CATCH_UP_UNSPECIFIED || p.Resume > storagev1.CatchUp_CATCH_UP_ALL:
 		return refuseField("resume_rule", "unknown")
 	case p.Over:
-		return refuseField("pause", "over is not a request's")
+		return refuseField("pause", "a request must not set the over field")
 	default:
 		return nil
 	}

@@ -48,7 +48,7 @@ func (a *apply) startTask(c *storagev1.StartTask) Result {
 	}
 	if old := a.task(c.Id); old != nil {
 		if old.Kind != c.Kind || !sameFilter(old.Filter, filter) {
-			return Result{Refusal: refuse(AlreadyExists, "task %q does something else", c.Id)}
+			return Result{Refusal: refuse(AlreadyExists, "task %q already exists with different parameters", c.Id)}
 		}
 		if fields := changeDifference(changeOf(c.Order), changeOf(old.Order)); len(fields) > 0 {
 			return Result{Refusal: otherOrder(fields)}
@@ -68,7 +68,7 @@ func (a *apply) startTask(c *storagev1.StartTask) Result {
 			return Result{Refusal: refuse(FailedPrecondition, "tenant %q is not marked as deleting", filter.Tenant)}
 		}
 	default:
-		return Result{Refusal: refuseField("kind", "not one that can be started")}
+		return Result{Refusal: refuseField("kind", "is not a kind of task that can be started")}
 	}
 	t := &storagev1.Task{Id: c.Id, Kind: c.Kind, Filter: filter, CreatedMs: a.meta.ClockMs, UpdatedMs: a.meta.ClockMs, Order: c.Order}
 	a.putTask(t)

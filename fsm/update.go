@@ -55,11 +55,11 @@ func versionRefusal(j *storagev1.Job) *Refusal {
 }
 
 func firedRefusal() *Refusal {
-	return &Refusal{Code: FailedPrecondition, Field: "schedule", Message: "the one-shot has fired: it cannot be rescheduled or changed"}
+	return &Refusal{Code: FailedPrecondition, Field: "schedule", Message: "the one-shot job has already fired and cannot be rescheduled or changed"}
 }
 
 func kindRefusal() *Refusal {
-	return &Refusal{Code: FailedPrecondition, Field: "schedule", Message: "a one-shot stays one, a recurring job recurs: delete and create"}
+	return &Refusal{Code: FailedPrecondition, Field: "schedule", Message: "cannot change between one-shot and recurring; delete the job and create it again"}
 }
 
 // answerOf is a job as answers show it: with its template, without its payload.
@@ -127,7 +127,7 @@ func validUpdate(c *storagev1.UpdateJob) *Refusal {
 		return r
 	}
 	if len(c.Fields) == 0 || len(c.Fields) > 64 {
-		return refuseField("fields", "no field is named, or too many")
+		return refuseField("fields", "is empty or lists too many fields")
 	}
 	needsTemplate := false
 	for _, field := range c.Fields {
@@ -188,12 +188,12 @@ func (u *update) check() *Refusal {
 		case c.Pause.GetUntilMs() != 0 && c.Pause.UntilMs <= u.stamp:
 			return refuseField("until", "has passed")
 		case c.State != storagev1.JobState_JOB_STATE_ACTIVE && c.State != storagev1.JobState_JOB_STATE_PAUSED:
-			return refuseField("state", "a job can be made active or paused")
+			return refuseField("state", "must be active or paused")
 		case c.State == storagev1.JobState_JOB_STATE_ACTIVE:
 		case fired && !u.mayLive():
-			return &Refusal{Code: FailedPrecondition, Field: "state", Message: "the one-shot has ended"}
+			return &Refusal{Code: FailedPrecondition, Field: "state", Message: "the one-shot job has already ended"}
 		case j.State == storagev1.JobState_JOB_STATE_EXHAUSTED && !u.mayLive():
-			return &Refusal{Code: FailedPrecondition, Field: "state", Message: "the job is exhausted"}
+			return &Refusal{Code: FailedPrecondition, Field: "state", Message: "the job is exhausted: its schedule has no more occurrences"}
 		}
 	}
 	if fired && (u.has("schedule") || u.hasTemplate()) {
@@ -236,7 +236,7 @@ func (u *update) check() *Refusal {
 		probe.Horizon = u.horizon
 	}
 	if _, ok := firstOf(probe, u.stamp); !ok && !unknown(probe) {
-		return refuseField("schedule", "has no occurrence from now on")
+		return refuseField("schedule", "has no future occurrences")
 	}
 	return nil
 }

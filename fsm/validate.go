@@ -51,7 +51,7 @@ func validTemplate(t *storagev1.Template) *Refusal {
 	case len(t.Payload) > maxPayloadBytes:
 		return refuseField("payload", "more than %d bytes", maxPayloadBytes)
 	case t.BlobVersion != 0 || t.BlobSize != 0:
-		return refuseField("payload", "blob version and size are not a request's")
+		return refuseField("payload", "a request must not set the blob version or size")
 	case t.LeaseMs < 0 || t.LeaseMs > maxLeaseMS:
 		return refuseField("lease", "out of range")
 	case !isDuration(t.StartDeadlineMs):

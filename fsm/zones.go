@@ -19,7 +19,7 @@ func (a *apply) setZoneVersion(c *storagev1.SetZoneVersion) Result {
 	case !c.Done:
 		m.ZoneTarget = c.Version
 	case m.ZoneTarget != c.Version:
-		return Result{Refusal: refuse(Aborted, "an older horizon has come in since")}
+		return Result{Refusal: refuse(Aborted, "a horizon computed with older time zone data has been stored since")}
 	default:
 		m.ZoneVersion, m.ZoneTarget = c.Version, ""
 	}

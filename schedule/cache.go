@@ -8,17 +8,19 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// maxCached bounds a generation of the cache. An ordinary schedule has half a kilobyte, the largest 12 KiB beside its text.
+// maxCached limits the entries in one generation of the cache. A typical schedule
+// takes half a kilobyte, and the largest 12 KiB plus its text.
 const maxCached = 1024
 
-// cache holds schedules by their content. What is used stays: when the young generation is full it becomes the old one,
-// and what is asked for there moves on.
+// cache holds compiled schedules, keyed by content, in two generations. When the young
+// one is full it replaces the old one. A hit in the old one is copied to the young
+// one, so schedules in use are never evicted. It is safe for concurrent use.
 type cache struct {
 	mu         sync.Mutex
 	young, old map[string]*cron.Schedule
 }
 
-// get returns nil for what is not there.
+// get returns the cached schedule, or nil.
 func (c *cache) get(key string) *cron.Schedule {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -45,7 +47,8 @@ func (c *cache) add(key string, s *cron.Schedule) {
 	c.young[key] = s
 }
 
-// keyOf is everything of a record that Compile looks at, each part with its length.
+// keyOf encodes every field that Compile uses, with length prefixes to keep keys
+// unambiguous.
 func keyOf(c *storagev1.Cron) string {
 	key := make([]byte, 0, 256)
 	list := func(parts ...string) {

@@ -1,13 +1,16 @@
-// Package schedule evaluates cron schedules as the state machine's records keep them: it compiles a stored schedule, and
-// tells what it fires and passes over in the form in which commands carry that to the state machine.
+// Package schedule evaluates cron schedules in their stored form. It compiles a stored
+// schedule and computes its horizon: the next occurrences and the skipped ranges
+// between them, which commands carry to the state machine.
 //
-// It stands between package cron, which knows no records, and the two that need both: rpc, which checks, previews and
-// fills in creates, and the leader's expander in node. A folder of its own because the two must give one answer, and
-// neither may import the other; fsm cannot hold it, because fsm never evaluates cron, and cron must stay free of records.
+// The package connects cron, which knows nothing of storage records, to its two
+// callers: rpc, which validates, previews and creates jobs, and the shard leader's
+// expander. Both must compute the same results and neither may import the other. The
+// code cannot live in fsm, which never evaluates cron patterns.
 //
-// It is no timer, and it does not know which instants a job has had: who calls it says from where on. Everything here may be
-// called from any goroutine; there are none of its own, and no clock. The only state is each Calendar's bounded cache
-// of compiled schedules.
+// The package does not track which occurrences a job has had; callers pass the
+// starting time. Everything in it is safe for concurrent use. It starts no goroutines
+// and reads no clock, and its only state is each [Calendar]'s bounded cache of
+// compiled schedules.
 package schedule
 
 import (
@@ -20,23 +23,25 @@ import (
 )
 
 const (
-	// MaxHorizon is how many instants a horizon has at most, and how many ranges that it skips.
+	// MaxHorizon limits the number of occurrences, and of skipped ranges, in a
+	// horizon.
 	MaxHorizon = 64
-	// enoughSkipped is after how many skipped instants a horizon ends, so that it is found in milliseconds.
+	// enoughSkipped is the number of skipped occurrences after which a horizon ends
+	// early, so that computing it takes only milliseconds.
 	enoughSkipped = 10_000
 	// guardMS is how far a horizon reaches beyond its last instant where the schedule names nothing for twice as long. A node with
 	// other time zone data continues from the horizon's end, and would otherwise find the last occurrence again, an hour later.
 	guardMS = 60 * 60 * 1000
 )
 
-// Why a range of nominal instants does not fire.
+// Reasons why a range of occurrences does not fire. These strings are stored.
 const (
 	whyExcluded = "skipped_excluded"
 	whyGap      = "skipped_gap"
 )
 
-// Compile returns the schedule of a record, from the cache if it was compiled before. Max_runs has no part in it. Its errors
-// are cron's: *cron.FieldError.
+// Compile returns the compiled form of a stored schedule, from the cache if possible.
+// It ignores max_runs. Errors are [*cron.FieldError].
 func (cal *Calendar) Compile(c *storagev1.Cron) (*cron.Schedule, error) {
 	key := keyOf(c)
 	if s := cal.compiled.get(key); s != nil {
@@ -69,13 +74,17 @@ func optionalTime(ms int64) time.Time {
 	return time.UnixMilli(ms)
 }
 
-// Horizon is what c does after fromMS: its next n instants, at most MaxHorizon, and what it names but does not fire up to
-// the last of them, or up to its end if it has no more. There may be fewer than n without an end, if much is skipped among
-// them; who needs more asks again from to_ms. Outside UTC, to_ms may lie up to an hour after the last instant.
+// Horizon returns the next n occurrences of c after fromMS, at most MaxHorizon. It
+// also lists the ranges skipped up to the last of them, or up to the schedule's end if
+// there are no more. If many occurrences are skipped, it may return fewer than n
+// although the schedule has not ended; call it again from to_ms for more. In zones
+// other than UTC, to_ms may be up to an hour after the last occurrence.
 //
-// The skipped ranges stand in the order of their beginnings. What gaps take has no instants of its own and stands at the
-// first one after the gap, where another line may fire. What several gaps in a row take is one range, and one of excluded
-// instants may lie around it. A range is whole, but the count of its excluded instants stops at 10,000.
+// Skipped ranges are ordered by their start. Occurrences lost to a daylight saving gap
+// have no instant of their own and are recorded at the first instant after the gap, at
+// which another pattern may fire. Consecutive gaps form one range, which may lie
+// inside a range of exclusions. A range always has its full extent, but its count of
+// excluded occurrences stops at 10,000.
 func (cal *Calendar) Horizon(c *storagev1.Cron, fromMS int64, n int) (*storagev1.Horizon, error) {
 	s, err := cal.Compile(c)
 	if err != nil {
@@ -83,8 +92,9 @@ func (cal *Calendar) Horizon(c *storagev1.Cron, fromMS int64, n int) (*storagev1
 	}
 	n = min(n, MaxHorizon)
 	h := &storagev1.Horizon{ToMs: fromMS, ZoneVersion: cal.data.Version(), NextMs: make([]int64, 0, n)}
-	// silent is what is skipped since the last instant, and counted how many were since fromMS.
-	var silent []*silence
+	// skipped holds the ranges since the last occurrence, and counted is the number of
+	// occurrences skipped since fromMS.
+	var skipped []*skippedRange
 	counted, full := 0, false
 	for e := range s.Walk(time.UnixMilli(fromMS)) {
 		if full {
@@ -94,56 +104,57 @@ func (cal *Calendar) Horizon(c *storagev1.Cron, fromMS int64, n int) (*storagev1
 			return h, nil
 		}
 		if e.Verdict != cron.Fires {
-			silent = fold(silent, &e)
+			skipped = fold(skipped, &e)
 			counted += e.Count
 			continue
 		}
 		at := e.At.UnixMilli()
-		if !add(h, silent, at-1000) {
+		if !add(h, skipped, at-1000) {
 			return h, nil
 		}
-		h.NextMs, h.ToMs, silent = append(h.NextMs, at), at, nil
+		h.NextMs, h.ToMs, skipped = append(h.NextMs, at), at, nil
 		if full = len(h.NextMs) == n; full && s.Zone().Name() == "UTC" || counted >= enoughSkipped {
 			return h, nil
 		}
 	}
-	if end := max(fromMS, s.End().UnixMilli()); add(h, silent, end) {
+	if end := max(fromMS, s.End().UnixMilli()); add(h, skipped, end) {
 		h.ToMs, h.Ended = end, true
 	}
 	return h, nil
 }
 
-// silence is a range that is skipped. open says that it was not counted to its end.
-type silence struct {
+// skippedRange is a range of skipped occurrences. open means that counting stopped
+// before its end.
+type skippedRange struct {
 	verdict storagev1.RangeVerdict
 	open    bool
 }
 
-// fold adds what is skipped to what was before it without an instant between them: at most one range of gaps and one of
-// exclusions.
-func fold(silent []*silence, e *cron.Event) []*silence {
+// fold merges e into the ranges skipped since the last occurrence. There is at most
+// one range for gaps and one for exclusions.
+func fold(skipped []*skippedRange, e *cron.Event) []*skippedRange {
 	why := whyExcluded
 	if e.Verdict == cron.InGap {
 		why = whyGap
 	}
-	for _, s := range silent {
+	for _, s := range skipped {
 		if v := &s.verdict; v.Why == why {
 			v.ToMs, v.Count = e.LastAt.UnixMilli(), v.Count+uint64(e.Count)
-			return silent
+			return skipped
 		}
 	}
-	return append(silent, &silence{open: e.Open, verdict: storagev1.RangeVerdict{
+	return append(skipped, &skippedRange{open: e.Open, verdict: storagev1.RangeVerdict{
 		FromMs: e.At.UnixMilli(), ToMs: e.LastAt.UnixMilli(), Count: uint64(e.Count), Why: why,
 	}})
 }
 
-// add closes what is skipped up to untilMS and adds it to the horizon, unless it does not fit: then the horizon ends where
-// it is.
-func add(h *storagev1.Horizon, silent []*silence, untilMS int64) bool {
-	if len(h.Skipped)+len(silent) > MaxHorizon {
+// add appends the skipped ranges to the horizon, ending open ones at untilMS. It
+// returns false, and changes nothing, if they do not fit.
+func add(h *storagev1.Horizon, skipped []*skippedRange, untilMS int64) bool {
+	if len(h.Skipped)+len(skipped) > MaxHorizon {
 		return false
 	}
-	for _, s := range silent {
+	for _, s := range skipped {
 		if s.open {
 			s.verdict.ToMs = untilMS
 		}
@@ -152,8 +163,9 @@ func add(h *storagev1.Horizon, silent []*silence, untilMS int64) bool {
 	return true
 }
 
-// Pass counts the instants of c in (fromMS, untilMS] that fire, at most limit, and names the first and the last that it
-// counted. more says that limit ended the count. It is for spans that are passed over as a whole.
+// Pass counts the occurrences of c in (fromMS, untilMS], up to limit, and returns the
+// first and last that it counted. more reports whether the limit cut the count short.
+// It is used for missed periods that are skipped as a whole.
 func (cal *Calendar) Pass(c *storagev1.Cron, fromMS, untilMS int64, limit int) (firstMS, lastMS int64, count uint64, more bool, err error) {
 	s, err := cal.Compile(c)
 	if err != nil {

@@ -1,13 +1,18 @@
-// Package wheel is a hierarchical timing wheel: it says which of many values are due at an instant, and when to ask again.
+// Package wheel implements a hierarchical timing wheel, which tracks many timers and
+// finds the ones that are due.
 //
-// It follows scheme 7 of G. Varghese and T. Lauck, "Hashed and Hierarchical Timing Wheels: Data Structures for the
-// Efficient Implementation of a Timer Facility" (SOSP 1987): a hierarchy of arrays, each turning 64 times slower than the
-// one below, so that adding, cancelling and moving cost O(1) and an entry is touched at most once per level on its way
-// to its instant. Eleven levels span all of int64; a bitmap per level lets time jump over what is empty.
+// It follows scheme 7 of G. Varghese and T. Lauck, "Hashed and Hierarchical Timing
+// Wheels: Data Structures for the Efficient Implementation of a Timer Facility" (SOSP
+// 1987). Each level is an array of slots that turns 64 times more slowly than the
+// level below. Adding, cancelling and moving an entry take O(1) time, and an entry is
+// touched at most once per level before it fires. Eleven levels cover all of int64,
+// and a bitmap per level lets the wheel skip empty slots.
 //
-// It is not a clock and owns no goroutine: time is an argument, in milliseconds (any unit would do), and its owner sleeps
-// until Next and then calls Advance. It holds no durable truth: package node/dispatch rebuilds it from rows at takeover.
-// A Wheel is not safe for concurrent use.
+// The wheel reads no clock and starts no goroutines. Time is an argument, in
+// milliseconds or any other unit: the owner sleeps until [Wheel.Next] and then calls
+// [Wheel.Advance]. Nothing in it is durable; package node/dispatch rebuilds it from
+// stored rows when a node becomes a shard's leader. A Wheel is not safe for concurrent
+// use.
 package wheel
 
 import (
@@ -22,18 +27,21 @@ const (
 	slotCount = 1 << digitBits
 	// levelCount digits of six bits cover 66 bits, so that no instant is out of range.
 	levelCount = 11
-	// overdueSlot holds what was added with an instant before the wheel's own time.
+	// overdueSlot holds entries that were added with a time before the wheel's current
+	// time.
 	overdueSlot = levelCount * slotCount
 
 	chunkBits = 10
 	chunkSize = 1 << chunkBits
 )
 
-// Handle names an entry from Add until it fires or is cancelled. The zero Handle names none.
+// Handle identifies an entry from Add until it fires or is cancelled. The zero Handle
+// identifies no entry.
 type Handle uint64
 
-// Wheel holds values of type T, each until its instant. The zero Wheel is empty and stands at instant 0; New saves the
-// entries of a wheel that starts later the way down from the top level.
+// Wheel holds values of type T until they are due. The zero Wheel is empty and at time
+// 0. Starting at the current time with [New] is faster, because entries need not
+// cascade down from the top level.
 type Wheel[T any] struct {
 	// now is the last instant reached. Each entry with at >= now lies at the level of the highest digit in which it
 	// differs from now, so that all entries of one instant share a slot, in the order of insertion.
@@ -50,33 +58,37 @@ type Wheel[T any] struct {
 	scratch []uint32
 }
 
-// slot is a list of entries. earliest is never later than their first instant, and exact unless entries left it early.
+// slot is a linked list of entries. earliest is a lower bound on their times, and is
+// exact unless an entry was cancelled or moved.
 type slot struct {
 	head, tail uint32
 	earliest   int64
 }
 
-// entry is a link of its slot's list, or of the free list. Its number is its place in chunks plus one; 0 is none.
+// entry is a node in a slot's list or the free list. Its id is its index in chunks
+// plus one; 0 means none.
 type entry[T any] struct {
 	at         int64
 	prev, next uint32
-	// generation tells a handle of this entry from those of earlier ones in the same place.
+	// generation distinguishes this entry's handle from those of earlier entries with
+	// the same id.
 	generation uint32
 	slot       uint16
 	live       bool
 	value      T
 }
 
-// New returns an empty wheel that stands at now.
+// New returns an empty wheel whose current time is now.
 func New[T any](now int64) *Wheel[T] { return &Wheel[T]{now: now} }
 
 // Len returns the number of entries.
 func (w *Wheel[T]) Len() int { return w.len }
 
-// Cap returns for how many entries it has memory: the most it ever had, or a few more. It never gives any back.
+// Cap returns the number of entries for which memory is allocated. It never shrinks.
 func (w *Wheel[T]) Cap() int { return len(w.chunks) * chunkSize }
 
-// Add puts v in to be fired at the instant at. What is due already is fired by the next Advance.
+// Add schedules v to fire at the given time. If that has passed, the next Advance
+// fires it.
 func (w *Wheel[T]) Add(at int64, v T) Handle {
 	id := w.allocate()
 	e := w.entry(id)
@@ -97,8 +109,8 @@ func (w *Wheel[T]) Cancel(h Handle) bool {
 	return true
 }
 
-// Move gives an entry another instant; among those of that instant it is the last. It returns false if the entry has
-// fired or was cancelled.
+// Move reschedules an entry, placing it after other entries with the same time. It
+// returns false if the entry has fired or was cancelled.
 func (w *Wheel[T]) Move(h Handle, at int64) bool {
 	id, e := w.find(h)
 	if e == nil {
@@ -110,9 +122,10 @@ func (w *Wheel[T]) Move(h Handle, at int64) bool {
 	return true
 }
 
-// Next returns an instant no later than the earliest entry's; ok is false if there is none. It is exact unless the entry
-// that was the earliest of its coarse slot has been cancelled or moved since. It is always later than the last Advance's
-// now as far as nothing was added since, so that an owner that sleeps until Next never spins.
+// Next returns a lower bound on the time of the earliest entry; ok is false if the
+// wheel is empty. The bound is exact unless the earliest entry of a higher-level slot
+// was cancelled or moved. Unless entries were added since, it is later than the time
+// of the last Advance, so an owner that sleeps until Next never spins.
 func (w *Wheel[T]) Next() (at int64, ok bool) {
 	if w.slots[overdueSlot].head != 0 {
 		return w.slots[overdueSlot].earliest, true
@@ -124,9 +137,10 @@ func (w *Wheel[T]) Next() (at int64, ok bool) {
 	return w.slots[level*slotCount+digit].earliest, true
 }
 
-// Advance calls fn for every entry with at <= now, in order of time and, at one instant, of insertion. It returns how
-// many it fired. fn may add, cancel and move; what it adds that is due is fired by this same call. A now before an
-// earlier call's fires only what is due by then: time in the wheel does not go back, and nothing fires early.
+// Advance removes every entry that is due at now and calls fn for it, in order of time
+// and then of insertion. It returns the number fired. fn may add, cancel and move
+// entries; any that become due are fired by the same call. If now is earlier than in a
+// previous call, only entries due by now fire, and the wheel's time does not go back.
 func (w *Wheel[T]) Advance(now int64, fn func(at int64, v T)) int {
 	fired := 0
 	for {
@@ -216,8 +230,9 @@ func (w *Wheel[T]) cascade(level, digit int) {
 	}
 }
 
-// first returns the occupied slot with the earliest entries: at the lowest occupied level all digits are ahead of now's,
-// and whatever is higher lies beyond.
+// first returns the occupied slot with the earliest entries. That is the first slot of
+// the lowest occupied level, because no occupied slot is behind now and entries at
+// higher levels are later.
 func (w *Wheel[T]) first() (level, digit int, ok bool) {
 	for level, occupied := range w.occupied {
 		if occupied != 0 {
@@ -235,7 +250,7 @@ func (w *Wheel[T]) start(level, digit int) int64 {
 	return unordered(above | uint64(digit)<<shift)
 }
 
-// link puts an entry last into the slot of its instant.
+// link appends an entry to the slot for its time.
 func (w *Wheel[T]) link(id uint32, e *entry[T]) {
 	if e.at < w.now {
 		if tail := w.slots[overdueSlot].tail; tail != 0 && e.at < w.entry(tail).at {
@@ -302,7 +317,8 @@ func (w *Wheel[T]) entry(id uint32) *entry[T] {
 	return &w.chunks[(id-1)>>chunkBits][(id-1)&(chunkSize-1)]
 }
 
-// allocate takes an entry off the free list and grows it by a chunk when it is empty.
+// allocate takes an entry from the free list, adding a chunk first if the list is
+// empty.
 func (w *Wheel[T]) allocate() uint32 {
 	if w.free == 0 {
 		base := uint64(len(w.chunks)) * chunkSize

@@ -13,7 +13,7 @@ func (s *Server) drainError(queue string) error {
 	if !s.queues[queue].GetDraining() {
 		return nil
 	}
-	said := fmt.Sprintf("queue %q is draining: it takes no new work", queue)
+	said := fmt.Sprintf("queue %q is draining and accepts no new work", queue)
 	return Fail(connect.CodeFailedPrecondition, said, &carillonv1.FieldViolation{Field: "queue", Description: said})
 }
 

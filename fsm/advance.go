@@ -12,7 +12,8 @@ type dueTimer struct {
 	timerKey
 }
 
-// advance fires what is due at the entry's own stamp, oldest first: at most limit timers and MaxBatch executions.
+// advance fires the timers that are due at the entry's stamp, oldest first. It stops
+// after limit timers or MaxBatch executions.
 func (a *apply) advance(c *storagev1.Advance) Result {
 	if r := validDemand(c.Demand); r != nil {
 		return Result{Refusal: r}
@@ -24,7 +25,8 @@ func (a *apply) advance(c *storagev1.Advance) Result {
 	end := timerStart(a.stamp + 1)
 	due := a.dueTimers(end, limit+1)
 	a.advancing = true
-	// As if all of it were popped: what is put back, or stays, lowers the mark again.
+	// Assume that all due timers will fire. Any that remain or are added lower the
+	// mark again.
 	if bytes.Compare(a.m.timersFrom, end) < 0 {
 		a.m.timersFrom, a.meta.LowWaterMs = end, a.stamp+1
 	}
@@ -86,7 +88,8 @@ func (a *apply) fire(t *dueTimer, d *matcher) {
 	}
 }
 
-// decode decodes the execution in a timer's row, whose copy is its own.
+// decode decodes the execution in the timer's row. The result shares memory with t's
+// copy of the row.
 func (t *dueTimer) decode() *storagev1.Execution {
 	return decodeNamed(t.key, t.value, &t.id)
 }
@@ -105,7 +108,8 @@ func (a *apply) fireOneShot(t *dueTimer, d *matcher) {
 	a.admit(e, d)
 }
 
-// skipMissed skips a one-shot that was missed if its job's catch-up rule says so.
+// skipMissed skips a missed one-shot job if its catch-up policy requires that, and
+// reports whether it did.
 func (a *apply) skipMissed(e *storagev1.Execution) bool {
 	key := JobKey(e.Tenant, e.JobId)
 	j := a.job(key)
@@ -122,7 +126,8 @@ func (a *apply) skipMissed(e *storagev1.Execution) bool {
 	return true
 }
 
-// skipsMissed says whether a one-shot's rule skips it when it fires as late as now.
+// skipsMissed reports whether a one-shot job's catch-up policy skips it when it fires
+// at nowMS.
 func skipsMissed(j *storagev1.Job, nominalMS, nowMS int64) bool {
 	return catchUpOf(j) == storagev1.CatchUp_CATCH_UP_NONE || nominalMS < windowStart(j, nowMS)
 }
@@ -150,8 +155,9 @@ func (a *apply) fireRetry(t *dueTimer, d *matcher) {
 	a.admit(t.decode(), d)
 }
 
-// fireStartDeadline expires an execution that is ready or held and has never started. Deadlines of others stay in the
-// index until they pop: to remove each at its lease would cost every execution a write.
+// fireStartDeadline expires an execution that is ready or held and has never started.
+// The timers of executions that did start stay in the index until they fire, because
+// removing them would cost every execution an extra write.
 func (a *apply) fireStartDeadline(t *dueTimer) {
 	a.work++
 	a.s.Delete(t.key)
@@ -171,12 +177,12 @@ func (a *apply) fireStartDeadline(t *dueTimer) {
 	}
 }
 
-// matcher gives what becomes ready to waiting polls, in their order.
+// matcher assigns executions that become ready to waiting claims, in order.
 type matcher struct {
-	byQueue map[string][]*wish
+	byQueue map[string][]*pollDemand
 }
 
-type wish struct {
+type pollDemand struct {
 	*storagev1.Demand
 	left uint32
 }
@@ -207,9 +213,9 @@ func newMatcher(demand []*storagev1.Demand) *matcher {
 	if len(demand) == 0 {
 		return nil
 	}
-	m := &matcher{byQueue: make(map[string][]*wish, len(demand))}
+	m := &matcher{byQueue: make(map[string][]*pollDemand, len(demand))}
 	for _, d := range demand {
-		w := &wish{Demand: d, left: d.Max}
+		w := &pollDemand{Demand: d, left: d.Max}
 		for _, queue := range d.Queues {
 			m.byQueue[queue] = append(m.byQueue[queue], w)
 		}
@@ -217,21 +223,22 @@ func newMatcher(demand []*storagev1.Demand) *matcher {
 	return m
 }
 
-// match takes one execution off the first demand that wants e; nil when none does, its queue or tenant is paused, or limits
-// have to be looked at, which a claim does.
-func (d *matcher) match(m *Machine, e *storagev1.Execution) *wish {
+// match returns the first waiting claim that can take e and reduces its demand by one.
+// It returns nil if there is none, if e's queue or tenant is paused, or if limits
+// apply, which only a Claim command checks.
+func (d *matcher) match(m *Machine, e *storagev1.Execution) *pollDemand {
 	if d == nil {
 		return nil
 	}
 	queue := e.Template.GetQueue()
-	wishes := d.byQueue[queue]
-	for len(wishes) > 0 && wishes[0].left == 0 {
-		wishes = wishes[1:]
-		d.byQueue[queue] = wishes
+	demands := d.byQueue[queue]
+	for len(demands) > 0 && demands[0].left == 0 {
+		demands = demands[1:]
+		d.byQueue[queue] = demands
 	}
-	if len(wishes) == 0 || m.paused(e) || m.limits(e) {
+	if len(demands) == 0 || m.paused(e) || m.limits(e) {
 		return nil
 	}
-	wishes[0].left--
-	return wishes[0]
+	demands[0].left--
+	return demands[0]
 }

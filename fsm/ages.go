@@ -6,9 +6,11 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// OldestReady is since when something of a queue is ready in a shard; ok is false if nothing is. It looks at the first execution
-// of streams execution streams at most, those of the lowest priority first: they wait longest. Tenants that are paused or have a start rate
-// are skipped, as one stream each: what they have does not wait for workers.
+// OldestReady returns the earliest time at which a queue's ready executions in this
+// shard became ready; ok is false if there are none. It samples the first execution of
+// up to streams streams, lowest priority first, since those wait longest. Tenants that
+// are paused or rate limited are skipped, at the cost of one stream each, because
+// their executions are not waiting for workers.
 func OldestReady(r Reader, queue string, streams int) (sinceMS int64, ok bool) {
 	for priority := uint32(0); priority <= maxPriority && streams > 0; priority++ {
 		start := ReadyPriorityPrefix(queue, priority)
@@ -31,7 +33,8 @@ func OldestReady(r Reader, queue string, streams int) (sinceMS int64, ok bool) {
 	return sinceMS, ok
 }
 
-// ScanQueues calls fn for the settings of queues, those of deleted ones too, by name.
+// ScanQueues calls fn for the settings of every queue, including deleted ones, in
+// order of their names.
 func ScanQueues(r Reader, fn func(*storagev1.QueueSettings)) {
 	prefix := []byte{KindSettings, ofQueue}
 	r.Scan(prefix, PrefixEnd(prefix), func(key, value []byte) bool {

@@ -8,20 +8,21 @@ import (
 )
 
 const (
-	// MaxBackfill is the most occurrences of one backfill, and MaxBackfillInTurn of one that makes them in turn: its row lists
-	// those that wait.
+	// MaxBackfill limits the occurrences of one backfill. MaxBackfillInTurn is the
+	// limit for a sequential backfill, whose row lists all that are pending.
 	MaxBackfill       = 100_000
 	MaxBackfillInTurn = 1000
-	// backfillKeptMS is how long an ended backfill is kept, so that repeating it makes nothing: as long as what it made.
+	// backfillKeptMS is how long a finished backfill is kept, so that repeating it
+	// creates nothing. It is as long as its executions can be kept.
 	backfillKeptMS = maxRetentionMS
 )
 
-// BackfillTaskID is the task of a backfill of a job's incarnation.
+// BackfillTaskID returns the task id of a backfill of one incarnation of a job.
 func BackfillTaskID(tenant, jobID string, incarnation uint64, id string) string {
 	return fmt.Sprintf("backfill~%s~%s~%d~%s", tenant, jobID, incarnation, id)
 }
 
-// ReadTask returns a bulk operation as it stands; nil if there is none of the id.
+// ReadTask returns the task with the given id, or nil.
 func ReadTask(r Reader, id string) *storagev1.Task {
 	key := TaskKey(id)
 	value, ok := r.Get(key)
@@ -33,8 +34,9 @@ func ReadTask(r Reader, id string) *storagev1.Task {
 	return t
 }
 
-// startBackfill accepts a backfill of the nominal instants from..to of a recurring job. It goes by the schedule that the job
-// has now; each execution gets the settings that the job has when it is made. The same id again finds it as it stands.
+// startBackfill starts a backfill of a recurring job's occurrences in a time range. It
+// uses the job's current schedule, and each execution gets the job's settings at the
+// time it is created. Repeating the request returns the existing task.
 func (a *apply) startBackfill(c *storagev1.StartBackfill) Result {
 	if r := a.validBackfill(c); r != nil {
 		return Result{Refusal: r}
@@ -123,7 +125,7 @@ func backfillDifference(c *storagev1.StartBackfill, b *storagev1.Backfill) (fiel
 	return fields
 }
 
-// cancelBackfill ends a backfill: what it has not made is not made.
+// cancelBackfill stops a backfill from creating further executions.
 func (a *apply) cancelBackfill(c *storagev1.CancelBackfill) Result {
 	if r := validJobName(c.Tenant, c.JobId); r != nil {
 		return Result{Refusal: r}
@@ -146,8 +148,10 @@ func endBackfill(t *storagev1.Task) {
 	t.Backfill.PendingMs, t.Finished = nil, true
 }
 
-// stepBackfill takes in the next instants, at most limit: of an interval by arithmetic, of a cron schedule as the leader's
-// evaluator hands them in. What does not follow what was taken in before is passed over. more says that some are missing.
+// stepBackfill processes up to limit further occurrences. They are computed here for
+// an interval schedule and supplied by the leader's expander for a cron schedule. A
+// step that does not continue from the previous one is ignored. more reports whether
+// occurrences remain.
 func (a *apply) stepBackfill(t *storagev1.Task, c *storagev1.StepTask, limit int) (more bool) {
 	b := t.Backfill
 	instants, handedMS := c.InstantsMs, c.ToMs
@@ -156,12 +160,13 @@ func (a *apply) stepBackfill(t *storagev1.Task, c *storagev1.StepTask, limit int
 	}
 	if b.Schedule.Every != nil {
 		instants, handedMS = gridAfter(b.Schedule.Every, b.HandedMs, b.ToMs, limit)
-	} else if !handsIn(b, c, limit) {
+	} else if !continuesBackfill(b, c, limit) {
 		return true
 	}
 	j := a.backfillJob(t)
 	if j == nil || t.SeenCount+uint64(len(instants)) > uint64(b.Max) {
-		// The job is gone. Or the evaluator that counted the instants had other zone data: no more than it said.
+		// The job is gone, or the occurrences were counted with different time zone
+		// data and now exceed the maximum.
 		endBackfill(t)
 		return false
 	}
@@ -174,12 +179,12 @@ func (a *apply) stepBackfill(t *storagev1.Task, c *storagev1.StepTask, limit int
 			a.makeBackfill(t, j, at)
 		}
 	}
-	a.goOnBackfill(t, j)
+	a.advanceBackfill(t, j)
 	return b.HandedMs < b.ToMs && !t.Finished
 }
 
-// handsIn says whether a step brings the instants that are next.
-func handsIn(b *storagev1.Backfill, c *storagev1.StepTask, limit int) bool {
+// continuesBackfill reports whether a step supplies the backfill's next occurrences.
+func continuesBackfill(b *storagev1.Backfill, c *storagev1.StepTask, limit int) bool {
 	if c.FromMs != b.HandedMs || c.ToMs <= c.FromMs || c.ToMs > b.ToMs || len(c.InstantsMs) > limit {
 		return false
 	}
@@ -193,7 +198,8 @@ func handsIn(b *storagev1.Backfill, c *storagev1.StepTask, limit int) bool {
 	return true
 }
 
-// gridAfter lists up to limit nominal instants of e in (after, to]; with fewer, all up to to are handed in.
+// gridAfter returns up to limit occurrences of e in (after, to], and the time up to
+// which that list is complete.
 func gridAfter(e *storagev1.Every, after, to int64, limit int) (instants []int64, handedMS int64) {
 	for at, ok := gridFrom(e, after+1); ok && at <= to; at, ok = gridFrom(e, at+1) {
 		if len(instants) == limit {
@@ -217,8 +223,9 @@ func (a *apply) backfillJob(t *storagev1.Task) *storagev1.Job {
 	return j
 }
 
-// goOnBackfill starts the next of those that are made in turn, if none lives, and ends the task when all are made.
-func (a *apply) goOnBackfill(t *storagev1.Task, j *storagev1.Job) {
+// advanceBackfill starts the next execution of a sequential backfill if none is live,
+// and finishes the task when all have been created.
+func (a *apply) advanceBackfill(t *storagev1.Task, j *storagev1.Job) {
 	b := t.Backfill
 	if len(b.PendingMs) > 0 && b.LiveMs == 0 {
 		next := b.PendingMs[0]
@@ -230,8 +237,9 @@ func (a *apply) goOnBackfill(t *storagev1.Task, j *storagev1.Job) {
 	}
 }
 
-// makeBackfill makes the execution of an instant. All of a backfill are a stream of their own, lest their old instants go
-// before what falls due now, and none expires for being late.
+// makeBackfill creates the execution for one occurrence. A backfill has its own
+// fairness key, so that its old occurrences do not go ahead of current work, and has
+// no start deadline.
 func (a *apply) makeBackfill(t *storagev1.Task, j *storagev1.Job, nominal int64) {
 	b := t.Backfill
 	template := j.Template.CloneVT()
@@ -250,7 +258,7 @@ func (a *apply) makeBackfill(t *storagev1.Task, j *storagev1.Job, nominal int64)
 	}, nil)
 }
 
-// backfilled lets a backfill that goes in turn go on when e has ended.
+// backfilled continues a sequential backfill after e has ended.
 func (a *apply) backfilled(e *storagev1.Execution) {
 	t := a.task(BackfillTaskID(e.Tenant, e.JobId, e.Incarnation, e.Discriminator))
 	if t == nil || t.Finished || t.Backfill.GetLiveMs() != e.NominalMs {
@@ -259,7 +267,7 @@ func (a *apply) backfilled(e *storagev1.Execution) {
 	t.UpdatedMs = a.meta.ClockMs
 	t.Backfill.LiveMs = 0
 	if j := a.backfillJob(t); j != nil {
-		a.goOnBackfill(t, j)
+		a.advanceBackfill(t, j)
 	} else {
 		endBackfill(t)
 	}

@@ -3,11 +3,13 @@ package fsm
 import storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 
 const (
-	// burstMS is how much of a rate may be saved up, unless that is less than one start: within any second at most 1.09 times
-	// the rate starts, or one more.
+	// burstMS is how many milliseconds' worth of a rate a bucket can hold, with a
+	// minimum of one start. Any one second therefore sees at most 1.09 times the rate,
+	// or one extra start.
 	burstMS = 90
-	// startsPerPart is how many starts a second are one part of a rate, which is what shards have of it: as each may
-	// start one more than its parts allow, few parts of many starts keep all of them within the rate.
+	// startsPerPart is the size, in starts per second, of the parts in which a rate is
+	// shared among shards. Each shard may exceed its parts by one start, so a few
+	// large parts keep the total close to the rate.
 	startsPerPart = 40
 	maxParts      = 64
 
@@ -16,11 +18,12 @@ const (
 	MaxRatePerMS  = dayMS
 )
 
-// Pace is how a token bucket fills: a millisecond brings inc, a start costs cost, and most is what it holds. The zero value
-// is no limit.
+// Pace holds the parameters of a token bucket: each millisecond adds inc tokens, a
+// start takes cost tokens, and most is the capacity. The zero value stands for no
+// configured limit.
 type Pace struct{ inc, cost, most int64 }
 
-// PaceOf is the pace of parts of a rate that has of parts.
+// PaceOf returns the pace for the fraction parts/of of a rate.
 func PaceOf(r *storagev1.Rate, parts, of uint32) Pace {
 	p := Pace{inc: int64(r.GetStarts()) * int64(parts), cost: r.GetPerMs() * int64(of)}
 	p.most = max(p.cost, p.inc*burstMS)
@@ -35,7 +38,8 @@ func RateParts(r *storagev1.Rate) uint32 {
 	return uint32(min(max(int64(r.Starts)*1000/max(r.PerMs, 1)/startsPerPart, 1), maxParts))
 }
 
-// Left is how many may start at an instant; none without a part of the rate.
+// Left returns how many executions may start at nowMS. It is 0 without a share of the
+// rate.
 func (p Pace) Left(b *storagev1.Bucket, nowMS int64) int64 {
 	if p.inc == 0 {
 		return 0
@@ -43,13 +47,15 @@ func (p Pace) Left(b *storagev1.Bucket, nowMS int64) int64 {
 	return max(p.level(b, nowMS), 0) / p.cost
 }
 
-// Most is how many starts a full bucket holds; not for the zero Pace.
+// Most returns the number of starts in a full bucket. It must not be called on the
+// zero Pace.
 func (p Pace) Most() int64 { return p.most / p.cost }
 
-// Full says whether a bucket holds as much at an instant as it can.
+// Full reports whether the bucket is full at nowMS.
 func (p Pace) Full(b *storagev1.Bucket, nowMS int64) bool { return p.level(b, nowMS) >= p.most }
 
-// NextMS is when n more may start; false: never, as there is no part of the rate.
+// NextMS returns when n more executions may start, or false if that never happens
+// because there is no share of the rate.
 func (p Pace) NextMS(b *storagev1.Bucket, nowMS, n int64) (int64, bool) {
 	lack := n*p.cost - p.level(b, nowMS)
 	switch {
@@ -67,7 +73,7 @@ func (p Pace) level(b *storagev1.Bucket, nowMS int64) int64 {
 	if b == nil {
 		return p.most
 	}
-	// What is left of a larger part may be more than this one holds.
+	// The stored level may come from a larger share and exceed the capacity.
 	level, passed := min(b.Level, p.most), max(nowMS-b.AtMs, 0)
 	switch {
 	case p.inc == 0:
@@ -79,7 +85,7 @@ func (p Pace) level(b *storagev1.Bucket, nowMS int64) int64 {
 	}
 }
 
-// after is the bucket when starts more have started.
+// after returns the bucket after the given number of starts.
 func (p Pace) after(b *storagev1.Bucket, nowMS, starts int64) *storagev1.Bucket {
 	if b != nil {
 		nowMS = max(nowMS, b.AtMs)
@@ -87,7 +93,7 @@ func (p Pace) after(b *storagev1.Bucket, nowMS, starts int64) *storagev1.Bucket 
 	return &storagev1.Bucket{AtMs: nowMS, Level: p.level(b, nowMS) - starts*p.cost}
 }
 
-// from is a bucket out of which the first may start at an instant, not sooner, and no more then.
+// from returns a bucket that allows exactly one start at firstMS and none before.
 func (p Pace) from(nowMS, firstMS int64) *storagev1.Bucket {
 	return &storagev1.Bucket{AtMs: nowMS, Level: p.cost - max(firstMS-nowMS, 0)*p.inc}
 }

@@ -10,13 +10,15 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// State rows have small letters as their kind; the capital ones are each replica's own.
+// Replicated rows have a lower-case letter as their kind. Upper-case kinds are local
+// to each replica.
 var (
 	stateStart = []byte{'a'}
 	stateEnd   = []byte{'z' + 1}
 )
 
-// Digest is a hash over all rows of a shard that must be the same on every replica, in their order, and how many they are.
+// Digest returns a hash of a shard's replicated rows, in key order, and their number.
+// Both must be the same on every replica.
 func Digest(r Reader) (sum, rows uint64) {
 	d := xxhash.New()
 	var size [8]byte
@@ -34,39 +36,52 @@ func Digest(r Reader) (sum, rows uint64) {
 	return d.Sum64(), rows
 }
 
-// Rules that Check holds a shard's rows against. They are names for people and programs alike, and stay.
+// The invariants that Check verifies. Their names appear in API responses and must not
+// change.
 const (
-	// RuleRow: a row can be decoded, and stands where and as its own content says.
+	// RuleRow requires that every row can be decoded and has the key that its content
+	// implies.
 	RuleRow = "row"
-	// RuleCounter: meta's counters are what a recount finds, its highest numbers not below any in use.
+	// RuleCounter requires that the meta row's counters match a recount, and that its
+	// highest numbers are at least those in use.
 	RuleCounter = "counter"
-	// RuleTimer: everything that waits for a time has its timer, and each timer something that waits.
+	// RuleTimer requires a timer for everything that waits for a time, and something
+	// waiting for every timer.
 	RuleTimer = "timer"
-	// RuleLease: every lease has a timer that looks at its end.
+	// RuleLease requires that every lease is covered by a lease-end timer.
 	RuleLease = "lease"
-	// RuleOccurrence: an occurrence has one execution, and a one-shot is never without.
+	// RuleOccurrence requires at most one execution per occurrence, and one for every
+	// one-shot job.
 	RuleOccurrence = "occurrence"
-	// RuleSchedule: what a cron job is to fire next is what its schedule says. Only package expand can tell.
+	// RuleSchedule requires that a cron job's horizon matches its schedule. Only
+	// package expand can check this.
 	RuleSchedule = "schedule"
-	// RuleMarker: a stop marker has a job that it stops, or housekeeping that removes it; what is held or parked has a reason.
+	// RuleMarker requires that a stop marker has a job or an expiry row, and that
+	// everything held or parked has a cause.
 	RuleMarker = "marker"
-	// RulePayload: a payload that is referred to is there, and one that is there has a job or housekeeping that removes it.
+	// RulePayload requires that every referenced blob exists, and that every blob has
+	// a job or an expiry row.
 	RulePayload = "payload"
-	// RuleHousekeeping: what is kept for a time has its row in the housekeeping index, and the other way round.
+	// RuleHousekeeping requires an expiry row for every row with limited retention,
+	// and vice versa.
 	RuleHousekeeping = "housekeeping"
-	// RuleEvents: the event log has every offset from the trimmed one on, in order.
+	// RuleEvents requires that the event log has every offset from the trim point on,
+	// in order.
 	RuleEvents = "events"
-	// RuleJob: what is alive has a job, or a marker that ends it.
+	// RuleJob requires that every live execution has a job, or a stop marker that
+	// cancels it.
 	RuleJob = "job"
-	// RulePoisoned: what has lost as many leases in a row as its job puts up with is set aside.
+	// RulePoisoned requires that an execution that reached its limit of consecutive
+	// lost leases is a dead letter.
 	RulePoisoned = "poisoned"
 )
 
-// Violation is something about a shard's rows that must not be.
+// Violation is an inconsistency that Check found.
 type Violation struct {
-	// Rule is what does not hold: one of the Rule constants.
+	// Rule is the violated invariant, one of the Rule constants.
 	Rule string
-	// Key is the row's at which it shows, relative to the shard; the caller's.
+	// Key is the key of the affected row, relative to the shard. The caller may keep
+	// it.
 	Key []byte
 	// Detail says what is wrong, for people.
 	Detail string
@@ -77,13 +92,16 @@ func (v Violation) String() string { return fmt.Sprintf("%s: %s (row %q)", v.Rul
 // maxCheckIdentities is how many executions Check compares at once, 8 bytes each; of more it reads the rows several times.
 const maxCheckIdentities = 1 << 20
 
-// Check recounts a shard from its rows and reports what does not hold, each violation as it is found. It reads every row
-// about twice and looks others up, on any consistent Reader, whose own errors the caller asks for afterwards. It keeps in
-// memory: what a Machine keeps (settings, markers); 24 bytes for each claim whose lease-end timer stands; 8 for each
-// replaced payload, and each purged one-shot, that housekeeping is to look at; the name of each marked job that it is to
-// look at, of each job whose held executions a task releases, those tasks, of each job with an overlap rule of which something lives, and of each
-// job that is gone and has left a payload; and
-// 8 MiB of identities and 9 MiB of jobs of which something lives at most.
+// Check verifies a shard's invariants and reports each violation as it finds it. r can
+// be any consistent Reader; the caller checks it for I/O errors afterwards. Check
+// reads every row about twice, plus lookups. It keeps in memory:
+//   - the settings and stop markers, as a Machine does, and the release tasks;
+//   - 24 bytes per lease-end timer;
+//   - 8 bytes per replaced payload and purged one-shot job that awaits housekeeping;
+//   - the names of marked jobs that await housekeeping, of jobs whose held executions
+//     a task is releasing, of jobs with an overlap policy and live executions, and of
+//     removed jobs that left a payload;
+//   - at most 8 MiB of execution identities and 9 MiB of jobs with live executions.
 func Check(r Reader, report func(Violation)) {
 	defer func() {
 		switch p := recover().(type) {
@@ -109,18 +127,20 @@ type checker struct {
 	stops map[jobName]stop
 	// settings has the queues, tenants and rules, to ask it what they pause.
 	settings *Machine
-	// swept are marked jobs that housekeeping looks at, resuming those whose held executions a task releases, releasing the tasks
-	// that release what a pause around jobs has stopped.
+	// swept are the marked jobs that have an expiry row. resuming are the jobs whose
+	// held executions a task is releasing. releasing are the release tasks of queue,
+	// tenant and rule pauses.
 	swept     map[jobName]bool
 	resuming  map[jobName]bool
 	releasing []*storagev1.Task
 	leases    []leaseRange
-	// replaced are hashes of payloads that housekeeping looks at, purged of one-shots without an execution that it does.
+	// replaced holds hashes of blobs that have an expiry row, and purged the same for
+	// one-shot jobs without an execution.
 	replaced map[uint64]struct{}
 	purged   map[uint64]struct{}
 	// buckets are the keys of fairness keys' buckets that housekeeping looks at.
 	buckets map[string]bool
-	// blocking counts the executions found that are in the way of the next one of their job.
+	// blocking counts, by job, the executions found that block its next occurrence.
 	blocking map[jobName]int
 	// stray are payloads whose job is not there, one for each.
 	stray map[jobName][]byte
@@ -153,7 +173,8 @@ func newChecker(r Reader, report func(Violation)) *checker {
 	}
 }
 
-// run looks at one kind of rows after the other: first those that others are judged by.
+// run checks each kind of row in turn, starting with those that other checks depend
+// on.
 func (c *checker) run() {
 	if value, ok := c.r.Get(MetaKey()); ok && c.meta.UnmarshalVT(value) != nil {
 		c.fail(RuleRow, MetaKey(), "cannot be decoded")
@@ -178,7 +199,7 @@ func (c *checker) run() {
 	c.owners.end()
 	c.identities()
 	c.orphans()
-	c.strangers()
+	c.unknownKinds()
 	c.checkUsage()
 	c.counters()
 }
@@ -214,13 +235,13 @@ func (c *checker) job(tenant, jobID string) *storagev1.Job {
 	return c.lastJob
 }
 
-// stopped says whether what is alive of an incarnation is to end.
+// stopped reports whether the live executions of an incarnation are to be cancelled.
 func (c *checker) stopped(tenant, jobID string, incarnation uint64) bool {
 	return c.gone[tenant] || incarnation <= c.stops[jobName{tenant, jobID}].deletedTo
 }
 
-// strangers finds rows of kinds that there are not.
-func (c *checker) strangers() {
+// unknownKinds reports rows of unknown kinds.
+func (c *checker) unknownKinds() {
 	const known = "" + string(KindMeta) + string(KindJob) + string(KindBlob) + string(KindTimer) + string(KindReady) +
 		string(KindLeased) + string(KindHeld) + string(KindRetrying) + string(KindDead) + string(KindEnded) + string(KindStop) +
 		string(KindIdempotency) + string(KindEvent) + string(KindExpiry) + string(KindSettings) + string(KindTask) +
@@ -249,7 +270,7 @@ func (c *checker) counters() {
 	}
 }
 
-// checkUsage holds what usages say against the rows.
+// checkUsage compares the stored usage with the rows.
 func (c *checker) checkUsage() {
 	counted := map[string]*storagev1.Usage{}
 	c.r.Scan([]byte{KindPermit, permitUsage}, []byte{KindPermit, permitUsage + 1}, func(key, value []byte) bool {
@@ -273,7 +294,7 @@ func (c *checker) checkUsage() {
 	}
 }
 
-// numbers holds an incarnation and a fencing number against the highest that were handed out.
+// numbers checks an incarnation and a fencing number against the highest issued.
 func (c *checker) numbers(key []byte, incarnation, fencing uint64) {
 	if incarnation > c.meta.Incarnation {
 		c.fail(RuleCounter, key, "incarnation %d is above the shard's %d", incarnation, c.meta.Incarnation)

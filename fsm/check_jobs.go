@@ -8,9 +8,10 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// payloadOf checks that the payload of an execution is there. What is alive of a deleted job may have lost it, with its tenant.
-// A dead letter has it while its job's tombstone stands. After that it keeps what it has, but the rows do not tell whether it had any:
-// a lease that the job's deletion missed may outlive the payload, and fail then.
+// payloadOf checks that an execution's payload exists. A live execution of a deleted
+// job may have lost it when its tenant was deleted. A dead letter must have it while
+// its job's tombstone exists. After that the rows cannot show whether it should: a
+// lease that the deletion missed may outlive the payload and then fail.
 func (c *checker) payloadOf(key []byte, e *storagev1.Execution) {
 	if e.Template.GetBlobVersion() == 0 {
 		return
@@ -34,8 +35,8 @@ func (c *checker) payload(key []byte, tenant, jobID string, incarnation uint64, 
 	}
 }
 
-// blobRow checks that a payload has a job it goes with, or housekeeping that removes it. That of a one-shot that has fired
-// goes with its job, whichever execution has it.
+// blobRow checks that a blob belongs to a job or has an expiry row. A fired one-shot
+// job's blob is removed with the job, whichever execution uses it.
 func (c *checker) blobRow(key, _ []byte) {
 	k := readKey(key, KindBlob)
 	tenant, jobID, incarnation, version := k.name(), k.name(), k.u64(), k.u64()
@@ -60,7 +61,8 @@ func (c *checker) blobRow(key, _ []byte) {
 	}
 }
 
-// strays checks that the payloads of jobs that are not there go when their tombstones would: few are.
+// strays checks that the few blobs without a job will be removed when the job's
+// tombstone would be.
 func (c *checker) strays() {
 	if len(c.stray) == 0 {
 		return
@@ -157,13 +159,14 @@ func isNext(j *storagev1.Job) bool {
 	return ok && next == j.NextMs
 }
 
-// identityHash tells executions apart; what it does not is looked at again by the whole identity.
+// identityHash hashes an execution's identity. Collisions are resolved by comparing
+// whole identities.
 func identityHash(id *Identity) uint64 {
 	var buf [256]byte
 	return xxhash.Sum64(appendIdent(buf[:0], id, kindChar(id.Kind)))
 }
 
-// note takes an execution in, so that a second one of its identity is found.
+// note records an execution, so that a duplicate can be detected.
 func (c *checker) note(e *storagev1.Execution) {
 	c.seen++
 	if c.seen <= c.maxIDs {
@@ -172,8 +175,9 @@ func (c *checker) note(e *storagev1.Execution) {
 	}
 }
 
-// identities checks that no two executions are of one occurrence, and that every one-shot has its own: in parts by hash, as
-// many as memory asks for.
+// identities checks that no occurrence has two executions and that every one-shot job
+// has one. It partitions them by hash into as many passes as the memory limit
+// requires.
 func (c *checker) identities() {
 	parts := uint64(c.seen/c.maxIDs + 1)
 	for part := range parts {
@@ -214,7 +218,8 @@ func (c *checker) twice() {
 	})
 }
 
-// executions calls fn for each execution, wherever it stands. What cannot be decoded was reported before.
+// executions calls fn for every execution, in any state. Rows that cannot be decoded
+// have already been reported.
 func (c *checker) executions(fn func(key []byte, id *Identity)) {
 	for _, kind := range [...]byte{KindTimer, KindReady, KindLeased, KindHeld, KindDead, KindEnded} {
 		c.each(kind, func(key, value []byte) {
@@ -257,7 +262,7 @@ func identityIn(value []byte, names *Identity) (Identity, bool) {
 	return IdentityOf(e), true
 }
 
-// jobs checks the jobs, with the first part, and with each the one-shots in it.
+// jobs checks the one-shot jobs in one partition and, in the first pass, all job rows.
 func (c *checker) jobs(part, parts uint64) {
 	c.each(KindJob, func(key, value []byte) {
 		tenant, jobID, ok := parseJobKey(key, KindJob)

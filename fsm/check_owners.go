@@ -9,13 +9,15 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// owners are the jobs that have something alive, by a hash of their names and incarnations: to read each one's row for each
-// of its executions is most of what a check of many would cost.
+// owners is the set of jobs with live executions, by a hash of name and incarnation.
+// It avoids reading the job's row for each execution, which would dominate the cost of
+// a large check.
 type owners struct {
 	hashes []uint64
-	// full: no more are taken in. They are sorted then.
+	// full means that the set is sorted and accepts no more jobs.
 	full bool
-	// states says of each what the walk over the jobs has found, from end on.
+	// states holds what the scan of the jobs found for each one. It is valid after
+	// end.
 	states []ownerState
 }
 
@@ -35,7 +37,8 @@ func ownerHash(tenant, jobID string, incarnation uint64) uint64 {
 	return xxhash.Sum64(binary.BigEndian.AppendUint64(key, incarnation))
 }
 
-// add takes in a job, or says that it is not among those that were, and there is no room for more than limit.
+// add adds a job. It returns false if the job is new and the set already has limit
+// jobs.
 func (o *owners) add(hash uint64, limit int) bool {
 	if len(o.hashes) >= limit && !o.full {
 		o.sort()
@@ -49,7 +52,7 @@ func (o *owners) add(hash uint64, limit int) bool {
 	return true
 }
 
-// sort brings each job to its place, once.
+// sort sorts the set and removes duplicates.
 func (o *owners) sort() {
 	slices.Sort(o.hashes)
 	o.hashes = slices.Compact(o.hashes)
@@ -61,14 +64,14 @@ func (o *owners) end() {
 	o.states = make([]ownerState, len(o.hashes))
 }
 
-// found takes in a job that is there.
+// found records the state of an existing job.
 func (o *owners) found(hash uint64, state ownerState) {
 	if i, ok := slices.BinarySearch(o.hashes, hash); ok {
 		o.states[i] = state
 	}
 }
 
-// ownerOf says what a job is to what is alive of it.
+// ownerOf returns a job's state as it affects its live executions.
 func (c *checker) ownerOf(tenant, jobID string, j *storagev1.Job) ownerState {
 	if j.State == storagev1.JobState_JOB_STATE_PAUSED && !c.stops[jobName{tenant, jobID}].paused {
 		return ownerUnmarked
@@ -76,7 +79,8 @@ func (c *checker) ownerOf(tenant, jobID string, j *storagev1.Job) ownerState {
 	return ownerGood
 }
 
-// needJob checks the job of what is alive: when the jobs are walked, but at once where there are too many to remember.
+// needJob arranges to check a live execution's job during the scan of the jobs, or
+// checks it now if the set is full.
 func (c *checker) needJob(key []byte, id *Identity) {
 	if c.owners.add(ownerHash(id.Tenant, id.JobID, id.Incarnation), c.maxIDs) {
 		return
@@ -88,7 +92,7 @@ func (c *checker) needJob(key []byte, id *Identity) {
 	c.owned(key, id, state)
 }
 
-// owned reports what is alive of a job that is not there, and not ended by a marker, or is paused without one.
+// owned reports a live execution whose job is missing or paused without a stop marker.
 func (c *checker) owned(key []byte, id *Identity, state ownerState) {
 	switch {
 	case state == ownerMissing && !c.stopped(id.Tenant, id.JobID, id.Incarnation):
@@ -98,7 +102,8 @@ func (c *checker) owned(key []byte, id *Identity, state ownerState) {
 	}
 }
 
-// orphans looks again at what is alive if some of the jobs were not found as they must be.
+// orphans rescans the live executions if any of their jobs was missing or in a wrong
+// state.
 func (c *checker) orphans() {
 	if !slices.ContainsFunc(c.owners.states, func(s ownerState) bool { return s != ownerGood }) {
 		return
@@ -113,8 +118,8 @@ func (c *checker) orphans() {
 	})
 }
 
-// isLive says whether an execution's row is one of those that live looks at: a one-shot's before its time is judged with its
-// timer.
+// isLive reports whether a key is that of a live execution. A waiting one-shot job is
+// checked with its timer instead.
 func isLive(key []byte) bool {
 	switch key[0] {
 	case KindReady, KindLeased, KindHeld:

@@ -31,7 +31,8 @@ func (c *checker) settingsRow(key, value []byte) {
 	}
 }
 
-// permitRow checks that a part of a limit can be read, and that a fairness key's bucket goes when it is full again.
+// permitRow checks that a permit row can be decoded, and that a fairness key's bucket
+// has an expiry row.
 func (c *checker) permitRow(key, value []byte) {
 	k := readKey(key, KindPermit)
 	var row interface{ UnmarshalVT([]byte) error }
@@ -72,7 +73,8 @@ func (c *checker) pauseEndRow(key []byte, t *timerKey) {
 	}
 }
 
-// parkedRow checks that a parked job is one, and that something stops it, or a task releases it.
+// parkedRow checks that the job is marked as parked, and that a pause stops it or a
+// task is releasing it.
 func (c *checker) parkedRow(key, value []byte) {
 	c.counted.Parked++
 	tenant, jobID, ok := parseJobKey(key, KindParked)
@@ -84,12 +86,12 @@ func (c *checker) parkedRow(key, value []byte) {
 	switch {
 	case !j.GetParked():
 		c.fail(RuleTimer, key, "no job is parked there")
-	case !c.settings.stoppedAround(tenant, j) && !slices.ContainsFunc(c.releasing, func(t *storagev1.Task) bool { return releases(t, tenant, j) }):
+	case !c.settings.pausedIndirectly(tenant, j) && !slices.ContainsFunc(c.releasing, func(t *storagev1.Task) bool { return releases(t, tenant, j) }):
 		c.fail(RuleMarker, key, "nothing stops its job, and no task of a pause that did releases it")
 	}
 }
 
-// releases says whether a task looks at all that is held of a tenant.
+// releases reports whether a task looks at all that is held of a tenant.
 func (c *checker) releases(tenant string) bool {
 	return slices.ContainsFunc(c.releasing, func(t *storagev1.Task) bool { return t.Filter.GetTenant() == "" || t.Filter.Tenant == tenant })
 }
@@ -137,7 +139,8 @@ func (c *checker) wantExpiry(key []byte, atMS int64, what byte) {
 	}
 }
 
-// expiryRow checks that a housekeeping row has what it removes, if that cannot have gone another way.
+// expiryRow checks that an expiry row's target exists, unless it could have been
+// removed in another way.
 func (c *checker) expiryRow(key, value []byte) {
 	k := readKey(key, KindExpiry)
 	at, what := k.time(), k.byte()
@@ -183,7 +186,7 @@ func (c *checker) wantRow(expiry, row []byte, atMS int64, unmarshal func([]byte)
 	switch {
 	case !ok:
 		c.fail(RuleHousekeeping, expiry, "what it removes is not there")
-	case unmarshal(value) == nil && removedAt() != atMS: // what cannot be decoded is reported where it stands
+	case unmarshal(value) == nil && removedAt() != atMS: // decoding errors are reported with the row itself
 		c.fail(RuleHousekeeping, expiry, "what it removes is to go at %d", removedAt())
 	}
 }
@@ -409,8 +412,9 @@ func (c *checker) endedRow(key, value []byte) {
 	}
 }
 
-// decode decodes an execution and checks that it is what its key says, if that has its identity, and in a state that stands
-// in its key space: the one given, or one that is an end. nil: it is reported and no more to be looked at.
+// decode decodes an execution and checks that it matches the identity in its key, if
+// any, and that its state fits its key space: the given state, or a final one. It
+// returns nil after reporting a violation.
 func (c *checker) decode(key, value []byte, id *Identity, state storagev1.ExecutionState) *storagev1.Execution {
 	e := &storagev1.Execution{}
 	if e.UnmarshalVT(value) != nil || len(e.Attempts) > maxKeptAttempts || uint64(len(e.Attempts)) > e.AttemptsTotal {
@@ -455,7 +459,8 @@ func (c *checker) live(key []byte, e *storagev1.Execution) {
 	c.payloadOf(key, e)
 }
 
-// blocks checks that the job of an execution that is in the way of the next one knows of it.
+// blocks checks that an execution that blocks the next occurrence is listed in its
+// job's row.
 func (c *checker) blocks(key []byte, e *storagev1.Execution) {
 	j := c.job(e.Tenant, e.JobId)
 	if j == nil || j.Incarnation != e.Incarnation || j.State == storagev1.JobState_JOB_STATE_DELETED {

@@ -17,8 +17,9 @@ func (a *apply) completions(c *storagev1.Completions) Result {
 	return Result{Items: items}
 }
 
-// complete ends a lease as its holder says, once. The token is its identity: the same word again gets the same answer, a
-// word under a token that is not valid is recorded and not applied.
+// complete applies a worker's report of an attempt's outcome, at most once per lease
+// token. Repeating the same report gives the same result. A report with an invalid
+// token is recorded but not applied.
 func (a *apply) complete(c *storagev1.Completion) Item {
 	id, err := ParseExecutionID(c.ExecutionId)
 	if err != nil {
@@ -49,7 +50,8 @@ func (a *apply) complete(c *storagev1.Completion) Item {
 	return item
 }
 
-// refuseResult says that a result is too large: its attempt has failed, and a retry of the word hears the same.
+// refuseResult returns a refusal if the result is too large. The attempt has then
+// failed, and repeating the report gives the same refusal.
 func refuseResult(c *storagev1.Completion) *Refusal {
 	if len(c.Result) > MaxResultBytes {
 		return refuseField("result", "more than %d bytes: the attempt has failed", MaxResultBytes)
@@ -57,11 +59,12 @@ func refuseResult(c *storagev1.Completion) *Refusal {
 	return nil
 }
 
-// errorResultSize is the error of an attempt whose result was too large. It stands in rows: a promise, as errorLeaseLost
-// is, apart from the refusal's wording and from MaxResultBytes.
+// errorResultSize is the error of an attempt whose result was too large. Like
+// errorLeaseLost it is stored in rows, so it must not change even if the refusal's
+// wording or MaxResultBytes does.
 const errorResultSize = "result is more than 262144 bytes: the attempt has failed"
 
-// settle applies a valid completion and returns where the execution went.
+// settle applies a valid completion and returns the execution's new state.
 func (a *apply) settle(e *storagev1.Execution, c *storagev1.Completion, digest uint64) storagev1.ExecutionState {
 	outcome, message := c.Outcome, clip(c.Error)
 	if refuseResult(c) != nil {
@@ -84,7 +87,7 @@ func (a *apply) settle(e *storagev1.Execution, c *storagev1.Completion, digest u
 		e.Attempt--
 		a.again(e, at, nil)
 	case storagev1.Outcome_OUTCOME_SNOOZED:
-		// Attempt numbers go on, the budget is not used.
+		// A snooze uses an attempt number but does not count towards max_attempts.
 		e.BudgetBase++
 		until := c.UntilMs
 		if c.HasRetryAfter {
@@ -120,7 +123,8 @@ func (a *apply) waitUntil(e *storagev1.Execution, at *storagev1.Attempt, untilMS
 	a.putRetrying(e, untilMS, event)
 }
 
-// ends says whether e is to end instead of being tried again: its job is deleted, or a later occurrence takes its place.
+// ends reports whether e must end instead of being retried, because its job was
+// deleted or a later occurrence replaces it.
 func (a *apply) ends(e *storagev1.Execution) bool {
 	return a.m.stopOf(e) == storagev1.JobState_JOB_STATE_DELETED || a.superseded(e)
 }
@@ -134,8 +138,8 @@ func (a *apply) again(e *storagev1.Execution, at *storagev1.Attempt, d *matcher)
 	a.admit(e, d)
 }
 
-// completeCancelled ends an execution whose holder was told to stop. Whatever it says, cancelled is what it is: a success
-// came too late and is recorded, not applied.
+// completeCancelled ends an execution whose worker was asked to stop. It is cancelled
+// whatever the worker reports. A success is recorded as late and not applied.
 func (a *apply) completeCancelled(e *storagev1.Execution, c *storagev1.Completion, digest uint64) Item {
 	outcome := storagev1.Outcome_OUTCOME_CANCELLED
 	if c.Outcome == storagev1.Outcome_OUTCOME_SUCCEEDED {
@@ -158,8 +162,9 @@ func cancelledItem(outcome storagev1.Outcome) Item {
 	return item
 }
 
-// completeStale answers a word under a token that is not valid now: the retry of one that was accepted, another word
-// after one that was (a conflict), or one that comes too late. The hint says where the execution stands.
+// completeStale handles a report whose token is no longer valid. It is a retry of an
+// accepted report, a different report after an accepted one (a conflict), or a report
+// that came too late. The hint locates the execution.
 func (a *apply) completeStale(c *storagev1.Completion, id *Identity) Item {
 	if c.Fencing > a.meta.Fencing || c.Fencing == 0 {
 		return Item{Refusal: refuse(FailedPrecondition, "lease token %d was never granted", c.Fencing)}
@@ -192,8 +197,8 @@ func (a *apply) completeStale(c *storagev1.Completion, id *Identity) Item {
 	return Item{State: e.State, Refusal: refuse(FailedPrecondition, "lease token %d is no longer valid", c.Fencing)}
 }
 
-// putLate records a word that was refused, with the outcome it reported, in a row of its own: the execution is not
-// touched.
+// putLate records a rejected report and its outcome in a separate row, without
+// changing the execution.
 func (a *apply) putLate(e *storagev1.Execution, c *storagev1.Completion, digest uint64) {
 	id := IdentityOf(e)
 	late := &storagev1.Execution{
@@ -208,7 +213,7 @@ func (a *apply) putLate(e *storagev1.Execution, c *storagev1.Completion, digest 
 	a.emit(storagev1.EventType_EVENT_TYPE_LATE_ATTEMPT, e).Fencing = c.Fencing
 }
 
-// readHint reads the execution that stands at a row key; nil when none does.
+// readHint returns the execution stored at key, or nil.
 func readHint(r Reader, key []byte) (kind byte, e *storagev1.Execution) {
 	var id Identity
 	var ok bool

@@ -19,8 +19,9 @@ func (a *apply) createJobs(c *storagev1.CreateJobs) Result {
 	return Result{Items: items}
 }
 
-// createJob accepts a job. Its row is its own create record: while it stands a retry gets the first answer, and one with a
-// key gets it from the tombstone, too.
+// createJob creates a job. The job's row doubles as the idempotency record: while it
+// exists, a retry gets the original receipt. A retry with an idempotency key gets it
+// from the tombstone too.
 func (a *apply) createJob(c *storagev1.CreateJob) Item {
 	if r := validCreate(c); r != nil {
 		return Item{Refusal: r}
@@ -29,19 +30,19 @@ func (a *apply) createJob(c *storagev1.CreateJob) Item {
 	if value, ok := a.s.Get(key); ok {
 		old := &storagev1.Job{}
 		mustDecode(key, value, old.UnmarshalVT)
-		stands := old.State != storagev1.JobState_JOB_STATE_DELETED
+		exists := old.State != storagev1.JobState_JOB_STATE_DELETED
 		sameKey := c.KeyHash != 0 && c.KeyHash == old.CreateKey
 		switch {
-		case (stands || sameKey) && bytes.Equal(old.CreateHash, c.Hash):
+		case (exists || sameKey) && bytes.Equal(old.CreateHash, c.Hash):
 			a.meta.DuplicatesTotal++
 			item := receipt(old)
 			item.Duplicate = true
 			return item
-		case stands || sameKey:
+		case exists || sameKey:
 			a.meta.ConflictsTotal++
 			return Item{Refusal: a.createConflict(c, old)}
 		}
-		// Another request under the id of a deleted job is another job.
+		// A different request with the id of a deleted job creates a new job.
 	}
 	if a.m.tenantGone(c.Tenant) {
 		return Item{Refusal: refuse(FailedPrecondition, "tenant %q is deleted", c.Tenant)}
@@ -80,7 +81,8 @@ func receipt(j *storagev1.Job) Item {
 	return Item{Incarnation: j.Incarnation, CreatedMS: j.CreatedMs, FirstMS: firstNominal(j)}
 }
 
-// firstNominal is the first nominal as create answered it. A one-shot's row has it only once the schedule was changed.
+// firstNominal returns the first scheduled time, as given in the receipt. A one-shot
+// job stores it separately only after being rescheduled.
 func firstNominal(j *storagev1.Job) int64 {
 	if j.FirstMs == 0 {
 		return j.Schedule.GetAtMs()
@@ -126,12 +128,14 @@ func (a *apply) placeNewJob(j *storagev1.Job, c *storagev1.CreateJob) *Refusal {
 	return nil
 }
 
-// setStream keeps in a one-shot's row where its execution will stand while it is ready.
+// setStream records in a one-shot job's row which stream its execution is in while
+// ready.
 func setStream(j *storagev1.Job, t *storagev1.Template) {
 	j.Queue, j.Priority, j.FairnessKey = t.Queue, t.Priority, t.FairnessKey
 }
 
-// storeTemplate returns the template as rows carry it: a large payload goes to a blob row of the job's version.
+// storeTemplate returns the template in its stored form. A large payload is moved to a
+// blob row for the job's version.
 func (a *apply) storeTemplate(t *storagev1.Template, tenant, jobID string, j *storagev1.Job) *storagev1.Template {
 	if len(t.GetPayload()) <= inlinePayloadBytes {
 		return t
@@ -142,11 +146,13 @@ func (a *apply) storeTemplate(t *storagev1.Template, tenant, jobID string, j *st
 	return slim
 }
 
-// createConflict refuses a create of a job that exists from another request, naming what differs from it as it is now.
+// createConflict refuses to create a job that a different request already created, and
+// lists the fields that differ from its current definition.
 func (a *apply) createConflict(c *storagev1.CreateJob, j *storagev1.Job) *Refusal {
 	fields := a.definitionDifference(c, j, a.templateOf(c.Tenant, c.JobId, j), sameSchedule(c.Schedule, j))
 	if len(fields) == 0 {
-		// Everything that can still be compared agrees: it is another request all the same.
+		// Every field that can still be compared is equal, but the request is a
+		// different one.
 		fields = []string{"idempotency_key"}
 	}
 	r := refuse(AlreadyExists, "job %q was already created by a different request", c.JobId)
@@ -208,7 +214,8 @@ func sameKeyValues(a, b []*storagev1.KeyValue) bool {
 	return slices.EqualFunc(a, b, func(x, y *storagev1.KeyValue) bool { return x.Key == y.Key && x.Value == y.Value })
 }
 
-// templateDifference names the fields in which a request's template differs from a stored one, whose payload may stand apart.
+// templateDifference lists the fields in which a request's template differs from a
+// stored one. payload is the stored payload, which may come from a blob row.
 func templateDifference(want, have *storagev1.Template, payload []byte) (fields []string) {
 	for _, f := range [...]struct {
 		name string

@@ -9,7 +9,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// requeueDead requeues by ids, each execution once for a request: it may be dead again when the request is repeated.
+// requeueDead requeues dead letters by id. Each is requeued only once per request id,
+// because it may be dead again by the time the request is retried.
 func (a *apply) requeueDead(c *storagev1.RequeueDead) Result {
 	if !isName(c.RequestId) {
 		return Result{Refusal: refuseField("request_id", "malformed")}
@@ -22,7 +23,7 @@ func (a *apply) requeueDead(c *storagev1.RequeueDead) Result {
 	}
 	change := changeOf(c.Order)
 	differ := func(rec *storagev1.IdempotencyRecord) []string { return changeDifference(change, rec.Order) }
-	// A request that is a conflict for one of them changes none.
+	// If the request conflicts for any of the ids, change none of them.
 	for _, s := range c.ExecutionIds {
 		if id, err := ParseExecutionID(s); err == nil {
 			rec := a.record(methodRequeue, id.Tenant, id.JobID, recordName(c.RequestId, &id))
@@ -47,8 +48,9 @@ func (a *apply) purgeDead(c *storagev1.PurgeDead) Result {
 	})
 }
 
-// deadOnce is withDead with the same answer for each repeat of a request. That it was no dead letter is recorded, too: it may be one
-// by the repeat. Other refusals are not, so that the request can be repeated when their cause is gone.
+// deadOnce is an idempotent withDead. It also records that an id was not a dead
+// letter, since it may have become one by the time of a retry. Other refusals are not
+// recorded, so that the request can succeed once their cause is gone.
 func (a *apply) deadOnce(
 	method byte, requestID string, id *Identity, change *storagev1.DeadLetterOrder, do func(key []byte, e *storagev1.Execution) Item,
 ) Item {
@@ -65,7 +67,7 @@ func (a *apply) deadOnce(
 		}
 	}
 	item := a.withDead(id, do)
-	// A tenant that is gone gets no rows for nothing.
+	// Do not write records for a deleted tenant.
 	passedOver := item.Refusal != nil && item.Refusal.Code == NotFound && !a.m.tenantGone(id.Tenant)
 	if item.Refusal == nil || passedOver {
 		a.putRecord(method, id.Tenant, id.JobID, name, &storagev1.IdempotencyRecord{Order: change, PassedOver: passedOver})
@@ -73,7 +75,8 @@ func (a *apply) deadOnce(
 	return item
 }
 
-// recordName is the idempotency key of what a request does to one execution; none without a request id.
+// recordName returns the idempotency key for a request's effect on one execution, or
+// "" without a request id.
 func recordName(requestID string, id *Identity) string {
 	if requestID == "" {
 		return ""
@@ -108,8 +111,9 @@ func (a *apply) withDead(id *Identity, do func(key []byte, e *storagev1.Executio
 
 func noDeadLetter(id *Identity) *Refusal { return refuse(NotFound, "no dead letter %q", id.String()) }
 
-// purge removes a dead letter; without an order its retention has ended, or its tenant goes. The job of a one-shot goes with
-// it, unless something that was triggered of it may be alive, or is a dead letter.
+// purge removes a dead letter. order is nil if its retention has ended or its tenant
+// is being deleted. A one-shot job is removed with it, unless a triggered execution of
+// the job may be live or is a dead letter.
 func (a *apply) purge(key []byte, e *storagev1.Execution, order *storagev1.DeadLetterOrder) Item {
 	a.dropDead(key, e)
 	a.emitOrder(storagev1.EventType_EVENT_TYPE_PURGED, e, order)
@@ -126,7 +130,8 @@ func (a *apply) emitOrder(t storagev1.EventType, e *storagev1.Execution, order *
 	return ev
 }
 
-// orderRefusal refuses an order that would break a row, or that brings work to a queue which takes none.
+// orderRefusal refuses an order whose fields cannot be stored, or that moves work to a
+// draining queue.
 func (a *apply) orderRefusal(o *storagev1.DeadLetterOrder) *Refusal {
 	switch {
 	case len(o.GetBy()) > maxNameBytes:
@@ -149,8 +154,9 @@ func (a *apply) orderRefusal(o *storagev1.DeadLetterOrder) *Refusal {
 	return r
 }
 
-// changeOf is what an order changes, without its payload: what tells its retry from another order. nil: it changes nothing.
-// Who asks is no part of it, so that somebody else may ask how far it is.
+// changeOf returns the changes that an order makes, with a digest instead of the
+// payload, or nil if it makes none. They distinguish a retry from a different order.
+// The requester is left out, so that anyone can poll the task's progress.
 func changeOf(o *storagev1.DeadLetterOrder) *storagev1.DeadLetterOrder {
 	if o.GetQueue() == "" && !o.GetHasPayload() && !o.GetHasContentType() {
 		return nil
@@ -189,7 +195,8 @@ func otherOrder(fields []string) *Refusal {
 type requeuer struct {
 	*apply
 	order *storagev1.DeadLetterOrder
-	// Where the order's payload stands for the executions of a recurring job.
+	// payloadOf and blobVersion identify the blob row last written for the order's
+	// payload, which executions of the same job share.
 	payloadOf   jobIncarnation
 	blobVersion uint64
 	// writtenBytes counts what was written of payloads.
@@ -201,7 +208,8 @@ type jobIncarnation struct {
 	incarnation uint64
 }
 
-// requeue gives a dead letter a fresh budget of attempts; their numbers go on.
+// requeue makes a dead letter ready, with a full budget of attempts. Attempt numbers
+// continue from the last one.
 func (q *requeuer) requeue(key []byte, e *storagev1.Execution) Item {
 	jobKey := JobKey(e.Tenant, e.JobId)
 	j := q.job(jobKey)
@@ -215,11 +223,12 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) Item {
 	q.dropDead(key, e)
 	e.BudgetBase = e.Attempt
 	e.FinishedMs, e.Error = 0, ""
-	// Requeued by hand it neither blocks the schedule nor counts for it.
+	// A requeued execution neither blocks the schedule nor counts towards
+	// pause_after_failures.
 	e.Blocks, e.Tracked = false, false
 	changed := q.change(e, j)
 	if e.OneShot && j.Queue != e.Template.GetQueue() {
-		// Its row says where the execution is to be found.
+		// The job's row must point to the execution's new stream.
 		setStream(j, e.Template)
 		q.s.Set(jobKey, mustEncode(j.MarshalVT()))
 	}
@@ -228,7 +237,7 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) Item {
 	return Item{State: e.State}
 }
 
-// change gives e what the order says, and writes down in its row what that was.
+// change applies the order's changes to e and records them in its requeue history.
 func (q *requeuer) change(e *storagev1.Execution, j *storagev1.Job) (changed []string) {
 	o := q.order
 	if o == nil {
@@ -258,14 +267,14 @@ func (q *requeuer) change(e *storagev1.Execution, j *storagev1.Job) (changed []s
 	return changed
 }
 
-// setPayload gives e the order's payload. The one it had stays if it stands apart and is its job's, or may be another
-// execution's: only a one-shot's own is let go.
+// setPayload gives e the order's payload. The old blob row is kept, because the job or
+// other executions may use it, unless e is a one-shot job's own execution.
 func (q *requeuer) setPayload(e *storagev1.Execution, j *storagev1.Job) {
 	t := e.Template
 	if e.OneShot && t.BlobVersion != 0 {
 		q.dropBlob(e.Tenant, e.JobId, j, t)
 	}
-	e.Progress = nil // it says how far the other payload was worked off
+	e.Progress = nil // the progress refers to the old payload
 	t.Payload, t.PayloadRef, t.BlobVersion, t.BlobSize = q.order.Payload, "", 0, 0
 	if len(q.order.Payload) > inlinePayloadBytes {
 		t.Payload, t.BlobVersion, t.BlobSize = nil, q.putPayload(e), uint64(len(q.order.Payload))
@@ -273,12 +282,14 @@ func (q *requeuer) setPayload(e *storagev1.Execution, j *storagev1.Job) {
 	q.writtenBytes += len(t.Payload)
 }
 
-// requeuedBlob marks the number of a payload that came with a requeue. What follows is the fencing number of a lease that has
-// ended: no version of the job has such a number, and no other requeue.
+// requeuedBlob marks the version of a blob written by a requeue. The remaining bits
+// are the fencing number of an ended lease, so the version cannot collide with a job
+// version or another requeue.
 const requeuedBlob = 1 << 63
 
-// putPayload writes the order's payload apart and returns its number. Of a recurring job, and of what was triggered of a
-// one-shot, all executions of the order share one, which goes when none can need it any more. A one-shot's own goes with its job.
+// putPayload writes the order's payload to a blob row and returns its version. The
+// order's recurring or triggered executions of one job share a blob, which is removed
+// when none can need it. A one-shot job's own blob is removed with the job.
 func (q *requeuer) putPayload(e *storagev1.Execution) uint64 {
 	of := jobIncarnation{jobName{e.Tenant, e.JobId}, e.Incarnation}
 	if !e.OneShot && q.payloadOf == of {

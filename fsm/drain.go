@@ -6,8 +6,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// drainRefusal refuses new work of a queue that is draining; nil: it takes work. A retry of what was accepted before is no new
-// work, and is answered before this is asked.
+// drainRefusal returns a refusal if the queue is draining, or nil. Callers handle
+// retries of accepted requests first, because those are not new work.
 func (m *Machine) drainRefusal(queue string) *Refusal { return drainRefusal(m.queues[queue]) }
 
 func drainRefusal(q *storagev1.QueueSettings) *Refusal {
@@ -20,7 +20,8 @@ func drainRefusal(q *storagev1.QueueSettings) *Refusal {
 	}
 }
 
-// newWork refuses what would be new work, if its tenant's quota has no room for it or its queue is draining; nil: it may come.
+// newWork returns a refusal if the tenant is over its quota or the queue is draining,
+// or nil if new work is accepted.
 func (m *Machine) newWork(overQuota, queue string) *Refusal {
 	if overQuota != "" {
 		return quotaRefusal(overQuota)
@@ -30,14 +31,15 @@ func (m *Machine) newWork(overQuota, queue string) *Refusal {
 
 func quotaRefusal(why string) *Refusal { return refuse(ResourceExhausted, "%s", why) }
 
-// QueueLeft is what a queue has to work off beside what is ready.
+// QueueLeft counts a queue's remaining work other than ready executions.
 type QueueLeft struct {
-	// Waiting are one-shots and retries whose time has not come, and what is held by a pause.
+	// Waiting counts one-shot jobs and retries that are not yet due, and executions
+	// held by a pause.
 	Waiting uint64
 	Running uint64
 	// Recurring are the recurring jobs that will fire.
 	Recurring uint64
-	// More: not everything was looked at.
+	// More means that counting stopped early.
 	More bool
 }
 
@@ -49,8 +51,9 @@ func (l *QueueLeft) Add(other QueueLeft) {
 	l.More = l.More || other.More
 }
 
-// CountLeft counts what the queues named in left have yet to work off in a shard, and adds it there. Timers, leases and what is
-// held stand in no order of queues: it looks at rows of them, leases first, as long as enough, told how many it has seen, says no.
+// CountLeft adds a shard's remaining work to the counts of the queues in left. Timers,
+// leases and held executions are not indexed by queue, so it scans them, leases first,
+// until enough returns true for the number of rows seen.
 func CountLeft(r Reader, left map[string]*QueueLeft, enough func(rows int) bool) {
 	rows, more := 0, false
 	spend := func() bool {

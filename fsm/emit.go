@@ -18,7 +18,8 @@ type eventBuffer struct {
 
 func (b *eventBuffer) reset() { b.list = b.list[:0] }
 
-// next returns an empty event at the end of the list. It grows by blocks, so that pointers stay.
+// next appends an empty event and returns it. The buffer grows in blocks, so that
+// earlier pointers stay valid.
 func (b *eventBuffer) next() *storagev1.Event {
 	i := len(b.list)
 	if i/eventBlockSize == len(b.blocks) {

@@ -6,17 +6,17 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// What the leader's evaluator asks of rows. It decides by the same functions as Apply, so that little of what it proposes is
-// refused.
+// This file has the read functions that the leader's expander uses. They share their
+// logic with Apply, so that its proposals are rarely refused.
 
 // ReadJob returns a job's row, nil when there is none. It must not be changed.
 func ReadJob(r Reader, tenant, jobID string) *storagev1.Job { return getJob(r, JobKey(tenant, jobID)) }
 
-// PassOver says which of a recurring job's instants its catch-up rule passes over at nowMS: all those up to untilMS, but the
-// last of them if that is not before keepFromMS.
+// PassOver returns which of a recurring job's occurrences its catch-up policy skips at
+// nowMS: all up to untilMS, except the last of them if it is at or after keepFromMS.
 func PassOver(j *storagev1.Job, nowMS int64) (untilMS, keepFromMS int64) {
 	if j.Parked {
-		return -maxInstantMS, maxInstantMS + 1 // nothing of it is decided before the pause that stops it ends
+		return -maxInstantMS, maxInstantMS + 1 // nothing is decided until the pause ends
 	}
 	untilMS, keepFromMS = missedTo(j, nowMS), maxInstantMS+1
 	switch missedRule(j) {
@@ -28,22 +28,23 @@ func PassOver(j *storagev1.Job, nowMS int64) (untilMS, keepFromMS int64) {
 	return untilMS, keepFromMS
 }
 
-// IsOlder says whether a job that may still fire has a horizon that was computed with older zone data than version.
+// IsOlder reports whether a job can still fire and has a horizon computed with time
+// zone data older than version.
 func IsOlder(j *storagev1.Job, version string) bool {
 	alive := j.GetState() == storagev1.JobState_JOB_STATE_ACTIVE || j.GetState() == storagev1.JobState_JOB_STATE_PAUSED
-	return alive && says(j.GetHorizon()) && j.Horizon.ZoneVersion < version
+	return alive && hasContent(j.GetHorizon()) && j.Horizon.ZoneVersion < version
 }
 
-// says is whether a horizon tells anything: one that is used up does not.
-func says(h *storagev1.Horizon) bool {
+// hasContent reports whether a horizon still holds any information.
+func hasContent(h *storagev1.Horizon) bool {
 	return len(h.GetNextMs()) > 0 || len(h.GetSkipped()) > 0 || h.GetEnded()
 }
 
 // FirstJob is the cursor of the first job.
 func FirstJob() []byte { return []byte{KindJob} }
 
-// OlderHorizons returns up to limit of the jobs with IsOlder, from cursor on, and where to go on; nil is the end. It reads
-// budget rows at most.
+// OlderHorizons returns up to limit jobs for which IsOlder is true, starting at
+// cursor, and the next cursor, which is nil at the end. It reads at most budget rows.
 func OlderHorizons(r Reader, version string, cursor []byte, limit, budget int) (older []JobRef, next []byte) {
 	read := 0
 	r.Scan(cursor, PrefixEnd(FirstJob()), func(key, value []byte) bool {
@@ -68,7 +69,7 @@ func ScanCron(r Reader, fn func(key []byte, ref JobRef, j *storagev1.Job) bool) 
 	})
 }
 
-// cronJob decodes a job's row if it is a cron job's; nil: it is not.
+// cronJob decodes a job's row, or returns nil if it is not a cron job.
 func cronJob(key, value []byte) (JobRef, *storagev1.Job) {
 	if c, ok := fieldBytes(value, jobSchedule, scheduleCron); ok && c == nil {
 		return JobRef{}, nil
@@ -85,9 +86,10 @@ func decodeJob(key, value []byte) (JobRef, *storagev1.Job) {
 	return JobRef{tenant, jobID}, j
 }
 
-// ZoneChanges returns up to limit of a tenant's jobs whose instants newer zone data has moved, by id, from cursor on; an
-// empty tenant: those of all, by tenant and id. It reads budget rows at most: a page may be short, or empty, and still carry
-// the cursor of the next.
+// ZoneChanges returns up to limit of a tenant's jobs whose occurrences were moved by
+// newer time zone data, in id order from cursor. An empty tenant means all tenants. It
+// reads at most budget rows, so a page may be short or empty and still have a next
+// cursor.
 func ZoneChanges(r Reader, tenant string, cursor []byte, limit, budget int) (jobs []JobView, next []byte) {
 	prefix := FirstJob()
 	if tenant != "" {

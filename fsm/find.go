@@ -6,11 +6,13 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// CachedKinds are the rows worth keeping in memory after they were written: what is ready or leased is read again soon.
+// CachedKinds are the kinds of rows worth caching after a write. Ready and leased rows
+// are read again soon.
 var CachedKinds = []byte{KindReady, KindLeased}
 
-// Find looks an execution up by its id, wherever it stands, and returns it with its row's key. It is for reads, and for
-// the leader to make hints from. It walks the leases, but of the backlog it reads a bounded part: see finder.ready.
+// Find returns the execution with the given id, in any state, and its row's key. It
+// serves reads and lets the leader make hints. It scans all leases but only a bounded
+// part of the backlog; see finder.ready.
 func Find(r Reader, executionID string) (e *storagev1.Execution, key []byte, ok bool) {
 	id, err := ParseExecutionID(executionID)
 	if err != nil {
@@ -20,8 +22,8 @@ func Find(r Reader, executionID string) (e *storagev1.Execution, key []byte, ok 
 	return e, key, e != nil
 }
 
-// FindAll looks several executions up, as Find does one, and calls fn for each with its place in the list; e is nil for
-// what is not found. The leases are walked once for all of them.
+// FindAll is like Find for several executions, but scans the leases only once. It
+// calls fn with the index of each id; e is nil if it was not found.
 func FindAll(r Reader, executionIDs []string, fn func(i int, e *storagev1.Execution, key []byte)) {
 	f := newFinder(r, 0)
 	f.byIdentity = map[Identity]leasedRow{}
@@ -40,20 +42,23 @@ func FindAll(r Reader, executionIDs []string, fn func(i int, e *storagev1.Execut
 	}
 }
 
-// LiveExecutionKeys returns the row keys of up to limit executions of a job that are held, retrying, ready or leased, of
-// any incarnation; a one-shot that waits for its time is not among them. complete says that there are no more; it may be
-// false with few keys, too, as a tenant's backlog is searched up to a bound.
+// LiveExecutionKeys returns the row keys of up to limit held, retrying, ready or
+// leased executions of a job, of any incarnation. A one-shot job that has not fired is
+// not included. complete reports that there are no more. It can be false even with few
+// keys, because the search of the tenant's backlog is bounded.
 func LiveExecutionKeys(r Reader, tenant, jobID string, limit int) (keys [][]byte, complete bool) {
 	return newFinder(r, maxHintRows).live(tenant, jobID, limit)
 }
 
-// finder searches a shard's rows. It counts the rows and seeks that it spends; a budget bounds them, 0 is no bound.
+// finder searches a shard's rows for executions. It counts the rows and seeks it uses
+// against budget, where 0 means no limit.
 type finder struct {
 	r             Reader
 	spent, budget int
 	buckets       []uint32
 	loaded        bool
-	// byIdentity are all leases, if many executions are looked up; nil: they are walked for each.
+	// byIdentity indexes all leases when many executions are looked up. If it is nil,
+	// each lookup scans them.
 	byIdentity map[Identity]leasedRow
 	// streamReads counts what ready has read, of maxStreamReads.
 	streamReads int
@@ -75,7 +80,8 @@ func (f *finder) spend() bool {
 
 func (f *finder) exceeded() bool { return f.budget > 0 && f.spent > f.budget }
 
-// find looks where it costs least first. A backlog of ready executions can be larger than anything.
+// find tries the cheapest locations first. The backlog of ready executions comes last,
+// because it can be by far the largest.
 func (f *finder) find(id *Identity) (*storagev1.Execution, []byte) {
 	for _, look := range [...]func(*Identity) (*storagev1.Execution, []byte){
 		f.waiting, f.held, f.retrying, f.dead, f.ended,
@@ -130,7 +136,7 @@ func (f *finder) retrying(id *Identity) (*storagev1.Execution, []byte) {
 	return f.at(timerIdentKey(retryTime(key, value), TimerRetry, id), id)
 }
 
-// retryTime is where a retrying execution's timer stands.
+// retryTime returns the time of a retrying execution's timer.
 func retryTime(key, value []byte) int64 {
 	k := keyReader{s: string(value)}
 	at := k.time()
@@ -180,8 +186,8 @@ func (f *finder) first(start, end []byte) (key, value []byte) {
 	return key, value
 }
 
-// ownStream looks in the stream of the job as it is now. only says that id can be ready in no other: a one-shot's stream
-// does not change once it has fired.
+// ownStream searches the job's current stream. only means that id cannot be ready in
+// any other, since a one-shot job's stream is fixed once it has fired.
 func (f *finder) ownStream(id *Identity) (e *storagev1.Execution, key []byte, only bool) {
 	f.spend()
 	j := getJob(f.r, JobKey(id.Tenant, id.JobID))
@@ -200,7 +206,7 @@ func (f *finder) ownStream(id *Identity) (e *storagev1.Execution, key []byte, on
 	return e, key, false
 }
 
-// inStream looks at the one key that id can have in a stream.
+// inStream reads the one key that id can have in a stream.
 func (f *finder) inStream(id *Identity, queue string, priority uint32, fairness string) (*storagev1.Execution, []byte) {
 	return f.at(ReadyKey(&storagev1.Execution{
 		Tenant: id.Tenant, JobId: id.JobID, Incarnation: id.Incarnation, Kind: id.Kind, NominalMs: id.NominalMS,
@@ -209,9 +215,10 @@ func (f *finder) inStream(id *Identity, queue string, priority uint32, fairness 
 	}), id)
 }
 
-// ready looks in each stream of the tenant, up to maxStreamReads: there stands what was accepted before its job's queue,
-// priority or fairness key was changed, or the job deleted. Of a tenant with more streams such an execution may not be
-// found until it is leased or has ended; it runs all the same.
+// ready searches every stream of the tenant, within maxStreamReads. This finds
+// executions created before their job's queue, priority or fairness key changed, or
+// before it was deleted. If the tenant has more streams, such an execution may not be
+// found until it is leased or has ended, but it still runs.
 func (f *finder) ready(id *Identity) (e *storagev1.Execution, key []byte) {
 	if f.streamReads >= maxStreamReads {
 		return nil, nil
@@ -254,7 +261,7 @@ func (f *finder) streams(tenant string, fn func(queue, fairness string, priority
 	}
 }
 
-// leased walks the leases: there are few, and nothing else leads to them.
+// leased scans the leases. There are few, and they are not indexed by identity.
 func (f *finder) leased(id *Identity) (found *storagev1.Execution, at []byte) {
 	if f.byIdentity != nil {
 		row := f.byIdentity[*id]
@@ -275,8 +282,9 @@ func (f *finder) leases(fn func(key []byte, e *storagev1.Execution) bool) {
 	})
 }
 
-// live collects the keys of a job's live executions, the ready ones last: a backlog may use up the budget, and those that
-// run must be told to stop. complete is false if limit or the budget ended the search.
+// live collects the keys of a job's live executions. Ready ones come last, because a
+// backlog may use up the budget and running executions must be found to be cancelled.
+// complete is false if limit or the budget ended the search.
 func (f *finder) live(tenant, jobID string, limit int) (keys [][]byte, complete bool) {
 	add := func(key []byte) bool {
 		if len(keys) >= limit || f.exceeded() {

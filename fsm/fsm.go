@@ -1,19 +1,55 @@
-// Package fsm is a shard's state machine: a pure function of its rows and the next log entry.
+// Package fsm is the replicated state machine of one shard. It holds all rules about
+// jobs, executions and leases: [Machine.Apply] takes the shard's rows and the next
+// committed log entry and decides what changes. The timing wheel, the dispatcher and
+// the caches only propose commands, and can be rebuilt from the rows.
 //
-// It decides; wheel, dispatcher and caches only suggest. It reads no clock, draws no random number, starts no goroutine,
-// logs nothing and knows nothing of Pebble, raft or Connect. A refusal is a value, the same on every replica; a panic
-// means that our own logic is broken. Package node/replica calls Apply, one entry at a time per shard; packages rpc and
-// node read through the functions of read.go on any consistent Reader.
+// # Determinism
+//
+// Every replica must compute the same rows from the same log. The package therefore
+// reads no clock (time is the entry's stamp), uses no randomness, starts no
+// goroutines, logs nothing and knows nothing of Pebble, raft or Connect. A rejected
+// command is a [Refusal] value, identical on every replica. A panic means a corrupt
+// row, an unsupported level or a bug. Any change to what Apply accepts or writes,
+// including stored text, needs a new level; see [MaxLevel].
+//
+// # Callers
+//
+// Package node/replica calls Apply, one entry at a time per shard. Packages rpc and
+// node use the read functions, such as [GetJob] and [Find], which work on any
+// consistent [Reader] from any goroutine.
+//
+// # Terms
+//
+//   - An occurrence is one scheduled (nominal) time of a job. It gets either one
+//     execution or a verdict that records why it was skipped.
+//   - A job's watermark is the time up to which all its occurrences are decided.
+//   - A horizon lists a cron job's next occurrences. The leader's expander computes
+//     it, because this package never evaluates cron patterns.
+//   - A template is the part of a job that is copied to its executions: queue,
+//     payload, retry policy and so on. A large payload is stored in a separate blob
+//     row.
+//   - An incarnation distinguishes jobs that had the same id at different times.
+//   - An execution is live from when it fires until it ends. A held execution is
+//     ready but set aside by a pause. A parked job is a recurring job stopped by the
+//     pause of its queue, its tenant or a rule.
+//   - A stream is the ready executions with the same queue, priority, tenant and
+//     fairness key, in order of scheduled time.
+//   - A hint is the key of an execution's row, looked up by the leader and checked by
+//     Apply.
+//   - A task is a bulk operation that advances in steps of bounded size.
 package fsm
 
 import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Reader reads a shard's rows. Keys are relative to the shard: their first byte is the kind (keys.go). Slices handed out
-// must not be changed; what Get returns stays valid, what Scan hands out only until fn returns. I/O errors are sticky in
-// the implementation and surface when it commits, or from its Err: after one, reads find nothing and what was computed is
-// thrown away.
+// Reader reads a shard's rows. Keys are relative to the shard, and their first byte is
+// the row's kind (see keys.go). Returned slices must not be modified. A value from Get
+// stays valid; those passed by Scan are valid only until fn returns.
+//
+// The methods return no errors. After an I/O error, the implementation finds no rows
+// and reports the error on commit or from its Err method, and the caller discards what
+// it computed.
 type Reader interface {
 	// Get returns the value of key.
 	Get(key []byte) (value []byte, ok bool)
@@ -21,7 +57,8 @@ type Reader interface {
 	Scan(start, end []byte, fn func(key, value []byte) bool)
 }
 
-// State is a shard's rows as Apply sees them: its own writes included. Set takes ownership of key and value.
+// State is the writable view of a shard's rows that Apply uses. Reads see earlier
+// writes. Set takes ownership of key and value.
 type State interface {
 	Reader
 	Set(key, value []byte)
@@ -29,7 +66,7 @@ type State interface {
 	DeleteRange(start, end []byte)
 }
 
-// Code says what kind of refusal it is; package rpc maps it to Connect's codes.
+// Code classifies a [Refusal]. Package rpc maps it to a Connect code.
 type Code uint8
 
 const (
@@ -37,14 +74,17 @@ const (
 	InvalidArgument
 	NotFound
 	AlreadyExists
-	// Aborted: an expected version did not match.
+	// Aborted means that an expected version did not match.
 	Aborted
-	// FailedPrecondition: a stale lease token, a conflicting completion, a fired one-shot rescheduled, and the like.
+	// FailedPrecondition means that the current state does not allow the command, as
+	// with a stale lease token or rescheduling a one-shot job that has fired.
 	FailedPrecondition
 	ResourceExhausted
-	// StaleTerm: proposed by a leadership that has ended; nothing was applied.
+	// StaleTerm means that the command was proposed by a former leader. Nothing was
+	// applied.
 	StaleTerm
-	// Moved: a hint of the leader was out of date; look again and retry.
+	// Moved means that the leader's hint was out of date. The leader should look it up
+	// again and retry.
 	Moved
 )
 
@@ -52,9 +92,10 @@ const (
 type Refusal struct {
 	Code    Code
 	Message string
-	// Field names the request's field at fault, when one is.
+	// Field names the offending field of the request, if any.
 	Field string
-	// Fields name what differs from the first request of the same identity.
+	// Fields lists the fields that differ from the first request with the same
+	// idempotency key or id.
 	Fields []string
 	// Version is the job's current version, with Aborted.
 	Version uint64
@@ -63,18 +104,21 @@ type Refusal struct {
 // Result is what one command did. Which fields are set depends on the command.
 type Result struct {
 	Refusal *Refusal
-	// Job and its tenant/id: update, delete. The answer of a retry is the first answer.
+	// Job is set by update, put and delete. A retry gets the same value as the first
+	// request.
 	Job *storagev1.Job
 	// Put says what a put did.
 	Put storagev1.PutOutcome
-	// ExecutionID: trigger.
+	// ExecutionID is set by trigger.
 	ExecutionID string
-	// Items: one per item of creates, heartbeats, completions, requeues, purges; one for cancel.
+	// Items has one element per item of a create, heartbeat, completion, requeue or
+	// purge command, and one for cancel.
 	Items []Item
-	// Leases: claim and advance, with the claim each belongs to (Execution.ClaimId). The executions are shared and
-	// read-only.
+	// Leases are the executions leased by a claim or an advance. Execution.ClaimId
+	// identifies the claim of each. They are shared and must not be modified.
 	Leases []*storagev1.Execution
-	// Task: start and step; an update that resumes a job with more held executions than it may release itself.
+	// Task is set by commands that start or step a task, including a resume with more
+	// held executions than it can release itself.
 	Task *storagev1.Task
 	// Fired is how many timers an advance popped; MoreDue says that timers due at its stamp remain.
 	Fired   int
@@ -87,47 +131,55 @@ type Result struct {
 // Item is the result of one item of a batch.
 type Item struct {
 	Refusal *Refusal
-	// Creates: the receipt. Duplicate says that it is the answer of an earlier create, or trigger.
+	// Incarnation, CreatedMS and FirstMS are the receipt of a create. Duplicate means
+	// that the result is that of an earlier, identical request.
 	Incarnation uint64
 	CreatedMS   int64
 	FirstMS     int64
 	Duplicate   bool
-	// Heartbeats.
+	// DeadlineMS and CancelRequested are the result of a heartbeat.
 	DeadlineMS      int64
 	CancelRequested bool
-	// Completions, cancel: the execution's state afterwards.
+	// State is the execution's state after a completion or cancel.
 	State storagev1.ExecutionState
-	// AskPermits: what was granted to all shards. SetPermits: what this one may have now.
+	// Grants is the result of AskPermits: the grants of all shards. Taken is the
+	// result of SetPermits: the most that this shard may now use.
 	Grants *storagev1.Grants
 	Taken  *storagev1.PermitsTaken
 }
 
-// Effects tell the leader's disposable structures what an entry changed. Followers drop them.
+// Effects describes what an entry changed, so that the leader can update its in-memory
+// structures. Followers ignore all fields except Verifies.
 type Effects struct {
 	// Timers that were added to the index.
 	Timers []TimerRef
 	// Ready executions that were added, in the order they became ready.
 	Ready []ReadyRef
-	// Unready are keys of ready rows that went otherwise than through a claim's picks.
+	// Unready are the keys of ready rows that were removed other than by a claim's
+	// picks.
 	Unready [][]byte
-	// Cancels are leased executions whose holder is to stop.
+	// Cancels are leased executions whose workers should be asked to stop.
 	Cancels []LeaseRef
 	// Ended leases: completed, lost or released.
 	Ended []LeaseRef
-	// Expand are cron jobs whose horizon runs out, or has: the evaluator is to propose more.
+	// Expand are the cron jobs whose horizon is nearly or fully used up, for the
+	// expander to extend.
 	Expand []JobRef
 	// SettingsChanged says that a queue's or tenant's settings were replaced, or that a pause of one is over.
 	SettingsChanged bool
-	// Permits are those parts of limits that were changed or used up, KeyBuckets those of fairness keys.
+	// Permits are the shard's shares of limits that changed or were used. KeyBuckets
+	// are the same for fairness keys.
 	Permits    []PermitRef
 	KeyBuckets []KeyBucketRef
-	// Usage is what changed of metered tenants, or of their quotas.
+	// Usage lists the metered tenants whose usage or quota changed.
 	Usage []UsageRef
-	// TasksStarted says that a bulk operation was left that has to be stepped.
+	// TasksStarted means that a task was created and needs to be stepped.
 	TasksStarted bool
-	// LatenessMS is first start minus nominal of each execution that started.
+	// LatenessMS has, for each execution that started for the first time, how long
+	// after its due time that was.
 	LatenessMS []int64
-	// Verifies are for followers too: every replica is to look at its rows as this entry leaves them.
+	// Verifies are the ids of verification requests. Every replica, followers
+	// included, checks its rows as of this entry.
 	Verifies []string
 }
 
@@ -157,7 +209,8 @@ type ReadyRef struct {
 	LeaseBytes int
 }
 
-// KeyRun is keys in ascending order that have hardly a row between them.
+// KeyRun is an ascending list of keys with few other rows between them, so that one
+// scan can read them all.
 type KeyRun [][]byte
 
 // LeaseRef names a lease.
@@ -171,22 +224,22 @@ type LeaseRef struct {
 	Worker      string
 }
 
-// PermitRef is a shard's part of a queue's or tenant's limits. What it points to is not changed any more.
+// PermitRef is a shard's share of a queue's or tenant's limits. Permits is immutable.
 type PermitRef struct {
 	Of      storagev1.LimitOf
 	Name    string
 	Permits *storagev1.Permits
 }
 
-// UsageRef is what a shard has of a metered tenant, with its settings. Usage is nil once it is metered no more. What is pointed to is
-// not changed any more.
+// UsageRef is a metered tenant's usage in one shard, with its settings. Usage is nil
+// once the tenant is no longer metered. Both messages are immutable.
 type UsageRef struct {
 	Tenant   string
 	Settings *storagev1.TenantSettings
 	Usage    *storagev1.Usage
 }
 
-// KeyBucketRef is what a fairness key has left of its rate.
+// KeyBucketRef is the token bucket of a fairness key's rate limit.
 type KeyBucketRef struct {
 	Queue, Tenant, Key string
 	Bucket             *storagev1.Bucket

@@ -7,17 +7,21 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// One shard keeps the limits of a queue or tenant: its rows say what each shard may have at most. A grant that is lowered
-// counts in full until that shard is known to have taken it, and one that is raised counts at once, so that what all shards may
-// have never is more than the limit, whatever is lost or comes late on the way: a version orders the grants of a shard.
+// One shard coordinates the limits of each queue or tenant. Its grants row says how
+// much of the limit each shard may use. A raised grant counts immediately, and a
+// lowered one counts at its old value until the shard confirms it. The total therefore
+// never exceeds the limit, even if messages are lost or delayed. A version orders each
+// shard's grants.
 //
-// Shards ask when something waits that they may not start. What a shard has not asked for lately is given to those that ask.
+// A shard requests more when it has ready executions that it may not start. Capacity
+// that a shard has not requested recently goes to the shards that have.
 
 const (
-	// askedForMS is for how long what a shard asked for counts.
+	// askedForMS is how long a shard's request stays valid.
 	askedForMS = 400
-	// SliceMS is how long a shard keeps what it got last when there is too little for all that ask, as each move leaves it unused
-	// for a while. After it, or when something else is passed over, what waits longest goes first.
+	// SliceMS is how long a shard keeps a raised grant when demand exceeds the limit,
+	// since capacity is idle while it moves between shards. After that time, or when
+	// other work is being passed over, the shard with the oldest work goes first.
 	SliceMS = 1000
 	// maxLimitShards bounds the shards in a row of grants.
 	maxLimitShards = 4096
@@ -62,8 +66,8 @@ func (a *apply) ask(c *storagev1.AskItem) Item {
 	return Item{Grants: g.Grants}
 }
 
-// ReadGrants reads what was granted of a queue's or tenant's limits, in the shard that keeps them. Nothing granted yet is an
-// empty answer.
+// ReadGrants returns the grants of a queue's or tenant's limits from the shard that
+// coordinates them. The result is empty if nothing has been granted.
 func ReadGrants(r Reader, of storagev1.LimitOf, name string) *storagev1.Grants {
 	g := &storagev1.Grants{}
 	key := GrantsKey(of, name)
@@ -73,21 +77,24 @@ func ReadGrants(r Reader, of storagev1.LimitOf, name string) *storagev1.Grants {
 	return g
 }
 
-// grants is a row of them while it is decided on.
+// grants is a grants row while a command updates it.
 type grants struct {
 	*storagev1.Grants
 	nowMS int64
-	// rated: there is a rate, without a part of which a shard can use no more concurrency.
+	// rated means that there is a rate limit, so a shard without a part of the rate
+	// cannot use concurrency either.
 	rated bool
 }
 
-// resource is one of the two things that are granted.
+// resource describes one of the two things that are granted: concurrency, or parts of
+// a rate.
 type resource struct {
-	// target and held are its fields of a grant: what the shard is to have, and the most it may have.
+	// target and held select the resource's fields in a grant: the amount granted, and
+	// the most that the shard may still be using.
 	target, held func(*storagev1.Grant) *uint32
-	// want is how much a shard would use of limit.
+	// want returns a shard's demand, up to limit.
 	want func(g *grants, s *storagev1.Grant, limit int64) int64
-	// owedMS is when a shard was last owed it.
+	// owedMS returns when the shard last reported a deficit of the resource.
 	owedMS func(*storagev1.Grant) int64
 }
 
@@ -116,7 +123,8 @@ var (
 	}
 )
 
-// join adds the shards that have no grant yet: they may have anything until they have taken their first, which is nothing.
+// join adds shards that have no grant yet. Their usage is unknown until they confirm
+// their first grant, which is zero.
 func (g *grants) join(shards []uint32) {
 	for _, id := range shards {
 		at, found := slices.BinarySearchFunc(g.Shards, id, func(s *storagev1.Grant, id uint32) int { return cmp.Compare(s.Shard, id) })
@@ -127,7 +135,7 @@ func (g *grants) join(shards []uint32) {
 	}
 }
 
-// GrantOf is a shard's grant; nil: it has none.
+// GrantOf returns a shard's grant, or nil.
 func GrantOf(g *storagev1.Grants, shard uint32) *storagev1.Grant {
 	at, found := slices.BinarySearchFunc(g.GetShards(), shard, func(s *storagev1.Grant, id uint32) int { return cmp.Compare(s.Shard, id) })
 	if !found {
@@ -136,8 +144,9 @@ func GrantOf(g *storagev1.Grants, shard uint32) *storagev1.Grant {
 	return g.Shards[at]
 }
 
-// took notes that a shard has taken its last grant: what it may have at most only falls since, so that of two words about one
-// grant the lesser is the later. A word about an earlier grant says nothing any more.
+// took records that a shard has confirmed its latest grant. From then on its maximum
+// usage can only fall, so of two reports about one grant the lower is the newer.
+// Reports about earlier grants are ignored.
 func (g *grants) took(t *storagev1.PermitsTaken) {
 	s := GrantOf(g.Grants, t.Shard)
 	if s == nil || s.Version != t.Version {
@@ -153,7 +162,8 @@ func (g *grants) took(t *storagev1.PermitsTaken) {
 	s.Taken, s.HeldConcurrency, s.HeldParts = t.Version, held, t.Parts
 }
 
-// wanted notes what a shard asked for. The first shard of an asking stands for its leader.
+// wanted records a shard's demand. The first shard in a request identifies the node
+// that leads them all.
 func (g *grants) wanted(w *storagev1.Want, leader uint32) {
 	s := GrantOf(g.Grants, w.Shard)
 	if s == nil {
@@ -169,8 +179,9 @@ func (g *grants) wanted(w *storagev1.Want, leader uint32) {
 	}
 }
 
-// giveWay ends the time of a leader's shards if another one of the same leader is passed over: those that have little of a limit
-// are not to keep out what is more urgent, or another tenant's, because it is elsewhere.
+// giveWay ends the time slices of a leader's shards if another of its shards is being
+// passed over. Shards that hold a scarce limit must not block more urgent work, or
+// another tenant's, just because it is in a different shard.
 func (g *grants) giveWay(wants []*storagev1.Want) {
 	if !slices.ContainsFunc(wants, func(w *storagev1.Want) bool { return w.PassedOver }) {
 		return
@@ -182,12 +193,13 @@ func (g *grants) giveWay(wants []*storagev1.Want) {
 	}
 }
 
-// asks says whether what a shard asked for still counts.
+// asks reports whether a shard's request is still valid.
 func (g *grants) asks(s *storagev1.Grant) bool {
 	return s.AskedMs != 0 && g.nowMS-s.AskedMs <= askedForMS
 }
 
-// share decides what each shard is to have of a limit. Nothing is granted before it is known of all what they may have.
+// share divides a limit among the shards. It grants nothing until every shard has
+// confirmed a grant.
 func (g *grants) share(r *resource, limit int64) {
 	if limit == 0 || slices.ContainsFunc(g.Shards, func(s *storagev1.Grant) bool { return s.Taken == 0 }) {
 		return
@@ -204,8 +216,9 @@ func (g *grants) share(r *resource, limit int64) {
 	}
 }
 
-// due is what those that ask are to have. It is levelled among all of them; then what the shards of each leader have together is dealt again, to the
-// favoured first.
+// due returns the fair share of each shard with demand. The limit is first divided
+// among all of them. Then each leader's total is divided again among its shards, the
+// favoured ones first.
 func (g *grants) due(r *resource, limit int64) map[uint32]int64 {
 	var asking []*storagev1.Grant
 	var leaders [][]*storagev1.Grant
@@ -233,8 +246,10 @@ func (g *grants) due(r *resource, limit int64) map[uint32]int64 {
 	return due
 }
 
-// favoured are those of a leader's shards that were last owed turns, for SliceMS from then on: who has just caught up would fall behind
-// again at once. With them go those that are passed over, which could start nothing without a part of each limit.
+// favoured splits a leader's shards. Those that most recently reported a deficit stay
+// favoured for SliceMS, because a shard that has just caught up would otherwise fall
+// behind again. Shards that are being passed over are favoured too, since they need a
+// part of each limit to start anything.
 func (g *grants) favoured(r *resource, led []*storagev1.Grant) (favoured, others []*storagev1.Grant) {
 	lastMS := int64(0)
 	for _, s := range led {
@@ -253,13 +268,14 @@ func (g *grants) favoured(r *resource, led []*storagev1.Grant) (favoured, others
 	return favoured, others
 }
 
-// level sets what shards are due of n: as much as they want, and where that is more than there is, all the same. It returns what is left.
+// level divides n among shards by max-min fairness: each gets its demand, or an equal
+// share if that is less. It returns the remainder.
 func (g *grants) level(r *resource, n int64, shards []*storagev1.Grant, due map[uint32]int64) (left int64) {
 	slices.SortFunc(shards, func(x, y *storagev1.Grant) int { return cmp.Compare(r.want(g, x, n), r.want(g, y, n)) })
 	left, level := n, int64(-1)
 	for i, s := range shards {
 		if even := left / int64(len(shards)-i); level < 0 && r.want(g, s, n) > even {
-			level = even // the others want no less
+			level = even // the remaining shards want at least as much
 		}
 		due[s.Shard] = r.want(g, s, n)
 		if level >= 0 {
@@ -275,7 +291,8 @@ func (g *grants) level(r *resource, n int64, shards []*storagev1.Grant, due map[
 	return left
 }
 
-// firstOf chooses n of the shards, or all, by before. Each leader has its part of n among them at least, rounded down.
+// firstOf chooses up to n shards in the order of before. Each leader gets at least its
+// proportional share of n, rounded down.
 func (g *grants) firstOf(shards []*storagev1.Grant, n int64) (first []*storagev1.Grant) {
 	slices.SortFunc(shards, g.before)
 	count, had := map[uint32]int64{}, map[uint32]int64{}
@@ -293,8 +310,8 @@ func (g *grants) firstOf(shards []*storagev1.Grant, n int64) (first []*storagev1
 	return append(first, others...)[:min(n, int64(len(shards)))]
 }
 
-// before orders shards by who is to have one more: those whose time is not over, those that were passed over, then by what waits
-// longest.
+// before orders shards by their claim to a remaining unit: first those within their
+// time slice, then those being passed over, then by oldest work.
 func (g *grants) before(x, y *storagev1.Grant) int {
 	keeps := func(s *storagev1.Grant) int {
 		if s.SinceMs != 0 && g.nowMS-s.SinceMs < SliceMS && (s.Concurrency > 0 || s.Parts > 0) {
@@ -311,7 +328,8 @@ func (g *grants) before(x, y *storagev1.Grant) int {
 	return cmp.Or(cmp.Compare(keeps(x), keeps(y)), cmp.Compare(passedOver(x), passedOver(y)), cmp.Compare(x.OldestMs, y.OldestMs), cmp.Compare(x.Shard, y.Shard))
 }
 
-// takeBack lowers the grants of shards that have more than they are due, as far as others lack something.
+// takeBack lowers grants that exceed their fair share, but only by as much as other
+// shards need.
 func (g *grants) takeBack(r *resource, limit int64, due map[uint32]int64) {
 	need := -limit
 	for _, s := range g.Shards {
@@ -326,11 +344,12 @@ func (g *grants) takeBack(r *resource, limit int64, due map[uint32]int64) {
 	}
 }
 
-// raise grants what is free to those that are due more, and returns what is left. Free is less than nothing while more runs than a
-// limit that was lowered: then a shard gets so much less than what it still holds.
+// raise grants free capacity to shards below their fair share and returns the rest.
+// free is negative while usage exceeds a limit that was lowered; a shard then gets
+// that much less than it currently holds.
 func (g *grants) raise(r *resource, free int64, due map[uint32]int64) int64 {
 	for _, s := range g.Shards {
-		// What it still holds of an earlier grant is counted already.
+		// What the shard still holds from an earlier grant is already counted.
 		has := int64(max(*r.target(s), *r.held(s)))
 		n := min(due[s.Shard], has+free)
 		if n > int64(*r.target(s)) {
@@ -341,12 +360,13 @@ func (g *grants) raise(r *resource, free int64, due map[uint32]int64) int64 {
 	return free
 }
 
-// lacks says whether somebody has less than it is due.
+// lacks reports whether any shard has less than its fair share.
 func (g *grants) lacks(r *resource, due map[uint32]int64) bool {
 	return slices.ContainsFunc(g.Shards, func(s *storagev1.Grant) bool { return int64(*r.target(s)) < due[s.Shard] })
 }
 
-// spread grants all what nobody asks for, so that what falls due later finds it.
+// spread distributes unrequested capacity over all shards, so that work that falls due
+// later can start without waiting.
 func (g *grants) spread(r *resource, free int64) {
 	for i, s := range g.Shards {
 		n := free / int64(len(g.Shards)-i)

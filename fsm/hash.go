@@ -12,11 +12,12 @@ import (
 // Slots is the number of hash slots. It never changes; slots move between shards.
 const Slots = 4096
 
-// Hashes are xxHash64 with its seed 0 over bytes that start with what they are for. They are promises, pinned by golden
-// vectors: replicas of different versions must agree.
+// All hashes are xxHash64 with seed 0, over bytes that start with their purpose.
+// Replicas of different versions must agree on them, so they must never change. Golden
+// tests check this.
 
-// Slot is where a job lives: the hash of its tenant and the tagged part of its id, which is what stands in the first
-// {…} of the id if that is not empty, else the whole id.
+// Slot returns a job's hash slot. It hashes the tenant and the id's tag, which is the
+// text in the first {…} if that is not empty, and otherwise the whole id.
 func Slot(tenant, jobID string) uint16 {
 	tag := jobID
 	if i := strings.IndexByte(jobID, '{'); i >= 0 {
@@ -29,14 +30,15 @@ func Slot(tenant, jobID string) uint16 {
 	return uint16(xxhash.Sum64(b) % Slots)
 }
 
-// jitterHash spreads the retry of an execution's attempt.
+// jitterHash returns the deterministic jitter source for an execution's attempt.
 func jitterHash(id *Identity, attempt uint32) uint64 {
 	var buf [256]byte
 	b := appendIdent(append(buf[:0], "jitter\x00"...), id, kindChar(id.Kind))
 	return xxhash.Sum64(binary.BigEndian.AppendUint32(b, attempt))
 }
 
-// completionDigest tells a retried completion from another one under the same token.
+// completionDigest distinguishes a retried completion from a different one with the
+// same token.
 func completionDigest(c *storagev1.Completion) uint64 {
 	var buf [256]byte
 	b := append(append(buf[:0], "complete\x00"...), byte(c.Outcome))

@@ -7,10 +7,12 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// expandRetryMS: a job that waits for its horizon asks for it so often. The first time its leader is told at once.
+// expandRetryMS is when a job that is waiting for its horizon first repeats the
+// request. The original request is made immediately.
 const expandRetryMS = 1000
 
-// expandAgainMS: asked in vain, it asks so often. Many jobs wait at once after an outage, and their timers stand before due work.
+// expandAgainMS is the interval of later repetitions. It is long because many jobs
+// wait at once after an outage, and their timers would delay due work.
 const expandAgainMS = 10_000
 
 // wantHorizon tells the leader that a job's horizon runs out.
@@ -18,7 +20,7 @@ func (a *apply) wantHorizon(tenant, jobID string) {
 	a.effects.Expand = append(a.effects.Expand, JobRef{tenant, jobID})
 }
 
-// awaitHorizon lets j wait for the leader's evaluator: nothing of it fires until then.
+// awaitHorizon makes j wait for the leader's expander. It does not fire until then.
 func (a *apply) awaitHorizon(tenant, jobID string, j *storagev1.Job) {
 	a.askAt(tenant, jobID, j, a.stamp+expandRetryMS)
 }
@@ -37,7 +39,7 @@ func (a *apply) fireExpand(t *dueTimer) {
 	if j == nil || j.NextMs != 0 || j.TimerMs != t.atMS || j.State != storagev1.JobState_JOB_STATE_ACTIVE {
 		panic(corrupt(t.key))
 	}
-	if a.m.stoppedAround(t.id.Tenant, j) {
+	if a.m.pausedIndirectly(t.id.Tenant, j) {
 		a.park(t.id.Tenant, t.id.JobID, j)
 	} else {
 		a.askAt(t.id.Tenant, t.id.JobID, j, a.stamp+expandAgainMS)
@@ -45,8 +47,8 @@ func (a *apply) fireExpand(t *dueTimer) {
 	a.s.Set(key, mustEncode(j.MarshalVT()))
 }
 
-// passHorizon drops from j's horizon what its watermark has passed; what the schedule named there and does not fire gets
-// its verdict.
+// passHorizon removes everything up to the watermark from j's horizon, and records
+// verdicts for the skipped ranges in that part.
 func (a *apply) passHorizon(tenant, jobID string, j *storagev1.Job) {
 	h := j.Horizon
 	if h == nil {
@@ -57,14 +59,15 @@ func (a *apply) passHorizon(tenant, jobID string, j *storagev1.Job) {
 	a.passSkipped(tenant, jobID, j, j.WatermarkMs)
 }
 
-// passSkipped gives what j's schedule named up to toMS and does not fire its verdicts.
+// passSkipped records verdicts for the horizon's skipped ranges up to toMS and removes
+// them.
 func (a *apply) passSkipped(tenant, jobID string, j *storagev1.Job, toMS int64) {
 	for h := j.Horizon; len(h.GetSkipped()) > 0 && h.Skipped[0].ToMs <= toMS; h.Skipped = h.Skipped[1:] {
 		a.putVerdict(tenant, jobID, j, h.Skipped[0])
 	}
 }
 
-// expand takes in what the leader's evaluator found.
+// expand stores the horizons that the leader's expander computed.
 func (a *apply) expand(c *storagev1.Expand) Result {
 	if len(c.Items) > MaxBatch {
 		return Result{Refusal: refuseField("items", "more than %d", MaxBatch)}
@@ -126,7 +129,8 @@ func (a *apply) expandJob(c *storagev1.ExpandJob) *Refusal {
 	return nil
 }
 
-// mayPass refuses to pass over instants that were not missed, or that the job's catch-up rule wants.
+// mayPass refuses to skip occurrences that were not missed, or that the job's catch-up
+// policy would run.
 func (a *apply) mayPass(c *storagev1.ExpandJob, j *storagev1.Job, replaces bool) *Refusal {
 	if c.PassedCount == 0 {
 		return nil
@@ -135,7 +139,7 @@ func (a *apply) mayPass(c *storagev1.ExpandJob, j *storagev1.Job, replaces bool)
 	rule := missedRule(j)
 	next := c.Horizon.NextMs
 	switch {
-	case !replaces || j.State != storagev1.JobState_JOB_STATE_ACTIVE || j.Parked || a.m.stoppedAround(c.Tenant, j):
+	case !replaces || j.State != storagev1.JobState_JOB_STATE_ACTIVE || j.Parked || a.m.pausedIndirectly(c.Tenant, j):
 		return refuse(Aborted, "only instants right after the watermark of an active job can be passed over")
 	case c.PassedFromMs <= c.FromMs || c.PassedToMs < c.PassedFromMs:
 		return refuseField("passed", "out of order")
@@ -149,8 +153,10 @@ func (a *apply) mayPass(c *storagev1.ExpandJob, j *storagev1.Job, replaces bool)
 	return refuseField("passed", "the job's catch-up policy requires these occurrences to run")
 }
 
-// replaceHorizon puts what is known of the instants after j's watermark in place of what was. Newer zone data takes none away
-// that has fallen due meanwhile; one that it names there and the older did not is due as well, unless the job has had it.
+// replaceHorizon replaces the occurrences after j's watermark. Newer time zone data
+// never removes an occurrence that is already due. A past occurrence that only the
+// newer data has is due too, unless the job has in effect already had it; see
+// passMoved.
 func (a *apply) replaceHorizon(c *storagev1.ExpandJob, j *storagev1.Job) {
 	if c.PassedCount > 0 {
 		why := whyCoalesced
@@ -168,15 +174,16 @@ func (a *apply) replaceHorizon(c *storagev1.ExpandJob, j *storagev1.Job) {
 	}
 	old := j.Horizon
 	j.Horizon = c.Horizon.CloneVT()
-	if j.TimerMs != 0 || j.NextMs != 0 { // What a pause holds up follows the newer data.
+	if j.TimerMs != 0 || j.NextMs != 0 { // A paused job simply follows the newer data.
 		keepDue(old, j.Horizon, a.stamp-offsetOf(j))
 	}
 	a.passMoved(c.Tenant, c.JobId, j, old)
 	a.noteZoneChange(j, old)
 }
 
-// passMoved passes what has fallen due by newer zone data and is nearer to the instant that was decided last than to the one
-// that was to come by the older: it is that last one, moved, and a daily job does not run twice that day.
+// passMoved skips occurrences that newer time zone data makes due if they are closer
+// to the last decided occurrence than to the old horizon's next one. Such an
+// occurrence is the last one, moved, and a daily job must not run twice that day.
 func (a *apply) passMoved(tenant, jobID string, j *storagev1.Job, old *storagev1.Horizon) {
 	if old == nil {
 		return
@@ -195,8 +202,8 @@ func (a *apply) passMoved(tenant, jobID string, j *storagev1.Job, old *storagev1
 	}
 }
 
-// keepDue lets what an old horizon says up to dueMS stand in the one that replaces it, beside what that one says there. What
-// either fires is not said to be skipped as well.
+// keepDue merges the part of old up to dueMS into its replacement h. A time at which
+// either fires is not also listed as skipped.
 func keepDue(old, h *storagev1.Horizon, dueMS int64) {
 	if old == nil {
 		return
@@ -219,7 +226,8 @@ func keepDue(old, h *storagev1.Horizon, dueMS int64) {
 	cutHorizon(h)
 }
 
-// names says whether a horizon tells of an instant in from..to.
+// names reports whether a horizon has an occurrence or a skipped range in [fromMS,
+// toMS].
 func names(h *storagev1.Horizon, fromMS, toMS int64) bool {
 	next := instantAt(h, indexAfter(h, fromMS-1))
 	return next != 0 && next <= toMS || slices.ContainsFunc(h.Skipped, func(v *storagev1.RangeVerdict) bool {
@@ -227,7 +235,8 @@ func names(h *storagev1.Horizon, fromMS, toMS int64) bool {
 	})
 }
 
-// cutHorizon lets a horizon end where it is as long as one may be, and not within a skipped range: the rest is asked for.
+// cutHorizon shortens a horizon to the maximum size, without splitting a skipped
+// range. The rest is requested again later.
 func cutHorizon(h *storagev1.Horizon) {
 	to := h.ToMs
 	if len(h.NextMs) > maxHorizon {
@@ -249,9 +258,10 @@ func cutHorizon(h *storagev1.Horizon) {
 	h.ToMs, h.Ended = to, false
 }
 
-// appendHorizon lets more follow a horizon. Its zone data counts as the older of the two.
+// appendHorizon extends h with more. The result has the older of their time zone data
+// versions.
 func appendHorizon(h, more *storagev1.Horizon) {
-	if !says(h) {
+	if !hasContent(h) {
 		h.ZoneVersion = more.ZoneVersion
 	}
 	h.NextMs = append(h.NextMs, more.NextMs...)

@@ -9,7 +9,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// housekeep removes what has outlived its retention by the entry's own stamp, at most limit rows.
+// housekeep removes up to limit rows whose retention has ended at the entry's stamp.
 func (a *apply) housekeep(c *storagev1.Housekeep) Result {
 	limit := int(c.Limit)
 	if limit <= 0 || limit > MaxBatch {
@@ -25,8 +25,8 @@ func (a *apply) housekeep(c *storagev1.Housekeep) Result {
 	return Result{Removed: removed, More: more}
 }
 
-// expireRows works off the expiry index up to the stamp, until limit rows are removed or the searches for live executions
-// that go with some of them have read enough.
+// expireRows processes the expiry index up to the stamp. It stops after limit rows, or
+// when the searches for live executions have used up the entry's budget.
 func (a *apply) expireRows(limit int) (removed int, more bool) {
 	end := appendTime([]byte{KindExpiry}, a.stamp+1)
 	if bytes.Compare(a.m.expiryFrom, end) >= 0 {
@@ -48,7 +48,7 @@ func (a *apply) expireRows(limit int) (removed int, more bool) {
 	return len(rows), next != nil
 }
 
-// expire removes what an expiry row refers to, if it is still what the row meant.
+// expire removes the row that an expiry row refers to, unless that has changed since.
 func (a *apply) expire(key []byte) {
 	k := readKey(key, KindExpiry)
 	at := k.time()
@@ -101,8 +101,8 @@ func (a *apply) expire(key []byte) {
 	}
 }
 
-// sweepTombstone removes a deleted job's row and payloads. Its marker stays as long as executions of it may be alive:
-// those that were missed when it was deleted are cancelled now.
+// sweepTombstone removes a deleted job's row and payloads, and cancels executions that
+// the deletion missed. The stop marker stays as long as any of them may be live.
 func (a *apply) sweepTombstone(atMS int64, tenant, jobID string) {
 	key := JobKey(tenant, jobID)
 	j := a.job(key)
@@ -134,7 +134,7 @@ func (a *apply) sweepTombstone(atMS int64, tenant, jobID string) {
 	a.setStop(name, stop{paused: s.paused})
 }
 
-// sweepJob removes a job's row, and its payloads if it may have some that stand apart.
+// sweepJob removes a job's row and, if payloads is true, its blob rows.
 func (a *apply) sweepJob(tenant, jobID string, j *storagev1.Job, payloads bool) {
 	a.s.Delete(JobKey(tenant, jobID))
 	a.dropPause(tenant, jobID, j)
@@ -149,8 +149,9 @@ func (a *apply) sweepJob(tenant, jobID string, j *storagev1.Job, payloads bool) 
 	a.sweepBlobs(prefix, PrefixEnd(prefix))
 }
 
-// sweepPayloads removes the payloads of a job that is gone, or of the deleted ones before j, which was created over their
-// tombstone. A dead letter can be exported with its payload, so from the first incarnation on that has one, payloads stay for another day.
+// sweepPayloads removes the blob rows of a job that is gone or, if j reuses its id, of
+// the incarnations before j. A dead letter can be exported with its payload, so blobs
+// from the first incarnation with a dead letter onwards are kept for another day.
 func (a *apply) sweepPayloads(tenant, jobID string, j *storagev1.Job) {
 	below := uint64(math.MaxUint64)
 	if j != nil {
@@ -163,21 +164,24 @@ func (a *apply) sweepPayloads(tenant, jobID string, j *storagev1.Job) {
 	}
 	if letter, _ := f.first(dead, binary.BigEndian.AppendUint64(bytes.Clone(dead), below)); letter != nil {
 		below = binary.BigEndian.Uint64(letter[len(dead):])
-		// At the day's begin, so that the looks for several deleted jobs become one.
+		// Round to the start of a day, so that the checks for several incarnations
+		// coincide.
 		a.putExpiry((a.stamp/dayMS+1)*dayMS, expireJob, JobKey(tenant, jobID)[1:])
 	}
 	a.sweepBlobs(payloads, blobPrefix(tenant, jobID, below))
 }
 
-// sweepBlobs removes payloads. Few jobs have any apart, and a range delete costs more than to look.
+// sweepBlobs removes the blob rows in a range. It checks first, because few jobs have
+// any and a range delete costs more than a read.
 func (a *apply) sweepBlobs(start, end []byte) {
 	if key, _ := newFinder(a.s, 0).first(start, end); key != nil {
 		a.s.DeleteRange(start, end)
 	}
 }
 
-// sweepBlob removes a payload that its job has replaced, unless an execution may still run with it: then it is looked at
-// again a day later. What has ended by then was kept as long as its history, save what lived on beyond that.
+// sweepBlob removes a payload that its job has replaced. If an execution may still run
+// with it, it is checked again a day later. By now the payload has been kept as long
+// as the history of the executions that used it, except for unusually long-lived ones.
 func (a *apply) sweepBlob(key []byte) {
 	k := readKey(key, KindBlob)
 	tenant, jobID, incarnation, version := k.name(), k.name(), k.u64(), k.u64()
@@ -195,8 +199,8 @@ func (a *apply) sweepBlob(key []byte) {
 	a.s.Delete(key)
 }
 
-// blobInUse says whether a live execution or a dead letter, which may be requeued, has the payload of a job's version, or
-// may have: the search is bounded.
+// blobInUse reports whether a live execution or a dead letter, which can be requeued,
+// uses a payload. It returns true if the bounded search cannot rule that out.
 func (a *apply) blobInUse(tenant, jobID string, incarnation, version uint64) bool {
 	has := func(e *storagev1.Execution) bool {
 		return e != nil && e.Incarnation == incarnation && e.Template.GetBlobVersion() == version
@@ -219,7 +223,8 @@ func (a *apply) blobInUse(tenant, jobID string, incarnation, version uint64) boo
 	return !complete || next != nil
 }
 
-// expireHistory removes rows of the oldest history bucket if it is over, and the jobs of the one-shots among them.
+// expireHistory removes rows of expired history buckets, oldest first, and the
+// one-shot jobs that they belong to.
 func (a *apply) expireHistory(limit int) (removed int, more bool) {
 	if limit <= 0 || a.stamp < 0 {
 		return 0, limit <= 0
@@ -251,9 +256,10 @@ func (a *apply) expireHistory(limit int) (removed int, more bool) {
 	return len(rows), true
 }
 
-// sweepOneShot removes the job of a one-shot whose history is over. Its row is the record of its create: younger than
-// such records are kept, it becomes a tombstone first. While what was triggered of it may be alive both stay: what was
-// accepted is not cancelled by a retention.
+// sweepOneShot removes a one-shot job whose history has expired. The row is also the
+// create's idempotency record, so it becomes a tombstone first if it is younger than
+// recordKeptMS. While a triggered execution may be live, the job and its history stay,
+// because retention must not cancel accepted work.
 func (a *apply) sweepOneShot(e *storagev1.Execution) {
 	j := a.job(JobKey(e.Tenant, e.JobId))
 	if j == nil || j.Incarnation != e.Incarnation || j.State == storagev1.JobState_JOB_STATE_DELETED {
@@ -272,8 +278,9 @@ func (a *apply) sweepOneShot(e *storagev1.Execution) {
 	a.sweepJob(e.Tenant, e.JobId, j, j.Version > 1 || e.Template.GetBlobVersion() != 0)
 }
 
-// removeOneShot removes the job of a one-shot whose dead letter is gone: as a tombstone, for its create may still be
-// retried. While what was triggered of it may be alive it stays, and is looked at again.
+// removeOneShot replaces a one-shot job whose dead letter is gone with a tombstone,
+// since its create may still be retried. While a triggered execution may be live, the
+// job stays and is checked again later.
 func (a *apply) removeOneShot(id *Identity) {
 	j := a.job(JobKey(id.Tenant, id.JobID))
 	if j == nil || j.Incarnation != id.Incarnation || j.State == storagev1.JobState_JOB_STATE_DELETED {
@@ -286,8 +293,8 @@ func (a *apply) removeOneShot(id *Identity) {
 	a.removeJob(id.Tenant, id.JobID, j, j.Triggered)
 }
 
-// mayLive says whether executions of a job may be alive, or are dead letters, which may be requeued. An entry that has
-// searched enough takes it that they are.
+// mayLive reports whether a job may have live executions or dead letters, which can be
+// requeued. It returns true if the entry's search budget is used up.
 func (a *apply) mayLive(tenant, jobID string, incarnation uint64) bool {
 	dead := binary.BigEndian.AppendUint64(namedKey(KindDead, tenant, jobID), incarnation)
 	if key, _ := newFinder(a.s, 0).first(dead, PrefixEnd(dead)); key != nil {
@@ -308,7 +315,7 @@ func (a *apply) trimEvents(c *storagev1.Housekeep) int {
 	trim := max(from, min(c.TrimEventsBelow, to))
 	if c.EventsMaxAgeMs > 0 {
 		oldest := a.stamp - c.EventsMaxAgeMs
-		// Records stand in the order of the shard's clock.
+		// Records are ordered by the shard's clock.
 		young := sort.Search(int(to-trim), func(i int) bool { return a.eventTime(trim+uint64(i)) >= oldest })
 		trim += uint64(young)
 	}
@@ -330,7 +337,8 @@ func (a *apply) eventTime(offset uint64) int64 {
 	return int64(at)
 }
 
-// HousekeepDue says whether a Housekeep at an instant would find anything to remove, so that idle shards need no entries.
+// HousekeepDue reports whether a Housekeep command at nowMS would remove anything, so
+// that idle shards need no log entries.
 func HousekeepDue(r Reader, nowMS, eventsMaxAgeMS int64) bool {
 	f := newFinder(r, 0)
 	if key, _ := f.first([]byte{KindExpiry}, appendTime([]byte{KindExpiry}, nowMS+1)); key != nil {

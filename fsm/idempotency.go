@@ -7,8 +7,9 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// firstAnswer looks an idempotency key up: ok when there is an answer already, which may be a conflict.
-func (a *apply) firstAnswer(method byte, tenant, jobID, key string, hash []byte, differ func(*storagev1.IdempotencyRecord) []string) (Result, bool) {
+// recordedResult looks up an idempotency key. If it has been used, it returns true and
+// the original result, or a conflict if the request differs.
+func (a *apply) recordedResult(method byte, tenant, jobID, key string, hash []byte, differ func(*storagev1.IdempotencyRecord) []string) (Result, bool) {
 	rec := a.record(method, tenant, jobID, key)
 	if rec == nil {
 		return Result{}, false
@@ -23,7 +24,7 @@ func (a *apply) firstAnswer(method byte, tenant, jobID, key string, hash []byte,
 	return Result{Refusal: r}, true
 }
 
-// record is what an idempotency key stands for; nil: nothing.
+// record returns the record of an idempotency key, or nil.
 func (a *apply) record(method byte, tenant, jobID, key string) *storagev1.IdempotencyRecord {
 	if key == "" {
 		return nil
@@ -38,7 +39,8 @@ func (a *apply) record(method byte, tenant, jobID, key string) *storagev1.Idempo
 	return rec
 }
 
-// putRecord keeps an answer for at least recordKeptMS; nothing without a key.
+// putRecord stores a result for at least recordKeptMS. It does nothing if key is
+// empty.
 func (a *apply) putRecord(method byte, tenant, jobID, key string, rec *storagev1.IdempotencyRecord) {
 	if key == "" {
 		return
@@ -49,7 +51,8 @@ func (a *apply) putRecord(method byte, tenant, jobID, key string, rec *storagev1
 	a.putExpiry(rec.RecordedMs+recordKeptMS, expireRecord, row[1:])
 }
 
-// updateDifference names what an update asks differently from the one that its key stands for.
+// updateDifference lists the fields in which an update differs from the one recorded
+// for its key.
 func updateDifference(c *storagev1.UpdateJob, rec *storagev1.IdempotencyRecord) []string {
 	var fields []string
 	for _, field := range c.Fields {
@@ -63,7 +66,7 @@ func updateDifference(c *storagev1.UpdateJob, rec *storagev1.IdempotencyRecord) 
 		}
 	}
 	if len(fields) == 0 {
-		// What is left are payloads, which records do not keep.
+		// Records do not store payloads, so that must be the difference.
 		fields = []string{"payload"}
 	}
 	return fields

@@ -7,7 +7,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// A row's first byte is its kind. docs/architecture.md has the table of what stands behind each.
+// A row's first byte is its kind. docs/internals/architecture.md describes the key and
+// value of each kind.
 const (
 	KindMeta        = 'm'
 	KindJob         = 'j'
@@ -28,7 +29,8 @@ const (
 	KindParked      = 'p'
 	KindPermit      = 'n'
 
-	// Not fsm's: package node/replica keeps its log, HardState, ConfState, applied index and truncated state there.
+	// These kinds belong to package node/replica, for its log, HardState, ConfState,
+	// applied index and truncated state.
 	KindLog       = 'L'
 	KindHardState = 'A'
 	KindConfState = 'C'
@@ -55,7 +57,7 @@ const (
 	methodPurge   = 'x'
 )
 
-// What a permit row holds.
+// Subkinds of permit rows.
 const (
 	permitOwn    = 'o'
 	permitGrants = 'g'
@@ -63,7 +65,7 @@ const (
 	permitUsage  = 'u'
 )
 
-// What an expiry row removes.
+// Subkinds of expiry rows, by what they remove.
 const (
 	expireJob     = 'j'
 	expireOneShot = 'o'
@@ -74,7 +76,7 @@ const (
 	expireBucket  = 'n'
 )
 
-// Identity is what an execution is.
+// Identity uniquely identifies an execution. Its string form is the execution id.
 type Identity struct {
 	Tenant        string
 	JobID         string
@@ -104,13 +106,13 @@ func (id *Identity) size() int {
 	return len(id.Tenant) + len(id.JobID) + len(id.Discriminator) + 3 + 8 + 1 + 8
 }
 
-// MetaKey is the shard's own row.
+// MetaKey returns the key of the shard's meta row.
 func MetaKey() []byte { return []byte{KindMeta} }
 
-// JobKey is a job's row.
+// JobKey returns the key of a job's row.
 func JobKey(tenant, jobID string) []byte { return namedKey(KindJob, tenant, jobID) }
 
-// StopKey is a job's stop marker.
+// StopKey returns the key of a job's stop marker.
 func StopKey(tenant, jobID string) []byte { return namedKey(KindStop, tenant, jobID) }
 
 func namedKey(kind byte, tenant, jobID string) []byte {
@@ -123,7 +125,7 @@ func tenantPrefix(kind byte, tenant string) []byte {
 	return appendName(append(make([]byte, 0, 2+len(tenant)), kind), tenant)
 }
 
-// BlobKey is where the payload of a job's version stands.
+// BlobKey returns the key of the payload of a job's version.
 func BlobKey(tenant, jobID string, incarnation, version uint64) []byte {
 	return binary.BigEndian.AppendUint64(blobPrefix(tenant, jobID, incarnation), version)
 }
@@ -134,7 +136,7 @@ func blobPrefix(tenant, jobID string, incarnation uint64) []byte {
 	return binary.BigEndian.AppendUint64(b, incarnation)
 }
 
-// timerStart is where the timers of an instant begin.
+// timerStart returns the first possible key of a timer at ms.
 func timerStart(ms int64) []byte { return appendTime(append(make([]byte, 0, 9), KindTimer), ms) }
 
 func timerJobKey(ms int64, kind TimerKind, tenant, jobID string) []byte {
@@ -155,7 +157,7 @@ func timerLeaseKey(ms int64, first uint64) []byte {
 	return binary.BigEndian.AppendUint64(b, first)
 }
 
-// ReadyKey is where e stands while it is ready.
+// ReadyKey returns the key of e's row while it is ready.
 func ReadyKey(e *storagev1.Execution) []byte {
 	t := e.Template
 	n := 1 + len(t.GetQueue()) + 2 + len(e.Tenant) + 1 + len(t.GetFairnessKey()) + 1 + 8 + len(e.JobId) + 1 + 9 + len(e.Discriminator) + 1
@@ -187,7 +189,8 @@ func ReadyStreamPrefix(queue string, priority uint32, tenant, fairness string) [
 	return appendReadyStream(b, queue, priority, tenant, fairness)
 }
 
-// PrefixEnd is the first key behind all keys that start with prefix; nil when there is none.
+// PrefixEnd returns the first key after all keys that start with prefix, or nil if
+// there is none.
 func PrefixEnd(prefix []byte) []byte {
 	for i := len(prefix) - 1; i >= 0; i-- {
 		if prefix[i] != 0xff {
@@ -199,7 +202,7 @@ func PrefixEnd(prefix []byte) []byte {
 	return nil
 }
 
-// LeasedKey is where the execution leased under a fencing number stands.
+// LeasedKey returns the key of the execution leased with a fencing number.
 func LeasedKey(fencing uint64) []byte {
 	return binary.BigEndian.AppendUint64(append(make([]byte, 0, 9), KindLeased), fencing)
 }
@@ -217,7 +220,8 @@ func endedKey(bucket uint32, id *Identity, char byte) []byte {
 	return appendIdent(binary.BigEndian.AppendUint32(b, bucket), id, char)
 }
 
-// lateKey is a late attempt's row: its token's number stands behind the identity, so that several are told apart.
+// lateKey returns the key of a late attempt. It ends with the fencing number, so that
+// an execution can have several.
 func lateKey(bucket uint32, id *Identity, fencing uint64) []byte {
 	return binary.BigEndian.AppendUint64(endedKey(bucket, id, charLate), fencing)
 }
@@ -238,45 +242,46 @@ func expiryKey(ms int64, what byte, ref []byte) []byte {
 	return append(append(appendTime(append(b, KindExpiry), ms), what), ref...)
 }
 
-// timerPauseKey is where the timer of a pause's end stands.
+// timerPauseKey returns the key of a pause's end timer.
 func timerPauseKey(ms int64, of byte, name string) []byte {
 	b := make([]byte, 0, 1+8+1+1+len(name)+1)
 	b = append(appendTime(append(b, KindTimer), ms), byte(TimerPauseEnd), of)
 	return appendName(b, name)
 }
 
-// ParkedKey is where a recurring job stands that is due and stopped by a pause.
+// ParkedKey returns the key of the row that marks a recurring job as parked.
 func ParkedKey(tenant, jobID string) []byte { return namedKey(KindParked, tenant, jobID) }
 
-// QueueKey is where a queue's settings stand.
+// QueueKey returns the key of a queue's settings.
 func QueueKey(name string) []byte { return settingsKey(ofQueue, name) }
 
-// TenantKey is where a tenant's settings stand.
+// TenantKey returns the key of a tenant's settings.
 func TenantKey(name string) []byte { return settingsKey(ofTenant, name) }
 
-// PauseRuleKey is where a pause rule stands.
+// PauseRuleKey returns the key of a pause rule.
 func PauseRuleKey(id string) []byte { return settingsKey(ofRule, id) }
 
 func settingsKey(what byte, name string) []byte {
 	return appendName(append(make([]byte, 0, 3+len(name)), KindSettings, what), name)
 }
 
-// PermitKey is where a shard's part of a queue's or tenant's limits stands.
+// PermitKey returns the key of a shard's share of a queue's or tenant's limits.
 func PermitKey(of storagev1.LimitOf, name string) []byte { return permitKeyOf(permitOwn, of, name) }
 
-// GrantsKey is where the grants of a queue's or tenant's limits stand, in the shard that keeps them.
+// GrantsKey returns the key of the grants of a queue's or tenant's limits, in the
+// shard that coordinates them.
 func GrantsKey(of storagev1.LimitOf, name string) []byte { return permitKeyOf(permitGrants, of, name) }
 
 func permitKeyOf(what byte, of storagev1.LimitOf, name string) []byte {
 	return appendName(append(make([]byte, 0, 4+len(name)), KindPermit, what, byte(of)), name)
 }
 
-// UsageKey is where a metered tenant's usage stands.
+// UsageKey returns the key of a metered tenant's usage.
 func UsageKey(tenant string) []byte {
 	return appendName(append(make([]byte, 0, 3+len(tenant)), KindPermit, permitUsage), tenant)
 }
 
-// keyBucketKey is where a fairness key's bucket stands.
+// keyBucketKey returns the key of a fairness key's token bucket.
 func keyBucketKey(k *keyName) []byte {
 	b := append(make([]byte, 0, 5+len(k.queue)+len(k.tenant)+len(k.key)), KindPermit, permitKey)
 	return appendName(appendName(appendName(b, k.queue), k.tenant), k.key)
@@ -311,8 +316,9 @@ func charKind(c byte) (storagev1.ExecutionKind, bool) {
 	}
 }
 
-// isName says whether s may stand in a key between terminators.
+// isName reports whether s can be used as a NUL-terminated part of a key.
 func isName(s string) bool { return len(s) <= maxNameBytes && strings.IndexByte(s, 0) < 0 }
 
-// isID says whether s may name a tenant or a job: it stands in execution ids, between tildes.
+// isID reports whether s is a valid tenant name or job id. These appear in execution
+// ids, separated by tildes.
 func isID(s string) bool { return s != "" && isName(s) && strings.IndexByte(s, '~') < 0 }

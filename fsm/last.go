@@ -10,9 +10,10 @@ import (
 // maxLastSeeks bounds what finding a job's last run spends on the backlog of ready executions.
 const maxLastSeeks = 1000
 
-// LastRun returns the newest execution that the schedule of a job made, as GetJob has it, wherever it stands; nil: there is none,
-// or it is not kept any more. removed says which of the two. It costs a look-up, as of any execution, and some hundred seeks if the
-// job's last instants got no execution.
+// LastRun returns the most recent scheduled execution of a job, in any state. view
+// must come from GetJob. It returns nil if the job has never run, or if the execution
+// is no longer retained, in which case removed is true. It costs one execution lookup,
+// plus a few hundred seeks if the job's latest occurrences were skipped.
 func LastRun(r Reader, view *JobView) (e *storagev1.Execution, removed bool) {
 	j := view.Job
 	if isOneShot(j) {
@@ -37,10 +38,11 @@ func LastRun(r Reader, view *JobView) (e *storagev1.Execution, removed bool) {
 
 // newest finds the execution of a job's schedule with the highest nominal instant before id's.
 func (f *finder) newest(id *Identity, j *storagev1.Job) *storagev1.Execution {
-	c := &chronicle{finder: f, q: OccurrenceQuery{Tenant: id.Tenant, JobID: id.JobID}, j: j, limit: maxLastSeeks, seeks: maxLastSeeks}
+	c := &occurrenceLister{finder: f, q: OccurrenceQuery{Tenant: id.Tenant, JobID: id.JobID}, j: j, limit: maxLastSeeks, seeks: maxLastSeeks}
 	c.leased()
 	for _, g := range slices.Backward(c.groups()) {
-		// Of one group only what is newer than what was found in the others matters. Later buckets hold newer ones as a rule.
+		// Only rows newer than those already found matter. Later buckets usually hold
+		// newer rows.
 		if g.char == charRange {
 			continue
 		}
@@ -64,8 +66,9 @@ func (f *finder) newest(id *Identity, j *storagev1.Job) *storagev1.Execution {
 	return last
 }
 
-// newestOf finds the row with the highest instant in [fromMS, toMS] of those that begin with a prefix and have it next; nil if
-// there is none. Rows are only read forward, so that it halves the time in which the last can be.
+// newestOf returns the row with the latest time in [fromMS, toMS] among the keys that
+// consist of prefix followed by a time, or nil. Rows can only be scanned forward, so
+// it uses binary search.
 func (f *finder) newestOf(prefix []byte, fromMS, toMS int64) (key, value []byte) {
 	end := appendTime(bytes.Clone(prefix), toMS+1)
 	for fromMS <= toMS {

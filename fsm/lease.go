@@ -6,7 +6,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// claim leases the ready executions that the dispatcher picked. Picks that are gone, or paused, are passed over.
+// claim leases the ready executions that the dispatcher picked. It skips picks that
+// are gone, paused or over a limit.
 func (a *apply) claim(c *storagev1.Claim) Result {
 	if r := validLease(c.ClaimId, c.LeaseMs); r != nil {
 		return Result{Refusal: r}
@@ -52,7 +53,7 @@ func (a *apply) lease(e *storagev1.Execution, claimID, worker string, leaseMS in
 	e.CancelRequested = false
 	if e.FirstStartedMs == 0 {
 		e.FirstStartedMs = e.LeasedMs
-		if e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL { // late by what was asked for
+		if e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL { // backfills are late by design
 			a.effects.LatenessMS = append(a.effects.LatenessMS, e.LeasedMs-e.NominalMs-e.OffsetMs)
 		}
 	}
@@ -96,7 +97,8 @@ func (a *apply) heartbeats(c *storagev1.Heartbeats) Result {
 	return Result{Items: items}
 }
 
-// heartbeat extends a lease. Only the row's deadline moves: the timer that finds it re-arms.
+// heartbeat renews a lease. It changes only the row's deadline; the lease-end timer
+// reschedules itself when it fires.
 func (a *apply) heartbeat(h *storagev1.Heartbeat) Item {
 	id, err := ParseExecutionID(h.ExecutionId)
 	switch {
@@ -125,9 +127,9 @@ func (a *apply) heartbeat(h *storagev1.Heartbeat) Item {
 	return Item{DeadlineMS: e.DeadlineMs, CancelRequested: e.CancelRequested, State: e.State}
 }
 
-// heartbeatStale refuses a heartbeat under a token that is not valid. It is recorded by its event alone, each time: what a
-// worker that was frozen says first tells when it woke up, and no row of its own is worth a look-up. A token that was never
-// granted is no holder's.
+// heartbeatStale refuses a heartbeat with an invalid token. Each one is recorded as an
+// event, which shows when a frozen worker woke up, but is not worth the lookup that a
+// row would need. A token that was never granted gets no event.
 func (a *apply) heartbeatStale(h *storagev1.Heartbeat, id *Identity) Item {
 	a.meta.StaleTotal++
 	if h.Fencing != 0 && h.Fencing <= a.meta.Fencing {
@@ -137,7 +139,8 @@ func (a *apply) heartbeatStale(h *storagev1.Heartbeat, id *Identity) Item {
 	return Item{Refusal: refuse(FailedPrecondition, "the lease has ended; stop working on this execution")}
 }
 
-// endLeases looks at the leases of one entry. Those whose end has come are lost; for the others the timer re-arms.
+// endLeases checks the leases granted by one entry. It ends the expired ones as lost
+// and reschedules the timer for the rest.
 func (a *apply) endLeases(t *dueTimer, d *matcher) {
 	last, ok := decodeU64(t.value)
 	if !ok {
@@ -172,7 +175,8 @@ func (a *apply) endLeases(t *dueTimer, d *matcher) {
 		a.lose(e, d)
 	}
 	if cut != 0 {
-		// The rest is looked at by the next advance: it is due already.
+		// Leave the remaining leases to the next advance, with a timer that is already
+		// due.
 		a.putTimer(t.atMS, timerLeaseKey(t.atMS, cut), t.value, TimerLeaseEnd, "")
 	}
 	if firstLive != 0 {
@@ -181,17 +185,20 @@ func (a *apply) endLeases(t *dueTimer, d *matcher) {
 	}
 }
 
-// leaseEnd is when a lease is over. An outage of the servers never expires a living worker: a leadership grants each
-// lease its full length anew, and so does a leader that has stood still.
+// leaseEnd returns when a lease expires. A server outage must never expire the lease
+// of a live worker, so every lease gets its full duration again after a leader change
+// or a stall of the leader.
 func (a *apply) leaseEnd(e *storagev1.Execution) int64 {
 	return max(e.DeadlineMs, max(a.meta.LeaderSinceMs, a.resumedMS)+e.LeaseLengthMs)
 }
 
-// errorLeaseLost is the error of an execution whose last lease ended without a word. It stands in rows: a promise, on which
-// replicas of different versions must agree; a change needs a level.
+// errorLeaseLost is the error of an execution whose last lease expired. It is stored
+// in rows, so replicas of different versions must agree on it, and changing it needs a
+// new level.
 const errorLeaseLost = "lease lost"
 
-// lose ends a lease whose holder gave no word: the attempt counts, the next one is ready at once, but see lastChanceDelay.
+// lose ends an expired lease. The attempt counts, and the next one is ready
+// immediately, except as lastChanceDelay describes.
 func (a *apply) lose(e *storagev1.Execution, d *matcher) {
 	a.meta.LostTotal++
 	a.emit(storagev1.EventType_EVENT_TYPE_LOST, e)

@@ -2,5 +2,7 @@
 
 package fsm
 
-// MaxLevel is the highest level this binary knows; level 1 is the first.
+// MaxLevel is the highest state machine level that this binary supports. A level is a
+// version of Apply's behaviour, starting at 1. A shard's level is raised only when all
+// its replicas support the new one.
 const MaxLevel = 1

@@ -2,5 +2,6 @@
 
 package fsm
 
-// MaxLevel of a build that stands for the next version in tests of an upgrade. What it does at the higher level is the same.
+// MaxLevel is one higher in this build, which plays the next release in upgrade tests.
+// Its behaviour at the higher level is the same.
 const MaxLevel = 2

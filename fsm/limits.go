@@ -1,7 +1,8 @@
 package fsm
 
-// What the state machine itself bounds. Package rpc checks tighter, friendlier limits first; these hold whatever a log
-// entry says, so that no input can break a key, overflow an instant or make an entry unbounded.
+// The state machine's own limits. Package rpc first checks stricter ones, with
+// friendlier messages. These hold for any log entry, so that no input can break a key,
+// overflow a time or make an entry unbounded.
 const (
 	maxNameBytes    = 256
 	maxPayloadBytes = 4 << 20
@@ -15,33 +16,37 @@ const (
 
 	// MaxBatch is the most items of one command, and the most rows that a bulk step or an advance works on.
 	MaxBatch = 1000
-	// LeastJobBytes is what a create counts for where new work is measured in bytes, however small it is: it costs much the same.
+	// LeastJobBytes is the minimum size charged for a create where new work is
+	// measured in bytes, since small jobs all cost about the same.
 	LeastJobBytes = 200
 	// maxOccurrences is the most occurrences of one recurring job that one timer makes.
 	maxOccurrences = 100
 	// maxKeptAttempts is how many attempts a row keeps: the first half and the last half.
 	maxKeptAttempts = 40
-	// maxKeptRequeues is how many requeues a row tells of, the last ones.
+	// maxKeptRequeues is how many of the latest requeues a row records.
 	maxKeptRequeues = 10
 	// inlineResume is how many held executions a resume moves itself; a task moves the others.
 	inlineResume = 100
-	// maxFindRows bounds the search for a job's live executions before its marker goes; an entry that has read as many
-	// leaves what else is to be swept to the next.
+	// maxFindRows limits the search for a job's live executions before its stop marker
+	// is removed. An entry that has read this many rows leaves further sweeping to the
+	// next one.
 	maxFindRows = 10_000
 	// maxHintRows bounds the leader's search for them when a job is deleted.
 	maxHintRows = 100_000
-	// maxStreamReads bounds the search for a ready execution beyond its job's own stream, over all look-ups of one read:
-	// 10,000 streams of its tenant. See finder.ready for what is not found then.
+	// maxStreamReads limits the search for ready executions outside their job's own
+	// stream, over all lookups of one read. It covers 10,000 streams of a tenant. See
+	// finder.ready for the consequences.
 	maxStreamReads = 20_000
-	// maxListSeeks bounds what a page of a tenant's executions spends on finding its streams; of more it reads the whole
-	// backlog.
+	// maxListSeeks limits the seeks that a page of a tenant's executions spends on
+	// finding its streams. If there are more, it scans the whole backlog.
 	maxListSeeks = 1000
 	// maxSelectors is how many labels a pause rule names at most.
 	maxSelectors = 16
 	// maxPageBytes ends a page of executions, whose results and progress may be large.
 	maxPageBytes = 8 << 20
 
-	// inlinePayloadBytes is the largest payload that stands in its row; a larger one stands in a blob row.
+	// inlinePayloadBytes is the largest payload that is stored inline. A larger one
+	// gets a blob row.
 	inlinePayloadBytes = 1 << 10
 
 	minuteMS = 60_000
@@ -52,11 +57,13 @@ const (
 	maxInstantMS  = 253_402_300_799_999
 	maxDurationMS = 200 * 366 * dayMS
 
-	// missedAfterMS: an occurrence that fires later than this was missed, and goes by its job's catch-up rule.
+	// missedAfterMS is how late an occurrence must be to count as missed and follow
+	// its job's catch-up policy.
 	missedAfterMS = minuteMS
 	// recordKeptMS is how long idempotency records, tombstones and ended tasks are kept.
 	recordKeptMS = dayMS
-	// leaseEndGrainMS: a lease-end timer that finds leases still living stands at least this far ahead again.
+	// leaseEndGrainMS is the minimum delay of a lease-end timer that is rescheduled
+	// for leases that are still valid.
 	leaseEndGrainMS = 50
 
 	defaultLeaseMS         = 30_000

@@ -30,7 +30,8 @@ func ListJobs(r Reader, filter JobFilter, cursor []byte, limit, budget int) (job
 	if bytes.HasPrefix(cursor, prefix) {
 		start = cursor
 	}
-	// The finder itself is not bounded: a job is looked up to its end, or not at all.
+	// The finder has no budget, so that each job is looked up completely or not at
+	// all.
 	f := newFinder(r, 0)
 	r.Scan(start, PrefixEnd(prefix), func(key, value []byte) bool {
 		if f.spend(); len(jobs) == limit || f.spent > max(budget, 1) {
@@ -53,7 +54,7 @@ func ListJobs(r Reader, filter JobFilter, cursor []byte, limit, budget int) (job
 	return jobs, next
 }
 
-// mayMatch refuses what the row alone tells.
+// mayMatch applies the filters that need only the job's row.
 func (f *JobFilter) mayMatch(j *storagev1.Job) bool {
 	if (j.State == storagev1.JobState_JOB_STATE_DELETED) != (f.State == storagev1.JobState_JOB_STATE_DELETED) {
 		return false
@@ -91,7 +92,8 @@ func (f *ExecutionFilter) onlyDead() bool {
 	return f.Reason != storagev1.DeadReason_DEAD_REASON_UNSPECIFIED || f.DeadBeforeMS != 0 || f.ErrorContains != ""
 }
 
-// matches asks what a requeue and a purge ask, so that a list shows what they would take.
+// matches uses the same test as requeue and purge, so that a list shows what they
+// would affect.
 func (f *ExecutionFilter) matches(e *storagev1.Execution) bool {
 	return (f.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED || f.State == e.State) &&
 		(f.Kind == storagev1.ExecutionKind_EXECUTION_KIND_UNSPECIFIED || f.Kind == e.Kind) &&
@@ -101,9 +103,9 @@ func (f *ExecutionFilter) matches(e *storagev1.Execution) bool {
 		}, e)
 }
 
-// ListExecutions returns up to limit executions from cursor on, in no order that means anything but the same on every
-// page. It reads about budget rows at most, and little more than maxPageBytes of what it returns: a page may be short, or
-// empty, and still carry the cursor of the next.
+// ListExecutions returns up to limit executions from cursor on, in an arbitrary but
+// stable order. It reads at most about budget rows and returns little more than
+// maxPageBytes, so a page may be short or empty and still have a next cursor.
 func ListExecutions(r Reader, filter ExecutionFilter, cursor []byte, limit, budget int) (found []*storagev1.Execution, next []byte) {
 	if filter.onlyDead() && filter.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED {
 		filter.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD // no other rows need be read
@@ -125,9 +127,9 @@ func ListDead(r Reader, filter ExecutionFilter, cursor []byte, limit, budget int
 	return ListExecutions(r, filter, cursor, limit, budget)
 }
 
-// History is a page of what became of a job's occurrences.
+// History is a page of the outcomes of a job's occurrences.
 type History struct {
-	// Executions, those not yet ended among them.
+	// Executions includes those that have not ended.
 	Executions []*storagev1.Execution
 	Verdicts   []*storagev1.RangeVerdict
 	// Late are attempts that were refused: an execution's identity with the one attempt.
@@ -159,7 +161,8 @@ func ReadHistory(r Reader, tenant, jobID string, cursor []byte, limit int) *Hist
 	return h
 }
 
-// walk goes through the rows where executions can stand, in the order of their keys, so that a key is a cursor.
+// walk iterates in key order over the rows that can hold executions, so that a key can
+// serve as a cursor.
 type walk struct {
 	*finder
 	filter ExecutionFilter
@@ -170,7 +173,7 @@ type span struct{ start, end []byte }
 
 func prefixSpan(prefix []byte) span { return span{prefix, PrefixEnd(prefix)} }
 
-// run calls fn for each row from cursor on; fn says whether it took it. It returns the next page's cursor.
+// run calls fn for each row from cursor on; fn reports whether it took it. It returns the next page's cursor.
 func (w *walk) run(cursor []byte, fn func(e *storagev1.Execution, v *storagev1.RangeVerdict, late bool) bool) (next []byte) {
 	taken, size := 0, 0
 	for _, s := range w.spans() {

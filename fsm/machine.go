@@ -6,8 +6,10 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Machine is one shard's state machine: the few rows it keeps decoded, and scratch space. Everything else stands in the
-// State that Apply is given. It belongs to one goroutine; after the shard's rows were replaced (a snapshot), open anew.
+// Machine is the state machine of one shard. It caches a few decoded rows, such as
+// settings and stop markers; everything else is in the [State] passed to Apply. It is
+// not safe for concurrent use. After a snapshot has replaced the shard's rows, call
+// [Open] again.
 type Machine struct {
 	shard   uint32
 	meta    *storagev1.Meta
@@ -15,21 +17,23 @@ type Machine struct {
 	queues  map[string]*storagev1.QueueSettings
 	tenants map[string]*storagev1.TenantSettings
 	rules   map[string]*storagev1.PauseRule
-	// holding are the rules that pause something.
+	// holding are the pause rules that are in effect.
 	holding []*storagev1.PauseRule
-	// releases are the tasks of pauses around jobs that have ended, until each has finished: of the last that ended first.
+	// releases are the unfinished release tasks of queue, tenant and rule pauses that
+	// have ended, most recently ended first.
 	releases []*storagev1.Task
 
 	limited  limited
 	metering metering
 
-	// Positions in the timer and expiry indexes below which no live row stands: scans start there and not among the
-	// tombstones of what was popped. Only meta.low_water_ms of them is state, so that they never change a result.
+	// timersFrom and expiryFrom are keys below which the timer and expiry indexes have
+	// no rows. Scans start there to avoid the storage engine's tombstones. They never
+	// affect a result; only meta.low_water_ms is replicated state.
 	timersFrom []byte
 	expiryFrom []byte
 
 	events eventBuffer
-	// Scratch of the create path: rows are encoded from them and never refer to them.
+	// Scratch space for creates. Rows are encoded from these and never refer to them.
 	job       storagev1.Job
 	execution storagev1.Execution
 }
@@ -37,7 +41,7 @@ type Machine struct {
 // jobName is a job within its shard.
 type jobName struct{ tenant, jobID string }
 
-// Open reads what a machine keeps in memory of a shard's rows; no rows at all are a fresh shard.
+// Open loads a shard's state machine from its rows. A shard without rows is a new one.
 func Open(shard uint32, r Reader) *Machine {
 	m := &Machine{
 		shard: shard, meta: &storagev1.Meta{Level: 1}, stops: map[jobName]stop{},
@@ -66,12 +70,14 @@ func Open(shard uint32, r Reader) *Machine {
 	return m
 }
 
-// Meta is the shard's own row as it stands. It must not be changed; it changes with the next Apply.
+// Meta returns the shard's meta row. The caller must not modify it, and the next Apply
+// changes it in place.
 func (m *Machine) Meta() *storagev1.Meta { return m.meta }
 
-// Apply applies a committed entry to s and returns one result for each of its commands. It never fails on what an entry
-// says; it panics when a row cannot be read (CorruptRow) or when the log asks for what this binary does not know
-// (UnsupportedLevel): the node stops. e must not change as long as the results are in use.
+// Apply applies a committed entry to s and returns one result per command. Invalid
+// commands get refusals. Apply panics, which stops the node, with [CorruptRow] if a
+// row cannot be decoded and with [UnsupportedLevel] if the log needs a newer binary. e
+// must not be modified while the results are in use.
 func (m *Machine) Apply(s State, index uint64, e *storagev1.Entry) ([]Result, Effects) {
 	a := &apply{m: m, s: s, meta: m.meta, index: index, stamp: e.StampMs, resumedMS: e.ResumedMs}
 	if len(m.metering.tenants) > 0 {
@@ -97,25 +103,27 @@ func (m *Machine) Apply(s State, index uint64, e *storagev1.Entry) ([]Result, Ef
 	return results, a.effects
 }
 
-// apply is the application of one entry.
+// apply holds the state of one call of Apply.
 type apply struct {
 	m    *Machine
 	s    State
 	meta *storagev1.Meta
 
 	index uint64
-	// stamp decides what is due and where new instants stand; meta.clock_ms orders what is recorded.
+	// stamp is the entry's time, which decides what is due and is the base for new
+	// deadlines. Recorded times use meta.clock_ms, which never goes back.
 	stamp   int64
 	effects Effects
 
-	// resumedMS is the entry's.
+	// resumedMS is when the leader last resumed after a stall. See leaseEnd.
 	resumedMS int64
 
 	command *storagev1.Command
-	// open is the job that the command has in hand, if it has one whose executions may end meanwhile.
+	// open is the job that the current command is modifying, if its executions may end
+	// during the command.
 	open openJob
-	// dropped are timers that an advance took out of the index otherwise than by firing them: it has read them already. Only
-	// while advancing, and nil as long as there is none.
+	// While advancing, dropped records timers that were removed without firing,
+	// because the advance may already have read them. It is nil until there is one.
 	advancing bool
 	dropped   map[string]bool
 	// leases granted by the command; work counts the executions it dealt with.
@@ -130,7 +138,8 @@ type apply struct {
 	leaseEndMS                int64
 }
 
-// leaderStart begins a leadership if the entry does, and returns how many results it filled in.
+// leaderStart applies the entry's LeaderStart command, if it has one, and returns the
+// number of results it filled in.
 func (a *apply) leaderStart(e *storagev1.Entry, results []Result) int {
 	if len(e.Commands) == 0 || e.Commands[0].LeaderStart == nil {
 		return 0
@@ -217,7 +226,7 @@ func (a *apply) raiseLevel(c *storagev1.RaiseLevel) Result {
 	return Result{}
 }
 
-// verify changes nothing: it has each replica look at its rows.
+// verify changes no rows. It makes every replica check its rows.
 func (a *apply) verify(c *storagev1.Verify) Result {
 	if c.Id == "" || !isName(c.Id) {
 		return Result{Refusal: refuseField("id", "malformed")}
@@ -226,7 +235,8 @@ func (a *apply) verify(c *storagev1.Verify) Result {
 	return Result{}
 }
 
-// finish writes what an entry writes once: its leases' timer, its event record, and the shard's own row.
+// finish writes the rows that are written once per entry: the timer for its leases,
+// its event record and the meta row.
 func (a *apply) finish() {
 	if a.firstFencing != 0 {
 		a.putTimer(a.leaseEndMS, timerLeaseKey(a.leaseEndMS, a.firstFencing), encodeU64(a.lastFencing), TimerLeaseEnd, "")
@@ -250,12 +260,14 @@ func refuseField(field, format string, args ...any) *Refusal {
 	return &Refusal{Code: InvalidArgument, Field: field, Message: fmt.Sprintf(format, args...)}
 }
 
-// CorruptRow is what reading panics with when a row cannot be decoded: the shard cannot be vouched for.
+// CorruptRow is the panic value for a row that cannot be decoded. The shard's data can
+// no longer be trusted.
 type CorruptRow struct{ Key []byte }
 
 func (c CorruptRow) Error() string { return fmt.Sprintf("corrupt row %q", c.Key) }
 
-// UnsupportedLevel is what Apply and Open panic with when the log needs a newer binary.
+// UnsupportedLevel is the panic value of Apply and Open when the shard needs a newer
+// binary.
 type UnsupportedLevel struct{ Shard, Level uint32 }
 
 func (u UnsupportedLevel) Error() string {

@@ -7,7 +7,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// metering is what a machine keeps of metered tenants: their rows of usage, and which of them the entry has changed.
+// metering caches the usage rows of metered tenants and tracks which of them the
+// current entry has changed.
 type metering struct {
 	tenants map[string]*storagev1.Usage
 	changed map[string]bool
@@ -38,24 +39,24 @@ func ScanUsage(r Reader, fn func(UsageRef)) {
 	scanUsage(r, func(tenant string, u *storagev1.Usage) { fn(UsageRef{tenant, ReadTenant(r, tenant), u}) })
 }
 
-// of is a metered tenant's usage, to be changed; nil: it is not metered.
+// of returns a tenant's usage for modification, or nil if the tenant is not metered.
 func (m *metering) of(tenant []byte) *storagev1.Usage {
 	u := m.tenants[string(tenant)]
 	if u == nil || m.changed[string(tenant)] {
 		return u
 	}
-	u = u.CloneVT() // others may look at the old one
+	u = u.CloneVT() // others may still be reading the old one
 	m.tenants[string(tenant)], m.changed[string(tenant)] = u, true
 	return u
 }
 
-// meter is a shard's state while tenants are metered.
+// meter wraps a State and updates the usage of metered tenants on every write.
 type meter struct {
 	State
 	metering *metering
 }
 
-// count adds what a row counts for, so many times.
+// count adds a row's usage, multiplied by times.
 func (m meter) count(key, value []byte, times int64) {
 	if u := m.metering.of(ownerOf(key, value)); u != nil {
 		addUsage(u, usageOf(key, value), times)
@@ -68,7 +69,8 @@ func addUsage(u *storagev1.Usage, by Usage, times int64) {
 	u.PendingJobs, u.ReadyExecutions, u.StoredBytes = sum.PendingJobs, sum.ReadyExecutions, sum.StoredBytes
 }
 
-// uncount takes off what the row at key counts for. Whose a leased row is stands in its value.
+// uncount subtracts the usage of the row at key. A leased row's tenant is in its value
+// rather than its key.
 func (m meter) uncount(key []byte) {
 	if key[0] != KindLeased && m.metering.tenants[string(ownerOf(key, nil))] == nil {
 		return
@@ -78,7 +80,8 @@ func (m meter) uncount(key []byte) {
 	}
 }
 
-// Set replaces a row by one of the same tenant: a lease's key is never another one's.
+// Set assumes that a row it replaces belongs to the same tenant, which holds because
+// lease keys are never reused.
 func (m meter) Set(key, value []byte) {
 	if m.metering.tenants[string(ownerOf(key, value))] != nil {
 		m.uncount(key)
@@ -102,7 +105,7 @@ func (m meter) DeleteRange(start, end []byte) {
 	m.State.DeleteRange(start, end)
 }
 
-// meterTenant begins or ends to meter a tenant whose settings were put.
+// meterTenant starts or stops metering a tenant after its settings changed.
 func (a *apply) meterTenant(t *storagev1.TenantSettings) {
 	m := &a.m.metering
 	isMetered := m.tenants[t.Name] != nil
@@ -116,7 +119,7 @@ func (a *apply) meterTenant(t *storagev1.TenantSettings) {
 		delete(m.tenants, t.Name)
 		a.s.Delete(UsageKey(t.Name))
 	case has:
-		m.of([]byte(t.Name)) // its quota may be another one
+		m.of([]byte(t.Name)) // the quota may have changed
 		return
 	default:
 		return
@@ -124,7 +127,7 @@ func (a *apply) meterTenant(t *storagev1.TenantSettings) {
 	m.changed[t.Name] = true
 }
 
-// countUsage takes in what was there before tenants were metered.
+// countUsage adds the usage that tenants had before metering started.
 func (a *apply) countUsage(c *storagev1.CountUsage) Result {
 	if len(c.Items) > MaxBatch {
 		return Result{Refusal: refuseField("items", "more than %d", MaxBatch)}

@@ -7,28 +7,32 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Why an occurrence has no execution yet. The reasons of those that never get one are a RangeVerdict's.
+// Reasons why an occurrence has no execution yet. The reasons for never getting one
+// are in RangeVerdict.
 const (
-	// WhyWaiting: its time has not come, or nobody has decided it yet.
+	// WhyWaiting means that the occurrence is not due or has not been processed yet.
 	WhyWaiting = "waiting"
-	// WhyPaused: the same, and its job is paused, or stopped by another pause.
+	// WhyPaused is like WhyWaiting, but a pause is stopping the job.
 	WhyPaused = "paused"
-	// WhyQueued: it fell due, and is accepted when an earlier one has ended.
+	// WhyQueued means that the occurrence is due and waits for an earlier one to end.
 	WhyQueued = "queued"
 )
 
-// OccurrenceQuery asks what became of a job's nominal instants.
+// OccurrenceQuery selects the occurrences of a job.
 type OccurrenceQuery struct {
 	Tenant, JobID string
-	// FromMS and ToMS bound them, both included. 0: from the first that is kept; up to the next that is pending.
+	// FromMS and ToMS are inclusive bounds. Zero means from the oldest retained
+	// occurrence, and up to the next pending one.
 	FromMS, ToMS int64
-	// AllKinds asks for what was triggered and backfilled, too.
+	// AllKinds includes triggered and backfilled executions.
 	AllKinds bool
-	// NowMS is the reader's clock: it tells how far back retention keeps everything.
+	// NowMS is the reader's current time, used to compute how far back retention
+	// reaches.
 	NowMS int64
 }
 
-// Occurrence is a nominal instant of a job with its execution, or a range of instants and why they have none.
+// Occurrence is one scheduled time of a job with its execution, or a range of times
+// and the reason why they have none.
 type Occurrence struct {
 	FromMS, ToMS int64
 	Count        uint64
@@ -39,34 +43,38 @@ type Occurrence struct {
 	RecordedMS int64
 }
 
-// Occurrences is a page of them, in the order of their instants.
+// Occurrences is a page of occurrences in time order.
 type Occurrences struct {
 	List []Occurrence
-	// Job is the job's row; a tombstone, too.
+	// Job is the job's row, which may be a tombstone.
 	Job *storagev1.Job
-	// KnownFromMS: of instants before it some may have been removed, by retention. Never before the job was created.
+	// KnownFromMS is the time before which retention may have removed occurrences. It
+	// is never before the job's creation.
 	KnownFromMS int64
-	// KnownToMS: instants after it are not known yet. 0: all are.
+	// KnownToMS is the time after which occurrences have not been computed yet, or 0
+	// if all are known.
 	KnownToMS int64
 	// Next is the cursor of the next page; nil: this is the last.
 	Next []byte
 }
 
-// ReadOccurrences returns a page of up to limit occurrences of a job as it is now: of an earlier job of the same id only
-// history tells. ok is false when there is no such job, and no tombstone. A page may be short, or empty, and still carry the
-// cursor of the next: it reads about maxHistoryRows rows, and the leases.
+// ReadOccurrences returns a page of up to limit occurrences of a job's current
+// incarnation; use ReadHistory for earlier ones. ok is false if there is neither a job
+// nor a tombstone. It reads about maxHistoryRows rows and the leases, so a page may be
+// short or empty and still have a next cursor.
 func ReadOccurrences(r Reader, q OccurrenceQuery, cursor []byte, limit int) (page *Occurrences, ok bool) {
 	j := getJob(r, JobKey(q.Tenant, q.JobID))
 	if j == nil {
 		return nil, false
 	}
-	c := &chronicle{finder: newFinder(r, 0), q: q, j: j, cursor: cursor, limit: limit, seeks: maxHistoryRows}
+	c := &occurrenceLister{finder: newFinder(r, 0), q: q, j: j, cursor: cursor, limit: limit, seeks: maxHistoryRows}
 	return c.page(), true
 }
 
-// chronicle puts a page of occurrences together from all the places where they can stand. Each place is read in the order of
-// nominal instants, from the cursor on, until it has given enough; the page ends where the first of them was left off.
-type chronicle struct {
+// occurrenceLister assembles a page of occurrences from all the key spaces that can
+// hold them. It reads each in time order from the cursor until it has enough. The page
+// ends at the earliest point where any of those reads stopped.
+type occurrenceLister struct {
 	*finder
 	q      OccurrenceQuery
 	j      *storagev1.Job
@@ -75,16 +83,16 @@ type chronicle struct {
 	// seeks bounds what it spends on the backlog of ready executions.
 	seeks int
 
-	// fromMS is where the executions' instants begin: those of the query, or of the cursor.
+	// fromMS is the start time, from the query or the cursor.
 	fromMS int64
-	items  []chronicled
+	items  []listedOccurrence
 	bytes  int
-	// end is the order from which on something may be missing; nil: nothing is.
+	// end is the sort key from which items may be missing, or nil if none are.
 	end []byte
 }
 
-// chronicled is an occurrence and its place in the list: its instant, its kind and its discriminator.
-type chronicled struct {
+// listedOccurrence is an occurrence with its sort key: time, kind and discriminator.
+type listedOccurrence struct {
 	order []byte
 	Occurrence
 }
@@ -93,7 +101,7 @@ func occurrenceOrder(nominalMS int64, char byte, discriminator string) []byte {
 	return append(append(appendTime(nil, nominalMS), char), discriminator...)
 }
 
-func (c *chronicle) page() *Occurrences {
+func (c *occurrenceLister) page() *Occurrences {
 	out := &Occurrences{Job: c.j}
 	c.fromMS = max(c.q.FromMS, 0)
 	if at := (keyReader{s: string(c.cursor)}); len(c.cursor) > 0 {
@@ -109,7 +117,7 @@ func (c *chronicle) page() *Occurrences {
 	c.ready()
 	c.ofJob(out)
 
-	slices.SortFunc(c.items, func(a, b chronicled) int { return bytes.Compare(a.order, b.order) })
+	slices.SortFunc(c.items, func(a, b listedOccurrence) int { return bytes.Compare(a.order, b.order) })
 	n := 0
 	for n < len(c.items) && n < c.limit && !c.beyond(c.items[n].order) {
 		out.List = append(out.List, c.items[n].Occurrence)
@@ -122,26 +130,26 @@ func (c *chronicle) page() *Occurrences {
 	return out
 }
 
-func (c *chronicle) beyond(order []byte) bool {
+func (c *occurrenceLister) beyond(order []byte) bool {
 	return c.end != nil && bytes.Compare(order, c.end) >= 0
 }
 
-// leaveOff says that what stands from order on has not all been read.
-func (c *chronicle) leaveOff(order []byte) {
+// truncateAt records that items from the sort key order onwards may be missing.
+func (c *occurrenceLister) truncateAt(order []byte) {
 	if !c.beyond(order) {
 		c.end = order
 	}
 }
 
-// add takes in an occurrence if it is of the range, and not of a page before.
-func (c *chronicle) add(order []byte, o Occurrence) {
+// add adds an occurrence if it is within the query's range and not on an earlier page.
+func (c *occurrenceLister) add(order []byte, o Occurrence) {
 	if bytes.Compare(order, c.cursor) < 0 || o.ToMS < c.q.FromMS || c.q.ToMS != 0 && o.FromMS > c.q.ToMS {
 		return
 	}
-	c.items = append(c.items, chronicled{order, o})
+	c.items = append(c.items, listedOccurrence{order, o})
 }
 
-func (c *chronicle) addExecution(e *storagev1.Execution) {
+func (c *occurrenceLister) addExecution(e *storagev1.Execution) {
 	if e.Incarnation != c.j.Incarnation || !c.q.AllKinds && e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE {
 		return
 	}
@@ -152,11 +160,11 @@ func (c *chronicle) addExecution(e *storagev1.Execution) {
 	})
 }
 
-func (c *chronicle) addWithout(nominalMS int64, why string) {
+func (c *occurrenceLister) addWithout(nominalMS int64, why string) {
 	c.add(occurrenceOrder(nominalMS, charSchedule, ""), Occurrence{FromMS: nominalMS, ToMS: nominalMS, Count: 1, Why: why})
 }
 
-func (c *chronicle) addVerdict(v *storagev1.RangeVerdict, discriminator string) {
+func (c *occurrenceLister) addVerdict(v *storagev1.RangeVerdict, discriminator string) {
 	c.add(occurrenceOrder(v.FromMs, charRange, discriminator), Occurrence{
 		FromMS: v.FromMs, ToMS: v.ToMs, Count: v.Count, Why: v.Why, RecordedMS: v.RecordedMs,
 	})
@@ -170,7 +178,7 @@ type rowGroup struct {
 }
 
 // groups lists the places whose keys start with the job.
-func (c *chronicle) groups() (groups []rowGroup) {
+func (c *occurrenceLister) groups() (groups []rowGroup) {
 	chars := []byte{charSchedule}
 	if c.q.AllKinds {
 		chars = append(chars, charTrigger, charBackfill)
@@ -179,7 +187,8 @@ func (c *chronicle) groups() (groups []rowGroup) {
 		for _, char := range chars {
 			id := Identity{Tenant: c.q.Tenant, JobID: c.q.JobID, Incarnation: c.j.Incarnation}
 			key := appendIdent(bytes.Clone(prefix), &id, char)
-			// Behind the kind an identity has its instant, and an empty discriminator's end.
+			// Cut off what follows the kind: the time, and the terminator of an empty
+			// discriminator.
 			groups = append(groups, rowGroup{key[:len(key)-8-1], char})
 		}
 	}
@@ -192,9 +201,10 @@ func (c *chronicle) groups() (groups []rowGroup) {
 	return groups
 }
 
-// group reads a group's rows up to the most, or as many as a page holds. A range that the query's begin lies in starts before
-// it: those are read from the first on.
-func (c *chronicle) group(g rowGroup, most int) {
+// group reads up to most rows of a group, or one page's worth. Skipped ranges are read
+// from the first one, because a range that contains the query's start begins before
+// it.
+func (c *occurrenceLister) group(g rowGroup, most int) {
 	fromMS := c.fromMS
 	if g.char == charRange {
 		fromMS = 0
@@ -220,7 +230,7 @@ func (c *chronicle) group(g rowGroup, most int) {
 			return true
 		}
 		if read > 0 && (read >= most || len(c.items)-had >= c.limit || c.bytes >= maxPageBytes) {
-			c.leaveOff(order)
+			c.truncateAt(order)
 			return false
 		}
 		read++
@@ -229,7 +239,7 @@ func (c *chronicle) group(g rowGroup, most int) {
 	})
 }
 
-func (c *chronicle) row(key, value []byte, id *Identity) {
+func (c *occurrenceLister) row(key, value []byte, id *Identity) {
 	switch {
 	case key[0] == KindEnded && id.Kind == storagev1.ExecutionKind_EXECUTION_KIND_UNSPECIFIED:
 		v := &storagev1.RangeVerdict{}
@@ -245,7 +255,7 @@ func (c *chronicle) row(key, value []byte, id *Identity) {
 }
 
 // leased walks the leases: see finder.leased. Only the job's are decoded.
-func (c *chronicle) leased() {
+func (c *occurrenceLister) leased() {
 	c.r.Scan([]byte{KindLeased}, []byte{KindLeased + 1}, func(key, value []byte) bool {
 		tenant, okTenant := fieldBytes(value, executionTenant)
 		jobID, okJob := fieldBytes(value, executionJobID)
@@ -259,8 +269,9 @@ func (c *chronicle) leased() {
 	})
 }
 
-// ready looks in the job's own stream, and in the others of the tenant up to maxListSeeks: see finder.ready.
-func (c *chronicle) ready() {
+// ready searches the job's own stream, and the tenant's others within maxListSeeks.
+// See finder.ready.
+func (c *occurrenceLister) ready() {
 	queue, priority, fairness := c.j.Queue, c.j.Priority, c.j.FairnessKey
 	if t := c.j.Template; t != nil {
 		queue, priority, fairness = t.Queue, t.Priority, t.FairnessKey
@@ -277,9 +288,9 @@ func (c *chronicle) ready() {
 	}
 }
 
-// stream reads what is ready of the job in a stream, which holds other jobs' executions as well: it seeks from instant to
-// instant, as often as the most.
-func (c *chronicle) stream(prefix []byte, most int) {
+// stream reads the job's ready executions in a stream. The stream also holds other
+// jobs' executions, so it seeks from one time to the next, at most most times.
+func (c *occurrenceLister) stream(prefix []byte, most int) {
 	end := PrefixEnd(prefix)
 	if c.q.ToMS != 0 {
 		end = appendTime(bytes.Clone(prefix), c.q.ToMS+1)
@@ -287,7 +298,7 @@ func (c *chronicle) stream(prefix []byte, most int) {
 	had := len(c.items)
 	for atMS, seeks := c.fromMS, 0; ; seeks++ {
 		if seeks >= most || len(c.items)-had > c.limit {
-			c.leaveOff(appendTime(nil, atMS))
+			c.truncateAt(appendTime(nil, atMS))
 			return
 		}
 		next := int64(-1)
@@ -312,8 +323,9 @@ func (c *chronicle) stream(prefix []byte, most int) {
 	}
 }
 
-// ofJob takes in what the job's row tells: what waits for its time or for an earlier one, and how far all is known.
-func (c *chronicle) ofJob(out *Occurrences) {
+// ofJob adds the waiting and queued occurrences that the job's row describes, and sets
+// the known time range.
+func (c *occurrenceLister) ofJob(out *Occurrences) {
 	j, t := c.j, c.j.Template
 	if isOneShot(j) {
 		_, e := findWaiting(c.r, c.q.Tenant, c.q.JobID, j)
@@ -341,14 +353,15 @@ func (c *chronicle) ofJob(out *Occurrences) {
 	out.KnownFromMS = max(j.CreatedMs, c.q.NowMS-kept)
 }
 
-// pending takes in the instants that have not been decided: those of the range, or just the next one.
-func (c *chronicle) pending() {
+// pending adds the undecided occurrences in the query's range, or only the next one if
+// the range has no end.
+func (c *occurrenceLister) pending() {
 	j, why := c.j, WhyWaiting
 	switch {
 	case j.State == storagev1.JobState_JOB_STATE_PAUSED, j.Parked:
 		why = WhyPaused
 	case j.State == storagev1.JobState_JOB_STATE_EXHAUSTED && ended(j) && runsLeft(j) > 0:
-		// Its schedule may name times after its last that it does not fire.
+		// The schedule may have skipped times after its last occurrence.
 	case j.State != storagev1.JobState_JOB_STATE_ACTIVE:
 		return
 	}
@@ -371,7 +384,7 @@ func (c *chronicle) pending() {
 	}
 	for n := 0; ok && left > 0 && (at <= c.q.ToMS || c.q.ToMS == 0 && n == 0); n++ {
 		if n > c.limit {
-			c.leaveOff(occurrenceOrder(at, charSchedule, ""))
+			c.truncateAt(occurrenceOrder(at, charSchedule, ""))
 			return
 		}
 		c.addWithout(at, why)

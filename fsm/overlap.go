@@ -8,28 +8,32 @@ import (
 )
 
 const (
-	// maxQueued is how many occurrences of a job wait for an earlier one at most.
+	// maxQueued limits how many occurrences of a job can wait for an earlier one.
 	maxQueued = 100
-	// maxTakenIn is how many live executions an update to a blocking overlap rule takes in at most.
+	// maxTakenIn limits how many live executions a job may have when an update gives
+	// it a blocking overlap policy.
 	maxTakenIn = 100
 	// maxFailures bounds pause_after_failures.
 	maxFailures         = 1000
 	maxCatchUpPerMinute = 60_000
 )
 
-// openJob is the job that a command has in hand: what its executions tell it goes there, and the command writes the row.
+// openJob is the job that the current command is modifying. Changes caused by its
+// executions go to this copy, and the command writes the row.
 type openJob struct {
 	tenant, jobID string
 	j             *storagev1.Job
 }
 
-// blocks says whether a live execution of j's schedule is in the way of the next one.
+// blocks reports whether j's overlap policy makes a live execution block the next
+// occurrence.
 func blocks(j *storagev1.Job) bool {
 	return j.Overlap > storagev1.Overlap_OVERLAP_ALLOW && !isOneShot(j)
 }
 
-// overlapsTo is up to where the instants next..last, all of them due, are skipped because an earlier one lives; before next,
-// if that one is not.
+// overlapsTo returns the time up to which the due occurrences in [next, last] are
+// skipped because an earlier one is live. The result is less than next if none is
+// skipped.
 func overlapsTo(j *storagev1.Job, next, last int64) int64 {
 	waits := len(j.QueuedMs)
 	switch {
@@ -37,7 +41,7 @@ func overlapsTo(j *storagev1.Job, next, last int64) int64 {
 		j.Overlap == storagev1.Overlap_OVERLAP_QUEUE_ONE && waits == 0,
 		j.Overlap == storagev1.Overlap_OVERLAP_QUEUE_ALL && waits < maxQueued:
 		return next - 1
-	case j.Overlap == storagev1.Overlap_OVERLAP_CANCEL_RUNNING: // Each would wait in place of the one before.
+	case j.Overlap == storagev1.Overlap_OVERLAP_CANCEL_RUNNING: // Each would replace the one before it.
 		to, _ := lastUpTo(j, last-1)
 		return to
 	default:
@@ -45,7 +49,8 @@ func overlapsTo(j *storagev1.Job, next, last int64) int64 {
 	}
 }
 
-// wait lets an occurrence wait for an earlier one of its job that lives. It is accepted when it starts, as its job is then.
+// wait queues an occurrence behind a live execution of its job. Its execution is
+// created when it starts, from the job's definition at that time.
 func (a *apply) wait(tenant, jobID string, j *storagev1.Job, nominal int64, late bool) {
 	cancels := j.Overlap == storagev1.Overlap_OVERLAP_CANCEL_RUNNING
 	if cancels {
@@ -72,7 +77,7 @@ func (a *apply) dropQueued(tenant, jobID string, j *storagev1.Job, why string) {
 	j.QueuedMs, j.QueuedLateMs = nil, nil
 }
 
-// startQueued starts what waits, once nothing is in its way.
+// startQueued starts queued occurrences that are no longer blocked.
 func (a *apply) startQueued(tenant, jobID string, j *storagev1.Job) {
 	for len(j.QueuedMs) > 0 && !(blocks(j) && len(j.LiveMs) > 0) && !isStopped(j) {
 		nominal := j.QueuedMs[0]
@@ -89,8 +94,9 @@ func isStopped(j *storagev1.Job) bool {
 	return j.State == storagev1.JobState_JOB_STATE_PAUSED || j.State == storagev1.JobState_JOB_STATE_DELETED
 }
 
-// cancelLive ends those of j's live executions that wait. One that is ready in another stream than the job's own, or
-// leased, gives way when it is claimed, or its holder next says something: see superseded.
+// cancelLive cancels j's live executions that are not running. One that is ready in
+// another stream is cancelled when it is claimed, and a leased one at its worker's
+// next report. See superseded.
 func (a *apply) cancelLive(tenant, jobID string, j *storagev1.Job) {
 	f := newFinder(a.s, 0)
 	for _, nominal := range slices.Clone(j.LiveMs) {
@@ -112,7 +118,7 @@ func (a *apply) cancelLive(tenant, jobID string, j *storagev1.Job) {
 	}
 }
 
-// superseded says whether e is to give way to a later occurrence of its job.
+// superseded reports whether a later occurrence of e's job replaces e.
 func (a *apply) superseded(e *storagev1.Execution) bool {
 	if !e.Blocks {
 		return false
@@ -121,7 +127,8 @@ func (a *apply) superseded(e *storagev1.Execution) bool {
 	return j != nil && j.Overlap == storagev1.Overlap_OVERLAP_CANCEL_RUNNING && len(j.QueuedMs) > 0
 }
 
-// jobOf is the job of e's incarnation, the one in hand if it is; nil when it is deleted.
+// jobOf returns e's job, using the open job if it is the same, or nil if that
+// incarnation was deleted.
 func (a *apply) jobOf(e *storagev1.Execution) *storagev1.Job {
 	j := a.open.j
 	if j == nil || a.open.jobID != e.JobId || a.open.tenant != e.Tenant {
@@ -133,8 +140,9 @@ func (a *apply) jobOf(e *storagev1.Execution) *storagev1.Job {
 	return j
 }
 
-// tell lets e's job know that e has ended: what waited for it starts, and failures in a row are counted.
-func (a *apply) tell(e *storagev1.Execution) {
+// notifyJob updates e's job after e has ended. It counts consecutive failures and
+// starts occurrences that were queued behind e.
+func (a *apply) notifyJob(e *storagev1.Execution) {
 	if !e.Tracked {
 		return
 	}
@@ -146,8 +154,8 @@ func (a *apply) tell(e *storagev1.Execution) {
 	if j == nil {
 		return
 	}
-	inHand := j == a.open.j
-	if !inHand {
+	isOpen := j == a.open.j
+	if !isOpen {
 		a.open = openJob{e.Tenant, e.JobId, j}
 	}
 	j.LiveMs = slices.DeleteFunc(j.LiveMs, func(ms int64) bool { return ms == e.NominalMs })
@@ -159,7 +167,7 @@ func (a *apply) tell(e *storagev1.Execution) {
 	default:
 	}
 	a.startQueued(e.Tenant, e.JobId, j)
-	if !inHand {
+	if !isOpen {
 		a.open = openJob{}
 		a.s.Set(JobKey(e.Tenant, e.JobId), mustEncode(j.MarshalVT()))
 	}
@@ -179,7 +187,8 @@ func (a *apply) countFailure(tenant, jobID string, j *storagev1.Job) {
 	a.pauseJob(tenant, jobID, j, true)
 }
 
-// pauseJob takes a job's timer out of the index; mark has its live executions held when they are next touched.
+// pauseJob pauses a job and removes its timer. If mark is true, it also writes a stop
+// marker, so that live executions are held when they are next touched.
 func (a *apply) pauseJob(tenant, jobID string, j *storagev1.Job, mark bool) {
 	j.State = storagev1.JobState_JOB_STATE_PAUSED
 	j.WindowFromMs = 0
@@ -191,8 +200,9 @@ func (a *apply) pauseJob(tenant, jobID string, j *storagev1.Job, mark bool) {
 	a.emitJob(storagev1.EventType_EVENT_TYPE_JOB_PAUSED, tenant, jobID, j.Incarnation, j.Version)
 }
 
-// markPaused lets what lives of a job, or is about to, be held if the job is paused. One that has nothing alive when its pause
-// begins has no marker.
+// markPaused writes a stop marker for a paused job, so that its current and future
+// executions are held. A job with no live executions at the start of its pause has no
+// marker yet.
 func (a *apply) markPaused(tenant, jobID string, j *storagev1.Job) {
 	name := jobName{tenant, jobID}
 	s := a.m.stops[name]
@@ -202,8 +212,9 @@ func (a *apply) markPaused(tenant, jobID string, j *storagev1.Job) {
 	}
 }
 
-// takeIn lets the live executions at keys block the next occurrence: their job has got an overlap rule.
-func (a *apply) takeIn(j *storagev1.Job, keys [][]byte) {
+// trackLive makes the live executions at keys block the next occurrence, after their
+// job was given an overlap policy.
+func (a *apply) trackLive(j *storagev1.Job, keys [][]byte) {
 	for _, key := range keys {
 		_, e := readHint(a.s, key)
 		if e == nil || e.Incarnation != j.Incarnation || e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE || e.Blocks {
@@ -220,7 +231,8 @@ func (a *apply) takeIn(j *storagev1.Job, keys [][]byte) {
 	slices.Sort(j.LiveMs)
 }
 
-// checkOverlap finds what begins to block when the job gets an overlap rule.
+// checkOverlap refuses a new overlap policy if the job has too many live executions to
+// track.
 func (u *update) checkOverlap() *Refusal {
 	u.blocked = blocks(u.j)
 	if !u.has("overlap") || isOneShot(u.j) || u.c.Overlap <= storagev1.Overlap_OVERLAP_ALLOW || u.blocked {
@@ -236,14 +248,15 @@ func (u *update) checkOverlap() *Refusal {
 	return nil
 }
 
-// setOverlap changes the rule. What lives begins to block, and what waits and no longer has to starts.
+// setOverlap changes the overlap policy. Live executions begin to block, and queued
+// occurrences that no longer need to wait are started.
 func (u *update) setOverlap() {
 	j := u.j
 	j.Overlap = u.c.Overlap
 	if blocks(j) && !u.blocked {
-		// Those that the old schedule has just made among them.
+		// This includes executions that the old schedule has just created.
 		keys, _ := newFinder(u.s, maxFindRows).live(u.c.Tenant, u.c.JobId, maxTakenIn+3*maxOccurrences)
-		u.takeIn(j, keys)
+		u.trackLive(j, keys)
 	}
 	if j.Overlap == storagev1.Overlap_OVERLAP_SKIP {
 		u.dropQueued(u.c.Tenant, u.c.JobId, j, whySkippedOverlap)
@@ -251,8 +264,9 @@ func (u *update) setOverlap() {
 	u.startQueued(u.c.Tenant, u.c.JobId, j)
 }
 
-// revive lets an exhausted job go on that has got a run back: an occurrence that waited was dropped. Those that fell due while it
-// waited were in its way.
+// revive reactivates an exhausted job that regained a run because a queued occurrence
+// was dropped. Occurrences that fell due while that one was queued are skipped as
+// overlapping.
 func (u *update) revive() {
 	j, to := u.j, u.stamp-offsetOf(u.j)
 	u.closeUpTo(u.c.Tenant, u.c.JobId, j, to, whySkippedOverlap)
@@ -260,7 +274,7 @@ func (u *update) revive() {
 		u.closeUnknown(u.c.Tenant, u.c.JobId, j, to, whySkippedOverlap)
 		j.WatermarkMs, j.Horizon.ToMs = to, to
 	}
-	u.noteZone(j.Horizon) // the walk over older horizons has left it out
+	u.noteZone(j.Horizon) // the scan for outdated horizons skipped this job
 	j.State = storagev1.JobState_JOB_STATE_ACTIVE
 	u.rearm(u.c.Tenant, u.c.JobId, j, 0)
 }

@@ -10,10 +10,10 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// ErrKey is what parsing a key that is none of ours wraps.
+// ErrKey is wrapped by errors for a malformed row key.
 var ErrKey = errors.New("malformed key")
 
-// ErrExecutionID is what parsing a malformed execution id wraps.
+// ErrExecutionID is wrapped by errors for a malformed execution id.
 var ErrExecutionID = errors.New("malformed execution id")
 
 // String is the execution id: tenant~job~incarnation~kind~nominal, and ~discriminator if there is one.
@@ -71,7 +71,8 @@ func parseSigned(s string) (int64, bool) {
 	return n, digits[0] != '0' || digits == "0"
 }
 
-// keyReader takes a key apart. After anything that is not there it stays bad and answers zero values.
+// keyReader parses a key. After the first malformed part, bad stays set and all
+// methods return zero values.
 type keyReader struct {
 	s   string
 	bad bool
@@ -134,7 +135,7 @@ func (k *keyReader) name() string {
 	return name
 }
 
-// ident reads an identity; char is what stands in place of its kind.
+// ident reads an identity. char is the byte in the position of its kind.
 func (k *keyReader) ident() (id Identity, char byte) {
 	id.Tenant, id.JobID = k.name(), k.name()
 	id.Incarnation = k.u64()
@@ -145,7 +146,7 @@ func (k *keyReader) ident() (id Identity, char byte) {
 	return id, char
 }
 
-// end says whether the key was as expected, with nothing left over.
+// end reports whether the key was as expected, with nothing left over.
 func (k *keyReader) end() bool { return !k.bad && k.s == "" }
 
 func parseIdentKey(key []byte, kind byte) (Identity, bool) {

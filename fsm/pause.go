@@ -13,13 +13,13 @@ func (u *update) pause() {
 		u.dropWaiting(u.waitingKey)
 		j.Template = u.waiting.Template
 	}
-	u.noteZone(j.Horizon) // the walk over older horizons leaves out an exhausted job
+	u.noteZone(j.Horizon) // the scan for outdated horizons skips exhausted jobs
 	u.pauseJob(tenant, jobID, j, u.waiting == nil || j.Triggered)
 	u.waiting = nil
 	u.setPause()
 }
 
-// setPause keeps what the update says of the pause, and lets a timer end it if it is to end by itself.
+// setPause stores the pause's details and sets a timer if it has an end time.
 func (u *update) setPause() {
 	j := u.j
 	u.dropPause(u.c.Tenant, u.c.JobId, j)
@@ -31,7 +31,7 @@ func (u *update) setPause() {
 	}
 }
 
-// dropPause forgets what is known of a job's pause, with the timer of its end.
+// dropPause removes a job's pause details and the timer for its end.
 func (a *apply) dropPause(tenant, jobID string, j *storagev1.Job) {
 	if until := j.Pause.GetUntilMs(); until != 0 {
 		a.dropTimer(timerJobKey(until, TimerResume, tenant, jobID))
@@ -39,7 +39,7 @@ func (a *apply) dropPause(tenant, jobID string, j *storagev1.Job) {
 	j.Pause = nil
 }
 
-// fireResume resumes a job whose pause was to end now.
+// fireResume resumes a job whose pause has reached its end time.
 func (a *apply) fireResume(t *dueTimer) {
 	a.work++
 	tenant, jobID := t.id.Tenant, t.id.JobID
@@ -57,8 +57,9 @@ func (a *apply) fireResume(t *dueTimer) {
 	a.s.Set(key, mustEncode(j.MarshalVT()))
 }
 
-// resume ends the job's own pause: what it held becomes ready, and what it missed goes by the rule that the resume names, or else
-// the pause, or else by its catch-up rule; unless something else stops it still.
+// resume ends the job's own pause. Unless another pause still stops the job, held
+// executions become ready and missed occurrences are caught up. The policy for that
+// comes from the resume request, else from the pause, else from the job.
 func (u *update) resume() {
 	j, tenant, jobID := u.j, u.c.Tenant, u.c.JobId
 	rule := cmp.Or(u.c.Pause.GetResume(), j.Pause.GetResume())
@@ -72,7 +73,7 @@ func (u *update) resume() {
 	u.emitJob(storagev1.EventType_EVENT_TYPE_JOB_RESUMED, tenant, jobID, j.Incarnation, j.Version)
 	switch {
 	case !isOneShot(j):
-		u.goOn(tenant, jobID, j, rule)
+		u.continueJob(tenant, jobID, j, rule)
 	case j.Template != nil:
 		e := &storagev1.Execution{
 			Tenant: tenant, JobId: jobID, Incarnation: j.Incarnation, JobVersion: j.Version, OneShot: true,
@@ -85,8 +86,9 @@ func (u *update) resume() {
 	u.task = u.releaseHeld(tenant, jobID, j, inlineResume)
 }
 
-// releaseHeld lets go what a job held and nothing stops any more, or what a deleted one held: up to limit now, the others by a
-// task, which it returns then.
+// releaseHeld releases a job's held executions that nothing stops any more, or cancels
+// them if the job is deleted. It handles up to limit now and returns a task for the
+// rest, or nil.
 func (a *apply) releaseHeld(tenant, jobID string, j *storagev1.Job, limit int) *storagev1.Task {
 	if a.meta.Held == 0 {
 		return nil

@@ -8,21 +8,24 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// A queue, or a tenant, may be limited: in how many of its executions are leased at once, and how many start in a time, in the
-// whole cluster. Each shard has a part of that, its permits, and leases nothing beyond them; grants.go says who gives them
-// out. What is leased is counted from the leased rows, not kept: no permit can leak. Fairness keys are limited within each
-// shard; what has none is not.
+// Queues and tenants can have cluster-wide concurrency and rate limits. Each shard has
+// a share of a limit, its permits, and grants no leases beyond them; grants.go
+// describes how shares are assigned. Concurrency is counted from the leased rows
+// rather than stored, so permits cannot leak. Limits on fairness keys apply within
+// each shard, and not to executions without a key.
 //
-// Only claims look at limits: what is limited is not leased as it fires.
+// Only Claim commands check limits, so an execution subject to one is never leased
+// directly when it fires.
 
-// limited is what a machine keeps of limits.
+// limited is a Machine's cached state for limits.
 type limited struct {
-	// any: some queue or tenant has limits.
+	// any is true if any queue or tenant has limits.
 	any bool
-	// permits are the shard's own, used those that the entry has changed.
+	// permits are this shard's permits, and used marks those that the current entry
+	// changed.
 	permits map[limitName]*storagev1.Permits
 	used    map[limitName]bool
-	// running counts leases; nil until somebody asks.
+	// running counts leases. It is computed on first use.
 	running *running
 }
 
@@ -86,7 +89,7 @@ func parsePermitKey(key []byte) (of storagev1.LimitOf, name string, ok bool) {
 	return of, name, k.end() && (what == permitOwn || what == permitGrants)
 }
 
-// countLimits looks whether anything is limited after settings changed.
+// countLimits recomputes m.limited.any after a change of settings.
 func (m *Machine) countLimits() {
 	m.limited.any = false
 	for _, q := range m.queues {
@@ -100,7 +103,7 @@ func (m *Machine) countLimits() {
 	}
 }
 
-// QueueLimits are those in force of a queue; nil: it has none.
+// QueueLimits returns the limits in effect for a queue, or nil.
 func QueueLimits(q *storagev1.QueueSettings) *storagev1.Limits {
 	l := q.GetLimits()
 	if l == nil || q.Deleted || l.Concurrency == 0 && l.Rate == nil && l.KeyConcurrency == 0 && l.KeyRate == nil {
@@ -109,7 +112,7 @@ func QueueLimits(q *storagev1.QueueSettings) *storagev1.Limits {
 	return l
 }
 
-// TenantLimits are those in force of a tenant; nil: it has none.
+// TenantLimits returns the limits in effect for a tenant, or nil.
 func TenantLimits(t *storagev1.TenantSettings) *storagev1.Limits {
 	l := t.GetLimits()
 	if l.GetRate() == nil || t.Deleting || t.Deleted {
@@ -141,7 +144,7 @@ func keyOf(e *storagev1.Execution) keyName {
 	return keyName{e.Template.GetQueue(), e.Tenant, e.Template.GetFairnessKey()}
 }
 
-// limits says whether limits are to be looked at before e starts.
+// limits reports whether any limits must be checked before e starts.
 func (m *Machine) limits(e *storagev1.Execution) bool {
 	return m.limited.any && (m.limitsOf(queueOf(e)) != nil || m.limitsOf(tenantOf(e)) != nil)
 }
@@ -166,7 +169,7 @@ func (r *running) add(e *storagev1.Execution, by int) {
 	}
 }
 
-// running counts the leased rows when it is first asked.
+// running returns the lease counts, scanning the leased rows on first use.
 func (a *apply) running() *running {
 	l := &a.m.limited
 	if l.running == nil {
@@ -180,7 +183,8 @@ func (a *apply) running() *running {
 	return l.running
 }
 
-// permitsOf are the shard's of this era; nil: none yet.
+// permitsOf returns the shard's permits for the current generation (era) of the
+// limits, or nil.
 func (m *Machine) permitsOf(n limitName, l *storagev1.Limits) *storagev1.Permits {
 	if p := m.limited.permits[n]; p != nil && p.Era == l.Era {
 		return p
@@ -188,7 +192,7 @@ func (m *Machine) permitsOf(n limitName, l *storagev1.Limits) *storagev1.Permits
 	return nil
 }
 
-// admits says whether limits let e start now.
+// admits reports whether limits let e start now.
 func (a *apply) admits(e *storagev1.Execution) bool {
 	if !a.m.limited.any {
 		return true
@@ -216,12 +220,13 @@ func (a *apply) admits(e *storagev1.Execution) bool {
 	return true
 }
 
-// paceOfPermits is how fast what a shard has of a rate fills; p may be nil: then it never does.
+// paceOfPermits returns the pace of the shard's share of a rate. If p is nil, the
+// bucket never fills.
 func paceOfPermits(l *storagev1.Limits, p *storagev1.Permits) Pace {
 	return PaceOf(l.Rate, p.GetParts(), RateParts(l.Rate))
 }
 
-// charge takes a start off the rates.
+// charge takes one start from each rate limit that applies to e.
 func (a *apply) charge(e *storagev1.Execution) {
 	if !a.m.limited.any {
 		return
@@ -276,7 +281,8 @@ func readBucket(r Reader, key []byte) *storagev1.Bucket {
 	return b
 }
 
-// chargeKey takes a start off a fairness key's rate. Its row goes when the bucket is full again.
+// chargeKey takes one start from a fairness key's bucket. The row is removed once the
+// bucket is full again.
 func (a *apply) chargeKey(e *storagev1.Execution, p Pace) {
 	name := keyOf(e)
 	key := keyBucketKey(&name)
@@ -286,8 +292,8 @@ func (a *apply) chargeKey(e *storagev1.Execution, p Pace) {
 	a.effects.KeyBuckets = append(a.effects.KeyBuckets, KeyBucketRef{name.queue, name.tenant, name.key, b})
 }
 
-// bucketFullMS is when a bucket that nothing is taken from is looked at: it is full then. In whole minutes, so that one
-// row of the index serves many starts.
+// bucketFullMS returns a time by which an unused bucket is full. It is rounded up to a
+// minute, so that one expiry row serves many starts.
 func bucketFullMS(p Pace, b *storagev1.Bucket) int64 {
 	full := b.AtMs + (p.most-b.Level+p.inc-1)/p.inc
 	return (full/minuteMS + 1) * minuteMS
@@ -314,7 +320,8 @@ func (a *apply) sweepBucket(atMS int64, key []byte) {
 	}
 }
 
-// setPermits takes grants. What is leased beyond them goes on, and is told.
+// setPermits applies new grants. Leases in excess of a grant continue, and are
+// reported in the result.
 func (a *apply) setPermits(c *storagev1.SetPermits) Result {
 	if len(c.Items) > MaxBatch {
 		return Result{Refusal: refuseField("items", "more than %d", MaxBatch)}
@@ -351,8 +358,9 @@ func (a *apply) takePermits(c *storagev1.PermitItem) Item {
 	return Item{Taken: taken}
 }
 
-// carryBucket is the bucket of new permits: that of the old ones as it stands, or one that begins, when the keeper says, who may
-// not have heard yet what started here.
+// carryBucket returns the bucket for new permits. It keeps the old bucket's level if
+// the shard had a share of the rate. Otherwise the first start is at firstMS, or later
+// if the coordinator has not yet learned of starts made here.
 func (a *apply) carryBucket(l *storagev1.Limits, old, next *storagev1.Permits, firstMS int64) *storagev1.Bucket {
 	switch {
 	case old.GetParts() > 0:
@@ -364,7 +372,8 @@ func (a *apply) carryBucket(l *storagev1.Limits, old, next *storagev1.Permits, f
 	}
 }
 
-// nextStart is when the next one may start out of what the shard has, or had, of the rate.
+// nextStart returns when the shard's current or former share of the rate allows the
+// next start.
 func (a *apply) nextStart(l *storagev1.Limits, p *storagev1.Permits) int64 {
 	if p.GetBucket() == nil {
 		return 0

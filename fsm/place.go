@@ -6,11 +6,13 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// An execution has one row, and its state decides where it stands. put… functions write the row at its new place, drop…
-// functions remove it from the old one; both keep the counters, so that a transition is one drop and one put.
+// An execution has one row, whose key depends on its state. The put functions write
+// the row under its new key and the drop functions remove the old one. Both maintain
+// the counters, so every state transition is one drop and one put.
 
-// decodeExecution decodes a row and shares value, which must stay as it is: what Get returned, or a copy. Names that its
-// key carries are filled in by the caller.
+// decodeExecution decodes a row. The result shares memory with value, which must be
+// the result of Get or a copy. The caller fills in the fields that are stored in the
+// key.
 func decodeExecution(key, value []byte) *storagev1.Execution {
 	e := &storagev1.Execution{}
 	if e.UnmarshalVTUnsafe(value) != nil {
@@ -34,8 +36,8 @@ func name(e *storagev1.Execution, id *Identity) {
 	}
 }
 
-// encodeNamed encodes a row whose key carries the names and the nominal instant: they are a good part of what a job costs
-// on disk.
+// encodeNamed encodes a row without the tenant, job id and scheduled time, which its
+// key already holds. They are a large part of a job's size on disk.
 func encodeNamed(e *storagev1.Execution) []byte {
 	tenant, jobID, nominal := e.Tenant, e.JobId, e.NominalMs
 	e.Tenant, e.JobId, e.NominalMs = "", "", 0
@@ -44,7 +46,7 @@ func encodeNamed(e *storagev1.Execution) []byte {
 	return value
 }
 
-// putTimer writes a timer row and lets scans start no later than there.
+// putTimer writes a timer row and makes sure that scans start at or before it.
 func (a *apply) putTimer(atMS int64, key, value []byte, kind TimerKind, queue string) {
 	a.s.Set(key, value)
 	a.lowerTimers(atMS, key)
@@ -171,7 +173,7 @@ func (a *apply) putDead(e *storagev1.Execution) {
 		event = storagev1.EventType_EVENT_TYPE_POISONED
 	}
 	a.emit(event, e)
-	a.tell(e)
+	a.notifyJob(e)
 }
 
 func (a *apply) dropDead(key []byte, e *storagev1.Execution) {
@@ -181,17 +183,18 @@ func (a *apply) dropDead(key []byte, e *storagev1.Execution) {
 	e.ExpiresMs = 0
 }
 
-// putEnded writes e's last row. state is none of those that have a place of their own.
+// putEnded writes e's history row. state must be succeeded, cancelled, expired or
+// skipped.
 func (a *apply) putEnded(e *storagev1.Execution, state storagev1.ExecutionState) {
 	e.State = state
 	e.FinishedMs = a.meta.ClockMs
 	id := IdentityOf(e)
 	a.s.Set(endedKey(a.bucket(e), &id, kindChar(e.Kind)), encodeNamed(e))
 	a.emit(endedEvent(state), e)
-	a.tell(e)
+	a.notifyJob(e)
 }
 
-// bucket is the history bucket of what ends now under e's retention.
+// bucket returns the history bucket for e if it ends now.
 func (a *apply) bucket(e *storagev1.Execution) uint32 {
 	return expiryBucket(a.meta.ClockMs, a.m.retention(e.Tenant, e.Template))
 }
@@ -209,8 +212,9 @@ func endedEvent(state storagev1.ExecutionState) storagev1.EventType {
 	}
 }
 
-// expiryBucket is the hour since 1970 at which a retention that starts now is over, rounded up: to the hour up to a day, to
-// the day up to 30 days, to 60 days above, so that few buckets are live at any time.
+// expiryBucket returns the hour since 1970 at which a retention period starting now
+// ends. To keep the number of buckets small, it rounds up to an hour for periods up to
+// a day, to a day for periods up to 30 days, and to 60 days beyond that.
 func expiryBucket(nowMS, retentionMS int64) uint32 {
 	unit := int64(1)
 	switch {
@@ -223,9 +227,8 @@ func expiryBucket(nowMS, retentionMS int64) uint32 {
 	return uint32((hours + unit - 1) / unit * unit)
 }
 
-// admit decides where an execution goes that could run now: cancelled or held by its job's stop marker, cancelled as it has to
-// give way to a later one, expired by its
-// start deadline, leased to a waiting poll, or ready.
+// admit handles an execution that could run now. Unless mayStart cancels, holds or
+// expires it, it is leased to a waiting claim or becomes ready.
 func (a *apply) admit(e *storagev1.Execution, d *matcher) {
 	if !a.mayStart(e) {
 		return
@@ -238,7 +241,9 @@ func (a *apply) admit(e *storagev1.Execution, d *matcher) {
 	a.putReady(e)
 }
 
-// mayStart says whether e may be leased; if not it was put where it belongs. The caller has dropped e's old row.
+// mayStart reports whether e may be leased. If not, it has stored e as cancelled (its
+// job is deleted or a later occurrence replaces it), held (paused) or expired (past
+// its start deadline). The caller has dropped e's old row.
 func (a *apply) mayStart(e *storagev1.Execution) bool {
 	switch stop := a.m.stopOf(e); {
 	case stop == storagev1.JobState_JOB_STATE_DELETED:

@@ -6,15 +6,18 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// A job that kills its workers ends leases without a word. Nothing tells it from workers that die of something else but that
-// it goes on, so losses in a row are what counts: they stand in the execution's attempts, and need no counter beside them.
-// An outage of the servers loses no lease (see leaseEnd), so it poisons nothing.
+// A poison job crashes its workers, so its leases expire without a report. It differs
+// from workers dying for other reasons only in that it keeps happening, so what counts
+// is consecutive lost leases. Those are read from the execution's attempts and need no
+// separate counter. A server outage loses no leases (see leaseEnd), so it poisons
+// nothing.
 
-// MaxLostInARow is the most that max_lost can ask for: so many of the last attempts are always kept.
+// MaxLostInARow is the largest valid max_lost. That many of the latest attempts are
+// always kept.
 const MaxLostInARow = maxKeptAttempts / 2
 
-// lostInARow is how many of e's last attempts, since its last requeue, ended without a word. Each other end of an attempt is a
-// word of its worker, which lived.
+// lostInARow returns how many of e's latest attempts, since its last requeue, lost
+// their lease. Any other outcome shows that the worker survived, and resets the count.
 func lostInARow(e *storagev1.Execution) (n uint32) {
 	for i := len(e.Attempts) - 1; i >= 0; i-- {
 		if at := e.Attempts[i]; at.Outcome != storagev1.Outcome_OUTCOME_LOST || at.Number <= e.BudgetBase {
@@ -25,7 +28,7 @@ func lostInARow(e *storagev1.Execution) (n uint32) {
 	return n
 }
 
-// isPoisoned says whether e has lost as many leases in a row as its job puts up with.
+// isPoisoned reports whether e has reached its job's limit of consecutive lost leases.
 func isPoisoned(e *storagev1.Execution) bool {
 	most := e.Template.GetRetry().GetMaxLost()
 	return most > 0 && lostInARow(e) >= most
@@ -34,9 +37,11 @@ func isPoisoned(e *storagev1.Execution) bool {
 // maxLastChanceMS bounds lastChanceDelay.
 const maxLastChanceMS = 60_000
 
-// lastChanceDelay is how many milliseconds e waits if it has lost several leases and one more would poison it: some part of its lease's length,
-// unless its job wants no jitter. What a worker had beside the job that killed it was lost with it. Ready at once, all would go to the next
-// worker together, and be poisoned together.
+// lastChanceDelay returns the delay, in milliseconds, before e's next attempt if it
+// has lost several leases and one more would poison it. The delay is a pseudo-random
+// fraction of the lease duration, or 0 if the job has no jitter. A crashed worker also
+// loses its innocent executions; without the delay they would all go to the next
+// worker together and be poisoned together.
 func lastChanceDelay(e *storagev1.Execution) int64 {
 	retry := e.Template.GetRetry()
 	if lost := lostInARow(e); lost < 2 || lost+1 != retry.GetMaxLost() || retry.GetJitterThousandths() == 0 {
@@ -46,7 +51,8 @@ func lastChanceDelay(e *storagev1.Execution) int64 {
 	return int64(jitterHash(&id, e.Attempt) % uint64(min(e.LeaseLengthMs, maxLastChanceMS)+1))
 }
 
-// poisonedError is the error of a poisoned execution. It stands in rows: a promise, as errorLeaseLost is.
+// poisonedError returns the error of a poisoned execution. Like errorLeaseLost, it is
+// stored in rows and must not change.
 func poisonedError(e *storagev1.Execution) string {
 	return fmt.Sprintf("poisoned: lease lost (%d in a row)", lostInARow(e))
 }

@@ -9,19 +9,22 @@ const maxPreviewHeld = 1000
 
 // ResumePreview is what resuming a job would do.
 type ResumePreview struct {
-	// Fired occurrences would run, Skipped would not, by why.
+	// Fired counts the occurrences that would run, and Skipped, by reason, those that
+	// would not.
 	Fired   uint64
 	Skipped map[string]uint64
-	// Held executions would go on: those that are ready and held, or would be as soon as somebody asked for them. More: not all
-	// were counted.
+	// Held counts the executions that would be released: those held, and ready ones
+	// that would be held when claimed. More means that counting stopped early.
 	Held uint64
 	More bool
-	// StoppedBy are the pauses that would stop the job all the same: queue:NAME, tenant:NAME, rule:ID. As long as there is one
-	// nothing is decided: the numbers are those of the rule that was asked for, if the last of them ended now.
+	// StoppedBy lists other pauses that would still stop the job, as queue:NAME,
+	// tenant:NAME or rule:ID. While there are any, a resume decides nothing, and the
+	// counts show what the requested policy would do if the last of them ended now.
 	StoppedBy []string
 }
 
-// CountInstants says how many nominal instants of a schedule lie in (fromMS, toMS], or that there are more than it counted.
+// CountInstants counts a schedule's occurrences in (fromMS, toMS]. more means that it
+// stopped early.
 type CountInstants func(s *storagev1.Schedule, fromMS, toMS int64) (n uint64, more bool, err error)
 
 // CountEvery counts the instants of an interval schedule.
@@ -34,8 +37,9 @@ func CountEvery(e *storagev1.Every, fromMS, toMS int64) uint64 {
 	return gridCount(e, first, last)
 }
 
-// PreviewResume says what a resume by a rule, unspecified: that of the job's pause, or the job's own, would do at nowMS. ok is
-// false when there is no such job. It decides as Apply does: see goOn and fireOneShot.
+// PreviewResume reports what resuming a job at nowMS with the given catch-up policy
+// would do. If rule is unspecified, the pause's policy or else the job's applies. ok
+// is false if the job does not exist. The logic mirrors continueJob and fireOneShot.
 func PreviewResume(
 	r Reader, tenant, jobID string, rule storagev1.CatchUp, nowMS int64, count CountInstants,
 ) (p ResumePreview, ok bool, err error) {
@@ -71,9 +75,10 @@ func (p *ResumePreview) held(r Reader, tenant, jobID string) {
 	})
 }
 
-// ready counts what became ready before the pause and nobody has tried to start since: it is held only then.
+// ready counts executions that became ready before the pause. They are held only when
+// a worker tries to claim them.
 func (p *ResumePreview) ready(r Reader, tenant, jobID string, j *storagev1.Job) {
-	c := &chronicle{
+	c := &occurrenceLister{
 		finder: newFinder(r, 0), q: OccurrenceQuery{Tenant: tenant, JobID: jobID, AllKinds: true}, j: j, limit: maxPreviewHeld,
 		seeks: maxHistoryRows,
 	}
@@ -82,7 +87,7 @@ func (p *ResumePreview) ready(r Reader, tenant, jobID string, j *storagev1.Job) 
 	p.More = p.More || c.end != nil || len(c.items) > maxPreviewHeld
 }
 
-// oneShot is for one that was paused before its time.
+// oneShot previews a one-shot job that was paused before it fired.
 func (p *ResumePreview) oneShot(j *storagev1.Job, nowMS int64) {
 	at := j.Schedule.GetAtMs()
 	switch {

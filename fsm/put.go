@@ -6,8 +6,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// putJob makes a job be what c says: it creates the job, or changes what differs from its definition, or nothing. A job that
-// is paused stays so.
+// putJob creates a job or updates the fields that differ from its definition, if any.
+// A paused job stays paused.
 func (a *apply) putJob(c *storagev1.PutJob) Result {
 	want := c.Job
 	if want == nil {
@@ -19,7 +19,7 @@ func (a *apply) putJob(c *storagev1.PutJob) Result {
 	if !isName(c.IdempotencyKey) {
 		return Result{Refusal: refuseField("idempotency_key", "malformed")}
 	}
-	if first, ok := a.firstAnswer(methodPut, want.Tenant, want.JobId, c.IdempotencyKey, c.Hash, func(rec *storagev1.IdempotencyRecord) []string {
+	if first, ok := a.recordedResult(methodPut, want.Tenant, want.JobId, c.IdempotencyKey, c.Hash, func(rec *storagev1.IdempotencyRecord) []string {
 		return putDifference(want, rec)
 	}); ok {
 		return first
@@ -57,14 +57,15 @@ func (a *apply) putNew(want *storagev1.CreateJob) Result {
 		return Result{Refusal: item.Refusal}
 	}
 	j := a.job(JobKey(want.Tenant, want.JobId))
-	return Result{Job: answerOf(j, a.templateOf(want.Tenant, want.JobId, j)), Put: storagev1.PutOutcome_PUT_OUTCOME_CREATED}
+	return Result{Job: jobForResponse(j, a.templateOf(want.Tenant, want.JobId, j)), Put: storagev1.PutOutcome_PUT_OUTCOME_CREATED}
 }
 
-// putOver changes in a job what differs from a definition. Of a one-shot that has fired nothing can be changed, and its
-// template is not there to be compared: it is unchanged if it was last defined by the very same request.
+// putOver updates an existing job to match want. A one-shot job that has fired cannot
+// be changed and has no template left to compare, so it counts as unchanged only if an
+// identical request last defined it.
 func (a *apply) putOver(want *storagev1.CreateJob, j *storagev1.Job) Result {
 	t := a.templateOf(want.Tenant, want.JobId, j)
-	unchanged := Result{Job: answerOf(j, t), Put: storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED}
+	unchanged := Result{Job: jobForResponse(j, t), Put: storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED}
 	if sameDefinition(want, j) {
 		return unchanged
 	}
@@ -98,7 +99,8 @@ func (a *apply) putOver(want *storagev1.CreateJob, j *storagev1.Job) Result {
 	return res
 }
 
-// templateOf is the job's template, wherever it stands; nil for a one-shot that has fired.
+// templateOf returns the job's template from its own row or its timer, or nil for a
+// one-shot job that has fired.
 func (a *apply) templateOf(tenant, jobID string, j *storagev1.Job) *storagev1.Template {
 	if j.Template != nil {
 		return j.Template
@@ -106,8 +108,9 @@ func (a *apply) templateOf(tenant, jobID string, j *storagev1.Job) *storagev1.Te
 	return a.oneShotTemplate(tenant, jobID, j)
 }
 
-// stillScheduled says whether a job goes by a schedule now. A create's delay counts from then; that of a later put is known by
-// the put's hash only.
+// stillScheduled reports whether s is the job's current schedule. A delay is counted
+// from the job's creation; a delay set by a later put is recognized only by the put's
+// hash.
 func stillScheduled(s *storagev1.Schedule, j *storagev1.Job) bool {
 	if s.GetDelayMs() != 0 {
 		return isOneShot(j) && j.Schedule.GetAtMs() == j.CreatedMs+s.DelayMs
@@ -115,7 +118,8 @@ func stillScheduled(s *storagev1.Schedule, j *storagev1.Job) bool {
 	return sameSchedule(s, j)
 }
 
-// putDifference names what a put asks differently from the one that its key stands for. Payloads are not kept.
+// putDifference lists the fields in which a put differs from the one recorded for its
+// key. Records do not store payloads.
 func putDifference(want *storagev1.CreateJob, rec *storagev1.IdempotencyRecord) []string {
 	have := rec.Job.GetTemplate()
 	fields := jobDifference(want, rec.Job, sameSchedule(want.Schedule, rec.Job))

@@ -6,8 +6,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// PlanPut is what a put would answer at an instant, found by reading alone: nothing is done and nothing promised. It knows
-// nothing of idempotency keys.
+// PlanPut returns the result that a put would have at nowMS, as a dry run. It changes
+// nothing, guarantees nothing about a later put, and ignores idempotency keys.
 func PlanPut(r Reader, c *storagev1.PutJob, nowMS int64) Result {
 	want := c.Job
 	if r := validCreate(want); r != nil {
@@ -53,7 +53,7 @@ func PlanPut(r Reader, c *storagev1.PutJob, nowMS int64) Result {
 	}
 	if j != nil && stillScheduled(want.Schedule, j) {
 		planRevival(planned, nowMS)
-		return res // what is pending stays
+		return res // the pending occurrence is kept
 	}
 	if !planNext(planned, want, nowMS) {
 		return Result{Refusal: refuseField("schedule", "has no future occurrences")}
@@ -83,7 +83,7 @@ func (v *JobView) planOver(want *storagev1.CreateJob) Result {
 	return Result{Put: storagev1.PutOutcome_PUT_OUTCOME_CHANGED}
 }
 
-// planRevival lets an exhausted job go on that gets a run back.
+// planRevival reactivates an exhausted job that regains a run.
 func planRevival(j *storagev1.Job, nowMS int64) {
 	if j.State != storagev1.JobState_JOB_STATE_EXHAUSTED || isOneShot(j) {
 		return
@@ -94,7 +94,8 @@ func planRevival(j *storagev1.Job, nowMS int64) {
 	}
 }
 
-// planNext sets what a job would fire next, as far as it can be known. It reports whether there is, or may be, anything.
+// planNext sets the job's next time, if it is known, and reports whether the job may
+// fire again.
 func planNext(j *storagev1.Job, want *storagev1.CreateJob, nowMS int64) bool {
 	if isOneShot(j) {
 		j.NextMs = 0
@@ -113,12 +114,13 @@ func planNext(j *storagev1.Job, want *storagev1.CreateJob, nowMS int64) bool {
 	return ok || unknown(j)
 }
 
-// sameDefinition says whether a job was last defined by the very same request.
+// sameDefinition reports whether a job was last defined by the very same request.
 func sameDefinition(want *storagev1.CreateJob, j *storagev1.Job) bool {
 	return bytes.Equal(j.PutHash, want.Hash) || j.Version == 1 && bytes.Equal(j.CreateHash, want.Hash)
 }
 
-// putRefusal is why a put cannot be done to a job, nil for one that does not exist, if it wants another version of it.
+// putRefusal checks a put's version conditions against j, which is nil if the job does
+// not exist.
 func putRefusal(c *storagev1.PutJob, j *storagev1.Job) *Refusal {
 	switch {
 	case j != nil && (c.MustNotExist || c.ExpectedVersion != 0 && c.ExpectedVersion != j.Version):

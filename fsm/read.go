@@ -18,10 +18,10 @@ func ReadMeta(r Reader) *storagev1.Meta {
 	return meta
 }
 
-// JobView is a job as it stands, put together from its rows.
+// JobView is a job's current state, assembled from its rows.
 type JobView struct {
 	Tenant, JobID string
-	// Job is the row with its template filled in from wherever it stands, without payload.
+	// Job is the job's row with its template filled in, without the payload.
 	Job *storagev1.Job
 	// Payload is set by GetJob only.
 	Payload []byte
@@ -29,12 +29,13 @@ type JobView struct {
 	State storagev1.JobState
 	// NextMS is the next nominal instant; 0: none is pending.
 	NextMS int64
-	// Execution is a one-shot's own, wherever it stands, and ExecutionKey its row's key. Set by GetJob only.
+	// Execution is a one-shot job's execution, in any state, and ExecutionKey is its
+	// row's key. Only GetJob sets them.
 	Execution    *storagev1.Execution
 	ExecutionKey []byte
 }
 
-// GetJob returns a job, a tombstone too; ok is false when there is no row.
+// GetJob returns a job or its tombstone. ok is false if there is neither.
 func GetJob(r Reader, tenant, jobID string) (view JobView, ok bool) {
 	j := getJob(r, JobKey(tenant, jobID))
 	if j == nil {
@@ -51,8 +52,8 @@ func GetJob(r Reader, tenant, jobID string) (view JobView, ok bool) {
 	return view, true
 }
 
-// viewOf puts a view together, without payload. whole also looks for what is not cheap to find: a fired one-shot's
-// execution.
+// viewOf assembles a view without the payload. If whole is true, it also does the more
+// expensive lookup of a fired one-shot job's execution.
 func viewOf(f *finder, tenant, jobID string, j *storagev1.Job, whole bool) JobView {
 	v := JobView{Tenant: tenant, JobID: jobID, Job: j, State: j.State, NextMS: j.NextMs}
 	if isOneShot(j) && j.Template == nil && j.State != storagev1.JobState_JOB_STATE_DELETED {
@@ -86,7 +87,8 @@ func viewOf(f *finder, tenant, jobID string, j *storagev1.Job, whole bool) JobVi
 	return v
 }
 
-// Payload returns the payload of a template, from its blob row if it stands there; ok is false when that is gone.
+// Payload returns a template's payload, reading its blob row if it has one. ok is
+// false if the blob is gone.
 func Payload(r Reader, tenant, jobID string, incarnation uint64, t *storagev1.Template) (payload []byte, ok bool) {
 	if t.GetBlobVersion() == 0 {
 		return t.GetPayload(), true
@@ -115,8 +117,8 @@ func FirstTimer(r Reader) (atMS int64, ok bool) {
 	return atMS, ok
 }
 
-// ScanReady calls fn for the ready rows with keys in [start, end) until it returns false. A nil start is the first one, a
-// nil end behind the last. What fn gets is its own.
+// ScanReady calls fn for the ready rows with keys in [start, end) until it returns
+// false. A nil start or end means no bound. fn may keep its argument.
 func ScanReady(r Reader, start, end []byte, fn func(ReadyRef) bool) {
 	if start == nil {
 		start = []byte{KindReady}

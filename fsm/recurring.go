@@ -7,7 +7,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Why a range of nominal instants got no execution. They stand in rows: see RangeVerdict.
+// Reasons why a range of occurrences got no execution. These strings are stored in
+// RangeVerdict rows.
 const (
 	whySkippedMissed   = "skipped_missed"
 	whySkippedPaused   = "skipped_paused"
@@ -43,13 +44,13 @@ func (a *apply) fireRecurring(t *dueTimer, d *matcher) {
 	if j == nil || j.NextMs == 0 || timerAt(j) != t.atMS || j.State != storagev1.JobState_JOB_STATE_ACTIVE {
 		panic(corrupt(t.key))
 	}
-	if a.m.stoppedAround(t.id.Tenant, j) {
+	if a.m.pausedIndirectly(t.id.Tenant, j) {
 		a.park(t.id.Tenant, t.id.JobID, j)
 		a.s.Set(key, mustEncode(j.MarshalVT()))
 		return
 	}
 	if a.stamp-t.atMS > missedAfterMS {
-		j.WindowFromMs = 0 // It did not catch up in time: another outage, another window.
+		j.WindowFromMs = 0 // Catching up was interrupted by another outage, so start a new window.
 	}
 	a.open = openJob{t.id.Tenant, t.id.JobID, j}
 	notBefore := a.occur(t.id.Tenant, t.id.JobID, j, d, true)
@@ -58,8 +59,9 @@ func (a *apply) fireRecurring(t *dueTimer, d *matcher) {
 	a.s.Set(key, mustEncode(j.MarshalVT()))
 }
 
-// missedTo: the instants of j up to it were missed at nowMS, and go by one rule. They fell due more than missedAfterMS ago, or
-// in a pause; those of a pause with a rule of its own come first, and alone.
+// missedTo returns the time up to which j's occurrences count as missed at nowMS and
+// share one catch-up policy. They fell due more than missedAfterMS ago, or during a
+// pause. Those of a pause with its own policy are handled first and separately.
 func missedTo(j *storagev1.Job, nowMS int64) int64 {
 	if j.HeldRule != storagev1.CatchUp_CATCH_UP_UNSPECIFIED {
 		return j.HeldToMs
@@ -67,13 +69,15 @@ func missedTo(j *storagev1.Job, nowMS int64) int64 {
 	return max(nowMS-offsetOf(j)-missedAfterMS-1, j.HeldToMs)
 }
 
-// occur gives each nominal instant of j that is due its verdict: those that were missed by the catch-up rule, the others
-// by an execution, or by one range verdict if an earlier one is in their way. It makes at most maxOccurrences of both; the
-// watermark says how far it came. paced: of those that were missed it makes one, and returns when the next may start.
+// occur decides j's due occurrences. Missed ones follow the catch-up policy. The
+// others get an execution, or one range verdict if an earlier execution blocks them.
+// It creates at most maxOccurrences executions and verdicts, and advances the
+// watermark accordingly. If paced is true, it starts only one missed occurrence and
+// returns when the next may start.
 func (a *apply) occur(tenant, jobID string, j *storagev1.Job, d *matcher, paced bool) (notBefore int64) {
 	missedTo, dueTo := missedTo(j, a.stamp), a.stamp-offsetOf(j)
 	if j.HeldRule != storagev1.CatchUp_CATCH_UP_UNSPECIFIED {
-		dueTo = min(dueTo, missedTo) // The pause's rule ends there: the next firing goes by the job's own.
+		dueTo = min(dueTo, missedTo) // The pause's policy ends there; the next firing uses the job's.
 	}
 	next, ok := nextOf(j, j.WatermarkMs)
 	if last, any := lastUpTo(j, missedTo); ok && any && next <= last {
@@ -112,7 +116,8 @@ func (a *apply) occur(tenant, jobID string, j *storagev1.Job, d *matcher, paced 
 	return 0
 }
 
-// windowFrom keeps the window of a job that catches up from moving away from what it still has to do.
+// windowFrom returns the window start to store while a job catches up, so that the
+// window does not slide past its remaining occurrences.
 func windowFrom(j *storagev1.Job, nowMS int64) int64 {
 	if j.CatchUpWindowMs == 0 {
 		return 0
@@ -120,8 +125,8 @@ func windowFrom(j *storagev1.Job, nowMS int64) int64 {
 	return windowStart(j, nowMS)
 }
 
-// undecided says whether the fate of a missed instant hangs on what the horizon does not say: it is the latest that is
-// known, and a later one may have been missed as well.
+// undecided reports whether a missed occurrence cannot be decided yet: it is the last
+// one in the horizon, and a later one may have been missed too.
 func undecided(j *storagev1.Job, at, missedTo int64) bool {
 	if !unknown(j) || at > missedTo || j.Horizon.GetToMs() >= missedTo || missedRule(j) != storagev1.CatchUp_CATCH_UP_LATEST {
 		return false
@@ -130,8 +135,9 @@ func undecided(j *storagev1.Job, at, missedTo int64) bool {
 	return at == last
 }
 
-// pace is how long after a missed instant the next one may start: as the job says, but at most half of what lies between
-// them, so that catching up comes to an end. 0: at once.
+// pace returns the delay between starting the missed occurrence at and the next one.
+// It follows the job's catch-up rate, but is at most half the time between them, so
+// that the job eventually catches up. Zero means no delay.
 func pace(j *storagev1.Job, at int64) int64 {
 	if j.CatchUpPerMinute == 0 {
 		return 0
@@ -143,15 +149,16 @@ func pace(j *storagev1.Job, at int64) int64 {
 	return wait
 }
 
-// catchUp writes the range verdict that j's rule asks for among the missed instants from..to, both nominal, and passes them.
+// catchUp skips those of the missed occurrences from..to that j's catch-up policy does
+// not run.
 func (a *apply) catchUp(tenant, jobID string, j *storagev1.Job, from, to int64) {
 	if skipTo, why := skipped(j, from, to, a.stamp); skipTo >= from {
 		a.skipRange(tenant, jobID, j, from, skipTo, why)
 	}
 }
 
-// skipped is up to where the missed instants from..to get no execution, and why. What is older than the window gets none
-// under any rule.
+// skipped returns the time up to which the missed occurrences from..to are skipped,
+// and why. Occurrences older than the catch-up window are skipped under every policy.
 func skipped(j *storagev1.Job, from, to, nowMS int64) (skipTo int64, why string) {
 	start := windowStart(j, nowMS)
 	switch rule := missedRule(j); {
@@ -168,12 +175,13 @@ func skipped(j *storagev1.Job, from, to, nowMS int64) (skipTo int64, why string)
 	}
 }
 
-// missedRule is the rule for the instants of j that were missed and come next.
+// missedRule returns the catch-up policy for j's next missed occurrences.
 func missedRule(j *storagev1.Job) storagev1.CatchUp {
 	return cmp.Or(j.HeldRule, catchUpOf(j))
 }
 
-// heldRuleEnds says whether no instant of a pause with a rule of its own is undecided any more.
+// heldRuleEnds reports whether all occurrences from a pause with its own catch-up
+// policy have been decided.
 func heldRuleEnds(j *storagev1.Job) bool {
 	if next, ok := nextOf(j, j.WatermarkMs); ok {
 		return next > j.HeldToMs
@@ -188,7 +196,8 @@ func missedWhy(j *storagev1.Job, from int64) string {
 	return whySkippedMissed
 }
 
-// skipRange records one verdict for the nominal instants from..to, and passes them.
+// skipRange records one verdict for the occurrences from..to and moves the watermark
+// past them.
 func (a *apply) skipRange(tenant, jobID string, j *storagev1.Job, from, to int64, why string) {
 	a.putVerdict(tenant, jobID, j, &storagev1.RangeVerdict{FromMs: from, ToMs: to, Count: countOf(j, from, to), Why: why})
 	j.WatermarkMs = to
@@ -202,14 +211,16 @@ func (a *apply) closeUpTo(tenant, jobID string, j *storagev1.Job, toMS int64, wh
 	}
 }
 
-// closeUnknown skips what a cron job's schedule names up to toMS beyond what is known. Nobody has counted it.
+// closeUnknown skips a cron job's occurrences between the end of its horizon and toMS.
+// Their number is unknown.
 func (a *apply) closeUnknown(tenant, jobID string, j *storagev1.Job, toMS int64, why string) {
 	if from := max(j.WatermarkMs, j.Horizon.GetToMs()) + 1; unknown(j) && from < toMS {
 		a.putVerdict(tenant, jobID, j, &storagev1.RangeVerdict{FromMs: from, ToMs: toMS, Why: why})
 	}
 }
 
-// closeDeleted gives what has come of a job that is about to go, and was not decided, its verdicts.
+// closeDeleted records verdicts for the undecided past occurrences of a job that is
+// being deleted.
 func (a *apply) closeDeleted(tenant, jobID string, j *storagev1.Job) {
 	a.dropQueued(tenant, jobID, j, whySkippedDeleted)
 	if isOneShot(j) || runsLeft(j) == 0 {
@@ -228,7 +239,8 @@ func (a *apply) putVerdict(tenant, jobID string, j *storagev1.Job, v *storagev1.
 	v.RecordedMs = a.meta.ClockMs
 	id := Identity{Tenant: tenant, JobID: jobID, Incarnation: j.Incarnation, NominalMS: v.FromMs}
 	if v.Why == whySkippedGap || v.Why == whySkippedExcluded {
-		// Not among the schedule's own instants: another line may fire, or be skipped, at the very same.
+		// Use a separate key, because another pattern may fire or be skipped at the
+		// same time.
 		id.Discriminator = v.Why
 	}
 	bucket := expiryBucket(a.meta.ClockMs, a.m.retention(tenant, j.Template))
@@ -238,7 +250,7 @@ func (a *apply) putVerdict(tenant, jobID string, j *storagev1.Job, v *storagev1.
 	a.countSkipped(v.Why, v.Count)
 }
 
-// accept lets a nominal instant above the watermark start, or wait for an earlier one.
+// accept starts an occurrence above the watermark, or queues it behind an earlier one.
 func (a *apply) accept(tenant, jobID string, j *storagev1.Job, nominal int64, late bool, d *matcher) {
 	if nominal <= j.WatermarkMs {
 		panic(corrupt(JobKey(tenant, jobID)))
@@ -251,7 +263,7 @@ func (a *apply) accept(tenant, jobID string, j *storagev1.Job, nominal int64, la
 	a.start(tenant, jobID, j, nominal, late, d)
 }
 
-// start accepts a nominal instant: it makes its one execution.
+// start creates the single execution of an occurrence.
 func (a *apply) start(tenant, jobID string, j *storagev1.Job, nominal int64, late bool, d *matcher) {
 	j.Runs++
 	a.work++
@@ -270,10 +282,11 @@ func (a *apply) start(tenant, jobID string, j *storagev1.Job, nominal int64, lat
 	a.admit(e, d)
 }
 
-// timerAt is where a recurring job's timer stands; 0: it has none.
+// timerAt returns the time of a recurring job's timer, or 0 if it has none.
 func timerAt(j *storagev1.Job) int64 { return cmp.Or(j.TimerMs, j.NextMs) }
 
-// pacedTo is where the timer of a job stands that catches up at its pace; 0: it does not.
+// pacedTo returns the time of the timer of a job whose catch-up is being paced, or
+// else 0.
 func pacedTo(j *storagev1.Job) int64 {
 	if j.NextMs == 0 || j.TimerMs <= j.NextMs+offsetOf(j) {
 		return 0
@@ -281,7 +294,8 @@ func pacedTo(j *storagev1.Job) int64 {
 	return j.TimerMs
 }
 
-// arm lets j's next occurrence stand in the index: at its nominal instant, or later by its spread, or by notBefore.
+// arm sets the timer for j's next occurrence, at its scheduled time plus jitter but
+// not before notBefore.
 func (a *apply) arm(tenant, jobID string, j *storagev1.Job, next, notBefore int64) {
 	at := max(next+offsetOf(j), notBefore)
 	j.NextMs, j.TimerMs = next, 0
@@ -292,7 +306,7 @@ func (a *apply) arm(tenant, jobID string, j *storagev1.Job, next, notBefore int6
 	a.putTimer(at, timerJobKey(at, TimerRecurring, tenant, jobID), []byte(queue), TimerRecurring, queue)
 }
 
-// disarm takes j's timer out of the index, whatever it waits for, or the parked row in its place.
+// disarm removes j's timer, of either kind, or its parked row.
 func (a *apply) disarm(tenant, jobID string, j *storagev1.Job) {
 	switch {
 	case j.Parked:
@@ -317,8 +331,9 @@ func (a *apply) dropTimer(key []byte) {
 	a.dropped[string(key)] = true
 }
 
-// rearm lets j's next nominal instant stand in the index, not before an instant, or its wait for a horizon, or exhausts the
-// job when there is nothing left. Its old timer is gone.
+// rearm sets the timer for j's next occurrence, no earlier than notBefore. If that is
+// not known yet, the job waits for its horizon; if there is none, it becomes
+// exhausted. The old timer must already be gone.
 func (a *apply) rearm(tenant, jobID string, j *storagev1.Job, notBefore int64) {
 	j.NextMs, j.TimerMs = 0, 0
 	a.passHorizon(tenant, jobID, j)
@@ -339,7 +354,7 @@ func (a *apply) rearm(tenant, jobID string, j *storagev1.Job, notBefore int64) {
 		a.awaitHorizon(tenant, jobID, j)
 	default:
 		j.State = storagev1.JobState_JOB_STATE_EXHAUSTED
-		if runsLeft(j) > 0 { // What it names and does not fire later than now stays in its row.
+		if runsLeft(j) > 0 { // Skipped ranges in the future stay in the job's row.
 			a.passSkipped(tenant, jobID, j, a.stamp)
 		}
 		a.emitJob(storagev1.EventType_EVENT_TYPE_JOB_EXHAUSTED, tenant, jobID, j.Incarnation, j.Version)

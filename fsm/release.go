@@ -4,15 +4,17 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// What a pause stops waits in two kinds of rows. A recurring job that falls due is parked, and one that is resumed while a pause
-// around it goes on: its timer goes, a parked row stands in its place, and nothing is decided for its instants. An execution that
-// could start is held. Both go on when nothing stops them any more: a task looks at them when a pause has ended, an update looks
-// at its own job.
+// A pause leaves two kinds of rows. An execution that could start is held. A recurring
+// job is parked if it falls due, or is resumed, during a pause of its queue, its
+// tenant or a rule: a parked row replaces its timer, and none of its occurrences are
+// decided. Both are released when nothing stops them any more, by a task when a pause
+// ends or by an update of the job.
 //
-// Of several pauses of a job the one that ends last decides by its rule what fell due meanwhile. A job's own pause is ended by
-// its resume, in the same entry. Of those around it the order of their ends counts, not that of their tasks' steps: see lastRule.
+// If several pauses overlap, the one that ends last supplies the catch-up policy. A
+// job's own pause ends in the entry that resumes it. For the others, what counts is
+// the order in which they ended, not the order of their tasks' steps; see lastRule.
 
-// park lets a recurring job wait. It has no timer, or the caller has taken it out of the index.
+// park parks a recurring job. The caller has removed its timer, if it had one.
 func (a *apply) park(tenant, jobID string, j *storagev1.Job) {
 	j.Parked, j.NextMs, j.TimerMs, j.WindowFromMs, j.HeldRule = true, 0, 0, 0, storagev1.CatchUp_CATCH_UP_UNSPECIFIED
 	a.s.Set(ParkedKey(tenant, jobID), []byte{})
@@ -27,11 +29,13 @@ func (a *apply) dropParked(tenant, jobID string, j *storagev1.Job) {
 	a.emitJob(storagev1.EventType_EVENT_TYPE_JOB_RELEASED, tenant, jobID, j.Incarnation, j.Version)
 }
 
-// releaseKinds is the order in which a task looks at what is stopped: what was accepted earlier goes first.
+// releaseKinds is the order in which a task releases rows. Held executions go first
+// because they were accepted earlier.
 var releaseKinds = [...]byte{KindHeld, KindParked}
 
-// stepRelease lets go on up to limit of what is stopped and nothing stops any more: of one job what it holds, else also the jobs
-// that are parked, of a tenant or of all. The cursor is the next row to look at, or just the next kind.
+// stepRelease examines up to limit rows and releases those that nothing stops any
+// more. A task for one job handles its held executions. A task for one tenant or all
+// also handles parked jobs. The cursor is the next row's key, or just the next kind.
 func (a *apply) stepRelease(t *storagev1.Task, limit int) {
 	if len(t.Cursor) == 0 {
 		t.Cursor = releaseKinds[:1]
@@ -62,7 +66,7 @@ func (a *apply) stepRelease(t *storagev1.Task, limit int) {
 	}
 }
 
-// releasePrefix starts the rows of a kind that a task is to look at.
+// releasePrefix returns the key prefix of the rows of a kind that a task examines.
 func releasePrefix(kind byte, f *storagev1.Filter) []byte {
 	switch {
 	case f.GetJobId() != "":
@@ -74,7 +78,7 @@ func releasePrefix(kind byte, f *storagev1.Filter) []byte {
 	}
 }
 
-// releaseHeldRow lets a held execution go where it belongs, unless it still has to be held.
+// releaseHeldRow releases a held execution unless it must still be held.
 func (a *apply) releaseHeldRow(row row) bool {
 	id, ok := parseIdentKey(row.key, KindHeld)
 	if !ok {
@@ -89,7 +93,7 @@ func (a *apply) releaseHeldRow(row row) bool {
 	return true
 }
 
-// mustHold says whether an execution that could start has to wait for its job to be resumed, or for a rule to end.
+// mustHold reports whether an execution that could start has to wait for its job to be resumed, or for a rule to end.
 func (a *apply) mustHold(e *storagev1.Execution) bool {
 	switch a.m.stopOf(e) {
 	case storagev1.JobState_JOB_STATE_DELETED:
@@ -101,7 +105,7 @@ func (a *apply) mustHold(e *storagev1.Execution) bool {
 	}
 }
 
-// releaseParkedRow lets a parked job go on, unless something still stops it.
+// releaseParkedRow releases a parked job unless something still stops it.
 func (a *apply) releaseParkedRow(row row) bool {
 	tenant, jobID, ok := parseJobKey(row.key, KindParked)
 	if !ok {
@@ -121,20 +125,22 @@ func (a *apply) releaseParkedRow(row row) bool {
 	return released
 }
 
-// unpark lets a parked job go on that nothing stops any more: what fell due meanwhile goes by the rule, or by its own.
+// unpark releases a parked job if nothing stops it any more. Missed occurrences follow
+// rule, or the job's own policy if that is unspecified.
 func (a *apply) unpark(tenant, jobID string, j *storagev1.Job, rule storagev1.CatchUp) bool {
 	if !j.Parked || a.m.stopped(tenant, j) {
 		return false
 	}
 	a.dropParked(tenant, jobID, j)
-	a.goOn(tenant, jobID, j, rule)
+	a.continueJob(tenant, jobID, j, rule)
 	return true
 }
 
-// goOn lets a recurring job go on, unless a pause around it still stops it: then it waits for that one's end. Else each instant of
-// the pause was missed, however recent, and goes by the rule; unspecified: the job's own.
-func (a *apply) goOn(tenant, jobID string, j *storagev1.Job, rule storagev1.CatchUp) {
-	if a.m.stoppedAround(tenant, j) && !ended(j) {
+// continueJob restarts a recurring job after a pause, or parks it if another pause
+// still stops it. Every occurrence during the pause counts as missed, however recent,
+// and follows rule, or the job's own policy if that is unspecified.
+func (a *apply) continueJob(tenant, jobID string, j *storagev1.Job, rule storagev1.CatchUp) {
+	if a.m.pausedIndirectly(tenant, j) && !ended(j) {
 		a.park(tenant, jobID, j)
 		a.startQueued(tenant, jobID, j)
 		return
@@ -148,7 +154,8 @@ func (a *apply) goOn(tenant, jobID string, j *storagev1.Job, rule storagev1.Catc
 	a.rearm(tenant, jobID, j, 0)
 }
 
-// release lets go on what pauses had stopped of a job that the update has moved out of their reach.
+// release releases a job and its held executions if the update moved it out of a
+// pause's scope.
 func (u *update) release() {
 	j := u.j
 	u.unpark(u.c.Tenant, u.c.JobId, j, storagev1.CatchUp_CATCH_UP_UNSPECIFIED)

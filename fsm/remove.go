@@ -6,7 +6,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// deleteJob leaves a tombstone, cancels what waits and tells what runs to stop.
+// deleteJob replaces a job with a tombstone, cancels its pending executions and asks
+// workers to stop its running ones.
 func (a *apply) deleteJob(c *storagev1.DeleteJob) Result {
 	if r := validJobName(c.Tenant, c.JobId); r != nil {
 		return Result{Refusal: r}
@@ -17,7 +18,7 @@ func (a *apply) deleteJob(c *storagev1.DeleteJob) Result {
 	if len(c.Hints) > MaxBatch {
 		return Result{Refusal: refuseField("hints", "more than %d", MaxBatch)}
 	}
-	if first, ok := a.firstAnswer(methodDelete, c.Tenant, c.JobId, c.IdempotencyKey, c.Hash, func(*storagev1.IdempotencyRecord) []string {
+	if first, ok := a.recordedResult(methodDelete, c.Tenant, c.JobId, c.IdempotencyKey, c.Hash, func(*storagev1.IdempotencyRecord) []string {
 		return []string{"expected_version"}
 	}); ok {
 		return first
@@ -28,7 +29,8 @@ func (a *apply) deleteJob(c *storagev1.DeleteJob) Result {
 		return Result{Refusal: refuse(NotFound, "no job %q", c.JobId)}
 	}
 	if j.State == storagev1.JobState_JOB_STATE_DELETED {
-		// Also the retry of a delete without a key: what it asks for is so.
+		// The job is already deleted. This also covers a retry without an idempotency
+		// key.
 		if c.ExpectedVersion != 0 && c.ExpectedVersion != j.Version && c.ExpectedVersion != j.Version-1 {
 			return Result{Refusal: versionRefusal(j)}
 		}
@@ -38,7 +40,8 @@ func (a *apply) deleteJob(c *storagev1.DeleteJob) Result {
 		return Result{Refusal: versionRefusal(j)}
 	}
 	a.removeJob(c.Tenant, c.JobId, j, true)
-	// Unlike others of a deleted job nothing would touch them again, and the leader's hints may be older than the newest.
+	// Cancel held executions now. Unlike the others, they would never be touched
+	// again, and the leader's hints may miss the newest.
 	task := a.releaseHeld(c.Tenant, c.JobId, j, MaxBatch)
 	for _, hint := range c.Hints {
 		if _, e := readHint(a.s, hint); e != nil && e.Tenant == c.Tenant && e.JobId == c.JobId && e.Incarnation <= j.Incarnation {
@@ -48,21 +51,24 @@ func (a *apply) deleteJob(c *storagev1.DeleteJob) Result {
 	return Result{Job: a.recordDelete(c, j), Task: task}
 }
 
-// recordDelete keeps a delete's answer, also if the job was deleted before: a retry must not take another one that has its id by then.
+// recordDelete records a delete's result, even if the job was already deleted, so that
+// a retry cannot delete a new job with the same id.
 func (a *apply) recordDelete(c *storagev1.DeleteJob, j *storagev1.Job) *storagev1.Job {
-	answer := answerOf(j, nil)
-	a.putRecord(methodDelete, c.Tenant, c.JobId, c.IdempotencyKey, &storagev1.IdempotencyRecord{Hash: c.Hash, Job: answer})
-	return answer
+	response := jobForResponse(j, nil)
+	a.putRecord(methodDelete, c.Tenant, c.JobId, c.IdempotencyKey, &storagev1.IdempotencyRecord{Hash: c.Hash, Job: response})
+	return response
 }
 
-// removeJob makes a job's row a tombstone and takes its timer out of the index. mark leaves a marker that its live
-// executions obey; a waiting one-shot has none but the one that is cancelled here. What waits for an earlier occurrence goes
-// first: the end of that one must find nothing to start.
+// removeJob replaces a job with a tombstone and removes its timer. If mark is true, it
+// writes a stop marker for the live executions; a waiting one-shot job needs none,
+// because its only execution is cancelled here. Queued occurrences are dropped before
+// earlier executions end, so that none of them starts.
 func (a *apply) removeJob(tenant, jobID string, j *storagev1.Job, mark bool) {
 	waitingKey, waiting := a.waiting(tenant, jobID, j)
 	untouched := isOneShot(j) && (waiting != nil || j.Template != nil) && !j.Triggered
 	if waiting == nil && j.Template != nil && isOneShot(j) {
-		// Paused before its time: the execution has no row of its own, its verdict gets one.
+		// The job was paused before it fired and its execution has no row, so create
+		// one to record the cancellation.
 		waiting = &storagev1.Execution{
 			Tenant: tenant, JobId: jobID, Incarnation: j.Incarnation, JobVersion: j.Version, OneShot: true,
 			Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, NominalMs: j.Schedule.AtMs, Template: j.Template,
@@ -83,14 +89,15 @@ func (a *apply) removeJob(tenant, jobID string, j *storagev1.Job, mark bool) {
 	case mark && !untouched:
 		a.setStop(name, stop{deletedTo: j.Incarnation})
 	default:
-		// An older incarnation's marker stands on; a pause ends with its job.
+		// Keep an older incarnation's marker, but end the job's pause.
 		a.setStop(name, stop{deletedTo: a.m.stops[name].deletedTo})
 	}
-	a.entomb(tenant, jobID, j)
+	a.putTombstone(tenant, jobID, j)
 }
 
-// entomb turns j's row into a tombstone, which answers retries of create and delete until it is swept.
-func (a *apply) entomb(tenant, jobID string, j *storagev1.Job) {
+// putTombstone turns j's row into a tombstone, which serves retries of create and
+// delete until it is swept.
+func (a *apply) putTombstone(tenant, jobID string, j *storagev1.Job) {
 	j.Version++
 	j.State = storagev1.JobState_JOB_STATE_DELETED
 	j.DeletedMs, j.UpdatedMs = a.meta.ClockMs, a.meta.ClockMs
@@ -102,8 +109,9 @@ func (a *apply) entomb(tenant, jobID string, j *storagev1.Job) {
 	a.emitJob(storagev1.EventType_EVENT_TYPE_JOB_DELETED, tenant, jobID, j.Incarnation, j.Version)
 }
 
-// cancel ends e, which stands at key, or asks its holder to stop; a reason becomes its error. It returns the state
-// afterwards; what has ended stays as it is.
+// cancel cancels e, whose row is at key, or asks its worker to stop. A non-empty
+// reason becomes its error. It returns the new state; an execution that has ended is
+// unchanged.
 func (a *apply) cancel(key []byte, e *storagev1.Execution, reason string) storagev1.ExecutionState {
 	id := IdentityOf(e)
 	switch key[0] {
@@ -164,7 +172,7 @@ func (a *apply) triggerJob(c *storagev1.TriggerJob) Result {
 	if c.Discriminator == "" || !isName(c.Discriminator) {
 		return Result{Refusal: refuseField("discriminator", "malformed")}
 	}
-	if first, ok := a.firstAnswer(methodTrigger, c.Tenant, c.JobId, c.Discriminator, c.Hash, func(*storagev1.IdempotencyRecord) []string {
+	if first, ok := a.recordedResult(methodTrigger, c.Tenant, c.JobId, c.Discriminator, c.Hash, func(*storagev1.IdempotencyRecord) []string {
 		return []string{"body"}
 	}); ok {
 		if first.Refusal == nil {
@@ -204,8 +212,8 @@ func (a *apply) triggerJob(c *storagev1.TriggerJob) Result {
 	return Result{ExecutionID: id, Items: []Item{{}}}
 }
 
-// triggerTemplate is what a trigger runs with: the job's template, wherever it stands; nil while a one-shot's execution is
-// ready, runs, or waits for a retry.
+// triggerTemplate returns the template for a triggered execution, or nil while a
+// one-shot job's execution is ready, running or waiting for a retry.
 func (a *apply) triggerTemplate(c *storagev1.TriggerJob, j *storagev1.Job) *storagev1.Template {
 	if j.Template != nil {
 		return j.Template

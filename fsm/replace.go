@@ -4,13 +4,15 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// What becomes of the times of a schedule that have come and are undecided when an update replaces it: those that a pause holds
-// up, that are caught up with at a pace, that wait for their spread, or that the evaluator has not named yet. If the new schedule
-// names them as well, nothing happens to them. Else the old one is closed.
+// This file handles past occurrences that are still undecided when an update replaces
+// the schedule: those delayed by a pause, by paced catch-up or by jitter, and those
+// that the expander has not computed yet. If the new schedule has the same
+// occurrences, they are left alone. Otherwise the old schedule is closed.
 
-// closeOldSchedule gives what is due under a schedule that is about to be replaced its verdicts: what fell due by now
-// still fires by the old catch-up rule, as the job's old version, at once and up to maxOccurrences of it; what a pause holds up
-// is skipped, and the rest is replaced. Of what nobody has named yet it does not know the count.
+// closeOldSchedule decides the past occurrences of a schedule that is being replaced.
+// Up to maxOccurrences due ones fire immediately, with the job's old version and
+// catch-up policy. Those delayed by a pause are skipped, and the rest are recorded as
+// replaced. Occurrences beyond the horizon are recorded without a count.
 func (u *update) closeOldSchedule() {
 	j, tenant, jobID := u.j, u.c.Tenant, u.c.JobId
 	if u.schedule == nil || isOneShot(j) {
@@ -26,12 +28,13 @@ func (u *update) closeOldSchedule() {
 		u.occur(tenant, jobID, j, nil, false)
 	}
 	if !paused && j.HeldRule != storagev1.CatchUp_CATCH_UP_UNSPECIFIED {
-		// What a pause had held up is decided: the rest goes by the job's own rule.
+		// The pause's occurrences are decided. The rest follow the job's own policy.
 		j.HeldRule = storagev1.CatchUp_CATCH_UP_UNSPECIFIED
 		u.occur(tenant, jobID, j, nil, false)
 	}
 	if to := missedTo(j, u.stamp); !paused && j.NextMs != 0 && j.WatermarkMs < to {
-		// More was missed than is made at once. What is due and was not missed comes after it.
+		// More were missed than can start at once. Skip them, then start those that
+		// are due but not missed.
 		u.closeUpTo(tenant, jobID, j, to, whySkippedReplaced)
 		u.occur(tenant, jobID, j, nil, false)
 	}
@@ -46,8 +49,7 @@ func (u *update) closeOldSchedule() {
 	u.closeUnknown(tenant, jobID, j, u.stamp, why)
 }
 
-// continues says whether a schedule names the same times as j's does from the first that is undecided up to now, if there are
-// any.
+// continues reports whether j has undecided past occurrences and s has the same ones.
 func continues(j *storagev1.Job, s *storagev1.Schedule, nowMS int64) bool {
 	first, ok := nextOf(j, j.WatermarkMs)
 	if !ok {
@@ -61,7 +63,7 @@ func continues(j *storagev1.Job, s *storagev1.Schedule, nowMS int64) bool {
 
 func isExhausted(j *storagev1.Job) bool { return j.State == storagev1.JobState_JOB_STATE_EXHAUSTED }
 
-// boundsOf is where a recurring schedule begins and ends; 0: nowhere.
+// boundsOf returns a recurring schedule's start and end, or 0 where it has none.
 func boundsOf(s *storagev1.Schedule) (startMS, endMS int64) {
 	if s.Every != nil {
 		return s.Every.StartMs, s.Every.EndMs
@@ -69,7 +71,8 @@ func boundsOf(s *storagev1.Schedule) (startMS, endMS int64) {
 	return s.Cron.StartMs, s.Cron.EndMs
 }
 
-// keepHorizon lets what is known up to now stand in the new horizon. If more has come that is not known, that is asked for.
+// keepHorizon carries the known past occurrences over to the new horizon. If the old
+// horizon ends before now, it is kept so that the rest is requested.
 func (u *update) keepHorizon() {
 	switch old := u.j.Horizon; {
 	case u.horizon == nil:
@@ -81,7 +84,7 @@ func (u *update) keepHorizon() {
 	}
 }
 
-// moveRecurring lets a recurring job go on under its new schedule.
+// moveRecurring restarts a recurring job on its new schedule.
 func (u *update) moveRecurring(paused bool) {
 	j, tenant, jobID := u.j, u.c.Tenant, u.c.JobId
 	j.Horizon, j.ZoneChange = u.horizon, nil
@@ -92,20 +95,22 @@ func (u *update) moveRecurring(paused bool) {
 		return
 	}
 	u.disarm(tenant, jobID, j)
-	// Without an instant: those that closeOldSchedule made have used up the runs. A paused one stays so, with what it holds: a
-	// resume finds it exhausted.
+	// There may be no next occurrence, if closeOldSchedule used up the runs. A paused
+	// job stays paused with its held executions, and becomes exhausted when it is
+	// resumed.
 	if !paused {
 		j.State = storagev1.JobState_JOB_STATE_ACTIVE
 		u.rearm(tenant, jobID, j, u.pacedMS)
 	}
 }
 
-// passToNow lets the new schedule's times begin after now.
+// passToNow advances the watermark so that the new schedule has no past occurrences.
 func (u *update) passToNow() {
 	j := u.j
 	j.WindowFromMs = 0
 	if next, ok := firstOf(j, u.stamp); ok {
-		// Not beyond now: the next change may want an earlier instant than this one's first.
+		// Do not go beyond now, because a later update may have an earlier first
+		// occurrence.
 		j.WatermarkMs = max(j.WatermarkMs, min(next-1, u.stamp))
 	} else if unknown(j) {
 		j.WatermarkMs = max(j.WatermarkMs, u.stamp)

@@ -9,32 +9,35 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// A pause of a queue, of a tenant or by a rule is one row of settings, consulted when something fires and when it is claimed.
-// It holds from the entry that puts it to the one that replaces it, or to the one in which the timer of its end fires: whether
-// it holds is state, and no comparison with a clock that another leader may read differently.
+// A pause of a queue, of a tenant or by a label rule is one settings row, which is
+// consulted when a job fires and when an execution is claimed. It is in effect from
+// the entry that stores it until the entry that replaces it or fires its end timer.
+// Whether it is in effect is thus replicated state, not a comparison with a clock that
+// another leader might read differently.
 
-// releasePrefixOfID begins the ids of tasks that release what a pause around jobs has stopped.
+// releasePrefixOfID starts the ids of the tasks that release work after such a pause
+// ends.
 const releasePrefixOfID = "release~"
 
-// What a pause is of, in keys of settings and of the timers of pauses.
+// The scope of a pause, as used in the keys of settings and of pause timers.
 const (
 	ofQueue  = 'q'
 	ofTenant = 't'
 	ofRule   = 'p'
 )
 
-// pause is what is known of the pause in one row of settings.
+// pause is the pause described by one settings row.
 type pause struct {
 	of      byte
 	name    string
 	version uint64
-	// tenant whose jobs alone it may stop; empty: of all tenants.
+	// tenant restricts the pause to one tenant's jobs. Empty means all tenants.
 	tenant string
 	holds  bool
-	// queue and labels narrow down which of those it stops.
+	// queue and labels restrict it further.
 	queue  string
 	labels []*storagev1.LabelSelector
-	// untilMS is when it ends by itself; 0: it does not.
+	// untilMS is when the pause ends automatically, or 0.
 	untilMS int64
 	resume  storagev1.CatchUp
 }
@@ -61,7 +64,7 @@ func pauseOf(p *storagev1.Pause, holds bool) pause {
 	return pause{holds: holds, untilMS: p.GetUntilMs(), resume: p.GetResume()}
 }
 
-// QueuePaused says whether a shard's row of a queue's settings, nil if there is none, pauses the queue.
+// QueuePaused reports whether a shard's row of a queue's settings, nil if there is none, pauses the queue.
 func QueuePaused(q *storagev1.QueueSettings) bool {
 	return q.GetPaused() && !q.GetDeleted() && !q.GetPause().GetOver()
 }
@@ -87,7 +90,7 @@ func (p *pause) String() string {
 	}
 }
 
-// timerKey is where the timer of its end stands; nil when it has none.
+// timerKey returns the key of the pause's end timer, or nil.
 func (p *pause) timerKey() []byte {
 	if !p.holds || p.untilMS == 0 {
 		return nil
@@ -95,23 +98,25 @@ func (p *pause) timerKey() []byte {
 	return timerPauseKey(p.untilMS, p.of, p.name)
 }
 
-// paused says whether the queue or the tenant of an execution is.
+// paused reports whether e's queue or tenant is paused.
 func (m *Machine) paused(e *storagev1.Execution) bool {
 	return QueuePaused(m.queues[e.Template.GetQueue()]) || TenantPaused(m.tenants[e.Tenant])
 }
 
-// stopped says whether anything stops a recurring job: its own pause, or one of those around it. Nothing is decided of it then.
+// stopped reports whether any pause, its own or an indirect one, stops a recurring
+// job. None of its occurrences are decided meanwhile.
 func (m *Machine) stopped(tenant string, j *storagev1.Job) bool {
-	return j.State == storagev1.JobState_JOB_STATE_PAUSED || m.stoppedAround(tenant, j)
+	return j.State == storagev1.JobState_JOB_STATE_PAUSED || m.pausedIndirectly(tenant, j)
 }
 
-// stoppedAround says whether a pause of its queue, of its tenant or by a rule stops a recurring job.
-func (m *Machine) stoppedAround(tenant string, j *storagev1.Job) bool {
+// pausedIndirectly reports whether the pause of its queue, its tenant or a rule stops
+// a recurring job.
+func (m *Machine) pausedIndirectly(tenant string, j *storagev1.Job) bool {
 	return QueuePaused(m.queues[j.Template.GetQueue()]) || TenantPaused(m.tenants[tenant]) || m.ruled(tenant, j.Labels)
 }
 
-// lastRule is the rule of the pause around a job that ended last, of those that have not released yet all that they stopped;
-// unspecified: the job's own.
+// lastRule returns the catch-up policy of the most recently ended indirect pause of
+// the job whose release task is unfinished. Unspecified means the job's own policy.
 func (m *Machine) lastRule(tenant string, j *storagev1.Job) storagev1.CatchUp {
 	for _, t := range m.releases {
 		if releases(t, tenant, j) {
@@ -121,24 +126,24 @@ func (m *Machine) lastRule(tenant string, j *storagev1.Job) storagev1.CatchUp {
 	return storagev1.CatchUp_CATCH_UP_UNSPECIFIED
 }
 
-// releases says whether a task releases what a pause has stopped of a job.
+// releases reports whether a release task covers a job.
 func releases(t *storagev1.Task, tenant string, j *storagev1.Job) bool {
 	f := t.Filter
 	return (f.GetTenant() == "" || f.GetTenant() == tenant) && (f.GetQueue() == "" || f.GetQueue() == j.Template.GetQueue()) &&
 		matchesAll(f.GetLabels(), j.Labels)
 }
 
-// ruled says whether a rule stops the jobs of a tenant that have these labels.
+// ruled reports whether a rule stops the jobs of a tenant that have these labels.
 func (m *Machine) ruled(tenant string, labels []*storagev1.KeyValue) bool {
 	return slices.ContainsFunc(m.holding, func(r *storagev1.PauseRule) bool { return ruleMatches(r, tenant, labels) })
 }
 
-// Stops says which pauses of queues, tenants and rules stop the jobs of a tenant, by a shard's rows of settings. It reads each once:
-// it is good for as long as its Reader is.
+// Stops determines which queue, tenant and rule pauses stop a tenant's jobs. It reads
+// each settings row once, and is valid as long as its Reader is.
 type Stops struct {
 	r      Reader
 	tenant string
-	// paused are the queues that were looked up.
+	// paused caches, by name, whether a queue is paused.
 	paused map[string]bool
 	ofAll  []string
 	rules  []*storagev1.PauseRule
@@ -163,7 +168,7 @@ func NewStops(r Reader, tenant string) *Stops {
 	return s
 }
 
-// Of names what stops a job, in the order queue:NAME, tenant:NAME, rule:ID.
+// Of lists the pauses that stop a job, in the order queue:NAME, tenant:NAME, rule:ID.
 func (s *Stops) Of(j *storagev1.Job) (by []string) {
 	queue := j.Queue
 	if j.Template != nil {
@@ -187,8 +192,8 @@ func (s *Stops) Of(j *storagev1.Job) (by []string) {
 	return by
 }
 
-// ruledExecution says whether a rule stops e by what its job's labels are now. The job's row is read only if there is a rule
-// that may concern it.
+// ruledExecution reports whether a pause rule matches the current labels of e's job.
+// It reads the job's row only if a rule applies to the tenant.
 func (a *apply) ruledExecution(e *storagev1.Execution) bool {
 	if !slices.ContainsFunc(a.m.holding, func(r *storagev1.PauseRule) bool { return r.Tenant == "" || r.Tenant == e.Tenant }) {
 		return false
@@ -210,14 +215,15 @@ func matchesAll(selectors []*storagev1.LabelSelector, labels []*storagev1.KeyVal
 	return true
 }
 
-// hasLabel says whether one of the labels has the key and, unless any will do, the value.
+// hasLabel reports whether one of the labels has the key and, unless any will do, the value.
 func hasLabel(labels []*storagev1.KeyValue, key, value string, anyValue bool) bool {
 	return slices.ContainsFunc(labels, func(l *storagev1.KeyValue) bool {
 		return l.Key == key && (anyValue || l.Value == value)
 	})
 }
 
-// putPauseRule replaces a rule unless a newer one stands. A deleted one is a tombstone, so that none comes back.
+// putPauseRule stores a rule unless a newer version is stored. A deleted rule stays as
+// a tombstone, so that an older version cannot bring it back.
 func (a *apply) putPauseRule(r *storagev1.PauseRule) Result {
 	switch {
 	case r.Id == "" || !isName(r.Id):
@@ -250,14 +256,15 @@ func (a *apply) putPauseRule(r *storagev1.PauseRule) Result {
 	a.s.Set(key, value)
 	before, after := pauseOfRule(old), pauseOfRule(kept)
 	if before.holds && after.holds {
-		// Deleted and made anew, and the shard has heard of both at once: what only the old one stopped is released.
+		// The rule was deleted and recreated, and the shard sees both changes at once.
+		// Release what only the old rule stopped.
 		a.pauseChanged(before, pause{resume: before.resume})
 		before.holds = false
 	}
 	return a.pauseChanged(before, after)
 }
 
-// findHolding collects the rules that hold, in order of their ids.
+// findHolding recomputes the rules that are in effect, in id order.
 func (m *Machine) findHolding() {
 	m.holding = m.holding[:0]
 	for _, id := range slices.Sorted(maps.Keys(m.rules)) {
@@ -284,8 +291,8 @@ func validPause(p *storagev1.Pause) *Refusal {
 	}
 }
 
-// pauseChanged lets follow what follows from another row of settings: the timer of a pause's end, and, if one has ended, the
-// task that releases what it has stopped.
+// pauseChanged applies the consequences of a changed settings row. It updates the
+// pause's end timer and, if the pause has ended, starts a release task.
 func (a *apply) pauseChanged(before, after pause) Result {
 	a.effects.SettingsChanged = true
 	if key := before.timerKey(); key != nil {
@@ -345,7 +352,8 @@ func endPause(t *dueTimer, before *pause, p *storagev1.Pause) {
 	p.Over = true
 }
 
-// startRelease leaves a task that releases what a pause has stopped; nil when nothing is stopped at all.
+// startRelease starts a task that releases what a pause stopped. It returns nil if
+// nothing in the shard is held or parked.
 func (a *apply) startRelease(p *pause, rule storagev1.CatchUp) *storagev1.Task {
 	if a.meta.Parked == 0 && a.meta.Held == 0 {
 		return nil

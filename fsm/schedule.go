@@ -6,8 +6,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Interval schedules are arithmetic: the nominal instants are those anchor + k * interval, for any whole k, that lie in
-// [start, end].
+// The occurrences of an interval schedule are the times anchor + k * interval, for any
+// integer k, that lie in [start, end].
 
 // gridFrom is the first nominal instant of e at or after from; ok is false when the schedule has none.
 func gridFrom(e *storagev1.Every, from int64) (at int64, ok bool) {
@@ -22,8 +22,8 @@ func gridFrom(e *storagev1.Every, from int64) (at int64, ok bool) {
 	return at, true
 }
 
-// EveryAfter is the first nominal instant of an interval schedule with an anchor after an instant; ok is false when there is
-// none. Max_runs has no part in it.
+// EveryAfter returns the first occurrence after afterMS of an interval schedule, which
+// must have an anchor. ok is false if there is none. It ignores max_runs.
 func EveryAfter(e *storagev1.Every, afterMS int64) (atMS int64, ok bool) {
 	return gridFrom(e, afterMS+1)
 }
@@ -53,7 +53,8 @@ func floorMod(a, m int64) int64 {
 	}
 }
 
-// sameInstants says whether two schedules name the same instants, where they begin and end left out.
+// sameInstants reports whether two schedules have the same occurrences, ignoring their
+// start and end.
 func sameInstants(a, b *storagev1.Schedule) bool {
 	if a.GetEvery() != nil && b.GetEvery() != nil {
 		return a.Every.IntervalMs == b.Every.IntervalMs && floorMod(a.Every.AnchorMs-b.Every.AnchorMs, a.Every.IntervalMs) == 0
@@ -82,7 +83,9 @@ func catchUpOf(j *storagev1.Job) storagev1.CatchUp {
 	}
 }
 
-// windowStart is the oldest nominal instant that catch-up still runs at now, or where it began; 0 window: no bound.
+// windowStart returns the oldest scheduled time that catch-up still runs. While a job
+// is catching up, that is fixed at its value when catching up began. A window of 0
+// means no limit.
 func windowStart(j *storagev1.Job, now int64) int64 {
 	if j.WindowFromMs != 0 {
 		return j.WindowFromMs
@@ -172,7 +175,8 @@ func validEvery(e *storagev1.Every) *Refusal {
 	return nil
 }
 
-// retryDelay is the wait before the attempt after number n of a budget: min(first * factor^(n-1), max), spread by jitter.
+// retryDelay returns the backoff after the nth counted attempt: min(first *
+// factor^(n-1), max), with jitter.
 func retryDelay(p *storagev1.RetryPolicy, id *Identity, n, attempt uint32) int64 {
 	limit := p.GetMaxDelayMs()
 	if limit <= 0 {

@@ -6,13 +6,14 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// A recurring job's nominal instants are those of its interval, which is arithmetic, or those that its horizon lists: of
-// them all after the watermark are known, up to where the horizon ends.
+// A recurring job's occurrences are computed from its interval, or read from its
+// horizon, which lists all of them from the watermark to the horizon's end.
 
 const (
 	// maxHorizon is the most instants, and the most skipped ranges, of a horizon.
 	maxHorizon = 64
-	// lowHorizon: with so few instants left, the leader's evaluator is asked for more.
+	// lowHorizon is the number of remaining occurrences at which more are requested
+	// from the expander.
 	lowHorizon = 4
 	// maxCronBytes bounds a calendar schedule as it is stored.
 	maxCronBytes = 32 << 10
@@ -35,13 +36,14 @@ func nextOf(j *storagev1.Job, after int64) (at int64, ok bool) {
 	return 0, false
 }
 
-// ended says whether a recurring job has nothing left to decide.
+// ended reports whether a recurring job has nothing left to decide.
 func ended(j *storagev1.Job) bool {
 	_, ok := nextOf(j, j.WatermarkMs)
 	return !ok && !unknown(j)
 }
 
-// runsLeft is how many more occurrences the schedule may make; what waits for an earlier one counts as made.
+// runsLeft returns how many more occurrences max_runs allows. Queued occurrences count
+// as used.
 func runsLeft(j *storagev1.Job) uint64 {
 	limit := j.Schedule.GetEvery().GetMaxRuns() + j.Schedule.GetCron().GetMaxRuns()
 	if limit == 0 {
@@ -50,7 +52,7 @@ func runsLeft(j *storagev1.Job) uint64 {
 	return limit - min(limit, j.Runs+uint64(len(j.QueuedMs)))
 }
 
-// unknown says whether instants after the horizon have to be asked for.
+// unknown reports whether the job may have occurrences beyond its horizon.
 func unknown(j *storagev1.Job) bool {
 	return j.Schedule.GetCron() != nil && !j.Horizon.GetEnded() && runsLeft(j) > 0
 }
@@ -88,11 +90,13 @@ func firstOf(j *storagev1.Job, nowMS int64) (at int64, ok bool) {
 	return nextOf(j, max(from-1, j.WatermarkMs))
 }
 
-// offsetOf is how long after their nominal times a job's occurrences are due: its share of the spread.
+// offsetOf returns the job's jitter: how long after their scheduled times its
+// occurrences are due.
 func offsetOf(j *storagev1.Job) int64 { return j.Schedule.GetOffsetMs() }
 
-// usableHorizon is what a request's horizon, which lists the instants after fromMS, says of those after afterMS. One that
-// begins later, or is missing, says nothing: the evaluator has to be asked.
+// usableHorizon returns the part after afterMS of a request's horizon, which starts
+// after fromMS. If the horizon is missing or starts too late, the result is empty and
+// the expander has to supply one.
 func usableHorizon(h *storagev1.Horizon, fromMS, afterMS int64) *storagev1.Horizon {
 	if h == nil || fromMS > afterMS {
 		return &storagev1.Horizon{ToMs: afterMS}
@@ -101,14 +105,14 @@ func usableHorizon(h *storagev1.Horizon, fromMS, afterMS int64) *storagev1.Horiz
 	i, _ := slices.BinarySearch(out.NextMs, afterMS+1)
 	out.NextMs = out.NextMs[i:]
 	out.Skipped = slices.DeleteFunc(out.Skipped, func(v *storagev1.RangeVerdict) bool { return v.ToMs <= afterMS })
-	for _, v := range out.Skipped { // one that has begun before goes on from there
+	for _, v := range out.Skipped { // trim a range that began earlier
 		v.FromMs = max(v.FromMs, afterMS+1)
 	}
 	out.ToMs = max(out.ToMs, afterMS)
 	return out
 }
 
-// validHorizon refuses what cannot be what follows fromMS.
+// validHorizon refuses a horizon that is malformed or does not follow fromMS.
 func validHorizon(h *storagev1.Horizon, fromMS int64) *Refusal {
 	if h == nil {
 		return refuseField("horizon", "missing")
@@ -142,7 +146,8 @@ func validHorizon(h *storagev1.Horizon, fromMS int64) *Refusal {
 	return nil
 }
 
-// validCron bounds a calendar schedule. What its lines mean is not the state machine's to know.
+// validCron checks a cron schedule's size and bounds. The state machine does not parse
+// its patterns.
 func validCron(c *storagev1.Cron) *Refusal {
 	switch {
 	case len(c.Lines) == 0:

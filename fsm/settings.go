@@ -41,12 +41,13 @@ func (m *Machine) loadSettings(r Reader) {
 	slices.SortFunc(m.releases, func(x, y *storagev1.Task) int { return cmp.Compare(y.EndedOrder, x.EndedOrder) })
 }
 
-// isRelease says whether a task has to release yet what a pause around jobs stopped.
+// isRelease reports whether t is an unfinished release task of a queue, tenant or rule
+// pause.
 func isRelease(t *storagev1.Task) bool {
 	return t.Kind == storagev1.TaskKind_TASK_KIND_RELEASE && t.Filter.GetJobId() == "" && !t.Finished
 }
 
-// putQueue replaces a queue's settings unless newer ones stand.
+// putQueue stores a queue's settings unless a newer version is stored.
 func (a *apply) putQueue(q *storagev1.QueueSettings) Result {
 	if q.Name == "" || !isName(q.Name) {
 		return Result{Refusal: refuseField("name", "malformed queue name")}
@@ -68,7 +69,7 @@ func (a *apply) putQueue(q *storagev1.QueueSettings) Result {
 	return a.pauseChanged(pauseOfQueue(old), pauseOfQueue(kept))
 }
 
-// putTenant replaces a tenant's settings unless newer ones stand.
+// putTenant stores a tenant's settings unless a newer version is stored.
 func (a *apply) putTenant(t *storagev1.TenantSettings) Result {
 	if !isID(t.Name) || !isName(t.Name) {
 		return Result{Refusal: refuseField("name", "malformed tenant name")}
@@ -91,7 +92,7 @@ func (a *apply) putTenant(t *storagev1.TenantSettings) Result {
 	return a.pauseChanged(pauseOfTenant(old), pauseOfTenant(kept))
 }
 
-// tenantGone says whether a tenant was deleted, or is being deleted.
+// tenantGone reports whether a tenant was deleted, or is being deleted.
 func (m *Machine) tenantGone(tenant string) bool {
 	t := m.tenants[tenant]
 	return t.GetDeleting() || t.GetDeleted()
@@ -102,7 +103,8 @@ func (m *Machine) retention(tenant string, t *storagev1.Template) int64 {
 	return retentionOf(t, m.queues[t.GetQueue()], m.tenants[tenant])
 }
 
-// retentionOf is the job's own, else its queue's, else its tenant's, else the default.
+// retentionOf returns the job's retention, else its queue's, else its tenant's, else
+// the default.
 func retentionOf(t *storagev1.Template, q *storagev1.QueueSettings, tenant *storagev1.TenantSettings) int64 {
 	for _, ms := range [...]int64{t.GetRetentionMs(), q.GetRetentionMs(), tenant.GetRetentionMs()} {
 		if ms > 0 {
@@ -119,7 +121,8 @@ func (m *Machine) deadRetention(e *storagev1.Execution) int64 {
 	return defaultDeadRetentionMS
 }
 
-// stop is a job's marker: what its live executions have to obey.
+// stop is a job's stop marker. It makes the job's live executions be held or cancelled
+// when they are next touched.
 type stop struct {
 	paused bool
 	// deletedTo is the last incarnation that was deleted; 0: none.
@@ -157,7 +160,8 @@ func (a *apply) setStop(name jobName, s stop) {
 	a.s.Set(key, s.encode())
 }
 
-// stopOf says what e has to obey: JOB_STATE_DELETED, JOB_STATE_PAUSED, or unspecified for nothing.
+// stopOf returns JOB_STATE_DELETED if e must be cancelled, JOB_STATE_PAUSED if it must
+// be held, and otherwise unspecified.
 func (m *Machine) stopOf(e *storagev1.Execution) storagev1.JobState {
 	if m.tenantGone(e.Tenant) {
 		return storagev1.JobState_JOB_STATE_DELETED

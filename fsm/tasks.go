@@ -9,7 +9,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Tasks returns the shard's bulk operations, ended ones that were not swept yet among them.
+// Tasks returns the shard's tasks, including finished ones that have not been swept
+// yet.
 func Tasks(r Reader) []*storagev1.Task {
 	var tasks []*storagev1.Task
 	r.Scan([]byte{KindTask}, []byte{KindTask + 1}, func(key, value []byte) bool {
@@ -37,7 +38,7 @@ func (a *apply) putTask(t *storagev1.Task) {
 	}
 }
 
-// startTask accepts a bulk operation; the same id again finds it as it stands.
+// startTask starts a bulk operation. Repeating the request returns the existing task.
 func (a *apply) startTask(c *storagev1.StartTask) Result {
 	if c.Id == "" || len(c.Id) > 4*maxNameBytes || strings.IndexByte(c.Id, 0) >= 0 {
 		return Result{Refusal: refuseField("id", "malformed")}
@@ -135,7 +136,8 @@ func rowsFrom(r Reader, start, end []byte, limit int) (rows []row, next []byte) 
 	return rows, next
 }
 
-// stepDead walks the dead letters that were there when the task was started. do says whether the step may go on.
+// stepDead processes the next dead letters that existed when the task started. do
+// reports whether the step may continue.
 func (a *apply) stepDead(t *storagev1.Task, limit int, do func([]byte, *storagev1.Execution) (item Item, more bool)) {
 	f := t.Filter
 	prefix := []byte{KindDead}
@@ -181,19 +183,20 @@ func matchesDead(f *storagev1.Filter, e *storagev1.Execution) bool {
 		strings.Contains(e.Error, f.GetErrorContains())
 }
 
-// tenantKinds is the order in which a tenant's rows go. Nothing new comes meanwhile: its creates are refused, and what is
-// alive is cancelled when it is touched.
+// tenantKinds is the order in which a tenant's rows are removed. No new work appears
+// meanwhile: creates are refused, and live executions are cancelled when they are
+// touched.
 var tenantKinds = [...]byte{KindJob, KindHeld, KindRetrying, KindReady, KindLeased, KindDead, KindEnded}
 
-// stepDeleteTenant removes a tenant's jobs and executions, one kind of rows after the other. The cursor is the next row
-// to look at, or just the next kind.
+// stepDeleteTenant removes a tenant's jobs and executions, one kind of row at a time.
+// The cursor is the next row's key, or just the next kind.
 func (a *apply) stepDeleteTenant(t *storagev1.Task, limit int) {
 	if len(t.Cursor) == 0 {
 		t.Cursor = tenantKinds[:1]
 	}
 	tenant := t.Filter.GetTenant()
 	if !a.m.tenantGone(tenant) {
-		// Created again meanwhile: what is left is not the old tenant's.
+		// The tenant was recreated, so the remaining rows belong to the new one.
 		t.Finished = true
 		return
 	}
@@ -201,13 +204,13 @@ func (a *apply) stepDeleteTenant(t *storagev1.Task, limit int) {
 	if kind == KindEnded {
 		s := a.s
 		if m, ok := s.(meter); ok {
-			s = m.State // who is gone is not metered: the history need not be read
+			s = m.State // a deleted tenant is not metered, so its history need not be read
 		}
 		for _, bucket := range newFinder(a.s, 0).liveBuckets() {
 			prefix := appendName(endedBucket(bucket), tenant)
 			s.DeleteRange(prefix, PrefixEnd(prefix))
 		}
-		// Payloads that stand apart do not wait for their jobs' tombstones to go.
+		// Remove blob rows now rather than with their jobs' tombstones.
 		blobs := tenantPrefix(KindBlob, tenant)
 		s.DeleteRange(blobs, PrefixEnd(blobs))
 		t.Cursor, t.Finished = nil, true
@@ -215,7 +218,7 @@ func (a *apply) stepDeleteTenant(t *storagev1.Task, limit int) {
 	}
 	prefix := tenantPrefix(kind, tenant)
 	if kind == KindReady || kind == KindLeased {
-		// Not sorted by tenant: all of them are looked at.
+		// These rows are not ordered by tenant, so all of them must be scanned.
 		prefix = []byte{kind}
 	}
 	start := prefix
@@ -224,7 +227,7 @@ func (a *apply) stepDeleteTenant(t *storagev1.Task, limit int) {
 	}
 	rows, next := rowsFrom(a.s, start, PrefixEnd(prefix), limit)
 	for _, row := range rows {
-		if a.work >= MaxBatch { // Its jobs have left many verdicts.
+		if a.work >= MaxBatch { // Deleting the jobs wrote many verdicts.
 			next = row.key
 			break
 		}
@@ -240,7 +243,8 @@ func (a *apply) stepDeleteTenant(t *storagev1.Task, limit int) {
 	}
 }
 
-// removeOfTenant removes or cancels what stands in a row if it is the tenant's.
+// removeOfTenant removes or cancels the row's job or execution if it belongs to the
+// tenant.
 func (a *apply) removeOfTenant(tenant string, row row) bool {
 	switch row.key[0] {
 	case KindJob:

@@ -13,8 +13,9 @@ type TenantJobs struct {
 	Jobs   uint64
 }
 
-// CountTenants counts jobs by tenant, from cursor on, in order of the tenants' names. It reads budget rows at most and
-// returns the cursor of what is left; nil: nothing is. A tenant within which the budget ends comes again in the next counts.
+// CountTenants counts jobs by tenant, in name order from cursor. It reads at most
+// budget rows and returns the next cursor, which is nil at the end. A tenant that
+// spans two calls appears in both results.
 func CountTenants(r Reader, cursor []byte, budget int) (counts []TenantJobs, next []byte) {
 	span := prefixSpan([]byte{KindJob})
 	if bytes.HasPrefix(cursor, span.start) {

@@ -6,12 +6,13 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// updateJob changes the named fields of a job. Executions that were accepted keep what they were accepted with.
+// updateJob changes the named fields of a job. Existing executions keep the settings
+// they were created with.
 func (a *apply) updateJob(c *storagev1.UpdateJob) Result {
 	if r := validUpdate(c); r != nil {
 		return Result{Refusal: r}
 	}
-	if first, ok := a.firstAnswer(methodUpdate, c.Tenant, c.JobId, c.IdempotencyKey, c.Hash, func(rec *storagev1.IdempotencyRecord) []string {
+	if first, ok := a.recordedResult(methodUpdate, c.Tenant, c.JobId, c.IdempotencyKey, c.Hash, func(rec *storagev1.IdempotencyRecord) []string {
 		return updateDifference(c, rec)
 	}); ok {
 		return first
@@ -30,7 +31,8 @@ func (a *apply) updateJob(c *storagev1.UpdateJob) Result {
 		return Result{Refusal: r}
 	}
 	a.open = openJob{c.Tenant, c.JobId, j}
-	// A pause that has ended decides by its own rule, whatever the update makes of the job before its task comes to it.
+	// If a pause has ended and its task has not reached this job yet, apply that
+	// pause's catch-up policy before the update changes the job.
 	a.unpark(c.Tenant, c.JobId, j, a.m.lastRule(c.Tenant, j))
 	u.closeOldSchedule()
 	j.Version++
@@ -41,11 +43,11 @@ func (a *apply) updateJob(c *storagev1.UpdateJob) Result {
 	u.run()
 	a.open = openJob{}
 	a.s.Set(key, mustEncode(j.MarshalVT()))
-	answer := answerOf(j, u.template())
+	response := jobForResponse(j, u.template())
 	a.putRecord(methodUpdate, c.Tenant, c.JobId, c.IdempotencyKey, &storagev1.IdempotencyRecord{
-		Hash: c.Hash, Job: answer, Fields: c.Fields,
+		Hash: c.Hash, Job: response, Fields: c.Fields,
 	})
-	return Result{Job: answer, Task: u.task}
+	return Result{Job: response, Task: u.task}
 }
 
 func versionRefusal(j *storagev1.Job) *Refusal {
@@ -62,15 +64,16 @@ func kindRefusal() *Refusal {
 	return &Refusal{Code: FailedPrecondition, Field: "schedule", Message: "cannot change between one-shot and recurring; delete the job and create it again"}
 }
 
-// answerOf is a job as answers show it: with its template, without its payload.
-func answerOf(j *storagev1.Job, t *storagev1.Template) *storagev1.Job {
-	answer := j.CloneVT()
-	answer.CreateHash, answer.PutHash = nil, nil
+// jobForResponse returns a copy of j for a response, with its template but without the
+// payload.
+func jobForResponse(j *storagev1.Job, t *storagev1.Template) *storagev1.Job {
+	response := j.CloneVT()
+	response.CreateHash, response.PutHash = nil, nil
 	if t != nil {
-		answer.Template = t.CloneVT()
-		answer.Template.Payload = nil
+		response.Template = t.CloneVT()
+		response.Template.Payload = nil
 	}
-	return answer
+	return response
 }
 
 // update is the application of one UpdateJob.
@@ -85,11 +88,12 @@ type update struct {
 	schedule *storagev1.Schedule
 	// The horizon of a new cron schedule.
 	horizon *storagev1.Horizon
-	// goesOn: the new schedule names what has come and is undecided, as the old one does.
+	// goesOn means that the new schedule has the same undecided past occurrences as
+	// the old one.
 	goesOn bool
-	// Where the timer of a job that catches up at its pace stands; 0: it does not.
+	// pacedMS is the time of the timer of a job whose catch-up is being paced, or 0.
 	pacedMS int64
-	// blocked: it had an overlap rule already.
+	// blocked means that the job already had a blocking overlap policy.
 	blocked bool
 	task    *storagev1.Task
 }
@@ -117,7 +121,7 @@ func isJobField(field string) bool {
 	}
 }
 
-// isDefinition says whether a field is part of what a job is put as.
+// isDefinition reports whether a field is part of the definition that a put replaces.
 func isDefinition(field string) bool {
 	return field != "state" && field != "pause_reason" && field != "pause"
 }
@@ -165,7 +169,8 @@ func validUpdate(c *storagev1.UpdateJob) *Refusal {
 	return validTemplate(t)
 }
 
-// template is where the job's template stands now; nil for a one-shot that has fired.
+// template returns the job's current template, or nil for a one-shot job that has
+// fired.
 func (u *update) template() *storagev1.Template {
 	if u.waiting != nil {
 		return u.waiting.Template
@@ -173,7 +178,7 @@ func (u *update) template() *storagev1.Template {
 	return u.j.Template
 }
 
-// mayLive says whether an execution of the job is alive, or may be: the search is bounded.
+// mayLive reports whether an execution of the job is alive, or may be: the search is bounded.
 func (u *update) mayLive() bool {
 	keys, complete := newFinder(u.s, maxFindRows).live(u.c.Tenant, u.c.JobId, 1)
 	return len(keys) > 0 || !complete
@@ -273,10 +278,11 @@ func (u *update) run() {
 	pause := u.has("state") && c.State == storagev1.JobState_JOB_STATE_PAUSED && !wasPaused
 	resume := u.has("state") && c.State == storagev1.JobState_JOB_STATE_ACTIVE && wasPaused
 	if !pause && !resume {
-		// Before what the new schedule does: it may have nothing left.
+		// Emit this first, because the new schedule may exhaust the job.
 		u.emitJob(storagev1.EventType_EVENT_TYPE_JOB_UPDATED, c.Tenant, c.JobId, j.Incarnation, j.Version)
 		if j.State == storagev1.JobState_JOB_STATE_EXHAUSTED && u.schedule == nil && (isOneShot(j) || ended(j)) {
-			// An exhausted job may go on when it is updated: this one does not.
+			// An update can reactivate an exhausted job, so record that this one did
+			// not.
 			u.emitJob(storagev1.EventType_EVENT_TYPE_JOB_EXHAUSTED, c.Tenant, c.JobId, j.Incarnation, j.Version)
 		}
 	}
@@ -324,7 +330,7 @@ func (u *update) changedTemplate() *storagev1.Template {
 	return t
 }
 
-// setTemplate replaces the template where it stands, and lets the payload go that the old one had apart.
+// setTemplate stores the new template and drops the old one's blob if it was replaced.
 func (u *update) setTemplate(t *storagev1.Template) {
 	if old := u.template(); old.BlobVersion != 0 && old.BlobVersion != t.BlobVersion {
 		u.dropBlob(u.c.Tenant, u.c.JobId, u.j, old)
@@ -339,8 +345,9 @@ func (u *update) setTemplate(t *storagev1.Template) {
 	u.j.Template = t
 }
 
-// dropBlob removes the payload of a template that was replaced: a one-shot's has no other reader. What was accepted with a
-// recurring job's, or triggered, may need it as long as its history and dead letters are kept.
+// dropBlob removes the blob of a replaced template. Nothing else uses that of an
+// untriggered one-shot job. Otherwise existing executions may need it for as long as
+// their history and dead letters are kept, so removal is deferred.
 func (a *apply) dropBlob(tenant, jobID string, j *storagev1.Job, old *storagev1.Template) {
 	key := BlobKey(tenant, jobID, j.Incarnation, old.BlobVersion)
 	if isOneShot(j) && !j.Triggered {
@@ -350,14 +357,16 @@ func (a *apply) dropBlob(tenant, jobID string, j *storagev1.Job, old *storagev1.
 	a.expireBlob(tenant, key, old)
 }
 
-// expireBlob has a payload looked at when what has ended with it by now is over.
+// expireBlob schedules a check of a blob for when the executions that have ended by
+// now are no longer retained.
 func (a *apply) expireBlob(tenant string, key []byte, t *storagev1.Template) {
 	kept := max(a.m.retention(tenant, t)+dayMS, a.m.deadRetention(&storagev1.Execution{Template: t}))
 	a.putExpiry(a.meta.ClockMs+kept, expireBlob, key[1:])
 }
 
-// reschedule puts the job's timer where the update wants it. Unrelated changes keep the pending occurrence; a changed
-// schedule never makes a past one, save a one-shot's own instant.
+// reschedule moves the job's timer as the update requires. Unrelated changes keep the
+// pending occurrence. A changed schedule never creates a past occurrence, except for a
+// one-shot job's own time.
 func (u *update) reschedule(paused bool, oldQueue string) {
 	j, tenant, jobID := u.j, u.c.Tenant, u.c.JobId
 	if u.schedule != nil {

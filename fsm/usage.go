@@ -8,22 +8,24 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// A tenant with a quota is metered: from the entry on that sets the quota, each write of one of its rows moves its usage by what
-// the row counts for, so that the shard has an exact sum and never walks its rows for it. What was there before is counted once,
-// by the leader in a snapshot, and comes in as a command. The sums of all shards are added up at the door, which refuses new work
-// (package node); here nothing is bounded by them. Tenants without a quota cost nothing.
+// A tenant with a quota is metered. From the entry that sets the quota, every write to
+// one of its rows adjusts its usage, so the shard has an exact total without scanning.
+// Rows that existed before are counted once, by the leader in a snapshot, and added by
+// a command. Quotas are enforced by admission control in the node, which sums the
+// usage of all shards; this package only counts. Tenants without a quota cost nothing.
 
-// Usage is what rows count for.
+// Usage is the amount of a tenant's quota that a set of rows uses.
 type Usage struct {
-	// PendingJobs are to fire: one-shots before their time and recurring jobs, paused ones included.
+	// PendingJobs counts jobs that will fire: waiting one-shot jobs and recurring
+	// jobs, including paused ones.
 	PendingJobs int64
 	// ReadyExecutions wait for a worker, or for the end of a pause.
 	ReadyExecutions int64
-	// StoredBytes are those of keys and values.
+	// StoredBytes is the total size of keys and values.
 	StoredBytes int64
 }
 
-// Add adds another usage, so many times.
+// Add adds other, multiplied by times.
 func (u *Usage) Add(other Usage, times int64) {
 	u.PendingJobs += times * other.PendingJobs
 	u.ReadyExecutions += times * other.ReadyExecutions
@@ -35,7 +37,7 @@ func UsageOf(row *storagev1.Usage) Usage {
 	return Usage{row.GetPendingJobs(), row.GetReadyExecutions(), row.GetStoredBytes()}
 }
 
-// QuotaOf is the quota in force of a tenant; nil: it has none.
+// QuotaOf returns the quota in effect for a tenant, or nil.
 func QuotaOf(t *storagev1.TenantSettings) *storagev1.Quota {
 	q := t.GetQuota()
 	if q == nil || t.Deleting || t.Deleted || q.MaxPendingJobs == 0 && q.MaxReadyExecutions == 0 && q.MaxStoredBytes == 0 {
@@ -44,8 +46,8 @@ func QuotaOf(t *storagev1.TenantSettings) *storagev1.Quota {
 	return q
 }
 
-// ownerOf is the tenant whose row it is; nil: nobody's. Rows without a tenant are those of the shard itself, settings, events,
-// tasks, and the housekeeping index.
+// ownerOf returns the tenant that owns a row, or nil. The shard's own rows, settings,
+// events, tasks and the expiry index have no owner.
 func ownerOf(key, value []byte) []byte {
 	skip := 1
 	switch key[0] {
@@ -82,7 +84,7 @@ func timerKindOf(key []byte) TimerKind {
 	return TimerKind(key[1+8])
 }
 
-// usageOf is what a row counts for.
+// usageOf returns the usage of one row.
 func usageOf(key, value []byte) Usage {
 	u := Usage{StoredBytes: int64(len(key) + len(value))}
 	switch {
@@ -94,8 +96,9 @@ func usageOf(key, value []byte) Usage {
 	return u
 }
 
-// isPending says of a job's row whether the job is to fire. Its template stands there unless it is a one-shot that waits at its
-// timer, where it is counted, or has fired.
+// isPending reports whether a job's row counts as a pending job. The row holds the
+// template unless it is a one-shot job that has fired, or that is waiting and is
+// counted at its timer.
 func isPending(row []byte) bool {
 	state, _ := stateOfRow(row)
 	if state != storagev1.JobState_JOB_STATE_ACTIVE && state != storagev1.JobState_JOB_STATE_PAUSED {
@@ -105,9 +108,10 @@ func isPending(row []byte) bool {
 	return template != nil
 }
 
-// UsageBefore counts, for the tenants whose usage lacks it, what a shard had before they were metered: what its rows count for
-// now, less what the usage has of that. All reads must be of one moment. goOn is asked now and then whether to go on. nil:
-// there is nothing to count, or it was not to go on.
+// UsageBefore computes the usage that newly metered tenants had before metering
+// started: the usage of their current rows minus what has been metered since. r must
+// be a snapshot. goOn is called periodically and stops the scan by returning false.
+// The result is nil if there is nothing to count or the scan was stopped.
 func UsageBefore(r Reader, goOn func() bool) *storagev1.CountUsage {
 	lack := map[string]*storagev1.Usage{}
 	scanUsage(r, func(tenant string, u *storagev1.Usage) {
@@ -131,7 +135,8 @@ func UsageBefore(r Reader, goOn func() bool) *storagev1.CountUsage {
 	return c
 }
 
-// measure walks a shard's rows to count what those of the tenants count for; nil: of none, or it was not to go on.
+// measure scans a shard and returns the usage of the given tenants, or nil if there
+// are none or goOn stopped the scan.
 func measure(r Reader, tenants map[string]*storagev1.Usage, goOn func() bool) map[string]Usage {
 	const step = 10_000
 	if len(tenants) == 0 {

@@ -4,7 +4,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// What is refused here would break a key or an instant. Package rpc refuses more, earlier and more politely.
+// validCreate refuses values that would break a key or overflow a time. Package rpc
+// validates more strictly beforehand, with friendlier messages.
 
 func validCreate(c *storagev1.CreateJob) *Refusal {
 	if r := validJobName(c.Tenant, c.JobId); r != nil {

@@ -6,10 +6,12 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Versions of zone data, like 2025c, are ordered as text is: the later is the newer.
+// Versions of time zone data, such as 2025c, are compared as strings: a greater one is
+// newer.
 
-// setZoneVersion begins or ends the leader's walk over the horizons that are older than a version of the zone data. The
-// shard never promises more than holds, and noteZone takes a promise back that no longer does.
+// setZoneVersion starts or finishes the leader's scan for horizons older than a
+// version of the time zone data. The shard's recorded version must never be newer than
+// any of its horizons; noteZone lowers it again if an older one arrives.
 func (a *apply) setZoneVersion(c *storagev1.SetZoneVersion) Result {
 	m := a.meta
 	switch {
@@ -26,9 +28,10 @@ func (a *apply) setZoneVersion(c *storagev1.SetZoneVersion) Result {
 	return Result{}
 }
 
-// noteZone takes note of a horizon that has come in: nodes of an older version send older ones.
+// noteZone accounts for the time zone data version of a new horizon. Nodes running an
+// older release send older ones.
 func (a *apply) noteZone(h *storagev1.Horizon) {
-	if !says(h) {
+	if !hasContent(h) {
 		return
 	}
 	a.meta.ZoneVersion = min(a.meta.ZoneVersion, h.ZoneVersion)
@@ -37,10 +40,10 @@ func (a *apply) noteZone(h *storagev1.Horizon) {
 	}
 }
 
-// noteZoneChange keeps with j what newer zone data has changed of the instants that were known.
+// noteZoneChange records in j that newer time zone data changed its known occurrences.
 func (a *apply) noteZoneChange(j *storagev1.Job, old *storagev1.Horizon) {
 	h := j.Horizon
-	if !says(old) || old.ZoneVersion == "" || h.ZoneVersion <= old.ZoneVersion {
+	if !hasContent(old) || old.ZoneVersion == "" || h.ZoneVersion <= old.ZoneVersion {
 		return
 	}
 	was, is, differ := firstDifference(old, h, j.WatermarkMs)
@@ -52,7 +55,8 @@ func (a *apply) noteZoneChange(j *storagev1.Job, old *storagev1.Horizon) {
 	}
 }
 
-// firstDifference compares two horizons as far as both know what comes after an instant.
+// firstDifference returns the first occurrence after afterMS at which two horizons
+// differ, within the time that both cover.
 func firstDifference(a, b *storagev1.Horizon, afterMS int64) (inA, inB int64, differ bool) {
 	to := int64(maxInstantMS)
 	for _, h := range [...]*storagev1.Horizon{a, b} {

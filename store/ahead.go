@@ -7,25 +7,27 @@ import (
 )
 
 const (
-	// aheadReaders is how many rows are read at once: a disk answers many questions in about the time of one.
+	// aheadReaders is the number of concurrent reads. A disk serves many in about the
+	// time of one.
 	aheadReaders = 16
-	// aheadWaiting bounds the rows that wait to be read; more are left out.
+	// aheadWaiting limits the queue of rows to prefetch. Further requests are dropped.
 	aheadWaiting = 4096
 )
 
-// Ahead reads rows that are about to be asked for, so that their blocks are in memory then: who asks for them one after the other
-// does not wait for the disk each time. Nothing depends on it.
+// Ahead prefetches rows that are about to be read, so that a caller reading them one
+// by one does not wait for the disk each time. It is only an optimization.
 type Ahead struct {
 	source Source
 	wanted chan []byte
 }
 
-// NewAhead returns one that reads nothing until Run is called.
+// NewAhead returns a prefetcher, which does nothing until Run is called.
 func NewAhead(source Source) *Ahead {
 	return &Ahead{source: source, wanted: make(chan []byte, aheadWaiting)}
 }
 
-// Want has a shard's row read soon. It does not block, and may be called on any goroutine.
+// Want queues a shard's row for prefetching. It does not block and is safe for
+// concurrent use.
 func (a *Ahead) Want(shard uint32, key []byte) {
 	select {
 	case a.wanted <- AppendKey(nil, shard, key):
@@ -33,7 +35,8 @@ func (a *Ahead) Want(shard uint32, key []byte) {
 	}
 }
 
-// Run reads until ctx ends. An error of the source is left to who needs the row.
+// Run prefetches until ctx ends. It ignores read errors, which the row's real reader
+// will see.
 func (a *Ahead) Run(ctx context.Context) error {
 	var readers errgroup.Group
 	for range aheadReaders {

@@ -2,17 +2,19 @@ package store
 
 import "unsafe"
 
-// Cache holds rows that were written lately, of all shards of one loop, within a budget in bytes: what was just written is
-// what is read next. A shard's writes keep it exact; it never holds a row that the engine does not. When it is full the
-// oldest row goes, unless it was used since it last came up. Rows that somebody will ask for, however much is written before,
-// are kept apart, in up to half of the budget: see Shard.Keep. It belongs to the loop's goroutine.
+// Cache holds recently written rows of all shards of one replication loop, up to a
+// size in bytes, because those are the rows read next. The shards' writes keep it
+// consistent with the engine. When it is full, it evicts the oldest row that has not
+// been used since it was last considered (second chance). Rows pinned by [Shard.Keep]
+// are stored separately and may take up to half of the budget. Only the loop's
+// goroutine may use it.
 type Cache struct {
 	budget       int64
 	kinds        [256]bool
 	recent, kept ring
 }
 
-// ring is rows in the order in which they came.
+// ring is a circular list of rows in insertion order.
 type ring struct {
 	// oldest is its head, whose prev is the newest.
 	oldest *cached
@@ -77,7 +79,7 @@ func (c *Cache) put(owner map[string]*cached, key, value []byte) {
 	c.shrink()
 }
 
-// keep makes a row the newest of those that are kept, and says whether the cache had it.
+// keep pins a row as the newest kept one, and reports whether it was cached.
 func (c *Cache) keep(owner map[string]*cached, key []byte) bool {
 	e, ok := owner[string(key)]
 	if !ok {
@@ -120,7 +122,7 @@ func (c *Cache) forget(owner map[string]*cached) {
 	}
 }
 
-// holdsAny says whether a span has kinds that are cached at all: most range deletes are of history, which is not.
+// holdsAny reports whether a span has kinds that are cached at all: most range deletes are of history, which is not.
 func (c *Cache) holdsAny(s span) bool {
 	first, last := 0, 255
 	if len(s.start) > 0 {
@@ -137,7 +139,8 @@ func (c *Cache) holdsAny(s span) bool {
 	return false
 }
 
-// shrink sees to both bounds. A row that is no longer kept takes its chance with the others.
+// shrink enforces both size limits. A row evicted from the kept ring moves to the
+// ordinary one.
 func (c *Cache) shrink() {
 	for c.kept.bytes > c.budget/2 {
 		c.move(c.kept.oldest, false)
@@ -159,7 +162,8 @@ func (c *Cache) ringOf(e *cached) *ring {
 	return &c.recent
 }
 
-// unused returns the oldest row that was not used since it last stood there.
+// unused returns the oldest row that has not been used since it was last considered
+// for eviction.
 func (r *ring) unused() *cached {
 	for r.oldest.used {
 		r.oldest.used = false

@@ -8,18 +8,21 @@ import (
 	"sync/atomic"
 )
 
-// ErrReplaced is what a snapshot answers about rows of a span that was installed after the snapshot was made: what stood
-// there is gone, and a half of it would be worse than nothing. A new snapshot has the new rows.
+// ErrReplaced is returned when a snapshot reads a range that Install replaced after
+// the snapshot was made. The old rows are gone, and a partial result would be worse
+// than none. A new snapshot sees the new rows.
 var ErrReplaced = errors.New("rows were replaced since the snapshot was made")
 
-// errImportOver is what an import answers that was installed or aborted.
+// errImportOver is returned by an import that has been installed or aborted.
 var errImportOver = errors.New("import is over")
 
-// Import collects the rows that Engine.Install puts in the place of all rows of its span. It needs little memory, however
-// many rows there are, and nobody sees them before Install. It belongs to one goroutine at a time.
+// Import collects the rows with which [Engine.Install] replaces a key range. It uses
+// little memory however many rows there are, and they are invisible until Install. It
+// is not safe for concurrent use.
 type Import interface {
-	// Set adds a row. Keys lie in the span and ascend; key and value are copied. After an error only Abort is of use. An
-	// error leaves the engine as it is.
+	// Set adds a row, copying key and value. Keys must be within the range and
+	// ascending. After an error the import can only be aborted; the engine is
+	// unaffected.
 	Set(key, value []byte) error
 	// Abort throws the import away. After Install or Abort it does nothing.
 	Abort() error
@@ -28,7 +31,7 @@ type Import interface {
 // importOrder checks that an import's keys lie in its span and ascend.
 type importOrder struct {
 	start, end, last []byte
-	// any: last is a key.
+	// any means that last is set.
 	any bool
 }
 
@@ -51,11 +54,12 @@ func (o *importOrder) next(key []byte) error {
 	return nil
 }
 
-// replaced knows which spans were installed when, so that no snapshot mixes what stood there with nothing: an install takes
-// the old rows away from snapshots too. A snapshot is good for a span if no install of it was under way when it was made,
-// or since.
+// replaced tracks when each range was last installed. An install removes the old rows
+// from snapshots too, so this is needed to keep a snapshot from returning partial
+// data. A snapshot is valid for a range if no install of it was in progress when the
+// snapshot was made, or has happened since.
 type replaced struct {
-	// number counts installs that ended, running those under way.
+	// number counts finished installs, and running those in progress.
 	number  atomic.Uint64
 	running atomic.Int64
 
@@ -91,7 +95,7 @@ func (r *replaced) begin(start, end []byte) *replacedSpan {
 	return s
 }
 
-// ended notes that they are.
+// ended records that the replacement has finished.
 func (r *replaced) ended(s *replacedSpan) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -100,9 +104,9 @@ func (r *replaced) ended(s *replacedSpan) {
 	r.running.Add(-1)
 }
 
-// check is called after rows in [start, end) were read, or an iterator was opened over them, from a snapshot that was
-// made after number was read; a nil end is the end of all rows. It returns ErrReplaced if those may not be the rows that
-// the snapshot was made of.
+// check returns ErrReplaced if the rows in [start, end) may have been replaced since a
+// snapshot was made. number is r.number as read before making the snapshot. Call it
+// after reading the rows or opening an iterator. A nil end means no upper bound.
 func (r *replaced) check(number uint64, start, end []byte) error {
 	if r.running.Load() == 0 && r.number.Load() == number {
 		return nil

@@ -11,7 +11,8 @@ type memoryImport struct {
 	engine *Memory
 	order  importOrder
 	rows   *node
-	// err is the first error, for good; errImportOver after the end.
+	// err is the first error, which is permanent, or errImportOver after Install or
+	// Abort.
 	err error
 }
 

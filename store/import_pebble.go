@@ -12,8 +12,9 @@ import (
 )
 
 const (
-	// importDir is where imports' files stand until they are installed, in the database's directory: they are linked from
-	// there, not copied. What a crash leaves in it goes when the engine is opened.
+	// importDir holds an import's files until they are installed. It is inside the
+	// database's directory, so that they can be linked rather than copied. Files left
+	// by a crash are removed when the engine is opened.
 	importDir = "import"
 	// importFileBytes is about the size of one file of an import.
 	importFileBytes = 64 << 20
@@ -26,7 +27,8 @@ type pebbleImport struct {
 	// table is what is being written, nil if nothing is; paths are all tables, that one included.
 	table *sstable.Writer
 	paths []string
-	// err is the first error, for good; errImportOver after the end.
+	// err is the first error, which is permanent, or errImportOver after Install or
+	// Abort.
 	err error
 }
 
@@ -87,7 +89,8 @@ func (i *pebbleImport) create() error {
 	if err != nil {
 		return err
 	}
-	// The disk gets the file as it grows: one large sync at its end would hold up those of the log.
+	// Sync as the file grows, because one large sync at the end would delay the log's
+	// syncs.
 	file = vfs.NewSyncingFile(file, vfs.SyncingFileOptions{BytesPerSync: bytesPerSync})
 	i.paths = append(i.paths, path)
 	i.table = sstable.NewWriter(objstorageprovider.NewFileWritable(file), i.engine.importOptions)
@@ -109,7 +112,7 @@ func (i *pebbleImport) Abort() error {
 		return nil
 	}
 	i.err = errImportOver
-	// The table's own error is of no matter: it goes.
+	// The table is about to be deleted, so its error does not matter.
 	_ = i.closeTable()
 	var errs []error
 	for _, path := range i.paths {
@@ -121,10 +124,12 @@ func (i *pebbleImport) Abort() error {
 	return nil
 }
 
-// Install cuts the old rows out of the tables that hold them and takes the new tables in, as one edit of the database.
-// Commits that come meanwhile wait: for a sync of the manifest; where memtables hold rows of the span, for two changes of
-// the log file instead, as Pebble then queues the edit behind them in a log file of its own; and where as many memtables
-// wait as may, for their flush. Iterators that are open keep the old rows, snapshots lose them: see replaced.
+// Install excises the old rows and ingests the new tables in one edit of the database.
+// Concurrent commits wait for a sync of the manifest. If memtables hold rows of the
+// range, they instead wait for two log rotations, because Pebble then queues the edit
+// behind the memtables in its own log file. If the maximum number of memtables is
+// already queued, they wait for a flush. Open iterators keep the old rows and
+// snapshots lose them; see replaced.
 func (p *Pebble) Install(im Import) error {
 	i := im.(*pebbleImport)
 	if err := p.enter(); err != nil {
@@ -150,7 +155,8 @@ func (p *Pebble) Install(im Import) error {
 }
 
 func (p *Pebble) install(i *pebbleImport) error {
-	// The edit is durable by itself: without this sync it might be so before commits that came first.
+	// The edit is durable on its own. Without this sync it could become durable before
+	// earlier commits.
 	if err := p.db.LogData([]byte{0}, pebble.Sync); err != nil {
 		return err
 	}

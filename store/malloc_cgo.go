@@ -21,5 +21,6 @@ static void trim(void) {}
 */
 import "C"
 
-// ReleaseMemory gives the holes that blocks have left in C's heap back to the system. Reads of all engines may wait for it for some milliseconds.
+// ReleaseMemory returns free memory in the C heap to the operating system. It may
+// block reads of all engines for some milliseconds.
 func ReleaseMemory() { C.trim() }

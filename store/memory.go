@@ -7,12 +7,13 @@ import (
 	"sync"
 )
 
-// Memory is an Engine without a disk, the deterministic twin of Pebble for tests and simulation. It keeps the image of
-// the rows after each commit that no sync has covered yet, so that Crash can return any of them. It has no goroutine. What its
-// methods do is said at Engine.
+// Memory is a deterministic in-memory [Engine] for tests and the simulation. It keeps
+// the state after every commit that has not been synced yet, so that Crash can return
+// any of them. It starts no goroutines. See Engine for the methods.
 type Memory struct {
 	mu sync.Mutex
-	// visible is the newest image, synced what surely survives, unsynced the images of the commits after it, oldest first.
+	// visible is the latest state, synced is the state that survives any crash, and
+	// unsynced are the states after each later commit, oldest first.
 	visible  *node
 	synced   *node
 	unsynced []*node
@@ -48,7 +49,8 @@ func (m *Memory) Unsynced() int {
 	return len(m.unsynced)
 }
 
-// Fail makes the engine failed, as an I/O error does to Pebble: every later call, waits included, answers err.
+// Fail puts the engine in the failed state, as an I/O error does to Pebble. Every
+// later call, including pending waits, returns err.
 func (m *Memory) Fail(err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

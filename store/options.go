@@ -16,12 +16,15 @@ import (
 type Options struct {
 	// CacheBytes is Pebble's block cache, 64 MiB by default. It may use twice MemTableBytes more while memtables are small.
 	CacheBytes int64
-	// MemTableBytes is the size of one memtable, 48 MiB by default: log rows shall die before they are flushed. Up to three
-	// of them may wait for their flush.
+	// MemTableBytes is the size of one memtable. The default of 48 MiB is large so
+	// that raft log rows are usually deleted before they are flushed. Up to three
+	// memtables may wait to be flushed.
 	MemTableBytes uint64
-	// FS is the file system; the default is the machine's, watched for writes that hang.
+	// FS is the file system. The default is the operating system's, monitored for hung
+	// writes.
 	FS vfs.FS
-	// Logger takes Pebble's own lines: its routine at debug, its complaints at warn. The default drops them.
+	// Logger receives Pebble's log: routine messages at debug level and problems at
+	// warn level. The default discards them.
 	Logger *slog.Logger
 	// OnFatal is called once, on any goroutine and perhaps inside Pebble's locks, when the engine fails with nobody to
 	// return the error to: a flush, a compaction or a log file that cannot be written, a checksum that does not match, a
@@ -30,7 +33,7 @@ type Options struct {
 	OnFatal func(error)
 }
 
-// NewMemoryFS returns an empty file system in memory for Options.FS. What an engine keeps in it is gone with it.
+// NewMemoryFS returns an empty in-memory file system for Options.FS.
 func NewMemoryFS() vfs.FS { return vfs.NewMem() }
 
 const (
@@ -42,21 +45,25 @@ const (
 
 	// formatVersion is pinned: a store is never upgraded by an upgrade of the library alone.
 	formatVersion = pebble.FormatValueSeparation
-	// memTablesWaiting is how many memtables may wait for their flush before writes stop. Pebble keeps one log file more
-	// than that to use again: files of a memtable's size each, which count as disk.
+	// memTablesWaiting is how many memtables may wait to be flushed before writes
+	// stall. Pebble keeps one more log file than that for reuse, each the size of a
+	// memtable, and they count towards disk usage.
 	memTablesWaiting = 3
 	bloomBitsPerKey  = 10
 	maxOpenFiles     = 1000
-	// Half of l0Start sublevels start a compaction: each rewrites the level below, and the later it comes the more rows have ended.
-	// l0Stop stop all writes. Pressure grows from l0Held on to l0Full, at which node/replica takes in no new work any more.
+	// A compaction starts at l0Start/2 sublevels. Each one rewrites the level below,
+	// and the later it runs, the more rows have been deleted. Writes stall at l0Stop.
+	// Pressure rises from l0Held to l0Full, where node/replica accepts no more new
+	// work.
 	l0Start = 8
 	l0Held  = 12
 	l0Full  = 20
 	l0Stop  = 24
 	// lastMemTablePressure is the pressure when the memtable that fills is the last one before writes stop.
 	lastMemTablePressure = 75
-	// denseTombstones is the part of a table's blocks that must be mostly tombstones for it to be compacted out of turn. Rows move
-	// from key to key here, so that nearly every flush has Pebble's tenth.
+	// denseTombstones is the fraction of a table's blocks that must be mostly
+	// tombstones to trigger an early compaction. Rows constantly move between keys
+	// here, so nearly every flush would reach Pebble's default of a tenth.
 	denseTombstones = 0.5
 	// levelBaseBytes is how much the first level below L0 holds.
 	levelBaseBytes = 256 << 20
@@ -67,13 +74,15 @@ const (
 	deletionRate = 64 << 20
 	// diskSlow is how long one disk operation may take before it is worth a warning.
 	diskSlow = 5 * time.Second
-	// diskHung is how long one disk operation may take before the node steps aside for others.
+	// diskHung is how long one disk operation may take before the node gives up, so
+	// that others can take over.
 	diskHung = 15 * time.Second
-	// diskReports is the longest that Pebble, awake, lets pass between two reports of a slow operation: it looks every 2 s.
+	// diskReports is the longest gap between Pebble's reports of a slow operation
+	// while the process is running. Pebble checks every 2 seconds.
 	diskReports = 5 * time.Second
 )
 
-// complete sets the defaults and says which field is wrong.
+// complete fills in defaults and validates the options.
 func (o *Options) complete() error {
 	if o.CacheBytes == 0 {
 		o.CacheBytes = defaultCacheBytes
@@ -96,12 +105,14 @@ func (o *Options) complete() error {
 	return nil
 }
 
-// pebbleOptions returns Pebble's settings for one log-and-state store on a small machine. Each that differs from Pebble's
-// default does so for the load of a scheduler: few keys a command, rows that live briefly, one fsync a turn.
+// pebbleOptions returns Pebble's settings for a combined log and state store on a
+// small machine. They differ from the defaults to suit a scheduler's load: few keys
+// per command, short-lived rows, and one fsync per loop iteration.
 func (o *Options) pebbleOptions(p *Pebble) *pebble.Options {
 	settings := &pebble.Options{
 		FormatMajorVersion: formatVersion,
-		// Pebble takes memtables off its cache: the one that fills and the one that is flushed must not starve reads.
+		// Pebble charges memtables to its cache. The active one and the one being
+		// flushed must not starve reads.
 		CacheSize:                   o.CacheBytes + 2*int64(o.MemTableBytes),
 		MemTableSize:                o.MemTableBytes,
 		MemTableStopWritesThreshold: memTablesWaiting,
@@ -112,9 +123,11 @@ func (o *Options) pebbleOptions(p *Pebble) *pebble.Options {
 		BytesPerSync:                bytesPerSync,
 		FlushDelayDeleteRange:       rangeDeleteDelay,
 		TargetByteDeletionRate:      deletionRate,
-		// One compaction by default, a second one under debt: the processors belong to the loop.
+		// Run one compaction, or two when behind, to leave the CPUs to the replication
+		// loop.
 		CompactionConcurrencyRange: func() (lower, upper int) { return 1, 2 },
-		// No delay between fsyncs: turns grow by themselves while one is under way.
+		// No delay between fsyncs is needed, because batches grow while one is in
+		// progress.
 		WALMinSyncInterval: func() time.Duration { return 0 },
 		Logger:             &pebbleLogger{o.Logger, p},
 		FS:                 o.FS,
@@ -128,7 +141,8 @@ func (o *Options) pebbleOptions(p *Pebble) *pebble.Options {
 	return settings
 }
 
-// listener turns what Pebble does in the background into log lines, and what it cannot do into a failed engine.
+// listener logs Pebble's background activity and fails the engine on background
+// errors.
 func (o *Options) listener(p *Pebble) pebble.EventListener {
 	routine := pebble.MakeLoggingEventListener(&pebbleLogger{o.Logger, p})
 	routine.BackgroundError = func(err error) {
@@ -169,15 +183,16 @@ func (o *Options) listener(p *Pebble) pebble.EventListener {
 	return routine
 }
 
-// hangWatch tells a disk that hangs from a process that was stopped: to both an operation seems to take long, but only
-// while the process runs are there reports on the way. The zero value is ready to use.
+// hangWatch distinguishes a hung disk from a suspended process. In both cases an
+// operation seems slow, but only a running process gets periodic reports about it. The
+// zero value is ready to use.
 type hangWatch struct {
 	mu sync.Mutex
 	// first and last are the reports of the present series.
 	first, last time.Time
 }
 
-// reported notes that an operation has taken that long, and says whether the disk hangs.
+// reported notes that an operation has taken that long, and reports whether the disk hangs.
 func (h *hangWatch) reported(now time.Time, took time.Duration) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -188,7 +203,8 @@ func (h *hangWatch) reported(now time.Time, took time.Duration) bool {
 	return took >= diskHung && now.Sub(h.first) >= diskHung-2*diskSlow
 }
 
-// pebbleLogger is Pebble's logger: slog, and an engine that fails where Pebble would end the process by itself.
+// pebbleLogger adapts slog for Pebble. Where Pebble would exit the process, it fails
+// the engine instead.
 type pebbleLogger struct {
 	log    *slog.Logger
 	engine *Pebble

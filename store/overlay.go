@@ -6,8 +6,8 @@ import (
 	"unsafe"
 )
 
-// overlay is a shard's writes that are not committed yet. Points stand in a map for Get, and in key order as far as a
-// scan or the flush has asked for it.
+// overlay holds a shard's uncommitted writes. Rows are indexed by a map for Get, and
+// sorted lazily for scans and the flush.
 type overlay struct {
 	rows []pending
 	// index maps keys to rows; it shares the keys' memory.
@@ -41,7 +41,8 @@ func (s span) contains(key []byte) bool {
 	return bytes.Compare(key, s.start) >= 0 && (s.end == nil || bytes.Compare(key, s.end) < 0)
 }
 
-// overlayKept is how many rows' space an overlay keeps from turn to turn.
+// overlayKept is the capacity, in rows, that an overlay retains between loop
+// iterations.
 const overlayKept = 4096
 
 func (o *overlay) empty() bool { return len(o.rows) == 0 && len(o.spans) == 0 }
@@ -71,7 +72,8 @@ func (o *overlay) deleteRange(s span) {
 	o.spans = append(o.spans, s)
 }
 
-// get returns what the overlay says of a row: present, deleted, or absent if it says nothing.
+// get returns a row's state in the overlay: present, deleted, or absent if the overlay
+// has no information about it.
 func (o *overlay) get(key []byte) (value []byte, state rowState) {
 	if i, ok := o.index[string(key)]; ok && o.rows[i].state != absent {
 		return o.rows[i].value, o.rows[i].state

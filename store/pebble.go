@@ -16,14 +16,16 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// ErrInUse is what OpenPebble answers when another engine, of this process or of another, has the directory.
+// ErrInUse is returned by OpenPebble if another engine, in this process or another,
+// has locked the directory.
 var ErrInUse = errors.New("directory is in use by another process")
 
-// Pebble is the Engine on disk: log and state of all shards of a node in one Pebble, one write-ahead log, one fsync. What its
-// methods do is said at Engine.
+// Pebble is the on-disk [Engine]. It stores the raft log and state of all of a node's
+// shards in one Pebble database, so that they share one write-ahead log and one fsync.
+// See Engine for the methods.
 type Pebble struct {
 	db *pebble.DB
-	// held is closed after db: the directory's lock, and the watch over a file system of the machine.
+	// held are closed after db: the directory lock and the file system monitor.
 	held []io.Closer
 	// gate counts iterators, snapshots and calls in flight.
 	gate *gate
@@ -161,8 +163,9 @@ func (p *Pebble) Get(key []byte) (value []byte, ok bool, err error) {
 	return p.get(p.db, key)
 }
 
-// get asks through an iterator, because Pebble's own Get never looks at the bloom filters of the lowest level, where most
-// keys are: the check that a new job's id is free would read a block there each time. See docs/performance.md.
+// get uses an iterator because Pebble's Get skips the bloom filters of the lowest
+// level, where most keys are. Checking that a new job's id is free would otherwise
+// read a block every time. See docs/performance.md.
 func (p *Pebble) get(from pebble.Reader, key []byte) (value []byte, ok bool, err error) {
 	it, err := from.NewIter(&pebble.IterOptions{UseL6Filters: true})
 	if err != nil {
@@ -244,7 +247,8 @@ func (p *Pebble) Commit(b Batch, sync bool) (wait func() error, err error) {
 	return nil, nil
 }
 
-// apply commits a batch. Where Pebble cannot go on with its log it panics, past all recovery; OnFatal has been told before.
+// apply commits a batch. If Pebble cannot write its log it panics unrecoverably, after
+// OnFatal has been called.
 func (p *Pebble) apply(b *pebbleBatch, sync bool) error {
 	if b.err != nil {
 		return b.err
@@ -298,7 +302,8 @@ func (p *Pebble) Metrics() Metrics {
 	}
 }
 
-// pressure is Metrics.Pressure. A memtable is filled while another one is flushed as a matter of course.
+// pressure computes Metrics.Pressure. One memtable filling while another is flushed is
+// normal and adds none.
 func pressure(sublevels int, unflushed, memTableBytes uint64) int {
 	behind := 0
 	if unflushed >= memTablesWaiting*memTableBytes {

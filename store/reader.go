@@ -9,9 +9,10 @@ import (
 
 var _ fsm.Reader = (*Reader)(nil)
 
-// Reader reads one shard's committed rows: fsm.Reader for calls that only read. Use it on a Snapshot when the answers of
-// several reads have to fit together: executions move from key space to key space. Keys and values it hands out are
-// copies that stay valid. It belongs to one goroutine at a time; after an error reads find nothing, and Err tells.
+// Reader implements fsm.Reader for one shard's committed rows. Use it on a [Snapshot]
+// when several reads must be consistent, since executions move between keys. The keys
+// and values it returns are copies and stay valid. It is not safe for concurrent use.
+// After an error, reads find nothing and Err returns the error.
 type Reader struct {
 	source     Source
 	start, end []byte
@@ -26,15 +27,17 @@ type Reader struct {
 	gets, scans, rows uint64
 }
 
-// NewReader returns a reader of a shard's rows in source, which stays the caller's.
+// NewReader returns a reader of a shard's rows in source. The caller remains
+// responsible for closing source.
 func NewReader(source Source, shard uint32) *Reader {
 	start, end := Span(shard)
 	return &Reader{source: source, start: start, end: end}
 }
 
-// Together runs fn, whose reads share their iterators: to open one costs several times as much as to move it. Each read sees the
-// rows as they stood at some moment since fn began, not always a later one than the read before it. Iterators keep memtables and
-// files from being freed: fn must not wait for long.
+// Together calls fn and makes its reads share iterators, because opening one costs
+// several times as much as moving it. Each read sees the rows at some time since fn
+// began, not necessarily later than the previous read. Iterators pin memtables and
+// files, so fn must not block for long.
 func (r *Reader) Together(fn func()) {
 	r.together = true
 	defer func() {
@@ -71,7 +74,8 @@ func (r *Reader) Scan(start, end []byte, fn func(key, value []byte) bool) {
 	if it == nil {
 		return
 	}
-	// Also when fn panics over a row it cannot read: a caller that recovers must not hold back compaction for ever.
+	// Deferred so that the iterator does not block compaction if fn panics on a
+	// corrupt row and the caller recovers.
 	defer r.release(it)
 	for ok := it.First(); ok; ok = it.Next() {
 		key, value := r.row(it)
@@ -81,7 +85,7 @@ func (r *Reader) Scan(start, end []byte, fn func(key, value []byte) bool) {
 	}
 }
 
-// Err returns the first I/O error, for good.
+// Err returns the first I/O error. It is never cleared.
 func (r *Reader) Err() error { return r.err }
 
 // find is Get within Together.

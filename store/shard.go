@@ -11,10 +11,11 @@ import (
 
 var _ fsm.State = (*Shard)(nil)
 
-// Shard is one shard's rows as its state machine sees them: the engine's, under the rows at hand (the cache), under
-// this turn's writes (the overlay). A turn goes: entries are applied; Flush moves the writes into the turn's batch; the
-// engine commits it; Committed. Values and keys it hands out stay valid and must not be changed. It belongs to the
-// loop's goroutine.
+// Shard implements fsm.State for one shard. It layers the current loop iteration's
+// writes (the overlay) over the cache and the engine. In each iteration, entries are
+// applied, Flush copies the writes to the batch, the engine commits it, and Committed
+// is called. Returned keys and values stay valid and must not be modified. Only the
+// loop's goroutine may use it.
 type Shard struct {
 	committed *Reader
 	cache     *Cache
@@ -27,7 +28,7 @@ type Shard struct {
 	counters Counters
 }
 
-// Counters are what a shard's state machine cost since it was opened.
+// Counters counts a shard's storage operations since it was opened.
 type Counters struct {
 	// Gets is reads of single rows that reached the engine; OverlayHits and CacheHits those that did not.
 	Gets, OverlayHits, CacheHits uint64
@@ -63,8 +64,9 @@ func (s *Shard) Get(key []byte) (value []byte, ok bool) {
 	return s.committed.Get(key)
 }
 
-// NoteMissing asks the engine now for rows that are likely not there, so that Get need not; one that is there is read again.
-// What was written since is found all the same.
+// NoteMissing checks now for rows that probably do not exist, so that a later Get need
+// not read the engine. Rows that do exist are read again, and rows written in the
+// meantime are still found.
 func (s *Shard) NoteMissing(keys iter.Seq[[]byte]) {
 	s.Together(func() {
 		for key := range keys {
@@ -78,8 +80,9 @@ func (s *Shard) NoteMissing(keys iter.Seq[[]byte]) {
 	})
 }
 
-// Keep has the cache hold on to rows that will be asked for, however much is written until then. Those that it lacks are read in
-// one scan, for a fraction of what a Get of each costs, and with them what lies between them.
+// Keep pins rows in the cache that will be read later, however much is written until
+// then. Rows that are not cached are read, along with those between them, in one scan,
+// which is much cheaper than a Get for each.
 func (s *Shard) Keep(run fsm.KeyRun) {
 	var first, last []byte
 	for _, key := range run {
@@ -93,7 +96,8 @@ func (s *Shard) Keep(run fsm.KeyRun) {
 		return
 	}
 	s.committed.Scan(first, append(bytes.Clone(last), 0), func(key, value []byte) bool {
-		// A row that stays must not hold on to the memory of all that were read with it.
+		// Copy the row, so that it does not pin the memory of the others that were
+		// read with it.
 		row := slices.Concat(key, value)
 		s.cache.put(s.cached, row[:len(key):len(key)], row[len(key):])
 		s.cache.keep(s.cached, key)
@@ -101,15 +105,16 @@ func (s *Shard) Keep(run fsm.KeyRun) {
 	})
 }
 
-// Holds says whether the row is at hand: Get would not ask the engine.
+// Holds reports whether Get can return the row without reading the engine.
 func (s *Shard) Holds(key []byte) bool {
 	_, state := s.overlay.get(key)
 	_, missing := s.missing[string(key)]
 	return state != absent || s.cached[string(key)] != nil || missing
 }
 
-// Scan calls fn for the rows in [start, end) in key order until it returns false; a nil end is the end of the shard. It
-// walks the rows as they stood when it began: fn may write.
+// Scan calls fn for the rows in [start, end) in key order until it returns false. A
+// nil end means the end of the shard. It sees the rows as they were when it began, so
+// fn may write.
 func (s *Shard) Scan(start, end []byte, fn func(key, value []byte) bool) {
 	if s.overlay.empty() {
 		s.committed.Scan(start, end, fn)
@@ -173,8 +178,8 @@ func (s *Shard) Delete(key []byte) {
 	s.overlay.write(key, nil, deleted)
 }
 
-// DeleteRange removes the rows in [start, end), those written this turn included; a nil end is the end of the
-// shard.
+// DeleteRange removes the rows in [start, end), including uncommitted ones. A nil end
+// means the end of the shard.
 func (s *Shard) DeleteRange(start, end []byte) {
 	s.mustNotBeFlushed()
 	if end != nil && bytes.Compare(start, end) >= 0 {
@@ -183,8 +188,9 @@ func (s *Shard) DeleteRange(start, end []byte) {
 	s.overlay.deleteRange(span{bytes.Clone(start), bytes.Clone(end)})
 }
 
-// Flush puts this turn's writes into b, in key order, range deletes first. They stay readable, and nothing may be
-// written until Committed. It returns the read error, if any, that makes the turn void.
+// Flush adds the uncommitted writes to b, range deletes first and then rows in key
+// order. They remain readable, and nothing more may be written until Committed. If a
+// read has failed, Flush returns that error and the writes must be discarded.
 func (s *Shard) Flush(b Batch) error {
 	s.mustNotBeFlushed()
 	if err := s.Err(); err != nil {
@@ -213,7 +219,7 @@ func (s *Shard) Flush(b Batch) error {
 	return nil
 }
 
-// Committed says that the batch of the last Flush has been committed: the writes are the engine's now.
+// Committed tells the shard that the batch of the last Flush has been committed.
 func (s *Shard) Committed() {
 	if !s.flushed {
 		panic("store: committed without a flush")
@@ -236,7 +242,8 @@ func (s *Shard) Committed() {
 	s.flushed = false
 }
 
-// Forget drops all that is known of the shard's rows, writes that were not flushed included: an install has replaced them.
+// Forget discards the shard's cached rows and unflushed writes, after an install has
+// replaced its rows.
 func (s *Shard) Forget() {
 	s.mustNotBeFlushed()
 	s.overlay.reset()
@@ -244,10 +251,11 @@ func (s *Shard) Forget() {
 	s.cache.forget(s.cached)
 }
 
-// Release gives back what the shard takes of the cache it shares: it is not used any more.
+// Release frees the shard's part of the shared cache when the shard is no longer used.
 func (s *Shard) Release() { s.cache.forget(s.cached) }
 
-// Err returns the first I/O error, for good: what was computed after it must be thrown away.
+// Err returns the first I/O error, which is never cleared. Anything computed after it
+// must be discarded.
 func (s *Shard) Err() error {
 	if err := s.committed.Err(); err != nil {
 		return fmt.Errorf("apply to shard: %w", err)

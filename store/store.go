@@ -1,14 +1,22 @@
-// Package store keeps the rows of all shards of one node: on Pebble, or in memory for tests and simulation.
+// Package store is the key-value storage for all shards of one node. Its [Engine] is
+// backed by Pebble, or by memory in tests and the simulation.
 //
-// It knows spans, batches and syncs; what the rows mean is fsm's and node/replica's business. A write error is final: the
-// engine stays failed, and its owner stops the process (a node never serves what it cannot vouch for).
+// The package deals in key ranges, batches and syncs; packages fsm and node/replica
+// give the rows their meaning. A write error is permanent: the engine stays failed and
+// its owner stops the process, so that a node never serves data that it cannot trust.
+// [Inspect] and [OpenPebble] reject a damaged directory without changing it; see
+// check.go and ledger.go.
 //
-// A store's loop writes: per turn one Batch, filled by its shards' views (Shard, which is fsm's State) and by the log. Others
-// read: through a Reader on a Snapshot, from any goroutine. Engines are safe for concurrent use; a Shard, its Cache, a
-// Reader, a Batch and an Iterator belong to one goroutine at a time. The goroutines here are Pebble's own, one per open
-// Pebble that updates its ledger, and those of Ahead.Run until it returns.
+// # Concurrency
 //
-// Inspect and OpenPebble refuse a damaged directory without changing it: see check.go and ledger.go.
+// Writes come from the replication loop. Each iteration commits one [Batch], which
+// holds raft log entries and the writes of each [Shard], the implementation of
+// fsm.State. Other goroutines read through a [Reader] on a [Snapshot].
+//
+// Engines are safe for concurrent use. A Shard, its [Cache], a Reader, a Batch and an
+// [Iterator] must be used by one goroutine at a time. The package's only goroutines
+// are Pebble's own, one per open database that updates its ledger, and those of
+// [Ahead.Run] until it returns.
 package store
 
 import (
@@ -16,19 +24,21 @@ import (
 	"time"
 )
 
-// ErrClosed is what an engine answers after Close.
+// ErrClosed is returned by an engine after Close.
 var ErrClosed = errors.New("store is closed")
 
-// Source is what can be read: an Engine as it stands now, or a Snapshot.
+// Source is a readable set of rows: the current state of an [Engine], or a [Snapshot].
 type Source interface {
 	// Get returns a copy of key's value.
 	Get(key []byte) (value []byte, ok bool, err error)
-	// NewIter walks [start, end) as it stands now; a nil end is the end of all rows. The caller closes it.
+	// NewIter returns an iterator over the current rows in [start, end). A nil end
+	// means no upper bound. The caller must close it.
 	NewIter(start, end []byte) (Iterator, error)
 }
 
-// Snapshot is a Source that does not change. It holds back compaction: close it soon. Rows of a span that is installed after
-// the snapshot was made are lost to it: it answers ErrReplaced for them. Iterators that were opened before keep theirs.
+// Snapshot is a point-in-time Source. It keeps compactions from freeing space, so
+// close it promptly. If Install later replaces a key range, reading that range from
+// the snapshot returns [ErrReplaced]; iterators that were already open are unaffected.
 type Snapshot interface {
 	Source
 	Close() error
@@ -38,19 +48,24 @@ type Snapshot interface {
 // After a crash the rows are those of a prefix of the committed batches that contains at least every synced one.
 type Engine interface {
 	Source
-	// NewSnapshot returns the rows as they stand now: reads of more than one row that have to fit together need one.
+	// NewSnapshot returns a snapshot of the current rows. Use one for reads that must
+	// be consistent with each other.
 	NewSnapshot() (Snapshot, error)
 	NewBatch() Batch
-	// Commit applies b; it is visible when Commit returns and, with sync, durable when wait returns nil. wait is nil
-	// without sync. It is called once, from any goroutine; the waits for one goroutine's commits are called in their order,
-	// those of different goroutines in any. b must not be used afterwards.
+	// Commit applies b, which must not be used afterwards. The writes are visible when
+	// Commit returns. With sync, they are durable when wait returns nil; without it,
+	// wait is nil. wait must be called once, from any goroutine. The waits for one
+	// goroutine's commits must be called in commit order.
 	Commit(b Batch, sync bool) (wait func() error, err error)
-	// NewImport begins to collect the rows that are to replace those in [start, end), both of which must be given.
+	// NewImport starts collecting rows to replace those in [start, end). Both bounds
+	// are required.
 	NewImport(start, end []byte) (Import, error)
-	// Install replaces all rows of the import's span by the import's, in one step that is visible and durable when it
-	// returns, as is all that was committed before the call. The import may be empty. Commits of other goroutines may
-	// write other spans meanwhile and wait some milliseconds; nothing may write this one. An error of the import's own
-	// files leaves the engine as it is and the import to be aborted; any other one is final.
+	// Install atomically replaces all rows in the import's range with the import's
+	// rows, of which there may be none. When it returns, the change and all earlier
+	// commits are visible and durable. Other goroutines may commit to other ranges
+	// meanwhile, with a delay of some milliseconds, but not to this one. After an
+	// error in the import's own files, the engine is unchanged and the import must be
+	// aborted. Any other error is permanent.
 	Install(Import) error
 	// Metrics returns sizes and counters, for metrics and bench.
 	Metrics() Metrics
@@ -66,13 +81,15 @@ type Batch interface {
 	Len() int
 }
 
-// Iterator walks rows in key order. It stands nowhere until First. Key and Value are valid until the next move.
+// Iterator iterates over rows in key order. It has no position until First is called.
+// Key and Value are valid until the next move.
 type Iterator interface {
 	First() bool
 	Next() bool
-	// Find moves to the row of key, which lies within the bounds, and says whether there is one. Next must not follow it.
+	// Find moves to the row of key, which lies within the bounds, and reports whether there is one. Next must not follow it.
 	Find(key []byte) bool
-	// SetBounds has it walk [start, end) of the same rows, a part of what it was opened for, from the next First on.
+	// SetBounds restricts the iterator to [start, end), which must lie within its
+	// original range. It takes effect at the next First.
 	SetBounds(start, end []byte)
 	Valid() bool
 	Key() []byte
@@ -81,7 +98,7 @@ type Iterator interface {
 	Close() error
 }
 
-// Metrics are the engine's own figures.
+// Metrics holds an engine's statistics.
 type Metrics struct {
 	DiskBytes      uint64
 	WALBytes       uint64
@@ -91,13 +108,13 @@ type Metrics struct {
 	CompactionDebt uint64
 	MemTableBytes  uint64
 	CacheBytes     int64
-	// Pressure says, in percent, how much of the new work should be held back so that flushes and compactions keep up with
-	// writes: none at 0, all of it at 100. Beyond that the engine holds all writes back by itself.
+	// Pressure is the percentage of new work that should be rejected so that flushes
+	// and compactions can keep up. Beyond 100, the engine stalls all writes itself.
 	Pressure int
 	// WriteStalls is how often writes were held back because flushes or compactions could not keep up.
 	WriteStalls uint64
-	// Yielded is for how long compactions have rested; see Pebble.Yield.
+	// Yielded is the total time for which compactions have paused. See Pebble.Yield.
 	Yielded time.Duration
-	// Imports that were begun, Installs that were done.
+	// Imports counts imports started, and Installs those installed.
 	Imports, Installs uint64
 }

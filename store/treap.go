@@ -2,8 +2,9 @@ package store
 
 import "bytes"
 
-// node is a treap of rows that never changes: each write returns a new root that shares what it left alone. A root is
-// therefore a snapshot, for nothing. Priorities are hashes of keys, so that equal rows give equal trees.
+// node is an immutable treap of rows. Each write returns a new root that shares the
+// unchanged nodes, so a root is a free snapshot. Priorities are hashes of the keys, so
+// equal rows give equal trees.
 type node struct {
 	key, value  []byte
 	priority    uint64

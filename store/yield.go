@@ -3,16 +3,18 @@ package store
 import "time"
 
 const (
-	// yieldRest is how long a compaction that yields rests for each buffer, which takes it some milliseconds to fill.
+	// yieldRest is how long a yielding compaction sleeps after each buffer, which
+	// takes some milliseconds to fill.
 	yieldRest = 20 * time.Millisecond
-	// l0Yield is from how many sublevels on compactions do not yield. With 8 a node at its limit fell behind.
+	// l0Yield is the number of sublevels from which compactions stop yielding. At 8, a
+	// fully loaded node fell behind.
 	l0Yield = 6
-	// yieldFor is for how long Yield holds.
+	// yieldFor is how long one call of Yield lasts.
 	yieldFor = 500 * time.Millisecond
 )
 
-// Yield has compactions leave the processors to others for half a second, unless they are behind. They go on slowly meanwhile;
-// flushes go on as ever. It may be called on any goroutine.
+// Yield slows compactions for half a second to leave the CPUs to other work, unless
+// they are behind. Flushes are not affected. It is safe for concurrent use.
 func (p *Pebble) Yield() {
 	if !p.gate.enter() {
 		return
@@ -24,7 +26,7 @@ func (p *Pebble) Yield() {
 	}
 }
 
-// rest is where a compaction yields.
+// rest pauses a compaction while Yield is in effect.
 func (p *Pebble) rest() {
 	if until := p.yieldUntil.Load(); until != nil && time.Now().Before(*until) {
 		p.rests.Add(1)

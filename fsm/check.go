@@ -83,7 +83,7 @@ type Violation struct {
 	// Key is the key of the affected row, relative to the shard. The caller may keep
 	// it.
 	Key []byte
-	// Detail says what is wrong, for people.
+	// Detail is a human-readable description.
 	Detail string
 }
 
@@ -125,7 +125,8 @@ type checker struct {
 	// gone are deleted tenants, or those that are being deleted.
 	gone  map[string]bool
 	stops map[jobName]stop
-	// settings has the queues, tenants and rules, to ask it what they pause.
+	// settings holds the queues, tenants and rules, for checking which jobs they
+	// pause.
 	settings *Machine
 	// swept are the marked jobs that have an expiry row. resuming are the jobs whose
 	// held executions a task is releasing. releasing are the release tasks of queue,
@@ -138,7 +139,7 @@ type checker struct {
 	// one-shot jobs without an execution.
 	replaced map[uint64]struct{}
 	purged   map[uint64]struct{}
-	// buckets are the keys of fairness keys' buckets that housekeeping looks at.
+	// buckets are the keys of the fairness key buckets that have an expiry row.
 	buckets map[string]bool
 	// blocking counts, by job, the executions found that block its next occurrence.
 	blocking map[jobName]int
@@ -148,7 +149,7 @@ type checker struct {
 	// seen counts executions; ids are the hashes of their identities up to maxIDs.
 	seen, maxIDs int
 	ids          []uint64
-	// owners are the jobs of what is alive.
+	// owners are the jobs that have live executions.
 	owners owners
 
 	lastKey []byte
@@ -221,7 +222,8 @@ func (c *checker) has(key []byte) bool {
 	return ok
 }
 
-// job reads a job's row; nil if there is none that can be decoded. The last one is kept: rows of a job stand together.
+// job returns a job's row, or nil if it is missing or corrupt. It caches the last one,
+// because a job's rows are adjacent.
 func (c *checker) job(tenant, jobID string) *storagev1.Job {
 	key := JobKey(tenant, jobID)
 	if string(key) == string(c.lastKey) {

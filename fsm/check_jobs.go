@@ -104,7 +104,8 @@ func (c *checker) jobRow(key []byte, tenant, jobID string, j *storagev1.Job) {
 	c.payload(key, tenant, jobID, j.Incarnation, j.Template)
 }
 
-// recurringRow checks that a recurring job has a timer for what comes next, and knows what that is.
+// recurringRow checks that a recurring job knows its next occurrence and has a timer
+// for it.
 func (c *checker) recurringRow(key []byte, tenant, jobID string, j *storagev1.Job) {
 	isActive := j.State == storagev1.JobState_JOB_STATE_ACTIVE
 	at := timerAt(j)
@@ -250,7 +251,8 @@ func (c *checker) executions(fn func(key []byte, id *Identity)) {
 	}
 }
 
-// identityIn reads the identity in an execution's row; names are what its key has of it.
+// identityIn reads the identity in an execution's row. names holds the parts that come
+// from its key.
 func identityIn(value []byte, names *Identity) (Identity, bool) {
 	e := &storagev1.Execution{}
 	if e.UnmarshalVT(value) != nil {

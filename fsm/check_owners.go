@@ -26,7 +26,7 @@ type ownerState uint8
 const (
 	// ownerMissing: there is no such job.
 	ownerMissing ownerState = iota
-	// ownerUnmarked: it is paused, and no marker says so.
+	// ownerUnmarked means that the job is paused but has no stop marker.
 	ownerUnmarked
 	ownerGood
 )

@@ -91,7 +91,7 @@ func (c *checker) parkedRow(key, value []byte) {
 	}
 }
 
-// releases reports whether a task looks at all that is held of a tenant.
+// releases reports whether a release task covers all of a tenant's held executions.
 func (c *checker) releases(tenant string) bool {
 	return slices.ContainsFunc(c.releasing, func(t *storagev1.Task) bool { return t.Filter.GetTenant() == "" || t.Filter.Tenant == tenant })
 }
@@ -180,7 +180,7 @@ func (c *checker) expiryRow(key, value []byte) {
 	}
 }
 
-// wantRow checks that a row is there and wants to be removed at an instant.
+// wantRow checks that an expiry row's target exists and expires at atMS.
 func (c *checker) wantRow(expiry, row []byte, atMS int64, unmarshal func([]byte) error, removedAt func() int64) {
 	value, ok := c.r.Get(row)
 	switch {
@@ -358,7 +358,8 @@ func (c *checker) heldRow(key, value []byte) {
 	}
 }
 
-// startDeadline checks that what has not started expires in time.
+// startDeadline checks that an execution that has not started will expire at its start
+// deadline.
 func (c *checker) startDeadline(key []byte, e *storagev1.Execution) {
 	at, ok := startDeadline(e)
 	if !ok {
@@ -445,7 +446,7 @@ func (c *checker) decode(key, value []byte, id *Identity, state storagev1.Execut
 	return e
 }
 
-// live checks what is common to executions that are ready, run, wait for another attempt or are held.
+// live makes the checks common to ready, leased, retrying and held executions.
 func (c *checker) live(key []byte, e *storagev1.Execution) {
 	c.numbers(key, e.Incarnation, 0)
 	id := IdentityOf(e)

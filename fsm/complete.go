@@ -113,7 +113,8 @@ func (a *apply) settle(e *storagev1.Execution, c *storagev1.Completion, digest u
 	return at.State
 }
 
-// waitUntil lets e wait for its next attempt, or makes it ready at once when there is nothing to wait for.
+// waitUntil schedules e's next attempt for untilMS, or makes it ready now if that has
+// passed.
 func (a *apply) waitUntil(e *storagev1.Execution, at *storagev1.Attempt, untilMS int64, event storagev1.EventType) {
 	if untilMS <= a.stamp || a.ends(e) {
 		a.again(e, at, nil)
@@ -129,7 +130,7 @@ func (a *apply) ends(e *storagev1.Execution) bool {
 	return a.m.stopOf(e) == storagev1.JobState_JOB_STATE_DELETED || a.superseded(e)
 }
 
-// again lets e run again at once, unless it is to end.
+// again makes e ready for another attempt now, unless it must be cancelled.
 func (a *apply) again(e *storagev1.Execution, at *storagev1.Attempt, d *matcher) {
 	at.State = storagev1.ExecutionState_EXECUTION_STATE_READY
 	if a.ends(e) {

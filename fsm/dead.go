@@ -171,7 +171,7 @@ func changeOf(o *storagev1.DeadLetterOrder) *storagev1.DeadLetterOrder {
 	return c
 }
 
-// changeDifference names what two orders change differently.
+// changeDifference lists the fields in which two orders differ.
 func changeDifference(a, b *storagev1.DeadLetterOrder) (fields []string) {
 	if a.GetQueue() != b.GetQueue() {
 		fields = append(fields, "to_queue")
@@ -191,7 +191,7 @@ func otherOrder(fields []string) *Refusal {
 	return r
 }
 
-// requeuer requeues dead letters as one order says.
+// requeuer applies one requeue order to dead letters.
 type requeuer struct {
 	*apply
 	order *storagev1.DeadLetterOrder
@@ -199,7 +199,7 @@ type requeuer struct {
 	// payload, which executions of the same job share.
 	payloadOf   jobIncarnation
 	blobVersion uint64
-	// writtenBytes counts what was written of payloads.
+	// writtenBytes counts the payload bytes written.
 	writtenBytes int
 }
 

@@ -43,7 +43,7 @@ type QueueLeft struct {
 	More bool
 }
 
-// Add adds what another shard has.
+// Add adds the counts of another shard.
 func (l *QueueLeft) Add(other QueueLeft) {
 	l.Waiting += other.Waiting
 	l.Running += other.Running

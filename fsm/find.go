@@ -60,7 +60,7 @@ type finder struct {
 	// byIdentity indexes all leases when many executions are looked up. If it is nil,
 	// each lookup scans them.
 	byIdentity map[Identity]leasedRow
-	// streamReads counts what ready has read, of maxStreamReads.
+	// streamReads counts the reads made by ready, which maxStreamReads limits.
 	streamReads int
 }
 

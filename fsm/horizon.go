@@ -15,7 +15,7 @@ const expandRetryMS = 1000
 // wait at once after an outage, and their timers would delay due work.
 const expandAgainMS = 10_000
 
-// wantHorizon tells the leader that a job's horizon runs out.
+// wantHorizon asks the leader's expander to extend a job's horizon.
 func (a *apply) wantHorizon(tenant, jobID string) {
 	a.effects.Expand = append(a.effects.Expand, JobRef{tenant, jobID})
 }

@@ -7,7 +7,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// maxLastSeeks bounds what finding a job's last run spends on the backlog of ready executions.
+// maxLastSeeks limits the seeks in the ready backlog when searching for a job's last
+// run.
 const maxLastSeeks = 1000
 
 // LastRun returns the most recent scheduled execution of a job, in any state. view

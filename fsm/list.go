@@ -202,7 +202,7 @@ func (w *walk) run(cursor []byte, fn func(e *storagev1.Execution, v *storagev1.R
 	return next
 }
 
-// spans lists what has to be read for the filter, in key order.
+// spans returns the key ranges to read for the filter, in order.
 func (w *walk) spans() []span {
 	f := w.filter
 	var spans []span
@@ -294,7 +294,8 @@ func (w *walk) endedSpans() []span {
 	return spans
 }
 
-// decode reads a row as what it holds, sharing value; nothing for a timer that is no waiting execution.
+// decode decodes a row as an execution, a range verdict or a late attempt, sharing
+// memory with value. It returns zero values for a timer that holds no execution.
 func (w *walk) decode(key, value []byte) (e *storagev1.Execution, v *storagev1.RangeVerdict, late bool) {
 	switch key[0] {
 	case KindRetrying:

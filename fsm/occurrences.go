@@ -80,7 +80,7 @@ type occurrenceLister struct {
 	j      *storagev1.Job
 	cursor []byte
 	limit  int
-	// seeks bounds what it spends on the backlog of ready executions.
+	// seeks limits the seeks in the backlog of ready executions.
 	seeks int
 
 	// fromMS is the start time, from the query or the cursor.

@@ -177,7 +177,7 @@ func parseReadyKey(key []byte) (id Identity, queue, fairness string, priority ui
 	return id, queue, fairness, maxPriority - uint32(inverse), true
 }
 
-// endedRef is the key of an ended row, taken apart.
+// endedRef is the parsed key of a history row.
 type endedRef struct {
 	bucket  uint32
 	id      Identity

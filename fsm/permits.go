@@ -34,7 +34,7 @@ type limitName struct {
 	name string
 }
 
-// running counts what is leased.
+// running counts leased executions by queue and by fairness key.
 type running struct {
 	queues map[string]int
 	keys   map[keyName]int
@@ -66,7 +66,8 @@ func ScanPermits(r Reader, fn func(PermitRef) bool) {
 	})
 }
 
-// ScanKeyBuckets calls fn for what fairness keys have left of their rates until it returns false.
+// ScanKeyBuckets calls fn for the token bucket of each fairness key until it returns
+// false.
 func ScanKeyBuckets(r Reader, fn func(KeyBucketRef) bool) {
 	prefix := []byte{KindPermit, permitKey}
 	r.Scan(prefix, PrefixEnd(prefix), func(key, value []byte) bool {
@@ -270,7 +271,7 @@ func (a *apply) keyBucket(e *storagev1.Execution) *storagev1.Bucket {
 	return readBucket(a.s, keyBucketKey(&name))
 }
 
-// readBucket reads a fairness key's bucket; nil: it is full.
+// readBucket returns a fairness key's bucket, or nil, which means a full one.
 func readBucket(r Reader, key []byte) *storagev1.Bucket {
 	value, ok := r.Get(key)
 	if !ok {

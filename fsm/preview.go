@@ -7,7 +7,7 @@ import (
 // maxPreviewHeld is how many held executions a preview counts.
 const maxPreviewHeld = 1000
 
-// ResumePreview is what resuming a job would do.
+// ResumePreview describes the effect of resuming a job.
 type ResumePreview struct {
 	// Fired counts the occurrences that would run, and Skipped, by reason, those that
 	// would not.

@@ -64,7 +64,7 @@ func PlanPut(r Reader, c *storagev1.PutJob, nowMS int64) Result {
 	return res
 }
 
-// planOver is what a put would do to a job that exists.
+// planOver returns the outcome that a put would have on an existing job.
 func (v *JobView) planOver(want *storagev1.CreateJob) Result {
 	if sameDefinition(want, v.Job) {
 		return Result{Put: storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED}

@@ -37,7 +37,8 @@ func gridUpTo(e *storagev1.Every, to int64) (at int64, ok bool) {
 	return at, at >= e.StartMs || e.StartMs == 0
 }
 
-// gridCount is how many nominal instants lie in [from, to], both of them nominal.
+// gridCount returns the number of occurrences in [from, to]. Both bounds must be
+// occurrences.
 func gridCount(e *storagev1.Every, from, to int64) uint64 {
 	if to < from {
 		return 0

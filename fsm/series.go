@@ -10,7 +10,7 @@ import (
 // horizon, which lists all of them from the watermark to the horizon's end.
 
 const (
-	// maxHorizon is the most instants, and the most skipped ranges, of a horizon.
+	// maxHorizon limits the occurrences, and the skipped ranges, in a horizon.
 	maxHorizon = 64
 	// lowHorizon is the number of remaining occurrences at which more are requested
 	// from the expander.
@@ -69,7 +69,8 @@ func lastUpTo(j *storagev1.Job, to int64) (at int64, ok bool) {
 	return 0, false
 }
 
-// countOf is how many nominal instants lie in [from, to], both of them nominal.
+// countOf returns the number of occurrences in [from, to]. Both bounds must be
+// occurrences.
 func countOf(j *storagev1.Job, from, to int64) uint64 {
 	if e := j.Schedule.Every; e != nil {
 		return gridCount(e, from, to)

@@ -12,7 +12,8 @@ import (
 type TimerKind byte
 
 const (
-	// TimerLeaseEnd looks at the leases of one entry: ref = first fencing number, value = last.
+	// TimerLeaseEnd checks the leases of one entry for expiry: ref = first fencing
+	// number, value = last.
 	TimerLeaseEnd TimerKind = 1
 	// TimerRetry makes a retrying execution ready: ref = identity, value = the execution.
 	TimerRetry TimerKind = 2
@@ -30,14 +31,14 @@ const (
 	TimerResume TimerKind = 8
 )
 
-// timerKey is a timer row's key, taken apart.
+// timerKey is the parsed key of a timer row.
 type timerKey struct {
 	atMS  int64
 	kind  TimerKind
 	first uint64
 	// id has only tenant and job for one-shots, recurring and paused jobs.
 	id Identity
-	// of and name are what a pause is of.
+	// of and name identify the paused queue, tenant or rule.
 	of   byte
 	name string
 }
@@ -105,8 +106,8 @@ const (
 
 var errValue = errors.New("malformed value")
 
-// fieldBytes descends into a message along length-delimited fields. An absent field is empty; ok is false only for what
-// is no message at all.
+// fieldBytes follows a path of length-delimited fields into a message. An absent field
+// is empty; ok is false only if the message is malformed.
 func fieldBytes(message []byte, path ...protowire.Number) (found []byte, ok bool) {
 	for _, want := range path {
 		found = nil

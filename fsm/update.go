@@ -178,13 +178,14 @@ func (u *update) template() *storagev1.Template {
 	return u.j.Template
 }
 
-// mayLive reports whether an execution of the job is alive, or may be: the search is bounded.
+// mayLive reports whether the job has a live execution. It returns true if the bounded
+// search cannot rule that out.
 func (u *update) mayLive() bool {
 	keys, complete := newFinder(u.s, maxFindRows).live(u.c.Tenant, u.c.JobId, 1)
 	return len(keys) > 0 || !complete
 }
 
-// check refuses what cannot be done, before anything is changed.
+// check validates the update against the job's state, before anything is changed.
 func (u *update) check() *Refusal {
 	j, c := u.j, u.c
 	fired := isOneShot(j) && u.template() == nil

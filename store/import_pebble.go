@@ -20,7 +20,8 @@ const (
 	importFileBytes = 64 << 20
 )
 
-// pebbleImport writes its rows to tables like those of the database's lowest level, which is where they go.
+// pebbleImport writes its rows to tables in the format of the database's lowest level,
+// where they will be ingested.
 type pebbleImport struct {
 	engine *Pebble
 	order  importOrder

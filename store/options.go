@@ -68,9 +68,11 @@ const (
 	// levelBaseBytes is how much the first level below L0 holds.
 	levelBaseBytes = 256 << 20
 	bytesPerSync   = 1 << 20
-	// rangeDeleteDelay flushes a range delete, so that truncated log gives its space back.
+	// rangeDeleteDelay is when a range delete forces a flush, so that the space of a
+	// truncated log is freed.
 	rangeDeleteDelay = 10 * time.Second
-	// deletionRate in bytes per second: SSDs stall when many files go at once.
+	// deletionRate limits file deletion, in bytes per second, because SSDs stall when
+	// many files are deleted at once.
 	deletionRate = 64 << 20
 	// diskSlow is how long one disk operation may take before it is worth a warning.
 	diskSlow = 5 * time.Second

@@ -40,7 +40,7 @@ type Pebble struct {
 	// memTableBytes is the size of a memtable that has come to its full size.
 	memTableBytes uint64
 
-	// yieldUntil is until when compactions yield; nil: they never did.
+	// yieldUntil is when compactions stop yielding, or nil if Yield was never called.
 	yieldUntil atomic.Pointer[time.Time]
 
 	gets, iters, stalls, rests, imports, installs atomic.Uint64
@@ -135,7 +135,8 @@ func (p *Pebble) lock(settings *pebble.Options) error {
 	return nil
 }
 
-// openImports removes what a crash has left of imports, and sets how tables of imports are written: as the database's own.
+// openImports removes import files left by a crash, and configures imports to write
+// tables as the database does.
 func (p *Pebble) openImports(dir string, settings *pebble.Options) error {
 	p.fs, p.importDir = settings.FS, settings.FS.PathJoin(dir, importDir)
 	complete := settings.Clone()
@@ -145,7 +146,7 @@ func (p *Pebble) openImports(dir string, settings *pebble.Options) error {
 	return p.fs.RemoveAll(p.importDir)
 }
 
-// release gives up what the engine holds beside its database.
+// release closes the engine's resources other than the database.
 func (p *Pebble) release() error {
 	var errs []error
 	for _, closer := range p.held {

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// tableBufferBytes is how much of a table goes to the kernel at once. Pebble's own buffer has 4 KiB, and no option: a system call
-	// for each block.
+	// tableBufferBytes is the write buffer size for tables. Pebble's own buffer is
+	// fixed at 4 KiB, which costs a system call per block.
 	tableBufferBytes = 128 << 10
 	// compactionWrites is Pebble's name for the tables that a compaction writes, and no flush.
 	compactionWrites vfs.DiskWriteCategory = "pebble-compaction"

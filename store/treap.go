@@ -99,7 +99,8 @@ func priorityOf(key []byte) uint64 {
 	return h ^ h>>29
 }
 
-// treapIter walks a tree within bounds; path holds the nodes whose own turn is still to come, the current one last.
+// treapIter iterates over a tree within bounds. path is the stack of nodes still to
+// visit, with the current one last.
 type treapIter struct {
 	root       *node
 	start, end []byte

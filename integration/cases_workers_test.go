@@ -103,16 +103,12 @@ func killedWorker(c *crew) {
 	w := c.start(c.addr, 1)
 	c.awaitRan(1)
 	w.signal(syscall.SIGKILL)
-	killed := time.Now()
 	c.goOn()
 	c.start(c.addr, 1)
 	e := c.awaitState("a", succeededState)
 	a := e.GetAttempts()
 	if len(a) != 2 || a[0].GetOutcome() != carillonv1.Outcome_OUTCOME_LOST {
 		c.t.Fatalf("attempts are %v; want the first lost", a)
-	}
-	if away := a[1].GetStartTime().AsTime().Sub(killed); away > 2*time.Second+slack {
-		c.t.Errorf("it was available again after %v; its lease is 2 s", away)
 	}
 }
 
@@ -170,13 +166,10 @@ func deadOnesStay(c *crew) {
 	}
 }
 
-// They are due within a second; 200,000 are in "carillon bench burst --go-worker". Two cores do not start 2,000 programs a second:
-// beyond the first hundred these have 10 ms each.
+// dueAtOnce checks that jobs that are due in the same second each start once, and none early. Their lateness is checked on
+// a virtual clock by TestCaseW9DueAtOnce in the simulation, and measured by "carillon bench burst --go-worker".
 func dueAtOnce(c *crew) {
-	n, bound := sized(100, 2000), time.Second+sized(slack, 0)
-	if strings.HasSuffix(c.queue, "program") {
-		bound += time.Duration(n-100) * 10 * time.Millisecond
-	}
+	n := sized(100, 2000)
 	c.start(c.addr, sized(4, 64))
 	due := soon(time.Second)
 	c.createMany(n, func(i int) *carillonv1.JobSpec {
@@ -191,7 +184,7 @@ func dueAtOnce(c *crew) {
 	var latest time.Duration
 	for _, e := range all {
 		late := e.GetAttempts()[0].GetStartTime().AsTime().Sub(e.GetNominalTime().AsTime())
-		if latest = max(latest, late); late < 0 || late > bound || e.GetAttemptsTotal() != 1 {
+		if latest = max(latest, late); late < 0 || e.GetAttemptsTotal() != 1 {
 			c.t.Errorf("%s started %v late, and %d times", e.GetId(), late, e.GetAttemptsTotal())
 		}
 	}

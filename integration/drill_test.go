@@ -21,8 +21,9 @@ import (
 // nothing accepted twice, nothing early, every shard whole. Each measures how long firing stood still. Their short form is
 // part of the tests; CARILLON_DRILL=10m repeats what they do for that long, CARILLON_SEED repeats a run.
 
-// failoverLimit is the lateness that the loss of one node may cost, on a machine that has other things to do.
-const failoverLimit = 3*time.Second + slack
+// failoverLimit is the lateness that the loss of one node may cause: the documented 3 s, plus 1.5 s for a busy machine.
+// Failover time is determined by timeouts and not by processor speed, so the drills check it in real time.
+const failoverLimit = 4500 * time.Millisecond
 
 // drill is a fleet under load.
 type drill struct {

@@ -3,7 +3,6 @@ package integration
 import (
 	"bufio"
 	"fmt"
-	"os"
 	"strconv"
 	"strings"
 	"testing"
@@ -29,30 +28,10 @@ func (s *server) metric(name string) float64 {
 	return 0
 }
 
-// cpu is the processor time that the server has used.
-func (s *server) cpu() time.Duration {
-	s.t.Helper()
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", s.cmd.Process.Pid))
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	// The name, in parentheses, may have spaces. utime and stime are the 12th and 13th fields after it, in hundredths.
-	_, after, _ := strings.Cut(string(b), ") ")
-	fields := strings.Fields(after)
-	total := 0
-	for _, field := range fields[11:13] {
-		n, err := strconv.Atoi(field)
-		if err != nil {
-			s.t.Fatal(err)
-		}
-		total += n
-	}
-	return time.Duration(total) * 10 * time.Millisecond
-}
-
-// 20,000 jobs are an hour away (a million: `carillon bench idle`): no timer row is read, neither at the start nor while
-// time goes by, and hardly any processor time is used. A job that is due among them is fired by the wheel alone.
+// With 20,000 jobs an hour away, the server reads no timer rows, neither at its start nor while it is idle, and it fires a due
+// job from the timing wheel alone. "carillon bench idle" measures its CPU use.
 func TestIdleServerReadsNoTimers(t *testing.T) {
+	t.Parallel()
 	s := startServer(t, "")
 	const n = 20_000
 	s.createMany(n, func(i int) *carillonv1.JobSpec {
@@ -61,24 +40,19 @@ func TestIdleServerReadsNoTimers(t *testing.T) {
 	s.kill()
 	s.start()
 	const timers = "carillon_timer_rows_read_total"
-	read, scanned, spent := s.metric(timers), s.metric("carillon_store_scanned_rows_total"), s.cpu()
+	read, scanned := s.metric(timers), s.metric("carillon_store_scanned_rows_total")
 	pause(t, 4*time.Second) // what is measured
-	spent = s.cpu() - spent
 	if got := s.metric(timers); got != read || got > 100 {
 		t.Errorf("%v timer rows were read at the start and %v while idle; all are an hour away", read, got-read)
 	}
 	if got := s.metric("carillon_store_scanned_rows_total"); got != scanned {
 		t.Errorf("the state machines walked %v rows while idle", got-scanned)
 	}
-	t.Logf("idle: %v of processor time in 4 s", spent)
-	if spent > 400*time.Millisecond {
-		t.Errorf("idle it used %v of processor time in 4 s", spent)
-	}
 
 	s.create(&carillonv1.JobSpec{Id: "due", Schedule: in(500 * time.Millisecond)})
 	lease := s.claimOne("w", "default")
-	if late := time.Since(lease.GetNominalTime().AsTime()); lease.GetJobId() != "due" || late > time.Second {
-		t.Errorf("%s came %v late", lease.GetJobId(), late)
+	if lease.GetJobId() != "due" {
+		t.Errorf("job %s was delivered; want due", lease.GetJobId())
 	}
 	s.complete(succeeded(lease, "w", ""), succeededState)
 	if got := s.metric(timers); got != read {

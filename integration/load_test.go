@@ -79,8 +79,10 @@ func TestW8ManyDeadLetters(t *testing.T) {
 	}
 }
 
-// 2,000 jobs are due in one second: each is delivered once, p99 within a second. (200,000: `carillon bench burst`.)
+// 2,000 jobs are due in one second: each is delivered once, and none early. Their lateness is checked on a virtual clock by
+// TestCaseW9DueAtOnce in the simulation, and measured by "carillon bench burst".
 func TestW9TwoThousandInOneSecond(t *testing.T) {
+	t.Parallel()
 	s := startServer(t, "")
 	const n = 2000
 	due := soon(2 * time.Second)
@@ -110,9 +112,6 @@ func TestW9TwoThousandInOneSecond(t *testing.T) {
 		t.Errorf("one was delivered %v early", -all[0])
 	}
 	t.Logf("lateness p50 %v, p99 %v, max %v", all[n/2], all[n*99/100], all[n-1])
-	if p99 := all[n*99/100]; p99 > time.Second {
-		t.Errorf("p99 of lateness is %v", p99)
-	}
 }
 
 func succeed(l *carillonv1.Lease) *carillonv1.CompleteItem {

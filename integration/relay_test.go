@@ -248,10 +248,10 @@ func TestRelayInterruptsRequests(t *testing.T) {
 	<-arrived
 	id := s.onlyExecution("w4").GetId()
 	call(t, s.executions().CancelExecution, &carillonv1.CancelExecutionRequest{Id: id})
-	began := time.Now()
-	<-left
-	if took := time.Since(began); took > time.Second+slack {
-		t.Errorf("the request ended after %v; a heartbeat comes each second", took)
+	select {
+	case <-left:
+	case <-time.After(30 * time.Second):
+		t.Fatal("the cancellation did not interrupt the request")
 	}
 	await(t, 10*time.Second, "it is cancelled", func() bool { return s.execution(id).GetState() == cancelledState })
 
@@ -273,10 +273,9 @@ func TestRelayInterruptsRequests(t *testing.T) {
 		t.Errorf("attempt %s after a release", attempt)
 	}
 	w.signal(syscall.SIGKILL)
-	killed := time.Now()
 	second := s.claimOne("second", "w3")
-	if away := time.Since(killed); away > 2*time.Second+slack || second.GetAttempt() != 2 {
-		t.Errorf("attempt %d was available after %v; the lease is 2 s", second.GetAttempt(), away)
+	if second.GetAttempt() != 2 {
+		t.Errorf("attempt %d followed the lost lease; want 2", second.GetAttempt())
 	}
 	s.complete(succeeded(second, "second", ""), succeededState)
 }

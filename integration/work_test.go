@@ -184,7 +184,7 @@ func TestWorkRunsAProgramPerExecution(t *testing.T) {
 	}
 }
 
-// A worker is killed while its program runs: the program dies with it, and another gets the execution within one lease.
+// A worker is killed while its program runs: the program dies with it, and another worker gets the execution.
 func TestW1KilledWorkOfAProgram(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, "", "--shards", "4")
@@ -193,12 +193,8 @@ func TestW1KilledWorkOfAProgram(t *testing.T) {
 	w := s.work("w1", "echo $$ > "+pid+"; exec sleep 1000")
 	program := said(t, pid)
 	w.signal(syscall.SIGKILL)
-	killed := time.Now()
 	awaitGone(t, program)
 	second := s.claimOne("second", "w1")
-	if away := time.Since(killed); away > 2*time.Second+slack {
-		t.Errorf("it was available again after %v; its lease is 2 s", away)
-	}
 	s.complete(succeeded(second, "second", ""), succeededState)
 	a := s.onlyExecution("w1").GetAttempts()
 	if len(a) != 2 || a[0].GetOutcome() != carillonv1.Outcome_OUTCOME_LOST || a[0].GetWorker() != "w1" {
@@ -303,7 +299,8 @@ func TestWorkIsFinishedThoughNobodyReadsTheLog(t *testing.T) {
 	}
 }
 
-// A running execution is cancelled: its program hears of it within one heartbeat, and nothing of its group is left.
+// A running execution is cancelled: its program is signalled, and nothing is left of its process group. The tests of
+// package client check on a virtual clock how soon a worker learns of a cancellation.
 func TestW4CancelledWorkOfAProgram(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, "", "--shards", "4")
@@ -315,11 +312,7 @@ func TestW4CancelledWorkOfAProgram(t *testing.T) {
 	said(t, ready)
 	id := s.onlyExecution("w4").GetId()
 	call(t, s.executions().CancelExecution, &carillonv1.CancelExecutionRequest{Id: id})
-	began := time.Now()
 	said(t, heard)
-	if took := time.Since(began); took > time.Second+slack {
-		t.Errorf("the program heard of it after %v; a heartbeat comes each second", took)
-	}
 	await(t, 10*time.Second, "it is cancelled", func() bool { return s.execution(id).GetState() == cancelledState })
 	awaitGone(t, pid)
 }

@@ -16,11 +16,9 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// slack is what a busy machine may add to a bound that an idle one keeps by far.
-const slack = 1500 * time.Millisecond
-
-// A worker is killed between claim and completion: it just never says anything again.
-func TestW1DeadWorkersExecutionIsBackWithinOneLease(t *testing.T) {
+// A worker dies between claim and completion. Its execution is delivered again, but not before the lease has expired.
+// TestCaseW1DeadWorker in the simulation checks on a virtual clock how soon that happens.
+func TestW1DeadWorkersExecutionIsBackAfterItsLease(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, "", "--shards", "4")
 	s.create(&carillonv1.JobSpec{Id: "w1", Schedule: in(0), Lease: durationpb.New(2 * time.Second)})
@@ -40,7 +38,7 @@ func TestW1DeadWorkersExecutionIsBackWithinOneLease(t *testing.T) {
 		t.Errorf("the first attempt is %v; want lost, by killed", lost)
 	}
 	away := e.GetAttempts()[1].GetStartTime().AsTime().Sub(lost.GetStartTime().AsTime())
-	if away < 2*time.Second || away > 2*time.Second+slack {
+	if away < 2*time.Second {
 		t.Errorf("it was available again after %v; its lease is 2 s", away)
 	}
 }

@@ -64,7 +64,7 @@ func runBacklog(ctx context.Context, s *session) ([]Result, error) {
 // runThrough has workers run n other jobs while they are created. The server's caches fill as it works, whatever waits: both looks are to find
 // them full.
 func (s *session) runThrough(ctx context.Context, n int) (tally, error) {
-	s.log.Info("jobs are run through, to fill caches", "n", n)
+	s.log.Info("running jobs to warm the caches", "n", n)
 	start := time.Now()
 	l := newLedger(s.plan(n, at(start)), n)
 	_, err := s.drive(ctx, l, newWorkers(s.consumers, l, duePace).run, start, func(ctx context.Context) error {
@@ -83,7 +83,7 @@ func growth(a, b *float64) *float64 {
 
 // pile creates the jobs first to end-1 of l, which are due, and waits until ready are ready and the server is at rest.
 func (s *session) pile(ctx context.Context, r *Result, l *ledger, first, end, ready int) error {
-	s.log.Info("jobs are created", "n", end-first)
+	s.log.Info("creating jobs", "n", end-first)
 	from, err := s.usage(ctx)
 	if err != nil {
 		return err
@@ -128,7 +128,7 @@ func (s *session) timeClaims(ctx context.Context, r *Result, w *workers, before 
 		}
 		took = append(took, int32(time.Since(asked).Microseconds()))
 		if len(leases) == 0 {
-			return n, fmt.Errorf("claim: nothing was given, though %d are ready", r.N-before-n)
+			return n, fmt.Errorf("claim: no execution was returned although %d are ready", r.N-before-n)
 		}
 		if err := w.complete(ctx, done, w.ledger.receive(time.Now(), leases)); err != nil {
 			return n, err
@@ -139,7 +139,7 @@ func (s *session) timeClaims(ctx context.Context, r *Result, w *workers, before 
 		}
 	}
 	r.ClaimMS = quantiles(took)
-	s.log.Info("claims are timed", "ready", r.N-before-n, "took", spread(r.ClaimMS))
+	s.log.Info("measured claim latency", "ready", r.N-before-n, "took", spread(r.ClaimMS))
 	return n, nil
 }
 

@@ -60,12 +60,12 @@ const All = "all"
 const MaxN = 1_000_000_000
 
 // ErrViolated says that a job was lost, delivered twice or early, or that a wrong one was delivered.
-var ErrViolated = errors.New("the server broke its contract")
+var ErrViolated = errors.New("the server violated its delivery guarantees")
 
 // Validate names the field that is wrong.
 func (c *Config) Validate() error {
 	if c.Workload != All && findWorkload(c.Workload) == nil {
-		return fmt.Errorf("workload: %q is none of %s, %s", c.Workload, strings.Join(Workloads(), ", "), All)
+		return fmt.Errorf("workload: %q is not one of %s, %s", c.Workload, strings.Join(Workloads(), ", "), All)
 	}
 	for _, f := range []struct {
 		name     string
@@ -80,20 +80,20 @@ func (c *Config) Validate() error {
 		{"repeat", int64(c.Repeat), 0, 100},
 	} {
 		if f.value < f.min || f.value > f.max {
-			return fmt.Errorf("%s: %d is not from %d to %d", f.name, f.value, f.min, f.max)
+			return fmt.Errorf("%s: %d is not between %d and %d", f.name, f.value, f.min, f.max)
 		}
 	}
 	if c.Nodes < 0 || c.Nodes == 2 || c.Nodes > 9 {
 		return fmt.Errorf("nodes: %d is not 1, or 3 to 9", c.Nodes)
 	}
 	if c.Target != "" && c.Shards != 0 {
-		return fmt.Errorf("shards: the server at the target has its own")
+		return fmt.Errorf("shards: cannot be set for an existing server (--target)")
 	}
 	if c.Target != "" && (c.Workload == "store" || c.Workload == All) {
-		return fmt.Errorf("target: %s kills and restarts its server, so it starts its own", c.Workload)
+		return fmt.Errorf("target: cannot be used with %s, which kills and restarts its own server", c.Workload)
 	}
 	if c.GoWorker && !slices.Contains(goWorkloads, c.Workload) {
-		return fmt.Errorf("go-worker: is for %s only", strings.Join(goWorkloads, ", "))
+		return fmt.Errorf("go-worker: applies only to %s", strings.Join(goWorkloads, ", "))
 	}
 	return c.validateRecurring()
 }
@@ -146,28 +146,28 @@ type workload struct {
 
 // workloads in the order of the documentation.
 var workloads = []*workload{
-	{name: "accept", about: "jobs accepted in batches", n: 1_000_000, run: runAccept, headline: byRate},
-	{name: "accept-one", about: "jobs accepted one by one: raw calls, then merged by the client", n: 200_000,
+	{name: "accept", about: "submit jobs in batches", n: 1_000_000, run: runAccept, headline: byRate},
+	{name: "accept-one", about: "submit jobs one at a time: with raw calls, then with the client's automatic batching", n: 200_000,
 		run: runAcceptOne, headline: byRate},
-	{name: "due", about: "jobs due evenly over --for, run by workers that do nothing", n: 1_000_000, span: time.Minute,
+	{name: "due", about: "run jobs that come due evenly over --for, with no-op workers", n: 1_000_000, span: time.Minute,
 		run: runDue, headline: byLateness},
-	{name: "lateness", about: "a steady --rate of jobs due", rate: 1000, span: 30 * time.Second,
+	{name: "lateness", about: "measure lateness at a steady --rate of due jobs", rate: 1000, span: 30 * time.Second,
 		run: runLateness, headline: byLateness},
-	{name: "burst", about: "jobs due within one second: how fast they drain, in what order, what others feel", n: 200_000,
+	{name: "burst", about: "make all jobs due within one second: drain rate, ordering and latency of other calls", n: 200_000,
 		span: time.Second, run: runBurst, headline: byRate},
-	{name: "peak", about: "ten times the --rate for ten seconds: sheds, and recovers", rate: 16_667,
+	{name: "peak", about: "offer ten times --rate for ten seconds: load shedding and recovery", rate: 16_667,
 		run: runPeak, headline: byRecovery},
-	{name: recurringWorkload, about: "jobs that recur each --interval, by intervals or --cron lines: rate, drift, flat memory",
+	{name: recurringWorkload, about: "run jobs that recur every --interval, optionally by --cron: throughput, drift and memory growth",
 		n: 1_000_000, span: recurringSpan, run: runRecurring, headline: byLateness},
-	{name: "fair", about: "a flooding tenant, nine ordinary ones and all priorities in one queue: the share and the wait of each",
+	{name: "fair", about: "one flooding tenant, nine ordinary ones and all priorities in one queue: shares and wait times",
 		n: fairJobs, run: runFair, headline: byUnfairness},
-	{name: "backlog", about: "jobs that all wait in one queue for workers: memory and claims against a tenth of them", n: 10_000_000,
+	{name: "backlog", about: "build a large backlog in one queue: memory and claim latency, compared with a tenth of the backlog", n: 10_000_000,
 		span: 10 * time.Second, run: runBacklog, headline: byRSS},
-	{name: "read", about: "64 readers of one job, of any, of none, and of a queue's settings", n: 10_000, span: 5 * time.Second,
+	{name: "read", about: "64 concurrent readers of one job, random jobs, a missing job and a queue's settings", n: 10_000, span: 5 * time.Second,
 		run: runRead, headline: byReads},
-	{name: "store", about: "jobs far in the future: memory, disk, restart after a crash", n: 10_000_000,
+	{name: "store", about: "store jobs due far in the future: memory, disk use and restart time after a crash", n: 10_000_000,
 		run: runStore, headline: byRestart},
-	{name: "idle", about: "a server with nothing to do", span: time.Minute, run: runIdle, headline: byCPUPercent},
+	{name: "idle", about: "measure the CPU and memory of an idle server", span: time.Minute, run: runIdle, headline: byCPUPercent},
 }
 
 // Workloads names all workloads.
@@ -217,7 +217,7 @@ func byLateness(r *Result) float64 {
 func repeat(ctx context.Context, c Config, w *workload) ([]Result, error) {
 	var runs [][]Result
 	for k := range max(1, c.Repeat) {
-		c.Log.Info("workload starts", "workload", w.name, "run", k+1, "of", max(1, c.Repeat))
+		c.Log.Info("starting workload", "workload", w.name, "run", k+1, "of", max(1, c.Repeat))
 		results, err := runOnce(ctx, c, w)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", w.name, err)

@@ -70,7 +70,7 @@ func (s *session) foresee(speed float64) time.Time {
 
 // createDue creates the jobs of l, the first of which is due at start.
 func (s *session) createDue(ctx context.Context, r *Result, l *ledger, start time.Time) error {
-	s.log.Info("jobs are created", "n", s.n, "due", start.UTC().Format(time.RFC3339))
+	s.log.Info("creating jobs", "n", s.n, "due", start.UTC().Format(time.RFC3339))
 	from, err := s.usage(ctx)
 	if err != nil {
 		return err
@@ -84,7 +84,7 @@ func (s *session) createDue(ctx context.Context, r *Result, l *ledger, start tim
 		return err
 	}
 	if late := time.Since(start.Add(-workersAhead)); late > 0 {
-		return fmt.Errorf("create %d jobs: took %v, %v longer than foreseen: they are due already", s.n, elapsed, late)
+		return fmt.Errorf("create %d jobs: took %v, %v longer than planned, so they are already due", s.n, elapsed, late)
 	}
 	c := phase{from, to}.cost(s.n)
 	r.CreateJobsPerSecond = perSecond(s.n, elapsed)
@@ -102,7 +102,7 @@ func (s *session) measureDue(ctx context.Context, r *Result, l *ledger, start ti
 	if p.from, err = s.usage(ctx); err != nil {
 		return p, err
 	}
-	s.log.Info("jobs fall due", "n", s.n, "over", s.span.String())
+	s.log.Info("waiting for jobs to come due", "n", s.n, "over", s.span.String())
 	own := newWorkers(s.consumers, l, pace)
 	own.most = s.claimMax
 	workers := own.run

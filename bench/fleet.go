@@ -33,7 +33,7 @@ func newFleet(binary string, n, shards int) (*fleet, error) {
 	}
 	dir, err := os.MkdirTemp("", "carillon-bench-")
 	if err != nil {
-		return nil, fmt.Errorf("make data directory: %w", err)
+		return nil, fmt.Errorf("create data directory: %w", err)
 	}
 	f := &fleet{dir: dir}
 	if n == 1 {
@@ -98,7 +98,7 @@ func freeAddrs(n int) (addrs []string, err error) {
 		addrs = append(addrs, addr)
 	}
 	if len(addrs) < n {
-		return nil, fmt.Errorf("find a free port: none of %d from %d on", ports, lowestPort)
+		return nil, fmt.Errorf("find a free port: none of the %d ports starting at %d is free", ports, lowestPort)
 	}
 	return addrs, nil
 }

@@ -76,7 +76,7 @@ func (w *goWorkers) work(ctx context.Context, number int) error {
 	bases := slices.Concat(w.bases[at:], w.bases[:at])
 	c, err := client.New(strings.Join(bases, ","), client.WithTransport(&witness{next: &http.Client{Transport: transport}, answered: w.completed}))
 	if err != nil {
-		return fmt.Errorf("make Go worker: %w", err)
+		return fmt.Errorf("create Go worker: %w", err)
 	}
 	defer c.Close()
 	config := client.WorkerConfig{
@@ -132,11 +132,11 @@ func (w *witness) Do(req *http.Request) (*http.Response, error) {
 	defer res.Body.Close()
 	body, err := io.ReadAll(res.Body)
 	if err != nil {
-		return nil, fmt.Errorf("read answer to completions: %w", err)
+		return nil, fmt.Errorf("read completion response: %w", err)
 	}
 	var answer carillonv1.CompleteResponse
 	if err := answer.UnmarshalVTUnsafe(body); err != nil {
-		return nil, fmt.Errorf("decode answer to completions: %w", err)
+		return nil, fmt.Errorf("decode completion response: %w", err)
 	}
 	w.answered(&answer)
 	res.Body = io.NopCloser(bytes.NewReader(body))

@@ -202,7 +202,7 @@ func (l *ledger) complete(done []delivery, results []*carillonv1.CompleteResult)
 			continue
 		}
 		if s := results[k].GetState(); s != carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED {
-			l.note(&l.tally.corrupt, fmt.Sprintf("%s: completed with success, answered %v", l.plan.name(d.item), s))
+			l.note(&l.tally.corrupt, fmt.Sprintf("%s: completed successfully, but the server returned %v", l.plan.name(d.item), s))
 		}
 		l.completeOne(d)
 	}

@@ -74,7 +74,7 @@ func parseMetrics(r io.Reader) (samples, error) {
 func parseSample(line string) (name string, value float64, err error) {
 	end := strings.IndexAny(line, "{ \t")
 	if end <= 0 {
-		return "", 0, fmt.Errorf("no name and value")
+		return "", 0, fmt.Errorf("missing name and value")
 	}
 	name, rest := line[:end], line[end:]
 	if rest[0] == '{' {
@@ -84,7 +84,7 @@ func parseSample(line string) (name string, value float64, err error) {
 	}
 	fields := strings.Fields(rest)
 	if len(fields) == 0 {
-		return "", 0, fmt.Errorf("no value")
+		return "", 0, fmt.Errorf("missing value")
 	}
 	value, err = strconv.ParseFloat(fields[0], 64)
 	return name, value, err
@@ -103,5 +103,5 @@ func afterLabels(s string) (string, error) {
 			return s[i+1:], nil
 		}
 	}
-	return "", fmt.Errorf("labels do not end")
+	return "", fmt.Errorf("unterminated labels")
 }

@@ -87,7 +87,7 @@ func (p *prober) call(ctx context.Context, k int) error {
 		want := p.known[k/2%len(p.known)]
 		resp, err := p.api.jobs.GetJob(ctx, connect.NewRequest(want))
 		if err == nil && resp.Msg.GetJob().GetId() != want.GetId() {
-			err = fmt.Errorf("get job %s: answered job %s", want.GetId(), resp.Msg.GetJob().GetId())
+			err = fmt.Errorf("get job %s: the server returned job %s", want.GetId(), resp.Msg.GetJob().GetId())
 		}
 		return err
 	}

@@ -65,14 +65,14 @@ func readings(known []*carillonv1.GetJobRequest, queue string) []reading {
 		{"any job, stale", readJob(whichever, true)},
 		{"no such job", func(ctx context.Context, a *api, k int) error {
 			if _, err := a.jobs.GetJob(ctx, connect.NewRequest(none(k))); connect.CodeOf(err) != connect.CodeNotFound {
-				return errors.Join(err, fmt.Errorf("get a job that is not there: answered %v", connect.CodeOf(err)))
+				return errors.Join(err, fmt.Errorf("get a missing job: the server returned %v", connect.CodeOf(err)))
 			}
 			return nil
 		}},
 		{"one queue's settings", func(ctx context.Context, a *api, _ int) error {
 			res, err := a.queues.GetQueue(ctx, connect.NewRequest(&carillonv1.GetQueueRequest{Name: queue}))
 			if err == nil && res.Msg.GetQueue().GetName() != queue {
-				err = fmt.Errorf("get queue %s: answered queue %s", queue, res.Msg.GetQueue().GetName())
+				err = fmt.Errorf("get queue %s: the server returned queue %s", queue, res.Msg.GetQueue().GetName())
 			}
 			return err
 		}},
@@ -86,7 +86,7 @@ func readJob(pick func(k int) *carillonv1.GetJobRequest, stale bool) func(contex
 		req := &carillonv1.GetJobRequest{Id: want.GetId(), Tenant: want.GetTenant(), Stale: stale}
 		res, err := a.jobs.GetJob(ctx, connect.NewRequest(req))
 		if err == nil && res.Msg.GetJob().GetId() != want.GetId() {
-			err = fmt.Errorf("get job %s: answered job %s", want.GetId(), res.Msg.GetJob().GetId())
+			err = fmt.Errorf("get job %s: the server returned job %s", want.GetId(), res.Msg.GetJob().GetId())
 		}
 		return err
 	}

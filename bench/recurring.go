@@ -92,20 +92,20 @@ func (c *Config) validateRecurring() error {
 	if c.Workload != recurringWorkload {
 		switch {
 		case c.Cron:
-			return fmt.Errorf("cron: is for %s only", recurringWorkload)
+			return fmt.Errorf("cron: applies only to %s", recurringWorkload)
 		case c.Interval != 0:
-			return fmt.Errorf("interval: is for %s only", recurringWorkload)
+			return fmt.Errorf("interval: applies only to %s", recurringWorkload)
 		}
 		return nil
 	}
 	s := newSession(*c, findWorkload(recurringWorkload))
 	switch {
 	case c.Rate != 0:
-		return fmt.Errorf("rate: %s has n jobs an interval", recurringWorkload)
+		return fmt.Errorf("rate: cannot be set for %s, whose rate is n jobs per interval", recurringWorkload)
 	case s.interval < time.Second || s.interval%time.Second != 0 || time.Minute%s.interval != 0:
-		return fmt.Errorf("interval: %v is no whole number of seconds that divides a minute", s.interval)
+		return fmt.Errorf("interval: %v is not a whole number of seconds that divides a minute", s.interval)
 	case s.span%s.interval != 0:
-		return fmt.Errorf("for: %v is no whole number of intervals of %v", s.span, s.interval)
+		return fmt.Errorf("for: %v is not a multiple of the interval %v", s.span, s.interval)
 	case int64(s.n)*int64(s.span/s.interval) > MaxN:
 		return fmt.Errorf("n: %d jobs have more than %d occurrences in %v", s.n, MaxN, s.span)
 	}

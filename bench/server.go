@@ -72,7 +72,7 @@ func (s *server) awaitAddress(ctx context.Context, file string) error {
 		}
 		select {
 		case <-s.exited:
-			return fmt.Errorf("start server: it ended (%v); its last output:\n%s", s.exitErr, s.output)
+			return fmt.Errorf("start server: the process exited (%v); its last output:\n%s", s.exitErr, s.output)
 		case <-ctx.Done():
 			return fmt.Errorf("start server: no address in %s: %w; its last output:\n%s", file, ctx.Err(), s.output)
 		case <-poll.C:
@@ -102,9 +102,9 @@ func (s *server) ready(ctx context.Context) error {
 		}
 		select {
 		case <-s.exited:
-			return fmt.Errorf("await ready server: it ended (%v); its last output:\n%s", s.exitErr, s.output)
+			return fmt.Errorf("await ready server: the process exited (%v); its last output:\n%s", s.exitErr, s.output)
 		case <-ctx.Done():
-			return fmt.Errorf("await ready server: %w; its last answer: %w; its last output:\n%s", ctx.Err(), err, s.output)
+			return fmt.Errorf("await ready server: %w; its last response: %w; its last output:\n%s", ctx.Err(), err, s.output)
 		case <-time.After(readyEvery):
 		}
 	}
@@ -130,10 +130,10 @@ func (s *server) stop() error {
 	select {
 	case <-s.exited:
 	case <-time.After(stopLimit):
-		return errors.Join(fmt.Errorf("stop server: still there after %v; its last output:\n%s", stopLimit, s.output), s.kill())
+		return errors.Join(fmt.Errorf("stop server: still running after %v; its last output:\n%s", stopLimit, s.output), s.kill())
 	}
 	if s.exitErr != nil {
-		return fmt.Errorf("stop server: it ended with %w; its last output:\n%s", s.exitErr, s.output)
+		return fmt.Errorf("stop server: the process exited with %w; its last output:\n%s", s.exitErr, s.output)
 	}
 	return nil
 }

@@ -144,7 +144,7 @@ func (s *session) disconnect() {
 func (s *session) countNodes(ctx context.Context) error {
 	resp, err := s.observers.cluster.GetCluster(ctx, connect.NewRequest(&carillonv1.GetClusterRequest{}))
 	if err != nil {
-		return fmt.Errorf("ask target for its nodes: %w", err)
+		return fmt.Errorf("list the target's nodes: %w", err)
 	}
 	s.blank.Nodes = max(1, len(resp.Msg.GetNodes()))
 	return nil
@@ -211,7 +211,7 @@ func (s *session) audit(ctx context.Context, r *Result) error {
 	r.Lost += missing
 	r.Duplicates += extra
 	if missing+extra > 0 {
-		r.Examples = append(r.Examples, fmt.Sprintf("of all jobs listed, %d are missing and %d too many", missing, extra))
+		r.Examples = append(r.Examples, fmt.Sprintf("the job listing has %d missing and %d unexpected jobs", missing, extra))
 	}
 	return nil
 }

@@ -32,7 +32,7 @@ func runStore(ctx context.Context, s *session) ([]Result, error) {
 	if err := s.crash(ctx, &r); err != nil {
 		return nil, err
 	}
-	s.log.Info("all jobs are looked for")
+	s.log.Info("checking that all jobs are stored")
 	return []Result{r}, s.audit(ctx, &r)
 }
 
@@ -55,7 +55,7 @@ func (s *session) fill(ctx context.Context, r *Result) error {
 	if err != nil {
 		return err
 	}
-	s.log.Info("jobs are created", "n", s.n, "took", elapsed.String())
+	s.log.Info("created jobs", "n", s.n, "took", elapsed.String())
 	full, memory, err := s.settled(ctx)
 	if err != nil {
 		return err
@@ -112,7 +112,7 @@ func (s *session) crash(ctx context.Context, r *Result) error {
 		if err := s.fleet.kill(); err != nil {
 			return err
 		}
-		s.log.Info("server is killed and starts again")
+		s.log.Info("killing and restarting the server")
 		restarted = time.Now()
 		return s.fleet.restart(ctx)
 	})

@@ -177,7 +177,7 @@ func TestIdleStartsAndStopsItsServer(t *testing.T) {
 
 func TestServerThatDoesNotStartIsReportedWithItsOutput(t *testing.T) {
 	_, err := measure(t, Config{Workload: "idle", Binary: "/bin/ls"})
-	if err == nil || !strings.Contains(err.Error(), "start server: it ended") {
+	if err == nil || !strings.Contains(err.Error(), "start server: the process exited") {
 		t.Errorf("error: %v", err)
 	}
 }
@@ -195,7 +195,7 @@ func TestConfigNamesTheWrongField(t *testing.T) {
 		{Config{Workload: "due", Shards: 4, Target: "http://x"}, "shards: "},
 		{Config{Workload: "store", Target: "http://x"}, "target: "},
 		{Config{Workload: "fair", Keys: -1}, "keys: -1"},
-		{Config{Workload: "peak", GoWorker: true}, "go-worker: is for due"},
+		{Config{Workload: "peak", GoWorker: true}, "go-worker: applies only to due"},
 	} {
 		if err := tc.c.Validate(); err == nil || !strings.HasPrefix(err.Error(), tc.says) {
 			t.Errorf("%+v: %v", tc.c, err)
@@ -232,7 +232,7 @@ func TestReadsAreCountedAndChecked(t *testing.T) {
 		}
 	}
 	_, err = measure(t, Config{Workload: "read", Target: serveFake(t, newFake(faults{mixUp: true})), N: 50, For: 50 * time.Millisecond})
-	if err == nil || !strings.Contains(err.Error(), "answered job another") {
+	if err == nil || !strings.Contains(err.Error(), "the server returned job another") {
 		t.Errorf("a server that mixes jobs up: %v", err)
 	}
 }

@@ -18,18 +18,19 @@ const applyInFlight = 32
 
 func (p *program) applyCommand() *cli.Command {
 	c := p.calling(cli.Command{
-		Name: "apply", Usage: "make jobs be what files say",
-		Description: "Files are YAML or JSON as 'jobs export' writes them; a directory stands for all that is below it, - for standard\n" +
-			"input. Jobs are created or changed, each only if it is still at the version that was read; what already is as the\n" +
-			"files say stays untouched, so that it is safe to repeat. Nothing is done if anything in the files is wrong.",
+		Name: "apply", Usage: "Create or update jobs from files",
+		Description: "Reads job definitions from YAML or JSON files, in the format that 'carillon jobs export' writes. Directories\n" +
+			"are read recursively, and - is standard input. Jobs that already match the files are left untouched, so the\n" +
+			"command is idempotent. A job is updated only if nobody has changed it since apply read it. If any file has an\n" +
+			"error, nothing is changed.",
 		Flags: []cli.Flag{
-			&cli.StringSliceFlag{Name: "file", Aliases: []string{"f"}, Usage: "`FILE`, directory or - with jobs; repeatable"},
-			&cli.BoolFlag{Name: "dry-run", Usage: "only show what would change, and how the next ten fires of each job would"},
-			&cli.BoolFlag{Name: "exit-code", Usage: "with --dry-run: exit with 2 if anything would change"},
-			&cli.BoolFlag{Name: "prune", Usage: "delete jobs that have the labels of -l and are in no file"},
-			&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"}, Usage: "with --prune: `KEY=VALUE`, or KEY; repeatable"},
-			&cli.BoolFlag{Name: "yes", Usage: "prune without asking"},
-			&cli.BoolFlag{Name: "allow-empty", Usage: "go on if the files have no jobs, a file is empty, or pruning would leave none with the labels"},
+			&cli.StringSliceFlag{Name: "file", Aliases: []string{"f"}, Usage: "Read jobs from this `FILE` or directory, or - for standard input; repeatable"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "Only show what would change, including the next ten fire times of each job"},
+			&cli.BoolFlag{Name: "exit-code", Usage: "With --dry-run, exit with code 2 if anything would change"},
+			&cli.BoolFlag{Name: "prune", Usage: "Delete jobs that match --label but are not in the files"},
+			&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"}, Usage: "With --prune, select jobs by label: `KEY=VALUE`, or KEY for any value; repeatable"},
+			&cli.BoolFlag{Name: "yes", Usage: "Prune without asking for confirmation"},
+			&cli.BoolFlag{Name: "allow-empty", Usage: "Continue even if the files contain no jobs, a file is empty, or --prune would delete every matching job"},
 			inputTimeoutFlag(),
 		},
 	}, p.apply)
@@ -41,7 +42,7 @@ func (p *program) applyCommand() *cli.Command {
 func perRequest(c *cli.Command) {
 	for _, f := range c.Flags {
 		if timeout, ok := f.(*cli.DurationFlag); ok && timeout.Name == "timeout" {
-			timeout.Usage = "give up after a request failed for this `DURATION`, retries included"
+			timeout.Usage = "Timeout for each request, as a `DURATION` that includes retries"
 		}
 	}
 }
@@ -80,13 +81,13 @@ func (p *program) apply(_ context.Context, c *call) error {
 func checkApply(c *cli.Context) error {
 	switch {
 	case len(c.StringSlice("file")) == 0:
-		return usage(c, "-f is missing: a file or directory with jobs, or -")
+		return usage(c, "-f is missing: give a file or directory of jobs, or - for standard input")
 	case c.Bool("exit-code") && !c.Bool("dry-run"):
-		return usage(c, "--exit-code goes with --dry-run only")
+		return usage(c, "--exit-code requires --dry-run")
 	case c.Bool("prune") && len(c.StringSlice("label")) == 0:
-		return usage(c, "--prune needs the labels of the jobs that it may delete: -l KEY=VALUE")
+		return usage(c, "--prune requires a label that selects the jobs it may delete: -l KEY=VALUE")
 	case !c.Bool("prune") && len(c.StringSlice("label")) > 0:
-		return usage(c, "--label goes with --prune only")
+		return usage(c, "--label requires --prune")
 	}
 	for _, label := range c.StringSlice("label") {
 		if key, _, _ := strings.Cut(label, "="); key == "" {
@@ -118,13 +119,13 @@ func (p *program) readJobs(c *call) ([]manifest.Job, error) {
 		return jobs, nil
 	}
 	if len(jobs) == 0 {
-		return nil, usage(c.Context, "the files have no jobs; if that is meant: --allow-empty")
+		return nil, usage(c.Context, "the files contain no jobs; use --allow-empty if that is intended")
 	}
 	if c.Bool("prune") && !slices.ContainsFunc(jobs, func(job manifest.Job) bool {
 		return job.Spec.GetTenant() == c.tenant && hasLabels(job.Spec.GetLabels(), c.StringSlice("label"))
 	}) {
-		return nil, usage(c.Context, "no job of the files has the labels of --prune, so that it would delete all that have them; "+
-			"if that is meant: --allow-empty")
+		return nil, usage(c.Context, "no job in the files matches --label, so --prune would delete every job that does; "+
+			"use --allow-empty if that is intended")
 	}
 	return jobs, nil
 }
@@ -133,7 +134,7 @@ func (p *program) readJobs(c *call) ([]manifest.Job, error) {
 type filesError struct{ faults manifest.Faults }
 
 func (e *filesError) Lines() []string {
-	return append([]string{"nothing was done, the files are wrong"}, e.faults.Lines()...)
+	return append([]string{"nothing was changed because the files have errors"}, e.faults.Lines()...)
 }
 
 func (e *filesError) Error() string { return strings.Join(e.Lines(), "\n") }
@@ -162,7 +163,7 @@ func (p *program) confirmPrune(ctx context.Context, c *call, plan *plan) error {
 			}
 		}
 	}
-	return p.confirm(ctx, "To delete what is listed, type yes: ", "yes")
+	return p.confirm(ctx, "Type yes to delete the jobs listed above: ", "yes")
 }
 
 // errDiffers says by its exit code alone that a dry run found differences.

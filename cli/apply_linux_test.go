@@ -65,7 +65,7 @@ func TestPruneAsksAtATerminal(t *testing.T) {
 		if code != c.code || out.String() != c.want {
 			t.Errorf("typed %q with %s: exit %d\n%s%s", c.typed, c.flag, code, out.String(), errs.String())
 		}
-		asked := strings.Contains(errs.String(), "delete job-001\nTo delete what is listed, type yes: ")
+		asked := strings.Contains(errs.String(), "delete job-001\nType yes to delete the jobs listed above: ")
 		if asked != (c.flag == "--prune") {
 			t.Errorf("typed %q with %s: it says %q", c.typed, c.flag, errs.String())
 		}

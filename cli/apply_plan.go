@@ -98,7 +98,7 @@ func (s *step) decide(ctx context.Context, c *call) error {
 	version := s.job.Version
 	switch {
 	case s.current == nil && version != 0:
-		s.err = fmt.Errorf("%w: the file wants version %d, and the job does not exist", client.ErrVersionConflict, version)
+		s.err = fmt.Errorf("%w: the file expects version %d, but the job does not exist", client.ErrVersionConflict, version)
 	case s.current == nil && isPast(planned.GetJob()):
 		s.action, s.changes = actionPast, nil
 	case s.current == nil:
@@ -106,7 +106,7 @@ func (s *step) decide(ctx context.Context, c *call) error {
 	case len(s.changes) == 0:
 		s.action = actionUnchanged
 	case version != 0 && version != s.current.GetVersion():
-		s.err = fmt.Errorf("%w: the file wants version %d, and it is %d", client.ErrVersionConflict, version, s.current.GetVersion())
+		s.err = fmt.Errorf("%w: the file expects version %d, but the job is at version %d", client.ErrVersionConflict, version, s.current.GetVersion())
 	default:
 		s.action = actionUpdate
 	}
@@ -141,7 +141,7 @@ func (e *planError) Error() string { return strings.Join(e.Lines(), "\n") }
 // Lines returns a line per job, at most twenty.
 func (e *planError) Lines() []string {
 	const most = 20
-	lines := []string{"nothing was done"}
+	lines := []string{"nothing was changed"}
 	for _, s := range e.steps[:min(len(e.steps), most)] {
 		lines = append(lines, s.failure())
 	}

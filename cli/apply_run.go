@@ -38,7 +38,7 @@ func (p *program) carryOut(ctx context.Context, c *call, plan *plan) error {
 		return err
 	}
 	if stopped != nil {
-		return fmt.Errorf("apply stopped, run it again to go on: %w", stopped)
+		return fmt.Errorf("apply stopped; run it again to continue: %w", stopped)
 	}
 	return plan.failures()
 }
@@ -104,14 +104,14 @@ func (e *raceError) Error() string {
 	var failed *client.Error
 	switch {
 	case errors.Is(e.err, client.ErrNotFound):
-		return "was deleted by somebody else since it was read; run it again to create it"
+		return "was deleted by another client during the apply; run apply again to create it"
 	case e.read == 0:
-		return "was created by somebody else since it was looked for; nothing was overwritten"
+		return "was created by another client during the apply; nothing was overwritten"
 	case errors.As(e.err, &failed) && failed.CurrentVersion != 0:
-		return fmt.Sprintf("was changed by somebody else since it was read: it was version %d and is %d; nothing was overwritten",
+		return fmt.Sprintf("was changed by another client during the apply, from version %d to %d; nothing was overwritten",
 			e.read, failed.CurrentVersion)
 	}
-	return fmt.Sprintf("was changed by somebody else since it was read as version %d; nothing was overwritten", e.read)
+	return fmt.Sprintf("was changed by another client after apply read version %d; nothing was overwritten", e.read)
 }
 
 // Unwrap is a conflict, whatever the server called it.
@@ -131,7 +131,7 @@ func (p *program) tell(c *call, s *step) error {
 	text += s.id()
 	switch s.action {
 	case actionPast:
-		text += ": its time has passed, so that it is not created"
+		text += ": not created because its time has passed"
 	case actionUpdate:
 		var fields []string
 		for _, change := range s.changes {
@@ -169,7 +169,7 @@ type failuresError struct {
 }
 
 func (e *failuresError) Error() string {
-	return fmt.Sprintf("%d of the jobs could not be changed; the others were, but nothing was deleted", e.n)
+	return fmt.Sprintf("%d of the jobs could not be changed; the other jobs were applied, but nothing was deleted", e.n)
 }
 
 func (e *failuresError) Unwrap() error { return e.first }

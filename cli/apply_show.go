@@ -140,9 +140,9 @@ func (p *printer) step(s *step) error {
 	}
 	switch {
 	case s.action == actionPast:
-		line += ": its time has passed, so that it is not created"
+		line += ": not created because its time has passed"
 	case s.action != actionUnchanged && isPaused(s.current):
-		line += ": it is paused, and stays so"
+		line += ": the job is paused and stays paused"
 	}
 	if err := printLine(p.w, "%s", line); err != nil {
 		return err

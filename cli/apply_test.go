@@ -63,10 +63,10 @@ func TestApplyOverwritesNothing(t *testing.T) {
 		got := applied(t, server, manyJobs(4, "b"), "--prune", "-l", "team=data")
 		const want = `updated job-000: queue
 0 created, 1 updated, 0 unchanged, 0 deleted, 3 failed, 1 not tried
-! -:7: job-001: was changed by somebody else since it was read: it was version 1 and is 2; nothing was overwritten
-! -:12: job-002: was deleted by somebody else since it was read; run it again to create it
-! -:17: job-003: was created by somebody else since it was looked for; nothing was overwritten
-! carillon: 3 of the jobs could not be changed; the others were, but nothing was deleted
+! -:7: job-001: was changed by another client during the apply, from version 1 to 2; nothing was overwritten
+! -:12: job-002: was deleted by another client during the apply; run apply again to create it
+! -:17: job-003: was created by another client during the apply; nothing was overwritten
+! carillon: 3 of the jobs could not be changed; the other jobs were applied, but nothing was deleted
 exit 4
 `
 		if got != want {
@@ -102,7 +102,7 @@ func TestApplyThatWasInterruptedGoesOn(t *testing.T) {
 			return nil
 		})
 		got := applied(t, server, manyJobs(200, "a"))
-		if !strings.Contains(got, "apply stopped, run it again to go on: create job") || !strings.HasSuffix(got, "exit 5\n") {
+		if !strings.Contains(got, "apply stopped; run it again to continue: create job") || !strings.HasSuffix(got, "exit 5\n") {
 			t.Errorf("cut off it says\n%s", got)
 		}
 		server.Before(nil)

@@ -11,21 +11,22 @@ import (
 func (p *program) backfillCommands() []*cli.Command {
 	return []*cli.Command{
 		p.calling(cli.Command{
-			Name: "backfill", Usage: "run the occurrences of a past time range, apart from the schedule", ArgsUsage: "ID",
-			Description: "Each nominal instant in the range gets an execution of its own, whether it ran or not. Repeating it with the same " +
-				"--id\nmakes none twice, and tells how far it is.",
+			Name: "backfill", Usage: "Run a job's occurrences for a past time range", ArgsUsage: "ID",
+			Description: "Creates one execution for each scheduled time in the range, whether or not that occurrence has already run.\n" +
+				"The job's regular schedule is not affected. Repeating the command with the same --id reports the progress and\n" +
+				"creates no duplicates.",
 			Flags: []cli.Flag{
-				&cli.StringFlag{Name: "from", Required: true, Usage: "first `WHEN`: an instant, a day or a time in the job's zone, or -2h"},
-				&cli.StringFlag{Name: "to", Required: true, Usage: "last `WHEN`, not in the future; a day is included"},
-				&cli.StringFlag{Name: "id", Usage: "`ID` of the backfill (default: a random one)"},
-				&cli.StringFlag{Name: "overlap", Usage: "`RULE` is allow (all at once) or queue-all (one after the other)"},
-				&cli.Int64Flag{Name: "max", Usage: "refuse a range of more than `N` occurrences", DefaultText: "1000"},
-				&cli.Int64Flag{Name: "priority", Usage: "`N` from 0 to 9 in place of the job's"},
+				&cli.StringFlag{Name: "from", Required: true, Usage: "Start of the range: a `TIME` in RFC 3339, a date or local time in the job's time zone, or an offset such as -2h"},
+				&cli.StringFlag{Name: "to", Required: true, Usage: "End of the range: a `TIME` that is not in the future; a date includes that whole day"},
+				&cli.StringFlag{Name: "id", Usage: "`ID` of the backfill, which makes the command idempotent (default: random)"},
+				&cli.StringFlag{Name: "overlap", Usage: "Overlap `POLICY`: allow (run in parallel) or queue-all (run one at a time)"},
+				&cli.Int64Flag{Name: "max", Usage: "Reject a range with more than `N` occurrences", DefaultText: "1000"},
+				&cli.Int64Flag{Name: "priority", Usage: "Use priority `N`, from 0 to 9, instead of the job's priority"},
 			},
 		}, p.backfillJob),
 		p.calling(cli.Command{
-			Name: "cancel-backfill", Usage: "end a backfill: what it has not made is not made", ArgsUsage: "ID",
-			Flags: []cli.Flag{&cli.StringFlag{Name: "id", Required: true, Usage: "`ID` of the backfill"}},
+			Name: "cancel-backfill", Usage: "Stop a backfill from creating more executions", ArgsUsage: "ID",
+			Flags: []cli.Flag{&cli.StringFlag{Name: "id", Required: true, Usage: "`ID` of the backfill to cancel"}},
 		}, p.cancelBackfill),
 	}
 }

@@ -15,30 +15,30 @@ import (
 const benchGCPercent = 400
 
 // ownDefault stands in help where each workload has a default of its own.
-const ownDefault = "the workload's own"
+const ownDefault = "depends on the workload"
 
 // benchCommand measures a server: one that runs already, or one it starts for the purpose.
 func benchCommand() *cli.Command {
 	return &cli.Command{
 		Name:        "bench",
-		Usage:       "measure a server and check every job",
+		Usage:       "Benchmark a server and verify that every job is delivered correctly",
 		ArgsUsage:   "WORKLOAD",
 		Description: benchDescription(),
 		Flags: []cli.Flag{
 			&cli.IntFlag{Name: "nodes", Value: 1, Usage: "`NUMBER` of nodes to start"},
-			&cli.IntFlag{Name: "shards", Usage: "`NUMBER` of shards of the servers that are started", DefaultText: "theirs"},
-			&cli.IntFlag{Name: "n", Usage: "`NUMBER` of jobs; with all a cap on each", DefaultText: ownDefault},
-			&cli.IntFlag{Name: "keys", Usage: "`NUMBER` of fairness keys over which each tenant's jobs are spread", DefaultText: "none"},
-			&cli.IntFlag{Name: "rate", Usage: "`JOBS` due per second, in due, lateness and peak", DefaultText: ownDefault},
-			&cli.DurationFlag{Name: "for", Usage: "how `LONG` jobs fall due, idle looks, backlog times claims, or each kind of read goes on", DefaultText: ownDefault},
-			&cli.DurationFlag{Name: "interval", Usage: "`TIME` between a job's occurrences, in recurring", DefaultText: "1m"},
-			&cli.BoolFlag{Name: "cron", Usage: "jobs of recurring have a cron line and a spread, not an interval"},
-			&cli.BoolFlag{Name: "go-worker", Usage: "the Go client's worker runs the jobs of due, lateness or burst, not the bench's own loops"},
-			&cli.StringFlag{Name: "target", Usage: "`URL` of a running server to measure instead of an own one"},
-			&cli.IntFlag{Name: "repeat", Usage: "run it so many `TIMES` and report the median", DefaultText: "1; with all 3"},
+			&cli.IntFlag{Name: "shards", Usage: "`NUMBER` of shards for the servers that the benchmark starts", DefaultText: "the server's default"},
+			&cli.IntFlag{Name: "n", Usage: "`NUMBER` of jobs; with the workload 'all', the maximum for each workload", DefaultText: ownDefault},
+			&cli.IntFlag{Name: "keys", Usage: "`NUMBER` of fairness keys to distribute each tenant's jobs over", DefaultText: "none"},
+			&cli.IntFlag{Name: "rate", Usage: "`NUMBER` of jobs due per second, for the workloads due, lateness and peak", DefaultText: ownDefault},
+			&cli.DurationFlag{Name: "for", Usage: "`DURATION` of the measurement: how long jobs come due, idle samples, backlog times claims, or each kind of read runs", DefaultText: ownDefault},
+			&cli.DurationFlag{Name: "interval", Usage: "`INTERVAL` between a job's occurrences, for the recurring workload", DefaultText: "1m"},
+			&cli.BoolFlag{Name: "cron", Usage: "Give the recurring workload's jobs a cron expression with jitter instead of an interval"},
+			&cli.BoolFlag{Name: "go-worker", Usage: "Run the jobs of due, lateness or burst with the Go client's worker instead of the benchmark's own claim loops"},
+			&cli.StringFlag{Name: "target", Usage: "`URL` of a running server to measure instead of starting one"},
+			&cli.IntFlag{Name: "repeat", Usage: "Run the workload `N` times and report the median", DefaultText: "1, or 3 for the workload 'all'"},
 			&cli.StringFlag{
 				Name: "output", Aliases: []string{"o"}, Value: "table",
-				Usage: "`FORMAT` of the answer: table or json, one line a result",
+				Usage: "Output `FORMAT`: table, or json with one result per line",
 			},
 		},
 		Action: runBench,
@@ -47,18 +47,18 @@ func benchCommand() *cli.Command {
 
 func benchDescription() string {
 	var b strings.Builder
-	b.WriteString("Without --target a server is started in a temporary directory with default settings, and stopped.\n" +
-		"Fails if a job was lost, repeated, early or changed. Workloads:\n\n")
+	b.WriteString("Without --target, starts a temporary server with default settings and stops it afterwards.\n" +
+		"The command fails if a job was lost, duplicated, delivered early or altered. Workloads:\n\n")
 	for _, name := range bench.Workloads() {
 		fmt.Fprintf(&b, "  %-11s %s\n", name, bench.Describe(name))
 	}
-	fmt.Fprintf(&b, "  %-11s %s\n", bench.All, "each of them, against the project's budgets")
+	fmt.Fprintf(&b, "  %-11s %s\n", bench.All, "every workload, compared with the project's performance budgets")
 	return b.String()
 }
 
 func runBench(c *cli.Context) error {
 	if c.NArg() != 1 {
-		return usage(c, "name one workload: %s or %s", strings.Join(bench.Workloads(), ", "), bench.All)
+		return usage(c, "specify one workload: %s or %s", strings.Join(bench.Workloads(), ", "), bench.All)
 	}
 	output := c.String("output")
 	if output != "table" && output != "json" {

@@ -69,9 +69,9 @@ func (s *child) listening(ctx context.Context, file string) error {
 		select {
 		case <-tick.C:
 		case <-s.exited:
-			return fmt.Errorf("it ended: %w", s.ended)
+			return fmt.Errorf("the process exited: %w", s.ended)
 		case <-ctx.Done():
-			return fmt.Errorf("it does not listen: %w", ctx.Err())
+			return fmt.Errorf("the process is not listening: %w", ctx.Err())
 		}
 	}
 }

@@ -70,7 +70,7 @@ func (p *program) run(ctx context.Context, args []string) int {
 func (p *program) app() *cli.App {
 	app := &cli.App{
 		Name:                      "carillon",
-		Usage:                     "a distributed job scheduler in one binary",
+		Usage:                     "A distributed job scheduler in one binary",
 		Version:                   node.Version,
 		EnableBashCompletion:      true,
 		DisableSliceFlagSeparator: true,
@@ -99,6 +99,7 @@ func (p *program) app() *cli.App {
 			p.completionCommand(),
 		},
 	}
+	app.Description = withExamples("", app.Name)
 	app.Action = group(app.Name)
 	app.OnUsageError = onUsageError
 	prepare(app.Name, app.Commands)
@@ -114,6 +115,7 @@ func prepare(parent string, commands []*cli.Command) {
 			c.OnUsageError = onUsageError
 		}
 		c.HideHelpCommand = true
+		c.Description = withExamples(c.Description, name)
 		c.UsageText = strings.TrimSpace(name + " [options] " + c.ArgsUsage)
 		if c.Action == nil {
 			c.UsageText = name + " COMMAND"
@@ -154,19 +156,19 @@ func connectionFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{
 			Name: "addr", EnvVars: []string{"CARILLON_ADDR"}, Value: client.DefaultAddress, Category: "common:",
-			Usage: "`ADDRESS` of the server: host:port or URL, several separated by commas",
+			Usage: "Server `ADDRESS` as host:port or a URL; separate several with commas",
 		},
 		&cli.StringFlag{
 			Name: "tenant", EnvVars: []string{"CARILLON_TENANT"}, Value: defaultTenant, Category: "common:",
-			Usage: "`TENANT` the command is about",
+			Usage: "`TENANT` to operate on",
 		},
 		&cli.DurationFlag{
 			Name: "timeout", Value: defaultTimeout, Category: "common:",
-			Usage: "give up after this `DURATION`, retries included",
+			Usage: "Timeout for the command, as a `DURATION` that includes retries",
 		},
 		&cli.StringFlag{
 			Name: "output", Aliases: []string{"o"}, Value: "table", Category: "common:",
-			Usage: "`FORMAT` of the answer: table or json",
+			Usage: "Output `FORMAT`: table or json",
 		},
 	}
 }

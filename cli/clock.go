@@ -12,19 +12,19 @@ import (
 )
 
 func (p *program) clockCommand() *cli.Command {
-	ordered := "\nEverything that is due on the way fires in its order, at its own time. Workers are not waited for: what becomes ready\n" +
-		"stays ready until somebody takes it, and a lease that ends on the way is lost."
+	ordered := "\nJobs that come due in between fire in order, each at its scheduled time. The clock does not wait for workers:\n" +
+		"ready executions stay ready until they are claimed, and leases that end in between expire."
 	return &cli.Command{
-		Name: "clock", Usage: "show the time that jobs go by, or move a virtual clock",
+		Name: "clock", Usage: "Show the scheduler's clock or advance a virtual clock",
 		Subcommands: []*cli.Command{
-			p.calling(cli.Command{Name: "show", Usage: "show what time it is for jobs"}, p.showClock),
+			p.calling(cli.Command{Name: "show", Usage: "Show the scheduler's current time"}, p.showClock),
 			p.operating(cli.Command{
-				Name: "advance", Usage: "move a virtual clock ahead by a duration", ArgsUsage: "DURATION",
-				Description: "DURATION is such as 90s, 36h or 7d; the server was started with --virtual-clock." + ordered,
+				Name: "advance", Usage: "Advance a virtual clock by a duration", ArgsUsage: "DURATION",
+				Description: "DURATION is a value such as 90s, 36h or 7d. The server must have been started with --virtual-clock." + ordered,
 			}, p.advanceClock),
 			p.operating(cli.Command{
-				Name: "set", Usage: "move a virtual clock ahead to an instant", ArgsUsage: "INSTANT",
-				Description: "INSTANT is such as 2026-03-08T10:30:00Z, and not before the clock's; the server was started with --virtual-clock." +
+				Name: "set", Usage: "Advance a virtual clock to a given time", ArgsUsage: "INSTANT",
+				Description: "INSTANT is an RFC 3339 time that is not before the clock's current time. The server must have been started\nwith --virtual-clock." +
 					ordered,
 			}, p.setClock),
 		},
@@ -53,7 +53,7 @@ func (p *program) advanceClock(ctx context.Context, c *call) error {
 	case err != nil:
 		return usage(c.Context, "DURATION: %s", err)
 	case by < 0:
-		return usage(c.Context, "DURATION: %s is negative; time does not go back", c.Args().First())
+		return usage(c.Context, "DURATION: %s is negative; the clock cannot move backwards", c.Args().First())
 	}
 	// From here on the goal is an instant, so that a call that is repeated goes no further.
 	clock, err := c.client.GetClock(ctx, &carillonv1.GetClockRequest{})
@@ -78,7 +78,7 @@ func (p *program) moveClock(ctx context.Context, c *call, to *timestamppb.Timest
 		res, err := c.client.AdvanceClock(ctx, &carillonv1.AdvanceClockRequest{Goal: &carillonv1.AdvanceClockRequest_To{To: to}})
 		switch {
 		case err != nil && began:
-			return fmt.Errorf("the clock is on its way to %s; to go on, set it there: %w", instant(to), err)
+			return fmt.Errorf("the clock has not reached %s yet; set it to that time to continue: %w", instant(to), err)
 		case err != nil:
 			return err
 		}
@@ -89,7 +89,7 @@ func (p *program) moveClock(ctx context.Context, c *call, to *timestamppb.Timest
 				return append(clockRows(res.GetClock()), []string{"fired", fmt.Sprint(fired)})
 			})
 		}
-		if _, err := fmt.Fprintf(p.stderr, "%s: %d have fired on the way to %s\n",
+		if _, err := fmt.Fprintf(p.stderr, "%s: %d fired so far, advancing to %s\n",
 			instant(res.GetClock().GetTime()), fired, instant(to)); err != nil {
 			return err
 		}

@@ -14,19 +14,19 @@ import (
 
 func (p *program) clusterCommand() *cli.Command {
 	return &cli.Command{
-		Name: "cluster", Usage: "look at the cluster, or run one on this machine",
+		Name: "cluster", Usage: "Inspect and operate the cluster, or run one locally",
 		Subcommands: append([]*cli.Command{
 			p.calling(cli.Command{
-				Name: "status", Usage: "show nodes, backlog and alarms",
+				Name: "status", Usage: "Show the cluster's nodes, backlog and alarms",
 				Flags: []cli.Flag{
-					&cli.BoolFlag{Name: "shards", Usage: "show every shard as well"},
+					&cli.BoolFlag{Name: "shards", Usage: "Also show every shard"},
 					&cli.GenericFlag{
-						Name: "tenants", Usage: "show the `N` tenants with most jobs as well",
-						DefaultText: "none; 10 without N", Value: &optionalNumber{},
+						Name: "tenants", Usage: "Also show the `N` tenants with the most jobs",
+						DefaultText: "none; 10 if N is omitted", Value: &optionalNumber{},
 					},
 					&cli.GenericFlag{
-						Name: "hot", Usage: "show the tenants and fairness keys with most work as well: `N` by starts, N by what is ready",
-						DefaultText: "none; 10 without N", Value: &optionalNumber{},
+						Name: "hot", Usage: "Also show the busiest tenants and fairness keys: the top `N` by starts and the top N by ready executions",
+						DefaultText: "none; 10 if N is omitted", Value: &optionalNumber{},
 					},
 				},
 			}, p.clusterStatus),

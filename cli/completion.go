@@ -51,11 +51,11 @@ compdef _carillon carillon
 func (p *program) completionCommand() *cli.Command {
 	script := func(shell string, text func(*cli.App) (string, error)) *cli.Command {
 		return &cli.Command{
-			Name: shell, Usage: "print the script for " + shell,
+			Name: shell, Usage: "Print the completion script for " + shell,
 			Action: func(c *cli.Context) error {
 				body, err := text(c.App)
 				if err != nil {
-					return fmt.Errorf("make completion: %w", err)
+					return fmt.Errorf("generate completion script: %w", err)
 				}
 				_, err = fmt.Fprint(p.stdout, body)
 				return err
@@ -66,9 +66,8 @@ func (p *program) completionCommand() *cli.Command {
 		return func(*cli.App) (string, error) { return s, nil }
 	}
 	return &cli.Command{
-		Name: "completion", Usage: "print a shell's completion script",
-		Description: "Load it from the shell's start-up file: source <(carillon completion bash), the same with zsh, and\n" +
-			"carillon completion fish | source.",
+		Name: "completion", Usage: "Print a shell completion script",
+		Description: "Load the script from your shell's startup file to complete commands and flags with the Tab key.",
 		Subcommands: []*cli.Command{
 			script("bash", constant(bashCompletion)),
 			script("zsh", constant(zshCompletion)),

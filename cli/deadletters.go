@@ -20,34 +20,37 @@ import (
 func (p *program) deadLettersCommand() *cli.Command {
 	selection := func() []cli.Flag {
 		return append(deadFilterFlags(),
-			&cli.BoolFlag{Name: "all", Usage: "all of the tenant"},
-			&cli.StringFlag{Name: "request-id", Usage: "`ID` of the task, to ask again how far it is (default: a random one)"},
-			&cli.StringFlag{Name: "by", Usage: "`WHO` asks for it, for people", DefaultText: "user@host"},
+			&cli.BoolFlag{Name: "all", Usage: "Select all dead letters of the tenant"},
+			&cli.StringFlag{Name: "request-id", Usage: "`ID` of the task; repeat the command with the same ID to see its progress (default: random)"},
+			&cli.StringFlag{Name: "by", Usage: "`NAME` of the requester, for the record", DefaultText: "user@host"},
 		)
 	}
 	export := p.calling(cli.Command{
-		Name: "export", Usage: "write dead letters with their payloads, each a line of JSON", Flags: deadFilterFlags(),
+		Name: "export", Usage: "Export dead letters with their payloads as JSON lines", Flags: deadFilterFlags(),
 	}, p.exportDeadLetters)
 	perRequest(export)
 	return &cli.Command{
-		Name: "dead-letters", Usage: "look after executions that failed for good",
-		Description: "'carillon executions get ID' shows one with its attempts; its payload is in what export writes.",
+		Name: "dead-letters", Usage: "Manage executions that failed permanently",
+		Description: "An execution becomes a dead letter when it fails permanently or runs out of attempts. Use 'carillon executions\n" +
+			"get ID' to see its attempts, and 'carillon dead-letters export' to see its payload.",
 		Subcommands: []*cli.Command{
 			p.calling(cli.Command{
-				Name: "list", Usage: "list dead letters", Flags: append(deadFilterFlags(), limitFlag()),
+				Name: "list", Usage: "List dead letters", Flags: append(deadFilterFlags(), limitFlag()),
 			}, p.listDeadLetters),
 			export,
 			p.calling(cli.Command{
-				Name: "requeue", Usage: "make dead letters ready again, with a fresh attempt budget", ArgsUsage: "[ID...]",
+				Name: "requeue", Usage: "Retry dead letters with a fresh set of attempts", ArgsUsage: "[ID...]",
+				Description: "Select the dead letters by ID, with filter flags, or with --all.",
 				Flags: append(selection(),
-					&cli.StringFlag{Name: "to-queue", Usage: "put them into this `QUEUE`", DefaultText: "where each was"},
-					&cli.StringFlag{Name: "payload", Usage: "`TEXT` for the worker in place of what they have"},
-					&cli.StringFlag{Name: "payload-file", Usage: "`FILE` with bytes for the worker in place of what they have; -: standard input"},
-					&cli.StringFlag{Name: "content-type", Usage: "media `TYPE` of the payload in place of what they have"},
+					&cli.StringFlag{Name: "to-queue", Usage: "Move the executions to this `QUEUE`", DefaultText: "their original queue"},
+					&cli.StringFlag{Name: "payload", Usage: "Replace the payload with this `TEXT`"},
+					&cli.StringFlag{Name: "payload-file", Usage: "Replace the payload with the contents of `FILE`, or - for standard input"},
+					&cli.StringFlag{Name: "content-type", Usage: "Replace the payload's media `TYPE`"},
 				),
 			}, p.requeueDeadLetters),
 			p.calling(cli.Command{
-				Name: "purge", Usage: "remove dead letters for good", ArgsUsage: "[ID...]", Flags: selection(),
+				Name: "purge", Usage: "Delete dead letters permanently", ArgsUsage: "[ID...]", Flags: selection(),
+				Description: "Select the dead letters by ID, with filter flags, or with --all.",
 			}, p.purgeDeadLetters),
 		},
 	}
@@ -56,11 +59,11 @@ func (p *program) deadLettersCommand() *cli.Command {
 // deadFilterFlags are the same for all four commands, so that a list shows what a purge would take.
 func deadFilterFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "queue", Usage: "those in this `QUEUE`"},
-		&cli.StringFlag{Name: "job", Usage: "those of the job with this `ID`"},
-		&cli.StringFlag{Name: "before", Usage: "those that died before this `INSTANT` (RFC 3339, or -7d)"},
-		&cli.StringFlag{Name: "error-contains", Usage: "those whose error contains `TEXT`, in the same case"},
-		&cli.StringFlag{Name: "reason", Usage: "those that are dead for this `REASON`: failed or poisoned"},
+		&cli.StringFlag{Name: "queue", Usage: "Select dead letters in this `QUEUE`"},
+		&cli.StringFlag{Name: "job", Usage: "Select dead letters of the job with this `ID`"},
+		&cli.StringFlag{Name: "before", Usage: "Select executions that became dead letters before this `TIME` (RFC 3339, or an offset such as -7d)"},
+		&cli.StringFlag{Name: "error-contains", Usage: "Select dead letters whose error contains `TEXT` (case-sensitive)"},
+		&cli.StringFlag{Name: "reason", Usage: "Select by `REASON`: failed, or poisoned (too many consecutive lost leases)"},
 	}
 }
 
@@ -148,7 +151,7 @@ func (p *program) requeueDeadLetters(ctx context.Context, c *call) error {
 	}
 	if task.GetDoneCount() == 0 && task.GetSeenCount() > 0 {
 		// A task does not say whether nothing matched or all was refused.
-		err = printLine(p.stderr, "None of the tenant %s was requeued. If 'carillon dead-letters list' shows some with this filter, "+
+		err = printLine(p.stderr, "No dead letter of tenant %s was requeued. If 'carillon dead-letters list' shows some with this filter, "+
 			"their queue is draining (undrain it, or give --to-queue) or their job was deleted.", c.tenant)
 	}
 	return err
@@ -173,11 +176,11 @@ func deadLetters(c *call) ([]string, *carillonv1.DeadLetterFilter, error) {
 	filtered := c.Bool("all") || slices.ContainsFunc(filters, c.IsSet)
 	switch ids := c.Args().Slice(); {
 	case len(ids) > 0 && filtered:
-		return nil, nil, usage(c.Context, "ids and filters exclude each other")
+		return nil, nil, usage(c.Context, "ids and filters cannot be used together")
 	case len(ids) > 0:
 		return ids, nil, nil
 	case !filtered:
-		return nil, nil, usage(c.Context, "name ids, a filter or --all")
+		return nil, nil, usage(c.Context, "specify execution ids, a filter or --all")
 	}
 	filter, err := readDeadFilter(c)
 	return nil, filter, err
@@ -199,7 +202,7 @@ func (p *program) showDeadLetterTask(c *call, done, requestID string, task *cari
 	case task.GetDoneCount() == 0:
 		return fmt.Errorf("dead letter %w; 'carillon executions get ID' shows what state an execution is in", client.ErrNotFound)
 	}
-	_, err = fmt.Fprintf(p.stderr, "Not %s: %d of %d. 'carillon executions get ID' shows whether one is a dead letter, and in which queue.\n",
+	_, err = fmt.Fprintf(p.stderr, "Not %s: %d of %d. Use 'carillon executions get ID' to check an execution's state and queue.\n",
 		done, named-task.GetDoneCount(), named)
 	return err
 }
@@ -219,7 +222,7 @@ func askAgain(c *call, requestID string, err error) error {
 	if c.IsSet("before") {
 		flags += " " + shellWords("--before", c.String("before"))
 	}
-	return fmt.Errorf("%w; a part may go on at the server: the same command with %s tells how far it is, does the rest, and nothing twice",
+	return fmt.Errorf("%w; the task may still be running on the server: repeat the command with %s to see its progress and finish it safely",
 		err, flags)
 }
 
@@ -235,7 +238,7 @@ func (p *program) showTask(c *call, done string, task *carillonv1.Task, err erro
 		}
 	})
 	if err != nil {
-		return fmt.Errorf("the task goes on, ask again with its id: %w", err)
+		return fmt.Errorf("the task is still running; repeat the command with its id to see its progress: %w", err)
 	}
 	return shown
 }

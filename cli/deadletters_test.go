@@ -66,7 +66,7 @@ func TestARequeueWithoutAnAnswerSaysHowToAskAgain(t *testing.T) {
 			return fake.Fail(connect.CodeUnavailable, "the answer is lost")
 		})
 		out := session(t.Context(), server, words("dead-letters requeue --before -1h"), nil)
-		if !regexp.MustCompile(`--request-id \S+ --before 1999-12-31T23:00:00Z tells`).MatchString(out) {
+		if !regexp.MustCompile(`--request-id \S+ --before 1999-12-31T23:00:00Z to see its progress`).MatchString(out) {
 			t.Errorf("it said:\n%s", out)
 		}
 	})
@@ -100,7 +100,7 @@ func TestAPurgeThatOutlastsTheWaitSaysOnceThatItGoesOn(t *testing.T) {
 		if code != exitUnavailable || !strings.Contains(out.String(), "purged     7") {
 			t.Errorf("exit %d after:\n%s", code, &out)
 		}
-		if n := len(regexp.MustCompile(`go(es)? on`).FindAllString(said.String(), -1)); n != 1 || !strings.Contains(said.String(), "--request-id r tells") {
+		if n := len(regexp.MustCompile(`still (be )?running`).FindAllString(said.String(), -1)); n != 1 || !strings.Contains(said.String(), "--request-id r to see its progress") {
 			t.Errorf("it said:\n%s", &said)
 		}
 	})

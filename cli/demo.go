@@ -24,8 +24,8 @@ const demoTimeout = 20 * time.Second
 
 func (p *program) demoCommand() *cli.Command {
 	return &cli.Command{
-		Name: "demo", Usage: "show the main job: a server, jobs, a worker, a retry and a dead letter",
-		Description: "It starts a real server in a temporary directory, and ends by itself within 30 s, leaving nothing.",
+		Name: "demo", Usage: "Run a short demo with a server, jobs, a worker, retries and a dead letter",
+		Description: "Starts a real server in a temporary directory, runs a few jobs, and cleans up. It finishes within 30 seconds.",
 		Action: func(c *cli.Context) error {
 			if err := checkArguments(c, ""); err != nil {
 				return err
@@ -42,7 +42,7 @@ func (p *program) demo(ctx context.Context) (err error) {
 	began := time.Now()
 	dir, err := os.MkdirTemp("", "carillon-demo-")
 	if err != nil {
-		return fmt.Errorf("make directory: %w", err)
+		return fmt.Errorf("create directory: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	fmt.Fprintf(p.stdout, "Starting a server in %s\n", escape(dir))
@@ -51,7 +51,7 @@ func (p *program) demo(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, server.stop()) }()
-	fmt.Fprintf(p.stdout, "It listens at %s after %s.\n\n", server.address, short(time.Since(began)))
+	fmt.Fprintf(p.stdout, "The server is listening at %s (started in %s).\n\n", server.address, short(time.Since(began)))
 	api, err := client.New(server.address)
 	if err != nil {
 		return err
@@ -63,7 +63,7 @@ func (p *program) demo(ctx context.Context) (err error) {
 		}
 		return fmt.Errorf("%w\n%s", err, server.lastWords())
 	}
-	fmt.Fprintf(p.stdout, "\nThat took %s. For a server of your own: %s serve\n", short(time.Since(began)), shellWords(p.name))
+	fmt.Fprintf(p.stdout, "\nThe demo took %s. To start your own server, run: %s serve\n", short(time.Since(began)), shellWords(p.name))
 	return nil
 }
 
@@ -104,7 +104,7 @@ func demoJobs() []demoJob {
 		},
 		{
 			client.Job{ID: "doomed", Schedule: client.After(3 * time.Second), Retry: retry(2)},
-			"once, in 3 s; always fails, may be tried twice", 2, 2,
+			"once, in 3 s; always fails, limited to 2 attempts", 2, 2,
 		},
 	}
 }
@@ -122,7 +122,7 @@ func (d *demonstration) run(ctx context.Context) error {
 		}
 		fmt.Fprintf(d.out, "  %-10s %s\n", job.ID, job.what)
 	}
-	fmt.Fprintf(d.out, "\nA worker runs them\n  %-12s  %-10s  %-7s  %7s  %s\n", "RECEIVED", "JOB", "ATTEMPT", "LATE", "OUTCOME")
+	fmt.Fprintf(d.out, "\nRunning the jobs with a worker\n  %-12s  %-10s  %-7s  %7s  %s\n", "RECEIVED", "JOB", "ATTEMPT", "LATE", "OUTCOME")
 	if err := d.work(ctx, jobs); err != nil {
 		return err
 	}
@@ -145,7 +145,7 @@ func (d *demonstration) work(ctx context.Context, jobs []demoJob) error {
 		func(_ context.Context, e *client.Execution) ([]byte, error) {
 			var err error
 			if int(e.Attempt) <= failures[e.JobID] {
-				err = fmt.Errorf("no luck at attempt %d", e.Attempt)
+				err = fmt.Errorf("simulated failure on attempt %d", e.Attempt)
 			}
 			d.received(e, err)
 			return []byte("done"), err
@@ -166,7 +166,7 @@ func (d *demonstration) received(e *client.Execution, err error) {
 	if err != nil {
 		outcome = "failed: " + err.Error()
 		if e.Attempt >= e.MaxAttempts {
-			outcome += "; a dead letter now"
+			outcome += "; moved to dead letters"
 		}
 	}
 	// A later attempt is late only by the retry policy.

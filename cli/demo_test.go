@@ -21,7 +21,7 @@ func TestDemoEndsByItselfAndLeavesNothing(t *testing.T) {
 	if code != 0 || errs.Len() > 0 {
 		t.Fatalf("exit %d: %s\n%s", code, errs.String(), out.String())
 	}
-	for _, want := range []string{"greeting", "heartbeat", "no luck at attempt 2; a dead letter now", "History of flaky"} {
+	for _, want := range []string{"greeting", "heartbeat", "simulated failure on attempt 2; moved to dead letters", "History of flaky"} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("%q is missing in\n%s", want, out.String())
 		}
@@ -38,9 +38,9 @@ const demoText = `Jobs in queue demo
   greeting   once, in 1 s
   heartbeat  every second, 5 times
   flaky      once, in 2 s; fails twice, then succeeds
-  doomed     once, in 3 s; always fails, may be tried twice
+  doomed     once, in 3 s; always fails, limited to 2 attempts
 
-A worker runs them
+Running the jobs with a worker
   RECEIVED      JOB         ATTEMPT     LATE  OUTCOME
   00:00:01.000  greeting    1 of 5        0s  succeeded
   00:00:01.000  heartbeat   1 of 5        0s  succeeded

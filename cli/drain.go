@@ -31,7 +31,7 @@ func (p *program) drainQueue(ctx context.Context, c *call) error {
 		case !c.Bool("wait") || seemsEmpty(q.GetBacklog()) && !q.GetBacklog().GetLeft().GetMore():
 			return p.showQueue(c, q, nil)
 		case !q.GetDraining():
-			return fmt.Errorf("queue %q is not draining any more: somebody has undone it", q.GetName())
+			return fmt.Errorf("queue %q is no longer draining: another client has undrained it", q.GetName())
 		}
 		if text := leftText(q.GetBacklog()); text != told {
 			told = text
@@ -74,9 +74,9 @@ func leftText(b *carillonv1.QueueBacklog) string {
 	text := fmt.Sprintf("%s ready, %d running, %d waiting", readyText(b), left.GetRunning(), left.GetWaiting())
 	switch n := left.GetRecurringJobs(); {
 	case n == 1:
-		text += ", 1 recurring job goes on"
+		text += ", 1 recurring job still active"
 	case n > 1:
-		text += fmt.Sprintf(", %d recurring jobs go on", n)
+		text += fmt.Sprintf(", %d recurring jobs still active", n)
 	}
 	if left.GetMore() {
 		text += ", or more"

@@ -9,8 +9,8 @@ import (
 func TestWhatIsLeftIsSaid(t *testing.T) {
 	for recurring, want := range map[uint64]string{
 		0: "0 ready, 0 running, 0 waiting",
-		1: "0 ready, 0 running, 0 waiting, 1 recurring job goes on",
-		2: "0 ready, 0 running, 0 waiting, 2 recurring jobs go on",
+		1: "0 ready, 0 running, 0 waiting, 1 recurring job still active",
+		2: "0 ready, 0 running, 0 waiting, 2 recurring jobs still active",
 	} {
 		left := &carillonv1.QueueLeft{RecurringJobs: recurring}
 		if got := leftText(&carillonv1.QueueBacklog{Left: left}); got != want {

@@ -13,23 +13,24 @@ import (
 
 func (p *program) executionsCommand() *cli.Command {
 	return &cli.Command{
-		Name: "executions", Usage: "look at executions and cancel them",
+		Name: "executions", Usage: "Inspect and cancel executions",
+		Description: "An execution is one run of a job, including its retries.",
 		Subcommands: []*cli.Command{
-			p.calling(cli.Command{Name: "get", Usage: "show an execution with its attempts", ArgsUsage: "ID"}, p.getExecution),
+			p.calling(cli.Command{Name: "get", Usage: "Show an execution and its attempts", ArgsUsage: "ID"}, p.getExecution),
 			p.calling(cli.Command{
-				Name: "list", Usage: "list executions",
+				Name: "list", Usage: "List executions",
 				Flags: []cli.Flag{
-					&cli.StringFlag{Name: "job", Usage: "only of the job with this `ID`"},
-					&cli.StringFlag{Name: "queue", Usage: "only in this `QUEUE`"},
-					&cli.StringFlag{Name: "state", Usage: "only in this `STATE`: waiting, ready, leased, retrying, succeeded, " +
+					&cli.StringFlag{Name: "job", Usage: "List only executions of the job with this `ID`"},
+					&cli.StringFlag{Name: "queue", Usage: "List only executions in this `QUEUE`"},
+					&cli.StringFlag{Name: "state", Usage: "List only executions in this `STATE`: waiting, ready, leased, retrying, succeeded, " +
 						"dead, cancelled, expired or skipped"},
-					&cli.StringFlag{Name: "kind", Usage: "only of this `KIND`: schedule, trigger or backfill"},
+					&cli.StringFlag{Name: "kind", Usage: "List only executions of this `KIND`: schedule, trigger or backfill"},
 					limitFlag(),
 				},
 			}, p.listExecutions),
 			p.calling(cli.Command{
-				Name: "cancel", Usage: "end an execution, or ask the worker that holds it to stop", ArgsUsage: "ID",
-				Flags: []cli.Flag{&cli.StringFlag{Name: "reason", Usage: "`WHY`, for people"}},
+				Name: "cancel", Usage: "Cancel an execution, or ask its worker to stop if it is running", ArgsUsage: "ID",
+				Flags: []cli.Flag{&cli.StringFlag{Name: "reason", Usage: "`TEXT` that records why the execution was cancelled"}},
 			}, p.cancelExecution),
 		},
 	}

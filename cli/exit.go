@@ -152,9 +152,9 @@ func dashed(name string) string {
 func nextStep(err error) string {
 	switch {
 	case isUnreachable(err):
-		return "Is a server running there? 'carillon serve' starts one; --addr or $CARILLON_ADDR (of bench: --target) names another."
+		return "Is a server running at that address? Start one with 'carillon serve', or choose another with --addr or $CARILLON_ADDR (--target for bench)."
 	case errors.Is(err, node.ErrDataDirInUse):
-		return "One server has a data directory at a time: stop that one, or choose another directory with --data."
+		return "Only one server can use a data directory at a time. Stop the other server, or choose another directory with --data."
 	}
 	return ""
 }

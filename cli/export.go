@@ -20,14 +20,14 @@ const (
 
 func (p *program) exportCommand() *cli.Command {
 	c := p.calling(cli.Command{
-		Name: "export", Usage: "write jobs as a file for 'apply'", ArgsUsage: "[ID...]",
-		Description: "All jobs of the tenant, but for one-shots with nothing left to fire; with ids just those. Applied as it is, the\n" +
-			"file changes nothing. It is YAML, with -o json JSON.",
+		Name: "export", Usage: "Export jobs in the file format that 'carillon apply' reads", ArgsUsage: "[ID...]",
+		Description: "Exports the jobs with the given IDs. Without IDs, exports all jobs of the tenant except one-shot jobs that\n" +
+			"have already fired. The output is YAML, or JSON with -o json. Applying an unedited export changes nothing.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "queue", Usage: "only of this `QUEUE`"},
-			&cli.StringFlag{Name: "prefix", Usage: "only whose id starts with `PREFIX`"},
-			&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"}, Usage: "only with this `KEY=VALUE`, or KEY; repeatable"},
-			&cli.BoolFlag{Name: "versions", Usage: "write versions too, so that an apply fails for jobs that were changed since"},
+			&cli.StringFlag{Name: "queue", Usage: "Export only jobs in this `QUEUE`"},
+			&cli.StringFlag{Name: "prefix", Usage: "Export only jobs whose ID starts with `PREFIX`"},
+			&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"}, Usage: "Export only jobs with this label: `KEY=VALUE`, or KEY for any value; repeatable"},
+			&cli.BoolFlag{Name: "versions", Usage: "Include job versions, so that apply fails for jobs that have changed since the export"},
 		},
 	}, p.exportJobs)
 	perRequest(c)
@@ -38,7 +38,7 @@ func (p *program) exportJobs(_ context.Context, c *call) error {
 	if c.NArg() > 0 {
 		for _, name := range []string{"queue", "prefix", "label"} {
 			if c.IsSet(name) {
-				return usage(c.Context, "ids and --%s exclude each other", name)
+				return usage(c.Context, "ids and --%s cannot be used together", name)
 			}
 		}
 	}

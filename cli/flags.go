@@ -131,6 +131,6 @@ func uint32sFlag(c *cli.Context, name string) (list []uint32) {
 // expectedFlag guards a change.
 func expectedFlag() cli.Flag {
 	return &cli.Uint64Flag{
-		Name: "expected-version", Usage: "fail unless `VERSION` is the current one", DefaultText: "any",
+		Name: "expected-version", Usage: "Fail unless the current version is `VERSION`", DefaultText: "any",
 	}
 }

@@ -36,13 +36,14 @@ const (
 
 func (p *program) importCommand() *cli.Command {
 	c := p.calling(cli.Command{
-		Name: "import", Usage: "create a job per line of a file of JSON lines", ArgsUsage: "FILE",
-		Description: "Each line is a job as in POST /v1/jobs. FILE - is standard input. Running it again creates nothing " +
-			"twice and\ngoes on where it stopped: a line is known by its job's id or, without one, by the import's name, its " +
-			"number and\nits text. Bad lines are reported by number and left out; the exit code is then 1.",
+		Name: "import", Usage: "Create jobs in bulk from a JSON Lines file", ArgsUsage: "FILE",
+		Description: "Each line is one job, in the JSON format of POST /v1/jobs. Use - as FILE to read standard input.\n\n" +
+			"The import is idempotent: running it again creates only the jobs that are still missing. A line is identified\n" +
+			"by its job ID or, if it has none, by the import's name, the line number and the line's text. Invalid lines are\n" +
+			"reported by number and skipped, and the exit code is then 1.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "name", Usage: "`NAME` of the import (default: FILE without its directory)"},
-			&cli.IntFlag{Name: "max-errors", Value: 1000, Usage: "give up at so many bad lines; 0: never"},
+			&cli.StringFlag{Name: "name", Usage: "`NAME` of the import, which identifies lines without a job ID (default: the base name of FILE)"},
+			&cli.IntFlag{Name: "max-errors", Value: 1000, Usage: "Stop after `N` invalid lines; 0 means no limit"},
 			inputTimeoutFlag(),
 		},
 	}, p.importJobs)

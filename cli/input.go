@@ -16,7 +16,7 @@ const defaultInputTimeout = 10 * time.Minute
 // inputTimeoutFlag belongs to commands that read files and have no overall timeout.
 func inputTimeoutFlag() cli.Flag {
 	return &cli.DurationFlag{
-		Name: "input-timeout", Value: defaultInputTimeout, Usage: "give up when a file or pipe delivers nothing for this `DURATION`; 0: never",
+		Name: "input-timeout", Value: defaultInputTimeout, Usage: "Fail if a file or pipe delivers no data for this `DURATION`; 0 means no timeout",
 		Action: func(c *cli.Context, d time.Duration) error {
 			if d < 0 {
 				return usage(c, "--input-timeout must not be negative, is %s", d)

@@ -17,61 +17,64 @@ import (
 
 func (p *program) jobsCommand() *cli.Command {
 	return &cli.Command{
-		Name: "jobs", Usage: "create jobs and look after them",
+		Name: "jobs", Usage: "Create and manage jobs",
+		Description: "A job combines a schedule with a payload. Each time it fires, it enqueues an execution for a worker to run.",
 		Subcommands: []*cli.Command{
 			p.calling(cli.Command{
-				Name: "create", Usage: "accept a job",
-				Description: "Repeating it with the same --id or --idempotency-key and the same job changes nothing; with " +
-					"another job\nit fails with exit code 4.",
+				Name: "create", Usage: "Create a one-shot or recurring job",
+				Description: "Give the schedule with one of --at, --in, --every and --cron. To enqueue a job immediately, use --in 0s.\n\n" +
+					"With --id or --idempotency-key the command is idempotent: repeating it with the same definition changes\n" +
+					"nothing, and repeating it with a different definition fails with exit code 4.",
 				Flags: slices.Concat([]cli.Flag{
 					&cli.StringFlag{Name: "id", Usage: "`ID` of the job (default: derived from the idempotency key)"},
 					&cli.StringFlag{
-						Name: "idempotency-key", Usage: "`KEY` that makes it safe to repeat (default: a random one)",
+						Name: "idempotency-key", Usage: "Idempotency `KEY` that makes the command safe to repeat (default: random)",
 					},
 				}, specFlags()),
 			}, p.createJob),
-			p.calling(cli.Command{Name: "get", Usage: "show a job", ArgsUsage: "ID"}, p.getJob),
+			p.calling(cli.Command{Name: "get", Usage: "Show a job", ArgsUsage: "ID"}, p.getJob),
 			p.calling(cli.Command{
-				Name: "list", Usage: "list jobs",
+				Name: "list", Usage: "List jobs",
 				Flags: []cli.Flag{
-					&cli.StringFlag{Name: "queue", Usage: "only of this `QUEUE`"},
-					&cli.StringFlag{Name: "state", Usage: "only in this `STATE`: active, paused, exhausted or deleted"},
-					&cli.StringFlag{Name: "prefix", Usage: "only whose id starts with `PREFIX`"},
-					&cli.StringSliceFlag{Name: "label", Usage: "only with this `KEY=VALUE`, or KEY; repeatable"},
+					&cli.StringFlag{Name: "queue", Usage: "List only jobs in this `QUEUE`"},
+					&cli.StringFlag{Name: "state", Usage: "List only jobs in this `STATE`: active, paused, exhausted (no occurrences left) or deleted"},
+					&cli.StringFlag{Name: "prefix", Usage: "List only jobs whose ID starts with `PREFIX`"},
+					&cli.StringSliceFlag{Name: "label", Usage: "List only jobs with this label: `KEY=VALUE`, or KEY for any value; repeatable"},
 					limitFlag(),
 				},
 			}, p.listJobs),
 			p.calling(cli.Command{
-				Name: "update", Usage: "change the named fields of a job, for later occurrences", ArgsUsage: "ID",
-				Description: "Labels, headers, schedule and retry policy are replaced whole.",
+				Name: "update", Usage: "Update selected fields of a job", ArgsUsage: "ID",
+				Description: "Changes apply to future occurrences. Labels, headers and the retry policy are each replaced as a whole.\n" +
+					"Schedule flags that you omit keep their values, unless you change the kind of schedule.",
 				Flags: slices.Concat([]cli.Flag{
 					expectedFlag(),
-					&cli.StringSliceFlag{Name: "clear", Usage: "put `FIELD` back to its default; repeatable"},
+					&cli.StringSliceFlag{Name: "clear", Usage: "Reset `FIELD` to its default; repeatable"},
 				}, specFlags()),
 			}, p.updateJob),
 			p.putCommand(),
 			p.calling(cli.Command{
-				Name: "pause", Usage: "stop a job's firing and hold what is ready of it", ArgsUsage: "ID",
+				Name: "pause", Usage: "Pause a job: stop it from firing and hold back its ready executions", ArgsUsage: "ID",
 				Flags: append(pauseFlags(), expectedFlag()),
 			}, p.pauseJob),
 			p.calling(cli.Command{
-				Name: "resume", Usage: "undo a pause", ArgsUsage: "ID",
+				Name: "resume", Usage: "Resume a paused job", ArgsUsage: "ID",
 				Flags: []cli.Flag{
-					ruleFlag(), expectedFlag(), &cli.BoolFlag{Name: "dry-run", Usage: "only say what it would start and skip"},
+					ruleFlag(), expectedFlag(), &cli.BoolFlag{Name: "dry-run", Usage: "Only show how many missed occurrences would run or be skipped"},
 				},
 			}, p.resumeJob),
 			p.calling(cli.Command{
-				Name: "delete", Usage: "cancel what waits of a job and forget it", ArgsUsage: "ID",
+				Name: "delete", Usage: "Delete a job and cancel its pending executions", ArgsUsage: "ID",
 				Flags: []cli.Flag{expectedFlag()},
 			}, p.deleteJob),
 			p.calling(cli.Command{
-				Name: "trigger", Usage: "run a job now, apart from its schedule", ArgsUsage: "ID",
+				Name: "trigger", Usage: "Run a job now, in addition to its schedule", ArgsUsage: "ID",
 				Flags: []cli.Flag{
-					&cli.StringFlag{Name: "idempotency-key", Usage: "`KEY` that makes it safe to repeat (default: a random one)"},
+					&cli.StringFlag{Name: "idempotency-key", Usage: "Idempotency `KEY` that makes the command safe to repeat (default: random)"},
 				},
 			}, p.triggerJob),
 			p.calling(cli.Command{
-				Name: "history", Usage: "show what became of a job's occurrences", ArgsUsage: "ID",
+				Name: "history", Usage: "Show a job's executions, attempts and skipped occurrences", ArgsUsage: "ID",
 				Flags: []cli.Flag{limitFlag()},
 			}, p.jobHistory),
 			p.occurrencesCommand(), p.backfillCommands()[0], p.backfillCommands()[1],
@@ -87,7 +90,7 @@ func (p *program) createJob(ctx context.Context, c *call) error {
 		return err
 	}
 	if spec.GetSchedule() == nil {
-		return usage(c.Context, "one of --at, --in, --every and --cron is needed")
+		return usage(c.Context, "a schedule is required: use --at, --in, --every or --cron")
 	}
 	spec.Id, spec.Tenant = c.String("id"), c.tenant
 	receipt, err := c.client.CreateJob(ctx, spec, client.WithIdempotencyKey(c.String("idempotency-key")))
@@ -131,7 +134,7 @@ func jobRows(j *carillonv1.Job) [][]string {
 	optional("paused until", instant(j.GetPauseUntil()))
 	optional("resume rule", ruleText(j.GetResumeRule()))
 	if j.GetParked() {
-		optional("parked", "yes: due, and waits for a pause of its queue, its tenant or a rule to end")
+		optional("parked", "yes: due, but its queue, its tenant or a matching rule is paused")
 	}
 	optional("schedule", scheduleText(j.GetSchedule()))
 	rows = append(rows, scheduleRows(j.GetSchedule())...)
@@ -205,7 +208,7 @@ func lastRunText(r *carillonv1.LastRun) string {
 	case r == nil:
 		return ""
 	case r.GetRemoved():
-		return "not known any more: its history was removed by retention"
+		return "unknown: its history has passed the retention period"
 	}
 	text := instant(r.GetTime())
 	if r.GetLocal() != text {
@@ -342,7 +345,7 @@ func (p *program) updateJob(ctx context.Context, c *call) error {
 	for _, field := range c.StringSlice("clear") {
 		field = strings.ReplaceAll(field, "-", "_")
 		if named[field] {
-			return usage(c.Context, "--clear: %s is set as well", field)
+			return usage(c.Context, "--clear: %s cannot be both set and cleared", field)
 		}
 		named[field] = true
 	}

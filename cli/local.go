@@ -30,15 +30,15 @@ const (
 // clusterLocalCommand runs a whole cluster on this machine, to try it out.
 func (p *program) clusterLocalCommand() *cli.Command {
 	return &cli.Command{
-		Name: "local", Usage: "run a cluster on this machine, to try it out, until Ctrl-C",
-		Description: "It starts each node as a process of its own, as \"serve\" would on a machine of its own, and prints their logs\n" +
-			"with their names before each line. Nodes that end by themselves or are killed can be started again by the command\n" +
-			"that is printed. Started again on the same directory, it goes on with the same cluster.",
+		Name: "local", Usage: "Run a trial cluster on this machine until Ctrl-C",
+		Description: "Starts each node as a separate 'carillon serve' process and prints the logs, each line prefixed with the\n" +
+			"node's name. If a node exits or is killed, you can restart it with the command that is printed at startup.\n" +
+			"Running this command again with the same directory restarts the same cluster.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "data", Value: "carillon-cluster", Usage: "`DIRECTORY` for the nodes' directories"},
+			&cli.StringFlag{Name: "data", Value: "carillon-cluster", Usage: "`DIRECTORY` that holds the nodes' data directories"},
 			&cli.IntFlag{Name: "nodes", Value: 3, Usage: "`NUMBER` of nodes, 3 to 9"},
-			&cli.IntFlag{Name: "port", Value: 7070, Usage: "`PORT` of the first node; the others take the next ones"},
-			&cli.StringFlag{Name: "log-level", Value: "info", Usage: "`LEVEL`: debug, info, warn or error"},
+			&cli.IntFlag{Name: "port", Value: 7070, Usage: "`PORT` of the first node; the other nodes use the following ports"},
+			&cli.StringFlag{Name: "log-level", Value: "info", Usage: "Log `LEVEL`: debug, info, warn or error"},
 		},
 		Action: func(c *cli.Context) error {
 			if err := checkArguments(c, ""); err != nil {
@@ -67,7 +67,7 @@ type local struct {
 
 func (l *local) run(ctx context.Context, nodes, port int, level string) error {
 	if err := os.MkdirAll(l.dir, 0o700); err != nil {
-		return fmt.Errorf("make directory: %w", err)
+		return fmt.Errorf("create directory: %w", err)
 	}
 	secret := filepath.Join(l.dir, "secret")
 	if err := makeSecret(secret); err != nil {
@@ -101,13 +101,13 @@ func makeSecret(path string) error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("make cluster secret: %w", err)
+		return fmt.Errorf("create cluster secret: %w", err)
 	}
 	var b [32]byte
 	_, _ = rand.Read(b[:]) // it never fails, and fills b
 	_, err = file.WriteString(hex.EncodeToString(b[:]) + "\n")
 	if err := errors.Join(err, file.Close()); err != nil {
-		return fmt.Errorf("make cluster secret: %w", err)
+		return fmt.Errorf("create cluster secret: %w", err)
 	}
 	return nil
 }
@@ -136,10 +136,10 @@ func (l *local) node(ctx context.Context, name, binary string, args []string) er
 		return nil
 	}
 	if err == nil {
-		l.print(name, "it has stopped")
+		l.print(name, "the node stopped")
 		return nil
 	}
-	l.print(name, "it has ended: "+err.Error())
+	l.print(name, "the node exited: "+err.Error())
 	return nil
 }
 

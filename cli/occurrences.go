@@ -12,12 +12,13 @@ import (
 
 func (p *program) occurrencesCommand() *cli.Command {
 	return p.calling(cli.Command{
-		Name: "occurrences", Usage: "show each occurrence of a time range with its verdict: why did it not run?", ArgsUsage: "ID",
-		Description: "Without --from it begins with the first that is kept, without --to it ends with the next that is pending.",
+		Name: "occurrences", Usage: "Show whether each occurrence in a time range ran, and if not, why", ArgsUsage: "ID",
+		Description: "An occurrence is one scheduled time of a job, and its verdict is what happened to it. By default the list runs\n" +
+			"from the oldest retained occurrence to the next pending one.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "from", Usage: "none before this `WHEN`: an instant, a day or a time in the job's zone, or -2h"},
-			&cli.StringFlag{Name: "to", Usage: "none after this `WHEN`; a day is included"},
-			&cli.BoolFlag{Name: "all-kinds", Usage: "also what was triggered and backfilled"},
+			&cli.StringFlag{Name: "from", Usage: "Start of the range: a `TIME` in RFC 3339, a date or local time in the job's time zone, or an offset such as -2h"},
+			&cli.StringFlag{Name: "to", Usage: "End of the range: a `TIME` as for --from; a date includes that whole day"},
+			&cli.BoolFlag{Name: "all-kinds", Usage: "Include triggered and backfilled executions"},
 			limitFlag(),
 		},
 	}, p.jobOccurrences)
@@ -64,10 +65,10 @@ func (p *program) jobOccurrences(ctx context.Context, c *call) error {
 func (p *program) sayKnown(c *call, all *carillonv1.ListOccurrencesResponse, more bool) error {
 	var text strings.Builder
 	if t := all.GetKnownFrom(); t != nil {
-		fmt.Fprintf(&text, "Of what was before %s some may be missing: it is not kept, or the job did not exist.\n", instant(t))
+		fmt.Fprintf(&text, "Occurrences before %s may be missing: they are no longer retained, or the job did not exist yet.\n", instant(t))
 	}
 	if t := all.GetKnownTo(); t != nil && !more {
-		fmt.Fprintf(&text, "What fires after %s is not computed yet.\n", instant(t))
+		fmt.Fprintf(&text, "Occurrences after %s are not computed yet.\n", instant(t))
 	}
 	if c.print.json || text.Len() == 0 {
 		return nil

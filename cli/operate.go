@@ -24,33 +24,33 @@ const (
 func (p *program) operateCommands() []*cli.Command {
 	return []*cli.Command{
 		p.operating(cli.Command{
-			Name: "transfer", Usage: "move leaderships to another node",
-			Description: "--shard 3 --to n2 moves one; --from n1 all that n1 leads, to --to or spread over the others. Leaderships are\n" +
-				"evened out again by themselves: to keep a node free of them, drain it.",
+			Name: "transfer", Usage: "Transfer shard leadership to another node",
+			Description: "Select shards with --shard, or all shards that a node leads with --from. Without --to, they are spread over\n" +
+				"the other nodes. The cluster rebalances leadership automatically; to keep a node from leading, drain it.",
 			Flags: []cli.Flag{
-				&cli.UintSliceFlag{Name: "shard", Usage: "`SHARD` to move; again for more"},
-				&cli.StringFlag{Name: "from", Usage: "`NODE` whose leaderships are moved"},
-				&cli.StringFlag{Name: "to", Usage: "`NODE` that is to lead; else another one that can"},
+				&cli.UintSliceFlag{Name: "shard", Usage: "`SHARD` to transfer; repeatable"},
+				&cli.StringFlag{Name: "from", Usage: "Transfer the shards that this `NODE` leads"},
+				&cli.StringFlag{Name: "to", Usage: "`NODE` that becomes the leader (default: any eligible node)"},
 			},
 		}, p.transferLeader),
 		p.operating(cli.Command{
-			Name: "drain", Usage: "move replicas and leaderships off a node, for maintenance or before it is removed", ArgsUsage: "NODE",
-			Description: "With three nodes the leaderships move and the replicas stay, since each shard has one on every node.",
+			Name: "drain", Usage: "Move replicas and leadership off a node before maintenance or removal", ArgsUsage: "NODE",
+			Description: "In a three-node cluster only leadership moves, because every shard needs a replica on each node.",
 		}, p.changingNode("drain", func(ctx context.Context, c *call, node string) (*carillonv1.NodeChange, error) {
 			return c.client.DrainNode(ctx, &carillonv1.DrainNodeRequest{Node: node})
 		})),
 		p.operating(cli.Command{
-			Name: "undrain", Usage: "let a node have replicas and leaderships again", ArgsUsage: "NODE",
+			Name: "undrain", Usage: "Let a drained node hold replicas and lead shards again", ArgsUsage: "NODE",
 		}, p.changingNode("undrain", func(ctx context.Context, c *call, node string) (*carillonv1.NodeChange, error) {
 			return c.client.UndrainNode(ctx, &carillonv1.UndrainNodeRequest{Node: node})
 		})),
 		p.operating(cli.Command{
-			Name: "remove-node", Usage: "take a node that is drained or dead out of the cluster for good", ArgsUsage: "NODE",
+			Name: "remove-node", Usage: "Permanently remove a drained or dead node from the cluster", ArgsUsage: "NODE",
 		}, p.changingNode("remove-node", func(ctx context.Context, c *call, node string) (*carillonv1.NodeChange, error) {
 			return c.client.RemoveNode(ctx, &carillonv1.RemoveNodeRequest{Node: node})
 		})),
 		p.operating(cli.Command{
-			Name: "replace-store", Usage: "declare a dead node's store lost now, so that its replicas are made elsewhere", ArgsUsage: "NODE",
+			Name: "replace-store", Usage: "Declare a dead node's store lost, so that its replicas are rebuilt elsewhere now", ArgsUsage: "NODE",
 		}, p.changingNode("replace-store", func(ctx context.Context, c *call, node string) (*carillonv1.NodeChange, error) {
 			return c.client.ReplaceStore(ctx, &carillonv1.ReplaceStoreRequest{Node: node})
 		})),
@@ -103,7 +103,7 @@ func (p *program) changingNode(
 
 // notDone says that --timeout has passed. What was begun goes on.
 func notDone(what, message string) error {
-	return fmt.Errorf("%s is not done within --timeout and goes on by itself: %s", what, message)
+	return fmt.Errorf("%s did not finish within --timeout and continues in the background: %s", what, message)
 }
 
 // wait returns false if ctx ends before d has passed.
@@ -139,7 +139,7 @@ func stateText(s carillonv1.StoreState) string {
 func (p *program) transferLeader(ctx context.Context, c *call) error {
 	req := &carillonv1.TransferLeaderRequest{Shards: uint32sFlag(c.Context, "shard"), From: c.String("from"), To: c.String("to")}
 	if len(req.Shards) == 0 && req.From == "" {
-		return usage(c.Context, "name the leaderships: --shard SHARD, or --from NODE for all that it leads")
+		return usage(c.Context, "specify the shards: --shard SHARD, or --from NODE for all shards that a node leads")
 	}
 	return p.transferUntilDone(ctx, c, req)
 }
@@ -169,7 +169,7 @@ func (p *program) transferUntilDone(ctx context.Context, c *call, req *carillonv
 		}
 		if len(at) != told {
 			told = len(at)
-			if _, err := fmt.Fprintf(p.stderr, "%d of %d leaderships have not gone yet\n", told, len(res.GetTransfers())); err != nil {
+			if _, err := fmt.Fprintf(p.stderr, "%d of %d shards have not been transferred yet\n", told, len(res.GetTransfers())); err != nil {
 				return err
 			}
 		}
@@ -212,7 +212,7 @@ func missing(res *carillonv1.TransferLeaderResponse) error {
 		}
 	}
 	if n > 0 {
-		return fmt.Errorf("%d of %d leaderships were not moved", n, len(res.GetTransfers()))
+		return fmt.Errorf("%d of %d shards were not transferred", n, len(res.GetTransfers()))
 	}
 	return nil
 }

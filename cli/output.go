@@ -58,11 +58,11 @@ func (p *printer) message(m proto.Message, rows func() [][]string) error {
 func marshal(m proto.Message, prefix string) ([]byte, error) {
 	body, err := protojson.Marshal(m)
 	if err != nil {
-		return nil, fmt.Errorf("encode answer: %w", err)
+		return nil, fmt.Errorf("encode response: %w", err)
 	}
 	var b bytes.Buffer
 	if err := json.Indent(&b, body, prefix, "  "); err != nil {
-		return nil, fmt.Errorf("indent answer: %w", err)
+		return nil, fmt.Errorf("indent response: %w", err)
 	}
 	return b.Bytes(), nil
 }
@@ -139,7 +139,7 @@ func opening(name string, n int) string {
 
 // limitFlag bounds a list.
 func limitFlag() cli.Flag {
-	return &cli.IntFlag{Name: "limit", Value: 100, Usage: "print at most `N`; 0: all"}
+	return &cli.IntFlag{Name: "limit", Value: 100, Usage: "Print at most `N` results; 0 means all"}
 }
 
 // sayMore tells on standard error that a list was cut.
@@ -147,7 +147,7 @@ func (p *program) sayMore(c *call, more bool) error {
 	if !more {
 		return nil
 	}
-	_, err := fmt.Fprintf(p.stderr, "There are more than %d: see --limit.\n", c.Int("limit"))
+	_, err := fmt.Fprintf(p.stderr, "There are more than %d results; raise --limit to see them.\n", c.Int("limit"))
 	return err
 }
 
@@ -260,7 +260,7 @@ func parseEnum(c *cli.Context, flag, prefix string, values map[string]int32) (in
 				known = append(known, strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(value, prefix), "_", "-")))
 			}
 		}
-		return 0, usage(c, "--%s: unknown value %q; known are %s", flag, name, strings.Join(known, ", "))
+		return 0, usage(c, "--%s: unknown value %q; valid values are %s", flag, name, strings.Join(known, ", "))
 	}
 	return n, nil
 }

@@ -31,7 +31,7 @@ func (p *patience) Handle(_ context.Context, r slog.Record) (err error) {
 			}
 			return true
 		})
-		err = printLine(p.w, "Trying again for up to %s%s", short(p.timeout), why)
+		err = printLine(p.w, "Retrying for up to %s%s", short(p.timeout), why)
 	})
 	return err
 }

@@ -16,14 +16,14 @@ import (
 // pauseFlags are what is said of a pause.
 func pauseFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "reason", Usage: "`WHY` it is paused, for people"},
-		&cli.StringFlag{Name: "by", Usage: "`WHO` pauses it, for people", DefaultText: "user@host"},
+		&cli.StringFlag{Name: "reason", Usage: "`TEXT` that records the reason for the pause"},
+		&cli.StringFlag{Name: "by", Usage: "`NAME` of the person who pauses, for the record", DefaultText: "user@host"},
 		&cli.StringFlag{
-			Name: "until", Usage: "let it resume by itself at this `INSTANT`, or after a duration: 36h", DefaultText: "when it is resumed",
+			Name: "until", Usage: "Resume automatically at this `TIME`, or after a duration such as 36h", DefaultText: "until resumed",
 		},
 		&cli.StringFlag{
-			Name: "resume", DefaultText: "each job's catch-up rule",
-			Usage: "`RULE` for what recurring jobs miss meanwhile: none, latest or all",
+			Name: "resume", DefaultText: "each job's catch-up policy",
+			Usage: "Catch-up `POLICY` for occurrences missed during the pause: none, latest or all",
 		},
 	}
 }
@@ -31,7 +31,7 @@ func pauseFlags() []cli.Flag {
 // ruleFlag names another rule when a pause ends.
 func ruleFlag() cli.Flag {
 	return &cli.StringFlag{
-		Name: "rule", Usage: "`RULE` for what recurring jobs have missed: none, latest or all", DefaultText: "as the pause says",
+		Name: "rule", Usage: "Catch-up `POLICY` for occurrences missed during the pause: none, latest or all", DefaultText: "the policy set when pausing",
 	}
 }
 
@@ -78,24 +78,24 @@ func whoAmI() string {
 
 func (p *program) pauseCommand() *cli.Command {
 	return &cli.Command{
-		Name: "pause", Usage: "pause all jobs that have certain labels",
-		Description: "A rule pauses every job that has all of its labels, those to come among them, until it is deleted. What\n" +
-			"runs goes on. Single jobs, queues and tenants have a pause command of their own.",
+		Name: "pause", Usage: "Manage rules that pause jobs by label",
+		Description: "A pause rule pauses every job that has all of the rule's labels, including jobs created later, until the rule\n" +
+			"is deleted. Running executions continue. Jobs, queues and tenants also have their own pause commands.",
 		Subcommands: []*cli.Command{
 			p.calling(cli.Command{
-				Name: "create", Usage: "pause what has these labels, from now on",
+				Name: "create", Usage: "Create a rule that pauses all jobs with the given labels",
 				Flags: append([]cli.Flag{
-					&cli.StringFlag{Name: "id", Usage: "`ID` of the rule (default: a random one)"},
-					&cli.StringSliceFlag{Name: "label", Usage: "only jobs with this `KEY=VALUE`, or KEY; repeatable"},
-					&cli.BoolFlag{Name: "all-tenants", Usage: "of all tenants, not only of --tenant"},
+					&cli.StringFlag{Name: "id", Usage: "`ID` of the rule (default: random)"},
+					&cli.StringSliceFlag{Name: "label", Usage: "Pause jobs with this label: `KEY=VALUE`, or KEY for any value; repeatable"},
+					&cli.BoolFlag{Name: "all-tenants", Usage: "Apply the rule to all tenants instead of only --tenant"},
 				}, pauseFlags()...),
 			}, p.createPauseRule),
-			p.calling(cli.Command{Name: "get", Usage: "show a rule", ArgsUsage: "ID"}, p.getPauseRule),
+			p.calling(cli.Command{Name: "get", Usage: "Show a pause rule", ArgsUsage: "ID"}, p.getPauseRule),
 			p.calling(cli.Command{
-				Name: "list", Usage: "list the rules of all tenants", Flags: []cli.Flag{limitFlag()},
+				Name: "list", Usage: "List the pause rules of all tenants", Flags: []cli.Flag{limitFlag()},
 			}, p.listPauseRules),
 			p.calling(cli.Command{
-				Name: "delete", Usage: "end a pause: what it stopped goes on", ArgsUsage: "ID",
+				Name: "delete", Usage: "Delete a pause rule and resume the jobs that it paused", ArgsUsage: "ID",
 				Flags: []cli.Flag{ruleFlag(), expectedFlag()},
 			}, p.deletePauseRule),
 		},
@@ -108,7 +108,7 @@ func (p *program) createPauseRule(ctx context.Context, c *call) error {
 		return err
 	}
 	if !c.IsSet("label") {
-		return usage(c.Context, "--label is missing: a rule names at least one")
+		return usage(c.Context, "--label is missing: a pause rule needs at least one label")
 	}
 	rule := &carillonv1.PauseRule{
 		Id: c.String("id"), Tenant: c.tenant, Label: c.StringSlice("label"), Reason: said.reason, PausedBy: said.by,

@@ -11,13 +11,13 @@ import (
 
 func (p *program) putCommand() *cli.Command {
 	return p.calling(cli.Command{
-		Name: "put", Usage: "make a job be what the flags say, whether it exists or not", ArgsUsage: "ID",
-		Description: "The whole definition: what is left out takes its default. Repeated, it changes nothing. A schedule that is the " +
-			"same keeps\nwhat is pending, and a paused job stays paused.",
+		Name: "put", Usage: "Create a job or replace its definition", ArgsUsage: "ID",
+		Description: "The flags are the job's complete definition: omitted fields are reset to their defaults. The command is\n" +
+			"idempotent. If the schedule is unchanged, pending occurrences are kept, and a paused job stays paused.",
 		Flags: slices.Concat([]cli.Flag{
 			expectedFlag(),
-			&cli.BoolFlag{Name: "must-not-exist", Usage: "fail if the job exists"},
-			&cli.StringFlag{Name: "idempotency-key", Usage: "`KEY` that gets a retry the first answer (default: a random one)"},
+			&cli.BoolFlag{Name: "must-not-exist", Usage: "Fail if the job already exists"},
+			&cli.StringFlag{Name: "idempotency-key", Usage: "Idempotency `KEY`: a retry with the same key returns the original response (default: random)"},
 		}, specFlags()),
 	}, p.putJob)
 }
@@ -28,7 +28,7 @@ func (p *program) putJob(ctx context.Context, c *call) error {
 		return err
 	}
 	if spec.GetSchedule() == nil {
-		return usage(c.Context, "a schedule is needed: see --at, --in and --every")
+		return usage(c.Context, "a schedule is required: use --at, --in, --every or --cron")
 	}
 	res, err := c.client.PutJob(ctx, &carillonv1.PutJobRequest{
 		Id: c.Args().First(), Tenant: c.tenant, Job: spec, ExpectedVersion: c.Uint64("expected-version"),

@@ -18,25 +18,25 @@ import (
 // settingsFlags are those of queues and tenants.
 func settingsFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "retention", Usage: "keep ended executions for this `DURATION`"},
-		&cli.StringSliceFlag{Name: "label", Usage: "`KEY=VALUE` for people; repeatable"},
+		&cli.StringFlag{Name: "retention", Usage: "Keep finished executions for this `DURATION`"},
+		&cli.StringSliceFlag{Name: "label", Usage: "Informational label, as `KEY=VALUE`; repeatable"},
 	}
 }
 
 func deadRetentionFlag() cli.Flag {
-	return &cli.StringFlag{Name: "dead-retention", Usage: "keep dead letters for this `DURATION`"}
+	return &cli.StringFlag{Name: "dead-retention", Usage: "Keep dead letters for this `DURATION`"}
 }
 
 func shedAfterFlag() cli.Flag {
-	return &cli.StringFlag{Name: "shed-after", Usage: "refuse new work once something has been ready for this `DURATION`"}
+	return &cli.StringFlag{Name: "shed-after", Usage: "Load shedding: reject new work once a ready execution has waited for this `DURATION`"}
 }
 
 func pausedFlags() []cli.Flag {
-	return append([]cli.Flag{&cli.BoolFlag{Name: "paused", Usage: "make it paused"}}, pauseFlags()...)
+	return append([]cli.Flag{&cli.BoolFlag{Name: "paused", Usage: "Create it in the paused state"}}, pauseFlags()...)
 }
 
 func clearFlag() cli.Flag {
-	return &cli.StringSliceFlag{Name: "clear", Usage: "put `FIELD` back to its default; repeatable"}
+	return &cli.StringSliceFlag{Name: "clear", Usage: "Reset `FIELD` to its default; repeatable"}
 }
 
 // flagsOfSetting are the flags that set a field of a queue or a tenant.
@@ -106,44 +106,44 @@ func (p *program) sayPending(shards []uint32) error {
 	if len(shards) == 0 {
 		return nil
 	}
-	_, err := fmt.Fprintf(p.stderr, "Not applied yet, but it will be, by shards %v.\n", shards)
+	_, err := fmt.Fprintf(p.stderr, "Shards %v have not applied the change yet; they will do so automatically.\n", shards)
 	return err
 }
 
 func (p *program) queuesCommand() *cli.Command {
 	return &cli.Command{
-		Name: "queues", Usage: "keep settings of queues",
-		Description: "A queue needs no settings to be used: jobs may name any.",
+		Name: "queues", Usage: "Manage queue settings, rate limits and pauses",
+		Description: "Jobs can use any queue name without creating the queue first. Create a queue only to give it settings.",
 		Subcommands: []*cli.Command{
 			p.calling(cli.Command{
-				Name: "create", Usage: "store settings for a queue that has none", ArgsUsage: "NAME",
+				Name: "create", Usage: "Create settings for a queue", ArgsUsage: "NAME",
 				Flags: append(append(append(pausedFlags(), deadRetentionFlag(), shedAfterFlag()), settingsFlags()...), append(sharesFlags(), limitsFlags()...)...),
 			}, p.createQueue),
-			p.calling(cli.Command{Name: "get", Usage: "show a queue's settings", ArgsUsage: "NAME"}, p.getQueue),
+			p.calling(cli.Command{Name: "get", Usage: "Show a queue's settings", ArgsUsage: "NAME"}, p.getQueue),
 			p.calling(cli.Command{
-				Name: "list", Usage: "list queues that have settings, and those where work waits", Flags: []cli.Flag{limitFlag()},
+				Name: "list", Usage: "List queues that have settings or a backlog", Flags: []cli.Flag{limitFlag()},
 			}, p.listQueues),
 			p.calling(cli.Command{
-				Name: "update", Usage: "change the named settings", ArgsUsage: "NAME",
+				Name: "update", Usage: "Update selected settings of a queue", ArgsUsage: "NAME",
 				Flags: append(append([]cli.Flag{expectedFlag(), clearFlag(), deadRetentionFlag(), shedAfterFlag()}, settingsFlags()...),
 					append(sharesFlags(), limitsFlags()...)...),
 			}, p.updateQueue),
 			p.calling(cli.Command{
-				Name: "pause", Usage: "let nothing of a queue fire or be handed out", ArgsUsage: "NAME",
+				Name: "pause", Usage: "Pause a queue: stop its jobs from firing and its executions from being delivered", ArgsUsage: "NAME",
 				Flags: append(pauseFlags(), expectedFlag()),
 			}, p.pauseQueue),
 			p.calling(cli.Command{
-				Name: "resume", Usage: "undo a pause", ArgsUsage: "NAME", Flags: []cli.Flag{ruleFlag(), expectedFlag()},
+				Name: "resume", Usage: "Resume a paused queue", ArgsUsage: "NAME", Flags: []cli.Flag{ruleFlag(), expectedFlag()},
 			}, p.resumeQueue),
 			p.operating(cli.Command{
-				Name: "drain", Usage: "take no new work, and work off what there is", ArgsUsage: "NAME",
-				Flags: []cli.Flag{&cli.BoolFlag{Name: "wait", Usage: "return when it is empty"}, expectedFlag()},
+				Name: "drain", Usage: "Reject new work for a queue while its existing work finishes", ArgsUsage: "NAME",
+				Flags: []cli.Flag{&cli.BoolFlag{Name: "wait", Usage: "Wait until the queue is empty"}, expectedFlag()},
 			}, p.drainQueue),
 			p.calling(cli.Command{
-				Name: "undrain", Usage: "take new work again", ArgsUsage: "NAME", Flags: []cli.Flag{expectedFlag()},
+				Name: "undrain", Usage: "Let a draining queue accept new work again", ArgsUsage: "NAME", Flags: []cli.Flag{expectedFlag()},
 			}, p.undrainQueue),
 			p.calling(cli.Command{
-				Name: "delete", Usage: "forget a queue's settings; its jobs stay", ArgsUsage: "NAME",
+				Name: "delete", Usage: "Delete a queue's settings but keep its jobs", ArgsUsage: "NAME",
 				Flags: []cli.Flag{expectedFlag()},
 			}, p.deleteQueue),
 		},

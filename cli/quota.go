@@ -13,9 +13,9 @@ import (
 // quotaFlags bound how much a tenant may have.
 func quotaFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.Uint64Flag{Name: "max-pending", Usage: "refuse new work of the tenant once it has `NUMBER` jobs that are to fire (0: any number)"},
-		&cli.Uint64Flag{Name: "max-ready", Usage: "refuse it once `NUMBER` of its executions wait (0: any number)"},
-		&cli.StringFlag{Name: "max-stored", Usage: "refuse it once the tenant has stored this `SIZE`: 2GiB, 500MB, or 0 for any"},
+		&cli.Uint64Flag{Name: "max-pending", Usage: "Quota: reject new work once the tenant has `N` jobs waiting to fire; 0 means no limit"},
+		&cli.Uint64Flag{Name: "max-ready", Usage: "Quota: reject new work once the tenant has `N` ready executions; 0 means no limit"},
+		&cli.StringFlag{Name: "max-stored", Usage: "Quota: reject new work once the tenant stores this `SIZE`, such as 2GiB or 500MB; 0 means no limit"},
 	}
 }
 
@@ -44,7 +44,7 @@ func sizeFlag(c *cli.Context, flag string) (*uint64, error) {
 		}
 		break
 	}
-	return nil, usage(c, "--%s: %q is no size; give a whole number and a unit, such as 2GiB, 500MB or 4096", flag, text)
+	return nil, usage(c, "--%s: %q is not a size; give a whole number and a unit, such as 2GiB, 500MB or 4096", flag, text)
 }
 
 // numberOf reads a flag that holds a large number; nil if it is not set.

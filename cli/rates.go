@@ -14,17 +14,17 @@ import (
 
 // limitsFlags bound what of a queue runs and starts.
 func limitsFlags() []cli.Flag {
-	const perShard = ", in each shard: exact if the ids of its jobs share a {tag}"
+	const perShard = " and shard; exact if the key's job IDs share a {tag}"
 	return []cli.Flag{
-		&cli.Int64Flag{Name: "concurrency", Usage: "let at most `NUMBER` executions run at once, in the whole cluster (0: any number)"},
+		&cli.Int64Flag{Name: "concurrency", Usage: "Concurrency limit: run at most `N` executions at once across the cluster; 0 means no limit"},
 		rateFlag(),
-		&cli.Int64Flag{Name: "key-concurrency", Usage: "let at most `NUMBER` of each fairness key run at once" + perShard + " (0: any number)"},
-		&cli.StringFlag{Name: "key-rate", Usage: "let each fairness key start at this `RATE`" + perShard},
+		&cli.Int64Flag{Name: "key-concurrency", Usage: "Run at most `N` executions at once per fairness key" + perShard + "; 0 means no limit"},
+		&cli.StringFlag{Name: "key-rate", Usage: "Limit execution starts to this `RATE` per fairness key" + perShard},
 	}
 }
 
 func rateFlag() cli.Flag {
-	return &cli.StringFlag{Name: "rate", Usage: "let executions start at this `RATE`, in the whole cluster: 100/s, 10/m, 500/1h, or 0 for any"}
+	return &cli.StringFlag{Name: "rate", Usage: "Rate limit: start executions at no more than this `RATE` across the cluster, such as 100/s or 500/1h; 0 means no limit"}
 }
 
 // readRate reads a flag such as 100/s or 5/10m; nil: it is not given, or says any rate.
@@ -41,7 +41,7 @@ func readRate(c *cli.Context, flag string) (*carillonv1.Rate, error) {
 	}
 	length, errPer := manifest.ParseDuration(per)
 	if err != nil || errPer != nil {
-		return nil, usage(c, "--%s: %q is no rate; give a number and a time, such as 100/s, 10/m or 5/10m", flag, text)
+		return nil, usage(c, "--%s: %q is not a rate; give a count and a period, such as 100/s, 10/m or 5/10m", flag, text)
 	}
 	return &carillonv1.Rate{Starts: uint32(starts), Per: durationpb.New(length)}, nil
 }
@@ -69,7 +69,7 @@ func perShard(text string, set bool) string {
 	if !set {
 		return text
 	}
-	return text + " in each shard; in all if the key's job ids share a {tag}"
+	return text + " per shard; cluster-wide if the key's job ids share a {tag}"
 }
 
 // queueLimitsText is the limits that a queue has, by the names of their flags.

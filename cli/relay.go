@@ -13,23 +13,25 @@ import (
 func (p *program) relayCommand() *cli.Command {
 	const breaker = "breaker:"
 	return &cli.Command{
-		Name: "relay", Usage: "post each execution of a queue to a URL",
-		Description: "Posts each execution's payload to the URL, signed with the secret. A 2xx status succeeds, with the response body as\n" +
-			"the result. 401, 408, 425, 429 and 5xx are retried after the job's backoff or Retry-After, whichever is longer; 429 and 503\n" +
-			"with Retry-After pause all requests. Other 4xx statuses fail permanently, but a run of 403, 404 or 405 opens the circuit\n" +
-			"breaker. The first SIGINT or SIGTERM lets requests finish within --grace, the second aborts them. See docs/workers.md.",
+		Name: "relay", Usage: "Deliver a queue's executions to a URL as webhooks",
+		Description: "Posts each execution's payload to the URL, signed with the secret. A 2xx status means success, and the\n" +
+			"response body becomes the result. 401, 408, 425, 429 and 5xx are retried after the job's backoff or\n" +
+			"Retry-After, whichever is longer; 429 and 503 with Retry-After pause all requests. Other 4xx statuses fail\n" +
+			"permanently, but a run of 403, 404 or 405 opens the circuit breaker.\n\n" +
+			"The first SIGINT or SIGTERM lets requests finish within --grace, and the second aborts them. See\n" +
+			"docs/guides/workers.md.",
 		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "url", Usage: "`URL` to post to, https:// or http://"},
 			&cli.StringSliceFlag{
-				Name: "secret-file", Usage: "`FILE` with the secret that signs requests; repeatable while receivers change it", DefaultText: "not signed",
+				Name: "secret-file", Usage: "`FILE` with the secret that signs requests; repeatable, for secret rotation", DefaultText: "not signed",
 			},
-			&cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "how `LONG` an answer may take"},
-			&cli.BoolFlag{Name: "allow-private", Usage: "let requests go to addresses that are not public, such as 127.0.0.1"},
-			&cli.IntFlag{Name: "max-redirects", Usage: "follow at most `N` redirects that ask for the same request (307, 308)"},
-			&cli.DurationFlag{Name: "max-retry-after", Value: time.Hour, Usage: "the `LONGEST` that Retry-After can ask for"},
-			&cli.IntFlag{Name: "breaker-failures", Category: breaker, Value: 5, Usage: "so `MANY` failures in a row of the host stop the relay"},
+			&cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "Timeout for each HTTP request, as a `DURATION`"},
+			&cli.BoolFlag{Name: "allow-private", Usage: "Allow requests to non-public addresses, such as 127.0.0.1"},
+			&cli.IntFlag{Name: "max-redirects", Usage: "Follow at most `N` redirects (only 307 and 308)"},
+			&cli.DurationFlag{Name: "max-retry-after", Value: time.Hour, Usage: "Maximum `DURATION` to honour in a Retry-After header"},
+			&cli.IntFlag{Name: "breaker-failures", Category: breaker, Value: 5, Usage: "Open the circuit breaker after `N` consecutive failures of the host"},
 			&cli.DurationFlag{
-				Name: "breaker-pause", Category: breaker, Value: 10 * time.Second, Usage: "after this `DURATION` one execution shows whether it is back",
+				Name: "breaker-pause", Category: breaker, Value: 10 * time.Second, Usage: "`DURATION` that the circuit breaker stays open before one execution probes the host",
 			},
 		}, workerFlags(10)...),
 		Action: func(c *cli.Context) error {

@@ -19,17 +19,18 @@ import (
 // rescueCommand is the last resort: it works on a directory, not through a server.
 func (p *program) rescueCommand() *cli.Command {
 	return &cli.Command{
-		Name: "rescue", Usage: "go on with one disk alone, when those of a majority are lost for good",
-		Description: "It runs on the machine of the node that is left, while that node does not. It shows what the disk has and\n" +
-			"makes a cluster of one node of it, once the node's name was typed or with --yes. The node is then started as\n" +
-			"ever, and the others with empty directories. What the lost disks had and this one has not is lost. It cannot be\n" +
-			"undone: copy the directory first. Interrupted, it has to be run again; the node does not start before.",
+		Name: "rescue", Usage: "Recover a cluster from one surviving disk after a majority is permanently lost",
+		Description: "Run this on the surviving node's machine while that node is stopped. It shows what the disk contains and,\n" +
+			"after you confirm by typing the node's name (or with --yes), turns it into a one-node cluster. Then start that\n" +
+			"node as usual, and the other nodes with empty data directories.\n\n" +
+			"Data that existed only on the lost disks is lost. A rescue cannot be undone, so copy the directory first. If\n" +
+			"it is interrupted, run it again; the node will not start until the rescue is complete.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "data", Required: true, Usage: "data `DIRECTORY` of the node that is left"},
-			&cli.BoolFlag{Name: "yes", Usage: "do it without asking"},
-			&cli.BoolFlag{Name: "accept-lost-shards", Usage: "have shards of which this disk has nothing begin anew, empty"},
+			&cli.StringFlag{Name: "data", Required: true, Usage: "Data `DIRECTORY` of the surviving node"},
+			&cli.BoolFlag{Name: "yes", Usage: "Do not ask for confirmation"},
+			&cli.BoolFlag{Name: "accept-lost-shards", Usage: "Recreate shards that have no data on this disk as empty shards"},
 			&cli.StringFlag{
-				Name: "output", Aliases: []string{"o"}, Value: "table", Usage: "`FORMAT` of what it has found: table or json",
+				Name: "output", Aliases: []string{"o"}, Value: "table", Usage: "Output `FORMAT` of the findings: table or json",
 			},
 		},
 		Action: func(c *cli.Context) (err error) {
@@ -70,7 +71,7 @@ func (p *program) rescue(c *cli.Context, print *printer, rescue *node.Rescue) er
 	if err := rescue.Run(c.Context, c.Bool("accept-lost-shards")); err != nil {
 		return err
 	}
-	return printLine(p.stderr, "Done. Start %s as ever, then the others with empty data directories and their command lines.",
+	return printLine(p.stderr, "Done. Start %s as usual, then start the other nodes with their usual flags and empty data directories.",
 		rescue.Found.Node)
 }
 
@@ -83,15 +84,15 @@ func rescueWarning(f node.RescueFindings) string {
 	if others == "" {
 		others = "all other nodes" // of a rescue that has begun
 	}
-	return fmt.Sprintf("WARNING: the disks of %[1]s are given up. What they had acknowledged and this one never got is lost, and\n"+
-		"a disk that is given up must never be started again. If one of them is there still, stop here and start its node\n"+
-		"with it: with a majority nothing is lost. This command cannot see whether %[1]s can be started.\n"+
-		"No other node may be running, but for those that wait with an empty directory.\n", others)
+	return fmt.Sprintf("WARNING: this abandons the disks of %[1]s. Writes that they acknowledged but this disk never received are lost,\n"+
+		"and a node must never be started on an abandoned disk. If one of those disks still exists,\n"+
+		"stop here and start its node: with a majority, nothing is lost.\nThis command cannot check whether %[1]s can be started.\n"+
+		"No other node may be running, except nodes that are waiting with an empty data directory.\n", others)
 }
 
 // confirmRescue has the node's name typed.
 func (p *program) confirmRescue(ctx context.Context, name string) error {
-	return p.confirm(ctx, fmt.Sprintf("To go on, type the name of the node that is left (%s): ", name), name)
+	return p.confirm(ctx, fmt.Sprintf("To continue, type the name of the surviving node (%s): ", name), name)
 }
 
 // maxAnswer is how much of an answer to a question is read.

@@ -53,7 +53,7 @@ SHARD  REPLICA  VOTERS    LOG END  COMMIT  APPLIED  RESCUE
 	if err := json.Unmarshal(out.Bytes(), &back); err != nil || !reflect.DeepEqual(back, found) {
 		t.Errorf("%v: %s", err, &out)
 	}
-	if text := rescueWarning(found); !strings.Contains(text, "the disks of n1 and n4 are given up") {
+	if text := rescueWarning(found); !strings.Contains(text, "abandons the disks of n1 and n4") {
 		t.Error(text)
 	}
 }

@@ -18,24 +18,24 @@ import (
 func scheduleFlags() []cli.Flag {
 	const when = "when:"
 	return []cli.Flag{
-		&cli.StringFlag{Name: "at", Category: when, Usage: "once, at this `INSTANT` (RFC 3339, or +90m)"},
+		&cli.StringFlag{Name: "at", Category: when, Usage: "Run once at this `TIME` (RFC 3339, or an offset such as +90m)"},
 		&cli.StringFlag{
-			Name: "in", Aliases: []string{"delay"}, Category: when, Usage: "once, this `DURATION` from now: 90s, 1h30m, 7d",
+			Name: "in", Aliases: []string{"delay"}, Category: when, Usage: "Run once after this `DURATION`, such as 90s, 1h30m or 7d",
 		},
-		&cli.StringFlag{Name: "every", Category: when, Usage: "again and again, at this `INTERVAL`"},
-		&cli.StringFlag{Name: "anchor", Category: when, Usage: "`INSTANT` that the interval's grid is aligned to"},
-		&cli.StringSliceFlag{Name: "cron", Category: when, Usage: "whenever this `PATTERN` says: '30 2 * * MON-FRI', @daily; repeatable"},
-		&cli.StringFlag{Name: "zone", Category: when, Usage: "`ZONE` of the patterns, like Europe/Berlin (default: UTC)"},
-		&cli.StringFlag{Name: "gap", Category: when, Usage: "of times that the zone's clock leaves out: `RULE` is shift or skip (default: shift)"},
-		&cli.StringFlag{Name: "repeat", Category: when, Usage: "of times that it shows twice: `RULE` is first, last or both (default: first)"},
-		&cli.StringSliceFlag{Name: "exclude-date", Category: when, Usage: "not on this `DATE`, or in 2026-12-24..2027-01-06; repeatable"},
-		&cli.StringFlag{Name: "exclude-weekdays", Category: when, Usage: "not on these `DAYS`: SAT,SUN"},
-		&cli.StringSliceFlag{Name: "exclude-cron", Category: when, Usage: "not at times of this `PATTERN`; repeatable"},
-		&cli.StringFlag{Name: "start", Category: when, Usage: "no occurrence before this `INSTANT`"},
-		&cli.StringFlag{Name: "end", Category: when, Usage: "no occurrence after this `INSTANT`"},
-		&cli.Uint64Flag{Name: "max-runs", Category: when, Usage: "at most `N` occurrences", DefaultText: "no bound"},
-		&cli.StringFlag{Name: "spread", Category: when, Usage: "start up to this `DURATION` later, always as much, by the job's id"},
-		&cli.Int64Flag{Name: "max-fires-per-day", Category: when, Usage: "refuse it if it fires more than `N` times a day", DefaultText: "no bound"},
+		&cli.StringFlag{Name: "every", Category: when, Usage: "Run repeatedly at this `INTERVAL`"},
+		&cli.StringFlag{Name: "anchor", Category: when, Usage: "Align the occurrences of --every to this `TIME`"},
+		&cli.StringSliceFlag{Name: "cron", Category: when, Usage: "Run on this cron `EXPRESSION`, such as '30 2 * * MON-FRI' or @daily; repeatable"},
+		&cli.StringFlag{Name: "zone", Category: when, Usage: "Time `ZONE` of the cron expressions, such as Europe/Berlin (default: UTC)"},
+		&cli.StringFlag{Name: "gap", Category: when, Usage: "`POLICY` for a run in the hour that daylight saving time skips: shift or skip (default: shift)"},
+		&cli.StringFlag{Name: "repeat", Category: when, Usage: "Which `RUN` to keep when daylight saving time repeats an hour: first, last or both (default: first)"},
+		&cli.StringSliceFlag{Name: "exclude-date", Category: when, Usage: "Do not run on this `DATE`, or in a range such as 2026-12-24..2027-01-06; repeatable"},
+		&cli.StringFlag{Name: "exclude-weekdays", Category: when, Usage: "Do not run on these `DAYS`, such as SAT,SUN"},
+		&cli.StringSliceFlag{Name: "exclude-cron", Category: when, Usage: "Do not run at times that match this cron `EXPRESSION`; repeatable"},
+		&cli.StringFlag{Name: "start", Category: when, Usage: "Do not run before this `TIME`"},
+		&cli.StringFlag{Name: "end", Category: when, Usage: "Do not run after this `TIME`"},
+		&cli.Uint64Flag{Name: "max-runs", Category: when, Usage: "Stop after `N` occurrences", DefaultText: "no limit"},
+		&cli.StringFlag{Name: "spread", Category: when, Usage: "Jitter: delay every run by a fixed offset of up to this `DURATION`, derived from the job ID"},
+		&cli.Int64Flag{Name: "max-fires-per-day", Category: when, Usage: "Reject the schedule if it fires more than `N` times a day", DefaultText: "no limit"},
 	}
 }
 
@@ -58,7 +58,7 @@ func schedule(c *cli.Context, was *carillonv1.Schedule) (*carillonv1.Schedule, e
 	for _, name := range scheduleKinds {
 		if c.IsSet(name) {
 			if kind != "" {
-				return nil, usage(c, "--at, --in, --every and --cron exclude each other")
+				return nil, usage(c, "only one of --at, --in, --every and --cron can be used")
 			}
 			kind = name
 		}
@@ -69,7 +69,7 @@ func schedule(c *cli.Context, was *carillonv1.Schedule) (*carillonv1.Schedule, e
 	for _, some := range flagsOfKind {
 		for _, name := range some.flags {
 			if c.IsSet(name) && !slices.Contains(some.kinds, kind) {
-				return nil, usage(c, "--%s goes with --%s only", name, strings.Join(some.kinds, " or --"))
+				return nil, usage(c, "--%s requires --%s", name, strings.Join(some.kinds, " or --"))
 			}
 		}
 	}
@@ -284,24 +284,24 @@ func nextRows(times []*carillonv1.FireTime, perDay uint32, next *timestamppb.Tim
 
 func (p *program) scheduleCommand() *cli.Command {
 	return &cli.Command{
-		Name: "schedule", Usage: "ask about schedules",
+		Name: "schedule", Usage: "Preview schedules and review time zone changes",
 		Subcommands: []*cli.Command{
 			p.calling(cli.Command{
-				Name: "preview", Usage: "show when a schedule would fire, and what its zone and exclusions do",
-				Description: "It creates nothing. The same code decides when jobs fire. With --job it begins with the schedule of a job that is " +
-					"there,\nand the other flags change it as in jobs update.",
+				Name: "preview", Usage: "Show when a schedule would fire, including daylight saving time and exclusions",
+				Description: "Computes fire times with the same code that fires jobs, and creates nothing. With --job, starts from that\n" +
+					"job's schedule and applies the other flags as 'carillon jobs update' would.",
 				Flags: slices.Concat([]cli.Flag{
-					&cli.StringFlag{Name: "job", Usage: "the schedule of the job with this `ID`"},
-					&cli.StringFlag{Name: "after", Usage: "only after this `INSTANT` (default: now)"},
-					&cli.IntFlag{Name: "n", Aliases: []string{"count"}, Value: 10, Usage: "show it firing `N` times, at most 1000"},
-					&cli.StringFlag{Name: "job-id", Usage: "`ID` of a job that is to be, by which a --spread is shared out"},
+					&cli.StringFlag{Name: "job", Usage: "Preview the schedule of the existing job with this `ID`"},
+					&cli.StringFlag{Name: "after", Usage: "Show only times after this `TIME` (default: now)"},
+					&cli.IntFlag{Name: "n", Aliases: []string{"count"}, Value: 10, Usage: "Show `N` fire times, at most 1000"},
+					&cli.StringFlag{Name: "job-id", Usage: "`ID` that a new job would have, which determines its --spread offset"},
 				}, scheduleFlags()),
 			}, p.previewSchedule),
 			p.calling(cli.Command{
-				Name: "zone-changes", Usage: "list jobs whose next times newer zone data has moved",
-				Description: "A job is listed until it gets another schedule.",
+				Name: "zone-changes", Usage: "List jobs whose fire times changed after a time zone data update",
+				Description: "A job stays in this list until its schedule is changed.",
 				Flags: []cli.Flag{
-					&cli.BoolFlag{Name: "all-tenants", Usage: "of every tenant"},
+					&cli.BoolFlag{Name: "all-tenants", Usage: "List the jobs of all tenants"},
 					limitFlag(),
 				},
 			}, p.listZoneChanges),
@@ -324,7 +324,7 @@ func (p *program) previewSchedule(ctx context.Context, c *call) error {
 		return err
 	}
 	if req.Schedule == nil {
-		return usage(c.Context, "one of --at, --in, --every and --cron is needed, or --job")
+		return usage(c.Context, "a schedule is required: use --at, --in, --every, --cron or --job")
 	}
 	if req.After, err = instantFlag(c.Context, "after"); err != nil {
 		return err
@@ -339,7 +339,7 @@ func (p *program) previewSchedule(ctx context.Context, c *call) error {
 // scheduleOfJob asks for the preview of the schedule that a job has, with what the flags change of it.
 func scheduleOfJob(ctx context.Context, c *call, req *carillonv1.PreviewScheduleRequest) error {
 	if c.IsSet("job-id") {
-		return usage(c.Context, "--job and --job-id exclude each other")
+		return usage(c.Context, "--job and --job-id cannot be used together")
 	}
 	job, err := c.client.GetJob(ctx, &carillonv1.GetJobRequest{Id: c.String("job"), Tenant: c.tenant})
 	if err != nil {
@@ -382,7 +382,7 @@ func refusal(c *call, res *carillonv1.PreviewScheduleResponse) error {
 	if flag := flagOf(c.Command, field); flag != "" {
 		field = flag
 	}
-	return &usageError{text: fmt.Sprintf("a job with this schedule would be refused: %s %s", field, fault.GetDescription())}
+	return &usageError{text: fmt.Sprintf("a job with this schedule would be rejected: %s %s", field, fault.GetDescription())}
 }
 
 // previewTable has a line for each time, or several that are skipped together.

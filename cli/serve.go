@@ -14,38 +14,38 @@ func (p *program) serveCommand() *cli.Command {
 	d := node.DefaultConfig()
 	memory, clock, cluster := "memory:", "clock:", "cluster:"
 	return &cli.Command{
-		Name: "serve", Usage: "run a node",
-		Description: "It serves Connect, gRPC, gRPC-web and REST on one port, and keeps everything in the data directory, " +
-			"where\nthe file \"address\" holds the address it listens at. SIGINT and SIGTERM stop it in order.",
+		Name: "serve", Usage: "Run a server node",
+		Description: "Serves Connect, gRPC, gRPC-Web and REST on one port. All state is stored in the data directory, where the file\n" +
+			"\"address\" contains the listening address. SIGINT and SIGTERM shut the node down gracefully.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{
-				Name: "data", Value: d.DataDir, EnvVars: []string{"CARILLON_DATA"}, Usage: "`DIRECTORY` of everything it keeps",
+				Name: "data", Value: d.DataDir, EnvVars: []string{"CARILLON_DATA"}, Usage: "Data `DIRECTORY`",
 			},
 			&cli.StringFlag{
 				Name: "listen", Value: d.Listen, EnvVars: []string{"CARILLON_LISTEN"},
-				Usage: "`ADDRESS` to serve at, host:port; port 0 takes a free one",
+				Usage: "`ADDRESS` to listen on, as host:port; port 0 picks a free port",
 			},
 			&cli.StringFlag{Name: "name", Value: d.Name, EnvVars: []string{"CARILLON_NAME"}, Usage: "`NAME` of the node"},
 			&cli.StringFlag{
 				Name: "peers", Category: cluster, EnvVars: []string{"CARILLON_PEERS"},
-				Usage: "the `NODES` that form the cluster, the same on each: n1=host:port,n2=host:port,n3=host:port",
+				Usage: "Initial `NODES` of the cluster, identical on each node: n1=host:port,n2=host:port,n3=host:port",
 			},
 			&cli.StringSliceFlag{
-				Name: "join", Category: cluster, Usage: "`ADDRESS` of a node of the cluster to join; repeatable",
+				Name: "join", Category: cluster, Usage: "Join an existing cluster through the node at this `ADDRESS`; repeatable",
 			},
 			&cli.StringFlag{
 				Name: "cluster-secret-file", Category: cluster, EnvVars: []string{"CARILLON_CLUSTER_SECRET_FILE"},
-				Usage: "`FILE` with the secret that makes a node one of the cluster",
+				Usage: "`FILE` with the shared secret that authenticates nodes to each other",
 			},
-			&cli.BoolFlag{Name: "insecure", Usage: "allow an address that other machines reach, and any host name and origin: there is no authentication"},
-			&cli.StringSliceFlag{Name: "cors-origin", Usage: "`ORIGIN` that may call from a browser; repeatable"},
+			&cli.BoolFlag{Name: "insecure", Usage: "Allow a non-loopback address and any host name or origin, although the API has no authentication"},
+			&cli.StringSliceFlag{Name: "cors-origin", Usage: "Allow browser requests from this `ORIGIN` (CORS); repeatable"},
 			&cli.StringSliceFlag{
-				Name: "allowed-host", Usage: "host `NAME` that requests may be addressed to besides localhost, such as a reverse proxy's; repeatable",
+				Name: "allowed-host", Usage: "Accept requests for this host `NAME` in addition to localhost, such as a reverse proxy's name; repeatable",
 			},
-			&cli.IntFlag{Name: "shards", Value: d.Shards, Usage: "`NUMBER` of shards; taken at the first start only"},
-			&cli.IntFlag{Name: "max-payload-bytes", Value: d.MaxPayloadBytes, Usage: "`BYTES` of a payload at most"},
+			&cli.IntFlag{Name: "shards", Value: d.Shards, Usage: "`NUMBER` of shards; used only on the first start"},
+			&cli.IntFlag{Name: "max-payload-bytes", Value: d.MaxPayloadBytes, Usage: "Maximum payload size in `BYTES`"},
 			&cli.IntFlag{
-				Name: "max-fires-per-day", Usage: "refuse schedules that fire more than `N` times on their busiest day; 0: no bound",
+				Name: "max-fires-per-day", Usage: "Reject schedules that fire more than `N` times on their busiest day; 0 means no limit",
 			},
 			&cli.StringFlag{
 				Name: "tzdata", EnvVars: []string{"CARILLON_TZDATA"},
@@ -53,35 +53,35 @@ func (p *program) serveCommand() *cli.Command {
 			},
 			&cli.DurationFlag{
 				Name: "verify-every", Value: d.VerifyEvery,
-				Usage: "compare and check the replicas of each shard led here once in this `DURATION`; 0: never",
+				Usage: "`INTERVAL` between consistency checks of each shard that this node leads; 0 disables them",
 			},
 			&cli.DurationFlag{
 				Name: "raise-level-after", Value: d.RaiseLevelAfter,
-				Usage: "after an upgrade, use what is new once all nodes have had it for this `DURATION`",
+				Usage: "After an upgrade, enable new features once all nodes have supported them for this `DURATION`",
 			},
 			&cli.DurationFlag{
-				Name: "shutdown-timeout", Value: d.ShutdownTimeout, Usage: "stop for good after this `DURATION`",
+				Name: "shutdown-timeout", Value: d.ShutdownTimeout, Usage: "Maximum `DURATION` of a graceful shutdown",
 			},
 			&cli.StringFlag{
-				Name: "etcd-socket", Usage: "serve the embedded etcd at this unix socket `PATH`, for operators (default: nowhere)",
+				Name: "etcd-socket", Usage: "Expose the embedded etcd on a Unix socket at this `PATH`, for operators (default: disabled)",
 			},
-			&cli.StringFlag{Name: "log-level", Value: "info", Usage: "`LEVEL`: debug, info, warn or error"},
-			&cli.StringFlag{Name: "log-format", Value: "text", Usage: "`FORMAT`: text or json"},
-			&cli.Int64Flag{Name: "cache-bytes", Category: memory, Value: d.CacheBytes, Usage: "`BYTES` of the block cache"},
-			&cli.Int64Flag{Name: "memtable-bytes", Category: memory, Value: d.MemTableBytes, Usage: "`BYTES` of a memtable"},
+			&cli.StringFlag{Name: "log-level", Value: "info", Usage: "Log `LEVEL`: debug, info, warn or error"},
+			&cli.StringFlag{Name: "log-format", Value: "text", Usage: "Log `FORMAT`: text or json"},
+			&cli.Int64Flag{Name: "cache-bytes", Category: memory, Value: d.CacheBytes, Usage: "Size of the block cache in `BYTES`"},
+			&cli.Int64Flag{Name: "memtable-bytes", Category: memory, Value: d.MemTableBytes, Usage: "Size of each memtable in `BYTES`"},
 			&cli.Int64Flag{
-				Name: "row-cache-bytes", Category: memory, Value: d.RowCacheBytes, Usage: "`BYTES` of the cache of rows that are ready or leased",
+				Name: "row-cache-bytes", Category: memory, Value: d.RowCacheBytes, Usage: "Size of the cache of ready and leased executions in `BYTES`",
 			},
 			&cli.DurationFlag{
-				Name: "clock-step-limit", Category: clock, Value: d.ClockStepLimit, Usage: "a `STEP` beyond it stops firing",
+				Name: "clock-step-limit", Category: clock, Value: d.ClockStepLimit, Usage: "Suspend firing when the system clock jumps by more than this `DURATION`",
 			},
 			&cli.DurationFlag{
 				Name: "clock-hold", Category: clock, Value: d.ClockHold,
-				Usage: "how `LONG` a lone node waits for a stepped clock before it believes it",
+				Usage: "`DURATION` that a single node waits after a clock jump before it trusts the new time",
 			},
 			&cli.StringFlag{
 				Name: "virtual-clock", Category: clock,
-				Usage: "for development: time begins at this `INSTANT` and stands still until 'carillon clock advance'",
+				Usage: "For development: use a virtual clock that starts at this `TIME` and moves only with 'carillon clock advance' or 'set'",
 			},
 		},
 		Action: func(c *cli.Context) error {

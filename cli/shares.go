@@ -13,14 +13,14 @@ import (
 // sharesFlags say how a queue's priorities share its workers.
 func sharesFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "weights", Usage: "`NUMBERS` by which priorities 0 to 9 share the workers: ten, with commas"},
-		&cli.BoolFlag{Name: "strict", Usage: "the highest priority goes first, in place of weights"},
-		&cli.Int64Flag{Name: "floor", Usage: "with --strict, the `PERCENT` that each lower priority has all the same, 1 to 10", DefaultText: "1"},
+		&cli.StringFlag{Name: "weights", Usage: "Ten comma-separated `WEIGHTS` that divide the workers among priorities 0 to 9"},
+		&cli.BoolFlag{Name: "strict", Usage: "Use strict priority instead of weights: the highest priority runs first"},
+		&cli.Int64Flag{Name: "floor", Usage: "With --strict, the `PERCENT` of starts guaranteed to each lower priority, from 1 to 10", DefaultText: "1"},
 	}
 }
 
 func weightFlag() cli.Flag {
-	return &cli.Int64Flag{Name: "weight", Usage: "`NUMBER` by which it shares workers with other tenants", DefaultText: "as it is; at first 1"}
+	return &cli.Int64Flag{Name: "weight", Usage: "The tenant's `WEIGHT` when it shares workers with other tenants", DefaultText: "unchanged, initially 1"}
 }
 
 // readShares returns nil if no flag says anything.
@@ -39,7 +39,7 @@ func readShares(c *cli.Context) (*carillonv1.PriorityShares, error) {
 	for _, text := range strings.Split(c.String("weights"), ",") {
 		w, err := strconv.ParseUint(strings.TrimSpace(text), 10, 32)
 		if err != nil {
-			return nil, usage(c, "--weights: %q is not a number; give ten, of priorities 0 to 9, with commas", text)
+			return nil, usage(c, "--weights: %q is not a number; give ten comma-separated weights, for priorities 0 to 9", text)
 		}
 		s.Weights = append(s.Weights, uint32(w))
 	}
@@ -51,7 +51,7 @@ func sharesText(s *carillonv1.PriorityShares) string {
 	case s == nil:
 		return "default weights"
 	case s.GetStrict():
-		return fmt.Sprintf("strict, %d%% for each lower one", s.GetFloorPercent())
+		return fmt.Sprintf("strict, %d%% for each lower priority", s.GetFloorPercent())
 	}
 	return "weights " + strings.Trim(strings.Join(strings.Fields(fmt.Sprint(s.GetWeights())), ","), "[]")
 }

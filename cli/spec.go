@@ -18,38 +18,38 @@ const maxPayloadFile = 2 << 20
 func specFlags() []cli.Flag {
 	when, work, failure := "when:", "work:", "failure:"
 	return slices.Concat(scheduleFlags(), []cli.Flag{
-		&cli.StringFlag{Name: "queue", Category: work, Usage: "`QUEUE` its executions go to (default: default)"},
-		&cli.StringFlag{Name: "catch-up", Category: when, Usage: "what of missed occurrences: `RULE` is none, latest or all"},
-		&cli.StringFlag{Name: "catch-up-window", Category: when, Usage: "skip missed occurrences older than this `DURATION`"},
+		&cli.StringFlag{Name: "queue", Category: work, Usage: "`QUEUE` that receives the job's executions (default: default)"},
+		&cli.StringFlag{Name: "catch-up", Category: when, Usage: "Catch-up `POLICY` that selects which missed occurrences run: none, latest or all"},
+		&cli.StringFlag{Name: "catch-up-window", Category: when, Usage: "Skip missed occurrences older than this `DURATION`"},
 		&cli.Int64Flag{
-			Name: "catch-up-per-minute", Category: when, Usage: "with --catch-up all: start at most `N` missed ones a minute", DefaultText: "60",
+			Name: "catch-up-per-minute", Category: when, Usage: "With --catch-up all, start at most `N` missed occurrences per minute", DefaultText: "60",
 		},
 		&cli.StringFlag{
 			Name: "overlap", Category: when,
-			Usage: "while an earlier occurrence lives: `RULE` is allow, skip, queue-one, queue-all or cancel-running (default: allow)",
+			Usage: "`POLICY` when an earlier execution is unfinished: allow, skip, queue-one, queue-all or cancel-running (default: allow)",
 		},
-		&cli.Int64Flag{Name: "pause-after-failures", Category: failure, Usage: "pause the job after `N` dead letters in a row", DefaultText: "never"},
+		&cli.Int64Flag{Name: "pause-after-failures", Category: failure, Usage: "Pause the job after `N` consecutive dead letters", DefaultText: "never"},
 		&cli.StringFlag{
-			Name: "start-deadline", Category: when, Usage: "expire if not started this `DURATION` after its time",
+			Name: "start-deadline", Category: when, Usage: "Expire an execution that has not started within this `DURATION` of its scheduled time",
 		},
-		&cli.StringFlag{Name: "payload", Category: work, Usage: "`TEXT` for the worker"},
-		&cli.StringFlag{Name: "payload-file", Category: work, Usage: "`FILE` with bytes for the worker; -: standard input"},
-		&cli.StringFlag{Name: "payload-ref", Category: work, Usage: "`WHERE` the payload is instead"},
-		&cli.StringFlag{Name: "content-type", Category: work, Usage: "media `TYPE` of the payload"},
-		&cli.StringSliceFlag{Name: "header", Category: work, Usage: "`KEY=VALUE` for the worker; repeatable"},
-		&cli.StringSliceFlag{Name: "label", Category: work, Usage: "`KEY=VALUE` for people and filters; repeatable"},
-		&cli.Int64Flag{Name: "priority", Category: work, Usage: "`N` from 0 to 9, the most urgent", DefaultText: "5"},
-		&cli.Int64Flag{Name: "max-lost", Category: failure, Usage: "set aside as poisoned after `N` leases lost in a row", DefaultText: "3"},
-		&cli.StringFlag{Name: "fairness-key", Category: work, Usage: "`KEY` among which a queue is shared out evenly"},
-		&cli.StringFlag{Name: "retention", Category: work, Usage: "keep ended executions for this `DURATION`"},
-		&cli.StringFlag{Name: "lease", Category: failure, Usage: "a silent worker keeps it for this `DURATION` (default: 30s)"},
-		&cli.Int64Flag{Name: "max-attempts", Category: failure, Usage: "`N` attempts in all", DefaultText: "5"},
+		&cli.StringFlag{Name: "payload", Category: work, Usage: "Payload `TEXT` to pass to the worker"},
+		&cli.StringFlag{Name: "payload-file", Category: work, Usage: "Read the payload from `FILE`, or - for standard input"},
+		&cli.StringFlag{Name: "payload-ref", Category: work, Usage: "`REFERENCE` to a payload that is stored elsewhere, such as a URL"},
+		&cli.StringFlag{Name: "content-type", Category: work, Usage: "Media `TYPE` of the payload"},
+		&cli.StringSliceFlag{Name: "header", Category: work, Usage: "Header to pass to the worker, as `KEY=VALUE`; repeatable"},
+		&cli.StringSliceFlag{Name: "label", Category: work, Usage: "Label for filtering and pause rules, as `KEY=VALUE`; repeatable"},
+		&cli.Int64Flag{Name: "priority", Category: work, Usage: "Priority `N`, from 0 (lowest) to 9 (highest)", DefaultText: "5"},
+		&cli.Int64Flag{Name: "max-lost", Category: failure, Usage: "Move an execution to the dead letters as poisoned after `N` consecutive lost leases", DefaultText: "3"},
+		&cli.StringFlag{Name: "fairness-key", Category: work, Usage: "Fairness `KEY`, such as a customer ID; a queue's workers are shared evenly among keys"},
+		&cli.StringFlag{Name: "retention", Category: work, Usage: "Keep finished executions for this `DURATION`"},
+		&cli.StringFlag{Name: "lease", Category: failure, Usage: "Lease `DURATION`: how long a worker may go without a heartbeat (default: 30s)"},
+		&cli.Int64Flag{Name: "max-attempts", Category: failure, Usage: "Make at most `N` attempts, including the first", DefaultText: "5"},
 		&cli.StringFlag{
-			Name: "retry-delay", Category: failure, Usage: "`DURATION` before the second attempt (default: 1s)",
+			Name: "retry-delay", Category: failure, Usage: "Backoff `DURATION` before the first retry (default: 1s)",
 		},
-		&cli.Float64Flag{Name: "retry-factor", Category: failure, Usage: "`FACTOR` by which delays grow", DefaultText: "2"},
-		&cli.StringFlag{Name: "retry-max-delay", Category: failure, Usage: "longest `DURATION` between attempts (default: 1h)"},
-		&cli.Float64Flag{Name: "retry-jitter", Category: failure, Usage: "`PART` of a delay that is spread", DefaultText: "0.1"},
+		&cli.Float64Flag{Name: "retry-factor", Category: failure, Usage: "`FACTOR` by which the backoff grows after each attempt", DefaultText: "2"},
+		&cli.StringFlag{Name: "retry-max-delay", Category: failure, Usage: "Maximum backoff `DURATION` between attempts (default: 1h)"},
+		&cli.Float64Flag{Name: "retry-jitter", Category: failure, Usage: "`FRACTION` of the backoff that is randomized", DefaultText: "0.1"},
 	})
 }
 
@@ -154,7 +154,7 @@ func thousandths(c *cli.Context, name string) (uint32, error) {
 // payload reads --payload or --payload-file; nil if none is set.
 func (p *program) payload(c *cli.Context) ([]byte, error) {
 	if c.IsSet("payload") && c.IsSet("payload-file") {
-		return nil, usage(c, "--payload and --payload-file exclude each other")
+		return nil, usage(c, "--payload and --payload-file cannot be used together")
 	}
 	if !c.IsSet("payload-file") {
 		return []byte(c.String("payload")), nil

@@ -13,30 +13,30 @@ import (
 
 func (p *program) tenantsCommand() *cli.Command {
 	return &cli.Command{
-		Name: "tenants", Usage: "keep settings of tenants",
-		Description: "A tenant needs no settings to be used: jobs may name any.",
+		Name: "tenants", Usage: "Manage tenant settings, quotas and pauses",
+		Description: "Jobs can use any tenant name without creating the tenant first. Create a tenant only to give it settings.",
 		Subcommands: []*cli.Command{
 			p.calling(cli.Command{
-				Name: "create", Usage: "store settings for a tenant that has none", ArgsUsage: "NAME",
+				Name: "create", Usage: "Create settings for a tenant", ArgsUsage: "NAME",
 				Flags: slices.Concat(pausedFlags(), []cli.Flag{weightFlag(), rateFlag()}, quotaFlags(), settingsFlags()),
 			}, p.createTenant),
-			p.calling(cli.Command{Name: "get", Usage: "show a tenant's settings", ArgsUsage: "NAME"}, p.getTenant),
+			p.calling(cli.Command{Name: "get", Usage: "Show a tenant's settings and quota usage", ArgsUsage: "NAME"}, p.getTenant),
 			p.calling(cli.Command{
-				Name: "list", Usage: "list tenants that have settings", Flags: []cli.Flag{limitFlag()},
+				Name: "list", Usage: "List tenants that have settings", Flags: []cli.Flag{limitFlag()},
 			}, p.listTenants),
 			p.calling(cli.Command{
-				Name: "update", Usage: "change the named settings", ArgsUsage: "NAME",
+				Name: "update", Usage: "Update selected settings of a tenant", ArgsUsage: "NAME",
 				Flags: slices.Concat([]cli.Flag{expectedFlag(), clearFlag(), weightFlag(), rateFlag()}, quotaFlags(), settingsFlags()),
 			}, p.updateTenant),
 			p.calling(cli.Command{
-				Name: "pause", Usage: "let nothing of a tenant fire or be handed out", ArgsUsage: "NAME",
+				Name: "pause", Usage: "Pause a tenant: stop its jobs from firing and its executions from being delivered", ArgsUsage: "NAME",
 				Flags: append(pauseFlags(), expectedFlag()),
 			}, p.pauseTenant),
 			p.calling(cli.Command{
-				Name: "resume", Usage: "undo a pause", ArgsUsage: "NAME", Flags: []cli.Flag{ruleFlag(), expectedFlag()},
+				Name: "resume", Usage: "Resume a paused tenant", ArgsUsage: "NAME", Flags: []cli.Flag{ruleFlag(), expectedFlag()},
 			}, p.resumeTenant),
 			p.calling(cli.Command{
-				Name: "delete", Usage: "delete a tenant with all its jobs, executions and history", ArgsUsage: "NAME",
+				Name: "delete", Usage: "Delete a tenant and all of its jobs, executions and history", ArgsUsage: "NAME",
 				Flags: []cli.Flag{expectedFlag()},
 			}, p.deleteTenant),
 		},

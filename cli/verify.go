@@ -17,10 +17,10 @@ const verifyAtOnce = 8
 
 func (p *program) verifyCommand() *cli.Command {
 	return p.operating(cli.Command{
-		Name: "verify", Usage: "compare the replicas of shards and check that their state is as it must be",
-		Description: "Every replica looks at its rows as one and the same entry of its shard's log leaves them. It changes nothing, and the\n" +
-			"exit code is 1 if anything is wrong or could not be looked at.",
-		Flags: []cli.Flag{&cli.UintSliceFlag{Name: "shard", Usage: "`SHARD` to verify; again for more", DefaultText: "all"}},
+		Name: "verify", Usage: "Check that each shard's replicas are identical and consistent",
+		Description: "All replicas of a shard check their state at the same log index, and the results are compared. Nothing is\n" +
+			"changed. The exit code is 1 if a problem is found or a shard could not be checked completely.",
+		Flags: []cli.Flag{&cli.UintSliceFlag{Name: "shard", Usage: "`SHARD` to verify; repeatable", DefaultText: "all"}},
 	}, p.verifyCluster)
 }
 
@@ -49,7 +49,7 @@ func (p *program) verifyShards(ctx context.Context, c *call, shards []uint32, re
 		report.Shards = append(report.Shards, res.GetShards()...)
 		report.Result = max(report.Result, res.GetResult())
 		if len(report.Shards) < len(shards) {
-			if _, err := fmt.Fprintf(p.stderr, "%d of %d shards are verified, %d are not as they should be\n",
+			if _, err := fmt.Fprintf(p.stderr, "%d of %d shards checked, %d with problems or incomplete\n",
 				len(report.Shards), len(shards), notOK(report)); err != nil {
 				return err
 			}

@@ -21,9 +21,9 @@ type version struct {
 
 func (p *program) versionCommand() *cli.Command {
 	return &cli.Command{
-		Name: "version", Usage: "print the version",
+		Name: "version", Usage: "Print version and build information",
 		Flags: []cli.Flag{&cli.StringFlag{
-			Name: "output", Aliases: []string{"o"}, Value: "table", Usage: "`FORMAT` of the answer: table or json",
+			Name: "output", Aliases: []string{"o"}, Value: "table", Usage: "Output `FORMAT`: table or json",
 		}},
 		Action: func(c *cli.Context) error {
 			if err := checkArguments(c, ""); err != nil {

@@ -232,7 +232,7 @@ func TestSuggestedCommandsAreQuoted(t *testing.T) {
 		server := fake.NewServer()
 		server.Before(func(context.Context, fake.Call) error { return fake.Fail(connect.CodeUnavailable, "down") })
 		out := session(t.Context(), server, []string{"dead-letters", "purge", "--all", "--request-id", "it's $HOME"}, nil)
-		if !strings.Contains(out, `--request-id 'it'\''s $HOME' tells`) {
+		if !strings.Contains(out, `--request-id 'it'\''s $HOME' to see its progress`) {
 			t.Error(out)
 		}
 	})

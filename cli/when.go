@@ -33,13 +33,13 @@ func settleTimes(ctx context.Context, c *call) error {
 		if now == nil {
 			clock, err := c.client.GetClock(ctx, &carillonv1.GetClockRequest{})
 			if err != nil {
-				return fmt.Errorf("ask what time it is, for --%s: %w", name, err)
+				return fmt.Errorf("read the server's clock for --%s: %w", name, err)
 			}
 			now = clock.GetTime()
 		}
 		at := timestamppb.New(now.AsTime().Add(away))
 		if at.CheckValid() != nil {
-			return usage(c.Context, "--%s: %s is too far away", name, c.String(name))
+			return usage(c.Context, "--%s: %s is out of range", name, c.String(name))
 		}
 		if err := c.Set(name, instant(at)); err != nil {
 			return fmt.Errorf("set --%s: %w", name, err)
@@ -70,8 +70,8 @@ func spanFlag(c *call, name string) (at *timestamppb.Timestamp, civil string, er
 		return nil, strings.Replace(text, " ", "T", 1), nil
 	}
 	if at, err = parseInstant(text); err != nil {
-		return nil, "", usage(c.Context, "--%s: %q is not an instant such as 2026-01-31T09:00:00Z, a day or a time in the job's zone such as "+
-			"2026-01-31 or 2026-01-31T09:00, or a duration back such as -2h", name, text)
+		return nil, "", usage(c.Context, "--%s: %q is not an instant such as 2026-01-31T09:00:00Z, a date or local time in the job's time zone such as "+
+			"2026-01-31 or 2026-01-31T09:00, or an offset such as -2h", name, text)
 	}
 	return at, "", nil
 }

@@ -35,33 +35,35 @@ const (
 
 func (p *program) workCommand() *cli.Command {
 	return &cli.Command{
-		Name: "work", ArgsUsage: "-- CMD [ARG...]", Usage: "run a program for each execution of a queue",
-		Description: "The payload is the program's standard input, what it writes to standard output the result, and the rest is in\n" +
-			"CARILLON_… variables. Exit code 0: succeeded; 75: not now, another attempt follows; others: failed. The first SIGINT, SIGTERM\n" +
-			"or SIGHUP lets programs finish within --grace, the second ends them. docs/workers.md has all of it.",
+		Name: "work", ArgsUsage: "-- CMD [ARG...]", Usage: "Run a program for each execution in a queue",
+		Description: "The program receives the payload on standard input and the execution's details in CARILLON_* environment\n" +
+			"variables. Its standard output becomes the result. Exit code 0 means success, 75 means a temporary failure\n" +
+			"that is retried after --tempfail-delay, and any other code means failure.\n\n" +
+			"The first SIGINT, SIGTERM or SIGHUP lets running programs finish within --grace, and the second stops them.\n" +
+			"See docs/guides/workers.md.",
 		Flags: append([]cli.Flag{
 			&cli.DurationFlag{
-				Name: "timeout", Usage: "a program that runs for this `DURATION` is stopped, and has failed", DefaultText: "none",
+				Name: "timeout", Usage: "Stop the program and fail the attempt after this `DURATION`", DefaultText: "none",
 			},
 			&cli.DurationFlag{
 				Name: "kill-after", Value: defaultKillAfter,
-				Usage: "a program that goes on for this `DURATION` after SIGTERM gets SIGKILL",
+				Usage: "Send SIGKILL if the program is still running this `DURATION` after SIGTERM",
 			},
 			&cli.DurationFlag{
 				Name: "tempfail-delay", Value: defaultTempFailDelay,
-				Usage: "after exit code 75 the next attempt comes in this `DURATION`",
+				Usage: "`DURATION` before the next attempt after exit code 75",
 			},
-			&cli.IntSliceFlag{Name: "fatal-exit", Usage: "exit `CODE` that no further attempt can help; repeatable"},
+			&cli.IntSliceFlag{Name: "fatal-exit", Usage: "Treat this exit `CODE` as a permanent failure that is not retried; repeatable"},
 		}, workerFlags(1)...),
 		OnUsageError: func(c *cli.Context, err error, isSubcommand bool) error {
-			return fmt.Errorf("%w (the program and its flags stand after --)", onUsageError(c, err, isSubcommand))
+			return fmt.Errorf("%w (put the program and its flags after --)", onUsageError(c, err, isSubcommand))
 		},
 		Action: func(c *cli.Context) error {
 			switch args := c.Args().Slice(); {
 			case len(args) == 0:
 				return usage(c, "CMD is missing: the program to run, after --")
 			case !c.IsSet("queue") && slices.ContainsFunc(args, func(s string) bool { return strings.HasPrefix(s, "--queue") }):
-				return usage(c, "--queue stands behind the program and is the program's: write carillon work --queue QUEUE -- %s",
+				return usage(c, "--queue comes after the program, so it is passed to the program; use carillon work --queue QUEUE -- %s",
 					shellWords(args[0]))
 			}
 			logger, err := newLogger(p.stderr, c.String("log-format"), c.String("log-level"))
@@ -89,30 +91,30 @@ func workerFlags(concurrency int) []cli.Flag {
 	const worker = "worker:"
 	return []cli.Flag{
 		&cli.StringSliceFlag{
-			Name: "queue", Category: worker, Usage: "`QUEUE` to take from, or QUEUE=WEIGHT, 1 to 1,000, for its share; repeatable",
+			Name: "queue", Category: worker, Usage: "`QUEUE` to claim from, or QUEUE=WEIGHT with a weight from 1 to 1000; repeatable",
 		},
 		&cli.IntFlag{
-			Name: "concurrency", Category: worker, Value: concurrency, Usage: "run `N` executions at once",
+			Name: "concurrency", Category: worker, Value: concurrency, Usage: "Run up to `N` executions at once",
 		},
 		&cli.DurationFlag{
-			Name: "lease", Category: worker, DefaultText: "each job's own",
-			Usage: "how `LONG` an execution stays here if this process falls silent",
+			Name: "lease", Category: worker, DefaultText: "the job's lease duration",
+			Usage: "Lease `DURATION`: how long this worker may go without a heartbeat",
 		},
 		&cli.DurationFlag{
 			Name: "grace", Category: worker, Value: defaultGrace,
-			Usage: "how `LONG` executions may go on after the first signal, before they are given back uncounted",
+			Usage: "`DURATION` that executions may keep running after the first signal; they are then released without using up an attempt",
 		},
 		&cli.StringFlag{
-			Name: "name", Category: worker, DefaultText: "host name and process id", Usage: "`NAME` of the worker in history",
+			Name: "name", Category: worker, DefaultText: "host name and process id", Usage: "Worker `NAME` to record in the execution history",
 		},
 		&cli.StringFlag{
 			Name: "addr", EnvVars: []string{"CARILLON_ADDR"}, Value: client.DefaultAddress, Category: worker,
-			Usage: "`ADDRESS` of the server: host:port or URL, several separated by commas",
+			Usage: "Server `ADDRESS` as host:port or a URL; separate several with commas",
 		},
 		&cli.StringFlag{
-			Name: "metrics-listen", Category: worker, DefaultText: "nowhere", Usage: "serve /metrics at this `ADDRESS`, host:port",
+			Name: "metrics-listen", Category: worker, DefaultText: "disabled", Usage: "Serve Prometheus metrics at /metrics on this `ADDRESS` (host:port)",
 		},
-		&cli.StringFlag{Name: "log-level", Category: worker, Value: "info", Usage: "`LEVEL`: debug, info, warn or error"},
+		&cli.StringFlag{Name: "log-level", Category: worker, Value: "info", Usage: "Log `LEVEL`: debug, info, warn or error"},
 		&cli.StringFlag{Name: "log-format", Category: worker, Value: "text", Usage: "`FORMAT`: text or json"},
 	}
 }
@@ -174,7 +176,7 @@ func parseQueues(list []string) (queues []string, weights map[string]int, err er
 			}
 		}
 		if other, twice := weights[queue]; twice && other != weight {
-			return nil, nil, fmt.Errorf("%s: the queue has the weight %d already; name it once", text, other)
+			return nil, nil, fmt.Errorf("%s: the queue already has weight %d; list it only once", text, other)
 		}
 		queues, weights[queue] = append(queues, queue), weight
 	}
@@ -247,11 +249,11 @@ func watchSignals(signals <-chan os.Signal, released <-chan struct{}, log *slog.
 		case got := <-signals:
 			switch {
 			case first.IsZero():
-				log.Info("stopping: what runs may finish, a second signal ends it", "signal", got.String())
+				log.Info("stopping: waiting for running executions; send a second signal to abort them", "signal", got.String())
 				stop()
 				first = time.Now()
 			case time.Since(first) >= sameSignal:
-				log.Info("ending what runs", "signal", got.String())
+				log.Info("aborting running executions", "signal", got.String())
 				hurry()
 				return
 			}

@@ -31,7 +31,7 @@ func TestWorkEndsWithTheCodeOfWhatIsWrong(t *testing.T) {
 		{"--queue r=0", "! carillon: invalid_argument: --queue: want 1 to 1,000 for queue r, is 0\nexit 2\n"},
 		{"--queue r=1001", "! carillon: invalid_argument: --queue: want 1 to 1,000 for queue r, is 1001\nexit 2\n"},
 		{"--queue r=many", "--queue r=many: the weight must be a number, is \"many\"\n! See 'carillon work --help'.\nexit 2\n"},
-		{"--queue q=2", "--queue q=2: the queue has the weight 1 already; name it once\n! See 'carillon work --help'.\nexit 2\n"},
+		{"--queue q=2", "--queue q=2: the queue already has weight 1; list it only once\n! See 'carillon work --help'.\nexit 2\n"},
 		{"--queue r=1000 --queue q --lease 1m", "! carillon: claim executions: permission_denied: not yours\nexit 7\n"},
 		{"--lease 1m", "! carillon: claim executions: permission_denied: not yours\nexit 7\n"},
 	}
@@ -66,7 +66,7 @@ func TestWorkEndsInOrder(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
 	got := session(ctx, server, words("work --queue q --name w1 -- cat"), nil)
-	for _, part := range []string{"program ended", "stopping: what runs may finish", "signal=hangup"} {
+	for _, part := range []string{"program ended", "stopping: waiting for running executions", "signal=hangup"} {
 		if !strings.Contains(got, part) {
 			t.Errorf("the log has no %q: %s", part, got)
 		}

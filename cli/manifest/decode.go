@@ -49,7 +49,7 @@ func (d *decoder) fault(line int, path, format string, args ...any) {
 func (d *decoder) job(n *node) Job {
 	job := Job{Spec: new(carillonv1.JobSpec), File: d.file, Line: n.line}
 	if n.kind != mapping {
-		d.fault(n.line, "", "has %s where a job must be, an object such as {id: report, schedule: …}", n)
+		d.fault(n.line, "", "has %s where a job is expected; a job is an object such as {id: report, schedule: …}", n)
 		return job
 	}
 	rest, payloads := *n, 0
@@ -59,7 +59,7 @@ func (d *decoder) job(n *node) Job {
 		switch k.name {
 		case fieldPayload, fieldPayloadText, fieldPayloadJSON, fieldPayloadFile:
 			if payloads++; payloads == 2 {
-				d.fault(k.line, k.name, "is one payload too many: a job has one")
+				d.fault(k.line, k.name, "is a second payload; a job can have only one")
 			} else if payloads > 2 {
 				continue // each could wait for a file
 			}
@@ -84,9 +84,9 @@ func (d *decoder) job(n *node) Job {
 // check finds what is missing, and what means nothing in a file.
 func (d *decoder) check(spec *carillonv1.JobSpec, n *node) {
 	if spec.GetId() == "" && n.get("id") == nil {
-		d.fault(n.line, "id", "is missing: a file's jobs are known by it")
+		d.fault(n.line, "id", "is missing: every job in a file needs an id")
 	} else if spec.GetId() == "" && n.get("id").kind == text {
-		d.fault(n.get("id").line, "id", "is empty: a file's jobs are known by it")
+		d.fault(n.get("id").line, "id", "is empty: every job in a file needs an id")
 	}
 	for _, name := range []string{"tenant", "queue"} { // a template's unset variable must not select the default one
 		if value := n.get(name); value != nil && value.kind == text && value.text == "" {
@@ -98,9 +98,9 @@ func (d *decoder) check(spec *carillonv1.JobSpec, n *node) {
 	case schedule == nil:
 		d.fault(n.line, "schedule", "is missing")
 	case schedule.kind == mapping && schedule.get("delay") != nil:
-		d.fault(schedule.get("delay").line, "schedule.delay", "counts from whenever the file is applied; a file names the instant: at")
+		d.fault(schedule.get("delay").line, "schedule.delay", "is not allowed in a file, because it depends on when the file is applied; use at instead")
 	case schedule.kind == mapping && schedule.get("at") == nil && schedule.get("every") == nil && schedule.get("cron") == nil:
-		d.fault(schedule.line, "schedule", "has none of at, every, cron")
+		d.fault(schedule.line, "schedule", "needs one of at, every or cron")
 	}
 }
 
@@ -109,7 +109,7 @@ func (d *decoder) twice(n *node, path string) {
 	seen := make(map[string]int, len(n.keys))
 	for _, k := range n.keys {
 		if line, ok := seen[k.name]; ok {
-			d.fault(k.line, join(path, k.name), "stands in line %d already", line)
+			d.fault(k.line, join(path, k.name), "is already set on line %d", line)
 			continue
 		}
 		seen[k.name] = k.line
@@ -126,7 +126,7 @@ func join(path, name string) string {
 // message fills m with a mapping's fields.
 func (d *decoder) message(n *node, m protoreflect.Message, path string) {
 	if n.kind != mapping {
-		d.fault(n.line, path, "is %s; it must be an object with some of %s", n, strings.Join(names(m.Descriptor(), path), ", "))
+		d.fault(n.line, path, "is %s; it must be an object with fields from %s", n, strings.Join(names(m.Descriptor(), path), ", "))
 		return
 	}
 	if path != "" { // of the job itself all keys have been looked at
@@ -172,7 +172,7 @@ func (d *decoder) meant(md protoreflect.MessageDescriptor, path, name string) st
 	if i := slices.IndexFunc(known, func(s string) bool { return plain(s) == plain(name) }); i >= 0 {
 		return "; did you mean " + known[i] + "?"
 	}
-	return "; known here: " + strings.Join(known, ", ")
+	return "; valid fields: " + strings.Join(known, ", ")
 }
 
 // field sets a field of m.
@@ -213,13 +213,13 @@ func (d *decoder) value(
 	n *node, field protoreflect.FieldDescriptor, path string, empty func() protoreflect.Value,
 ) (v protoreflect.Value, ok bool) {
 	if n.kind == null {
-		d.fault(n.line, path, "has no value; leave it out to have the default")
+		d.fault(n.line, path, "has no value; omit it to use the default")
 		return v, false
 	}
 	switch field.Kind() {
 	case protoreflect.StringKind:
 		if n.kind != text && n.kind != plain {
-			d.fault(n.line, path, "is %s; it must be a text%s", n, quoted(n))
+			d.fault(n.line, path, "is %s; it must be a string%s", n, quoted(n))
 			return v, false
 		}
 		return protoreflect.ValueOfString(n.text), true
@@ -253,7 +253,7 @@ func (d *decoder) value(
 		}
 		return v, len(d.faults) == before
 	default:
-		panic(fmt.Sprintf("%s: fields of kind %s are not known here", field.FullName(), field.Kind()))
+		panic(fmt.Sprintf("%s: unsupported field kind %s", field.FullName(), field.Kind()))
 	}
 }
 
@@ -343,7 +343,7 @@ func (d *decoder) base64(n *node, path string) ([]byte, bool) {
 			return b, true
 		}
 	}
-	d.fault(n.line, path, "is %s; it must be base64, as in the API; payloadText takes text, payloadFile a file", n)
+	d.fault(n.line, path, "is %s; it must be base64, as in the API; use payloadText for text or payloadFile for a file", n)
 	return nil, false
 }
 
@@ -361,7 +361,7 @@ func (d *decoder) payload(name string, n *node) []byte {
 		return b
 	}
 	if n.kind != text && n.kind != plain {
-		d.fault(n.line, name, "is %s; it must be a text%s", n, quoted(n))
+		d.fault(n.line, name, "is %s; it must be a string%s", n, quoted(n))
 		return nil
 	}
 	if name == fieldPayloadText {

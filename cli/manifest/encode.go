@@ -92,7 +92,7 @@ func encodeValue(field protoreflect.FieldDescriptor, v protoreflect.Value) *node
 		}
 		return encodeMessage(v.Message())
 	default:
-		panic(fmt.Sprintf("%s: fields of kind %s are not known here", field.FullName(), field.Kind()))
+		panic(fmt.Sprintf("%s: unsupported field kind %s", field.FullName(), field.Kind()))
 	}
 }
 

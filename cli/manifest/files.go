@@ -121,7 +121,7 @@ func (f *finder) entry(ctx context.Context, dir file, entry fs.DirEntry) error {
 	switch {
 	case mode.IsDir():
 		if rel, err := filepath.Rel(at.resolved, dir.resolved); err == nil && filepath.IsLocal(rel) && !f.seen[at.resolved] {
-			return fmt.Errorf("%s is a link to %s, which contains the link and more than was named; remove the link, or name that directory",
+			return fmt.Errorf("%s is a link to %s, which contains the link and files outside the given path; remove the link, or pass that directory",
 				at.name, at.resolved)
 		}
 		err := f.directory(ctx, at)

@@ -25,7 +25,7 @@ func writeJSON(b *bytes.Buffer, n *node) *syntaxError {
 		b.WriteString(n.text)
 	case number:
 		if !json.Valid([]byte(n.text)) {
-			return &syntaxError{line: n.line, text: fmt.Sprintf("has the number %s, which JSON writes otherwise", cut(n.text))}
+			return &syntaxError{line: n.line, text: fmt.Sprintf("has the number %s, which is not written in JSON syntax", cut(n.text))}
 		}
 		b.WriteString(n.text)
 	case list:

@@ -33,10 +33,10 @@ func parseJSON(src *source, document, job func(*node) error) error {
 			return nil
 		case errors.As(err, &syntax):
 			src.consume(src.offset + int64(len(src.window)-len(bytes.TrimLeft(src.window, " \t\r\n,:"))))
-			return &syntaxError{line: src.line, text: "is no JSON: " + err.Error()}
+			return &syntaxError{line: src.line, text: "is not valid JSON: " + err.Error()}
 		case errors.Is(err, io.ErrUnexpectedEOF):
 			src.consume(src.offset + int64(len(src.window)))
-			return &syntaxError{line: src.line, text: "is no JSON: it ends too early"}
+			return &syntaxError{line: src.line, text: "is not valid JSON: unexpected end of input"}
 		case err != nil:
 			return err
 		}

@@ -15,7 +15,7 @@ func parseYAML(src *source, document func(*node) error) error {
 	src.isYAML = true
 	loader, err := yaml.NewLoader(src)
 	if err != nil {
-		return fmt.Errorf("make loader: %w", err)
+		return fmt.Errorf("create YAML loader: %w", err)
 	}
 	for {
 		var doc yaml.Node
@@ -50,14 +50,14 @@ func yamlError(src *source, err error) error {
 	if !errors.As(err, &failed) {
 		return &syntaxError{text: err.Error()}
 	}
-	e := &syntaxError{line: failed.Mark.Line, text: "is no YAML: " + failed.Message}
+	e := &syntaxError{line: failed.Mark.Line, text: "is not valid YAML: " + failed.Message}
 	if src.consumeLines(e.line); src.line != e.line {
 		return e
 	}
 	line, _, _ := bytes.Cut(src.window, []byte("\n"))
 	value := strings.TrimLeft(string(line[bytes.LastIndexAny(line, "-:[,")+1:]), " ")
 	if strings.HasPrefix(value, "*") || strings.HasPrefix(value, "@") || strings.HasPrefix(value, "%") {
-		e.text += "; a text that begins with " + value[:1] + " must be in quotes"
+		e.text += "; a string that begins with " + value[:1] + " must be in quotes"
 	}
 	return e
 }
@@ -118,7 +118,7 @@ func (c *converter) fill(n *node, y *yaml.Node, depth int) *syntaxError {
 	case yaml.ScalarNode:
 		known := false
 		if n.kind, known = scalarKinds[y.ShortTag()]; !known {
-			return &syntaxError{line: y.Line, text: "has the tag " + cut(y.Tag) + ", which means nothing here"}
+			return &syntaxError{line: y.Line, text: "has the tag " + cut(y.Tag) + ", which is not supported"}
 		}
 		if n.text = y.Value; n.kind == boolean {
 			n.text = strings.ToLower(n.text)
@@ -132,7 +132,7 @@ func (c *converter) fill(n *node, y *yaml.Node, depth int) *syntaxError {
 	for i, child := range y.Content {
 		if n.kind == mapping && i%2 == 0 {
 			if child.Kind != yaml.ScalarNode {
-				return &syntaxError{line: child.Line, text: "has a key that is no text"}
+				return &syntaxError{line: child.Line, text: "has a key that is not a string"}
 			}
 			n.keys = append(n.keys, key{name: child.Value, line: child.Line})
 			continue

@@ -82,7 +82,7 @@ func twice(jobs []Job) (faults Faults) {
 		if other, ok := first[at]; ok && at.id != "" {
 			faults = append(faults, Fault{
 				File: job.File, Line: job.Line, Field: "id",
-				Text: fmt.Sprintf("%q stands in %s:%d already", at.id, other.File, other.Line),
+				Text: fmt.Sprintf("%q is already defined at %s:%d", at.id, other.File, other.Line),
 			})
 			continue
 		}
@@ -193,7 +193,7 @@ func (d *decoder) jobsOf(doc *node) []*node {
 	}
 	switch {
 	case len(doc.keys) > 1:
-		d.fault(doc.line, "jobs", "stands beside other fields: a document is a job or a list of them")
+		d.fault(doc.line, "jobs", "cannot be combined with other fields: a document is either one job or a list of jobs")
 	case jobs.kind != list:
 		d.fault(jobs.line, "jobs", "is %s; it must be a list of jobs", jobs)
 	default:
@@ -221,7 +221,7 @@ func (r *reading) payload(ctx context.Context, file, name string) (body []byte, 
 		r.payloads[name] = body
 	}
 	if over := r.budget.spendBytes(len(body)); over != nil {
-		return nil, fmt.Errorf("is one too many: %w", over)
+		return nil, fmt.Errorf("exceeds a limit: %w", over)
 	}
 	return body, nil
 }

@@ -81,7 +81,7 @@ func TestSurrogates(t *testing.T) {
 		t.Errorf("a pair is %q", got)
 	}
 	yaml := "id: n\nlabels: {a: \"\\ud800\"}\nschedule: {every: {interval: 90s}}\n"
-	if got := show(t, Stdin, yaml, false); !strings.Contains(got, "-:2: is no YAML") {
+	if got := show(t, Stdin, yaml, false); !strings.Contains(got, "-:2: is not valid YAML") {
 		t.Errorf("YAML: %q", got)
 	}
 }

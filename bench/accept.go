@@ -20,11 +20,10 @@ func runAccept(ctx context.Context, s *session) ([]Result, error) {
 	return []Result{r}, err
 }
 
-// oneProducers is how many producers wait for their own job's answer before they create the next.
+// oneProducers is the number of concurrent producers, each of which waits for a response before it creates its next job.
 const oneProducers = 64
 
-// runAcceptOne measures single creates: by a call each, and by the same producers through the Go client, which merges
-// what is asked for at the same time.
+// runAcceptOne measures single creates twice: with one call per job, and through the Go client, which batches concurrent calls.
 func runAcceptOne(ctx context.Context, s *session) ([]Result, error) {
 	if _, err := s.warmUp(ctx); err != nil {
 		return nil, err
@@ -52,7 +51,7 @@ func runAcceptOne(ctx context.Context, s *session) ([]Result, error) {
 	return []Result{raw, merged}, errors.Join(err, merging.Close())
 }
 
-// acceptOnePhase measures creates by one, of oneProducers producers.
+// acceptOnePhase measures oneProducers concurrent producers that each create one job at a time.
 func (s *session) acceptOnePhase(ctx context.Context, variant string,
 	one func(ctx context.Context, c *creates, i int, req *carillonv1.CreateJobRequest) error) (Result, error) {
 	r, err := s.acceptPhase(ctx, func(c *creates) error {
@@ -67,7 +66,7 @@ func (s *session) acceptOnePhase(ctx context.Context, variant string,
 	return r, nil
 }
 
-// acceptPhase measures create, which creates all jobs of a plan, and then asks the server for all of them.
+// acceptPhase measures create, which creates all jobs of a plan, and then checks that the server lists them all.
 func (s *session) acceptPhase(ctx context.Context, create func(*creates) error) (Result, error) {
 	r := s.result(s.n)
 	c := &creates{plan: s.plan(s.n, at(time.Now().Add(farAhead))), print: &s.print}

@@ -15,8 +15,8 @@ import (
 	"github.com/carillon-scheduler/carillon/proto/codec"
 )
 
-// api is one way to the server under test. Every role (producers, workers, probes) has its own, so that none waits behind
-// another's frames.
+// api is a set of connections to the server under test. Producers, workers and probes each have their own, so that they do not
+// queue behind each other's HTTP/2 frames. It is safe for concurrent use.
 type api struct {
 	transport *http.Transport
 	jobs      carillonv1connect.JobServiceClient
@@ -25,21 +25,21 @@ type api struct {
 	cluster   carillonv1connect.ClusterServiceClient
 }
 
-// newAPI is one connection, over unencrypted HTTP/2, to each node at bases, URLs or host:port. They are made on first use,
-// and calls go to one after the other.
+// newAPI returns an api with one unencrypted HTTP/2 connection to each of bases, which are URLs or host:port. Connections are
+// opened on first use, and calls go to the nodes in round-robin order.
 func newAPI(bases []string) *api {
 	var protocols http.Protocols
 	protocols.SetUnencryptedHTTP2(true)
 	protocols.SetHTTP2(true)
 	return newAPIOver(bases, &http.Transport{
 		Protocols: &protocols,
-		// An answer with 1,000 leases is about 300 KiB: large frames save a system call each 16 KiB.
+		// A response with 1,000 leases is about 300 KiB. Large frames save one system call per 16 KiB.
 		HTTP2: &http.HTTP2Config{MaxReadFrameSize: 1 << 20},
 	})
 }
 
-// newPlainAPI is up to connections kept-alive connections a node over HTTP/1.1, which is what a Connect client with Go's default
-// transport uses. A single small call costs a tenth less CPU than over HTTP/2.
+// newPlainAPI returns an api with the given number of HTTP/1.1 keep-alive connections per node, like a Connect client with Go's
+// default transport. A single small call costs 10% less CPU than over HTTP/2.
 func newPlainAPI(bases []string, connections int) *api {
 	return newAPIOver(bases, &http.Transport{MaxConnsPerHost: connections, MaxIdleConnsPerHost: connections})
 }
@@ -50,7 +50,7 @@ func newAPIOver(bases []string, transport *http.Transport) *api {
 	httpClient := &http.Client{Transport: newRotation(transport, bases)}
 	options := []connect.ClientOption{
 		connect.WithCodec(vtCodec{}),
-		// Random payloads over loopback: compressing them measures gzip.
+		// Payloads are random and travel over loopback, so compression would only measure gzip.
 		connect.WithAcceptCompression("gzip", nil, nil),
 		connect.WithReadMaxBytes(64 << 20),
 	}
@@ -63,7 +63,7 @@ func newAPIOver(bases []string, transport *http.Transport) *api {
 	}
 }
 
-// rotation sends one request after the other to another node.
+// rotation is an http.RoundTripper that distributes requests over the nodes in round-robin order.
 type rotation struct {
 	next  http.RoundTripper
 	hosts []*url.URL

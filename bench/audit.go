@@ -13,8 +13,8 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// fingerprint stands for a set of jobs: their number and the sum of their names' hashes. Two sets with the same
-// print are the same but for chance of one in 2^64; it takes 16 bytes for any number of jobs. Safe for concurrent use.
+// fingerprint summarizes a set of jobs in 16 bytes: their count and the sum of the hashes of their names. Two different sets
+// collide with a probability of 2^-64. It is safe for concurrent use.
 type fingerprint struct {
 	mu    sync.Mutex
 	count int
@@ -35,11 +35,11 @@ func (p *fingerprint) read() (count int, sum uint64) {
 	return p.count, p.sum
 }
 
-// auditCallers read tenants' lists side by side.
+// auditCallers is the number of tenants whose jobs are listed concurrently.
 const auditCallers = 4
 
-// audit lists all jobs of all tenants in the given queues and compares them with those that were acknowledged. It returns
-// how many are missing and how many there are too many; where the numbers agree but the jobs do not, one of each.
+// audit lists the jobs of all tenants in the given queues and compares them with the acknowledged ones. It returns the numbers
+// of missing and unexpected jobs. If the counts match but the sets differ, it reports one of each.
 func audit(ctx context.Context, a *api, queues []string, want *fingerprint) (missing, extra int, err error) {
 	found := &fingerprint{}
 	group, gctx := errgroup.WithContext(ctx)
@@ -62,7 +62,7 @@ func audit(ctx context.Context, a *api, queues []string, want *fingerprint) (mis
 	}
 }
 
-// listInto adds the jobs of one tenant in one queue to found; an empty queue: in all.
+// listInto adds a tenant's jobs in queue to found. An empty queue name selects all queues.
 func listInto(ctx context.Context, a *api, tenant, queue string, found *fingerprint) error {
 	req := &carillonv1.ListJobsRequest{Tenant: tenant, Queue: queue, PageSize: 1000}
 	for start := time.Now(); ; {

@@ -10,17 +10,17 @@ import (
 )
 
 const (
-	// backlogPart is which part of the backlog is looked at first, to compare the whole with.
+	// backlogPart is the divisor for the smaller backlog that is measured first, as the baseline.
 	backlogPart = 10
-	// backlogClaim is how many executions each claim that is timed asks for, backlogPause the time from one's end to the next.
+	// backlogClaim is the size of each timed claim, and backlogPause is the pause between two claims.
 	backlogClaim = 100
 	backlogPause = 20 * time.Millisecond
-	// backlogPerMS is how many jobs fall due in a millisecond: about as fast as they are created, so that none has been missed for long.
+	// backlogPerMS is the number of jobs due per millisecond. It is close to the creation rate, so no job is long overdue.
 	backlogPerMS = 20
 )
 
-// runBacklog lets a tenth of the jobs wait in one queue for workers, then all, and measures both times what memory that takes and how
-// long claims take. In the end workers come and run everything, oldest first.
+// runBacklog measures memory and claim latency with a tenth of the jobs ready in one queue, and again with all of them. Workers
+// then run every job, oldest first.
 func runBacklog(ctx context.Context, s *session) ([]Result, error) {
 	through, err := s.runThrough(ctx, max(1, s.n/backlogPart))
 	if err != nil {
@@ -28,7 +28,7 @@ func runBacklog(ctx context.Context, s *session) ([]Result, error) {
 	}
 	start := time.Now().UnixMilli()
 	p := s.plan(s.n, func(i int) int64 { return start + int64(i/backlogPerMS) })
-	// A queue of its own: the server may not have heard yet that the workers before have left.
+	// Use a separate queue, because the server may not have noticed yet that the previous workers have left.
 	p.queues = []string{s.queuePrefix + "backlog"}
 	l := newLedger(p, s.n)
 	w := newWorkers(s.consumers, l, duePace)
@@ -61,8 +61,8 @@ func runBacklog(ctx context.Context, s *session) ([]Result, error) {
 	return results, s.clear(ctx, whole, l, claimed)
 }
 
-// runThrough has workers run n other jobs while they are created. The server's caches fill as it works, whatever waits: both looks are to find
-// them full.
+// runThrough creates and runs n unrelated jobs. The server's caches fill as it works, regardless of the backlog, and both
+// measurements must see them full.
 func (s *session) runThrough(ctx context.Context, n int) (tally, error) {
 	s.log.Info("running jobs to warm the caches", "n", n)
 	start := time.Now()
@@ -73,7 +73,7 @@ func (s *session) runThrough(ctx context.Context, n int) (tally, error) {
 	return l.close(), err
 }
 
-// growth is how many times a is b; nil if one of them is not known.
+// growth returns the ratio of two measurements, or nil if either is unknown.
 func growth(a, b *float64) *float64 {
 	if a == nil || b == nil {
 		return nil
@@ -81,7 +81,7 @@ func growth(a, b *float64) *float64 {
 	return ratio(*b, *a)
 }
 
-// pile creates the jobs first to end-1 of l, which are due, and waits until ready are ready and the server is at rest.
+// pile creates the already due jobs first to end-1 of l, and waits until the given number are ready and the server is idle.
 func (s *session) pile(ctx context.Context, r *Result, l *ledger, first, end, ready int) error {
 	s.log.Info("creating jobs", "n", end-first)
 	from, err := s.usage(ctx)
@@ -114,7 +114,8 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// timeClaims claims and completes for the session's span, and returns how many executions that were. Some were claimed before.
+// timeClaims claims and completes executions for the session's span and returns their number. before is the number that were
+// claimed earlier.
 func (s *session) timeClaims(ctx context.Context, r *Result, w *workers, before int) (n int, err error) {
 	claim := &carillonv1.ClaimRequest{Worker: w.name, Queues: w.ledger.plan.queues, MaxExecutions: backlogClaim}
 	done := &carillonv1.CompleteRequest{Worker: w.name}
@@ -143,8 +144,8 @@ func (s *session) timeClaims(ctx context.Context, r *Result, w *workers, before 
 	return n, nil
 }
 
-// noteMemory notes what the server has now, which depends on where in its cycle the collector is and on what compactions have left in the block
-// cache, and the most that it has had, which is what a machine must have for it.
+// noteMemory records the server's current and peak memory. The current value depends on the garbage collector's cycle and on
+// what compactions left in the block cache. The peak is what a machine must provide.
 func (s *session) noteMemory(ctx context.Context, r *Result) error {
 	u, err := s.usage(ctx)
 	if err != nil {
@@ -162,7 +163,8 @@ func (s *session) noteMemory(ctx context.Context, r *Result) error {
 	return nil
 }
 
-// clear lets workers run what is left of l, and judges all of it. Memory stays that of the backlog, lateness says nothing.
+// clear runs the remaining jobs of l and checks all of them. The result keeps the backlog's memory figures, and omits lateness,
+// which is meaningless here.
 func (s *session) clear(ctx context.Context, r *Result, l *ledger, claimed int) error {
 	began := time.Now()
 	end, err := s.drive(ctx, l, newWorkers(s.consumers, l, duePace).run, began, func(context.Context) error { return nil })

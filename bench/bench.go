@@ -1,7 +1,10 @@
-// Package bench measures a Carillon server through its public API and checks every job while it does: the figures that
-// docs/performance.md holds, and the budgets they stand against. It is the `carillon bench` command, which is its only
-// caller. It knows nothing of the server's inside and takes no answer on trust: what was acknowledged, delivered and
-// completed is written down in a ledger and compared. All goroutines end before Run returns.
+// Package bench implements the carillon bench command, its only caller. It measures a server through the public API and produces
+// the figures in docs/performance.md.
+//
+// Every run also checks correctness without trusting the server. A plan derives each job from its number, and a ledger records
+// what was acknowledged, delivered and completed, so that lost, duplicated, early and corrupt deliveries are detected.
+//
+// Run is the entry point. All goroutines that it starts have ended when it returns.
 package bench
 
 import (
@@ -17,52 +20,54 @@ import (
 	"time"
 )
 
-// Config is one call of the bench. The zero value of a field means the workload's default, where it has one.
+// Config configures a benchmark run. A zero field selects the workload's default, if it has one.
 type Config struct {
-	// Workload is a name of Workloads, or All.
+	// Workload is one of the names that Workloads returns, or All.
 	Workload string
-	// Nodes is how many nodes the bench starts: 1, or 3 to 9 of a cluster. With Target it counts those that it finds.
+	// Nodes is the number of nodes to start: 1, or 3 to 9 for a cluster. With Target, the existing nodes are counted instead.
 	Nodes int
-	// Shards is how many the servers that the bench starts make; 0: their default.
+	// Shards is the number of shards for the servers that are started. Zero selects the server's default.
 	Shards int
-	// N is how many jobs, 1 to MaxN. With All it caps the jobs of each row.
+	// N is the number of jobs, from 1 to MaxN. With All, it caps the number of jobs in each workload.
 	N int
-	// Rate is how many jobs a second fall due, in due, lateness and peak. Peak offers N jobs in all if both are given.
+	// Rate is the number of jobs due per second in due, lateness and peak. If N is also set, peak offers N jobs in total.
 	Rate int
-	// For is how long jobs fall due, how long idle looks, or how long each kind of read is measured; at most 1 h.
+	// For is how long jobs come due, how long idle samples, or how long each kind of read is measured. The maximum is one hour.
 	For time.Duration
-	// Interval is how far apart a job's occurrences lie in recurring: whole seconds that divide a minute. For is a multiple.
+	// Interval is the time between a job's occurrences in recurring. It must be a whole number of seconds that divides a minute,
+	// and For must be a multiple of it.
 	Interval time.Duration
-	// Cron lets the jobs of recurring have a cron line and a spread instead of an interval.
+	// Cron gives the jobs of recurring a cron expression and a spread (jitter) instead of an interval.
 	Cron bool
-	// GoWorker lets the Go client's worker run the jobs, in due, lateness and burst, instead of the bench's own loops.
+	// GoWorker runs the jobs of due, lateness and burst with the Go client's worker instead of the benchmark's own claim loops.
 	GoWorker bool
-	// Keys is over how many fairness keys each tenant's jobs are spread at random; 0: they have none.
+	// Keys is the number of fairness keys over which each tenant's jobs are randomly distributed. Zero means no keys.
 	Keys int
-	// Target is the URL of a server that runs already, or of several nodes of one cluster, separated by commas; empty: a server is started and stopped.
+	// Target is the URL of a running server, or the comma-separated URLs of a cluster's nodes. If it is empty, Run starts and
+	// stops its own server.
 	Target string
-	// Binary is the carillon executable to start; empty: this process's own.
+	// Binary is the carillon executable to start. The default is the current executable.
 	Binary string
-	// Repeat is how often each workload runs; the run in the middle is reported. 0: 1, with All 3.
+	// Repeat is the number of runs per workload, of which the median is reported. The default is 1, or 3 with All.
 	Repeat int
 	// JSON prints one line of JSON for each result instead of a table.
 	JSON bool
-	// Log tells how the run goes on.
+	// Log receives progress messages.
 	Log *slog.Logger
 
 	waits *waits // of tests; nil: the default
 }
 
-// All names the run of every workload that a budget stands for.
+// All is the workload name that runs every workload with a performance budget.
 const All = "all"
 
-// MaxN bounds the jobs of one run, and their occurrences: the ledger keeps 32 bytes for each that is to be delivered.
+// MaxN is the maximum number of jobs, and of occurrences, in one run. The ledger needs 32 bytes per expected delivery.
 const MaxN = 1_000_000_000
 
-// ErrViolated says that a job was lost, delivered twice or early, or that a wrong one was delivered.
+// ErrViolated reports that a job was lost, or delivered twice, early or with the wrong content.
 var ErrViolated = errors.New("the server violated its delivery guarantees")
 
-// Validate names the field that is wrong.
+// Validate returns an error that names the first invalid field.
 func (c *Config) Validate() error {
 	if c.Workload != All && findWorkload(c.Workload) == nil {
 		return fmt.Errorf("workload: %q is not one of %s, %s", c.Workload, strings.Join(Workloads(), ", "), All)
@@ -98,7 +103,7 @@ func (c *Config) Validate() error {
 	return c.validateRecurring()
 }
 
-// Run runs what c names, prints its results to out, and returns ErrViolated, wrapped, if any check failed.
+// Run runs the configured workload and prints its results to out. If any correctness check fails, the error wraps ErrViolated.
 func Run(ctx context.Context, c Config, out io.Writer) error {
 	if err := c.Validate(); err != nil {
 		return err
@@ -119,7 +124,7 @@ func Run(ctx context.Context, c Config, out io.Writer) error {
 	return violated(results)
 }
 
-// violated is ErrViolated with the first examples, or nil.
+// violated returns ErrViolated with the first few examples if any result has violations, and otherwise nil.
 func violated(results []Result) error {
 	for i := range results {
 		if r := &results[i]; r.Violations() > 0 {
@@ -130,21 +135,21 @@ func violated(results []Result) error {
 	return nil
 }
 
-// workload is one thing to measure.
+// workload is a named benchmark scenario with its default sizes.
 type workload struct {
 	name  string
 	about string
-	// The defaults. A rate decides n where both rate and span are set.
+	// Default sizes. If both rate and span are set, they determine n.
 	n    int
 	rate int
 	span time.Duration
-	// run measures once; a workload may have several results, always the same number in the same order.
+	// run performs one run. It may return several results, but always the same number in the same order.
 	run func(ctx context.Context, s *session) ([]Result, error)
-	// headline is the figure by which the median of several runs is taken.
+	// headline returns the figure by which the median of several runs is chosen.
 	headline func(r *Result) float64
 }
 
-// workloads in the order of the documentation.
+// workloads lists the workloads in the order in which they are documented.
 var workloads = []*workload{
 	{name: "accept", about: "submit jobs in batches", n: 1_000_000, run: runAccept, headline: byRate},
 	{name: "accept-one", about: "submit jobs one at a time: with raw calls, then with the client's automatic batching", n: 200_000,
@@ -170,7 +175,7 @@ var workloads = []*workload{
 	{name: "idle", about: "measure the CPU and memory of an idle server", span: time.Minute, run: runIdle, headline: byCPUPercent},
 }
 
-// Workloads names all workloads.
+// Workloads returns the names of all workloads.
 func Workloads() []string {
 	var names []string
 	for _, w := range workloads {
@@ -179,7 +184,7 @@ func Workloads() []string {
 	return names
 }
 
-// Describe is a workload in a few words; empty if there is none of that name.
+// Describe returns a one-line description of the named workload, or "" if there is no such workload.
 func Describe(name string) string {
 	if w := findWorkload(name); w != nil {
 		return w.about
@@ -235,7 +240,7 @@ func repeat(ctx context.Context, c Config, w *workload) ([]Result, error) {
 	return out, nil
 }
 
-// settings names what of c and of the environment is not the default.
+// settings returns the configuration and environment settings that differ from the defaults.
 func settings(c *Config) map[string]string {
 	s := map[string]string{}
 	if c.N != 0 {

@@ -9,34 +9,34 @@ import (
 	"time"
 )
 
-// budget is one row of the table that `carillon bench all` prints.
+// budget is a performance target, and one row of the table that `carillon bench all` prints.
 type budget struct {
 	what           string
 	must, moonshot string
-	// from names the run that the row is read off.
+	// from is the name of the run that provides the measurement.
 	from string
 	// variant picks one of the run's results.
 	variant string
-	// show is the measured figure in words; meets says which budgets it keeps.
+	// show formats the measurement, and meets reports which targets it reaches.
 	show  func(r *Result) string
 	meets func(r *Result) (must, moonshot bool)
 }
 
-// plannedRun is one run of `carillon bench all`: a workload and the sizes that a budget names.
+// plannedRun is one run of `carillon bench all`: a workload with the sizes that a budget specifies.
 type plannedRun struct {
 	name     string
 	workload string
 	rate     int
 	span     time.Duration
-	// n, interval and cron are of recurring jobs; a cap on n is a lower rate, as each keeps its interval.
+	// n, interval and cron configure recurring jobs. Capping n lowers the rate, because each job keeps its interval.
 	n        int
 	interval time.Duration
 	cron     bool
-	// shards is how many; 0: the default, or what was asked for.
+	// shards is the number of shards. Zero selects the configured or default number.
 	shards int
 }
 
-// plannedRuns are those for one node, clusterRuns those for three and more.
+// plannedRuns lists the runs for a single node, and clusterRuns those for three or more.
 var plannedRuns = []plannedRun{
 	{name: "due", workload: "due"},
 	{name: "due fast", workload: "due", rate: 40_000, span: time.Minute},
@@ -45,7 +45,7 @@ var plannedRuns = []plannedRun{
 	{name: "accept-one", workload: "accept-one"},
 	{name: "lateness", workload: "lateness"},
 	{name: "every", workload: recurringWorkload, n: 100_000, interval: 6 * time.Second, span: time.Minute},
-	// Two minutes: a horizon of 16 instants wants more after the twelfth.
+	// Run for two minutes, because a horizon of 16 fire times is only refilled after the twelfth.
 	{name: "cron", workload: recurringWorkload, n: 100_000, interval: 6 * time.Second, span: 2 * time.Minute, cron: true},
 	{name: "store", workload: "store"},
 	{name: "peak", workload: "peak"},
@@ -60,8 +60,7 @@ var clusterRuns = []plannedRun{
 	{name: "idle", workload: "idle", shards: 64},
 }
 
-// clusterBudgets are those for three nodes. How long firing stands still when one is lost is measured by the drills of
-// package integration.
+// clusterBudgets lists the budgets for three nodes. Failover time is measured by the drills in package integration instead.
 var clusterBudgets = []budget{
 	{what: "due and run, 300,000 over 30 s", must: "10,000/s, p99 ≤ 1 s", from: "due", show: rateAndLateness,
 		meets: func(r *Result) (bool, bool) { return kept(r, 10_000), false }},
@@ -87,7 +86,7 @@ var clusterBudgets = []budget{
 		meets: func(r *Result) (bool, bool) { return atMost(r.ServerRSSMB, 120, 80) }},
 }
 
-// budgets are those for one node.
+// budgets lists the budgets for a single node.
 var budgets = []budget{
 	{what: "due and run, 1M over 60 s", must: "16,667/s, p99 ≤ 1 s", from: "due", show: rateAndLateness,
 		meets: func(r *Result) (bool, bool) { return kept(r, 16_667), false }},
@@ -156,10 +155,10 @@ var budgets = []budget{
 		meets: func(r *Result) (bool, bool) { return atMost(r.ServerRSSMB, 120, 80) }},
 }
 
-// rateTolerance is how far below its nominal rate a load at a fixed rate may end: the last jobs, too, have their lateness.
+// rateTolerance is the fraction of its nominal rate that a fixed-rate load must reach. It allows for the last jobs' lateness.
 const rateTolerance = 0.98
 
-// kept is true of a load at a fixed rate that was run with a p99 lateness of at most 1 s.
+// kept reports whether a fixed-rate load was sustained with a p99 lateness of at most one second.
 func kept(r *Result, rate float64) bool {
 	return value(r.JobsPerSecond) >= rateTolerance*rate && r.LatenessMS != nil && r.LatenessMS.P99 <= 1000
 }
@@ -208,7 +207,7 @@ func runAll(ctx context.Context, c Config, out io.Writer) error {
 	return violated(all)
 }
 
-// config is c with the sizes of p. A cap on the number of jobs keeps the rate: the load lasts less long.
+// config returns c with the sizes of p. A cap on the number of jobs shortens the run and keeps the rate.
 func (p plannedRun) config(c Config) Config {
 	w := findWorkload(p.workload)
 	one := Config{Workload: p.workload, Nodes: c.Nodes, Binary: c.Binary, Repeat: c.Repeat, Log: c.Log,
@@ -235,7 +234,7 @@ func (p plannedRun) config(c Config) Config {
 	return one
 }
 
-// printBudgets writes the table. A row that was not met says so.
+// printBudgets writes the table of budgets and marks those that were missed.
 func printBudgets(out io.Writer, rows []budget, byRun map[string][]Result) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "WHAT\tMUST\tMOONSHOT\tMEASURED\tMEETS")
@@ -253,7 +252,7 @@ func printBudgets(out io.Writer, rows []budget, byRun map[string][]Result) error
 	return nil
 }
 
-// verdict is the best budget that r keeps.
+// verdict returns the highest target that r meets.
 func (b *budget) verdict(r *Result) string {
 	must, moonshot := b.meets(r)
 	switch {

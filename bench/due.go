@@ -7,9 +7,9 @@ import (
 )
 
 const (
-	// duePace lets the workers of a heavy load ask for batches; it is part of the lateness they measure.
+	// duePace makes the workers of a heavy load claim in batches. The delay is included in the measured lateness.
 	duePace = 10 * time.Millisecond
-	// foresight is how much longer than the warm-up's speed promises the creates may take.
+	// foresight is the safety factor on the creation time that is estimated from the warm-up.
 	foresight = 1.5
 	// workersAhead is how long before the first job is due the workers begin to wait.
 	workersAhead = time.Second
@@ -32,8 +32,8 @@ func runBurst(ctx context.Context, s *session) ([]Result, error) {
 	return s.duePhases(ctx, duePace, p)
 }
 
-// duePhases creates the session's jobs, due evenly over its span, and then measures how they are run. other, if not nil,
-// makes other calls from when the first job is due until the last is completed.
+// duePhases creates the session's jobs, due evenly over its span, and measures their execution. If other is not nil, it makes
+// unrelated calls from the first due time until the last completion.
 func (s *session) duePhases(ctx context.Context, pace time.Duration, other *prober) ([]Result, error) {
 	r := s.result(s.n)
 	if s.goWorker {
@@ -62,7 +62,7 @@ func (s *session) duePhases(ctx context.Context, pace time.Duration, other *prob
 	return []Result{r}, nil
 }
 
-// foresee is when the first of the session's jobs can be due that are still to be created, by the speed of the warm-up.
+// foresee returns a first due time that leaves enough time to create the session's jobs at the warm-up's speed.
 func (s *session) foresee(speed float64) time.Time {
 	creates := time.Duration(foresight * float64(s.n) / speed * float64(time.Second))
 	return time.Now().Add(creates + s.waits.lead + workersAhead)
@@ -92,8 +92,8 @@ func (s *session) createDue(ctx context.Context, r *Result, l *ledger, start tim
 	return nil
 }
 
-// measureDue lets workers run the jobs of l, due over the session's span from start on, and beside meanwhile. It fills in
-// what that cost, what became of the jobs and how late they were.
+// measureDue runs the jobs of l, which are due over the session's span from start, with beside running concurrently. It records
+// the cost, the outcome of the checks and the lateness in r.
 func (s *session) measureDue(ctx context.Context, r *Result, l *ledger, start time.Time, pace time.Duration,
 	beside ...func(context.Context) error) (p phase, err error) {
 	if err := wait(ctx, time.Until(start.Add(-workersAhead))); err != nil {

@@ -13,27 +13,27 @@ import (
 const (
 	rivalTenants = 10
 	priorities   = 10
-	// fairFrom is which part of the deliveries is left out at the start, when not everything is ready.
+	// fairFrom is the initial fraction of deliveries that is ignored, because not all jobs are ready yet.
 	fairFrom = 0.02
-	// fairWindow is over how long shares are to hold.
+	// fairWindow is the period over which the shares must hold.
 	fairWindow = 10 * time.Second
 	// fairJobs is enough for a fairWindow: the ordinary tenants run out of priority 9 after 15 % of all deliveries.
 	fairJobs = 450_000
-	// Workers are what is scarce: each claim loop gets fairClaim executions each fairPace, 5,000 a second in all.
+	// Workers are the bottleneck: each claim loop gets fairClaim executions per fairPace, 5,000 per second in total.
 	fairClaim = 25
 	fairPace  = 20 * time.Millisecond
 )
 
-// priorityWeights are what docs/dispatch.md declares for priorities 0 to 9.
+// priorityWeights holds the weights for priorities 0 to 9 that docs/guides/fairness-and-limits.md documents.
 var priorityWeights = [priorities]float64{2, 3, 5, 7, 10, 15, 22, 33, 50, 75}
 
-// rivalOf is the tenant of job i: eleven of twenty are the flood's.
+// rivalOf returns the tenant of job i. Eleven of every twenty jobs belong to the flooding tenant.
 func rivalOf(i int) int { return max(0, i/priorities%20-rivalTenants) }
 
 // rivalPriority is the priority of job i.
 func rivalPriority(i int) uint32 { return uint32(i % priorities) }
 
-// Share is what one party had of the turns, and for how long its jobs waited.
+// Share is the fraction of deliveries that one tenant or priority received, and how long its jobs waited.
 type Share struct {
 	Of string `json:"of"`
 	// Declared and Had are in percent.
@@ -46,7 +46,7 @@ func (s *Share) words() string {
 	return fmt.Sprintf("%s %% of %s %% declared, wait %s", number(&s.Had, ""), number(&s.Declared, ""), spread(s.WaitMS))
 }
 
-// runFair lets all jobs become ready before workers come, and counts who is served while everybody waits.
+// runFair makes all jobs ready before it starts the workers, and measures the shares while every class has a backlog.
 func runFair(ctx context.Context, s *session) ([]Result, error) {
 	r := s.result(s.n)
 	speed, err := s.warmUp(ctx)
@@ -71,7 +71,7 @@ func runFair(ctx context.Context, s *session) ([]Result, error) {
 	return []Result{r}, nil
 }
 
-// allReady waits until n jobs due at start wait for workers: as many at least, and no more than a look before.
+// allReady waits until at least n jobs are ready and the count has stopped growing. The jobs are due at start.
 func (s *session) allReady(ctx context.Context, n int, start time.Time) error {
 	if err := wait(ctx, time.Until(start)); err != nil {
 		return err
@@ -96,21 +96,21 @@ func (s *session) allReady(ctx context.Context, n int, start time.Time) error {
 // served is one delivery.
 type served struct{ item, waitUS int }
 
-// fairness fills in the shares over the stretch in which each tenant had something of each priority.
+// fairness computes the shares over the period in which every tenant had ready jobs of every priority.
 func (r *Result) fairness(l *ledger) {
 	var all []served
 	left := map[[2]int]int{}
 	for i, a := range l.settled() {
 		if a.attempt != 0 {
 			all = append(all, served{i, int(a.latenessUS)})
-			left[party(i)]++
+			left[classOf(i)]++
 		}
 	}
 	slices.SortFunc(all, func(a, b served) int { return cmp.Compare(a.waitUS, b.waitUS) })
 	from := int(fairFrom * float64(len(all)))
 	end := 0
 	for ; end < len(all); end++ {
-		who := party(all[end].item)
+		who := classOf(all[end].item)
 		if left[who]--; left[who] == 0 {
 			break
 		}
@@ -138,11 +138,11 @@ func (r *Result) fairness(l *ledger) {
 	}
 }
 
-// party is an item's tenant and priority.
-func party(i int) [2]int { return [2]int{rivalOf(i), int(rivalPriority(i))} }
+// classOf returns the tenant and priority of an item.
+func classOf(i int) [2]int { return [2]int{rivalOf(i), int(rivalPriority(i))} }
 
-// share adds the share of those in the stretch that are of one party, and by how much it misses what is declared in the worst
-// fairWindow.
+// share records the share of the deliveries in stretch that belong to one class, and its largest deviation from the declared
+// share in any fairWindow.
 func (r *Result) share(of string, stretch []served, declared float64, is func(item int) bool) {
 	var waits []int32
 	for _, d := range stretch {
@@ -164,7 +164,7 @@ func (r *Result) share(of string, stretch []served, declared float64, is func(it
 	}
 }
 
-// windows cuts a stretch into parts of fairWindow each, and leaves out the rest; a shorter one is its own.
+// windows splits stretch into windows of length fairWindow and drops the remainder. A shorter stretch forms one window.
 func windows(stretch []served) (parts [][]served) {
 	for start := 0; start < len(stretch); {
 		until := stretch[start].waitUS + int(fairWindow.Microseconds())
@@ -181,8 +181,8 @@ func windows(stretch []served) (parts [][]served) {
 	return parts
 }
 
-// waitFactor is how many times longer than its fair time somebody of a party waited at most: the k-th has waited for a fair time when as
-// many turns were taken as bring the party k by its share.
+// waitFactor returns the worst ratio of actual to fair wait within a class. The fair wait of the class's k-th delivery ends when
+// enough deliveries have been made for its share to amount to k.
 func waitFactor(all []served, share float64, is func(item int) bool) (worst float64) {
 	k := 0
 	for i, d := range all {

@@ -9,7 +9,7 @@ import (
 func TestRivals(t *testing.T) {
 	n := map[[2]int]int{}
 	for i := range 20 * priorities {
-		n[party(i)]++
+		n[classOf(i)]++
 	}
 	for p := range priorities {
 		for tenant := range rivalTenants {
@@ -32,8 +32,8 @@ func TestFairnessIsCounted(t *testing.T) {
 	// One of each party in turn: equal shares, which are not the declared ones of priorities.
 	next := map[[2]int]int{}
 	for i := range l.items {
-		turn := next[party(i)]
-		next[party(i)]++
+		turn := next[classOf(i)]
+		next[classOf(i)]++
 		l.items[i] = account{attempt: 1, latenessUS: int32(1000 * (turn + 1))}
 	}
 	var r Result
@@ -57,8 +57,8 @@ func TestTheDefaultFairRunCoversAWindow(t *testing.T) {
 	l := newLedger(newPlan(1, fairJobs, "", at(time.Now())), fairJobs)
 	turns := map[[2]int]float64{}
 	for i := range l.items {
-		turns[party(i)] += rivalTenants * weights / priorityWeights[rivalPriority(i)]
-		l.items[i] = account{attempt: 1, latenessUS: int32(min(turns[party(i)], fairJobs) * turnUS)}
+		turns[classOf(i)] += rivalTenants * weights / priorityWeights[rivalPriority(i)]
+		l.items[i] = account{attempt: 1, latenessUS: int32(min(turns[classOf(i)], fairJobs) * turnUS)}
 	}
 	var r Result
 	r.fairness(l)

@@ -16,13 +16,13 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// fleet is the servers under test: one, or the nodes of a cluster on this machine.
+// fleet manages the server processes under test: a single node, or a cluster on this machine.
 type fleet struct {
 	dir   string
 	nodes []*server
 }
 
-// newFleet prepares n nodes, to be removed by close. binary empty: this executable; shards 0: the servers' default.
+// newFleet prepares n nodes, which close removes. An empty binary selects this executable, and 0 shards the server's default.
 func newFleet(binary string, n, shards int) (*fleet, error) {
 	if binary == "" {
 		self, err := os.Executable()
@@ -79,11 +79,10 @@ func randomBytes(n int) []byte {
 	return b
 }
 
-// Ports for nodes, below those that the system gives to connections going out: one of these could have a node's port while
-// that is down.
+// Node ports are chosen below the ephemeral range, so that an outgoing connection cannot take the port of a node that is down.
 const lowestPort, ports = 20_000, 10_000
 
-// freeAddrs are addresses of this machine that nobody listens at.
+// freeAddrs returns n local addresses that are not in use.
 func freeAddrs(n int) (addrs []string, err error) {
 	first := mathrand.IntN(ports)
 	for i := 0; i < ports && len(addrs) < n; i++ {
@@ -103,7 +102,7 @@ func freeAddrs(n int) (addrs []string, err error) {
 	return addrs, nil
 }
 
-// start starts all nodes and returns once each of them says that it takes part.
+// start starts all nodes and waits until each is ready.
 func (f *fleet) start(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	for _, s := range f.nodes {
@@ -134,7 +133,7 @@ func (f *fleet) restart(ctx context.Context) error {
 	return group.Wait()
 }
 
-// close stops the servers in order and removes their data.
+// close shuts the servers down gracefully and removes their data.
 func (f *fleet) close() error {
 	group := new(errgroup.Group)
 	for _, s := range f.nodes {

@@ -22,24 +22,24 @@ import (
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
-// How a program is told to work whose handlers are much shorter than a call.
+// Worker settings suited to handlers that take much less time than a request.
 const (
 	goConcurrency = 100
 	goPrefetch    = 900
 )
 
-// goWorkloads are those whose jobs the Go worker can run.
+// goWorkloads lists the workloads that support the Go client's worker.
 var goWorkloads = []string{"due", "lateness", "burst"}
 
-// goWorkers run the jobs as users' programs do, by as many client.Workers as there are claim loops otherwise, whose handler does nothing but
-// note its execution in the ledger. What becomes of completions, of which handlers hear nothing, is read off the server's answers on their way to the client.
+// goWorkers runs jobs as an application would, with one client.Worker in place of each claim loop. The handler only records its
+// execution in the ledger. Handlers do not see the results of completions, so those are intercepted from the server's responses.
 type goWorkers struct {
 	bases  []string
 	ledger *ledger
 	log    *slog.Logger
 
 	mu sync.Mutex
-	// handled are executions whose completion is not accepted yet, by id.
+	// handled holds, by ID, the executions whose completion has not been accepted yet.
 	handled map[string]delivery
 	// fail ends the run with an error.
 	fail context.CancelCauseFunc
@@ -99,7 +99,7 @@ func (w *goWorkers) handle(_ context.Context, e *client.Execution) ([]byte, erro
 	return nil, nil
 }
 
-// completed notes an answer to completions. One of an execution that no handler had is left out, so that the ledger misses it.
+// completed records a completion response. It ignores executions that no handler saw, so the ledger reports them as missing.
 func (w *goWorkers) completed(res *carillonv1.CompleteResponse) {
 	done, results := make([]delivery, 0, len(res.GetResults())), make([]*carillonv1.CompleteResult, 0, len(res.GetResults()))
 	w.mu.Lock()
@@ -117,7 +117,7 @@ func (w *goWorkers) completed(res *carillonv1.CompleteResponse) {
 	}
 }
 
-// witness shows what the server answers to completions.
+// witness is an HTTP client that intercepts the server's responses to completions.
 type witness struct {
 	next     connect.HTTPClient
 	answered func(*carillonv1.CompleteResponse)

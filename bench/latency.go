@@ -5,14 +5,14 @@ import (
 	"slices"
 )
 
-// Quantiles sums up a distribution, in milliseconds.
+// Quantiles summarizes a distribution, in milliseconds.
 type Quantiles struct {
 	P50 float64 `json:"p50"`
 	P99 float64 `json:"p99"`
 	Max float64 `json:"max"`
 }
 
-// quantiles sorts samples, in microseconds, and sums them up exactly, by nearest rank. It is nil without samples.
+// quantiles sorts samples, which are in microseconds, and returns their exact nearest-rank quantiles, or nil if there are none.
 func quantiles(samplesUS []int32) *Quantiles {
 	if len(samplesUS) == 0 {
 		return nil
@@ -25,8 +25,8 @@ func quantiles(samplesUS []int32) *Quantiles {
 	return &Quantiles{P50: ms(0.5), P99: ms(0.99), Max: ms(1)}
 }
 
-// overtaking says how far from oldest-first the jobs were received: for each receipt, by how much the job was younger than
-// the oldest one that was still to come. All zeros: perfect order.
+// overtaking measures the deviation from oldest-first delivery: for each receipt, how much later the job was due than the oldest
+// job not yet received. Perfect order gives all zeros.
 func overtaking(receipts []receipt) *Quantiles {
 	slices.SortFunc(receipts, func(a, b receipt) int {
 		switch {
@@ -45,8 +45,8 @@ func overtaking(receipts []receipt) *Quantiles {
 	return quantiles(by)
 }
 
-// recovery is how many seconds after the instant endMS (milliseconds UTC) the last second lies in which the p99 lateness of
-// what was received exceeded limitUS; 0 if there is none.
+// recovery returns the number of seconds from endMS (Unix milliseconds) to the last second whose p99 lateness exceeded limitUS,
+// or 0 if there is no such second.
 func recovery(receipts []receipt, endMS int64, limitUS int32) float64 {
 	seconds := map[int64][]int32{}
 	for _, r := range receipts {

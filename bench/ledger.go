@@ -10,23 +10,24 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// ledger is the bench's own account of every item of a plan. The server is not trusted: what it acknowledged, delivered
-// and accepted is written down here and compared. Safe for concurrent use; callers hand in whole batches.
+// ledger is the benchmark's independent record of every item of a plan. It records what the server acknowledged, delivered and
+// accepted as complete, and counts each violation of the delivery guarantees. It is safe for concurrent use, and callers pass
+// whole batches to keep lock contention low.
 type ledger struct {
 	plan *plan
 
 	mu    sync.Mutex
 	items []account
-	// again holds the last receipt of items that were delivered more than once: few, if the server is right.
+	// again holds the latest receipt time of items that were delivered more than once, which should be rare.
 	again map[int]time.Time
 	tally tally
-	// target is the number of completed items at which finished is closed; negative: not known yet.
+	// target is the number of completed items at which finished is closed. It is negative until it is known.
 	target    int
 	finished  chan struct{}
 	lastEvent time.Time
 }
 
-// account is what is known of one item.
+// account is the ledger's record of one item.
 type account struct {
 	fencing    uint64 // of the last lease
 	completed  uint64 // fencing number of the accepted completion
@@ -35,7 +36,7 @@ type account struct {
 	state      jobState
 }
 
-// jobState is what the bench was told about a create.
+// jobState is the outcome of a create request, as the server reported it.
 type jobState uint8
 
 const (
@@ -61,11 +62,11 @@ type tally struct {
 	examples    []string
 }
 
-// maxExamples bounds how many violations are kept in words.
+// maxExamples is the number of violations whose descriptions are kept.
 const maxExamples = 10
 
-// newLedger makes the account of p's items. target is the number of completions after which Finished is closed; negative
-// if it is not known before expect.
+// newLedger returns a ledger for the items of p. target is the number of completions at which finished is closed, or negative if
+// expect will set it later.
 func newLedger(p *plan, target int) *ledger {
 	return &ledger{
 		plan:      p,
@@ -77,7 +78,7 @@ func newLedger(p *plan, target int) *ledger {
 	}
 }
 
-// created notes the last word on the create of job i, for all its items.
+// created records the final outcome of creating job i, for all of its items.
 func (l *ledger) created(i int, s jobState) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -143,8 +144,7 @@ func (l *ledger) receiveOne(at time.Time, d delivery) {
 	l.receiveAgain(at, due, d)
 }
 
-// receiveAgain judges a delivery that was not the item's first: it is right only as the next attempt after a lease that
-// has ended without a completion.
+// receiveAgain checks a repeated delivery. It is valid only as the next attempt after a lease ended without a completion.
 func (l *ledger) receiveAgain(at, due time.Time, d delivery) {
 	item, lease := &l.items[d.item], d.lease
 	last, seen := l.again[d.item]
@@ -167,7 +167,7 @@ func (l *ledger) receiveAgain(at, due time.Time, d delivery) {
 	l.again[d.item] = at
 }
 
-// mismatch says in what a delivery differs from the plan; empty: in nothing.
+// mismatch describes how a delivery differs from the plan, or returns "" if it matches.
 func (l *ledger) mismatch(d delivery) string {
 	switch lease, job := d.lease, l.plan.job(d.item); {
 	case lease.GetTenant() != l.plan.tenant(job):
@@ -180,8 +180,8 @@ func (l *ledger) mismatch(d delivery) string {
 	return ""
 }
 
-// complete notes the answers to completions and returns those to be sent again. An answer repeated under the same lease
-// is the same completion.
+// complete records the results of completions and returns those that must be retried. A repeated result for the same lease
+// counts as the same completion.
 func (l *ledger) complete(done []delivery, results []*carillonv1.CompleteResult) (again []delivery, err error) {
 	if len(results) != len(done) {
 		return nil, fmt.Errorf("complete %d executions: %d results", len(done), len(results))
@@ -230,7 +230,7 @@ func (l *ledger) expect(target int) {
 	l.checkFinished()
 }
 
-// mayArrive is how many creates were acknowledged, or answered so that they may have been accepted.
+// mayArrive returns the number of creates that were acknowledged or had an ambiguous outcome.
 func (l *ledger) mayArrive() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -255,8 +255,8 @@ func (l *ledger) lastSeen() time.Time {
 	return l.lastEvent
 }
 
-// close settles the account, after which nothing may arrive any more: what was acknowledged and not completed is lost,
-// what was refused and yet delivered is corrupt.
+// close computes the final tally, after which nothing more may be recorded. Acknowledged items that were not completed count as
+// lost, and rejected items that were delivered count as corrupt.
 func (l *ledger) close() tally {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -273,7 +273,7 @@ func (l *ledger) close() tally {
 	return l.tally
 }
 
-// note counts a violation and keeps the first ones in words.
+// note counts a violation and keeps the descriptions of the first few.
 func (l *ledger) note(counter *int, words string) {
 	*counter++
 	if len(l.tally.examples) < maxExamples {

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// The phases of peak, in its unit of a second, and how much more is offered in the middle one.
+// The lengths of peak's phases, in units that are normally one second, and the load factor of the middle phase.
 const (
 	calmBefore = 5
 	peakLength = 10
@@ -21,10 +21,10 @@ const (
 )
 
 const (
-	// peakCallers with peakItems each have more under way than the server lets wait.
+	// peakCallers times peakItems exceeds the number of submissions that the server lets queue up.
 	peakCallers = 192
 	peakItems   = 1000
-	// peakDelay is from when a job is to be offered until it is due.
+	// peakDelay is the time between a job's submission and its due time.
 	peakDelay = 2 * time.Second
 	// unsentAfter is how late a batch may be offered; a later one is counted as unsent instead.
 	unsentAfter = time.Second
@@ -32,8 +32,8 @@ const (
 	peakLimitUS = 1_000_000
 )
 
-// runPeak offers jobs due two seconds ahead at the rate, at ten times the rate, and at the rate again, whether the server
-// keeps up or not. What is refused is not offered again; what is accepted must be run.
+// runPeak submits jobs due two seconds ahead at the base rate, then at ten times that rate, then at the base rate again, whether
+// or not the server keeps up. Rejected jobs are not retried, and every accepted job must run.
 func runPeak(ctx context.Context, s *session) ([]Result, error) {
 	unit := s.waits.peakUnit
 	perUnit := int(float64(s.rate) * unit.Seconds())
@@ -97,7 +97,7 @@ func offers(start time.Time, perUnit int, unit time.Duration) func(i int) time.T
 	}
 }
 
-// offering sends each job once, at its time.
+// offering is an open-loop producer: it submits each job once, at its planned time.
 type offering struct {
 	api     *api
 	creates *creates

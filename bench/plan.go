@@ -19,20 +19,20 @@ const (
 	queues  = 8
 )
 
-// plan derives everything about a set of jobs from their numbers 0..n-1, so that the bench knows what to expect of a
-// delivery without keeping it. An item is an execution to be delivered: of a one-shot it has the job's number, the k-th
-// occurrence, from 0, of recurring job i is item k*n+i. A plan is immutable and safe for concurrent use.
+// plan derives every property of a set of jobs from their numbers 0..n-1, so that a delivery can be checked without storing the
+// job. An item is an expected execution. A one-shot job's item has the job's number, and occurrence k (from 0) of recurring job
+// i is item k*n+i. A plan is immutable and safe for concurrent use.
 type plan struct {
 	seed   uint64
 	n      int
 	queues []string
-	// due is when an item falls due, in milliseconds UTC: its nominal instant, after which its spread comes, if any.
+	// due returns an item's due time in Unix milliseconds: its nominal time plus its spread, if any.
 	due func(item int) int64
 	// recurs is nil for one-shots.
 	recurs *recurrence
-	// rivals: tenants and priorities compete in one queue, see fair.go.
+	// rivals makes tenants and priorities compete in one queue. See fair.go.
 	rivals bool
-	// fairnessKeys is how many there are; 0: jobs have none.
+	// fairnessKeys is the number of fairness keys, or 0 if jobs have none.
 	fairnessKeys int
 }
 
@@ -78,7 +78,7 @@ func at(t time.Time) func(int) int64 {
 	return func(int) int64 { return ms }
 }
 
-// items is how many executions the jobs have in all, job is the one that an item is of.
+// items returns the total number of executions, and job returns the job that an item belongs to.
 func (p *plan) items() int {
 	if p.recurs == nil {
 		return p.n
@@ -96,7 +96,7 @@ func (p *plan) nominal(item int) int64 {
 	return p.recurs.nominal(p.due(item))
 }
 
-// name is an item in words.
+// name describes an item for error messages.
 func (p *plan) name(item int) string {
 	if p.recurs == nil {
 		return fmt.Sprintf("job %d", item)
@@ -104,7 +104,7 @@ func (p *plan) name(item int) string {
 	return fmt.Sprintf("job %d, occurrence %d of %d", p.job(item), item/p.n+1, p.recurs.runs)
 }
 
-// item is what a lease is for; why says that it is for nothing of this plan.
+// item returns the item that a lease belongs to. If it belongs to none, why gives the reason.
 func (p *plan) item(lease *carillonv1.Lease) (item int, why string) {
 	i, ok := p.number(lease.GetPayload())
 	if !ok {

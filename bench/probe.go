@@ -20,8 +20,8 @@ const (
 	maxProbes  = 200000 // in one run: more than half an hour of them
 )
 
-// prober makes calls that have nothing to do with the load, GetJob and CreateJob by turns, at a fixed rate: one that is slow
-// does not hold back the next, and its latency counts from when it was to start.
+// prober measures the latency of calls unrelated to the load, alternating GetJob and CreateJob at a fixed rate. A slow call does
+// not delay the next one, and latency is measured from the planned start, which avoids coordinated omission.
 type prober struct {
 	api     *api
 	session *session
@@ -74,7 +74,7 @@ func (p *prober) run(ctx context.Context, start time.Time, done <-chan struct{})
 	return calls.Wait()
 }
 
-// probe makes the k-th call; one that was cut off because the run is over says nothing.
+// probe makes the k-th call and records its latency, unless the end of the run interrupted it.
 func (p *prober) probe(ctx context.Context, k int, planned time.Time) {
 	if err := p.call(ctx, k); ctx.Err() == nil {
 		p.note(planned, err)
@@ -112,7 +112,7 @@ func (p *prober) note(planned time.Time, err error) {
 	p.samples = append(p.samples, int32(min(took.Microseconds(), math.MaxInt32)))
 }
 
-// report fills in what the probes felt.
+// report adds the probes' latencies and failures to r.
 func (p *prober) report(r *Result) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -17,14 +17,14 @@ import (
 const (
 	batchCallers = 8
 	batchItems   = 1000
-	// retryLimit bounds for how long one create is sent again after refusals and lost answers.
+	// retryLimit is how long a create is retried after rejections and lost responses.
 	retryLimit = 60 * time.Second
-	// retryPause is the wait between tries where the server names none.
+	// retryPause is the delay between retries when the server gives no hint.
 	retryPause = 20 * time.Millisecond
 )
 
-// creates is where the outcome of creates is written: the ledger that awaits the jobs, if any, and the print of all jobs
-// that must be found when the server is asked for them.
+// creates describes a range of jobs to create and where to record the outcomes: in the ledger, if there is one, and in the
+// fingerprint that the audit later compares with the server's listing.
 type creates struct {
 	plan *plan
 	// first and end-1 are the first and last job to create; end 0: all of the plan.
@@ -46,8 +46,8 @@ func (c *creates) settled(i int, s jobState) {
 	}
 }
 
-// createBatches creates all jobs of the plan with concurrent batches and insists: what is refused for now or whose answer
-// is lost is sent again with its identity, so that afterwards every job is acknowledged.
+// createBatches creates all jobs of the plan in concurrent batches. It retries temporary rejections and lost responses with the
+// same idempotency keys until every job is acknowledged.
 func createBatches(ctx context.Context, a *api, c *creates) error {
 	var next atomic.Int64
 	next.Store(int64(c.first))
@@ -70,7 +70,7 @@ func createBatches(ctx context.Context, a *api, c *creates) error {
 	return group.Wait()
 }
 
-// batch is one caller's request, whose messages are used again from call to call.
+// batch is one producer's request. Its messages are reused from call to call.
 type batch struct {
 	creates *creates
 	slots   []*carillonv1.CreateJobRequest
@@ -80,7 +80,7 @@ type batch struct {
 	refusals []refusal
 }
 
-// refusal is why a job was not accepted, for now.
+// refusal is a temporary rejection of a job.
 type refusal struct {
 	code, message string
 	// after is how long to wait before the next try, if hinted.
@@ -107,7 +107,7 @@ func (b *batch) load(first, end int) {
 	b.request.Items = append(b.request.Items[:0], b.slots[:end-first]...)
 }
 
-// insist creates jobs first..end-1 whatever it takes, for at most retryLimit.
+// insist creates jobs first..end-1, retrying for at most retryLimit.
 func (b *batch) insist(ctx context.Context, a *api, first, end int) error {
 	b.load(first, end)
 	for start := time.Now(); ; {
@@ -127,8 +127,8 @@ func (b *batch) insist(ctx context.Context, a *api, first, end int) error {
 	}
 }
 
-// send makes one call and notes what was accepted. What may be sent again stays loaded, with its refusals; an error is
-// final.
+// send makes one call and records the accepted jobs. Jobs that can be retried stay in the batch, with their refusals. A returned
+// error is permanent.
 func (b *batch) send(ctx context.Context, a *api) error {
 	b.refusals = b.refusals[:0]
 	resp, err := a.jobs.BatchCreateJobs(ctx, connect.NewRequest(b.request))
@@ -192,7 +192,7 @@ func createEach(ctx context.Context, producers int, p *plan,
 	return group.Wait()
 }
 
-// createOne creates a job by a call of its own, again as long as that may help, and returns its id.
+// createOne creates one job with its own call, retrying temporary failures, and returns its ID.
 func createOne(ctx context.Context, a *api, c *creates, i int, req *carillonv1.CreateJobRequest) (id string, err error) {
 	for start := time.Now(); ; {
 		resp, err := a.jobs.CreateJob(ctx, connect.NewRequest(req))
@@ -210,7 +210,7 @@ func createOne(ctx context.Context, a *api, c *creates, i int, req *carillonv1.C
 	}
 }
 
-// worthRetrying is true of refusals for now, and of failures on the way, after which the same call may succeed.
+// worthRetrying reports whether err is a temporary rejection or a transport failure.
 func worthRetrying(ctx context.Context, err error) bool {
 	if ctx.Err() != nil {
 		return false

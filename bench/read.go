@@ -14,17 +14,16 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// readers is how many callers read at once, each the next as soon as it has the last.
+// readers is the number of concurrent readers, each of which reads in a closed loop.
 const readers = 64
 
-// reading is one kind of read. read makes one call, the k-th in all, and says what is wrong with the answer.
+// reading is one kind of read. Its read function makes the k-th call and checks the response.
 type reading struct {
 	variant string
 	read    func(ctx context.Context, a *api, k int) error
 }
 
-// runRead measures reads of what hardly changes: of one record that all readers want, and of many. The jobs are due an hour
-// ahead.
+// runRead measures reads of data that rarely changes, both of one hot record and of many records. The jobs are due in an hour.
 func runRead(ctx context.Context, s *session) ([]Result, error) {
 	known := make([]*carillonv1.GetJobRequest, s.n)
 	plan := s.plan(s.n, at(time.Now().Add(farAhead)))
@@ -92,7 +91,7 @@ func readJob(pick func(k int) *carillonv1.GetJobRequest, stale bool) func(contex
 	}
 }
 
-// readPhase lets all readers read until the span is over. A read that fails ends it: nothing is in its way.
+// readPhase runs all readers until the span is over. Any failed read ends it, because there is no other load to excuse it.
 func (s *session) readPhase(ctx context.Context, a *api, r reading) (Result, error) {
 	result := s.result(s.n)
 	result.Variant = r.variant

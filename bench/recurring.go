@@ -17,17 +17,17 @@ const (
 	recurringWorkload = "recurring"
 	recurringSpan     = 2 * time.Minute
 	recurringInterval = time.Minute
-	// cronZone is where cron jobs have their calendar: one whose clock is not UTC.
+	// cronZone is the time zone of the cron jobs, chosen to differ from UTC.
 	cronZone = "Europe/Berlin"
-	// memoryLooks is how often memory is looked at over the run, its start and its end included.
-	memoryLooks = 11
-	// diskNoise is by how much the data grows and shrinks without any lasting cause: logs are begun, merged and dropped.
+	// memorySamples is the number of memory samples in a run, including those at its start and end.
+	memorySamples = 11
+	// diskNoise is how much disk use fluctuates as logs are created, compacted and deleted.
 	diskNoise = 200 << 20
 )
 
-// recurrence says when the jobs of a plan recur: each runs times, an interval apart, first within an interval from start on.
-// Those with an interval of their own are due evenly over it; cron jobs all name the same instants, and their spread has
-// them due at times that follow from their ids.
+// recurrence describes how the jobs of a plan recur. Each job fires runs times, one interval apart, beginning within one
+// interval of start. Interval jobs are distributed evenly over the interval. Cron jobs share their nominal times and are
+// distributed by their spread, which depends on the job ID.
 type recurrence struct {
 	start    time.Time
 	interval time.Duration
@@ -51,8 +51,8 @@ func newRecurringPlan(seed uint64, n int, queuePrefix string, r recurrence) *pla
 	return p
 }
 
-// spreadOf is how many milliseconds after its nominal times the job of an id is due, as docs/schedules.md has it. It is
-// computed here anew: the server is not trusted.
+// spreadOf returns a job's jitter offset in milliseconds, as specified in docs/guides/schedules.md. It is implemented
+// independently here so that it checks the server.
 func spreadOf(id string, window time.Duration) int64 {
 	share, _ := bits.Mul64(xxhash.Sum64String("spread\x00"+id), uint64(window.Milliseconds()))
 	return int64(share)
@@ -87,7 +87,7 @@ func (r *recurrence) line() string {
 	return fmt.Sprintf("*/%d * * * * *", r.interval/time.Second)
 }
 
-// validateRecurring names the field that does not go with recurring jobs, or that is for them only.
+// validateRecurring rejects fields that do not apply to the recurring workload, or that apply only to it.
 func (c *Config) validateRecurring() error {
 	if c.Workload != recurringWorkload {
 		switch {
@@ -154,7 +154,7 @@ func runRecurring(ctx context.Context, s *session) ([]Result, error) {
 	return []Result{r}, err
 }
 
-// diskPerItem is what each of items takes on the disk; nil if what it grew by may be noise.
+// diskPerItem returns the disk growth per item, or nil if the growth is within diskNoise.
 func diskPerItem(before, after int64, items int) *float64 {
 	if after-before < diskNoise {
 		return nil
@@ -162,7 +162,7 @@ func diskPerItem(before, after int64, items int) *float64 {
 	return ratio(float64(after-before), float64(items))
 }
 
-// disk is what the data of the server takes; 0 where it cannot be seen.
+// disk returns the server's disk use in bytes, or 0 if it cannot be measured.
 func (s *session) disk() (int64, error) {
 	if s.fleet == nil {
 		return 0, nil
@@ -181,16 +181,16 @@ func (r *Result) recurred(l *ledger) {
 	}
 }
 
-// memoryCourse is the server's memory over a run. Its caller runs watch, and reads megabytes afterwards.
+// memoryCourse samples the server's memory during a run. Read megabytes only after watch has returned.
 type memoryCourse struct {
 	session   *session
 	megabytes []float64
 }
 
-// watch looks memoryLooks times, evenly over the session's span from start on, or until ctx ends.
+// watch takes memorySamples samples, evenly spaced over the session's span from start. It stops early if ctx is cancelled.
 func (m *memoryCourse) watch(ctx context.Context, start time.Time) error {
-	for k := range memoryLooks {
-		at := start.Add(m.session.span * time.Duration(k) / (memoryLooks - 1))
+	for k := range memorySamples {
+		at := start.Add(m.session.span * time.Duration(k) / (memorySamples - 1))
 		if wait(ctx, time.Until(at)) != nil {
 			return nil // the run is over
 		}

@@ -41,7 +41,7 @@ func TestRecurringMeasuresMemoryOfItsServer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r := results[0]; len(r.ServerRSSCourseMB) != memoryLooks || r.DiskBytesPerJob != nil {
+	if r := results[0]; len(r.ServerRSSCourseMB) != memorySamples || r.DiskBytesPerJob != nil {
 		t.Errorf("memory %v, disk %v", r.ServerRSSCourseMB, r.DiskBytesPerJob)
 	}
 }
@@ -108,7 +108,7 @@ func TestRecurringPlanKnowsItsOccurrences(t *testing.T) {
 	}
 }
 
-// The values are those of docs/schedules.md's formula, which package cron's test has, too.
+// The values are those of docs/guides/schedules.md's formula, which package cron's test has, too.
 func TestSpreadIsTheServers(t *testing.T) {
 	for id, want := range map[string]int64{"hello": 15_441, "hello2": 23_443} {
 		if got := spreadOf(id, time.Minute); got != want {

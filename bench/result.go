@@ -9,8 +9,9 @@ import (
 	"time"
 )
 
-// Result is one line of the bench: what a workload measured and what its check of every job found. The fields down to
-// Settings stand in every line; null: this workload does not measure it, or the server cannot be seen.
+// Result holds a workload's measurements and the outcome of its correctness checks. It is printed as one line of JSON. The
+// fields up to Settings are always present, and are null if the workload does not measure them or the server's process cannot be
+// observed.
 type Result struct {
 	Workload string `json:"workload"`
 	Nodes    int    `json:"nodes"`
@@ -36,68 +37,69 @@ type Result struct {
 	// Settings names every setting that is not the default, of the workload or of the server.
 	Settings map[string]string `json:"settings"`
 
-	// Variant tells the two lines of accept-one apart, raw or merged, the kinds of recurring jobs, every or cron, and those of read;
-	// jobs that the Go worker ran have its name.
+	// Variant distinguishes the results of one workload: raw or merged for accept-one, every or cron for recurring, and the kind
+	// of read. It also marks runs that used the Go client's worker.
 	Variant string `json:"variant,omitempty"`
 	// Corrupt are deliveries whose payload, tenant, queue or nominal time was not the job's.
 	Corrupt int `json:"corrupt"`
-	// Redelivered are further attempts after a lease had ended; right, but not expected of workers that do nothing.
+	// Redelivered counts further attempts after a lease ended. They are valid, but unexpected with no-op workers.
 	Redelivered           int      `json:"redelivered,omitempty"`
 	ServerCPUMicrosPerJob *float64 `json:"server_cpu_us_per_job,omitempty"`
 	// CreateJobsPerSecond and CreateCPUMicrosPerJob are those of the phase before the measured one.
 	CreateJobsPerSecond   *float64 `json:"create_jobs_per_s,omitempty"`
 	CreateCPUMicrosPerJob *float64 `json:"create_cpu_us_per_job,omitempty"`
 	CreateKeysPerJob      *float64 `json:"create_keys_per_job,omitempty"`
-	// OvertakenMS says how far from oldest-first the order was: by how much younger each job was than the oldest to come.
+	// OvertakenMS is the deviation from oldest-first order: how much later each job was due than the oldest undelivered one.
 	OvertakenMS *Quantiles `json:"overtaken_ms,omitempty"`
 	// OtherCallsMS is the latency of GetJob and CreateJob meanwhile.
 	OtherCallsMS     *Quantiles `json:"other_calls_ms,omitempty"`
 	OtherCallsFailed *int       `json:"other_calls_failed,omitempty"`
-	// Of peak: what the bench could not offer in time, what was refused, and refusals that gave no time to wait.
+	// For peak: jobs that could not be submitted on time, rejected jobs, and rejections without a retry hint.
 	Unsent          *int     `json:"unsent,omitempty"`
 	Shed            *int     `json:"shed,omitempty"`
 	ShedWithoutHint *int     `json:"shed_without_hint,omitempty"`
 	RecoverySeconds *float64 `json:"recovery_s,omitempty"`
-	// Of recurring, whose figures per job are per occurrence: how many of these there are, the lateness of the first and of
-	// the last of all jobs, the difference of these two's p50, the server's memory at equal distances from the start to the end.
+	// For recurring, whose per-job figures are per occurrence: the number of occurrences, the lateness of the jobs' first and
+	// last occurrences, the difference between those two medians, and evenly spaced samples of the server's memory.
 	Occurrences       *int       `json:"occurrences,omitempty"`
 	FirstLatenessMS   *Quantiles `json:"first_lateness_ms,omitempty"`
 	LastLatenessMS    *Quantiles `json:"last_lateness_ms,omitempty"`
 	DriftMS           *float64   `json:"drift_ms,omitempty"`
 	ServerRSSCourseMB []float64  `json:"server_rss_course_mb,omitempty"`
-	// ExpansionsPerSecond is how many cron jobs a second were given more of their instants.
+	// ExpansionsPerSecond is the number of cron jobs per second for which further fire times were computed.
 	ExpansionsPerSecond *float64 `json:"expansions_per_s,omitempty"`
-	// Shares are those of fair, of priorities and of tenants, over the stretch in which all of them had something ready.
+	// Shares holds fair's shares of priorities and tenants, over the period in which all of them had ready executions.
 	Shares []Share `json:"shares,omitempty"`
-	// StretchSeconds is how long that stretch was.
+	// StretchSeconds is the length of that period.
 	StretchSeconds *float64 `json:"stretch_s,omitempty"`
-	// UnfairPercent is by how much the worst of them missed what was declared, in percent of that: in 10 s, or all of a shorter stretch.
+	// UnfairPercent is the largest relative deviation from a declared share in any 10 s window, or in the whole period if
+	// shorter.
 	UnfairPercent *float64 `json:"unfair_percent,omitempty"`
-	// WaitFactor is how many times longer than its fair time somebody waited at most.
+	// WaitFactor is the largest ratio of an actual wait to the fair wait.
 	WaitFactor *float64 `json:"wait_factor,omitempty"`
-	// Of backlog: how long a claim took, the most memory that the server has had so far, and how many times that, the memory after the claims and
-	// their p99 are those with a tenth of the backlog.
+	// For backlog: claim latency, the server's peak memory, and the growth of peak memory, current memory and p99 claim latency
+	// relative to a tenth of the backlog.
 	ClaimMS          *Quantiles `json:"claim_ms,omitempty"`
 	ServerPeakRSSMB  *float64   `json:"server_peak_rss_mb,omitempty"`
 	PeakMemoryGrowth *float64   `json:"peak_memory_growth,omitempty"`
 	MemoryGrowth     *float64   `json:"memory_growth,omitempty"`
 	ClaimGrowth      *float64   `json:"claim_growth,omitempty"`
-	// Of read: how many there were, how long each took, what one cost, of all processes and of the servers.
+	// For read: the number of reads, their latency, and the CPU time per read of all processes and of the servers.
 	Reads                  *int       `json:"reads,omitempty"`
 	ReadsPerSecond         *float64   `json:"reads_per_s,omitempty"`
 	ReadMS                 *Quantiles `json:"read_ms,omitempty"`
 	CPUMicrosPerRead       *float64   `json:"cpu_us_per_read,omitempty"`
 	ServerCPUMicrosPerRead *float64   `json:"server_cpu_us_per_read,omitempty"`
-	// CPUPercent is the server's, of one core.
+	// CPUPercent is the server's CPU use, in percent of one core.
 	CPUPercent *float64 `json:"cpu_percent,omitempty"`
-	// Examples are the first violations in words.
+	// Examples describes the first few violations.
 	Examples []string `json:"examples,omitempty"`
 }
 
-// Violations sums what must be zero.
+// Violations returns the total number of duplicate, lost, early and corrupt deliveries, which must be zero.
 func (r *Result) Violations() int { return r.Duplicates + r.Lost + r.Early + r.Corrupt }
 
-// judge takes over what a ledger found. Several ledgers of one run add up.
+// judge adds a ledger's tally to r. A run may have several ledgers.
 func (r *Result) judge(t tally) {
 	r.Duplicates += t.duplicates
 	r.Lost += t.lost
@@ -115,7 +117,7 @@ func (r *Result) cost(p phase, jobs int) {
 	r.ServerRSSMB = megabytes(p.to.rssBytes)
 }
 
-// phase is what was used before and after a part of a run.
+// phase holds the resource usage before and after one part of a run.
 type phase struct{ from, to usage }
 
 // grown is by how much a counter of the server grew; ok is false if it has none of that name.
@@ -124,7 +126,7 @@ func (p phase) grown(name string) (by float64, ok bool) {
 	return after - p.from.metrics[name], ok
 }
 
-// costs are those of one phase, per job; nil where the server could not be seen.
+// costs holds the per-job costs of a phase. A field is nil if the server could not be observed.
 type costs struct {
 	cpu, serverCPU, keys, gets, commandsPerEntry *float64
 }
@@ -183,8 +185,8 @@ func (r *Result) line() ([]byte, error) {
 	return append(b, '\n'), nil
 }
 
-// median picks the run in the middle by its headline figure, and lets it carry the worst check of all runs: a violation
-// in any of them counts.
+// median returns the run with the median headline figure. It carries over the worst check results, so that a violation in any
+// run counts.
 func median(runs []Result, headline func(*Result) float64) Result {
 	sorted := slices.Clone(runs)
 	slices.SortStableFunc(sorted, func(a, b Result) int { return cmp.Compare(headline(&a), headline(&b)) })

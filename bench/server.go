@@ -23,7 +23,7 @@ const (
 	readyEvery = 10 * time.Millisecond
 )
 
-// server is a real server in a process of its own, with default settings on a temporary directory.
+// server is a server subprocess with default settings and a temporary data directory.
 type server struct {
 	binary string
 	dir    string
@@ -44,7 +44,7 @@ func (s *server) start(ctx context.Context) error {
 	if err := os.Remove(file); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("start server: %w", err)
 	}
-	// Not CommandContext: when ctx ends, close still stops the server in order.
+	// CommandContext is not used, so that close can still shut the server down gracefully after ctx is cancelled.
 	s.cmd = exec.Command(s.binary, append([]string{"serve", "--data", s.dir, "--listen", s.addr}, s.args...)...)
 	s.cmd.Stdout, s.cmd.Stderr = s.output, s.output
 	if err := s.cmd.Start(); err != nil {
@@ -80,7 +80,7 @@ func (s *server) awaitAddress(ctx context.Context, file string) error {
 	}
 }
 
-// ready returns once the server says that it fires and serves: a server that has only just begun to listen may refuse.
+// ready waits until the server reports that it is ready. It may reject requests just after it starts listening.
 func (s *server) ready(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()
@@ -119,7 +119,7 @@ func (s *server) kill() error {
 	return nil
 }
 
-// stop stops the server in order.
+// stop shuts the server down gracefully.
 func (s *server) stop() error {
 	if s.exited == nil {
 		return nil

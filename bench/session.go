@@ -16,16 +16,16 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// waits are the pauses of a run, shorter in tests.
+// waits holds the delays and timeouts of a run. Tests use shorter ones.
 type waits struct {
 	// lead is the least time between the last create and the first job due.
 	lead time.Duration
-	// stall is how long nothing may be received or completed, once jobs are due, before the run gives up: longer than a
-	// lease, so that what a lost lease holds up still comes.
+	// stall is how long the run may make no progress, once jobs are due, before it gives up. It is longer than a lease, so that
+	// an execution with a lost lease can still be redelivered.
 	stall time.Duration
-	// settle is how long workers go on after the last job, to catch what comes twice.
+	// settle is how long workers keep running after the last job, to detect duplicates.
 	settle time.Duration
-	// calm is the time between two looks at a server that comes to rest.
+	// calm is the interval between samples while waiting for a server to become idle.
 	calm time.Duration
 	// firing is how long jobs fall due around a crash.
 	firing time.Duration
@@ -45,7 +45,7 @@ var defaultWaits = waits{
 	peakUnit: time.Second,
 }
 
-// session is one run of one workload: the server under test and the sizes to use.
+// session is one run of one workload. It holds the server under test, the connections to it and the sizes to use.
 type session struct {
 	log   *slog.Logger
 	waits waits
@@ -63,13 +63,13 @@ type session struct {
 	bases    []string
 	// producers, consumers and observers each have a connection of their own.
 	producers, consumers, observers *api
-	// print is of all jobs acknowledged in this session.
+	// print is the fingerprint of all jobs acknowledged in this session.
 	print       fingerprint
 	queuePrefix string
 	blank       Result
 }
 
-// runOnce starts a server if there is none to use, runs w on it, and puts everything away.
+// runOnce starts a server unless there is a target, runs w, and cleans up.
 func runOnce(ctx context.Context, c Config, w *workload) (results []Result, err error) {
 	s := newSession(c, w)
 	ctx, cancel := context.WithTimeout(ctx, s.limit())
@@ -125,7 +125,7 @@ func newSession(c Config, w *workload) *session {
 	return s
 }
 
-// limit bounds a run: generous, so that a slow server is measured and a stuck one is given up.
+// limit returns the run's timeout. It is generous, so that only a stuck server exceeds it.
 func (s *session) limit() time.Duration {
 	return 10*time.Minute + 4*s.span + time.Duration(s.n)*time.Millisecond/2
 }
@@ -216,8 +216,8 @@ func (s *session) audit(ctx context.Context, r *Result) error {
 	return nil
 }
 
-// drive runs workers of l's jobs and beside, if any, while work does its part, and until all jobs are completed, or nothing has moved for
-// stall after the last is due. It returns the instant of the last completion.
+// drive runs the workers, and beside if it is given, while work runs. It waits until all jobs of l are completed, or until there
+// has been no progress for the stall timeout after the last due time. It returns the time of the last completion.
 func (s *session) drive(ctx context.Context, l *ledger, workers func(context.Context) error, lastDue time.Time,
 	work func(context.Context) error, beside ...func(context.Context) error) (end time.Time, err error) {
 	working, stop := context.WithCancel(ctx)
@@ -239,7 +239,7 @@ func (s *session) drive(ctx context.Context, l *ledger, workers func(context.Con
 	return end, group.Wait()
 }
 
-// awaitCompletion returns when the ledger is finished, with that instant, or has stalled, with the last sign of life.
+// awaitCompletion waits until the ledger finishes or stalls, and returns the time of the finish or of the last activity.
 func (s *session) awaitCompletion(ctx context.Context, l *ledger, lastDue time.Time) (time.Time, error) {
 	look := time.NewTicker(s.waits.stall / 40)
 	defer look.Stop()

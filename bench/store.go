@@ -11,10 +11,10 @@ const (
 	// storeAhead and storeSpan are when the stored jobs are due: none within the run.
 	storeAhead = 24 * time.Hour
 	storeSpan  = 24 * time.Hour
-	// settleLooks and settleLimit: memory and disk count once they have changed by less than a hundredth in
-	// each of settleLooks looks.
-	settleLooks = 5
-	settleLimit = 3 * time.Minute
+	// Memory and disk use count as stable once they have changed by less than 1% in each of settleSamples samples. settleLimit
+	// bounds the wait for that.
+	settleSamples = 5
+	settleLimit   = 3 * time.Minute
 	// firingJobs are due one after the other around the crash, to see when the server fires again.
 	firingJobs  = 3000
 	crashAfter  = 2 * time.Second
@@ -70,7 +70,7 @@ func (s *session) fill(ctx context.Context, r *Result) error {
 // settled waits until the server's disk and memory have come to rest, for at most settleLimit, and returns both in bytes.
 func (s *session) settled(ctx context.Context) (disk, memory int64, err error) {
 	calm := 0
-	for start := time.Now(); calm < settleLooks && time.Since(start) < settleLimit; {
+	for start := time.Now(); calm < settleSamples && time.Since(start) < settleLimit; {
 		if err := wait(ctx, s.waits.calm); err != nil {
 			return 0, 0, err
 		}

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// usage is what server and bench have used up to an instant. Differences of two are what a phase cost.
+// usage is the cumulative resource use of the server and the benchmark. The difference between two is the cost of a phase.
 type usage struct {
 	at time.Time
 	// serverCPU is user and system time of the server; nil if it cannot be seen.
@@ -27,8 +27,8 @@ type usage struct {
 // clockTick is the unit of CPU times in /proc: USER_HZ is 100 on every platform that Go runs on.
 const clockTick = 10 * time.Millisecond
 
-// takeUsage looks at the nodes at bases, of process ids pids if they are ours to see, and at this process. Nodes elsewhere are
-// believed by their own metrics. CPU and metrics are sums over the nodes, memory is that of the largest.
+// takeUsage samples this process and the nodes at bases. Local nodes are read through their pids, and remote ones through their
+// metrics. CPU time and metrics are summed over the nodes, and memory is that of the largest node.
 func takeUsage(ctx context.Context, bases []string, pids []int) (usage, error) {
 	u := usage{at: time.Now(), metrics: samples{}}
 	var self syscall.Rusage
@@ -125,7 +125,7 @@ func parsePeak(status string) (int64, error) {
 	return kib << 10, nil
 }
 
-// diskBytes is what the files under dir occupy on the disk. Files that vanish meanwhile are passed over: the server works.
+// diskBytes returns the disk space used under dir. It skips files that the running server deletes meanwhile.
 func diskBytes(dir string) (int64, error) {
 	var sum int64
 	err := filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {

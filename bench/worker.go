@@ -23,14 +23,14 @@ const (
 	workerRetries = 2 * time.Minute // for how long a worker tries to reach the server again
 )
 
-// workers claim, note in the ledger and complete, with nothing in between. Claims and completions overlap: each loop
-// claims again while a completer still sends what it got. Owned by who calls run.
+// workers is a pool of no-op workers that claim executions, record them in the ledger and complete them at once. Each loop
+// claims again while its previous completions are still being sent. The caller of run owns it.
 type workers struct {
 	api    *api
 	ledger *ledger
 	name   string
-	// pace is the least time between two claims of one loop: workers that are always busy ask in batches anyway, workers
-	// that do nothing would ask for every single execution. 0: at once.
+	// pace is the minimum interval between two claims of one loop, or 0 for none. Busy workers claim in batches naturally,
+	// whereas no-op workers would otherwise claim every execution separately.
 	pace time.Duration
 	// most is how many executions a claim asks for.
 	most int
@@ -63,7 +63,8 @@ func (w *workers) run(ctx context.Context) error {
 	return err
 }
 
-// claimLoop claims from all queues. A claim whose answer is lost is repeated under its id, which must give the same leases.
+// claimLoop claims from all queues. If a response is lost, it repeats the claim with the same ID, which must return the same
+// leases.
 func (w *workers) claimLoop(ctx context.Context, loop int) error {
 	req := &carillonv1.ClaimRequest{
 		Worker:        w.name,
@@ -115,7 +116,7 @@ func (w *workers) claim(ctx context.Context, req *carillonv1.ClaimRequest) ([]*c
 	}
 }
 
-// completeLoop sends completions: whatever has gathered since its last call is one batch.
+// completeLoop sends the completions that have accumulated since its last call as one batch.
 func (w *workers) completeLoop(ctx context.Context) error {
 	var done []delivery
 	req := &carillonv1.CompleteRequest{Worker: w.name}
@@ -139,7 +140,7 @@ func (w *workers) completeLoop(ctx context.Context) error {
 	}
 }
 
-// complete sends one batch until it is answered; items that could not be applied for now are sent again.
+// complete sends one batch of completions, retrying the request and any items that failed temporarily.
 func (w *workers) complete(ctx context.Context, req *carillonv1.CompleteRequest, done []delivery) error {
 	for start := time.Now(); len(done) > 0; {
 		fillCompletions(req, done)

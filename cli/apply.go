@@ -13,11 +13,11 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// applyInFlight is how many calls of an apply are on their way: calls that write wait for the disk, and share its syncs.
+// applyInFlight is the number of concurrent requests during an apply. Concurrent writes share the server's disk syncs.
 const applyInFlight = 32
 
 func (p *program) applyCommand() *cli.Command {
-	c := p.calling(cli.Command{
+	c := p.clientCommand(cli.Command{
 		Name: "apply", Usage: "Create or update jobs from files",
 		Description: "Reads job definitions from YAML or JSON files, in the format that 'carillon jobs export' writes. Directories\n" +
 			"are read recursively, and - is standard input. Jobs that already match the files are left untouched, so the\n" +
@@ -38,7 +38,7 @@ func (p *program) applyCommand() *cli.Command {
 	return c
 }
 
-// perRequest says in the help of a command that takes as long as it takes what its timeout is for.
+// perRequest rewrites the help of --timeout for a command that applies it to each request instead of the whole command.
 func perRequest(c *cli.Command) {
 	for _, f := range c.Flags {
 		if timeout, ok := f.(*cli.DurationFlag); ok && timeout.Name == "timeout" {
@@ -47,7 +47,7 @@ func perRequest(c *cli.Command) {
 	}
 }
 
-// apply reads the files, finds out what would change, and does it.
+// apply reads the files, computes a plan, and either prints it (--dry-run) or executes it.
 func (p *program) apply(_ context.Context, c *call) error {
 	if err := checkApply(c.Context); err != nil {
 		return err
@@ -56,7 +56,7 @@ func (p *program) apply(_ context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	// An apply takes as long as it takes; the timeout is that of each request.
+	// An apply has no overall deadline. The timeout applies to each request.
 	ctx := c.Context.Context
 	plan, err := p.planOf(ctx, c, jobs)
 	if err != nil {
@@ -74,10 +74,10 @@ func (p *program) apply(_ context.Context, c *call) error {
 	if err := p.confirmPrune(ctx, c, plan); err != nil {
 		return err
 	}
-	return p.carryOut(ctx, c, plan)
+	return p.executePlan(ctx, c, plan)
 }
 
-// checkApply refuses flags that do not go together.
+// checkApply rejects invalid combinations of flags.
 func checkApply(c *cli.Context) error {
 	switch {
 	case len(c.StringSlice("file")) == 0:
@@ -97,7 +97,7 @@ func checkApply(c *cli.Context) error {
 	return nil
 }
 
-// readJobs reads the files and refuses those that would do what nobody means.
+// readJobs reads the files. It rejects input that is probably a mistake, such as a prune that would delete every job.
 func (p *program) readJobs(c *call) ([]manifest.Job, error) {
 	jobs, err := manifest.ReadContext(c.Context.Context, c.StringSlice("file"), manifest.Options{
 		Stdin: p.stdin, Tenant: c.tenant, IdleTimeout: c.Duration("input-timeout"),
@@ -130,7 +130,7 @@ func (p *program) readJobs(c *call) ([]manifest.Job, error) {
 	return jobs, nil
 }
 
-// filesError is a usage error that lists what is wrong in the files.
+// filesError is a usage error that lists the problems found in the files.
 type filesError struct{ faults manifest.Faults }
 
 func (e *filesError) Lines() []string {
@@ -140,7 +140,7 @@ func (e *filesError) Lines() []string {
 func (e *filesError) Error() string { return strings.Join(e.Lines(), "\n") }
 func (e *filesError) Unwrap() error { return &usageError{text: e.Error()} }
 
-// hasLabels says whether labels have all that filters name, as ListJobs does: "key=value", or "key" for any value.
+// hasLabels reports whether labels match every filter. As in ListJobs, a filter is "key=value", or "key" for any value.
 func hasLabels(labels map[string]string, filters []string) bool {
 	for _, filter := range filters {
 		key, value, exact := strings.Cut(filter, "=")
@@ -151,7 +151,7 @@ func hasLabels(labels map[string]string, filters []string) bool {
 	return true
 }
 
-// confirmPrune has a person at a terminal agree to what is deleted.
+// confirmPrune lists the deletions and asks for confirmation if standard input is a terminal.
 func (p *program) confirmPrune(ctx context.Context, c *call, plan *plan) error {
 	if plan.count(actionDelete) == 0 || c.Bool("yes") || !isTerminal(p.stdin) {
 		return nil
@@ -166,42 +166,42 @@ func (p *program) confirmPrune(ctx context.Context, c *call, plan *plan) error {
 	return p.confirm(ctx, "Type yes to delete the jobs listed above: ", "yes")
 }
 
-// errDiffers says by its exit code alone that a dry run found differences.
+// errDiffers signals that a dry run found differences. It sets the exit code and prints no message.
 var errDiffers = &differsError{}
 
 type differsError struct{}
 
 func (*differsError) Error() string { return "" }
 
-// plan is what an apply would do, in the order of the files; deletions are last.
+// plan lists the steps of an apply in file order, followed by the deletions.
 type plan struct {
 	steps []*step
 }
 
-// The actions of steps.
+// The actions that a step can take.
 const (
 	actionCreate    = "create"
 	actionUpdate    = "update"
 	actionUnchanged = "unchanged"
 	actionDelete    = "delete"
-	// actionPast is a one-shot whose time has passed and which is not there: it ran, and is not to run again.
+	// actionPast skips a one-shot job that does not exist and whose time has passed. It is assumed to have run already.
 	actionPast = "past"
 )
 
-// step is what happens to one job.
+// step is the planned change to one job, and its result. Only one goroutine works on a step at a time.
 type step struct {
 	action string
-	// job is what the file says; without a Spec for a deletion.
+	// job is the definition from the file. Its Spec is nil for a deletion.
 	job manifest.Job
-	// current is the job as it was read; nil if there is none.
+	// current is the job as read from the server, or nil if it does not exist.
 	current *carillonv1.Job
-	// planned is what the job would be defined by; nil for a deletion.
+	// planned is the definition that the server would store, or nil for a deletion.
 	planned *carillonv1.JobSpec
 	changes []manifest.Change
 	fires   *fireChange
-	// done: it was taken.
+	// done reports whether the step was executed successfully.
 	done bool
-	// err is why it failed.
+	// err is the reason why the step failed, if it did.
 	err error
 }
 
@@ -219,7 +219,7 @@ func (s *step) tenant() string {
 	return s.job.Spec.GetTenant()
 }
 
-// source is where a job stands in the files; empty for a deletion.
+// source returns the file and line of the job's definition, or "" for a deletion.
 func (s *step) source() string {
 	if s.job.File == "" {
 		return ""

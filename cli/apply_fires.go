@@ -11,32 +11,32 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// shownFires is how many of a job's next fires a dry run shows, and how many of those that it loses.
+// shownFires is the number of upcoming fire times, and of removed ones, that a dry run shows per job.
 const shownFires = 10
 
-// knownFires is how many fires of the old schedule are looked at to find those that the new one does not have.
+// knownFires is the number of fire times of the old schedule that are searched for ones that the new schedule lacks.
 const knownFires = 1000
 
-// fireChange is how a job's next fires change.
+// fireChange describes how a job's upcoming fire times change.
 type fireChange struct {
-	// zones are those of the old and the new schedule; one of them if they are the same.
+	// zones holds the time zones of the old and new schedules, without duplicates.
 	zones []string
 	fires []fire
-	// more is how many more are removed than are shown; atLeast, that nobody counted them all.
+	// more counts removed fire times that are not shown. atLeast is set if that count is only a lower bound.
 	more    int
 	atLeast bool
 }
 
-// fire is one time at which a job fires, before or after the change or both.
+// fire is a fire time of the old schedule, the new schedule or both.
 type fire struct {
 	Time time.Time `json:"time"`
-	// Local is the time on the clock of the schedule's zone.
+	// Local is the same time in the schedule's time zone.
 	Local string `json:"local"`
 	// Change is added, removed or kept.
 	Change string `json:"change"`
 }
 
-// firesOf compares what the server says the job fires now with what it would; nil if its schedule stays.
+// firesOf compares the server's previews of the current and planned schedules. It returns nil if the schedule is unchanged.
 func firesOf(ctx context.Context, c *call, s *step) (*fireChange, error) {
 	var old, new *carillonv1.Schedule
 	switch s.action {
@@ -67,7 +67,7 @@ func firesOf(ctx context.Context, c *call, s *step) (*fireChange, error) {
 	return change, nil
 }
 
-// zoneOf is the zone of a schedule's clock; empty without a schedule.
+// zoneOf returns the time zone of s, or "" if s is nil.
 func zoneOf(s *carillonv1.Schedule) string {
 	if s == nil {
 		return ""
@@ -78,7 +78,7 @@ func zoneOf(s *carillonv1.Schedule) string {
 	return "UTC"
 }
 
-// fires are the next times of a schedule; all says that there are no more.
+// fires holds the upcoming fire times of a schedule. all is set if the schedule has no further ones.
 type fires struct {
 	times []fire
 	all   bool
@@ -101,10 +101,10 @@ func preview(ctx context.Context, c *call, id string, s *carillonv1.Schedule, co
 	return f, nil
 }
 
-// compareFires merges two lists of fires: the new ones, and of the old ones those that are gone until the last of them.
+// compareFires merges the new fire times with the old ones that were removed, up to the last new time.
 func compareFires(before, after fires) *fireChange {
 	change := &fireChange{}
-	until := func(f fire) bool { // whether after says all about that time
+	until := func(f fire) bool { // whether after covers the time of f
 		n := len(after.times)
 		return after.all || n > 0 && !f.Time.After(after.times[n-1].Time)
 	}

@@ -16,8 +16,8 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// planOf finds out what would happen to each job, and to those that prune deletes. Of a dry run it also knows how their next
-// fires change. What is wrong with jobs is one error: then there is no plan.
+// planOf computes the step for each job and for each deletion of --prune. For a dry run it also previews the fire times. If any
+// job is invalid, it returns no plan and one error that lists them all.
 func (p *program) planOf(ctx context.Context, c *call, jobs []manifest.Job) (*plan, error) {
 	plan := &plan{}
 	for _, job := range jobs {
@@ -32,11 +32,11 @@ func (p *program) planOf(ctx context.Context, c *call, jobs []manifest.Job) (*pl
 		return nil, err
 	}
 	if c.Bool("prune") {
-		doomed, err := pruned(ctx, c, jobs)
+		deletions, err := pruned(ctx, c, jobs)
 		if err != nil {
 			return nil, err
 		}
-		plan.steps = append(plan.steps, doomed...)
+		plan.steps = append(plan.steps, deletions...)
 	}
 	if !c.Bool("dry-run") {
 		return plan, nil
@@ -48,7 +48,7 @@ func (p *program) planOf(ctx context.Context, c *call, jobs []manifest.Job) (*pl
 	})
 }
 
-// each calls do with every step, several at a time, until one fails. The bar, if there is one, shows how many it has been.
+// each calls do concurrently for the steps and stops at the first error. It advances bar, which may be nil.
 func each(ctx context.Context, steps []*step, bar *progressbar.ProgressBar, do func(context.Context, *step) error) error {
 	calls, ctx := errgroup.WithContext(ctx)
 	calls.SetLimit(applyInFlight)
@@ -59,19 +59,19 @@ func each(ctx context.Context, steps []*step, bar *progressbar.ProgressBar, do f
 		calls.Go(func() error {
 			err := do(ctx, s)
 			if bar != nil {
-				_ = bar.Add(1) // A bar that cannot be drawn is no reason to stop.
+				_ = bar.Add(1) // A failure to draw the bar must not stop the work.
 			}
 			return err
 		})
 	}
 	err := calls.Wait()
 	if bar != nil && err != nil {
-		_ = bar.Clear() // A full one clears itself.
+		_ = bar.Clear() // Only a completed bar clears itself.
 	}
 	return err
 }
 
-// decide asks what the server would make of the file's job, and reads the one that is there.
+// decide chooses the step's action. It has the server validate the file's job, and compares the result with the stored job.
 func (s *step) decide(ctx context.Context, c *call) error {
 	planned, err := c.client.PutJob(ctx, &carillonv1.PutJobRequest{
 		Id: s.id(), Job: s.job.Spec, ValidateOnly: true,
@@ -113,13 +113,13 @@ func (s *step) decide(ctx context.Context, c *call) error {
 	return nil
 }
 
-// isPast says whether the server knows of nothing that a one-shot would do, because its time has passed.
+// isPast reports whether job is a one-shot job that would never fire because its time has passed.
 func isPast(job *carillonv1.Job) bool {
 	_, once := job.GetSchedule().GetWhen().(*carillonv1.Schedule_At)
 	return once && job.GetNextTime() == nil
 }
 
-// specIn is what a job is defined by: the first fields of Job are those of JobSpec.
+// specIn extracts the definition of a job. It relies on Job and JobSpec using the same field numbers.
 func specIn(job *carillonv1.Job) *carillonv1.JobSpec {
 	spec := new(carillonv1.JobSpec)
 	from, to := job.ProtoReflect(), spec.ProtoReflect()
@@ -133,7 +133,7 @@ func specIn(job *carillonv1.Job) *carillonv1.JobSpec {
 	return proto.CloneOf(spec)
 }
 
-// planError are the steps that cannot be done, of which the first decides the exit code.
+// planError lists the steps that cannot be executed. The first one determines the exit code.
 type planError struct{ steps []*step }
 
 func (e *planError) Error() string { return strings.Join(e.Lines(), "\n") }
@@ -153,7 +153,7 @@ func (e *planError) Lines() []string {
 
 func (e *planError) Unwrap() error { return e.steps[0].err }
 
-// failure is why a step cannot be done, and where it stands.
+// failure formats the step's error, prefixed with the job's location and ID.
 func (s *step) failure() string {
 	where := s.id() + ": "
 	if s.source() != "" {
@@ -173,7 +173,7 @@ func (s *step) failure() string {
 	return where + strings.Join(all, "; ")
 }
 
-// fieldInFile is the path of a field of a request as a file has it: catchUp for job.catch_up.
+// fieldInFile converts a request's field path to its spelling in a file, such as job.catch_up to catchUp.
 func fieldInFile(path string) string {
 	words := strings.Split(strings.TrimPrefix(path, "job."), "_")
 	for i, w := range words[1:] {
@@ -190,9 +190,9 @@ func (p *plan) faults() error {
 	return &planError{steps: failed}
 }
 
-// pruned are the deletions: of the tenant's jobs that have the labels and are in no file. One-shots with nothing left to fire
-// are history, which goes by itself.
-func pruned(ctx context.Context, c *call, jobs []manifest.Job) (doomed []*step, err error) {
+// pruned returns a deletion for each job of the tenant that matches the labels and is in no file. It skips one-shot jobs that
+// have already fired, because retention removes those.
+func pruned(ctx context.Context, c *call, jobs []manifest.Job) (deletions []*step, err error) {
 	kept := make(map[string]bool, len(jobs))
 	for _, job := range jobs {
 		if job.Spec.GetTenant() == c.tenant {
@@ -206,19 +206,19 @@ func pruned(ctx context.Context, c *call, jobs []manifest.Job) (doomed []*step, 
 			return nil, fmt.Errorf("list jobs to prune: %w", err)
 		}
 		if !kept[job.GetId()] && !isHistory(job) {
-			doomed = append(doomed, &step{action: actionDelete, current: job})
+			deletions = append(deletions, &step{action: actionDelete, current: job})
 		}
 	}
-	slices.SortFunc(doomed, func(a, b *step) int { return strings.Compare(a.id(), b.id()) })
-	return doomed, nil
+	slices.SortFunc(deletions, func(a, b *step) int { return strings.Compare(a.id(), b.id()) })
+	return deletions, nil
 }
 
-// isPaused says whether a job fires nothing for now.
+// isPaused reports whether the job is paused.
 func isPaused(job *carillonv1.Job) bool {
 	return job.GetState() == carillonv1.JobState_JOB_STATE_PAUSED
 }
 
-// isHistory says whether a job is a one-shot with nothing left to fire.
+// isHistory reports whether job is a one-shot job that has already fired.
 func isHistory(job *carillonv1.Job) bool {
 	_, once := job.GetSchedule().GetWhen().(*carillonv1.Schedule_At)
 	return once && job.GetState() == carillonv1.JobState_JOB_STATE_EXHAUSTED

@@ -12,12 +12,12 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// applyBlock is how many steps are taken before their results are told.
+// applyBlock is the number of steps that are executed before their results are printed.
 const applyBlock = 512
 
-// carryOut takes the steps of a plan: first all creations and changes, then the deletions if none of those failed. A job that
-// cannot be changed does not keep the others from it; a server that cannot be reached does.
-func (p *program) carryOut(ctx context.Context, c *call, plan *plan) error {
+// executePlan runs all creations and updates and then, if none of them failed, the deletions. It continues after a job is
+// rejected, but stops if the server is unreachable.
+func (p *program) executePlan(ctx context.Context, c *call, plan *plan) error {
 	var stopped error
 	bar := p.applyBar(c, len(plan.steps))
 	for left := plan.steps; len(left) > 0 && stopped == nil; {
@@ -29,7 +29,7 @@ func (p *program) carryOut(ctx context.Context, c *call, plan *plan) error {
 		left = left[n:]
 		stopped = each(ctx, block, bar, func(ctx context.Context, s *step) error { return s.take(ctx, c) })
 		for _, s := range block {
-			if err := p.tell(c, s); err != nil {
+			if err := p.printStep(c, s); err != nil {
 				return err
 			}
 		}
@@ -43,7 +43,7 @@ func (p *program) carryOut(ctx context.Context, c *call, plan *plan) error {
 	return plan.failures()
 }
 
-// applyBar shows how many steps were taken, unless a line for each of them does on the same terminal.
+// applyBar returns a progress bar, or nil if the terminal already shows a line for each step.
 func (p *program) applyBar(c *call, steps int) *progressbar.ProgressBar {
 	if isTerminal(p.stdout) && !c.print.json {
 		return nil
@@ -51,7 +51,7 @@ func (p *program) applyBar(c *call, steps int) *progressbar.ProgressBar {
 	return p.bar(int64(steps), "applying")
 }
 
-// blockOf is how many of the steps are taken together: deletions apart from the others.
+// blockOf returns the number of leading steps to execute together. Deletions never share a block with other actions.
 func blockOf(steps []*step) int {
 	n := 0
 	for n < min(len(steps), applyBlock) && (steps[n].action == actionDelete) == (steps[0].action == actionDelete) {
@@ -60,7 +60,7 @@ func blockOf(steps []*step) int {
 	return n
 }
 
-// take does one step. It returns an error only if there is no use in going on.
+// take executes the step and records its result. It returns an error only if the whole apply should stop.
 func (s *step) take(ctx context.Context, c *call) error {
 	var err error
 	switch s.action {
@@ -75,7 +75,7 @@ func (s *step) take(ctx context.Context, c *call) error {
 			Id: s.id(), Tenant: s.tenant(), ExpectedVersion: s.current.GetVersion(),
 		})
 		if errors.Is(err, client.ErrNotFound) {
-			err = nil // somebody else has deleted it
+			err = nil // another client has deleted it
 		}
 	}
 	if err == nil {
@@ -93,9 +93,9 @@ func (s *step) take(ctx context.Context, c *call) error {
 	return fmt.Errorf("%s job %s: %w", s.action, s.id(), err)
 }
 
-// raceError says that somebody else was faster.
+// raceError reports that another client changed a job between planning and execution.
 type raceError struct {
-	// read is the version that was read; 0: there was no job.
+	// read is the version seen during planning, or 0 if the job did not exist.
 	read uint64
 	err  error
 }
@@ -114,11 +114,11 @@ func (e *raceError) Error() string {
 	return fmt.Sprintf("was changed by another client after apply read version %d; nothing was overwritten", e.read)
 }
 
-// Unwrap is a conflict, whatever the server called it.
+// Unwrap classifies every race as a version conflict, whichever code the server returned.
 func (e *raceError) Unwrap() error { return client.ErrVersionConflict }
 
-// tell prints what became of a step: on standard output what was done, on standard error what was not.
-func (p *program) tell(c *call, s *step) error {
+// printStep prints the result of a step: successes on standard output and failures on standard error.
+func (p *program) printStep(c *call, s *step) error {
 	if s.err != nil {
 		return printLine(p.stderr, "%s", s.failure())
 	}
@@ -153,7 +153,7 @@ func (p *plan) failed() (n int) {
 	return n
 }
 
-// failures is an error if steps failed; the first decides the exit code.
+// failures returns an error if any step failed. The first failure determines the exit code.
 func (p *plan) failures() error {
 	for _, s := range p.steps {
 		if s.err != nil {

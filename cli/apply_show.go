@@ -10,7 +10,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/manifest"
 )
 
-// summary is how many jobs a plan is about, by what happens to them.
+// summary counts the jobs of a plan by outcome.
 type summary struct {
 	Created   int `json:"created"`
 	Updated   int `json:"updated"`
@@ -18,11 +18,11 @@ type summary struct {
 	Deleted   int `json:"deleted"`
 	Past      int `json:"past,omitempty"`
 	Failed    int `json:"failed,omitempty"`
-	// NotTried are those that were left when the apply stopped.
+	// NotTried counts the steps that remained when the apply stopped.
 	NotTried int `json:"notTried,omitempty"`
 }
 
-// summary counts what was done, or of a dry run what would be.
+// summary counts the executed steps or, for a dry run, the planned ones.
 func (p *plan) summary(dry bool) (sum summary) {
 	for _, s := range p.steps {
 		switch {
@@ -65,20 +65,20 @@ func (s summary) text(dry bool) string {
 	return strings.Join(parts, ", ")
 }
 
-// shownStep is a step as JSON has it.
+// shownStep is the JSON form of a step.
 type shownStep struct {
 	ID     string `json:"id"`
 	Tenant string `json:"tenant"`
 	Action string `json:"action"`
-	// Done: it was carried out.
+	// Done reports whether the step was executed.
 	Done   bool   `json:"done,omitempty"`
 	Source string `json:"source,omitempty"`
-	// Version is the one that was read; 0: there was no job.
+	// Version is the version seen during planning, or 0 if the job did not exist.
 	Version uint64            `json:"version,omitempty"`
 	Paused  bool              `json:"paused,omitempty"`
 	Changes []manifest.Change `json:"changes,omitempty"`
 	Fires   []fire            `json:"fires,omitempty"`
-	// MoreRemoved is how many removed fires are not shown; AtLeast, that there may be more than that.
+	// MoreRemoved counts removed fire times that are not shown. AtLeast is set if that count is only a lower bound.
 	MoreRemoved int    `json:"moreRemoved,omitempty"`
 	AtLeast     bool   `json:"atLeast,omitempty"`
 	Error       string `json:"error,omitempty"`
@@ -98,7 +98,7 @@ func (s *step) shown() shownStep {
 	return out
 }
 
-// planJSON prints a plan, carried out or not, as one document.
+// planJSON prints a plan, whether executed or not, as one JSON document.
 func (p *printer) planJSON(plan *plan, dry bool) error {
 	shown := []shownStep{}
 	for _, s := range plan.steps {
@@ -119,7 +119,7 @@ func (p *printer) planSummary(plan *plan) error {
 	return err
 }
 
-// planned prints what an apply would do: per job the fields that change and the next fires.
+// planned prints the result of a dry run: the changed fields and upcoming fire times of each job.
 func (p *printer) planned(plan *plan) error {
 	if p.json {
 		return p.planJSON(plan, true)
@@ -167,7 +167,7 @@ func orNone(s string) string {
 	return s
 }
 
-// marks stand before fires.
+// marks maps each kind of change to the diff marker that is printed before a fire time.
 var marks = map[string]string{"added": "+", "removed": "-", "kept": " "}
 
 func (f *fireChange) print(w io.Writer) error {
@@ -193,7 +193,7 @@ func (f *fireChange) print(w io.Writer) error {
 	return nil
 }
 
-// localTime is a time with its weekday, for people.
+// localTime reformats an RFC 3339 time for display, with its weekday.
 func localTime(rfc3339 string) string {
 	t, err := time.Parse(time.RFC3339Nano, rfc3339)
 	if err != nil {

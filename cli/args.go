@@ -10,9 +10,9 @@ import (
 
 const completionFlag = "--generate-bash-completion"
 
-// arrange moves flags in front of positional arguments, where the parser looks for them: people type "jobs get ID -o json"
-// and "-o json jobs get ID" as well as "jobs get -o json ID". What follows "--" is positional, and so is all from the first
-// argument of a command that runs a program: its flags are its own.
+// arrange moves flags in front of positional arguments, where the parser expects them, so that "jobs get ID -o json" and "-o
+// json jobs get ID" work like "jobs get -o json ID". Everything after "--" is positional. For a command that runs a program, so
+// is everything from the program's name on, because those flags belong to the program.
 func arrange(app *cli.App, args []string) []string {
 	if len(args) < 2 || args[len(args)-1] == completionFlag {
 		return args
@@ -88,7 +88,7 @@ func takesValue(flags []cli.Flag, arg string) bool {
 	return false
 }
 
-// mayTakeValue reports whether a number behind the flag in arg is its value.
+// mayTakeValue reports whether the flag in arg takes an optional number as its value.
 func mayTakeValue(flags []cli.Flag, arg string) bool {
 	name := strings.TrimLeft(arg, "-")
 	return slices.ContainsFunc(flags, func(f cli.Flag) bool { return isOptional(f) && slices.Contains(f.Names(), name) })
@@ -108,7 +108,7 @@ func isNumber(s string) bool {
 	return err == nil
 }
 
-// checkArguments compares the positional arguments with what a command's help says of them: "ID", "FILE", "ID...", "[ID...]".
+// checkArguments checks the number of positional arguments against a usage string such as "ID", "ID..." or "[ID...]".
 func checkArguments(c *cli.Context, want string) error {
 	names := strings.Fields(want)
 	least, most := len(names), len(names)

@@ -10,13 +10,16 @@ import (
 
 func (p *program) backfillCommands() []*cli.Command {
 	return []*cli.Command{
-		p.calling(cli.Command{
+		p.clientCommand(cli.Command{
 			Name: "backfill", Usage: "Run a job's occurrences for a past time range", ArgsUsage: "ID",
 			Description: "Creates one execution for each scheduled time in the range, whether or not that occurrence has already run.\n" +
 				"The job's regular schedule is not affected. Repeating the command with the same --id reports the progress and\n" +
 				"creates no duplicates.",
 			Flags: []cli.Flag{
-				&cli.StringFlag{Name: "from", Required: true, Usage: "Start of the range: a `TIME` in RFC 3339, a date or local time in the job's time zone, or an offset such as -2h"},
+				&cli.StringFlag{
+					Name: "from", Required: true,
+					Usage: "Start of the range: a `TIME` in RFC 3339, a date or local time in the job's time zone, or an offset such as -2h",
+				},
 				&cli.StringFlag{Name: "to", Required: true, Usage: "End of the range: a `TIME` that is not in the future; a date includes that whole day"},
 				&cli.StringFlag{Name: "id", Usage: "`ID` of the backfill, which makes the command idempotent (default: random)"},
 				&cli.StringFlag{Name: "overlap", Usage: "Overlap `POLICY`: allow (run in parallel) or queue-all (run one at a time)"},
@@ -24,7 +27,7 @@ func (p *program) backfillCommands() []*cli.Command {
 				&cli.Int64Flag{Name: "priority", Usage: "Use priority `N`, from 0 to 9, instead of the job's priority"},
 			},
 		}, p.backfillJob),
-		p.calling(cli.Command{
+		p.clientCommand(cli.Command{
 			Name: "cancel-backfill", Usage: "Stop a backfill from creating more executions", ArgsUsage: "ID",
 			Flags: []cli.Flag{&cli.StringFlag{Name: "id", Required: true, Usage: "`ID` of the backfill to cancel"}},
 		}, p.cancelBackfill),

@@ -11,13 +11,13 @@ import (
 	"github.com/carillon-scheduler/carillon/bench"
 )
 
-// benchGCPercent lets the bench collect garbage less often than a server would: it shares the CPU with what it measures.
+// benchGCPercent makes the benchmark collect garbage less often, because it shares the CPU with the server that it measures.
 const benchGCPercent = 400
 
-// ownDefault stands in help where each workload has a default of its own.
+// ownDefault is the default shown in help for flags whose default depends on the workload.
 const ownDefault = "depends on the workload"
 
-// benchCommand measures a server: one that runs already, or one it starts for the purpose.
+// benchCommand returns the command that benchmarks an existing server or a temporary one.
 func benchCommand() *cli.Command {
 	return &cli.Command{
 		Name:        "bench",
@@ -30,7 +30,10 @@ func benchCommand() *cli.Command {
 			&cli.IntFlag{Name: "n", Usage: "`NUMBER` of jobs; with the workload 'all', the maximum for each workload", DefaultText: ownDefault},
 			&cli.IntFlag{Name: "keys", Usage: "`NUMBER` of fairness keys to distribute each tenant's jobs over", DefaultText: "none"},
 			&cli.IntFlag{Name: "rate", Usage: "`NUMBER` of jobs due per second, for the workloads due, lateness and peak", DefaultText: ownDefault},
-			&cli.DurationFlag{Name: "for", Usage: "`DURATION` of the measurement: how long jobs come due, idle samples, backlog times claims, or each kind of read runs", DefaultText: ownDefault},
+			&cli.DurationFlag{
+				Name:  "for",
+				Usage: "`DURATION` of the measurement: how long jobs come due, idle samples, backlog times claims, or each kind of read runs", DefaultText: ownDefault,
+			},
 			&cli.DurationFlag{Name: "interval", Usage: "`INTERVAL` between a job's occurrences, for the recurring workload", DefaultText: "1m"},
 			&cli.BoolFlag{Name: "cron", Usage: "Give the recurring workload's jobs a cron expression with jitter instead of an interval"},
 			&cli.BoolFlag{Name: "go-worker", Usage: "Run the jobs of due, lateness or burst with the Go client's worker instead of the benchmark's own claim loops"},

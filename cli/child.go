@@ -13,24 +13,24 @@ import (
 	"time"
 )
 
-// How long a child server may take to listen and to stop.
+// Timeouts for a child server to start listening and to shut down.
 const (
 	childStart = 10 * time.Second
 	childStop  = 5 * time.Second
 )
 
-// child is a server in a process of its own, of this same binary.
+// child is a server that runs as a subprocess of this binary.
 type child struct {
 	cmd     *exec.Cmd
 	address string
 	log     tail
-	// exited is closed when the process has ended, after ended was set to how.
+	// exited is closed when the process has exited. ended holds the result of Wait and may be read only after that.
 	exited chan struct{}
 	ended  error
 	reaper sync.WaitGroup
 }
 
-// startChild starts a server on dir and waits until it listens. It fails, and leaves no process, if that does not happen.
+// startChild starts a server with the data directory dir and waits until it listens. On failure it leaves no process behind.
 func startChild(ctx context.Context, dir string) (*child, error) {
 	binary, err := os.Executable()
 	if err != nil {
@@ -50,12 +50,12 @@ func startChild(ctx context.Context, dir string) (*child, error) {
 		close(s.exited)
 	})
 	if err := s.listening(ctx, filepath.Join(dir, "address")); err != nil {
-		return nil, errors.Join(fmt.Errorf("start server: %w\n%s", err, s.lastWords()), s.stop())
+		return nil, errors.Join(fmt.Errorf("start server: %w\n%s", err, s.logTail()), s.stop())
 	}
 	return s, nil
 }
 
-// listening waits for the file in which a server says where it listens.
+// listening waits until the server has written its listening address to file.
 func (s *child) listening(ctx context.Context, file string) error {
 	ctx, cancel := context.WithTimeout(ctx, childStart)
 	defer cancel()
@@ -76,7 +76,7 @@ func (s *child) listening(ctx context.Context, file string) error {
 	}
 }
 
-// stop ends the process, in order if it will, and waits for it.
+// stop sends SIGTERM, then SIGKILL after childStop, and waits for the process to exit.
 func (s *child) stop() error {
 	defer s.reaper.Wait()
 	if err := s.cmd.Process.Signal(syscall.SIGTERM); err != nil && !errors.Is(err, os.ErrProcessDone) {
@@ -96,4 +96,4 @@ func (s *child) stop() error {
 	return nil
 }
 
-func (s *child) lastWords() string { return s.log.String() }
+func (s *child) logTail() string { return s.log.String() }

@@ -4,5 +4,5 @@ package cli
 
 import "syscall"
 
-// ownGroup keeps a child out of the terminal's foreground group: a Ctrl-C must not end it before those who use it.
+// ownGroup puts a child in its own process group, so that Ctrl-C does not stop it before the parent has finished using it.
 func ownGroup() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }

@@ -1,6 +1,10 @@
-// Package cli is the command line of Carillon: flags and files in, calls of the client library or a node's configuration
-// out, answers printed as tables or JSON. It decides nothing about jobs. Run is its one entry; it is called once by main,
-// and everything it starts has ended when it returns.
+// Package cli implements the carillon command. It turns flags and files into calls of the client library or into a node's
+// configuration, and prints the responses as tables or JSON. All decisions about jobs are left to the server.
+//
+// Run is the only entry point, and main calls it once. Run waits for the goroutines and processes that it starts.
+//
+// To add a command that calls a server, wrap it in program.clientCommand and add its example to examples.go. Print text that
+// comes from a server or a file only through the helpers in escape.go.
 package cli
 
 import (
@@ -19,18 +23,19 @@ import (
 	"github.com/carillon-scheduler/carillon/node"
 )
 
-// program is one run of the command line.
+// program holds the standard streams of one invocation. Its methods build the commands and implement their actions. Its fields
+// do not change while a command runs; actions that write from several goroutines do their own locking.
 type program struct {
-	// name is what the program was called by.
+	// name is the name by which the program was invoked.
 	name           string
 	stdin          io.Reader
 	stdout, stderr io.Writer
-	// transport takes the place of the network in tests; nil: the network.
+	// transport replaces the network in tests. It is nil otherwise.
 	transport connect.HTTPClient
 }
 
-// Run runs the command in args, of which the first is the program's name, and returns its exit code: see docs/cli.md. It
-// ends early when ctx does.
+// Run runs the command line in args, whose first element is the program's name, and returns the exit code. The codes are listed
+// in docs/reference/cli.md. Cancelling ctx interrupts the command.
 func Run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	p := &program{name: "carillon", stdin: stdin, stdout: stdout, stderr: stderr}
 	if len(args) > 0 {
@@ -106,8 +111,8 @@ func (p *program) app() *cli.App {
 	return app
 }
 
-// prepare gives commands what they have in common: usage errors that say where help is, the check for empty values, and
-// groups that refuse words they do not know.
+// prepare recursively adds the behaviour that all commands share: examples in the help, usage errors that point to the help, the
+// check for empty values, and an error for unknown subcommands.
 func prepare(parent string, commands []*cli.Command) {
 	for _, c := range commands {
 		name := parent + " " + c.Name
@@ -145,13 +150,13 @@ func group(name string) cli.ActionFunc {
 	}
 }
 
-// defaultTenant is the one of who names none.
+// defaultTenant is the tenant that is used when none is given.
 const defaultTenant = "default"
 
-// defaultTimeout is short enough for a person who waits.
+// defaultTimeout is the default of --timeout. It is short because the commands are mostly used interactively.
 const defaultTimeout = 10 * time.Second
 
-// Flags of every command that calls a server.
+// connectionFlags returns the flags of every command that calls a server.
 func connectionFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{
@@ -173,7 +178,8 @@ func connectionFlags() []cli.Flag {
 	}
 }
 
-// call is a command's view of a server.
+// call holds what the action of a clientCommand needs: the parsed flags, a client, a printer and the tenant. It is valid until
+// the action returns.
 type call struct {
 	*cli.Context
 	client *client.Client
@@ -181,9 +187,10 @@ type call struct {
 	tenant string
 }
 
-// calling is a command that calls a server with exactly the arguments named, a last one ending in "..." standing for any
-// number of them.
-func (p *program) calling(c cli.Command, action func(context.Context, *call) error) *cli.Command {
+// clientCommand completes c as a command that calls a server. It adds the connection flags, checks the arguments against
+// c.ArgsUsage, resolves relative times, and runs action with a context that expires after --timeout. Field names in the server's
+// errors are replaced with the corresponding flags.
+func (p *program) clientCommand(c cli.Command, action func(context.Context, *call) error) *cli.Command {
 	c.Flags = append(c.Flags, connectionFlags()...)
 	c.Action = func(ctx *cli.Context) error {
 		if err := checkArguments(ctx, c.ArgsUsage); err != nil {
@@ -200,8 +207,8 @@ func (p *program) calling(c cli.Command, action func(context.Context, *call) err
 		timed, cancel := context.WithTimeout(ctx.Context, ctx.Duration("timeout"))
 		defer cancel()
 		call := &call{Context: ctx, client: api, print: print, tenant: ctx.String("tenant")}
-		if err = settleTimes(timed, call); err == nil {
-			err = inFlags(ctx.Command, action(timed, call))
+		if err = resolveRelativeTimes(timed, call); err == nil {
+			err = withFlagNames(ctx.Command, action(timed, call))
 		}
 		return errors.Join(err, api.Close())
 	}
@@ -212,8 +219,8 @@ func (p *program) connect(c *cli.Context) (*client.Client, error) {
 	if c.Duration("timeout") <= 0 {
 		return nil, usage(c, "--timeout must be positive")
 	}
-	patience := slog.New(&patience{w: p.stderr, timeout: c.Duration("timeout")})
-	opts := []client.Option{client.WithTimeout(c.Duration("timeout")), client.WithLogger(patience)}
+	notices := slog.New(&retryNotice{w: p.stderr, timeout: c.Duration("timeout")})
+	opts := []client.Option{client.WithTimeout(c.Duration("timeout")), client.WithLogger(notices)}
 	if p.transport != nil {
 		opts = append(opts, client.WithTransport(p.transport))
 	}

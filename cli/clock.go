@@ -17,12 +17,12 @@ func (p *program) clockCommand() *cli.Command {
 	return &cli.Command{
 		Name: "clock", Usage: "Show the scheduler's clock or advance a virtual clock",
 		Subcommands: []*cli.Command{
-			p.calling(cli.Command{Name: "show", Usage: "Show the scheduler's current time"}, p.showClock),
-			p.operating(cli.Command{
+			p.clientCommand(cli.Command{Name: "show", Usage: "Show the scheduler's current time"}, p.showClock),
+			p.longCommand(cli.Command{
 				Name: "advance", Usage: "Advance a virtual clock by a duration", ArgsUsage: "DURATION",
 				Description: "DURATION is a value such as 90s, 36h or 7d. The server must have been started with --virtual-clock." + ordered,
 			}, p.advanceClock),
-			p.operating(cli.Command{
+			p.longCommand(cli.Command{
 				Name: "set", Usage: "Advance a virtual clock to a given time", ArgsUsage: "INSTANT",
 				Description: "INSTANT is an RFC 3339 time that is not before the clock's current time. The server must have been started\nwith --virtual-clock." +
 					ordered,
@@ -55,7 +55,7 @@ func (p *program) advanceClock(ctx context.Context, c *call) error {
 	case by < 0:
 		return usage(c.Context, "DURATION: %s is negative; the clock cannot move backwards", c.Args().First())
 	}
-	// From here on the goal is an instant, so that a call that is repeated goes no further.
+	// Convert the duration to an absolute time, so that a retried request does not advance the clock twice.
 	clock, err := c.client.GetClock(ctx, &carillonv1.GetClockRequest{})
 	if err != nil {
 		return err
@@ -71,7 +71,7 @@ func (p *program) setClock(ctx context.Context, c *call) error {
 	return p.moveClock(ctx, c, to)
 }
 
-// moveClock asks until the clock is there, tells how far it is, and prints where it stands.
+// moveClock repeats AdvanceClock until the clock reaches the target. It reports progress and prints the final time.
 func (p *program) moveClock(ctx context.Context, c *call, to *timestamppb.Timestamp) error {
 	fired, began := uint64(0), false
 	for {

@@ -16,7 +16,7 @@ func (p *program) clusterCommand() *cli.Command {
 	return &cli.Command{
 		Name: "cluster", Usage: "Inspect and operate the cluster, or run one locally",
 		Subcommands: append([]*cli.Command{
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "status", Usage: "Show the cluster's nodes, backlog and alarms",
 				Flags: []cli.Flag{
 					&cli.BoolFlag{Name: "shards", Usage: "Also show every shard"},
@@ -37,7 +37,7 @@ func (p *program) clusterCommand() *cli.Command {
 	}
 }
 
-// defaultTop is how many tenants --tenants shows without a number, and --hot by each figure.
+// defaultTop is the number of rows that --tenants and --hot show when no number is given.
 const defaultTop = 10
 
 func (p *program) clusterStatus(ctx context.Context, c *call) error {
@@ -102,7 +102,7 @@ func clusterRows(res *carillonv1.GetClusterResponse) [][]string {
 	}
 }
 
-// controlText is who votes in the control plane and who places replicas.
+// controlText summarizes the control plane's voters and learners, and names the controller, which places replicas.
 func controlText(res *carillonv1.GetClusterResponse) string {
 	voters, learners, unreachable, controller := 0, 0, 0, "-"
 	for _, n := range res.GetNodes() {
@@ -126,7 +126,7 @@ func controlText(res *carillonv1.GetClusterResponse) string {
 	return fmt.Sprintf("%d voters, %d learners; controller %s", voters, learners, controller)
 }
 
-// replicasText is how far replicas are behind.
+// replicasText summarizes the number of replicas and their maximum lag.
 func replicasText(res *carillonv1.GetClusterResponse) string {
 	all, learners, unknown, lag := 0, 0, 0, uint64(0)
 	for _, s := range res.GetShards() {
@@ -148,7 +148,7 @@ func replicasText(res *carillonv1.GetClusterResponse) string {
 	return text
 }
 
-// skewText is how unevenly jobs are spread over the shards, and over the tenants if they were asked for.
+// skewText describes how unevenly jobs are distributed over shards and, if those were requested, over tenants.
 func skewText(res *carillonv1.GetClusterResponse) string {
 	shards := res.GetShards()
 	if len(shards) == 0 {
@@ -179,7 +179,7 @@ func skewText(res *carillonv1.GetClusterResponse) string {
 	return text
 }
 
-// loadText is how many jobs a tenant has: with a plus if that is not all.
+// loadText formats a tenant's job count, with a plus sign if the count is incomplete.
 func loadText(t *carillonv1.TenantLoad) string {
 	if t.GetMore() {
 		return fmt.Sprintf("%d+", t.GetJobs())
@@ -257,7 +257,7 @@ func shardRows(res *carillonv1.GetClusterResponse) [][]string {
 	return rows
 }
 
-// memberText names a shard's replicas, with what is special about them, and how far the last of them is behind.
+// memberText returns a shard's replicas, annotated with any unusual state, and their maximum lag.
 func memberText(s *carillonv1.Shard) (names, lag string) {
 	var list []string
 	worst := uint64(0)

@@ -6,7 +6,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// shareText is a party's part of the last minute's starts.
+// shareText formats a tenant's or fairness key's percentage of the last minute's starts.
 func shareText(h *carillonv1.HotSpot, all *carillonv1.HotSpots) string {
 	return fmt.Sprintf("%d %%", h.GetStarted()*100/max(all.GetStarted(), h.GetStarted(), 1))
 }

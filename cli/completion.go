@@ -6,7 +6,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// The scripts ask the program itself what may come next.
+// The completion scripts get their candidates by running the program with --generate-bash-completion.
 const bashCompletion = `# carillon completion bash: load with  source <(carillon completion bash)
 _carillon() {
   local current="${COMP_WORDS[COMP_CWORD]}"

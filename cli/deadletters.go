@@ -25,7 +25,7 @@ func (p *program) deadLettersCommand() *cli.Command {
 			&cli.StringFlag{Name: "by", Usage: "`NAME` of the requester, for the record", DefaultText: "user@host"},
 		)
 	}
-	export := p.calling(cli.Command{
+	export := p.clientCommand(cli.Command{
 		Name: "export", Usage: "Export dead letters with their payloads as JSON lines", Flags: deadFilterFlags(),
 	}, p.exportDeadLetters)
 	perRequest(export)
@@ -34,11 +34,11 @@ func (p *program) deadLettersCommand() *cli.Command {
 		Description: "An execution becomes a dead letter when it fails permanently or runs out of attempts. Use 'carillon executions\n" +
 			"get ID' to see its attempts, and 'carillon dead-letters export' to see its payload.",
 		Subcommands: []*cli.Command{
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "list", Usage: "List dead letters", Flags: append(deadFilterFlags(), limitFlag()),
 			}, p.listDeadLetters),
 			export,
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "requeue", Usage: "Retry dead letters with a fresh set of attempts", ArgsUsage: "[ID...]",
 				Description: "Select the dead letters by ID, with filter flags, or with --all.",
 				Flags: append(selection(),
@@ -48,7 +48,7 @@ func (p *program) deadLettersCommand() *cli.Command {
 					&cli.StringFlag{Name: "content-type", Usage: "Replace the payload's media `TYPE`"},
 				),
 			}, p.requeueDeadLetters),
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "purge", Usage: "Delete dead letters permanently", ArgsUsage: "[ID...]", Flags: selection(),
 				Description: "Select the dead letters by ID, with filter flags, or with --all.",
 			}, p.purgeDeadLetters),
@@ -56,7 +56,7 @@ func (p *program) deadLettersCommand() *cli.Command {
 	}
 }
 
-// deadFilterFlags are the same for all four commands, so that a list shows what a purge would take.
+// deadFilterFlags returns the filters that all dead-letters commands share, so that list shows what purge would delete.
 func deadFilterFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "queue", Usage: "Select dead letters in this `QUEUE`"},
@@ -82,7 +82,7 @@ func readDeadFilter(c *call) (*carillonv1.DeadLetterFilter, error) {
 	}, nil
 }
 
-// deadListing asks for the dead letters that a filter selects.
+// deadListing returns a request that lists the dead letters matching f.
 func deadListing(f *carillonv1.DeadLetterFilter) *carillonv1.ListExecutionsRequest {
 	return &carillonv1.ListExecutionsRequest{
 		State: carillonv1.ExecutionState_EXECUTION_STATE_DEAD, Tenant: f.GetTenant(), Queue: f.GetQueue(), JobId: f.GetJobId(),
@@ -98,7 +98,8 @@ func (p *program) listDeadLetters(ctx context.Context, c *call) error {
 	return p.printExecutions(ctx, c, "deadLetters", deadListing(filter))
 }
 
-// exportDeadLetters writes as many as there are, so that what is purged afterwards can be looked up. The timeout is that of each request.
+// exportDeadLetters writes every matching dead letter, without a limit, so that it can serve as a backup before a purge. The
+// timeout applies to each request.
 func (p *program) exportDeadLetters(_ context.Context, c *call) error {
 	filter, err := readDeadFilter(c)
 	if err != nil {
@@ -150,7 +151,7 @@ func (p *program) requeueDeadLetters(ctx context.Context, c *call) error {
 		return err
 	}
 	if task.GetDoneCount() == 0 && task.GetSeenCount() > 0 {
-		// A task does not say whether nothing matched or all was refused.
+		// The task does not distinguish between no matches and matches that were all rejected.
 		err = printLine(p.stderr, "No dead letter of tenant %s was requeued. If 'carillon dead-letters list' shows some with this filter, "+
 			"their queue is draining (undrain it, or give --to-queue) or their job was deleted.", c.tenant)
 	}
@@ -169,8 +170,8 @@ func (p *program) purgeDeadLetters(ctx context.Context, c *call) error {
 	return p.showDeadLetterTask(c, "purged", req.RequestId, task, err)
 }
 
-// deadLetters are the ids given or the filter that the flags make; one of them must be there, and nothing means all but
-// --all.
+// deadLetters returns either the IDs given as arguments or the filter built from the flags. Exactly one of them is required, so
+// that selecting everything takes an explicit --all.
 func deadLetters(c *call) ([]string, *carillonv1.DeadLetterFilter, error) {
 	filters := []string{"queue", "job", "before", "error-contains", "reason"}
 	filtered := c.Bool("all") || slices.ContainsFunc(filters, c.IsSet)
@@ -186,10 +187,10 @@ func deadLetters(c *call) ([]string, *carillonv1.DeadLetterFilter, error) {
 	return nil, filter, err
 }
 
-// showDeadLetterTask also tells of ids that were passed over, which to the server is no error. Here it is one if all were.
+// showDeadLetterTask prints a task and warns about IDs that the server skipped. It returns an error if all were skipped.
 func (p *program) showDeadLetterTask(c *call, done, requestID string, task *carillonv1.Task, err error) error {
-	if leavesOpen(c, err) { // askAgain says all that showTask would of it
-		return errors.Join(askAgain(c, requestID, err), p.showTask(c, done, task, nil))
+	if isAmbiguous(c, err) { // withRetryHint replaces the hint that showTask would add
+		return errors.Join(withRetryHint(c, requestID, err), p.showTask(c, done, task, nil))
 	}
 	if err := p.showTask(c, done, task, err); err != nil {
 		return err
@@ -207,8 +208,8 @@ func (p *program) showDeadLetterTask(c *call, done, requestID string, task *cari
 	return err
 }
 
-// leavesOpen reports whether err leaves open what was done.
-func leavesOpen(c *call, err error) bool {
+// isAmbiguous reports whether the request may have taken effect despite err.
+func isAmbiguous(c *call, err error) bool {
 	if err == nil {
 		return false
 	}
@@ -216,8 +217,9 @@ func leavesOpen(c *call, err error) bool {
 	return code == exitUnavailable || code == exitInterrupted
 }
 
-// askAgain adds to an error the flags that make a second command the same request. A time from now would be another one by then.
-func askAgain(c *call, requestID string, err error) error {
+// withRetryHint adds to err the flags that repeat the same request. It includes the resolved value of --before, because a
+// relative time would resolve differently on the next run.
+func withRetryHint(c *call, requestID string, err error) error {
 	flags := shellWords("--request-id", requestID)
 	if c.IsSet("before") {
 		flags += " " + shellWords("--before", c.String("before"))
@@ -226,7 +228,7 @@ func askAgain(c *call, requestID string, err error) error {
 		err, flags)
 }
 
-// showTask prints how far a task came. If the wait for it ended early the task goes on, and its id tells it again.
+// showTask prints a task's progress. A non-nil err with a task means that the wait ended while the task is still running.
 func (p *program) showTask(c *call, done string, task *carillonv1.Task, err error) error {
 	if task == nil {
 		return err

@@ -100,7 +100,8 @@ func TestAPurgeThatOutlastsTheWaitSaysOnceThatItGoesOn(t *testing.T) {
 		if code != exitUnavailable || !strings.Contains(out.String(), "purged     7") {
 			t.Errorf("exit %d after:\n%s", code, &out)
 		}
-		if n := len(regexp.MustCompile(`still (be )?running`).FindAllString(said.String(), -1)); n != 1 || !strings.Contains(said.String(), "--request-id r to see its progress") {
+		if n := len(regexp.MustCompile(`still (be )?running`).FindAllString(said.String(), -1)); n != 1 ||
+			!strings.Contains(said.String(), "--request-id r to see its progress") {
 			t.Errorf("it said:\n%s", &said)
 		}
 	})

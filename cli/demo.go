@@ -61,28 +61,28 @@ func (p *program) demo(ctx context.Context) (err error) {
 		if ctx.Err() != nil {
 			return err
 		}
-		return fmt.Errorf("%w\n%s", err, server.lastWords())
+		return fmt.Errorf("%w\n%s", err, server.logTail())
 	}
 	fmt.Fprintf(p.stdout, "\nThe demo took %s. To start your own server, run: %s serve\n", short(time.Since(began)), shellWords(p.name))
 	return nil
 }
 
-// demonstration schedules jobs, runs them and shows what happened.
+// demonstration schedules the demo's jobs, runs them and prints what happened. While the worker runs, mu guards out and left.
 type demonstration struct {
 	api *client.Client
 
 	mu  sync.Mutex
 	out io.Writer
-	// left is how many deliveries are to come.
+	// left is the number of deliveries that are still expected.
 	left int
 	done context.CancelFunc
 }
 
-// demoJob is a job of the demo and what its worker makes of it.
+// demoJob is a job of the demo, with its description and scripted behaviour.
 type demoJob struct {
 	client.Job
 	what string
-	// failures are how many attempts fail before one succeeds; deliveries how many there are in all.
+	// failures is the number of attempts that fail. deliveries is the total number of attempts expected.
 	failures, deliveries int
 }
 
@@ -132,7 +132,7 @@ func (d *demonstration) run(ctx context.Context) error {
 	return d.history(ctx, "flaky")
 }
 
-// work runs a worker until every delivery has come.
+// work runs a worker until all expected deliveries have arrived.
 func (d *demonstration) work(ctx context.Context, jobs []demoJob) error {
 	working, done := context.WithCancel(ctx)
 	defer done()
@@ -169,7 +169,7 @@ func (d *demonstration) received(e *client.Execution, err error) {
 			outcome += "; moved to dead letters"
 		}
 	}
-	// A later attempt is late only by the retry policy.
+	// Lateness is shown only for first attempts, because a retry is delayed on purpose.
 	late := "-"
 	if e.Attempt == 1 {
 		late = short(e.ReceivedTime.Sub(e.NominalTime))
@@ -212,7 +212,7 @@ func (d *demonstration) history(ctx context.Context, id string) error {
 	return nil
 }
 
-// tail keeps the last lines that a process wrote.
+// tail is a writer that keeps the last tailBytes of a process's output. It is safe for concurrent use.
 type tail struct {
 	mu   sync.Mutex
 	text []byte

@@ -9,23 +9,23 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// drainQueue lets a queue take no new work and, with --wait, returns when what it had is worked off.
+// drainQueue makes a queue reject new work. With --wait, it polls until the queue is empty.
 func (p *program) drainQueue(ctx context.Context, c *call) error {
 	res, err := c.client.UpdateQueue(ctx, &carillonv1.UpdateQueueRequest{
 		Name: c.Args().First(), Queue: &carillonv1.QueuePatch{Draining: new(true)}, ExpectedVersion: c.Uint64("expected-version"),
 	})
 	if err != nil {
-		return sayCreate(c, "queues", err)
+		return withCreateHint(c, "queues", err)
 	}
-	if err := p.sayPending(res.GetPendingShards()); err != nil {
+	if err := p.printPending(res.GetPendingShards()); err != nil {
 		return err
 	}
-	for told := ""; ; {
+	for reported := ""; ; {
 		began := time.Now()
-		q, err := lookAtDrain(ctx, c)
+		q, err := pollDrain(ctx, c)
 		switch {
-		case err != nil && told != "" && errors.Is(ctx.Err(), context.DeadlineExceeded):
-			return notDone("the drain", told)
+		case err != nil && reported != "" && errors.Is(ctx.Err(), context.DeadlineExceeded):
+			return notDone("the drain", reported)
 		case err != nil:
 			return err
 		case !c.Bool("wait") || seemsEmpty(q.GetBacklog()) && !q.GetBacklog().GetLeft().GetMore():
@@ -33,23 +33,23 @@ func (p *program) drainQueue(ctx context.Context, c *call) error {
 		case !q.GetDraining():
 			return fmt.Errorf("queue %q is no longer draining: another client has undrained it", q.GetName())
 		}
-		if text := leftText(q.GetBacklog()); text != told {
-			told = text
+		if text := leftText(q.GetBacklog()); text != reported {
+			reported = text
 			if err := printLine(p.stderr, "%s: %s", q.GetName(), text); err != nil {
 				return err
 			}
 		}
-		if !wait(ctx, max(operateEvery, 4*time.Since(began))) { // the server counts a fifth of the time at most
+		if !wait(ctx, max(operateEvery, 4*time.Since(began))) { // keep the server's counting below a fifth of the time
 			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-				return notDone("the drain", told)
+				return notDone("the drain", reported)
 			}
 			return ctx.Err()
 		}
 	}
 }
 
-// lookAtDrain reads the queue. For who waits, all that is left is counted once a short look finds nothing.
-func lookAtDrain(ctx context.Context, c *call) (*carillonv1.Queue, error) {
+// pollDrain reads the queue's backlog. With --wait, if the quick partial count finds nothing, it requests a full count.
+func pollDrain(ctx context.Context, c *call) (*carillonv1.Queue, error) {
 	req := &carillonv1.GetQueueRequest{Name: c.Args().First()}
 	q, err := c.client.GetQueue(ctx, req)
 	if req.CountAll = c.Bool("wait") && seemsEmpty(q.GetBacklog()) && q.GetBacklog().GetLeft().GetMore(); req.CountAll {
@@ -62,13 +62,13 @@ func (p *program) undrainQueue(ctx context.Context, c *call) error {
 	return p.changeQueue(ctx, c, &carillonv1.QueuePatch{Draining: new(false)}, nil)
 }
 
-// seemsEmpty says whether nothing was found to be left of a queue that is draining. Recurring jobs may bring something again.
+// seemsEmpty reports whether no remaining work was counted in a draining queue. Recurring jobs may still add more.
 func seemsEmpty(b *carillonv1.QueueBacklog) bool {
 	left := b.GetLeft()
 	return left != nil && b.GetReady() == 0 && left.GetRunning() == 0 && left.GetWaiting() == 0
 }
 
-// leftText is what is left of a queue that is draining.
+// leftText describes the work that remains in a draining queue.
 func leftText(b *carillonv1.QueueBacklog) string {
 	left := b.GetLeft()
 	text := fmt.Sprintf("%s ready, %d running, %d waiting", readyText(b), left.GetRunning(), left.GetWaiting())
@@ -84,7 +84,7 @@ func leftText(b *carillonv1.QueueBacklog) string {
 	return text
 }
 
-// drainingText is a queue's drain in a list.
+// drainingText formats the DRAINING column of the queue list.
 func drainingText(q *carillonv1.Queue) string {
 	if !q.GetDraining() {
 		return "no"

@@ -24,7 +24,7 @@ func refusingEmpty(action cli.ActionFunc) cli.ActionFunc {
 			}
 		}
 		args, name := c.Args().Slice(), strings.Trim(c.Command.ArgsUsage, "[.]")
-		if strings.HasPrefix(name, "-- ") { // the arguments of another program are its own business
+		if strings.HasPrefix(name, "-- ") { // only the program's name is checked, not its arguments
 			args, name = args[:min(1, len(args))], "CMD"
 		}
 		if name != "" && slices.Contains(args, "") {

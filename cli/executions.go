@@ -16,8 +16,8 @@ func (p *program) executionsCommand() *cli.Command {
 		Name: "executions", Usage: "Inspect and cancel executions",
 		Description: "An execution is one run of a job, including its retries.",
 		Subcommands: []*cli.Command{
-			p.calling(cli.Command{Name: "get", Usage: "Show an execution and its attempts", ArgsUsage: "ID"}, p.getExecution),
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{Name: "get", Usage: "Show an execution and its attempts", ArgsUsage: "ID"}, p.getExecution),
+			p.clientCommand(cli.Command{
 				Name: "list", Usage: "List executions",
 				Flags: []cli.Flag{
 					&cli.StringFlag{Name: "job", Usage: "List only executions of the job with this `ID`"},
@@ -28,7 +28,7 @@ func (p *program) executionsCommand() *cli.Command {
 					limitFlag(),
 				},
 			}, p.listExecutions),
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "cancel", Usage: "Cancel an execution, or ask its worker to stop if it is running", ArgsUsage: "ID",
 				Flags: []cli.Flag{&cli.StringFlag{Name: "reason", Usage: "`TEXT` that records why the execution was cancelled"}},
 			}, p.cancelExecution),
@@ -62,7 +62,7 @@ func (p *program) showExecution(c *call, e *carillonv1.Execution) error {
 	if len(e.GetAttempts()) == 0 {
 		return nil
 	}
-	rows := append([][]string{{"ATTEMPT", "STARTED", "LATE", "ENDED", "OUTCOME", "WORKER", "ERROR"}}, lifeRows(e)...)
+	rows := append([][]string{{"ATTEMPT", "STARTED", "LATE", "ENDED", "OUTCOME", "WORKER", "ERROR"}}, attemptRows(e)...)
 	if _, err := fmt.Fprintln(p.stdout); err != nil {
 		return err
 	}
@@ -75,7 +75,7 @@ func (p *program) showExecution(c *call, e *carillonv1.Execution) error {
 	return p.showResult(e.GetResult())
 }
 
-// showResult prints a result that is a text and that its row has no room for, whole.
+// showResult prints a text result in full if it did not fit in its table cell.
 func (p *program) showResult(result []byte) error {
 	text := strings.TrimRight(string(result), "\n")
 	if text == "" || !isText(result) || firstLine(text) == text {
@@ -84,8 +84,8 @@ func (p *program) showResult(result []byte) error {
 	return printBlock(p.stdout, "Result:", text)
 }
 
-// lifeRows are an execution's attempts, with its requeues between them.
-func lifeRows(e *carillonv1.Execution) (rows [][]string) {
+// attemptRows returns the rows for an execution's attempts and requeues, in chronological order.
+func attemptRows(e *carillonv1.Execution) (rows [][]string) {
 	requeues := e.GetRequeues()
 	for _, a := range e.GetAttempts() {
 		for ; len(requeues) > 0 && requeues[0].GetAfterAttempt() < a.GetNumber(); requeues = requeues[1:] {
@@ -99,25 +99,25 @@ func lifeRows(e *carillonv1.Execution) (rows [][]string) {
 	return rows
 }
 
-// requeueCells are a requeue's cells in a table of attempts.
+// requeueCells formats a requeue as a row in the table of attempts.
 func requeueCells(r *carillonv1.Requeue, nominal *timestamppb.Timestamp) []string {
-	var said []string
+	var notes []string
 	if r.GetBy() != "" {
-		said = append(said, "by "+firstLine(r.GetBy()))
+		notes = append(notes, "by "+firstLine(r.GetBy()))
 	}
 	if r.GetToQueue() != "" {
-		said = append(said, "queue "+r.GetFromQueue()+" → "+r.GetToQueue())
+		notes = append(notes, "queue "+r.GetFromQueue()+" → "+r.GetToQueue())
 	}
 	if r.GetPayloadChanged() {
-		said = append(said, "payload changed")
+		notes = append(notes, "payload changed")
 	}
 	if r.GetContentTypeChanged() {
-		said = append(said, "content type changed")
+		notes = append(notes, "content type changed")
 	}
-	return []string{"-", instantOf(nominal, r.GetTime()), "-", "-", "requeued", "-", orDash(strings.Join(said, ", "))}
+	return []string{"-", instantOf(nominal, r.GetTime()), "-", "-", "requeued", "-", orDash(strings.Join(notes, ", "))}
 }
 
-// showErrors prints the errors that the table of attempts has no room for, whole; of attempts in a row that say the same, once.
+// showErrors prints in full the errors that did not fit in the table. Consecutive identical errors are printed once.
 func (p *program) showErrors(e *carillonv1.Execution) error {
 	attempts := e.GetAttempts()
 	for i := 0; i < len(attempts); {
@@ -162,7 +162,7 @@ func executionRows(e *carillonv1.Execution) [][]string {
 	return rows
 }
 
-// deadReason is why an execution is a dead letter; empty if it is none.
+// deadReason returns the reason why e is a dead letter, or "" if it is not one.
 func deadReason(e *carillonv1.Execution) string {
 	if e.GetDeadReason() == carillonv1.DeadReason_DEAD_REASON_UNSPECIFIED {
 		return ""
@@ -184,7 +184,7 @@ func (p *program) listExecutions(ctx context.Context, c *call) error {
 	})
 }
 
-// lastWorker is who has an execution, or had its last attempt.
+// lastWorker returns the worker that is running e, or else the one that ran its last attempt.
 func lastWorker(e *carillonv1.Execution) string {
 	if n := len(e.GetAttempts()); e.GetWorker() == "" && n > 0 {
 		return e.GetAttempts()[n-1].GetWorker()
@@ -192,8 +192,8 @@ func lastWorker(e *carillonv1.Execution) string {
 	return e.GetWorker()
 }
 
-// printExecutions lists what req and the flags --job, --queue and --limit select. Of dead letters the state says nothing: they
-// show why they are.
+// printExecutions lists the executions selected by req and by --job, --queue and --limit. For dead letters, the reason replaces
+// the state column.
 func (p *program) printExecutions(
 	ctx context.Context, c *call, name string, req *carillonv1.ListExecutionsRequest,
 ) error {
@@ -215,5 +215,5 @@ func (p *program) printExecutions(
 	if err != nil {
 		return err
 	}
-	return p.sayMore(c, more)
+	return p.printTruncated(c, more)
 }

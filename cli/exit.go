@@ -17,27 +17,27 @@ import (
 	"github.com/carillon-scheduler/carillon/node"
 )
 
-// Exit codes. docs/cli.md describes them.
+// Exit codes. docs/reference/cli.md describes them.
 const (
 	exitOK           = 0
 	exitFailed       = 1
 	exitUsage        = 2
-	exitDiffers      = 2 // what diff programs that CI knows say, see docs/cli.md
+	exitDiffers      = 2 // apply --dry-run --exit-code found differences
 	exitNotFound     = 3
 	exitConflict     = 4
 	exitUnavailable  = 5
 	exitPrecondition = 6
 	exitDenied       = 7
 	exitStorage      = 70  // a node whose storage fails while it runs exits with the same code
-	exitNotRunnable  = 126 // these two are what programs that run others say
+	exitNotRunnable  = 126 // 126 and 127 follow the shell's convention
 	exitNoProgram    = 127
 	exitInterrupted  = 130
 )
 
-// exitCode is the code for how a command failed.
+// exitCode maps a command's error to its exit code.
 func exitCode(ctx context.Context, err error) int {
 	var (
-		wrong   *wrongError
+		wrong   *verifyError
 		misused *usageError
 		failed  *client.Error
 		coded   cli.ExitCoder
@@ -54,7 +54,7 @@ func exitCode(ctx context.Context, err error) int {
 			return exitNoProgram
 		}
 		return exitNotRunnable
-	case errors.As(err, &coded), // the parser's own: help for a command that is not there
+	case errors.As(err, &coded), // returned by the parser for help on an unknown command
 		errors.As(err, &misused), errors.Is(err, client.ErrInvalid), isParserError(err):
 		return exitUsage
 	case errors.Is(err, client.ErrNotFound):
@@ -75,23 +75,23 @@ func exitCode(ctx context.Context, err error) int {
 	}
 }
 
-// wrongError is what a command was to find out and found to be wrong: it decides the exit code, whatever else failed.
-type wrongError struct{ error }
+// verifyError reports that verification found damage. It takes precedence over request errors when choosing the exit code.
+type verifyError struct{ error }
 
-// isNoProgram reports whether err is about a program that work is to run and cannot.
+// isNoProgram reports whether err means that the work command cannot find or execute its program.
 func isNoProgram(err error) bool {
 	var missing *exec.Error
 	return errors.As(err, &missing)
 }
 
-// isParserError reports whether err is the parser's own about required flags, which it does not let a program name.
+// isParserError reports whether err is the parser's error for a missing required flag, whose type is not exported.
 func isParserError(err error) bool {
 	return strings.HasPrefix(err.Error(), "Required flag")
 }
 
-// usageError says that the command was called wrongly.
+// usageError reports an invalid command line.
 type usageError struct {
-	// command is where help is.
+	// command is the command whose --help is suggested, and text is the message.
 	command, text string
 }
 
@@ -109,7 +109,7 @@ func onUsageError(c *cli.Context, err error, _ bool) error {
 	return &usageError{command: name, text: parserText(err.Error(), flags)}
 }
 
-// parserText says in this program's words what its parser says of flags.
+// parserText rewrites the flag parser's error messages in this program's style.
 func parserText(text string, flags []cli.Flag) string {
 	if typed, ok := strings.CutPrefix(text, "flag provided but not defined: "); ok {
 		var known []string
@@ -129,7 +129,7 @@ func parserText(text string, flags []cli.Flag) string {
 		return text
 	case strings.HasSuffix(reason, "value out of range"):
 		return fmt.Sprintf("%s: %s is out of range", dashed(flag), value)
-	case !strings.HasPrefix(reason, "parse error") && !strings.HasPrefix(reason, "strconv."): // of one number, of several
+	case !strings.HasPrefix(reason, "parse error") && !strings.HasPrefix(reason, "strconv."): // from a number flag or a number slice flag
 		return text
 	}
 	for _, f := range flags {
@@ -140,7 +140,7 @@ func parserText(text string, flags []cli.Flag) string {
 	return fmt.Sprintf("%s: %s is not a number", dashed(flag), value)
 }
 
-// dashed is a flag's name as people type it.
+// dashed returns a flag's name with its leading dashes.
 func dashed(name string) string {
 	if len(name) == 1 {
 		return "-" + name
@@ -148,7 +148,7 @@ func dashed(name string) string {
 	return "--" + name
 }
 
-// nextStep is what to do about an error that does not say so itself, or "".
+// nextStep returns a remedy for errors whose message does not include one, or "".
 func nextStep(err error) string {
 	switch {
 	case isUnreachable(err):
@@ -159,7 +159,7 @@ func nextStep(err error) string {
 	return ""
 }
 
-// isUnreachable reports whether nobody answered at an address.
+// isUnreachable reports whether err is a failure to connect.
 func isUnreachable(err error) bool {
 	var dial *net.OpError
 	return errors.As(err, &dial) && dial.Op == "dial"

@@ -12,14 +12,14 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// What an export keeps in memory.
+// Limits on what an export keeps in memory.
 const (
 	exportBlock   = 2 * applyInFlight // jobs with their payloads
 	exportSortRun = 200_000           // ids
 )
 
 func (p *program) exportCommand() *cli.Command {
-	c := p.calling(cli.Command{
+	c := p.clientCommand(cli.Command{
 		Name: "export", Usage: "Export jobs in the file format that 'carillon apply' reads", ArgsUsage: "[ID...]",
 		Description: "Exports the jobs with the given IDs. Without IDs, exports all jobs of the tenant except one-shot jobs that\n" +
 			"have already fired. The output is YAML, or JSON with -o json. Applying an unedited export changes nothing.",
@@ -49,11 +49,11 @@ func (p *program) exportJobs(_ context.Context, c *call) error {
 			return err
 		}
 	}
-	// The file is begun before the first request, so that no failure leaves one that looks complete.
+	// Write the start marker before the first request, so that a failure cannot leave a file that looks complete.
 	if err := w.Begin(); err != nil {
 		return err
 	}
-	// An export takes as long as it takes; the timeout is that of each request.
+	// An export has no overall deadline. The timeout applies to each request.
 	if err := exportAll(c.Context.Context, c, w); err != nil {
 		_ = w.Abort() // the missing end marks the file even if this cannot be written
 		return err
@@ -78,8 +78,8 @@ func exportAll(ctx context.Context, c *call, w *manifest.Writer) error {
 	return export(ctx, c, w, block)
 }
 
-// eachToExport calls do with the ids that were named, or else with those that the flags select. These are sorted, so that two
-// exports can be compared.
+// eachToExport calls do for each ID given as an argument, or else for each ID that the flags select. Selected IDs are sorted, so
+// that two exports can be compared.
 func eachToExport(ctx context.Context, c *call, do func(id string) error) (err error) {
 	if c.NArg() > 0 {
 		for _, id := range c.Args().Slice() {
@@ -104,7 +104,8 @@ func eachToExport(ctx context.Context, c *call, do func(id string) error) (err e
 	return ids.each(do)
 }
 
-// export writes some jobs. A list has no payloads, so that each is read. Who was listed and is gone by then is left out.
+// export fetches and writes the given jobs. Each needs its own request because listings omit payloads. A job that was deleted
+// after it was listed is skipped.
 func export(ctx context.Context, c *call, w *manifest.Writer, ids []string) error {
 	jobs := make([]*carillonv1.Job, len(ids))
 	calls, ctx := errgroup.WithContext(ctx)

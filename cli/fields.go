@@ -12,8 +12,8 @@ import (
 	"github.com/carillon-scheduler/carillon/client"
 )
 
-// fieldFlags are the flags by which people set fields of requests; of several, a command has one. A field that begins with one of
-// these and goes on behind a dot or a bracket is its flag's, too.
+// fieldFlags maps request fields to the flags that set them. Where several flags are listed, a command has only one of them. A
+// nested field or list element belongs to the flag of its parent.
 var fieldFlags = map[string]string{
 	"schedule.at": "at", "schedule.delay": "in", "schedule.spread": "spread", "schedule.max_fires_per_day": "max-fires-per-day",
 	"schedule.every": "every", "schedule.every.anchor": "anchor", "schedule.every.start": "start", "schedule.every.end": "end",
@@ -42,10 +42,10 @@ var fieldFlags = map[string]string{
 	"queues": "queue", "weights": "queue", "worker": "name",
 }
 
-// resources are what stands before a field in requests that have a job, settings or a rule.
+// resources matches the prefix of a field path in requests that wrap a job, queue, tenant or rule.
 var resources = regexp.MustCompile(`^(job|queue|tenant|rule)\.`)
 
-// flagOf is the flag or the argument of a command that sets a field; "" if it has none.
+// flagOf returns the flag or argument of c that sets a request field, or "" if there is none.
 func flagOf(c *cli.Command, field string) string {
 	path := resources.ReplaceAllString(field, "")
 	if argument := strings.ToUpper(path); argument == c.ArgsUsage {
@@ -69,7 +69,7 @@ func hasFlag(c *cli.Command, name string) bool {
 	return slices.ContainsFunc(c.Flags, func(f cli.Flag) bool { return slices.Contains(f.Names(), name) })
 }
 
-// flaggedError is a server's error about fields of a request, in the words of who typed flags.
+// flaggedError is a server's validation error with field names replaced by flag names.
 type flaggedError struct {
 	error
 	lines []string
@@ -79,8 +79,8 @@ func (e *flaggedError) Lines() []string { return slices.Clone(e.lines) }
 func (e *flaggedError) Error() string   { return strings.Join(e.lines, "\n") }
 func (e *flaggedError) Unwrap() error   { return e.error }
 
-// inFlags names flags in place of the fields of an error, where the command has them.
-func inFlags(c *cli.Command, err error) error {
+// withFlagNames replaces the field names in a validation error with the corresponding flags of c.
+func withFlagNames(c *cli.Command, err error) error {
 	var failed *client.Error
 	if !errors.As(err, &failed) || len(failed.Violations) == 0 {
 		return err
@@ -89,7 +89,7 @@ func inFlags(c *cli.Command, err error) error {
 	for _, v := range failed.Violations {
 		fields = append(fields, v.Field)
 	}
-	// Longer ones first: one may be the beginning of another.
+	// Replace longer names first, because one name may be a prefix of another.
 	slices.SortFunc(fields, func(a, b string) int { return cmp.Compare(len(b), len(a)) })
 	lines := errorLines(err)
 	for _, field := range fields {
@@ -102,7 +102,7 @@ func inFlags(c *cli.Command, err error) error {
 	return &flaggedError{err, lines}
 }
 
-// replaceField replaces a field where it stands at the begin of a message or of what is said of one field.
+// replaceField replaces field with flag where it begins the message or one of its violations.
 func replaceField(text, field, flag string) string {
 	whole := regexp.MustCompile(`(^|: |; )` + regexp.QuoteMeta(field) + `([ :]|$)`)
 	return whole.ReplaceAllString(text, "${1}"+flag+"${2}")

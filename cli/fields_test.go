@@ -66,7 +66,7 @@ func TestErrorsNameFlags(t *testing.T) {
 			failed.Violations = append(failed.Violations, client.Violation{Field: field, Description: "is wrong"})
 		}
 		failed.Violations[0].Description, _ = strings.CutPrefix(strings.TrimSuffix(c.message, " (and 1 more)"), c.fields[0]+" ")
-		got := inFlags(c.command, fmt.Errorf("put job: %w", failed))
+		got := withFlagNames(c.command, fmt.Errorf("put job: %w", failed))
 		if got.Error() != "put job: invalid_argument: "+c.want {
 			t.Errorf("%s: %s", c.message, got)
 		}

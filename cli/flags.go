@@ -14,8 +14,8 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/manifest"
 )
 
-// lengthFlag reads a flag that holds a duration; nil if it is not set.
-func lengthFlag(c *cli.Context, name string) (*durationpb.Duration, error) {
+// durationFlag reads a flag that holds a duration. It returns nil if the flag is not set.
+func durationFlag(c *cli.Context, name string) (*durationpb.Duration, error) {
 	if !c.IsSet(name) {
 		return nil, nil
 	}
@@ -26,7 +26,7 @@ func lengthFlag(c *cli.Context, name string) (*durationpb.Duration, error) {
 	return durationpb.New(d), nil
 }
 
-// instantFlag reads a flag that holds an instant; nil if it is not set.
+// instantFlag reads a flag that holds an instant. It returns nil if the flag is not set.
 func instantFlag(c *cli.Context, name string) (*timestamppb.Timestamp, error) {
 	if !c.IsSet(name) {
 		return nil, nil
@@ -52,8 +52,8 @@ func parseInstant(s string) (*timestamppb.Timestamp, error) {
 // optionalNumber is the value of a flag whose number may be left out: --flag, --flag 3, --flag=3.
 type optionalNumber struct{ text string }
 
-// Set implements cli.Generic; package flag says "true" where no value is given. Text that is no number is optionalFlag's to
-// refuse: package flag would say that it is no boolean.
+// Set implements cli.Generic. Package flag passes "true" when no value is given. Validation is left to optionalFlag, because
+// package flag would report an error here as an invalid boolean.
 func (o *optionalNumber) Set(s string) error {
 	o.text = s
 	return nil
@@ -61,14 +61,14 @@ func (o *optionalNumber) Set(s string) error {
 
 func (o *optionalNumber) String() string { return o.text }
 
-// optionalFlag reads a flag whose number may be left out: unsaid then, and 0 without the flag.
-func optionalFlag(c *cli.Context, name string, unsaid uint32) (uint32, error) {
+// optionalFlag reads a flag whose number is optional. It returns 0 if the flag is absent, and fallback if it has no number.
+func optionalFlag(c *cli.Context, name string, fallback uint32) (uint32, error) {
 	if !c.IsSet(name) {
 		return 0, nil
 	}
 	text := c.Generic(name).(*optionalNumber).text
 	if text == "true" {
-		return unsaid, nil
+		return fallback, nil
 	}
 	n, err := strconv.ParseUint(text, 10, 32)
 	if err != nil {
@@ -80,7 +80,7 @@ func optionalFlag(c *cli.Context, name string, unsaid uint32) (uint32, error) {
 // IsBoolFlag tells package flag that the value may be missing.
 func (o *optionalNumber) IsBoolFlag() bool { return true }
 
-// pairsFlag reads a repeated flag of the form key=value; nil if it is not set.
+// pairsFlag reads a repeated flag of the form key=value. It returns nil if the flag is not set.
 func pairsFlag(c *cli.Context, name string) (map[string]string, error) {
 	if !c.IsSet(name) {
 		return nil, nil
@@ -99,7 +99,7 @@ func pairsFlag(c *cli.Context, name string) (map[string]string, error) {
 	return pairs, nil
 }
 
-// uint32Flag reads a flag that holds a number; nil if it is not set.
+// uint32Flag reads a flag that holds a number. It returns nil if the flag is not set.
 func uint32Flag(c *cli.Context, name string) (*uint32, error) {
 	if !c.IsSet(name) {
 		return nil, nil
@@ -111,7 +111,7 @@ func uint32Flag(c *cli.Context, name string) (*uint32, error) {
 	return new(uint32(n)), nil
 }
 
-// numberFlag reads a flag that holds a number; 0 if it is not set.
+// numberFlag reads a flag that holds a number. It returns 0 if the flag is not set.
 func numberFlag(c *cli.Context, name string) (uint32, error) {
 	n, err := uint32Flag(c, name)
 	if n == nil {
@@ -120,7 +120,7 @@ func numberFlag(c *cli.Context, name string) (uint32, error) {
 	return *n, nil
 }
 
-// uint32sFlag reads a flag that holds numbers, of which the parser takes none that is larger.
+// uint32sFlag reads a repeated number flag. The parser has already rejected values that are too large.
 func uint32sFlag(c *cli.Context, name string) (list []uint32) {
 	for _, n := range c.UintSlice(name) {
 		list = append(list, uint32(n))
@@ -128,7 +128,7 @@ func uint32sFlag(c *cli.Context, name string) (list []uint32) {
 	return list
 }
 
-// expectedFlag guards a change.
+// expectedFlag returns --expected-version, which makes a change conditional on the current version.
 func expectedFlag() cli.Flag {
 	return &cli.Uint64Flag{
 		Name: "expected-version", Usage: "Fail unless the current version is `VERSION`", DefaultText: "any",

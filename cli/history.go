@@ -11,8 +11,8 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// jobHistory prints a job's history: as one document with the three lists of the API, or as a table with a line per
-// attempt. At most --limit entries are read, so that they can be put together.
+// jobHistory prints a job's history as one JSON document or as a table with a row per attempt. The pages are merged in memory,
+// so reading stops once --limit entries have been read.
 func (p *program) jobHistory(ctx context.Context, c *call) error {
 	all, more, err := readHistory(ctx, c)
 	if err != nil {
@@ -21,14 +21,14 @@ func (p *program) jobHistory(ctx context.Context, c *call) error {
 	if err := c.print.message(all, func() [][]string { return historyRows(all) }); err != nil {
 		return err
 	}
-	if err := p.sayResult(c, all); err != nil {
+	if err := p.printResultHint(c, all); err != nil {
 		return err
 	}
-	return p.sayMore(c, more)
+	return p.printTruncated(c, more)
 }
 
-// sayResult tells a person how to see what the table has no room for, by the newest execution that a worker got.
-func (p *program) sayResult(c *call, h *carillonv1.GetJobHistoryResponse) error {
+// printResultHint suggests the command that shows the full result of the most recent execution that has started.
+func (p *program) printResultHint(c *call, h *carillonv1.GetJobHistoryResponse) error {
 	executions := h.GetExecutions()
 	for i := len(executions) - 1; i >= 0 && !c.print.json; i-- {
 		if e := executions[i]; len(e.GetAttempts()) > 0 {
@@ -38,7 +38,7 @@ func (p *program) sayResult(c *call, h *carillonv1.GetJobHistoryResponse) error 
 	return nil
 }
 
-// maxHistory bounds what is put together without a limit.
+// maxHistory bounds the number of entries that are held in memory when --limit is 0.
 const maxHistory = 100_000
 
 func readHistory(ctx context.Context, c *call) (all *carillonv1.GetJobHistoryResponse, more bool, err error) {
@@ -84,9 +84,9 @@ func historyRows(h *carillonv1.GetJobHistoryResponse) [][]string {
 		if len(e.GetAttempts()) == 0 {
 			rows = append(rows, append(head, "-", "-", "-", "-", "-", "-", firstLine(e.GetError())))
 		}
-		for _, life := range lifeRows(e) {
+		for _, life := range attemptRows(e) {
 			rows = append(rows, append(head, life...))
-			// Further attempts belong to the same line.
+			// Later attempts leave the execution's columns blank.
 			head = make([]string, len(head))
 		}
 	}
@@ -101,7 +101,7 @@ func historyRows(h *carillonv1.GetJobHistoryResponse) [][]string {
 	return rows
 }
 
-// attemptCells are an attempt's cells in a table; its instants are without their day if that is the nominal time's.
+// attemptCells formats an attempt as a table row. Times on the same day as the nominal time omit the date.
 func attemptCells(a *carillonv1.Attempt, nominal *timestamppb.Timestamp) []string {
 	outcome := "running"
 	if a.GetOutcome() != carillonv1.Outcome_OUTCOME_UNSPECIFIED {

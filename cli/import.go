@@ -24,18 +24,18 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// Bounds of an import: of a line, a batch, and batches on their way; so also of its memory.
+// Limits on lines, batches and concurrent requests, which together bound an import's memory.
 const (
 	importLineBytes  = 2 << 20
 	importBatchItems = 1000
 	importBatchBytes = 4 << 20
 	importInFlight   = 4
-	// importSkipBytes is how far the end of a line that is too long is searched for.
+	// importSkipBytes is how far to search for the end of an overlong line before giving up.
 	importSkipBytes = 64 << 20
 )
 
 func (p *program) importCommand() *cli.Command {
-	c := p.calling(cli.Command{
+	c := p.clientCommand(cli.Command{
 		Name: "import", Usage: "Create jobs in bulk from a JSON Lines file", ArgsUsage: "FILE",
 		Description: "Each line is one job, in the JSON format of POST /v1/jobs. Use - as FILE to read standard input.\n\n" +
 			"The import is idempotent: running it again creates only the jobs that are still missing. A line is identified\n" +
@@ -51,20 +51,21 @@ func (p *program) importCommand() *cli.Command {
 	return c
 }
 
-// importing is one import on its way.
-type importing struct {
+// importer holds the state of a running import. One goroutine reads lines and several send batches; mu guards the counters, the
+// progress bar and stderr.
+type importer struct {
 	call  *call
 	name  string
 	limit int
 	bar   *progressbar.ProgressBar
 
 	mu sync.Mutex
-	// stderr is written under mu, so that lines do not mix.
+	// stderr is written under mu, so that lines do not interleave.
 	stderr       io.Writer
 	created, bad int
 }
 
-// importLine is a line that holds a job.
+// importLine is a parsed line and its line number.
 type importLine struct {
 	number int
 	item   *carillonv1.CreateJobRequest
@@ -79,7 +80,7 @@ func (p *program) importJobs(_ context.Context, c *call) error {
 		return withInputRemedy(fmt.Errorf("open import: %w", err))
 	}
 	defer in.Close()
-	im := &importing{call: c, name: c.String("name"), limit: c.Int("max-errors"), stderr: p.stderr}
+	im := &importer{call: c, name: c.String("name"), limit: c.Int("max-errors"), stderr: p.stderr}
 	if im.name == "" {
 		im.name = filepath.Base(file)
 	}
@@ -88,7 +89,7 @@ func (p *program) importJobs(_ context.Context, c *call) error {
 	return errors.Join(err, im.report(err))
 }
 
-// bar is a progress bar on standard error; nil if that is no terminal.
+// bar returns a progress bar on standard error, or nil if standard error is not a terminal.
 func (p *program) bar(size int64, doing string, more ...progressbar.Option) *progressbar.ProgressBar {
 	if !isTerminal(p.stderr) {
 		return nil
@@ -98,11 +99,11 @@ func (p *program) bar(size int64, doing string, more ...progressbar.Option) *pro
 		progressbar.OptionSetDescription(doing))...)
 }
 
-// isTerminal reports whether a stream is one; only then may a progress bar be drawn or a question be asked.
+// isTerminal reports whether stream is a terminal.
 func isTerminal(stream any) bool { return input.IsTerminal(stream) }
 
 // run reads lines into batches and sends several at a time.
-func (im *importing) run(ctx context.Context, in io.Reader) error {
+func (im *importer) run(ctx context.Context, in io.Reader) error {
 	sending, ctx := errgroup.WithContext(ctx)
 	sending.SetLimit(importInFlight)
 	lines := bufio.NewReaderSize(in, 64<<10)
@@ -150,11 +151,11 @@ func (im *importing) run(ctx context.Context, in io.Reader) error {
 	return failed
 }
 
-func (im *importing) progress(n int) {
+func (im *importer) progress(n int) {
 	if im.bar != nil {
 		im.mu.Lock()
 		defer im.mu.Unlock()
-		_ = im.bar.Add(n) // A bar that cannot be drawn is no reason to stop.
+		_ = im.bar.Add(n) // A failure to draw the bar must not stop the import.
 	}
 }
 
@@ -163,7 +164,7 @@ var (
 	errEndlessLine = fmt.Errorf("no line end within %d bytes; the file must have one job per line", importSkipBytes)
 )
 
-// readLine reads the next line without its end, and how many bytes it took. Of a line that is too long it keeps nothing.
+// readLine returns the next line, trimmed, and the number of bytes consumed. It discards a line that is too long.
 func readLine(r *bufio.Reader) (line []byte, n int, err error) {
 	for {
 		part, err := r.ReadSlice('\n')
@@ -189,9 +190,9 @@ func readLine(r *bufio.Reader) (line []byte, n int, err error) {
 	}
 }
 
-// parse makes a request of a line; nil of an empty one. Its identity is the job's id, or a key made of where it stands and
-// what it says.
-func (im *importing) parse(number int, line []byte, err error) (*carillonv1.CreateJobRequest, error) {
+// parse converts a line to a request, or returns nil for an empty line. A job without an ID gets an idempotency key derived from
+// the import's name, the line number and the line's text.
+func (im *importer) parse(number int, line []byte, err error) (*carillonv1.CreateJobRequest, error) {
 	if err != nil || len(line) == 0 {
 		return nil, err
 	}
@@ -212,17 +213,17 @@ func (im *importing) parse(number int, line []byte, err error) (*carillonv1.Crea
 	return item, nil
 }
 
-// plainJSONError is the decoder's message without what says nothing here and the space that varies from build to build.
+// plainJSONError removes protojson's prefix and line number from err, and normalizes its deliberately unstable spaces.
 func plainJSONError(err error) string {
 	text := strings.TrimPrefix(strings.ReplaceAll(err.Error(), "\u00a0", " "), "proto: ")
-	if at, said, ok := strings.Cut(text, "): "); ok && strings.HasPrefix(at, "(line 1:") {
-		return fmt.Sprintf("column %s: %s", strings.TrimPrefix(at, "(line 1:"), said)
+	if at, message, ok := strings.Cut(text, "): "); ok && strings.HasPrefix(at, "(line 1:") {
+		return fmt.Sprintf("column %s: %s", strings.TrimPrefix(at, "(line 1:"), message)
 	}
 	return text
 }
 
 // reject reports a bad line; it fails if there are too many.
-func (im *importing) reject(number int, err error) error {
+func (im *importer) reject(number int, err error) error {
 	im.mu.Lock()
 	defer im.mu.Unlock()
 	im.bad++
@@ -235,9 +236,8 @@ func (im *importing) reject(number int, err error) error {
 	return nil
 }
 
-// send creates the jobs of a batch. What the server cannot take now is sent again until the timeout has passed without
-// any progress.
-func (im *importing) send(ctx context.Context, batch []importLine) error {
+// send creates the jobs of a batch. It retries temporary failures until no progress has been made for the timeout.
+func (im *importer) send(ctx context.Context, batch []importLine) error {
 	timeout := im.call.Duration("timeout")
 	for since := time.Now(); len(batch) > 0; {
 		left, wait, err := im.sendOnce(ctx, batch)
@@ -268,15 +268,15 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// isTemporary says whether a line may be taken later. Of an overloaded server it may; of a full quota, which has no hint, nobody
-// knows when.
+// isTemporary reports whether a line should be retried. An overloaded server is temporary. An exhausted quota, which carries no
+// retry hint, is not, because it may never free up.
 func isTemporary(err error) bool {
 	var failed *client.Error
 	return errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrOverloaded) && errors.As(err, &failed) && failed.NotApplied
 }
 
-// sendOnce returns the lines that must be sent again, how long to wait before, and why.
-func (im *importing) sendOnce(
+// sendOnce sends a batch and returns the lines to retry, the delay before retrying, and the last error.
+func (im *importer) sendOnce(
 	ctx context.Context, batch []importLine,
 ) (left []importLine, wait time.Duration, last error) {
 	req := &carillonv1.BatchCreateJobsRequest{Items: make([]*carillonv1.CreateJobRequest, len(batch))}
@@ -308,8 +308,8 @@ func (im *importing) sendOnce(
 	return left, wait, last
 }
 
-// report prints the counts; bad lines are an error of their own.
-func (im *importing) report(err error) error {
+// report prints the counts. If the import had no other error, it returns one when there were invalid lines.
+func (im *importer) report(err error) error {
 	if im.bar != nil {
 		_ = im.bar.Finish() // As above.
 	}

@@ -20,7 +20,7 @@ func (p *program) jobsCommand() *cli.Command {
 		Name: "jobs", Usage: "Create and manage jobs",
 		Description: "A job combines a schedule with a payload. Each time it fires, it enqueues an execution for a worker to run.",
 		Subcommands: []*cli.Command{
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "create", Usage: "Create a one-shot or recurring job",
 				Description: "Give the schedule with one of --at, --in, --every and --cron. To enqueue a job immediately, use --in 0s.\n\n" +
 					"With --id or --idempotency-key the command is idempotent: repeating it with the same definition changes\n" +
@@ -32,8 +32,8 @@ func (p *program) jobsCommand() *cli.Command {
 					},
 				}, specFlags()),
 			}, p.createJob),
-			p.calling(cli.Command{Name: "get", Usage: "Show a job", ArgsUsage: "ID"}, p.getJob),
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{Name: "get", Usage: "Show a job", ArgsUsage: "ID"}, p.getJob),
+			p.clientCommand(cli.Command{
 				Name: "list", Usage: "List jobs",
 				Flags: []cli.Flag{
 					&cli.StringFlag{Name: "queue", Usage: "List only jobs in this `QUEUE`"},
@@ -43,7 +43,7 @@ func (p *program) jobsCommand() *cli.Command {
 					limitFlag(),
 				},
 			}, p.listJobs),
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "update", Usage: "Update selected fields of a job", ArgsUsage: "ID",
 				Description: "Changes apply to future occurrences. Labels, headers and the retry policy are each replaced as a whole.\n" +
 					"Schedule flags that you omit keep their values, unless you change the kind of schedule.",
@@ -53,27 +53,27 @@ func (p *program) jobsCommand() *cli.Command {
 				}, specFlags()),
 			}, p.updateJob),
 			p.putCommand(),
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "pause", Usage: "Pause a job: stop it from firing and hold back its ready executions", ArgsUsage: "ID",
 				Flags: append(pauseFlags(), expectedFlag()),
 			}, p.pauseJob),
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "resume", Usage: "Resume a paused job", ArgsUsage: "ID",
 				Flags: []cli.Flag{
 					ruleFlag(), expectedFlag(), &cli.BoolFlag{Name: "dry-run", Usage: "Only show how many missed occurrences would run or be skipped"},
 				},
 			}, p.resumeJob),
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "delete", Usage: "Delete a job and cancel its pending executions", ArgsUsage: "ID",
 				Flags: []cli.Flag{expectedFlag()},
 			}, p.deleteJob),
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "trigger", Usage: "Run a job now, in addition to its schedule", ArgsUsage: "ID",
 				Flags: []cli.Flag{
 					&cli.StringFlag{Name: "idempotency-key", Usage: "Idempotency `KEY` that makes the command safe to repeat (default: random)"},
 				},
 			}, p.triggerJob),
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "history", Usage: "Show a job's executions, attempts and skipped occurrences", ArgsUsage: "ID",
 				Flags: []cli.Flag{limitFlag()},
 			}, p.jobHistory),
@@ -110,7 +110,7 @@ func (p *program) getJob(ctx context.Context, c *call) error {
 	return p.showJob(c, job, err)
 }
 
-// showJob prints the answer of a call about one job.
+// showJob prints the job that a call returned, or returns the call's error.
 func (p *program) showJob(c *call, job *carillonv1.Job, err error) error {
 	if err != nil {
 		return err
@@ -175,7 +175,7 @@ func jobRows(j *carillonv1.Job) [][]string {
 	return rows
 }
 
-// runsText is how often a recurring job ran; a one-shot's history tells that of its one execution.
+// runsText formats a recurring job's run count. It returns "-" for a one-shot job.
 func runsText(j *carillonv1.Job) string {
 	if j.GetSchedule().GetEvery() == nil && j.GetSchedule().GetCron() == nil {
 		return "-"
@@ -183,7 +183,7 @@ func runsText(j *carillonv1.Job) string {
 	return fmt.Sprint(j.GetRuns())
 }
 
-// jobStateText is a job's state, and what stops it all the same.
+// jobStateText formats a job's state, followed by any queue, tenant or rule pauses that apply to it.
 func jobStateText(j *carillonv1.Job) string {
 	var stops []string
 	for _, stop := range j.GetStoppedBy() {
@@ -201,8 +201,7 @@ func jobStateText(j *carillonv1.Job) string {
 	return text
 }
 
-// lastRunText is when a job ran last and what became of it: the verdict of the occurrence, the state of its execution if that says
-// more, and its error.
+// lastRunText formats a job's last run: its time, its verdict, the execution's state if that differs, and its error.
 func lastRunText(r *carillonv1.LastRun) string {
 	switch {
 	case r == nil:
@@ -268,10 +267,10 @@ func (p *program) listJobs(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	return p.sayMore(c, more)
+	return p.printTruncated(c, more)
 }
 
-// pageSize is one more than what is printed, to know whether there is more; large pages for all.
+// pageSize returns one more than limit, to detect further results, or the largest page size for a large or absent limit.
 func pageSize(limit int) int32 {
 	if limit <= 0 || limit >= 1000 {
 		return 1000
@@ -291,7 +290,7 @@ var updatable = map[string]string{
 }
 
 func (p *program) updateJob(ctx context.Context, c *call) error {
-	// A schedule is replaced whole, and so its flags are read over the one that the job has.
+	// The API replaces a schedule as a whole, so read the current one and apply the flags on top of it.
 	var was *carillonv1.Schedule
 	version := c.Uint64("expected-version")
 	if slices.ContainsFunc(scheduleFlags(), func(f cli.Flag) bool { return c.IsSet(f.Names()[0]) }) {
@@ -360,13 +359,13 @@ func (p *program) updateJob(ctx context.Context, c *call) error {
 }
 
 func (p *program) pauseJob(ctx context.Context, c *call) error {
-	said, err := readPause(c.Context)
+	opts, err := readPause(c.Context)
 	if err != nil {
 		return err
 	}
 	job, err := c.client.PauseJob(ctx, &carillonv1.PauseJobRequest{
-		Id: c.Args().First(), Tenant: c.tenant, Reason: said.reason, PausedBy: said.by, Until: said.until,
-		ResumeRule: said.resume, ExpectedVersion: c.Uint64("expected-version"),
+		Id: c.Args().First(), Tenant: c.tenant, Reason: opts.reason, PausedBy: opts.by, Until: opts.until,
+		ResumeRule: opts.resume, ExpectedVersion: c.Uint64("expected-version"),
 	})
 	return p.showJob(c, job, err)
 }

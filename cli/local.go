@@ -23,7 +23,7 @@ import (
 const (
 	// localStop is how long the nodes of a local cluster may take to stop.
 	localStop = 30 * time.Second
-	// localLine is how much of one line of a node's log is shown.
+	// localLine is the maximum length of a printed log line, in bytes.
 	localLine = 64 << 10
 )
 
@@ -57,7 +57,7 @@ func (p *program) clusterLocalCommand() *cli.Command {
 	}
 }
 
-// local is a cluster of processes on this machine.
+// local runs a cluster of subprocesses. Each node has its own goroutines, and mu serializes their writes to out.
 type local struct {
 	dir string
 
@@ -94,7 +94,7 @@ func (l *local) run(ctx context.Context, nodes, port int, level string) error {
 	return group.Wait()
 }
 
-// makeSecret writes a new cluster secret unless there is one.
+// makeSecret writes a random cluster secret to path unless the file already exists.
 func makeSecret(path string) error {
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, os.ErrExist) {
@@ -112,7 +112,7 @@ func makeSecret(path string) error {
 	return nil
 }
 
-// node runs one node until ctx ends or it ends by itself, which the others go on without.
+// node runs one node until ctx is cancelled or the process exits. The other nodes keep running if it exits.
 func (l *local) node(ctx context.Context, name, binary string, args []string) error {
 	cmd := exec.CommandContext(ctx, binary, args...)
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
@@ -122,7 +122,7 @@ func (l *local) node(ctx context.Context, name, binary string, args []string) er
 	cmd.Stdout, cmd.Stderr = write, write
 	if err := cmd.Start(); err != nil {
 		err = fmt.Errorf("start %s: %w", name, err)
-		l.print(name, err.Error()) // now: the others go on, and it is returned when they end
+		l.print(name, err.Error()) // the error is returned only after the other nodes exit, so print it now
 		return err
 	}
 	copied := new(errgroup.Group)
@@ -143,7 +143,7 @@ func (l *local) node(ctx context.Context, name, binary string, args []string) er
 	return nil
 }
 
-// copyLines prints a log. Of lines longer than localLine the rest is left out.
+// copyLines prints a node's log, truncating lines longer than localLine.
 func (l *local) copyLines(name string, log io.Reader) error {
 	lines := bufio.NewReaderSize(log, localLine)
 	for isRest := false; ; {
@@ -165,6 +165,6 @@ func (l *local) copyLines(name string, log io.Reader) error {
 func (l *local) print(name, line string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// A terminal that is gone is no reason to end the cluster.
+	// A closed terminal must not stop the cluster.
 	_ = printLine(l.out, "%-3s| %s", name, line)
 }

@@ -6,11 +6,11 @@ import (
 	"strings"
 )
 
-// maxSlips is how many letters a word may be away from another to be taken for it.
-const maxSlips = 2
+// maxEditDistance is the largest edit distance at which a known word is suggested for a typo.
+const maxEditDistance = 2
 
-// synonyms are words that other programs use for commands and flags of this one. The first that is known where it was
-// typed is meant.
+// synonyms maps words that other programs use to this program's commands and flags. The first candidate that is valid in the
+// current command is suggested.
 var synonyms = map[string][]string{
 	"add": {"create"}, "new": {"create"}, "submit": {"create"}, "schedule": {"create"}, "put": {"create"},
 	"show": {"get"}, "describe": {"get"}, "inspect": {"get"}, "view": {"get"},
@@ -26,14 +26,14 @@ var synonyms = map[string][]string{
 	"key": {"--idempotency-key"}, "format": {"--output"}, "dir": {"--data"}, "port": {"--listen"}, "bind": {"--listen"},
 }
 
-// didYouMean is a question to append to "unknown …" if a known word means, or is close to, what was typed, else "".
+// didYouMean returns a suggestion to append to an "unknown command" or "unknown flag" error, or "" if there is none.
 func didYouMean(typed string, known []string) string {
 	for _, meant := range synonyms[strings.TrimLeft(typed, "-")] {
 		if slices.Contains(known, meant) {
 			return fmt.Sprintf("; did you mean %s?", meant)
 		}
 	}
-	best, least := "", maxSlips+1
+	best, least := "", maxEditDistance+1
 	for _, word := range known {
 		if n := distance(typed, word); n < least && n < len(word)/2 {
 			best, least = word, n
@@ -45,7 +45,7 @@ func didYouMean(typed string, known []string) string {
 	return fmt.Sprintf("; did you mean %s?", best)
 }
 
-// distance is how many bytes must be inserted, deleted or replaced to make b of a.
+// distance returns the Levenshtein distance between a and b, in bytes.
 func distance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {

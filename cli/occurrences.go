@@ -11,7 +11,7 @@ import (
 )
 
 func (p *program) occurrencesCommand() *cli.Command {
-	return p.calling(cli.Command{
+	return p.clientCommand(cli.Command{
 		Name: "occurrences", Usage: "Show whether each occurrence in a time range ran, and if not, why", ArgsUsage: "ID",
 		Description: "An occurrence is one scheduled time of a job, and its verdict is what happened to it. By default the list runs\n" +
 			"from the oldest retained occurrence to the next pending one.",
@@ -55,14 +55,14 @@ func (p *program) jobOccurrences(ctx context.Context, c *call) error {
 	if err := c.print.message(all, func() [][]string { return occurrenceRows(all) }); err != nil {
 		return err
 	}
-	if err := p.sayKnown(c, all, more); err != nil {
+	if err := p.printCoverage(c, all, more); err != nil {
 		return err
 	}
-	return p.sayMore(c, more)
+	return p.printTruncated(c, more)
 }
 
-// sayKnown tells a person where the list has no say.
-func (p *program) sayKnown(c *call, all *carillonv1.ListOccurrencesResponse, more bool) error {
+// printCoverage warns about the time ranges for which the list of occurrences may be incomplete.
+func (p *program) printCoverage(c *call, all *carillonv1.ListOccurrencesResponse, more bool) error {
 	var text strings.Builder
 	if t := all.GetKnownFrom(); t != nil {
 		fmt.Fprintf(&text, "Occurrences before %s may be missing: they are no longer retained, or the job did not exist yet.\n", instant(t))

@@ -13,17 +13,16 @@ import (
 )
 
 const (
-	// operateTimeout is how long a change of the cluster is waited for unless --timeout says otherwise: replicas with much in
-	// them take minutes to be made anew.
+	// operateTimeout is the default timeout of long-running commands. Rebuilding large replicas takes minutes.
 	operateTimeout = 30 * time.Minute
-	// operateEvery is how often it is asked how far it is.
+	// operateEvery is the interval at which long-running commands poll for progress.
 	operateEvery = 500 * time.Millisecond
 )
 
-// operateCommands are those that change the cluster and wait until it is done.
+// operateCommands returns the commands that change the cluster and wait for the change to finish.
 func (p *program) operateCommands() []*cli.Command {
 	return []*cli.Command{
-		p.operating(cli.Command{
+		p.longCommand(cli.Command{
 			Name: "transfer", Usage: "Transfer shard leadership to another node",
 			Description: "Select shards with --shard, or all shards that a node leads with --from. Without --to, they are spread over\n" +
 				"the other nodes. The cluster rebalances leadership automatically; to keep a node from leading, drain it.",
@@ -33,23 +32,23 @@ func (p *program) operateCommands() []*cli.Command {
 				&cli.StringFlag{Name: "to", Usage: "`NODE` that becomes the leader (default: any eligible node)"},
 			},
 		}, p.transferLeader),
-		p.operating(cli.Command{
+		p.longCommand(cli.Command{
 			Name: "drain", Usage: "Move replicas and leadership off a node before maintenance or removal", ArgsUsage: "NODE",
 			Description: "In a three-node cluster only leadership moves, because every shard needs a replica on each node.",
 		}, p.changingNode("drain", func(ctx context.Context, c *call, node string) (*carillonv1.NodeChange, error) {
 			return c.client.DrainNode(ctx, &carillonv1.DrainNodeRequest{Node: node})
 		})),
-		p.operating(cli.Command{
+		p.longCommand(cli.Command{
 			Name: "undrain", Usage: "Let a drained node hold replicas and lead shards again", ArgsUsage: "NODE",
 		}, p.changingNode("undrain", func(ctx context.Context, c *call, node string) (*carillonv1.NodeChange, error) {
 			return c.client.UndrainNode(ctx, &carillonv1.UndrainNodeRequest{Node: node})
 		})),
-		p.operating(cli.Command{
+		p.longCommand(cli.Command{
 			Name: "remove-node", Usage: "Permanently remove a drained or dead node from the cluster", ArgsUsage: "NODE",
 		}, p.changingNode("remove-node", func(ctx context.Context, c *call, node string) (*carillonv1.NodeChange, error) {
 			return c.client.RemoveNode(ctx, &carillonv1.RemoveNodeRequest{Node: node})
 		})),
-		p.operating(cli.Command{
+		p.longCommand(cli.Command{
 			Name: "replace-store", Usage: "Declare a dead node's store lost, so that its replicas are rebuilt elsewhere now", ArgsUsage: "NODE",
 		}, p.changingNode("replace-store", func(ctx context.Context, c *call, node string) (*carillonv1.NodeChange, error) {
 			return c.client.ReplaceStore(ctx, &carillonv1.ReplaceStoreRequest{Node: node})
@@ -57,9 +56,9 @@ func (p *program) operateCommands() []*cli.Command {
 	}
 }
 
-// operating is calling, with patience.
-func (p *program) operating(c cli.Command, action func(context.Context, *call) error) *cli.Command {
-	command := p.calling(c, action)
+// longCommand is like clientCommand, but --timeout defaults to operateTimeout.
+func (p *program) longCommand(c cli.Command, action func(context.Context, *call) error) *cli.Command {
+	command := p.clientCommand(c, action)
 	for _, f := range command.Flags {
 		if timeout, ok := f.(*cli.DurationFlag); ok && timeout.Name == "timeout" {
 			timeout.Value = operateTimeout
@@ -68,15 +67,15 @@ func (p *program) operating(c cli.Command, action func(context.Context, *call) e
 	return command
 }
 
-// changingNode asks for a change of a node until it is done, tells how far it is, and prints how it ended.
+// changingNode returns an action that repeats a request until the node change is done. It prints progress and the result.
 func (p *program) changingNode(
-	what string, ask func(context.Context, *call, string) (*carillonv1.NodeChange, error),
+	what string, request func(context.Context, *call, string) (*carillonv1.NodeChange, error),
 ) func(context.Context, *call) error {
 	return func(ctx context.Context, c *call) error {
 		var last *carillonv1.NodeChange
-		told := ""
+		reported := ""
 		for {
-			change, err := ask(ctx, c, c.Args().First())
+			change, err := request(ctx, c, c.Args().First())
 			switch {
 			case err != nil && last != nil && errors.Is(ctx.Err(), context.DeadlineExceeded):
 				return errors.Join(p.showChange(c, last), notDone(what, last.GetMessage()))
@@ -85,8 +84,8 @@ func (p *program) changingNode(
 			case change.GetDone():
 				return p.showChange(c, change)
 			}
-			if text := change.GetMessage(); text != told {
-				told = text
+			if text := change.GetMessage(); text != reported {
+				reported = text
 				if err := printLine(p.stderr, "%s: %s", change.GetNode(), text); err != nil {
 					return err
 				}
@@ -101,7 +100,7 @@ func (p *program) changingNode(
 	}
 }
 
-// notDone says that --timeout has passed. What was begun goes on.
+// notDone returns the error for an operation that is still running on the server when --timeout expires.
 func notDone(what, message string) error {
 	return fmt.Errorf("%s did not finish within --timeout and continues in the background: %s", what, message)
 }
@@ -144,17 +143,17 @@ func (p *program) transferLeader(ctx context.Context, c *call) error {
 	return p.transferUntilDone(ctx, c, req)
 }
 
-// transferAttempts is how often a leadership that does not go is asked for again: what stands in its way for longer than a
-// few seconds is a reason to look.
+// transferAttempts is the number of retries of a failed leadership transfer. It is small because an operator should investigate
+// anything that blocks a transfer for more than a few seconds.
 const transferAttempts = 5
 
-// transferUntilDone asks again for what has not gone. The answer is of all that was asked for at first.
+// transferUntilDone requests the transfers, retries the incomplete ones, and prints the result for all requested shards.
 func (p *program) transferUntilDone(ctx context.Context, c *call, req *carillonv1.TransferLeaderRequest) error {
 	res, err := c.client.TransferLeader(ctx, req)
 	if err != nil {
 		return err
 	}
-	told := 0
+	reported := 0
 	for range transferAttempts {
 		again := &carillonv1.TransferLeaderRequest{From: req.GetFrom(), To: req.GetTo()}
 		at := map[uint32]*carillonv1.LeaderTransfer{}
@@ -167,9 +166,9 @@ func (p *program) transferUntilDone(ctx context.Context, c *call, req *carillonv
 		if len(at) == 0 || !wait(ctx, operateEvery) {
 			break
 		}
-		if len(at) != told {
-			told = len(at)
-			if _, err := fmt.Fprintf(p.stderr, "%d of %d shards have not been transferred yet\n", told, len(res.GetTransfers())); err != nil {
+		if len(at) != reported {
+			reported = len(at)
+			if _, err := fmt.Fprintf(p.stderr, "%d of %d shards have not been transferred yet\n", reported, len(res.GetTransfers())); err != nil {
 				return err
 			}
 		}
@@ -177,14 +176,14 @@ func (p *program) transferUntilDone(ctx context.Context, c *call, req *carillonv
 		if err != nil {
 			return err
 		}
-		takeIn(at, next.GetTransfers())
+		mergeTransfers(at, next.GetTransfers())
 	}
-	return errors.Join(showTransfers(c, res), missing(res))
+	return errors.Join(showTransfers(c, res), transferError(res))
 }
 
-// takeIn says of transfers, by shard, what became of them now. What was not asked for is passed over.
-func takeIn(at map[uint32]*carillonv1.LeaderTransfer, answers []*carillonv1.LeaderTransfer) {
-	for _, a := range answers {
+// mergeTransfers updates the transfers in at, which is keyed by shard, with the results of a retry. It ignores other shards.
+func mergeTransfers(at map[uint32]*carillonv1.LeaderTransfer, results []*carillonv1.LeaderTransfer) {
+	for _, a := range results {
 		if t := at[a.GetShard()]; t != nil {
 			t.To, t.Done, t.Reason = a.GetTo(), a.GetDone(), a.GetReason()
 		}
@@ -203,8 +202,8 @@ func showTransfers(c *call, res *carillonv1.TransferLeaderResponse) error {
 	})
 }
 
-// missing is an error if leaderships have not gone.
-func missing(res *carillonv1.TransferLeaderResponse) error {
+// transferError returns an error if any transfer is incomplete.
+func transferError(res *carillonv1.TransferLeaderResponse) error {
 	n := 0
 	for _, t := range res.GetTransfers() {
 		if !t.GetDone() {

@@ -24,7 +24,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/manifest"
 )
 
-// printer prints answers as a table or as one JSON document.
+// printer prints responses as a table or as one JSON document, as selected by --output. It is not safe for concurrent use.
 type printer struct {
 	w    io.Writer
 	json bool
@@ -41,7 +41,7 @@ func newPrinter(c *cli.Context, w io.Writer) (*printer, error) {
 	}
 }
 
-// message prints m as JSON, or as the rows of a two-column table that it makes.
+// message prints m as JSON, or else prints the table that rows returns.
 func (p *printer) message(m proto.Message, rows func() [][]string) error {
 	if !p.json {
 		return p.table(rows())
@@ -54,7 +54,7 @@ func (p *printer) message(m proto.Message, rows func() [][]string) error {
 	return err
 }
 
-// marshal is m as indented JSON, as REST has it, without the random spaces of its encoder.
+// marshal encodes m as indented JSON in the REST format, without the random whitespace that protojson adds.
 func marshal(m proto.Message, prefix string) ([]byte, error) {
 	body, err := protojson.Marshal(m)
 	if err != nil {
@@ -85,8 +85,8 @@ func (p *printer) table(rows [][]string) error {
 // tableBlock is how many rows share their column widths; it bounds what a long list keeps in memory.
 const tableBlock = 1000
 
-// list prints what a sequence brings, at most limit items (0: all), as {"name":[...]} or as a table under header. It
-// reports whether there was more.
+// list prints up to limit items, or all if limit is 0, as {"name":[...]} or as a table under header. It reports whether further
+// items exist.
 func list[T proto.Message](
 	p *printer, name string, items iter.Seq2[T, error], limit int, header []string, row func(T) []string,
 ) (more bool, err error) {
@@ -129,7 +129,7 @@ func list[T proto.Message](
 	return more, err
 }
 
-// opening is what stands before the nth item of a list.
+// opening returns the JSON text that precedes the nth item of a list, counting from 1.
 func opening(name string, n int) string {
 	if n == 1 {
 		return fmt.Sprintf("{\n  %q: [", name)
@@ -137,13 +137,13 @@ func opening(name string, n int) string {
 	return ","
 }
 
-// limitFlag bounds a list.
+// limitFlag returns the --limit flag of list commands.
 func limitFlag() cli.Flag {
 	return &cli.IntFlag{Name: "limit", Value: 100, Usage: "Print at most `N` results; 0 means all"}
 }
 
-// sayMore tells on standard error that a list was cut.
-func (p *program) sayMore(c *call, more bool) error {
+// printTruncated prints a note on standard error if a list was truncated.
+func (p *program) printTruncated(c *call, more bool) error {
 	if !more {
 		return nil
 	}
@@ -151,7 +151,7 @@ func (p *program) sayMore(c *call, more bool) error {
 	return err
 }
 
-// The cells of tables.
+// instant formats a timestamp for a table cell, or returns "-" for nil.
 
 func instant(t *timestamppb.Timestamp) string {
 	if t == nil {
@@ -160,7 +160,7 @@ func instant(t *timestamppb.Timestamp) string {
 	return t.AsTime().Format("2006-01-02T15:04:05.999Z07:00")
 }
 
-// instantOf is t without its day if that is the day of another instant on the same line.
+// instantOf formats t, omitting the date if it is the same as that of other.
 func instantOf(other, t *timestamppb.Timestamp) string {
 	text, day := instant(t), instant(other)
 	if len(text) > 11 && len(day) > 11 && text[:11] == day[:11] {
@@ -169,7 +169,7 @@ func instantOf(other, t *timestamppb.Timestamp) string {
 	return text
 }
 
-// localColumn is a column beside one of instants, with what the clock of a job's zone shows. It is there if that says more.
+// localColumn adds a LOCAL column with times in the job's time zone. It is shown only if some local time differs from UTC.
 type localColumn struct{ shown bool }
 
 func (l *localColumn) see(t *timestamppb.Timestamp, local string) {
@@ -197,7 +197,7 @@ func length(d *durationpb.Duration) string {
 	return short(d.AsDuration())
 }
 
-// short writes a duration to the millisecond, or to the microsecond below one.
+// short formats a duration rounded to milliseconds, or to microseconds if it is less than a millisecond.
 func short(d time.Duration) string {
 	unit := time.Microsecond
 	if d >= time.Millisecond {
@@ -213,7 +213,7 @@ func orDash(s string) string {
 	return s
 }
 
-// firstLine is s as a cell: its first line, not too long.
+// firstLine returns the first line of s, truncated to fit a table cell.
 func firstLine(s string) string {
 	const most = 60
 	line, _, cut := strings.Cut(s, "\n")
@@ -229,7 +229,7 @@ func firstLine(s string) string {
 	return orDash(line)
 }
 
-// data shows opaque bytes: as text if they are that, else their number.
+// data formats opaque bytes as text if they are printable, and otherwise as their length.
 func data(b []byte) string {
 	if isText(b) {
 		return firstLine(strings.TrimRight(string(b), "\n"))
@@ -241,12 +241,12 @@ func isText(b []byte) bool {
 	return utf8.Valid(b) && !bytes.ContainsFunc(b, func(r rune) bool { return !unicode.IsPrint(r) && !unicode.IsSpace(r) })
 }
 
-// enum is a value's name without its type's: "EXECUTION_STATE_DEAD" is "dead".
+// enum returns the short name of an enum value, such as "dead" for EXECUTION_STATE_DEAD.
 func enum(s interface{ String() string }, prefix string) string {
 	return strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(s.String(), prefix), "_", "-"))
 }
 
-// parseEnum finds the number of a value by the name that enum gives it.
+// parseEnum reads a flag that holds the short name of an enum value. It returns 0 if the flag is empty.
 func parseEnum(c *cli.Context, flag, prefix string, values map[string]int32) (int32, error) {
 	name := c.String(flag)
 	if name == "" {

@@ -13,7 +13,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// pauseFlags are what is said of a pause.
+// pauseFlags returns the flags that describe a pause.
 func pauseFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "reason", Usage: "`TEXT` that records the reason for the pause"},
@@ -28,21 +28,21 @@ func pauseFlags() []cli.Flag {
 	}
 }
 
-// ruleFlag names another rule when a pause ends.
+// ruleFlag returns --rule, which overrides the catch-up policy when a pause ends.
 func ruleFlag() cli.Flag {
 	return &cli.StringFlag{
 		Name: "rule", Usage: "Catch-up `POLICY` for occurrences missed during the pause: none, latest or all", DefaultText: "the policy set when pausing",
 	}
 }
 
-// pauseSaid is what the flags say of a pause.
-type pauseSaid struct {
+// pauseOptions holds the values of pauseFlags.
+type pauseOptions struct {
 	reason, by string
 	until      *timestamppb.Timestamp
 	resume     carillonv1.CatchUp
 }
 
-func readPause(c *cli.Context) (p pauseSaid, err error) {
+func readPause(c *cli.Context) (p pauseOptions, err error) {
 	p.reason, p.by = c.String("reason"), byFlag(c)
 	if p.until, err = instantFlag(c, "until"); err != nil {
 		return p, err
@@ -56,7 +56,7 @@ func catchUpFlag(c *cli.Context, name string) (carillonv1.CatchUp, error) {
 	return carillonv1.CatchUp(rule), err
 }
 
-// byFlag is what --by says, or who runs the command.
+// byFlag returns the value of --by, which defaults to the current user and host.
 func byFlag(c *cli.Context) string {
 	if c.IsSet("by") {
 		return c.String("by")
@@ -64,7 +64,7 @@ func byFlag(c *cli.Context) string {
 	return whoAmI()
 }
 
-// whoAmI is user@host, as far as they are known.
+// whoAmI returns user@host, omitting a part that cannot be determined.
 func whoAmI() string {
 	var parts []string
 	if u, err := user.Current(); err == nil {
@@ -82,7 +82,7 @@ func (p *program) pauseCommand() *cli.Command {
 		Description: "A pause rule pauses every job that has all of the rule's labels, including jobs created later, until the rule\n" +
 			"is deleted. Running executions continue. Jobs, queues and tenants also have their own pause commands.",
 		Subcommands: []*cli.Command{
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "create", Usage: "Create a rule that pauses all jobs with the given labels",
 				Flags: append([]cli.Flag{
 					&cli.StringFlag{Name: "id", Usage: "`ID` of the rule (default: random)"},
@@ -90,11 +90,11 @@ func (p *program) pauseCommand() *cli.Command {
 					&cli.BoolFlag{Name: "all-tenants", Usage: "Apply the rule to all tenants instead of only --tenant"},
 				}, pauseFlags()...),
 			}, p.createPauseRule),
-			p.calling(cli.Command{Name: "get", Usage: "Show a pause rule", ArgsUsage: "ID"}, p.getPauseRule),
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{Name: "get", Usage: "Show a pause rule", ArgsUsage: "ID"}, p.getPauseRule),
+			p.clientCommand(cli.Command{
 				Name: "list", Usage: "List the pause rules of all tenants", Flags: []cli.Flag{limitFlag()},
 			}, p.listPauseRules),
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "delete", Usage: "Delete a pause rule and resume the jobs that it paused", ArgsUsage: "ID",
 				Flags: []cli.Flag{ruleFlag(), expectedFlag()},
 			}, p.deletePauseRule),
@@ -103,7 +103,7 @@ func (p *program) pauseCommand() *cli.Command {
 }
 
 func (p *program) createPauseRule(ctx context.Context, c *call) error {
-	said, err := readPause(c.Context)
+	opts, err := readPause(c.Context)
 	if err != nil {
 		return err
 	}
@@ -111,8 +111,8 @@ func (p *program) createPauseRule(ctx context.Context, c *call) error {
 		return usage(c.Context, "--label is missing: a pause rule needs at least one label")
 	}
 	rule := &carillonv1.PauseRule{
-		Id: c.String("id"), Tenant: c.tenant, Label: c.StringSlice("label"), Reason: said.reason, PausedBy: said.by,
-		Until: said.until, ResumeRule: said.resume,
+		Id: c.String("id"), Tenant: c.tenant, Label: c.StringSlice("label"), Reason: opts.reason, PausedBy: opts.by,
+		Until: opts.until, ResumeRule: opts.resume,
 	}
 	if c.Bool("all-tenants") {
 		rule.Tenant = ""
@@ -136,7 +136,7 @@ func (p *program) showPauseRule(c *call, r *carillonv1.PauseRule, pending []uint
 	if err != nil {
 		return err
 	}
-	return p.sayPending(pending)
+	return p.printPending(pending)
 }
 
 func orAll(tenant string) string {
@@ -146,12 +146,12 @@ func orAll(tenant string) string {
 	return tenant
 }
 
-// pausedRows show what is known of a pause besides its reason.
+// pausedRows returns the rows that describe a pause, apart from its reason.
 func pausedRows(by string, until *timestamppb.Timestamp, rule carillonv1.CatchUp) [][]string {
 	return [][]string{{"paused by", orDash(by)}, {"paused until", instant(until)}, {"resume rule", ruleText(rule)}}
 }
 
-// ruleText is a rule for what was missed in a pause.
+// ruleText formats the catch-up policy of a pause.
 func ruleText(rule carillonv1.CatchUp) string {
 	if rule == carillonv1.CatchUp_CATCH_UP_UNSPECIFIED {
 		return "-"
@@ -179,7 +179,7 @@ func (p *program) listPauseRules(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	return p.sayMore(c, more)
+	return p.printTruncated(c, more)
 }
 
 func (p *program) deletePauseRule(ctx context.Context, c *call) error {
@@ -197,7 +197,7 @@ func (p *program) deletePauseRule(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	return p.sayPending(res.GetPendingShards())
+	return p.printPending(res.GetPendingShards())
 }
 
 // previewResume prints what resuming a job would do.
@@ -223,5 +223,5 @@ func (p *program) previewResume(ctx context.Context, c *call, rule carillonv1.Ca
 	})
 }
 
-// whyText is why occurrences got no execution, in the words that the table of occurrences has as verdict and why.
+// whyText formats the reason why occurrences were skipped, using the same words as the table of occurrences.
 func whyText(why string) string { return strings.ReplaceAll(why, "_", " ") }

@@ -10,7 +10,7 @@ import (
 )
 
 func (p *program) putCommand() *cli.Command {
-	return p.calling(cli.Command{
+	return p.clientCommand(cli.Command{
 		Name: "put", Usage: "Create a job or replace its definition", ArgsUsage: "ID",
 		Description: "The flags are the job's complete definition: omitted fields are reset to their defaults. The command is\n" +
 			"idempotent. If the schedule is unchanged, pending occurrences are kept, and a paused job stays paused.",

@@ -15,7 +15,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// settingsFlags are those of queues and tenants.
+// settingsFlags returns the flags that queues and tenants share.
 func settingsFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "retention", Usage: "Keep finished executions for this `DURATION`"},
@@ -39,7 +39,7 @@ func clearFlag() cli.Flag {
 	return &cli.StringSliceFlag{Name: "clear", Usage: "Reset `FIELD` to its default; repeatable"}
 }
 
-// flagsOfSetting are the flags that set a field of a queue or a tenant.
+// flagsOfSetting returns the flags that set a field of a queue or a tenant.
 func flagsOfSetting(field string) []string {
 	if field == "priority_shares" {
 		return []string{"weights", "strict", "floor"}
@@ -47,7 +47,8 @@ func flagsOfSetting(field string) []string {
 	return []string{cmp.Or(fieldFlags[field], fieldFlags[field+".starts"], strings.ReplaceAll(field, "_", "-"))}
 }
 
-// nameToClear is a field's flag. One that has several goes by its own name: it is cleared as a whole, not what one of them has set.
+// nameToClear returns the name that --clear takes for a field. That is its flag or, if several flags set the field, the field's
+// own name, because it can be cleared only as a whole.
 func nameToClear(field string) string {
 	if flags := flagsOfSetting(field); len(flags) == 1 {
 		return flags[0]
@@ -55,7 +56,7 @@ func nameToClear(field string) string {
 	return strings.ReplaceAll(field, "_", "-")
 }
 
-// settingsMask names the fields of a patch that flags set or clear. --clear takes the name of a flag, or that of its field.
+// settingsMask returns the mask of the fields that the flags set or clear. --clear accepts a flag name or a field name.
 func settingsMask(c *call, fields ...string) (*fieldmaskpb.FieldMask, error) {
 	mask := &fieldmaskpb.FieldMask{}
 	var known []string
@@ -80,8 +81,8 @@ func settingsMask(c *call, fields ...string) (*fieldmaskpb.FieldMask, error) {
 	return mask, nil
 }
 
-// sayCreate adds to an error what to do if there are no settings yet.
-func sayCreate(c *call, group string, err error) error {
+// withCreateHint adds advice to a not-found error for a queue or tenant that has no settings.
+func withCreateHint(c *call, group string, err error) error {
 	switch {
 	case !errors.Is(err, client.ErrNotFound):
 		return err
@@ -93,16 +94,16 @@ func sayCreate(c *call, group string, err error) error {
 	return fmt.Errorf("%w; store settings with: %s", err, suggest(group+" create", c.Args().First()))
 }
 
-// sayUpdate adds to the error of a create what to do if there are settings already.
-func sayUpdate(c *call, group string, err error) error {
+// withUpdateHint suggests the update command when a create fails because the settings already exist.
+func withUpdateHint(c *call, group string, err error) error {
 	if !errors.Is(err, client.ErrAlreadyExists) {
 		return err
 	}
 	return fmt.Errorf("%w; change it with: %s", err, suggest(group+" update", c.Args().First()))
 }
 
-// sayPending tells on standard error which shards have not applied a change yet.
-func (p *program) sayPending(shards []uint32) error {
+// printPending lists on standard error the shards that have not applied a change yet.
+func (p *program) printPending(shards []uint32) error {
 	if len(shards) == 0 {
 		return nil
 	}
@@ -115,34 +116,34 @@ func (p *program) queuesCommand() *cli.Command {
 		Name: "queues", Usage: "Manage queue settings, rate limits and pauses",
 		Description: "Jobs can use any queue name without creating the queue first. Create a queue only to give it settings.",
 		Subcommands: []*cli.Command{
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "create", Usage: "Create settings for a queue", ArgsUsage: "NAME",
 				Flags: append(append(append(pausedFlags(), deadRetentionFlag(), shedAfterFlag()), settingsFlags()...), append(sharesFlags(), limitsFlags()...)...),
 			}, p.createQueue),
-			p.calling(cli.Command{Name: "get", Usage: "Show a queue's settings", ArgsUsage: "NAME"}, p.getQueue),
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{Name: "get", Usage: "Show a queue's settings", ArgsUsage: "NAME"}, p.getQueue),
+			p.clientCommand(cli.Command{
 				Name: "list", Usage: "List queues that have settings or a backlog", Flags: []cli.Flag{limitFlag()},
 			}, p.listQueues),
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "update", Usage: "Update selected settings of a queue", ArgsUsage: "NAME",
 				Flags: append(append([]cli.Flag{expectedFlag(), clearFlag(), deadRetentionFlag(), shedAfterFlag()}, settingsFlags()...),
 					append(sharesFlags(), limitsFlags()...)...),
 			}, p.updateQueue),
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "pause", Usage: "Pause a queue: stop its jobs from firing and its executions from being delivered", ArgsUsage: "NAME",
 				Flags: append(pauseFlags(), expectedFlag()),
 			}, p.pauseQueue),
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "resume", Usage: "Resume a paused queue", ArgsUsage: "NAME", Flags: []cli.Flag{ruleFlag(), expectedFlag()},
 			}, p.resumeQueue),
-			p.operating(cli.Command{
+			p.longCommand(cli.Command{
 				Name: "drain", Usage: "Reject new work for a queue while its existing work finishes", ArgsUsage: "NAME",
 				Flags: []cli.Flag{&cli.BoolFlag{Name: "wait", Usage: "Wait until the queue is empty"}, expectedFlag()},
 			}, p.drainQueue),
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "undrain", Usage: "Let a draining queue accept new work again", ArgsUsage: "NAME", Flags: []cli.Flag{expectedFlag()},
 			}, p.undrainQueue),
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "delete", Usage: "Delete a queue's settings but keep its jobs", ArgsUsage: "NAME",
 				Flags: []cli.Flag{expectedFlag()},
 			}, p.deleteQueue),
@@ -153,19 +154,19 @@ func (p *program) queuesCommand() *cli.Command {
 func (p *program) createQueue(ctx context.Context, c *call) (err error) {
 	q := &carillonv1.Queue{Name: c.Args().First(), Paused: c.Bool("paused")}
 	if q.Paused {
-		said, err := readPause(c.Context)
+		opts, err := readPause(c.Context)
 		if err != nil {
 			return err
 		}
-		q.PauseReason, q.PausedBy, q.PauseUntil, q.ResumeRule = said.reason, said.by, said.until, said.resume
+		q.PauseReason, q.PausedBy, q.PauseUntil, q.ResumeRule = opts.reason, opts.by, opts.until, opts.resume
 	}
-	if q.Retention, err = lengthFlag(c.Context, "retention"); err != nil {
+	if q.Retention, err = durationFlag(c.Context, "retention"); err != nil {
 		return err
 	}
-	if q.DeadRetention, err = lengthFlag(c.Context, "dead-retention"); err != nil {
+	if q.DeadRetention, err = durationFlag(c.Context, "dead-retention"); err != nil {
 		return err
 	}
-	if q.ShedAfter, err = lengthFlag(c.Context, "shed-after"); err != nil {
+	if q.ShedAfter, err = durationFlag(c.Context, "shed-after"); err != nil {
 		return err
 	}
 	if q.Labels, err = pairsFlag(c.Context, "label"); err != nil {
@@ -188,7 +189,7 @@ func (p *program) createQueue(ctx context.Context, c *call) (err error) {
 	}
 	res, err := c.client.CreateQueue(ctx, &carillonv1.CreateQueueRequest{Queue: q})
 	if err != nil {
-		return sayUpdate(c, "queues", err)
+		return withUpdateHint(c, "queues", err)
 	}
 	return p.showQueue(c, res.GetQueue(), res.GetPendingShards())
 }
@@ -219,7 +220,7 @@ func (p *program) showQueue(c *call, q *carillonv1.Queue, pending []uint32) erro
 	if err != nil {
 		return err
 	}
-	return p.sayPending(pending)
+	return p.printPending(pending)
 }
 
 func pausedText(paused bool, reason string) string {
@@ -236,7 +237,7 @@ func pausedText(paused bool, reason string) string {
 func (p *program) getQueue(ctx context.Context, c *call) error {
 	q, err := c.client.GetQueue(ctx, &carillonv1.GetQueueRequest{Name: c.Args().First()})
 	if err != nil {
-		return sayCreate(c, "queues", err)
+		return withCreateHint(c, "queues", err)
 	}
 	return p.showQueue(c, q, nil)
 }
@@ -259,10 +260,10 @@ func (p *program) listQueues(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	return p.sayMore(c, more)
+	return p.printTruncated(c, more)
 }
 
-// readyText is how many executions wait in a queue, as far as they were counted.
+// readyText formats a queue's number of ready executions, with a plus sign if the count is incomplete.
 func readyText(b *carillonv1.QueueBacklog) string {
 	if b.GetReadyIsMore() {
 		return fmt.Sprintf("%d+", b.GetReady())
@@ -272,13 +273,13 @@ func readyText(b *carillonv1.QueueBacklog) string {
 
 func (p *program) updateQueue(ctx context.Context, c *call) (err error) {
 	patch := &carillonv1.QueuePatch{}
-	if patch.Retention, err = lengthFlag(c.Context, "retention"); err != nil {
+	if patch.Retention, err = durationFlag(c.Context, "retention"); err != nil {
 		return err
 	}
-	if patch.DeadRetention, err = lengthFlag(c.Context, "dead-retention"); err != nil {
+	if patch.DeadRetention, err = durationFlag(c.Context, "dead-retention"); err != nil {
 		return err
 	}
-	if patch.ShedAfter, err = lengthFlag(c.Context, "shed-after"); err != nil {
+	if patch.ShedAfter, err = durationFlag(c.Context, "shed-after"); err != nil {
 		return err
 	}
 	if patch.Labels, err = pairsFlag(c.Context, "label"); err != nil {
@@ -308,12 +309,12 @@ func (p *program) updateQueue(ctx context.Context, c *call) (err error) {
 }
 
 func (p *program) pauseQueue(ctx context.Context, c *call) error {
-	said, err := readPause(c.Context)
+	opts, err := readPause(c.Context)
 	if err != nil {
 		return err
 	}
 	patch := &carillonv1.QueuePatch{
-		Paused: new(true), PauseReason: &said.reason, PausedBy: &said.by, PauseUntil: said.until, ResumeRule: &said.resume,
+		Paused: new(true), PauseReason: &opts.reason, PausedBy: &opts.by, PauseUntil: opts.until, ResumeRule: &opts.resume,
 	}
 	return p.changeQueue(ctx, c, patch, pauseMask())
 }
@@ -330,7 +331,7 @@ func (p *program) resumeQueue(ctx context.Context, c *call) error {
 	return p.changeQueue(ctx, c, patch, nil)
 }
 
-// pauseMask names all fields of a pause: one that is paused already gets them all anew.
+// pauseMask lists all fields of a pause, so that pausing again replaces every one of them.
 func pauseMask() *fieldmaskpb.FieldMask {
 	return &fieldmaskpb.FieldMask{Paths: []string{"paused", "pause_reason", "paused_by", "pause_until", "resume_rule"}}
 }
@@ -342,7 +343,7 @@ func (p *program) changeQueue(
 		Name: c.Args().First(), Queue: patch, UpdateMask: mask, ExpectedVersion: c.Uint64("expected-version"),
 	})
 	if err != nil {
-		return sayCreate(c, "queues", err)
+		return withCreateHint(c, "queues", err)
 	}
 	return p.showQueue(c, res.GetQueue(), res.GetPendingShards())
 }
@@ -358,5 +359,5 @@ func (p *program) deleteQueue(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	return p.sayPending(res.GetPendingShards())
+	return p.printPending(res.GetPendingShards())
 }

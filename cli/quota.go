@@ -10,7 +10,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// quotaFlags bound how much a tenant may have.
+// quotaFlags returns the flags that set a tenant's quota.
 func quotaFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.Uint64Flag{Name: "max-pending", Usage: "Quota: reject new work once the tenant has `N` jobs waiting to fire; 0 means no limit"},
@@ -19,7 +19,7 @@ func quotaFlags() []cli.Flag {
 	}
 }
 
-// units of sizes, the longer names first.
+// units lists the size suffixes, longest first.
 var units = []struct {
 	name  string
 	bytes uint64
@@ -27,7 +27,7 @@ var units = []struct {
 	{"KiB", 1 << 10}, {"MiB", 1 << 20}, {"GiB", 1 << 30}, {"TiB", 1 << 40}, {"kB", 1e3}, {"MB", 1e6}, {"GB", 1e9}, {"TB", 1e12}, {"B", 1}, {"", 1},
 }
 
-// sizeFlag reads a flag such as 2GiB, 500MB or 4096; nil if it is not set.
+// sizeFlag reads a flag such as 2GiB, 500MB or 4096. It returns nil if the flag is not set.
 func sizeFlag(c *cli.Context, flag string) (*uint64, error) {
 	if !c.IsSet(flag) {
 		return nil, nil
@@ -47,7 +47,7 @@ func sizeFlag(c *cli.Context, flag string) (*uint64, error) {
 	return nil, usage(c, "--%s: %q is not a size; give a whole number and a unit, such as 2GiB, 500MB or 4096", flag, text)
 }
 
-// numberOf reads a flag that holds a large number; nil if it is not set.
+// numberOf reads a flag that holds a large number. It returns nil if the flag is not set.
 func numberOf(c *cli.Context, flag string) *uint64 {
 	if !c.IsSet(flag) {
 		return nil
@@ -62,7 +62,7 @@ func readQuota(c *cli.Context, patch *carillonv1.TenantPatch) (err error) {
 	return err
 }
 
-// sizeText shows bytes in the largest unit in which they are one or more.
+// sizeText formats a byte count in the largest binary unit that it reaches.
 func sizeText(n uint64) string {
 	for i := 3; i >= 0; i-- {
 		if unit := units[i]; n >= unit.bytes {
@@ -72,7 +72,7 @@ func sizeText(n uint64) string {
 	return fmt.Sprint(n, "B")
 }
 
-// quotaRows show what a tenant has of what it may have; without a quota nobody counts it.
+// quotaRows returns a tenant's usage and quota. Usage is counted only for tenants that have a quota.
 func quotaRows(t *carillonv1.Tenant) [][]string {
 	if t.GetMaxPendingJobs()+t.GetMaxReadyExecutions()+t.GetMaxStoredBytes() == 0 {
 		return [][]string{{"quota", "none"}}

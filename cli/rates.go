@@ -12,7 +12,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// limitsFlags bound what of a queue runs and starts.
+// limitsFlags returns the flags that set a queue's concurrency limits and rate limits.
 func limitsFlags() []cli.Flag {
 	const perShard = " and shard; exact if the key's job IDs share a {tag}"
 	return []cli.Flag{
@@ -27,7 +27,7 @@ func rateFlag() cli.Flag {
 	return &cli.StringFlag{Name: "rate", Usage: "Rate limit: start executions at no more than this `RATE` across the cluster, such as 100/s or 500/1h; 0 means no limit"}
 }
 
-// readRate reads a flag such as 100/s or 5/10m; nil: it is not given, or says any rate.
+// readRate reads a rate such as 100/s or 5/10m. It returns nil if the flag is absent or 0, which means no limit.
 func readRate(c *cli.Context, flag string) (*carillonv1.Rate, error) {
 	text := c.String(flag)
 	if text == "" || text == "0" {
@@ -64,7 +64,7 @@ func concurrencyText(n uint32) string {
 	return fmt.Sprint(n)
 }
 
-// perShard says of a fairness key's limit, if it is set, where it holds.
+// perShard appends the scope of a fairness key's limit to text if the limit is set.
 func perShard(text string, set bool) string {
 	if !set {
 		return text
@@ -72,7 +72,7 @@ func perShard(text string, set bool) string {
 	return text + " per shard; cluster-wide if the key's job ids share a {tag}"
 }
 
-// queueLimitsText is the limits that a queue has, by the names of their flags.
+// queueLimitsText lists a queue's limits under the names of their flags.
 func queueLimitsText(q *carillonv1.Queue) string {
 	var set []string
 	if n := q.GetConcurrency(); n > 0 {
@@ -90,7 +90,7 @@ func queueLimitsText(q *carillonv1.Queue) string {
 	return orDash(strings.Join(set, ","))
 }
 
-// tenantLimitsText is the rate and the quota that a tenant has, by the names of their flags.
+// tenantLimitsText lists a tenant's rate limit and quota under the names of their flags.
 func tenantLimitsText(t *carillonv1.Tenant) string {
 	var set []string
 	if r := t.GetStartRate(); r != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node"
 )
 
-// rescueCommand is the last resort: it works on a directory, not through a server.
+// rescueCommand returns the last-resort recovery command. It works directly on a data directory, without a server.
 func (p *program) rescueCommand() *cli.Command {
 	return &cli.Command{
 		Name: "rescue", Usage: "Recover a cluster from one surviving disk after a majority is permanently lost",
@@ -82,7 +82,7 @@ func rescueWarning(f node.RescueFindings) string {
 	}
 	others := strings.Join(names, " and ")
 	if others == "" {
-		others = "all other nodes" // of a rescue that has begun
+		others = "all other nodes" // an interrupted rescue no longer lists them
 	}
 	return fmt.Sprintf("WARNING: this abandons the disks of %[1]s. Writes that they acknowledged but this disk never received are lost,\n"+
 		"and a node must never be started on an abandoned disk. If one of those disks still exists,\n"+
@@ -90,15 +90,15 @@ func rescueWarning(f node.RescueFindings) string {
 		"No other node may be running, except nodes that are waiting with an empty data directory.\n", others)
 }
 
-// confirmRescue has the node's name typed.
+// confirmRescue asks the user to confirm by typing the node's name.
 func (p *program) confirmRescue(ctx context.Context, name string) error {
 	return p.confirm(ctx, fmt.Sprintf("To continue, type the name of the surviving node (%s): ", name), name)
 }
 
-// maxAnswer is how much of an answer to a question is read.
+// maxAnswer is the maximum length of a reply to a confirmation prompt, in bytes.
 const maxAnswer = 4 << 10
 
-// confirm asks, and has a word typed.
+// confirm prints question and returns an error unless the user types word.
 func (p *program) confirm(ctx context.Context, question, word string) error {
 	if _, err := fmt.Fprint(p.stderr, escape(question)); err != nil {
 		return err

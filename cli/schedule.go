@@ -14,7 +14,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// scheduleFlags say when a job fires.
+// scheduleFlags returns the flags that define a job's schedule.
 func scheduleFlags() []cli.Flag {
 	const when = "when:"
 	return []cli.Flag{
@@ -39,7 +39,7 @@ func scheduleFlags() []cli.Flag {
 	}
 }
 
-// Flags that go with some kinds of schedules only.
+// scheduleKinds lists the flags that select a kind of schedule. flagsOfKind lists the flags that need particular kinds.
 var scheduleKinds = []string{"at", "in", "every", "cron"}
 
 var flagsOfKind = []struct {
@@ -51,8 +51,8 @@ var flagsOfKind = []struct {
 	{[]string{"every", "cron"}, []string{"start", "end", "max-runs", "spread", "max-fires-per-day"}},
 }
 
-// schedule reads --at, --in, --every or --cron with what belongs to it; nil if none is set. What is not set is as it was, if
-// there was a schedule of that kind.
+// schedule builds a schedule from the flags, or returns nil if no schedule flag is set. If was is a schedule of the same kind,
+// it supplies the values of the flags that are not set.
 func schedule(c *cli.Context, was *carillonv1.Schedule) (*carillonv1.Schedule, error) {
 	kind := ""
 	for _, name := range scheduleKinds {
@@ -84,7 +84,7 @@ func schedule(c *cli.Context, was *carillonv1.Schedule) (*carillonv1.Schedule, e
 		s.When = at
 	case "in":
 		delay := &carillonv1.Schedule_Delay{}
-		delay.Delay, err = lengthFlag(c, "in")
+		delay.Delay, err = durationFlag(c, "in")
 		s.When = delay
 	case "every":
 		every := &carillonv1.Schedule_Every{}
@@ -98,7 +98,7 @@ func schedule(c *cli.Context, was *carillonv1.Schedule) (*carillonv1.Schedule, e
 	if err != nil {
 		return nil, err
 	}
-	if s.Spread, err = lengthFlag(c, "spread"); err != nil {
+	if s.Spread, err = durationFlag(c, "spread"); err != nil {
 		return nil, err
 	}
 	s.MaxFiresPerDay, err = numberFlag(c, "max-fires-per-day")
@@ -106,7 +106,7 @@ func schedule(c *cli.Context, was *carillonv1.Schedule) (*carillonv1.Schedule, e
 	return s, err
 }
 
-// kindOf is the flag of a schedule's kind, if a flag is set that changes such a schedule.
+// kindOf returns the kind of was ("every" or "cron") if a flag that modifies that kind is set, and otherwise "".
 func kindOf(c *cli.Context, was *carillonv1.Schedule) string {
 	kind := ""
 	switch {
@@ -123,7 +123,7 @@ func kindOf(c *cli.Context, was *carillonv1.Schedule) string {
 	return ""
 }
 
-// keep fills in what no flag says from a schedule of the same kind.
+// keep copies into s the fields of was whose flags are not set, provided that both schedules are of the same kind.
 func keep(c *cli.Context, s, was *carillonv1.Schedule) {
 	unset := func(flag string, fill func()) {
 		if !c.IsSet(flag) {
@@ -162,7 +162,7 @@ func keep(c *cli.Context, s, was *carillonv1.Schedule) {
 }
 
 func everyFlags(c *cli.Context) (*carillonv1.Every, error) {
-	interval, err := lengthFlag(c, "every")
+	interval, err := durationFlag(c, "every")
 	if err != nil {
 		return nil, err
 	}
@@ -200,7 +200,7 @@ func cronFlags(c *cli.Context) (*carillonv1.Cron, error) {
 	return out, err
 }
 
-// scheduleText is a schedule as a cell.
+// scheduleText formats a schedule for a table cell.
 func scheduleText(s *carillonv1.Schedule) string {
 	switch when := s.GetWhen().(type) {
 	case *carillonv1.Schedule_At:
@@ -230,7 +230,7 @@ func boundsText(start, end *timestamppb.Timestamp, runs uint64) (text string) {
 	return text
 }
 
-// scheduleRows say what a schedule's cell leaves out.
+// scheduleRows returns rows for the details that scheduleText omits.
 func scheduleRows(s *carillonv1.Schedule) (rows [][]string) {
 	if c := s.GetCron(); c != nil {
 		if c.GetGap() == carillonv1.Gap_GAP_SKIP {
@@ -261,8 +261,8 @@ func scheduleRows(s *carillonv1.Schedule) (rows [][]string) {
 	return rows
 }
 
-// nextRows are the next times of an answer, each with what the schedule's clock shows, and how many there are on one day.
-// Of answers that have none, the next one.
+// nextRows returns rows for the upcoming fire times, in UTC and local time, and the number of fires per day. If times is empty,
+// it returns a single row for next.
 func nextRows(times []*carillonv1.FireTime, perDay uint32, next *timestamppb.Timestamp) [][]string {
 	if len(times) == 0 {
 		return [][]string{{"next", instant(next)}}
@@ -286,7 +286,7 @@ func (p *program) scheduleCommand() *cli.Command {
 	return &cli.Command{
 		Name: "schedule", Usage: "Preview schedules and review time zone changes",
 		Subcommands: []*cli.Command{
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "preview", Usage: "Show when a schedule would fire, including daylight saving time and exclusions",
 				Description: "Computes fire times with the same code that fires jobs, and creates nothing. With --job, starts from that\n" +
 					"job's schedule and applies the other flags as 'carillon jobs update' would.",
@@ -297,7 +297,7 @@ func (p *program) scheduleCommand() *cli.Command {
 					&cli.StringFlag{Name: "job-id", Usage: "`ID` that a new job would have, which determines its --spread offset"},
 				}, scheduleFlags()),
 			}, p.previewSchedule),
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "zone-changes", Usage: "List jobs whose fire times changed after a time zone data update",
 				Description: "A job stays in this list until its schedule is changed.",
 				Flags: []cli.Flag{
@@ -336,7 +336,7 @@ func (p *program) previewSchedule(ctx context.Context, c *call) error {
 	return errors.Join(showPreview(c, res), refusal(c, res))
 }
 
-// scheduleOfJob asks for the preview of the schedule that a job has, with what the flags change of it.
+// scheduleOfJob fills req with the schedule of the job given by --job, modified by the other flags.
 func scheduleOfJob(ctx context.Context, c *call, req *carillonv1.PreviewScheduleRequest) error {
 	if c.IsSet("job-id") {
 		return usage(c.Context, "--job and --job-id cannot be used together")
@@ -353,7 +353,7 @@ func scheduleOfJob(ctx context.Context, c *call, req *carillonv1.PreviewSchedule
 		req.Schedule = job.GetSchedule()
 	}
 	if every := req.Schedule.GetEvery(); every != nil && every.Anchor == nil {
-		// The grid stays, as in an update.
+		// Keep the anchor, as an update would.
 		every.Anchor = job.GetSchedule().GetEvery().GetAnchor()
 	}
 	return nil
@@ -372,7 +372,7 @@ func showPreview(c *call, res *carillonv1.PreviewScheduleResponse) error {
 	return c.print.table(previewSummary(res))
 }
 
-// refusal is the error of a preview whose schedule a create would refuse.
+// refusal returns an error if creating a job with the previewed schedule would be rejected.
 func refusal(c *call, res *carillonv1.PreviewScheduleResponse) error {
 	fault := res.GetTooOften()
 	if fault == nil {
@@ -385,7 +385,7 @@ func refusal(c *call, res *carillonv1.PreviewScheduleResponse) error {
 	return &usageError{text: fmt.Sprintf("a job with this schedule would be rejected: %s %s", field, fault.GetDescription())}
 }
 
-// previewTable has a line for each time, or several that are skipped together.
+// previewTable returns a row for each fire time and for each run of skipped times.
 func previewTable(res *carillonv1.PreviewScheduleResponse) [][]string {
 	offset := res.GetOffset().AsDuration()
 	header := []string{"TIME", "LOCAL", "DAY", "WHAT"}
@@ -409,7 +409,7 @@ func previewTable(res *carillonv1.PreviewScheduleResponse) [][]string {
 	return rows
 }
 
-// previewText says what becomes of a time and why.
+// previewText explains whether a previewed time fires, and why.
 func previewText(t *carillonv1.PreviewedTime) string {
 	_, named, _ := strings.Cut(t.GetNamed(), "T")
 	if day, _, _ := strings.Cut(t.GetNamed(), "T"); !strings.HasPrefix(t.GetLocal(), day) {
@@ -468,5 +468,5 @@ func (p *program) listZoneChanges(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	return p.sayMore(c, more)
+	return p.printTruncated(c, more)
 }

@@ -10,7 +10,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// sharesFlags say how a queue's priorities share its workers.
+// sharesFlags returns the flags that divide a queue's workers among priorities.
 func sharesFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "weights", Usage: "Ten comma-separated `WEIGHTS` that divide the workers among priorities 0 to 9"},
@@ -23,7 +23,7 @@ func weightFlag() cli.Flag {
 	return &cli.Int64Flag{Name: "weight", Usage: "The tenant's `WEIGHT` when it shares workers with other tenants", DefaultText: "unchanged, initially 1"}
 }
 
-// readShares returns nil if no flag says anything.
+// readShares builds the priority shares from the flags, or returns nil if none is set.
 func readShares(c *cli.Context) (*carillonv1.PriorityShares, error) {
 	if !c.IsSet("weights") && !c.IsSet("strict") && !c.IsSet("floor") {
 		return nil, nil

@@ -11,10 +11,10 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// maxPayloadFile bounds what is read of a payload file. The server's limit is lower; it names it.
+// maxPayloadFile bounds how much of a payload file is read. The server enforces and reports its own, lower limit.
 const maxPayloadFile = 2 << 20
 
-// specFlags are the fields of a job that both a create and an update can set.
+// specFlags returns the flags for the job fields that create, put and update share.
 func specFlags() []cli.Flag {
 	when, work, failure := "when:", "work:", "failure:"
 	return slices.Concat(scheduleFlags(), []cli.Flag{
@@ -53,8 +53,8 @@ func specFlags() []cli.Flag {
 	})
 }
 
-// spec reads the flags above. What is not set stays unset. Names are those of JobSpec. was is the schedule that a change
-// starts from, nil for a new job.
+// spec builds a JobSpec from specFlags, leaving fields unset if their flags are. was is the current schedule for an update, and
+// nil for a new job.
 func (p *program) spec(c *cli.Context, was *carillonv1.Schedule) (*carillonv1.JobSpec, error) {
 	s := &carillonv1.JobSpec{
 		Queue: c.String("queue"), ContentType: c.String("content-type"), PayloadRef: c.String("payload-ref"),
@@ -67,10 +67,10 @@ func (p *program) spec(c *cli.Context, was *carillonv1.Schedule) (*carillonv1.Jo
 		func() (err error) { s.Labels, err = pairsFlag(c, "label"); return err },
 		func() (err error) { s.Headers, err = pairsFlag(c, "header"); return err },
 		func() (err error) { s.Priority, err = uint32Flag(c, "priority"); return err },
-		func() (err error) { s.CatchUpWindow, err = lengthFlag(c, "catch-up-window"); return err },
-		func() (err error) { s.StartDeadline, err = lengthFlag(c, "start-deadline"); return err },
-		func() (err error) { s.Retention, err = lengthFlag(c, "retention"); return err },
-		func() (err error) { s.Lease, err = lengthFlag(c, "lease"); return err },
+		func() (err error) { s.CatchUpWindow, err = durationFlag(c, "catch-up-window"); return err },
+		func() (err error) { s.StartDeadline, err = durationFlag(c, "start-deadline"); return err },
+		func() (err error) { s.Retention, err = durationFlag(c, "retention"); return err },
+		func() (err error) { s.Lease, err = durationFlag(c, "lease"); return err },
 		func() error {
 			n, err := parseEnum(c, "catch-up", "CATCH_UP_", carillonv1.CatchUp_value)
 			s.CatchUp = carillonv1.CatchUp(n)
@@ -92,7 +92,7 @@ func (p *program) spec(c *cli.Context, was *carillonv1.Schedule) (*carillonv1.Jo
 	return s, nil
 }
 
-// retry reads the retry policy; nil if no flag of it is set.
+// retry reads the retry policy. It returns nil if none of its flags is set.
 func retry(c *cli.Context) (*carillonv1.RetryPolicy, error) {
 	set := false
 	for _, name := range []string{"max-attempts", "max-lost", "retry-delay", "retry-factor", "retry-max-delay", "retry-jitter"} {
@@ -122,10 +122,10 @@ func retry(c *cli.Context) (*carillonv1.RetryPolicy, error) {
 		}
 		r.MaxLost = *lost
 	}
-	if r.FirstDelay, err = lengthFlag(c, "retry-delay"); err != nil {
+	if r.FirstDelay, err = durationFlag(c, "retry-delay"); err != nil {
 		return nil, err
 	}
-	if r.MaxDelay, err = lengthFlag(c, "retry-max-delay"); err != nil {
+	if r.MaxDelay, err = durationFlag(c, "retry-max-delay"); err != nil {
 		return nil, err
 	}
 	if c.IsSet("retry-factor") {
@@ -151,7 +151,7 @@ func thousandths(c *cli.Context, name string) (uint32, error) {
 	return uint32(f*1000 + 0.5), nil
 }
 
-// payload reads --payload or --payload-file; nil if none is set.
+// payload reads --payload or --payload-file. It returns nil if neither is set.
 func (p *program) payload(c *cli.Context) ([]byte, error) {
 	if c.IsSet("payload") && c.IsSet("payload-file") {
 		return nil, usage(c, "--payload and --payload-file cannot be used together")

@@ -16,26 +16,26 @@ func (p *program) tenantsCommand() *cli.Command {
 		Name: "tenants", Usage: "Manage tenant settings, quotas and pauses",
 		Description: "Jobs can use any tenant name without creating the tenant first. Create a tenant only to give it settings.",
 		Subcommands: []*cli.Command{
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "create", Usage: "Create settings for a tenant", ArgsUsage: "NAME",
 				Flags: slices.Concat(pausedFlags(), []cli.Flag{weightFlag(), rateFlag()}, quotaFlags(), settingsFlags()),
 			}, p.createTenant),
-			p.calling(cli.Command{Name: "get", Usage: "Show a tenant's settings and quota usage", ArgsUsage: "NAME"}, p.getTenant),
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{Name: "get", Usage: "Show a tenant's settings and quota usage", ArgsUsage: "NAME"}, p.getTenant),
+			p.clientCommand(cli.Command{
 				Name: "list", Usage: "List tenants that have settings", Flags: []cli.Flag{limitFlag()},
 			}, p.listTenants),
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "update", Usage: "Update selected settings of a tenant", ArgsUsage: "NAME",
 				Flags: slices.Concat([]cli.Flag{expectedFlag(), clearFlag(), weightFlag(), rateFlag()}, quotaFlags(), settingsFlags()),
 			}, p.updateTenant),
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "pause", Usage: "Pause a tenant: stop its jobs from firing and its executions from being delivered", ArgsUsage: "NAME",
 				Flags: append(pauseFlags(), expectedFlag()),
 			}, p.pauseTenant),
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "resume", Usage: "Resume a paused tenant", ArgsUsage: "NAME", Flags: []cli.Flag{ruleFlag(), expectedFlag()},
 			}, p.resumeTenant),
-			p.calling(cli.Command{
+			p.clientCommand(cli.Command{
 				Name: "delete", Usage: "Delete a tenant and all of its jobs, executions and history", ArgsUsage: "NAME",
 				Flags: []cli.Flag{expectedFlag()},
 			}, p.deleteTenant),
@@ -46,13 +46,13 @@ func (p *program) tenantsCommand() *cli.Command {
 func (p *program) createTenant(ctx context.Context, c *call) (err error) {
 	t := &carillonv1.Tenant{Name: c.Args().First(), Paused: c.Bool("paused")}
 	if t.Paused {
-		said, err := readPause(c.Context)
+		opts, err := readPause(c.Context)
 		if err != nil {
 			return err
 		}
-		t.PauseReason, t.PausedBy, t.PauseUntil, t.ResumeRule = said.reason, said.by, said.until, said.resume
+		t.PauseReason, t.PausedBy, t.PauseUntil, t.ResumeRule = opts.reason, opts.by, opts.until, opts.resume
 	}
-	if t.Retention, err = lengthFlag(c.Context, "retention"); err != nil {
+	if t.Retention, err = durationFlag(c.Context, "retention"); err != nil {
 		return err
 	}
 	if t.Labels, err = pairsFlag(c.Context, "label"); err != nil {
@@ -71,7 +71,7 @@ func (p *program) createTenant(ctx context.Context, c *call) (err error) {
 	t.MaxPendingJobs, t.MaxReadyExecutions, t.MaxStoredBytes = quota.GetMaxPendingJobs(), quota.GetMaxReadyExecutions(), quota.GetMaxStoredBytes()
 	res, err := c.client.CreateTenant(ctx, &carillonv1.CreateTenantRequest{Tenant: t})
 	if err != nil {
-		return sayUpdate(c, "tenants", err)
+		return withUpdateHint(c, "tenants", err)
 	}
 	return p.showTenant(c, res.GetTenant(), res.GetPendingShards())
 }
@@ -93,13 +93,13 @@ func (p *program) showTenant(c *call, t *carillonv1.Tenant, pending []uint32) er
 	if err != nil {
 		return err
 	}
-	return p.sayPending(pending)
+	return p.printPending(pending)
 }
 
 func (p *program) getTenant(ctx context.Context, c *call) error {
 	t, err := c.client.GetTenant(ctx, &carillonv1.GetTenantRequest{Name: c.Args().First()})
 	if err != nil {
-		return sayCreate(c, "tenants", err)
+		return withCreateHint(c, "tenants", err)
 	}
 	return p.showTenant(c, t, nil)
 }
@@ -116,12 +116,12 @@ func (p *program) listTenants(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	return p.sayMore(c, more)
+	return p.printTruncated(c, more)
 }
 
 func (p *program) updateTenant(ctx context.Context, c *call) (err error) {
 	patch := &carillonv1.TenantPatch{}
-	if patch.Retention, err = lengthFlag(c.Context, "retention"); err != nil {
+	if patch.Retention, err = durationFlag(c.Context, "retention"); err != nil {
 		return err
 	}
 	if patch.Labels, err = pairsFlag(c.Context, "label"); err != nil {
@@ -144,12 +144,12 @@ func (p *program) updateTenant(ctx context.Context, c *call) (err error) {
 }
 
 func (p *program) pauseTenant(ctx context.Context, c *call) error {
-	said, err := readPause(c.Context)
+	opts, err := readPause(c.Context)
 	if err != nil {
 		return err
 	}
 	patch := &carillonv1.TenantPatch{
-		Paused: new(true), PauseReason: &said.reason, PausedBy: &said.by, PauseUntil: said.until, ResumeRule: &said.resume,
+		Paused: new(true), PauseReason: &opts.reason, PausedBy: &opts.by, PauseUntil: opts.until, ResumeRule: &opts.resume,
 	}
 	return p.changeTenant(ctx, c, patch, pauseMask())
 }
@@ -173,7 +173,7 @@ func (p *program) changeTenant(
 		Name: c.Args().First(), Tenant: patch, UpdateMask: mask, ExpectedVersion: c.Uint64("expected-version"),
 	})
 	if err != nil {
-		return sayCreate(c, "tenants", err)
+		return withCreateHint(c, "tenants", err)
 	}
 	return p.showTenant(c, res.GetTenant(), res.GetPendingShards())
 }

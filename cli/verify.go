@@ -12,11 +12,11 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// verifyAtOnce is how many shards are asked for with one call: progress is told after each.
+// verifyAtOnce is the number of shards per request. Progress is printed after each request.
 const verifyAtOnce = 8
 
 func (p *program) verifyCommand() *cli.Command {
-	return p.operating(cli.Command{
+	return p.longCommand(cli.Command{
 		Name: "verify", Usage: "Check that each shard's replicas are identical and consistent",
 		Description: "All replicas of a shard check their state at the same log index, and the results are compared. Nothing is\n" +
 			"changed. The exit code is 1 if a problem is found or a shard could not be checked completely.",
@@ -34,12 +34,12 @@ func (p *program) verifyCluster(ctx context.Context, c *call) error {
 	if len(report.Shards) == 0 && err != nil {
 		return err
 	}
-	// What was found before a call failed may have taken an hour.
+	// Print partial results even after an error, because they may have taken an hour to compute.
 	printed := c.print.message(report, func() [][]string { return verifyRows(report) })
-	return errors.Join(printed, found(report), err)
+	return errors.Join(printed, reportError(report), err)
 }
 
-// verifyShards adds to report what it finds, up to the first call that fails.
+// verifyShards verifies the shards in batches and adds the results to report. It stops at the first failed request.
 func (p *program) verifyShards(ctx context.Context, c *call, shards []uint32, report *carillonv1.VerifyClusterResponse) error {
 	for at := range slices.Chunk(shards, verifyAtOnce) {
 		res, err := c.client.VerifyCluster(ctx, &carillonv1.VerifyClusterRequest{Shards: at})
@@ -58,19 +58,19 @@ func (p *program) verifyShards(ctx context.Context, c *call, shards []uint32, re
 	return nil
 }
 
-// found is an error if a report has anything but good news.
-func found(report *carillonv1.VerifyClusterResponse) error {
+// reportError returns an error unless every shard in the report passed.
+func reportError(report *carillonv1.VerifyClusterResponse) error {
 	if report.Result == carillonv1.VerifyResult_VERIFY_RESULT_OK {
 		return nil
 	}
 	err := fmt.Errorf("%d of %d shards have problems or could not be verified completely", notOK(report), len(report.Shards))
 	if report.Result == carillonv1.VerifyResult_VERIFY_RESULT_WRONG {
-		return &wrongError{err}
+		return &verifyError{err}
 	}
 	return err
 }
 
-// notOK counts the shards of which that is so.
+// notOK counts the shards that have problems or were not verified completely.
 func notOK(report *carillonv1.VerifyClusterResponse) (n int) {
 	for _, s := range report.GetShards() {
 		if s.GetResult() != carillonv1.VerifyResult_VERIFY_RESULT_OK {
@@ -80,7 +80,7 @@ func notOK(report *carillonv1.VerifyClusterResponse) (n int) {
 	return n
 }
 
-// shardsToVerify are those that were named, or all.
+// shardsToVerify returns the shards given by --shard, or else all shards.
 func shardsToVerify(ctx context.Context, c *call) (shards []uint32, err error) {
 	if shards = uint32sFlag(c.Context, "shard"); len(shards) > 0 {
 		slices.Sort(shards)

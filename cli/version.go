@@ -11,7 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node"
 )
 
-// version is what the binary was built from.
+// version is the build information that the version command prints.
 type version struct {
 	Version  string `json:"version"`
 	Revision string `json:"revision,omitempty"`

@@ -14,12 +14,11 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// whenFlags are the flags that hold an instant. Of all of them +5m is five minutes from now, and -2h two hours ago, by the
-// server's clock.
+// whenFlags lists the flags that hold a time. Each also accepts an offset from the server's clock, such as +5m or -2h.
 var whenFlags = []string{"at", "anchor", "start", "end", "after", "before", "until", "from", "to"}
 
-// settleTimes puts instants in place of the durations in a command's flags.
-func settleTimes(ctx context.Context, c *call) error {
+// resolveRelativeTimes replaces the offsets in a command's time flags with absolute times, using the server's clock.
+func resolveRelativeTimes(ctx context.Context, c *call) error {
 	var now *timestamppb.Timestamp
 	for _, flag := range c.Command.Flags {
 		name := flag.Names()[0]
@@ -48,7 +47,7 @@ func settleTimes(ctx context.Context, c *call) error {
 	return nil
 }
 
-// fromNow reads a duration with its sign. Of --until, which lies ahead, it may be left out.
+// fromNow parses an offset with a leading sign. The sign is optional for --until, which is always in the future.
 func fromNow(flag, value string) (away time.Duration, ok bool) {
 	if flag != "until" && !strings.HasPrefix(value, "+") && !strings.HasPrefix(value, "-") {
 		return 0, false
@@ -57,10 +56,10 @@ func fromNow(flag, value string) (away time.Duration, ok bool) {
 	return away, err == nil
 }
 
-// civilText is a day, or a day and a time, as the clock of a job's zone shows it.
+// civilText matches a date, or a date and a time, without a UTC offset.
 var civilText = regexp.MustCompile(`^\d{4}-\d\d-\d\d([T ]\d\d:\d\d(:\d\d)?)?$`)
 
-// spanFlag reads one end of a range of a job's occurrences: an instant, or what the clock of the job's zone shows.
+// spanFlag reads one end of a range of occurrences. It returns either an absolute time or a local time in the job's time zone.
 func spanFlag(c *call, name string) (at *timestamppb.Timestamp, civil string, err error) {
 	if !c.IsSet(name) {
 		return nil, "", nil

@@ -26,7 +26,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/httpserver"
 )
 
-// Defaults of workers that are commands.
+// Defaults for the work and relay commands.
 const (
 	defaultGrace         = 20 * time.Second
 	defaultKillAfter     = 10 * time.Second
@@ -86,7 +86,7 @@ func (p *program) workCommand() *cli.Command {
 	}
 }
 
-// workerFlags are those of all commands that are workers.
+// workerFlags returns the flags that the work and relay commands share.
 func workerFlags(concurrency int) []cli.Flag {
 	const worker = "worker:"
 	return []cli.Flag{
@@ -119,8 +119,8 @@ func workerFlags(concurrency int) []cli.Flag {
 	}
 }
 
-// runWorker works with handle until the command's context ends or a signal comes; a second signal ends the grace. It serves
-// the worker's metrics and others if it is asked to.
+// runWorker runs a worker with handle until the command's context is cancelled or a signal arrives. A second signal ends the
+// grace period. With --metrics-listen, it serves the worker's metrics and the other collectors.
 func (p *program) runWorker(
 	c *cli.Context, config client.WorkerConfig, handle client.Handler, others ...prometheus.Collector,
 ) error {
@@ -152,19 +152,19 @@ func (p *program) runWorker(
 	ctx, hurry, release := untilSignals(c.Context, config.Logger)
 	defer release()
 	config.Hurry, config.Metrics = hurry, client.NewMetrics()
-	config.QuietFailures = true // these handlers say more of them
+	config.QuietFailures = true // the handlers log failures themselves, in more detail
 	worker := client.NewWorker(api, config, handle)
 	if err := worker.Validate(); err != nil {
-		return errors.Join(inFlags(c.Command, err), api.Close())
+		return errors.Join(withFlagNames(c.Command, err), api.Close())
 	}
 	err = withMetrics(c.String("metrics-listen"), append(others, config.Metrics), func() error {
 		config.Logger.Info("working", "queues", config.Queues, "concurrency", config.Concurrency)
-		return inFlags(c.Command, worker.Run(ctx))
+		return withFlagNames(c.Command, worker.Run(ctx))
 	})
 	return errors.Join(err, api.Close())
 }
 
-// parseQueues reads queues and their weights: mail=3, or mail for 1.
+// parseQueues parses queue names with optional weights, such as mail=3. The default weight is 1.
 func parseQueues(list []string) (queues []string, weights map[string]int, err error) {
 	weights = map[string]int{}
 	for _, text := range list {
@@ -186,7 +186,7 @@ func parseQueues(list []string) (queues []string, weights map[string]int, err er
 // maxScrapeBytes bounds the body of a request for metrics, which nothing reads.
 const maxScrapeBytes = 64 << 10
 
-// withMetrics serves metrics while work goes on, if there is an address.
+// withMetrics calls work and, if address is not empty, serves the metrics there until work returns.
 func withMetrics(address string, metrics []prometheus.Collector, work func() error) error {
 	if address == "" {
 		return work()
@@ -213,19 +213,21 @@ func withMetrics(address string, metrics []prometheus.Collector, work func() err
 	return errors.Join(err, serving.Wait())
 }
 
-// sameSignal is for how long after the first signal others count as the same: timeout(1) sends one to the process and one to its group.
+// sameSignal is the period after the first signal in which further signals are ignored as duplicates. timeout(1) sends one
+// signal to the process and another to its group.
 const sameSignal = 200 * time.Millisecond
 
-// untilSignals is a context that a signal ends as well as parent, and a channel that is closed by the second signal. Signals
-// are as they were after release.
+// untilSignals returns a context that the first signal cancels, and a channel that the second signal closes. Calling release
+// restores the previous signal handling.
 func untilSignals(parent context.Context, log *slog.Logger) (ctx context.Context, second <-chan struct{}, release func()) {
 	ctx, stop := context.WithCancel(parent)
 	signals, released, hurry := make(chan os.Signal, 2), make(chan struct{}), make(chan struct{})
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
-	if !signal.Ignored(syscall.SIGHUP) { // to listen would undo nohup
+	if !signal.Ignored(syscall.SIGHUP) { // handling an ignored SIGHUP would defeat nohup
 		signal.Notify(signals, syscall.SIGHUP)
 	}
-	// Who reads the log may end first, by the same Ctrl-C; the work is to be finished all the same. Programs would inherit an Ignore.
+	// The same Ctrl-C may stop the process that reads our log, and the resulting SIGPIPE must not abort running work. The signal
+	// is caught instead of ignored because child processes would inherit an ignored signal.
 	unread := make(chan os.Signal, 1)
 	signal.Notify(unread, syscall.SIGPIPE)
 	var watching sync.WaitGroup

@@ -13,15 +13,15 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// Change is a field in which two jobs differ. Old or New is empty if one of them does not have it.
+// Change describes a field that differs between two jobs. Old or New is empty if that job does not have the field.
 type Change struct {
-	// Field is its path as a file has it, such as schedule.every.interval or labels.team.
+	// Field is the field's path as written in a file, such as schedule.every.interval or labels.team.
 	Field string `json:"field"`
 	Old   string `json:"old,omitempty"`
 	New   string `json:"new,omitempty"`
 }
 
-// Compare names the fields in which two jobs differ, in their order. Of lists it tells what is in one and not in the other.
+// Compare returns the fields that differ between two jobs, in field order. For lists, it reports added and removed elements.
 func Compare(old, new *carillonv1.JobSpec) []Change {
 	return compareMessage(old.ProtoReflect(), new.ProtoReflect(), "")
 }
@@ -53,12 +53,12 @@ func compareMessage(a, b protoreflect.Message, path string) (changes []Change) {
 	return changes
 }
 
-// isScalar says whether a message is written as a text.
+// isScalar reports whether a message is written as a single string.
 func isScalar(md protoreflect.MessageDescriptor) bool {
 	return md.FullName() == durationName || md.FullName() == timestampName
 }
 
-// shown is a field's value as a file has it; empty if there is none.
+// shown formats a field's value as it is written in a file, or returns "" if the field is not set.
 func shown(m protoreflect.Message, field protoreflect.FieldDescriptor) string {
 	if !m.Has(field) {
 		return ""
@@ -80,7 +80,7 @@ func showValue(field protoreflect.FieldDescriptor, v protoreflect.Value) string 
 	return `""`
 }
 
-// showBytes is a payload: as text if it is short, else what tells it from another.
+// showBytes formats a payload as text if it is short, and otherwise as its length and hash.
 func showBytes(b []byte) string {
 	const most = 60
 	switch {
@@ -112,7 +112,7 @@ func compareMap(a, b protoreflect.Map, path string) (changes []Change) {
 	return changes
 }
 
-// orQuotes tells an empty text from none.
+// orQuotes writes an empty string as a pair of quotes, to distinguish it from an absent value.
 func orQuotes(s string) string {
 	if s == "" {
 		return `""`
@@ -120,7 +120,7 @@ func orQuotes(s string) string {
 	return s
 }
 
-// compareList tells what was taken from a list and what was added. If only the order differs, it shows that.
+// compareList reports the elements that were removed from and added to a list. If only the order differs, it reports that.
 func compareList(field protoreflect.FieldDescriptor, a, b protoreflect.List, path string) (changes []Change) {
 	olds, news := showList(field, a), showList(field, b)
 	gone := slices.DeleteFunc(slices.Clone(olds), func(s string) bool { return slices.Contains(news, s) })

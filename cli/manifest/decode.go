@@ -15,7 +15,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// Fields of a job in a file that JobSpec does not have under this name.
+// Names of job fields that files treat specially. JobSpec has only payload.
 const (
 	fieldVersion     = "version"
 	fieldPayload     = "payload"
@@ -31,10 +31,10 @@ var (
 	timestampName = (&timestamppb.Timestamp{}).ProtoReflect().Descriptor().FullName()
 )
 
-// decoder makes a job of a node and collects what is wrong with it.
+// decoder converts a parsed node to a job and collects the faults that it finds.
 type decoder struct {
 	file string
-	// readFile reads a payload file, by its path as the job names it.
+	// readFile reads a payload file, given the path as written in the job.
 	readFile func(path string) ([]byte, error)
 	faults   Faults
 }
@@ -45,7 +45,7 @@ func (d *decoder) fault(line int, path, format string, args ...any) {
 	}
 }
 
-// job makes a job of a document's node.
+// job decodes one job from n.
 func (d *decoder) job(n *node) Job {
 	job := Job{Spec: new(carillonv1.JobSpec), File: d.file, Line: n.line}
 	if n.kind != mapping {
@@ -81,7 +81,7 @@ func (d *decoder) job(n *node) Job {
 	return job
 }
 
-// check finds what is missing, and what means nothing in a file.
+// check reports required fields that are missing and fields that are not allowed in a file.
 func (d *decoder) check(spec *carillonv1.JobSpec, n *node) {
 	if spec.GetId() == "" && n.get("id") == nil {
 		d.fault(n.line, "id", "is missing: every job in a file needs an id")
@@ -104,7 +104,7 @@ func (d *decoder) check(spec *carillonv1.JobSpec, n *node) {
 	}
 }
 
-// twice finds keys that stand more than once in a mapping.
+// twice reports duplicate keys in a mapping.
 func (d *decoder) twice(n *node, path string) {
 	seen := make(map[string]int, len(n.keys))
 	for _, k := range n.keys {
@@ -153,7 +153,7 @@ func (d *decoder) message(n *node, m protoreflect.Message, path string) {
 	}
 }
 
-// names are the fields of a message; of a job also those that only files have.
+// names returns the valid field names of a message, including the file-only fields of a job.
 func names(md protoreflect.MessageDescriptor, path string) []string {
 	var all []string
 	for i := range md.Fields().Len() {
@@ -165,7 +165,7 @@ func names(md protoreflect.MessageDescriptor, path string) []string {
 	return all
 }
 
-// meant is what the unknown field of a message may have been meant to be.
+// meant returns a hint for an unknown field: a similar field name, or the list of valid ones.
 func (d *decoder) meant(md protoreflect.MessageDescriptor, path, name string) string {
 	plain := func(s string) string { return strings.ToLower(strings.NewReplacer("_", "", "-", "").Replace(s)) }
 	known := names(md, path)
@@ -208,7 +208,7 @@ func (d *decoder) field(n *node, m protoreflect.Message, field protoreflect.Fiel
 	}
 }
 
-// value reads a single value of a field; empty makes one.
+// value decodes a single value of a field. For a message field, empty creates the message to fill.
 func (d *decoder) value(
 	n *node, field protoreflect.FieldDescriptor, path string, empty func() protoreflect.Value,
 ) (v protoreflect.Value, ok bool) {
@@ -257,7 +257,7 @@ func (d *decoder) value(
 	}
 }
 
-// quoted is what makes a text of a scalar that is none.
+// quoted returns a hint to put quotes around a scalar that should be a string.
 func quoted(n *node) string {
 	if n.kind == number || n.kind == boolean {
 		return fmt.Sprintf(`: put it in quotes, "%s"`, n)
@@ -265,7 +265,7 @@ func quoted(n *node) string {
 	return ""
 }
 
-// unsigned reads a whole number of so many bits. REST writes those of 64 bits as text.
+// unsigned decodes an unsigned integer of the given bit size. It accepts strings because REST writes 64-bit numbers that way.
 func (d *decoder) unsigned(n *node, path string, bits int) (uint64, bool) {
 	if n.kind == number || n.kind == text && bits == 64 {
 		if u, err := strconv.ParseUint(n.text, 10, bits); err == nil {
@@ -292,12 +292,12 @@ func (d *decoder) enum(n *node, enum protoreflect.EnumDescriptor, path string) (
 	return v, false
 }
 
-// enumPrefix is what the names of an enum's values begin with.
+// enumPrefix returns the prefix that the names of an enum's values share.
 func enumPrefix(enum protoreflect.EnumDescriptor) string {
 	return strings.TrimSuffix(string(enum.Values().Get(0).Name()), "UNSPECIFIED")
 }
 
-// enumName is the short name of a value: "queue-one" for OVERLAP_QUEUE_ONE.
+// enumName returns the short name of an enum value, such as "queue-one" for OVERLAP_QUEUE_ONE.
 func enumName(enum protoreflect.EnumDescriptor, number protoreflect.EnumNumber) string {
 	value := enum.Values().ByNumber(number)
 	if value == nil {
@@ -347,7 +347,7 @@ func (d *decoder) base64(n *node, path string) ([]byte, bool) {
 	return nil, false
 }
 
-// payload reads what only files have.
+// payload decodes the payload fields that exist only in files.
 func (d *decoder) payload(name string, n *node) []byte {
 	if name == fieldPayloadJSON {
 		if n.bytes+n.values > maxPayload {

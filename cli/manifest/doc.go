@@ -1,8 +1,14 @@
-// Package manifest is jobs as files: it reads, writes and compares them. A file is YAML or JSON; a document in it is one job,
-// or {"jobs": [...]}. Fields have the names that JSON has in the API (JobSpec), durations are written like 90s, 24h or 7d,
-// rules by their short names, and a payload as text, JSON, base64 or a file. It is strict: what it does not know or cannot
-// read is a fault with file, line and field. It calls no server: whether a schedule makes sense is for that to say. Package
-// cli calls it. It keeps no state between calls. Files are read one document at a time, within the limits of limits.go.
+// Package manifest reads, writes and compares job definition files. Package cli uses it for apply and jobs export.
+//
+// A file is YAML or JSON. Each document in it is either one job or {"jobs": [...]}. Fields have the JSON names of the API's
+// JobSpec. Durations are written like 90s, 24h or 7d, enum values by their short names, and a payload as text, JSON, base64 or a
+// path to a file.
+//
+// Decoding is strict: an unknown field or invalid value is reported as a Fault with its file, line and field. The package never
+// calls a server, so it leaves semantic checks, such as whether a schedule ever fires, to the server. Files are read one
+// document at a time, within the limits in limits.go.
+//
+// The package keeps no state between calls, so its functions are safe for concurrent use. A Writer is not.
 package manifest
 
 import (
@@ -12,23 +18,23 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// Job is a job as a file has it.
+// Job is a job definition in a file.
 type Job struct {
-	// Spec is what the file says, without any defaults.
+	// Spec is the definition as written, without defaults applied.
 	Spec *carillonv1.JobSpec
-	// Version is the one that the job must have to be changed; 0: any.
+	// Version is the version that the stored job must have to be updated. Zero means any version.
 	Version uint64
-	// File and Line are where it stands. Standard input is "-".
+	// File and Line locate the definition. File is "-" for standard input.
 	File string
 	Line int
 }
 
-// Fault is what is wrong in a file.
+// Fault describes one problem in a file.
 type Fault struct {
 	File string
 	// Line is 0 if the file as a whole is at fault.
 	Line int
-	// Field is the path of the field, like schedule.cron.lines[2]; empty if none is at fault.
+	// Field is the path of the offending field, such as schedule.cron.lines[2]. It is empty if the fault concerns no field.
 	Field string
 	Text  string
 }
@@ -46,10 +52,10 @@ func (f Fault) String() string {
 	return b.String() + f.Text
 }
 
-// Faults are all that is wrong in the files.
+// Faults is an error that lists the problems found in the files.
 type Faults []Fault
 
-// Error is a line per fault, at most twenty.
+// Error returns one line per fault, for at most twenty faults.
 func (f Faults) Error() string { return strings.Join(f.Lines(), "\n") }
 
 // Lines returns the lines of Error. They quote file names and keys as they are, which may include line breaks.

@@ -9,7 +9,7 @@ import (
 
 const day = 24 * time.Hour
 
-// ParseDuration reads a duration as Go writes it, and also whole days: "90s", "1h30m", "7d".
+// ParseDuration parses a Go duration such as "90s" or "1h30m", or a number of days such as "7d".
 func ParseDuration(s string) (time.Duration, error) {
 	if days, ok := strings.CutSuffix(s, "d"); ok {
 		n, err := strconv.ParseInt(days, 10, 32)
@@ -25,7 +25,7 @@ func ParseDuration(s string) (time.Duration, error) {
 	return d, nil
 }
 
-// FormatDuration writes a duration so that ParseDuration reads the same, without what says nothing: "7d", "1h", "1h30m".
+// FormatDuration formats a duration for ParseDuration, omitting zero components: "7d", "1h", "1h30m".
 func FormatDuration(d time.Duration) string {
 	if d >= day && d%day == 0 {
 		return fmt.Sprintf("%dd", d/day)

@@ -17,7 +17,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// encode is a job as a document's node. Reading it gives the same job.
+// encode converts a job to a node that decodes to the same job.
 func encode(job Job) *node {
 	n := encodeMessage(job.Spec.ProtoReflect())
 	for i, k := range n.keys {
@@ -96,7 +96,7 @@ func encodeValue(field protoreflect.FieldDescriptor, v protoreflect.Value) *node
 	}
 }
 
-// encodePayload writes a payload so that a person can read it, if that is possible and every byte comes back.
+// encodePayload writes a payload in a human-readable form if that form preserves every byte.
 func encodePayload(spec *carillonv1.JobSpec) (name string, n *node) {
 	body := spec.GetPayload()
 	if kind := spec.GetContentType(); kind == "application/json" || strings.HasSuffix(kind, "+json") {
@@ -128,7 +128,7 @@ func payloadAsJSON(body []byte) (n *node) {
 	return n
 }
 
-// isText reports whether bytes are what a person may have written.
+// isText reports whether the bytes are human-readable text.
 func isText(b []byte) bool {
 	return utf8.Valid(b) && !bytes.ContainsFunc(b, func(r rune) bool { return !unicode.IsPrint(r) && r != '\n' && r != '\t' })
 }

@@ -6,7 +6,7 @@ import (
 	"fmt"
 )
 
-// compactJSON is a node as JSON without space. It fails on what JSON does not have.
+// compactJSON encodes a node as JSON without whitespace. It fails on values that JSON cannot represent.
 func compactJSON(n *node) ([]byte, *syntaxError) {
 	var b bytes.Buffer
 	if err := writeJSON(&b, n); err != nil {
@@ -60,7 +60,7 @@ func writeItems(b *bytes.Buffer, n *node, open, end byte) *syntaxError {
 	return nil
 }
 
-// writeText writes a text with no more escapes than JSON needs.
+// writeText writes a JSON string with only the necessary escapes.
 func writeText(b *bytes.Buffer, s string) {
 	e := json.NewEncoder(b)
 	e.SetEscapeHTML(false)

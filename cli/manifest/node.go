@@ -2,29 +2,29 @@ package manifest
 
 import "fmt"
 
-// kind is what a node is.
+// kind is the type of a node.
 type kind int
 
 const (
 	null kind = iota
 	text
-	// number is a number as it is written.
+	// number is a number, kept in its original spelling.
 	number
 	// boolean is "true" or "false".
 	boolean
-	// plain is text that YAML takes for an instant or a day, because it has no quotes.
+	// plain is an unquoted string that YAML interprets as a timestamp or a date.
 	plain
 	list
 	mapping
 )
 
-// node is a value of a document, whether that is YAML or JSON.
+// node is a parsed YAML or JSON value.
 type node struct {
 	kind kind
 	line int
-	// text is what a scalar says.
+	// text is the value of a scalar.
 	text string
-	// keys are a mapping's, in their order; items are its values, or a list's.
+	// keys holds a mapping's keys in order. items holds the corresponding values, or a list's elements.
 	keys  []key
 	items []*node
 	// The size of a parsed node with everything below it, as if aliases were written out: they share their anchor's node.
@@ -56,7 +56,7 @@ func (n *node) add(name string, value *node) {
 	n.keys, n.items = append(n.keys, key{name: name, line: value.line}), append(n.items, value)
 }
 
-// get is the value of a key; nil if there is none.
+// get returns the value of a key in a mapping, or nil if the key is absent.
 func (n *node) get(name string) *node {
 	for i, k := range n.keys {
 		if k.name == name {
@@ -66,7 +66,7 @@ func (n *node) get(name string) *node {
 	return nil
 }
 
-// String is a scalar as it is written, cut, or what else it is.
+// String describes the node for an error message: a scalar by its truncated text, anything else by its kind.
 func (n *node) String() string {
 	switch n.kind {
 	case null:
@@ -82,7 +82,7 @@ func (n *node) String() string {
 	}
 }
 
-// syntaxError is why a text is no document.
+// syntaxError reports that a file cannot be parsed.
 type syntaxError struct {
 	line int
 	text string
@@ -102,7 +102,7 @@ func tooManyValues(line, limit int) *syntaxError {
 	return overLimit(line, "has a document with more than %d values; put each job in a document of its own", limit)
 }
 
-// cut is a value as an error repeats it.
+// cut truncates a value for use in an error message.
 func cut(s string) string {
 	const most = 60
 	if runes := []rune(s[:min(len(s), 4*(most+1))]); len(runes) > most {

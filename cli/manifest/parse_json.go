@@ -11,7 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/proto/codec"
 )
 
-// jsonParser makes nodes of JSON, which YAML is a superset of but for surrogate pairs.
+// jsonParser parses JSON into nodes. The YAML parser cannot be used for this because it does not accept surrogate pairs.
 type jsonParser struct {
 	decoder *json.Decoder
 	src     *source
@@ -127,7 +127,7 @@ func (p *jsonParser) fill(n *node, depth int, isJobs bool) error {
 	return err
 }
 
-// noEOF is err, where the end of the text is one.
+// noEOF converts io.EOF to io.ErrUnexpectedEOF, for places where more input is required.
 func noEOF(err error) error {
 	if err == io.EOF {
 		return io.ErrUnexpectedEOF

@@ -44,7 +44,7 @@ func parseYAML(src *source, document func(*node) error) error {
 	}
 }
 
-// yamlError says where and what in fewer words than the library.
+// yamlError converts the YAML library's error to a shorter one with a line number.
 func yamlError(src *source, err error) error {
 	var failed *yaml.LoadError
 	if !errors.As(err, &failed) {
@@ -62,7 +62,7 @@ func yamlError(src *source, err error) error {
 	return e
 }
 
-// scalarKinds are the kinds of scalars by their tags.
+// scalarKinds maps YAML tags to node kinds.
 var scalarKinds = map[string]kind{
 	"!!str": text, "!!int": number, "!!float": number, "!!bool": boolean, "!!null": null, "!!timestamp": plain,
 }

@@ -30,8 +30,8 @@ type Options struct {
 	RefuseEmpty bool
 }
 
-// Read reads all jobs of files, of directories with all that is below them, and of standard input. A job without a tenant
-// gets the one given. What is wrong in the files is one error, Faults; then there are no jobs.
+// Read reads all jobs from the given files, directories (recursively) and standard input. Jobs that name no tenant get the given
+// one. If the files have problems, Read returns no jobs and an error of type Faults.
 func Read(paths []string, stdin io.Reader, tenant string) ([]Job, error) {
 	return ReadContext(context.Background(), paths, Options{Stdin: stdin, Tenant: tenant})
 }
@@ -73,7 +73,7 @@ func read(ctx context.Context, paths []string, options Options, l limits) ([]Job
 	return r.jobs, nil
 }
 
-// twice finds jobs that stand in the files more than once.
+// twice reports jobs that are defined more than once.
 func twice(jobs []Job) (faults Faults) {
 	type name struct{ tenant, id string }
 	first := make(map[name]Job, len(jobs))
@@ -126,7 +126,7 @@ func (r *reading) file(ctx context.Context, path string) error {
 // errStop ends a file early for a reason that is already among the faults.
 var errStop = errors.New("stop reading")
 
-// parse decodes a file: as JSON if it begins like that, else as YAML.
+// parse decodes a file as JSON if it starts like JSON, and otherwise as YAML.
 func (r *reading) parse(in *input.Reader, d *decoder) error {
 	if in.Size > r.budget.left.bytes {
 		return r.budget.spendBytes(int(in.Size))
@@ -185,7 +185,7 @@ func (r *reading) job(d *decoder, n *node) error {
 	return nil
 }
 
-// jobsOf are the nodes of a document's jobs: itself, or those in its one field "jobs".
+// jobsOf returns the job nodes of a document: the elements of its "jobs" field, or else the document itself.
 func (d *decoder) jobsOf(doc *node) []*node {
 	jobs := doc.get("jobs")
 	if jobs == nil {

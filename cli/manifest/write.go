@@ -21,10 +21,10 @@ type Writer struct {
 	n      int
 }
 
-// NewYAML is a Writer of YAML.
+// NewYAML returns a Writer that writes YAML.
 func NewYAML(w io.Writer) (*Writer, error) { return &Writer{w: w, isYAML: true}, nil }
 
-// NewJSON is a Writer of JSON: {"jobs": [...]}.
+// NewJSON returns a Writer that writes JSON in the form {"jobs": [...]}.
 func NewJSON(w io.Writer) *Writer { return &Writer{w: w} }
 
 // Begin writes the start of the file, after which Read refuses it unless Close has ended it. It is optional, and must come before
@@ -37,7 +37,7 @@ func (w *Writer) Begin() error {
 	return w.put("{\n  \"jobs\": [")
 }
 
-// Write writes a job. Read, given what is written, has the same.
+// Write writes one job in a form that Read decodes to the same job.
 func (w *Writer) Write(job Job) error {
 	write := w.writeJSON
 	if w.isYAML {
@@ -134,7 +134,7 @@ func (w *Writer) put(text string) error {
 	return err
 }
 
-// yamlTags are the tags by which a scalar of a kind is read as that kind again.
+// yamlTags maps node kinds to the YAML tags that preserve them.
 var yamlTags = map[kind]string{
 	text: "!!str", number: "!!int", boolean: "!!bool", null: "!!null", plain: "!!timestamp",
 }
@@ -167,7 +167,7 @@ func yamlNode(n *node) *yaml.Node {
 	return y
 }
 
-// textStyle leaves ordinary text to the library, which knows when to quote, and quotes what is out of the ordinary.
+// textStyle chooses the YAML style of a string. It lets the library decide for ordinary text, and quotes unusual text.
 func textStyle(s string) yaml.Style {
 	for _, r := range s {
 		if !unicode.IsPrint(r) && r != '\n' {
@@ -177,7 +177,7 @@ func textStyle(s string) yaml.Style {
 	return 0
 }
 
-// keyStyle is that of a key: on one line in any case.
+// keyStyle chooses the YAML style of a key, which must always fit on one line.
 func keyStyle(s string) yaml.Style {
 	for _, r := range s {
 		if !unicode.IsPrint(r) {

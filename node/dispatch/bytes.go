@@ -10,7 +10,7 @@ import (
 
 // A poll's byte limit is applied before executions are leased, so that none is leased only to be released again.
 //
-// The size of a ready execution is known. Which one is next is only known once its turn has been charged, though, so a poll
+// The size of a ready execution is known. Which one is next is only known once its pick has been charged, though, so a poll
 // takes another only while the largest of the shard's queue would fit. An advance leases whatever has fallen due when it is
 // applied, so a poll's share of it is sized by the largest of the queue's recent timers. That estimate misses recurring jobs,
 // whose timers carry no size, and jobs created while the advance is in flight: releaseExcess covers those.
@@ -59,7 +59,7 @@ func (d *Dispatcher) releaseExcess(p *poll, leases []*storagev1.Execution) []*st
 	}
 	signal(d.wakePlanner)
 	p.closing = true
-	d.polls.rise(p)
+	d.polls.dequeue(p)
 	return leases[:n]
 }
 

@@ -8,15 +8,15 @@ import (
 	"time"
 )
 
-// claims gives ready executions to the hungry polls of hot queues, first come first served.
+// claims assigns ready executions to the waiting polls of hot queues, in order of arrival.
 func (pl *plan) claims() {
 	heads := pl.heads()
 	for p := heads.next(pl.number); p != nil; p = heads.next(pl.number) {
 		pl.fill(p)
-		if p.lacks() == 0 {
+		if p.remaining() == 0 {
 			continue
 		}
-		if !slices.ContainsFunc(pl.d.shards.led, pl.mayOpen) {
+		if !slices.ContainsFunc(pl.d.shards.led, pl.canOpen) {
 			return
 		}
 		for _, q := range p.queues {
@@ -25,30 +25,30 @@ func (pl *plan) claims() {
 	}
 }
 
-// head is the first poll of a hot queue that has not been looked at in this plan.
+// head is a cursor into a hot queue's wait list. It points to the first poll that this plan has not visited.
 type head struct {
 	queue *queue
-	seat  *list.Element
+	elem  *list.Element
 	seq   uint64
 }
 
-// heads is a heap of them: the poll that came first is at the top, once for each of its queues.
+// heads is a heap that merges wait lists by arrival. A poll appears once for each of its queues.
 type heads []head
 
-// heads are those of the queues that have something in a shard that takes part in this plan. Queues that are not hot any
-// more are dropped.
+// heads returns a cursor for each hot queue that offers work in a shard that is open to this plan. It also removes the
+// queues that are no longer hot from the hot list.
 func (pl *plan) heads() heads {
 	d := pl.d
 	var h heads
 	kept := d.queues.hot[:0]
 	for _, q := range d.queues.hot {
-		if q.hot = len(q.offers) > 0 && q.hungry.Len() > 0; !q.hot {
+		if q.hot = len(q.offers) > 0 && q.waitList.Len() > 0; !q.hot {
 			continue
 		}
 		kept = append(kept, q)
-		if slices.ContainsFunc(q.offers, func(sq *shardQueue) bool { return pl.mayOpen(sq.shard) }) {
-			seat := q.hungry.Front()
-			h = append(h, head{q, seat, seat.Value.(*poll).seq})
+		if slices.ContainsFunc(q.offers, func(sq *shardQueue) bool { return pl.canOpen(sq.shard) }) {
+			elem := q.waitList.Front()
+			h = append(h, head{q, elem, elem.Value.(*poll).seq})
 		}
 	}
 	clear(d.queues.hot[len(kept):])
@@ -57,12 +57,12 @@ func (pl *plan) heads() heads {
 	return h
 }
 
-// next takes the poll that came first from the heads of all its queues; nil if there is none. Queues that are exhausted in
-// this plan are left out.
+// next returns the earliest poll, or nil if there is none, and moves every cursor past it. It skips the queues that the
+// given plan has exhausted.
 func (h *heads) next(plan uint64) (first *poll) {
 	for len(*h) > 0 {
 		top := &(*h)[0]
-		p := top.seat.Value.(*poll)
+		p := top.elem.Value.(*poll)
 		if first != nil && p != first {
 			break
 		}
@@ -71,11 +71,11 @@ func (h *heads) next(plan uint64) (first *poll) {
 			continue
 		}
 		first = p
-		if top.seat = top.seat.Next(); top.seat == nil {
+		if top.elem = top.elem.Next(); top.elem == nil {
 			heap.Pop(h)
 			continue
 		}
-		top.seq = top.seat.Value.(*poll).seq
+		top.seq = top.elem.Value.(*poll).seq
 		heap.Fix(h, 0)
 	}
 	return first
@@ -93,9 +93,9 @@ func (h *heads) Pop() any {
 	return x
 }
 
-// fill picks for one poll until it lacks nothing or there is nothing to pick.
+// fill picks executions for one poll until the poll is full or nothing is left to pick.
 func (pl *plan) fill(p *poll) {
-	for p.lacks() > 0 {
+	for p.remaining() > 0 {
 		s := pl.slice(p)
 		if s == nil {
 			return
@@ -107,8 +107,8 @@ func (pl *plan) fill(p *poll) {
 		r := pl.open(s.sq.shard)
 		c := r.claim(p)
 		had, bytes := len(c.taken), 0
-		for n := min(p.lacks(), s.most, roundLimit-r.rows); n > 0 && s.goesOn(); n-- {
-			t := pl.d.ready.takeFirst(s.sq.bands[s.rank])
+		for n := min(p.remaining(), s.most, roundLimit-r.rows); n > 0 && s.continues(); n-- {
+			t := pl.d.ready.takeFirst(s.sq.levels[s.rank])
 			c.taken = append(c.taken, t)
 			if bytes += t.leaseBytes; p.freeBytes()-bytes < s.sq.largest {
 				break
@@ -122,66 +122,69 @@ func (pl *plan) fill(p *poll) {
 	}
 }
 
-// slice is what a poll takes from one shard's queue before the other shards are looked at: in turn among what all of them
-// offer, but a little more of one shard than exact turns would, as each costs a command.
+// slice is a run of consecutive picks from one shardQueue for one poll. Exact fair order would switch shards after
+// almost every pick, and each shard costs a command, so a slice may run slightly ahead of that order.
 type slice struct {
 	pl *plan
 	sq *shardQueue
-	// at is the queue's place among the poll's, next the least pass of the others, and most how many turns it may have until theirs.
+	// at is the queue's index in poll.queues, and most is the maximum number of picks in the slice. next is the lowest
+	// pass among the poll's other queues.
 	at, most int
 	next     uint64
-	// open are the bands with something to offer of the queue in all shards that take part in this plan; rank is whose turn it is.
+	// open is the mask of the queue's levels that offer work in any shard open to this plan. rank is the level of the
+	// next pick.
 	open  uint16
 	rank  int
 	taken int
 }
 
-// slicesPerPoll is into how many slices queues that take turns cut a poll at most, but for what they are to make up for.
+// slicesPerPoll is the most slices into which alternating between queues divides a poll, unless a queue is catching up.
 const slicesPerPoll = 4
 
-// sliceLeast is after how many turns it is looked at whether another shard's tenant would be sooner.
-const sliceLeast = 16
+// sliceCheckEvery is the number of picks between checks of whether a tenant in another shard should go first.
+const sliceCheckEvery = 16
 
-// slice returns where the next turns are to be taken for a poll, nil if there is nothing for it.
+// slice chooses the queue, level and shard of a poll's next picks. It returns nil if there is no work for the poll.
 func (pl *plan) slice(p *poll) *slice {
 	for {
-		s := pl.turnOf(p)
+		s := pl.nextQueue(p)
 		if s == nil {
 			return nil
 		}
 		first := p.queues[s.at]
 		s.rank = first.next(s.open)
-		var next *tenantStreams
+		var next *tenantFlows
 		for _, sq := range first.offers {
-			if sq.mask&(1<<s.rank) == 0 || !pl.mayOpen(sq.shard) {
+			if sq.mask&(1<<s.rank) == 0 || !pl.canOpen(sq.shard) {
 				continue
 			}
-			if t := sq.bands[s.rank].offers.first(); next == nil || t.sooner(next) {
+			if t := sq.levels[s.rank].offers.first(); next == nil || t.sooner(next) {
 				s.sq, next = sq, t
 			}
 		}
-		if s.sq = s.shardOfNextKey(0); !s.waits() {
+		if s.sq = s.shardOfNextKey(0); !s.waitsForBusyShard() {
 			return s
 		}
 		first.exhausted = pl.number
 	}
 }
 
-// turnOf begins the slice of the queue whose turn it is in the poll's mix. Large polls change between queues a few times only.
-func (pl *plan) turnOf(p *poll) *slice {
-	first, next, open := -1, uint64(nobody), uint16(0)
+// nextQueue starts a slice for the queue that is next in the poll's mix, or returns nil if no queue offers work. A
+// large poll switches queues only a few times.
+func (pl *plan) nextQueue(p *poll) *slice {
+	first, next, open := -1, uint64(noPass), uint16(0)
 	for i, q := range p.queues {
 		switch {
 		case !p.mix.offers(i, len(q.offers) > 0), q.exhausted == pl.number:
-		case first >= 0 && p.mix.sides[first].pass <= p.mix.sides[i].pass:
-			next = min(next, p.mix.sides[i].pass)
+		case first >= 0 && p.mix.members[first].pass <= p.mix.members[i].pass:
+			next = min(next, p.mix.members[i].pass)
 		default:
 			mask := pl.offered(q)
 			if mask == 0 {
 				continue
 			}
 			if first >= 0 {
-				next = p.mix.sides[first].pass
+				next = p.mix.members[first].pass
 			}
 			first, open = i, mask
 		}
@@ -189,22 +192,23 @@ func (pl *plan) turnOf(p *poll) *slice {
 	if first < 0 {
 		return nil
 	}
-	most := min(max(p.mix.turns(first, next), p.req.Max/slicesPerPoll), sliceLimit)
+	most := min(max(p.mix.picksUntil(first, next), p.req.Max/slicesPerPoll), sliceLimit)
 	return &slice{pl: pl, at: first, most: most, next: next, open: open}
 }
 
-// offered are the bands with something of a queue in the shards that take part in this plan.
+// offered returns the mask of q's levels that offer work in the shards open to this plan.
 func (pl *plan) offered(q *queue) (mask uint16) {
 	for _, sq := range q.offers {
-		if pl.mayOpen(sq.shard) {
+		if pl.canOpen(sq.shard) {
 			mask |= sq.mask
 		}
 	}
 	return mask
 }
 
-// goesOn says whether the next turn is taken here too, and of which rank. The first one always is.
-func (s *slice) goesOn() bool {
+// continues reports whether the next pick also belongs to this slice, and sets s.rank for it. The first pick always
+// does.
+func (s *slice) continues() bool {
 	if s.taken++; s.taken == 1 {
 		return true
 	}
@@ -216,91 +220,98 @@ func (s *slice) goesOn() bool {
 		return false
 	}
 	switch {
-	case s.shardOfNextKey(sliceLaps) != s.sq:
+	case s.shardOfNextKey(sliceEpochs) != s.sq:
 		return false
-	case s.taken%sliceLeast == 1:
-		return !s.overtaken(0, olderMS) && !s.waits()
-	default: // the shard was not chosen for the tenants of another priority, and one turn of a light tenant is many of a heavy one
-		own := s.sq.bands[s.rank].offers.first().turns
-		return (s.rank == last && own.step == own.parent.finest) || !s.overtaken(sliceLaps, neverByAge)
+	case s.taken%sliceCheckEvery == 1:
+		return !s.overtaken(0, olderMS) && !s.waitsForBusyShard()
+	default:
+		// Recheck if the level has changed, because the shard was chosen for the tenants of another level. Also recheck
+		// for a tenant with a low weight, because one of its picks equals many of a heavier tenant's.
+		own := s.sq.levels[s.rank].offers.first().acct
+		return (s.rank == last && own.step == own.parent.finest) || !s.overtaken(sliceEpochs, neverByAge)
 	}
 }
 
 const (
-	// aheadLaps is how far a tenant may get ahead of one that has something only in shards that are busy: a few turns more or less
-	// are not worth the wait.
-	aheadLaps = 16
-	// olderMS is by how much what another shard offers must be older to end a slice.
+	// aheadEpochs is how far a tenant may get ahead of one whose work is all in busy shards. A smaller lead is not
+	// worth waiting for.
+	aheadEpochs = 16
+	// olderMS is how much older another shard's next execution must be to end a slice.
 	olderMS = 50
-	// farOlderMS is the same for a shard that is busy, and is waited for.
+	// farOlderMS is how much older a busy shard's next execution must be for the planner to wait for that shard.
 	farOlderMS = 200
-	// neverByAge is a difference in age that nothing has: only laps count.
+	// neverByAge is an age difference that is never exceeded, so that only epochs are compared.
 	neverByAge = math.MaxInt64
-	// sliceLaps is how far a tenant or a key may get ahead within a slice.
-	sliceLaps = sliceLeast / closeTurns
-	// busyFor is for how long a shard's round is waited for: one that has lost its majority holds up nobody.
+	// sliceEpochs is how far a tenant or a key may get ahead within a slice.
+	sliceEpochs = sliceCheckEvery / picksPerEpoch
+	// busyFor is the longest that the planner waits for a shard's round, so that a shard without a quorum does not
+	// block the others.
 	busyFor = 100 * time.Millisecond
 )
 
-// shardOfNextKey is where the fairness key is whose turn it is, of the tenant that is next here: a key may have all its jobs in one shard.
-// The one here may be ahead by so many laps.
-func (s *slice) shardOfNextKey(laps uint64) *shardQueue {
-	own := s.sq.bands[s.rank].offers.first()
-	if len(own.turns.children) == 1 || own.unseen.some { // a window goes round its keys whatever their passes
+// shardOfNextKey returns the shardQueue that holds the next fairness key of the slice's next tenant. This matters
+// because a key may have all of its jobs in one shard. The slice's own shard is preferred unless its key is ahead by
+// more than the given number of epochs.
+func (s *slice) shardOfNextKey(epochs uint64) *shardQueue {
+	own := s.sq.levels[s.rank].offers.first()
+	if len(own.acct.children) == 1 || own.unloaded.some { // a window rotates through keys regardless of their passes
 		return s.sq
 	}
-	where, least := s.sq, max(own.offers.first().key.lap(), laps)-laps
+	where, least := s.sq, max(own.offers.first().key.epoch(), epochs)-epochs
 	for _, sq := range s.sq.queue.offers {
-		if !s.rival(sq) || !s.pl.mayOpen(sq.shard) {
+		if !s.rival(sq) || !s.pl.canOpen(sq.shard) {
 			continue
 		}
-		if t := sq.bands[s.rank].tenants[own.name]; t != nil && t.at >= 0 && t.offers.first().key.lap() < least {
-			where, least = sq, t.offers.first().key.lap()
+		if t := sq.levels[s.rank].tenants[own.name]; t != nil && t.at >= 0 && t.offers.first().key.epoch() < least {
+			where, least = sq, t.offers.first().key.epoch()
 		}
 	}
 	return where
 }
 
-// rival says whether sq is of another shard, and offers something of the priority whose turn it is.
+// rival reports whether sq is in another shard and offers work at the slice's level.
 func (s *slice) rival(sq *shardQueue) bool { return sq != s.sq && sq.mask&(1<<s.rank) != 0 }
 
-// overtaken says whether the next tenant of another shard of this plan is behind the one here by so much.
-func (s *slice) overtaken(laps uint64, ms int64) bool {
-	own := s.sq.bands[s.rank].offers.first()
+// overtaken reports whether another open shard has a next tenant that is behind this shard's by the given margins. See
+// tenantFlows.behind.
+func (s *slice) overtaken(epochs uint64, ms int64) bool {
+	own := s.sq.levels[s.rank].offers.first()
 	return slices.ContainsFunc(s.sq.queue.offers, func(sq *shardQueue) bool {
-		return s.rival(sq) && s.pl.mayOpen(sq.shard) && sq.bands[s.rank].offers.first().behind(own, laps, ms)
+		return s.rival(sq) && s.pl.canOpen(sq.shard) && sq.levels[s.rank].offers.first().behind(own, epochs, ms)
 	})
 }
 
-// waits says whether a busy shard is waited for, whose next tenant is far behind, or level with something far older.
-func (s *slice) waits() bool {
-	own := s.sq.bands[s.rank].offers.first()
+// waitsForBusyShard reports whether to stop picking until a busy shard finishes its round. That is the case if its next
+// tenant is far behind this shard's, or is even with it and has much older work.
+func (s *slice) waitsForBusyShard() bool {
+	own := s.sq.levels[s.rank].offers.first()
 	return slices.ContainsFunc(s.sq.queue.offers, func(sq *shardQueue) bool {
-		if !s.rival(sq) || sq.shard.round == nil || s.pl.mayOpen(sq.shard) {
+		if !s.rival(sq) || sq.shard.round == nil || s.pl.canOpen(sq.shard) {
 			return false
 		}
 		rest := busyFor - s.pl.now.Sub(sq.shard.round.began)
-		if rest <= 0 || !sq.bands[s.rank].offers.first().behind(own, aheadLaps, farOlderMS) {
+		if rest <= 0 || !sq.levels[s.rank].offers.first().behind(own, aheadEpochs, farOlderMS) {
 			return false
 		}
-		s.pl.within(rest)
+		s.pl.wakeAfter(rest)
 		return true
 	})
 }
 
-// behind says whether other is ahead of t by more than so many laps of the heavier of them, or level while t has something more than
-// ms older. Between two keys of a tenant age says nothing: they have their own turns.
-func (t *tenantStreams) behind(other *tenantStreams, laps uint64, ms int64) bool {
-	if a, b := t.turns.lap(), other.turns.lap(); a != b {
-		return a+lapsOf(laps, t.turns, other.turns) < b
+// behind reports whether t trails other by more than the given number of epochs of the heavier tenant, or is in the
+// same epoch with a next execution that is more than ms older. Age is not compared between different keys of one
+// tenant, because their own accounts order them.
+func (t *tenantFlows) behind(other *tenantFlows, epochs uint64, ms int64) bool {
+	if a, b := t.acct.epoch(), other.acct.epoch(); a != b {
+		return a+epochsOf(epochs, t.acct, other.acct) < b
 	}
 	a, b := t.offers.first(), other.offers.first()
-	return (t.turns != other.turns || a.key == b.key) && b.oldest().nominal-a.oldest().nominal > ms
+	return (t.acct != other.acct || a.key == b.key) && b.oldest().nominal-a.oldest().nominal > ms
 }
 
-// sooner says whether t's turn comes before other's.
-func (t *tenantStreams) sooner(other *tenantStreams) bool {
-	if a, b := t.turns.lap(), other.turns.lap(); a != b {
+// sooner reports whether t is scheduled before other.
+func (t *tenantFlows) sooner(other *tenantFlows) bool {
+	if a, b := t.acct.epoch(), other.acct.epoch(); a != b {
 		return a < b
 	}
 	return t.offers.first().oldest().before(other.offers.first().oldest())

@@ -23,7 +23,7 @@ func loaded(t testing.TB, shards int) *Dispatcher {
 		d.Takeover(id, 1)
 		d.shards.byID[id].discovered, d.shards.byID[id].ready = true, true
 	}
-	d.loader.jobs.takeovers = nil
+	d.loader.pending.takeovers = nil
 	return d
 }
 
@@ -67,7 +67,7 @@ func TestPollsAreServedInTheOrderInWhichTheyCame(t *testing.T) {
 			ready[at] = append(ready[at], nominal)
 			d.becomeReady(t, at.shard, at.queue, nominal)
 		}
-		want, turns := map[string][]int64{}, map[string]int{}
+		want, picks := map[string][]int64{}, map[string]int{}
 		for i := range random.IntN(25) {
 			random.Shuffle(len(queues), func(i, k int) { queues[i], queues[k] = queues[k], queues[i] })
 			claim, most, names := fmt.Sprint("c", i), 1+random.IntN(4), queues[:1+random.IntN(len(queues))]
@@ -78,7 +78,7 @@ func TestPollsAreServedInTheOrderInWhichTheyCame(t *testing.T) {
 				var oldest place
 				next := math.MaxInt
 				for _, name := range names {
-					had, first := turns[in+name], place{}
+					had, first := picks[in+name], place{}
 					for at, list := range ready {
 						if at.queue == name && len(list) > 0 && (first.queue == "" || list[0] < ready[first][0]) {
 							first = at
@@ -88,19 +88,19 @@ func TestPollsAreServedInTheOrderInWhichTheyCame(t *testing.T) {
 					case first.queue == "":
 					case oldest.queue == "":
 						oldest = first
-					case turns[in+oldest.queue] <= had:
+					case picks[in+oldest.queue] <= had:
 						next = min(next, had)
 					default:
-						oldest, next = first, turns[in+oldest.queue]
+						oldest, next = first, picks[in+oldest.queue]
 					}
 				}
 				if oldest.queue == "" {
 					break
 				}
-				n := min(most, len(ready[oldest]), max(1, next-turns[in+oldest.queue]))
+				n := min(most, len(ready[oldest]), max(1, next-picks[in+oldest.queue]))
 				want[claim] = append(want[claim], ready[oldest][:n]...)
 				ready[oldest] = ready[oldest][n:]
-				turns[in+oldest.queue] += n
+				picks[in+oldest.queue] += n
 				most -= n
 			}
 			slices.Sort(want[claim])

@@ -10,146 +10,154 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Errors that callers of Poll branch on.
+// Errors returned by Poll.
 var (
-	// ErrTooManyPolls: as many polls wait as may; try later.
+	// ErrTooManyPolls means that Config.MaxPolls polls are already waiting. The caller should retry later.
 	ErrTooManyPolls = errors.New("too many polls are waiting")
-	// ErrInvalidPoll: the request breaks a limit that package rpc should have checked.
+	// ErrInvalidPoll means that the request violates a limit that package rpc should have checked.
 	ErrInvalidPoll = errors.New("invalid poll")
-	// ErrClaimInUse: a poll with this claim id, but of another worker or size, is waiting.
+	// ErrClaimInUse means that a waiting poll has the same claim id but a different worker or maximum.
 	ErrClaimInUse = errors.New("claim id is in use by another poll")
-	// ErrInDoubt: a leadership ended while it leased something to the poll. The shard's next leader knows whether it did: see Held.
+	// ErrInDoubt means that this node lost a shard's leadership while granting leases to the poll, so the outcome is
+	// ambiguous. The shard's next leader knows whether they were granted; see Dispatcher.Held.
 	ErrInDoubt = errors.New("a leader changed while it leased executions to this claim")
 )
 
-// Limits that are not for configuration.
+// Fixed limits.
 const (
 	// MaxLeasesPerPoll bounds PollRequest.Max.
 	MaxLeasesPerPoll = 1000
 	// MaxQueuesPerPoll bounds PollRequest.Queues.
 	MaxQueuesPerPoll = 100
 
-	// roundLimit is how many rows of executions one round may move.
+	// roundLimit is the most executions that one round may change.
 	roundLimit = 1000
-	// sliceLimit is how many picks a poll takes from a shard before the next shard is looked at.
+	// sliceLimit is the most executions that a poll picks from one shard before the other shards are considered.
 	sliceLimit = 250
-	// commandLimit bounds the commands, and the demands, of one round.
+	// commandLimit bounds the number of commands in a round, and the number of demands in its advance.
 	commandLimit = 250
 
-	// congestedGraces is for how long, in Config.Grace, a queue stays congested at most after the last of its leases.
+	// congestedGraces is the longest that a queue stays congested after its last lease, in multiples of Config.Grace.
 	congestedGraces = 5
-	// maxLagGraces is the age, in Config.Grace, at which a due timer fires whether or not a poll takes it, busyLagGraces the same on a
-	// busy node, and cohortMS how precisely that age is known.
+	// maxLagGraces is the age, in multiples of Config.Grace, at which a due timer fires even if no poll takes it.
+	// busyLagGraces replaces it on a busy node. cohortMS is the resolution with which that age is tracked.
 	maxLagGraces  = 10
 	busyLagGraces = 50
 	cohortMS      = 20
-	// congestedDepth is how many executions of a queue may be ready in a shard that holds due timers back: among more, turns count.
+	// congestedDepth is the most ready executions that a queue may have in a shard that delays due timers. With a
+	// larger backlog, fair ordering matters more.
 	congestedDepth = 1000
 )
 
-// Rows are a shard's committed rows as one goroutine reads them. After an I/O error reads find nothing and Err tells.
+// Rows reads a shard's committed rows, for use by one goroutine. After an I/O error, reads find nothing and Err returns
+// the error.
 type Rows interface {
 	fsm.Reader
-	// Together runs fn, whose reads cost less and may not show what was committed since it began.
+	// Together runs fn as a batch of reads. They are cheaper, but may miss rows committed after the batch began.
 	Together(fn func())
 	Err() error
 }
 
-// Host is what the dispatcher needs of the node it runs in. ShardOf, Now and MayFire must be cheap and take no lock under
-// which the dispatcher is called.
+// Host is the dispatcher's interface to the node that it runs in. ShardOf, Now and MayFire must be cheap, and must not
+// take a lock that is held while the dispatcher is called.
 type Host interface {
-	// ProposeAll hands commands to their shards' logs, together, in entries that are stamped no earlier than Now at the
-	// call. It must not block. Each Done is called exactly once, on the replica loop's goroutine or, if its command is
-	// refused at once, on the caller's.
+	// ProposeAll submits the commands to their shards' logs as one batch. The entries' timestamps must be no earlier
+	// than Now at the time of the call. It must not block. Each Done is called exactly once: on the replica loop's
+	// goroutine, or on the caller's if the command is rejected immediately.
 	ProposeAll([]Proposal)
-	// Rows returns a reader of the shard's committed rows. It must show every entry whose effects Applied was told of.
+	// Rows returns a reader of the shard's committed rows. It must reflect every entry that has been passed to Applied.
 	Rows(shard uint32) Rows
 	// ShardOf returns the shard of a job.
 	ShardOf(tenant, jobID string) uint32
-	// Now is the disciplined clock, milliseconds.
+	// Now returns the node's disciplined clock in Unix milliseconds.
 	Now() int64
-	// MayFire is false while the clock guard holds firing.
+	// MayFire returns false while the clock guard has suspended firing.
 	MayFire() bool
 }
 
-// Proposal is a command on its way to a shard's log; see Host.ProposeAll.
+// Proposal is a command to append to a shard's log. See Host.ProposeAll.
 type Proposal struct {
 	Shard   uint32
 	Command *storagev1.Command
 	Done    func(fsm.Result, error)
 }
 
-// Config is what a Dispatcher can be told. Zero fields take the default.
+// Config configures a Dispatcher. A zero field selects its default.
 type Config struct {
 	// Horizon is how far ahead timers are kept in memory; half of it is loaded at a time. Default 60 s.
 	Horizon time.Duration
-	// MaxTimers bounds the timers in memory. If more fall inside the horizon, less far is loaded. Default 1,000,000.
+	// MaxTimers bounds the timers in memory. If more fall inside the horizon, only the earliest are loaded. Default
+	// 1,000,000.
 	MaxTimers int
-	// MaxReady bounds the keys of ready executions in memory, with their streams and tenants; the rest stays in rows. Default 131,072.
+	// MaxReady bounds the ready keys, flows and tenants in memory. The rest stay in storage. Default 131,072.
 	MaxReady int
 	// MaxPolls bounds the waiting polls. Default 20,000.
 	MaxPolls int
-	// RoundsPerSecond and RoundBurst pace what is proposed. Defaults 2,000 and 64.
+	// RoundsPerSecond and RoundBurst configure the token bucket that limits rounds of proposals. Defaults 2,000 and 64.
 	RoundsPerSecond int
 	RoundBurst      int
-	// Quantum is the least time between two plans. Default 1 ms.
+	// Quantum is the minimum interval between plans. Default 1 ms.
 	Quantum time.Duration
-	// Grace is how long due timers wait for a poll, if one was there within the last second or one waits at another node,
-	// which is told of them: fired into a poll's hands they cost an entry and two key writes less. Default 100 ms.
+	// Grace is how long a due timer waits for a poll, provided that its queue was polled within the last second or has
+	// a poll waiting on another node, which is sent a hint. Leasing an execution as its timer fires saves one log entry
+	// and two key writes. Default 100 ms.
 	Grace time.Duration
-	// CongestedLeases is how many leases are on their way to a queue's workers, on average, from which on it is congested: its due
-	// timers wait up to ten times Grace then, fifty on a busy node. Default 500.
+	// CongestedLeases is the average number of leases in flight to a queue's workers at which the queue counts as
+	// congested. Its due timers then wait for up to 10 times Grace, or 50 times on a busy node. Default 500.
 	CongestedLeases int
-	// Linger is how long a poll that has a lease stays for more while much is waiting, and MinBatch is how much that is.
-	// Defaults 20 ms and 32.
+	// Linger is how long a poll that already has a lease waits for more. It does so only while the backlog is at least
+	// MinBatch, or enough to fill it. Defaults 20 ms and 32.
 	Linger   time.Duration
 	MinBatch int
-	// Clock runs evenly and does not stand: rounds are paced by it, and it says how long polls linger and due timers wait for one.
-	// The default is time.Now. Who gives another one drives the dispatcher by Plan and Load in place of Run.
+	// Clock is a monotonic clock that keeps running. It paces rounds and measures Linger and Grace. The default is
+	// time.Now. A caller that supplies another clock must call Plan and Load instead of Run.
 	Clock func() time.Time
-	// ClockStands says that Host.Now stands still but for jumps, after each of which ClockChanged is called: the planner waits
-	// for no instant then.
+	// ClockStands means that Host.Now is a manual clock: it changes only in steps, each followed by a call to
+	// ClockChanged. The planner then never sleeps until a time on that clock.
 	ClockStands bool
-	// Hint tells another node that there is something in queues in which it is interested and that no poll here takes:
-	// see SetInterest. It is told of a queue at most once in 5 ms, and again after 200 ms while it stands. The default
-	// tells nobody.
+	// Hint notifies another node that queues in which it is interested have work that no local poll is taking; see
+	// SetInterest. A queue is hinted to a node at most once in 5 ms, and again every 200 ms while the work remains. The
+	// default does nothing.
 	Hint func(node string, queues []string)
-	// InterestChanged is called, at most once in 5 ms, when polls wait for a queue that Interest did not name when it was
-	// last called. That none waits any more is no reason to call. The default tells nobody.
+	// InterestChanged is called, at most once in 5 ms, when polls are waiting for a queue that the last call to
+	// Interest did not return. It is not called when polls stop waiting. The default does nothing.
 	//
-	// Both are called on the planner's goroutine, without a lock: they must not block, and may call the dispatcher.
+	// Hint and InterestChanged are called on the planner's goroutine without the lock. They may call the dispatcher but
+	// must not block.
 	InterestChanged func()
-	// Starved is called when limits hold something back here for want of permits, see Wants; on the planner's goroutine, without
-	// a lock: it must not block. The default tells nobody.
+	// Starved is called when work is throttled for lack of permits; see Wants. It is called on the planner's goroutine
+	// without the lock and must not block. The default does nothing.
 	Starved func()
-	// Planned is called after each plan, on the planner's goroutine, without a lock: it must not block. It is for who waits
-	// for Quiet. The default tells nobody.
+	// Planned is called after each plan, so that a caller can recheck Quiet. It is called on the planner's goroutine
+	// without the lock and must not block. The default does nothing.
 	Planned func()
-	// NewHeads is told of the ready keys that an entry or a load of a band has brought into memory: theirs are the rows that
-	// claims ask for next. It is called by Applied and by the loader, without a lock: it must not block. The default tells nobody.
+	// NewHeads receives the ready keys that an applied entry or a load has brought into memory. Claims will read those
+	// rows next, so they are worth caching. Applied and the loader call it without the lock, and it must not block. The
+	// default does nothing.
 	NewHeads func(shard uint32, runs []fsm.KeyRun)
-	// IsAmbiguous says whether a proposal that ended with err may be applied all the same, by the next leadership. The default says no.
+	// IsAmbiguous reports whether a proposal that failed with err may still be applied under the next leader. The
+	// default returns false.
 	IsAmbiguous func(err error) bool
 	Logger      *slog.Logger
 	Faults      Faults
 }
 
-// Faults are deliberate mistakes. Tests switch one on to prove that they would notice it; nothing else sets them.
+// Faults are deliberate bugs. Only tests enable them, to prove that they would detect the bug.
 type Faults struct {
-	// DueTimersLost begins a leadership with the timers that are still to come: those that fell due while nobody led the
-	// shard are lost.
+	// DueTimersLost makes a takeover load only future timers, which loses those that fell due while the shard had no
+	// leader.
 	DueTimersLost bool
-	// ReadyKeysLost forgets the ready keys that leave memory, for lack of room or because of a pause, instead of reading them
-	// again from the rows.
+	// ReadyKeysLost forgets the ready keys that are evicted, for lack of memory or by a pause, instead of reloading
+	// them.
 	ReadyKeysLost bool
 }
 
 const (
-	// retryDelay is how long a shard rests after a refused round.
+	// retryDelay is how long a shard backs off after a rejected round.
 	retryDelay = 20 * time.Millisecond
-	// heldRecheck is how often the guard is asked while it holds firing.
-	heldRecheck = 20 * time.Millisecond
-	// pollMemory is how long after a queue's last poll its workers are thought to be there.
+	// guardRecheck is how often Host.MayFire is checked while it returns false.
+	guardRecheck = 20 * time.Millisecond
+	// pollMemory is how long after its last poll a queue is assumed to have workers.
 	pollMemory = time.Second
 )
 
@@ -198,7 +206,7 @@ func set[T int | time.Duration](field *T, value T) {
 	}
 }
 
-// Validate names the field that is wrong.
+// Validate returns an error that names the first invalid field, or nil.
 func (c Config) Validate() error {
 	c = c.withDefaults()
 	for _, f := range []struct {

@@ -6,22 +6,26 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// An execution that becomes ready before it is claimed costs up to twice as much as one that is fired into a poll's hands. That buys
-// fair turns where workers are scarce. Where the node is, it only makes things worse: a moment's delay would have everything go
-// by ready from then on, and the node would never catch up. So while workers wait for the node, what is due waits for them in the
-// timer index, up to maxLagGraces. A busy node makes ready hardly faster than it hands out, so that to do so would bring no later timer
-// forward: there it is busyLagGraces.
+// An execution that becomes ready and is claimed later costs up to twice as much as one that is leased as its timer
+// fires. The extra cost buys fair ordering when workers are the bottleneck. When the node is the bottleneck it only
+// does harm: after a brief delay everything would take the expensive path, and the node would never catch up.
+//
+// So while workers are waiting for the node, due timers stay in the timer index until a poll can take them, for up to
+// maxLagGraces. A CPU-bound node makes executions ready hardly faster than it leases them, so doing that would not help
+// later timers; its bound is busyLagGraces.
 
-// SetBusy says whether the node's processors are what is scarce, and not its disk or its peers. It holds until it is said again.
+// SetBusy sets whether the node's bottleneck is CPU, rather than its disk or its peers. The value holds until the next
+// call.
 func (d *Dispatcher) SetBusy(busy bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.busy = busy
 }
 
-// noteDelay counts the time that the leases of a round took to reach a poll. By Little's law the sum of such times grows as many times
-// faster than the clock as there are leases on their way. It counts in full for queues that have an even part of the leases, and for
-// lesser ones by their part: a trickle beside a flood is not congested. Locked.
+// noteDelay records how long a round's leases took to reach a poll. By Little's law, the sum of these delays grows
+// faster than the clock by a factor equal to the number of leases in flight. A queue with at least an equal share of
+// the leases is charged the full delay and a smaller one in proportion, so that a quiet queue beside a busy one does
+// not count as congested. Locked.
 func (d *Dispatcher) noteDelay(r *round, leases []*storagev1.Execution) {
 	now, of := d.cfg.Clock(), countByQueue(leases)
 	for name, n := range of {
@@ -40,8 +44,9 @@ func countByQueue(leases []*storagev1.Execution) map[string]int {
 	return counts
 }
 
-// congestion is for how much longer a shard fires only what polls take; 0 or less: it does not. As timers fire in order, that takes all
-// queues with something due to be congested, and none with a backlog, among which turns count.
+// congestion returns how much longer the shard should fire only the timers that polls take, or a non-positive duration
+// if it should fire all of them. Timers fire in order, so this requires that every queue with due timers is congested
+// and that none has a backlog that needs fair ordering.
 func (pl *plan) congestion(sh *shard) time.Duration {
 	t := &sh.timers
 	if len(t.due) == 0 {
@@ -57,7 +62,7 @@ func (pl *plan) congestion(sh *shard) time.Duration {
 		if rest = min(rest, q.congestedUntil.Sub(pl.now)); rest <= 0 {
 			return 0
 		}
-		if !sh.handsOver(q) && (q.hungry.Len() > 0 || sh.depth(q) > congestedDepth) {
+		if !sh.handsOver(q) && (q.waitList.Len() > 0 || sh.depth(q) > congestedDepth) {
 			return 0
 		}
 	}
@@ -67,8 +72,8 @@ func (pl *plan) congestion(sh *shard) time.Duration {
 	return rest
 }
 
-// Overrun says whether a backlog that may start waits in a queue whose workers wait for the node, be it ready or due for long, and how many
-// leases have been granted so far.
+// Overrun reports whether a congested queue has an unthrottled backlog, either ready or long overdue. It also returns
+// the total number of leases granted.
 func (d *Dispatcher) Overrun() (overrun bool, leases uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -81,21 +86,22 @@ func (d *Dispatcher) Overrun() (overrun bool, leases uint64) {
 	return d.overrunUntil.After(now), d.counts.LeasesGranted
 }
 
-// depth is how many executions of a queue are ready, as far as is known. Locked.
+// depth returns the known number of q's ready executions in the shard. Locked.
 func (sh *shard) depth(q *queue) (n int) {
 	sq := sh.queues[q.name]
 	if sq == nil {
 		return 0
 	}
-	for _, b := range sq.bands {
-		if b != nil {
-			n += int(b.depth)
+	for _, lvl := range sq.levels {
+		if lvl != nil {
+			n += int(lvl.depth)
 		}
 	}
 	return n
 }
 
-// cohorts count a shard's due timers by when they fell due, in the order they were noticed. One that came overdue is as young as the last.
+// cohorts is a histogram of a shard's due timers by due time, in the order in which they were noticed. A timer that was
+// already overdue when it was added joins the newest cohort.
 type cohorts []cohort
 
 type cohort struct {
@@ -110,7 +116,8 @@ func (all *cohorts) add(atMS int64) {
 	(*all)[len(*all)-1].n++
 }
 
-// oldestMS is when the first fell due. Without any it is 0: what is due and not counted may be of any age.
+// oldestMS returns the due time of the oldest cohort. It returns 0 if there is none, because due timers that are not
+// counted may be of any age.
 func (all *cohorts) oldestMS() int64 {
 	if len(*all) == 0 {
 		return 0
@@ -118,7 +125,7 @@ func (all *cohorts) oldestMS() int64 {
 	return (*all)[0].atMS
 }
 
-// remove takes off the n oldest.
+// remove removes the n oldest timers.
 func (all *cohorts) remove(n int) {
 	for n > 0 && len(*all) > 0 {
 		first := &(*all)[0]

@@ -156,7 +156,7 @@ func TestCongestionDoesNotSpreadByWorkers(t *testing.T) {
 }
 
 // Where a backlog is ready already, what is urgent has its turn, however slow the node is.
-func TestCongestionKeepsNothingFromItsTurnBesideABacklog(t *testing.T) {
+func TestCongestionDoesNotOverrideFairnessWithABacklog(t *testing.T) {
 	inWorld(t, 2, dispatch.Config{CongestedLeases: 50}, func(t *testing.T, w *world) {
 		w.flood(8000, turnTime)
 		time.Sleep(2 * time.Second)

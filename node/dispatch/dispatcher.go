@@ -16,17 +16,20 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 )
 
-// Dispatcher serves the shards that one node leads. Its methods are safe for concurrent use.
+// Dispatcher assigns the executions of the shards that one node leads to waiting polls. It holds the lock, connects the
+// components described in the package comment, and runs the planner. Its methods are safe for concurrent use.
 type Dispatcher struct {
 	cfg  Config
 	host Host
 	log  *slog.Logger
 
-	// Signals of capacity one: something to plan, something to load.
+	// wakePlanner and wakeLoader have a capacity of one; see signal.
 	wakePlanner chan struct{}
 	wakeLoader  chan struct{}
 
-	mu       sync.Mutex
+	// mu guards the fields below and everything that they refer to.
+	mu sync.Mutex
+
 	shards   shardSet
 	queues   queueTable
 	fair     fairQueue
@@ -41,14 +44,15 @@ type Dispatcher struct {
 
 	pace   pace
 	counts Counters
-	// busy is what SetBusy said. Until overrunUntil due timers count as a backlog: congestion has held them for long.
+	// busy is the value last passed to SetBusy. Until overrunUntil, due timers count as a backlog because congestion
+	// has delayed them for long.
 	busy         bool
 	overrunUntil time.Time
-	// stopped: polls end at once and no round is made but to give leases back.
+	// stopped is set by Stop. Polls then return immediately, and rounds only release leases.
 	stopped bool
 }
 
-// New returns a dispatcher that leads nothing. Nothing happens until Run is called.
+// New returns a dispatcher that leads no shards. It does no work until Run is called.
 func New(cfg Config, host Host) (*Dispatcher, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -79,7 +83,7 @@ func (d *Dispatcher) connect(host Host) {
 	d.limiter = limiter{
 		cfg: &d.cfg, host: host,
 		shards: &d.shards, queues: &d.queues, fair: &d.fair,
-		kept: map[string]keeping{},
+		reserved: map[string]reservation{},
 	}
 	d.budget = memoryBudget{
 		cfg: &d.cfg,
@@ -111,7 +115,8 @@ func (d *Dispatcher) connect(host Host) {
 	}
 }
 
-// Run plans and loads until ctx ends or a shard's rows cannot be read, which is returned: the node stops then.
+// Run runs the planner and the loader until ctx is done or a shard's rows cannot be read. It returns the error, on
+// which the node stops.
 func (d *Dispatcher) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return d.runPlanner(ctx) })
@@ -119,8 +124,8 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// Takeover begins a leadership: the shard's rows are loaded by the loader and the shard is ready when that is done.
-// It is called on the replica loop's goroutine before the first Applied of the leadership.
+// Takeover starts serving a shard that this node now leads. The shard becomes ready once the loader has read its state.
+// Takeover is called on the replica loop's goroutine, before the term's first call to Applied.
 func (d *Dispatcher) Takeover(id uint32, term uint64) {
 	now := d.host.Now()
 	d.mu.Lock()
@@ -130,11 +135,11 @@ func (d *Dispatcher) Takeover(id uint32, term uint64) {
 	d.shards.byID[id] = sh
 	at, _ := slices.BinarySearchFunc(d.shards.led, id, compareShard)
 	d.shards.led = slices.Insert(d.shards.led, at, sh)
-	d.loader.jobs.takeovers = append(d.loader.jobs.takeovers, sh)
+	d.loader.pending.takeovers = append(d.loader.pending.takeovers, sh)
 	signal(d.wakeLoader)
 }
 
-// StepDown ends a leadership: what is known of the shard is dropped. Polls go on waiting for the other shards.
+// StepDown stops serving a shard and discards its state. Polls keep waiting for the other shards.
 func (d *Dispatcher) StepDown(id uint32) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -142,7 +147,7 @@ func (d *Dispatcher) StepDown(id uint32) {
 	signal(d.wakePlanner)
 }
 
-// drop forgets a shard. Rounds under way still return what they reserved, through their callbacks. Locked.
+// drop discards a shard's state. The callbacks of a round in flight still return its reservations. Locked.
 func (d *Dispatcher) drop(id uint32) {
 	sh := d.shards.byID[id]
 	if sh == nil {
@@ -154,21 +159,21 @@ func (d *Dispatcher) drop(id uint32) {
 		d.shards.led = slices.Delete(d.shards.led, at, at+1)
 	}
 	for _, sq := range sh.inOrder() {
-		d.ready.forgetQueue(sq)
+		d.ready.removeQueue(sq)
 	}
-	d.timers.forgetTimers(sh)
+	d.timers.dropTimers(sh)
 }
 
-// Applied keeps a shard current with what an entry changed. It is called on the replica loop's goroutine, after the
-// entry's rows became visible and in the order of the log. The effects must not be changed afterwards.
+// Applied updates a shard with the effects of a log entry. It is called on the replica loop's goroutine, in log order,
+// after the entry's rows have become visible. The caller must not modify effects afterwards.
 func (d *Dispatcher) Applied(id uint32, effects *fsm.Effects) {
-	if heads := d.takeEffects(id, effects); len(heads) > 0 {
+	if heads := d.applyEffects(id, effects); len(heads) > 0 {
 		d.cfg.NewHeads(id, heads)
 	}
 }
 
-// takeEffects is the part of Applied under the lock. It returns the ready keys that came into memory.
-func (d *Dispatcher) takeEffects(id uint32, effects *fsm.Effects) (heads []fsm.KeyRun) {
+// applyEffects is the part of Applied that holds the lock. It returns the ready keys that it added to memory.
+func (d *Dispatcher) applyEffects(id uint32, effects *fsm.Effects) (heads []fsm.KeyRun) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	sh := d.shards.byID[id]
@@ -186,22 +191,22 @@ func (d *Dispatcher) takeEffects(id uint32, effects *fsm.Effects) (heads []fsm.K
 	}
 	for i := range effects.Ended {
 		sh.endLease(&effects.Ended[i])
-		d.ready.freed(sh, &effects.Ended[i])
+		d.ready.leaseEnded(sh, &effects.Ended[i])
 	}
-	d.ready.permitted(sh, effects)
-	if effects.SettingsChanged && !slices.Contains(d.loader.jobs.settings, sh) {
-		d.loader.jobs.settings = append(d.loader.jobs.settings, sh)
+	d.ready.applyPermits(sh, effects)
+	if effects.SettingsChanged && !slices.Contains(d.loader.pending.settings, sh) {
+		d.loader.pending.settings = append(d.loader.pending.settings, sh)
 		signal(d.wakeLoader)
 	}
-	if wake || len(effects.Ready) > 0 && len(d.queues.hot)+len(d.interest.outbox.warm) > 0 {
+	if wake || len(effects.Ready) > 0 && len(d.queues.hot)+len(d.interest.outbox.hintPending) > 0 {
 		signal(d.wakePlanner)
 	}
 	return heads
 }
 
-// Stop ends the waiting polls, with what they have, and those to come, with nothing, so that their calls can be answered
-// before the server goes away. Leases can still be given back as long as Run runs. It returns at once and may be called
-// again.
+// Stop completes the waiting polls with the leases that they have and makes later polls return nothing, so that all
+// calls finish before the server shuts down. Leases can still be released until Run returns. Stop does not block and
+// may be called more than once.
 func (d *Dispatcher) Stop() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -211,14 +216,16 @@ func (d *Dispatcher) Stop() {
 	}
 }
 
-// ClockChanged is to be called when the clock guard changes its state or believes another time: the planner then looks
-// at the clock anew instead of sleeping on.
+// ClockChanged wakes the planner so that it rereads the clock. Call it when the clock guard changes state or the clock
+// is stepped.
 func (d *Dispatcher) ClockChanged() { signal(d.wakePlanner) }
 
-// Quiet says of shards that all are led here, that nothing is under way, and that no poll waits for what there is: nothing
-// happens here any more until somebody polls, entries change something or the clock moves. nextMS is the instant of the
-// first timer in memory, which may be gone from the rows, math.MaxInt64 if there is none; of the shards in unknown there is
-// none in memory: what their rows hold stands beyond the horizon.
+// Quiet reports whether the given shards are idle: all are led here and loaded, nothing is due or in flight, and no
+// waiting poll can be served. Nothing more then happens until a poll arrives, an entry is applied or the clock moves.
+//
+// nextMS is the time of the earliest timer in memory, which may since have been deleted, or math.MaxInt64 if there is
+// none. While polls are waiting, it also covers NextByRate. unknown lists the shards with no timer in memory; any
+// timers that they have are beyond the horizon.
 func (d *Dispatcher) Quiet(shards []uint32) (nextMS int64, unknown []uint32, quiet bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -240,12 +247,12 @@ func (d *Dispatcher) Quiet(shards []uint32) (nextMS int64, unknown []uint32, qui
 		}
 		nextMS = min(nextMS, t.next)
 	}
-	quiet = !slices.ContainsFunc(d.queues.hot, func(q *queue) bool { return len(q.offers) > 0 && q.hungry.Len() > 0 })
+	quiet = !slices.ContainsFunc(d.queues.hot, func(q *queue) bool { return len(q.offers) > 0 && q.waitList.Len() > 0 })
 	return nextMS, unknown, quiet
 }
 
-// NextByRate is when something that a rate holds back may go on, for which no timer stands; it may be earlier than that. math.MaxInt64: there is nothing
-// of the kind in a shard that has a part of the rate.
+// NextByRate returns a lower bound on when work that is throttled by a rate may start. No timer exists for that time.
+// It returns math.MaxInt64 if no shard that has a share of a rate is throttled by it.
 func (d *Dispatcher) NextByRate() (nextMS int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -256,20 +263,20 @@ func (d *Dispatcher) NextByRate() (nextMS int64) {
 	return nextMS
 }
 
-// MayOfferMore says whether something that is ready may be offered in a moment: its rows or settings are being read, or the limits that
-// hold it back have changed.
+// MayOfferMore reports whether more ready executions may be offered shortly, because rows or settings are being loaded
+// or the limits that throttle them have changed.
 func (d *Dispatcher) MayOfferMore() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for b := range d.ready.allBands() {
-		if l := &b.sq.shard.limits; b.loading || b.queued && !d.budget.full() || l.changed && len(l.queues)+len(l.tenants) > 0 {
+	for lvl := range d.ready.allLevels() {
+		if l := &lvl.sq.shard.limits; lvl.loading || lvl.queued && !d.budget.full() || l.changed && len(l.queues)+len(l.tenants) > 0 {
 			return true
 		}
 	}
-	return len(d.loader.jobs.settings) > 0 || d.loader.jobs.loadingSettings
+	return len(d.loader.pending.settings) > 0 || d.loader.pending.loadingSettings
 }
 
-// Ready returns an error that names a shard that is led but not loaded yet, nil if there is none.
+// Ready returns nil if every shard led here is loaded, and otherwise an error that names one that is not.
 func (d *Dispatcher) Ready() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -281,7 +288,7 @@ func (d *Dispatcher) Ready() error {
 	return nil
 }
 
-// ShardReady says whether the shard is led here and loaded.
+// ShardReady reports whether the shard is led here and loaded.
 func (d *Dispatcher) ShardReady(id uint32) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -289,7 +296,7 @@ func (d *Dispatcher) ShardReady(id uint32) bool {
 	return sh != nil && sh.ready
 }
 
-// signal wakes the owner of ch, once for any number of signals before it looks.
+// signal wakes the goroutine that receives from ch, without blocking. Signals sent before it wakes are coalesced.
 func signal(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:
@@ -297,14 +304,14 @@ func signal(ch chan struct{}) {
 	}
 }
 
-// pace is a token bucket of rounds.
+// pace is the token bucket that limits the rate of rounds.
 type pace struct {
 	rate, burst float64
 	tokens      float64
 	at          time.Time
 }
 
-// refill adds what has accrued by now.
+// refill adds the tokens that have accrued by now.
 func (p *pace) refill(now time.Time) {
 	if p.at.IsZero() {
 		p.tokens = p.burst
@@ -323,7 +330,7 @@ func (p *pace) take() bool {
 	return true
 }
 
-// wait is how long it takes until there is a token.
+// wait returns the time until the next token is available.
 func (p *pace) wait() time.Duration {
 	return time.Duration((1-p.tokens)/p.rate*float64(time.Second)) + time.Microsecond
 }

@@ -1,37 +1,68 @@
-// Package dispatch is the leader's short memory: it turns due timers and ready executions into leases for waiting polls.
+// Package dispatch turns due timers and ready executions into leases for the workers that are polling for them.
 //
-// It is not a source of truth. It proposes Advance and Claim commands and the fsm decides, so that what stands here is
-// wrong at worst about when or which, never about whether; it is rebuilt from rows at takeover and dropped at step-down.
-// One Dispatcher serves all shards that its node leads. Package node makes it, tells it of leaderships and of what
-// entries changed, and runs it; package rpc polls it.
+// One Dispatcher serves all the shards that a node leads. The node creates and runs it, and reports changes of
+// leadership (Takeover, StepDown) and the effects of applied log entries (Applied). Workers' requests reach it through
+// package route, which polls it for local workers and on behalf of other nodes.
 //
-// # Goroutines
+// The dispatcher is a cache, not a source of truth. It proposes Advance and Claim commands, and the state machine
+// decides whether they take effect. Stale state can therefore delay an execution or change the order, but cannot lease
+// one that must not run. A shard's state is rebuilt from storage at takeover and discarded at step-down.
 //
-// Run owns two: the planner, which is the only one that proposes, and the loader, the only one that reads rows for more
-// than a retried poll. Takeover, StepDown, Applied and the callbacks of proposals are called on the replica loop's
-// goroutine; they change memory, wake the others and never block. Poll waits on its caller's goroutine.
+// # Terms
 //
-// Who has no goroutine for it drives a dispatcher without Run, in a time of its own: Config.Clock, Plan, Load and Woken, and
-// Begin in place of Poll. Package integration/sim does.
+//   - A ready key is the storage key of an execution that is waiting for a worker.
+//   - A priority level, or level, holds the ready executions of one queue and priority in one shard. Its rank is 0 for
+//     the highest priority (9) and 9 for the lowest.
+//   - A flow holds a level's executions of one tenant and fairness key.
+//   - A class is anything that fair queueing schedules: a queue, priority, tenant or fairness key.
+//   - A pick is the selection of one ready execution for a poll. A class that has had fewer picks than its share has a
+//     deficit.
+//   - Work is offered if its key is in memory and no limit throttles it.
+//   - Permits are a shard's share of a cluster-wide concurrency or rate limit. One shard, the limit's coordinator,
+//     grants them.
 //
-// # Lock
+// # Components
 //
-// There is one lock, Dispatcher.mu. Nothing is called under it that takes another lock, reads rows or proposes, and no
-// critical section touches more than a few thousand entries. Methods whose comment says "locked" are called with it held.
+// The state is divided among types that do not refer to the Dispatcher. Dispatcher.connect shows their dependencies.
+//
+//   - readyIndex caches the next ready keys, within the bounds that memoryBudget sets.
+//   - fairQueue decides which class is picked next.
+//   - limiter throttles work that a limit does not allow to start, and computes the demand for permits.
+//   - timerIndex tracks the timers that are due or will be soon.
+//   - pollTable holds the waiting polls, and leaseIndex the active leases of each claim.
+//   - interestTable tracks the polls that are waiting on other nodes.
+//   - queueTable and shardSet hold the per-queue and per-shard state on which the others work.
+//   - loader fills the indexes from storage.
 //
 // # How a poll is filled
 //
-// The planner makes rounds. A round is what it proposes to one shard at once: claims of ready executions, and an advance
-// of the clock that may lease what it fires. A shard has one round under way at a time, and rounds are paced node-wide by
-// a token bucket: under load what arrives meanwhile gathers into larger rounds, so that entries per second stay few. What
-// a poll may get from a round is reserved beforehand and what was not granted is returned, so that it never gets more
-// than it asked for.
+// Each pass of the planner is a plan, and the commands that a plan proposes to one shard are a round. A round may
+// release undelivered leases, claim ready executions, and advance the shard's clock, which fires due timers and can lease
+// their executions directly. A shard has at most one round in flight, and a node-wide token bucket limits the rate of
+// rounds. Under load, work therefore accumulates into larger rounds and the number of log entries stays low.
+//
+// Before a round is proposed, the leases that it may grant are reserved in each poll, and the reservation is cancelled
+// when the result arrives. A poll thus never gets more leases than it requested.
 //
 // # Other nodes
 //
-// A poll that waits here may be filled by what other nodes lead: Interest names its queues, and package node takes them
-// there. From there comes a hint, and somebody polls that node without a wait. The same the other way round: SetInterest
-// says for what polls wait elsewhere, and as long as a queue has something that no poll here takes, Config.Hint tells
-// those nodes, first at once and then now and then, because hints, and polls that they bring, may be lost. Due timers wait
-// for such a poll like for one that is about here. All of it says who may come, never who gets what.
+// A poll can also be filled from shards that other nodes lead. Each node broadcasts the queues for which its polls are
+// waiting, and the receivers pass that list to SetInterest. When such a queue has work that no local poll takes,
+// Config.Hint notifies the interested nodes, and they respond with a non-blocking poll. Hints are repeated, because a
+// hint or the resulting poll may be lost. Due timers wait briefly for a remote poll, as they do for a local one.
+// Interest and hints affect only when polls arrive, never which executions they get.
+//
+// # Concurrency
+//
+// Run starts two goroutines. The planner is the only one that proposes commands. The loader does all reading from
+// storage, except that a retried poll reads its own leases. Takeover, StepDown, Applied and the callbacks of proposals
+// run on the replica loop's goroutine; they update memory, wake the other goroutines and never block. Poll blocks its
+// caller's goroutine.
+//
+// One lock, Dispatcher.mu, guards all components. Code that holds it does not take another lock, read rows or propose
+// commands, and touches at most a few thousand entries. A function whose comment ends in "Locked." must be called with
+// the lock held.
+//
+// A deterministic simulation can drive a dispatcher from a single goroutine. It sets Config.Clock, calls Plan, Load and
+// Woken instead of Run, and calls Begin instead of Poll.
 package dispatch

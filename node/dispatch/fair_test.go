@@ -151,7 +151,7 @@ func TestLargeWeightsDoNotDelayANewcomer(t *testing.T) {
 }
 
 // A priority that had nothing to do has not saved turns up, and one that comes does not wait behind those that are there.
-func TestWhoComesAnewHasItsShareAndNoMore(t *testing.T) {
+func TestANewlyActiveClassGetsOnlyItsShare(t *testing.T) {
 	inWorld(t, 2, dispatch.Config{}, func(t *testing.T, w *world) {
 		saturated(w, numbered(2000, job{id: "low", priority: 0, in: time.Second}), 1000, 100)
 		got := saturated(w, numbered(2000, job{id: "high", priority: 9, in: 0}), 400, 1)
@@ -206,7 +206,7 @@ func TestTheOldestOfAllShardsGoFirst(t *testing.T) {
 }
 
 // A tenant's fairness keys take turns; within one it goes by nominal time.
-func TestFairnessKeysTakeTurns(t *testing.T) {
+func TestFairnessKeysAlternate(t *testing.T) {
 	inWorld(t, 1, dispatch.Config{}, func(t *testing.T, w *world) {
 		var jobs []job
 		for i := range 400 {
@@ -228,7 +228,7 @@ func TestFairnessKeysTakeTurns(t *testing.T) {
 }
 
 // Keys whose jobs share a tag are each in one shard: they take turns all the same, also beside another tenant.
-func TestFairnessKeysInDifferentShardsTakeTurns(t *testing.T) {
+func TestFairnessKeysInDifferentShardsAlternate(t *testing.T) {
 	for _, most := range []int{1, 100} {
 		inWorld(t, 8, dispatch.Config{}, func(t *testing.T, w *world) {
 			jobs := numbered(2000, job{id: "o", tenant: "other", in: 500 * time.Millisecond})
@@ -257,7 +257,7 @@ func TestTenantsInFewShardsHaveTheirShareOfEachPriority(t *testing.T) {
 }
 
 // Queues of one poll take turns, too.
-func TestQueuesOfAPollTakeTurns(t *testing.T) {
+func TestQueuesOfAPollAlternate(t *testing.T) {
 	inWorld(t, 4, dispatch.Config{}, func(t *testing.T, w *world) {
 		w.create(numbered(500, job{id: "old", queue: "old", priority: 9, in: time.Second})...)
 		w.create(numbered(500, job{id: "new", queue: "new", in: 2 * time.Second})...)
@@ -338,7 +338,7 @@ func TestWorkersWeighTheSameQueuesAsTheyLike(t *testing.T) {
 }
 
 // A queue that had nothing has saved no turns up, and does not wait behind the one that had.
-func TestAQueueThatComesAnewHasItsShareAndNoMore(t *testing.T) {
+func TestANewlyActiveQueueGetsOnlyItsShare(t *testing.T) {
 	inWorld(t, 2, dispatch.Config{}, func(t *testing.T, w *world) {
 		number := 0
 		take := func(polls int) map[string]int {

@@ -81,7 +81,7 @@ func TestACallCannotGiveBackWhatAnotherHas(t *testing.T) {
 		}
 		if c.retries {
 			m.d.mu.Lock()
-			m.d.leases.share("c")
+			m.d.leases.markShared("c")
 			m.d.mu.Unlock()
 		}
 		m.d.Release(got)

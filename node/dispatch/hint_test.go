@@ -82,7 +82,7 @@ func mustBe(t *testing.T, hints []toldHint, want ...string) {
 	}
 }
 
-func TestANodeIsToldOfWhatItsPollsWaitFor(t *testing.T) {
+func TestANodeGetsHintsForItsWaitingPolls(t *testing.T) {
 	var o told
 	inWorld(t, 4, o.config(), func(t *testing.T, w *world) {
 		w.d.SetInterest("n2", []string{"q", "other"})
@@ -197,7 +197,7 @@ func TestWhatNobodyFetchesBecomesReadyAfterTheGrace(t *testing.T) {
 	})
 }
 
-func TestNobodyIsToldOfWhatAPollHereTakes(t *testing.T) {
+func TestNoHintForWorkThatALocalPollTakes(t *testing.T) {
 	for _, n := range []int{1, 100} {
 		for _, in := range []time.Duration{0, 10 * time.Millisecond} {
 			t.Run(fmt.Sprintf("poll for %d, due in %v", n, in), func(t *testing.T) {
@@ -223,7 +223,7 @@ func TestNobodyIsToldOfWhatAPollHereTakes(t *testing.T) {
 }
 
 // While a poll here is hungry what is there is left to it; when it leaves without, others are told.
-func TestANodeIsToldWhenTheLastPollHereLeaves(t *testing.T) {
+func TestHintWhenTheLastLocalPollLeaves(t *testing.T) {
 	var o told
 	inWorld(t, 1, o.config(), func(t *testing.T, w *world) {
 		w.d.SetInterest("n2", []string{"q"})
@@ -244,7 +244,7 @@ func TestANodeIsToldWhenTheLastPollHereLeaves(t *testing.T) {
 }
 
 // What was on its way to a poll that has left, and did not get there, is for others.
-func TestANodeIsToldOfWhatWasPromisedAndNotDelivered(t *testing.T) {
+func TestHintForPromisedButUndeliveredWork(t *testing.T) {
 	var o told
 	inWorld(t, 1, o.config(), func(t *testing.T, w *world) {
 		w.d.SetInterest("n2", []string{"q"})
@@ -266,7 +266,7 @@ func TestANodeIsToldOfWhatWasPromisedAndNotDelivered(t *testing.T) {
 }
 
 // What becomes ready without a round of the planner, such as a released lease, wakes it.
-func TestANodeIsToldOfWhatAWorkerGivesBack(t *testing.T) {
+func TestHintForReleasedLeases(t *testing.T) {
 	var o told
 	inWorld(t, 1, o.config(), func(t *testing.T, w *world) {
 		w.create(job{id: "a"})
@@ -283,7 +283,7 @@ func TestANodeIsToldOfWhatAWorkerGivesBack(t *testing.T) {
 	})
 }
 
-func TestANodeIsToldOfWhatPollsHereLeave(t *testing.T) {
+func TestHintForWorkThatLocalPollsLeave(t *testing.T) {
 	for _, when := range []time.Duration{0, time.Second} {
 		t.Run(fmt.Sprint("due in ", when), func(t *testing.T) {
 			var o told
@@ -351,7 +351,7 @@ func TestHintsOfAQueueAre5MillisecondsApart(t *testing.T) {
 	})
 }
 
-func TestWhileTheGuardHoldsNobodyIsTold(t *testing.T) {
+func TestNoHintsWhileFiringIsSuspended(t *testing.T) {
 	var o told
 	inWorld(t, 1, o.config(), func(t *testing.T, w *world) {
 		w.create(numbered(2, job{})...)
@@ -372,7 +372,7 @@ func TestWhileTheGuardHoldsNobodyIsTold(t *testing.T) {
 }
 
 // A takeover reads for a while; others are told when what it found can be had.
-func TestANodeIsToldOfWhatATakeoverFinds(t *testing.T) {
+func TestHintForWorkFoundAtTakeover(t *testing.T) {
 	var o told
 	inWorld(t, 1, o.config(), func(t *testing.T, w *world) {
 		w.create(job{id: "a", queue: "q1"}, job{id: "b", queue: "q2"})

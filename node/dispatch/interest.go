@@ -8,16 +8,17 @@ import (
 )
 
 const (
-	// MaxInterest bounds the queues of one node's interest, maxPeers the other nodes that may have any.
+	// MaxInterest bounds the number of queues in which one node may register interest. maxPeers bounds the number of
+	// such nodes.
 	MaxInterest = 10_000
 	maxPeers    = 64
 
-	// hintEvery is the least time between two hints of a queue to a node.
+	// hintEvery is the minimum interval between hints to one node about one queue.
 	hintEvery = 5 * time.Millisecond
-	// hintAgain is when a hint is repeated although nothing has changed: it may have been lost, and so may the poll that it
-	// caused.
+	// hintAgain is the interval at which a hint is repeated when nothing has changed, in case the hint or the resulting
+	// poll was lost.
 	hintAgain = 200 * time.Millisecond
-	// interestEvery is the least time between two calls of Config.InterestChanged.
+	// interestEvery is the minimum interval between calls to Config.InterestChanged.
 	interestEvery = 5 * time.Millisecond
 )
 
@@ -31,45 +32,49 @@ type interestTable struct {
 	outbox outbox
 }
 
-// peer is another node, as far as polls wait there. Guarded by Dispatcher.mu.
+// peer is another node that has waiting polls. Guarded by Dispatcher.mu.
 type peer struct {
 	name   string
 	queues map[string]*interest
-	// list is what SetInterest was last given.
+	// list is the last list of queues passed to SetInterest.
 	list []string
 }
 
-// interest is a node's in one queue. It refers to the queue. Guarded by Dispatcher.mu.
+// interest records that a peer has polls waiting for a queue. It holds a reference to the queue. Guarded by
+// Dispatcher.mu.
 type interest struct {
 	peer  *peer
 	queue *queue
-	// news: something came that the node has not been told of; hintedAt is when it was last told.
-	news     bool
+	// hasNew means that work has arrived since the last hint, which was sent at hintedAt.
+	hasNew   bool
 	hintedAt time.Time
 }
 
-// hint is what one node is to be told.
+// hint tells one node which queues have work.
 type hint struct {
 	node   string
 	queues []string
 }
 
-// outbox is what is to be told to others, gathered by the planner. Guarded by Dispatcher.mu.
+// outbox collects the notifications to send after a plan. Guarded by Dispatcher.mu.
 type outbox struct {
-	// warm are queues that may have something for other nodes' polls.
-	warm  []*queue
-	hints []hint
-	// wanted are the queues with a hungry poll that waits here; told is what Interest last said of them.
-	wanted, told map[string]struct{}
-	// unsaid: something is wanted that is not told; changed: InterestChanged is to be called. changedAt is when it last was.
-	unsaid, changed bool
-	changedAt       time.Time
+	// hintPending lists the queues that may have work for other nodes' polls.
+	hintPending []*queue
+	hints       []hint
+	// wanted is the set of queues with a blocking poll on their wait list. reported is that set as of the last call to
+	// Interest.
+	wanted, reported map[string]struct{}
+	// unreported means that wanted has gained a queue that is not in reported. changed means that
+	// Config.InterestChanged is to be called, and changedAt is when that was last decided.
+	unreported, changed bool
+	changedAt           time.Time
 }
 
-// SetInterest says in which queues polls wait at another node: the whole list each time, none if the node is gone. What is
-// beyond MaxInterest queues, or beyond 64 nodes, is left out: those polls find work by asking. Config.Hint is called for a
-// queue that has something, once when interest in it arrives and then whenever it gets more, as long as no poll here
-// takes it.
+// SetInterest replaces the list of queues for which polls are waiting on another node. Pass an empty list when the node
+// is gone. Queues beyond MaxInterest and nodes beyond 64 are ignored; their polls must find work without hints.
+//
+// Config.Hint is called for a queue that has work that no local poll takes: once when the interest is registered, and
+// again whenever more work arrives.
 func (d *Dispatcher) SetInterest(node string, queues []string) {
 	queues = queues[:min(len(queues), MaxInterest)]
 	d.mu.Lock()
@@ -89,12 +94,12 @@ func (d *Dispatcher) SetInterest(node string, queues []string) {
 	for _, name := range queues {
 		wanted[name] = true
 		if p.queues[name] == nil {
-			d.interested(p, name)
+			d.addInterest(p, name)
 		}
 	}
 	for name, in := range p.queues {
 		if !wanted[name] {
-			d.uninterested(in)
+			d.removeInterest(in)
 		}
 	}
 	if len(p.queues) == 0 {
@@ -103,38 +108,39 @@ func (d *Dispatcher) SetInterest(node string, queues []string) {
 	signal(d.wakePlanner)
 }
 
-// interested adds a node's interest in a queue. Locked.
-func (d *Dispatcher) interested(p *peer, name string) {
-	q := d.queues.refer(name)
-	d.attend(q, d.cfg.Clock())
-	in := &interest{peer: p, queue: q, news: true}
+// addInterest registers a peer's interest in a queue. Locked.
+func (d *Dispatcher) addInterest(p *peer, name string) {
+	q := d.queues.acquire(name)
+	d.noteWorker(q, d.cfg.Clock())
+	in := &interest{peer: p, queue: q, hasNew: true}
 	p.queues[name] = in
 	q.interests = append(q.interests, in)
-	d.interest.warmUp(q)
+	d.interest.scheduleHint(q)
 }
 
-// uninterested ends it. Locked.
-func (d *Dispatcher) uninterested(in *interest) {
+// removeInterest removes a peer's interest in a queue. Locked.
+func (d *Dispatcher) removeInterest(in *interest) {
 	q := in.queue
 	delete(in.peer.queues, q.name)
 	q.interests = slices.DeleteFunc(q.interests, func(other *interest) bool { return other == in })
-	d.queues.unrefer(q, 1)
+	d.queues.unref(q, 1)
 }
 
-// Interest returns the queues for which polls wait here that lack something, sorted, at most MaxInterest. Polls without a
-// wait are not counted: so a node that asks here does not pass for one that wants to be told.
+// Interest returns the sorted names of at most MaxInterest queues for which local polls are waiting and can take more
+// leases. Non-blocking polls are not counted, so that a poll forwarded from another node does not attract hints to this
+// one.
 func (d *Dispatcher) Interest() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	o := &d.interest.outbox
-	o.told, o.unsaid = maps.Clone(o.wanted), false
+	o.reported, o.unreported = maps.Clone(o.wanted), false
 	list := slices.Sorted(maps.Keys(o.wanted))
 	return list[:min(len(list), MaxInterest)]
 }
 
-// something is how much a poll of the queue might get at once: what is promised to other polls is not counted, nor what limits
-// hold back. Locked.
-func (q *queue) something() int {
+// availableNow estimates how many executions a poll of the queue could get immediately. It excludes due timers promised
+// to other polls, and ready executions if all are throttled. Locked.
+func (q *queue) availableNow() int {
 	due := max(0, q.due-q.promised)
 	if len(q.offers) == 0 {
 		return due
@@ -142,36 +148,36 @@ func (q *queue) something() int {
 	return q.heads + due
 }
 
-// Offers are those of the queues of which a poll might get something at once.
+// Offers returns those of the given queues from which a poll might get an execution immediately.
 func (d *Dispatcher) Offers(queues []string) (some []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, name := range queues {
-		if q := d.queues.byName[name]; q != nil && q.something() > 0 {
+		if q := d.queues.byName[name]; q != nil && q.availableNow() > 0 {
 			some = append(some, name)
 		}
 	}
 	return some
 }
 
-// news notes that the queue may have more than it had. Locked.
-func (it *interestTable) news(q *queue) {
+// markChanged records that the queue may have new work for interested peers. Locked.
+func (it *interestTable) markChanged(q *queue) {
 	for _, in := range q.interests {
-		in.news = true
+		in.hasNew = true
 	}
-	it.warmUp(q)
+	it.scheduleHint(q)
 }
 
-// warmUp has the planner see whether other nodes are to be told of the queue. Locked.
-func (it *interestTable) warmUp(q *queue) {
-	if !q.warm && len(q.interests) > 0 && q.something() > 0 {
-		q.warm = true
-		it.outbox.warm = append(it.outbox.warm, q)
+// scheduleHint makes the next plan check whether to send hints about the queue. Locked.
+func (it *interestTable) scheduleHint(q *queue) {
+	if !q.hintPending && len(q.interests) > 0 && q.availableNow() > 0 {
+		q.hintPending = true
+		it.outbox.hintPending = append(it.outbox.hintPending, q)
 	}
 }
 
-// seated counts the hungry polls of a queue that wait here: by 1 or -1 as one comes or goes. Locked.
-func (it *interestTable) seated(q *queue, by int) {
+// countWaiter adds by, which is 1 or -1, to the number of blocking polls on the queue's wait list. Locked.
+func (it *interestTable) countWaiter(q *queue, by int) {
 	o := &it.outbox
 	q.waiting += by
 	switch {
@@ -179,83 +185,84 @@ func (it *interestTable) seated(q *queue, by int) {
 		delete(o.wanted, q.name)
 	case q.waiting == 1 && by > 0:
 		o.wanted[q.name] = struct{}{}
-		if _, told := o.told[q.name]; !told {
-			o.unsaid = true
+		if _, reported := o.reported[q.name]; !reported {
+			o.unreported = true
 		}
 	}
 }
 
-// left notes that a poll no longer takes part in a queue: what it leaves is for others. A poll that took nothing shows that
-// there may be nothing to take: what it leaves is told of again, but not as news. Locked.
-func (it *interestTable) left(q *queue, p *poll) {
-	if q.hungry.Len() > 0 || len(q.interests) == 0 || q.something() == 0 {
+// pollLeft is called when p leaves q's wait list, and schedules hints about the work that remains. A non-blocking poll
+// that took nothing suggests that there is nothing to take, so the work is then hinted at the repeat interval rather
+// than as new. Locked.
+func (it *interestTable) pollLeft(q *queue, p *poll) {
+	if q.waitList.Len() > 0 || len(q.interests) == 0 || q.availableNow() == 0 {
 		return
 	}
 	if p.waits || len(p.got)+p.reserved > 0 {
-		it.news(q)
+		it.markChanged(q)
 	}
-	it.warmUp(q)
+	it.scheduleHint(q)
 	signal(it.wakePlanner)
 }
 
-// promise is how many due timers of a queue an advance is to put into the hands of polls.
+// promise is the number of a queue's due timers that an advance is expected to lease directly to polls.
 type promise struct {
 	queue *queue
 	n     int
 }
 
-// promise counts them out of what there is for others. Locked.
+// promise excludes the advance's promised timers from the work that is available to other polls. Locked.
 func (a *advance) promise() {
 	for _, p := range a.promises {
 		p.queue.promised += p.n
 	}
 }
 
-// endPromises makes what was promised and not delivered available to others. Locked.
+// endPromises reverses promise when the advance ends, so that undelivered work is available again. Locked.
 func (it *interestTable) endPromises(a *advance) {
 	for _, p := range a.promises {
 		p.queue.promised -= p.n
-		it.warmUp(p.queue)
+		it.scheduleHint(p.queue)
 	}
 }
 
-// interest has others told of what is wanted here and not told yet.
+// interest schedules a call to Config.InterestChanged if there is unreported interest.
 func (pl *plan) interest() {
 	o := &pl.d.interest.outbox
-	if !o.unsaid {
+	if !o.unreported {
 		return
 	}
 	if rest := interestEvery - pl.now.Sub(o.changedAt); rest > 0 {
-		pl.within(rest)
+		pl.wakeAfter(rest)
 		return
 	}
-	o.unsaid, o.changed, o.changedAt = false, true, pl.now
+	o.unreported, o.changed, o.changedAt = false, true, pl.now
 }
 
-// hints gathers what other nodes are to be told: of the queues that have something that no poll here takes.
+// hints collects hints for the queues that have work and interested peers but no local poll.
 func (pl *plan) hints() {
 	o := &pl.d.interest.outbox
-	if len(o.warm) == 0 {
+	if len(o.hintPending) == 0 {
 		return
 	}
-	kept := o.warm[:0]
+	kept := o.hintPending[:0]
 	at := map[*peer]int{}
-	for _, q := range o.warm {
-		if q.warm = len(q.interests) > 0 && q.something() > 0 && q.hungry.Len() == 0; !q.warm {
+	for _, q := range o.hintPending {
+		if q.hintPending = len(q.interests) > 0 && q.availableNow() > 0 && q.waitList.Len() == 0; !q.hintPending {
 			continue
 		}
 		kept = append(kept, q)
 		for _, in := range q.interests {
 			every := hintAgain
-			if in.news {
+			if in.hasNew {
 				every = hintEvery
 			}
 			if rest := every - pl.now.Sub(in.hintedAt); rest > 0 {
-				pl.within(rest)
+				pl.wakeAfter(rest)
 				continue
 			}
-			in.news, in.hintedAt = false, pl.now
-			pl.within(hintAgain)
+			in.hasNew, in.hintedAt = false, pl.now
+			pl.wakeAfter(hintAgain)
 			i, ok := at[in.peer]
 			if !ok {
 				i = len(o.hints)
@@ -265,14 +272,14 @@ func (pl *plan) hints() {
 			o.hints[i].queues = append(o.hints[i].queues, q.name)
 		}
 	}
-	clear(o.warm[len(kept):])
-	o.warm = kept
-	// Queues get warm in the order of maps, and a simulation must be a function of its seed.
+	clear(o.hintPending[len(kept):])
+	o.hintPending = kept
+	// Queues are added to hintPending in map order, and the simulation must be deterministic.
 	slices.SortFunc(o.hints, func(a, b hint) int { return cmp.Compare(a.node, b.node) })
 }
 
-// tell makes the calls that a plan has gathered, without the lock.
-func (d *Dispatcher) tell() {
+// notify invokes the callbacks that the last plan scheduled. It does not hold the lock while they run.
+func (d *Dispatcher) notify() {
 	d.mu.Lock()
 	o := &d.interest.outbox
 	hints, changed := o.hints, o.changed

@@ -2,8 +2,8 @@ package dispatch
 
 import "time"
 
-// Behind returns the shards led here that have had due timers for longer than limit without a break, and for how long. They need not
-// be behind: what is due may be new all the time.
+// Behind returns the shards led here that have continuously had due timers for longer than limit, with the duration for
+// each. Such a shard is not necessarily late, since new timers may be falling due all the time.
 func (d *Dispatcher) Behind(limit time.Duration) map[uint32]time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()

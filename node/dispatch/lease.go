@@ -9,7 +9,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// releaseLimit bounds the leases that wait to be given back, per shard. What is beyond ends by its deadline.
+// releaseLimit bounds the leases queued for release in each shard. Any others are left to expire.
 const releaseLimit = 10_000
 
 // leaseIndex finds the active leases of a claim (shard.claims) and queues undelivered leases for release. Guarded by
@@ -21,24 +21,25 @@ type leaseIndex struct {
 	shards      *shardSet
 }
 
-// held are live leases of one claim in one shard.
-type held struct {
+// shardLeases identifies the active leases of one claim in one shard.
+type shardLeases struct {
 	shard    uint32
 	fencings []uint64
 }
 
-// leasesOf returns the live leases of a claim. Locked.
-func (li *leaseIndex) leasesOf(claimID string) (list []held) {
+// leasesOf returns the active leases of a claim. Locked.
+func (li *leaseIndex) leasesOf(claimID string) (list []shardLeases) {
 	for _, sh := range li.shards.led {
 		if fencings := sh.claims[claimID]; len(fencings) > 0 {
-			list = append(list, held{sh.id, slices.Clone(fencings)})
+			list = append(list, shardLeases{sh.id, slices.Clone(fencings)})
 		}
 	}
 	return list
 }
 
-// share notes that another call of the claim is handed its leases: none of them can give back what the others have. Locked.
-func (li *leaseIndex) share(claimID string) {
+// markShared records that a claim's leases have been handed to more than one call. No call may release them after that,
+// because another may have delivered them. Locked.
+func (li *leaseIndex) markShared(claimID string) {
 	for _, sh := range li.shards.led {
 		if len(sh.claims[claimID]) > 0 {
 			sh.shared[claimID] = struct{}{}
@@ -46,8 +47,9 @@ func (li *leaseIndex) share(claimID string) {
 	}
 }
 
-// readLeases reads the executions of a claim's leases as they stand now; those that ended meanwhile are left out.
-func (li *leaseIndex) readLeases(claimID string, list []held) (leases []*storagev1.Execution, err error) {
+// readLeases reads the current executions of a claim's leases from storage, omitting leases that have ended. It does
+// not need the lock.
+func (li *leaseIndex) readLeases(claimID string, list []shardLeases) (leases []*storagev1.Execution, err error) {
 	for _, h := range list {
 		rows := li.host.Rows(h.shard)
 		for _, fencing := range h.fencings {
@@ -70,8 +72,8 @@ func (li *leaseIndex) readLeases(claimID string, list []held) (leases []*storage
 	return leases, nil
 }
 
-// adopt gives polls that wait the leases that a takeover found under their claim ids: their first call was answered by an
-// earlier leadership, or the answer was lost with it.
+// adopt gives waiting polls the leases that a takeover found under their claim ids. An earlier leader granted those
+// leases, and its response may have been lost.
 func (ld *loader) adopt(sh *shard) error {
 	ld.mu.Lock()
 	found := map[string][]uint64{}
@@ -83,14 +85,14 @@ func (ld *loader) adopt(sh *shard) error {
 	ld.mu.Unlock()
 	for _, claimID := range slices.Sorted(maps.Keys(found)) {
 		fencings := found[claimID]
-		leases, err := ld.leases.readLeases(claimID, []held{{shard: sh.id, fencings: fencings}})
+		leases, err := ld.leases.readLeases(claimID, []shardLeases{{shard: sh.id, fencings: fencings}})
 		if err != nil {
 			return err
 		}
 		ld.mu.Lock()
 		if p := ld.polls.byClaim[claimID]; p != nil && !sh.dropped {
-			leases = ld.leases.without(leases, sh, p)
-			n := max(0, min(p.fitting(leases), p.lacks()))
+			leases = ld.leases.withoutGranted(leases, sh, p)
+			n := max(0, min(p.fitting(leases), p.remaining()))
 			ld.polls.credit(p, 0, 0, leases[:n])
 			ld.leases.release(leases[n:])
 		}
@@ -99,9 +101,9 @@ func (ld *loader) adopt(sh *shard) error {
 	return nil
 }
 
-// without leaves out the leases of a shard that a poll has already: it waits on for another shard's round and delivers
-// them then. Locked.
-func (li *leaseIndex) without(leases []*storagev1.Execution, sh *shard, p *poll) []*storagev1.Execution {
+// withoutGranted removes from a shard's leases those that p already has. A poll can have undelivered leases while it
+// waits for another shard's round. Locked.
+func (li *leaseIndex) withoutGranted(leases []*storagev1.Execution, sh *shard, p *poll) []*storagev1.Execution {
 	has := map[uint64]bool{}
 	for _, e := range p.got {
 		if li.host.ShardOf(e.Tenant, e.JobId) == sh.id {
@@ -111,16 +113,17 @@ func (li *leaseIndex) without(leases []*storagev1.Execution, sh *shard, p *poll)
 	return slices.DeleteFunc(leases, func(e *storagev1.Execution) bool { return has[e.Fencing] })
 }
 
-// Release gives leases back that could not be delivered: the attempts do not count and the executions are ready again. It
-// returns at once; what cannot be given back ends by its deadline, as do leases that a retry of their claim has been handed.
+// Release gives back leases that could not be delivered. Their attempts are not counted, and the executions become
+// ready again. Release does not block. A lease that cannot be released, or that was also handed to a retry of its
+// claim, is left to expire.
 func (d *Dispatcher) Release(leases []*storagev1.Execution) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.leases.release(leases)
 }
 
-// release queues leases to be given back, if their shards are still led here. A retry of the claim no longer finds them.
-// Locked.
+// release queues leases for release if their shards are still led here and their claims are not shared. A retry of the
+// claim no longer finds them. Locked.
 func (li *leaseIndex) release(leases []*storagev1.Execution) {
 	for _, e := range leases {
 		if sh := li.shards.byID[li.host.ShardOf(e.Tenant, e.JobId)]; sh != nil {

@@ -20,36 +20,39 @@ type limiter struct {
 	queues *queueTable
 	fair   *fairQueue
 
-	// kept has an entry for each tenant whose next start is reserved, or was recently.
-	kept map[string]keeping
+	// reserved has an entry for each tenant whose next start is reserved, or was recently.
+	reserved map[string]reservation
 	// starved is set when work is throttled for lack of permits that other shards may have. The planner clears it when it calls Config.Starved.
 	starved bool
 }
 
-// limits is what is known of a shard's limits, so that what may not start is not offered: the state machine would pass it
-// over. What it leases here is counted as it says, what is picked and not decided yet beside it. Guarded by Dispatcher.mu.
+// limits mirrors a shard's limit state, so that the dispatcher does not offer executions that the state machine would
+// skip. running counts the leases that the state machine has granted, and picked counts the executions in claims that
+// are still in flight. Guarded by Dispatcher.mu.
 type limits struct {
 	permits         map[limitName]*storagev1.Permits
 	buckets         map[keyName]*storagev1.Bucket
 	running, picked counts
-	// bucketsKept is how many were left when full ones were last dropped.
+	// bucketsKept is the number of buckets that the last pruning left.
 	bucketsKept int
-	// What is held back: queues, tenants and streams.
+	// queues, tenants and flows hold those that are currently throttled.
 	queues  map[*shardQueue]struct{}
-	tenants map[*tenantStreams]*band
-	streams map[*stream]*band
-	// nextMS is when one of them may go on, by its rate. changed: one may now.
+	tenants map[*tenantFlows]*priorityLevel
+	flows   map[*flow]*priorityLevel
+	// nextMS is the earliest time at which a rate lets one of them continue. changed means that one may be able to
+	// continue now.
 	nextMS  int64
 	changed bool
-	// remindMS is when the queues are next looked at whatever has happened, see remindEveryMS.
+	// remindMS is when the throttled queues are next rechecked unconditionally. See remindEveryMS.
 	remindMS int64
-	// rated is what the tenants that have a rate have here, held back or not, by name.
-	rated map[string]map[*tenantStreams]*band
-	// missed is how many turns at its rate the queues of such a tenant have missed, by tenant and queue; see kept.go.
+	// rated holds, by tenant name, every in-memory entry of the tenants that have a rate limit, throttled or not.
+	rated map[string]map[*tenantFlows]*priorityLevel
+	// missed counts, by tenant and queue, the starts that the queues of a rate-limited tenant have missed. See
+	// reservation.go.
 	missed map[string]map[string]int
 }
 
-// counts are executions by what limits them. Those that run are not counted by tenant.
+// counts counts executions by limit and by fairness key. Running executions are not counted by tenant.
 type counts struct {
 	limits map[limitName]int
 	keys   map[keyName]int
@@ -63,6 +66,7 @@ func addTo[K comparable](counts map[K]int, name K, by int) {
 	}
 }
 
+// limitName identifies the queue or tenant to which a limit applies.
 type limitName struct {
 	of   storagev1.LimitOf
 	name string
@@ -71,7 +75,7 @@ type limitName struct {
 // keyName is a fairness key of a tenant in a queue.
 type keyName struct{ queue, tenant, key string }
 
-// limitsOf are those in force; nil: none. Locked.
+// limitsOf returns the current limits of a queue or tenant, or nil if it has none. Locked.
 func (sh *shard) limitsOf(n limitName) *storagev1.Limits {
 	if len(sh.settings.limits) == 0 {
 		return nil
@@ -83,8 +87,8 @@ func newLimits() limits {
 	return limits{
 		permits: map[limitName]*storagev1.Permits{}, buckets: map[keyName]*storagev1.Bucket{},
 		running: newCounts(), picked: newCounts(),
-		queues: map[*shardQueue]struct{}{}, tenants: map[*tenantStreams]*band{}, streams: map[*stream]*band{},
-		rated: map[string]map[*tenantStreams]*band{}, missed: map[string]map[string]int{}, nextMS: math.MaxInt64,
+		queues: map[*shardQueue]struct{}{}, tenants: map[*tenantFlows]*priorityLevel{}, flows: map[*flow]*priorityLevel{},
+		rated: map[string]map[*tenantFlows]*priorityLevel{}, missed: map[string]map[string]int{}, nextMS: math.MaxInt64,
 	}
 }
 
@@ -92,70 +96,71 @@ func queueLimit(name string) limitName { return limitName{storagev1.LimitOf_LIMI
 
 func tenantLimit(name string) limitName { return limitName{storagev1.LimitOf_LIMIT_OF_TENANT, name} }
 
-// sweepBuckets is how many fairness keys' buckets are remembered before full ones are dropped.
-const sweepBuckets = 4096
+// pruneBucketsAt is the minimum number of fairness-key buckets at which full ones are dropped.
+const pruneBucketsAt = 4096
 
-// ran counts a lease that began or ended. Locked.
-func (sh *shard) ran(queue, tenant, key string, by int) {
+// countRunning adds by to the running counts when a lease begins or ends. Locked.
+func (sh *shard) countRunning(queue, tenant, key string, by int) {
 	addTo(sh.limits.running.limits, queueLimit(queue), by)
 	if key != "" {
 		addTo(sh.limits.running.keys, keyName{queue, tenant, key}, by)
 	}
 }
 
-// pick counts what is picked, if anything is limited. Locked.
+// pick counts t as picked if the shard has any limits. Locked.
 func (sh *shard) pick(t *taken) {
 	if t.counted = len(sh.settings.limits) > 0; t.counted {
 		sh.picked(t, 1)
 	}
 }
 
-// decided takes off the counts what is leased by now. Locked.
+// decided removes t from the picked counts once its claim has a result. Locked.
 func (sh *shard) decided(t *taken) {
 	if t.counted {
 		sh.picked(t, -1)
 	}
 }
 
-// unpick takes off the counts what was picked and has not started: what that held back may go on. Locked.
+// unpick uncounts an execution that was picked but not leased, so that work throttled because of it can continue.
+// Locked.
 func (ix *readyIndex) unpick(t *taken) {
-	sh := t.band.sq.shard
+	sh := t.level.sq.shard
 	if !t.counted {
 		return
 	}
 	sh.decided(t)
 	sh.limits.changed = true
 	signal(ix.wakePlanner)
-	if sq := t.band.sq; sq.limitsKeys() {
-		ix.settleKey(sq, allRanks, t.tenant, t.fairnessKey())
+	if sq := t.level.sq; sq.limitsKeys() {
+		ix.updateKey(sq, allRanks, t.tenant, t.fairnessKey())
 	}
 }
 
-// limitsKeys says whether the queue limits each fairness key. Locked.
+// limitsKeys reports whether the queue has limits per fairness key. Locked.
 func (sq *shardQueue) limitsKeys() bool {
 	l := sq.shard.limitsOf(queueLimit(sq.queue.name))
 	return l.GetKeyConcurrency() > 0 || l.GetKeyRate() != nil
 }
 
 func (sh *shard) picked(t *taken, by int) {
-	queue, key := t.band.sq.queue.name, t.fairnessKey()
+	queue, key := t.level.sq.queue.name, t.fairnessKey()
 	addTo(sh.limits.picked.limits, queueLimit(queue), by)
 	addTo(sh.limits.picked.limits, tenantLimit(t.tenant), by)
 	addTo(sh.limits.picked.keys, keyName{queue, t.tenant, key}, by)
 }
 
-// fairnessKey is that of a key's stream.
+// fairnessKey extracts the fairness key from the ready key.
 func (t *taken) fairnessKey() string {
-	return string(t.key[len(t.band.prefix)+len(t.tenant)+1 : t.prefix-1])
+	return string(t.key[len(t.level.prefix)+len(t.tenant)+1 : t.prefix-1])
 }
 
-// fairnessKey is the stream's.
-func (s *stream) fairnessKey(b *band) string {
-	return s.prefix[len(b.prefix)+len(s.tenant.name)+1 : len(s.prefix)-1]
+// fairnessKey extracts the fairness key from the flow's prefix.
+func (f *flow) fairnessKey(lvl *priorityLevel) string {
+	return f.prefix[len(lvl.prefix)+len(f.tenant.name)+1 : len(f.prefix)-1]
 }
 
-// freed says that a lease of a queue and key ended. Locked.
-func (ix *readyIndex) freed(sh *shard, ref *fsm.LeaseRef) {
+// leaseEnded rechecks the work that was throttled because of a lease that has ended. Locked.
+func (ix *readyIndex) leaseEnded(sh *shard, ref *fsm.LeaseRef) {
 	l := sh.limitsOf(queueLimit(ref.Queue))
 	if l == nil {
 		return
@@ -163,37 +168,38 @@ func (ix *readyIndex) freed(sh *shard, ref *fsm.LeaseRef) {
 	sh.limits.changed = true
 	signal(ix.wakePlanner)
 	if sq := sh.queues[ref.Queue]; sq != nil && l.KeyConcurrency > 0 {
-		ix.settleKey(sq, allRanks, ref.Tenant, ref.FairnessKey)
+		ix.updateKey(sq, allRanks, ref.Tenant, ref.FairnessKey)
 	}
 }
 
-// holdElsewhere follows a pick: if the limit of its key allows no more, what that has in other bands is held back too. It would be picked next, be
-// passed over by the state machine, and have lost its turn. Locked.
-func (ix *readyIndex) holdElsewhere(t *taken) {
-	sq := t.band.sq
-	if others := sq.has &^ (1 << t.band.rank); others != 0 && sq.limitsKeys() && t.fairnessKey() != "" {
-		ix.settleKey(sq, others, t.tenant, t.fairnessKey())
+// throttleOtherLevels is called after a pick. If the pick brought its fairness key to the limit, the key's flows in
+// other levels are throttled too. Otherwise one of them would be picked, be skipped by the state machine, and be
+// charged for nothing. Locked.
+func (ix *readyIndex) throttleOtherLevels(t *taken) {
+	sq := t.level.sq
+	if others := sq.has &^ (1 << t.level.rank); others != 0 && sq.limitsKeys() && t.fairnessKey() != "" {
+		ix.updateKey(sq, others, t.tenant, t.fairnessKey())
 	}
 }
 
-// settleKey settles a fairness key's streams in the bands of mask. Locked.
-func (ix *readyIndex) settleKey(sq *shardQueue, mask uint16, tenant, key string) {
+// updateKey updates a fairness key's flows in the levels of mask. Locked.
+func (ix *readyIndex) updateKey(sq *shardQueue, mask uint16, tenant, key string) {
 	for ; mask != 0; mask &= mask - 1 {
 		rank := bits.TrailingZeros16(mask)
-		if s := sq.stream(rank, tenant, key); s != nil {
-			ix.settleStream(sq.bands[rank], s)
+		if f := sq.flow(rank, tenant, key); f != nil {
+			ix.updateFlow(sq.levels[rank], f)
 		}
 	}
 }
 
-// permitted takes in what an entry changed. Locked.
-func (ix *readyIndex) permitted(sh *shard, effects *fsm.Effects) {
+// applyPermits records the permits and key buckets that a log entry changed. Locked.
+func (ix *readyIndex) applyPermits(sh *shard, effects *fsm.Effects) {
 	for _, p := range effects.Permits {
 		name := limitName{p.Of, p.Name}
 		was := sh.limits.permits[name]
 		sh.limits.permits[name] = p.Permits
 		if p.Permits.Concurrency < was.GetConcurrency() || p.Permits.Parts < was.GetParts() {
-			ix.lowered(sh, name)
+			ix.permitsLowered(sh, name)
 		}
 	}
 	for _, b := range effects.KeyBuckets {
@@ -203,22 +209,23 @@ func (ix *readyIndex) permitted(sh *shard, effects *fsm.Effects) {
 		sh.limits.changed = true
 		signal(ix.wakePlanner)
 	}
-	if len(sh.limits.buckets) > max(sweepBuckets, 2*sh.limits.bucketsKept) {
-		ix.limiter.sweepBuckets(sh)
+	if len(sh.limits.buckets) > max(pruneBucketsAt, 2*sh.limits.bucketsKept) {
+		ix.limiter.pruneBuckets(sh)
 	}
 }
 
-// lowered holds back what a shard has given up the permits for. Left on offer it would not be asked for, and lose its next turn. Locked.
-func (ix *readyIndex) lowered(sh *shard, n limitName) {
+// permitsLowered throttles the work for which a shard has given up permits. If it stayed on offer, no permits would be
+// requested for it and its next pick would be wasted. Locked.
+func (ix *readyIndex) permitsLowered(sh *shard, n limitName) {
 	if n.of == storagev1.LimitOf_LIMIT_OF_TENANT {
-		ix.settleRated(sh, n.name)
+		ix.updateRated(sh, n.name)
 	} else if sq := sh.queues[n.name]; sq != nil {
 		ix.setMask(sq, sq.has)
 	}
 }
 
-// sweepBuckets forgets the buckets of fairness keys that are full again. Locked.
-func (lim *limiter) sweepBuckets(sh *shard) {
+// pruneBuckets drops the token buckets of fairness keys that have refilled. Locked.
+func (lim *limiter) pruneBuckets(sh *shard) {
 	nowMS := lim.host.Now()
 	for name, b := range sh.limits.buckets {
 		rate := sh.limitsOf(queueLimit(name.queue)).GetKeyRate()
@@ -229,7 +236,8 @@ func (lim *limiter) sweepBuckets(sh *shard) {
 	sh.limits.bucketsKept = len(sh.limits.buckets)
 }
 
-// permitsOf are the shard's of this era; nil: none yet. Locked.
+// permitsOf returns the shard's permits for the current generation (Era) of the limits, or nil if it has none yet.
+// Locked.
 func (sh *shard) permitsOf(n limitName, l *storagev1.Limits) *storagev1.Permits {
 	if p := sh.limits.permits[n]; p.GetEra() == l.Era {
 		return p
@@ -237,14 +245,15 @@ func (sh *shard) permitsOf(n limitName, l *storagev1.Limits) *storagev1.Permits 
 	return nil
 }
 
-// paceOf is that of a shard's part of a rate.
+// paceOf returns the token-bucket parameters for a shard's share of a rate.
 func paceOf(l *storagev1.Limits, p *storagev1.Permits) fsm.Pace {
 	return fsm.PaceOf(l.Rate, p.GetParts(), fsm.RateParts(l.Rate))
 }
 
-// left is how many more may start at once of what has a shard's part of a limit, and when one more may by its rate alone: now,
-// if that holds nothing back, math.MaxInt64 if it has no part of it. Locked.
-func (sh *shard) left(n limitName, l *storagev1.Limits, nowMS int64) (left, nextMS int64) {
+// available returns how many more executions the shard's share of a limit allows now, and when the rate alone allows
+// the next one. nextMS is nowMS if the rate is not the constraint, and math.MaxInt64 if the shard has no share of it.
+// Locked.
+func (sh *shard) available(n limitName, l *storagev1.Limits, nowMS int64) (left, nextMS int64) {
 	p := sh.permitsOf(n, l)
 	picked := int64(sh.limits.picked.limits[n])
 	left, nextMS = math.MaxInt64, nowMS
@@ -261,8 +270,8 @@ func (sh *shard) left(n limitName, l *storagev1.Limits, nowMS int64) (left, next
 	return left, nextMS
 }
 
-// holdsQueue says whether nothing of a shard's queue may start now. Locked.
-func (lim *limiter) holdsQueue(sq *shardQueue) bool {
+// throttlesQueue reports whether the queue's limits allow no start in this shard now, and records the result. Locked.
+func (lim *limiter) throttlesQueue(sq *shardQueue) bool {
 	sh := sq.shard
 	name := queueLimit(sq.queue.name)
 	l := sh.limitsOf(name)
@@ -270,84 +279,85 @@ func (lim *limiter) holdsQueue(sq *shardQueue) bool {
 		return false
 	}
 	nowMS := lim.host.Now()
-	left, nextMS := sh.left(name, l, nowMS)
+	left, nextMS := sh.available(name, l, nowMS)
 	if left > 0 {
 		delete(sh.limits.queues, sq)
 		return false
 	}
 	sh.limits.queues[sq] = struct{}{}
-	sq.queue.heldAt = lim.cfg.Clock()
-	lim.hold(sh, name, l, nowMS, nextMS)
+	sq.queue.throttledAt = lim.cfg.Clock()
+	lim.noteThrottled(sh, name, l, nowMS, nextMS)
 	return true
 }
 
-// holdsTenant says whether nothing of a tenant may start now. One that has a rate is among the rated from then on. Locked.
-func (lim *limiter) holdsTenant(b *band, t *tenantStreams) bool {
-	sh := b.sq.shard
+// throttlesTenant reports whether the tenant's rate allows no start now, and records the result. It also adds a tenant
+// with a rate limit to limits.rated. Locked.
+func (lim *limiter) throttlesTenant(lvl *priorityLevel, t *tenantFlows) bool {
+	sh := lvl.sq.shard
 	name := tenantLimit(t.name)
 	l := sh.limitsOf(name)
 	if l == nil {
-		t.heldMS = 0
+		t.throttledMS = 0
 		return false
 	}
 	if sh.limits.rated[t.name] == nil {
-		sh.limits.rated[t.name] = map[*tenantStreams]*band{}
+		sh.limits.rated[t.name] = map[*tenantFlows]*priorityLevel{}
 	}
-	sh.limits.rated[t.name][t] = b
+	sh.limits.rated[t.name][t] = lvl
 	nowMS := lim.host.Now()
-	left, nextMS := sh.left(name, l, nowMS)
+	left, nextMS := sh.available(name, l, nowMS)
 	if left == 1 {
-		if untilMS := lim.keepStart(b.sq, t.name, nowMS); untilMS > nowMS {
+		if untilMS := lim.reserveStart(lvl.sq, t.name, nowMS); untilMS > nowMS {
 			left, nextMS = 0, untilMS
 		}
 	}
-	if left <= 0 || sh.limits.tenants[t] != nil || t.heldMS == 0 {
-		t.heldMS = nowMS
+	if left <= 0 || sh.limits.tenants[t] != nil || t.throttledMS == 0 {
+		t.throttledMS = nowMS
 	}
 	if left > 0 {
 		delete(sh.limits.tenants, t)
 		return false
 	}
-	sh.limits.tenants[t] = b
-	lim.hold(sh, name, l, nowMS, nextMS)
+	sh.limits.tenants[t] = lvl
+	lim.noteThrottled(sh, name, l, nowMS, nextMS)
 	return true
 }
 
-// holdsStream says whether nothing of a fairness key may start now. Locked.
-func (lim *limiter) holdsStream(b *band, s *stream) bool {
-	sh := b.sq.shard
-	l := sh.limitsOf(queueLimit(b.sq.queue.name))
+// throttlesFlow reports whether the fairness key's limits allow no start now, and records the result. Locked.
+func (lim *limiter) throttlesFlow(lvl *priorityLevel, f *flow) bool {
+	sh := lvl.sq.shard
+	l := sh.limitsOf(queueLimit(lvl.sq.queue.name))
 	if l == nil || l.KeyConcurrency == 0 && l.KeyRate == nil {
 		return false
 	}
-	key := keyName{b.sq.queue.name, s.tenant.name, s.fairnessKey(b)}
+	key := keyName{lvl.sq.queue.name, f.tenant.name, f.fairnessKey(lvl)}
 	if key.key == "" {
 		return false
 	}
 	picked := sh.limits.picked.keys[key]
-	held := l.KeyConcurrency > 0 && sh.limits.running.keys[key]+picked >= int(l.KeyConcurrency)
+	throttled := l.KeyConcurrency > 0 && sh.limits.running.keys[key]+picked >= int(l.KeyConcurrency)
 	if l.KeyRate != nil {
 		pace, nowMS := fsm.PaceOf(l.KeyRate, 1, 1), lim.host.Now()
 		if pace.Left(sh.limits.buckets[key], nowMS) <= int64(picked) {
 			nextMS, _ := pace.NextMS(sh.limits.buckets[key], nowMS, int64(picked)+1)
 			sh.limits.nextMS = min(sh.limits.nextMS, nextMS)
-			held = true
+			throttled = true
 		}
 	}
-	if held || sh.limits.streams[s] != nil {
-		s.heldMS = lim.host.Now()
+	if throttled || sh.limits.flows[f] != nil {
+		f.throttledMS = lim.host.Now()
 	}
-	if held {
-		sh.limits.streams[s] = b
+	if throttled {
+		sh.limits.flows[f] = lvl
 	} else {
-		delete(sh.limits.streams, s)
+		delete(sh.limits.flows, f)
 	}
-	return held
+	return throttled
 }
 
-// hold notes when to look again, and whether permits that others may have would help before: for concurrency always, for a rate
-// unless all of it is here. Locked.
-func (lim *limiter) hold(sh *shard, n limitName, l *storagev1.Limits, nowMS, nextMS int64) {
+// noteThrottled records when to recheck throttled work, and sets starved if permits from other shards could help
+// sooner. That is always so for concurrency, and for a rate unless this shard has all of it. Locked.
+func (lim *limiter) noteThrottled(sh *shard, n limitName, l *storagev1.Limits, nowMS, nextMS int64) {
 	if nextMS <= nowMS || sh.permitsOf(n, l).GetParts() < fsm.RateParts(l.Rate) {
 		lim.starved = true
 	}
@@ -356,47 +366,47 @@ func (lim *limiter) hold(sh *shard, n limitName, l *storagev1.Limits, nowMS, nex
 	}
 }
 
-// reoffer offers again what limits held back and do no longer. Locked.
+// reoffer rechecks a shard's throttled work and offers whatever may now start. Locked.
 func (pl *plan) reoffer(sh *shard) {
 	l := &sh.limits
 	if len(l.queues) > 0 {
 		if pl.nowMS >= l.remindMS {
 			l.changed, l.remindMS = true, pl.nowMS-pl.nowMS%remindEveryMS+remindEveryMS
 		}
-		pl.withinMS(l.remindMS)
+		pl.wakeAtMS(l.remindMS)
 	}
 	due := pl.nowMS >= l.nextMS
 	if due || l.changed {
 		l.changed = false
 		if due {
 			l.nextMS = math.MaxInt64
-			for s, b := range l.streams {
-				pl.d.ready.settleStream(b, s)
+			for f, lvl := range l.flows {
+				pl.d.ready.updateFlow(lvl, f)
 			}
 		}
-		for t, b := range l.tenants {
-			pl.d.ready.settleTenant(b, t)
+		for t, lvl := range l.tenants {
+			pl.d.ready.updateTenant(lvl, t)
 		}
 		for sq := range l.queues {
 			pl.d.ready.setMask(sq, sq.has)
 		}
 	}
-	pl.withinMS(l.nextMS)
+	pl.wakeAtMS(l.nextMS)
 }
 
-// forgetHeld drops what is held back of a band. Locked.
-func (b *band) forgetHeld() {
-	l := &b.sq.shard.limits
-	for _, s := range b.streams {
-		delete(l.streams, s)
+// clearThrottled removes the level's entries from the shard's throttled sets. Locked.
+func (lvl *priorityLevel) clearThrottled() {
+	l := &lvl.sq.shard.limits
+	for _, f := range lvl.flows {
+		delete(l.flows, f)
 	}
-	for _, t := range b.tenants {
-		l.forgetTenant(t)
+	for _, t := range lvl.tenants {
+		l.removeTenant(t)
 	}
-	delete(l.queues, b.sq)
+	delete(l.queues, lvl.sq)
 }
 
-func (l *limits) forgetTenant(t *tenantStreams) {
+func (l *limits) removeTenant(t *tenantFlows) {
 	delete(l.tenants, t)
 	if rated := l.rated[t.name]; rated != nil {
 		if delete(rated, t); len(rated) == 0 {
@@ -406,7 +416,7 @@ func (l *limits) forgetTenant(t *tenantStreams) {
 	}
 }
 
-// readPermits reads a shard's permits, and what fairness keys have left of their rates.
+// readPermits reads a shard's permits and the token buckets of its fairness keys.
 func readPermits(rows Rows) (permits map[limitName]*storagev1.Permits, buckets map[keyName]*storagev1.Bucket) {
 	permits, buckets = map[limitName]*storagev1.Permits{}, map[keyName]*storagev1.Bucket{}
 	fsm.ScanPermits(rows, func(p fsm.PermitRef) bool {
@@ -420,30 +430,30 @@ func readPermits(rows Rows) (permits map[limitName]*storagev1.Permits, buckets m
 	return permits, buckets
 }
 
-// setLimits takes over what was read, but for what entries have brought, which is never older, and looks at all that limits may hold back.
-// Locked.
+// setLimits resets the shard's limiter state after its settings were loaded, and rechecks every flow. Locked.
 func (ix *readyIndex) setLimits(sh *shard, permits map[limitName]*storagev1.Permits, buckets map[keyName]*storagev1.Bucket) {
 	ix.limiter.reset(sh, permits, buckets)
 	for _, sq := range sh.inOrder() {
-		for _, b := range sq.bands {
-			if b == nil {
+		for _, lvl := range sq.levels {
+			if lvl == nil {
 				continue
 			}
-			for _, prefix := range slices.Sorted(maps.Keys(b.streams)) {
-				ix.settleStream(b, b.streams[prefix])
+			for _, prefix := range slices.Sorted(maps.Keys(lvl.flows)) {
+				ix.updateFlow(lvl, lvl.flows[prefix])
 			}
 		}
 	}
 }
 
-// reset takes over what was read. Locked.
+// reset clears the shard's throttled sets and merges in the permits and buckets read from storage. Values that came
+// from applied entries are never older, so they are kept. Locked.
 func (lim *limiter) reset(sh *shard, permits map[limitName]*storagev1.Permits, buckets map[keyName]*storagev1.Bucket) {
 	clear(sh.limits.queues)
 	clear(sh.limits.tenants)
-	clear(sh.limits.streams)
+	clear(sh.limits.flows)
 	clear(sh.limits.rated)
 	clear(sh.limits.missed)
-	maps.DeleteFunc(lim.kept, func(tenant string, _ keeping) bool { return sh.limitsOf(tenantLimit(tenant)) == nil })
+	maps.DeleteFunc(lim.reserved, func(tenant string, _ reservation) bool { return sh.limitsOf(tenantLimit(tenant)) == nil })
 	for name, p := range permits {
 		if sh.limits.permits[name] == nil {
 			sh.limits.permits[name] = p

@@ -9,11 +9,11 @@ import (
 )
 
 // Permits that an entry brings while settings are read are newer than what is read, whatever they were before.
-func TestPermitsOfEntriesStand(t *testing.T) {
+func TestAppliedPermitsOverrideLoadedOnes(t *testing.T) {
 	m := newModel(t, 1)
 	name := queueLimit("q")
 	set := func(p *storagev1.Permits) {
-		m.d.ready.permitted(m.sh, &fsm.Effects{Permits: []fsm.PermitRef{{Of: name.of, Name: name.name, Permits: p}}})
+		m.d.ready.applyPermits(m.sh, &fsm.Effects{Permits: []fsm.PermitRef{{Of: name.of, Name: name.name, Permits: p}}})
 	}
 	read := map[limitName]*storagev1.Permits{name: {Era: 1, Version: 7}}
 	m.d.mu.Lock()
@@ -30,7 +30,7 @@ func TestPermitsOfEntriesStand(t *testing.T) {
 }
 
 // A queue of which nothing is left is not remembered as held back.
-func TestNothingHeldIsForgotten(t *testing.T) {
+func TestThrottledWorkIsNotLost(t *testing.T) {
 	m := newModel(t, 1)
 	m.d.mu.Lock()
 	defer m.d.mu.Unlock()
@@ -59,7 +59,7 @@ func TestPermitsOfTenantAndQueueMeet(t *testing.T) {
 			m.sh.limits.permits[tenant].Bucket = &storagev1.Bucket{AtMs: 500}
 		}
 		m.add(readyRef(t, "q", "t", "", "j"))
-		if w := m.sh.want(tenant, rate, m.d.limiter.waitingTenants(m.sh, map[limitName]bool{tenant: true})); !w.Parts || w.OldestMS != oldestMS {
+		if w := m.sh.demand(tenant, rate, m.d.limiter.waitingTenants(m.sh, map[limitName]bool{tenant: true})); !w.Parts || w.OldestMS != oldestMS {
 			t.Errorf("with %d parts it wants %+v", parts, w)
 		}
 	}

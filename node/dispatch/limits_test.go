@@ -156,7 +156,7 @@ func TestALittleOfARateIsTooLittle(t *testing.T) {
 }
 
 // A backlog without workers is asked for now and then only, not six times a second for ever; with the first one that comes at once.
-func TestNobodyAsksLongForAQueueWithoutWorkers(t *testing.T) {
+func TestPermitRequestsStopForAQueueWithoutWorkers(t *testing.T) {
 	var starved atomic.Int32 // counted by the planner
 	inWorld(t, 1, dispatch.Config{Starved: func() { starved.Add(1) }}, func(t *testing.T, w *world) {
 		w.limit(1, &storagev1.Limits{Concurrency: 1}, 0, 0)
@@ -184,7 +184,7 @@ func TestNobodyAsksLongForAQueueWithoutWorkers(t *testing.T) {
 
 // A shard that has a part of a tenant's rate, and work of it that waits for its turn, wants to keep it. Parts went round and round
 // otherwise, and the tenant lost turns far below its rate.
-func TestAShardKeepsATenantsPermitsWhileItWaitsForItsTurn(t *testing.T) {
+func TestAShardKeepsATenantsPermitsUntilItIsPicked(t *testing.T) {
 	inWorld(t, 2, dispatch.Config{}, func(t *testing.T, w *world) {
 		l := &storagev1.Limits{Era: 1, Rate: &storagev1.Rate{Starts: 40, PerMs: 1000}}
 		for _, sh := range w.shards {
@@ -208,7 +208,7 @@ func TestAShardKeepsATenantsPermitsWhileItWaitsForItsTurn(t *testing.T) {
 }
 
 // An urgent execution in a shard without permits is passed over as long as those that have some start others; the keeper is told.
-func TestWhoIsPassedOverIsTold(t *testing.T) {
+func TestPassedOverShardsAreReported(t *testing.T) {
 	inWorld(t, 2, dispatch.Config{}, func(t *testing.T, w *world) {
 		w.limit(1, &storagev1.Limits{Concurrency: 1}, 0, 0)
 		w.permit(0, 1, 2, 1, 0)
@@ -274,7 +274,7 @@ func TestWhatHasLostItsPermitsIsNotPicked(t *testing.T) {
 }
 
 // What was picked counts as running until it is decided on. If it is gone by then, what that held back starts.
-func TestWhatDoesNotStartHoldsNothingBack(t *testing.T) {
+func TestPicksThatDoNotStartThrottleNothing(t *testing.T) {
 	hourly := &storagev1.Rate{Starts: 1, PerMs: time.Hour.Milliseconds()}
 	for name, settings := range map[string]*storagev1.Command{
 		"key concurrency": {PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Limits: &storagev1.Limits{Era: 1, KeyConcurrency: 1}}},

@@ -8,23 +8,25 @@ import (
 	"time"
 )
 
-// Memory holds the heads of what is ready: some tenants of each band, some streams of each of these, some keys of each of those. Each of them
-// counts one towards Config.MaxReady. Keys have half of it; tenants and streams have a pool of an eighth each, and while that lasts all are known.
+// Memory holds only the front of the ready executions: some tenants of each level, some flows of each of those tenants,
+// and some keys of each of those flows. Each tenant, flow and key counts as one toward Config.MaxReady. Keys get half
+// of the budget. Tenants and flows each get a pool of one eighth, and all of them are loaded as long as the pool lasts.
 //
-// Beyond that a band has a window on its tenants, and a tenant on its streams, which goes round them: who has had its turns gives way to the next
-// (weighted round robin). The rest of memory is for these windows, so that nobody's backlog keeps another's work out.
+// When a pool runs out, each level keeps a window of its tenants in memory, and each tenant a window of its flows. The
+// window rotates: a class that has had its quota of picks yields to the next (weighted round robin). The rest of the
+// budget is for these windows, so that one class's backlog cannot keep another's work out of memory.
 
 const (
-	// streamMost and streamLeast bound the keys of one stream in memory: see streamLimit.
-	streamMost  = 512
-	streamLeast = 2
-	// streamLow is when a stream with more in rows is worth a load, at the latest.
-	streamLow = 64
-	// stayTurns is how many turns a party of weight 1 has each time a window comes to it.
-	stayTurns = 4
-	// newcomer is the room that a tenant takes that is not known: for itself, a stream and a key.
-	newcomer = 3
-	// retireEvery is the least time between two looks for what takes room and is not being worked off.
+	// maxFlowKeys and minFlowKeys bound the keys of one flow in memory: see flowLimit.
+	maxFlowKeys = 512
+	minFlowKeys = 2
+	// flowLowWater is the highest key count at which a flow with more rows in storage is refilled.
+	flowLowWater = 64
+	// windowQuota is how many picks a class of weight 1 gets each time that a window reaches it.
+	windowQuota = 4
+	// newTenantCost is the memory needed to load a tenant: one unit each for the tenant, a flow and a key.
+	newTenantCost = 3
+	// retireEvery is the minimum interval between searches for entries that use memory but make no progress.
 	retireEvery = time.Second
 )
 
@@ -33,98 +35,101 @@ const (
 type memoryBudget struct {
 	cfg *Config
 
-	// used counts ready keys, streams and tenants. Config.MaxReady bounds it.
+	// used counts ready keys, flows and tenants. Config.MaxReady bounds it.
 	used int
-	// bands, tenants and streams count those in memory. A tenant counts once in each band.
-	bands, tenants, streams int
-	// shrunkTo is the lowest key limit to which all streams have been trimmed.
+	// levels, tenants and flows count those in memory. A tenant counts once in each level.
+	levels, tenants, flows int
+	// shrunkTo is the lowest key limit to which all flows have been trimmed.
 	shrunkTo int
 }
 
-// crowded: only loads may add keys; they bring what has waited longest. Locked.
+// crowded reports whether memory is so scarce that only loads may add keys, since they bring the oldest work. Locked.
 func (mb *memoryBudget) crowded() bool { return mb.used > mb.cfg.MaxReady/4*3 }
 
-// full: no load begins, as there is no room for what it might find. Locked.
-func (mb *memoryBudget) full() bool { return mb.used > mb.cfg.MaxReady-newcomer }
+// full reports whether there is too little memory left to start a load. Locked.
+func (mb *memoryBudget) full() bool { return mb.used > mb.cfg.MaxReady-newTenantCost }
 
-// streamLimit bounds the keys of one stream in memory: the more streams there are the fewer, so that all have something to offer. Locked.
-func (mb *memoryBudget) streamLimit() int {
-	limit := min(streamMost, max(streamLeast, (mb.cfg.MaxReady/2-mb.tenants)/max(1, mb.streams)))
+// flowLimit returns the most keys that one flow may have in memory. It falls as flows are added, so that every flow can
+// offer work. Locked.
+func (mb *memoryBudget) flowLimit() int {
+	limit := min(maxFlowKeys, max(minFlowKeys, (mb.cfg.MaxReady/2-mb.tenants)/max(1, mb.flows)))
 	mb.shrunkTo = max(mb.shrunkTo, limit)
 	return limit
 }
 
-// pool is the memory for tenants, whose owners are bands, or for streams, whose owners are tenants.
+// pool is the budget for tenants, whose owners are levels, or for flows, whose owners are tenants.
 type pool struct{ size, used, owners int }
 
-func (mb *memoryBudget) tenantPool() pool { return pool{mb.cfg.MaxReady / 8, mb.tenants, mb.bands} }
-func (mb *memoryBudget) streamPool() pool { return pool{mb.cfg.MaxReady / 8, mb.streams, mb.tenants} }
+func (mb *memoryBudget) tenantPool() pool { return pool{mb.cfg.MaxReady / 8, mb.tenants, mb.levels} }
+func (mb *memoryBudget) flowPool() pool   { return pool{mb.cfg.MaxReady / 8, mb.flows, mb.tenants} }
 
-// tight says whether those who are not known may have to wait until others give way.
+// tight reports whether unloaded classes may have to wait for loaded ones to yield.
 func (p pool) tight() bool { return p.used > p.size/2 }
 
-// room is how many more an owner may have that knows so many, of which so many offer something; 0 if that is not worth a load. It is what the pool
-// has to spare, or else the rest of the owner's window. Those that limits hold back are not counted in that until the pool is overdrawn by half.
-func (p pool) room(known, offering int) int {
+// capacity returns how many more entries an owner may load, or 0 if too few to be worth a load. The owner has known
+// entries in memory, of which offering offer work. The result is the pool's spare space or, if that is low, the rest of
+// the owner's window. Throttled entries do not count toward the window until the pool is overdrawn by half.
+func (p pool) capacity(known, offering int) int {
 	spare := p.size - p.used
 	if spare >= p.size/8 {
 		return spare
 	}
 	window := max(1, p.size/4/max(1, p.owners))
-	if room := max(window-known, min(window-offering, spare+p.size/2)); 2*room >= window {
-		return room
+	if capacity := max(window-known, min(window-offering, spare+p.size/2)); 2*capacity >= window {
+		return capacity
 	}
 	return 0
 }
 
-// tenantRoom is how many more tenants of a band may come into memory. Locked.
-func (mb *memoryBudget) tenantRoom(b *band) int {
-	return mb.tenantPool().room(len(b.tenants), len(b.offers))
+// tenantCapacity returns how many more tenants the level may load. Locked.
+func (mb *memoryBudget) tenantCapacity(lvl *priorityLevel) int {
+	return mb.tenantPool().capacity(len(lvl.tenants), len(lvl.offers))
 }
 
-// streamRoom is how many more streams of a tenant may. One that gives way ends its round of them first, as memory of how far that has come goes
-// with it. Locked.
-func (mb *memoryBudget) streamRoom(b *band, t *tenantStreams) int {
-	if mb.tenantGivesWay(b, t) && t.unseen.at == nil {
+// flowCapacity returns how many more flows the tenant may load. A tenant that is yielding first finishes the current
+// rotation of its flows, because its position in that rotation is lost when it leaves memory. Locked.
+func (mb *memoryBudget) flowCapacity(lvl *priorityLevel, t *tenantFlows) int {
+	if mb.tenantYields(lvl, t) && t.unloaded.at == nil {
 		return 0
 	}
-	return mb.streamPool().room(t.streams, len(t.offers))
+	return mb.flowPool().capacity(t.flows, len(t.offers))
 }
 
-// admits says whether a stream that is not known may come into memory without a load. Locked.
-func (ix *readyIndex) admits(b *band, tenant string) bool {
-	if ix.budget.crowded() && !ix.makeRoom() {
+// admits reports whether a new flow of the tenant may enter memory without a load. Locked.
+func (ix *readyIndex) admits(lvl *priorityLevel, tenant string) bool {
+	if ix.budget.crowded() && !ix.trimFlows() {
 		return false
 	}
-	if t := b.tenants[tenant]; t != nil {
-		return ix.budget.streamRoom(b, t) > 0
+	if t := lvl.tenants[tenant]; t != nil {
+		return ix.budget.flowCapacity(lvl, t) > 0
 	}
-	// Making room may have left this very tenant to the rows: only a load brings it back.
-	return ix.budget.tenantRoom(b) > 0 && !b.unseen.hides(b.tenantPrefix(tenant))
+	// trimFlows may have evicted this tenant, in which case only a load can bring it back.
+	return ix.budget.tenantCapacity(lvl) > 0 && !lvl.unloaded.mayContain(lvl.tenantPrefix(tenant))
 }
 
-// tenantGivesWay says whether a tenant has had its turns while others wait to be known. Locked.
-func (mb *memoryBudget) tenantGivesWay(b *band, t *tenantStreams) bool {
-	return b.unseen.some && t.taken >= stayTurns*int(turnCost/t.turns.step) && mb.tenantPool().tight()
+// tenantYields reports whether a tenant has used its quota while other tenants wait to be loaded. Locked.
+func (mb *memoryBudget) tenantYields(lvl *priorityLevel, t *tenantFlows) bool {
+	return lvl.unloaded.some && t.taken >= windowQuota*int(pickCost/t.acct.step) && mb.tenantPool().tight()
 }
 
-// streamGivesWay says so of a stream. Locked.
-func (mb *memoryBudget) streamGivesWay(b *band, s *stream) bool {
-	return s.taken >= stayTurns && (s.tenant.unseen.some && mb.streamPool().tight() || mb.tenantGivesWay(b, s.tenant))
+// flowYields reports whether a flow has used its quota while other flows or tenants wait to be loaded. Locked.
+func (mb *memoryBudget) flowYields(lvl *priorityLevel, f *flow) bool {
+	return f.taken >= windowQuota && (f.tenant.unloaded.some && mb.flowPool().tight() || mb.tenantYields(lvl, f.tenant))
 }
 
-// lastsItsStay says whether a stream has keys enough until it gives way: more would be read in vain. Locked.
-func (mb *memoryBudget) lastsItsStay(s *stream) bool {
-	return s.taken+len(s.items) >= stayTurns && s.tenant.unseen.some && mb.streamPool().tight()
+// hasKeysForQuota reports whether a flow has enough keys to last until it yields, so that loading more would be wasted.
+// Locked.
+func (mb *memoryBudget) hasKeysForQuota(f *flow) bool {
+	return f.taken+len(f.items) >= windowQuota && f.tenant.unloaded.some && mb.flowPool().tight()
 }
 
-// allBands are those of all shards, in an order that does not depend on maps. Locked.
-func (ix *readyIndex) allBands() iter.Seq[*band] {
-	return func(yield func(*band) bool) {
+// allLevels iterates over the levels of all shards in a deterministic order. Locked.
+func (ix *readyIndex) allLevels() iter.Seq[*priorityLevel] {
+	return func(yield func(*priorityLevel) bool) {
 		for _, sh := range ix.shards.led {
 			for _, sq := range sh.inOrder() {
-				for _, b := range sq.bands {
-					if b != nil && !yield(b) {
+				for _, lvl := range sq.levels {
+					if lvl != nil && !yield(lvl) {
 						return
 					}
 				}
@@ -133,31 +138,31 @@ func (ix *readyIndex) allBands() iter.Seq[*band] {
 	}
 }
 
-// makeRoom leaves to the rows what streams have beyond the limit, if that has fallen by a quarter since this was done. It says whether there is
-// room then for another stream. Locked.
-func (ix *readyIndex) makeRoom() bool {
-	limit := ix.budget.streamLimit()
+// trimFlows evicts the keys that flows hold beyond flowLimit, if that limit has fallen by a quarter since the last
+// trim. It reports whether it made space for another flow. Locked.
+func (ix *readyIndex) trimFlows() bool {
+	limit := ix.budget.flowLimit()
 	if 4*limit > 3*ix.budget.shrunkTo {
 		return false
 	}
 	ix.budget.shrunkTo = limit
-	for b := range ix.allBands() {
-		for _, s := range b.streamsThat(func(s *stream) bool { return len(s.items) > limit }) {
-			ix.evict(b, s, limit)
-			ix.settleStream(b, s)
+	for lvl := range ix.allLevels() {
+		for _, f := range lvl.flowsWhere(func(f *flow) bool { return len(f.items) > limit }) {
+			ix.evict(lvl, f, limit)
+			ix.updateFlow(lvl, f)
 		}
 	}
 	return !ix.budget.crowded()
 }
 
-// streamsThat returns some of a band's streams, in the order of the rows. Locked.
-func (b *band) streamsThat(are func(*stream) bool) []*stream {
-	list := slices.DeleteFunc(slices.Collect(maps.Values(b.streams)), func(s *stream) bool { return !are(s) })
-	slices.SortFunc(list, func(x, y *stream) int { return cmp.Compare(x.prefix, y.prefix) })
+// flowsWhere returns the level's flows that match, in key order. Locked.
+func (lvl *priorityLevel) flowsWhere(match func(*flow) bool) []*flow {
+	list := slices.DeleteFunc(slices.Collect(maps.Values(lvl.flows)), func(f *flow) bool { return !match(f) })
+	slices.SortFunc(list, func(x, y *flow) int { return cmp.Compare(x.prefix, y.prefix) })
 	return list
 }
 
-// stall notes that a window is filled, and not only with parties that can take their turns. Locked.
+// stall records that a window is full and that some of its entries cannot be picked. Locked.
 func (ix *readyIndex) stall() {
 	if !ix.stalled {
 		ix.stalled = true
@@ -165,55 +170,58 @@ func (ix *readyIndex) stall() {
 	}
 }
 
-// moveWindows has what limits hold back give way to those who wait to be known, once in retireEvery. Locked.
+// moveWindows evicts throttled entries that block a window, at most once in retireEvery. If a window is still stalled,
+// wait is the time until the next attempt. Locked.
 func (ix *readyIndex) moveWindows(now time.Time) (wait time.Duration, stalled bool) {
 	if ix.stalled && now.Sub(ix.movedAt) >= retireEvery {
 		ix.stalled, ix.movedAt = false, now
-		for b := range ix.allBands() {
-			for _, s := range b.streamsThat(b.blockedBy) {
-				ix.dismiss(b, s)
+		for lvl := range ix.allLevels() {
+			for _, f := range lvl.flowsWhere(lvl.blockedBy) {
+				ix.evictBlocked(lvl, f)
 			}
 		}
 	}
 	return retireEvery - now.Sub(ix.movedAt), ix.stalled
 }
 
-// blockedBy says whether a stream, or its tenant, is held back while others wait for its place. Locked.
-func (b *band) blockedBy(s *stream) bool {
-	t := s.tenant
-	return len(s.items) > 0 && (s.at < 0 && t.unseen.some || t.at < 0 && b.unseen.some)
+// blockedBy reports whether a flow or its tenant is throttled while others wait for its slot in the window. Locked.
+func (lvl *priorityLevel) blockedBy(f *flow) bool {
+	t := f.tenant
+	return len(f.items) > 0 && (f.at < 0 && t.unloaded.some || t.at < 0 && lvl.unloaded.some)
 }
 
-// dismiss leaves a stream to the rows as if it had had its turns, and its tenant too if that offers nothing. Locked.
-func (ix *readyIndex) dismiss(b *band, s *stream) {
-	t := s.tenant
+// evictBlocked removes a flow as if it had used its quota. If its tenant offers no work, the tenant's quota is used up
+// too. Locked.
+func (ix *readyIndex) evictBlocked(lvl *priorityLevel, f *flow) {
+	t := f.tenant
 	if t.at < 0 {
-		t.taken = stayTurns * maxWeight
+		t.taken = windowQuota * maxWeight
 	}
-	ix.forgetStream(b, s)
-	ix.settleTenant(b, t)
+	ix.removeFlow(lvl, f)
+	ix.updateTenant(lvl, t)
 }
 
-// retire makes room while memory is full, and says whether there is some now. What queues without workers hold is left to the rows until one comes.
-// If that is not enough, the largest bands are read anew, after those that wait. Locked.
+// retire tries to free memory when it is full, and reports whether it succeeded. It first evicts the queues that have
+// no workers, which stay dormant until one arrives. If that is not enough, it evicts the largest levels, which are
+// reloaded after those already waiting. Locked.
 func (ix *readyIndex) retire() bool {
 	now := ix.cfg.Clock()
 	if !ix.retiredAt.IsZero() && now.Sub(ix.retiredAt) < retireEvery {
 		return false
 	}
 	ix.retiredAt = now
-	bands := slices.Collect(ix.allBands())
-	for _, b := range bands {
-		if q := b.sq.queue; !q.livedIn(now) {
+	levels := slices.Collect(ix.allLevels())
+	for _, lvl := range levels {
+		if q := lvl.sq.queue; !q.recentlyPolled(now) {
 			q.dormant = true
-			ix.resetBand(b)
+			ix.resetLevel(lvl)
 		}
 	}
-	ix.makeRoom()
+	ix.trimFlows()
 	if ix.budget.full() {
-		slices.SortStableFunc(bands, func(x, y *band) int { return cmp.Compare(y.items+len(y.streams), x.items+len(x.streams)) })
-		for len(bands) > 0 && ix.budget.crowded() {
-			ix.resetBand(shift(&bands))
+		slices.SortStableFunc(levels, func(x, y *priorityLevel) int { return cmp.Compare(y.items+len(y.flows), x.items+len(x.flows)) })
+		for len(levels) > 0 && ix.budget.crowded() {
+			ix.resetLevel(shift(&levels))
 		}
 	}
 	return !ix.budget.full()

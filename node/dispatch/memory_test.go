@@ -109,7 +109,7 @@ func TestWhatIsBeyondMemoryHidesNobody(t *testing.T) {
 }
 
 // More keys than memory holds are held back by their limit: all have what it allows, one that is freed goes on, and other queues do not wait.
-func TestWhatLimitsHoldBackHidesNobody(t *testing.T) {
+func TestThrottledWorkDoesNotHideOtherWork(t *testing.T) {
 	for what, of := range map[string]func(string) job{"keys": ofKey, "tenants": ofTenant} {
 		t.Run(what, func(t *testing.T) {
 			inWorld(t, 1, smallMemory, func(t *testing.T, w *world) {

@@ -6,42 +6,44 @@ import (
 	"strconv"
 )
 
-// mix is how the polls that name the same queues with the same weights take turns among them. Passes and weights are as in an
-// account, but each mix has its own: what a worker asked for holds of what it gets, whatever others take from these queues.
+// mix is the fair-queueing state that is shared by polls with the same queues and weights. Passes and steps work as in
+// an account, but each mix has its own, so that a worker gets the proportions that it requested regardless of what
+// other workers take from those queues.
 type mix struct {
-	// key names queues and weights; empty: there is one queue, and nothing to remember.
+	// key encodes the queues and weights. It is empty for a single queue, which needs no shared state.
 	key string
-	// sides are the queues' in the order of poll.queues.
-	sides []side
-	// served is the least pass of those that had something to offer when turns were last taken.
+	// members has one element for each queue, in the order of poll.queues.
+	members []mixMember
+	// served is the virtual time: the lowest pass among the queues that offered work at the last charge.
 	served uint64
-	// polls counts those that are not settled. With none the mix stands in mixes.idle.
+	// polls counts the mix's waiting polls. While it is 0, the mix is in mixes.idle.
 	polls int
 	idle  *list.Element
 }
 
-// side is a queue's part of a mix.
-type side struct {
+// mixMember is the state of one queue in a mix.
+type mixMember struct {
 	pass, step uint64
-	// away: it had nothing to offer when it was last looked at.
+	// away means that the queue offered no work when it was last checked.
 	away bool
 }
 
-// maxIdleMixes bounds the mixes that are remembered without a poll. A worker whose mix was forgotten begins with equal passes.
+// maxIdleMixes bounds the mixes that are kept without a poll. A worker whose mix was dropped restarts with equal
+// passes.
 const maxIdleMixes = 1000
 
-// mixes are those of all polls, and the last ones of polls that are gone: a worker's next poll goes on where its last one ended.
-// Guarded by Dispatcher.mu.
+// mixes holds the mixes of all waiting polls and of recently completed ones, so that a worker's next poll continues
+// where its last one stopped. Guarded by Dispatcher.mu.
 type mixes struct {
 	byKey map[string]*mix
-	// idle has those without a poll, the one that has been so for longest first.
+	// idle lists the mixes without a poll, least recently used first.
 	idle list.List
 }
 
-// join returns the mix of a poll that names these queues, sorted and each once. Those without a weight have 1.
+// join returns the mix for a new poll. queues must be sorted and free of duplicates. The default weight is 1.
 func (all *mixes) join(queues []string, weights map[string]uint32) *mix {
 	if len(queues) == 1 {
-		return &mix{sides: []side{{step: turnCost}}}
+		return &mix{members: []mixMember{{step: pickCost}}}
 	}
 	var key []byte
 	for _, name := range queues {
@@ -50,9 +52,9 @@ func (all *mixes) join(queues []string, weights map[string]uint32) *mix {
 	}
 	m := all.byKey[string(key)]
 	if m == nil {
-		m = &mix{key: string(key), sides: make([]side, len(queues))}
+		m = &mix{key: string(key), members: make([]mixMember, len(queues))}
 		for i, name := range queues {
-			m.sides[i].step = stepOf(weights[name])
+			m.members[i].step = stepOf(weights[name])
 		}
 		all.byKey[m.key] = m
 	}
@@ -63,7 +65,7 @@ func (all *mixes) join(queues []string, weights map[string]uint32) *mix {
 	return m
 }
 
-// leave says that a poll of the mix is settled.
+// leave records that one of the mix's polls has completed.
 func (all *mixes) leave(m *mix) {
 	if m.key == "" {
 		return
@@ -77,32 +79,32 @@ func (all *mixes) leave(m *mix) {
 	}
 }
 
-// nobody is the pass of a side that is not there.
-const nobody = math.MaxInt64
+// noPass is the pass used when there is no other queue to compare with.
+const noPass = math.MaxInt64
 
-// offers notes whether a queue has something to offer, which it returns. One that comes anew begins with those that are served, so that
-// nobody saves turns up by having nothing to do.
-func (m *mix) offers(at int, something bool) bool {
-	s := &m.sides[at]
-	if something && s.away {
+// offers records whether the queue at index at has work, and returns hasWork. A queue that becomes active starts no
+// earlier than the current virtual time, so that it cannot save up credit by being idle.
+func (m *mix) offers(at int, hasWork bool) bool {
+	s := &m.members[at]
+	if hasWork && s.away {
 		s.pass = max(s.pass, m.served)
 	}
-	s.away = !something
-	return something
+	s.away = !hasWork
+	return hasWork
 }
 
-// turns is after how many turns of a queue the one with the pass next is to have its own.
-func (m *mix) turns(at int, next uint64) int {
-	s := &m.sides[at]
+// picksUntil returns how many picks the queue at index at gets before a queue whose pass is next. It is at least 1.
+func (m *mix) picksUntil(at int, next uint64) int {
+	s := &m.members[at]
 	if next <= s.pass {
 		return 1
 	}
 	return int((next - s.pass + s.step - 1) / s.step)
 }
 
-// charge takes n turns of a queue while next is the least pass of the others.
+// charge accounts for n picks of the queue at index at. next is the lowest pass among the other queues.
 func (m *mix) charge(at, n int, next uint64) {
-	s := &m.sides[at]
+	s := &m.members[at]
 	s.pass += uint64(n) * s.step
 	m.served = max(m.served, min(s.pass, next))
 }

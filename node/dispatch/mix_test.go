@@ -11,7 +11,7 @@ func TestMixesWithoutPollsAreBounded(t *testing.T) {
 	name := func(i int) []string { return []string{"q", fmt.Sprint("r", i)} }
 	busy := all.join(name(0), nil)
 	first := all.join(name(1), nil)
-	first.charge(0, 1, nobody)
+	first.charge(0, 1, noPass)
 	all.leave(first)
 	for i := range maxIdleMixes - 1 {
 		all.leave(all.join(name(i+2), nil))
@@ -33,7 +33,7 @@ func TestMixesWithoutPollsAreBounded(t *testing.T) {
 }
 
 // Only the same queues with the same weights are the same mix; a weight of 1 need not be said.
-func TestMixesAreToldApart(t *testing.T) {
+func TestMixesAreDistinguished(t *testing.T) {
 	all := mixes{byKey: map[string]*mix{}}
 	ab := all.join([]string{"a", "b"}, nil)
 	for _, tc := range []struct {

@@ -8,10 +8,11 @@ import (
 	"time"
 )
 
-// longSleep is from when on a sleep ends a little early, so that a clock that is slewed meanwhile makes nothing late.
+// longSleep is the duration above which the planner wakes slightly early, so that clock slewing during the sleep does
+// not make a timer late.
 const longSleep = 100 * time.Millisecond
 
-// runPlanner makes plans whenever something asks for one or time has come, at most one per quantum.
+// runPlanner makes a plan whenever it is woken or its sleep ends, but at most once per Config.Quantum.
 func (d *Dispatcher) runPlanner(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -35,18 +36,19 @@ func (d *Dispatcher) runPlanner(ctx context.Context) error {
 	}
 }
 
-// plan is one look at everything that is due, ready and waiting. It holds the lock.
+// plan is one pass of the planner over the due timers, ready executions and waiting polls. Its methods run with
+// Dispatcher.mu held. A shard is open to the plan if canOpen returns true for it.
 type plan struct {
 	d      *Dispatcher
 	number uint64
 	nowMS  int64
 	now    time.Time
 	rounds []*round
-	// sleep is how long nothing will be to do, unless something happens.
+	// sleep is how long the planner may sleep afterwards, unless it is woken.
 	sleep time.Duration
 }
 
-// plan decides what to propose now, and how long to sleep then.
+// plan makes one plan. It returns the commands to propose and how long to sleep afterwards.
 func (d *Dispatcher) plan(now time.Time) ([]Proposal, time.Duration) {
 	nowMS, mayFire := d.host.Now(), d.host.MayFire()
 	d.mu.Lock()
@@ -57,19 +59,19 @@ func (d *Dispatcher) plan(now time.Time) ([]Proposal, time.Duration) {
 	pl.endLingering()
 	pl.interest()
 	if !mayFire {
-		pl.within(heldRecheck)
+		pl.wakeAfter(guardRecheck)
 		return nil, pl.sleep
 	}
 	if len(d.ready.toLoad) > 0 && d.budget.full() {
-		signal(d.wakeLoader) // a queue's workers may have gone, whose memory others can use
-		pl.within(retireEvery)
+		signal(d.wakeLoader) // a queue may have lost its workers, so that its memory can be reclaimed
+		pl.wakeAfter(retireEvery)
 	}
 	if wait, stalled := d.ready.moveWindows(now); stalled {
-		pl.within(wait)
+		pl.wakeAfter(wait)
 	}
 	d.pace.refill(now)
 	for _, sh := range d.shards.led {
-		pl.look(sh)
+		pl.checkShard(sh)
 	}
 	if !d.stopped {
 		pl.claims()
@@ -83,43 +85,44 @@ func (d *Dispatcher) plan(now time.Time) ([]Proposal, time.Duration) {
 	return proposals, pl.sleep
 }
 
-// within makes the planner look again after at most t.
-func (pl *plan) within(t time.Duration) { pl.sleep = min(pl.sleep, max(t, 0)) }
+// wakeAfter makes the planner run again after at most t.
+func (pl *plan) wakeAfter(t time.Duration) { pl.sleep = min(pl.sleep, max(t, 0)) }
 
-// withinMS is within for an instant of the disciplined clock.
-func (pl *plan) withinMS(at int64) {
+// wakeAtMS makes the planner run again no later than the given time on Host.Now.
+func (pl *plan) wakeAtMS(at int64) {
 	if pl.d.cfg.ClockStands {
 		return
 	}
 	if at == math.MaxInt64 || at-pl.nowMS > int64(time.Hour/time.Millisecond) {
-		pl.within(time.Hour)
+		pl.wakeAfter(time.Hour)
 		return
 	}
 	t := time.Duration(at-pl.nowMS) * time.Millisecond
 	if t > longSleep {
 		t -= t / 50
 	}
-	pl.within(t)
+	pl.wakeAfter(t)
 }
 
-// endLingering closes the polls that waited long enough for more.
+// endLingering closes the polls that have lingered for Config.Linger.
 func (pl *plan) endLingering() {
 	d := pl.d
 	for len(d.polls.lingering) > 0 {
 		p := d.polls.lingering[0]
-		if rest := p.lingerUntil.Sub(pl.now); rest > 0 && !p.settled {
-			pl.within(rest)
+		if rest := p.lingerUntil.Sub(pl.now); rest > 0 && !p.completed {
+			pl.wakeAfter(rest)
 			return
 		}
 		shift(&d.polls.lingering)
-		if !p.settled {
+		if !p.completed {
 			d.polls.close(p)
 		}
 	}
 }
 
-// look brings a shard's due counts up to date, has timers loaded, and begins a round for leases to give back.
-func (pl *plan) look(sh *shard) {
+// checkShard updates a shard's due counts and throttled work, schedules a timer load if one is needed, and opens a
+// round if there are leases to release.
+func (pl *plan) checkShard(sh *shard) {
 	d := pl.d
 	if !sh.ready {
 		return
@@ -128,14 +131,14 @@ func (pl *plan) look(sh *shard) {
 	pl.reoffer(sh)
 	t := &sh.timers
 	switch {
-	case d.timers.wantsTimers(sh, pl.nowMS):
+	case d.timers.needsTimers(sh, pl.nowMS):
 		t.loading = true
-		d.loader.jobs.timers = append(d.loader.jobs.timers, sh)
+		d.loader.pending.timers = append(d.loader.pending.timers, sh)
 		signal(d.wakeLoader)
 	case !t.loading && !t.cut:
-		pl.withinMS(t.reloadAt)
+		pl.wakeAtMS(t.reloadAt)
 	}
-	pl.withinMS(t.next)
+	pl.wakeAtMS(t.next)
 	if len(sh.releases) > 0 {
 		if r := pl.open(sh); r != nil {
 			n := min(len(sh.releases), roundLimit)
@@ -145,29 +148,29 @@ func (pl *plan) look(sh *shard) {
 	}
 }
 
-// mayOpen says whether the shard takes part in this plan: nothing is under way there, it is not resting, and there is a
-// token for its round or it has one in this plan already.
-func (pl *plan) mayOpen(sh *shard) bool {
+// canOpen reports whether this plan can add work to the shard. Either the plan has already opened a round there that is
+// not full, or the shard has no round in flight, is not backing off, and a token is available.
+func (pl *plan) canOpen(sh *shard) bool {
 	if !sh.ready {
 		return false
 	}
 	if sh.round != nil {
 		return sh.round.plan == pl.number && sh.round.rows < roundLimit && sh.round.commands < commandLimit
 	}
-	if rest := sh.restUntil.Sub(pl.now); rest > 0 {
-		pl.within(rest)
+	if rest := sh.backoffUntil.Sub(pl.now); rest > 0 {
+		pl.wakeAfter(rest)
 		return false
 	}
 	if pl.d.pace.tokens < 1 {
-		pl.within(pl.d.pace.wait())
+		pl.wakeAfter(pl.d.pace.wait())
 		return false
 	}
 	return true
 }
 
-// open returns the shard's round in this plan, a new one if need be, nil if it may have none.
+// open returns the shard's round in this plan, creating it if necessary. It returns nil if the shard cannot have one.
 func (pl *plan) open(sh *shard) *round {
-	if !pl.mayOpen(sh) {
+	if !pl.canOpen(sh) {
 		return nil
 	}
 	if sh.round == nil {
@@ -179,8 +182,8 @@ func (pl *plan) open(sh *shard) *round {
 	return sh.round
 }
 
-// advances goes through the shards with due timers, those that have waited longest first: there may be neither rounds nor
-// polls for all.
+// advances plans an advance for each shard with due timers. The longest-waiting shards go first, because there may not
+// be enough tokens or polls for all.
 func (pl *plan) advances() {
 	var due []*shard
 	for _, sh := range pl.d.shards.led {
@@ -196,11 +199,12 @@ func (pl *plan) advances() {
 	}
 }
 
-// advance plans to fire what is due in a shard: into the hands of hungry polls if it can, else to ready. While no poll
-// can take what is due but workers seem to be about, it waits for them up to the grace, and longer under congestion.
+// advance plans to fire a shard's due timers. Their executions are leased directly to waiting polls where possible, and
+// otherwise become ready. If no poll can take them but the queue seems to have workers, firing is delayed for up to
+// Config.Grace, or longer under congestion.
 func (pl *plan) advance(sh *shard) {
 	t := &sh.timers
-	if !pl.mayOpen(sh) {
+	if !pl.canOpen(sh) {
 		return
 	}
 	limit := roundLimit
@@ -217,25 +221,25 @@ func (pl *plan) advance(sh *shard) {
 		if left < c.n {
 			adv.promises = append(adv.promises, promise{queue: c.queue, n: c.n - left})
 		}
-		if left > 0 && c.queue.livedIn(pl.now) {
+		if left > 0 && c.queue.recentlyPolled(pl.now) {
 			waiting += left
 		}
 	}
 	if rest := pl.congestion(sh); rest > 0 && adv.total < t.total-t.other {
-		pl.within(rest)
+		pl.wakeAfter(rest)
 		if limit = adv.total; limit == 0 {
 			return
 		}
 		pl.d.counts.Congested++
 	} else if grace := pl.d.cfg.Grace - pl.now.Sub(t.since); grace > 0 && waiting > 0 {
-		pl.within(grace)
+		pl.wakeAfter(grace)
 		if t.total == waiting {
 			return
 		}
 		limit = min(limit, t.total-waiting)
 	}
 	if adv.total > 0 {
-		// What falls due before the entry is stamped would find no demand left.
+		// Do not fire timers that fall due before the entry is timestamped: no demand would be left for them.
 		limit = min(limit, t.total)
 	}
 	if waiting > 0 {
@@ -251,7 +255,7 @@ func (pl *plan) advance(sh *shard) {
 	}
 }
 
-// handsOver says whether what falls due of a queue may go to a poll without being ready first. Locked.
+// handsOver reports whether q's due executions may be leased directly, without becoming ready first. Locked.
 func (sh *shard) handsOver(q *queue) bool {
 	if sq := sh.queues[q.name]; sq != nil && (sq.paused || !sq.empty()) {
 		return false
@@ -259,8 +263,8 @@ func (sh *shard) handsOver(q *queue) bool {
 	return !sh.settings.pausedQueues[q.name] && sh.limitsOf(queueLimit(q.name)) == nil
 }
 
-// widen lets each poll have its share of any of its queues. Where polls do not take all that is due, the oldest fire, which are
-// not those that were counted out queue by queue.
+// widen lets each poll fill its share from any of its queues. When polls take only some of the due timers, the oldest
+// ones fire, and those need not be the ones that demand assigned queue by queue.
 func (a *advance) widen(sh *shard) {
 	for i := range a.shares {
 		s := &a.shares[i]
@@ -273,16 +277,16 @@ func (a *advance) widen(sh *shard) {
 	}
 }
 
-// demand shares a queue's due timers among its hungry polls, at most limit in all. It returns how many nobody takes.
+// demand assigns at most limit of a queue's due timers to its waiting polls. It returns the number left unassigned.
 func (a *advance) demand(c dueCount, limit int) (left int) {
 	left = c.n
-	for el := c.queue.hungry.Front(); el != nil && left > 0 && limit > 0; el = el.Next() {
+	for el := c.queue.waitList.Front(); el != nil && left > 0 && limit > 0; el = el.Next() {
 		p := el.Value.(*poll)
 		s := a.share(p)
 		if s == nil {
 			break
 		}
-		n := min(left, limit, p.lacks()-s.n, p.capacity(s.leaseBytes)-s.n)
+		n := min(left, limit, p.remaining()-s.n, p.capacity(s.leaseBytes)-s.n)
 		if n <= 0 {
 			continue
 		}
@@ -297,7 +301,8 @@ func (a *advance) demand(c dueCount, limit int) (left int) {
 	return left
 }
 
-// share returns the poll's share of the advance, nil if there are too many.
+// share returns the poll's share of the advance, creating it if necessary. It returns nil if that would exceed
+// commandLimit.
 func (a *advance) share(p *poll) *share {
 	at, ok := a.shareOf[p]
 	if !ok {

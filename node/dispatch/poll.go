@@ -13,23 +13,25 @@ import (
 
 // PollRequest asks for up to Max executions of Queues, waiting up to Wait for the first.
 type PollRequest struct {
-	// ClaimID is the poll's identity: a retry with it gets the leases that are live under it.
+	// ClaimID identifies the poll. A retry with the same id gets the claim's active leases.
 	ClaimID string
 	Worker  string
 	Queues  []string
-	// Weights of queues, up to 1,000; those without one have 1.
+	// Weights holds the relative weights of the queues, up to 1,000. The default is 1.
 	Weights map[string]uint32
 	// Max is 1 to MaxLeasesPerPoll.
 	Max int
-	// MaxBytes bounds the sum of the leases' fsm.LeaseBytes; 0: no bound. The first lease may exceed it, unless Continued
-	// says that the claim already has leases from another leader and MaxBytes is what they leave.
+	// MaxBytes bounds the sum of the leases' fsm.LeaseBytes, or is 0 for no bound. The first lease may exceed it unless
+	// Continued is set, which means that the claim already has leases from another leader and MaxBytes is the
+	// remainder.
 	MaxBytes  int
 	Continued bool
-	// LeaseMS is the length of the leases; 0: each job's own.
+	// LeaseMS is the lease duration. If it is 0, each job's own duration is used.
 	LeaseMS int64
-	// Wait is how long to wait for the first; 0 asks for what is there, which takes an entry to get.
+	// Wait is how long to wait for the first lease. With 0 the poll is non-blocking: it takes only work that is already
+	// available, though leasing that still takes one log entry.
 	Wait time.Duration
-	// Hurry, if not nil, ends the wait when it is closed; what is on its way then still comes.
+	// Hurry, if not nil, ends the wait early when it is closed. Leases that are already in flight are still returned.
 	Hurry <-chan struct{}
 }
 
@@ -73,43 +75,46 @@ type pollTable struct {
 type poll struct {
 	req PollRequest
 	seq uint64
-	// queues, and the poll's place among the hungry of each, nil where it has none.
-	queues []*queue
-	seats  []*list.Element
-	// mix says which queue's turn it is.
+	// queues holds the poll's queues. waitElems holds its element in the wait list of each, or nil if it is not on that
+	// list.
+	queues    []*queue
+	waitElems []*list.Element
+	// mix decides which queue is next.
 	mix *mix
 	got []*storagev1.Execution
-	// reserved is what rounds under way may still bring.
+	// reserved is the number of leases that rounds in flight may still grant.
 	reserved int
-	// gotBytes and reservedBytes are the sizes of got and of what is reserved.
+	// gotBytes and reservedBytes are the sizes of the granted and the reserved leases.
 	gotBytes, reservedBytes int
-	// waiters are the calls that wait, or have been handed the leases: retries of one claim wait together. With none left
-	// the leases are given back.
+	// waiters counts the calls that are waiting or have received the leases; retries of one claim share a poll. If it
+	// drops to 0, the leases are released.
 	waiters int
-	// joined: there has been more than one. Fixed once done is closed.
+	// joined means that more than one call has shared the poll. It is fixed once done is closed.
 	joined bool
-	// inDoubt: it may have more leases than it got. Fixed once done is closed.
-	inDoubt bool
-	// closing: takes no more than what is reserved. settled: done is closed.
-	closing, settled bool
-	// waits: a call of it waits for what is not there yet.
+	// outcomeUnknown means that the claim may have leases that are not in got. It is fixed once done is closed.
+	outcomeUnknown bool
+	// closing means that the poll accepts nothing beyond its reservations. completed means that done is closed.
+	closing, completed bool
+	// waits means that the poll is blocking: one of its calls has a positive Wait.
 	waits       bool
 	done        chan struct{}
 	lingerUntil time.Time
 }
 
-// lacks is how many more executions the poll may take on. Locked.
-func (p *poll) lacks() int {
-	if p.closing || p.settled {
+// remaining returns how many more executions may be reserved for the poll. Locked.
+func (p *poll) remaining() int {
+	if p.closing || p.completed {
 		return 0
 	}
 	return p.req.Max - len(p.got) - p.reserved
 }
 
-// Poll returns at least one lease, or none when the wait is over. It never returns more than req.Max. A retry of a claim
-// whose leases are live gets the same again, and one whose first call is still waiting waits with it. If ctx ends before
-// the leases are handed over they are given back, not counted, and ctx's error is returned. ErrInDoubt comes with the leases
-// that are known. The executions are shared and must not be changed.
+// Poll waits for leases and returns between one and req.Max of them, or none if the wait ends first. A retry of a claim
+// gets its active leases again, or joins the earlier call if that is still waiting.
+//
+// If ctx is done before the leases are returned, they are released without counting as attempts and Poll returns ctx's
+// error. With ErrInDoubt, Poll also returns the leases that are known. The executions are shared and must not be
+// modified.
 func (d *Dispatcher) Poll(ctx context.Context, req PollRequest) ([]*storagev1.Execution, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -121,7 +126,7 @@ func (d *Dispatcher) Poll(ctx context.Context, req PollRequest) ([]*storagev1.Ex
 	return d.wait(ctx, p, &req)
 }
 
-// begin returns what there is to return at once, or the poll that is to be waited for as long as req.Wait says then.
+// begin returns either an immediate result or a poll to wait for. It may change req.Wait, which is how long to wait.
 func (d *Dispatcher) begin(req *PollRequest) ([]*storagev1.Execution, *poll, error) {
 	if err := req.validate(); err != nil {
 		return nil, nil, err
@@ -129,10 +134,10 @@ func (d *Dispatcher) begin(req *PollRequest) ([]*storagev1.Execution, *poll, err
 	nowMS, mayFire := d.host.Now(), d.host.MayFire()
 	d.mu.Lock()
 	if d.polls.byClaim[req.ClaimID] == nil {
-		if held := d.leases.leasesOf(req.ClaimID); len(held) > 0 {
-			d.leases.share(req.ClaimID)
+		if active := d.leases.leasesOf(req.ClaimID); len(active) > 0 {
+			d.leases.markShared(req.ClaimID)
 			d.mu.Unlock()
-			leases, err := d.leases.readLeases(req.ClaimID, held)
+			leases, err := d.leases.readLeases(req.ClaimID, active)
 			if err != nil || len(leases) > 0 {
 				return leases[:min(len(leases), req.Max)], nil, err
 			}
@@ -147,8 +152,8 @@ func (d *Dispatcher) begin(req *PollRequest) ([]*storagev1.Execution, *poll, err
 	return nil, p, err
 }
 
-// enter joins the poll of that claim id, or adds one. It returns nil for a poll that would not wait and for which there
-// is nothing. Locked.
+// enter joins the waiting poll with the same claim id, or adds a new one. It returns nil if the dispatcher is stopped,
+// or if the request is non-blocking and there is no work for it. Locked.
 func (d *Dispatcher) enter(req *PollRequest, nowMS int64, mayFire bool) (*poll, error) {
 	if d.stopped {
 		return nil, nil
@@ -160,7 +165,7 @@ func (d *Dispatcher) enter(req *PollRequest, nowMS int64, mayFire bool) (*poll, 
 		p.waiters++
 		p.joined = true
 		if req.Wait > 0 {
-			d.polls.stay(p)
+			d.polls.makeBlocking(p)
 		}
 		return p, nil
 	}
@@ -169,30 +174,30 @@ func (d *Dispatcher) enter(req *PollRequest, nowMS int64, mayFire bool) (*poll, 
 	}
 	now, waits := d.cfg.Clock(), req.Wait > 0
 	if !waits {
-		if !mayFire || !d.anythingFor(req.Queues, nowMS, now) {
+		if !mayFire || !d.hasWorkFor(req.Queues, nowMS, now) {
 			return nil, nil
 		}
-		// What is there takes a plan and an entry to get.
+		// Even available work takes a plan and a log entry to lease.
 		req.Wait = d.cfg.Linger
 	}
 	d.polls.seq++
 	p := &poll{req: *req, seq: d.polls.seq, waiters: 1, waits: waits, done: make(chan struct{})}
 	p.req.Queues = slices.Compact(slices.Sorted(slices.Values(req.Queues)))
 	for _, name := range p.req.Queues {
-		q := d.queues.refer(name)
-		d.attend(q, now)
+		q := d.queues.acquire(name)
+		d.noteWorker(q, now)
 		q.lastPoll = now
 		p.queues = append(p.queues, q)
 	}
-	p.seats = make([]*list.Element, len(p.queues))
+	p.waitElems = make([]*list.Element, len(p.queues))
 	p.mix = d.fair.mixes.join(p.req.Queues, req.Weights)
 	d.polls.byClaim[req.ClaimID] = p
-	d.polls.sit(p)
+	d.polls.enqueue(p)
 	return p, nil
 }
 
-// anythingFor says whether a poll of these queues may get something at once. Locked.
-func (d *Dispatcher) anythingFor(names []string, nowMS int64, now time.Time) bool {
+// hasWorkFor reports whether a poll of the named queues might get a lease immediately. Locked.
+func (d *Dispatcher) hasWorkFor(names []string, nowMS int64, now time.Time) bool {
 	for _, sh := range d.shards.led {
 		if sh.ready {
 			d.timers.tick(sh, nowMS, now)
@@ -200,11 +205,11 @@ func (d *Dispatcher) anythingFor(names []string, nowMS int64, now time.Time) boo
 	}
 	return slices.ContainsFunc(names, func(name string) bool {
 		q := d.queues.byName[name]
-		return q != nil && (q.dormant || q.something() > 0)
+		return q != nil && (q.dormant || q.availableNow() > 0)
 	})
 }
 
-// wait waits on the caller's goroutine.
+// wait blocks until the poll completes, its wait expires or ctx is done.
 func (d *Dispatcher) wait(ctx context.Context, p *poll, req *PollRequest) ([]*storagev1.Execution, error) {
 	timer := time.NewTimer(req.Wait)
 	defer timer.Stop()
@@ -226,12 +231,12 @@ func (d *Dispatcher) wait(ctx context.Context, p *poll, req *PollRequest) ([]*st
 	return d.received(ctx, p)
 }
 
-// expire ends a call's wait: at once, which it returns, if others wait on and nothing is there to take or on its way; else the
-// poll takes no more and is settled when all is there that is on its way.
+// expire ends one call's wait. It returns true if the call can return at once, because other calls keep the poll open
+// and nothing is granted or reserved. Otherwise it closes the poll, which completes when its rounds in flight do.
 func (d *Dispatcher) expire(p *poll) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !p.settled && p.waiters > 1 && p.reserved == 0 && len(p.got) == 0 {
+	if !p.completed && p.waiters > 1 && p.reserved == 0 && len(p.got) == 0 {
 		p.waiters--
 		return true
 	}
@@ -239,112 +244,112 @@ func (d *Dispatcher) expire(p *poll) bool {
 	return false
 }
 
-// received returns what a settled poll got, unless its caller has gone.
+// received returns the leases of a completed poll, or leaves the poll if ctx is done.
 func (d *Dispatcher) received(ctx context.Context, p *poll) ([]*storagev1.Execution, error) {
 	if ctx.Err() != nil {
 		d.leave(p)
 		return nil, ctx.Err()
 	}
-	if p.inDoubt {
+	if p.outcomeUnknown {
 		return d.handOver(p), ErrInDoubt
 	}
 	return d.handOver(p), nil
 }
 
-// handOver returns what a settled poll got.
+// handOver returns the leases of a completed poll, and marks them as shared if the poll had several calls.
 func (d *Dispatcher) handOver(p *poll) []*storagev1.Execution {
 	if p.joined {
 		d.mu.Lock()
-		d.leases.share(p.req.ClaimID)
+		d.leases.markShared(p.req.ClaimID)
 		d.mu.Unlock()
 	}
 	return p.got
 }
 
-// leave ends a caller's wait because it is gone. The last one to leave gives the
-// leases back: not before, as another call of the same claim may have been handed them.
+// leave removes a call whose caller has gone. Only the last call to leave releases the leases, because another call of
+// the same claim may have delivered them.
 func (d *Dispatcher) leave(p *poll) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	p.waiters--
 	switch {
 	case p.waiters > 0:
-	case p.settled:
+	case p.completed:
 		d.leases.release(p.got)
 	default:
 		d.polls.close(p)
 	}
 }
 
-// close stops the poll from taking more; it is settled when nothing is reserved for it. Locked.
+// close stops the poll from taking more leases. It completes once nothing is reserved for it. Locked.
 func (pt *pollTable) close(p *poll) {
 	p.closing = true
-	pt.rise(p)
-	pt.settle(p)
+	pt.dequeue(p)
+	pt.completeIfDone(p)
 }
 
-// sit puts the poll among the hungry of its queues, in order of arrival. Locked.
-func (pt *pollTable) sit(p *poll) {
+// enqueue adds the poll to the wait lists of its queues, in order of arrival. Locked.
+func (pt *pollTable) enqueue(p *poll) {
 	for i, q := range p.queues {
-		if p.seats[i] != nil {
+		if p.waitElems[i] != nil {
 			continue
 		}
-		switch back := q.hungry.Back(); {
+		switch back := q.waitList.Back(); {
 		case back == nil || back.Value.(*poll).seq < p.seq:
-			p.seats[i] = q.hungry.PushBack(p)
+			p.waitElems[i] = q.waitList.PushBack(p)
 		default:
-			// It comes back after it had all it lacked reserved: its place is near the front.
-			next := q.hungry.Front()
+			// The poll is returning after it was fully reserved, so it belongs near the front.
+			next := q.waitList.Front()
 			for next.Value.(*poll).seq < p.seq {
 				next = next.Next()
 			}
-			p.seats[i] = q.hungry.InsertBefore(p, next)
+			p.waitElems[i] = q.waitList.InsertBefore(p, next)
 		}
-		pt.queues.heat(q)
+		pt.queues.markHot(q)
 		if p.waits {
-			pt.interest.seated(q, 1)
+			pt.interest.countWaiter(q, 1)
 		}
 	}
 }
 
-// stay turns a poll that asked without a wait into one that waits. Locked.
-func (pt *pollTable) stay(p *poll) {
+// makeBlocking turns a non-blocking poll into a blocking one. Locked.
+func (pt *pollTable) makeBlocking(p *poll) {
 	if p.waits {
 		return
 	}
 	p.waits = true
 	for i, q := range p.queues {
-		if p.seats[i] != nil {
-			pt.interest.seated(q, 1)
+		if p.waitElems[i] != nil {
+			pt.interest.countWaiter(q, 1)
 		}
 	}
 }
 
-// rise takes the poll away from the hungry. Locked.
-func (pt *pollTable) rise(p *poll) {
+// dequeue removes the poll from its wait lists. Locked.
+func (pt *pollTable) dequeue(p *poll) {
 	for i, q := range p.queues {
-		if p.seats[i] != nil {
-			q.hungry.Remove(p.seats[i])
-			p.seats[i] = nil
+		if p.waitElems[i] != nil {
+			q.waitList.Remove(p.waitElems[i])
+			p.waitElems[i] = nil
 			if p.waits {
-				pt.interest.seated(q, -1)
+				pt.interest.countWaiter(q, -1)
 			}
-			pt.interest.left(q, p)
+			pt.interest.pollLeft(q, p)
 		}
 	}
 }
 
-// reserve promises the poll n executions of a round, of so many bytes in all. Locked.
+// reserve records that a round may grant the poll n leases with the given total size. Locked.
 func (pt *pollTable) reserve(p *poll, n, bytes int) {
 	p.reserved += n
 	p.reservedBytes += bytes
-	if p.lacks() <= 0 {
-		pt.rise(p)
+	if p.remaining() <= 0 {
+		pt.dequeue(p)
 	}
 }
 
-// credit returns what was reserved and hands over what was granted. A poll that has something takes more only while much
-// is waiting, so that at low load nothing delays it. Locked.
+// credit cancels a reservation and adds the granted leases to the poll. A poll that has a lease waits for more only if
+// there is a large backlog, so that it is not delayed at low load. Locked.
 func (pt *pollTable) credit(p *poll, reserved, reservedBytes int, leases []*storagev1.Execution) {
 	p.reserved -= reserved
 	p.reservedBytes -= reservedBytes
@@ -358,17 +363,17 @@ func (pt *pollTable) credit(p *poll, reserved, reservedBytes int, leases []*stor
 	p.got = append(p.got, leases...)
 	pt.counts.LeasesGranted += uint64(len(leases))
 	pt.starts.count(leases, pt.cfg.Clock())
-	if len(p.got) > 0 && p.backlog() < min(p.lacks(), pt.cfg.MinBatch) {
+	if len(p.got) > 0 && p.backlog() < min(p.remaining(), pt.cfg.MinBatch) {
 		p.closing = true
-		pt.rise(p)
+		pt.dequeue(p)
 	}
-	if p.lacks() > 0 {
-		pt.sit(p)
+	if p.remaining() > 0 {
+		pt.enqueue(p)
 	}
-	pt.settle(p)
+	pt.completeIfDone(p)
 }
 
-// backlog is how much is waiting that the poll accepts. Locked.
+// backlog returns the number of due and ready executions in the poll's queues. Locked.
 func (p *poll) backlog() (n int) {
 	for _, q := range p.queues {
 		if n += q.due; len(q.offers) > 0 {
@@ -378,9 +383,10 @@ func (p *poll) backlog() (n int) {
 	return n
 }
 
-// settle ends the poll if nothing is reserved and it takes no more: the leases go to those who wait, or back. Locked.
-func (pt *pollTable) settle(p *poll) {
-	if p.settled || p.reserved > 0 || p.lacks() > 0 {
+// completeIfDone completes the poll if it has no reservations and takes no more leases. If no call is waiting for the
+// leases, they are released. Locked.
+func (pt *pollTable) completeIfDone(p *poll) {
+	if p.completed || p.reserved > 0 || p.remaining() > 0 {
 		return
 	}
 	if p.waiters > 0 {
@@ -392,14 +398,14 @@ func (pt *pollTable) settle(p *poll) {
 	pt.finish(p)
 }
 
-// finish closes the poll for good. Locked.
+// finish removes the poll from the table and wakes its calls. Locked.
 func (pt *pollTable) finish(p *poll) {
 	now := pt.cfg.Clock()
-	p.settled = true
-	pt.rise(p)
+	p.completed = true
+	pt.dequeue(p)
 	for _, q := range p.queues {
 		q.lastPoll = now
-		pt.queues.unrefer(q, 1)
+		pt.queues.unref(q, 1)
 	}
 	pt.fair.mixes.leave(p.mix)
 	delete(pt.byClaim, p.req.ClaimID)

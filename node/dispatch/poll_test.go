@@ -131,7 +131,7 @@ func TestPollRefusesWhatBreaksLimits(t *testing.T) {
 	})
 }
 
-func TestMalformedWishEndsItsPollAndHoldsUpNobody(t *testing.T) {
+func TestAMalformedPollEndsWithoutBlockingOthers(t *testing.T) {
 	inWorld(t, 1, dispatch.Config{}, func(t *testing.T, w *world) {
 		var polls sync.WaitGroup
 		polls.Go(func() {

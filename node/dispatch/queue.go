@@ -14,45 +14,46 @@ type queueTable struct {
 	hot []*queue
 }
 
-// queue is a queue as the whole node sees it. It lives while something refers to it. Guarded by Dispatcher.mu.
+// queue is the state of one queue across all shards led here. It exists while it is referenced. Guarded by
+// Dispatcher.mu.
 type queue struct {
 	name string
-	ladder
-	// refs counts polls, timers in wheels, shards' queues and other nodes' interests that refer to it.
+	priorityScheduler
+	// refs counts the references from polls, timers, shardQueues and peers' interests.
 	refs int
-	// hungry are the waiting polls that may take more, first come first.
-	hungry list.List
+	// waitList holds the polls that can take more leases, in order of arrival.
+	waitList list.List
 	// timerSizes are the sizes of the executions that fall due soon.
 	timerSizes timerSizes
-	// lastPoll is when a poll last came or left.
+	// lastPoll is when a poll last arrived or completed.
 	lastPoll time.Time
-	// congestedUntil: its workers wait for this node, not the other way round; see noteDelay.
+	// Until congestedUntil, this node is the bottleneck rather than the queue's workers. See noteDelay.
 	congestedUntil time.Time
-	// heldAt is when its limits were last found to hold something back, by Config.Clock; zero: never.
-	heldAt time.Time
-	// spell is how this leader stands among the others while there are few permits.
-	spell spell
-	// offers are the shards' queues that have something to offer.
+	// throttledAt is when the queue's limits last throttled it, by Config.Clock. It is zero if they never have.
+	throttledAt time.Time
+	// timeSlice tracks this leader's position among the leaders that compete for the queue's permits.
+	timeSlice timeSlice
+	// offers lists the shardQueues that offer work.
 	offers []*shardQueue
-	// heads counts ready keys in memory, due timers that are due and not yet fired: what a poll could get.
+	// heads counts the ready keys in memory, and due the timers that are due but have not fired.
 	heads, due int
-	// promised is how many of the due are on their way into polls' hands.
+	// promised is the number of due timers that advances in flight are leasing to polls.
 	promised int
-	// waiting counts the hungry polls that wait here: those that ask without a wait are left out.
+	// waiting counts the blocking polls in waitList.
 	waiting int
-	// interests are those of other nodes. warm: stands in outbox.warm.
-	interests []*interest
-	warm      bool
-	// hot: stands in Dispatcher.hot.
+	// interests lists the peers' interests in the queue. hintPending means that the queue is in outbox.hintPending.
+	interests   []*interest
+	hintPending bool
+	// hot means that the queue is in queueTable.hot.
 	hot bool
-	// dormant: nobody polls it, and what it has is left to the rows until somebody does.
+	// dormant means that the queue was evicted because it has no workers. It is not loaded until one arrives.
 	dormant bool
-	// exhausted is the number of the plan that found nothing more to offer here.
+	// exhausted is the number of the last plan that found nothing more to pick from the queue.
 	exhausted uint64
 }
 
-// refer returns the queue of that name, with one more reference. Locked.
-func (qt *queueTable) refer(name string) *queue {
+// acquire returns the named queue, creating it if necessary, and adds a reference to it. Locked.
+func (qt *queueTable) acquire(name string) *queue {
 	q := qt.byName[name]
 	if q == nil {
 		q = &queue{name: name}
@@ -63,8 +64,8 @@ func (qt *queueTable) refer(name string) *queue {
 	return q
 }
 
-// unrefer takes n references back; q may be nil. Locked.
-func (qt *queueTable) unrefer(q *queue, n int) {
+// unref drops n references to q, which may be nil. Locked.
+func (qt *queueTable) unref(q *queue, n int) {
 	if q == nil || n == 0 {
 		return
 	}
@@ -73,29 +74,30 @@ func (qt *queueTable) unrefer(q *queue, n int) {
 	}
 }
 
-// heat notes that q may have something for a poll. The planner drops what is not so. Locked.
-func (qt *queueTable) heat(q *queue) {
-	if !q.hot && len(q.offers) > 0 && q.hungry.Len() > 0 {
+// markHot adds q to the hot list if it has both work and a waiting poll. The planner removes it when that is no longer
+// true. Locked.
+func (qt *queueTable) markHot(q *queue) {
+	if !q.hot && len(q.offers) > 0 && q.waitList.Len() > 0 {
 		q.hot = true
 		qt.hot = append(qt.hot, q)
 	}
 }
 
-// setMask notes which bands of a shard's queue have something; it is offered unless a limit holds all of it back. A priority that the
-// limit holds back waits all the same, and is owed the turns that it misses. Locked.
+// setMask records which levels of sq have work, and offers them unless the queue's limit throttles it. A throttled
+// priority stays active in the scheduler, so it makes up for the picks that it misses. Locked.
 func (ix *readyIndex) setMask(sq *shardQueue, mask uint16) {
 	sq.queue.change(sq.has, mask)
 	switch sq.has = mask; {
 	case mask == 0:
 		delete(sq.shard.limits.queues, sq)
-	case ix.limiter.holdsQueue(sq):
+	case ix.limiter.throttlesQueue(sq):
 		mask = 0
 	}
 	sq.mask = mask
 	ix.offer(sq)
 }
 
-// offer puts a shard's queue among those that have something, or takes it away. Locked.
+// offer adds sq to its queue's offers or removes it, according to sq.mask. Locked.
 func (ix *readyIndex) offer(sq *shardQueue) {
 	q := sq.queue
 	has := sq.mask != 0
@@ -103,8 +105,8 @@ func (ix *readyIndex) offer(sq *shardQueue) {
 	case has && sq.offeredAt < 0:
 		sq.offeredAt = len(q.offers)
 		q.offers = append(q.offers, sq)
-		ix.queues.heat(q)
-		ix.interest.news(q)
+		ix.queues.markHot(q)
+		ix.interest.markChanged(q)
 	case !has && sq.offeredAt >= 0:
 		last := q.offers[len(q.offers)-1]
 		q.offers[sq.offeredAt] = last
@@ -115,17 +117,17 @@ func (ix *readyIndex) offer(sq *shardQueue) {
 	}
 }
 
-// rouse has what a dormant queue has read again, and says whether it was dormant. Locked.
-func (ix *readyIndex) rouse(q *queue) bool {
+// reactivate schedules loads for a dormant queue, and reports whether it was dormant. Locked.
+func (ix *readyIndex) reactivate(q *queue) bool {
 	if !q.dormant {
 		return false
 	}
 	q.dormant = false
 	for _, sh := range ix.shards.led {
 		if sq := sh.queues[q.name]; sq != nil {
-			for _, b := range sq.bands {
-				if b != nil {
-					ix.wantLoad(b)
+			for _, lvl := range sq.levels {
+				if lvl != nil {
+					ix.scheduleLoad(lvl)
 				}
 			}
 		}
@@ -133,16 +135,17 @@ func (ix *readyIndex) rouse(q *queue) bool {
 	return true
 }
 
-// livedIn says whether workers of q seem to be about, here or at another node, though none may be waiting at this moment.
-func (q *queue) livedIn(now time.Time) bool {
+// recentlyPolled reports whether q was polled within pollMemory or has polls waiting on another node.
+func (q *queue) recentlyPolled(now time.Time) bool {
 	return len(q.interests) > 0 || now.Sub(q.lastPoll) < pollMemory
 }
 
-// hasWorkers is livedIn, or that one waits here.
-func (q *queue) hasWorkers(now time.Time) bool { return q.hungry.Len() > 0 || q.livedIn(now) }
+// hasWorkers reports whether q has a waiting poll or was recently polled.
+func (q *queue) hasWorkers(now time.Time) bool { return q.waitList.Len() > 0 || q.recentlyPolled(now) }
 
-// attend is called before a worker of q is noted, here or at another node: what was left to rest for want of one goes on. Locked.
-func (d *Dispatcher) attend(q *queue, now time.Time) {
-	d.ready.rouse(q)
-	d.limiter.starved = d.limiter.starved || !q.heldAt.IsZero() && !q.hasWorkers(now)
+// noteWorker must be called before a poll or a peer's interest is recorded for q. It resumes the loads and permit
+// requests that were suspended because q had no workers. Locked.
+func (d *Dispatcher) noteWorker(q *queue, now time.Time) {
+	d.ready.reactivate(q)
+	d.limiter.starved = d.limiter.starved || !q.throttledAt.IsZero() && !q.hasWorkers(now)
 }

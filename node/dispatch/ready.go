@@ -11,15 +11,15 @@ import (
 
 const (
 	priorities = 10
-	// allRanks is the mask of all bands.
+	// allRanks is the mask of all levels.
 	allRanks = 1<<priorities - 1
 )
 
-// missedLimit bounds what is remembered of what became ready during a load. Tests lower it.
+// missedLimit bounds the number of newly ready executions that are buffered during a load. Tests lower it.
 var missedLimit = 8192
 
-// readyIndex caches the keys of the ready executions that are next in line, in a tree of shard, queue, band, tenant and
-// stream. Applied entries and the loader add keys, and the planner takes them. After each change the index updates the
+// readyIndex caches the keys of the ready executions that are next in line, in a tree of shard, queue, level, tenant and
+// flow. Applied entries and the loader add keys, and the planner takes them. After each change the index updates the
 // fair-queueing heaps, withdraws what the limiter throttles, and schedules a load if it is running low. Guarded by
 // Dispatcher.mu.
 type readyIndex struct {
@@ -35,8 +35,8 @@ type readyIndex struct {
 	budget      *memoryBudget
 	interest    *interestTable
 
-	// toLoad lists the bands that wait for the loader, in order of arrival.
-	toLoad []*band
+	// toLoad lists the levels that wait for the loader, in order of arrival.
+	toLoad []*priorityLevel
 	// retiredAt is when retire last tried to free memory.
 	retiredAt time.Time
 	// stalled is set when throttled entries fill a window. movedAt is when such entries were last evicted.
@@ -44,55 +44,59 @@ type readyIndex struct {
 	movedAt time.Time
 }
 
-// shardQueue is a queue's ready executions in one shard. Guarded by Dispatcher.mu.
+// shardQueue holds the ready executions of one queue in one shard. Guarded by Dispatcher.mu.
 type shardQueue struct {
 	shard *shard
 	queue *queue
-	// bands by urgency: band 0 is priority 9.
-	bands [priorities]*band
-	// mask has a bit for each band that has something to offer.
+	// levels is indexed by rank: levels[0] is priority 9.
+	levels [priorities]*priorityLevel
+	// mask has a bit for each rank that offers work. It equals has, or is 0 while the queue's limit throttles it.
 	mask uint16
-	// has are those that have something, whether or not a limit holds it back.
+	// has has a bit for each rank with work, ignoring the queue's limit.
 	has uint16
-	// offeredAt is its place in queue.offers, -1 if it is not there.
+	// offeredAt is the index in queue.offers, or -1.
 	offeredAt int
-	// paused: nothing is held and nothing is offered.
+	// paused means that the queue is paused, so no keys are kept in memory or offered.
 	paused bool
 	// largest is the largest leaseBytes of the items that have been in memory since the shard's queue was last empty.
 	largest int
 }
 
-// band is a shard's ready executions of one queue and priority. Each of its rows is either a key in memory, or belongs to a stream with more at
-// or behind its from, or is of a stream or of a tenant that is not known and may be unseen, or its tenant is paused.
-type band struct {
+// priorityLevel holds the ready executions of one queue and priority in one shard.
+//
+// No stored row may be lost track of. Each one is a key in memory or in a claim in flight, is at or after the from of a
+// flow that has more set, belongs to a flow or tenant in an unloaded range, or belongs to a paused tenant.
+type priorityLevel struct {
 	sq     *shardQueue
 	rank   int
 	prefix []byte
-	// streams by prefix, tenants by name; offers is a heap of the tenants with a key.
-	streams map[string]*stream
-	tenants map[string]*tenantStreams
-	offers  turnHeap[*tenantStreams]
-	// unseen are tenants.
-	unseen unseen
-	// low counts streams and tenants that want a load.
+	// flows is indexed by key prefix and tenants by name. offers is a heap of the tenants that offer work.
+	flows   map[string]*flow
+	tenants map[string]*tenantFlows
+	offers  fairHeap[*tenantFlows]
+	// unloaded is the range of tenants that may have rows but are not in memory.
+	unloaded unloaded
+	// low counts the flows and tenants that need a load.
 	low int
-	// queued: it waits for the loader. loading: it is being read.
+	// queued means that the level is waiting for the loader, and loading that it is being read. resets counts the calls
+	// to resetLevel.
 	queued  bool
 	loading bool
 	resets  int
-	// missed is what became ready while the band was being read and is not in memory.
+	// missed buffers the keys that were skipped or evicted during the current load.
 	missed missedEntries
-	// gone are keys that left while the band was being read, so that what was read of them is not taken in.
+	// gone holds the keys that were removed during the current load, so that the load does not add them back.
 	gone map[string]bool
 
-	// items and inflight count keys in memory and in claims under way; depth is all that is ready, exact once nothing
-	// is left in rows only.
+	// items counts the keys in memory, and inflight those in claims in flight. depth counts all ready executions, and
+	// is exact once all of them are in memory.
 	items, inflight int
 	depth           int64
-	// uncounted: takeover has not counted the rows yet, and who has them.
+	// uncounted means that the takeover has not counted the level's rows yet.
 	uncounted bool
 }
 
+// item is a ready key in memory, with its nominal time in Unix milliseconds.
 type item struct {
 	key     []byte
 	nominal int64
@@ -100,23 +104,23 @@ type item struct {
 	leaseBytes int
 }
 
-// entry is an item with what is needed to find its stream: the first prefix bytes of its key.
+// entry is an item together with its tenant and flow. The flow is identified by the first prefix bytes of the key.
 type entry struct {
 	item
 	prefix int
 	tenant string
 }
 
-func (e *entry) stream() []byte { return e.key[:e.prefix] }
+func (e *entry) flow() []byte { return e.key[:e.prefix] }
 
 func entryOf(ref *fsm.ReadyRef) entry {
-	return entry{item{ref.Key, ref.NominalMS, ref.LeaseBytes}, streamLen(ref), ref.Tenant}
+	return entry{item{ref.Key, ref.NominalMS, ref.LeaseBytes}, flowLen(ref), ref.Tenant}
 }
 
-// missed remembers what became ready during a load, up to a bound.
+// missed buffers up to missedLimit executions that became ready during a load.
 type missed[T any] struct {
 	list []T
-	// over: the bound was reached; what the load concluded about completeness does not hold.
+	// over means that the buffer overflowed, so the load cannot be assumed to be complete.
 	over bool
 }
 
@@ -130,19 +134,19 @@ func (m *missed[T]) add(v T) {
 	m.list = append(m.list, v)
 }
 
-// readyAdded takes in an execution that became ready, and says whether its key came into memory. Locked.
+// readyAdded records an execution that became ready, and reports whether its key was added to memory. Locked.
 func (ix *readyIndex) readyAdded(sh *shard, ref fsm.ReadyRef) bool {
 	if !sh.discovered {
 		sh.missed.add(ref)
 		return false
 	}
-	b := ix.band(sh, ref.Queue, ref.Priority)
-	b.depth++
-	b.waits(&ref, 1)
-	return ix.insert(b, entryOf(&ref))
+	lvl := ix.levelFor(sh, ref.Queue, ref.Priority)
+	lvl.depth++
+	lvl.countReady(&ref, 1)
+	return ix.insert(lvl, entryOf(&ref))
 }
 
-// readyRemoved takes out one that went otherwise than through our claims. Locked.
+// readyRemoved removes an execution that stopped being ready other than by one of this dispatcher's claims. Locked.
 func (ix *readyIndex) readyRemoved(sh *shard, key []byte) {
 	ref, err := fsm.DecodeReady(key)
 	if err != nil {
@@ -153,191 +157,194 @@ func (ix *readyIndex) readyRemoved(sh *shard, key []byte) {
 	if sq == nil {
 		return
 	}
-	b := sq.bands[rankOf(ref.Priority)]
-	if b == nil {
+	lvl := sq.levels[rankOf(ref.Priority)]
+	if lvl == nil {
 		return
 	}
-	b.depth = max(0, b.depth-1)
-	b.waits(&ref, -1)
-	b.went(key)
-	s := b.streams[string(key[:streamLen(&ref)])]
-	if s == nil {
+	lvl.depth = max(0, lvl.depth-1)
+	lvl.countReady(&ref, -1)
+	lvl.noteRemoved(key)
+	f := lvl.flows[string(key[:flowLen(&ref)])]
+	if f == nil {
 		return
 	}
-	if at, ok := s.find(key); ok {
-		s.items = slices.Delete(s.items, at, at+1)
-		ix.account(b, -1)
-		ix.settleStream(b, s)
-		ix.settleBand(b)
+	if at, ok := f.find(key); ok {
+		f.items = slices.Delete(f.items, at, at+1)
+		ix.countKeys(lvl, -1)
+		ix.updateFlow(lvl, f)
+		ix.dropIfEmpty(lvl)
 	}
 }
 
-// band returns a shard's band of a queue and priority, made if need be. Locked.
-func (ix *readyIndex) band(sh *shard, name string, priority uint32) *band {
+// levelFor returns the shard's level for a queue and priority, creating it if necessary. Locked.
+func (ix *readyIndex) levelFor(sh *shard, name string, priority uint32) *priorityLevel {
 	sq := sh.queues[name]
 	if sq == nil {
-		sq = &shardQueue{shard: sh, queue: ix.queues.refer(name), offeredAt: -1, paused: sh.settings.pausedQueues[name]}
+		sq = &shardQueue{shard: sh, queue: ix.queues.acquire(name), offeredAt: -1, paused: sh.settings.pausedQueues[name]}
 		sh.queues[name] = sq
 	}
 	rank := rankOf(priority)
-	if sq.bands[rank] == nil {
+	if sq.levels[rank] == nil {
 		prefix := fsm.ReadyPriorityPrefix(name, priority)
-		sq.bands[rank] = &band{sq: sq, rank: rank, prefix: prefix, streams: map[string]*stream{}, tenants: map[string]*tenantStreams{}}
-		ix.budget.bands++
+		sq.levels[rank] = &priorityLevel{sq: sq, rank: rank, prefix: prefix, flows: map[string]*flow{}, tenants: map[string]*tenantFlows{}}
+		ix.budget.levels++
 	}
-	return sq.bands[rank]
+	return sq.levels[rank]
 }
 
-// stream is a fairness key's in a band; nil: none is known. Locked.
-func (sq *shardQueue) stream(rank int, tenant, key string) *stream {
-	if sq.bands[rank] == nil {
+// flow returns the flow of a fairness key at the given rank, or nil if it is not in memory. Locked.
+func (sq *shardQueue) flow(rank int, tenant, key string) *flow {
+	if sq.levels[rank] == nil {
 		return nil
 	}
-	return sq.bands[rank].streams[string(fsm.ReadyStreamPrefix(sq.queue.name, uint32(priorities-1-rank), tenant, key))]
+	return sq.levels[rank].flows[string(fsm.ReadyStreamPrefix(sq.queue.name, uint32(priorities-1-rank), tenant, key))]
 }
 
 func rankOf(priority uint32) int { return priorities - 1 - int(min(priority, priorities-1)) }
 
-// streamLen is the length of a ready key's stream prefix: kind, queue, priority, tenant, fairness key.
-func streamLen(ref *fsm.ReadyRef) int {
+// flowLen is the length of a ready key's flow prefix: kind, queue, priority, tenant, fairness key.
+func flowLen(ref *fsm.ReadyRef) int {
 	return 1 + len(ref.Queue) + 1 + 1 + len(ref.Tenant) + 1 + len(ref.FairnessKey) + 1
 }
 
-// insert takes a key into memory, or leaves it to be found by a load, and says whether it is new there. It may be called again
-// for a key that is there. Locked.
-func (ix *readyIndex) insert(b *band, e entry) bool {
-	if b.pauses(e.tenant) {
+// insert adds a key to memory, or leaves it for a later load to find. It reports whether the key was added. Inserting a
+// key that is already present does nothing. Locked.
+func (ix *readyIndex) insert(lvl *priorityLevel, e entry) bool {
+	if lvl.tenantPaused(e.tenant) {
 		return false
 	}
-	s := b.streams[string(e.stream())]
-	if s == nil {
-		if b.hides(e.tenant, e.stream()) {
-			b.leave(e)
+	f := lvl.flows[string(e.flow())]
+	if f == nil {
+		if lvl.mayContain(e.tenant, e.flow()) {
+			lvl.noteSkipped(e)
 			return false
 		}
-		if b.sq.paused || !ix.admits(b, e.tenant) {
-			ix.unsee(b, e.tenant, e.stream())
-			b.leave(e)
+		if lvl.sq.paused || !ix.admits(lvl, e.tenant) {
+			ix.markUnloaded(lvl, e.tenant, e.flow())
+			lvl.noteSkipped(e)
 			return false
 		}
-		s = ix.newStream(b, e.tenant, string(e.stream()))
+		f = ix.newFlow(lvl, e.tenant, string(e.flow()))
 	}
-	if s.more && bytes.Compare(e.key, s.from) >= 0 {
-		b.leave(e)
+	if f.more && bytes.Compare(e.key, f.from) >= 0 {
+		lvl.noteSkipped(e)
 		return false
 	}
-	at, found := s.find(e.key)
+	at, found := f.find(e.key)
 	if found {
 		return false
 	}
-	s.items = slices.Insert(s.items, at, e.item)
-	b.sq.largest = max(b.sq.largest, e.leaseBytes)
-	ix.account(b, 1)
-	if len(s.items) > ix.budget.streamLimit() || ix.budget.crowded() {
-		ix.evict(b, s, len(s.items)-1)
+	f.items = slices.Insert(f.items, at, e.item)
+	lvl.sq.largest = max(lvl.sq.largest, e.leaseBytes)
+	ix.countKeys(lvl, 1)
+	if len(f.items) > ix.budget.flowLimit() || ix.budget.crowded() {
+		ix.evict(lvl, f, len(f.items)-1)
 	}
-	ix.settleStream(b, s)
-	return at < len(s.items)
+	ix.updateFlow(lvl, f)
+	return at < len(f.items)
 }
 
-// pauses says whether a tenant's executions are left out. Locked.
-func (b *band) pauses(tenant string) bool { return b.sq.shard.settings.pausedTenants[tenant] }
-
-// leave remembers a key that is not taken into memory, for a load that may have passed it already. Locked.
-func (b *band) leave(e entry) {
-	if b.loading {
-		b.missed.add(e)
-	}
+// tenantPaused reports whether the tenant is paused. Locked.
+func (lvl *priorityLevel) tenantPaused(tenant string) bool {
+	return lvl.sq.shard.settings.pausedTenants[tenant]
 }
 
-// went notes that a key's row is gone. Locked.
-func (b *band) went(key []byte) {
-	if b.loading {
-		b.gone[string(key)] = true
+// noteSkipped buffers a key that is not kept in memory, because a load in progress may already have passed it. Locked.
+func (lvl *priorityLevel) noteSkipped(e entry) {
+	if lvl.loading {
+		lvl.missed.add(e)
 	}
 }
 
-// account adds n keys to the counts. Locked.
-func (ix *readyIndex) account(b *band, n int) {
+// noteRemoved tells a load in progress that a key's row has been deleted. Locked.
+func (lvl *priorityLevel) noteRemoved(key []byte) {
+	if lvl.loading {
+		lvl.gone[string(key)] = true
+	}
+}
+
+// countKeys adds n, which may be negative, to the counts of keys in memory. Locked.
+func (ix *readyIndex) countKeys(lvl *priorityLevel, n int) {
 	ix.budget.used += n
-	b.items += n
-	b.sq.queue.heads += n
+	lvl.items += n
+	lvl.sq.queue.heads += n
 	if n > 0 {
-		ix.interest.news(b.sq.queue)
+		ix.interest.markChanged(lvl.sq.queue)
 	}
 	if n < 0 {
-		ix.roomMade()
+		ix.memoryFreed()
 	}
 }
 
-// roomMade wakes the loader if it may have waited for that. Locked.
-func (ix *readyIndex) roomMade() {
+// memoryFreed wakes the loader if it may have been waiting for memory. Locked.
+func (ix *readyIndex) memoryFreed() {
 	if len(ix.toLoad) > 0 && !ix.budget.full() {
 		signal(ix.wakeLoader)
 	}
 }
 
-// settleBand drops a band, and its shard's queue, of which nothing is left. Locked.
-func (ix *readyIndex) settleBand(b *band) {
-	sq := b.sq
-	if b.unseen.some || len(b.tenants) > 0 || b.inflight > 0 || b.loading || b.queued || len(sq.shard.settings.pausedTenants) > 0 {
+// dropIfEmpty deletes the level if nothing is left of it, and its shardQueue if that was the last level. Locked.
+func (ix *readyIndex) dropIfEmpty(lvl *priorityLevel) {
+	sq := lvl.sq
+	if lvl.unloaded.some || len(lvl.tenants) > 0 || lvl.inflight > 0 || lvl.loading || lvl.queued || len(sq.shard.settings.pausedTenants) > 0 {
 		return
 	}
-	if sq.bands[b.rank] != b || sq.shard.dropped {
+	if sq.levels[lvl.rank] != lvl || sq.shard.dropped {
 		return
 	}
-	sq.bands[b.rank] = nil
-	ix.budget.bands--
-	if sq.bands == [priorities]*band{} {
+	sq.levels[lvl.rank] = nil
+	ix.budget.levels--
+	if sq.levels == [priorities]*priorityLevel{} {
 		delete(sq.shard.queues, sq.queue.name)
 		if len(sq.shard.queues) == 0 {
-			sq.shard.waiting = tally{} // whatever went past it
+			sq.shard.waiting = tally{} // discard any drift in the tally
 		}
-		ix.queues.unrefer(sq.queue, 1)
+		ix.queues.unref(sq.queue, 1)
 	}
 }
 
-// empty says whether neither memory nor rows hold anything to offer, as far as is known. Locked.
-func (b *band) empty() bool { return b.items == 0 && b.low == 0 && !b.unseen.some }
+// empty reports whether the level is known to have nothing to offer, in memory or in storage. Locked.
+func (lvl *priorityLevel) empty() bool { return lvl.items == 0 && lvl.low == 0 && !lvl.unloaded.some }
 
-// empty says so of all bands. Locked.
+// empty reports whether all levels are empty. Locked.
 func (sq *shardQueue) empty() bool {
-	for _, b := range sq.bands {
-		if b != nil && !b.empty() {
+	for _, lvl := range sq.levels {
+		if lvl != nil && !lvl.empty() {
 			return false
 		}
 	}
 	return true
 }
 
-// takeFirst removes the key whose turn it is; there must be one. It may be of another band of the shard's queue, see own.go. Locked.
-func (ix *readyIndex) takeFirst(b *band) taken {
-	b, s := ix.fair.nextStream(b)
-	s.taken++
-	s.tenant.taken++
-	t := takenKey(b, s)
-	s.items = s.items[1:]
-	ix.account(b, -1)
-	b.inflight++
-	b.sq.shard.pick(&t)
-	ix.settleStream(b, s)
+// takeFirst picks the next key in fair order and removes it from memory. The level must offer work. The key may come
+// from another level of the same shardQueue; see class_priority.go. Locked.
+func (ix *readyIndex) takeFirst(lvl *priorityLevel) taken {
+	lvl, f := ix.fair.nextFlow(lvl)
+	f.taken++
+	f.tenant.taken++
+	t := takenKey(lvl, f)
+	f.items = f.items[1:]
+	ix.countKeys(lvl, -1)
+	lvl.inflight++
+	lvl.sq.shard.pick(&t)
+	ix.updateFlow(lvl, f)
 	if t.counted {
-		ix.holdElsewhere(&t)
-		if ix.limiter.countTurn(b.sq, t.tenant) {
-			ix.settleRated(b.sq.shard, t.tenant)
+		ix.throttleOtherLevels(&t)
+		if ix.limiter.countPick(lvl.sq, t.tenant) {
+			ix.updateRated(lvl.sq.shard, t.tenant)
 		}
 	}
 	return t
 }
 
-// taken is a key in a claim under way.
+// taken is a key that has been picked for a claim in flight.
 type taken struct {
-	band *band
+	level *priorityLevel
 	entry
-	// counted among the shard's picked.
+	// counted means that the key is included in limits.picked.
 	counted bool
 }
 
-func takenKey(b *band, s *stream) taken {
-	return taken{band: b, entry: entry{s.items[0], len(s.prefix), s.tenant.name}}
+func takenKey(lvl *priorityLevel, f *flow) taken {
+	return taken{level: lvl, entry: entry{f.items[0], len(f.prefix), f.tenant.name}}
 }

@@ -50,17 +50,17 @@ func TestAQueueWithoutWorkersKeepsNobodyOut(t *testing.T) {
 	}
 }
 
-// An execution becomes ready while its band is read, and a claim that had it is refused it: it is offered again.
+// An execution becomes ready while its level is read, and a claim that had it is refused it: it is offered again.
 func TestPassedOverDuringALoad(t *testing.T) {
 	m := newModel(t, 0)
 	m.quiet = true
 	d := m.d
 	late, read := readyRef(t, "q", "t0", "k", "a"), readyRef(t, "q", "t0", "k", "b")
 	m.add(read)
-	b := m.sh.queues["q"].bands[rankOf(0)]
-	b.unseen.add(b.prefix, false) // as after another stream was forgotten while memory was crowded
-	d.ready.wantLoad(b)
-	s, _ := d.loader.beginSweep(b)
+	b := m.sh.queues["q"].levels[rankOf(0)]
+	b.unloaded.add(b.prefix, false) // as after another flow was forgotten while memory was crowded
+	d.ready.scheduleLoad(b)
+	s, _ := d.loader.beginScan(b)
 	s.rows = &model{t: t, random: m.random, quiet: true, rows: map[string]bool{string(read.Key): true}}
 	m.add(late) // after the snapshot
 	c := &claim{taken: m.take(m.sh.queues["q"], 2)}
@@ -68,7 +68,7 @@ func TestPassedOverDuringALoad(t *testing.T) {
 	delete(m.rows, string(read.Key))
 	d.ready.claimed(c, []*storagev1.Execution{executionAt(t, read.Key)})
 	m.check("the claim")
-	d.loader.endSweep(s)
+	d.loader.endScan(s)
 	m.check("the load")
 }
 
@@ -77,7 +77,7 @@ func TestABusyShardHoldsUpItsOwnQueueOnly(t *testing.T) {
 	m := newModel(t, 0)
 	d := m.d
 	d.Takeover(1, 1)
-	d.loader.jobs.takeovers = nil
+	d.loader.pending.takeovers = nil
 	busy := d.shards.byID[1]
 	busy.discovered, busy.ready = true, true
 	for i := range 5 {
@@ -85,7 +85,7 @@ func TestABusyShardHoldsUpItsOwnQueueOnly(t *testing.T) {
 		m.add(readyRef(t, "b", "other", "", fmt.Sprint("z", i)))
 		d.ready.readyAdded(busy, readyRef(t, "a", "behind", "", fmt.Sprint("y", i)))
 	}
-	d.queues.byName["a"].classes[rankOf(0)].children["ahead"].pass += 1000 * turnCost
+	d.queues.byName["a"].accounts[rankOf(0)].children["ahead"].pass += 1000 * pickCost
 	now := time.Now()
 	busy.round = &round{shard: busy, began: now}
 	both, err := d.enter(&PollRequest{ClaimID: "1", Queues: []string{"a", "b"}, Max: 1, Wait: time.Minute}, 0, true)
@@ -120,7 +120,7 @@ func TestABusyShardWithSomethingFarOlderIsWaitedForAWhile(t *testing.T) {
 		busy.discovered, busy.ready, busy.round = true, true, &round{shard: busy, began: now.Add(-c.busy)}
 		m.add(readyRef(t, "q", "t", "", "young"))
 		d.ready.readyAdded(busy, readyRef(t, "q", "t", c.key, "old"))
-		busy.queues["q"].bands[rankOf(0)].offers.first().oldest().nominal -= c.olderMS
+		busy.queues["q"].levels[rankOf(0)].offers.first().oldest().nominal -= c.olderMS
 		p, err := d.enter(&PollRequest{ClaimID: "1", Queues: []string{"q"}, Max: 1, Wait: time.Minute}, 0, true)
 		if err != nil {
 			t.Fatal(err)
@@ -131,12 +131,12 @@ func TestABusyShardWithSomethingFarOlderIsWaitedForAWhile(t *testing.T) {
 	}
 }
 
-// A band that waits for the loader when its shard is given up takes nothing from the queue that others still have.
+// A level that waits for the loader when its shard is given up takes nothing from the queue that others still have.
 func TestALoadAfterAStepDown(t *testing.T) {
 	m := newModel(t, 0)
 	m.add(readyRef(t, "q", "t", "", "x"))
-	m.d.ready.distrust(m.sh.queues["q"].bands[rankOf(0)], entryOf(new(readyRef(t, "q", "t", "", "x"))))
-	q := m.d.queues.refer("q")
+	m.d.ready.invalidateFrom(m.sh.queues["q"].levels[rankOf(0)], entryOf(new(readyRef(t, "q", "t", "", "x"))))
+	q := m.d.queues.acquire("q")
 	m.d.StepDown(0)
 	m.rest()
 	if m.d.queues.byName["q"] != q || q.refs != 1 {

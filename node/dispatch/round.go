@@ -7,21 +7,21 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// round is what one plan proposes to one shard. Guarded by Dispatcher.mu.
+// round is the set of commands that one plan proposes to one shard. Guarded by Dispatcher.mu.
 type round struct {
 	shard *shard
 	plan  uint64
 	began time.Time
-	// pending are the proposals without a result.
+	// pending counts the proposals that have no result yet.
 	pending int
-	// rows and commands are how much it moves, against roundLimit and commandLimit.
+	// rows and commands measure the round against roundLimit and commandLimit.
 	rows, commands int
 	releases       []*storagev1.Completion
 	claims         []*claim
 	advance        *advance
 }
 
-// claim is what a poll may get of a shard's ready executions.
+// claim holds the ready executions that a round tries to lease to one poll.
 type claim struct {
 	poll  *poll
 	taken []taken
@@ -29,29 +29,32 @@ type claim struct {
 	bytes int
 }
 
-// advance fires due timers; shares are what polls may get of them.
+// advance is the part of a round that fires at most limit due timers and leases their executions directly to polls.
 type advance struct {
 	limit int
 	nowMS int64
-	// before is how many timers were counted as due.
+	// before is the number of timers that were counted as due when the advance was planned.
 	before int
-	// shares, and where each poll's is among them.
+	// shares holds what each poll may receive, and shareOf maps a poll to its index there. total is the sum of the
+	// shares.
 	shares  []share
 	shareOf map[*poll]int
 	total   int
-	// promises are total by queue.
+	// promises breaks total down by queue.
 	promises []promise
 }
 
+// share lets an advance lease up to n executions of the given queues to a poll.
 type share struct {
 	poll   *poll
 	queues []string
 	n      int
-	// leaseBytes is the size that is reserved for each of the n.
+	// leaseBytes is the size reserved for each of the n leases.
 	leaseBytes int
 }
 
-// claim returns the poll's claim of the round. A poll's picks are made in one go, so that it is the last one.
+// claim returns the poll's claim in the round, creating it if necessary. A poll's picks are consecutive, so only the
+// last claim can be the poll's.
 func (r *round) claim(p *poll) *claim {
 	if n := len(r.claims); n > 0 && r.claims[n-1].poll == p {
 		return r.claims[n-1]
@@ -62,21 +65,22 @@ func (r *round) claim(p *poll) *claim {
 	return c
 }
 
-// each calls fn for what a round, if there is one, takes of a band. Locked.
-func (r *round) each(b *band, fn func(*taken)) {
+// each calls fn for every key that the round has picked from lvl. The round may be nil. Locked.
+func (r *round) each(lvl *priorityLevel, fn func(*taken)) {
 	if r == nil {
 		return
 	}
 	for _, c := range r.claims {
 		for i := range c.taken {
-			if c.taken[i].band == b {
+			if c.taken[i].level == lvl {
 				fn(&c.taken[i])
 			}
 		}
 	}
 }
 
-// proposals makes the commands of a round: what is ready goes before what fires. Locked.
+// proposals builds the commands of a round. Claims precede the advance, so that ready executions go before newly fired
+// ones. Locked.
 func (d *Dispatcher) proposals(r *round) (list []Proposal) {
 	add := func(cmd *storagev1.Command, done func(fsm.Result, error)) {
 		list = append(list, Proposal{r.shard.id, cmd, done})
@@ -113,17 +117,17 @@ func (d *Dispatcher) proposals(r *round) (list []Proposal) {
 	return list
 }
 
-// refused says whether a proposal had no effect, or none that is known; the shard then rests. Locked.
+// refused reports whether a proposal failed or was rejected, and if so makes the shard back off. Locked.
 func (d *Dispatcher) refused(r *round, result *fsm.Result, err error) bool {
 	if err == nil && result.Refusal == nil {
 		return false
 	}
 	d.counts.Refused++
-	r.shard.restUntil = d.cfg.Clock().Add(retryDelay)
+	r.shard.backoffUntil = d.cfg.Clock().Add(retryDelay)
 	return true
 }
 
-// finishOne counts one result of a round; after the last one the shard takes part in plans again. Locked.
+// finishOne counts one result of a round. After the last one, the shard can have a new round. Locked.
 func (d *Dispatcher) finishOne(r *round) {
 	if r.pending--; r.pending == 0 {
 		r.shard.round = nil
@@ -131,7 +135,7 @@ func (d *Dispatcher) finishOne(r *round) {
 	}
 }
 
-// claimDone takes the result of a claim.
+// claimDone handles the result of a claim.
 func (d *Dispatcher) claimDone(r *round, c *claim, result fsm.Result, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -149,35 +153,36 @@ func (d *Dispatcher) claimDone(r *round, c *claim, result fsm.Result, err error)
 		}
 	}
 	d.finishOne(r)
-	d.endMalformed(c.poll, &result)
-	d.endInDoubt(r, c.poll, err)
+	d.closeIfMalformed(c.poll, &result)
+	d.closeIfAmbiguous(r, c.poll, err)
 	leases := d.releaseExcess(c.poll, result.Leases)
 	d.noteDelay(r, leases)
 	d.polls.credit(c.poll, len(c.taken), c.bytes, leases)
 }
 
-// endMalformed ends a poll whose wish the fsm refuses to read, so that it does not come back with every plan and hold up
-// what else the shard has to do. Package rpc lets none of these through. Locked.
-func (d *Dispatcher) endMalformed(p *poll, result *fsm.Result) {
+// closeIfMalformed closes a poll whose request the state machine rejected as invalid. Otherwise every plan would retry
+// it and delay the shard's other work. Package rpc rejects such requests first. Locked.
+func (d *Dispatcher) closeIfMalformed(p *poll, result *fsm.Result) {
 	if r := result.Refusal; r != nil && r.Code == fsm.InvalidArgument {
 		d.log.Error("a poll was refused", "claim", p.req.ClaimID, "field", r.Field, "reason", r.Message)
 		p.closing = true
-		d.polls.rise(p)
+		d.polls.dequeue(p)
 	}
 }
 
-// putBack offers again what a refused claim had picked. Locked.
+// putBack returns the keys of a rejected claim to the index. Locked.
 func (ix *readyIndex) putBack(c *claim) {
 	for i := range c.taken {
-		b := c.taken[i].band
-		b.inflight--
+		lvl := c.taken[i].level
+		lvl.inflight--
 		ix.unpick(&c.taken[i])
-		ix.insert(b, c.taken[i].entry)
-		ix.settleBand(b)
+		ix.insert(lvl, c.taken[i].entry)
+		ix.dropIfEmpty(lvl)
 	}
 }
 
-// claimed takes leased executions off the depths. What was passed over may be gone or may not: the rows are asked. Locked.
+// claimed updates the index with the result of a claim. A key that the state machine skipped may or may not still be
+// ready, so it is reloaded from storage. Locked.
 func (ix *readyIndex) claimed(c *claim, leases []*storagev1.Execution) {
 	leased := map[string]bool{}
 	if len(leases) < len(c.taken) {
@@ -188,21 +193,21 @@ func (ix *readyIndex) claimed(c *claim, leases []*storagev1.Execution) {
 	all := len(leases) == len(c.taken)
 	for i := range c.taken {
 		t := &c.taken[i]
-		t.band.inflight--
+		t.level.inflight--
 		if all || leased[string(t.key)] {
-			t.band.sq.shard.decided(t)
-			t.band.depth = max(0, t.band.depth-1)
-			t.band.went(t.key)
+			t.level.sq.shard.decided(t)
+			t.level.depth = max(0, t.level.depth-1)
+			t.level.noteRemoved(t.key)
 		} else {
 			ix.counts.PassedOver++
 			ix.unpick(t)
-			ix.distrust(t.band, t.entry)
+			ix.invalidateFrom(t.level, t.entry)
 		}
-		ix.settleBand(t.band)
+		ix.dropIfEmpty(t.level)
 	}
 }
 
-// advanceDone takes the result of an advance.
+// advanceDone handles the result of an advance.
 func (d *Dispatcher) advanceDone(r *round, result fsm.Result, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -223,15 +228,16 @@ func (d *Dispatcher) advanceDone(r *round, result fsm.Result, err error) {
 		byClaim[e.ClaimId] = append(byClaim[e.ClaimId], e)
 	}
 	for _, s := range r.advance.shares {
-		d.endMalformed(s.poll, &result)
-		d.endInDoubt(r, s.poll, err)
+		d.closeIfMalformed(s.poll, &result)
+		d.closeIfAmbiguous(r, s.poll, err)
 		leases := d.releaseExcess(s.poll, byClaim[s.poll.req.ClaimID])
 		d.noteDelay(r, leases)
 		d.polls.credit(s.poll, s.n, s.n*s.leaseBytes, leases)
 	}
 }
 
-// releasesDone takes the result of giving leases back. What is refused item by item has ended otherwise.
+// releasesDone handles the result of releasing leases. Rejections of single items are ignored, because those leases
+// have already ended.
 func (d *Dispatcher) releasesDone(r *round, result fsm.Result, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -19,52 +19,54 @@ type shardSet struct {
 	led []*shard
 }
 
-// shard is one leadership of one shard. Guarded by Dispatcher.mu.
+// shard is the dispatcher's state for one term as the leader of one shard. Guarded by Dispatcher.mu.
 type shard struct {
 	id   uint32
 	term uint64
-	// dropped: the leadership ended; callbacks of its rounds find it so.
+	// dropped means that the leadership has ended. Callbacks and loads that are still running check it.
 	dropped bool
-	// ready: loaded, so that rounds may be made.
+	// ready means that the shard is loaded and can have rounds.
 	ready bool
-	// doubted: the outcome of a round is not known, as the leadership ends.
-	doubted bool
+	// ambiguous means that a round's outcome is unknown because the leadership is ending.
+	ambiguous bool
 
 	timers timers
 
 	queues map[string]*shardQueue
-	// discovered: all bands that have rows are known. Before that, what becomes ready is remembered in missed.
+	// discovered means that all levels with rows have been found. Until then, missed buffers the executions that become
+	// ready.
 	discovered bool
 	missed     missed[fsm.ReadyRef]
 	settings   settings
 
-	// claims are the fencing numbers of live leases by claim id, ascending.
+	// claims maps each claim id to the fencing numbers of its active leases, in ascending order.
 	claims map[string][]uint64
-	// shared are those of them whose leases more than one call has been handed.
+	// shared is the set of claims whose leases have been handed to more than one call.
 	shared map[string]struct{}
 	leases int
-	// loadingLeases holds the leases that end while takeover reads them; nil afterwards.
+	// loadingLeases holds the leases that end while the takeover is reading leases. It is nil afterwards.
 	loadingLeases map[uint64]struct{}
 
 	limits limits
-	// waiting are its ready executions by whose they are.
+	// waiting counts the ready executions by tenant and fairness key.
 	waiting tally
 
-	// round is what is under way, nil if nothing.
+	// round is the round in flight, or nil.
 	round *round
-	// restUntil: nothing is proposed before, because the last round was refused.
-	restUntil time.Time
-	// releases are leases to give back.
+	// backoffUntil is the earliest time for the next round, after a rejected round or an advance that fired too few
+	// timers.
+	backoffUntil time.Time
+	// releases lists the leases that are waiting to be released.
 	releases []*storagev1.Completion
 }
 
-// settings are what the shard's settings rows say of queues and tenants: which are paused, and who shares turns otherwise than
-// by default.
+// settings holds a shard's stored settings for queues and tenants: pauses, limits, and the shares and weights that
+// differ from the default.
 type settings struct {
 	pausedQueues, pausedTenants map[string]bool
 	shares                      map[string]Shares
 	weights                     map[string]uint32
-	// limits are those in force of queues and tenants.
+	// limits holds the current limits of queues and tenants.
 	limits map[limitName]*storagev1.Limits
 }
 
@@ -80,14 +82,14 @@ func newShard(id uint32, term uint64, nowMS, horizonMS int64) *shard {
 	}
 }
 
-// inOrder are its queues by name: what is done to them one after the other is the same each time. Locked.
+// inOrder returns the shard's queues sorted by name, for deterministic iteration. Locked.
 func (sh *shard) inOrder() []*shardQueue {
 	return slices.SortedFunc(maps.Values(sh.queues), func(a, b *shardQueue) int { return cmp.Compare(a.queue.name, b.queue.name) })
 }
 
 func compareShard(sh *shard, id uint32) int { return cmp.Compare(sh.id, id) }
 
-// addLease remembers a live lease. Locked.
+// addLease records an active lease. Locked.
 func (sh *shard) addLease(e *storagev1.Execution) {
 	list := sh.claims[e.ClaimId]
 	at, found := slices.BinarySearch(list, e.Fencing)
@@ -96,10 +98,10 @@ func (sh *shard) addLease(e *storagev1.Execution) {
 	}
 	sh.claims[e.ClaimId] = slices.Insert(list, at, e.Fencing)
 	sh.leases++
-	sh.ran(e.Template.GetQueue(), e.Tenant, e.Template.GetFairnessKey(), 1)
+	sh.countRunning(e.Template.GetQueue(), e.Tenant, e.Template.GetFairnessKey(), 1)
 }
 
-// endLease forgets a lease. Locked.
+// endLease removes a lease that has ended. Locked.
 func (sh *shard) endLease(ref *fsm.LeaseRef) {
 	claimID, fencing := ref.ClaimID, ref.Fencing
 	if sh.loadingLeases != nil {
@@ -111,7 +113,7 @@ func (sh *shard) endLease(ref *fsm.LeaseRef) {
 		return
 	}
 	sh.leases--
-	sh.ran(ref.Queue, ref.Tenant, ref.FairnessKey, -1)
+	sh.countRunning(ref.Queue, ref.Tenant, ref.FairnessKey, -1)
 	if len(list) == 1 {
 		delete(sh.claims, claimID)
 		delete(sh.shared, claimID)

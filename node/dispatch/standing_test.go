@@ -13,7 +13,7 @@ import (
 
 // A clock that stands still: the planner sleeps, however near an instant is, until it is told that the clock has moved; then
 // what is due fires, from beyond the horizon as well.
-func TestAStandingClockIsWaitedForOnlyWhenItMoves(t *testing.T) {
+func TestAManualClockIsWaitedForOnlyWhenItMoves(t *testing.T) {
 	var moved atomic.Int64
 	begin := time.Date(2026, 3, 8, 0, 0, 0, 0, time.UTC)
 	clock := func() time.Time { return begin.Add(time.Duration(moved.Load())) }

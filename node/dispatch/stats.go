@@ -1,47 +1,50 @@
 package dispatch
 
-// Counters only grow.
+// Counters holds the dispatcher's cumulative counters.
 type Counters struct {
-	// Plans that the planner made, Rounds that came of them, and proposals that were Refused.
+	// Plans counts plans, Rounds the rounds that they opened, and Refused the proposals that failed or were rejected.
 	Plans, Rounds, Refused uint64
-	// TimerRowsRead from the timer index by takeovers and horizon loads.
+	// TimerRowsRead counts the timer rows read by takeovers and later loads.
 	TimerRowsRead uint64
-	// Fired timers, LeasesGranted to polls, PassedOver picks that were not leased.
+	// Fired counts fired timers, LeasesGranted the leases granted to polls, and PassedOver the picks that the state
+	// machine skipped.
 	Fired, LeasesGranted, PassedOver uint64
-	// LeasesReleased without having been delivered; ReleasesDropped were left to end by their deadline.
+	// LeasesReleased counts the undelivered leases that were released, and ReleasesDropped those that were left to
+	// expire.
 	LeasesReleased, ReleasesDropped uint64
-	// Congested advances left due timers waiting, because workers waited for the node.
+	// Congested counts the advances that left due timers unfired because of congestion.
 	Congested uint64
-	// Hints is how many queues other nodes were told of.
+	// Hints counts the queue names sent to other nodes in hints.
 	Hints uint64
 }
 
-// QueueStats describes what waits in a queue, over all shards that are led here.
+// QueueStats describes the backlog of a queue across the shards led here.
 type QueueStats struct {
-	// Ready is how many executions are ready. After a takeover with a deep backlog it may be too low until memory has
-	// caught up.
+	// Ready is the number of ready executions. After a takeover with a deep backlog it may be too low, until the whole
+	// backlog fits in memory.
 	Ready int64
-	// OldestNominalMS is the nominal time of the oldest that is in memory, 0 if there is none.
+	// OldestNominalMS is the nominal time of the oldest ready execution in memory, or 0 if there is none.
 	OldestNominalMS int64
-	// Due timers that are about to fire.
+	// Due is the number of timers that are due but have not fired.
 	Due int
-	// Polls that wait for it.
+	// Polls is the number of polls waiting for the queue.
 	Polls int
 }
 
-// Stats is a picture of the dispatcher.
+// Stats is a snapshot of the dispatcher's state.
 type Stats struct {
 	Counters
 	Queues map[string]QueueStats
-	// Shards led here, and those of them that are loaded.
+	// Shards is the number of shards led here, and ShardsReady the number of those that are loaded.
 	Shards, ShardsReady int
-	// Timers in memory, ReadyInMemory how many ready keys, streams and bands.
+	// Timers is the number of timers in memory. ReadyInMemory is the number of ready keys, flows and tenants in memory.
 	Timers, ReadyInMemory int
-	// PollsWaiting, Leases that are live.
+	// PollsWaiting is the number of waiting polls, and Leases the number of active leases.
 	PollsWaiting, Leases int
 }
 
-// Stats returns a picture of now. It costs time in proportion to the queues and shards, not to what waits in them.
+// Stats returns a snapshot of the current state. Its cost depends on the number of queues, flows and polls in memory,
+// not on the size of the backlog.
 func (d *Dispatcher) Stats() Stats {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -51,7 +54,7 @@ func (d *Dispatcher) Stats() Stats {
 	}
 	for name, q := range d.queues.byName {
 		if q.refs == len(q.interests) {
-			continue // nothing of it is here
+			continue // only other nodes refer to the queue
 		}
 		s.Queues[name] = QueueStats{Due: q.due}
 	}
@@ -75,11 +78,11 @@ func (d *Dispatcher) Stats() Stats {
 	return s
 }
 
-// addTo adds a shard's part of a queue. Locked.
+// addTo returns s with this shardQueue's statistics added. Locked.
 func (sq *shardQueue) addTo(s QueueStats) QueueStats {
-	for _, b := range sq.bands {
-		if b != nil {
-			s.Ready += b.depth
+	for _, lvl := range sq.levels {
+		if lvl != nil {
+			s.Ready += lvl.depth
 		}
 	}
 	if oldest := sq.oldest(); oldest != 0 && (s.OldestNominalMS == 0 || oldest < s.OldestNominalMS) {
@@ -90,13 +93,13 @@ func (sq *shardQueue) addTo(s QueueStats) QueueStats {
 
 // oldest is the earliest nominal time of the keys in memory, 0 if there are none. Locked.
 func (sq *shardQueue) oldest() (ms int64) {
-	for _, b := range sq.bands {
-		if b == nil {
+	for _, lvl := range sq.levels {
+		if lvl == nil {
 			continue
 		}
-		for _, t := range b.offers {
-			for _, s := range t.offers {
-				if nominal := s.items[0].nominal; ms == 0 || nominal < ms {
+		for _, t := range lvl.offers {
+			for _, f := range t.offers {
+				if nominal := f.items[0].nominal; ms == 0 || nominal < ms {
 					ms = nominal
 				}
 			}

@@ -7,30 +7,30 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Plan makes one plan, proposes what it says and tells whom it concerns. It returns how long nothing will be to do, unless
-// something happens. Run's planner calls it; who has no goroutine for that calls it in place of Run, when Woken says so and
-// when that time is over, by Config.Clock.
+// Plan makes one plan, submits its proposals and sends its notifications. It returns how long the planner may sleep
+// unless it is woken. Run calls it. A caller that replaces Run must call it when Woken reports plan, and when the sleep
+// has elapsed on Config.Clock.
 func (d *Dispatcher) Plan() (sleep time.Duration) {
 	proposals, sleep := d.plan(d.cfg.Clock())
 	if len(proposals) > 0 {
 		d.host.ProposeAll(proposals)
 	}
-	d.tell()
+	d.notify()
 	d.cfg.Planned()
 	return sleep
 }
 
-// Load reads the next of what is to be read, and says whether there was any: then there may be more. An error says that a
-// shard's rows cannot be read. Run's loader calls it; who calls it in place of Run does when Woken says so.
+// Load runs the next pending load and reports whether there was one, in which case more may follow. An error means that
+// a shard's rows cannot be read. Run calls it. A caller that replaces Run must call it when Woken reports load.
 func (d *Dispatcher) Load(ctx context.Context) (more bool, err error) {
-	job := d.loader.nextJob()
+	job := d.loader.nextLoad()
 	if job == nil {
 		return false, nil
 	}
 	return true, job(ctx)
 }
 
-// Woken says, once for each time, that Plan or Load is to be called. It is for who drives the dispatcher in place of Run.
+// Woken reports whether Plan or Load needs to be called, and clears both signals. It is for callers that replace Run.
 func (d *Dispatcher) Woken() (plan, load bool) { return woken(d.wakePlanner), woken(d.wakeLoader) }
 
 func woken(ch chan struct{}) bool {
@@ -42,14 +42,15 @@ func woken(ch chan struct{}) bool {
 	}
 }
 
-// Waiter is a poll's call that waits without a goroutine. Its methods are not safe for concurrent use.
+// Waiter is a pending call to Begin: a poll that waits without blocking a goroutine. Its methods are not safe for
+// concurrent use.
 type Waiter struct {
 	d *Dispatcher
 	p *poll
 }
 
-// Begin is Poll for who does not wait on a goroutine: it returns what there is to return at once, or who waits for it, which
-// is to be told when req.Wait is over.
+// Begin is the form of Poll for callers that cannot block. It returns either an immediate result or a Waiter. The
+// caller must call the Waiter's Expire method when req.Wait has elapsed.
 func (d *Dispatcher) Begin(req PollRequest) ([]*storagev1.Execution, *Waiter, error) {
 	leases, p, err := d.begin(&req)
 	if p == nil {
@@ -58,7 +59,8 @@ func (d *Dispatcher) Begin(req PollRequest) ([]*storagev1.Execution, *Waiter, er
 	return nil, &Waiter{d, p}, nil
 }
 
-// Over returns true and the leases, or none, once the poll has come to its end. It is not to be called again then.
+// Over reports whether the poll has completed, and if so returns its leases, of which there may be none. It must not be
+// called again after it returns true.
 func (w *Waiter) Over() ([]*storagev1.Execution, bool) {
 	select {
 	case <-w.p.done:
@@ -68,9 +70,10 @@ func (w *Waiter) Over() ([]*storagev1.Execution, bool) {
 	}
 }
 
-// Expire says that the wait is over. It returns true if that is the call's end, without leases; otherwise what is on its way
-// to the poll is still to come, and then it is Over.
+// Expire ends the wait. It returns true if the call is finished, without leases. Otherwise leases may still be in
+// flight, and the caller must keep checking Over.
 func (w *Waiter) Expire() bool { return w.d.expire(w.p) }
 
-// Leave ends the call because its caller is gone. If none of the poll's calls is left, what it got, or gets, is given back.
+// Leave abandons the call because its caller has gone. If it was the poll's last call, the poll's leases are released,
+// including those still in flight.
 func (w *Waiter) Leave() { w.d.leave(w.p) }

@@ -78,7 +78,7 @@ func (s *stepped) mayOfferMore(when string, want bool) {
 
 // A dispatcher that is driven step by step needs neither Run nor a clock that goes by itself: a timer fires at its instant
 // into the hands of who waits, and a claim that is made again has the same lease.
-func TestStepsInAStandingTime(t *testing.T) {
+func TestSteppingOnAManualClock(t *testing.T) {
 	s := newStepped(t, dispatch.Config{})
 	s.settle()
 	s.createOne(300 * time.Millisecond)

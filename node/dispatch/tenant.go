@@ -1,63 +1,69 @@
 package dispatch
 
-// tenantStreams is a band's streams of one tenant.
-type tenantStreams struct {
-	name  string
-	turns *account
-	// streams counts them; offers is a heap of those with a key. unseen are others that the tenant may have.
-	streams int
-	offers  turnHeap[*stream]
-	unseen  unseen
-	// low: it wants a load of those, and is counted in band.low.
+// tenantFlows holds the flows of one tenant in a level.
+type tenantFlows struct {
+	name string
+	acct *account
+	// flows counts the flows in memory, and offers is a heap of those that offer work. unloaded is the range in which
+	// the tenant may have other flows.
+	flows    int
+	offers   fairHeap[*flow]
+	unloaded unloaded
+	// low means that the tenant needs more flows loaded and is counted in priorityLevel.low.
 	low bool
-	// taken counts its turns since it came into memory.
+	// taken counts the tenant's picks since it entered memory.
 	taken int
-	// heldMS is when its rate last held it back, or else when it came; 0: it has none.
-	heldMS int64
-	// place is its own among the band's offers.
-	place
+	// throttledMS is when the tenant's rate last throttled it or, if it never has, when the tenant was first checked.
+	// It is 0 if the tenant has no rate limit.
+	throttledMS int64
+	// heapSlot is the tenant's position in priorityLevel.offers.
+	heapSlot
 }
 
-// newTenant adds a tenant of which nothing is left in rows. Locked.
-func (ix *readyIndex) newTenant(b *band, name string) *tenantStreams {
-	t := &tenantStreams{name: name, turns: b.sq.queue.classes[b.rank].child(name, ix.fair.weights[name]), place: place{at: -1}}
-	b.tenants[name] = t
+// newTenant adds a tenant that is assumed to have no rows in storage. Locked.
+func (ix *readyIndex) newTenant(lvl *priorityLevel, name string) *tenantFlows {
+	t := &tenantFlows{name: name, acct: lvl.sq.queue.accounts[lvl.rank].child(name, ix.fair.weights[name]), heapSlot: heapSlot{at: -1}}
+	lvl.tenants[name] = t
 	ix.budget.used++
 	ix.budget.tenants++
 	return t
 }
 
-// settleTenant puts a tenant where it belongs after its streams, or what is seen of them, changed. Locked.
-func (ix *readyIndex) settleTenant(b *band, t *tenantStreams) {
-	b.offers.settle(t, len(t.offers) == 0 || ix.limiter.holdsTenant(b, t))
-	has := b.sq.has &^ (1 << b.rank)
-	if len(b.offers) > 0 {
-		has |= 1 << b.rank
+// updateTenant must be called after a tenant's flows or unloaded range change. It repositions, throttles or removes the
+// tenant, updates the level's offer, and schedules a load if one is needed. Locked.
+func (ix *readyIndex) updateTenant(lvl *priorityLevel, t *tenantFlows) {
+	lvl.offers.update(t, len(t.offers) == 0 || ix.limiter.throttlesTenant(lvl, t))
+	has := lvl.sq.has &^ (1 << lvl.rank)
+	if len(lvl.offers) > 0 {
+		has |= 1 << lvl.rank
 	}
-	ix.setMask(b.sq, has)
-	b.setLow(&t.low, t.unseen.some && ix.budget.streamRoom(b, t) > 0)
+	ix.setMask(lvl.sq, has)
+	lvl.setLow(&t.low, t.unloaded.some && ix.budget.flowCapacity(lvl, t) > 0)
 	switch {
-	case t.streams == 0 && (!t.low || ix.budget.full()):
-		ix.forgetTenant(b, t)
-	case t.unseen.some && !t.low && t.streams > len(t.offers):
+	case t.flows == 0 && (!t.low || ix.budget.full()):
+		ix.removeTenant(lvl, t)
+	case t.unloaded.some && !t.low && t.flows > len(t.offers):
 		ix.stall()
 	}
-	ix.wantLoad(b)
+	ix.scheduleLoad(lvl)
 }
 
-// forgetTenant drops a tenant without streams. What it has in rows is found again with the unseen ones. Locked.
-func (ix *readyIndex) forgetTenant(b *band, t *tenantStreams) {
-	if t.unseen.some {
-		b.unseen.add(b.tenantPrefix(t.name), b.loading)
+// removeTenant removes a tenant that has no flows in memory. If it has rows, a later scan of the unloaded tenants finds
+// it again. Locked.
+func (ix *readyIndex) removeTenant(lvl *priorityLevel, t *tenantFlows) {
+	if t.unloaded.some {
+		lvl.unloaded.add(lvl.tenantPrefix(t.name), lvl.loading)
 	}
-	b.setLow(&t.low, false)
-	delete(b.tenants, t.name)
-	b.sq.shard.limits.forgetTenant(t)
-	t.turns.unrefer()
+	lvl.setLow(&t.low, false)
+	delete(lvl.tenants, t.name)
+	lvl.sq.shard.limits.removeTenant(t)
+	t.acct.unref()
 	ix.budget.used--
 	ix.budget.tenants--
-	ix.roomMade()
+	ix.memoryFreed()
 }
 
-// tenantPrefix is what the rows of a tenant begin with.
-func (b *band) tenantPrefix(tenant string) []byte { return []byte(string(b.prefix) + tenant + "\x00") }
+// tenantPrefix returns the key prefix of the tenant's rows in the level.
+func (lvl *priorityLevel) tenantPrefix(tenant string) []byte {
+	return []byte(string(lvl.prefix) + tenant + "\x00")
+}

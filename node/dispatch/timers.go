@@ -8,10 +8,10 @@ import (
 	"github.com/carillon-scheduler/carillon/wheel"
 )
 
-// maxTimersPerShard keeps what one critical section may have to move small.
+// maxTimersPerShard bounds a wheel's size, and with it the work done in one critical section.
 const maxTimersPerShard = 65_536
 
-// smallWheel is how many entries a wheel may keep memory for, however few it has.
+// smallWheel is the capacity up to which a wheel is never trimmed.
 const smallWheel = 4096
 
 // timerIndex maintains the timing wheel and the due counts of each shard (shard.timers), and divides Config.MaxTimers
@@ -26,36 +26,39 @@ type timerIndex struct {
 	plannedMS int64
 }
 
-// timers are a shard's timers inside the horizon. They say when to propose an advance and how much demand may meet what
-// it fires. They may hold timers that are gone from the rows, or hold one twice: that costs an advance that fires nothing.
-// What must not happen is that a due timer has nothing in here at or before its instant. Guarded by Dispatcher.mu.
+// timers caches a shard's timers within the horizon. It tells the planner when to propose an advance and how many
+// executions of each queue to expect. It may contain deleted or duplicate timers, which only cost an advance that fires
+// nothing. The invariant is that for every stored timer that is due, it has an entry at or before that timer's time.
+// Guarded by Dispatcher.mu.
 type timers struct {
-	// wheel holds the queue of each timer, nil for those that make nothing ready.
+	// wheel holds the queue of each timer, or nil for a timer that makes no execution ready.
 	wheel *wheel.Wheel[*queue]
-	// next is no later than the wheel's first instant, math.MaxInt64 if it is empty.
+	// next is a lower bound on the wheel's earliest time, or math.MaxInt64 if the wheel is empty.
 	next int64
-	// loadedUntil: every timer up to here is in the wheel, or was due already. cut: the wheel was full before the horizon.
+	// Every timer up to loadedUntil is in the wheel or has already fallen due. cut means that the wheel filled up
+	// before the horizon.
 	loadedUntil int64
 	cut         bool
-	// reloadAt is when the next half horizon is to be loaded, if not cut.
+	// reloadAt is when to load the next half of the horizon, unless cut is set.
 	reloadAt int64
-	// loading: the loader is reading timers of this shard, or will.
+	// loading means that a timer load is queued or running.
 	loading bool
 
-	// due counts by queue what the wheel fired and no advance has taken yet, dueAt says where a queue's count is among them;
-	// other counts what makes nothing ready.
+	// due counts, by queue, the timers that have left the wheel but that no advance has fired yet. dueAt maps a queue
+	// to its index in due. other counts such timers without a queue, and total counts all.
 	due   []dueCount
 	dueAt map[*queue]int
 	other int
 	total int
-	// cohorts are the same timers by age.
+	// cohorts counts the same timers by age.
 	cohorts cohorts
-	// since is when the oldest of the due was noticed, at the latest.
+	// since is an upper bound on when the oldest due timer was noticed.
 	since time.Time
-	// moreDue: the last advance left due timers that are not counted here.
+	// moreDue means that the last advance left due timers that are not counted here.
 	moreDue bool
-	// doubted: an advance fired less than was counted; the rest is dropped if the next one finds nothing either.
-	doubted bool
+	// recheck means that the last advance fired fewer timers than were counted. If the next one does too, the rest are
+	// dropped.
+	recheck bool
 }
 
 type dueCount struct {
@@ -68,7 +71,8 @@ func (ti *timerIndex) timerLimit() int {
 	return max(64, min(ti.cfg.MaxTimers/max(1, len(ti.shards.led)), maxTimersPerShard))
 }
 
-// addTimers takes in new timers inside the horizon and returns whether one comes before all others. Locked.
+// addTimers adds the timers that fall within the loaded range, and reports whether one of them is now the earliest.
+// Locked.
 func (ti *timerIndex) addTimers(sh *shard, refs []fsm.TimerRef) (earlier bool) {
 	t := &sh.timers
 	for i := range refs {
@@ -78,7 +82,7 @@ func (ti *timerIndex) addTimers(sh *shard, refs []fsm.TimerRef) (earlier bool) {
 		}
 		var q *queue
 		if refs[i].Queue != "" {
-			q = ti.queues.refer(refs[i].Queue)
+			q = ti.queues.acquire(refs[i].Queue)
 			if size := refs[i].LeaseBytes; size > 0 {
 				q.timerSizes.add(size, max(at, ti.plannedMS))
 			}
@@ -94,15 +98,15 @@ func (ti *timerIndex) addTimers(sh *shard, refs []fsm.TimerRef) (earlier bool) {
 	return earlier
 }
 
-// shrinkTimers drops the later half of a full wheel: it will be loaded again as the wheel empties. Each call is paid for
-// by the additions that filled the half. Locked.
+// shrinkTimers drops the later half of a full wheel, to be reloaded as the wheel empties. Its cost is amortized over
+// the additions that filled that half. Locked.
 func (ti *timerIndex) shrinkTimers(sh *shard) {
 	t := &sh.timers
 	full, keep, last := t.wheel, ti.timerLimit()/2, t.loadedUntil
 	t.wheel = wheel.New[*queue](t.next)
 	full.Advance(math.MaxInt64, func(at int64, q *queue) {
 		if t.wheel.Len() == keep {
-			ti.queues.unrefer(q, 1)
+			ti.queues.unref(q, 1)
 			return
 		}
 		t.wheel.Add(at, q)
@@ -111,7 +115,7 @@ func (ti *timerIndex) shrinkTimers(sh *shard) {
 	t.loadedUntil, t.cut = min(t.loadedUntil, last), true
 }
 
-// tick moves what is due at nowMS from the wheel to the due counts. Locked.
+// tick moves the timers that are due at nowMS from the wheel to the due counts. Locked.
 func (ti *timerIndex) tick(sh *shard, nowMS int64, now time.Time) {
 	t := &sh.timers
 	if t.next > nowMS {
@@ -124,7 +128,7 @@ func (ti *timerIndex) tick(sh *shard, nowMS int64, now time.Time) {
 		t.cohorts.add(at)
 		t.count(q)
 		if q != nil {
-			ti.interest.news(q)
+			ti.interest.markChanged(q)
 		}
 	})
 	t.trim(nowMS)
@@ -134,8 +138,8 @@ func (ti *timerIndex) tick(sh *shard, nowMS int64, now time.Time) {
 	}
 }
 
-// trim gives back the memory of a wheel that has nearly emptied, so that a node does not keep that of its busiest minute. Each time
-// is paid for by the timers that have left. Locked.
+// trim reallocates a wheel that is nearly empty, so that the node does not keep the memory of its busiest minute. Its
+// cost is amortized over the timers that have left. Locked.
 func (t *timers) trim(nowMS int64) {
 	if large := t.wheel; large.Cap() > smallWheel && large.Len() < large.Cap()/8 {
 		t.wheel = wheel.New[*queue](nowMS)
@@ -143,7 +147,7 @@ func (t *timers) trim(nowMS int64) {
 	}
 }
 
-// count adds a due timer; its reference to the queue moves along. Locked.
+// count adds a due timer, which keeps its reference to the queue. Locked.
 func (t *timers) count(q *queue) {
 	t.total++
 	if q == nil {
@@ -159,9 +163,9 @@ func (t *timers) count(q *queue) {
 	t.due[at].n++
 }
 
-// settleDue takes n timers off the counts: first those of the queues that leases came from, then of whatever is left, as
-// nothing says where the others went. Locked.
-func (ti *timerIndex) settleDue(t *timers, n int, leased map[string]int) {
+// removeDue subtracts n timers from the due counts. It starts with the queues in leased, and takes the rest from any
+// queue, because an advance does not report the queues of the other timers. Locked.
+func (ti *timerIndex) removeDue(t *timers, n int, leased map[string]int) {
 	t.cohorts.remove(n)
 	for i := range t.due {
 		taken := min(n, t.due[i].n, leased[t.due[i].queue.name])
@@ -194,19 +198,19 @@ func (ti *timerIndex) uncount(t *timers, i, n int) {
 	c.n -= n
 	t.total -= n
 	c.queue.due -= n
-	ti.queues.unrefer(c.queue, n)
+	ti.queues.unref(c.queue, n)
 }
 
-// forgetTimers gives back what a shard's timers refer to. Locked.
-func (ti *timerIndex) forgetTimers(sh *shard) {
+// dropTimers empties a shard's timers and drops their references to queues. Locked.
+func (ti *timerIndex) dropTimers(sh *shard) {
 	t := &sh.timers
-	ti.settleDue(t, t.total, nil)
-	t.wheel.Advance(math.MaxInt64, func(_ int64, q *queue) { ti.queues.unrefer(q, 1) })
+	ti.removeDue(t, t.total, nil)
+	t.wheel.Advance(math.MaxInt64, func(_ int64, q *queue) { ti.queues.unref(q, 1) })
 	t.next = math.MaxInt64
 }
 
-// wantsTimers says whether more timers are to be loaded now. Locked.
-func (ti *timerIndex) wantsTimers(sh *shard, nowMS int64) bool {
+// needsTimers reports whether more timers should be loaded now. Locked.
+func (ti *timerIndex) needsTimers(sh *shard, nowMS int64) bool {
 	t := &sh.timers
 	if t.loading || !sh.ready {
 		return false
@@ -217,26 +221,27 @@ func (ti *timerIndex) wantsTimers(sh *shard, nowMS int64) bool {
 	return nowMS >= t.reloadAt
 }
 
-// advanced updates the counts by the result of an advance that was proposed at proposed, when before timers were counted
-// as due. Locked.
+// advanced updates the due counts with the result of an advance. proposed is when it was planned, and before is the
+// number of due timers at that time. Locked.
 func (ti *timerIndex) advanced(sh *shard, result *fsm.Result, before int, proposed time.Time) {
 	t := &sh.timers
-	ti.settleDue(t, min(before, result.Fired), countByQueue(result.Leases))
+	ti.removeDue(t, min(before, result.Fired), countByQueue(result.Leases))
 	if result.Fired >= before {
 		t.since = proposed
 	}
 	switch {
 	case result.MoreDue:
-		t.moreDue, t.doubted = true, false
+		t.moreDue, t.recheck = true, false
 	case result.Fired >= before:
-		t.moreDue, t.doubted = false, false
-	case t.doubted || ti.cfg.ClockStands:
-		// Nothing is due in the rows: what is left of the counts stood for timers that are gone.
-		ti.settleDue(t, before-result.Fired, nil)
-		t.moreDue, t.doubted = false, false
+		t.moreDue, t.recheck = false, false
+	case t.recheck || ti.cfg.ClockStands:
+		// Storage has no due timers, so the remaining counts were for deleted ones.
+		ti.removeDue(t, before-result.Fired, nil)
+		t.moreDue, t.recheck = false, false
 	default:
-		// Gone, or the entry's stamp was a little behind the clock that this was counted by. Ask once more.
-		t.moreDue, t.doubted = false, true
-		sh.restUntil = ti.cfg.Clock().Add(2 * time.Millisecond)
+		// Either the timers were deleted, or the entry's timestamp was slightly behind the clock that counted them. Try
+		// once more.
+		t.moreDue, t.recheck = false, true
+		sh.backoffUntil = ti.cfg.Clock().Add(2 * time.Millisecond)
 	}
 }

@@ -14,11 +14,11 @@ import (
 )
 
 const (
-	// loadChunk is how many rows are taken over under one lock.
+	// loadChunk is the most rows that the loader stores in one critical section.
 	loadChunk = 1024
-	// depthLimit bounds the ready rows of a shard that takeover counts.
+	// depthLimit bounds the ready rows that a takeover counts in one shard.
 	depthLimit = 65_536
-	// longRun is how many loads of ready executions run before a load of timers gets its turn.
+	// longRun is the number of consecutive level loads after which a waiting timer load goes first.
 	longRun = 8
 )
 
@@ -39,21 +39,22 @@ type loader struct {
 	leases      *leaseIndex
 	polls       *pollTable
 
-	jobs jobs
+	pending pendingLoads
 }
 
-// jobs are what the loader is to read, each kind first come first served. Guarded by Dispatcher.mu.
-type jobs struct {
+// pendingLoads holds the shards that wait for the loader, in one FIFO list for each kind of load. Levels wait in
+// readyIndex.toLoad. Guarded by Dispatcher.mu.
+type pendingLoads struct {
 	takeovers []*shard
 	settings  []*shard
 	timers    []*shard
-	// run counts bands loaded in a row.
+	// run counts the level loads since the last timer load.
 	run int
-	// loadingSettings: settings have left their list and are not in force yet.
+	// loadingSettings is set from when a settings load leaves its list until the settings take effect.
 	loadingSettings bool
 }
 
-// runLoader reads rows until ctx ends.
+// runLoader runs loads until ctx is done or one fails.
 func (d *Dispatcher) runLoader(ctx context.Context) error {
 	for {
 		if err := ctx.Err(); err != nil {
@@ -74,11 +75,11 @@ func (d *Dispatcher) runLoader(ctx context.Context) error {
 	}
 }
 
-// nextJob returns what to read next, nil if nothing.
-func (ld *loader) nextJob() func(context.Context) error {
+// nextLoad dequeues the next load and returns a function that runs it, or nil if there is none.
+func (ld *loader) nextLoad() func(context.Context) error {
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
-	j := &ld.jobs
+	j := &ld.pending
 	switch {
 	case len(j.takeovers) > 0:
 		sh := shift(&j.takeovers)
@@ -93,8 +94,8 @@ func (ld *loader) nextJob() func(context.Context) error {
 		return func(context.Context) error { return ld.loadTimers(sh) }
 	case len(ld.ready.toLoad) > 0 && (!ld.budget.full() || ld.ready.retire()):
 		j.run++
-		b := shift(&ld.ready.toLoad)
-		return func(context.Context) error { return ld.loadBand(b) }
+		lvl := shift(&ld.ready.toLoad)
+		return func(context.Context) error { return ld.loadLevel(lvl) }
 	default:
 		return nil
 	}
@@ -108,7 +109,7 @@ func shift[T any](list *[]T) T {
 	return first
 }
 
-// loadShard does all that a takeover has to read.
+// loadShard reads everything that a takeover needs and then marks the shard ready.
 func (ld *loader) loadShard(ctx context.Context, sh *shard) error {
 	began := ld.cfg.Clock()
 	if ld.isDropped(sh) {
@@ -122,7 +123,7 @@ func (ld *loader) loadShard(ctx context.Context, sh *shard) error {
 			return nil
 		}
 	}
-	if err := ld.loadBands(ctx, sh); err != nil {
+	if err := ld.loadLevels(ctx, sh); err != nil {
 		return err
 	}
 	ld.mu.Lock()
@@ -132,7 +133,7 @@ func (ld *loader) loadShard(ctx context.Context, sh *shard) error {
 	}
 	sh.ready = true
 	for _, sq := range sh.inOrder() {
-		ld.interest.news(sq.queue)
+		ld.interest.markChanged(sq.queue)
 	}
 	signal(ld.wakePlanner)
 	ld.log.Debug("shard loaded", "shard", sh.id, "term", sh.term, "timers", sh.timers.wheel.Len(),
@@ -146,10 +147,10 @@ func (ld *loader) isDropped(sh *shard) bool {
 	return sh.dropped
 }
 
-// loadSettings reads what is said of queues and tenants.
+// loadSettings reads and applies the settings of queues and tenants.
 func (ld *loader) loadSettings(sh *shard) error {
 	rows := ld.host.Rows(sh.id)
-	said := settings{
+	loaded := settings{
 		pausedQueues: map[string]bool{}, pausedTenants: map[string]bool{}, shares: map[string]Shares{}, weights: map[string]uint32{},
 		limits: map[limitName]*storagev1.Limits{},
 	}
@@ -161,13 +162,13 @@ func (ld *loader) loadSettings(sh *shard) error {
 			return
 		}
 		if fsm.QueuePaused(&s) {
-			said.pausedQueues[s.Name] = true
+			loaded.pausedQueues[s.Name] = true
 		}
 		if shares, ok := sharesFrom(s.Shares); ok && !s.Deleted {
-			said.shares[s.Name] = shares
+			loaded.shares[s.Name] = shares
 		}
 		if l := fsm.QueueLimits(&s); l != nil {
-			said.limits[queueLimit(s.Name)] = l
+			loaded.limits[queueLimit(s.Name)] = l
 		}
 	})
 	scanSettings(rows, fsm.TenantKey(""), func(value []byte) {
@@ -177,13 +178,13 @@ func (ld *loader) loadSettings(sh *shard) error {
 			return
 		}
 		if fsm.TenantPaused(&s) {
-			said.pausedTenants[s.Name] = true
+			loaded.pausedTenants[s.Name] = true
 		}
 		if s.Weight > 1 && !s.Deleted {
-			said.weights[s.Name] = s.Weight
+			loaded.weights[s.Name] = s.Weight
 		}
 		if l := fsm.TenantLimits(&s); l != nil {
-			said.limits[tenantLimit(s.Name)] = l
+			loaded.limits[tenantLimit(s.Name)] = l
 		}
 	})
 	permits, buckets := readPermits(rows)
@@ -195,10 +196,10 @@ func (ld *loader) loadSettings(sh *shard) error {
 	}
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
-	ld.jobs.loadingSettings = false
+	ld.pending.loadingSettings = false
 	if !sh.dropped {
-		limited := len(said.limits)+len(sh.settings.limits) > 0
-		ld.ready.setSettings(sh, said)
+		limited := len(loaded.limits)+len(sh.settings.limits) > 0
+		ld.ready.setSettings(sh, loaded)
 		if limited {
 			ld.ready.setLimits(sh, permits, buckets)
 		}
@@ -207,7 +208,7 @@ func (ld *loader) loadSettings(sh *shard) error {
 	return nil
 }
 
-// scanSettings walks the settings rows of one kind; unnamed is the key of the empty name.
+// scanSettings calls fn for each settings row of one kind. unnamed is that kind's key for the empty name.
 func scanSettings(rows fsm.Reader, unnamed []byte, fn func(value []byte)) {
 	prefix := unnamed[:len(unnamed)-1]
 	rows.Scan(prefix, fsm.PrefixEnd(prefix), func(_, value []byte) bool {
@@ -216,15 +217,16 @@ func scanSettings(rows fsm.Reader, unnamed []byte, fn func(value []byte)) {
 	})
 }
 
-// loadTimers reads the timers from where memory ends up to the horizon, or as far as there is room.
+// loadTimers reads the timers from the end of the loaded range up to the horizon, or until the wheel is full.
 func (ld *loader) loadTimers(sh *shard) error {
 	now := ld.host.Now()
 	ld.mu.Lock()
 	t := &sh.timers
 	from, until := t.loadedUntil+1, now+ld.cfg.Horizon.Milliseconds()
 	first := !sh.ready
-	room := max(loadChunk/16, ld.timers.timerLimit()*3/4-t.wheel.Len()-t.total)
-	// From here on what is added up to until is taken in at once; the load may find it a second time.
+	capacity := max(loadChunk/16, ld.timers.timerLimit()*3/4-t.wheel.Len()-t.total)
+	// From now on, Applied adds new timers up to until directly. The scan may add them a second time, which is
+	// harmless.
 	t.loadedUntil, t.cut, t.loading = max(until, t.loadedUntil), false, true
 	until = t.loadedUntil
 	ld.mu.Unlock()
@@ -236,7 +238,7 @@ func (ld *loader) loadTimers(sh *shard) error {
 			from = now + 1
 		}
 	}
-	read, last, err := ld.scanTimers(sh, rows, from, until, room)
+	read, last, err := ld.scanTimers(sh, rows, from, until, capacity)
 	if err != nil {
 		return fmt.Errorf("load timers of shard %d: %w", sh.id, err)
 	}
@@ -245,14 +247,14 @@ func (ld *loader) loadTimers(sh *shard) error {
 	ld.counts.TimerRowsRead += uint64(read)
 	t.loading = false
 	t.reloadAt = until - ld.cfg.Horizon.Milliseconds()/2
-	if read >= room {
+	if read >= capacity {
 		t.cut, t.loadedUntil = true, min(t.loadedUntil, last)
 	}
 	signal(ld.wakePlanner)
 	return nil
 }
 
-// lowWater is an instant below which no timer stands.
+// lowWater returns a lower bound on the times of the shard's timers.
 func lowWater(rows fsm.Reader) int64 {
 	var meta storagev1.Meta
 	value, ok := rows.Get(fsm.MetaKey())
@@ -262,7 +264,8 @@ func lowWater(rows fsm.Reader) int64 {
 	return meta.LowWaterMs
 }
 
-// scanTimers adds the timers of [from, until] to the wheel, at most limit rows. last is the instant of the last one.
+// scanTimers adds at most limit timers in [from, until] to the wheel. It returns how many it read and the time of the
+// last.
 func (ld *loader) scanTimers(sh *shard, rows Rows, from, until int64, limit int) (read int, last int64, err error) {
 	chunk := make([]fsm.TimerRef, 0, loadChunk)
 	rows.Scan(timerKey(from), timerKey(until+1), func(key, value []byte) bool {
@@ -286,7 +289,7 @@ func (ld *loader) scanTimers(sh *shard, rows Rows, from, until int64, limit int)
 	return read, last, err
 }
 
-// addLoaded puts timers that were read into the wheel.
+// addLoaded adds timers read from storage to the wheel.
 func (ld *loader) addLoaded(sh *shard, refs []fsm.TimerRef) {
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
@@ -295,12 +298,13 @@ func (ld *loader) addLoaded(sh *shard, refs []fsm.TimerRef) {
 	}
 }
 
-// timerKey is where the timers of an instant begin.
+// timerKey returns the key prefix of the timers that are due at ms.
 func timerKey(ms int64) []byte {
 	return binary.BigEndian.AppendUint64([]byte{fsm.KindTimer}, uint64(ms)^1<<63)
 }
 
-// loadLeases rebuilds the index of live leases by claim, and gives a waiting poll what its claim got before.
+// loadLeases rebuilds the index of active leases by claim id, and gives waiting polls the leases that they were granted
+// earlier.
 func (ld *loader) loadLeases(sh *shard) error {
 	var leases []*storagev1.Execution
 	var err error
@@ -339,23 +343,23 @@ func (ld *loader) loadLeases(sh *shard) error {
 	return ld.adopt(sh)
 }
 
-// discover finds the bands that have rows, skipping from one to the next.
+// discover finds the levels that have rows in storage, seeking from one to the next.
 func (ld *loader) discover(sh *shard) error {
 	for done := false; !done; {
 		rows := ld.host.Rows(sh.id)
-		found, err := scanBands(rows)
+		found, err := scanLevels(rows)
 		if err != nil {
 			return fmt.Errorf("discover ready executions of shard %d: %w", sh.id, err)
 		}
 		ld.mu.Lock()
-		done = sh.dropped || ld.ready.discovered(sh, found)
+		done = sh.dropped || ld.ready.addDiscovered(sh, found)
 		ld.mu.Unlock()
 	}
 	return nil
 }
 
-// scanBands returns one ready key of each band.
-func scanBands(rows Rows) (found []fsm.ReadyRef, err error) {
+// scanLevels returns one ready key of each level.
+func scanLevels(rows Rows) (found []fsm.ReadyRef, err error) {
 	end := []byte{fsm.KindReady + 1}
 	for at := []byte{fsm.KindReady}; at != nil; {
 		start := at
@@ -375,12 +379,13 @@ func scanBands(rows Rows) (found []fsm.ReadyRef, err error) {
 	return found, err
 }
 
-// discovered makes the bands that were found. It returns false if too much became ready meanwhile. Locked.
-func (ix *readyIndex) discovered(sh *shard, found []fsm.ReadyRef) bool {
+// addDiscovered creates the levels that discover found. It returns false if too many executions became ready during the
+// scan, which must then be repeated. Locked.
+func (ix *readyIndex) addDiscovered(sh *shard, found []fsm.ReadyRef) bool {
 	for i := range found {
-		b := ix.band(sh, found[i].Queue, found[i].Priority)
-		b.unseen.add(b.prefix, b.loading)
-		b.uncounted = true
+		lvl := ix.levelFor(sh, found[i].Queue, found[i].Priority)
+		lvl.unloaded.add(lvl.prefix, lvl.loading)
+		lvl.uncounted = true
 	}
 	missed := sh.missed
 	sh.missed.list, sh.missed.over = nil, false
@@ -394,21 +399,21 @@ func (ix *readyIndex) discovered(sh *shard, found []fsm.ReadyRef) bool {
 	return true
 }
 
-// loadBands counts and reads what is ready, until all is seen or memory is full.
-func (ld *loader) loadBands(ctx context.Context, sh *shard) error {
+// loadLevels counts and loads the shard's ready executions until no level needs more or memory is full.
+func (ld *loader) loadLevels(ctx context.Context, sh *shard) error {
 	ld.mu.Lock()
-	var bands []*band
+	var levels []*priorityLevel
 	for _, sq := range sh.inOrder() {
-		for _, b := range sq.bands {
-			if b != nil && b.unseen.some {
-				bands = append(bands, b)
+		for _, lvl := range sq.levels {
+			if lvl != nil && lvl.unloaded.some {
+				levels = append(levels, lvl)
 			}
 		}
 	}
 	ld.mu.Unlock()
 	budget := depthLimit
-	for _, b := range bands {
-		n, err := ld.countBand(b, budget)
+	for _, lvl := range levels {
+		n, err := ld.countLevel(lvl, budget)
 		if err != nil {
 			return err
 		}
@@ -417,30 +422,30 @@ func (ld *loader) loadBands(ctx context.Context, sh *shard) error {
 			if ctx.Err() != nil {
 				return nil
 			}
-			if err := ld.loadBand(b); err != nil {
+			if err := ld.loadLevel(lvl); err != nil {
 				return err
 			}
 			ld.mu.Lock()
-			more = ld.budget.lacks(b) && !ld.budget.full()
+			more = ld.budget.needsLoad(lvl) && !ld.budget.full()
 			ld.mu.Unlock()
 		}
 	}
 	return nil
 }
 
-// countBand counts a band's rows, up to limit, and who has them.
-func (ld *loader) countBand(b *band, limit int) (n int, err error) {
-	rows := ld.host.Rows(b.sq.shard.id)
+// countLevel counts up to limit rows of a level, in total and by tenant and fairness key.
+func (ld *loader) countLevel(lvl *priorityLevel, limit int) (n int, err error) {
+	rows := ld.host.Rows(lvl.sq.shard.id)
 	var found tally
 	var ref fsm.ReadyRef
-	var stream []byte
+	var flow []byte
 	if limit > 0 {
-		rows.Scan(b.prefix, fsm.PrefixEnd(b.prefix), func(key, _ []byte) bool {
-			if n == 0 || !bytes.HasPrefix(key, stream) {
+		rows.Scan(lvl.prefix, fsm.PrefixEnd(lvl.prefix), func(key, _ []byte) bool {
+			if n == 0 || !bytes.HasPrefix(key, flow) {
 				if ref, err = fsm.DecodeReady(key); err != nil {
 					return false
 				}
-				stream = bytes.Clone(key[:streamLen(&ref)])
+				flow = bytes.Clone(key[:flowLen(&ref)])
 			}
 			found.add(ref.Queue, ref.Tenant, ref.FairnessKey, 1)
 			n++
@@ -451,14 +456,14 @@ func (ld *loader) countBand(b *band, limit int) (n int, err error) {
 		err = rows.Err()
 	}
 	if err != nil {
-		return n, fmt.Errorf("count ready executions of shard %d: %w", b.sq.shard.id, err)
+		return n, fmt.Errorf("count ready executions of shard %d: %w", lvl.sq.shard.id, err)
 	}
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
-	b.depth += int64(n)
-	if b.uncounted {
-		b.uncounted = false
-		b.sq.shard.waiting.merge(&found)
+	lvl.depth += int64(n)
+	if lvl.uncounted {
+		lvl.uncounted = false
+		lvl.sq.shard.waiting.merge(&found)
 	}
 	return n, nil
 }

@@ -24,44 +24,44 @@ func (m *model) addOf(tenant, key string) fsm.ReadyRef {
 	return ref
 }
 
-// A tenant that was held back, and waits for a load without a stream, goes with its band: it is not settled later.
-func TestAHeldTenantWithoutStreamsIsForgottenOnce(t *testing.T) {
+// A tenant that was held back, and waits for a load without a flow, goes with its level: it is not settled later.
+func TestAThrottledTenantWithoutFlowsIsRemovedOnce(t *testing.T) {
 	m := newModel(t, 0)
 	m.sh.settings.limits = map[limitName]*storagev1.Limits{tenantLimit("t"): {Era: 1, Concurrency: 1}}
 	m.addOf("t", "k")
-	b := m.d.ready.band(m.sh, "q", 0)
-	m.d.ready.dismiss(b, b.tenants["t"].offers.first())
-	m.d.ready.resetBand(b)
+	b := m.d.ready.levelFor(m.sh, "q", 0)
+	m.d.ready.evictBlocked(b, b.tenants["t"].offers.first())
+	m.d.ready.resetLevel(b)
 	m.rest()
 	if n := len(m.sh.limits.tenants); n != 1 {
 		t.Errorf("%d tenants are held back, of one", n)
 	}
 }
 
-// Making room for a new stream has its own tenant give way, whose other rows must still be found.
-func TestATenantThatGivesWayToItsOwnStreamKeepsItsRows(t *testing.T) {
+// Making room for a new flow has its own tenant give way, whose other rows must still be found.
+func TestATenantEvictedForItsOwnFlowKeepsItsRows(t *testing.T) {
 	m := newModel(t, 0)
 	for range 30 {
 		m.addOf("t", "k")
 	}
-	b := m.d.ready.band(m.sh, "q", 0)
-	m.flying = append(m.flying, m.take(b.sq, stayTurns))
+	b := m.d.ready.levelFor(m.sh, "q", 0)
+	m.flying = append(m.flying, m.take(b.sq, windowQuota))
 	for i := 0; m.d.budget.used < m.d.cfg.MaxReady/4*3; i++ {
 		m.addOf(fmt.Sprint("a", i%4), "k")
 	}
 	m.addOf("b", "k")
-	m.d.ready.unsee(b, "z", nil)
+	m.d.ready.markUnloaded(b, "z", nil)
 	m.addOf("t", "new")
 	m.check("making room")
 	m.drain()
 }
 
-// The room that the loader waits for may be that of a stream and its tenant, which go after their last key.
-func TestRoomOfAStreamWakesTheLoader(t *testing.T) {
+// The room that the loader waits for may be that of a flow and its tenant, which go after their last key.
+func TestRemovingAFlowWakesTheLoader(t *testing.T) {
 	m := newModel(t, 0)
 	ref := m.addOf("t", "k")
 	m.d.budget.used = m.d.cfg.MaxReady - 1
-	m.d.ready.unsee(m.d.ready.band(m.sh, "other", 0), "t", nil)
+	m.d.ready.markUnloaded(m.d.ready.levelFor(m.sh, "other", 0), "t", nil)
 	select {
 	case <-m.d.wakeLoader:
 	default:
@@ -72,19 +72,19 @@ func TestRoomOfAStreamWakesTheLoader(t *testing.T) {
 	}
 }
 
-// Keys of a stream that gives way as a load ends are not kept for the next load, by when their rows may be gone.
+// Keys of a flow that gives way as a load ends are not kept for the next load, by when their rows may be gone.
 func TestALoadLeavesNothingMissed(t *testing.T) {
 	m := newModel(t, 0)
 	for range 40 {
 		m.addOf("t", "k")
 	}
-	b := m.d.ready.band(m.sh, "q", 0)
+	b := m.d.ready.levelFor(m.sh, "q", 0)
 	m.flying = append(m.flying, m.take(b.sq, 30))
 	for i := range 10 {
 		m.addOf("t", fmt.Sprint("z", i))
 	}
 	m.quiet = true
-	if err := m.d.loader.loadBand(b); err != nil || len(b.missed.list) > 0 {
+	if err := m.d.loader.loadLevel(b); err != nil || len(b.missed.list) > 0 {
 		t.Errorf("%d keys are kept; error %v", len(b.missed.list), err)
 	}
 }

@@ -61,7 +61,7 @@ func TestATenantsRateIsSharedAmongItsQueues(t *testing.T) {
 }
 
 // A queue whose worker never comes back for more costs a small rate a tenth, however many shards it waits in.
-func TestAStartIsNotKeptForEver(t *testing.T) {
+func TestAStartReservationExpires(t *testing.T) {
 	inWorld(t, 16, dispatch.Config{}, func(t *testing.T, w *world) {
 		w.settings(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "a", Version: 1, Limits: rateOf(10)}})
 		w.create(slices.Concat(numbered(600, job{id: "q", tenant: "a"}), numbered(100, job{id: "s", tenant: "a", queue: "stuck"}))...)
@@ -74,7 +74,7 @@ func TestAStartIsNotKeptForEver(t *testing.T) {
 }
 
 // Workers that are all busy do not poll. Their queue has its turns all the same.
-func TestAStartIsKeptForWorkersThatSeldomPoll(t *testing.T) {
+func TestAStartIsReservedForWorkersThatSeldomPoll(t *testing.T) {
 	inWorld(t, 1, dispatch.Config{}, func(t *testing.T, w *world) {
 		w.settings(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "a", Version: 1, Limits: rateOf(30)}})
 		w.create(slices.Concat(numbered(3000, job{id: "q", tenant: "a"}), numbered(20, job{id: "a", tenant: "a", queue: "slow"}),

@@ -212,7 +212,7 @@ func TestARateThatIsNotUsedUp(t *testing.T) {
 }
 
 // A tenant that has all its turns in one shard is never next in another, where its other key waits.
-func TestAKeyIsOwedBehindAnotherTenant(t *testing.T) {
+func TestAKeyBehindAnotherTenantHasADeficit(t *testing.T) {
 	inWorld(t, 8, dispatch.Config{}, func(t *testing.T, w *world) {
 		w.settings(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Limits: &storagev1.Limits{Era: 1, Concurrency: 2}}})
 		w.create(slices.Concat(numbered(400, job{id: "{l}", tenant: "b", fairness: "l"}), numbered(800, job{id: "a", tenant: "a", in: 100 * time.Millisecond}),
@@ -238,7 +238,7 @@ func TestALimitedKeyHasItsTenantsRateBack(t *testing.T) {
 }
 
 // A tenant that has used up its rate in one queue is not picked in another.
-func TestATenantIsHeldBackInAllItsQueues(t *testing.T) {
+func TestATenantIsThrottledInAllItsQueues(t *testing.T) {
 	inWorld(t, 1, dispatch.Config{}, func(t *testing.T, w *world) {
 		w.settings(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "a", Version: 1, Limits: rateOf(1)}})
 		w.create(slices.Concat(numbered(5, job{id: "q", tenant: "a"}), numbered(5, job{id: "r", tenant: "a", queue: "r"}))...)
@@ -251,7 +251,7 @@ func TestATenantIsHeldBackInAllItsQueues(t *testing.T) {
 }
 
 // A priority is owed nothing for the time in which a key's or tenant's limit held it back.
-func TestWhatALimitHeldBackIsNotOwedToOthers(t *testing.T) {
+func TestThrottlingCreatesNoDeficitTowardOthers(t *testing.T) {
 	inWorld(t, 1, dispatch.Config{}, func(t *testing.T, w *world) {
 		w.settings(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "a", Version: 1, Limits: rateOf(30)}})
 		w.settings(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Limits: &storagev1.Limits{Era: 1, KeyConcurrency: 1}}})

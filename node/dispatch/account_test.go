@@ -16,14 +16,14 @@ func TestThoseWhoCameOnceAreForgotten(t *testing.T) {
 		key.enter()
 		key.charge()
 		key.leave()
-		key.unrefer()
+		key.unref()
 	}
-	if n := len(tenant.children); n > 4*sweepFrom || stays.pass > tenant.served {
+	if n := len(tenant.children); n > 4*pruneFrom || stays.pass > tenant.served {
 		t.Errorf("%d are remembered; the one that stays is at %d, newcomers at %d", n, stays.pass, tenant.served)
 	}
 }
 
-func TestMissedTurnsAreMadeUpForOnlySoFar(t *testing.T) {
+func TestCatchingUpOnMissedPicksIsBounded(t *testing.T) {
 	class := &account{}
 	light, heavy := class.child("light", 1), class.child("heavy", maxWeight)
 	for range 20 {

@@ -10,28 +10,30 @@ import (
 )
 
 const (
-	// tallyMost bounds the parties of a tally.
-	tallyMost = 1024
-	// startPeriods of startPeriod each are the last minute.
+	// maxTallyEntries bounds the number of entries in a tally.
+	maxTallyEntries = 1024
+	// Starts are counted over the last minute, in startPeriods periods of length startPeriod.
 	startPeriods = 6
 	startPeriod  = 10 * time.Second
 )
 
-// Party is a tenant, or one of its fairness keys in a queue if Key is set.
+// Party identifies a tenant or, if Key is set, one of the tenant's fairness keys in a queue.
 type Party struct{ Tenant, Queue, Key string }
 
-// Load is what a party has: Started counts the leases that it was granted within the last minute, the running ten seconds
-// included, Ready what waits for a worker. It may have more if there are many parties, see tally.
+// Load describes the activity of a Party. Started counts the leases granted in the last minute, including the current
+// ten-second period. Ready counts the executions that are waiting for a worker. Both may be too low when there are many
+// parties.
 type Load struct{ Started, Ready int64 }
 
-// tally counts by party, exactly as long as there are few. Then those with least are forgotten: one that comes again
-// begins anew, so that no count is ever too high, and who has much stays. all counts everything. Guarded by Dispatcher.mu.
+// tally counts executions by Party in bounded memory. Counts are exact up to maxTallyEntries entries. Beyond that the
+// smallest are dropped and restart from zero, so no count is ever too high and the largest survive. all is the total,
+// including dropped entries. Guarded by Dispatcher.mu.
 type tally struct {
 	all int64
 	of  map[Party]int64
 }
 
-// add counts n more, or less, of a tenant, and of its fairness key if it has one.
+// add adds n, which may be negative, to a tenant and to its fairness key if there is one.
 func (t *tally) add(queue, tenant, key string, n int64) {
 	if t.of == nil {
 		t.of = map[Party]int64{}
@@ -43,7 +45,7 @@ func (t *tally) add(queue, tenant, key string, n int64) {
 	}
 }
 
-// addLeases counts n for each lease: one after the other of the same stream at once, which is what batches have.
+// addLeases adds n for each lease. Consecutive leases of one flow, which are common in batches, are added together.
 func (t *tally) addLeases(leases []*storagev1.Execution, n int64) {
 	for len(leases) > 0 {
 		first, same := leases[0], 1
@@ -62,12 +64,12 @@ func (t *tally) addTo(p Party, n int64) {
 		delete(t.of, p)
 		return
 	}
-	if t.of[p] = n; len(t.of) > tallyMost {
+	if t.of[p] = n; len(t.of) > maxTallyEntries {
 		t.shrink()
 	}
 }
 
-// merge adds what another one has.
+// merge adds the counts of other.
 func (t *tally) merge(other *tally) {
 	if t.of == nil {
 		t.of = map[Party]int64{}
@@ -78,14 +80,14 @@ func (t *tally) merge(other *tally) {
 	}
 }
 
-// shrink forgets the half that has least.
+// shrink drops the half of the entries with the smallest counts.
 func (t *tally) shrink() {
 	median := slices.Sorted(maps.Values(t.of))[len(t.of)/2]
 	maps.DeleteFunc(t.of, func(_ Party, n int64) bool { return n < median })
-	maps.DeleteFunc(t.of, func(_ Party, n int64) bool { return n == median && len(t.of) > tallyMost/2 })
+	maps.DeleteFunc(t.of, func(_ Party, n int64) bool { return n == median && len(t.of) > maxTallyEntries/2 })
 }
 
-// starts counts leases that were granted, in the latest periods. Guarded by Dispatcher.mu.
+// starts is a ring of tallies of the leases granted in the latest periods. Guarded by Dispatcher.mu.
 type starts [startPeriods]struct {
 	number int64
 	tally
@@ -93,7 +95,7 @@ type starts [startPeriods]struct {
 
 func periodOf(at time.Time) int64 { return at.UnixMilli() / startPeriod.Milliseconds() }
 
-// count adds leases that were granted at an instant.
+// count adds leases that were granted at the given time.
 func (s *starts) count(leases []*storagev1.Execution, at time.Time) {
 	number := periodOf(at)
 	p := &s[number%startPeriods]
@@ -103,15 +105,15 @@ func (s *starts) count(leases []*storagev1.Execution, at time.Time) {
 	p.addLeases(leases, 1)
 }
 
-// waits counts n more, or less, that are ready in a band. Locked.
-func (b *band) waits(ref *fsm.ReadyRef, n int64) {
-	if !b.uncounted {
-		b.sq.shard.waiting.add(ref.Queue, ref.Tenant, ref.FairnessKey, n)
+// countReady adds n, which may be negative, to the shard's tally of ready executions. Locked.
+func (lvl *priorityLevel) countReady(ref *fsm.ReadyRef, n int64) {
+	if !lvl.uncounted {
+		lvl.sq.shard.waiting.add(ref.Queue, ref.Tenant, ref.FairnessKey, n)
 	}
 }
 
-// Loads returns what tenants and fairness keys have in the shards led here, and what there is in all. It locks once for each
-// tally, which is copied.
+// Loads returns the load of each tenant and fairness key in the shards led here, and the total. It holds the lock only
+// while it copies one tally at a time.
 func (d *Dispatcher) Loads() (loads map[Party]Load, all Load) {
 	loads = map[Party]Load{}
 	d.mu.Lock()

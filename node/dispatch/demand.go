@@ -8,26 +8,29 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Want is what a shard led here would use of a limit.
+// Want is the demand of one shard led here for one limit.
 type Want struct {
 	Shard uint32
 	Of    storagev1.LimitOf
 	Name  string
-	Era   uint64
-	// Concurrency is in all, what is Running included. Parts: of the rate.
+	// Era is the generation of the limit's settings.
+	Era uint64
+	// Concurrency is the total that the shard could use, including the Running executions.
 	Concurrency, Running uint32
-	Parts                bool
-	// OldestMS is the nominal instant of what is next, or as waitSince has it; math.MaxInt64: nothing waits.
+	// Parts means that the shard could use a share of the rate.
+	Parts bool
+	// OldestMS is the nominal time of the next execution, adjusted for passed-over shards so that leaders alternate. It
+	// is math.MaxInt64 if nothing is waiting.
 	OldestMS int64
-	// PassedOver: what waits here is kept from its turn by where the permits are, see wantInTurn.
+	// PassedOver means that the shard's work is next in fair order but other shards have the permits.
 	PassedOver bool
-	// OwedConcurrency, OwedParts: somebody waits here who is owed turns, and is to have that before the other shards led here. Of a
-	// queue's limit such a shard is PassedOver too.
+	// OwedConcurrency and OwedParts mean that a class in this shard has a deficit, so the shard should get concurrency
+	// or rate before the other shards led here. For a queue's limit, such a shard is also PassedOver.
 	OwedConcurrency, OwedParts bool
 }
 
-// Wants are what the shards led here would use of limits of which one of them has too little; none if all have enough. Spells are
-// seen to begin and end by these calls.
+// Wants returns the demand of every shard led here for each limit that throttles at least one of them. It returns nil
+// if all have enough permits. Calling it also advances the time slices by which leaders alternate.
 func (d *Dispatcher) Wants() (wants []Want) {
 	now := d.cfg.Clock()
 	d.mu.Lock()
@@ -40,7 +43,7 @@ func (lim *limiter) wants(now time.Time) (wants []Want) {
 	starved := map[limitName]bool{}
 	for _, sh := range lim.shards.led {
 		for sq := range sh.limits.queues {
-			if q := sq.queue; sq.has != 0 && (q.hasWorkers(now) || now.Sub(q.heldAt) < unattendedFor) {
+			if q := sq.queue; sq.has != 0 && (q.hasWorkers(now) || now.Sub(q.throttledAt) < unattendedFor) {
 				starved[queueLimit(q.name)] = true
 			}
 		}
@@ -58,19 +61,20 @@ func (lim *limiter) wants(now time.Time) (wants []Want) {
 				if name.of == storagev1.LimitOf_LIMIT_OF_TENANT && tenants[i] == nil {
 					tenants[i] = lim.waitingTenants(sh, starved)
 				}
-				wants = append(wants, sh.want(name, l, tenants[i]))
+				wants = append(wants, sh.demand(name, l, tenants[i]))
 			}
 		}
 		if name.of == storagev1.LimitOf_LIMIT_OF_TENANT {
-			lim.tenantWantsInTurn(name.name, wants[first:])
+			lim.addTenantDeficits(name.name, wants[first:])
 		} else if q := lim.queues.byName[name.name]; q != nil {
-			lim.wantInTurn(q, wants[first:])
+			lim.addQueueDeficits(q, wants[first:])
 		}
 	}
 	return wants
 }
 
-// hasPermits says whether a shard has a part of each limit there is. Locked.
+// hasPermits reports whether the shard has a share of both the concurrency and the rate, where those are limited.
+// Locked.
 func (sh *shard) hasPermits(n limitName) bool {
 	l := sh.limitsOf(n)
 	if l == nil {
@@ -80,13 +84,14 @@ func (sh *shard) hasPermits(n limitName) bool {
 	return (l.Concurrency == 0 || p.GetConcurrency() > 0) && (l.Rate == nil || p.GetParts() > 0)
 }
 
-// want is what a shard would use of a limit; tenants are its waitingTenants. Locked.
-func (sh *shard) want(name limitName, l *storagev1.Limits, tenants map[string]int64) Want {
+// demand returns the shard's demand for a limit. tenants is the result of waitingTenants for the shard. Locked.
+func (sh *shard) demand(name limitName, l *storagev1.Limits, tenants map[string]int64) Want {
 	w := Want{Shard: sh.id, Of: name.of, Name: name.name, Era: l.Era, OldestMS: math.MaxInt64}
 	if name.of == storagev1.LimitOf_LIMIT_OF_TENANT {
 		sinceMS, waits := tenants[name.name]
 		if waits {
-			// Only since the shard last had permits: an old backlog in a queue that is slow, or limited, must not keep them from other work.
+			// Count only from the shard's last use of the rate. An old backlog in a slow or limited queue must not keep
+			// the permits from other work.
 			w.OldestMS = max(sinceMS, sh.limits.permits[name].GetBucket().GetAtMs())
 		}
 		w.Parts = waits || sh.waitsForQueue(name.name)
@@ -94,10 +99,10 @@ func (sh *shard) want(name limitName, l *storagev1.Limits, tenants map[string]in
 	}
 	waiting := int64(0)
 	if sq := sh.queues[name.name]; sq != nil {
-		for _, b := range sq.bands {
-			if b != nil && len(b.offers) > 0 {
-				waiting += max(b.depth, int64(b.items))
-				w.OldestMS = min(w.OldestMS, b.offers.first().offers.first().oldest().nominal)
+		for _, lvl := range sq.levels {
+			if lvl != nil && len(lvl.offers) > 0 {
+				waiting += max(lvl.depth, int64(lvl.items))
+				w.OldestMS = min(w.OldestMS, lvl.offers.first().offers.first().oldest().nominal)
 			}
 		}
 	}
@@ -107,8 +112,8 @@ func (sh *shard) want(name limitName, l *storagev1.Limits, tenants map[string]in
 	return w
 }
 
-// waitingTenants says since when each of the starved tenants waits that would use a part of its rate in a shard: that is held back there, or
-// only waits for its turn. Locked.
+// waitingTenants returns the nominal time of the next execution of each starved tenant that could use rate in the
+// shard, whether it is throttled there or only waiting to be picked. Locked.
 func (lim *limiter) waitingTenants(sh *shard, starved map[limitName]bool) map[string]int64 {
 	waiting := map[string]int64{}
 	for t := range sh.limits.tenants {
@@ -120,11 +125,11 @@ func (lim *limiter) waitingTenants(sh *shard, starved map[limitName]bool) map[st
 		if !lim.couldStart(sq) {
 			continue
 		}
-		for _, b := range sq.bands {
-			if b == nil {
+		for _, lvl := range sq.levels {
+			if lvl == nil {
 				continue
 			}
-			for _, t := range b.offers {
+			for _, t := range lvl.offers {
 				if starved[tenantLimit(t.name)] {
 					keepLeast(waiting, t.name, t.oldest().nominal)
 				}
@@ -140,22 +145,23 @@ func keepLeast(least map[string]int64, name string, ms int64) {
 	}
 }
 
-// waitsForQueue says whether a tenant has something in a queue that is held back. A shard gets the tenant's permits first and the queue's then.
-// It goes on asking for the former while it waits for the latter, or two shards swap the two for ever. Locked.
+// waitsForQueue reports whether a tenant has work in a throttled queue. A shard gets the tenant's permits first and
+// then the queue's. It must keep requesting the former while it waits for the latter, or two shards could swap them
+// forever. Locked.
 func (sh *shard) waitsForQueue(tenant string) bool {
 	for sq := range sh.limits.queues {
-		if slices.ContainsFunc(sq.bands[:], func(b *band) bool { return b != nil && b.tenants[tenant] != nil }) {
+		if slices.ContainsFunc(sq.levels[:], func(lvl *priorityLevel) bool { return lvl != nil && lvl.tenants[tenant] != nil }) {
 			return true
 		}
 	}
 	return false
 }
 
-// couldStart says whether a shard's queue has workers, and permits to spare. Locked.
+// couldStart reports whether a shardQueue has both workers and unused permits. Locked.
 func (lim *limiter) couldStart(sq *shardQueue) bool {
 	name := queueLimit(sq.queue.name)
 	if l := sq.shard.limitsOf(name); l != nil {
-		if left, _ := sq.shard.left(name, l, lim.host.Now()); left <= 0 {
+		if left, _ := sq.shard.available(name, l, lim.host.Now()); left <= 0 {
 			return false
 		}
 	}

@@ -58,7 +58,7 @@ func newModel(t testing.TB, seed uint64) *model {
 	m.d = d
 	d.Takeover(0, 1)
 	m.sh = d.shards.byID[0]
-	d.loader.jobs.takeovers = nil
+	d.loader.pending.takeovers = nil
 	m.sh.discovered, m.sh.ready = true, true
 	return m
 }
@@ -107,7 +107,7 @@ func (m *model) Scan(start, end []byte, fn func(key, value []byte) bool) {
 // loadSome lets the loader work.
 func (m *model) loadSome() {
 	for range m.random.IntN(4) {
-		job := m.d.loader.nextJob()
+		job := m.d.loader.nextLoad()
 		if job == nil {
 			return
 		}
@@ -123,7 +123,7 @@ func (m *model) rest() {
 	m.quiet = true
 	defer func() { m.quiet = false }()
 	for n := 0; ; n++ {
-		job := m.d.loader.nextJob()
+		job := m.d.loader.nextLoad()
 		if job == nil {
 			return
 		}
@@ -147,7 +147,7 @@ func (m *model) drain() {
 		m.loadSome()
 		m.d.mu.Lock()
 		for _, sq := range m.sh.queues {
-			m.d.ready.rouse(sq.queue)
+			m.d.ready.reactivate(sq.queue)
 			if sq.mask != 0 {
 				m.flying = append(m.flying, m.take(sq, 20))
 			}
@@ -158,7 +158,7 @@ func (m *model) drain() {
 		m.d.mu.Unlock()
 		m.check("draining")
 	}
-	if m.d.budget.used != 0 || m.d.budget.bands != 0 || m.d.budget.tenants != 0 || m.d.budget.streams != 0 || len(m.d.queues.byName) != 0 {
+	if m.d.budget.used != 0 || m.d.budget.levels != 0 || m.d.budget.tenants != 0 || m.d.budget.flows != 0 || len(m.d.queues.byName) != 0 {
 		m.t.Fatalf("seed %d: drained, and yet %d in memory, queues %v", m.seed, m.d.budget.used, m.d.queues.byName)
 	}
 }
@@ -166,7 +166,7 @@ func (m *model) drain() {
 // take takes up to n turns of a shard's queue. Locked.
 func (m *model) take(sq *shardQueue, n int) (list []taken) {
 	for ; n > 0 && sq.mask != 0; n-- {
-		list = append(list, m.d.ready.takeFirst(sq.bands[sq.queue.next(sq.mask)]))
+		list = append(list, m.d.ready.takeFirst(sq.levels[sq.queue.next(sq.mask)]))
 	}
 	return list
 }
@@ -185,7 +185,7 @@ func (m *model) change() {
 	case n < 13:
 		what = "a claim"
 		for _, sq := range m.sh.queues {
-			d.ready.rouse(sq.queue)
+			d.ready.reactivate(sq.queue)
 			if sq.mask != 0 {
 				m.flying = append(m.flying, m.take(sq, 1+m.random.IntN(12)))
 			}
@@ -265,7 +265,7 @@ func executionAt(t testing.TB, key []byte) *storagev1.Execution {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rest := key[streamLen(&ref)+8:]
+	rest := key[flowLen(&ref)+8:]
 	return &storagev1.Execution{
 		Tenant: ref.Tenant, JobId: string(rest[:bytes.IndexByte(rest, 0)]), Incarnation: 1, NominalMs: ref.NominalMS,
 		Kind:     storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE,
@@ -290,11 +290,11 @@ func (m *model) check(after string) {
 	memory := 0
 	for name, sq := range m.sh.queues {
 		heads := 0
-		for _, b := range sq.bands {
+		for _, b := range sq.levels {
 			if b != nil {
-				memory += len(b.tenants) + len(b.streams) + b.items
+				memory += len(b.tenants) + len(b.flows) + b.items
 				heads += b.items
-				m.checkBand(after, b)
+				m.checkLevel(after, b)
 			}
 		}
 		if q := sq.queue; q.name != name || q.heads != heads || (sq.mask != 0) != slices.Contains(q.offers, sq) {
@@ -306,12 +306,12 @@ func (m *model) check(after string) {
 	}
 }
 
-func (m *model) checkBand(after string, b *band) {
-	streams, offering, low := 0, 0, 0
+func (m *model) checkLevel(after string, b *priorityLevel) {
+	flows, offering, low := 0, 0, 0
 	for name, t := range b.tenants {
-		streams += t.streams
-		if (t.at >= 0) != (len(t.offers) > 0) || t.at >= 0 && b.offers[t.at] != t || t.turns.name != name ||
-			t.streams == 0 && !t.low {
+		flows += t.flows
+		if (t.at >= 0) != (len(t.offers) > 0) || t.at >= 0 && b.offers[t.at] != t || t.acct.name != name ||
+			t.flows == 0 && !t.low {
 			m.t.Fatalf("seed %d, after %s: tenant %s is out of order", m.seed, after, name)
 		}
 		if t.at >= 0 {
@@ -321,11 +321,11 @@ func (m *model) checkBand(after string, b *band) {
 			low++
 		}
 	}
-	if class := &b.sq.queue.classes[b.rank]; streams != len(b.streams) || class.active != min(1, offering) || class.refs != 0 {
-		m.t.Fatalf("seed %d, after %s: %d streams of tenants, %d of the band; class active %d", m.seed, after, streams, len(b.streams), class.active)
+	if class := &b.sq.queue.accounts[b.rank]; flows != len(b.flows) || class.active != min(1, offering) || class.refs != 0 {
+		m.t.Fatalf("seed %d, after %s: %d streams of tenants, %d of the band; class active %d", m.seed, after, flows, len(b.flows), class.active)
 	}
 	items := 0
-	for prefix, s := range b.streams {
+	for prefix, s := range b.flows {
 		items += len(s.items)
 		if s.low {
 			low++
@@ -339,9 +339,9 @@ func (m *model) checkBand(after string, b *band) {
 		}
 	}
 	waits := b.queued || b.loading || b.sq.paused || b.sq.queue.dormant
-	if items != b.items || low != b.low || (b.unseen.some && len(b.tenants) == 0 || b.low > 0) && !waits {
+	if items != b.items || low != b.low || (b.unloaded.some && len(b.tenants) == 0 || b.low > 0) && !waits {
 		m.t.Fatalf("seed %d, after %s: band of %d items counts %d, %d low counts %d, unseen %v, waits %v",
-			m.seed, after, items, b.items, low, b.low, b.unseen.some, waits)
+			m.seed, after, items, b.items, low, b.low, b.unloaded.some, waits)
 	}
 }
 
@@ -352,16 +352,16 @@ func (d *Dispatcher) whereIs(sh *shard, key []byte) string {
 		return ""
 	}
 	sq := sh.queues[ref.Queue]
-	if sq == nil || sq.bands[rankOf(ref.Priority)] == nil {
+	if sq == nil || sq.levels[rankOf(ref.Priority)] == nil {
 		return ""
 	}
-	b := sq.bands[rankOf(ref.Priority)]
+	b := sq.levels[rankOf(ref.Priority)]
 	e := entryOf(&ref)
-	s := b.streams[string(e.stream())]
+	s := b.flows[string(e.flow())]
 	switch {
-	case b.pauses(ref.Tenant):
+	case b.tenantPaused(ref.Tenant):
 		return "paused"
-	case s == nil && b.hides(ref.Tenant, e.stream()):
+	case s == nil && b.mayContain(ref.Tenant, e.flow()):
 		return "unseen"
 	case s == nil:
 		return ""

@@ -11,14 +11,14 @@ import (
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 )
 
-// Asker calls nodes by their addresses, before it is known who they are.
+// Asker calls nodes by address, for use before their store ids are known.
 type Asker struct {
 	HTTP *http.Client
-	// Scheme is "https" unless it is set.
+	// Scheme is the URL scheme. Default: "https".
 	Scheme string
 }
 
-// Probe asks the node at addr, host:port, who it is.
+// Probe asks the node at addr (host:port) for its identity.
 func (a Asker) Probe(ctx context.Context, addr string, req *clusterv1.ProbeRequest) (*clusterv1.ProbeResponse, error) {
 	return message(a.client(addr).Probe(ctx, connect.NewRequest(req)))
 }
@@ -36,7 +36,7 @@ func (a Asker) client(addr string) clusterv1connect.NodeServiceClient {
 	return NewClient(a.HTTP, scheme, addr)
 }
 
-// message takes the envelope off an answer.
+// message unwraps a response.
 func message[T any](res *connect.Response[T], err error) (*T, error) {
 	if err != nil {
 		return nil, err

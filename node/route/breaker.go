@@ -2,33 +2,34 @@ package route
 
 import "time"
 
-// breaker keeps calls away from a peer that does not answer. It is a value without goroutine or clock; its owner locks it.
+// breaker is a circuit breaker: it rejects calls to a peer that does not respond. After a cool-down it admits one call as a
+// probe, whose result closes it or opens it for longer. It has no goroutine or clock, and its owner provides locking.
 type breaker struct {
-	// failures in a row, while it is closed.
+	// failures counts consecutive failures while the breaker is closed.
 	failures int
-	// coolDown is how long it stays open; 0: it is closed.
+	// coolDown is how long the breaker stays open, or 0 if it is closed.
 	coolDown time.Duration
-	// until is when the next probe may go, while it is open.
+	// until is when an open breaker admits the next probe.
 	until time.Time
-	// probing: a probe is under way, and nothing else may go.
+	// probing is set while a probe is in flight. No other call is admitted meanwhile.
 	probing bool
 }
 
-// callResult is what a call says of its peer.
+// callResult is what a call reveals about the peer's health.
 type callResult int
 
 const (
-	// answered: the peer is there, whatever it said.
-	answered callResult = iota
-	// failed: no answer.
+	// responded means that the peer sent a response, possibly an error.
+	responded callResult = iota
+	// failed means that no response arrived.
 	failed
-	// unreachable: it could not even be connected to within the time for that.
+	// unreachable means that the attempt to connect timed out.
 	unreachable
-	// undecided: the caller ended it.
+	// undecided means that the caller ended the call, which reveals nothing.
 	undecided
 )
 
-// open says whether calls fail at once, and for how long still.
+// open reports whether calls are rejected, and for how much longer.
 func (b *breaker) open(now time.Time) (wait time.Duration, open bool) {
 	switch {
 	case b.coolDown == 0:
@@ -40,7 +41,7 @@ func (b *breaker) open(now time.Time) (wait time.Duration, open bool) {
 	return wait, wait > 0
 }
 
-// admit lets a call go, or says how long none will be. One that it lets go while it is open is the probe.
+// admit reports whether a call may proceed, and otherwise how long to wait. A call admitted after a cool-down is the probe.
 func (b *breaker) admit(now time.Time) (probe bool, wait time.Duration, ok bool) {
 	if wait, open := b.open(now); open {
 		return false, wait, false
@@ -49,7 +50,8 @@ func (b *breaker) admit(now time.Time) (probe bool, wait time.Duration, ok bool)
 	return b.probing, 0, true
 }
 
-// done takes in what a call that was admitted says. While it is open only the probe counts: the others began before.
+// done records the result of an admitted call. While the breaker is open only the probe counts, because the other calls
+// started before it opened.
 func (b *breaker) done(now time.Time, probe bool, result callResult) {
 	if probe {
 		b.probing = false
@@ -57,7 +59,7 @@ func (b *breaker) done(now time.Time, probe bool, result callResult) {
 		return
 	}
 	switch result {
-	case answered:
+	case responded:
 		*b = breaker{}
 	case failed:
 		if b.failures++; b.failures >= failuresToTrip || probe {
@@ -69,7 +71,7 @@ func (b *breaker) done(now time.Time, probe bool, result callResult) {
 	}
 }
 
-// trip opens it, or keeps it open for twice as long.
+// trip opens the breaker, or doubles the cool-down if it is already open.
 func (b *breaker) trip(now time.Time) {
 	b.coolDown = min(max(2*b.coolDown, minCoolDown), maxCoolDown)
 	b.until = now.Add(b.coolDown)

@@ -30,7 +30,7 @@ func TestBreaker(t *testing.T) {
 			var b breaker
 			var probes []bool
 			now := time.Unix(1000, 0)
-			results := map[rune]callResult{'+': answered, '-': failed, '!': unreachable, '?': undecided}
+			results := map[rune]callResult{'+': responded, '-': failed, '!': unreachable, '?': undecided}
 			for at, event := range script {
 				rest := script[:at+1]
 				result, ends := results[event]

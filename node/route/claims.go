@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// claims remembers the claims for which other leaders were asked, in two generations: a retry of one must ask everywhere
-// before it takes new leases.
+// claims remembers the ids of claims that were sent to other leaders. When such an id arrives again, all leaders must be
+// queried for its leases before it takes new ones. Ids are kept in two generations, which bounds their age and number.
 type claims struct {
 	mu         sync.Mutex
 	young, old map[string]struct{}
@@ -15,7 +15,7 @@ type claims struct {
 
 func newClaims(now time.Time) claims { return claims{young: map[string]struct{}{}, since: now} }
 
-// remember notes that the claim may have leases elsewhere from now on.
+// remember records that the claim may have leases on other nodes.
 func (c *claims) remember(id string, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -23,7 +23,7 @@ func (c *claims) remember(id string, now time.Time) {
 	c.young[id] = struct{}{}
 }
 
-// maybeRetried says whether the claim may have leases elsewhere.
+// maybeRetried reports whether the claim may have leases on other nodes.
 func (c *claims) maybeRetried(id string, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -33,7 +33,7 @@ func (c *claims) maybeRetried(id string, now time.Time) bool {
 	return young || old
 }
 
-// age begins a new generation when the young one is old or full. Locked.
+// age starts a new generation when the current one is too old or full. c.mu must be held.
 func (c *claims) age(now time.Time) {
 	if now.Sub(c.since) >= claimMemory || len(c.young) >= maxClaims {
 		c.old, c.young, c.since = c.young, map[string]struct{}{}, now

@@ -12,35 +12,38 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Local is what this node does by itself, for the shards that it leads or has a replica of. Its methods must be safe for
-// concurrent use.
+// Local gives access to this node's replicas and dispatcher. Its methods must be safe for concurrent use.
 type Local interface {
-	// Propose puts commands into the logs of their shards and waits for what comes of them. Outcomes are in the order of
-	// the commands, with the errors of package replica; one that is not known when ctx ends is replica.ErrAmbiguous.
+	// Propose appends commands to the logs of their shards and waits for the results. It returns a new slice of outcomes in
+	// the order of the commands, with the errors of package replica. An outcome that is unknown when ctx ends is
+	// replica.ErrAmbiguous.
 	Propose(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome
-	// Poll, Offers, Held and Release are dispatch.Dispatcher's.
+	// Poll, Offers, Held and Release are the methods of dispatch.Dispatcher.
 	Poll(ctx context.Context, req dispatch.PollRequest) ([]*storagev1.Execution, error)
 	Offers(queues []string) []string
 	Held(claimID string) (leases []*storagev1.Execution, shards []uint32, err error)
 	Release(leases []*storagev1.Execution)
-	// View is rpc.Backend's, of this node's own replica; it fails if there is none, or none that has ever been filled.
+	// View is rpc.Backend's View on this node's own replica. It fails if the node has no replica of the shard, or one that
+	// has never received its data.
 	View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error
 }
 
-// Config is what New needs. All but Scheme and Logger are required.
+// Config configures a Router. Scheme, Logger and Env are optional.
 type Config struct {
 	// Self is this node's store uuid.
 	Self  string
 	Local Local
-	// Dial returns where a store's node serves its cluster listener, host:port; false for a store that is not known.
+	// Dial returns the address (host:port) of a store's cluster listener, or false if the store is unknown.
 	Dial func(store string) (addr string, ok bool)
-	// HTTP makes the calls. It should bound the time to connect.
+	// HTTP makes the calls. It should have a connect timeout.
 	HTTP *http.Client
-	// Scheme is "https" unless it is set: nodes speak TLS, tests do not.
+	// Scheme is the URL scheme. Default: "https". Tests use "http".
 	Scheme string
-	// Leader returns the store that leads the shard as far as this node knows, else empty. It must be cheap.
+	// Leader returns the store that this node believes leads the shard, or "" if it knows of none. It must be cheap.
 	Leader func(shard uint32) (store string)
 	Logger *slog.Logger
+	// Env replaces the system clock, goroutines and HTTP. Only the simulation sets it.
+	Env Env
 }
 
 func (c Config) withDefaults() Config {
@@ -49,6 +52,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
+	}
+	if c.Env == nil {
+		c.Env = systemEnv{http: c.HTTP, scheme: c.Scheme}
 	}
 	return c
 }

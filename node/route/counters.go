@@ -2,26 +2,27 @@ package route
 
 import "sync/atomic"
 
-// Counters only grow.
+// Counters holds cumulative statistics.
 type Counters struct {
-	// Calls to other nodes, and those that had no answer.
+	// Calls counts calls to other nodes, and CallsFailed those that got no response.
 	Calls, CallsFailed uint64
-	// Commands that were sent to other nodes, and those sent again because they did nothing where they were first.
+	// Commands counts commands sent to other nodes, and CommandsAgain those redirected after an attempt without effect.
 	Commands, CommandsAgain uint64
-	// Polls of other leaders, those of them that went through a third node, and what they brought.
+	// Polls counts polls of other leaders, Relayed those sent through a third node, and Leases the leases that they
+	// returned.
 	Polls, Relayed, Leases uint64
-	// Hints that came, by queue.
+	// Hints counts received hints, one for each queue named.
 	Hints uint64
-	// ReleasesDropped are leases that could not be given back: they end by their deadlines.
+	// ReleasesDropped counts leases that could not be released and were left to expire.
 	ReleasesDropped uint64
 }
 
-// counters are Router's and Poller's.
+// counters is shared by a Router and its Poller.
 type counters struct {
 	calls, callsFailed, commands, commandsAgain, polls, relayed, leases, hints, releasesDropped atomic.Uint64
 }
 
-// Counters returns what was counted so far, by the router and the poller that calls through it.
+// Counters returns the statistics of the router and of the poller that uses it.
 func (r *Router) Counters() Counters {
 	c := &r.counters
 	return Counters{

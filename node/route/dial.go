@@ -9,12 +9,12 @@ import (
 	"github.com/carillon-scheduler/carillon/proto/codec"
 )
 
-// NewClient returns a client of the node at addr, host:port, for calls before there is a Router: Probe and Join. scheme is
-// "https" between nodes. It has no breaker and no deadline of its own.
+// NewClient returns a client for the node at addr (host:port), with no circuit breaker or timeout of its own. It serves
+// calls made before a Router exists: Probe and Join. Between nodes, scheme is "https".
 func NewClient(client *http.Client, scheme, addr string) clusterv1connect.NodeServiceClient {
 	return clusterv1connect.NewNodeServiceClient(client, scheme+"://"+addr,
 		connect.WithCodec(codec.Proto{}),
-		// Between machines of one network compressing costs more than it saves.
+		// Within one network, compression costs more than it saves.
 		connect.WithAcceptCompression("gzip", nil, nil),
 		connect.WithReadMaxBytes(maxMessageBytes),
 	)

@@ -22,38 +22,62 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Member is what package node answers by itself. Its methods must be safe for concurrent use.
+// Member serves the membership and administration calls, which this package only transports. Its methods must be safe for
+// concurrent use.
 type Member interface {
 	Probe(ctx context.Context, req *clusterv1.ProbeRequest) (*clusterv1.ProbeResponse, error)
 	Join(ctx context.Context, req *clusterv1.JoinRequest) (*clusterv1.JoinResponse, error)
 	NodeStatus(ctx context.Context, req *clusterv1.NodeStatusRequest) (*clusterv1.NodeStatusResponse, error)
-	// Verification is what this node's replica of a shard found at a Verify command.
+	// Verification returns what this node's replica of a shard found when it applied a Verify command.
 	Verification(ctx context.Context, req *clusterv1.VerificationRequest) (*clusterv1.VerificationResponse, error)
-	// Transfer hands leaderships of this node over, and returns one reason for each that has not gone when ctx ends.
+	// Transfer hands over leaderships of this node. It returns a reason for each one that has not moved when ctx ends.
 	Transfer(ctx context.Context, req *clusterv1.TransferRequest) (*clusterv1.TransferResponse, error)
 }
 
-// HandlerConfig is what NewHandler needs.
+// HandlerConfig configures the called side.
 type HandlerConfig struct {
 	// Self is this node's store uuid.
 	Self string
-	// Local returns what serves proposals and polls; nil while the node starts. It is asked with every call.
+	// Local returns the node's replicas and dispatcher, or nil while the node is starting. It is called for every request.
 	Local func() Local
-	// Suspects says of which stores it is to be taken that they do not hear this node; nil: of none. It is asked with every poll.
+	// Suspects reports whether a store may be unable to receive from this node, in which case its polls are rejected. It is
+	// called for every poll and may be nil.
 	Suspects func(store string) bool
-	// Relayer returns what asks other nodes for a third one; nil while the node starts. It is asked with every poll to relay.
+	// Relayer returns the node's Relayer, or nil while the node is starting. It is called for every request to relay.
+	// A node returns its Poller, which also looks up the leases that other nodes release here.
 	Relayer func() Relayer
 	Member  Member
 	Logger  *slog.Logger
+	// Env replaces the system clock. Only the simulation sets it.
+	Env Env
 }
 
-// NewHandler returns the called side, and the path below which it is to be mounted on the cluster's listener. It serves
-// from this node alone, but for polls to relay, which go on to one more. It goes on until the server that it is mounted on stops.
-func NewHandler(cfg HandlerConfig) (path string, handler http.Handler) {
+// NewService returns the service that NewHandler serves, without the HTTP layer. The simulation calls it directly, with
+// contexts from TrackDelivery.
+func NewService(cfg HandlerConfig) clusterv1connect.NodeServiceHandler { return newServer(cfg) }
+
+func newServer(cfg HandlerConfig) *server {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	s := &server{cfg: cfg}
+	if cfg.Env == nil {
+		cfg.Env = systemEnv{}
+	}
+	return &server{cfg: cfg}
+}
+
+// TrackDelivery returns the context for one call to the service. If the response cannot be delivered, the transport calls
+// undelivered after the handler has returned, which releases the leases in the response.
+func TrackDelivery(ctx context.Context) (_ context.Context, undelivered func()) {
+	undo := func() {}
+	return context.WithValue(ctx, undoKey{}, &undo), func() { undo() }
+}
+
+// NewHandler returns the handler for calls from other nodes, and the path at which to mount it on the cluster listener. It
+// serves every call from this node, except that it passes a relayed call on to one more node. It needs no shutdown of its
+// own.
+func NewHandler(cfg HandlerConfig) (path string, handler http.Handler) {
+	s := newServer(cfg)
 	path, inner := clusterv1connect.NewNodeServiceHandler(s,
 		connect.WithCodec(codec.Proto{}),
 		connect.WithCompression("gzip", nil, nil),
@@ -70,21 +94,20 @@ func NewHandler(cfg HandlerConfig) (path string, handler http.Handler) {
 	})
 }
 
-// server implements the service.
+// server implements the node service.
 type server struct{ cfg HandlerConfig }
 
 var _ clusterv1connect.NodeServiceHandler = (*server)(nil)
 
-// delivery is one call's way back: it notices an answer that could not be written.
+// delivery wraps a ResponseWriter to detect a response that could not be written.
 type delivery struct {
 	http.ResponseWriter
 	written int
 	err     error
-	// undo gives back what the answer grants; nil: nothing.
-	undo func()
 }
 
-type deliveryKey struct{}
+// undoKey is the context key of the *func() that releases the leases in a response.
+type undoKey struct{}
 
 func (d *delivery) Write(b []byte) (int, error) {
 	n, err := d.ResponseWriter.Write(b)
@@ -98,25 +121,26 @@ func (d *delivery) Write(b []byte) (int, error) {
 // Unwrap lets http.ResponseController reach the server's writer.
 func (d *delivery) Unwrap() http.ResponseWriter { return d.ResponseWriter }
 
-// serve serves a call and gives leases back whose answer did not leave. A small answer stands in a buffer until this
-// returns: of a caller that is gone only the context tells.
+// serve handles a unary call and releases the leases in a response that was not sent. A small response stays in the HTTP
+// server's buffer until serve returns, so only the request's context shows that its caller is gone.
 func (s *server) serve(inner http.Handler, w http.ResponseWriter, r *http.Request) {
 	d := &delivery{ResponseWriter: w}
-	inner.ServeHTTP(d, r.WithContext(context.WithValue(r.Context(), deliveryKey{}, d)))
+	ctx, undelivered := TrackDelivery(r.Context())
+	inner.ServeHTTP(d, r.WithContext(ctx))
 	isGone := d.err != nil || d.written <= bufferedBytes && r.Context().Err() != nil
-	if d.undo != nil && isGone {
-		d.undo()
+	if isGone {
+		undelivered()
 	}
 }
 
-// recovered answers for a handler that panicked.
+// recovered logs a handler's panic and returns the error for the caller.
 func (s *server) recovered(_ context.Context, spec connect.Spec, _ http.Header, p any) error {
 	s.cfg.Logger.Error("handler panicked", slog.String("procedure", spec.Procedure), slog.Any("panic", p),
 		slog.String("stack", string(debug.Stack())))
 	return connect.NewError(connect.CodeInternal, errors.New("internal error"))
 }
 
-// local returns what serves a call that is meant for store.
+// local returns this node's Local after checking that the call is addressed to this store.
 func (s *server) local(store string) (Local, error) {
 	if store != s.cfg.Self {
 		return nil, connect.NewError(connect.CodeFailedPrecondition, fmt.Errorf("this is store %s, not %s", s.cfg.Self, store))
@@ -127,7 +151,7 @@ func (s *server) local(store string) (Local, error) {
 	return nil, connect.NewError(connect.CodeUnavailable, errors.New("the node is starting"))
 }
 
-// Probe, Join and NodeStatus are the node's.
+// Probe, Join and NodeStatus delegate to Member.
 func (s *server) Probe(
 	ctx context.Context, req *connect.Request[clusterv1.ProbeRequest],
 ) (*connect.Response[clusterv1.ProbeResponse], error) {
@@ -146,7 +170,7 @@ func (s *server) NodeStatus(
 	return response(s.cfg.Member.NodeStatus(ctx, req.Msg))
 }
 
-// Transfer answers with what is known a little before the caller's deadline.
+// Transfer responds shortly before the caller's deadline with the results known by then.
 func (s *server) Transfer(
 	ctx context.Context, call *connect.Request[clusterv1.TransferRequest],
 ) (*connect.Response[clusterv1.TransferResponse], error) {
@@ -156,7 +180,7 @@ func (s *server) Transfer(
 	if n := len(call.Msg.Handovers); n > maxHandovers {
 		return nil, connect.NewError(connect.CodeInvalidArgument, fmt.Errorf("%d handovers; at most %d are allowed", n, maxHandovers))
 	}
-	ctx, cancel := early(ctx)
+	ctx, cancel := s.beforeDeadline(ctx)
 	defer cancel()
 	return response(s.cfg.Member.Transfer(ctx, call.Msg))
 }
@@ -197,7 +221,7 @@ func (s *server) Propose(
 		}
 		cmds[i] = rpc.ShardCommand{Shard: c.Shard, Command: c.Command}
 	}
-	ctx, cancel := early(ctx)
+	ctx, cancel := s.beforeDeadline(ctx)
 	defer cancel()
 	res := &clusterv1.ProposeResponse{Outcomes: make([]*clusterv1.Outcome, len(cmds))}
 	for i, o := range local.Propose(ctx, cmds) {
@@ -209,15 +233,15 @@ func (s *server) Propose(
 	return connect.NewResponse(res), nil
 }
 
-// early ends a little before the caller's deadline, so that the outcomes that are known by then still reach it: one shard
-// that stands still must not make the others' unknown.
-func early(ctx context.Context) (context.Context, context.CancelFunc) {
+// beforeDeadline returns a context that ends shortly before the caller's deadline, so that the outcomes known by then still
+// reach the caller. One stalled shard must not make the outcomes of the others ambiguous.
+func (s *server) beforeDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	deadline, ok := ctx.Deadline()
 	if !ok {
-		return context.WithTimeout(ctx, attemptTimeout)
+		return s.cfg.Env.WithTimeout(ctx, attemptTimeout)
 	}
-	left := time.Until(deadline)
-	return context.WithTimeout(ctx, left-min(answerMargin, left/4))
+	left := deadline.Sub(s.cfg.Env.Now())
+	return s.cfg.Env.WithTimeout(ctx, left-min(responseMargin, left/4))
 }
 
 // Poll implements the service.
@@ -233,38 +257,39 @@ func (s *server) Poll(
 		return nil, err
 	}
 	if s.cfg.Suspects != nil && s.cfg.Suspects(req.From) {
-		// A node that is cut off in one direction asks again and again: what it leased would be lost on its way, until the leases end.
-		return nil, connect.NewError(connect.CodeUnavailable, errors.New("the asking node does not hear this one"))
+		// A node that can send but not receive keeps polling, and every lease granted to it would be lost until it expires.
+		return nil, connect.NewError(connect.CodeUnavailable, errors.New("the calling node cannot receive from this node"))
 	}
 	leases, err := local.Poll(ctx, dispatch.PollRequest{
 		ClaimID: req.ClaimId, Worker: req.Worker, Queues: req.Queues, Weights: req.Weights,
 		Max: int(min(req.Max, dispatch.MaxLeasesPerPoll+1)), LeaseMS: req.LeaseMs, Wait: time.Duration(req.WaitMs) * time.Millisecond,
-		MaxBytes: int(min(req.MaxBytes, maxAnswerBytes)), Continued: req.Continued,
+		MaxBytes: int(min(req.MaxBytes, maxResponseBytes)), Continued: req.Continued,
 	})
 	inDoubt := errors.Is(err, dispatch.ErrInDoubt)
 	if err != nil && !inDoubt {
 		return nil, connect.NewError(pollCode(err), err)
 	}
-	if fit := fitting(leases); fit < len(leases) {
+	if fit := countFitting(leases); fit < len(leases) {
 		local.Release(leases[fit:])
 		leases = leases[:fit]
 	}
-	undeliverable(ctx, local.Release, leases)
+	releaseIfUndelivered(ctx, local.Release, leases)
 	return connect.NewResponse(&clusterv1.PollResponse{Executions: leases, More: local.Offers(req.Queues), InDoubt: inDoubt}), nil
 }
 
-// fitting is how many of the executions an answer can hold: at least one.
-func fitting(executions []*storagev1.Execution) int {
+// countFitting returns how many of the executions fit in one response. The first always fits.
+func countFitting(executions []*storagev1.Execution) int {
 	size := 0
 	for i, e := range executions {
-		if size += e.SizeVT(); size > maxAnswerBytes && i > 0 {
+		if size += e.SizeVT(); size > maxResponseBytes && i > 0 {
 			return i
 		}
 	}
 	return len(executions)
 }
 
-// pollCode is how the errors of a poll travel; decodePollError is its inverse.
+// pollCode maps a poll's error to a status code. The caller uses the code to decide whether leases may have been granted;
+// see hadNoEffect.
 func pollCode(err error) connect.Code {
 	switch {
 	case errors.Is(err, dispatch.ErrTooManyPolls):
@@ -283,14 +308,14 @@ func pollCode(err error) connect.Code {
 	return connect.CodeInternal
 }
 
-// undeliverable has leases given back if the answer does not leave.
-func undeliverable(ctx context.Context, release func([]*storagev1.Execution), leases []*storagev1.Execution) {
-	if d, ok := ctx.Value(deliveryKey{}).(*delivery); ok && len(leases) > 0 {
-		d.undo = func() { release(leases) }
+// releaseIfUndelivered arranges for the leases to be released if the response is not sent.
+func releaseIfUndelivered(ctx context.Context, release func([]*storagev1.Execution), leases []*storagev1.Execution) {
+	if undo, ok := ctx.Value(undoKey{}).(*func()); ok && len(leases) > 0 {
+		*undo = func() { release(leases) }
 	}
 }
 
-// Held implements the service. Leases that are only looked at are not given back if the answer does not leave.
+// Held returns the live leases of a claim. It grants none, so nothing is released if the response is lost.
 func (s *server) Held(
 	ctx context.Context, call *connect.Request[clusterv1.HeldRequest],
 ) (*connect.Response[clusterv1.HeldResponse], error) {
@@ -306,12 +331,12 @@ func (s *server) Held(
 	if err != nil {
 		return nil, connect.NewError(connect.CodeInternal, err)
 	}
-	return connect.NewResponse(&clusterv1.HeldResponse{Executions: leases[:fitting(leases)], Shards: shards}), nil
+	return connect.NewResponse(&clusterv1.HeldResponse{Executions: leases[:countFitting(leases)], Shards: shards}), nil
 }
 
 // Release implements the service.
 func (s *server) Release(
-	_ context.Context, call *connect.Request[clusterv1.ReleaseRequest],
+	ctx context.Context, call *connect.Request[clusterv1.ReleaseRequest],
 ) (*connect.Response[clusterv1.ReleaseResponse], error) {
 	req := call.Msg
 	local, err := s.local(req.Store)
@@ -325,11 +350,14 @@ func (s *server) Release(
 			Discriminator: l.Discriminator, Fencing: l.Fencing, Worker: l.Worker, ClaimId: l.ClaimId,
 		}
 	}
+	if poller, ok := s.relayer().(*Poller); ok && poller != nil { // Only the poller knows the shard of a job.
+		poller.loadTemplates(context.WithoutCancel(ctx), local, leases)
+	}
 	local.Release(leases)
 	return connect.NewResponse(&clusterv1.ReleaseResponse{}), nil
 }
 
-// encodeLease names a lease as Release needs it.
+// encodeLease returns the fields that identify a lease in a Release call.
 func encodeLease(e *storagev1.Execution) *clusterv1.LeaseRef {
 	return &clusterv1.LeaseRef{
 		Tenant: e.Tenant, JobId: e.JobId, Incarnation: e.Incarnation, Kind: e.Kind, NominalMs: e.NominalMs,

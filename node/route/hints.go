@@ -8,59 +8,61 @@ import (
 	"time"
 )
 
-// hints are what is known of work at other leaders, and the polls that wait for it. Its methods are safe for concurrent
-// use; none blocks.
+// hints records which other leaders have work in each queue, and which polls are waiting for it. Its methods are safe for
+// concurrent use and do not block.
 type hints struct {
+	now        func() time.Time
 	interested func()
 
 	mu     sync.Mutex
-	queues map[string]*hinted
+	queues map[string]*queueHints
 }
 
-// hinted is one queue.
-type hinted struct {
-	// stores have work in it, as far as is known.
+// queueHints is the state of one queue.
+type queueHints struct {
+	// stores are believed to have work in the queue.
 	stores []source
-	// waiters are its waiting polls, *waiter, first come first.
+	// waiters holds the waiting polls (*waiter) in order of arrival.
 	waiters list.List
-	// left is when the last of them left, asked when all leaders were last asked.
-	left, asked time.Time
+	// lastLeft is when a poll last stopped waiting, and lastPolled when all leaders were last polled.
+	lastLeft, lastPolled time.Time
 }
 
 // source is a store that has work in a queue.
 type source struct {
 	store string
-	// fresh: nobody has gone there since it was last heard of.
-	fresh bool
+	// unvisited is set by a hint and cleared when a poll goes to the store.
+	unvisited bool
 }
 
-func (q *hinted) source(store string) *source {
+func (q *queueHints) source(store string) *source {
 	if i := slices.IndexFunc(q.stores, func(s source) bool { return s.store == store }); i >= 0 {
 		return &q.stores[i]
 	}
 	return nil
 }
 
-// fresh says whether there is something to go for.
-func (q *hinted) fresh() bool {
-	return slices.ContainsFunc(q.stores, func(s source) bool { return s.fresh })
+// unvisited reports whether there is a hint that no poll has followed yet.
+func (q *queueHints) unvisited() bool {
+	return slices.ContainsFunc(q.stores, func(s source) bool { return s.unvisited })
 }
 
-// waiter is a poll that waits. Guarded by hints.mu.
+// waiter is a waiting poll. It is guarded by hints.mu.
 type waiter struct {
-	queues []string
-	seats  []*list.Element
-	// hurry ends its wait at the local dispatcher, which still brings what is on its way; nil while it does not wait there.
+	queues   []string
+	elements []*list.Element
+	// hurry ends the wait at the local dispatcher, which still delivers leases that are in flight. It is nil while the poll
+	// is not waiting there.
 	hurry context.CancelFunc
-	// woken: it is to look at what is known.
+	// woken means that the poll should check the hints.
 	woken bool
 }
 
-func newHints(interested func()) *hints {
-	return &hints{interested: interested, queues: map[string]*hinted{}}
+func newHints(now func() time.Time, interested func()) *hints {
+	return &hints{now: now, interested: interested, queues: map[string]*queueHints{}}
 }
 
-// mark notes that store has work in queues and wakes a waiting poll of each.
+// mark records that store has work in queues, and wakes one waiting poll for each queue.
 func (h *hints) mark(store string, queues []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -70,7 +72,7 @@ func (h *hints) mark(store string, queues []string) {
 			continue
 		}
 		if s := q.source(store); s != nil {
-			s.fresh = true
+			s.unvisited = true
 		} else {
 			q.stores = append(q.stores, source{store, true})
 		}
@@ -78,48 +80,49 @@ func (h *hints) mark(store string, queues []string) {
 	}
 }
 
-// queue returns the queue, nil if there are too many. Locked.
-func (h *hints) queue(name string) *hinted {
+// queue returns the state of a queue, creating it if necessary, or nil if too many are tracked. h.mu must be held.
+func (h *hints) queue(name string) *queueHints {
 	q := h.queues[name]
 	if q == nil {
-		if len(h.queues) >= maxHintedQueues && !h.forget(time.Now()) {
+		if len(h.queues) >= maxHintedQueues && !h.evict(h.now()) {
 			return nil
 		}
-		q = &hinted{}
+		q = &queueHints{}
 		h.queues[name] = q
 	}
 	return q
 }
 
-// forget drops the queues for which nobody waits, and says whether there is room then. Locked.
-func (h *hints) forget(now time.Time) bool {
+// evict drops the queues that are of no interest and reports whether another one fits. h.mu must be held.
+func (h *hints) evict(now time.Time) bool {
 	for name, q := range h.queues {
-		if !q.lives(now) {
+		if !q.ofInterest(now) {
 			delete(h.queues, name)
 		}
 	}
 	return len(h.queues) < maxHintedQueues
 }
 
-// lives says whether the queue is of interest. Locked.
-func (q *hinted) lives(now time.Time) bool {
-	return q.waiters.Len() > 0 || now.Sub(q.left) < interestLinger
+// ofInterest reports whether a poll waits for the queue or recently did. hints.mu must be held.
+func (q *queueHints) ofInterest(now time.Time) bool {
+	return q.waiters.Len() > 0 || now.Sub(q.lastLeft) < interestLinger
 }
 
-// neglected says whether it is time to ask all leaders about the queues, and takes it that this is done now.
-func (h *hints) neglected(queues []string, now time.Time, after time.Duration) (is bool) {
+// recheckDue reports whether any of the queues has gone for the given time without a poll of all leaders. If so, it assumes
+// that the caller polls them now.
+func (h *hints) recheckDue(queues []string, now time.Time, after time.Duration) (is bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, name := range queues {
-		if q := h.queue(name); q != nil && now.Sub(q.asked) >= after {
-			q.asked, is = now, true
+		if q := h.queue(name); q != nil && now.Sub(q.lastPolled) >= after {
+			q.lastPolled, is = now, true
 		}
 	}
 	return is
 }
 
-// wake wakes the first poll that is not awake. Locked.
-func (q *hinted) wake() {
+// wake wakes the first poll that is not awake yet. hints.mu must be held.
+func (q *queueHints) wake() {
 	for el := q.waiters.Front(); el != nil; el = el.Next() {
 		if w := el.Value.(*waiter); !w.woken {
 			w.wake()
@@ -128,7 +131,7 @@ func (q *hinted) wake() {
 	}
 }
 
-// wakeAll wakes all polls that wait.
+// wakeAll wakes every waiting poll.
 func (h *hints) wakeAll() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -146,7 +149,7 @@ func (w *waiter) wake() {
 	}
 }
 
-// known are the stores that have work in one of the queues.
+// known returns the stores that are believed to have work in any of the queues.
 func (h *hints) known(queues []string) (stores []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -162,9 +165,9 @@ func (h *hints) known(queues []string) (stores []string) {
 	return stores
 }
 
-// suppose has polls go to stores in turn, though nothing was heard of them, until one finds nothing there: no hints come for a queue whose
-// polls never wait.
-func (h *hints) suppose(stores, queues []string) {
+// assumeWork treats the stores as having work until a poll finds none there. It is needed because no hints arrive for a
+// queue whose polls never wait.
+func (h *hints) assumeWork(stores, queues []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, name := range queues {
@@ -178,41 +181,41 @@ func (h *hints) suppose(stores, queues []string) {
 	}
 }
 
-// visit notes that a poll goes to a store: nobody is to be woken for what it will find.
+// visit records that a poll is going to a store, so that no other poll is woken for the same work.
 func (h *hints) visit(store string, queues []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, name := range queues {
 		if q := h.queues[name]; q != nil {
 			if s := q.source(store); s != nil {
-				s.fresh = false
+				s.unvisited = false
 			}
 		}
 	}
 }
 
-// empty notes that a store had no more, unless it was heard of since.
+// empty records that a store has no more work in the queues, unless a hint has arrived since the visit.
 func (h *hints) empty(store string, queues []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, name := range queues {
 		if q := h.queues[name]; q != nil {
-			q.stores = slices.DeleteFunc(q.stores, func(s source) bool { return s.store == store && !s.fresh })
+			q.stores = slices.DeleteFunc(q.stores, func(s source) bool { return s.store == store && !s.unvisited })
 		}
 	}
 }
 
-// enter adds a waiting poll.
+// enter registers a waiting poll.
 func (h *hints) enter(queues []string) *waiter {
 	queues = slices.Compact(slices.Sorted(slices.Values(queues)))
-	w := &waiter{queues: queues, seats: make([]*list.Element, len(queues))}
-	now := time.Now()
+	w := &waiter{queues: queues, elements: make([]*list.Element, len(queues))}
+	now := h.now()
 	h.mu.Lock()
 	grown := false
 	for i, name := range queues {
 		if q := h.queue(name); q != nil {
-			grown = grown || !q.lives(now)
-			w.seats[i] = q.waiters.PushBack(w)
+			grown = grown || !q.ofInterest(now)
+			w.elements[i] = q.waiters.PushBack(w)
 		}
 	}
 	h.mu.Unlock()
@@ -222,20 +225,20 @@ func (h *hints) enter(queues []string) *waiter {
 	return w
 }
 
-// arm lets a hint end the wait that is about to begin; what is known already ends it at once.
+// arm lets a hint end the wait that is about to begin. A hint that is already pending ends it at once.
 func (h *hints) arm(w *waiter, hurry context.CancelFunc) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	w.hurry, w.woken = hurry, false
 	for _, name := range w.queues {
-		if q := h.queues[name]; q != nil && q.fresh() {
+		if q := h.queues[name]; q != nil && q.unvisited() {
 			w.wake()
 			return
 		}
 	}
 }
 
-// disarm ends the wait and says whether it was woken.
+// disarm undoes arm and reports whether the poll was woken.
 func (h *hints) disarm(w *waiter) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -243,19 +246,19 @@ func (h *hints) disarm(w *waiter) bool {
 	return w.woken
 }
 
-// leave takes a poll away. What it was woken for, and has not gone for, wakes the next one.
+// leave unregisters a poll. A hint that it has not followed wakes the next poll.
 func (h *hints) leave(w *waiter) {
-	now := time.Now()
+	now := h.now()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for i, name := range w.queues {
-		if w.seats[i] == nil {
+		if w.elements[i] == nil {
 			continue
 		}
 		q := h.queues[name]
-		q.waiters.Remove(w.seats[i])
-		q.left = now
-		if q.fresh() {
+		q.waiters.Remove(w.elements[i])
+		q.lastLeft = now
+		if q.unvisited() {
 			q.wake()
 		}
 	}
@@ -268,9 +271,9 @@ func (h *hints) interest(now time.Time) []string {
 	var names []string
 	for name, q := range h.queues {
 		switch {
-		case q.lives(now):
+		case q.ofInterest(now):
 			names = append(names, name)
-		case len(q.stores) == 0 && now.Sub(q.asked) >= neglectAfter:
+		case len(q.stores) == 0 && now.Sub(q.lastPolled) >= busyRecheck:
 			delete(h.queues, name)
 		}
 	}

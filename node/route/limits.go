@@ -2,82 +2,85 @@ package route
 
 import "time"
 
-// Limits that are not for configuration.
+// These limits are not configurable.
 const (
-	// maxAttempts is how often a command is sent: once, and twice more to where a hint points.
+	// maxAttempts is how often a command is sent: once, plus two redirects.
 	maxAttempts = 3
-	// attemptTimeout bounds one call to a peer, so that a dead one does not eat its caller's deadline.
+	// attemptTimeout bounds one call to a peer, so that a dead peer does not use up the caller's deadline.
 	attemptTimeout = 2 * time.Second
-	// answerMargin is how much earlier than its caller's deadline a called node answers with what it knows by then.
-	answerMargin = 100 * time.Millisecond
-	// maxCallsPerPeer bounds the calls to one peer that are under way; more wait for a place, attemptTimeout at most.
+	// responseMargin is how long before the caller's deadline a node responds with the outcomes that it has.
+	responseMargin = 100 * time.Millisecond
+	// maxCallsPerPeer bounds the calls in flight to one peer. Further calls wait up to attemptTimeout for a slot.
 	maxCallsPerPeer = 512
-	// maxCallCommands and maxCallBytes cap the commands of one call; what is beyond goes in further calls beside it.
+	// maxCallCommands and maxCallBytes bound the commands in one call. Larger batches are split into concurrent calls.
 	maxCallCommands = 1024
 	maxCallBytes    = 4 << 20
 	// maxHandovers bounds the leaderships that one call hands over.
 	maxHandovers = 1024
-	// maxAnswerBytes cuts the answer of a poll: leases beyond it are given back.
-	maxAnswerBytes = 32 << 20
+	// maxResponseBytes bounds the response to a poll. Leases that do not fit are released.
+	maxResponseBytes = 32 << 20
 	// maxMessageBytes bounds a message on either side. The largest are the outcomes of maxCallCommands commands.
 	maxMessageBytes = 128 << 20
-	// bufferedBytes is what an HTTP server holds back until a handler returns: an answer up to it has not left before.
+	// bufferedBytes is the size of the HTTP server's write buffer. A response up to this size is not sent until the handler
+	// returns.
 	bufferedBytes = 4 << 10
 
 	// failuresToTrip consecutive failures open a peer's breaker, for minCoolDown at first and maxCoolDown at most.
 	failuresToTrip = 3
 	minCoolDown    = 200 * time.Millisecond
 	maxCoolDown    = 2 * time.Second
-	// silenceCounts is how long a call must have gone unanswered when its caller's deadline passed, to count as a failure
-	// of the peer rather than of a short deadline.
-	silenceCounts = 500 * time.Millisecond
+	// minFailureWait is how long a call must have waited when its caller's deadline passes for the breaker to blame the peer
+	// rather than a short deadline.
+	minFailureWait = 500 * time.Millisecond
 
-	// retryAfter is what a caller is told to wait for another leader, overloadRetryAfter when a queue is full, and
-	// stoppedRetryAfter when this node stops.
+	// These are the retry delays suggested to callers: retryAfter when the leader changes, overloadRetryAfter when a queue
+	// is full, and stoppedRetryAfter when this node is stopping.
 	retryAfter         = 100 * time.Millisecond
 	overloadRetryAfter = time.Second
 	stoppedRetryAfter  = time.Second
 
-	// maxEarlyEnds bounds how often in a row a poll's wait may end early with nothing before that is the answer: this node
-	// stops, or other calls of the same claim come and go.
+	// maxEarlyEnds is how many times in a row a poll's wait may end early and empty before the poll returns nothing. That
+	// happens when this node is stopping, or when other calls of the same claim come and go.
 	maxEarlyEnds = 3
-	// recheckAfter is how long a poll waits before the other leaders are asked again all the same, once for all polls of a
-	// queue: a hint may have been lost on its way, or have found a leader that could not be called.
+	// recheckAfter is how often the other leaders are polled without a hint, once for all waiting polls of a queue. A hint
+	// may have been lost, or its sender may have been unreachable at the time.
 	recheckAfter = 5 * time.Second
-	// disturbedRecheck is how long, while a store is suspected, a waiting poll takes it that there is somebody to ask.
+	// disturbedRecheck replaces recheckAfter while a store is suspected. It is also how often a waiting poll then checks
+	// whether this node is cut off.
 	disturbedRecheck = time.Second
-	// interestLinger is how long a queue stays of interest after its last poll: workers come again at once.
+	// interestLinger is how long a queue stays of interest after its last poll, because workers usually poll again at once.
 	interestLinger = time.Second
-	// neglectAfter is how long a queue's other leaders may go without being asked while its polls find enough here: none of
-	// those waits, so that nobody hints.
-	neglectAfter = time.Second
-	// maxHintedQueues bounds the queues that are remembered; hints of more are forgotten. Polls find such work when they
-	// begin.
+	// busyRecheck is how long the other leaders may go unpolled while a queue's polls find enough work on this node. Such
+	// polls never wait, so no hints arrive.
+	busyRecheck = time.Second
+	// maxHintedQueues bounds the queues that are tracked. Hints for further queues are dropped, and polls find that work
+	// when they start.
 	maxHintedQueues = 10_000
 
-	// claimMemory is how long a claim may be retried and find its leases wherever they are: twice that at most, and as
-	// long as memory allows.
+	// claimMemory is how long a claim's id is remembered, so that a repeated first try finds its leases on other nodes. An
+	// id is kept for about one to two times this long, or less when maxClaims is reached.
 	claimMemory = 30 * time.Second
-	// heldPatience is how long a claim that may have leases waits for a shard to tell: longer than an election takes. The pauses between
-	// its looks double from heldFirstPause to heldMaxPause.
-	heldPatience   = 3 * time.Second
-	heldFirstPause = 25 * time.Millisecond
-	heldMaxPause   = 200 * time.Millisecond
+	// findTimeout is how long FindLeases waits for a shard, which is longer than an election takes. The pause between its
+	// queries doubles from findFirstPause to findMaxPause.
+	findTimeout    = 3 * time.Second
+	findFirstPause = 25 * time.Millisecond
+	findMaxPause   = 200 * time.Millisecond
 	// maxClaims bounds one generation of claims, of which there are two.
 	maxClaims = 50_000
 
-	// maxReleases bounds the leases that wait to be given back to other nodes; what is beyond ends by its deadline.
+	// maxReleases bounds the leases queued for release on other nodes. Further leases are left to expire.
 	maxReleases = 10_000
-	// maxReleasesPerCall bounds one call.
+	// maxReleasesPerCall bounds the leases in one Release call.
 	maxReleasesPerCall = 1_000
-	// lastReleases is how long giving back may go on when Run is asked to stop.
-	lastReleases = time.Second
+	// releaseGrace is how long Run keeps sending releases after it is asked to stop.
+	releaseGrace = time.Second
 
-	// rowsTimeout bounds how long rows are held open for a caller: they keep what they replace from being compacted away.
-	// It is enough to count a shard of millions; for a caller that asks nothing it is rowsSilence.
-	rowsTimeout = 2 * time.Minute
-	rowsSilence = attemptTimeout + time.Second
-	// The rows of a scan come in pages, small at first, because most callers want few.
+	// rowsTimeout bounds how long a snapshot stays open for a remote reader, because it keeps overwritten rows from being
+	// compacted. It is enough to count a shard of millions of rows. A reader that sends no request is dropped after
+	// rowsIdleTimeout.
+	rowsTimeout     = 2 * time.Minute
+	rowsIdleTimeout = attemptTimeout + time.Second
+	// A scan returns rows in pages that start small, because most callers want few rows.
 	firstPage    = 32
 	maxPage      = 1024
 	maxPageBytes = 1 << 20

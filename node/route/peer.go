@@ -16,135 +16,145 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc"
 )
 
-// peer is another node: where it is, what calls to it may still go, and whether they should.
+// peer is the connection to another node: its address, a limit on concurrent calls, and a circuit breaker. Its methods are
+// safe for concurrent use.
 type peer struct {
 	store  string
 	addr   string
 	client clusterv1connect.NodeServiceClient
-	// places has one element per call under way.
-	places   chan struct{}
+	// slots is a semaphore with one element for each call in flight.
+	slots    chan struct{}
 	counters *counters
+	env      Env
 
 	mu      sync.Mutex
 	breaker breaker
-	// suspected: the transport does not hear it, or it does not hear this node.
+	// suspected is set while the transport reports the peer unreachable in either direction.
 	suspected bool
-	// life ends, and is replaced, when the transport suspects the peer: so do the calls under way.
+	// life is cancelled and replaced when the peer becomes suspected, which cancels the calls in flight.
 	life context.Context
 	end  context.CancelFunc
 }
 
-func newPeer(store, addr string, client clusterv1connect.NodeServiceClient, c *counters) *peer {
-	p := &peer{store: store, addr: addr, client: client, places: make(chan struct{}, maxCallsPerPeer), counters: c}
+func newPeer(store, addr string, env Env, c *counters) *peer {
+	p := &peer{store: store, addr: addr, client: env.Client(addr), env: env, slots: make(chan struct{}, maxCallsPerPeer), counters: c}
 	p.life, p.end = context.WithCancel(context.Background())
 	return p
 }
 
-// suspect trips the breaker and ends the calls under way, or closes it.
-func (p *peer) suspect(is bool) {
+// suspect trips the breaker and cancels the calls in flight or, if suspected is false, closes the breaker.
+func (p *peer) suspect(suspected bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.suspected = is
-	if !is {
+	p.suspected = suspected
+	if !suspected {
 		p.breaker = breaker{}
 		return
 	}
-	p.breaker.trip(time.Now())
+	p.breaker.trip(p.env.Now())
 	p.end()
 	p.life, p.end = context.WithCancel(context.Background())
 }
 
-// close ends the calls under way of a peer that is not used any more.
+// close cancels the calls in flight to a peer that is no longer used.
 func (p *peer) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.end()
 }
 
-// open says whether calls fail at once now.
+// open reports whether the breaker currently rejects calls.
 func (p *peer) open() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	_, open := p.breaker.open(time.Now())
+	_, open := p.breaker.open(p.env.Now())
 	return open
 }
 
-// call makes one call within attemptTimeout. Its error is a *rpc.Unavailable or, if all places are taken, a
-// *rpc.Overloaded; it is ambiguous only if the call has left this node and no answer came, or one that does not tell.
-// Errors that the peer answered are wrapped, for callers that know them.
+// call makes one call within attemptTimeout. Its error is a *rpc.Unavailable, or a *rpc.Overloaded if no slot became free.
+// The error is ambiguous only if the request may have been sent and no response rules out an effect. An error that the peer
+// returned is wrapped, so callers can inspect it.
 func (p *peer) call(ctx context.Context, do func(context.Context) error) error {
 	return p.callWithin(ctx, attemptTimeout, func(ctx context.Context, _ func()) error { return do(ctx) })
 }
 
-// callWithin is call with another bound. A long call says by heard that the peer has begun to answer: if it is the breaker's probe, others
-// need not wait for its end.
-func (p *peer) callWithin(ctx context.Context, limit time.Duration, do func(ctx context.Context, heard func()) error) error {
-	attempt, cancel := context.WithTimeout(ctx, limit)
+// callWithin is call with a different time limit. A long call invokes responding once the peer has begun to respond, so that
+// other calls need not wait for its end if it is the breaker's probe.
+func (p *peer) callWithin(ctx context.Context, limit time.Duration, do func(ctx context.Context, responding func()) error) error {
+	attempt, cancel := p.env.WithTimeout(ctx, limit)
 	defer cancel()
 	p.mu.Lock()
-	wait, open := p.breaker.open(time.Now())
+	wait, open := p.breaker.open(p.env.Now())
 	life := p.life
 	p.mu.Unlock()
 	if open {
-		return p.away(wait)
+		return p.breakerError(wait)
 	}
-	stop := context.AfterFunc(life, cancel)
+	stop := p.env.AfterFunc(life, cancel)
 	defer stop()
-	var noPlace <-chan time.Time // an ordinary call needs no second timer
-	if limit > attemptTimeout {
-		noPlace = time.After(attemptTimeout)
-	}
 	select {
-	case p.places <- struct{}{}:
-		defer func() { <-p.places }()
-	case <-noPlace:
-		return p.full(ctx)
-	case <-attempt.Done():
-		if life.Err() != nil {
-			return p.away(minCoolDown)
+	case p.slots <- struct{}{}:
+	default:
+		if err := p.awaitSlot(ctx, attempt, life); err != nil {
+			return err
 		}
-		return p.full(ctx)
 	}
+	defer func() { <-p.slots }()
 	p.mu.Lock()
-	probe, wait, ok := p.breaker.admit(time.Now())
+	probe, wait, ok := p.breaker.admit(p.env.Now())
 	p.mu.Unlock()
 	if !ok {
-		return p.away(wait)
+		return p.breakerError(wait)
 	}
-	tell := func(result callResult) {
+	report := func(result callResult) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.breaker.done(time.Now(), probe, result)
+		p.breaker.done(p.env.Now(), probe, result)
 		probe = false
 	}
-	heard := func() {
-		if probe { // of another call only the end counts, or reads that all begin and then stall would never add up
-			tell(answered)
+	responding := func() {
+		if probe { // Other calls count only when they end, or reads that start and then stall would never trip the breaker.
+			report(responded)
 		}
 	}
-	var left atomic.Bool
-	began := time.Now()
+	var sent atomic.Bool
+	began := p.env.Now()
 	err := do(httptrace.WithClientTrace(attempt, &httptrace.ClientTrace{
-		// A call may be tried on another connection when the first one proves to be closed before anything was sent.
-		GetConn: func(string) { left.Store(false) },
-		GotConn: func(httptrace.GotConnInfo) { left.Store(true) },
-	}), heard)
-	result := judge(ctx, attempt, err, left.Load(), time.Since(began))
+		// The transport may retry on another connection if the first turns out to be closed before anything was sent.
+		GetConn: func(string) { sent.Store(false) },
+		GotConn: func(httptrace.GotConnInfo) { sent.Store(true) },
+	}), responding)
+	result := classify(ctx, attempt, err, sent.Load(), p.env.Now().Sub(began))
 	p.counters.calls.Add(1)
 	if result == failed || result == unreachable {
 		p.counters.callsFailed.Add(1)
 	}
-	tell(result)
+	report(result)
 	if err == nil {
 		return nil
 	}
 	return &callError{err: err, unavailable: rpc.Unavailable{
 		Reason:     fmt.Sprintf("call store %s at %s: %v", p.store, p.addr, err),
-		RetryAfter: retryAfter, Ambiguous: left.Load() && !harmless(err),
+		RetryAfter: retryAfter, Ambiguous: sent.Load() && !hadNoEffect(err),
 	}}
 }
 
-// call makes one call of p.client: see peer.call.
+// awaitSlot takes a slot when one is free. It gives up after attemptTimeout, even for a call with a longer time limit.
+func (p *peer) awaitSlot(ctx, attempt, life context.Context) error {
+	waiting, cancel := p.env.WithTimeout(attempt, attemptTimeout)
+	defer cancel()
+	select {
+	case p.slots <- struct{}{}:
+		return nil
+	case <-waiting.Done():
+		if life.Err() != nil {
+			return p.breakerError(minCoolDown)
+		}
+		return p.slotError(ctx)
+	}
+}
+
+// call invokes a method of p.client through peer.call.
 func call[Req, Res any](
 	ctx context.Context, p *peer, method func(context.Context, *connect.Request[Req]) (*connect.Response[Res], error), req *Req,
 ) (*Res, error) {
@@ -158,24 +168,24 @@ func call[Req, Res any](
 	return res.Msg, nil
 }
 
-// away is the error of a call that the breaker keeps back.
-func (p *peer) away(wait time.Duration) error {
+// breakerError returns the error for a call that the breaker rejects.
+func (p *peer) breakerError(wait time.Duration) error {
 	return &rpc.Unavailable{
-		Reason:     fmt.Sprintf("store %s at %s does not answer", p.store, p.addr),
+		Reason:     fmt.Sprintf("store %s at %s is not responding", p.store, p.addr),
 		RetryAfter: max(wait, minCoolDown/10),
 	}
 }
 
-// full is the error of a call that has found no place within its time, or its caller's.
-func (p *peer) full(ctx context.Context) error {
-	reason := fmt.Sprintf("%d calls to store %s are under way", maxCallsPerPeer, p.store)
+// slotError returns the error for a call that timed out waiting for a slot.
+func (p *peer) slotError(ctx context.Context) error {
+	reason := fmt.Sprintf("%d calls to store %s are already in flight", maxCallsPerPeer, p.store)
 	if err := ctx.Err(); err != nil {
 		reason = fmt.Sprintf("%s: %v", reason, err)
 	}
 	return &rpc.Overloaded{Reason: reason, RetryAfter: retryAfter}
 }
 
-// callError is a *rpc.Unavailable that also carries what the call returned.
+// callError is a *rpc.Unavailable that also wraps the error that the call returned.
 type callError struct {
 	unavailable rpc.Unavailable
 	err         error
@@ -184,8 +194,9 @@ type callError struct {
 func (e *callError) Error() string   { return e.unavailable.Error() }
 func (e *callError) Unwrap() []error { return []error{&e.unavailable, e.err} }
 
-// harmless says whether the peer answered that it did nothing: Handler uses these codes before it begins, and only then.
-func harmless(err error) bool {
+// hadNoEffect reports whether the peer responded that it did nothing. The handler uses these codes only before it starts any
+// work.
+func hadNoEffect(err error) bool {
 	if !connect.IsWireError(err) {
 		return false
 	}
@@ -197,18 +208,18 @@ func harmless(err error) bool {
 	return false
 }
 
-// judge says what a call's end tells of the peer. ctx is the caller's, attempt the call's.
-func judge(ctx, attempt context.Context, err error, left bool, took time.Duration) callResult {
+// classify returns what a finished call reveals about the peer. ctx is the caller's context and attempt is the call's.
+func classify(ctx, attempt context.Context, err error, sent bool, took time.Duration) callResult {
 	switch {
 	case err == nil || connect.IsWireError(err):
-		return answered
+		return responded
 	case errors.Is(ctx.Err(), context.Canceled):
 		return undecided
-	case ctx.Err() != nil && took < silenceCounts:
+	case ctx.Err() != nil && took < minFailureWait:
 		return undecided
 	case ctx.Err() != nil:
 		return failed
-	case !left && (attempt.Err() != nil || isTimeout(err)):
+	case !sent && (attempt.Err() != nil || isTimeout(err)):
 		return unreachable
 	}
 	return failed

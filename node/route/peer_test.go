@@ -14,9 +14,9 @@ import (
 
 // fullPeer is a peer to which all calls that may be are under way.
 func fullPeer() *peer {
-	p := newPeer("b", "b:1", nil, &counters{})
+	p := newPeer("b", "b:1", systemEnv{}, &counters{})
 	for range maxCallsPerPeer {
-		p.places <- struct{}{}
+		p.slots <- struct{}{}
 	}
 	return p
 }

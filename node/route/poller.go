@@ -17,19 +17,25 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// PollerConfig is what NewPoller needs; Interested may be nil, and Stores: there are none.
+// Poller serves the claims that workers send to this node, with leases from all leaders. Its methods are safe for concurrent
+// use. Run must be running for leases to be released on other nodes.
+//
+// A poll asks one leader at a time for the leases that it still lacks, so it never holds more than the worker requested. It
+// uses the same claim id with every leader.
 type PollerConfig struct {
-	// Leaders are the stores that lead the shards as far as this node knows, each as often as it leads one: so often it is asked first.
-	// It must be cheap.
+	// Leaders returns the leader of each shard for which this node knows one. A store appears once for each shard that it
+	// leads, and is polled first that much more often. It must be cheap.
 	Leaders func() []string
-	// Stores are the other stores of the cluster. It is asked when a leader is not heard.
+	// Stores returns the other stores of the cluster. It is called when a leader is unreachable.
 	Stores func() []string
-	// Shards is how many there are.
+	// Shards is the number of shards.
 	Shards int
 	// ShardOf returns the shard of a job.
 	ShardOf func(tenant, jobID string) uint32
-	// Interested is called when Interest has grown, for the leaders to be told at once. It must not block.
+	// Interested is called when Interest has gained a queue, so that the leaders can be notified at once. It must not block.
 	Interested func()
+	// Faults is set only by the simulation.
+	Faults Faults
 }
 
 // Poller serves the polls that come to this node from all leaders. Its methods are safe for concurrent use; Run must run
@@ -41,14 +47,15 @@ type Poller struct {
 	cfg      PollerConfig
 	router   *Router
 	local    Local
+	env      Env
 	self     string
 	log      *slog.Logger
 	hints    *hints
 	claims   claims
 	releases releases
-	// turn makes polls begin at different leaders.
-	turn atomic.Uint64
-	// recheckAfter is the constant, except in tests.
+	// cursor rotates the leader with which polls start.
+	cursor atomic.Uint64
+	// recheckAfter equals the constant of that name, except in tests.
 	recheckAfter time.Duration
 }
 
@@ -59,13 +66,13 @@ func NewPoller(router *Router, cfg PollerConfig) *Poller {
 	}
 	return &Poller{
 		cfg: cfg, router: router, local: router.cfg.Local, self: router.cfg.Self, log: router.cfg.Logger,
-		hints: newHints(cfg.Interested), claims: newClaims(time.Now()),
+		hints: newHints(router.cfg.Env.Now, cfg.Interested), claims: newClaims(router.cfg.Env.Now()), env: router.cfg.Env,
 		releases:     releases{wake: make(chan struct{}, 1), pending: map[string][]*clusterv1.LeaseRef{}},
 		recheckAfter: recheckAfter,
 	}
 }
 
-// Hinted takes in that a leader has work in queues: one waiting poll of each is woken to get it.
+// Hinted records a hint that store has work in queues, and wakes one waiting poll for each queue to fetch it.
 func (p *Poller) Hinted(store string, queues []string) {
 	if store != p.self {
 		p.router.counters.hints.Add(uint64(len(queues)))
@@ -73,23 +80,23 @@ func (p *Poller) Hinted(store string, queues []string) {
 	}
 }
 
-// Interest is the queues of waiting polls, sorted, those that waited until a second ago included.
-func (p *Poller) Interest() []string { return p.hints.interest(time.Now()) }
+// Interest returns, sorted, the queues for which polls are waiting or have waited within the last second.
+func (p *Poller) Interest() []string { return p.hints.interest(p.env.Now()) }
 
-// Poll returns at least one lease, or none when the wait is over, and never more than req.Max. A retry of a claim gets
-// the leases that are live under it. If ctx ends first, what was got is given back and ctx's error returned. Errors are
-// those of rpc.Backend. The executions are shared and must not be changed.
+// Poll returns between one and req.Max leases, or none when the wait is over. A retry of a claim returns the leases that are
+// live under it. If ctx ends first, Poll releases the leases that it has collected and returns an error. Errors are those of
+// rpc.Backend. The returned slice and its executions are shared and must not be modified.
 func (p *Poller) Poll(ctx context.Context, req rpc.PollRequest) ([]*storagev1.Execution, error) {
 	if p.cutOff() {
 		return nil, errCutOff
 	}
-	f := &filling{p: p, ctx: ctx, req: &req, until: time.Now().Add(req.Wait), turn: p.turn.Add(1)}
-	if err := f.recall(); err != nil || len(f.got) > 0 {
+	f := &pollCall{p: p, ctx: ctx, req: &req, until: p.env.Now().Add(req.Wait), cursor: p.cursor.Add(1)}
+	if err := f.recoverEarlier(); err != nil || len(f.got) > 0 {
 		return f.got, pollError(err)
 	}
 	err := f.fill()
-	if f.doubt != nil {
-		err = f.settle()
+	if f.ambiguous != nil {
+		err = f.resolveAmbiguous()
 	}
 	if err == nil {
 		err = ctx.Err()
@@ -101,12 +108,13 @@ func (p *Poller) Poll(ctx context.Context, req rpc.PollRequest) ([]*storagev1.Ex
 	return f.got, nil
 }
 
-// errCutOff sends a worker to another node.
-var errCutOff = &rpc.Unavailable{Reason: "this node leads no shard and does not hear those that do", RetryAfter: retryAfter}
+// errCutOff makes a worker try another node.
+var errCutOff = &rpc.Unavailable{Reason: "this node leads no shard and cannot reach any leader", RetryAfter: retryAfter}
 
-// cutOff says whether this node has nobody to ask, now and after the next election: a worker that stayed here would get nothing, however
-// much there is to do. One that hears a majority will hear of the next leader, or reaches the one it knows through a third node. If it
-// knows none, one may live that it has never heard, and then no election is to come.
+// cutOff reports whether this node can reach no leader and will not after the next election either, so that a worker that
+// stayed here would get no work. A node that reaches a majority will learn of the next leader, or can reach the current one
+// through a third node. A node that suspects a store and knows of no leader counts as cut off: there may be a leader that it
+// has never reached, in which case no election is coming.
 func (p *Poller) cutOff() bool {
 	if !p.router.anySuspected() {
 		return false
@@ -119,19 +127,20 @@ func (p *Poller) cutOff() bool {
 		return false
 	}
 	stores := p.cfg.Stores()
-	heard := 1
+	reachable := 1
 	for _, store := range stores {
 		if !p.router.Suspects(store) {
-			heard++
+			reachable++
 		}
 	}
-	return 2*heard <= 1+len(stores)
+	return 2*reachable <= 1+len(stores)
 }
 
-// Disturbed has waiting polls look anew at who can be asked: a store is suspected, or no longer.
+// Disturbed wakes all waiting polls to check again which leaders are reachable. Call it when a store becomes suspected or
+// stops being so.
 func (p *Poller) Disturbed() { p.hints.wakeAll() }
 
-// pollError says in the API's terms why a poll has no answer.
+// pollError maps a poll's error to the errors of rpc.Backend.
 func pollError(err error) error {
 	switch {
 	case err == nil:
@@ -146,46 +155,47 @@ func pollError(err error) error {
 	return apiError(err, true)
 }
 
-// heard returns the peer of a store unless the transport does not hear it: a worker's call is not what to try with whether it answers.
-func (p *Poller) heard(store string) (*peer, error) {
+// reachable returns the peer for a store, or an error if the store is suspected. A worker's call is not used as the
+// breaker's probe of a suspected store.
+func (p *Poller) reachable(store string) (*peer, error) {
 	if p.router.Suspects(store) {
-		return nil, &rpc.Unavailable{Reason: fmt.Sprintf("store %s is not heard", store), RetryAfter: retryAfter}
+		return nil, &rpc.Unavailable{Reason: fmt.Sprintf("store %s is unreachable", store), RetryAfter: retryAfter}
 	}
 	return p.router.peer(store)
 }
 
-// filling is one poll on its way through the leaders.
-type filling struct {
+// pollCall is the state of one call of Poll. It belongs to the calling goroutine.
+type pollCall struct {
 	p     *Poller
 	ctx   context.Context
 	req   *rpc.PollRequest
 	until time.Time
 	got   []*storagev1.Execution
-	// turn says with which shard's leader it begins.
-	turn uint64
-	// asked are the other leaders that were asked before it waits.
+	// cursor selects the shard whose leader is polled first.
+	cursor uint64
+	// asked lists the other leaders that this call has polled.
 	asked []string
-	// doubt, if not nil, is why a leader may have leased more than it has told.
-	doubt error
+	// ambiguous, if not nil, is the reason why a leader may have granted leases that are not in got.
+	ambiguous error
 }
 
-// lacks is how many more leases it may take on.
-func (f *filling) lacks() int {
-	if f.doubt != nil || f.req.MaxBytes > 0 && f.gotBytes() >= f.req.MaxBytes {
+// lacks returns how many more leases the call may take.
+func (f *pollCall) lacks() int {
+	if f.ambiguous != nil || f.req.MaxBytes > 0 && f.gotBytes() >= f.req.MaxBytes {
 		return 0
 	}
 	return f.req.Max - len(f.got)
 }
 
-func (f *filling) gotBytes() (n int) {
+func (f *pollCall) gotBytes() (n int) {
 	for _, e := range f.got {
 		n += fsm.LeaseBytes(e)
 	}
 	return n
 }
 
-// remainder is the request for what the poll still lacks, in leases and in bytes.
-func (f *filling) remainder(lacks int) dispatch.PollRequest {
+// remainder returns the request for the leases and bytes that the call still lacks.
+func (f *pollCall) remainder(lacks int) dispatch.PollRequest {
 	req := dispatch.PollRequest{
 		ClaimID: f.req.ClaimID, Worker: f.req.Worker, Queues: f.req.Queues, Weights: f.req.Weights, Max: lacks, LeaseMS: f.req.LeaseMS,
 		Continued: len(f.got) > 0,
@@ -196,22 +206,25 @@ func (f *filling) remainder(lacks int) dispatch.PollRequest {
 	return req
 }
 
-// over says that it has something to answer, or to settle.
-func (f *filling) over() bool { return len(f.got) > 0 || f.doubt != nil }
+// done reports whether the call has leases to return or an ambiguous outcome to resolve.
+func (f *pollCall) done() bool { return len(f.got) > 0 || f.ambiguous != nil }
 
-// alone says that there are no other leaders, and none is to come.
-func (f *filling) alone(others []string) bool { return len(others) == 0 && !f.p.router.anySuspected() }
-
-// others are the other leaders, in turn.
-func (f *filling) others() []string {
-	return f.inTurn(func(store string) bool { return store != f.p.self })
+// alone reports whether no other store is known to lead a shard, and none is suspected, which could bring an election. It is
+// always true on a single node.
+func (p *Poller) alone() bool {
+	return !slices.ContainsFunc(p.cfg.Leaders(), func(store string) bool { return store != p.self }) && !p.router.anySuspected()
 }
 
-// known are the stores that have something in the queues as far as is known, and this one, in turn.
-func (f *filling) known() []string {
+// others returns the other leaders in polling order.
+func (f *pollCall) others() []string {
+	return f.rotated(func(store string) bool { return store != f.p.self })
+}
+
+// known returns, in polling order, the stores believed to have work in the queues, and this store if it leads a shard.
+func (f *pollCall) known() []string {
 	known := f.p.hints.known(f.req.Queues)
-	list := f.inTurn(func(store string) bool { return store == f.p.self || slices.Contains(known, store) })
-	for _, store := range known { // one that began to lead a moment ago is not among the leaders yet
+	list := f.rotated(func(store string) bool { return store == f.p.self || slices.Contains(known, store) })
+	for _, store := range known { // A store that has just become leader may not be in Leaders yet.
 		if !slices.Contains(list, store) {
 			list = append(list, store)
 		}
@@ -219,11 +232,11 @@ func (f *filling) known() []string {
 	return list
 }
 
-// inTurn are the leaders for which ok is true, beginning with the leader of another shard for each turn: who leads twice as many shards
-// has twice as much of everybody's work, and is the first twice as often.
-func (f *filling) inTurn(ok func(store string) bool) (list []string) {
+// rotated returns the distinct leaders for which ok is true, starting with the leader of the shard that the cursor selects.
+// A store that leads twice as many shards has twice as much work, and comes first twice as often.
+func (f *pollCall) rotated(ok func(store string) bool) (list []string) {
 	leaders := f.p.cfg.Leaders()
-	first := int(f.turn % uint64(max(1, len(leaders))))
+	first := int(f.cursor % uint64(max(1, len(leaders))))
 	for i := range leaders {
 		if store := leaders[(first+i)%len(leaders)]; ok(store) && !slices.Contains(list, store) {
 			list = append(list, store)
@@ -232,50 +245,51 @@ func (f *filling) inTurn(ok func(store string) bool) (list []string) {
 	return list
 }
 
-// fill takes what is there, or waits for the first. Those that are known to have something are asked in turn, this node
-// among them, so that much work here does not starve theirs; for the same reason all are thought to have some once in a while.
-func (f *filling) fill() error {
-	others := f.others()
-	if f.alone(others) {
-		return f.askHere(f.req.Max, f.req.Wait, nil)
+// fill collects the available leases, or waits for the first. The leaders believed to have work, including this node, are
+// polled in rotation, so that a backlog here does not starve theirs. For the same reason, all leaders are periodically
+// assumed to have work.
+func (f *pollCall) fill() error {
+	if f.p.alone() {
+		return f.askLocal(f.req.Max, f.req.Wait, nil)
 	}
-	if f.p.hints.neglected(f.req.Queues, time.Now(), neglectAfter) {
-		f.p.hints.suppose(others, f.req.Queues)
+	others := f.others()
+	if f.p.hints.recheckDue(f.req.Queues, f.p.env.Now(), busyRecheck) {
+		f.p.hints.assumeWork(others, f.req.Queues)
 	}
 	if err := f.askAll(f.known()); err != nil {
 		return err
 	}
 	for _, store := range others {
-		if f.over() {
+		if f.done() {
 			break
 		}
 		if err := f.askOnce(store); err != nil {
 			return err
 		}
 	}
-	if f.over() || f.req.Wait <= 0 {
+	if f.done() || f.req.Wait <= 0 {
 		return nil
 	}
 	return f.wait()
 }
 
-// askOnce asks a leader that has not been asked yet.
-func (f *filling) askOnce(store string) error {
+// askOnce polls a leader unless this call already has.
+func (f *pollCall) askOnce(store string) error {
 	if slices.Contains(f.asked, store) {
 		return nil
 	}
 	return f.ask(store)
 }
 
-// ask takes from one leader, without waiting, what is still lacking. Errors are this node's own or the caller's: a peer
-// that does not answer is passed over, unless it may have leased something.
-func (f *filling) ask(store string) error {
+// ask polls one leader, without waiting, for the leases that the call lacks. It returns only errors of this node or of the
+// caller's context. A peer that fails is skipped; if it may have granted leases, f.ambiguous is set.
+func (f *pollCall) ask(store string) error {
 	lacks := f.lacks()
 	if lacks <= 0 {
 		return nil
 	}
 	if store == f.p.self {
-		return f.askHere(lacks, 0, nil)
+		return f.askLocal(lacks, 0, nil)
 	}
 	if err := f.ctx.Err(); err != nil {
 		return err
@@ -285,49 +299,54 @@ func (f *filling) ask(store string) error {
 	res, err := f.p.askPeer(f.ctx, store, f.remainder(lacks))
 	f.p.hints.empty(store, without(f.req.Queues, res.GetMore()))
 	if err != nil {
-		f.p.log.Debug("leader not polled", slog.String("store", store), slog.Any("error", err))
+		f.p.log.Debug("cannot poll a leader", slog.String("store", store), slog.Any("error", err))
 		var unavailable *rpc.Unavailable
 		if errors.As(err, &unavailable) && unavailable.Ambiguous {
-			f.doubt = unavailable
+			f.ambiguous = unavailable
 		}
 		return nil
 	}
-	if len(res.Executions) > 0 { // one that has something and gives nothing, as its clock is in doubt, is not gone to at once again
+	if len(res.Executions) > 0 {
+		// A leader whose clock is not trusted has work but grants none, and must not be polled again at once.
 		f.p.hints.mark(store, res.More)
 	}
 	if res.InDoubt {
-		f.doubt = errInDoubt
+		f.ambiguous = errInDoubt
 	}
 	f.got = append(f.got, res.Executions...)
 	return nil
 }
 
-// errInDoubt is dispatch.ErrInDoubt in the API's terms.
+// errInDoubt is dispatch.ErrInDoubt as an error of rpc.Backend.
 var errInDoubt = &rpc.Unavailable{Reason: dispatch.ErrInDoubt.Error(), RetryAfter: retryAfter, Ambiguous: true}
 
-// askHere polls the local dispatcher; hurry ends the wait.
-func (f *filling) askHere(lacks int, wait time.Duration, hurry <-chan struct{}) error {
+// askLocal polls the local dispatcher. Closing hurry ends the wait.
+func (f *pollCall) askLocal(lacks int, wait time.Duration, hurry <-chan struct{}) error {
 	req := f.remainder(lacks)
 	req.Wait, req.Hurry = wait, hurry
 	leases, err := f.p.local.Poll(f.ctx, req)
 	if errors.Is(err, dispatch.ErrClaimInUse) && len(f.got) > 0 {
-		return nil // another call of the claim waits here; this one has something to answer
+		return nil // Another call of the claim is waiting here, and this one already has leases to return.
 	}
-	f.got = append(f.got, leases...)
+	if len(f.got) == 0 {
+		f.got = slices.Clip(leases) // The dispatcher shares the slice, so a later append must copy it.
+	} else {
+		f.got = append(f.got, leases...)
+	}
 	if errors.Is(err, dispatch.ErrInDoubt) {
-		f.doubt = errInDoubt
+		f.ambiguous = errInDoubt
 		return nil
 	}
 	return err
 }
 
-// wait waits at the local dispatcher, and goes to a leader that hints meanwhile. The two never overlap, so that both
-// together do not bring more than was asked for.
-func (f *filling) wait() error {
+// wait waits at the local dispatcher, and interrupts the wait to poll a leader that sends a hint. The two never overlap, so
+// together they cannot return more leases than were requested.
+func (f *pollCall) wait() error {
 	w := f.p.hints.enter(f.req.Queues)
 	defer f.p.hints.leave(w)
 	for early := 0; early < maxEarlyEnds; {
-		left := time.Until(f.until)
+		left := f.until.Sub(f.p.env.Now())
 		if left <= 0 {
 			return nil
 		}
@@ -339,35 +358,35 @@ func (f *filling) wait() error {
 		}
 		hurry, wake := context.WithCancel(f.ctx)
 		f.p.hints.arm(w, wake)
-		began := time.Now()
-		err := f.askHere(f.lacks(), min(left, recheck), hurry.Done())
+		began := f.p.env.Now()
+		err := f.askLocal(f.lacks(), min(left, recheck), hurry.Done())
 		woken := f.p.hints.disarm(w)
 		wake()
 		switch {
-		case f.over():
+		case f.done():
 			return nil
 		case f.ctx.Err() != nil:
 			return f.ctx.Err()
 		case !woken && err != nil:
 			return err
 		case woken:
-			f.turn = f.p.turn.Add(1)
+			f.cursor = f.p.cursor.Add(1)
 			early, err = 0, f.askAll(f.known())
-		case time.Since(began) < min(left, recheck):
+		case f.p.env.Now().Sub(began) < min(left, recheck):
 			early++
-		case time.Until(f.until) > 0 && f.p.hints.neglected(f.req.Queues, time.Now(), recheck):
-			f.turn = f.p.turn.Add(1)
+		case f.until.Sub(f.p.env.Now()) > 0 && f.p.hints.recheckDue(f.req.Queues, f.p.env.Now(), recheck):
+			f.cursor = f.p.cursor.Add(1)
 			early, err = 0, f.askAll(f.others())
 		}
-		if err != nil || f.over() {
+		if err != nil || f.done() {
 			return err
 		}
 	}
 	return nil
 }
 
-// askAll takes from one leader after the other until nothing is lacking.
-func (f *filling) askAll(stores []string) error {
+// askAll polls the stores one after another until the call lacks nothing.
+func (f *pollCall) askAll(stores []string) error {
 	for _, store := range stores {
 		if err := f.ask(store); err != nil {
 			return err
@@ -376,7 +395,7 @@ func (f *filling) askAll(stores []string) error {
 	return nil
 }
 
-// without are the names that others has not.
+// without returns the names that are not in others.
 func without(names, others []string) (list []string) {
 	for _, name := range names {
 		if !slices.Contains(others, name) {
@@ -386,12 +405,12 @@ func without(names, others []string) (list []string) {
 	return list
 }
 
-// askPeer polls another leader without waiting, through a third node if this one does not hear it. The call goes on when
-// the caller leaves, so that what it brings is known and can be given back; if its answer is lost it is made once more, which finds the
-// same leases.
+// askPeer polls another leader without waiting, through a third node if the leader is suspected. The call continues when the
+// caller leaves, so that its leases become known and can be released. If the response is lost, the call is repeated once,
+// which returns the same leases.
 func (p *Poller) askPeer(ctx context.Context, store string, req dispatch.PollRequest) (*clusterv1.PollResponse, error) {
 	via := p.via(store)
-	peer, err := p.heard(via)
+	peer, err := p.reachable(via)
 	if err != nil {
 		return nil, err
 	}
@@ -399,7 +418,7 @@ func (p *Poller) askPeer(ctx context.Context, store string, req dispatch.PollReq
 	if via != store {
 		p.router.counters.relayed.Add(1)
 	}
-	p.claims.remember(req.ClaimID, time.Now())
+	p.claims.remember(req.ClaimID, p.env.Now())
 	ctx = context.WithoutCancel(ctx)
 	msg := &clusterv1.PollRequest{
 		Store: store, From: p.self, ClaimId: req.ClaimID, Worker: req.Worker, Queues: req.Queues, Weights: req.Weights, Max: uint32(req.Max),
@@ -408,18 +427,18 @@ func (p *Poller) askPeer(ctx context.Context, store string, req dispatch.PollReq
 	res, err := call(ctx, peer, peer.client.Poll, msg)
 	var unavailable *rpc.Unavailable
 	if errors.As(err, &unavailable) && unavailable.Ambiguous {
-		doubt := unavailable
+		ambiguous := unavailable
 		if res, err = call(ctx, peer, peer.client.Poll, msg); err != nil {
-			return nil, doubt
+			return nil, ambiguous
 		}
-		res.InDoubt = true // a shard of the first call may have another leader by now
+		res.InDoubt = true // A shard that served the first call may have a new leader by now.
 	}
 	switch {
 	case err != nil:
 		return nil, err
 	case len(res.Executions) > req.Max:
 		p.Release(res.Executions)
-		return nil, fmt.Errorf("poll store %s: %d leases for %d", store, len(res.Executions), req.Max)
+		return nil, fmt.Errorf("poll store %s: got %d leases but requested at most %d", store, len(res.Executions), req.Max)
 	}
 	p.router.counters.leases.Add(uint64(len(res.Executions)))
 	return res, nil

@@ -326,7 +326,7 @@ func TestMuchWorkHereDoesNotStarveTheOthers(t *testing.T) {
 	}
 	b.work.add(2, "q", 100) // nobody waits anywhere: no hint
 	a.poller.hints.mu.Lock()
-	a.poller.hints.queues["q"].asked = time.Now().Add(-neglectAfter)
+	a.poller.hints.queues["q"].lastPolled = time.Now().Add(-busyRecheck)
 	a.poller.hints.mu.Unlock()
 	there := 0
 	for i := range 40 {
@@ -519,7 +519,7 @@ func TestErrorsOfTheDispatcherAreTheAPIs(t *testing.T) {
 }
 
 func TestHintsAreBounded(t *testing.T) {
-	h := newHints(nil)
+	h := newHints(time.Now, nil)
 	w := h.enter([]string{"kept"})
 	for i := range 3 * maxHintedQueues {
 		h.mark("b", []string{fmt.Sprint("q", i)})
@@ -560,7 +560,7 @@ func TestClaimsAreForgotten(t *testing.T) {
 // TestAWokenPollThatHasOtherwiseGotSomethingWakesTheNext: of two polls the first is woken by a hint at the moment at which
 // it gets something here; the hint is then for the second.
 func TestAWokenPollThatHasOtherwiseGotSomethingWakesTheNext(t *testing.T) {
-	h := newHints(nil)
+	h := newHints(time.Now, nil)
 	first, second := h.enter([]string{"q"}), h.enter([]string{"q"})
 	woken := map[*waiter]bool{}
 	for _, w := range []*waiter{first, second} {
@@ -587,7 +587,7 @@ func TestAnAnswerHoldsNoMoreThanFits(t *testing.T) {
 	_, a, _, _ := three(t)
 	a.work.add(1, "q", 3)
 	for _, e := range a.work.ready {
-		e.Result = make([]byte, maxAnswerBytes/2-1000)
+		e.Result = make([]byte, maxResponseBytes/2-1000)
 	}
 	s := &server{cfg: HandlerConfig{Self: "a", Local: a.current}}
 	res, err := s.Poll(t.Context(), connect.NewRequest(&clusterv1.PollRequest{Store: "a", ClaimId: "c1", Queues: []string{"q"}, Max: 3}))

@@ -13,34 +13,36 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Relayer asks a leader for a node that does not hear it. Its methods must be safe for concurrent use.
+// Relayer forwards calls to a leader on behalf of a node that cannot reach it. Its methods must be safe for concurrent use.
 type Relayer interface {
-	// Relay makes the poll at req.Store, as from this node; req is its own to change. Its errors are those of the called side.
+	// Relay sends the poll to req.Store as this node's own, and may modify req. Its errors are Connect errors, ready to
+	// return to the caller.
 	Relay(ctx context.Context, req *clusterv1.PollRequest) (*clusterv1.PollResponse, error)
 	// RelayHeld asks a store for the live leases of a claim.
 	RelayHeld(ctx context.Context, store, claimID string) (*clusterv1.HeldResponse, error)
-	// Release gives leases back whose way ended here.
+	// Release releases leases that could not be passed back to the caller.
 	Release(leases []*storagev1.Execution)
 }
 
 var _ Relayer = (*Poller)(nil)
 
-// via is the store to ask for a leader: itself, or one that is heard if it is not. Two nodes that do not hear each other
-// both live and lead as long as a majority hears each of them; what one leads must reach the workers at the other.
+// via returns the store to call in order to reach a leader: the leader itself or, if it is suspected, a reachable store. Two
+// nodes that cannot reach each other both keep their leaderships as long as each reaches a majority, so the work of one must
+// still get to the workers of the other.
 func (p *Poller) via(store string) string {
 	if !p.router.Suspects(store) {
 		return store
 	}
-	heard := slices.DeleteFunc(p.cfg.Stores(), func(other string) bool { return other == store || p.router.Suspects(other) })
-	if len(heard) == 0 {
+	reachable := slices.DeleteFunc(p.cfg.Stores(), func(other string) bool { return other == store || p.router.Suspects(other) })
+	if len(reachable) == 0 {
 		return store
 	}
-	return heard[int(p.turn.Load()%uint64(len(heard)))]
+	return reachable[int(p.cursor.Load()%uint64(len(reachable)))]
 }
 
-// Relay implements Relayer. It asks no fourth node.
+// Relay implements Relayer. It never relays through a further node.
 func (p *Poller) Relay(ctx context.Context, req *clusterv1.PollRequest) (*clusterv1.PollResponse, error) {
-	peer, err := p.heard(req.Store)
+	peer, err := p.reachable(req.Store)
 	if err != nil {
 		return nil, connect.NewError(connect.CodeUnavailable, err)
 	}
@@ -49,7 +51,7 @@ func (p *Poller) Relay(ctx context.Context, req *clusterv1.PollRequest) (*cluste
 	if err != nil {
 		return nil, relayError(err)
 	}
-	res.More = nil // no hints come this way
+	res.More = nil // Hints are not relayed.
 	return res, nil
 }
 
@@ -58,16 +60,16 @@ func (p *Poller) RelayHeld(ctx context.Context, store, claimID string) (*cluster
 	return p.heldAt(ctx, store, store, claimID)
 }
 
-// heldAt asks via for the live leases of a claim at store.
+// heldAt queries store for the live leases of a claim, by calling via.
 func (p *Poller) heldAt(ctx context.Context, store, via, claimID string) (*clusterv1.HeldResponse, error) {
-	peer, err := p.heard(via)
+	peer, err := p.reachable(via)
 	if err != nil {
 		return nil, err
 	}
 	return call(ctx, peer, peer.client.Held, &clusterv1.HeldRequest{Store: store, From: p.self, ClaimId: claimID, Relay: via != store})
 }
 
-// relayError passes on what a leader answered, and whether it may have leased something.
+// relayError maps the error of a relayed call to a status code that preserves whether the leader may have granted leases.
 func relayError(err error) error {
 	var answer *connect.Error
 	var unavailable *rpc.Unavailable
@@ -80,7 +82,7 @@ func relayError(err error) error {
 	return connect.NewError(connect.CodeUnavailable, err)
 }
 
-// relay asks another store for a node that does not hear it.
+// relay forwards a poll for a node that cannot reach the leader.
 func (s *server) relay(ctx context.Context, req *clusterv1.PollRequest) (*connect.Response[clusterv1.PollResponse], error) {
 	relayer, err := s.relayerTo(req.Store)
 	if err != nil {
@@ -90,11 +92,11 @@ func (s *server) relay(ctx context.Context, req *clusterv1.PollRequest) (*connec
 	if err != nil {
 		return nil, err
 	}
-	undeliverable(ctx, relayer.Release, res.Executions)
+	releaseIfUndelivered(ctx, relayer.Release, res.Executions)
 	return connect.NewResponse(res), nil
 }
 
-// relayHeld does so for the leases of a claim.
+// relayHeld forwards a query for the leases of a claim.
 func (s *server) relayHeld(ctx context.Context, req *clusterv1.HeldRequest) (*connect.Response[clusterv1.HeldResponse], error) {
 	relayer, err := s.relayerTo(req.Store)
 	if err != nil {
@@ -107,14 +109,19 @@ func (s *server) relayHeld(ctx context.Context, req *clusterv1.HeldRequest) (*co
 	return connect.NewResponse(res), nil
 }
 
-func (s *server) relayerTo(store string) (Relayer, error) {
-	var relayer Relayer
-	if s.cfg.Relayer != nil {
-		relayer = s.cfg.Relayer()
+// relayer returns the node's Relayer, or nil if it has none yet.
+func (s *server) relayer() Relayer {
+	if s.cfg.Relayer == nil {
+		return nil
 	}
+	return s.cfg.Relayer()
+}
+
+func (s *server) relayerTo(store string) (Relayer, error) {
+	relayer := s.relayer()
 	switch {
 	case store == s.cfg.Self:
-		return nil, connect.NewError(connect.CodeInvalidArgument, errors.New("a call to relay is meant for another store"))
+		return nil, connect.NewError(connect.CodeInvalidArgument, errors.New("a relayed call must name another store"))
 	case relayer == nil:
 		return nil, connect.NewError(connect.CodeUnavailable, errors.New("the node is starting"))
 	}

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm"
+
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -53,5 +55,42 @@ func TestLeasesUnderWayWhenTheStopBeginsAreGivenBack(t *testing.T) {
 	defer b.work.mu.Unlock()
 	if n := len(b.work.released); n != leases || a.router.Counters().ReleasesDropped != 0 {
 		t.Errorf("%d of %d leases were given back, %d were dropped", n, leases, a.router.Counters().ReleasesDropped)
+	}
+}
+
+// withLease is a node whose rows hold one lease, under every key.
+type withLease struct {
+	*node
+	fsm.Reader
+	row      []byte
+	released chan *storagev1.Execution
+}
+
+func (w withLease) View(_ context.Context, _ uint32, _ bool, fn func(fsm.Reader) error) error {
+	return fn(w)
+}
+func (w withLease) Get([]byte) ([]byte, bool)             { return w.row, true }
+func (w withLease) Release(leases []*storagev1.Execution) { w.released <- leases[0] }
+
+// The leader's dispatcher counts running executions by queue and fairness key. A release without them would occupy a slot
+// under a concurrency limit until the leadership ends.
+func TestALeaseReleasedByAnotherNodeKeepsItsQueueAndFairnessKey(t *testing.T) {
+	c := newCluster(t, "a", "b")
+	c.withPollers("a", "b")
+	lease := &storagev1.Execution{
+		Tenant: "t", JobId: "2:1", ClaimId: "c", Fencing: 7, Template: &storagev1.Template{Queue: "q", FairnessKey: "k"},
+	}
+	row, err := lease.MarshalVT()
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := c.nodes["b"]
+	leader := withLease{node: b, row: row, released: make(chan *storagev1.Execution, 1)}
+	b.mu.Lock()
+	b.local = leader
+	b.mu.Unlock()
+	c.nodes["a"].poller.Release([]*storagev1.Execution{lease})
+	if got := (<-leader.released).Template; got.GetQueue() != "q" || got.GetFairnessKey() != "k" {
+		t.Errorf("the lease was released with the template %v", got)
 	}
 }

@@ -10,7 +10,7 @@ import (
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 )
 
-// encodeOutcome returns the wire form of what came of a command. The errors are those of Local.Propose.
+// encodeOutcome returns the wire form of a command's outcome. The errors are those of Local.Propose.
 func encodeOutcome(o *rpc.Outcome) *clusterv1.Outcome {
 	if o.Err != nil {
 		return &clusterv1.Outcome{Failure: encodeFailure(o.Err)}
@@ -18,7 +18,7 @@ func encodeOutcome(o *rpc.Outcome) *clusterv1.Outcome {
 	return &clusterv1.Outcome{Result: encodeResult(&o.Result)}
 }
 
-// decodeOutcome is its inverse.
+// decodeOutcome is the inverse of encodeOutcome.
 func decodeOutcome(o *clusterv1.Outcome) rpc.Outcome {
 	switch {
 	case o.GetFailure() != nil:
@@ -29,7 +29,7 @@ func decodeOutcome(o *clusterv1.Outcome) rpc.Outcome {
 	return rpc.Outcome{Err: errors.New("decode outcome: it has neither a result nor a failure")}
 }
 
-// encodeResult shares what it points to with r.
+// encodeResult returns the wire form of r, which shares memory with r.
 func encodeResult(r *fsm.Result) *clusterv1.Result {
 	out := &clusterv1.Result{
 		Refusal: encodeRefusal(r.Refusal), Job: r.Job, ExecutionId: r.ExecutionID, Leases: r.Leases, Task: r.Task,
@@ -86,7 +86,7 @@ func decodeRefusal(r *clusterv1.Refusal) *fsm.Refusal {
 	return &fsm.Refusal{Code: fsm.Code(r.Code), Message: r.Message, Field: r.Field, Fields: r.Fields, Version: r.Version}
 }
 
-// failureKinds are the errors of package replica that are sentinels.
+// failureKinds maps the sentinel errors of package replica to their wire form.
 var failureKinds = []struct {
 	kind clusterv1.FailureKind
 	err  error
@@ -114,7 +114,7 @@ func encodeFailure(err error) *clusterv1.Failure {
 	return &clusterv1.Failure{Kind: clusterv1.FailureKind_FAILURE_KIND_INTERNAL, Message: err.Error()}
 }
 
-// decodeFailure returns the error that was encoded; of one that has no kind only its text is left.
+// decodeFailure is the inverse of encodeFailure. An error of no known kind keeps only its text.
 func decodeFailure(f *clusterv1.Failure) error {
 	if f.Kind == clusterv1.FailureKind_FAILURE_KIND_NOT_LEADER {
 		return &replica.NotLeaderError{Shard: f.Shard, Term: f.Term, Store: f.LeaderStore}

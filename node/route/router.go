@@ -9,8 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/rpc"
@@ -20,50 +18,72 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Router takes commands to the nodes that lead their shards. Its methods are safe for concurrent use.
+// Router sends commands to the leaders of their shards, and makes the other calls to a given store. It keeps a circuit
+// breaker and a limit on concurrent calls for each peer. Its methods are safe for concurrent use.
 type Router struct {
 	cfg Config
-	// disturbed is when a peer was last suspected or this router was made: Unix nanoseconds.
+	// disturbed is when a peer last became suspected, or else when the router was created, in Unix nanoseconds.
 	disturbed atomic.Int64
-	counters  counters
+	// everSuspected lets anySuspected skip the lock until the first peer is suspected, which on a single node is never.
+	everSuspected atomic.Bool
+	counters      counters
 
 	mu    sync.Mutex
 	peers map[string]*peer
 }
 
-// New returns a router. It makes no call before it is asked to.
+// New returns a router. It connects to peers on demand.
 func New(cfg Config) *Router {
 	r := &Router{cfg: cfg.withDefaults(), peers: map[string]*peer{}}
-	r.disturbed.Store(time.Now().UnixNano())
+	r.disturbed.Store(r.cfg.Env.Now().UnixNano())
 	return r
 }
 
-// Do is DoAll for one command. If ctx ends first its error is returned and the outcome is unknown, unless the command
-// never left this node.
+// Do is DoAll for one command. If ctx ends while the outcome is unknown, the error wraps ctx's error and the command may
+// still take effect.
 func (r *Router) Do(ctx context.Context, shard uint32, cmd *storagev1.Command) (fsm.Result, error) {
 	out := r.DoAll(ctx, []rpc.ShardCommand{{Shard: shard, Command: cmd}})[0]
-	var unavailable *rpc.Unavailable
-	if ctx.Err() != nil && errors.As(out.Err, &unavailable) && unavailable.Ambiguous {
+	if unavailable, ok := errors.AsType[*rpc.Unavailable](out.Err); ok && unavailable.Ambiguous && ctx.Err() != nil {
 		return fsm.Result{}, fmt.Errorf("wait for shard %d: %w", shard, ctx.Err())
 	}
 	return out.Result, out.Err
 }
 
-// DoAll takes commands to their leaders: those for shards led here to the local host, all others in one call per node, at
-// once. The outcomes are in the order of the commands, with the errors of rpc.Backend. A command that did nothing because
-// its leader was thought to be elsewhere is sent again, at most twice; one whose outcome is unknown never is.
+// DoAll sends commands to their leaders concurrently: to the local replicas for shards led here, and otherwise in one call
+// per node. It returns the outcomes in the order of the commands, with the errors of rpc.Backend. A command that had no
+// effect because it reached the wrong node is redirected at most twice. A command whose outcome is unknown is never sent
+// again.
 func (r *Router) DoAll(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
+	if len(cmds) == 0 {
+		return []rpc.Outcome{}
+	}
+	if !slices.ContainsFunc(cmds, func(c rpc.ShardCommand) bool { return r.leader(c.Shard) != r.cfg.Self }) {
+		return r.doLocal(ctx, cmds)
+	}
 	b := &batch{r: r, cmds: cmds, outcomes: make([]rpc.Outcome, len(cmds))}
-	groups := map[string][]int{}
+	var groups []group
 	for i := range cmds {
-		store := r.leader(cmds[i].Shard)
-		groups[store] = append(groups[store], i)
+		groups = addToGroup(groups, r.leader(cmds[i].Shard), i)
 	}
 	b.send(ctx, groups, 1)
 	return b.outcomes
 }
 
-// leader is the store to ask first for a shard: without a known leader it is this one, which may know better.
+// doLocal is DoAll for commands that all go to this node first. It allocates nothing unless a command is redirected.
+func (r *Router) doLocal(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
+	b := batch{r: r, cmds: cmds, outcomes: r.cfg.Local.Propose(ctx, cmds)}
+	var redirected []group
+	for i := range b.outcomes {
+		redirected = b.record(ctx, r.cfg.Self, i, &b.outcomes[i], 1, redirected)
+	}
+	if redirected != nil {
+		escaping := b // Only this copy moves to the heap.
+		escaping.send(ctx, redirected, 2)
+	}
+	return b.outcomes
+}
+
+// leader returns the store to try first for a shard. If no leader is known, that is this store, whose replica may know one.
 func (r *Router) leader(shard uint32) string {
 	if store := r.cfg.Leader(shard); store != "" {
 		return store
@@ -71,23 +91,25 @@ func (r *Router) leader(shard uint32) string {
 	return r.cfg.Self
 }
 
-// Suspect tells that the transport does not hear a store, or hears it again: calls to it fail at once, or go again.
-func (r *Router) Suspect(store string, is bool) {
+// Suspect records that the transport has lost contact with a store or, if suspected is false, regained it. Losing contact cancels
+// the calls in flight and trips the store's circuit breaker. Regaining it closes the breaker.
+func (r *Router) Suspect(store string, suspected bool) {
 	r.mu.Lock()
 	p := r.peers[store]
 	r.mu.Unlock()
-	if p == nil && is {
+	if p == nil && suspected {
 		p, _ = r.peer(store)
 	}
-	if is {
-		r.disturbed.Store(time.Now().UnixNano())
+	if suspected {
+		r.everSuspected.Store(true)
+		r.disturbed.Store(r.cfg.Env.Now().UnixNano())
 	}
 	if p != nil {
-		p.suspect(is)
+		p.suspect(suspected)
 	}
 }
 
-// Suspects says whether the transport has told that it does not hear a store, or is not heard by it.
+// Suspects reports whether the transport has reported a store unreachable in either direction.
 func (r *Router) Suspects(store string) bool {
 	r.mu.Lock()
 	p := r.peers[store]
@@ -100,8 +122,11 @@ func (r *Router) Suspects(store string) bool {
 	return p.suspected
 }
 
-// anySuspected says whether any store is suspected.
+// anySuspected reports whether any store is suspected.
 func (r *Router) anySuspected() bool {
+	if !r.everSuspected.Load() {
+		return false
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, p := range r.peers {
@@ -115,13 +140,13 @@ func (r *Router) anySuspected() bool {
 	return false
 }
 
-// disturbedWithin says whether a node was lost, or this one started, no longer ago than d: callers of a lost one may have
-// come here with claims that they began there.
+// disturbedWithin reports whether a peer became suspected, or this node started, within the last d. Workers may then arrive
+// with claims that they started on the lost node or before the restart.
 func (r *Router) disturbedWithin(d time.Duration) bool {
-	return time.Since(time.Unix(0, r.disturbed.Load())) < d
+	return r.cfg.Env.Now().Sub(time.Unix(0, r.disturbed.Load())) < d
 }
 
-// Open says whether calls to a store fail at once for now.
+// Open reports whether the store's circuit breaker is open, so that calls to it fail immediately.
 func (r *Router) Open(store string) bool {
 	r.mu.Lock()
 	p := r.peers[store]
@@ -140,8 +165,8 @@ func (r *Router) NodeStatus(
 	return call(ctx, p, p.client.NodeStatus, req)
 }
 
-// Transfer has a store's node hand leaderships over, at most 1,024. The reasons say, in the order of the handovers, why
-// each has not gone within the time of one call; empty: it has.
+// Transfer asks a store's node to hand over up to 1,024 leaderships. It returns one reason for each handover, in order: why
+// the leadership did not move within the call's time limit, or "" if it moved.
 func (r *Router) Transfer(ctx context.Context, store string, handovers []*clusterv1.Handover) (reasons []string, err error) {
 	p, err := r.peer(store)
 	if err != nil {
@@ -157,7 +182,7 @@ func (r *Router) Transfer(ctx context.Context, store string, handovers []*cluste
 	return res.Reasons, nil
 }
 
-// Verification asks a store's node what its replica of a shard found at a Verify command.
+// Verification returns what a store's replica of a shard found when it applied a Verify command.
 func (r *Router) Verification(ctx context.Context, store string, shard uint32, id string) (*clusterv1.VerificationResponse, error) {
 	p, err := r.peer(store)
 	if err != nil {
@@ -166,7 +191,7 @@ func (r *Router) Verification(ctx context.Context, store string, shard uint32, i
 	return call(ctx, p, p.client.Verification, &clusterv1.VerificationRequest{Store: store, From: r.cfg.Self, Shard: shard, Id: id})
 }
 
-// peer returns the store's peer where it is now.
+// peer returns the peer for a store, replacing it if the store's address has changed.
 func (r *Router) peer(store string) (*peer, error) {
 	addr, ok := r.cfg.Dial(store)
 	r.mu.Lock()
@@ -182,38 +207,48 @@ func (r *Router) peer(store string) (*peer, error) {
 	if !ok {
 		return nil, &rpc.Unavailable{Reason: fmt.Sprintf("the address of store %s is not known", store), RetryAfter: retryAfter}
 	}
-	p = newPeer(store, addr, NewClient(r.cfg.HTTP, r.cfg.Scheme, addr), &r.counters)
+	p = newPeer(store, addr, r.cfg.Env, &r.counters)
 	r.peers[store] = p
 	return p, nil
 }
 
-// batch is the commands of one DoAll. Every index belongs to one group at a time, whose goroutine alone writes its outcome.
+// batch is the state of one DoAll. Each command belongs to one group at a time, and only that group's goroutine writes its
+// outcome.
 type batch struct {
 	r        *Router
 	cmds     []rpc.ShardCommand
 	outcomes []rpc.Outcome
 }
 
-// send takes groups of commands, by index, each to its store, and returns when all have an outcome.
-func (b *batch) send(ctx context.Context, groups map[string][]int, attempt int) {
-	var wait errgroup.Group
-	var last func()
-	for store, at := range groups {
-		for piece := range b.pieces(store, at) {
-			if last != nil {
-				one := last
-				wait.Go(func() error { one(); return nil })
-			}
-			last = func() { b.sendTo(ctx, store, piece, attempt) }
-		}
-	}
-	if last != nil {
-		last() // on this goroutine: most batches have one group
-	}
-	_ = wait.Wait() // none returns an error
+// group is the commands of a batch, by index, that go to one store.
+type group struct {
+	store string
+	at    []int
 }
 
-// pieces cuts what goes to another node into calls.
+// addToGroup adds command i to the group for store. There are few stores, and a slice keeps their order deterministic.
+func addToGroup(groups []group, store string, i int) []group {
+	for k := range groups {
+		if groups[k].store == store {
+			groups[k].at = append(groups[k].at, i)
+			return groups
+		}
+	}
+	return append(groups, group{store, []int{i}})
+}
+
+// send sends each group to its store, concurrently, and returns when every command has an outcome.
+func (b *batch) send(ctx context.Context, groups []group, attempt int) {
+	var calls []group
+	for _, g := range groups {
+		for piece := range b.pieces(g.store, g.at) {
+			calls = append(calls, group{g.store, piece})
+		}
+	}
+	b.r.cfg.Env.Parallel(len(calls), func(i int) { b.sendTo(ctx, calls[i].store, calls[i].at, attempt) })
+}
+
+// pieces splits the commands for another node into calls within maxCallCommands and maxCallBytes.
 func (b *batch) pieces(store string, at []int) func(yield func([]int) bool) {
 	return func(yield func([]int) bool) {
 		if store == b.r.cfg.Self || len(at) == 1 {
@@ -235,7 +270,7 @@ func (b *batch) pieces(store string, at []int) func(yield func([]int) bool) {
 	}
 }
 
-// sendTo sends commands to one store and, those that did nothing there, on to where the answer points.
+// sendTo sends commands to one store, and redirects those that had no effect there.
 func (b *batch) sendTo(ctx context.Context, store string, at []int, attempt int) {
 	cmds := b.cmds
 	if len(at) < len(cmds) {
@@ -244,27 +279,29 @@ func (b *batch) sendTo(ctx context.Context, store string, at []int, attempt int)
 			cmds[k] = b.cmds[i]
 		}
 	}
-	var again map[string][]int
-	for k, out := range b.r.propose(ctx, store, cmds) {
-		i := at[k]
-		if attempt < maxAttempts && ctx.Err() == nil {
-			if next := b.r.next(store, cmds[k].Shard, &out); next != "" {
-				if again == nil {
-					again = map[string][]int{}
-				}
-				again[next] = append(again[next], i)
-				b.r.counters.commandsAgain.Add(1)
-				continue
-			}
-		}
-		b.outcomes[i] = b.r.settle(store, out)
+	var redirected []group
+	outcomes := b.r.propose(ctx, store, cmds)
+	for k := range outcomes {
+		redirected = b.record(ctx, store, at[k], &outcomes[k], attempt, redirected)
 	}
-	if again != nil {
-		b.send(ctx, again, attempt+1)
+	if redirected != nil {
+		b.send(ctx, redirected, attempt+1)
 	}
 }
 
-// propose makes one attempt at one store, this one or another.
+// record stores the outcome of command i at store, or adds the command to redirected if it should be sent elsewhere.
+func (b *batch) record(ctx context.Context, store string, i int, out *rpc.Outcome, attempt int, redirected []group) []group {
+	if attempt < maxAttempts {
+		if next := b.r.redirect(store, b.cmds[i].Shard, out); next != "" && ctx.Err() == nil {
+			b.r.counters.commandsAgain.Add(1)
+			return addToGroup(redirected, next, i)
+		}
+	}
+	b.outcomes[i] = b.r.apiOutcome(store, *out)
+	return redirected
+}
+
+// propose makes one attempt at one store, which may be this one.
 func (r *Router) propose(ctx context.Context, store string, cmds []rpc.ShardCommand) []rpc.Outcome {
 	if store == r.cfg.Self {
 		return r.cfg.Local.Propose(ctx, cmds)
@@ -292,18 +329,19 @@ func (r *Router) propose(ctx context.Context, store string, cmds []rpc.ShardComm
 	return outcomes
 }
 
-// all is the same error n times.
+// all returns n outcomes with the same error.
 func all(n int, err error) []rpc.Outcome { return slices.Repeat([]rpc.Outcome{{Err: err}}, n) }
 
-// next is where a command that did nothing at store should be tried again; empty if nowhere, or if it may have done
-// something.
-func (r *Router) next(store string, shard uint32, out *rpc.Outcome) string {
+// redirect returns the store to try after a command had no effect at store. It returns "" if there is no better store, or if
+// the command may have had an effect.
+func (r *Router) redirect(store string, shard uint32, out *rpc.Outcome) string {
+	if out.Err == nil && (out.Result.Refusal == nil || out.Result.Refusal.Code != fsm.StaleTerm) {
+		return ""
+	}
 	var notLeader *replica.NotLeaderError
 	var unavailable *rpc.Unavailable
 	hint := ""
 	switch {
-	case out.Err == nil && (out.Result.Refusal == nil || out.Result.Refusal.Code != fsm.StaleTerm):
-		return ""
 	case out.Err == nil, errors.Is(out.Err, replica.ErrNoReplica), errors.Is(out.Err, replica.ErrStopped):
 	case errors.As(out.Err, &notLeader):
 		hint = notLeader.Store
@@ -320,8 +358,8 @@ func (r *Router) next(store string, shard uint32, out *rpc.Outcome) string {
 	return hint
 }
 
-// settle says in the API's terms what came of a command at store.
-func (r *Router) settle(store string, out rpc.Outcome) rpc.Outcome {
+// apiOutcome maps the outcome of a command at store to the errors of rpc.Backend.
+func (r *Router) apiOutcome(store string, out rpc.Outcome) rpc.Outcome {
 	switch {
 	case out.Err != nil:
 		out.Err = apiError(out.Err, store == r.cfg.Self)
@@ -334,13 +372,14 @@ func (r *Router) settle(store string, out rpc.Outcome) rpc.Outcome {
 // APIError maps an error of this node's replicas or store to the errors of rpc.Backend. Other errors are returned unchanged.
 func APIError(err error) error { return apiError(err, true) }
 
-// apiError says in the API's terms what a replica, here or elsewhere, answered; what it does not know it leaves.
+// apiError maps an error of a replica to the errors of rpc.Backend, and returns other errors unchanged. here says whether
+// the replica is on this node.
 func apiError(err error, here bool) error {
 	var notLeader *replica.NotLeaderError
 	var unavailable *rpc.Unavailable
 	switch {
 	case errors.As(err, &unavailable):
-		return unavailable // without what the call returned
+		return unavailable // Drop the wrapped transport error.
 	case errors.As(err, &notLeader), errors.Is(err, replica.ErrNoReplica), errors.Is(err, store.ErrReplaced),
 		errors.Is(err, replica.ErrStopped) && !here:
 		return &rpc.Unavailable{Reason: err.Error(), RetryAfter: retryAfter}

@@ -279,7 +279,7 @@ func TestAPeerThatCannotBeReachedIsTriedOnce(t *testing.T) {
 	c.lead(1, "b")
 	client := *c.nodes["a"].router.cfg.HTTP
 	client.Transport = unreachableTransport{}
-	c.nodes["a"].router.cfg.HTTP = &client
+	c.nodes["a"].router.cfg.Env = systemEnv{http: &client, scheme: "http"}
 	_, err := c.nodes["a"].router.Do(t.Context(), 1, commands(1, 1)[0].Command)
 	unavailable(t, err, false)
 	if !c.nodes["a"].router.Open("b") {

@@ -19,10 +19,9 @@ import (
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 )
 
-// View calls fn once with the rows of a shard, all of one moment, as one of the stores has them: the first one that answers.
-// Everything acknowledged before the call is in them unless stale is set. Each answer takes as long as a call to a peer may,
-// all of them rowsTimeout.
-// Errors are those of rpc.Backend, or fn's.
+// View calls fn once with a consistent snapshot of a shard, read from the first of stores that responds. Unless stale is
+// set, the snapshot includes every write acknowledged before the call. Each read must complete within 2 s, and the whole
+// call within 2 minutes. Errors are those of rpc.Backend, or the one that fn returns.
 func (r *Router) View(ctx context.Context, shard uint32, stale bool, stores []string, fn func(fsm.Reader) error) error {
 	var err error = &rpc.Unavailable{Reason: fmt.Sprintf("no store with a replica of shard %d is known", shard), RetryAfter: retryAfter}
 	callerErr := ctx.Err
@@ -33,18 +32,19 @@ func (r *Router) View(ctx context.Context, shard uint32, stale bool, stores []st
 		}
 		opened := false
 		var fnErr error
-		err = p.callWithin(ctx, rowsTimeout, func(ctx context.Context, heard func()) error {
+		err = p.callWithin(ctx, rowsTimeout, func(ctx context.Context, responding func()) error {
 			ctx, cancel := context.WithCancel(ctx)
 			defer cancel()
-			silence := time.AfterFunc(attemptTimeout, cancel)
-			defer silence.Stop()
-			rows, err := openRows(ctx, p.client, silence, &clusterv1.RowsOpen{Store: store, From: r.cfg.Self, Shard: shard, Stale: stale})
+			watchdog := time.AfterFunc(attemptTimeout, cancel)
+			defer watchdog.Stop()
+			rows, err := openRows(ctx, p.client, watchdog, &clusterv1.RowsOpen{Store: store, From: r.cfg.Self, Shard: shard, Stale: stale})
 			if err != nil {
 				return err
 			}
 			opened, rows.callerErr = true, callerErr
-			heard()
-			// HTTP/2 does not look at the context while it waits for the next question. What comes of closing is told by Receive.
+			responding()
+			// HTTP/2 ignores the context while it waits for the next request, so close the stream. Receive reports any
+			// error.
 			stop := context.AfterFunc(ctx, func() { _ = rows.stream.CloseRequest() })
 			defer stop()
 			fnErr = fn(rows)
@@ -64,20 +64,21 @@ func (r *Router) View(ctx context.Context, shard uint32, stale bool, stores []st
 	return err
 }
 
-// rows are the rows of a shard on another node: fsm.Reader. After an error reads find nothing, and close tells.
+// rows is an fsm.Reader for a snapshot on another node. After an error, reads find nothing and close returns the error.
 type rows struct {
 	stream *connect.BidiStreamForClient[clusterv1.RowsRequest, clusterv1.RowsResponse]
-	// silence ends the call when no answer has come for attemptTimeout.
-	silence *time.Timer
-	// callerErr is Err of the caller's context, which ends a moment before the call's own does; nil until the rows are open.
+	// watchdog cancels the call when no response has arrived for attemptTimeout.
+	watchdog *time.Timer
+	// callerErr is the Err method of the caller's context, which ends slightly before the call's own. It is nil until the
+	// snapshot is open.
 	callerErr func() error
 	err       error
 }
 
 var _ fsm.Reader = (*rows)(nil)
 
-func openRows(ctx context.Context, client clusterv1connect.NodeServiceClient, silence *time.Timer, open *clusterv1.RowsOpen) (*rows, error) {
-	r := &rows{stream: client.Rows(ctx), silence: silence}
+func openRows(ctx context.Context, client clusterv1connect.NodeServiceClient, watchdog *time.Timer, open *clusterv1.RowsOpen) (*rows, error) {
+	r := &rows{stream: client.Rows(ctx), watchdog: watchdog}
 	r.ask(&clusterv1.RowsRequest{Question: &clusterv1.RowsRequest_Open{Open: open}})
 	if r.err != nil {
 		return nil, errors.Join(r.err, r.stream.CloseResponse())
@@ -85,7 +86,7 @@ func openRows(ctx context.Context, client clusterv1connect.NodeServiceClient, si
 	return r, nil
 }
 
-// ask asks one question; nil after an error.
+// ask sends one request and returns its response, or nil after an error.
 func (r *rows) ask(q *clusterv1.RowsRequest) *clusterv1.RowsResponse {
 	if r.err == nil && r.callerErr != nil {
 		r.err = r.callerErr()
@@ -93,7 +94,7 @@ func (r *rows) ask(q *clusterv1.RowsRequest) *clusterv1.RowsResponse {
 	if r.err != nil {
 		return nil
 	}
-	// What ended the call is told by Receive.
+	// Send returns io.EOF when the call has ended, and Receive then returns the reason.
 	if err := r.stream.Send(q); err != nil && !errors.Is(err, io.EOF) {
 		r.err = err
 		return nil
@@ -103,7 +104,7 @@ func (r *rows) ask(q *clusterv1.RowsRequest) *clusterv1.RowsResponse {
 		r.err = err
 		return nil
 	}
-	r.silence.Reset(attemptTimeout)
+	r.watchdog.Reset(attemptTimeout)
 	return res
 }
 
@@ -137,7 +138,7 @@ func (r *rows) Scan(start, end []byte, fn func(key, value []byte) bool) {
 	}
 }
 
-// close ends the call, and returns the first error of it.
+// close ends the call and returns its first error.
 func (r *rows) close() error {
 	if r.err == nil {
 		r.err = r.stream.CloseRequest()
@@ -153,25 +154,25 @@ func (r *rows) close() error {
 	return r.err
 }
 
-// serveRows serves a call of Rows, which ends at rowsTimeout whatever its caller does, and when that is silent for rowsSilence.
+// serveRows serves a Rows stream. It ends the stream after rowsTimeout, or when the caller is idle for rowsIdleTimeout.
 func serveRows(inner http.Handler, w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), rowsTimeout)
 	defer cancel()
 	r = r.WithContext(ctx)
-	r.Body = questions{r.Body, http.NewResponseController(w), time.Now().Add(rowsTimeout)}
+	r.Body = rowsBody{r.Body, http.NewResponseController(w), time.Now().Add(rowsTimeout)}
 	inner.ServeHTTP(w, r)
 }
 
-// questions is the body of a call of Rows, which is read until end at most.
-type questions struct {
+// rowsBody is the request body of a Rows stream. Every read has an idle timeout, and none lasts beyond end.
+type rowsBody struct {
 	io.ReadCloser
 	call *http.ResponseController
 	end  time.Time
 }
 
-func (q questions) Read(p []byte) (int, error) {
-	if err := q.call.SetReadDeadline(time.Now().Add(min(rowsSilence, time.Until(q.end)))); err != nil {
-		return 0, fmt.Errorf("bound the wait for a question: %w", err)
+func (q rowsBody) Read(p []byte) (int, error) {
+	if err := q.call.SetReadDeadline(time.Now().Add(min(rowsIdleTimeout, time.Until(q.end)))); err != nil {
+		return 0, fmt.Errorf("set the read deadline: %w", err)
 	}
 	return q.ReadCloser.Read(p)
 }
@@ -184,7 +185,7 @@ func (s *server) Rows(ctx context.Context, stream *connect.BidiStream[clusterv1.
 	}
 	open := first.GetOpen()
 	if open == nil {
-		return connect.NewError(connect.CodeInvalidArgument, errors.New("the first question does not say which rows"))
+		return connect.NewError(connect.CodeInvalidArgument, errors.New("the first request must name the shard to open"))
 	}
 	local, err := s.local(open.Store)
 	if err != nil {
@@ -192,7 +193,7 @@ func (s *server) Rows(ctx context.Context, stream *connect.BidiStream[clusterv1.
 	}
 	var callErr error
 	err = local.View(ctx, open.Shard, open.Stale, func(r fsm.Reader) error {
-		callErr = answerQuestions(r, stream)
+		callErr = serveReads(r, stream)
 		return nil
 	})
 	if err != nil {
@@ -201,7 +202,8 @@ func (s *server) Rows(ctx context.Context, stream *connect.BidiStream[clusterv1.
 	return callErr
 }
 
-// rowsCode: whatever keeps this node from reading, another one may be able to.
+// rowsCode maps a read error to a status code. Most map to Unavailable, because another replica may be able to serve the
+// read.
 func rowsCode(err error) connect.Code {
 	switch {
 	case errors.Is(err, context.Canceled):
@@ -212,9 +214,9 @@ func rowsCode(err error) connect.Code {
 	return connect.CodeUnavailable
 }
 
-// answerQuestions answers until the caller has no more of them.
-func answerQuestions(r fsm.Reader, stream *connect.BidiStream[clusterv1.RowsRequest, clusterv1.RowsResponse]) error {
-	res := &clusterv1.RowsResponse{} // that the rows are open
+// serveReads responds to read requests until the caller closes the stream.
+func serveReads(r fsm.Reader, stream *connect.BidiStream[clusterv1.RowsRequest, clusterv1.RowsResponse]) error {
+	res := &clusterv1.RowsResponse{} // The first response confirms that the snapshot is open.
 	for {
 		if err := stream.Send(res); err != nil {
 			return err
@@ -232,7 +234,7 @@ func answerQuestions(r fsm.Reader, stream *connect.BidiStream[clusterv1.RowsRequ
 		case *clusterv1.RowsRequest_Scan:
 			res = pageOf(r, ask.Scan)
 		default:
-			return connect.NewError(connect.CodeInvalidArgument, errors.New("question is missing"))
+			return connect.NewError(connect.CodeInvalidArgument, errors.New("the request is neither a get nor a scan"))
 		}
 	}
 }

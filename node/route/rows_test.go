@@ -131,7 +131,7 @@ func TestRowsStayOpenWhileTheyAreRead(t *testing.T) {
 	t.Parallel()
 	_, router := newShelf(t, 1)
 	err := router.View(t.Context(), 3, false, []string{"s"}, func(r fsm.Reader) error {
-		for began, ok := time.Now(), true; ok && time.Since(began) < rowsSilence+time.Second/2; {
+		for began, ok := time.Now(), true; ok && time.Since(began) < rowsIdleTimeout+time.Second/2; {
 			_, ok = r.Get([]byte("k0000"))
 		}
 		return nil
@@ -150,7 +150,7 @@ func TestRowsAreLetGoInSilence(t *testing.T) {
 		r.Get([]byte("k0000"))
 		return nil
 	})
-	if took := time.Since(began); err == nil || took > 3*rowsSilence {
+	if took := time.Since(began); err == nil || took > 3*rowsIdleTimeout {
 		t.Errorf("after %v: %v", took, err)
 	}
 }
@@ -172,7 +172,7 @@ func TestRowsOfAStalledDiskAreGivenUp(t *testing.T) {
 }
 
 func TestCallsThatBeginAndThenFailTripTheBreaker(t *testing.T) {
-	p := newPeer("s", "s:7070", nil, &counters{})
+	p := newPeer("s", "s:7070", systemEnv{}, &counters{})
 	defer p.close()
 	for range failuresToTrip {
 		if err := p.callWithin(t.Context(), rowsTimeout, func(_ context.Context, heard func()) error {

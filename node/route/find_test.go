@@ -34,10 +34,10 @@ func TestHowLongShardsAreWaitedFor(t *testing.T) {
 	}{
 		{name: "all are there", tell: []time.Duration{0, 0}, whole: true},
 		{name: "an election", tell: []time.Duration{0, time.Second}, lease: time.Minute, took: time.Second, whole: true},
-		{name: "one stays away", tell: []time.Duration{0, never}, took: heldPatience},
+		{name: "one stays away", tell: []time.Duration{0, never}, took: findTimeout},
 		{name: "one stays away from a short lease", tell: []time.Duration{0, never}, lease: 3 * time.Second, took: time.Second},
 		{name: "an outage ends late", tell: []time.Duration{2 * time.Second, 4 * time.Second}, took: 4 * time.Second, whole: true},
-		{name: "an outage goes on", tell: []time.Duration{never, never}, took: heldPatience, open: true},
+		{name: "an outage goes on", tell: []time.Duration{never, never}, took: findTimeout, open: true},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -57,7 +57,7 @@ func TestHowLongShardsAreWaitedFor(t *testing.T) {
 				if isOpen(err) != test.open || whole != test.whole || len(leases) != min(int(test.lease), 1) {
 					t.Errorf("%d leases, whole: %v, %v", len(leases), whole, err)
 				}
-				if took := time.Since(began); took < test.took || took >= test.took+heldMaxPause {
+				if took := time.Since(began); took < test.took || took >= test.took+findMaxPause {
 					t.Errorf("took %v, want %v", took, test.took)
 				}
 			})
@@ -142,7 +142,7 @@ func TestLeasesAreFoundThatMovedBetweenTwoCalls(t *testing.T) {
 		c.lead(2, "c")
 		b.restoreAfterThis()
 	}
-	a.poller.turn.Store(1) // the next poll asks c, then a, then b
+	a.poller.cursor.Store(1) // the next poll asks c, then a, then b
 	got, err := a.poller.Poll(t.Context(), poll("c1", 5, time.Minute))
 	if ids := strings.Join(jobs(got), " "); err != nil || ids != "2:b:1 2:b:2 2:b:3" {
 		t.Errorf("%s, %v", ids, err)

@@ -1,0 +1,154 @@
+package route
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/rpc"
+
+	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// errNoShardReports is the reason given when no shard reports on a claim in time.
+var errNoShardReports = errors.New("no shard has a leader")
+
+// FindLeases collects the live leases of a claim. It calls look repeatedly until the given number of shards have reported in
+// one call, and whole is true if they have.
+//
+// A claim ends with its first response. A lease that is missing from that response reaches no worker: it occupies a slot
+// under its queue's concurrency limit until it expires, and then counts as an attempt. That is why a claim that may have
+// leases waits for every shard (ADR 0027).
+//
+// One unavailable shard must not block the others, so the wait ends 3 s after any shard first reports, or after a third of
+// the duration of a lease that was found, if that is sooner. If no shard reports for 3 s, look fails or ctx ends, the error
+// is an ambiguous rpc.Unavailable, and the worker must retry the same claim.
+func FindLeases(
+	ctx context.Context, shards int, look func() (*clusterv1.HeldResponse, error),
+) (leases []*storagev1.Execution, whole bool, err error) {
+	return findLeases(ctx, systemEnv{}, shards, look)
+}
+
+func findLeases(
+	ctx context.Context, env Env, shards int, look func() (*clusterv1.HeldResponse, error),
+) (leases []*storagev1.Execution, whole bool, err error) {
+	until, anyReported := env.Now().Add(findTimeout), false
+	for pause := findFirstPause; ; pause = min(2*pause, findMaxPause) {
+		found, err := look()
+		if err != nil {
+			return nil, false, stillOpen(err)
+		}
+		slices.Sort(found.Shards)
+		reported, now := len(slices.Compact(found.Shards)), env.Now()
+		if reported >= shards {
+			return distinct(found.Executions), true, nil
+		}
+		if reported > 0 && !anyReported {
+			until = now.Add(findTimeout)
+		}
+		anyReported, leases = reported > 0, distinct(append(found.Executions, leases...)) // A shard that reported before may miss this query.
+		for _, e := range leases {
+			if third := now.Add(time.Duration(e.LeaseLengthMs) * time.Millisecond / 3); third.Before(until) {
+				until = third
+			}
+		}
+		switch {
+		case now.Before(until):
+		case anyReported:
+			return leases, false, nil
+		default:
+			return nil, false, stillOpen(errNoShardReports)
+		}
+		if err := env.Sleep(ctx, pause); err != nil {
+			return nil, false, stillOpen(err)
+		}
+	}
+}
+
+// stillOpen returns the error that makes a worker retry under the same claim id.
+func stillOpen(why error) error {
+	return &rpc.Unavailable{Reason: "the leases of this claim are not known yet: " + why.Error(), RetryAfter: retryAfter, Ambiguous: true}
+}
+
+// distinct removes duplicate leases in place.
+func distinct(leases []*storagev1.Execution) []*storagev1.Execution {
+	type lease struct {
+		tenant, jobID string
+		fencing       uint64
+	}
+	has := map[lease]bool{}
+	return slices.DeleteFunc(leases, func(e *storagev1.Execution) bool {
+		l := lease{e.Tenant, e.JobId, e.Fencing}
+		twice := has[l]
+		has[l] = true
+		return twice
+	})
+}
+
+// queryLeases asks all reachable leaders, concurrently, for the live leases of the claim.
+func (f *pollCall) queryLeases() (*clusterv1.HeldResponse, error) {
+	p := f.p
+	if p.cutOff() {
+		return nil, errCutOff
+	}
+	leases, shards, err := p.local.Held(f.req.ClaimID)
+	if err != nil {
+		return nil, err
+	}
+	others := f.others()
+	found := make([]*clusterv1.HeldResponse, len(others))
+	p.env.Parallel(len(others), func(i int) {
+		var err error
+		if found[i], err = p.heldAt(f.ctx, others[i], p.via(others[i]), f.req.ClaimID); err != nil {
+			p.log.Debug("cannot query a leader for the leases of a claim", slog.String("store", others[i]), slog.Any("error", err))
+		}
+	})
+	for _, res := range found {
+		leases, shards = append(leases, res.GetExecutions()...), append(shards, res.GetShards()...)
+	}
+	return &clusterv1.HeldResponse{Executions: leases, Shards: shards}, f.ctx.Err()
+}
+
+// recoverEarlier collects the leases that earlier calls of the claim were granted.
+func (f *pollCall) recoverEarlier() error {
+	shards := f.p.cfg.Shards
+	if f.req.FirstTry {
+		// A proxy may have repeated the request unchanged. That is rare, so a first try queries the leaders at most once and
+		// never waits for a shard.
+		shards = 0
+		if f.p.alone() || !f.p.claims.maybeRetried(f.req.ClaimID, f.p.env.Now()) && !f.p.router.disturbedWithin(claimMemory) {
+			return nil
+		}
+	}
+	leases, _, err := f.find(shards)
+	f.add(leases)
+	return err
+}
+
+// resolveAmbiguous collects the leases granted by a leader whose response was lost, or whose leadership ended before it knew
+// the outcome.
+func (f *pollCall) resolveAmbiguous() error {
+	leases, whole, err := f.find(f.p.cfg.Shards)
+	f.add(leases)
+	if err == nil && !whole && len(f.got) == 0 {
+		return f.ambiguous // An empty response might be wrong. A retry of the claim searches again.
+	}
+	return err
+}
+
+// find runs FindLeases for this claim until the given number of shards have reported.
+func (f *pollCall) find(shards int) (leases []*storagev1.Execution, whole bool, err error) {
+	if f.p.cfg.Faults.ClaimsSkipShards {
+		shards = 0
+	}
+	return findLeases(f.ctx, f.p.env, shards, f.queryLeases)
+}
+
+// add adds leases that were found, without duplicates and up to the claim's maximum.
+func (f *pollCall) add(leases []*storagev1.Execution) {
+	all := distinct(slices.Concat(f.got, leases))
+	f.got = all[:min(len(all), f.req.Max)]
+}

@@ -10,8 +10,8 @@ PACKAGES = $(patsubst github.com/carillon-scheduler/carillon%,.%,$(shell $(GO) l
 # Pure packages start no goroutines, so the race detector would only slow their tests down.
 PURE = ./fsm ./wheel ./cron ./internal/tzdata ./internal/tzdata/gen ./integration/sim
 RACE = $(filter-out $(PURE),$(filter ./schedule ./store ./node ./node/% ./rpc ./client ./command ./relay ./internal/%,$(PACKAGES)))
-# These packages have tests of memory use that a race build leaves out.
-ALSO_WITHOUT_RACE = ./schedule ./store
+# This package has tests of memory use that a race build leaves out.
+ALSO_WITHOUT_RACE = ./store
 
 # test-short leaves out the packages that start processes, run etcd or simulate clusters, and the tests whose names begin
 # with a pattern in SLOW_TESTS: long randomized runs, exhaustive crash tests and tests that wait for real timeouts.
@@ -30,7 +30,7 @@ RELEASE        = 1dfba2b
 RELEASE_SOURCE = bin/.release-$(RELEASE)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build demo cluster test-short test test-race ci-pure ci-other ci-processes integration sim drills cases fuzz bench lint fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts clean
+.PHONY: help setup build demo cluster test-short test test-pure test-other test-race integration sim drills cases fuzz bench lint fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts clean
 
 help: ## Print this help
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -52,25 +52,25 @@ cluster: build ## Run a three-node cluster on ports 7171 to 7173 until Ctrl-C
 test-short: ## Run the fast tests (about a minute with a warm build cache)
 	$(GO) test -p 4 -skip '^($(subst $(space),|,$(strip $(SLOW_TESTS))))' $(filter-out $(SLOW_PACKAGES),$(PACKAGES))
 
+# CI sets RACE_FLAG=-race, which needs a C compiler.
 test: ## Run all Go tests (the examples in the docs need bash, curl and jq)
-	$(GO_TEST) $(filter-out ./integration,$(PACKAGES))
-	@# The drills measure failover time, so they run after the CPU-bound tests.
+	@# The pure packages only compute, while most other tests mostly wait, so the two groups run side by side.
+	$(MAKE) -j2 test-pure test-other
+	@# The drills measure failover time, so nothing else may run beside them.
 	$(GO_TEST) ./integration
+
+test-pure:
+	SIM_FOR=$(TEST_SIM_FOR) $(GO_TEST) ./integration/sim -from 1
+	$(GO_TEST) -p 1 $(filter-out ./integration/sim,$(PURE))
+
+test-other:
+	$(GO_TEST) $(RACE_FLAG) $(RACE)
+	$(GO_TEST) $(RACE_FLAG) -run Concurrent ./cron
+	$(GO_TEST) $(filter-out $(PURE) $(RACE) ./integration,$(PACKAGES)) $(ALSO_WITHOUT_RACE)
 
 test-race: ## Run the tests of concurrent packages under the race detector
 	$(GO_TEST) -race $(RACE)
 	$(GO_TEST) -race -run Concurrent ./cron
-
-# .ci/run calls test-race and the next three targets, which together cover every package.
-ci-pure:
-	SIM_FOR=90s $(GO_TEST) -count=1 ./integration/sim -from 1
-	$(GO_TEST) -p 1 $(filter-out ./integration/sim,$(PURE))
-
-ci-other:
-	$(GO_TEST) $(filter-out $(PURE) $(RACE) ./integration,$(PACKAGES)) $(ALSO_WITHOUT_RACE)
-
-ci-processes:
-	$(GO_TEST) ./integration
 
 integration: ## Run the integration tests, the simulation and the compatibility tests
 	$(GO) test -count=1 -timeout 10m ./integration/...

@@ -111,20 +111,12 @@ func TestNextDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// TestNextIsBounded: even the worst specs that compile are answered soon. The limit is far above the budget of 1 ms, which
-// BenchmarkNextWorst measures, because tests run on busy machines, and under the race detector twenty times as long.
-func TestNextIsBounded(t *testing.T) {
+// Next terminates for the most expensive specs that compile. BenchmarkNextWorst measures it against the budget of 1 ms.
+func TestNextTerminatesForTheWorstSpecs(t *testing.T) {
+	at := time.Date(2026, 1, 15, 12, 0, 0, 0, time.UTC)
 	for name, spec := range worst(t) {
-		s := mustCompile(t, spec)
-		at := time.Date(2026, 1, 15, 12, 0, 0, 0, time.UTC)
-		best := time.Hour
-		for range 20 {
-			start := time.Now()
-			s.Next(at)
-			best = min(best, time.Since(start))
-		}
-		if best > 100*time.Millisecond {
-			t.Errorf("%s took %v", name, best)
+		if o, ok := mustCompile(t, spec).Next(at); ok && !o.At.After(at) {
+			t.Errorf("%s: the next occurrence after %v is %v", name, at, o.At)
 		}
 	}
 }

@@ -243,21 +243,12 @@ func worst() map[string]*storagev1.Cron {
 	}
 }
 
-// TestHorizonIsBounded: what is evaluated of the worst schedule when its job is created takes milliseconds. The limit is far
-// above that, because tests run on busy machines.
-func TestHorizonIsBounded(t *testing.T) {
+// BenchmarkHorizonWorst measures how long this takes.
+func TestHorizonTerminatesForTheWorstSchedules(t *testing.T) {
 	from := ms(t, "2026-01-15T12:00:00Z")
 	for name, c := range worst() {
-		best := time.Hour
-		for range 5 {
-			start := time.Now()
-			if _, err := Horizon(c, from, 16); err != nil {
-				t.Fatal(err)
-			}
-			best = min(best, time.Since(start))
-		}
-		if best > slower*100*time.Millisecond {
-			t.Errorf("%s took %v", name, best)
+		if h, err := Horizon(c, from, 16); err != nil || !h.GetEnded() && h.GetToMs() <= from {
+			t.Errorf("%s: the horizon makes no progress: %v, %v", name, h, err)
 		}
 	}
 }

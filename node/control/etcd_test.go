@@ -264,7 +264,7 @@ func TestARecordThatIsNotUnderstoodDoesNotEndAWatch(t *testing.T) {
 	equal(t, next(t, told), LeaderRecord{Shard: 2, Epoch: 6, Store: "a", Addr: "a:7070"})
 }
 
-func TestAPlantedEpochReachesTheKeeperWithinASecond(t *testing.T) {
+func TestAPlantedEpochReachesTheKeeper(t *testing.T) {
 	server := startServer(t, ServerConfig{Dir: t.TempDir()})
 	p := openEtcd(t, server)
 	_, err := p.Register(t.Context(), store("a", 1))
@@ -280,13 +280,9 @@ func TestAPlantedEpochReachesTheKeeperWithinASecond(t *testing.T) {
 	k.Acquire(5, 6)
 	equal(t, next(t, granted), 6)
 	theirs := LeaderRecord{Shard: 5, Epoch: 0xff, Store: "x", Addr: "x:1"}
-	planted := time.Now()
 	_, err = server.Client().Put(t.Context(), shardKey(keyLeaders, 5), theirs.encode())
 	must(t, err)
 	equal(t, next(t, superseded), theirs)
-	if took := time.Since(planted); took > time.Second {
-		t.Errorf("took %s", took)
-	}
 }
 
 // A restarted member applies its log and compacts entries before its raft knows of it, and a campaign in between

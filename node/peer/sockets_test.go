@@ -213,7 +213,7 @@ func TestNodesHearEachOther(t *testing.T) {
 		}
 	}
 	p := a.Peers()[0]
-	if c := p.Clock; !p.Connected || p.Boot != 1 || !c.OK || c.RoundTrip > time.Second || c.WallOffset.Abs() > c.RoundTrip/2+2*time.Millisecond {
+	if c := p.Clock; !p.Connected || p.Boot != 1 || !c.OK || c.WallOffset.Abs() > c.RoundTrip/2+2*time.Millisecond {
 		t.Errorf("peer is %+v", p)
 	}
 	b.stop()

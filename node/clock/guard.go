@@ -1,15 +1,16 @@
-// Package clock is the clock guard: it watches this machine's wall clock and decides whether it may make anything fire.
+// Package clock provides the clock guard, which keeps a wrong or jumping wall clock from firing jobs at the wrong time.
 //
-// Its disciplined clock is a wall time it accepted plus the time elapsed since, measured by a clock that nobody can set and
-// that counts sleep, so that a suspended laptop is not a step. Small drift is slewed. A step beyond the limit holds firing
-// at once and leaves the disciplined clock alone; if the wall clock is put right, firing goes on as if nothing had been;
-// if it is not, the guard believes it after a while. What was held is late and goes by catch-up rules.
+// The guard maintains a disciplined clock: a wall time that it has accepted, plus the time elapsed since then on the boot
+// clock. The boot clock cannot be set and keeps running during system sleep, so a suspended laptop does not look like a
+// clock step. Small drift is corrected gradually (slewed). A step larger than Config.StepLimit suspends firing at once and
+// does not affect the disciplined clock. Firing resumes when the wall clock is corrected, or when the guard accepts the
+// new time after Config.Hold. Occurrences that fell due in the meantime are late and follow their jobs' catch-up policies.
 //
-// With peers their majority decides: a node whose clock is not theirs holds until it is, and a step is believed exactly if it
-// leads to their time.
+// In a cluster the majority decides. A node whose clock disagrees with the majority suspends firing until it agrees again,
+// and a step is accepted if and only if it leads to the majority's time.
 //
-// It does not set clocks and knows nothing of jobs. Package node makes one per process. Now, MayFire and State are for any
-// goroutine; Run is the guard's only goroutine and the only one to call check.
+// The package never sets the system clock and knows nothing about jobs. A node has one Guard. Now, MayFire and State are
+// safe for concurrent use. Run is the guard's only goroutine and the only caller of check.
 package clock
 
 import (
@@ -24,30 +25,32 @@ import (
 )
 
 const (
-	// DefaultCheckInterval is how often the wall clock is looked at. A step is noticed within it, and cannot make anything
-	// fire before: the disciplined clock does not follow it.
+	// DefaultCheckInterval is how often the wall clock is checked, and so how long a step can go undetected. An undetected
+	// step cannot fire anything, because the disciplined clock does not follow it.
 	DefaultCheckInterval = 200 * time.Millisecond
 	// slewPerMille bounds how much faster or slower than real time the disciplined clock runs to meet the wall clock.
 	slewPerMille = 5
-	// readAttempts bounds how often the two clocks are read again because the process was interrupted in between.
+	// readAttempts limits the attempts to read both clocks without the process being interrupted in between.
 	readAttempts = 4
 )
 
-// Config says how strict the guard is.
+// Config configures a Guard.
 type Config struct {
-	// StepLimit is the disagreement up to which the wall clock is followed, and beyond which it holds firing.
+	// StepLimit is the largest difference between the wall clock and the disciplined clock that is slewed. A larger one
+	// suspends firing.
 	StepLimit time.Duration
-	// Hold is how long a wall clock that stepped is waited for to be put right, before it is believed.
+	// Hold is how long the guard waits for a step to be corrected before it accepts the new time.
 	Hold time.Duration
-	// CheckInterval: 0 is DefaultCheckInterval.
+	// CheckInterval is how often the wall clock is checked. The default is DefaultCheckInterval.
 	CheckInterval time.Duration
-	// Peers returns how far the disciplined clocks of the other nodes are ahead of this one's, of those that were heard of
-	// just now and hold nothing themselves. It is called by Run's goroutine. nil: the node is alone.
+	// Peers returns how far each other node's disciplined clock is ahead of this node's. It must include only nodes that
+	// were seen recently and have not suspended firing. It is called on Run's goroutine, and may be nil if there are no
+	// peers.
 	Peers func() []time.Duration
-	// Sources: nil is SystemSources.
+	// Sources provides the clocks. The default is SystemSources.
 	Sources Sources
-	// Changed, if set, is called by Run's goroutine after MayFire has changed, and once at its start if firing is held
-	// since New. It must not block.
+	// Changed, if set, is called on Run's goroutine after MayFire has changed, and once when Run starts if firing is
+	// already suspended. It must not block.
 	Changed func()
 	Logger  *slog.Logger
 }
@@ -63,7 +66,7 @@ func (c *Config) validate() error {
 	case c.StepLimit < time.Millisecond:
 		return fmt.Errorf("make clock guard: StepLimit is %s, must be at least 1ms", c.StepLimit)
 	case c.Hold < 0:
-		return fmt.Errorf("make clock guard: Hold is %s", c.Hold)
+		return fmt.Errorf("make clock guard: Hold is %s, must not be negative", c.Hold)
 	case c.CheckInterval < time.Millisecond:
 		return fmt.Errorf("make clock guard: CheckInterval is %s, must be at least 1ms", c.CheckInterval)
 	case c.Logger == nil:
@@ -72,84 +75,88 @@ func (c *Config) validate() error {
 	return nil
 }
 
-// Reason says why firing is held.
+// Reason is why firing is suspended.
 type Reason uint8
 
 const (
-	// Agreed: it is not held.
+	// Agreed means that the clocks agree and firing is not suspended.
 	Agreed Reason = iota
-	// Stepped: the wall clock and the disciplined clock disagree by more than the limit.
+	// Stepped means that the wall clock and the disciplined clock differ by more than Config.StepLimit.
 	Stepped
-	// StartedBehind: at the start the wall clock was behind the newest stamp in the log.
+	// StartedBehind means that the node started with its wall clock behind the newest timestamp in its log.
 	StartedBehind
-	// StandingStill: a wall clock that stepped back was believed. The disciplined clock, which never goes back, waits for
-	// it to catch up. A restart believes it without that wait.
+	// StandingStill means that a backward step was accepted. The disciplined clock never goes back, so it is stopped until
+	// the wall clock catches up. A restart accepts the wall clock without waiting for that.
 	StandingStill
-	// Outvoted: the majority of the nodes has another time.
+	// Outvoted means that a majority of the nodes agree on a different time.
 	Outvoted
 )
 
-// State is how the guard stands.
+// State is the result of a clock check.
 type State struct {
 	Reason Reason
-	// Offset is the wall clock minus the disciplined clock; for StartedBehind, minus the newest stamp; for Outvoted, the
-	// disciplined clock minus that of the others.
+	// Offset is the wall clock minus the disciplined clock. For StartedBehind it is the wall clock minus the newest
+	// timestamp in the log, and for Outvoted it is this node's disciplined clock minus the majority's.
 	Offset time.Duration
-	// Held is for how long, by the last check.
+	// Held is how long firing had been suspended at the last check.
 	Held time.Duration
 }
 
-// OK says that firing is not held.
+// OK reports whether firing is allowed.
 func (s State) OK() bool { return s.Reason == Agreed }
 
+// String describes the state for logs and status output.
 func (s State) String() string {
 	offset, held := s.Offset.Round(time.Millisecond), s.Held.Round(time.Second)
 	switch s.Reason {
 	case Agreed:
 		return "wall clock agrees"
 	case Stepped:
-		return fmt.Sprintf("wall clock stepped by %s, waited for %s to be put right", offset, held)
+		return fmt.Sprintf("wall clock stepped by %s; waited %s so far for it to be corrected", offset, held)
 	case StartedBehind:
-		return fmt.Sprintf("wall clock is %s behind the newest record of this node, waited for %s to be put right", -offset, held)
+		return fmt.Sprintf("wall clock is %s behind the newest record of this node; waited %s so far for it to be corrected", -offset, held)
 	case Outvoted:
-		return fmt.Sprintf("the other nodes' clocks agree with one another, this one is %s ahead of them", offset)
+		return fmt.Sprintf("the other nodes' clocks agree with one another, but this one is %s ahead of them", offset)
 	default:
-		return fmt.Sprintf("wall clock stepped back; it is %s behind and has to catch up, or the node to be restarted", -offset)
+		return fmt.Sprintf("wall clock stepped back; it is %s behind and has to catch up; wait for that or restart the node", -offset)
 	}
 }
 
-// Guard is the clock guard.
+// Guard maintains the disciplined clock and decides whether jobs may fire. The package comment describes its rules. Now
+// and MayFire take no lock, so they can be called on hot paths.
 type Guard struct {
 	cfg Config
 
-	// line is what Now computes from; replaced by check.
-	line atomic.Pointer[line]
+	// segment is the current piece of the disciplined clock. Now reads it and check replaces it.
+	segment atomic.Pointer[segment]
 	// lastMS is the greatest time Now has returned.
 	lastMS  atomic.Int64
 	mayFire atomic.Bool
 
-	// The rest belongs to check. newestMS is the newest stamp as of the start; heldAt the boot time since when the present
-	// offset is held; warned that a disagreement beyond half the limit was logged.
-	newestMS int64
-	heldAt   int64
-	warned   bool
+	// Only check uses the next three fields. newestMS is the newest timestamp in the log at startup. suspendedAt is the
+	// boot clock's reading when the current offset was first seen. warned is set once a difference of more than half the
+	// limit has been logged.
+	newestMS    int64
+	suspendedAt int64
+	warned      bool
 
 	mu    sync.Mutex
 	state State // guarded by mu
 }
 
-// line is the disciplined clock: base at boot time from, then with the boot clock, adjust being spread over the time after.
-// All are nanoseconds.
-type line struct{ from, base, adjust int64 }
+// segment defines the disciplined clock as a function of the boot clock. It reads base at boot time from and then advances
+// with the boot clock, while the correction adjust is applied gradually. All values are nanoseconds.
+type segment struct{ from, base, adjust int64 }
 
-func (l *line) at(boot int64) int64 {
+func (l *segment) at(boot int64) int64 {
 	elapsed := max(0, boot-l.from)
 	slew := elapsed / 1000 * slewPerMille
 	return l.base + elapsed + max(-slew, min(slew, l.adjust))
 }
 
-// New returns a guard that starts from the wall clock. lastStampMS is the newest stamp in this node's log, 0 if there is
-// none: a wall clock behind it by more than the limit is held from the start, and believed after the usual wait.
+// New returns a guard that starts from the wall clock. lastStampMS is the newest timestamp in this node's log, or 0 if
+// there is none. If the wall clock is behind it by more than cfg.StepLimit, firing is suspended until the wall clock
+// catches up or cfg.Hold has passed.
 func New(cfg Config, lastStampMS int64) (*Guard, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
@@ -158,21 +165,21 @@ func New(cfg Config, lastStampMS int64) (*Guard, error) {
 	wall, boot := g.read()
 	behind := lastStampMS*int64(time.Millisecond) - wall
 	if behind > int64(cfg.StepLimit) {
-		g.line.Store(&line{from: boot, base: wall})
-		g.heldAt = boot
+		g.segment.Store(&segment{from: boot, base: wall})
+		g.suspendedAt = boot
 		g.setState(State{Reason: StartedBehind, Offset: -time.Duration(behind)})
-		g.cfg.Logger.Warn("clock held", "reason", g.State().String())
+		g.cfg.Logger.Warn("firing suspended: clock is not trusted", "reason", g.State().String())
 		return g, nil
 	}
-	// Within the limit the clock goes on where the log ends.
-	g.line.Store(&line{from: boot, base: wall + max(0, behind), adjust: min(0, -behind)})
+	// If the wall clock is only slightly behind, start at the log's newest timestamp and slew towards the wall clock.
+	g.segment.Store(&segment{from: boot, base: wall + max(0, behind), adjust: min(0, -behind)})
 	g.setState(State{})
 	return g, nil
 }
 
-// Now is the disciplined clock in milliseconds since 1970 UTC. It never goes back.
+// Now returns the disciplined clock in Unix milliseconds. It never goes back.
 func (g *Guard) Now() int64 {
-	now := g.line.Load().at(g.cfg.Sources.Boot()) / int64(time.Millisecond)
+	now := g.segment.Load().at(g.cfg.Sources.Boot()) / int64(time.Millisecond)
 	for {
 		last := g.lastMS.Load()
 		if now <= last {
@@ -184,10 +191,10 @@ func (g *Guard) Now() int64 {
 	}
 }
 
-// MayFire says whether time may make anything due.
+// MayFire reports whether the clock is trusted, so that due jobs may fire.
 func (g *Guard) MayFire() bool { return g.mayFire.Load() }
 
-// State is how the guard stood at its last check.
+// State returns the result of the last check.
 func (g *Guard) State() State {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -220,22 +227,22 @@ func (g *Guard) Run(ctx context.Context) error {
 func (g *Guard) check() {
 	wall, boot := g.read()
 	before := g.State()
-	after := g.judge(before, wall, boot, g.majority())
+	after := g.evaluate(before, wall, boot, g.majority())
 	g.setState(after)
 	if before.Reason == after.Reason {
 		return
 	}
 	if after.OK() {
-		g.cfg.Logger.Info("clock released", "after", before.String())
+		g.cfg.Logger.Info("firing resumed: clock is trusted again", "after", before.String())
 	} else {
-		g.cfg.Logger.Warn("clock held", "reason", after.String())
+		g.cfg.Logger.Warn("firing suspended: clock is not trusted", "reason", after.String())
 	}
 	if g.cfg.Changed != nil && before.OK() != after.OK() {
 		g.cfg.Changed()
 	}
 }
 
-// read reads the wall and the boot clock as if at one instant.
+// read reads the wall clock and the boot clock as close together as possible.
 func (g *Guard) read() (wall, boot int64) {
 	for range readAttempts {
 		before := g.cfg.Sources.Boot()
@@ -248,20 +255,21 @@ func (g *Guard) read() (wall, boot int64) {
 	return wall, boot
 }
 
-// verdict is what the other nodes' clocks say: how far their time is ahead of this node's disciplined clock. known is false
-// if there are too few that agree with one another to outvote this one.
-type verdict struct {
+// majorityTime is how far the majority's time is ahead of this node's disciplined clock. known is false if too few peers
+// agree with one another to outvote this node.
+type majorityTime struct {
 	ahead time.Duration
 	known bool
 }
 
-// majority asks the peers. Those that agree with one another decide if they are more than half of all, this node included.
-func (g *Guard) majority() verdict {
+// majority finds the largest group of peers whose clocks agree. The group decides if it is more than half of all nodes,
+// counting this node in the total.
+func (g *Guard) majority() majorityTime {
 	if g.cfg.Peers == nil {
-		return verdict{}
+		return majorityTime{}
 	}
 	offsets := slices.Sorted(slices.Values(g.cfg.Peers()))
-	best := verdict{}
+	best := majorityTime{}
 	most := 0
 	for i, low := range offsets {
 		n := 0
@@ -278,100 +286,101 @@ func (g *Guard) majority() verdict {
 	return best
 }
 
-// judge moves the disciplined clock on and says how the guard stands then.
-func (g *Guard) judge(before State, wall, boot int64, others verdict) State {
-	disciplined := g.line.Load().at(boot)
+// evaluate updates the disciplined clock and returns the guard's new state.
+func (g *Guard) evaluate(before State, wall, boot int64, others majorityTime) State {
+	disciplined := g.segment.Load().at(boot)
 	offset := time.Duration(wall - disciplined)
 	switch {
 	case others.known && before.Reason != StandingStill:
-		return g.judgeAmongOthers(before, offset, wall, boot, others.ahead)
+		return g.evaluateWithMajority(before, offset, wall, boot, others.ahead)
 	case before.Reason == StartedBehind:
-		return g.judgeStart(before, offset, wall, boot)
+		return g.evaluateAtStart(before, offset, wall, boot)
 	case before.Reason == Outvoted:
-		return State{Reason: Outvoted, Offset: before.Offset, Held: g.held(boot)} // until they say otherwise
+		return State{Reason: Outvoted, Offset: before.Offset, Held: g.suspendedFor(boot)} // until a majority agrees with this node
 	case before.Reason == Stepped:
 		if offset.Abs() <= g.cfg.StepLimit {
 			return g.follow(disciplined, offset, boot)
 		}
-		if g.waited(before.Offset, offset, boot) {
-			return g.believe(wall, boot)
+		if g.holdExpired(before.Offset, offset, boot) {
+			return g.accept(wall, boot)
 		}
-		return State{Reason: Stepped, Offset: offset, Held: g.held(boot)}
+		return State{Reason: Stepped, Offset: offset, Held: g.suspendedFor(boot)}
 	case offset.Abs() > g.cfg.StepLimit:
-		g.heldAt = boot
+		g.suspendedAt = boot
 		return State{Reason: Stepped, Offset: offset}
 	}
 	return g.follow(disciplined, offset, boot)
 }
 
-// judgeAmongOthers is judge where a majority has one time, which is ahead of the disciplined clock: what the wall clock says
-// is followed if it is that time, believed if it steps there, and nothing else is.
-func (g *Guard) judgeAmongOthers(before State, offset time.Duration, wall, boot int64, ahead time.Duration) State {
+// evaluateWithMajority is evaluate for the case that a majority agrees on a time; ahead is that time minus the disciplined
+// clock. The wall clock is followed if it matches that time and accepted if it has stepped to it. Otherwise firing is
+// suspended.
+func (g *Guard) evaluateWithMajority(before State, offset time.Duration, wall, boot int64, ahead time.Duration) State {
 	limit := g.cfg.StepLimit
 	steps, agrees := offset.Abs() > limit, (offset-ahead).Abs() <= limit
 	switch {
 	case !steps && ahead.Abs() <= limit:
-		return g.follow(g.line.Load().at(boot), offset, boot)
+		return g.follow(g.segment.Load().at(boot), offset, boot)
 	case steps && agrees:
-		return g.believe(wall, boot)
+		return g.accept(wall, boot)
 	}
 	if before.OK() {
-		g.heldAt = boot
+		g.suspendedAt = boot
 	}
 	if steps {
-		return State{Reason: Stepped, Offset: offset, Held: g.held(boot)}
+		return State{Reason: Stepped, Offset: offset, Held: g.suspendedFor(boot)}
 	}
-	return State{Reason: Outvoted, Offset: -ahead, Held: g.held(boot)}
+	return State{Reason: Outvoted, Offset: -ahead, Held: g.suspendedFor(boot)}
 }
 
-// judgeStart holds until the wall clock has reached the newest stamp or was waited for. No time has been accepted yet, so
-// that the disciplined clock goes with the wall clock.
-func (g *Guard) judgeStart(before State, step time.Duration, wall, boot int64) State {
+// evaluateAtStart keeps firing suspended until the wall clock has reached the log's newest timestamp or Config.Hold has
+// passed. No time has been accepted yet, so the disciplined clock tracks the wall clock meanwhile.
+func (g *Guard) evaluateAtStart(before State, step time.Duration, wall, boot int64) State {
 	behind := time.Duration(g.newestMS*int64(time.Millisecond) - wall)
-	waited := g.waited(0, step, boot)
-	if behind <= g.cfg.StepLimit || waited {
-		return g.believe(wall, boot)
+	expired := g.holdExpired(0, step, boot)
+	if behind <= g.cfg.StepLimit || expired {
+		return g.accept(wall, boot)
 	}
-	g.line.Store(&line{from: boot, base: wall})
-	return State{Reason: before.Reason, Offset: -behind, Held: g.held(boot)}
+	g.segment.Store(&segment{from: boot, base: wall})
+	return State{Reason: before.Reason, Offset: -behind, Held: g.suspendedFor(boot)}
 }
 
-// waited says whether an offset was held for long enough. One that changes by more than the limit is another step, to be
-// waited for anew.
-func (g *Guard) waited(before, offset time.Duration, boot int64) bool {
+// holdExpired reports whether an offset has lasted for Config.Hold. If it has changed by more than the step limit, that is
+// a new step and the wait starts again.
+func (g *Guard) holdExpired(before, offset time.Duration, boot int64) bool {
 	if (offset - before).Abs() > g.cfg.StepLimit {
-		g.heldAt = boot
+		g.suspendedAt = boot
 	}
-	return g.held(boot) >= g.cfg.Hold
+	return g.suspendedFor(boot) >= g.cfg.Hold
 }
 
-func (g *Guard) held(boot int64) time.Duration { return time.Duration(boot - g.heldAt) }
+func (g *Guard) suspendedFor(boot int64) time.Duration { return time.Duration(boot - g.suspendedAt) }
 
-// believe accepts the wall clock as it is.
-func (g *Guard) believe(wall, boot int64) State {
-	g.line.Store(&line{from: boot, base: wall})
-	return g.standing(boot)
+// accept sets the disciplined clock to the wall clock.
+func (g *Guard) accept(wall, boot int64) State {
+	g.segment.Store(&segment{from: boot, base: wall})
+	return g.agreedState(boot)
 }
 
 // follow slews the disciplined clock towards the wall clock.
 func (g *Guard) follow(disciplined int64, offset time.Duration, boot int64) State {
 	warn := offset.Abs() > g.cfg.StepLimit/2
 	if warn && !g.warned {
-		g.cfg.Logger.Warn("wall clock disagrees", "offset", offset.String(), "limit", g.cfg.StepLimit.String())
+		g.cfg.Logger.Warn("wall clock is drifting from the disciplined clock", "offset", offset.String(), "limit", g.cfg.StepLimit.String())
 	}
 	g.warned = warn
-	g.line.Store(&line{from: boot, base: disciplined, adjust: int64(offset)})
-	return g.standing(boot)
+	g.segment.Store(&segment{from: boot, base: disciplined, adjust: int64(offset)})
+	return g.agreedState(boot)
 }
 
-// standing is the state of a guard that agrees with the wall clock: it may fire unless Now had been further. Now goes on
-// while check works, and check may be kept waiting for a processor: what it returned last is compared with the line as it
-// stands after that, and a tenth of the limit is nobody's step.
-func (g *Guard) standing(boot int64) State {
+// agreedState returns the state of a guard that agrees with the wall clock. Firing is allowed unless Now has already
+// returned a later time. Now can be called concurrently and check can be descheduled, so the boot clock is read again
+// after lastMS, and a difference of up to a tenth of the step limit is ignored.
+func (g *Guard) agreedState(boot int64) State {
 	last := g.lastMS.Load() * int64(time.Millisecond)
-	behind := last - g.line.Load().at(g.cfg.Sources.Boot())
+	behind := last - g.segment.Load().at(g.cfg.Sources.Boot())
 	if behind <= int64(g.cfg.StepLimit)/10 {
 		return State{}
 	}
-	return State{Reason: StandingStill, Offset: -time.Duration(behind), Held: g.held(boot)}
+	return State{Reason: StandingStill, Offset: -time.Duration(behind), Held: g.suspendedFor(boot)}
 }

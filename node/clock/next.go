@@ -2,12 +2,12 @@ package clock
 
 import "time"
 
-// Next returns a channel that delivers at the next multiple of period, which is positive. What a node does most often waits
-// by it, and so shares the same few wake-ups (timer coalescing): they are most of what an idle node costs. A step of the
-// wall clock shortens one wait at most, and lengthens none.
+// Next returns a channel that delivers at the next multiple of period, which must be positive. A node's frequent periodic
+// tasks use it so that they wake up together (timer coalescing), because wake-ups account for most of an idle node's CPU
+// time. A step of the wall clock shortens at most one wait and never lengthens one.
 func Next(period time.Duration) <-chan time.Time { return time.After(Until(period)) }
 
-// Until is how long it is to the next multiple of period.
+// Until returns the time until the next multiple of period.
 func Until(period time.Duration) time.Duration {
 	now := time.Now()
 	return now.Truncate(period).Add(period).Sub(now)

@@ -12,7 +12,7 @@ func (m *machine) among(ahead ...time.Duration) *machine {
 		var offsets []time.Duration
 		for _, a := range ahead {
 			truth := noon.UnixNano() + m.boot - start + int64(a)
-			offsets = append(offsets, time.Duration(truth-m.g.line.Load().at(m.boot)))
+			offsets = append(offsets, time.Duration(truth-m.g.segment.Load().at(m.boot)))
 		}
 		return offsets
 	}

@@ -4,13 +4,13 @@ import "time"
 
 // Sources are the two clocks a guard compares.
 type Sources interface {
-	// Wall is the time of day that the operating system believes, in nanoseconds since 1970 UTC. It may jump.
+	// Wall returns the operating system's time of day in Unix nanoseconds. It may jump.
 	Wall() int64
-	// Boot is the time elapsed since some instant in nanoseconds, sleep included. It never jumps.
+	// Boot returns the nanoseconds elapsed since an arbitrary instant, including system sleep. It never jumps.
 	Boot() int64
 }
 
-// SystemSources are this machine's clocks.
+// SystemSources returns this machine's clocks.
 func SystemSources() Sources {
 	if stepFile != "" {
 		return stepped{systemSources()}
@@ -18,8 +18,8 @@ func SystemSources() Sources {
 	return systemSources()
 }
 
-// monotonic stands in for a boot clock where there is none. It may not count sleep: a suspension then looks like a step
-// forward, which is held and then believed.
+// monotonic uses Go's monotonic clock on systems without a boot clock. It may not count system sleep, which then looks
+// like a forward step: firing is suspended until the guard accepts the new time.
 type monotonic struct{ start time.Time }
 
 func newMonotonic() monotonic { return monotonic{start: time.Now()} }

@@ -21,7 +21,7 @@ func (bootClock) Wall() int64 { return time.Now().UnixNano() }
 func (bootClock) Boot() int64 {
 	var now unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &now); err != nil {
-		// It worked at the start, and nothing that can go wrong since depends on us.
+		// The same call succeeded at startup, and there is no way to recover if it fails now.
 		panic("clock: read boot clock: " + err.Error())
 	}
 	return now.Nano()

@@ -6,11 +6,11 @@ import (
 	"strings"
 )
 
-// stepFile is empty. Tests with real processes link a binary with the name of a file here (go build -ldflags -X): the
-// milliseconds in it are added to the wall clock, so that they can step a clock that is not theirs to set.
+// stepFile is empty in production. Tests that run real processes set it to a file name with go build -ldflags -X. The
+// number of milliseconds in that file is added to the wall clock, which simulates a step without setting the system clock.
 var stepFile string
 
-// stepped is a machine whose wall clock is off by what stepFile says.
+// stepped offsets the wall clock by the amount in stepFile.
 type stepped struct{ Sources }
 
 func (s stepped) Wall() int64 {

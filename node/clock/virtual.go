@@ -5,22 +5,22 @@ import (
 	"sync/atomic"
 )
 
-// Virtual is a clock that stands still until it is set ahead. It takes the place of a Guard in a development server: what it
-// says is right by definition, so that it holds nothing. Its methods are for any goroutine.
+// Virtual is a clock that advances only when Set is called. It replaces the Guard in a development server. Its time is
+// correct by definition, so it never suspends firing. It is safe for concurrent use.
 type Virtual struct{ nowMS atomic.Int64 }
 
-// NewVirtual returns a clock that stands at startMS, or at lastStampMS, the newest stamp in the node's log, if that is later:
-// time does not go back across a restart. Both are milliseconds since 1970 UTC.
+// NewVirtual returns a clock set to the later of startMS and lastStampMS, the newest timestamp in the node's log, so that
+// time does not go back across a restart. Both are Unix milliseconds.
 func NewVirtual(startMS, lastStampMS int64) *Virtual {
 	v := &Virtual{}
 	v.nowMS.Store(max(startMS, lastStampMS))
 	return v
 }
 
-// Now is where the clock stands, in milliseconds since 1970 UTC. It never goes back.
+// Now returns the clock's time in Unix milliseconds. It never goes back.
 func (v *Virtual) Now() int64 { return v.nowMS.Load() }
 
-// Set moves the clock ahead to toMS. An instant that it has passed leaves it where it is.
+// Set advances the clock to toMS. It does nothing if toMS is in the past.
 func (v *Virtual) Set(toMS int64) {
 	for {
 		now := v.nowMS.Load()
@@ -30,13 +30,13 @@ func (v *Virtual) Set(toMS int64) {
 	}
 }
 
-// MayFire says that time may make things due, as Guard's does: always.
+// MayFire always returns true.
 func (v *Virtual) MayFire() bool { return true }
 
-// State says that nothing is held.
+// State always returns a state with the reason Agreed.
 func (v *Virtual) State() State { return State{} }
 
-// Run returns nil when ctx ends. There is nothing to watch.
+// Run blocks until ctx ends and returns nil.
 func (v *Virtual) Run(ctx context.Context) error {
 	<-ctx.Done()
 	return nil

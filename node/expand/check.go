@@ -8,11 +8,12 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// maxChecked is about how many jobs Check evaluates: of more it takes a share.
+// maxChecked is the approximate number of jobs that Check evaluates. Larger shards are sampled.
 const maxChecked = 50_000
 
-// Check reports cron jobs whose horizons are not what their schedules say, as far as both go by the same zone data. What fell
-// due already is left out: it may go by older data. Of very many jobs it looks at a share, another one for another turn.
+// Check reports cron jobs whose horizons do not match their schedules. It skips horizons that were computed with other
+// time zone data, and times that are already due, which may come from older data. On a large shard it checks only a sample
+// of the jobs; successive values of turn select different samples.
 func (e *Evaluator) Check(r fsm.Reader, turn uint64, report func(fsm.Violation)) {
 	meta := fsm.ReadMeta(r)
 	share := meta.Jobs/maxChecked + 1
@@ -28,7 +29,7 @@ func (e *Evaluator) Check(r fsm.Reader, turn uint64, report func(fsm.Violation))
 	})
 }
 
-// checkJob says what is wrong with what j knows of the instants after fromMS.
+// checkJob describes how the times after fromMS in j's horizon differ from its schedule, or returns "" if they do not.
 func (e *Evaluator) checkJob(j *storagev1.Job, fromMS int64) string {
 	h := j.Horizon
 	known, want := within(h.NextMs, fromMS, h.ToMs), []int64(nil)
@@ -45,12 +46,12 @@ func (e *Evaluator) checkJob(j *storagev1.Job, fromMS int64) string {
 	if slices.Equal(known, want) || e.isHandedOver(j, known, want) {
 		return ""
 	}
-	return fmt.Sprintf("between %d and %d it is to fire at %v, its schedule says %v", fromMS, h.ToMs, known, want)
+	return fmt.Sprintf("between %d and %d the stored fire times are %v, but its schedule says %v", fromMS, h.ToMs, known, want)
 }
 
-// isHandedOver reports whether a horizon differs from its schedule only by a handover from other zone data: it has the same
-// occurrences, the first of them at the other data's times. It asks for a sign of other data, because an instant that is missing
-// from an hourly schedule would look the same.
+// isHandedOver reports whether a horizon differs from its schedule only because of a handover from other time zone data:
+// it has the same occurrences, but the first few keep their old times. It requires evidence of such a change, because a
+// time that is missing from an hourly schedule would look the same.
 func (e *Evaluator) isHandedOver(j *storagev1.Job, known, want []int64) bool {
 	isForeign := func(at int64) bool { return !slices.Contains(want, at) }
 	if j.ZoneChange == nil && !slices.ContainsFunc(known, isForeign) && !e.lastRunMoved(j) {
@@ -66,7 +67,7 @@ func (e *Evaluator) lastRunMoved(j *storagev1.Job) bool {
 	return err == nil && j.Runs > 0 && len(own) == 1 && own[0] != j.WatermarkMs
 }
 
-// within are the instants after fromMS up to toMS.
+// within returns the part of the sorted list that lies in (fromMS, toMS].
 func within(list []int64, fromMS, toMS int64) []int64 {
 	begin, _ := slices.BinarySearch(list, fromMS+1)
 	end, _ := slices.BinarySearch(list, toMS+1)

@@ -7,7 +7,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// WrongItem is an item that the state machine refuses not for being out of date: evaluator and state machine differ.
+// WrongItem is the error for an expansion that the state machine rejected as invalid and not merely out of date. It means
+// that the evaluator and the state machine disagree.
 type WrongItem struct {
 	Item    *storagev1.ExpandJob
 	Refusal *fsm.Refusal

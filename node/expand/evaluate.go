@@ -9,42 +9,46 @@ import (
 )
 
 const (
-	// horizon is how many instants an expansion adds, and maxHorizon how many a job may have in all.
+	// horizon is the number of fire times that an expansion adds, and maxHorizon the most that a job may store.
 	horizon    = 16
 	maxHorizon = 64
-	// enoughAhead: a job that knows more instants than that needs no expansion.
-	enoughAhead = 4
-	// passStep is how many instants one expansion counts at most. What is left of a long outage is the next one's.
-	passStep = 100_000
-	// passChunk is how many of them are counted before the time that was taken is looked at.
-	passChunk = 500
+	// refillThreshold is the number of stored fire times above which a job needs no expansion.
+	refillThreshold = 4
+	// maxMissedPerExpansion limits the missed occurrences that one expansion counts. A long outage takes several
+	// expansions.
+	maxMissedPerExpansion = 100_000
+	// missedChunk is how many missed occurrences are counted between two checks of the time budget.
+	missedChunk = 500
 	// maxBatch and maxBatchBytes bound what one command carries.
 	maxBatch      = 1000
 	maxBatchBytes = 256 << 10
 )
 
-// Evaluator says when a calendar schedule fires. Package schedule is the one that nodes use.
+// Evaluator computes the fire times of cron schedules. Nodes fill in its functions from package schedule. It has no
+// mutable state.
 type Evaluator struct {
-	// ZoneVersion is that of the zone data it goes by. Of two versions the later in the alphabet is the newer.
+	// ZoneVersion is the version of the time zone data in use. Newer versions sort later as strings.
 	ZoneVersion string
-	// Horizon returns the next n instants after fromMS, and what is skipped among them.
+	// Horizon returns the next n fire times after fromMS, and the skipped ranges among them.
 	Horizon func(c *storagev1.Cron, fromMS int64, n int) (*storagev1.Horizon, error)
-	// Pass counts the instants in (fromMS, untilMS], at most limit of them; more says that it ended there.
+	// Pass counts up to limit fire times in (fromMS, untilMS] and returns the first and last of them. more reports that it
+	// stopped at the limit.
 	Pass func(c *storagev1.Cron, fromMS, untilMS int64, limit int) (firstMS, lastMS int64, count uint64, more bool, err error)
 }
 
-// Batch is what came of evaluating jobs: the items of one Expand command, and what became of the others.
+// Batch is the result of Evaluate: the items of one Expand command, and the outcome for the jobs that have no item.
 type Batch struct {
 	Items []*storagev1.ExpandJob
-	// of are the jobs of the items, and further those of them that will need another expansion at once.
-	of      []job
-	further map[fsm.JobRef]bool
-	// settled need nothing; failed could not be evaluated, err says why the first of them; left were not looked at.
-	settled, failed, left []job
-	err                   error
+	// itemJobs[i] is the job of Items[i]. needsMore marks the jobs that need another expansion right after this one.
+	itemJobs  []job
+	needsMore map[fsm.JobRef]bool
+	// settled jobs need no expansion. failed jobs could not be evaluated, and err is the first of their errors. deferred
+	// jobs did not fit in the batch's time or size budget.
+	settled, failed, deferred []job
+	err                       error
 }
 
-// Command is the command to propose; nil if there is nothing to propose.
+// Command returns the command to propose, or nil if there is none.
 func (b *Batch) Command() *storagev1.Command {
 	if len(b.Items) == 0 {
 		return nil
@@ -52,26 +56,26 @@ func (b *Batch) Command() *storagev1.Command {
 	return &storagev1.Command{Expand: &storagev1.Expand{Items: b.Items}}
 }
 
-// Err says why jobs could not be evaluated, if there were any.
+// Err returns an error if any job could not be evaluated.
 func (b *Batch) Err() error {
 	if b.err == nil {
 		return nil
 	}
-	return fmt.Errorf("evaluate %d cron jobs: the first: %w", len(b.failed), b.err)
+	return fmt.Errorf("evaluate %d cron jobs: first error: %w", len(b.failed), b.err)
 }
 
-// Evaluate reads jobs and says what is to be proposed for them at nowMS, the disciplined clock. It looks at one job at
-// least, and ends after that when enough says so.
-func (e *Evaluator) Evaluate(rows fsm.Reader, jobs []job, nowMS int64, enough func() bool) *Batch {
-	b := &Batch{further: map[fsm.JobRef]bool{}}
+// Evaluate reads the given jobs and computes their expansions at nowMS, the time of the disciplined clock. It always
+// evaluates at least one job, and stops early when the command is full or outOfTime returns true.
+func (e *Evaluator) Evaluate(rows fsm.Reader, jobs []job, nowMS int64, outOfTime func() bool) *Batch {
+	b := &Batch{needsMore: map[fsm.JobRef]bool{}}
 	bytes := 0
 	for i, j := range jobs {
-		if i > 0 && (bytes > maxBatchBytes || enough()) {
-			b.left = jobs[i:]
+		if i > 0 && (bytes > maxBatchBytes || outOfTime()) {
+			b.deferred = jobs[i:]
 			break
 		}
 		row := fsm.ReadJob(rows, j.ref.Tenant, j.ref.JobID)
-		x := expansion{Evaluator: e, job: row, nowMS: nowMS, enough: enough}
+		x := expansion{Evaluator: e, job: row, nowMS: nowMS, outOfTime: outOfTime}
 		item, err := x.run()
 		switch {
 		case err != nil:
@@ -84,9 +88,9 @@ func (e *Evaluator) Evaluate(rows fsm.Reader, jobs []job, nowMS int64, enough fu
 		default:
 			item.Tenant, item.JobId, item.Incarnation, item.Version = j.ref.Tenant, j.ref.JobID, row.Incarnation, row.Version
 			bytes += item.SizeVT()
-			b.Items, b.of = append(b.Items, item), append(b.of, j)
+			b.Items, b.itemJobs = append(b.Items, item), append(b.itemJobs, j)
 			if x.more {
-				b.further[j.ref] = true
+				b.needsMore[j.ref] = true
 			}
 		}
 	}
@@ -96,16 +100,17 @@ func (e *Evaluator) Evaluate(rows fsm.Reader, jobs []job, nowMS int64, enough fu
 // expansion is the evaluation of one job.
 type expansion struct {
 	*Evaluator
-	job    *storagev1.Job
-	nowMS  int64
-	enough func() bool
-	// more: the job needs another expansion at once, as this one does not say all.
+	job       *storagev1.Job
+	nowMS     int64
+	outOfTime func() bool
+	// more is set if this expansion is incomplete and the job needs another one immediately.
 	more bool
-	// resumeMS is where the evaluator's own instants begin after a handover from other zone data; 0: there is none.
+	// resumeMS is the time after which the evaluator's own fire times apply, following a handover from other time zone
+	// data. It is 0 if there is no handover.
 	resumeMS int64
 }
 
-// run returns what to propose; nil: nothing.
+// run returns the item to propose, or nil if the job needs none.
 func (x *expansion) run() (*storagev1.ExpandJob, error) {
 	j := x.job
 	if j.GetSchedule().GetCron() == nil {
@@ -115,9 +120,9 @@ func (x *expansion) run() (*storagev1.ExpandJob, error) {
 	known, from := h.GetNextMs(), max(h.GetToMs(), j.WatermarkMs)
 	isActive := j.State == storagev1.JobState_JOB_STATE_ACTIVE
 	switch {
-	case fsm.IsOlder(j, x.ZoneVersion): // all of it is found anew
+	case fsm.IsOlder(j, x.ZoneVersion): // recompute the whole horizon with the newer data
 		known, from = nil, j.WatermarkMs
-	case !isActive || h.GetEnded() || len(known) > enoughAhead:
+	case !isActive || h.GetEnded() || len(known) > refillThreshold:
 		return nil, nil
 	}
 	carried, err := x.handOver(from)
@@ -125,9 +130,9 @@ func (x *expansion) run() (*storagev1.ExpandJob, error) {
 		return nil, err
 	}
 	known, resume := slices.Concat(known, carried), max(from, x.resumeMS)
-	var p passed
-	if isActive { // what a pause holds up is decided when it ends
-		if p, err = x.passOver(known, resume); err != nil {
+	var p missedRange
+	if isActive { // a paused job's missed occurrences are decided when it resumes
+		if p, err = x.skipMissed(known, resume); err != nil {
 			return nil, err
 		}
 	}
@@ -138,18 +143,18 @@ func (x *expansion) run() (*storagev1.ExpandJob, error) {
 	if err != nil {
 		return nil, err
 	}
-	x.more = !next.Ended && len(known)+len(next.NextMs) <= enoughAhead
+	x.more = !next.Ended && len(known)+len(next.NextMs) <= refillThreshold
 	prepend(next, carried, h, from)
 	return &storagev1.ExpandJob{FromMs: from, Horizon: next}, nil
 }
 
-// replace is an expansion that passes over missed instants.
-func (x *expansion) replace(p passed) (*storagev1.ExpandJob, error) {
+// replace returns an expansion that skips the missed occurrences p and replaces the horizon.
+func (x *expansion) replace(p missedRange) (*storagev1.ExpandJob, error) {
 	item := &storagev1.ExpandJob{
 		FromMs: x.job.WatermarkMs, PassedFromMs: p.first, PassedToMs: p.last, PassedCount: p.count,
 	}
 	n := horizon
-	if x.more { // as little as shows that there is more
+	if x.more { // one time is enough to show that the schedule continues
 		n = 1
 	}
 	next, err := x.Horizon(x.job.Schedule.Cron, max(p.last, x.resumeMS), n)
@@ -157,30 +162,31 @@ func (x *expansion) replace(p passed) (*storagev1.ExpandJob, error) {
 		return nil, err
 	}
 	item.Horizon = next
-	x.more = x.more || !next.Ended && len(next.NextMs) <= enoughAhead
+	x.more = x.more || !next.Ended && len(next.NextMs) <= refillThreshold
 	return item, nil
 }
 
-// passed are missed instants that get no execution.
-type passed struct {
+// missedRange describes consecutive missed occurrences that get no execution.
+type missedRange struct {
 	first, last int64
 	count       uint64
 }
 
-// passOver says which instants the job's catch-up rule passes over: the known ones, and those after from up to where the
-// rule ends. None, if none of those after from was missed: what is known is the state machine's to decide.
-func (x *expansion) passOver(known []int64, from int64) (passed, error) {
+// skipMissed returns the occurrences that the job's catch-up policy skips: the known ones, and those after from up to the
+// policy's cutoff. It returns none if nothing after from was missed, because the state machine decides about stored times
+// itself.
+func (x *expansion) skipMissed(known []int64, from int64) (missedRange, error) {
 	until, keepFrom := fsm.PassOver(x.job, x.nowMS)
 	if until <= from {
-		return passed{}, nil
+		return missedRange{}, nil
 	}
 	p, err := x.count(from, until)
 	if err != nil || p.count == 0 {
-		return passed{}, err
+		return missedRange{}, err
 	}
 	if !x.more && p.last >= keepFrom {
 		if p, err = x.withoutLast(from, p); err != nil {
-			return passed{}, err
+			return missedRange{}, err
 		}
 	}
 	if n := len(known); n > 0 {
@@ -189,12 +195,13 @@ func (x *expansion) passOver(known []int64, from int64) (passed, error) {
 	return p, nil
 }
 
-// count counts the instants in (from, until], as far as one step goes.
-func (x *expansion) count(from, until int64) (p passed, err error) {
+// count counts the occurrences in (from, until]. If it reaches maxMissedPerExpansion or runs out of time, it stops and
+// sets x.more.
+func (x *expansion) count(from, until int64) (p missedRange, err error) {
 	for {
-		first, last, n, more, err := x.Pass(x.job.Schedule.Cron, from, until, passChunk)
+		first, last, n, more, err := x.Pass(x.job.Schedule.Cron, from, until, missedChunk)
 		if err != nil {
-			return passed{}, err
+			return missedRange{}, err
 		}
 		if n > 0 {
 			if p.count == 0 {
@@ -205,33 +212,33 @@ func (x *expansion) count(from, until int64) (p passed, err error) {
 		if !more {
 			return p, nil
 		}
-		if p.count+passChunk > passStep || x.enough() {
+		if p.count+missedChunk > maxMissedPerExpansion || x.outOfTime() {
 			x.more = true
 			return p, nil
 		}
 	}
 }
 
-// withoutLast leaves the last of the instants in (from, p.last] out. The one before it is looked for from near by: they are
-// about as far apart as they were on the average.
-func (x *expansion) withoutLast(from int64, p passed) (passed, error) {
+// withoutLast removes the last occurrence from p, which covers (from, p.last]. It searches backwards for the previous one
+// in a window that starts at the average interval and doubles.
+func (x *expansion) withoutLast(from int64, p missedRange) (missedRange, error) {
 	if p.count == 1 {
-		return passed{}, nil
+		return missedRange{}, nil
 	}
 	for width := (p.last-p.first)/int64(p.count-1) + 1; ; width *= 2 {
 		begin := max(from, p.last-1-width)
-		_, last, n, more, err := x.Pass(x.job.Schedule.Cron, begin, p.last-1, passStep)
+		_, last, n, more, err := x.Pass(x.job.Schedule.Cron, begin, p.last-1, maxMissedPerExpansion)
 		if err != nil {
-			return passed{}, err
+			return missedRange{}, err
 		}
 		if more {
-			return passed{}, fmt.Errorf("more than %d instants within %d ms", passStep, width)
+			return missedRange{}, fmt.Errorf("more than %d instants within %d ms", maxMissedPerExpansion, width)
 		}
 		if n > 0 {
-			return passed{p.first, last, p.count - 1}, nil
+			return missedRange{p.first, last, p.count - 1}, nil
 		}
 		if begin == from {
-			return passed{}, fmt.Errorf("counted %d instants after %d and found none before the last", p.count, from)
+			return missedRange{}, fmt.Errorf("counted %d instants after %d and found none before the last", p.count, from)
 		}
 	}
 }

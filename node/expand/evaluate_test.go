@@ -95,8 +95,8 @@ func TestEnoughIsEnough(t *testing.T) {
 	w.apply(&storagev1.Command{Advance: &storagev1.Advance{Limit: 1000}})
 	jobs, _ := w.queue.Take(w.now)
 	b := w.eval.Evaluate(w.read(), jobs, w.now, func() bool { return true })
-	if len(jobs) != 2 || len(b.Items) != 1 || len(b.left) != 1 || b.Items[0].PassedCount != passChunk || len(b.Items[0].Horizon.NextMs) != 1 {
-		t.Fatalf("%d jobs, %d left, items %v", len(jobs), len(b.left), b.Items)
+	if len(jobs) != 2 || len(b.Items) != 1 || len(b.deferred) != 1 || b.Items[0].PassedCount != missedChunk || len(b.Items[0].Horizon.NextMs) != 1 {
+		t.Fatalf("%d jobs, %d left, items %v", len(jobs), len(b.deferred), b.Items)
 	}
 	w.queue.Evaluated(b)
 	if err := w.queue.Applied(w.now, b, w.apply(b.Command())[0].Items); err != nil {

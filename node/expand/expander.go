@@ -10,7 +10,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Rows are a shard's committed rows as one goroutine reads them. After an I/O error reads find nothing and Err tells.
+// Rows reads a shard's committed rows, for use by one goroutine. After an I/O error, reads find nothing and Err returns
+// the error.
 type Rows interface {
 	fsm.Reader
 	Err() error
@@ -18,23 +19,24 @@ type Rows interface {
 
 // Host is what the expander needs of the node it runs in.
 type Host interface {
-	// Propose hands a command to its shard's log and must not block. done is called exactly once, on the replica loop's
-	// goroutine or, if the command is refused at once, on the caller's.
+	// Propose submits a command to the shard's log and must not block. done is called exactly once: on the replica loop's
+	// goroutine, or on the caller's if the command is rejected immediately.
 	Propose(shard uint32, cmd *storagev1.Command, done func(fsm.Result, error))
-	// Rows returns a reader of the shard's committed rows. It must show every entry whose effects Applied was told of.
+	// Rows returns a reader of the shard's committed rows. It must reflect every entry that was reported to Applied.
 	Rows(shard uint32) Rows
-	// Now is the disciplined clock, milliseconds: it says what was missed.
+	// Now returns the disciplined clock in Unix milliseconds. It determines which occurrences were missed.
 	Now() int64
-	// MayFire is false while the clock guard holds firing: what was missed is not known then.
+	// MayFire returns false while the clock guard has suspended firing. Nothing is expanded then, because it is unknown
+	// which occurrences were missed.
 	MayFire() bool
 }
 
-// Config is what New needs.
+// Config configures an Expander.
 type Config struct {
 	Evaluator Evaluator
-	// Pace is the least time between two batches of a shard. 0: none, but that one is in flight at a time.
+	// Pace is the minimum time between two batches of a shard. Even if it is 0, only one batch is in flight at a time.
 	Pace time.Duration
-	// Settled is told, on Run's goroutine and without a lock, when Idle may have become true. The default tells nobody.
+	// Settled, if set, is called when Idle may have become true. It runs on Run's goroutine with no lock held.
 	Settled func()
 	Logger  *slog.Logger
 }
@@ -47,47 +49,48 @@ type Expander struct {
 	began time.Time
 	wake  chan struct{}
 
-	// Run's alone: the count of rounds, how long they took, and what all queues count.
+	// Only Run uses these: the number of rounds, their total duration, and the counters shared by all queues.
 	rounds uint64
 	busy   time.Duration
 	counts Counters
 
 	mu sync.Mutex
-	// Guarded by mu. shards are those led here, stats what Stats returns. working: a round has taken over what was in the
-	// inboxes, and stats do not show it yet.
+	// These are guarded by mu. shards holds the shards that this node leads, and stats is what Stats returns. working is
+	// set while a round has emptied the inboxes and has not yet updated stats.
 	shards  map[uint32]*shard
 	stats   Stats
 	working bool
 }
 
-// shard is one leadership of one shard. queue and zones are Run's alone.
+// shard is the state for one term of leadership of a shard. Only Run uses queue and zones.
 type shard struct {
 	id    uint32
 	queue *Queue
 	zones *Zones
-	// warnAt is when it may be logged again that jobs cannot be evaluated. Run's alone.
+	// warnAt is the earliest time for the next warning about evaluation errors. Only Run uses it.
 	warnAt int64
 	inbox  inbox
 }
 
-// inbox is what the replica loop has told of a shard since Run last looked. Guarded by Expander.mu.
+// inbox holds what the replica loop has reported for a shard since Run's last round. It is guarded by Expander.mu.
 type inbox struct {
 	hints []fsm.JobRef
-	// ends take in what came of proposals, at an instant of the queue's clock.
-	ends []func(at int64)
+	// completions process the results of proposals. Their argument is the current time on the queue's clock.
+	completions []func(at int64)
 }
 
-// Stats is a picture of the expander.
+// Stats is a snapshot of the expander's counters and backlog.
 type Stats struct {
 	Counters
-	// Waiting is how many jobs wait, rest after a refusal or are in flight, and Oldest since how long the first of them.
+	// Waiting is the number of jobs that are queued, backing off or in flight. Oldest is the longest that any of them has
+	// waited.
 	Waiting int
 	Oldest  time.Duration
-	// Busy is how long Run has worked in all.
+	// Busy is the total time that Run has spent working.
 	Busy time.Duration
 }
 
-// New returns an expander that leads nothing. Nothing happens until Run is called.
+// New returns an expander with no shards. It does nothing until Run is called.
 func New(cfg Config, host Host) *Expander {
 	if cfg.Settled == nil {
 		cfg.Settled = func() {}
@@ -97,7 +100,8 @@ func New(cfg Config, host Host) *Expander {
 	}
 }
 
-// Takeover begins a leadership. It is called on the replica loop's goroutine before the first Applied of the leadership.
+// Takeover reports that this node has become the shard's leader. It is called on the replica loop's goroutine, before the
+// first Applied of the term.
 func (x *Expander) Takeover(id uint32) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -107,14 +111,15 @@ func (x *Expander) Takeover(id uint32) {
 	x.signal()
 }
 
-// StepDown ends a leadership: what waits is dropped. Whoever leads the shard next is asked again.
+// StepDown reports that this node no longer leads the shard, and discards its queue. The state machine repeats its
+// requests to the next leader.
 func (x *Expander) StepDown(id uint32) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	delete(x.shards, id)
 }
 
-// Applied takes in which jobs an entry wants expanded. It is called on the replica loop's goroutine.
+// Applied queues the jobs for which an applied entry requests an expansion. It is called on the replica loop's goroutine.
 func (x *Expander) Applied(id uint32, effects *fsm.Effects) {
 	if len(effects.Expand) == 0 {
 		return
@@ -127,14 +132,14 @@ func (x *Expander) Applied(id uint32, effects *fsm.Effects) {
 	}
 }
 
-// Stats returns a picture of a moment ago.
+// Stats returns the statistics as of the end of the last round.
 func (x *Expander) Stats() Stats {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	return x.stats
 }
 
-// Idle says whether nothing waits, and nothing has been told that Run has not looked at.
+// Idle reports whether no job awaits expansion and Run has processed every notification.
 func (x *Expander) Idle() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -142,14 +147,14 @@ func (x *Expander) Idle() bool {
 		return false
 	}
 	for _, sh := range x.shards {
-		if len(sh.inbox.hints) > 0 || len(sh.inbox.ends) > 0 {
+		if len(sh.inbox.hints) > 0 || len(sh.inbox.completions) > 0 {
 			return false
 		}
 	}
 	return true
 }
 
-// signal wakes Run, once for any number of signals before it looks.
+// signal wakes Run. Signals that arrive before its next round are coalesced.
 func (x *Expander) signal() {
 	select {
 	case x.wake <- struct{}{}:
@@ -157,7 +162,7 @@ func (x *Expander) signal() {
 	}
 }
 
-// Run expands until ctx ends or a shard's rows cannot be read, which is returned: the node stops then.
+// Run expands jobs until ctx ends or a shard's rows cannot be read. It returns the error, and the node then stops.
 func (x *Expander) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()

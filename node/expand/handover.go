@@ -8,26 +8,27 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// A handover continues a horizon that was computed with other zone data, so that each occurrence runs once. The state machine
-// knows instants only: it would take an occurrence that has run and is now an hour later for a new one, and never see one that is
-// now before the watermark. So the evaluator leaves the former out, and carries the latter over at its stored time.
+// A handover continues a horizon that was computed with other time zone data, so that each occurrence runs once. The state
+// machine knows only instants. If an occurrence has run and the new data puts it an hour later, the state machine would
+// run it again; if the new data moves a pending one before the watermark, it would never run. The evaluator therefore
+// omits the former and carries the latter over at its stored time.
 
 const (
-	// imminentMS: an occurrence that is due this soon keeps its stored time. It may fall due before the expansion is applied, and
-	// then the state machine keeps it beside whatever replaces it.
+	// An occurrence that is due within imminentMS keeps its stored time. It may fall due before the expansion is applied,
+	// and the state machine would then keep it in addition to its replacement.
 	imminentMS = 60_000
 	// maxCarried leaves room in a horizon for the evaluator's own instants.
 	maxCarried = maxHorizon - horizon
 )
 
-// handOver returns the instants after fromMS that keep their stored times, and sets resumeMS. It does nothing unless other zone
-// data has moved an occurrence around the point of the handover.
+// handOver returns the instants after fromMS that keep their stored times, and sets resumeMS. It does nothing unless other time
+// zone data has moved an occurrence around the point of the handover.
 func (x *expansion) handOver(fromMS int64) (carried []int64, err error) {
 	j, h := x.job, x.job.Horizon
 	if v := h.GetZoneVersion(); v == "" || v == x.ZoneVersion {
 		return nil, nil
 	}
-	if len(h.NextMs) > 0 { // Most zones are the same in both versions: find that out cheaply.
+	if len(h.NextMs) > 0 { // Fast path: most time zones are the same in both versions.
 		own, err := x.instants(j.Schedule.Cron, j.WatermarkMs, len(h.NextMs))
 		if err != nil || slices.Equal(own, h.NextMs) {
 			return nil, err
@@ -48,15 +49,15 @@ func (x *expansion) keepUntil() int64 {
 	switch j := x.job; {
 	case !fsm.IsOlder(j, x.ZoneVersion): // The horizon is extended, not replaced.
 		return j.Horizon.ToMs
-	case j.TimerMs == 0 && j.NextMs == 0: // What a pause holds up follows the newer data.
+	case j.TimerMs == 0 && j.NextMs == 0: // Occurrences delayed by a pause follow the newer data.
 		return j.WatermarkMs
 	default:
 		return x.nowMS + imminentMS - j.Schedule.OffsetMs
 	}
 }
 
-// project continues the stored instants at their last shift for as long as the evaluator's own would not come after them. That
-// happens when a horizon ends amid occurrences that are closer together than they have moved.
+// project extends the stored instants, using the last shift, until the evaluator's next instant comes after them. This is
+// needed when a horizon ends among occurrences whose interval is smaller than the shift.
 func (p *pairing) project() {
 	for n := len(p.stored); p.complete && n < len(p.own) && p.own[n] <= p.stored[n-1]; n++ {
 		p.stored = append(p.stored, p.own[n]-p.shift(n-1))

@@ -8,22 +8,23 @@ import (
 )
 
 const (
-	// maxShiftMS is the furthest that other zone data is taken to move an occurrence.
+	// maxShiftMS is the furthest that a change of time zone data is assumed to move an occurrence.
 	maxShiftMS = 3 * 60 * 60 * 1000
 	// shiftStepMS is the distance between the shifts that are tried. Today's offsets from UTC are all multiples of it.
 	shiftStepMS = 15 * 60 * 1000
 )
 
-// pairing matches a job's stored instants with the instants that the evaluator's zone data gives the same occurrences.
+// pairing matches a job's stored instants with the instants of the same occurrences under the evaluator's time zone data.
 //
-// A horizon holds instants, not local times, and the data that it was computed with is gone. But other data moves a run of
-// occurrences by the same small amount and keeps their order, so the two sequences can be laid side by side.
+// A horizon holds instants, not local times, and the data that it was computed with is no longer available. However, a
+// change of data moves consecutive occurrences by the same small amount and keeps their order, so the two sequences can be
+// aligned.
 type pairing struct {
-	// stored[i] and own[i] are the same occurrence. own goes on beyond stored.
+	// stored[i] and own[i] are the same occurrence, as stored and as the evaluator computes it. own may be longer.
 	stored, own []int64
-	// hasLastRun: stored[0] is the watermark, an occurrence that is decided already.
+	// hasLastRun is set if stored[0] is the watermark, an occurrence that is already decided.
 	hasLastRun bool
-	// complete: every instant of the horizon has a partner.
+	// complete is set if every instant of the horizon has a match.
 	complete bool
 }
 
@@ -61,7 +62,7 @@ func (e *Evaluator) pair(j *storagev1.Job) (best pairing, err error) {
 		if len(stored) == 0 {
 			continue
 		}
-		// Earlier partners are tried first, so that of two equal readings the one wins that drops no occurrence.
+		// Try earlier matches first, so that a tie goes to the pairing that drops no occurrence.
 		for at := stored[0] - maxShiftMS; at <= stored[0]+maxShiftMS; {
 			own, err := e.instants(j.Schedule.Cron, at-1, len(stored)+horizon)
 			if err != nil {
@@ -70,7 +71,7 @@ func (e *Evaluator) pair(j *storagev1.Job) (best pairing, err error) {
 			if len(own) == 0 {
 				break
 			}
-			if p := layBeside(stored, own, i == 1); p.isBetter(&best) {
+			if p := align(stored, own, i == 1); p.isBetter(&best) {
 				best = p
 			}
 			at += ((own[0]-at)/shiftStepMS + 1) * shiftStepMS
@@ -79,14 +80,14 @@ func (e *Evaluator) pair(j *storagev1.Job) (best pairing, err error) {
 	return best, nil
 }
 
-// layBeside pairs two sequences from their beginnings for as long as the partners are close.
-func layBeside(stored, own []int64, hasLastRun bool) pairing {
+// align pairs two sequences from the start for as long as their instants are within maxShiftMS of each other.
+func align(stored, own []int64, hasLastRun bool) pairing {
 	n := 0
 	for n < min(len(stored), len(own)) && max(own[n]-stored[n], stored[n]-own[n]) <= maxShiftMS {
 		n++
 	}
 	if hasLastRun && n == 1 && len(stored) > 1 {
-		return pairing{} // The instant near the watermark is not followed by what follows the watermark.
+		return pairing{} // Only the watermark matches, so the match is a coincidence.
 	}
 	return pairing{stored: stored[:n:n], own: own, hasLastRun: hasLastRun, complete: n == len(stored)}
 }

@@ -7,53 +7,56 @@ import (
 )
 
 const (
-	// retryFirst and retryLast are the pauses, in ms, before what was refused is tried again; they double.
+	// The backoff before a rejected expansion is retried doubles from retryFirst to retryLast, in milliseconds.
 	retryFirst int64 = 20
 	retryLast  int64 = 2000
-	// maxWaiting bounds a queue. A job beyond it asks again.
+	// maxWaiting limits the length of a queue. Further requests are dropped, and the state machine repeats them.
 	maxWaiting = 1 << 17
 )
 
-// Queue is which jobs of a shard wait for an expansion, during one leadership. A job waits once, however often it asks, and
-// one batch is in flight at a time. Its instants are milliseconds of any clock that runs evenly: they only pace.
+// Queue holds the jobs of one shard that need an expansion, during one term of leadership. A job is queued only once,
+// however often it is added, and one batch is in flight at a time. The caller passes the result of Take to
+// Evaluator.Evaluate, reports the batch to Evaluated, proposes its command, and then calls Applied or Lost.
+//
+// Times are milliseconds on any monotonic clock and never affect when a job fires. A Queue is not safe for concurrent use.
 type Queue struct {
-	// paceMS is the least time between two batches, so that under load they grow rather than become many.
+	// paceMS is the minimum time between two batches, so that load makes batches larger instead of more frequent.
 	paceMS int64
-	// known are the jobs that wait, rest, or are in flight. waiting are those that may go, first come first served; resting
-	// were refused and go at a time of their own, in order of it.
+	// known holds every job that is waiting, backing off or in flight. waiting holds the ready jobs in FIFO order. retries
+	// holds the rejected jobs, sorted by retry time.
 	known            map[fsm.JobRef]struct{}
-	waiting, resting []job
-	// flight is what was taken and is not settled.
-	flight []job
-	// nextAt is when the next batch may go.
+	waiting, retries []job
+	// inFlight holds the jobs that Take has returned and whose outcome is not yet known.
+	inFlight []job
+	// nextAt is the earliest time for the next batch.
 	nextAt int64
 	counts *Counters
 }
 
-// Counters only grow.
+// Counters are cumulative totals.
 type Counters struct {
-	// Expanded jobs; Refused are items that were out of date or whose command was lost, each tried again; Failed are jobs that
-	// could not be evaluated.
+	// Expanded counts applied expansions. Refused counts those that are retried because they were out of date or their
+	// command was lost. Failed counts jobs that could not be evaluated or whose expansion was invalid.
 	Expanded, Refused, Failed uint64
-	// Passed are missed instants that were passed over.
+	// Passed counts the missed occurrences that were skipped.
 	Passed uint64
-	// WaitedMS is how long the expanded jobs have waited in all, from when they asked until their expansion was applied.
+	// WaitedMS is the total time from request to applied expansion, over all expanded jobs.
 	WaitedMS int64
 }
 
-// job is a job that waits: since when, how often it was refused, and, if it rests, until when.
+// job is a queue entry. since is when it was added, tries counts its rejections, and at is the time of its next retry.
 type job struct {
 	ref       fsm.JobRef
 	since, at int64
 	tries     int
 }
 
-// NewQueue is an empty queue whose batches are at least paceMS apart. It counts in counts, which several may share.
+// NewQueue returns an empty queue whose batches are at least paceMS apart. It updates counts, which queues may share.
 func NewQueue(paceMS int64, counts *Counters) *Queue {
 	return &Queue{paceMS: paceMS, known: map[fsm.JobRef]struct{}{}, counts: counts}
 }
 
-// Add lets jobs wait that do not yet.
+// Add queues the jobs that are not already in the queue.
 func (q *Queue) Add(at int64, refs ...fsm.JobRef) {
 	for _, ref := range refs {
 		if !q.Waits(ref) && len(q.known) < maxWaiting {
@@ -63,39 +66,39 @@ func (q *Queue) Add(at int64, refs ...fsm.JobRef) {
 	}
 }
 
-// Waits says whether a job is not done with yet.
+// Waits reports whether a job is waiting, backing off or in flight.
 func (q *Queue) Waits(ref fsm.JobRef) bool {
 	_, waits := q.known[ref]
 	return waits
 }
 
-// Len is how many jobs wait, rest or are in flight.
+// Len returns the number of jobs that are waiting, backing off or in flight.
 func (q *Queue) Len() int { return len(q.known) }
 
-// Take begins a batch: the jobs whose turn it is. If there is none it returns when to ask again, 0 if not before something
-// changes. What is taken goes to Evaluator.Evaluate and then to Evaluated.
+// Take returns the jobs of the next batch, which the caller must pass to Evaluator.Evaluate and then report to Evaluated.
+// If no batch is ready, againAt is when to call Take again, or 0 if there is no need to until the queue changes.
 func (q *Queue) Take(at int64) (jobs []job, againAt int64) {
-	rested, _ := slices.BinarySearchFunc(q.resting, at+1, func(j job, at int64) int { return int(j.at - at) })
-	q.waiting = append(q.waiting, q.resting[:rested]...)
-	q.resting = slices.Delete(q.resting, 0, rested)
+	due, _ := slices.BinarySearchFunc(q.retries, at+1, func(j job, at int64) int { return int(j.at - at) })
+	q.waiting = append(q.waiting, q.retries[:due]...)
+	q.retries = slices.Delete(q.retries, 0, due)
 	switch {
-	case len(q.flight) > 0:
+	case len(q.inFlight) > 0:
 		return nil, 0
-	case len(q.waiting) == 0 && len(q.resting) == 0:
+	case len(q.waiting) == 0 && len(q.retries) == 0:
 		return nil, 0
 	case len(q.waiting) == 0:
-		return nil, q.resting[0].at
+		return nil, q.retries[0].at
 	case q.nextAt > at:
 		return nil, q.nextAt
 	}
 	n := min(len(q.waiting), maxBatch)
 	jobs, q.waiting = q.waiting[:n:n], q.waiting[n:]
-	q.flight, q.nextAt = jobs, at+q.paceMS
+	q.inFlight, q.nextAt = jobs, at+q.paceMS
 	return jobs, 0
 }
 
-// Evaluated says what came of evaluating a batch. If it has a command, that is to be proposed, and Applied or Lost told what
-// became of it.
+// Evaluated records the result of evaluating a batch. If the batch has a command, the caller must propose it and report
+// the outcome to Applied or Lost.
 func (q *Queue) Evaluated(b *Batch) {
 	for _, list := range [][]job{b.settled, b.failed} {
 		for _, j := range list {
@@ -103,15 +106,15 @@ func (q *Queue) Evaluated(b *Batch) {
 		}
 	}
 	q.counts.Failed += uint64(len(b.failed))
-	q.waiting = append(slices.Clone(b.left), q.waiting...)
-	q.flight = b.of
+	q.waiting = append(slices.Clone(b.deferred), q.waiting...)
+	q.inFlight = b.itemJobs
 }
 
-// Applied takes in the results of a batch's items: what was out of date is tried again, from its row as it is then. It
-// returns an error that names the first item that the state machine holds to be wrong in itself.
+// Applied records the results of a batch's items. An item that was out of date is evaluated again later from the job's
+// current row. The error names the first item that the state machine rejected as invalid.
 func (q *Queue) Applied(at int64, b *Batch, results []fsm.Item) (wrong error) {
-	q.flight = nil
-	for i, j := range b.of {
+	q.inFlight = nil
+	for i, j := range b.itemJobs {
 		item := b.Items[i]
 		switch r := results[i].Refusal; {
 		case r == nil:
@@ -119,13 +122,13 @@ func (q *Queue) Applied(at int64, b *Batch, results []fsm.Item) (wrong error) {
 			q.counts.Passed += item.PassedCount
 			q.counts.WaitedMS += at - j.since
 			delete(q.known, j.ref)
-			if b.further[j.ref] {
+			if b.needsMore[j.ref] {
 				q.Add(at, j.ref)
 			}
 		case r.Code == fsm.Aborted:
-			q.rest(at, j)
+			q.retryLater(at, j)
 		case r.Code == fsm.NotFound, r.Code == fsm.FailedPrecondition:
-			delete(q.known, j.ref) // it fires no more, or is known better
+			delete(q.known, j.ref) // the job no longer fires or already has a better horizon
 		default:
 			q.counts.Failed++
 			delete(q.known, j.ref)
@@ -137,26 +140,26 @@ func (q *Queue) Applied(at int64, b *Batch, results []fsm.Item) (wrong error) {
 	return wrong
 }
 
-// Lost puts a batch back whose command had no effect, or none that is known.
+// Lost schedules a retry for a batch whose command failed or has an unknown outcome.
 func (q *Queue) Lost(at int64, b *Batch) {
-	q.flight = nil
-	for _, j := range b.of {
-		q.rest(at, j)
+	q.inFlight = nil
+	for _, j := range b.itemJobs {
+		q.retryLater(at, j)
 	}
 }
 
-// rest lets a job go again after a pause.
-func (q *Queue) rest(at int64, j job) {
+// retryLater schedules a job for a retry with exponential backoff.
+func (q *Queue) retryLater(at int64, j job) {
 	q.counts.Refused++
 	j.at = at + min(retryFirst<<min(j.tries, 10), retryLast)
 	j.tries++
-	i, _ := slices.BinarySearchFunc(q.resting, j.at+1, func(j job, at int64) int { return int(j.at - at) })
-	q.resting = slices.Insert(q.resting, i, j)
+	i, _ := slices.BinarySearchFunc(q.retries, j.at+1, func(j job, at int64) int { return int(j.at - at) })
+	q.retries = slices.Insert(q.retries, i, j)
 }
 
-// Oldest is since when the job has waited that waits longest; ok is false if none does.
+// Oldest returns the time at which the longest-waiting job was added. ok is false if the queue is empty.
 func (q *Queue) Oldest() (at int64, ok bool) {
-	for _, list := range [][]job{q.flight, q.waiting, q.resting} {
+	for _, list := range [][]job{q.inFlight, q.waiting, q.retries} {
 		for _, j := range list {
 			if !ok || j.since < at {
 				at, ok = j.since, true

@@ -10,7 +10,7 @@ import (
 
 // batchOf is a batch that has an item for each job.
 func batchOf(jobs []job) *Batch {
-	b := &Batch{of: jobs, further: map[fsm.JobRef]bool{}}
+	b := &Batch{itemJobs: jobs, needsMore: map[fsm.JobRef]bool{}}
 	for range jobs {
 		b.Items = append(b.Items, &storagev1.ExpandJob{})
 	}
@@ -52,7 +52,7 @@ func TestQueueRetries(t *testing.T) {
 	q.Add(1, ref("stale"), ref("gone"), ref("well"), ref("wrong"), ref("more"))
 	jobs, _ := q.Take(1)
 	b := batchOf(jobs)
-	b.further[ref("more")] = true
+	b.needsMore[ref("more")] = true
 	q.Evaluated(b)
 	err := q.Applied(2, b, []fsm.Item{
 		{Refusal: &fsm.Refusal{Code: fsm.Aborted}}, {Refusal: &fsm.Refusal{Code: fsm.NotFound}}, {},
@@ -96,7 +96,7 @@ func TestQueueKeepsWhatIsLeft(t *testing.T) {
 	q.Add(1, ref("a"), ref("b"))
 	jobs, _ := q.Take(1)
 	q.Add(1, ref("c"))
-	q.Evaluated(&Batch{settled: jobs[:1], left: jobs[1:]})
+	q.Evaluated(&Batch{settled: jobs[:1], deferred: jobs[1:]})
 	jobs, _ = q.Take(1)
 	if len(jobs) != 2 || jobs[0].ref != ref("b") || jobs[1].ref != ref("c") {
 		t.Fatalf("%v", jobs)

@@ -10,38 +10,40 @@ import (
 )
 
 const (
-	// slice is for how long the jobs of one batch are evaluated; those that are left go with the next one, after the other
-	// shards'.
-	slice = 20 * time.Millisecond
-	// heldRecheck is how often the clock guard is asked while it holds firing, idleFor how long Run sleeps at most.
-	heldRecheck = 100 * time.Millisecond
-	idleFor     = time.Hour
-	// warnEvery is how often a shard's jobs that cannot be evaluated are logged; they ask each second.
+	// batchTimeBudget limits the time spent evaluating one batch. The remaining jobs go in the shard's next batch, after
+	// the other shards have been served.
+	batchTimeBudget = 20 * time.Millisecond
+	// clockRecheck is how often the clock guard is polled while firing is suspended. maxSleep is the longest that Run
+	// sleeps.
+	clockRecheck = 100 * time.Millisecond
+	maxSleep     = time.Hour
+	// warnEvery limits how often a shard's evaluation errors are logged, because the failing jobs are requested again and
+	// again.
 	warnEvery = time.Minute
 )
 
-// at is the clock that paces, in milliseconds and never 0. It is not the disciplined one, which may stand still.
+// at returns the queues' clock in milliseconds, which is never 0. It does not use the disciplined clock, which can stop.
 func (x *Expander) at() int64 { return time.Since(x.began).Milliseconds() + 1 }
 
-// round gives each shard its turn and returns how long to sleep then.
+// round processes each shard once and returns how long Run should sleep.
 func (x *Expander) round() (sleep time.Duration, err error) {
 	began := time.Now()
 	led, inboxes := x.collect()
 	x.rounds++
 	mayFire := x.host.MayFire()
-	next := x.at() + idleFor.Milliseconds()
+	next := x.at() + maxSleep.Milliseconds()
 	if len(led) > 0 && !mayFire {
-		next = x.at() + heldRecheck.Milliseconds()
+		next = x.at() + clockRecheck.Milliseconds()
 	}
 	for i, sh := range led {
-		for _, end := range inboxes[i].ends {
-			end(x.at())
+		for _, complete := range inboxes[i].completions {
+			complete(x.at())
 		}
 		sh.queue.Add(x.at(), inboxes[i].hints...)
 		if !mayFire {
 			continue
 		}
-		for _, step := range []func(*shard) (int64, error){x.turn, x.stepZones} {
+		for _, step := range []func(*shard) (int64, error){x.proposeBatch, x.stepZones} {
 			again, err := step(sh)
 			if err != nil {
 				return 0, err
@@ -55,7 +57,8 @@ func (x *Expander) round() (sleep time.Duration, err error) {
 	return time.Duration(next-x.at()) * time.Millisecond, nil
 }
 
-// collect returns the shards, in an order that turns from round to round, and empties their inboxes.
+// collect returns the shards that this node leads and takes the contents of their inboxes. The order rotates with each
+// round.
 func (x *Expander) collect() (led []*shard, inboxes []inbox) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -64,8 +67,8 @@ func (x *Expander) collect() (led []*shard, inboxes []inbox) {
 	}
 	slices.SortFunc(led, func(a, b *shard) int { return cmp.Compare(a.id, b.id) })
 	if n := len(led); n > 0 {
-		turn := int(x.rounds % uint64(n))
-		led = append(led[turn:], led[:turn]...)
+		first := int(x.rounds % uint64(n))
+		led = append(led[first:], led[:first]...)
 	}
 	x.working = true
 	for _, sh := range led {
@@ -75,14 +78,14 @@ func (x *Expander) collect() (led []*shard, inboxes []inbox) {
 	return led, inboxes
 }
 
-// turn proposes a shard's next batch, if there is one. It returns when the shard wants its next turn, 0: when it is told
-// something.
-func (x *Expander) turn(sh *shard) (again int64, err error) {
+// proposeBatch evaluates and proposes a shard's next batch, if there is one. It returns when to call it again, or 0 to
+// wait for a notification.
+func (x *Expander) proposeBatch(sh *shard) (again int64, err error) {
 	jobs, again := sh.queue.Take(x.at())
 	if len(jobs) == 0 {
 		return again, nil
 	}
-	until := time.Now().Add(slice)
+	until := time.Now().Add(batchTimeBudget)
 	rows := x.host.Rows(sh.id)
 	b := x.cfg.Evaluator.Evaluate(rows, jobs, x.host.Now(), func() bool { return time.Now().After(until) })
 	if err := rows.Err(); err != nil {
@@ -98,31 +101,32 @@ func (x *Expander) turn(sh *shard) (again int64, err error) {
 		return x.at(), nil
 	}
 	x.host.Propose(sh.id, cmd, func(result fsm.Result, err error) {
-		x.ended(sh, func(at int64) { x.applied(sh, b, &result, err, at) })
+		x.queueCompletion(sh, func(at int64) { x.applied(sh, b, &result, err, at) })
 	})
 	return 0, nil
 }
 
-// ended lets Run take in what came of a proposal. It is called on the replica loop's goroutine, or on Run's.
-func (x *Expander) ended(sh *shard, end func(at int64)) {
+// queueCompletion passes the handling of a proposal's result to Run. It is called on the replica loop's goroutine or on
+// Run's.
+func (x *Expander) queueCompletion(sh *shard, complete func(at int64)) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	sh.inbox.ends = append(sh.inbox.ends, end)
+	sh.inbox.completions = append(sh.inbox.completions, complete)
 	x.signal()
 }
 
-// applied takes in what came of a batch.
+// applied records the result of a batch's proposal.
 func (x *Expander) applied(sh *shard, b *Batch, result *fsm.Result, err error, at int64) {
 	if err != nil || result.Refusal != nil {
 		sh.queue.Lost(at, b)
 		return
 	}
 	if err := sh.queue.Applied(at, b, result.Items); err != nil {
-		x.log.Error("an expansion is refused", "shard", sh.id, "error", err)
+		x.log.Error("state machine rejected a cron expansion as invalid", "shard", sh.id, "error", err)
 	}
 }
 
-// stepZones lets the zones of a shard do a step, if it is time. It returns when they want the next one.
+// stepZones advances a shard's time zone data upgrade if a step is due, and returns the time of the next step.
 func (x *Expander) stepZones(sh *shard) (again int64, err error) {
 	rows := x.host.Rows(sh.id)
 	cmd, again := sh.zones.Step(rows, sh.queue, x.at())
@@ -133,16 +137,17 @@ func (x *Expander) stepZones(sh *shard) (again int64, err error) {
 		return again, nil
 	}
 	x.host.Propose(sh.id, cmd, func(result fsm.Result, err error) {
-		x.ended(sh, func(at int64) {
+		x.queueCompletion(sh, func(at int64) {
 			if sh.zones.Told(at, err == nil && result.Refusal == nil) && sh.zones.from != "" {
-				x.log.Info("all cron jobs go by newer zone data", "shard", sh.id, "version", sh.zones.version, "before", sh.zones.from)
+				x.log.Info("all cron jobs now use the newer time zone data",
+					"shard", sh.id, "version", sh.zones.version, "before", sh.zones.from)
 			}
 		})
 	})
 	return 0, nil
 }
 
-// publish makes Stats of what the round has left.
+// publish updates the statistics at the end of a round.
 func (x *Expander) publish(led []*shard, took time.Duration) {
 	x.busy += took
 	s := Stats{Counters: x.counts, Busy: x.busy}

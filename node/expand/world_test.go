@@ -184,25 +184,25 @@ func (w *world) check(id string, c *storagev1.Cron, from, to string) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	count, left := 0, uint64(0)
+	count, deferred := 0, uint64(0)
 	for o, ok := compiled.Next(time.UnixMilli(at)); ok && o.At.UnixMilli() <= until; o, ok = compiled.Next(o.At) {
 		ms := o.At.UnixMilli()
 		count++
 		switch {
-		case left == 0 && len(fired) > 0 && fired[0] == ms:
+		case deferred == 0 && len(fired) > 0 && fired[0] == ms:
 			fired = fired[1:]
-		case left == 0 && len(skipped) > 0 && skipped[0].NominalMs == ms:
-			left = skipped[0].Count - 1
-		case left > 0 && ms <= skipped[0].ToMs:
-			left--
+		case deferred == 0 && len(skipped) > 0 && skipped[0].NominalMs == ms:
+			deferred = skipped[0].Count - 1
+		case deferred > 0 && ms <= skipped[0].ToMs:
+			deferred--
 		default:
 			w.t.Fatalf("%s: %s has no verdict, or not its own", id, show(ms))
 		}
-		if left == 0 && len(skipped) > 0 && skipped[0].ToMs == ms {
+		if deferred == 0 && len(skipped) > 0 && skipped[0].ToMs == ms {
 			skipped = skipped[1:]
 		}
 	}
-	if len(fired)+len(skipped) > 0 || left > 0 || count == 0 {
+	if len(fired)+len(skipped) > 0 || deferred > 0 || count == 0 {
 		w.t.Fatalf("%s: %d instants; of others: %d fired, ranges %v", id, count, len(fired), skipped)
 	}
 	fsm.Check(w.read(), func(v fsm.Violation) { w.t.Errorf("%s", v) })

@@ -8,30 +8,32 @@ import (
 )
 
 const (
-	// zonesRows is how many rows one step reads, zonesPage how many jobs it lets wait at once.
+	// zonesRows limits the rows that one step reads, and zonesPage the jobs that it queues.
 	zonesRows = 4096
 	zonesPage = 500
-	// zonesTries is how often the jobs of a page are expanded that stay as they are.
+	// zonesTries is how many times a page is expanded before the scan gives up on jobs that remain outdated.
 	zonesTries = 3
-	// zonesPause is the pause, in ms, after each page, so that a large shard's walk leaves the machine to others.
+	// zonesPause is the pause after each page, in milliseconds, so that scanning a large shard does not starve other work.
 	zonesPause = 250
-	// zonesEvery is how often a shard is looked at, zonesAgain the pause after a walk that came to nothing, in ms.
+	// zonesEvery is how often the shard's time zone data version is checked, and zonesRetry is the delay after a failed
+	// scan. Both are milliseconds.
 	zonesEvery = 10_000
-	zonesAgain = 60_000
+	zonesRetry = 60_000
 )
 
-// Zones brings a shard's horizons to the evaluator's zone data, if that is newer: it walks over the jobs and lets those wait
-// in the queue whose horizons are older, page by page. With older data it does nothing.
+// Zones upgrades a shard's horizons when the evaluator has newer time zone data than the shard. It scans the jobs page by
+// page and queues those with outdated horizons for expansion. It is not safe for concurrent use.
 //
-// The shard is told when a walk begins and when it has ended. What comes in meanwhile with an older horizon, such as a job
-// made through a node of an older version, has the state machine refuse the end. Then, and when jobs cannot be expanded, the
-// walk begins again later.
+// A SetZoneVersion command records the start and the end of a scan. The state machine rejects the end if an outdated
+// horizon was written in the meantime, for example by creating a job through an older node. In that case, and when jobs
+// cannot be expanded, the scan starts again later.
 type Zones struct {
 	version string
-	// from is the version that held when the walk began.
+	// from is the shard's version when the scan began.
 	from  string
 	phase phase
-	// page is what is waited for, tries how often; cursor is where the next one begins, nil at the end.
+	// page holds the jobs that are being expanded, and tries counts the retries for them. cursor is the key at which the
+	// next page begins, or nil after the last page.
 	page   []fsm.JobRef
 	tries  int
 	cursor []byte
@@ -41,36 +43,37 @@ type Zones struct {
 type phase uint8
 
 const (
-	// looking at what the shard's own row says.
-	looking phase = iota
-	// beginning and ending: the command that says so is in flight.
+	// In checking, no scan is running and the shard's version is checked periodically.
+	checking phase = iota
+	// In beginning and ending, the command that records the start or the end of the scan is in flight.
 	beginning
 	ending
-	// walking over the jobs.
-	walking
+	// In scanning, the jobs are being read and expanded.
+	scanning
 )
 
-// NewZones is for one leadership of a shard.
+// NewZones returns a Zones for one term of leadership of a shard.
 func NewZones(e *Evaluator) *Zones { return &Zones{version: e.ZoneVersion} }
 
-// Step does a bounded piece of work at an instant of the queue's clock. It returns a command to propose, whose end Told is to
-// be told; or else when to come again, 0: not before the queue has changed.
+// Step does a bounded amount of work; at is the time on the queue's clock. If it returns a command, the caller must
+// propose it and report the outcome to Told. Otherwise againAt is when to call Step again, or 0 to wait until the queue
+// changes.
 func (z *Zones) Step(rows fsm.Reader, q *Queue, at int64) (cmd *storagev1.Command, againAt int64) {
 	switch {
 	case z.nextAt > at:
 		return nil, z.nextAt
-	case z.phase == looking:
+	case z.phase == checking:
 		if z.from = fsm.ReadMeta(rows).ZoneVersion; z.from >= z.version {
-			return nil, z.rest(at + zonesEvery)
+			return nil, z.checkAt(at + zonesEvery)
 		}
 		z.phase = beginning
 		return z.command(false), 0
-	case z.phase != walking || slices.ContainsFunc(z.page, q.Waits):
+	case z.phase != scanning || slices.ContainsFunc(z.page, q.Waits):
 		return nil, 0
 	}
 	if z.page = z.older(rows); len(z.page) > 0 {
 		if z.tries++; z.tries == zonesTries {
-			return nil, z.rest(at + zonesAgain)
+			return nil, z.checkAt(at + zonesRetry)
 		}
 		q.Add(at, z.page...)
 		return nil, 0
@@ -88,7 +91,7 @@ func (z *Zones) Step(rows fsm.Reader, q *Queue, at int64) (cmd *storagev1.Comman
 	return nil, z.nextAt
 }
 
-// older are the jobs of the page that are not as they should be.
+// older returns the jobs of the page whose horizons are still outdated.
 func (z *Zones) older(rows fsm.Reader) []fsm.JobRef {
 	return slices.DeleteFunc(z.page, func(ref fsm.JobRef) bool {
 		return !fsm.IsOlder(fsm.ReadJob(rows, ref.Tenant, ref.JobID), z.version)
@@ -99,22 +102,23 @@ func (z *Zones) command(done bool) *storagev1.Command {
 	return &storagev1.Command{SetZoneVersion: &storagev1.SetZoneVersion{Version: z.version, Done: done}}
 }
 
-// Told takes in the end of a command: ok says that it was applied and not refused. It returns whether a walk has ended well.
+// Told records the outcome of the command that Step returned; ok means that it was applied and not rejected. Told reports
+// whether this completed a scan.
 func (z *Zones) Told(at int64, ok bool) (ended bool) {
 	switch {
 	case !ok:
-		z.rest(at + zonesAgain)
+		z.checkAt(at + zonesRetry)
 	case z.phase == beginning:
-		z.phase, z.page, z.cursor = walking, nil, fsm.FirstJob()
+		z.phase, z.page, z.cursor = scanning, nil, fsm.FirstJob()
 	case z.phase == ending:
-		z.rest(at + zonesEvery)
+		z.checkAt(at + zonesEvery)
 		return true
 	}
 	return false
 }
 
-// rest goes back to looking, at an instant.
-func (z *Zones) rest(at int64) int64 {
-	z.phase, z.page, z.nextAt = looking, nil, at
+// checkAt returns to the checking phase and schedules the next check.
+func (z *Zones) checkAt(at int64) int64 {
+	z.phase, z.page, z.nextAt = checking, nil, at
 	return at
 }

@@ -142,7 +142,7 @@ func TestOlderHorizonComesIn(t *testing.T) {
 	}
 	w.create("j", daily, func(item *storagev1.CreateJob) { item.Horizon, item.HorizonFromMs = h, w.now })
 	w.walk(z)
-	if w.meta().ZoneVersion != "" || z.nextAt != w.now+zonesAgain {
+	if w.meta().ZoneVersion != "" || z.nextAt != w.now+zonesRetry {
 		t.Fatalf("%v, again in %d", w.meta(), z.nextAt-w.now)
 	}
 	w.now = z.nextAt
@@ -169,7 +169,7 @@ func TestZonesGiveUp(t *testing.T) {
 		if cmd != nil {
 			z.Told(w.now, w.apply(cmd)[0].Refusal == nil)
 		}
-		if again == w.now+zonesAgain {
+		if again == w.now+zonesRetry {
 			break
 		}
 		if jobs, _ := w.queue.Take(w.now); len(jobs) > 0 {

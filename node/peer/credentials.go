@@ -15,11 +15,11 @@ import (
 	"time"
 )
 
-// ServerName is the DNS name in every node's certificate. Where a node runs does not matter to who it is.
+// ServerName is the DNS name in every node's certificate. A node's identity does not depend on its host name or address.
 const ServerName = "carillon-node"
 
-// What a TLS connection between nodes is for is settled by ALPN. HTTP ("h2", "http/1.1", or no word: etcd's peers) is what
-// Mux.Cluster serves.
+// Nodes select the purpose of a TLS connection with these ALPN protocol names. Connections that negotiate "h2", "http/1.1"
+// or no protocol (as etcd's peers do) go to Mux.Cluster.
 const (
 	ProtoFrames = "carillon-frames/1"
 	ProtoBulk   = "carillon-bulk/1"
@@ -28,16 +28,16 @@ const (
 	protoHTTP1 = "http/1.1"
 )
 
-// Names of what is derived from the secret. They are part of the wire format, as is all of the CA's certificate: nodes of
-// different builds make it out of the same secret.
+// These labels select the keys that are derived from the secret. They are part of the wire format, as is the whole CA
+// certificate: nodes of different releases must derive the same CA from the same secret.
 const (
 	purposeCAKey   = "carillon cluster CA ed25519 v1"
 	purposeCAKeyID = "carillon cluster CA key id v1"
 )
 
 var (
-	// Certificates of the CA and the leaves hold from 2020 on: a node whose clock is wrong must still follow its leaders,
-	// and the clock guard is what deals with clocks.
+	// All certificates are valid from 2020, because a node with a wrong clock must still be able to follow its leaders.
+	// Wrong clocks are handled by the clock guard.
 	validFrom = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
 	caUntil   = time.Date(2200, 1, 1, 0, 0, 0, 0, time.UTC)
 )
@@ -49,7 +49,8 @@ const (
 	KeyFile  = "node-key.pem"
 )
 
-// Credentials are what this start of a node shows to others and checks others by. They do not change.
+// Credentials hold the TLS certificate that this process presents to other nodes and the roots with which it verifies
+// theirs. They are immutable and safe for concurrent use.
 type Credentials struct {
 	store string
 	// ca has signed the leaf. roots are the certificates that peers are verified against, and pool holds the same.
@@ -72,7 +73,7 @@ func NewCredentials(secret Secret, store string) (*Credentials, error) {
 
 func newCredentials(secret Secret, store string) (*Credentials, error) {
 	if store == "" || len(store) > maxStoreName {
-		return nil, fmt.Errorf("a store's name has 1 to %d bytes, not %d", maxStoreName, len(store))
+		return nil, fmt.Errorf("store name must be 1 to %d bytes long, got %d", maxStoreName, len(store))
 	}
 	trust, err := deriveTrust(secret)
 	if err != nil {
@@ -113,8 +114,8 @@ func newCredentials(secret Secret, store string) (*Credentials, error) {
 	}, nil
 }
 
-// deriveCA makes the CA, byte for byte the same on every node: ed25519 signatures are deterministic, and nothing in the
-// certificate is left to chance or to the library's version.
+// deriveCA derives the CA from the secret. The result is byte-identical on every node: ed25519 signatures are
+// deterministic, and no field of the certificate is random or depends on the library's version.
 func deriveCA(secret Secret) (*x509.Certificate, ed25519.PrivateKey, error) {
 	seed, err := secret.derive(purposeCAKey, ed25519.SeedSize)
 	if err != nil {
@@ -147,10 +148,10 @@ func deriveCA(secret Secret) (*x509.Certificate, ed25519.PrivateKey, error) {
 	return ca, key, nil
 }
 
-// Store is the store the credentials were made for.
+// Store returns the id of the store that the credentials were issued to.
 func (c *Credentials) Store() string { return c.store }
 
-// serverConfig is for the node's port: it offers protos in order of preference.
+// serverConfig returns the TLS configuration for the node's port. It offers protos in order of preference.
 func (c *Credentials) serverConfig(protos ...string) *tls.Config {
 	return &tls.Config{
 		MinVersion:   tls.VersionTLS13,
@@ -158,9 +159,9 @@ func (c *Credentials) serverConfig(protos ...string) *tls.Config {
 		ClientAuth:   tls.RequireAndVerifyClientCert,
 		ClientCAs:    c.pool,
 		NextProtos:   protos,
-		// Connections between nodes last; a ticket would only be sent and never be used.
+		// Connections between nodes are long-lived, so session tickets would never be used.
 		SessionTicketsDisabled: true,
-		// Frames come in batches: small first records cost more than they win.
+		// Frames are written in batches, so starting with small TLS records costs more than it saves.
 		DynamicRecordSizingDisabled: true,
 	}
 }
@@ -176,9 +177,9 @@ func (c *Credentials) clientConfig(protos ...string) *tls.Config {
 	}
 }
 
-// WriteTLSFiles writes the CA's certificate, the node's and its key to dir (CAFile, CertFile, KeyFile; readable by their
-// owner only), for etcd's connections to its peers, which verify the name ServerName. Each file is replaced at once. A
-// start's key is of no use to the next one, so they need not survive a crash.
+// WriteTLSFiles writes the CA certificates, the node's certificate and its key to CAFile, CertFile and KeyFile in dir,
+// readable only by their owner. etcd uses them for its peer connections, which verify the name ServerName. Each file is
+// replaced atomically. The files are not synced, because every start generates a new key.
 func (c *Credentials) WriteTLSFiles(dir string) error {
 	var roots [][]byte
 	for _, root := range c.roots {
@@ -203,7 +204,7 @@ func (c *Credentials) WriteTLSFiles(dir string) error {
 	return nil
 }
 
-// replaceFile writes a file that only its owner may read.
+// replaceFile atomically replaces path with a file that only its owner can read.
 func replaceFile(path string, content []byte) error {
 	const ownerOnly = 0o600
 	temporary := path + ".tmp"
@@ -211,7 +212,7 @@ func replaceFile(path string, content []byte) error {
 	if err != nil {
 		return err
 	}
-	// One that was left by a crash keeps its mode when it is opened.
+	// A temporary file left by a crash keeps its old mode when it is reopened.
 	err = f.Chmod(ownerOnly)
 	if err == nil {
 		_, err = f.Write(content)

@@ -7,61 +7,67 @@ import (
 	"time"
 )
 
-// detector holds the rules by which a peer is suspect: silent for silentLimit, or deaf to this process for as long; its loop's last
-// turn or its last sync older than ageLimit; started anew, once for each start. Both limits are doubled for a while for one that was suspected wrongly
-// several times, which is: it had been alive, and was back so soon that more patience would have helped. A saturated machine must not be voted out
-// in a loop, but a network that is cut again and again must not make failovers slow. Facts come by heard, conclusions by check; the time is
-// an argument. It belongs to one goroutine at a time.
+// detector is the failure detector. It suspects a peer when no heartbeat has arrived from it for heartbeatTimeout, when
+// the peer reports that it has received none from this process for as long, or when its replica loop or its disk has been
+// stalled for more than stallTimeout. It also suspects a peer once after each restart.
+//
+// Both timeouts are temporarily doubled for a peer that flaps, so that an overloaded machine does not lose its leaderships
+// over and over. A suspicion counts as a flap only if the peer had not restarted and recovered so quickly that a longer
+// timeout would have avoided it. Repeated network partitions therefore do not slow down failover.
+//
+// onHeartbeat records observations and check turns them into events. Both take the time as an argument. A detector is not
+// safe for concurrent use.
 type detector struct {
-	peers map[string]*suspicion
-	// checked is the time of the last check; counting is since when silence counts: if the checks themselves pause, the
-	// process was suspended or starved, and the silence is its own.
-	checked, counting time.Time
-	// again: the next check says once more of whom it is suspicious.
-	again bool
+	peers map[string]*peerState
+	// checked is the time of the last check. Missing heartbeats count only from countFrom, which is reset after a gap
+	// between checks: such a gap means that this process was suspended or starved, and says nothing about its peers.
+	checked, countFrom time.Time
+	// repeat makes the next check report the current suspects again.
+	repeat bool
 }
 
-// suspicion is what is known of a peer.
-type suspicion struct {
-	// since is when it became a peer, heard when its last beat came (zero: never).
-	since, heard     time.Time
+// peerState is the detector's record of one peer.
+type peerState struct {
+	// since is when the peer was added. lastSeen is when its last heartbeat arrived, or zero if none has.
+	since, lastSeen  time.Time
 	boot             uint64
-	turnAge, syncAge time.Duration
-	// deaf is for how long, by its last beat, it had heard nothing of this process.
-	deaf time.Duration
-	// restarted: a new boot was heard of and not yet reported.
+	loopAge, syncAge time.Duration
+	// echoAge is how long the peer had gone without a heartbeat from this process when it sent its last one.
+	echoAge time.Duration
+	// restarted is set when a higher boot number has been seen and not yet reported.
 	restarted bool
 	suspect   bool
 	reason    string
-	// suspectBoot is the boot that was suspected, at suspectAt; if it comes back, it had been alive. 0: none counts.
+	// suspectBoot is the peer's boot number when it became suspect, at suspectAt. If it recovers with the same number, it
+	// was running all along. It is 0 if this suspicion cannot count as a flap.
 	suspectBoot uint64
 	suspectAt   time.Time
-	// flaps counts the wrong suspicions; flapped are the times of the last ones, the oldest first.
+	// flaps counts false suspicions. flapped holds the times of the most recent ones, oldest first.
 	flaps        uint64
 	flapped      [flapsToDouble]time.Time
 	doubledUntil time.Time
 }
 
-// event is a change of mind about a peer.
+// event reports that a peer is suspect or has recovered.
 type event struct {
 	store   string
 	suspect bool
 	reason  string
 }
 
-func newDetector() *detector { return &detector{peers: make(map[string]*suspicion)} }
+func newDetector() *detector { return &detector{peers: make(map[string]*peerState)} }
 
-// add makes store a peer, not suspect until it has been silent for as long as any other may be.
+// add starts monitoring store. A new peer gets the full timeout to send its first heartbeat.
 func (d *detector) add(store string, now time.Time) {
 	if d.peers[store] == nil {
-		d.peers[store] = &suspicion{since: now}
+		d.peers[store] = &peerState{since: now}
 	}
 }
 
 func (d *detector) remove(store string) { delete(d.peers, store) }
 
-// heard takes in a beat. One of an earlier start, or of a store that is no peer, says nothing.
-func (d *detector) heard(store string, boot uint64, turnAge, syncAge, deaf time.Duration, now time.Time) {
+// onHeartbeat records a heartbeat. It ignores those from an earlier boot or from a store that is not a peer.
+func (d *detector) onHeartbeat(store string, boot uint64, loopAge, syncAge, echoAge time.Duration, now time.Time) {
 	p := d.peers[store]
 	if p == nil || boot < p.boot {
 		return
@@ -69,19 +75,19 @@ func (d *detector) heard(store string, boot uint64, turnAge, syncAge, deaf time.
 	if boot > p.boot && p.boot != 0 {
 		p.restarted = true
 	}
-	p.boot, p.turnAge, p.syncAge, p.deaf, p.heard = boot, turnAge, syncAge, deaf, now
+	p.boot, p.loopAge, p.syncAge, p.echoAge, p.lastSeen = boot, loopAge, syncAge, echoAge, now
 }
 
-// check draws the conclusions, in the order of the stores' names.
+// check re-evaluates every peer and returns the resulting events, sorted by store.
 func (d *detector) check(now time.Time) []event {
 	if d.checked.IsZero() || now.Sub(d.checked) > pauseLimit {
-		d.counting = now
+		d.countFrom = now
 	}
 	d.checked = now
 	var events []event
 	for _, store := range slices.Sorted(maps.Keys(d.peers)) {
 		p := d.peers[store]
-		reason := p.verdict(now, d.counting)
+		reason := p.suspectReason(now, d.countFrom)
 		switch {
 		case !p.suspect && reason != "":
 			p.begin(reason, now)
@@ -89,65 +95,66 @@ func (d *detector) check(now time.Time) []event {
 		case p.suspect && reason == "":
 			p.end(now)
 			events = append(events, event{store: store})
-		case p.suspect && d.again:
+		case p.suspect && d.repeat:
 			events = append(events, event{store: store, suspect: true, reason: reason})
 		}
 		p.restarted = false
 	}
-	d.again = false
+	d.repeat = false
 	return events
 }
 
-// calm says that no peer is suspect, and that nothing of any is overdue: none can reach a limit within a beat.
-func (d *detector) calm(now time.Time) bool {
+// allHealthy reports whether no peer is suspect and none is close enough to a timeout to reach it within one heartbeat
+// interval.
+func (d *detector) allHealthy(now time.Time) bool {
 	for _, p := range d.peers {
-		if p.suspect || max(now.Sub(p.heard), p.deaf, p.turnAge, p.syncAge) > calmLimit {
+		if p.suspect || max(now.Sub(p.lastSeen), p.echoAge, p.loopAge, p.syncAge) > healthyLimit {
 			return false
 		}
 	}
 	return true
 }
 
-// verdict says why the peer is suspect as of now; "": it is not.
-func (p *suspicion) verdict(now, counting time.Time) string {
-	silent, age := silentLimit, ageLimit
+// suspectReason returns why the peer is suspect at now, or "" if it is not.
+func (p *peerState) suspectReason(now, countFrom time.Time) string {
+	timeout, maxStall := heartbeatTimeout, stallTimeout
 	if now.Before(p.doubledUntil) {
-		silent, age = 2*silent, 2*age
+		timeout, maxStall = 2*timeout, 2*maxStall
 	}
 	if p.restarted && !p.suspect {
-		return fmt.Sprintf("it has started anew (boot %d)", p.boot)
+		return fmt.Sprintf("peer restarted (boot %d)", p.boot)
 	}
-	last := latest(p.since, p.heard)
-	if p.suspect && p.heard.IsZero() {
+	last := latest(p.since, p.lastSeen)
+	if p.suspect && p.lastSeen.IsZero() {
 		return p.reason
 	}
 	if !p.suspect {
-		last = latest(last, counting)
+		last = latest(last, countFrom)
 	}
-	switch quiet := now.Sub(last); {
-	case quiet >= silent:
-		return fmt.Sprintf("it has been silent for %s", quiet.Round(time.Millisecond))
-	case p.deaf >= silent && (p.suspect || now.Sub(counting) > p.deaf): // else the silence was this process's own
-		return fmt.Sprintf("it has not heard this node for %s", p.deaf.Round(time.Millisecond))
-	case p.turnAge > age:
-		return fmt.Sprintf("its loop has stood still for %s", p.turnAge.Round(time.Millisecond))
-	case p.syncAge > age:
-		return fmt.Sprintf("its disk has stood still for %s", p.syncAge.Round(time.Millisecond))
+	switch gap := now.Sub(last); {
+	case gap >= timeout:
+		return fmt.Sprintf("no heartbeat for %s", gap.Round(time.Millisecond))
+	case p.echoAge >= timeout && (p.suspect || now.Sub(countFrom) > p.echoAge): // otherwise this process was the one that paused
+		return fmt.Sprintf("peer has received no heartbeat from this node for %s", p.echoAge.Round(time.Millisecond))
+	case p.loopAge > maxStall:
+		return fmt.Sprintf("peer's replica loop has been stalled for %s", p.loopAge.Round(time.Millisecond))
+	case p.syncAge > maxStall:
+		return fmt.Sprintf("peer's disk has been stalled for %s", p.syncAge.Round(time.Millisecond))
 	}
 	return ""
 }
 
-func (p *suspicion) begin(reason string, now time.Time) {
+func (p *peerState) begin(reason string, now time.Time) {
 	p.suspect, p.reason = true, reason
 	p.suspectBoot, p.suspectAt = p.boot, now
-	if p.restarted { // it was rightly suspected: it had ended
+	if p.restarted { // the process did exit, so this is not a flap
 		p.suspectBoot = 0
 	}
 }
 
-func (p *suspicion) end(now time.Time) {
+func (p *peerState) end(now time.Time) {
 	p.suspect, p.reason = false, ""
-	if p.suspectBoot == 0 || p.suspectBoot != p.boot || now.Sub(p.suspectAt) > soonBack {
+	if p.suspectBoot == 0 || p.suspectBoot != p.boot || now.Sub(p.suspectAt) > flapWindow {
 		return
 	}
 	p.flaps++

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// dial connects to the node's port at addr for proto, within timeout.
+// dial opens a TLS connection to the node at addr and negotiates proto, all within timeout.
 func (c *Credentials) dial(ctx context.Context, addr, proto string, timeout time.Duration) (*tls.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -21,13 +21,13 @@ func (c *Credentials) dial(ctx context.Context, addr, proto string, timeout time
 	secured := conn.(*tls.Conn)
 	if got := secured.ConnectionState().NegotiatedProtocol; got != proto {
 		_ = secured.Close()
-		return nil, fmt.Errorf("%s speaks %q, not %q", addr, got, proto)
+		return nil, fmt.Errorf("%s negotiated protocol %q, want %q", addr, got, proto)
 	}
 	return secured, nil
 }
 
-// DialBulk opens a connection for a snapshot to the node's port at addr, which hands it to the handler of ProtoBulk. It
-// blocks for at most 2 s, or until ctx ends.
+// DialBulk opens a connection for a snapshot transfer to the node at addr, whose Mux passes it to the handler for
+// ProtoBulk. It blocks for at most 2 seconds, or until ctx ends.
 func (c *Credentials) DialBulk(ctx context.Context, addr string) (net.Conn, error) {
 	conn, err := c.dial(ctx, addr, ProtoBulk, callTimeout)
 	if err != nil {
@@ -36,11 +36,12 @@ func (c *Credentials) DialBulk(ctx context.Context, addr string) (net.Conn, erro
 	return conn, nil
 }
 
-// HTTPClient makes a client for calls to other nodes: https://host:port, whatever the host's name. It speaks HTTP/2, so that
-// calls to one node share a connection, and HTTP/1.1 where the other side has no HTTP/2. It follows no redirects and uses no
-// proxy. A connection whose other end is gone is noticed within 4 s, however long the calls on it may take; calls are
-// bounded by their contexts only. Each call makes a new client with a pool of its own: keep it, and end with
-// CloseIdleConnections.
+// HTTPClient returns a client for requests to other nodes at https://host:port. The host name need not match the
+// certificate. The client uses HTTP/2, so that requests to one node share a connection, and falls back to HTTP/1.1. It
+// follows no redirects and uses no proxy. It detects a dead connection within 4 seconds; otherwise requests are limited
+// only by their contexts.
+//
+// Each call returns a new client with its own connection pool. Reuse it, and call CloseIdleConnections when done.
 func (c *Credentials) HTTPClient() *http.Client {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
@@ -54,9 +55,9 @@ func (c *Credentials) HTTPClient() *http.Client {
 			Protocols:           protocols,
 			HTTP2:               &http.HTTP2Config{SendPingTimeout: pingAfter, PingTimeout: pingTimeout},
 			MaxIdleConns:        maxIdleCalls,
-			MaxIdleConnsPerHost: maxIdleCallsAPeer,
+			MaxIdleConnsPerHost: maxIdleCallsPerPeer,
 			IdleConnTimeout:     idleCallsTimeout,
-			// Nodes are near each other: packing costs more than the bytes do.
+			// Nodes share a fast network, where compression costs more than it saves.
 			DisableCompression: true,
 		},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },

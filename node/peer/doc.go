@@ -1,17 +1,19 @@
-// Package peer is the connections between a cluster's nodes: who may be one, what they send each other, and who of them is
-// alive.
+// Package peer connects the nodes of a cluster. It authenticates them, carries their messages and detects their failures.
 //
-// A node has one port (Mux). Its callers speak plain HTTP there; nodes speak TLS, mutual, with certificates that are made
-// from the cluster's secret at every start (Secret, Credentials): who knows the secret is a node, nobody else is. Between two
-// nodes there is one connection in each direction (Transport) for raft frames, small messages and beats; snapshots have
-// connections of their own (Credentials.DialBulk), and so have the nodes' HTTP calls (Credentials.HTTPClient).
+// A node listens on one port (see Mux). API clients use plain HTTP on it. Other nodes use mutual TLS, with certificates
+// that are generated from the cluster secret at every start (see Secret and Credentials), so a process is accepted as a
+// node if and only if it knows the secret. Each pair of nodes has one connection in each direction for raft frames, small
+// messages and heartbeats (see Transport). Snapshots (Credentials.DialBulk) and HTTP requests between nodes
+// (Credentials.HTTPClient) use separate connections.
 //
-// From the beats the transport concludes which peers are suspect. That starts elections and nothing else; no safety rests on
-// it, nor on anything arriving: what does not fit a queue is dropped and counted, because raft repeats what matters.
+// The transport uses the heartbeats to decide which peers are suspected of having failed. A suspicion only triggers
+// elections. Safety depends neither on suspicions nor on delivery: a frame that does not fit in its queue is dropped and
+// counted, and raft retransmits what it needs.
 //
-// The package knows frames and not what is in them; it places nothing, elects nobody and keeps nothing on the disk but the
-// files WriteTLSFiles writes for etcd. Package node makes one Mux and one Transport.
+// The package does not interpret frames, place replicas or elect leaders. The only files it writes are those that
+// WriteTLSFiles creates for etcd. A node has one Mux and one Transport.
 //
-// Goroutines: Mux.Run and Transport.Run own all there are and return when all have ended. Everything else may be called from
-// any goroutine and does not block, save where it says so. Callbacks run on goroutines of the Transport and must not block.
+// Mux.Run and Transport.Run own all of the package's goroutines and wait for them before returning. Everything else may be
+// called from any goroutine and does not block unless its documentation says so. Callbacks run on the Transport's
+// goroutines and must not block.
 package peer

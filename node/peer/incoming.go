@@ -11,24 +11,24 @@ import (
 	"github.com/carillon-scheduler/carillon/node/replica"
 )
 
-// incoming is a connection over which another store sends.
+// incoming is a connection on which another store sends to this one.
 type incoming struct {
 	store string
 	boot  uint64
 	conn  net.Conn
-	// superseded: the store has a newer connection, and what comes over this one is stale.
+	// superseded is set when the store has opened a newer connection. Records on this one are then stale.
 	superseded atomic.Bool
 }
 
-// Serve takes in what comes over conn, a connection for ProtoFrames, until it ends. It blocks; the Mux calls it.
+// Serve reads records from conn, a ProtoFrames connection, and blocks until it ends. The Mux calls it.
 func (t *Transport) Serve(conn net.Conn) {
-	in, err := t.welcome(conn)
+	in, err := t.acceptHello(conn)
 	if err == nil {
 		err = t.receive(in)
-		t.leave(in)
+		t.unregister(in)
 	}
-	if err != nil && !isEnd(err) && !t.isEnded() {
-		t.complaints.warn("connection of a peer ended", "peer", conn.RemoteAddr().String(), "error", err)
+	if err != nil && !isClosedError(err) && !t.isEnded() {
+		t.warnings.warn("connection from peer failed", "peer", conn.RemoteAddr().String(), "error", err)
 	}
 }
 
@@ -38,8 +38,9 @@ func (t *Transport) isEnded() bool {
 	return t.ended
 }
 
-// welcome exchanges hellos. The answer is given before anything is refused, so that the other side can say what is wrong.
-func (t *Transport) welcome(conn net.Conn) (*incoming, error) {
+// acceptHello exchanges hellos and registers the connection. It replies before it rejects a hello, so that the dialer can
+// report which store it has reached.
+func (t *Transport) acceptHello(conn net.Conn) (*incoming, error) {
 	if err := conn.SetDeadline(time.Now().Add(dialTimeout)); err != nil {
 		return nil, err
 	}
@@ -53,18 +54,18 @@ func (t *Transport) welcome(conn net.Conn) (*incoming, error) {
 	}
 	switch {
 	case theirs.to != t.cfg.Store:
-		return nil, fmt.Errorf("store %s takes this one for %s", theirs.store, theirs.to)
+		return nil, fmt.Errorf("store %s expected store %s at this address", theirs.store, theirs.to)
 	case theirs.store == t.cfg.Store:
-		return nil, errors.New("it says it is this very store: is its data directory a copy?")
+		return nil, errors.New("peer has the same store id as this node; check whether its data directory is a copy")
 	}
 	if err := conn.SetDeadline(time.Time{}); err != nil {
 		return nil, err
 	}
-	return t.enter(&incoming{store: theirs.store, boot: theirs.boot, conn: conn})
+	return t.register(&incoming{store: theirs.store, boot: theirs.boot, conn: conn})
 }
 
-// enter makes in its store's connection, in place of the one before.
-func (t *Transport) enter(in *incoming) (*incoming, error) {
+// register makes in the current connection from its store and closes the previous one.
+func (t *Transport) register(in *incoming) (*incoming, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.ended {
@@ -73,24 +74,24 @@ func (t *Transport) enter(in *incoming) (*incoming, error) {
 	l, before := t.links[in.store], t.incoming[in.store]
 	if l != nil && in.boot < l.boot || before != nil && in.boot < before.boot {
 		t.count.stale.Add(1)
-		return nil, fmt.Errorf("store %s comes with boot %d, which is over", in.store, in.boot)
+		return nil, fmt.Errorf("store %s connected with outdated boot number %d", in.store, in.boot)
 	}
 	switch {
 	case before != nil:
 		before.superseded.Store(true)
-		cut(before.conn)
-	case l == nil && len(t.incoming) >= len(t.links)+maxStrangers:
-		return nil, fmt.Errorf("store %s is no peer, and there are too many of those", in.store)
+		abort(before.conn)
+	case l == nil && len(t.incoming) >= len(t.links)+maxUnknownStores:
+		return nil, fmt.Errorf("store %s is not a known peer, and too many unknown stores are connected", in.store)
 	}
 	if l != nil && in.boot > l.boot {
-		// Nothing of its earlier start is answered any more.
-		l.boot, l.peerSent, l.peerCame, l.clocks = in.boot, 0, 0, roundTrips{}
+		// The peer has restarted. Stop echoing the heartbeats of its previous boot and discard their clock samples.
+		l.boot, l.peerSent, l.peerReceived, l.clocks = in.boot, 0, 0, roundTrips{}
 	}
 	t.incoming[in.store] = in
 	return in, nil
 }
 
-func (t *Transport) leave(in *incoming) {
+func (t *Transport) unregister(in *incoming) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.incoming[in.store] == in {
@@ -98,12 +99,12 @@ func (t *Transport) leave(in *incoming) {
 	}
 }
 
-// receive takes in records until the connection ends.
+// receive reads and handles records until the connection ends.
 func (t *Transport) receive(in *incoming) error {
 	r := bufio.NewReaderSize(in.conn, readBuffer)
 	var armed time.Time
 	for {
-		// Beats come all the time. To the second is exact enough for a deadline.
+		// Heartbeats arrive constantly, so extending the deadline once a second is enough.
 		if now := time.Now(); now.Sub(armed) > time.Second {
 			armed = now
 			if err := in.conn.SetReadDeadline(now.Add(incomingTimeout)); err != nil {
@@ -119,21 +120,21 @@ func (t *Transport) receive(in *incoming) error {
 			t.count.stale.Add(1)
 			return net.ErrClosed
 		}
-		if err := t.takeIn(in, kind, payload); err != nil {
+		if err := t.handleRecord(in, kind, payload); err != nil {
 			return fmt.Errorf("from store %s: %w", in.store, err)
 		}
 	}
 }
 
-// takeIn takes in a record. An error is a broken one: nothing that comes behind it can be trusted.
-func (t *Transport) takeIn(in *incoming, kind byte, payload []byte) error {
+// handleRecord handles one record. An error means that the record is corrupt and the rest of the stream cannot be trusted.
+func (t *Transport) handleRecord(in *incoming, kind byte, payload []byte) error {
 	switch kind {
-	case recordBeat:
-		b, err := decodeBeat(payload)
+	case recordHeartbeat:
+		b, err := decodeHeartbeat(payload)
 		if err != nil {
 			return err
 		}
-		t.heard(in, b)
+		t.onHeartbeat(in, b)
 	case recordMessage:
 		kind, rest, err := decodeMessage(payload)
 		if err != nil {
@@ -158,8 +159,9 @@ func (t *Transport) takeIn(in *incoming, kind byte, payload []byte) error {
 	return nil
 }
 
-// heard takes in a beat.
-func (t *Transport) heard(in *incoming, b beat) {
+// onHeartbeat passes a heartbeat to the failure detector and the clock offset estimator, and notes which of this node's
+// heartbeats it acknowledges.
+func (t *Transport) onHeartbeat(in *incoming, b heartbeat) {
 	h := t.cfg.Health()
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -168,14 +170,14 @@ func (t *Transport) heard(in *incoming, b beat) {
 		return
 	}
 	now := t.elapsed()
-	deaf := time.Duration(0)
+	echoAge := time.Duration(0)
 	if b.echoBoot == t.cfg.Boot {
-		deaf = b.echoHeld
+		echoAge = b.echoAge
 	}
-	t.detector.heard(in.store, b.boot, b.turnAge, b.syncAge, deaf, t.cfg.Now())
-	l.peerSent, l.peerCame = b.sent, now
+	t.detector.onHeartbeat(in.store, b.boot, b.loopAge, b.syncAge, echoAge, t.cfg.Now())
+	l.peerSent, l.peerReceived = b.sent, now
 	l.clocks.add(b, t.cfg.Boot, now, h)
 	if b.echoBoot == t.cfg.Boot && b.echoSent > 0 && b.echoSent <= now {
-		l.proven = latest(l.proven, t.start.Add(b.echoSent))
+		l.lastAcked = latest(l.lastAcked, t.start.Add(b.echoSent))
 	}
 }

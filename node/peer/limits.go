@@ -2,98 +2,101 @@ package peer
 
 import "time"
 
-// Of the secret.
+// Limits on the length of the cluster secret, in bytes.
 const (
 	minSecret = 16
 	maxSecret = 64 << 10
 )
 
-// Of connections that have not yet said what they are.
+// Limits of the Mux. A connection is pending until its protocol is known.
 const (
-	// helloTimeout is how long a new connection may take to say what it is, the TLS handshake included.
+	// helloTimeout is how long a connection may stay pending, including the TLS handshake.
 	helloTimeout = 10 * time.Second
-	// MaxPending bounds the connections that have not said what they are; one more closes the oldest of them.
+	// MaxPending is the default limit on connections whose protocol is not yet known. One more closes the oldest.
 	MaxPending = 1024
-	// maxBacklog bounds the connections of each kind that have and wait to be accepted by who serves them.
+	// maxBacklog is the default limit on connections that wait to be accepted from each of the Mux's listeners.
 	maxBacklog = 1024
-	// complaintInterval is the least time between two warnings about what others do wrong.
-	complaintInterval = 10 * time.Second
+	// warningInterval is the minimum time between two warnings of a warnLimiter.
+	warningInterval = 10 * time.Second
 )
 
-// Of what is on the wire.
+// Size limits of the wire format, in bytes.
 const (
 	// maxStoreName bounds the name of a store, a uuid in hexadecimal.
 	maxStoreName = 64
 	maxHello     = 1 << 10
-	maxBeat      = 1 << 10
+	maxHeartbeat = 1 << 10
 	// MaxMessage bounds the payload of SendMessage, in bytes.
 	MaxMessage = 1 << 20
 	maxFrame   = 64 << 20
-	// frameSplit is how large a frame gets before its messages go into several, so that beats get in between and the
-	// other side need not hold much at once.
+	// frameSplit is the size above which a frame's messages are split into several frames, so that heartbeats can be sent
+	// in between and the receiver buffers less.
 	frameSplit = 1 << 20
 )
 
-// Of a peer's queue: what does not fit is dropped. What the writer has taken out, up to as much again, is not counted.
+// Limits of each peer's send queue. Items that do not fit are dropped. The batch that the writer has already taken, which
+// can be equally large, does not count.
 const (
 	maxQueuedBytes = 16 << 20
 	maxQueuedItems = 4096
 )
 
-// Of connections for frames.
+// Settings of ProtoFrames connections.
 const (
 	redialMin = 50 * time.Millisecond
 	redialMax = time.Second
-	// writeAtOnce is how many bytes of what is queued are written together.
-	writeAtOnce  = 64 << 10
-	readBuffer   = 64 << 10
-	writeTimeout = 3 * time.Second
-	// proofTimeout is how long a connection is kept without word from the other side that beats arrive over it. A
-	// network that dropped everything for a while and is back delivers at once over a new connection, and only after the
-	// kernel's long retry pauses over the old one.
-	proofTimeout = 3 * time.Second
-	// incomingTimeout ends a connection over which not even beats have come for that long.
+	// writeBatchBytes is how many queued bytes are collected for one write.
+	writeBatchBytes = 64 << 10
+	readBuffer      = 64 << 10
+	writeTimeout    = 3 * time.Second
+	// ackTimeout is how long a connection is kept when the peer acknowledges none of its heartbeats. After a network
+	// outage a new connection works at once, whereas the old one waits for the kernel's long retransmission backoff.
+	ackTimeout = 3 * time.Second
+	// incomingTimeout closes an incoming connection on which nothing has arrived for this long, not even a heartbeat.
 	incomingTimeout = 10 * time.Second
-	// maxStrangers bounds the connections from stores that are not, or not yet, peers.
-	maxStrangers = 64
-	warnAgain    = time.Minute
+	// maxUnknownStores limits the connections from stores that are not, or not yet, peers.
+	maxUnknownStores = 64
+	// redialWarningInterval is the minimum time between two warnings that a peer is still unreachable.
+	redialWarningInterval = time.Minute
 )
 
-// Of beats and what is concluded from them.
+// Settings of heartbeats and failure detection.
 const (
-	beatInterval = 200 * time.Millisecond
-	// checkInterval is how often the peers are looked at once something of one is older than calmLimit: a suspicion is at most that late.
-	checkInterval = beatInterval / 2
-	calmLimit     = silentLimit / 2
-	// silentLimit is how long a peer may be silent before it is suspect.
-	silentLimit = time.Second
-	// ageLimit is how old its loop's last turn and its last sync may be.
-	ageLimit = 1500 * time.Millisecond
-	// soonBack is how soon after the suspicion a peer must be back for it to count as wrong: with twice the patience it would not have
-	// become suspect, give or take a beat and what a saturated machine adds.
-	soonBack = 2 * silentLimit
-	// A peer that was suspected wrongly flapsToDouble times within doubledFor has twice as long for as long.
+	heartbeatInterval = 200 * time.Millisecond
+	// checkInterval is how often peers are checked once one of them has been unresponsive or stalled for more than
+	// healthyLimit. It bounds how late a suspicion is raised.
+	checkInterval = heartbeatInterval / 2
+	healthyLimit  = heartbeatTimeout / 2
+	// heartbeatTimeout is how long a peer may go without sending a heartbeat before it is suspect.
+	heartbeatTimeout = time.Second
+	// stallTimeout is how long a peer's replica loop or disk may be stalled before it is suspect.
+	stallTimeout = 1500 * time.Millisecond
+	// flapWindow is how soon a suspect must recover for the suspicion to count as a flap. Such a peer would not have been
+	// suspected with a doubled timeout, allowing for one heartbeat interval and the delays of an overloaded machine.
+	flapWindow = 2 * heartbeatTimeout
+	// A peer that flaps flapsToDouble times within doubledFor has its timeouts doubled for the next doubledFor.
 	flapsToDouble = 3
 	doubledFor    = 10 * time.Minute
-	// pauseLimit is the pause of the checks themselves from which on nothing is concluded from silence before it.
-	pauseLimit = 2 * beatInterval
-	// clockSamples is of how many beats the one with the shortest round trip tells the offset of a peer's clock.
+	// pauseLimit is the gap between two checks above which this process assumes that it was paused itself, and disregards
+	// the heartbeats that it has missed so far.
+	pauseLimit = 2 * heartbeatInterval
+	// clockSamples is the number of recent heartbeats from which a peer's clock offset is estimated.
 	clockSamples = 8
-	// maxRoundTrip is the longest round trip that is believed.
+	// maxRoundTrip is the longest round trip that is accepted as a clock sample.
 	maxRoundTrip = 10 * time.Second
 )
 
-// Of calls.
+// Dial timeouts and settings of the HTTP client.
 const (
-	// dialTimeout is for dial, handshake and hello of a connection for frames.
+	// dialTimeout covers the dial, TLS handshake and hello of a ProtoFrames connection.
 	dialTimeout = time.Second
-	// callTimeout is for dial and handshake of a snapshot or an HTTP call.
+	// callTimeout covers the dial and TLS handshake of a snapshot transfer or an HTTP request.
 	callTimeout = 2 * time.Second
-	// A connection of calls that has been silent for pingAfter is asked, and given up when it has not answered in
-	// pingTimeout: a call's own deadline may be a long one.
-	pingAfter         = 2 * time.Second
-	pingTimeout       = 2 * time.Second
-	idleCallsTimeout  = 90 * time.Second
-	maxIdleCalls      = 64
-	maxIdleCallsAPeer = 2
+	// An HTTP/2 connection that has received nothing for pingAfter is pinged, and is closed if there is no reply within
+	// pingTimeout. Request deadlines can be too long to detect a dead connection.
+	pingAfter           = 2 * time.Second
+	pingTimeout         = 2 * time.Second
+	idleCallsTimeout    = 90 * time.Second
+	maxIdleCalls        = 64
+	maxIdleCallsPerPeer = 2
 )

@@ -14,65 +14,68 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// link is this store's connection to a peer, and what is known of the peer.
+// link is the outgoing connection to one peer, with its send queue and heartbeat state. Its run method has a goroutine of
+// its own and reconnects whenever the connection fails.
 type link struct {
 	t     *Transport
 	store string
 	box   *outbox
-	// beatDue has a token when a beat is to be sent.
-	beatDue chan struct{}
-	// ctx ends when the store is no peer any more or the transport ends.
+	// heartbeatDue is signaled when a heartbeat should be sent.
+	heartbeatDue chan struct{}
+	// ctx ends when the peer is removed or the transport stops.
 	ctx    context.Context
 	cancel context.CancelFunc
-	// moved has a token when the address has changed: it is not waited for the next try.
+	// moved is signaled when the address changes, to cut the redial backoff short.
 	moved chan struct{}
 
 	// The rest is guarded by the transport's mu.
 	addr string
-	// conn is the connection; nil: there is none. connected is since when. cause is why it was cut, if it was.
+	// conn is the current connection, or nil, and connected is when it was established. cause is why this node closed it,
+	// if it did.
 	conn      net.Conn
 	connected time.Time
 	cause     error
-	// proven is when the last beat was sent that has got across, by the peer's word.
-	proven time.Time
-	// problem is why there was no connection at the last try.
+	// lastAcked is the send time of the latest heartbeat that the peer has echoed.
+	lastAcked time.Time
+	// problem is the error of the last connection or connection attempt.
 	problem string
-	// boot is the highest seen of the peer; peerSent the sent of its last beat, which came at peerCame.
-	boot               uint64
-	peerSent, peerCame time.Duration
-	clocks             roundTrips
+	// boot is the peer's highest known boot number. peerSent is the sent field of its last heartbeat, which arrived at
+	// peerReceived on the clock of Transport.elapsed.
+	boot                   uint64
+	peerSent, peerReceived time.Duration
+	clocks                 roundTrips
 }
 
 func newLink(t *Transport, store, addr string) *link {
 	l := &link{
-		t: t, store: store, addr: addr, box: newOutbox(), beatDue: make(chan struct{}, 1), moved: make(chan struct{}, 1),
+		t: t, store: store, addr: addr, box: newOutbox(), heartbeatDue: make(chan struct{}, 1), moved: make(chan struct{}, 1),
 	}
-	// The context is the link's life, which ends by SetPeers as well as with Run.
+	// The link has its own context because SetPeers can end it as well as Run.
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	return l
 }
 
-var errMoved = errors.New("its address has changed")
+var errMoved = errors.New("peer address changed")
 
-// move changes the address; the transport's mu is held.
+// move changes the peer's address. The caller must hold the transport's mu.
 func (l *link) move(addr string) {
 	if l.addr == addr {
 		return
 	}
 	l.addr = addr
-	poke(l.moved)
-	l.cut(errMoved)
+	notify(l.moved)
+	l.abort(errMoved)
 }
 
-// cut closes the connection, if there is one, so that another is made; the transport's mu is held.
-func (l *link) cut(cause error) {
+// abort closes the current connection, if any, so that run reconnects. The caller must hold the transport's mu.
+func (l *link) abort(cause error) {
 	if l.conn != nil && l.cause == nil {
 		l.cause = cause
-		cut(l.conn)
+		abort(l.conn)
 	}
 }
 
-// run keeps a connection until the link is cancelled. While the peer cannot be reached nothing is kept for it.
+// run maintains a connection until the link is cancelled. The send queue is discarded after every failure.
 func (l *link) run() {
 	defer l.cancel()
 	logger := l.t.cfg.Logger.With("store", l.store)
@@ -85,7 +88,7 @@ func (l *link) run() {
 			warned = time.Time{}
 			began := l.t.cfg.Now()
 			err = l.use(conn, addr)
-			if l.t.cfg.Now().Sub(began) > wait { // not one that was refused right away
+			if l.t.cfg.Now().Sub(began) > wait { // keep backing off if the peer rejected it at once
 				wait = redialMin
 			}
 		}
@@ -93,7 +96,7 @@ func (l *link) run() {
 			break
 		}
 		l.fail(err)
-		if now := l.t.cfg.Now(); warned.IsZero() || now.Sub(warned) >= warnAgain {
+		if now := l.t.cfg.Now(); warned.IsZero() || now.Sub(warned) >= redialWarningInterval {
 			warned = now
 			logger.Warn("no connection to peer", "addr", addr, "error", err)
 		}
@@ -115,7 +118,7 @@ func (l *link) fail(err error) {
 	l.box.discard()
 }
 
-// connect dials the peer and makes sure that it is the store it should be.
+// connect dials the peer and verifies that the expected store responds.
 func (l *link) connect() (conn net.Conn, addr string, err error) {
 	l.t.mu.Lock()
 	addr = l.addr
@@ -126,19 +129,19 @@ func (l *link) connect() (conn net.Conn, addr string, err error) {
 	if err != nil {
 		return nil, addr, fmt.Errorf("dial: %w", err)
 	}
-	stop := context.AfterFunc(ctx, func() { cut(dialed) }) // it may run after the return
-	err = l.greet(dialed)
+	stop := context.AfterFunc(ctx, func() { abort(dialed) }) // it may run after the return
+	err = l.sendHello(dialed)
 	if !stop() && err == nil {
 		err = ctx.Err()
 	}
 	if err != nil {
-		cut(dialed)
+		abort(dialed)
 		return nil, addr, err
 	}
 	return dialed, addr, nil
 }
 
-func (l *link) greet(conn net.Conn) error {
+func (l *link) sendHello(conn net.Conn) error {
 	own := hello{store: l.t.cfg.Store, to: l.store, boot: l.t.cfg.Boot}
 	if _, err := conn.Write(appendHello(nil, own)); err != nil {
 		return fmt.Errorf("write hello: %w", err)
@@ -148,23 +151,24 @@ func (l *link) greet(conn net.Conn) error {
 		return err
 	}
 	if theirs.store != l.store {
-		return fmt.Errorf("another store is there: %s", theirs.store)
+		return fmt.Errorf("a different store is listening at this address: %s", theirs.store)
 	}
 	return nil
 }
 
-// use sends over conn, which was made to addr, what is to be sent, until it fails or is cut or the link is cancelled.
+// use sends queued items and heartbeats on conn, which was dialed at addr, until the connection fails or is aborted or the
+// link is cancelled.
 func (l *link) use(conn net.Conn, addr string) error {
 	l.t.mu.Lock()
 	l.conn, l.connected, l.cause, l.problem = conn, l.t.cfg.Now(), nil, ""
-	if l.addr != addr { // meanwhile
-		l.cut(errMoved)
+	if l.addr != addr { // the address changed during the dial
+		l.abort(errMoved)
 	}
 	l.t.mu.Unlock()
-	poke(l.beatDue) // that it is heard of at once
+	notify(l.heartbeatDue) // let the peer know at once that this node is alive
 
 	g, ctx := errgroup.WithContext(l.ctx)
-	stop := context.AfterFunc(ctx, func() { cut(conn) })
+	stop := context.AfterFunc(ctx, func() { abort(conn) })
 	defer stop()
 	g.Go(func() error { return l.write(ctx, conn) })
 	g.Go(func() error { return watch(conn) })
@@ -180,25 +184,25 @@ func (l *link) use(conn net.Conn, addr string) error {
 	return err
 }
 
-// watch returns when the connection ends. The other side has nothing to say after its hello.
+// watch blocks until the connection ends. The receiver must not send anything after its hello.
 func watch(conn net.Conn) error {
 	var one [1]byte
 	if _, err := conn.Read(one[:]); err != nil {
 		return fmt.Errorf("watch connection: %w", noEOF(err))
 	}
-	return errors.New("watch connection: the other side has sent what it should not")
+	return errors.New("watch connection: peer sent unexpected data")
 }
 
-// write sends what comes, beats first, as much at once as has come meanwhile.
+// write is the send loop. Each iteration writes a heartbeat if one is due, followed by all queued items.
 func (l *link) write(ctx context.Context, conn net.Conn) error {
-	out := &writer{l: l, conn: conn, buf: make([]byte, 0, 2*writeAtOnce)}
+	out := &writer{l: l, conn: conn, buf: make([]byte, 0, 2*writeBatchBytes)}
 	var items []item
 	for {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-l.beatDue:
-			out.beat()
+		case <-l.heartbeatDue:
+			out.heartbeat()
 		case <-l.box.wake:
 		}
 		items = l.box.take(items)
@@ -256,17 +260,17 @@ func (w *writer) add(i item) error {
 	}
 }
 
-// flushIfFull also lets a beat in that has become due while more is written.
+// flushIfFull flushes a full buffer and then adds a heartbeat if one is due, so that a large batch does not delay it.
 func (w *writer) flushIfFull() error {
-	if len(w.buf) < writeAtOnce {
+	if len(w.buf) < writeBatchBytes {
 		return nil
 	}
 	if err := w.flush(); err != nil {
 		return err
 	}
 	select {
-	case <-w.l.beatDue:
-		w.beat()
+	case <-w.l.heartbeatDue:
+		w.heartbeat()
 	default:
 	}
 	return nil
@@ -285,38 +289,39 @@ func (w *writer) flush() error {
 	w.l.t.count.framesSent.Add(w.frames)
 	w.l.t.count.bytesSent.Add(uint64(len(w.buf)))
 	w.frames = 0
-	if cap(w.buf) > 2*frameSplit { // one large message is no reason to keep as much for ever
-		w.buf = make([]byte, 0, 2*writeAtOnce)
+	if cap(w.buf) > 2*frameSplit { // release a buffer that one large message has grown
+		w.buf = make([]byte, 0, 2*writeBatchBytes)
 	}
 	w.buf = w.buf[:0]
 	return nil
 }
 
-// beat adds a beat, stamped now: what waits for the network behind it is not its delay.
-func (w *writer) beat() {
+// heartbeat appends a heartbeat. It is timestamped here and not when it became due, so that time spent waiting for earlier
+// writes does not count towards the round trip.
+func (w *writer) heartbeat() {
 	t := w.l.t
 	h := t.cfg.Health()
 	t.mu.Lock()
 	now := t.elapsed()
-	b := beat{
-		boot: t.cfg.Boot, turnAge: h.TurnAge, syncAge: h.SyncAge, wallMS: h.WallMS, clockMS: h.ClockMS, clockOK: h.ClockOK, sent: now,
+	b := heartbeat{
+		boot: t.cfg.Boot, loopAge: h.TurnAge, syncAge: h.SyncAge, wallMS: h.WallMS, clockMS: h.ClockMS, clockOK: h.ClockOK, sent: now,
 	}
-	if w.l.peerCame != 0 {
-		b.echoBoot, b.echoSent, b.echoHeld = w.l.boot, w.l.peerSent, now-w.l.peerCame
+	if w.l.peerReceived != 0 {
+		b.echoBoot, b.echoSent, b.echoAge = w.l.boot, w.l.peerSent, now-w.l.peerReceived
 	}
 	t.mu.Unlock()
-	w.buf = appendBeat(w.buf, b)
+	w.buf = appendHeartbeat(w.buf, b)
 }
 
-// cut closes conn without the farewell of TLS, which a peer that has stopped reading would hold up.
-func cut(conn net.Conn) {
+// abort closes conn without sending the TLS close_notify alert, which could block if the peer has stopped reading.
+func abort(conn net.Conn) {
 	if secured, ok := conn.(interface{ NetConn() net.Conn }); ok {
 		conn = secured.NetConn()
 	}
 	_ = conn.Close()
 }
 
-// isEnd says of an error that the other side has closed the connection.
-func isEnd(err error) bool {
+// isClosedError reports whether err means only that the connection was closed.
+func isClosedError(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed)
 }

@@ -16,21 +16,23 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// firstOfTLS is the first byte of every TLS connection: the type of a handshake record. No HTTP request begins with it.
-const firstOfTLS = 0x16
+// tlsFirstByte is the first byte of every TLS connection: the type of a handshake record. No HTTP request begins with it.
+const tlsFirstByte = 0x16
 
-// MuxConfig is what a Mux needs.
+// MuxConfig configures a Mux.
 type MuxConfig struct {
 	// Listener is the node's port. The Mux closes it.
 	Listener net.Listener
-	// TLS is for connections of other nodes; nil: there is no secret, and they are closed.
+	// TLS authenticates connections from other nodes. It is nil if the node has no cluster secret, in which case TLS
+	// connections are closed.
 	TLS    *Credentials
 	Logger *slog.Logger
-	// MostPending bounds the connections that have not said what they are, Backlog those of each kind that have and wait to
-	// be accepted; 0: 1,024 each. More are closed. Whoever serves Public counts them as its own: they are open files, too.
+	// MostPending limits the connections whose protocol is not yet known. Backlog limits the connections that wait to be
+	// accepted from each listener. Both default to 1,024, and excess connections are closed. These connections use file
+	// descriptors, so the server on Public must include them in its own budget.
 	MostPending, Backlog int
 
-	// pendingTimeout is helloTimeout, but for tests.
+	// pendingTimeout overrides helloTimeout in tests.
 	pendingTimeout time.Duration
 }
 
@@ -49,47 +51,48 @@ func (c *MuxConfig) validate() error {
 	return nil
 }
 
-// Mux tells the connections to the node's port apart: plain HTTP of callers, TLS of other nodes for frames, bulk and HTTP.
-// A connection that takes its time to say what it is holds up no other.
+// Mux serves several protocols on the node's single port. It passes plain HTTP from API clients to Public, HTTP over TLS
+// from other nodes to Cluster, and frame and snapshot connections to the handlers registered with Handle. Each connection
+// is identified on its own goroutine, so a slow one delays no others.
 type Mux struct {
 	cfg             MuxConfig
 	tls             *tls.Config
-	public, cluster *branch
+	public, cluster *subListener
 	handlers        map[string]func(net.Conn)
-	complaints      complaints
+	warnings        warnLimiter
 
 	mu sync.Mutex
-	// pending are the connections that have not said what they are, the oldest first.
+	// pending holds the connections whose protocol is not yet known, oldest first.
 	pending list.List
-	// handled are those the handlers have.
+	// handled holds the connections that a handler is serving.
 	handled map[net.Conn]struct{}
 	stopped bool
 }
 
-// NewMux makes the mux; Run runs it.
+// NewMux returns a Mux. It accepts no connections until Run is called.
 func NewMux(cfg MuxConfig) (*Mux, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
 	addr := cfg.Listener.Addr()
 	return &Mux{
-		cfg: cfg, public: newBranch(addr, cfg.Backlog), cluster: newBranch(addr, cfg.Backlog),
-		complaints: complaints{logger: cfg.Logger},
-		handlers:   make(map[string]func(net.Conn)), handled: make(map[net.Conn]struct{}),
+		cfg: cfg, public: newSubListener(addr, cfg.Backlog), cluster: newSubListener(addr, cfg.Backlog),
+		warnings: warnLimiter{logger: cfg.Logger},
+		handlers: make(map[string]func(net.Conn)), handled: make(map[net.Conn]struct{}),
 	}, nil
 }
 
-// Handle has handler called, on a goroutine of its own, with every connection of another node for proto (ProtoFrames,
-// ProtoBulk). When it returns the connection is closed; when Run is to end the connection is closed so that it returns. Not
-// after Run has begun.
+// Handle registers the handler for proto (ProtoFrames or ProtoBulk). It must be called before Run. The handler runs on a
+// separate goroutine for each connection. The Mux closes the connection when the handler returns, and also at shutdown to
+// make it return.
 func (m *Mux) Handle(proto string, handler func(net.Conn)) { m.handlers[proto] = handler }
 
-// Public is where the callers' connections are accepted: plain HTTP/1.1 or HTTP/2 with prior knowledge.
+// Public returns the listener for API clients, which use plain HTTP/1.1 or HTTP/2 with prior knowledge.
 func (m *Mux) Public() net.Listener { return m.public }
 
-// Cluster is where the HTTP connections of other nodes are accepted. They are *tls.Conn, their handshakes done, so that an
-// http.Server (whose TLSConfig is nil) speaks HTTP/2 on those that ask for it, which Credentials.HTTPClient does, and
-// HTTP/1.1 on the others, etcd's among them.
+// Cluster returns the listener for HTTP connections from other nodes. It yields *tls.Conn values that have completed their
+// handshake. An http.Server with a nil TLSConfig therefore uses HTTP/2 where the client negotiated it, as
+// Credentials.HTTPClient does, and HTTP/1.1 otherwise, as with etcd's peers.
 func (m *Mux) Cluster() net.Listener { return m.cluster }
 
 // Run serves the node's port until ctx ends, then closes it, both listeners, and all connections that have not been
@@ -126,7 +129,7 @@ func ignoreClosed(err error) error {
 	return err
 }
 
-// accept returns when the listener is closed or fails for good.
+// accept runs the accept loop until the listener is closed or fails permanently.
 func (m *Mux) accept(ctx context.Context, g *errgroup.Group) error {
 	const shortest, longest = 5 * time.Millisecond, time.Second
 	wait := shortest
@@ -135,13 +138,13 @@ func (m *Mux) accept(ctx context.Context, g *errgroup.Group) error {
 		switch {
 		case err == nil:
 			wait = shortest
-			place := m.enter(conn)
+			element := m.addPending(conn)
 			g.Go(func() error {
-				m.serve(ctx, conn, place)
+				m.serve(ctx, conn, element)
 				return nil
 			})
-		case passes(err):
-			m.complaints.warn("a connection could not be accepted", "error", err)
+		case isTemporary(err):
+			m.warnings.warn("a connection could not be accepted", "error", err)
 			select {
 			case <-time.After(wait):
 				wait = min(2*wait, longest)
@@ -154,8 +157,8 @@ func (m *Mux) accept(ctx context.Context, g *errgroup.Group) error {
 	}
 }
 
-// passes says of an error of Accept that the next one may succeed: a caller that has gone, or a resource that is short.
-func passes(err error) bool {
+// isTemporary reports whether Accept may succeed after err: the client has disconnected, or a resource is exhausted.
+func isTemporary(err error) bool {
 	for _, e := range []syscall.Errno{
 		syscall.ECONNABORTED, syscall.ECONNRESET, syscall.EMFILE, syscall.ENFILE, syscall.ENOBUFS, syscall.ENOMEM,
 	} {
@@ -166,14 +169,15 @@ func passes(err error) bool {
 	return false
 }
 
-// serve finds out what conn is and hands it over. Errors are the other side's: it went away or does not belong here.
-func (m *Mux) serve(ctx context.Context, conn net.Conn, place *list.Element) {
-	if place == nil {
+// serve identifies the protocol of conn and passes it on. Errors only close the connection, because they mean that the
+// client has disconnected or is not authorized.
+func (m *Mux) serve(ctx context.Context, conn net.Conn, element *list.Element) {
+	if element == nil {
 		_ = conn.Close()
 		return
 	}
 	routed, proto, err := m.identify(ctx, conn)
-	known := m.leave(place)
+	known := m.removePending(element)
 	switch {
 	case err != nil || !known:
 		_ = conn.Close()
@@ -186,10 +190,10 @@ func (m *Mux) serve(ctx context.Context, conn net.Conn, place *list.Element) {
 	}
 }
 
-// plain is what identify calls a connection that is not TLS; no ALPN name is that.
+// plain is the protocol that identify returns for a connection without TLS. It is not one of the offered ALPN names.
 const plain = "plain"
 
-// identify returns the connection to be served and what it is for. Nothing has been read off it by then.
+// identify returns the connection to serve and its protocol. No application data has been consumed from that connection.
 func (m *Mux) identify(ctx context.Context, conn net.Conn) (net.Conn, string, error) {
 	if err := conn.SetDeadline(time.Now().Add(m.cfg.pendingTimeout)); err != nil {
 		return nil, "", err
@@ -199,17 +203,17 @@ func (m *Mux) identify(ctx context.Context, conn net.Conn) (net.Conn, string, er
 		return nil, "", err
 	}
 	peeked := &peekedConn{Conn: conn, first: first[0]}
-	if first[0] != firstOfTLS {
+	if first[0] != tlsFirstByte {
 		return peeked, plain, conn.SetDeadline(time.Time{})
 	}
 	if m.tls == nil {
-		m.complaints.warn("a TLS connection was refused: this node was started without a cluster secret", "peer", conn.RemoteAddr().String())
+		m.warnings.warn("a TLS connection was refused: this node was started without a cluster secret", "peer", conn.RemoteAddr().String())
 		return nil, "", errors.New("no cluster secret")
 	}
 	secured := tls.Server(peeked, m.tls)
 	if err := secured.HandshakeContext(ctx); err != nil {
 		if ctx.Err() == nil {
-			m.complaints.warn("a node's connection was refused: does it have the same cluster secret?",
+			m.warnings.warn("a node's connection was refused: check that it has the same cluster secret",
 				"peer", conn.RemoteAddr().String(), "error", err)
 		}
 		return nil, "", err
@@ -217,9 +221,9 @@ func (m *Mux) identify(ctx context.Context, conn net.Conn) (net.Conn, string, er
 	return secured, secured.ConnectionState().NegotiatedProtocol, conn.SetDeadline(time.Time{})
 }
 
-// enter counts conn among those that have not said what they are. If they are too many, the oldest of them goes: the silent
-// ones are the oldest. It returns nil when the mux stops.
-func (m *Mux) enter(conn net.Conn) *list.Element {
+// addPending records conn as pending. At the limit it closes the oldest pending connection, which is the most likely to be
+// idle. It returns nil if the Mux has stopped.
+func (m *Mux) addPending(conn net.Conn) *list.Element {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.stopped {
@@ -232,12 +236,13 @@ func (m *Mux) enter(conn net.Conn) *list.Element {
 	return m.pending.PushBack(conn)
 }
 
-// leave takes a connection out of the pending ones. It returns false if that was done already and the connection is closed.
-func (m *Mux) leave(place *list.Element) bool {
+// removePending removes a connection from the pending list. It returns false if the connection was already evicted and
+// closed.
+func (m *Mux) removePending(element *list.Element) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	before := m.pending.Len()
-	m.pending.Remove(place) // does nothing to one that is not in the list
+	m.pending.Remove(element) // does nothing to one that is not in the list
 	return m.pending.Len() < before
 }
 
@@ -258,7 +263,7 @@ func (m *Mux) handle(conn net.Conn, handler func(net.Conn)) {
 	m.mu.Unlock()
 }
 
-// stop closes everything that has not been handed out for good.
+// stop closes both listeners and every connection that has not been accepted from one of them.
 func (m *Mux) stop() {
 	m.mu.Lock()
 	m.stopped = true
@@ -271,7 +276,7 @@ func (m *Mux) stop() {
 	}
 	m.mu.Unlock()
 	for _, conn := range open {
-		cut(conn)
+		abort(conn)
 	}
 	_ = m.public.Close()
 	_ = m.cluster.Close()

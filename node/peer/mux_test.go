@@ -184,7 +184,7 @@ func TestMuxWithoutSecretServesCallersOnly(t *testing.T) {
 }
 
 // Silent connections hold up nobody, however many: the oldest of them go when they are too many.
-func TestMuxIsNotHeldUpBySilence(t *testing.T) {
+func TestIdleConnectionsDoNotBlockMux(t *testing.T) {
 	m := runMux(t, MuxConfig{TLS: testCredentials(t, "one", "s1"), MostPending: 4}, nil)
 	serveHTTP(t, m.Public(), "public")
 	serveHTTP(t, m.Cluster(), "cluster")
@@ -198,7 +198,7 @@ func TestMuxIsNotHeldUpBySilence(t *testing.T) {
 		}
 		defer conn.Close()
 		if i%2 == 1 { // it begins a handshake and never ends it
-			if _, err := conn.Write([]byte{firstOfTLS, 3, 1}); err != nil {
+			if _, err := conn.Write([]byte{tlsFirstByte, 3, 1}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -223,7 +223,7 @@ func TestMuxIsNotHeldUpBySilence(t *testing.T) {
 }
 
 // What the mux holds is bounded, whatever the connections say or do not say: its owner counts on it for its other files.
-func TestMuxHoldsNoMoreThanItMay(t *testing.T) {
+func TestMuxLimitsOpenConnections(t *testing.T) {
 	const pending, backlog, more = 4, 2, 10
 	m := runMux(t, MuxConfig{MostPending: pending, Backlog: backlog}, nil)
 	closed := make(chan struct{}, 2*(pending+backlog+more))
@@ -277,7 +277,7 @@ func TestMuxHoldsNoMoreThanItMay(t *testing.T) {
 
 func TestMuxClosesSilentConnections(t *testing.T) {
 	m := runMux(t, MuxConfig{TLS: testCredentials(t, "one", "s1"), pendingTimeout: 20 * time.Millisecond}, nil)
-	for _, begin := range [][]byte{nil, {firstOfTLS}} {
+	for _, begin := range [][]byte{nil, {tlsFirstByte}} {
 		conn, err := net.Dial("tcp", m.addr)
 		if err != nil {
 			t.Fatal(err)

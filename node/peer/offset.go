@@ -2,33 +2,35 @@ package peer
 
 import "time"
 
-// ClockStatus is how a peer's clocks stand against this node's, by the beat of the last few with the shortest round trip:
-// its error is at most half of that, and a millisecond.
+// ClockStatus compares a peer's clocks with this node's. It is estimated from the recent heartbeat with the shortest round
+// trip, and its error is at most half of that round trip plus one millisecond.
 type ClockStatus struct {
-	// Known: there was a round trip. The rest says nothing before.
+	// Known reports whether a round trip has been measured. The other fields are meaningless until then.
 	Known bool
-	// RoundTrip is the network's, both ways.
+	// RoundTrip is the network round-trip time.
 	RoundTrip time.Duration
-	// WallOffset is the peer's wall clock minus this node's, ClockOffset the same of the disciplined clocks.
+	// WallOffset is the peer's wall clock minus this node's. ClockOffset is the same for their disciplined clocks (see
+	// package clock).
 	WallOffset, ClockOffset time.Duration
-	// OK: the peer says that its wall clock agrees with its disciplined clock.
+	// OK is true if the peer reports that its wall clock agrees with its disciplined clock.
 	OK bool
 }
 
-// roundTrips estimates the offsets. The zero value has no samples.
+// roundTrips estimates a peer's clock offsets from a ring of recent samples. The zero value has no samples.
 type roundTrips struct {
 	samples [clockSamples]ClockStatus
 	next    int
 }
 
-// add takes in a beat that came at now, since this node's start boot, when its own clocks were as in h. Only a beat that
-// answers one of this start is a round trip.
-func (r *roundTrips) add(b beat, boot uint64, now time.Duration, h Health) {
+// add records a sample from heartbeat b. boot is this process's boot number, now is the arrival time since the transport
+// started, and h holds this node's clocks at that moment. A heartbeat yields a sample only if it echoes one from this
+// boot.
+func (r *roundTrips) add(b heartbeat, boot uint64, now time.Duration, h Health) {
 	if b.echoBoot != boot {
 		return
 	}
-	trip := now - b.echoSent - b.echoHeld
-	if b.echoSent < 0 || b.echoHeld < 0 || b.echoSent > now || trip < 0 || trip > maxRoundTrip {
+	trip := now - b.echoSent - b.echoAge
+	if b.echoSent < 0 || b.echoAge < 0 || b.echoSent > now || trip < 0 || trip > maxRoundTrip {
 		return
 	}
 	r.samples[r.next] = ClockStatus{
@@ -39,7 +41,7 @@ func (r *roundTrips) add(b beat, boot uint64, now time.Duration, h Health) {
 	r.next = (r.next + 1) % clockSamples
 }
 
-// best is the sample with the shortest round trip; what the peer says of its clock is of the newest.
+// best returns the sample with the shortest round trip, but takes OK from the newest sample.
 func (r *roundTrips) best() ClockStatus {
 	var best ClockStatus
 	for _, s := range r.samples {
@@ -51,7 +53,7 @@ func (r *roundTrips) best() ClockStatus {
 	return best
 }
 
-// msApart is a - b, of milliseconds since 1970; what no Duration can hold is the largest there is.
+// msApart returns a - b for two times in Unix milliseconds, clamped so that it cannot overflow a Duration.
 func msApart(a, b int64) time.Duration {
 	const most = int64(1) << 40 // 34 years
 	return time.Duration(min(max(a-b, -most), most)) * time.Millisecond

@@ -6,7 +6,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/replica"
 )
 
-// item is a frame, or a message of kind, that waits to be sent. size is about what it has on the wire.
+// item is a queued frame or, if message is set, a message with a kind and payload. size is its approximate encoded size.
 type item struct {
 	frame   replica.Frame
 	message bool
@@ -15,9 +15,9 @@ type item struct {
 	size    int
 }
 
-// outbox is what waits to be sent to a peer, bounded in bytes and in count.
+// outbox is the send queue for one peer, bounded in bytes and in items. It is safe for concurrent use.
 type outbox struct {
-	// wake has a token when something may be there.
+	// wake is signaled when the queue may be non-empty.
 	wake chan struct{}
 
 	mu      sync.Mutex
@@ -28,8 +28,8 @@ type outbox struct {
 
 func newOutbox() *outbox { return &outbox{wake: make(chan struct{}, 1)} }
 
-// put adds i, or drops and counts it if it does not fit. In an empty outbox anything fits: what is larger than the bound
-// would never go otherwise.
+// put queues i, or drops and counts it if the queue is full. An empty queue accepts any item, because one that exceeds the
+// byte limit could otherwise never be sent.
 func (o *outbox) put(i item) {
 	o.mu.Lock()
 	if len(o.items) > 0 && (len(o.items) >= maxQueuedItems || o.bytes+i.size > maxQueuedBytes) {
@@ -40,12 +40,12 @@ func (o *outbox) put(i item) {
 	o.items = append(o.items, i)
 	o.bytes += i.size
 	o.mu.Unlock()
-	poke(o.wake)
+	notify(o.wake)
 }
 
-// take returns all there is, in order. used is what the call before returned; its room is used again.
+// take removes and returns all items in order. used is the result of the previous call; its storage is reused.
 func (o *outbox) take(used []item) []item {
-	clear(used) // what was sent is not to be kept
+	clear(used) // let the sent payloads be garbage collected
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	taken := o.items
@@ -53,7 +53,7 @@ func (o *outbox) take(used []item) []item {
 	return taken
 }
 
-// discard drops and counts all there is.
+// discard drops and counts all queued items.
 func (o *outbox) discard() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -74,8 +74,8 @@ func (o *outbox) drops() uint64 {
 	return o.dropped
 }
 
-// poke leaves a token in ch, which has room for one.
-func poke(ch chan struct{}) {
+// notify signals ch, which has a capacity of one, without blocking.
+func notify(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:
 	default:

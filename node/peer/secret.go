@@ -17,7 +17,7 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// ErrSecretExposed: others than its owner can read the secret's file.
+// ErrSecretExposed is returned by LoadSecret when users other than its owner have access to the secret file.
 var ErrSecretExposed = errors.New("the file can be read by others than its owner")
 
 const (
@@ -28,18 +28,19 @@ const (
 	pipePollEvery     = 20 * time.Millisecond
 )
 
-// Secret is what makes a process a node of its cluster. It prints as a placeholder.
+// Secret is the shared secret with which the nodes of a cluster authenticate each other. It prints as a placeholder.
 type Secret struct {
 	// value is the secret as text, without a byte order mark and surrounding white space.
 	value []byte
-	// raw is what earlier releases made of a file with a byte order mark: its undecoded bytes. It is nil for other files.
+	// raw holds the undecoded bytes of a file with a byte order mark, which earlier releases use as the secret. It is nil
+	// for other files.
 	raw []byte
 }
 
 var _ slog.LogValuer = Secret{}
 
-// LoadSecret reads a secret from a file of at most 256 KiB, which only its owner may be able to read (ErrSecretExposed). See
-// ParseSecret for the content.
+// LoadSecret reads a secret from a file of at most 256 KiB. It returns ErrSecretExposed unless only the file's owner has
+// access to it. See ParseSecret for the format.
 func LoadSecret(path string) (Secret, error) {
 	text, err := readSecret(path, secretReadTimeout)
 	if err != nil {
@@ -63,7 +64,7 @@ func readSecret(path string, timeout time.Duration) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Windows has no such bits: Go makes them up there.
+	// Windows has no Unix permission bits; Go synthesizes them.
 	if mode := info.Mode().Perm(); mode&0o077 != 0 && runtime.GOOS != "windows" {
 		return nil, fmt.Errorf("%s has mode %#o: %w (chmod 600 %s)", path, mode, ErrSecretExposed, path)
 	}
@@ -106,16 +107,16 @@ func ParseSecret(text []byte) (Secret, error) {
 	return Secret{value: bytes.Clone(value), raw: bytes.Clone(raw)}, nil
 }
 
-// String does not tell the secret.
+// String returns a placeholder instead of the secret.
 func (s Secret) String() string { return "[cluster secret]" }
 
-// GoString does not tell the secret.
+// GoString returns a placeholder instead of the secret.
 func (s Secret) GoString() string { return s.String() }
 
-// LogValue does not tell the secret.
+// LogValue returns a placeholder instead of the secret.
 func (s Secret) LogValue() slog.Value { return slog.StringValue(s.String()) }
 
-// derive returns size bytes that depend on the secret and on what they are for.
+// derive derives a key of size bytes for the given purpose with HKDF.
 func (s Secret) derive(purpose string, size int) ([]byte, error) {
 	if len(s.value) == 0 {
 		return nil, errors.New("the cluster secret is empty")

@@ -222,7 +222,7 @@ func TestNodesHearEachOther(t *testing.T) {
 }
 
 // A connection for frames that says nothing is closed before long, and holds up nobody.
-func TestHelloIsWaitedForNotLong(t *testing.T) {
+func TestMissingHelloTimesOut(t *testing.T) {
 	a, b := startNode(t, "one", "a", 1), startNode(t, "one", "b", 1)
 	conn, err := testCredentials(t, "one", "x").dial(t.Context(), b.mux.addr, ProtoFrames, patience)
 	if err != nil {
@@ -233,7 +233,7 @@ func TestHelloIsWaitedForNotLong(t *testing.T) {
 	a.Send(frameOf("b", "hello"))
 	await(t, b.frames, "frame")
 	_ = conn.SetReadDeadline(time.Now().Add(patience))
-	if _, err := conn.Read(make([]byte, 1)); !isEnd(err) {
+	if _, err := conn.Read(make([]byte, 1)); !isClosedError(err) {
 		t.Errorf("it is open: %v", err)
 	}
 }

@@ -6,31 +6,32 @@ import (
 	"time"
 )
 
-// PeerStatus is how a peer stands.
+// PeerStatus describes the connection to a peer and the peer's health.
 type PeerStatus struct {
 	Store, Addr string
-	// Connected: this store can send to it. Problem says why not, as of the last try.
+	// Connected reports whether this store can send to the peer. If not, Problem is the error of the last attempt.
 	Connected bool
 	Problem   string
-	// LastHeard is when its last beat came, zero if none has; SilentFor how long ago that was, or that it became a peer.
+	// LastHeard is when the peer's last heartbeat arrived, or zero if none has. SilentFor is the time since then, or since
+	// the peer was added.
 	LastHeard time.Time
 	SilentFor time.Duration
-	// Boot is the highest number of its starts that was seen; 0: none was.
+	// Boot is the peer's highest known boot number, or 0 if none is known.
 	Boot uint64
-	// TurnAge and SyncAge are of its loop's last turn and its last sync, by its last beat.
+	// TurnAge and SyncAge are the values of Health in the peer's last heartbeat.
 	TurnAge, SyncAge time.Duration
-	// Suspect, and Reason when it became so; Flaps counts how often it was wrongly, Patient is that it is given twice the
-	// time for that.
+	// Suspect reports whether the peer is suspected of having failed, and Reason is why the suspicion began. Flaps counts
+	// false suspicions. Patient is true while the peer's timeouts are doubled because of them.
 	Suspect bool
 	Reason  string
 	Flaps   uint64
 	Patient bool
 	Clock   ClockStatus
-	// Dropped counts frames and messages that were not sent to it.
+	// Dropped counts the frames and messages for the peer that were dropped.
 	Dropped uint64
 }
 
-// Peers returns how the peers stand, in the order of the stores' names.
+// Peers returns the status of every peer, sorted by store.
 func (t *Transport) Peers() []PeerStatus {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -40,8 +41,8 @@ func (t *Transport) Peers() []PeerStatus {
 		s := t.detector.peers[store]
 		all = append(all, PeerStatus{
 			Store: store, Addr: l.addr, Connected: l.conn != nil, Problem: l.problem,
-			LastHeard: s.heard, SilentFor: now.Sub(latest(s.since, s.heard)), Boot: max(l.boot, s.boot),
-			TurnAge: s.turnAge, SyncAge: s.syncAge,
+			LastHeard: s.lastSeen, SilentFor: now.Sub(latest(s.since, s.lastSeen)), Boot: max(l.boot, s.boot),
+			TurnAge: s.loopAge, SyncAge: s.syncAge,
 			Suspect: s.suspect, Reason: s.reason, Flaps: s.flaps, Patient: now.Before(s.doubledUntil),
 			Clock: l.clocks.best(), Dropped: l.box.drops(),
 		})

@@ -15,45 +15,45 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Health is what a beat tells of this node.
+// Health is the state that a node reports in its heartbeats.
 type Health struct {
-	// TurnAge is how long ago the replicas' loop came round, SyncAge how long ago the disk last did what it was asked to;
-	// both are 0 if nothing has been asked for since.
+	// TurnAge is how long the replica loop has left a liveness probe unanswered, and SyncAge how long the disk has been
+	// working on a sync. Each is 0 if nothing is outstanding.
 	TurnAge, SyncAge time.Duration
-	// WallMS and ClockMS are milliseconds since 1970 by the wall clock and by the disciplined clock.
+	// WallMS and ClockMS are the wall clock and the disciplined clock (see package clock), in Unix milliseconds.
 	WallMS, ClockMS int64
-	// ClockOK: the two agree.
+	// ClockOK reports whether the two clocks agree.
 	ClockOK bool
 }
 
 // KindAnnouncement is the message kind that is reserved for Config.Announce.
 const KindAnnouncement = 255
 
-// Config is what a Transport needs. Callbacks may be nil, except Health; none may block.
+// Config configures a Transport. All callbacks except Health are optional, and none may block.
 type Config struct {
-	// Store is this node's store, Boot the number of this start, from 1 on.
+	// Store is the id of this node's store. Boot is its boot number, which begins at 1 and grows with every restart.
 	Store  string
 	Boot   uint64
 	TLS    *Credentials
 	Logger *slog.Logger
 
-	// OnFrame gets the frames other stores sent to this one. Its messages are its own.
+	// OnFrame receives the frames that other stores send to this one. It may keep the frame's messages.
 	OnFrame func(replica.Frame)
-	// OnMessage gets what others gave to SendMessage. The payload is its own.
+	// OnMessage receives the messages that other stores send with SendMessage. It may keep the payload.
 	OnMessage func(from string, kind byte, payload []byte)
 	// Announce appends this node's announcement to b; first is set until something has been appended for a connection. It is
 	// called before every write to a peer, on any goroutine. An announcement that differs from the previous one is sent ahead
 	// of the frames in that write, and arrives at OnMessage as kind KindAnnouncement.
 	Announce func(b []byte, first bool) []byte
-	// OnSuspect and OnAlive are told of every change, on one goroutine, in order. A peer is not suspect at first; one that
-	// has started anew is suspect once, and alive again with its next beat.
+	// OnSuspect and OnAlive are called when a peer becomes suspect and when it recovers, in order and on one goroutine. A
+	// new peer is not suspect. A peer that has restarted is reported as suspect once, and then as alive again.
 	OnSuspect, OnAlive func(store string)
-	// Health is asked for every beat that is sent and every one that comes, on any goroutine.
+	// Health is called for every heartbeat that is sent or received, on any goroutine.
 	Health func() Health
-	// Now is the time; only differences count. nil: time.Now.
+	// Now returns the current time, which is used only to measure durations. The default is time.Now.
 	Now func() time.Time
 
-	// dial is TLS.dial, but for tests.
+	// dial overrides TLS.dial in tests.
 	dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 
@@ -96,14 +96,17 @@ func (c *Config) validate() error {
 	return nil
 }
 
-// Counters count since the start, over all peers.
+// Counters are totals over all peers since the transport was created.
 type Counters struct {
-	// FramesSent and FramesReceived count frames on the wire: a large one goes as several. The bytes are of everything.
+	// FramesSent and FramesReceived count frames on the wire, where a large frame is split into several. BytesSent and
+	// BytesReceived include heartbeats and messages.
 	FramesSent, FramesReceived uint64
 	BytesSent, BytesReceived   uint64
-	// Dropped were not sent: their peer's queue was full, or it could not be reached, or is no peer, or they were too large.
+	// Dropped counts frames and messages that were not sent because the queue was full, the store was unreachable or not a
+	// peer, or they were too large.
 	Dropped uint64
-	// Stale came from an earlier start of their sender; Misdirected were for another store, or from another than they say.
+	// Stale counts connections and records from a sender's earlier boot or from a replaced connection. Misdirected counts
+	// frames whose sender or recipient does not match their connection.
 	Stale, Misdirected uint64
 }
 
@@ -111,37 +114,39 @@ type counters struct {
 	framesSent, framesReceived, bytesSent, bytesReceived, dropped, stale, misdirected atomic.Uint64
 }
 
-// Transport is the connections to the other stores, and what is known of them.
+// Transport sends raft frames and small messages to the other stores, receives theirs, and detects failed peers from
+// heartbeats. It dials one outgoing connection to each peer (see link) and receives on the connections that the Mux passes
+// to Serve. Delivery is best effort. Its methods are safe for concurrent use.
 type Transport struct {
-	cfg        Config
-	complaints complaints
-	// start is a little before the start: no time since is 0, which stands for never.
+	cfg      Config
+	warnings warnLimiter
+	// start is just before the transport's creation, so that elapsed never returns 0, which means "never".
 	start time.Time
 	count counters
 
-	// mu guards the rest, and what links say of their peers.
+	// mu guards the fields below and the mutable fields of every link.
 	mu       sync.Mutex
 	links    map[string]*link
 	incoming map[string]*incoming
 	detector *detector
-	// spawn runs what it is given on a goroutine of Run's; nil while Run does not run. ended: it has.
+	// spawn starts a goroutine that Run waits for. It is nil unless Run is running. ended is set when Run shuts down.
 	spawn func(func())
 	ended bool
 }
 
-// New makes the transport; Run runs it. Its Serve is to be the Mux's handler of ProtoFrames.
+// New returns a Transport. The caller must register its Serve method as the Mux's handler for ProtoFrames and call Run.
 func New(cfg Config) (*Transport, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
 	return &Transport{
-		cfg: cfg, complaints: complaints{logger: cfg.Logger}, start: cfg.Now().Add(-1),
+		cfg: cfg, warnings: warnLimiter{logger: cfg.Logger}, start: cfg.Now().Add(-1),
 		links: make(map[string]*link), incoming: make(map[string]*incoming), detector: newDetector(),
 	}, nil
 }
 
-// SetPeers says which other stores there are and at which addresses (host:port); it replaces what was said before.
-// Connections are made, moved and dropped accordingly. This store itself is left out.
+// SetPeers replaces the set of peers with the given map from store id to address (host:port), and opens, redials and
+// closes connections to match. An entry for this node's own store is ignored.
 func (t *Transport) SetPeers(peers map[string]string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -174,15 +179,16 @@ func (t *Transport) SetPeers(peers map[string]string) {
 	}
 }
 
-// Send sends f to the store it is for, sooner or later or not at all: a frame that does not fit its peer's queue is dropped
-// and counted. f must not be changed afterwards; the transport fills in From and Boot.
+// Send queues f for the store f.To and fills in From and Boot. Delivery is not guaranteed: if the peer's queue is full,
+// the frame is dropped and counted. The caller must not modify f afterwards.
 func (t *Transport) Send(f replica.Frame) {
 	f.From, f.Boot = t.cfg.Store, t.cfg.Boot
 	t.put(f.To, item{frame: f, size: frameSize(f)})
 }
 
-// SendMessage sends a payload of at most MaxMessage bytes to a store, with no more assurance than Send; the payload must not
-// be changed afterwards. What kinds mean is the users' business. Frames and messages to one store go in order.
+// SendMessage queues a payload of at most MaxMessage bytes for a store. As with Send, delivery is not guaranteed and the
+// caller must not modify the payload afterwards. The meaning of kind is up to the caller. Frames and messages to one store
+// are sent in order.
 func (t *Transport) SendMessage(to string, kind byte, payload []byte) {
 	if len(payload) > MaxMessage {
 		t.count.dropped.Add(1)
@@ -203,15 +209,15 @@ func (t *Transport) put(to string, i item) {
 	l.box.put(i)
 }
 
-// SuspectAgain has OnSuspect told once more, with the next check, of the peers that are suspect still: for a listener that
-// was not there before. It comes in order with what is told besides.
+// SuspectAgain makes the next check call OnSuspect again for every peer that is still suspect, for a consumer that has
+// missed the earlier calls. These calls are ordered with all other calls of OnSuspect and OnAlive.
 func (t *Transport) SuspectAgain() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.detector.again = true
+	t.detector.repeat = true
 }
 
-// Run keeps the connections, sends beats and watches the peers, until ctx ends. It may be called once.
+// Run maintains the connections, sends heartbeats and monitors the peers until ctx ends. It may be called only once.
 func (t *Transport) Run(ctx context.Context) error {
 	var g errgroup.Group
 	t.mu.Lock()
@@ -226,53 +232,54 @@ func (t *Transport) Run(ctx context.Context) error {
 	}
 	t.mu.Unlock()
 	g.Go(func() error {
-		t.keep(ctx)
+		t.monitor(ctx)
 		t.end()
 		return nil
 	})
 	return g.Wait()
 }
 
-// keep beats and checks until ctx ends. While all is calm there is no check between two beats: to wake up is most of what an idle node costs.
-func (t *Transport) keep(ctx context.Context) {
-	calm, hasBeaten := false, false
+// monitor sends heartbeats and checks the peers until ctx ends. While all peers are healthy it skips the check between two
+// heartbeats, because wake-ups account for most of an idle node's CPU time.
+func (t *Transport) monitor(ctx context.Context) {
+	healthy, sendHeartbeat := false, false
 	for {
 		period := checkInterval
-		if calm {
-			period = beatInterval
+		if healthy {
+			period = heartbeatInterval
 		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-clock.Next(period):
 		}
-		hasBeaten = calm || !hasBeaten // else every other time
-		if hasBeaten {
-			t.beat()
+		sendHeartbeat = healthy || !sendHeartbeat // at the faster rate, send on every second tick
+		if sendHeartbeat {
+			t.heartbeat()
 		}
-		calm = t.check()
+		healthy = t.check()
 	}
 }
 
-// beat has every link send a beat, and gives up the connections that do not get them across.
-func (t *Transport) beat() {
+// heartbeat makes every link send a heartbeat, and closes the connections whose heartbeats are not being acknowledged.
+func (t *Transport) heartbeat() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := t.cfg.Now()
 	for _, l := range t.links {
-		poke(l.beatDue)
-		if l.conn != nil && now.Sub(latest(l.connected, l.proven)) > proofTimeout {
-			l.cut(fmt.Errorf("no beat has got across for %s", proofTimeout))
+		notify(l.heartbeatDue)
+		if l.conn != nil && now.Sub(latest(l.connected, l.lastAcked)) > ackTimeout {
+			l.abort(fmt.Errorf("peer has acknowledged no heartbeat for %s", ackTimeout))
 		}
 	}
 }
 
-// check tells of changes of mind, and says whether all is calm.
-func (t *Transport) check() (calm bool) {
+// check runs the failure detector, reports its events, and returns whether all peers are healthy.
+func (t *Transport) check() (healthy bool) {
 	t.mu.Lock()
 	now := t.cfg.Now()
 	events := t.detector.check(now)
-	calm = t.detector.calm(now)
+	healthy = t.detector.allHealthy(now)
 	t.mu.Unlock()
 	for _, e := range events {
 		if e.suspect {
@@ -283,10 +290,10 @@ func (t *Transport) check() (calm bool) {
 			t.cfg.OnAlive(e.store)
 		}
 	}
-	return calm
+	return healthy
 }
 
-// end closes everything; nothing is begun afterwards.
+// end closes all connections and prevents new ones.
 func (t *Transport) end() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -295,11 +302,11 @@ func (t *Transport) end() {
 		l.cancel()
 	}
 	for _, in := range t.incoming {
-		cut(in.conn)
+		abort(in.conn)
 	}
 }
 
-// Counters returns what was counted.
+// Counters returns the current totals.
 func (t *Transport) Counters() Counters {
 	t.mu.Lock()
 	dropped := t.count.dropped.Load()

@@ -63,20 +63,20 @@ func TestSilentPeerIsSuspect(t *testing.T) {
 	fabricTest(t, func(t *testing.T, f *fabric, a, b *station) {
 		elapse(10 * time.Second)
 		a.saying()
-		if p := a.peer("b"); !p.Connected || p.Suspect || p.SilentFor > beatInterval || p.Boot != 1 || p.LastHeard.IsZero() {
+		if p := a.peer("b"); !p.Connected || p.Suspect || p.SilentFor > heartbeatInterval || p.Boot != 1 || p.LastHeard.IsZero() {
 			t.Errorf("before: %+v", p)
 		}
 		b.stop()
-		elapse(silentLimit - beatInterval)
+		elapse(heartbeatTimeout - heartbeatInterval)
 		a.saying()
-		elapse(beatInterval + 2*checkInterval)
+		elapse(heartbeatInterval + 2*checkInterval)
 		a.saying("b suspect")
-		if p := a.peer("b"); p.Connected || !p.Suspect || p.Problem == "" || !strings.Contains(p.Reason, "silent") {
+		if p := a.peer("b"); p.Connected || !p.Suspect || p.Problem == "" || !strings.Contains(p.Reason, "no heartbeat for") {
 			t.Errorf("meanwhile: %+v", p)
 		}
 		b = f.run("b", 2, "addr-b")
 		b.SetPeers(map[string]string{"a": "addr-a"})
-		elapse(redialMax + 2*beatInterval)
+		elapse(redialMax + 2*heartbeatInterval)
 		a.saying("b alive")
 		if p := a.peer("b"); !p.Connected || p.Suspect || p.Problem != "" || p.Boot != 2 || p.Flaps != 0 {
 			t.Errorf("after: %+v", p)
@@ -86,10 +86,10 @@ func TestSilentPeerIsSuspect(t *testing.T) {
 }
 
 // Who begins to listen late is told of those that are suspect still, once.
-func TestSuspicionsAreToldAgain(t *testing.T) {
+func TestSuspectAgainRepeatsSuspicions(t *testing.T) {
 	fabricTest(t, func(t *testing.T, _ *fabric, a, b *station) {
 		b.stop()
-		elapse(silentLimit + 2*checkInterval)
+		elapse(heartbeatTimeout + 2*checkInterval)
 		a.saying("b suspect")
 		a.SuspectAgain()
 		elapse(5 * checkInterval)
@@ -107,17 +107,17 @@ func TestFastRestartIsSuspectOnce(t *testing.T) {
 	})
 }
 
-func TestStandstillIsSuspect(t *testing.T) {
+func TestStalledPeerIsSuspect(t *testing.T) {
 	fabricTest(t, func(t *testing.T, _ *fabric, a, b *station) {
 		for _, h := range []Health{{TurnAge: 1600 * time.Millisecond}, {SyncAge: 1600 * time.Millisecond}} {
 			b.setHealth(h)
-			elapse(beatInterval + checkInterval)
+			elapse(heartbeatInterval + checkInterval)
 			a.saying("b suspect")
 			if p := a.peer("b"); p.TurnAge != h.TurnAge || p.SyncAge != h.SyncAge {
 				t.Errorf("ages of %+v", p)
 			}
 			b.setHealth(Health{})
-			elapse(beatInterval + checkInterval)
+			elapse(heartbeatInterval + checkInterval)
 			a.saying("b alive")
 		}
 		if p := a.peer("b"); p.Flaps != 2 || p.Patient {
@@ -130,10 +130,10 @@ func TestStandstillIsSuspect(t *testing.T) {
 func TestDeadConnectionIsReplaced(t *testing.T) {
 	fabricTest(t, func(t *testing.T, f *fabric, a, b *station) {
 		f.loseAll()
-		elapse(silentLimit + 2*checkInterval)
+		elapse(heartbeatTimeout + 2*checkInterval)
 		a.saying("b suspect")
 		// Each is heard again over its own new connection, at about the same time.
-		elapse(proofTimeout - silentLimit + redialMax + 2*beatInterval)
+		elapse(ackTimeout - heartbeatTimeout + redialMax + 2*heartbeatInterval)
 		a.saying("b alive")
 		a.Send(frameOf("b", "over the new connection"))
 		elapse(time.Millisecond)
@@ -161,7 +161,7 @@ func TestHangingPeerIsTriedAgain(t *testing.T) {
 		f.mu.Unlock()
 		b = f.run("b", 2, "addr-b")
 		b.SetPeers(map[string]string{"a": "addr-a"})
-		elapse(dialTimeout + redialMax + beatInterval)
+		elapse(dialTimeout + redialMax + heartbeatInterval)
 		a.saying("b suspect", "b alive")
 	})
 }
@@ -237,20 +237,20 @@ func TestPeersMoveAndGo(t *testing.T) {
 		f.mu.Unlock()
 		c := f.run("c", 1, "addr-b")
 		a.SetPeers(map[string]string{"b": "elsewhere"})
-		elapse(beatInterval)
+		elapse(heartbeatInterval)
 		if p := a.peer("b"); !p.Connected || p.Addr != "elsewhere" || p.Suspect {
 			t.Errorf("moved: %+v", p)
 		}
 		// And back, where c is: it is not the store it should be.
 		a.SetPeers(map[string]string{"b": "addr-b"})
 		a.Send(frameOf("b", "not for c"))
-		elapse(beatInterval)
-		if p := a.peer("b"); p.Connected || !strings.Contains(p.Problem, "another store is there: c") {
+		elapse(heartbeatInterval)
+		if p := a.peer("b"); p.Connected || !strings.Contains(p.Problem, "a different store is listening at this address: c") {
 			t.Errorf("another store: %+v", p)
 		}
 		a.SetPeers(map[string]string{"c": "addr-b", "a": "addr-a"})
 		a.Send(frameOf("c", "for c"))
-		elapse(beatInterval)
+		elapse(heartbeatInterval)
 		if peers := a.Peers(); len(peers) != 1 || peers[0].Store != "c" || !peers[0].Connected {
 			t.Errorf("peers are %+v", peers)
 		}
@@ -272,7 +272,7 @@ func TestPeerMovesDuringDial(t *testing.T) {
 		}
 		f.mu.Unlock()
 		a.SetPeers(map[string]string{"b": "elsewhere"})
-		elapse(beatInterval)
+		elapse(heartbeatInterval)
 		if !slices.Equal(dialed, []string{"elsewhere", "there"}) || !a.peer("b").Connected {
 			t.Errorf("dialled %q, %+v", dialed, a.peer("b"))
 		}
@@ -316,7 +316,7 @@ func (s *stranger) send(b []byte) {
 func (s *stranger) closed() bool {
 	_ = s.conn.SetReadDeadline(time.Now().Add(time.Millisecond))
 	_, err := s.conn.Read(make([]byte, 1))
-	return isEnd(err)
+	return isClosedError(err)
 }
 
 func stamped(from string, boot uint64, to, data string) []byte {
@@ -329,7 +329,7 @@ func stamped(from string, boot uint64, to, data string) []byte {
 func TestFramesOfEarlierBootsAreDropped(t *testing.T) {
 	fabricTest(t, func(t *testing.T, f *fabric, a, b *station) {
 		b.stop()
-		elapse(beatInterval)
+		elapse(heartbeatInterval)
 		fifth, answer := f.stranger(a, hello{store: "b", to: "a", boot: 5})
 		defer fifth.conn.Close()
 		if answer != (hello{store: "a", to: "b", boot: 1}) {
@@ -340,8 +340,8 @@ func TestFramesOfEarlierBootsAreDropped(t *testing.T) {
 		fifth.send(stamped("b", 6, "a", "of the future"))
 		fifth.send(stamped("c", 5, "a", "of another"))
 		fifth.send(stamped("b", 5, "c", "for another"))
-		fifth.send(appendBeat(nil, beat{boot: 4, turnAge: time.Hour}))
-		elapse(beatInterval)
+		fifth.send(appendHeartbeat(nil, heartbeat{boot: 4, loopAge: time.Hour}))
+		elapse(heartbeatInterval)
 		if frames, _, _ := a.heard(); !slices.Equal(frames, []string{"b:now"}) {
 			t.Errorf("got %q", frames)
 		}
@@ -388,13 +388,13 @@ func TestWhoDoesNotBelongHereIsRefused(t *testing.T) {
 			s.conn.Close()
 		}
 		for name, record := range map[string][]byte{
-			"broken beat":    appendBeat(nil, beat{boot: 1})[:recordHeader],
+			"broken beat":    appendHeartbeat(nil, heartbeat{boot: 1})[:recordHeader],
 			"unknown record": {9, 0, 0, 0, 0},
 			"huge record":    {recordFrame, 255, 255, 255, 255},
 			"broken frame":   {recordFrame, 0, 0, 0, 5, 1, 2, 3, 4, 5},
 		} {
 			if name == "broken beat" {
-				record = append(record, make([]byte, beatSize)...)
+				record = append(record, make([]byte, heartbeatSize)...)
 				record[recordHeader] = 1
 			}
 			s, _ := f.stranger(a, hello{store: "x", to: "a", boot: 1})
@@ -411,11 +411,11 @@ func TestWhoDoesNotBelongHereIsRefused(t *testing.T) {
 // Stores that are no peers yet may send, but only so many of them.
 func TestStrangersAreBounded(t *testing.T) {
 	fabricTest(t, func(t *testing.T, f *fabric, a, _ *station) {
-		for n := range maxStrangers + 2 {
+		for n := range maxUnknownStores + 2 {
 			s, _ := f.stranger(a, hello{store: fmt.Sprint("stranger ", n), to: "a", boot: 1})
 			defer s.conn.Close()
 			elapse(time.Millisecond)
-			if s.closed() != (n >= maxStrangers) {
+			if s.closed() != (n >= maxUnknownStores) {
 				t.Errorf("stranger %d: closed is %t", n, s.closed())
 			}
 		}

@@ -12,17 +12,17 @@ import (
 	"github.com/carillon-scheduler/carillon/node/replica"
 )
 
-// A connection for frames begins with a hello of either side, the dialer's first. Then records go from the dialer to the
-// other side, and nothing comes back.
+// A ProtoFrames connection begins with a hello from each side, the dialer's first. After that the dialer sends records and
+// the receiver sends nothing.
 //
-//	hello   "CRLP" · version u8 · length u16 · body · CRC32C u32 of all before
-//	body    length u8, store · length u8, store it is meant for · boot u64 · (later versions append)
-//	record  kind u8 · length u32 · payload
-//	beat    CRC32C u32 of the rest · fields of 8 bytes, see appendBeat · (later versions append)
-//	message CRC32C u32 of the rest · kind u8 · payload
-//	frame   replica.AppendFrame's
+//	hello      "CRLP" · version u8 · length u16 · body · CRC32C u32 of all preceding bytes
+//	body       length u8, sender's store · length u8, recipient's store · boot u64 · (later versions append)
+//	record     kind u8 · length u32 · payload
+//	heartbeat  CRC32C u32 of the rest · fields of 8 bytes, see appendHeartbeat · (later versions append)
+//	message    CRC32C u32 of the rest · kind u8 · payload
+//	frame      see replica.AppendFrame
 //
-// Integers are big endian. The greater version is obliged to speak the lower one's.
+// Integers are big endian. When versions differ, the newer side must use the older side's format.
 const (
 	helloMagic   = "CRLP"
 	wireVersion  = 1
@@ -32,19 +32,19 @@ const (
 )
 
 const (
-	recordBeat    = 1
-	recordFrame   = 2
-	recordMessage = 3
+	recordHeartbeat = 1
+	recordFrame     = 2
+	recordMessage   = 3
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 var (
-	errShort    = errors.New("it is too short")
+	errShort    = errors.New("data is too short")
 	errChecksum = errors.New("checksum does not match")
 )
 
-// hello says who speaks and whom it takes the other side for.
+// hello identifies the sender and the store that it expects at the other end.
 type hello struct {
 	store, to string
 	boot      uint64
@@ -61,7 +61,7 @@ func appendHello(b []byte, h hello) []byte {
 	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b[start:], castagnoli))
 }
 
-// readHello reads a hello and nothing behind it.
+// readHello reads a hello without consuming any bytes after it.
 func readHello(r io.Reader) (hello, error) {
 	h, err := readHelloFrom(r)
 	if err != nil {
@@ -76,24 +76,24 @@ func readHelloFrom(r io.Reader) (hello, error) {
 		return hello{}, err
 	}
 	if string(b[:len(helloMagic)]) != helloMagic {
-		return hello{}, errors.New("it is none")
+		return hello{}, errors.New("not a Carillon hello: wrong magic bytes")
 	}
 	if b[len(helloMagic)] < wireVersion {
 		return hello{}, fmt.Errorf("version %d is not known", b[len(helloMagic)])
 	}
 	n := int(binary.BigEndian.Uint16(b[helloHeader-2:]))
 	if n > maxHello {
-		return hello{}, fmt.Errorf("it has %d bytes, may have %d", n, maxHello)
+		return hello{}, fmt.Errorf("body has %d bytes, the limit is %d", n, maxHello)
 	}
 	b = append(b, make([]byte, n+sumSize)...)
 	if _, err := io.ReadFull(r, b[helloHeader:]); err != nil {
 		return hello{}, err
 	}
-	signed := b[:helloHeader+n]
-	if crc32.Checksum(signed, castagnoli) != binary.BigEndian.Uint32(b[helloHeader+n:]) {
+	covered := b[:helloHeader+n]
+	if crc32.Checksum(covered, castagnoli) != binary.BigEndian.Uint32(b[helloHeader+n:]) {
 		return hello{}, errChecksum
 	}
-	return decodeHello(signed[helloHeader:])
+	return decodeHello(covered[helloHeader:])
 }
 
 func decodeHello(body []byte) (h hello, err error) {
@@ -116,66 +116,67 @@ func cutName(b []byte) (name string, rest []byte, err error) {
 	}
 	n := int(b[0])
 	if n == 0 || n > maxStoreName {
-		return "", nil, fmt.Errorf("a store's name has 1 to %d bytes, not %d", maxStoreName, n)
+		return "", nil, fmt.Errorf("store name must be 1 to %d bytes long, got %d", maxStoreName, n)
 	}
 	return string(b[1 : 1+n]), b[1+n:], nil
 }
 
-// beat is what a node tells of itself, and what makes a round trip of two beats.
-type beat struct {
+// heartbeat reports a node's health. It also echoes the last heartbeat from the receiver, which acknowledges that
+// heartbeat and lets the receiver measure the round trip.
+type heartbeat struct {
 	boot             uint64
-	turnAge, syncAge time.Duration
-	// wallMS and clockMS are milliseconds since 1970 by its wall clock and its disciplined clock.
+	loopAge, syncAge time.Duration
+	// wallMS and clockMS are the sender's wall clock and disciplined clock, in Unix milliseconds.
 	wallMS, clockMS int64
 	clockOK         bool
-	// sent is when it was sent, since the sender's start.
+	// sent is the send time, measured from the start of the sender's transport.
 	sent time.Duration
-	// echoSent is the sent of the last beat that has come from the receiver's start echoBoot (0: none has), echoHeld how
-	// long ago that was.
-	echoBoot           uint64
-	echoSent, echoHeld time.Duration
+	// echoBoot and echoSent are the boot and sent fields of the last heartbeat that arrived from the receiver, and echoAge
+	// is how long ago it arrived. All are 0 if none has.
+	echoBoot          uint64
+	echoSent, echoAge time.Duration
 }
 
 const (
-	beatFields  = 10
-	beatSize    = sumSize + 8*beatFields
-	flagClockOK = 1
+	heartbeatFields = 10
+	heartbeatSize   = sumSize + 8*heartbeatFields
+	flagClockOK     = 1
 )
 
-func appendBeat(b []byte, v beat) []byte {
+func appendHeartbeat(b []byte, v heartbeat) []byte {
 	start := len(b)
-	b = append(b, recordBeat)
-	b = binary.BigEndian.AppendUint32(b, beatSize)
+	b = append(b, recordHeartbeat)
+	b = binary.BigEndian.AppendUint32(b, heartbeatSize)
 	b = append(b, 0, 0, 0, 0)
 	var flags uint64
 	if v.clockOK {
 		flags |= flagClockOK
 	}
-	for _, field := range [beatFields]uint64{
-		v.boot, flags, uint64(v.turnAge), uint64(v.syncAge), uint64(v.wallMS), uint64(v.clockMS), uint64(v.sent),
-		v.echoBoot, uint64(v.echoSent), uint64(v.echoHeld),
+	for _, field := range [heartbeatFields]uint64{
+		v.boot, flags, uint64(v.loopAge), uint64(v.syncAge), uint64(v.wallMS), uint64(v.clockMS), uint64(v.sent),
+		v.echoBoot, uint64(v.echoSent), uint64(v.echoAge),
 	} {
 		b = binary.BigEndian.AppendUint64(b, field)
 	}
-	sign(b[start+recordHeader:])
+	putChecksum(b[start+recordHeader:])
 	return b
 }
 
-func decodeBeat(payload []byte) (beat, error) {
-	if len(payload) < beatSize {
-		return beat{}, fmt.Errorf("decode beat: %w", errShort)
+func decodeHeartbeat(payload []byte) (heartbeat, error) {
+	if len(payload) < heartbeatSize {
+		return heartbeat{}, fmt.Errorf("decode beat: %w", errShort)
 	}
-	if !signed(payload) {
-		return beat{}, fmt.Errorf("decode beat: %w", errChecksum)
+	if !validChecksum(payload) {
+		return heartbeat{}, fmt.Errorf("decode beat: %w", errChecksum)
 	}
-	var f [beatFields]uint64
+	var f [heartbeatFields]uint64
 	for i := range f {
 		f[i] = binary.BigEndian.Uint64(payload[sumSize+8*i:])
 	}
-	return beat{
-		boot: f[0], clockOK: f[1]&flagClockOK != 0, turnAge: time.Duration(f[2]), syncAge: time.Duration(f[3]),
+	return heartbeat{
+		boot: f[0], clockOK: f[1]&flagClockOK != 0, loopAge: time.Duration(f[2]), syncAge: time.Duration(f[3]),
 		wallMS: int64(f[4]), clockMS: int64(f[5]), sent: time.Duration(f[6]),
-		echoBoot: f[7], echoSent: time.Duration(f[8]), echoHeld: time.Duration(f[9]),
+		echoBoot: f[7], echoSent: time.Duration(f[8]), echoAge: time.Duration(f[9]),
 	}, nil
 }
 
@@ -185,7 +186,7 @@ func appendMessage(b []byte, kind byte, payload []byte) []byte {
 	b = binary.BigEndian.AppendUint32(b, uint32(sumSize+1+len(payload)))
 	b = append(b, 0, 0, 0, 0, kind)
 	b = append(b, payload...)
-	sign(b[start+recordHeader:])
+	putChecksum(b[start+recordHeader:])
 	return b
 }
 
@@ -193,7 +194,7 @@ func decodeMessage(payload []byte) (kind byte, rest []byte, err error) {
 	if len(payload) < sumSize+1 {
 		return 0, nil, fmt.Errorf("decode message: %w", errShort)
 	}
-	if !signed(payload) {
+	if !validChecksum(payload) {
 		return 0, nil, fmt.Errorf("decode message: %w", errChecksum)
 	}
 	return payload[sumSize], payload[sumSize+1:], nil
@@ -212,16 +213,16 @@ func appendFrame(b []byte, f replica.Frame) ([]byte, bool) {
 	return b, true
 }
 
-// sign puts the checksum of the rest of a payload at its begin.
-func sign(payload []byte) {
+// putChecksum stores the checksum of the rest of payload in its first four bytes.
+func putChecksum(payload []byte) {
 	binary.BigEndian.PutUint32(payload, crc32.Checksum(payload[sumSize:], castagnoli))
 }
 
-func signed(payload []byte) bool {
+func validChecksum(payload []byte) bool {
 	return crc32.Checksum(payload[sumSize:], castagnoli) == binary.BigEndian.Uint32(payload)
 }
 
-// readRecord reads the next record, which is of a known kind. The payload is the caller's.
+// readRecord reads the next record and rejects unknown kinds. The caller owns the payload.
 func readRecord(r *bufio.Reader) (kind byte, payload []byte, err error) {
 	var head [recordHeader]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -232,7 +233,7 @@ func readRecord(r *bufio.Reader) (kind byte, payload []byte, err error) {
 	case most == 0:
 		return 0, nil, fmt.Errorf("read record: kind %d is not known", kind)
 	case n > most:
-		return 0, nil, fmt.Errorf("read record: kind %d has %d bytes, may have %d", kind, n, most)
+		return 0, nil, fmt.Errorf("read record: kind %d has %d bytes, the limit is %d", kind, n, most)
 	}
 	payload = make([]byte, n)
 	if _, err := io.ReadFull(r, payload); err != nil {
@@ -241,11 +242,11 @@ func readRecord(r *bufio.Reader) (kind byte, payload []byte, err error) {
 	return kind, payload, nil
 }
 
-// recordLimit is how many bytes a record of kind may have; 0: the kind is not known.
+// recordLimit returns the maximum payload size for a kind of record, or 0 if the kind is unknown.
 func recordLimit(kind byte) uint32 {
 	switch kind {
-	case recordBeat:
-		return maxBeat
+	case recordHeartbeat:
+		return maxHeartbeat
 	case recordFrame:
 		return maxFrame
 	case recordMessage:
@@ -262,7 +263,7 @@ func noEOF(err error) error {
 	return err
 }
 
-// messageSize is about how many bytes a message has on the wire, never much less.
+// messageSize estimates the encoded size of a message. It never underestimates by much.
 func messageSize(m replica.PeerMessage) int {
 	const fixed, ofEntry = 64, 24
 	size := fixed + len(m.Message.GetContext())
@@ -272,7 +273,7 @@ func messageSize(m replica.PeerMessage) int {
 	return size
 }
 
-// frameSize is messageSize for all of a frame.
+// frameSize estimates the encoded size of a frame.
 func frameSize(f replica.Frame) int {
 	size := 2*maxStoreName + recordHeader
 	for _, m := range f.Messages {
@@ -281,7 +282,7 @@ func frameSize(f replica.Frame) int {
 	return size
 }
 
-// splitFrame takes off f's first messages up to about limit bytes, at least one if there is any.
+// splitFrame splits f after about limit bytes of messages. head has at least one message unless f is empty.
 func splitFrame(f replica.Frame, limit int) (head, rest replica.Frame) {
 	size, n := 0, 0
 	for n < len(f.Messages) {

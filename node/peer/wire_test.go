@@ -15,9 +15,9 @@ import (
 	"github.com/carillon-scheduler/carillon/node/replica"
 )
 
-var someBeat = beat{
-	boot: 7, turnAge: time.Millisecond, syncAge: 2 * time.Millisecond, wallMS: 1_700_000_000_000, clockMS: 1_700_000_000_001,
-	clockOK: true, sent: 3 * time.Second, echoBoot: 4, echoSent: time.Second, echoHeld: 5 * time.Millisecond,
+var someBeat = heartbeat{
+	boot: 7, loopAge: time.Millisecond, syncAge: 2 * time.Millisecond, wallMS: 1_700_000_000_000, clockMS: 1_700_000_000_001,
+	clockOK: true, sent: 3 * time.Second, echoBoot: 4, echoSent: time.Second, echoAge: 5 * time.Millisecond,
 }
 
 // The format is a promise: these bytes may not change.
@@ -31,7 +31,7 @@ func TestGoldenBytes(t *testing.T) {
 		want string
 	}{
 		"hello":   {appendHello(nil, hello{store: "a", to: "bc", boot: 258}), "43524c5001000d01610262630000000000000102897a05ce"},
-		"beat":    {appendBeat(nil, someBeat), "010000005441d58fcb0000000000000007000000000000000100000000000f424000000000001e84800000018bcfe568000000018bcfe5680100000000b2d05e000000000000000004000000003b9aca0000000000004c4b40"},
+		"beat":    {appendHeartbeat(nil, someBeat), "010000005441d58fcb0000000000000007000000000000000100000000000f424000000000001e84800000018bcfe568000000018bcfe5680100000000b2d05e000000000000000004000000003b9aca0000000000004c4b40"},
 		"message": {appendMessage(nil, 9, []byte("hi")), "0300000007f988a1d1096869"},
 		"frame":   {frame, "020000000b0a14c68f01016201610300"},
 	} {
@@ -85,10 +85,10 @@ func TestHelloRefused(t *testing.T) {
 		change func(b []byte) []byte
 		want   string
 	}{
-		"other magic": {func(b []byte) []byte { b[0] = 'X'; return b }, "it is none"},
+		"other magic": {func(b []byte) []byte { b[0] = 'X'; return b }, "wrong magic bytes"},
 		"version 0":   {func(b []byte) []byte { b[4] = 0; return b }, "version 0"},
-		"too long":    {func(b []byte) []byte { b[5] = 5; return b }, "may have 1024"},
-		"no name":     {func(b []byte) []byte { b[helloHeader] = 0; resign(b); return b }, "a store's name"},
+		"too long":    {func(b []byte) []byte { b[5] = 5; return b }, "the limit is 1024"},
+		"no name":     {func(b []byte) []byte { b[helloHeader] = 0; resign(b); return b }, "store name must be"},
 		"long name":   {func(b []byte) []byte { b[helloHeader] = 200; resign(b); return b }, "too short"},
 		"checksum":    {func(b []byte) []byte { b[len(b)-1]++; return b }, "checksum"},
 		"short": {func([]byte) []byte {
@@ -103,7 +103,7 @@ func TestHelloRefused(t *testing.T) {
 }
 
 func TestRecordsRoundTrip(t *testing.T) {
-	b := appendBeat(nil, someBeat)
+	b := appendHeartbeat(nil, someBeat)
 	b = appendMessage(b, 200, []byte("payload"))
 	b = appendMessage(b, 0, nil)
 	b, _ = appendFrame(b, frameOf("b", "some data"))
@@ -116,7 +116,7 @@ func TestRecordsRoundTrip(t *testing.T) {
 		}
 		return payload
 	}
-	if got, err := decodeBeat(next(recordBeat)); err != nil || got != someBeat {
+	if got, err := decodeHeartbeat(next(recordHeartbeat)); err != nil || got != someBeat {
 		t.Errorf("beat %+v, %v", got, err)
 	}
 	if kind, got, err := decodeMessage(next(recordMessage)); err != nil || kind != 200 || string(got) != "payload" {
@@ -135,11 +135,11 @@ func TestRecordsRoundTrip(t *testing.T) {
 }
 
 func TestBrokenRecordsAreRefused(t *testing.T) {
-	for name, encoded := range map[string][]byte{"beat": appendBeat(nil, someBeat), "message": appendMessage(nil, 3, []byte("hello"))} {
+	for name, encoded := range map[string][]byte{"beat": appendHeartbeat(nil, someBeat), "message": appendMessage(nil, 3, []byte("hello"))} {
 		for i := recordHeader; i < len(encoded); i++ {
 			broken := bytes.Clone(encoded)[recordHeader:]
 			broken[i-recordHeader] ^= 1
-			if _, err := decodeBeat(broken); name == "beat" && !errors.Is(err, errChecksum) {
+			if _, err := decodeHeartbeat(broken); name == "beat" && !errors.Is(err, errChecksum) {
 				t.Errorf("%s, byte %d: %v", name, i, err)
 			}
 			if _, _, err := decodeMessage(broken); name == "message" && !errors.Is(err, errChecksum) {
@@ -147,7 +147,7 @@ func TestBrokenRecordsAreRefused(t *testing.T) {
 			}
 		}
 	}
-	if _, err := decodeBeat(make([]byte, beatSize-1)); !errors.Is(err, errShort) {
+	if _, err := decodeHeartbeat(make([]byte, heartbeatSize-1)); !errors.Is(err, errShort) {
 		t.Error(err)
 	}
 	if _, _, err := decodeMessage(make([]byte, sumSize)); !errors.Is(err, errShort) {
@@ -158,10 +158,10 @@ func TestBrokenRecordsAreRefused(t *testing.T) {
 // What a record may have is looked at before anything is made for it.
 func TestRecordLimits(t *testing.T) {
 	for kind, most := range map[byte]uint32{
-		recordBeat: maxBeat, recordMessage: sumSize + 1 + MaxMessage, recordFrame: maxFrame,
+		recordHeartbeat: maxHeartbeat, recordMessage: sumSize + 1 + MaxMessage, recordFrame: maxFrame,
 	} {
 		head := binary.BigEndian.AppendUint32([]byte{kind}, most+1)
-		if _, _, err := readRecord(bufio.NewReader(bytes.NewReader(head))); err == nil || !strings.Contains(err.Error(), "may have") {
+		if _, _, err := readRecord(bufio.NewReader(bytes.NewReader(head))); err == nil || !strings.Contains(err.Error(), "the limit is") {
 			t.Errorf("kind %d: %v", kind, err)
 		}
 		head = binary.BigEndian.AppendUint32([]byte{kind}, 1)
@@ -236,7 +236,7 @@ func FuzzHelloBody(f *testing.F) {
 }
 
 func FuzzRecord(f *testing.F) {
-	f.Add(appendBeat(nil, someBeat))
+	f.Add(appendHeartbeat(nil, someBeat))
 	f.Add(appendMessage(nil, 3, []byte("hello")))
 	frame, _ := appendFrame(nil, frameOf("b", "data"))
 	f.Add(frame)
@@ -246,12 +246,12 @@ func FuzzRecord(f *testing.F) {
 			return
 		}
 		switch kind {
-		case recordBeat, recordMessage:
+		case recordHeartbeat, recordMessage:
 			if len(payload) >= sumSize {
-				sign(payload) // let it through to the fields
+				putChecksum(payload) // let it through to the fields
 			}
-			if got, err := decodeBeat(payload); err == nil {
-				if again, err := decodeBeat(appendBeat(nil, got)[recordHeader:]); err != nil || again != got {
+			if got, err := decodeHeartbeat(payload); err == nil {
+				if again, err := decodeHeartbeat(appendHeartbeat(nil, got)[recordHeader:]); err != nil || again != got {
 					t.Errorf("%+v became %+v, %v", got, again, err)
 				}
 			}

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math"
 	"os"
@@ -208,7 +209,7 @@ type gang struct {
 // gang has workers ask the leader of each shard for so many every 20 ms, and end them at once.
 func (s *script) gang(most int, outcome storagev1.Outcome) *gang {
 	g := &gang{}
-	work := func(leases []*storagev1.Execution, _ *node) {
+	work := func(leases []*storagev1.Execution) {
 		of := map[uint32][]*storagev1.Execution{}
 		for _, e := range leases {
 			g.got, g.lateMS = append(g.got, e), append(g.lateMS, s.trueMS()-e.NominalMs)
@@ -226,9 +227,16 @@ func (s *script) gang(most int, outcome storagev1.Outcome) *gang {
 		for _, shard := range s.shardIDs() {
 			if at := s.leader(shard); at != nil {
 				s.asks++
-				at.dispatcher.poll(dispatch.PollRequest{
+				req := dispatch.PollRequest{
 					ClaimID: fmt.Sprint("gang-", s.asks), Worker: "gang", Queues: []string{"q0"}, Max: most, Wait: 20 * time.Millisecond,
-				}, work)
+				}
+				at.spawn(func() {
+					leases, err := at.dispatcher.poll(s.t.Context(), req)
+					if err != nil && !errors.Is(err, dispatch.ErrInDoubt) {
+						s.fail("poll at %s: %w", at, err)
+					}
+					work(leases)
+				})
 			}
 		}
 		s.after(20*millisecond, ask)

@@ -177,11 +177,11 @@ func TestCaseW11ClaimMadeAgain(t *testing.T) {
 			s.t.Fatalf("leased at once: %v", first)
 		}
 		s.pass(100 * millisecond)
-		first = s.crew.held(k)
+		first = s.retry(k)
 		again := func(when string) {
 			s.t.Helper()
 			s.until("the dispatchers are loaded", func() bool { return s.leader(j.shard).dispatcher.real.ShardReady(j.shard) })
-			got := s.crew.held(k)
+			got := s.retry(k)
 			at, waiter, err := s.leader(j.shard).dispatcher.real.Begin(req)
 			if len(first) != 1 || len(got) != 1 || got[0].Fencing != first[0].Fencing ||
 				err != nil || waiter != nil || len(at) != 1 || at[0].Fencing != first[0].Fencing {
@@ -392,7 +392,7 @@ func TestCaseRateIsKeptAndUsed(t *testing.T) {
 		all := each * int(s.shards)
 		s.until("all are made", func() bool { return made == all })
 		for i := range 100 { // so many that some wait at each leader at any time
-			s.crew.poll(fmt.Sprintf("w%d", i), nil)
+			s.crew.poll(fmt.Sprintf("w%d", i))
 		}
 		began := s.now
 		started := func(n int) func() bool { return func() bool { return s.report.Counts[PermitsUsed] >= n } }

@@ -12,8 +12,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// checks are the invariants of replication, by the numbers of REPLICATION.md 4.2: what must hold after each step, whatever
-// happened.
+// checks holds the state for checking the replication invariants, which must hold after every event. Their numbers are those
+// of docs/internals/replication.md.
 type checks struct {
 	// leaders are replica ids by shard and term (R1).
 	leaders map[[2]uint64]uint64

@@ -1,11 +1,12 @@
 package sim
 
 import (
+	"context"
 	"encoding/binary"
 	"fmt"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/node/replica"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -19,8 +20,8 @@ const (
 // tenants are who jobs belong to.
 var tenants = [...]string{"t", "u", "v"}
 
-// crew is who uses the cluster: producers, operators and workers. Each asks again under the same identity until it has its
-// answer.
+// crew simulates the cluster's clients: producers, operators and workers. Each retries a request under the same identity
+// until it has a response.
 type crew struct {
 	c      *cluster
 	jobs   []job
@@ -49,13 +50,13 @@ func (w *crew) start() {
 		w.c.after(w.c.between(second, 2*second), func() { w.produce(i) })
 	}
 	for i := range workers {
-		w.c.after(w.c.between(second, 2*second), func() { w.poll(fmt.Sprintf("w%d", i), nil) })
+		w.c.after(w.c.between(second, 2*second), func() { w.poll(fmt.Sprintf("w%d", i)) })
 	}
 	w.c.after(w.c.between(second, 5*second), w.verify)
 }
 
-// ask sends a command to its shard's leader, wherever that is, until there is an answer. The command is made anew each time,
-// from the rows of the node that it goes to.
+// ask sends a command through the router of a random node, and retries until there is a result. The command is rebuilt for
+// each attempt, from the rows of the presumed leader.
 func (w *crew) ask(shard uint32, make func(*node) *storagev1.Command, answer func(fsm.Result)) {
 	w.waiting++
 	w.try(shard, make, func(r fsm.Result) {
@@ -73,16 +74,17 @@ func (w *crew) try(shard uint32, make func(*node) *storagev1.Command, answer fun
 			w.try(shard, make, answer)
 		}
 	}
-	c.after(c.between(second, 2*second), again) // the answer did not come
-	n := w.leader(shard)
-	if n == nil {
+	timeout := c.between(second, 2*second)
+	c.after(timeout, again)
+	n := c.nodes[c.rng.IntN(len(c.nodes))]
+	if !n.live() {
 		return
 	}
-	cmd := make(n)
-	n.core.Propose(replica.Proposal{Shard: shard, Command: cmd, Done: func(r fsm.Result, err error) {
-		if n.up() {
-			c.checks.acknowledged(n, shard, cmd, err)
-		}
+	cmd := make(w.leaderKnownTo(n, shard))
+	n.spawn(func() {
+		ctx, cancel := env{n}.WithTimeout(context.Background(), time.Duration(timeout)*time.Microsecond)
+		defer cancel()
+		r, err := n.routing.router.Do(ctx, shard, cmd)
 		if c.chance(20) {
 			c.count(AnswerLost)
 			return
@@ -97,8 +99,7 @@ func (w *crew) try(shard uint32, make func(*node) *storagev1.Command, answer fun
 				answer(r)
 			}
 		})
-	}})
-	n.poke()
+	})
 }
 
 // isMoved says that the leader's hint was out of date.
@@ -115,11 +116,12 @@ func (w *crew) leader(shard uint32) *node {
 	if !n.live() {
 		return nil
 	}
-	at, ok := n.core.Inspect(shard)
-	if !ok || at.Leader {
-		return n
-	}
-	if to := w.c.byStore(at.LeaderStore); to != nil && to.live() && w.c.net.open(n.name, to.name) {
+	return w.leaderKnownTo(n, shard)
+}
+
+// leaderKnownTo returns the shard's leader according to n if n can reach it, and otherwise n.
+func (w *crew) leaderKnownTo(n *node, shard uint32) *node {
+	if to := w.c.byStore(n.routing.leader(shard)); to != nil && to.live() && w.c.net.open(n.name, to.name) {
 		return to
 	}
 	return n

@@ -1,37 +1,41 @@
 package sim
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/node/replica"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// dispatcher drives a node's real dispatcher step by step, in virtual time, and is its host.
+// dispatcher drives a node's real dispatcher through its step API, in virtual time.
 type dispatcher struct {
 	n    *node
 	real *dispatch.Dispatcher
-	// planAt is when it plans next, 0: by nobody's wish. loading: a load is on the agenda.
+	// planAt is when the next plan is scheduled, or 0. loading is set while a load is scheduled.
 	planAt  int64
 	loading bool
 	waits   []*wait
+	// linger is how long a poll without a wait stays for work that is ready.
+	linger time.Duration
 }
 
-// wait is a call that waits for work.
+// wait is a call that is blocked in poll.
 type wait struct {
-	waiter *dispatch.Waiter
-	queues []string
-	// over is told the leases, once. from is a node that has something meanwhile, nil: none is known.
-	over func(leases []*storagev1.Execution, from *node)
-	from *node
+	claimID string
+	call    *exchange
+	// ambiguous is set when a proposal that leases work to the claim has ended with an unknown outcome.
+	ambiguous bool
 }
 
-// newDispatcher makes one whose memory may be tiny, and which may be slow.
+// newDispatcher returns a dispatcher whose memory limits and speed are randomly either tiny or normal.
 func newDispatcher(n *node) *dispatcher {
 	c := n.c
 	d := &dispatcher{n: n}
@@ -52,12 +56,13 @@ func newDispatcher(n *node) *dispatcher {
 		CongestedLeases: pick(1, 500),
 		Linger:          time.Duration(pick(1, 20)) * time.Millisecond,
 		MinBatch:        pick(1, 32),
-		Hint:            d.hint,
+		Hint:            n.sendHint,
 		Starved:         n.permits.wake,
-		InterestChanged: d.tellInterest,
+		IsAmbiguous:     isAmbiguous,
 		NewHeads:        func(shard uint32, runs []fsm.KeyRun) { n.core.KeepRows(shard, runs) },
 		Faults:          c.cfg.Faults.Dispatch,
 	}
+	d.linger = cfg.Linger
 	var err error
 	if d.real, err = dispatch.New(cfg, host{d}); err != nil {
 		c.fail("%s: %w", n, err)
@@ -67,10 +72,15 @@ func newDispatcher(n *node) *dispatcher {
 	return d
 }
 
-// rebuild throws the node's dispatcher away, with all that it knows and everybody who waits there, and makes another one for
-// the shards that the node leads.
+func isAmbiguous(err error) bool { return errors.Is(err, replica.ErrAmbiguous) }
+
+// rebuild discards the node's dispatcher with all its state, and creates a new one for the shards that the node leads. Polls
+// that were waiting end with an ambiguous outcome.
 func (n *node) rebuild() {
 	n.c.count(DispatcherRebuilt)
+	for _, w := range n.dispatcher.waits {
+		n.c.claims.excuse(w.claimID)
+	}
 	n.dispatcher = newDispatcher(n)
 	for _, shard := range slices.Sorted(maps.Keys(n.leaderships)) {
 		n.dispatcher.real.Takeover(shard, n.leaderships[shard].term)
@@ -80,16 +90,8 @@ func (n *node) rebuild() {
 
 func (d *dispatcher) current() bool { return d.n.dispatcher == d }
 
-// look does what the dispatcher was woken for, soon, and answers whose wait is over. It is called after everything that
-// happens to the dispatcher.
+// look schedules the planning and loading that the dispatcher was woken for. It must follow every call into the dispatcher.
 func (d *dispatcher) look() {
-	d.waits = slices.DeleteFunc(d.waits, func(w *wait) bool {
-		leases, over := w.waiter.Over()
-		if over {
-			w.over(leases, w.from)
-		}
-		return over
-	})
 	c := d.n.c
 	plan, load := d.real.Woken()
 	if plan {
@@ -101,7 +103,7 @@ func (d *dispatcher) look() {
 	}
 }
 
-// after lets something happen to the dispatcher in t, unless it is thrown away by then.
+// after schedules do to run in t, unless the dispatcher has been discarded by then.
 func (d *dispatcher) after(t int64, do func()) {
 	d.n.after(t, func() {
 		if d.current() {
@@ -110,7 +112,7 @@ func (d *dispatcher) after(t int64, do func()) {
 	})
 }
 
-// planIn has it plan in t at the latest.
+// planIn schedules a plan no later than t from now.
 func (d *dispatcher) planIn(t int64) {
 	at := d.n.c.now + t
 	if d.planAt > d.n.c.now && d.planAt <= at {
@@ -146,97 +148,99 @@ func (d *dispatcher) load() {
 	d.look()
 }
 
-// poll takes in a call that asks for work.
-func (d *dispatcher) poll(req dispatch.PollRequest, over func([]*storagev1.Execution, *node)) {
+// poll is dispatch.Dispatcher.Poll for a task: it blocks in virtual time, using the dispatcher's step API.
+func (d *dispatcher) poll(ctx context.Context, req dispatch.PollRequest) ([]*storagev1.Execution, error) {
+	c := d.n.c
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
 	leases, waiter, err := d.real.Begin(req)
-	switch {
-	case err != nil:
-		d.n.stopped(err)
-		return
-	case waiter == nil:
-		over(leases, nil)
-		return
+	d.n.exitOn(err)
+	if d.look(); waiter == nil {
+		return leases, nil
 	}
-	w := &wait{waiter: waiter, queues: req.Queues, over: over}
+	w := &wait{claimID: req.ClaimID, call: exchangeOf(ctx)}
 	d.waits = append(d.waits, w)
-	length := max(req.Wait, 20*time.Millisecond).Microseconds()
-	if d.n.c.chance(20) {
-		d.n.c.count(PollLeft)
-		d.after(d.n.c.between(1, length), func() { d.leave(w) })
-	}
-	d.after(length, func() { d.expire(w) })
-	d.look()
-}
+	defer func() { d.waits = slices.DeleteFunc(d.waits, func(other *wait) bool { return other == w }) }()
 
-// expire ends a call whose time is over.
-func (d *dispatcher) expire(w *wait) {
-	if slices.Contains(d.waits, w) && w.waiter.Expire() {
-		d.forget(w)
-		w.over(nil, w.from)
-	}
-	d.look()
-}
-
-// leave ends a call whose caller is gone.
-func (d *dispatcher) leave(w *wait) {
-	if slices.Contains(d.waits, w) {
-		d.forget(w)
-		w.waiter.Leave()
-	}
-	d.look()
-}
-
-func (d *dispatcher) forget(w *wait) {
-	d.waits = slices.DeleteFunc(d.waits, func(other *wait) bool { return other == w })
-}
-
-// tellInterest tells the other nodes for which queues polls wait here.
-func (d *dispatcher) tellInterest() {
-	queues := d.real.Interest()
-	for _, to := range d.n.c.nodes {
-		if to != d.n {
-			d.n.c.net.tell(d.n, to, func() { to.dispatcher.interest(d.n, queues) })
+	settled := false
+	ended := func() bool {
+		if !d.current() || ctx.Err() != nil {
+			return true
 		}
+		if !settled {
+			leases, settled = waiter.Over()
+		}
+		return settled
+	}
+	until := c.now + cmp.Or(req.Wait, d.linger).Microseconds()
+	d.n.await(func() bool { return ended() || c.now >= until || isClosed(req.Hurry) })
+	if !ended() {
+		empty := waiter.Expire()
+		if d.look(); empty {
+			return nil, nil
+		}
+		d.n.await(ended)
+	}
+	switch {
+	case !d.current():
+		return nil, dispatch.ErrInDoubt
+	case ctx.Err() != nil:
+		c.claims.excuse(req.ClaimID) // The dispatcher releases what the poll gets.
+		waiter.Leave()
+		d.look()
+		return nil, ctx.Err()
+	case w.ambiguous:
+		c.count(ClaimInDoubt)
+		return leases, dispatch.ErrInDoubt
+	}
+	return leases, nil
+}
+
+func isClosed(ch <-chan struct{}) bool {
+	select {
+	case <-ch:
+		return true
+	default:
+		return false
 	}
 }
 
-func (d *dispatcher) interest(of *node, queues []string) {
-	d.real.SetInterest(of.name, queues)
+func (d *dispatcher) setInterest(store string, queues []string) {
+	d.real.SetInterest(store, queues)
 	d.look()
 }
 
-// hint tells another node that there is something here.
-func (d *dispatcher) hint(name string, queues []string) {
-	for _, to := range d.n.c.nodes {
-		if to.name == name {
-			d.n.c.net.tell(d.n, to, func() { to.dispatcher.hinted(d.n, queues) })
-		}
-	}
-}
-
-// hinted has one who waits here for one of these queues go to the node that has something.
-func (d *dispatcher) hinted(from *node, queues []string) {
+// eachWait calls fn for the blocked calls of the claims to which cmd leases work.
+func (d *dispatcher) eachWait(cmd *storagev1.Command, fn func(*wait)) {
 	for _, w := range d.waits {
-		if w.from == nil && slices.ContainsFunc(w.queues, func(q string) bool { return slices.Contains(queues, q) }) {
-			d.n.c.count(Hinted)
-			w.from = from
-			d.expire(w)
-			return
+		demands := func(demand *storagev1.Demand) bool { return demand.ClaimId == w.claimID }
+		if cmd.GetClaim().GetClaimId() == w.claimID || slices.ContainsFunc(cmd.GetAdvance().GetDemand(), demands) {
+			fn(w)
 		}
 	}
 }
 
-// host is what the real dispatcher needs of its node.
+// host gives the real dispatcher the node's replicas and clock.
 type host struct{ d *dispatcher }
 
 func (h host) ProposeAll(all []dispatch.Proposal) {
 	d := h.d
 	for _, p := range all {
-		d.n.propose(p.Shard, p.Command, func(r fsm.Result, err error) {
-			if d.current() {
-				p.Done(r, err)
-				d.look()
+		d.eachWait(p.Command, func(w *wait) {
+			if w.call.abandoned() {
+				d.n.c.claims.excuse(w.claimID)
 			}
+		})
+		d.n.propose(p.Shard, p.Command, func(r fsm.Result, err error) {
+			if !d.current() {
+				return
+			}
+			if isAmbiguous(err) {
+				d.eachWait(p.Command, func(w *wait) { w.ambiguous = true })
+			}
+			p.Done(r, err)
+			d.look()
 		})
 	}
 }

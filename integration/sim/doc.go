@@ -1,17 +1,33 @@
-// Package sim plays a whole cluster below its RPC layer in one goroutine, from a seed: nodes with the real replica.Core and
-// state machine on engines in memory, the real placement rules over a control plane in memory, the real dispatcher, producers,
-// workers and operators, under a virtual clock. Meanwhile it does to them what REPLICATION.md 4.4 lists: networks that
-// lose, repeat, delay and cut; crashes that lose what was not synced; wiped, failed, full and rolled-back disks; nodes lost for good; paused
-// nodes, also all at once; clock steps; dispatchers that are thrown away, and that have next to no memory; a control plane that is away, forgets leases, and answers late or not at all.
+// Package sim is a deterministic simulation of a cluster, for use in tests. A run is a function of its seed: it uses a virtual
+// clock, executes one event at a time, and produces the same trace every time.
 //
-// What must hold is checked while it goes: the invariants of replication (checks.go), that followers show what was
-// acknowledged, and that replicas which verify their rows find the same and nothing wrong (reads.go), and by a model of what
-// the committed entries did (model.go, bounds.go) those of scheduling and of limits. When the trouble ends, everything must come to its end within
-// bounds (settle.go).
+// Each simulated node runs the production replica.Core and state machine on an in-memory engine, the placement rules over an
+// in-memory control plane, the dispatcher, and the router, poller and service of package route. Simulated producers, operators
+// and workers send their commands and claims to random nodes. The dispatcher is driven through its step API (dispatch.go).
+// Blocking calls in package route run as coroutines (task.go) and reach other nodes over the simulated network (calls.go).
 //
-// It leaves out package node and its routes: workers ask one node after the other, and follow hints. Nodes' dispatchers are
-// driven step by step (dispatch.go); one load of rows is one step. Of the replicas it leaves out Host, new work's lane with its shedding, and the drain of a store that stops.
+// # Faults
 //
-// A run is a function of its seed: the same seed gives the same trace. Run makes crypto/rand repeatable while it runs, so
-// that only one may run at a time in a process. It is a test's library and belongs to no binary.
+// For the first Config.Steps events, the simulation injects faults (upset.go):
+//
+//   - The network loses, repeats and delays messages, and is partitioned in one or both directions.
+//   - Nodes crash and lose unsynced writes, pause singly or all at once, have their clocks stepped, or are lost permanently.
+//   - Disks are slow, fail, fill up, are wiped, or are restored from an older copy.
+//   - Dispatchers are discarded and rebuilt, and some have very little memory.
+//   - The control plane is unavailable, expires leases early or late, and responds late or not at all.
+//
+// # Checks
+//
+// Throughout the run it checks the replication invariants (checks.go), follower reads and replica verification (reads.go), the
+// scheduling and limit invariants against a model of the committed entries (model.go, bounds.go, verdicts.go), and the delivery
+// of leases to workers (claims.go). After the faults stop, all work must finish within fixed bounds (settle.go). Config.Faults
+// plants known bugs to prove that these checks detect them.
+//
+// # What it leaves out
+//
+// The simulation does not run packages rpc and node, HTTP, or reads through route.Router.View. It imitates the node's failure
+// detection, leader announcements and interest broadcast (routing.go). It also leaves out replica.Host, the shedding of new
+// work, and the drain of a stopping store. A dispatcher's load of rows is a single event.
+//
+// Run replaces crypto/rand.Reader while it runs, so a process may have only one run at a time.
 package sim

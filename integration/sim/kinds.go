@@ -1,10 +1,10 @@
 package sim
 
-// Kind is a kind of thing that a run counts.
+// Kind identifies a counter in a Report.
 type Kind int
 
 const (
-	// What the cluster was asked and did.
+	// Requests and their results.
 	Created Kind = iota
 	Updated
 	Deleted
@@ -21,7 +21,7 @@ const (
 	Acknowledged
 	Retried
 	Elected
-	// What was done to it.
+	// Injected faults.
 	Dropped
 	Duplicated
 	Delayed
@@ -48,7 +48,7 @@ const (
 	ToldLate
 	ControllerChanged
 	Drained
-	// What came of it.
+	// The cluster's reactions.
 	ShardMoved
 	ReplicaWantedAgain
 	ReplicaMade
@@ -77,6 +77,10 @@ const (
 // Kinds that Report.Counts has no room for. Report.Count returns the count of any kind.
 const (
 	DiskRolledBack Kind = Kinds + iota
+	CommandForwarded
+	PollRelayed
+	ReleaseForwarded
+	ClaimInDoubt
 	allKinds
 )
 
@@ -104,5 +108,6 @@ func (k Kind) String() string {
 		"expansions", "expansions out of date", "missed instants passed over", "shards brought to newer zone data",
 		"dispatchers thrown away", "polls left by their callers", "hints followed", "claims that had their leases already",
 		"askings for permits", "starts under limits", "disks rolled back",
+		"commands forwarded", "polls relayed", "releases forwarded", "claims with an ambiguous outcome",
 	}[k]
 }

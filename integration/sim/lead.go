@@ -10,8 +10,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// leadership is what a leader does for a shard besides dispatching: it expands cron jobs, with the core of the real expander,
-// and advances bulk operations.
+// leadership runs a shard leader's background work: it expands cron schedules with the core of the real expander, and
+// advances bulk operations.
 type leadership struct {
 	n     *node
 	shard uint32

@@ -22,8 +22,8 @@ const (
 // usedWithin is how long after the end of the trouble, and of all that was paused, all of a limit must be in use.
 const usedWithin = 20 * second
 
-// filling is what shows in the end that all of a limit is used: more is due than may run, and nobody ends any of it before so
-// many run.
+// filling is the final check that a concurrency limit can be used in full: more executions are due than may run, and workers
+// finish none of them until the limit is reached.
 type filling struct {
 	// since is when all of it was accepted, 0: not yet; sinceMS is that by the true clock.
 	since, sinceMS int64

@@ -6,8 +6,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// machine is a shard's state machine on one node. It shows the model every entry, and plants the faults that the state
-// machine itself has no switch for.
+// machine wraps a shard's state machine on one node. It passes every entry to the model, and plants the faults for which the
+// state machine has no switch.
 type machine struct {
 	n     *node
 	shard uint32

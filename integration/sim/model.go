@@ -8,8 +8,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// model is what the committed entries did, seen from outside: once for each index of a shard, whichever replica applies it
-// first. It knows nothing of rows or timers.
+// model is an independent record of what the committed entries did. It sees each log index once, from the first replica to
+// apply it, and knows nothing of rows or timers.
 type model struct {
 	c      *cluster
 	shards map[uint32]*shardModel
@@ -24,7 +24,8 @@ type acceptedJob struct {
 }
 
 type shardModel struct {
-	index uint64
+	// index and term are those of the last applied entry.
+	index, term uint64
 	// since is the stamp at which the last leadership began, fencing the last token given out, offset the next event's.
 	since   int64
 	fencing uint64
@@ -54,6 +55,7 @@ type execution struct {
 
 type lease struct {
 	deadline, length int64
+	claimID          string
 	limited
 }
 
@@ -82,7 +84,7 @@ func (m *model) stoodStill(n *node, length int64) {
 	}
 }
 
-// entry is one entry as the model takes it in.
+// entry is one log entry as the model processes it.
 type entry struct {
 	c       *cluster
 	shard   uint32
@@ -101,7 +103,7 @@ func (m *model) applied(by *machine, rows fsm.Reader, index uint64, e *storagev1
 	if index <= s.index {
 		return
 	}
-	s.index = index
+	s.index, s.term = index, max(s.term, e.Term)
 	in := entry{
 		c: m.c, shard: by.shard, s: s, term: e.Term, stampMS: e.StampMs,
 		tokens: map[uint64]bool{}, given: map[jobVersion]*storagev1.Schedule{},
@@ -139,7 +141,8 @@ func (m *model) applied(by *machine, rows fsm.Reader, index uint64, e *storagev1
 // granted notes how long leases are.
 func (in *entry) granted(leases []*storagev1.Execution) {
 	for _, e := range leases {
-		in.s.leases[e.Fencing] = &lease{deadline: e.DeadlineMs, length: e.LeaseLengthMs, limited: in.limited(e)}
+		in.s.leases[e.Fencing] = &lease{deadline: e.DeadlineMs, length: e.LeaseLengthMs, claimID: e.ClaimId, limited: in.limited(e)}
+		in.c.claims.grant(e.ClaimId, leaseID{in.shard, e.Fencing})
 	}
 }
 
@@ -277,6 +280,9 @@ func (in *entry) lost(id fsm.Identity, x *execution) {
 		if still.term == in.term && still.resumedMS <= in.stampMS && in.stampMS < min(still.untilMS, still.resumedMS+l.length) {
 			in.c.fail("shard %d: the lease of %s was lost %d ms after a standstill", in.shard, id, in.stampMS-still.resumedMS)
 		}
+	}
+	if in.c.claims.stranded(l.claimID, leaseID{in.shard, x.token}) {
+		in.c.fail("C1: shard %d: lease %d of %s reached no worker: %s was answered without it", in.shard, x.token, id, l.claimID)
 	}
 	in.c.count(LeaseLost)
 	in.ended(l)

@@ -6,8 +6,8 @@ import (
 	"github.com/carillon-scheduler/carillon/node/replica"
 )
 
-// network carries frames between nodes. cut are the directions, from and to by the names of nodes, in which nothing gets
-// through.
+// network carries frames, messages and calls between nodes. cut holds the blocked directions, as pairs of sender and
+// receiver names.
 type network struct{ cut map[[2]string]bool }
 
 func (w *network) open(from, to string) bool { return !w.cut[[2]string{from, to}] }
@@ -35,13 +35,16 @@ func (w *network) send(from *node, f replica.Frame) {
 }
 
 func (w *network) carry(from *node, to string, p packet) {
-	c := from.c
-	delay := c.between(100, 2*millisecond)
+	from.c.after(from.c.latency(), func() { w.arrive(from, to, p) })
+}
+
+// latency returns a random network delay, which is occasionally long while faults are injected.
+func (c *cluster) latency() int64 {
 	if c.chance(50) {
 		c.count(Delayed)
-		delay = c.between(2*millisecond, 800*millisecond)
+		return c.between(2*millisecond, 800*millisecond)
 	}
-	c.after(delay, func() { w.arrive(from, to, p) })
+	return c.between(100, 2*millisecond)
 }
 
 // hold keeps a frame until its way is open again: a connection that is not given up keeps what it was given.
@@ -87,7 +90,7 @@ func (w *network) arrive(from *node, to string, p packet) {
 	n.poke()
 }
 
-// tell lets something short arrive at a node, or not.
+// tell sends a best-effort message, such as a hint.
 func (w *network) tell(from, to *node, arrive func()) {
 	c := from.c
 	if c.chance(20) {
@@ -101,7 +104,7 @@ func (w *network) tell(from, to *node, arrive func()) {
 	})
 }
 
-// word carries a word that nobody waits for for ever: it may be lost, late or come twice.
+// word sends a message that may be lost, delayed or duplicated.
 func (w *network) word(from, to *node, arrive func()) {
 	c := from.c
 	w.tell(from, to, arrive)

@@ -18,7 +18,7 @@ const maxTurnsInFlight = 4
 
 var errDisk = errors.New("input/output error")
 
-// node is one machine: its name stays, its store goes with its disk.
+// node is one simulated machine. It keeps its name, but gets a new store id when its disk is wiped.
 type node struct {
 	c    *cluster
 	name string
@@ -29,18 +29,19 @@ type node struct {
 	boots  uint64
 	// history belongs to the disk, too.
 	history diskHistory
-	// core is nil while the node is down. life counts its starts and ends: what was begun in another one has no effect.
+	// core is nil while the node is down. life increases with every start and stop, which cancels the events and tasks of
+	// the previous life.
 	core *replica.Core
 	life int
-	// pausedUntil: it stands still until then. offset is by how much its disciplined clock is wrong.
+	// pausedUntil is when the current pause ends. offset is the error of the node's disciplined clock.
 	pausedUntil, offset int64
-	// frozen is what has come up meanwhile, since frozenAt; 0: it has gone on.
+	// frozen holds the events that fell due during the pause. frozenAt is when the pause began, or 0 after it.
 	frozen   []func()
 	frozenAt int64
 	// syncDelay is the longest a sync takes; failed: the disk answers nothing but errors; full: it will until there is room.
 	syncDelay    int64
 	failed, full bool
-	// lost: it never comes back, nor does anybody under its name.
+	// lost is set when the node is gone permanently.
 	lost bool
 
 	turnDue bool
@@ -53,6 +54,7 @@ type node struct {
 	heard     map[string]int64
 	// dispatcher is the node's, leaderships are those of the shards that it leads.
 	dispatcher  *dispatcher
+	routing     *routing
 	leaderships map[uint32]*leadership
 	permits     *asker
 	// evaluator is of the binary that the node runs: each start may bring newer zone data, or go back to older.
@@ -171,12 +173,12 @@ func (n *node) start() {
 	n.heard, n.leaderships = map[string]int64{}, map[uint32]*leadership{}
 	n.permits = &asker{n: n}
 	n.dispatcher = newDispatcher(n)
+	n.routing = newRouting(n)
 	n.placement = newPlacement()
 	n.c.logf("%s starts as %s, boot %d", n.name, n.store, n.boots)
 	n.c.plane.joined(n)
 	n.every(50*millisecond, n.core.Stagger)
 	n.after(n.c.between(1, 100*millisecond), func() { n.every(100*millisecond, n.tick) })
-	n.every(500*millisecond, func() { n.dispatcher.tellInterest() })
 	n.poke()
 }
 
@@ -210,13 +212,11 @@ func (n *node) tick() {
 		}
 		if other.live() && n.c.net.open(other.name, n.name) && !n.c.chance(20) {
 			n.heard[other.store] = n.c.now
+			n.routing.heartbeat(other)
 		}
-		suspect := n.c.now-n.heard[other.store] > second
-		n.core.Suspect(other.store, suspect)
-		if suspect {
-			n.dispatcher.interest(other, nil)
-		}
+		n.core.Suspect(other.store, n.c.now-n.heard[other.store] > second)
 	}
+	n.routing.checkPeers()
 	for _, shard := range n.c.shardIDs() {
 		if l := n.leaderships[shard]; l != nil {
 			l.decide()

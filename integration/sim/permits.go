@@ -8,8 +8,8 @@ import (
 	"github.com/carillon-scheduler/carillon/node/replica"
 )
 
-// asker asks for the permits that a node's shards lack, one asking after the other, with the core of the real one. It carries the
-// words between shards, which may be lost, late and doubled.
+// asker requests the permits that a node's shards lack, one request at a time, with the core of the real implementation. Its
+// messages between shards may be lost, delayed or duplicated.
 type asker struct {
 	n *node
 	// busy: an asking is on its way, or the next is due.

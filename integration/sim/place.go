@@ -10,7 +10,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/replica"
 )
 
-// placement is what a node has heard of where replicas are to be, and what it has still to tell.
+// placement is a node's view of where replicas should be, and the reports that it still has to send.
 type placement struct {
 	version uint64
 	wanted  map[uint32]control.Shard

@@ -17,8 +17,8 @@ const (
 	patience = 60
 )
 
-// plane is the control plane as the nodes find it: control.Memory, which is away at times, loses answers, and lets leases
-// lapse early and late.
+// plane is the simulated control plane: a control.Memory that is sometimes unavailable, loses responses, and expires leases
+// early or late.
 type plane struct {
 	mem *control.Memory
 	// audit reads what stands; it is no store's.

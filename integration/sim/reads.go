@@ -57,7 +57,7 @@ func (w *crew) verify() {
 	}, func(fsm.Result) { c.after(c.between(second, 5*second), w.verify) })
 }
 
-// sight is what a replica saw of its rows.
+// sight is what a replica computed when it verified its rows.
 type sight struct{ chain, sum, rows uint64 }
 
 // look is what a node does when one of its replicas is to look at its rows.

@@ -4,10 +4,8 @@ import (
 	"encoding/binary"
 	"fmt"
 	"testing"
-	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/node/dispatch"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -31,6 +29,7 @@ func play(t *testing.T, seeds int, test func(s *script)) {
 func playOn(t *testing.T, nodes int, cfg Config, test func(s *script)) {
 	defer repeatable(cfg.Seed)()
 	s := &script{cluster: newCluster(cfg), t: t}
+	defer s.scheduler.close()
 	if err := s.form(nodes); err != nil {
 		t.Fatal(err)
 	}
@@ -110,32 +109,27 @@ func longLease(item *storagev1.CreateJob) { item.Template.LeaseMs = 3_600_000 }
 
 func (s *script) due() *storagev1.Schedule { return &storagev1.Schedule{AtMs: s.trueMS()} }
 
-// worker has one ask at one node after the other, and where it is told that there is something, until it gets it.
+// worker claims one execution of q0 again and again until it gets one.
 func (s *script) worker(name string, got func(leases []*storagev1.Execution)) {
-	s.workAt(nil, name, got)
-}
-
-func (s *script) workAt(at *node, name string, got func([]*storagev1.Execution)) {
-	wait := time.Second
-	if at == nil {
-		at = s.nodes[s.rng.IntN(len(s.nodes))]
-	} else {
-		wait = 0
-	}
-	again := func(at *node) { s.after(10*millisecond, func() { s.workAt(at, name, got) }) }
-	if !at.live() {
-		again(nil)
-		return
-	}
 	s.asks++
-	req := dispatch.PollRequest{ClaimID: fmt.Sprintf("%s-%d", name, s.asks), Worker: name, Queues: []string{"q0"}, Max: 1, Wait: wait}
-	at.dispatcher.poll(req, func(leases []*storagev1.Execution, from *node) {
+	k := claim{id: fmt.Sprintf("%s-%d", name, s.asks), worker: name, queues: []string{"q0"}, max: 1}
+	s.crew.claim(k, true, func(leases []*storagev1.Execution) {
 		if len(leases) == 0 {
-			again(from)
+			s.after(10*millisecond, func() { s.worker(name, got) })
 			return
 		}
 		got(leases)
 	})
+}
+
+// retry sends a claim again, to a random node, and returns the response.
+func (s *script) retry(k claim) (leases []*storagev1.Execution) {
+	s.t.Helper()
+	answered := false
+	s.claims.of(k.id).delivered = nil // The earlier response counts as lost.
+	s.crew.claim(k, false, func(got []*storagev1.Execution) { leases, answered = got, true })
+	s.until("the claim is answered", func() bool { return answered })
+	return leases
 }
 
 // lease waits until a worker has got an execution.

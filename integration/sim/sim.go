@@ -15,6 +15,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/replica"
+	"github.com/carillon-scheduler/carillon/node/route"
 	"github.com/cespare/xxhash/v2"
 )
 
@@ -26,71 +27,74 @@ const (
 
 	// epochMS is the true time at which every run begins.
 	epochMS = 1_800_000_000_000
-	// clockLimit is by how much a node's disciplined clock may be wrong either way.
+	// clockLimit is the largest error of a node's disciplined clock, in either direction.
 	clockLimit = 200 * millisecond
 )
 
-// Config says what to play.
+// Config describes a run.
 type Config struct {
 	Seed uint64
-	// Steps is how many events are played before the trouble ends.
+	// Steps is the number of events during which faults are injected. The run then continues until all work has finished.
 	Steps int
-	// Quiet leaves the trouble out.
+	// Quiet disables fault injection.
 	Quiet bool
-	// Standstills has nodes find out that they stood still, and all of them stand still at once at times. It makes another run of a seed.
+	// Standstills makes nodes detect that they were paused, and occasionally pauses all of them at once. It changes the run
+	// that a seed produces.
 	Standstills bool
-	// Rollbacks restores disks from earlier copies. It also makes another run of a seed.
+	// Rollbacks restores disks from earlier copies. It also changes the run that a seed produces.
 	Rollbacks bool
 	Faults    Faults
-	// Log takes what happens, a line each; nil: nobody.
+	// Log receives a line for each notable event. It may be nil.
 	Log io.Writer
 }
 
-// Faults are deliberate mistakes. Tests switch one on to prove that it would be noticed.
+// Faults are deliberate bugs. A test turns one on to prove that the checks detect it.
 type Faults struct {
 	Replica  replica.Faults
 	Dispatch dispatch.Faults
-	// StaleTokenAccepted takes a completion under any token for one under the live token.
+	Route    route.Faults
+	// StaleTokenAccepted accepts a completion whatever its fencing token.
 	StaleTokenAccepted bool
 	// LowWaterAhead writes the low-water mark of the timers a second too high.
 	LowWaterAhead bool
-	// LeasesExpireInOutage ends leases by their deadlines alone, however long nobody could extend them.
+	// LeasesExpireInOutage expires leases at their deadlines even if an outage kept workers from extending them.
 	LeasesExpireInOutage bool
-	// FollowerReadsUnasked lets followers show their rows as they are, without asking their leader up to where they must be.
+	// FollowerReadsUnasked lets followers serve reads without asking the leader for the read index.
 	FollowerReadsUnasked bool
-	// InstantLost has the evaluator leave an instant of a cron job out.
+	// InstantLost makes the cron evaluator skip an occurrence.
 	InstantLost bool
-	// PermitsOutliveLimits has what was permitted under a queue's limits count under the next ones.
+	// PermitsOutliveLimits keeps permits valid after a queue's limits have changed.
 	PermitsOutliveLimits bool
-	// RowLost has the disk of one node lose rows without a word, a job's each time it is to look at them.
+	// RowLost makes one node's disk silently lose a job's row before each verification.
 	RowLost bool
 	// RollbackUnchecked admits a disk that was restored from an earlier copy.
 	RollbackUnchecked bool
 }
 
-// Report is what a run did.
+// Report summarizes a run.
 type Report struct {
 	Seed uint64
-	// Steps that were played, those after the trouble included, and how much virtual time passed, in ms.
+	// Steps is the total number of events, and VirtualMS the virtual time that passed.
 	Steps     int
 	VirtualMS int64
-	// Trace is a hash of everything that happened in its order.
+	// Trace is a hash of all events in order.
 	Trace  uint64
 	Counts [Kinds]int
 	// laterCounts continues Counts for the kinds from Kinds on.
 	laterCounts [allKinds - Kinds]int
-	// LedMS is how long after the end of the trouble every shard was served, EndedMS until everything had come to its end.
+	// LedMS is the time from the end of fault injection until every shard was served, and EndedMS until all work had
+	// finished.
 	LedMS, EndedMS int64
 }
 
-// event is something that happens at an instant.
+// event is an action scheduled for a virtual time.
 type event struct {
 	at  int64
 	seq uint64
 	do  func()
 }
 
-// agenda is a heap of events, those of one instant in the order they were made.
+// agenda is a heap of events. Events with the same time run in the order in which they were scheduled.
 type agenda []event
 
 func (a agenda) Len() int { return len(a) }
@@ -107,7 +111,7 @@ func (a *agenda) Pop() any {
 	return e
 }
 
-// cluster is the whole of a run.
+// cluster holds the whole state of a run. Only one event or task runs at a time, so nothing in this package needs a lock.
 type cluster struct {
 	cfg    Config
 	rng    *rand.Rand
@@ -118,26 +122,30 @@ type cluster struct {
 	agenda agenda
 	trace  xxhash.Digest
 	err    error
-	// trouble is on until the steps are played; busy as long as producers make new jobs.
+	// trouble is set while faults are injected, and busy while producers create jobs.
 	trouble, busy bool
-	// usual: no new dispatcher is tiny or slow.
+	// usual gives new dispatchers the default memory and speed, instead of randomly small ones.
 	usual bool
 
 	shards uint32
 	nodes  []*node
-	// peers are the nodes and those that were lost for good.
+	// peers are the nodes, including those that were lost permanently.
 	peers  []*node
 	net    network
 	plane  plane
 	checks checks
 	model  model
 	crew   crew
+	claims claimLedger
+
+	scheduler scheduler
 }
 
-// Run plays a seed and returns the first thing that is wrong.
+// Run simulates one seed and returns the first violated check as an error.
 func Run(cfg Config) (report Report, err error) {
 	defer repeatable(cfg.Seed)()
 	c := newCluster(cfg)
+	defer c.scheduler.close()
 	defer func() {
 		if p := recover(); p != nil {
 			err = &panicked{fmt.Sprint(p), string(debug.Stack())}
@@ -148,7 +156,7 @@ func Run(cfg Config) (report Report, err error) {
 	return c.report, c.play()
 }
 
-// repeatable has crypto/rand go by a seed until what it returns is called.
+// repeatable makes crypto/rand deterministic until undo is called.
 func repeatable(seed uint64) (undo func()) {
 	was := crand.Reader
 	var key [32]byte
@@ -157,18 +165,18 @@ func repeatable(seed uint64) (undo func()) {
 	return func() { crand.Reader = was }
 }
 
-// panicked is a panic of what was tested, or of the test itself: then it is a runtime error.
+// panicked is a panic in the code under test or in the simulation.
 type panicked struct{ value, stack string }
 
 func (p *panicked) Error() string { return "panic: " + p.value + "\n" + p.stack }
 
-// ours says that the simulation broke by itself.
+// ours reports whether the panic is a runtime error, which is attributed to the simulation itself.
 func (p *panicked) ours() bool { return strings.Contains(p.value, "runtime error") }
 
 func newCluster(cfg Config) *cluster {
 	c := &cluster{
 		cfg: cfg, rng: rand.New(rand.NewPCG(cfg.Seed, 2)), logger: slog.New(slog.DiscardHandler), shards: 2, busy: true,
-		net: network{cut: map[[2]string]bool{}}, plane: newPlane(), checks: newChecks(), report: Report{Seed: cfg.Seed},
+		net: network{cut: map[[2]string]bool{}}, plane: newPlane(), checks: newChecks(), claims: claimLedger{}, report: Report{Seed: cfg.Seed},
 	}
 	c.trace.Reset()
 	c.model = newModel(c)
@@ -201,16 +209,17 @@ func (c *cluster) play() error {
 	return c.err
 }
 
-// step plays the next event.
+// step runs the next event, and then the tasks that it has unblocked.
 func (c *cluster) step() {
 	e := heap.Pop(&c.agenda).(event)
 	c.now = e.at
 	c.report.Steps++
 	c.note(uint64(e.at), e.seq)
 	e.do()
+	c.scheduler.run()
 }
 
-// after lets do happen in d from now.
+// after schedules do to run in d microseconds.
 func (c *cluster) after(d int64, do func()) {
 	c.seq++
 	heap.Push(&c.agenda, event{at: c.now + max(d, 1), seq: c.seq, do: do})
@@ -219,10 +228,10 @@ func (c *cluster) after(d int64, do func()) {
 // between is a random duration.
 func (c *cluster) between(low, high int64) int64 { return low + c.rng.Int64N(high-low+1) }
 
-// chance is true once in n times; during trouble only.
+// chance returns true once in n times while faults are injected, and otherwise false.
 func (c *cluster) chance(n int) bool { return c.trouble && c.rng.IntN(n) == 0 }
 
-// note takes numbers into the trace.
+// note adds numbers to the trace.
 func (c *cluster) note(numbers ...uint64) {
 	var b [8]byte
 	for _, v := range numbers {

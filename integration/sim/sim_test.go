@@ -10,6 +10,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/replica"
+	"github.com/carillon-scheduler/carillon/node/route"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -199,6 +200,11 @@ func TestPlantedFaultDueTimersLostIsCaught(t *testing.T) {
 
 func TestPlantedFaultReadyKeysLostIsCaught(t *testing.T) {
 	caughtBy(t, Faults{Dispatch: dispatch.Faults{ReadyKeysLost: true}}, "L1: not at its end")
+}
+
+// The bug of ADR 0027: a claim with an ambiguous outcome is answered before every shard has reported its leases.
+func TestPlantedFaultClaimsSkipShardsIsCaught(t *testing.T) {
+	caughtBy(t, Faults{Route: route.Faults{ClaimsSkipShards: true}}, "C1: ")
 }
 
 func TestPlantedFaultLowWaterAheadIsCaught(t *testing.T) {

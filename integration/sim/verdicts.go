@@ -10,8 +10,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// series is what a recurring job's instants were and are to be: S4, each of them gets exactly one verdict, in their order,
-// whatever the cluster went through.
+// series tracks the past and expected occurrences of a recurring job, to check S4: each gets exactly one verdict, in order,
+// whatever faults occur.
 type series struct {
 	incarnation uint64
 	schedule    *storagev1.Schedule

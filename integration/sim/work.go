@@ -1,105 +1,95 @@
 package sim
 
 import (
+	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/rpc"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// claim is a worker's wish for work. Made again, it is the same.
+// claimTimeout is how long a worker waits for a response beyond the wait that it asked for.
+const claimTimeout = 5 * second
+
+// claim is a worker's request for work. A retry sends the same claim.
 type claim struct {
 	id, worker string
 	queues     []string
 	max        int
-	// tries are those that are left.
-	tries int
 }
 
-// poll has a worker wait for work at a node, nil: at any. A claim whose answer did not come is made again at another one.
-func (w *crew) poll(worker string, at *node) {
+// poll runs a worker: it claims work, starts what it gets, and claims again.
+func (w *crew) poll(worker string) {
 	w.claims++
 	c := w.c
-	k := claim{id: fmt.Sprintf("claim-%d", w.claims), worker: worker, queues: []string{"q0", "q1", limitedQueue}, max: 1 + c.rng.IntN(5), tries: 2}
+	k := claim{id: fmt.Sprintf("claim-%d", w.claims), worker: worker, queues: []string{"q0", "q1", limitedQueue}, max: 1 + c.rng.IntN(5)}
 	if c.rng.IntN(4) == 0 {
 		k.queues = k.queues[c.rng.IntN(3):][:1]
 	}
-	wait := time.Second
-	if at != nil {
-		wait = 0
-	}
-	w.wait(k, at, wait)
+	w.claim(k, true, func(leases []*storagev1.Execution) {
+		for _, e := range leases {
+			w.work(c.shardOf(e.Tenant, e.JobId), e)
+		}
+		c.after(c.between(millisecond, 50*millisecond), func() { w.poll(worker) })
+	})
 }
 
-func (w *crew) wait(k claim, at *node, wait time.Duration) {
-	c, open := w.c, true
-	if at == nil {
-		at = c.nodes[c.rng.IntN(len(c.nodes))]
-	}
-	give := func() {
-		if !open {
-			return
-		}
-		open = false
-		if k.tries == 0 {
-			w.poll(k.worker, nil)
-			return
-		}
-		k.tries--
-		if leases := w.held(k); len(leases) > 0 {
-			c.count(ClaimedAgain)
-			w.take(k, leases, nil)
-			return
-		}
-		w.wait(k, nil, time.Second)
-	}
-	if !at.live() {
-		c.after(c.between(50*millisecond, 200*millisecond), give)
+// claim sends a claim to the poller of a random node. Like the real client, it retries under the same id until it has a
+// response, which it passes to got.
+func (w *crew) claim(k claim, firstTry bool, got func([]*storagev1.Execution)) {
+	c := w.c
+	n := c.nodes[c.rng.IntN(len(c.nodes))]
+	if !n.live() {
+		c.after(c.between(50*millisecond, 200*millisecond), func() { w.claim(k, false, got) })
 		return
 	}
-	c.after(2*second, give)
-	req := dispatch.PollRequest{ClaimID: k.id, Worker: k.worker, Queues: k.queues, Max: k.max, Wait: wait}
-	at.dispatcher.poll(req, func(leases []*storagev1.Execution, from *node) {
-		if c.chance(20) {
-			c.count(AnswerLost)
-			return
+	call := &exchange{}
+	ctx, hangUp := context.WithCancel(call.context())
+	retry := func() {
+		if !call.over {
+			call.over = true
+			hangUp()
+			c.after(c.between(10*millisecond, 200*millisecond), func() { w.claim(k, false, got) })
 		}
-		c.after(c.between(100, 2*millisecond), func() {
-			if open {
-				open = false
-				w.take(k, leases, from)
-			}
+	}
+	if c.chance(20) {
+		c.count(PollLeft)
+		c.after(c.between(1, c.between(1, second)>>c.rng.IntN(8)+1), retry)
+	}
+	c.after(second+claimTimeout, retry)
+	earlier := c.claims.of(k.id).granted
+	n.spawn(func() {
+		respond := retry // unless there is a response: the node may stop during the call
+		defer func() { c.after(c.between(100, 2*millisecond), respond) }()
+		leases, err := n.routing.poller.Poll(ctx, rpc.PollRequest{
+			ClaimID: k.id, Worker: k.worker, Queues: k.queues, Max: k.max, Wait: time.Second, FirstTry: firstTry,
 		})
+		// A third of a lease is the least that a node waits for a shard before it gives up.
+		if call.waitingSince != 0 && c.now-call.waitingSince >= leaseMS/3*millisecond {
+			c.claims.excuse(k.id)
+		}
+		switch {
+		case err != nil:
+		case c.chance(20):
+			c.count(AnswerLost)
+		default:
+			respond = func() {
+				if call.over {
+					return
+				}
+				call.over = true
+				hangUp()
+				if c.deliver(k, leases); len(leases) > 0 && slices.Contains(earlier, c.claims.of(k.id).delivered[0]) {
+					c.count(ClaimedAgain)
+				}
+				got(leases)
+			}
+		}
 	})
-	at.poke()
-}
-
-// held asks every leader for the leases of a claim that is made again, as a node does before it takes new ones.
-func (w *crew) held(k claim) (leases []*storagev1.Execution) {
-	for _, n := range w.c.nodes {
-		if !n.live() || w.c.chance(20) {
-			continue
-		}
-		own, _, err := n.dispatcher.real.Held(k.id)
-		if err != nil {
-			n.stopped(err)
-			continue
-		}
-		leases = append(leases, own...)
-	}
-	return leases
-}
-
-// take has a worker do what it was given, and ask again: soon where there is more.
-func (w *crew) take(k claim, leases []*storagev1.Execution, from *node) {
-	c := w.c
-	for _, e := range leases {
-		w.work(c.shardOf(e.Tenant, e.JobId), e)
-	}
-	c.after(c.between(millisecond, 50*millisecond), func() { w.poll(k.worker, from) })
 }
 
 // work runs an execution: it takes its time, tells that it lives, and ends with a word, or without.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -43,7 +44,7 @@ func (p *program) rescueCommand() *cli.Command {
 			}
 			// Of what the databases say only errors are of interest: that other nodes are not there is known.
 			logger := slog.New(slog.NewTextHandler(p.stderr, &slog.HandlerOptions{Level: slog.LevelError}))
-			rescue, err := node.OpenRescue(c.Context, c.String("data"), logger)
+			rescue, err := node.OpenRescueWithExit(c.Context, c.String("data"), logger, os.Exit)
 			if err != nil {
 				return err
 			}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
 
 	"github.com/urfave/cli/v2"
 
@@ -130,7 +131,7 @@ func (p *program) nodeConfig(c *cli.Context) (node.Config, error) {
 	if err != nil {
 		return config, usage(c, "%s", err)
 	}
-	config.Logger = logger
+	config.Logger, config.Exit = logger, os.Exit
 	if err := config.Validate(); err != nil {
 		return config, usage(c, "--%s", err)
 	}

@@ -37,7 +37,7 @@ func TestDrainThroughTheBinary(t *testing.T) {
 		{"trigger", []string{"jobs", "trigger", "later"}},
 	}
 	for _, r := range refused {
-		if out := fails(t, 6, append(r.args, "--addr", s.addr)...); !strings.Contains(out, `"old" is draining: it takes no new work`) {
+		if out := fails(t, 6, append(r.args, "--addr", s.addr)...); !strings.Contains(out, `"old" is draining and accepts no new work`) {
 			t.Errorf("%s is answered by %s", r.what, out)
 		}
 	}

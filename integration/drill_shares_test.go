@@ -15,7 +15,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// classWeights are those of priorities 0 to 9, as docs/dispatch.md declares them.
+// classWeights are those of priorities 0 to 9, as docs/guides/fairness-and-limits.md declares them.
 var classWeights = [10]int{2, 3, 5, 7, 10, 15, 22, 33, 50, 75}
 
 // TestDrillATenantFloodsTheWorkers: a tenant has far more urgent work than the workers of three nodes can do, and others have less urgent work

@@ -73,9 +73,9 @@ func TestEverydayQuestions(t *testing.T) {
 	s.prints("2026-03-29T01:00:00Z  2026-03-29T03:00:00+02:00  Sun  fires in place of 02:30:00, which does not exist: the clock goes forward\n",
 		"schedule", "preview", "--job", "nightly", "--zone", "Europe/Berlin", "-n", "1", "--after", "2026-03-28T12:00:00Z")
 	for _, c := range []struct{ says, args string }{
-		{"a job with this schedule would be refused: --max-fires-per-day is 1, but it fires 48 times", "schedule preview --cron @hourly --cron */30|*|*|*|* --max-fires-per-day 1"},
-		{`--zone is refused: zone "Mars/Olympus" is unknown`, "jobs create --cron @daily --zone Mars/Olympus"},
-		{"--until is 2026-03-08T07:00:00Z, which has passed", "pause create --label team=a --until -1h"},
+		{"a job with this schedule would be rejected: --max-fires-per-day is 1, but it fires 48 times", "schedule preview --cron @hourly --cron */30|*|*|*|* --max-fires-per-day 1"},
+		{`--zone is invalid: zone "Mars/Olympus" is unknown`, "jobs create --cron @daily --zone Mars/Olympus"},
+		{"--until is 2026-03-08T07:00:00Z, which is in the past", "pause create --label team=a --until -1h"},
 		{"--to is 2026-03-10T03:59:59Z, which is in the future", "jobs backfill nightly --from 2026-03-09 --to 2026-03-09"},
 	} {
 		args := strings.Fields(c.args + " --addr " + s.addr)

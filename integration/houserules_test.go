@@ -16,7 +16,7 @@ import (
 const module = "github.com/carillon-scheduler/carillon"
 
 // arrows says what each package may import: of this module, and of the third parties that belong to one owner. Whoever
-// adds an arrow here changes the architecture and says so in docs/architecture.md.
+// adds an arrow here changes the architecture and says so in docs/internals/architecture.md.
 var arrows = map[string][]string{
 	"":                                    {"cli"},
 	"cli":                                 {"internal/httpserver", "cli/internal/input", "cli/manifest", "client", "command", "relay", "node", "bench", "proto/carillon/v1", "proto/carillon/v1/carillonv1connect"},
@@ -28,13 +28,26 @@ var arrows = map[string][]string{
 	"command":                             {"client", "proto/carillon/v1"},
 	"relay":                               {"client"},
 	"bench":                               {"client", "proto/carillon/v1", "proto/carillon/v1/carillonv1connect", "proto/codec"},
-	"node":                                {"internal/httpserver", "internal/lineage", "internal/tzdata", "node/clock", "node/control", "node/dispatch", "node/expand", "node/peer", "node/replica", "node/route", "rpc", "cron", "schedule", "store", "fsm", "proto/carillon/storage/v1", "proto/carillon/cluster/v1"},
+	"node":                                {"fsm", "internal/httpserver", "internal/lineage", "node/clock", "node/control", "node/dispatch", "node/expand", "node/internal/admin", "node/internal/admission", "node/internal/alarm", "node/internal/cluster", "node/internal/datadir", "node/internal/gateway", "node/internal/hosted", "node/internal/loop", "node/internal/maintenance", "node/internal/membership", "node/internal/observe", "node/internal/timecontrol", "node/internal/web", "node/replica", "node/route", "proto/carillon/cluster/v1", "proto/carillon/storage/v1", "rpc", "store"},
+	"node/internal/admin":                 {"fsm", "node/control", "node/dispatch", "node/expand", "node/internal/alarm", "node/internal/cluster", "node/internal/datadir", "node/internal/gateway", "node/internal/hosted", "node/internal/loop", "node/peer", "node/replica", "node/route", "proto/carillon/cluster/v1", "proto/carillon/storage/v1", "rpc", "store"},
+	"node/internal/admission":             {"fsm", "node/dispatch", "node/internal/cluster", "node/internal/hosted", "node/internal/loop", "node/peer", "proto/carillon/cluster/v1", "proto/carillon/storage/v1", "rpc", "store"},
+	"node/internal/alarm":                 {"rpc"},
+	"node/internal/cluster":               {"internal/httpserver", "internal/lineage", "node/clock", "node/control", "node/internal/hosted", "node/internal/loop", "node/peer", "node/replica", "node/route", "proto/carillon/cluster/v1", "store"},
+	"node/internal/datadir":               {"internal/lineage", "node/control", "node/peer", "store"},
+	"node/internal/gateway":               {"fsm", "node/internal/cluster", "node/internal/hosted", "node/route", "proto/carillon/storage/v1", "rpc"},
+	"node/internal/hosted":                {"fsm", "node/clock", "node/control", "node/dispatch", "node/replica", "proto/carillon/storage/v1", "rpc", "store"},
+	"node/internal/loop":                  {"node/clock"},
+	"node/internal/maintenance":           {"fsm", "node/control", "node/dispatch", "node/internal/hosted", "node/internal/loop", "node/replica", "proto/carillon/storage/v1", "rpc", "schedule", "store"},
+	"node/internal/membership":            {"fsm", "internal/lineage", "node/control", "node/internal/alarm", "node/internal/cluster", "node/internal/datadir", "node/internal/hosted", "node/internal/loop", "node/internal/maintenance", "node/replica", "proto/carillon/cluster/v1", "store"},
+	"node/internal/observe":               {"fsm", "internal/tzdata", "node/control", "node/dispatch", "node/expand", "node/internal/admin", "node/internal/admission", "node/internal/alarm", "node/internal/cluster", "node/internal/datadir", "node/internal/gateway", "node/internal/hosted", "node/internal/loop", "node/replica", "proto/carillon/cluster/v1", "proto/carillon/storage/v1", "rpc", "schedule", "store"},
+	"node/internal/timecontrol":           {"fsm", "node/clock", "node/dispatch", "node/expand", "node/internal/gateway", "node/internal/hosted", "node/internal/loop", "node/replica", "node/route", "proto/carillon/storage/v1", "rpc", "store"},
+	"node/internal/web":                   {"internal/httpserver", "node/peer"},
 	"node/clock":                          {},
 	"node/control":                        {"proto/carillon/storage/v1"},
 	"node/dispatch":                       {"fsm", "wheel", "proto/carillon/storage/v1"},
 	"node/expand":                         {"fsm", "proto/carillon/storage/v1"},
 	"node/peer":                           {"node/clock", "node/replica"},
-	"node/route":                          {"internal/httpserver", "fsm", "node/dispatch", "node/replica", "rpc", "store", "proto/carillon/storage/v1", "proto/carillon/cluster/v1", "proto/carillon/cluster/v1/clusterv1connect", "proto/codec"},
+	"node/route":                          {"fsm", "internal/httpserver", "node/dispatch", "node/replica", "proto/carillon/cluster/v1", "proto/carillon/cluster/v1/clusterv1connect", "proto/carillon/storage/v1", "proto/codec", "rpc", "store"},
 	"node/replica":                        {"fsm", "node/clock", "store", "proto/carillon/storage/v1"},
 	"rpc":                                 {"internal/httpserver", "fsm", "cron", "schedule", "proto/carillon/v1", "proto/carillon/v1/carillonv1connect", "proto/carillon/storage/v1", "proto/codec"},
 	"store":                               {"fsm"},
@@ -48,7 +61,7 @@ var arrows = map[string][]string{
 	"cron":                                {},
 	"schedule":                            {"cron", "proto/carillon/storage/v1"},
 	"integration":                         {},
-	"integration/sim":                     {"internal/lineage", "fsm", "schedule", "node/control", "node/dispatch", "node/expand", "node/replica", "store", "proto/carillon/storage/v1"},
+	"integration/sim":                     {"fsm", "internal/lineage", "node/control", "node/dispatch", "node/expand", "node/replica", "proto/carillon/storage/v1", "schedule", "store"},
 	"proto/carillon/v1":                   {},
 	"proto/carillon/storage/v1":           {},
 	"proto/carillon/v1/carillonv1connect": {"proto/carillon/v1"},
@@ -60,7 +73,7 @@ var arrows = map[string][]string{
 
 // owners says which packages may import a third party, by import path prefix.
 var owners = map[string][]string{
-	"go.etcd.io/etcd/client/pkg":    {"node/control", "node"},
+	"go.etcd.io/etcd/client/pkg":    {"node/control", "node/internal/datadir"},
 	"go.etcd.io/etcd/client/v3":     {"node/control"},
 	"go.etcd.io/etcd/server":        {"node/control"},
 	"go.etcd.io/raft":               {"node/replica", "node/control"},
@@ -68,7 +81,7 @@ var owners = map[string][]string{
 	"connectrpc.com":                {"rpc", "client", "client/clienttest/fake", "bench", "cli", "node/route", "proto/carillon/v1/carillonv1connect", "proto/carillon/cluster/v1/clusterv1connect"},
 	"github.com/urfave/cli":         {"cli"},
 	"go.yaml.in/yaml":               {"cli/manifest"},
-	"github.com/prometheus":         {"node", "relay", "cli", "client"},
+	"github.com/prometheus":         {"node", "node/internal/observe", "node/internal/web", "relay", "cli", "client"},
 	"go.opentelemetry.io":           {"client"},
 	"github.com/sony/gobreaker":     {"relay"},
 }

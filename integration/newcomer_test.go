@@ -99,7 +99,7 @@ func TestWrongWaysAreShownTheRightOne(t *testing.T) {
 		status             int
 		says               string
 	}{
-		{http.MethodGet, "/", "", 404, `{"code":"not_found","message":"no such path: /; the API is below /v1`},
+		{http.MethodGet, "/", "", 404, `{"code":"not_found","message":"no such path: /; the API is under /v1`},
 		{http.MethodPost, "/jobs", "{}", 404, "did you mean /v1/jobs?"},
 		{http.MethodPost, "/v1/jobs", `{"schedule": {"every": "10s"}}`, 400, `{\"interval\": \"10s\"}`},
 		{http.MethodPost, "/v1/jobs", `{"schedule": {"delay": 5}}`, 400, `a duration in seconds, such as \"300s\"`},

@@ -35,7 +35,7 @@ func (s *server) relay(name, url string, flags ...string) *programWorker {
 	return s.startWorker(append(args, flags...)...)
 }
 
-// isSigned verifies a request as docs/workers.md says.
+// isSigned verifies a request as docs/guides/workers.md says.
 func isSigned(h http.Header, body []byte) bool {
 	mac := hmac.New(sha256.New, []byte(relaySecret))
 	mac.Write([]byte(h.Get("Webhook-Id") + "." + h.Get("Webhook-Timestamp") + "."))

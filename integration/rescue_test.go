@@ -191,7 +191,7 @@ func TestDrillAllDisksButOneAreLost(t *testing.T) {
 	if code := wiped[0].stop(); code != 0 {
 		t.Fatalf("exit code %d\n%s", code, wiped[0].seen())
 	}
-	wiped[0].mustNotRescue("WARNING: the disks of n3 and n2 are given up", 1, "\n")
+	wiped[0].mustNotRescue("WARNING: this abandons the disks of n3 and n2", 1, "\n")
 	wiped[0].start()
 	survivor.awaitStatus(30*time.Second, "three voters everywhere as before", whole)
 }

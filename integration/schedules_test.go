@@ -143,7 +143,7 @@ func TestT5T8T9(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, "", "--shards", "2", "--max-fires-per-day", "1440")
 	for _, c := range []struct{ id, says, args string }{
-		{"T5", `--cron is refused: cron pattern "0 0 31 2 *": it never fires`, "--cron|0 0 31 2 *"},
+		{"T5", `--cron is invalid: cron pattern "0 0 31 2 *": it never fires`, "--cron|0 0 31 2 *"},
 		{"T8", "is 1, but it fires 60 times on its busiest day, next at ", "--cron|* 0 * * *|--max-fires-per-day|1"},
 		{"T8", "this server allows 1440 a day", "--cron|* * * * * *"},
 		{"T8", "this server allows 1440 a day", "--every|59s"},

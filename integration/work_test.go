@@ -70,7 +70,7 @@ func (w *programWorker) signal(sig os.Signal) { _ = w.cmd.Process.Signal(sig) }
 func (w *programWorker) hurry() {
 	w.t.Helper()
 	await(w.t, 10*time.Second, "it has heard a second signal", func() bool {
-		heard := strings.Contains(w.log.String(), "ending what runs")
+		heard := strings.Contains(w.log.String(), "aborting running executions")
 		if !heard {
 			w.signal(syscall.SIGTERM)
 		}
@@ -156,7 +156,7 @@ func TestWorkRunsAProgramPerExecution(t *testing.T) {
 		{"hopeless", deadState, "exit status 65"},
 		{"signalled", deadState, "signal: segmentation fault"},
 		{"missing", deadState, "exit status 127 (a command was not found)"},
-		{"long", deadState, "result is too long: 262145 bytes of standard output, 262144 are the most"},
+		{"long", deadState, "result is too long: 262145 bytes of standard output, the limit is 262144"},
 		{"later", carillonv1.ExecutionState_EXECUTION_STATE_RETRYING, ""},
 		{"ok", succeededState, ""},
 	}

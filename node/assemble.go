@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"net/http"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -11,224 +13,259 @@ import (
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/expand"
+	"github.com/carillon-scheduler/carillon/node/internal/admin"
+	"github.com/carillon-scheduler/carillon/node/internal/admission"
+	"github.com/carillon-scheduler/carillon/node/internal/alarm"
+	"github.com/carillon-scheduler/carillon/node/internal/cluster"
+	"github.com/carillon-scheduler/carillon/node/internal/gateway"
+	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/node/internal/maintenance"
+	"github.com/carillon-scheduler/carillon/node/internal/observe"
+	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
 	"github.com/carillon-scheduler/carillon/node/replica"
-	"github.com/carillon-scheduler/carillon/node/route"
 	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/store"
-	"golang.org/x/sync/errgroup"
 )
 
 const (
-	// loneLogBytes is how much of the raft logs a node keeps that nobody lacks: short enough that most of it is gone before
-	// its memtable is flushed. What a peer lacks is kept up to memberLogBytes.
-	loneLogBytes   = 16 << 20
-	memberLogBytes = 256 << 20
-	// expandPace is the least time between two expansions of cron jobs in a shard: under load they grow rather than become
-	// many.
+	// logTailBytes is how much of the raft logs is kept when no replica needs it. It is small enough that most entries are deleted
+	// before their memtable is flushed. Entries that a peer lacks are kept up to laggingLogBytes.
+	logTailBytes    = 16 << 20
+	laggingLogBytes = 256 << 20
+	// expandPace is the minimum time between two expansions of cron jobs in a shard, so that under load they grow in size instead of
+	// in number.
 	expandPace = 20 * time.Millisecond
 )
 
-// open brings up everything that serve needs. Until it is done callers are told to wait.
-func (n *Node) open(ctx context.Context) (err error) {
-	if err := n.checkWithPeers(ctx); err != nil {
-		return err
+// services are the parts of a serving node. assemble creates them all before any of them runs, so callbacks between them may refer
+// to parts that are created later.
+type services struct {
+	local   *hosted.Shards
+	plane   control.Plane
+	alarms  *alarm.Board
+	metrics *observe.Metrics
+	clock   *timecontrol.Keeper
+	// watchClock runs the guard of a real clock.
+	watchClock func(context.Context) error
+
+	gossip     *cluster.Gossip
+	leaders    *cluster.Leaders
+	placement  *cluster.Placement
+	transfers  *cluster.Transfers
+	controller *control.Controller
+	gateway    *gateway.Gateway
+
+	leases   *control.Keeper
+	ahead    *store.Ahead
+	expander *expand.Expander
+
+	admission   *admission.Controller
+	settings    *maintenance.Settings
+	tenants     *maintenance.Tenants
+	tasks       *maintenance.Tasks
+	permits     *maintenance.Permits
+	housekeeper *maintenance.Housekeeper
+
+	checker   *admin.Checker
+	verifier  *admin.Verifier
+	status    *admin.Status
+	operator  *admin.Operator
+	readiness *observe.Readiness
+	api       http.Handler
+}
+
+// backend combines the parts that implement rpc.Backend.
+type backend struct {
+	rpc.Sharding
+	rpc.Proposer
+	rpc.Viewer
+	rpc.Poller
+	rpc.Admitter
+	rpc.QueueStore
+	rpc.PauseStore
+	rpc.TenantStore
+	rpc.TaskRunner
+	rpc.Operator
+	rpc.Verifier
+	rpc.StatusReporter
+	rpc.Timekeeper
+}
+
+// assemble creates the services. stopping is closed when the node begins to stop.
+func (n *Node) assemble(plane control.Plane, stopping <-chan struct{}) (*services, error) {
+	replicas, lastStampMS, err := n.loadReplicas()
+	if err != nil {
+		return nil, err
 	}
-	if err := n.commitStart(); err != nil {
-		return err
+	s := &services{local: n.local, plane: plane, metrics: observe.NewMetrics(), clock: &timecontrol.Keeper{Local: n.local}}
+	if err := n.assembleClock(s, lastStampMS, stopping); err != nil {
+		return nil, err
 	}
-	opening, openCtx := errgroup.WithContext(ctx)
-	opening.Go(func() error { return n.openControl(openCtx) })
-	opening.Go(n.openStore)
-	if err := opening.Wait(); err != nil {
-		return err
+	s.alarms = alarm.NewBoard(n.logger, n.local.Clock.Now)
+	n.assembleRouting(s)
+	n.assembleMaintenance(s)
+	if err := n.assembleShards(s, replicas); err != nil {
+		return nil, err
 	}
-	if err := recordRun(n.dir, n.lineage, n.engine); err != nil {
-		return err
+	n.assembleAdmin(s)
+	s.clock.Expander, s.clock.Tasks, s.clock.Housekeeper = s.expander, s.tasks, s.housekeeper
+	n.publicAPI = &backend{
+		Sharding: s.gateway, Proposer: s.gateway, Viewer: s.gateway, Poller: s.gateway, Admitter: s.admission,
+		QueueStore: s.settings, PauseStore: s.settings, TenantStore: s.tenants, TaskRunner: s.tasks,
+		Operator: s.operator, Verifier: s.verifier, StatusReporter: s.status, Timekeeper: s.clock,
 	}
-	if n.plane, err = n.openPlane(); err != nil {
-		return err
+	s.api, err = rpc.NewHandler(n.publicAPI, rpc.Options{
+		Logger: n.logger, CORSOrigins: n.cfg.CORSOrigins, Ready: s.readiness.Err, Calendar: n.zones.Calendar(),
+		MaxPayloadBytes: n.cfg.MaxPayloadBytes, MaxFiresPerDay: n.cfg.MaxFiresPerDay, Metrics: s.metrics,
+	})
+	return s, err
+}
+
+// assembleClock gives the node its machine's clock with a guard, or a virtual clock.
+func (n *Node) assembleClock(s *services, lastStampMS int64, stopping <-chan struct{}) error {
+	if !n.cfg.VirtualClock.IsZero() {
+		level := slog.LevelWarn
+		if n.cfg.InMemory {
+			level = slog.LevelInfo // nobody mistakes it for a production server
+		}
+		s.clock.UseVirtualClock(n.cfg.VirtualClock, lastStampMS, stopping, n.logger, level)
+		s.watchClock = func(context.Context) error { return nil }
+		return nil
 	}
-	if n.inner == nil {
-		err = n.startAlone(ctx)
-	} else {
-		err = n.startAmongOthers(ctx)
+	cfg := clock.Config{StepLimit: n.cfg.ClockStepLimit, Hold: n.cfg.ClockHold, Logger: n.logger, Changed: s.clockChanged}
+	if n.cfg.clustered() {
+		cfg.Peers = n.peers.ClockOffsets
 	}
+	guard, err := clock.New(cfg, lastStampMS)
 	if err != nil {
 		return err
 	}
-	if have := len(n.slots.shards); have != n.cfg.Shards {
-		n.logger.Info("the number of shards stands since the first start", "shards", have, "asked", n.cfg.Shards)
-	}
-	if err := n.dir.MarkFormed(); err != nil {
-		return err
-	}
-	return n.assemble()
-}
-
-// openPlane is the way to the control plane, which openControl has found.
-func (n *Node) openPlane() (control.Plane, error) {
-	if n.cfg.InMemory {
-		return control.NewMemory().Plane(), nil
-	}
-	return control.NewEtcd(control.EtcdConfig{Server: n.etcd.Load(), Remote: n.remote, Logger: n.logger})
-}
-
-func (n *Node) openStore() (err error) {
-	n.engine, err = store.OpenPebble(n.dir.PebbleDir(), n.storeOptions())
-	return err
-}
-
-func (n *Node) storeOptions() store.Options {
-	options := store.Options{
-		CacheBytes: n.cfg.CacheBytes, MemTableBytes: uint64(n.cfg.MemTableBytes), Logger: n.logger, OnFatal: n.fatal,
-	}
-	if n.cfg.InMemory {
-		options.FS = store.NewMemoryFS()
-	}
-	return options
-}
-
-// runReplicas has the replicas work until ctx ends. What they fail with is the store's: a write, a sync or a row.
-func (n *Node) runReplicas(ctx context.Context) error {
-	err := n.host.Run(ctx)
-	if refusal := n.refuseIfRolledBack(err); refusal != nil {
-		n.refuse(refusal)
-	} else if err != nil {
-		n.fatal(err)
-	}
+	n.local.Clock, s.watchClock = guard, guard.Run
 	return nil
 }
 
-// assemble makes the parts and ties them together.
-func (n *Node) assemble() error {
-	replicas, lastStampMS, err := n.loadReplicas()
-	if err != nil {
-		return err
+// clockChanged is called when the guard begins or ceases to trust the clock. That can happen before the dispatcher exists.
+func (s *services) clockChanged() {
+	if s.local.Dispatcher != nil {
+		s.alarms.Set("clock", !s.local.Clock.MayFire(), s.local.Clock.State().String())
+		s.local.Dispatcher.ClockChanged()
 	}
-	if err := n.openClock(lastStampMS); err != nil {
-		return err
+}
+
+// assembleRouting creates the parts that know where shards are, and take requests there.
+func (n *Node) assembleRouting(s *services) {
+	var client *http.Client
+	if n.network != nil {
+		client = n.network.Client
+		n.peers.Set(n.known)
 	}
-	n.alarms = &alarms{logger: n.logger, now: n.guard.Now}
-	n.ahead = store.NewAhead(n.engine)
-	n.keeper = control.NewKeeper(control.KeeperConfig{
-		Plane:      n.plane,
-		Granted:    func(shard uint32, epoch uint64) { n.host.LeaseHeld(shard, epoch) },
-		Superseded: func(shard uint32, r control.LeaderRecord) { n.host.HigherEpoch(shard, r.Epoch) },
+	s.gossip = cluster.NewGossip(n.peers, n.logger)
+	s.leaders = cluster.NewLeaders(n.local, s.gossip)
+	s.placement = cluster.NewPlacement(n.local, n.peers, s.plane, n.logger, n.terminator.StorageFailed)
+	s.gateway = gateway.New(gateway.Config{
+		Local: n.local, Peers: n.peers, Leaders: s.leaders, Placement: s.placement, Gossip: s.gossip, Client: client, Logger: n.logger,
+	})
+	s.transfers = &cluster.Transfers{Local: n.local, Peers: n.peers, Placement: s.placement, Router: s.gateway.Router, Logger: n.logger}
+	s.controller = control.NewController(control.ControllerConfig{
+		Plane: s.plane, Members: n.member.Members, Transfer: s.transfers.MoveForBalance, Logger: n.logger,
+	})
+}
+
+// assembleMaintenance creates the background work of a leader, and admission control.
+func (n *Node) assembleMaintenance(s *services) {
+	s.settings = maintenance.NewSettings(s.plane, n.local, s.gateway, n.logger)
+	s.tasks = maintenance.NewTasks(n.local, s.gateway, n.zones.Calendar(), s.clock.Notify, n.logger)
+	s.tenants = &maintenance.Tenants{Settings: s.settings, Tasks: s.tasks, Viewer: s.gateway}
+	s.permits = maintenance.NewPermits(n.local, s.gateway, n.logger)
+	s.housekeeper = &maintenance.Housekeeper{Local: n.local, Logger: n.logger}
+	s.admission = admission.New(admission.Config{
+		Local: n.local, Leaders: s.leaders, Gossip: s.gossip, Proposer: s.gateway, Tenants: s.tenants.Tenants,
+		Clustered: n.cfg.clustered(), VirtualClock: s.clock.Virtual(), Logger: n.logger,
+	})
+	s.checker = admin.NewChecker(n.logger, n.zones.Evaluator())
+}
+
+// assembleShards creates the replicas' host, the dispatcher and the cron expander.
+func (n *Node) assembleShards(s *services, replicas []replica.ReplicaState) (err error) {
+	local := n.local
+	s.ahead = store.NewAhead(local.Engine)
+	s.leases = control.NewKeeper(control.KeeperConfig{
+		Plane:      s.plane,
+		Granted:    func(shard uint32, epoch uint64) { local.Host.LeaseHeld(shard, epoch) },
+		Superseded: func(shard uint32, r control.LeaderRecord) { local.Host.HigherEpoch(shard, r.Epoch) },
 		Logger:     n.logger,
 	})
-	n.settings, n.tasks, n.verifier, n.permits = newSettings(n), newTasks(n), newVerifier(n.logger, n.zones.evaluator()), newPermits(n)
-	n.quotas = newQuotas(n)
-	if n.dispatcher, err = dispatch.New(n.dispatching(), dispatchHost{n}); err != nil {
-		return err
+	dispatching := dispatch.Config{
+		Logger: n.logger, Starved: s.permits.Starved,
+		IsAmbiguous: func(err error) bool { return errors.Is(err, replica.ErrAmbiguous) },
+		NewHeads:    func(shard uint32, runs []fsm.KeyRun) { local.Host.KeepRows(shard, runs) },
 	}
-	n.expander = expand.New(n.expanding(), expandHost{n})
+	expanding := expand.Config{Evaluator: n.zones.Evaluator(), Pace: expandPace, Logger: n.logger}
 	hosting := replica.HostConfig{
 		Config: replica.Config{
-			Store:          n.dir.Ident().StoreUUID,
+			Store:          local.Store,
 			OpenMachine:    func(shard uint32, rows fsm.Reader) replica.Machine { return fsm.Open(shard, rows) },
 			Cache:          store.NewCache(n.cfg.RowCacheBytes, fsm.KindReady, fsm.KindLeased),
-			LogBytes:       loneLogBytes,
+			LogBytes:       logTailBytes,
 			Logger:         n.logger,
-			Hooks:          n.metrics.hooks(),
-			Patience:       n.patience(),
-			UrgentPatience: urgentPatience,
-			ReadAhead:      n.ahead.Want,
+			Hooks:          s.metrics.Hooks(),
+			Patience:       admission.MaxQueueDelay,
+			UrgentPatience: admission.UrgentQueueDelay,
+			ReadAhead:      s.ahead.Want,
 		},
-		Now: n.guard.Now, Keeper: n.keeper, Listener: listener{n}, OnVerify: n.verifier.ask, StopTimeout: n.cfg.ShutdownTimeout / 3,
-		Room: n.steering(), Standstills: n.advancer == nil,
+		Now: local.Clock.Now, Keeper: s.leases, Listener: shardListener{s, n.logger}, OnVerify: s.checker.Enqueue,
+		StopTimeout: n.cfg.ShutdownTimeout / 3, Standstills: true,
 	}
-	var engine store.Engine = n.engine
-	if n.inner != nil {
-		engine = n.lineage.Count(engine)
-		n.placement, n.controller, n.snapshots = newPlacement(n), n.newController(), newSnapshots(n)
-		hosting.LogBytes, hosting.LogTailBytes = memberLogBytes, loneLogBytes
-		hosting.Send, hosting.SendSnapshot, hosting.OnChanged = n.inner.transport.Send, n.snapshots.send, n.placement.changed
+	var engine store.Engine = local.Engine
+	if n.network != nil {
+		engine, dispatching.Hint = n.lineage.Count(engine), s.gateway.Hint
+		hosting.LogBytes, hosting.LogTailBytes = laggingLogBytes, logTailBytes
+		hosting.Send, hosting.SendSnapshot, hosting.OnChanged = n.network.Transport.Send, n.network.Snapshots.Send, s.placement.Changed
 	}
-	if n.host, err = replica.NewHost(hosting, engine, replicas); err != nil {
+	s.clock.Tune(&dispatching, &expanding, &hosting)
+	host := shardHost{local, s.clock}
+	if local.Dispatcher, err = dispatch.New(dispatching, dispatchHost{host}); err != nil {
 		return err
 	}
-	if n.inner != nil {
-		n.openRoutes()
-	}
-	n.api, err = rpc.NewHandler(n, rpc.Options{
-		Logger: n.logger, CORSOrigins: n.cfg.CORSOrigins, Ready: n.readiness,
-		MaxPayloadBytes: n.cfg.MaxPayloadBytes, MaxFiresPerDay: n.cfg.MaxFiresPerDay, Metrics: n.metrics,
-		Calendar: n.zones.calendar,
-	})
+	s.expander = expand.New(expanding, expandHost{host})
+	hosting.Room = admission.Regulator(local)
+	local.Host, err = replica.NewHost(hosting, engine, replicas)
 	return err
 }
 
-// openClock makes the node's clock: its machine's under guard, unless it is to be a virtual one.
-func (n *Node) openClock(lastStampMS int64) error {
-	if !n.cfg.VirtualClock.IsZero() {
-		n.openVirtualClock(lastStampMS)
-		return nil
+// assembleAdmin creates the parts that serve operators.
+func (n *Node) assembleAdmin(s *services) {
+	s.readiness = &observe.Readiness{Local: n.local, Leaders: s.leaders, Admission: s.admission}
+	s.status = &admin.Status{
+		ClusterID: n.dir.Ident().ClusterID, Self: n.describeSelf, Local: n.local, Peers: n.peers, Placement: s.placement,
+		Router: s.gateway.Router, Alarms: s.alarms, NotReady: s.readiness.Reasons, Role: n.member.Role, IsController: s.controller.Active,
+		ZoneDataStale: n.zones.IsStale, Clustered: n.cfg.clustered(), VirtualClock: s.clock.Virtual(),
 	}
-	clocks := clock.Config{
-		StepLimit: n.cfg.ClockStepLimit, Hold: n.cfg.ClockHold, Logger: n.logger, Changed: n.clockChanged,
+	s.verifier = &admin.Verifier{
+		Local: n.local, Checker: s.checker, Proposer: s.gateway, Router: s.gateway.Router, Status: s.status, Alarms: s.alarms,
+		Every: n.cfg.VerifyEvery, Logger: n.logger,
 	}
-	if n.inner != nil {
-		clocks.Peers = n.peerClocks
+	s.operator = &admin.Operator{
+		Local: n.local, Plane: s.plane, Members: n.member.Members, Peers: n.peers, Leaders: s.leaders, Placement: s.placement,
+		Transfers: s.transfers, Clustered: n.cfg.clustered(), Logger: n.logger,
 	}
-	guard, err := clock.New(clocks, lastStampMS)
-	n.guard = guard
-	return err
-}
-
-// expanding configures the expander. A virtual clock waits for it.
-func (n *Node) expanding() expand.Config {
-	cfg := expand.Config{
-		Evaluator: n.zones.evaluator(), Pace: expandPace, Logger: n.logger,
-	}
-	if n.advancer != nil {
-		cfg.Pace, cfg.Settled = 0, n.advancer.changed.poke
-	}
-	return cfg
-}
-
-// dispatching is how the dispatcher is to work here.
-func (n *Node) dispatching() dispatch.Config {
-	cfg := dispatch.Config{
-		Logger: n.logger, Starved: n.permits.wake.poke,
-		IsAmbiguous: func(err error) bool { return errors.Is(err, replica.ErrAmbiguous) },
-		NewHeads:    func(shard uint32, runs []fsm.KeyRun) { n.host.KeepRows(shard, runs) },
-	}
-	if n.inner != nil {
-		cfg.Hint = n.hint
-	}
-	if n.advancer != nil {
-		n.advancer.dispatching(&cfg)
-	}
-	return cfg
 }
 
 // loadReplicas reads the replicas of this store, and the newest stamp in their logs.
 func (n *Node) loadReplicas() (replicas []replica.ReplicaState, lastStampMS int64, err error) {
-	if replicas, err = replica.LoadAll(n.engine); err != nil {
+	if replicas, err = replica.LoadAll(n.local.Engine); err != nil {
 		return nil, 0, err
 	}
-	if n.inner == nil && len(replicas) < len(n.slots.shards) {
+	if !n.cfg.clustered() && len(replicas) < len(n.local.Slots.IDs) {
 		return nil, 0, fmt.Errorf("open store: the slot map has %d shards but %d replicas are in %s; "+
-			"restore the directory from a backup", len(n.slots.shards), len(replicas), n.dir.PebbleDir())
+			"restore the directory from a backup", len(n.local.Slots.IDs), len(replicas), n.dir.PebbleDir())
 	}
 	for _, state := range replicas {
-		r := store.NewReader(n.engine, state.Shard)
+		r := store.NewReader(n.local.Engine, state.Shard)
 		lastStampMS = max(lastStampMS, fsm.ReadMeta(r).GetClockMs())
 		if err := r.Err(); err != nil {
 			return nil, 0, err
 		}
 	}
 	return replicas, lastStampMS, nil
-}
-
-// openRoutes makes what takes calls to other nodes.
-func (n *Node) openRoutes() {
-	n.inner.setStores(n.known)
-	n.router = route.New(route.Config{
-		Self: n.dir.Ident().StoreUUID, Local: &local{n}, Dial: n.inner.addr, HTTP: n.inner.client,
-		Leader: n.leaderOf, Logger: n.logger,
-	})
-	n.poller = route.NewPoller(n.router, route.PollerConfig{
-		Leaders: n.leaderStores, Stores: n.inner.others, Shards: len(n.slots.shards), ShardOf: n.slots.shardOf, Interested: n.interested,
-	})
 }

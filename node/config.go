@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/httpserver"
+	"github.com/carillon-scheduler/carillon/node/internal/membership"
+	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
 )
 
 // Version is the build's version, set by the linker.
@@ -26,7 +28,7 @@ type Config struct {
 	// Listen is host:port of the API. Port 0 takes a free one; the address taken is written to DataDir/address.
 	Listen string
 	// Peers are the nodes that form the cluster, this one among them; the first start with an empty directory goes by them
-	// (see docs/cluster.md). None: the node is a cluster of its own, or joins another one.
+	// (see docs/operations/cluster.md). None: the node is a cluster of its own, or joins another one.
 	Peers []Peer
 	// Join are addresses of nodes of a cluster to join, for a node that is not among those that formed it; it is then reached
 	// at Listen.
@@ -57,7 +59,7 @@ type Config struct {
 	ClockStepLimit time.Duration
 	ClockHold      time.Duration
 	// VirtualClock, if it is set, is where the time of a development server begins: it stands still until AdvanceClock is
-	// called, and goes on where the log ends if that is later. It is refused with Peers and Join. See docs/testing.md.
+	// called, and goes on where the log ends if that is later. It is refused with Peers and Join. See docs/guides/testing.md.
 	VirtualClock time.Time
 	// VerifyEvery is how often each shard that the node leads is verified unasked; 0: never.
 	VerifyEvery time.Duration
@@ -69,7 +71,10 @@ type Config struct {
 	// EtcdSocket is the path of a unix socket to serve the embedded etcd at, for operators and drills; empty: none.
 	EtcdSocket string
 	// Ready, if it is set, is called once, when the node is ready. It must not block.
-	Ready  func(*Running)
+	Ready func(*Running)
+	// Exit ends the process with the given code, like os.Exit. It is called after the cause has been logged, when storage has failed so
+	// that a graceful stop is impossible. If it is nil, the node panics instead.
+	Exit   func(code int)
 	Logger *slog.Logger
 }
 
@@ -185,12 +190,12 @@ func (c *Config) validateCluster(host, port string) error {
 		return fmt.Errorf("peers: %d are named; a cluster that loses a node and goes on needs at least three", len(c.Peers))
 	}
 	for _, addr := range c.Join {
-		if err := checkPeerAddr(addr); err != nil {
+		if err := membership.CheckAddress(addr); err != nil {
 			return fmt.Errorf("join: %w", err)
 		}
 	}
 	if len(c.Join) > 0 {
-		if err := checkPeerAddr(net.JoinHostPort(host, port)); err != nil {
+		if err := membership.CheckAddress(net.JoinHostPort(host, port)); err != nil {
 			return fmt.Errorf("listen: the cluster has to reach this node there: %w", err)
 		}
 		return checkReach(host, "join", c.Join[0])
@@ -226,7 +231,7 @@ func (c *Config) validateVirtualClock() error {
 	case c.clustered():
 		return fmt.Errorf("virtual-clock: is for a development server that is alone; the nodes of a cluster, by --peers or --join, " +
 			"keep the time of their machines")
-	case c.VirtualClock.UnixMilli() < 1 || c.VirtualClock.After(lastInstant):
+	case c.VirtualClock.UnixMilli() < 1 || c.VirtualClock.After(timecontrol.LastInstant):
 		return fmt.Errorf("virtual-clock: %s is not from 1970 to 9999", c.VirtualClock.UTC().Format(time.RFC3339))
 	}
 	return nil
@@ -249,4 +254,12 @@ func isLoopback(host string) bool {
 	}
 	ip := net.ParseIP(host)
 	return ip != nil && ip.IsLoopback()
+}
+
+// remedy tells the operator what to do about a data directory that cannot be used.
+func (c *Config) remedy() string {
+	if c.clustered() {
+		return "move the directory away and start this node with an empty one, so that the other nodes refill it"
+	}
+	return "restore the whole data directory from a backup"
 }

@@ -1,90 +1,95 @@
 package node
 
 import (
+	"log/slog"
+
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/expand"
+	"github.com/carillon-scheduler/carillon/node/internal/cluster"
+	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
 	"github.com/carillon-scheduler/carillon/node/replica"
-	"github.com/carillon-scheduler/carillon/store"
-
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
-// listener is what the replicas tell; all of it runs on their loop and must not block.
-type listener struct{ n *Node }
-
-var _ replica.Listener = listener{}
-
-func (l listener) OnEstablished(shard uint32, term uint64) {
-	l.n.logger.Debug("shard established", "shard", shard, "epoch", term)
-	l.n.dispatcher.Takeover(shard, term)
-	l.n.expander.Takeover(shard)
-	l.n.settings.established(shard)
-	l.n.quotas.established(shard, term)
-	l.n.pressure.settingsChanged.Store(true)
-	l.n.tasks.look(shard)
-	l.n.leads.changed.poke()
-	l.n.advancer.look()
+// shardListener passes the events of the shards that this node leads to the services. It runs on the replica loop and must not block.
+type shardListener struct {
+	*services
+	logger *slog.Logger
 }
 
-func (l listener) OnApplied(shard uint32, effects *fsm.Effects) {
-	l.n.dispatcher.Applied(shard, effects)
-	l.n.expander.Applied(shard, effects)
+func (l shardListener) OnEstablished(shard uint32, term uint64) {
+	l.logger.Debug("shard established", "shard", shard, "epoch", term)
+	l.local.Dispatcher.Takeover(shard, term)
+	l.expander.Takeover(shard)
+	l.settings.Established(shard)
+	l.admission.Established(shard, term)
+	l.tasks.Scan(shard)
+	l.gossip.Changed(cluster.KindLeaders)
+	l.clock.Notify()
+}
+
+func (l shardListener) OnApplied(shard uint32, effects *fsm.Effects) {
+	l.local.Dispatcher.Applied(shard, effects)
+	l.expander.Applied(shard, effects)
 	if effects.TasksStarted {
-		l.n.tasks.look(shard)
+		l.tasks.Scan(shard)
 	}
-	if effects.SettingsChanged {
-		l.n.pressure.settingsChanged.Store(true)
-	}
-	l.n.quotas.applied(shard, effects.Usage)
+	l.admission.Applied(shard, effects)
 	if len(effects.Cancels) > 0 {
-		l.n.cancelled(effects.Cancels)
+		l.gateway.Cancelled(effects.Cancels)
 	}
-	l.n.metrics.applied(effects)
-	l.n.advancer.told()
+	l.metrics.Applied(effects)
+	l.clock.EntryApplied()
 }
 
-func (l listener) OnStepDown(shard uint32) {
-	l.n.logger.Warn("shard no longer led here", "shard", shard)
-	l.n.dispatcher.StepDown(shard)
-	l.n.expander.StepDown(shard)
-	l.n.settings.steppedDown(shard)
-	l.n.quotas.steppedDown(shard)
-	l.n.leads.changed.poke()
+func (l shardListener) OnStepDown(shard uint32) {
+	l.logger.Warn("shard no longer led here", "shard", shard)
+	l.local.Dispatcher.StepDown(shard)
+	l.expander.StepDown(shard)
+	l.settings.SteppedDown(shard)
+	l.admission.SteppedDown(shard)
+	l.gossip.Changed(cluster.KindLeaders)
 }
 
-// dispatchHost is the node as the dispatcher sees it.
-type dispatchHost struct{ n *Node }
+// shardHost is what dispatch.Host and expand.Host have in common.
+type shardHost struct {
+	local *hosted.Shards
+	clock *timecontrol.Keeper
+}
 
-var _ dispatch.Host = dispatchHost{}
+func (h shardHost) Now() int64 { return h.local.Clock.Now() }
+
+func (h shardHost) MayFire() bool { return h.local.Clock.MayFire() }
+
+func (h shardHost) proposal(shard uint32, cmd *storagev1.Command, done func(fsm.Result, error)) replica.Proposal {
+	return replica.Proposal{Shard: shard, Command: cmd, Relaxed: h.clock.Relaxed(cmd), Done: done}
+}
+
+// dispatchHost implements dispatch.Host.
+type dispatchHost struct{ shardHost }
 
 func (h dispatchHost) ProposeAll(all []dispatch.Proposal) {
 	proposals := make([]replica.Proposal, len(all))
 	for i, p := range all {
-		proposals[i] = replica.Proposal{Shard: p.Shard, Command: p.Command, Relaxed: h.n.relaxed(p.Command), Done: p.Done}
+		proposals[i] = h.proposal(p.Shard, p.Command, p.Done)
 	}
-	h.n.host.ProposeAll(proposals)
+	h.local.Host.ProposeAll(proposals)
 }
 
-func (h dispatchHost) Rows(shard uint32) dispatch.Rows { return store.NewReader(h.n.engine, shard) }
+func (h dispatchHost) Rows(shard uint32) dispatch.Rows { return store.NewReader(h.local.Engine, shard) }
 
-func (h dispatchHost) ShardOf(tenant, jobID string) uint32 { return h.n.slots.shardOf(tenant, jobID) }
+func (h dispatchHost) ShardOf(tenant, jobID string) uint32 {
+	return h.local.Slots.ShardOf(tenant, jobID)
+}
 
-func (h dispatchHost) Now() int64 { return h.n.guard.Now() }
-
-func (h dispatchHost) MayFire() bool { return h.n.guard.MayFire() }
-
-// expandHost is the node as the expander sees it.
-type expandHost struct{ n *Node }
-
-var _ expand.Host = expandHost{}
+// expandHost implements expand.Host.
+type expandHost struct{ shardHost }
 
 func (h expandHost) Propose(shard uint32, cmd *storagev1.Command, done func(fsm.Result, error)) {
-	h.n.host.ProposeAll([]replica.Proposal{{Shard: shard, Command: cmd, Relaxed: h.n.relaxed(cmd), Done: done}})
+	h.local.Host.ProposeAll([]replica.Proposal{h.proposal(shard, cmd, done)})
 }
 
-func (h expandHost) Rows(shard uint32) expand.Rows { return store.NewReader(h.n.engine, shard) }
-
-func (h expandHost) Now() int64 { return h.n.guard.Now() }
-
-func (h expandHost) MayFire() bool { return h.n.guard.MayFire() }
+func (h expandHost) Rows(shard uint32) expand.Rows { return store.NewReader(h.local.Engine, shard) }

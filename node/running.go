@@ -1,13 +1,21 @@
 package node
 
-import "context"
+import (
+	"context"
+
+	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/node/internal/maintenance"
+	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
+)
 
 // Running is a node that is ready, for a program that has it in its own process: see Config.Ready.
 type Running struct {
 	// Address is host:port of the API.
 	Address string
 
-	n *Node
+	dispatcher *dispatch.Dispatcher
+	clock      *timecontrol.Keeper
+	permits    *maintenance.Permits
 }
 
 // Work is what a node had to do at one instant.
@@ -30,19 +38,19 @@ type QueueWork struct {
 
 // Work looks at what the node has to do. Where a limit holds something back it asks for permits, within ctx.
 func (r *Running) Work(ctx context.Context) (Work, error) {
-	dispatcher := r.n.dispatcher
+	dispatcher := r.dispatcher
 	began := dispatcher.Stats().Rounds
-	_, quiet, err := r.n.quiet()
+	_, quiet, err := r.clock.Idle()
 	if err != nil {
 		return Work{}, err
 	}
 	stats := dispatcher.Stats()
 	// What waits for permits is withheld only if asking brings none.
-	if asking := r.n.permits.ask(ctx); asking != nil && asking.Moved() || dispatcher.MayOfferMore() {
+	if asking := r.permits.Ask(ctx); asking != nil && asking.Moved() || dispatcher.MayOfferMore() {
 		quiet = false
 	}
 	// A claim that came in between stands in the figures beside what it is about to get, as if that were withheld: a second look sees it.
-	_, still, err := r.n.quiet()
+	_, still, err := r.clock.Idle()
 	if err != nil {
 		return Work{}, err
 	}

@@ -2,321 +2,171 @@ package node
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"time"
+	"net/http"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/node/clock"
-	"github.com/carillon-scheduler/carillon/node/control"
-	"github.com/carillon-scheduler/carillon/node/replica"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/carillon-scheduler/carillon/internal/lineage"
+	"github.com/carillon-scheduler/carillon/node/internal/cluster"
+	"github.com/carillon-scheduler/carillon/node/internal/datadir"
+	"github.com/carillon-scheduler/carillon/node/internal/membership"
+	"github.com/carillon-scheduler/carillon/node/internal/web"
+	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
-// formEvery is how often a node looks whether its cluster has its shards.
-const formEvery = 100 * time.Millisecond
+// A start has three steps. bind checks the data directory by itself, the disk guard compares it with what other nodes know, and only
+// then does open write to it. A refusal in the first two steps therefore leaves the data unchanged.
 
-// joinAttempts is how often a joiner asks to be admitted before it gives up: once for each other one that may join at the same
-// time, and then some.
-const joinAttempts = 20
-
-// openControl starts this node's etcd member and returns when it can serve; of a node that needs none, it finds those of
-// others.
-func (n *Node) openControl(ctx context.Context) error {
-	if n.cfg.InMemory {
-		n.member.Store(true)
-		return nil
-	}
-	cfg := n.memberConfig()
-	if n.inner == nil {
-		etcd, err := control.OpenServer(ctx, cfg)
-		if err != nil {
-			return err
-		}
-		return n.runMember(ctx, etcd)
-	}
-	for {
-		etcd, err := n.openMember(ctx, cfg)
-		switch {
-		case err != nil:
-			return err
-		case etcd == nil:
-			n.member.Store(true)
-			return nil
-		}
-		if err := n.runMember(ctx, etcd); !errors.Is(err, control.ErrRemoved) {
-			return err
-		}
-		n.logger.Warn("this node's member of the control plane was removed while the node was away; it asks to join anew")
-		if err := n.dropMember(etcd); err != nil {
-			return err
-		}
-	}
-}
-
-// dropMember ends a member that was removed from its cluster and makes room for another one.
-func (n *Node) dropMember(etcd *control.Server) error {
-	n.inner.etcd.Store(nil)
-	n.etcd.Store(nil)
-	etcd.Close()
-	return control.SetAside(n.dir.EtcdDir())
-}
-
-func (n *Node) memberConfig() control.ServerConfig {
-	ident := n.dir.Ident()
-	cfg := control.ServerConfig{
-		Dir: n.dir.EtcdDir(), Name: control.MemberName(n.cfg.Name, ident.StoreUUID), Token: ident.ClusterID,
-		ClientSocket: n.cfg.EtcdSocket, OnFatal: n.etcdFailed, Logger: n.logger,
-	}
-	if n.inner != nil {
-		cfg.PeerURL, cfg.TLS = peerURL(n.cfg.clusterAddr()), n.dir.TLSFiles()
-	}
-	return cfg
-}
-
-// runMember has a member that has begun work for this node, and returns when it can serve.
-func (n *Node) runMember(ctx context.Context, etcd *control.Server) error {
-	n.etcd.Store(etcd)
-	if n.inner != nil {
-		handler := etcd.PeerHandler()
-		n.inner.etcd.Store(&handler)
-		n.web.waitFor("a majority of the control plane's members")
-	}
-	if err := n.awaitMember(ctx, etcd); err != nil {
+// bind takes the port and locks the data directory.
+func (n *Node) bind() (err error) {
+	if n.web, err = web.Listen(n.cfg.Listen, n.logger); err != nil {
 		return err
 	}
-	n.parts.start("etcd", etcd.Run)
-	n.member.Store(true)
-	return nil
-}
-
-// openMember starts the member of a node that is one of several; nil: the cluster has enough of them, and n.remote reaches
-// them. What a joiner was told of the others is out of date when another one has joined meanwhile: etcd refuses that,
-// nothing has begun, and the node asks again.
-func (n *Node) openMember(ctx context.Context, cfg control.ServerConfig) (*control.Server, error) {
-	for attempt := 1; ; attempt++ {
-		if err := n.admit(ctx, &cfg); err != nil || n.remote != nil {
-			return nil, err
-		}
-		server, err := control.OpenServer(ctx, cfg)
-		if err == nil {
-			return server, nil
-		}
-		holds, holdsErr := control.HoldsMember(cfg.Dir)
-		if holdsErr != nil || holds || cfg.InitialCluster == "" || attempt == joinAttempts {
-			return nil, errors.Join(err, holdsErr)
-		}
-		n.logger.Debug("member not started, asking to join again", "error", err)
-		if err := pause(ctx, probeEvery); err != nil {
-			return nil, err
-		}
-	}
-}
-
-// admit passes the start gate, if the node has no member yet.
-func (n *Node) admit(ctx context.Context, cfg *control.ServerConfig) error {
-	holds, err := control.HoldsMember(cfg.Dir)
-	if err != nil || holds {
+	if err := n.openDir(); err != nil {
 		return err
 	}
-	admitted, err := n.passGate(ctx)
-	if err == nil && admitted.form && n.dir.Ident().Formed {
-		return fmt.Errorf("form cluster: the store in %s has shards of cluster %s, but no peer knows of it and its control plane's data is gone; "+
-			"start a node that has that data, or restore the whole directory from a backup", n.cfg.DataDir, n.dir.Ident().ClusterID)
-	}
-	if err != nil || admitted.form {
+	if err := n.prepareMembership(); err != nil {
 		return err
 	}
-	if err := n.dir.Adopt(admitted.clusterID); err != nil {
-		return err
-	}
-	n.logger.Info("admitted to the cluster", "cluster", admitted.clusterID, "member", admitted.initialCluster != "")
-	cfg.Token, cfg.InitialCluster = admitted.clusterID, admitted.initialCluster
-	if admitted.initialCluster != "" {
-		return nil
-	}
-	n.remote, err = control.OpenRemote(control.RemoteConfig{Endpoints: admitted.members, TLS: cfg.TLS, Logger: n.logger})
-	return err
-}
-
-// startAlone finds or makes the shards of a node of its own.
-func (n *Node) startAlone(ctx context.Context) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, controlTimeout)
-	defer cancel()
-	if n.slots == nil {
-		ident := n.dir.Ident()
-		seed := control.Seed{ClusterID: ident.ClusterID, Shards: n.cfg.Shards, Stores: []string{ident.StoreUUID}}
-		if err := n.plane.Bootstrap(ctx, seed); err != nil {
-			return fmt.Errorf("form cluster: %w", err)
-		}
-		m, err := n.plane.Map(ctx)
-		if err != nil {
-			return fmt.Errorf("form cluster: %w", err)
-		}
-		if err := n.makeReplicas(m); err != nil {
-			return err
-		}
-	} else if err := n.restoreControlPlane(ctx); err != nil {
-		return err
-	}
-	if err := n.register(ctx); err != nil {
-		return err
-	}
-	n.startSession()
-	return nil
-}
-
-// startAmongOthers registers the store and finds the shards; where the cluster has none yet, it makes them once there are
-// enough stores.
-func (n *Node) startAmongOthers(ctx context.Context) error {
-	n.web.waitFor("the control plane")
-	for {
-		err := n.register(ctx)
-		if err == nil {
-			break
-		}
-		if !errors.Is(err, control.ErrUnavailable) {
-			return err
-		}
-		if err := pause(ctx, formEvery); err != nil {
-			return err
-		}
-	}
-	n.registered.Store(true)
-	n.startSession()
-	if n.remote == nil {
-		n.parts.start("member's record", n.keepMember)
-	} else {
-		n.parts.start("member in reserve", n.standBy)
-	}
-	if n.slots != nil {
-		return nil
-	}
-	m, err := n.awaitMap(ctx)
+	connections, err := web.MaxConnections()
 	if err != nil {
 		return err
 	}
-	return n.makeReplicas(m)
-}
-
-// startSession keeps the store's lease from now on.
-func (n *Node) startSession() {
-	n.parts.start("control plane", n.plane.Run)
-	n.parts.start("heartbeat", n.beat)
-}
-
-func (n *Node) register(ctx context.Context) error {
-	ident := n.dir.Ident()
-	reg, err := n.plane.Register(ctx, control.Store{
-		ClusterID: ident.ClusterID, UUID: ident.StoreUUID, Name: n.cfg.Name, Addr: n.address(), Boots: ident.Boots, BootID: ident.BootID,
-		Level: fsm.MaxLevel,
+	if !n.cfg.clustered() {
+		n.web.Limit(n.web.Listener(), connections)
+		return nil
+	}
+	served, waiting := web.SplitConnections(connections)
+	n.network, err = cluster.OpenNetwork(cluster.NetworkConfig{
+		Listener: n.web.Listener(), MaxWaiting: waiting, SecretFile: n.cfg.ClusterSecretFile, Store: n.local.Store, Boot: n.dir.Ident().Boots,
+		Local: n.local, Peers: n.peers, Member: n.peerCalls, Disk: n.disk, Logger: n.logger,
 	})
-	if refusal := n.refuseIfRolledBack(err); refusal != nil {
-		return fmt.Errorf("data directory %s: %w", n.dir, refusal)
-	}
 	if err != nil {
-		return fmt.Errorf("register store: %w", err)
+		return err
 	}
-	n.nodeID.Store(reg.NodeID)
+	n.web.Limit(n.network.Public(), served)
 	return nil
 }
 
-// awaitMap returns the slot map when the cluster has one. A node that was told its peers makes it when as many stores are
-// there as a shard has replicas; whoever is first decides.
-func (n *Node) awaitMap(ctx context.Context) (*control.Map, error) {
-	ident := n.dir.Ident()
-	need := min(control.MaxReplicas, len(n.cfg.Peers))
-	for {
-		m, err := n.plane.Map(ctx)
-		if err == nil {
-			return m, nil
-		}
-		if !errors.Is(err, control.ErrNoMap) && !errors.Is(err, control.ErrUnavailable) {
-			return nil, fmt.Errorf("form cluster: %w", err)
-		}
-		stores, err := n.plane.Stores(ctx)
-		var live []string
-		for _, s := range stores {
-			if s.Live && s.State == control.StoreUp {
-				live = append(live, s.UUID)
-			}
-		}
-		n.web.waitFor(fmt.Sprintf("the cluster's shards, which are made when %d nodes are there; there are %d", need, len(live)))
-		if err == nil && need > 0 && len(live) >= need {
-			err = n.plane.Bootstrap(ctx, control.Seed{ClusterID: ident.ClusterID, Shards: n.cfg.Shards, Stores: live})
-			if err == nil {
-				continue
-			}
-		}
-		if err != nil && !errors.Is(err, control.ErrUnavailable) {
-			return nil, fmt.Errorf("form cluster: %w", err)
-		}
-		if err := pause(ctx, formEvery); err != nil {
-			return nil, err
-		}
-	}
-}
-
-// makeReplicas writes the first rows of the shards that were placed here when the cluster was formed, and keeps the map. It
-// finds what an interrupted formation left. Replicas that came later are made by placement.
-func (n *Node) makeReplicas(m *control.Map) error {
-	slots, err := newSlotMap(m)
-	if err != nil {
-		return fmt.Errorf("form cluster: %w", err)
-	}
-	var seeds []replica.Seed
-	for _, shard := range m.Shards {
-		seed, ok := seedOf(shard, n.dir.Ident().StoreUUID)
-		if !ok {
-			continue
-		}
-		_, stands, err := replica.Load(n.engine, shard.ID)
-		if err != nil {
-			return err
-		}
-		if !stands {
-			seeds = append(seeds, seed)
-		}
-	}
-	if err := replica.Bootstrap(n.engine, seeds); err != nil {
-		return err
-	}
-	if err := saveSlotMap(n.engine, slots); err != nil {
-		return err
-	}
-	n.slots = slots
-	return nil
-}
-
-// seedOf is the replica that a shard, as it was first placed, has on a store.
-func seedOf(shard control.Shard, store string) (replica.Seed, bool) {
-	seed := replica.Seed{Shard: shard.ID}
-	for _, r := range shard.Replicas {
-		seed.Voters = append(seed.Voters, r.RID)
-		if r.Store == store {
-			seed.ID = r.RID
-		}
-	}
-	return seed, shard.Gen == 1 && seed.ID != 0
-}
-
-// pause returns after d, or with ctx's error.
-func pause(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-timer.C:
+// openDir locks and checks the data directory. A node in memory gets the identity of a new one.
+func (n *Node) openDir() (err error) {
+	if n.cfg.InMemory {
+		n.dir, n.lineage = datadir.InMemory(n.cfg.Name), lineage.New()
 		return nil
 	}
+	if n.dir, err = datadir.Lock(n.cfg.DataDir, n.cfg.Name); err != nil {
+		return err
+	}
+	if err := n.inspectDir(); err != nil {
+		return err
+	}
+	return n.dir.WritePID()
 }
 
-// awaitNext waits for the next multiple of period; it is false if ctx ends first.
-func awaitNext(ctx context.Context, period time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-clock.Next(period):
-		return true
+// prepareMembership creates the parts that respond to peers while this node is still starting.
+func (n *Node) prepareMembership() (err error) {
+	n.local.Store = n.dir.Ident().StoreUUID
+	n.peers = cluster.NewPeers(n.local.Store, n.lineage)
+	n.disk, err = membership.NewDiskGuard(membership.Config{
+		Name: n.cfg.Name, Address: n.address(), Peers: n.cfg.Peers, Join: n.cfg.Join, Shards: n.cfg.Shards, EtcdSocket: n.cfg.EtcdSocket,
+		InMemory: n.cfg.InMemory, Version: Version, Remedy: n.cfg.remedy(),
+	}, n.dir, n.lineage, n.known, n.peers, n.logger)
+	if err != nil {
+		return err
+	}
+	api := &peerAPI{disk: n.disk, live: n.live, self: n.describeSelf}
+	n.member = membership.NewMember(n.disk, membership.Deps{
+		Local: n.local, Work: n.work, WaitFor: n.web.WaitFor, EtcdFailed: n.etcdFailed, Alive: api.alive, HeardByOthers: api.heardByOthers,
+		ServeEtcd: func(h http.Handler) { n.network.ServeEtcd(h) },
+	})
+	api.member, n.peerCalls = n.member, api
+	return nil
+}
+
+// open brings up the control plane and the store, and assembles the services. Until it returns, callers are told to wait.
+func (n *Node) open(ctx context.Context) (*services, error) {
+	if err := n.disk.CheckWithPeers(ctx, n.web.WaitFor); err != nil {
+		return nil, err
+	}
+	if err := n.commitStart(); err != nil {
+		return nil, err
+	}
+	opening, openCtx := errgroup.WithContext(ctx)
+	opening.Go(func() error { return n.member.OpenControl(openCtx) })
+	opening.Go(func() (err error) {
+		n.local.Engine, err = store.OpenPebble(n.dir.PebbleDir(), n.storeOptions())
+		return err
+	})
+	if err := opening.Wait(); err != nil {
+		return nil, err
+	}
+	if err := datadir.RecordRun(n.dir, n.lineage, n.local.Engine); err != nil {
+		return nil, err
+	}
+	plane, err := n.member.OpenPlane()
+	if err != nil {
+		return nil, err
+	}
+	if err := n.member.Enter(ctx); err != nil {
+		return nil, err
+	}
+	if have := len(n.local.Slots.IDs); have != n.cfg.Shards {
+		n.logger.Info("the number of shards was fixed at the first start; --shards is ignored", "shards", have, "asked", n.cfg.Shards)
+	}
+	if err := n.dir.MarkFormed(); err != nil {
+		return nil, err
+	}
+	return n.assemble(plane, ctx.Done())
+}
+
+// commitStart makes the first changes of a start to the data directory.
+func (n *Node) commitStart() error {
+	if n.cfg.InMemory {
+		return nil
+	}
+	if err := n.dir.CountStart(); err != nil {
+		return err
+	}
+	if n.network != nil {
+		if err := n.network.WriteTLSFiles(n.dir.TLSDir()); err != nil {
+			return err
+		}
+	}
+	return n.dir.RemoveAddress()
+}
+
+func (n *Node) storeOptions() store.Options {
+	options := store.Options{
+		CacheBytes: n.cfg.CacheBytes, MemTableBytes: uint64(n.cfg.MemTableBytes), Logger: n.logger, OnFatal: n.terminator.StorageFailed,
+	}
+	if n.cfg.InMemory {
+		options.FS = store.NewMemoryFS()
+	}
+	return options
+}
+
+// etcdFailed ends the process where etcd cannot continue. It must not return, and etcd cannot be stopped gracefully from there.
+func (n *Node) etcdFailed(err error) {
+	if refusal := n.disk.RefuseIfRolledBack(err); refusal != nil {
+		n.terminator.Refused(fmt.Errorf("data directory %s: %w", n.dir, refusal))
+	}
+	n.terminator.StorageFailed(err)
+}
+
+// address is where this node is reached.
+func (n *Node) address() string {
+	if n.cfg.clustered() {
+		return n.cfg.clusterAddr()
+	}
+	return n.web.Listener().Addr().String()
+}
+
+// describeSelf returns the part of this node's status that is known during its start.
+func (n *Node) describeSelf() *clusterv1.NodeStatus {
+	return &clusterv1.NodeStatus{
+		Id: n.member.NodeID(), Name: n.cfg.Name, Store: n.local.Store, Address: n.address(), Version: Version,
+		StartedMs: n.started.UnixMilli(), Boot: n.dir.Ident().Boots, ZoneVersion: n.zones.Version(),
 	}
 }

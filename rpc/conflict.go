@@ -50,7 +50,7 @@ func (s *jobService) createConflict(ctx context.Context, create *storagev1.Creat
 
 // existsFromAnother returns a conflict that names no fields. Batches use it because finding them costs one read per item.
 func existsFromAnother(jobID string) *fsm.Refusal {
-	return &fsm.Refusal{Code: fsm.AlreadyExists, Message: fmt.Sprintf("job %q exists from another request", jobID)}
+	return &fsm.Refusal{Code: fsm.AlreadyExists, Message: fmt.Sprintf("job %q was already created by a different request", jobID)}
 }
 
 // templateDifference returns the fields in which a requested template differs from a stored one. The stored payload is

@@ -6,7 +6,7 @@
 //	go run ./integration/compat record-data SOURCE  # make compat-data
 //
 // record-data has the released binary write a data directory, which this package's tests open with the current binary. The
-// baselines and that directory are committed under testdata, so a check needs no git history. See docs/compatibility.md.
+// baselines and that directory are committed under testdata, so a check needs no git history. See docs/reference/compatibility.md.
 package main
 
 import (
@@ -93,7 +93,7 @@ func check(ctx context.Context, t *tree, surfaces []surface, baselines string, o
 			fmt.Fprintf(out, "      %s\n", change)
 		}
 		errs = append(errs, fmt.Errorf("%s: incompatible with the release; restore what was released and add the new form "+
-			"beside it (see docs/compatibility.md)", s.name))
+			"beside it (see docs/reference/compatibility.md)", s.name))
 	}
 	return errors.Join(errs...)
 }

@@ -1,0 +1,72 @@
+package node
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/internal/lineage"
+	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/node/internal/cluster"
+	"github.com/carillon-scheduler/carillon/node/internal/datadir"
+	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/node/replica"
+	"github.com/carillon-scheduler/carillon/store"
+)
+
+// inspectDir checks the locked data directory without changing it, and loads what the disk guard needs.
+func (n *Node) inspectDir() error {
+	n.lineage = lineage.New()
+	var replicas []replica.ReplicaState
+	err := store.Inspect(n.dir.PebbleDir(), n.storeOptions(), func(engine store.Engine) (err error) {
+		if n.lineage, err = lineage.Load(engine); err != nil {
+			return err
+		}
+		if n.local.Slots, err = hosted.LoadSlotMap(engine); err != nil {
+			return err
+		}
+		if n.known, err = cluster.LoadStores(engine); err != nil || n.cfg.clustered() {
+			return err
+		}
+		replicas, err = replica.LoadAll(engine)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	ident := n.dir.Ident()
+	switch {
+	case n.local.Slots == nil && ident.Formed:
+		return fmt.Errorf("open store %s: %w; %s", n.dir.PebbleDir(), ErrShardsLost, n.cfg.remedy())
+	case ident.Formed && !datadir.MatchesHistory(ident, n.lineage.History()):
+		return fmt.Errorf("data directory %s: its file ident and its directory pebble are from different backups or nodes; %s",
+			n.dir, n.cfg.remedy())
+	case slices.ContainsFunc(replicas, needsOtherVoters):
+		return fmt.Errorf("data directory %s belongs to a cluster of several nodes; start it with that cluster's --peers or --join, "+
+			"or run 'carillon cluster rescue' if the other nodes are permanently lost", n.dir)
+	}
+	if err := n.inspectControlPlane(ident); err != nil {
+		return err
+	}
+	return datadir.CheckFreeSpace(n.cfg.DataDir)
+}
+
+// inspectControlPlane checks that etcd's directory is intact and belongs to this store.
+func (n *Node) inspectControlPlane(ident Ident) error {
+	dir := n.dir.EtcdDir()
+	if err := control.CheckMember(dir); err != nil {
+		if n.cfg.clustered() {
+			return fmt.Errorf("%w; %s", err, n.cfg.remedy())
+		}
+		return fmt.Errorf("%w; move %s away and start again, so that it is rebuilt from the shards", err, dir)
+	}
+	err := control.CheckOwner(dir, control.Store{ClusterID: ident.ClusterID, UUID: ident.StoreUUID, Boots: ident.Boots, BootID: ident.BootID})
+	if err != nil {
+		return fmt.Errorf("data directory %s: its file ident and its directory etcd are from different backups or nodes (%w); %s",
+			n.dir, err, n.cfg.remedy())
+	}
+	return nil
+}
+
+func needsOtherVoters(state replica.ReplicaState) bool {
+	return !slices.Equal(state.Conf().Voters, []uint64{state.ID})
+}

@@ -1,0 +1,215 @@
+package admin
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/internal/alarm"
+	"github.com/carillon-scheduler/carillon/node/internal/cluster"
+	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/node/replica"
+	"github.com/carillon-scheduler/carillon/node/route"
+	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	"github.com/carillon-scheduler/carillon/rpc"
+	"github.com/carillon-scheduler/carillon/store"
+)
+
+// Status implements rpc.StatusReporter, and responds to the status requests of peers.
+type Status struct {
+	ClusterID string
+	// Self returns a new message with this node's identity.
+	Self      func() *clusterv1.NodeStatus
+	Local     *hosted.Shards
+	Peers     *cluster.Peers
+	Placement *cluster.Placement
+	Router    *route.Router
+	Alarms    *alarm.Board
+	// NotReady returns the reasons why this node is not ready.
+	NotReady func() []string
+	// Role and IsController report this node's part in the control plane.
+	Role          func() (voter, learner bool)
+	IsController  func() bool
+	ZoneDataStale func(nowMS int64) bool
+	// Clustered is false for a single node, whose replicas the control plane does not place.
+	Clustered, VirtualClock bool
+}
+
+const (
+	// statusTimeout is how long another node may take to report its status.
+	statusTimeout = 2 * time.Second
+	// silentStatusTimeout applies instead to a node whose heartbeats have stopped. Such a node is still asked, because one that is
+	// starting responds before it sends heartbeats.
+	silentStatusTimeout = 250 * time.Millisecond
+)
+
+// Cluster describes the cluster as this node sees it: itself, what the other nodes say of themselves, and every shard as
+// its leader describes it, or else as whoever has it does.
+func (st *Status) Cluster(ctx context.Context, topTenants, topHot int) (rpc.ClusterStatus, error) {
+	req := &clusterv1.NodeStatusRequest{CountTenants: topTenants > 0, TellLoads: topHot > 0}
+	own, err := st.NodeStatus(ctx, req)
+	if err != nil {
+		return rpc.ClusterStatus{}, err
+	}
+	status := rpc.ClusterStatus{ClusterID: st.ClusterID, Version: st.Self().GetVersion()}
+	responses := append([]*clusterv1.NodeStatusResponse{own}, st.gatherStatus(ctx, req, silentStores(st.Peers.Status()))...)
+	shards := map[uint32]rpc.ShardStatus{}
+	counts := map[uint32]*clusterv1.ShardTenants{}
+	for _, a := range responses {
+		status.Nodes = append(status.Nodes, nodeStatus(a.GetNode()))
+		for _, alarm := range a.GetAlarms() {
+			status.Alarms = append(status.Alarms, rpc.Alarm{
+				Name: alarm.GetName(), Message: alarm.GetMessage(), SinceMS: alarm.GetSinceMs(), Node: a.GetNode().GetName(),
+			})
+		}
+		for _, s := range a.GetShards() {
+			one := shardStatus(s)
+			if current, ok := shards[one.ID]; !ok || one.Established || !current.Established && one.Applied > current.Applied {
+				shards[one.ID], counts[one.ID] = one, s.GetTenants()
+			}
+		}
+	}
+	addUnreportedShards(shards, st.Local.Slots.IDs, st.Placement.Stores)
+	for _, s := range shards {
+		status.Shards = append(status.Shards, s)
+	}
+	if topTenants > 0 {
+		status.Tenants, status.UncountedShards = sumTenants(st.Local.Slots.IDs, counts, topTenants)
+	}
+	if topHot > 0 {
+		addLoads(&status, responses, topHot)
+	}
+	st.describeNodes(&status)
+	slices.SortFunc(status.Shards, func(a, b rpc.ShardStatus) int { return int(a.ID) - int(b.ID) })
+	slices.SortFunc(status.Nodes, func(a, b rpc.NodeStatus) int { return int(a.ID) - int(b.ID) })
+	return status, nil
+}
+
+// addUnreportedShards adds the shards whose replicas are all on unreachable nodes, with the stores that they are placed on.
+func addUnreportedShards(reported map[uint32]rpc.ShardStatus, all []uint32, placed func(shard uint32) map[uint64]string) {
+	for _, shard := range all {
+		if _, ok := reported[shard]; !ok {
+			reported[shard] = rpc.ShardStatus{ID: shard, ReplicaStores: slices.Sorted(maps.Values(placed(shard)))}
+		}
+	}
+}
+
+// AskPeers asks all other nodes at once, and gives each the full statusTimeout.
+func (st *Status) AskPeers(ctx context.Context, req *clusterv1.NodeStatusRequest) []*clusterv1.NodeStatusResponse {
+	return st.gatherStatus(ctx, req, nil)
+}
+
+// gatherStatus asks all other nodes at once, and waits only briefly for the silent stores. The entry of a node that does not
+// respond has its name and address, but no start time.
+func (st *Status) gatherStatus(ctx context.Context, req *clusterv1.NodeStatusRequest, silent []string) []*clusterv1.NodeStatusResponse {
+	stores := st.Peers.Others()
+	responses := make([]*clusterv1.NodeStatusResponse, len(stores))
+	group := new(errgroup.Group)
+	for i, store := range stores {
+		group.Go(func() error {
+			timeout := statusTimeout
+			if slices.Contains(silent, store) {
+				timeout = silentStatusTimeout
+			}
+			ctx, cancel := context.WithTimeout(ctx, timeout)
+			defer cancel()
+			res, err := st.Router.NodeStatus(ctx, store, req)
+			if err != nil {
+				res = &clusterv1.NodeStatusResponse{Node: st.Peers.Describe(store)}
+			}
+			responses[i] = res
+			return nil
+		})
+	}
+	_ = group.Wait() // nobody fails
+	return responses
+}
+
+func nodeStatus(s *clusterv1.NodeStatus) rpc.NodeStatus {
+	return rpc.NodeStatus{
+		ID: s.GetId(), Name: s.GetName(), Store: s.GetStore(), Address: s.GetAddress(), Version: s.GetVersion(),
+		StartedMS: s.GetStartedMs(), Ready: s.GetReady(), ClockOK: s.GetClockOk(), ClockVirtual: s.GetClockVirtual(),
+		EtcdVoter: s.GetEtcdVoter(), EtcdLearner: s.GetEtcdLearner(), Controller: s.GetController(),
+		ZoneVersion: ZoneVersionOf(s), ZoneDataStale: s.GetZoneDataStale(),
+	}
+}
+
+func shardStatus(s *clusterv1.ShardStatus) rpc.ShardStatus {
+	return rpc.ShardStatus{
+		ID: s.GetId(), LeaderStore: s.GetLeaderStore(), ReplicaStores: s.GetReplicaStores(), Epoch: s.GetEpoch(),
+		Established: s.GetEstablished(), Degraded: s.GetDegraded(), Applied: s.GetApplied(), Jobs: s.GetJobs(),
+		Waiting: s.GetWaiting(), Ready: s.GetReady(), Leased: s.GetLeased(), Retrying: s.GetRetrying(), Dead: s.GetDead(),
+		Held: s.GetHeld(), OldestWaitingMS: s.GetOldestWaitingMs(), Members: members(s),
+	}
+}
+
+// NodeStatus describes this node and the replicas on it.
+func (st *Status) NodeStatus(ctx context.Context, req *clusterv1.NodeStatusRequest) (*clusterv1.NodeStatusResponse, error) {
+	res := &clusterv1.NodeStatusResponse{Node: st.Self()}
+	res.Node.Ready, res.Node.ClockOk, res.Node.NowMs = len(st.NotReady()) == 0, st.Local.Clock.MayFire(), st.Local.Clock.Now()
+	res.Node.ClockVirtual, res.Node.ZoneDataStale = st.VirtualClock, st.ZoneDataStale(st.Local.Clock.Now())
+	res.Node.EtcdVoter, res.Node.EtcdLearner = st.Role()
+	res.Node.Controller = st.IsController()
+	for _, a := range st.Alarms.List() {
+		res.Alarms = append(res.Alarms, &clusterv1.Alarm{Name: a.Name, Message: a.Message, SinceMs: a.SinceMS})
+	}
+	oldest := st.Local.Dispatcher.OldestWaiting()
+	progress, err := st.Local.Host.Progress(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var led []*clusterv1.ShardStatus
+	for _, s := range st.Local.Host.Status() {
+		one, err := st.replicaStatus(s)
+		if err != nil {
+			return nil, err
+		}
+		one.Progress = st.replicaProgress(s, progress[s.Shard])
+		one.OldestWaitingMs = oldest[s.Shard]
+		res.Shards = append(res.Shards, one)
+		if s.Leader && s.Established {
+			led = append(led, one)
+		}
+	}
+	if req.GetCountTenants() {
+		if err := st.countTenants(ctx, led); err != nil {
+			return nil, err
+		}
+	}
+	if req.GetTellLoads() {
+		res.Loads = st.loads()
+	}
+	for _, p := range st.Peers.Status() {
+		res.Peers = append(res.Peers, &clusterv1.PeerStatus{
+			Store: p.Store, Connected: p.Connected, SilentMs: p.SilentFor.Milliseconds(), Suspect: p.Suspect,
+			BreakerOpen: st.Router.Open(p.Store), ClockKnown: p.Clock.Known, ClockOffsetMs: p.Clock.ClockOffset.Milliseconds(),
+		})
+	}
+	return res, nil
+}
+
+func (st *Status) replicaStatus(s replica.Status) (*clusterv1.ShardStatus, error) {
+	r := store.NewReader(st.Local.Engine, s.Shard)
+	meta := fsm.ReadMeta(r)
+	if err := r.Err(); err != nil {
+		return nil, err
+	}
+	one := &clusterv1.ShardStatus{
+		Id: s.Shard, LeaderStore: s.LeaderStore, Epoch: s.Term, Established: s.Established, Degraded: s.Degraded,
+		Applied: s.Applied, Jobs: meta.GetJobs(), Waiting: meta.GetWaiting(), Ready: meta.GetReady(), Leased: meta.GetLeased(),
+		Retrying: meta.GetRetrying(), Dead: meta.GetDead(), Held: meta.GetHeld(), ReplicaId: s.ReplicaID, Committed: s.Commit,
+		LastIndex: s.LogLast, Generation: s.Gen, ClockMs: meta.GetClockMs(),
+	}
+	stores := st.Placement.ReplicaStores(s)
+	for _, id := range voting(s.Conf) {
+		one.ReplicaStores = append(one.ReplicaStores, stores[id])
+	}
+	for _, id := range s.Conf.Learners {
+		one.LearnerStores = append(one.LearnerStores, stores[id])
+	}
+	return one, nil
+}

@@ -1,0 +1,90 @@
+package admin
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/node/dispatch"
+	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	"github.com/carillon-scheduler/carillon/rpc"
+)
+
+const (
+	// maxReportedHotSpots bounds the tenants, and the fairness keys, that a node tells another one by each figure.
+	maxReportedHotSpots = 500
+)
+
+// ByStarts orders hot spots by the executions that they started in the last minute.
+func ByStarts(h rpc.HotSpot) int64 { return h.Started }
+
+// ByReady orders hot spots by their ready executions.
+func ByReady(h rpc.HotSpot) int64 { return h.Ready }
+
+// Top returns the n that have most of a figure, and at least some of it.
+func Top(of func(rpc.HotSpot) int64, list []rpc.HotSpot, n int, least int64) []rpc.HotSpot {
+	list = slices.DeleteFunc(slices.Clone(list), func(h rpc.HotSpot) bool { return of(h) < max(least, 1) })
+	slices.SortFunc(list, func(a, b rpc.HotSpot) int { return cmp.Or(cmp.Compare(of(b), of(a)), compareHot(a, b)) })
+	return list[:min(n, len(list))]
+}
+
+// compareHot orders by starts, then by what is ready, the most first, then by name.
+func compareHot(a, b rpc.HotSpot) int {
+	return cmp.Or(cmp.Compare(b.Started, a.Started), cmp.Compare(b.Ready, a.Ready), cmp.Compare(a.Tenant, b.Tenant),
+		cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.FairnessKey, b.FairnessKey))
+}
+
+// hottest returns the n with most starts and the n with most ready executions.
+func hottest(list []rpc.HotSpot, n int) []rpc.HotSpot {
+	top := append(Top(ByStarts, list, n, 1), Top(ByReady, list, n, 1)...)
+	slices.SortFunc(top, compareHot)
+	return slices.Compact(top)
+}
+
+// HotSpots are the tenants and the fairness keys that have work in the shards led here.
+func (st *Status) HotSpots() (tenants, keys []rpc.HotSpot, all dispatch.Load) {
+	loads, all := st.Local.Dispatcher.Loads()
+	for p, l := range loads {
+		one := rpc.HotSpot{Tenant: p.Tenant, Queue: p.Queue, FairnessKey: p.Key, Started: l.Started, Ready: l.Ready}
+		if p.Key == "" {
+			tenants = append(tenants, one)
+		} else {
+			keys = append(keys, one)
+		}
+	}
+	return tenants, keys, all
+}
+
+// loads is what this node tells of them.
+func (st *Status) loads() *clusterv1.Loads {
+	tenants, keys, all := st.HotSpots()
+	reported := &clusterv1.Loads{Started: all.Started}
+	for _, h := range append(hottest(tenants, maxReportedHotSpots), hottest(keys, maxReportedHotSpots)...) {
+		reported.Parties = append(reported.Parties, &clusterv1.PartyLoad{
+			Tenant: h.Tenant, Queue: h.Queue, FairnessKey: h.FairnessKey, Started: h.Started, Ready: h.Ready,
+		})
+	}
+	return reported
+}
+
+// addLoads adds the top hottest of what all nodes tell to a status.
+func addLoads(status *rpc.ClusterStatus, responses []*clusterv1.NodeStatusResponse, top int) {
+	sums := map[dispatch.Party]rpc.HotSpot{}
+	for _, a := range responses {
+		status.Started += a.GetLoads().GetStarted()
+		for _, l := range a.GetLoads().GetParties() {
+			p := dispatch.Party{Tenant: l.GetTenant(), Queue: l.GetQueue(), Key: l.GetFairnessKey()}
+			sum := sums[p]
+			sums[p] = rpc.HotSpot{
+				Tenant: p.Tenant, Queue: p.Queue, FairnessKey: p.Key, Started: sum.Started + l.GetStarted(), Ready: sum.Ready + l.GetReady(),
+			}
+		}
+	}
+	for p, sum := range sums {
+		if p.Key == "" {
+			status.HotTenants = append(status.HotTenants, sum)
+		} else {
+			status.HotKeys = append(status.HotKeys, sum)
+		}
+	}
+	status.HotTenants, status.HotKeys = hottest(status.HotTenants, top), hottest(status.HotKeys, top)
+}

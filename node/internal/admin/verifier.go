@@ -1,0 +1,329 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/internal/alarm"
+	"github.com/carillon-scheduler/carillon/node/internal/gateway"
+	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/node/internal/loop"
+	"github.com/carillon-scheduler/carillon/node/route"
+	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/rpc"
+)
+
+// Verifier implements rpc.Verifier. It proposes a Verify command, collects what the Checker on each voter found, and compares.
+type Verifier struct {
+	Local    *hosted.Shards
+	Checker  *Checker
+	Proposer rpc.Proposer
+	Router   *route.Router
+	Status   rpc.StatusReporter
+	Alarms   *alarm.Board
+	// Every is how often Run verifies each shard that this node leads. 0 turns that off.
+	Every  time.Duration
+	Logger *slog.Logger
+
+	verdicts verdicts
+}
+
+// Counts returns how many verifications this node has requested, and how many problems they found.
+func (vf *Verifier) Counts() (runs, problems uint64) {
+	return vf.verdicts.runs.Load(), vf.verdicts.violations.Load()
+}
+
+const (
+	// verifyAtOnce is how many shards of one call are verified at a time.
+	verifyAtOnce = 2
+	// verifyAttempts is how often a shard is verified that not all replicas could be looked at of: a leader changes, a
+	// snapshot replaces the rows.
+	verifyAttempts = 2
+	// verifyRetryPause is the pause before a repeated attempt.
+	verifyRetryPause = time.Second
+	// findingsFirst and findingsLast are the pauses between two questions whether a replica has looked; they double.
+	findingsFirst = 10 * time.Millisecond
+	findingsLast  = time.Second
+	// findingsSilent is for how long a node may not answer, findingsBehind for how long its replica may be behind the entry,
+	// and maxCheckTime for how long it may look.
+	findingsSilent = 2 * time.Second
+	findingsBehind = 30 * time.Second
+	maxCheckTime   = 10 * time.Minute
+	// minPeriodicPause is the shortest pause between two shards that are verified unasked.
+	minPeriodicPause = time.Second
+)
+
+// verdicts are what verifications that were asked for on this node have found.
+type verdicts struct {
+	runs, violations atomic.Uint64
+
+	mu sync.Mutex
+	// wrong are the shards that the last verification found something wrong of. Guarded by mu.
+	wrong map[uint32]string
+}
+
+// VerifyShards verifies shards, all if none is named, and returns a report for each in order. It implements rpc.Verifier.
+func (vf *Verifier) VerifyShards(ctx context.Context, shards []uint32) ([]rpc.ShardVerification, error) {
+	known := vf.Local.Slots.IDs
+	if len(shards) == 0 {
+		shards = known
+	}
+	for _, shard := range shards {
+		if !slices.Contains(known, shard) {
+			return nil, gateway.Refuse(fsm.NotFound, "shards", "there is no shard %d", shard)
+		}
+	}
+	reports, voters := make([]rpc.ShardVerification, len(shards)), &voterCache{describe: vf.Status.Cluster}
+	group, groupCtx := errgroup.WithContext(ctx)
+	group.SetLimit(verifyAtOnce)
+	for i, shard := range shards {
+		group.Go(func() (err error) {
+			reports[i], err = vf.verifyShard(groupCtx, voters, shard)
+			return err
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return nil, err
+	}
+	return reports, nil
+}
+
+// verifyShard verifies one shard, and tries again if that may complete an incomplete result. Its error is that of ctx, or of this
+// node.
+func (vf *Verifier) verifyShard(ctx context.Context, cache *voterCache, shard uint32) (report rpc.ShardVerification, err error) {
+	for attempt := range verifyAttempts {
+		if attempt > 0 && loop.Sleep(ctx, verifyRetryPause) != nil {
+			break
+		}
+		voters, err := cache.of(ctx, shard)
+		if err != nil {
+			return report, err
+		}
+		var retry bool
+		if report, retry = vf.verifyOnce(ctx, shard, voters); !retry {
+			break
+		}
+	}
+	if err := ctx.Err(); err != nil {
+		return report, err
+	}
+	vf.noteVerdict(report)
+	return report, nil
+}
+
+// verifyOnce makes one attempt, without waiting for unreachable voters. retry is set if the result is incomplete for any other
+// reason than those.
+func (vf *Verifier) verifyOnce(ctx context.Context, shard uint32, voters []voter) (report rpc.ShardVerification, retry bool) {
+	report = rpc.ShardVerification{Shard: shard, Replicas: unreachableReplicas(voters)}
+	reachable := slices.DeleteFunc(slices.Clone(voters), func(v voter) bool { return v.unreachable })
+	giveUp := func(problem string) {
+		judge(&report)
+		report.Result, report.Problems = rpc.VerifyIncomplete, append(report.Problems, problem)
+	}
+	switch {
+	case len(voters) == 0:
+		giveUp("its replicas are not known: no node that has one answers")
+		return report, true
+	case len(reachable) <= len(voters)/2:
+		giveUp("no replica was verified: that needs a majority of them")
+		return report, false
+	}
+	id := rand.Text()
+	res, err := vf.Proposer.Do(ctx, shard, &storagev1.Command{RequestId: id, Verify: &storagev1.Verify{Id: id}})
+	if err == nil && res.Refusal != nil {
+		err = errors.New(res.Refusal.Message)
+	}
+	if err != nil {
+		giveUp("nothing could be put into its log: " + err.Error())
+		return report, true
+	}
+	found := make([]rpc.ReplicaVerification, len(reachable))
+	var asking sync.WaitGroup
+	for i, voter := range reachable {
+		asking.Go(func() { found[i] = vf.awaitFindings(ctx, voter, shard, id) })
+	}
+	asking.Wait()
+	report.Replicas = append(report.Replicas, found...)
+	slices.SortFunc(report.Replicas, func(a, b rpc.ReplicaVerification) int { return cmp.Compare(a.Node, b.Node) })
+	judge(&report)
+	missing := slices.ContainsFunc(found, func(r rpc.ReplicaVerification) bool { return !r.Done })
+	return report, missing && report.Result == rpc.VerifyIncomplete
+}
+
+// awaitFindings asks a voter's node until its replica has looked, or cannot be waited for any longer.
+func (vf *Verifier) awaitFindings(ctx context.Context, v voter, shard uint32, id string) rpc.ReplicaVerification {
+	began, heard, until := time.Now(), time.Now(), findingsBehind
+	for wait := findingsFirst; ; wait = min(2*wait, findingsLast) {
+		found, err := vf.findings(ctx, v.store, shard, id)
+		reason := ""
+		switch {
+		case err != nil:
+			reason = err.Error()
+		case found.State == clusterv1.VerificationState_VERIFICATION_STATE_DONE:
+			return replicaVerification(v.node, found)
+		case found.State == clusterv1.VerificationState_VERIFICATION_STATE_FAILED:
+			return rpc.ReplicaVerification{Node: v.node, Reason: found.Reason}
+		case found.State == clusterv1.VerificationState_VERIFICATION_STATE_NO_REPLICA:
+			reason = "it is not there"
+		case found.Index == 0:
+			heard, reason = time.Now(), "it has not come to this entry"
+		default:
+			heard, until, reason = time.Now(), maxCheckTime, "it has not come to an end of it"
+		}
+		if time.Since(heard) > findingsSilent || time.Since(began) > until || loop.Sleep(ctx, wait) != nil {
+			return rpc.ReplicaVerification{Node: v.node, Reason: reason}
+		}
+	}
+}
+
+// findings asks a store's node, which may be this one, what its replica has found.
+func (vf *Verifier) findings(ctx context.Context, store string, shard uint32, id string) (*clusterv1.VerificationResponse, error) {
+	if store == vf.Local.Store {
+		return vf.Verification(ctx, &clusterv1.VerificationRequest{Shard: shard, Id: id})
+	}
+	return vf.Router.Verification(ctx, store, shard, id)
+}
+
+func replicaVerification(node string, found *clusterv1.VerificationResponse) rpc.ReplicaVerification {
+	r := rpc.ReplicaVerification{
+		Node: node, Done: true, Index: found.Index, Chain: found.Chain, Digest: found.Digest, Rows: found.Rows,
+		ViolationCount: found.ViolationCount,
+	}
+	for _, v := range found.Violations {
+		r.Violations = append(r.Violations, fsm.Violation{Rule: v.Rule, Key: v.Key, Detail: v.Detail})
+	}
+	return r
+}
+
+// judge compares what the replicas of a shard found, and says what is wrong.
+func judge(report *rpc.ShardVerification) {
+	report.Result = rpc.VerifyOK
+	wrong := func(problem string) {
+		report.Result = rpc.VerifyWrong
+		report.Problems = append(report.Problems, problem)
+	}
+	var done []rpc.ReplicaVerification
+	for _, r := range report.Replicas {
+		if r.Done {
+			done = append(done, r)
+			continue
+		}
+		report.Result = rpc.VerifyIncomplete
+		report.Problems = append(report.Problems, fmt.Sprintf("the replica on %s was not looked at: %s", r.Node, r.Reason))
+	}
+	if len(done) == 0 {
+		return
+	}
+	report.Index = done[0].Index
+	for _, what := range []struct {
+		name string
+		of   func(rpc.ReplicaVerification) string
+	}{
+		{"applied entries", func(r rpc.ReplicaVerification) string { return fmt.Sprint(r.Index) }},
+		{"hash chains", func(r rpc.ReplicaVerification) string { return fmt.Sprintf("%016x", r.Chain) }},
+		{"rows", func(r rpc.ReplicaVerification) string { return fmt.Sprintf("%016x (%d)", r.Digest, r.Rows) }},
+	} {
+		if groups := groupsBy(done, what.of); len(groups) > 1 {
+			wrong(fmt.Sprintf("replicas have different %s: %s", what.name, strings.Join(groups, "; ")))
+		}
+	}
+	for _, r := range done {
+		switch { // what another node says may be of another version: a count alone is believed, too
+		case len(r.Violations) > 0:
+			wrong(fmt.Sprintf("%d things do not hold on %s, the first: %s", r.ViolationCount, r.Node, r.Violations[0]))
+		case r.ViolationCount > 0:
+			wrong(fmt.Sprintf("%d things do not hold on %s", r.ViolationCount, r.Node))
+		}
+	}
+}
+
+// groupsBy says which nodes agree on something.
+func groupsBy(replicas []rpc.ReplicaVerification, of func(rpc.ReplicaVerification) string) (groups []string) {
+	var values []string
+	nodes := map[string][]string{}
+	for _, r := range replicas {
+		value := of(r)
+		if nodes[value] == nil {
+			values = append(values, value)
+		}
+		nodes[value] = append(nodes[value], r.Node)
+	}
+	for _, value := range values {
+		groups = append(groups, strings.Join(nodes[value], ", ")+": "+value)
+	}
+	return groups
+}
+
+// noteVerdict counts a verification, and raises the alarm or ends it.
+func (vf *Verifier) noteVerdict(report rpc.ShardVerification) {
+	v := &vf.verdicts
+	v.runs.Add(1)
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	switch report.Result {
+	case rpc.VerifyWrong:
+		v.violations.Add(uint64(len(report.Problems)))
+		if v.wrong == nil {
+			v.wrong = map[uint32]string{}
+		}
+		v.wrong[report.Shard] = report.Problems[0]
+		vf.Logger.Error("a verification found something wrong", "shard", report.Shard, "index", report.Index,
+			"problems", report.Problems)
+	case rpc.VerifyOK:
+		delete(v.wrong, report.Shard)
+	case rpc.VerifyIncomplete:
+		vf.Logger.Debug("a verification is incomplete", "shard", report.Shard, "problems", report.Problems)
+	}
+	message := ""
+	for shard, problem := range v.wrong {
+		message = fmt.Sprintf("%d shards are not as they should be; shard %d: %s", len(v.wrong), shard, problem)
+		break
+	}
+	vf.Alarms.Set("verify", len(v.wrong) > 0, message)
+}
+
+// Run verifies each shard that is led here once in VerifyEvery, one after the other, until ctx ends.
+func (vf *Verifier) Run(ctx context.Context) error {
+	if vf.Every == 0 {
+		return nil
+	}
+	last := int64(-1)
+	for {
+		led := vf.Local.Firing()
+		if loop.Sleep(ctx, max(vf.Every/time.Duration(max(1, len(led))), minPeriodicPause)) != nil {
+			return nil
+		}
+		if led = vf.Local.Firing(); len(led) == 0 {
+			continue
+		}
+		next := led[0]
+		if i := slices.IndexFunc(led, func(shard uint32) bool { return int64(shard) > last }); i >= 0 {
+			next = led[i]
+		}
+		last = int64(next)
+		if _, err := vf.verifyShard(ctx, &voterCache{describe: vf.Status.Cluster}, next); err != nil && ctx.Err() == nil {
+			vf.Logger.Debug("verification waits", "shard", next, "error", err)
+		}
+	}
+}
+
+// Verification says what this node's replica of a shard found.
+func (vf *Verifier) Verification(_ context.Context, req *clusterv1.VerificationRequest) (*clusterv1.VerificationResponse, error) {
+	if _, ok := vf.Local.Host.StatusOf(req.Shard); !ok {
+		return &clusterv1.VerificationResponse{State: clusterv1.VerificationState_VERIFICATION_STATE_NO_REPLICA}, nil
+	}
+	return vf.Checker.result(req.Shard, req.Id), nil
+}

@@ -1,0 +1,246 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/httpserver"
+	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/node/internal/loop"
+	"github.com/carillon-scheduler/carillon/node/peer"
+	"github.com/carillon-scheduler/carillon/node/replica"
+	"github.com/carillon-scheduler/carillon/node/route"
+)
+
+const (
+	// callGrace is how long calls from other nodes may take to finish when this node stops.
+	callGrace = time.Second
+	// aliveEvery is how often the replica loop is checked for progress.
+	aliveEvery = 200 * time.Millisecond
+)
+
+// NetworkConfig is what OpenNetwork needs. All fields are required.
+type NetworkConfig struct {
+	// Listener is the node's one port. MaxWaiting limits its connections that are not yet identified, and those not yet accepted.
+	Listener   net.Listener
+	MaxWaiting int
+	SecretFile string
+	// Store and Boot identify this start of this node.
+	Store string
+	Boot  uint64
+	// Local is used only after Serve.
+	Local *hosted.Shards
+	Peers *Peers
+	// Member responds to the calls that peers make even while this node is starting.
+	Member route.Member
+	// Disk exchanges the announcements by which nodes detect a restored disk.
+	Disk   DiskGuard
+	Logger *slog.Logger
+}
+
+// DiskGuard decides whether this node's disk may take part in the cluster.
+type DiskGuard interface {
+	// Announcement appends this store's history to b, and ReceiveAnnouncement checks that of a peer.
+	Announcement(b []byte, firstContact bool) []byte
+	ReceiveAnnouncement(from string, payload []byte)
+	// Refused reports whether the disk was found to be unusable. Raft messages are dropped from then on.
+	Refused() bool
+}
+
+// Services are the parts that handle the traffic of peers once the node is serving.
+type Services struct {
+	Router *route.Router
+	Poller *route.Poller
+	Gossip *Gossip
+}
+
+// Network is this node's end of the connections between nodes: raft messages, heartbeats, snapshots, calls and etcd's protocol,
+// all over mutual TLS on the node's one port. It runs from the start. Until Serve is called it drops raft messages and snapshots,
+// which their senders repeat.
+type Network struct {
+	Transport *peer.Transport
+	Snapshots *Snapshots
+	// Client makes calls to other nodes.
+	Client *http.Client
+
+	cfg       NetworkConfig
+	creds     *peer.Credentials
+	mux       *peer.Mux
+	callsPath string
+	calls     http.Handler
+	// etcd is nil until this node's member of the control plane has started, and services until Serve.
+	etcd     atomic.Pointer[http.Handler]
+	services atomic.Pointer[Services]
+	started  time.Time
+	// checkBegan is when the pending check of the replica loop began, as a duration since started, or 0 if none is pending.
+	checkBegan atomic.Int64
+}
+
+// OpenNetwork prepares the network and connects cfg.Peers to it. It writes nothing and starts no goroutine.
+func OpenNetwork(cfg NetworkConfig) (*Network, error) {
+	secret, err := peer.LoadSecret(cfg.SecretFile)
+	if err != nil {
+		return nil, err
+	}
+	nw := &Network{cfg: cfg, started: time.Now()}
+	if nw.creds, err = peer.NewCredentials(secret, cfg.Store); err != nil {
+		return nil, err
+	}
+	nw.mux, err = peer.NewMux(peer.MuxConfig{
+		Listener: cfg.Listener, TLS: nw.creds, Logger: cfg.Logger, MostPending: cfg.MaxWaiting, Backlog: cfg.MaxWaiting,
+	})
+	if err != nil {
+		return nil, err
+	}
+	nw.Transport, err = peer.New(peer.Config{
+		Store: cfg.Store, Boot: cfg.Boot, TLS: nw.creds, Logger: cfg.Logger, Health: nw.health,
+		OnFrame: nw.receiveFrame, OnMessage: nw.receiveMessage, Announce: cfg.Disk.Announcement,
+		OnSuspect: func(store string) { nw.suspect(store, true) },
+		OnAlive:   func(store string) { nw.suspect(store, false) },
+	})
+	if err != nil {
+		return nil, err
+	}
+	nw.Client, nw.Snapshots = nw.creds.HTTPClient(), newSnapshots(cfg.Local, cfg.Peers, nw.creds, cfg.Logger)
+	cfg.Peers.transport, cfg.Peers.Ask = nw.Transport, route.Asker{HTTP: nw.Client}
+	nw.mux.Handle(peer.ProtoFrames, nw.Transport.Serve)
+	nw.mux.Handle(peer.ProtoBulk, func(conn net.Conn) {
+		if nw.serving() {
+			nw.Snapshots.receive(conn)
+		}
+	})
+	nw.callsPath, nw.calls = route.NewHandler(route.HandlerConfig{
+		Self: cfg.Store, Local: nw.local, Member: cfg.Member, Logger: cfg.Logger, Relayer: nw.relayer,
+		Suspects: func(store string) bool { return nw.serving() && nw.services.Load().Router.Suspects(store) },
+	})
+	return nw, nil
+}
+
+// Public returns the listener for the connections that do not come from nodes.
+func (nw *Network) Public() net.Listener { return nw.mux.Public() }
+
+// WriteTLSFiles stores this start's certificate for etcd, which reads it from files.
+func (nw *Network) WriteTLSFiles(dir string) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return fmt.Errorf("create the certificate directory: %w", err)
+	}
+	return nw.creds.WriteTLSFiles(dir)
+}
+
+// Start runs the network. Outgoing connections belong to work. The port belongs to links, which the node stops last, so that peers
+// get responses while it hands over.
+func (nw *Network) Start(work, links *loop.Group) {
+	links.Start("port", nw.mux.Run)
+	links.Start("calls from other nodes", func(ctx context.Context) error {
+		defer nw.Client.CloseIdleConnections()
+		return httpserver.Serve(ctx, httpserver.New(nw, nw.cfg.Logger), nw.mux.Cluster(), callGrace)
+	})
+	work.Start("connections to other nodes", nw.Transport.Run)
+}
+
+// Serve passes the traffic of peers to services from now on.
+func (nw *Network) Serve(work *loop.Group, services Services) {
+	nw.services.Store(&services)
+	nw.Transport.SuspectAgain() // repeats the suspicions that arose before anything listened
+	work.Start("replica loop watchdog", nw.watchLoop)
+	work.Start("snapshots", nw.Snapshots.Run)
+}
+
+// ServeEtcd sets the handler for etcd's peer protocol, or removes it if handler is nil.
+func (nw *Network) ServeEtcd(handler http.Handler) {
+	if handler == nil {
+		nw.etcd.Store(nil)
+		return
+	}
+	nw.etcd.Store(&handler)
+}
+
+// ServeHTTP separates the calls between nodes from etcd's.
+func (nw *Network) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if strings.HasPrefix(r.URL.Path, nw.callsPath) {
+		nw.calls.ServeHTTP(w, r)
+		return
+	}
+	if handler := nw.etcd.Load(); handler != nil {
+		(*handler).ServeHTTP(w, r)
+		return
+	}
+	http.Error(w, "no etcd member here yet", http.StatusServiceUnavailable)
+}
+
+func (nw *Network) serving() bool { return nw.services.Load() != nil }
+
+func (nw *Network) local() route.Local {
+	if !nw.serving() {
+		return nil
+	}
+	return nw.cfg.Local
+}
+
+func (nw *Network) relayer() route.Relayer {
+	if !nw.serving() {
+		return nil
+	}
+	return nw.services.Load().Poller
+}
+
+func (nw *Network) receiveFrame(f replica.Frame) {
+	if nw.serving() && !nw.cfg.Disk.Refused() {
+		nw.cfg.Local.Host.Receive(f)
+	}
+}
+
+func (nw *Network) receiveMessage(from string, kind byte, payload []byte) {
+	if kind == peer.KindAnnouncement {
+		nw.cfg.Disk.ReceiveAnnouncement(from, payload)
+	} else if s := nw.services.Load(); s != nil {
+		s.Gossip.Receive(from, Kind(kind), payload)
+	}
+}
+
+// suspect passes on the failure detector's verdict that a peer is unreachable or stalled, or has recovered.
+func (nw *Network) suspect(store string, is bool) {
+	s := nw.services.Load()
+	if s == nil {
+		return
+	}
+	s.Router.Suspect(store, is)
+	s.Poller.Disturbed()
+	nw.cfg.Local.Host.Suspect(store, is)
+	if is {
+		nw.cfg.Local.Dispatcher.SetInterest(store, nil)
+	}
+}
+
+// health is the content of this node's heartbeats. A starting node has not checked its clock, so peers must not compare with it.
+func (nw *Network) health() peer.Health {
+	h := peer.Health{WallMS: time.Now().UnixMilli(), ClockMS: time.Now().UnixMilli()}
+	if !nw.serving() {
+		return h
+	}
+	local := nw.cfg.Local
+	h.ClockMS, h.ClockOK, h.SyncAge = local.Clock.Now(), local.Clock.MayFire(), local.Host.SyncAge()
+	if began := nw.checkBegan.Load(); began != 0 {
+		h.TurnAge = time.Since(nw.started) - time.Duration(began)
+	}
+	return h
+}
+
+// watchLoop repeatedly waits for an iteration of the replica loop. Heartbeats report how long the current wait has lasted.
+func (nw *Network) watchLoop(ctx context.Context) error {
+	for running := true; running; running = loop.NextTick(ctx, aliveEvery) {
+		nw.checkBegan.Store(int64(time.Since(nw.started)))
+		if err := nw.cfg.Local.Host.Alive(ctx); err != nil && ctx.Err() == nil {
+			return err
+		}
+		nw.checkBegan.Store(0)
+	}
+	return nil
+}

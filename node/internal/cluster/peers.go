@@ -1,0 +1,155 @@
+package cluster
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/lineage"
+	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/node/internal/loop"
+	"github.com/carillon-scheduler/carillon/node/peer"
+	"github.com/carillon-scheduler/carillon/node/route"
+	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+)
+
+const (
+	// SilentAfter is how long a peer's heartbeats must be missing before it is shown as silent. They come five times a second.
+	SilentAfter = time.Second
+	// Hears checks every hearEvery, for at most hearFor. Messages sent before a node was killed have arrived after hearEvery.
+	hearEvery = 100 * time.Millisecond
+	hearFor   = 1500 * time.Millisecond
+	// peerClockFresh is how long the clock reading in a peer's heartbeat remains valid.
+	peerClockFresh = time.Second
+)
+
+// transport is the part of peer.Transport that Peers uses.
+type transport interface {
+	SetPeers(addrs map[string]string)
+	SendMessage(to string, kind byte, payload []byte)
+	Peers() []peer.PeerStatus
+}
+
+// noTransport is the transport of a single node.
+type noTransport struct{}
+
+func (noTransport) SetPeers(map[string]string)       {}
+func (noTransport) SendMessage(string, byte, []byte) {}
+func (noTransport) Peers() []peer.PeerStatus         { return nil }
+
+// Peers knows the other nodes of the cluster: their stores, names and addresses, and whether they are reachable. For a single node
+// it is empty.
+type Peers struct {
+	// Ask makes the calls that are addressed by host and port instead of by store. OpenNetwork sets it and transport.
+	Ask       route.Asker
+	transport transport
+	self      string
+	lineage   *lineage.Tracker
+
+	mu sync.Mutex
+	// stores holds the other nodes by store. all lists every registered store, including this one and those that are gone.
+	stores map[string]control.StoreRecord
+	all    []control.StoreRecord
+}
+
+// NewPeers returns an empty directory for the node of the store self. It retires stores that are gone from tracker.
+func NewPeers(self string, tracker *lineage.Tracker) *Peers {
+	return &Peers{self: self, lineage: tracker, transport: noTransport{}}
+}
+
+// Status returns the state of the connection to each peer.
+func (ps *Peers) Status() []peer.PeerStatus { return ps.transport.Peers() }
+
+// Set says which other nodes there are.
+func (ps *Peers) Set(all []control.StoreRecord) {
+	stores, addrs := map[string]control.StoreRecord{}, map[string]string{}
+	for _, s := range all {
+		if s.UUID != ps.self && s.State != control.StoreGone && s.Addr != "" {
+			stores[s.UUID], addrs[s.UUID] = s, s.Addr
+		}
+		if s.State == control.StoreGone {
+			ps.lineage.Retire(s.UUID)
+		}
+	}
+	ps.mu.Lock()
+	ps.stores, ps.all = stores, slices.Clone(all)
+	ps.mu.Unlock()
+	ps.transport.SetPeers(addrs)
+}
+
+// Addr is where a store's node is reached.
+func (ps *Peers) Addr(store string) (addr string, ok bool) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	s, ok := ps.stores[store]
+	return s.Addr, ok
+}
+
+// KnowsAll reports whether every address is that of a store of this cluster, present or past.
+func (ps *Peers) KnowsAll(addrs []string) bool {
+	records := ps.Records()
+	return !slices.ContainsFunc(addrs, func(addr string) bool {
+		return !slices.ContainsFunc(records, func(s control.StoreRecord) bool { return s.Addr == addr })
+	})
+}
+
+// Describe is what can be said of a store's node that does not answer.
+func (ps *Peers) Describe(store string) *clusterv1.NodeStatus {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	s := ps.stores[store]
+	return &clusterv1.NodeStatus{Id: s.NodeID, Name: s.Name, Store: store, Address: s.Addr}
+}
+
+// Name is that of a store's node, or the store if it is not known.
+func (ps *Peers) Name(store string) string {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	for _, s := range ps.all {
+		if s.UUID == store {
+			return s.Name
+		}
+	}
+	return store
+}
+
+// Records are all stores as last heard of, gone ones too.
+func (ps *Peers) Records() []control.StoreRecord {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return ps.all
+}
+
+// Others are the stores of the other nodes.
+func (ps *Peers) Others() (stores []string) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	for store := range ps.stores {
+		stores = append(stores, store)
+	}
+	return stores
+}
+
+// Hears waits for up to hearFor whether a store's node makes itself heard: one that was killed a moment ago does not.
+func (ps *Peers) Hears(ctx context.Context, store string) bool {
+	asked := time.Now()
+	for loop.Sleep(ctx, hearEvery) == nil && time.Since(asked) < hearFor {
+		for _, p := range ps.transport.Peers() {
+			if p.Store == store && p.LastHeard.After(asked.Add(hearEvery)) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// ClockOffsets is how far the other nodes' clocks are ahead of this one's, of those that can be believed just now.
+func (ps *Peers) ClockOffsets() (offsets []time.Duration) {
+	for _, p := range ps.Status() {
+		if !p.Suspect && p.SilentFor < peerClockFresh && p.Clock.Known && p.Clock.OK {
+			offsets = append(offsets, p.Clock.ClockOffset)
+		}
+	}
+	return offsets
+}

@@ -1,0 +1,33 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"os"
+)
+
+const addressFile = "address"
+
+// WriteAddress records the address of the API, for scripts that let the node choose its port.
+func (d *Dir) WriteAddress(address string) error {
+	if d.inMemory {
+		return nil
+	}
+	path := d.file(addressFile)
+	err := os.WriteFile(path+".tmp", []byte(address+"\n"), 0o644)
+	if err == nil {
+		err = os.Rename(path+".tmp", path)
+	}
+	if err != nil {
+		return fmt.Errorf("write address file: %w", err)
+	}
+	return nil
+}
+
+// RemoveAddress removes the address of an earlier start.
+func (d *Dir) RemoveAddress() error {
+	if err := os.Remove(d.file(addressFile)); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return fmt.Errorf("remove address file: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,35 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+)
+
+// ErrStorageFailed is wrapped by the error of Run when the data directory's disk has too little space. `carillon serve` exits
+// with code 70 for it, as it does when storage fails while the node runs.
+var ErrStorageFailed = errors.New("storage failed")
+
+const (
+	// minFreeBytes is the free space that a start needs: two segments of etcd's log, and the first files of both databases. It
+	// is kept low so that a node on a nearly full disk can still be started to delete data.
+	minFreeBytes = 16 << 20
+
+	spaceRemedy = "free space on the data directory's disk, or enlarge the disk or its quota, and start the node again"
+)
+
+// CheckFreeSpace refuses a start that would run out of space half way. A file system that does not report its size passes.
+func CheckFreeSpace(dir string) error {
+	free, total, err := Space(dir)
+	if err != nil {
+		return nil
+	}
+	return requireFreeSpace(dir, free, total)
+}
+
+func requireFreeSpace(dir string, free, total uint64) error {
+	if total == 0 || free >= minFreeBytes {
+		return nil
+	}
+	return fmt.Errorf("%w: data directory %s has %d MiB free, and a start needs %d MiB; %s",
+		ErrStorageFailed, dir, free>>20, minFreeBytes>>20, spaceRemedy)
+}

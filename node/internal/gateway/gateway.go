@@ -1,0 +1,169 @@
+// Package gateway is the one path from a request to its shard. Every command, read and claim goes through the router and the poller
+// of package route, on a single node as in a cluster. The API handlers and the background loops call it concurrently.
+package gateway
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/http"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/internal/cluster"
+	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/node/route"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/rpc"
+)
+
+const (
+	// interestEvery is how often a node repeats which queues its polls are waiting for.
+	interestEvery = 200 * time.Millisecond
+	// maxCancelled limits the workers that are notified at once of the cancellations in one log entry. The others learn of them
+	// from their next heartbeat.
+	maxCancelled = 100
+)
+
+// Config is what New needs. All fields are required, except that a single node has no Client.
+type Config struct {
+	Local     *hosted.Shards
+	Peers     *cluster.Peers
+	Leaders   *cluster.Leaders
+	Placement *cluster.Placement
+	Gossip    *cluster.Gossip
+	// Client makes calls to other nodes.
+	Client *http.Client
+	Logger *slog.Logger
+}
+
+// Gateway implements rpc.Sharding, rpc.Proposer, rpc.Viewer and rpc.Poller.
+type Gateway struct {
+	Config
+	Router *route.Router
+	Poller *route.Poller
+
+	waiting   waitingPolls
+	hintsSent atomic.Uint64
+}
+
+// New returns a gateway and registers its messages with cfg.Gossip. The caller must run its Poller.
+func New(cfg Config) *Gateway {
+	gw, local := &Gateway{Config: cfg}, cfg.Local
+	gw.Router = route.New(route.Config{
+		Self: local.Store, Local: local, Dial: cfg.Peers.Addr, HTTP: cfg.Client, Leader: cfg.Leaders.Of, Logger: cfg.Logger,
+	})
+	gw.Poller = route.NewPoller(gw.Router, route.PollerConfig{
+		Leaders: cfg.Leaders.Stores, Stores: cfg.Peers.Others, Shards: len(local.Slots.IDs), ShardOf: local.Slots.ShardOf,
+		Interested: func() { cfg.Gossip.Changed(cluster.KindInterest) },
+	})
+	cfg.Gossip.Publish(cluster.Topic{
+		Kind: cluster.KindInterest, Period: interestEvery, OnDemand: true,
+		State: func() ([][]byte, bool, error) {
+			queues := gw.Poller.Interest()
+			return [][]byte{cluster.EncodeNames(queues)}, len(queues) == 0, nil
+		},
+	})
+	for kind, handle := range map[cluster.Kind]func(from string, names []string){
+		cluster.KindInterest:  func(from string, queues []string) { local.Dispatcher.SetInterest(from, queues) },
+		cluster.KindHint:      gw.Poller.Hinted,
+		cluster.KindCancelled: func(_ string, workers []string) { gw.waiting.cancelled(workers) },
+	} {
+		cfg.Gossip.Subscribe(kind, func(from string, payload []byte) error {
+			handle(from, cluster.DecodeNames(payload))
+			return nil
+		})
+	}
+	return gw
+}
+
+// Do applies cmd to a shard, on whichever node leads it.
+func (gw *Gateway) Do(ctx context.Context, shard uint32, cmd *storagev1.Command) (fsm.Result, error) {
+	return gw.Router.Do(ctx, shard, cmd)
+}
+
+// DoAll is Do for several commands at once.
+func (gw *Gateway) DoAll(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
+	return gw.Router.DoAll(ctx, cmds)
+}
+
+// View calls fn with a snapshot of the shard's committed rows. It reads this node's replica if that is a voter, and another node's
+// otherwise.
+func (gw *Gateway) View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error {
+	if s, _ := gw.Local.Host.StatusOf(shard); !slices.Contains(s.Conf.Voters, s.ReplicaID) {
+		return gw.Router.View(ctx, shard, stale, gw.readersOf(shard), fn)
+	}
+	return route.APIError(gw.Local.View(ctx, shard, stale, fn))
+}
+
+// Shards returns the shards of the cluster, in order.
+func (gw *Gateway) Shards() []uint32 { return gw.Local.Slots.IDs }
+
+// ShardOf returns the shard of a job and of its executions.
+func (gw *Gateway) ShardOf(tenant, jobID string) uint32 { return gw.Local.Slots.ShardOf(tenant, jobID) }
+
+// readersOf are the other stores that can read a shard, its leader's first.
+func (gw *Gateway) readersOf(shard uint32) (stores []string) {
+	add := func(store string) {
+		if store != "" && store != gw.Local.Store && !slices.Contains(stores, store) {
+			stores = append(stores, store)
+		}
+	}
+	add(gw.Leaders.Of(shard))
+	placed := gw.Placement.Stores(shard)
+	for _, id := range slices.Sorted(maps.Keys(placed)) {
+		add(placed[id])
+	}
+	return stores
+}
+
+// Poll waits for work, of this node's shards and of the others', or until one of the worker's executions is cancelled.
+func (gw *Gateway) Poll(ctx context.Context, req rpc.PollRequest) ([]*storagev1.Execution, error) {
+	if req.Wait <= 0 {
+		return gw.Poller.Poll(ctx, req)
+	}
+	ctx, leave := gw.waiting.enter(ctx, req.Worker)
+	defer leave()
+	leases, err := gw.Poller.Poll(ctx, req)
+	var open *rpc.Unavailable
+	if errors.As(err, &open) && open.Ambiguous {
+		return nil, err // an answer would end a claim that may have leases
+	}
+	if err != nil && errors.Is(context.Cause(ctx), rpc.ErrHeartbeatNow) {
+		return nil, rpc.ErrHeartbeatNow
+	}
+	return leases, err
+}
+
+// Release returns leases that could not be delivered. They do not count as attempts.
+func (gw *Gateway) Release(leases []*storagev1.Execution) { gw.Poller.Release(leases) }
+
+// Hint notifies a peer that queues in which its polls are waiting have ready executions here.
+func (gw *Gateway) Hint(store string, queues []string) {
+	gw.hintsSent.Add(uint64(len(queues)))
+	gw.Gossip.Send(store, cluster.KindHint, cluster.EncodeNames(queues))
+}
+
+// HintsSent counts the queues in all calls of Hint.
+func (gw *Gateway) HintsSent() uint64 { return gw.hintsSent.Load() }
+
+// Cancelled interrupts the polls of the workers that hold these leases, on every node, so that they send a heartbeat at once.
+func (gw *Gateway) Cancelled(leases []fsm.LeaseRef) {
+	var workers []string
+	for _, l := range leases {
+		if !slices.Contains(workers, l.Worker) && len(workers) < maxCancelled {
+			workers = append(workers, l.Worker)
+		}
+	}
+	gw.waiting.cancelled(workers)
+	gw.Gossip.Broadcast(cluster.KindCancelled, cluster.EncodeNames(workers))
+}
+
+// Refuse returns an error that the API reports to the caller with this code, about this field of the request.
+func Refuse(code fsm.Code, field, format string, args ...any) error {
+	return &rpc.Refused{Refusal: &fsm.Refusal{Code: code, Field: field, Message: fmt.Sprintf(format, args...)}}
+}

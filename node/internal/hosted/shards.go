@@ -1,0 +1,127 @@
+// Package hosted is the local half of a node: the shards whose replicas it hosts, and the map from jobs to shards. The router and
+// the background loops use it to propose commands and read rows on this node. Its methods are safe for concurrent use.
+package hosted
+
+import (
+	"context"
+	"errors"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/clock"
+	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/node/replica"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/rpc"
+	"github.com/carillon-scheduler/carillon/store"
+)
+
+// Clock is the time that jobs are scheduled by.
+type Clock interface {
+	// Now returns milliseconds since 1970 UTC, and never decreases.
+	Now() int64
+	// MayFire reports whether the time is trusted enough to fire jobs. If it is not, State says why.
+	MayFire() bool
+	State() clock.State
+}
+
+// Shards gives access to the replicas on this node, without contacting any other node. Package node sets the fields before any
+// goroutine uses them.
+type Shards struct {
+	// Store is the UUID of this node's store.
+	Store      string
+	Slots      *SlotMap
+	Engine     *store.Pebble
+	Host       *replica.Host
+	Dispatcher *dispatch.Dispatcher
+	Clock      Clock
+}
+
+// Propose puts commands into the logs of their shards and waits for what comes of them.
+func (h *Shards) Propose(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
+	type delivery struct {
+		i      int
+		result fsm.Result
+		err    error
+	}
+	done := make(chan delivery, len(cmds))
+	proposals := make([]replica.Proposal, len(cmds))
+	for i, c := range cmds {
+		proposals[i] = replica.Proposal{Shard: c.Shard, Command: c.Command, Done: func(res fsm.Result, err error) {
+			done <- delivery{i, res, err}
+		}}
+	}
+	h.Host.ProposeAll(proposals)
+	all := make([]rpc.Outcome, len(cmds))
+	for i := range all {
+		all[i].Err = replica.ErrAmbiguous
+	}
+	for range cmds {
+		select {
+		case d := <-done:
+			all[d.i].Result, all[d.i].Err = d.result, d.err
+		case <-ctx.Done():
+			return all
+		}
+	}
+	return all
+}
+
+// Poll leases executions from the shards that this node leads.
+func (h *Shards) Poll(ctx context.Context, req dispatch.PollRequest) ([]*storagev1.Execution, error) {
+	return h.Dispatcher.Poll(ctx, req)
+}
+
+// Offers returns those of the queues that have ready executions here.
+func (h *Shards) Offers(queues []string) []string { return h.Dispatcher.Offers(queues) }
+
+// Held returns the active leases of a claim, and the shards that were searched.
+func (h *Shards) Held(claimID string) ([]*storagev1.Execution, []uint32, error) {
+	return h.Dispatcher.Held(claimID)
+}
+
+// Release returns undelivered leases.
+func (h *Shards) Release(leases []*storagev1.Execution) { h.Dispatcher.Release(leases) }
+
+// View reads the rows of this node's replica.
+func (h *Shards) View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error {
+	if err := h.Host.Read(ctx, shard, stale); err != nil {
+		return err
+	}
+	return h.Snapshot(shard, fn)
+}
+
+// Snapshot reads the shard's rows as they stand.
+func (h *Shards) Snapshot(shard uint32, fn func(fsm.Reader) error) (err error) {
+	snap, err := h.Engine.NewSnapshot()
+	if err != nil {
+		return err
+	}
+	// Also when a row that cannot be read panics: an open snapshot holds compactions back.
+	defer func() { err = errors.Join(err, snap.Close()) }()
+	r := store.NewReader(snap, shard)
+	r.Together(func() { err = fn(r) })
+	return errors.Join(err, r.Err())
+}
+
+// Serves says whether this node leads the shard and answers for it.
+func (h *Shards) Serves(shard uint32) bool {
+	s, ok := h.Host.StatusOf(shard)
+	return ok && s.Established
+}
+
+// Firing are those that this node leads; none while the clock is held.
+func (h *Shards) Firing() (led []uint32) {
+	for _, s := range h.Host.Status() {
+		if s.Established && h.Clock.MayFire() {
+			led = append(led, s.Shard)
+		}
+	}
+	return led
+}
+
+// FirstTimer returns when the shard's earliest timer is due, if it has one.
+func (h *Shards) FirstTimer(shard uint32) (atMS int64, ok bool, err error) {
+	r := store.NewReader(h.Engine, shard)
+	atMS, ok = fsm.FirstTimer(r)
+	return atMS, ok, r.Err()
+}

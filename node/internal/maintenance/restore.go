@@ -1,0 +1,116 @@
+package maintenance
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/node/replica"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// The shards hold copies of the slot map and of all settings. This file writes them back to a control plane that is behind the
+// shards: because its directory was lost or restored from an older backup, or because a rescued member had lagged.
+
+// restorablePlane is a control plane that keeps its data apart from the shards. The one in memory cannot lose any.
+type restorablePlane interface {
+	RestoreMap(ctx context.Context, m *control.Map, store string) (bool, error)
+	RestoreSettings(ctx context.Context, applied []control.Setting) ([]control.RestoredSetting, error)
+}
+
+// shardViewer calls fn with the rows of a local replica.
+type shardViewer func(shard uint32, fn func(fsm.Reader) error) error
+
+// RestoreControlPlane rebuilds what the control plane of a single node lacks. It runs before the API is served, so that no
+// caller sees or changes the incomplete state.
+func RestoreControlPlane(ctx context.Context, controlPlane control.Plane, local *hosted.Shards, clusterID string, logger *slog.Logger) error {
+	plane, ok := controlPlane.(restorablePlane)
+	if !ok {
+		return nil
+	}
+	m, err := mapOfSingleNode(local, clusterID)
+	if err != nil {
+		return err
+	}
+	restored, err := plane.RestoreMap(ctx, m, local.Store)
+	if err != nil {
+		return err
+	}
+	if restored {
+		logger.Warn("the control plane's data was missing and is rebuilt from the shards",
+			"not_recovered", "changes to settings that had reached no shard, and the records of nodes that were removed")
+	}
+	return restoreSettings(ctx, controlPlane, local.Snapshot, local.Slots.IDs, logger)
+}
+
+// mapOfSingleNode describes the shards of a store that holds the only voter of each.
+func mapOfSingleNode(local *hosted.Shards, clusterID string) (*control.Map, error) {
+	replicas, err := replica.LoadAll(local.Engine)
+	if err != nil {
+		return nil, err
+	}
+	m := &control.Map{ClusterID: clusterID, Version: local.Slots.Version, Slots: local.Slots.Slots}
+	for _, state := range replicas {
+		gen := max(1, state.Gen())
+		// Replica ids are never reused. Those of dropped replicas are not known here, but each generation adds at most MaxReplicas.
+		next := max(state.LastID(), gen*control.MaxReplicas) + 1
+		m.Shards = append(m.Shards, control.Shard{
+			ID: state.Shard, Gen: gen, NextRID: next, Replicas: []control.Replica{{RID: state.ID, Store: local.Store}},
+		})
+	}
+	return m, nil
+}
+
+// restoreSettings gives the control plane the settings that the shards have applied and it lacks.
+func restoreSettings(ctx context.Context, plane control.Plane, view shardViewer, shards []uint32, logger *slog.Logger) error {
+	restorable, ok := plane.(restorablePlane)
+	if !ok {
+		return nil
+	}
+	applied, err := newestSettings(view, shards)
+	if err != nil {
+		return err
+	}
+	restored, err := restorable.RestoreSettings(ctx, applied)
+	for _, r := range restored {
+		if r.Replaced != 0 {
+			logger.Warn("the control plane and the shards disagreed about a setting; check its value",
+				"kind", r.Stored.Kind().String(), "name", r.Stored.Name(), "version", r.Stored.Version(), "replaced_version", r.Replaced)
+		}
+	}
+	if len(restored) > 0 {
+		logger.Warn("restored settings that the control plane had lost", "count", len(restored))
+	}
+	return err
+}
+
+// newestSettings returns the highest version of each setting in the shards. Deleted ones count: their versions must not be reused.
+func newestSettings(view shardViewer, shards []uint32) ([]control.Setting, error) {
+	type key struct {
+		kind control.SettingKind
+		name string
+	}
+	newest := map[key]control.Setting{}
+	keep := func(s control.Setting) {
+		if k := (key{s.Kind(), s.Name()}); s.Version() > newest[k].Version() {
+			newest[k] = s
+		}
+	}
+	for _, shard := range shards {
+		err := view(shard, func(r fsm.Reader) error {
+			fsm.ScanQueues(r, func(q *storagev1.QueueSettings) { keep(control.Setting{Queue: q}) })
+			fsm.ScanTenants(r, func(t *storagev1.TenantSettings) { keep(control.Setting{Tenant: t}) })
+			fsm.ScanPauseRules(r, func(rule *storagev1.PauseRule) { keep(control.Setting{Rule: rule}) })
+			return nil
+		})
+		if err != nil {
+			return nil, fmt.Errorf("read settings of shard %d: %w", shard, err)
+		}
+	}
+	return slices.Collect(maps.Values(newest)), nil
+}

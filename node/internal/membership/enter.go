@@ -1,0 +1,200 @@
+package membership
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/node/internal/loop"
+	"github.com/carillon-scheduler/carillon/node/internal/maintenance"
+	"github.com/carillon-scheduler/carillon/node/replica"
+)
+
+const (
+	// controlTimeout limits a single node's calls to the control plane at its start.
+	controlTimeout = 20 * time.Second
+	// beatInterval is how often the replica loop must show that it is running to keep the store's lease.
+	beatInterval = 2 * time.Second
+)
+
+// Enter registers the store with the control plane and starts to keep its lease. At the first start it also creates the replicas and
+// sets the slot map.
+func (m *Member) Enter(ctx context.Context) error {
+	if m.cfg.Clustered() {
+		return m.startAmongOthers(ctx)
+	}
+	ctx, cancel := context.WithTimeout(ctx, controlTimeout)
+	defer cancel()
+	if m.deps.Local.Slots == nil {
+		ident := m.dir.Ident()
+		if err := m.plane.Bootstrap(ctx, control.Seed{ClusterID: ident.ClusterID, Shards: m.cfg.Shards, Stores: []string{ident.StoreUUID}}); err != nil {
+			return fmt.Errorf("form cluster: %w", err)
+		}
+		placed, err := m.plane.Map(ctx)
+		if err != nil {
+			return fmt.Errorf("form cluster: %w", err)
+		}
+		if err := m.makeReplicas(placed); err != nil {
+			return err
+		}
+	} else if err := maintenance.RestoreControlPlane(ctx, m.plane, m.deps.Local, m.dir.Ident().ClusterID, m.logger); err != nil {
+		return err
+	}
+	if err := m.register(ctx); err != nil {
+		return err
+	}
+	m.startSession()
+	return nil
+}
+
+// beat renews the store's lease for as long as the replica loop makes progress.
+func (m *Member) beat(ctx context.Context) error {
+	for running := true; running; running = loop.NextTick(ctx, beatInterval) {
+		if err := m.deps.Alive(ctx); err != nil {
+			return err
+		}
+		m.plane.Beat()
+	}
+	return nil
+}
+
+// formEvery is how often a node looks whether its cluster has its shards.
+const formEvery = 100 * time.Millisecond
+
+// startAmongOthers registers the store and finds the shards; where the cluster has none yet, it makes them once there are
+// enough stores.
+func (m *Member) startAmongOthers(ctx context.Context) error {
+	m.deps.WaitFor("the control plane")
+	for {
+		err := m.register(ctx)
+		if err == nil {
+			break
+		}
+		if !errors.Is(err, control.ErrUnavailable) {
+			return err
+		}
+		if err := loop.Sleep(ctx, formEvery); err != nil {
+			return err
+		}
+	}
+	m.registered.Store(true)
+	m.startSession()
+	if m.remote == nil {
+		m.deps.Work.Start("member address", m.keepMember)
+	} else {
+		m.deps.Work.Start("standby member", m.standBy)
+	}
+	if m.deps.Local.Slots != nil {
+		return nil
+	}
+	placed, err := m.awaitMap(ctx)
+	if err != nil {
+		return err
+	}
+	return m.makeReplicas(placed)
+}
+
+// startSession keeps the store's lease from now on.
+func (m *Member) startSession() {
+	m.deps.Work.Start("control plane", m.plane.Run)
+	m.deps.Work.Start("heartbeat", m.beat)
+}
+
+func (m *Member) register(ctx context.Context) error {
+	ident := m.dir.Ident()
+	reg, err := m.plane.Register(ctx, control.Store{
+		ClusterID: ident.ClusterID, UUID: ident.StoreUUID, Name: m.cfg.Name, Addr: m.cfg.Address, Boots: ident.Boots, BootID: ident.BootID,
+		Level: fsm.MaxLevel,
+	})
+	if refusal := m.guard.RefuseIfRolledBack(err); refusal != nil {
+		return fmt.Errorf("data directory %s: %w", m.dir, refusal)
+	}
+	if err != nil {
+		return fmt.Errorf("register store: %w", err)
+	}
+	m.nodeID.Store(reg.NodeID)
+	return nil
+}
+
+// awaitMap returns the slot map when the cluster has one. A node that was told its peers makes it when as many stores are
+// there as a shard has replicas; whoever is first decides.
+func (m *Member) awaitMap(ctx context.Context) (*control.Map, error) {
+	ident := m.dir.Ident()
+	need := min(control.MaxReplicas, len(m.cfg.Peers))
+	for {
+		placed, err := m.plane.Map(ctx)
+		if err == nil {
+			return placed, nil
+		}
+		if !errors.Is(err, control.ErrNoMap) && !errors.Is(err, control.ErrUnavailable) {
+			return nil, fmt.Errorf("form cluster: %w", err)
+		}
+		stores, err := m.plane.Stores(ctx)
+		var live []string
+		for _, s := range stores {
+			if s.Live && s.State == control.StoreUp {
+				live = append(live, s.UUID)
+			}
+		}
+		m.deps.WaitFor(fmt.Sprintf("the cluster's shards, which are made when %d nodes are there; there are %d", need, len(live)))
+		if err == nil && need > 0 && len(live) >= need {
+			err = m.plane.Bootstrap(ctx, control.Seed{ClusterID: ident.ClusterID, Shards: m.cfg.Shards, Stores: live})
+			if err == nil {
+				continue
+			}
+		}
+		if err != nil && !errors.Is(err, control.ErrUnavailable) {
+			return nil, fmt.Errorf("form cluster: %w", err)
+		}
+		if err := loop.Sleep(ctx, formEvery); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// makeReplicas writes the first rows of the shards that were placed here when the cluster was formed, and keeps the map. It
+// finds what an interrupted formation left. Replicas that came later are made by placement.
+func (m *Member) makeReplicas(placed *control.Map) error {
+	slots, err := hosted.NewSlotMap(placed)
+	if err != nil {
+		return fmt.Errorf("form cluster: %w", err)
+	}
+	var seeds []replica.Seed
+	for _, shard := range placed.Shards {
+		seed, ok := seedOf(shard, m.dir.Ident().StoreUUID)
+		if !ok {
+			continue
+		}
+		_, exists, err := replica.Load(m.deps.Local.Engine, shard.ID)
+		if err != nil {
+			return err
+		}
+		if !exists {
+			seeds = append(seeds, seed)
+		}
+	}
+	if err := replica.Bootstrap(m.deps.Local.Engine, seeds); err != nil {
+		return err
+	}
+	if err := hosted.SaveSlotMap(m.deps.Local.Engine, slots); err != nil {
+		return err
+	}
+	m.deps.Local.Slots = slots
+	return nil
+}
+
+// seedOf is the replica that a shard, as it was first placed, has on a store.
+func seedOf(shard control.Shard, store string) (replica.Seed, bool) {
+	seed := replica.Seed{Shard: shard.ID}
+	for _, r := range shard.Replicas {
+		seed.Voters = append(seed.Voters, r.RID)
+		if r.Store == store {
+			seed.ID = r.RID
+		}
+	}
+	return seed, shard.Gen == 1 && seed.ID != 0
+}

@@ -1,0 +1,368 @@
+// Package membership decides which cluster a node belongs to, and whether its disk may take part in it.
+//
+// A DiskGuard compares the data directory with what the peers remember of it before anything is written. A Member then starts or
+// finds the control plane, forms or joins a cluster through the start gate, registers the store, and admits other nodes later.
+// Package node calls both during its start. docs/operations/cluster.md describes the rules.
+package membership
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/node/internal/cluster"
+	"github.com/carillon-scheduler/carillon/node/internal/datadir"
+	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/node/internal/loop"
+)
+
+// addressRetry is the pause before a member tries again to record its address.
+const addressRetry = time.Second
+
+// Config is the part of a node's configuration that decides which cluster it belongs to.
+type Config struct {
+	Name string
+	// Address is where other nodes, or the callers of a single node, reach this one.
+	Address string
+	Peers   []Peer
+	Join    []string
+	// Shards is the number of shards of a new cluster.
+	Shards     int
+	EtcdSocket string
+	InMemory   bool
+	// Version is that of the binary, and Remedy says how to replace an unusable data directory.
+	Version, Remedy string
+}
+
+// Clustered reports whether the node is configured to have peers.
+func (c *Config) Clustered() bool { return len(c.Peers) > 0 || len(c.Join) > 0 }
+
+// Deps is what a Member needs from the rest of the node.
+type Deps struct {
+	// Local must have its Engine before Enter, which sets its Slots if they are nil.
+	Local *hosted.Shards
+	// Work runs the member's goroutines.
+	Work *loop.Group
+	// WaitFor reports what the start is waiting for.
+	WaitFor func(reason string)
+	// ServeEtcd sets or removes the handler of etcd's peer protocol. It is not called for a single node.
+	ServeEtcd func(http.Handler)
+	// EtcdFailed ends the process.
+	EtcdFailed func(error)
+	// Alive returns when the replica loop has made progress, or at once if it has not started.
+	Alive func(context.Context) error
+	// HeardByOthers asks the peers whether they receive heartbeats from a store.
+	HeardByOthers func(ctx context.Context, store string) bool
+}
+
+// Member is this node's place in the control plane. The first three nodes of a cluster run an etcd member, and the others are etcd
+// clients that take over when a member is removed.
+//
+// The start calls OpenControl, OpenPlane and Enter in that order. The other methods are safe for concurrent use.
+type Member struct {
+	cfg    Config
+	deps   Deps
+	guard  *DiskGuard
+	dir    *datadir.Dir
+	peers  *cluster.Peers
+	logger *slog.Logger
+
+	// etcd is nil until this node has a member. remote reaches the other members if it started without one.
+	etcd       atomic.Pointer[control.Server]
+	remote     *control.Remote
+	plane      control.Plane
+	nodeID     atomic.Uint64
+	registered atomic.Bool
+}
+
+// NewMember returns the member of the node whose disk guard checks. It starts nothing.
+func NewMember(guard *DiskGuard, deps Deps) *Member {
+	return &Member{cfg: guard.cfg, deps: deps, guard: guard, dir: guard.dir, peers: guard.peers, logger: guard.logger}
+}
+
+// OpenPlane returns the client of the control plane that OpenControl has found.
+func (m *Member) OpenPlane() (_ control.Plane, err error) {
+	if m.cfg.InMemory {
+		m.plane = control.NewMemory().Plane()
+		return m.plane, nil
+	}
+	m.plane, err = control.NewEtcd(control.EtcdConfig{Server: m.etcd.Load(), Remote: m.remote, Logger: m.logger})
+	return m.plane, err
+}
+
+// NodeID returns the number that the control plane gave this node, or 0 before it has registered.
+func (m *Member) NodeID() uint64 { return m.nodeID.Load() }
+
+// Role reports whether this node is a voter or a learner of the control plane. It is neither if it has no member.
+func (m *Member) Role() (voter, learner bool) {
+	if etcd := m.etcd.Load(); etcd != nil {
+		for _, one := range etcd.LocalMembers() {
+			if one.ID == etcd.MemberID() {
+				return !one.Learner, one.Learner
+			}
+		}
+	}
+	return false, false
+}
+
+// Close stops the etcd member and disconnects from the others. It may be called again.
+func (m *Member) Close() {
+	if m.remote != nil {
+		m.remote.Close()
+		m.remote = nil
+	}
+	m.StopEtcd()
+}
+
+// StopEtcd stops the etcd member, if there is one. It may be called again.
+func (m *Member) StopEtcd() {
+	if etcd := m.etcd.Load(); etcd != nil {
+		etcd.Close()
+	}
+}
+
+// joinAttempts is how often a joiner asks to be admitted before it gives up: once for each other one that may join at the same
+// time, and then some.
+const joinAttempts = 20
+
+// OpenControl starts this node's etcd member and returns when it can serve; of a node that needs none, it finds those of
+// others.
+func (m *Member) OpenControl(ctx context.Context) error {
+	if m.cfg.InMemory {
+		m.guard.inCluster.Store(true)
+		return nil
+	}
+	cfg := m.memberConfig()
+	if !m.cfg.Clustered() {
+		etcd, err := control.OpenServer(ctx, cfg)
+		if err != nil {
+			return err
+		}
+		return m.runMember(ctx, etcd)
+	}
+	for {
+		etcd, err := m.openMember(ctx, cfg)
+		switch {
+		case err != nil:
+			return err
+		case etcd == nil:
+			m.guard.inCluster.Store(true)
+			return nil
+		}
+		if err := m.runMember(ctx, etcd); !errors.Is(err, control.ErrRemoved) {
+			return err
+		}
+		m.logger.Warn("this node's member of the control plane was removed while the node was away; it asks to join anew")
+		if err := m.dropMember(etcd); err != nil {
+			return err
+		}
+	}
+}
+
+// dropMember ends a member that was removed from its cluster and makes room for another one.
+func (m *Member) dropMember(etcd *control.Server) error {
+	m.deps.ServeEtcd(nil)
+	m.etcd.Store(nil)
+	etcd.Close()
+	return control.SetAside(m.dir.EtcdDir())
+}
+
+func (m *Member) memberConfig() control.ServerConfig {
+	ident := m.dir.Ident()
+	cfg := control.ServerConfig{
+		Dir: m.dir.EtcdDir(), Name: control.MemberName(m.cfg.Name, ident.StoreUUID), Token: ident.ClusterID,
+		ClientSocket: m.cfg.EtcdSocket, OnFatal: m.deps.EtcdFailed, Logger: m.logger,
+	}
+	if m.cfg.Clustered() {
+		cfg.PeerURL, cfg.TLS = peerURL(m.cfg.Address), m.dir.TLSFiles()
+	}
+	return cfg
+}
+
+// runMember has a member that has begun work for this node, and returns when it can serve.
+func (m *Member) runMember(ctx context.Context, etcd *control.Server) error {
+	m.etcd.Store(etcd)
+	if m.cfg.Clustered() {
+		m.deps.ServeEtcd(etcd.PeerHandler())
+		m.deps.WaitFor("a majority of the control plane's members")
+	}
+	if err := m.awaitMember(ctx, etcd); err != nil {
+		return err
+	}
+	m.deps.Work.Start("etcd", etcd.Run)
+	m.guard.inCluster.Store(true)
+	return nil
+}
+
+// openMember starts the member of a node that is one of several; nil: the cluster has enough of them, and m.remote reaches
+// them. What a joiner was told of the others is out of date when another one has joined meanwhile: etcd refuses that,
+// nothing has begun, and the node asks again.
+func (m *Member) openMember(ctx context.Context, cfg control.ServerConfig) (*control.Server, error) {
+	for attempt := 1; ; attempt++ {
+		if err := m.admit(ctx, &cfg); err != nil || m.remote != nil {
+			return nil, err
+		}
+		server, err := control.OpenServer(ctx, cfg)
+		if err == nil {
+			return server, nil
+		}
+		holds, holdsErr := control.HoldsMember(cfg.Dir)
+		if holdsErr != nil || holds || cfg.InitialCluster == "" || attempt == joinAttempts {
+			return nil, errors.Join(err, holdsErr)
+		}
+		m.logger.Debug("member not started, asking to join again", "error", err)
+		if err := loop.Sleep(ctx, probeEvery); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// admit passes the start gate, if the node has no member yet.
+func (m *Member) admit(ctx context.Context, cfg *control.ServerConfig) error {
+	holds, err := control.HoldsMember(cfg.Dir)
+	if err != nil || holds {
+		return err
+	}
+	joined, err := m.passGate(ctx)
+	if err == nil && joined.form && m.dir.Ident().Formed {
+		return fmt.Errorf("form cluster: the store in %s has shards of cluster %s, but no peer knows of it and its control plane's data is gone; "+
+			"start a node that has that data, or restore the whole directory from a backup", m.dir, m.dir.Ident().ClusterID)
+	}
+	if err != nil || joined.form {
+		return err
+	}
+	if err := m.dir.Adopt(joined.clusterID); err != nil {
+		return err
+	}
+	m.logger.Info("admitted to the cluster", "cluster", joined.clusterID, "member", joined.initialCluster != "")
+	cfg.Token, cfg.InitialCluster = joined.clusterID, joined.initialCluster
+	if joined.initialCluster != "" {
+		return nil
+	}
+	m.remote, err = control.OpenRemote(control.RemoteConfig{Endpoints: joined.members, TLS: cfg.TLS, Logger: m.logger})
+	return err
+}
+
+// standByEvery is how often a node without a member looks whether the cluster has one too few.
+const standByEvery = 10 * time.Second
+
+// Members is the way to etcd's members: through this node's own, if it has one by now.
+func (m *Member) Members() control.Membership {
+	if etcd := m.etcd.Load(); etcd != nil {
+		return etcd
+	}
+	return m.remote
+}
+
+// awaitMember returns when this node's member can serve. While it waits, it looks for members that have moved.
+func (m *Member) awaitMember(ctx context.Context, etcd *control.Server) error {
+	if m.cfg.Clustered() {
+		searching, stop := context.WithCancel(ctx)
+		var search sync.WaitGroup
+		search.Go(func() { m.findMovedMembers(searching, etcd) })
+		defer search.Wait()
+		defer stop()
+	}
+	return etcd.Ready(ctx)
+}
+
+// findMovedMembers probes the configured and the recorded addresses until ctx ends, and tells etcd where each node of this
+// cluster responds. Nodes are recognised by their stores, not by their names or positions in --peers.
+func (m *Member) findMovedMembers(ctx context.Context, etcd *control.Server) {
+	logged := time.Now()
+	for loop.Sleep(ctx, probeEvery) == nil {
+		s := m.guard.surveyPeers(ctx, m.guard.knownAddrs(etcd.LocalMembers()))
+		if ctx.Err() != nil {
+			return
+		}
+		var errs []error
+		for _, r := range s.own {
+			// Earlier releases do not report their address.
+			errs = append(errs, etcd.Redirect(r.res.GetStoreUuid(), peerURL(cmp.Or(r.res.GetAddress(), r.addr))))
+		}
+		if time.Since(logged) > waitLogEvery {
+			m.logger.Warn("waiting for a majority of the control plane's members; if nodes have moved, give their new addresses in --peers",
+				"responding", len(s.own), "unreachable", s.describeSilent(), "error", errors.Join(errs...))
+			logged = time.Now()
+		}
+	}
+}
+
+// keepMember brings the member's record up to date, and makes it a voter when the cluster has its members.
+func (m *Member) keepMember(ctx context.Context) error {
+	etcd := m.etcd.Load()
+	for {
+		err := etcd.SetPeerURL(ctx)
+		if err == nil {
+			break
+		}
+		m.logger.Debug("member's address waits", "error", err)
+		if loop.Sleep(ctx, addressRetry) != nil {
+			return nil
+		}
+	}
+	if err := etcd.EnsureVoter(ctx); err != nil && ctx.Err() == nil {
+		return err
+	}
+	return nil
+}
+
+// standBy makes this node a member when the cluster has one too few, because one was removed.
+func (m *Member) standBy(ctx context.Context) error {
+	for loop.Sleep(ctx, standByEvery) == nil {
+		members, err := m.remote.Members(ctx)
+		if err != nil || len(without(members, control.MemberName(m.cfg.Name, m.dir.Ident().StoreUUID))) >= control.Voters {
+			continue
+		}
+		m.logger.Info("the control plane has a member too few; this node becomes one", "members", len(members))
+		if err := m.becomeMember(ctx, members); err != nil {
+			m.logger.Warn("not a member yet", "error", err)
+			continue
+		}
+		return m.keepMember(ctx)
+	}
+	return nil
+}
+
+// becomeMember starts a member in this running node. What it has of the control plane goes on through the others. A member
+// that has begun and then failed goes on at the next start.
+func (m *Member) becomeMember(ctx context.Context, members []control.Member) error {
+	cfg := m.memberConfig()
+	joined, err := m.askToJoin(ctx, peersOf(without(members, cfg.Name)))
+	switch {
+	case err != nil:
+		return err
+	case joined.initialCluster == "":
+		return errors.New("join control plane: another node was faster")
+	}
+	cfg.InitialCluster = joined.initialCluster
+	etcd, err := control.OpenServer(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	return m.runMember(ctx, etcd)
+}
+
+// without are all members but the one of a name: this node's own, which was admitted and has not begun.
+func without(members []control.Member, name string) []control.Member {
+	return slices.DeleteFunc(slices.Clone(members), func(m control.Member) bool { return m.Name == name })
+}
+
+// peersOf are the nodes of members.
+func peersOf(members []control.Member) (peers []Peer) {
+	for _, m := range members {
+		if addr, ok := strings.CutPrefix(m.PeerURL, peerScheme); ok {
+			peers = append(peers, Peer{Name: m.Name, Addr: addr})
+		}
+	}
+	return peers
+}

@@ -1,0 +1,42 @@
+package observe
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/carillon-scheduler/carillon/node/internal/admission"
+	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+)
+
+// maxQuotaMetrics limits the tenants that have series of their own to the first by name.
+const maxQuotaMetrics = 500
+
+var (
+	descAdmissionRefused = prometheus.NewDesc("carillon_admission_refused_total",
+		"Creates and triggers rejected because jobs fire late (lag) or their queue's backlog is too old (age).", []string{"why"}, nil)
+	descTenantUsage = prometheus.NewDesc("carillon_tenant_usage",
+		"Usage of the first 500 tenants with a quota, in the shards that this node leads.", []string{"tenant", "of"}, nil)
+	descTenantQuota = prometheus.NewDesc("carillon_tenant_quota", "Cluster-wide quota of those tenants.", []string{"tenant", "of"}, nil)
+)
+
+func collectAdmission(out chan<- prometheus.Metric, s admission.Stats, tenants []*clusterv1.MeteredTenant) {
+	gauge(out, "carillon_firing_lag_seconds", "How far firing is behind in the shards that this node leads; 0 below one second.", s.FiringLag.Seconds())
+	out <- prometheus.MustNewConstMetric(descAdmissionRefused, prometheus.CounterValue, float64(s.RejectedByLag), "lag")
+	out <- prometheus.MustNewConstMetric(descAdmissionRefused, prometheus.CounterValue, float64(s.RejectedByAge), "age")
+	counter(out, "carillon_quota_refused_total", "Submissions from tenants over their quota, including retries.", float64(s.RejectedByQuota))
+	for _, t := range tenants[:min(len(tenants), maxQuotaMetrics)] {
+		for _, f := range [...]struct {
+			of   string
+			have int64
+			most uint64
+		}{
+			{"pending_jobs", t.GetUsage().GetPendingJobs(), t.GetQuota().GetMaxPendingJobs()},
+			{"ready_executions", t.GetUsage().GetReadyExecutions(), t.GetQuota().GetMaxReadyExecutions()},
+			{"stored_bytes", t.GetUsage().GetStoredBytes(), t.GetQuota().GetMaxStoredBytes()},
+		} {
+			out <- prometheus.MustNewConstMetric(descTenantUsage, prometheus.GaugeValue, float64(f.have), t.GetTenant(), f.of)
+			if f.most > 0 {
+				out <- prometheus.MustNewConstMetric(descTenantQuota, prometheus.GaugeValue, float64(f.most), t.GetTenant(), f.of)
+			}
+		}
+	}
+}

@@ -1,0 +1,74 @@
+// Package observe reports on a node without changing it: Prometheus metrics, readiness, and the periodic checks that raise alarms.
+// Package node runs the Run methods. The other methods are safe for concurrent use.
+package observe
+
+import (
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/replica"
+)
+
+// Metrics are what is observed as it happens; everything that stands somewhere already is read when somebody scrapes, by
+// collector.
+type Metrics struct {
+	lateness prometheus.Histogram
+	turn     prometheus.Histogram
+	fsync    prometheus.Histogram
+	commands prometheus.Histogram
+	calls    *prometheus.HistogramVec
+}
+
+// NewMetrics returns empty histograms.
+func NewMetrics() *Metrics {
+	histogram := func(name, help string, buckets []float64) prometheus.Histogram {
+		return prometheus.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: buckets})
+	}
+	return &Metrics{
+		lateness: histogram("carillon_lateness_seconds", "Start minus nominal time of first attempts.",
+			[]float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60, 300, 3600}),
+		turn: histogram("carillon_turn_seconds", "Length of a turn of the replicas' loop, without its sync.",
+			prometheus.ExponentialBuckets(.00005, 2, 14)),
+		fsync: histogram("carillon_fsync_seconds", "Wait until a turn's batch was durable.",
+			prometheus.ExponentialBuckets(.0001, 2, 15)),
+		commands: histogram("carillon_commands_per_entry", "Commands in a proposed log entry.",
+			prometheus.ExponentialBuckets(1, 2, 10)),
+		calls: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+			Name: "carillon_rpc_seconds", Help: "Calls by procedure and code; a Claim includes its wait.",
+			Buckets: []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 60},
+		}, []string{"procedure", "code"}),
+	}
+}
+
+// Hooks returns the callbacks through which the replica loop reports its timings.
+func (m *Metrics) Hooks() replica.Hooks {
+	return replica.Hooks{
+		Turn:  func(d time.Duration) { m.turn.Observe(d.Seconds()) },
+		Sync:  func(d time.Duration) { m.fsync.Observe(d.Seconds()) },
+		Entry: func(commands, _ int) { m.commands.Observe(float64(commands)) },
+	}
+}
+
+// Applied records the lateness of the executions that a log entry started.
+func (m *Metrics) Applied(effects *fsm.Effects) {
+	for _, ms := range effects.LatenessMS {
+		m.lateness.Observe(float64(ms) / 1000)
+	}
+}
+
+// Called implements rpc.Metrics.
+func (m *Metrics) Called(procedure, code string, took time.Duration) {
+	m.calls.WithLabelValues(procedure, code).Observe(took.Seconds())
+}
+
+// Registry returns everything that /metrics serves: the histograms, the Go runtime and the given collectors.
+func (m *Metrics) Registry(others ...prometheus.Collector) *prometheus.Registry {
+	r := prometheus.NewRegistry()
+	r.MustRegister(m.lateness, m.turn, m.fsync, m.commands, m.calls,
+		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	r.MustRegister(others...)
+	return r
+}

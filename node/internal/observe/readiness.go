@@ -1,0 +1,49 @@
+package observe
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/carillon-scheduler/carillon/node/internal/admission"
+	"github.com/carillon-scheduler/carillon/node/internal/cluster"
+	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+)
+
+// Readiness decides whether the node should receive requests.
+type Readiness struct {
+	Local     *hosted.Shards
+	Leaders   *cluster.Leaders
+	Admission *admission.Controller
+}
+
+// Reasons says why this node cannot take part yet; nothing when it can.
+func (r *Readiness) Reasons() []string {
+	var reasons []string
+	missing := 0
+	for _, shard := range r.Local.Slots.IDs {
+		if !r.Leaders.Known(shard) {
+			missing++
+		}
+	}
+	if missing > 0 {
+		reasons = append(reasons, fmt.Sprintf("%d of %d shards have no established leader", missing, len(r.Local.Slots.IDs)))
+	} else if r.Admission.Starting() {
+		reasons = append(reasons, "what tenants have is not known yet")
+	}
+	if err := r.Local.Dispatcher.Ready(); err != nil {
+		reasons = append(reasons, err.Error())
+	}
+	if !r.Local.Clock.MayFire() {
+		reasons = append(reasons, "the clock is held: "+r.Local.Clock.State().String())
+	}
+	return reasons
+}
+
+// Err is notReady as one error.
+func (r *Readiness) Err() error {
+	if reasons := r.Reasons(); len(reasons) > 0 {
+		return errors.New(strings.Join(reasons, "; "))
+	}
+	return nil
+}

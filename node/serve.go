@@ -1,0 +1,126 @@
+package node
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/carillon-scheduler/carillon/internal/httpserver"
+	"github.com/carillon-scheduler/carillon/node/internal/cluster"
+	"github.com/carillon-scheduler/carillon/node/internal/loop"
+	"github.com/carillon-scheduler/carillon/node/internal/maintenance"
+	"github.com/carillon-scheduler/carillon/node/internal/observe"
+	"github.com/carillon-scheduler/carillon/node/internal/web"
+)
+
+// serve starts the services and opens the API to callers.
+func (n *Node) serve(serving context.Context, s *services) {
+	levels := &maintenance.Levels{Local: n.local, Plane: s.plane, Proposer: s.gateway, After: n.cfg.RaiseLevelAfter, Logger: n.logger}
+	monitor := &observe.Monitor{
+		Local: n.local, Plane: s.plane, Peers: n.peers, Placement: s.placement, Expander: s.expander, Alarms: s.alarms,
+		ClockStepLimit: n.cfg.ClockStepLimit, Clustered: n.cfg.clustered(), ConfiguredPeers: len(n.cfg.Peers), Logger: n.logger,
+	}
+	if !n.cfg.InMemory {
+		monitor.DataDir = n.cfg.DataDir
+	}
+	for _, part := range []struct {
+		name string
+		run  func(context.Context) error
+	}{
+		{"replicas", n.runReplicas},
+		{"read-ahead", s.ahead.Run},
+		{"leader leases", s.leases.Run},
+		{"clock guard", s.watchClock},
+		{"dispatcher", n.local.Dispatcher.Run},
+		{"expander", s.expander.Run},
+		{"poller", s.gateway.Poller.Run},
+		{"gossip", s.gossip.Run},
+		{"settings", s.settings.Run},
+		{"permits", s.permits.Run},
+		{"tasks", s.tasks.Run},
+		{"tenant deletion", s.tenants.Run},
+		{"housekeeping", s.housekeeper.Run},
+		{"level", levels.Run},
+		{"tenant usage", s.admission.CountUsage},
+		{"replica checks", s.checker.Run},
+		{"verification", s.verifier.Run},
+		{"control plane monitor", monitor.WatchControlPlane},
+		{"alarms", monitor.Run},
+		{"time zone data", func(ctx context.Context) error { return n.zones.Watch(ctx, n.local.Clock.Now, s.status.AskPeers) }},
+	} {
+		n.work.Start(part.name, part.run)
+	}
+	n.live.Store(s)
+	collectors := []prometheus.Collector{&observe.Collector{
+		Local: n.local, Plane: s.plane, Expander: s.expander, Admission: s.admission, Status: s.status, Verifier: s.verifier,
+		Zones: n.zones, Alarms: s.alarms,
+	}}
+	if n.network != nil {
+		n.servePeers(s)
+		collectors = append(collectors, &observe.ClusterCollector{
+			Local: n.local, Peers: n.peers, Network: n.network, Gateway: s.gateway, Status: s.status,
+		})
+	}
+	// Long polls end at once, so that the calls in progress can finish in time.
+	context.AfterFunc(serving, n.local.Dispatcher.Stop)
+	n.logger.Info("serving", "address", n.web.Listener().Addr().String(), "data", n.dir.String(),
+		"shards", len(n.local.Slots.IDs), "version", Version)
+	note := ""
+	if s.clock.Virtual() {
+		note = "the clock is virtual: nothing falls due by itself"
+	}
+	n.web.Open(web.Routes(s.api, s.metrics.Registry(collectors...), s.readiness.Reasons, note))
+	n.work.Start("address", func(ctx context.Context) error { return n.announce(ctx, s) }) // last, because its readers call at once
+}
+
+// servePeers starts the work that only a node with peers has.
+func (n *Node) servePeers(s *services) {
+	n.network.Serve(n.work, cluster.Services{Router: s.gateway.Router, Poller: s.gateway.Poller, Gossip: s.gossip})
+	n.work.Start("tenant usage at other nodes", s.admission.AwaitPeerUsage)
+	n.work.Start("placement", s.placement.Run)
+	n.work.Start("controller", s.controller.Run)
+	n.work.Start("leadership transfer", s.transfers.YieldWhileClockIsUntrusted)
+	n.work.Start("histories of peers", func(ctx context.Context) error {
+		return n.disk.SaveHistories(ctx, n.local.Engine, n.terminator.StorageFailed)
+	})
+	n.work.Start("data directory "+n.dir.String(), func(ctx context.Context) error { return n.disk.WatchForeignPeers(ctx, s.alarms) })
+}
+
+// runReplicas runs the replica loop until ctx ends. Any error of the loop means that the store cannot be trusted.
+func (n *Node) runReplicas(ctx context.Context) error {
+	err := n.local.Host.Run(ctx)
+	if refusal := n.disk.RefuseIfRolledBack(err); refusal != nil {
+		n.disk.Refuse(refusal)
+	} else if err != nil {
+		n.terminator.StorageFailed(err)
+	}
+	return nil
+}
+
+// announce calls Config.Ready and writes the address file once the node is ready.
+func (n *Node) announce(ctx context.Context, s *services) error {
+	if loop.Until(ctx, func() bool { return s.readiness.Err() == nil }) != nil {
+		return nil
+	}
+	n.logger.Info("ready", "after", time.Since(n.started).Round(time.Millisecond).String())
+	address := n.web.Listener().Addr().String()
+	if n.cfg.Ready != nil {
+		n.cfg.Ready(&Running{Address: address, dispatcher: n.local.Dispatcher, clock: s.clock, permits: s.permits})
+	}
+	return n.dir.WriteAddress(address)
+}
+
+// guarded keeps web pages away from handler, unless the operator has declared the network trusted.
+func guarded(handler http.Handler, cfg *Config) http.Handler {
+	if cfg.Insecure {
+		return handler
+	}
+	hosts := slices.Concat([]string{cfg.Listen}, cfg.Join, cfg.AllowedHosts)
+	for _, p := range cfg.Peers {
+		hosts = append(hosts, p.Addr)
+	}
+	return httpserver.Guard(handler, hosts, cfg.CORSOrigins)
+}

@@ -28,7 +28,7 @@ const (
 	KindHint Kind = 2
 	// KindLeaders lists all shards that the sender leads.
 	KindLeaders Kind = 3
-	// KindShedLevels says which new work the sender's shards reject.
+	// KindShedLevels reports which new work the sender's shards reject.
 	KindShedLevels Kind = 4
 	// KindCancelled lists workers whose executions were cancelled at the sender.
 	KindCancelled Kind = 5
@@ -83,7 +83,7 @@ func (g *Gossip) Subscribe(kind Kind, handle func(from string, payload []byte) e
 	g.handlers[kind] = handle
 }
 
-// Changed has a topic sent without waiting for its period. It never blocks.
+// Changed causes a topic to be sampled and sent without waiting for its period. It never blocks.
 func (g *Gossip) Changed(kind Kind) {
 	g.changed.Or(1 << kind)
 	g.wake.Notify()
@@ -110,7 +110,7 @@ func (g *Gossip) Receive(from string, kind Kind, payload []byte) {
 	}
 }
 
-// Run broadcasts the topics until ctx ends.
+// Run broadcasts the topics until ctx ends or the State function of a topic fails.
 func (g *Gossip) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -150,8 +150,8 @@ func (g *Gossip) publish(p *publication) error {
 	return nil
 }
 
-// EncodeNames lists as many names of queues or workers as a message holds: polls of the others find out by asking. Names hold
-// no zero byte.
+// EncodeNames encodes as many queue or worker names as fit in one message, separated by zero bytes, which names cannot
+// contain. Dropping the rest only causes a delay, because polls also query the leaders periodically.
 func EncodeNames(names []string) []byte {
 	size := 0
 	for i, name := range names {

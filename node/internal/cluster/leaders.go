@@ -10,28 +10,29 @@ import (
 )
 
 const (
-	// leadsEvery is how often a node tells what it leads even if that has not changed: a message may be lost.
-	leadsEvery = time.Second
-	// maxReportedShards bounds the shards that are taken from one message.
+	// leadersEvery is how often a node repeats the list of shards that it leads, because a message may be lost.
+	leadersEvery = time.Second
+	// maxReportedShards limits the number of shards accepted from one message.
 	maxReportedShards = 1 << 16
 )
 
-// Leaders knows which store leads each shard. For a shard with a replica here, raft tells; for the others, their leaders' broadcasts do.
+// Leaders tracks which store leads each shard, so that requests can be routed. For a shard with a replica on this node the
+// information comes from raft, and for the others from the broadcasts of their leaders. It is safe for concurrent use.
 type Leaders struct {
 	local *hosted.Shards
 	cache leaderCache
 
 	mu sync.RWMutex
-	// at holds the latest broadcast leadership of each shard.
-	at map[uint32]lead
+	// byShard holds the latest broadcast leadership of each shard.
+	byShard map[uint32]leadership
 }
 
 // NewLeaders returns a table that exchanges leaderships through gossip.
 func NewLeaders(local *hosted.Shards, gossip *Gossip) *Leaders {
-	l := &Leaders{local: local, at: map[uint32]lead{}}
-	gossip.Publish(Topic{Kind: KindLeaders, Period: leadsEvery, State: l.state})
+	l := &Leaders{local: local, byShard: map[uint32]leadership{}}
+	gossip.Publish(Topic{Kind: KindLeaders, Period: leadersEvery, State: l.state})
 	gossip.Subscribe(KindLeaders, func(from string, payload []byte) error {
-		reported, err := decodeLeads(payload)
+		reported, err := decodeLeaderships(payload)
 		if err == nil {
 			l.learn(from, reported)
 		}
@@ -48,71 +49,73 @@ func (l *Leaders) state() (messages [][]byte, empty bool, err error) {
 			terms[s.Shard] = s.Term
 		}
 	}
-	return [][]byte{encodeLeads(terms)}, false, nil
+	return [][]byte{encodeLeaderships(terms)}, false, nil
 }
 
-type lead struct {
+// leadership identifies the leader of a shard and its raft term.
+type leadership struct {
 	store string
 	term  uint64
 }
 
-// heardOf is the latest leadership of a shard that was heard of; its store is empty if there is none.
-func (l *Leaders) heardOf(shard uint32) lead {
+// announced returns the latest broadcast leadership of a shard. Its store is empty if there is none.
+func (l *Leaders) announced(shard uint32) leadership {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	return l.at[shard]
+	return l.byShard[shard]
 }
 
-// learn takes in all that a store says it leads now, by shard.
+// learn replaces the leaderships of a store with those it has reported, given as terms by shard. A higher term of another
+// store takes precedence.
 func (l *Leaders) learn(store string, reported map[uint32]uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for shard, known := range l.at {
+	for shard, known := range l.byShard {
 		if _, still := reported[shard]; known.store == store && !still {
-			delete(l.at, shard)
+			delete(l.byShard, shard)
 		}
 	}
 	for shard, term := range reported {
-		if term >= l.at[shard].term {
-			l.at[shard] = lead{store: store, term: term}
+		if term >= l.byShard[shard].term {
+			l.byShard[shard] = leadership{store: store, term: term}
 		}
 	}
 }
 
-// encodeLeads is a list of shards, each with its leadership's term.
-func encodeLeads(terms map[uint32]uint64) (payload []byte) {
+// encodeLeaderships encodes pairs of shard and term as unsigned varints.
+func encodeLeaderships(terms map[uint32]uint64) (payload []byte) {
 	for shard, term := range terms {
 		payload = binary.AppendUvarint(binary.AppendUvarint(payload, uint64(shard)), term)
 	}
 	return payload
 }
 
-func decodeLeads(payload []byte) (map[uint32]uint64, error) {
+func decodeLeaderships(payload []byte) (map[uint32]uint64, error) {
 	terms := map[uint32]uint64{}
 	for len(payload) > 0 {
 		shard, n := binary.Uvarint(payload)
 		if n <= 0 || shard > 1<<32-1 {
-			return nil, errors.New("decode leaderships: not a shard")
+			return nil, errors.New("decode leaderships: invalid shard number")
 		}
 		term, m := binary.Uvarint(payload[n:])
 		if m <= 0 || len(terms) == maxReportedShards {
-			return nil, errors.New("decode leaderships: not a term, or too many")
+			return nil, errors.New("decode leaderships: invalid term or too many shards")
 		}
 		terms[uint32(shard)], payload = term, payload[n+m:]
 	}
 	return terms, nil
 }
 
-// Of is the store that leads a shard as far as this node knows, else empty.
+// Of returns the store that leads a shard, or "" if this node knows of none.
 func (l *Leaders) Of(shard uint32) string {
 	s, _ := l.local.Host.StatusOf(shard)
-	if heard := l.heardOf(shard); heard.store != "" && (s.LeaderStore == "" || heard.term > s.Term) {
-		return heard.store
+	if remote := l.announced(shard); remote.store != "" && (s.LeaderStore == "" || remote.term > s.Term) {
+		return remote.store
 	}
 	return s.LeaderStore
 }
 
-// Known says whether a shard has a leader that serves, as far as this node knows.
+// Known reports whether this node knows of a leader for a shard. A leader on this node counts only once it is established.
 func (l *Leaders) Known(shard uint32) bool {
 	leader := l.Of(shard)
 	if leader != l.local.Store {
@@ -122,13 +125,13 @@ func (l *Leaders) Known(shard uint32) bool {
 	return s.Established
 }
 
-// Stores are the stores that lead the shards, in order of these, as far as this node knows: one that leads several is there as
-// often. The slice must not be changed.
+// Stores returns the store of each known leader, in shard order. A store appears once for each shard that it leads. The caller
+// must not modify the slice.
 func (l *Leaders) Stores() []string {
 	c := &l.cache
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if now := time.Now(); now.Sub(c.at) > leadersFor {
+	if now := time.Now(); now.Sub(c.at) > leaderCacheTTL {
 		c.at = now
 		var stores []string
 		for _, shard := range l.local.Slots.IDs {
@@ -141,12 +144,12 @@ func (l *Leaders) Stores() []string {
 	return c.stores
 }
 
-// leaderCache is what leaderStores returned last.
+// leaderCache holds the last result of Stores.
 type leaderCache struct {
 	mu     sync.Mutex
 	at     time.Time
 	stores []string
 }
 
-// leadersFor is for how long what is known of the leaders is taken for true without looking again.
-const leadersFor = 50 * time.Millisecond
+// leaderCacheTTL is how long a result of Stores is reused.
+const leaderCacheTTL = 50 * time.Millisecond

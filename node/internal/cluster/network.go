@@ -28,7 +28,8 @@ const (
 
 // NetworkConfig is what OpenNetwork needs. All fields are required.
 type NetworkConfig struct {
-	// Listener is the node's one port. MaxWaiting limits its connections that are not yet identified, and those not yet accepted.
+	// Listener is the node's only port. MaxWaiting limits both the connections that are not yet identified and those that are not
+	// yet accepted.
 	Listener   net.Listener
 	MaxWaiting int
 	SecretFile string
@@ -134,8 +135,8 @@ func (nw *Network) WriteTLSFiles(dir string) error {
 	return nw.creds.WriteTLSFiles(dir)
 }
 
-// Start runs the network. Outgoing connections belong to work. The port belongs to links, which the node stops last, so that peers
-// get responses while it hands over.
+// Start runs the network. Outgoing connections run in the group work. The port runs in the group links, which the node stops
+// last, so that peers still get responses while it transfers its leaderships.
 func (nw *Network) Start(work, links *loop.Group) {
 	links.Start("port", nw.mux.Run)
 	links.Start("calls from other nodes", func(ctx context.Context) error {
@@ -162,7 +163,7 @@ func (nw *Network) ServeEtcd(handler http.Handler) {
 	nw.etcd.Store(&handler)
 }
 
-// ServeHTTP separates the calls between nodes from etcd's.
+// ServeHTTP routes a request from a peer to the handler for calls between nodes, or else to etcd.
 func (nw *Network) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if strings.HasPrefix(r.URL.Path, nw.callsPath) {
 		nw.calls.ServeHTTP(w, r)
@@ -219,7 +220,8 @@ func (nw *Network) suspect(store string, is bool) {
 	}
 }
 
-// health is the content of this node's heartbeats. A starting node has not checked its clock, so peers must not compare with it.
+// health returns the content of this node's heartbeats. A starting node has not checked its clock, so peers must not compare
+// theirs with it.
 func (nw *Network) health() peer.Health {
 	h := peer.Health{WallMS: time.Now().UnixMilli(), ClockMS: time.Now().UnixMilli()}
 	if !nw.serving() {

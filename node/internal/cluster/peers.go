@@ -17,11 +17,12 @@ import (
 const (
 	// SilentAfter is how long a peer's heartbeats must be missing before it is shown as silent. They come five times a second.
 	SilentAfter = time.Second
-	// Hears checks every hearEvery, for at most hearFor. Messages sent before a node was killed have arrived after hearEvery.
-	hearEvery = 100 * time.Millisecond
-	hearFor   = 1500 * time.Millisecond
-	// peerClockFresh is how long the clock reading in a peer's heartbeat remains valid.
-	peerClockFresh = time.Second
+	// Hears checks every probeEvery, for at most probeTimeout. Messages that a node sent before it was killed are assumed to have
+	// arrived after probeEvery.
+	probeEvery   = 100 * time.Millisecond
+	probeTimeout = 1500 * time.Millisecond
+	// peerClockMaxAge is how long the clock reading in a peer's heartbeat remains valid.
+	peerClockMaxAge = time.Second
 )
 
 // transport is the part of peer.Transport that Peers uses.
@@ -38,8 +39,8 @@ func (noTransport) SetPeers(map[string]string)       {}
 func (noTransport) SendMessage(string, byte, []byte) {}
 func (noTransport) Peers() []peer.PeerStatus         { return nil }
 
-// Peers knows the other nodes of the cluster: their stores, names and addresses, and whether they are reachable. For a single node
-// it is empty.
+// Peers is the directory of the other nodes in the cluster: their stores, names and addresses, and whether they are reachable.
+// Placement keeps it up to date. For a single node it is empty. It is safe for concurrent use once OpenNetwork has returned.
 type Peers struct {
 	// Ask makes the calls that are addressed by host and port instead of by store. OpenNetwork sets it and transport.
 	Ask       route.Asker
@@ -61,7 +62,7 @@ func NewPeers(self string, tracker *lineage.Tracker) *Peers {
 // Status returns the state of the connection to each peer.
 func (ps *Peers) Status() []peer.PeerStatus { return ps.transport.Peers() }
 
-// Set says which other nodes there are.
+// Set replaces the directory with the given stores, and passes the addresses of the other nodes to the transport.
 func (ps *Peers) Set(all []control.StoreRecord) {
 	stores, addrs := map[string]control.StoreRecord{}, map[string]string{}
 	for _, s := range all {
@@ -78,7 +79,7 @@ func (ps *Peers) Set(all []control.StoreRecord) {
 	ps.transport.SetPeers(addrs)
 }
 
-// Addr is where a store's node is reached.
+// Addr returns the address of the peer that has the given store.
 func (ps *Peers) Addr(store string) (addr string, ok bool) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -94,7 +95,7 @@ func (ps *Peers) KnowsAll(addrs []string) bool {
 	})
 }
 
-// Describe is what can be said of a store's node that does not answer.
+// Describe returns the identity of a peer, for use as its status when it does not respond.
 func (ps *Peers) Describe(store string) *clusterv1.NodeStatus {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -102,7 +103,7 @@ func (ps *Peers) Describe(store string) *clusterv1.NodeStatus {
 	return &clusterv1.NodeStatus{Id: s.NodeID, Name: s.Name, Store: store, Address: s.Addr}
 }
 
-// Name is that of a store's node, or the store if it is not known.
+// Name returns the name of a store's node, or the store's UUID if the store is unknown.
 func (ps *Peers) Name(store string) string {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -114,14 +115,14 @@ func (ps *Peers) Name(store string) string {
 	return store
 }
 
-// Records are all stores as last heard of, gone ones too.
+// Records returns the last known list of all stores, including removed ones. The caller must not modify the slice.
 func (ps *Peers) Records() []control.StoreRecord {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	return ps.all
 }
 
-// Others are the stores of the other nodes.
+// Others returns the stores of the other nodes, in no particular order.
 func (ps *Peers) Others() (stores []string) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -131,12 +132,13 @@ func (ps *Peers) Others() (stores []string) {
 	return stores
 }
 
-// Hears waits for up to hearFor whether a store's node makes itself heard: one that was killed a moment ago does not.
+// Hears reports whether a new heartbeat from a store's node arrives within probeTimeout. Unlike Status, it does not mistake a
+// node that was just killed for a live one.
 func (ps *Peers) Hears(ctx context.Context, store string) bool {
-	asked := time.Now()
-	for loop.Sleep(ctx, hearEvery) == nil && time.Since(asked) < hearFor {
+	began := time.Now()
+	for loop.Sleep(ctx, probeEvery) == nil && time.Since(began) < probeTimeout {
 		for _, p := range ps.transport.Peers() {
-			if p.Store == store && p.LastHeard.After(asked.Add(hearEvery)) {
+			if p.Store == store && p.LastHeard.After(began.Add(probeEvery)) {
 				return true
 			}
 		}
@@ -144,10 +146,11 @@ func (ps *Peers) Hears(ctx context.Context, store string) bool {
 	return false
 }
 
-// ClockOffsets is how far the other nodes' clocks are ahead of this one's, of those that can be believed just now.
+// ClockOffsets returns how far each peer's clock is ahead of this node's. It omits peers that are suspected, have sent no
+// recent heartbeat, or do not trust their own clock.
 func (ps *Peers) ClockOffsets() (offsets []time.Duration) {
 	for _, p := range ps.Status() {
-		if !p.Suspect && p.SilentFor < peerClockFresh && p.Clock.Known && p.Clock.OK {
+		if !p.Suspect && p.SilentFor < peerClockMaxAge && p.Clock.Known && p.Clock.OK {
 			offsets = append(offsets, p.Clock.ClockOffset)
 		}
 	}

@@ -19,13 +19,15 @@ import (
 )
 
 const (
-	// placementRetry is the pause after a step that did not get through, and how often everything is compared anew whatever
-	// was heard.
+	// placementRetry is the delay after a failed step. placementEvery is how often everything is reconciled even if no change was
+	// reported.
 	placementRetry = time.Second
 	placementEvery = 5 * time.Second
 )
 
-// Placement makes this store's replicas what the control plane wants, and tells it how the groups led here are.
+// Placement creates and removes this store's replicas to match the placement in the control plane, and publishes the actual
+// membership of the raft groups that this node leads. It also keeps Peers up to date. Run does the work on one goroutine, and
+// the other methods are safe for concurrent use.
 type Placement struct {
 	local  *hosted.Shards
 	peers  *Peers
@@ -35,38 +37,39 @@ type Placement struct {
 	wake   loop.Signal
 
 	mu sync.Mutex
-	// Guarded by mu: shards as they are wanted and as they are; what the leaders here have come to and not yet told.
-	wanted    map[uint32]control.Shard
-	actual    map[uint32]control.Actual
-	unpublish map[uint32]control.Actual
-	storesDue bool
-	// applied is the generation the replicas were last told of; of run only.
+	// mu guards the next four fields. desired and actual mirror the control plane. unpublished holds the memberships that leaders
+	// on this node have reached but not yet published. storesDue means that the list of stores must be read again.
+	desired     map[uint32]control.Shard
+	actual      map[uint32]control.Actual
+	unpublished map[uint32]control.Actual
+	storesDue   bool
+	// applied holds the generation last passed to each replica. Only Run uses it.
 	applied map[uint32]uint64
 }
 
-// NewPlacement returns a Placement that knows nothing until it runs. fatal reports a failure of the store and does not return.
+// NewPlacement returns a Placement that is empty until it runs. fatal reports a failure of the store and does not return.
 func NewPlacement(local *hosted.Shards, peers *Peers, plane control.Plane, logger *slog.Logger, fatal func(error)) *Placement {
 	return &Placement{
 		local: local, peers: peers, plane: plane, logger: logger, fatal: fatal,
-		wake: loop.NewSignal(), storesDue: true, wanted: map[uint32]control.Shard{},
-		actual: map[uint32]control.Actual{}, unpublish: map[uint32]control.Actual{}, applied: map[uint32]uint64{},
+		wake: loop.NewSignal(), storesDue: true, desired: map[uint32]control.Shard{},
+		actual: map[uint32]control.Actual{}, unpublished: map[uint32]control.Actual{}, applied: map[uint32]uint64{},
 	}
 }
 
-// note changes what is known, and has run look.
-func (p *Placement) note(change func()) {
+// update calls change with mu held, and wakes Run.
+func (p *Placement) update(change func()) {
 	p.mu.Lock()
 	change()
 	p.mu.Unlock()
 	p.wake.Notify()
 }
 
-// Changed is told by the replicas that a group led here is as wanted.
+// Changed records that a raft group led by this node has reached its desired membership. The replica loop calls it.
 func (p *Placement) Changed(shard uint32, term, gen uint64, conf replica.Conf) {
-	p.note(func() {
-		want := p.wanted[shard]
+	p.update(func() {
+		want := p.desired[shard]
 		want.ID = shard
-		p.unpublish[shard] = control.ActualOf(want, p.actual[shard], term, gen, conf.Voters, conf.Learners)
+		p.unpublished[shard] = control.ActualOf(want, p.actual[shard], term, gen, conf.Voters, conf.Learners)
 	})
 }
 
@@ -74,13 +77,13 @@ func (p *Placement) Changed(shard uint32, term, gen uint64, conf replica.Conf) {
 func (p *Placement) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error {
-		return p.plane.WatchShards(ctx, func(s control.Shard) { p.note(func() { p.wanted[s.ID] = s }) })
+		return p.plane.WatchShards(ctx, func(s control.Shard) { p.update(func() { p.desired[s.ID] = s }) })
 	})
 	group.Go(func() error {
-		return p.plane.WatchActual(ctx, func(a control.Actual) { p.note(func() { p.actual[a.Shard] = a }) })
+		return p.plane.WatchActual(ctx, func(a control.Actual) { p.update(func() { p.actual[a.Shard] = a }) })
 	})
 	group.Go(func() error {
-		return p.plane.WatchStores(ctx, func() { p.note(func() { p.storesDue = true }) })
+		return p.plane.WatchStores(ctx, func() { p.update(func() { p.storesDue = true }) })
 	})
 	group.Go(func() error { return p.follow(ctx) })
 	if err := group.Wait(); ctx.Err() == nil {
@@ -99,16 +102,16 @@ func (p *Placement) follow(ctx context.Context) error {
 		case <-p.wake:
 		case <-tick.C:
 		}
-		steps := []error{p.learnStores(ctx), p.reconcile(ctx), p.publish(ctx)}
+		steps := []error{p.refreshStores(ctx), p.reconcile(ctx), p.publish(ctx)}
 		err := errors.Join(steps...)
 		if err == nil || ctx.Err() != nil {
 			continue
 		}
 		if errors.Is(err, control.ErrStoreGone) {
-			return fmt.Errorf("%w: start the node with an empty data directory if it is to come back", err)
+			return fmt.Errorf("%w: start the node with an empty data directory to rejoin the cluster", err)
 		}
-		if err := besidesUnavailable(steps); err != nil {
-			p.logger.Warn("placement waits", "error", err)
+		if err := exceptUnavailable(steps); err != nil {
+			p.logger.Warn("cannot apply the replica placement; retrying", "error", err)
 		}
 		select {
 		case <-ctx.Done():
@@ -119,13 +122,13 @@ func (p *Placement) follow(ctx context.Context) error {
 	}
 }
 
-// besidesUnavailable joins those errors that are not about a control plane that is away: that has an alarm of its own.
-func besidesUnavailable(errs []error) error {
+// exceptUnavailable joins all errors except those of an unavailable control plane, which has its own alarm.
+func exceptUnavailable(errs []error) error {
 	return errors.Join(slices.DeleteFunc(errs, func(err error) bool { return errors.Is(err, control.ErrUnavailable) })...)
 }
 
-// learnStores asks for the stores if they may have changed.
-func (p *Placement) learnStores(ctx context.Context) error {
+// refreshStores reads the list of stores if it may have changed.
+func (p *Placement) refreshStores(ctx context.Context) error {
 	p.mu.Lock()
 	due := p.storesDue
 	p.storesDue = false
@@ -152,25 +155,25 @@ func (p *Placement) learnStores(ctx context.Context) error {
 	return nil
 }
 
-// reconcile makes the replicas of this store those that are wanted.
+// reconcile brings this store's replicas in line with the desired placement.
 func (p *Placement) reconcile(ctx context.Context) error {
 	p.mu.Lock()
-	wanted, actual := maps.Clone(p.wanted), maps.Clone(p.actual)
+	desired, actual := maps.Clone(p.desired), maps.Clone(p.actual)
 	p.mu.Unlock()
 	var errs []error
-	for _, shard := range slices.Sorted(maps.Keys(wanted)) {
-		if err := p.reconcileShard(ctx, wanted[shard], actual[shard]); err != nil {
+	for _, shard := range slices.Sorted(maps.Keys(desired)) {
+		if err := p.reconcileShard(ctx, desired[shard], actual[shard]); err != nil {
 			errs = append(errs, err)
 		}
 	}
 	return errors.Join(errs...)
 }
 
-func (p *Placement) reconcileShard(ctx context.Context, want control.Shard, is control.Actual) error {
+func (p *Placement) reconcileShard(ctx context.Context, want control.Shard, actual control.Actual) error {
 	current, _ := p.local.Host.StatusOf(want.ID)
-	duty := control.DutyOf(want, is, p.local.Store, current.ReplicaID, current.Gen)
+	duty := control.DutyOf(want, actual, p.local.Store, current.ReplicaID, current.Gen)
 	if duty.Remove {
-		p.logger.Info("replica is not wanted any more and is removed", "shard", want.ID, "replica", current.ReplicaID)
+		p.logger.Info("removing a replica that is no longer placed on this node", "shard", want.ID, "replica", current.ReplicaID)
 		delete(p.applied, want.ID)
 		if err := p.local.Host.Remove(ctx, want.ID); err != nil {
 			return fmt.Errorf("remove replica of shard %d: %w", want.ID, err)
@@ -193,7 +196,7 @@ func (p *Placement) reconcileShard(ctx context.Context, want control.Shard, is c
 	return nil
 }
 
-// add makes an empty replica, which its group's leader fills.
+// add creates an empty replica, which the leader of its group then fills.
 func (p *Placement) add(ctx context.Context, shard uint32, id, gen uint64) error {
 	err := replica.CreateLearner(p.local.Engine, shard, id, gen)
 	if err != nil && !errors.Is(err, replica.ErrReplicaStands) {
@@ -204,21 +207,21 @@ func (p *Placement) add(ctx context.Context, shard uint32, id, gen uint64) error
 		return err
 	}
 	if !ok || state.ID != id {
-		return fmt.Errorf("add replica %d of shard %d: another one stands here still", id, shard)
+		return fmt.Errorf("add replica %d of shard %d: this store still has another replica of the shard", id, shard)
 	}
 	if err := p.local.Host.Add(ctx, state); err != nil && !errors.Is(err, replica.ErrReplicaStands) {
 		return err
 	}
-	p.logger.Info("replica made", "shard", shard, "replica", id)
+	p.logger.Info("replica created", "shard", shard, "replica", id)
 	return nil
 }
 
-// publish tells how the groups led here are.
+// publish writes the unpublished memberships to the control plane.
 func (p *Placement) publish(ctx context.Context) error {
 	p.mu.Lock()
 	var actuals []control.Actual
-	for _, shard := range slices.Sorted(maps.Keys(p.unpublish)) {
-		actuals = append(actuals, p.unpublish[shard])
+	for _, shard := range slices.Sorted(maps.Keys(p.unpublished)) {
+		actuals = append(actuals, p.unpublished[shard])
 	}
 	p.mu.Unlock()
 	if len(actuals) == 0 {
@@ -230,19 +233,19 @@ func (p *Placement) publish(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, a := range actuals {
-		if now := p.unpublish[a.Shard]; now.Epoch == a.Epoch && now.Gen == a.Gen {
-			delete(p.unpublish, a.Shard)
+		if now := p.unpublished[a.Shard]; now.Epoch == a.Epoch && now.Gen == a.Gen {
+			delete(p.unpublished, a.Shard)
 		}
 	}
 	return nil
 }
 
-// ReplicaCounts counts those that stores are to have.
+// ReplicaCounts returns the desired number of replicas on each store.
 func (p *Placement) ReplicaCounts() map[string]int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	count := map[string]int{}
-	for _, s := range p.wanted {
+	for _, s := range p.desired {
 		for _, r := range s.Replicas {
 			count[r.Store]++
 		}
@@ -250,12 +253,12 @@ func (p *Placement) ReplicaCounts() map[string]int {
 	return count
 }
 
-// Stores are those of a group's replicas by their ids, as far as they are known.
+// Stores returns the known stores of a shard's replicas, by replica ID.
 func (p *Placement) Stores(shard uint32) map[uint64]string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	at := map[uint64]string{}
-	for _, list := range [][]control.Replica{p.actual[shard].Voters, p.actual[shard].Learners, p.wanted[shard].Replicas} {
+	for _, list := range [][]control.Replica{p.actual[shard].Voters, p.actual[shard].Learners, p.desired[shard].Replicas} {
 		for _, r := range list {
 			if r.Store != "" {
 				at[r.RID] = r.Store
@@ -265,11 +268,11 @@ func (p *Placement) Stores(shard uint32) map[uint64]string {
 	return at
 }
 
-// Voters are a replica's voters with their stores, as far as these are known.
+// Voters returns the voters in a replica's configuration whose stores are known. A voter may be listed twice.
 func (p *Placement) Voters(s replica.Status) (voters []control.Replica) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, list := range [][]control.Replica{p.actual[s.Shard].Voters, p.wanted[s.Shard].Replicas} {
+	for _, list := range [][]control.Replica{p.actual[s.Shard].Voters, p.desired[s.Shard].Replicas} {
 		for _, r := range list {
 			if r.Store != "" && slices.Contains(s.Conf.Voters, r.RID) {
 				voters = append(voters, r)

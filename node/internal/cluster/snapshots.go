@@ -19,23 +19,23 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// Snapshots of shards on their way between nodes: one out and one in at a time, at a bounded rate, so that what is fired and
-// claimed meanwhile is not held up.
+// A node sends one snapshot and receives one at a time, at a limited rate, so that firing and claims are not delayed.
 const (
 	snapshotBytesPerSecond = 48 << 20
 	snapshotBurst          = 1 << 20
-	// snapshotStall is how long a stream may stand still before it is given up. One that comes in must besides, after as
-	// long, have come at snapshotSlowest on the average: it takes the only place there is.
+	// snapshotStall is how long a stream may make no progress before it is abandoned. After a grace period of the same length, an
+	// incoming stream must also average snapshotMinRate bytes per second, because it blocks all other incoming snapshots.
 	snapshotStall   = 30 * time.Second
-	snapshotSlowest = 1 << 20
-	// snapshotTaken is the receiver's word that the rows have arrived whole.
-	snapshotTaken = 0x06
+	snapshotMinRate = 1 << 20
+	// snapshotAck is the byte with which the receiver confirms that it has the complete snapshot.
+	snapshotAck = 0x06
 )
 
-// Snapshots sends those of shards that the replicas here want sent, one after the other.
+// Snapshots streams shard snapshots between nodes. The replica loop queues outgoing ones with Send, Run sends them one at a
+// time, and Network passes in the incoming connections. It is safe for concurrent use.
 type Snapshots struct {
 	stream func(ctx context.Context, job snapshotJob) error
-	// done tells the replicas how it went.
+	// done reports the result of a transfer to the replica loop.
 	done   func(req replica.SnapshotRequest, err error)
 	logger *slog.Logger
 	local  *hosted.Shards
@@ -46,7 +46,8 @@ type Snapshots struct {
 
 	sent, received, bytesSent, bytesReceived atomic.Uint64
 
-	// jobs has room for the one that the replicas ask for at a time. Put is under mu, so that none can come after the last.
+	// jobs has capacity for one job, because the replica loop requests one at a time. Sends happen under mu, so that no job is
+	// queued after closed is set.
 	jobs   chan snapshotJob
 	mu     sync.Mutex
 	closed bool
@@ -75,10 +76,10 @@ func (s *Snapshots) Counters() SnapshotCounters {
 	return SnapshotCounters{s.sent.Load(), s.received.Load(), s.bytesSent.Load(), s.bytesReceived.Load()}
 }
 
-// Send takes a snapshot over from the replicas' loop, and does not block.
+// Send queues a snapshot and takes ownership of source. It never blocks. The result is always reported to the replica loop.
 func (s *Snapshots) Send(req replica.SnapshotRequest, source store.Snapshot) {
 	if !s.accept(snapshotJob{req, source}) {
-		s.done(req, errors.Join(errors.New("another snapshot is on its way, or the node stops"), source.Close()))
+		s.done(req, errors.Join(errors.New("another snapshot is being sent, or the node is stopping"), source.Close()))
 	}
 }
 
@@ -96,7 +97,7 @@ func (s *Snapshots) accept(job snapshotJob) bool {
 	}
 }
 
-// Run sends until ctx ends.
+// Run sends the queued snapshots until ctx ends.
 func (s *Snapshots) Run(ctx context.Context) error {
 	defer s.drop()
 	for {
@@ -117,14 +118,14 @@ func (s *Snapshots) Run(ctx context.Context) error {
 	}
 }
 
-// drop closes what nobody will send any more: the engine cannot close before.
+// drop rejects further jobs and closes the queued snapshot, because the engine cannot close while a snapshot is open.
 func (s *Snapshots) drop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = true
 	select {
 	case job := <-s.jobs:
-		s.done(job.req, errors.Join(errors.New("the node stops"), job.source.Close()))
+		s.done(job.req, errors.Join(errors.New("the node is stopping"), job.source.Close()))
 	default:
 	}
 }
@@ -148,21 +149,21 @@ func (s *Snapshots) streamSnapshot(ctx context.Context, job snapshotJob) error {
 		return err
 	}
 	if err := conn.SetReadDeadline(time.Now().Add(snapshotStall)); err != nil {
-		return fmt.Errorf("await receiver: %w", err)
+		return fmt.Errorf("wait for the snapshot acknowledgement: %w", err)
 	}
 	var ack [1]byte
-	if _, err := io.ReadFull(conn, ack[:]); err != nil || ack[0] != snapshotTaken {
-		return fmt.Errorf("await receiver: it has not taken the snapshot: %w", err)
+	if _, err := io.ReadFull(conn, ack[:]); err != nil || ack[0] != snapshotAck {
+		return fmt.Errorf("the receiver did not acknowledge the snapshot: %w", err)
 	}
 	return nil
 }
 
-// throttled writes at a bounded rate, and not into a connection that stands still.
+// throttled writes at a limited rate, and fails if the connection stalls.
 type throttled struct {
 	ctx   context.Context
 	conn  net.Conn
 	limit *rate.Limiter
-	// sent counts what was written.
+	// sent counts the bytes written to all connections.
 	sent *atomic.Uint64
 }
 
@@ -186,19 +187,19 @@ func (t *throttled) Write(p []byte) (written int, err error) {
 	return written, nil
 }
 
-// deadlineReader gives up a connection that stands still or is slow.
+// deadlineReader fails if its connection stalls or is too slow on average.
 type deadlineReader struct {
 	conn  net.Conn
 	began time.Time
 	read  int64
-	// received counts what was read, of all connections.
+	// received counts the bytes read from all connections.
 	received *atomic.Uint64
 }
 
 func (r *deadlineReader) Read(p []byte) (int, error) {
-	due := r.began.Add(snapshotStall + time.Duration(r.read/snapshotSlowest)*time.Second)
-	if still := time.Now().Add(snapshotStall); still.Before(due) {
-		due = still
+	due := r.began.Add(snapshotStall + time.Duration(r.read/snapshotMinRate)*time.Second)
+	if stalled := time.Now().Add(snapshotStall); stalled.Before(due) {
+		due = stalled
 	}
 	if err := r.conn.SetReadDeadline(due); err != nil {
 		return 0, err
@@ -209,7 +210,7 @@ func (r *deadlineReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// receive takes in a snapshot that another node sends, unless another one is just coming in.
+// receive reads a snapshot from another node. It returns at once if another snapshot is being received.
 func (s *Snapshots) receive(conn net.Conn) {
 	select {
 	case s.receiving <- struct{}{}:
@@ -226,14 +227,14 @@ func (s *Snapshots) receive(conn net.Conn) {
 	s.received.Add(1)
 	s.logger.Info("snapshot received", "shard", got.Shard, "index", got.Applied())
 	if err := s.local.Host.ReceiveSnapshot(got); err != nil {
-		s.logger.Warn("snapshot not taken over", "shard", got.Shard, "error", err)
+		s.logger.Warn("cannot install the received snapshot", "shard", got.Shard, "error", err)
 		return
 	}
 	err = conn.SetWriteDeadline(time.Now().Add(snapshotStall))
 	if err == nil {
-		_, err = conn.Write([]byte{snapshotTaken})
+		_, err = conn.Write([]byte{snapshotAck})
 	}
 	if err != nil {
-		s.logger.Debug("snapshot's sender does not hear that it was taken", "error", err)
+		s.logger.Debug("cannot acknowledge the snapshot to its sender", "error", err)
 	}
 }

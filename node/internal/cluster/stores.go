@@ -9,17 +9,18 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// The stores of the cluster as last heard of, so that a restart finds the other nodes without the control plane.
+// storesKey is the row that holds the last known stores of the cluster, so that a restarted node can find its peers without
+// the control plane.
 var storesKey = store.AppendKey(nil, 0, []byte{'N'})
 
-// knownStore is a store in that row, which is JSON: it is small and seldom written.
+// knownStore is an element of that row. The row is JSON because it is small and seldom written.
 type knownStore struct {
 	UUID string `json:"uuid"`
 	Name string `json:"name"`
 	Addr string `json:"addr"`
 }
 
-// saveStores keeps the addresses of the stores, if they have changed.
+// saveStores stores the addresses of the stores if they have changed.
 func saveStores(engine store.Engine, stores []control.StoreRecord) error {
 	var known []knownStore
 	for _, s := range stores {
@@ -31,17 +32,17 @@ func saveStores(engine store.Engine, stores []control.StoreRecord) error {
 	if err != nil {
 		return fmt.Errorf("encode stores: %w", err)
 	}
-	standing, _, err := engine.Get(storesKey)
-	if err != nil || bytes.Equal(standing, row) {
+	stored, _, err := engine.Get(storesKey)
+	if err != nil || bytes.Equal(stored, row) {
 		return err
 	}
 	b := engine.NewBatch()
 	b.Set(storesKey, row)
-	_, err = engine.Commit(b, false) // what a crash loses is told again
+	_, err = engine.Commit(b, false) // no sync: after a crash, the control plane provides the list again
 	return err
 }
 
-// LoadStores returns the stores as last heard of.
+// LoadStores returns the stores that were last saved, or nil if there are none.
 func LoadStores(source store.Source) ([]control.StoreRecord, error) {
 	row, ok, err := source.Get(storesKey)
 	if err != nil || !ok {

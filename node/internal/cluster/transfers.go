@@ -15,7 +15,8 @@ import (
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 )
 
-// Transfers moves the leadership of shards between nodes.
+// Transfers moves the leadership of shards between nodes: for operators, for the controller's balancing, and when this node's
+// clock is not trusted. It has no state of its own and is safe for concurrent use.
 type Transfers struct {
 	Local     *hosted.Shards
 	Peers     *Peers
@@ -28,20 +29,21 @@ type Transfers struct {
 const yieldEvery = 500 * time.Millisecond
 
 const (
-	// handoverCheck is how often a node that hands leaderships over looks whether they have gone, handoverAgain after how many
-	// looks it tries again: raft gives an attempt up after an election timeout.
-	handoverCheck = 20 * time.Millisecond
-	handoverAgain = 60
+	// handoverCheck is how often the progress of a transfer is checked. The transfer is requested again after every
+	// handoverRetryChecks checks, because raft abandons an attempt after an election timeout.
+	handoverCheck       = 20 * time.Millisecond
+	handoverRetryChecks = 60
 )
 
-// Transfer hands over leaderships of this node: see clusterv1. It ends with ctx at the latest.
+// Transfer implements the call with which a peer asks this node to transfer leaderships. It returns when ctx ends at the
+// latest.
 func (tr *Transfers) Transfer(ctx context.Context, req *clusterv1.TransferRequest) (*clusterv1.TransferResponse, error) {
-	return &clusterv1.TransferResponse{Reasons: tr.handOverLeads(ctx, req.GetHandovers())}, nil
+	return &clusterv1.TransferResponse{Reasons: tr.transferLocal(ctx, req.GetHandovers())}, nil
 }
 
-// handOverLeads hands over leaderships of this node, all at once, and waits until they have gone or ctx ends. It returns in
-// order why each has not gone; empty: it has.
-func (tr *Transfers) handOverLeads(ctx context.Context, handovers []*clusterv1.Handover) []string {
+// transferLocal transfers leaderships of this node in parallel, and waits until they have moved or ctx ends. For each one, in
+// order, it returns the reason why it has not moved, or "" if it has.
+func (tr *Transfers) transferLocal(ctx context.Context, handovers []*clusterv1.Handover) []string {
 	reasons := make([]string, len(handovers))
 	tick := time.NewTicker(handoverCheck)
 	defer tick.Stop()
@@ -53,7 +55,7 @@ func (tr *Transfers) handOverLeads(ctx context.Context, handovers []*clusterv1.H
 				continue
 			}
 			waiting = true
-			if check%handoverAgain == 0 {
+			if check%handoverRetryChecks == 0 {
 				tr.Local.Host.TransferLeader(h.GetShard(), to)
 			}
 		}
@@ -68,31 +70,31 @@ func (tr *Transfers) handOverLeads(ctx context.Context, handovers []*clusterv1.H
 	}
 }
 
-// handover says how a leadership stands that is to be handed over: to is the replica that is to get it, 0 if there is nothing
-// to be done; reason says why it is not where it should be.
+// handover returns the state of one transfer. to is the target replica, or 0 if there is nothing more to do. reason explains
+// why the leadership is not at the target, and is empty if it is.
 func (tr *Transfers) handover(h *clusterv1.Handover) (to uint64, reason string) {
 	s, ok := tr.Local.Host.StatusOf(h.GetShard())
 	switch {
 	case !ok:
-		return 0, "the node called has no replica of it"
+		return 0, "the node that was called has no replica of the shard"
 	case s.LeaderStore == h.GetToStore():
 		return 0, ""
 	case !s.Leader && s.LeaderStore != "":
-		return 0, "another node leads it by now"
+		return 0, "another node has become the leader"
 	}
 	to = tr.voterOn(s, h.GetToStore())
 	switch {
 	case to == 0:
 		return 0, "there is no replica with a vote on that node"
 	case !s.Leader:
-		return to, "nobody leads it at the moment"
+		return to, "the shard currently has no leader"
 	case !s.Established:
 		return to, "its leader is not established yet"
 	}
-	return to, "the other replica has not caught up, or does not answer"
+	return to, "the target replica has not caught up or does not respond"
 }
 
-// voterOn is the id of a group's voter on a store; 0 if there is none.
+// voterOn returns the ID of a group's voter on a store, or 0 if there is none.
 func (tr *Transfers) voterOn(s replica.Status, store string) uint64 {
 	stores := tr.Placement.ReplicaStores(s)
 	for _, id := range s.Conf.Voters {
@@ -103,26 +105,28 @@ func (tr *Transfers) voterOn(s replica.Status, store string) uint64 {
 	return 0
 }
 
-// Move has the node of a store hand leaderships over, this one or another. The reasons are as of handOverLeads.
+// Move asks the node of the store from, which may be this one, to transfer leaderships. For each one, in order, it returns the
+// reason why it has not moved, or "" if it has.
 func (tr *Transfers) Move(ctx context.Context, from string, handovers []*clusterv1.Handover) []string {
 	if from == tr.Local.Store {
-		return tr.handOverLeads(ctx, handovers)
+		return tr.transferLocal(ctx, handovers)
 	}
 	reasons, err := tr.Router.Transfer(ctx, from, handovers)
 	if err != nil {
-		return slices.Repeat([]string{fmt.Sprintf("its leader's node cannot be asked: %v", err)}, len(handovers))
+		return slices.Repeat([]string{fmt.Sprintf("cannot reach the leader's node: %v", err)}, len(handovers))
 	}
 	return reasons
 }
 
-// moveTimeout bounds the hand-over of one leadership for balance.
+// moveTimeout limits the duration of one transfer in MoveForBalance.
 const moveTimeout = 2 * time.Second
 
-// MoveForBalance has a leadership handed over for balance, unless the one that is to get it would only hold it.
+// MoveForBalance transfers a leadership to balance the load. It refuses a target that could not fire jobs, because it is
+// suspected to be down or does not trust its clock.
 func (tr *Transfers) MoveForBalance(ctx context.Context, t control.Transfer) error {
 	for _, p := range tr.Peers.Status() {
 		if p.Store == t.To && (p.Suspect || p.Clock.Known && !p.Clock.OK) {
-			return fmt.Errorf("hand over shard %d: store %s is suspect or its clock is held", t.Shard, t.To)
+			return fmt.Errorf("hand over shard %d: store %s is suspected to be down or does not trust its clock", t.Shard, t.To)
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, moveTimeout)
@@ -135,7 +139,8 @@ func (tr *Transfers) MoveForBalance(ctx context.Context, t control.Transfer) err
 	return nil
 }
 
-// YieldWhileClockIsUntrusted gives the leaderships of this node to others while its clock is held: they fire on time, it would not.
+// YieldWhileClockIsUntrusted transfers this node's leaderships to healthy peers whenever the clock guard has suspended firing,
+// because those peers can fire on time. It runs until ctx ends.
 func (tr *Transfers) YieldWhileClockIsUntrusted(ctx context.Context) error {
 	for loop.NextTick(ctx, yieldEvery) {
 		if tr.Local.Clock.MayFire() {
@@ -143,7 +148,7 @@ func (tr *Transfers) YieldWhileClockIsUntrusted(ctx context.Context) error {
 		}
 		healthy := map[string]bool{}
 		for _, p := range tr.Peers.Status() {
-			healthy[p.Store] = !p.Suspect && p.SilentFor < peerClockFresh && p.Clock.OK
+			healthy[p.Store] = !p.Suspect && p.SilentFor < peerClockMaxAge && p.Clock.OK
 		}
 		for _, s := range tr.Local.Host.Status() {
 			if !s.Leader {
@@ -151,7 +156,7 @@ func (tr *Transfers) YieldWhileClockIsUntrusted(ctx context.Context) error {
 			}
 			for _, r := range tr.Placement.Voters(s) {
 				if healthy[r.Store] {
-					tr.Logger.Info("leadership is handed over while the clock is held", "shard", s.Shard, "to", r.Store)
+					tr.Logger.Info("transferring leadership because this node's clock is not trusted", "shard", s.Shard, "to", r.Store)
 					tr.Local.Host.TransferLeader(s.Shard, r.RID)
 					break
 				}

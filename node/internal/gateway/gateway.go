@@ -41,7 +41,9 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Gateway implements rpc.Sharding, rpc.Proposer, rpc.Viewer and rpc.Poller.
+// Gateway sends commands, reads and polls to the shards that they concern, on this node or on another. It also exchanges the
+// queue interest, hints and cancellations that keep polls responsive across nodes. It implements rpc.Sharding, rpc.Proposer,
+// rpc.Viewer and rpc.Poller, and is safe for concurrent use.
 type Gateway struct {
 	Config
 	Router *route.Router
@@ -106,7 +108,7 @@ func (gw *Gateway) Shards() []uint32 { return gw.Local.Slots.IDs }
 // ShardOf returns the shard of a job and of its executions.
 func (gw *Gateway) ShardOf(tenant, jobID string) uint32 { return gw.Local.Slots.ShardOf(tenant, jobID) }
 
-// readersOf are the other stores that can read a shard, its leader's first.
+// readersOf returns the other stores that can serve a read of a shard, starting with its leader.
 func (gw *Gateway) readersOf(shard uint32) (stores []string) {
 	add := func(store string) {
 		if store != "" && store != gw.Local.Store && !slices.Contains(stores, store) {
@@ -121,7 +123,8 @@ func (gw *Gateway) readersOf(shard uint32) (stores []string) {
 	return stores
 }
 
-// Poll waits for work, of this node's shards and of the others', or until one of the worker's executions is cancelled.
+// Poll claims executions from the shards of any node. If it is waiting when one of the worker's executions is cancelled, it
+// returns rpc.ErrHeartbeatNow.
 func (gw *Gateway) Poll(ctx context.Context, req rpc.PollRequest) ([]*storagev1.Execution, error) {
 	if req.Wait <= 0 {
 		return gw.Poller.Poll(ctx, req)
@@ -129,9 +132,9 @@ func (gw *Gateway) Poll(ctx context.Context, req rpc.PollRequest) ([]*storagev1.
 	ctx, leave := gw.waiting.enter(ctx, req.Worker)
 	defer leave()
 	leases, err := gw.Poller.Poll(ctx, req)
-	var open *rpc.Unavailable
-	if errors.As(err, &open) && open.Ambiguous {
-		return nil, err // an answer would end a claim that may have leases
+	var unavailable *rpc.Unavailable
+	if errors.As(err, &unavailable) && unavailable.Ambiguous {
+		return nil, err // the claim may hold leases, so the worker must retry it
 	}
 	if err != nil && errors.Is(context.Cause(ctx), rpc.ErrHeartbeatNow) {
 		return nil, rpc.ErrHeartbeatNow
@@ -148,7 +151,7 @@ func (gw *Gateway) Hint(store string, queues []string) {
 	gw.Gossip.Send(store, cluster.KindHint, cluster.EncodeNames(queues))
 }
 
-// HintsSent counts the queues in all calls of Hint.
+// HintsSent returns the total number of queues in all calls of Hint.
 func (gw *Gateway) HintsSent() uint64 { return gw.hintsSent.Load() }
 
 // Cancelled interrupts the polls of the workers that hold these leases, on every node, so that they send a heartbeat at once.
@@ -163,7 +166,7 @@ func (gw *Gateway) Cancelled(leases []fsm.LeaseRef) {
 	gw.Gossip.Broadcast(cluster.KindCancelled, cluster.EncodeNames(workers))
 }
 
-// Refuse returns an error that the API reports to the caller with this code, about this field of the request.
+// Refuse returns an error that the API reports as a rejection with the given code, naming the given field of the request.
 func Refuse(code fsm.Code, field, format string, args ...any) error {
 	return &rpc.Refused{Refusal: &fsm.Refusal{Code: code, Field: field, Message: fmt.Sprintf(format, args...)}}
 }

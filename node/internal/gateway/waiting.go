@@ -7,16 +7,18 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc"
 )
 
-// waitingPolls are the polls that wait at this node, by their worker, so that one whose execution is cancelled hears of it.
+// waitingPolls indexes the polls waiting at this node by worker, so that a worker can be interrupted when one of its
+// executions is cancelled. The zero value is ready to use, and it is safe for concurrent use.
 type waitingPolls struct {
 	mu      sync.Mutex
 	waiting map[string]map[*waitingPoll]struct{}
 }
 
-// waitingPoll is a waiting poll.
+// waitingPoll holds the function that interrupts one poll.
 type waitingPoll struct{ end context.CancelCauseFunc }
 
-// enter makes the context of a worker's poll, which ends with rpc.ErrHeartbeatNow when one of its executions is cancelled.
+// enter registers a poll and returns its context, which ends with the cause rpc.ErrHeartbeatNow when one of the worker's
+// executions is cancelled. The caller must call leave when the poll ends.
 func (c *waitingPolls) enter(ctx context.Context, worker string) (_ context.Context, leave func()) {
 	ctx, end := context.WithCancelCause(ctx)
 	one := &waitingPoll{end}
@@ -39,7 +41,7 @@ func (c *waitingPolls) enter(ctx context.Context, worker string) (_ context.Cont
 	}
 }
 
-// cancelled ends the polls of workers.
+// cancelled interrupts all polls of the given workers.
 func (c *waitingPolls) cancelled(workers []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -1,4 +1,5 @@
-// Package loop has the helpers with which the parts of a node run their background loops. Everything in it is safe for concurrent use.
+// Package loop provides the helpers that the parts of a node use to run their background loops: wake-up signals, cancellable
+// waits and goroutine groups. Everything in it is safe for concurrent use.
 package loop
 
 import (

@@ -16,7 +16,8 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// Collector reads the state of the node's parts at each scrape.
+// Collector is the Prometheus collector for the metrics that every node has. It reads the state of the node's parts at each
+// scrape, and is safe for concurrent use.
 type Collector struct {
 	Local     *hosted.Shards
 	Plane     control.Plane
@@ -31,13 +32,13 @@ type Collector struct {
 // metaGauges are sums over the meta rows of the replicas on this node.
 var metaGauges = []metaGauge{
 	gaugeOf("carillon_jobs", "Jobs that exist.", (*storagev1.Meta).GetJobs),
-	gaugeOf("carillon_executions_waiting", "One-shots before their time.", (*storagev1.Meta).GetWaiting),
+	gaugeOf("carillon_executions_waiting", "One-shot jobs that are not due yet.", (*storagev1.Meta).GetWaiting),
 	gaugeOf("carillon_executions_ready", "Executions waiting for a worker.", (*storagev1.Meta).GetReady),
-	gaugeOf("carillon_executions_leased", "Executions that workers hold.", (*storagev1.Meta).GetLeased),
+	gaugeOf("carillon_executions_leased", "Executions leased to workers.", (*storagev1.Meta).GetLeased),
 	gaugeOf("carillon_executions_retrying", "Executions waiting for their next attempt.", (*storagev1.Meta).GetRetrying),
-	gaugeOf("carillon_executions_held", "Executions that could start and wait for a pause of their job to end.", (*storagev1.Meta).GetHeld),
-	gaugeOf("carillon_jobs_parked", "Recurring jobs that are due and wait for a pause to end.", (*storagev1.Meta).GetParked),
-	gaugeOf("carillon_dead_letters", "Dead letters kept.", (*storagev1.Meta).GetDead),
+	gaugeOf("carillon_executions_held", "Executions that are ready but whose job is paused.", (*storagev1.Meta).GetHeld),
+	gaugeOf("carillon_jobs_parked", "Recurring jobs that are due but paused.", (*storagev1.Meta).GetParked),
+	gaugeOf("carillon_dead_letters", "Dead letters stored.", (*storagev1.Meta).GetDead),
 }
 
 type metaGauge struct {
@@ -50,14 +51,14 @@ func gaugeOf(name, help string, value func(*storagev1.Meta) uint64) metaGauge {
 }
 
 var (
-	descQueueReady  = prometheus.NewDesc("carillon_queue_ready", "Ready executions by queue; of many queues the longest, the others as ~other.", []string{"queue"}, nil)
+	descQueueReady  = prometheus.NewDesc("carillon_queue_ready", "Ready executions by queue. Queues beyond the 500 longest are summed as ~other.", []string{"queue"}, nil)
 	descQueueOldest = prometheus.NewDesc("carillon_queue_oldest_waiting_seconds", "Age of the oldest ready execution by queue.", []string{"queue"}, nil)
 )
 
-// Describe sends nothing: what there is depends on the queues, so the collector is an unchecked one.
+// Describe sends nothing, which makes this an unchecked collector. The set of series depends on the queues that exist.
 func (*Collector) Describe(chan<- *prometheus.Desc) {}
 
-// Collect sends everything.
+// Collect sends the current values.
 func (c *Collector) Collect(out chan<- prometheus.Metric) {
 	c.collectMeta(out)
 	c.collectReplicas(out)
@@ -65,29 +66,29 @@ func (c *Collector) Collect(out chan<- prometheus.Metric) {
 	c.collectExpander(out)
 	c.Zones.collect(out, c.Local.Clock.Now())
 	runs, problems := c.Verifier.Counts()
-	counter(out, "carillon_verify_runs_total", "Verifications of a shard that this node asked for.", float64(runs))
-	counter(out, "carillon_verify_violations_total", "What they found wrong.", float64(problems))
+	counter(out, "carillon_verify_runs_total", "Shard verifications requested by this node.", float64(runs))
+	counter(out, "carillon_verify_violations_total", "Violations found by the shard verifications that this node requested.", float64(problems))
 	m := c.Local.Engine.Metrics()
 	gauge(out, "carillon_store_disk_bytes", "Bytes of the store on disk.", float64(m.DiskBytes))
 	gauge(out, "carillon_store_wal_bytes", "Bytes of the store's write-ahead log.", float64(m.WALBytes))
 	gauge(out, "carillon_store_memtable_bytes", "Bytes of memtables.", float64(m.MemTableBytes))
 	gauge(out, "carillon_store_cache_bytes", "Bytes of the block cache.", float64(m.CacheBytes))
 	gauge(out, "carillon_store_l0_sublevels", "Sublevels of level 0: high values slow reads and writes.", float64(m.L0Sublevels))
-	gauge(out, "carillon_store_compaction_debt_bytes", "Bytes that compactions still have to move.", float64(m.CompactionDebt))
-	counter(out, "carillon_store_write_stalls_total", "Times that writes were held back.", float64(m.WriteStalls))
-	counter(out, "carillon_store_compaction_yielded_seconds_total", "Time that compactions rested for what was due.", m.Yielded.Seconds())
-	gauge(out, "carillon_clock_held", "1 while the clock guard holds firing.", boolean(!c.Local.Clock.MayFire()))
-	gauge(out, "carillon_clock_virtual", "1 if time stands still until it is advanced: a development server.", boolean(c.Status.VirtualClock))
-	gauge(out, "carillon_clock_seconds", "The time that jobs go by, since 1970.", float64(c.Local.Clock.Now())/1000)
-	gauge(out, "carillon_alarms", "Alarms that are raised.", float64(len(c.Alarms.List())))
+	gauge(out, "carillon_store_compaction_debt_bytes", "Estimated bytes that remain to be compacted.", float64(m.CompactionDebt))
+	counter(out, "carillon_store_write_stalls_total", "Write stalls in the store.", float64(m.WriteStalls))
+	counter(out, "carillon_store_compaction_yielded_seconds_total", "Time that compactions were paused in favour of due jobs.", m.Yielded.Seconds())
+	gauge(out, "carillon_clock_held", "1 while firing is suspended because the clock is not trusted.", boolean(!c.Local.Clock.MayFire()))
+	gauge(out, "carillon_clock_virtual", "1 on a development server whose virtual clock moves only when it is advanced.", boolean(c.Status.VirtualClock))
+	gauge(out, "carillon_clock_seconds", "Time by which jobs are scheduled, in seconds since the Unix epoch.", float64(c.Local.Clock.Now())/1000)
+	gauge(out, "carillon_alarms", "Alarms currently raised on this node.", float64(len(c.Alarms.List())))
 	h := c.Plane.Health(context.Background())
-	gauge(out, "carillon_control_quorum", "1 while the control plane answers.", boolean(h.Quorum))
+	gauge(out, "carillon_control_quorum", "1 while the control plane has a quorum and responds.", boolean(h.Quorum))
 	gauge(out, "carillon_control_db_bytes", "Bytes of the control plane's database.", float64(h.DBBytes))
 }
 
-// collectMeta sends what the shards' meta rows say. The event counters of a standalone node are among that: it has the only
-// replica of every shard, so the stored totals are exact and survive a restart. In a cluster they would count each event once
-// per replica, and fall when a replica moves away.
+// collectMeta sends the metrics stored in the shards' meta rows. On a single node these include the event counters: it has the
+// only replica of every shard, so the stored totals are exact and survive a restart. In a cluster they would count each event
+// once per replica, and decrease when a replica moves away.
 func (c *Collector) collectMeta(out chan<- prometheus.Metric) {
 	sums := make([]uint64, len(metaGauges))
 	var stored fsm.Totals
@@ -96,7 +97,7 @@ func (c *Collector) collectMeta(out chan<- prometheus.Metric) {
 		r := store.NewReader(c.Local.Engine, shard)
 		meta := fsm.ReadMeta(r)
 		if r.Err() != nil {
-			return // no figure rather than one that is too low: counters must not fall
+			return // omit the values rather than report partial sums: counters must not decrease
 		}
 		for i, g := range metaGauges {
 			sums[i] += g.value(meta)
@@ -106,7 +107,7 @@ func (c *Collector) collectMeta(out chan<- prometheus.Metric) {
 			level = min(level, meta.GetLevel())
 		}
 	}
-	gauge(out, "carillon_level", "Lowest level of the state machine among the replicas here.", float64(level))
+	gauge(out, "carillon_level", "Lowest state machine level among the replicas on this node.", float64(level))
 	for i, g := range metaGauges {
 		out <- prometheus.MustNewConstMetric(g.desc, prometheus.GaugeValue, float64(sums[i]))
 	}
@@ -132,29 +133,29 @@ func (c *Collector) collectReplicas(out chan<- prometheus.Metric) {
 	counter(out, "carillon_store_key_writes_total", "Rows set and deleted by the state machines.", float64(rows.KeyWrites))
 	counter(out, "carillon_store_gets_total", "Rows that state machines read from the store.", float64(rows.Gets))
 	counter(out, "carillon_store_cache_hits_total", "Rows that state machines found in the row cache.", float64(rows.CacheHits))
-	counter(out, "carillon_store_scans_total", "Scans of the state machines.", float64(rows.Scans))
-	counter(out, "carillon_store_scanned_rows_total", "Rows that scans of the state machines walked.", float64(rows.ScannedRows))
-	gauge(out, "carillon_raft_log_bytes", "Bytes of raft logs kept.", float64(logBytes))
-	gauge(out, "carillon_shards_led", "Shards with an established leader here.", float64(established))
+	counter(out, "carillon_store_scans_total", "Range scans by the state machines.", float64(rows.Scans))
+	counter(out, "carillon_store_scanned_rows_total", "Rows visited by the state machines' range scans.", float64(rows.ScannedRows))
+	gauge(out, "carillon_raft_log_bytes", "Bytes of raft logs retained.", float64(logBytes))
+	gauge(out, "carillon_shards_led", "Shards with an established leader on this node.", float64(established))
 	gauge(out, "carillon_shards_degraded", "Shards led without a lease in the control plane.", float64(degraded))
 	counter(out, "carillon_raft_entries_total", "Log entries proposed.", float64(counts.EntriesProposed))
 	counter(out, "carillon_raft_commands_total", "Commands proposed.", float64(counts.CommandsProposed))
 	counter(out, "carillon_raft_bytes_total", "Bytes of log entries proposed.", float64(counts.BytesProposed))
-	counter(out, "carillon_raft_turns_total", "Turns of the replicas' loop.", float64(counts.Turns))
-	counter(out, "carillon_raft_syncs_total", "Turns that waited for a sync.", float64(counts.Syncs))
-	counter(out, "carillon_raft_shed_total", "Commands refused because their shard's queue was full, or too long for new work.", float64(counts.Shed))
-	counter(out, "carillon_raft_refused_total", "Commands refused before they were proposed.", float64(counts.Refused))
-	counter(out, "carillon_raft_ambiguous_total", "Commands whose outcome was lost with a leadership.", float64(counts.Ambiguous))
+	counter(out, "carillon_raft_turns_total", "Iterations of the replica loop.", float64(counts.Turns))
+	counter(out, "carillon_raft_syncs_total", "Iterations of the replica loop that waited for a disk sync.", float64(counts.Syncs))
+	counter(out, "carillon_raft_shed_total", "Commands rejected because their shard's proposal queue was full, or too long to accept new work.", float64(counts.Shed))
+	counter(out, "carillon_raft_refused_total", "Commands rejected before they were proposed.", float64(counts.Refused))
+	counter(out, "carillon_raft_ambiguous_total", "Commands whose outcome is unknown because leadership was lost.", float64(counts.Ambiguous))
 }
 
 func (c *Collector) collectDispatcher(out chan<- prometheus.Metric) {
 	s := c.Local.Dispatcher.Stats()
-	gauge(out, "carillon_wheel_timers", "Timers in the wheel.", float64(s.Timers))
-	gauge(out, "carillon_polls_waiting", "Claims that wait for work.", float64(s.PollsWaiting))
+	gauge(out, "carillon_wheel_timers", "Timers in the timing wheel.", float64(s.Timers))
+	gauge(out, "carillon_polls_waiting", "Claims waiting for work.", float64(s.PollsWaiting))
 	counter(out, "carillon_timer_rows_read_total", "Timer rows read into the wheel.", float64(s.TimerRowsRead))
-	counter(out, "carillon_dispatched_total", "Leases handed to polls.", float64(s.LeasesGranted))
+	counter(out, "carillon_dispatched_total", "Leases granted to polls.", float64(s.LeasesGranted))
 	counter(out, "carillon_dispatch_congested_total",
-		"Times that a shard fired only what waiting claims took, by due time and not by turns, because the node was the bottleneck.", float64(s.Congested))
+		"Times that an overloaded node fired only as many of a shard's jobs as waiting claims could take, in due-time order instead of fair order.", float64(s.Congested))
 	collectQueues(out, s.Queues, c.Local.Clock.Now())
 	tenants, keys, all := c.Status.HotSpots()
 	collectHot(out, tenants, keys, all)
@@ -163,14 +164,14 @@ func (c *Collector) collectDispatcher(out chan<- prometheus.Metric) {
 
 func (c *Collector) collectExpander(out chan<- prometheus.Metric) {
 	s := c.Expander.Stats()
-	counter(out, "carillon_expansions_total", "Cron jobs that were given more of their instants.", float64(s.Expanded))
-	counter(out, "carillon_expansions_refused_total", "Expansions that were out of date or lost, and tried again.", float64(s.Refused))
+	counter(out, "carillon_expansions_total", "Expansions: computations of a cron job's next run times.", float64(s.Expanded))
+	counter(out, "carillon_expansions_refused_total", "Expansions that were outdated or lost, and were retried.", float64(s.Refused))
 	counter(out, "carillon_expansions_failed_total", "Cron jobs that could not be evaluated.", float64(s.Failed))
-	counter(out, "carillon_expansions_wait_seconds_total", "Time from when expanded jobs asked until they had it, summed up.", float64(s.WaitedMS)/1000)
-	counter(out, "carillon_expansions_passed_total", "Missed instants that the expander passed over.", float64(s.Passed))
-	counter(out, "carillon_expander_busy_seconds_total", "Time that the expander worked.", s.Busy.Seconds())
-	gauge(out, "carillon_expander_waiting", "Cron jobs that wait for an expansion.", float64(s.Waiting))
-	gauge(out, "carillon_expander_oldest_seconds", "How long the first of them waits.", s.Oldest.Seconds())
+	counter(out, "carillon_expansions_wait_seconds_total", "Total time that cron jobs waited for an expansion.", float64(s.WaitedMS)/1000)
+	counter(out, "carillon_expansions_passed_total", "Missed run times that the expander skipped.", float64(s.Passed))
+	counter(out, "carillon_expander_busy_seconds_total", "Time that the expander spent working.", s.Busy.Seconds())
+	gauge(out, "carillon_expander_waiting", "Cron jobs waiting for an expansion.", float64(s.Waiting))
+	gauge(out, "carillon_expander_oldest_seconds", "Age of the oldest pending expansion.", s.Oldest.Seconds())
 }
 
 func gauge(out chan<- prometheus.Metric, name, help string, v float64) {

@@ -7,7 +7,7 @@ import (
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 )
 
-// maxQuotaMetrics limits the tenants that have series of their own to the first by name.
+// maxQuotaMetrics limits how many tenants usage their own series. The first ones by name are chosen.
 const maxQuotaMetrics = 500
 
 var (
@@ -15,7 +15,7 @@ var (
 		"Creates and triggers rejected because jobs fire late (lag) or their queue's backlog is too old (age).", []string{"why"}, nil)
 	descTenantUsage = prometheus.NewDesc("carillon_tenant_usage",
 		"Usage of the first 500 tenants with a quota, in the shards that this node leads.", []string{"tenant", "of"}, nil)
-	descTenantQuota = prometheus.NewDesc("carillon_tenant_quota", "Cluster-wide quota of those tenants.", []string{"tenant", "of"}, nil)
+	descTenantQuota = prometheus.NewDesc("carillon_tenant_quota", "Cluster-wide quota of the tenants in carillon_tenant_usage.", []string{"tenant", "of"}, nil)
 )
 
 func collectAdmission(out chan<- prometheus.Metric, s admission.Stats, tenants []*clusterv1.MeteredTenant) {
@@ -25,17 +25,17 @@ func collectAdmission(out chan<- prometheus.Metric, s admission.Stats, tenants [
 	counter(out, "carillon_quota_refused_total", "Submissions from tenants over their quota, including retries.", float64(s.RejectedByQuota))
 	for _, t := range tenants[:min(len(tenants), maxQuotaMetrics)] {
 		for _, f := range [...]struct {
-			of   string
-			have int64
-			most uint64
+			of    string
+			usage int64
+			quota uint64
 		}{
 			{"pending_jobs", t.GetUsage().GetPendingJobs(), t.GetQuota().GetMaxPendingJobs()},
 			{"ready_executions", t.GetUsage().GetReadyExecutions(), t.GetQuota().GetMaxReadyExecutions()},
 			{"stored_bytes", t.GetUsage().GetStoredBytes(), t.GetQuota().GetMaxStoredBytes()},
 		} {
-			out <- prometheus.MustNewConstMetric(descTenantUsage, prometheus.GaugeValue, float64(f.have), t.GetTenant(), f.of)
-			if f.most > 0 {
-				out <- prometheus.MustNewConstMetric(descTenantQuota, prometheus.GaugeValue, float64(f.most), t.GetTenant(), f.of)
+			out <- prometheus.MustNewConstMetric(descTenantUsage, prometheus.GaugeValue, float64(f.usage), t.GetTenant(), f.of)
+			if f.quota > 0 {
+				out <- prometheus.MustNewConstMetric(descTenantQuota, prometheus.GaugeValue, float64(f.quota), t.GetTenant(), f.of)
 			}
 		}
 	}

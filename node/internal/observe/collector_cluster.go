@@ -21,7 +21,7 @@ type ClusterCollector struct {
 	Status  *admin.Status
 }
 
-// progressTimeout is how long a scrape waits for the replicas' loop.
+// progressTimeout is how long a scrape waits for the replica loop.
 const progressTimeout = time.Second
 
 // Describe sends nothing, which makes this an unchecked collector.
@@ -41,16 +41,16 @@ func (c *ClusterCollector) Collect(out chan<- prometheus.Metric) {
 			open++
 		}
 	}
-	gauge(out, "carillon_peers", "Other nodes that are known.", float64(len(c.Peers.Others())))
-	gauge(out, "carillon_peers_suspect", "Other nodes that are taken for dead or stuck.", float64(suspect))
-	gauge(out, "carillon_peers_silent", "Other nodes of which nothing was heard for ten seconds.", float64(silent))
-	gauge(out, "carillon_peers_breaker_open", "Other nodes to which calls fail at once for now.", float64(open))
+	gauge(out, "carillon_peers", "Other nodes known to this node.", float64(len(c.Peers.Others())))
+	gauge(out, "carillon_peers_suspect", "Other nodes suspected to be down or stalled.", float64(suspect))
+	gauge(out, "carillon_peers_silent", "Other nodes that have sent no heartbeat for ten seconds.", float64(silent))
+	gauge(out, "carillon_peers_breaker_open", "Other nodes whose circuit breaker is open, so that calls to them fail immediately.", float64(open))
 	collectEvents(out, c.Local.Host.Counters().Events)
 	c.collectTraffic(out)
 	c.collectLag(out)
 	voter, learner := c.Status.Role()
 	gauge(out, "carillon_control_voter", "1 if this node votes in the control plane.", boolean(voter))
-	gauge(out, "carillon_control_learner", "1 while this node has a copy of the control plane and no vote yet.", boolean(learner))
+	gauge(out, "carillon_control_learner", "1 while this node is a learner (a non-voting member) of the control plane.", boolean(learner))
 	gauge(out, "carillon_controller", "1 on the node that places replicas.", boolean(c.Status.IsController()))
 }
 
@@ -58,29 +58,30 @@ func (c *ClusterCollector) collectTraffic(out chan<- prometheus.Metric) {
 	sent := c.Network.Transport.Counters()
 	counter(out, "carillon_peer_frames_sent_total", "Frames sent to other nodes.", float64(sent.FramesSent))
 	counter(out, "carillon_peer_frames_received_total", "Frames received from other nodes.", float64(sent.FramesReceived))
-	counter(out, "carillon_peer_bytes_sent_total", "Bytes sent to other nodes, without snapshots and calls.", float64(sent.BytesSent))
-	counter(out, "carillon_peer_bytes_received_total", "Bytes received from other nodes, without snapshots and calls.", float64(sent.BytesReceived))
-	counter(out, "carillon_peer_dropped_total", "Frames and messages for other nodes that were not sent.", float64(sent.Dropped))
+	counter(out, "carillon_peer_bytes_sent_total", "Bytes sent to other nodes, excluding snapshots and calls.", float64(sent.BytesSent))
+	counter(out, "carillon_peer_bytes_received_total", "Bytes received from other nodes, excluding snapshots and calls.", float64(sent.BytesReceived))
+	counter(out, "carillon_peer_dropped_total", "Frames and messages for other nodes that were dropped instead of sent.", float64(sent.Dropped))
 	calls := c.Gateway.Router.Counters()
 	counter(out, "carillon_forwarded_calls_total", "Calls to other nodes.", float64(calls.Calls))
-	counter(out, "carillon_forwarded_calls_failed_total", "Calls to other nodes that had no answer.", float64(calls.CallsFailed))
-	counter(out, "carillon_forwarded_commands_total", "Commands passed to the nodes that lead their shards.", float64(calls.Commands))
-	counter(out, "carillon_forwarded_polls_total", "Claims passed to other leaders.", float64(calls.Polls))
-	counter(out, "carillon_relayed_polls_total", "Those of them that went through a third node, as this one does not hear the leader.", float64(calls.Relayed))
-	counter(out, "carillon_forwarded_leases_total", "Leases that those brought.", float64(calls.Leases))
-	counter(out, "carillon_hints_received_total", "Queues in which others said to have work.", float64(calls.Hints))
-	counter(out, "carillon_hints_sent_total", "Queues in which this node told others to have work.", float64(c.Gateway.HintsSent()))
+	counter(out, "carillon_forwarded_calls_failed_total", "Calls to other nodes that got no response.", float64(calls.CallsFailed))
+	counter(out, "carillon_forwarded_commands_total", "Commands forwarded to the nodes that lead their shards.", float64(calls.Commands))
+	counter(out, "carillon_forwarded_polls_total", "Claims forwarded to leaders on other nodes.", float64(calls.Polls))
+	counter(out, "carillon_relayed_polls_total", "Forwarded claims relayed through a third node because the leader was unreachable from this one.", float64(calls.Relayed))
+	counter(out, "carillon_forwarded_leases_total", "Leases obtained by forwarded claims.", float64(calls.Leases))
+	counter(out, "carillon_hints_received_total", "Hints received from other nodes that a queue has ready executions.", float64(calls.Hints))
+	counter(out, "carillon_hints_sent_total", "Hints sent to other nodes that a queue has ready executions.", float64(c.Gateway.HintsSent()))
 	t := c.Network.Snapshots.Counters()
-	counter(out, "carillon_snapshots_sent_total", "Snapshots of shards sent whole.", float64(t.Sent))
-	counter(out, "carillon_snapshots_received_total", "Snapshots of shards received whole.", float64(t.Received))
+	counter(out, "carillon_snapshots_sent_total", "Shard snapshots sent completely.", float64(t.Sent))
+	counter(out, "carillon_snapshots_received_total", "Shard snapshots received completely.", float64(t.Received))
 	counter(out, "carillon_snapshot_bytes_sent_total", "Bytes of snapshots sent.", float64(t.BytesSent))
 	counter(out, "carillon_snapshot_bytes_received_total", "Bytes of snapshots received.", float64(t.BytesReceived))
 	m := c.Local.Engine.Metrics()
-	counter(out, "carillon_store_imports_total", "Imports of shards' rows begun.", float64(m.Imports))
-	counter(out, "carillon_store_installs_total", "Imports put in the place of a shard's rows.", float64(m.Installs))
+	counter(out, "carillon_store_imports_total", "Imports of a shard's rows that were started.", float64(m.Imports))
+	counter(out, "carillon_store_installs_total", "Imports that replaced a shard's rows.", float64(m.Installs))
 }
 
-// collectLag sends how far the replicas of the shards led here are; nothing if the loop does not answer in time.
+// collectLag sends the replication progress of the shards that this node leads, or nothing if the replica loop does not
+// respond in time.
 func (c *ClusterCollector) collectLag(out chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), progressTimeout)
 	defer cancel()
@@ -97,6 +98,6 @@ func (c *ClusterCollector) collectLag(out chan<- prometheus.Metric) {
 			}
 		}
 	}
-	gauge(out, "carillon_replication_lag_entries", "Log entries that the replica furthest behind lacks, of the shards led here.", float64(lag))
-	gauge(out, "carillon_learners", "Replicas without a vote yet, of the shards led here.", float64(learners))
+	gauge(out, "carillon_replication_lag_entries", "Largest lag of any replica, in log entries, among the shards that this node leads.", float64(lag))
+	gauge(out, "carillon_learners", "Learners (non-voting replicas) of the shards that this node leads.", float64(learners))
 }

@@ -8,22 +8,22 @@ import (
 
 var (
 	descDead    = prometheus.NewDesc("carillon_dead_total", "Executions that became dead letters.", []string{"why"}, nil)
-	descSkipped = prometheus.NewDesc("carillon_skipped_total", "Occurrences that got no execution.", []string{"why"}, nil)
+	descSkipped = prometheus.NewDesc("carillon_skipped_total", "Occurrences skipped without an execution.", []string{"why"}, nil)
 )
 
-// collectEvents sends the counters of what happens to jobs. t is this node's share of the cluster's events.
+// collectEvents sends the counters of job events. t is this node's share of the cluster's events.
 func collectEvents(out chan<- prometheus.Metric, t fsm.Totals) {
 	counter(out, "carillon_jobs_accepted_total", "Jobs accepted.", float64(t.Accepted))
 	counter(out, "carillon_jobs_auto_paused_total", "Jobs paused after consecutive failures.", float64(t.AutoPaused))
 	counter(out, "carillon_fired_total", "Occurrences that became executions.", float64(t.Fired))
-	counter(out, "carillon_late_total", "Occurrences that were missed and became executions by the catch-up rule.", float64(t.Late))
+	counter(out, "carillon_late_total", "Missed occurrences that became executions under the catch-up policy.", float64(t.Late))
 	counter(out, "carillon_claimed_total", "Leases granted.", float64(t.Claimed))
 	counter(out, "carillon_leases_lost_total", "Leases that expired without a report from their worker.", float64(t.Lost))
 	counter(out, "carillon_succeeded_total", "Executions that succeeded.", float64(t.Succeeded))
 	counter(out, "carillon_failed_total", "Attempts that failed.", float64(t.Failed))
-	counter(out, "carillon_retried_total", "Attempts that were followed by another one.", float64(t.Retried))
-	counter(out, "carillon_stale_tokens_total", "Heartbeats and completions refused because their lease was over.", float64(t.Stale))
-	counter(out, "carillon_conflicts_total", "Requests refused because their identity was used with another body.", float64(t.Conflicts))
+	counter(out, "carillon_retried_total", "Attempts that were retried.", float64(t.Retried))
+	counter(out, "carillon_stale_tokens_total", "Heartbeats and completions rejected because their lease had ended.", float64(t.Stale))
+	counter(out, "carillon_conflicts_total", "Requests rejected because their identity was already used with a different body.", float64(t.Conflicts))
 	counter(out, "carillon_duplicates_suppressed_total", "Retried requests that received their first response again.", float64(t.Duplicates))
 	out <- prometheus.MustNewConstMetric(descDead, prometheus.CounterValue, float64(t.DeadFailed), "failed")
 	out <- prometheus.MustNewConstMetric(descDead, prometheus.CounterValue, float64(t.DeadPoisoned), "poisoned")

@@ -9,25 +9,25 @@ import (
 )
 
 const (
-	// At most maxHotMetrics tenants and keys have a series, and only if they have at least 1/hotParts of the total. Otherwise a
-	// monitoring system would collect series without end where nothing is hot.
-	maxHotMetrics = 10
-	hotParts      = 100
+	// At most maxHotMetrics tenants and keys have a series, and only if they have at least 1/hotShareDivisor of the total.
+	// Otherwise a monitoring system would accumulate series without limit when the load is evenly spread.
+	maxHotMetrics   = 10
+	hotShareDivisor = 100
 )
 
 var (
 	tenantLabels      = []string{"tenant"}
 	keyLabels         = []string{"tenant", "queue", "fairness_key"}
-	descTenantStarted = prometheus.NewDesc("carillon_hot_tenant_started", "Starts of the last minute by tenant, of the ten with most.", tenantLabels, nil)
-	descTenantReady   = prometheus.NewDesc("carillon_hot_tenant_ready", "Ready executions by tenant, of the ten with most.", tenantLabels, nil)
-	descKeyStarted    = prometheus.NewDesc("carillon_hot_key_started", "Starts of the last minute by fairness key, of the ten with most.", keyLabels, nil)
-	descKeyReady      = prometheus.NewDesc("carillon_hot_key_ready", "Ready executions by fairness key, of the ten with most.", keyLabels, nil)
+	descTenantStarted = prometheus.NewDesc("carillon_hot_tenant_started", "Executions started in the last minute, for the top ten tenants.", tenantLabels, nil)
+	descTenantReady   = prometheus.NewDesc("carillon_hot_tenant_ready", "Ready executions, for the top ten tenants.", tenantLabels, nil)
+	descKeyStarted    = prometheus.NewDesc("carillon_hot_key_started", "Executions started in the last minute, for the top ten fairness keys.", keyLabels, nil)
+	descKeyReady      = prometheus.NewDesc("carillon_hot_key_ready", "Ready executions, for the top ten fairness keys.", keyLabels, nil)
 )
 
-// collectHot sends the figures of the hottest tenants and fairness keys.
+// collectHot sends the metrics of the busiest tenants and fairness keys.
 func collectHot(out chan<- prometheus.Metric, tenants, keys []rpc.HotSpot, all dispatch.Load) {
 	send := func(desc *prometheus.Desc, of func(rpc.HotSpot) int64, list []rpc.HotSpot, sum int64, labels func(rpc.HotSpot) []string) {
-		for _, h := range admin.Top(of, list, maxHotMetrics, (sum+hotParts-1)/hotParts) {
+		for _, h := range admin.Top(of, list, maxHotMetrics, (sum+hotShareDivisor-1)/hotShareDivisor) {
 			out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(of(h)), labels(h)...)
 		}
 	}
@@ -37,11 +37,11 @@ func collectHot(out chan<- prometheus.Metric, tenants, keys []rpc.HotSpot, all d
 	send(descTenantReady, admin.ByReady, tenants, all.Ready, ofTenant)
 	send(descKeyStarted, admin.ByStarts, keys, all.Started, ofKey)
 	send(descKeyReady, admin.ByReady, keys, all.Ready, ofKey)
-	gauge(out, "carillon_hottest_tenant_share", "Part of the starts of the last minute that the tenant with most of them had, 0 to 1.", share(tenants, all))
-	gauge(out, "carillon_hottest_key_share", "Part of the starts of the last minute that the fairness key with most of them had, 0 to 1.", share(keys, all))
+	gauge(out, "carillon_hottest_tenant_share", "The busiest tenant's fraction of the executions started in the last minute, from 0 to 1.", share(tenants, all))
+	gauge(out, "carillon_hottest_key_share", "The busiest fairness key's fraction of the executions started in the last minute, from 0 to 1.", share(keys, all))
 }
 
-// share is the part of all starts that one of the list had at most.
+// share returns the largest fraction of all starts that belongs to one element of list.
 func share(list []rpc.HotSpot, all dispatch.Load) float64 {
 	top := admin.Top(admin.ByStarts, list, 1, 1)
 	if len(top) == 0 {

@@ -11,20 +11,20 @@ import (
 )
 
 const (
-	// maxQueueMetrics bounds the queues that have figures of their own: queues are made by naming them, and what collects
-	// the figures keeps each for good.
+	// maxQueueMetrics limits how many queues have their own series. Using a name creates a queue, and a monitoring system keeps
+	// every series permanently.
 	maxQueueMetrics = 500
-	// otherQueues stands for the rest; no queue can have this name.
+	// otherQueues is the label for the sum of the remaining queues. It is not a valid queue name.
 	otherQueues = "~other"
 )
 
-// queueMetric is a queue's figures.
+// queueMetric holds the statistics of one queue.
 type queueMetric struct {
 	name  string
 	depth dispatch.QueueStats
 }
 
-// busiestQueues returns the queues that have figures of their own, the longest first, and the others together as the last.
+// busiestQueues returns the queues that have their own series, longest first, followed by the sum of any others.
 func busiestQueues(all map[string]dispatch.QueueStats) []queueMetric {
 	list := make([]queueMetric, 0, len(all))
 	for _, name := range slices.Sorted(maps.Keys(all)) {
@@ -44,7 +44,7 @@ func busiestQueues(all map[string]dispatch.QueueStats) []queueMetric {
 	return append(list[:maxQueueMetrics:maxQueueMetrics], rest)
 }
 
-// collectQueues sends the figures of queues at the instant nowMS.
+// collectQueues sends the metrics of the queues, with ages relative to nowMS.
 func collectQueues(out chan<- prometheus.Metric, all map[string]dispatch.QueueStats, nowMS int64) {
 	for _, q := range busiestQueues(all) {
 		out <- prometheus.MustNewConstMetric(descQueueReady, prometheus.GaugeValue, float64(q.depth.Ready), q.name)

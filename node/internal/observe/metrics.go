@@ -12,14 +12,14 @@ import (
 	"github.com/carillon-scheduler/carillon/node/replica"
 )
 
-// Metrics are what is observed as it happens; everything that stands somewhere already is read when somebody scrapes, by
-// collector.
+// Metrics holds the histograms that are updated as events happen. Values that the node keeps anyway are read at each scrape by
+// Collector instead. It is safe for concurrent use.
 type Metrics struct {
-	lateness prometheus.Histogram
-	turn     prometheus.Histogram
-	fsync    prometheus.Histogram
-	commands prometheus.Histogram
-	calls    *prometheus.HistogramVec
+	lateness  prometheus.Histogram
+	iteration prometheus.Histogram
+	fsync     prometheus.Histogram
+	commands  prometheus.Histogram
+	calls     *prometheus.HistogramVec
 }
 
 // NewMetrics returns empty histograms.
@@ -28,16 +28,16 @@ func NewMetrics() *Metrics {
 		return prometheus.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: buckets})
 	}
 	return &Metrics{
-		lateness: histogram("carillon_lateness_seconds", "Start minus nominal time of first attempts.",
+		lateness: histogram("carillon_lateness_seconds", "Delay from an execution's scheduled time to the start of its first attempt.",
 			[]float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60, 300, 3600}),
-		turn: histogram("carillon_turn_seconds", "Length of a turn of the replicas' loop, without its sync.",
+		iteration: histogram("carillon_turn_seconds", "Duration of one iteration of the replica loop, excluding its disk sync.",
 			prometheus.ExponentialBuckets(.00005, 2, 14)),
-		fsync: histogram("carillon_fsync_seconds", "Wait until a turn's batch was durable.",
+		fsync: histogram("carillon_fsync_seconds", "Time that an iteration of the replica loop waited for its writes to become durable.",
 			prometheus.ExponentialBuckets(.0001, 2, 15)),
 		commands: histogram("carillon_commands_per_entry", "Commands in a proposed log entry.",
 			prometheus.ExponentialBuckets(1, 2, 10)),
 		calls: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "carillon_rpc_seconds", Help: "Calls by procedure and code; a Claim includes its wait.",
+			Name: "carillon_rpc_seconds", Help: "Duration of API calls by procedure and code. Claim includes the time spent waiting for work.",
 			Buckets: []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 60},
 		}, []string{"procedure", "code"}),
 	}
@@ -46,7 +46,7 @@ func NewMetrics() *Metrics {
 // Hooks returns the callbacks through which the replica loop reports its timings.
 func (m *Metrics) Hooks() replica.Hooks {
 	return replica.Hooks{
-		Turn:  func(d time.Duration) { m.turn.Observe(d.Seconds()) },
+		Turn:  func(d time.Duration) { m.iteration.Observe(d.Seconds()) },
 		Sync:  func(d time.Duration) { m.fsync.Observe(d.Seconds()) },
 		Entry: func(commands, _ int) { m.commands.Observe(float64(commands)) },
 	}
@@ -67,7 +67,7 @@ func (m *Metrics) Called(procedure, code string, took time.Duration) {
 // Registry returns everything that /metrics serves: the histograms, the Go runtime and the given collectors.
 func (m *Metrics) Registry(others ...prometheus.Collector) *prometheus.Registry {
 	r := prometheus.NewRegistry()
-	r.MustRegister(m.lateness, m.turn, m.fsync, m.commands, m.calls,
+	r.MustRegister(m.lateness, m.iteration, m.fsync, m.commands, m.calls,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	r.MustRegister(others...)
 	return r

@@ -20,7 +20,8 @@ import (
 // controlEvery is how often the control plane is checked.
 const controlEvery = 10 * time.Second
 
-// Monitor periodically checks the conditions that no other part reports, and raises or clears their alarms.
+// Monitor periodically checks the conditions that no other part reports, and raises or clears their alarms. Package node runs
+// Run and WatchControlPlane, each on its own goroutine.
 type Monitor struct {
 	Local     *hosted.Shards
 	Plane     control.Plane
@@ -38,22 +39,22 @@ type Monitor struct {
 }
 
 const (
-	// alarmsEvery is how often the conditions are looked at that nothing reports by itself.
+	// alarmsEvery is how often Run checks its conditions.
 	alarmsEvery = time.Second
-	// silentAlarm is for how long nothing must have been heard of a node.
+	// silentAlarm is how long a peer's heartbeats must be missing to raise an alarm.
 	silentAlarm = 10 * time.Second
-	// lagAlarm is how many entries a replica must lack, lagFor for how many looks in a row.
-	lagAlarm = 10_000
-	lagFor   = 10
-	// diskFreeBytes and diskFreePart: less free space than either is an alarm. A full disk ends the process.
-	diskFreeBytes = 1 << 30
-	diskFreePart  = 0.05
-	// expanderAlarm is for how long a cron job must wait for its next instants, and how long one that cannot be evaluated is
-	// remembered.
+	// A replica raises an alarm when it is at least lagAlarm entries behind in lagChecks consecutive checks.
+	lagAlarm  = 10_000
+	lagChecks = 10
+	// Less free space than either diskFreeBytes or diskFreeFraction raises an alarm, because a full disk ends the process.
+	diskFreeBytes    = 1 << 30
+	diskFreeFraction = 0.05
+	// expanderAlarm is how long a cron job must wait for its next run times to raise an alarm. It is also how long the alarm lasts
+	// after a failed evaluation.
 	expanderAlarm = 30 * time.Second
 )
 
-// Run raises and ends the alarms about disk, peers and replicas until ctx ends.
+// Run raises and clears the alarms about the disk, the expander, peers and replicas until ctx ends.
 func (mo *Monitor) Run(ctx context.Context) error {
 	var lag lagWatch
 	var expander expanderWatch
@@ -70,7 +71,7 @@ func (mo *Monitor) Run(ctx context.Context) error {
 		mo.watchVoters()
 		progress, err := mo.Local.Host.Progress(ctx)
 		if err != nil {
-			continue // the node stops
+			continue // the node is stopping
 		}
 		behind := lag.check(mo.Local.Host.Status(), progress, func(s replica.Status, id uint64) string {
 			return mo.Peers.Name(mo.Placement.ReplicaStores(s)[id])
@@ -80,14 +81,14 @@ func (mo *Monitor) Run(ctx context.Context) error {
 	return nil
 }
 
-// watchDisk looks at the free space of the data directory's file system.
+// watchDisk checks the free space of the data directory's file system.
 func (mo *Monitor) watchDisk() {
 	free, total, err := datadir.Space(mo.DataDir)
 	if err != nil {
-		mo.Logger.Debug("free space not read", "error", err)
+		mo.Logger.Debug("cannot read the free disk space", "error", err)
 		return
 	}
-	mo.Alarms.Set("disk", diskNearlyFull(free, total), fmt.Sprintf("%d MiB of %d MiB are free where %s is", free>>20, total>>20, mo.DataDir))
+	mo.Alarms.Set("disk", diskNearlyFull(free, total), fmt.Sprintf("%d MiB of %d MiB are free on the file system of %s", free>>20, total>>20, mo.DataDir))
 }
 
 // expanderWatch remembers when cron jobs last failed to be evaluated.
@@ -96,27 +97,27 @@ type expanderWatch struct {
 	failedAt time.Time
 }
 
-// check says what is wrong with the expander, if anything is: jobs that have used up what they know of their instants wait, and
-// fire late, or cannot be evaluated, and do not fire.
+// check describes the expander's problem, or returns "" if it has none. Jobs that have used up their precomputed run times
+// fire late while they wait for more, and jobs that cannot be evaluated do not fire at all.
 func (w *expanderWatch) check(s expand.Stats, now time.Time) string {
 	if s.Failed > w.failed {
 		w.failed, w.failedAt = s.Failed, now
 	}
 	switch {
 	case s.Oldest >= expanderAlarm:
-		return fmt.Sprintf("%d cron jobs wait for their next instants, the first for %v", s.Waiting, s.Oldest.Round(time.Second))
+		return fmt.Sprintf("%d cron jobs are waiting for their next run times to be computed, the oldest for %v", s.Waiting, s.Oldest.Round(time.Second))
 	case !w.failedAt.IsZero() && now.Sub(w.failedAt) < expanderAlarm:
-		return "cron jobs cannot be evaluated, and do not fire: the log names one"
+		return "cron jobs cannot be evaluated and will not fire; see the log for an example"
 	}
 	return ""
 }
 
-// diskNearlyFull says whether so many free bytes of all are too few. Where nothing is known, total is 0.
+// diskNearlyFull reports whether too few bytes are free. total is 0 if the size is unknown.
 func diskNearlyFull(free, total uint64) bool {
-	return total > 0 && (free < diskFreeBytes || float64(free) < diskFreePart*float64(total))
+	return total > 0 && (free < diskFreeBytes || float64(free) < diskFreeFraction*float64(total))
 }
 
-// watchPeers looks for nodes that are silent and clocks that are far from this one's.
+// watchPeers checks for unreachable nodes and for clocks that differ too much from this node's.
 func (mo *Monitor) watchPeers() {
 	limit := mo.ClockStepLimit / 2
 	var silent, off []string
@@ -129,11 +130,11 @@ func (mo *Monitor) watchPeers() {
 			off = append(off, fmt.Sprintf("%s by %v", name, offset))
 		}
 	}
-	mo.Alarms.Set("node-silent", len(silent) > 0, "nothing is heard of "+alarm.Join(silent))
+	mo.Alarms.Set("node-silent", len(silent) > 0, "no heartbeat from "+alarm.Join(silent))
 	mo.Alarms.Set("clock-offset", len(off) > 0, fmt.Sprintf("clocks differ from this node's by more than %v: %s", limit, alarm.Join(off)))
 }
 
-// watchVoters looks for shards led here that the loss of one node more would stop.
+// watchVoters checks for shards led by this node that would stop if one more node failed.
 func (mo *Monitor) watchVoters() {
 	gone := map[string]bool{}
 	for _, s := range mo.Peers.Records() {
@@ -145,7 +146,7 @@ func (mo *Monitor) watchVoters() {
 			continue
 		}
 		stores := mo.Placement.ReplicaStores(s)
-		lasting := func(ids []uint64) (voters int) {
+		remaining := func(ids []uint64) (voters int) {
 			for _, id := range ids {
 				if !gone[stores[id]] {
 					voters++
@@ -153,40 +154,40 @@ func (mo *Monitor) watchVoters() {
 			}
 			return voters
 		}
-		if lasting(s.Conf.Voters) < control.MaxReplicas || len(s.Conf.Outgoing) > 0 && lasting(s.Conf.Outgoing) < control.MaxReplicas {
+		if remaining(s.Conf.Voters) < control.MaxReplicas || len(s.Conf.Outgoing) > 0 && remaining(s.Conf.Outgoing) < control.MaxReplicas {
 			few = append(few, fmt.Sprint(s.Shard))
 		}
 	}
-	// A cluster of one node that was told of no others is as it should be.
+	// A cluster that has only one node, and was configured with no others, is not expected to have three voters.
 	wantsThree := len(gone) > 1 || mo.ConfiguredPeers > 1
 	mo.Alarms.Set("two-voters", wantsThree && len(few) > 0,
-		"fewer than three voters: the loss of one node more may stop shard "+alarm.Join(few))
+		"fewer than three voters: losing one more node may stop shard "+alarm.Join(few))
 }
 
-// lagWatch counts for how many looks replicas have been far behind.
+// lagWatch counts the consecutive checks in which each replica was far behind.
 type lagWatch struct {
-	checks map[laggard]int
+	checks map[replicaKey]int
 }
 
-type laggard struct {
+type replicaKey struct {
 	shard uint32
 	id    uint64
 }
 
-// check takes in how far replicas are and describes those that have been far behind for long.
+// check records the progress of the replicas, and describes those that have been far behind for lagChecks checks.
 func (w *lagWatch) check(
 	all []replica.Status, progress map[uint32][]replica.Progress, name func(replica.Status, uint64) string,
 ) (behind []string) {
-	checks := map[laggard]int{}
+	checks := map[replicaKey]int{}
 	for _, s := range all {
 		for _, p := range progress[s.Shard] {
 			if p.Lag < lagAlarm {
 				continue
 			}
-			who := laggard{s.Shard, p.ReplicaID}
-			checks[who] = w.checks[who] + 1
-			if checks[who] >= lagFor {
-				behind = append(behind, fmt.Sprintf("%s lacks %d entries of shard %d", name(s, p.ReplicaID), p.Lag, s.Shard))
+			key := replicaKey{s.Shard, p.ReplicaID}
+			checks[key] = w.checks[key] + 1
+			if checks[key] >= lagChecks {
+				behind = append(behind, fmt.Sprintf("%s is %d entries behind in shard %d", name(s, p.ReplicaID), p.Lag, s.Shard))
 			}
 		}
 	}
@@ -194,7 +195,8 @@ func (w *lagWatch) check(
 	return behind
 }
 
-// WatchControlPlane compares the map this node works with to the control plane's, and says when that is missing or another.
+// WatchControlPlane raises alarms while the control plane is unhealthy, or its slot map is missing or differs from this
+// node's. It runs until ctx ends.
 func (mo *Monitor) WatchControlPlane(ctx context.Context) error {
 	for {
 		mo.checkControlPlane(ctx)
@@ -204,8 +206,8 @@ func (mo *Monitor) WatchControlPlane(ctx context.Context) error {
 	}
 }
 
-// checkControlPlane asks for the map, which takes a majority, and for what the control plane says of itself: one whose disk is
-// full answers and renews leases, and takes no other change.
+// checkControlPlane reads the slot map, which requires a quorum, and also the control plane's own alarms. A control plane
+// whose disk is full still serves reads and renews leases, but rejects all other changes.
 func (mo *Monitor) checkControlPlane(ctx context.Context) {
 	m, err := mo.Plane.Map(ctx)
 	lost := errors.Is(err, control.ErrNoMap)
@@ -221,10 +223,10 @@ func (mo *Monitor) checkControlPlane(ctx context.Context) {
 	mo.Alarms.Set("control-plane", len(problems) > 0, alarm.Join(problems))
 	switch {
 	case lost:
-		mo.Alarms.Set("slot-map", true, "the control plane has lost the slot map; the node goes on with its own copy")
+		mo.Alarms.Set("slot-map", true, "the control plane has lost the slot map; the node continues with its own copy")
 	case err == nil:
 		now, err := hosted.NewSlotMap(m)
 		differs := err != nil || !now.Equal(mo.Local.Slots)
-		mo.Alarms.Set("slot-map", differs, "the control plane's slot map is not the one this node works with")
+		mo.Alarms.Set("slot-map", differs, "the control plane's slot map differs from the one this node uses")
 	}
 }

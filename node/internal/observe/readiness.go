@@ -17,7 +17,7 @@ type Readiness struct {
 	Admission *admission.Controller
 }
 
-// Reasons says why this node cannot take part yet; nothing when it can.
+// Reasons returns the reasons why this node is not ready, or nil if it is.
 func (r *Readiness) Reasons() []string {
 	var reasons []string
 	missing := 0
@@ -29,18 +29,18 @@ func (r *Readiness) Reasons() []string {
 	if missing > 0 {
 		reasons = append(reasons, fmt.Sprintf("%d of %d shards have no established leader", missing, len(r.Local.Slots.IDs)))
 	} else if r.Admission.Starting() {
-		reasons = append(reasons, "what tenants have is not known yet")
+		reasons = append(reasons, "the tenants' quota usage is not known yet")
 	}
 	if err := r.Local.Dispatcher.Ready(); err != nil {
 		reasons = append(reasons, err.Error())
 	}
 	if !r.Local.Clock.MayFire() {
-		reasons = append(reasons, "the clock is held: "+r.Local.Clock.State().String())
+		reasons = append(reasons, "the clock is not trusted:"+r.Local.Clock.State().String())
 	}
 	return reasons
 }
 
-// Err is notReady as one error.
+// Err returns the Reasons as one error, or nil if the node is ready.
 func (r *Readiness) Err() error {
 	if reasons := r.Reasons(); len(reasons) > 0 {
 		return errors.New(strings.Join(reasons, "; "))

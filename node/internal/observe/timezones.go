@@ -29,12 +29,12 @@ const (
 var descZoneData = prometheus.NewDesc("carillon_tzdata_info", "The version of this node's time zone data.", []string{"version"}, nil)
 
 // TimeZones holds a node's time zone data, and warns when the data is old or other nodes have another version. These are not
-// alarms, because they are no failure of the node: the data ages by itself, and versions differ during every upgrade.
+// alarms, because they are not failures of the node: the data ages by itself, and versions differ during every upgrade.
 type TimeZones struct {
 	calendar *schedule.Calendar
 	logger   *slog.Logger
 	differs  atomic.Bool
-	// The reminders belong to the goroutine that runs watch.
+	// The reminders belong to the goroutine that runs Watch.
 	staleReminder, differsReminder reminder
 }
 

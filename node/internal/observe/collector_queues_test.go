@@ -1,4 +1,4 @@
-package node
+package observe
 
 import (
 	"fmt"
@@ -7,8 +7,8 @@ import (
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 )
 
-// However many queues there are, the figures are few, and they add up.
-func TestFewQueuesHaveFiguresOfTheirOwn(t *testing.T) {
+// However many queues there are, the number of series is bounded and their values add up to the total.
+func TestQueueSeriesAreBounded(t *testing.T) {
 	all := map[string]dispatch.QueueStats{"idle": {}, "short": {Ready: 1, OldestNominalMS: 9}, "long": {Ready: 3, OldestNominalMS: 5}}
 	if got := busiestQueues(all); len(got) != 3 || got[0].name != "long" || got[1].name != "short" || got[2].name != "idle" {
 		t.Errorf("few: %+v", got)

@@ -1,4 +1,4 @@
-package node
+package observe
 
 import (
 	"log/slog"
@@ -8,14 +8,11 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cron"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
-	"github.com/carillon-scheduler/carillon/schedule"
 )
-
-func builtinZones() *timeZones { return &timeZones{calendar: schedule.Builtin()} }
 
 func TestOldOrDifferingZoneDataIsLoggedAtOnceAndThenDaily(t *testing.T) {
 	var log strings.Builder
-	zones, err := loadTimeZones("", slog.New(slog.NewTextHandler(&log, nil)))
+	zones, err := LoadTimeZones("", slog.New(slog.NewTextHandler(&log, nil)))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package node
+package cluster
 
 import (
 	"context"
@@ -13,27 +13,27 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/node/replica"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
-// Whatever becomes of a snapshot, it is closed and its replica hears of it: sent, not sent, refused beside another one, left
-// over at the end, or come after it.
+// Every snapshot is closed and its result is reported, whether it is sent, fails, finds the queue full, is still queued at
+// shutdown, or arrives after it.
 func TestEverySnapshotIsClosed(t *testing.T) {
-	var sent atomic.Uint64
-	heard := map[uint32]error{}
+	results := map[uint32]error{}
 	broken := errors.New("broken")
 	ctx, stop := context.WithCancel(t.Context())
-	s := &snapshots{
-		logger: slog.New(slog.DiscardHandler), sent: &sent, jobs: make(chan snapshotJob, 1),
-		done: func(req replica.SnapshotRequest, err error) { heard[req.Shard] = err },
+	s := &Snapshots{
+		logger: slog.New(slog.DiscardHandler), jobs: make(chan snapshotJob, 1),
+		done: func(req replica.SnapshotRequest, err error) { results[req.Shard] = err },
 	}
 	var all []*countedSnapshot
 	send := func(shard uint32) {
-		_, source := snapshotOf(t, 1)
+		source := &countedSnapshot{}
 		all = append(all, source)
-		s.send(replica.SnapshotRequest{Shard: shard}, source)
+		s.Send(replica.SnapshotRequest{Shard: shard}, source)
 	}
 	send(1)
-	send(2) // there is no room
+	send(2) // the queue is full
 	s.stream = func(_ context.Context, job snapshotJob) error {
 		switch job.req.Shard {
 		case 1:
@@ -45,7 +45,7 @@ func TestEverySnapshotIsClosed(t *testing.T) {
 		}
 		return broken
 	}
-	if err := s.run(ctx); err != nil {
+	if err := s.Run(ctx); err != nil {
 		t.Fatal(err)
 	}
 	send(5)
@@ -54,16 +54,15 @@ func TestEverySnapshotIsClosed(t *testing.T) {
 			t.Errorf("snapshot %d is closed %d times", i+1, source.closed)
 		}
 	}
-	if len(heard) != 5 || heard[1] != nil || heard[2] == nil || !errors.Is(heard[3], broken) || heard[4] == nil || heard[5] == nil {
-		t.Errorf("heard %v", heard)
+	if len(results) != 5 || results[1] != nil || results[2] == nil || !errors.Is(results[3], broken) || results[4] == nil || results[5] == nil {
+		t.Errorf("results %v", results)
 	}
-	if sent.Load() != 1 {
-		t.Errorf("%d count as sent", sent.Load())
+	if s.sent.Load() != 1 {
+		t.Errorf("%d count as sent", s.sent.Load())
 	}
 }
 
-// A stream that comes in slowly is given up, though it never stands still; one that is fast enough goes on for as long as it
-// takes.
+// A slow incoming stream is abandoned even if it never stalls. One that is fast enough may take any time.
 func TestSlowSnapshotsAreGivenUp(t *testing.T) {
 	for name, c := range map[string]struct {
 		part  int
@@ -71,7 +70,7 @@ func TestSlowSnapshotsAreGivenUp(t *testing.T) {
 		taken time.Duration // 0: all of it comes
 	}{
 		"trickle":     {1, 29 * time.Second, 30 * time.Second},
-		"standstill":  {1, time.Hour, 30 * time.Second},
+		"stalled":     {1, time.Hour, 30 * time.Second},
 		"fast enough": {2 << 20, time.Second, 0},
 		"too slow":    {1 << 20, 2 * time.Second, 60 * time.Second},
 	} {
@@ -92,7 +91,7 @@ func TestSlowSnapshotsAreGivenUp(t *testing.T) {
 				}()
 				var received atomic.Uint64
 				began := time.Now()
-				n, err := io.Copy(io.Discard, &patientReader{conn: near, began: began, received: &received})
+				n, err := io.Copy(io.Discard, &deadlineReader{conn: near, began: began, received: &received})
 				took := time.Since(began)
 				if uint64(n) != received.Load() {
 					t.Errorf("%d bytes came, %d are counted", n, received.Load())
@@ -100,7 +99,7 @@ func TestSlowSnapshotsAreGivenUp(t *testing.T) {
 				if c.taken == 0 && (err != nil || n != int64(100*c.part)) {
 					t.Errorf("%d bytes, %v", n, err)
 				}
-				if c.taken != 0 && (!errors.Is(err, os.ErrDeadlineExceeded) || took > c.taken+snapshotSilence) {
+				if c.taken != 0 && (!errors.Is(err, os.ErrDeadlineExceeded) || took > c.taken+snapshotStall) {
 					t.Errorf("given up after %v: %v", took, err)
 				}
 				near.Close()
@@ -109,3 +108,11 @@ func TestSlowSnapshotsAreGivenUp(t *testing.T) {
 		})
 	}
 }
+
+// countedSnapshot counts how often it is closed. It cannot be read.
+type countedSnapshot struct {
+	store.Snapshot
+	closed int
+}
+
+func (s *countedSnapshot) Close() error { s.closed++; return nil }

@@ -1,4 +1,4 @@
-package node
+package gateway
 
 import (
 	"context"
@@ -8,13 +8,13 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc"
 )
 
-// A cancel ends all polls of the worker that runs the execution, and nobody else's; who has left is forgotten.
+// A cancellation ends all polls of the worker that runs the execution, and no others. Finished polls are forgotten.
 func TestACancelEndsTheWorkersPolls(t *testing.T) {
-	var c callers
-	first, leaveFirst := c.enter(t.Context(), "told")
-	second, leaveSecond := c.enter(t.Context(), "told")
+	var c waitingPolls
+	first, leaveFirst := c.enter(t.Context(), "affected")
+	second, leaveSecond := c.enter(t.Context(), "affected")
 	other, leaveOther := c.enter(t.Context(), "other")
-	c.cancelled([]string{"nobody", "told"})
+	c.cancelled([]string{"nobody", "affected"})
 	for _, ctx := range []context.Context{first, second} {
 		if cause := context.Cause(ctx); !errors.Is(cause, rpc.ErrHeartbeatNow) {
 			t.Errorf("the worker's poll ended with %v", cause)

@@ -1,0 +1,150 @@
+package observe
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/node/expand"
+	"github.com/carillon-scheduler/carillon/node/internal/alarm"
+	"github.com/carillon-scheduler/carillon/node/internal/datadir"
+	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/node/replica"
+)
+
+// A replica is reported when it has lagged for several checks in a row, and no longer once it has caught up.
+func TestLagIsAnAlarmWhenItLasts(t *testing.T) {
+	var w lagWatch
+	all := []replica.Status{{Shard: 1}, {Shard: 2}}
+	check := func(lag1, lag2 uint64) []string {
+		return w.check(all, map[uint32][]replica.Progress{
+			1: {{ReplicaID: 1}, {ReplicaID: 2, Lag: lag1}}, 2: {{ReplicaID: 2, Lag: lag2}},
+		}, func(s replica.Status, id uint64) string { return fmt.Sprintf("store-%d-%d", s.Shard, id) })
+	}
+	for i := range lagChecks - 1 {
+		if behind := check(lagAlarm, lagAlarm-1); len(behind) > 0 {
+			t.Fatalf("check %d: %v", i, behind)
+		}
+	}
+	if behind := check(lagAlarm+5, lagAlarm-1); len(behind) != 1 || behind[0] != "store-1-2 is 10005 entries behind in shard 1" {
+		t.Errorf("after %d checks: %v", lagChecks, behind)
+	}
+	if behind := check(0, lagAlarm); len(behind) > 0 {
+		t.Errorf("caught up: %v", behind)
+	}
+	if behind := check(lagAlarm, lagAlarm); len(behind) > 0 {
+		t.Errorf("behind again for a moment: %v", behind)
+	}
+}
+
+func TestADiskIsNearlyFull(t *testing.T) {
+	const gib = 1 << 30
+	for _, c := range []struct {
+		free, total uint64
+		full        bool
+	}{
+		{2 * gib, 10 * gib, false},
+		{gib - 1, 10 * gib, true},
+		{4 * gib, 100 * gib, true},
+		{5 * gib, 100 * gib, false},
+		{0, 10 * gib, true},
+		{0, 0, false}, // nothing is known
+	} {
+		if full := diskNearlyFull(c.free, c.total); full != c.full {
+			t.Errorf("%d of %d: %v", c.free, c.total, full)
+		}
+	}
+	free, total, err := datadir.Space(t.TempDir())
+	if err != nil || free > total {
+		t.Errorf("%d of %d: %v", free, total, err)
+	}
+}
+
+func TestExpanderWatch(t *testing.T) {
+	var w expanderWatch
+	began := time.Now()
+	for _, c := range []struct {
+		after time.Duration
+		stats expand.Stats
+		want  string
+	}{
+		{0, expand.Stats{Waiting: 5, Oldest: expanderAlarm - time.Second}, ""},
+		{1, expand.Stats{Waiting: 5, Oldest: expanderAlarm}, "5 cron jobs are waiting for their next run times to be computed, the oldest for 30s"},
+		{2, expand.Stats{}, ""},
+		{3, expand.Stats{Counters: expand.Counters{Failed: 2}}, "cron jobs cannot be evaluated and will not fire; see the log for an example"},
+		{32, expand.Stats{Counters: expand.Counters{Failed: 2}}, "cron jobs cannot be evaluated and will not fire; see the log for an example"},
+		{33, expand.Stats{Counters: expand.Counters{Failed: 2}}, ""},
+	} {
+		if got := w.check(c.stats, began.Add(c.after*time.Second)); got != c.want {
+			t.Errorf("after %d s: %q", c.after, got)
+		}
+	}
+}
+
+// faultyPlane is a control plane with configurable alarms and a configurable error from Map.
+type faultyPlane struct {
+	control.Plane
+	alarms []string
+	mapErr error
+}
+
+func (p *faultyPlane) Health(context.Context) control.Health {
+	return control.Health{Quorum: true, Alarms: p.alarms}
+}
+
+func (p *faultyPlane) Map(ctx context.Context) (*control.Map, error) {
+	if p.mapErr != nil {
+		return nil, p.mapErr
+	}
+	return p.Plane.Map(ctx)
+}
+
+// A fault of the control plane raises an alarm for as long as it lasts, whether it shows in Health or as an error.
+func TestControlPlaneFaultsRaiseAlarms(t *testing.T) {
+	memory := control.NewMemory().Plane()
+	if err := memory.Bootstrap(t.Context(), control.Seed{ClusterID: "c", Shards: 2, Stores: []string{"s"}}); err != nil {
+		t.Fatal(err)
+	}
+	m, err := memory.Map(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	slots, err := hosted.NewSlotMap(m)
+	if err != nil {
+		t.Fatal(err)
+	}
+	plane := &faultyPlane{Plane: memory}
+	mo := &Monitor{
+		Plane: plane, Local: &hosted.Shards{Slots: slots}, Alarms: alarm.NewBoard(slog.New(slog.DiscardHandler), func() int64 { return 1 }),
+	}
+	for _, c := range []struct {
+		alarms []string
+		mapErr error
+		want   string
+	}{
+		{nil, nil, ""},
+		{[]string{"alarm:NOSPACE"}, nil, "control-plane: alarm:NOSPACE; "},
+		{nil, nil, ""},
+		{nil, control.ErrUnavailable, "control-plane: " + control.ErrUnavailable.Error() + "; "},
+		{nil, control.ErrNoMap, "slot-map: the control plane has lost the slot map; the node continues with its own copy; "},
+		{nil, nil, ""},
+	} {
+		plane.alarms, plane.mapErr = c.alarms, c.mapErr
+		mo.checkControlPlane(t.Context())
+		got := ""
+		for _, a := range mo.Alarms.List() {
+			got += fmt.Sprintf("%s: %s; ", a.Name, a.Message)
+		}
+		if got != c.want {
+			t.Errorf("alarms are %q, want %q", got, c.want)
+		}
+	}
+	slots.Version++ // the node's map now differs from the control plane's
+	mo.checkControlPlane(t.Context())
+	if all := mo.Alarms.List(); len(all) != 1 || all[0].Name != "slot-map" {
+		t.Errorf("alarms are %v", all)
+	}
+}

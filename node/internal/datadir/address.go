@@ -24,7 +24,7 @@ func (d *Dir) WriteAddress(address string) error {
 	return nil
 }
 
-// RemoveAddress removes the address of an earlier start.
+// RemoveAddress removes the address file that an earlier start left behind.
 func (d *Dir) RemoveAddress() error {
 	if err := os.Remove(d.file(addressFile)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("remove address file: %w", err)

@@ -1,6 +1,6 @@
 // Package datadir owns a node's data directory: its lock, format version and identity, its free space, and the errors that tell
-// an operator what to do when it fails. Package node opens it at the start, and a rescue opens it while no node runs. A Dir is
-// safe for concurrent use, but only one goroutine may change its identity.
+// an operator what to do when it fails. Package node opens the directory at startup, and a rescue opens it while no node is
+// running.
 package datadir
 
 import (
@@ -19,7 +19,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/peer"
 )
 
-// dataFormat is the layout of the data directory that this binary writes, and the newest it reads.
+// dataFormat is the version of the directory layout that this binary writes, and the newest that it can read.
 const dataFormat = 1
 
 // Names in the data directory.
@@ -34,42 +34,47 @@ const (
 )
 
 var (
-	// ErrDataDirInUse: another process runs on the data directory.
+	// ErrDataDirInUse means that another process is running on the data directory.
 	ErrDataDirInUse = errors.New("data directory is in use")
-	// ErrNewerFormat: a newer binary wrote the data directory.
+	// ErrNewerFormat means that a newer version wrote the data directory.
 	ErrNewerFormat = errors.New("data directory has a newer format")
-	// ErrShardsLost: the store has had shards, and its database holds none. To make new ones would hide that.
+	// ErrShardsLost means that the store once had shards, but its database is now empty. Creating new ones would hide the loss.
 	ErrShardsLost = errors.New("the shards of the store are lost")
-	// ErrIdentLost: the data directory holds data, but not whose. To guess could let two stores be one.
+	// ErrIdentLost means that the directory holds data, but its ident file is missing or damaged. Guessing the identity could
+	// give two stores the same one.
 	ErrIdentLost = errors.New("identity of the store is lost")
-	// ErrRescueBegun: a rescue of the data directory has begun and not ended. What it holds is half of one cluster and half of
-	// another.
-	ErrRescueBegun = errors.New("a rescue has begun in it and not ended")
+	// ErrRescueBegun means that a rescue of the directory was interrupted. Its data then belongs partly to the old cluster and
+	// partly to the new one.
+	ErrRescueBegun = errors.New("a rescue was started and has not finished")
 )
 
 // Dir is a node's data directory, locked against other processes.
+//
+// It is safe for concurrent use, with two exceptions: only one goroutine at a time may change the identity, and Close must not
+// overlap with other calls.
 type Dir struct {
 	path string
 	lock *fileutil.LockedFile
-	// inMemory: there is no directory, and nothing is kept.
+	// inMemory is set if there is no directory and nothing is stored.
 	inMemory bool
 
 	mu    sync.Mutex
 	ident Ident // guarded by mu
-	// storedBoots is Boots in the ident file, which is one less than in ident until CountStart. Guarded by mu.
+	// storedBoots is the value of Boots in the ident file, which is one less than ident.Boots until CountStart. It is guarded by
+	// mu.
 	storedBoots uint64
 }
 
-// Open locks the directory at path, makes it if need be, and counts one more start of its store, durably. A
-// directory that belongs to another process, to a newer binary or to nobody known is refused. Its files are:
+// Open locks the directory at path, creates it if necessary, and durably counts one more start of its store. It refuses a
+// directory that is in use, was written by a newer version, or has lost its identity. The directory contains:
 //
-//	LOCK    held while a process runs on the directory; its id, and the reason if the directory is permanently refused
-//	FORMAT  the number of the directory's layout
-//	ident   who the store is
-//	etcd/   the control plane's member
-//	tls/    the certificate that this start shows to other nodes
+//	LOCK    locked while a process uses the directory; holds its id, and the reason for a permanent refusal
+//	FORMAT  the version of the directory's layout
+//	ident   the store's identity
+//	etcd/   the data of the control plane's etcd member
+//	tls/    the certificate that this start presents to other nodes
 //	pebble/ the shards
-//	RESCUE  there while a rescue is not done
+//	RESCUE  present while a rescue is unfinished
 func Open(path, name string) (*Dir, error) {
 	d, err := Lock(path, name)
 	if err != nil {
@@ -81,7 +86,8 @@ func Open(path, name string) (*Dir, error) {
 	return d, nil
 }
 
-// Lock is the part of Open that changes no existing file. The start is counted only in memory.
+// Lock is the part of Open that changes no existing file. It counts the start only in memory; the caller completes it with
+// WritePID and CountStart.
 func Lock(path, name string) (*Dir, error) {
 	d := &Dir{path: path}
 	if err := d.open(name); err != nil {
@@ -90,7 +96,7 @@ func Lock(path, name string) (*Dir, error) {
 	return d, nil
 }
 
-// OpenExisting locks a directory that a node has run on, as it stands: it counts no start.
+// OpenExisting locks a directory that a node has already run on. It does not count a start.
 func OpenExisting(path string) (*Dir, error) {
 	d := &Dir{path: path}
 	if err := d.openExisting(); err != nil {
@@ -99,12 +105,12 @@ func OpenExisting(path string) (*Dir, error) {
 	return d, nil
 }
 
-// InMemory is the identity of a new store that is gone with the process.
+// InMemory returns a Dir that has the identity of a new store and writes nothing to disk.
 func InMemory(name string) *Dir {
 	return &Dir{inMemory: true, ident: newIdent().started(name)}
 }
 
-// String is what to call the directory.
+// String returns the name of the directory for use in messages.
 func (d *Dir) String() string {
 	if d.inMemory {
 		return "in memory"
@@ -135,7 +141,7 @@ func (d *Dir) open(name string) error {
 	if err := os.MkdirAll(d.path, 0o700); err != nil {
 		return err
 	}
-	// Its own name must survive a crash too.
+	// The directory's entry in its parent must survive a crash too.
 	if err := syncDir(filepath.Dir(filepath.Clean(d.path))); err != nil {
 		return err
 	}
@@ -159,7 +165,7 @@ func (d *Dir) open(name string) error {
 	return nil
 }
 
-// CountStart makes this start durable in the ident file, and stamps a new directory with its format.
+// CountStart durably records this start in the ident file. In a new directory it first writes the FORMAT file.
 func (d *Dir) CountStart() error {
 	var err error
 	if !isFile(d.file(formatFile)) {
@@ -174,16 +180,17 @@ func (d *Dir) CountStart() error {
 	return nil
 }
 
-// Ident is who the store of the directory is.
+// Ident returns the identity of the directory's store.
 func (d *Dir) Ident() Ident {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.ident
 }
 
-// TLSDir is where the node's certificate for other nodes is, TLSFiles what etcd needs of it.
+// TLSDir returns the directory of the certificate that this node presents to other nodes.
 func (d *Dir) TLSDir() string { return d.file(tlsDir) }
 
+// TLSFiles returns the paths of the files in TLSDir, for etcd.
 func (d *Dir) TLSFiles() control.TLSFiles {
 	return control.TLSFiles{
 		CA:   filepath.Join(d.TLSDir(), peer.CAFile),
@@ -192,11 +199,13 @@ func (d *Dir) TLSFiles() control.TLSFiles {
 	}
 }
 
-// EtcdDir and PebbleDir are the directories of the two databases.
-func (d *Dir) EtcdDir() string   { return d.file(etcdDir) }
+// EtcdDir returns the directory of the etcd member's database.
+func (d *Dir) EtcdDir() string { return d.file(etcdDir) }
+
+// PebbleDir returns the directory of the database that holds the shards.
 func (d *Dir) PebbleDir() string { return d.file(pebbleDir) }
 
-// MarkFormed notes durably that the store's shards have been made.
+// MarkFormed durably records that the store's shards have been created.
 func (d *Dir) MarkFormed() error {
 	formed := d.Ident()
 	if formed.Formed {
@@ -209,16 +218,16 @@ func (d *Dir) MarkFormed() error {
 	return nil
 }
 
-// Adopt makes the store one of a cluster that has admitted it. A store that has shards is of its cluster for good.
+// Adopt records the id of the cluster that has admitted this store. A store that already has shards cannot change its cluster.
 func (d *Dir) Adopt(clusterID string) error {
 	ident := d.Ident()
 	switch {
 	case ident.ClusterID == clusterID:
 		return nil
 	case ident.Formed:
-		return fmt.Errorf("join cluster %s: the store in %s is of cluster %s", clusterID, d.path, ident.ClusterID)
+		return fmt.Errorf("join cluster %s: the store in %s belongs to cluster %s", clusterID, d.path, ident.ClusterID)
 	case !isID(clusterID):
-		return fmt.Errorf("join cluster: %q is no cluster's id", clusterID)
+		return fmt.Errorf("join cluster: %q is not a valid cluster id", clusterID)
 	}
 	ident.ClusterID = clusterID
 	if err := d.replaceIdent(ident); err != nil {
@@ -227,11 +236,12 @@ func (d *Dir) Adopt(clusterID string) error {
 	return nil
 }
 
-// BeginRescue notes durably that no node may start on the directory until EndRescue.
+// BeginRescue durably marks the directory so that no node can start on it until EndRescue.
 func (d *Dir) BeginRescue() error {
 	return d.writeFile(rescueFile, []byte("carillon cluster rescue has begun here and has to be finished\n"))
 }
 
+// EndRescue durably removes the mark that BeginRescue set.
 func (d *Dir) EndRescue() error {
 	if err := os.Remove(d.file(rescueFile)); err != nil {
 		return err
@@ -239,6 +249,7 @@ func (d *Dir) EndRescue() error {
 	return syncDir(d.path)
 }
 
+// RescueBegun reports whether a rescue has been started and not finished.
 func (d *Dir) RescueBegun() bool { return isFile(d.file(rescueFile)) }
 
 func (d *Dir) replaceIdent(ident Ident) error {
@@ -251,7 +262,7 @@ func (d *Dir) replaceIdent(ident Ident) error {
 	return nil
 }
 
-// Close lets other processes have the directory.
+// Close releases the lock on the directory. It may be called more than once.
 func (d *Dir) Close() error {
 	if d.lock == nil {
 		return nil
@@ -267,12 +278,12 @@ func (d *Dir) file(name string) string { return filepath.Join(d.path, name) }
 func (d *Dir) checkFormat() error {
 	content, err := os.ReadFile(d.file(formatFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		found, err := d.holds(identFile, etcdDir, pebbleDir)
+		found, err := d.firstPresent(identFile, etcdDir, pebbleDir)
 		if err != nil {
 			return err
 		}
 		if found != "" {
-			return fmt.Errorf("it holds %s but no file %s; it is no data directory, or was damaged; check --data, or restore the whole directory", found, formatFile)
+			return fmt.Errorf("it holds %s but no file %s; it is not a data directory, or it is damaged; check --data, or restore the whole directory", found, formatFile)
 		}
 		return nil
 	}
@@ -293,7 +304,7 @@ func (d *Dir) checkFormat() error {
 func (d *Dir) readIdent() (Ident, error) {
 	content, err := os.ReadFile(d.file(identFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		found, err := d.holds(etcdDir, pebbleDir)
+		found, err := d.firstPresent(etcdDir, pebbleDir)
 		if err != nil {
 			return Ident{}, err
 		}
@@ -314,8 +325,8 @@ func (d *Dir) readIdent() (Ident, error) {
 	return ident, nil
 }
 
-// holds returns the first of names that exists and, being a directory, is not empty.
-func (d *Dir) holds(names ...string) (string, error) {
+// firstPresent returns the first of names that is a file or a non-empty directory, or "" if there is none.
+func (d *Dir) firstPresent(names ...string) (string, error) {
 	for _, name := range names {
 		entries, err := os.ReadDir(d.file(name))
 		switch {
@@ -335,7 +346,7 @@ func isFile(path string) bool {
 	return err == nil && !info.IsDir()
 }
 
-// writeFile replaces a file as a whole: after a crash it is the old one or the new one.
+// writeFile replaces a file atomically and durably: after a crash it has either the old or the new content.
 func (d *Dir) writeFile(name string, content []byte) error {
 	if d.inMemory {
 		return nil

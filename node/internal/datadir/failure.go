@@ -20,11 +20,12 @@ const (
 	maxFatalBytes = 400
 )
 
-// Terminator ends the process when a graceful stop is impossible: Pebble and etcd report such failures from their own goroutines,
-// with locks held, and must not be returned to.
+// Terminator ends the process when a graceful stop is impossible. Pebble and etcd report such failures through callbacks that run
+// on their own goroutines, with locks held, and that must not return. A Terminator is safe for concurrent use: the first call
+// ends the process, and later calls block.
 type Terminator struct {
 	Logger *slog.Logger
-	// Exit ends the process with a code. If it is nil, the Terminator panics.
+	// Exit ends the process with the given code. If it is nil or returns, the Terminator panics.
 	Exit func(code int)
 	// Remedy says how to replace a damaged data directory.
 	Remedy string
@@ -33,14 +34,14 @@ type Terminator struct {
 	exiting sync.Mutex
 }
 
-// StorageFailed logs the cause and the remedy, and does not return.
+// StorageFailed logs the cause and the remedy, and exits with ExitStorageFailed. It does not return.
 func (t *Terminator) StorageFailed(err error) {
 	t.exiting.Lock()
 	t.Logger.Error("storage failed; exiting", "error", firstLine(err), "remedy", remedyFor(err, t.Remedy))
 	t.exit(ExitStorageFailed, err)
 }
 
-// Refused logs why the data directory must not be used, and does not return.
+// Refused logs why the data directory must not be used, and exits with ExitRefused. It does not return.
 func (t *Terminator) Refused(err error) {
 	t.exiting.Lock()
 	t.Logger.Error(err.Error())
@@ -76,7 +77,8 @@ func isOutOfSpace(err error) bool {
 	return false
 }
 
-// ExplainError adds the remedy to an error of Run that a damaged store or a lack of space has caused.
+// ExplainError adds a remedy to err if it was caused by a damaged store or a lack of space, and returns other errors unchanged.
+// replace says how to replace a damaged data directory.
 func ExplainError(err error, replace string) error {
 	switch {
 	case err == nil:

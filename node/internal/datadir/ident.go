@@ -16,21 +16,22 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// Ident is who a store is. It stands on the disk and nowhere else: a wiped disk is a new store.
+// Ident is the identity of a store. It exists only on the store's disk, so a wiped disk is a new store.
 type Ident struct {
-	// ClusterID and StoreUUID are 128 random bits in hexadecimal, made at the first start.
+	// ClusterID and StoreUUID are 128 random bits in hexadecimal, generated at the first start. A store that joins a cluster
+	// replaces ClusterID with that cluster's.
 	ClusterID string `json:"cluster_id"`
 	StoreUUID string `json:"store_uuid"`
 	// Name is the node's name as of the last start.
 	Name string `json:"name"`
-	// Boots counts the starts, this one included.
+	// Boots is the number of starts, including this one.
 	Boots     uint64 `json:"boots"`
 	CreatedMS int64  `json:"created_ms"`
-	// Formed: its shards have been made. If there are none later, they are lost.
+	// Formed is set once the store's shards have been created. If they are missing after that, they have been lost.
 	Formed bool `json:"formed,omitempty"`
 	// RunID identifies the latest start that pebble/ has recorded. A pebble/ without it is older, or from another directory.
 	RunID uint64 `json:"run_id,omitempty"`
-	// BootID tells this start from any other; it is not kept.
+	// BootID distinguishes this start from every other. It is not stored.
 	BootID string `json:"-"`
 }
 
@@ -38,7 +39,7 @@ func newIdent() Ident {
 	return Ident{ClusterID: randomID(), StoreUUID: randomID(), CreatedMS: time.Now().UnixMilli()}
 }
 
-// started is the identity at one more start.
+// started returns the identity after one more start under the given name.
 func (i Ident) started(name string) Ident {
 	i.Name, i.BootID = name, randomID()
 	i.Boots++
@@ -47,11 +48,11 @@ func (i Ident) started(name string) Ident {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// encode writes JSON on a line and its checksum on the next.
+// encode returns the content of the ident file: a line of JSON, then a line with its CRC-32C.
 func (i Ident) encode() []byte {
 	content, err := json.Marshal(i)
 	if err != nil {
-		panic(fmt.Sprintf("node: encode identity: %v", err)) // strings and numbers only
+		panic(fmt.Sprintf("datadir: encode identity: %v", err)) // strings and numbers only
 	}
 	return fmt.Appendf(nil, "%s\n%08x\n", content, crc32.Checksum(content, castagnoli))
 }
@@ -59,7 +60,7 @@ func (i Ident) encode() []byte {
 func decodeIdent(content []byte) (Ident, error) {
 	line, rest, ok := bytes.Cut(content, []byte("\n"))
 	if !ok {
-		return Ident{}, errors.New("it is torn")
+		return Ident{}, errors.New("it is truncated")
 	}
 	if want := fmt.Sprintf("%08x\n", crc32.Checksum(line, castagnoli)); string(rest) != want {
 		return Ident{}, errors.New("its checksum does not match")
@@ -74,7 +75,7 @@ func decodeIdent(content []byte) (Ident, error) {
 	return i, nil
 }
 
-// randomID is 128 random bits in hexadecimal.
+// randomID returns 128 random bits in hexadecimal.
 func randomID() string {
 	var id [16]byte
 	_, _ = rand.Read(id[:]) // it never fails, and fills id
@@ -86,13 +87,15 @@ func isID(s string) bool {
 	return err == nil && len(id) == 16
 }
 
-// MatchesHistory reports whether the ident file, with this start counted, and the store's history have seen the same starts.
+// MatchesHistory reports whether the ident file and the history in the store's database agree on the earlier starts. ident must
+// already count the current start.
 func MatchesHistory(ident Ident, history lineage.History) bool {
 	recorded := func(run lineage.Run) bool { return run.ID == ident.RunID }
 	return history.Last().Boot < ident.Boots && (ident.RunID == 0 || slices.ContainsFunc(history, recorded))
 }
 
-// RecordRun adds the start that the ident file has counted to the store's history, and then notes that in the ident file.
+// RecordRun adds the current start, which the ident file has already counted, to the store's history. It then saves the id of
+// that run in the ident file.
 func RecordRun(dir *Dir, tracker *lineage.Tracker, engine store.Engine) error {
 	var random [8]byte
 	_, _ = rand.Read(random[:])                  // it never fails
@@ -108,8 +111,8 @@ func RecordRun(dir *Dir, tracker *lineage.Tracker, engine store.Engine) error {
 	return nil
 }
 
-// RestartHistory makes this directory the authoritative copy of its store, even if it is an old backup or was refused. What other
-// stores remember of it then lies before its new history, and it forgets what it remembered of them.
+// RestartHistory makes this directory the authoritative copy of its store, even if it is an old backup or was refused. The new
+// history begins after every start that other stores can remember, and the recorded histories of other stores are discarded.
 func RestartHistory(dir *Dir, engine store.Engine) error {
 	// The count must exceed that of any newer copy of the directory.
 	const skippedStarts = 1_000_000

@@ -30,7 +30,7 @@ func (d *Dir) takeLock() error {
 	return nil
 }
 
-// lockHolder names the process that wrote the lock file, for people: it may be gone or just be starting.
+// lockHolder describes the process that wrote the lock file. It is only for messages, because the id may be out of date.
 func lockHolder(path string) string {
 	if file, err := os.Open(path); err == nil {
 		defer file.Close()
@@ -49,7 +49,7 @@ func readLock(file *os.File) (pid, refusal string, err error) {
 	return pid, strings.TrimSpace(refusal), err
 }
 
-// WritePID records this process as the holder of the lock, and keeps a refusal.
+// WritePID records this process as the holder of the lock. It preserves a recorded refusal.
 func (d *Dir) WritePID() error {
 	if d.inMemory {
 		return nil

@@ -5,8 +5,8 @@ import (
 	"fmt"
 )
 
-// ErrStorageFailed is wrapped by the error of Run when the data directory's disk has too little space. `carillon serve` exits
-// with code 70 for it, as it does when storage fails while the node runs.
+// ErrStorageFailed is wrapped by the error of node.Run when the data directory's disk has too little space. `carillon serve`
+// exits with code 70 for it, as it does when storage fails while the node runs.
 var ErrStorageFailed = errors.New("storage failed")
 
 const (
@@ -17,7 +17,8 @@ const (
 	spaceRemedy = "free space on the data directory's disk, or enlarge the disk or its quota, and start the node again"
 )
 
-// CheckFreeSpace refuses a start that would run out of space half way. A file system that does not report its size passes.
+// CheckFreeSpace returns an error if a start would run out of space halfway. It accepts a file system that does not report its
+// size.
 func CheckFreeSpace(dir string) error {
 	free, total, err := Space(dir)
 	if err != nil {

@@ -2,5 +2,5 @@
 
 package datadir
 
-// Space knows nothing here.
+// Space returns zeros, because the size of a file system is not available on this platform.
 func Space(string) (free, total uint64, err error) { return 0, 0, nil }

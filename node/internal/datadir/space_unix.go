@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// Space is what is free for this process, and what there is, in bytes, where a path is.
+// Space returns the bytes available to this process, and the total bytes, of the file system that contains path.
 func Space(path string) (free, total uint64, err error) {
 	var s syscall.Statfs_t
 	if err := syscall.Statfs(path, &s); err != nil {

@@ -1,5 +1,5 @@
-// Package hosted is the local half of a node: the shards whose replicas it hosts, and the map from jobs to shards. The router and
-// the background loops use it to propose commands and read rows on this node. Its methods are safe for concurrent use.
+// Package hosted gives access to the shard replicas on this node, and holds the map from jobs to shards. The router and the
+// background loops use it to propose commands and read rows locally. Its methods are safe for concurrent use.
 package hosted
 
 import (
@@ -36,7 +36,8 @@ type Shards struct {
 	Clock      Clock
 }
 
-// Propose puts commands into the logs of their shards and waits for what comes of them.
+// Propose appends commands to the logs of their shards and returns their outcomes in the same order. If ctx ends first, the
+// commands that have no outcome yet fail with replica.ErrAmbiguous, because they may still be applied.
 func (h *Shards) Propose(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
 	type delivery struct {
 		i      int
@@ -82,7 +83,8 @@ func (h *Shards) Held(claimID string) ([]*storagev1.Execution, []uint32, error) 
 // Release returns undelivered leases.
 func (h *Shards) Release(leases []*storagev1.Execution) { h.Dispatcher.Release(leases) }
 
-// View reads the rows of this node's replica.
+// View calls fn with a snapshot of this node's replica of the shard. Unless stale is set, the snapshot includes every write that
+// was acknowledged before the call.
 func (h *Shards) View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error {
 	if err := h.Host.Read(ctx, shard, stale); err != nil {
 		return err
@@ -90,26 +92,26 @@ func (h *Shards) View(ctx context.Context, shard uint32, stale bool, fn func(fsm
 	return h.Snapshot(shard, fn)
 }
 
-// Snapshot reads the shard's rows as they stand.
+// Snapshot calls fn with a snapshot of the shard's rows on this node, without checking that they are up to date.
 func (h *Shards) Snapshot(shard uint32, fn func(fsm.Reader) error) (err error) {
 	snap, err := h.Engine.NewSnapshot()
 	if err != nil {
 		return err
 	}
-	// Also when a row that cannot be read panics: an open snapshot holds compactions back.
+	// Close the snapshot even if an unreadable row causes a panic, because an open snapshot holds back compactions.
 	defer func() { err = errors.Join(err, snap.Close()) }()
 	r := store.NewReader(snap, shard)
 	r.Together(func() { err = fn(r) })
 	return errors.Join(err, r.Err())
 }
 
-// Serves says whether this node leads the shard and answers for it.
+// Serves reports whether this node is the established leader of the shard.
 func (h *Shards) Serves(shard uint32) bool {
 	s, ok := h.Host.StatusOf(shard)
 	return ok && s.Established
 }
 
-// Firing are those that this node leads; none while the clock is held.
+// Firing returns the shards that this node leads, or none while the clock is not trusted enough to fire jobs.
 func (h *Shards) Firing() (led []uint32) {
 	for _, s := range h.Host.Status() {
 		if s.Established && h.Clock.MayFire() {

@@ -11,13 +11,14 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// The slot map and this store's shards as last read from the control plane, kept in the store's own rows: a restart knows
-// what it holds, whatever the control plane can say at that moment.
+// mapKey is the key of the store's copy of the slot map. The copy lets a restarting node find its shards even if the control
+// plane is unavailable.
 var mapKey = store.AppendKey(nil, 0, []byte{'M'})
 
 const mapRowVersion = 1
 
-// SlotMap says which shard a job belongs to.
+// SlotMap maps jobs to shards: a job hashes to a slot, and each slot belongs to one shard. It is not modified after it has been
+// created, so it may be read concurrently.
 type SlotMap struct {
 	Version uint64
 	// IDs are the shards, in ascending order.
@@ -26,7 +27,7 @@ type SlotMap struct {
 	Slots [control.Slots]uint32
 }
 
-// NewSlotMap checks a map of the control plane: every slot must belong to a shard that exists.
+// NewSlotMap converts the control plane's map. It returns an error unless every slot belongs to a shard that exists.
 func NewSlotMap(m *control.Map) (*SlotMap, error) {
 	s := &SlotMap{Version: m.Version, Slots: m.Slots}
 	for _, shard := range m.Shards {
@@ -37,7 +38,7 @@ func NewSlotMap(m *control.Map) (*SlotMap, error) {
 
 func (s *SlotMap) check() error {
 	if len(s.IDs) == 0 || !slices.IsSorted(s.IDs) {
-		return errors.New("slot map has no shards, or out of order")
+		return errors.New("slot map has no shards, or its shards are out of order")
 	}
 	for slot, shard := range s.Slots {
 		if _, ok := slices.BinarySearch(s.IDs, shard); !ok {
@@ -76,7 +77,7 @@ func decodeSlotMap(b []byte) (*SlotMap, error) {
 	next := func() (uint64, error) {
 		v, n := binary.Uvarint(b)
 		if n <= 0 {
-			return 0, errors.New("decode slot map: cut short")
+			return 0, errors.New("decode slot map: truncated")
 		}
 		b = b[n:]
 		return v, nil
@@ -91,7 +92,7 @@ func decodeSlotMap(b []byte) (*SlotMap, error) {
 		return nil, err
 	}
 	if n > control.MaxShards {
-		return nil, fmt.Errorf("decode slot map: %d shards", n)
+		return nil, fmt.Errorf("decode slot map: too many shards (%d)", n)
 	}
 	s.IDs = make([]uint32, n)
 	for _, list := range [][]uint32{s.IDs, s.Slots[:]} {
@@ -101,18 +102,18 @@ func decodeSlotMap(b []byte) (*SlotMap, error) {
 				return nil, err
 			}
 			if v > store.MaxShard {
-				return nil, fmt.Errorf("decode slot map: shard %d", v)
+				return nil, fmt.Errorf("decode slot map: shard id %d is out of range", v)
 			}
 			list[i] = uint32(v)
 		}
 	}
 	if len(b) > 0 {
-		return nil, errors.New("decode slot map: bytes are left over")
+		return nil, errors.New("decode slot map: unexpected trailing bytes")
 	}
 	return s, s.check()
 }
 
-// LoadSlotMap reads the map kept on this store; nil if there is none.
+// LoadSlotMap reads the store's copy of the map. It returns nil if there is none.
 func LoadSlotMap(engine store.Engine) (*SlotMap, error) {
 	row, ok, err := engine.Get(mapKey)
 	if err != nil {

@@ -10,50 +10,51 @@ import (
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 )
 
-// Join admits another node, or says why not. A node that bears the name of one that lives is refused: the start of a second
-// process must not evict a healthy one.
+// Join handles another node's request to join the cluster. The response admits the node, asks it to retry (Busy), or refuses it
+// with a reason. A node that has the name or address of a live node is refused, so that starting a second process cannot evict a
+// healthy one.
 func (m *Member) Join(ctx context.Context, req *clusterv1.JoinRequest) (*clusterv1.JoinResponse, error) {
 	busy := func(reason string) (*clusterv1.JoinResponse, error) {
 		return &clusterv1.JoinResponse{Busy: true, RetryAfterMs: probeEvery.Milliseconds(), Reason: reason}, nil
 	}
 	if !m.registered.Load() {
-		return busy("the node asked is starting itself")
+		return busy("the contacted node is still starting")
 	}
 	stores, err := m.plane.Stores(ctx)
 	if err != nil {
 		return busy(err.Error())
 	}
 	registered := slices.ContainsFunc(stores, func(s control.StoreRecord) bool { return s.UUID == req.GetStoreUuid() })
-	var living []string
+	var liveMembers []string
 	for _, s := range stores {
 		if s.UUID == req.GetStoreUuid() && s.State == control.StoreGone {
 			return &clusterv1.JoinResponse{Reason: "its store was declared gone; start it with an empty data directory"}, nil
 		}
 		if s.Live && s.UUID != req.GetStoreUuid() {
-			living = append(living, control.MemberName(s.Name, s.UUID))
+			liveMembers = append(liveMembers, control.MemberName(s.Name, s.UUID))
 		}
 		if s.UUID == req.GetStoreUuid() || s.State == control.StoreGone || s.Name != req.GetName() && s.Addr != req.GetAddress() {
 			continue
 		}
-		heard := m.peers.Hears(ctx, s.UUID) || m.deps.HeardByOthers(ctx, s.UUID)
+		reachable := m.peers.Hears(ctx, s.UUID) || m.deps.HeardByOthers(ctx, s.UUID)
 		switch {
 		case s.UUID == m.dir.Ident().StoreUUID:
-			return &clusterv1.JoinResponse{Reason: fmt.Sprintf("%s at %s is this node, and it lives", s.Name, s.Addr)}, nil
-		case s.Live && heard && registered && s.Name != req.GetName():
-			return busy(fmt.Sprintf("%s has not recorded that it has left %s", s.Name, s.Addr))
-		case s.Live && heard:
-			return &clusterv1.JoinResponse{Reason: fmt.Sprintf("%s at %s lives: two nodes of one name or address cannot be; "+
-				"end that process first, or give this one another --name and address", s.Name, s.Addr)}, nil
-		case s.Live || heard:
+			return &clusterv1.JoinResponse{Reason: fmt.Sprintf("%s at %s is the contacted node, which is running", s.Name, s.Addr)}, nil
+		case s.Live && reachable && registered && s.Name != req.GetName():
+			return busy(fmt.Sprintf("%s has not yet recorded its move away from %s", s.Name, s.Addr))
+		case s.Live && reachable:
+			return &clusterv1.JoinResponse{Reason: fmt.Sprintf("%s at %s is running, and two nodes cannot share a name or address; "+
+				"stop that process first, or give this one another --name and address", s.Name, s.Addr)}, nil
+		case s.Live || reachable:
 			return busy(fmt.Sprintf("%s at %s was alive a moment ago", s.Name, s.Addr))
 		}
 	}
 	etcd := m.etcd.Load()
 	if etcd == nil {
-		return m.passOn(ctx, req)
+		return m.forwardJoin(ctx, req)
 	}
 	joined, err := etcd.Admit(ctx, control.Joiner{
-		Name: req.GetName(), StoreUUID: req.GetStoreUuid(), PeerURL: peerURL(req.GetAddress()), Living: living,
+		Name: req.GetName(), StoreUUID: req.GetStoreUuid(), PeerURL: peerURL(req.GetAddress()), Living: liveMembers,
 	})
 	switch {
 	case errors.Is(err, control.ErrBusy), errors.Is(err, control.ErrUnavailable):
@@ -68,11 +69,12 @@ func (m *Member) Join(ctx context.Context, req *clusterv1.JoinRequest) (*cluster
 	return res, nil
 }
 
-// passOn has a node with a member admit another node: this one has none.
-func (m *Member) passOn(ctx context.Context, req *clusterv1.JoinRequest) (*clusterv1.JoinResponse, error) {
+// forwardJoin forwards a join request to a node that runs an etcd member, because this node has none. A request is forwarded at
+// most once.
+func (m *Member) forwardJoin(ctx context.Context, req *clusterv1.JoinRequest) (*clusterv1.JoinResponse, error) {
 	members, err := m.remote.Members(ctx)
 	if err == nil && req.GetPassedOn() {
-		err = errors.New("the node asked has no member of the control plane")
+		err = errors.New("the contacted node is not a member of the control plane")
 	}
 	if err != nil {
 		return &clusterv1.JoinResponse{Busy: true, RetryAfterMs: probeEvery.Milliseconds(), Reason: err.Error()}, nil

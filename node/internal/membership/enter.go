@@ -21,11 +21,11 @@ const (
 	beatInterval = 2 * time.Second
 )
 
-// Enter registers the store with the control plane and starts to keep its lease. At the first start it also creates the replicas and
-// sets the slot map.
+// Enter registers the store with the control plane and starts renewing its lease. At the first start it also creates the replicas
+// and sets the slot map.
 func (m *Member) Enter(ctx context.Context) error {
 	if m.cfg.Clustered() {
-		return m.startAmongOthers(ctx)
+		return m.enterCluster(ctx)
 	}
 	ctx, cancel := context.WithTimeout(ctx, controlTimeout)
 	defer cancel()
@@ -62,12 +62,12 @@ func (m *Member) beat(ctx context.Context) error {
 	return nil
 }
 
-// formEvery is how often a node looks whether its cluster has its shards.
+// formEvery is how often a starting node retries its registration and checks whether the cluster's shards exist.
 const formEvery = 100 * time.Millisecond
 
-// startAmongOthers registers the store and finds the shards; where the cluster has none yet, it makes them once there are
-// enough stores.
-func (m *Member) startAmongOthers(ctx context.Context) error {
+// enterCluster is Enter for a node with peers. It registers the store and, if the store has no slot map yet, waits for the
+// cluster's.
+func (m *Member) enterCluster(ctx context.Context) error {
 	m.deps.WaitFor("the control plane")
 	for {
 		err := m.register(ctx)
@@ -84,7 +84,7 @@ func (m *Member) startAmongOthers(ctx context.Context) error {
 	m.registered.Store(true)
 	m.startSession()
 	if m.remote == nil {
-		m.deps.Work.Start("member address", m.keepMember)
+		m.deps.Work.Start("member address", m.maintainMember)
 	} else {
 		m.deps.Work.Start("standby member", m.standBy)
 	}
@@ -98,7 +98,7 @@ func (m *Member) startAmongOthers(ctx context.Context) error {
 	return m.makeReplicas(placed)
 }
 
-// startSession keeps the store's lease from now on.
+// startSession starts the goroutines that maintain the store's lease.
 func (m *Member) startSession() {
 	m.deps.Work.Start("control plane", m.plane.Run)
 	m.deps.Work.Start("heartbeat", m.beat)
@@ -120,8 +120,8 @@ func (m *Member) register(ctx context.Context) error {
 	return nil
 }
 
-// awaitMap returns the slot map when the cluster has one. A node that was told its peers makes it when as many stores are
-// there as a shard has replicas; whoever is first decides.
+// awaitMap waits until the cluster has a slot map and returns it. A node started with --peers creates the map once there are as
+// many live stores as a shard has replicas. If several nodes try, the first one wins.
 func (m *Member) awaitMap(ctx context.Context) (*control.Map, error) {
 	ident := m.dir.Ident()
 	need := min(control.MaxReplicas, len(m.cfg.Peers))
@@ -140,7 +140,7 @@ func (m *Member) awaitMap(ctx context.Context) (*control.Map, error) {
 				live = append(live, s.UUID)
 			}
 		}
-		m.deps.WaitFor(fmt.Sprintf("the cluster's shards, which are made when %d nodes are there; there are %d", need, len(live)))
+		m.deps.WaitFor(fmt.Sprintf("the cluster's shards, which are created when %d nodes are running (now %d)", need, len(live)))
 		if err == nil && need > 0 && len(live) >= need {
 			err = m.plane.Bootstrap(ctx, control.Seed{ClusterID: ident.ClusterID, Shards: m.cfg.Shards, Stores: live})
 			if err == nil {
@@ -156,8 +156,9 @@ func (m *Member) awaitMap(ctx context.Context) (*control.Map, error) {
 	}
 }
 
-// makeReplicas writes the first rows of the shards that were placed here when the cluster was formed, and keeps the map. It
-// finds what an interrupted formation left. Replicas that came later are made by placement.
+// makeReplicas writes the initial rows of the shards that were placed on this store when the cluster was formed, and saves the
+// slot map. It skips replicas that an interrupted attempt has already created. Replicas that are assigned later are created by
+// placement.
 func (m *Member) makeReplicas(placed *control.Map) error {
 	slots, err := hosted.NewSlotMap(placed)
 	if err != nil {
@@ -187,7 +188,8 @@ func (m *Member) makeReplicas(placed *control.Map) error {
 	return nil
 }
 
-// seedOf is the replica that a shard, as it was first placed, has on a store.
+// seedOf returns the initial state of the shard's replica on a store. It reports false if the store has no replica of the shard,
+// or if the shard's placement has changed since the cluster was formed.
 func seedOf(shard control.Shard, store string) (replica.Seed, bool) {
 	seed := replica.Seed{Shard: shard.ID}
 	for _, r := range shard.Replicas {

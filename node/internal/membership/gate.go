@@ -6,39 +6,41 @@ import (
 	"strings"
 )
 
-// The start gate: what a node with an empty directory may do. See docs/cluster.md; started carelessly, one wiped disk and one
-// slow restart lose acknowledged writes.
+// The start gate decides whether a node with an empty data directory forms a new cluster, joins an existing one, or waits.
+// Without it, one wiped disk and one slow restart could form a second cluster and lose acknowledged writes. See
+// docs/operations/cluster.md.
 
-// probe is what a peer says of itself.
+// probe is what a peer reports about itself.
 type probe struct {
-	// ClusterID is empty if the peer is fresh: it belongs to no cluster.
+	// ClusterID is empty if the peer does not belong to a cluster yet.
 	ClusterID string
 	Name      string
 	StoreUUID string
 	PeersHash string
 }
 
-// response is a peer's answer to a probe; Err if there was none.
+// response is the result of probing a peer. Err is set if the peer did not respond.
 type response struct {
 	Peer  Peer
 	Probe probe
 	Err   error
 }
 
-// decision is what the gate says: exactly one of Form, Join and Wait is set, or Refuse.
+// decision is the outcome of the start gate. Exactly one of its fields is set.
 type decision struct {
-	// Form: make a new cluster.
+	// Form means that the node creates a new cluster.
 	Form bool
-	// Join the cluster of these peers, which are its members.
+	// Join lists the peers that belong to the cluster which the node must join.
 	Join []Peer
-	// Wait for these reasons to go away.
+	// Wait lists the reasons why the node cannot start yet.
 	Wait []string
-	// Refuse to start, with what the operator has to do.
+	// Refuse is why the node must not start, and tells the operator what to do.
 	Refuse error
 }
 
-// decide is the gate's rule for a node with an empty directory, named self, that was told peers, from the answers of all
-// of them but itself.
+// decide applies the start gate to the node named self, given its --peers and the responses of all the other peers. The node
+// joins if any peer is in a cluster. It forms one only if it is the first of --peers and every other peer has confirmed that it
+// is in no cluster and has the same list.
 func decide(self string, peers []Peer, responses []response) decision {
 	var v decision
 	clusters := map[string][]string{}
@@ -53,7 +55,7 @@ func decide(self string, peers []Peer, responses []response) decision {
 			clusters[a.Probe.ClusterID] = append(clusters[a.Probe.ClusterID], a.Peer.Name)
 			v.Join = append(v.Join, a.Peer)
 		case a.Probe.PeersHash != hash:
-			v.Wait = append(v.Wait, fmt.Sprintf("%s at %s was started with other --peers", a.Peer.Name, a.Peer.Addr))
+			v.Wait = append(v.Wait, fmt.Sprintf("%s at %s was started with different --peers", a.Peer.Name, a.Peer.Addr))
 		}
 	}
 	switch {

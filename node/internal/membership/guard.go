@@ -25,18 +25,18 @@ type DiskGuard struct {
 	dir     *datadir.Dir
 	lineage *lineage.Tracker
 	peers   *cluster.Peers
-	// known are the stores that the directory knew of before this start.
+	// known lists the stores that were recorded in the directory before this start.
 	known  []control.StoreRecord
 	logger *slog.Logger
 
 	// inCluster is set once the node belongs to a cluster.
 	inCluster atomic.Bool
-	// refusal receives the one error with which refused is set.
+	// refusal receives the error of the first call to Refuse, which also sets refused.
 	refusal chan error
 	refused atomic.Bool
 }
 
-// NewDiskGuard returns the guard of a directory with this history and these known stores.
+// NewDiskGuard returns a guard for dir. tracker holds the store's history, and known the stores recorded in the directory.
 func NewDiskGuard(
 	cfg Config, dir *datadir.Dir, tracker *lineage.Tracker, known []control.StoreRecord, peers *cluster.Peers, logger *slog.Logger,
 ) (*DiskGuard, error) {
@@ -44,8 +44,8 @@ func NewDiskGuard(
 	if !cfg.Clustered() {
 		return dg, nil
 	}
-	// A stored member must report its cluster from its first response on. Otherwise a wiped peer would take it for a new node, and
-	// form a second cluster with it.
+	// A node with a stored etcd member must report its cluster from its first response on. Otherwise a wiped peer would mistake
+	// it for a new node, and form a second cluster with it.
 	holds, err := control.HoldsMember(dir.EtcdDir())
 	dg.inCluster.Store(holds || dir.Ident().Formed)
 	return dg, err
@@ -60,7 +60,7 @@ func (dg *DiskGuard) Announcement(b []byte, firstContact bool) []byte {
 func (dg *DiskGuard) Refused() bool { return dg.refused.Load() }
 
 const (
-	// saveHistoryEvery bounds how much of its knowledge of peers an otherwise idle node loses in a crash.
+	// saveHistoryEvery limits how much of its peers' histories an otherwise idle node can lose in a crash.
 	saveHistoryEvery = time.Second
 )
 
@@ -92,8 +92,8 @@ func (dg *DiskGuard) RefuseIfRolledBack(err error) error {
 	return nil
 }
 
-// hearHistory records a running peer's encoded history, and refuses this directory if that peer has been rolled back.
-func (dg *DiskGuard) hearHistory(store string, encoded []byte) error {
+// recordPeerHistory records a running peer's encoded history, and refuses this directory if that peer has been rolled back.
+func (dg *DiskGuard) recordPeerHistory(store string, encoded []byte) error {
 	history, err := lineage.Decode(encoded)
 	if err != nil {
 		return fmt.Errorf("announcement of node %s: %w", dg.peerName(store), err)
@@ -116,7 +116,7 @@ func (dg *DiskGuard) peerName(store string) string {
 
 // ReceiveAnnouncement handles a peer's announcement, which precedes its raft messages.
 func (dg *DiskGuard) ReceiveAnnouncement(from string, payload []byte) {
-	if err := dg.hearHistory(from, payload); err != nil {
+	if err := dg.recordPeerHistory(from, payload); err != nil {
 		dg.Refuse(err)
 	}
 }
@@ -128,7 +128,7 @@ func (dg *DiskGuard) Refuse(err error) {
 	}
 }
 
-// AwaitRefusal returns the error that refuse was called with, or nil when ctx ends.
+// AwaitRefusal waits for a call to Refuse and returns its error. It returns nil if ctx ends first.
 func (dg *DiskGuard) AwaitRefusal(ctx context.Context) error {
 	select {
 	case err := <-dg.refusal:
@@ -138,7 +138,8 @@ func (dg *DiskGuard) AwaitRefusal(ctx context.Context) error {
 	}
 }
 
-// SaveHistories keeps what peers have announced on disk until ctx ends.
+// SaveHistories periodically saves the histories that peers have announced, and once more when ctx ends. It calls fatal if a
+// write fails.
 func (dg *DiskGuard) SaveHistories(ctx context.Context, engine store.Engine, fatal func(error)) error {
 	for running := true; running; {
 		running = loop.NextTick(ctx, saveHistoryEvery)

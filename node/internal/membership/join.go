@@ -14,32 +14,33 @@ import (
 )
 
 const (
-	// probeEvery is how often a node that cannot start yet asks its peers, probeTimeout how long each may take.
+	// probeEvery is how often a node that cannot start yet probes its peers, and probeTimeout limits each probe.
 	probeEvery   = 500 * time.Millisecond
 	probeTimeout = 2 * time.Second
-	// joinTimeout bounds one request to be admitted: etcd may have to settle.
+	// joinTimeout limits one join request. It is long because etcd may have to wait for its membership to settle.
 	joinTimeout = 15 * time.Second
-	// waitLogEvery is how often a node that waits says so.
+	// waitLogEvery is how often a waiting node logs the reason.
 	waitLogEvery = 10 * time.Second
 )
 
-// admitted is how the node gets its member of etcd: as the first one, or as a joiner.
+// admitted describes how a node that has passed the start gate enters its cluster.
 type admitted struct {
-	// form: the node makes a new cluster.
+	// form is set if the node creates a new cluster. The other fields are then empty.
 	form bool
-	// clusterID and initialCluster are what a member of the cluster has told; without the latter the node runs without a
-	// member of its own, and reaches those at the URLs members.
+	// clusterID and initialCluster come from the node that admitted this one. If initialCluster is empty, this node runs no etcd
+	// member and connects to those at the URLs in members.
 	clusterID, initialCluster string
 	members                   []string
 }
 
-// passGate asks the peers until the node may start with its empty directory; see decide. It ends with ctx.
+// passGate probes the peers until the node has been admitted or may form a cluster (see decide). It fails if the node is refused
+// or ctx ends.
 func (m *Member) passGate(ctx context.Context) (admitted, error) {
 	logged := time.Time{}
 	tick := time.NewTicker(probeEvery)
 	defer tick.Stop()
 	for {
-		v := m.askPeers(ctx)
+		v := m.probePeers(ctx)
 		reasons := v.Wait
 		switch {
 		case v.Refuse != nil:
@@ -47,7 +48,7 @@ func (m *Member) passGate(ctx context.Context) (admitted, error) {
 		case v.Form:
 			return admitted{form: true}, nil
 		case len(v.Join) > 0:
-			joined, err := m.askToJoin(ctx, v.Join)
+			joined, err := m.requestJoin(ctx, v.Join)
 			if err == nil {
 				return joined, nil
 			}
@@ -72,29 +73,29 @@ func (m *Member) passGate(ctx context.Context) (admitted, error) {
 	}
 }
 
-// askPeers probes all peers at once and decides by what they answer. With --join whoever answers is a member, or waits too.
-func (m *Member) askPeers(ctx context.Context) decision {
+// probePeers probes all peers concurrently and applies the start gate to their responses.
+func (m *Member) probePeers(ctx context.Context) decision {
 	peers := slices.DeleteFunc(slices.Clone(m.cfg.Peers), func(p Peer) bool { return p.Name == m.cfg.Name })
 	if len(m.cfg.Join) > 0 {
-		peers = m.toJoin()
+		peers = m.joinCandidates()
 	}
 	responses := make([]response, len(peers))
 	group := new(errgroup.Group)
 	for i, p := range peers {
 		group.Go(func() error {
-			responses[i] = m.askPeer(ctx, p)
+			responses[i] = m.probePeer(ctx, p)
 			return nil
 		})
 	}
-	_ = group.Wait() // an error is an answer
+	_ = group.Wait() // errors are recorded in the responses
 	if len(m.cfg.Join) > 0 {
 		return decideJoin(responses)
 	}
 	return decide(m.cfg.Name, m.cfg.Peers, responses)
 }
 
-// toJoin are the nodes that the operator named, and those that this store has known: the named ones may be gone by now.
-func (m *Member) toJoin() (peers []Peer) {
+// joinCandidates returns the nodes in --join and those that this store has recorded, because the former may no longer exist.
+func (m *Member) joinCandidates() (peers []Peer) {
 	addrs := slices.Clone(m.cfg.Join)
 	for _, s := range m.guard.known {
 		addrs = append(addrs, s.Addr)
@@ -108,7 +109,7 @@ func (m *Member) toJoin() (peers []Peer) {
 	return peers
 }
 
-func (m *Member) askPeer(ctx context.Context, p Peer) response {
+func (m *Member) probePeer(ctx context.Context, p Peer) response {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	res, err := m.peers.Ask.Probe(ctx, p.Addr, &clusterv1.ProbeRequest{
@@ -122,7 +123,7 @@ func (m *Member) askPeer(ctx context.Context, p Peer) response {
 	}}
 }
 
-// decideJoin is the gate for a node that was told whom to join: it never forms a cluster.
+// decideJoin is the start gate for a node started with --join. Such a node never forms a cluster.
 func decideJoin(responses []response) decision {
 	var v decision
 	for _, a := range responses {
@@ -130,7 +131,7 @@ func decideJoin(responses []response) decision {
 		case a.Err != nil:
 			v.Wait = append(v.Wait, fmt.Sprintf("%s does not answer: %v", a.Peer.Addr, a.Err))
 		case a.Probe.ClusterID == "":
-			v.Wait = append(v.Wait, a.Peer.Addr+" is in no cluster yet")
+			v.Wait = append(v.Wait, a.Peer.Addr+" is not in a cluster yet")
 		default:
 			v.Join = append(v.Join, a.Peer)
 		}
@@ -141,16 +142,16 @@ func decideJoin(responses []response) decision {
 	return v
 }
 
-// joinRefused is a no that asking again does not change.
+// joinRefused is a permanent refusal of a join request: retrying does not help.
 type joinRefused struct{ reason string }
 
 func (e *joinRefused) Error() string { return "join cluster: " + e.reason }
 
-// askToJoin asks one member after the other to admit the node.
-func (m *Member) askToJoin(ctx context.Context, members []Peer) (admitted, error) {
+// requestJoin sends a join request to each of the members in turn, until one admits this node.
+func (m *Member) requestJoin(ctx context.Context, members []Peer) (admitted, error) {
 	var errs []error
 	for _, p := range members {
-		joined, err := m.askOneToJoin(ctx, p)
+		joined, err := m.requestJoinFrom(ctx, p)
 		if err == nil {
 			return joined, nil
 		}
@@ -159,7 +160,7 @@ func (m *Member) askToJoin(ctx context.Context, members []Peer) (admitted, error
 	return admitted{}, errors.Join(errs...)
 }
 
-func (m *Member) askOneToJoin(ctx context.Context, p Peer) (admitted, error) {
+func (m *Member) requestJoinFrom(ctx context.Context, p Peer) (admitted, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	res, err := m.peers.Ask.Join(ctx, p.Addr, &clusterv1.JoinRequest{

@@ -2,7 +2,7 @@
 //
 // A DiskGuard compares the data directory with what the peers remember of it before anything is written. A Member then starts or
 // finds the control plane, forms or joins a cluster through the start gate, registers the store, and admits other nodes later.
-// Package node calls both during its start. docs/operations/cluster.md describes the rules.
+// Package node calls both at startup. docs/operations/cluster.md describes the rules.
 package membership
 
 import (
@@ -39,7 +39,7 @@ type Config struct {
 	Shards     int
 	EtcdSocket string
 	InMemory   bool
-	// Version is that of the binary, and Remedy says how to replace an unusable data directory.
+	// Version is the version of the binary. Remedy tells the operator how to replace an unusable data directory.
 	Version, Remedy string
 }
 
@@ -64,10 +64,11 @@ type Deps struct {
 	HeardByOthers func(ctx context.Context, store string) bool
 }
 
-// Member is this node's place in the control plane. The first three nodes of a cluster run an etcd member, and the others are etcd
-// clients that take over when a member is removed.
+// Member manages this node's part in the control plane. The first three nodes of a cluster each run an etcd member. The others
+// are etcd clients, and one of them starts a member when another is removed.
 //
-// The start calls OpenControl, OpenPlane and Enter in that order. The other methods are safe for concurrent use.
+// A starting node calls OpenControl, OpenPlane and Enter in that order, and calls Close after the member's goroutines have ended.
+// The other methods are safe for concurrent use.
 type Member struct {
 	cfg    Config
 	deps   Deps
@@ -84,7 +85,7 @@ type Member struct {
 	registered atomic.Bool
 }
 
-// NewMember returns the member of the node whose disk guard checks. It starts nothing.
+// NewMember returns a Member that shares the configuration and data directory of guard. It starts no goroutines.
 func NewMember(guard *DiskGuard, deps Deps) *Member {
 	return &Member{cfg: guard.cfg, deps: deps, guard: guard, dir: guard.dir, peers: guard.peers, logger: guard.logger}
 }
@@ -130,12 +131,12 @@ func (m *Member) StopEtcd() {
 	}
 }
 
-// joinAttempts is how often a joiner asks to be admitted before it gives up: once for each other one that may join at the same
-// time, and then some.
+// joinAttempts is how many times a node requests to join before it gives up. It allows one attempt for each other node that may
+// be joining at the same time, plus a margin.
 const joinAttempts = 20
 
-// OpenControl starts this node's etcd member and returns when it can serve; of a node that needs none, it finds those of
-// others.
+// OpenControl starts this node's etcd member and returns when it can serve. If the cluster already has enough members, it
+// connects to those instead.
 func (m *Member) OpenControl(ctx context.Context) error {
 	if m.cfg.InMemory {
 		m.guard.inCluster.Store(true)
@@ -161,14 +162,14 @@ func (m *Member) OpenControl(ctx context.Context) error {
 		if err := m.runMember(ctx, etcd); !errors.Is(err, control.ErrRemoved) {
 			return err
 		}
-		m.logger.Warn("this node's member of the control plane was removed while the node was away; it asks to join anew")
+		m.logger.Warn("this node's member of the control plane was removed while the node was away; requesting to join again")
 		if err := m.dropMember(etcd); err != nil {
 			return err
 		}
 	}
 }
 
-// dropMember ends a member that was removed from its cluster and makes room for another one.
+// dropMember stops an etcd member that was removed from its cluster, and moves its data aside so that a new one can start.
 func (m *Member) dropMember(etcd *control.Server) error {
 	m.deps.ServeEtcd(nil)
 	m.etcd.Store(nil)
@@ -188,7 +189,7 @@ func (m *Member) memberConfig() control.ServerConfig {
 	return cfg
 }
 
-// runMember has a member that has begun work for this node, and returns when it can serve.
+// runMember makes a started etcd server this node's member, and returns when it can serve.
 func (m *Member) runMember(ctx context.Context, etcd *control.Server) error {
 	m.etcd.Store(etcd)
 	if m.cfg.Clustered() {
@@ -203,9 +204,11 @@ func (m *Member) runMember(ctx context.Context, etcd *control.Server) error {
 	return nil
 }
 
-// openMember starts the member of a node that is one of several; nil: the cluster has enough of them, and m.remote reaches
-// them. What a joiner was told of the others is out of date when another one has joined meanwhile: etcd refuses that,
-// nothing has begun, and the node asks again.
+// openMember starts the etcd member of a node with peers. It returns nil if the cluster already has enough members; m.remote is
+// then connected to them.
+//
+// The member list that a joining node receives is out of date if another node joins in the meantime. etcd then refuses to start
+// before it has stored anything, and openMember requests to join again.
 func (m *Member) openMember(ctx context.Context, cfg control.ServerConfig) (*control.Server, error) {
 	for attempt := 1; ; attempt++ {
 		if err := m.admit(ctx, &cfg); err != nil || m.remote != nil {
@@ -226,7 +229,8 @@ func (m *Member) openMember(ctx context.Context, cfg control.ServerConfig) (*con
 	}
 }
 
-// admit passes the start gate, if the node has no member yet.
+// admit takes the node through the start gate unless it already has a stored etcd member. If the node joins a cluster, admit
+// updates cfg, and sets m.remote if the node is not to run a member.
 func (m *Member) admit(ctx context.Context, cfg *control.ServerConfig) error {
 	holds, err := control.HoldsMember(cfg.Dir)
 	if err != nil || holds {
@@ -252,10 +256,10 @@ func (m *Member) admit(ctx context.Context, cfg *control.ServerConfig) error {
 	return err
 }
 
-// standByEvery is how often a node without a member looks whether the cluster has one too few.
+// standByEvery is how often a node without an etcd member checks whether the cluster needs another one.
 const standByEvery = 10 * time.Second
 
-// Members is the way to etcd's members: through this node's own, if it has one by now.
+// Members returns a client for etcd's membership API. It uses this node's own member if there is one.
 func (m *Member) Members() control.Membership {
 	if etcd := m.etcd.Load(); etcd != nil {
 		return etcd
@@ -291,21 +295,22 @@ func (m *Member) findMovedMembers(ctx context.Context, etcd *control.Server) {
 		}
 		if time.Since(logged) > waitLogEvery {
 			m.logger.Warn("waiting for a majority of the control plane's members; if nodes have moved, give their new addresses in --peers",
-				"responding", len(s.own), "unreachable", s.describeSilent(), "error", errors.Join(errs...))
+				"responding", len(s.own), "unreachable", s.describeUnreachable(), "error", errors.Join(errs...))
 			logged = time.Now()
 		}
 	}
 }
 
-// keepMember brings the member's record up to date, and makes it a voter when the cluster has its members.
-func (m *Member) keepMember(ctx context.Context) error {
+// maintainMember records the member's current address in etcd, and then promotes the member to a voter once the cluster has
+// enough members.
+func (m *Member) maintainMember(ctx context.Context) error {
 	etcd := m.etcd.Load()
 	for {
 		err := etcd.SetPeerURL(ctx)
 		if err == nil {
 			break
 		}
-		m.logger.Debug("member's address waits", "error", err)
+		m.logger.Debug("cannot record the member's address yet; retrying", "error", err)
 		if loop.Sleep(ctx, addressRetry) != nil {
 			return nil
 		}
@@ -316,33 +321,33 @@ func (m *Member) keepMember(ctx context.Context) error {
 	return nil
 }
 
-// standBy makes this node a member when the cluster has one too few, because one was removed.
+// standBy waits until the control plane has too few members, because one was removed, and then starts one on this node.
 func (m *Member) standBy(ctx context.Context) error {
 	for loop.Sleep(ctx, standByEvery) == nil {
 		members, err := m.remote.Members(ctx)
 		if err != nil || len(without(members, control.MemberName(m.cfg.Name, m.dir.Ident().StoreUUID))) >= control.Voters {
 			continue
 		}
-		m.logger.Info("the control plane has a member too few; this node becomes one", "members", len(members))
+		m.logger.Info("the control plane has too few members; this node is becoming one", "members", len(members))
 		if err := m.becomeMember(ctx, members); err != nil {
-			m.logger.Warn("not a member yet", "error", err)
+			m.logger.Warn("could not become a member of the control plane; retrying", "error", err)
 			continue
 		}
-		return m.keepMember(ctx)
+		return m.maintainMember(ctx)
 	}
 	return nil
 }
 
-// becomeMember starts a member in this running node. What it has of the control plane goes on through the others. A member
-// that has begun and then failed goes on at the next start.
+// becomeMember starts an etcd member on a running node. The node's control plane client keeps using the other members. If the
+// member fails after it has stored data, it resumes at the node's next start.
 func (m *Member) becomeMember(ctx context.Context, members []control.Member) error {
 	cfg := m.memberConfig()
-	joined, err := m.askToJoin(ctx, peersOf(without(members, cfg.Name)))
+	joined, err := m.requestJoin(ctx, peersOf(without(members, cfg.Name)))
 	switch {
 	case err != nil:
 		return err
 	case joined.initialCluster == "":
-		return errors.New("join control plane: another node was faster")
+		return errors.New("join control plane: another node filled the vacancy first")
 	}
 	cfg.InitialCluster = joined.initialCluster
 	etcd, err := control.OpenServer(ctx, cfg)
@@ -352,12 +357,13 @@ func (m *Member) becomeMember(ctx context.Context, members []control.Member) err
 	return m.runMember(ctx, etcd)
 }
 
-// without are all members but the one of a name: this node's own, which was admitted and has not begun.
+// without returns members except the one with the given name. Callers use it to ignore this node's own member, which may have
+// been admitted but not started.
 func without(members []control.Member, name string) []control.Member {
 	return slices.DeleteFunc(slices.Clone(members), func(m control.Member) bool { return m.Name == name })
 }
 
-// peersOf are the nodes of members.
+// peersOf returns the name and address of each member.
 func peersOf(members []control.Member) (peers []Peer) {
 	for _, m := range members {
 		if addr, ok := strings.CutPrefix(m.PeerURL, peerScheme); ok {

@@ -9,17 +9,17 @@ import (
 	"strings"
 )
 
-// maxPeers bounds the nodes named at a start.
+// maxPeers is the largest number of nodes that --peers may list.
 const maxPeers = 15
 
-// Peer is a node of the cluster as the operator names it.
+// Peer is a node of the cluster as --peers names it.
 type Peer struct {
 	Name string
-	// Addr is host:port of the node's one port.
+	// Addr is the host:port that the node is reached at.
 	Addr string
 }
 
-// ParsePeers reads "n1=host:port,n2=host:port,…". Names and addresses must be different ones.
+// ParsePeers parses "n1=host:port,n2=host:port,...". Names and addresses must be unique.
 func ParsePeers(text string) ([]Peer, error) {
 	var peers []Peer
 	seen := map[string]bool{}
@@ -38,12 +38,12 @@ func ParsePeers(text string) ([]Peer, error) {
 		peers = append(peers, Peer{Name: name, Addr: addr})
 	}
 	if len(peers) > maxPeers {
-		return nil, fmt.Errorf("%d nodes are named, at most %d can be; let further ones join with --join", len(peers), maxPeers)
+		return nil, fmt.Errorf("%d nodes are listed, but the limit is %d; add the others with --join", len(peers), maxPeers)
 	}
 	return peers, nil
 }
 
-// CheckAddress wants an address that others can dial.
+// CheckAddress returns an error unless addr is a host:port that other nodes can dial.
 func CheckAddress(addr string) error {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -58,7 +58,7 @@ func CheckAddress(addr string) error {
 	return nil
 }
 
-// peersHash is the same on nodes that were told the same peers in the same order.
+// peersHash returns a hash that is equal on nodes that were given the same peers in the same order.
 func peersHash(peers []Peer) string {
 	h := sha256.New()
 	for _, p := range peers {

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// recheckEvery is how often a restarting node asks its peers again while too few have responded.
+	// recheckEvery is how often a restarting node probes its peers again while too few have responded.
 	recheckEvery = 100 * time.Millisecond
 	// stragglerWait is how long a restarting node waits for the remaining peers when its own vote would complete a majority.
 	// They are the ones that can know of writes which the others missed.
@@ -36,14 +36,14 @@ type peerReport struct {
 	err        error
 }
 
-// survey sorts the reports of one round of probes.
+// survey classifies the reports of one round of probes.
 type survey struct {
 	// own has one report for each other node of this cluster, and foreign those of configured peers in other clusters.
 	own, foreign []peerReport
-	// silent are the addresses of other nodes that did not respond.
-	silent []peerReport
-	// twinAt is the address at which another process runs this same store.
-	twinAt string
+	// unreachable has the reports of other nodes' addresses that did not respond.
+	unreachable []peerReport
+	// duplicateAt is the address at which another process runs this same store.
+	duplicateAt string
 }
 
 func newSurvey(self datadir.Ident, selfAddr string, reports []peerReport) survey {
@@ -52,13 +52,13 @@ func newSurvey(self datadir.Ident, selfAddr string, reports []peerReport) survey
 		sameStore := func(other peerReport) bool { return other.res.GetStoreUuid() == r.res.GetStoreUuid() }
 		switch cluster := r.res.GetClusterId(); {
 		case r.err != nil && r.addr != selfAddr:
-			s.silent = append(s.silent, r)
+			s.unreachable = append(s.unreachable, r)
 		case r.err != nil, r.res.GetBootId() == self.BootID:
 		case r.res.GetStoreUuid() == self.StoreUUID:
-			s.twinAt = r.addr
+			s.duplicateAt = r.addr
 		case cluster == self.ClusterID && !slices.ContainsFunc(s.own, sameStore):
 			s.own = append(s.own, r)
-			s.twinAt = cmp.Or(s.twinAt, r.res.GetAskerRunningAt())
+			s.duplicateAt = cmp.Or(s.duplicateAt, r.res.GetAskerRunningAt())
 		case cluster != self.ClusterID && cluster != "" && r.configured:
 			s.foreign = append(s.foreign, r)
 		}
@@ -78,9 +78,9 @@ func (s survey) describeForeign() string {
 	return strings.Join(parts, ", ")
 }
 
-func (s survey) describeSilent() string {
+func (s survey) describeUnreachable() string {
 	var parts []string
-	for _, r := range s.silent {
+	for _, r := range s.unreachable {
 		parts = append(parts, fmt.Sprintf("%s does not answer: %v", r.addr, r.err))
 	}
 	return strings.Join(parts, "; ")
@@ -104,18 +104,18 @@ func (dg *DiskGuard) CheckWithPeers(ctx context.Context, waitFor func(reason str
 		if len(s.own) >= needed && enoughSince.IsZero() {
 			enoughSince = began
 		}
-		if err := dg.judge(s); err != nil {
+		if err := dg.checkSurvey(s); err != nil {
 			return err
 		}
 		switch {
 		case len(s.own) > needed, needed == 0:
 			return ctx.Err()
-		case len(s.silent) == 0 && (len(s.own) == needed || len(members) == 0):
-			return nil // without a member of the control plane, the start gate has the last word
+		case len(s.unreachable) == 0 && (len(s.own) == needed || len(members) == 0):
+			return nil // without a member of the control plane, the start gate decides
 		case len(s.own) < needed:
 			enoughSince = time.Time{}
 			reason := strings.TrimSuffix("a majority of the control plane's members, to confirm that this data directory is current: "+
-				s.describeSilent(), ": ")
+				s.describeUnreachable(), ": ")
 			waitFor(reason)
 			if time.Since(logged) > waitLogEvery && ctx.Err() == nil {
 				dg.logger.Info("waiting for other nodes", "for", reason)
@@ -130,7 +130,7 @@ func (dg *DiskGuard) CheckWithPeers(ctx context.Context, waitFor func(reason str
 	}
 }
 
-// witnessesNeeded is how many other nodes must respond. It is never more than the control plane needs to serve anyway.
+// witnessesNeeded returns how many other nodes must respond. It is never more than the control plane needs to serve anyway.
 func witnessesNeeded(members []control.Member, self string) int {
 	voters := slices.DeleteFunc(slices.Clone(members), func(m control.Member) bool { return m.Learner })
 	// A member's name ends in its store's id. The node's name before that may have changed.
@@ -141,7 +141,7 @@ func witnessesNeeded(members []control.Member, self string) int {
 	return 1
 }
 
-// configuredAddrs are the addresses in --peers and --join.
+// configuredAddrs returns the addresses in --peers and --join.
 func (c *Config) configuredAddrs() []string {
 	addrs := slices.Clone(c.Join)
 	for _, p := range c.Peers {
@@ -150,8 +150,8 @@ func (c *Config) configuredAddrs() []string {
 	return addrs
 }
 
-// knownAddrs are all addresses at which the flags or the data directory expect a node. They include this node's own, where the
-// original of a copied directory would respond.
+// knownAddrs returns all addresses at which the flags or the data directory expect a node. They include this node's own, where
+// the original of a copied directory would respond.
 func (dg *DiskGuard) knownAddrs(members []control.Member) []string {
 	addrs := append(dg.cfg.configuredAddrs(), dg.cfg.Address)
 	for _, s := range dg.known {
@@ -182,11 +182,11 @@ func (dg *DiskGuard) surveyPeers(ctx context.Context, addrs []string) survey {
 	return newSurvey(ident, dg.cfg.Address, reports)
 }
 
-// judge returns the reason why this node must not start, if the survey shows one.
-func (dg *DiskGuard) judge(s survey) error {
-	if s.twinAt != "" {
+// checkSurvey returns the reason why this node must not start, if the survey shows one.
+func (dg *DiskGuard) checkSurvey(s survey) error {
+	if s.duplicateAt != "" {
 		return fmt.Errorf("data directory %s is a copy: the same store is running at %s; to move a node, stop it before you copy its "+
-			"directory; to add a node, start it with an empty directory and a new --name", dg.dir, s.twinAt)
+			"directory; to add a node, start it with an empty directory and a new --name", dg.dir, s.duplicateAt)
 	}
 	if s.outnumbered() {
 		return fmt.Errorf("data directory %s: %w", dg.dir, dg.foreignClusterError(s))
@@ -208,7 +208,7 @@ func (dg *DiskGuard) compareHistories(res *clusterv1.ProbeResponse) error {
 	if !dg.lineage.History().Covers(seen.Last()) {
 		return dg.refuseAsOlder(fmt.Sprintf("it lacks %s, which node %s has seen", seen.Last(), res.GetName()))
 	}
-	return dg.hearHistory(res.GetStoreUuid(), res.GetHistory())
+	return dg.recordPeerHistory(res.GetStoreUuid(), res.GetHistory())
 }
 
 func (dg *DiskGuard) foreignClusterError(s survey) error {
@@ -216,8 +216,9 @@ func (dg *DiskGuard) foreignClusterError(s survey) error {
 		"and start the other nodes with empty directories (or correct --peers)", dg.dir.Ident().ClusterID, s.describeForeign())
 }
 
-// WatchForeignPeers finds a second cluster among --peers that was unreachable at the start. It probes nothing while every
-// configured peer is a store of this cluster.
+// WatchForeignPeers detects a second cluster among --peers that was unreachable at startup. It raises an alarm, or returns an
+// error if more peers belong to other clusters than to this one. It probes nothing while every configured peer is a store of this
+// cluster.
 func (dg *DiskGuard) WatchForeignPeers(ctx context.Context, alarms *alarm.Board) error {
 	for loop.NextTick(ctx, foreignCheckEvery) {
 		var s survey
@@ -234,7 +235,7 @@ func (dg *DiskGuard) WatchForeignPeers(ctx context.Context, alarms *alarm.Board)
 	return nil
 }
 
-// Probe tells another node who this one is, and what it knows of that node's store. It is served from the start on.
+// Probe returns this node's identity, and what it knows about the caller's store. It is served even while the node is starting.
 func (dg *DiskGuard) Probe(ctx context.Context, req *clusterv1.ProbeRequest) (*clusterv1.ProbeResponse, error) {
 	ident := dg.dir.Ident()
 	res := &clusterv1.ProbeResponse{
@@ -245,11 +246,11 @@ func (dg *DiskGuard) Probe(ctx context.Context, req *clusterv1.ProbeRequest) (*c
 	if dg.inCluster.Load() {
 		res.ClusterId = ident.ClusterID
 	}
-	asker := req.GetStoreUuid()
-	if addr, ok := dg.peers.Addr(asker); ok && req.GetAddress() != "" && req.GetAddress() != addr && dg.peers.Hears(ctx, asker) {
+	caller := req.GetStoreUuid()
+	if addr, ok := dg.peers.Addr(caller); ok && req.GetAddress() != "" && req.GetAddress() != addr && dg.peers.Hears(ctx, caller) {
 		res.AskerRunningAt = addr
 	}
-	if seen := dg.lineage.Seen(asker); seen.Boot != 0 {
+	if seen := dg.lineage.Seen(caller); seen.Boot != 0 {
 		res.AskerRun = lineage.History{seen}.Encode()
 	}
 	return res, nil

@@ -11,17 +11,19 @@ import (
 	"github.com/carillon-scheduler/carillon/node/peer"
 )
 
-// ownFiles is how many files the node itself may need at once: Pebble's tables, the logs, etcd's.
-const ownFiles = 1200
+// reservedFiles is how many files the node itself may need at once, for Pebble's tables, the logs and etcd.
+const reservedFiles = 1200
 
-// connectionsWithin divides a limit of open files: at least half of it is the node's.
+// connectionsWithin returns how many connections fit within a limit on open files. It sets aside reservedFiles for the node, or
+// half of the limit if that is less.
 func connectionsWithin(files uint64) int {
 	const enough = 1 << 20
-	return int(min(files-min(ownFiles, files/2), enough))
+	return int(min(files-min(reservedFiles, files/2), enough))
 }
 
-// SplitConnections divides connections where callers and other nodes come by one port: served may be open, and twice waiting be
-// held before them, those that have not said what they are and those that wait for one of the served to go.
+// SplitConnections divides the connection limit of a port that clients share with other nodes. served is the limit on open client
+// connections. waiting is the limit for each of two queues in front of them: connections that have not yet identified themselves
+// as client or peer, and client connections that are waiting for a slot.
 func SplitConnections(connections int) (served, waiting int) {
 	waiting = min(peer.MaxPending, connections/4)
 	return connections - 2*waiting, waiting
@@ -34,25 +36,25 @@ const (
 	idleRecheck = 100 * time.Millisecond
 )
 
-// boundListener limits the number of open connections. A connection beyond the limit replaces the one that has been idle
-// longest, so that connections which send nothing cannot lock workers out. If none is idle it waits.
-type boundListener struct {
+// limitListener limits the number of open connections. A connection beyond the limit replaces the one that has been idle longest,
+// so that connections which send nothing cannot lock workers out. If none is idle, the new connection waits.
+type limitListener struct {
 	net.Listener
-	places chan struct{}
+	slots  chan struct{}
 	closed chan struct{}
 	close  sync.Once
 
 	mu sync.Mutex
-	// idle holds the *boundConn that have no request, longest idle first.
+	// idle holds each *limitConn that has no request in progress, longest idle first. It is guarded by mu.
 	idle list.List
 }
 
-func newBoundListener(l net.Listener, most int) *boundListener {
-	return &boundListener{Listener: l, places: make(chan struct{}, most), closed: make(chan struct{})}
+func newLimitListener(l net.Listener, limit int) *limitListener {
+	return &limitListener{Listener: l, slots: make(chan struct{}, limit), closed: make(chan struct{})}
 }
 
 // Accept waits for a connection, then for a slot.
-func (l *boundListener) Accept() (net.Conn, error) {
+func (l *limitListener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
@@ -62,7 +64,7 @@ func (l *boundListener) Accept() (net.Conn, error) {
 			continue
 		}
 		select {
-		case l.places <- struct{}{}:
+		case l.slots <- struct{}{}:
 			return l.wrap(conn), nil
 		case <-time.After(idleRecheck):
 		case <-l.closed:
@@ -72,42 +74,42 @@ func (l *boundListener) Accept() (net.Conn, error) {
 	return l.wrap(conn), nil
 }
 
-func (l *boundListener) tryAcquire() bool {
+func (l *limitListener) tryAcquire() bool {
 	select {
-	case l.places <- struct{}{}:
+	case l.slots <- struct{}{}:
 		return true
 	default:
 		return false
 	}
 }
 
-func (l *boundListener) wrap(conn net.Conn) net.Conn {
-	return &boundConn{Conn: conn, listener: l, leave: sync.OnceFunc(func() { <-l.places })}
+func (l *limitListener) wrap(conn net.Conn) net.Conn {
+	return &limitConn{Conn: conn, listener: l, release: sync.OnceFunc(func() { <-l.slots })}
 }
 
 // closeIdlest closes the connection that has been idle longest, if that is at least minIdle, and reports whether it did.
-func (l *boundListener) closeIdlest() bool {
+func (l *limitListener) closeIdlest() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	first := l.idle.Front()
-	if first == nil || time.Since(first.Value.(*boundConn).idleSince) < minIdle {
+	if first == nil || time.Since(first.Value.(*limitConn).idleSince) < minIdle {
 		return false
 	}
-	c := l.idle.Remove(first).(*boundConn)
+	c := l.idle.Remove(first).(*limitConn)
 	c.idle = nil
 	_ = c.Close() // it fails only if the server has just closed it
 	return true
 }
 
-func (l *boundListener) Close() error {
+func (l *limitListener) Close() error {
 	l.close.Do(func() { close(l.closed) })
 	return l.Listener.Close()
 }
 
-// trackIdle is the http.Server.ConnState hook that tells a boundListener which of its connections have no request. One whose
-// headers are incomplete has none yet.
+// trackIdle is the http.Server.ConnState hook that tells a limitListener which of its connections are idle. A connection counts
+// as idle until the headers of a request are complete.
 func trackIdle(conn net.Conn, state http.ConnState) {
-	c, ok := conn.(*boundConn)
+	c, ok := conn.(*limitConn)
 	if !ok {
 		return
 	}
@@ -123,18 +125,18 @@ func trackIdle(conn net.Conn, state http.ConnState) {
 	}
 }
 
-// boundConn frees its slot when it is closed.
-type boundConn struct {
+// limitConn frees its slot when it is closed.
+type limitConn struct {
 	net.Conn
-	listener *boundListener
-	leave    func()
+	listener *limitListener
+	release  func()
 	// idle is its element of listener.idle, or nil. It and idleSince are guarded by listener.mu.
 	idle      *list.Element
 	idleSince time.Time
 }
 
-func (c *boundConn) Close() error {
+func (c *limitConn) Close() error {
 	err := c.Conn.Close()
-	c.leave()
+	c.release()
 	return err
 }

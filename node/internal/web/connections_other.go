@@ -2,5 +2,5 @@
 
 package web
 
-// MaxConnections is what a common limit of open files allows: there is none to ask for here.
+// MaxConnections assumes a common limit on open files, because this platform has none to query.
 func MaxConnections() (int, error) { return connectionsWithin(16_384), nil }

@@ -7,7 +7,8 @@ import (
 	"syscall"
 )
 
-// MaxConnections is how many connections leave the node enough files. A store that cannot open one of its own has failed.
+// MaxConnections returns how many connections may be open while leaving the node enough file descriptors. A store that cannot
+// open one of its own files fails.
 func MaxConnections() (int, error) {
 	var files syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {

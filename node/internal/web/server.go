@@ -1,5 +1,5 @@
-// Package web is the HTTP server on a node's public port. It responds from the moment the port is bound: first with what the start
-// is waiting for, then with the API, the health checks and the metrics. Package node creates it and owns its goroutine.
+// Package web is the HTTP server on a node's public port. While the node starts, the server reports what it is waiting for. After
+// that it serves the API, the health checks and the metrics. Package node creates it and owns its goroutine.
 package web
 
 import (
@@ -18,20 +18,21 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/httpserver"
 )
 
-// maxProbeBytes bounds the body of a request for health or metrics, which nothing reads.
+// maxProbeBytes limits the body of a health or metrics request. The body is never used.
 const maxProbeBytes = 64 << 10
 
-// Server is the node's one port: the API, health and metrics. It answers from the start: until the node can serve it says what
-// is waited for.
+// Server serves the node's single port. Until Open is called, it rejects API calls with the reason that WaitFor last gave.
+//
+// Limit must be called before Serve. Open and WaitFor may be called from any goroutine at any time.
 type Server struct {
 	listener net.Listener
 	logger   *slog.Logger
-	// handler is nil until the node can serve; waiting says why it cannot.
+	// handler is nil until the node can serve, and waiting holds the reason until then.
 	handler atomic.Pointer[http.Handler]
 	waiting atomic.Pointer[string]
 }
 
-// Listen binds addr, so that a port in use is an error before anything else is started.
+// Listen binds addr. The node calls it first, so that a port in use is reported before anything else has started.
 func Listen(addr string, logger *slog.Logger) (*Server, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -40,16 +41,16 @@ func Listen(addr string, logger *slog.Logger) (*Server, error) {
 	return &Server{listener: l, logger: logger}, nil
 }
 
-// Limit makes callers come by l, at most so many at once.
-func (w *Server) Limit(l net.Listener, most int) { w.listener = newBoundListener(l, most) }
+// Limit makes the server accept its connections from l, and keep at most limit of them open at once.
+func (w *Server) Limit(l net.Listener, limit int) { w.listener = newLimitListener(l, limit) }
 
-// Open lets calls through to handler from now on.
+// Open passes all later requests to handler.
 func (w *Server) Open(handler http.Handler) { w.handler.Store(&handler) }
 
-// WaitFor says what the start waits for.
+// WaitFor sets what the starting node is waiting for, which clients see until Open is called.
 func (w *Server) WaitFor(reason string) { w.waiting.Store(&reason) }
 
-// ServeHTTP lets nothing through before the node can serve.
+// ServeHTTP passes the request to the handler given to Open, or reports that the node is still starting.
 func (w *Server) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	if handler := w.handler.Load(); handler != nil {
 		(*handler).ServeHTTP(rw, r)
@@ -58,7 +59,7 @@ func (w *Server) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	httpserver.Limit(http.HandlerFunc(w.serveStarting), maxProbeBytes).ServeHTTP(rw, r)
 }
 
-// serveStarting answers with what the start waits for.
+// serveStarting reports that the node is alive but not ready, and what it is waiting for.
 func (w *Server) serveStarting(rw http.ResponseWriter, r *http.Request) {
 	reason := "starting"
 	if waiting := w.waiting.Load(); waiting != nil {
@@ -70,16 +71,17 @@ func (w *Server) serveStarting(rw http.ResponseWriter, r *http.Request) {
 	case "/readyz":
 		writeHealth(rw, []string{reason}, "")
 	default:
-		// In the form of Connect's and REST's errors; gRPC goes by the status.
+		// The body has the form of a Connect or REST error. gRPC clients use only the HTTP status.
 		rw.Header().Set("Content-Type", "application/json")
 		rw.Header().Set("Retry-After", "1")
 		rw.WriteHeader(http.StatusServiceUnavailable)
-		// An error here is the caller's connection, which is gone.
+		// An error here only means that the client has disconnected.
 		_ = json.NewEncoder(rw).Encode(map[string]string{"code": "unavailable", "message": "the node is " + reason})
 	}
 }
 
-// Serve answers with handler, which is w or wraps it, until ctx ends, then lets calls under way finish for at most grace.
+// Serve serves requests with handler, which must be w or wrap it, until ctx ends. It then gives the requests in progress up to
+// grace to finish.
 func (w *Server) Serve(ctx context.Context, handler http.Handler, grace time.Duration) error {
 	server := httpserver.New(handler, w.logger)
 	server.ConnState = trackIdle
@@ -89,8 +91,10 @@ func (w *Server) Serve(ctx context.Context, handler http.Handler, grace time.Dur
 	return httpserver.Serve(ctx, server, w.listener, grace)
 }
 
-// Routes puts health and metrics beside the API. It looks at whole paths, unlike http.ServeMux, which redirects those with
-// "." and ".." in them: the ids of jobs may be just that. note is what health is to tell besides.
+// Routes returns a handler that serves /healthz, /readyz and /metrics, and passes every other request to api. ready returns the
+// reasons why the node is not ready, and note is added to both health responses.
+//
+// It does not use http.ServeMux, which redirects paths that contain "." or "..", because both are valid job ids.
 func Routes(api http.Handler, registry *prometheus.Registry, ready func() []string, note string) http.Handler {
 	probes := map[string]http.Handler{
 		"/healthz": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { writeHealth(w, nil, note) }),
@@ -106,7 +110,7 @@ func Routes(api http.Handler, registry *prometheus.Registry, ready func() []stri
 	})
 }
 
-// writeHealth answers 200, or 503 with the reasons.
+// writeHealth responds with status 200 if there are no reasons, and otherwise with 503 and the reasons.
 func writeHealth(w http.ResponseWriter, reasons []string, note string) {
 	w.Header().Set("Content-Type", "application/json")
 	status := "ok"
@@ -114,7 +118,7 @@ func writeHealth(w http.ResponseWriter, reasons []string, note string) {
 		status = "unavailable"
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
-	// An error here is the caller's connection, which is gone.
+	// An error here only means that the client has disconnected.
 	_ = json.NewEncoder(w).Encode(struct {
 		Status  string   `json:"status"`
 		Reasons []string `json:"reasons,omitempty"`

@@ -1,4 +1,4 @@
-package node
+package web
 
 import (
 	"net/http"
@@ -9,11 +9,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Health and metrics are beside the API, which gets every other path as it was sent: "." and ".." are ids, too.
+// The API receives every path other than health and metrics unchanged, because "." and ".." are valid ids.
 func TestPathsReachTheAPIAsTheyAre(t *testing.T) {
 	var got string
 	api := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r.URL.EscapedPath() })
-	h := routes(api, prometheus.NewRegistry(), func() []string { return []string{"it starts"} }, "")
+	h := Routes(api, prometheus.NewRegistry(), func() []string { return []string{"it starts"} }, "")
 	ask := func(method, path string) int {
 		w := httptest.NewRecorder()
 		got = "nothing"
@@ -35,9 +35,9 @@ func TestPathsReachTheAPIAsTheyAre(t *testing.T) {
 	}
 }
 
-// Before the node can serve, the port answers: alive, not ready and why, and calls may be repeated.
+// A starting node reports that it is alive, why it is not ready, and that calls may be retried.
 func TestAStartingNodeSaysWhatItWaitsFor(t *testing.T) {
-	front := &web{}
+	front := &Server{}
 	ask := func(path string) (int, string) {
 		w := httptest.NewRecorder()
 		front.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
@@ -46,13 +46,13 @@ func TestAStartingNodeSaysWhatItWaitsFor(t *testing.T) {
 	if code, _ := ask("/healthz"); code != http.StatusOK {
 		t.Errorf("healthz: %d", code)
 	}
-	front.waitFor("n3 at c:1 does not answer")
+	front.WaitFor("n3 at c:1 does not answer")
 	for _, path := range []string{"/readyz", "/v1/jobs", "/metrics"} {
 		if code, body := ask(path); code != http.StatusServiceUnavailable || !strings.Contains(body, "n3 at c:1 does not answer") {
 			t.Errorf("%s: %d %s", path, code, body)
 		}
 	}
-	front.open(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) }))
+	front.Open(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) }))
 	if code, _ := ask("/v1/jobs"); code != http.StatusTeapot {
 		t.Errorf("once it serves: %d", code)
 	}

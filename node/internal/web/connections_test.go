@@ -1,4 +1,4 @@
-package node
+package web
 
 import (
 	"context"
@@ -13,13 +13,13 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Beyond the bound a connection waits until another is closed; closing twice makes no second place.
+// A connection beyond the limit waits until another is closed. Closing one twice frees only one slot.
 func TestConnectionsAreBounded(t *testing.T) {
 	inner, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := newBoundListener(inner, 2)
+	l := newLimitListener(inner, 2)
 	accepted := make(chan net.Conn)
 	ended := make(chan error)
 	go func() { // ends with the listener
@@ -41,15 +41,15 @@ func TestConnectionsAreBounded(t *testing.T) {
 	}
 	first, second := <-accepted, <-accepted
 	for _, conn := range []net.Conn{first, second} {
-		if len(l.places) != cap(l.places) {
-			t.Errorf("%d places taken", len(l.places))
+		if len(l.slots) != cap(l.slots) {
+			t.Errorf("%d slots taken", len(l.slots))
 		}
 		_ = conn.Close()
 		_ = conn.Close()
 		conn = <-accepted
 		defer conn.Close()
 	}
-	// Both places are taken: only the listener's end ends the wait for one.
+	// Both slots are taken, so only closing the listener ends the wait.
 	if err := l.Close(); err != nil {
 		t.Error(err)
 	}
@@ -60,13 +60,13 @@ func TestConnectionsAreBounded(t *testing.T) {
 
 // At the limit, a connection that sends nothing gives way to a new one. An older one with a long poll does not.
 func TestIdleConnectionsGiveWay(t *testing.T) {
-	front, err := listen("127.0.0.1:0", slog.New(slog.DiscardHandler))
+	front, err := Listen("127.0.0.1:0", slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
-	front.bound(front.listener, 2)
+	front.Limit(front.listener, 2)
 	polling, finish := make(chan struct{}), make(chan struct{})
-	front.open(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	front.Open(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/poll" {
 			close(polling)
 			<-finish
@@ -86,7 +86,7 @@ func TestIdleConnectionsGiveWay(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	var group errgroup.Group
-	group.Go(func() error { return front.serve(ctx, front, minIdle) })
+	group.Go(func() error { return front.Serve(ctx, front, minIdle) })
 	group.Go(func() error {
 		defer stop()
 		return get("/poll")
@@ -118,7 +118,7 @@ func TestFilesAreLeftForTheNode(t *testing.T) {
 		256: {128, 64, 32}, 1024: {512, 256, 128}, 4096: {2896, 1448, 724}, 20_000: {18_800, 16_752, 1024}, 1 << 63: {1 << 20, 1<<20 - 2048, 1024},
 	} {
 		got := connectionsWithin(files)
-		served, waiting := callersWithin(got)
+		served, waiting := SplitConnections(got)
 		if got != want.all || served != want.served || waiting != want.waiting {
 			t.Errorf("%d files: %d connections, %d served and %d waiting, want %v", files, got, served, waiting, want)
 		}

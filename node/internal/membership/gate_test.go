@@ -1,4 +1,4 @@
-package node
+package membership
 
 import (
 	"errors"
@@ -34,36 +34,36 @@ func TestParsePeers(t *testing.T) {
 func TestGate(t *testing.T) {
 	peers := []Peer{{"n1", "a:1"}, {"n2", "b:1"}, {"n3", "c:1"}}
 	hash := peersHash(peers)
-	silent := func(p Peer) answer { return answer{Peer: p, Err: errors.New("refused")} }
-	fresh := func(p Peer) answer { return answer{Peer: p, Probe: probe{Name: p.Name, PeersHash: hash}} }
-	member := func(p Peer, cluster string) answer {
-		return answer{Peer: p, Probe: probe{Name: p.Name, ClusterID: cluster, PeersHash: "old"}}
+	unreachable := func(p Peer) response { return response{Peer: p, Err: errors.New("refused")} }
+	fresh := func(p Peer) response { return response{Peer: p, Probe: probe{Name: p.Name, PeersHash: hash}} }
+	member := func(p Peer, cluster string) response {
+		return response{Peer: p, Probe: probe{Name: p.Name, ClusterID: cluster, PeersHash: "old"}}
 	}
 	for _, tc := range []struct {
-		name    string
-		self    string
-		answers []answer
-		form    bool
-		join    int
-		wait    []string
-		refuse  string
+		name      string
+		self      string
+		responses []response
+		form      bool
+		join      int
+		wait      []string
+		refuse    string
 	}{
-		{name: "all fresh, the first forms", self: "n1", answers: []answer{fresh(peers[1]), fresh(peers[2])}, form: true},
-		{name: "all fresh, the others wait for it", self: "n2", answers: []answer{fresh(peers[0]), fresh(peers[2])},
+		{name: "all fresh, the first forms", self: "n1", responses: []response{fresh(peers[1]), fresh(peers[2])}, form: true},
+		{name: "all fresh, the others wait for it", self: "n2", responses: []response{fresh(peers[0]), fresh(peers[2])},
 			wait: []string{"n1, the first of --peers"}},
-		{name: "one is silent", self: "n1", answers: []answer{fresh(peers[1]), silent(peers[2])}, wait: []string{"n3 at c:1 does not answer"}},
-		{name: "both are silent", self: "n1", answers: []answer{silent(peers[1]), silent(peers[2])},
+		{name: "one is unreachable", self: "n1", responses: []response{fresh(peers[1]), unreachable(peers[2])}, wait: []string{"n3 at c:1 does not answer"}},
+		{name: "both are unreachable", self: "n1", responses: []response{unreachable(peers[1]), unreachable(peers[2])},
 			wait: []string{"n2 at b:1", "n3 at c:1"}},
-		{name: "a wiped first node while another one is slow", self: "n1", answers: []answer{silent(peers[1]), member(peers[2], "x")}, join: 1},
-		{name: "both know the cluster", self: "n2", answers: []answer{member(peers[0], "x"), member(peers[2], "x")}, join: 2},
-		{name: "one knows it, one is fresh", self: "n3", answers: []answer{member(peers[0], "x"), fresh(peers[1])}, join: 1},
-		{name: "two clusters", self: "n2", answers: []answer{member(peers[0], "x"), member(peers[2], "y")}, refuse: "different clusters"},
+		{name: "a wiped first node while another one is slow", self: "n1", responses: []response{unreachable(peers[1]), member(peers[2], "x")}, join: 1},
+		{name: "both know the cluster", self: "n2", responses: []response{member(peers[0], "x"), member(peers[2], "x")}, join: 2},
+		{name: "one knows it, one is fresh", self: "n3", responses: []response{member(peers[0], "x"), fresh(peers[1])}, join: 1},
+		{name: "two clusters", self: "n2", responses: []response{member(peers[0], "x"), member(peers[2], "y")}, refuse: "different clusters"},
 		{name: "another list of peers", self: "n1",
-			answers: []answer{fresh(peers[1]), {Peer: peers[2], Probe: probe{Name: "n3", PeersHash: "z"}}}, wait: []string{"other --peers"}},
+			responses: []response{fresh(peers[1]), {Peer: peers[2], Probe: probe{Name: "n3", PeersHash: "z"}}}, wait: []string{"different --peers"}},
 		{name: "another node at an address", self: "n1",
-			answers: []answer{fresh(peers[1]), {Peer: peers[2], Probe: probe{Name: "n9", PeersHash: hash}}}, refuse: `"n9", not "n3"`},
+			responses: []response{fresh(peers[1]), {Peer: peers[2], Probe: probe{Name: "n9", PeersHash: hash}}}, refuse: `"n9", not "n3"`},
 	} {
-		v := decide(tc.self, peers, tc.answers)
+		v := decide(tc.self, peers, tc.responses)
 		if v.Form != tc.form || len(v.Join) != tc.join || len(v.Wait) != len(tc.wait) || (v.Refuse != nil) != (tc.refuse != "") {
 			t.Errorf("%s: %+v", tc.name, v)
 			continue

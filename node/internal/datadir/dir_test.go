@@ -1,4 +1,4 @@
-package node
+package datadir
 
 import (
 	"errors"
@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-func openDir(t *testing.T, path string) *DataDir {
+func openDir(t *testing.T, path string) *Dir {
 	t.Helper()
-	d, err := OpenDataDir(path, "n1")
+	d, err := Open(path, "n1")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +34,7 @@ func startOnce(t *testing.T, path string) Ident {
 
 func refused(t *testing.T, path string, target error, words ...string) {
 	t.Helper()
-	_, err := OpenDataDir(path, "n1")
+	_, err := Open(path, "n1")
 	if err == nil || target != nil && !errors.Is(err, target) {
 		t.Fatalf("error is %v, want %v", err, target)
 	}
@@ -69,7 +69,7 @@ func TestAStoreIsTheSameAtEachStart(t *testing.T) {
 	if !isID(first.ClusterID) || !isID(first.StoreUUID) || first.Boots != 1 || first.CreatedMS == 0 {
 		t.Fatalf("%+v", first)
 	}
-	renamed, err := OpenDataDir(path, "n2")
+	renamed, err := Open(path, "n2")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -123,7 +123,7 @@ func TestADamagedFormatIsRefused(t *testing.T) {
 	}
 }
 
-func TestDataOfNobodyKnownIsRefused(t *testing.T) {
+func TestDataWithoutAnIdentityIsRefused(t *testing.T) {
 	for _, data := range []string{etcdDir, pebbleDir} {
 		t.Run(data+" without ident", func(t *testing.T) {
 			path := t.TempDir()
@@ -146,7 +146,7 @@ func TestDataOfNobodyKnownIsRefused(t *testing.T) {
 	})
 }
 
-func TestAnInterruptedFirstStartIsTakenUp(t *testing.T) {
+func TestAnInterruptedFirstStartIsResumed(t *testing.T) {
 	t.Run("after the directory", func(t *testing.T) {
 		path := t.TempDir()
 		write(t, "", path, lockFile)
@@ -186,12 +186,12 @@ func TestADamagedIdentIsRefused(t *testing.T) {
 }
 
 func TestADirectoryThatCannotBeWrittenIsRefused(t *testing.T) {
-	t.Run("a file stands in its place", func(t *testing.T) {
+	t.Run("the path is a file", func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "file")
 		write(t, "x", path)
 		refused(t, path, nil)
 	})
-	// A directory in a file's place, as that refuses root too.
+	// A directory takes the place of the file, because permissions would not stop root.
 	for _, name := range []string{lockFile, formatFile + ".tmp", identFile + ".tmp", identFile} {
 		t.Run("no "+name, func(t *testing.T) {
 			path := t.TempDir()
@@ -203,8 +203,8 @@ func TestADirectoryThatCannotBeWrittenIsRefused(t *testing.T) {
 	}
 }
 
-// What stands on the disk is a promise: this is read by every later version.
-func TestIdentAsItStandsOnTheDisk(t *testing.T) {
+// Every later version must be able to read this encoding.
+func TestIdentFileFormatIsStable(t *testing.T) {
 	ident := Ident{
 		ClusterID: strings.Repeat("0c", 16), StoreUUID: strings.Repeat("a5", 16), Name: "n1", Boots: 3, CreatedMS: 1700000000000,
 		BootID: "not kept",

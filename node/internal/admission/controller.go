@@ -32,17 +32,19 @@ type Config struct {
 	Proposer rpc.Proposer
 	// Tenants reads the settings of all tenants from the control plane.
 	Tenants func(context.Context) ([]*storagev1.TenantSettings, error)
-	// Clustered says that other nodes may lead shards. VirtualClock turns load shedding off, because nobody waits in virtual time.
+	// Clustered is true if other nodes may lead shards. VirtualClock turns load shedding off, because nobody waits in virtual time.
 	Clustered, VirtualClock bool
 	Logger                  *slog.Logger
 }
 
-// Controller implements rpc.Admitter.
+// Controller implements rpc.Admitter. The API's handlers call Admit and TakeQuota before they propose new work. The replica loop
+// keeps the controller current through Established, Applied and SteppedDown, and the gossip loop exchanges its measurements with
+// other nodes.
 type Controller struct {
 	Config
 	pressure *pressure
 	quotas   *quotas
-	// lastUsage is what usageState sent last.
+	// lastUsage is the list that usageState sent last. Only the gossip loop uses it.
 	lastUsage []*clusterv1.MeteredTenant
 }
 
@@ -103,7 +105,7 @@ func (c *Controller) Admit(shard uint32, queue string, priority uint32) error {
 // Starting reports whether the usage of tenants is still too incomplete to enforce their quotas.
 func (c *Controller) Starting() bool { return c.quotas.starting() }
 
-// shedState measures how far this node's shards are behind, and applies the result here too.
+// shedState measures this node's shed levels, applies them locally, and returns them for the gossip loop to broadcast.
 func (c *Controller) shedState() (messages [][]byte, empty bool, err error) {
 	levels, err := c.shedLevels()
 	switch {
@@ -137,7 +139,7 @@ func (c *Controller) SteppedDown(shard uint32) { c.quotas.steppedDown(shard) }
 type Stats struct {
 	// FiringLag is the age of the oldest overdue timer in the shards that this node leads.
 	FiringLag time.Duration
-	// The counts of rejected submissions, by cause.
+	// RejectedByLag, RejectedByAge and RejectedByQuota count rejected submissions by cause.
 	RejectedByLag, RejectedByAge, RejectedByQuota uint64
 }
 

@@ -9,19 +9,21 @@ import (
 )
 
 const (
-	// delayPerPriority is how much longer new work may have to wait with each step of priority: what is of priority 0
-	// is refused once the queue before it is 100 ms long, priority 9 at 1 s.
+	// delayPerPriority is the additional queue delay that each priority level tolerates. New work of priority 0 is rejected once the
+	// shard's proposal queue is 100 ms long, and priority 9 at 1 s.
 	delayPerPriority = 100 * time.Millisecond
-	// triggerDelay is that of a trigger, whose job's priority only the shard knows.
+	// triggerDelay is the maximum queue delay of a trigger. It equals that of the default priority, because only the shard knows the
+	// priority of the triggered job.
 	triggerDelay = 6 * delayPerPriority
-	// UrgentQueueDelay is that of priority 6, the first above the default.
+	// UrgentQueueDelay is the maximum queue delay of priority 6, the first above the default.
 	UrgentQueueDelay = 7 * delayPerPriority
-	// shedRetryAfter is what callers are told whose command was refused for that: an overload does not pass in a moment.
+	// shedRetryAfter is the retry hint for work that is rejected because firing lags. An overload rarely ends sooner.
 	shedRetryAfter = time.Second
 )
 
-// MaxQueueDelay tells new work, which an overloaded shard refuses by priority, from everything that accepted work needs: claims,
-// heartbeats, completions and what the node itself proposes. All jobs of a CreateJobs are of one priority.
+// MaxQueueDelay returns the longest proposal queue delay at which a shard still accepts cmd. Only new work has such a limit. The
+// result is 0, meaning that cmd is never shed, for everything that accepted work needs: claims, heartbeats, completions and the
+// node's own commands. All jobs in a CreateJobs have the same priority.
 func MaxQueueDelay(cmd *storagev1.Command) time.Duration {
 	switch {
 	case cmd.CreateJobs != nil:
@@ -34,33 +36,36 @@ func MaxQueueDelay(cmd *storagev1.Command) time.Duration {
 }
 
 const (
-	// busyLoop is the part of its time from which on the replicas' loop is what everything waits for.
+	// busyLoop is the utilization at which the replica loop counts as the bottleneck.
 	busyLoop = 0.7
-	// busyFor is for how long it counts as that: the bound itself lets the loop rest.
+	// busyFor is how long the loop then keeps counting as busy. Limiting the intake lowers the utilization, which would otherwise
+	// lift the limit at once.
 	busyFor = 2 * time.Second
-	// bytesPerLease is how many bytes of new work an overrun node takes in for each lease: two thirds of the smallest job. minBudget
-	// each quarter of a second is enough for those who create a job now and then.
+	// bytesPerLease is how many bytes of new work an overrun node accepts for each lease that it grants: two thirds of the smallest
+	// job. minBudget is the least it accepts per quarter of a second, which is enough for clients that create jobs occasionally.
 	bytesPerLease = 128
 	minBudget     = 64 << 10
 )
 
-// yieldLag is how long due timers may wait before compactions yield to them. It is short because the node looks only four times a
-// second: to wait for lateness would let a compaction cause it first.
+// yieldLag is how long due timers may wait before compactions yield to them. It is short because the node checks only four times
+// a second. With a higher threshold, a compaction would already have made jobs late.
 const yieldLag = 10 * time.Millisecond
 
-// intake keeps a node that is overrun from taking in more than it hands out (ADR 0021). A backlog alone is no reason, nor is a busy loop:
-// workers may be what is scarce, or the new work may be all that there is. It belongs to who calls room.
+// intake keeps an overrun node from accepting work faster than it delivers it (ADR 0021). The limit applies only if there is a
+// backlog and the replica loop is busy too. A backlog alone may mean that there are too few workers, and a busy loop alone may
+// have nothing to do but accept new work. Only the replica loop uses an intake.
 type intake struct {
 	overrun func() (overrun bool, leases uint64)
-	// setBusy is told whether the loop counts as busy.
+	// setBusy reports to the dispatcher whether the loop counts as busy.
 	setBusy func(bool)
-	// leases is how many had been granted when room was last called.
+	// leases is the total number of leases that had been granted at the previous call of budget.
 	leases uint64
-	// busyUntil is until when the loop counts as busy.
+	// busyUntil is the time at which the loop stops counting as busy.
 	busyUntil time.Time
 }
 
-// budget is how many bytes of new work may come until it is asked again; busy is the part of the time since then that the loop worked.
+// budget returns how many bytes of new work may be accepted until the next call. busy is the loop's utilization since the
+// previous call, from 0 to 1.
 func (in *intake) budget(now time.Time, busy float64) int {
 	overrun, leases := in.overrun()
 	granted := leases - in.leases

@@ -17,31 +17,33 @@ import (
 )
 
 const (
-	// pressureEvery is how often a node looks how far its shards are behind, and tells the others.
+	// pressureEvery is how often a node measures its shed levels and broadcasts them.
 	pressureEvery = 500 * time.Millisecond
-	// levelsTTL is for how long what a node has told is taken for true: messages may be lost.
+	// levelsTTL is how long a node's report stays valid. Reports must expire, because the message that lifts one may be lost.
 	levelsTTL = 3 * time.Second
-	// lagPerPriority is how far firing may be behind before new work of priority 0 is refused, and how much further with each step
-	// of priority.
+	// lagPerPriority is the firing lag at which new work of priority 0 is rejected. Each higher priority tolerates this much more.
 	lagPerPriority = 2 * time.Second
-	// agedFlows bounds how many streams of a queue are looked at in each shard for the oldest that is ready.
+	// agedFlows limits how many flows of a queue are searched in each shard for the oldest ready execution.
 	agedFlows = 100
-	// agedRetryAfter is what callers are told whose work was refused for the age of what is ready.
+	// agedRetryAfter is the retry hint for work that is rejected because its queue's backlog is too old.
 	agedRetryAfter = 5 * time.Second
-	// priorities there are.
+	// priorities is the number of priority levels.
 	priorities = 10
 )
 
-// shedLevels says which new work a node's shards cannot take: that of the lowest priorities, so many of them.
+// shedLevels describes which new work is rejected because of the state of one node's shards. A level of n rejects the n lowest
+// priorities.
 type shedLevels struct {
-	// lag is of all jobs of the node's shards, queues of the jobs of a queue in all shards.
+	// lag is the level for all jobs in that node's shards. queues has a level by queue name, which applies in every shard of the
+	// cluster.
 	lag    int
 	queues map[string]int
 }
 
 func (s *shedLevels) none() bool { return s.lag == 0 && len(s.queues) == 0 }
 
-// encode lists as many queues as a message holds.
+// encode returns one byte for lag, followed for each queue by one byte for its level, its name and a zero byte. Queues that do
+// not fit into one message are left out.
 func (s *shedLevels) encode() []byte {
 	payload := []byte{byte(s.lag)}
 	for name, n := range s.queues {
@@ -55,76 +57,79 @@ func (s *shedLevels) encode() []byte {
 
 func decodeShedLevels(payload []byte) (shedLevels, error) {
 	if len(payload) == 0 || payload[0] > priorities {
-		return shedLevels{}, errors.New("decode strain: no number of priorities")
+		return shedLevels{}, errors.New("decode shed levels: missing or invalid lag level")
 	}
 	s := shedLevels{lag: int(payload[0]), queues: map[string]int{}}
 	for payload = payload[1:]; len(payload) > 0; {
 		name, rest, ok := bytes.Cut(payload[1:], []byte{0})
 		if !ok || payload[0] > priorities {
-			return shedLevels{}, errors.New("decode strain: not a queue")
+			return shedLevels{}, errors.New("decode shed levels: invalid queue entry")
 		}
 		s.queues[string(name)], payload = int(payload[0]), rest
 	}
 	return s, nil
 }
 
-// pressure is which new work is to be refused, as the nodes tell each other.
+// pressure holds the shed levels of all nodes, including this one, and decides from them which new work is rejected.
 type pressure struct {
-	// any is false while nobody is under strain, which is nearly always.
+	// any is false while no node sheds load. That is nearly always so, and Admit then takes no lock.
 	any atomic.Bool
-	// lagMS is how far firing is behind in this node's shards; refused counts by what was in the way.
+	// lagMS is the firing lag of this node's shards. refusedLag and refusedAge count rejections by cause.
 	lagMS                  atomic.Int64
 	refusedLag, refusedAge atomic.Uint64
 
 	mu sync.Mutex
-	// at is by store. Guarded by mu.
-	at map[string]reportedLevels
+	// byStore has the latest report of each store that sheds load. It is guarded by mu.
+	byStore map[string]reportedLevels
 
-	// settingsChanged says that bounds has to be read again: when new work of a queue is refused, in ms. Bounds belong to watchPressure.
+	// bounds has, by queue, the backlog age in milliseconds at which shedding begins. Only the gossip loop uses it, and reads it
+	// again after settingsChanged has been set.
 	settingsChanged atomic.Bool
 	bounds          map[string]int64
 }
 
+// reportedLevels is a node's report and the time at which it expires.
 type reportedLevels struct {
 	shedLevels
 	until time.Time
 }
 
 func newPressure() *pressure {
-	p := &pressure{at: map[string]reportedLevels{}}
+	p := &pressure{byStore: map[string]reportedLevels{}}
 	p.settingsChanged.Store(true)
 	return p
 }
 
-// learn takes in what a store has told at an instant.
+// learn records the levels that a store reported at now.
 func (p *pressure) learn(store string, s shedLevels, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if s.none() {
-		delete(p.at, store)
+		delete(p.byStore, store)
 	} else {
-		p.at[store] = reportedLevels{s, now.Add(levelsTTL)}
+		p.byStore[store] = reportedLevels{s, now.Add(levelsTTL)}
 	}
-	p.any.Store(len(p.at) > 0)
+	p.any.Store(len(p.byStore) > 0)
 }
 
-// admit says whether a queue's new work of a priority may come for a shard that leader leads.
+// admit returns an *rpc.Overloaded if new work of this queue and priority must be rejected. leader is the store that leads the
+// work's shard.
 func (p *pressure) admit(leader, queue string, priority int, now time.Time) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for store, s := range p.at {
+	for store, s := range p.byStore {
 		switch {
 		case now.After(s.until):
 		case store == leader && priority < s.lag:
 			p.refusedLag.Add(1)
 			return &rpc.Overloaded{
-				Reason:     fmt.Sprintf("what is due fires late, and new work of priority %d has to wait", priority),
+				Reason:     fmt.Sprintf("jobs are firing late, so new work of priority %d is rejected for now", priority),
 				RetryAfter: shedRetryAfter,
 			}
 		case priority < s.queues[queue]:
 			p.refusedAge.Add(1)
 			return &rpc.Overloaded{
-				Reason:     fmt.Sprintf("what is ready in queue %q waits too long for new work of priority %d", queue, priority),
+				Reason:     fmt.Sprintf("the backlog of queue %q is too old to accept new work of priority %d", queue, priority),
 				RetryAfter: agedRetryAfter,
 			}
 		}
@@ -132,13 +137,13 @@ func (p *pressure) admit(leader, queue string, priority int, now time.Time) erro
 	return nil
 }
 
-// refusedByLag is how many of the lowest priorities are refused when firing is behind by lag.
+// refusedByLag returns how many of the lowest priorities are rejected when firing is behind by lag.
 func refusedByLag(lag time.Duration) int {
 	return int(min(max(lag, 0)/lagPerPriority, priorities))
 }
 
-// refusedByAge is how many of the lowest priorities are refused when something has been ready for ageMS in a queue whose bound is
-// boundMS: priority 0 beyond the bound, each higher one a tenth of it later.
+// refusedByAge returns how many of the lowest priorities are rejected when a queue's oldest ready execution has waited for
+// ageMS. Priority 0 is rejected beyond boundMS, and each higher priority a tenth of boundMS later.
 func refusedByAge(ageMS, boundMS int64) (n int) {
 	for n < priorities && ageMS > boundMS+boundMS*int64(n)/priorities {
 		n++
@@ -146,7 +151,8 @@ func refusedByAge(ageMS, boundMS int64) (n int) {
 	return n
 }
 
-// readBounds reads the bounds if they may have changed. All shards have the same. What could not be read is read again.
+// readBounds reloads p.bounds if the settings may have changed. Any shard will do, because all have the same settings. After an
+// error, the next call tries again.
 func (p *pressure) readBounds(r dispatch.Rows) error {
 	if !p.settingsChanged.Swap(false) {
 		return nil
@@ -160,7 +166,7 @@ func (p *pressure) readBounds(r dispatch.Rows) error {
 	return nil
 }
 
-// shedBounds reads which queues refuse new work for the age of what is ready, and when.
+// shedBounds returns the maximum backlog age in milliseconds of each queue that has one.
 func shedBounds(r fsm.Reader) map[string]int64 {
 	bounds := map[string]int64{}
 	fsm.ScanQueues(r, func(q *storagev1.QueueSettings) {
@@ -171,7 +177,7 @@ func shedBounds(r fsm.Reader) map[string]int64 {
 	return bounds
 }
 
-// shedLevels measures that of the shards led here.
+// shedLevels measures the shed levels of the shards that this node leads.
 func (c *Controller) shedLevels() (s shedLevels, err error) {
 	lag, err := c.firingLag()
 	if err != nil {
@@ -183,8 +189,8 @@ func (c *Controller) shedLevels() (s shedLevels, err error) {
 	return s, err
 }
 
-// firingLag is how far firing is behind: the age of the oldest timer that is due, but no more than the time for which there have
-// been due timers, so that what fell due in an outage does not count at once.
+// firingLag returns how far firing is behind: the age of the oldest due timer. It is capped at the time for which the shard has
+// continuously had due timers on this node, so that timers that fell due during an outage do not cause shedding at once.
 func (c *Controller) firingLag() (most time.Duration, err error) {
 	if !c.Local.Clock.MayFire() {
 		return 0, nil
@@ -201,7 +207,7 @@ func (c *Controller) firingLag() (most time.Duration, err error) {
 	return most, nil
 }
 
-// agedQueues are the queues in which something has been ready for longer than they allow.
+// agedQueues returns the shed level of each queue whose oldest ready execution has waited longer than the queue allows.
 func (c *Controller) agedQueues() (map[string]int, error) {
 	p := c.pressure
 	var aged map[string]int

@@ -17,61 +17,67 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// usageTTL is for how long what a node has told is taken for true: messages may be lost.
+// usageTTL is how long a node's usage report stays valid. Reports must expire, because the message that replaces one may be
+// lost.
 const usageTTL = 3 * time.Second
 
-// maxStartWait is how long new work is kept from a lone node at most until all of its shards are led: one that stays away must not
-// stop the others.
+// maxStartWait limits how long a single node rejects new work while it does not yet lead all of its shards. One shard that fails
+// to start must not block the others.
 const maxStartWait = 30 * time.Second
 
-// quotaLookupTimeout is how long a node that starts waits for the control plane to say whether there are quotas; then it takes it that there are.
+// quotaLookupTimeout is how long a starting node waits for the control plane to report whether any tenant has a quota. After
+// that it assumes that one has.
 const quotaLookupTimeout = time.Second
 
-// quotas adds up what tenants with a quota have in the whole cluster, and says at the door which new work has no room. Of the shards
-// led here the sum is exact, calls under way included; what other nodes lead is as they last told, and what was let in here for
-// them since.
+// quotas sums the cluster-wide usage of each tenant that has a quota, and decides whether new work fits. For the shards that
+// this node leads the sum is exact, and includes requests in flight. For other shards it is their leader's last report, plus the
+// work that this node has admitted for them since. It is safe for concurrent use.
 type quotas struct {
 	self string
 	read func(shard uint32) ([]fsm.UsageRef, error)
-	// uncounted rouses what counts usages from before metering.
+	// uncounted wakes Controller.CountUsage.
 	uncounted loop.Signal
 
-	// partial: the node is alone and has not yet led all of its shards, whose number that is, since it began.
+	// partial is true on a single node until it has led all of its shards at once. shards is their number, and began is the time of
+	// the node's start.
 	partial atomic.Bool
 	shards  int
 	began   time.Time
-	// awaitingPeers: the node is one of several and may not know yet what the others have; see hear.
+	// awaitingPeers is true on a node of a cluster until awaitPeers returns.
 	awaitingPeers atomic.Bool
 
-	// busy is false as long as no tenant has a quota.
+	// busy is false while no tenant is known to have a quota and no shard is unread. TakeQuota then takes no lock.
 	busy    atomic.Bool
 	refused atomic.Uint64
 
 	mu sync.Mutex
-	// All below is guarded by mu. unread are shards led here, by the epoch, whose rows are still to be read.
+	// All fields below are guarded by mu. unread has the epoch of each newly led shard whose usage rows have not been read yet.
 	unread map[uint32]uint64
-	// led is by shard and tenant, without usage for what is metered no more; told by store and tenant.
+	// led has the usage in the shards that this node leads, by shard and tenant. Usage is nil for a tenant whose quota was removed.
+	// reported has the usage on other nodes, by store and tenant.
 	led      map[uint32]map[string]fsm.UsageRef
 	reported map[string]map[string]*reportedUsage
-	// taken is by tenant.
+	// taken has the reservations by tenant.
 	taken map[string]*reservation
 }
 
-// reservation is what calls have taken that have no answer yet.
+// reservation is the quota that a tenant's requests in flight have reserved.
 type reservation struct {
 	usage fsm.Usage
-	// ended, if somebody waits for it, is closed when one of them has its answer.
+	// ended is closed when one of those requests finishes. It is nil while nobody waits for that.
 	ended chan struct{}
 }
 
-// reportedUsage is what another node has told of a tenant, and what was let in here for its shards since.
+// reportedUsage is another node's report about a tenant, valid until the given time. since is the work that this node has
+// admitted for that node's shards after the report.
 type reportedUsage struct {
 	balance
 	until time.Time
 	since fsm.Usage
 }
 
-// balance is how a tenant stands against its quota.
+// balance is a tenant's quota and its usage in some part of the cluster. version is that of the settings with the quota, and
+// counting is true while the usage is incomplete.
 type balance struct {
 	version  uint64
 	quota    *storagev1.Quota
@@ -79,7 +85,7 @@ type balance struct {
 	counting bool
 }
 
-// add takes in another part of the cluster. The newest settings count.
+// add adds the usage in another part of the cluster. The quota with the higher version wins.
 func (s *balance) add(other *balance) {
 	if other.version > s.version {
 		s.version, s.quota = other.version, other.quota
@@ -88,37 +94,38 @@ func (s *balance) add(other *balance) {
 	s.counting = s.counting || other.counting
 }
 
-// full says which figure of the quota leaves no room for work; empty: none.
+// full describes the limit of the quota that prevents work from being accepted. It returns "" if there is none.
 func (s *balance) full(tenant string, work fsm.Usage) string {
 	for _, f := range [...]struct {
-		have int64
-		most uint64
-		what string
-		asks bool
+		used    int64
+		limit   uint64
+		unit    string
+		applies bool
 	}{
 		{s.usage.PendingJobs, s.quota.GetMaxPendingJobs(), "pending jobs", work.PendingJobs > 0},
 		{s.usage.ReadyExecutions, s.quota.GetMaxReadyExecutions(), "ready executions", true},
 		{s.usage.StoredBytes, s.quota.GetMaxStoredBytes(), "stored bytes", true},
 	} {
-		if f.asks && f.most > 0 && f.have >= int64(f.most) {
-			return fmt.Sprintf("tenant %q has %d of %d %s; wait until it has less, or raise its quota", tenant, f.have, f.most, f.what)
+		if f.applies && f.limit > 0 && f.used >= int64(f.limit) {
+			return fmt.Sprintf("tenant %q has %d of %d %s; wait until it has less, or raise its quota", tenant, f.used, f.limit, f.unit)
 		}
 	}
 	return ""
 }
 
-// starting says that the sums still lack shards: new work would find room that is not there.
+// starting reports whether shards are still missing from the sums, so that new work could exceed a quota unnoticed.
 func (q *quotas) starting() bool {
 	return q.awaitingPeers.Load() || q.partial.Load() && time.Since(q.began) < maxStartWait
 }
 
-// awaitPeers ends unheard: at once if no tenant has a quota, else when all shards are led and their leaders have told since. It waits for
-// that no longer than usageTTL from the first leader on, before which no work could be taken anyway.
+// awaitPeers clears awaitingPeers. It does so at once if no tenant has a quota, and otherwise when every shard has a leader and
+// each leader has reported since. It waits at most usageTTL, counted from when the first leader is known, because no work could
+// be accepted before that anyway.
 func (q *quotas) awaitPeers(ctx context.Context, tenants func(context.Context) ([]*storagev1.TenantSettings, error), leaders func() []string) {
 	defer q.awaitingPeers.Store(false)
-	asking, cancel := context.WithTimeout(ctx, quotaLookupTimeout)
+	lookup, cancel := context.WithTimeout(ctx, quotaLookupTimeout)
 	defer cancel()
-	all, err := tenants(asking)
+	all, err := tenants(lookup)
 	if err == nil && !slices.ContainsFunc(all, func(t *storagev1.TenantSettings) bool { return fsm.QuotaOf(t) != nil }) {
 		return
 	}
@@ -131,10 +138,10 @@ func (q *quotas) awaitPeers(ctx context.Context, tenants func(context.Context) (
 		return
 	}
 	led := time.Now()
-	_ = loop.Until(ctx, func() bool { return q.reportedSince(led, leaders()) }) // who is silent is not waited for any longer
+	_ = loop.Until(ctx, func() bool { return q.reportedSince(led, leaders()) }) // on a timeout, continue without the missing reports
 }
 
-// reportedSince says whether all of these stores but this one have told something after an instant.
+// reportedSince reports whether each of the stores, except this one, has sent a report after at.
 func (q *quotas) reportedSince(at time.Time, stores []string) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -150,7 +157,7 @@ func (q *quotas) reportedSince(at time.Time, stores []string) bool {
 	return true
 }
 
-// established says that this node leads shard from now on. Its rows are read by whoever needs them first.
+// established records that this node now leads shard. The shard's rows are read later, by the first caller of readNew.
 func (q *quotas) established(shard uint32, epoch uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -161,6 +168,7 @@ func (q *quotas) established(shard uint32, epoch uint64) {
 	}
 }
 
+// steppedDown forgets a shard that this node no longer leads.
 func (q *quotas) steppedDown(shard uint32) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -168,7 +176,7 @@ func (q *quotas) steppedDown(shard uint32) {
 	delete(q.led, shard)
 }
 
-// applied takes in what an entry changed.
+// applied records the usage that a log entry has changed.
 func (q *quotas) applied(shard uint32, refs []fsm.UsageRef) {
 	if len(refs) == 0 {
 		return
@@ -181,7 +189,7 @@ func (q *quotas) applied(shard uint32, refs []fsm.UsageRef) {
 	}
 }
 
-// learnLed is called locked.
+// learnLed records a tenant's usage in a shard, if this node leads it. q.mu must be held.
 func (q *quotas) learnLed(shard uint32, ref fsm.UsageRef) {
 	if q.led[shard] == nil {
 		return
@@ -192,7 +200,8 @@ func (q *quotas) learnLed(shard uint32, ref fsm.UsageRef) {
 	}
 }
 
-// readNew reads the rows of shards that have come to this node. What entries have brought since is not older than they are.
+// readNew reads the usage rows of newly led shards. It keeps what applied has recorded since the takeover, which is at least as
+// recent as the rows.
 func (q *quotas) readNew() error {
 	q.mu.Lock()
 	unread := maps.Clone(q.unread)
@@ -200,7 +209,7 @@ func (q *quotas) readNew() error {
 	for shard, epoch := range unread {
 		refs, err := q.read(shard)
 		if errors.Is(err, store.ErrReplaced) {
-			continue // led no more, as will be told
+			continue // the shard has moved away, and steppedDown will follow
 		}
 		if err != nil {
 			return fmt.Errorf("read usage in shard %d: %w", shard, err)
@@ -219,7 +228,7 @@ func (q *quotas) readNew() error {
 	return nil
 }
 
-// learn takes in what a store has told at an instant.
+// learn records the usage that a store reported at now.
 func (q *quotas) learn(store string, reported *clusterv1.MeteredTenants, now time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -234,7 +243,8 @@ func (q *quotas) learn(store string, reported *clusterv1.MeteredTenants, now tim
 	}
 }
 
-// ledOf sums up the shards led here; without a quota the tenant is metered in none. Locked.
+// ledOf sums a tenant's usage in the shards that this node leads. The result has no quota if none of them meters the tenant.
+// q.mu must be held.
 func (q *quotas) ledOf(tenant string) (s balance) {
 	for _, refs := range q.led {
 		ref, ok := refs[tenant]
@@ -248,14 +258,14 @@ func (q *quotas) ledOf(tenant string) (s balance) {
 	return s
 }
 
-// leastUsage is what a shard has at least. Until it is counted its row has only what has changed since the quota was set, which
-// may be less than nothing.
+// leastUsage returns a lower bound of the usage in a shard. Until the earlier usage has been counted, the row has only the
+// change since the quota was set, which may be negative.
 func leastUsage(row *storagev1.Usage) fsm.Usage {
 	return fsm.Usage{PendingJobs: max(row.PendingJobs, 0), ReadyExecutions: max(row.ReadyExecutions, 0), StoredBytes: max(row.StoredBytes, 0)}
 }
 
-// of sums up the cluster. Locked.
-func (q *quotas) of(tenant string, now time.Time) balance {
+// clusterBalance sums a tenant's usage in the whole cluster, without reservations. q.mu must be held.
+func (q *quotas) clusterBalance(tenant string, now time.Time) balance {
 	s := q.ledOf(tenant)
 	for _, tenants := range q.reported {
 		if t := tenants[tenant]; t != nil && now.Before(t.until) {
@@ -266,9 +276,11 @@ func (q *quotas) of(tenant string, now time.Time) balance {
 	return s
 }
 
+// nothingTaken is the done function of a request that has reserved nothing.
 func nothingTaken(bool) {}
 
-// await is take, but waits up to patience while only calls under way leave no room: some may make nothing.
+// await is like take, but waits up to timeout while only reservations are in the way, because their requests may turn out to
+// create nothing.
 func (q *quotas) await(
 	ctx context.Context, timeout time.Duration, leader, tenant string, work fsm.Usage,
 ) (full string, done func(made bool)) {
@@ -293,12 +305,12 @@ func (q *quotas) await(
 	return full, done
 }
 
-// take takes room for work that comes for a shard of leader. If there is none, but calls under way may give some back, ended is
-// closed when one of them has its answer.
+// take reserves quota for work in a shard that leader leads. If the work does not fit, full describes why. If only reservations
+// are in the way, ended is not nil, and is closed when one of their requests finishes.
 func (q *quotas) take(leader, tenant string, work fsm.Usage, now time.Time) (full string, done func(made bool), ended <-chan struct{}) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	s := q.of(tenant, now)
+	s := q.clusterBalance(tenant, now)
 	if s.quota == nil {
 		return "", nothingTaken, nil
 	}
@@ -318,11 +330,12 @@ func (q *quotas) take(leader, tenant string, work fsm.Usage, now time.Time) (ful
 		return full, nothingTaken, taken.ended
 	}
 	taken.usage.Add(work, 1)
-	return "", func(made bool) { q.give(leader, tenant, work, made) }, nil
+	return "", func(made bool) { q.release(leader, tenant, work, made) }, nil
 }
 
-// give gives back what a call took. What it made stands in the usages now, or will when leader tells next.
-func (q *quotas) give(leader, tenant string, work fsm.Usage, made bool) {
+// release ends a reservation. If the work was created, the usage of a local shard already includes it. For a remote shard it is
+// remembered until the leader's next report.
+func (q *quotas) release(leader, tenant string, work fsm.Usage, made bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	taken := q.taken[tenant]
@@ -340,13 +353,14 @@ func (q *quotas) give(leader, tenant string, work fsm.Usage, made bool) {
 	if q.reported[leader] == nil {
 		q.reported[leader] = map[string]*reportedUsage{}
 	}
-	if q.reported[leader][tenant] == nil { // the quota is so new that it has not told yet
+	if q.reported[leader][tenant] == nil { // the quota is so new that the leader has not reported it yet
 		q.reported[leader][tenant] = &reportedUsage{until: time.Now().Add(usageTTL)}
 	}
 	q.reported[leader][tenant].since.Add(work, 1)
 }
 
-// metered are the tenants metered in the shards led here, by name. What nobody tells any more is forgotten.
+// metered returns the tenants that are metered in the shards that this node leads, ordered by name. It also removes expired
+// reports and updates q.busy.
 func (q *quotas) metered(now time.Time) *clusterv1.MeteredTenants {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -377,7 +391,7 @@ func (q *quotas) metered(now time.Time) *clusterv1.MeteredTenants {
 	return list
 }
 
-// toCount are the shards led here in which something was not counted yet.
+// toCount returns the shards that this node leads in which some tenant's earlier usage has not been counted yet.
 func (q *quotas) toCount() (shards []uint32) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -13,15 +13,15 @@ import (
 )
 
 const (
-	// quotasEvery is how often a node tells the others what its shards have of metered tenants.
+	// quotasEvery is how often a node broadcasts the usage of metered tenants, those with a quota, in the shards that it leads.
 	quotasEvery = 500 * time.Millisecond
-	// countRetry is the time between two attempts to count usages from before metering.
+	// countRetry is the delay between attempts to count the usage that predates a quota.
 	countRetry = 100 * time.Millisecond
-	// maxTenantsPerMessage bounds the tenants of one message; there may be several.
+	// maxTenantsPerMessage limits the size of one message. A longer list is split.
 	maxTenantsPerMessage = 2000
 )
 
-// TakeQuota takes room for new work in its tenant's quota; see rpc.Backend.
+// TakeQuota reserves part of a tenant's quota for new work. See rpc.Admitter.
 func (c *Controller) TakeQuota(
 	ctx context.Context, timeout time.Duration, shard uint32, tenant string, work fsm.Usage,
 ) (full string, done func(made bool)) {
@@ -32,25 +32,27 @@ func (c *Controller) TakeQuota(
 	return c.quotas.await(ctx, timeout, c.Leaders.Of(shard), tenant, work)
 }
 
-// readUsages reads the usages that a call needs. What cannot be read is read again by tellQuotas, which ends the node if the store
-// has failed.
+// readUsages loads the usage of newly led shards before a request depends on it. An error is only logged: usageState repeats the
+// read, and stops the node if the store has failed.
 func (c *Controller) readUsages() {
 	if err := c.quotas.readNew(); err != nil {
-		c.Logger.Debug("usages of tenants not read", "error", err)
+		c.Logger.Debug("could not read the usage of tenants", "error", err)
 	}
 }
 
-// TenantUsage is what a tenant has in the whole cluster; see rpc.Backend.
+// TenantUsage returns a tenant's usage in the whole cluster. isCounting is true while the figures are incomplete, or if no quota
+// is known for the tenant.
 func (c *Controller) TenantUsage(tenant string) (usage fsm.Usage, isCounting bool) {
 	c.readUsages()
 	c.quotas.mu.Lock()
 	defer c.quotas.mu.Unlock()
-	s := c.quotas.of(tenant, time.Now())
+	s := c.quotas.clusterBalance(tenant, time.Now())
 	return s.usage, s.counting || s.quota == nil
 }
 
-// AwaitPeerUsage keeps new work from a node that starts until it knows what the others have of metered tenants. The control plane is asked
-// whether there are any: the replicas here lack what was set while the node was away.
+// AwaitPeerUsage waits until a starting node knows the usage of metered tenants on the other nodes. Admit rejects new work until
+// it returns. It asks the control plane whether any tenant has a quota, because the local replicas lack the settings that
+// changed while the node was down.
 func (c *Controller) AwaitPeerUsage(ctx context.Context) error {
 	c.quotas.awaitPeers(ctx, c.Tenants, func() (stores []string) {
 		for _, shard := range c.Local.Slots.IDs {
@@ -63,8 +65,8 @@ func (c *Controller) AwaitPeerUsage(ctx context.Context) error {
 	return nil
 }
 
-// goneSince says of tenants that are among the last ones and not among those now that there is nothing of them here any more: others would count
-// what this node told beside what the new leaders of its shards tell.
+// goneSince returns a zero usage for each tenant that is in last but not in now. Without it, other nodes would add this node's
+// previous report to the reports of the shards' new leaders.
 func goneSince(last, now []*clusterv1.MeteredTenant) (gone []*clusterv1.MeteredTenant) {
 	still := make(map[string]bool, len(now))
 	for _, t := range now {
@@ -78,7 +80,8 @@ func goneSince(last, now []*clusterv1.MeteredTenant) (gone []*clusterv1.MeteredT
 	return gone
 }
 
-// CountUsage counts what tenants had in the shards led here before they were metered.
+// CountUsage runs until ctx ends. When a tenant gets a quota, it counts what the tenant already has in the shards that this node
+// leads, and proposes the result.
 func (c *Controller) CountUsage(ctx context.Context) error {
 	for {
 		select {
@@ -89,7 +92,7 @@ func (c *Controller) CountUsage(ctx context.Context) error {
 		for shards := c.quotas.toCount(); len(shards) > 0; shards = c.quotas.toCount() {
 			for _, shard := range shards {
 				if err := c.countShardUsage(ctx, shard); err != nil {
-					c.Logger.Debug("usage not counted yet", "shard", shard, "error", err)
+					c.Logger.Debug("could not count the usage of tenants; will retry", "shard", shard, "error", err)
 				}
 			}
 			if len(c.quotas.toCount()) > 0 && loop.Sleep(ctx, countRetry) != nil {
@@ -112,7 +115,7 @@ func (c *Controller) countShardUsage(ctx context.Context, shard uint32) error {
 	return err
 }
 
-// usageState describes what tenants with a quota use in the shards that this node leads. It belongs to the gossip loop.
+// usageState encodes the usage of metered tenants in the shards that this node leads. Only the gossip loop calls it.
 func (c *Controller) usageState() (messages [][]byte, empty bool, err error) {
 	if !c.quotas.busy.Load() && len(c.lastUsage) == 0 {
 		return nil, false, nil

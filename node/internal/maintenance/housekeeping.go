@@ -18,19 +18,19 @@ type Housekeeper struct {
 }
 
 const (
-	// housekeepInterval is how often the shards are looked at for rows that have outlived their retention. Nothing is
-	// proposed where there are none.
+	// housekeepInterval is how often the shards are checked for expired rows. Nothing is proposed to a shard that has none.
 	housekeepInterval = 10 * time.Second
-	// housekeepStep is how many rows one entry removes, and housekeepSteps how many entries a shard gets in a round: due
-	// work goes first.
+	// housekeepStep is how many rows one log entry removes, and housekeepSteps is how many entries a shard gets per round. They are
+	// small so that due jobs are not delayed.
 	housekeepStep  = 500
 	housekeepSteps = 20
-	// eventsMaxAge is how long the event log is kept, and eventsMaxBytes how much of it the shards led here keep in all.
+	// eventsMaxAge is how long events are kept. eventsMaxBytes limits the total size of the event logs of the shards that this node
+	// leads.
 	eventsMaxAge   = 24 * time.Hour
 	eventsMaxBytes = 1 << 30
 )
 
-// Run removes what has outlived its retention until ctx ends.
+// Run calls RemoveExpired periodically until ctx ends.
 func (hk *Housekeeper) Run(ctx context.Context) error {
 	tick := time.NewTicker(housekeepInterval)
 	defer tick.Stop()
@@ -46,7 +46,7 @@ func (hk *Housekeeper) Run(ctx context.Context) error {
 	}
 }
 
-// RemoveExpired removes what has outlived its retention by now, or what it comes to until ctx ends.
+// RemoveExpired removes all rows and events whose retention has ended. It stops early if ctx ends.
 func (hk *Housekeeper) RemoveExpired(ctx context.Context) error {
 	if err := hk.trimEvents(ctx, hk.Local.Firing()); err != nil {
 		return err
@@ -64,7 +64,8 @@ func (hk *Housekeeper) RemoveExpired(ctx context.Context) error {
 	return nil
 }
 
-// trimEvents cuts the event logs of shards that take more than their share once all together take more than the budget.
+// trimEvents enforces eventsMaxBytes. If the event logs together exceed it, each log that is larger than an equal share is
+// trimmed to that share.
 func (hk *Housekeeper) trimEvents(ctx context.Context, shards []uint32) error {
 	sizes := make([]uint64, len(shards))
 	total := uint64(0)
@@ -93,20 +94,19 @@ func (hk *Housekeeper) trimEvents(ctx context.Context, shards []uint32) error {
 		below := trimBelow(meta, sizes[i], share)
 		_, err := hk.Local.Host.Do(ctx, shard, &storagev1.Command{Housekeep: &storagev1.Housekeep{Limit: 1, TrimEventsBelow: below}})
 		if err != nil {
-			hk.Logger.Debug("trimming of events waits", "shard", shard, "error", err)
+			hk.Logger.Debug("could not trim the event log; will retry", "shard", shard, "error", err)
 		}
 	}
 	return nil
 }
 
-// trimBelow is the offset from which on a shard's event log takes about share bytes of the size it takes now.
+// trimBelow returns the offset below which events must be removed to shrink a shard's event log from size to about share bytes.
 func trimBelow(meta *storagev1.Meta, size, share uint64) uint64 {
 	kept := meta.GetEventOffset() - meta.GetEventTrimmed()
 	return meta.GetEventOffset() - uint64(float64(kept)*min(1, float64(share)/float64(size)))
 }
 
-// housekeepShard removes a shard's outlived rows in bounded steps, as far as this round goes, and says whether there is
-// more to do at once.
+// housekeepShard removes a shard's expired rows in at most housekeepSteps entries, and reports whether more remain.
 func (hk *Housekeeper) housekeepShard(ctx context.Context, shard uint32) (due bool, err error) {
 	err = hk.Local.Snapshot(shard, func(r fsm.Reader) error {
 		due = fsm.HousekeepDue(r, hk.Local.Clock.Now(), eventsMaxAge.Milliseconds())
@@ -120,7 +120,7 @@ func (hk *Housekeeper) housekeepShard(ctx context.Context, shard uint32) (due bo
 			Limit: housekeepStep, EventsMaxAgeMs: eventsMaxAge.Milliseconds(),
 		}})
 		if err != nil {
-			hk.Logger.Debug("housekeeping waits", "shard", shard, "error", err)
+			hk.Logger.Debug("could not remove expired rows; will retry", "shard", shard, "error", err)
 			return false, nil
 		}
 		due = res.More

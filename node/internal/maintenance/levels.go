@@ -24,11 +24,11 @@ type Levels struct {
 	Logger *slog.Logger
 }
 
-// levelEvery is how often a node looks whether the shards that it leads can go to a higher level.
+// levelEvery is how often a node checks whether the level of its shards can be raised.
 const levelEvery = 5 * time.Second
 
-// Run raises the level of the state machine in the shards led here, once every store's binary has supported the
-// higher one for so long that nobody goes back any more. A level is never lowered.
+// Run raises the level of the shards that this node leads, until ctx ends. It waits until every store's binary has supported the
+// higher level for lv.After, which leaves time to roll an upgrade back. A level is never lowered.
 func (lv *Levels) Run(ctx context.Context) error {
 	level, since := uint32(0), time.Now()
 	for loop.Sleep(ctx, min(levelEvery, lv.After)) == nil {
@@ -37,7 +37,7 @@ func (lv *Levels) Run(ctx context.Context) error {
 		}
 		stores, err := lv.Plane.Stores(ctx)
 		if err != nil {
-			continue // nothing is raised on what may be out of date
+			continue // never raise a level without a current list of the stores
 		}
 		if common := control.CommonLevel(stores); common != level {
 			level, since = common, time.Now()
@@ -57,7 +57,7 @@ func (lv *Levels) Run(ctx context.Context) error {
 	return nil
 }
 
-// belowLevel are the shards led here whose state machine is below a level.
+// belowLevel returns the shards that this node leads whose state machine is below level.
 func (lv *Levels) belowLevel(level uint32) (shards []uint32) {
 	for _, s := range lv.Local.Host.Status() {
 		if !s.Established {

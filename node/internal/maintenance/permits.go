@@ -15,11 +15,12 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc"
 )
 
-// permitsTimeout bounds how long all words of one step of an asking may take. Each step has its own: a shard without a leader
-// uses it up, and what the others took is to be told all the same, or nothing would move between them.
+// permitsTimeout limits one step of a permit exchange. Each step has its own timeout, because a shard without a leader uses all
+// of it. The next step must still report what the other shards accepted, or no permits would move between them.
 const permitsTimeout = time.Second
 
-// Permits gets for the shards led here what limits allow them: it carries the words of a dispatch.Asking.
+// Permits obtains rate and concurrency permits for the shards that this node leads. A dispatch.Asking produces the commands that
+// pass between those shards and each limit's coordinator, and Permits proposes them.
 type Permits struct {
 	wants   func() []dispatch.Want
 	shards  []uint32
@@ -27,11 +28,11 @@ type Permits struct {
 	doAll   func(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome
 	logger  *slog.Logger
 	wake    loop.Signal
-	// exchange is held while one is under way.
+	// mu is held during an exchange, so that only one runs at a time.
 	mu sync.Mutex
 }
 
-// NewPermits returns the permits of the shards in local.
+// NewPermits returns a Permits for the shards in local.
 func NewPermits(local *hosted.Shards, proposer rpc.Proposer, logger *slog.Logger) *Permits {
 	return &Permits{
 		wants: func() []dispatch.Want { return local.Dispatcher.Wants() }, shards: local.Slots.IDs, shardOf: local.Slots.ShardOf,
@@ -39,10 +40,10 @@ func NewPermits(local *hosted.Shards, proposer rpc.Proposer, logger *slog.Logger
 	}
 }
 
-// Starved is called when a limit holds executions back. It never blocks.
+// Starved wakes Run. The dispatcher calls it when a limit throttles executions. It never blocks.
 func (p *Permits) Starved() { p.wake.Notify() }
 
-// Run asks as long as something is held back, until ctx ends.
+// Run repeats the permit exchange whenever the dispatcher has demand for permits, until ctx ends.
 func (p *Permits) Run(ctx context.Context) error {
 	for {
 		select {
@@ -53,15 +54,15 @@ func (p *Permits) Run(ctx context.Context) error {
 		rest := time.Duration(0)
 		for exchange := p.Ask(ctx); exchange != nil; exchange = p.Ask(ctx) {
 			rest = exchange.Rest(rest)
-			if p.rest(ctx, exchange, rest) != nil {
+			if p.backOff(ctx, exchange, rest) != nil {
 				return nil
 			}
 		}
 	}
 }
 
-// rest waits after an asking: that long, or until permits are to spare.
-func (p *Permits) rest(ctx context.Context, exchange *dispatch.Asking, left time.Duration) error {
+// backOff waits between two exchanges. It returns after left, or earlier if a shard has permits to spare.
+func (p *Permits) backOff(ctx context.Context, exchange *dispatch.Asking, left time.Duration) error {
 	for {
 		err := loop.Sleep(ctx, dispatch.AskingPace)
 		if left -= dispatch.AskingPace; err != nil || left <= 0 || exchange.Spares(p.wants()) {
@@ -70,7 +71,7 @@ func (p *Permits) rest(ctx context.Context, exchange *dispatch.Asking, left time
 	}
 }
 
-// Ask asks once for what is held back; nil: nothing is.
+// Ask runs one exchange for the dispatcher's current demand and returns it. It returns nil if there is no demand.
 func (p *Permits) Ask(ctx context.Context) *dispatch.Asking {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -79,14 +80,15 @@ func (p *Permits) Ask(ctx context.Context) *dispatch.Asking {
 		return nil
 	}
 	exchange := dispatch.NewAsking(wants, p.shards, p.shardOf)
-	if err := p.carry(ctx, exchange); err != nil {
-		p.logger.Debug("permits not asked for", "error", err)
+	if err := p.runExchange(ctx, exchange); err != nil {
+		p.logger.Debug("permit exchange failed", "error", err)
 	}
 	return exchange
 }
 
-// carry carries the words of an asking until it is over. The error says what did not arrive.
-func (p *Permits) carry(ctx context.Context, exchange *dispatch.Asking) (err error) {
+// runExchange proposes the commands of an exchange, step by step, until it is complete. It returns the errors of all commands
+// that failed.
+func (p *Permits) runExchange(ctx context.Context, exchange *dispatch.Asking) (err error) {
 	for messages := exchange.Next(); len(messages) > 0; messages = exchange.Next() {
 		cmds, results := make([]rpc.ShardCommand, len(messages)), make([]fsm.Result, len(messages))
 		for i, w := range messages {
@@ -102,7 +104,8 @@ func (p *Permits) carry(ctx context.Context, exchange *dispatch.Asking) (err err
 	return err
 }
 
-// errorOf is what went wrong with all of a command; that a limit is another one by now goes with its item.
+// errorOf returns the error of a command that failed as a whole. A limit that has changed in the meantime is not an error here:
+// it is reported in the result of its item.
 func errorOf(o rpc.Outcome) error {
 	if o.Err == nil && o.Result.Refusal != nil {
 		return fmt.Errorf("refused: %s", o.Result.Refusal.Message)

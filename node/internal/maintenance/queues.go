@@ -7,7 +7,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// PutQueue stores a queue's settings; see rpc.Backend.
+// PutQueue stores a queue's settings. See rpc.QueueStore.
 func (s *Settings) PutQueue(ctx context.Context, q *storagev1.QueueSettings, expected uint64) (*storagev1.QueueSettings, error) {
 	stored, err := s.put(ctx, control.Setting{Queue: q}, expected)
 	return stored.Queue, err
@@ -19,7 +19,7 @@ func (s *Settings) Queue(ctx context.Context, name string) (*storagev1.QueueSett
 	return one.Queue, err
 }
 
-// Queues returns the settings of all queues that have some, by name.
+// Queues returns the settings of all queues that have any, ordered by name.
 func (s *Settings) Queues(ctx context.Context) ([]*storagev1.QueueSettings, error) {
 	all, err := s.list(ctx, control.Queue)
 	queues := make([]*storagev1.QueueSettings, 0, len(all))
@@ -29,13 +29,13 @@ func (s *Settings) Queues(ctx context.Context) ([]*storagev1.QueueSettings, erro
 	return queues, err
 }
 
-// DeleteQueue removes a queue's settings: it goes on with the defaults.
+// DeleteQueue removes a queue's settings. The queue continues with the defaults.
 func (s *Settings) DeleteQueue(ctx context.Context, name string, expected uint64) error {
 	_, err := s.put(ctx, control.Setting{Queue: &storagev1.QueueSettings{Name: name, Deleted: true}}, expected)
 	return err
 }
 
-// PutPauseRule stores a pause rule, a deleted one too; see rpc.Backend.
+// PutPauseRule stores a pause rule, which may be marked as deleted. See rpc.PauseStore.
 func (s *Settings) PutPauseRule(ctx context.Context, r *storagev1.PauseRule, expected uint64) (*storagev1.PauseRule, error) {
 	stored, err := s.put(ctx, control.Setting{Rule: r}, expected)
 	return stored.Rule, err
@@ -47,7 +47,7 @@ func (s *Settings) PauseRule(ctx context.Context, id string) (*storagev1.PauseRu
 	return one.Rule, err
 }
 
-// PauseRules returns all pause rules, by id.
+// PauseRules returns all pause rules, ordered by id.
 func (s *Settings) PauseRules(ctx context.Context) ([]*storagev1.PauseRule, error) {
 	all, err := s.list(ctx, control.PauseRule)
 	rules := make([]*storagev1.PauseRule, 0, len(all))

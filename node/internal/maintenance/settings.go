@@ -25,14 +25,15 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc"
 )
 
-// settingsRetry is how long a shard rests that did not take the settings.
+// settingsRetry is the delay before a failed update of the shards' settings is retried.
 const settingsRetry = time.Second
 
 // settingsBatch is how many settings are proposed to a shard at once.
 const settingsBatch = 200
 
-// Settings brings the settings of queues and tenants, and pause rules, which stand in the control plane, into the shards' logs. A shard
-// that takes over, and a change somebody else made, are brought up to date by run.
+// Settings copies queue settings, tenant settings and pause rules from the control plane, which is their source of truth, into
+// the logs of the shards. It implements rpc.QueueStore and rpc.PauseStore. A write is proposed to every shard at once. In
+// addition, Run updates the shards that this node leads after a takeover and after any change in the control plane.
 type Settings struct {
 	plane  control.Plane
 	shards []uint32
@@ -43,7 +44,8 @@ type Settings struct {
 
 	wake loop.Signal
 	mu   sync.Mutex
-	// Guarded by mu: the shards led here, and those of them that may lack settings. All others are their leaders' business.
+	// led has the shards that this node leads, and behind those of them that may lack settings. Other shards are updated by their
+	// own leaders. Both are guarded by mu.
 	led, behind map[uint32]bool
 	// newlyLed, also guarded by mu, are the shards that restoreFromNewlyLed has yet to read.
 	newlyLed []uint32
@@ -57,7 +59,7 @@ func NewSettings(plane control.Plane, local *hosted.Shards, proposer rpc.Propose
 	}
 }
 
-// Established says that this node serves shard from now on.
+// Established records that this node now leads shard, and schedules an update of its settings.
 func (s *Settings) Established(shard uint32) {
 	s.mu.Lock()
 	s.led[shard] = true
@@ -68,7 +70,7 @@ func (s *Settings) Established(shard uint32) {
 	s.markStale([]uint32{shard})
 }
 
-// markStale makes run look at those shards that are led here.
+// markStale schedules an update of those of the shards that this node leads.
 func (s *Settings) markStale(shards []uint32) {
 	s.mu.Lock()
 	for _, shard := range shards {
@@ -80,6 +82,7 @@ func (s *Settings) markStale(shards []uint32) {
 	s.wake.Notify()
 }
 
+// SteppedDown records that this node no longer leads shard.
 func (s *Settings) SteppedDown(shard uint32) {
 	s.mu.Lock()
 	delete(s.led, shard)
@@ -101,7 +104,7 @@ func (s *Settings) Run(ctx context.Context) error {
 			case <-s.wake:
 			}
 			if err := s.catchUp(ctx); err != nil {
-				s.logger.Debug("settings not in every shard yet", "error", err)
+				s.logger.Debug("could not copy the settings to every shard; will retry", "error", err)
 				select {
 				case <-ctx.Done():
 					return nil
@@ -112,12 +115,12 @@ func (s *Settings) Run(ctx context.Context) error {
 		}
 	})
 	if err := group.Wait(); ctx.Err() == nil {
-		return fmt.Errorf("keep settings: %w", err)
+		return fmt.Errorf("watch settings: %w", err)
 	}
 	return nil
 }
 
-// catchUp brings to the shards that may lack settings what they lack. What changes while it runs marks them again.
+// catchUp proposes the missing settings to each shard that is marked as stale. A change during the call marks the shards again.
 func (s *Settings) catchUp(ctx context.Context) error {
 	s.mu.Lock()
 	shards := slices.Sorted(maps.Keys(s.behind))
@@ -194,7 +197,7 @@ func (s *Settings) update(ctx context.Context, shard uint32, all []control.Setti
 	return nil
 }
 
-// versionIn is the version of a setting that a shard has applied.
+// versionIn returns the version of a setting that a shard has applied.
 func versionIn(r fsm.Reader, one control.Setting) uint64 {
 	switch one.Kind() {
 	case control.Queue:
@@ -212,8 +215,8 @@ func putCommand(one control.Setting) *storagev1.Command {
 	}
 }
 
-// put stores one and returns when every shard has applied it. Shards that have not are named in a *rpc.Lagging beside what
-// was stored; they get it later all the same.
+// put stores a setting and returns when every shard has applied it. If some have not, it returns the stored setting together
+// with an *rpc.Lagging that lists them. Their leaders update them later.
 func (s *Settings) put(ctx context.Context, one control.Setting, expected uint64) (control.Setting, error) {
 	one.Stamp(s.now())
 	stored, err := s.store(ctx, one, expected)
@@ -237,7 +240,7 @@ func (s *Settings) put(ctx context.Context, one control.Setting, expected uint64
 	return stored, nil
 }
 
-// store puts one into the control plane; AnyVersion replaces whatever stands there.
+// store writes a setting to the control plane if its version there is expected. rpc.AnyVersion replaces any version.
 func (s *Settings) store(ctx context.Context, one control.Setting, expected uint64) (control.Setting, error) {
 	for attempt := 0; ; attempt++ {
 		want := expected
@@ -257,13 +260,13 @@ func (s *Settings) store(ctx context.Context, one control.Setting, expected uint
 		stored, err := s.plane.PutSetting(ctx, one, want)
 		var version *control.VersionError
 		if errors.As(err, &version) && expected == rpc.AnyVersion && attempt < 10 {
-			continue // somebody else was faster
+			continue // a concurrent write changed the version
 		}
 		return stored, err
 	}
 }
 
-// get returns the settings of a name; a deleted one does not exist.
+// get returns a setting by name. A deleted setting is reported as not found.
 func (s *Settings) get(ctx context.Context, kind control.SettingKind, name string) (control.Setting, error) {
 	one, ok, err := s.plane.GetSetting(ctx, kind, name)
 	if err != nil {
@@ -292,7 +295,7 @@ func (s *Settings) list(ctx context.Context, kind control.SettingKind) ([]contro
 	return slices.DeleteFunc(all, control.Setting.Deleted), nil
 }
 
-// settingsError says in the API's terms what the control plane answered.
+// settingsError translates an error of the control plane into one of package rpc.
 func settingsError(err error) error {
 	var version *control.VersionError
 	switch {

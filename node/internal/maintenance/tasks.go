@@ -21,12 +21,12 @@ import (
 const (
 	// taskStep is how many rows a step of a bulk operation may touch.
 	taskStep = 500
-	// taskRetry is the pause before a step that did not get through is tried again; it doubles up to taskRetryMax.
+	// taskRetry is the base delay before a failed step is retried. It doubles with each failure, up to taskRetryMax.
 	taskRetry    = 100 * time.Millisecond
 	taskRetryMax = 5 * time.Second
-	// taskParallel bounds the bulk operations, counted by shard, that advance at once.
+	// taskParallel limits how many tasks advance at once. A task counts once for each of its shards.
 	taskParallel = 4
-	// taskStartTimeout is how long a shard has to answer the start of one.
+	// taskStartTimeout limits the start of a task in one shard.
 	taskStartTimeout = 5 * time.Second
 )
 
@@ -36,11 +36,12 @@ type taskRef struct {
 	id    string
 }
 
-// Tasks advances bulk operations: durable rows in the shards, stepped by the node that leads them. What was under way when
-// a leadership began is found in the rows and goes on. The node that was asked steps them too, to hear of their end: the cursor and
-// the counts are in the row, so that a step more does nothing twice.
+// Tasks runs bulk operations, and implements rpc.TaskRunner. A task is a durable row in each shard, which the shard's leader
+// advances in bounded steps. A new leader finds unfinished tasks in the rows and continues them. The node that received the
+// request proposes steps too, to learn when the task ends. That is safe because the cursor and the counts are in the row, so an
+// extra step repeats nothing.
 type Tasks struct {
-	// ended is told when there may be nothing to advance any more.
+	// ended is called whenever the runner may have become idle.
 	ended  func()
 	shards []uint32
 	do     func(ctx context.Context, shard uint32, cmd *storagev1.Command) (fsm.Result, error)
@@ -52,11 +53,12 @@ type Tasks struct {
 
 	wake loop.Signal
 	mu   sync.Mutex
-	// Guarded by mu. queued are waiting or being stepped, with who wants to know; scan are shards to look for open tasks in.
+	// The fields below are guarded by mu. queued has every task that is waiting or advancing, and waiting those that Run has not
+	// picked up yet. scan has the shards to search for unfinished tasks.
 	queued  map[taskRef]*taskRun
 	waiting []*taskRun
 	scan    []uint32
-	// scanning: shards are being looked through.
+	// scanning is true while Run searches shards.
 	scanning bool
 }
 
@@ -83,7 +85,7 @@ func NewTasks(local *hosted.Shards, proposer rpc.Proposer, calendar *schedule.Ca
 	}
 }
 
-// Scan makes run look for open tasks in shard: after a takeover, and after a command that leaves one.
+// Scan makes Run search shard for unfinished tasks. It is called after a takeover, and after a command has started a task.
 func (t *Tasks) Scan(shard uint32) {
 	t.mu.Lock()
 	if !slices.Contains(t.scan, shard) {
@@ -93,14 +95,14 @@ func (t *Tasks) Scan(shard uint32) {
 	t.wake.Notify()
 }
 
-// Idle says that no task is advanced or to be looked for.
+// Idle reports whether no task is queued and no shard remains to be searched.
 func (t *Tasks) Idle() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return len(t.queued) == 0 && len(t.scan) == 0 && !t.scanning
 }
 
-// enqueue advances a task from now on; asked again while it is advanced, it returns the same run.
+// enqueue schedules a task to be advanced. If it is already queued, enqueue returns the existing run.
 func (t *Tasks) enqueue(ref taskRef) *taskRun {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -114,7 +116,7 @@ func (t *Tasks) enqueue(ref taskRef) *taskRun {
 	return run
 }
 
-// Run advances what is queued until ctx ends.
+// Run advances the queued tasks until ctx ends.
 func (t *Tasks) Run(ctx context.Context) error {
 	group := new(errgroup.Group)
 	group.SetLimit(taskParallel)
@@ -150,7 +152,8 @@ func (t *Tasks) Run(ctx context.Context) error {
 	}
 }
 
-// advance steps a task to its end. It gives up when this node cannot serve the shard: whoever leads it next goes on.
+// advance proposes steps until a task ends. It gives up if a step fails and this node does not lead the shard, because the
+// shard's leader continues the task.
 func (t *Tasks) advance(ctx context.Context, run *taskRun) {
 	defer func() {
 		t.mu.Lock()
@@ -179,7 +182,7 @@ func (t *Tasks) advance(ctx context.Context, run *taskRun) {
 		case res.Refusal != nil:
 			run.err = &rpc.Refused{Refusal: res.Refusal}
 			return
-		case !res.More: // it has finished, or goes on by itself
+		case !res.More: // the task has finished, or continues without further steps
 			run.task = res.Task
 			return
 		default:
@@ -188,7 +191,8 @@ func (t *Tasks) advance(ctx context.Context, run *taskRun) {
 	}
 }
 
-// addInstants gives a backfill's step the next instants of its cron schedule, which the state machine does not evaluate.
+// addInstants adds the next occurrences of a backfill's cron schedule to step, because the state machine does not evaluate cron
+// expressions.
 func addInstants(cal *schedule.Calendar, step *storagev1.StepTask, b *storagev1.Backfill) error {
 	cron := b.GetSchedule().GetCron()
 	if cron == nil {
@@ -213,8 +217,9 @@ func addInstants(cal *schedule.Calendar, step *storagev1.StepTask, b *storagev1.
 	return nil
 }
 
-// RunTask starts a bulk operation on every shard, or finds it there, and waits until it is finished or ctx ends; see
-// rpc.Backend. Shards are started in order: where the id stands for something else, the first one refuses.
+// RunTask starts a bulk operation in every shard, or joins it if it exists, and waits until it finishes or ctx ends. See
+// rpc.TaskRunner. The shards are started in order, so if the id belongs to a different operation, the first shard rejects it and
+// no other is changed.
 func (t *Tasks) RunTask(ctx context.Context, task *storagev1.StartTask) (rpc.TaskProgress, error) {
 	progress := rpc.TaskProgress{ID: task.Id}
 	var runs []*taskRun
@@ -248,7 +253,8 @@ func (t *Tasks) RunTask(ctx context.Context, task *storagev1.StartTask) (rpc.Tas
 	return progress, nil
 }
 
-// start starts a task in a shard, also if ctx has ended: a caller that leaves is not to leave it in some shards only.
+// start starts a task in a shard even if ctx has ended, so that a caller that disconnects does not leave the task in only some
+// shards.
 func (t *Tasks) start(ctx context.Context, shard uint32, task *storagev1.StartTask) (*storagev1.Task, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), taskStartTimeout)
 	defer cancel()

@@ -12,7 +12,8 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc"
 )
 
-// Tenants implements rpc.TenantStore. It adds the deletion of a tenant's jobs to its settings.
+// Tenants implements rpc.TenantStore. It stores the settings of tenants through Settings, and deletes tenants together with
+// their jobs.
 type Tenants struct {
 	Settings *Settings
 	Tasks    rpc.TaskRunner
@@ -22,10 +23,10 @@ type Tenants struct {
 // tenantScanRows bounds the search for a tenant's jobs in a shard.
 const tenantScanRows = 1000
 
-// deletionsInterval is how often deletions of tenants are looked for that nobody waits for any more.
+// deletionsInterval is how often Run checks for unfinished deletions of tenants.
 const deletionsInterval = time.Minute
 
-// PutTenant stores a tenant's settings; see rpc.Backend.
+// PutTenant stores a tenant's settings. See rpc.TenantStore.
 func (ts *Tenants) PutTenant(ctx context.Context, t *storagev1.TenantSettings, expected uint64) (*storagev1.TenantSettings, error) {
 	stored, err := ts.Settings.put(ctx, control.Setting{Tenant: t}, expected)
 	return stored.Tenant, err
@@ -37,7 +38,7 @@ func (ts *Tenants) Tenant(ctx context.Context, name string) (*storagev1.TenantSe
 	return one.Tenant, err
 }
 
-// Tenants returns the settings of all tenants that have some, by name.
+// Tenants returns the settings of all tenants that have any, ordered by name.
 func (ts *Tenants) Tenants(ctx context.Context) ([]*storagev1.TenantSettings, error) {
 	all, err := ts.Settings.list(ctx, control.Tenant)
 	tenants := make([]*storagev1.TenantSettings, 0, len(all))
@@ -47,8 +48,8 @@ func (ts *Tenants) Tenants(ctx context.Context) ([]*storagev1.TenantSettings, er
 	return tenants, err
 }
 
-// DeleteTenant refuses the tenant's creates from now on, removes its jobs in every shard, and then its settings. Asked again
-// while that goes on, it waits for the same. A tenant without settings can be deleted as long as it has jobs.
+// DeleteTenant blocks the creation of jobs for the tenant, removes its jobs from every shard, and then removes its settings. If
+// a deletion is already in progress, it waits for that one. A tenant without settings can be deleted as long as it has jobs.
 func (ts *Tenants) DeleteTenant(ctx context.Context, name string, expected uint64) (rpc.TaskProgress, error) {
 	current, ok, err := ts.Settings.plane.GetSetting(ctx, control.Tenant, name)
 	if err != nil {
@@ -66,7 +67,7 @@ func (ts *Tenants) DeleteTenant(ctx context.Context, name string, expected uint6
 			return rpc.TaskProgress{}, settingsError(&control.VersionError{Kind: control.Tenant, Name: name, Expected: rpc.AnyVersion})
 		}
 	}
-	// Every shard must refuse the tenant's creates before its jobs are removed, so that a shard that lags is an error here.
+	// Every shard must reject the tenant's new jobs before the existing ones are removed, so a lagging shard is an error here.
 	deleting, err := ts.Settings.put(ctx, control.Setting{
 		Tenant: &storagev1.TenantSettings{Name: name, Deleting: true},
 	}, expected)
@@ -76,7 +77,7 @@ func (ts *Tenants) DeleteTenant(ctx context.Context, name string, expected uint6
 	return ts.finishDeletion(ctx, name, deleting.Version())
 }
 
-// tenantHasJobs looks for one job of the tenant.
+// tenantHasJobs reports whether any shard has a job of the tenant.
 func (ts *Tenants) tenantHasJobs(ctx context.Context, name string) (has bool, err error) {
 	for _, shard := range ts.Settings.shards {
 		err := ts.Viewer.View(ctx, shard, false, func(r fsm.Reader) error {
@@ -91,7 +92,7 @@ func (ts *Tenants) tenantHasJobs(ctx context.Context, name string) (has bool, er
 	return false, nil
 }
 
-// finishDeletion removes the jobs of a tenant that is being deleted since version, and then its settings.
+// finishDeletion removes a tenant's jobs and then its settings. version is that of the settings that began the deletion.
 func (ts *Tenants) finishDeletion(ctx context.Context, name string, version uint64) (rpc.TaskProgress, error) {
 	id := fmt.Sprintf("delete-tenant/%s/%d", name, version)
 	progress, err := ts.Tasks.RunTask(ctx, &storagev1.StartTask{
@@ -105,17 +106,17 @@ func (ts *Tenants) finishDeletion(ctx context.Context, name string, version uint
 		return progress, settingsError(err)
 	}
 	if !ok || !current.Tenant.GetDeleting() {
-		return progress, nil // somebody else has finished it
+		return progress, nil // another caller has finished the deletion
 	}
 	_, err = ts.Settings.put(ctx, control.Setting{Tenant: &storagev1.TenantSettings{Name: name, Deleted: true}}, current.Version())
 	var refused *rpc.Refused
 	if errors.As(err, &refused) && (refused.Refusal.Code == fsm.Aborted || refused.Refusal.Code == fsm.NotFound) {
-		return progress, nil // the same, a moment ago; what stands there now may be a new tenant
+		return progress, nil // another caller has just finished it, and the current settings may be those of a new tenant
 	}
 	return progress, lagIsUnavailable(err)
 }
 
-// Run finishes the deletions of tenants that a stop interrupted, or whose caller does not wait any more.
+// Run finishes deletions that a restart interrupted or whose caller stopped waiting. It returns when ctx ends.
 func (ts *Tenants) Run(ctx context.Context) error {
 	for {
 		wait := deletionsInterval
@@ -126,7 +127,7 @@ func (ts *Tenants) Run(ctx context.Context) error {
 			}
 		}
 		if err != nil {
-			ts.Settings.logger.Debug("deletions of tenants wait", "error", err)
+			ts.Settings.logger.Debug("could not finish deleting tenants; will retry", "error", err)
 			wait = settingsRetry
 		}
 		select {
@@ -137,7 +138,7 @@ func (ts *Tenants) Run(ctx context.Context) error {
 	}
 }
 
-// lagIsUnavailable makes shards that lag the caller's to retry, where going on without them would be wrong.
+// lagIsUnavailable turns an *rpc.Lagging into a retryable error, for operations that must not continue without every shard.
 func lagIsUnavailable(err error) error {
 	var lag *rpc.Lagging
 	if errors.As(err, &lag) {

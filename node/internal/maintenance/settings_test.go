@@ -1,4 +1,4 @@
-package node
+package maintenance
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/store"
 	"golang.org/x/sync/errgroup"
@@ -18,14 +19,14 @@ import (
 )
 
 // A change that somebody makes is brought to each shard by the node that leads it, and by no other.
-func TestSettingsAreBroughtByWhoLeads(t *testing.T) {
+func TestOnlyTheLeaderCopiesSettingsToAShard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		plane, engine := control.NewMemory().Plane(), store.OpenMemory()
 		var mu sync.Mutex
 		var brought []uint32
-		s := &settings{
+		s := &Settings{
 			plane: plane, shards: []uint32{1, 2, 3}, logger: slog.New(slog.DiscardHandler), now: func() int64 { return 1 },
-			wake: newWake(), led: map[uint32]bool{}, behind: map[uint32]bool{},
+			wake: loop.NewSignal(), led: map[uint32]bool{}, behind: map[uint32]bool{},
 			view: func(shard uint32, fn func(fsm.Reader) error) error { return fn(store.NewReader(engine, shard)) },
 			doAll: func(_ context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
 				mu.Lock()
@@ -38,7 +39,7 @@ func TestSettingsAreBroughtByWhoLeads(t *testing.T) {
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		var g errgroup.Group
-		g.Go(func() error { return s.run(ctx) })
+		g.Go(func() error { return s.Run(ctx) })
 		expect := func(when string, want ...uint32) {
 			t.Helper()
 			synctest.Wait()
@@ -57,13 +58,13 @@ func TestSettingsAreBroughtByWhoLeads(t *testing.T) {
 		}
 		change("a")
 		expect("nothing is led")
-		s.established(2)
+		s.Established(2)
 		expect("a leadership begins", 2)
 		change("b")
 		expect("a change", 2, 2) // the rows here stay as they are, so that all of it is lacking each time
-		s.mayLack([]uint32{1, 3})
+		s.markStale([]uint32{1, 3})
 		expect("others lag")
-		s.steppedDown(2)
+		s.SteppedDown(2)
 		change("c")
 		expect("a leadership has ended")
 		cancel()

@@ -1,4 +1,4 @@
-package node
+package admission
 
 import (
 	"errors"
@@ -9,11 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/store"
@@ -40,35 +39,35 @@ func TestLowPrioritiesAreRefusedFirst(t *testing.T) {
 	}
 }
 
-func TestStrainIsToldWhole(t *testing.T) {
-	for _, s := range []strain{{}, {lag: 10}, {queues: map[string]int{"a": 1, "mail": 10}}, {lag: 3, queues: map[string]int{"q": 2}}} {
-		got, err := decodeStrain(s.encode())
+func TestShedLevelsSurviveEncoding(t *testing.T) {
+	for _, s := range []shedLevels{{}, {lag: 10}, {queues: map[string]int{"a": 1, "mail": 10}}, {lag: 3, queues: map[string]int{"q": 2}}} {
+		got, err := decodeShedLevels(s.encode())
 		if err != nil || got.lag != s.lag || !maps.Equal(got.queues, s.queues) {
 			t.Errorf("%v became %v (%v)", s, got, err)
 		}
 	}
 	for _, bad := range []string{"", "\x0b", "\x00\x0bq\x00", "\x00\x01q"} {
-		if got, err := decodeStrain([]byte(bad)); err == nil {
+		if got, err := decodeShedLevels([]byte(bad)); err == nil {
 			t.Errorf("%q was read as %v", bad, got)
 		}
 	}
-	many := strain{queues: map[string]int{}}
+	many := shedLevels{queues: map[string]int{}}
 	for i := range 10_000 {
 		many.queues[strings.Repeat("q", 120)+fmt.Sprint(i)] = 1
 	}
-	if got, err := decodeStrain(many.encode()); err != nil || len(got.queues) == 0 || len(got.queues) >= len(many.queues) {
+	if got, err := decodeShedLevels(many.encode()); err != nil || len(got.queues) == 0 || len(got.queues) >= len(many.queues) {
 		t.Errorf("%d queues are told (%v)", len(got.queues), err)
 	}
 }
 
-// Lag is of the shards of the node that has it, age of the queue wherever its jobs are. What was not told again is forgotten.
-func TestPressure(t *testing.T) {
+// Lag affects the shards of the node that reports it. Backlog age affects the queue in all shards. Reports expire.
+func TestShedLevelsApplyUntilTheyExpire(t *testing.T) {
 	p, now := newPressure(), time.Now()
 	if p.any.Load() {
 		t.Error("there is pressure from the start")
 	}
-	p.learn("a", strain{lag: 2}, now)
-	p.learn("b", strain{queues: map[string]int{"mail": 6}}, now)
+	p.learn("a", shedLevels{lag: 2}, now)
+	p.learn("b", shedLevels{queues: map[string]int{"mail": 6}}, now)
 	for _, tc := range []struct {
 		leader, queue string
 		priority      int
@@ -81,8 +80,8 @@ func TestPressure(t *testing.T) {
 		{"", "", 0, 0, 0},
 		{"c", "mail", 5, 0, 5 * time.Second},
 		{"c", "mail", 6, 0, 0},
-		{"c", "mail", 5, pressureFor, 5 * time.Second},
-		{"c", "mail", 5, pressureFor + 1, 0},
+		{"c", "mail", 5, levelsTTL, 5 * time.Second},
+		{"c", "mail", 5, levelsTTL + 1, 0},
 	} {
 		err := p.admit(tc.leader, tc.queue, tc.priority, now.Add(tc.after))
 		var overloaded *rpc.Overloaded
@@ -93,8 +92,8 @@ func TestPressure(t *testing.T) {
 	if lag, age := p.refusedLag.Load(), p.refusedAge.Load(); lag != 1 || age != 2 {
 		t.Errorf("%d and %d were counted", lag, age)
 	}
-	p.learn("a", strain{}, now)
-	p.learn("b", strain{}, now)
+	p.learn("a", shedLevels{}, now)
+	p.learn("b", shedLevels{}, now)
 	if p.any.Load() {
 		t.Error("the pressure does not end")
 	}
@@ -102,8 +101,8 @@ func TestPressure(t *testing.T) {
 
 // Nothing fires here. The lag is the age of the oldest timer, but what fell due in an outage counts only since the node leads.
 func TestWorkIsRefusedWhileFiringIsBehind(t *testing.T) {
-	c := &handClock{now: time.UnixMilli(1_800_000_000_000)}
-	n, apply := stuckNode(t, c)
+	c := &manualClock{now: time.UnixMilli(1_800_000_000_000)}
+	n, apply := stalledController(t, c)
 	apply(&storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: "s1"}})
 	for id, in := range map[string]time.Duration{"old": -time.Hour, "new": 3 * time.Second} {
 		apply(&storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{{
@@ -112,16 +111,16 @@ func TestWorkIsRefusedWhileFiringIsBehind(t *testing.T) {
 			Template: &storagev1.Template{Queue: "q", LeaseMs: 30_000, Retry: &storagev1.RetryPolicy{MaxAttempts: 1, FactorThousandths: 1000}},
 		}}}})
 	}
-	n.dispatcher.Takeover(0, 1)
-	_, err := n.dispatcher.Load(t.Context())
+	n.Local.Dispatcher.Takeover(0, 1)
+	_, err := n.Local.Dispatcher.Load(t.Context())
 	ok(t, err)
-	n.dispatcher.Plan()
+	n.Local.Dispatcher.Plan()
 	after := func(d time.Duration, lagSeconds float64, refused int) {
 		t.Helper()
 		c.now = c.now.Add(d)
-		s, err := n.strain()
+		s, err := n.shedLevels()
 		ok(t, err)
-		if got := firingLagMetric(t, n.pressure); got != lagSeconds || s.lag != refused {
+		if got := n.Stats().FiringLag.Seconds(); got != lagSeconds || s.lag != refused {
 			t.Errorf("the lag is %v s and %d priorities are refused; want %v s and %d", got, s.lag, lagSeconds, refused)
 		}
 	}
@@ -134,8 +133,9 @@ func TestWorkIsRefusedWhileFiringIsBehind(t *testing.T) {
 	after(time.Second, 0, 0)
 }
 
-// stuckNode has a dispatcher whose proposals come to nothing. apply changes the rows of shard 0 behind its back.
-func stuckNode(t *testing.T, c *handClock) (n *Node, apply func(*storagev1.Command)) {
+// stalledController returns a controller whose dispatcher's proposals are dropped. apply changes the rows of shard 0 without
+// notifying the dispatcher.
+func stalledController(t *testing.T, c *manualClock) (n *Controller, apply func(*storagev1.Command)) {
 	t.Helper()
 	quiet := slog.New(slog.DiscardHandler)
 	guard, err := clock.New(clock.Config{StepLimit: time.Second, Sources: c, Logger: quiet}, 0)
@@ -143,8 +143,9 @@ func stuckNode(t *testing.T, c *handClock) (n *Node, apply func(*storagev1.Comma
 	engine, err := store.OpenPebble(t.TempDir(), store.Options{Logger: quiet, OnFatal: func(err error) { panic(err) }})
 	ok(t, err)
 	t.Cleanup(func() { ok(t, engine.Close()) })
-	n = &Node{engine: engine, guard: guard, host: &replica.Host{}, pressure: newPressure()}
-	n.dispatcher, err = dispatch.New(dispatch.Config{Clock: func() time.Time { return c.now }, Logger: quiet}, stuckHost{dispatchHost{n}})
+	local := &hosted.Shards{Engine: engine, Clock: guard, Host: &replica.Host{}}
+	n = &Controller{Config: Config{Local: local}, pressure: newPressure(), quotas: &quotas{}}
+	n.Local.Dispatcher, err = dispatch.New(dispatch.Config{Clock: func() time.Time { return c.now }, Logger: quiet}, stalledHost{guard, engine})
 	ok(t, err)
 	rows := store.NewShard(engine, 0, store.NewCache(1<<20))
 	machine, index := fsm.Open(0, rows), uint64(0)
@@ -160,32 +161,30 @@ func stuckNode(t *testing.T, c *handClock) (n *Node, apply func(*storagev1.Comma
 	}
 }
 
-type stuckHost struct{ dispatchHost }
-
-func (stuckHost) ProposeAll([]dispatch.Proposal) {}
-
-// handClock stands until a test moves it.
-type handClock struct{ now time.Time }
-
-func (c *handClock) Wall() int64 { return c.now.UnixNano() }
-func (c *handClock) Boot() int64 { return c.now.UnixNano() }
-
-func firingLagMetric(t *testing.T, p *pressure) float64 {
-	t.Helper()
-	registry := prometheus.NewRegistry()
-	registry.MustRegister(prometheus.CollectorFunc(p.collect))
-	families, err := registry.Gather()
-	ok(t, err)
-	for _, f := range families {
-		if f.GetName() == "carillon_firing_lag_seconds" {
-			return f.GetMetric()[0].GetGauge().GetValue()
-		}
-	}
-	t.Fatal("the lag is not among the metrics")
-	return 0
+// stalledHost is a dispatch.Host that drops all proposals.
+type stalledHost struct {
+	hosted.Clock
+	engine *store.Pebble
 }
 
-// What could not be read of the settings, because the shard is led no more, is read again.
+func (stalledHost) ProposeAll([]dispatch.Proposal)    {}
+func (stalledHost) ShardOf(_, _ string) uint32        { return 0 }
+func (h stalledHost) Rows(shard uint32) dispatch.Rows { return store.NewReader(h.engine, shard) }
+
+func ok(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// manualClock advances only when a test moves it.
+type manualClock struct{ now time.Time }
+
+func (c *manualClock) Wall() int64 { return c.now.UnixNano() }
+func (c *manualClock) Boot() int64 { return c.now.UnixNano() }
+
+// If the settings cannot be read because the shard has moved away, the next measurement reads them again.
 func TestBoundsAreReadAgain(t *testing.T) {
 	p := newPressure()
 	value, err := (&storagev1.QueueSettings{Name: "q", ShedAfterMs: 5000}).MarshalVT()

@@ -1,4 +1,4 @@
-package node
+package admission
 
 import (
 	"context"
@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/store"
 
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
@@ -28,8 +30,8 @@ type quotaScene struct {
 func newQuotaScene() *quotaScene {
 	s := &quotaScene{rows: map[uint32][]fsm.UsageRef{}, now: time.Now()}
 	s.quotas = &quotas{
-		self: "here", uncounted: newWake(), unread: map[uint32]uint64{}, led: map[uint32]map[string]fsm.UsageRef{},
-		told: map[string]map[string]*toldUsage{}, taken: map[string]*takenRoom{},
+		self: "here", uncounted: loop.NewSignal(), unread: map[uint32]uint64{}, led: map[uint32]map[string]fsm.UsageRef{},
+		reported: map[string]map[string]*reportedUsage{}, taken: map[string]*reservation{},
 		read: func(shard uint32) ([]fsm.UsageRef, error) { return s.rows[shard], s.fail },
 	}
 	return s
@@ -74,7 +76,7 @@ func (s *quotaScene) wantRoom(t *testing.T, want int, when string) {
 }
 
 // What calls under way have taken counts until they have their answer, when the shard's usage has it.
-func TestQuotaOfCallsUnderWay(t *testing.T) {
+func TestQuotaCountsRequestsInFlight(t *testing.T) {
 	s := newQuotaScene()
 	s.wantRoom(t, 1000, "without a quota")
 	s.established(1, 5)
@@ -107,24 +109,24 @@ func TestQuotaOfCallsUnderWay(t *testing.T) {
 	s.wantRoom(t, 1000, "when the quota is gone")
 }
 
-// Who finds no room because of calls under way waits for what they make, but no longer than its patience, and not at all if the
+// Who finds no room because of calls under way waits for what they make, but no longer than its timeout, and not at all if the
 // tenant has as much as it may have anyway.
-func TestQuotaWaitsForCallsUnderWay(t *testing.T) {
+func TestQuotaWaitsForRequestsInFlight(t *testing.T) {
 	for _, test := range []struct {
 		name      string
 		end       func(s *quotaScene, done func(bool))
-		patience  time.Duration
+		timeout   time.Duration
 		want      string
 		wantAfter time.Duration
 	}{
-		{name: "a retry", end: func(_ *quotaScene, done func(bool)) { done(false) }, patience: time.Minute, wantAfter: time.Second},
+		{name: "a retry", end: func(_ *quotaScene, done func(bool)) { done(false) }, timeout: time.Minute, wantAfter: time.Second},
 		{name: "a new job", end: func(s *quotaScene, done func(bool)) {
 			s.applied(1, []fsm.UsageRef{has(10, 0, true)})
 			done(true)
-		}, patience: time.Minute, wantAfter: time.Second, want: `tenant "acme" has 10 of 10 pending jobs; wait until it has less, or raise its quota`},
-		{name: "no answer", end: func(*quotaScene, func(bool)) {}, patience: time.Minute, wantAfter: time.Minute,
+		}, timeout: time.Minute, wantAfter: time.Second, want: `tenant "acme" has 10 of 10 pending jobs; wait until it has less, or raise its quota`},
+		{name: "no answer", end: func(*quotaScene, func(bool)) {}, timeout: time.Minute, wantAfter: time.Minute,
 			want: `tenant "acme" has 10 of 10 pending jobs; wait until it has less, or raise its quota`},
-		{name: "no patience", end: func(*quotaScene, func(bool)) {}, want: `tenant "acme" has 10 of 10 pending jobs; wait until it has less, or raise its quota`},
+		{name: "no timeout", end: func(*quotaScene, func(bool)) {}, want: `tenant "acme" has 10 of 10 pending jobs; wait until it has less, or raise its quota`},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -134,7 +136,7 @@ func TestQuotaWaitsForCallsUnderWay(t *testing.T) {
 				_, done := s.create("here")
 				time.AfterFunc(time.Second, func() { test.end(s, done) })
 				start := time.Now()
-				full, _ := s.await(t.Context(), test.patience, "here", "acme", fsm.Usage{PendingJobs: 1})
+				full, _ := s.await(t.Context(), test.timeout, "here", "acme", fsm.Usage{PendingJobs: 1})
 				if after := time.Since(start); full != test.want || after != test.wantAfter {
 					t.Errorf("answered %q after %s; want %q after %s", full, after, test.want, test.wantAfter)
 				}
@@ -224,17 +226,17 @@ func TestQuotaOfOtherNodes(t *testing.T) {
 	s.wantRoom(t, 1, "when it has told of them")
 	tell("c", 2, 4)
 	s.wantRoom(t, 11, "with a newer quota")
-	s.now = s.now.Add(quotasFor + 1)
+	s.now = s.now.Add(usageTTL + 1)
 	tell("b", 2, 5)
 	s.wantRoom(t, 15, "when a node is silent")
 	s.metered(s.now)
-	if got := slices.Collect(maps.Keys(s.told)); !slices.Equal(got, []string{"b"}) {
+	if got := slices.Collect(maps.Keys(s.reported)); !slices.Equal(got, []string{"b"}) {
 		t.Errorf("nodes remembered: %v", got)
 	}
 }
 
 // What a node told of tenants that its shards have no more is taken back.
-func TestWhatIsGoneIsTold(t *testing.T) {
+func TestRemovedUsageIsReportedAsZero(t *testing.T) {
 	last := []*clusterv1.MeteredTenant{{Tenant: "a", Usage: &storagev1.Usage{PendingJobs: 3}}, {Tenant: "b"}}
 	gone := goneSince(last, []*clusterv1.MeteredTenant{{Tenant: "b"}})
 	if len(gone) != 1 || gone[0].Tenant != "a" || gone[0].Usage.PendingJobs != 0 || !gone[0].Usage.Counted {
@@ -243,26 +245,29 @@ func TestWhatIsGoneIsTold(t *testing.T) {
 }
 
 // What a tenant has in shards that are not led yet would be room for more.
-func TestQuotaOfALoneNodeThatStarts(t *testing.T) {
+func TestASingleNodeRejectsWorkUntilItLeadsAllShards(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		start := func(cfg Config) *Node {
-			n := &Node{cfg: cfg, dir: memoryDir("n1"), slots: &slotMap{shards: []uint32{1, 2}}, pressure: newPressure()}
-			n.quotas = newQuotas(n)
+		start := func(clustered bool) *Controller {
+			local := &hosted.Shards{Store: "here", Slots: &hosted.SlotMap{IDs: []uint32{1, 2}}}
+			n := &Controller{pressure: newPressure(), quotas: newQuotas(local, clustered)}
 			n.quotas.established(1, 1)
 			return n
 		}
-		admits := func(n *Node, want bool, when string) {
+		admits := func(n *Controller, want bool, when string) {
 			t.Helper()
 			if err := n.Admit(1, "q", 5); (err == nil) != want {
 				t.Errorf("%s: new work is answered with %v", when, err)
 			}
 		}
-		n := start(Config{})
+		n := start(false)
 		admits(n, false, "one of two shards is led")
 		n.quotas.established(2, 1)
 		admits(n, true, "both are")
-		admits(start(Config{Join: []string{"n2:7070"}}), true, "others may lead the rest")
-		n = start(Config{})
+		n = start(true)
+		admits(n, false, "the usage on other nodes is unknown")
+		n.quotas.awaitPeers(t.Context(), func(context.Context) ([]*storagev1.TenantSettings, error) { return nil, nil }, nil)
+		admits(n, true, "others may lead the rest")
+		n = start(false)
 		time.Sleep(time.Minute)
 		admits(n, true, "a shard stays away")
 	})
@@ -271,6 +276,7 @@ func TestQuotaOfALoneNodeThatStarts(t *testing.T) {
 // A node among others waits for what they tell, but only where there are quotas, and not long.
 func TestQuotaOfANodeThatStartsAmongOthers(t *testing.T) {
 	const ms, never = time.Millisecond, time.Hour
+	const pollInterval = 100 * ms // of loop.Until
 	metered := has(0, 0, true).Settings
 	for name, c := range map[string]struct {
 		tenant                 *storagev1.TenantSettings // nil: the control plane is silent
@@ -279,9 +285,9 @@ func TestQuotaOfANodeThatStartsAmongOthers(t *testing.T) {
 	}{
 		"no quotas":               {&storagev1.TenantSettings{Name: "acme"}, never, never, never, 0},
 		"the others tell":         {metered, 0, 0, 400 * ms, 400 * ms},
-		"one is silent":           {metered, 0, 0, never, quotasFor},
-		"a shard stays away":      {metered, 0, never, 400 * ms, quotasFor},
-		"told before it led":      {metered, 0, 600 * ms, 400 * ms, quotasFor},
+		"one is silent":           {metered, 0, 0, never, usageTTL},
+		"a shard stays away":      {metered, 0, never, 400 * ms, usageTTL},
+		"told before it led":      {metered, 0, 600 * ms, 400 * ms, usageTTL},
 		"the others come late":    {metered, time.Minute, time.Minute, time.Minute + 400*ms, time.Minute + 400*ms},
 		"no word of the settings": {nil, 0, 0, 1400 * ms, 1400 * ms},
 	} {
@@ -289,11 +295,11 @@ func TestQuotaOfANodeThatStartsAmongOthers(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := newQuotaScene()
 				s.shards = 2
-				s.unheard.Store(true)
+				s.awaitingPeers.Store(true)
 				defer time.AfterFunc(c.told, func() {
 					s.learn("there", &clusterv1.MeteredTenants{Tenants: []*clusterv1.MeteredTenant{{Tenant: "acme"}}}, time.Now())
 				}).Stop()
-				s.hear(t.Context(), func(ctx context.Context) ([]*storagev1.TenantSettings, error) {
+				s.awaitPeers(t.Context(), func(ctx context.Context) ([]*storagev1.TenantSettings, error) {
 					if c.tenant == nil {
 						<-ctx.Done()
 					}
@@ -307,7 +313,7 @@ func TestQuotaOfANodeThatStartsAmongOthers(t *testing.T) {
 					}
 					return stores
 				})
-				if took := time.Since(s.now); s.starting() || took < c.want || took > c.want+readyLater {
+				if took := time.Since(s.now); s.starting() || took < c.want || took > c.want+pollInterval {
 					t.Errorf("starting is %v after %v; want it over after %v", s.starting(), took, c.want)
 				}
 			})
@@ -315,7 +321,7 @@ func TestQuotaOfANodeThatStartsAmongOthers(t *testing.T) {
 	}
 }
 
-func TestQuotaCountsForALeaderThatHasNotToldYet(t *testing.T) {
+func TestQuotaCountsWorkForALeaderThatHasNotReportedYet(t *testing.T) {
 	s := newQuotaScene()
 	s.established(1, 5)
 	s.applied(1, []fsm.UsageRef{has(4, 10, true)})

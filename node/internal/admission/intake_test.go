@@ -1,4 +1,4 @@
-package node
+package admission
 
 import (
 	"math"
@@ -29,7 +29,7 @@ func TestOnlyNewWorkCanBeShed(t *testing.T) {
 		{"pause", &storagev1.Command{UpdateJob: &storagev1.UpdateJob{}}, 0},
 		{"delete", &storagev1.Command{DeleteJob: &storagev1.DeleteJob{}}, 0},
 	} {
-		if got := patience(tc.cmd); got != tc.want {
+		if got := MaxQueueDelay(tc.cmd); got != tc.want {
 			t.Errorf("%s: %v, must be %v", tc.name, got, tc.want)
 		}
 	}
@@ -49,21 +49,21 @@ func TestOnlyAnOverrunNodeBoundsItsIntake(t *testing.T) {
 	}{
 		{"workers are many, and still what is scarce", true, 0.4, 9000, math.MaxInt},
 		{"new work is all that there is", false, 1, 9000, math.MaxInt},
-		{"overrun", true, 0.9, 5000, 5000 * roomPerLease},
-		{"the bound lets the loop rest", true, 0.4, 5000, 5000 * roomPerLease},
-		{"overrun, and little is handed out", true, 0.9, 1, leastRoom},
+		{"overrun", true, 0.9, 5000, 5000 * bytesPerLease},
+		{"the bound lets the loop rest", true, 0.4, 5000, 5000 * bytesPerLease},
+		{"overrun, and little is handed out", true, 0.9, 1, minBudget},
 		{"caught up", false, 0.9, 5000, math.MaxInt},
 	} {
 		overrun, leases = step.overrun, leases+step.granted
-		if got := in.room(now, step.busy); got != step.want {
-			t.Errorf("%s: room for %d bytes, want %d", step.name, got, step.want)
+		if got := in.budget(now, step.busy); got != step.want {
+			t.Errorf("%s: budget of %d bytes, want %d", step.name, got, step.want)
 		}
 	}
 	if !isBusy {
 		t.Error("the dispatcher is not told that the loop is busy")
 	}
 	overrun = true
-	if got := in.room(now.Add(busyFor), 0.4); got != math.MaxInt || isBusy {
-		t.Errorf("room for %d bytes, busy %t, though the loop has long not been busy", got, isBusy)
+	if got := in.budget(now.Add(busyFor), 0.4); got != math.MaxInt || isBusy {
+		t.Errorf("budget of %d bytes, busy %t, though the loop has long not been busy", got, isBusy)
 	}
 }

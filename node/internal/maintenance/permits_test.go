@@ -1,4 +1,4 @@
-package node
+package maintenance
 
 import (
 	"context"
@@ -23,7 +23,7 @@ func TestManyLimitsAreStarvedAtOnce(t *testing.T) {
 		wants = append(wants, dispatch.Want{Shard: 1, Of: storagev1.LimitOf_LIMIT_OF_TENANT, Name: fmt.Sprint("t", i), Era: 1, Parts: true})
 	}
 	taken := map[string]bool{}
-	p := &permits{
+	p := &Permits{
 		wants: func() []dispatch.Want { return wants }, shards: []uint32{1}, shardOf: func(string, string) uint32 { return 1 },
 		doAll: func(_ context.Context, cmds []rpc.ShardCommand) (outcomes []rpc.Outcome) {
 			for _, c := range cmds {
@@ -32,7 +32,7 @@ func TestManyLimitsAreStarvedAtOnce(t *testing.T) {
 			return outcomes
 		},
 	}
-	if err := p.carry(t.Context(), dispatch.NewAsking(wants, p.shards, p.shardOf)); err != nil {
+	if err := p.runExchange(t.Context(), dispatch.NewAsking(wants, p.shards, p.shardOf)); err != nil {
 		t.Fatal(err)
 	}
 	if len(taken) != limits {
@@ -41,10 +41,10 @@ func TestManyLimitsAreStarvedAtOnce(t *testing.T) {
 }
 
 // A shard that does not answer uses up the time of its step, and the keeper hears all the same what the others took.
-func TestASilentShardKeepsNoWordBack(t *testing.T) {
+func TestAnUnreachableShardDoesNotBlockTheExchange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		told := false
-		p := &permits{doAll: func(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
+		p := &Permits{doAll: func(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
 			outcomes := make([]rpc.Outcome, len(cmds))
 			for i, c := range cmds {
 				switch {
@@ -64,7 +64,7 @@ func TestASilentShardKeepsNoWordBack(t *testing.T) {
 		}}
 		wants := []dispatch.Want{{Shard: 1, Of: storagev1.LimitOf_LIMIT_OF_QUEUE, Name: "q", Era: 1, Concurrency: 1}}
 		asking := dispatch.NewAsking(wants, []uint32{1, 2}, func(string, string) uint32 { return 1 })
-		if err := p.carry(t.Context(), asking); !errors.Is(err, context.DeadlineExceeded) {
+		if err := p.runExchange(t.Context(), asking); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("the silent shard is not told of: %v", err)
 		}
 		if !told {
@@ -94,7 +94,7 @@ func permit(c *storagev1.Command, taken map[string]bool) (r fsm.Result) {
 
 // While nothing changes askings grow rare. When the shard that has the permits runs dry the next one is not put off: they lay unused
 // for up to 160 ms at each such turn, a fifth of a rate.
-func TestPermitsToSpareEndTheRest(t *testing.T) {
+func TestSparePermitsEndTheBackoff(t *testing.T) {
 	rate, slots := dispatch.Want{Shard: 1, Parts: true}, dispatch.Want{Shard: 1, Concurrency: 5}
 	for name, c := range map[string]struct {
 		asked, then dispatch.Want
@@ -117,9 +117,9 @@ func TestPermitsToSpareEndTheRest(t *testing.T) {
 				asking := dispatch.NewAsking([]dispatch.Want{c.asked}, []uint32{1}, func(string, string) uint32 { return 1 })
 				asking.Next()
 				asking.Answered([]fsm.Result{{Items: []fsm.Item{{Grants: &storagev1.Grants{Shards: []*storagev1.Grant{c.granted}}}}}})
-				p := &permits{wants: func() []dispatch.Want { return []dispatch.Want{c.then} }}
+				p := &Permits{wants: func() []dispatch.Want { return []dispatch.Want{c.then} }}
 				began, want := time.Now(), 8*dispatch.AskingPace
-				err := p.rest(t.Context(), asking, want)
+				err := p.backOff(t.Context(), asking, want)
 				if c.spares {
 					want = dispatch.AskingPace
 				}

@@ -17,21 +17,24 @@ import (
 )
 
 const (
-	// maxChecks bounds the snapshots that wait to be looked at, each of which holds back compaction: those beyond it fail.
+	// maxChecks limits the queued checks. Each holds a snapshot, which delays compaction, so further requests fail.
 	maxChecks = 8
-	// maxFindings is how many results are kept for who asked for them.
+	// maxFindings is how many results are kept for verifiers to collect.
 	maxFindings = 256
-	// maxViolations is how many violations of a replica are told; all are counted.
+	// maxViolations is how many violations of a replica are reported in detail. All of them are counted.
 	maxViolations = 20
-	// After every checkRows rows read, the reader pauses for checkPause times as long as they took, maxCheckPause at most: what took
-	// longer has waited for the machine or the disk meanwhile, and others had them.
+	// After every checkRows rows, the reader pauses for checkPause times as long as reading them took. The pause is capped at
+	// maxCheckPause, because a slower batch was waiting for the CPU or the disk and has already yielded to other work.
 	checkRows     = 1000
 	checkPause    = 2
 	maxCheckPause = 20 * time.Millisecond
 )
 
-// Checker looks at the rows of replicas on this node when a Verify command asks for it, one after the other and at a third
-// of a core at most, and keeps what it found.
+// Checker hashes the rows of this node's replicas and checks their invariants when they apply a Verify command. It keeps the
+// results until a Verifier on any node collects them.
+//
+// The replica loop calls Enqueue. Run performs the checks one at a time, throttled to about a third of a core. The methods are
+// safe for concurrent use.
 type Checker struct {
 	logger *slog.Logger
 	jobs   chan checkJob
@@ -40,7 +43,7 @@ type Checker struct {
 
 	mu     sync.Mutex
 	closed bool
-	// findings by verification; order has their keys, oldest first. Guarded by mu.
+	// findings holds the result of each check, and order its keys, oldest first. They and closed are guarded by mu.
 	findings map[checkKey]*clusterv1.VerificationResponse
 	order    []checkKey
 }
@@ -50,7 +53,7 @@ type checkKey struct {
 	id    string
 }
 
-// checkJob is a look that was asked for. It owns rows.
+// checkJob is a queued check. It owns the snapshot rows, which must be closed exactly once.
 type checkJob struct {
 	request replica.Verify
 	rows    store.Snapshot
@@ -63,14 +66,15 @@ func NewChecker(logger *slog.Logger, schedules expand.Evaluator) *Checker {
 	}
 }
 
-// Enqueue takes a look over from the replicas' loop, and does not block.
+// Enqueue queues a check and takes ownership of rows. It never blocks, because the replica loop calls it. If the queue is full or
+// Run has returned, the check is recorded as failed.
 func (v *Checker) Enqueue(request replica.Verify, rows store.Snapshot) {
 	if !v.accept(checkJob{request, rows}) {
 		v.fail(request, errors.Join(errors.New("too many verifications at once"), rows.Close()))
 	}
 }
 
-// accept is false if too many wait, or nobody will look any more.
+// accept queues a job. It returns false if the queue is full or Run has returned.
 func (v *Checker) accept(job checkJob) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -88,7 +92,7 @@ func (v *Checker) accept(job checkJob) bool {
 	}
 }
 
-// Run looks until ctx ends.
+// Run performs queued checks until ctx ends.
 func (v *Checker) Run(ctx context.Context) error {
 	defer v.drop()
 	for {
@@ -106,7 +110,7 @@ func (v *Checker) Run(ctx context.Context) error {
 	}
 }
 
-// drop closes what nobody will look at any more: the engine cannot close before.
+// drop rejects further checks and closes the snapshots of the queued ones. The engine cannot close while a snapshot is open.
 func (v *Checker) drop() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -130,14 +134,14 @@ func (v *Checker) fail(request replica.Verify, err error) {
 	})
 }
 
-// keep keeps a result, and forgets the oldest if there are too many.
+// keep stores a result, and evicts the oldest if there are too many.
 func (v *Checker) keep(request replica.Verify, found *clusterv1.VerificationResponse) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.put(request, found)
 }
 
-// put is keep with the lock held.
+// put is keep for callers that hold mu.
 func (v *Checker) put(request replica.Verify, found *clusterv1.VerificationResponse) {
 	key := checkKey{request.Shard, request.ID}
 	if _, again := v.findings[key]; !again {
@@ -150,7 +154,8 @@ func (v *Checker) put(request replica.Verify, found *clusterv1.VerificationRespo
 	}
 }
 
-// result is what was found. One that is pending has an index once the replica has come to the entry.
+// result returns the result of a check. An unknown check is pending with index 0, because the replica may not have applied the
+// Verify command yet.
 func (v *Checker) result(shard uint32, id string) *clusterv1.VerificationResponse {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -169,7 +174,7 @@ func (v *Checker) check(ctx context.Context, job checkJob) (found *clusterv1.Ver
 		return nil, err
 	}
 	if index != request.Index || chain != request.Chain {
-		return nil, fmt.Errorf("the rows are those of entry %d and not of %d", index, request.Index)
+		return nil, fmt.Errorf("the snapshot is at log entry %d and does not match the requested entry %d", index, request.Index)
 	}
 	found = &clusterv1.VerificationResponse{
 		State: clusterv1.VerificationState_VERIFICATION_STATE_DONE, Index: index, Chain: chain,
@@ -183,7 +188,7 @@ func (v *Checker) check(ctx context.Context, job checkJob) (found *clusterv1.Ver
 		}
 	}
 	fsm.Check(r, note)
-	if found.ViolationCount == 0 { // else rows may not be readable
+	if found.ViolationCount == 0 { // otherwise the rows may not be decodable
 		v.schedules.Check(r, request.Index, note)
 	}
 	if err := errors.Join(r.Err(), ctx.Err()); err != nil {
@@ -192,7 +197,7 @@ func (v *Checker) check(ctx context.Context, job checkJob) (found *clusterv1.Ver
 	return found, nil
 }
 
-// slowReader reads a shard's rows at a pace that leaves the machine to others. When its context ends it finds nothing more.
+// slowReader throttles reads so that a check does not starve other work. Once its context ends, it returns no more rows.
 type slowReader struct {
 	*store.Reader
 	ctx   context.Context
@@ -213,6 +218,7 @@ func (r *slowReader) Scan(start, end []byte, fn func(key, value []byte) bool) {
 	r.Reader.Scan(start, end, func(key, value []byte) bool { return r.step() && fn(key, value) })
 }
 
+// step counts one row and pauses if a batch is complete. It returns false when the context has ended.
 func (r *slowReader) step() bool {
 	if r.reads++; r.reads%checkRows != 0 {
 		return r.ctx.Err() == nil

@@ -1,5 +1,9 @@
-// Package admin serves the calls of operators: the cluster status, moving leaderships, draining and removing nodes, verifying
-// replicas, and rescuing a cluster from one disk. Its types are safe for concurrent use, except Rescue.
+// Package admin implements the operator's calls: cluster status, leadership transfers, draining and removing nodes, verifying
+// replicas, and rescuing a cluster from one disk.
+//
+// Package node creates Status, Operator, Verifier and Checker, and sets their exported fields before any goroutine uses them. They
+// are then safe for concurrent use by the API handlers, peer requests and the metrics collector. Rescue works offline, on the data
+// directory of a stopped node, and is not safe for concurrent use.
 package admin
 
 import (
@@ -22,8 +26,9 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc"
 )
 
-// Operator implements rpc.Operator: it moves leaderships, and drains, removes and replaces nodes. Each call does what it can at once
-// and reports its progress, so it is safe to repeat.
+// Operator implements rpc.Operator: it transfers leaderships, and drains, removes and replaces nodes. It records the desired state
+// of a store in the control plane, and the controller then moves the replicas. Each call does what it can immediately and reports
+// the progress, so a client repeats it until it is done.
 type Operator struct {
 	Local     *hosted.Shards
 	Plane     control.Plane
@@ -37,23 +42,23 @@ type Operator struct {
 	Logger    *slog.Logger
 }
 
-// transferWait is how long an operator's call waits for leaderships to go. What has not gone by then is asked for again.
+// transferWait is how long a call waits for leadership transfers. The client repeats the call for those that are unfinished.
 const transferWait = 1500 * time.Millisecond
 
-// operation is one call of an operator: the cluster as it is, for decisions that take nothing for granted.
+// operation holds the view of the cluster that one call decides on. It is read from the control plane for each call, never cached.
 type operation struct {
 	*Operator
 	view control.View
-	// stores by their uuids.
+	// stores holds the store records by UUID.
 	stores map[string]control.StoreRecord
 	// leads is how many shards each store leads.
 	leads map[string]int
 }
 
-// operate reads what the control plane knows now.
+// operate begins an operation by reading the current placement from the control plane.
 func (op *Operator) operate(ctx context.Context) (*operation, error) {
 	if !op.Clustered {
-		return nil, gateway.Refuse(fsm.FailedPrecondition, "", "this node is the whole cluster: there is no other one that could take anything")
+		return nil, gateway.Refuse(fsm.FailedPrecondition, "", "this node is the whole cluster, so there is no other node to move replicas or leaderships to")
 	}
 	view, err := op.Plane.Placement(ctx)
 	if err != nil {
@@ -64,7 +69,7 @@ func (op *Operator) operate(ctx context.Context) (*operation, error) {
 		o.stores[s.UUID] = s.StoreRecord
 	}
 	for _, s := range view.Wanted {
-		// The control plane hears of a new leader a little later than its followers.
+		// The control plane learns of a new leader slightly later than the shard's followers do.
 		if leader := op.Leaders.Of(s.ID); leader != "" {
 			view.Leaders[s.ID] = leader
 		}
@@ -73,21 +78,22 @@ func (op *Operator) operate(ctx context.Context) (*operation, error) {
 	return o, nil
 }
 
-// controlError says in the API's terms what the control plane answered.
+// controlError maps an error of the control plane to an API error.
 func controlError(err error) error {
 	if errors.Is(err, control.ErrUnavailable) || errors.Is(err, control.ErrBusy) {
 		return &rpc.Unavailable{Reason: err.Error(), RetryAfter: time.Second}
 	}
 	if errors.Is(err, control.ErrStoreGone) {
-		return gateway.Refuse(fsm.FailedPrecondition, "node", "its store was declared gone meanwhile: start the node with an empty data directory")
+		return gateway.Refuse(fsm.FailedPrecondition, "node", "the node's store has been declared gone: start the node with an empty data directory")
 	}
 	return err
 }
 
-// find returns the store of that id, or the last one of the node of that name.
+// find looks up a store by UUID or node name. If the node has had several stores, it returns the latest, preferring one that is
+// not gone. field names the request field for the error.
 func (o *operation) find(field, name string) (control.StoreRecord, error) {
 	var found control.StoreRecord
-	for _, s := range o.view.Stores { // the later of two stores of one node comes later
+	for _, s := range o.view.Stores { // a node's newer store comes after its older one
 		if s.UUID == name {
 			return s.StoreRecord, nil
 		}
@@ -103,30 +109,32 @@ func (o *operation) find(field, name string) (control.StoreRecord, error) {
 
 func (o *operation) name(store string) string { return cmp.Or(o.stores[store].Name, store) }
 
-// isAvailable says whether a store can be given something.
+// isAvailable reports whether a store can receive replicas and leaderships.
 func (o *operation) isAvailable(store string) bool {
 	s := o.stores[store]
 	return s.Live && s.State == control.StoreUp
 }
 
-// votes says whether a store has a vote in a shard as it is, and is to keep it.
+// votes reports whether a store is a voter of a shard now, and remains one in the desired placement.
 func (o *operation) votes(shard control.Shard, store string) bool {
 	on := func(r control.Replica) bool { return r.Store == store }
 	return slices.ContainsFunc(o.view.Actual[shard.ID].Voters, on) && slices.ContainsFunc(shard.Replicas, on)
 }
 
-// successor is the store that leads fewest of those that could lead a shard beside one; empty if there is none.
-func (o *operation) successor(shard control.Shard, beside string) string {
+// successor returns the available voter of a shard, other than except, that leads the fewest shards. It returns "" if there is
+// none.
+func (o *operation) successor(shard control.Shard, except string) string {
 	best := ""
 	for _, r := range shard.Replicas {
-		if r.Store != beside && o.isAvailable(r.Store) && o.votes(shard, r.Store) && (best == "" || o.leads[r.Store] < o.leads[best]) {
+		if r.Store != except && o.isAvailable(r.Store) && o.votes(shard, r.Store) && (best == "" || o.leads[r.Store] < o.leads[best]) {
 			best = r.Store
 		}
 	}
 	return best
 }
 
-// TransferLeaders implements rpc.Operator.
+// TransferLeaders moves the leadership of the requested shards, or of all shards that req.From leads, and returns the outcome for
+// each.
 func (op *Operator) TransferLeaders(ctx context.Context, req rpc.TransferRequest) ([]rpc.LeaderTransfer, error) {
 	o, err := op.operate(ctx)
 	if err != nil {
@@ -143,7 +151,7 @@ func (op *Operator) TransferLeaders(ctx context.Context, req rpc.TransferRequest
 			return nil, err
 		}
 		if !o.isAvailable(to.UUID) {
-			return nil, gateway.Refuse(fsm.FailedPrecondition, "to", "node %s is %s and can lead nothing", to.Name, describeState(to))
+			return nil, gateway.Refuse(fsm.FailedPrecondition, "to", "node %s is %s and cannot become a leader", to.Name, describeState(to))
 		}
 	}
 	shards, err := o.shards(req.Shards, from.UUID)
@@ -154,23 +162,23 @@ func (op *Operator) TransferLeaders(ctx context.Context, req rpc.TransferRequest
 	for i, s := range shards {
 		moves[i] = o.plan(s, from.UUID, to.UUID)
 	}
-	o.carryOut(ctx, moves)
-	answers := make([]rpc.LeaderTransfer, len(moves))
+	o.execute(ctx, moves)
+	transfers := make([]rpc.LeaderTransfer, len(moves))
 	for i, m := range moves {
-		answers[i] = rpc.LeaderTransfer{Shard: m.shard, From: o.name(m.from), To: o.name(m.to), Reason: m.reason}
+		transfers[i] = rpc.LeaderTransfer{Shard: m.shard, From: o.name(m.from), To: o.name(m.to), Reason: m.reason}
 	}
-	return answers, nil
+	return transfers, nil
 }
 
-// describeState is how a store is, in a word.
+// describeState returns a store's state as one word for an error message.
 func describeState(s control.StoreRecord) string {
 	if s.State == control.StoreUp && !s.Live {
-		return "silent"
+		return "unreachable"
 	}
 	return string(s.State)
 }
 
-// shards are those of the given ids, or those that a store leads.
+// shards returns the shards with the given ids or, if ids is empty, those that the store ledBy leads.
 func (o *operation) shards(ids []uint32, ledBy string) (shards []control.Shard, err error) {
 	for _, s := range o.view.Wanted {
 		if slices.Contains(ids, s.ID) || len(ids) == 0 && o.view.Leaders[s.ID] == ledBy {
@@ -185,14 +193,16 @@ func (o *operation) shards(ids []uint32, ledBy string) (shards []control.Shard, 
 	return shards, nil
 }
 
-// move is a leadership on its way, between stores. reason says why it has not gone; empty: it has.
+// move is the transfer of one shard's leadership between stores. reason explains why it failed or cannot be attempted, and is
+// empty otherwise.
 type move struct {
 	shard    uint32
 	from, to string
 	reason   string
 }
 
-// plan says where a leadership goes. A move with a reason is not to be carried out.
+// plan chooses the new leader of a shard; from and to are optional. It updates o.leads, so that successive moves are spread over
+// the stores. A move with a reason must not be executed.
 func (o *operation) plan(shard control.Shard, from, to string) move {
 	m := move{shard: shard.ID, from: o.view.Leaders[shard.ID], to: to}
 	if to == "" {
@@ -203,13 +213,13 @@ func (o *operation) plan(shard control.Shard, from, to string) move {
 		m.reason = "nobody leads it at the moment"
 	case m.to == m.from:
 	case from != "" && m.from != from && to == "":
-		m.to = m.from // it has gone from there: nothing more was asked for
+		m.to = m.from // the leadership has already left that node, as requested
 	case from != "" && m.from != from:
 		m.reason = fmt.Sprintf("%s leads it, not %s", o.name(m.from), o.name(from))
 	case m.to == "":
-		m.reason = "no other node has a vote in it and takes leaderships"
+		m.reason = "no other voter of the shard is available to lead it"
 	case !o.votes(shard, m.to):
-		m.reason = fmt.Sprintf("%s has no replica of it with a vote", o.name(m.to))
+		m.reason = fmt.Sprintf("%s has no voting replica of the shard", o.name(m.to))
 	default:
 		o.leads[m.from]--
 		o.leads[m.to]++
@@ -217,8 +227,8 @@ func (o *operation) plan(shard control.Shard, from, to string) move {
 	return m
 }
 
-// carryOut has the leaders hand over, all at once, and waits for it up to transferWait.
-func (o *operation) carryOut(ctx context.Context, moves []move) {
+// execute asks all current leaders concurrently to hand over, waits up to transferWait, and records failures in moves.
+func (o *operation) execute(ctx context.Context, moves []move) {
 	ctx, cancel := context.WithTimeout(ctx, transferWait)
 	defer cancel()
 	byLeader := map[string][]int{}
@@ -240,5 +250,5 @@ func (o *operation) carryOut(ctx context.Context, moves []move) {
 			return nil
 		})
 	}
-	_ = group.Wait() // nobody fails: the reasons tell
+	_ = group.Wait() // never fails: failures are recorded as reasons
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc"
 )
 
-// operateOn is operate for a call about one node.
+// operateOn begins an operation and looks up the store of the node that it concerns.
 func (op *Operator) operateOn(ctx context.Context, node string) (*operation, control.StoreRecord, error) {
 	o, err := op.operate(ctx)
 	if err != nil {
@@ -23,7 +23,7 @@ func (op *Operator) operateOn(ctx context.Context, node string) (*operation, con
 	return o, s, err
 }
 
-// Drain implements rpc.Operator.
+// Drain marks a node as draining, transfers its leaderships, and reports what remains on it. The controller moves its replicas.
 func (op *Operator) Drain(ctx context.Context, node string) (rpc.NodeChange, error) {
 	o, s, err := op.operateOn(ctx, node)
 	if err != nil {
@@ -33,7 +33,7 @@ func (op *Operator) Drain(ctx context.Context, node string) (rpc.NodeChange, err
 	case s.State == control.StoreGone:
 		return rpc.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "the store of node %s is gone: there is nothing to drain", s.Name)
 	case !slices.ContainsFunc(o.view.Stores, func(other control.StoreView) bool { return other.UUID != s.UUID && o.isAvailable(other.UUID) }):
-		return rpc.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "there is no other node that could take anything of %s", s.Name)
+		return rpc.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "no other node is available to take over from %s", s.Name)
 	}
 	if err := o.setState(ctx, s, control.StoreDraining); err != nil {
 		return rpc.NodeChange{}, err
@@ -46,17 +46,17 @@ func (op *Operator) Drain(ctx context.Context, node string) (rpc.NodeChange, err
 	for _, shard := range shards {
 		moves = append(moves, o.plan(shard, s.UUID, ""))
 	}
-	o.carryOut(ctx, moves)
+	o.execute(ctx, moves)
 	if o, s, err = op.operateOn(ctx, s.UUID); err != nil {
 		return rpc.NodeChange{}, err
 	}
-	return o.drained(s), nil
+	return o.drainProgress(s), nil
 }
 
-// drained says how far a drain is.
-func (o *operation) drained(s control.StoreRecord) rpc.NodeChange {
+// drainProgress reports the progress of a drain. A drain is done when nothing is left that another node could take.
+func (o *operation) drainProgress(s control.StoreRecord) rpc.NodeChange {
 	c := o.change(s)
-	stuck := 0 // leaderships that nobody else can have
+	stuck := 0 // leaderships that no other node can take
 	for _, shard := range o.view.Wanted {
 		if o.view.Leaders[shard.ID] == s.UUID && o.successor(shard, s.UUID) == "" {
 			stuck++
@@ -67,17 +67,17 @@ func (o *operation) drained(s control.StoreRecord) rpc.NodeChange {
 	case !c.Done:
 		c.Message = fmt.Sprintf("%d leaderships and %d replicas are still to be moved", c.Led-stuck, c.Replicas-c.Staying)
 	case c.Staying > 0 && stuck > 0:
-		c.Message = fmt.Sprintf("it keeps %d leaderships and %d replicas: no other node has a vote or room", stuck, c.Staying)
+		c.Message = fmt.Sprintf("it keeps %d leaderships and %d replicas, because no other node can take them", stuck, c.Staying)
 	case c.Staying > 0:
-		c.Message = fmt.Sprintf("it leads nothing; %d replicas stay, because no other node has room for them: "+
-			"it may be restarted, and must not be removed", c.Staying)
+		c.Message = fmt.Sprintf("it leads no shards; %d replicas stay, because no other node can take them: "+
+			"it may be restarted, but must not be removed", c.Staying)
 	default:
-		c.Message = "it leads nothing and has no replicas: it may be removed"
+		c.Message = "it leads no shards and has no replicas: it may be removed"
 	}
 	return c
 }
 
-// Undrain implements rpc.Operator.
+// Undrain lets a draining node receive replicas and leaderships again.
 func (op *Operator) Undrain(ctx context.Context, node string) (rpc.NodeChange, error) {
 	o, s, err := op.operateOn(ctx, node)
 	if err != nil {
@@ -85,7 +85,7 @@ func (op *Operator) Undrain(ctx context.Context, node string) (rpc.NodeChange, e
 	}
 	if s.State == control.StoreGone {
 		return rpc.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node",
-			"the store of node %s is gone for good: start the node with an empty data directory", s.Name)
+			"the store of node %s is permanently gone: start the node with an empty data directory", s.Name)
 	}
 	if err := o.setState(ctx, s, control.StoreUp); err != nil {
 		return rpc.NodeChange{}, err
@@ -96,7 +96,8 @@ func (op *Operator) Undrain(ctx context.Context, node string) (rpc.NodeChange, e
 	return c, nil
 }
 
-// ReplaceStore implements rpc.Operator.
+// ReplaceStore declares a node's store permanently lost, so that its replicas are recreated elsewhere. It refuses if the node is
+// running or a shard would lose its majority.
 func (op *Operator) ReplaceStore(ctx context.Context, node string) (rpc.NodeChange, error) {
 	o, s, err := op.operateOn(ctx, node)
 	if err != nil {
@@ -108,11 +109,11 @@ func (op *Operator) ReplaceStore(ctx context.Context, node string) (rpc.NodeChan
 		case err != nil:
 			return rpc.NodeChange{}, err
 		case isAlive:
-			return rpc.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "node %s lives: its store is not lost", s.Name)
+			return rpc.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "node %s is still running, so its store is not lost", s.Name)
 		case s.Live:
-			return o.waiting(s), nil
+			return o.awaitingLeaseExpiry(s), nil
 		}
-		if err := o.mayLose(s); err != nil {
+		if err := o.checkShardMajorities(s); err != nil {
 			return rpc.NodeChange{}, err
 		}
 		if err := o.setState(ctx, s, control.StoreGone); err != nil {
@@ -120,17 +121,18 @@ func (op *Operator) ReplaceStore(ctx context.Context, node string) (rpc.NodeChan
 		}
 		s.State = control.StoreGone
 	}
-	return o.gone(s), nil
+	return o.replacementProgress(s), nil
 }
 
-// RemoveNode implements rpc.Operator.
+// RemoveNode permanently removes a drained or dead node, including its control plane member. It refuses if a shard or the control
+// plane would lose its majority.
 func (op *Operator) RemoveNode(ctx context.Context, node string) (rpc.NodeChange, error) {
 	o, s, err := op.operateOn(ctx, node)
 	if err != nil {
 		return rpc.NodeChange{}, err
 	}
 	if s.UUID == op.Local.Store {
-		return rpc.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "%s is the node that was called: call another one with --addr", s.Name)
+		return rpc.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "%s is the node that was called and cannot remove itself: call another node with --addr", s.Name)
 	}
 	if s.State != control.StoreGone {
 		isAlive, err := o.isAlive(ctx, s)
@@ -139,16 +141,16 @@ func (op *Operator) RemoveNode(ctx context.Context, node string) (rpc.NodeChange
 			return rpc.NodeChange{}, err
 		case isAlive && s.State != control.StoreDraining:
 			return rpc.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node",
-				"node %s lives: drain it first, and remove it when it has no replicas any more", s.Name)
+				"node %s is still running: drain it first, and remove it once it has no replicas", s.Name)
 		case isAlive && (o.change(s).Replicas > 0 || o.leads[s.UUID] > 0):
-			return rpc.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "node %s lives and is not drained yet: %s", s.Name, o.drained(s).Message)
+			return rpc.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "node %s is still running and is not drained yet: %s", s.Name, o.drainProgress(s).Message)
 		case !isAlive && s.Live:
-			return o.waiting(s), nil
+			return o.awaitingLeaseExpiry(s), nil
 		}
-		if err := o.mayLose(s); err != nil {
+		if err := o.checkShardMajorities(s); err != nil {
 			return rpc.NodeChange{}, err
 		}
-		if err := o.mayLoseMember(ctx, s); err != nil {
+		if err := o.checkControlMajority(ctx, s); err != nil {
 			return rpc.NodeChange{}, err
 		}
 		if err := o.setState(ctx, s, control.StoreGone); err != nil {
@@ -156,16 +158,16 @@ func (op *Operator) RemoveNode(ctx context.Context, node string) (rpc.NodeChange
 		}
 		s.State = control.StoreGone
 	}
-	c := o.gone(s)
+	c := o.replacementProgress(s)
 	if err := op.Members().RemoveMember(ctx, s.UUID); errors.Is(err, control.ErrBusy) || errors.Is(err, control.ErrUnavailable) {
-		c.Done, c.Message = false, "its vote in the control plane is still to be removed: "+err.Error()
+		c.Done, c.Message = false, "its control plane member has not been removed yet: "+err.Error()
 	} else if err != nil {
 		return rpc.NodeChange{}, err
 	}
 	return c, nil
 }
 
-// change is how a node stands.
+// change returns a node's state, its numbers of leaderships and replicas, and how many of the replicas have nowhere to go.
 func (o *operation) change(s control.StoreRecord) rpc.NodeChange {
 	c := rpc.NodeChange{Node: s.Name, Store: s.UUID, State: storeState(s.State), Led: o.leads[s.UUID]}
 	for _, shard := range o.view.Wanted {
@@ -185,37 +187,37 @@ func hasReplica(replicas []control.Replica, store string) bool {
 	return slices.ContainsFunc(replicas, func(r control.Replica) bool { return r.Store == store })
 }
 
-// hasCapacity says whether there is a store that could get another replica of a shard.
+// hasCapacity reports whether an available store has no replica of the shard yet, and so could take one.
 func (o *operation) hasCapacity(shard control.Shard) bool {
 	return slices.ContainsFunc(o.view.Stores, func(s control.StoreView) bool {
 		return o.isAvailable(s.UUID) && !hasReplica(shard.Replicas, s.UUID)
 	})
 }
 
-// gone says how far the loss of a store is made good.
-func (o *operation) gone(s control.StoreRecord) rpc.NodeChange {
+// replacementProgress reports how far the replicas of a gone store have been recreated.
+func (o *operation) replacementProgress(s control.StoreRecord) rpc.NodeChange {
 	c := o.change(s)
 	c.Done = c.Replicas == c.Staying
 	switch {
 	case !c.Done:
-		c.Message = fmt.Sprintf("%d replicas are still to be made on other nodes", c.Replicas-c.Staying)
+		c.Message = fmt.Sprintf("%d replicas remain to be recreated on other nodes", c.Replicas-c.Staying)
 	case c.Staying > 0:
-		c.Message = fmt.Sprintf("its store is gone; %d shards have a voter less until a node with room joins: "+
+		c.Message = fmt.Sprintf("its store is gone; %d shards are missing a voter until another node joins: "+
 			"start one with an empty data directory", c.Staying)
 	default:
-		c.Message = "its store is gone and nothing is left of it"
+		c.Message = "its store is gone and no shard has a replica on it"
 	}
 	return c
 }
 
-// waiting is the answer while a node that does not make itself heard still holds its lease.
-func (o *operation) waiting(s control.StoreRecord) rpc.NodeChange {
+// awaitingLeaseExpiry is the response for a node that is unreachable but whose liveness lease has not expired yet.
+func (o *operation) awaitingLeaseExpiry(s control.StoreRecord) rpc.NodeChange {
 	c := o.change(s)
-	c.Message = "it was alive a moment ago: its lease has to lapse first"
+	c.Message = "it was running a moment ago; waiting for its liveness lease to expire"
 	return c
 }
 
-// setState says what is wanted of a store, unless that stands.
+// setState records the desired state of a store, unless it is already in that state.
 func (o *operation) setState(ctx context.Context, s control.StoreRecord, state control.StoreState) error {
 	if s.State == state {
 		return nil
@@ -223,11 +225,11 @@ func (o *operation) setState(ctx context.Context, s control.StoreRecord, state c
 	if err := o.Plane.SetStoreState(ctx, nil, s.UUID, state); err != nil {
 		return controlError(err)
 	}
-	o.Logger.Info("an operator has changed what is wanted of a store", "node", s.Name, "store", s.UUID, "state", string(state))
+	o.Logger.Info("an operator changed the state of a store", "node", s.Name, "store", s.UUID, "state", string(state))
 	return nil
 }
 
-// isAlive says whether a store's node makes itself heard, which takes a moment to find out of one that does not.
+// isAlive reports whether a store's node is sending heartbeats. For a node that is not, it blocks briefly to be sure.
 func (o *operation) isAlive(ctx context.Context, s control.StoreRecord) (bool, error) {
 	if s.UUID == o.Local.Store || o.Peers.Hears(ctx, s.UUID) {
 		return true, nil
@@ -235,12 +237,12 @@ func (o *operation) isAlive(ctx context.Context, s control.StoreRecord) (bool, e
 	return false, ctx.Err()
 }
 
-// mayLose refuses the loss of a store without which a shard has no majority: nothing could take its replica's place then, and
-// what only it has would be lost.
-func (o *operation) mayLose(s control.StoreRecord) error {
+// checkShardMajorities returns an error if a shard has no live majority without the store. Such a shard could not replace the
+// replica, and entries that only this store has would be lost.
+func (o *operation) checkShardMajorities(s control.StoreRecord) error {
 	for _, shard := range o.view.Wanted {
 		for _, voters := range o.configurations(shard) {
-			if reason := o.needs(voters, s.UUID); reason != "" {
+			if reason := o.whyNeeded(voters, s.UUID); reason != "" {
 				return gateway.Refuse(fsm.FailedPrecondition, "node", "shard %d would be left without a majority: %s", shard.ID, reason)
 			}
 		}
@@ -248,11 +250,12 @@ func (o *operation) mayLose(s control.StoreRecord) error {
 	return nil
 }
 
-// needs says why the voters, by their stores, have no majority without one of them; empty: they have, or it has no vote.
-func (o *operation) needs(voters []string, store string) string {
+// whyNeeded explains why the voters, given as store UUIDs, have no live majority without store. It returns "" if they have one, or
+// if store is not a voter.
+func (o *operation) whyNeeded(voters []string, store string) string {
 	switch {
 	case slices.Contains(voters, ""):
-		return "it is not known here yet where all of its voters are; ask again in a moment"
+		return "this node does not know all of its voters yet; try again in a moment"
 	case !slices.Contains(voters, store):
 		return ""
 	}
@@ -271,13 +274,13 @@ func (o *operation) needs(voters []string, store string) string {
 	case live >= len(voters)/2+1:
 		return ""
 	case len(dead) == 0:
-		return fmt.Sprintf("of its %d voters %d live elsewhere", len(voters), live)
+		return fmt.Sprintf("only %d of its %d voters are running on other nodes", live, len(voters))
 	}
-	return fmt.Sprintf("of its %d voters %d live elsewhere, and not %s; start those first", len(voters), live, alarm.Join(dead))
+	return fmt.Sprintf("only %d of its %d voters are running on other nodes; start %s first", live, len(voters), alarm.Join(dead))
 }
 
-// configurations are the stores that vote in a shard: as its group has it here, where it has a replica here; two while one
-// configuration follows on another; else as it was published.
+// configurations returns the sets of voting stores of a shard. If this node has a replica that knows its leader, they come from
+// its raft configuration, where the second set is non-empty during joint consensus. Otherwise the control plane's record is used.
 func (o *operation) configurations(shard control.Shard) [][]string {
 	if is, ok := o.Local.Host.StatusOf(shard.ID); ok && is.LeaderStore != "" && len(is.Conf.Voters) > 0 {
 		stores := o.Placement.ReplicaStores(is)
@@ -302,8 +305,8 @@ func (o *operation) configurations(shard control.Shard) [][]string {
 	return [][]string{voters}
 }
 
-// mayLoseMember is mayLose for the control plane.
-func (o *operation) mayLoseMember(ctx context.Context, s control.StoreRecord) error {
+// checkControlMajority returns an error if the control plane has no live majority without the store's member.
+func (o *operation) checkControlMajority(ctx context.Context, s control.StoreRecord) error {
 	members, err := o.Members().Members(ctx)
 	if err != nil {
 		return controlError(err)
@@ -325,8 +328,8 @@ func (o *operation) mayLoseMember(ctx context.Context, s control.StoreRecord) er
 		}
 	}
 	if has && live < left/2+1 {
-		return gateway.Refuse(fsm.FailedPrecondition, "node", "the control plane would be left without a majority: %d of the other %d voters live; "+
-			"start those first", live, left)
+		return gateway.Refuse(fsm.FailedPrecondition, "node", "the control plane would be left without a majority: "+
+			"only %d of the other %d voters are running; start the stopped ones first", live, left)
 	}
 	return nil
 }

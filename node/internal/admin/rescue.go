@@ -19,12 +19,13 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// ErrNoRescue: what stands in a data directory cannot be made a cluster of its own, or is one.
+// ErrNoRescue means that a data directory cannot be turned into a cluster of one node, or already is one.
 var ErrNoRescue = errors.New("cannot be rescued")
 
-// Rescue makes a cluster of one node of what one disk has, when the disks of a majority are lost for good. It holds the
-// data directory, on which no node runs, from OpenRescue to Close.
+// Rescue turns one surviving disk into a cluster of one node, after the disks of a majority are permanently lost. It holds the
+// lock on the data directory from OpenRescue until Close, so no node can run on it. It is not safe for concurrent use.
 type Rescue struct {
+	// Found describes the data directory as OpenRescue found it.
 	Found RescueFindings
 
 	logger *slog.Logger
@@ -32,57 +33,61 @@ type Rescue struct {
 	dir    *datadir.Dir
 	engine *store.Pebble
 	slots  *hosted.SlotMap
-	// replicas are those of this store that can be rescued, remains what etcd has of the cluster.
+	// replicas are the local replicas that can be rescued, and remains is the cluster state in the local etcd member.
 	replicas []replica.ReplicaState
 	remains  control.Remains
-	// lost are the shards without one, and what is known here of their replicas' ids.
+	// lost holds the shards without such a replica, with what is known locally about their replica ids.
 	lost map[uint32]control.Survivor
-	// fencing and incarnation are the highest numbers that a shard has given, as far as is known here.
+	// fencing and incarnation are the highest numbers that any local replica has issued.
 	fencing, incarnation uint64
 }
 
-// rescueNumbers is how far above all numbers known here those of a shard begin of which nothing is left.
-const rescueNumbers = 1 << 32
+// lostShardOffset is added to the highest known fencing and incarnation numbers to get the initial ones of a recreated shard.
+const lostShardOffset = 1 << 32
 
-// RescueFindings is what a data directory has.
+// RescueFindings describes what a rescue found in the data directory.
 type RescueFindings struct {
 	Cluster string `json:"clusterId"`
 	Node    string `json:"node"`
 	Store   string `json:"storeId"`
-	// Begun: a rescue was interrupted.
+	// Begun reports that an earlier rescue was interrupted.
 	Begun bool `json:"begun"`
-	// Others are the stores that become gone.
+	// Others are the stores that the rescue will declare gone.
 	Others []RescueStore `json:"others"`
 	Shards []RescueShard `json:"shards"`
-	// Refused says why there can be no rescue whatever is accepted; empty: there can.
+	// Refused explains why no rescue is possible, even if lost shards are accepted. It is empty if one is possible.
 	Refused string `json:"refused,omitempty"`
 }
 
-// RescueStore is a store that is not the one that is left.
+// RescueStore describes a store that the rescue gives up.
 type RescueStore struct {
 	Node    string `json:"node"`
 	Store   string `json:"storeId"`
 	Address string `json:"address"`
-	// Control says that it has a member of the control plane.
+	// Control reports whether the store has a control plane member.
 	Control bool `json:"control"`
 }
 
-// RescueShard is a shard as it stands on this disk.
+// RescueShard describes one shard on the surviving disk.
 type RescueShard struct {
 	Shard   uint32 `json:"shard"`
 	Replica uint64 `json:"replica"`
-	// Voters are the nodes whose majority has acknowledged what was written, as far as they are known by name.
+	// Voters are the nodes of which a majority had to acknowledge each write. A voter whose name is unknown is given by its store
+	// or replica id.
 	Voters []string `json:"voters"`
-	// LogEnd is the last entry on this disk, Commit the last one that is known to be acknowledged, Applied what the rows have.
+	// LogEnd is the index of the last log entry on this disk, Commit of the last one known to be committed, and Applied of the
+	// last one applied to the rows.
 	LogEnd  uint64 `json:"logEnd"`
 	Commit  uint64 `json:"commit"`
 	Applied uint64 `json:"applied"`
-	// Lost says why nothing of it can be rescued here: it can only begin anew. Empty: it can be rescued.
+	// Lost explains why the shard cannot be rescued from this disk and can only be recreated empty. It is empty otherwise.
 	Lost string `json:"lost,omitempty"`
 }
 
-// OpenRescue takes a data directory and looks what it has; it changes nothing. What cannot be rescued is a finding, not an
-// error. Errors: ErrDataDirInUse.
+// OpenRescue locks a data directory and inspects it without changing it. A directory that cannot be rescued is reported in
+// Rescue.Found, not as an error. If a node is running on it, the error wraps datadir.ErrDataDirInUse.
+//
+// exit ends the process if storage fails. If it is nil, the rescue panics instead.
 func OpenRescue(ctx context.Context, dataDir string, logger *slog.Logger, exit func(code int)) (*Rescue, error) {
 	terminator := &datadir.Terminator{Logger: logger, Exit: exit, Remedy: "rescue another node, or restore the whole data directory from a backup"}
 	r := &Rescue{logger: logger, fatal: terminator.StorageFailed, lost: map[uint32]control.Survivor{}}
@@ -130,7 +135,7 @@ func (r *Rescue) open(ctx context.Context, dataDir string) (err error) {
 	return r.inspect()
 }
 
-// memberConfig is that of a member that nobody else is to reach.
+// memberConfig configures the local etcd member so that no other node can reach it.
 func (r *Rescue) memberConfig() control.ServerConfig {
 	ident := r.dir.Ident()
 	return control.ServerConfig{
@@ -139,7 +144,7 @@ func (r *Rescue) memberConfig() control.ServerConfig {
 	}
 }
 
-// refuseMember says what is in the way of the control plane's rescue; err is that of reading it.
+// refuseMember explains why the control plane member cannot be rescued, or returns "". err is the error from reading its data.
 func (r *Rescue) refuseMember(err error) string {
 	own := slices.IndexFunc(r.remains.View.Stores, func(s control.StoreView) bool { return s.UUID == r.Found.Store })
 	switch {
@@ -155,7 +160,7 @@ func (r *Rescue) refuseMember(err error) string {
 	return ""
 }
 
-// inspect compares what is wanted with what stands here.
+// inspect fills in r.Found by comparing the control plane's placement with the replicas on this disk.
 func (r *Rescue) inspect() error {
 	names := map[string]string{}
 	for _, s := range r.remains.View.Stores {
@@ -186,12 +191,12 @@ func (r *Rescue) inspect() error {
 	case !slices.Equal(known, r.slots.IDs):
 		r.Found.Refused = fmt.Sprintf("its control plane has %d shards, not the %d of its slot map", len(known), len(r.slots.IDs))
 	case alone && !r.Found.Begun:
-		r.Found.Refused = "nothing is lost: it is a cluster of its own; start it"
+		r.Found.Refused = "nothing needs rescuing: it is a cluster of its own; start it"
 	}
 	return nil
 }
 
-// inspectShard finds what stands of a shard. What keeps it from being rescued is no error.
+// inspectShard describes the local replica of a shard. A replica that cannot be rescued is recorded as lost, and is not an error.
 func (r *Rescue) inspectShard(shard uint32, names map[string]string) (RescueShard, error) {
 	found := RescueShard{Shard: shard, Voters: []string{}}
 	state, exists, err := replica.Load(r.engine, shard)
@@ -219,9 +224,11 @@ func (r *Rescue) inspectShard(shard uint32, names map[string]string) (RescueShar
 	return found, rows.Err()
 }
 
-// Run does it. Interrupted, it has to be done again, and no node starts on the directory before it is done: first the control
-// plane, which then wants every shard here alone, then the shards, all at once. Shards of which nothing can be rescued begin
-// anew, empty, if that is accepted. Errors: ErrNoRescue.
+// Run performs the rescue. It first rewrites the control plane to place every shard on this store alone, and then converts all
+// shards at once. If acceptLost is set, shards that cannot be rescued are recreated empty. If the rescue is not possible, the
+// error wraps ErrNoRescue.
+//
+// An interrupted rescue must be run again. No node starts on the directory until it has finished.
 func (r *Rescue) Run(ctx context.Context, acceptLost bool) error {
 	if err := r.Possible(acceptLost); err != nil {
 		return err
@@ -245,7 +252,7 @@ func (r *Rescue) Run(ctx context.Context, acceptLost bool) error {
 	return nil
 }
 
-// Possible says whether Run would do anything. Errors: ErrNoRescue.
+// Possible returns an error that wraps ErrNoRescue if Run would refuse, and nil otherwise.
 func (r *Rescue) Possible(acceptLost bool) error {
 	refused := r.Found.Refused
 	if refused == "" && len(r.lost) > 0 && !acceptLost {
@@ -253,7 +260,7 @@ func (r *Rescue) Possible(acceptLost bool) error {
 		for _, id := range slices.Sorted(maps.Keys(r.lost)) {
 			shards = append(shards, fmt.Sprint(id))
 		}
-		refused = fmt.Sprintf("it has nothing of shards %s to go on with; --accept-lost-shards has them begin anew, empty",
+		refused = fmt.Sprintf("it has no usable replica of shards %s; pass --accept-lost-shards to recreate them empty",
 			strings.Join(shards, ", "))
 	}
 	if refused != "" {
@@ -262,7 +269,7 @@ func (r *Rescue) Possible(acceptLost bool) error {
 	return nil
 }
 
-// rescueControl returns the shards as they are wanted from now on.
+// rescueControl makes the local etcd member the whole control plane, and returns the new placement of the shards.
 func (r *Rescue) rescueControl(ctx context.Context) ([]control.Shard, error) {
 	left := control.Rescue{Store: r.Found.Store, Replicas: maps.Clone(r.lost)}
 	for _, state := range r.replicas {
@@ -271,7 +278,7 @@ func (r *Rescue) rescueControl(ctx context.Context) ([]control.Shard, error) {
 	return control.RescueMember(ctx, r.memberConfig(), left)
 }
 
-// rescueShards makes the shards what is wanted.
+// rescueShards makes the local replica of each shard its only voter, recreating lost shards first.
 func (r *Rescue) rescueShards(wanted []control.Shard) error {
 	var soles []replica.Sole
 	for _, want := range wanted {
@@ -290,10 +297,10 @@ func (r *Rescue) rescueShards(wanted []control.Shard) error {
 	return replica.MakeSole(r.engine, soles)
 }
 
-// recreate makes an empty shard whose fencing numbers and incarnations begin above all that are known here of any shard: what
-// the lost one has given is in the world.
+// recreate creates an empty shard. Its fencing and incarnation numbers start far above those of every local shard, because clients
+// may still hold numbers that the lost shard issued.
 func (r *Rescue) recreate(want control.Shard) (replica.ReplicaState, error) {
-	meta := &storagev1.Meta{Level: 1, Fencing: r.fencing + rescueNumbers, Incarnation: r.incarnation + rescueNumbers}
+	meta := &storagev1.Meta{Level: 1, Fencing: r.fencing + lostShardOffset, Incarnation: r.incarnation + lostShardOffset}
 	row, err := meta.MarshalVT()
 	if err != nil {
 		return replica.ReplicaState{}, fmt.Errorf("rescue shard %d: %w", want.ID, err)
@@ -306,12 +313,12 @@ func (r *Rescue) recreate(want control.Shard) (replica.ReplicaState, error) {
 	}
 	state, exists, err := replica.Load(r.engine, want.ID)
 	if err == nil && !exists {
-		err = fmt.Errorf("rescue shard %d: nothing stands", want.ID)
+		err = fmt.Errorf("rescue shard %d: the recreated replica was not found", want.ID)
 	}
 	return state, err
 }
 
-// Close lets go of the directory.
+// Close closes the database and unlocks the data directory.
 func (r *Rescue) Close() error {
 	var errs []error
 	if r.engine != nil {

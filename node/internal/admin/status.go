@@ -19,7 +19,8 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// Status implements rpc.StatusReporter, and responds to the status requests of peers.
+// Status implements rpc.StatusReporter, and responds to the status requests of peers. It keeps no state: every call reads the
+// local replicas and, for the cluster status, queries all peers. Its methods are safe for concurrent use.
 type Status struct {
 	ClusterID string
 	// Self returns a new message with this node's identity.
@@ -31,9 +32,10 @@ type Status struct {
 	Alarms    *alarm.Board
 	// NotReady returns the reasons why this node is not ready.
 	NotReady func() []string
-	// Role and IsController report this node's part in the control plane.
-	Role          func() (voter, learner bool)
-	IsController  func() bool
+	// Role and IsController report this node's role in the control plane.
+	Role         func() (voter, learner bool)
+	IsController func() bool
+	// ZoneDataStale reports whether this node's time zone data is out of date.
 	ZoneDataStale func(nowMS int64) bool
 	// Clustered is false for a single node, whose replicas the control plane does not place.
 	Clustered, VirtualClock bool
@@ -47,8 +49,9 @@ const (
 	silentStatusTimeout = 250 * time.Millisecond
 )
 
-// Cluster describes the cluster as this node sees it: itself, what the other nodes say of themselves, and every shard as
-// its leader describes it, or else as whoever has it does.
+// Cluster collects the status of every node and merges the responses. Each shard is described by its leader or, if no leader
+// responds, by the replica that has applied the most. topTenants and topHot are the lengths of the optional rankings of tenants by
+// jobs and of hot spots; 0 omits a ranking.
 func (st *Status) Cluster(ctx context.Context, topTenants, topHot int) (rpc.ClusterStatus, error) {
 	req := &clusterv1.NodeStatusRequest{CountTenants: topTenants > 0, TellLoads: topHot > 0}
 	own, err := st.NodeStatus(ctx, req)
@@ -98,13 +101,13 @@ func addUnreportedShards(reported map[uint32]rpc.ShardStatus, all []uint32, plac
 	}
 }
 
-// AskPeers asks all other nodes at once, and gives each the full statusTimeout.
+// AskPeers requests the status of all other nodes concurrently, and gives each the full statusTimeout.
 func (st *Status) AskPeers(ctx context.Context, req *clusterv1.NodeStatusRequest) []*clusterv1.NodeStatusResponse {
 	return st.gatherStatus(ctx, req, nil)
 }
 
-// gatherStatus asks all other nodes at once, and waits only briefly for the silent stores. The entry of a node that does not
-// respond has its name and address, but no start time.
+// gatherStatus requests the status of all other nodes concurrently, and waits only briefly for the stores in silent, whose
+// heartbeats have stopped. The entry of a node that does not respond has its name and address, but no start time.
 func (st *Status) gatherStatus(ctx context.Context, req *clusterv1.NodeStatusRequest, silent []string) []*clusterv1.NodeStatusResponse {
 	stores := st.Peers.Others()
 	responses := make([]*clusterv1.NodeStatusResponse, len(stores))
@@ -125,7 +128,7 @@ func (st *Status) gatherStatus(ctx context.Context, req *clusterv1.NodeStatusReq
 			return nil
 		})
 	}
-	_ = group.Wait() // nobody fails
+	_ = group.Wait() // never fails
 	return responses
 }
 

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// maxReportedHotSpots bounds the tenants, and the fairness keys, that a node tells another one by each figure.
+	// maxReportedHotSpots limits the tenants, and separately the fairness keys, that a node reports for each ranking.
 	maxReportedHotSpots = 500
 )
 
@@ -20,27 +20,28 @@ func ByStarts(h rpc.HotSpot) int64 { return h.Started }
 // ByReady orders hot spots by their ready executions.
 func ByReady(h rpc.HotSpot) int64 { return h.Ready }
 
-// Top returns the n that have most of a figure, and at least some of it.
+// Top returns the n hot spots with the highest value of the measure of, in descending order. It omits those whose value is zero or
+// below least, and does not modify list.
 func Top(of func(rpc.HotSpot) int64, list []rpc.HotSpot, n int, least int64) []rpc.HotSpot {
 	list = slices.DeleteFunc(slices.Clone(list), func(h rpc.HotSpot) bool { return of(h) < max(least, 1) })
 	slices.SortFunc(list, func(a, b rpc.HotSpot) int { return cmp.Or(cmp.Compare(of(b), of(a)), compareHot(a, b)) })
 	return list[:min(n, len(list))]
 }
 
-// compareHot orders by starts, then by what is ready, the most first, then by name.
+// compareHot orders by starts and then by ready executions, both descending, and then by name.
 func compareHot(a, b rpc.HotSpot) int {
 	return cmp.Or(cmp.Compare(b.Started, a.Started), cmp.Compare(b.Ready, a.Ready), cmp.Compare(a.Tenant, b.Tenant),
 		cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.FairnessKey, b.FairnessKey))
 }
 
-// hottest returns the n with most starts and the n with most ready executions.
+// hottest returns the union of the top n by starts and the top n by ready executions.
 func hottest(list []rpc.HotSpot, n int) []rpc.HotSpot {
 	top := append(Top(ByStarts, list, n, 1), Top(ByReady, list, n, 1)...)
 	slices.SortFunc(top, compareHot)
 	return slices.Compact(top)
 }
 
-// HotSpots are the tenants and the fairness keys that have work in the shards led here.
+// HotSpots returns the load of each tenant and fairness key in the shards that this node leads, and the total.
 func (st *Status) HotSpots() (tenants, keys []rpc.HotSpot, all dispatch.Load) {
 	loads, all := st.Local.Dispatcher.Loads()
 	for p, l := range loads {
@@ -54,7 +55,7 @@ func (st *Status) HotSpots() (tenants, keys []rpc.HotSpot, all dispatch.Load) {
 	return tenants, keys, all
 }
 
-// loads is what this node tells of them.
+// loads returns this node's hottest tenants and fairness keys for a status response.
 func (st *Status) loads() *clusterv1.Loads {
 	tenants, keys, all := st.HotSpots()
 	reported := &clusterv1.Loads{Started: all.Started}
@@ -66,7 +67,7 @@ func (st *Status) loads() *clusterv1.Loads {
 	return reported
 }
 
-// addLoads adds the top hottest of what all nodes tell to a status.
+// addLoads sums the loads that the nodes reported, and adds the hottest tenants and fairness keys to status.
 func addLoads(status *rpc.ClusterStatus, responses []*clusterv1.NodeStatusResponse, top int) {
 	sums := map[dispatch.Party]rpc.HotSpot{}
 	for _, a := range responses {

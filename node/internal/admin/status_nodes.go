@@ -12,8 +12,8 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc"
 )
 
-// silentStores are the peers whose heartbeats have stopped. A peer that only seems silent because this process was paused is not
-// suspect, and so is not among them.
+// silentStores returns the peers whose heartbeats have stopped. A peer that only appears so because this process was paused is not
+// suspect, and is left out.
 func silentStores(peers []peer.PeerStatus) (stores []string) {
 	for _, p := range peers {
 		if p.Suspect && p.SilentFor >= cluster.SilentAfter {
@@ -23,8 +23,8 @@ func silentStores(peers []peer.PeerStatus) (stores []string) {
 	return stores
 }
 
-// describeNodes adds to a status what this node knows of the others: what is wanted of their stores, how their clocks are,
-// who is silent, and lost stores that have not been replaced yet.
+// describeNodes adds what this node knows about each node: its store's state, its replica count, its clock offset, and since when
+// it has been unreachable. It also lists gone stores whose replicas have not been replaced yet.
 func (st *Status) describeNodes(status *rpc.ClusterStatus) {
 	if !st.Clustered {
 		for i := range status.Nodes {
@@ -48,7 +48,7 @@ func (st *Status) describeNodes(status *rpc.ClusterStatus) {
 	for i := range status.Nodes {
 		one := &status.Nodes[i]
 		one.State, one.Replicas = storeState(records[one.Store].State), replicas[one.Store]
-		one.ClockKnown = one.Store == st.Local.Store // its offset from itself is none
+		one.ClockKnown = one.Store == st.Local.Store // this node's own offset is zero
 	}
 	for _, p := range st.Peers.Status() {
 		for i := range status.Nodes {
@@ -65,7 +65,7 @@ func (st *Status) describeNodes(status *rpc.ClusterStatus) {
 	}
 }
 
-// replicaProgress is what this node knows of the replicas of a group that it leads.
+// replicaProgress returns the replication progress of each replica of a shard that this node leads.
 func (st *Status) replicaProgress(s replica.Status, all []replica.Progress) (list []*clusterv1.ReplicaProgress) {
 	if len(all) == 0 {
 		return nil
@@ -80,7 +80,7 @@ func (st *Status) replicaProgress(s replica.Status, all []replica.Progress) (lis
 	return list
 }
 
-// voting are the ids of a group's voters: of both configurations while one follows on another, since both have a say then.
+// voting returns the replica ids of a shard's voters. During joint consensus, it includes both configurations.
 func voting(c replica.Conf) []uint64 {
 	ids := slices.Clone(c.Voters)
 	for _, id := range c.Outgoing {
@@ -91,7 +91,7 @@ func voting(c replica.Conf) []uint64 {
 	return ids
 }
 
-// members are a shard's replicas as its leader sees them.
+// members returns a shard's replicas as its leader sees them.
 func members(s *clusterv1.ShardStatus) (list []rpc.ReplicaStatus) {
 	for _, p := range s.GetProgress() {
 		list = append(list, rpc.ReplicaStatus{
@@ -101,10 +101,10 @@ func members(s *clusterv1.ShardStatus) (list []rpc.ReplicaStatus) {
 	return list
 }
 
-// unreportedZoneVersion is built into the only release whose nodes do not report their version.
+// unreportedZoneVersion is the time zone data version of the only release whose nodes do not report theirs.
 const unreportedZoneVersion = "2025c"
 
-// ZoneVersionOf is the version of a node's time zone data, or empty if the node did not respond.
+// ZoneVersionOf returns the version of a node's time zone data, or "" if the node did not respond.
 func ZoneVersionOf(s *clusterv1.NodeStatus) string {
 	if s.GetZoneVersion() == "" && s.GetStartedMs() != 0 {
 		return unreportedZoneVersion
@@ -112,7 +112,8 @@ func ZoneVersionOf(s *clusterv1.NodeStatus) string {
 	return s.GetZoneVersion()
 }
 
-// HeardByOthers asks the peers whether they receive heartbeats from a store. Only its link to this node may be cut.
+// HeardByOthers reports whether any peer receives heartbeats from a store. This tells a dead node from one that has only lost its
+// link to this node.
 func (st *Status) HeardByOthers(ctx context.Context, store string) bool {
 	for _, status := range st.AskPeers(ctx, &clusterv1.NodeStatusRequest{}) {
 		for _, p := range status.GetPeers() {

@@ -14,17 +14,16 @@ import (
 )
 
 const (
-	// maxCountedJobs bounds the jobs of a shard that are counted by tenant; countStep of them are read between two looks at
-	// the clock.
+	// maxCountedJobs limits the jobs per shard that are counted by tenant. The deadline is checked every countStep jobs.
 	maxCountedJobs = 200_000
 	countStep      = 10_000
-	// countTime bounds how long a node counts for one answer, so that it comes before a caller takes the node for dead.
+	// countTime limits the counting for one response, so that it arrives within the caller's statusTimeout.
 	countTime = time.Second
-	// maxReportedTenants bounds the tenants of a shard in an answer.
+	// maxReportedTenants limits the tenants per shard in a response.
 	maxReportedTenants = 1000
 )
 
-// countTenants adds to the shards led here how many jobs each tenant has. Each shard has the same part of the time.
+// countTenants adds the number of jobs per tenant to each shard in led. The shards share countTime equally.
 func (st *Status) countTenants(ctx context.Context, led []*clusterv1.ShardStatus) error {
 	until := time.Now().Add(countTime)
 	for i, s := range led {
@@ -37,7 +36,7 @@ func (st *Status) countTenants(ctx context.Context, led []*clusterv1.ShardStatus
 		})
 		switch {
 		case errors.Is(err, store.ErrReplaced):
-			s.Tenants = nil // led no more
+			s.Tenants = nil // this node no longer leads the shard
 		case err != nil:
 			return err
 		}
@@ -45,7 +44,8 @@ func (st *Status) countTenants(ctx context.Context, led []*clusterv1.ShardStatus
 	return nil
 }
 
-// countShard counts a shard's jobs by tenant, at most limit in steps; before each it asks whether to go on.
+// countShard counts up to limit jobs of a shard by tenant, step jobs at a time. It stops early if proceed, which is called before
+// each step, returns false.
 func countShard(r fsm.Reader, limit, step int, proceed func() bool) *clusterv1.ShardTenants {
 	res := &clusterv1.ShardTenants{}
 	var cursor []byte
@@ -53,7 +53,7 @@ func countShard(r fsm.Reader, limit, step int, proceed func() bool) *clusterv1.S
 		if read >= limit || !proceed() {
 			res.More = true
 			if n := len(res.Loads); n > 0 {
-				res.Loads[n-1].More = true // the rest can be of the same tenant
+				res.Loads[n-1].More = true // the uncounted jobs may belong to the same tenant
 			}
 			break
 		}
@@ -80,7 +80,8 @@ func countShard(r fsm.Reader, limit, step int, proceed func() bool) *clusterv1.S
 	return res
 }
 
-// sumTenants returns the top tenants with most jobs over all shards, and of how many shards not all jobs are in counts.
+// sumTenants returns the top tenants by their jobs in all shards, and the number of shards that were not counted completely. More
+// is set for a tenant whose count is only a lower bound.
 func sumTenants(shards []uint32, counts map[uint32]*clusterv1.ShardTenants, top int) (list []rpc.TenantLoad, uncounted int) {
 	sums := map[string]*rpc.TenantLoad{}
 	for _, c := range counts {

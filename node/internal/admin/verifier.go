@@ -26,7 +26,9 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc"
 )
 
-// Verifier implements rpc.Verifier. It proposes a Verify command, collects what the Checker on each voter found, and compares.
+// Verifier implements rpc.Verifier. It proposes a Verify command, so that every replica of a shard takes a snapshot at the same
+// log index. It then polls the Checker on each voter and compares the results. A mismatch or a violated invariant raises the
+// "verify" alarm until the shard passes a later verification. Its methods are safe for concurrent use.
 type Verifier struct {
 	Local    *hosted.Shards
 	Checker  *Checker
@@ -47,31 +49,31 @@ func (vf *Verifier) Counts() (runs, problems uint64) {
 }
 
 const (
-	// verifyAtOnce is how many shards of one call are verified at a time.
-	verifyAtOnce = 2
-	// verifyAttempts is how often a shard is verified that not all replicas could be looked at of: a leader changes, a
-	// snapshot replaces the rows.
+	// verifyConcurrency is how many shards of one call are verified at a time.
+	verifyConcurrency = 2
+	// verifyAttempts limits the attempts per shard. An attempt can miss a replica because the leader changes or a raft snapshot
+	// replaces the rows.
 	verifyAttempts = 2
 	// verifyRetryPause is the pause before a repeated attempt.
 	verifyRetryPause = time.Second
-	// findingsFirst and findingsLast are the pauses between two questions whether a replica has looked; they double.
-	findingsFirst = 10 * time.Millisecond
-	findingsLast  = time.Second
-	// findingsSilent is for how long a node may not answer, findingsBehind for how long its replica may be behind the entry,
-	// and maxCheckTime for how long it may look.
-	findingsSilent = 2 * time.Second
-	findingsBehind = 30 * time.Second
-	maxCheckTime   = 10 * time.Minute
-	// minPeriodicPause is the shortest pause between two shards that are verified unasked.
+	// minPollInterval and maxPollInterval bound the exponential backoff between requests for a replica's result.
+	minPollInterval = 10 * time.Millisecond
+	maxPollInterval = time.Second
+	// unreachableTimeout is how long a node may fail to respond, catchUpTimeout how long its replica may take to apply the Verify
+	// command, and maxCheckTime how long the whole check may take.
+	unreachableTimeout = 2 * time.Second
+	catchUpTimeout     = 30 * time.Second
+	maxCheckTime       = 10 * time.Minute
+	// minPeriodicPause is the shortest pause between two shards in the periodic verification.
 	minPeriodicPause = time.Second
 )
 
-// verdicts are what verifications that were asked for on this node have found.
+// verdicts accumulates the results of the verifications that this node has coordinated.
 type verdicts struct {
 	runs, violations atomic.Uint64
 
 	mu sync.Mutex
-	// wrong are the shards that the last verification found something wrong of. Guarded by mu.
+	// wrong holds the first problem of each shard that failed its last complete verification. Guarded by mu.
 	wrong map[uint32]string
 }
 
@@ -88,7 +90,7 @@ func (vf *Verifier) VerifyShards(ctx context.Context, shards []uint32) ([]rpc.Sh
 	}
 	reports, voters := make([]rpc.ShardVerification, len(shards)), &voterCache{describe: vf.Status.Cluster}
 	group, groupCtx := errgroup.WithContext(ctx)
-	group.SetLimit(verifyAtOnce)
+	group.SetLimit(verifyConcurrency)
 	for i, shard := range shards {
 		group.Go(func() (err error) {
 			reports[i], err = vf.verifyShard(groupCtx, voters, shard)
@@ -101,8 +103,8 @@ func (vf *Verifier) VerifyShards(ctx context.Context, shards []uint32) ([]rpc.Sh
 	return reports, nil
 }
 
-// verifyShard verifies one shard, and tries again if that may complete an incomplete result. Its error is that of ctx, or of this
-// node.
+// verifyShard verifies one shard, and retries if that may complete an incomplete result. Problems of the shard go into the report;
+// an error means that ctx ended or this node failed.
 func (vf *Verifier) verifyShard(ctx context.Context, cache *voterCache, shard uint32) (report rpc.ShardVerification, err error) {
 	for attempt := range verifyAttempts {
 		if attempt > 0 && loop.Sleep(ctx, verifyRetryPause) != nil {
@@ -124,8 +126,8 @@ func (vf *Verifier) verifyShard(ctx context.Context, cache *voterCache, shard ui
 	return report, nil
 }
 
-// verifyOnce makes one attempt, without waiting for unreachable voters. retry is set if the result is incomplete for any other
-// reason than those.
+// verifyOnce makes one attempt, without waiting for unreachable voters. retry is set if the result is incomplete for a reason
+// other than unreachable voters.
 func (vf *Verifier) verifyOnce(ctx context.Context, shard uint32, voters []voter) (report rpc.ShardVerification, retry bool) {
 	report = rpc.ShardVerification{Shard: shard, Replicas: unreachableReplicas(voters)}
 	reachable := slices.DeleteFunc(slices.Clone(voters), func(v voter) bool { return v.unreachable })
@@ -135,10 +137,10 @@ func (vf *Verifier) verifyOnce(ctx context.Context, shard uint32, voters []voter
 	}
 	switch {
 	case len(voters) == 0:
-		giveUp("its replicas are not known: no node that has one answers")
+		giveUp("the shard's replicas are unknown: no node that has one responds")
 		return report, true
 	case len(reachable) <= len(voters)/2:
-		giveUp("no replica was verified: that needs a majority of them")
+		giveUp("no replica was verified: a majority of them must be reachable")
 		return report, false
 	}
 	id := rand.Text()
@@ -147,15 +149,15 @@ func (vf *Verifier) verifyOnce(ctx context.Context, shard uint32, voters []voter
 		err = errors.New(res.Refusal.Message)
 	}
 	if err != nil {
-		giveUp("nothing could be put into its log: " + err.Error())
+		giveUp("the verify command could not be committed: " + err.Error())
 		return report, true
 	}
 	found := make([]rpc.ReplicaVerification, len(reachable))
-	var asking sync.WaitGroup
+	var polls sync.WaitGroup
 	for i, voter := range reachable {
-		asking.Go(func() { found[i] = vf.awaitFindings(ctx, voter, shard, id) })
+		polls.Go(func() { found[i] = vf.awaitFindings(ctx, voter, shard, id) })
 	}
-	asking.Wait()
+	polls.Wait()
 	report.Replicas = append(report.Replicas, found...)
 	slices.SortFunc(report.Replicas, func(a, b rpc.ReplicaVerification) int { return cmp.Compare(a.Node, b.Node) })
 	judge(&report)
@@ -163,10 +165,10 @@ func (vf *Verifier) verifyOnce(ctx context.Context, shard uint32, voters []voter
 	return report, missing && report.Result == rpc.VerifyIncomplete
 }
 
-// awaitFindings asks a voter's node until its replica has looked, or cannot be waited for any longer.
+// awaitFindings polls a voter's node until its check has finished or a timeout expires.
 func (vf *Verifier) awaitFindings(ctx context.Context, v voter, shard uint32, id string) rpc.ReplicaVerification {
-	began, heard, until := time.Now(), time.Now(), findingsBehind
-	for wait := findingsFirst; ; wait = min(2*wait, findingsLast) {
+	began, lastSeen, until := time.Now(), time.Now(), catchUpTimeout
+	for wait := minPollInterval; ; wait = min(2*wait, maxPollInterval) {
 		found, err := vf.findings(ctx, v.store, shard, id)
 		reason := ""
 		switch {
@@ -177,19 +179,19 @@ func (vf *Verifier) awaitFindings(ctx context.Context, v voter, shard uint32, id
 		case found.State == clusterv1.VerificationState_VERIFICATION_STATE_FAILED:
 			return rpc.ReplicaVerification{Node: v.node, Reason: found.Reason}
 		case found.State == clusterv1.VerificationState_VERIFICATION_STATE_NO_REPLICA:
-			reason = "it is not there"
+			reason = "the node has no replica of the shard"
 		case found.Index == 0:
-			heard, reason = time.Now(), "it has not come to this entry"
+			lastSeen, reason = time.Now(), "it has not applied the verify command yet"
 		default:
-			heard, until, reason = time.Now(), maxCheckTime, "it has not come to an end of it"
+			lastSeen, until, reason = time.Now(), maxCheckTime, "its check has not finished"
 		}
-		if time.Since(heard) > findingsSilent || time.Since(began) > until || loop.Sleep(ctx, wait) != nil {
+		if time.Since(lastSeen) > unreachableTimeout || time.Since(began) > until || loop.Sleep(ctx, wait) != nil {
 			return rpc.ReplicaVerification{Node: v.node, Reason: reason}
 		}
 	}
 }
 
-// findings asks a store's node, which may be this one, what its replica has found.
+// findings requests the result of a check from a store's node, which may be this one.
 func (vf *Verifier) findings(ctx context.Context, store string, shard uint32, id string) (*clusterv1.VerificationResponse, error) {
 	if store == vf.Local.Store {
 		return vf.Verification(ctx, &clusterv1.VerificationRequest{Shard: shard, Id: id})
@@ -208,7 +210,7 @@ func replicaVerification(node string, found *clusterv1.VerificationResponse) rpc
 	return r
 }
 
-// judge compares what the replicas of a shard found, and says what is wrong.
+// judge compares the results of a shard's replicas, and sets the report's result, index and problems.
 func judge(report *rpc.ShardVerification) {
 	report.Result = rpc.VerifyOK
 	wrong := func(problem string) {
@@ -222,7 +224,7 @@ func judge(report *rpc.ShardVerification) {
 			continue
 		}
 		report.Result = rpc.VerifyIncomplete
-		report.Problems = append(report.Problems, fmt.Sprintf("the replica on %s was not looked at: %s", r.Node, r.Reason))
+		report.Problems = append(report.Problems, fmt.Sprintf("the replica on %s was not verified: %s", r.Node, r.Reason))
 	}
 	if len(done) == 0 {
 		return
@@ -241,16 +243,16 @@ func judge(report *rpc.ShardVerification) {
 		}
 	}
 	for _, r := range done {
-		switch { // what another node says may be of another version: a count alone is believed, too
+		switch { // a node of another version may report a count without details
 		case len(r.Violations) > 0:
-			wrong(fmt.Sprintf("%d things do not hold on %s, the first: %s", r.ViolationCount, r.Node, r.Violations[0]))
+			wrong(fmt.Sprintf("%d invariant violations on %s, the first: %s", r.ViolationCount, r.Node, r.Violations[0]))
 		case r.ViolationCount > 0:
-			wrong(fmt.Sprintf("%d things do not hold on %s", r.ViolationCount, r.Node))
+			wrong(fmt.Sprintf("%d invariant violations on %s", r.ViolationCount, r.Node))
 		}
 	}
 }
 
-// groupsBy says which nodes agree on something.
+// groupsBy groups replicas by a value, and formats each group as "n1, n3: value".
 func groupsBy(replicas []rpc.ReplicaVerification, of func(rpc.ReplicaVerification) string) (groups []string) {
 	var values []string
 	nodes := map[string][]string{}
@@ -267,7 +269,7 @@ func groupsBy(replicas []rpc.ReplicaVerification, of func(rpc.ReplicaVerificatio
 	return groups
 }
 
-// noteVerdict counts a verification, and raises the alarm or ends it.
+// noteVerdict counts a verification, and raises or clears the alarm.
 func (vf *Verifier) noteVerdict(report rpc.ShardVerification) {
 	v := &vf.verdicts
 	v.runs.Add(1)
@@ -280,7 +282,7 @@ func (vf *Verifier) noteVerdict(report rpc.ShardVerification) {
 			v.wrong = map[uint32]string{}
 		}
 		v.wrong[report.Shard] = report.Problems[0]
-		vf.Logger.Error("a verification found something wrong", "shard", report.Shard, "index", report.Index,
+		vf.Logger.Error("shard verification found problems", "shard", report.Shard, "index", report.Index,
 			"problems", report.Problems)
 	case rpc.VerifyOK:
 		delete(v.wrong, report.Shard)
@@ -289,13 +291,13 @@ func (vf *Verifier) noteVerdict(report rpc.ShardVerification) {
 	}
 	message := ""
 	for shard, problem := range v.wrong {
-		message = fmt.Sprintf("%d shards are not as they should be; shard %d: %s", len(v.wrong), shard, problem)
+		message = fmt.Sprintf("%d shards failed verification; shard %d: %s", len(v.wrong), shard, problem)
 		break
 	}
 	vf.Alarms.Set("verify", len(v.wrong) > 0, message)
 }
 
-// Run verifies each shard that is led here once in VerifyEvery, one after the other, until ctx ends.
+// Run verifies the shards that this node leads in turn, each about once per Every, until ctx ends.
 func (vf *Verifier) Run(ctx context.Context) error {
 	if vf.Every == 0 {
 		return nil
@@ -315,12 +317,12 @@ func (vf *Verifier) Run(ctx context.Context) error {
 		}
 		last = int64(next)
 		if _, err := vf.verifyShard(ctx, &voterCache{describe: vf.Status.Cluster}, next); err != nil && ctx.Err() == nil {
-			vf.Logger.Debug("verification waits", "shard", next, "error", err)
+			vf.Logger.Debug("periodic verification postponed", "shard", next, "error", err)
 		}
 	}
 }
 
-// Verification says what this node's replica of a shard found.
+// Verification returns the result of a check on this node's replica of a shard.
 func (vf *Verifier) Verification(_ context.Context, req *clusterv1.VerificationRequest) (*clusterv1.VerificationResponse, error) {
 	if _, ok := vf.Local.Host.StatusOf(req.Shard); !ok {
 		return &clusterv1.VerificationResponse{State: clusterv1.VerificationState_VERIFICATION_STATE_NO_REPLICA}, nil

@@ -57,7 +57,7 @@ func (c *voterCache) of(ctx context.Context, shard uint32) (voters []voter, err 
 	return voters, nil
 }
 
-// unreachableReplicas are the results of the voters that cannot be asked for one.
+// unreachableReplicas returns a result for each unreachable voter, sorted by node name.
 func unreachableReplicas(voters []voter) (replicas []rpc.ReplicaVerification) {
 	for _, v := range voters {
 		if v.unreachable {

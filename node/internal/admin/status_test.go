@@ -1,10 +1,11 @@
-package node
+package admin
 
 import (
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/peer"
 	"github.com/carillon-scheduler/carillon/rpc"
 )
@@ -19,8 +20,8 @@ func TestStatusListsShardsThatNoReachableNodeHas(t *testing.T) {
 
 func TestOnlyASuspectPeerWithoutHeartbeatsIsSilent(t *testing.T) {
 	got := silentStores([]peer.PeerStatus{
-		{Store: "frozen", Suspect: true, SilentFor: silentAfter},
-		{Store: "slow disk", Suspect: true, SilentFor: silentAfter - time.Millisecond},
+		{Store: "frozen", Suspect: true, SilentFor: cluster.SilentAfter},
+		{Store: "slow disk", Suspect: true, SilentFor: cluster.SilentAfter - time.Millisecond},
 		{Store: "unheard while this process was paused", SilentFor: time.Minute},
 	})
 	if !slices.Equal(got, []string{"frozen"}) {

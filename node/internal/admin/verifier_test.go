@@ -1,4 +1,4 @@
-package node
+package admin
 
 import (
 	"context"
@@ -9,8 +9,10 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/rpc"
+	"github.com/carillon-scheduler/carillon/schedule"
 	"github.com/carillon-scheduler/carillon/store"
 
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
@@ -42,15 +44,15 @@ func TestJudge(t *testing.T) {
 			"replicas have different applied entries: n1: 9; n2: 10\n" +
 				"replicas have different hash chains: n1: 0000000000000001; n2: 0000000000000007"},
 		{"violations", []rpc.ReplicaVerification{seen("n1", 2), spoiled}, rpc.VerifyWrong,
-			"3 things do not hold on n3, the first: timer: gone (row \"t\")"},
+			"3 invariant violations on n3, the first: timer: gone (row \"t\")"},
 		{"violations that are not named", []rpc.ReplicaVerification{seen("n1", 2), unnamed}, rpc.VerifyWrong,
-			"2 things do not hold on n2"},
+			"2 invariant violations on n2"},
 		{"away", []rpc.ReplicaVerification{seen("n1", 2), {Node: "n2", Reason: "dead"}}, rpc.VerifyIncomplete,
-			"the replica on n2 was not looked at: dead"},
+			"the replica on n2 was not verified: dead"},
 		{"away and wrong", []rpc.ReplicaVerification{{Node: "n2", Reason: "dead"}, spoiled}, rpc.VerifyWrong,
-			"the replica on n2 was not looked at: dead\n3 things do not hold on n3, the first: timer: gone (row \"t\")"},
+			"the replica on n2 was not verified: dead\n3 invariant violations on n3, the first: timer: gone (row \"t\")"},
 		{"nobody", []rpc.ReplicaVerification{{Node: "n2", Reason: "dead"}}, rpc.VerifyIncomplete,
-			"the replica on n2 was not looked at: dead"},
+			"the replica on n2 was not verified: dead"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			report := rpc.ShardVerification{Replicas: c.replicas}
@@ -101,28 +103,28 @@ type countedSnapshot struct {
 func (s *countedSnapshot) Close() error { s.closed++; return s.Snapshot.Close() }
 
 // A look counts and hashes every row and closes what it was given, also when it ends early.
-func TestLook(t *testing.T) {
+func TestCheckHashesRowsAndClosesSnapshot(t *testing.T) {
 	asked, rows := snapshotOf(t, 2500)
-	found, err := newVerifier(nil, builtinZones().evaluator()).look(t.Context(), lookJob{asked, rows})
+	found, err := NewChecker(nil, builtinSchedules()).check(t.Context(), checkJob{asked, rows})
 	if err != nil || found.Rows != 2500 || found.Digest == 0 || found.ViolationCount != 0 || rows.closed != 1 {
 		t.Errorf("%v %v, closed %d times", found, err, rows.closed)
 	}
 	asked, rows = snapshotOf(t, 2500)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err = newVerifier(nil, builtinZones().evaluator()).look(ended, lookJob{asked, rows}); !errors.Is(err, context.Canceled) || rows.closed != 1 {
+	if _, err = NewChecker(nil, builtinSchedules()).check(ended, checkJob{asked, rows}); !errors.Is(err, context.Canceled) || rows.closed != 1 {
 		t.Errorf("%v, closed %d times", err, rows.closed)
 	}
 	asked, rows = snapshotOf(t, 1)
 	asked.Index++
-	if _, err = newVerifier(nil, builtinZones().evaluator()).look(t.Context(), lookJob{asked, rows}); err == nil || rows.closed != 1 {
+	if _, err = NewChecker(nil, builtinSchedules()).check(t.Context(), checkJob{asked, rows}); err == nil || rows.closed != 1 {
 		t.Errorf("%v, closed %d times", err, rows.closed)
 	}
 }
 
 // What is too much at once fails and is closed at once, and so is what comes after the end.
-func TestVerifierIsBounded(t *testing.T) {
-	v := newVerifier(slog.New(slog.DiscardHandler), builtinZones().evaluator())
+func TestCheckerIsBounded(t *testing.T) {
+	v := NewChecker(slog.New(slog.DiscardHandler), builtinSchedules())
 	if found := v.result(3, "0"); found.State != clusterv1.VerificationState_VERIFICATION_STATE_PENDING || found.Index != 0 {
 		t.Errorf("%v", found)
 	}
@@ -131,10 +133,10 @@ func TestVerifierIsBounded(t *testing.T) {
 		asked, rows := snapshotOf(t, 1)
 		asked.ID = id
 		all = append(all, rows)
-		v.ask(asked, rows)
+		v.Enqueue(asked, rows)
 		return v.result(asked.Shard, id)
 	}
-	for i := range maxLooks {
+	for i := range maxChecks {
 		if found := ask(fmt.Sprint(i)); found.State != clusterv1.VerificationState_VERIFICATION_STATE_PENDING || found.Index == 0 {
 			t.Fatalf("%v", found)
 		}
@@ -144,7 +146,7 @@ func TestVerifierIsBounded(t *testing.T) {
 	}
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := v.run(ended); err != nil {
+	if err := v.Run(ended); err != nil {
 		t.Fatal(err)
 	}
 	if found := ask("late"); found.State != clusterv1.VerificationState_VERIFICATION_STATE_FAILED {
@@ -161,4 +163,10 @@ func TestVerifierIsBounded(t *testing.T) {
 	if len(v.findings) != maxFindings || len(v.order) != maxFindings {
 		t.Errorf("%d findings are kept, %d keys", len(v.findings), len(v.order))
 	}
+}
+
+// builtinSchedules evaluates schedules with the built-in time zone data.
+func builtinSchedules() expand.Evaluator {
+	calendar := schedule.Builtin()
+	return expand.Evaluator{ZoneVersion: calendar.ZoneData().Version(), Horizon: calendar.Horizon, Pass: calendar.Pass}
 }

@@ -1,4 +1,4 @@
-package node
+package admin
 
 import (
 	"fmt"
@@ -77,11 +77,11 @@ func TestShardsAreCountedUpToALimit(t *testing.T) {
 		}
 	}
 	many := map[string]int{}
-	for i := range maxToldTenants + 1 {
+	for i := range maxReportedTenants + 1 {
 		many[fmt.Sprintf("t-%04d", i)] = 1
 	}
 	got := countShard(jobsOf(t, many), maxCountedJobs, countStep, func() bool { return true })
-	if len(got.Loads) != maxToldTenants || !got.More {
+	if len(got.Loads) != maxReportedTenants || !got.More {
 		t.Errorf("%d tenants are told, more: %v", len(got.Loads), got.More)
 	}
 }

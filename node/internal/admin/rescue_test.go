@@ -1,16 +1,22 @@
-package node
+package admin_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node"
 	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/node/internal/admin"
+	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/store"
 
@@ -26,10 +32,10 @@ func ok(t *testing.T, err error) {
 
 // lastOfThree is the data directory of n3, which has two shards with the stores of n1 and n2, as a start that was never done.
 // change is called with the control plane and the rows.
-func lastOfThree(t *testing.T, change func(ident Ident, plane control.Plane, engine store.Engine)) (path string) {
+func lastOfThree(t *testing.T, change func(ident node.Ident, plane control.Plane, engine store.Engine)) (path string) {
 	t.Helper()
 	path = t.TempDir()
-	d, err := OpenDataDir(path, "n3")
+	d, err := node.OpenDataDir(path, "n3")
 	ok(t, err)
 	ident, quiet := d.Ident(), slog.New(slog.DiscardHandler)
 	server, err := control.StartServer(t.Context(), control.ServerConfig{
@@ -51,8 +57,7 @@ func lastOfThree(t *testing.T, change func(ident Ident, plane control.Plane, eng
 	ok(t, err)
 	engine, err := store.OpenPebble(d.PebbleDir(), store.Options{Logger: quiet, OnFatal: func(err error) { panic(err) }})
 	ok(t, err)
-	n := &Node{dir: d, engine: engine}
-	ok(t, n.makeReplicas(m))
+	createReplicas(t, engine, m, ident.StoreUUID)
 	ok(t, d.MarkFormed())
 	if change != nil {
 		change(ident, plane, engine)
@@ -62,26 +67,26 @@ func lastOfThree(t *testing.T, change func(ident Ident, plane control.Plane, eng
 	return path
 }
 
-func openRescue(t *testing.T, path string) *Rescue {
+func openRescue(t *testing.T, path string) *admin.Rescue {
 	t.Helper()
-	r, err := OpenRescue(t.Context(), path, slog.New(slog.DiscardHandler))
+	r, err := node.OpenRescue(t.Context(), path, slog.New(slog.DiscardHandler))
 	ok(t, err)
 	return r
 }
 
 // Wherever a rescue is interrupted, the node does not start, and the rescue that follows comes to the same: a cluster of its own.
 func TestARescueIsFinishedFromWhereItWasInterrupted(t *testing.T) {
-	for name, interrupted := range map[string]func(t *testing.T, r *Rescue){
+	for name, interrupted := range map[string]func(t *testing.T, r *admin.Rescue){
 		"before it began": nil,
-		"when it began":   func(t *testing.T, r *Rescue) { ok(t, r.dir.beginRescue()) },
-		"before the shards": func(t *testing.T, r *Rescue) {
-			ok(t, r.dir.beginRescue())
-			_, err := r.rescueControl(t.Context())
+		"when it began":   func(t *testing.T, r *admin.Rescue) { ok(t, r.Dir().BeginRescue()) },
+		"before the shards": func(t *testing.T, r *admin.Rescue) {
+			ok(t, r.Dir().BeginRescue())
+			_, err := r.RescueControl(t.Context())
 			ok(t, err)
 		},
-		"before its end": func(t *testing.T, r *Rescue) {
+		"before its end": func(t *testing.T, r *admin.Rescue) {
 			ok(t, r.Run(t.Context(), false))
-			ok(t, r.dir.beginRescue())
+			ok(t, r.Dir().BeginRescue())
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -96,7 +101,10 @@ func TestARescueIsFinishedFromWhereItWasInterrupted(t *testing.T) {
 			}
 			ok(t, r.Close())
 			if interrupted != nil {
-				refused(t, path, ErrRescueBegun, "carillon cluster rescue --data "+path)
+				_, err := node.OpenDataDir(path, "n1")
+				if !errors.Is(err, node.ErrRescueBegun) || !strings.Contains(err.Error(), "carillon cluster rescue --data "+path) {
+					t.Fatalf("opening the directory: %v, want an error that says how to finish the rescue", err)
+				}
 			}
 			r = openRescue(t, path)
 			if r.Found.Begun != (interrupted != nil) || r.Found.Refused != "" {
@@ -104,20 +112,20 @@ func TestARescueIsFinishedFromWhereItWasInterrupted(t *testing.T) {
 			}
 			ok(t, r.Run(t.Context(), false))
 			ok(t, r.Close())
-			isOfItsOwn(t, path)
+			wantRescued(t, path)
 		})
 	}
 }
 
-// isOfItsOwn says that a directory was rescued: there is nothing more to do, and a node starts on it.
-func isOfItsOwn(t *testing.T, path string) {
+// wantRescued checks that a directory needs no further rescue, and that a node starts on it.
+func wantRescued(t *testing.T, path string) {
 	t.Helper()
 	r := openRescue(t, path)
-	if err := r.Run(t.Context(), false); !errors.Is(err, ErrNoRescue) || !strings.Contains(r.Found.Refused, "cluster of its own") {
+	if err := r.Run(t.Context(), false); !errors.Is(err, node.ErrNoRescue) || !strings.Contains(r.Found.Refused, "cluster of its own") {
 		t.Errorf("%v: %+v", err, r.Found)
 	}
-	for i, state := range r.replicas {
-		shard := r.remains.View.Wanted[i]
+	for i, state := range r.Replicas() {
+		shard := r.Remains().View.Wanted[i]
 		conf := state.Conf()
 		if len(shard.Replicas) != 1 || shard.Replicas[0] != (control.Replica{RID: state.ID, Store: r.Found.Store}) ||
 			shard.NextRID <= state.ID || shard.Gen < 2 || state.Gen() != shard.Gen || len(conf.Voters) != 1 || conf.Voters[0] != state.ID {
@@ -125,24 +133,72 @@ func isOfItsOwn(t *testing.T, path string) {
 		}
 	}
 	ok(t, r.Close())
-	n := runNode(t, path, func(cfg *Config) { cfg.Name = "n3" })
-	job := map[string]any{"id": "a", "schedule": map[string]any{"delay": "3600s"}}
-	if code, body := n.call("POST", "/v1/jobs", job); code != 200 {
-		t.Errorf("%d %v", code, body)
+	wantAcceptsJobs(t, path)
+}
+
+// wantAcceptsJobs runs node n3 on a directory, creates a job, and stops the node.
+func wantAcceptsJobs(t *testing.T, path string) {
+	t.Helper()
+	cfg := node.DefaultConfig()
+	cfg.Name, cfg.DataDir, cfg.Listen, cfg.Shards = "n3", path, "127.0.0.1:0", 4
+	cfg.CacheBytes, cfg.MemTableBytes = 8<<20, 4<<20
+	cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
+	ready, ended := make(chan string, 1), make(chan error, 1)
+	cfg.Ready = func(r *node.Running) { ready <- r.Address }
+	ctx, cancel := context.WithCancel(t.Context())
+	go func() {
+		ended <- node.Run(ctx, cfg)
+		close(ended)
+	}()
+	defer func() {
+		cancel()
+		ok(t, <-ended)
+	}()
+	select {
+	case addr := <-ready:
+		res, err := http.Post("http://"+addr+"/v1/jobs", "application/json", strings.NewReader(`{"id": "a", "schedule": {"delay": "3600s"}}`))
+		ok(t, err)
+		ok(t, res.Body.Close())
+		if res.StatusCode != http.StatusOK {
+			t.Errorf("creating a job: %s", res.Status)
+		}
+	case err := <-ended:
+		t.Fatalf("the node ended: %v", err)
+	case <-time.After(30 * time.Second):
+		t.Fatal("the node is not ready")
 	}
-	n.stop()
+}
+
+// createReplicas writes a store's initial replicas and the slot map, as forming a cluster does.
+func createReplicas(t *testing.T, engine store.Engine, m *control.Map, uuid string) {
+	t.Helper()
+	var seeds []replica.Seed
+	for _, shard := range m.Shards {
+		seed := replica.Seed{Shard: shard.ID}
+		for _, r := range shard.Replicas {
+			seed.Voters = append(seed.Voters, r.RID)
+			if r.Store == uuid {
+				seed.ID = r.RID
+			}
+		}
+		seeds = append(seeds, seed)
+	}
+	ok(t, replica.Bootstrap(engine, seeds))
+	slots, err := hosted.NewSlotMap(m)
+	ok(t, err)
+	ok(t, hosted.SaveSlotMap(engine, slots))
 }
 
 // What cannot be rescued is refused for a reason, and nothing is changed.
 func TestWhatIsNotRescued(t *testing.T) {
-	for says, change := range map[string]func(Ident, control.Plane, store.Engine){
-		"it has nothing of shards 2 to go on with": func(_ Ident, _ control.Plane, engine store.Engine) { loseShard(t, engine) },
-		"its store was declared gone": func(ident Ident, plane control.Plane, _ store.Engine) {
+	for says, change := range map[string]func(node.Ident, control.Plane, store.Engine){
+		"it has no usable replica of shards 2": func(_ node.Ident, _ control.Plane, engine store.Engine) { loseShard(t, engine) },
+		"its store was declared gone": func(ident node.Ident, plane control.Plane, _ store.Engine) {
 			ok(t, plane.SetStoreState(t.Context(), nil, ident.StoreUUID, control.StoreGone))
 		},
-		"it has no shards": func(_ Ident, _ control.Plane, engine store.Engine) {
+		"it has no shards": func(_ node.Ident, _ control.Plane, engine store.Engine) {
 			b := engine.NewBatch()
-			b.Delete(mapKey)
+			b.Delete(store.AppendKey(nil, 0, []byte{'M'})) // the slot map
 			_, err := engine.Commit(b, false)
 			ok(t, err)
 		},
@@ -152,7 +208,7 @@ func TestWhatIsNotRescued(t *testing.T) {
 		if says == "it has no shards" {
 			continue
 		}
-		ok(t, os.RemoveAll(filepath.Join(path, etcdDir)))
+		ok(t, os.RemoveAll(filepath.Join(path, "etcd")))
 		wantRefused(t, path, "it has no member of the control plane")
 	}
 }
@@ -168,8 +224,8 @@ func loseShard(t *testing.T, engine store.Engine) {
 }
 
 // A shard of which nothing is left begins anew if that is accepted, above the numbers that any shard has given.
-func TestALostShardBeginsAnew(t *testing.T) {
-	path := lastOfThree(t, func(_ Ident, _ control.Plane, engine store.Engine) {
+func TestALostShardIsRecreatedEmpty(t *testing.T) {
+	path := lastOfThree(t, func(_ node.Ident, _ control.Plane, engine store.Engine) {
 		loseShard(t, engine)
 		row, err := (&storagev1.Meta{Level: 1, Fencing: 70, Incarnation: 80}).MarshalVT()
 		ok(t, err)
@@ -183,28 +239,28 @@ func TestALostShardBeginsAnew(t *testing.T) {
 		t.Errorf("%+v", r.Found)
 	}
 	ok(t, r.Run(t.Context(), true))
-	for shard, want := range map[uint32]uint64{1: 70, 2: 70 + rescueNumbers} {
-		if got := fsm.ReadMeta(store.NewReader(r.engine, shard)).GetFencing(); got != want {
+	for shard, want := range map[uint32]uint64{1: 70, 2: 70 + admin.LostShardOffset} {
+		if got := fsm.ReadMeta(store.NewReader(r.Engine(), shard)).GetFencing(); got != want {
 			t.Errorf("fencing numbers of shard %d go on after %d, must after %d", shard, got, want)
 		}
 	}
 	ok(t, r.Close())
-	isOfItsOwn(t, path)
+	wantRescued(t, path)
 }
 
 func wantRefused(t *testing.T, path, says string) {
 	t.Helper()
-	before, err := os.ReadFile(filepath.Join(path, identFile))
+	before, err := os.ReadFile(filepath.Join(path, "ident"))
 	ok(t, err)
 	r := openRescue(t, path)
-	if err := r.Run(t.Context(), false); !errors.Is(err, ErrNoRescue) || !strings.Contains(err.Error(), says) {
+	if err := r.Run(t.Context(), false); !errors.Is(err, node.ErrNoRescue) || !strings.Contains(err.Error(), says) {
 		t.Errorf("error is %v, must say %q", err, says)
 	}
-	if r.dir.rescueBegun() {
+	if r.Dir().RescueBegun() {
 		t.Errorf("%s: it has begun", says)
 	}
 	ok(t, r.Close())
-	if after, err := os.ReadFile(filepath.Join(path, identFile)); err != nil || string(after) != string(before) {
+	if after, err := os.ReadFile(filepath.Join(path, "ident")); err != nil || string(after) != string(before) {
 		t.Errorf("%s: the identity is %s, was %s (%v)", says, after, before, err)
 	}
 }
@@ -212,15 +268,17 @@ func wantRefused(t *testing.T, path, says string) {
 // A directory that is in use, or that no node has run on, is left as it is.
 func TestWhereNothingIsRescued(t *testing.T) {
 	path := t.TempDir()
-	_, err := OpenRescue(t.Context(), path, slog.New(slog.DiscardHandler))
+	_, err := node.OpenRescue(t.Context(), path, slog.New(slog.DiscardHandler))
 	if err == nil || !strings.Contains(err.Error(), "no node has run on it") {
 		t.Errorf("an empty directory: %v", err)
 	}
 	if files, err := os.ReadDir(path); err != nil || len(files) > 0 {
 		t.Errorf("it has left %v, %v", files, err)
 	}
-	openDir(t, path)
-	if _, err := OpenRescue(t.Context(), path, slog.New(slog.DiscardHandler)); !errors.Is(err, ErrDataDirInUse) {
+	d, err := node.OpenDataDir(path, "n1")
+	ok(t, err)
+	t.Cleanup(func() { ok(t, d.Close()) })
+	if _, err := node.OpenRescue(t.Context(), path, slog.New(slog.DiscardHandler)); !errors.Is(err, node.ErrDataDirInUse) {
 		t.Errorf("a directory in use: %v", err)
 	}
 }

@@ -1,4 +1,4 @@
-package node
+package admin
 
 import (
 	"errors"
@@ -102,7 +102,7 @@ func TestWhereLeadershipsGo(t *testing.T) {
 		{"", "s1", ""}, // it is there
 		{"s1", "s2", ""},
 		{"s2", "s3", "n1 leads it, not n2"},
-		{"", "s4", "n4 has no replica of it with a vote"},
+		{"", "s4", "n4 has no voting replica of the shard"},
 	} {
 		if m := o.plan(shard, c.from, c.to); m.reason != c.reason {
 			t.Errorf("from %q to %q: %q, must be %q", c.from, c.to, m.reason, c.reason)
@@ -115,41 +115,41 @@ func TestWhereLeadershipsGo(t *testing.T) {
 }
 
 // A drain is done when nothing is left that another node could have, and says what stays.
-func TestHowFarADrainIs(t *testing.T) {
+func TestDrainProgress(t *testing.T) {
 	o := scene("123", "234")
 	s := o.alter("s2", draining)
-	if c := o.drained(s); c.Done || c.Led != 1 || c.Replicas != 2 || c.Staying != 0 {
+	if c := o.drainProgress(s); c.Done || c.Led != 1 || c.Replicas != 2 || c.Staying != 0 {
 		t.Errorf("begun: %+v", c)
 	}
 	o.alter("s4", dead) // 1 and 3 are left: shard 1 has both, shard 2 could get one on s1
 	o.view.Leaders[2] = "s3"
 	o.leads = map[string]int{"s1": 1, "s3": 1}
-	if c := o.drained(s); c.Done || c.Staying != 1 {
+	if c := o.drainProgress(s); c.Done || c.Staying != 1 {
 		t.Errorf("one can move: %+v", c)
 	}
 	o.view.Wanted[1].Replicas = o.view.Wanted[0].Replicas
-	if c := o.drained(s); !c.Done || c.Staying != 2 || c.Led != 0 {
+	if c := o.drainProgress(s); !c.Done || c.Staying != 2 || c.Led != 0 {
 		t.Errorf("nothing can move: %+v", c)
 	}
 	o.view.Wanted, o.view.Actual = nil, nil
-	if c := o.drained(s); !c.Done || c.Replicas != 0 {
+	if c := o.drainProgress(s); !c.Done || c.Replicas != 0 {
 		t.Errorf("empty: %+v", c)
 	}
 }
 
 // What a gone store had is made elsewhere where there is room; a replica that the group has still counts.
-func TestHowFarALossIsMadeGood(t *testing.T) {
+func TestReplacementProgress(t *testing.T) {
 	o := scene("123")
 	s := o.alter("s2", func(s *control.StoreRecord) { s.State, s.Live = control.StoreGone, false })
-	if c := o.gone(s); c.Done || c.Replicas != 1 || c.Staying != 0 {
+	if c := o.replacementProgress(s); c.Done || c.Replicas != 1 || c.Staying != 0 {
 		t.Errorf("there is room on s4: %+v", c)
 	}
 	o.view.Wanted[0].Replicas = scene("143").view.Wanted[0].Replicas
-	if c := o.gone(s); c.Done || c.Replicas != 1 {
+	if c := o.replacementProgress(s); c.Done || c.Replicas != 1 {
 		t.Errorf("the group has it still: %+v", c)
 	}
 	o.view.Actual[1] = control.Actual{Shard: 1, Gen: 2, Voters: o.view.Wanted[0].Replicas}
-	if c := o.gone(s); !c.Done || c.Replicas != 0 {
+	if c := o.replacementProgress(s); !c.Done || c.Replicas != 0 {
 		t.Errorf("made good: %+v", c)
 	}
 }
@@ -173,7 +173,7 @@ func TestAMajorityIsNotGivenUp(t *testing.T) {
 		{[]string{"s0", "s1", "s2", "s3", "s4"}, "s4", true},
 		{[]string{"", "s1", "s3"}, "s1", true}, // one that nobody knows does not count as living
 	} {
-		if reason := o.needs(c.voters, c.lost); (reason != "") != c.needed {
+		if reason := o.whyNeeded(c.voters, c.lost); (reason != "") != c.needed {
 			t.Errorf("%v without %s: %q", c.voters, c.lost, reason)
 		}
 	}

@@ -144,12 +144,10 @@ func (n *Node) assembleClock(s *services, lastStampMS int64, stopping <-chan str
 	return nil
 }
 
-// clockChanged is called when the guard begins or ceases to trust the clock. That can happen before the dispatcher exists.
+// clockChanged is called by the guard's Run method when it starts or stops trusting the clock.
 func (s *services) clockChanged() {
-	if s.local.Dispatcher != nil {
-		s.alarms.Set("clock", !s.local.Clock.MayFire(), s.local.Clock.State().String())
-		s.local.Dispatcher.ClockChanged()
-	}
+	s.alarms.Set("clock", !s.local.Clock.MayFire(), s.local.Clock.State().String())
+	s.local.Dispatcher.ClockChanged()
 }
 
 // assembleRouting creates the parts that know where shards are, and take requests there.
@@ -251,13 +249,14 @@ func (n *Node) assembleAdmin(s *services) {
 	}
 }
 
-// loadReplicas reads the replicas of this store, and the newest stamp in their logs.
+// loadReplicas reads the state of this store's replicas. It also returns the latest timestamp that any of them has applied, because
+// the node's clock must not start before it.
 func (n *Node) loadReplicas() (replicas []replica.ReplicaState, lastStampMS int64, err error) {
 	if replicas, err = replica.LoadAll(n.local.Engine); err != nil {
 		return nil, 0, err
 	}
 	if !n.cfg.clustered() && len(replicas) < len(n.local.Slots.IDs) {
-		return nil, 0, fmt.Errorf("open store: the slot map has %d shards but %d replicas are in %s; "+
+		return nil, 0, fmt.Errorf("open store: the slot map has %d shards, but there are only %d replicas in %s; "+
 			"restore the directory from a backup", len(n.local.Slots.IDs), len(replicas), n.dir.PebbleDir())
 	}
 	for _, state := range replicas {

@@ -11,44 +11,46 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// Most of a node's memory is Pebble's, outside of Go's heap. The heap is small and a busy node goes through it many times a second,
-// with a collection each time. So it may grow by what is allocated in collectEvery, up to maxGarbageBytes, where that is more than
-// Go's default allows. An idle node and one with a large heap keep the default.
+// Most of a node's memory belongs to Pebble and is outside the Go heap. The heap is small, so with the default GOGC a busy node
+// would collect garbage many times a second. The heap is therefore allowed to grow by the amount allocated in collectEvery, up to
+// maxGarbageBytes, if that is more than the default allows. An idle node and a node with a large heap keep the default.
 const (
 	collectEvery     = time.Second
 	maxGarbageBytes  = 96 << 20
 	defaultGCPercent = 100
 )
 
-// A node that has come to rest allocates too little for another collection, and would keep its garbage for minutes. It is at rest after
-// restLooks looks in a row that found less than restBytes allocated; memory is given back then if workBytes were since the last time.
+// An idle node allocates too little to trigger a collection, and would keep its garbage for minutes. A node counts as idle after
+// idleSamples consecutive samples in which it allocated less than idleBytes. Memory is then returned to the operating system, provided
+// that at least workBytes were allocated since the previous release.
 const (
-	restLooks = 2
-	restBytes = 4 << 20
-	workBytes = 256 << 20
+	idleSamples = 2
+	idleBytes   = 4 << 20
+	workBytes   = 256 << 20
 )
 
-// PaceCollector sets the pace of the process's garbage collector, and gives memory back when work has ended, until stop is called.
-// With GOGC in the environment it does neither. It is for a process that is a node and nothing else.
+// PaceCollector tunes the garbage collector of the whole process, and returns memory to the operating system when the node becomes
+// idle. It runs until ctx ends or stop is called, and does nothing if GOGC is set in the environment. Call it only in a process that
+// runs a node and nothing else.
 func PaceCollector(ctx context.Context) (stop func()) {
 	if os.Getenv("GOGC") != "" {
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	var following sync.WaitGroup
-	following.Go(func() { followAllocations(ctx) })
+	var pacer sync.WaitGroup
+	pacer.Go(func() { paceCollector(ctx) })
 	return func() {
 		cancel()
-		following.Wait()
+		pacer.Wait()
 	}
 }
 
-func followAllocations(ctx context.Context) {
+func paceCollector(ctx context.Context) {
 	defer debug.SetGCPercent(defaultGCPercent)
 	ticker := time.NewTicker(collectEvery)
 	defer ticker.Stop()
 	percent := defaultGCPercent
-	var rest resting
+	var detector idleDetector
 	_, before := heapBytes()
 	for {
 		select {
@@ -57,11 +59,11 @@ func followAllocations(ctx context.Context) {
 		case <-ticker.C:
 		}
 		live, allocated := heapBytes()
-		if want := gcPercent(live, allocated-before); want != percent { // to set it stops the world
+		if want := gcPercent(live, allocated-before); want != percent { // SetGCPercent stops the world
 			percent = want
 			debug.SetGCPercent(percent)
 		}
-		if rest.begins(allocated - before) {
+		if detector.shouldRelease(allocated - before) {
 			debug.FreeOSMemory()
 			store.ReleaseMemory()
 		}
@@ -69,34 +71,36 @@ func followAllocations(ctx context.Context) {
 	}
 }
 
-// resting finds the ends of work.
-type resting struct {
-	worked uint64
-	looks  int
+// idleDetector detects the end of a busy period from samples of the allocation rate.
+type idleDetector struct {
+	// sinceRelease is the number of bytes allocated since memory was last released.
+	sinceRelease uint64
+	// quietSamples counts consecutive samples below idleBytes.
+	quietSamples int
 }
 
-// begins is told what was allocated since the last look, and says whether memory is to be given back now.
-func (r *resting) begins(allocated uint64) bool {
-	r.worked += allocated
-	if r.looks++; allocated >= restBytes {
-		r.looks = 0
+// shouldRelease records the bytes allocated since the previous sample, and reports whether memory should be released now.
+func (d *idleDetector) shouldRelease(allocated uint64) bool {
+	d.sinceRelease += allocated
+	if d.quietSamples++; allocated >= idleBytes {
+		d.quietSamples = 0
 	}
-	if r.looks < restLooks || r.worked < workBytes {
+	if d.quietSamples < idleSamples || d.sinceRelease < workBytes {
 		return false
 	}
-	r.worked = 0
+	d.sinceRelease = 0
 	return true
 }
 
-// heapBytes is what the last collection found alive, and what was ever allocated.
+// heapBytes returns the size of the live heap at the last collection, and the total ever allocated.
 func heapBytes() (live, allocated uint64) {
 	samples := []rtmetrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/heap/allocs:bytes"}}
 	rtmetrics.Read(samples)
 	return samples[0].Value.Uint64(), samples[1].Value.Uint64()
 }
 
-// gcPercent is GOGC for a heap with so many live bytes, of which so many were allocated in collectEvery. It is bounded, as what is
-// alive may be much more before the next look.
+// gcPercent returns the GOGC value for a heap of live bytes in a process that allocated the given bytes in the last collectEvery.
+// The result is capped, because the live heap may grow a lot before the next sample.
 func gcPercent(live, allocated uint64) int {
 	percent := 100 * min(allocated, maxGarbageBytes) / max(live, 1)
 	return int(min(max(percent, defaultGCPercent), 4*defaultGCPercent))

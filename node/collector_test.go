@@ -21,14 +21,14 @@ func TestOnlyASmallBusyHeapGrowsMoreThanUsual(t *testing.T) {
 	}
 }
 
-func TestMemoryIsGivenBackOnceAfterWork(t *testing.T) {
-	var rest resting
-	for i, look := range []struct {
+func TestMemoryIsReleasedOnceAfterABusyPeriod(t *testing.T) {
+	var detector idleDetector
+	for i, sample := range []struct {
 		megabytes uint64
 		want      bool
 	}{{100, false}, {0, false}, {0, false}, {200, false}, {3, false}, {4, false}, {3, false}, {0, true}, {0, false}} {
-		if got := rest.begins(look.megabytes << 20); got != look.want {
-			t.Errorf("look %d, after %d MiB: %t", i, look.megabytes, got)
+		if got := detector.shouldRelease(sample.megabytes << 20); got != sample.want {
+			t.Errorf("sample %d, after %d MiB: %t", i, sample.megabytes, got)
 		}
 	}
 }

@@ -16,69 +16,71 @@ import (
 // Version is the build's version, set by the linker.
 var Version = "dev"
 
-// Config is everything a node can be told. DefaultConfig gives what the flags of `carillon serve` default to.
+// Config configures a node. Start from DefaultConfig and set Logger.
 type Config struct {
-	// DataDir holds everything the node keeps. It is locked while the node runs.
+	// DataDir is the directory for all of the node's data. It is locked while the node runs.
 	DataDir string
-	// InMemory keeps everything in the memory of this process: the control plane, the shards and whose they are. It is gone
-	// with the node, and DataDir is not used. For tests, see client/clienttest; it is refused with Peers, Join and EtcdSocket.
+	// InMemory keeps the control plane, the shards and the node's identity in memory, so they are lost when the node stops. DataDir
+	// is not used. It is meant for tests (see client/clienttest) and cannot be combined with Peers, Join or EtcdSocket.
 	InMemory bool
 	// Name is the node's name in the cluster.
 	Name string
-	// Listen is host:port of the API. Port 0 takes a free one; the address taken is written to DataDir/address.
+	// Listen is the host:port of the API. Port 0 picks a free port. The bound address is written to DataDir/address.
 	Listen string
-	// Peers are the nodes that form the cluster, this one among them; the first start with an empty directory goes by them
-	// (see docs/operations/cluster.md). None: the node is a cluster of its own, or joins another one.
+	// Peers lists the nodes that form the cluster, including this one. The first start with an empty directory uses them to form or
+	// find the cluster (see docs/operations/cluster.md). Without Peers, the node runs alone or uses Join.
 	Peers []Peer
-	// Join are addresses of nodes of a cluster to join, for a node that is not among those that formed it; it is then reached
-	// at Listen.
+	// Join lists addresses of nodes in an existing cluster, for a node that was not one of its original Peers. The other nodes then
+	// reach this one at Listen.
 	Join []string
-	// ClusterSecretFile holds what all nodes of a cluster know and nobody else. Required with Peers or Join.
+	// ClusterSecretFile is the path of a file with the secret that the nodes of a cluster share. It is required with Peers or Join.
 	ClusterSecretFile string
-	// Insecure allows a Listen address that is not loopback: there is no authentication yet.
+	// Insecure allows a Listen address other than loopback, even though the API has no authentication.
 	Insecure bool
-	// CORSOrigins may call from browsers; none by default.
+	// CORSOrigins lists the origins that may call the API from a browser. By default none may.
 	CORSOrigins []string
 	// AllowedHosts are the host names that requests may be addressed to, besides loopback names and the hosts in Listen, Peers
 	// and Join. With Insecure any host and origin is allowed.
 	AllowedHosts []string
-	// Shards is the number of shards made at the first start, 1 to 1,024. Later starts keep what stands.
+	// Shards is the number of shards to create at the first start, from 1 to 1,024. Later starts ignore it.
 	Shards int
-	// CacheBytes and MemTableBytes bound Pebble's memory; RowCacheBytes the cache of ready and leased rows.
+	// CacheBytes and MemTableBytes limit Pebble's block cache and memtables. RowCacheBytes limits the cache of ready and leased rows.
 	CacheBytes    int64
 	MemTableBytes int64
 	RowCacheBytes int64
-	// MaxPayloadBytes bounds a payload, at most 1 MiB.
+	// MaxPayloadBytes limits the size of a payload. It can be at most 1 MiB.
 	MaxPayloadBytes int
-	// MaxFiresPerDay bounds how often a recurring job may fire on its busiest day; 0: no bound.
+	// MaxFiresPerDay limits how often a recurring job may fire on its busiest day. Zero means no limit.
 	MaxFiresPerDay int
-	// TZData is a zoneinfo directory, or a zip file of one, to use instead of the built-in time zone data. It must not be older.
+	// TZData is a zoneinfo directory, or a zip file of one, to use instead of the built-in time zone data. It must not be older than
+	// the built-in data.
 	TZData string
-	// ClockStepLimit is the step of the wall clock that stops firing; ClockHold how long a lone node then waits for it to
-	// be put right before it believes it.
+	// ClockStepLimit is the size of a jump of the wall clock at which the node stops firing jobs. ClockHold is how long a single node
+	// then waits for the clock to be corrected before it accepts the new time.
 	ClockStepLimit time.Duration
 	ClockHold      time.Duration
-	// VirtualClock, if it is set, is where the time of a development server begins: it stands still until AdvanceClock is
-	// called, and goes on where the log ends if that is later. It is refused with Peers and Join. See docs/guides/testing.md.
+	// VirtualClock, if set, gives a development server a clock that only moves when AdvanceClock is called. The clock starts at this
+	// time, or at the last timestamp in the log if that is later. It cannot be combined with Peers or Join. See docs/guides/testing.md.
 	VirtualClock time.Time
-	// VerifyEvery is how often each shard that the node leads is verified unasked; 0: never.
+	// VerifyEvery is the interval between background verifications of each shard that the node leads. Zero disables them.
 	VerifyEvery time.Duration
-	// RaiseLevelAfter is for how long every node's binary must have supported a higher level of the state machine until it
-	// is used. Up to then a node can be set back to the binary before.
+	// RaiseLevelAfter is how long every node's binary must have supported a higher state machine level before the cluster switches
+	// to it. Until then, a node can be rolled back to the previous binary.
 	RaiseLevelAfter time.Duration
-	// ShutdownTimeout bounds the graceful part of a stop.
+	// ShutdownTimeout limits how long a graceful shutdown may take.
 	ShutdownTimeout time.Duration
-	// EtcdSocket is the path of a unix socket to serve the embedded etcd at, for operators and drills; empty: none.
+	// EtcdSocket, if set, is the path of a Unix socket that exposes the embedded etcd to operators and failure drills.
 	EtcdSocket string
-	// Ready, if it is set, is called once, when the node is ready. It must not block.
+	// Ready, if set, is called once when the node becomes ready. It must not block.
 	Ready func(*Running)
 	// Exit ends the process with the given code, like os.Exit. It is called after the cause has been logged, when storage has failed so
 	// that a graceful stop is impossible. If it is nil, the node panics instead.
-	Exit   func(code int)
+	Exit func(code int)
+	// Logger receives the node's log. It is required.
 	Logger *slog.Logger
 }
 
-// DefaultConfig is a node for one machine.
+// DefaultConfig returns the configuration of a single node, with the same defaults as the flags of `carillon serve`.
 func DefaultConfig() Config {
 	return Config{
 		DataDir:         "carillon-data",
@@ -97,7 +99,7 @@ func DefaultConfig() Config {
 	}
 }
 
-// Validate names the field that is wrong.
+// Validate checks the configuration. An error starts with the name of the invalid setting, spelled like its flag.
 func (c *Config) Validate() error {
 	if c.Logger == nil {
 		return fmt.Errorf("logger: must be set")
@@ -134,7 +136,7 @@ func (c *Config) Validate() error {
 		return err
 	}
 	if c.Shards < 1 || c.Shards > 1024 {
-		return fmt.Errorf("shards: %d is not from 1 to 1024", c.Shards)
+		return fmt.Errorf("shards: must be between 1 and 1024, got %d", c.Shards)
 	}
 	for _, f := range []struct {
 		name     string
@@ -153,16 +155,16 @@ func (c *Config) Validate() error {
 		{"shutdown-timeout", int64(c.ShutdownTimeout), int64(time.Second), int64(time.Hour)},
 	} {
 		if f.value < f.min || f.value > f.max {
-			return fmt.Errorf("%s: %d is not from %d to %d", f.name, f.value, f.min, f.max)
+			return fmt.Errorf("%s: must be between %d and %d, got %d", f.name, f.min, f.max, f.value)
 		}
 	}
 	return nil
 }
 
-// clustered says that the node is to be one of several.
+// clustered reports whether the node is configured to be part of a cluster of several nodes.
 func (c *Config) clustered() bool { return len(c.Peers) > 0 || len(c.Join) > 0 }
 
-// clusterAddr is where the other nodes reach this one.
+// clusterAddr returns the address at which the other nodes reach this one.
 func (c *Config) clusterAddr() string {
 	for _, p := range c.Peers {
 		if p.Name == c.Name {
@@ -172,22 +174,22 @@ func (c *Config) clusterAddr() string {
 	return c.Listen
 }
 
-// validateCluster checks what concerns several nodes, of one that listens at host:port.
+// validateCluster checks the cluster settings of a node that listens at host:port.
 func (c *Config) validateCluster(host, port string) error {
 	switch {
 	case !c.clustered() && c.ClusterSecretFile != "":
-		return fmt.Errorf("cluster-secret-file: is for nodes of a cluster; name them with --peers, or one of them with --join")
+		return fmt.Errorf("cluster-secret-file: is only used in a cluster; add --peers or --join, or remove it")
 	case !c.clustered():
 		return nil
 	case len(c.Peers) > 0 && len(c.Join) > 0:
-		return fmt.Errorf("join: is for a node that is not among --peers")
+		return fmt.Errorf("join: cannot be combined with --peers; it is for a node that is added to an existing cluster")
 	case c.ClusterSecretFile == "":
-		return fmt.Errorf("cluster-secret-file: must name a file that all nodes have, with a secret of at least 16 characters; " +
+		return fmt.Errorf("cluster-secret-file: must name a file with a secret of at least 16 characters that all nodes share; " +
 			"to make one: (umask 077; openssl rand -hex 32 > cluster-secret)")
 	case strings.ContainsAny(c.Name, ",= \t"):
-		return fmt.Errorf("name: %q must be without commas, equal signs and spaces", c.Name)
+		return fmt.Errorf("name: %q must not contain commas, equal signs or spaces", c.Name)
 	case len(c.Peers) == 1 || len(c.Peers) == 2:
-		return fmt.Errorf("peers: %d are named; a cluster that loses a node and goes on needs at least three", len(c.Peers))
+		return fmt.Errorf("peers: got %d, but a cluster needs at least three nodes to survive the loss of one", len(c.Peers))
 	}
 	for _, addr := range c.Join {
 		if err := membership.CheckAddress(addr); err != nil {
@@ -196,58 +198,56 @@ func (c *Config) validateCluster(host, port string) error {
 	}
 	if len(c.Join) > 0 {
 		if err := membership.CheckAddress(net.JoinHostPort(host, port)); err != nil {
-			return fmt.Errorf("listen: the cluster has to reach this node there: %w", err)
+			return fmt.Errorf("listen: must be an address at which the other nodes can reach this one: %w", err)
 		}
-		return checkReach(host, "join", c.Join[0])
+		return checkReachable(host, "join", c.Join[0])
 	}
 	for _, p := range c.Peers {
 		if p.Name != c.Name {
 			continue
 		}
 		if _, peerPort, err := net.SplitHostPort(p.Addr); err != nil || peerPort != port {
-			return fmt.Errorf("listen: port %s is not that of %s in --peers, %s", port, p.Name, p.Addr)
+			return fmt.Errorf("listen: port %s does not match the address of %s in --peers, %s", port, p.Name, p.Addr)
 		}
-		return checkReach(host, "peers", p.Addr)
+		return checkReachable(host, "peers", p.Addr)
 	}
 	return fmt.Errorf("name: %q is not among --peers", c.Name)
 }
 
-// validateInMemory refuses what a node that keeps nothing cannot do.
+// validateInMemory rejects the settings that need a data directory.
 func (c *Config) validateInMemory() error {
 	switch {
 	case c.InMemory && c.clustered():
-		return fmt.Errorf("in-memory: is for a node that is alone, without --peers and --join")
+		return fmt.Errorf("in-memory: is only for a single node and cannot be combined with --peers or --join")
 	case c.InMemory && c.EtcdSocket != "":
-		return fmt.Errorf("etcd-socket: a node in memory has no etcd")
+		return fmt.Errorf("etcd-socket: an in-memory node has no etcd")
 	}
 	return nil
 }
 
-// validateVirtualClock checks where a virtual clock begins, if there is to be one.
+// validateVirtualClock checks that a virtual clock, if there is one, is on a single node and starts at a valid time.
 func (c *Config) validateVirtualClock() error {
 	switch {
 	case c.VirtualClock.IsZero():
 		return nil
 	case c.clustered():
-		return fmt.Errorf("virtual-clock: is for a development server that is alone; the nodes of a cluster, by --peers or --join, " +
-			"keep the time of their machines")
+		return fmt.Errorf("virtual-clock: is only for a single development server and cannot be combined with --peers or --join")
 	case c.VirtualClock.UnixMilli() < 1 || c.VirtualClock.After(timecontrol.LastInstant):
-		return fmt.Errorf("virtual-clock: %s is not from 1970 to 9999", c.VirtualClock.UTC().Format(time.RFC3339))
+		return fmt.Errorf("virtual-clock: %s is not between the years 1970 and 9999", c.VirtualClock.UTC().Format(time.RFC3339))
 	}
 	return nil
 }
 
-// checkReach refuses a node that listens where only its own machine reaches it, in a cluster that is elsewhere by a flag's
-// address.
-func checkReach(host, flag, addr string) error {
-	if elsewhere, _, err := net.SplitHostPort(addr); err != nil || !isLoopback(host) || isLoopback(elsewhere) {
+// checkReachable rejects a loopback listen host if addr, which comes from the named flag, shows that the cluster spans machines.
+func checkReachable(host, flag, addr string) error {
+	if peerHost, _, err := net.SplitHostPort(addr); err != nil || !isLoopback(host) || isLoopback(peerHost) {
 		return nil
 	}
-	return fmt.Errorf("listen: only this machine reaches %s, and by --%s the nodes are reached at %s and the like; "+
-		"listen where the other nodes reach this one", host, flag, addr)
+	return fmt.Errorf("listen: %s is reachable only from this machine, but --%s has the non-loopback address %s; "+
+		"listen on an address that the other nodes can reach", host, flag, addr)
 }
 
-// isLoopback is true of addresses that only this machine reaches; a name other than localhost is not resolved.
+// isLoopback reports whether host is reachable only from this machine. Names other than localhost are not resolved.
 func isLoopback(host string) bool {
 	if host == "localhost" {
 		return true

@@ -5,12 +5,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
 )
 
-// clustered is a valid first of three nodes, changed.
+// clustered configures the first node of a valid cluster of three, and then applies change.
 func clustered(change func(*Config)) func(*Config) {
 	return func(c *Config) {
-		c.Peers = []Peer{{"n1", "127.0.0.1:7070"}, {"n2", "127.0.0.1:7071"}, {"n3", "127.0.0.1:7072"}}
+		c.Peers = []Peer{{Name: "n1", Addr: "127.0.0.1:7070"}, {Name: "n2", Addr: "127.0.0.1:7071"}, {Name: "n3", Addr: "127.0.0.1:7072"}}
 		c.ClusterSecretFile = "secret"
 		if change != nil {
 			change(c)
@@ -40,27 +42,28 @@ func TestConfigValidate(t *testing.T) {
 		{"payload limit", func(c *Config) { c.MaxPayloadBytes = 1<<20 + 1 }, "max-payload-bytes:"},
 		{"three peers", clustered(nil), ""},
 		{"no secret", clustered(func(c *Config) { c.ClusterSecretFile = "" }), "cluster-secret-file: must name a file"},
-		{"a secret for nobody", func(c *Config) { c.ClusterSecretFile = "f" }, "cluster-secret-file: is for nodes of a cluster"},
+		{"a secret without a cluster", func(c *Config) { c.ClusterSecretFile = "f" }, "cluster-secret-file: is only used in a cluster"},
 		{"two peers", clustered(func(c *Config) { c.Peers = c.Peers[:2] }), "at least three"},
 		{"not among the peers", clustered(func(c *Config) { c.Name = "n9" }), "not among --peers"},
-		{"another port", clustered(func(c *Config) { c.Listen = "127.0.0.1:7071" }), "port 7071 is not that of n1"},
+		{"another port", clustered(func(c *Config) { c.Listen = "127.0.0.1:7071" }), "port 7071 does not match the address of n1"},
 		{"peers and join", clustered(func(c *Config) { c.Join = []string{"h:1"} }), "join:"},
-		{"peers elsewhere", clustered(func(c *Config) { c.Peers[0].Addr = "10.0.0.1:7070" }), "listen: only this machine reaches 127.0.0.1"},
+		{"peers elsewhere", clustered(func(c *Config) { c.Peers[0].Addr = "10.0.0.1:7070" }), "listen: 127.0.0.1 is reachable only from this machine"},
 		{"peers by name", clustered(func(c *Config) { c.Peers[0].Addr, c.Listen, c.Insecure = "db1:7070", ":7070", true }), ""},
 		{"peers on this machine", clustered(func(c *Config) { c.Peers[0].Addr, c.Listen = "localhost:7070", "[::1]:7070" }), ""},
 		{"join", clustered(func(c *Config) { c.Peers, c.Join = nil, []string{"127.0.0.1:1"} }), ""},
-		{"join elsewhere", clustered(func(c *Config) { c.Peers, c.Join = nil, []string{"h:1"} }), "listen: only this machine reaches 127.0.0.1"},
-		{"join nobody", clustered(func(c *Config) { c.Peers, c.Join = nil, []string{"h"} }), "join:"},
+		{"join elsewhere", clustered(func(c *Config) { c.Peers, c.Join = nil, []string{"h:1"} }), "listen: 127.0.0.1 is reachable only from this machine"},
+		{"join without a port", clustered(func(c *Config) { c.Peers, c.Join = nil, []string{"h"} }), "join:"},
 		{"join and listen anywhere", clustered(func(c *Config) {
 			c.Peers, c.Join, c.Listen, c.Insecure = nil, []string{"h:1"}, ":7070", true
-		}), "the cluster has to reach this node there"},
+		}), "must be an address at which the other nodes can reach this one"},
 		{"a virtual clock", func(c *Config) { c.VirtualClock = time.Date(2026, 3, 8, 0, 0, 0, 0, time.UTC) }, ""},
-		{"a virtual clock before 1970", func(c *Config) { c.VirtualClock = time.Unix(0, 0) }, "virtual-clock: 1970-01-01T00:00:00Z is not from 1970"},
-		{"a virtual clock after 9999", func(c *Config) { c.VirtualClock = lastInstant.Add(time.Second) }, "virtual-clock:"},
-		{"a virtual clock among peers", clustered(func(c *Config) { c.VirtualClock = lastInstant }), "virtual-clock: is for a development server that is alone"},
+		{"a virtual clock before 1970", func(c *Config) { c.VirtualClock = time.Unix(0, 0) }, "virtual-clock: 1970-01-01T00:00:00Z is not between the years 1970"},
+		{"a virtual clock after 9999", func(c *Config) { c.VirtualClock = timecontrol.LastInstant.Add(time.Second) }, "virtual-clock:"},
+		{"a virtual clock among peers", clustered(func(c *Config) { c.VirtualClock = timecontrol.LastInstant }),
+			"virtual-clock: is only for a single development server"},
 		{"a virtual clock that joins", clustered(func(c *Config) {
-			c.Peers, c.Join, c.VirtualClock = nil, []string{"127.0.0.1:1"}, lastInstant
-		}), "virtual-clock: is for a development server that is alone"},
+			c.Peers, c.Join, c.VirtualClock = nil, []string{"127.0.0.1:1"}, timecontrol.LastInstant
+		}), "virtual-clock: is only for a single development server"},
 		{"hold", func(c *Config) { c.ClockHold = 25 * time.Hour }, "clock-hold:"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

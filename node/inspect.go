@@ -13,7 +13,8 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// inspectDir checks the locked data directory without changing it, and loads what the disk guard needs.
+// inspectDir checks the locked data directory without changing it. It also loads the start history, the slot map and the known
+// stores, which the disk guard needs to compare this directory with what other nodes know.
 func (n *Node) inspectDir() error {
 	n.lineage = lineage.New()
 	var replicas []replica.ReplicaState
@@ -38,7 +39,7 @@ func (n *Node) inspectDir() error {
 	case n.local.Slots == nil && ident.Formed:
 		return fmt.Errorf("open store %s: %w; %s", n.dir.PebbleDir(), ErrShardsLost, n.cfg.remedy())
 	case ident.Formed && !datadir.MatchesHistory(ident, n.lineage.History()):
-		return fmt.Errorf("data directory %s: its file ident and its directory pebble are from different backups or nodes; %s",
+		return fmt.Errorf("data directory %s: the ident file and the pebble directory are from different backups or nodes; %s",
 			n.dir, n.cfg.remedy())
 	case slices.ContainsFunc(replicas, needsOtherVoters):
 		return fmt.Errorf("data directory %s belongs to a cluster of several nodes; start it with that cluster's --peers or --join, "+
@@ -61,12 +62,13 @@ func (n *Node) inspectControlPlane(ident Ident) error {
 	}
 	err := control.CheckOwner(dir, control.Store{ClusterID: ident.ClusterID, UUID: ident.StoreUUID, Boots: ident.Boots, BootID: ident.BootID})
 	if err != nil {
-		return fmt.Errorf("data directory %s: its file ident and its directory etcd are from different backups or nodes (%w); %s",
+		return fmt.Errorf("data directory %s: the ident file and the etcd directory are from different backups or nodes (%w); %s",
 			n.dir, err, n.cfg.remedy())
 	}
 	return nil
 }
 
+// needsOtherVoters reports whether the replica's raft group has any voter other than the replica itself.
 func needsOtherVoters(state replica.ReplicaState) bool {
 	return !slices.Equal(state.Conf().Voters, []uint64{state.ID})
 }

@@ -12,7 +12,7 @@ import (
 	"go.uber.org/goleak"
 )
 
-// A node in memory does what any other does, tells when it is ready, and leaves nothing.
+// An in-memory node works like any other, reports when it is ready, and writes no files.
 func TestNodeInMemory(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	dir := t.TempDir()
@@ -60,11 +60,11 @@ func TestNodeInMemory(t *testing.T) {
 	}
 }
 
-// settled is the node's work once nothing is under way: a call may be answered before all that follows from it is done.
+// settled waits until the node is idle and returns its work. A call can return before all of its effects have happened.
 func settled(t *testing.T, r *Running) Work {
 	t.Helper()
-	look := time.NewTicker(time.Millisecond)
-	defer look.Stop()
+	poll := time.NewTicker(time.Millisecond)
+	defer poll.Stop()
 	for ended := time.After(20 * time.Second); ; {
 		work, err := r.Work(t.Context())
 		if err != nil {
@@ -74,19 +74,19 @@ func settled(t *testing.T, r *Running) Work {
 			return work
 		}
 		select {
-		case <-look.C:
+		case <-poll.C:
 		case <-ended:
 			t.Fatalf("never settled: %+v", work)
 		}
 	}
 }
 
-func TestWhatANodeInMemoryCannotDo(t *testing.T) {
+func TestInMemoryNodeRejectsClusterAndEtcdSettings(t *testing.T) {
 	for want, change := range map[string]func(*Config){
-		"in-memory: is for a node that is alone": func(c *Config) {
+		"in-memory: is only for a single node": func(c *Config) {
 			c.Join, c.ClusterSecretFile, c.Listen = []string{"127.0.0.1:7071"}, "secret", "127.0.0.1:7070"
 		},
-		"etcd-socket: a node in memory has no etcd": func(c *Config) { c.EtcdSocket = "etcd.sock" },
+		"etcd-socket: an in-memory node has no etcd": func(c *Config) { c.EtcdSocket = "etcd.sock" },
 	} {
 		cfg := DefaultConfig()
 		cfg.InMemory, cfg.Logger = true, slog.New(slog.DiscardHandler)

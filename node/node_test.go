@@ -70,13 +70,13 @@ func runNode(t testing.TB, dir string, change func(*Config)) *running {
 	}
 }
 
-// call makes a REST call and returns the status and the decoded answer.
+// call makes a REST call and returns the status and the decoded response.
 func (n *running) call(method, path string, body any) (int, map[string]any) {
 	n.t.Helper()
 	return n.callWithin(method, path, 0, body)
 }
 
-// callWithin tells the server how long it has; 0: nothing.
+// callWithin is call with a timeout that is sent to the server. Zero means none.
 func (n *running) callWithin(method, path string, limit time.Duration, body any) (int, map[string]any) {
 	n.t.Helper()
 	var in io.Reader
@@ -124,7 +124,7 @@ func (l testLog) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// TestLifeOfOneJob is the first slice: create, fire, claim, complete, history, through REST, raft, Pebble and a restart.
+// TestLifeOfOneJob creates, fires, claims and completes a job over REST, and checks that its history survives a restart.
 func TestLifeOfOneJob(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	dir := t.TempDir()
@@ -169,13 +169,11 @@ func TestLifeOfOneJob(t *testing.T) {
 	http.DefaultClient.CloseIdleConnections()
 }
 
-// TestSettingsCostWhatTheyChange: a change of one queue's settings is one command a shard, whatever else stands there, and a
-// restart proposes none again.
 // A database that was removed is not replaced by an empty one, as if there had been no jobs.
 func TestLostShardsAreNoFirstStart(t *testing.T) {
 	dir := t.TempDir()
 	runNode(t, dir, nil).stop()
-	if err := os.RemoveAll(filepath.Join(dir, pebbleDir)); err != nil {
+	if err := os.RemoveAll(filepath.Join(dir, "pebble")); err != nil {
 		t.Fatal(err)
 	}
 	cfg := DefaultConfig()
@@ -187,6 +185,7 @@ func TestLostShardsAreNoFirstStart(t *testing.T) {
 	}
 }
 
+// Changing one queue's settings takes one command per shard, however many queues exist, and a restart proposes none again.
 func TestSettingsCostWhatTheyChange(t *testing.T) {
 	dir := t.TempDir()
 	n := runNode(t, dir, nil)
@@ -220,7 +219,7 @@ func TestDeleteTenant(t *testing.T) {
 	n.must("DELETE", "/v1/tenants/acme", nil) // without settings of its own, but with a job
 	if code, _ := n.call("GET", "/v1/jobs/a?tenant=acme", nil); code != http.StatusNotFound {
 		if _, job := n.call("GET", "/v1/jobs/a?tenant=acme", nil); job["state"] != "JOB_STATE_DELETED" {
-			t.Errorf("the job stands: %v", job)
+			t.Errorf("the job still exists: %v", job)
 		}
 	}
 	if code, out := n.call("DELETE", "/v1/tenants/acme", nil); code != http.StatusNotFound {

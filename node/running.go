@@ -4,58 +4,64 @@ import (
 	"context"
 
 	"github.com/carillon-scheduler/carillon/node/dispatch"
-	"github.com/carillon-scheduler/carillon/node/internal/maintenance"
 	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
 )
 
-// Running is a node that is ready, for a program that has it in its own process: see Config.Ready.
+// Running is the handle that Config.Ready passes to a program that runs a node in its own process. It is safe for concurrent use.
 type Running struct {
-	// Address is host:port of the API.
+	// Address is the host:port of the API.
 	Address string
 
 	dispatcher *dispatch.Dispatcher
 	clock      *timecontrol.Keeper
-	permits    *maintenance.Permits
+	permits    permitRequester
 }
 
-// Work is what a node had to do at one instant.
+// permitRequester requests permits for throttled executions once. It returns nil if no execution is throttled.
+type permitRequester interface {
+	Ask(context.Context) *dispatch.Asking
+}
+
+// Work is a snapshot of a node's ready executions, leases and waiting claims.
 type Work struct {
-	// Settled: nothing is under way. Everything due has fired, and whatever a claim that waits may have was given to it.
-	// Without it the figures may be on their way from one state to another.
+	// Settled is true if the node is idle: everything due has fired, and every waiting claim has received the executions that it
+	// may have. If it is false, the counts may be in the middle of a change.
 	Settled bool
-	// Leased is how many executions workers hold.
+	// Leased is the number of executions that are leased to workers.
 	Leased int
-	// Queues are those that anything waits in, or for.
+	// Queues has an entry for each queue with ready executions or waiting claims.
 	Queues map[string]QueueWork
 }
 
-// QueueWork is a queue's part of Work.
+// QueueWork holds the counts of one queue.
 type QueueWork struct {
-	// Ready executions wait for a worker, Claims for an execution. Of both together, in what is settled, the executions are
-	// withheld by a pause or a limit.
+	// Ready is the number of executions that wait for a worker, and Claims the number of claims that wait for an execution. If both
+	// are positive while the node is settled, a pause or a limit is holding the executions back.
 	Ready, Claims int
 }
 
-// Work looks at what the node has to do. Where a limit holds something back it asks for permits, within ctx.
+// Work returns a snapshot of the node's work. If a limit is throttling executions, it first requests permits, within ctx's deadline.
 func (r *Running) Work(ctx context.Context) (Work, error) {
 	dispatcher := r.dispatcher
-	began := dispatcher.Stats().Rounds
-	_, quiet, err := r.clock.Idle()
+	rounds := dispatcher.Stats().Rounds
+	_, idle, err := r.clock.Idle()
 	if err != nil {
 		return Work{}, err
 	}
 	stats := dispatcher.Stats()
-	// What waits for permits is withheld only if asking brings none.
-	if asking := r.permits.Ask(ctx); asking != nil && asking.Moved() || dispatcher.MayOfferMore() {
-		quiet = false
+	// Executions that wait for permits count as throttled only if a request for permits gets none.
+	if exchange := r.permits.Ask(ctx); exchange != nil && exchange.Moved() || dispatcher.MayOfferMore() {
+		idle = false
 	}
-	// A claim that came in between stands in the figures beside what it is about to get, as if that were withheld: a second look sees it.
-	_, still, err := r.clock.Idle()
+	// A claim that arrived after the first check is counted next to the executions that it is about to get, which would make them
+	// appear throttled. The second check detects such a claim.
+	_, stillIdle, err := r.clock.Idle()
 	if err != nil {
 		return Work{}, err
 	}
-	// What neither has seen has begun since, and counts as a round.
-	work := Work{Settled: quiet && still && dispatcher.Stats().Rounds == began, Leased: stats.Leases, Queues: make(map[string]QueueWork, len(stats.Queues))}
+	// Any activity that both checks missed has increased the dispatcher's count of rounds.
+	settled := idle && stillIdle && dispatcher.Stats().Rounds == rounds
+	work := Work{Settled: settled, Leased: stats.Leases, Queues: make(map[string]QueueWork, len(stats.Queues))}
 	for name, q := range stats.Queues {
 		work.Queues[name] = QueueWork{Ready: int(q.Ready), Claims: q.Polls}
 	}

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"log/slog"
 	"testing"
 	"time"
@@ -8,11 +9,21 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/expand"
+	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/node/internal/maintenance"
+	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
+	"github.com/carillon-scheduler/carillon/store"
 )
 
-// The dispatcher does not run here, so that no round tells of the claim: only the second look does.
+// The dispatcher does not run here, so the claim causes no round and only the second idle check can detect it.
 func TestWorkIsNotSettledWhenAClaimComesMeanwhile(t *testing.T) {
-	d, err := dispatch.New(dispatch.Config{Logger: slog.New(slog.DiscardHandler)}, emptyHost{})
+	logger := slog.New(slog.DiscardHandler)
+	engine, err := store.OpenPebble("pebble", store.Options{FS: store.NewMemoryFS(), Logger: logger})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer engine.Close()
+	d, err := dispatch.New(dispatch.Config{Logger: logger}, emptyHost{engine})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -22,26 +33,37 @@ func TestWorkIsNotSettledWhenAClaimComesMeanwhile(t *testing.T) {
 	}
 	key := append(fsm.ReadyStreamPrefix("q", 0, "default", ""), "an execution"...)
 	d.Applied(0, &fsm.Effects{Ready: []fsm.ReadyRef{{Key: key, Queue: "q", Tenant: "default"}}})
-	r := &Running{n: &Node{dispatcher: d, slots: &slotMap{}, expander: &expand.Expander{}, tasks: &tasks{}, permits: &permits{wants: d.Wants}}}
+	local := &hosted.Shards{Dispatcher: d, Slots: &hosted.SlotMap{}}
+	r := &Running{
+		dispatcher: d, clock: &timecontrol.Keeper{Local: local, Expander: &expand.Expander{}, Tasks: &maintenance.Tasks{}},
+		permits: onPermitRequest(func() {}),
+	}
 	if work, err := r.Work(t.Context()); err != nil || !work.Settled || work.Queues["q"].Ready != 1 {
 		t.Fatalf("without a claim: %+v, %v", work, err)
 	}
-	r.n.permits.wants = func() []dispatch.Want { // called between the two looks
+	r.permits = onPermitRequest(func() { // called between the two idle checks
 		if _, _, err := d.Begin(dispatch.PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: 1, Wait: time.Second}); err != nil {
 			t.Fatal(err)
 		}
-		return nil
-	}
+	})
 	if work, err := r.Work(t.Context()); err != nil || work.Settled {
 		t.Errorf("with a claim that is about to get what is ready: %+v, %v", work, err)
 	}
 }
 
-// emptyHost has shards without rows, and a clock that stands.
-type emptyHost struct{}
+// onPermitRequest is a permitRequester that calls itself and reports that nothing is throttled.
+type onPermitRequest func()
 
-func (emptyHost) ProposeAll([]dispatch.Proposal) {}
-func (emptyHost) Rows(uint32) dispatch.Rows      { return &settingsRows{} }
-func (emptyHost) ShardOf(_, _ string) uint32     { return 0 }
-func (emptyHost) Now() int64                     { return 1_800_000_000_000 }
-func (emptyHost) MayFire() bool                  { return true }
+func (f onPermitRequest) Ask(context.Context) *dispatch.Asking {
+	f()
+	return nil
+}
+
+// emptyHost has shards without rows, and a clock that does not move.
+type emptyHost struct{ engine store.Engine }
+
+func (emptyHost) ProposeAll([]dispatch.Proposal)    {}
+func (h emptyHost) Rows(shard uint32) dispatch.Rows { return store.NewReader(h.engine, shard) }
+func (emptyHost) ShardOf(_, _ string) uint32        { return 0 }
+func (emptyHost) Now() int64                        { return 1_800_000_000_000 }
+func (emptyHost) MayFire() bool                     { return true }

@@ -34,8 +34,8 @@ func (n *running) createMinutely(jobs int) {
 	n.must("POST", "/v1/jobs:batchCreate", map[string]any{"items": items})
 }
 
-// Twenty thousand occurrences at 1,200 instants: each at its own time, without a sync for each, and in a time that is generous
-// for what is to come to a million in a minute.
+// Twenty thousand occurrences at 1,200 instants: each fires at its own time, without a sync for each.
+// BenchmarkVirtualClock measures the speed.
 func TestVirtualClockPassesManyInstants(t *testing.T) {
 	n := runVirtual(t, t.TempDir(), march)
 	n.createMinutely(1000)
@@ -55,9 +55,6 @@ func TestVirtualClockPassesManyInstants(t *testing.T) {
 	}
 	if fired != 20020 {
 		t.Errorf("%d fired, want 20020", fired)
-	}
-	if took := time.Since(began); took > 30*time.Second {
-		t.Errorf("it took %v", took)
 	}
 	if more := n.metric("carillon_raft_syncs_total") - syncs; more > 100 {
 		t.Errorf("it waited for %v syncs", more)

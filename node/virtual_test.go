@@ -16,7 +16,7 @@ func runVirtual(t *testing.T, dir string, at time.Time) *running {
 	return runNode(t, dir, func(c *Config) { c.VirtualClock = at })
 }
 
-// advance goes by d and returns the answer, which must be that it is done.
+// advance moves the clock forward by d and returns the response. It fails the test if the advance is incomplete.
 func (n *running) advance(d time.Duration) map[string]any {
 	n.t.Helper()
 	res := n.must("POST", "/v1/clock/advance", map[string]any{"by": fmt.Sprintf("%ds", int64(d.Seconds()))})
@@ -26,8 +26,8 @@ func (n *running) advance(d time.Duration) map[string]any {
 	return res
 }
 
-// stands is where the clock stands.
-func (n *running) stands() string {
+// clockTime returns the time of the node's clock.
+func (n *running) clockTime() string {
 	n.t.Helper()
 	return n.must("GET", "/v1/clock", nil)["clock"].(map[string]any)["time"].(string)
 }
@@ -36,7 +36,7 @@ func TestVirtualClockAcrossRestarts(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	dir := t.TempDir()
 	n := runVirtual(t, dir, march)
-	if got := n.stands(); got != "2026-03-08T00:00:00Z" {
+	if got := n.clockTime(); got != "2026-03-08T00:00:00Z" {
 		t.Fatalf("it begins at %s", got)
 	}
 	for _, path := range []string{"/healthz", "/readyz"} {
@@ -44,13 +44,13 @@ func TestVirtualClockAcrossRestarts(t *testing.T) {
 			t.Errorf("%s says %v", path, res)
 		}
 	}
-	// Nothing is due on the way: the log remembers the time all the same.
+	// The log records the time even if nothing is due on the way.
 	n.advance(36 * time.Hour)
 	n.stop()
 	http.DefaultClient.CloseIdleConnections()
 	n = runVirtual(t, dir, march)
-	if got := n.stands(); got != "2026-03-09T12:00:00Z" {
-		t.Errorf("after a restart it stands at %s", got)
+	if got := n.clockTime(); got != "2026-03-09T12:00:00Z" {
+		t.Errorf("after a restart the clock is at %s", got)
 	}
 	code, res := n.call("POST", "/v1/clock/advance", map[string]any{"to": "2026-03-09T11:59:59Z"})
 	if code != http.StatusPreconditionFailed {
@@ -60,8 +60,8 @@ func TestVirtualClockAcrossRestarts(t *testing.T) {
 	n.stop()
 	http.DefaultClient.CloseIdleConnections()
 	n = runVirtual(t, dir, march.AddDate(1, 0, 0))
-	if got := n.stands(); got != "2027-03-08T00:00:00Z" {
-		t.Errorf("started a year later it stands at %s", got)
+	if got := n.clockTime(); got != "2027-03-08T00:00:00Z" {
+		t.Errorf("started a year later the clock is at %s", got)
 	}
 	n.stop()
 	http.DefaultClient.CloseIdleConnections()
@@ -71,7 +71,7 @@ func TestOnlyAVirtualClockIsAdvanced(t *testing.T) {
 	n := runNode(t, t.TempDir(), nil)
 	code, res := n.call("POST", "/v1/clock/advance", map[string]any{"by": "1s"})
 	if code != http.StatusPreconditionFailed || res["message"] !=
-		"this server keeps its machine's time; only one that was started with --virtual-clock can be advanced" {
+		"this server uses the system clock; only a server started with --virtual-clock can be advanced" {
 		t.Errorf("%d %v", code, res)
 	}
 	if res := n.must("GET", "/readyz", nil); res["note"] != nil {
@@ -83,8 +83,8 @@ func TestOnlyAVirtualClockIsAdvanced(t *testing.T) {
 	}
 }
 
-// What is due on the way fires, what is due after it waits; retention goes by the clock too.
-func TestAdvanceClockFiresAndForgets(t *testing.T) {
+// An advance fires the jobs due up to its goal and no later ones. Retention follows the virtual clock too.
+func TestAdvanceClockFiresJobsAndAppliesRetention(t *testing.T) {
 	n := runVirtual(t, t.TempDir(), march)
 	n.must("POST", "/v1/jobs", map[string]any{"id": "first", "schedule": map[string]any{"delay": "3600s"}, "retention": "7200s"})
 	n.must("POST", "/v1/jobs", map[string]any{"id": "second", "schedule": map[string]any{"delay": "3601s"}})
@@ -111,11 +111,11 @@ func TestAdvanceClockFiresAndForgets(t *testing.T) {
 	}
 	n.advance(2 * time.Hour)
 	if code, res := n.call("GET", "/v1/jobs/first", nil); code != http.StatusNotFound {
-		t.Errorf("after its retention the job stands: %d %v", code, res)
+		t.Errorf("after its retention the job still exists: %d %v", code, res)
 	}
 }
 
-// A call that has little time says how far it has come.
+// A call with a short deadline reports how far it got.
 func TestAdvanceClockReturnsBeforeItsDeadline(t *testing.T) {
 	n := runVirtual(t, t.TempDir(), march)
 	n.must("POST", "/v1/jobs", map[string]any{"id": "often", "schedule": map[string]any{"every": map[string]any{"interval": "1s"}}})

@@ -11,45 +11,44 @@ import (
 )
 
 const (
-	// advanceFor bounds one AdvanceClock; one that has a deadline returns advanceMargin before it.
-	advanceFor    = 20 * time.Second
-	advanceMargin = 500 * time.Millisecond
-	// exactSteps is how many due instants on the way to a goal get a step of their own, however close together they are.
-	// Each stepCostMS that the clock passes pays for one more. Without one left, a step takes in what is due until the next
-	// is paid for: a million instants are worth a minute, not an hour.
+	// maxAdvanceDuration limits the real time that one AdvanceClock call takes. A call with a deadline stops advanceMargin before it.
+	maxAdvanceDuration = 20 * time.Second
+	advanceMargin      = 500 * time.Millisecond
+	// exactSteps and stepCostMS define a token bucket that limits the number of steps of an advance. It starts with exactSteps
+	// steps, and gains one for every stepCostMS of virtual time. While it has steps, each due time gets its own. When it is empty, a
+	// step covers all due times until the next step is earned, so a million close due times take about a minute instead of an hour.
 	exactSteps = 10_000
 	stepCostMS = 5_000
 )
 
-// advancer moves a virtual clock ahead: from due instant to due instant, each when everything due by then has fired, so that
-// what happens in the log is stamped with the instant at which it was due. It decides nothing about jobs: what is due is read
-// off the rows, and fired by the dispatcher.
+// advancer moves a virtual clock forward from one due time to the next. It takes a step only after everything already due has
+// fired, so each log entry is stamped with the time at which it was due. It makes no decisions about jobs: due times come from the
+// stored timers, and the dispatcher fires them. Callers of setGoal and advance must hold the semaphore.
 type advancer struct {
 	clock *clock.Virtual
-	// clockMoved tells those who wait for an instant that the clock has moved. quiet says that they have done what there was to do,
-	// such as to hand what has fired to workers that wait for it, or to find when a cron job fires next, and when something is
-	// due next, math.MaxInt64 if nothing is. Nothing may be due there any more, but nothing is due before.
+	// clockMoved wakes the parts that wait for a due time.
 	clockMoved func()
-	idle       func() (nextMS int64, idle bool, err error)
-	// busy holds a token while somebody advances.
-	busy chan struct{}
-	// changed is poked when quiet may have become true.
+	// idle reports whether those parts have finished their work, such as handing fired executions to waiting workers and computing
+	// the next occurrences of cron jobs. nextMS is a lower bound on the next due time, or math.MaxInt64 if nothing is scheduled.
+	idle func() (nextMS int64, idle bool, err error)
+	// semaphore holds a token while an advance is in progress.
+	semaphore chan struct{}
+	// changed is notified when the node may have become idle.
 	changed loop.Signal
 	// stopping is closed when the node stops.
 	stopping <-chan struct{}
-	// applied counts the entries that everybody has been told of.
+	// applied counts the log entries that all parts of the node have seen.
 	applied atomic.Uint64
-	// steps belongs to who holds one.
-	steps stepping
+	// steps is guarded by semaphore.
+	steps stepBudget
 }
 
 func newAdvancer(virtual *clock.Virtual) *advancer {
-	return &advancer{clock: virtual, busy: make(chan struct{}, 1), changed: loop.NewSignal()}
+	return &advancer{clock: virtual, semaphore: make(chan struct{}, 1), changed: loop.NewSignal()}
 }
 
-// settled returns when everything that is due has fired and nothing that comes of it is under way, with the instant of what is
-// due next.
-func (a *advancer) settled(ctx context.Context) (nextMS int64, err error) {
+// waitUntilIdle waits until everything due has fired and all resulting work has finished, and returns the next due time.
+func (a *advancer) waitUntilIdle(ctx context.Context) (nextMS int64, err error) {
 	for {
 		applied := a.applied.Load()
 		next, idle, err := a.idle()
@@ -57,7 +56,7 @@ func (a *advancer) settled(ctx context.Context) (nextMS int64, err error) {
 		case err != nil:
 			return 0, err
 		case a.applied.Load() != applied:
-			continue // busy may have been found quiet before it was told of the entry, another one after.
+			continue // one part may have been checked before it saw the entry, and another one afterwards
 		case idle && next > a.clock.Now():
 			return next, nil
 		}
@@ -71,18 +70,18 @@ func (a *advancer) settled(ctx context.Context) (nextMS int64, err error) {
 	}
 }
 
-// aim sets the goal of the calls of advance that follow. One that stands already is gone on with. fired is how many
-// occurrences have become executions so far.
-func (a *advancer) aim(toMS int64, fired uint64) {
+// setGoal sets the target time for the following calls of advance. Repeating the current goal resumes it with its remaining step
+// budget. fired is the total number of occurrences that have become executions so far.
+func (a *advancer) setGoal(toMS int64, fired uint64) {
 	if a.steps.goalMS != toMS {
-		a.steps = stepping{goalMS: toMS, atMS: a.clock.Now(), creditMS: exactSteps * stepCostMS, reported: fired}
+		a.steps = stepBudget{goalMS: toMS, atMS: a.clock.Now(), creditMS: exactSteps * stepCostMS, reported: fired}
 	}
 }
 
-// advance moves the clock to the goal and returns when everything due by then has fired, or with ctx's error.
+// advance moves the clock to the goal and waits until everything due by then has fired. It returns ctx's error if ctx ends first.
 func (a *advancer) advance(ctx context.Context) error {
 	for {
-		next, err := a.settled(ctx)
+		next, err := a.waitUntilIdle(ctx)
 		if err != nil {
 			return err
 		}
@@ -94,17 +93,17 @@ func (a *advancer) advance(ctx context.Context) error {
 	}
 }
 
-// stepping says how far the steps on the way to a goal go.
-type stepping struct {
+// stepBudget tracks the progress of an advance towards one goal, and chooses the size of its steps. See exactSteps.
+type stepBudget struct {
 	goalMS int64
-	// atMS is where the last one went, creditMS what is left to pay the next ones with.
+	// atMS is the time that the last step reached. creditMS is the content of the token bucket; a step costs stepCostMS.
 	atMS, creditMS int64
-	// reported is how many occurrences had become executions when that was last told.
+	// reported is the total number of fired occurrences at the time of the last response, or when the goal was set.
 	reported uint64
 }
 
-// next is where the next step goes when something is due at dueMS.
-func (s *stepping) next(dueMS int64) int64 {
+// next takes one step and returns the time that it reaches, given that the next due time is dueMS.
+func (s *stepBudget) next(dueMS int64) int64 {
 	to := min(dueMS, s.goalMS)
 	s.creditMS = min(exactSteps*stepCostMS, s.creditMS+to-s.atMS) - stepCostMS
 	if s.creditMS < 0 {

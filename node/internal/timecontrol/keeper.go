@@ -27,9 +27,12 @@ var LastInstant = time.Date(9999, time.December, 31, 23, 59, 59, 999_000_000, ti
 
 // Keeper implements rpc.Timekeeper. Package node sets its fields before any goroutine uses it.
 type Keeper struct {
-	Local       *hosted.Shards
-	Expander    interface{ Idle() bool }
-	Tasks       interface{ Idle() bool }
+	// Local has the shards, the dispatcher and the clock.
+	Local *hosted.Shards
+	// Expander and Tasks must be idle before a virtual clock takes its next step.
+	Expander interface{ Idle() bool }
+	Tasks    interface{ Idle() bool }
+	// Housekeeper applies retention at the end of an advance.
 	Housekeeper interface{ RemoveExpired(context.Context) error }
 
 	// advancer exists only for a virtual clock.
@@ -96,7 +99,8 @@ func (k *Keeper) Tune(d *dispatch.Config, e *expand.Config, h *replica.HostConfi
 	}
 }
 
-// Idle says whether everything that is due has fired, and when something is due next: see advancer.
+// Idle reports whether everything due has fired and the dispatcher, the cron expander and the tasks have no work left. If so, nextMS
+// is a lower bound on the next due time, or math.MaxInt64 if nothing is scheduled.
 func (k *Keeper) Idle() (nextMS int64, idle bool, err error) {
 	nextMS, unknown, idle := k.Local.Dispatcher.Quiet(k.Local.Slots.IDs)
 	if !idle || !k.Expander.Idle() || !k.Tasks.Idle() {
@@ -114,7 +118,7 @@ func (k *Keeper) Idle() (nextMS int64, idle bool, err error) {
 	return nextMS, true, nil
 }
 
-// Clock says what time it is, and on a virtual clock when something is due next.
+// Clock returns the current time. For a virtual clock it also returns the next due time.
 func (k *Keeper) Clock(ctx context.Context) (rpc.ClockStatus, error) {
 	status := rpc.ClockStatus{NowMS: k.Local.Clock.Now(), Virtual: k.advancer != nil}
 	if k.advancer == nil {
@@ -135,21 +139,21 @@ func (k *Keeper) Clock(ctx context.Context) (rpc.ClockStatus, error) {
 	return status, nil
 }
 
-// AdvanceClock moves a virtual clock ahead, at most as far as it comes within ctx's deadline and advanceFor: the answer says
-// where it stands then.
+// AdvanceClock moves a virtual clock towards goal. It stops early when ctx's deadline is near or after maxAdvanceDuration. The result
+// says which time the clock has reached and whether the advance is complete; the caller can repeat the call to continue.
 func (k *Keeper) AdvanceClock(ctx context.Context, goal rpc.ClockGoal) (rpc.ClockAdvance, error) {
 	a := k.advancer
 	if a == nil {
 		return rpc.ClockAdvance{}, gateway.Refuse(fsm.FailedPrecondition, "",
-			"this server keeps its machine's time; only one that was started with --virtual-clock can be advanced")
+			"this server uses the system clock; only a server started with --virtual-clock can be advanced")
 	}
-	bounded, cancel := boundedAdvance(ctx)
+	bounded, cancel := withAdvanceDeadline(ctx)
 	defer cancel()
 	select {
-	case a.busy <- struct{}{}:
-		defer func() { <-a.busy }()
+	case a.semaphore <- struct{}{}:
+		defer func() { <-a.semaphore }()
 	case <-bounded.Done():
-		return rpc.ClockAdvance{}, &rpc.Unavailable{Reason: "another call advances the clock", RetryAfter: time.Second}
+		return rpc.ClockAdvance{}, &rpc.Unavailable{Reason: "another call is advancing the clock", RetryAfter: time.Second}
 	}
 	now := a.clock.Now()
 	toMS := goal.ToMS
@@ -157,23 +161,25 @@ func (k *Keeper) AdvanceClock(ctx context.Context, goal rpc.ClockGoal) (rpc.Cloc
 		toMS = now + goal.ByMS
 	}
 	if toMS < now {
-		return rpc.ClockAdvance{}, gateway.Refuse(fsm.FailedPrecondition, "to", "the clock stands at %s and does not go back to %s", rfc3339(now), rfc3339(toMS))
+		return rpc.ClockAdvance{}, gateway.Refuse(fsm.FailedPrecondition, "to",
+			"the clock is at %s and does not go back to %s", rfc3339(now), rfc3339(toMS))
 	}
 	if toMS > LastInstant.UnixMilli() {
-		return rpc.ClockAdvance{}, gateway.Refuse(fsm.InvalidArgument, "by", "the clock stands at %s and does not go beyond the year 9999", rfc3339(now))
+		return rpc.ClockAdvance{}, gateway.Refuse(fsm.InvalidArgument, "by",
+			"the clock is at %s and cannot go beyond the year 9999", rfc3339(now))
 	}
 	res := rpc.ClockAdvance{ToMS: toMS}
 	fired, err := k.firedTotal()
 	if err != nil {
 		return rpc.ClockAdvance{}, err
 	}
-	a.aim(toMS, fired)
-	err = k.advanceTo(bounded)
+	a.setGoal(toMS, fired)
+	err = k.advanceToGoal(bounded)
 	if err != nil && bounded.Err() == nil {
 		return rpc.ClockAdvance{}, err
 	}
 	res.Done = err == nil
-	if err := k.stamp(ctx); err != nil {
+	if err := k.persistTime(ctx); err != nil {
 		return rpc.ClockAdvance{}, err
 	}
 	if fired, err = k.firedTotal(); err != nil {
@@ -184,9 +190,9 @@ func (k *Keeper) AdvanceClock(ctx context.Context, goal rpc.ClockGoal) (rpc.Cloc
 	return res, err
 }
 
-// boundedAdvance ends early enough before ctx's deadline that there is time to answer.
-func boundedAdvance(ctx context.Context) (context.Context, context.CancelFunc) {
-	until := time.Now().Add(advanceFor)
+// withAdvanceDeadline returns a context that ends after maxAdvanceDuration, or early enough before ctx's deadline to send a response.
+func withAdvanceDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
+	until := time.Now().Add(maxAdvanceDuration)
 	if deadline, ok := ctx.Deadline(); ok {
 		until = earlier(until, deadline.Add(-min(advanceMargin, time.Until(deadline)/4)))
 	}
@@ -200,8 +206,8 @@ func earlier(a, b time.Time) time.Time {
 	return b
 }
 
-// advanceTo has everything fire that is due up to the goal, and removes what has outlived its retention.
-func (k *Keeper) advanceTo(ctx context.Context) error {
+// advanceToGoal fires everything that is due up to the goal, and then removes the rows whose retention has expired.
+func (k *Keeper) advanceToGoal(ctx context.Context) error {
 	if err := k.advancer.advance(ctx); err != nil {
 		return err
 	}
@@ -211,14 +217,14 @@ func (k *Keeper) advanceTo(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// stamp has the log remember how far time has come, and returns when that is durable, with all that was relaxed before: the
-// shards share the store's log, whose syncs cover everything written before them.
-func (k *Keeper) stamp(ctx context.Context) error {
+// persistTime writes the current time to the log and waits until it is durable. That also makes all earlier relaxed commands
+// durable, because the shards share the store's write-ahead log and a sync covers everything written before it.
+func (k *Keeper) persistTime(ctx context.Context) error {
 	_, err := k.Local.Host.Do(ctx, k.Local.Slots.IDs[0], &storagev1.Command{Advance: &storagev1.Advance{Limit: 1}})
 	return route.APIError(err)
 }
 
-// firedTotal is how many occurrences have become executions.
+// firedTotal returns the number of occurrences that have become executions, over all shards.
 func (k *Keeper) firedTotal() (total uint64, err error) {
 	metas, err := k.metas()
 	for _, meta := range metas {
@@ -227,7 +233,7 @@ func (k *Keeper) firedTotal() (total uint64, err error) {
 	return total, err
 }
 
-// metas are the shards' own rows.
+// metas reads the metadata row of each shard.
 func (k *Keeper) metas() (list []*storagev1.Meta, err error) {
 	for _, shard := range k.Local.Slots.IDs {
 		r := store.NewReader(k.Local.Engine, shard)

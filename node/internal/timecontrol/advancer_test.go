@@ -1,4 +1,4 @@
-package node
+package timecontrol
 
 import (
 	"context"
@@ -15,22 +15,22 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc"
 )
 
-// timers is a dispatcher and its shards, reduced to instants: roused, it fires what is due.
+// timers is a fake dispatcher whose shards are lists of due times. It fires the due ones whenever the clock moves.
 type timers struct {
 	a      *advancer
 	shards map[uint32][]int64
-	// again is how long after its instant one stands in its shard anew; 0: never.
-	again int64
-	// stuck: nothing fires; busy: what has fired is not handed out yet.
+	// repeatMS is the interval at which a fired timer is scheduled again. Zero means never.
+	repeatMS int64
+	// stuck prevents firing. busy means that fired executions have not been handed to workers yet.
 	stuck, busy bool
-	// fired are instants, late how much later than them the clock stood, in order.
+	// fired lists the due times in the order of firing, and late how long after its due time each one fired.
 	fired, late []int64
 }
 
 func newTimers(beginMS int64, shards map[uint32][]int64) *timers {
 	w := &timers{shards: shards}
 	w.a = newAdvancer(clock.NewVirtual(beginMS, 0))
-	w.a.quiet = func() (nextMS int64, quiet bool, err error) {
+	w.a.idle = func() (nextMS int64, idle bool, err error) {
 		nextMS = math.MaxInt64
 		for _, list := range w.shards {
 			for _, at := range list {
@@ -39,16 +39,16 @@ func newTimers(beginMS int64, shards map[uint32][]int64) *timers {
 		}
 		return nextMS, !w.busy, nil
 	}
-	w.a.rouse = w.fire
+	w.a.clockMoved = w.fire
 	return w
 }
 
 func (w *timers) advance(ctx context.Context, toMS int64) error {
-	w.a.aim(toMS, 0)
+	w.a.setGoal(toMS, 0)
 	return w.a.advance(ctx)
 }
 
-// fire does one entry's worth in each shard: what is due, in order.
+// fire fires the due timers of every shard in order, as one log entry would.
 func (w *timers) fire() {
 	now := w.a.clock.Now()
 	var due []int64
@@ -60,14 +60,14 @@ func (w *timers) fire() {
 		}
 		due = append(due, list[:n]...)
 		for _, at := range list[:n] {
-			if w.again > 0 {
-				list = append(list, at+w.again)
+			if w.repeatMS > 0 {
+				list = append(list, at+w.repeatMS)
 			}
 		}
 		w.shards[id] = list[n:]
 	}
-	w.a.told()
-	w.a.changed.poke()
+	w.a.applied.Add(1)
+	w.a.changed.Notify()
 	slices.Sort(due)
 	for _, at := range due {
 		w.fired, w.late = append(w.fired, at), append(w.late, now-at)
@@ -83,17 +83,17 @@ func TestAdvanceStepsFromInstantToInstant(t *testing.T) {
 		t.Errorf("fired %v, late %v", w.fired, w.late)
 	}
 	if w.a.clock.Now() != 5000 {
-		t.Errorf("the clock stands at %d", w.a.clock.Now())
+		t.Errorf("the clock is at %d", w.a.clock.Now())
 	}
 	if err := w.advance(t.Context(), 9000); err != nil || w.fired[4] != 9000 {
 		t.Errorf("fired %v, %v", w.fired, err)
 	}
 }
 
-// What becomes due because something fired is on the way too.
-func TestAdvanceFindsWhatFiringMakesDue(t *testing.T) {
+// A timer that is created by firing another one fires during the same advance.
+func TestAdvanceFiresTimersCreatedOnTheWay(t *testing.T) {
 	w := newTimers(0, map[uint32][]int64{1: {7}, 2: {11}})
-	w.again = 10
+	w.repeatMS = 10
 	if err := w.advance(t.Context(), 30); err != nil {
 		t.Fatal(err)
 	}
@@ -102,7 +102,7 @@ func TestAdvanceFindsWhatFiringMakesDue(t *testing.T) {
 	}
 }
 
-func TestAdvanceWaitsForWhatIsDue(t *testing.T) {
+func TestAdvanceWaitsForDueTimers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTimers(0, map[uint32][]int64{1: {10, 20}})
 		w.stuck = true
@@ -119,12 +119,12 @@ func TestAdvanceWaitsForWhatIsDue(t *testing.T) {
 	})
 }
 
-// What has fired is in the hands of those who wait for it before time goes on.
-func TestAdvanceWaitsForWhatIsUnderWay(t *testing.T) {
+// Fired executions reach the waiting workers before the clock moves on.
+func TestAdvanceWaitsUntilTheNodeIsIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTimers(0, map[uint32][]int64{1: {10, 20}})
 		done := make(chan error)
-		w.a.rouse = func() {
+		w.a.clockMoved = func() {
 			w.busy = true
 			w.fire()
 		}
@@ -132,10 +132,10 @@ func TestAdvanceWaitsForWhatIsUnderWay(t *testing.T) {
 		for _, at := range []int64{10, 20, 30} {
 			synctest.Wait()
 			if now := w.a.clock.Now(); now != at {
-				t.Fatalf("the clock stands at %d; want %d", now, at)
+				t.Fatalf("the clock is at %d; want %d", now, at)
 			}
 			w.busy = false
-			w.a.changed.poke()
+			w.a.changed.Notify()
 		}
 		if err := <-done; err != nil {
 			t.Error(err)
@@ -154,28 +154,28 @@ func TestAdvanceEndsWhenTheNodeStops(t *testing.T) {
 	}
 }
 
-func TestAdvanceEndsWhenWhatIsDueCannotBeRead(t *testing.T) {
+func TestAdvanceFailsWhenTimersCannotBeRead(t *testing.T) {
 	w := newTimers(0, map[uint32][]int64{7: {10}})
-	read, broken := w.a.quiet, errors.New("checksum")
-	w.a.quiet = func() (int64, bool, error) { return 0, false, broken }
+	read, broken := w.a.idle, errors.New("checksum")
+	w.a.idle = func() (int64, bool, error) { return 0, false, broken }
 	if err := w.advance(t.Context(), 30); !errors.Is(err, broken) || w.a.clock.Now() != 0 {
 		t.Fatalf("%v at %d", err, w.a.clock.Now())
 	}
-	w.a.quiet = read
+	w.a.idle = read
 	if err := w.advance(t.Context(), 30); err != nil || fmt.Sprint(w.fired) != "[10]" {
 		t.Errorf("fired %v, %v", w.fired, err)
 	}
 }
 
-// An entry of which some have been told and others not, while all are asked: they are asked again.
-func TestAdvanceAsksAgainAfterAnEntry(t *testing.T) {
+// If an entry is applied during the idle check, only some parts may have seen it, so the check is repeated.
+func TestAdvanceChecksAgainAfterAnEntry(t *testing.T) {
 	w := newTimers(0, map[uint32][]int64{1: {10}})
-	quiet, asked := w.a.quiet, 0
-	w.a.quiet = func() (int64, bool, error) {
-		next, ok, err := quiet()
-		if asked++; asked == 1 {
+	idle, checks := w.a.idle, 0
+	w.a.idle = func() (int64, bool, error) {
+		next, ok, err := idle()
+		if checks++; checks == 1 {
 			w.shards[1] = []int64{5, 10}
-			w.a.told()
+			w.a.applied.Add(1)
 		}
 		return next, ok, err
 	}
@@ -184,8 +184,8 @@ func TestAdvanceAsksAgainAfterAnEntry(t *testing.T) {
 	}
 }
 
-// Twenty thousand instants in two hundred seconds: the first of them are exact, the others are late by less than what a step
-// costs, all are in order, and the steps are bounded.
+// With 20,000 due times in 200 seconds, the first ones fire exactly and the rest are late by less than stepCostMS. All fire in
+// order, and the number of steps is bounded.
 func TestAdvanceOverManyInstantsTakesFewSteps(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
@@ -198,7 +198,7 @@ func TestAdvanceOverManyInstantsTakesFewSteps(t *testing.T) {
 	goal := instants[len(instants)-1] + 1
 	w := newTimers(0, map[uint32][]int64{1: slices.Clone(instants)})
 	steps := 0
-	w.a.rouse = func() {
+	w.a.clockMoved = func() {
 		steps++
 		w.fire()
 	}
@@ -219,26 +219,26 @@ func TestAdvanceOverManyInstantsTakesFewSteps(t *testing.T) {
 	}
 }
 
-// Who asks again for a goal goes on with what is left for it; the next goal has its own.
+// Repeating a goal continues with its remaining step budget. A new goal gets a new budget.
 func TestStepsArePaidForOncePerGoal(t *testing.T) {
 	w := newTimers(0, map[uint32][]int64{1: {}})
 	for at := range int64(exactSteps + 100) {
 		w.shards[1] = append(w.shards[1], at+1)
 	}
 	goal := int64(exactSteps + 100)
-	rouse, steps := w.a.rouse, 0
+	clockMoved, steps := w.a.clockMoved, 0
 	ctx, cancel := context.WithCancel(t.Context())
-	w.a.rouse = func() {
+	w.a.clockMoved = func() {
 		if steps++; steps == exactSteps/2 {
 			cancel()
 			return
 		}
-		rouse()
+		clockMoved()
 	}
 	if err := w.advance(ctx, goal); !errors.Is(err, context.Canceled) {
 		t.Fatal(err)
 	}
-	rouse()
+	clockMoved()
 	if err := w.advance(t.Context(), goal); err != nil || steps > exactSteps+int(goal)/stepCostMS+2 {
 		t.Errorf("%d steps, %v; want %d", steps, err, exactSteps)
 	}

@@ -41,7 +41,7 @@ func (m *Member) Enter(ctx context.Context) error {
 		if err := m.makeReplicas(placed); err != nil {
 			return err
 		}
-	} else if err := maintenance.RestoreControlPlane(ctx, m.plane, m.deps.Local, m.dir.Ident().ClusterID, m.logger); err != nil {
+	} else if err := maintenance.RestoreControlPlane(ctx, m.plane, m.deps.Local, m.dir.Ident().ClusterID, m.logger.With("directory", m.dir.EtcdDir())); err != nil {
 		return err
 	}
 	if err := m.register(ctx); err != nil {

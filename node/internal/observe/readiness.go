@@ -35,7 +35,7 @@ func (r *Readiness) Reasons() []string {
 		reasons = append(reasons, err.Error())
 	}
 	if !r.Local.Clock.MayFire() {
-		reasons = append(reasons, "the clock is not trusted:"+r.Local.Clock.State().String())
+		reasons = append(reasons, "the clock is not trusted: "+r.Local.Clock.State().String())
 	}
 	return reasons
 }

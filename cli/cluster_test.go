@@ -39,7 +39,7 @@ func TestStatusOfAClusterThatIsNotWell(t *testing.T) {
 			Started: 40, Tenants: []*carillonv1.HotSpot{{Tenant: "large", Started: 30, Ready: 2}, {Tenant: "small", Ready: 7}},
 			FairnessKeys: []*carillonv1.HotSpot{{Tenant: "large", Queue: "mail", FairnessKey: "cust-42", Started: 20, Ready: 1}},
 		},
-		Alarms: []*carillonv1.Alarm{{Name: "node-silent", Node: "n1", Message: "nothing is heard of n3 for 12s", Since: at}},
+		Alarms: []*carillonv1.Alarm{{Name: "node-silent", Node: "n1", Message: "no heartbeat from n3 for 12s", Since: at}},
 	}
 	var out bytes.Buffer
 	p := &printer{w: &out}
@@ -72,7 +72,7 @@ small       0        0 %    7
 HOT KEY  TENANT  QUEUE  STARTED  SHARE  READY
 cust-42  large   mail   20       50 %   1
 ALARM        NODE  SHARD  SINCE                 MESSAGE
-node-silent  n1    -      2026-01-01T00:00:00Z  nothing is heard of n3 for 12s
+node-silent  n1    -      2026-01-01T00:00:00Z  no heartbeat from n3 for 12s
 `
 	if out.String() != want {
 		t.Errorf("prints\n%s\nmust print\n%s", out.String(), want)

@@ -441,7 +441,7 @@ func TestASecondProcessOfOneNameIsRefused(t *testing.T) {
 	case <-time.After(30 * time.Second):
 		t.Fatalf("it has not ended\n%s", imposter.log)
 	}
-	if code := imposter.cmd.ProcessState.ExitCode(); code == 0 || !strings.Contains(imposter.log.String(), "lives") {
+	if code := imposter.cmd.ProcessState.ExitCode(); code == 0 || !strings.Contains(imposter.log.String(), "two nodes cannot share a name") {
 		t.Errorf("exit code %d\n%s", code, imposter.log)
 	}
 	f.nodes[0].awaitStatus(5*time.Second, "as before", whole)

@@ -71,7 +71,7 @@ func TestFiveNodes(t *testing.T) {
 	lost := f.nodes[0]
 	lost.kill()
 	d.gapAfter("a node is killed", failoverLimit)
-	last.mustOperate("nothing is left of it", "remove-node", "n1")
+	last.mustOperate("no shard has a replica on it", "remove-node", "n1")
 	last.awaitStatus(60*time.Second, "three voters everywhere on four nodes", func(c *carillonv1.GetClusterResponse) bool {
 		return len(c.GetNodes()) == 4 && whole(c)
 	})
@@ -82,7 +82,7 @@ func TestFiveNodes(t *testing.T) {
 	drained := f.nodes[1] // n3
 	last.mustOperate("it may be removed", "drain", "n3")
 	d.gap("a node is drained", failoverLimit)
-	last.mustOperate("nothing is left of it", "remove-node", "n3")
+	last.mustOperate("no shard has a replica on it", "remove-node", "n3")
 	if code := drained.exitCode(); code == 0 {
 		t.Errorf("a node that was removed ends with code %d\n%s", code, drained.log)
 	}

@@ -61,7 +61,7 @@ var arrows = map[string][]string{
 	"cron":                                {},
 	"schedule":                            {"cron", "proto/carillon/storage/v1"},
 	"integration":                         {},
-	"integration/sim":                     {"fsm", "internal/lineage", "node/control", "node/dispatch", "node/expand", "node/replica", "proto/carillon/storage/v1", "schedule", "store"},
+	"integration/sim":                     {"fsm", "internal/lineage", "node/control", "node/dispatch", "node/expand", "node/replica", "node/route", "proto/carillon/cluster/v1", "proto/carillon/cluster/v1/clusterv1connect", "proto/carillon/storage/v1", "rpc", "schedule", "store"},
 	"proto/carillon/v1":                   {},
 	"proto/carillon/storage/v1":           {},
 	"proto/carillon/v1/carillonv1connect": {"proto/carillon/v1"},

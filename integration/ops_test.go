@@ -117,7 +117,7 @@ func TestOperatorsMoveLeaderships(t *testing.T) {
 		t.Errorf("n1 is drained and leads %d shards", n)
 	}
 	f.oneController()
-	asked.mustRefuse("lives", "remove-node", "n1")
+	asked.mustRefuse("is still running", "remove-node", "n1")
 	asked.mustOperate("again", "undrain", "n1")
 	asked.awaitStatus(45*time.Second, "n1 leads again", func(c *carillonv1.GetClusterResponse) bool {
 		most := max(leads(c, "n1"), leads(c, "n2"), leads(c, "n3"))
@@ -155,8 +155,8 @@ func TestOperatorsReplaceAndRemove(t *testing.T) {
 	first := f.nodes[0]
 	first.awaitStatus(20*time.Second, "three voters everywhere", whole)
 	k := f.tick(8)
-	first.mustRefuse("lives", "replace-store", "n3")
-	first.mustRefuse("lives", "remove-node", "n3")
+	first.mustRefuse("is still running", "replace-store", "n3")
+	first.mustRefuse("is still running", "remove-node", "n3")
 	first.mustRefuse("is the node that was called", "remove-node", "n1")
 	if out, code := first.operate("drain", "n4"); code != 3 {
 		t.Errorf("a node that is not there: exit code %d\n%s", code, out)
@@ -165,7 +165,7 @@ func TestOperatorsReplaceAndRemove(t *testing.T) {
 	lost := f.nodes[2]
 	lost.kill()
 	began := time.Now()
-	first.mustOperate("4 shards have a voter less", "replace-store", "n3")
+	first.mustOperate("4 shards are missing a voter", "replace-store", "n3")
 	t.Logf("declared gone %v after the kill", time.Since(began).Round(time.Millisecond))
 	first.awaitStatus(10*time.Second, "an alarm of each node that leads", func(c *carillonv1.GetClusterResponse) bool {
 		raised := map[string]bool{}
@@ -179,7 +179,7 @@ func TestOperatorsReplaceAndRemove(t *testing.T) {
 	removed := f.nodes[1]
 	removed.kill()
 	began = time.Now()
-	first.mustOperate("4 shards have a voter less", "remove-node", "n2")
+	first.mustOperate("4 shards are missing a voter", "remove-node", "n2")
 	t.Logf("removed %v after the kill", time.Since(began).Round(time.Millisecond))
 	first.awaitStatus(10*time.Second, "two voters in the control plane", func(c *carillonv1.GetClusterResponse) bool {
 		voters := 0

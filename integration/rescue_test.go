@@ -126,7 +126,7 @@ func (f *fleet) lastOfThree() (wiped []*server, survivor *server) {
 	for _, s := range f.nodes {
 		s.launch()
 	}
-	wiped[0].awaitReason("the node asked is starting itself")
+	wiped[0].awaitReason("the contacted node is still starting")
 	survivor.awaitReason("a majority of the control plane's members")
 	pause(f.t, 3*time.Second)
 	for _, s := range f.nodes {

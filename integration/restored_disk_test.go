@@ -291,7 +291,7 @@ func TestAForeignOrNewerControlPlaneIsRefused(t *testing.T) {
 	for _, from := range []string{other.dir, s.snapshotDir()} {
 		copyTree(t, old, s.dir)
 		copyTree(t, filepath.Join(from, "etcd"), filepath.Join(s.dir, "etcd"))
-		s.startIsRefused("directory etcd are from different backups or nodes", "restore the whole data directory")
+		s.startIsRefused("etcd directory are from different backups or nodes", "restore the whole data directory")
 	}
 }
 

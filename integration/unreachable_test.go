@@ -43,7 +43,7 @@ func TestStatusAndVerifyNameUnreachableNodes(t *testing.T) {
 			if !regexp.MustCompile(`(?m)^` + name + ` +unreachable `).MatchString(status) {
 				t.Errorf("%s is not shown as unreachable:\n%s", name, status)
 			}
-			if strings.Count(verify, "the replica on "+name+" was not looked at: the node is unreachable") != 4 {
+			if strings.Count(verify, "the replica on "+name+" was not verified: the node is unreachable") != 4 {
 				t.Errorf("%s is not named for each shard:\n%s", name, verify)
 			}
 		}

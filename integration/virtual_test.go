@@ -108,8 +108,8 @@ func TestVirtualClockOver36Hours(t *testing.T) {
 		!c.GetNextDueTime().AsTime().Equal(march.Add(37*time.Hour)) {
 		t.Errorf("after a restart the clock is %v", c)
 	}
-	if !strings.Contains(s.log.String(), "goes on where the log ends") {
-		t.Errorf("it does not say that it goes on where the log ends:\n%s", s.log)
+	if !strings.Contains(s.log.String(), "continues from the end of the log") {
+		t.Errorf("it does not say that it continues from the end of the log:\n%s", s.log)
 	}
 	if out := fails(t, 6, "clock", "set", "2026-03-09T11:59:59Z", "--addr", s.addr); !strings.Contains(out, "does not go back") {
 		t.Errorf("set back: %s", out)
@@ -224,7 +224,7 @@ func TestVirtualClockIsRefused(t *testing.T) {
 		{"--join", "127.0.0.1:7070", "--cluster-secret-file", "f"},
 	} {
 		out := fails(t, 2, append([]string{"serve", "--data", t.TempDir(), "--virtual-clock", at}, args...)...)
-		if !strings.Contains(out, "--virtual-clock: is for a development server that is alone") {
+		if !strings.Contains(out, "--virtual-clock: is only for a single development server") {
 			t.Errorf("with %v: %s", args, out)
 		}
 	}

@@ -107,7 +107,7 @@ func (s clusterService) livesUndrained(name string) func() string {
 		if node := s.nodes[name]; name == "n3" || node != nil && node.replicas == 0 {
 			return ""
 		}
-		return name + " lives: drain it first"
+		return name + " is still running: drain it first"
 	}
 }
 

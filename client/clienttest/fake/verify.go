@@ -32,11 +32,11 @@ func (s clusterService) VerifyCluster(
 			second.Digest, second.ViolationCount = "00000000000000ab", 1
 			second.Violations = []*carillonv1.Violation{{Rule: "counter", Row: "m", Detail: "jobs is 2, a recount finds 1"}}
 			one.Result = carillonv1.VerifyResult_VERIFY_RESULT_WRONG
-			one.Problems = []string{"replicas have different rows", "1 things do not hold on n2"}
+			one.Problems = []string{"replicas have different rows", "1 invariant violations on n2"}
 		case 4:
 			one.Replicas[1] = &carillonv1.ReplicaVerification{Node: "n2"}
 			one.Result = carillonv1.VerifyResult_VERIFY_RESULT_INCOMPLETE
-			one.Problems = []string{"the replica on n2 was not looked at: it is away"}
+			one.Problems = []string{"the replica on n2 was not verified: it is away"}
 		}
 		res.Shards, res.Result = append(res.Shards, one), max(res.Result, one.Result)
 	}

@@ -210,7 +210,7 @@ func (o *operation) plan(shard control.Shard, from, to string) move {
 	}
 	switch {
 	case m.from == "":
-		m.reason = "nobody leads it at the moment"
+		m.reason = "the shard currently has no leader"
 	case m.to == m.from:
 	case from != "" && m.from != from && to == "":
 		m.to = m.from // the leadership has already left that node, as requested

@@ -109,7 +109,7 @@ func TestWhereLeadershipsGo(t *testing.T) {
 		}
 	}
 	delete(o.view.Leaders, shard.ID)
-	if m := o.plan(shard, "", "s2"); m.reason != "nobody leads it at the moment" {
+	if m := o.plan(shard, "", "s2"); m.reason != "the shard currently has no leader" {
 		t.Errorf("%+v", m)
 	}
 }

@@ -11,7 +11,7 @@ const (
 	// shared among shards. Each shard may exceed its parts by one start, so a few
 	// large parts keep the total close to the rate.
 	startsPerPart = 40
-	maxParts      = 64
+	maxRateParts  = 64
 
 	// MaxRateStarts and MaxRatePerMS bound a rate.
 	MaxRateStarts = 1_000_000
@@ -35,7 +35,7 @@ func RateParts(r *storagev1.Rate) uint32 {
 	if r == nil {
 		return 0
 	}
-	return uint32(min(max(int64(r.Starts)*1000/max(r.PerMs, 1)/startsPerPart, 1), maxParts))
+	return uint32(min(max(int64(r.Starts)*1000/max(r.PerMs, 1)/startsPerPart, 1), maxRateParts))
 }
 
 // Left returns how many executions may start at nowMS. It is 0 without a share of the

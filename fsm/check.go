@@ -107,7 +107,7 @@ func Check(r Reader, report func(Violation)) {
 		switch p := recover().(type) {
 		case nil:
 		case CorruptRow:
-			report(Violation{Rule: RuleRow, Key: p.Key, Detail: "cannot be decoded, which ends the check"})
+			report(Violation{Rule: RuleRow, Key: p.Key, Detail: "the row cannot be decoded, which ends the check"})
 		default:
 			panic(p)
 		}
@@ -143,8 +143,8 @@ type checker struct {
 	buckets map[string]bool
 	// blocking counts, by job, the executions found that block its next occurrence.
 	blocking map[jobName]int
-	// stray are payloads whose job is not there, one for each.
-	stray map[jobName][]byte
+	// orphanBlobs are payloads whose job is not there, one for each.
+	orphanBlobs map[jobName][]byte
 
 	// seen counts executions; ids are the hashes of their identities up to maxIDs.
 	seen, maxIDs int
@@ -170,7 +170,7 @@ func newChecker(r Reader, report func(Violation)) *checker {
 			rules: map[string]*storagev1.PauseRule{},
 		},
 		swept: map[jobName]bool{}, resuming: map[jobName]bool{}, replaced: map[uint64]struct{}{},
-		purged: map[uint64]struct{}{}, buckets: map[string]bool{}, stray: map[jobName][]byte{}, blocking: map[jobName]int{}, maxIDs: maxCheckIdentities,
+		purged: map[uint64]struct{}{}, buckets: map[string]bool{}, orphanBlobs: map[jobName][]byte{}, blocking: map[jobName]int{}, maxIDs: maxCheckIdentities,
 	}
 }
 
@@ -178,7 +178,7 @@ func newChecker(r Reader, report func(Violation)) *checker {
 // on.
 func (c *checker) run() {
 	if value, ok := c.r.Get(MetaKey()); ok && c.meta.UnmarshalVT(value) != nil {
-		c.fail(RuleRow, MetaKey(), "cannot be decoded")
+		c.fail(RuleRow, MetaKey(), "the row cannot be decoded")
 		return
 	}
 	for _, kind := range []struct {
@@ -195,7 +195,7 @@ func (c *checker) run() {
 			c.settings.findHolding()
 		}
 	}
-	c.strays()
+	c.checkOrphanBlobs()
 	c.events()
 	c.owners.end()
 	c.identities()
@@ -250,7 +250,7 @@ func (c *checker) unknownKinds() {
 		string(KindParked) + string(KindPermit)
 	for kind := stateStart[0]; kind < stateEnd[0]; kind++ {
 		if strings.IndexByte(known, kind) < 0 {
-			c.each(kind, func(key, _ []byte) { c.fail(RuleRow, key, "is of no kind that there is") })
+			c.each(kind, func(key, _ []byte) { c.fail(RuleRow, key, "the row is of an unknown kind") })
 		}
 	}
 }
@@ -267,7 +267,7 @@ func (c *checker) counters() {
 		{"dead", c.meta.Dead, c.counted.Dead}, {"parked", c.meta.Parked, c.counted.Parked},
 	} {
 		if n.have != n.counted {
-			c.fail(RuleCounter, MetaKey(), "%s is %d, a recount finds %d", n.name, n.have, n.counted)
+			c.fail(RuleCounter, MetaKey(), "the %s counter is %d, but a recount finds %d", n.name, n.have, n.counted)
 		}
 	}
 }
@@ -285,13 +285,13 @@ func (c *checker) checkUsage() {
 	})
 	for tenant, t := range c.settings.tenants {
 		if QuotaOf(t) != nil && !c.has(UsageKey(tenant)) {
-			c.fail(RuleRow, TenantKey(tenant), "it has a quota, and nothing keeps its usage")
+			c.fail(RuleRow, TenantKey(tenant), "the tenant has a quota but no usage row")
 		}
 	}
 	sums := measure(c.r, counted, func() bool { return true })
 	for tenant, u := range counted {
 		if have := UsageOf(u); have != sums[tenant] {
-			c.fail(RuleCounter, UsageKey(tenant), "usage is %+v, a recount finds %+v", have, sums[tenant])
+			c.fail(RuleCounter, UsageKey(tenant), "the stored usage is %+v, but a recount finds %+v", have, sums[tenant])
 		}
 	}
 }
@@ -299,10 +299,10 @@ func (c *checker) checkUsage() {
 // numbers checks an incarnation and a fencing number against the highest issued.
 func (c *checker) numbers(key []byte, incarnation, fencing uint64) {
 	if incarnation > c.meta.Incarnation {
-		c.fail(RuleCounter, key, "incarnation %d is above the shard's %d", incarnation, c.meta.Incarnation)
+		c.fail(RuleCounter, key, "incarnation %d exceeds %d, the highest that the shard has issued", incarnation, c.meta.Incarnation)
 	}
 	if fencing > c.meta.Fencing {
-		c.fail(RuleCounter, key, "fencing number %d is above the shard's %d", fencing, c.meta.Fencing)
+		c.fail(RuleCounter, key, "fencing number %d exceeds %d, the highest that the shard has issued", fencing, c.meta.Fencing)
 	}
 }
 
@@ -310,25 +310,25 @@ func (c *checker) numbers(key []byte, incarnation, fencing uint64) {
 func (c *checker) events() {
 	want, index, atMS := c.meta.EventTrimmed, uint64(0), int64(0)
 	if want > c.meta.EventOffset {
-		c.fail(RuleEvents, MetaKey(), "trimmed up to %d, behind the next offset %d", want, c.meta.EventOffset)
+		c.fail(RuleEvents, MetaKey(), "the event log is trimmed up to offset %d, past its next offset %d", want, c.meta.EventOffset)
 	}
 	c.each(KindEvent, func(key, value []byte) {
 		k := readKey(key, KindEvent)
 		offset := k.u64()
 		rec := &storagev1.EventRecord{}
 		if !k.end() || rec.UnmarshalVT(value) != nil {
-			c.fail(RuleRow, key, "cannot be decoded")
+			c.fail(RuleRow, key, "the row cannot be decoded")
 			return
 		}
 		if offset != want {
-			c.fail(RuleEvents, key, "offset %d stands where %d is due", offset, want)
+			c.fail(RuleEvents, key, "the event record has offset %d, expected %d", offset, want)
 		}
 		if rec.Index <= index || rec.AtMs < atMS || rec.AtMs > c.meta.ClockMs {
-			c.fail(RuleEvents, key, "entry %d at %d is out of order", rec.Index, rec.AtMs)
+			c.fail(RuleEvents, key, "the event record of log entry %d at time %d is out of order", rec.Index, rec.AtMs)
 		}
 		want, index, atMS = offset+1, rec.Index, rec.AtMs
 	})
 	if want != c.meta.EventOffset {
-		c.fail(RuleEvents, MetaKey(), "the log ends before %d, the next offset is %d", want, c.meta.EventOffset)
+		c.fail(RuleEvents, MetaKey(), "the stored events imply a next offset of %d, but the shard's next offset is %d", want, c.meta.EventOffset)
 	}
 }

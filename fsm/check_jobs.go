@@ -31,7 +31,7 @@ func (c *checker) payload(key []byte, tenant, jobID string, incarnation uint64, 
 	}
 	value, ok := c.r.Get(BlobKey(tenant, jobID, incarnation, t.BlobVersion))
 	if !ok || uint64(len(value)) != t.BlobSize {
-		c.fail(RulePayload, key, "its payload of version %d is not there whole", t.BlobVersion)
+		c.fail(RulePayload, key, "version %d of the payload is missing or has the wrong size", t.BlobVersion)
 	}
 }
 
@@ -41,7 +41,7 @@ func (c *checker) blobRow(key, _ []byte) {
 	k := readKey(key, KindBlob)
 	tenant, jobID, incarnation, version := k.name(), k.name(), k.u64(), k.u64()
 	if !k.end() {
-		c.fail(RuleRow, key, "cannot be decoded")
+		c.fail(RuleRow, key, "the row cannot be decoded")
 		return
 	}
 	if _, ok := c.replaced[xxhash.Sum64(key[1:])]; ok {
@@ -49,7 +49,7 @@ func (c *checker) blobRow(key, _ []byte) {
 	}
 	j := c.job(tenant, jobID)
 	if j == nil || j.Incarnation != incarnation {
-		c.stray[jobName{tenant, jobID}] = append([]byte(nil), key...)
+		c.orphanBlobs[jobName{tenant, jobID}] = append([]byte(nil), key...)
 		return
 	}
 	t := j.Template
@@ -57,24 +57,24 @@ func (c *checker) blobRow(key, _ []byte) {
 		t = e.Template
 	}
 	if t != nil && t.BlobVersion != version {
-		c.fail(RulePayload, key, "its job has replaced it, and nothing removes it")
+		c.fail(RulePayload, key, "the payload was replaced but has no expiry row")
 	}
 }
 
-// strays checks that the few blobs without a job will be removed when the job's
+// checkOrphanBlobs checks that the few blobs without a job will be removed when the job's
 // tombstone would be.
-func (c *checker) strays() {
-	if len(c.stray) == 0 {
+func (c *checker) checkOrphanBlobs() {
+	if len(c.orphanBlobs) == 0 {
 		return
 	}
 	c.each(KindExpiry, func(key, _ []byte) {
 		k := readKey(key, KindExpiry)
 		if k.time(); k.byte() == expireJob {
-			delete(c.stray, jobName{k.name(), k.name()})
+			delete(c.orphanBlobs, jobName{k.name(), k.name()})
 		}
 	})
-	for _, key := range c.stray {
-		c.fail(RulePayload, key, "its job is not there, and nothing removes it")
+	for _, key := range c.orphanBlobs {
+		c.fail(RulePayload, key, "the payload has neither a job nor an expiry row")
 	}
 }
 
@@ -82,24 +82,24 @@ func (c *checker) strays() {
 func (c *checker) jobRow(key []byte, tenant, jobID string, j *storagev1.Job) {
 	c.numbers(key, j.Incarnation, 0)
 	if j.State == storagev1.JobState_JOB_STATE_DELETED {
-		c.wantExpiry(key, j.DeletedMs+recordKeptMS, expireJob)
+		c.requireExpiry(key, j.DeletedMs+recordKeptMS, expireJob)
 	} else {
 		c.counted.Jobs++
 	}
 	switch {
 	case j.State < storagev1.JobState_JOB_STATE_ACTIVE || j.State > storagev1.JobState_JOB_STATE_EXHAUSTED:
-		c.fail(RuleRow, key, "its state is %d", j.State)
+		c.fail(RuleRow, key, "the job has the invalid state %d", j.State)
 	case isOneShot(j) && j.NextMs != 0, isOneShot(j) && j.Template != nil && j.State != storagev1.JobState_JOB_STATE_PAUSED:
-		c.fail(RuleRow, key, "it is a one-shot in the form of another job")
+		c.fail(RuleRow, key, "the one-shot job has a next occurrence, or has a template although it is not paused")
 	case !isOneShot(j):
 		c.recurringRow(key, tenant, jobID, j)
 	}
 	until := j.Pause.GetUntilMs()
 	switch {
 	case j.Pause != nil && j.State != storagev1.JobState_JOB_STATE_PAUSED:
-		c.fail(RuleRow, key, "its state is %s, and it has a pause", j.State)
+		c.fail(RuleRow, key, "the job has pause details, but its state is %s", j.State)
 	case until != 0 && !c.has(timerJobKey(until, TimerResume, tenant, jobID)):
-		c.fail(RuleTimer, key, "there is no timer at %d, where its pause ends", until)
+		c.fail(RuleTimer, key, "there is no timer at %d for the end of the pause", until)
 	}
 	c.payload(key, tenant, jobID, j.Incarnation, j.Template)
 }
@@ -111,46 +111,46 @@ func (c *checker) recurringRow(key []byte, tenant, jobID string, j *storagev1.Jo
 	at := timerAt(j)
 	switch {
 	case j.Parked && (!isActive || at != 0 || !c.has(ParkedKey(tenant, jobID))):
-		c.fail(RuleTimer, key, "it is parked, its state is %s and its timer stands at %d, or there is no parked row", j.State, at)
+		c.fail(RuleTimer, key, "a parked job must be active and have a parked row and no timer; its state is %s and its timer is set to %d", j.State, at)
 	case isActive != (at != 0) && !j.Parked:
-		c.fail(RuleTimer, key, "its state is %s and its timer stands at %d", j.State, at)
+		c.fail(RuleTimer, key, "a recurring job must have a timer if and only if it is active; its state is %s and its timer is set to %d", j.State, at)
 	case !isActive || j.Parked:
 	case j.NextMs == 0 && !c.has(timerJobKey(at, TimerExpand, tenant, jobID)):
-		c.fail(RuleTimer, key, "there is no timer at %d, where it waits for its horizon", at)
+		c.fail(RuleTimer, key, "there is no timer at %d to compute the job's next occurrences", at)
 	case j.NextMs == 0:
 	case j.NextMs <= j.WatermarkMs:
-		c.fail(RuleOccurrence, key, "its next occurrence %d was decided: the watermark is %d", j.NextMs, j.WatermarkMs)
+		c.fail(RuleOccurrence, key, "the job's next occurrence %d was already processed: the watermark is %d", j.NextMs, j.WatermarkMs)
 	case at < j.NextMs:
-		c.fail(RuleTimer, key, "its timer at %d stands before its next occurrence %d", at, j.NextMs)
+		c.fail(RuleTimer, key, "the job's timer at %d is earlier than its next occurrence %d", at, j.NextMs)
 	case !c.has(timerJobKey(at, TimerRecurring, tenant, jobID)):
-		c.fail(RuleTimer, key, "there is no timer at %d for its next occurrence %d", at, j.NextMs)
+		c.fail(RuleTimer, key, "there is no timer at %d for the job's next occurrence %d", at, j.NextMs)
 	case !isNext(j):
-		c.fail(RuleOccurrence, key, "its next occurrence %d is not the first of its schedule after the watermark %d", j.NextMs, j.WatermarkMs)
+		c.fail(RuleOccurrence, key, "the job's next occurrence %d is not the first in its schedule after the watermark %d", j.NextMs, j.WatermarkMs)
 	}
 	if h := j.Horizon; h != nil && validHorizon(h, j.WatermarkMs) != nil {
-		c.fail(RuleRow, key, "its horizon %v is not what follows the watermark %d", h, j.WatermarkMs)
+		c.fail(RuleRow, key, "the job's precomputed occurrences %v are not valid for the watermark %d", h, j.WatermarkMs)
 	}
 	if n := c.blocking[jobName{tenant, jobID}]; n != len(j.LiveMs) && j.State != storagev1.JobState_JOB_STATE_DELETED {
-		c.fail(RuleOccurrence, key, "%d of its executions are in the way of the next one, it knows of %d", n, len(j.LiveMs))
+		c.fail(RuleOccurrence, key, "%d executions block the job's next occurrence, but the job lists %d", n, len(j.LiveMs))
 	}
 	if IsOlder(j, c.meta.ZoneVersion) {
-		c.fail(RuleOccurrence, key, "its horizon goes by zone data %q, while all of the shard's are said to go by %s or newer",
+		c.fail(RuleOccurrence, key, "the job's occurrences were computed with time zone data %q, but the shard records that all its jobs use %s or newer",
 			j.Horizon.ZoneVersion, c.meta.ZoneVersion)
 	}
 	switch hasRule := j.HeldRule != storagev1.CatchUp_CATCH_UP_UNSPECIFIED; {
 	case j.State == storagev1.JobState_JOB_STATE_EXHAUSTED && !ended(j):
-		c.fail(RuleOccurrence, key, "it is exhausted, and has something left")
+		c.fail(RuleOccurrence, key, "the job is marked as exhausted, but its schedule has not ended")
 	case hasRule && (j.Parked || j.State == storagev1.JobState_JOB_STATE_PAUSED):
-		c.fail(RuleOccurrence, key, "something stops it, and the rule of a pause that ended before is to decide")
+		c.fail(RuleOccurrence, key, "the job is paused or parked but still has the catch-up policy of an earlier pause")
 	}
 	for _, ms := range j.QueuedLateMs {
 		if !slices.Contains(j.QueuedMs, ms) {
-			c.fail(RuleOccurrence, key, "its occurrence %d was missed and is said to wait", ms)
+			c.fail(RuleOccurrence, key, "occurrence %d is listed as queued late but is not in the job's queued occurrences", ms)
 		}
 	}
 	for _, ms := range j.QueuedMs {
 		if ms > j.WatermarkMs || len(j.LiveMs) == 0 && !isStopped(j) {
-			c.fail(RuleOccurrence, key, "its occurrence %d waits for nothing", ms)
+			c.fail(RuleOccurrence, key, "occurrence %d is queued, but it is after the watermark or nothing blocks it", ms)
 		}
 	}
 }
@@ -191,13 +191,13 @@ func (c *checker) identities() {
 			})
 		}
 		slices.Sort(c.ids)
-		c.twice()
+		c.reportDuplicates()
 		c.jobs(part, parts)
 	}
 }
 
-// twice reports the occurrences in c.ids, sorted, that have more than one execution.
-func (c *checker) twice() {
+// reportDuplicates reports the occurrences in c.ids, sorted, that have more than one execution.
+func (c *checker) reportDuplicates() {
 	same := map[uint64]struct{}{}
 	for i := 1; i < len(c.ids); i++ {
 		if c.ids[i] == c.ids[i-1] {
@@ -213,7 +213,7 @@ func (c *checker) twice() {
 			return
 		}
 		if kind, ok := first[*id]; ok {
-			c.fail(RuleOccurrence, key, "%s stands twice, also among rows of kind %q", id, kind)
+			c.fail(RuleOccurrence, key, "execution %s is stored twice; the other row is of kind %q", id, kind)
 		}
 		first[*id] = key[0]
 	})
@@ -271,7 +271,7 @@ func (c *checker) jobs(part, parts uint64) {
 		j := &storagev1.Job{}
 		if !ok || j.UnmarshalVT(value) != nil {
 			if part == 0 {
-				c.fail(RuleRow, key, "cannot be decoded")
+				c.fail(RuleRow, key, "the row cannot be decoded")
 			}
 			return
 		}
@@ -291,9 +291,9 @@ func (c *checker) jobs(part, parts uint64) {
 		_, purged := c.purged[xxhash.Sum64(identKey(KindDead, &id)[1:])]
 		switch {
 		case j.Template != nil && there:
-			c.fail(RuleOccurrence, key, "it is paused before its time, and its execution is there")
+			c.fail(RuleOccurrence, key, "the one-shot job was paused before it was due but has an execution")
 		case j.Template == nil && !there && !purged:
-			c.fail(RuleOccurrence, key, "its execution is nowhere")
+			c.fail(RuleOccurrence, key, "the one-shot job has no execution")
 		}
 	})
 }

@@ -96,9 +96,9 @@ func (c *checker) needJob(key []byte, id *Identity) {
 func (c *checker) owned(key []byte, id *Identity, state ownerState) {
 	switch {
 	case state == ownerMissing && !c.stopped(id.Tenant, id.JobID, id.Incarnation):
-		c.fail(RuleJob, key, "the job of %s is not there", id)
+		c.fail(RuleJob, key, "the job of execution %s does not exist", id)
 	case state == ownerUnmarked:
-		c.fail(RuleMarker, key, "the job of %s is paused, and no marker says so", id)
+		c.fail(RuleMarker, key, "the job of execution %s is paused but has no stop marker", id)
 	}
 }
 

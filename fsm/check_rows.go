@@ -24,10 +24,10 @@ func (c *checker) settingsRow(key, value []byte) {
 	case k.end() && what == ofRule && r.UnmarshalVT(value) == nil && r.Id == name:
 		c.settings.rules[name], p = r, pauseOfRule(r)
 	default:
-		c.fail(RuleRow, key, "cannot be decoded")
+		c.fail(RuleRow, key, "the row cannot be decoded")
 	}
 	if timer := p.timerKey(); timer != nil && !c.has(timer) {
-		c.fail(RuleTimer, key, "there is no timer at %d, where its pause ends", p.untilMS)
+		c.fail(RuleTimer, key, "there is no timer at %d for the end of the pause", p.untilMS)
 	}
 }
 
@@ -44,16 +44,16 @@ func (c *checker) permitRow(key, value []byte) {
 	case permitUsage:
 		row = &storagev1.Usage{}
 		if QuotaOf(c.settings.tenants[k.name()]) == nil {
-			c.fail(RuleRow, key, "the tenant has no quota")
+			c.fail(RuleRow, key, "the usage row belongs to a tenant that has no quota")
 		}
 	case permitKey:
 		row = &storagev1.Bucket{}
 		if !c.buckets[string(key)] {
-			c.fail(RuleHousekeeping, key, "nothing removes the bucket of a fairness key")
+			c.fail(RuleHousekeeping, key, "the fairness key's token bucket has no expiry row")
 		}
 	}
 	if row == nil || row.UnmarshalVT(value) != nil {
-		c.fail(RuleRow, key, "cannot be decoded")
+		c.fail(RuleRow, key, "the row cannot be decoded")
 	}
 }
 
@@ -69,7 +69,7 @@ func (c *checker) pauseEndRow(key []byte, t *timerKey) {
 		p = pauseOfRule(c.settings.rules[t.name])
 	}
 	if !bytes.Equal(p.timerKey(), key) {
-		c.fail(RuleTimer, key, "no pause ends there")
+		c.fail(RuleTimer, key, "no pause of a queue, tenant or rule ends at this timer")
 	}
 }
 
@@ -79,15 +79,15 @@ func (c *checker) parkedRow(key, value []byte) {
 	c.counted.Parked++
 	tenant, jobID, ok := parseJobKey(key, KindParked)
 	if !ok || len(value) != 0 {
-		c.fail(RuleRow, key, "cannot be decoded")
+		c.fail(RuleRow, key, "the row cannot be decoded")
 		return
 	}
 	j := c.job(tenant, jobID)
 	switch {
 	case !j.GetParked():
-		c.fail(RuleTimer, key, "no job is parked there")
+		c.fail(RuleTimer, key, "the parked row's job does not exist or is not marked as parked")
 	case !c.settings.pausedIndirectly(tenant, j) && !slices.ContainsFunc(c.releasing, func(t *storagev1.Task) bool { return releases(t, tenant, j) }):
-		c.fail(RuleMarker, key, "nothing stops its job, and no task of a pause that did releases it")
+		c.fail(RuleMarker, key, "the job is parked, but no pause applies to it and no task is releasing it")
 	}
 }
 
@@ -100,7 +100,7 @@ func (c *checker) stopRow(key, value []byte) {
 	tenant, jobID, ok := parseJobKey(key, KindStop)
 	s, okValue := decodeStop(value)
 	if !ok || !okValue || s == (stop{}) {
-		c.fail(RuleRow, key, "cannot be decoded")
+		c.fail(RuleRow, key, "the row cannot be decoded")
 		return
 	}
 	c.stops[jobName{tenant, jobID}] = s
@@ -112,10 +112,10 @@ func (c *checker) markerRow(key, _ []byte) {
 	name := jobName{tenant, jobID}
 	s := c.stops[name]
 	if s.deletedTo > 0 && !c.swept[name] {
-		c.fail(RuleMarker, key, "nothing removes the marker of incarnation %d", s.deletedTo)
+		c.fail(RuleMarker, key, "the stop marker of deleted incarnation %d has no expiry row", s.deletedTo)
 	}
 	if j := c.job(tenant, jobID); s.paused && j.GetState() != storagev1.JobState_JOB_STATE_PAUSED {
-		c.fail(RuleMarker, key, "it pauses a job whose state is %s", j.GetState())
+		c.fail(RuleMarker, key, "the stop marker says that the job is paused, but its state is %s", j.GetState())
 	}
 }
 
@@ -123,9 +123,9 @@ func (c *checker) taskRow(key, value []byte) {
 	t := &storagev1.Task{}
 	switch {
 	case t.UnmarshalVT(value) != nil || !bytes.Equal(key, TaskKey(t.Id)):
-		c.fail(RuleRow, key, "cannot be decoded")
+		c.fail(RuleRow, key, "the row cannot be decoded")
 	case t.Finished:
-		c.wantExpiry(key, t.UpdatedMs+taskKeptMS(t), expireTask)
+		c.requireExpiry(key, t.UpdatedMs+taskKeptMS(t), expireTask)
 	case isRelease(t):
 		c.releasing = append(c.releasing, t)
 	case t.Kind == storagev1.TaskKind_TASK_KIND_RELEASE:
@@ -133,9 +133,9 @@ func (c *checker) taskRow(key, value []byte) {
 	}
 }
 
-func (c *checker) wantExpiry(key []byte, atMS int64, what byte) {
+func (c *checker) requireExpiry(key []byte, atMS int64, what byte) {
 	if !c.has(expiryKey(atMS, what, key[1:])) {
-		c.fail(RuleHousekeeping, key, "nothing removes it at %d", atMS)
+		c.fail(RuleHousekeeping, key, "there is no expiry row to remove this row at %d", atMS)
 	}
 }
 
@@ -145,7 +145,7 @@ func (c *checker) expiryRow(key, value []byte) {
 	k := readKey(key, KindExpiry)
 	at, what := k.time(), k.byte()
 	if k.bad || len(value) != 0 {
-		c.fail(RuleRow, key, "cannot be decoded")
+		c.fail(RuleRow, key, "the row cannot be decoded")
 		return
 	}
 	ref := key[1+8+1:]
@@ -154,7 +154,7 @@ func (c *checker) expiryRow(key, value []byte) {
 	case expireJob:
 		tenant, jobID, ok := parseJobKey(row(KindJob), KindJob)
 		if !ok {
-			c.fail(RuleRow, key, "cannot be decoded")
+			c.fail(RuleRow, key, "the row cannot be decoded")
 			return
 		}
 		if _, marked := c.stops[jobName{tenant, jobID}]; marked {
@@ -168,46 +168,46 @@ func (c *checker) expiryRow(key, value []byte) {
 		c.replaced[xxhash.Sum64(ref)] = struct{}{}
 	case expireRecord:
 		rec := &storagev1.IdempotencyRecord{}
-		c.wantRow(key, row(KindIdempotency), at, rec.UnmarshalVT, func() int64 { return rec.RecordedMs + recordKeptMS })
+		c.requireRow(key, row(KindIdempotency), at, rec.UnmarshalVT, func() int64 { return rec.RecordedMs + recordKeptMS })
 	case expireTask:
 		t := &storagev1.Task{}
-		c.wantRow(key, row(KindTask), at, t.UnmarshalVT, func() int64 { return t.UpdatedMs + taskKeptMS(t) })
+		c.requireRow(key, row(KindTask), at, t.UnmarshalVT, func() int64 { return t.UpdatedMs + taskKeptMS(t) })
 	case expireDead:
 		e := &storagev1.Execution{}
-		c.wantRow(key, row(KindDead), at, e.UnmarshalVT, func() int64 { return e.ExpiresMs })
+		c.requireRow(key, row(KindDead), at, e.UnmarshalVT, func() int64 { return e.ExpiresMs })
 	default:
-		c.fail(RuleRow, key, "cannot be decoded")
+		c.fail(RuleRow, key, "the row cannot be decoded")
 	}
 }
 
-// wantRow checks that an expiry row's target exists and expires at atMS.
-func (c *checker) wantRow(expiry, row []byte, atMS int64, unmarshal func([]byte) error, removedAt func() int64) {
+// requireRow checks that an expiry row's target exists and expires at atMS.
+func (c *checker) requireRow(expiry, row []byte, atMS int64, unmarshal func([]byte) error, removedAt func() int64) {
 	value, ok := c.r.Get(row)
 	switch {
 	case !ok:
-		c.fail(RuleHousekeeping, expiry, "what it removes is not there")
+		c.fail(RuleHousekeeping, expiry, "the expiry row refers to a row that does not exist")
 	case unmarshal(value) == nil && removedAt() != atMS: // decoding errors are reported with the row itself
-		c.fail(RuleHousekeeping, expiry, "what it removes is to go at %d", removedAt())
+		c.fail(RuleHousekeeping, expiry, "the expiry row refers to a row that expires at a different time, %d", removedAt())
 	}
 }
 
 func (c *checker) recordRow(key, value []byte) {
 	rec := &storagev1.IdempotencyRecord{}
 	if rec.UnmarshalVT(value) != nil {
-		c.fail(RuleRow, key, "cannot be decoded")
+		c.fail(RuleRow, key, "the row cannot be decoded")
 		return
 	}
-	c.wantExpiry(key, rec.RecordedMs+recordKeptMS, expireRecord)
+	c.requireExpiry(key, rec.RecordedMs+recordKeptMS, expireRecord)
 }
 
 func (c *checker) timerRow(key, value []byte) {
 	t, ok := parseTimerKey(key)
 	if !ok {
-		c.fail(RuleRow, key, "cannot be decoded")
+		c.fail(RuleRow, key, "the row cannot be decoded")
 		return
 	}
 	if bytes.Compare(key, timerStart(c.meta.LowWaterMs)) < 0 {
-		c.fail(RuleTimer, key, "it stands below the low-water mark %d, where nobody looks", c.meta.LowWaterMs)
+		c.fail(RuleTimer, key, "the timer is earlier than the low-water mark %d, where timer scans start", c.meta.LowWaterMs)
 	}
 	switch t.kind {
 	case TimerOneShot:
@@ -216,12 +216,12 @@ func (c *checker) timerRow(key, value []byte) {
 		j := c.job(t.id.Tenant, t.id.JobID)
 		if j == nil || isOneShot(j) || j.State != storagev1.JobState_JOB_STATE_ACTIVE || j.NextMs == 0 || timerAt(j) != t.atMS ||
 			string(value) != j.Template.GetQueue() {
-			c.fail(RuleTimer, key, "no recurring job of this queue waits for it")
+			c.fail(RuleTimer, key, "the timer does not match an active recurring job of its queue")
 		}
 	case TimerExpand:
 		j := c.job(t.id.Tenant, t.id.JobID)
 		if j == nil || j.State != storagev1.JobState_JOB_STATE_ACTIVE || j.NextMs != 0 || j.TimerMs != t.atMS || !unknown(j) {
-			c.fail(RuleTimer, key, "no cron job waits for its horizon")
+			c.fail(RuleTimer, key, "the timer does not match a cron job that is waiting for its next occurrences to be computed")
 		}
 	case TimerRetry:
 		c.retryRow(key, value, &t)
@@ -230,17 +230,17 @@ func (c *checker) timerRow(key, value []byte) {
 	case TimerResume:
 		j := c.job(t.id.Tenant, t.id.JobID)
 		if j.GetState() != storagev1.JobState_JOB_STATE_PAUSED || j.GetPause().GetUntilMs() != t.atMS {
-			c.fail(RuleTimer, key, "no pause of a job ends there")
+			c.fail(RuleTimer, key, "no job's pause ends at this timer")
 		}
 	case TimerStartDeadline:
 		// It may have outlived its execution's start: see fireStartDeadline.
 		if id, _, _, _, ok := parseReadyKey(value); !ok || id != t.id {
-			c.fail(RuleRow, key, "its value is not its execution's ready key")
+			c.fail(RuleRow, key, "the start deadline timer's value is not its execution's ready key")
 		}
 	case TimerLeaseEnd:
 		last, ok := decodeU64(value)
 		if !ok || last < t.first {
-			c.fail(RuleRow, key, "cannot be decoded")
+			c.fail(RuleRow, key, "the row cannot be decoded")
 			return
 		}
 		c.numbers(key, 0, last)
@@ -259,7 +259,7 @@ func (c *checker) waitingRow(key, value []byte, t *timerKey) {
 	j := c.job(e.Tenant, e.JobId)
 	if j == nil || !isOneShot(j) || j.State != storagev1.JobState_JOB_STATE_ACTIVE || j.Incarnation != e.Incarnation ||
 		j.Schedule.GetAtMs() != t.atMS || j.Template != nil || !e.OneShot {
-		c.fail(RuleTimer, key, "no one-shot waits for it")
+		c.fail(RuleTimer, key, "the timer does not match an active one-shot job")
 	}
 	c.payloadOf(key, e)
 }
@@ -271,7 +271,7 @@ func (c *checker) retryRow(key, value []byte, t *timerKey) {
 	}
 	at, ok := c.r.Get(identKey(KindRetrying, &t.id))
 	if !ok || !bytes.Equal(at, appendTime(nil, t.atMS)) {
-		c.fail(RuleTimer, key, "no retrying execution waits for it")
+		c.fail(RuleTimer, key, "the timer does not match a retrying execution")
 	}
 	c.note(e)
 	c.live(key, e)
@@ -282,12 +282,12 @@ func (c *checker) retryingRow(key, value []byte) {
 	k := keyReader{s: string(value)}
 	at := k.time()
 	if !ok || !k.end() {
-		c.fail(RuleRow, key, "cannot be decoded")
+		c.fail(RuleRow, key, "the row cannot be decoded")
 		return
 	}
 	c.counted.Retrying++
 	if !c.has(timerIdentKey(at, TimerRetry, &id)) {
-		c.fail(RuleTimer, key, "there is no timer at %d for its next attempt", at)
+		c.fail(RuleTimer, key, "there is no timer at %d for the execution's next attempt", at)
 	}
 }
 
@@ -298,7 +298,7 @@ func (c *checker) readyRow(key, value []byte) {
 		return
 	}
 	if !bytes.Equal(key, ReadyKey(e)) {
-		c.fail(RuleRow, key, "its key is not that of %s", ExecutionID(e))
+		c.fail(RuleRow, key, "the row's key does not match execution %s", ExecutionID(e))
 	}
 	c.note(e)
 	c.live(key, e)
@@ -315,7 +315,7 @@ func (c *checker) leasedRow() func(key, value []byte) {
 			return
 		}
 		if !bytes.Equal(key, LeasedKey(e.Fencing)) {
-			c.fail(RuleRow, key, "its key is not that of fencing number %d", e.Fencing)
+			c.fail(RuleRow, key, "the row's key does not match fencing number %d", e.Fencing)
 		}
 		c.numbers(key, 0, e.Fencing)
 		c.note(e)
@@ -329,9 +329,9 @@ func (c *checker) leasedRow() func(key, value []byte) {
 		}
 		switch {
 		case at == len(c.leases) || c.leases[at].first > e.Fencing:
-			c.fail(RuleLease, key, "no timer looks at the end of the lease of %s", ExecutionID(e))
+			c.fail(RuleLease, key, "no lease-end timer covers the lease of execution %s", ExecutionID(e))
 		case c.leases[at].atMS > max(e.DeadlineMs, c.meta.ClockMs+maxLeaseMS):
-			c.fail(RuleLease, key, "the timer of its end stands at %d, its deadline is %d", c.leases[at].atMS, e.DeadlineMs)
+			c.fail(RuleLease, key, "the lease-end timer at %d is too late for the lease's deadline %d", c.leases[at].atMS, e.DeadlineMs)
 		}
 	}
 }
@@ -340,7 +340,7 @@ func (c *checker) heldRow(key, value []byte) {
 	c.counted.Held++
 	id, ok := parseIdentKey(key, KindHeld)
 	if !ok {
-		c.fail(RuleRow, key, "cannot be decoded")
+		c.fail(RuleRow, key, "the row cannot be decoded")
 		return
 	}
 	e := c.decode(key, value, &id, storagev1.ExecutionState_EXECUTION_STATE_READY)
@@ -351,10 +351,10 @@ func (c *checker) heldRow(key, value []byte) {
 	c.live(key, e)
 	c.startDeadline(key, e)
 	j := c.job(e.Tenant, e.JobId)
-	isHeld := c.stops[jobName{e.Tenant, e.JobId}].paused || j != nil && c.settings.ruled(e.Tenant, j.Labels)
+	isHeld := c.stops[jobName{e.Tenant, e.JobId}].paused || j != nil && c.settings.pausedByRule(e.Tenant, j.Labels)
 	isReleased := c.resuming[jobName{e.Tenant, e.JobId}] || c.releases(e.Tenant)
 	if !isHeld && !isReleased && !c.stopped(e.Tenant, e.JobId, e.Incarnation) {
-		c.fail(RuleMarker, key, "its job is not paused, and nothing releases it")
+		c.fail(RuleMarker, key, "the execution is held, but its job is not paused and no task is releasing it")
 	}
 }
 
@@ -368,7 +368,7 @@ func (c *checker) startDeadline(key []byte, e *storagev1.Execution) {
 	id := IdentityOf(e)
 	value, ok := c.r.Get(timerIdentKey(at, TimerStartDeadline, &id))
 	if !ok || !bytes.Equal(value, ReadyKey(e)) {
-		c.fail(RuleTimer, key, "there is no timer at its start deadline %d", at)
+		c.fail(RuleTimer, key, "there is no matching timer at the execution's start deadline %d", at)
 	}
 }
 
@@ -376,7 +376,7 @@ func (c *checker) deadRow(key, value []byte) {
 	c.counted.Dead++
 	id, ok := parseIdentKey(key, KindDead)
 	if !ok {
-		c.fail(RuleRow, key, "cannot be decoded")
+		c.fail(RuleRow, key, "the row cannot be decoded")
 		return
 	}
 	e := c.decode(key, value, &id, storagev1.ExecutionState_EXECUTION_STATE_DEAD)
@@ -385,14 +385,14 @@ func (c *checker) deadRow(key, value []byte) {
 	}
 	c.note(e)
 	c.numbers(key, e.Incarnation, 0)
-	c.wantExpiry(key, e.ExpiresMs, expireDead)
+	c.requireExpiry(key, e.ExpiresMs, expireDead)
 	c.payloadOf(key, e)
 }
 
 func (c *checker) endedRow(key, value []byte) {
 	ref, ok := parseEndedKey(key)
 	if !ok {
-		c.fail(RuleRow, key, "cannot be decoded")
+		c.fail(RuleRow, key, "the row cannot be decoded")
 		return
 	}
 	c.numbers(key, ref.id.Incarnation, ref.fencing)
@@ -400,11 +400,11 @@ func (c *checker) endedRow(key, value []byte) {
 	case charRange:
 		v := &storagev1.RangeVerdict{}
 		if v.UnmarshalVT(value) != nil || v.FromMs != ref.id.NominalMS || v.ToMs < v.FromMs || v.Count == 0 && v.ToMs == v.FromMs {
-			c.fail(RuleRow, key, "is no range of instants")
+			c.fail(RuleRow, key, "the row is not a valid range of occurrences")
 		}
 	case charLate:
 		if (&storagev1.Execution{}).UnmarshalVT(value) != nil {
-			c.fail(RuleRow, key, "cannot be decoded")
+			c.fail(RuleRow, key, "the row cannot be decoded")
 		}
 	default:
 		if e := c.decode(key, value, &ref.id, storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED); e != nil {
@@ -419,7 +419,7 @@ func (c *checker) endedRow(key, value []byte) {
 func (c *checker) decode(key, value []byte, id *Identity, state storagev1.ExecutionState) *storagev1.Execution {
 	e := &storagev1.Execution{}
 	if e.UnmarshalVT(value) != nil || len(e.Attempts) > maxKeptAttempts || uint64(len(e.Attempts)) > e.AttemptsTotal {
-		c.fail(RuleRow, key, "cannot be decoded")
+		c.fail(RuleRow, key, "the row cannot be decoded")
 		return nil
 	}
 	if id != nil {
@@ -429,7 +429,7 @@ func (c *checker) decode(key, value []byte, id *Identity, state storagev1.Execut
 			want.Incarnation, want.Kind = e.Incarnation, storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE
 		}
 		if IdentityOf(e) != want {
-			c.fail(RuleRow, key, "it is %s", ExecutionID(e))
+			c.fail(RuleRow, key, "the row contains execution %s, which does not match its key", ExecutionID(e))
 			return nil
 		}
 	}
@@ -441,7 +441,7 @@ func (c *checker) decode(key, value []byte, id *Identity, state storagev1.Execut
 	default:
 	}
 	if e.State != state && !(ended && key[0] == KindEnded) {
-		c.fail(RuleRow, key, "its state is %s", e.State)
+		c.fail(RuleRow, key, "the execution's state %s is not valid for this kind of row", e.State)
 	}
 	return e
 }
@@ -455,7 +455,7 @@ func (c *checker) live(key []byte, e *storagev1.Execution) {
 		c.blocks(key, e)
 	}
 	if isPoisoned(e) {
-		c.fail(RulePoisoned, key, "its last %d leases were lost, and it is not set aside", lostInARow(e))
+		c.fail(RulePoisoned, key, "the execution lost its last %d leases but is not a dead letter", consecutiveLostLeases(e))
 	}
 	c.payloadOf(key, e)
 }
@@ -469,6 +469,6 @@ func (c *checker) blocks(key []byte, e *storagev1.Execution) {
 	}
 	c.blocking[jobName{e.Tenant, e.JobId}]++
 	if !slices.Contains(j.LiveMs, e.NominalMs) {
-		c.fail(RuleOccurrence, key, "its job does not know that it is in the way of the next one")
+		c.fail(RuleOccurrence, key, "the execution blocks the next occurrence, but its job does not list it")
 	}
 }

@@ -83,10 +83,10 @@ func (f *finder) exceeded() bool { return f.budget > 0 && f.spent > f.budget }
 // find tries the cheapest locations first. The backlog of ready executions comes last,
 // because it can be by far the largest.
 func (f *finder) find(id *Identity) (*storagev1.Execution, []byte) {
-	for _, look := range [...]func(*Identity) (*storagev1.Execution, []byte){
+	for _, lookup := range [...]func(*Identity) (*storagev1.Execution, []byte){
 		f.waiting, f.held, f.retrying, f.dead, f.ended,
 	} {
-		if e, key := look(id); e != nil {
+		if e, key := lookup(id); e != nil {
 			return e, key
 		}
 	}

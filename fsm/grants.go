@@ -17,8 +17,8 @@ import (
 // that a shard has not requested recently goes to the shards that have.
 
 const (
-	// askedForMS is how long a shard's request stays valid.
-	askedForMS = 400
+	// demandValidMS is how long a shard's request stays valid.
+	demandValidMS = 400
 	// SliceMS is how long a shard keeps a raised grant when demand exceeds the limit,
 	// since capacity is idle while it moves between shards. After that time, or when
 	// other work is being passed over, the shard with the oldest work goes first.
@@ -56,9 +56,9 @@ func (a *apply) ask(c *storagev1.AskItem) Item {
 		g.took(taken)
 	}
 	for _, want := range c.Wants {
-		g.wanted(want, c.Wants[0].Shard)
+		g.recordDemand(want, c.Wants[0].Shard)
 	}
-	g.giveWay(c.Wants)
+	g.yieldSlices(c.Wants)
 	g.rated = l.Rate != nil
 	g.share(&parts, int64(RateParts(l.Rate)))
 	g.share(&concurrency, int64(l.Concurrency))
@@ -94,8 +94,8 @@ type resource struct {
 	target, held func(*storagev1.Grant) *uint32
 	// want returns a shard's demand, up to limit.
 	want func(g *grants, s *storagev1.Grant, limit int64) int64
-	// owedMS returns when the shard last reported a deficit of the resource.
-	owedMS func(*storagev1.Grant) int64
+	// deficitMS returns when the shard last reported a deficit of the resource.
+	deficitMS func(*storagev1.Grant) int64
 }
 
 var (
@@ -108,7 +108,7 @@ var (
 			}
 			return min(int64(s.WantConcurrency), limit)
 		},
-		owedMS: (*storagev1.Grant).GetOwedConcurrencyMs,
+		deficitMS: (*storagev1.Grant).GetOwedConcurrencyMs,
 	}
 	parts = resource{
 		target: func(g *storagev1.Grant) *uint32 { return &g.Parts },
@@ -119,7 +119,7 @@ var (
 			}
 			return 0
 		},
-		owedMS: (*storagev1.Grant).GetOwedPartsMs,
+		deficitMS: (*storagev1.Grant).GetOwedPartsMs,
 	}
 )
 
@@ -162,9 +162,9 @@ func (g *grants) took(t *storagev1.PermitsTaken) {
 	s.Taken, s.HeldConcurrency, s.HeldParts = t.Version, held, t.Parts
 }
 
-// wanted records a shard's demand. The first shard in a request identifies the node
+// recordDemand records a shard's demand. The first shard in a request identifies the node
 // that leads them all.
-func (g *grants) wanted(w *storagev1.Want, leader uint32) {
+func (g *grants) recordDemand(w *storagev1.Want, leader uint32) {
 	s := GrantOf(g.Grants, w.Shard)
 	if s == nil {
 		return
@@ -179,10 +179,10 @@ func (g *grants) wanted(w *storagev1.Want, leader uint32) {
 	}
 }
 
-// giveWay ends the time slices of a leader's shards if another of its shards is being
+// yieldSlices ends the time slices of a leader's shards if another of its shards is being
 // passed over. Shards that hold a scarce limit must not block more urgent work, or
 // another tenant's, just because it is in a different shard.
-func (g *grants) giveWay(wants []*storagev1.Want) {
+func (g *grants) yieldSlices(wants []*storagev1.Want) {
 	if !slices.ContainsFunc(wants, func(w *storagev1.Want) bool { return w.PassedOver }) {
 		return
 	}
@@ -193,9 +193,9 @@ func (g *grants) giveWay(wants []*storagev1.Want) {
 	}
 }
 
-// asks reports whether a shard's request is still valid.
-func (g *grants) asks(s *storagev1.Grant) bool {
-	return s.AskedMs != 0 && g.nowMS-s.AskedMs <= askedForMS
+// hasDemand reports whether a shard's request is still valid.
+func (g *grants) hasDemand(s *storagev1.Grant) bool {
+	return s.AskedMs != 0 && g.nowMS-s.AskedMs <= demandValidMS
 }
 
 // share divides a limit among the shards. It grants nothing until every shard has
@@ -205,13 +205,13 @@ func (g *grants) share(r *resource, limit int64) {
 		return
 	}
 	due := g.due(r, limit)
-	g.takeBack(r, limit, due)
+	g.reclaimExcess(r, limit, due)
 	free := limit
 	for _, s := range g.Shards {
 		free -= int64(max(*r.target(s), *r.held(s)))
 	}
 	free = g.raise(r, free, due)
-	if free > 0 && !g.lacks(r, due) {
+	if free > 0 && !g.anyBelowShare(r, due) {
 		g.spread(r, free)
 	}
 }
@@ -220,20 +220,20 @@ func (g *grants) share(r *resource, limit int64) {
 // among all of them. Then each leader's total is divided again among its shards, the
 // favoured ones first.
 func (g *grants) due(r *resource, limit int64) map[uint32]int64 {
-	var asking []*storagev1.Grant
+	var requesting []*storagev1.Grant
 	var leaders [][]*storagev1.Grant
 	for _, s := range g.Shards {
-		if !g.asks(s) || r.want(g, s, limit) == 0 {
+		if !g.hasDemand(s) || r.want(g, s, limit) == 0 {
 			continue
 		}
 		at := slices.IndexFunc(leaders, func(led []*storagev1.Grant) bool { return led[0].AskedWith == s.AskedWith })
 		if at < 0 {
 			at, leaders = len(leaders), append(leaders, nil)
 		}
-		asking, leaders[at] = append(asking, s), append(leaders[at], s)
+		requesting, leaders[at] = append(requesting, s), append(leaders[at], s)
 	}
-	due := make(map[uint32]int64, len(asking))
-	g.level(r, limit, asking, due)
+	due := make(map[uint32]int64, len(requesting))
+	g.level(r, limit, requesting, due)
 	for _, led := range leaders {
 		if favoured, others := g.favoured(r, led); len(favoured) > 0 {
 			part := int64(0)
@@ -253,13 +253,13 @@ func (g *grants) due(r *resource, limit int64) map[uint32]int64 {
 func (g *grants) favoured(r *resource, led []*storagev1.Grant) (favoured, others []*storagev1.Grant) {
 	lastMS := int64(0)
 	for _, s := range led {
-		lastMS = max(lastMS, r.owedMS(s))
+		lastMS = max(lastMS, r.deficitMS(s))
 	}
 	if lastMS == 0 || g.nowMS-lastMS >= SliceMS {
 		return nil, led
 	}
 	for _, s := range led {
-		if r.owedMS(s) == lastMS || s.PassedOver {
+		if r.deficitMS(s) == lastMS || s.PassedOver {
 			favoured = append(favoured, s)
 		} else {
 			others = append(others, s)
@@ -283,8 +283,8 @@ func (g *grants) level(r *resource, n int64, shards []*storagev1.Grant, due map[
 		}
 		left -= due[s.Shard]
 	}
-	lacking := slices.DeleteFunc(slices.Clone(shards), func(s *storagev1.Grant) bool { return due[s.Shard] == r.want(g, s, n) })
-	for _, s := range g.firstOf(lacking, left) {
+	unsatisfied := slices.DeleteFunc(slices.Clone(shards), func(s *storagev1.Grant) bool { return due[s.Shard] == r.want(g, s, n) })
+	for _, s := range g.firstOf(unsatisfied, left) {
 		due[s.Shard]++
 		left--
 	}
@@ -328,9 +328,9 @@ func (g *grants) before(x, y *storagev1.Grant) int {
 	return cmp.Or(cmp.Compare(keeps(x), keeps(y)), cmp.Compare(passedOver(x), passedOver(y)), cmp.Compare(x.OldestMs, y.OldestMs), cmp.Compare(x.Shard, y.Shard))
 }
 
-// takeBack lowers grants that exceed their fair share, but only by as much as other
+// reclaimExcess lowers grants that exceed their fair share, but only by as much as other
 // shards need.
-func (g *grants) takeBack(r *resource, limit int64, due map[uint32]int64) {
+func (g *grants) reclaimExcess(r *resource, limit int64, due map[uint32]int64) {
 	need := -limit
 	for _, s := range g.Shards {
 		need += max(int64(*r.target(s)), due[s.Shard])
@@ -360,8 +360,8 @@ func (g *grants) raise(r *resource, free int64, due map[uint32]int64) int64 {
 	return free
 }
 
-// lacks reports whether any shard has less than its fair share.
-func (g *grants) lacks(r *resource, due map[uint32]int64) bool {
+// anyBelowShare reports whether any shard has less than its fair share.
+func (g *grants) anyBelowShare(r *resource, due map[uint32]int64) bool {
 	return slices.ContainsFunc(g.Shards, func(s *storagev1.Grant) bool { return int64(*r.target(s)) < due[s.Shard] })
 }
 

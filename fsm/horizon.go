@@ -15,20 +15,20 @@ const expandRetryMS = 1000
 // wait at once after an outage, and their timers would delay due work.
 const expandAgainMS = 10_000
 
-// wantHorizon asks the leader's expander to extend a job's horizon.
-func (a *apply) wantHorizon(tenant, jobID string) {
+// requestHorizon asks the leader's expander to extend a job's horizon.
+func (a *apply) requestHorizon(tenant, jobID string) {
 	a.effects.Expand = append(a.effects.Expand, JobRef{tenant, jobID})
 }
 
 // awaitHorizon makes j wait for the leader's expander. It does not fire until then.
 func (a *apply) awaitHorizon(tenant, jobID string, j *storagev1.Job) {
-	a.askAt(tenant, jobID, j, a.stamp+expandRetryMS)
+	a.setExpandTimer(tenant, jobID, j, a.stamp+expandRetryMS)
 }
 
-func (a *apply) askAt(tenant, jobID string, j *storagev1.Job, at int64) {
+func (a *apply) setExpandTimer(tenant, jobID string, j *storagev1.Job, at int64) {
 	j.NextMs, j.TimerMs = 0, at
 	a.putTimer(at, timerJobKey(at, TimerExpand, tenant, jobID), []byte{}, TimerExpand, "")
-	a.wantHorizon(tenant, jobID)
+	a.requestHorizon(tenant, jobID)
 }
 
 func (a *apply) fireExpand(t *dueTimer) {
@@ -42,7 +42,7 @@ func (a *apply) fireExpand(t *dueTimer) {
 	if a.m.pausedIndirectly(t.id.Tenant, j) {
 		a.park(t.id.Tenant, t.id.JobID, j)
 	} else {
-		a.askAt(t.id.Tenant, t.id.JobID, j, a.stamp+expandAgainMS)
+		a.setExpandTimer(t.id.Tenant, t.id.JobID, j, a.stamp+expandAgainMS)
 	}
 	a.s.Set(key, mustEncode(j.MarshalVT()))
 }
@@ -188,12 +188,12 @@ func (a *apply) passMoved(tenant, jobID string, j *storagev1.Job, old *storagev1
 	if old == nil {
 		return
 	}
-	toCome := instantAt(old, indexAfter(old, j.WatermarkMs))
-	if toCome == 0 {
+	nextOldMS := instantAt(old, indexAfter(old, j.WatermarkMs))
+	if nextOldMS == 0 {
 		return
 	}
 	next, n := j.Horizon.NextMs, 0
-	for n < len(next) && next[n] <= a.stamp-offsetOf(j) && next[n]-j.WatermarkMs < toCome-next[n] {
+	for n < len(next) && next[n] <= a.stamp-offsetOf(j) && next[n]-j.WatermarkMs < nextOldMS-next[n] {
 		n++
 	}
 	if n > 0 {

@@ -10,9 +10,9 @@ import (
 const (
 	// maxQueued limits how many occurrences of a job can wait for an earlier one.
 	maxQueued = 100
-	// maxTakenIn limits how many live executions a job may have when an update gives
+	// maxAdoptedExecutions limits how many live executions a job may have when an update gives
 	// it a blocking overlap policy.
-	maxTakenIn = 100
+	maxAdoptedExecutions = 100
 	// maxFailures bounds pause_after_failures.
 	maxFailures         = 1000
 	maxCatchUpPerMinute = 60_000
@@ -238,11 +238,11 @@ func (u *update) checkOverlap() *Refusal {
 	if !u.has("overlap") || isOneShot(u.j) || u.c.Overlap <= storagev1.Overlap_OVERLAP_ALLOW || u.blocked {
 		return nil
 	}
-	_, complete := newFinder(u.s, maxFindRows).live(u.c.Tenant, u.c.JobId, maxTakenIn)
+	_, complete := newFinder(u.s, maxFindRows).live(u.c.Tenant, u.c.JobId, maxAdoptedExecutions)
 	if !complete {
 		return &Refusal{
 			Code: FailedPrecondition, Field: "overlap",
-			Message: fmt.Sprintf("the job has more than %d unfinished executions; pause it until they have ended, or cancel them", maxTakenIn),
+			Message: fmt.Sprintf("the job has more than %d unfinished executions; pause it until they have ended, or cancel them", maxAdoptedExecutions),
 		}
 	}
 	return nil
@@ -255,7 +255,7 @@ func (u *update) setOverlap() {
 	j.Overlap = u.c.Overlap
 	if blocks(j) && !u.blocked {
 		// This includes executions that the old schedule has just created.
-		keys, _ := newFinder(u.s, maxFindRows).live(u.c.Tenant, u.c.JobId, maxTakenIn+3*maxOccurrences)
+		keys, _ := newFinder(u.s, maxFindRows).live(u.c.Tenant, u.c.JobId, maxAdoptedExecutions+3*maxOccurrences)
 		u.trackLive(j, keys)
 	}
 	if j.Overlap == storagev1.Overlap_OVERLAP_SKIP {

@@ -16,9 +16,9 @@ import (
 // always kept.
 const MaxLostInARow = maxKeptAttempts / 2
 
-// lostInARow returns how many of e's latest attempts, since its last requeue, lost
+// consecutiveLostLeases returns how many of e's latest attempts, since its last requeue, lost
 // their lease. Any other outcome shows that the worker survived, and resets the count.
-func lostInARow(e *storagev1.Execution) (n uint32) {
+func consecutiveLostLeases(e *storagev1.Execution) (n uint32) {
 	for i := len(e.Attempts) - 1; i >= 0; i-- {
 		if at := e.Attempts[i]; at.Outcome != storagev1.Outcome_OUTCOME_LOST || at.Number <= e.BudgetBase {
 			break
@@ -31,7 +31,7 @@ func lostInARow(e *storagev1.Execution) (n uint32) {
 // isPoisoned reports whether e has reached its job's limit of consecutive lost leases.
 func isPoisoned(e *storagev1.Execution) bool {
 	most := e.Template.GetRetry().GetMaxLost()
-	return most > 0 && lostInARow(e) >= most
+	return most > 0 && consecutiveLostLeases(e) >= most
 }
 
 // maxLastChanceMS bounds lastChanceDelay.
@@ -44,7 +44,7 @@ const maxLastChanceMS = 60_000
 // worker together and be poisoned together.
 func lastChanceDelay(e *storagev1.Execution) int64 {
 	retry := e.Template.GetRetry()
-	if lost := lostInARow(e); lost < 2 || lost+1 != retry.GetMaxLost() || retry.GetJitterThousandths() == 0 {
+	if lost := consecutiveLostLeases(e); lost < 2 || lost+1 != retry.GetMaxLost() || retry.GetJitterThousandths() == 0 {
 		return 0
 	}
 	id := IdentityOf(e)
@@ -54,7 +54,7 @@ func lastChanceDelay(e *storagev1.Execution) int64 {
 // poisonedError returns the error of a poisoned execution. Like errorLeaseLost, it is
 // stored in rows and must not change.
 func poisonedError(e *storagev1.Execution) string {
-	return fmt.Sprintf("poisoned: lease lost (%d in a row)", lostInARow(e))
+	return fmt.Sprintf("poisoned: lease lost (%d in a row)", consecutiveLostLeases(e))
 }
 
 // DeadReason says why e is a dead letter; unspecified when it is none.

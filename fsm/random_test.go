@@ -133,7 +133,7 @@ func (jobs stoppedJobs) check(t *testing.T, m *Machine, s *memState, results []R
 
 // stoppedElsewhere says whether what stops a job does not stop e: the queue that the job has moved to.
 func (m *Machine) stoppedElsewhere(e *storagev1.Execution, j *storagev1.Job) bool {
-	return j.State != storagev1.JobState_JOB_STATE_PAUSED && !m.paused(e) && !m.ruled(e.Tenant, j.Labels)
+	return j.State != storagev1.JobState_JOB_STATE_PAUSED && !m.paused(e) && !m.pausedByRule(e.Tenant, j.Labels)
 }
 
 // oneRuns checks that of the executions that block each other at most one is leased, but for those that a new rule took in.

@@ -348,7 +348,7 @@ func (a *apply) rearm(tenant, jobID string, j *storagev1.Job, notBefore int64) {
 	case ok && !undecided(j, next, missedTo(j, a.stamp)):
 		a.arm(tenant, jobID, j, next, notBefore)
 		if unknown(j) && len(j.Horizon.GetNextMs()) <= lowHorizon {
-			a.wantHorizon(tenant, jobID)
+			a.requestHorizon(tenant, jobID)
 		}
 	case ok || unknown(j):
 		a.awaitHorizon(tenant, jobID, j)

@@ -18,7 +18,7 @@ func (u *update) closeOldSchedule() {
 	if u.schedule == nil || isOneShot(j) {
 		return
 	}
-	if u.goesOn = continues(j, u.schedule, u.stamp); u.goesOn {
+	if u.samePending = continues(j, u.schedule, u.stamp); u.samePending {
 		u.pacedMS = pacedTo(j)
 		u.keepHorizon()
 		return
@@ -89,7 +89,7 @@ func (u *update) moveRecurring(paused bool) {
 	j, tenant, jobID := u.j, u.c.Tenant, u.c.JobId
 	j.Horizon, j.ZoneChange = u.horizon, nil
 	u.noteZone(j.Horizon)
-	if !u.goesOn {
+	if !u.samePending {
 		u.passToNow()
 	} else if paused || j.Parked {
 		return

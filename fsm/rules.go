@@ -112,7 +112,7 @@ func (m *Machine) stopped(tenant string, j *storagev1.Job) bool {
 // pausedIndirectly reports whether the pause of its queue, its tenant or a rule stops
 // a recurring job.
 func (m *Machine) pausedIndirectly(tenant string, j *storagev1.Job) bool {
-	return QueuePaused(m.queues[j.Template.GetQueue()]) || TenantPaused(m.tenants[tenant]) || m.ruled(tenant, j.Labels)
+	return QueuePaused(m.queues[j.Template.GetQueue()]) || TenantPaused(m.tenants[tenant]) || m.pausedByRule(tenant, j.Labels)
 }
 
 // lastRule returns the catch-up policy of the most recently ended indirect pause of
@@ -133,8 +133,8 @@ func releases(t *storagev1.Task, tenant string, j *storagev1.Job) bool {
 		matchesAll(f.GetLabels(), j.Labels)
 }
 
-// ruled reports whether a rule stops the jobs of a tenant that have these labels.
-func (m *Machine) ruled(tenant string, labels []*storagev1.KeyValue) bool {
+// pausedByRule reports whether a rule stops the jobs of a tenant that have these labels.
+func (m *Machine) pausedByRule(tenant string, labels []*storagev1.KeyValue) bool {
 	return slices.ContainsFunc(m.holding, func(r *storagev1.PauseRule) bool { return ruleMatches(r, tenant, labels) })
 }
 
@@ -199,7 +199,7 @@ func (a *apply) ruledExecution(e *storagev1.Execution) bool {
 		return false
 	}
 	j := a.jobOf(e)
-	return j != nil && a.m.ruled(e.Tenant, j.Labels)
+	return j != nil && a.m.pausedByRule(e.Tenant, j.Labels)
 }
 
 func ruleMatches(r *storagev1.PauseRule, tenant string, labels []*storagev1.KeyValue) bool {

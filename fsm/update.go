@@ -88,9 +88,9 @@ type update struct {
 	schedule *storagev1.Schedule
 	// The horizon of a new cron schedule.
 	horizon *storagev1.Horizon
-	// goesOn means that the new schedule has the same undecided past occurrences as
+	// samePending means that the new schedule has the same undecided past occurrences as
 	// the old one.
-	goesOn bool
+	samePending bool
 	// pacedMS is the time of the timer of a job whose catch-up is being paced, or 0.
 	pacedMS int64
 	// blocked means that the job already had a blocking overlap policy.

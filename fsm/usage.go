@@ -110,16 +110,16 @@ func isPending(row []byte) bool {
 
 // UsageBefore computes the usage that newly metered tenants had before metering
 // started: the usage of their current rows minus what has been metered since. r must
-// be a snapshot. goOn is called periodically and stops the scan by returning false.
+// be a snapshot. keepGoing is called periodically and stops the scan by returning false.
 // The result is nil if there is nothing to count or the scan was stopped.
-func UsageBefore(r Reader, goOn func() bool) *storagev1.CountUsage {
+func UsageBefore(r Reader, keepGoing func() bool) *storagev1.CountUsage {
 	lack := map[string]*storagev1.Usage{}
 	scanUsage(r, func(tenant string, u *storagev1.Usage) {
 		if !u.Counted && len(lack) < MaxBatch {
 			lack[tenant] = u
 		}
 	})
-	counted := measure(r, lack, goOn)
+	counted := measure(r, lack, keepGoing)
 	if counted == nil {
 		return nil
 	}
@@ -136,13 +136,13 @@ func UsageBefore(r Reader, goOn func() bool) *storagev1.CountUsage {
 }
 
 // measure scans a shard and returns the usage of the given tenants, or nil if there
-// are none or goOn stopped the scan.
-func measure(r Reader, tenants map[string]*storagev1.Usage, goOn func() bool) map[string]Usage {
+// are none or keepGoing stopped the scan.
+func measure(r Reader, tenants map[string]*storagev1.Usage, keepGoing func() bool) map[string]Usage {
 	const step = 10_000
 	if len(tenants) == 0 {
 		return nil
 	}
-	sums, rows, isWhole := map[string]Usage{}, 0, true
+	sums, rows, scanComplete := map[string]Usage{}, 0, true
 	for _, kind := range [...]byte{
 		KindJob, KindBlob, KindTimer, KindReady, KindLeased, KindHeld, KindRetrying, KindDead, KindEnded, KindStop, KindIdempotency, KindParked,
 	} {
@@ -153,10 +153,10 @@ func measure(r Reader, tenants map[string]*storagev1.Usage, goOn func() bool) ma
 				sums[string(owner)] = sum
 			}
 			rows++
-			isWhole = rows%step != 0 || goOn()
-			return isWhole
+			scanComplete = rows%step != 0 || keepGoing()
+			return scanComplete
 		})
-		if !isWhole {
+		if !scanComplete {
 			return nil
 		}
 	}

@@ -78,7 +78,7 @@ func (c *checker) currentManifest() (uint64, error) {
 	}
 	_, number := parseFileName(c.fs.PathBase(desc.ManifestFilename))
 	if number < c.ledger.Manifest.Number {
-		return 0, damaged("the file marker.manifest.* names %s, which %s has replaced",
+		return 0, damaged("the file marker.manifest.* points to %s, which was superseded by %s",
 			fileName(manifestFile, number), fileName(manifestFile, c.ledger.Manifest.Number))
 	}
 	return number, nil

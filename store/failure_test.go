@@ -139,7 +139,7 @@ func TestAFullDiskWhenTheLogRotatesEndsTheProcessWithTheReason(t *testing.T) {
 		self := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
 		self.Env = append(os.Environ(), child+"=1")
 		out, err := self.CombinedOutput()
-		if want := "fatal: create log of store: no space left on device\n"; string(out) != want || self.ProcessState.ExitCode() != 3 {
+		if want := "fatal: create the store's write-ahead log: no space left on device\n"; string(out) != want || self.ProcessState.ExitCode() != 3 {
 			t.Errorf("got %q, %v; want %q and exit code 3", out, err, want)
 		}
 		return

@@ -11,10 +11,10 @@ import (
 // ErrReplaced is returned when a snapshot reads a range that Install replaced after
 // the snapshot was made. The old rows are gone, and a partial result would be worse
 // than none. A new snapshot sees the new rows.
-var ErrReplaced = errors.New("rows were replaced since the snapshot was made")
+var ErrReplaced = errors.New("rows were replaced after the snapshot was taken")
 
-// errImportOver is returned by an import that has been installed or aborted.
-var errImportOver = errors.New("import is over")
+// errImportFinished is returned by an import that has been installed or aborted.
+var errImportFinished = errors.New("import has already been installed or aborted")
 
 // Import collects the rows with which [Engine.Install] replaces a key range. It uses
 // little memory however many rows there are, and they are invisible until Install. It
@@ -45,10 +45,10 @@ func newImportOrder(start, end []byte) (importOrder, error) {
 // next takes the next key.
 func (o *importOrder) next(key []byte) error {
 	if bytes.Compare(key, o.start) < 0 || bytes.Compare(key, o.end) >= 0 {
-		return fmt.Errorf("key %x is not within %x and %x", key, o.start, o.end)
+		return fmt.Errorf("key %x is outside the span from %x to %x", key, o.start, o.end)
 	}
 	if o.any && bytes.Compare(key, o.last) <= 0 {
-		return fmt.Errorf("key %x does not come after %x", key, o.last)
+		return fmt.Errorf("key %x is out of order: it must sort after %x", key, o.last)
 	}
 	o.last, o.any = append(o.last[:0], key...), true
 	return nil

@@ -11,7 +11,7 @@ type memoryImport struct {
 	engine *Memory
 	order  importOrder
 	rows   *node
-	// err is the first error, which is permanent, or errImportOver after Install or
+	// err is the first error, which is permanent, or errImportFinished after Install or
 	// Abort.
 	err error
 }
@@ -54,8 +54,8 @@ func (i *memoryImport) set(key, value []byte) error {
 }
 
 func (i *memoryImport) Abort() error {
-	if !errors.Is(i.err, errImportOver) {
-		i.rows, i.err = nil, errImportOver
+	if !errors.Is(i.err, errImportFinished) {
+		i.rows, i.err = nil, errImportFinished
 	}
 	return nil
 }
@@ -71,7 +71,7 @@ func (m *Memory) Install(im Import) error {
 	if i.err != nil {
 		return fmt.Errorf("install rows: %w", i.err)
 	}
-	i.err = errImportOver
+	i.err = errImportFinished
 	span := m.replaced.begin(i.order.start, i.order.end)
 	defer m.replaced.ended(span)
 	before, rest := m.visible.split(i.order.start)

@@ -28,7 +28,7 @@ type pebbleImport struct {
 	// table is what is being written, nil if nothing is; paths are all tables, that one included.
 	table *sstable.Writer
 	paths []string
-	// err is the first error, which is permanent, or errImportOver after Install or
+	// err is the first error, which is permanent, or errImportFinished after Install or
 	// Abort.
 	err error
 }
@@ -109,10 +109,10 @@ func (i *pebbleImport) closeTable() error {
 }
 
 func (i *pebbleImport) Abort() error {
-	if errors.Is(i.err, errImportOver) {
+	if errors.Is(i.err, errImportFinished) {
 		return nil
 	}
-	i.err = errImportOver
+	i.err = errImportFinished
 	// The table is about to be deleted, so its error does not matter.
 	_ = i.closeTable()
 	var errs []error
@@ -143,7 +143,7 @@ func (p *Pebble) Install(im Import) error {
 	if i.err != nil {
 		return fmt.Errorf("install rows: %w", i.err)
 	}
-	i.err = errImportOver
+	i.err = errImportFinished
 	if err := p.install(i); err != nil {
 		return fmt.Errorf("install rows: %w", p.fail(err))
 	}

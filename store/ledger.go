@@ -31,7 +31,7 @@ const (
 var (
 	castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-	errLedgerUnreadable = errors.New("no slot of the ledger has a valid checksum")
+	errLedgerUnreadable = errors.New("the record of synced files has no copy with a valid checksum")
 )
 
 // ledgerEntry is what a directory must hold at least.

@@ -45,20 +45,20 @@ const (
 
 	// formatVersion is pinned: a store is never upgraded by an upgrade of the library alone.
 	formatVersion = pebble.FormatValueSeparation
-	// memTablesWaiting is how many memtables may wait to be flushed before writes
+	// maxUnflushedMemTables is how many memtables may wait to be flushed before writes
 	// stall. Pebble keeps one more log file than that for reuse, each the size of a
 	// memtable, and they count towards disk usage.
-	memTablesWaiting = 3
-	bloomBitsPerKey  = 10
-	maxOpenFiles     = 1000
+	maxUnflushedMemTables = 3
+	bloomBitsPerKey       = 10
+	maxOpenFiles          = 1000
 	// A compaction starts at l0Start/2 sublevels. Each one rewrites the level below,
 	// and the later it runs, the more rows have been deleted. Writes stall at l0Stop.
-	// Pressure rises from l0Held to l0Full, where node/replica accepts no more new
+	// Pressure rises from l0PressureStart to l0Full, where node/replica accepts no more new
 	// work.
-	l0Start = 8
-	l0Held  = 12
-	l0Full  = 20
-	l0Stop  = 24
+	l0Start         = 8
+	l0PressureStart = 12
+	l0Full          = 20
+	l0Stop          = 24
 	// lastMemTablePressure is the pressure when the memtable that fills is the last one before writes stop.
 	lastMemTablePressure = 75
 	// denseTombstones is the fraction of a table's blocks that must be mostly
@@ -99,10 +99,10 @@ func (o *Options) complete() error {
 		o.OnFatal = func(err error) { panic(err) }
 	}
 	if o.CacheBytes < 0 {
-		return fmt.Errorf("cache bytes: %d is negative", o.CacheBytes)
+		return fmt.Errorf("cache bytes: must not be negative, got %d", o.CacheBytes)
 	}
 	if o.MemTableBytes < minMemTableBytes || o.MemTableBytes > maxMemTableBytes {
-		return fmt.Errorf("memtable bytes: %d is not within %d and %d", o.MemTableBytes, minMemTableBytes, maxMemTableBytes)
+		return fmt.Errorf("memtable bytes: %d is outside the allowed range of %d to %d", o.MemTableBytes, minMemTableBytes, maxMemTableBytes)
 	}
 	return nil
 }
@@ -117,7 +117,7 @@ func (o *Options) pebbleOptions(p *Pebble) *pebble.Options {
 		// flushed must not starve reads.
 		CacheSize:                   o.CacheBytes + 2*int64(o.MemTableBytes),
 		MemTableSize:                o.MemTableBytes,
-		MemTableStopWritesThreshold: memTablesWaiting,
+		MemTableStopWritesThreshold: maxUnflushedMemTables,
 		MaxOpenFiles:                maxOpenFiles,
 		L0CompactionThreshold:       l0Start,
 		L0StopWritesThreshold:       l0Stop,
@@ -148,7 +148,7 @@ func (o *Options) pebbleOptions(p *Pebble) *pebble.Options {
 func (o *Options) listener(p *Pebble) pebble.EventListener {
 	routine := pebble.MakeLoggingEventListener(&pebbleLogger{o.Logger, p})
 	routine.BackgroundError = func(err error) {
-		p.fatal(fmt.Errorf("maintain store: %w", err))
+		p.fatal(fmt.Errorf("background flush or compaction of the store failed: %w", err))
 	}
 	routine.DataCorruption = func(info pebble.DataCorruptionInfo) {
 		p.fatal(damaged("%s is corrupt or missing: %w", info.Path, info.Details))
@@ -157,7 +157,7 @@ func (o *Options) listener(p *Pebble) pebble.EventListener {
 	routine.WALCreated = func(info pebble.WALCreateInfo) {
 		created(info)
 		if info.Err != nil {
-			p.fatal(fmt.Errorf("create log of store: %w", info.Err))
+			p.fatal(fmt.Errorf("create the store's write-ahead log: %w", info.Err))
 			return
 		}
 		p.tracker.logCreated(uint64(info.FileNum))
@@ -179,9 +179,9 @@ func (o *Options) listener(p *Pebble) pebble.EventListener {
 	}
 	routine.WriteStallBegin = func(info pebble.WriteStallBeginInfo) {
 		p.stalls.Add(1)
-		o.Logger.Warn("store holds writes back", "reason", info.Reason)
+		o.Logger.Warn("writes to the store are stalled", "reason", info.Reason)
 	}
-	routine.WriteStallEnd = func() { o.Logger.Info("store takes writes again") }
+	routine.WriteStallEnd = func() { o.Logger.Info("writes to the store have resumed") }
 	return routine
 }
 

@@ -43,7 +43,7 @@ type Pebble struct {
 	// yieldUntil is when compactions stop yielding, or nil if Yield was never called.
 	yieldUntil atomic.Pointer[time.Time]
 
-	gets, iters, stalls, rests, imports, installs atomic.Uint64
+	gets, iters, stalls, yieldSleeps, imports, installs atomic.Uint64
 
 	// fs and importDir are where imports write their files, with importOptions, each of about importFileBytes; importFiles
 	// numbers them.
@@ -87,7 +87,7 @@ func (p *Pebble) open(options Options) (err error) {
 		return err
 	}
 	if err := p.openImports(p.dir, settings); err != nil {
-		return fmt.Errorf("remove what imports left: %w", err)
+		return fmt.Errorf("remove leftover import files: %w", err)
 	}
 	if p.db, err = pebble.Open(p.dir, settings); err != nil {
 		return oneLine{err}
@@ -297,7 +297,7 @@ func (p *Pebble) Metrics() Metrics {
 		Pressure:       pressure(int(m.Levels[0].Sublevels), m.MemTable.Size, p.memTableBytes),
 		CacheBytes:     m.BlockCache.Size,
 		WriteStalls:    p.stalls.Load(),
-		Yielded:        time.Duration(p.rests.Load()) * yieldRest,
+		Yielded:        time.Duration(p.yieldSleeps.Load()) * yieldSleep,
 		Imports:        p.imports.Load(),
 		Installs:       p.installs.Load(),
 	}
@@ -307,10 +307,10 @@ func (p *Pebble) Metrics() Metrics {
 // normal and adds none.
 func pressure(sublevels int, unflushed, memTableBytes uint64) int {
 	behind := 0
-	if unflushed >= memTablesWaiting*memTableBytes {
+	if unflushed >= maxUnflushedMemTables*memTableBytes {
 		behind = lastMemTablePressure
 	}
-	return min(100, max(behind, (sublevels-l0Held)*100/(l0Full-l0Held)))
+	return min(100, max(behind, (sublevels-l0PressureStart)*100/(l0Full-l0PressureStart)))
 }
 
 // Close waits for iterators, snapshots and calls in flight, flushes all rows to tables, and closes the database. From the

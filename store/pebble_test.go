@@ -43,9 +43,9 @@ func TestPressure(t *testing.T) {
 		unflushed uint64
 		want      int
 	}{
-		{0, table, 0}, {l0Start, 2 * table, 0}, {l0Held, 2 * table, 0}, {l0Held + 1, table, 12}, {(l0Held + l0Full) / 2, table, 50},
-		{l0Full, table, 100}, {l0Stop, table, 100}, {0, memTablesWaiting * table, lastMemTablePressure},
-		{l0Full, memTablesWaiting * table, 100},
+		{0, table, 0}, {l0Start, 2 * table, 0}, {l0PressureStart, 2 * table, 0}, {l0PressureStart + 1, table, 12}, {(l0PressureStart + l0Full) / 2, table, 50},
+		{l0Full, table, 100}, {l0Stop, table, 100}, {0, maxUnflushedMemTables * table, lastMemTablePressure},
+		{l0Full, maxUnflushedMemTables * table, 100},
 	} {
 		if got := pressure(at.sublevels, at.unflushed, table); got != at.want {
 			t.Errorf("%d sublevels, %d bytes unflushed: %d, must be %d", at.sublevels, at.unflushed, got, at.want)

@@ -222,7 +222,7 @@ func (s *Shard) Flush(b Batch) error {
 // Committed tells the shard that the batch of the last Flush has been committed.
 func (s *Shard) Committed() {
 	if !s.flushed {
-		panic("store: committed without a flush")
+		panic("store: Committed called without a preceding Flush")
 	}
 	for _, removed := range s.overlay.spans {
 		s.cache.dropRange(s.cached, removed)
@@ -272,6 +272,6 @@ func (s *Shard) Counters() Counters {
 
 func (s *Shard) mustNotBeFlushed() {
 	if s.flushed {
-		panic("store: flushed writes are not committed yet")
+		panic("store: the previously flushed writes have not been committed")
 	}
 }

@@ -66,11 +66,11 @@ func TestOnlyCompactionsYieldAndOnlyForAWhile(t *testing.T) {
 			return time.Since(began)
 		}
 		p.Yield()
-		if flush, compaction := writes("pebble-memtable-flush"), writes(compactionWrites); flush != 0 || compaction != 2*yieldRest {
+		if flush, compaction := writes("pebble-memtable-flush"), writes(compactionWrites); flush != 0 || compaction != 2*yieldSleep {
 			t.Errorf("a flush took %v, a compaction %v", flush, compaction)
 		}
 		time.Sleep(yieldFor) // virtual: this is synctest's clock
-		if took := writes(compactionWrites); took != 0 || p.Metrics().Yielded != 2*yieldRest {
+		if took := writes(compactionWrites); took != 0 || p.Metrics().Yielded != 2*yieldSleep {
 			t.Errorf("afterwards a compaction took %v; %v are counted", took, p.Metrics().Yielded)
 		}
 	})

@@ -3,9 +3,9 @@ package store
 import "time"
 
 const (
-	// yieldRest is how long a yielding compaction sleeps after each buffer, which
+	// yieldSleep is how long a yielding compaction sleeps after each buffer, which
 	// takes some milliseconds to fill.
-	yieldRest = 20 * time.Millisecond
+	yieldSleep = 20 * time.Millisecond
 	// l0Yield is the number of sublevels from which compactions stop yielding. At 8, a
 	// fully loaded node fell behind.
 	l0Yield = 6
@@ -29,7 +29,7 @@ func (p *Pebble) Yield() {
 // rest pauses a compaction while Yield is in effect.
 func (p *Pebble) rest() {
 	if until := p.yieldUntil.Load(); until != nil && time.Now().Before(*until) {
-		p.rests.Add(1)
-		time.Sleep(yieldRest)
+		p.yieldSleeps.Add(1)
+		time.Sleep(yieldSleep)
 	}
 }

@@ -7,11 +7,11 @@ import (
 )
 
 const (
-	// aheadReaders is the number of concurrent reads. A disk serves many in about the
+	// prefetchReaders is the number of concurrent reads. A disk serves many in about the
 	// time of one.
-	aheadReaders = 16
-	// aheadWaiting limits the queue of rows to prefetch. Further requests are dropped.
-	aheadWaiting = 4096
+	prefetchReaders = 16
+	// prefetchQueueSize limits the queue of rows to prefetch. Further requests are dropped.
+	prefetchQueueSize = 4096
 )
 
 // Ahead prefetches rows that are about to be read, so that a caller reading them one
@@ -23,7 +23,7 @@ type Ahead struct {
 
 // NewAhead returns a prefetcher, which does nothing until Run is called.
 func NewAhead(source Source) *Ahead {
-	return &Ahead{source: source, wanted: make(chan []byte, aheadWaiting)}
+	return &Ahead{source: source, wanted: make(chan []byte, prefetchQueueSize)}
 }
 
 // Want queues a shard's row for prefetching. It does not block and is safe for
@@ -39,7 +39,7 @@ func (a *Ahead) Want(shard uint32, key []byte) {
 // will see.
 func (a *Ahead) Run(ctx context.Context) error {
 	var readers errgroup.Group
-	for range aheadReaders {
+	for range prefetchReaders {
 		readers.Go(func() error {
 			for {
 				select {

@@ -32,7 +32,7 @@ func overtaking(receipts []receipt) *Quantiles {
 		switch {
 		case a.atUS() != b.atUS():
 			return int(min(1, max(-1, a.atUS()-b.atUS())))
-		default: // one answer carries many: their order in it is not the bench's to judge
+		default: // the order within one response is not checked
 			return int(min(1, max(-1, a.dueMS-b.dueMS)))
 		}
 	})

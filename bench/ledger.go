@@ -42,7 +42,7 @@ type jobState uint8
 const (
 	unsent   jobState = iota // never offered
 	accepted                 // acknowledged: it must arrive
-	unknown                  // the answer was lost or said so: it may arrive
+	unknown                  // the response was lost or ambiguous: it may arrive
 	shed                     // refused: it must not arrive
 )
 

@@ -88,7 +88,7 @@ func (p *plan) items() int {
 
 func (p *plan) job(item int) int { return item % p.n }
 
-// nominal is the instant that an item stands for, in milliseconds UTC.
+// nominal returns an item's nominal time, in Unix milliseconds.
 func (p *plan) nominal(item int) int64 {
 	if p.recurs == nil {
 		return p.due(item)
@@ -151,8 +151,8 @@ func (p *plan) key(i int) string {
 	return string(strconv.AppendInt(b, int64(i), 10))
 }
 
-// payload fills dst, of PayloadBytes, with what looks random and names the job: its first word is a bijection of the
-// number, the others follow from it.
+// payload fills dst, which has PayloadBytes bytes, with pseudorandom data that identifies the job. The first word is a
+// bijection of the job number, and the others are derived from it.
 func (p *plan) payload(dst []byte, i int) {
 	word := mix(p.seed ^ uint64(i))
 	var b [8]byte

@@ -58,7 +58,7 @@ func spreadOf(id string, window time.Duration) int64 {
 	return int64(share)
 }
 
-// nominal is the instant that an occurrence due at dueMS stands for.
+// nominal returns the nominal time of the occurrence that is due at dueMS.
 func (r *recurrence) nominal(dueMS int64) int64 {
 	if !r.cron {
 		return dueMS

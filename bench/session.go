@@ -194,7 +194,7 @@ func (s *session) warmUpWith(ctx context.Context, jobs func(n int) *plan) (perSe
 	return float64(n) / time.Since(start).Seconds(), nil
 }
 
-// auditQueues are the queues in which audit looks: all, or those of this session if others use the server.
+// auditQueues returns the queues that audit checks: all of them, or only those of this session if the server is shared.
 func (s *session) auditQueues() []string {
 	if s.queuePrefix == "" {
 		return []string{""}

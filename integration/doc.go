@@ -1,3 +1,3 @@
-// Package integration holds the tests that need real processes or look at the whole tree: crash drills, cases by their id,
-// house rules. It exports nothing.
+// Package integration holds the tests that need real processes or inspect the whole source tree, such as crash tests,
+// specification cases and checks of project conventions. It exports nothing.
 package integration

@@ -60,9 +60,9 @@ func (in *entry) limited(e *storagev1.Execution) limited {
 	}
 }
 
-// began: S7, nothing begins beyond a limit. While one is lowered that means: as long as more runs than the new one says, nothing
-// begins. A shard that has not heard yet of a change starts by the limit before; others may have been told meanwhile that
-// there is none.
+// began checks S7: no execution starts beyond a limit. After a limit is lowered, nothing starts while more executions are
+// running than it allows. A shard that has not yet received a change applies the previous limit, while other shards may
+// already have been notified that there is none.
 func (in *entry) began(l *lease) {
 	if l.queue {
 		all, here := &in.c.model.limits, in.s.limits.running
@@ -96,7 +96,8 @@ func (in *entry) ended(l *lease) {
 	}
 }
 
-// paceName is a rate: of a queue or tenant, in one era of its limits, or of a fairness key in a shard.
+// paceName identifies a rate limit: that of a queue or tenant in one generation (era) of its limits, or that of a fairness key
+// in a shard.
 type paceName struct {
 	of    int
 	era   uint64

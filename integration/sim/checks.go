@@ -256,8 +256,8 @@ func (k *checks) loaded(n *node, s *replica.ReplicaState) {
 	}
 }
 
-// acknowledged: R5, at the moment of an answer the entry is in the synced image of a majority of the configuration in
-// force: the one before the turn, or one that the turn brought.
+// acknowledged checks R5: when a command is acknowledged, its entry is synced on a majority of the configuration in force,
+// which is the one from before or after the current loop iteration.
 func (k *checks) acknowledged(n *node, shard uint32, cmd *storagev1.Command, err error) {
 	if err != nil {
 		return

@@ -27,7 +27,7 @@ type crew struct {
 	jobs   []job
 	claims int
 	asked  int
-	// verifies counts the requests to look at rows.
+	// verifies counts the verification requests.
 	verifies int
 	// paused jobs are to be resumed at the end.
 	paused map[string]bool
@@ -36,7 +36,7 @@ type crew struct {
 	// limits are those of limitedQueue and limitedTenant that were put last.
 	limits  [2]*storagev1.Limits
 	filling filling
-	// waiting are requests without an answer, pausing those of them that pause or resume.
+	// waiting counts the requests without a response, and pausing those of them that pause or resume.
 	waiting, pausing int
 }
 

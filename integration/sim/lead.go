@@ -108,8 +108,8 @@ func (l *leadership) propose(cmd *storagev1.Command, done func(fsm.Result, error
 	l.n.poke()
 }
 
-// propose hands a command of the leader itself to its shard's log. Of none is a refusal in order but of what is told about zone
-// data. What was proposed in another life of the node has no result that is known.
+// propose proposes one of the leader's own commands. Only commands about time zone data may be rejected. If the node restarts
+// in the meantime, the outcome is unknown.
 func (n *node) propose(shard uint32, cmd *storagev1.Command, done func(fsm.Result, error)) {
 	life := n.life
 	n.core.Propose(replica.Proposal{Shard: shard, Command: cmd, Done: func(r fsm.Result, err error) {

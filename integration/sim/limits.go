@@ -63,8 +63,8 @@ func (w *crew) rate() *storagev1.Rate {
 	return &storagev1.Rate{Starts: 1 + uint32(c.rng.IntN(1+c.rng.IntN(200))), PerMs: []int64{500, 1000, 1000, 5000}[c.rng.IntN(4)]}
 }
 
-// putLimits puts limits into all shards, as a node does that an operator has asked; next is told when the first has them. Their
-// era is by the clock of that node.
+// putLimits writes limits to all shards, as a node does for an operator, and calls next when the first shard has them. Their
+// generation (Era) comes from that node's clock.
 func (w *crew) putLimits(of int, l *storagev1.Limits, paused bool, next func(fsm.Result)) {
 	c := w.c
 	c.count(Limited)
@@ -145,7 +145,7 @@ func (w *crew) createMany(prefix string, shard uint32, n int, keys []string, nex
 	})
 }
 
-// fill makes more due than the limit for good lets run, in one shard or in all.
+// fill makes more executions due than the permanent limit allows to run, in one shard or in all.
 func (w *crew) fill() {
 	c, f := w.c, &w.filling
 	if f.asked {

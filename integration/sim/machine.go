@@ -34,7 +34,7 @@ func (m *machine) Apply(s fsm.State, index uint64, e *storagev1.Entry) ([]fsm.Re
 		setMeta(s, meta)
 	}
 	if m.n.failed {
-		return results, effects // read from a disk that answers nothing: the node throws it away
+		return results, effects // the disk has failed, so the node discards these results
 	}
 	for _, cmd := range e.Commands {
 		m.n.placed[cmd] = index

@@ -26,28 +26,31 @@ type acceptedJob struct {
 type shardModel struct {
 	// index and term are those of the last applied entry.
 	index, term uint64
-	// since is the stamp at which the last leadership began, fencing the last token given out, offset the next event's.
+	// since is the timestamp at which the latest leadership began, fencing is the last fencing token issued, and offset is the
+	// offset of the next event record.
 	since   int64
 	fencing uint64
 	offset  uint64
 	jobs    map[string]uint64
 	series  map[string]*series
-	// executions by identity; leases by token.
+	// executions is keyed by identity, and leases by fencing token.
 	executions map[fsm.Identity]*execution
 	leases     map[uint64]*lease
 	limits     shardLimits
-	// standstills are those of its leaders.
+	// standstills lists the stalls of the shard's leaders.
 	standstills []standstill
 }
 
-// standstill of the leader of a term has ended at resumedMS, and counts until untilMS, both by that node's clock.
+// standstill records a stall of the leader of a term. The leader resumed at resumedMS, and the grace period for its leases
+// lasts until untilMS at most. Both are read from that node's clock.
 type standstill struct {
 	term               uint64
 	resumedMS, untilMS int64
 }
 
 type execution struct {
-	// token is the live lease's, 0: none. ended is how it came to its end.
+	// token is the fencing token of the live lease, or 0 if there is none. ended is the final event, or 0 if there is none
+	// yet.
 	token uint64
 	ended storagev1.EventType
 	due   bool
@@ -70,8 +73,9 @@ func newModel(c *cluster) model {
 	return m
 }
 
-// stoodStill takes in that a node goes on. The model does not go by what entries say of it. Steps of the node's clock may make a
-// standstill look shorter, and once more the time after it.
+// stoodStill records that a node has resumed after a stall of the given length. The model does not trust what log entries say
+// about the stall. A step of the node's clock may shorten the measured stall, and another may shorten the grace period after
+// it, so the model allows for two.
 func (m *model) stoodStill(n *node, length int64) {
 	const step = 2*clockLimit + millisecond
 	if length-step < second {
@@ -91,13 +95,13 @@ type entry struct {
 	s       *shardModel
 	term    uint64
 	stampMS int64
-	// tokens are what its completions carried.
+	// tokens holds the fencing tokens of its completions.
 	tokens map[uint64]bool
-	// given are the schedules that its commands gave jobs.
+	// given holds the schedules that its commands assigned to jobs.
 	given map[jobVersion]*storagev1.Schedule
 }
 
-// applied takes in an entry, unless it has been.
+// applied updates the model with an applied entry, unless another replica has already reported it.
 func (m *model) applied(by *machine, rows fsm.Reader, index uint64, e *storagev1.Entry, results []fsm.Result) {
 	s := m.shards[by.shard]
 	if index <= s.index {
@@ -138,7 +142,7 @@ func (m *model) applied(by *machine, rows fsm.Reader, index uint64, e *storagev1
 	in.answered(e, results)
 }
 
-// granted notes how long leases are.
+// granted records new leases with their deadlines and durations.
 func (in *entry) granted(leases []*storagev1.Execution) {
 	for _, e := range leases {
 		in.s.leases[e.Fencing] = &lease{deadline: e.DeadlineMs, length: e.LeaseLengthMs, claimID: e.ClaimId, limited: in.limited(e)}
@@ -146,8 +150,8 @@ func (in *entry) granted(leases []*storagev1.Execution) {
 	}
 }
 
-// stopped: S5, nothing is leased whose queue, tenant or job is paused. What an entry with a pause or a resume leases may be
-// either side of it.
+// stopped checks S5: no execution is leased while its queue, tenant or job is paused. It skips entries that may pause or
+// resume something, because their leases may have been granted before or after the change.
 func (in *entry) stopped(e *storagev1.Entry, rows fsm.Reader, leases []*storagev1.Execution) {
 	for _, cmd := range e.Commands {
 		if cmd.PutQueue != nil || cmd.PutTenant != nil || cmd.UpdateJob != nil {
@@ -182,7 +186,7 @@ func identityOf(ev *storagev1.Event) fsm.Identity {
 	}
 }
 
-// event takes in one transition.
+// event updates the model with one event.
 func (in *entry) event(ev *storagev1.Event) {
 	in.changed(ev)
 	switch ev.Type {
@@ -195,7 +199,7 @@ func (in *entry) event(ev *storagev1.Event) {
 	case storagev1.EventType_EVENT_TYPE_SUCCEEDED, storagev1.EventType_EVENT_TYPE_DEAD,
 		storagev1.EventType_EVENT_TYPE_CANCELLED, storagev1.EventType_EVENT_TYPE_EXPIRED, storagev1.EventType_EVENT_TYPE_SKIPPED:
 		if ev.Count > 0 {
-			in.passed(ev) // a range of instants: no execution
+			in.passed(ev) // a range of occurrences without executions
 			return
 		}
 	default:
@@ -212,7 +216,7 @@ func (in *entry) event(ev *storagev1.Event) {
 	in.transition(id, x, ev)
 }
 
-// transition checks what may follow on what: S1 and S2.
+// transition checks S1 and S2: the event is allowed in the execution's current state.
 func (in *entry) transition(id fsm.Identity, x *execution, ev *storagev1.Event) {
 	if x.ended != 0 {
 		in.c.fail("S1: shard %d: %s after %s of %s", in.shard, ev.Type, x.ended, id)
@@ -222,7 +226,7 @@ func (in *entry) transition(id fsm.Identity, x *execution, ev *storagev1.Event) 
 	case storagev1.EventType_EVENT_TYPE_READY, storagev1.EventType_EVENT_TYPE_HELD:
 		in.due(id, x)
 		if x.token != 0 {
-			in.completed(id, x) // its holder wants it again at once
+			in.completed(id, x) // the worker asked for an immediate retry
 		}
 	case storagev1.EventType_EVENT_TYPE_LEASED:
 		in.due(id, x)
@@ -253,7 +257,7 @@ func (in *entry) transition(id fsm.Identity, x *execution, ev *storagev1.Event) 
 	}
 }
 
-// due: nothing of a schedule begins before its time, by the true clock and what a node's clock may be wrong.
+// due checks that a scheduled execution does not start early by the true clock, allowing for the maximum clock error.
 func (in *entry) due(id fsm.Identity, x *execution) {
 	if x.due || id.Kind != storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE {
 		return
@@ -264,8 +268,8 @@ func (in *entry) due(id fsm.Identity, x *execution) {
 	}
 }
 
-// lost: a lease ends without a word only after its time, which every leadership grants anew, and a leader that has stood still
-// for as long again.
+// lost checks that a lease did not expire early. Each new leadership restarts the lease duration. A leader that resumes from a
+// stall waits as long as the stall lasted, up to one lease duration. It also checks C1.
 func (in *entry) lost(id fsm.Identity, x *execution) {
 	l := in.s.leases[x.token]
 	if l == nil {
@@ -290,7 +294,7 @@ func (in *entry) lost(id fsm.Identity, x *execution) {
 	x.token = 0
 }
 
-// completed: a lease's holder has spoken, under its token.
+// completed ends a lease, and checks that the entry holds a completion with the lease's fencing token.
 func (in *entry) completed(id fsm.Identity, x *execution) {
 	if !in.tokens[x.token] {
 		in.c.fail("S2: shard %d: %s was ended under token %d, which no completion carried", in.shard, id, x.token)
@@ -303,7 +307,7 @@ func (in *entry) completed(id fsm.Identity, x *execution) {
 	x.token = 0
 }
 
-// answered counts what was refused, and holds creates against their events.
+// answered counts created jobs and rejected stale completions, and checks S6: the result of a create matches its event.
 func (in *entry) answered(e *storagev1.Entry, results []fsm.Result) {
 	for i, cmd := range e.Commands {
 		for k, item := range cmd.GetCreateJobs().GetItems() {
@@ -324,7 +328,7 @@ func (in *entry) answered(e *storagev1.Entry, results []fsm.Result) {
 	}
 }
 
-// unfinished says what has not come to its end; empty: nothing.
+// unfinished describes an execution that has not ended, or returns "" if all have.
 func (m *model) unfinished() string {
 	for _, shard := range m.c.shardIDs() {
 		for id, x := range m.shards[shard].executions {

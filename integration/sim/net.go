@@ -114,7 +114,7 @@ func (w *network) word(from, to *node, arrive func()) {
 	}
 }
 
-// sendSnapshot streams a shard's rows as they stand after the turn.
+// sendSnapshot streams a shard's rows as they are after the current loop iteration.
 func (n *node) sendSnapshot(req replica.SnapshotRequest) {
 	n.c.count(SnapshotSent)
 	source, err := n.engine.NewSnapshot()

@@ -38,7 +38,8 @@ type node struct {
 	// frozen holds the events that fell due during the pause. frozenAt is when the pause began, or 0 after it.
 	frozen   []func()
 	frozenAt int64
-	// syncDelay is the longest a sync takes; failed: the disk answers nothing but errors; full: it will until there is room.
+	// syncDelay is the longest time that a sync takes. failed means that the disk returns only errors, and full that it does
+	// so until space is freed.
 	syncDelay    int64
 	failed, full bool
 	// lost is set when the node is gone permanently.
@@ -46,7 +47,8 @@ type node struct {
 
 	turnDue bool
 	waits   []replica.Turn
-	// before are the configurations its replicas had before its last turn, placed where the commands of a turn stand.
+	// before holds the replicas' configurations from before the last loop iteration, and placed the log index of each of an
+	// iteration's commands.
 	before map[uint32]replica.Conf
 	placed map[*storagev1.Command]uint64
 
@@ -74,7 +76,7 @@ func (n *node) newDisk(uuid string) {
 
 func (n *node) up() bool { return n.core != nil }
 
-// live says that the node is up and does not stand still.
+// live reports whether the node is up and not stalled.
 func (n *node) live() bool { return n.core != nil && n.pausedUntil <= n.c.now }
 
 // clockMS is the node's disciplined clock.
@@ -83,7 +85,7 @@ func (n *node) clockMS() int64 { return epochMS + (n.c.now+n.offset)/millisecond
 // rows are a shard's rows as they are visible.
 func (n *node) rows(shard uint32) *store.Reader { return store.NewReader(n.engine, shard) }
 
-// after lets something happen on the node in d, unless it has ended by then; if it stands still, when it goes on.
+// after runs do on the node after d, unless the process has ended by then. If the node is stalled, do runs when it resumes.
 func (n *node) after(d int64, do func()) {
 	life := n.life
 	var run func()
@@ -99,13 +101,13 @@ func (n *node) after(d int64, do func()) {
 	n.c.after(d, run)
 }
 
-// freeze lets the node stand still for that long.
+// freeze stalls the node for the given time.
 func (n *node) freeze(length int64) {
 	n.frozenAt, n.pausedUntil = n.c.now, n.c.now+length
 	n.c.after(length, n.thaw)
 }
 
-// thaw lets what has come up while the node stood still happen.
+// thaw runs the events that were deferred while the node was stalled.
 func (n *node) thaw() {
 	if n.pausedUntil > n.c.now {
 		return
@@ -121,7 +123,7 @@ func (n *node) thaw() {
 	}
 }
 
-// awake looks at the clock, as the replicas' loop does.
+// awake reads the clock to detect a stall, as the replica loop does.
 func (n *node) awake() {
 	if n.c.cfg.Standstills {
 		n.core.Awake(n.clockMS())
@@ -264,7 +266,7 @@ func (n *node) turn() {
 	n.carryOut(turn)
 }
 
-// stopped is what becomes of a node whose disk failed: everybody who waits is told so, and the process ends.
+// stopped handles a disk failure: all waiting callers receive an error, and the process ends.
 func (n *node) stopped(err error) {
 	if !errors.Is(err, errDisk) {
 		n.c.fail("%s: %w", n.name, err)
@@ -338,7 +340,7 @@ func (n *node) sync() {
 	n.poke()
 }
 
-// observe is told what happened to the replicas here.
+// observe handles an event from this node's replicas.
 func (n *node) observe(e replica.Event) {
 	switch e.Kind {
 	case replica.LeaseWanted:

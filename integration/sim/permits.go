@@ -79,7 +79,7 @@ func (a *asker) askAfter(last *dispatch.Asking, left time.Duration) {
 	})
 }
 
-// say carries a word to its shard's leader, or who led it before, and the answer back.
+// say sends a permit message to its shard's leader, or sometimes to a former leader, and passes the result to answer.
 func (a *asker) say(w dispatch.Word, answer func(fsm.Result)) {
 	to := a.n.c.leader(w.Shard)
 	if a.n.c.chance(8) {

@@ -15,7 +15,7 @@ type placement struct {
 	version uint64
 	wanted  map[uint32]control.Shard
 	actual  map[uint32]control.Actual
-	// told is the generation the replica was last told of; going are those whose removal is under way.
+	// told is the last generation passed to each replica, and going marks the replicas that are being removed.
 	told  map[uint32]uint64
 	going map[uint32]bool
 	// untold are groups led here that have come to what is wanted.
@@ -31,7 +31,7 @@ func newPlacement() placement {
 
 func sameView(a, b control.View) bool { return reflect.DeepEqual(a, b) }
 
-// learn takes in what stands in the control plane.
+// learn applies a version of the control plane's state.
 func (n *node) learn(version uint64, view control.View) {
 	n.placement.version = version
 	heard := func(hear func()) func() {
@@ -142,7 +142,7 @@ func (n *node) add(want control.Shard, id uint64) bool {
 	return ok
 }
 
-// changed is told by the replicas that a group led here is as wanted.
+// changed handles the event that a raft group led by this node has reached its desired membership.
 func (n *node) changed(e replica.Event) {
 	want := n.placement.wanted[e.Shard]
 	want.ID = e.Shard
@@ -156,7 +156,7 @@ func (n *node) changed(e replica.Event) {
 	n.after(delay, n.publish)
 }
 
-// publish tells the control plane how the groups led here are, again if it was not heard.
+// publish reports the membership of the groups that this node leads to the control plane, and retries on failure.
 func (n *node) publish() {
 	var actuals []control.Actual
 	for _, shard := range n.c.shardIDs() {

@@ -13,7 +13,7 @@ import (
 
 const (
 	clusterID = "sim"
-	// patience is by how much faster than in production a controller loses its patience with silent stores.
+	// patience is the factor by which the controller gives up on unreachable stores sooner than in production.
 	patience = 60
 )
 
@@ -21,7 +21,7 @@ const (
 // early or late.
 type plane struct {
 	mem *control.Memory
-	// audit reads what stands; it is no store's.
+	// audit reads the stored state, and belongs to no store.
 	audit *control.MemoryPlane
 	// away: nobody reaches it; cut are the stores that do not.
 	away bool
@@ -30,7 +30,7 @@ type plane struct {
 	stores int
 	// seats are the stores' own views of it, in a start of theirs; renewed when their leases were last kept alive.
 	seats map[string]*seat
-	// view is what stands, version counts its changes.
+	// view is the current state, and version counts its changes.
 	view    control.View
 	version uint64
 	// since is when each store became as it is, live or not.
@@ -94,7 +94,7 @@ func (p *plane) reach(n *node) *seat {
 	return s
 }
 
-// done is called after whatever may have changed something: a lost answer is no longer lost for the next one.
+// done must be called after any operation that may have changed the state. It stops dropping responses and spreads the change.
 func (p *plane) done(c *cluster) {
 	p.mem.LoseAnswers(0)
 	p.spread(c)
@@ -151,7 +151,7 @@ func (p *plane) heartbeat(c *cluster) {
 		case s.registered && n != nil && n.live() && !p.cut[n.name]:
 			s.plane.Beat()
 			s.renewed = c.now
-		case c.now-s.renewed > s.ttl: // also of one that does not know that it got one, because the answer was lost
+		case c.now-s.renewed > s.ttl: // also if the response was lost and the store does not know of its lease
 			if s.registered && s.ttl > 3*second {
 				c.count(LapsedLate)
 			}
@@ -188,7 +188,7 @@ func (p *plane) acquire(n *node, claim control.LeaderClaim) (control.LeaderGrant
 func (p *plane) spread(c *cluster) {
 	view, err := p.audit.Placement(context.Background())
 	if err != nil {
-		return // it is away; whatever changes until it is back is told then
+		return // the control plane is unavailable; changes are broadcast when it returns
 	}
 	if c.cfg.Faults.Replica.ReusedReplicaID {
 		p.reuse(view.Wanted)
@@ -203,7 +203,7 @@ func (p *plane) spread(c *cluster) {
 	}
 }
 
-// tell has a node learn of a version of what stands.
+// tell delivers a version of the control plane's state to a node after a delay.
 func (p *plane) tell(n *node, version uint64, view control.View) {
 	delay := n.c.between(millisecond, 20*millisecond)
 	if n.c.chance(10) {
@@ -232,7 +232,7 @@ func (p *plane) tell(n *node, version uint64, view control.View) {
 	}
 }
 
-// govern is the controller: one node at a time holds the office and carries out what Place and BalanceLeaders decide.
+// govern simulates the controller: one elected node at a time carries out what Place and BalanceLeaders decide.
 func (p *plane) govern(c *cluster) {
 	c.after(500*millisecond, func() { p.govern(c) })
 	for _, i := range c.rng.Perm(len(c.nodes)) {

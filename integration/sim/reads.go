@@ -10,8 +10,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// read is a caller who was just told that a job is created and asks another node for it: a follower's rows must show what was
-// acknowledged before a read began.
+// read simulates a caller that has just created a job and reads it from a random node. A follower's rows must include
+// everything that was acknowledged before the read began.
 func (w *crew) read(j acceptedJob) {
 	c := w.c
 	n := c.nodes[c.rng.IntN(len(c.nodes))]
@@ -24,7 +24,7 @@ func (w *crew) read(j acceptedJob) {
 	life := n.life
 	shown := func(err error) {
 		if err != nil || n.life != life {
-			return // its leader did not answer in time, or it has none
+			return // the leader did not respond in time, or there is none
 		}
 		rows := n.rows(j.shard)
 		got, ok := fsm.GetJob(rows, j.tenant, j.id)
@@ -44,7 +44,7 @@ func (w *crew) read(j acceptedJob) {
 	n.poke()
 }
 
-// verify is an operator who has the replicas of a shard look at their rows, now and then.
+// verify simulates an operator who periodically verifies a shard's replicas.
 func (w *crew) verify() {
 	c := w.c
 	if !c.busy {
@@ -60,7 +60,7 @@ func (w *crew) verify() {
 // sight is what a replica computed when it verified its rows.
 type sight struct{ chain, sum, rows uint64 }
 
-// look is what a node does when one of its replicas is to look at its rows.
+// look handles a request that one of the replicas on this node verify its rows.
 func (n *node) look(v replica.Verify) {
 	if n.c.cfg.Faults.RowLost && n == n.c.nodes[1] {
 		n.loseRow(v.Shard)
@@ -77,8 +77,8 @@ func (n *node) look(v replica.Verify) {
 	}
 }
 
-// looked: the rows are those of the entry, the same on every replica, and nothing of them is against the rules. Whoever looks
-// first looks for all as to the rules.
+// looked checks that the rows belong to the requested log index, are the same on every replica, and break no consistency rule.
+// Only the first replica to report is checked against the rules.
 func (k *checks) looked(n *node, v replica.Verify, source store.Snapshot) {
 	index, chain, err := replica.AppliedAt(source, v.Shard)
 	if err != nil || index != v.Index || chain != v.Chain {

@@ -233,7 +233,7 @@ func (c *cluster) accepted(rows *store.Reader, n *node, shard uint32) {
 	}
 }
 
-// describe says how every replica stands.
+// describe returns the state of every replica as text.
 func (c *cluster) describe() string {
 	text := ""
 	for _, n := range c.nodes {

@@ -69,8 +69,8 @@ func (c *cluster) upset() {
 	}
 }
 
-// failDisk lets a node's disk answer nothing but errors: the node stops, and comes back with what was synced, and perhaps
-// more. A full one keeps it down for a while.
+// failDisk makes a node's disk return only errors. The node stops, and restarts with its synced data and perhaps more. A full
+// disk keeps it down for a while.
 func (c *cluster) failDisk(n *node) {
 	if !n.up() {
 		return
@@ -87,7 +87,7 @@ func (c *cluster) failDisk(n *node) {
 	n.after(n.c.between(millisecond, 300*millisecond), func() { n.stopped(errDisk) })
 }
 
-// pause lets a node stand still.
+// pause stalls a node.
 func (c *cluster) pause(n *node) {
 	if !n.live() {
 		return
@@ -100,7 +100,7 @@ func (c *cluster) pause(n *node) {
 	n.freeze(length)
 }
 
-// pauseAll lets all nodes stand still, as when they share a machine that is paused, and comes back. Leaders go on as what they were.
+// pauseAll stalls all nodes, as when they share a machine that is suspended and resumed. Leaders keep their leadership.
 func (c *cluster) pauseAll() {
 	if !c.trouble {
 		return
@@ -220,7 +220,7 @@ func (n *node) lose() {
 	c.after(c.downtime(), n.start)
 }
 
-// loseNode takes a node away for good where three are left, most often while it takes over a replica.
+// loseNode removes a node permanently if at least three remain, most often while it is taking over a replica.
 func (c *cluster) loseNode(n *node) {
 	if len(c.nodes) <= 3 || !c.mayLose(n) || !c.takesOver(n) && c.rng.IntN(8) > 0 {
 		return

@@ -11,18 +11,18 @@ import (
 )
 
 // series tracks the past and expected occurrences of a recurring job, to check S4: each gets exactly one verdict, in order,
-// whatever faults occur.
+// whatever faults occur. A verdict is the decision to run an occurrence or to skip it.
 type series struct {
 	incarnation uint64
 	schedule    *storagev1.Schedule
-	// Up to afterMS every instant has its verdict; runs of them became executions.
+	// Every occurrence up to afterMS has a verdict, and runs counts those that became executions.
 	afterMS int64
 	runs    uint64
-	// parked: a pause of its queue, its tenant or a rule stops it.
+	// parked means that the job is stopped by a pause of its queue or tenant, or by a pause rule.
 	paused, parked bool
 }
 
-// next is the first instant without a verdict; ok is false when there is none, or the runs are used up.
+// next returns the first occurrence without a verdict; ok is false if there is none or the maximum number of runs is reached.
 func (s *series) next(c *cluster) (at int64, ok bool) {
 	limit := s.schedule.GetEvery().GetMaxRuns() + s.schedule.GetCron().GetMaxRuns()
 	if limit != 0 && s.runs >= limit {
@@ -31,7 +31,7 @@ func (s *series) next(c *cluster) (at int64, ok bool) {
 	return s.after(c, s.afterMS)
 }
 
-// after is the first instant after ms.
+// after returns the first occurrence after ms.
 func (s *series) after(c *cluster, ms int64) (at int64, ok bool) {
 	if e := s.schedule.GetEvery(); e != nil {
 		past := (ms - e.AnchorMs) % e.IntervalMs
@@ -55,7 +55,7 @@ type jobVersion struct {
 	incarnation, version uint64
 }
 
-// schedules are those that an entry's commands gave jobs, by the version that they made.
+// schedules records the schedules that a command assigned to jobs, keyed by the resulting job version.
 func (in *entry) schedules(cmd *storagev1.Command, stampMS int64, r fsm.Result) {
 	for k, item := range cmd.GetCreateJobs().GetItems() {
 		if got := r.Items[k]; got.Refusal == nil && !got.Duplicate {
@@ -74,7 +74,7 @@ func (in *entry) schedules(cmd *storagev1.Command, stampMS int64, r fsm.Result) 
 	}
 }
 
-// changed follows what a transition of a job means for its instants.
+// changed updates a job's series for an event that changed the job's state or schedule.
 func (in *entry) changed(ev *storagev1.Event) {
 	s, given := in.s.series[ev.JobId], in.given[jobVersion{ev.JobId, ev.Incarnation, ev.JobVersion}]
 	switch ev.Type {
@@ -85,7 +85,7 @@ func (in *entry) changed(ev *storagev1.Event) {
 		if s == nil || s.incarnation != ev.Incarnation {
 			return
 		}
-		// An update may exhaust the job under its new schedule, and says so before it tells of itself.
+		// An update may exhaust the job under its new schedule. This event then precedes the event for the update.
 		s.reschedule(in.c, given, in.stampMS)
 		if at, ok := s.next(in.c); ok {
 			in.c.fail("S4: shard %d: %s is exhausted, and fires at %d", in.shard, ev.JobId, at)
@@ -120,7 +120,8 @@ func (in *entry) changed(ev *storagev1.Event) {
 
 func isRecurring(s *storagev1.Schedule) bool { return s.GetEvery() != nil || s.GetCron() != nil }
 
-// reschedule follows a change of the schedule, if given is another one. Unless it goes on with what has come, it begins now.
+// reschedule switches to the given schedule if it differs. The new schedule starts at stampMS, unless it inherits the overdue
+// occurrences of the old one (see continues).
 func (s *series) reschedule(c *cluster, given *storagev1.Schedule, stampMS int64) {
 	if !isRecurring(given) || sameSchedule(s.schedule, given) {
 		return
@@ -131,14 +132,15 @@ func (s *series) reschedule(c *cluster, given *storagev1.Schedule, stampMS int64
 	s.schedule = given
 }
 
-// continues says whether given names the instants up to now that have no verdict, as the schedule so far does.
+// continues reports whether there are overdue occurrences without a verdict and the given schedule keeps them: it differs from
+// the current one only in its end or maximum runs, and neither has ended.
 func (s *series) continues(c *cluster, given *storagev1.Schedule, stampMS int64) bool {
 	first, ok := s.next(c)
 	covers := func(x *storagev1.Schedule) bool { return x.GetCron().GetEndMs() == 0 || x.Cron.EndMs >= stampMS }
 	return ok && first <= stampMS && covers(s.schedule) && covers(given) && sameSchedule(unbounded(s.schedule), unbounded(given))
 }
 
-// unbounded is a schedule that has neither an end nor a number of runs.
+// unbounded returns a copy of s without an end or a maximum number of runs.
 func unbounded(s *storagev1.Schedule) *storagev1.Schedule {
 	s = s.CloneVT()
 	if s.Cron != nil {
@@ -156,7 +158,7 @@ func sameSchedule(a, b *storagev1.Schedule) bool {
 	return errA == nil && errB == nil && bytes.Equal(encodedA, encodedB)
 }
 
-// accepted takes in an instant that became an execution, passed one that got none, or a range of them.
+// accepted records the verdict for an occurrence that became an execution.
 func (in *entry) accepted(id fsm.Identity) {
 	if s := in.s.series[id.JobID]; s != nil && s.incarnation == id.Incarnation && id.Kind == storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE {
 		in.verdict(s, id.JobID, id.NominalMS, id.NominalMS, 1)
@@ -164,17 +166,18 @@ func (in *entry) accepted(id fsm.Identity) {
 	}
 }
 
+// passed records the verdict for a range of occurrences that created no executions.
 func (in *entry) passed(ev *storagev1.Event) {
 	s := in.s.series[ev.JobId]
 	if s == nil || s.incarnation != ev.Incarnation {
 		return
 	}
-	if at, ok := s.after(in.c, ev.NominalMs-1); ok && at == ev.NominalMs { // else it is excluded, and none of them
+	if at, ok := s.after(in.c, ev.NominalMs-1); ok && at == ev.NominalMs { // otherwise the time is excluded from the schedule
 		in.verdict(s, ev.JobId, ev.NominalMs, ev.ToMs, ev.Count)
 	}
 }
 
-// verdict checks that the instants from..to are the next ones that have none.
+// verdict checks that from..to are the next count occurrences without a verdict, and marks them as decided.
 func (in *entry) verdict(s *series, jobID string, from, to int64, count uint64) {
 	first, ok := s.next(in.c)
 	last := first
@@ -188,7 +191,7 @@ func (in *entry) verdict(s *series, jobID string, from, to int64, count uint64) 
 	s.afterMS = max(s.afterMS, to)
 }
 
-// overdue: S4, nothing that fell due before an instant is without its verdict.
+// overdue checks S4: every occurrence of an unpaused job that was due before beforeMS has a verdict.
 func (m *model) overdue(beforeMS int64) {
 	for _, shard := range m.c.shardIDs() {
 		for id, s := range m.shards[shard].series {

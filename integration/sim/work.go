@@ -134,7 +134,7 @@ func (w *crew) work(shard uint32, e *storagev1.Execution) {
 	c.after(takes, end)
 }
 
-// completion carries where the execution stands, for a word that may be a repeated one.
+// completion builds a completion command. It includes the execution's current location, because the report may be a retry.
 func (w *crew) completion(shard uint32, done *storagev1.Completion) func(*node) *storagev1.Command {
 	return func(n *node) *storagev1.Command {
 		item := done.CloneVT()

@@ -14,7 +14,7 @@ import (
 	"github.com/rs/cors"
 )
 
-// Guard answers 403 to requests that a web page may have made without the operator's consent, and passes the others to next.
+// Guard returns 403 to requests that a web page may have made without the operator's consent, and passes the others to next.
 //
 // A page can reach a loopback server in two ways. It can send a request to the server's address, which the browser marks
 // with Origin or Sec-Fetch-Site. Or it can make its own DNS name resolve to that address, which shows in Host. So Host must
@@ -77,7 +77,7 @@ func (g *guard) refusal(r *http.Request) string {
 	return ""
 }
 
-// forbid answers 403 with the reason where the caller's protocol looks for it.
+// forbid responds with 403 and puts the reason where the caller's protocol looks for it.
 func forbid(w http.ResponseWriter, r *http.Request, reason string) {
 	h := w.Header()
 	if kind := r.Header.Get("Content-Type"); strings.HasPrefix(kind, "application/grpc") {

@@ -7,7 +7,7 @@
 // A disk whose History does not cover what a peer remembers is older than the cluster, or has diverged from it.
 //
 // Only durable writes are announced, so an ordinary crash never looks like a rollback. A rollback to a point after the last
-// announcement that any reachable peer remembers cannot be told from a crash.
+// announcement that any reachable peer remembers is indistinguishable from a crash.
 //
 // Package node and the simulation use this package. A Tracker is safe for concurrent use.
 package lineage

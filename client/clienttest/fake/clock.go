@@ -13,8 +13,8 @@ import (
 // fakeStep is how far one AdvanceClock goes at most.
 const fakeStep = 24 * time.Hour
 
-// VirtualClock makes the server say that it has a virtual clock, which stands at at. Jobs do not go by it: the fake reads the
-// time package's.
+// VirtualClock makes the server report a virtual clock that is set to at. Jobs ignore it: the fake schedules them by the real
+// clock.
 func (s *Server) VirtualClock(at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// The operators' calls: the server has three nodes by name, n1 that answers, n2, and n3 that is dead. What takes time takes
-// one call for each replica: each of the nodes has two.
+// The fake cluster has three nodes: n1, which serves the calls, n2, and n3, which is dead. Each has fakeReplicas replicas, and
+// a long-running operation takes one call per replica.
 
 const fakeReplicas = 2
 

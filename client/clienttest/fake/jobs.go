@@ -219,7 +219,7 @@ func (s *Server) addExecution(j *job, due time.Time, kind carillonv1.ExecutionKi
 	return e
 }
 
-// wake tells waiting claims to look again. The lock is held.
+// wake makes waiting claims check for work again. The caller must hold the lock.
 func (s *Server) wake() {
 	close(s.changed)
 	s.changed = make(chan struct{})

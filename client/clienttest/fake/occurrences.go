@@ -12,7 +12,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// ListOccurrences knows executions only, and nothing of ranges and of what waits.
+// ListOccurrences lists only executions, not ranges or pending occurrences.
 func (s jobService) ListOccurrences(
 	_ context.Context, req *connect.Request[carillonv1.ListOccurrencesRequest],
 ) (*connect.Response[carillonv1.ListOccurrencesResponse], error) {

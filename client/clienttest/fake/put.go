@@ -13,7 +13,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// PutJob makes a changed job anew, with the next version; what waits of it goes.
+// PutJob recreates a changed job with the next version, and drops its pending executions.
 func (s jobService) PutJob(
 	_ context.Context, req *connect.Request[carillonv1.PutJobRequest],
 ) (*connect.Response[carillonv1.PutJobResponse], error) {

@@ -39,11 +39,11 @@ type Server struct {
 	tenants    map[string]*carillonv1.Tenant
 	rules      map[string]*carillonv1.PauseRule
 	nodes      map[string]*fakeNode
-	// purges are the answers to purges, by request id and ids.
+	// purges holds the responses to purges, keyed by request id and ids.
 	purges map[string]*carillonv1.Task
 	// zoneChanges are what ListZoneChanges lists.
 	zoneChanges []*carillonv1.ZoneChange
-	// virtual is where the virtual clock stands; zero: there is none.
+	// virtual is the virtual clock's time, or zero if there is no virtual clock.
 	virtual time.Time
 	fencing uint64
 	// changed is closed and replaced when something became ready.
@@ -83,14 +83,14 @@ func NewServer() *Server {
 	return s
 }
 
-// Before has f called ahead of every call; an error is the call's answer and nothing is done.
+// Before registers f to run before every call. If f returns an error, the call fails with it and has no effect.
 func (s *Server) Before(f func(context.Context, Call) error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.before = f
 }
 
-// After has f called behind every call that succeeded; an error takes the place of its answer, which is lost.
+// After registers f to run after every successful call. If f returns an error, it replaces the response.
 func (s *Server) After(f func(context.Context, Call) error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -152,7 +152,7 @@ func (s *Server) intercept(next connect.UnaryFunc) connect.UnaryFunc {
 	}
 }
 
-// Fail makes an error as the server would answer it.
+// Fail builds an error in the form that the server returns.
 func Fail(code connect.Code, message string, details ...proto.Message) error {
 	err := connect.NewError(code, fmt.Errorf("%s", message))
 	for _, d := range details {
@@ -165,7 +165,7 @@ func Fail(code connect.Code, message string, details ...proto.Message) error {
 	return err
 }
 
-// orDefault is the tenant or queue that an empty name stands for.
+// orDefault returns the tenant or queue name s, or "default" if it is empty.
 func orDefault(s string) string {
 	if s == "" {
 		return "default"

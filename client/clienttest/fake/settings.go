@@ -208,7 +208,7 @@ func (s tenantService) UpdateTenant(
 	return connect.NewResponse(&carillonv1.UpdateTenantResponse{Tenant: proto.CloneOf(t)}), nil
 }
 
-// DeleteTenant takes two calls: the first answers a task that is not finished.
+// DeleteTenant takes two calls: the first returns an unfinished task.
 func (s tenantService) DeleteTenant(
 	_ context.Context, req *connect.Request[carillonv1.DeleteTenantRequest],
 ) (*connect.Response[carillonv1.DeleteTenantResponse], error) {

@@ -8,8 +8,8 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// VerifyCluster has twelve shards with a replica each on n1 and n2: of shard 3 they differ, and that of shard 4 on n2 does
-// not answer.
+// VerifyCluster reports twelve shards with one replica each on n1 and n2. The replicas of shard 3 differ, and shard 4's
+// replica on n2 does not respond.
 func (s clusterService) VerifyCluster(
 	_ context.Context, req *connect.Request[carillonv1.VerifyClusterRequest],
 ) (*connect.Response[carillonv1.VerifyClusterResponse], error) {

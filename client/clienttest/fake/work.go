@@ -70,7 +70,8 @@ func (s *Server) tellCancel(worker string) (told bool) {
 	return told
 }
 
-// grant leases what is ready, or answers a repeated claim; next is when something becomes ready.
+// grant leases ready executions, or returns the leases of a repeated claim. next is the time at which another execution
+// becomes ready.
 func (s *Server) grant(
 	req *carillonv1.ClaimRequest,
 ) (leases []*carillonv1.Lease, next time.Time, changed <-chan struct{}) {
@@ -191,7 +192,7 @@ func (s *Server) Take(executionID string) {
 	}
 }
 
-// Execution is an execution as it stands, or nil.
+// Execution returns the current state of an execution, or nil if it does not exist.
 func (s *Server) Execution(id string) *carillonv1.Execution {
 	s.mu.Lock()
 	defer s.mu.Unlock()

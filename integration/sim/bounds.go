@@ -35,7 +35,7 @@ type limited struct {
 	set           [2]setting
 }
 
-// limit takes in a change of limits.
+// limit records a change of limits.
 func (in *entry) limit(cmd *storagev1.Command) {
 	put := func(of int, version uint64, l *storagev1.Limits) {
 		if at := &in.s.limits.set[of]; version > at.version {
@@ -112,7 +112,8 @@ type pace struct {
 	lastMS   map[uint32]int64
 }
 
-// paced: S7, no more start in any second than 1.1 times the rate, or as many as do at even distances.
+// paced checks S7: the starts in any second do not exceed 1.1 times the rate, or the number that evenly spaced starts would
+// reach.
 func (in *entry) paced(name paceName, r *storagev1.Rate) {
 	if r == nil {
 		return

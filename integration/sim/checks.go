@@ -45,7 +45,7 @@ func newChecks() checks {
 	}
 }
 
-// created: R7, an id belongs to one store.
+// created checks R7: a replica id belongs to only one store.
 func (k *checks) created(c *cluster, shard uint32, id uint64, on string) {
 	at := [2]uint64{uint64(shard), id}
 	if owner, ok := k.owners[at]; ok && owner != on {
@@ -54,13 +54,14 @@ func (k *checks) created(c *cluster, shard uint32, id uint64, on string) {
 	k.owners[at] = on
 }
 
-// gone: from now on no replica up to this id may be on the store, nor in its group.
+// gone records a removal. From now on, no replica with this id or a lower one may be on the store, or represent it in the
+// group.
 func (k *checks) gone(c *cluster, shard uint32, id uint64, from string) {
 	k.removed[seatOf(shard, from)] = max(id, k.removed[seatOf(shard, from)])
 	k.countsOnNobody(c, shard, k.confs[[2]uint64{uint64(shard), k.highest[shard]}])
 }
 
-// countsOnNobody: R7, no replica that is gone is in the last configuration of its group.
+// countsOnNobody checks R7: no removed replica is in its group's latest configuration.
 func (k *checks) countsOnNobody(c *cluster, shard uint32, conf replica.Conf) {
 	for _, id := range slices.Concat(conf.Voters, conf.Outgoing, conf.Learners) {
 		if owner := k.owners[[2]uint64{uint64(shard), id}]; id <= k.removed[seatOf(shard, owner)] {
@@ -71,7 +72,7 @@ func (k *checks) countsOnNobody(c *cluster, shard uint32, conf replica.Conf) {
 
 func seatOf(shard uint32, store string) string { return fmt.Sprintf("%d on %s", shard, store) }
 
-// elected: R1, one leader in a term.
+// elected checks R1: a term has at most one leader.
 func (k *checks) elected(n *node, e replica.Event) {
 	r, ok := n.core.Inspect(e.Shard)
 	if !ok {
@@ -84,7 +85,7 @@ func (k *checks) elected(n *node, e replica.Event) {
 	k.leaders[at] = r.ReplicaID
 }
 
-// established: R3, a leader has everything that was committed in earlier terms.
+// established checks R3: a leader has every entry that was committed in earlier terms.
 func (k *checks) established(n *node, e replica.Event) {
 	r, ok := n.core.Inspect(e.Shard)
 	if !ok {
@@ -100,8 +101,9 @@ func (k *checks) established(n *node, e replica.Event) {
 	}
 }
 
-// sent: R6, nobody speaks in a term below one he spoke in, or votes twice in one; R11, nothing that depends on an append, or
-// on a vote, leaves before that is synced. What one turn sends has no order between stores.
+// sent checks R6 and R11. A replica never sends a message with a lower term than before, or votes twice in a term (R6). No
+// message that depends on an append or a vote is sent before that is synced (R11). Within one loop iteration, messages to
+// different stores are unordered.
 func (k *checks) sent(n *node, frames []replica.Frame) {
 	spoken := map[[2]uint64]uint64{}
 	var image *store.Memory
@@ -144,7 +146,7 @@ func (k *checks) promise(n *node, shard uint32, p replica.Promise, image *store.
 	k.votes[vote] = p.To
 }
 
-// worked: R2, R4, R7, R8, R9, after each turn.
+// worked checks R2, R4, R7, R8 and R9 after each loop iteration.
 func (k *checks) worked(n *node) {
 	for _, shard := range n.c.shardIDs() {
 		if r, ok := n.core.Inspect(shard); ok {
@@ -190,7 +192,7 @@ func (k *checks) workedShard(n *node, r replica.Inspection) {
 	}
 }
 
-// configured: R8, one configuration at an index, and those that follow on each other have majorities that meet.
+// configured checks R8: there is one configuration at each index, and the majorities of consecutive configurations overlap.
 func (k *checks) configured(n *node, at [2]uint64, r replica.Inspection) {
 	conf, ok := k.confs[at]
 	if !ok && r.Applied == k.highest[r.Shard] {
@@ -205,7 +207,7 @@ func (k *checks) configured(n *node, at [2]uint64, r replica.Inspection) {
 	}
 }
 
-// compare: R4, R9 and R10, equal rows at equal indexes.
+// compare checks R4, R9 and R10: replicas have equal rows at equal indexes.
 func (k *checks) compare(n *node, shard uint32, index uint64) {
 	at := [2]uint64{uint64(shard), index}
 	sum, err := sumRows(n.engine, shard)
@@ -218,7 +220,8 @@ func (k *checks) compare(n *node, shard uint32, index uint64) {
 	k.rows[at] = sum
 }
 
-// installed: R10, the rows are those the sender had at that index, and no log outlives a snapshot.
+// installed checks R10: after a snapshot is installed, the rows equal the sender's at that index, and none of the old log
+// remains.
 func (k *checks) installed(n *node, shard uint32) {
 	r, ok := n.core.Inspect(shard)
 	if !ok {
@@ -238,7 +241,7 @@ func (k *checks) installed(n *node, shard uint32) {
 	}
 }
 
-// loaded: R6 and R9 after a crash. Term and rows on disk are what they were said to be.
+// loaded checks R6 and R9 after a crash: the term, vote and rows on disk agree with what the replica reported before.
 func (k *checks) loaded(n *node, s *replica.ReplicaState) {
 	if promised := k.promised[[2]uint64{uint64(s.Shard), s.ID}]; s.Term() < promised {
 		n.c.fail("R6: replica %d of shard %d comes back at term %d, spoke at %d", s.ID, s.Shard, s.Term(), promised)

@@ -102,7 +102,7 @@ func (w *crew) try(shard uint32, make func(*node) *storagev1.Command, answer fun
 	})
 }
 
-// isMoved says that the leader's hint was out of date.
+// isMoved reports whether the leader's hint was out of date.
 func isMoved(r fsm.Result) bool {
 	if r.Refusal != nil {
 		return r.Refusal.Code == fsm.Moved || r.Refusal.Code == fsm.StaleTerm
@@ -225,7 +225,8 @@ func (w *crew) definition(j job) *storagev1.CreateJob {
 	}
 }
 
-// tooLate says that a create was rightly refused: nobody took it in until the last of the instants that it names had passed.
+// tooLate reports whether a create was correctly rejected because the schedule's last occurrence had passed before any leader
+// accepted it.
 func (w *crew) tooLate(j job, schedule *storagev1.Schedule, refusal *fsm.Refusal) bool {
 	if _, made := w.c.model.shards[j.shard].jobs[j.id]; made || refusal.Field != "schedule" || schedule.GetCron().GetEndMs() == 0 {
 		return false

@@ -47,14 +47,14 @@ func (l *leadership) wake(after int64) {
 	})
 }
 
-// applied takes in what an entry changed.
+// applied handles the effects of an applied entry.
 func (l *leadership) applied(e *fsm.Effects) {
 	l.queue.Add(l.at(), e.Expand...)
 	l.tasks = l.tasks || e.TasksStarted
 	l.wake(millisecond)
 }
 
-// current says that the leadership is still the one.
+// current reports whether this is still the node's leadership of the shard.
 func (l *leadership) current() bool { return l.n.leaderships[l.shard] == l }
 
 // decide proposes what is to be done now.

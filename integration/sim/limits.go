@@ -166,8 +166,8 @@ func (w *crew) fill() {
 	}
 }
 
-// stays says that a worker does not end an execution yet: not all of the limit is in use. What is left of the time before counts only
-// beside one that began under it.
+// stays reports whether a worker should keep running an execution because the concurrency limit has not been reached yet.
+// Executions that began before fill count only once a later one is running too.
 func (w *crew) stays(e *storagev1.Execution) bool {
 	f, fills := &w.filling, strings.HasPrefix(e.JobId, fillingPrefix)
 	if fills || e.Template.Queue == limitedQueue && f.since != 0 && e.LeasedMs > f.sinceMS {
@@ -176,7 +176,8 @@ func (w *crew) stays(e *storagev1.Execution) bool {
 	return fills && !f.all
 }
 
-// unused says that not all of the limit is in use, or was; for too long that is wrong.
+// unused describes the shortfall if the concurrency limit has not been reached yet, and returns "" otherwise. The run fails if
+// the shortfall lasts too long.
 func (w *crew) unused() string {
 	f := &w.filling
 	if f.all {

@@ -139,7 +139,7 @@ func (n *node) sendSnapshot(req replica.SnapshotRequest) {
 	})
 }
 
-// deliverSnapshot lets a snapshot arrive, whole, in part, or spoiled.
+// deliverSnapshot delivers a snapshot, which may be complete, truncated or corrupt.
 func (c *cluster) deliverSnapshot(from *node, req replica.SnapshotRequest, b []byte) (arrived bool) {
 	to := c.byStore(req.Store)
 	if to == nil || !to.live() || !c.net.open(from.name, to.name) {

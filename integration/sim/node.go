@@ -130,7 +130,7 @@ func (n *node) awake() {
 	}
 }
 
-// every lets something happen on the node again and again.
+// every runs do on the node at intervals of d.
 func (n *node) every(d int64, do func()) {
 	n.after(d, func() {
 		do()
@@ -227,7 +227,7 @@ func (n *node) tick() {
 	n.poke()
 }
 
-// poke has a turn happen if there is anything to do.
+// poke schedules a loop iteration if there is work to do.
 func (n *node) poke() {
 	if n.turnDue || n.core == nil || !n.core.HasWork() {
 		return
@@ -387,7 +387,7 @@ func (n *node) acquire(shard uint32, term uint64) {
 	}
 }
 
-// leads says whether the node serves a shard.
+// leads reports whether the node is the established leader of a shard.
 func (n *node) leads(shard uint32) bool {
 	if !n.up() {
 		return false

@@ -184,7 +184,7 @@ func (p *plane) acquire(n *node, claim control.LeaderClaim) (control.LeaderGrant
 	return grants[0], nil
 }
 
-// spread tells the nodes what has changed, late and more than once.
+// spread notifies the nodes of changes. Notifications may be late or repeated.
 func (p *plane) spread(c *cluster) {
 	view, err := p.audit.Placement(context.Background())
 	if err != nil {
@@ -320,7 +320,7 @@ func (c *cluster) countAgain(standing, next control.Shard) {
 	}
 }
 
-// odd says that an error is none that a controller has to expect.
+// odd reports whether err is an error that a controller should never receive.
 func (p *plane) odd(err error) bool {
 	return err != nil && !errors.Is(err, control.ErrUnavailable) && !errors.Is(err, control.ErrDeposed)
 }

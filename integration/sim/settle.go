@@ -128,7 +128,7 @@ func (c *cluster) led() bool {
 	return true
 }
 
-// punctual: L1, nothing is due and not fired for long.
+// punctual checks L1: no due timer stays unfired for long.
 func (c *cluster) punctual() {
 	for _, shard := range c.shardIDs() {
 		n := c.leader(shard)
@@ -142,7 +142,7 @@ func (c *cluster) punctual() {
 	}
 }
 
-// left says what keeps a run from its end; empty: nothing.
+// left describes what prevents the run from ending, or returns "" if nothing does.
 func (c *cluster) left() string {
 	if c.crew.waiting > 0 {
 		return fmt.Sprintf("%d requests have no answer", c.crew.waiting)
@@ -171,7 +171,7 @@ func (c *cluster) left() string {
 
 func (c *cluster) ended() bool { return c.left() == "" }
 
-// misplaced says what is not as it is wanted in a shard, whose leader is given.
+// misplaced describes how a shard with the given leader differs from its desired placement.
 func (c *cluster) misplaced(leader *node, shard uint32) string {
 	lead, _ := leader.core.Inspect(shard)
 	want := c.plane.view.Wanted[shard-1]
@@ -199,8 +199,8 @@ func (c *cluster) misplaced(leader *node, shard uint32) string {
 	return ""
 }
 
-// final: every acknowledged job is there, with the incarnation that was acknowledged or a later one, all replicas are alike,
-// and nothing of them is against the rules.
+// final checks that every acknowledged job exists with the acknowledged incarnation or a later one, that all replicas are
+// identical, and that their rows break no consistency rule.
 func (c *cluster) final() {
 	for _, shard := range c.shardIDs() {
 		first := uint64(0)

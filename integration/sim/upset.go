@@ -236,7 +236,7 @@ func (c *cluster) loseNode(n *node) {
 	c.nodes = slices.DeleteFunc(c.nodes, func(other *node) bool { return other == n })
 }
 
-// mayLose says that no shard lacks another disk than n's, in any configuration that its group may have.
+// mayLose reports whether n's disk may be lost: no shard has lost another disk, in any configuration that its group may have.
 func (c *cluster) mayLose(n *node) bool {
 	for _, s := range c.plane.view.Wanted {
 		members := s.Replicas
@@ -252,7 +252,7 @@ func (c *cluster) mayLose(n *node) bool {
 	return true
 }
 
-// takesOver says that a shard is on its way to n.
+// takesOver reports whether a replica is being moved to n.
 func (c *cluster) takesOver(n *node) bool {
 	for _, s := range c.plane.view.Wanted {
 		on := func(r control.Replica) bool { return r.Store == n.store }
@@ -282,7 +282,7 @@ func (n *node) forget() {
 	n.c.after(n.c.downtime(), n.start)
 }
 
-// whole says that every shard has come to what is wanted of it and lacks none of its disks.
+// whole reports whether every shard has reached its desired membership and has all of its disks.
 func (c *cluster) whole() bool {
 	for _, s := range c.plane.view.Wanted {
 		a, ok := c.plane.view.Actual[s.ID]

@@ -145,7 +145,7 @@ func (w *crew) completion(shard uint32, done *storagev1.Completion) func(*node) 
 	}
 }
 
-// beat tells that a worker lives for as long as it runs.
+// beat sends heartbeats for an execution for as long as it runs.
 func (w *crew) beat(shard uint32, e *storagev1.Execution, running *bool) {
 	w.c.after(leaseMS/3*millisecond, func() {
 		if !*running {

@@ -29,7 +29,7 @@ func (p *program) backfillCommands() []*cli.Command {
 		}, p.backfillJob),
 		p.clientCommand(cli.Command{
 			Name: "cancel-backfill", Usage: "Stop a backfill from creating more executions", ArgsUsage: "ID",
-			Flags: []cli.Flag{&cli.StringFlag{Name: "id", Required: true, Usage: "`ID` of the backfill to cancel"}},
+			Flags: []cli.Flag{&cli.StringFlag{Name: "id", Required: true, Usage: "`BACKFILL_ID` of the backfill to cancel; the argument ID names its job"}},
 		}, p.cancelBackfill),
 	}
 }

@@ -4,20 +4,57 @@ import (
 	"context"
 	"log/slog"
 
+	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/admin"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/membership"
 )
 
+// This file has the released API whose implementation is in internal packages. The types are not aliases, because the compatibility
+// check takes an alias of another package's type for a different type.
+
 // DataDir is a node's data directory, locked against other processes.
-type DataDir = datadir.Dir
+type DataDir struct{ dir *datadir.Dir }
 
 // Ident is the identity of a store. It exists only on the store's disk, so a wiped disk is a new store.
-type Ident = datadir.Ident
+type Ident datadir.Ident
 
 // OpenDataDir locks the directory at path, creates it if necessary, and durably counts one more start of its store. It refuses a
 // directory that is in use, was written by a newer version, or has lost its identity.
-func OpenDataDir(path, name string) (*DataDir, error) { return datadir.Open(path, name) }
+func OpenDataDir(path, name string) (*DataDir, error) {
+	dir, err := datadir.Open(path, name)
+	if err != nil {
+		return nil, err
+	}
+	return &DataDir{dir}, nil
+}
+
+// Ident returns the identity of the directory's store.
+func (d *DataDir) Ident() Ident { return Ident(d.dir.Ident()) }
+
+// Adopt makes the store a member of a cluster. It fails if the store already has shards of another cluster.
+func (d *DataDir) Adopt(clusterID string) error { return d.dir.Adopt(clusterID) }
+
+// MarkFormed records durably that the store's shards have been created.
+func (d *DataDir) MarkFormed() error { return d.dir.MarkFormed() }
+
+// EtcdDir returns the directory of the control plane's database.
+func (d *DataDir) EtcdDir() string { return d.dir.EtcdDir() }
+
+// PebbleDir returns the directory of the shards' database.
+func (d *DataDir) PebbleDir() string { return d.dir.PebbleDir() }
+
+// TLSDir returns the directory of the certificate that the node presents to its peers.
+func (d *DataDir) TLSDir() string { return d.dir.TLSDir() }
+
+// TLSFiles returns the paths of the files in TLSDir.
+func (d *DataDir) TLSFiles() control.TLSFiles { return d.dir.TLSFiles() }
+
+// String returns the directory's path.
+func (d *DataDir) String() string { return d.dir.String() }
+
+// Close unlocks the directory.
+func (d *DataDir) Close() error { return d.dir.Close() }
 
 var (
 	// ErrDataDirInUse means that another process is running on the data directory.
@@ -37,23 +74,55 @@ var (
 )
 
 // Peer is a node as --peers names it.
-type Peer = membership.Peer
+type Peer membership.Peer
 
 // ParsePeers parses "n1=host:port,n2=host:port,...". Names and addresses must be unique.
-func ParsePeers(text string) ([]Peer, error) { return membership.ParsePeers(text) }
+func ParsePeers(text string) ([]Peer, error) {
+	peers, err := membership.ParsePeers(text)
+	if err != nil {
+		return nil, err
+	}
+	return convert(peers, func(p membership.Peer) Peer { return Peer(p) }), nil
+}
 
 // Rescue turns one surviving disk into a cluster of one node, after the disks of a majority are permanently lost. It holds the data
 // directory from OpenRescue until Close.
-type Rescue = admin.Rescue
+type Rescue struct {
+	Found  RescueFindings
+	rescue *admin.Rescue
+}
 
 // RescueFindings describes what a rescue found in the data directory.
-type RescueFindings = admin.RescueFindings
+type RescueFindings struct {
+	Cluster string `json:"clusterId"`
+	Node    string `json:"node"`
+	Store   string `json:"storeId"`
+	// Begun is set if an earlier rescue was interrupted.
+	Begun bool `json:"begun"`
+	// Others are the stores that the rescue gives up.
+	Others []RescueStore `json:"others"`
+	Shards []RescueShard `json:"shards"`
+	// Refused says why no rescue is possible, even with lost shards. It is empty if one is.
+	Refused string `json:"refused,omitempty"`
+}
 
 // RescueShard describes one shard on the surviving disk.
-type RescueShard = admin.RescueShard
+type RescueShard admin.RescueShard
 
 // RescueStore describes a store that the rescue gives up.
-type RescueStore = admin.RescueStore
+type RescueStore admin.RescueStore
+
+// Possible returns an error that wraps ErrNoRescue if Run would refuse.
+func (r *Rescue) Possible(acceptLost bool) error { return r.rescue.Possible(acceptLost) }
+
+// Run performs the rescue. With acceptLost, shards that have no voter on this disk start again empty. If it is interrupted, no node
+// starts on the directory until it has been run again.
+func (r *Rescue) Run(ctx context.Context, acceptLost bool) error {
+	return r.rescue.Run(ctx, acceptLost)
+}
+
+// Close unlocks the data directory.
+func (r *Rescue) Close() error { return r.rescue.Close() }
 
 // OpenRescue locks a data directory and inspects it. A directory that cannot be rescued is reported in Rescue.Found, not as an
 // error. If storage fails later, the rescue panics.
@@ -63,5 +132,23 @@ func OpenRescue(ctx context.Context, dataDir string, logger *slog.Logger) (*Resc
 
 // OpenRescueWithExit is OpenRescue with a function that ends the process when storage fails, as Config.Exit does.
 func OpenRescueWithExit(ctx context.Context, dataDir string, logger *slog.Logger, exit func(code int)) (*Rescue, error) {
-	return admin.OpenRescue(ctx, dataDir, logger, exit)
+	rescue, err := admin.OpenRescue(ctx, dataDir, logger, exit)
+	if err != nil {
+		return nil, err
+	}
+	f := rescue.Found
+	return &Rescue{rescue: rescue, Found: RescueFindings{
+		Cluster: f.Cluster, Node: f.Node, Store: f.Store, Begun: f.Begun, Refused: f.Refused,
+		Others: convert(f.Others, func(s admin.RescueStore) RescueStore { return RescueStore(s) }),
+		Shards: convert(f.Shards, func(s admin.RescueShard) RescueShard { return RescueShard(s) }),
+	}}, nil
+}
+
+// convert maps a slice. The result is never nil, so that it is encoded as a JSON array.
+func convert[From, To any](list []From, f func(From) To) []To {
+	result := make([]To, len(list))
+	for i, element := range list {
+		result[i] = f(element)
+	}
+	return result
 }

@@ -52,7 +52,7 @@ func (n *Node) inspectDir() error {
 }
 
 // inspectControlPlane checks that etcd's directory is intact and belongs to this store.
-func (n *Node) inspectControlPlane(ident Ident) error {
+func (n *Node) inspectControlPlane(ident datadir.Ident) error {
 	dir := n.dir.EtcdDir()
 	if err := control.CheckMember(dir); err != nil {
 		if n.cfg.clustered() {

@@ -70,7 +70,8 @@ func (n *Node) prepareMembership() (err error) {
 	n.local.Store = n.dir.Ident().StoreUUID
 	n.peers = cluster.NewPeers(n.local.Store, n.lineage)
 	n.disk, err = membership.NewDiskGuard(membership.Config{
-		Name: n.cfg.Name, Address: n.address(), Peers: n.cfg.Peers, Join: n.cfg.Join, Shards: n.cfg.Shards, EtcdSocket: n.cfg.EtcdSocket,
+		Peers: convert(n.cfg.Peers, func(p Peer) membership.Peer { return membership.Peer(p) }),
+		Name:  n.cfg.Name, Address: n.address(), Join: n.cfg.Join, Shards: n.cfg.Shards, EtcdSocket: n.cfg.EtcdSocket,
 		InMemory: n.cfg.InMemory, Version: Version, Remedy: n.cfg.remedy(),
 	}, n.dir, n.lineage, n.known, n.peers, n.logger)
 	if err != nil {

@@ -142,9 +142,9 @@ func TestT5T9Refused(t *testing.T) {
 	}{
 		{&carillonv1.Cron{Lines: []string{"0 0 31 2 *"}}, "lines[0]", "it never fires: that day does not occur in any of its months"},
 		{&carillonv1.Cron{Lines: []string{"@daily", "0 25 * * *"}}, "lines[1]", `column 3, hour: "25" is not allowed; use 0 to 23`},
-		{&carillonv1.Cron{Lines: []string{"TZ=UTC"}}, "lines[0]", "the schedule has a field for it"},
-		{&carillonv1.Cron{Lines: []string{"TZ=UTC @every 5m"}}, "lines[0]", "the schedule has a field for it"},
-		{&carillonv1.Cron{Lines: []string{"CRON_TZ=Asia/Tokyo 0 0 * * *"}}, "lines[0]", "the schedule has a field for it"},
+		{&carillonv1.Cron{Lines: []string{"TZ=UTC"}}, "lines[0]", "set the schedule's zone instead"},
+		{&carillonv1.Cron{Lines: []string{"TZ=UTC @every 5m"}}, "lines[0]", "set the schedule's zone instead"},
+		{&carillonv1.Cron{Lines: []string{"CRON_TZ=Asia/Tokyo 0 0 * * *"}}, "lines[0]", "set the schedule's zone instead"},
 		{&carillonv1.Cron{Lines: []string{"@every 5m"}}, "lines[0]", "use every, not cron"},
 		{&carillonv1.Cron{Lines: []string{""}}, "lines[0]", "it has 0 fields"},
 		{&carillonv1.Cron{}, "lines", "is required"},

@@ -6,16 +6,17 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// modelLimits is what the model knows of limits in the whole cluster.
+// modelLimits is the model's cluster-wide state for checking concurrency and rate limits.
 type modelLimits struct {
-	// running are leases of limitedQueue. freeAt is the last version of its settings that lets any number run and that some
-	// shard has had.
+	// running counts the active leases of limitedQueue. freeAt is the latest version of its settings without a concurrency
+	// limit that any shard has applied.
 	running int
 	freeAt  uint64
 	paces   map[paceName]*pace
 }
 
-// shardLimits is what a shard has of limits: its settings, and the leases of each fairness key in limitedQueue.
+// shardLimits holds a shard's limit settings, indexed by ofQueue and ofTenant, and the number of active leases of each
+// fairness key in limitedQueue.
 type shardLimits struct {
 	set     [2]setting
 	running map[keyName]int
@@ -28,7 +29,7 @@ type setting struct {
 
 type keyName struct{ tenant, key string }
 
-// limited is what limits a lease: the settings under which it began, of its queue and its tenant.
+// limited records whether a lease belongs to limitedQueue and limitedTenant, and the settings in force when it began.
 type limited struct {
 	queue, tenant bool
 	key           keyName
@@ -105,8 +106,8 @@ type paceName struct {
 	key   keyName
 }
 
-// pace is what has started under a rate, in order, by the stamps of the shards' logs; lastMS are the last ones of each shard. A stamp
-// that is lower than the one before, as another leader's clock may give, brings nothing back.
+// pace holds the sorted start times under one rate limit, taken from log timestamps. lastMS is each shard's latest start. An
+// earlier timestamp, which a new leader's clock may produce, is raised to it so that it frees no capacity.
 type pace struct {
 	startsMS []int64
 	lastMS   map[uint32]int64

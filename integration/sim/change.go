@@ -6,7 +6,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// counted counts what was accepted.
+// counted wraps next so that it increments the counter kind if the command was accepted.
 func counted(c *cluster, kind Kind, next func(fsm.Result)) func(fsm.Result) {
 	return func(r fsm.Result) {
 		if r.Refusal == nil {
@@ -16,7 +16,7 @@ func counted(c *cluster, kind Kind, next func(fsm.Result)) func(fsm.Result) {
 	}
 }
 
-// put makes a job be something else, whether it is there or not.
+// put returns a builder for a command that creates or replaces a job with a random definition.
 func (w *crew) put(j job) func(*node) *storagev1.Command {
 	key, hash := w.key()
 	want := w.definition(j)
@@ -31,7 +31,7 @@ func (w *crew) put(j job) func(*node) *storagev1.Command {
 	}
 }
 
-// backfill asks for what a recurring job named in the last seconds.
+// backfill returns a builder for a command that backfills a job's occurrences of the last few seconds.
 func (w *crew) backfill(j job) func(*node) *storagev1.Command {
 	c := w.c
 	id, hash := w.key()
@@ -48,7 +48,7 @@ func (w *crew) backfill(j job) func(*node) *storagev1.Command {
 	}
 }
 
-// updateOthers changes fields that neither move a schedule nor pause.
+// updateOthers returns a builder for an update of random fields other than the schedule and the pause state.
 func (w *crew) updateOthers(j job) func(*node) *storagev1.Command {
 	c := w.c
 	key, hash := w.key()

@@ -15,24 +15,27 @@ import (
 // checks holds the state for checking the replication invariants, which must hold after every event. Their numbers are those
 // of docs/internals/replication.md.
 type checks struct {
-	// leaders are replica ids by shard and term (R1).
+	// leaders maps a shard and term to the leader's replica id (R1).
 	leaders map[[2]uint64]uint64
-	// committed are the terms of applied entries by shard and index (R2, R3); highest is the last index of each shard.
+	// committed maps a shard and index to the applied entry's term (R2, R3). highest is each shard's highest applied index.
 	committed map[[2]uint64]uint64
 	highest   map[uint32]uint64
-	// chains and rows are hash chain and hash of the rows by shard and applied index (R4, R9, R10).
+	// chains and rows map a shard and applied index to the log's hash chain and the hash of the rows (R4, R9, R10).
 	chains, rows map[[2]uint64]uint64
-	// sights are what replicas that were to verify their rows saw, by shard and index.
+	// sights maps a shard and index to the first verification result reported for it.
 	sights map[[2]uint64]sight
-	// promised is the highest term a replica spoke in, votes whom it voted for, by shard, id and term (R6).
+	// promised is the highest term in which each replica has sent a message, by shard and replica id. votes is the candidate
+	// that it voted for, by shard, replica id and term (R6).
 	promised map[[2]uint64]uint64
 	votes    map[[3]uint64]uint64
-	// owners are the stores of replica ids, by shard and id; removed is the highest id that is gone from a store (R7).
+	// owners maps a shard and replica id to its store. removed is the highest replica id removed from a store, keyed by seatOf
+	// (R7).
 	owners  map[[2]uint64]string
 	removed map[string]uint64
-	// confs are the configurations by shard and index (R8).
+	// confs maps a shard and index to the raft configuration (R8).
 	confs map[[2]uint64]replica.Conf
-	// lost are the disks that were wiped, as they were: what was committed with them counts as it did.
+	// lost keeps the contents of lost disks, by store. They still count towards the majority of entries that they helped
+	// commit.
 	lost map[string]*store.Memory
 }
 
@@ -70,6 +73,7 @@ func (k *checks) countsOnNobody(c *cluster, shard uint32, conf replica.Conf) {
 	}
 }
 
+// seatOf returns the map key for a shard on a store.
 func seatOf(shard uint32, store string) string { return fmt.Sprintf("%d on %s", shard, store) }
 
 // elected checks R1: a term has at most one leader.
@@ -212,7 +216,7 @@ func (k *checks) compare(n *node, shard uint32, index uint64) {
 	at := [2]uint64{uint64(shard), index}
 	sum, err := sumRows(n.engine, shard)
 	if err != nil {
-		return // the disk has failed, which the node has still to notice
+		return // the disk has failed, but the node has not noticed yet
 	}
 	if known, ok := k.rows[at]; ok && known != sum {
 		n.c.fail("R4: shard %d at %d: rows on %s differ from those elsewhere", shard, index, n)
@@ -277,7 +281,7 @@ func (k *checks) acknowledged(n *node, shard uint32, cmd *storagev1.Command, err
 	}
 	term, known := n.core.LogTerm(shard, index)
 	if !known {
-		return // truncated in the same turn: everybody has it
+		return // truncated in the same loop iteration, so every replica has it
 	}
 	durable := func(id uint64) bool {
 		owner := k.owners[[2]uint64{uint64(shard), id}]
@@ -323,7 +327,7 @@ func sameIDs(a, b []uint64) bool {
 	return slices.Equal(a, b)
 }
 
-// intersect tries all sets of replicas: none is a majority of one configuration whose rest is one of the other.
+// intersect reports whether every majority of a overlaps every majority of b. It tries all subsets of the replicas.
 func intersect(a, b replica.Conf) bool {
 	var ids []uint64
 	for _, set := range [][]uint64{a.Voters, a.Outgoing, b.Voters, b.Outgoing} {

@@ -13,11 +13,11 @@ import (
 
 const (
 	leaseMS = 1500
-	// workers and producers that a run has.
+	// workers and producers are the numbers of simulated clients of each kind.
 	workers, producers = 4, 2
 )
 
-// tenants are who jobs belong to.
+// tenants are the tenants that own the simulated jobs.
 var tenants = [...]string{"t", "u", "v"}
 
 // crew simulates the cluster's clients: producers, operators and workers. Each retries a request under the same identity
@@ -29,11 +29,11 @@ type crew struct {
 	asked  int
 	// verifies counts the verification requests.
 	verifies int
-	// paused jobs are to be resumed at the end.
+	// paused holds the ids of the jobs to resume at the end of the run.
 	paused map[string]bool
-	// frozen counts what was put of queues, tenants and rules: their versions.
+	// frozen is the version number of the latest change to a queue, tenant or pause rule.
 	frozen uint64
-	// limits are those of limitedQueue and limitedTenant that were put last.
+	// limits holds the latest limits written for limitedQueue and limitedTenant.
 	limits  [2]*storagev1.Limits
 	filling filling
 	// waiting counts the requests without a response, and pausing those of them that pause or resume.
@@ -110,7 +110,7 @@ func isMoved(r fsm.Result) bool {
 	return len(r.Items) == 1 && r.Items[0].Refusal != nil && r.Items[0].Refusal.Code == fsm.Moved
 }
 
-// leader is a node that may lead a shard: one that was asked at random, or the one it named.
+// leader returns the shard's leader according to a random node, or nil if that node is down or stalled.
 func (w *crew) leader(shard uint32) *node {
 	n := w.c.nodes[w.c.rng.IntN(len(w.c.nodes))]
 	if !n.live() {
@@ -127,7 +127,7 @@ func (w *crew) leaderKnownTo(n *node, shard uint32) *node {
 	return n
 }
 
-// produce makes jobs and does to them what producers and operators do.
+// produce runs producer i: it creates a job or performs a random operation, and then schedules itself again.
 func (w *crew) produce(i int) {
 	c := w.c
 	if !c.busy {
@@ -173,7 +173,7 @@ func (w *crew) produce(i int) {
 	}
 }
 
-// key names a request; hash is what a request of that key hashes to.
+// key returns a new idempotency key and the request hash that goes with it.
 func (w *crew) key() (key string, hash []byte) {
 	w.asked++
 	return fmt.Sprintf("key-%d", w.asked), binary.BigEndian.AppendUint64(nil, uint64(w.asked))
@@ -209,7 +209,7 @@ func (w *crew) create(next func(fsm.Result)) {
 	})
 }
 
-// definition is what a job may be.
+// definition returns a random definition for a job.
 func (w *crew) definition(j job) *storagev1.CreateJob {
 	c := w.c
 	return &storagev1.CreateJob{
@@ -251,7 +251,7 @@ func (w *crew) schedule() *storagev1.Schedule {
 	}
 }
 
-// cron is a schedule by the second, of which some are excluded.
+// cron returns a random cron schedule that fires every few seconds and may have exclusions.
 func (w *crew) cron() *storagev1.Cron {
 	c := w.c
 	cron := &storagev1.Cron{
@@ -268,7 +268,8 @@ func (w *crew) cron() *storagev1.Cron {
 	return cron
 }
 
-// horizon is what the node that takes a request in knows of a cron schedule.
+// horizon returns the occurrences of a cron schedule as the node receiving the request would precompute them, and the time
+// from which they start. It returns nil for other schedules.
 func (w *crew) horizon(n *node, s *storagev1.Schedule) (*storagev1.Horizon, int64) {
 	if s.GetCron() == nil {
 		return nil, 0
@@ -301,7 +302,7 @@ func (w *crew) update(j job) func(*node) *storagev1.Command {
 	}
 }
 
-// pause pauses or resumes a job; some pauses end by themselves.
+// pause pauses or resumes a job. Some pauses expire automatically.
 func (w *crew) pause(j job, state storagev1.JobState, next func(fsm.Result)) {
 	c := w.c
 	key, hash := w.key()
@@ -320,7 +321,8 @@ func (w *crew) pause(j job, state storagev1.JobState, next func(fsm.Result)) {
 	})
 }
 
-// frozen is what is paused as a whole: queues, tenants, and by rules the jobs that were updated, and those of a team.
+// frozen lists command builders for the pauses that affect many jobs: two queues, two tenants, and two pause rules. One rule
+// selects the jobs that update has labelled, and the other the jobs of one team.
 var frozen = [...]func(pause *storagev1.Pause, paused bool, version uint64) *storagev1.Command{
 	freezeQueue("q0"), freezeQueue("q1"),
 	freezeTenant(tenants[0]), freezeTenant(tenants[1]),
@@ -353,7 +355,7 @@ func freezeLabel(id string, label *storagev1.LabelSelector) func(*storagev1.Paus
 	}
 }
 
-// freeze pauses or resumes one of frozen in a shard; some pauses end by themselves.
+// freeze applies or lifts the pause frozen[what] in a shard. Some pauses expire automatically.
 func (w *crew) freeze(shard uint32, what int, paused bool, next func(fsm.Result)) {
 	c := w.c
 	p := &storagev1.Pause{Resume: storagev1.CatchUp(c.rng.IntN(4))}
@@ -386,7 +388,7 @@ func (w *crew) trigger(j job) func(*node) *storagev1.Command {
 	}
 }
 
-// cancel asks for one of a job's live executions to end, if the leader knows any.
+// cancel cancels a job's first live execution, if the presumed leader has one and it is leased.
 func (w *crew) cancel(j job, next func(fsm.Result)) {
 	id := ""
 	if n := w.leader(j.shard); n != nil {
@@ -406,7 +408,7 @@ func (w *crew) cancel(j job, next func(fsm.Result)) {
 	}, next)
 }
 
-// executionAt is the id of the execution leased at a row key; empty if it is no lease.
+// executionAt returns the id of the leased execution stored at key, or "" if the row is not a lease.
 func executionAt(n *node, shard uint32, key []byte) string {
 	if key[0] != fsm.KindLeased {
 		return ""

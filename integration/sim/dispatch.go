@@ -23,7 +23,7 @@ type dispatcher struct {
 	planAt  int64
 	loading bool
 	waits   []*wait
-	// linger is how long a poll without a wait stays for work that is ready.
+	// linger is how long a poll with no wait time may still wait for work that is already ready.
 	linger time.Duration
 }
 

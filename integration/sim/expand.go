@@ -10,8 +10,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// evaluator is one of a node that starts. All have the same zones: only what they call their version differs. Horizons are
-// short, so that jobs outlive them.
+// evaluator returns a cron evaluator for a starting node. All nodes use the same time zone data but report random versions of
+// it. Horizons (precomputed occurrences) are short, so that jobs use them up and need new ones.
 func (c *cluster) evaluator() expand.Evaluator {
 	version := []string{"2026a", "2026b", "2026c"}[c.rng.IntN(3)]
 	return expand.Evaluator{
@@ -31,10 +31,10 @@ func (c *cluster) evaluator() expand.Evaluator {
 	}
 }
 
-// at is the clock that paces the expander, which runs evenly.
+// at returns the monotonic time, in milliseconds, that paces the expander.
 func (l *leadership) at() int64 { return l.n.c.now/millisecond + 1 }
 
-// expand proposes what cron jobs fire next, and does a step towards newer zone data.
+// expand proposes the next occurrences of cron jobs, and advances any upgrade to newer time zone data.
 func (l *leadership) expand() {
 	c, before := l.n.c, l.counts
 	jobs, again := l.queue.Take(l.at())
@@ -72,7 +72,7 @@ func (l *leadership) expand() {
 	l.wakeAt(again)
 }
 
-// wakeAt has it decide at an instant of the expander's clock; 0: there is none.
+// wakeAt schedules decide for a time on the clock of leadership.at. It does nothing if at is 0.
 func (l *leadership) wakeAt(at int64) {
 	if at != 0 {
 		l.wake((at - l.at()) * millisecond)

@@ -70,11 +70,11 @@ const (
 	ClaimedAgain
 	PermitsAsked
 	PermitsUsed
-	// Kinds is the length of Report.Counts. It is released, so later kinds follow it.
+	// Kinds is the length of Report.Counts. Its value is part of the released API, so newer kinds are numbered from it.
 	Kinds
 )
 
-// Kinds that Report.Counts has no room for. Report.Count returns the count of any kind.
+// These kinds are not in Report.Counts. Use Report.Count, which accepts any kind.
 const (
 	DiskRolledBack Kind = Kinds + iota
 	CommandForwarded
@@ -94,7 +94,7 @@ func (r *Report) counter(k Kind) *int {
 	return &r.laterCounts[k-Kinds]
 }
 
-// String names the kind as reports do.
+// String returns the kind's name as it appears in reports.
 func (k Kind) String() string {
 	return [allKinds]string{
 		"jobs created", "jobs updated", "jobs deleted", "jobs triggered", "jobs put", "backfills started", "pauses put and ended", "limits changed", "executions cancelled", "leases", "completions",

@@ -16,12 +16,12 @@ type leadership struct {
 	n     *node
 	shard uint32
 	term  uint64
-	// nextAt is when it decides next, 0: not planned.
+	// nextAt is when decide is scheduled to run, or 0 if it is not.
 	nextAt int64
 	queue  *expand.Queue
 	zones  *expand.Zones
 	counts expand.Counters
-	// tasks: there may be one to step. stepping: a step is on its way.
+	// tasks is set if a bulk operation may be unfinished, and stepping while a step of one is in flight.
 	tasks, stepping bool
 }
 
@@ -32,7 +32,7 @@ func newLeadership(n *node, shard uint32, term uint64) *leadership {
 	return l
 }
 
-// wake has it decide in after from now at the latest.
+// wake schedules decide to run within the given number of microseconds.
 func (l *leadership) wake(after int64) {
 	at := l.n.c.now + after
 	if l.nextAt > l.n.c.now && l.nextAt <= at {
@@ -57,7 +57,7 @@ func (l *leadership) applied(e *fsm.Effects) {
 // current reports whether this is still the node's leadership of the shard.
 func (l *leadership) current() bool { return l.n.leaderships[l.shard] == l }
 
-// decide proposes what is to be done now.
+// decide proposes the background work that is due.
 func (l *leadership) decide() {
 	if l.current() {
 		l.expand()
@@ -72,7 +72,7 @@ func (l *leadership) step() {
 		return
 	}
 	open := slices.DeleteFunc(fsm.Tasks(l.n.rows(l.shard)), func(t *storagev1.Task) bool {
-		// A backfill that makes its occurrences in turn goes on by itself.
+		// A backfill that has been given all its occurrences runs them one by one without further steps.
 		return t.Finished || t.Backfill != nil && t.Backfill.HandedMs >= t.Backfill.ToMs
 	})
 	if l.tasks = len(open) > 0; !l.tasks {

@@ -9,7 +9,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// limitedQueue and limitedTenant have limits, which operators change, and take away, in all shards alike.
+// limitedQueue and limitedTenant are the queue and tenant whose limits the simulated operators set and remove in all shards.
 const limitedQueue = "q2"
 
 var limitedTenant = tenants[2]
@@ -19,20 +19,22 @@ const (
 	ofTenant
 )
 
-// usedWithin is how long after the end of the trouble, and of all that was paused, all of a limit must be in use.
+// usedWithin is how soon the concurrency limit must be reached once faults have stopped and all pauses are lifted.
 const usedWithin = 20 * second
 
 // filling is the final check that a concurrency limit can be used in full: more executions are due than may run, and workers
 // finish none of them until the limit is reached.
 type filling struct {
-	// since is when all of it was accepted, 0: not yet; sinceMS is that by the true clock.
+	// since is the virtual time at which all the jobs of the check had been accepted, or 0 until then. sinceMS is the same
+	// instant by the true clock.
 	since, sinceMS int64
-	asked, all     bool
+	// asked is set once the jobs have been requested, and all once the limit has been reached.
+	asked, all bool
 }
 
 const fillingPrefix = "fill-"
 
-// limit changes limits.
+// limit sets random limits on limitedQueue or limitedTenant.
 func (w *crew) limit(next func(fsm.Result)) {
 	c := w.c
 	l := &storagev1.Limits{}
@@ -95,7 +97,7 @@ func (w *crew) putLimits(of int, l *storagev1.Limits, paused bool, next func(fsm
 	}
 }
 
-// limitForGood sets limits that everything can come to its end under.
+// limitForGood sets the run's final limits, which are generous enough for all work to finish.
 func (w *crew) limitForGood() {
 	c := w.c
 	l := &storagev1.Limits{Concurrency: 1 + uint32(c.rng.IntN(8))}
@@ -106,12 +108,12 @@ func (w *crew) limitForGood() {
 	w.putLimits(ofTenant, &storagev1.Limits{Rate: &storagev1.Rate{Starts: 20 + uint32(c.rng.IntN(200)), PerMs: 1000}}, false, nil)
 }
 
-// burst makes many jobs of the limited queue due at once, in one shard.
+// burst creates many jobs in limitedQueue, all in one shard and due immediately.
 func (w *crew) burst(next func(fsm.Result)) {
 	w.createMany("burst", 1+uint32(w.c.rng.IntN(int(w.c.shards))), 5+w.c.rng.IntN(30), []string{"", "a", "b"}, next)
 }
 
-// createMany makes jobs of the limited queue that are due now.
+// createMany creates n jobs in limitedQueue that are due immediately.
 func (w *crew) createMany(prefix string, shard uint32, n int, keys []string, next func(fsm.Result)) {
 	c := w.c
 	var items []*storagev1.CreateJob

@@ -46,12 +46,13 @@ func (m *machine) Apply(s fsm.State, index uint64, e *storagev1.Entry) ([]fsm.Re
 func setMeta(s fsm.State, meta *storagev1.Meta) {
 	value, err := meta.MarshalVT()
 	if err != nil {
-		panic(err) // a row that has just been read
+		panic(err) // cannot happen: the row has just been decoded
 	}
 	s.Set(fsm.MetaKey(), value)
 }
 
-// freshTokens is an entry whose completions carry the live tokens of their executions, whatever they said.
+// freshTokens plants the fault StaleTokenAccepted. It returns a copy of e in which each completion carries its execution's
+// current fencing token.
 func freshTokens(s fsm.State, e *storagev1.Entry) *storagev1.Entry {
 	e = e.CloneVT()
 	for _, cmd := range e.Commands {
@@ -64,7 +65,8 @@ func freshTokens(s fsm.State, e *storagev1.Entry) *storagev1.Entry {
 	return e
 }
 
-// sameEra is an entry under whose limits everything counts that was permitted before.
+// sameEra plants the fault PermitsOutliveLimits. It returns a copy of e in which all queue limits have the same generation
+// (Era), so that old permits stay valid.
 func sameEra(e *storagev1.Entry) *storagev1.Entry {
 	e = e.CloneVT()
 	for _, cmd := range e.Commands {

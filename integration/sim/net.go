@@ -18,7 +18,7 @@ type packet struct {
 	announce func(to *node)
 }
 
-// send puts a frame on its way.
+// send transmits a frame, which may be dropped or duplicated.
 func (w *network) send(from *node, f replica.Frame) {
 	c := from.c
 	p := packet{replica.AppendFrame(nil, f), from.announcement()}
@@ -29,7 +29,7 @@ func (w *network) send(from *node, f replica.Frame) {
 	w.carry(from, f.To, p)
 	if c.chance(40) {
 		c.count(Duplicated)
-		// The copy may come when others lead.
+		// The duplicate may arrive after the leadership has changed.
 		c.after(c.between(1, 4*second), func() { w.arrive(from, f.To, packet{bytes.Clone(p.frame), p.announce}) })
 	}
 }
@@ -47,7 +47,7 @@ func (c *cluster) latency() int64 {
 	return c.between(100, 2*millisecond)
 }
 
-// hold keeps a frame until its way is open again: a connection that is not given up keeps what it was given.
+// hold delays a frame until the partition heals, as a connection that stays open would buffer it.
 func (w *network) hold(from *node, to string, p packet) {
 	c := from.c
 	c.count(Delayed)
@@ -72,10 +72,10 @@ func (w *network) arrive(from *node, to string, p packet) {
 	}
 	if n.pausedUntil > from.c.now {
 		if from.c.chance(2) {
-			from.c.count(Dropped) // the connection broke meanwhile
+			from.c.count(Dropped) // the connection broke during the stall
 			return
 		}
-		n.after(1, func() { w.arrive(from, to, p) }) // it waits in a buffer
+		n.after(1, func() { w.arrive(from, to, p) }) // buffered until the node resumes
 		return
 	}
 	f, err := replica.DecodeFrame(p.frame)

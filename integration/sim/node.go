@@ -13,7 +13,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// maxTurnsInFlight is how many turns a node lets wait for their syncs.
+// maxTurnsInFlight is the number of replica loop iterations (turns) that may be waiting for a disk sync at once.
 const maxTurnsInFlight = 4
 
 var errDisk = errors.New("input/output error")
@@ -23,11 +23,11 @@ type node struct {
 	c    *cluster
 	name string
 
-	// store is the uuid of the disk, engine what is on it, boots how often it was started.
+	// store is the disk's UUID, engine holds its contents, and boots counts the node's starts with this disk.
 	store  string
 	engine *store.Memory
 	boots  uint64
-	// history belongs to the disk, too.
+	// history is the disk's state for detecting rollbacks.
 	history diskHistory
 	// core is nil while the node is down. life increases with every start and stop, which cancels the events and tasks of
 	// the previous life.
@@ -45,6 +45,7 @@ type node struct {
 	// lost is set when the node is gone permanently.
 	lost bool
 
+	// turnDue is set while a loop iteration is scheduled. waits holds the iterations waiting for a sync, oldest first.
 	turnDue bool
 	waits   []replica.Turn
 	// before holds the replicas' configurations from before the last loop iteration, and placed the log index of each of an
@@ -53,13 +54,15 @@ type node struct {
 	placed map[*storagev1.Command]uint64
 
 	placement placement
-	heard     map[string]int64
-	// dispatcher is the node's, leaderships are those of the shards that it leads.
-	dispatcher  *dispatcher
-	routing     *routing
+	// heard is when each other store's last heartbeat arrived.
+	heard map[string]int64
+	// dispatcher is the node's dispatcher.
+	dispatcher *dispatcher
+	routing    *routing
+	// leaderships has an entry for each shard that the node leads.
 	leaderships map[uint32]*leadership
 	permits     *asker
-	// evaluator is of the binary that the node runs: each start may bring newer zone data, or go back to older.
+	// evaluator evaluates cron schedules. Each start may upgrade or downgrade its time zone data, as a new binary would.
 	evaluator expand.Evaluator
 }
 
@@ -82,7 +85,7 @@ func (n *node) live() bool { return n.core != nil && n.pausedUntil <= n.c.now }
 // clockMS is the node's disciplined clock.
 func (n *node) clockMS() int64 { return epochMS + (n.c.now+n.offset)/millisecond }
 
-// rows are a shard's rows as they are visible.
+// rows returns a reader of a shard's current rows, including unsynced writes.
 func (n *node) rows(shard uint32) *store.Reader { return store.NewReader(n.engine, shard) }
 
 // after runs do on the node after d, unless the process has ended by then. If the node is stalled, do runs when it resumes.
@@ -138,7 +141,7 @@ func (n *node) every(d int64, do func()) {
 	})
 }
 
-// start opens what is on the disk. A disk that fails keeps the node down, which tries again.
+// start boots the node from its disk. If the disk is full, the node stays down and retries later.
 func (n *node) start() {
 	if n.core != nil || n.lost {
 		return
@@ -184,12 +187,12 @@ func (n *node) start() {
 	n.poke()
 }
 
-// openMachine is the state machine, with somebody looking over its shoulder.
+// openMachine opens a shard's state machine, wrapped so that the model sees every entry.
 func (n *node) openMachine(shard uint32, rows fsm.Reader) replica.Machine {
 	return &machine{n: n, shard: shard, inner: fsm.Open(shard, rows)}
 }
 
-// end stops the node as a crash does: of what was not synced the first keep commits survive.
+// end stops the node as a crash would. Of the unsynced commits, only the first keep survive.
 func (n *node) end(keep int) {
 	n.c.report.Counts[CommitLost] += n.engine.Unsynced() - keep
 	n.engine = n.engine.Crash(keep)
@@ -197,14 +200,14 @@ func (n *node) end(keep int) {
 	n.life++
 }
 
-// crash ends the node now and starts it again in a while.
+// crash stops the node and restarts it after down microseconds.
 func (n *node) crash(down int64) {
 	n.c.logf("%s crashes", n.name)
 	n.end(n.c.rng.IntN(n.engine.Unsynced() + 1))
 	n.c.after(down, n.start)
 }
 
-// tick is every 100 ms.
+// tick runs every 100 ms. It advances raft's timers, detects unreachable peers and runs the leaders' background work.
 func (n *node) tick() {
 	n.awake()
 	n.core.Tick()
@@ -236,10 +239,11 @@ func (n *node) poke() {
 	n.after(n.c.between(20, 300), n.turn)
 }
 
+// turn runs one iteration of the replica loop.
 func (n *node) turn() {
 	n.turnDue = false
 	if n.core.InFlight() >= maxTurnsInFlight {
-		return // the next sync brings it back
+		return // the next completed sync schedules another iteration
 	}
 	if n.c.chance(2000) {
 		n.c.count(CrashedBeforeSync)
@@ -262,7 +266,7 @@ func (n *node) turn() {
 		n.c.count(LogTruncated)
 	}
 	n.core.KeepPiece()
-	n.core.CheckNewIDs() // of one shard's entry: the others are applied without
+	n.core.CheckNewIDs() // checks one shard's entry; the others are applied unchecked
 	n.carryOut(turn)
 }
 
@@ -280,7 +284,7 @@ func (n *node) stopped(err error) {
 	n.c.after(n.c.downtime(), n.start)
 }
 
-// carryOut does what a turn asks for.
+// carryOut acts on the output of a loop iteration: it sends messages and snapshots, starts the sync and delivers results.
 func (n *node) carryOut(turn replica.Turn) {
 	core := n.core
 	for _, v := range turn.Verifies {
@@ -322,7 +326,7 @@ func (n *node) carryOut(turn replica.Turn) {
 	}
 }
 
-// sync makes the oldest turn durable.
+// sync completes the disk sync of the oldest waiting loop iteration.
 func (n *node) sync() {
 	turn := n.waits[0]
 	n.waits = n.waits[1:]
@@ -367,7 +371,7 @@ func (n *node) observe(e replica.Event) {
 	}
 }
 
-// stepDown ends what a leadership needs.
+// stepDown stops the background work and dispatching for a shard that the node no longer leads.
 func (n *node) stepDown(shard uint32) {
 	delete(n.leaderships, shard)
 	n.dispatcher.real.StepDown(shard)
@@ -379,7 +383,7 @@ func (n *node) acquire(shard uint32, term uint64) {
 	defer n.poke()
 	grants, err := n.c.plane.acquire(n, control.LeaderClaim{Shard: shard, Epoch: term})
 	switch {
-	case err != nil: // nobody tells the replica, which asks again
+	case err != nil: // the replica gets no response and asks again
 	case grants.Held:
 		n.core.LeaseHeld(shard, term)
 	default:
@@ -404,7 +408,7 @@ func (c *cluster) shardIDs() []uint32 {
 	return ids
 }
 
-// byStore is the node that has a store, nil if it is gone.
+// byStore returns the node that has a store, or nil if the store is lost.
 func (c *cluster) byStore(uuid string) *node {
 	for _, n := range c.nodes {
 		if n.store == uuid {
@@ -414,7 +418,7 @@ func (c *cluster) byStore(uuid string) *node {
 	return nil
 }
 
-// downtime is how long a node stays down.
+// downtime returns a random time for a node to stay down.
 func (c *cluster) downtime() int64 {
 	if c.rng.IntN(4) == 0 {
 		return c.between(second, 12*second)

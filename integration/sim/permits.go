@@ -12,12 +12,13 @@ import (
 // messages between shards may be lost, delayed or duplicated.
 type asker struct {
 	n *node
-	// busy: an asking is on its way, or the next is due.
+	// busy is set while a round of requests is in flight or scheduled.
 	busy bool
+	// rest is the delay before the next round.
 	rest time.Duration
 }
 
-// wake is called when something is held back.
+// wake schedules a round of requests. The dispatcher calls it when executions are throttled for lack of permits.
 func (a *asker) wake() {
 	if !a.busy {
 		a.busy = true
@@ -35,7 +36,7 @@ func (a *asker) ask() {
 	a.carry(dispatch.NewAsking(wants, a.n.c.shardIDs(), a.n.c.shardOf))
 }
 
-// carry carries the next words of an asking. What has not come back within a second is given up.
+// carry sends the next batch of messages in a round of permit requests. It gives up on responses after one second.
 func (a *asker) carry(asking *dispatch.Asking) {
 	words := asking.Next()
 	if len(words) == 0 {
@@ -68,7 +69,7 @@ func (a *asker) carry(asking *dispatch.Asking) {
 	}
 }
 
-// askAfter asks again after that long, or when permits are to spare.
+// askAfter starts the next round after the delay left, or earlier if there are spare permits.
 func (a *asker) askAfter(last *dispatch.Asking, left time.Duration) {
 	a.n.after(dispatch.AskingPace.Microseconds(), func() {
 		if left -= dispatch.AskingPace; left <= 0 || last.Spares(a.n.dispatcher.real.Wants()) {

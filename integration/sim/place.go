@@ -18,7 +18,7 @@ type placement struct {
 	// told is the last generation passed to each replica, and going marks the replicas that are being removed.
 	told  map[uint32]uint64
 	going map[uint32]bool
-	// untold are groups led here that have come to what is wanted.
+	// untold holds the memberships that groups led by this node have reached but that the control plane has not been sent yet.
 	untold map[uint32]control.Actual
 }
 
@@ -36,7 +36,7 @@ func (n *node) learn(version uint64, view control.View) {
 	n.placement.version = version
 	heard := func(hear func()) func() {
 		return func() {
-			if n.placement.version == version { // else of something later by now
+			if n.placement.version == version { // otherwise a later version has superseded it
 				hear()
 				n.reconcile()
 			}
@@ -48,7 +48,7 @@ func (n *node) learn(version uint64, view control.View) {
 		}
 	})
 	second := heard(func() { maps.Copy(n.placement.actual, view.Actual) })
-	// What is wanted and what is are two watches: one may be ahead of the other.
+	// Desired and actual placement come from separate watches, so either may arrive first.
 	if n.c.chance(2) {
 		first, second = second, first
 	}
@@ -60,7 +60,7 @@ func (n *node) learn(version uint64, view control.View) {
 	second()
 }
 
-// reconcile makes the replicas here those that are wanted, as package node does.
+// reconcile adds and removes local replicas to match the desired placement, as a real node does.
 func (n *node) reconcile() {
 	for _, shard := range n.c.shardIDs() {
 		if want, ok := n.placement.wanted[shard]; ok && !n.placement.going[shard] && n.up() {
@@ -107,7 +107,7 @@ func (n *node) remove(shard uint32, id uint64) {
 	})
 }
 
-// add makes an empty replica, which its group's leader fills; false: not now.
+// add creates an empty replica for the group's leader to fill. It returns false if that is not possible now.
 func (n *node) add(want control.Shard, id uint64) bool {
 	n.c.checks.created(n.c, want.ID, id, n.store)
 	err := n.core.CreateLearner(want.ID, id, want.Gen)
@@ -117,7 +117,7 @@ func (n *node) add(want control.Shard, id uint64) bool {
 		return false
 	case errors.Is(err, replica.ErrReplicaStands):
 	case errors.Is(err, replica.ErrReplicaGone):
-		return false // what is wanted has changed meanwhile
+		return false // the desired placement has changed in the meantime
 	case err != nil:
 		n.c.fail("%s: %w", n, err)
 		return false

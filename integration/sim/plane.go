@@ -23,24 +23,25 @@ type plane struct {
 	mem *control.Memory
 	// audit reads the stored state, and belongs to no store.
 	audit *control.MemoryPlane
-	// away: nobody reaches it; cut are the stores that do not.
+	// away is set while the control plane is unavailable to all nodes. cut holds the names of nodes partitioned from it.
 	away bool
 	cut  map[string]bool
 
 	stores int
-	// seats are the stores' own views of it, in a start of theirs; renewed when their leases were last kept alive.
+	// seats holds each store's current session.
 	seats map[string]*seat
 	// view is the current state, and version counts its changes.
 	view    control.View
 	version uint64
-	// since is when each store became as it is, live or not.
+	// since records when each store last became live or stopped being live.
 	since map[string]standing
-	// officer is the store that is the controller.
+	// officer is the store that is currently elected controller.
 	officer string
 	// ids remembers which replica ids were on a store, for the fault ReusedReplicaID.
 	ids map[string]uint64
 }
 
+// seat is a store's session with the control plane, which lasts for one boot. Its lease expires ttl after renewed.
 type seat struct {
 	plane      *control.MemoryPlane
 	registered bool
@@ -48,6 +49,7 @@ type seat struct {
 	ttl        int64
 }
 
+// standing records whether a store is live, and since when.
 type standing struct {
 	live bool
 	at   int64
@@ -61,7 +63,7 @@ func newPlane() plane {
 	}
 }
 
-// newStore is a uuid that no store had.
+// newStore returns a new, unique store UUID.
 func (p *plane) newStore(name string) string {
 	p.stores++
 	return fmt.Sprintf("%s-disk%d", name, p.stores)
@@ -81,7 +83,8 @@ func (p *plane) start(c *cluster) {
 	c.after(500*millisecond, func() { p.govern(c) })
 }
 
-// reach is a node's way to the control plane; nil if it has none just now.
+// reach returns a node's session, or nil if it cannot reach the control plane. It may arrange for the next response to be
+// lost.
 func (p *plane) reach(n *node) *seat {
 	s := p.seats[n.store]
 	if p.away || p.cut[n.name] || s == nil {
@@ -100,10 +103,10 @@ func (p *plane) done(c *cluster) {
 	p.spread(c)
 }
 
-// joined is a node that has started and wants to register.
+// joined opens a session for a node that has just started, and registers the node.
 func (p *plane) joined(n *node) {
 	if old := p.seats[n.store]; old != nil {
-		// The lease of its earlier start lapses by itself.
+		// The lease from the previous boot expires later.
 		n.c.after(n.c.leaseTTL(), func() {
 			old.plane.Lapse()
 			p.spread(n.c)
@@ -138,7 +141,7 @@ func (p *plane) register(n *node) {
 	}
 }
 
-// heartbeat keeps the leases of those alive who can reach it, and ends those of the others in their time.
+// heartbeat renews the leases of running nodes that can reach the control plane, and expires the others after their TTL.
 func (p *plane) heartbeat(c *cluster) {
 	c.after(100*millisecond, func() { p.heartbeat(c) })
 	if p.away {
@@ -162,7 +165,7 @@ func (p *plane) heartbeat(c *cluster) {
 	p.spread(c)
 }
 
-// leaseTTL is how long a lease outlives its last renewal: three times as long at times.
+// leaseTTL returns a random time for which a lease survives without renewal. It is sometimes about three times the usual.
 func (c *cluster) leaseTTL() int64 {
 	if c.chance(4) {
 		return c.between(4*second, 8*second)
@@ -260,7 +263,7 @@ func (p *plane) govern(c *cluster) {
 		}
 		p.age(c, view)
 		plan, transfers := control.Place(view), control.BalanceLeaders(view)
-		// What was decided is done a while later, whoever is the controller by then.
+		// The decision is carried out after a delay, even if the controller has changed by then.
 		delay := c.between(millisecond, 200*millisecond)
 		if c.chance(5) {
 			delay = c.between(millisecond, 3*second)
@@ -270,7 +273,7 @@ func (p *plane) govern(c *cluster) {
 	}
 }
 
-// age fills in for how long stores have been as they are.
+// age fills in how long each store in view has been live or unreachable, scaled by patience.
 func (p *plane) age(c *cluster, view control.View) {
 	for i := range view.Stores {
 		s := &view.Stores[i]
@@ -311,7 +314,7 @@ func (p *plane) carryOut(n *node, term *control.Term, view control.View, plan co
 	}
 }
 
-// countAgain counts the replicas of next that were given up before standing, on which it follows.
+// countAgain counts the replicas that next brings back: those dropped before standing, the placement that next replaces.
 func (c *cluster) countAgain(standing, next control.Shard) {
 	for _, r := range next.Replicas {
 		if r.RID < standing.NextRID && !slices.Contains(standing.Replicas, r) {
@@ -341,7 +344,7 @@ func (c *cluster) transfer(shard uint32, to string) {
 	}
 }
 
-// reuse is the fault ReusedReplicaID: a replica that comes back to a store gets the id it had there first.
+// reuse plants the fault ReusedReplicaID: a replica that returns to a store gets the id that it first had there.
 func (p *plane) reuse(wanted []control.Shard) {
 	for _, s := range wanted {
 		for i := range s.Replicas {

@@ -29,7 +29,7 @@ func (w *crew) read(j acceptedJob) {
 		rows := n.rows(j.shard)
 		got, ok := fsm.GetJob(rows, j.tenant, j.id)
 		if rows.Err() != nil {
-			return // the disk has failed, which the node has still to notice
+			return // the disk has failed, but the node has not noticed yet
 		}
 		c.count(ReadAtFollower)
 		if !ok || got.Job.Incarnation < j.incarnation {
@@ -100,12 +100,12 @@ func (k *checks) looked(n *node, v replica.Verify, source store.Snapshot) {
 	}
 }
 
-// recount checks the rules that a shard's rows keep among themselves.
+// recount checks that a shard's rows are consistent with each other.
 func (c *cluster) recount(n *node, shard uint32, rows fsm.Reader) {
 	fsm.Check(rows, func(v fsm.Violation) { c.fail("verify: shard %d on %s: %s", shard, n, v) })
 }
 
-// loseRow is the fault RowLost.
+// loseRow plants the fault RowLost by deleting one job's row.
 func (n *node) loseRow(shard uint32) {
 	b := n.engine.NewBatch()
 	n.rows(shard).Scan([]byte{fsm.KindJob}, []byte{fsm.KindJob + 1}, func(key, _ []byte) bool {

@@ -7,14 +7,14 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// diskHistory is a node's part in runs with Config.Rollbacks. Beside the production tracker it counts syncs by itself, so
-// that the simulation knows independently which rollbacks the tracker has to detect.
+// diskHistory is a node's state for runs with Config.Rollbacks. It counts syncs separately from the production tracker, so
+// that the simulation knows independently which rollbacks the tracker must detect.
 type diskHistory struct {
 	tracker *lineage.Tracker
-	// syncs counts the turns that have become durable on this disk.
+	// syncs counts the loop iterations that have been synced to this disk.
 	syncs uint64
-	// witnessed is, for each other store, its syncs when it sent the latest frame that arrived here. inFlight is a copy for
-	// each turn that waits for its sync, and saved the copy of the last durable turn.
+	// witnessed maps each other store to its sync count when it sent the latest frame received here. inFlight holds a copy of
+	// that map for each loop iteration waiting for a sync, and saved is the copy for the last synced one.
 	witnessed, saved map[string]uint64
 	inFlight         []map[string]uint64
 }
@@ -52,8 +52,8 @@ func (n *node) loadTracker(engine *store.Memory) *lineage.Tracker {
 	return tracker
 }
 
-// refusedBy returns a node that knows more about n's store than the tracker's history covers. A node that is down responds
-// from its disk, as one does that is starting.
+// refusedBy returns a node that has seen a later state of n's store than the tracker's history covers, or nil. A node that is
+// down responds from its disk, as a starting node would.
 func (n *node) refusedBy(tracker *lineage.Tracker) *node {
 	if n.c.cfg.Faults.RollbackUnchecked {
 		return nil
@@ -70,7 +70,7 @@ func (n *node) refusedBy(tracker *lineage.Tracker) *node {
 	return nil
 }
 
-// syncBegun and syncDone follow a turn that waits for its sync.
+// syncBegun records that a loop iteration is waiting for a sync. syncDone records that the oldest such sync has finished.
 func (h *diskHistory) syncBegun() { h.inFlight = append(h.inFlight, maps.Clone(h.witnessed)) }
 
 func (h *diskHistory) syncDone() {
@@ -78,7 +78,8 @@ func (h *diskHistory) syncDone() {
 	h.saved, h.inFlight = h.inFlight[0], h.inFlight[1:]
 }
 
-// announcement returns what happens at the receiver of a frame that n sends now, before the frame is stepped.
+// announcement captures n's current disk history, and returns a function that delivers it to the receiver of a frame before
+// the frame is processed.
 func (n *node) announcement() func(to *node) {
 	if !n.c.cfg.Rollbacks {
 		return func(*node) {}

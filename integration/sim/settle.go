@@ -10,17 +10,18 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Bounds of L1: how long after the end of the trouble every shard is served, nothing is due for longer than dueWithin, and
-// everything has come to its end. L1 wants shards served within 3 s, which nearly all are: raft's own timeout, up to 2 s, the
-// votes, and the pause of a node that has lost its disk just before, one after the other, may take a little longer.
+// These are the time limits of the liveness check L1. After faults stop, every shard must be served within ledWithin, no timer
+// may be overdue by more than dueWithin, and all work must finish within endedWithin. L1 asks for shards to be served within 3
+// s, and nearly all are. ledWithin is longer because raft's election timeout (up to 2 s), the vote, and the delay of a node
+// that has just lost its disk can add up to slightly more.
 const (
 	ledWithin   = 6 * second
 	dueWithin   = 5 * second
 	endedWithin = 240 * second
 )
 
-// settle ends the trouble and lets the cluster come to its end: every shard led, every job done, every replica where it is
-// wanted, and all of them alike.
+// settle stops injecting faults and runs until every shard has a leader, all work has finished, and all replicas are in their
+// desired place and identical.
 func (c *cluster) settle() {
 	c.logf("the trouble ends")
 	c.trouble, c.busy = false, false
@@ -29,12 +30,13 @@ func (c *cluster) settle() {
 	for _, n := range c.nodes {
 		n.pausedUntil, n.syncDelay, n.full = 0, 2*millisecond, false
 		if n.failed && n.core != nil {
-			n.stopped(errDisk) // it would notice later, and be down when the trouble is over
+			n.stopped(errDisk) // otherwise it would notice later and go down after faults have stopped
 		}
 		n.start()
 		n.thaw()
 	}
-	// L2: the shards do not need the control plane to go on. What they need it for is counted from when it is back.
+	// L2: shards keep working without the control plane, so some runs leave it unavailable for now. Work that needs it is
+	// timed from its return.
 	if c.cfg.Seed%4 != 0 || c.cfg.Quiet {
 		c.planeBack()
 	}
@@ -78,7 +80,7 @@ func (c *cluster) settle() {
 	}
 }
 
-// finish has operators resume what is paused.
+// finish lifts all pauses and sets the final limits.
 func (w *crew) finish() {
 	for _, j := range w.jobs {
 		if w.paused[j.id] {
@@ -109,7 +111,7 @@ func (c *cluster) undrain() {
 	}
 }
 
-// leader is the node that serves a shard; nil if none does.
+// leader returns the node that serves a shard, or nil if none does.
 func (c *cluster) leader(shard uint32) *node {
 	for _, n := range c.nodes {
 		if n.live() && n.leads(shard) {

@@ -225,7 +225,7 @@ func (c *cluster) after(d int64, do func()) {
 	heap.Push(&c.agenda, event{at: c.now + max(d, 1), seq: c.seq, do: do})
 }
 
-// between is a random duration.
+// between returns a random number from low to high, inclusive.
 func (c *cluster) between(low, high int64) int64 { return low + c.rng.Int64N(high-low+1) }
 
 // chance returns true once in n times while faults are injected, and otherwise false.
@@ -242,7 +242,7 @@ func (c *cluster) note(numbers ...uint64) {
 
 func (c *cluster) count(k Kind) { *c.report.counter(k)++ }
 
-// trueMS is the true time.
+// trueMS returns the simulated Unix time in milliseconds, without any node's clock error.
 func (c *cluster) trueMS() int64 { return epochMS + c.now/millisecond }
 
 func (c *cluster) fail(format string, args ...any) {
@@ -257,7 +257,7 @@ func (c *cluster) logf(format string, args ...any) {
 	}
 }
 
-// form makes a cluster of nodes, each with its first store, whose shards are placed as a control plane's first map says.
+// form creates and starts a cluster of count nodes. The shards are initially placed on the first three.
 func (c *cluster) form(count int) error {
 	for i := range count {
 		c.nodes = append(c.nodes, newNode(c, fmt.Sprintf("n%d", i+1)))
@@ -287,7 +287,7 @@ func (c *cluster) form(count int) error {
 	return c.err
 }
 
-// seedsOf are the replicas that a store begins with.
+// seedsOf returns the initial replicas of a store.
 func seedsOf(wanted []control.Shard, store string) (seeds []replica.Seed) {
 	for _, s := range wanted {
 		seed := replica.Seed{Shard: s.ID}

@@ -9,8 +9,8 @@ import (
 	"github.com/carillon-scheduler/carillon/node/replica"
 )
 
-// upset does one thing to the cluster, and comes back. A single run sees a few of everything; what it sees most of changes
-// from seed to seed.
+// upset injects one random fault and schedules the next. A run sees a few faults of every kind, in a mix that depends on the
+// seed.
 func (c *cluster) upset() {
 	if !c.trouble {
 		return
@@ -83,7 +83,7 @@ func (c *cluster) failDisk(n *node) {
 	c.count(DiskFailed)
 	n.failed = true
 	n.engine.Fail(errDisk)
-	// Whether it has something to write or not: the next thing that it does finds out.
+	// Stop the node soon even if it has nothing to write, because any disk access would reveal the failure.
 	n.after(n.c.between(millisecond, 300*millisecond), func() { n.stopped(errDisk) })
 }
 
@@ -145,7 +145,7 @@ func (c *cluster) cutOff(n, other *node) {
 	})
 }
 
-// planeAway takes the control plane away from everybody.
+// planeAway makes the control plane unavailable to all nodes for a while.
 func (c *cluster) planeAway() {
 	if c.plane.away {
 		return
@@ -169,7 +169,7 @@ func (c *cluster) planeBack() {
 	c.plane.spread(c)
 }
 
-// drain is an operator who empties a store, and thinks better of it.
+// drain simulates an operator who starts draining a store, or cancels the drain if one is in progress.
 func (c *cluster) drain(n *node) {
 	if c.plane.away {
 		return
@@ -184,7 +184,7 @@ func (c *cluster) drain(n *node) {
 		} else {
 			c.count(Drained)
 		}
-		c.plane.mem.LoseAnswers(0) // none of this operator's
+		c.plane.mem.LoseAnswers(0) // never drop the response to this call
 		err := c.plane.audit.SetStoreState(context.Background(), nil, n.store, state)
 		if err != nil && !errors.Is(err, control.ErrStoreGone) {
 			c.fail("drain %s: %w", n, err)
@@ -193,8 +193,8 @@ func (c *cluster) drain(n *node) {
 	}
 }
 
-// wipe loses a node's disk, if every shard is whole: more than one lost disk at a time loses majorities, which nothing can
-// survive. The node comes back with an empty disk under its old name.
+// wipe erases a node's disk, but only if every shard is fully replicated: losing several disks at once could destroy a
+// majority, which no protocol survives. The node restarts under its old name with an empty disk.
 func (c *cluster) wipe(n *node) {
 	if !c.whole() {
 		return
@@ -264,7 +264,7 @@ func (c *cluster) takesOver(n *node) bool {
 	return false
 }
 
-// forget is the fault AmnesiacVoter: the disk comes back empty, and the node goes on as the replicas it had.
+// forget plants the fault AmnesiacVoter: the node restarts with an empty disk but keeps its replica ids.
 func (n *node) forget() {
 	boots := n.boots
 	n.newDisk(n.store)
@@ -297,7 +297,7 @@ func (c *cluster) whole() bool {
 			if !n.up() {
 				return false
 			}
-			// One that is just being filled has nothing to lose, but does not count either.
+			// A replica that is still being filled has no data to lose, but does not count as a copy either.
 			if at, ok := n.core.Inspect(s.ID); !ok || at.ReplicaID != r.RID || at.Applied == 0 || at.Installing {
 				return false
 			}

@@ -92,7 +92,8 @@ func (w *crew) claim(k claim, firstTry bool, got func([]*storagev1.Execution)) {
 	})
 }
 
-// work runs an execution: it takes its time, tells that it lives, and ends with a word, or without.
+// work simulates a worker running an execution: it takes a random time, sends heartbeats and reports an outcome. While faults
+// are injected, it may omit the heartbeats or the report.
 func (w *crew) work(shard uint32, e *storagev1.Execution) {
 	c := w.c
 	if c.chance(15) {
@@ -116,7 +117,7 @@ func (w *crew) work(shard uint32, e *storagev1.Execution) {
 	beats := true
 	if c.chance(4) {
 		takes = c.between(second, 5*second)
-		beats = c.rng.IntN(3) > 0 // one that does not beat comes too late
+		beats = c.rng.IntN(3) > 0 // without heartbeats, the lease may expire before the report
 	}
 	running := true
 	if beats {

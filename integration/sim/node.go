@@ -266,7 +266,7 @@ func (n *node) turn() {
 		n.c.count(LogTruncated)
 	}
 	n.core.KeepPiece()
-	n.core.CheckNewIDs() // checks one shard's entry; the others are applied unchecked
+	n.core.CheckNewIDs() // prechecks the job ids of one entry; the others are applied without that optimization
 	n.carryOut(turn)
 }
 

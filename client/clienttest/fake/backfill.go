@@ -9,7 +9,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// BackfillJob makes nothing: the server knows no past occurrences.
+// BackfillJob returns a task but creates no executions, because the fake does not track past occurrences.
 func (s jobService) BackfillJob(
 	_ context.Context, req *connect.Request[carillonv1.BackfillJobRequest],
 ) (*connect.Response[carillonv1.BackfillJobResponse], error) {
@@ -17,7 +17,7 @@ func (s jobService) BackfillJob(
 	return connect.NewResponse(&carillonv1.BackfillJobResponse{Task: task}), err
 }
 
-// CancelBackfill finds every backfill.
+// CancelBackfill accepts any backfill id and returns a cancelled task.
 func (s jobService) CancelBackfill(
 	_ context.Context, req *connect.Request[carillonv1.CancelBackfillRequest],
 ) (*connect.Response[carillonv1.CancelBackfillResponse], error) {

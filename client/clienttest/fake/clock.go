@@ -10,7 +10,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// fakeStep is how far one AdvanceClock goes at most.
+// fakeStep is the most that one AdvanceClock call advances the clock.
 const fakeStep = 24 * time.Hour
 
 // VirtualClock makes the server report a virtual clock that is set to at. Jobs ignore it: the fake schedules them by the real
@@ -21,7 +21,7 @@ func (s *Server) VirtualClock(at time.Time) {
 	s.virtual = at
 }
 
-// clock is what the server says of its clock. The lock is held.
+// clock returns the clock status that the server reports. The caller must hold the lock.
 func (s clusterService) clock() *carillonv1.Clock {
 	if s.virtual.IsZero() {
 		return &carillonv1.Clock{Time: timestamppb.Now()}
@@ -39,7 +39,7 @@ func (s clusterService) GetClock(
 	return connect.NewResponse(&carillonv1.GetClockResponse{Clock: s.clock()}), nil
 }
 
-// AdvanceClock goes on for a day with one call, and every hour something fires.
+// AdvanceClock advances the clock by at most a day per call, and pretends that something fires every hour.
 func (s clusterService) AdvanceClock(
 	_ context.Context, req *connect.Request[carillonv1.AdvanceClockRequest],
 ) (*connect.Response[carillonv1.AdvanceClockResponse], error) {

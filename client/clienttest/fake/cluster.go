@@ -24,7 +24,7 @@ type fakeNode struct {
 	replicas uint32
 }
 
-// change does one step of a change of a node that makes it be in a state.
+// change performs one step of moving a node to the state to. It fails if refuse returns a reason.
 func (s clusterService) change(
 	name string, to carillonv1.StoreState, refuse func() string,
 ) (*carillonv1.NodeChange, error) {
@@ -58,7 +58,7 @@ func (s clusterService) change(
 	return res, nil
 }
 
-// never refuses.
+// never is a refuse function for change that allows every call.
 func never() string { return "" }
 
 func (s clusterService) DrainNode(
@@ -101,7 +101,7 @@ func (s clusterService) ReplaceStore(
 	return connect.NewResponse(&carillonv1.ReplaceStoreResponse{Change: change}), nil
 }
 
-// livesUndrained refuses what may not be done to a node that lives and has replicas.
+// livesUndrained returns a refuse function for change that rejects a live node that still has replicas.
 func (s clusterService) livesUndrained(name string) func() string {
 	return func() string {
 		if node := s.nodes[name]; name == "n3" || node != nil && node.replicas == 0 {
@@ -111,7 +111,7 @@ func (s clusterService) livesUndrained(name string) func() string {
 	}
 }
 
-// TransferLeader has one shard, 1, which n1 leads, and a replica of it on n2.
+// TransferLeader knows only shard 1, which is led by n1 and has another replica on n2.
 func (s clusterService) TransferLeader(
 	_ context.Context, req *connect.Request[carillonv1.TransferLeaderRequest],
 ) (*connect.Response[carillonv1.TransferLeaderResponse], error) {
@@ -133,7 +133,8 @@ func (s clusterService) TransferLeader(
 	return connect.NewResponse(res), nil
 }
 
-// hotSpots are the n tenants and fairness keys with most starts, all of which count as the last minute's; nil for none.
+// hotSpots returns the n tenants and fairness keys with the most starts, or nil if there are none. All starts are reported as
+// having happened in the last minute.
 func (s clusterService) hotSpots(n int) *carillonv1.HotSpots {
 	if n == 0 {
 		return nil

@@ -8,7 +8,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// drainError refuses new work of a queue that is draining.
+// drainError returns the error that rejects new work if the queue is draining, and otherwise nil.
 func (s *Server) drainError(queue string) error {
 	if !s.queues[queue].GetDraining() {
 		return nil
@@ -17,7 +17,7 @@ func (s *Server) drainError(queue string) error {
 	return Fail(connect.CodeFailedPrecondition, said, &carillonv1.FieldViolation{Field: "queue", Description: said})
 }
 
-// left counts what a queue has to work off; all that does not run waits.
+// left counts a queue's unfinished executions. Those that are not running count as waiting.
 func (s *Server) left(queue string) *carillonv1.QueueLeft {
 	left := &carillonv1.QueueLeft{}
 	for _, e := range s.executions {

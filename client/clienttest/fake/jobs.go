@@ -24,7 +24,7 @@ type job struct {
 	spec    *carillonv1.JobSpec
 	receipt *carillonv1.JobReceipt
 	pending *execution
-	// cron is set for jobs with such a schedule.
+	// cron is the compiled schedule of a cron job, and nil for other jobs.
 	cron *cron.Schedule
 }
 
@@ -37,9 +37,9 @@ type execution struct {
 	fencing uint64
 	claimID string
 	lease   time.Duration
-	// cancelTold: a claim of its worker has said that it is cancelled.
+	// cancelTold is set once a claim response has notified the worker of the cancellation.
 	cancelTold bool
-	// What a requeue gave it in place of its job's; nil: nothing.
+	// payload and contentType are set by a requeue to override the job's. They are nil otherwise.
 	payload     []byte
 	contentType *string
 }
@@ -79,7 +79,7 @@ func (s jobService) BatchCreateJobs(
 	return connect.NewResponse(res), nil
 }
 
-// itemError is a call's error as that of a batch's item.
+// itemError converts a call's error to the error of one item in a batch.
 func itemError(err error) *carillonv1.ItemError {
 	var failed *connect.Error
 	if !errors.As(err, &failed) {
@@ -160,7 +160,7 @@ func differing(a, b *carillonv1.JobSpec) []string {
 	return fields
 }
 
-// accept stores a new job. The lock is held.
+// accept stores a new job. The caller must hold the lock.
 func (s *Server) accept(key name, spec *carillonv1.JobSpec, cronSchedule *cron.Schedule) *carillonv1.JobReceipt {
 	now := time.Now()
 	j := &job{spec: spec, cron: cronSchedule, Job: &carillonv1.Job{
@@ -200,7 +200,7 @@ func (s *Server) accept(key name, spec *carillonv1.JobSpec, cronSchedule *cron.S
 	return j.receipt
 }
 
-// expect makes the execution of a job's next occurrence. The lock is held.
+// expect creates the execution for a job's next occurrence. The caller must hold the lock.
 func (s *Server) expect(j *job, due time.Time) {
 	j.NextTime = timestamppb.New(due)
 	j.pending = s.addExecution(j, due, carillonv1.ExecutionKind_EXECUTION_KIND_SCHEDULE, "s")
@@ -225,7 +225,7 @@ func (s *Server) wake() {
 	s.changed = make(chan struct{})
 }
 
-// find is a live job. The lock is held.
+// find returns a live job, or an error if there is none. The caller must hold the lock.
 func (s *Server) find(tenant, id string) (*job, error) {
 	j := s.jobs[name{orDefault(tenant), id}]
 	if j == nil || j.GetState() == carillonv1.JobState_JOB_STATE_DELETED {
@@ -248,7 +248,7 @@ func (s jobService) GetJob(
 	return connect.NewResponse(&carillonv1.GetJobResponse{Job: res}), nil
 }
 
-// stoppedBy names the pauses that stop a job besides its own. The lock is held.
+// stoppedBy lists the pauses that apply to a job, other than its own. The caller must hold the lock.
 func (s *Server) stoppedBy(j *job) (by []string) {
 	if s.queues[j.GetQueue()].GetPaused() {
 		by = append(by, "queue:"+j.GetQueue())
@@ -264,7 +264,7 @@ func (s *Server) stoppedBy(j *job) (by []string) {
 	return by
 }
 
-// lastRun is the newest execution of a job's schedule that has begun. The lock is held.
+// lastRun returns the job's latest scheduled execution that has started. The caller must hold the lock.
 func (s *Server) lastRun(j *job) (last *carillonv1.LastRun) {
 	for _, e := range s.executions {
 		if e.job == j && e.GetKind() == carillonv1.ExecutionKind_EXECUTION_KIND_SCHEDULE && e.GetAttempt() > 0 {
@@ -299,7 +299,7 @@ func (s jobService) ListJobs(
 	return connect.NewResponse(res), nil
 }
 
-// hasLabels says whether labels have all that filters name: "key=value", or "key" for any value.
+// hasLabels reports whether labels match every filter. A filter is "key=value", or "key" for any value.
 func hasLabels(labels map[string]string, filters []string) bool {
 	for _, filter := range filters {
 		key, value, exact := strings.Cut(filter, "=")
@@ -310,7 +310,7 @@ func hasLabels(labels map[string]string, filters []string) bool {
 	return true
 }
 
-// page cuts a list; its token is the index of the next item.
+// page returns one page of a list and the next page token, which is the index of the next item.
 func page[T any](all []T, size int32, token string) ([]T, string) {
 	var from int
 	if token != "" {
@@ -325,7 +325,7 @@ func page[T any](all []T, size int32, token string) ([]T, string) {
 	return all[min(from, end):end], ""
 }
 
-// change changes a job under its expected version.
+// change applies f to a job after checking its expected version.
 func (s *Server) change(tenant, id string, expected uint64, f func(*job)) (*carillonv1.Job, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -353,7 +353,7 @@ func (s jobService) UpdateJob(
 	j, err := s.change(r.GetTenant(), r.GetId(), r.GetExpectedVersion(), func(j *job) {
 		patch(j.ProtoReflect(), r.GetJob().ProtoReflect(), r.GetUpdateMask().GetPaths())
 		if r.GetJob().GetSchedule() != nil {
-			// The occurrence that is pending stays: the times after it are not known.
+			// Keep the pending occurrence. The fake does not compute the times after it.
 			j.NextTimes, j.FiresPerDay = nil, 0
 		}
 	})
@@ -387,7 +387,7 @@ func (s jobService) ResumeJob(
 	return connect.NewResponse(&carillonv1.ResumeJobResponse{Job: j}), err
 }
 
-// PreviewResume says of each job that one would run and two would not.
+// PreviewResume returns the same counts for every job: one occurrence would run and two would be skipped.
 func (s jobService) PreviewResume(
 	_ context.Context, req *connect.Request[carillonv1.PreviewResumeRequest],
 ) (*connect.Response[carillonv1.PreviewResumeResponse], error) {

@@ -49,7 +49,7 @@ func (s jobService) ListOccurrences(
 	return connect.NewResponse(res), nil
 }
 
-// span is the range that a request asks for. A day is its first second.
+// span returns the time range of a request. A date without a time means the start of that day.
 func (j *job) span(req *carillonv1.ListOccurrencesRequest) (from, to *timestamppb.Timestamp, err error) {
 	from, to = req.GetFrom(), req.GetTo()
 	if req.GetFromLocal() != "" {
@@ -61,7 +61,7 @@ func (j *job) span(req *carillonv1.ListOccurrencesRequest) (from, to *timestampp
 	return from, to, err
 }
 
-// instant is when the clock of a job's zone shows a day or a time.
+// instant parses a local date, or date and time, in the job's time zone.
 func (j *job) instant(local string) (*timestamppb.Timestamp, error) {
 	at, err := time.Parse(time.DateOnly, local)
 	if err != nil {
@@ -76,7 +76,7 @@ func (j *job) instant(local string) (*timestamppb.Timestamp, error) {
 	return timestamppb.New(at), nil
 }
 
-// isBefore is never so of an instant that is not set.
+// isBefore reports whether a is before b. It returns false if either is nil.
 func isBefore(a, b *timestamppb.Timestamp) bool {
 	return a != nil && b != nil && a.AsTime().Before(b.AsTime())
 }

@@ -72,7 +72,7 @@ func (s jobService) PutJob(
 	return connect.NewResponse(&carillonv1.PutJobResponse{Job: job, Outcome: outcome}), nil
 }
 
-// planned is a job as it would be, from a server that nobody sees.
+// planned returns the job that spec would create. It uses a temporary server, so nothing is stored.
 func planned(key name, spec *carillonv1.JobSpec, cronSchedule *cron.Schedule) *carillonv1.Job {
 	s := NewServer()
 	s.accept(key, spec, cronSchedule)

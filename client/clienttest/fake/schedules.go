@@ -17,7 +17,7 @@ import (
 
 type scheduleService struct{ *Server }
 
-// compile makes a schedule that says when a cron job fires; its error is that of the call.
+// compile compiles a cron schedule. Its error can be returned to the client as it is.
 func compile(c *carillonv1.Cron) (*cron.Schedule, error) {
 	spec := cron.Spec{
 		Lines: c.GetLines(), Zone: cmp.Or(c.GetZone(), "UTC"),
@@ -39,7 +39,8 @@ func compile(c *carillonv1.Cron) (*cron.Schedule, error) {
 	return s, nil
 }
 
-// next is a recurring job's first occurrence after an instant; ok is false if there is none. The lock is held.
+// next returns a recurring job's first occurrence after the given time; ok is false if there is none. The caller must hold the
+// lock.
 func (j *job) next(after time.Time) (at time.Time, ok bool) {
 	if every := j.GetSchedule().GetEvery(); every != nil {
 		return after.Add(every.GetInterval().AsDuration()), true
@@ -51,7 +52,7 @@ func (j *job) next(after time.Time) (at time.Time, ok bool) {
 	return o.At, ok
 }
 
-// showTimes shows a cron job's five times after an instant. The lock is held.
+// showTimes fills in a cron job's next five fire times after the given time. The caller must hold the lock.
 func (j *job) showTimes(after time.Time) {
 	j.NextTimes = nil
 	if j.cron == nil {
@@ -68,7 +69,7 @@ func (j *job) showTimes(after time.Time) {
 	}
 }
 
-// local is what the clock of a job's zone shows at an instant.
+// local formats t as a local time in the job's time zone.
 func (j *job) local(t *timestamppb.Timestamp) string {
 	at := t.AsTime()
 	if j.cron != nil {
@@ -82,7 +83,7 @@ func localOf(o *cron.Occurrence) string {
 	return o.At.In(time.FixedZone("", o.OffsetSeconds)).Format(time.RFC3339)
 }
 
-// PreviewSchedule knows no spread, and no bounds of intervals.
+// PreviewSchedule ignores spread (jitter) and the bounds of interval schedules.
 func (s scheduleService) PreviewSchedule(
 	_ context.Context, req *connect.Request[carillonv1.PreviewScheduleRequest],
 ) (*connect.Response[carillonv1.PreviewScheduleResponse], error) {
@@ -130,7 +131,7 @@ func (s scheduleService) PreviewSchedule(
 	return connect.NewResponse(res), nil
 }
 
-// ZonesChanged lets ListZoneChanges list changes.
+// ZonesChanged provides the time zone changes that ListZoneChanges returns.
 func (s *Server) ZonesChanged(changes ...*carillonv1.ZoneChange) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -153,7 +154,7 @@ func (s scheduleService) ListZoneChanges(
 	return connect.NewResponse(proto.CloneOf(res)), nil
 }
 
-// previewOf is the preview of a schedule in UTC.
+// previewOf returns the preview of a schedule in UTC.
 func previewOf(req *carillonv1.PreviewScheduleRequest, after time.Time) *carillonv1.PreviewScheduleResponse {
 	res := &carillonv1.PreviewScheduleResponse{Schedule: req.GetSchedule()}
 	fires := func(at time.Time) {

@@ -39,14 +39,14 @@ type Server struct {
 	tenants    map[string]*carillonv1.Tenant
 	rules      map[string]*carillonv1.PauseRule
 	nodes      map[string]*fakeNode
-	// purges holds the responses to purges, keyed by request id and ids.
+	// purges holds the responses to purges, keyed by request id and execution ids.
 	purges map[string]*carillonv1.Task
-	// zoneChanges are what ListZoneChanges lists.
+	// zoneChanges are the changes that ListZoneChanges returns.
 	zoneChanges []*carillonv1.ZoneChange
 	// virtual is the virtual clock's time, or zero if there is no virtual clock.
 	virtual time.Time
 	fencing uint64
-	// changed is closed and replaced when something became ready.
+	// changed is closed and replaced to wake waiting claims when an execution may have become ready.
 	changed chan struct{}
 }
 
@@ -97,7 +97,7 @@ func (s *Server) After(f func(context.Context, Call) error) {
 	s.after = f
 }
 
-// Calls is how often method was called.
+// Calls returns the number of times that method was called.
 func (s *Server) Calls(method string) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()

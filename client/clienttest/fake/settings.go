@@ -16,7 +16,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// sorted is the values of m by key.
+// sorted returns the values of m, sorted by key.
 func sorted[T any](m map[string]T) []T {
 	var all []T
 	for _, k := range slices.Sorted(maps.Keys(m)) {
@@ -25,7 +25,8 @@ func sorted[T any](m map[string]T) []T {
 	return all
 }
 
-// patch copies the fields that from has, or that paths name, to those of the same name.
+// patch copies the fields that are set in from to the fields of the same name in to. It clears those that are unset in from
+// but listed in paths.
 func patch(to, from protoreflect.Message, paths []string) {
 	for i := range from.Descriptor().Fields().Len() {
 		f := from.Descriptor().Fields().Get(i)
@@ -282,7 +283,7 @@ func (s clusterService) GetCluster(
 	}), nil
 }
 
-// topTenants are the n tenants with most jobs.
+// topTenants returns the n tenants with the most jobs.
 func (s clusterService) topTenants(n int) (top []*carillonv1.TenantLoad) {
 	jobs := map[string]uint64{}
 	for key := range s.jobs {

@@ -58,7 +58,7 @@ func (s workerService) Claim(
 	}
 }
 
-// tellCancel reports whether an execution of a worker was cancelled, once for each.
+// tellCancel reports whether one of the worker's executions has been cancelled. Each cancellation is reported only once.
 func (s *Server) tellCancel(worker string) (told bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -87,7 +87,7 @@ func (s *Server) grant(
 		return leases[:min(len(leases), most)], next, s.changed
 	}
 	now := time.Now()
-	// Recurring jobs add to the list while it is walked.
+	// Recurring jobs append to the list during the loop.
 	for i := 0; i < len(s.executions) && len(leases) < most; i++ {
 		e := s.executions[i]
 		if !s.claimable(e, req.GetQueues()) {
@@ -169,7 +169,7 @@ func (s *Server) leaseOf(e *execution) *carillonv1.Lease {
 	return l
 }
 
-// held is the execution that a token holds, or nil. The lock is held.
+// held returns the execution if it is leased under token, and otherwise nil. The caller must hold the lock.
 func (s *Server) held(id, token string) *execution {
 	for _, e := range s.executions {
 		if e.GetId() == id && e.GetState() == leased && token == fmt.Sprintf("token-%d", e.fencing) {
@@ -179,7 +179,7 @@ func (s *Server) held(id, token string) *execution {
 	return nil
 }
 
-// Take ends the lease of an execution, as if it had run out: its worker has lost it, and it is ready again.
+// Take ends an execution's lease as if it had expired. The worker loses the lease, and the execution becomes ready again.
 func (s *Server) Take(executionID string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -249,7 +249,7 @@ func (s workerService) Complete(
 	return connect.NewResponse(res), nil
 }
 
-// complete ends an attempt. The lock is held.
+// complete ends an attempt. The caller must hold the lock.
 func (s *Server) complete(item *carillonv1.CompleteItem) (carillonv1.ExecutionState, error) {
 	e := s.held(item.GetExecutionId(), item.GetLeaseToken())
 	if e == nil {
@@ -291,7 +291,7 @@ func (s *Server) complete(item *carillonv1.CompleteItem) (carillonv1.ExecutionSt
 	return e.GetState(), nil
 }
 
-// completeCancelled ends what was cancelled, whatever its worker says: a success comes too late.
+// completeCancelled ends a cancelled execution regardless of the reported outcome, even a success.
 func (s *Server) completeCancelled(e *execution, item *carillonv1.CompleteItem) (carillonv1.ExecutionState, error) {
 	outcome, err := carillonv1.Outcome_OUTCOME_CANCELLED, error(nil)
 	if item.GetSucceeded() != nil {
@@ -417,13 +417,13 @@ func (s executionService) CancelExecution(
 	return nil, Fail(connect.CodeNotFound, fmt.Sprintf("execution %q not found", req.Msg.GetId()))
 }
 
-// died reports whether e is a dead letter with text in its error, since before an instant if there is one.
+// died reports whether e is a dead letter whose error contains text and, unless before is nil, that finished before then.
 func (e *execution) died(before *timestamppb.Timestamp, text string) bool {
 	return e.GetState() == dead && strings.Contains(e.GetError(), text) &&
 		(before == nil || e.GetFinishTime().AsTime().Before(before.AsTime()))
 }
 
-// eachDead calls f for the dead letters that are named or match, and sums them up as a task.
+// eachDead calls f for each dead letter that is listed in ids or matches filter, and returns a finished task with the counts.
 func (s *Server) eachDead(
 	id string, ids []string, filter *carillonv1.DeadLetterFilter, f func(*execution),
 ) *carillonv1.Task {
@@ -463,7 +463,7 @@ func (s executionService) RequeueDeadLetters(
 	return connect.NewResponse(&carillonv1.RequeueDeadLettersResponse{Task: t}), nil
 }
 
-// requeue changes what a request names, and writes it down.
+// requeue applies a request's overrides to e, and records the requeue in its history.
 func (e *execution) requeue(r *carillonv1.RequeueDeadLettersRequest) {
 	entry := &carillonv1.Requeue{
 		Time: timestamppb.Now(), AfterAttempt: e.GetAttempt(), By: r.GetRequestedBy(), RequestId: r.GetRequestId(),

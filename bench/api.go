@@ -94,7 +94,7 @@ func (s *rotation) RoundTrip(req *http.Request) (*http.Response, error) {
 	return s.next.RoundTrip(&sent)
 }
 
-// parseTargets reads URLs or host:port, separated by commas, as URLs.
+// parseTargets converts a comma-separated list of URLs or host:port addresses to URLs.
 func parseTargets(text string) ([]string, error) {
 	var bases []string
 	for _, base := range strings.Split(text, ",") {
@@ -113,8 +113,8 @@ func parseTargets(text string) ([]string, error) {
 // close drops the connection.
 func (a *api) close() { a.transport.CloseIdleConnections() }
 
-// vtCodec encodes messages by their generated code instead of by reflection, so that the bench takes little of the CPU
-// that it shares with the server. On the wire it is the usual protobuf.
+// vtCodec encodes messages with generated code instead of reflection, so that the benchmark takes little CPU from the server.
+// The wire format is ordinary protobuf.
 type vtCodec struct{ codec.Proto }
 
 type unsafeMessage interface {
@@ -122,7 +122,7 @@ type unsafeMessage interface {
 	UnmarshalVTUnsafe(src []byte) error
 }
 
-// Unmarshal copies src once, as it goes back to a pool, and lets all strings and byte fields refer to the copy.
+// Unmarshal copies src once, because the caller returns it to a pool. All string and bytes fields refer to the copy.
 func (c vtCodec) Unmarshal(src []byte, msg any) error {
 	m, ok := msg.(unsafeMessage)
 	if !ok {

@@ -55,7 +55,7 @@ type Config struct {
 	// Log receives progress messages.
 	Log *slog.Logger
 
-	waits *waits // of tests; nil: the default
+	waits *waits // set by tests; nil selects the defaults
 }
 
 // All is the workload name that runs every workload with a performance budget.
@@ -218,7 +218,7 @@ func byLateness(r *Result) float64 {
 	return r.LatenessMS.P99
 }
 
-// repeat runs w as often as asked, each time on a fresh server, and takes the median of each of its results.
+// repeat runs w the configured number of times, each on a new server, and returns the median of each of its results.
 func repeat(ctx context.Context, c Config, w *workload) ([]Result, error) {
 	var runs [][]Result
 	for k := range max(1, c.Repeat) {

@@ -193,7 +193,7 @@ func runAll(ctx context.Context, c Config, out io.Writer) error {
 		}
 		byRun[p.name] = results
 		all = append(all, results...)
-		if c.JSON { // as they come: all together take long
+		if c.JSON { // print each result at once, because the whole series takes long
 			if err := printResults(out, true, results); err != nil {
 				return err
 			}

@@ -11,7 +11,7 @@ const (
 	duePace = 10 * time.Millisecond
 	// foresight is the safety factor on the creation time that is estimated from the warm-up.
 	foresight = 1.5
-	// workersAhead is how long before the first job is due the workers begin to wait.
+	// workersAhead is how long before the first due time the workers start claiming.
 	workersAhead = time.Second
 )
 
@@ -23,7 +23,7 @@ func runLateness(ctx context.Context, s *session) ([]Result, error) {
 	return s.duePhases(ctx, 0, nil)
 }
 
-// runBurst lets all jobs fall due within one second, and meanwhile makes other calls.
+// runBurst makes all jobs due within one second, and measures unrelated calls while they run.
 func runBurst(ctx context.Context, s *session) ([]Result, error) {
 	p := &prober{api: s.observers, session: s}
 	if err := p.prepare(ctx); err != nil {

@@ -36,7 +36,7 @@ func rivalPriority(i int) uint32 { return uint32(i % priorities) }
 // Share is the fraction of deliveries that one tenant or priority received, and how long its jobs waited.
 type Share struct {
 	Of string `json:"of"`
-	// Declared and Had are in percent.
+	// Declared is the configured share and Had the share received, both in percent.
 	Declared float64    `json:"declared_percent"`
 	Had      float64    `json:"had_percent"`
 	WaitMS   *Quantiles `json:"wait_ms"`
@@ -116,7 +116,7 @@ func (r *Result) fairness(l *ledger) {
 		}
 	}
 	if end <= from {
-		return // too few jobs, or somebody was served alone
+		return // too few jobs, or the classes did not compete
 	}
 	r.StretchSeconds = rounded(float64(all[end-1].waitUS-all[from].waitUS) / 1e6)
 	sum := 0.0

@@ -49,7 +49,7 @@ func newFleet(binary string, n, shards int) (*fleet, error) {
 	return f, nil
 }
 
-// cluster prepares the nodes of a cluster: a secret, and an address for each.
+// cluster generates the cluster secret and an address for each node.
 func (f *fleet) cluster(binary string, n int) error {
 	secret := filepath.Join(f.dir, "secret")
 	if err := os.WriteFile(secret, []byte(hex.EncodeToString(randomBytes(32))), 0o600); err != nil {
@@ -116,7 +116,7 @@ func (f *fleet) start(ctx context.Context) error {
 	return group.Wait()
 }
 
-// kill ends all processes at once, restart starts them again on their data.
+// kill kills all server processes immediately. restart starts them again with their existing data.
 func (f *fleet) kill() error {
 	var errs []error
 	for _, s := range f.nodes {

@@ -69,7 +69,7 @@ func (w *goWorkers) work(ctx context.Context, number int) error {
 	var protocols http.Protocols
 	protocols.SetUnencryptedHTTP2(true)
 	protocols.SetHTTP2(true)
-	// Like the client's own.
+	// Configured like the client's default transport.
 	transport := &http.Transport{Protocols: &protocols, MaxConnsPerHost: 1, DisableCompression: true}
 	defer transport.CloseIdleConnections()
 	at := number % len(w.bases)
@@ -112,7 +112,7 @@ func (w *goWorkers) completed(res *carillonv1.CompleteResponse) {
 		}
 	}
 	w.mu.Unlock()
-	if _, err := w.ledger.complete(done, results); err != nil { // what is to be sent again the worker sends again
+	if _, err := w.ledger.complete(done, results); err != nil { // the worker does its own retries
 		w.fail(err)
 	}
 }

@@ -29,10 +29,10 @@ type ledger struct {
 
 // account is the ledger's record of one item.
 type account struct {
-	fencing    uint64 // of the last lease
-	completed  uint64 // fencing number of the accepted completion
-	latenessUS int32  // of the first receipt
-	attempt    uint32 // of the last lease; 0: never delivered
+	fencing    uint64 // fencing token of the latest lease
+	completed  uint64 // fencing token of the accepted completion
+	latenessUS int32  // lateness of the first delivery
+	attempt    uint32 // attempt number of the latest lease; 0 if never delivered
 	state      jobState
 }
 
@@ -54,9 +54,9 @@ type tally struct {
 	delivered   int // received at least once
 	completed   int // with an accepted completion
 	redelivered int // further attempts after a lease had ended
-	duplicates  int // deliveries nobody asked for, and second accepted completions
-	early       int // received before nominal
-	corrupt     int // payload, tenant, queue or nominal time is not the job's, or no such item was accepted
+	duplicates  int // unexpected repeat deliveries, and second accepted completions
+	early       int // received before the nominal time
+	corrupt     int // wrong payload, tenant, queue or nominal time, or never accepted
 	stale       int // completions refused because the lease was no longer ours
 	lost        int // acknowledged, but not completed; set by close
 	examples    []string
@@ -95,7 +95,7 @@ func (l *ledger) created(i int, s jobState) {
 	}
 }
 
-// delivery is one lease that was received, to be completed.
+// delivery is a lease that was received and must be completed.
 type delivery struct {
 	item  int
 	lease *carillonv1.Lease
@@ -248,7 +248,7 @@ func (l *ledger) checkFinished() {
 	}
 }
 
-// lastSeen is when something was last received or completed.
+// lastSeen returns the time of the latest delivery or completion.
 func (l *ledger) lastSeen() time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -281,10 +281,10 @@ func (l *ledger) note(counter *int, words string) {
 	}
 }
 
-// lateness returns the first receipts' lateness in microseconds, one for each item delivered, in no order.
+// lateness returns the lateness of each delivered item's first delivery, in microseconds and in no particular order.
 func (l *ledger) lateness() []int32 { return l.latenessOf(0, len(l.items)) }
 
-// latenessOf is lateness of the items first to end-1.
+// latenessOf is like lateness, for the items first to end-1.
 func (l *ledger) latenessOf(first, end int) []int32 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -297,7 +297,7 @@ func (l *ledger) latenessOf(first, end int) []int32 {
 	return out
 }
 
-// settled is the account of each item.
+// settled returns the account of each item.
 func (l *ledger) settled() []account {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -310,7 +310,7 @@ type receipt struct {
 	latenessUS int32
 }
 
-// atUS is the instant of receipt in microseconds UTC.
+// atUS returns the time of receipt in Unix microseconds.
 func (r receipt) atUS() int64 { return r.dueMS*1000 + int64(r.latenessUS) }
 
 // receipts returns the first receipt of every item delivered, in no order.

@@ -23,7 +23,7 @@ const (
 	metricRSS        = "process_resident_memory_bytes"
 )
 
-// maxMetricsBytes bounds a page of metrics.
+// maxMetricsBytes limits the size of a /metrics response.
 const maxMetricsBytes = 16 << 20
 
 // samples holds, by metric name, the sum over all label sets.

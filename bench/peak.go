@@ -16,7 +16,7 @@ const (
 	peakLength = 10
 	calmAfter  = 35
 	peakFactor = 10
-	// rateUnits is how many units of the rate are offered in all.
+	// rateUnits is the total load, as the number of time units that it would take at the base rate.
 	rateUnits = calmBefore + peakFactor*peakLength + calmAfter
 )
 
@@ -81,7 +81,7 @@ func runPeak(ctx context.Context, s *session) ([]Result, error) {
 	return []Result{r}, nil
 }
 
-// offers says when each job is to be offered, at perUnit jobs a unit in the calm phases.
+// offers computes each job's submission time. The base rate is perUnit jobs per time unit.
 func offers(start time.Time, perUnit int, unit time.Duration) func(i int) time.Time {
 	units := func(i, rate int) time.Duration { return time.Duration(float64(i) / float64(rate) * float64(unit)) }
 	before, peak := calmBefore*perUnit, peakFactor*peakLength*perUnit
@@ -102,11 +102,11 @@ type offering struct {
 	api     *api
 	creates *creates
 	at      func(i int) time.Time
-	items   int // of a batch: at most what a tenth of a second brings in a calm phase
+	items   int // batch size: at most a tenth of a second's jobs at the base rate
 
 	mu       sync.Mutex
 	unsent   int
-	hintless int // refused without a time to wait
+	hintless int // rejections without a retry hint
 }
 
 func (o *offering) run(ctx context.Context) error {
@@ -129,7 +129,7 @@ func (o *offering) run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// offer sends jobs first..end-1 when the last of them is to be offered.
+// offer submits jobs first..end-1 at the planned time of the last one.
 func (o *offering) offer(ctx context.Context, b *batch, first, end int) error {
 	planned := o.at(end - 1)
 	if time.Since(planned) > unsentAfter {
@@ -149,7 +149,7 @@ func (o *offering) offer(ctx context.Context, b *batch, first, end int) error {
 	defer o.mu.Unlock()
 	for k, i := range b.numbers {
 		refused := b.refusals[k]
-		if refused.code == "resource_exhausted" { // certain: it was not accepted
+		if refused.code == "resource_exhausted" { // a definite rejection
 			o.creates.settled(i, shed)
 		} else {
 			o.creates.settled(i, unknown)

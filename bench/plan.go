@@ -36,7 +36,7 @@ type plan struct {
 	fairnessKeys int
 }
 
-// newPlan makes a plan of n jobs. queuePrefix sets the queues of this run apart from whatever else the server holds.
+// newPlan returns a plan of n jobs. queuePrefix keeps this run's queues separate from others on the server.
 func newPlan(seed uint64, n int, queuePrefix string, due func(i int) int64) *plan {
 	p := &plan{seed: seed, n: n, due: due}
 	for q := range queues {
@@ -45,8 +45,8 @@ func newPlan(seed uint64, n int, queuePrefix string, due func(i int) int64) *pla
 	return p
 }
 
-// uniform spreads n jobs evenly over span from start on. Consecutive numbers lie far apart, as the order in which real
-// jobs are created says little about when they are due.
+// uniform spreads the due times of n jobs evenly over span, beginning at start. Consecutive jobs are due far apart, because
+// the order in which real jobs are created says little about when they are due.
 func uniform(start time.Time, span time.Duration, n int) func(int) int64 {
 	first, ms := start.UnixMilli(), uint64(span.Milliseconds())
 	stride := coprime(n)
@@ -56,8 +56,8 @@ func uniform(start time.Time, span time.Duration, n int) func(int) int64 {
 	}
 }
 
-// coprime is a number near the golden section of n that shares no factor with it, so that i*coprime mod n visits every
-// slot once.
+// coprime returns a number near n divided by the golden ratio that shares no factor with n, so that i*coprime mod n visits
+// every slot once.
 func coprime(n int) uint64 {
 	gcd := func(a, b uint64) uint64 {
 		for b != 0 {
@@ -163,7 +163,7 @@ func (p *plan) payload(dst []byte, i int) {
 	}
 }
 
-// number is the job that payload belongs to; ok is false if it is not, byte by byte, the payload of a job of this plan.
+// number returns the number of the job that payload belongs to. ok is false unless it exactly matches a payload of this plan.
 func (p *plan) number(payload []byte) (i int, ok bool) {
 	if len(payload) != PayloadBytes {
 		return 0, false
@@ -177,8 +177,7 @@ func (p *plan) number(payload []byte) (i int, ok bool) {
 	return int(n), string(want[:]) == string(payload)
 }
 
-// fill turns req into the request that creates job i. It overwrites what a former fill left there, so that a caller may
-// keep one request per item of its batches.
+// fill turns req into the request that creates job i. It overwrites earlier contents, so callers can reuse requests.
 func (p *plan) fill(req *carillonv1.CreateJobRequest, i int) {
 	if req.Job == nil {
 		req.Job = &carillonv1.JobSpec{
@@ -198,7 +197,7 @@ func (p *plan) fill(req *carillonv1.CreateJobRequest, i int) {
 		req.Job.Priority = &priority
 	}
 	if p.recurs != nil {
-		req.Job.Id = req.IdempotencyKey // the spread follows from it
+		req.Job.Id = req.IdempotencyKey // the ID determines the spread (jitter)
 		req.Job.Schedule = p.recurs.schedule(p.nominal(i))
 		return
 	}
@@ -226,7 +225,7 @@ func unmix(x uint64) uint64 {
 	return x ^ x>>30 ^ x>>60
 }
 
-// inverse is the multiplicative inverse of odd a modulo 2^64, by Newton's iteration, which doubles the right bits.
+// inverse returns the multiplicative inverse of odd a modulo 2^64. Each Newton iteration doubles the number of correct bits.
 func inverse(a uint64) uint64 {
 	x := a
 	for range 5 {

@@ -15,9 +15,9 @@ import (
 
 const (
 	probeEvery = 10 * time.Millisecond
-	probeLimit = 64     // in flight
-	probeJobs  = 100    // to be read
-	maxProbes  = 200000 // in one run: more than half an hour of them
+	probeLimit = 64     // maximum number of calls in flight
+	probeJobs  = 100    // number of jobs created for GetJob to read
+	maxProbes  = 200000 // per run; enough for more than half an hour
 )
 
 // prober measures the latency of calls unrelated to the load, alternating GetJob and CreateJob at a fixed rate. A slow call does
@@ -32,7 +32,7 @@ type prober struct {
 	mu       sync.Mutex
 	samples  []int32 // microseconds
 	failures int
-	failure  error // the last
+	failure  error // the latest failure
 }
 
 // prepare creates the jobs that are read later.

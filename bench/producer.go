@@ -27,7 +27,7 @@ const (
 // fingerprint that the audit later compares with the server's listing.
 type creates struct {
 	plan *plan
-	// first and end-1 are the first and last job to create; end 0: all of the plan.
+	// first and end-1 are the first and last jobs to create. If end is 0, all jobs of the plan are created.
 	first, end int
 	ledger     *ledger // nil: these jobs are not due within the run
 	print      *fingerprint
@@ -75,7 +75,8 @@ type batch struct {
 	creates *creates
 	slots   []*carillonv1.CreateJobRequest
 	request *carillonv1.BatchCreateJobsRequest
-	// numbers are the jobs in the request; after send those that were not accepted, refusals saying why.
+	// numbers lists the jobs in the request. After send, it lists those that were not accepted, and refusals gives the
+	// reasons.
 	numbers  []int
 	refusals []refusal
 }
@@ -83,12 +84,12 @@ type batch struct {
 // refusal is a temporary rejection of a job.
 type refusal struct {
 	code, message string
-	// after is how long to wait before the next try, if hinted.
+	// after is the server's retry hint, if it gave one.
 	after  time.Duration
 	hinted bool
 }
 
-// newBatch makes room for batches of up to size jobs.
+// newBatch allocates a batch for up to size jobs.
 func newBatch(c *creates, size int) *batch {
 	b := &batch{creates: c, request: &carillonv1.BatchCreateJobsRequest{}}
 	for range size {
@@ -168,8 +169,8 @@ func (b *batch) send(ctx context.Context, a *api) error {
 	return nil
 }
 
-// createEach creates all jobs of the plan one by one, by concurrent producers; one is called with the job's number and its
-// request, which it may keep until it returns.
+// createEach creates the plan's jobs individually from concurrent producers. It calls one with each job's number and request.
+// The request is valid only until one returns.
 func createEach(ctx context.Context, producers int, p *plan,
 	one func(ctx context.Context, i int, req *carillonv1.CreateJobRequest) error) error {
 	var next atomic.Int64
@@ -222,7 +223,7 @@ func retryableCode(code string) bool {
 	return code == "unavailable" || code == "resource_exhausted" || code == "deadline_exceeded"
 }
 
-// retryHint is the wait that an error's details ask for; named is false if they do not.
+// retryHint returns the retry delay in an error's details. named is false if there is none.
 func retryHint(err error) (hint time.Duration, named bool) {
 	var ce *connect.Error
 	if !errors.As(err, &ce) {

@@ -67,7 +67,7 @@ func (r *recurrence) nominal(dueMS int64) int64 {
 	return dueMS - since%r.interval.Milliseconds()
 }
 
-// schedule has its first occurrence at the nominal instant firstMS, and its last runs-1 intervals later.
+// schedule returns a schedule whose first occurrence is at the nominal time firstMS and whose last is runs-1 intervals later.
 func (r *recurrence) schedule(firstMS int64) *carillonv1.Schedule {
 	start := timestamppb.New(r.start)
 	end := timestamppb.New(r.start.Add(time.Duration(r.runs)*r.interval - time.Millisecond))
@@ -79,7 +79,7 @@ func (r *recurrence) schedule(firstMS int64) *carillonv1.Schedule {
 		Interval: durationpb.New(r.interval), Anchor: timestamppb.New(time.UnixMilli(firstMS)), Start: start, End: end}}}
 }
 
-// line is a cron pattern that names the interval's instants.
+// line returns a cron expression that fires once per interval.
 func (r *recurrence) line() string {
 	if r.interval == time.Minute {
 		return "* * * * *"
@@ -112,7 +112,7 @@ func (c *Config) validateRecurring() error {
 	return nil
 }
 
-// runRecurring creates jobs that recur, and measures how their occurrences are run: each must come once.
+// runRecurring creates recurring jobs, measures their execution, and checks that each occurrence is delivered once.
 func runRecurring(ctx context.Context, s *session) ([]Result, error) {
 	r := s.result(s.n)
 	r.Variant = "every"

@@ -19,14 +19,14 @@ type Result struct {
 	N             int        `json:"n"`
 	JobsPerSecond *float64   `json:"jobs_per_s"`
 	LatenessMS    *Quantiles `json:"lateness_ms"`
-	// Duplicates are deliveries that were not the next attempt after an ended lease, and second accepted completions.
+	// Duplicates counts repeat deliveries other than a retry after an ended lease, and completions accepted twice.
 	Duplicates int `json:"duplicates"`
-	// Lost are jobs that were acknowledged and not found, or not completed before the run gave up; of recurring jobs it
-	// counts occurrences.
+	// Lost counts acknowledged jobs that were not found, or not completed before the run gave up. For recurring jobs it counts
+	// occurrences.
 	Lost int `json:"lost"`
-	// Early are jobs received before their nominal time.
+	// Early counts jobs received before their nominal time.
 	Early int `json:"early"`
-	// The figures per job are those of the measured phase. CPU counts all processes, the bench among them.
+	// The per-job figures cover the measured phase. CPU time covers all processes, including the benchmark.
 	CPUMicrosPerJob  *float64 `json:"cpu_us_per_job"`
 	KeysPerJob       *float64 `json:"keys_per_job"`
 	GetsPerJob       *float64 `json:"gets_per_job"`
@@ -34,24 +34,24 @@ type Result struct {
 	ServerRSSMB      *float64 `json:"server_rss_mb"`
 	DiskBytesPerJob  *float64 `json:"disk_bytes_per_job"`
 	RestartSeconds   *float64 `json:"restart_s"`
-	// Settings names every setting that is not the default, of the workload or of the server.
+	// Settings lists the workload and server settings that differ from their defaults.
 	Settings map[string]string `json:"settings"`
 
 	// Variant distinguishes the results of one workload: raw or merged for accept-one, every or cron for recurring, and the kind
 	// of read. It also marks runs that used the Go client's worker.
 	Variant string `json:"variant,omitempty"`
-	// Corrupt are deliveries whose payload, tenant, queue or nominal time was not the job's.
+	// Corrupt counts deliveries with the wrong payload, tenant, queue or nominal time.
 	Corrupt int `json:"corrupt"`
 	// Redelivered counts further attempts after a lease ended. They are valid, but unexpected with no-op workers.
 	Redelivered           int      `json:"redelivered,omitempty"`
 	ServerCPUMicrosPerJob *float64 `json:"server_cpu_us_per_job,omitempty"`
-	// CreateJobsPerSecond and CreateCPUMicrosPerJob are those of the phase before the measured one.
+	// CreateJobsPerSecond and CreateCPUMicrosPerJob describe the creation phase that precedes the measured phase.
 	CreateJobsPerSecond   *float64 `json:"create_jobs_per_s,omitempty"`
 	CreateCPUMicrosPerJob *float64 `json:"create_cpu_us_per_job,omitempty"`
 	CreateKeysPerJob      *float64 `json:"create_keys_per_job,omitempty"`
 	// OvertakenMS is the deviation from oldest-first order: how much later each job was due than the oldest undelivered one.
 	OvertakenMS *Quantiles `json:"overtaken_ms,omitempty"`
-	// OtherCallsMS is the latency of GetJob and CreateJob meanwhile.
+	// OtherCallsMS is the latency of GetJob and CreateJob calls made during the load.
 	OtherCallsMS     *Quantiles `json:"other_calls_ms,omitempty"`
 	OtherCallsFailed *int       `json:"other_calls_failed,omitempty"`
 	// For peak: jobs that could not be submitted on time, rejected jobs, and rejections without a retry hint.
@@ -109,7 +109,7 @@ func (r *Result) judge(t tally) {
 	r.Examples = append(r.Examples, t.examples...)
 }
 
-// cost fills in what a phase cost for each of jobs.
+// cost fills in a phase's per-job costs, given the number of jobs.
 func (r *Result) cost(p phase, jobs int) {
 	c := p.cost(jobs)
 	r.CPUMicrosPerJob, r.ServerCPUMicrosPerJob = c.cpu, c.serverCPU
@@ -120,7 +120,7 @@ func (r *Result) cost(p phase, jobs int) {
 // phase holds the resource usage before and after one part of a run.
 type phase struct{ from, to usage }
 
-// grown is by how much a counter of the server grew; ok is false if it has none of that name.
+// grown returns the increase of a server counter during the phase. ok is false if there is no such counter.
 func (p phase) grown(name string) (by float64, ok bool) {
 	after, ok := p.to.metrics[name]
 	return after - p.from.metrics[name], ok
@@ -154,7 +154,7 @@ func (p phase) cost(jobs int) (c costs) {
 	return c
 }
 
-// ratio is a/b to three decimals; nil if b is 0.
+// ratio returns a/b rounded to three decimals, or nil if b is 0.
 func ratio(a, b float64) *float64 {
 	if b == 0 {
 		return nil
@@ -176,7 +176,7 @@ func megabytes(b int64) *float64 {
 	return rounded(float64(b) / 1e6)
 }
 
-// line is the result as one line of JSON.
+// line returns the result as one line of JSON.
 func (r *Result) line() ([]byte, error) {
 	b, err := json.Marshal(r)
 	if err != nil {

@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	startLimit = 2 * time.Minute  // from start to the address file; a large store may take its time
-	stopLimit  = 60 * time.Second // from SIGTERM to the end
+	startLimit = 2 * time.Minute  // time allowed to write the address file; a large store opens slowly
+	stopLimit  = 60 * time.Second // time allowed to exit after SIGTERM
 	readyEvery = 10 * time.Millisecond
 )
 
@@ -32,13 +32,12 @@ type server struct {
 	cmd    *exec.Cmd
 	output *tail
 	reaper errgroup.Group
-	// exited is closed when the process has ended; exitErr says how.
+	// exited is closed when the process has exited, and exitErr then holds its result.
 	exited  chan struct{}
 	exitErr error
 }
 
-// start starts the process and returns once it says where it serves. A second start, after kill, serves on the same
-// address and data.
+// start starts the process and waits until it reports its address. A restart after kill uses the same address and data.
 func (s *server) start(ctx context.Context) error {
 	file := filepath.Join(s.dir, "address")
 	if err := os.Remove(file); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -52,7 +51,7 @@ func (s *server) start(ctx context.Context) error {
 	}
 	s.exited = make(chan struct{})
 	cmd, exited := s.cmd, s.exited
-	s.reaper.Go(func() error { // ends with the process, which kill and stop see to
+	s.reaper.Go(func() error { // returns when kill or stop ends the process
 		defer close(exited)
 		s.exitErr = cmd.Wait()
 		return nil
@@ -144,7 +143,7 @@ func (s *server) pid() int { return s.cmd.Process.Pid }
 // tailBytes bounds how much of the server's output is kept for error messages.
 const tailBytes = 8 << 10
 
-// tail keeps the end of what is written to it.
+// tail is a writer that keeps only the last bytes written to it.
 type tail struct {
 	mu  sync.Mutex
 	buf []byte

@@ -53,7 +53,7 @@ type session struct {
 	keys  int
 	rate  int
 	span  time.Duration
-	// interval and cron are of recurring.
+	// interval and cron configure the recurring workload.
 	interval time.Duration
 	cron     bool
 	goWorker bool
@@ -99,7 +99,8 @@ func runOnce(ctx context.Context, c Config, w *workload) (results []Result, err 
 	return w.run(ctx, s)
 }
 
-// newSession fills in the workload's defaults. A rate and a span make a number of jobs; a number and a span are one too.
+// newSession returns a session with the workload's defaults filled in. A rate and a span together determine the number of
+// jobs.
 func newSession(c Config, w *workload) *session {
 	s := &session{log: c.Log, waits: defaultWaits, n: w.n, keys: c.Keys, rate: w.rate, span: w.span,
 		interval: cmp.Or(c.Interval, recurringInterval), cron: c.Cron, goWorker: c.GoWorker, claimMax: claimMax}
@@ -140,7 +141,7 @@ func (s *session) disconnect() {
 	}
 }
 
-// countNodes sets how many nodes the results speak of.
+// countNodes sets the number of nodes that the results report.
 func (s *session) countNodes(ctx context.Context) error {
 	resp, err := s.observers.cluster.GetCluster(ctx, connect.NewRequest(&carillonv1.GetClusterRequest{}))
 	if err != nil {
@@ -150,14 +151,14 @@ func (s *session) countNodes(ctx context.Context) error {
 	return nil
 }
 
-// result begins a result of n jobs.
+// result returns a new Result for n jobs.
 func (s *session) result(n int) Result {
 	r := s.blank
 	r.N = n
 	return r
 }
 
-// usage is what the server and the bench have used so far.
+// usage returns the resources that the server and the benchmark have used so far.
 func (s *session) usage(ctx context.Context) (usage, error) {
 	var pids []int
 	if s.fleet != nil {
@@ -175,15 +176,15 @@ func (s *session) plan(n int, due func(int) int64) *plan {
 
 func (s *session) seed() uint64 { return rand.Uint64() }
 
-// farAhead is when jobs are due that no workload waits for.
+// farAhead is the delay given to jobs that no workload waits for.
 const farAhead = time.Hour
 
-// warmUp creates some jobs that are not due within the run, and returns how many a second the server accepts.
+// warmUp creates some jobs that are not due within the run, and returns the number accepted per second.
 func (s *session) warmUp(ctx context.Context) (perSecond float64, err error) {
 	return s.warmUpWith(ctx, func(n int) *plan { return s.plan(n, at(time.Now().Add(farAhead))) })
 }
 
-// warmUpWith does the same with jobs of another plan, for n of them.
+// warmUpWith is like warmUp, but calls jobs to make the plan.
 func (s *session) warmUpWith(ctx context.Context, jobs func(n int) *plan) (perSecond float64, err error) {
 	n := min(20_000, max(1, s.n/20))
 	start := time.Now()
@@ -202,7 +203,7 @@ func (s *session) auditQueues() []string {
 	return s.plan(1, at(time.Time{})).queues
 }
 
-// audit adds to r what is missing or too many when the server is asked for all jobs of this session.
+// audit lists this session's jobs on the server, and adds the missing and unexpected ones to r.
 func (s *session) audit(ctx context.Context, r *Result) error {
 	missing, extra, err := audit(ctx, s.observers, s.auditQueues(), &s.print)
 	if err != nil {

@@ -8,22 +8,22 @@ import (
 )
 
 const (
-	// storeAhead and storeSpan are when the stored jobs are due: none within the run.
+	// storeAhead and storeSpan set the due times of the stored jobs, all of which are after the run.
 	storeAhead = 24 * time.Hour
 	storeSpan  = 24 * time.Hour
 	// Memory and disk use count as stable once they have changed by less than 1% in each of settleSamples samples. settleLimit
 	// bounds the wait for that.
 	settleSamples = 5
 	settleLimit   = 3 * time.Minute
-	// firingJobs are due one after the other around the crash, to see when the server fires again.
+	// firingJobs is the number of jobs due in sequence around the crash, which show when the server resumes firing.
 	firingJobs  = 3000
 	crashAfter  = 2 * time.Second
 	crashRetry  = 2 * time.Millisecond
 	firingAhead = 2 * time.Second
 )
 
-// runStore fills a server with jobs of the far future, and measures its memory and disk, and how long it takes from a start
-// after kill -9 until it fires again.
+// runStore fills a server with jobs due in the far future. It measures memory and disk use, and the time from a restart after
+// kill -9 until jobs fire again.
 func runStore(ctx context.Context, s *session) ([]Result, error) {
 	r := s.result(s.n)
 	if err := s.fill(ctx, &r); err != nil {
@@ -36,7 +36,7 @@ func runStore(ctx context.Context, s *session) ([]Result, error) {
 	return []Result{r}, s.audit(ctx, &r)
 }
 
-// fill creates the jobs and measures what they take.
+// fill creates the jobs and measures their memory and disk use.
 func (s *session) fill(ctx context.Context, r *Result) error {
 	empty, err := diskBytes(s.fleet.dir)
 	if err != nil {
@@ -67,7 +67,7 @@ func (s *session) fill(ctx context.Context, r *Result) error {
 	return nil
 }
 
-// settled waits until the server's disk and memory have come to rest, for at most settleLimit, and returns both in bytes.
+// settled waits up to settleLimit for the server's disk and memory use to stabilize, and returns both in bytes.
 func (s *session) settled(ctx context.Context) (disk, memory int64, err error) {
 	calm := 0
 	for start := time.Now(); calm < settleSamples && time.Since(start) < settleLimit; {
@@ -92,7 +92,7 @@ func (s *session) settled(ctx context.Context) (disk, memory int64, err error) {
 	return disk, memory, nil
 }
 
-// near is true of figures that differ by less than a hundredth.
+// near reports whether two values differ by less than 1%.
 func near(a, b int64) bool { return math.Abs(float64(a-b)) < 0.01*float64(b) }
 
 // crash kills the server while jobs fall due, starts it again, and measures the time from its start until the first receipt.
@@ -124,7 +124,7 @@ func (s *session) crash(ctx context.Context, r *Result) error {
 	return nil
 }
 
-// firstAfter is how many seconds after t the first receipt lies; nil if there is none.
+// firstAfter returns the seconds from t to the first delivery after it, or nil if there is none.
 func firstAfter(receipts []receipt, t time.Time) *float64 {
 	first := int64(math.MaxInt64)
 	for _, r := range receipts {

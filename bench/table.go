@@ -43,7 +43,7 @@ func printTable(out io.Writer, results []Result) error {
 	return nil
 }
 
-// rows are the measured figures by name.
+// rows returns the names and values of the measured figures.
 func (r *Result) rows() [][2]string {
 	name := r.Workload
 	if r.Variant != "" {
@@ -108,7 +108,7 @@ func (r *Result) rows() [][2]string {
 	return rows
 }
 
-// number is x with as many digits as are worth reading; empty if it was not measured.
+// number formats x with a precision suited to its size. It returns "" if x was not measured.
 func number(x *float64, unit string) string {
 	switch {
 	case x == nil:
@@ -143,7 +143,7 @@ func spread(q *Quantiles) string {
 	return fmt.Sprintf("p50 %s, p99 %s, max %s ms", number(&q.P50, ""), number(&q.P99, ""), number(&q.Max, ""))
 }
 
-// course is a row of megabytes.
+// course formats a series of memory samples, in megabytes.
 func course(megabytes []float64) string {
 	var words []string
 	for _, mb := range megabytes {

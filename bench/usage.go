@@ -16,11 +16,11 @@ import (
 // usage is the cumulative resource use of the server and the benchmark. The difference between two is the cost of a phase.
 type usage struct {
 	at time.Time
-	// serverCPU is user and system time of the server; nil if it cannot be seen.
+	// serverCPU is the server's user and system time, or nil if it is unavailable.
 	serverCPU *time.Duration
 	ownCPU    time.Duration
 	rssBytes  int64
-	// metrics is empty if the server has none to read.
+	// metrics is empty if the server exposes none.
 	metrics samples
 }
 
@@ -62,7 +62,7 @@ func takeUsage(ctx context.Context, bases []string, pids []int) (usage, error) {
 	return u, nil
 }
 
-// nodeUsage is CPU and memory of a node, as /proc shows it or else as it says itself.
+// nodeUsage returns a node's CPU time and memory from /proc, or failing that from its metrics.
 func nodeUsage(pid int, m samples) (cpu time.Duration, rss int64, ok bool) {
 	if cpu, rss, err := processUsage(pid); err == nil {
 		return cpu, rss, true
@@ -96,7 +96,7 @@ func parseStat(stat string) (cpu time.Duration, rssBytes int64, err error) {
 	return time.Duration(n[0]+n[1]) * clockTick, n[2] * int64(os.Getpagesize()), nil
 }
 
-// peakMemory is the most resident memory that one of the processes has had since it began, in bytes; 0 on a system without /proc.
+// peakMemory returns the highest peak resident memory among the processes, in bytes, or 0 on a system without /proc.
 func peakMemory(pids []int) (most int64, err error) {
 	if runtime.GOOS != "linux" {
 		return 0, nil
@@ -146,7 +146,7 @@ func diskBytes(dir string) (int64, error) {
 	return sum, nil
 }
 
-// allocated is the space of a file in blocks, where the system tells it, else its length.
+// allocated returns the disk space allocated to a file, or its length if the system does not report that.
 func allocated(info fs.FileInfo) int64 {
 	if st, ok := info.Sys().(*syscall.Stat_t); ok {
 		return st.Blocks * 512

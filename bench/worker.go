@@ -20,7 +20,7 @@ const (
 	claimMax      = 1000
 	completeMax   = 10000
 	claimWait     = 5 * time.Second
-	workerRetries = 2 * time.Minute // for how long a worker tries to reach the server again
+	workerRetries = 2 * time.Minute // how long a worker keeps retrying an unreachable server
 )
 
 // workers is a pool of no-op workers that claim executions, record them in the ledger and complete them at once. Each loop
@@ -175,10 +175,10 @@ func (w *workers) complete(ctx context.Context, req *carillonv1.CompleteRequest,
 	return nil
 }
 
-// succeeded is the outcome of all work here; it has nothing to return and is shared.
+// succeeded is the outcome that every completion reports. It has no result, so one value is shared.
 var succeeded = &carillonv1.CompleteItem_Succeeded{Succeeded: &carillonv1.Succeeded{}}
 
-// fillCompletions makes req the completion of done, using the items that it already has.
+// fillCompletions fills req with the completions of done, reusing its existing items.
 func fillCompletions(req *carillonv1.CompleteRequest, done []delivery) {
 	items := req.Items[:0]
 	for k, d := range done {

@@ -47,7 +47,7 @@ func checkFiles(fsys vfs.FS, dir string, log *slog.Logger) (exists bool, err err
 	if err != nil {
 		return true, err
 	}
-	return true, c.checkLogs(firstLog)
+	return true, c.checkLogs(firstLog, manifest)
 }
 
 // exists reports whether the directory has a file that appears only when the creation of a database is complete.
@@ -114,7 +114,7 @@ func firstUnflushedLog(edit []byte) uint64 {
 }
 
 // checkLogs checks the logs from firstLog on, which Pebble will replay.
-func (c *checker) checkLogs(firstLog uint64) error {
+func (c *checker) checkLogs(firstLog, manifest uint64) error {
 	if c.ledger.ClosedRun == c.files.newest(optionsFile) {
 		return nil
 	}
@@ -136,6 +136,9 @@ func (c *checker) checkLogs(firstLog uint64) error {
 			c.log.Warn("dropping the incomplete end of the write-ahead log; this is expected after a crash during a write",
 				"file", c.path(logFile, number), "offset", result.validBytes)
 		}
+	}
+	if manifest > c.files.newest(optionsFile) {
+		return nil // An interrupted start may have flushed and removed the old logs before it created a new one.
 	}
 	// This rule needs no ledger. Pebble creates a log just before it writes OPTIONS, and removes it only after a flush.
 	if newest := c.files.newest(logFile); newest == 0 || (newest < firstLog && firstLog < c.files.newest(optionsFile)) {

@@ -2,6 +2,7 @@ package store
 
 import (
 	"fmt"
+	"strings"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -17,6 +18,13 @@ type trackedFS struct {
 func (fs *trackedFS) Unwrap() vfs.FS { return fs.FS }
 
 func (fs *trackedFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	// Pebble syncs the directory only after it has created both a manifest and the marker that names it. A file system that
+	// reorders the two could keep the marker alone after a power failure.
+	if strings.HasPrefix(fs.PathBase(name), "marker.manifest.") {
+		if err := syncDir(fs.FS, fs.PathDir(name)); err != nil {
+			return nil, err
+		}
+	}
 	file, err := fs.FS.Create(name, category)
 	if err != nil {
 		return nil, err

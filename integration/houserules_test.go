@@ -78,7 +78,7 @@ var owners = map[string][]string{
 	"go.etcd.io/etcd/server":        {"node/control"},
 	"go.etcd.io/raft":               {"node/replica", "node/control"},
 	"github.com/cockroachdb/pebble": {"store"},
-	"connectrpc.com":                {"rpc", "client", "client/clienttest/fake", "bench", "cli", "node/route", "proto/carillon/v1/carillonv1connect", "proto/carillon/cluster/v1/clusterv1connect"},
+	"connectrpc.com":                {"rpc", "client", "client/clienttest/fake", "bench", "cli", "node/route", "integration/sim", "proto/carillon/v1/carillonv1connect", "proto/carillon/cluster/v1/clusterv1connect"},
 	"github.com/urfave/cli":         {"cli"},
 	"go.yaml.in/yaml":               {"cli/manifest"},
 	"github.com/prometheus":         {"node", "node/internal/observe", "node/internal/web", "relay", "cli", "client"},

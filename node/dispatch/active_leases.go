@@ -23,7 +23,7 @@ func (d *Dispatcher) Held(claimID string) (leases []*storagev1.Execution, shards
 }
 
 // closeIfAmbiguous closes a poll if err leaves it unknown whether the round granted leases. Any further lease could
-// take the poll over its maximum. Locked.
+// take the poll over its maximum. The caller must hold the lock.
 func (d *Dispatcher) closeIfAmbiguous(r *round, p *poll, err error) {
 	if err != nil && d.cfg.IsAmbiguous(err) {
 		r.shard.ambiguous, p.outcomeUnknown, p.closing = true, true, true

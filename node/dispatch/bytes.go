@@ -15,7 +15,7 @@ import (
 // applied, so a poll's share of it is sized by the largest of the queue's recent timers. That estimate misses recurring jobs,
 // whose timers carry no size, and jobs created while the advance is in flight: releaseExcess covers those.
 
-// freeBytes is how much of the poll's byte limit is neither used nor reserved. Locked.
+// freeBytes is how much of the poll's byte limit is neither used nor reserved. The caller must hold the lock.
 func (p *poll) freeBytes() int {
 	if p.req.MaxBytes == 0 {
 		return math.MaxInt
@@ -23,7 +23,7 @@ func (p *poll) freeBytes() int {
 	return p.req.MaxBytes - p.gotBytes - p.reservedBytes
 }
 
-// capacity is how many more leases of the given size the poll may reserve. A claim's first lease may exceed its limit. Locked.
+// capacity is how many more leases of the given size the poll may reserve. A claim's first lease may exceed its limit. The caller must hold the lock.
 func (p *poll) capacity(leaseBytes int) int {
 	n := max(0, p.freeBytes()) / max(1, leaseBytes)
 	if len(p.got) == 0 && p.reserved == 0 && !p.req.Continued {
@@ -32,7 +32,7 @@ func (p *poll) capacity(leaseBytes int) int {
 	return n
 }
 
-// fitting is how many of the first leases the poll can add to those it has. Locked.
+// fitting is how many of the first leases the poll can add to those it has. The caller must hold the lock.
 func (p *poll) fitting(leases []*storagev1.Execution) int {
 	if p.req.MaxBytes == 0 || len(leases) == 0 {
 		return len(leases)
@@ -45,7 +45,7 @@ func (p *poll) fitting(leases []*storagev1.Execution) int {
 }
 
 // releaseExcess returns those of a round's new leases that fit the poll, and releases the others. It runs in the critical
-// section that recorded the leases, so no call of the claim has seen the released ones, and a retry will not find them. Locked.
+// section that recorded the leases, so no call of the claim has seen the released ones, and a retry will not find them. The caller must hold the lock.
 func (d *Dispatcher) releaseExcess(p *poll, leases []*storagev1.Execution) []*storagev1.Execution {
 	n := p.fitting(leases)
 	if n == len(leases) {
@@ -63,7 +63,7 @@ func (d *Dispatcher) releaseExcess(p *poll, leases []*storagev1.Execution) []*st
 	return leases[:n]
 }
 
-// largestTimer is the size to expect of an execution that falls due in any of the poll's queues. Locked.
+// largestTimer is the size to expect of an execution that falls due in any of the poll's queues. The caller must hold the lock.
 func (p *poll) largestTimer(nowMS int64) (leaseBytes int) {
 	for _, q := range p.queues {
 		leaseBytes = max(leaseBytes, q.timerSizes.largest(nowMS))

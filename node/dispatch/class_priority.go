@@ -80,7 +80,7 @@ func (q *queue) tenantScheduler(tenant string) *classScheduler {
 
 // levelForTenant returns the level of the same shardQueue that supplies the execution when t is picked in lvl. A tenant
 // with a rate limit is charged even while it is below the limit, because its scheduler also decides which shards get
-// the rate. Locked.
+// the rate. The caller must hold the lock.
 func (fq *fairQueue) levelForTenant(lvl *priorityLevel, t *tenantFlows) *priorityLevel {
 	if t.throttledMS == 0 {
 		return lvl
@@ -106,7 +106,7 @@ func (sq *shardQueue) offeredOf(tenant string) (mask uint16) {
 	return mask
 }
 
-// flowForKey returns the level and flow that supply the execution when f is picked in lvl. Locked.
+// flowForKey returns the level and flow that supply the execution when f is picked in lvl. The caller must hold the lock.
 func (fq *fairQueue) flowForKey(lvl *priorityLevel, f *flow) (*priorityLevel, *flow) {
 	sq := lvl.sq
 	if sq.has == 1<<lvl.rank && f.own == nil || !fq.atLimit(f.throttledMS) {
@@ -132,7 +132,7 @@ func (fq *fairQueue) atLimit(throttledMS int64) bool {
 }
 
 // nextFlow charges one pick to lvl's priority, its next tenant and that tenant's next key. It returns the level and
-// flow that supply the execution. Locked.
+// flow that supply the execution. The caller must hold the lock.
 func (fq *fairQueue) nextFlow(lvl *priorityLevel) (*priorityLevel, *flow) {
 	tenant := lvl.offers.first()
 	lvl.sq.queue.charge(lvl.rank)

@@ -25,7 +25,7 @@ func (d *Dispatcher) SetBusy(busy bool) {
 // noteDelay records how long a round's leases took to reach a poll. By Little's law, the sum of these delays grows
 // faster than the clock by a factor equal to the number of leases in flight. A queue with at least an equal share of
 // the leases is charged the full delay and a smaller one in proportion, so that a quiet queue beside a busy one does
-// not count as congested. Locked.
+// not count as congested. The caller must hold the lock.
 func (d *Dispatcher) noteDelay(r *round, leases []*storagev1.Execution) {
 	now, of := d.cfg.Clock(), countByQueue(leases)
 	for name, n := range of {
@@ -86,7 +86,7 @@ func (d *Dispatcher) Overrun() (overrun bool, leases uint64) {
 	return d.overrunUntil.After(now), d.counts.LeasesGranted
 }
 
-// depth returns the known number of q's ready executions in the shard. Locked.
+// depth returns the known number of q's ready executions in the shard. The caller must hold the lock.
 func (sh *shard) depth(q *queue) (n int) {
 	sq := sh.queues[q.name]
 	if sq == nil {

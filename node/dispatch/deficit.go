@@ -24,7 +24,7 @@ const timeSliceMS = fsm.SliceMS
 // unused.
 const unsteeredMS = 10 * fsm.SliceMS
 
-// addQueueDeficits marks, in the wants for a queue's limit, the shards that have a deficit or are passed over. Locked.
+// addQueueDeficits marks, in the wants for a queue's limit, the shards that have a deficit or are passed over. The caller must hold the lock.
 func (lim *limiter) addQueueDeficits(q *queue, wants []Want) {
 	var waiting []*shardQueue
 	var waits uint16
@@ -95,7 +95,7 @@ func (t *tenantFlows) hasOverdueKey() bool {
 }
 
 // hasConcurrency reports whether the concurrency limit allows one more execution in this shard, ignoring the rate.
-// Locked.
+// The caller must hold the lock.
 func (sq *shardQueue) hasConcurrency() bool {
 	sh, name := sq.shard, queueLimit(sq.queue.name)
 	l := sh.limitsOf(name)
@@ -110,7 +110,7 @@ type tenantInLevel struct {
 
 // addTenantDeficits is the equivalent of addQueueDeficits for a tenant's rate. Each of the tenant's queues that has
 // workers marks the shards that hold its next pick, so that no queue keeps the rate from another queue's shards.
-// Locked.
+// The caller must hold the lock.
 func (lim *limiter) addTenantDeficits(tenant string, wants []Want) {
 	now, waiting := lim.cfg.Clock(), map[*queue][]tenantInLevel{}
 	for _, sh := range lim.shards.led {
@@ -136,7 +136,7 @@ func (lim *limiter) addTenantDeficits(tenant string, wants []Want) {
 
 // nextForTenant returns the levels of the tenant's next priority, narrowed to those with a key in deficit if there are
 // any. If that priority has left the rate unused while other tenants had many picks, it returns all the tenant's levels
-// for unsteeredMS, so that the other priorities are not blocked as well. Locked.
+// for unsteeredMS, so that the other priorities are not blocked as well. The caller must hold the lock.
 func (lim *limiter) nextForTenant(q *queue, waiting []tenantInLevel) []tenantInLevel {
 	var waits uint16
 	for _, t := range waiting {
@@ -159,7 +159,7 @@ func (lim *limiter) nextForTenant(q *queue, waiting []tenantInLevel) []tenantInL
 }
 
 // keyHasDeficit reports whether a tenant's next key has a deficit. A key that is throttled by its own limit loses its
-// missed picks at each start, so it counts as soon as it is next. Locked.
+// missed picks at each start, so it counts as soon as it is next. The caller must hold the lock.
 func (lim *limiter) keyHasDeficit(t tenantInLevel) bool {
 	next := t.offers.first()
 	return t.hasOverdueKey() || !t.unloaded.some && lim.fair.atLimit(next.throttledMS) && next.key.pass <= t.acct.served

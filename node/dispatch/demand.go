@@ -38,7 +38,7 @@ func (d *Dispatcher) Wants() (wants []Want) {
 	return d.limiter.wants(now)
 }
 
-// wants implements Wants. Locked.
+// wants implements Wants. The caller must hold the lock.
 func (lim *limiter) wants(now time.Time) (wants []Want) {
 	starved := map[limitName]bool{}
 	for _, sh := range lim.shards.led {
@@ -74,7 +74,7 @@ func (lim *limiter) wants(now time.Time) (wants []Want) {
 }
 
 // hasPermits reports whether the shard has a share of both the concurrency and the rate, where those are limited.
-// Locked.
+// The caller must hold the lock.
 func (sh *shard) hasPermits(n limitName) bool {
 	l := sh.limitsOf(n)
 	if l == nil {
@@ -84,7 +84,7 @@ func (sh *shard) hasPermits(n limitName) bool {
 	return (l.Concurrency == 0 || p.GetConcurrency() > 0) && (l.Rate == nil || p.GetParts() > 0)
 }
 
-// demand returns the shard's demand for a limit. tenants is the result of waitingTenants for the shard. Locked.
+// demand returns the shard's demand for a limit. tenants is the result of waitingTenants for the shard. The caller must hold the lock.
 func (sh *shard) demand(name limitName, l *storagev1.Limits, tenants map[string]int64) Want {
 	w := Want{Shard: sh.id, Of: name.of, Name: name.name, Era: l.Era, OldestMS: math.MaxInt64}
 	if name.of == storagev1.LimitOf_LIMIT_OF_TENANT {
@@ -113,7 +113,7 @@ func (sh *shard) demand(name limitName, l *storagev1.Limits, tenants map[string]
 }
 
 // waitingTenants returns the nominal time of the next execution of each starved tenant that could use rate in the
-// shard, whether it is throttled there or only waiting to be picked. Locked.
+// shard, whether it is throttled there or only waiting to be picked. The caller must hold the lock.
 func (lim *limiter) waitingTenants(sh *shard, starved map[limitName]bool) map[string]int64 {
 	waiting := map[string]int64{}
 	for t := range sh.limits.tenants {
@@ -147,7 +147,7 @@ func keepLeast(least map[string]int64, name string, ms int64) {
 
 // waitsForQueue reports whether a tenant has work in a throttled queue. A shard gets the tenant's permits first and
 // then the queue's. It must keep requesting the former while it waits for the latter, or two shards could swap them
-// forever. Locked.
+// forever. The caller must hold the lock.
 func (sh *shard) waitsForQueue(tenant string) bool {
 	for sq := range sh.limits.queues {
 		if slices.ContainsFunc(sq.levels[:], func(lvl *priorityLevel) bool { return lvl != nil && lvl.tenants[tenant] != nil }) {
@@ -157,7 +157,7 @@ func (sh *shard) waitsForQueue(tenant string) bool {
 	return false
 }
 
-// couldStart reports whether a shardQueue has both workers and unused permits. Locked.
+// couldStart reports whether a shardQueue has both workers and unused permits. The caller must hold the lock.
 func (lim *limiter) couldStart(sq *shardQueue) bool {
 	name := queueLimit(sq.queue.name)
 	if l := sq.shard.limitsOf(name); l != nil {

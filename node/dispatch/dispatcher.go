@@ -147,7 +147,7 @@ func (d *Dispatcher) StepDown(id uint32) {
 	signal(d.wakePlanner)
 }
 
-// drop discards a shard's state. The callbacks of a round in flight still return its reservations. Locked.
+// drop discards a shard's state. The callbacks of a round in flight still return its reservations. The caller must hold the lock.
 func (d *Dispatcher) drop(id uint32) {
 	sh := d.shards.byID[id]
 	if sh == nil {

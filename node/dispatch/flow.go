@@ -29,7 +29,7 @@ type flow struct {
 	own         *classScheduler
 }
 
-// newFlow adds an empty flow that is assumed to have no rows in storage. Locked.
+// newFlow adds an empty flow that is assumed to have no rows in storage. The caller must hold the lock.
 func (ix *readyIndex) newFlow(lvl *priorityLevel, tenant, prefix string) *flow {
 	t := lvl.tenants[tenant]
 	if t == nil {
@@ -45,7 +45,7 @@ func (ix *readyIndex) newFlow(lvl *priorityLevel, tenant, prefix string) *flow {
 }
 
 // evict drops the flow's keys from index n onward, to be reloaded later. It also records them for any load in progress,
-// because that load may have started before they became ready and the flow may be removed before it ends. Locked.
+// because that load may have started before they became ready and the flow may be removed before it ends. The caller must hold the lock.
 func (ix *readyIndex) evict(lvl *priorityLevel, f *flow, n int) {
 	if n < len(f.items) {
 		for _, it := range f.items[n:] {
@@ -60,7 +60,7 @@ func (ix *readyIndex) evict(lvl *priorityLevel, f *flow, n int) {
 }
 
 // invalidateFrom evicts the keys of e's flow from e onward and marks that range for reloading, whether or not storage
-// has rows there. Locked.
+// has rows there. The caller must hold the lock.
 func (ix *readyIndex) invalidateFrom(lvl *priorityLevel, e entry) {
 	lvl.noteSkipped(e)
 	f := lvl.flows[string(e.flow())]
@@ -80,7 +80,7 @@ func (ix *readyIndex) invalidateFrom(lvl *priorityLevel, e entry) {
 }
 
 // updateFlow must be called after a flow's keys or bounds change. It repositions, throttles or removes the flow, and
-// then updates its tenant. Locked.
+// then updates its tenant. The caller must hold the lock.
 func (ix *readyIndex) updateFlow(lvl *priorityLevel, f *flow) {
 	if len(f.items) == 0 && (!f.more || ix.budget.full()) || ix.budget.flowYields(lvl, f) {
 		ix.removeFlow(lvl, f)
@@ -91,7 +91,7 @@ func (ix *readyIndex) updateFlow(lvl *priorityLevel, f *flow) {
 	ix.updateTenant(lvl, f.tenant)
 }
 
-// setLow sets the low flag of a flow or tenant and keeps lvl.low in step. Locked.
+// setLow sets the low flag of a flow or tenant and keeps lvl.low in step. The caller must hold the lock.
 func (lvl *priorityLevel) setLow(mark *bool, low bool) {
 	switch {
 	case low && !*mark:
@@ -103,7 +103,7 @@ func (lvl *priorityLevel) setLow(mark *bool, low bool) {
 }
 
 // removeFlow removes a flow from memory. If it has rows, a later scan of the unloaded flows finds it again. The caller
-// must update its tenant. Locked.
+// must update its tenant. The caller must hold the lock.
 func (ix *readyIndex) removeFlow(lvl *priorityLevel, f *flow) {
 	f.tenant.offers.update(f, true)
 	ix.evict(lvl, f, 0)
@@ -120,7 +120,7 @@ func (ix *readyIndex) removeFlow(lvl *priorityLevel, f *flow) {
 	ix.memoryFreed()
 }
 
-// clearLevel drops all of a level's tenants, flows and keys from memory. Locked.
+// clearLevel drops all of a level's tenants, flows and keys from memory. The caller must hold the lock.
 func (ix *readyIndex) clearLevel(lvl *priorityLevel) {
 	ix.countKeys(lvl, -lvl.items)
 	ix.budget.used -= len(lvl.flows) + len(lvl.tenants)

@@ -108,7 +108,7 @@ func (d *Dispatcher) SetInterest(node string, queues []string) {
 	signal(d.wakePlanner)
 }
 
-// addInterest registers a peer's interest in a queue. Locked.
+// addInterest registers a peer's interest in a queue. The caller must hold the lock.
 func (d *Dispatcher) addInterest(p *peer, name string) {
 	q := d.queues.acquire(name)
 	d.noteWorker(q, d.cfg.Clock())
@@ -118,7 +118,7 @@ func (d *Dispatcher) addInterest(p *peer, name string) {
 	d.interest.scheduleHint(q)
 }
 
-// removeInterest removes a peer's interest in a queue. Locked.
+// removeInterest removes a peer's interest in a queue. The caller must hold the lock.
 func (d *Dispatcher) removeInterest(in *interest) {
 	q := in.queue
 	delete(in.peer.queues, q.name)
@@ -139,7 +139,7 @@ func (d *Dispatcher) Interest() []string {
 }
 
 // availableNow estimates how many executions a poll of the queue could get immediately. It excludes due timers promised
-// to other polls, and ready executions if all are throttled. Locked.
+// to other polls, and ready executions if all are throttled. The caller must hold the lock.
 func (q *queue) availableNow() int {
 	due := max(0, q.due-q.promised)
 	if len(q.offers) == 0 {
@@ -160,7 +160,7 @@ func (d *Dispatcher) Offers(queues []string) (some []string) {
 	return some
 }
 
-// markChanged records that the queue may have new work for interested peers. Locked.
+// markChanged records that the queue may have new work for interested peers. The caller must hold the lock.
 func (it *interestTable) markChanged(q *queue) {
 	for _, in := range q.interests {
 		in.hasNew = true
@@ -168,7 +168,7 @@ func (it *interestTable) markChanged(q *queue) {
 	it.scheduleHint(q)
 }
 
-// scheduleHint makes the next plan check whether to send hints about the queue. Locked.
+// scheduleHint makes the next plan check whether to send hints about the queue. The caller must hold the lock.
 func (it *interestTable) scheduleHint(q *queue) {
 	if !q.hintPending && len(q.interests) > 0 && q.availableNow() > 0 {
 		q.hintPending = true
@@ -176,7 +176,7 @@ func (it *interestTable) scheduleHint(q *queue) {
 	}
 }
 
-// countWaiter adds by, which is 1 or -1, to the number of blocking polls on the queue's wait list. Locked.
+// countWaiter adds by, which is 1 or -1, to the number of blocking polls on the queue's wait list. The caller must hold the lock.
 func (it *interestTable) countWaiter(q *queue, by int) {
 	o := &it.outbox
 	q.waiting += by
@@ -193,7 +193,7 @@ func (it *interestTable) countWaiter(q *queue, by int) {
 
 // pollLeft is called when p leaves q's wait list, and schedules hints about the work that remains. A non-blocking poll
 // that took nothing suggests that there is nothing to take, so the work is then hinted at the repeat interval rather
-// than as new. Locked.
+// than as new. The caller must hold the lock.
 func (it *interestTable) pollLeft(q *queue, p *poll) {
 	if q.waitList.Len() > 0 || len(q.interests) == 0 || q.availableNow() == 0 {
 		return
@@ -211,14 +211,14 @@ type promise struct {
 	n     int
 }
 
-// promise excludes the advance's promised timers from the work that is available to other polls. Locked.
+// promise excludes the advance's promised timers from the work that is available to other polls. The caller must hold the lock.
 func (a *advance) promise() {
 	for _, p := range a.promises {
 		p.queue.promised += p.n
 	}
 }
 
-// endPromises reverses promise when the advance ends, so that undelivered work is available again. Locked.
+// endPromises reverses promise when the advance ends, so that undelivered work is available again. The caller must hold the lock.
 func (it *interestTable) endPromises(a *advance) {
 	for _, p := range a.promises {
 		p.queue.promised -= p.n

@@ -27,7 +27,7 @@ type shardLeases struct {
 	fencings []uint64
 }
 
-// leasesOf returns the active leases of a claim. Locked.
+// leasesOf returns the active leases of a claim. The caller must hold the lock.
 func (li *leaseIndex) leasesOf(claimID string) (list []shardLeases) {
 	for _, sh := range li.shards.led {
 		if fencings := sh.claims[claimID]; len(fencings) > 0 {
@@ -38,7 +38,7 @@ func (li *leaseIndex) leasesOf(claimID string) (list []shardLeases) {
 }
 
 // markShared records that a claim's leases have been handed to more than one call. No call may release them after that,
-// because another may have delivered them. Locked.
+// because another may have delivered them. The caller must hold the lock.
 func (li *leaseIndex) markShared(claimID string) {
 	for _, sh := range li.shards.led {
 		if len(sh.claims[claimID]) > 0 {
@@ -102,7 +102,7 @@ func (ld *loader) adopt(sh *shard) error {
 }
 
 // withoutGranted removes from a shard's leases those that p already has. A poll can have undelivered leases while it
-// waits for another shard's round. Locked.
+// waits for another shard's round. The caller must hold the lock.
 func (li *leaseIndex) withoutGranted(leases []*storagev1.Execution, sh *shard, p *poll) []*storagev1.Execution {
 	has := map[uint64]bool{}
 	for _, e := range p.got {
@@ -123,7 +123,7 @@ func (d *Dispatcher) Release(leases []*storagev1.Execution) {
 }
 
 // release queues leases for release if their shards are still led here and their claims are not shared. A retry of the
-// claim no longer finds them. Locked.
+// claim no longer finds them. The caller must hold the lock.
 func (li *leaseIndex) release(leases []*storagev1.Execution) {
 	for _, e := range leases {
 		if sh := li.shards.byID[li.host.ShardOf(e.Tenant, e.JobId)]; sh != nil {
@@ -138,7 +138,7 @@ func (li *leaseIndex) release(leases []*storagev1.Execution) {
 	}
 }
 
-// releaseLease queues a lease that no call of its claim has delivered. The caller wakes the planner. Locked.
+// releaseLease queues a lease that no call of its claim has delivered. The caller wakes the planner. The caller must hold the lock.
 func (li *leaseIndex) releaseLease(e *storagev1.Execution) {
 	sh := li.shards.byID[li.host.ShardOf(e.Tenant, e.JobId)]
 	if sh == nil || len(sh.releases) >= releaseLimit {

@@ -75,7 +75,7 @@ type limitName struct {
 // keyName is a fairness key of a tenant in a queue.
 type keyName struct{ queue, tenant, key string }
 
-// limitsOf returns the current limits of a queue or tenant, or nil if it has none. Locked.
+// limitsOf returns the current limits of a queue or tenant, or nil if it has none. The caller must hold the lock.
 func (sh *shard) limitsOf(n limitName) *storagev1.Limits {
 	if len(sh.settings.limits) == 0 {
 		return nil
@@ -99,7 +99,7 @@ func tenantLimit(name string) limitName { return limitName{storagev1.LimitOf_LIM
 // pruneBucketsAt is the minimum number of fairness-key buckets at which full ones are dropped.
 const pruneBucketsAt = 4096
 
-// countRunning adds by to the running counts when a lease begins or ends. Locked.
+// countRunning adds by to the running counts when a lease begins or ends. The caller must hold the lock.
 func (sh *shard) countRunning(queue, tenant, key string, by int) {
 	addTo(sh.limits.running.limits, queueLimit(queue), by)
 	if key != "" {
@@ -107,14 +107,14 @@ func (sh *shard) countRunning(queue, tenant, key string, by int) {
 	}
 }
 
-// pick counts t as picked if the shard has any limits. Locked.
+// pick counts t as picked if the shard has any limits. The caller must hold the lock.
 func (sh *shard) pick(t *taken) {
 	if t.counted = len(sh.settings.limits) > 0; t.counted {
 		sh.picked(t, 1)
 	}
 }
 
-// decided removes t from the picked counts once its claim has a result. Locked.
+// decided removes t from the picked counts once its claim has a result. The caller must hold the lock.
 func (sh *shard) decided(t *taken) {
 	if t.counted {
 		sh.picked(t, -1)
@@ -122,7 +122,7 @@ func (sh *shard) decided(t *taken) {
 }
 
 // unpick uncounts an execution that was picked but not leased, so that work throttled because of it can continue.
-// Locked.
+// The caller must hold the lock.
 func (ix *readyIndex) unpick(t *taken) {
 	sh := t.level.sq.shard
 	if !t.counted {
@@ -136,7 +136,7 @@ func (ix *readyIndex) unpick(t *taken) {
 	}
 }
 
-// limitsKeys reports whether the queue has limits per fairness key. Locked.
+// limitsKeys reports whether the queue has limits per fairness key. The caller must hold the lock.
 func (sq *shardQueue) limitsKeys() bool {
 	l := sq.shard.limitsOf(queueLimit(sq.queue.name))
 	return l.GetKeyConcurrency() > 0 || l.GetKeyRate() != nil
@@ -159,7 +159,7 @@ func (f *flow) fairnessKey(lvl *priorityLevel) string {
 	return f.prefix[len(lvl.prefix)+len(f.tenant.name)+1 : len(f.prefix)-1]
 }
 
-// leaseEnded rechecks the work that was throttled because of a lease that has ended. Locked.
+// leaseEnded rechecks the work that was throttled because of a lease that has ended. The caller must hold the lock.
 func (ix *readyIndex) leaseEnded(sh *shard, ref *fsm.LeaseRef) {
 	l := sh.limitsOf(queueLimit(ref.Queue))
 	if l == nil {
@@ -174,7 +174,7 @@ func (ix *readyIndex) leaseEnded(sh *shard, ref *fsm.LeaseRef) {
 
 // throttleOtherLevels is called after a pick. If the pick brought its fairness key to the limit, the key's flows in
 // other levels are throttled too. Otherwise one of them would be picked, be skipped by the state machine, and be
-// charged for nothing. Locked.
+// charged for nothing. The caller must hold the lock.
 func (ix *readyIndex) throttleOtherLevels(t *taken) {
 	sq := t.level.sq
 	if others := sq.has &^ (1 << t.level.rank); others != 0 && sq.limitsKeys() && t.fairnessKey() != "" {
@@ -182,7 +182,7 @@ func (ix *readyIndex) throttleOtherLevels(t *taken) {
 	}
 }
 
-// updateKey updates a fairness key's flows in the levels of mask. Locked.
+// updateKey updates a fairness key's flows in the levels of mask. The caller must hold the lock.
 func (ix *readyIndex) updateKey(sq *shardQueue, mask uint16, tenant, key string) {
 	for ; mask != 0; mask &= mask - 1 {
 		rank := bits.TrailingZeros16(mask)
@@ -192,7 +192,7 @@ func (ix *readyIndex) updateKey(sq *shardQueue, mask uint16, tenant, key string)
 	}
 }
 
-// applyPermits records the permits and key buckets that a log entry changed. Locked.
+// applyPermits records the permits and key buckets that a log entry changed. The caller must hold the lock.
 func (ix *readyIndex) applyPermits(sh *shard, effects *fsm.Effects) {
 	for _, p := range effects.Permits {
 		name := limitName{p.Of, p.Name}
@@ -215,7 +215,7 @@ func (ix *readyIndex) applyPermits(sh *shard, effects *fsm.Effects) {
 }
 
 // permitsLowered throttles the work for which a shard has given up permits. If it stayed on offer, no permits would be
-// requested for it and its next pick would be wasted. Locked.
+// requested for it and its next pick would be wasted. The caller must hold the lock.
 func (ix *readyIndex) permitsLowered(sh *shard, n limitName) {
 	if n.of == storagev1.LimitOf_LIMIT_OF_TENANT {
 		ix.updateRated(sh, n.name)
@@ -224,7 +224,7 @@ func (ix *readyIndex) permitsLowered(sh *shard, n limitName) {
 	}
 }
 
-// pruneBuckets drops the token buckets of fairness keys that have refilled. Locked.
+// pruneBuckets drops the token buckets of fairness keys that have refilled. The caller must hold the lock.
 func (lim *limiter) pruneBuckets(sh *shard) {
 	nowMS := lim.host.Now()
 	for name, b := range sh.limits.buckets {
@@ -237,7 +237,7 @@ func (lim *limiter) pruneBuckets(sh *shard) {
 }
 
 // permitsOf returns the shard's permits for the current generation (Era) of the limits, or nil if it has none yet.
-// Locked.
+// The caller must hold the lock.
 func (sh *shard) permitsOf(n limitName, l *storagev1.Limits) *storagev1.Permits {
 	if p := sh.limits.permits[n]; p.GetEra() == l.Era {
 		return p
@@ -252,7 +252,7 @@ func paceOf(l *storagev1.Limits, p *storagev1.Permits) fsm.Pace {
 
 // available returns how many more executions the shard's share of a limit allows now, and when the rate alone allows
 // the next one. nextMS is nowMS if the rate is not the constraint, and math.MaxInt64 if the shard has no share of it.
-// Locked.
+// The caller must hold the lock.
 func (sh *shard) available(n limitName, l *storagev1.Limits, nowMS int64) (left, nextMS int64) {
 	p := sh.permitsOf(n, l)
 	picked := int64(sh.limits.picked.limits[n])
@@ -270,7 +270,7 @@ func (sh *shard) available(n limitName, l *storagev1.Limits, nowMS int64) (left,
 	return left, nextMS
 }
 
-// throttlesQueue reports whether the queue's limits allow no start in this shard now, and records the result. Locked.
+// throttlesQueue reports whether the queue's limits allow no start in this shard now, and records the result. The caller must hold the lock.
 func (lim *limiter) throttlesQueue(sq *shardQueue) bool {
 	sh := sq.shard
 	name := queueLimit(sq.queue.name)
@@ -291,7 +291,7 @@ func (lim *limiter) throttlesQueue(sq *shardQueue) bool {
 }
 
 // throttlesTenant reports whether the tenant's rate allows no start now, and records the result. It also adds a tenant
-// with a rate limit to limits.rated. Locked.
+// with a rate limit to limits.rated. The caller must hold the lock.
 func (lim *limiter) throttlesTenant(lvl *priorityLevel, t *tenantFlows) bool {
 	sh := lvl.sq.shard
 	name := tenantLimit(t.name)
@@ -323,7 +323,7 @@ func (lim *limiter) throttlesTenant(lvl *priorityLevel, t *tenantFlows) bool {
 	return true
 }
 
-// throttlesFlow reports whether the fairness key's limits allow no start now, and records the result. Locked.
+// throttlesFlow reports whether the fairness key's limits allow no start now, and records the result. The caller must hold the lock.
 func (lim *limiter) throttlesFlow(lvl *priorityLevel, f *flow) bool {
 	sh := lvl.sq.shard
 	l := sh.limitsOf(queueLimit(lvl.sq.queue.name))
@@ -356,7 +356,7 @@ func (lim *limiter) throttlesFlow(lvl *priorityLevel, f *flow) bool {
 }
 
 // noteThrottled records when to recheck throttled work, and sets starved if permits from other shards could help
-// sooner. That is always so for concurrency, and for a rate unless this shard has all of it. Locked.
+// sooner. That is always so for concurrency, and for a rate unless this shard has all of it. The caller must hold the lock.
 func (lim *limiter) noteThrottled(sh *shard, n limitName, l *storagev1.Limits, nowMS, nextMS int64) {
 	if nextMS <= nowMS || sh.permitsOf(n, l).GetParts() < fsm.RateParts(l.Rate) {
 		lim.starved = true
@@ -366,7 +366,7 @@ func (lim *limiter) noteThrottled(sh *shard, n limitName, l *storagev1.Limits, n
 	}
 }
 
-// reoffer rechecks a shard's throttled work and offers whatever may now start. Locked.
+// reoffer rechecks a shard's throttled work and offers whatever may now start. The caller must hold the lock.
 func (pl *plan) reoffer(sh *shard) {
 	l := &sh.limits
 	if len(l.queues) > 0 {
@@ -394,7 +394,7 @@ func (pl *plan) reoffer(sh *shard) {
 	pl.wakeAtMS(l.nextMS)
 }
 
-// clearThrottled removes the level's entries from the shard's throttled sets. Locked.
+// clearThrottled removes the level's entries from the shard's throttled sets. The caller must hold the lock.
 func (lvl *priorityLevel) clearThrottled() {
 	l := &lvl.sq.shard.limits
 	for _, f := range lvl.flows {
@@ -430,7 +430,7 @@ func readPermits(rows Rows) (permits map[limitName]*storagev1.Permits, buckets m
 	return permits, buckets
 }
 
-// setLimits resets the shard's limiter state after its settings were loaded, and rechecks every flow. Locked.
+// setLimits resets the shard's limiter state after its settings were loaded, and rechecks every flow. The caller must hold the lock.
 func (ix *readyIndex) setLimits(sh *shard, permits map[limitName]*storagev1.Permits, buckets map[keyName]*storagev1.Bucket) {
 	ix.limiter.reset(sh, permits, buckets)
 	for _, sq := range sh.inOrder() {
@@ -446,7 +446,7 @@ func (ix *readyIndex) setLimits(sh *shard, permits map[limitName]*storagev1.Perm
 }
 
 // reset clears the shard's throttled sets and merges in the permits and buckets read from storage. Values that came
-// from applied entries are never older, so they are kept. Locked.
+// from applied entries are never older, so they are kept. The caller must hold the lock.
 func (lim *limiter) reset(sh *shard, permits map[limitName]*storagev1.Permits, buckets map[keyName]*storagev1.Bucket) {
 	clear(sh.limits.queues)
 	clear(sh.limits.tenants)

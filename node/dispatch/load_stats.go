@@ -105,7 +105,7 @@ func (s *starts) count(leases []*storagev1.Execution, at time.Time) {
 	p.addLeases(leases, 1)
 }
 
-// countReady adds n, which may be negative, to the shard's tally of ready executions. Locked.
+// countReady adds n, which may be negative, to the shard's tally of ready executions. The caller must hold the lock.
 func (lvl *priorityLevel) countReady(ref *fsm.ReadyRef, n int64) {
 	if !lvl.uncounted {
 		lvl.sq.shard.waiting.add(ref.Queue, ref.Tenant, ref.FairnessKey, n)

@@ -380,7 +380,7 @@ func scanLevels(rows Rows) (found []fsm.ReadyRef, err error) {
 }
 
 // addDiscovered creates the levels that discover found. It returns false if too many executions became ready during the
-// scan, which must then be repeated. Locked.
+// scan, which must then be repeated. The caller must hold the lock.
 func (ix *readyIndex) addDiscovered(sh *shard, found []fsm.ReadyRef) bool {
 	for i := range found {
 		lvl := ix.levelFor(sh, found[i].Queue, found[i].Priority)

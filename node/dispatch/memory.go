@@ -43,14 +43,14 @@ type memoryBudget struct {
 	shrunkTo int
 }
 
-// crowded reports whether memory is so scarce that only loads may add keys, since they bring the oldest work. Locked.
+// crowded reports whether memory is so scarce that only loads may add keys, since they bring the oldest work. The caller must hold the lock.
 func (mb *memoryBudget) crowded() bool { return mb.used > mb.cfg.MaxReady/4*3 }
 
-// full reports whether there is too little memory left to start a load. Locked.
+// full reports whether there is too little memory left to start a load. The caller must hold the lock.
 func (mb *memoryBudget) full() bool { return mb.used > mb.cfg.MaxReady-newTenantCost }
 
 // flowLimit returns the most keys that one flow may have in memory. It falls as flows are added, so that every flow can
-// offer work. Locked.
+// offer work. The caller must hold the lock.
 func (mb *memoryBudget) flowLimit() int {
 	limit := min(maxFlowKeys, max(minFlowKeys, (mb.cfg.MaxReady/2-mb.tenants)/max(1, mb.flows)))
 	mb.shrunkTo = max(mb.shrunkTo, limit)
@@ -81,13 +81,13 @@ func (p pool) capacity(known, offering int) int {
 	return 0
 }
 
-// tenantCapacity returns how many more tenants the level may load. Locked.
+// tenantCapacity returns how many more tenants the level may load. The caller must hold the lock.
 func (mb *memoryBudget) tenantCapacity(lvl *priorityLevel) int {
 	return mb.tenantPool().capacity(len(lvl.tenants), len(lvl.offers))
 }
 
 // flowCapacity returns how many more flows the tenant may load. A tenant that is yielding first finishes the current
-// rotation of its flows, because its position in that rotation is lost when it leaves memory. Locked.
+// rotation of its flows, because its position in that rotation is lost when it leaves memory. The caller must hold the lock.
 func (mb *memoryBudget) flowCapacity(lvl *priorityLevel, t *tenantFlows) int {
 	if mb.tenantYields(lvl, t) && t.unloaded.at == nil {
 		return 0
@@ -95,7 +95,7 @@ func (mb *memoryBudget) flowCapacity(lvl *priorityLevel, t *tenantFlows) int {
 	return mb.flowPool().capacity(t.flows, len(t.offers))
 }
 
-// admits reports whether a new flow of the tenant may enter memory without a load. Locked.
+// admits reports whether a new flow of the tenant may enter memory without a load. The caller must hold the lock.
 func (ix *readyIndex) admits(lvl *priorityLevel, tenant string) bool {
 	if ix.budget.crowded() && !ix.trimFlows() {
 		return false
@@ -107,23 +107,23 @@ func (ix *readyIndex) admits(lvl *priorityLevel, tenant string) bool {
 	return ix.budget.tenantCapacity(lvl) > 0 && !lvl.unloaded.mayContain(lvl.tenantPrefix(tenant))
 }
 
-// tenantYields reports whether a tenant has used its quota while other tenants wait to be loaded. Locked.
+// tenantYields reports whether a tenant has used its quota while other tenants wait to be loaded. The caller must hold the lock.
 func (mb *memoryBudget) tenantYields(lvl *priorityLevel, t *tenantFlows) bool {
 	return lvl.unloaded.some && t.taken >= windowQuota*int(pickCost/t.acct.step) && mb.tenantPool().tight()
 }
 
-// flowYields reports whether a flow has used its quota while other flows or tenants wait to be loaded. Locked.
+// flowYields reports whether a flow has used its quota while other flows or tenants wait to be loaded. The caller must hold the lock.
 func (mb *memoryBudget) flowYields(lvl *priorityLevel, f *flow) bool {
 	return f.taken >= windowQuota && (f.tenant.unloaded.some && mb.flowPool().tight() || mb.tenantYields(lvl, f.tenant))
 }
 
 // hasKeysForQuota reports whether a flow has enough keys to last until it yields, so that loading more would be wasted.
-// Locked.
+// The caller must hold the lock.
 func (mb *memoryBudget) hasKeysForQuota(f *flow) bool {
 	return f.taken+len(f.items) >= windowQuota && f.tenant.unloaded.some && mb.flowPool().tight()
 }
 
-// allLevels iterates over the levels of all shards in a deterministic order. Locked.
+// allLevels iterates over the levels of all shards in a deterministic order. The caller must hold the lock.
 func (ix *readyIndex) allLevels() iter.Seq[*priorityLevel] {
 	return func(yield func(*priorityLevel) bool) {
 		for _, sh := range ix.shards.led {
@@ -139,7 +139,7 @@ func (ix *readyIndex) allLevels() iter.Seq[*priorityLevel] {
 }
 
 // trimFlows evicts the keys that flows hold beyond flowLimit, if that limit has fallen by a quarter since the last
-// trim. It reports whether it made space for another flow. Locked.
+// trim. It reports whether it made space for another flow. The caller must hold the lock.
 func (ix *readyIndex) trimFlows() bool {
 	limit := ix.budget.flowLimit()
 	if 4*limit > 3*ix.budget.shrunkTo {
@@ -155,14 +155,14 @@ func (ix *readyIndex) trimFlows() bool {
 	return !ix.budget.crowded()
 }
 
-// flowsWhere returns the level's flows that match, in key order. Locked.
+// flowsWhere returns the level's flows that match, in key order. The caller must hold the lock.
 func (lvl *priorityLevel) flowsWhere(match func(*flow) bool) []*flow {
 	list := slices.DeleteFunc(slices.Collect(maps.Values(lvl.flows)), func(f *flow) bool { return !match(f) })
 	slices.SortFunc(list, func(x, y *flow) int { return cmp.Compare(x.prefix, y.prefix) })
 	return list
 }
 
-// stall records that a window is full and that some of its entries cannot be picked. Locked.
+// stall records that a window is full and that some of its entries cannot be picked. The caller must hold the lock.
 func (ix *readyIndex) stall() {
 	if !ix.stalled {
 		ix.stalled = true
@@ -171,7 +171,7 @@ func (ix *readyIndex) stall() {
 }
 
 // moveWindows evicts throttled entries that block a window, at most once in retireEvery. If a window is still stalled,
-// wait is the time until the next attempt. Locked.
+// wait is the time until the next attempt. The caller must hold the lock.
 func (ix *readyIndex) moveWindows(now time.Time) (wait time.Duration, stalled bool) {
 	if ix.stalled && now.Sub(ix.movedAt) >= retireEvery {
 		ix.stalled, ix.movedAt = false, now
@@ -184,14 +184,14 @@ func (ix *readyIndex) moveWindows(now time.Time) (wait time.Duration, stalled bo
 	return retireEvery - now.Sub(ix.movedAt), ix.stalled
 }
 
-// blockedBy reports whether a flow or its tenant is throttled while others wait for its slot in the window. Locked.
+// blockedBy reports whether a flow or its tenant is throttled while others wait for its slot in the window. The caller must hold the lock.
 func (lvl *priorityLevel) blockedBy(f *flow) bool {
 	t := f.tenant
 	return len(f.items) > 0 && (f.at < 0 && t.unloaded.some || t.at < 0 && lvl.unloaded.some)
 }
 
 // evictBlocked removes a flow as if it had used its quota. If its tenant offers no work, the tenant's quota is used up
-// too. Locked.
+// too. The caller must hold the lock.
 func (ix *readyIndex) evictBlocked(lvl *priorityLevel, f *flow) {
 	t := f.tenant
 	if t.at < 0 {
@@ -203,7 +203,7 @@ func (ix *readyIndex) evictBlocked(lvl *priorityLevel, f *flow) {
 
 // retire tries to free memory when it is full, and reports whether it succeeded. It first evicts the queues that have
 // no workers, which stay dormant until one arrives. If that is not enough, it evicts the largest levels, which are
-// reloaded after those already waiting. Locked.
+// reloaded after those already waiting. The caller must hold the lock.
 func (ix *readyIndex) retire() bool {
 	now := ix.cfg.Clock()
 	if !ix.retiredAt.IsZero() && now.Sub(ix.retiredAt) < retireEvery {

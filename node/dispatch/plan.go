@@ -255,7 +255,7 @@ func (pl *plan) advance(sh *shard) {
 	}
 }
 
-// handsOver reports whether q's due executions may be leased directly, without becoming ready first. Locked.
+// handsOver reports whether q's due executions may be leased directly, without becoming ready first. The caller must hold the lock.
 func (sh *shard) handsOver(q *queue) bool {
 	if sq := sh.queues[q.name]; sq != nil && (sq.paused || !sq.empty()) {
 		return false

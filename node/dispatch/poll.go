@@ -101,7 +101,7 @@ type poll struct {
 	lingerUntil time.Time
 }
 
-// remaining returns how many more executions may be reserved for the poll. Locked.
+// remaining returns how many more executions may be reserved for the poll. The caller must hold the lock.
 func (p *poll) remaining() int {
 	if p.closing || p.completed {
 		return 0
@@ -153,7 +153,7 @@ func (d *Dispatcher) begin(req *PollRequest) ([]*storagev1.Execution, *poll, err
 }
 
 // enter joins the waiting poll with the same claim id, or adds a new one. It returns nil if the dispatcher is stopped,
-// or if the request is non-blocking and there is no work for it. Locked.
+// or if the request is non-blocking and there is no work for it. The caller must hold the lock.
 func (d *Dispatcher) enter(req *PollRequest, nowMS int64, mayFire bool) (*poll, error) {
 	if d.stopped {
 		return nil, nil
@@ -196,7 +196,7 @@ func (d *Dispatcher) enter(req *PollRequest, nowMS int64, mayFire bool) (*poll, 
 	return p, nil
 }
 
-// hasWorkFor reports whether a poll of the named queues might get a lease immediately. Locked.
+// hasWorkFor reports whether a poll of the named queues might get a lease immediately. The caller must hold the lock.
 func (d *Dispatcher) hasWorkFor(names []string, nowMS int64, now time.Time) bool {
 	for _, sh := range d.shards.led {
 		if sh.ready {
@@ -281,14 +281,14 @@ func (d *Dispatcher) leave(p *poll) {
 	}
 }
 
-// close stops the poll from taking more leases. It completes once nothing is reserved for it. Locked.
+// close stops the poll from taking more leases. It completes once nothing is reserved for it. The caller must hold the lock.
 func (pt *pollTable) close(p *poll) {
 	p.closing = true
 	pt.dequeue(p)
 	pt.completeIfDone(p)
 }
 
-// enqueue adds the poll to the wait lists of its queues, in order of arrival. Locked.
+// enqueue adds the poll to the wait lists of its queues, in order of arrival. The caller must hold the lock.
 func (pt *pollTable) enqueue(p *poll) {
 	for i, q := range p.queues {
 		if p.waitElems[i] != nil {
@@ -312,7 +312,7 @@ func (pt *pollTable) enqueue(p *poll) {
 	}
 }
 
-// makeBlocking turns a non-blocking poll into a blocking one. Locked.
+// makeBlocking turns a non-blocking poll into a blocking one. The caller must hold the lock.
 func (pt *pollTable) makeBlocking(p *poll) {
 	if p.waits {
 		return
@@ -325,7 +325,7 @@ func (pt *pollTable) makeBlocking(p *poll) {
 	}
 }
 
-// dequeue removes the poll from its wait lists. Locked.
+// dequeue removes the poll from its wait lists. The caller must hold the lock.
 func (pt *pollTable) dequeue(p *poll) {
 	for i, q := range p.queues {
 		if p.waitElems[i] != nil {
@@ -339,7 +339,7 @@ func (pt *pollTable) dequeue(p *poll) {
 	}
 }
 
-// reserve records that a round may grant the poll n leases with the given total size. Locked.
+// reserve records that a round may grant the poll n leases with the given total size. The caller must hold the lock.
 func (pt *pollTable) reserve(p *poll, n, bytes int) {
 	p.reserved += n
 	p.reservedBytes += bytes
@@ -349,7 +349,7 @@ func (pt *pollTable) reserve(p *poll, n, bytes int) {
 }
 
 // credit cancels a reservation and adds the granted leases to the poll. A poll that has a lease waits for more only if
-// there is a large backlog, so that it is not delayed at low load. Locked.
+// there is a large backlog, so that it is not delayed at low load. The caller must hold the lock.
 func (pt *pollTable) credit(p *poll, reserved, reservedBytes int, leases []*storagev1.Execution) {
 	p.reserved -= reserved
 	p.reservedBytes -= reservedBytes
@@ -373,7 +373,7 @@ func (pt *pollTable) credit(p *poll, reserved, reservedBytes int, leases []*stor
 	pt.completeIfDone(p)
 }
 
-// backlog returns the number of due and ready executions in the poll's queues. Locked.
+// backlog returns the number of due and ready executions in the poll's queues. The caller must hold the lock.
 func (p *poll) backlog() (n int) {
 	for _, q := range p.queues {
 		if n += q.due; len(q.offers) > 0 {
@@ -384,7 +384,7 @@ func (p *poll) backlog() (n int) {
 }
 
 // completeIfDone completes the poll if it has no reservations and takes no more leases. If no call is waiting for the
-// leases, they are released. Locked.
+// leases, they are released. The caller must hold the lock.
 func (pt *pollTable) completeIfDone(p *poll) {
 	if p.completed || p.reserved > 0 || p.remaining() > 0 {
 		return
@@ -398,7 +398,7 @@ func (pt *pollTable) completeIfDone(p *poll) {
 	pt.finish(p)
 }
 
-// finish removes the poll from the table and wakes its calls. Locked.
+// finish removes the poll from the table and wakes its calls. The caller must hold the lock.
 func (pt *pollTable) finish(p *poll) {
 	now := pt.cfg.Clock()
 	p.completed = true

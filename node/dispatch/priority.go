@@ -93,7 +93,7 @@ func sharesFrom(s *storagev1.PriorityShares) (Shares, bool) {
 	return shares, true
 }
 
-// setShares applies new shares. Locked.
+// setShares applies new shares. The caller must hold the lock.
 func (l *priorityScheduler) setShares(s Shares) {
 	wasStrict := l.shares.Strict
 	l.shares = s
@@ -106,7 +106,7 @@ func (l *priorityScheduler) setShares(s Shares) {
 	}
 }
 
-// sharesOf returns the priority shares of the named queue. Locked.
+// sharesOf returns the priority shares of the named queue. The caller must hold the lock.
 func (fq *fairQueue) sharesOf(name string) Shares {
 	if s, ok := fq.shares[name]; ok {
 		return s
@@ -115,7 +115,7 @@ func (fq *fairQueue) sharesOf(name string) Shares {
 }
 
 // setWeights stores new priority shares and tenant weights and applies them to the accounts of the given queues.
-// Locked.
+// The caller must hold the lock.
 func (fq *fairQueue) setWeights(queues map[string]*queue, shares map[string]Shares, weights map[string]uint32) {
 	if maps.Equal(fq.shares, shares) && maps.Equal(fq.weights, weights) {
 		return

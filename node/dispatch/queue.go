@@ -52,7 +52,7 @@ type queue struct {
 	exhausted uint64
 }
 
-// acquire returns the named queue, creating it if necessary, and adds a reference to it. Locked.
+// acquire returns the named queue, creating it if necessary, and adds a reference to it. The caller must hold the lock.
 func (qt *queueTable) acquire(name string) *queue {
 	q := qt.byName[name]
 	if q == nil {
@@ -64,7 +64,7 @@ func (qt *queueTable) acquire(name string) *queue {
 	return q
 }
 
-// unref drops n references to q, which may be nil. Locked.
+// unref drops n references to q, which may be nil. The caller must hold the lock.
 func (qt *queueTable) unref(q *queue, n int) {
 	if q == nil || n == 0 {
 		return
@@ -75,7 +75,7 @@ func (qt *queueTable) unref(q *queue, n int) {
 }
 
 // markHot adds q to the hot list if it has both work and a waiting poll. The planner removes it when that is no longer
-// true. Locked.
+// true. The caller must hold the lock.
 func (qt *queueTable) markHot(q *queue) {
 	if !q.hot && len(q.offers) > 0 && q.waitList.Len() > 0 {
 		q.hot = true
@@ -84,7 +84,7 @@ func (qt *queueTable) markHot(q *queue) {
 }
 
 // setMask records which levels of sq have work, and offers them unless the queue's limit throttles it. A throttled
-// priority stays active in the scheduler, so it makes up for the picks that it misses. Locked.
+// priority stays active in the scheduler, so it makes up for the picks that it misses. The caller must hold the lock.
 func (ix *readyIndex) setMask(sq *shardQueue, mask uint16) {
 	sq.queue.change(sq.has, mask)
 	switch sq.has = mask; {
@@ -97,7 +97,7 @@ func (ix *readyIndex) setMask(sq *shardQueue, mask uint16) {
 	ix.offer(sq)
 }
 
-// offer adds sq to its queue's offers or removes it, according to sq.mask. Locked.
+// offer adds sq to its queue's offers or removes it, according to sq.mask. The caller must hold the lock.
 func (ix *readyIndex) offer(sq *shardQueue) {
 	q := sq.queue
 	has := sq.mask != 0
@@ -117,7 +117,7 @@ func (ix *readyIndex) offer(sq *shardQueue) {
 	}
 }
 
-// reactivate schedules loads for a dormant queue, and reports whether it was dormant. Locked.
+// reactivate schedules loads for a dormant queue, and reports whether it was dormant. The caller must hold the lock.
 func (ix *readyIndex) reactivate(q *queue) bool {
 	if !q.dormant {
 		return false
@@ -144,7 +144,7 @@ func (q *queue) recentlyPolled(now time.Time) bool {
 func (q *queue) hasWorkers(now time.Time) bool { return q.waitList.Len() > 0 || q.recentlyPolled(now) }
 
 // noteWorker must be called before a poll or a peer's interest is recorded for q. It resumes the loads and permit
-// requests that were suspended because q had no workers. Locked.
+// requests that were suspended because q had no workers. The caller must hold the lock.
 func (d *Dispatcher) noteWorker(q *queue, now time.Time) {
 	d.ready.reactivate(q)
 	d.limiter.starved = d.limiter.starved || !q.throttledAt.IsZero() && !q.hasWorkers(now)

@@ -134,7 +134,7 @@ func (m *missed[T]) add(v T) {
 	m.list = append(m.list, v)
 }
 
-// readyAdded records an execution that became ready, and reports whether its key was added to memory. Locked.
+// readyAdded records an execution that became ready, and reports whether its key was added to memory. The caller must hold the lock.
 func (ix *readyIndex) readyAdded(sh *shard, ref fsm.ReadyRef) bool {
 	if !sh.discovered {
 		sh.missed.add(ref)
@@ -146,7 +146,7 @@ func (ix *readyIndex) readyAdded(sh *shard, ref fsm.ReadyRef) bool {
 	return ix.insert(lvl, entryOf(&ref))
 }
 
-// readyRemoved removes an execution that stopped being ready other than by one of this dispatcher's claims. Locked.
+// readyRemoved removes an execution that stopped being ready other than by one of this dispatcher's claims. The caller must hold the lock.
 func (ix *readyIndex) readyRemoved(sh *shard, key []byte) {
 	ref, err := fsm.DecodeReady(key)
 	if err != nil {
@@ -176,7 +176,7 @@ func (ix *readyIndex) readyRemoved(sh *shard, key []byte) {
 	}
 }
 
-// levelFor returns the shard's level for a queue and priority, creating it if necessary. Locked.
+// levelFor returns the shard's level for a queue and priority, creating it if necessary. The caller must hold the lock.
 func (ix *readyIndex) levelFor(sh *shard, name string, priority uint32) *priorityLevel {
 	sq := sh.queues[name]
 	if sq == nil {
@@ -192,7 +192,7 @@ func (ix *readyIndex) levelFor(sh *shard, name string, priority uint32) *priorit
 	return sq.levels[rank]
 }
 
-// flow returns the flow of a fairness key at the given rank, or nil if it is not in memory. Locked.
+// flow returns the flow of a fairness key at the given rank, or nil if it is not in memory. The caller must hold the lock.
 func (sq *shardQueue) flow(rank int, tenant, key string) *flow {
 	if sq.levels[rank] == nil {
 		return nil
@@ -208,7 +208,7 @@ func flowLen(ref *fsm.ReadyRef) int {
 }
 
 // insert adds a key to memory, or leaves it for a later load to find. It reports whether the key was added. Inserting a
-// key that is already present does nothing. Locked.
+// key that is already present does nothing. The caller must hold the lock.
 func (ix *readyIndex) insert(lvl *priorityLevel, e entry) bool {
 	if lvl.tenantPaused(e.tenant) {
 		return false
@@ -244,26 +244,26 @@ func (ix *readyIndex) insert(lvl *priorityLevel, e entry) bool {
 	return at < len(f.items)
 }
 
-// tenantPaused reports whether the tenant is paused. Locked.
+// tenantPaused reports whether the tenant is paused. The caller must hold the lock.
 func (lvl *priorityLevel) tenantPaused(tenant string) bool {
 	return lvl.sq.shard.settings.pausedTenants[tenant]
 }
 
-// noteSkipped buffers a key that is not kept in memory, because a load in progress may already have passed it. Locked.
+// noteSkipped buffers a key that is not kept in memory, because a load in progress may already have passed it. The caller must hold the lock.
 func (lvl *priorityLevel) noteSkipped(e entry) {
 	if lvl.loading {
 		lvl.missed.add(e)
 	}
 }
 
-// noteRemoved tells a load in progress that a key's row has been deleted. Locked.
+// noteRemoved tells a load in progress that a key's row has been deleted. The caller must hold the lock.
 func (lvl *priorityLevel) noteRemoved(key []byte) {
 	if lvl.loading {
 		lvl.gone[string(key)] = true
 	}
 }
 
-// countKeys adds n, which may be negative, to the counts of keys in memory. Locked.
+// countKeys adds n, which may be negative, to the counts of keys in memory. The caller must hold the lock.
 func (ix *readyIndex) countKeys(lvl *priorityLevel, n int) {
 	ix.budget.used += n
 	lvl.items += n
@@ -276,14 +276,14 @@ func (ix *readyIndex) countKeys(lvl *priorityLevel, n int) {
 	}
 }
 
-// memoryFreed wakes the loader if it may have been waiting for memory. Locked.
+// memoryFreed wakes the loader if it may have been waiting for memory. The caller must hold the lock.
 func (ix *readyIndex) memoryFreed() {
 	if len(ix.toLoad) > 0 && !ix.budget.full() {
 		signal(ix.wakeLoader)
 	}
 }
 
-// dropIfEmpty deletes the level if nothing is left of it, and its shardQueue if that was the last level. Locked.
+// dropIfEmpty deletes the level if nothing is left of it, and its shardQueue if that was the last level. The caller must hold the lock.
 func (ix *readyIndex) dropIfEmpty(lvl *priorityLevel) {
 	sq := lvl.sq
 	if lvl.unloaded.some || len(lvl.tenants) > 0 || lvl.inflight > 0 || lvl.loading || lvl.queued || len(sq.shard.settings.pausedTenants) > 0 {
@@ -303,10 +303,10 @@ func (ix *readyIndex) dropIfEmpty(lvl *priorityLevel) {
 	}
 }
 
-// empty reports whether the level is known to have nothing to offer, in memory or in storage. Locked.
+// empty reports whether the level is known to have nothing to offer, in memory or in storage. The caller must hold the lock.
 func (lvl *priorityLevel) empty() bool { return lvl.items == 0 && lvl.low == 0 && !lvl.unloaded.some }
 
-// empty reports whether all levels are empty. Locked.
+// empty reports whether all levels are empty. The caller must hold the lock.
 func (sq *shardQueue) empty() bool {
 	for _, lvl := range sq.levels {
 		if lvl != nil && !lvl.empty() {
@@ -317,7 +317,7 @@ func (sq *shardQueue) empty() bool {
 }
 
 // takeFirst picks the next key in fair order and removes it from memory. The level must offer work. The key may come
-// from another level of the same shardQueue; see class_priority.go. Locked.
+// from another level of the same shardQueue; see class_priority.go. The caller must hold the lock.
 func (ix *readyIndex) takeFirst(lvl *priorityLevel) taken {
 	lvl, f := ix.fair.nextFlow(lvl)
 	f.taken++

@@ -163,7 +163,7 @@ func (m *model) drain() {
 	}
 }
 
-// take takes up to n turns of a shard's queue. Locked.
+// take takes up to n turns of a shard's queue. The caller must hold the lock.
 func (m *model) take(sq *shardQueue, n int) (list []taken) {
 	for ; n > 0 && sq.mask != 0; n-- {
 		list = append(list, m.d.ready.takeFirst(sq.levels[sq.queue.next(sq.mask)]))
@@ -234,7 +234,7 @@ func (m *model) newRef() fsm.ReadyRef {
 	return ref
 }
 
-// land gives a claim a result: all leased, refused, or some passed over, whose rows may be gone or not. Locked.
+// land gives a claim a result: all leased, refused, or some passed over, whose rows may be gone or not. The caller must hold the lock.
 func (m *model) land() {
 	c := &claim{taken: m.flying[0]}
 	m.flying = m.flying[1:]
@@ -345,7 +345,7 @@ func (m *model) checkLevel(after string, b *priorityLevel) {
 	}
 }
 
-// whereIs says how a row would be found, "" if it would not. Locked.
+// whereIs says how a row would be found, "" if it would not. The caller must hold the lock.
 func (d *Dispatcher) whereIs(sh *shard, key []byte) string {
 	ref, err := fsm.DecodeReady(key)
 	if err != nil {

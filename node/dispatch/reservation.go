@@ -33,7 +33,7 @@ type reservation struct {
 }
 
 // reserveStart withholds the tenant's last token in the shard from sq if other queues have missed starts and this one
-// has not. It returns when the reservation ends; a result of nowMS or less means that sq may use the token. Locked.
+// has not. It returns when the reservation ends; a result of nowMS or less means that sq may use the token. The caller must hold the lock.
 func (lim *limiter) reserveStart(sq *shardQueue, tenant string, nowMS int64) (untilMS int64) {
 	sh, name := sq.shard, tenantLimit(tenant)
 	if missed := sh.limits.missed[tenant]; len(missed) == 0 || missed[sq.queue.name] > 0 {
@@ -57,7 +57,7 @@ func (lim *limiter) reserveStart(sq *shardQueue, tenant string, nowMS int64) (un
 }
 
 // countPick is called after a tenant is picked in a queue. If at most one of the tenant's tokens is left, it updates
-// the missed starts and returns true. The caller must then call updateRated. Locked.
+// the missed starts and returns true. The caller must then call updateRated. The caller must hold the lock.
 func (lim *limiter) countPick(sq *shardQueue, tenant string) bool {
 	sh, name := sq.shard, tenantLimit(tenant)
 	l := sh.limitsOf(name)
@@ -77,7 +77,7 @@ func (lim *limiter) countPick(sq *shardQueue, tenant string) bool {
 	return true
 }
 
-// endReservation records a start by a tenant whose rate allows one every everyMS milliseconds. Locked.
+// endReservation records a start by a tenant whose rate allows one every everyMS milliseconds. The caller must hold the lock.
 func (lim *limiter) endReservation(tenant string, everyMS float64, nowMS int64) {
 	p := lim.reserved[tenant]
 	if p.sinceMS != 0 {
@@ -92,7 +92,7 @@ func (lim *limiter) endReservation(tenant string, everyMS float64, nowMS int64) 
 
 // missedAfter returns the missed starts of a tenant's queues in a shard after a start in one of them. Either that queue
 // makes up for one, or all the others miss one. A queue counts only if it has work and workers that may be busy; on a
-// manual clock, work takes no time and none counts. Locked.
+// manual clock, work takes no time and none counts. The caller must hold the lock.
 func (lim *limiter) missedAfter(started *shardQueue, tenant string) (missed map[string]int) {
 	if lim.cfg.ClockStands {
 		return nil
@@ -119,7 +119,7 @@ func (lim *limiter) missedAfter(started *shardQueue, tenant string) (missed map[
 	return missed
 }
 
-// updateRated updates every entry of a rate-limited tenant in the shard. Locked.
+// updateRated updates every entry of a rate-limited tenant in the shard. The caller must hold the lock.
 func (ix *readyIndex) updateRated(sh *shard, tenant string) {
 	for t, lvl := range sh.limits.rated[tenant] {
 		ix.updateTenant(lvl, t)

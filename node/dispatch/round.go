@@ -65,7 +65,7 @@ func (r *round) claim(p *poll) *claim {
 	return c
 }
 
-// each calls fn for every key that the round has picked from lvl. The round may be nil. Locked.
+// each calls fn for every key that the round has picked from lvl. The round may be nil. The caller must hold the lock.
 func (r *round) each(lvl *priorityLevel, fn func(*taken)) {
 	if r == nil {
 		return
@@ -80,7 +80,7 @@ func (r *round) each(lvl *priorityLevel, fn func(*taken)) {
 }
 
 // proposals builds the commands of a round. Claims precede the advance, so that ready executions go before newly fired
-// ones. Locked.
+// ones. The caller must hold the lock.
 func (d *Dispatcher) proposals(r *round) (list []Proposal) {
 	add := func(cmd *storagev1.Command, done func(fsm.Result, error)) {
 		list = append(list, Proposal{r.shard.id, cmd, done})
@@ -117,7 +117,7 @@ func (d *Dispatcher) proposals(r *round) (list []Proposal) {
 	return list
 }
 
-// refused reports whether a proposal failed or was rejected, and if so makes the shard back off. Locked.
+// refused reports whether a proposal failed or was rejected, and if so makes the shard back off. The caller must hold the lock.
 func (d *Dispatcher) refused(r *round, result *fsm.Result, err error) bool {
 	if err == nil && result.Refusal == nil {
 		return false
@@ -127,7 +127,7 @@ func (d *Dispatcher) refused(r *round, result *fsm.Result, err error) bool {
 	return true
 }
 
-// finishOne counts one result of a round. After the last one, the shard can have a new round. Locked.
+// finishOne counts one result of a round. After the last one, the shard can have a new round. The caller must hold the lock.
 func (d *Dispatcher) finishOne(r *round) {
 	if r.pending--; r.pending == 0 {
 		r.shard.round = nil
@@ -161,7 +161,7 @@ func (d *Dispatcher) claimDone(r *round, c *claim, result fsm.Result, err error)
 }
 
 // closeIfMalformed closes a poll whose request the state machine rejected as invalid. Otherwise every plan would retry
-// it and delay the shard's other work. Package rpc rejects such requests first. Locked.
+// it and delay the shard's other work. Package rpc rejects such requests first. The caller must hold the lock.
 func (d *Dispatcher) closeIfMalformed(p *poll, result *fsm.Result) {
 	if r := result.Refusal; r != nil && r.Code == fsm.InvalidArgument {
 		d.log.Error("a poll was refused", "claim", p.req.ClaimID, "field", r.Field, "reason", r.Message)
@@ -170,7 +170,7 @@ func (d *Dispatcher) closeIfMalformed(p *poll, result *fsm.Result) {
 	}
 }
 
-// putBack returns the keys of a rejected claim to the index. Locked.
+// putBack returns the keys of a rejected claim to the index. The caller must hold the lock.
 func (ix *readyIndex) putBack(c *claim) {
 	for i := range c.taken {
 		lvl := c.taken[i].level
@@ -182,7 +182,7 @@ func (ix *readyIndex) putBack(c *claim) {
 }
 
 // claimed updates the index with the result of a claim. A key that the state machine skipped may or may not still be
-// ready, so it is reloaded from storage. Locked.
+// ready, so it is reloaded from storage. The caller must hold the lock.
 func (ix *readyIndex) claimed(c *claim, leases []*storagev1.Execution) {
 	leased := map[string]bool{}
 	if len(leases) < len(c.taken) {

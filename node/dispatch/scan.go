@@ -319,7 +319,7 @@ func (s *levelScan) newHeads() (heads []fsm.KeyRun) {
 	return heads
 }
 
-// mergeTenants adds the tenants that the scan found, as far as memory allows. Locked.
+// mergeTenants adds the tenants that the scan found, as far as memory allows. The caller must hold the lock.
 func (ld *loader) mergeTenants(s *levelScan, incomplete bool) {
 	lvl := s.level
 	if s.walk.start == nil {
@@ -338,7 +338,7 @@ func (ld *loader) mergeTenants(s *levelScan, incomplete bool) {
 	lvl.unloaded.conclude(s.walk, incomplete)
 }
 
-// mergeFlows adds the flows that a visit found, as far as memory allows. Locked.
+// mergeFlows adds the flows that a visit found, as far as memory allows. The caller must hold the lock.
 func (ld *loader) mergeFlows(lvl *priorityLevel, v *visit, incomplete bool) {
 	t := v.tenant
 	t.flows++ // pin the tenant, so that a flow whose keys are all gone does not remove it
@@ -358,7 +358,7 @@ func (ld *loader) mergeFlows(lvl *priorityLevel, v *visit, incomplete bool) {
 }
 
 // mergeRun adds a run's keys to its flow, as far as memory allows, unless the flow changed during the scan. If the scan
-// is incomplete, other keys may belong before or between them, so they are discarded and read again. Locked.
+// is incomplete, other keys may belong before or between them, so they are discarded and read again. The caller must hold the lock.
 func (ld *loader) mergeRun(lvl *priorityLevel, f *flow, r *run, incomplete bool) {
 	defer ld.ready.updateFlow(lvl, f)
 	if incomplete || !f.more || f.changed || !bytes.Equal(f.from, r.from) {
@@ -381,7 +381,7 @@ func (ld *loader) mergeRun(lvl *priorityLevel, f *flow, r *run, incomplete bool)
 	}
 }
 
-// recount makes the depth exact if all of the level is in memory. Locked.
+// recount makes the depth exact if all of the level is in memory. The caller must hold the lock.
 func (lvl *priorityLevel) recount() {
 	if lvl.unloaded.some || len(lvl.sq.shard.settings.pausedTenants) > 0 {
 		return
@@ -399,12 +399,12 @@ func (lvl *priorityLevel) recount() {
 	lvl.depth = int64(lvl.items + lvl.inflight)
 }
 
-// needsLoad reports whether the level has rows in storage that should be in memory. Locked.
+// needsLoad reports whether the level has rows in storage that should be in memory. The caller must hold the lock.
 func (mb *memoryBudget) needsLoad(lvl *priorityLevel) bool {
 	return !lvl.sq.shard.dropped && !lvl.sq.paused && !lvl.sq.queue.dormant && (lvl.low > 0 || lvl.unloaded.some && mb.tenantCapacity(lvl) > 0)
 }
 
-// scheduleLoad queues the level for the loader if it needs a load. Locked.
+// scheduleLoad queues the level for the loader if it needs a load. The caller must hold the lock.
 func (ix *readyIndex) scheduleLoad(lvl *priorityLevel) {
 	if lvl.unloaded.some && len(lvl.tenants) > len(lvl.offers) && ix.budget.tenantCapacity(lvl) == 0 {
 		ix.stall()
@@ -420,7 +420,7 @@ func (ix *readyIndex) scheduleLoad(lvl *priorityLevel) {
 }
 
 // setSettings applies a shard's settings: paused queues and tenants leave memory, and resumed ones are reloaded. Shares
-// and weights are node-wide. Every shard receives the same values, so those loaded last are used. Locked.
+// and weights are node-wide. Every shard receives the same values, so those loaded last are used. The caller must hold the lock.
 func (ix *readyIndex) setSettings(sh *shard, loaded settings) {
 	before := sh.settings
 	sh.settings = loaded
@@ -441,7 +441,7 @@ func (ix *readyIndex) setSettings(sh *shard, loaded settings) {
 	}
 }
 
-// resetLevel evicts the whole level and schedules it to be reloaded. Locked.
+// resetLevel evicts the whole level and schedules it to be reloaded. The caller must hold the lock.
 func (ix *readyIndex) resetLevel(lvl *priorityLevel) {
 	ix.clearLevel(lvl)
 	if !ix.cfg.Faults.ReadyKeysLost {
@@ -452,7 +452,7 @@ func (ix *readyIndex) resetLevel(lvl *priorityLevel) {
 	ix.scheduleLoad(lvl)
 }
 
-// removeQueue removes a shardQueue from the index. Locked.
+// removeQueue removes a shardQueue from the index. The caller must hold the lock.
 func (ix *readyIndex) removeQueue(sq *shardQueue) {
 	for _, lvl := range sq.levels {
 		if lvl != nil {

@@ -82,14 +82,14 @@ func newShard(id uint32, term uint64, nowMS, horizonMS int64) *shard {
 	}
 }
 
-// inOrder returns the shard's queues sorted by name, for deterministic iteration. Locked.
+// inOrder returns the shard's queues sorted by name, for deterministic iteration. The caller must hold the lock.
 func (sh *shard) inOrder() []*shardQueue {
 	return slices.SortedFunc(maps.Values(sh.queues), func(a, b *shardQueue) int { return cmp.Compare(a.queue.name, b.queue.name) })
 }
 
 func compareShard(sh *shard, id uint32) int { return cmp.Compare(sh.id, id) }
 
-// addLease records an active lease. Locked.
+// addLease records an active lease. The caller must hold the lock.
 func (sh *shard) addLease(e *storagev1.Execution) {
 	list := sh.claims[e.ClaimId]
 	at, found := slices.BinarySearch(list, e.Fencing)
@@ -101,7 +101,7 @@ func (sh *shard) addLease(e *storagev1.Execution) {
 	sh.countRunning(e.Template.GetQueue(), e.Tenant, e.Template.GetFairnessKey(), 1)
 }
 
-// endLease removes a lease that has ended. Locked.
+// endLease removes a lease that has ended. The caller must hold the lock.
 func (sh *shard) endLease(ref *fsm.LeaseRef) {
 	claimID, fencing := ref.ClaimID, ref.Fencing
 	if sh.loadingLeases != nil {

@@ -78,7 +78,7 @@ func (d *Dispatcher) Stats() Stats {
 	return s
 }
 
-// addTo returns s with this shardQueue's statistics added. Locked.
+// addTo returns s with this shardQueue's statistics added. The caller must hold the lock.
 func (sq *shardQueue) addTo(s QueueStats) QueueStats {
 	for _, lvl := range sq.levels {
 		if lvl != nil {
@@ -91,7 +91,7 @@ func (sq *shardQueue) addTo(s QueueStats) QueueStats {
 	return s
 }
 
-// oldest is the earliest nominal time of the keys in memory, 0 if there are none. Locked.
+// oldest is the earliest nominal time of the keys in memory, 0 if there are none. The caller must hold the lock.
 func (sq *shardQueue) oldest() (ms int64) {
 	for _, lvl := range sq.levels {
 		if lvl == nil {

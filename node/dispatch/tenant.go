@@ -20,7 +20,7 @@ type tenantFlows struct {
 	heapSlot
 }
 
-// newTenant adds a tenant that is assumed to have no rows in storage. Locked.
+// newTenant adds a tenant that is assumed to have no rows in storage. The caller must hold the lock.
 func (ix *readyIndex) newTenant(lvl *priorityLevel, name string) *tenantFlows {
 	t := &tenantFlows{name: name, acct: lvl.sq.queue.accounts[lvl.rank].child(name, ix.fair.weights[name]), heapSlot: heapSlot{at: -1}}
 	lvl.tenants[name] = t
@@ -30,7 +30,7 @@ func (ix *readyIndex) newTenant(lvl *priorityLevel, name string) *tenantFlows {
 }
 
 // updateTenant must be called after a tenant's flows or unloaded range change. It repositions, throttles or removes the
-// tenant, updates the level's offer, and schedules a load if one is needed. Locked.
+// tenant, updates the level's offer, and schedules a load if one is needed. The caller must hold the lock.
 func (ix *readyIndex) updateTenant(lvl *priorityLevel, t *tenantFlows) {
 	lvl.offers.update(t, len(t.offers) == 0 || ix.limiter.throttlesTenant(lvl, t))
 	has := lvl.sq.has &^ (1 << lvl.rank)
@@ -49,7 +49,7 @@ func (ix *readyIndex) updateTenant(lvl *priorityLevel, t *tenantFlows) {
 }
 
 // removeTenant removes a tenant that has no flows in memory. If it has rows, a later scan of the unloaded tenants finds
-// it again. Locked.
+// it again. The caller must hold the lock.
 func (ix *readyIndex) removeTenant(lvl *priorityLevel, t *tenantFlows) {
 	if t.unloaded.some {
 		lvl.unloaded.add(lvl.tenantPrefix(t.name), lvl.loading)

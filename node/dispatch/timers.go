@@ -66,13 +66,13 @@ type dueCount struct {
 	n     int
 }
 
-// timerLimit is how many timers each shard may hold. Locked.
+// timerLimit is how many timers each shard may hold. The caller must hold the lock.
 func (ti *timerIndex) timerLimit() int {
 	return max(64, min(ti.cfg.MaxTimers/max(1, len(ti.shards.led)), maxTimersPerShard))
 }
 
 // addTimers adds the timers that fall within the loaded range, and reports whether one of them is now the earliest.
-// Locked.
+// The caller must hold the lock.
 func (ti *timerIndex) addTimers(sh *shard, refs []fsm.TimerRef) (earlier bool) {
 	t := &sh.timers
 	for i := range refs {
@@ -99,7 +99,7 @@ func (ti *timerIndex) addTimers(sh *shard, refs []fsm.TimerRef) (earlier bool) {
 }
 
 // shrinkTimers drops the later half of a full wheel, to be reloaded as the wheel empties. Its cost is amortized over
-// the additions that filled that half. Locked.
+// the additions that filled that half. The caller must hold the lock.
 func (ti *timerIndex) shrinkTimers(sh *shard) {
 	t := &sh.timers
 	full, keep, last := t.wheel, ti.timerLimit()/2, t.loadedUntil
@@ -115,7 +115,7 @@ func (ti *timerIndex) shrinkTimers(sh *shard) {
 	t.loadedUntil, t.cut = min(t.loadedUntil, last), true
 }
 
-// tick moves the timers that are due at nowMS from the wheel to the due counts. Locked.
+// tick moves the timers that are due at nowMS from the wheel to the due counts. The caller must hold the lock.
 func (ti *timerIndex) tick(sh *shard, nowMS int64, now time.Time) {
 	t := &sh.timers
 	if t.next > nowMS {
@@ -139,7 +139,7 @@ func (ti *timerIndex) tick(sh *shard, nowMS int64, now time.Time) {
 }
 
 // trim reallocates a wheel that is nearly empty, so that the node does not keep the memory of its busiest minute. Its
-// cost is amortized over the timers that have left. Locked.
+// cost is amortized over the timers that have left. The caller must hold the lock.
 func (t *timers) trim(nowMS int64) {
 	if large := t.wheel; large.Cap() > smallWheel && large.Len() < large.Cap()/8 {
 		t.wheel = wheel.New[*queue](nowMS)
@@ -147,7 +147,7 @@ func (t *timers) trim(nowMS int64) {
 	}
 }
 
-// count adds a due timer, which keeps its reference to the queue. Locked.
+// count adds a due timer, which keeps its reference to the queue. The caller must hold the lock.
 func (t *timers) count(q *queue) {
 	t.total++
 	if q == nil {
@@ -164,7 +164,7 @@ func (t *timers) count(q *queue) {
 }
 
 // removeDue subtracts n timers from the due counts. It starts with the queues in leased, and takes the rest from any
-// queue, because an advance does not report the queues of the other timers. Locked.
+// queue, because an advance does not report the queues of the other timers. The caller must hold the lock.
 func (ti *timerIndex) removeDue(t *timers, n int, leased map[string]int) {
 	t.cohorts.remove(n)
 	for i := range t.due {
@@ -201,7 +201,7 @@ func (ti *timerIndex) uncount(t *timers, i, n int) {
 	ti.queues.unref(c.queue, n)
 }
 
-// dropTimers empties a shard's timers and drops their references to queues. Locked.
+// dropTimers empties a shard's timers and drops their references to queues. The caller must hold the lock.
 func (ti *timerIndex) dropTimers(sh *shard) {
 	t := &sh.timers
 	ti.removeDue(t, t.total, nil)
@@ -209,7 +209,7 @@ func (ti *timerIndex) dropTimers(sh *shard) {
 	t.next = math.MaxInt64
 }
 
-// needsTimers reports whether more timers should be loaded now. Locked.
+// needsTimers reports whether more timers should be loaded now. The caller must hold the lock.
 func (ti *timerIndex) needsTimers(sh *shard, nowMS int64) bool {
 	t := &sh.timers
 	if t.loading || !sh.ready {
@@ -222,7 +222,7 @@ func (ti *timerIndex) needsTimers(sh *shard, nowMS int64) bool {
 }
 
 // advanced updates the due counts with the result of an advance. proposed is when it was planned, and before is the
-// number of due timers at that time. Locked.
+// number of due timers at that time. The caller must hold the lock.
 func (ti *timerIndex) advanced(sh *shard, result *fsm.Result, before int, proposed time.Time) {
 	t := &sh.timers
 	ti.removeDue(t, min(before, result.Fired), countByQueue(result.Leases))

@@ -83,7 +83,7 @@ func (u *unloaded) conclude(w walk, incomplete bool) {
 	}
 }
 
-// mayContain reports whether a flow that is not in memory may have rows in storage. Locked.
+// mayContain reports whether a flow that is not in memory may have rows in storage. The caller must hold the lock.
 func (lvl *priorityLevel) mayContain(tenant string, flow []byte) bool {
 	if t := lvl.tenants[tenant]; t != nil {
 		return t.unloaded.mayContain(flow)
@@ -91,7 +91,7 @@ func (lvl *priorityLevel) mayContain(tenant string, flow []byte) bool {
 	return lvl.unloaded.mayContain(flow)
 }
 
-// markUnloaded records that a flow that is not in memory may have rows in storage. Locked.
+// markUnloaded records that a flow that is not in memory may have rows in storage. The caller must hold the lock.
 func (ix *readyIndex) markUnloaded(lvl *priorityLevel, tenant string, flow []byte) {
 	if t := lvl.tenants[tenant]; t != nil {
 		t.unloaded.add(flow, lvl.loading)

@@ -129,7 +129,7 @@ func (w *work) poll(ctx context.Context, req dispatch.PollRequest) ([]*storagev1
 	}
 }
 
-// take leases what there is, or returns what the claim holds. Locked.
+// take leases what there is, or returns what the claim holds. The caller must hold the lock.
 func (w *work) take(req *dispatch.PollRequest) (got []*storagev1.Execution) {
 	if held := w.leases[req.ClaimID]; len(held) > 0 {
 		return held[:min(len(held), req.Max)]

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -73,8 +74,8 @@ type Config struct {
 	EtcdSocket string
 	// Ready, if set, is called once when the node becomes ready. It must not block.
 	Ready func(*Running)
-	// Exit ends the process with the given code, like os.Exit. It is called after the cause has been logged, when storage has failed so
-	// that a graceful stop is impossible. If it is nil, the node panics instead.
+	// Exit ends the process with the given code. It is called after the cause has been logged, when storage has failed so that a
+	// graceful stop is impossible. If it is nil, a node in memory panics, and any other node uses os.Exit.
 	Exit func(code int)
 	// Logger receives the node's log. It is required.
 	Logger *slog.Logger
@@ -262,4 +263,13 @@ func (c *Config) remedy() string {
 		return "move the directory away and start this node with an empty one, so that the other nodes refill it"
 	}
 	return "restore the whole data directory from a backup"
+}
+
+// exit returns the function that ends the process after a storage failure, or nil to panic. Programs written before Exit existed
+// rely on the default's exit code.
+func (c *Config) exit() func(code int) {
+	if c.Exit == nil && !c.InMemory {
+		return os.Exit
+	}
+	return c.Exit
 }

@@ -80,3 +80,13 @@ func TestConfigValidate(t *testing.T) {
 		})
 	}
 }
+
+func TestOnlyANodeInMemoryPanicsWhenStorageFails(t *testing.T) {
+	cfg := DefaultConfig()
+	if cfg.exit() == nil {
+		t.Error("a node on disk would panic instead of exiting with its code")
+	}
+	if cfg.InMemory = true; cfg.exit() != nil {
+		t.Error("a node in memory would end the process of a user's test without a trace")
+	}
+}

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"log/slog"
+	"os"
 
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/admin"
@@ -125,9 +126,9 @@ func (r *Rescue) Run(ctx context.Context, acceptLost bool) error {
 func (r *Rescue) Close() error { return r.rescue.Close() }
 
 // OpenRescue locks a data directory and inspects it. A directory that cannot be rescued is reported in Rescue.Found, not as an
-// error. If storage fails later, the rescue panics.
+// error. If storage fails later, the process exits with code 70.
 func OpenRescue(ctx context.Context, dataDir string, logger *slog.Logger) (*Rescue, error) {
-	return OpenRescueWithExit(ctx, dataDir, logger, nil)
+	return OpenRescueWithExit(ctx, dataDir, logger, os.Exit)
 }
 
 // OpenRescueWithExit is OpenRescue with a function that ends the process when storage fails, as Config.Exit does.

@@ -77,7 +77,7 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	}
 	n := &Node{
 		cfg: cfg, logger: cfg.Logger, started: time.Now(), zones: zones, work: loop.NewGroup(), links: loop.NewGroup(),
-		terminator: &datadir.Terminator{Logger: cfg.Logger, Exit: cfg.Exit, Remedy: cfg.remedy()},
+		terminator: &datadir.Terminator{Logger: cfg.Logger, Exit: cfg.exit(), Remedy: cfg.remedy()},
 		local:      &hosted.Shards{}, live: new(atomic.Pointer[services]),
 	}
 	defer func() { err = datadir.ExplainError(errors.Join(err, n.close()), cfg.remedy()) }()

@@ -10,7 +10,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// Every call of the proto is served, has a REST route, and stands in docs/reference/api.md with it.
+// Every call of the proto is served, has a REST route, and is listed with that route in docs/reference/api.md.
 func TestEveryCallIsServedAndDocumented(t *testing.T) {
 	s := newTestServer(t, newFakeBackend(1))
 	docs, err := os.ReadFile("../docs/reference/api.md")

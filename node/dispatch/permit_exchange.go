@@ -112,7 +112,7 @@ func (a *Asking) Rest(last time.Duration) time.Duration {
 }
 
 // Spares reports whether a shard no longer needs permits that it was granted, or has finished executions whose permits
-// it was told to give up. Those permits are unused until the next exchange informs the coordinator.
+// it was asked to give up. Those permits are unused until the next exchange informs the coordinator.
 func (a *Asking) Spares(wants []Want) bool {
 	return slices.ContainsFunc(wants, func(w Want) bool {
 		g := fsm.GrantOf(a.grants[limitName{w.Of, w.Name}], w.Shard)

@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"strings"
 	"time"
 
@@ -84,7 +85,7 @@ func (p *program) app() *cli.App {
 		ErrWriter:                 p.stderr,
 		// Run prints errors and chooses the exit code.
 		ExitErrHandler: func(*cli.Context, error) {},
-		Commands: []*cli.Command{
+		Commands: slices.Concat([]*cli.Command{
 			p.serveCommand(),
 			p.demoCommand(),
 			p.workCommand(),
@@ -100,9 +101,10 @@ func (p *program) app() *cli.App {
 			p.pauseCommand(),
 			p.clusterCommand(),
 			p.clockCommand(),
+		}, p.accessCommands(), p.auditCommands(), p.certsCommands(), p.encryptionCommands(), p.contextCommands(), []*cli.Command{
 			p.versionCommand(),
 			p.completionCommand(),
-		},
+		}),
 	}
 	app.Description = withExamples("", app.Name)
 	app.Action = group(app.Name)

@@ -1,6 +1,9 @@
 package cli
 
-import "strings"
+import (
+	"maps"
+	"strings"
+)
 
 // withExamples returns a command's description followed by its examples. The name is the command's full path, such as
 // "carillon jobs create".
@@ -14,7 +17,17 @@ func withExamples(description, name string) string {
 
 // examples holds the worked examples in each command's help, as shell comments and command lines.
 // TestEveryCommandHasAValidExample checks them against the commands' flags and arguments.
-var examples = map[string]string{
+var examples = merged(generalExamples, accessExamples, auditExamples, certsExamples, encryptionExamples, contextExamples)
+
+func merged(parts ...map[string]string) map[string]string {
+	all := map[string]string{}
+	for _, part := range parts {
+		maps.Copy(all, part)
+	}
+	return all
+}
+
+var generalExamples = map[string]string{
 	"carillon": `# Start a server.
 		carillon serve
 		# In another terminal, create a job and run it with a worker.

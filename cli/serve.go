@@ -18,7 +18,7 @@ func (p *program) serveCommand() *cli.Command {
 		Name: "serve", Usage: "Run a server node",
 		Description: "Serves Connect, gRPC, gRPC-Web and REST on one port. All state is stored in the data directory, where the file\n" +
 			"\"address\" contains the listening address. SIGINT and SIGTERM shut the node down gracefully.",
-		Flags: []cli.Flag{
+		Flags: append([]cli.Flag{
 			&cli.StringFlag{
 				Name: "data", Value: d.DataDir, EnvVars: []string{"CARILLON_DATA"}, Usage: "Data `DIRECTORY`",
 			},
@@ -38,7 +38,13 @@ func (p *program) serveCommand() *cli.Command {
 				Name: "cluster-secret-file", Category: cluster, EnvVars: []string{"CARILLON_CLUSTER_SECRET_FILE"},
 				Usage: "`FILE` with the shared secret that authenticates nodes to each other",
 			},
-			&cli.BoolFlag{Name: "insecure", Usage: "Allow a non-loopback address and any host name or origin, although the API has no authentication"},
+			&cli.StringFlag{
+				Name: "additional-cluster-secret-file", Category: cluster, EnvVars: []string{"CARILLON_ADDITIONAL_CLUSTER_SECRET_FILE"},
+				Usage: "`FILE` with a second secret to accept from other nodes while the secret is rotated",
+			},
+			&cli.BoolFlag{
+				Name: "insecure", Usage: "Allow a non-loopback address without TLS or enforced authentication, and any host name or origin",
+			},
 			&cli.StringSliceFlag{Name: "cors-origin", Usage: "Allow browser requests from this `ORIGIN` (CORS); repeatable"},
 			&cli.StringSliceFlag{
 				Name: "allowed-host", Usage: "Accept requests for this host `NAME` in addition to localhost, such as a reverse proxy's name; repeatable",
@@ -84,7 +90,7 @@ func (p *program) serveCommand() *cli.Command {
 				Name: "virtual-clock", Category: clock,
 				Usage: "For development: use a virtual clock that starts at this `TIME` and moves only with 'carillon clock advance' or 'set'",
 			},
-		},
+		}, securityFlags()...),
 		Action: func(c *cli.Context) error {
 			if err := checkArguments(c, ""); err != nil {
 				return err
@@ -111,6 +117,7 @@ func (p *program) nodeConfig(c *cli.Context) (node.Config, error) {
 	}
 	config.Join, config.ClusterSecretFile = c.StringSlice("join"), c.String("cluster-secret-file")
 	config.Insecure, config.CORSOrigins = c.Bool("insecure"), c.StringSlice("cors-origin")
+	config.AdditionalSecretFile, config.Security = c.String("additional-cluster-secret-file"), securityConfig(c)
 	config.AllowedHosts = c.StringSlice("allowed-host")
 	config.Shards, config.MaxPayloadBytes = c.Int("shards"), c.Int("max-payload-bytes")
 	config.MaxFiresPerDay, config.TZData = c.Int("max-fires-per-day"), c.String("tzdata")

@@ -41,6 +41,8 @@ type Client struct {
 	pauses     carillonv1connect.PauseServiceClient
 	cluster    carillonv1connect.ClusterServiceClient
 	schedules  carillonv1connect.ScheduleServiceClient
+	access     carillonv1connect.AccessServiceClient
+	audit      carillonv1connect.AuditServiceClient
 
 	// closed is cancelled by Close, which aborts batched creates and probes.
 	closed context.Context
@@ -136,6 +138,8 @@ func (c *Client) connect(doer connect.HTTPClient) {
 	c.pauses = carillonv1connect.NewPauseServiceClient(doer, base, opts)
 	c.cluster = carillonv1connect.NewClusterServiceClient(doer, base, opts)
 	c.schedules = carillonv1connect.NewScheduleServiceClient(doer, base, opts)
+	c.access = carillonv1connect.NewAccessServiceClient(doer, base, opts)
+	c.audit = carillonv1connect.NewAuditServiceClient(doer, base, opts)
 }
 
 // Close aborts batched creates that are in flight, waits for the client's goroutines

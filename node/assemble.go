@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/control"
@@ -72,6 +74,16 @@ type services struct {
 	operator  *admin.Operator
 	readiness *observe.Readiness
 	api       http.Handler
+
+	// loops and collectors are added during assembly. serve starts and registers them.
+	loops      []namedLoop
+	collectors []prometheus.Collector
+}
+
+// namedLoop is a goroutine of a serving node. It runs until its context ends, and an error stops the node.
+type namedLoop struct {
+	name string
+	run  func(context.Context) error
 }
 
 // backend combines the parts that implement rpc.Backend.
@@ -91,14 +103,14 @@ type backend struct {
 	rpc.Timekeeper
 }
 
-// assemble creates the services. stopping is closed when the node begins to stop.
-func (n *Node) assemble(plane control.Plane, stopping <-chan struct{}) (*services, error) {
+// assemble creates the services. ctx ends when the node begins to stop.
+func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, error) {
 	replicas, lastStampMS, err := n.loadReplicas()
 	if err != nil {
 		return nil, err
 	}
 	s := &services{local: n.local, plane: plane, metrics: observe.NewMetrics(), clock: &timecontrol.Keeper{Local: n.local}}
-	if err := n.assembleClock(s, lastStampMS, stopping); err != nil {
+	if err := n.assembleClock(s, lastStampMS, ctx.Done()); err != nil {
 		return nil, err
 	}
 	s.alarms = alarm.NewBoard(n.logger, n.local.Clock.Now)
@@ -114,10 +126,14 @@ func (n *Node) assemble(plane control.Plane, stopping <-chan struct{}) (*service
 		QueueStore: s.settings, PauseStore: s.settings, TenantStore: s.tenants, TaskRunner: s.tasks,
 		Operator: s.operator, Verifier: s.verifier, StatusReporter: s.status, Timekeeper: s.clock,
 	}
-	s.api, err = rpc.NewHandler(n.publicAPI, rpc.Options{
+	options := rpc.Options{
 		Logger: n.logger, CORSOrigins: n.cfg.CORSOrigins, Ready: s.readiness.Err, Calendar: n.zones.Calendar(),
 		MaxPayloadBytes: n.cfg.MaxPayloadBytes, MaxFiresPerDay: n.cfg.MaxFiresPerDay, Metrics: s.metrics,
-	})
+	}
+	if err := errors.Join(n.assembleIdentity(s, &options), n.assembleAudit(s, &options), n.assembleRateLimits(s, &options)); err != nil {
+		return nil, err
+	}
+	s.api, err = rpc.NewHandler(n.publicAPI, options)
 	return s, err
 }
 

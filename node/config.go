@@ -36,7 +36,11 @@ type Config struct {
 	Join []string
 	// ClusterSecretFile is the path of a file with the secret that the nodes of a cluster share. It is required with Peers or Join.
 	ClusterSecretFile string
-	// Insecure allows a Listen address other than loopback, even though the API has no authentication.
+	// AdditionalSecretFile, if set, is the path of a second secret that this node accepts from other nodes during a rotation.
+	AdditionalSecretFile string
+	// Security configures TLS, authentication, rate limits and encryption at rest.
+	Security Security
+	// Insecure allows a Listen address other than loopback without TLS or enforced authentication. It never turns authentication off.
 	Insecure bool
 	// CORSOrigins lists the origins that may call the API from a browser. By default none may.
 	CORSOrigins []string
@@ -118,9 +122,8 @@ func (c *Config) Validate() error {
 	if n, err := strconv.Atoi(port); err != nil || n < 0 || n > 65535 {
 		return fmt.Errorf("listen: port %q must be a number from 0 to 65535", port)
 	}
-	if !c.Insecure && !isLoopback(host) {
-		return fmt.Errorf("listen: %q is reachable from other machines and there is no authentication yet; "+
-			"listen on 127.0.0.1, or add --insecure if the network is trusted", c.Listen)
+	if err := c.validateSecurity(host); err != nil {
+		return err
 	}
 	for _, allowed := range c.AllowedHosts {
 		if err := httpserver.CheckHost(allowed); err != nil {

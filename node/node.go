@@ -55,11 +55,15 @@ type Node struct {
 	dir     *datadir.Dir
 	lineage *lineage.Tracker
 	// known are the stores that the directory knew of before this start.
-	known  []control.StoreRecord
-	local  *hosted.Shards
-	peers  *cluster.Peers
-	disk   *membership.DiskGuard
-	member *membership.Member
+	known    []control.StoreRecord
+	local    *hosted.Shards
+	peers    *cluster.Peers
+	disk     *membership.DiskGuard
+	member   *membership.Member
+	identity identityParts
+	// keys is the encryption of the store, and tls that of the API.
+	keys storageKeys
+	tls  apiTLS
 	// network is nil for a single node.
 	network *cluster.Network
 	// live holds the services from the moment they run.

@@ -6,19 +6,15 @@ import (
 	"slices"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/carillon-scheduler/carillon/internal/httpserver"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
-	"github.com/carillon-scheduler/carillon/node/internal/maintenance"
 	"github.com/carillon-scheduler/carillon/node/internal/observe"
 	"github.com/carillon-scheduler/carillon/node/internal/web"
 )
 
 // serve starts the services and opens the API to callers.
 func (n *Node) serve(serving context.Context, s *services) {
-	levels := &maintenance.Levels{Local: n.local, Plane: s.plane, Proposer: s.gateway, After: n.cfg.RaiseLevelAfter, Logger: n.logger}
 	monitor := &observe.Monitor{
 		Local: n.local, Plane: s.plane, Peers: n.peers, Placement: s.placement, Expander: s.expander, Alarms: s.alarms,
 		ClockStepLimit: n.cfg.ClockStepLimit, Clustered: n.cfg.clustered(), ConfiguredPeers: len(n.cfg.Peers), Logger: n.logger,
@@ -26,10 +22,7 @@ func (n *Node) serve(serving context.Context, s *services) {
 	if !n.cfg.InMemory {
 		monitor.DataDir = n.cfg.DataDir
 	}
-	for _, part := range []struct {
-		name string
-		run  func(context.Context) error
-	}{
+	for _, part := range append([]namedLoop{
 		{"replicas", n.runReplicas},
 		{"read-ahead", s.ahead.Run},
 		{"leader leases", s.leases.Run},
@@ -43,21 +36,20 @@ func (n *Node) serve(serving context.Context, s *services) {
 		{"tasks", s.tasks.Run},
 		{"tenant deletion", s.tenants.Run},
 		{"housekeeping", s.housekeeper.Run},
-		{"level", levels.Run},
 		{"tenant usage", s.admission.CountUsage},
 		{"replica checks", s.checker.Run},
 		{"verification", s.verifier.Run},
 		{"control plane monitor", monitor.WatchControlPlane},
 		{"alarms", monitor.Run},
 		{"time zone data", func(ctx context.Context) error { return n.zones.Watch(ctx, n.local.Clock.Now, s.status.AskPeers) }},
-	} {
+	}, s.loops...) {
 		n.work.Start(part.name, part.run)
 	}
 	n.live.Store(s)
-	collectors := []prometheus.Collector{&observe.Collector{
+	collectors := append(s.collectors, &observe.Collector{
 		Local: n.local, Plane: s.plane, Expander: s.expander, Admission: s.admission, Status: s.status, Verifier: s.verifier,
 		Zones: n.zones, Alarms: s.alarms,
-	}}
+	})
 	if n.network != nil {
 		n.servePeers(s)
 		collectors = append(collectors, &observe.ClusterCollector{

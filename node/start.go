@@ -7,13 +7,11 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/carillon-scheduler/carillon/internal/lineage"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/membership"
 	"github.com/carillon-scheduler/carillon/node/internal/web"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
-	"github.com/carillon-scheduler/carillon/store"
 )
 
 // A start has three steps. bind checks the data directory by itself, the disk guard compares it with what other nodes know, and only
@@ -21,6 +19,9 @@ import (
 
 // bind takes the port and locks the data directory.
 func (n *Node) bind() (err error) {
+	if err := n.loadIdentityFiles(); err != nil {
+		return err
+	}
 	if n.web, err = web.Listen(n.cfg.Listen, n.logger); err != nil {
 		return err
 	}
@@ -48,21 +49,6 @@ func (n *Node) bind() (err error) {
 	}
 	n.web.Limit(n.network.Public(), served)
 	return nil
-}
-
-// openDir locks and checks the data directory. A node in memory gets the identity of a new one.
-func (n *Node) openDir() (err error) {
-	if n.cfg.InMemory {
-		n.dir, n.lineage = datadir.InMemory(n.cfg.Name), lineage.New()
-		return nil
-	}
-	if n.dir, err = datadir.Lock(n.cfg.DataDir, n.cfg.Name); err != nil {
-		return err
-	}
-	if err := n.inspectDir(); err != nil {
-		return err
-	}
-	return n.dir.WritePID()
 }
 
 // prepareMembership creates the parts that respond to peers while this node is still starting.
@@ -96,10 +82,7 @@ func (n *Node) open(ctx context.Context) (*services, error) {
 	}
 	opening, openCtx := errgroup.WithContext(ctx)
 	opening.Go(func() error { return n.member.OpenControl(openCtx) })
-	opening.Go(func() (err error) {
-		n.local.Engine, err = store.OpenPebble(n.dir.PebbleDir(), n.storeOptions())
-		return err
-	})
+	opening.Go(n.openStore)
 	if err := opening.Wait(); err != nil {
 		return nil, err
 	}
@@ -116,10 +99,13 @@ func (n *Node) open(ctx context.Context) (*services, error) {
 	if have := len(n.local.Slots.IDs); have != n.cfg.Shards {
 		n.logger.Info("the number of shards was fixed at the first start; --shards is ignored", "shards", have, "asked", n.cfg.Shards)
 	}
+	if err := n.openIdentity(ctx, plane); err != nil {
+		return nil, err
+	}
 	if err := n.dir.MarkFormed(); err != nil {
 		return nil, err
 	}
-	return n.assemble(plane, ctx.Done())
+	return n.assemble(ctx, plane)
 }
 
 // commitStart makes the first changes of a start to the data directory.
@@ -136,16 +122,6 @@ func (n *Node) commitStart() error {
 		}
 	}
 	return n.dir.RemoveAddress()
-}
-
-func (n *Node) storeOptions() store.Options {
-	options := store.Options{
-		CacheBytes: n.cfg.CacheBytes, MemTableBytes: uint64(n.cfg.MemTableBytes), Logger: n.logger, OnFatal: n.terminator.StorageFailed,
-	}
-	if n.cfg.InMemory {
-		options.FS = store.NewMemoryFS()
-	}
-	return options
 }
 
 // etcdFailed ends the process where etcd cannot continue. It must not return, and etcd cannot be stopped gracefully from there.

@@ -10,6 +10,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/httpserver"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -37,6 +38,10 @@ type call struct {
 	// givenID is the request id only if the caller supplied it. It is recorded in the events that the call causes.
 	givenID string
 	traceID string
+	// caller is the origin of the call. principal is nil if the caller is anonymous. mode applies to the whole call.
+	caller    access.Caller
+	principal *access.Principal
+	mode      access.Mode
 	// undelivered, if set, releases what the handler granted when the response cannot be delivered.
 	undelivered func()
 }

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/carillon-scheduler/carillon/internal/access"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 	"github.com/carillon-scheduler/carillon/schedule"
@@ -40,6 +41,18 @@ type Options struct {
 	MaxFiresPerDay int
 	// Calendar evaluates cron schedules. The default uses the built-in time zone data.
 	Calendar *schedule.Calendar
+
+	// The remaining options connect the handler to a node's security. With their defaults every call is served, without rate
+	// limits and without an audit log.
+
+	// Authenticator identifies callers, and Access stores their tokens and bindings.
+	Authenticator access.Authenticator
+	Access        AccessStore
+	// Limiter applies rate limits.
+	Limiter access.Limiter
+	// Audit records privileged calls, and AuditReader lists the records.
+	Audit       access.AuditLog
+	AuditReader AuditReader
 }
 
 // server is the API's transport layer. It routes each HTTP request to a method of one of the services, and applies size
@@ -84,7 +97,7 @@ func NewHandler(backend Backend, opts Options) (http.Handler, error) {
 	}
 	s := &server{services: api, log: log, metrics: opts.Metrics, procedures: map[string]*method{}, others: http.NewServeMux()}
 	s.rest.log = s.log
-	for _, m := range s.methods() {
+	for _, m := range slices.Concat(s.methods(), s.accessMethods(opts.Access), s.auditMethods(opts.AuditReader)) {
 		s.procedures[m.procedure] = m
 		rt, err := newRoute(m)
 		if err != nil {
@@ -172,7 +185,8 @@ func serviceNames() []string {
 	return []string{
 		carillonv1connect.JobServiceName, carillonv1connect.WorkerServiceName, carillonv1connect.ExecutionServiceName,
 		carillonv1connect.QueueServiceName, carillonv1connect.TenantServiceName, carillonv1connect.ClusterServiceName,
-		carillonv1connect.ScheduleServiceName, carillonv1connect.PauseServiceName,
+		carillonv1connect.ScheduleServiceName, carillonv1connect.PauseServiceName, carillonv1connect.AccessServiceName,
+		carillonv1connect.AuditServiceName,
 	}
 }
 
@@ -319,7 +333,7 @@ func apiFiles() []protoreflect.FileDescriptor {
 		carillonv1.File_carillon_v1_job_service_proto, carillonv1.File_carillon_v1_worker_service_proto,
 		carillonv1.File_carillon_v1_execution_service_proto, carillonv1.File_carillon_v1_queue_service_proto,
 		carillonv1.File_carillon_v1_tenant_service_proto, carillonv1.File_carillon_v1_cluster_service_proto,
-		carillonv1.File_carillon_v1_pause_service_proto,
-		carillonv1.File_carillon_v1_schedule_service_proto,
+		carillonv1.File_carillon_v1_pause_service_proto, carillonv1.File_carillon_v1_schedule_service_proto,
+		carillonv1.File_carillon_v1_access_service_proto, carillonv1.File_carillon_v1_audit_service_proto,
 	}
 }

@@ -3,6 +3,10 @@
 //
 // invalid_argument: a field is malformed or exceeds a limit. There is one FieldViolation per field.
 //
+// unauthenticated: the server enforces authentication, and the credentials are missing, unknown, expired or revoked.
+//
+// permission_denied: the caller's grants do not cover the call. The message names the role, tenant and queue it needs.
+//
 // not_found: the job, execution, queue or tenant does not exist.
 //
 // already_exists: the id or idempotency key was already used with a different body. See IdempotencyConflict.
@@ -12,9 +16,9 @@
 // failed_precondition: the lease token is stale, or the current state does not allow the change. There is a
 // FieldViolation if a particular field is the cause.
 //
-// resource_exhausted: with a RetryHint, the server is overloaded: a bounded queue is full, or new work would wait too
-// long for its priority or queue. Without a RetryHint, the tenant's quota is exhausted, and retries fail until some of
-// its work ends.
+// resource_exhausted: with a RetryHint, a rate limit is exceeded or the server is overloaded: a bounded queue is full,
+// or new work would wait too long for its priority or queue. Without a RetryHint, the tenant's quota is exhausted, and
+// retries fail until some of its work ends.
 //
 // unavailable: there is no leader or quorum, or the server does not trust its clock. With a RetryHint, nothing was
 // applied. Without one, the outcome is unknown; retry with the same id or idempotency key.

@@ -470,6 +470,8 @@ type Execution struct {
 	Requeues []*Requeue `protobuf:"bytes,29,rep,name=requeues,proto3" json:"requeues,omitempty"`
 	// The total number of requeues.
 	RequeuesTotal uint64 `protobuf:"varint,30,opt,name=requeues_total,json=requeuesTotal,proto3" json:"requeues_total,omitempty"`
+	// Whether payload, progress, result and error text were left out because the caller may not read payloads.
+	Redacted      bool `protobuf:"varint,31,opt,name=redacted,proto3" json:"redacted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -712,6 +714,13 @@ func (x *Execution) GetRequeuesTotal() uint64 {
 		return x.RequeuesTotal
 	}
 	return 0
+}
+
+func (x *Execution) GetRedacted() bool {
+	if x != nil {
+		return x.Redacted
+	}
+	return false
 }
 
 // Requeue records one requeue of a dead letter.
@@ -1133,7 +1142,7 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\bend_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12.\n" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x14.carillon.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x125\n" +
-	"\blateness\x18\b \x01(\v2\x19.google.protobuf.DurationR\blateness\"\x9c\t\n" +
+	"\blateness\x18\b \x01(\v2\x19.google.protobuf.DurationR\blateness\"\xb8\t\n" +
 	"\tExecution\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12\x16\n" +
@@ -1169,7 +1178,8 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"deadReason\x12\x18\n" +
 	"\apayload\x18\x1c \x01(\fR\apayload\x120\n" +
 	"\brequeues\x18\x1d \x03(\v2\x14.carillon.v1.RequeueR\brequeues\x12%\n" +
-	"\x0erequeues_total\x18\x1e \x01(\x04R\rrequeuesTotal\"\xa2\x02\n" +
+	"\x0erequeues_total\x18\x1e \x01(\x04R\rrequeuesTotal\x12\x1a\n" +
+	"\bredacted\x18\x1f \x01(\bR\bredacted\"\xa2\x02\n" +
 	"\aRequeue\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12#\n" +
 	"\rafter_attempt\x18\x02 \x01(\rR\fafterAttempt\x12\x0e\n" +

@@ -1146,7 +1146,10 @@ type Job struct {
 	// active or paused job, and only by GetJob, ListJobs and ResumeJob.
 	StoppedBy []string `protobuf:"bytes,45,rep,name=stopped_by,json=stoppedBy,proto3" json:"stopped_by,omitempty"`
 	// The most recent run, if there was one. Set only by GetJob.
-	LastRun       *LastRun `protobuf:"bytes,46,opt,name=last_run,json=lastRun,proto3" json:"last_run,omitempty"`
+	LastRun *LastRun `protobuf:"bytes,46,opt,name=last_run,json=lastRun,proto3" json:"last_run,omitempty"`
+	// Whether payload, payload_ref, headers and the last run's error were left out because the caller may not read
+	// payloads.
+	Redacted      bool `protobuf:"varint,47,opt,name=redacted,proto3" json:"redacted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1431,6 +1434,13 @@ func (x *Job) GetLastRun() *LastRun {
 		return x.LastRun
 	}
 	return nil
+}
+
+func (x *Job) GetRedacted() bool {
+	if x != nil {
+		return x.Redacted
+	}
+	return false
 }
 
 // LastRun is the most recent scheduled occurrence that became an execution. Triggers and backfills do not count.
@@ -2062,7 +2072,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\v\n" +
-	"\t_priority\"\x98\r\n" +
+	"\t_priority\"\xb4\r\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
@@ -2107,7 +2117,8 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x06parked\x18, \x01(\bR\x06parked\x12\x1d\n" +
 	"\n" +
 	"stopped_by\x18- \x03(\tR\tstoppedBy\x12/\n" +
-	"\blast_run\x18. \x01(\v2\x14.carillon.v1.LastRunR\alastRun\x1a9\n" +
+	"\blast_run\x18. \x01(\v2\x14.carillon.v1.LastRunR\alastRun\x12\x1a\n" +
+	"\bredacted\x18/ \x01(\bR\bredacted\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +

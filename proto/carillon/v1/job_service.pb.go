@@ -567,7 +567,10 @@ type ListJobsRequest struct {
 	// pages.
 	PageToken string `protobuf:"bytes,8,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
-	Stale         bool `protobuf:"varint,9,opt,name=stale,proto3" json:"stale,omitempty"`
+	Stale bool `protobuf:"varint,9,opt,name=stale,proto3" json:"stale,omitempty"`
+	// The caller will read the payloads of the listed jobs in order to export them. The call then needs permission to
+	// read payloads, and is recorded in the audit log as an export.
+	ForExport     bool `protobuf:"varint,10,opt,name=for_export,json=forExport,proto3" json:"for_export,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -654,6 +657,13 @@ func (x *ListJobsRequest) GetPageToken() string {
 func (x *ListJobsRequest) GetStale() bool {
 	if x != nil {
 		return x.Stale
+	}
+	return false
+}
+
+func (x *ListJobsRequest) GetForExport() bool {
+	if x != nil {
+		return x.ForExport
 	}
 	return false
 }
@@ -2428,7 +2438,7 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05stale\x18\x03 \x01(\bR\x05stale\"4\n" +
 	"\x0eGetJobResponse\x12\"\n" +
-	"\x03job\x18\x01 \x01(\v2\x10.carillon.v1.JobR\x03job\"\xf7\x01\n" +
+	"\x03job\x18\x01 \x01(\v2\x10.carillon.v1.JobR\x03job\"\x96\x02\n" +
 	"\x0fListJobsRequest\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05queue\x18\x03 \x01(\tR\x05queue\x12+\n" +
@@ -2438,7 +2448,10 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\tpage_size\x18\a \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\b \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05stale\x18\t \x01(\bR\x05staleJ\x04\b\x01\x10\x02\"`\n" +
+	"\x05stale\x18\t \x01(\bR\x05stale\x12\x1d\n" +
+	"\n" +
+	"for_export\x18\n" +
+	" \x01(\bR\tforExportJ\x04\b\x01\x10\x02\"`\n" +
 	"\x10ListJobsResponse\x12$\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x10.carillon.v1.JobR\x04jobs\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xf4\x01\n" +

@@ -135,7 +135,9 @@ type Occurrence struct {
 	// `time` in the schedule's time zone (UTC if it has none), in RFC 3339 format with offset.
 	Local string `protobuf:"bytes,14,opt,name=local,proto3" json:"local,omitempty"`
 	// `until` in the same format. Empty for a single occurrence.
-	UntilLocal    string `protobuf:"bytes,15,opt,name=until_local,json=untilLocal,proto3" json:"until_local,omitempty"`
+	UntilLocal string `protobuf:"bytes,15,opt,name=until_local,json=untilLocal,proto3" json:"until_local,omitempty"`
+	// Whether error was left out because the caller may not read payloads.
+	Redacted      bool `protobuf:"varint,16,opt,name=redacted,proto3" json:"redacted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -275,11 +277,18 @@ func (x *Occurrence) GetUntilLocal() string {
 	return ""
 }
 
+func (x *Occurrence) GetRedacted() bool {
+	if x != nil {
+		return x.Redacted
+	}
+	return false
+}
+
 var File_carillon_v1_occurrence_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_occurrence_proto_rawDesc = "" +
 	"\n" +
-	"\x1ccarillon/v1/occurrence.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x85\x05\n" +
+	"\x1ccarillon/v1/occurrence.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa1\x05\n" +
 	"\n" +
 	"Occurrence\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x120\n" +
@@ -301,7 +310,8 @@ const file_carillon_v1_occurrence_proto_rawDesc = "" +
 	"\x05error\x18\r \x01(\tR\x05error\x12\x14\n" +
 	"\x05local\x18\x0e \x01(\tR\x05local\x12\x1f\n" +
 	"\vuntil_local\x18\x0f \x01(\tR\n" +
-	"untilLocal*\xc8\x01\n" +
+	"untilLocal\x12\x1a\n" +
+	"\bredacted\x18\x10 \x01(\bR\bredacted*\xc8\x01\n" +
 	"\aVerdict\x12\x17\n" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rVERDICT_FIRED\x10\x01\x12\x10\n" +

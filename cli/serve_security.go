@@ -1,0 +1,48 @@
+package cli
+
+import (
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/carillon-scheduler/carillon/node"
+)
+
+// securityFlags returns the flags of serve that set node.Security.
+func securityFlags() []cli.Flag {
+	const category = "security:"
+	text := func(name, usage string) cli.Flag {
+		variable := "CARILLON_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
+		return &cli.StringFlag{Name: name, Category: category, EnvVars: []string{variable}, Usage: usage}
+	}
+	rate := func(name, of string) cli.Flag {
+		return &cli.IntFlag{Name: name, Category: category, Usage: "Serve at most `N` calls per second for each " + of + "; 0 means no limit"}
+	}
+	return []cli.Flag{
+		text("tls-cert", "PEM `FILE` with the certificate chain that callers see; reloaded when it changes"),
+		text("tls-key", "PEM `FILE` with the private key of --tls-cert; reloaded when it changes"),
+		text("tls-client-ca", "PEM `FILE` with the authorities whose client certificates identify callers"),
+		text("admin-token-file", "`FILE` with a bearer token that has every permission; a new cluster then enforces authentication"),
+		text("oidc-issuer", "`URL` of an OpenID Connect provider whose tokens identify callers"),
+		text("oidc-audience", "`AUDIENCE` that the provider's tokens must be issued for"),
+		text("oidc-ca", "PEM `FILE` with the authorities that verify the provider's certificate (default: the system's)"),
+		text("encryption-key-file", "`FILE` with the key that encrypts the stored jobs"),
+		rate("rate-limit-address", "IP address"),
+		rate("rate-limit-identity", "identity"),
+		rate("rate-limit-tenant", "tenant"),
+		&cli.StringSliceFlag{
+			Name: "trusted-proxy", Category: category,
+			Usage: "Take the caller's address from X-Forwarded-For on requests from this `ADDRESS` or CIDR range; repeatable",
+		},
+	}
+}
+
+func securityConfig(c *cli.Context) node.Security {
+	return node.Security{
+		TLSCertFile: c.String("tls-cert"), TLSKeyFile: c.String("tls-key"), TLSClientCAFile: c.String("tls-client-ca"),
+		AdminTokenFile: c.String("admin-token-file"), EncryptionKeyFile: c.String("encryption-key-file"),
+		OIDCIssuer: c.String("oidc-issuer"), OIDCAudience: c.String("oidc-audience"), OIDCCAFile: c.String("oidc-ca"),
+		AddressRate: c.Int("rate-limit-address"), IdentityRate: c.Int("rate-limit-identity"), TenantRate: c.Int("rate-limit-tenant"),
+		TrustedProxies: c.StringSlice("trusted-proxy"),
+	}
+}

@@ -1,0 +1,65 @@
+package node
+
+import (
+	"fmt"
+	"net"
+
+	"github.com/carillon-scheduler/carillon/node/internal/ratelimit"
+)
+
+// Security holds a node's security settings. The zero value serves plain HTTP and stores data unencrypted. docs/security.md
+// explains how the settings fit together.
+type Security struct {
+	// TLSCertFile and TLSKeyFile are the PEM files of the certificate that callers see. They are reloaded when they change.
+	TLSCertFile, TLSKeyFile string
+	// TLSClientCAFile is a PEM file with the authorities whose client certificates identify callers.
+	TLSClientCAFile string
+	// AdminTokenFile holds a bearer token with every permission. A new cluster that is started with it enforces authentication.
+	AdminTokenFile string
+	// OIDCIssuer is the URL of an OpenID Connect provider whose JWTs identify callers, if they were issued for OIDCAudience.
+	OIDCIssuer, OIDCAudience string
+	// OIDCCAFile is a PEM file with the authorities that the provider's certificate is verified against, instead of the system's.
+	OIDCCAFile string
+	// EncryptionKeyFile holds the key that encrypts the stored jobs.
+	EncryptionKeyFile string
+	// AddressRate, IdentityRate and TenantRate limit the calls per second that this node serves for one address, identity or tenant.
+	// Zero means no limit.
+	AddressRate, IdentityRate, TenantRate int
+	// TrustedProxies lists the addresses and CIDR ranges whose X-Forwarded-For header is used as the caller's address.
+	TrustedProxies []string
+}
+
+// validateSecurity checks the security settings of a node that listens on host.
+func (c *Config) validateSecurity(host string) error {
+	s := &c.Security
+	switch {
+	case s.TLSCertFile != "" && s.TLSKeyFile == "":
+		return fmt.Errorf("tls-key: is required with --tls-cert")
+	case s.TLSCertFile == "" && s.TLSKeyFile != "":
+		return fmt.Errorf("tls-cert: is required with --tls-key")
+	case s.TLSCertFile == "" && s.TLSClientCAFile != "":
+		return fmt.Errorf("tls-client-ca: needs --tls-cert and --tls-key")
+	case s.OIDCIssuer != "" && s.OIDCAudience == "":
+		return fmt.Errorf("oidc-audience: is required with --oidc-issuer, or tokens issued for other services would be accepted")
+	case s.OIDCIssuer == "" && (s.OIDCAudience != "" || s.OIDCCAFile != ""):
+		return fmt.Errorf("oidc-issuer: is required with --oidc-audience and --oidc-ca")
+	case s.EncryptionKeyFile != "" && c.InMemory:
+		return fmt.Errorf("encryption-key-file: an in-memory node stores nothing")
+	case c.AdditionalSecretFile != "" && c.ClusterSecretFile == "":
+		return fmt.Errorf("additional-cluster-secret-file: needs --cluster-secret-file")
+	case s.TLSCertFile == "" && !c.Insecure && !isLoopback(host):
+		return fmt.Errorf("listen: %q is reachable from other machines, which needs TLS and enforced authentication; add --tls-cert, "+
+			"--tls-key and --admin-token-file, listen on 127.0.0.1, or add --insecure if the network is trusted", c.Listen)
+	}
+	return s.rateLimits().Validate()
+}
+
+// mustEnforce reports whether the node may serve only with enforced authentication, because other machines can reach it.
+func (c *Config) mustEnforce() bool {
+	host, _, _ := net.SplitHostPort(c.Listen) // Validate has checked it
+	return !c.Insecure && !isLoopback(host)
+}
+
+func (s *Security) rateLimits() ratelimit.Limits {
+	return ratelimit.Limits{Address: s.AddressRate, Identity: s.IdentityRate, Tenant: s.TenantRate, TrustedProxies: s.TrustedProxies}
+}

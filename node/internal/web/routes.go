@@ -1,0 +1,29 @@
+package web
+
+import (
+	"net/http"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/carillon-scheduler/carillon/internal/httpserver"
+)
+
+// Routes returns a handler that serves /healthz, /readyz and /metrics, and passes every other request to api. ready returns the
+// reasons why the node is not ready, and note is added to both health responses.
+//
+// It does not use http.ServeMux, which redirects paths that contain "." or "..", because both are valid job ids.
+func Routes(api http.Handler, registry *prometheus.Registry, ready func() []string, note string) http.Handler {
+	probes := map[string]http.Handler{
+		"/healthz": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { writeHealth(w, nil, note) }),
+		"/readyz":  http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { writeHealth(w, ready(), note) }),
+		"/metrics": promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}),
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if probe := probes[r.URL.Path]; probe != nil && (r.Method == http.MethodGet || r.Method == http.MethodHead) {
+			httpserver.Limit(probe, maxProbeBytes).ServeHTTP(w, r)
+			return
+		}
+		api.ServeHTTP(w, r) // it applies the limits of each method itself
+	})
+}

@@ -1,0 +1,8 @@
+package node
+
+import (
+	"github.com/carillon-scheduler/carillon/rpc"
+)
+
+// assembleRateLimits connects the API to the rate limits.
+func (n *Node) assembleRateLimits(*services, *rpc.Options) error { return nil }

@@ -160,11 +160,7 @@ const defaultTimeout = 10 * time.Second
 
 // connectionFlags returns the flags of every command that calls a server.
 func connectionFlags() []cli.Flag {
-	return []cli.Flag{
-		&cli.StringFlag{
-			Name: "addr", EnvVars: []string{"CARILLON_ADDR"}, Value: client.DefaultAddress, Category: "common:",
-			Usage: "Server `ADDRESS` as host:port or a URL; separate several with commas",
-		},
+	return append(serverFlags("common:"),
 		&cli.StringFlag{
 			Name: "tenant", EnvVars: []string{"CARILLON_TENANT"}, Value: defaultTenant, Category: "common:",
 			Usage: "`TENANT` to operate on",
@@ -177,7 +173,7 @@ func connectionFlags() []cli.Flag {
 			Name: "output", Aliases: []string{"o"}, Value: "table", Category: "common:",
 			Usage: "Output `FORMAT`: table or json",
 		},
-	}
+	)
 }
 
 // call holds what the action of a clientCommand needs: the parsed flags, a client, a printer and the tenant. It is valid until
@@ -193,7 +189,7 @@ type call struct {
 // c.ArgsUsage, resolves relative times, and runs action with a context that expires after --timeout. Field names in the server's
 // errors are replaced with the corresponding flags.
 func (p *program) clientCommand(c cli.Command, action func(context.Context, *call) error) *cli.Command {
-	c.Flags = append(c.Flags, connectionFlags()...)
+	c.Flags = withCommonFlags(c.Flags)
 	c.Action = func(ctx *cli.Context) error {
 		if err := checkArguments(ctx, c.ArgsUsage); err != nil {
 			return err
@@ -202,13 +198,17 @@ func (p *program) clientCommand(c cli.Command, action func(context.Context, *cal
 		if err != nil {
 			return err
 		}
-		api, err := p.connect(ctx)
+		server, err := p.resolveConnection(ctx)
+		if err != nil {
+			return err
+		}
+		api, err := p.connect(ctx, server)
 		if err != nil {
 			return err
 		}
 		timed, cancel := context.WithTimeout(ctx.Context, ctx.Duration("timeout"))
 		defer cancel()
-		call := &call{Context: ctx, client: api, print: print, tenant: ctx.String("tenant")}
+		call := &call{Context: ctx, client: api, print: print, tenant: server.Tenant}
 		if err = resolveRelativeTimes(timed, call); err == nil {
 			err = withFlagNames(ctx.Command, action(timed, call))
 		}
@@ -217,18 +217,10 @@ func (p *program) clientCommand(c cli.Command, action func(context.Context, *cal
 	return &c
 }
 
-func (p *program) connect(c *cli.Context) (*client.Client, error) {
+func (p *program) connect(c *cli.Context, server connection) (*client.Client, error) {
 	if c.Duration("timeout") <= 0 {
 		return nil, usage(c, "--timeout must be positive")
 	}
 	notices := slog.New(&retryNotice{w: p.stderr, timeout: c.Duration("timeout")})
-	opts := []client.Option{client.WithTimeout(c.Duration("timeout")), client.WithLogger(notices)}
-	if p.transport != nil {
-		opts = append(opts, client.WithTransport(p.transport))
-	}
-	api, err := client.New(c.String("addr"), opts...)
-	if err != nil {
-		return nil, usage(c, "--addr: %s", err)
-	}
-	return api, nil
+	return p.newClient(c, server, client.WithTimeout(c.Duration("timeout")), client.WithLogger(notices))
 }

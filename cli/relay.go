@@ -42,12 +42,16 @@ func (p *program) relayCommand() *cli.Command {
 			if err != nil {
 				return usage(c, "%s", err)
 			}
+			server, err := p.resolveConnection(c)
+			if err != nil {
+				return err
+			}
 			r, err := newRelay(c, logger)
 			if err != nil {
 				return err
 			}
 			defer r.Close()
-			return p.runWorker(c, client.WorkerConfig{Logger: logger, Gate: r.Gate}, r.Handle, r.Collectors()...)
+			return p.runWorker(c, server, client.WorkerConfig{Logger: logger, Gate: r.Gate}, r.Handle, r.Collectors()...)
 		},
 	}
 }

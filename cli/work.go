@@ -70,10 +70,14 @@ func (p *program) workCommand() *cli.Command {
 			if err != nil {
 				return usage(c, "%s", err)
 			}
+			server, err := p.resolveConnection(c)
+			if err != nil {
+				return err
+			}
 			runner, err := command.New(command.Config{
 				Args: c.Args().Slice(), Timeout: c.Duration("timeout"), KillAfter: c.Duration("kill-after"),
 				TempFailDelay: c.Duration("tempfail-delay"), FatalCodes: c.IntSlice("fatal-exit"),
-				Address: c.String("addr"), Logger: logger,
+				Address: server.address(), Logger: logger,
 			})
 			switch {
 			case isNoProgram(err):
@@ -81,7 +85,7 @@ func (p *program) workCommand() *cli.Command {
 			case err != nil:
 				return usage(c, "--%s", err)
 			}
-			return p.runWorker(c, client.WorkerConfig{Logger: logger}, runner.Handle)
+			return p.runWorker(c, server, client.WorkerConfig{Logger: logger}, runner.Handle)
 		},
 	}
 }
@@ -89,7 +93,7 @@ func (p *program) workCommand() *cli.Command {
 // workerFlags returns the flags that the work and relay commands share.
 func workerFlags(concurrency int) []cli.Flag {
 	const worker = "worker:"
-	return []cli.Flag{
+	return append(serverFlags("connection:"),
 		&cli.StringSliceFlag{
 			Name: "queue", Category: worker, Usage: "`QUEUE` to claim from, or QUEUE=WEIGHT with a weight from 1 to 1000; repeatable",
 		},
@@ -108,21 +112,17 @@ func workerFlags(concurrency int) []cli.Flag {
 			Name: "name", Category: worker, DefaultText: "host name and process id", Usage: "Worker `NAME` to record in the execution history",
 		},
 		&cli.StringFlag{
-			Name: "addr", EnvVars: []string{"CARILLON_ADDR"}, Value: client.DefaultAddress, Category: worker,
-			Usage: "Server `ADDRESS` as host:port or a URL; separate several with commas",
-		},
-		&cli.StringFlag{
 			Name: "metrics-listen", Category: worker, DefaultText: "disabled", Usage: "Serve Prometheus metrics at /metrics on this `ADDRESS` (host:port)",
 		},
 		&cli.StringFlag{Name: "log-level", Category: worker, Value: "info", Usage: "Log `LEVEL`: debug, info, warn or error"},
 		&cli.StringFlag{Name: "log-format", Category: worker, Value: "text", Usage: "`FORMAT`: text or json"},
-	}
+	)
 }
 
 // runWorker runs a worker with handle until the command's context is cancelled or a signal arrives. A second signal ends the
 // grace period. With --metrics-listen, it serves the worker's metrics and the other collectors.
 func (p *program) runWorker(
-	c *cli.Context, config client.WorkerConfig, handle client.Handler, others ...prometheus.Collector,
+	c *cli.Context, server connection, config client.WorkerConfig, handle client.Handler, others ...prometheus.Collector,
 ) error {
 	switch {
 	case len(c.StringSlice("queue")) == 0:
@@ -141,13 +141,9 @@ func (p *program) runWorker(
 	if config.Grace = c.Duration("grace"); config.Grace == 0 {
 		config.Grace = -1 // none
 	}
-	opts := []client.Option{client.WithLogger(config.Logger)}
-	if p.transport != nil {
-		opts = append(opts, client.WithTransport(p.transport))
-	}
-	api, err := client.New(c.String("addr"), opts...)
+	api, err := p.newClient(c, server, client.WithLogger(config.Logger))
 	if err != nil {
-		return usage(c, "--addr: %s", err)
+		return err
 	}
 	ctx, hurry, release := untilSignals(c.Context, config.Logger)
 	defer release()

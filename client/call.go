@@ -52,6 +52,7 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 	if !p.counted {
 		c.budget.called()
 	}
+	tlsFailures := 0 // consecutive
 	for tries := 1; ; tries++ {
 		c.probePrimary()
 		at, send := c.endpoints.current(), call
@@ -69,7 +70,10 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 				c.endpoints.suspect(at)
 			}
 		}
-		if !failed.retryable(p.idempotent) || ctx.Err() != nil {
+		if tlsFailures++; !errors.Is(failed, ErrTLS) {
+			tlsFailures = 0
+		}
+		if !failed.retryable(p.idempotent) || tlsFailures >= len(c.endpoints.urls) || ctx.Err() != nil {
 			return nil, failed
 		}
 		delay := backoff(tries, failed.RetryAfter)

@@ -1,8 +1,10 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -62,13 +64,18 @@ type options struct {
 	// workerLogger is the default logger of workers. Unlike logger, it does not
 	// discard by default, because worker failures should be visible without setup.
 	workerLogger *slog.Logger
+	// tls is nil without WithTLS.
+	tls *tls.Config
+	// openToken checks the token option and returns its source. It is nil without one.
+	openToken      func() (tokenSource, error)
+	plaintextToken bool
 }
 
 // Option configures a [Client]. Pass options to [New].
 type Option func(*options)
 
 // WithTransport sends requests through t instead of the default HTTP/2 client. Use it
-// for custom TLS settings, proxies and tests.
+// for proxies and tests. The token options still apply.
 //
 // With several addresses, the default transport uses HTTP/2 pings to detect a frozen
 // node within 5 seconds. Configure t to send pings too; see [http.HTTP2Config].
@@ -90,7 +97,7 @@ func WithoutMerging() Option { return func(o *options) { o.merge = false } }
 // New returns a client for the nodes at address, a comma-separated list of "host:port"
 // pairs or URLs. An empty address means [DefaultAddress]. The client uses the first
 // address and fails over to the next one when a node is unavailable or stops
-// responding.
+// responding. An address without a scheme uses http, or https with [WithTLS].
 //
 // New does not connect. It returns an error if an address or option is invalid.
 func New(address string, opts ...Option) (*Client, error) {
@@ -104,15 +111,27 @@ func New(address string, opts ...Option) (*Client, error) {
 	if o.timeout <= 0 {
 		return nil, fmt.Errorf("make client: timeout must be positive, is %s", o.timeout)
 	}
-	eps, err := parseEndpoints(address)
+	scheme := "http"
+	if o.tls != nil {
+		if scheme = "https"; o.transport != nil {
+			return nil, errors.New("make client: WithTLS cannot be combined with WithTransport; configure TLS in the transport and use https addresses")
+		}
+	}
+	eps, err := parseEndpoints(address, scheme)
 	if err != nil {
 		return nil, fmt.Errorf("make client: %w", err)
 	}
 	c := &Client{options: o, endpoints: eps, budget: newBudget()}
 	transport := o.transport
 	if transport == nil {
-		c.own = newTransport(len(eps.urls))
+		c.own = newTransport(len(eps.urls), cmp.Or(o.tls, new(tls.Config)))
 		transport = &http.Client{Transport: c.own}
+	}
+	if transport, err = authenticating(transport, o, eps.urls); err != nil {
+		return nil, fmt.Errorf("make client: %w", err)
+	}
+	if c.own != nil {
+		transport = newSchemeDoer(transport, eps.urls)
 	}
 	c.connect(&endpointDoer{next: transport})
 	c.closed, c.close = context.WithCancel(context.Background())

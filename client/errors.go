@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"strings"
 	"time"
 
@@ -134,8 +133,11 @@ func (e *Error) Unwrap() error { return e.cause }
 // newError converts the error of a Connect call to an *Error.
 func newError(err error) *Error {
 	e := &Error{Code: connect.CodeOf(err), Message: err.Error(), cause: err, fromServer: connect.IsWireError(err)}
-	var refused *net.OpError
-	e.NotApplied = errors.As(err, &refused) && refused.Op == "dial"
+	e.NotApplied = isDialError(err)
+	if why := explainTLS(err); why != "" {
+		e.Code, e.Message, e.NotApplied, e.kind = connect.CodeUnavailable, why, true, ErrTLS
+		return e
+	}
 	var connectErr *connect.Error
 	if !errors.As(err, &connectErr) {
 		switch {

@@ -69,7 +69,7 @@ func (c *Client) awaitUnresponsive(ctx context.Context, index uint32) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		if failed := c.probe(ctx, index); failed != nil && !failed.fromServer && ctx.Err() == nil {
+		if failed := c.probe(ctx, index); failed != nil && !failed.fromServer && failed.shouldFailOver() && ctx.Err() == nil {
 			return errUnresponsive
 		}
 	}

@@ -18,9 +18,9 @@ import (
 // newTransport returns a transport that uses only HTTP/2, with or without TLS. Calls
 // share one connection; another is opened only when the existing ones have reached the
 // server's stream limit.
-func newTransport(addresses int) *http.Transport {
+func newTransport(addresses int, config *tls.Config) *http.Transport {
 	plain := &net.Dialer{Timeout: 3 * time.Second, KeepAlive: 15 * time.Second}
-	t := newTransportOver(plain.DialContext, secureDial(plain, new(tls.Config)))
+	t := newTransportOver(plain.DialContext, secureDial(plain, config))
 	if addresses > 1 {
 		t.HTTP2.SendPingTimeout, t.HTTP2.PingTimeout = pingAfter, pingTimeout
 	}
@@ -109,15 +109,16 @@ const (
 	maxProbeDelay = 5 * time.Minute
 )
 
-func parseEndpoints(address string) (*endpoints, error) {
+// parseEndpoints parses a list of addresses. Those without a scheme get the given one.
+func parseEndpoints(address, scheme string) (*endpoints, error) {
 	if strings.TrimSpace(address) == "" {
-		address = DefaultAddress
+		address = strings.TrimPrefix(DefaultAddress, "http://")
 	}
 	e := new(endpoints)
 	for part := range strings.SplitSeq(address, ",") {
 		part = strings.TrimSpace(part)
 		if !strings.Contains(part, "://") {
-			part = "http://" + part
+			part = scheme + "://" + part
 		}
 		u, err := url.Parse(part)
 		if err != nil {

@@ -82,7 +82,7 @@ func get(ctx context.Context, transport *http.Transport, address string) (*http.
 
 // A client goes back to its first endpoint after a while, and stays away for longer each time that this was in vain.
 func TestEndpointsReturnToTheFirst(t *testing.T) {
-	e, err := parseEndpoints("a:1,b:1,c:1")
+	e, err := parseEndpoints("a:1,b:1,c:1", "http")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -116,7 +116,7 @@ func TestEndpointsReturnToTheFirst(t *testing.T) {
 }
 
 func TestOneEndpointStays(t *testing.T) {
-	e, err := parseEndpoints("a:1")
+	e, err := parseEndpoints("a:1", "http")
 	if err != nil {
 		t.Fatal(err)
 	}

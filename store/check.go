@@ -160,7 +160,16 @@ func (c *checker) scan(kind fileKind, number uint64, synced int64, onRecord func
 		return scanResult{}, err
 	}
 	defer file.Close()
-	result, err := scanRecords(file, logNumber, onRecord)
+	stored := func(content []byte, _ int64) []byte { return content }
+	switch encrypted, ok := file.(*encryptedFile); {
+	case ok && encrypted.badHeader:
+		return scanResult{}, damaged("%s %s", name, badHeaderText)
+	case ok:
+		stored = encrypted.stored
+	case hasEncryptionMagic(file):
+		return scanResult{}, errEncrypted
+	}
+	result, err := scanRecords(file, logNumber, stored, onRecord)
 	if err == nil && (result.damaged || result.readBytes < synced) {
 		err = damaged("%s is corrupt or truncated after byte %d", name, result.validBytes)
 	}

@@ -271,6 +271,8 @@ type image struct {
 // filmedDisk takes an image before each write and sync, log, tables and manifest alike, once it has a history.
 type filmedDisk struct {
 	vfs.FS
+	// key is the encryption key of the store on it, or nil.
+	key     []byte
 	mu      sync.Mutex
 	images  []image
 	history *history
@@ -311,7 +313,7 @@ func (d *filmedDisk) judge(t *testing.T, atLeast int) {
 		t.Fatalf("%d disk operations seen, tables among them: %t", len(d.images), tables)
 	}
 	for _, image := range d.images {
-		restarted := openPebble(t, image.fs, nil)
+		restarted := openWithKey(t, image.fs, d.key, nil)
 		d.history.judge(t, restarted, image.durable)
 		mustClose(t, restarted)
 		if t.Failed() {
@@ -321,9 +323,12 @@ func (d *filmedDisk) judge(t *testing.T, atLeast int) {
 }
 
 // TestACrashAtEveryDiskOperation crashes while commits with and without sync run and memtables rotate.
-func TestACrashAtEveryDiskOperation(t *testing.T) {
+func TestACrashAtEveryDiskOperation(t *testing.T) { withAndWithoutKey(t, crashDuringCommits) }
+
+func crashDuringCommits(t *testing.T, key []byte) {
 	disk := newFilmedDisk(7)
-	engine := openPebble(t, disk, nil)
+	disk.key = key
+	engine := openWithKey(t, disk, key, nil)
 	h := newHistory(engine)
 	disk.film(h)
 	value := strings.Repeat("x", 2_000)
@@ -345,11 +350,16 @@ func TestACrashAtEveryDiskOperation(t *testing.T) {
 // tables and in both, with commits before them that nothing has synced. Before is all old rows, after is only new ones,
 // and never an install without the commits that came first.
 func TestACrashAtEveryDiskOperationOfAnInstall(t *testing.T) {
+	withAndWithoutKey(t, crashDuringInstalls)
+}
+
+func crashDuringInstalls(t *testing.T, key []byte) {
 	for _, rows := range []int{60, 0} {
 		for _, where := range []string{inMemory, onDisk, both} {
 			t.Run(fmt.Sprintf("%d rows over rows %s", rows, where), func(t *testing.T) {
 				disk := newFilmedDisk(7)
-				engine := openPebble(t, disk, nil)
+				disk.key = key
+				engine := openWithKey(t, disk, key, nil)
 				engine.SetImportFileBytes(5_000)
 				h := newHistory(engine)
 				disk.film(h)

@@ -314,7 +314,9 @@ func TestAFullDiskDuringCloseIsFatalAndLosesNothing(t *testing.T) {
 
 // TestNoCrashIsTakenForDamage cuts the power before every disk operation of a first start, of commits that rotate and recycle
 // logs, of clean stops, and of starts after a stop and after a crash.
-func TestNoCrashIsTakenForDamage(t *testing.T) {
+func TestNoCrashIsTakenForDamage(t *testing.T) { withAndWithoutKey(t, crashDuringStartsAndStops) }
+
+func crashDuringStartsAndStops(t *testing.T, key []byte) {
 	type image struct {
 		fs   *vfs.MemFS
 		rows int
@@ -339,7 +341,7 @@ func TestNoCrashIsTakenForDamage(t *testing.T) {
 	}
 	fs := vfs.NewCrashableMem()
 	for run := range 3 {
-		engine := openPebble(t, film(fs), nil)
+		engine := openWithKey(t, film(fs), key, nil)
 		for range 8 {
 			write(t, engine, func(b store.Batch) { b.Set([]byte("filler"), bytes.Repeat([]byte{'f'}, 12_000)) })
 			commitRows(t, engine, rows, rows+1, 9_000)
@@ -357,7 +359,7 @@ func TestNoCrashIsTakenForDamage(t *testing.T) {
 		}
 	}
 	for _, image := range images {
-		options := store.Options{CacheBytes: 1 << 20, MemTableBytes: smallMemTable, FS: image.fs}
+		options := store.Options{CacheBytes: 1 << 20, MemTableBytes: smallMemTable, FS: image.fs, EncryptionKey: key}
 		engine, err := store.OpenPebble("data", options)
 		if err != nil {
 			t.Errorf("crash before %s: %v", image.op, err)

@@ -21,7 +21,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // smallMemTable makes Pebble flush and rotate its log often.
 const smallMemTable = 64 << 10
 
-// forEachEngine runs a test over both implementations. What open returns is the test's to close.
+// forEachEngine runs a test over both implementations, and over Pebble with encryption. What open returns is the test's to close.
 func forEachEngine(t *testing.T, test func(t *testing.T, open func(rapid.TB) store.Engine)) {
 	t.Run("memory", func(t *testing.T) {
 		test(t, func(rapid.TB) store.Engine { return store.OpenMemory() })
@@ -29,16 +29,25 @@ func forEachEngine(t *testing.T, test func(t *testing.T, open func(rapid.TB) sto
 	t.Run("pebble", func(t *testing.T) {
 		test(t, func(t rapid.TB) store.Engine { return openPebble(t, vfs.NewMem(), nil) })
 	})
+	t.Run("encrypted pebble", func(t *testing.T) {
+		test(t, func(t rapid.TB) store.Engine { return openWithKey(t, vfs.NewMem(), testKey, nil) })
+	})
 }
 
 // openPebble opens a store on a file system in memory. Without onFatal a failure in the background fails the test.
 func openPebble(t rapid.TB, fs vfs.FS, onFatal func(error)) *store.Pebble {
 	t.Helper()
+	return openWithKey(t, fs, nil, onFatal)
+}
+
+// openWithKey is openPebble for a store that is encrypted unless key is nil.
+func openWithKey(t rapid.TB, fs vfs.FS, key []byte, onFatal func(error)) *store.Pebble {
+	t.Helper()
 	if onFatal == nil {
 		onFatal = func(err error) { t.Errorf("engine failed: %v", err) }
 	}
 	engine, err := store.OpenPebble("data", store.Options{
-		CacheBytes: 1 << 20, MemTableBytes: smallMemTable, FS: fs, OnFatal: onFatal,
+		CacheBytes: 1 << 20, MemTableBytes: smallMemTable, FS: fs, OnFatal: onFatal, EncryptionKey: key,
 	})
 	if err != nil {
 		t.Fatal(err)

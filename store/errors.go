@@ -10,6 +10,11 @@ import (
 // does not help: the directory has to be replaced.
 var ErrDamaged = errors.New("the store is damaged")
 
+var errEncrypted = errors.New("the store is encrypted, and no key was given")
+
+// badHeaderText follows the name of an encrypted file in an error.
+const badHeaderText = "has a corrupt encryption header, or was not encrypted with this store's key"
+
 // maxErrorBytes limits the text of an error that comes from Pebble.
 const maxErrorBytes = 300
 

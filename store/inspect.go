@@ -48,7 +48,7 @@ func checkDatabase(dir string, options Options) error {
 // openReadOnly checks and opens the database in dir. It returns nil if there is none. log receives the check's warnings.
 func openReadOnly(dir string, options Options, log *slog.Logger) (*Pebble, error) {
 	options.OnFatal = func(error) {}
-	options.FS = unlockedFS{cmp.Or(options.FS, vfs.Default)}
+	options.FS = unlockedFS{options.encrypted(cmp.Or(options.FS, vfs.Default))}
 	if exists, err := checkFiles(options.FS, dir, log); err != nil || !exists {
 		return nil, err
 	}

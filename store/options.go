@@ -23,6 +23,9 @@ type Options struct {
 	// FS is the file system. The default is the operating system's, monitored for hung
 	// writes.
 	FS vfs.FS
+	// EncryptionKey, if not nil, encrypts the database's files. It must be EncryptionKeyBytes random bytes, and the same
+	// whenever the database is opened. Encrypt converts an unencrypted database.
+	EncryptionKey []byte
 	// Logger receives Pebble's log: routine messages at debug level and problems at
 	// warn level. The default discards them.
 	Logger *slog.Logger
@@ -97,6 +100,9 @@ func (o *Options) complete() error {
 	}
 	if o.OnFatal == nil {
 		o.OnFatal = func(err error) { panic(err) }
+	}
+	if o.EncryptionKey != nil && len(o.EncryptionKey) != EncryptionKeyBytes {
+		return fmt.Errorf("encryption key: has %d bytes, must have %d", len(o.EncryptionKey), EncryptionKeyBytes)
 	}
 	if o.CacheBytes < 0 {
 		return fmt.Errorf("cache bytes: must not be negative, got %d", o.CacheBytes)

@@ -82,7 +82,7 @@ func (p *Pebble) open(options Options) (err error) {
 		watched, watch := vfs.WithDiskHealthChecks(vfs.Default, diskSlow, nil, settings.EventListener.DiskSlow)
 		settings.FS, p.held = watched, append(p.held, watch)
 	}
-	settings.FS = &tableBuffers{&trackedFS{settings.FS, p.tracker}, p.rest} // Pebble compares file systems
+	settings.FS = &tableBuffers{&trackedFS{options.encrypted(settings.FS), p.tracker}, p.rest} // Pebble compares file systems
 	if err := p.lockAndCheck(options, settings); err != nil {
 		return err
 	}

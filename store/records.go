@@ -53,6 +53,8 @@ type scanner struct {
 	scanResult
 	// logNumber is 0 for a manifest.
 	logNumber uint32
+	// stored returns the bytes on disk for the content at an offset. They differ if the file is encrypted.
+	stored func(content []byte, offset int64) []byte
 	// onRecord, if set, receives each complete record, which is valid during the call.
 	onRecord func([]byte)
 	record   []byte
@@ -65,8 +67,8 @@ type scanner struct {
 	closed       bool
 }
 
-func scanRecords(file io.Reader, logNumber uint64, onRecord func([]byte)) (scanResult, error) {
-	s := &scanner{logNumber: uint32(logNumber), onRecord: onRecord, invalidAt: -1}
+func scanRecords(file io.Reader, logNumber uint64, stored func([]byte, int64) []byte, onRecord func([]byte)) (scanResult, error) {
+	s := &scanner{logNumber: uint32(logNumber), stored: stored, onRecord: onRecord, invalidAt: -1}
 	block := make([]byte, blockBytes)
 	for offset := int64(0); !s.closed && !s.damaged; offset += blockBytes {
 		n, err := io.ReadFull(file, block)
@@ -107,7 +109,7 @@ func (s *scanner) readValid(block []byte, offset int64) (at int) {
 			s.partial = s.partial || s.hasLogNumber(rest, s.logNumber)
 			// Only logs with synced offsets are written over older logs. In other files, a lost write leaves zeros.
 			if s.logNumber == 0 || s.previous.header == numberedHeader {
-				s.damaged = !looksTorn(block, at, max(plainHeader, s.previous.header))
+				s.damaged = !looksTorn(block, s.stored(block, offset), at, max(plainHeader, s.previous.header))
 			}
 			return at
 		}
@@ -194,8 +196,9 @@ func chunkChecksum(b []byte) uint32 {
 }
 
 // looksTorn reports whether an interrupted append explains the invalid chunk at block[at:]: the file ends inside the chunk, or
-// the chunk has a sector that was never written.
-func looksTorn(block []byte, at, header int) bool {
+// the chunk has a sector that was never written. In an encrypted file such a sector has zeros in stored, the block's bytes on
+// disk, or in block if the file was encrypted after the crash.
+func looksTorn(block, stored []byte, at, header int) bool {
 	end := at + header
 	if end <= len(block) {
 		end += int(binary.LittleEndian.Uint16(block[at+4:]))
@@ -205,7 +208,7 @@ func looksTorn(block []byte, at, header int) bool {
 	}
 	for from := at; from < min(end, len(block)); {
 		to := min(len(block), (from/sectorBytes+1)*sectorBytes)
-		if allZero(block[from:to]) {
+		if allZero(block[from:to]) || allZero(stored[from:to]) {
 			return true
 		}
 		from = to

@@ -5,7 +5,8 @@
 // give the rows their meaning. A write error is permanent: the engine stays failed and
 // its owner stops the process, so that a node never serves data that it cannot trust.
 // [Inspect] and [OpenPebble] reject a damaged directory without changing it; see
-// check.go and ledger.go.
+// check.go and ledger.go. With [Options.EncryptionKey], every file that can hold rows
+// is encrypted; see encrypted_file.go.
 //
 // # Concurrency
 //

@@ -28,6 +28,7 @@ func (p *program) rescueCommand() *cli.Command {
 			"it is interrupted, run it again; the node will not start until the rescue is complete.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "data", Required: true, Usage: "Data `DIRECTORY` of the surviving node"},
+			encryptionKeyFlag(false),
 			&cli.BoolFlag{Name: "yes", Usage: "Do not ask for confirmation"},
 			&cli.BoolFlag{Name: "accept-lost-shards", Usage: "Recreate shards that have no data on this disk as empty shards"},
 			&cli.StringFlag{
@@ -44,7 +45,9 @@ func (p *program) rescueCommand() *cli.Command {
 			}
 			// Of what the databases say only errors are of interest: that other nodes are not there is known.
 			logger := slog.New(slog.NewTextHandler(p.stderr, &slog.HandlerOptions{Level: slog.LevelError}))
-			rescue, err := node.OpenRescueWithExit(c.Context, c.String("data"), logger, os.Exit)
+			rescue, err := node.OpenRescueWithOptions(c.Context, c.String("data"), node.RescueOptions{
+				Logger: logger, Exit: os.Exit, EncryptionKeyFile: c.String("encryption-key-file"),
+			})
 			if err != nil {
 				return err
 			}

@@ -133,7 +133,22 @@ func OpenRescue(ctx context.Context, dataDir string, logger *slog.Logger) (*Resc
 
 // OpenRescueWithExit is OpenRescue with a function that ends the process when storage fails, as Config.Exit does.
 func OpenRescueWithExit(ctx context.Context, dataDir string, logger *slog.Logger, exit func(code int)) (*Rescue, error) {
-	rescue, err := admin.OpenRescue(ctx, dataDir, logger, exit)
+	return OpenRescueWithOptions(ctx, dataDir, RescueOptions{Logger: logger, Exit: exit})
+}
+
+// RescueOptions configure OpenRescueWithOptions.
+type RescueOptions struct {
+	// Logger is required.
+	Logger *slog.Logger
+	// Exit ends the process when storage fails, as Config.Exit does. If it is nil, the rescue panics instead.
+	Exit func(code int)
+	// EncryptionKeyFile is required if the data directory is encrypted; see Security.EncryptionKeyFile.
+	EncryptionKeyFile string
+}
+
+// OpenRescueWithOptions is OpenRescue with options. It can open an encrypted data directory.
+func OpenRescueWithOptions(ctx context.Context, dataDir string, options RescueOptions) (*Rescue, error) {
+	rescue, err := admin.OpenRescue(ctx, dataDir, options.EncryptionKeyFile, options.Logger, options.Exit)
 	if err != nil {
 		return nil, err
 	}

@@ -12,9 +12,17 @@ func (n *Node) openDir() (err error) {
 		n.dir, n.lineage = datadir.InMemory(n.cfg.Name), lineage.New()
 		return nil
 	}
+	keyFile, err := datadir.LoadKeyFile(n.cfg.Security.EncryptionKeyFile)
+	if err != nil {
+		return err
+	}
 	if n.dir, err = datadir.Lock(n.cfg.DataDir, n.cfg.Name); err != nil {
 		return err
 	}
+	if n.keys, err = n.dir.Unlock(keyFile); err != nil {
+		return err
+	}
+	keyFile.WarnIfUnsafe(n.cfg.DataDir, n.logger)
 	if err := n.inspectDir(); err != nil {
 		return err
 	}
@@ -23,6 +31,9 @@ func (n *Node) openDir() (err error) {
 
 // openStore opens the store for writing.
 func (n *Node) openStore() (err error) {
+	if id := n.keys.ReplacedKeyID(); id != "" {
+		n.logger.Info("rotated the encryption key; this node no longer needs the old one", "old_key_id", id)
+	}
 	n.local.Engine, err = store.OpenPebble(n.dir.PebbleDir(), n.storeOptions())
 	return err
 }
@@ -30,6 +41,7 @@ func (n *Node) openStore() (err error) {
 func (n *Node) storeOptions() store.Options {
 	options := store.Options{
 		CacheBytes: n.cfg.CacheBytes, MemTableBytes: uint64(n.cfg.MemTableBytes), Logger: n.logger, OnFatal: n.terminator.StorageFailed,
+		EncryptionKey: n.keys.StoreKey(),
 	}
 	if n.cfg.InMemory {
 		options.FS = store.NewMemoryFS()
@@ -38,8 +50,8 @@ func (n *Node) storeOptions() store.Options {
 }
 
 // storageKeys holds the keys of an encrypted store.
-type storageKeys struct{}
+type storageKeys = datadir.Encryption
 
 // storeKey derives a 32-byte key for purpose from the store's data key, so it survives a rotation of the key file. It returns nil if
 // the store is not encrypted.
-func (n *Node) storeKey(purpose string) ([]byte, error) { return nil, nil }
+func (n *Node) storeKey(purpose string) ([]byte, error) { return n.keys.Key(purpose), nil }

@@ -87,18 +87,27 @@ type RescueShard struct {
 // OpenRescue locks a data directory and inspects it without changing it. A directory that cannot be rescued is reported in
 // Rescue.Found, not as an error. If a node is running on it, the error wraps datadir.ErrDataDirInUse.
 //
-// exit ends the process if storage fails. If it is nil, the rescue panics instead.
-func OpenRescue(ctx context.Context, dataDir string, logger *slog.Logger, exit func(code int)) (*Rescue, error) {
+// keyFile is the key file of an encrypted directory, and is empty otherwise. exit ends the process if storage fails. If it is nil,
+// the rescue panics instead.
+func OpenRescue(ctx context.Context, dataDir, keyFile string, logger *slog.Logger, exit func(code int)) (*Rescue, error) {
 	terminator := &datadir.Terminator{Logger: logger, Exit: exit, Remedy: "rescue another node, or restore the whole data directory from a backup"}
 	r := &Rescue{logger: logger, fatal: terminator.StorageFailed, lost: map[uint32]control.Survivor{}}
-	if err := r.open(ctx, dataDir); err != nil {
+	if err := r.open(ctx, dataDir, keyFile); err != nil {
 		return nil, errors.Join(err, r.Close())
 	}
 	return r, nil
 }
 
-func (r *Rescue) open(ctx context.Context, dataDir string) (err error) {
+func (r *Rescue) open(ctx context.Context, dataDir, keyFile string) error {
+	keys, err := datadir.LoadKeyFile(keyFile)
+	if err != nil {
+		return err
+	}
 	if r.dir, err = datadir.OpenExisting(dataDir); err != nil {
+		return err
+	}
+	encryption, err := r.dir.Unlock(keys)
+	if err != nil {
 		return err
 	}
 	ident := r.dir.Ident()
@@ -107,7 +116,7 @@ func (r *Rescue) open(ctx context.Context, dataDir string) (err error) {
 		Others: []RescueStore{}, Shards: []RescueShard{},
 	}
 	r.engine, err = store.OpenPebble(r.dir.PebbleDir(), store.Options{
-		Logger: r.logger, OnFatal: r.fatal,
+		Logger: r.logger, OnFatal: r.fatal, EncryptionKey: encryption.StoreKey(),
 	})
 	if err != nil {
 		return err

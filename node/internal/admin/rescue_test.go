@@ -69,7 +69,7 @@ func lastOfThree(t *testing.T, change func(ident node.Ident, plane control.Plane
 
 func openRescue(t *testing.T, path string) *admin.Rescue {
 	t.Helper()
-	r, err := admin.OpenRescue(t.Context(), path, slog.New(slog.DiscardHandler), nil)
+	r, err := admin.OpenRescue(t.Context(), path, "", slog.New(slog.DiscardHandler), nil)
 	ok(t, err)
 	return r
 }
@@ -268,7 +268,7 @@ func wantRefused(t *testing.T, path, says string) {
 // A directory that is in use, or that no node has run on, is left as it is.
 func TestWhereNothingIsRescued(t *testing.T) {
 	path := t.TempDir()
-	_, err := admin.OpenRescue(t.Context(), path, slog.New(slog.DiscardHandler), nil)
+	_, err := admin.OpenRescue(t.Context(), path, "", slog.New(slog.DiscardHandler), nil)
 	if err == nil || !strings.Contains(err.Error(), "no node has run on it") {
 		t.Errorf("an empty directory: %v", err)
 	}

@@ -1,6 +1,6 @@
-// Package datadir owns a node's data directory: its lock, format version and identity, its free space, and the errors that tell
-// an operator what to do when it fails. Package node opens the directory at startup, and a rescue opens it while no node is
-// running.
+// Package datadir owns a node's data directory: its lock, format version, identity and encryption keys, its free space, and the
+// errors that tell an operator what to do when it fails. Package node opens the directory at startup. A rescue, or the encryption
+// of existing data, opens it while no node is running.
 package datadir
 
 import (
@@ -19,18 +19,24 @@ import (
 	"github.com/carillon-scheduler/carillon/node/peer"
 )
 
-// dataFormat is the version of the directory layout that this binary writes, and the newest that it can read.
-const dataFormat = 1
+// Versions of the directory layout. Only encrypted directories have the second, so that releases without encryption refuse them and
+// can still open all others.
+const (
+	plainFormat     = 1
+	encryptedFormat = 2
+	newestFormat    = encryptedFormat
+)
 
 // Names in the data directory.
 const (
-	lockFile   = "LOCK"
-	formatFile = "FORMAT"
-	identFile  = "ident"
-	etcdDir    = "etcd"
-	pebbleDir  = "pebble"
-	tlsDir     = "tls"
-	rescueFile = "RESCUE"
+	lockFile    = "LOCK"
+	formatFile  = "FORMAT"
+	identFile   = "ident"
+	dataKeyFile = "DATAKEY"
+	etcdDir     = "etcd"
+	pebbleDir   = "pebble"
+	tlsDir      = "tls"
+	rescueFile  = "RESCUE"
 )
 
 var (
@@ -50,13 +56,17 @@ var (
 
 // Dir is a node's data directory, locked against other processes.
 //
-// It is safe for concurrent use, with two exceptions: only one goroutine at a time may change the identity, and Close must not
-// overlap with other calls.
+// It is safe for concurrent use, with two exceptions: only one goroutine at a time may change the identity or the encryption,
+// and Close must not overlap with other calls.
 type Dir struct {
 	path string
 	lock *fileutil.LockedFile
 	// inMemory is set if there is no directory and nothing is stored.
 	inMemory bool
+	// format is the content of the FORMAT file, or 0 if there is none yet.
+	format int
+	// encryption is the result of Unlock.
+	encryption Encryption
 
 	mu    sync.Mutex
 	ident Ident // guarded by mu
@@ -71,6 +81,7 @@ type Dir struct {
 //	LOCK    locked while a process uses the directory; holds its id, and the reason for a permanent refusal
 //	FORMAT  the version of the directory's layout
 //	ident   the store's identity
+//	DATAKEY the key of an encrypted store, wrapped with the operator's key
 //	etcd/   the data of the control plane's etcd member
 //	tls/    the certificate that this start presents to other nodes
 //	pebble/ the shards
@@ -118,11 +129,18 @@ func (d *Dir) String() string {
 	return filepath.Clean(d.path)
 }
 
-func (d *Dir) openExisting() (err error) {
-	for _, name := range []string{formatFile, identFile} {
+func (d *Dir) requireFiles(names ...string) error {
+	for _, name := range names {
 		if !isFile(d.file(name)) {
 			return fmt.Errorf("it has no file %s: no node has run on it", name)
 		}
+	}
+	return nil
+}
+
+func (d *Dir) openExisting() (err error) {
+	if err := d.requireFiles(formatFile, identFile); err != nil {
+		return err
 	}
 	if err := d.takeLock(); err != nil {
 		return err
@@ -165,11 +183,12 @@ func (d *Dir) open(name string) error {
 	return nil
 }
 
-// CountStart durably records this start in the ident file. In a new directory it first writes the FORMAT file.
+// CountStart durably records this start in the ident file. It first saves the data key if Unlock found it new or wrapped
+// with an old key, and writes the FORMAT file of a new directory.
 func (d *Dir) CountStart() error {
-	var err error
-	if !isFile(d.file(formatFile)) {
-		err = d.writeFile(formatFile, []byte(strconv.Itoa(dataFormat)+"\n"))
+	err := d.saveDataKey(d.encryption)
+	if err == nil && d.format == 0 {
+		err = d.writeFormat(plainFormat)
 	}
 	if err == nil {
 		err = d.replaceIdent(d.Ident())
@@ -274,7 +293,15 @@ func (d *Dir) Close() error {
 
 func (d *Dir) file(name string) string { return filepath.Join(d.path, name) }
 
-// checkFormat refuses a directory that this binary cannot read.
+func (d *Dir) writeFormat(format int) error {
+	if err := d.writeFile(formatFile, []byte(strconv.Itoa(format)+"\n")); err != nil {
+		return err
+	}
+	d.format = format
+	return nil
+}
+
+// checkFormat reads the directory's format, and refuses one that this binary cannot read.
 func (d *Dir) checkFormat() error {
 	content, err := os.ReadFile(d.file(formatFile))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -294,10 +321,11 @@ func (d *Dir) checkFormat() error {
 	if err != nil || format < 1 {
 		return fmt.Errorf("file %s holds %q, not a number; it was damaged", formatFile, content)
 	}
-	if format > dataFormat {
+	if format > newestFormat {
 		return fmt.Errorf("%w: %d, and this binary reads up to %d; run the version of carillon that wrote it, or a newer one",
-			ErrNewerFormat, format, dataFormat)
+			ErrNewerFormat, format, newestFormat)
 	}
+	d.format = format
 	return nil
 }
 

@@ -107,7 +107,7 @@ func TestANewerFormatIsRefused(t *testing.T) {
 	path := t.TempDir()
 	before := startOnce(t, path)
 	write(t, "7\n", path, formatFile)
-	refused(t, path, ErrNewerFormat, "7", "up to 1", "run the version of carillon that wrote it")
+	refused(t, path, ErrNewerFormat, "7", "up to 2", "run the version of carillon that wrote it")
 	write(t, "1\n", path, formatFile)
 	if ident := startOnce(t, path); ident.Boots != before.Boots+1 {
 		t.Error("the refused start counted")

@@ -54,7 +54,11 @@ func (i Ident) encode() []byte {
 	if err != nil {
 		panic(fmt.Sprintf("datadir: encode identity: %v", err)) // strings and numbers only
 	}
-	return fmt.Appendf(nil, "%s\n%08x\n", content, crc32.Checksum(content, castagnoli))
+	return withChecksum(content)
+}
+
+func withChecksum(line []byte) []byte {
+	return fmt.Appendf(nil, "%s\n%08x\n", line, crc32.Checksum(line, castagnoli))
 }
 
 func decodeIdent(content []byte) (Ident, error) {

@@ -175,6 +175,9 @@ func (c *checker) expiryRow(key, value []byte) {
 	case expireDead:
 		e := &storagev1.Execution{}
 		c.requireRow(key, row(KindDead), at, e.UnmarshalVT, func() int64 { return e.ExpiresMs })
+	case expireAudit:
+		rec := &storagev1.AuditRecord{}
+		c.requireRow(key, row(KindAudit), at, rec.UnmarshalVT, func() int64 { return rec.ExpiresMs })
 	default:
 		c.fail(RuleRow, key, "the row cannot be decoded")
 	}
@@ -198,6 +201,18 @@ func (c *checker) recordRow(key, value []byte) {
 		return
 	}
 	c.requireExpiry(key, rec.RecordedMs+recordKeptMS, expireRecord)
+}
+
+func (c *checker) auditRow(key, value []byte) {
+	rec := &storagev1.AuditRecord{}
+	if rec.UnmarshalVT(value) != nil || !isAuditRecord(rec) || !bytes.Equal(key, AuditKey(rec)) {
+		c.fail(RuleRow, key, "the row cannot be decoded")
+		return
+	}
+	if c.meta.Level < AuditLevel {
+		c.fail(RuleRow, key, "the shard has an audit record, but is at level %d", c.meta.Level)
+	}
+	c.requireExpiry(key, rec.ExpiresMs, expireAudit)
 }
 
 func (c *checker) timerRow(key, value []byte) {

@@ -81,6 +81,8 @@ func (a *apply) expire(key []byte) {
 		}
 	case expireTask:
 		a.s.Delete(append([]byte{KindTask}, ref...))
+	case expireAudit:
+		a.s.Delete(append([]byte{KindAudit}, ref...))
 	case expireBucket:
 		a.sweepBucket(at, append([]byte{KindPermit}, ref...))
 	case expireBlob:

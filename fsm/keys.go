@@ -28,6 +28,7 @@ const (
 	KindTask        = 'w'
 	KindParked      = 'p'
 	KindPermit      = 'n'
+	KindAudit       = 'u'
 
 	// These kinds belong to package node/replica, for its log, HardState, ConfState,
 	// applied index and truncated state.
@@ -74,6 +75,7 @@ const (
 	expireTask    = 'w'
 	expireBlob    = 'b'
 	expireBucket  = 'n'
+	expireAudit   = 'u'
 )
 
 // Identity uniquely identifies an execution. Its string form is the execution id.

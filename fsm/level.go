@@ -5,4 +5,6 @@ package fsm
 // MaxLevel is the highest state machine level that this binary supports. A level is a
 // version of Apply's behaviour, starting at 1. A shard's level is raised only when all
 // its replicas support the new one.
-const MaxLevel = 1
+//
+// Level 2 adds the audit log.
+const MaxLevel = 2

@@ -211,6 +211,8 @@ func (a *apply) run(c *storagev1.Command) Result {
 		return a.askPermits(c.AskPermits)
 	case c.CountUsage != nil:
 		return a.countUsage(c.CountUsage)
+	case c.PutAudit != nil:
+		return a.putAudit(c.PutAudit)
 	case c.LeaderStart != nil:
 		return Result{Refusal: refuse(InvalidArgument, "the start of a leadership must be the first command of its log entry")}
 	default:

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
 )
 
 // nextBinary is a build of the same program whose state machine knows one level more.
@@ -44,6 +46,8 @@ func TestARollingUpgrade(t *testing.T) {
 	next := nextBinary(t)
 	const grace = 4 * time.Second
 	f := startFleet(t, 3, "--shards", "4", "--raise-level-after", grace.String())
+	current, higher := fmt.Sprint(fsm.MaxLevel), fmt.Sprint(fsm.MaxLevel+1)
+	await(t, 30*time.Second, "the new cluster is at level "+current, func() bool { return f.levels() == current })
 	d := f.drill(8)
 	upgrade := func(s *server, to string) {
 		if code := s.stop(); code != 0 {
@@ -56,21 +60,21 @@ func TestARollingUpgrade(t *testing.T) {
 	upgrade(f.nodes[0], next)
 	upgrade(f.nodes[1], next)
 	pause(t, grace+time.Second)
-	if got := f.levels(); got != "1" {
+	if got := f.levels(); got != current {
 		t.Errorf("one node is behind, and shards are at levels %s", got)
 	}
 	upgrade(f.nodes[1], "") // it goes back
 	upgrade(f.nodes[1], next)
 	upgrade(f.nodes[2], next)
-	await(t, 30*time.Second, "every shard is at level 2", func() bool { return f.levels() == "2" })
+	await(t, 30*time.Second, "every shard is at level "+higher, func() bool { return f.levels() == higher })
 	d.gap("three nodes are upgraded one after the other", failoverLimit)
 
 	behind := f.nodes[2]
 	behind.kill()
 	behind.binary = ""
 	behind.launch()
-	if code := behind.exitCode(); code == 0 || !strings.Contains(behind.log.String(), "level 2") {
-		t.Errorf("the old version ended with code %d, must say that level 2 is needed\n%s", code, behind.log)
+	if code := behind.exitCode(); code == 0 || !strings.Contains(behind.log.String(), "level "+higher) {
+		t.Errorf("the old version ended with code %d, must say that level %s is needed\n%s", code, higher, behind.log)
 	}
 	behind.binary = next
 	behind.start()

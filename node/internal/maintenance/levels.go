@@ -3,6 +3,7 @@ package maintenance
 import (
 	"context"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -14,25 +15,41 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// Levels raises the level of the state machine in the shards that this node leads.
+// Levels raises the level of the state machine in the shards that this node leads. Forming may be called concurrently with Run.
 type Levels struct {
 	Local    *hosted.Shards
 	Plane    control.Plane
 	Proposer rpc.Proposer
 	// After is how long every node must have supported a level before it is used.
-	After  time.Duration
-	Logger *slog.Logger
+	After time.Duration
+	// Founding is set if this node has formed the cluster in this start. A new cluster has no upgrade to roll back, so it does not
+	// wait for After.
+	Founding bool
+	Logger   *slog.Logger
+
+	formed atomic.Bool
 }
 
-// levelEvery is how often a node checks whether the level of its shards can be raised.
-const levelEvery = 5 * time.Second
+const (
+	// levelEvery is how often a node checks whether the level of its shards can be raised.
+	levelEvery = 5 * time.Second
+	// formingTimeout is how long a cluster counts as new.
+	formingTimeout = time.Minute
+)
+
+// Forming reports whether the shards of a new cluster are still being raised to their first level.
+func (lv *Levels) Forming() bool { return lv.Founding && !lv.formed.Load() }
 
 // Run raises the level of the shards that this node leads, until ctx ends. It waits until every store's binary has supported the
 // higher level for lv.After, which leaves time to roll an upgrade back. A level is never lowered.
 func (lv *Levels) Run(ctx context.Context) error {
+	if lv.Founding {
+		lv.raiseNewCluster(ctx)
+		lv.formed.Store(true)
+	}
 	level, since := uint32(0), time.Now()
 	for loop.Sleep(ctx, min(levelEvery, lv.After)) == nil {
-		if len(lv.belowLevel(fsm.MaxLevel)) == 0 {
+		if led, _ := lv.belowLevel(fsm.MaxLevel); len(led) == 0 {
 			continue
 		}
 		stores, err := lv.Plane.Stores(ctx)
@@ -45,28 +62,60 @@ func (lv *Levels) Run(ctx context.Context) error {
 		if time.Since(since) < lv.After {
 			continue
 		}
-		for _, shard := range lv.belowLevel(level) {
-			_, err := lv.Proposer.Do(ctx, shard, &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: level}})
-			if err != nil {
-				lv.Logger.Debug("level not raised yet", "shard", shard, "level", level, "error", err)
-				continue
-			}
+		for _, shard := range lv.raise(ctx, level) {
 			lv.Logger.Info("every node supports a higher level, and the shard uses it", "shard", shard, "level", level)
 		}
 	}
 	return nil
 }
 
-// belowLevel returns the shards that this node leads whose state machine is below level.
-func (lv *Levels) belowLevel(level uint32) (shards []uint32) {
-	for _, s := range lv.Local.Host.Status() {
-		if !s.Established {
+// raiseNewCluster raises each shard as soon as this node leads it, and returns once all replicas on this node have the highest
+// level that every store supports.
+func (lv *Levels) raiseNewCluster(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, formingTimeout)
+	defer cancel()
+	// After a timeout, Run raises the remaining shards as it does after an upgrade.
+	_ = loop.Until(ctx, func() bool {
+		stores, err := lv.Plane.Stores(ctx)
+		if err != nil {
+			return false
+		}
+		level := control.CommonLevel(stores)
+		lv.raise(ctx, level)
+		_, replicas := lv.belowLevel(level)
+		return replicas == 0 && len(lv.Local.Host.Status()) > 0
+	})
+}
+
+// raise proposes level to the shards that this node leads and that are below it, and returns those that have applied it.
+func (lv *Levels) raise(ctx context.Context, level uint32) (raised []uint32) {
+	led, _ := lv.belowLevel(level)
+	cmds := make([]rpc.ShardCommand, len(led))
+	for i, shard := range led {
+		cmds[i] = rpc.ShardCommand{Shard: shard, Command: &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: level}}}
+	}
+	for i, out := range lv.Proposer.DoAll(ctx, cmds) {
+		if out.Err != nil {
+			lv.Logger.Debug("level not raised yet", "shard", led[i], "level", level, "error", out.Err)
 			continue
 		}
+		raised = append(raised, led[i])
+	}
+	return raised
+}
+
+// belowLevel counts the replicas on this node whose state machine is below level, and returns the shards among them that this node
+// leads.
+func (lv *Levels) belowLevel(level uint32) (led []uint32, replicas int) {
+	for _, s := range lv.Local.Host.Status() {
 		r := store.NewReader(lv.Local.Engine, s.Shard)
-		if meta := fsm.ReadMeta(r); r.Err() == nil && meta.GetLevel() < level {
-			shards = append(shards, s.Shard)
+		if meta := fsm.ReadMeta(r); r.Err() != nil || meta.GetLevel() >= level {
+			continue
+		}
+		replicas++
+		if s.Established {
+			led = append(led, s.Shard)
 		}
 	}
-	return shards
+	return led, replicas
 }

@@ -191,8 +191,10 @@ type Command struct {
 	SetPermits      *SetPermits            `protobuf:"bytes,50,opt,name=set_permits,json=setPermits,proto3" json:"set_permits,omitempty"`
 	AskPermits      *AskPermits            `protobuf:"bytes,51,opt,name=ask_permits,json=askPermits,proto3" json:"ask_permits,omitempty"`
 	CountUsage      *CountUsage            `protobuf:"bytes,60,opt,name=count_usage,json=countUsage,proto3" json:"count_usage,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Level 2.
+	PutAudit      *PutAudit `protobuf:"bytes,70,opt,name=put_audit,json=putAudit,proto3" json:"put_audit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Command) Reset() {
@@ -435,6 +437,59 @@ func (x *Command) GetCountUsage() *CountUsage {
 	return nil
 }
 
+func (x *Command) GetPutAudit() *PutAudit {
+	if x != nil {
+		return x.PutAudit
+	}
+	return nil
+}
+
+// PutAudit stores at most 250 audit records, either all of them or none. For a record that already exists, it sets the
+// outcome if there is none yet and raises the count. Nothing else ever changes, so the command can be repeated.
+type PutAudit struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Records       []*AuditRecord         `protobuf:"bytes,1,rep,name=records,proto3" json:"records,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PutAudit) Reset() {
+	*x = PutAudit{}
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PutAudit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PutAudit) ProtoMessage() {}
+
+func (x *PutAudit) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PutAudit.ProtoReflect.Descriptor instead.
+func (*PutAudit) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *PutAudit) GetRecords() []*AuditRecord {
+	if x != nil {
+		return x.Records
+	}
+	return nil
+}
+
 // CountUsage adds the usage that tenants had in a shard before metering began. It has at most 1,000 items, each with
 // its own result.
 type CountUsage struct {
@@ -446,7 +501,7 @@ type CountUsage struct {
 
 func (x *CountUsage) Reset() {
 	*x = CountUsage{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[2]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -458,7 +513,7 @@ func (x *CountUsage) String() string {
 func (*CountUsage) ProtoMessage() {}
 
 func (x *CountUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[2]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -471,7 +526,7 @@ func (x *CountUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountUsage.ProtoReflect.Descriptor instead.
 func (*CountUsage) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{2}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *CountUsage) GetItems() []*UsageBefore {
@@ -496,7 +551,7 @@ type UsageBefore struct {
 
 func (x *UsageBefore) Reset() {
 	*x = UsageBefore{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[3]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -508,7 +563,7 @@ func (x *UsageBefore) String() string {
 func (*UsageBefore) ProtoMessage() {}
 
 func (x *UsageBefore) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[3]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -521,7 +576,7 @@ func (x *UsageBefore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageBefore.ProtoReflect.Descriptor instead.
 func (*UsageBefore) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{3}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *UsageBefore) GetTenant() string {
@@ -570,7 +625,7 @@ type SetPermits struct {
 
 func (x *SetPermits) Reset() {
 	*x = SetPermits{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[4]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -582,7 +637,7 @@ func (x *SetPermits) String() string {
 func (*SetPermits) ProtoMessage() {}
 
 func (x *SetPermits) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[4]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -595,7 +650,7 @@ func (x *SetPermits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPermits.ProtoReflect.Descriptor instead.
 func (*SetPermits) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{4}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SetPermits) GetItems() []*PermitItem {
@@ -623,7 +678,7 @@ type PermitItem struct {
 
 func (x *PermitItem) Reset() {
 	*x = PermitItem{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[5]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -635,7 +690,7 @@ func (x *PermitItem) String() string {
 func (*PermitItem) ProtoMessage() {}
 
 func (x *PermitItem) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[5]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -648,7 +703,7 @@ func (x *PermitItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PermitItem.ProtoReflect.Descriptor instead.
 func (*PermitItem) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{5}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *PermitItem) GetOf() LimitOf {
@@ -711,7 +766,7 @@ type AskPermits struct {
 
 func (x *AskPermits) Reset() {
 	*x = AskPermits{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[6]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -723,7 +778,7 @@ func (x *AskPermits) String() string {
 func (*AskPermits) ProtoMessage() {}
 
 func (x *AskPermits) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[6]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -736,7 +791,7 @@ func (x *AskPermits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AskPermits.ProtoReflect.Descriptor instead.
 func (*AskPermits) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{6}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *AskPermits) GetItems() []*AskItem {
@@ -763,7 +818,7 @@ type AskItem struct {
 
 func (x *AskItem) Reset() {
 	*x = AskItem{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[7]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -775,7 +830,7 @@ func (x *AskItem) String() string {
 func (*AskItem) ProtoMessage() {}
 
 func (x *AskItem) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[7]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -788,7 +843,7 @@ func (x *AskItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AskItem.ProtoReflect.Descriptor instead.
 func (*AskItem) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{7}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *AskItem) GetOf() LimitOf {
@@ -853,7 +908,7 @@ type Want struct {
 
 func (x *Want) Reset() {
 	*x = Want{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[8]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -865,7 +920,7 @@ func (x *Want) String() string {
 func (*Want) ProtoMessage() {}
 
 func (x *Want) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[8]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -878,7 +933,7 @@ func (x *Want) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Want.ProtoReflect.Descriptor instead.
 func (*Want) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{8}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Want) GetShard() uint32 {
@@ -945,7 +1000,7 @@ type PermitsTaken struct {
 
 func (x *PermitsTaken) Reset() {
 	*x = PermitsTaken{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[9]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -957,7 +1012,7 @@ func (x *PermitsTaken) String() string {
 func (*PermitsTaken) ProtoMessage() {}
 
 func (x *PermitsTaken) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[9]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -970,7 +1025,7 @@ func (x *PermitsTaken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PermitsTaken.ProtoReflect.Descriptor instead.
 func (*PermitsTaken) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{9}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PermitsTaken) GetShard() uint32 {
@@ -1019,7 +1074,7 @@ type Expand struct {
 
 func (x *Expand) Reset() {
 	*x = Expand{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[10]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1031,7 +1086,7 @@ func (x *Expand) String() string {
 func (*Expand) ProtoMessage() {}
 
 func (x *Expand) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[10]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1044,7 +1099,7 @@ func (x *Expand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expand.ProtoReflect.Descriptor instead.
 func (*Expand) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{10}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Expand) GetItems() []*ExpandJob {
@@ -1075,7 +1130,7 @@ type ExpandJob struct {
 
 func (x *ExpandJob) Reset() {
 	*x = ExpandJob{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[11]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1087,7 +1142,7 @@ func (x *ExpandJob) String() string {
 func (*ExpandJob) ProtoMessage() {}
 
 func (x *ExpandJob) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[11]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1100,7 +1155,7 @@ func (x *ExpandJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpandJob.ProtoReflect.Descriptor instead.
 func (*ExpandJob) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{11}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ExpandJob) GetTenant() string {
@@ -1179,7 +1234,7 @@ type SetZoneVersion struct {
 
 func (x *SetZoneVersion) Reset() {
 	*x = SetZoneVersion{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[12]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1191,7 +1246,7 @@ func (x *SetZoneVersion) String() string {
 func (*SetZoneVersion) ProtoMessage() {}
 
 func (x *SetZoneVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[12]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1204,7 +1259,7 @@ func (x *SetZoneVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetZoneVersion.ProtoReflect.Descriptor instead.
 func (*SetZoneVersion) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{12}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SetZoneVersion) GetVersion() string {
@@ -1232,7 +1287,7 @@ type LeaderStart struct {
 
 func (x *LeaderStart) Reset() {
 	*x = LeaderStart{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[13]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1244,7 +1299,7 @@ func (x *LeaderStart) String() string {
 func (*LeaderStart) ProtoMessage() {}
 
 func (x *LeaderStart) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[13]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1257,7 +1312,7 @@ func (x *LeaderStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderStart.ProtoReflect.Descriptor instead.
 func (*LeaderStart) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{13}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *LeaderStart) GetTerm() uint64 {
@@ -1283,7 +1338,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[14]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1295,7 +1350,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[14]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1308,7 +1363,7 @@ func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseLevel.ProtoReflect.Descriptor instead.
 func (*RaiseLevel) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{14}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RaiseLevel) GetLevel() uint32 {
@@ -1328,7 +1383,7 @@ type CreateJobs struct {
 
 func (x *CreateJobs) Reset() {
 	*x = CreateJobs{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[15]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1340,7 +1395,7 @@ func (x *CreateJobs) String() string {
 func (*CreateJobs) ProtoMessage() {}
 
 func (x *CreateJobs) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[15]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1353,7 +1408,7 @@ func (x *CreateJobs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateJobs.ProtoReflect.Descriptor instead.
 func (*CreateJobs) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{15}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *CreateJobs) GetItems() []*CreateJob {
@@ -1394,7 +1449,7 @@ type CreateJob struct {
 
 func (x *CreateJob) Reset() {
 	*x = CreateJob{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[16]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1406,7 +1461,7 @@ func (x *CreateJob) String() string {
 func (*CreateJob) ProtoMessage() {}
 
 func (x *CreateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[16]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1419,7 +1474,7 @@ func (x *CreateJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateJob.ProtoReflect.Descriptor instead.
 func (*CreateJob) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{16}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *CreateJob) GetTenant() string {
@@ -1568,7 +1623,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[17]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1580,7 +1635,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[17]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1593,7 +1648,7 @@ func (x *UpdateJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateJob.ProtoReflect.Descriptor instead.
 func (*UpdateJob) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{17}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *UpdateJob) GetTenant() string {
@@ -1747,7 +1802,7 @@ type PutJob struct {
 
 func (x *PutJob) Reset() {
 	*x = PutJob{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[18]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1759,7 +1814,7 @@ func (x *PutJob) String() string {
 func (*PutJob) ProtoMessage() {}
 
 func (x *PutJob) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[18]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1772,7 +1827,7 @@ func (x *PutJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutJob.ProtoReflect.Descriptor instead.
 func (*PutJob) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{18}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PutJob) GetJob() *CreateJob {
@@ -1826,7 +1881,7 @@ type DeleteJob struct {
 
 func (x *DeleteJob) Reset() {
 	*x = DeleteJob{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[19]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1838,7 +1893,7 @@ func (x *DeleteJob) String() string {
 func (*DeleteJob) ProtoMessage() {}
 
 func (x *DeleteJob) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[19]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1851,7 +1906,7 @@ func (x *DeleteJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteJob.ProtoReflect.Descriptor instead.
 func (*DeleteJob) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{19}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DeleteJob) GetTenant() string {
@@ -1912,7 +1967,7 @@ type TriggerJob struct {
 
 func (x *TriggerJob) Reset() {
 	*x = TriggerJob{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[20]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1924,7 +1979,7 @@ func (x *TriggerJob) String() string {
 func (*TriggerJob) ProtoMessage() {}
 
 func (x *TriggerJob) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[20]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1937,7 +1992,7 @@ func (x *TriggerJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerJob.ProtoReflect.Descriptor instead.
 func (*TriggerJob) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{20}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *TriggerJob) GetTenant() string {
@@ -1987,7 +2042,7 @@ type Advance struct {
 
 func (x *Advance) Reset() {
 	*x = Advance{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[21]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1999,7 +2054,7 @@ func (x *Advance) String() string {
 func (*Advance) ProtoMessage() {}
 
 func (x *Advance) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[21]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2012,7 +2067,7 @@ func (x *Advance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Advance.ProtoReflect.Descriptor instead.
 func (*Advance) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{21}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Advance) GetLimit() uint32 {
@@ -2044,7 +2099,7 @@ type Demand struct {
 
 func (x *Demand) Reset() {
 	*x = Demand{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[22]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2056,7 +2111,7 @@ func (x *Demand) String() string {
 func (*Demand) ProtoMessage() {}
 
 func (x *Demand) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[22]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2069,7 +2124,7 @@ func (x *Demand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Demand.ProtoReflect.Descriptor instead.
 func (*Demand) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{22}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Demand) GetClaimId() string {
@@ -2121,7 +2176,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[23]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2133,7 +2188,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[23]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2146,7 +2201,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{23}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Claim) GetClaimId() string {
@@ -2186,7 +2241,7 @@ type Heartbeats struct {
 
 func (x *Heartbeats) Reset() {
 	*x = Heartbeats{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[24]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2198,7 +2253,7 @@ func (x *Heartbeats) String() string {
 func (*Heartbeats) ProtoMessage() {}
 
 func (x *Heartbeats) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[24]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2211,7 +2266,7 @@ func (x *Heartbeats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeats.ProtoReflect.Descriptor instead.
 func (*Heartbeats) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{24}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Heartbeats) GetItems() []*Heartbeat {
@@ -2235,7 +2290,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[25]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2247,7 +2302,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[25]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2260,7 +2315,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{25}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Heartbeat) GetExecutionId() string {
@@ -2307,7 +2362,7 @@ type Completions struct {
 
 func (x *Completions) Reset() {
 	*x = Completions{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[26]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2319,7 +2374,7 @@ func (x *Completions) String() string {
 func (*Completions) ProtoMessage() {}
 
 func (x *Completions) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[26]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2332,7 +2387,7 @@ func (x *Completions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Completions.ProtoReflect.Descriptor instead.
 func (*Completions) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{26}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Completions) GetItems() []*Completion {
@@ -2367,7 +2422,7 @@ type Completion struct {
 
 func (x *Completion) Reset() {
 	*x = Completion{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[27]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2379,7 +2434,7 @@ func (x *Completion) String() string {
 func (*Completion) ProtoMessage() {}
 
 func (x *Completion) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[27]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2392,7 +2447,7 @@ func (x *Completion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Completion.ProtoReflect.Descriptor instead.
 func (*Completion) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{27}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Completion) GetExecutionId() string {
@@ -2478,7 +2533,7 @@ type CancelExecution struct {
 
 func (x *CancelExecution) Reset() {
 	*x = CancelExecution{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[28]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2490,7 +2545,7 @@ func (x *CancelExecution) String() string {
 func (*CancelExecution) ProtoMessage() {}
 
 func (x *CancelExecution) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[28]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2503,7 +2558,7 @@ func (x *CancelExecution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelExecution.ProtoReflect.Descriptor instead.
 func (*CancelExecution) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{28}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CancelExecution) GetExecutionId() string {
@@ -2541,7 +2596,7 @@ type RequeueDead struct {
 
 func (x *RequeueDead) Reset() {
 	*x = RequeueDead{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[29]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2553,7 +2608,7 @@ func (x *RequeueDead) String() string {
 func (*RequeueDead) ProtoMessage() {}
 
 func (x *RequeueDead) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[29]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2566,7 +2621,7 @@ func (x *RequeueDead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequeueDead.ProtoReflect.Descriptor instead.
 func (*RequeueDead) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{29}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RequeueDead) GetExecutionIds() []string {
@@ -2603,7 +2658,7 @@ type PurgeDead struct {
 
 func (x *PurgeDead) Reset() {
 	*x = PurgeDead{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[30]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2615,7 +2670,7 @@ func (x *PurgeDead) String() string {
 func (*PurgeDead) ProtoMessage() {}
 
 func (x *PurgeDead) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[30]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2628,7 +2683,7 @@ func (x *PurgeDead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDead.ProtoReflect.Descriptor instead.
 func (*PurgeDead) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{30}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PurgeDead) GetExecutionIds() []string {
@@ -2664,7 +2719,7 @@ type StartTask struct {
 
 func (x *StartTask) Reset() {
 	*x = StartTask{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[31]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2676,7 +2731,7 @@ func (x *StartTask) String() string {
 func (*StartTask) ProtoMessage() {}
 
 func (x *StartTask) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[31]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2689,7 +2744,7 @@ func (x *StartTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartTask.ProtoReflect.Descriptor instead.
 func (*StartTask) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{31}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *StartTask) GetId() string {
@@ -2734,7 +2789,7 @@ type StepTask struct {
 
 func (x *StepTask) Reset() {
 	*x = StepTask{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2746,7 +2801,7 @@ func (x *StepTask) String() string {
 func (*StepTask) ProtoMessage() {}
 
 func (x *StepTask) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2759,7 +2814,7 @@ func (x *StepTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepTask.ProtoReflect.Descriptor instead.
 func (*StepTask) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{32}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *StepTask) GetId() string {
@@ -2823,7 +2878,7 @@ type StartBackfill struct {
 
 func (x *StartBackfill) Reset() {
 	*x = StartBackfill{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2835,7 +2890,7 @@ func (x *StartBackfill) String() string {
 func (*StartBackfill) ProtoMessage() {}
 
 func (x *StartBackfill) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2848,7 +2903,7 @@ func (x *StartBackfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartBackfill.ProtoReflect.Descriptor instead.
 func (*StartBackfill) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{33}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *StartBackfill) GetTenant() string {
@@ -2947,7 +3002,7 @@ type CancelBackfill struct {
 
 func (x *CancelBackfill) Reset() {
 	*x = CancelBackfill{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2959,7 +3014,7 @@ func (x *CancelBackfill) String() string {
 func (*CancelBackfill) ProtoMessage() {}
 
 func (x *CancelBackfill) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2972,7 +3027,7 @@ func (x *CancelBackfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelBackfill.ProtoReflect.Descriptor instead.
 func (*CancelBackfill) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{34}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *CancelBackfill) GetTenant() string {
@@ -3009,7 +3064,7 @@ type Housekeep struct {
 
 func (x *Housekeep) Reset() {
 	*x = Housekeep{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3021,7 +3076,7 @@ func (x *Housekeep) String() string {
 func (*Housekeep) ProtoMessage() {}
 
 func (x *Housekeep) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3034,7 +3089,7 @@ func (x *Housekeep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Housekeep.ProtoReflect.Descriptor instead.
 func (*Housekeep) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{35}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Housekeep) GetLimit() uint32 {
@@ -3070,7 +3125,7 @@ type Verify struct {
 
 func (x *Verify) Reset() {
 	*x = Verify{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3082,7 +3137,7 @@ func (x *Verify) String() string {
 func (*Verify) ProtoMessage() {}
 
 func (x *Verify) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3095,7 +3150,7 @@ func (x *Verify) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Verify.ProtoReflect.Descriptor instead.
 func (*Verify) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{36}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Verify) GetId() string {
@@ -3118,7 +3173,7 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"everywhere\x18\x04 \x01(\x04R\n" +
 	"everywhere\x12\x1d\n" +
 	"\n" +
-	"resumed_ms\x18\x05 \x01(\x03R\tresumedMs\"\xe2\x0e\n" +
+	"resumed_ms\x18\x05 \x01(\x03R\tresumedMs\"\x9e\x0f\n" +
 	"\aCommand\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\tR\trequestId\x12\x19\n" +
@@ -3164,7 +3219,10 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\vask_permits\x183 \x01(\v2\x1f.carillon.storage.v1.AskPermitsR\n" +
 	"askPermits\x12@\n" +
 	"\vcount_usage\x18< \x01(\v2\x1f.carillon.storage.v1.CountUsageR\n" +
-	"countUsage\"D\n" +
+	"countUsage\x12:\n" +
+	"\tput_audit\x18F \x01(\v2\x1d.carillon.storage.v1.PutAuditR\bputAudit\"F\n" +
+	"\bPutAudit\x12:\n" +
+	"\arecords\x18\x01 \x03(\v2 .carillon.storage.v1.AuditRecordR\arecords\"D\n" +
 	"\n" +
 	"CountUsage\x126\n" +
 	"\x05items\x18\x01 \x03(\v2 .carillon.storage.v1.UsageBeforeR\x05items\"\xa8\x01\n" +
@@ -3405,131 +3463,135 @@ func file_carillon_storage_v1_commands_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_storage_v1_commands_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_carillon_storage_v1_commands_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_carillon_storage_v1_commands_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_carillon_storage_v1_commands_proto_goTypes = []any{
 	(LimitOf)(0),            // 0: carillon.storage.v1.LimitOf
 	(*Entry)(nil),           // 1: carillon.storage.v1.Entry
 	(*Command)(nil),         // 2: carillon.storage.v1.Command
-	(*CountUsage)(nil),      // 3: carillon.storage.v1.CountUsage
-	(*UsageBefore)(nil),     // 4: carillon.storage.v1.UsageBefore
-	(*SetPermits)(nil),      // 5: carillon.storage.v1.SetPermits
-	(*PermitItem)(nil),      // 6: carillon.storage.v1.PermitItem
-	(*AskPermits)(nil),      // 7: carillon.storage.v1.AskPermits
-	(*AskItem)(nil),         // 8: carillon.storage.v1.AskItem
-	(*Want)(nil),            // 9: carillon.storage.v1.Want
-	(*PermitsTaken)(nil),    // 10: carillon.storage.v1.PermitsTaken
-	(*Expand)(nil),          // 11: carillon.storage.v1.Expand
-	(*ExpandJob)(nil),       // 12: carillon.storage.v1.ExpandJob
-	(*SetZoneVersion)(nil),  // 13: carillon.storage.v1.SetZoneVersion
-	(*LeaderStart)(nil),     // 14: carillon.storage.v1.LeaderStart
-	(*RaiseLevel)(nil),      // 15: carillon.storage.v1.RaiseLevel
-	(*CreateJobs)(nil),      // 16: carillon.storage.v1.CreateJobs
-	(*CreateJob)(nil),       // 17: carillon.storage.v1.CreateJob
-	(*UpdateJob)(nil),       // 18: carillon.storage.v1.UpdateJob
-	(*PutJob)(nil),          // 19: carillon.storage.v1.PutJob
-	(*DeleteJob)(nil),       // 20: carillon.storage.v1.DeleteJob
-	(*TriggerJob)(nil),      // 21: carillon.storage.v1.TriggerJob
-	(*Advance)(nil),         // 22: carillon.storage.v1.Advance
-	(*Demand)(nil),          // 23: carillon.storage.v1.Demand
-	(*Claim)(nil),           // 24: carillon.storage.v1.Claim
-	(*Heartbeats)(nil),      // 25: carillon.storage.v1.Heartbeats
-	(*Heartbeat)(nil),       // 26: carillon.storage.v1.Heartbeat
-	(*Completions)(nil),     // 27: carillon.storage.v1.Completions
-	(*Completion)(nil),      // 28: carillon.storage.v1.Completion
-	(*CancelExecution)(nil), // 29: carillon.storage.v1.CancelExecution
-	(*RequeueDead)(nil),     // 30: carillon.storage.v1.RequeueDead
-	(*PurgeDead)(nil),       // 31: carillon.storage.v1.PurgeDead
-	(*StartTask)(nil),       // 32: carillon.storage.v1.StartTask
-	(*StepTask)(nil),        // 33: carillon.storage.v1.StepTask
-	(*StartBackfill)(nil),   // 34: carillon.storage.v1.StartBackfill
-	(*CancelBackfill)(nil),  // 35: carillon.storage.v1.CancelBackfill
-	(*Housekeep)(nil),       // 36: carillon.storage.v1.Housekeep
-	(*Verify)(nil),          // 37: carillon.storage.v1.Verify
-	(*QueueSettings)(nil),   // 38: carillon.storage.v1.QueueSettings
-	(*TenantSettings)(nil),  // 39: carillon.storage.v1.TenantSettings
-	(*PauseRule)(nil),       // 40: carillon.storage.v1.PauseRule
-	(*Horizon)(nil),         // 41: carillon.storage.v1.Horizon
-	(*Schedule)(nil),        // 42: carillon.storage.v1.Schedule
-	(CatchUp)(0),            // 43: carillon.storage.v1.CatchUp
-	(*KeyValue)(nil),        // 44: carillon.storage.v1.KeyValue
-	(*Template)(nil),        // 45: carillon.storage.v1.Template
-	(Overlap)(0),            // 46: carillon.storage.v1.Overlap
-	(JobState)(0),           // 47: carillon.storage.v1.JobState
-	(*Pause)(nil),           // 48: carillon.storage.v1.Pause
-	(Outcome)(0),            // 49: carillon.storage.v1.Outcome
-	(*DeadLetterOrder)(nil), // 50: carillon.storage.v1.DeadLetterOrder
-	(TaskKind)(0),           // 51: carillon.storage.v1.TaskKind
-	(*Filter)(nil),          // 52: carillon.storage.v1.Filter
+	(*PutAudit)(nil),        // 3: carillon.storage.v1.PutAudit
+	(*CountUsage)(nil),      // 4: carillon.storage.v1.CountUsage
+	(*UsageBefore)(nil),     // 5: carillon.storage.v1.UsageBefore
+	(*SetPermits)(nil),      // 6: carillon.storage.v1.SetPermits
+	(*PermitItem)(nil),      // 7: carillon.storage.v1.PermitItem
+	(*AskPermits)(nil),      // 8: carillon.storage.v1.AskPermits
+	(*AskItem)(nil),         // 9: carillon.storage.v1.AskItem
+	(*Want)(nil),            // 10: carillon.storage.v1.Want
+	(*PermitsTaken)(nil),    // 11: carillon.storage.v1.PermitsTaken
+	(*Expand)(nil),          // 12: carillon.storage.v1.Expand
+	(*ExpandJob)(nil),       // 13: carillon.storage.v1.ExpandJob
+	(*SetZoneVersion)(nil),  // 14: carillon.storage.v1.SetZoneVersion
+	(*LeaderStart)(nil),     // 15: carillon.storage.v1.LeaderStart
+	(*RaiseLevel)(nil),      // 16: carillon.storage.v1.RaiseLevel
+	(*CreateJobs)(nil),      // 17: carillon.storage.v1.CreateJobs
+	(*CreateJob)(nil),       // 18: carillon.storage.v1.CreateJob
+	(*UpdateJob)(nil),       // 19: carillon.storage.v1.UpdateJob
+	(*PutJob)(nil),          // 20: carillon.storage.v1.PutJob
+	(*DeleteJob)(nil),       // 21: carillon.storage.v1.DeleteJob
+	(*TriggerJob)(nil),      // 22: carillon.storage.v1.TriggerJob
+	(*Advance)(nil),         // 23: carillon.storage.v1.Advance
+	(*Demand)(nil),          // 24: carillon.storage.v1.Demand
+	(*Claim)(nil),           // 25: carillon.storage.v1.Claim
+	(*Heartbeats)(nil),      // 26: carillon.storage.v1.Heartbeats
+	(*Heartbeat)(nil),       // 27: carillon.storage.v1.Heartbeat
+	(*Completions)(nil),     // 28: carillon.storage.v1.Completions
+	(*Completion)(nil),      // 29: carillon.storage.v1.Completion
+	(*CancelExecution)(nil), // 30: carillon.storage.v1.CancelExecution
+	(*RequeueDead)(nil),     // 31: carillon.storage.v1.RequeueDead
+	(*PurgeDead)(nil),       // 32: carillon.storage.v1.PurgeDead
+	(*StartTask)(nil),       // 33: carillon.storage.v1.StartTask
+	(*StepTask)(nil),        // 34: carillon.storage.v1.StepTask
+	(*StartBackfill)(nil),   // 35: carillon.storage.v1.StartBackfill
+	(*CancelBackfill)(nil),  // 36: carillon.storage.v1.CancelBackfill
+	(*Housekeep)(nil),       // 37: carillon.storage.v1.Housekeep
+	(*Verify)(nil),          // 38: carillon.storage.v1.Verify
+	(*QueueSettings)(nil),   // 39: carillon.storage.v1.QueueSettings
+	(*TenantSettings)(nil),  // 40: carillon.storage.v1.TenantSettings
+	(*PauseRule)(nil),       // 41: carillon.storage.v1.PauseRule
+	(*AuditRecord)(nil),     // 42: carillon.storage.v1.AuditRecord
+	(*Horizon)(nil),         // 43: carillon.storage.v1.Horizon
+	(*Schedule)(nil),        // 44: carillon.storage.v1.Schedule
+	(CatchUp)(0),            // 45: carillon.storage.v1.CatchUp
+	(*KeyValue)(nil),        // 46: carillon.storage.v1.KeyValue
+	(*Template)(nil),        // 47: carillon.storage.v1.Template
+	(Overlap)(0),            // 48: carillon.storage.v1.Overlap
+	(JobState)(0),           // 49: carillon.storage.v1.JobState
+	(*Pause)(nil),           // 50: carillon.storage.v1.Pause
+	(Outcome)(0),            // 51: carillon.storage.v1.Outcome
+	(*DeadLetterOrder)(nil), // 52: carillon.storage.v1.DeadLetterOrder
+	(TaskKind)(0),           // 53: carillon.storage.v1.TaskKind
+	(*Filter)(nil),          // 54: carillon.storage.v1.Filter
 }
 var file_carillon_storage_v1_commands_proto_depIdxs = []int32{
 	2,  // 0: carillon.storage.v1.Entry.commands:type_name -> carillon.storage.v1.Command
-	14, // 1: carillon.storage.v1.Command.leader_start:type_name -> carillon.storage.v1.LeaderStart
-	16, // 2: carillon.storage.v1.Command.create_jobs:type_name -> carillon.storage.v1.CreateJobs
-	18, // 3: carillon.storage.v1.Command.update_job:type_name -> carillon.storage.v1.UpdateJob
-	20, // 4: carillon.storage.v1.Command.delete_job:type_name -> carillon.storage.v1.DeleteJob
-	21, // 5: carillon.storage.v1.Command.trigger_job:type_name -> carillon.storage.v1.TriggerJob
-	22, // 6: carillon.storage.v1.Command.advance:type_name -> carillon.storage.v1.Advance
-	24, // 7: carillon.storage.v1.Command.claim:type_name -> carillon.storage.v1.Claim
-	25, // 8: carillon.storage.v1.Command.heartbeats:type_name -> carillon.storage.v1.Heartbeats
-	27, // 9: carillon.storage.v1.Command.completions:type_name -> carillon.storage.v1.Completions
-	29, // 10: carillon.storage.v1.Command.cancel_execution:type_name -> carillon.storage.v1.CancelExecution
-	30, // 11: carillon.storage.v1.Command.requeue_dead:type_name -> carillon.storage.v1.RequeueDead
-	31, // 12: carillon.storage.v1.Command.purge_dead:type_name -> carillon.storage.v1.PurgeDead
-	32, // 13: carillon.storage.v1.Command.start_task:type_name -> carillon.storage.v1.StartTask
-	33, // 14: carillon.storage.v1.Command.step_task:type_name -> carillon.storage.v1.StepTask
-	38, // 15: carillon.storage.v1.Command.put_queue:type_name -> carillon.storage.v1.QueueSettings
-	39, // 16: carillon.storage.v1.Command.put_tenant:type_name -> carillon.storage.v1.TenantSettings
-	36, // 17: carillon.storage.v1.Command.housekeep:type_name -> carillon.storage.v1.Housekeep
-	15, // 18: carillon.storage.v1.Command.raise_level:type_name -> carillon.storage.v1.RaiseLevel
-	37, // 19: carillon.storage.v1.Command.verify:type_name -> carillon.storage.v1.Verify
-	11, // 20: carillon.storage.v1.Command.expand:type_name -> carillon.storage.v1.Expand
-	13, // 21: carillon.storage.v1.Command.set_zone_version:type_name -> carillon.storage.v1.SetZoneVersion
-	40, // 22: carillon.storage.v1.Command.put_pause_rule:type_name -> carillon.storage.v1.PauseRule
-	19, // 23: carillon.storage.v1.Command.put_job:type_name -> carillon.storage.v1.PutJob
-	34, // 24: carillon.storage.v1.Command.start_backfill:type_name -> carillon.storage.v1.StartBackfill
-	35, // 25: carillon.storage.v1.Command.cancel_backfill:type_name -> carillon.storage.v1.CancelBackfill
-	5,  // 26: carillon.storage.v1.Command.set_permits:type_name -> carillon.storage.v1.SetPermits
-	7,  // 27: carillon.storage.v1.Command.ask_permits:type_name -> carillon.storage.v1.AskPermits
-	3,  // 28: carillon.storage.v1.Command.count_usage:type_name -> carillon.storage.v1.CountUsage
-	4,  // 29: carillon.storage.v1.CountUsage.items:type_name -> carillon.storage.v1.UsageBefore
-	6,  // 30: carillon.storage.v1.SetPermits.items:type_name -> carillon.storage.v1.PermitItem
-	0,  // 31: carillon.storage.v1.PermitItem.of:type_name -> carillon.storage.v1.LimitOf
-	8,  // 32: carillon.storage.v1.AskPermits.items:type_name -> carillon.storage.v1.AskItem
-	0,  // 33: carillon.storage.v1.AskItem.of:type_name -> carillon.storage.v1.LimitOf
-	9,  // 34: carillon.storage.v1.AskItem.wants:type_name -> carillon.storage.v1.Want
-	10, // 35: carillon.storage.v1.AskItem.taken:type_name -> carillon.storage.v1.PermitsTaken
-	12, // 36: carillon.storage.v1.Expand.items:type_name -> carillon.storage.v1.ExpandJob
-	41, // 37: carillon.storage.v1.ExpandJob.horizon:type_name -> carillon.storage.v1.Horizon
-	17, // 38: carillon.storage.v1.CreateJobs.items:type_name -> carillon.storage.v1.CreateJob
-	42, // 39: carillon.storage.v1.CreateJob.schedule:type_name -> carillon.storage.v1.Schedule
-	43, // 40: carillon.storage.v1.CreateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
-	44, // 41: carillon.storage.v1.CreateJob.labels:type_name -> carillon.storage.v1.KeyValue
-	45, // 42: carillon.storage.v1.CreateJob.template:type_name -> carillon.storage.v1.Template
-	46, // 43: carillon.storage.v1.CreateJob.overlap:type_name -> carillon.storage.v1.Overlap
-	41, // 44: carillon.storage.v1.CreateJob.horizon:type_name -> carillon.storage.v1.Horizon
-	42, // 45: carillon.storage.v1.UpdateJob.schedule:type_name -> carillon.storage.v1.Schedule
-	43, // 46: carillon.storage.v1.UpdateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
-	44, // 47: carillon.storage.v1.UpdateJob.labels:type_name -> carillon.storage.v1.KeyValue
-	45, // 48: carillon.storage.v1.UpdateJob.template:type_name -> carillon.storage.v1.Template
-	47, // 49: carillon.storage.v1.UpdateJob.state:type_name -> carillon.storage.v1.JobState
-	46, // 50: carillon.storage.v1.UpdateJob.overlap:type_name -> carillon.storage.v1.Overlap
-	41, // 51: carillon.storage.v1.UpdateJob.horizon:type_name -> carillon.storage.v1.Horizon
-	48, // 52: carillon.storage.v1.UpdateJob.pause:type_name -> carillon.storage.v1.Pause
-	17, // 53: carillon.storage.v1.PutJob.job:type_name -> carillon.storage.v1.CreateJob
-	23, // 54: carillon.storage.v1.Advance.demand:type_name -> carillon.storage.v1.Demand
-	26, // 55: carillon.storage.v1.Heartbeats.items:type_name -> carillon.storage.v1.Heartbeat
-	28, // 56: carillon.storage.v1.Completions.items:type_name -> carillon.storage.v1.Completion
-	49, // 57: carillon.storage.v1.Completion.outcome:type_name -> carillon.storage.v1.Outcome
-	50, // 58: carillon.storage.v1.RequeueDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	50, // 59: carillon.storage.v1.PurgeDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	51, // 60: carillon.storage.v1.StartTask.kind:type_name -> carillon.storage.v1.TaskKind
-	52, // 61: carillon.storage.v1.StartTask.filter:type_name -> carillon.storage.v1.Filter
-	50, // 62: carillon.storage.v1.StartTask.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	63, // [63:63] is the sub-list for method output_type
-	63, // [63:63] is the sub-list for method input_type
-	63, // [63:63] is the sub-list for extension type_name
-	63, // [63:63] is the sub-list for extension extendee
-	0,  // [0:63] is the sub-list for field type_name
+	15, // 1: carillon.storage.v1.Command.leader_start:type_name -> carillon.storage.v1.LeaderStart
+	17, // 2: carillon.storage.v1.Command.create_jobs:type_name -> carillon.storage.v1.CreateJobs
+	19, // 3: carillon.storage.v1.Command.update_job:type_name -> carillon.storage.v1.UpdateJob
+	21, // 4: carillon.storage.v1.Command.delete_job:type_name -> carillon.storage.v1.DeleteJob
+	22, // 5: carillon.storage.v1.Command.trigger_job:type_name -> carillon.storage.v1.TriggerJob
+	23, // 6: carillon.storage.v1.Command.advance:type_name -> carillon.storage.v1.Advance
+	25, // 7: carillon.storage.v1.Command.claim:type_name -> carillon.storage.v1.Claim
+	26, // 8: carillon.storage.v1.Command.heartbeats:type_name -> carillon.storage.v1.Heartbeats
+	28, // 9: carillon.storage.v1.Command.completions:type_name -> carillon.storage.v1.Completions
+	30, // 10: carillon.storage.v1.Command.cancel_execution:type_name -> carillon.storage.v1.CancelExecution
+	31, // 11: carillon.storage.v1.Command.requeue_dead:type_name -> carillon.storage.v1.RequeueDead
+	32, // 12: carillon.storage.v1.Command.purge_dead:type_name -> carillon.storage.v1.PurgeDead
+	33, // 13: carillon.storage.v1.Command.start_task:type_name -> carillon.storage.v1.StartTask
+	34, // 14: carillon.storage.v1.Command.step_task:type_name -> carillon.storage.v1.StepTask
+	39, // 15: carillon.storage.v1.Command.put_queue:type_name -> carillon.storage.v1.QueueSettings
+	40, // 16: carillon.storage.v1.Command.put_tenant:type_name -> carillon.storage.v1.TenantSettings
+	37, // 17: carillon.storage.v1.Command.housekeep:type_name -> carillon.storage.v1.Housekeep
+	16, // 18: carillon.storage.v1.Command.raise_level:type_name -> carillon.storage.v1.RaiseLevel
+	38, // 19: carillon.storage.v1.Command.verify:type_name -> carillon.storage.v1.Verify
+	12, // 20: carillon.storage.v1.Command.expand:type_name -> carillon.storage.v1.Expand
+	14, // 21: carillon.storage.v1.Command.set_zone_version:type_name -> carillon.storage.v1.SetZoneVersion
+	41, // 22: carillon.storage.v1.Command.put_pause_rule:type_name -> carillon.storage.v1.PauseRule
+	20, // 23: carillon.storage.v1.Command.put_job:type_name -> carillon.storage.v1.PutJob
+	35, // 24: carillon.storage.v1.Command.start_backfill:type_name -> carillon.storage.v1.StartBackfill
+	36, // 25: carillon.storage.v1.Command.cancel_backfill:type_name -> carillon.storage.v1.CancelBackfill
+	6,  // 26: carillon.storage.v1.Command.set_permits:type_name -> carillon.storage.v1.SetPermits
+	8,  // 27: carillon.storage.v1.Command.ask_permits:type_name -> carillon.storage.v1.AskPermits
+	4,  // 28: carillon.storage.v1.Command.count_usage:type_name -> carillon.storage.v1.CountUsage
+	3,  // 29: carillon.storage.v1.Command.put_audit:type_name -> carillon.storage.v1.PutAudit
+	42, // 30: carillon.storage.v1.PutAudit.records:type_name -> carillon.storage.v1.AuditRecord
+	5,  // 31: carillon.storage.v1.CountUsage.items:type_name -> carillon.storage.v1.UsageBefore
+	7,  // 32: carillon.storage.v1.SetPermits.items:type_name -> carillon.storage.v1.PermitItem
+	0,  // 33: carillon.storage.v1.PermitItem.of:type_name -> carillon.storage.v1.LimitOf
+	9,  // 34: carillon.storage.v1.AskPermits.items:type_name -> carillon.storage.v1.AskItem
+	0,  // 35: carillon.storage.v1.AskItem.of:type_name -> carillon.storage.v1.LimitOf
+	10, // 36: carillon.storage.v1.AskItem.wants:type_name -> carillon.storage.v1.Want
+	11, // 37: carillon.storage.v1.AskItem.taken:type_name -> carillon.storage.v1.PermitsTaken
+	13, // 38: carillon.storage.v1.Expand.items:type_name -> carillon.storage.v1.ExpandJob
+	43, // 39: carillon.storage.v1.ExpandJob.horizon:type_name -> carillon.storage.v1.Horizon
+	18, // 40: carillon.storage.v1.CreateJobs.items:type_name -> carillon.storage.v1.CreateJob
+	44, // 41: carillon.storage.v1.CreateJob.schedule:type_name -> carillon.storage.v1.Schedule
+	45, // 42: carillon.storage.v1.CreateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
+	46, // 43: carillon.storage.v1.CreateJob.labels:type_name -> carillon.storage.v1.KeyValue
+	47, // 44: carillon.storage.v1.CreateJob.template:type_name -> carillon.storage.v1.Template
+	48, // 45: carillon.storage.v1.CreateJob.overlap:type_name -> carillon.storage.v1.Overlap
+	43, // 46: carillon.storage.v1.CreateJob.horizon:type_name -> carillon.storage.v1.Horizon
+	44, // 47: carillon.storage.v1.UpdateJob.schedule:type_name -> carillon.storage.v1.Schedule
+	45, // 48: carillon.storage.v1.UpdateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
+	46, // 49: carillon.storage.v1.UpdateJob.labels:type_name -> carillon.storage.v1.KeyValue
+	47, // 50: carillon.storage.v1.UpdateJob.template:type_name -> carillon.storage.v1.Template
+	49, // 51: carillon.storage.v1.UpdateJob.state:type_name -> carillon.storage.v1.JobState
+	48, // 52: carillon.storage.v1.UpdateJob.overlap:type_name -> carillon.storage.v1.Overlap
+	43, // 53: carillon.storage.v1.UpdateJob.horizon:type_name -> carillon.storage.v1.Horizon
+	50, // 54: carillon.storage.v1.UpdateJob.pause:type_name -> carillon.storage.v1.Pause
+	18, // 55: carillon.storage.v1.PutJob.job:type_name -> carillon.storage.v1.CreateJob
+	24, // 56: carillon.storage.v1.Advance.demand:type_name -> carillon.storage.v1.Demand
+	27, // 57: carillon.storage.v1.Heartbeats.items:type_name -> carillon.storage.v1.Heartbeat
+	29, // 58: carillon.storage.v1.Completions.items:type_name -> carillon.storage.v1.Completion
+	51, // 59: carillon.storage.v1.Completion.outcome:type_name -> carillon.storage.v1.Outcome
+	52, // 60: carillon.storage.v1.RequeueDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	52, // 61: carillon.storage.v1.PurgeDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	53, // 62: carillon.storage.v1.StartTask.kind:type_name -> carillon.storage.v1.TaskKind
+	54, // 63: carillon.storage.v1.StartTask.filter:type_name -> carillon.storage.v1.Filter
+	52, // 64: carillon.storage.v1.StartTask.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	65, // [65:65] is the sub-list for method output_type
+	65, // [65:65] is the sub-list for method input_type
+	65, // [65:65] is the sub-list for extension type_name
+	65, // [65:65] is the sub-list for extension extendee
+	0,  // [0:65] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_commands_proto_init() }
@@ -3544,7 +3606,7 @@ func file_carillon_storage_v1_commands_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_storage_v1_commands_proto_rawDesc), len(file_carillon_storage_v1_commands_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   37,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -4869,6 +4869,152 @@ func (x *EventRecord) GetEvents() []*Event {
 	return nil
 }
 
+// AuditRecord is one row of the audit log. carillon.v1.AuditRecord describes the fields. A record may have copies in
+// several shards, with the same time and id.
+type AuditRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 16 bytes. Ids order the records of one millisecond.
+	Id      []byte `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	AtMs    int64  `protobuf:"varint,2,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
+	Actor   string `protobuf:"bytes,3,opt,name=actor,proto3" json:"actor,omitempty"`
+	Address string `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
+	// A value of carillon.v1.AuditCategory.
+	Category int32  `protobuf:"varint,5,opt,name=category,proto3" json:"category,omitempty"`
+	Action   string `protobuf:"bytes,6,opt,name=action,proto3" json:"action,omitempty"`
+	Target   string `protobuf:"bytes,7,opt,name=target,proto3" json:"target,omitempty"`
+	Detail   string `protobuf:"bytes,8,opt,name=detail,proto3" json:"detail,omitempty"`
+	// Empty while only the intent is recorded.
+	Outcome   string `protobuf:"bytes,9,opt,name=outcome,proto3" json:"outcome,omitempty"`
+	RequestId string `protobuf:"bytes,10,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	Node      string `protobuf:"bytes,11,opt,name=node,proto3" json:"node,omitempty"`
+	Count     uint64 `protobuf:"varint,12,opt,name=count,proto3" json:"count,omitempty"`
+	// When housekeeping removes the row. The state machine sets it.
+	ExpiresMs     int64 `protobuf:"varint,13,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AuditRecord) Reset() {
+	*x = AuditRecord{}
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AuditRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AuditRecord) ProtoMessage() {}
+
+func (x *AuditRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
+func (*AuditRecord) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *AuditRecord) GetId() []byte {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *AuditRecord) GetAtMs() int64 {
+	if x != nil {
+		return x.AtMs
+	}
+	return 0
+}
+
+func (x *AuditRecord) GetActor() string {
+	if x != nil {
+		return x.Actor
+	}
+	return ""
+}
+
+func (x *AuditRecord) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *AuditRecord) GetCategory() int32 {
+	if x != nil {
+		return x.Category
+	}
+	return 0
+}
+
+func (x *AuditRecord) GetAction() string {
+	if x != nil {
+		return x.Action
+	}
+	return ""
+}
+
+func (x *AuditRecord) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
+func (x *AuditRecord) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+func (x *AuditRecord) GetOutcome() string {
+	if x != nil {
+		return x.Outcome
+	}
+	return ""
+}
+
+func (x *AuditRecord) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *AuditRecord) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *AuditRecord) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *AuditRecord) GetExpiresMs() int64 {
+	if x != nil {
+		return x.ExpiresMs
+	}
+	return 0
+}
+
 var File_carillon_storage_v1_records_proto protoreflect.FileDescriptor
 
 const file_carillon_storage_v1_records_proto_rawDesc = "" +
@@ -5319,7 +5465,24 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x06schema\x18\x01 \x01(\rR\x06schema\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x13\n" +
 	"\x05at_ms\x18\x03 \x01(\x03R\x04atMs\x122\n" +
-	"\x06events\x18\x04 \x03(\v2\x1a.carillon.storage.v1.EventR\x06events*\x81\x01\n" +
+	"\x06events\x18\x04 \x03(\v2\x1a.carillon.storage.v1.EventR\x06events\"\xc8\x02\n" +
+	"\vAuditRecord\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\x12\x13\n" +
+	"\x05at_ms\x18\x02 \x01(\x03R\x04atMs\x12\x14\n" +
+	"\x05actor\x18\x03 \x01(\tR\x05actor\x12\x18\n" +
+	"\aaddress\x18\x04 \x01(\tR\aaddress\x12\x1a\n" +
+	"\bcategory\x18\x05 \x01(\x05R\bcategory\x12\x16\n" +
+	"\x06action\x18\x06 \x01(\tR\x06action\x12\x16\n" +
+	"\x06target\x18\a \x01(\tR\x06target\x12\x16\n" +
+	"\x06detail\x18\b \x01(\tR\x06detail\x12\x18\n" +
+	"\aoutcome\x18\t \x01(\tR\aoutcome\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\n" +
+	" \x01(\tR\trequestId\x12\x12\n" +
+	"\x04node\x18\v \x01(\tR\x04node\x12\x14\n" +
+	"\x05count\x18\f \x01(\x04R\x05count\x12\x1d\n" +
+	"\n" +
+	"expires_ms\x18\r \x01(\x03R\texpiresMs*\x81\x01\n" +
 	"\bJobState\x12\x19\n" +
 	"\x15JOB_STATE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10JOB_STATE_ACTIVE\x10\x01\x12\x14\n" +
@@ -5427,7 +5590,7 @@ func file_carillon_storage_v1_records_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_storage_v1_records_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_carillon_storage_v1_records_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_carillon_storage_v1_records_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
 var file_carillon_storage_v1_records_proto_goTypes = []any{
 	(JobState)(0),             // 0: carillon.storage.v1.JobState
 	(CatchUp)(0),              // 1: carillon.storage.v1.CatchUp
@@ -5474,6 +5637,7 @@ var file_carillon_storage_v1_records_proto_goTypes = []any{
 	(*Filter)(nil),            // 42: carillon.storage.v1.Filter
 	(*Event)(nil),             // 43: carillon.storage.v1.Event
 	(*EventRecord)(nil),       // 44: carillon.storage.v1.EventRecord
+	(*AuditRecord)(nil),       // 45: carillon.storage.v1.AuditRecord
 }
 var file_carillon_storage_v1_records_proto_depIdxs = []int32{
 	24, // 0: carillon.storage.v1.Horizon.skipped:type_name -> carillon.storage.v1.RangeVerdict
@@ -5545,7 +5709,7 @@ func file_carillon_storage_v1_records_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_storage_v1_records_proto_rawDesc), len(file_carillon_storage_v1_records_proto_rawDesc)),
 			NumEnums:      10,
-			NumMessages:   35,
+			NumMessages:   36,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -7,10 +7,12 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/membership"
 	"github.com/carillon-scheduler/carillon/node/internal/web"
+	"github.com/carillon-scheduler/carillon/node/peer"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 )
 
@@ -22,8 +24,14 @@ func (n *Node) bind() (err error) {
 	if err := n.loadIdentityFiles(); err != nil {
 		return err
 	}
+	if err := n.loadTLS(); err != nil {
+		return err
+	}
 	if n.web, err = web.Listen(n.cfg.Listen, n.logger); err != nil {
 		return err
+	}
+	if n.tls.enabled() {
+		n.web.UseTLS(n.tls.certificates, n.cfg.Insecure)
 	}
 	if err := n.openDir(); err != nil {
 		return err
@@ -41,7 +49,8 @@ func (n *Node) bind() (err error) {
 	}
 	served, waiting := web.SplitConnections(connections)
 	n.network, err = cluster.OpenNetwork(cluster.NetworkConfig{
-		Listener: n.web.Listener(), MaxWaiting: waiting, SecretFile: n.cfg.ClusterSecretFile, Store: n.local.Store, Boot: n.dir.Ident().Boots,
+		Listener: n.web.Listener(), MaxWaiting: waiting, PublicTLS: n.tls.enabled(),
+		SecretFile: n.cfg.ClusterSecretFile, AdditionalSecretFile: n.cfg.AdditionalSecretFile, Store: n.local.Store, Boot: n.dir.Ident().Boots,
 		Local: n.local, Peers: n.peers, Member: n.peerCalls, Disk: n.disk, Logger: n.logger,
 	})
 	if err != nil {
@@ -67,6 +76,7 @@ func (n *Node) prepareMembership() (err error) {
 	n.member = membership.NewMember(n.disk, membership.Deps{
 		Local: n.local, Work: n.work, WaitFor: n.web.WaitFor, EtcdFailed: n.etcdFailed, Alive: api.alive, HeardByOthers: api.heardByOthers,
 		ServeEtcd: func(h http.Handler) { n.network.ServeEtcd(h) },
+		TLSFiles:  func() control.TLSFiles { return n.network.TLSFiles() },
 	})
 	api.member, n.peerCalls = n.member, api
 	return nil
@@ -74,6 +84,9 @@ func (n *Node) prepareMembership() (err error) {
 
 // open brings up the control plane and the store, and assembles the services. Until it returns, callers are told to wait.
 func (n *Node) open(ctx context.Context) (*services, error) {
+	if n.tls.enabled() {
+		n.work.Start("TLS files", n.tls.certificates.Watch)
+	}
 	if err := n.disk.CheckWithPeers(ctx, n.web.WaitFor); err != nil {
 		return nil, err
 	}
@@ -105,7 +118,12 @@ func (n *Node) open(ctx context.Context) (*services, error) {
 	if err := n.dir.MarkFormed(); err != nil {
 		return nil, err
 	}
-	return n.assemble(ctx, plane)
+	s, err := n.assemble(ctx, plane)
+	if err != nil {
+		return nil, err
+	}
+	n.tls.observe(s)
+	return s, nil
 }
 
 // commitStart makes the first changes of a start to the data directory.
@@ -116,10 +134,9 @@ func (n *Node) commitStart() error {
 	if err := n.dir.CountStart(); err != nil {
 		return err
 	}
-	if n.network != nil {
-		if err := n.network.WriteTLSFiles(n.dir.TLSDir()); err != nil {
-			return err
-		}
+	// Earlier releases kept the node's key here, which made every copy of the directory a credential of the cluster.
+	if err := peer.RemoveTLSFiles(n.dir.TLSDir()); err != nil {
+		return err
 	}
 	return n.dir.RemoveAddress()
 }

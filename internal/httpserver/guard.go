@@ -44,9 +44,7 @@ func (g *guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		g.next.ServeHTTP(w, r)
 		return
 	}
-	t := NewTransfer(w, r)
-	forbid(t, r, reason)
-	t.Finish()
+	Forbid(w, r, reason)
 }
 
 // refusal returns why a request is refused and how to allow it, or "" if it is allowed.
@@ -77,8 +75,10 @@ func (g *guard) refusal(r *http.Request) string {
 	return ""
 }
 
-// forbid responds with 403 and puts the reason where the caller's protocol looks for it.
-func forbid(w http.ResponseWriter, r *http.Request, reason string) {
+// Forbid responds with 403 and puts the reason where the caller's protocol looks for it.
+func Forbid(rw http.ResponseWriter, r *http.Request, reason string) {
+	w := NewTransfer(rw, r)
+	defer w.Finish()
 	h := w.Header()
 	if kind := r.Header.Get("Content-Type"); strings.HasPrefix(kind, "application/grpc") {
 		const permissionDenied = "7"

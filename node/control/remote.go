@@ -2,8 +2,6 @@ package control
 
 import (
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -53,44 +51,20 @@ func OpenRemote(cfg RemoteConfig) (*Remote, error) {
 	if err := cfg.TLS.validate(); err != nil {
 		return nil, fmt.Errorf("open remote etcd: TLS: %w", err)
 	}
-	tlsConfig, err := cfg.TLS.remoteConfig()
+	tlsConfig, err := cfg.TLS.info().ClientConfig()
 	if err != nil {
 		return nil, fmt.Errorf("open remote etcd: load TLS files: %w", err)
 	}
 	client, err := clientv3.New(clientv3.Config{
 		Endpoints: cfg.Endpoints, TLS: tlsConfig, Logger: newZapLogger(cfg.Logger), AutoSyncInterval: remoteSync,
-		DialKeepAliveTime: remoteProbe, DialKeepAliveTimeout: remoteProbeTimeout, DialOptions: []grpc.DialOption{grpc.WithNoProxy()},
+		DialKeepAliveTime: remoteProbe, DialKeepAliveTimeout: remoteProbeTimeout,
+		// Without the authority, gRPC would ask for the endpoint's host name and get the certificate that is meant for callers.
+		DialOptions: []grpc.DialOption{grpc.WithNoProxy(), grpc.WithAuthority(peerServerName)},
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open remote etcd: %w", err)
 	}
 	return &Remote{client: client}, nil
-}
-
-// remoteConfig returns a TLS configuration that verifies a member's certificate itself. etcd's client would require
-// the certificate to name the host regardless of the configuration, but all node certificates have the name
-// peerServerName.
-func (f TLSFiles) remoteConfig() (*tls.Config, error) {
-	c, err := f.info().ClientConfig()
-	if err != nil {
-		return nil, err
-	}
-	roots := c.RootCAs
-	c.InsecureSkipVerify = true
-	c.VerifyConnection = func(state tls.ConnectionState) error {
-		if len(state.PeerCertificates) == 0 {
-			return errors.New("verify member: it presented no certificate")
-		}
-		intermediates := x509.NewCertPool()
-		for _, cert := range state.PeerCertificates[1:] {
-			intermediates.AddCert(cert)
-		}
-		_, err := state.PeerCertificates[0].Verify(x509.VerifyOptions{
-			DNSName: peerServerName, Roots: roots, Intermediates: intermediates,
-		})
-		return err
-	}
-	return c, nil
 }
 
 // Members reads the membership, which requires a majority. Errors: ErrUnavailable.

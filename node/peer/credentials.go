@@ -12,6 +12,7 @@ import (
 	"math/big"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 )
 
@@ -114,6 +115,21 @@ func newCredentials(secret Secret, store string) (*Credentials, error) {
 	}, nil
 }
 
+// Accepting returns credentials that present the same certificate, and also accept nodes whose certificates come from secret.
+// This lets nodes with an old and a new secret work together while it is rotated.
+func (c *Credentials) Accepting(secret Secret) (*Credentials, error) {
+	trust, err := deriveTrust(secret)
+	if err != nil {
+		return nil, fmt.Errorf("derive the additional secret's authority: %w", err)
+	}
+	both := *c
+	both.roots, both.pool = slices.Concat(c.roots, trust.roots), c.pool.Clone()
+	for _, root := range trust.roots {
+		both.pool.AddCert(root)
+	}
+	return &both, nil
+}
+
 // deriveCA derives the CA from the secret. The result is byte-identical on every node: ed25519 signatures are
 // deterministic, and no field of the certificate is random or depends on the library's version.
 func deriveCA(secret Secret) (*x509.Certificate, ed25519.PrivateKey, error) {
@@ -178,36 +194,40 @@ func (c *Credentials) clientConfig(protos ...string) *tls.Config {
 }
 
 // WriteTLSFiles writes the CA certificates, the node's certificate and its key to CAFile, CertFile and KeyFile in dir,
-// readable only by their owner. etcd uses them for its peer connections, which verify the name ServerName. Each file is
-// replaced atomically. The files are not synced, because every start generates a new key.
+// readable only by their owner. Whoever can read them can act as a node; see OpenFiles. Each file is replaced atomically.
+// The files are not synced, because every start generates a new key.
 func (c *Credentials) WriteTLSFiles(dir string) error {
-	var roots [][]byte
-	for _, root := range c.roots {
-		roots = append(roots, root.Raw)
-	}
-	for _, f := range []struct {
-		name, kind string
-		blocks     [][]byte
-	}{
-		{KeyFile, "PRIVATE KEY", [][]byte{c.keyDER}},
-		{CertFile, "CERTIFICATE", c.leaf.Certificate},
-		{CAFile, "CERTIFICATE", roots},
-	} {
-		var text []byte
-		for _, der := range f.blocks {
-			text = append(text, pem.EncodeToMemory(&pem.Block{Type: f.kind, Bytes: der})...)
-		}
-		if err := replaceFile(filepath.Join(dir, f.name), text); err != nil {
+	for name, content := range c.pemFiles() {
+		if err := replaceFile(filepath.Join(dir, name), content); err != nil {
 			return fmt.Errorf("write node certificate: %w", err)
 		}
 	}
 	return nil
 }
 
+// pemFiles returns the contents of CAFile, CertFile and KeyFile by name.
+func (c *Credentials) pemFiles() map[string][]byte {
+	files := map[string][]byte{}
+	add := func(name, kind string, der []byte) {
+		files[name] = append(files[name], pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})...)
+	}
+	add(KeyFile, "PRIVATE KEY", c.keyDER)
+	for _, der := range c.leaf.Certificate {
+		add(CertFile, "CERTIFICATE", der)
+	}
+	for _, root := range c.roots {
+		add(CAFile, "CERTIFICATE", root.Raw)
+	}
+	return files
+}
+
+// temporarySuffix marks a file that replaceFile has not finished.
+const temporarySuffix = ".tmp"
+
 // replaceFile atomically replaces path with a file that only its owner can read.
 func replaceFile(path string, content []byte) error {
 	const ownerOnly = 0o600
-	temporary := path + ".tmp"
+	temporary := path + temporarySuffix
 	f, err := os.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, ownerOnly)
 	if err != nil {
 		return err

@@ -1,6 +1,6 @@
 // Package peer connects the nodes of a cluster. It authenticates them, carries their messages and detects their failures.
 //
-// A node listens on one port (see Mux). API clients use plain HTTP on it. Other nodes use mutual TLS, with certificates
+// A node listens on one port (see Mux). The connections of API clients are passed on. Nodes use mutual TLS, with certificates
 // that are generated from the cluster secret at every start (see Secret and Credentials), so a process is accepted as a
 // node if and only if it knows the secret. Each pair of nodes has one connection in each direction for raft frames, small
 // messages and heartbeats (see Transport). Snapshots (Credentials.DialBulk) and HTTP requests between nodes
@@ -11,7 +11,7 @@
 // counted, and raft retransmits what it needs.
 //
 // The package does not interpret frames, place replicas or elect leaders. The only files it writes are those that
-// WriteTLSFiles creates for etcd. A node has one Mux and one Transport.
+// Credentials.OpenFiles creates for etcd. A node has one Mux and one Transport.
 //
 // Mux.Run and Transport.Run own all of the package's goroutines and wait for them before returning. Everything else may be
 // called from any goroutine and does not block unless its documentation says so. Callbacks run on the Transport's

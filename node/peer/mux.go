@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"sync"
@@ -14,19 +15,21 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-)
 
-// tlsFirstByte is the first byte of every TLS connection: the type of a handshake record. No HTTP request begins with it.
-const tlsFirstByte = 0x16
+	"github.com/carillon-scheduler/carillon/internal/httpserver"
+)
 
 // MuxConfig configures a Mux.
 type MuxConfig struct {
 	// Listener is the node's port. The Mux closes it.
 	Listener net.Listener
-	// TLS authenticates connections from other nodes. It is nil if the node has no cluster secret, in which case TLS
+	// TLS authenticates connections from other nodes. It is nil if the node has no cluster secret, in which case their
 	// connections are closed.
-	TLS    *Credentials
-	Logger *slog.Logger
+	TLS *Credentials
+	// PublicTLS says that the server on Public has a certificate of its own. TLS connections that do not ask for ServerName
+	// then go there, with their handshake still to be done.
+	PublicTLS bool
+	Logger    *slog.Logger
 	// MostPending limits the connections whose protocol is not yet known. Backlog limits the connections that wait to be
 	// accepted from each listener. Both default to 1,024, and excess connections are closed. These connections use file
 	// descriptors, so the server on Public must include them in its own budget.
@@ -51,7 +54,7 @@ func (c *MuxConfig) validate() error {
 	return nil
 }
 
-// Mux serves several protocols on the node's single port. It passes plain HTTP from API clients to Public, HTTP over TLS
+// Mux serves several protocols on the node's single port. It passes the connections of API clients to Public, HTTP over TLS
 // from other nodes to Cluster, and frame and snapshot connections to the handlers registered with Handle. Each connection
 // is identified on its own goroutine, so a slow one delays no others.
 type Mux struct {
@@ -87,7 +90,7 @@ func NewMux(cfg MuxConfig) (*Mux, error) {
 // make it return.
 func (m *Mux) Handle(proto string, handler func(net.Conn)) { m.handlers[proto] = handler }
 
-// Public returns the listener for API clients, which use plain HTTP/1.1 or HTTP/2 with prior knowledge.
+// Public returns the listener for API clients, whose connections are not authenticated. See MuxConfig.PublicTLS.
 func (m *Mux) Public() net.Listener { return m.public }
 
 // Cluster returns the listener for HTTP connections from other nodes. It yields *tls.Conn values that have completed their
@@ -181,7 +184,7 @@ func (m *Mux) serve(ctx context.Context, conn net.Conn, element *list.Element) {
 	switch {
 	case err != nil || !known:
 		_ = conn.Close()
-	case proto == plain:
+	case proto == public:
 		m.public.put(routed)
 	case m.handlers[proto] != nil:
 		m.handle(routed, m.handlers[proto])
@@ -190,31 +193,55 @@ func (m *Mux) serve(ctx context.Context, conn net.Conn, element *list.Element) {
 	}
 }
 
-// plain is the protocol that identify returns for a connection without TLS. It is not one of the offered ALPN names.
-const plain = "plain"
+// public is the protocol that identify returns for the connection of an API client. It is not one of the offered ALPN names.
+const public = "public"
+
+// noTLSResponse is sent to an API client that starts TLS with a node that has no certificate for it. Clients recognize it as the
+// response of a plain HTTP server.
+const noTLSResponse = "HTTP/1.0 400 Bad Request\r\n\r\nThis node has no TLS certificate; use http://, or start it with --tls-cert.\n"
 
 // identify returns the connection to serve and its protocol. No application data has been consumed from that connection.
+//
+// Every protocol other than public comes from authenticate. The Mux knows no other TLS configuration, so the certificate of an API
+// client cannot lead to the services for nodes.
 func (m *Mux) identify(ctx context.Context, conn net.Conn) (net.Conn, string, error) {
 	if err := conn.SetDeadline(time.Now().Add(m.cfg.pendingTimeout)); err != nil {
 		return nil, "", err
 	}
-	var first [1]byte
-	if _, err := conn.Read(first[:]); err != nil {
+	conn, isTLS, err := httpserver.SniffTLS(conn)
+	if err != nil {
 		return nil, "", err
 	}
-	peeked := &peekedConn{Conn: conn, first: first[0]}
-	if first[0] != tlsFirstByte {
-		return peeked, plain, conn.SetDeadline(time.Time{})
+	if !isTLS {
+		return conn, public, conn.SetDeadline(time.Time{})
 	}
+	conn, hello, err := peekClientHello(conn)
+	switch {
+	case err != nil:
+		return nil, "", err
+	case hello.namesNode():
+		return m.authenticate(ctx, conn, "a node's connection was refused: check that it has the same cluster secret")
+	case m.cfg.PublicTLS:
+		return conn, public, conn.SetDeadline(time.Time{})
+	case hello.mayBeEarlierNode():
+		return m.authenticate(ctx, conn, "a TLS connection was refused: a caller needs this node to have --tls-cert, "+
+			"and a node needs the same cluster secret")
+	}
+	m.warnings.warn("a caller's TLS connection was refused: this node was started without --tls-cert", "peer", conn.RemoteAddr().String())
+	_, err = io.WriteString(conn, noTLSResponse)
+	return nil, "", errors.Join(errors.New("no certificate for callers"), err)
+}
+
+// authenticate performs the handshake that only a node can pass, and logs warning if it fails.
+func (m *Mux) authenticate(ctx context.Context, conn net.Conn, warning string) (net.Conn, string, error) {
 	if m.tls == nil {
 		m.warnings.warn("a TLS connection was refused: this node was started without a cluster secret", "peer", conn.RemoteAddr().String())
 		return nil, "", errors.New("no cluster secret")
 	}
-	secured := tls.Server(peeked, m.tls)
+	secured := tls.Server(conn, m.tls)
 	if err := secured.HandshakeContext(ctx); err != nil {
 		if ctx.Err() == nil {
-			m.warnings.warn("a node's connection was refused: check that it has the same cluster secret",
-				"peer", conn.RemoteAddr().String(), "error", err)
+			m.warnings.warn(warning, "peer", conn.RemoteAddr().String(), "error", err)
 		}
 		return nil, "", err
 	}

@@ -16,6 +16,9 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
+// tlsFirstByte begins every TLS connection.
+const tlsFirstByte = 0x16
+
 // testMux is a running mux and what is served by it.
 type testMux struct {
 	*Mux

@@ -116,6 +116,11 @@ func (s Secret) GoString() string { return s.String() }
 // LogValue returns a placeholder instead of the secret.
 func (s Secret) LogValue() slog.Value { return slog.StringValue(s.String()) }
 
+// DeriveKey derives a 32-byte key for the given purpose. No purpose yields the key of the cluster's CA.
+func (s Secret) DeriveKey(purpose string) ([]byte, error) {
+	return s.derive("carillon shared key v1: "+purpose, 32)
+}
+
 // derive derives a key of size bytes for the given purpose with HKDF.
 func (s Secret) derive(purpose string, size int) ([]byte, error) {
 	if len(s.value) == 0 {

@@ -74,20 +74,3 @@ func (b *subListener) isClosed() bool {
 
 // Addr returns the address of the node's port.
 func (b *subListener) Addr() net.Addr { return b.addr }
-
-// peekedConn replays the first byte of a connection, which the Mux has read to detect the protocol. Only one goroutine may
-// read at a time.
-type peekedConn struct {
-	net.Conn
-	first    byte
-	replayed bool
-}
-
-func (c *peekedConn) Read(p []byte) (int, error) {
-	if !c.replayed && len(p) > 0 {
-		c.replayed = true
-		p[0] = c.first
-		return 1, nil
-	}
-	return c.Conn.Read(p)
-}

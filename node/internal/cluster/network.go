@@ -6,12 +6,12 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"os"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/httpserver"
+	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/peer"
@@ -26,13 +26,17 @@ const (
 	aliveEvery = 200 * time.Millisecond
 )
 
-// NetworkConfig is what OpenNetwork needs. All fields are required.
+// NetworkConfig is what OpenNetwork needs. All fields are required unless they say otherwise.
 type NetworkConfig struct {
 	// Listener is the node's only port. MaxWaiting limits both the connections that are not yet identified and those that are not
 	// yet accepted.
 	Listener   net.Listener
 	MaxWaiting int
-	SecretFile string
+	// PublicTLS says that the server on Public accepts TLS.
+	PublicTLS bool
+	// SecretFile has the secret that this node's certificate comes from. AdditionalSecretFile is optional, and has another one
+	// that is accepted from peers.
+	SecretFile, AdditionalSecretFile string
 	// Store and Boot identify this start of this node.
 	Store string
 	Boot  uint64
@@ -72,7 +76,9 @@ type Network struct {
 	Client *http.Client
 
 	cfg       NetworkConfig
+	secrets   []peer.Secret
 	creds     *peer.Credentials
+	files     *peer.Files
 	mux       *peer.Mux
 	callsPath string
 	calls     http.Handler
@@ -84,18 +90,16 @@ type Network struct {
 	checkBegan atomic.Int64
 }
 
-// OpenNetwork prepares the network and connects cfg.Peers to it. It writes nothing and starts no goroutine.
-func OpenNetwork(cfg NetworkConfig) (*Network, error) {
-	secret, err := peer.LoadSecret(cfg.SecretFile)
-	if err != nil {
-		return nil, err
-	}
+// OpenNetwork prepares the network and connects cfg.Peers to it. It writes nothing to the data directory and starts no goroutine.
+// The caller must call Close.
+func OpenNetwork(cfg NetworkConfig) (_ *Network, err error) {
 	nw := &Network{cfg: cfg, started: time.Now()}
-	if nw.creds, err = peer.NewCredentials(secret, cfg.Store); err != nil {
+	if err := nw.loadCredentials(); err != nil {
 		return nil, err
 	}
 	nw.mux, err = peer.NewMux(peer.MuxConfig{
-		Listener: cfg.Listener, TLS: nw.creds, Logger: cfg.Logger, MostPending: cfg.MaxWaiting, Backlog: cfg.MaxWaiting,
+		Listener: cfg.Listener, TLS: nw.creds, PublicTLS: cfg.PublicTLS, Logger: cfg.Logger,
+		MostPending: cfg.MaxWaiting, Backlog: cfg.MaxWaiting,
 	})
 	if err != nil {
 		return nil, err
@@ -121,19 +125,54 @@ func OpenNetwork(cfg NetworkConfig) (*Network, error) {
 		Self: cfg.Store, Local: nw.local, Member: cfg.Member, Logger: cfg.Logger, Relayer: nw.relayer,
 		Suspects: func(store string) bool { return nw.serving() && nw.services.Load().Router.Suspects(store) },
 	})
+	if nw.files, err = nw.creds.OpenFiles(); err != nil {
+		return nil, err
+	}
 	return nw, nil
+}
+
+// loadCredentials reads the secrets and makes this start's certificate.
+func (nw *Network) loadCredentials() error {
+	secret, err := peer.LoadSecret(nw.cfg.SecretFile)
+	if err != nil {
+		return err
+	}
+	nw.secrets = []peer.Secret{secret}
+	if nw.creds, err = peer.NewCredentials(secret, nw.cfg.Store); err != nil || nw.cfg.AdditionalSecretFile == "" {
+		return err
+	}
+	additional, err := peer.LoadSecret(nw.cfg.AdditionalSecretFile)
+	if err != nil {
+		return fmt.Errorf("additional-cluster-secret-file: %w", err)
+	}
+	nw.secrets = append(nw.secrets, additional)
+	nw.creds, err = nw.creds.Accepting(additional)
+	return err
+}
+
+// DeriveKeys derives a key for purpose from each secret that this node accepts, its own first.
+func (nw *Network) DeriveKeys(purpose string) ([][]byte, error) {
+	var keys [][]byte
+	for _, secret := range nw.secrets {
+		key, err := secret.DeriveKey(purpose)
+		if err != nil {
+			return nil, fmt.Errorf("derive a key from the cluster secret: %w", err)
+		}
+		keys = append(keys, key)
+	}
+	return keys, nil
 }
 
 // Public returns the listener for the connections that do not come from nodes.
 func (nw *Network) Public() net.Listener { return nw.mux.Public() }
 
-// WriteTLSFiles stores this start's certificate for etcd, which reads it from files.
-func (nw *Network) WriteTLSFiles(dir string) error {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("create the certificate directory: %w", err)
-	}
-	return nw.creds.WriteTLSFiles(dir)
+// TLSFiles returns this start's credentials for etcd, which reads them from files. They are not in the data directory.
+func (nw *Network) TLSFiles() control.TLSFiles {
+	return control.TLSFiles{CA: nw.files.CA, Cert: nw.files.Cert, Key: nw.files.Key}
 }
+
+// Close removes the files of TLSFiles. etcd must have stopped.
+func (nw *Network) Close() error { return nw.files.Close() }
 
 // Start runs the network. Outgoing connections run in the group work. The port runs in the group links, which the node stops
 // last, so that peers still get responses while it transfers its leaderships.

@@ -56,6 +56,8 @@ type Deps struct {
 	WaitFor func(reason string)
 	// ServeEtcd sets or removes the handler of etcd's peer protocol. It is not called for a single node.
 	ServeEtcd func(http.Handler)
+	// TLSFiles returns the credentials with which etcd connects to other nodes. It is not called for a single node.
+	TLSFiles func() control.TLSFiles
 	// EtcdFailed ends the process.
 	EtcdFailed func(error)
 	// Alive returns when the replica loop has made progress, or at once if it has not started.
@@ -187,7 +189,7 @@ func (m *Member) memberConfig() control.ServerConfig {
 		ClientSocket: m.cfg.EtcdSocket, OnFatal: m.deps.EtcdFailed, Logger: m.logger,
 	}
 	if m.cfg.Clustered() {
-		cfg.PeerURL, cfg.TLS = peerURL(m.cfg.Address), m.dir.TLSFiles()
+		cfg.PeerURL, cfg.TLS = peerURL(m.cfg.Address), m.deps.TLSFiles()
 	}
 	return cfg
 }

@@ -111,6 +111,9 @@ func (l *limitListener) Close() error {
 func trackIdle(conn net.Conn, state http.ConnState) {
 	c, ok := conn.(*limitConn)
 	if !ok {
+		if wrapper, ok := conn.(interface{ NetConn() net.Conn }); ok { // such as TLS
+			trackIdle(wrapper.NetConn(), state)
+		}
 		return
 	}
 	l := c.listener

@@ -1,5 +1,6 @@
 // Package web is the HTTP server on a node's public port. While the node starts, the server reports what it is waiting for. After
-// that it serves the API, the health checks and the metrics. Package node creates it and owns its goroutine.
+// that it serves the API, the health checks and the metrics. It terminates the TLS of callers; see Certificates. Package node
+// creates it and owns its goroutines.
 package web
 
 import (
@@ -20,10 +21,13 @@ const maxProbeBytes = 64 << 10
 
 // Server serves the node's single port. Until Open is called, it rejects API calls with the reason that WaitFor last gave.
 //
-// Limit must be called before Serve. Open and WaitFor may be called from any goroutine at any time.
+// Limit and UseTLS must be called before Serve. Open and WaitFor may be called from any goroutine at any time.
 type Server struct {
 	listener net.Listener
 	logger   *slog.Logger
+	// certificates is nil without TLS. With it, allowPlain says whether plain HTTP is served too.
+	certificates *Certificates
+	allowPlain   bool
 	// handler is nil until the node can serve, and waiting holds the reason until then.
 	handler atomic.Pointer[http.Handler]
 	waiting atomic.Pointer[string]
@@ -40,6 +44,11 @@ func Listen(addr string, logger *slog.Logger) (*Server, error) {
 
 // Limit makes the server accept its connections from l, and keep at most limit of them open at once.
 func (w *Server) Limit(l net.Listener, limit int) { w.listener = newLimitListener(l, limit) }
+
+// UseTLS makes the server accept TLS. Unless allowPlain is set, plain HTTP then gets only the health checks.
+func (w *Server) UseTLS(certificates *Certificates, allowPlain bool) {
+	w.certificates, w.allowPlain = certificates, allowPlain
+}
 
 // Open passes all later requests to handler.
 func (w *Server) Open(handler http.Handler) { w.handler.Store(&handler) }
@@ -80,12 +89,20 @@ func (w *Server) serveStarting(rw http.ResponseWriter, r *http.Request) {
 // Serve serves requests with handler, which must be w or wrap it, until ctx ends. It then gives the requests in progress up to
 // grace to finish.
 func (w *Server) Serve(ctx context.Context, handler http.Handler, grace time.Duration) error {
+	listener := w.listener
+	if w.certificates != nil {
+		listener = newTLSListener(listener, w.certificates) // the HTTP server closes it
+		if !w.allowPlain {
+			handler = requireTLS(handler)
+		}
+	}
 	server := httpserver.New(handler, w.logger)
 	server.ConnState = trackIdle
 	server.Protocols = new(http.Protocols)
 	server.Protocols.SetHTTP1(true)
+	server.Protocols.SetHTTP2(true)
 	server.Protocols.SetUnencryptedHTTP2(true)
-	return httpserver.Serve(ctx, server, w.listener, grace)
+	return httpserver.Serve(ctx, server, listener, grace)
 }
 
 // writeHealth responds with status 200 if there are no reasons, and otherwise with 503 and the reasons.

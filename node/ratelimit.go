@@ -1,8 +1,45 @@
 package node
 
 import (
+	"context"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/node/internal/ratelimit"
 	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 // assembleRateLimits connects the API to the rate limits.
-func (n *Node) assembleRateLimits(*services, *rpc.Options) error { return nil }
+func (n *Node) assembleRateLimits(s *services, options *rpc.Options) error {
+	limiter, err := ratelimit.New(n.cfg.Security.rateLimits())
+	if err != nil {
+		return err
+	}
+	options.Limiter = limiter
+	s.loops = append(s.loops, namedLoop{"burst alarms", func(ctx context.Context) error { return limiter.Run(ctx, s.alarms) }})
+	s.collectors = append(s.collectors, rateLimitCounters(limiter)...)
+	return nil
+}
+
+// rateLimitCounters returns the limiter's metrics. Their labels are fixed, and name no caller or tenant.
+func rateLimitCounters(limiter *ratelimit.Limiter) []prometheus.Collector {
+	var counters []prometheus.Collector
+	for label, kind := range map[string]ratelimit.Kind{
+		"address": ratelimit.ByAddress, "identity": ratelimit.ByIdentity, "tenant": ratelimit.ByTenant,
+		"failed_authentication": ratelimit.ByFailure,
+	} {
+		counters = append(counters, prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "carillon_rate_limited_total", Help: "Calls refused by a rate limit.", ConstLabels: prometheus.Labels{"limit": label},
+		}, func() float64 { return float64(limiter.Limited(kind)) }))
+	}
+	for label, incident := range map[string]access.Incident{
+		"unauthenticated": access.Unauthenticated, "denied": access.Denied, "would_deny": access.WouldDeny, "not_found": access.NotFound,
+	} {
+		counters = append(counters, prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "carillon_access_incidents_total", ConstLabels: prometheus.Labels{"kind": label},
+			Help: "Calls that were unauthenticated, denied, served only because of report mode, or for something that does not exist.",
+		}, func() float64 { return float64(limiter.Incidents(incident)) }))
+	}
+	return counters
+}

@@ -1,10 +1,10 @@
-// Package ratelimit limits the calls that one node serves for an address, an identity or a tenant.
+// Package ratelimit limits the calls that one node serves for an address, an identity or a tenant, and raises alarms when one
+// caller causes a burst of denials or not-found responses. The API calls it through [access.Limiter] on every request.
+//
+// All state is in memory, local to the node and bounded. A [Limiter] is safe for concurrent use.
 package ratelimit
 
-import (
-	"fmt"
-	"net/netip"
-)
+import "fmt"
 
 // MaxRate is the highest limit that can be set, in calls per second.
 const MaxRate = 10_000_000
@@ -12,7 +12,7 @@ const MaxRate = 10_000_000
 // Limits are a node's rate limits in calls per second. Zero means no limit.
 type Limits struct {
 	Address, Identity, Tenant int
-	// TrustedProxies lists the addresses and CIDR ranges whose X-Forwarded-For header is believed.
+	// TrustedProxies lists the addresses and CIDR ranges whose X-Forwarded-For header is used.
 	TrustedProxies []string
 }
 
@@ -25,17 +25,4 @@ func (l Limits) Validate() error {
 	}
 	_, err := parseProxies(l.TrustedProxies)
 	return err
-}
-
-func parseProxies(texts []string) ([]netip.Prefix, error) {
-	proxies := make([]netip.Prefix, len(texts))
-	for i, text := range texts {
-		var err error
-		if addr, addrErr := netip.ParseAddr(text); addrErr == nil {
-			proxies[i] = netip.PrefixFrom(addr.Unmap(), addr.Unmap().BitLen())
-		} else if proxies[i], err = netip.ParsePrefix(text); err != nil {
-			return nil, fmt.Errorf("trusted-proxy: %q is not an IP address or a CIDR range such as 10.0.0.0/8", text)
-		}
-	}
-	return proxies, nil
 }

@@ -74,6 +74,8 @@ type services struct {
 	operator  *admin.Operator
 	readiness *observe.Readiness
 	api       http.Handler
+	// metricsPage is set by serve before the API opens.
+	metricsPage http.Handler
 
 	// loops and collectors are added during assembly. serve starts and registers them.
 	loops      []namedLoop
@@ -129,6 +131,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 	options := rpc.Options{
 		Logger: n.logger, CORSOrigins: n.cfg.CORSOrigins, Ready: s.readiness.Err, Calendar: n.zones.Calendar(),
 		MaxPayloadBytes: n.cfg.MaxPayloadBytes, MaxFiresPerDay: n.cfg.MaxFiresPerDay, Metrics: s.metrics,
+		MetricsPage: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.metricsPage.ServeHTTP(w, r) }),
 	}
 	if err := errors.Join(n.assembleIdentity(s, &options), n.assembleAudit(s, &options), n.assembleRateLimits(s, &options)); err != nil {
 		return nil, err

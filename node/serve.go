@@ -64,7 +64,8 @@ func (n *Node) serve(serving context.Context, s *services) {
 	if s.clock.Virtual() {
 		note = "the clock is virtual: nothing falls due by itself"
 	}
-	n.web.Open(web.Routes(s.api, s.metrics.Registry(collectors...), s.readiness.Reasons, note))
+	s.metricsPage = web.Metrics(s.metrics.Registry(collectors...))
+	n.web.Open(web.Routes(s.api, s.readiness.Reasons, note))
 	n.work.Start("address", func(ctx context.Context) error { return n.announce(ctx, s) }) // last, because its readers call at once
 }
 

@@ -3,6 +3,7 @@ package rpc
 import (
 	"context"
 	"errors"
+	"hash"
 	"log/slog"
 	"net/http"
 	"runtime/debug"
@@ -38,22 +39,40 @@ type call struct {
 	// givenID is the request id only if the caller supplied it. It is recorded in the events that the call causes.
 	givenID string
 	traceID string
-	// caller is the origin of the call. principal is nil if the caller is anonymous. mode applies to the whole call.
-	caller    access.Caller
-	principal *access.Principal
-	mode      access.Mode
+	callAccess
 	// undelivered, if set, releases what the handler granted when the response cannot be delivered.
 	undelivered func()
 }
 
+// callAccess is the part of a call's state that belongs to the guard.
+type callAccess struct {
+	guard   *guard
+	request *http.Request
+	// name is the name of the API call, or empty if the path is not that of one.
+	name string
+	mode access.Mode
+	// caller is the origin of the call. principal is nil if the caller is anonymous.
+	caller    access.Caller
+	principal *access.Principal
+	// effective has the permissions that apply: those of principal under enforce, and otherwise all.
+	effective *access.Principal
+	// scope describes what the latest check was about.
+	scope scope
+	// denied is set once a denial has been reported, and hasValidLease once a lease token has been accepted.
+	denied, hasValidLease bool
+	// leaseMAC and macInput are reused for all lease tokens of the call.
+	leaseMAC hash.Hash
+	macInput []byte
+}
+
 type callKey struct{}
 
-// callOf returns the call that ctx belongs to.
+// callOf returns the call that ctx belongs to. A handler that is called directly gets one without restrictions.
 func callOf(ctx context.Context) *call {
 	if c, ok := ctx.Value(callKey{}).(*call); ok {
 		return c
 	}
-	return &call{}
+	return &call{callAccess: callAccess{guard: newGuard(nil, Options{}, nil), mode: access.Off, effective: unrestricted}}
 }
 
 // newCall reads the request id and trace id from the headers. Malformed values are ignored, since they are only diagnostic.

@@ -29,10 +29,10 @@ func (s *workerService) complete(ctx context.Context, req *carillonv1.CompleteRe
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	now := s.clock.NowMS()
+	call, now := callOf(ctx), s.clock.NowMS()
 	all := make([]completion, len(req.Items))
 	for i, item := range req.Items {
-		all[i].read(s, "execution_id", item.GetExecutionId(), item, req.Worker, now)
+		all[i].read(s, call, "execution_id", item.GetExecutionId(), item, req.Worker, now)
 	}
 	s.proposeCompletions(ctx, all)
 	res := &carillonv1.CompleteResponse{Results: make([]*carillonv1.CompleteResult, len(all))}
@@ -56,7 +56,7 @@ func (s *workerService) completeExecution(
 		return nil, v.err()
 	}
 	all := make([]completion, 1)
-	all[0].read(s, "id", req.Id, req, req.Worker, s.clock.NowMS())
+	all[0].read(s, callOf(ctx), "id", req.Id, req, req.Worker, s.clock.NowMS())
 	s.proposeCompletions(ctx, all)
 	if err := all[0].err; err != nil {
 		return nil, err
@@ -74,9 +74,9 @@ type report interface {
 }
 
 // read validates and translates a report.
-func (c *completion) read(s *workerService, idField, executionID string, r report, worker string, nowMS int64) {
+func (c *completion) read(s *workerService, call *call, idField, executionID string, r report, worker string, nowMS int64) {
 	var v violations
-	h := s.holder(&v, idField, executionID, r.GetLeaseToken())
+	h := s.holder(call, &v, idField, executionID, r.GetLeaseToken())
 	c.id, c.shard = h.id, h.shard
 	c.cmd = &storagev1.Completion{ExecutionId: executionID, Fencing: h.fencing, Worker: worker}
 	switch {

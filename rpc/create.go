@@ -66,7 +66,7 @@ func (s *jobService) batchCreateJobs(ctx context.Context, req *carillonv1.BatchC
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	now := s.clock.NowMS()
+	call, now := callOf(ctx), s.clock.NowMS()
 	creates := make([]*storagev1.CreateJob, len(req.Items))
 	// firsts holds the next occurrence of each job whose horizon is left for the shard's leader to compute.
 	firsts := make([]int64, len(req.Items))
@@ -78,7 +78,9 @@ func (s *jobService) batchCreateJobs(ctx context.Context, req *carillonv1.BatchC
 		if err = ctx.Err(); err != nil {
 			return nil, err
 		}
-		creates[i], firsts[i], err = s.batchItem(ctx, item, now, req.RequestId, i)
+		if err = call.admitItem(ctx, item.GetJob()); err == nil {
+			creates[i], firsts[i], err = s.batchItem(ctx, item, now, req.RequestId, i)
+		}
 		if err == nil {
 			err = s.admitJob(creates[i])
 		}

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/access"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -38,6 +39,8 @@ var httpStatus = map[connect.Code]int{
 	connect.CodeCanceled:           499,
 	connect.CodeInvalidArgument:    http.StatusBadRequest,
 	connect.CodeDeadlineExceeded:   http.StatusGatewayTimeout,
+	connect.CodeUnauthenticated:    http.StatusUnauthorized,
+	connect.CodePermissionDenied:   http.StatusForbidden,
 	connect.CodeNotFound:           http.StatusNotFound,
 	connect.CodeAlreadyExists:      http.StatusConflict,
 	connect.CodeAborted:            http.StatusConflict,
@@ -142,6 +145,7 @@ func callError(err error) (apiErr *connect.Error, known bool) {
 	var (
 		unavailable *Unavailable
 		overloaded  *Overloaded
+		limited     *access.Limited
 		refused     *Refused
 	)
 	switch {
@@ -158,6 +162,10 @@ func callError(err error) (apiErr *connect.Error, known bool) {
 	case errors.As(err, &overloaded):
 		apiErr = connect.NewError(connect.CodeResourceExhausted, overloaded)
 		addRetryHint(apiErr, overloaded.RetryAfter)
+		return apiErr, true
+	case errors.As(err, &limited):
+		apiErr = connect.NewError(connect.CodeResourceExhausted, limited)
+		addRetryHint(apiErr, limited.RetryAfter)
 		return apiErr, true
 	case errors.As(err, &refused):
 		if errors.As(refusalError(refused.Refusal), &apiErr) {

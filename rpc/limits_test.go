@@ -184,7 +184,7 @@ func entries(n int) map[string]string {
 const someExecution = "default~j~1~s~1"
 
 // someToken is one of someExecution's shard, of four.
-var someToken = leaseToken{newFakeBackend(4).ShardOf(defaultName, "j"), 1}.String()
+var someToken = leaseToken{shard: newFakeBackend(4).ShardOf(defaultName, "j"), fencing: 1}.String()
 
 // callEdge makes an edge of one request message.
 func callEdge[Req, Res any](field string, handle func(*testServer, context.Context, *Req) (*Res, error), good, bad *Req) edge {

@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/access"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -82,6 +84,9 @@ func (s *pauseService) listPauseRules(
 	if err != nil {
 		return nil, err
 	}
+	all = keep(all, func(r *storagev1.PauseRule) bool {
+		return callOf(ctx).mayRead(cmp.Or(r.Tenant, access.All), access.Any)
+	})
 	id := func(r *storagev1.PauseRule) string { return r.Id }
 	page, next, err := pageOfSettings("pauses", all, id, req.PageSize, req.PageToken)
 	if err != nil {

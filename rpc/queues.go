@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/access"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -95,6 +96,9 @@ func (s *queueService) listQueues(ctx context.Context, req *carillonv1.ListQueue
 		case len(res.Queues) == page.limit, until != "" && name > until:
 			res.NextPageToken = page.next(last)
 			return res, nil
+		case !callOf(ctx).mayRead(access.Any, name):
+			last = name
+			continue
 		}
 		queue := queues[name]
 		queue.Backlog = backlogOfQueue(waiting[name], s.claims.of(name))

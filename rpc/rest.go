@@ -30,9 +30,15 @@ type rest struct {
 	log    *slog.Logger
 }
 
+// routeMatch holds the results of matchRoute.
+type routeMatch struct {
+	route           *route
+	values, allowed []string
+}
+
 // serve handles a REST request. Only paths in the route table are served.
-func (t *rest) serve(w http.ResponseWriter, r *http.Request) {
-	found, values, allowed := matchRoute(t.routes, r.Method, r.URL.EscapedPath())
+func (t *rest) serve(w http.ResponseWriter, r *http.Request, match routeMatch) {
+	found, values, allowed := match.route, match.values, match.allowed
 	if found == nil {
 		if len(allowed) == 0 {
 			t.notFound(w, r)
@@ -43,7 +49,6 @@ func (t *rest) serve(w http.ResponseWriter, r *http.Request) {
 			fmt.Errorf("%s is not supported for this path; allowed: %s", r.Method, strings.Join(allowed, ", "))))
 		return
 	}
-	callOf(r.Context()).body.expect(found.method)
 	req := found.method.newRequest()
 	if status, err := found.decode(w, r, values, req); err != nil {
 		apiErr, _ := callError(err)

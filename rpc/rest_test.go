@@ -198,7 +198,7 @@ func TestRESTRefusals(t *testing.T) {
 		{"other id in the body", "POST", "/v1/jobs/a/pause", `{"id":"b"}`, "", 400, []string{`"field":"id"`}},
 		{"bad id in the path", "GET", "/v1/jobs/a%00b", "", "", 400, []string{`"field":"id"`}},
 		{"bad token", "POST", "/v1/executions/" + someExecution + "/complete", `{"leaseToken":"x","released":{}}`, "", 400, []string{`"field":"lease_token"`}},
-		{"no outcome", "POST", "/v1/executions/" + someExecution + "/complete", `{"leaseToken":"` + leaseToken{1, 1}.String() + `"}`, "", 400,
+		{"no outcome", "POST", "/v1/executions/" + someExecution + "/complete", `{"leaseToken":"` + leaseToken{shard: 1, fencing: 1}.String() + `"}`, "", 400,
 			[]string{`"field":"outcome"`}},
 		{"nothing to change", "PATCH", "/v1/jobs/j", `{}`, "", 400, []string{`"field":"job"`}},
 		{"unknown field to change", "PATCH", "/v1/jobs/j?update_mask=colour", `{}`, "", 400, []string{`"field":"update_mask"`}},

@@ -53,19 +53,23 @@ type Options struct {
 	// Audit records privileged calls, and AuditReader lists the records.
 	Audit       access.AuditLog
 	AuditReader AuditReader
+	// MetricsPage, if not nil, serves GET /metrics to callers that may read all tenants and queues.
+	MetricsPage http.Handler
 }
 
 // server is the API's transport layer. It routes each HTTP request to a method of one of the services, and applies size
 // limits, the memory budget, logging and metrics. It is safe for concurrent use.
 type server struct {
 	services *services
+	guard    *guard
 	log      *slog.Logger
 	metrics  Metrics
 	// procedures maps Connect and gRPC paths to methods.
 	procedures map[string]*method
 	rest       rest
 	// others serves gRPC health and reflection.
-	others *http.ServeMux
+	others      *http.ServeMux
+	metricsPage http.Handler
 
 	// inflight bounds the memory of the requests being served.
 	inflight budget
@@ -95,9 +99,15 @@ func NewHandler(backend Backend, opts Options) (http.Handler, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &server{services: api, log: log, metrics: opts.Metrics, procedures: map[string]*method{}, others: http.NewServeMux()}
+	s := &server{
+		services: api, guard: newGuard(backend, opts, log), log: log, metrics: opts.Metrics, procedures: map[string]*method{},
+		others: http.NewServeMux(), metricsPage: opts.MetricsPage,
+	}
 	s.rest.log = s.log
 	for _, m := range slices.Concat(s.methods(), s.accessMethods(opts.Access), s.auditMethods(opts.AuditReader)) {
+		if _, ok := rules[m.schema.Name()]; !ok {
+			return nil, fmt.Errorf("serve %s: it has no authorization rule", m.procedure)
+		}
 		s.procedures[m.procedure] = m
 		rt, err := newRoute(m)
 		if err != nil {
@@ -114,33 +124,21 @@ func NewHandler(backend Backend, opts Options) (http.Handler, error) {
 	return cors.New(cors.Options{
 		AllowedOrigins: opts.CORSOrigins,
 		AllowedMethods: append(connectcors.AllowedMethods(), http.MethodPut, http.MethodPatch, http.MethodDelete),
-		AllowedHeaders: append(connectcors.AllowedHeaders(), "X-Request-Id", "Traceparent", "Idempotency-Key"),
+		AllowedHeaders: append(connectcors.AllowedHeaders(), "Authorization", "X-Request-Id", "Traceparent", "Idempotency-Key"),
 		ExposedHeaders: append(connectcors.ExposedHeaders(), "X-Request-Id", "Retry-After"),
 		MaxAge:         7200,
 	}).Handler(s), nil
 }
 
-// ServeHTTP sends a request to its transport. Connect and gRPC calls are found by one map lookup.
+// ServeHTTP serves one request within the limits on time and memory.
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c := newCall(w, r)
 	r = r.WithContext(context.WithValue(r.Context(), callKey{}, c))
 	c.body.open(&s.inflight, c.Transfer, r)
 	defer c.Finish()
 	defer c.body.release()
-	m := s.procedures[r.URL.Path]
-	switch {
-	case m != nil:
-		c.body.expect(m)
-		s.serveProcedure(m, c, r)
-	case strings.HasPrefix(r.URL.Path, "/v1/"):
-		s.rest.serve(c, r)
-	default:
-		if _, pattern := s.others.Handler(r); pattern == "" {
-			s.rest.notFound(c, r)
-		} else {
-			s.others.ServeHTTP(c, r)
-		}
-	}
+	c.guard, c.request = s.guard, r
+	s.route(c, r)
 	// A small response stays buffered until this function returns, so only the context shows that the caller has
 	// disconnected. For a large response the context proves nothing: the caller may have read all of it and then closed the
 	// connection.
@@ -148,6 +146,57 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if c.undelivered != nil && isGone {
 		c.undelivered()
 	}
+}
+
+// route authenticates a request and sends it to its transport. Only health checks need no credentials.
+func (s *server) route(c *call, r *http.Request) {
+	if strings.HasPrefix(r.URL.Path, "/"+grpchealth.HealthV1ServiceName+"/") {
+		s.serveOther(c, r)
+		return
+	}
+	m, isREST := s.procedures[r.URL.Path], strings.HasPrefix(r.URL.Path, "/v1/")
+	var match routeMatch
+	if isREST {
+		if match.route, match.values, match.allowed = matchRoute(s.rest.routes, r.Method, r.URL.EscapedPath()); match.route != nil {
+			m = match.route.method
+		}
+	}
+	if m != nil {
+		c.name = string(m.schema.Name())
+		c.body.expect(m)
+	}
+	switch err := s.guard.authenticate(c); {
+	case err != nil:
+		s.refuse(c, r, err)
+	case isREST:
+		s.rest.serve(c, r, match)
+	case m != nil:
+		s.serveProcedure(m, c, r)
+	case r.URL.Path == "/metrics" && s.metricsPage != nil && (r.Method == http.MethodGet || r.Method == http.MethodHead):
+		s.serveMetrics(c, r)
+	default:
+		s.serveOther(c, r)
+	}
+}
+
+// serveMetrics serves the metrics, whose labels name the queues and tenants of the whole cluster.
+func (s *server) serveMetrics(c *call, r *http.Request) {
+	c.name = "Metrics"
+	err := c.authorize(r.Context(), func(s *scope) error { return s.object(access.Read, "metrics", "", allNames, allNames) })
+	if err != nil {
+		s.refuse(c, r, err)
+		return
+	}
+	s.metricsPage.ServeHTTP(c, r)
+}
+
+// serveOther serves gRPC health and reflection, and the error for an unknown path.
+func (s *server) serveOther(c *call, r *http.Request) {
+	if _, pattern := s.others.Handler(r); pattern == "" {
+		s.rest.notFound(c, r)
+		return
+	}
+	s.others.ServeHTTP(c, r)
 }
 
 // serveProcedure serves a Connect or gRPC call. A request whose Content-Length exceeds the limit is rejected unread.
@@ -279,12 +328,14 @@ func unary[Req, Res any, ReqMsg interface {
 	*Res
 	proto.Message
 }](s *server, procedure string, maxBytes int, handle func(context.Context, *Req) (*Res, error)) *method {
-	run := observed(s, procedure, handle)
+	schema := methodSchema(procedure)
+	rule := rules[schema.Name()]
+	run := observed(s, procedure, guarded(rule, handle))
 	m := &method{
 		procedure:  procedure,
-		schema:     methodSchema(procedure),
+		schema:     schema,
 		maxBytes:   maxBytes,
-		report:     isReport(procedure),
+		report:     rule.isReport,
 		newRequest: func() proto.Message { return ReqMsg(new(Req)) },
 	}
 	m.call = func(ctx context.Context, req proto.Message) (proto.Message, error) {
@@ -302,16 +353,6 @@ func unary[Req, Res any, ReqMsg interface {
 		connect.WithCodec(jsonCodec{name: "json; charset=utf-8"}),
 	)
 	return m
-}
-
-// isReport reports whether a procedure is one by which workers extend or end their leases.
-func isReport(procedure string) bool {
-	switch procedure {
-	case carillonv1connect.WorkerServiceHeartbeatProcedure, carillonv1connect.WorkerServiceHeartbeatExecutionProcedure,
-		carillonv1connect.WorkerServiceCompleteProcedure, carillonv1connect.WorkerServiceCompleteExecutionProcedure:
-		return true
-	}
-	return false
 }
 
 // methodSchema finds the descriptor of "/package.Service/Method". The procedures are generated from the same files.

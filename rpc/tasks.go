@@ -90,8 +90,9 @@ func (s *executionService) deadLetters(
 		return task, nil
 	}
 	// The task id has a prefix because the same request id may be used for a requeue and for a purge.
+	taskID := taskPrefix[kind] + callOf(ctx).owned(id)
 	progress, err := awaitTask(ctx, func(ctx context.Context) (TaskProgress, error) {
-		return s.tasks.RunTask(ctx, &storagev1.StartTask{Id: taskPrefix[kind] + id, Kind: kind, Filter: selected, Order: order})
+		return s.tasks.RunTask(ctx, &storagev1.StartTask{Id: taskID, Kind: kind, Filter: selected, Order: order})
 	})
 	task := taskOf(progress)
 	task.Id = id
@@ -105,7 +106,7 @@ func (s *executionService) deadLetters(
 	return task, nil
 }
 
-// logDeadLetterRequest writes an audit line, because a purged dead letter leaves no row that records who removed it.
+// logDeadLetterRequest logs how many dead letters a request handled, which its audit record does not say.
 func (s *executionService) logDeadLetterRequest(kind storagev1.TaskKind, order *storagev1.DeadLetterOrder, task *carillonv1.Task, which slog.Attr) {
 	message := "dead letters requeued"
 	if kind == storagev1.TaskKind_TASK_KIND_PURGE_DEAD {

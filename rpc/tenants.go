@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/access"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -53,6 +54,7 @@ func (s *tenantService) listTenants(ctx context.Context, req *carillonv1.ListTen
 	if err != nil {
 		return nil, err
 	}
+	all = keep(all, func(t *storagev1.TenantSettings) bool { return callOf(ctx).mayRead(t.Name, access.Any) })
 	name := func(t *storagev1.TenantSettings) string { return t.Name }
 	page, next, err := pageOfSettings("tenants", all, name, req.PageSize, req.PageToken)
 	if err != nil {

@@ -9,11 +9,15 @@ import (
 )
 
 // Tokens are opaque to callers: unpadded base64url, starting with a version byte. The checksum detects corruption and
-// mix-ups, not forgery, so a token's content is always checked against the state.
+// mix-ups, not forgery, so a token's content is always checked against the state. guard_tokens.go protects against forgery.
 const (
 	leaseTokenVersion = 1
-	pageTokenVersion  = 1
-	checksumBytes     = 4
+	// signatureBytes is the length of the truncated HMAC in a signed lease token.
+	signatureBytes = 16
+	// maxLeaseTokenBytes is the length of the longest lease token.
+	maxLeaseTokenBytes = 48
+	pageTokenVersion   = 1
+	checksumBytes      = 4
 )
 
 var errToken = errors.New("malformed token")
@@ -22,21 +26,26 @@ var errToken = errors.New("malformed token")
 type leaseToken struct {
 	shard   uint32
 	fencing uint64
+	// signature covers the execution's id and the fencing number. Release 1dfba2b neither issues nor accepts signed tokens.
+	isSigned  bool
+	signature [signatureBytes]byte
 }
 
-// String encodes the token: version, shard, fencing, checksum.
+// String encodes the token: version, shard, fencing, the signature if there is one, checksum.
 func (t leaseToken) String() string {
-	var buf [1 + binary.MaxVarintLen32 + binary.MaxVarintLen64 + checksumBytes]byte
+	var buf [1 + binary.MaxVarintLen32 + binary.MaxVarintLen64 + signatureBytes + checksumBytes]byte
 	b := append(buf[:0], leaseTokenVersion)
 	b = binary.AppendUvarint(b, uint64(t.shard))
 	b = binary.AppendUvarint(b, t.fencing)
+	if t.isSigned {
+		b = append(b, t.signature[:]...)
+	}
 	return seal(b)
 }
 
 // parseLeaseToken is the inverse of String. Only what String wrote is accepted.
 func parseLeaseToken(s string) (leaseToken, error) {
-	// The longest token has 20 bytes.
-	if len(s) > 32 {
+	if len(s) > maxLeaseTokenBytes {
 		return leaseToken{}, errToken
 	}
 	b, err := unseal(s, leaseTokenVersion)
@@ -48,12 +57,15 @@ func parseLeaseToken(s string) (leaseToken, error) {
 		return leaseToken{}, errToken
 	}
 	fencing, m := binary.Uvarint(b[n:])
-	if m <= 0 || n+m != len(b) || fencing == 0 {
+	if m <= 0 || fencing == 0 {
 		return leaseToken{}, errToken
 	}
 	t := leaseToken{shard: uint32(shard), fencing: fencing}
+	if rest := b[n+m:]; len(rest) == signatureBytes {
+		t.isSigned, t.signature = true, [signatureBytes]byte(rest)
+	}
 	if t.String() != s {
-		// A longer spelling of the same numbers.
+		// A longer spelling of the same numbers, or extra bytes.
 		return leaseToken{}, errToken
 	}
 	return t, nil

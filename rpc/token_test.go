@@ -18,13 +18,13 @@ func TestLeaseTokensRoundTrip(t *testing.T) {
 
 // The encoding is a promise: tokens given out before an upgrade are completed after it.
 func TestLeaseTokenIsPinned(t *testing.T) {
-	if got, want := (leaseToken{shard: 3, fencing: 12345}).String(), "AQO5YM9craI"; got != want {
+	if got, want := (leaseToken{shard: shard: 3, fencing: fencing: 12345}).String(), "AQO5YM9craI"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
 
 func TestDamagedTokensAreRefused(t *testing.T) {
-	lease, page := leaseToken{3, 12345}.String(), pageToken{list: 7, shard: 3, cursor: []byte("cursor")}.String()
+	lease, page := leaseToken{shard: 3, fencing: 12345}.String(), pageToken{list: 7, shard: 3, cursor: []byte("cursor")}.String()
 	for i := range lease {
 		damaged := []byte(lease)
 		damaged[i] ^= 1
@@ -50,8 +50,9 @@ func TestDamagedTokensAreRefused(t *testing.T) {
 }
 
 func FuzzLeaseToken(f *testing.F) {
-	f.Add(leaseToken{1, 1}.String())
+	f.Add(leaseToken{shard: 1, fencing: 1}.String())
 	f.Add("AQO5YA")
+	f.Add(leaseToken{shard: 1<<32 - 1, fencing: 1<<64 - 1, isSigned: true}.String())
 	f.Fuzz(func(t *testing.T, s string) {
 		if token, err := parseLeaseToken(s); err == nil && token.String() != s {
 			t.Errorf("%q is a second spelling of %v", s, token)

@@ -22,9 +22,15 @@ func (s *workerService) claim(ctx context.Context, req *carillonv1.ClaimRequest)
 	if err != nil {
 		return nil, err
 	}
+	call, res := callOf(ctx), &carillonv1.ClaimResponse{ClaimId: poll.ClaimID}
+	poll.ClaimID = call.owned(poll.ClaimID)
 	granted, err := s.poll(ctx, poll)
 	if errors.Is(err, ErrHeartbeatNow) {
-		return &carillonv1.ClaimResponse{ClaimId: poll.ClaimID, HeartbeatNow: true}, nil
+		res.HeartbeatNow = true
+		return res, nil
+	}
+	if err == nil && len(granted) > 0 {
+		err = call.mayDeliver(ctx, poll.Queues)
 	}
 	if err != nil {
 		s.poller.Release(granted)
@@ -47,7 +53,6 @@ func (s *workerService) claim(ctx context.Context, req *carillonv1.ClaimRequest)
 		s.poller.Release(granted)
 		return nil, fmt.Errorf("read payloads: %w", err)
 	}
-	res := &carillonv1.ClaimResponse{ClaimId: poll.ClaimID}
 	delivered := 0
 	for i, e := range granted {
 		if payloads[i] == nil {
@@ -56,9 +61,9 @@ func (s *workerService) claim(ctx context.Context, req *carillonv1.ClaimRequest)
 			continue
 		}
 		delivered = i + 1
-		res.Leases = append(res.Leases, s.leaseOf(e, *payloads[i]))
+		res.Leases = append(res.Leases, s.leaseOf(call, e, *payloads[i]))
 	}
-	callOf(ctx).undelivered = func() { s.poller.Release(granted[:delivered]) }
+	call.undelivered = func() { s.poller.Release(granted[:delivered]) }
 	return res, nil
 }
 
@@ -149,11 +154,11 @@ func (s *workerService) payloads(ctx context.Context, executions []*storagev1.Ex
 }
 
 // leaseOf is a leased execution as its worker sees it.
-func (s *workerService) leaseOf(e *storagev1.Execution, payload []byte) *carillonv1.Lease {
-	t := e.Template
-	token := leaseToken{shard: s.shards.ShardOf(e.Tenant, e.JobId), fencing: e.Fencing}
+func (s *workerService) leaseOf(call *call, e *storagev1.Execution, payload []byte) *carillonv1.Lease {
+	t, id := e.Template, fsm.ExecutionID(e)
+	token := call.signLease(leaseToken{shard: s.shards.ShardOf(e.Tenant, e.JobId), fencing: e.Fencing}, id)
 	return &carillonv1.Lease{
-		ExecutionId: fsm.ExecutionID(e), LeaseToken: token.String(), FencingNumber: e.Fencing, JobId: e.JobId, Tenant: e.Tenant,
+		ExecutionId: id, LeaseToken: token.String(), FencingNumber: e.Fencing, JobId: e.JobId, Tenant: e.Tenant,
 		Queue: t.GetQueue(), Attempt: e.Attempt, MaxAttempts: t.GetRetry().GetMaxAttempts(), NominalTime: timeOf(e.NominalMs),
 		Deadline: timeOf(e.DeadlineMs), LeaseLength: durationOf(e.LeaseLengthMs), Payload: payload,
 		ContentType: t.GetContentType(), PayloadRef: t.GetPayloadRef(), Headers: mapOf(t.GetHeaders()), Priority: t.GetPriority(),
@@ -169,7 +174,7 @@ type holder struct {
 }
 
 // holder checks an execution id and a lease token.
-func (s *workerService) holder(v *violations, idField, id, token string) holder {
+func (s *workerService) holder(call *call, v *violations, idField, id, token string) holder {
 	h := holder{id: v.execution(idField, id)}
 	h.shard = s.shards.shardOfExecution(h.id)
 	t, err := parseLeaseToken(token)
@@ -181,6 +186,8 @@ func (s *workerService) holder(v *violations, idField, id, token string) holder 
 	case len(v.list) == 0 && t.shard != h.shard:
 		// Fencing numbers are per shard, so a token from another shard could match this execution's lease by accident.
 		v.add("lease_token", "belongs to a different execution")
+	case len(v.list) == 0 && !call.acceptsLease(t, id):
+		v.add("lease_token", "was not issued by this cluster for this execution")
 	}
 	h.fencing = t.fencing
 	return h
@@ -213,13 +220,14 @@ func (s *workerService) heartbeat(ctx context.Context, req *carillonv1.Heartbeat
 	if err := v.err(); err != nil {
 		return nil, err
 	}
+	call := callOf(ctx)
 	beats := make([]*storagev1.Heartbeat, len(req.Items))
 	shards := make([]uint32, len(req.Items))
 	res := &carillonv1.HeartbeatResponse{Results: make([]*carillonv1.HeartbeatResult, len(req.Items))}
 	for i, item := range req.Items {
 		res.Results[i] = &carillonv1.HeartbeatResult{ExecutionId: item.GetExecutionId()}
 		var v violations
-		h := s.holder(&v, "execution_id", item.GetExecutionId(), item.GetLeaseToken())
+		h := s.holder(call, &v, "execution_id", item.GetExecutionId(), item.GetLeaseToken())
 		beat := v.beat(h, item.GetExecutionId(), item)
 		if err := v.err(); err != nil {
 			res.Results[i].Error = itemError(err)
@@ -233,7 +241,6 @@ func (s *workerService) heartbeat(ctx context.Context, req *carillonv1.Heartbeat
 		}
 		return chunkKey{shard: shards[i]}, beats[i].SizeVT(), true
 	})
-	call := callOf(ctx)
 	s.shards.proposeChunks(ctx, all, func(c *chunk) *storagev1.Command {
 		cmd := call.command()
 		items := make([]*storagev1.Heartbeat, len(c.items))
@@ -285,7 +292,7 @@ func (s *workerService) heartbeatExecution(
 ) (*carillonv1.HeartbeatExecutionResponse, error) {
 	var v violations
 	v.optionalName("worker", req.Worker)
-	h := s.holder(&v, "id", req.Id, req.LeaseToken)
+	h := s.holder(callOf(ctx), &v, "id", req.Id, req.LeaseToken)
 	beat := v.beat(h, req.Id, req)
 	if err := v.err(); err != nil {
 		return nil, err

@@ -338,7 +338,7 @@ func TestLeaseBytesIsAnUpperBound(t *testing.T) {
 				Queue: name, ContentType: name, PayloadRef: name, Headers: []*storagev1.KeyValue{{Key: "k"}}, BlobVersion: 1, BlobSize: 1 << 20,
 			},
 		}
-		res := &carillonv1.ClaimResponse{Leases: []*carillonv1.Lease{s.leaseOf(e, make([]byte, 1<<20))}}
+		res := &carillonv1.ClaimResponse{Leases: []*carillonv1.Lease{s.leaseOf(callOf(t.Context()), e, make([]byte, 1<<20))}}
 		if size, bound := proto.Size(res), fsm.LeaseBytes(e); size > bound {
 			t.Errorf("a lease of %d bytes is counted as %d", size, bound)
 		}

@@ -9,15 +9,14 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/httpserver"
 )
 
-// Routes returns a handler that serves /healthz, /readyz and /metrics, and passes every other request to api. ready returns the
+// Routes returns a handler that serves /healthz and /readyz to anyone, and passes every other request to api. ready returns the
 // reasons why the node is not ready, and note is added to both health responses.
 //
 // It does not use http.ServeMux, which redirects paths that contain "." or "..", because both are valid job ids.
-func Routes(api http.Handler, registry *prometheus.Registry, ready func() []string, note string) http.Handler {
+func Routes(api http.Handler, ready func() []string, note string) http.Handler {
 	probes := map[string]http.Handler{
 		"/healthz": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { writeHealth(w, nil, note) }),
 		"/readyz":  http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { writeHealth(w, ready(), note) }),
-		"/metrics": promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}),
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if probe := probes[r.URL.Path]; probe != nil && (r.Method == http.MethodGet || r.Method == http.MethodHead) {
@@ -26,4 +25,9 @@ func Routes(api http.Handler, registry *prometheus.Registry, ready func() []stri
 		}
 		api.ServeHTTP(w, r) // it applies the limits of each method itself
 	})
+}
+
+// Metrics returns the handler of /metrics. It does not check the caller, so it must be served through the API's handler.
+func Metrics(registry prometheus.Gatherer) http.Handler {
+	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})
 }

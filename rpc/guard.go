@@ -1,0 +1,234 @@
+package rpc
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+
+	"connectrpc.com/connect"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/carillon-scheduler/carillon/internal/access"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// unrestricted has the permissions of every caller unless the mode is enforce.
+var unrestricted = &access.Principal{Name: access.Anonymous, Grants: []access.Grant{access.Unrestricted()}}
+
+// guard applies authentication, authorization, rate limits and auditing to calls. It runs on the node that receives a call; what
+// that node forwards to others is trusted. It is safe for concurrent use.
+type guard struct {
+	authenticator access.Authenticator
+	limiter       access.Limiter
+	audit         access.AuditLog
+	// shards and pauses are read to find the queue or tenant of something that a request names only by id.
+	shards shardReader
+	pauses PauseStore
+	log    *slog.Logger
+}
+
+func newGuard(b Backend, opts Options, log *slog.Logger) *guard {
+	return &guard{
+		authenticator: cmp.Or[access.Authenticator](opts.Authenticator, unguarded{}),
+		limiter:       cmp.Or[access.Limiter](opts.Limiter, unguarded{}),
+		audit:         cmp.Or[access.AuditLog](opts.Audit, unguarded{}),
+		shards:        b, pauses: b, log: log,
+	}
+}
+
+// authenticate identifies the caller of c. It runs before the request's body is read, so that a caller without credentials cannot
+// make the node allocate memory.
+func (g *guard) authenticate(c *call) error {
+	c.mode, c.effective = g.authenticator.Mode(), unrestricted
+	c.caller = access.Caller{Identity: access.Anonymous, Address: g.limiter.Address(c.request)}
+	principal, err := g.authenticator.Authenticate(c.request)
+	switch {
+	case err == nil:
+		c.principal, c.caller.Identity = principal, principal.Name
+		if c.mode == access.Enforce {
+			c.effective = principal
+		}
+		return nil
+	case c.mode == access.Off:
+		return nil
+	case c.mode == access.Enforce && errors.Is(err, access.ErrUnverifiable):
+		return &Unavailable{Reason: err.Error(), RetryAfter: securityRetryAfter}
+	}
+	c.principal = nil
+	denial := connect.NewError(connect.CodeUnauthenticated, err)
+	denial.Meta().Set("WWW-Authenticate", `Bearer realm="carillon"`)
+	if c.deny(denial) == nil {
+		return nil
+	}
+	return cmp.Or[error](g.limiter.TakeFailure(c.caller.Address), denial)
+}
+
+// deny reports that the call, or one of its items, is not allowed. It returns denial if the mode is enforce, and otherwise nil.
+func (c *call) deny(denial error) error {
+	if c.mode == access.Off {
+		return nil
+	}
+	if !c.denied { // a batch counts once
+		c.denied = true
+		incident, outcome := access.Denied, connect.CodeOf(denial).String()
+		switch {
+		case c.mode == access.Report:
+			incident, outcome = access.WouldDeny, "would_deny"
+		case c.principal == nil:
+			incident = access.Unauthenticated
+		}
+		c.guard.limiter.Observe(c.caller, incident)
+		c.guard.audit.Count(c.action(access.CategoryDenial), outcome)
+	}
+	if c.mode == access.Report {
+		return nil
+	}
+	return denial
+}
+
+// authorize runs check with the caller's permissions. Unless the mode is enforce, a denial is at most reported, and check runs
+// again with all permissions so that it describes the whole call.
+func (c *call) authorize(ctx context.Context, check func(*scope) error) error {
+	s := &c.scope
+	if c.mode != access.Off && c.principal != nil {
+		*s = scope{ctx: ctx, guard: c.guard, principal: c.principal}
+		err := check(s)
+		if connect.CodeOf(err) == connect.CodePermissionDenied {
+			_ = c.deny(err) // the result is err or nil, as below
+		}
+		if err == nil || c.mode == access.Enforce {
+			return err
+		}
+	}
+	*s = scope{ctx: ctx, guard: c.guard, principal: unrestricted}
+	return check(s)
+}
+
+// admit authorizes a decoded request and charges it to the rate limits.
+func (c *call) admit(ctx context.Context, r rule, req proto.Message) error {
+	if !r.isReport {
+		calls := 1
+		if batch, ok := req.(*carillonv1.BatchCreateJobsRequest); ok {
+			calls = min(max(len(batch.Items), 1), maxBatchItems)
+		}
+		if err := c.guard.limiter.TakeCaller(c.caller, calls); err != nil {
+			return err
+		}
+	}
+	if err := c.authorizeAndCharge(ctx, func(s *scope) error { return r.check(s, req) }); err != nil {
+		return err
+	}
+	return c.openPageToken(req)
+}
+
+// admitItem authorizes one job of a batch and charges it to its tenant.
+func (c *call) admitItem(ctx context.Context, job *carillonv1.JobSpec) error {
+	return c.authorizeAndCharge(ctx, func(s *scope) error { return s.newJob(job.GetTenant(), job.GetQueue()) })
+}
+
+// authorizeAndCharge charges the tenant only after the check, so that nobody can use up another tenant's rate.
+func (c *call) authorizeAndCharge(ctx context.Context, check func(*scope) error) error {
+	if err := c.authorize(ctx, check); err != nil {
+		return err
+	}
+	if tenant := c.scope.tenant; isValidName(tenant) {
+		return c.guard.limiter.TakeTenant(tenant, 1)
+	}
+	return nil
+}
+
+// guarded wraps a handler with the rule of its procedure.
+func guarded[Req, Res any](r rule, handle func(context.Context, *Req) (*Res, error)) func(context.Context, *Req) (*Res, error) {
+	return func(ctx context.Context, req *Req) (res *Res, err error) {
+		c := callOf(ctx)
+		if err := c.admit(ctx, r, any(req).(proto.Message)); err != nil {
+			return nil, c.observe(err)
+		}
+		finish, err := c.beginAudit(ctx, r)
+		if err != nil {
+			return nil, err
+		}
+		if finish != nil {
+			defer func() { finish(outcomeOf(res != nil, err)) }()
+		}
+		res, err = handle(ctx, req)
+		if r.isReport && !c.hasValidLease { // so nothing was done
+			err = cmp.Or(c.guard.limiter.TakeCaller(c.caller, 1), err)
+		}
+		if err == nil {
+			err = c.release(ctx, any(res).(proto.Message), finish != nil)
+		}
+		if err != nil {
+			return nil, c.observe(err)
+		}
+		return res, nil
+	}
+}
+
+// observe counts a not-found response toward the caller's alarm. It returns err.
+func (c *call) observe(err error) error {
+	if apiErr, _ := callError(err); apiErr.Code() == connect.CodeNotFound {
+		c.guard.limiter.Observe(c.caller, access.NotFound)
+	}
+	return err
+}
+
+// release removes from a response what the caller may not see, and records a privileged read of payloads before they leave.
+func (c *call) release(ctx context.Context, res proto.Message, isAudited bool) error {
+	f := filter{call: c}
+	if err := f.response(res); err != nil {
+		return c.deny(err)
+	}
+	if f.privileged > 0 && !isAudited {
+		read := c.action(access.CategoryPayloadRead)
+		read.Detail = fmt.Sprintf("items=%d", f.privileged)
+		if err := c.auditFailure(access.CategoryPayloadRead, c.guard.audit.Record(ctx, read, access.OutcomeOK)); err != nil {
+			return err
+		}
+	}
+	return c.sealPageToken(res)
+}
+
+// mayDeliver checks a claim's permissions again after its wait, during which the caller's token may have been revoked.
+func (c *call) mayDeliver(ctx context.Context, queues []string) error {
+	if c.guard.authenticator.Mode() != access.Enforce {
+		return nil
+	}
+	if err := c.guard.authenticate(c); err != nil {
+		return err
+	}
+	return c.authorize(ctx, func(s *scope) error { return s.claim(queues) })
+}
+
+// owned returns an id that only this caller can produce, so that it cannot repeat another caller's claim or task.
+func (c *call) owned(id string) string {
+	if c.principal == nil {
+		return id
+	}
+	return deriveID("owner", c.principal.Name) + ":" + id
+}
+
+// unguarded is the default authenticator, limiter and audit log. It lets everything pass and records nothing.
+type unguarded struct{}
+
+func (unguarded) Mode() access.Mode { return access.Off }
+
+func (unguarded) Authenticate(*http.Request) (*access.Principal, error) {
+	return nil, access.ErrNoCredentials
+}
+
+func (unguarded) SigningKey() []byte                                  { return nil }
+func (unguarded) Address(*http.Request) string                        { return "" }
+func (unguarded) TakeCaller(access.Caller, int) error                 { return nil }
+func (unguarded) TakeTenant(string, int) error                        { return nil }
+func (unguarded) TakeFailure(string) error                            { return nil }
+func (unguarded) Observe(access.Caller, access.Incident)              {}
+func (unguarded) Record(context.Context, access.Action, string) error { return nil }
+func (unguarded) Count(access.Action, string)                         {}
+
+func (unguarded) Begin(context.Context, access.Action) (func(string), error) {
+	return func(string) {}, nil
+}

@@ -1,0 +1,113 @@
+package rpc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"time"
+
+	"connectrpc.com/connect"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/fieldmaskpb"
+
+	"github.com/carillon-scheduler/carillon/internal/access"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// securityRetryAfter is the retry hint when the audit log or an identity provider is unavailable.
+const securityRetryAfter = time.Second
+
+// outcomeUnknown is recorded for an action that may or may not have taken effect.
+const outcomeUnknown = "unknown"
+
+// action describes the call for the audit log.
+func (c *call) action(category access.Category) access.Action {
+	return access.Action{
+		Caller: c.caller, Category: category, Name: c.name, Target: c.scope.target(), Detail: c.scope.detail,
+		RequestID: c.requestID,
+	}
+}
+
+// beginAudit records the intent of a privileged call. finish is nil if the call is not recorded.
+func (c *call) beginAudit(ctx context.Context, r rule) (finish func(outcome string), err error) {
+	s := &c.scope
+	isRoutine := r.permission == access.Write && (c.principal == nil || c.principal.AllowsAsProducer(access.Write, s.tenant, s.queue))
+	if r.category == 0 || isRoutine || s.skipAudit {
+		return nil, nil
+	}
+	finish, err = c.guard.audit.Begin(ctx, c.action(r.category))
+	if err != nil {
+		return nil, c.auditFailure(r.category, err)
+	}
+	return finish, nil
+}
+
+// auditFailure decides what an error of the audit log means for the call. Under enforce, and for changes of access, a call that
+// cannot be recorded is refused. Other calls proceed, as they did before there was an audit log.
+func (c *call) auditFailure(category access.Category, err error) error {
+	notReady := errors.Is(err, access.ErrAuditNotReady)
+	switch {
+	case err == nil:
+		return nil
+	case c.mode != access.Enforce && category != access.CategoryAccess:
+		if !notReady {
+			c.guard.log.Warn("a call is missing from the audit log", slog.String("call", c.name), slog.String("request_id", c.requestID),
+				slog.Any("error", err))
+		}
+		return nil
+	case notReady && c.mode != access.Enforce:
+		return connect.NewError(connect.CodeFailedPrecondition,
+			fmt.Errorf("changes of access must be audited, and %w and --raise-level-after has passed", err))
+	}
+	return &Unavailable{Reason: "the call cannot be recorded in the audit log: " + err.Error(), RetryAfter: securityRetryAfter}
+}
+
+// outcomeOf names the result of a handler. One that returned neither a response nor an error has panicked.
+func outcomeOf(responded bool, err error) string {
+	if err == nil && responded {
+		return access.OutcomeOK
+	}
+	var unavailable *Unavailable
+	if err == nil || errors.As(err, &unavailable) && unavailable.Ambiguous {
+		return outcomeUnknown
+	}
+	switch apiErr, _ := callError(err); apiErr.Code() {
+	case connect.CodeCanceled, connect.CodeDeadlineExceeded:
+		return outcomeUnknown
+	default:
+		return apiErr.Code().String()
+	}
+}
+
+// describeUpdate lists the names of the fields that an update sets. It leaves out their values, which may be protected.
+func describeUpdate(mask *fieldmaskpb.FieldMask, patch proto.Message) string {
+	var ignored violations // the handler reports them
+	return "fields=" + strings.Join(ignored.mask("", mask, patch.ProtoReflect()), ",")
+}
+
+func describeGrants(grants []*carillonv1.Grant) string {
+	parts := make([]string, len(grants))
+	for i, g := range grants {
+		parts[i] = fmt.Sprintf("role=%s tenants=%s queues=%s read_payloads=%t", access.Role(g.GetRole()), strings.Join(g.GetTenants(), ","),
+			strings.Join(g.GetQueues(), ","), g.GetReadPayloads())
+	}
+	return strings.Join(parts, "; ")
+}
+
+// describeSelection says which dead letters a request selects. It leaves out the error text of a filter.
+func describeSelection(req selection) string {
+	f := req.GetFilter()
+	if f == nil {
+		return fmt.Sprintf("count=%d ids=%s", len(req.GetExecutionIds()), strings.Join(req.GetExecutionIds(), ","))
+	}
+	text := fmt.Sprintf("queue=%s job=%s by_error_text=%t", f.Queue, f.JobId, f.ErrorContains != "")
+	if f.Reason != 0 {
+		text += " reason=" + f.Reason.String()
+	}
+	if f.DeadBefore != nil {
+		text += " dead_before=" + f.DeadBefore.AsTime().Format(time.RFC3339)
+	}
+	return text
+}

@@ -1,0 +1,145 @@
+package rpc
+
+import (
+	"cmp"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/carillon-scheduler/carillon/internal/access"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// filter removes from one response what its caller may not see. Only in enforce mode is there any such thing.
+type filter struct {
+	call *call
+	// privileged counts the items whose protected fields go to an authenticated caller other than their producer.
+	privileged int
+}
+
+// mayRead reports whether the caller may see something of a tenant and queue.
+func (c *call) mayRead(tenant, queue string) bool {
+	return c.effective.Allows(access.Read, tenant, queue)
+}
+
+// response filters res in place. It returns an error if the caller may not see the response's one object.
+func (f *filter) response(res proto.Message) error {
+	c, isVisible := f.call, true
+	switch res := res.(type) {
+	case *carillonv1.GetJobResponse:
+		isVisible = f.job(res.Job)
+	case *carillonv1.GetExecutionResponse:
+		isVisible = f.execution(res.Execution)
+	case *carillonv1.GetPauseRuleResponse:
+		isVisible = c.mayRead(cmp.Or(res.Rule.Tenant, access.All), access.Any)
+	case *carillonv1.ListJobsResponse:
+		res.Jobs = keep(res.Jobs, f.job)
+	case *carillonv1.ListExecutionsResponse:
+		res.Executions = keep(res.Executions, f.execution)
+	case *carillonv1.GetJobHistoryResponse:
+		res.Executions = keep(res.Executions, f.execution)
+		for _, late := range res.LateAttempts {
+			if f.hides(c.scope.tenant, c.scope.queue, late.Error != "") {
+				late.Error = ""
+			}
+		}
+	case *carillonv1.ListOccurrencesResponse:
+		for _, o := range res.Occurrences {
+			if f.hides(c.scope.tenant, c.scope.queue, o.Error != "") {
+				o.Error, o.Redacted = "", true
+			}
+		}
+	case *carillonv1.GetQueueResponse:
+		f.queue(res.Queue)
+	case *carillonv1.ListQueuesResponse:
+		for _, q := range res.Queues {
+			f.queue(q)
+		}
+	case *carillonv1.GetTenantResponse:
+		f.tenant(res.Tenant)
+	case *carillonv1.ListTenantsResponse:
+		for _, t := range res.Tenants {
+			f.tenant(t)
+		}
+	case interface{ GetJob() *carillonv1.Job }: // the change has been made, so the call must not fail
+		if job := res.GetJob(); job != nil && !f.job(job) {
+			*job = carillonv1.Job{Id: job.Id, Tenant: job.Tenant, Version: job.Version, Redacted: true}
+		}
+	case *carillonv1.CancelExecutionResponse:
+		if e := res.Execution; !f.execution(e) {
+			*e = carillonv1.Execution{Id: e.Id, Redacted: true}
+		}
+	}
+	if !isVisible {
+		return denied(c.effective, access.Read, " for the tenant and queue of this object")
+	}
+	return nil
+}
+
+// keep returns the visible items in a new slice.
+func keep[T any](items []T, isVisible func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(items), func(item T) bool { return !isVisible(item) })
+}
+
+// hides reports whether an item's protected fields must be removed. hasContent says whether it has any.
+func (f *filter) hides(tenant, queue string, hasContent bool) bool {
+	c := f.call
+	if !c.effective.Allows(access.ReadPayloads, tenant, queue) {
+		return true
+	}
+	if !hasContent || c.principal == nil {
+		return false
+	}
+	if c.mode == access.Report && !c.principal.Allows(access.ReadPayloads, tenant, queue) {
+		_ = c.deny(denied(c.principal, access.ReadPayloads, "")) // enforce would redact this, which the operator should know first
+	}
+	if !c.principal.AllowsAsProducer(access.ReadPayloads, tenant, queue) {
+		f.privileged++
+	}
+	return false
+}
+
+// job redacts a job, and reports whether the caller may see it at all.
+func (f *filter) job(j *carillonv1.Job) bool {
+	queue := cmp.Or(j.Queue, access.All)
+	if !f.call.mayRead(j.Tenant, queue) {
+		return false
+	}
+	if f.hides(j.Tenant, queue, len(j.Payload)+len(j.PayloadRef)+len(j.Headers)+len(j.LastRun.GetError()) > 0) {
+		j.Payload, j.PayloadRef, j.Headers, j.Redacted = nil, "", nil, true
+		if j.LastRun != nil {
+			j.LastRun.Error = ""
+		}
+	}
+	return true
+}
+
+// execution redacts an execution, and reports whether the caller may see it at all.
+func (f *filter) execution(e *carillonv1.Execution) bool {
+	queue := cmp.Or(e.Queue, access.All)
+	if !f.call.mayRead(e.Tenant, queue) {
+		return false
+	}
+	hasError := e.Error != "" || slices.ContainsFunc(e.Attempts, func(a *carillonv1.Attempt) bool { return a.Error != "" })
+	if f.hides(e.Tenant, queue, hasError || len(e.Payload)+len(e.Progress)+len(e.Result) > 0) {
+		e.Payload, e.Progress, e.Result, e.Error, e.Redacted = nil, nil, nil, "", true
+		for _, attempt := range e.Attempts {
+			attempt.Error = ""
+		}
+	}
+	return true
+}
+
+// queue removes the backlog, which counts the jobs of every tenant.
+func (f *filter) queue(q *carillonv1.Queue) {
+	if !f.call.mayRead(access.All, q.Name) {
+		q.Backlog = nil
+	}
+}
+
+// tenant removes the usage, which counts the jobs in every queue.
+func (f *filter) tenant(t *carillonv1.Tenant) {
+	if !f.call.mayRead(t.Name, access.All) {
+		t.Usage = nil
+	}
+}

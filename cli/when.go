@@ -15,7 +15,7 @@ import (
 )
 
 // whenFlags lists the flags that hold a time. Each also accepts an offset from the server's clock, such as +5m or -2h.
-var whenFlags = []string{"at", "anchor", "start", "end", "after", "before", "until", "from", "to"}
+var whenFlags = []string{"at", "anchor", "start", "end", "after", "before", "since", "until", "from", "to"}
 
 // resolveRelativeTimes replaces the offsets in a command's time flags with absolute times, using the server's clock.
 func resolveRelativeTimes(ctx context.Context, c *call) error {

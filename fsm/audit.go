@@ -34,6 +34,9 @@ func AuditKeysBefore(ms int64) []byte {
 	return appendTime(append(make([]byte, 0, 1+8+AuditIDBytes), KindAudit), -ms)
 }
 
+// IsAuditKey reports whether key has the form of an audit record's key.
+func IsAuditKey(key []byte) bool { return len(key) == 1+8+AuditIDBytes && key[0] == KindAudit }
+
 // ScanAudit calls fn for the audit records with keys in [start, end), newest first, until
 // it returns false. fn may keep the record, but not the key.
 func ScanAudit(r Reader, start, end []byte, fn func(key []byte, rec *storagev1.AuditRecord) bool) (err error) {

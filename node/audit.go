@@ -1,15 +1,44 @@
 package node
 
 import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/carillon-scheduler/carillon/node/internal/audit"
 	"github.com/carillon-scheduler/carillon/node/internal/maintenance"
 	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 // assembleAudit connects the API to the audit log, and adds the loop that raises the shards to the level that the log needs.
-func (n *Node) assembleAudit(s *services, _ *rpc.Options) error {
+func (n *Node) assembleAudit(s *services, options *rpc.Options) error {
 	levels := &maintenance.Levels{
 		Local: n.local, Plane: s.plane, Proposer: s.gateway, After: n.cfg.RaiseLevelAfter, Founding: n.member.Founding(), Logger: n.logger,
 	}
-	s.loops = append(s.loops, namedLoop{"level", levels.Run})
+	cfg := audit.Config{
+		Shards: s.gateway, HasLeader: s.leaders.Known, Forming: levels.Forming, Now: n.local.Clock.Now, Node: n.cfg.Name, Logger: n.logger,
+	}
+	if !n.cfg.InMemory {
+		cfg.Dir = n.cfg.DataDir
+	}
+	log := audit.New(cfg)
+	options.Audit, options.AuditReader = log, audit.Reader{Shards: s.gateway}
+	s.loops = append(s.loops, namedLoop{"level", levels.Run}, namedLoop{"audit log", log.Run})
+	s.collectors = append(s.collectors, auditCollectors(log)...)
 	return nil
+}
+
+func auditCollectors(log *audit.Log) []prometheus.Collector {
+	return []prometheus.Collector{
+		prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "carillon_audit_writes_total", Help: "Intents, outcomes and counts of denials that this node has stored in the audit log.",
+		}, func() float64 { return float64(log.Stats().Written) }),
+		prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "carillon_audit_refused_total", Help: "Privileged calls that failed because they could not be recorded.",
+		}, func() float64 { return float64(log.Stats().Refused) }),
+		prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "carillon_audit_dropped_total", Help: "Outcomes that were discarded because too many records were waiting to be stored.",
+		}, func() float64 { return float64(log.Stats().Dropped) }),
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "carillon_audit_pending", Help: "Audit records on this node that are waiting to be stored.",
+		}, func() float64 { return float64(log.Stats().Pending) }),
+	}
 }

@@ -1,7 +1,116 @@
 package rpc
 
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"encoding/hex"
+	"errors"
+
+	"connectrpc.com/connect"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
+)
+
 // AuditReader reads the audit log.
-type AuditReader interface{}
+type AuditReader interface {
+	// ListAudit returns one page of matching records, newest first, and the cursor of the next page, which is nil after the last.
+	// A page may be short or empty although more follow. It returns an error rather than omit records that it cannot read.
+	ListAudit(ctx context.Context, q AuditQuery) (records []*storagev1.AuditRecord, next []byte, err error)
+}
+
+// AuditQuery selects one page of audit records.
+type AuditQuery struct {
+	// SinceMS is inclusive and UntilMS is exclusive. Both are always set.
+	SinceMS, UntilMS int64
+	// Actor and Target match everything if they are empty, and a prefix if they end with "*".
+	Actor, Target string
+	// Category is a value of carillon.v1.AuditCategory, or 0 for all.
+	Category int32
+	// Limit is the maximum number of records, at least 1.
+	Limit int
+	// Cursor is empty for the first page.
+	Cursor []byte
+}
+
+const (
+	// maxAuditFilterBytes is the length of the longest stored target, plus a final "*".
+	maxAuditFilterBytes  = 1024 + 1
+	maxAuditRequestBytes = 64 << 10
+	// unboundedMS is beyond every valid timestamp.
+	unboundedMS = 1 << 60
+)
+
+// auditService implements AuditService.
+type auditService struct{ reader AuditReader }
 
 // auditMethods lists the methods of AuditService.
-func (s *server) auditMethods(AuditReader) []*method { return nil }
+func (s *server) auditMethods(reader AuditReader) []*method {
+	api := &auditService{reader}
+	return []*method{unary(s, carillonv1connect.AuditServiceListAuditRecordsProcedure, maxAuditRequestBytes, api.listAuditRecords)}
+}
+
+func (s *auditService) listAuditRecords(
+	ctx context.Context, req *carillonv1.ListAuditRecordsRequest,
+) (*carillonv1.ListAuditRecordsResponse, error) {
+	query, err := auditQuery(req)
+	if err != nil {
+		return nil, err
+	}
+	if s.reader == nil {
+		return nil, connect.NewError(connect.CodeFailedPrecondition, errors.New("this server was built without an audit log"))
+	}
+	records, next, err := s.reader.ListAudit(ctx, query)
+	if err != nil {
+		return nil, err
+	}
+	res := &carillonv1.ListAuditRecordsResponse{NextPageToken: base64.RawURLEncoding.EncodeToString(next)}
+	for _, rec := range records {
+		res.Records = append(res.Records, &carillonv1.AuditRecord{
+			Id: hex.EncodeToString(rec.Id), Time: timeOf(rec.AtMs), Actor: rec.Actor, Address: rec.Address,
+			Category: carillonv1.AuditCategory(rec.Category), Action: rec.Action, Target: rec.Target, Detail: rec.Detail,
+			Outcome: cmp.Or(rec.Outcome, "unknown"), RequestId: rec.RequestId, Node: rec.Node, Count: rec.Count,
+		})
+	}
+	return res, nil
+}
+
+// auditQuery validates and translates a request.
+func auditQuery(req *carillonv1.ListAuditRecordsRequest) (AuditQuery, error) {
+	var v violations
+	q := AuditQuery{
+		SinceMS: v.timeBound("since", req.Since, -unboundedMS), UntilMS: v.timeBound("until", req.Until, unboundedMS),
+		Actor: req.Actor, Target: req.Target, Category: int32(req.Category), Limit: v.pageSize(req.PageSize),
+	}
+	if q.SinceMS > q.UntilMS {
+		v.add("since", "is later than until")
+	}
+	v.text("actor", req.Actor, maxAuditFilterBytes)
+	v.text("target", req.Target, maxAuditFilterBytes)
+	if _, known := carillonv1.AuditCategory_name[q.Category]; !known {
+		v.add("category", "is %d, which is not a category", q.Category)
+	}
+	if req.PageToken != "" {
+		var err error
+		if q.Cursor, err = base64.RawURLEncoding.DecodeString(req.PageToken); err != nil || !fsm.IsAuditKey(q.Cursor) {
+			v.add("page_token", "is not the next_page_token of a list of audit records")
+		}
+	}
+	return q, v.err()
+}
+
+// timeBound returns one end of a range of times in milliseconds, rounded up, or unset if t is nil.
+func (v *violations) timeBound(field string, t *timestamppb.Timestamp, unset int64) int64 {
+	if t == nil {
+		return unset
+	}
+	if t.CheckValid() != nil {
+		v.add(field, "is not a valid timestamp")
+		return unset
+	}
+	return t.Seconds*1000 + (int64(t.Nanos)+999_999)/1_000_000
+}

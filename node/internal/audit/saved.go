@@ -1,0 +1,94 @@
+package audit
+
+import (
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/access"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// Records that are not replicated yet are saved in the data directory, in files whose names start with savedPrefix. A file holds a
+// PutAudit message followed by its CRC-32.
+const (
+	savedPrefix     = "AUDIT-"
+	temporarySuffix = ".tmp"
+	// maxSavedBytes is more than a full queue needs.
+	maxSavedBytes = 64 << 20
+)
+
+// LeaveRecord durably saves the record of a successful offline operation in the data directory of a stopped node. The node's next
+// start adds it to the audit log, exactly once and with the time of this call.
+func LeaveRecord(dataDir string, a access.Action) error {
+	rec := withOutcome(newRecord(newIDSource().next(), time.Now().UnixMilli(), "", a), access.OutcomeOK)
+	if err := save(dataDir, []*storagev1.AuditRecord{rec}); err != nil {
+		return fmt.Errorf("save an audit record in %s: %w", dataDir, err)
+	}
+	return nil
+}
+
+// save writes records to a new file, atomically and durably.
+func save(dir string, records []*storagev1.AuditRecord) error {
+	content, err := (&storagev1.PutAudit{Records: records}).MarshalVT()
+	if err != nil {
+		return err
+	}
+	path := filepath.Join(dir, savedPrefix+rand.Text())
+	file, err := os.OpenFile(path+temporarySuffix, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = file.Write(binary.BigEndian.AppendUint32(content, crc32.ChecksumIEEE(content)))
+	if err = errors.Join(err, file.Sync(), file.Close()); err == nil {
+		err = os.Rename(file.Name(), path)
+	}
+	if err != nil {
+		return errors.Join(err, os.Remove(file.Name()))
+	}
+	parent, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(parent.Sync(), parent.Close())
+}
+
+// savedFiles returns the paths of the completed files in dir.
+func savedFiles(dir string) (paths []string, err error) {
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		if name := e.Name(); e.Type().IsRegular() && strings.HasPrefix(name, savedPrefix) && !strings.HasSuffix(name, temporarySuffix) {
+			paths = append(paths, filepath.Join(dir, name))
+		}
+	}
+	return paths, err
+}
+
+// load reads a file's records. Those of offline operations get the name of the node.
+func load(path, node string) ([]*storagev1.AuditRecord, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	content, err := io.ReadAll(io.LimitReader(file, maxSavedBytes))
+	if err := errors.Join(err, file.Close()); err != nil {
+		return nil, err
+	}
+	saved, end := &storagev1.PutAudit{}, len(content)-crc32.Size
+	if end < 0 || binary.BigEndian.Uint32(content[end:]) != crc32.ChecksumIEEE(content[:end]) || saved.UnmarshalVT(content[:end]) != nil {
+		return nil, errors.New("the file is damaged")
+	}
+	for _, rec := range saved.Records {
+		if rec.Node == "" {
+			rec.Node = truncate(node, maxShortBytes)
+		}
+	}
+	return saved.Records, nil
+}

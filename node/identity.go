@@ -2,19 +2,96 @@ package node
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
 
 	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/node/internal/identity"
 	"github.com/carillon-scheduler/carillon/rpc"
 )
 
+// signingKeyPurpose selects the keys that wrap the signing key. It is part of the stored format.
+const signingKeyPurpose = "signing key wrapping"
+
 // identityParts hold what the node needs to identify callers.
-type identityParts struct{}
+type identityParts struct {
+	admin identity.AdminToken
+	// provider is nil without an OIDC issuer.
+	provider *identity.Provider
+	store    *identity.Store
+}
 
 // loadIdentityFiles reads the credential files, before anything is opened.
-func (n *Node) loadIdentityFiles() error { return nil }
+func (n *Node) loadIdentityFiles() (err error) {
+	security := &n.cfg.Security
+	if security.AdminTokenFile != "" {
+		if err := n.identity.admin.Load(security.AdminTokenFile); err != nil {
+			return err
+		}
+	} else if n.cfg.mustEnforce() && n.isNewSingleNode() {
+		return identity.ErrNeedsAdminToken
+	}
+	if security.OIDCIssuer != "" {
+		n.identity.provider, err = identity.NewProvider(security.OIDCIssuer, security.OIDCAudience, security.OIDCCAFile, n.logger)
+	}
+	return err
+}
+
+// isNewSingleNode reports whether this start certainly creates a cluster. A new node with peers may be joining one instead.
+func (n *Node) isNewSingleNode() bool {
+	if n.cfg.InMemory || n.cfg.clustered() {
+		return n.cfg.InMemory
+	}
+	entries, err := os.ReadDir(n.cfg.DataDir)
+	return errors.Is(err, fs.ErrNotExist) || err == nil && len(entries) == 0
+}
 
 // openIdentity loads the access records. It runs before the data directory is marked as formed.
-func (n *Node) openIdentity(context.Context, control.Plane) error { return nil }
+func (n *Node) openIdentity(ctx context.Context, plane control.Plane) (err error) {
+	records, ok := plane.(identity.Plane)
+	if !ok {
+		return fmt.Errorf("control plane %T cannot store access records", plane)
+	}
+	cfg := identity.Config{
+		Plane: records, ModeFile: n.dir, StoreUUID: n.local.Store, HasAdminToken: n.cfg.Security.AdminTokenFile != "",
+		MustEnforce: n.cfg.mustEnforce(), WaitFor: n.web.WaitFor, Logger: n.logger,
+	}
+	if cfg.WrappingKeys, cfg.FormerKeys, err = n.wrappingKeys(); err != nil {
+		return fmt.Errorf("derive the keys that protect the signing key: %w", err)
+	}
+	n.identity.store, err = identity.Open(ctx, cfg)
+	return err
+}
+
+// wrappingKeys returns the keys that protect the stored signing key. A cluster needs keys that all its nodes share, but it may have
+// grown from a single node that used its store's key.
+func (n *Node) wrappingKeys() (current, former [][]byte, err error) {
+	own, err := n.storeKey(signingKeyPurpose)
+	if err != nil {
+		return nil, nil, err
+	}
+	if own != nil {
+		former = [][]byte{own}
+	}
+	if !n.cfg.clustered() {
+		return former, nil, nil
+	}
+	current, err = n.clusterKeys(signingKeyPurpose)
+	return current, former, err
+}
 
 // assembleIdentity connects the API to the access records.
-func (n *Node) assembleIdentity(*services, *rpc.Options) error { return nil }
+func (n *Node) assembleIdentity(s *services, options *rpc.Options) error {
+	parts := &n.identity
+	options.Access = parts.store
+	options.Authenticator = &identity.Authenticator{Store: parts.store, Admin: &parts.admin, Provider: parts.provider}
+	s.loops = append(s.loops,
+		namedLoop{"access records", parts.store.Run},
+		namedLoop{"admin token", func(ctx context.Context) error { return parts.admin.Run(ctx, n.logger) }})
+	if parts.provider != nil {
+		s.loops = append(s.loops, namedLoop{"OIDC keys", parts.provider.Run})
+	}
+	return nil
+}

@@ -1,7 +1,299 @@
 package rpc
 
-// AccessStore keeps tokens, bindings and the mode.
-type AccessStore interface{}
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"connectrpc.com/connect"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/carillon-scheduler/carillon/internal/access"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
+)
+
+const (
+	defaultTokenTTL = 90 * 24 * time.Hour
+	minTokenTTL     = time.Second
+	maxTokenTTL     = 3650 * 24 * time.Hour
+	// maxAccessRequestBytes limits the requests of AccessService.
+	maxAccessRequestBytes = 1 << 20
+)
+
+// AccessStore keeps tokens, bindings and the mode. Its arguments have been validated. A change applies on this node when its method
+// returns. Errors: *Refused, *Unavailable.
+type AccessStore interface {
+	SetMode(ctx context.Context, mode access.Mode) error
+	// CreateToken stores t and returns it. If a token with the same name, hash and grants exists, it returns that one.
+	CreateToken(ctx context.Context, t access.Token) (access.Token, error)
+	// Tokens and Bindings return all current records. The caller must not change them.
+	Tokens(ctx context.Context) ([]access.Token, error)
+	RevokeToken(ctx context.Context, name string) error
+	// PutBinding creates or replaces a binding.
+	PutBinding(ctx context.Context, b access.Binding) error
+	Bindings(ctx context.Context) ([]access.Binding, error)
+	DeleteBinding(ctx context.Context, name string) error
+}
+
+// accessService implements AccessService. It uses the real clock, because a virtual one must not extend or end a credential.
+type accessService struct{ store AccessStore }
 
 // accessMethods lists the methods of AccessService.
-func (s *server) accessMethods(AccessStore) []*method { return nil }
+func (s *server) accessMethods(store AccessStore) []*method {
+	api := &accessService{store: store}
+	const most = maxAccessRequestBytes
+	return []*method{
+		unary(s, carillonv1connect.AccessServiceWhoAmIProcedure, most, whoAmI),
+		unary(s, carillonv1connect.AccessServiceSetAuthModeProcedure, most, needingStore(store, api.setAuthMode)),
+		unary(s, carillonv1connect.AccessServiceCreateTokenProcedure, most, needingStore(store, api.createToken)),
+		unary(s, carillonv1connect.AccessServiceListTokensProcedure, most, needingStore(store, api.listTokens)),
+		unary(s, carillonv1connect.AccessServiceRevokeTokenProcedure, most, needingStore(store, api.revokeToken)),
+		unary(s, carillonv1connect.AccessServicePutBindingProcedure, most, needingStore(store, api.putBinding)),
+		unary(s, carillonv1connect.AccessServiceListBindingsProcedure, most, needingStore(store, api.listBindings)),
+		unary(s, carillonv1connect.AccessServiceDeleteBindingProcedure, most, needingStore(store, api.deleteBinding)),
+	}
+}
+
+// needingStore returns handle, or a handler that always fails if there is no store.
+func needingStore[Req, Res any](store AccessStore, handle func(context.Context, *Req) (*Res, error)) func(context.Context, *Req) (*Res, error) {
+	if store != nil {
+		return handle
+	}
+	return func(context.Context, *Req) (*Res, error) {
+		return nil, connect.NewError(connect.CodeFailedPrecondition,
+			errors.New("this server was set up without a store for tokens and bindings; use a node that runs `carillon serve`"))
+	}
+}
+
+// identityOfCaller returns the name of the call's principal, or access.Anonymous.
+func identityOfCaller(ctx context.Context) string {
+	if principal := callOf(ctx).principal; principal != nil {
+		return principal.Name
+	}
+	return access.Anonymous
+}
+
+func whoAmI(ctx context.Context, _ *carillonv1.WhoAmIRequest) (*carillonv1.WhoAmIResponse, error) {
+	c := callOf(ctx)
+	res := &carillonv1.WhoAmIResponse{Identity: identityOfCaller(ctx), Mode: carillonv1.AuthMode(max(c.mode, access.Off))}
+	if c.principal != nil {
+		res.Grants = grantMessages(c.principal.Grants)
+	}
+	return res, nil
+}
+
+func (s *accessService) setAuthMode(ctx context.Context, req *carillonv1.SetAuthModeRequest) (*carillonv1.SetAuthModeResponse, error) {
+	const lockout = "only an admin can enforce authentication, so that it cannot lock everyone out; call with the admin token or an admin's credentials"
+	mode, principal := access.Mode(req.Mode), callOf(ctx).principal
+	switch {
+	case mode < access.Off || mode > access.Enforce:
+		return nil, invalidField("mode", "must be off, report or enforce")
+	case mode == access.Enforce && principal == nil:
+		err := connect.NewError(connect.CodeUnauthenticated, errors.New(lockout))
+		err.Meta().Set("WWW-Authenticate", "Bearer")
+		return nil, err
+	case mode == access.Enforce && !principal.Allows(access.Administer, access.All, access.All):
+		return nil, connect.NewError(connect.CodePermissionDenied, errors.New(lockout))
+	}
+	if err := s.store.SetMode(ctx, mode); err != nil {
+		return nil, err
+	}
+	return &carillonv1.SetAuthModeResponse{Mode: req.Mode}, nil
+}
+
+func (s *accessService) createToken(ctx context.Context, req *carillonv1.CreateTokenRequest) (*carillonv1.CreateTokenResponse, error) {
+	var v violations
+	v.recordName("name", req.Name)
+	now := time.Now().UTC().Truncate(time.Millisecond)
+	token := access.Token{Name: req.Name, Grants: v.grants("grants", req.Grants), Created: now, CreatedBy: identityOfCaller(ctx)}
+	switch {
+	case !req.NeverExpires:
+		token.Expires = now.Add(time.Duration(v.duration("ttl", req.Ttl, defaultTokenTTL, minTokenTTL, maxTokenTTL)) * time.Millisecond)
+	case req.Ttl != nil:
+		v.add("ttl", "cannot be combined with never_expires")
+	}
+	secret := req.Secret
+	if secret == "" {
+		var random [32]byte
+		_, _ = rand.Read(random[:]) // it never fails
+		secret = access.FormatSecret(random)
+	} else if !access.IsSecret(secret) {
+		v.add("secret", "must be %s followed by 32 random bytes in unpadded base64url; omit it to have one generated", access.SecretPrefix)
+	}
+	if err := v.err(); err != nil {
+		return nil, err
+	}
+	token.Hash = access.HashOf(secret)
+	stored, err := s.store.CreateToken(ctx, token)
+	if err != nil {
+		return nil, err
+	}
+	return &carillonv1.CreateTokenResponse{Token: tokenMessage(stored), Secret: secret}, nil
+}
+
+func (s *accessService) listTokens(ctx context.Context, req *carillonv1.ListTokensRequest) (*carillonv1.ListTokensResponse, error) {
+	all, err := s.store.Tokens(ctx)
+	if err != nil {
+		return nil, err
+	}
+	page, next, err := pageOfSettings("tokens", all, func(t access.Token) string { return t.Name }, req.PageSize, req.PageToken)
+	if err != nil {
+		return nil, err
+	}
+	res := &carillonv1.ListTokensResponse{NextPageToken: next}
+	for _, t := range page {
+		res.Tokens = append(res.Tokens, tokenMessage(t))
+	}
+	return res, nil
+}
+
+func (s *accessService) revokeToken(ctx context.Context, req *carillonv1.RevokeTokenRequest) (*carillonv1.RevokeTokenResponse, error) {
+	var v violations
+	if v.recordName("name", req.Name); len(v.list) > 0 {
+		return nil, v.err()
+	}
+	if err := s.store.RevokeToken(ctx, req.Name); err != nil {
+		return nil, err
+	}
+	return &carillonv1.RevokeTokenResponse{}, nil
+}
+
+func (s *accessService) putBinding(ctx context.Context, req *carillonv1.PutBindingRequest) (*carillonv1.PutBindingResponse, error) {
+	var v violations
+	v.recordName("name", req.Name)
+	binding := v.binding(req.Name, req.Binding)
+	if err := v.err(); err != nil {
+		return nil, err
+	}
+	binding.Updated, binding.UpdatedBy = time.Now().UTC().Truncate(time.Millisecond), identityOfCaller(ctx)
+	if err := s.store.PutBinding(ctx, binding); err != nil {
+		return nil, err
+	}
+	return &carillonv1.PutBindingResponse{Binding: bindingMessage(binding)}, nil
+}
+
+func (s *accessService) listBindings(ctx context.Context, req *carillonv1.ListBindingsRequest) (*carillonv1.ListBindingsResponse, error) {
+	all, err := s.store.Bindings(ctx)
+	if err != nil {
+		return nil, err
+	}
+	page, next, err := pageOfSettings("bindings", all, func(b access.Binding) string { return b.Name }, req.PageSize, req.PageToken)
+	if err != nil {
+		return nil, err
+	}
+	res := &carillonv1.ListBindingsResponse{NextPageToken: next}
+	for _, b := range page {
+		res.Bindings = append(res.Bindings, bindingMessage(b))
+	}
+	return res, nil
+}
+
+func (s *accessService) deleteBinding(ctx context.Context, req *carillonv1.DeleteBindingRequest) (*carillonv1.DeleteBindingResponse, error) {
+	var v violations
+	if v.recordName("name", req.Name); len(v.list) > 0 {
+		return nil, v.err()
+	}
+	if err := s.store.DeleteBinding(ctx, req.Name); err != nil {
+		return nil, err
+	}
+	return &carillonv1.DeleteBindingResponse{}, nil
+}
+
+// recordName checks the name of a token or binding. A secret that is given by mistake must not be stored or quoted as a name.
+func (v *violations) recordName(field, name string) {
+	if access.IsSecret(name) {
+		v.add(field, "is a token's secret; give a name instead")
+		return
+	}
+	v.name(field, name)
+}
+
+// binding validates and translates the binding with the given name.
+func (v *violations) binding(name string, b *carillonv1.Binding) access.Binding {
+	if b == nil {
+		v.add("binding", "is required")
+		return access.Binding{}
+	}
+	if b.Name != "" && b.Name != name {
+		v.add("binding.name", "differs from the name in the request; omit it")
+	}
+	switch {
+	case (b.Certificate == "") == (b.Claim == ""):
+		v.add("binding", "needs either a certificate name, or a claim and its value")
+	case (b.Claim == "") != (b.Value == ""):
+		v.add("binding.value", "is required with a claim, and not allowed with a certificate name")
+	}
+	v.subject("binding.certificate", b.Certificate)
+	v.subject("binding.claim", b.Claim)
+	v.subject("binding.value", b.Value)
+	return access.Binding{Name: name, Certificate: b.Certificate, Claim: b.Claim, Value: b.Value, Grants: v.grants("binding.grants", b.Grants)}
+}
+
+// subject checks text that is compared with a part of a credential.
+func (v *violations) subject(field, s string) {
+	switch {
+	case len(s) > access.MaxSubjectBytes:
+		v.add(field, "has %d bytes; at most %d are allowed", len(s), access.MaxSubjectBytes)
+	case strings.ContainsFunc(s, unicode.IsControl) || strings.TrimSpace(s) != s:
+		v.add(field, "has control characters, or starts or ends with white space; remove them")
+	}
+}
+
+// grants validates and translates the grants of a token or binding. Where a role allows only "*", an omitted list means that.
+func (v *violations) grants(field string, messages []*carillonv1.Grant) (grants []access.Grant) {
+	if len(messages) == 0 || len(messages) > access.MaxGrants {
+		v.add(field, "has %d grants; it must have 1 to %d", len(messages), access.MaxGrants)
+		return nil
+	}
+	size := 0
+	for i, m := range messages {
+		g := access.Grant{Role: access.Role(m.GetRole()), Tenants: m.GetTenants(), Queues: m.GetQueues(), ReadPayloads: m.GetReadPayloads()}
+		if len(g.Tenants) == 0 && (g.Role == access.Worker || g.Role == access.Admin) {
+			g.Tenants = []string{access.All}
+		}
+		if len(g.Queues) == 0 && g.Role == access.Admin {
+			g.Queues = []string{access.All}
+		}
+		if err := g.Validate(); err != nil {
+			v.add(fmt.Sprintf("%s[%d]", field, i), "is not valid: %s", err)
+		}
+		for _, pattern := range slices.Concat(g.Tenants, g.Queues) {
+			size += len(pattern)
+		}
+		grants = append(grants, g)
+	}
+	if size > access.MaxGrantBytes {
+		v.add(field, "has %d bytes of tenant and queue names; at most %d are allowed; use prefixes such as acme.*", size, access.MaxGrantBytes)
+	}
+	return grants
+}
+
+func grantMessages(grants []access.Grant) (messages []*carillonv1.Grant) {
+	for _, g := range grants {
+		messages = append(messages, &carillonv1.Grant{Role: carillonv1.Role(g.Role), Tenants: g.Tenants, Queues: g.Queues, ReadPayloads: g.ReadPayloads})
+	}
+	return messages
+}
+
+func tokenMessage(t access.Token) *carillonv1.Token {
+	m := &carillonv1.Token{
+		Name: t.Name, Grants: grantMessages(t.Grants), CreateTime: timestamppb.New(t.Created), CreatedBy: t.CreatedBy, Expired: t.ExpiredAt(time.Now()),
+	}
+	if !t.Expires.IsZero() {
+		m.ExpireTime = timestamppb.New(t.Expires)
+	}
+	return m
+}
+
+func bindingMessage(b access.Binding) *carillonv1.Binding {
+	return &carillonv1.Binding{
+		Name: b.Name, Certificate: b.Certificate, Claim: b.Claim, Value: b.Value, Grants: grantMessages(b.Grants),
+		UpdateTime: timestamppb.New(b.Updated), UpdatedBy: b.UpdatedBy,
+	}
+}

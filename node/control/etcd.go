@@ -126,7 +126,7 @@ func (p *Etcd) claimCluster(ctx context.Context, seed Seed) (clusterRecord, erro
 	own := seed.record()
 	response, err := p.client.Txn(ctx).
 		If(clientv3.Compare(clientv3.CreateRevision(keyCluster), "=", 0)).
-		Then(clientv3.OpPut(keyCluster, encodeJSON(own))).
+		Then(append(foundersOps(seed), clientv3.OpPut(keyCluster, encodeJSON(own)))...).
 		Else(clientv3.OpGet(keyCluster)).Commit()
 	if err != nil {
 		return clusterRecord{}, unavailable(err)

@@ -26,6 +26,7 @@ type Memory struct {
 	vacated     chan struct{}
 	lastTerm    int64
 	settings    map[SettingKind]map[string]Setting
+	access      AccessRecords
 	unavailable bool
 	// loseResponses is how many more changes will be applied and yet fail with ErrUnavailable.
 	loseResponses int
@@ -55,6 +56,7 @@ type memoryWatcher struct {
 	wanted  func(Shard)
 	actual  func(Actual)
 	stores  func()
+	access  func()
 }
 
 // NewMemory returns an empty control plane: no cluster, no stores.
@@ -114,6 +116,8 @@ type memoryEvent struct {
 	wanted uint32
 	actual uint32
 	stores bool
+	// access is true if the access records have changed.
+	access bool
 }
 
 // everythingLocked returns events for all current records, in a fixed order. A new watcher starts with these.
@@ -137,6 +141,9 @@ func (m *Memory) everythingLocked() []memoryEvent {
 	}
 	if len(m.nodes) > 0 {
 		events = append(events, memoryEvent{stores: true})
+	}
+	if m.access.Revision > 0 {
+		events = append(events, memoryEvent{access: true})
 	}
 	return events
 }
@@ -180,6 +187,8 @@ func (m *Memory) notifyOne(w *memoryWatcher, events []memoryEvent) {
 			}
 		case e.stores && w.stores != nil:
 			w.stores()
+		case e.access && w.access != nil:
+			w.access()
 		}
 	}
 }

@@ -1,0 +1,93 @@
+package identity
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/access"
+)
+
+// maxBearerBytes limits a bearer token. It leaves room for a JWT with a few hundred groups.
+const maxBearerBytes = 16 << 10
+
+// These errors are sent to callers and logged, so none of them quotes the credential.
+var (
+	errNotBearer      = errors.New(`the Authorization header must have the form "Bearer TOKEN"`)
+	errSeveralHeaders = errors.New("the request has several Authorization headers; send one")
+	errLongBearer     = fmt.Errorf("the bearer token is longer than %d bytes", maxBearerBytes)
+	errUnknownToken   = errors.New("the bearer token is not valid; it may be mistyped, revoked or for another cluster")
+	errNoProvider     = errors.New("the bearer token looks like a JWT, but this node was started without --oidc-issuer")
+)
+
+// Authenticator implements access.Authenticator.
+type Authenticator struct {
+	*Store
+	Admin *AdminToken
+	// Provider is nil if the node does not accept JWTs.
+	Provider *Provider
+}
+
+var _ access.Authenticator = (*Authenticator)(nil)
+
+// Authenticate returns the caller of r. A bearer token takes precedence over a client certificate, even if it is not valid.
+func (a *Authenticator) Authenticate(r *http.Request) (*access.Principal, error) {
+	records := a.current.Load().snapshot
+	token, err := bearerToken(r.Header["Authorization"])
+	if err == nil {
+		return a.bearer(r.Context(), records, token)
+	}
+	hasNoToken := errors.Is(err, access.ErrNoCredentials) || errors.Is(err, errNotBearer)
+	if hasNoToken && r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
+		return certificatePrincipal(records, r.TLS.VerifiedChains, time.Now())
+	}
+	return nil, err
+}
+
+// bearerToken returns the token in the values of an Authorization header.
+func bearerToken(headers []string) (string, error) {
+	switch {
+	case len(headers) > 1:
+		return "", errSeveralHeaders
+	case len(headers) == 0 || headers[0] == "":
+		return "", access.ErrNoCredentials
+	}
+	scheme, token, _ := strings.Cut(headers[0], " ")
+	switch token = strings.Trim(token, " \t"); {
+	case !strings.EqualFold(scheme, "Bearer"):
+		return "", errNotBearer
+	case token == "":
+		return "", errUnknownToken
+	case len(token) > maxBearerBytes:
+		return "", errLongBearer
+	}
+	return token, nil
+}
+
+func (a *Authenticator) bearer(ctx context.Context, records *snapshot, token string) (*access.Principal, error) {
+	hash := access.HashOf(token)
+	if a.Admin.matches(&hash) {
+		return adminPrincipal, nil
+	}
+	// The time that the lookup takes depends only on the hash, which reveals nothing about a secret.
+	if known := records.byHash[hash]; known != nil {
+		if known.ExpiredAt(time.Now()) {
+			return nil, fmt.Errorf("token %q expired at %s; ask an admin for a new one", known.Name, known.Expires.UTC().Format(time.RFC3339))
+		}
+		return &known.principal, nil
+	}
+	switch {
+	case strings.Count(token, ".") != 2:
+		return nil, errUnknownToken
+	case a.Provider == nil:
+		return nil, errNoProvider
+	}
+	verified, err := a.Provider.verify(ctx, token, hash)
+	if err != nil {
+		return nil, err
+	}
+	return verified.principalIn(records), nil
+}

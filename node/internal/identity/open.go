@@ -1,0 +1,135 @@
+package identity
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/node/internal/loop"
+)
+
+// openEvery is how often Open tries again while it waits for the control plane or for other founders.
+const openEvery = 50 * time.Millisecond
+
+// ErrNeedsAdminToken refuses a new cluster that other machines could reach without authentication.
+var ErrNeedsAdminToken = errors.New("other machines can reach this node, which needs enforced authentication; " +
+	"add --admin-token-file, listen on 127.0.0.1, or add --insecure if the network is trusted")
+
+var errAwaitingFounders = errors.New("other founding nodes have not started yet")
+
+// Open loads the access records of a registered store. It settles the mode of a new cluster, restores a mode that the control plane
+// has lost, and wraps the signing key under this node's keys. It waits for the control plane until ctx ends.
+func Open(ctx context.Context, cfg Config) (*Store, error) {
+	s := &Store{cfg: cfg, changing: make(chan struct{}, 1)}
+	saved, err := cfg.ModeFile.AuthMode()
+	if err != nil {
+		return nil, fmt.Errorf("read the saved authentication mode: %w", err)
+	}
+	if s.savedMode, err = decodeMode(saved); err != nil {
+		return nil, errors.New("the file auth-mode in the data directory is damaged; delete it, start the node, " +
+			"and check the mode with: carillon auth mode")
+	}
+	for lastKnown := s.savedMode; ; {
+		err := s.settle(ctx, lastKnown)
+		switch {
+		case err == nil:
+			return s, s.checkMode()
+		case errors.Is(err, errAwaitingFounders):
+			cfg.WaitFor("the other founding nodes, because one of them may have --admin-token-file")
+		case errors.Is(err, control.ErrUnavailable):
+			cfg.WaitFor("the control plane's access records")
+		default:
+			return nil, err
+		}
+		if err := loop.Sleep(ctx, openEvery); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// settle makes the changes of a start. It is safe to repeat.
+func (s *Store) settle(ctx context.Context, lastKnown modeRecord) error {
+	if err := s.checkLevels(ctx); err != nil {
+		return err
+	}
+	if err := s.change(ctx, func(v *snapshot) (values, error) { return s.planMode(v, lastKnown) }); err != nil {
+		return err
+	}
+	if v := s.current.Load(); v.has(control.FoundersKey) {
+		if len(foundersOf(v.snapshot)) == 0 && s.cfg.MustEnforce {
+			return ErrNeedsAdminToken
+		}
+		return errAwaitingFounders
+	}
+	err := s.change(ctx, func(v *snapshot) (values, error) { return s.planSigningKey(v), nil })
+	if errors.Is(err, control.ErrUpgradeIncomplete) {
+		return nil // followUpgrade creates the key later
+	}
+	return err
+}
+
+// planMode returns the change that a start makes to the mode.
+//
+// A new cluster has a list of founders, and no node serves while the list exists. A node with an admin token replaces it with the
+// mode enforce. A node without one removes itself, and deletes the list once it is empty, which leaves the mode off. A node that must
+// enforce never deletes it, so that a later start with an admin token still finds a new cluster.
+func (s *Store) planMode(v *snapshot, lastKnown modeRecord) (values, error) {
+	if lastKnown.Version > v.mode.Version {
+		mode := max(lastKnown.Mode, v.mode.Mode)
+		s.cfg.Logger.Warn("the control plane has lost changes to the access records; the authentication mode is restored from the data "+
+			"directory; check the tokens and bindings", "mode", mode.String())
+		return s.withMode(v, modeRecord{Mode: mode, Version: lastKnown.Version + 1}), nil
+	}
+	if !v.has(control.FoundersKey) {
+		return nil, nil
+	}
+	if s.cfg.HasAdminToken {
+		return s.withMode(v, modeRecord{Mode: access.Enforce, Version: v.mode.Version + 1}), nil
+	}
+	founders := foundersOf(v)
+	others := slices.DeleteFunc(slices.Clone(founders), func(store string) bool { return store == s.cfg.StoreUUID })
+	if s.hasOldNode.Load() {
+		others = nil // an old binary never removes itself, and the cluster cannot enforce anyway
+	}
+	switch {
+	case len(others) == 0 && !s.cfg.MustEnforce:
+		return values{control.FoundersKey: nil}, nil
+	case len(others) < len(founders):
+		return values{control.FoundersKey: encode(others)}, nil
+	}
+	return nil, nil
+}
+
+// withMode returns the change that sets the mode. It includes the signing key, so that no node sees the mode without the key.
+func (s *Store) withMode(v *snapshot, mode modeRecord) values {
+	changed := values{modeKey: encode(mode), control.FoundersKey: nil}
+	if !v.has(signingKeyKey) {
+		changed[signingKeyKey] = s.sealSigningKey(newSigningKey())
+	}
+	return changed
+}
+
+func foundersOf(v *snapshot) (stores []string) {
+	_ = json.Unmarshal(v.records.Values[control.FoundersKey], &stores) // a damaged list names no store to wait for
+	return stores
+}
+
+// checkMode compares the cluster's mode with what this node's flags ask for.
+func (s *Store) checkMode() error {
+	mode := s.current.Load().mode.Mode
+	switch {
+	case mode == access.Enforce:
+	case s.cfg.MustEnforce:
+		return fmt.Errorf("other machines can reach this node, which needs enforced authentication, but the cluster's mode is %s; "+
+			"start with --insecure and --admin-token-file, run `carillon auth mode enforce`, and then remove --insecure", mode)
+	case s.cfg.HasAdminToken:
+		s.cfg.Logger.Warn("authentication is not enforced: --admin-token-file does not change the mode of an existing cluster; "+
+			"to change it, run: carillon auth mode enforce", "mode", mode.String())
+	}
+	return nil
+}

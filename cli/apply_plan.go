@@ -94,7 +94,14 @@ func (s *step) decide(ctx context.Context, c *call) error {
 		}
 	}
 	s.planned = specIn(planned.GetJob())
-	s.changes = manifest.Compare(specIn(s.current), s.planned)
+	if planned.GetJob().GetRedacted() {
+		s.planned = withProtectedFields(s.planned, s.job.Spec)
+	}
+	if !s.current.GetRedacted() {
+		s.changes = manifest.Compare(specIn(s.current), s.planned)
+	} else if s.changes, err = s.compareRedacted(ctx, c, planned.GetOutcome()); err != nil {
+		return err
+	}
 	version := s.job.Version
 	switch {
 	case s.current == nil && version != 0:

@@ -34,6 +34,7 @@ func serverFlags(category string) []cli.Flag {
 			Name: "addr", EnvVars: []string{"CARILLON_ADDR"}, Value: client.DefaultAddress, Category: category,
 			Usage: "Server `ADDRESS` as host:port or a URL; separate several with commas",
 		},
+		text("context", "`NAME` of the saved context to use instead of the current one"),
 		text("token-file", "`FILE` with the bearer token; read again when it changes"),
 		text("token", "Bearer `TOKEN`; other users can see a command line, so prefer the variable or --token-file"),
 		text("tls-ca", "PEM `FILE` with the authorities that verify the server, instead of the system's"),
@@ -58,11 +59,17 @@ func withCommonFlags(own []cli.Flag) []cli.Flag {
 	})...)
 }
 
-// override replaces the settings for which c has a flag or an environment variable.
+// settings maps the names of flags to the text fields that they set.
+func (n *connection) settings() map[string]*string {
+	return map[string]*string{
+		"addr": &n.Addr, "tenant": &n.Tenant, "token": &n.Token, "token-file": &n.TokenFile,
+		"tls-ca": &n.CA, "tls-client-cert": &n.ClientCert, "tls-client-key": &n.ClientKey,
+	}
+}
+
+// override replaces the settings for which c has a flag or an environment variable. A token and a token file replace each other.
 func (n *connection) override(c *cli.Context) error {
-	for flag, field := range map[string]*string{
-		"addr": &n.Addr, "tenant": &n.Tenant, "tls-ca": &n.CA, "tls-client-cert": &n.ClientCert, "tls-client-key": &n.ClientKey,
-	} {
+	for flag, field := range n.settings() {
 		if c.IsSet(flag) {
 			*field = c.String(flag)
 		}
@@ -109,11 +116,63 @@ func addressURLs(list, scheme string) (urls []string) {
 	return urls
 }
 
-// resolveConnection returns the settings that the flags and the environment select.
+// resolveConnection returns the settings for a command. A flag overrides the environment, which overrides the context.
 func (p *program) resolveConnection(c *cli.Context) (connection, error) {
-	n := connection{Tenant: defaultTenant}
-	err := n.override(c)
+	n, err := p.selectedContext(c)
+	if err != nil {
+		return n, err
+	}
+	own := n.narrowed(c.String("addr"))
+	err = n.override(c)
+	if c.IsSet("addr") && strings.Contains(own, "https://") { // host:port must not turn the context's TLS off
+		n.Addr = own
+	}
+	n.Tenant = cmp.Or(n.Tenant, defaultTenant)
 	return n, err
+}
+
+// selectedContext returns the settings of the named or the current context. If --addr names another server, the current context
+// does not apply at all, and a named one applies without its credentials.
+func (p *program) selectedContext(c *cli.Context) (connection, error) {
+	saved, err := loadContexts()
+	if err != nil {
+		return connection{}, err
+	}
+	name := cmp.Or(c.String("context"), saved.Current)
+	if name == "" {
+		return connection{}, nil
+	}
+	n, err := saved.find(name)
+	switch {
+	case err != nil: // not exitNotFound, which scripts take to be about the command's object
+		return n, usage(c, "%s", err)
+	case !c.IsSet("addr") || n.narrowed(c.String("addr")) != "":
+		return n, nil
+	case !c.IsSet("context"):
+		return connection{}, nil
+	}
+	return connection{Tenant: n.Tenant, CA: n.CA}, printLine(p.stderr,
+		"Calling %s without the credentials of context %s, which is for %s. Unset --addr and CARILLON_ADDR to use that address.",
+		c.String("addr"), name, n.address())
+}
+
+// narrowed returns the addresses in list as URLs if all of them are n's own, and "" otherwise. An address without a scheme gets
+// the one that it has in n.
+func (n *connection) narrowed(list string) string {
+	if n.Addr == "" {
+		return ""
+	}
+	own := addressURLs(n.address(), "http")
+	urls, plain := addressURLs(list, "https"), addressURLs(list, "http")
+	for i := range urls {
+		if !slices.Contains(own, urls[i]) {
+			urls[i] = plain[i]
+		}
+		if !slices.Contains(own, urls[i]) {
+			return ""
+		}
+	}
+	return strings.Join(urls, ",")
 }
 
 // newClient returns a client for n. It reads the files that n names, and does not connect.

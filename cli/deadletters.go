@@ -112,6 +112,9 @@ func (p *program) exportDeadLetters(_ context.Context, c *call) error {
 		if err != nil {
 			return errors.Join(err, out.Flush())
 		}
+		if e.GetRedacted() {
+			return errors.Join(redactedExportError("dead letter", e.GetId()), out.Flush())
+		}
 		body, err := protojson.Marshal(e)
 		if err != nil {
 			return fmt.Errorf("encode dead letter %s: %w", e.GetId(), err)
@@ -210,7 +213,7 @@ func (p *program) showDeadLetterTask(c *call, done, requestID string, task *cari
 
 // isAmbiguous reports whether the request may have taken effect despite err.
 func isAmbiguous(c *call, err error) bool {
-	if err == nil {
+	if err == nil || errors.Is(err, client.ErrTLS) {
 		return false
 	}
 	code := exitCode(c.Context.Context, err)

@@ -89,5 +89,8 @@ func drainingText(q *carillonv1.Queue) string {
 	if !q.GetDraining() {
 		return "no"
 	}
+	if q.GetBacklog() == nil { // the caller may not read all tenants
+		return "yes"
+	}
 	return "yes: " + leftText(q.GetBacklog())
 }

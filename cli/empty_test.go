@@ -74,12 +74,17 @@ func requiredFlags(c *cli.Command) (flags string) {
 	return flags
 }
 
+// hasVariable reports whether an environment variable sets one of c's flags.
+func hasVariable(c *cli.Command, variable string) bool {
+	return slices.ContainsFunc(c.Flags, func(f cli.Flag) bool { return slices.Contains(f.(cli.DocGenerationFlag).GetEnvVars(), variable) })
+}
+
 func TestEveryCommandRefusesAnEmptyTenantOrAddress(t *testing.T) {
 	for flag, variable := range map[string]string{"tenant": "CARILLON_TENANT", "addr": "CARILLON_ADDR"} {
 		t.Run(flag, func(t *testing.T) {
 			want := "--" + flag + " or " + variable + " is empty"
 			for name, c := range leafCommands() {
-				if !hasFlag(c, flag) {
+				if !hasVariable(c, variable) {
 					continue
 				}
 				line := name + requiredFlags(c)

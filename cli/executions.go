@@ -91,7 +91,7 @@ func attemptRows(e *carillonv1.Execution) (rows [][]string) {
 		for ; len(requeues) > 0 && requeues[0].GetAfterAttempt() < a.GetNumber(); requeues = requeues[1:] {
 			rows = append(rows, requeueCells(requeues[0], e.GetNominalTime()))
 		}
-		rows = append(rows, attemptCells(a, e.GetNominalTime()))
+		rows = append(rows, attemptCells(a, e))
 	}
 	for _, r := range requeues {
 		rows = append(rows, requeueCells(r, e.GetNominalTime()))
@@ -156,6 +156,9 @@ func executionRows(e *carillonv1.Execution) [][]string {
 			rows = append(rows, row)
 		}
 	}
+	if e.GetRedacted() {
+		rows = append(rows, hiddenRow("payload, progress, result and error text"))
+	}
 	if e.GetCancelRequested() {
 		rows = append(rows, []string{"cancel", "requested"})
 	}
@@ -209,7 +212,7 @@ func (p *program) printExecutions(
 			return []string{
 				e.GetId(), e.GetQueue(), stateOf(e), instant(e.GetNominalTime()),
 				fmt.Sprintf("%d/%d", e.GetAttempt(), e.GetMaxAttempts()), length(e.GetLateness()), orDash(lastWorker(e)),
-				firstLine(e.GetError()),
+				errorCell(e.GetError(), e.GetRedacted()),
 			}
 		})
 	if err != nil {

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -150,7 +151,17 @@ func dashed(name string) string {
 
 // nextStep returns a remedy for errors whose message does not include one, or "".
 func nextStep(err error) string {
+	var unverified *tls.CertificateVerificationError
 	switch {
+	case errors.As(err, &unverified):
+		return "Give the certificate of the server's authority with --tls-ca, and use an address that the server's certificate names."
+	case errors.Is(err, client.ErrTLS):
+		return "" // the message has the remedy
+	case errors.Is(err, client.ErrUnauthenticated):
+		return "Give a valid token with --token-file or $CARILLON_TOKEN, or select a context with --context. " +
+			"An admin can create a token with 'carillon tokens create'."
+	case errors.Is(err, client.ErrPermissionDenied):
+		return "'carillon auth whoami' shows your grants. Check --tenant and the queue, or ask an admin for wider grants."
 	case isUnreachable(err):
 		return "Is a server running at that address? Start one with 'carillon serve', or choose another with --addr or $CARILLON_ADDR (--target for bench)."
 	case errors.Is(err, node.ErrDataDirInUse):

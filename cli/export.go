@@ -93,6 +93,7 @@ func eachToExport(ctx context.Context, c *call, do func(id string) error) (err e
 	defer func() { err = errors.Join(err, ids.close()) }()
 	for job, err := range c.client.ListJobs(ctx, &carillonv1.ListJobsRequest{
 		Tenant: c.tenant, Queue: c.String("queue"), IdPrefix: c.String("prefix"), Label: c.StringSlice("label"), PageSize: 1000,
+		ForExport: true,
 	}) {
 		if err == nil && !isHistory(job) {
 			err = ids.add(job.GetId())
@@ -115,6 +116,9 @@ func export(ctx context.Context, c *call, w *manifest.Writer, ids []string) erro
 			jobs[i], err = c.client.GetJob(ctx, &carillonv1.GetJobRequest{Id: id, Tenant: c.tenant})
 			if errors.Is(err, client.ErrNotFound) && c.NArg() == 0 {
 				return nil
+			}
+			if jobs[i].GetRedacted() {
+				return redactedExportError("job", id)
 			}
 			return err
 		})

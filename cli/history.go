@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"google.golang.org/protobuf/types/known/timestamppb"
-
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -82,7 +80,7 @@ func historyRows(h *carillonv1.GetJobHistoryResponse) [][]string {
 		head := append(clock.cells(e.GetNominalTime(), e.GetNominalLocal()), enum(e.GetKind(), "EXECUTION_KIND_"),
 			enum(e.GetState(), "EXECUTION_STATE_"))
 		if len(e.GetAttempts()) == 0 {
-			rows = append(rows, append(head, "-", "-", "-", "-", "-", "-", firstLine(e.GetError())))
+			rows = append(rows, append(head, "-", "-", "-", "-", "-", "-", errorCell(e.GetError(), e.GetRedacted())))
 		}
 		for _, life := range attemptRows(e) {
 			rows = append(rows, append(head, life...))
@@ -94,22 +92,24 @@ func historyRows(h *carillonv1.GetJobHistoryResponse) [][]string {
 		rows = append(rows, append(clock.cells(v.GetFrom(), v.GetFromLocal()), "range", whyText(v.GetWhy()),
 			fmt.Sprintf("%d until", v.GetCount()), instant(v.GetTo())))
 	}
+	// A late attempt does not say whether it was redacted, but the executions of the same job do.
+	redacted := slices.ContainsFunc(h.GetExecutions(), (*carillonv1.Execution).GetRedacted)
 	for _, l := range h.GetLateAttempts() {
 		rows = append(rows, append(clock.cells(l.GetRecordTime(), "-"), "late", "refused", "-", "-", "-", "-",
-			enum(l.GetOutcome(), "OUTCOME_"), orDash(l.GetWorker()), firstLine(l.GetError())))
+			enum(l.GetOutcome(), "OUTCOME_"), orDash(l.GetWorker()), errorCell(l.GetError(), redacted && l.GetError() == "")))
 	}
 	return rows
 }
 
 // attemptCells formats an attempt as a table row. Times on the same day as the nominal time omit the date.
-func attemptCells(a *carillonv1.Attempt, nominal *timestamppb.Timestamp) []string {
-	outcome := "running"
+func attemptCells(a *carillonv1.Attempt, e *carillonv1.Execution) []string {
+	nominal, outcome := e.GetNominalTime(), "running"
 	if a.GetOutcome() != carillonv1.Outcome_OUTCOME_UNSPECIFIED {
 		outcome = enum(a.GetOutcome(), "OUTCOME_")
 	}
 	return []string{
 		fmt.Sprint(a.GetNumber()), instantOf(nominal, a.GetStartTime()), length(a.GetLateness()), instantOf(nominal, a.GetEndTime()),
 		outcome,
-		orDash(a.GetWorker()), firstLine(a.GetError()),
+		orDash(a.GetWorker()), errorCell(a.GetError(), e.GetRedacted()),
 	}
 }

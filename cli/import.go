@@ -271,6 +271,9 @@ func pause(ctx context.Context, d time.Duration) {
 // isTemporary reports whether a line should be retried. An overloaded server is temporary. An exhausted quota, which carries no
 // retry hint, is not, because it may never free up.
 func isTemporary(err error) bool {
+	if errors.Is(err, client.ErrTLS) {
+		return false
+	}
 	var failed *client.Error
 	return errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrOverloaded) && errors.As(err, &failed) && failed.NotApplied
 }

@@ -160,6 +160,9 @@ func jobRows(j *carillonv1.Job) [][]string {
 		optional("priority", fmt.Sprint(j.GetPriority()))
 	}
 	optional("fairness key", j.GetFairnessKey())
+	if j.GetRedacted() {
+		rows = append(rows, hiddenRow("payload, payload ref, headers and error text"))
+	}
 	optional("payload", data(j.GetPayload()))
 	optional("payload ref", j.GetPayloadRef())
 	optional("content type", j.GetContentType())

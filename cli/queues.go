@@ -251,8 +251,12 @@ func (p *program) listQueues(ctx context.Context, c *call) error {
 			version = fmt.Sprint(q.GetVersion())
 		}
 		b := q.GetBacklog()
+		ready, oldest, claims := readyText(b), instant(b.GetOldestReadyTime()), fmt.Sprint(b.GetWaitingClaims())
+		if b == nil { // the caller may not read all tenants
+			ready, oldest, claims = hidden, hidden, hidden
+		}
 		return []string{
-			q.GetName(), readyText(b), instant(b.GetOldestReadyTime()), fmt.Sprint(b.GetWaitingClaims()),
+			q.GetName(), ready, oldest, claims,
 			pausedText(q.GetPaused(), q.GetPauseReason()), drainingText(q), length(q.GetRetention()), length(q.GetDeadRetention()), version,
 			queueLimitsText(q),
 		}

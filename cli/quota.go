@@ -93,6 +93,12 @@ func quotaRows(t *carillonv1.Tenant) [][]string {
 			most = f.text(f.most)
 		}
 		text := f.text(f.have) + " of " + most
+		if t.GetUsage() == nil { // the caller may not read all queues
+			text = "at most " + most
+			if f.most == 0 {
+				text = "no limit"
+			}
+		}
 		if t.GetUsage().GetCounting() {
 			text += ", still counting"
 		}

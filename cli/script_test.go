@@ -34,6 +34,11 @@ func TestMain(m *testing.M) {
 		stop()
 		os.Exit(code)
 	}
+	// The tests must not use the contexts or the credentials of whoever runs them.
+	for _, f := range serverFlags("") {
+		os.Unsetenv(variableOf(f.Names()[0]))
+	}
+	os.Setenv(configVariable, os.DevNull)
 	goleak.VerifyTestMain(m)
 }
 

@@ -107,7 +107,9 @@ func apiCommands() (names []string) {
 		}
 		return 1
 	}
-	names = slices.DeleteFunc(slices.Sorted(maps.Keys(leaves)), func(name string) bool { return !hasFlag(leaves[name], "tenant") })
+	names = slices.DeleteFunc(slices.Sorted(maps.Keys(leaves)), func(name string) bool {
+		return !hasFlag(leaves[name], "tenant") || !hasFlag(leaves[name], "context")
+	})
 	slices.SortStableFunc(names, func(a, b string) int { return rank(a) - rank(b) })
 	return names
 }

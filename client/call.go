@@ -70,6 +70,9 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 				c.endpoints.suspect(at)
 			}
 		}
+		if failed.Code == connect.CodeUnauthenticated && c.own != nil && c.options.tls != nil && c.options.tls.GetClientCertificate != nil {
+			c.own.CloseIdleConnections() // only a new connection can present a renewed certificate
+		}
 		if tlsFailures++; !errors.Is(failed, ErrTLS) {
 			tlsFailures = 0
 		}

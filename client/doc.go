@@ -53,6 +53,19 @@
 // once. The key is random by default. Set [Job.IdempotencyKey] if your own program may
 // repeat the call, for example after a crash.
 //
+// # TLS and credentials
+//
+// For a secured server, use an https address and pass a token:
+//
+//	c, err := client.New("https://carillon.example.com:7070",
+//		client.WithTokenFile("/run/secrets/carillon-token"))
+//
+// [WithTLS] adds a private certificate authority or a client certificate. Calls fail
+// with [ErrUnauthenticated] or [ErrPermissionDenied] and are not retried, except by a
+// [Worker]. Without permission to read payloads, jobs and executions arrive with
+// Redacted set and without payloads, headers, results and error text. Do not write such
+// a job back with [Client.PutJob], which would erase those fields.
+//
 // # Errors
 //
 // Use [errors.Is] to compare an error with [ErrInvalid], [ErrNotFound],

@@ -31,8 +31,8 @@ var (
 	// ErrStaleLease means that a lease token is no longer valid, because the execution
 	// has ended or was delivered again. It also matches [ErrFailedPrecondition].
 	ErrStaleLease = fmt.Errorf("stale lease: %w", ErrFailedPrecondition)
-	// ErrOverloaded means that the server is shedding load or the tenant's quota is
-	// full. Nothing was applied. A full quota is not retried and has no
+	// ErrOverloaded means that the server is shedding load, a rate limit is exceeded or
+	// the tenant's quota is full. Nothing was applied. A full quota is not retried and has no
 	// [Error.RetryAfter], because capacity returns only when some of the tenant's work
 	// ends.
 	ErrOverloaded = errors.New("overloaded")
@@ -91,7 +91,9 @@ type Error struct {
 	// fromServer is true if the server sent the error, and false if it arose in
 	// transport.
 	fromServer bool
-	cause      error
+	// ofItem is true if the error is that of one item in a batch.
+	ofItem bool
+	cause  error
 }
 
 // Violation names a field of a request and what is wrong with it.
@@ -173,7 +175,7 @@ func newError(err error) *Error {
 // newItemError converts the error of one batch item. A code that this library does not
 // know becomes CodeUnknown.
 func newItemError(item *carillonv1.ItemError) *Error {
-	e := &Error{Code: connect.CodeUnknown, Message: item.GetMessage(), fromServer: true}
+	e := &Error{Code: connect.CodeUnknown, Message: item.GetMessage(), fromServer: true, ofItem: true}
 	if err := e.Code.UnmarshalText([]byte(item.GetCode())); err != nil {
 		e.Code, e.Message = connect.CodeUnknown, item.GetCode()+": "+item.GetMessage()
 	}
@@ -212,8 +214,17 @@ func (e *Error) shouldFailOver() bool {
 }
 
 // overload reports whether the server shed the call or was too slow for it, so that a retry would add to its load.
+// A rate limit is not overload: the server is healthy, and its hint paces the retries.
 func (e *Error) overload() bool {
-	return e.Code == connect.CodeResourceExhausted || e.Code == connect.CodeDeadlineExceeded
+	return e.Code == connect.CodeResourceExhausted && !strings.Contains(e.Message, "rate limit") || e.Code == connect.CodeDeadlineExceeded
+}
+
+// needsCredentials reports whether err could be cured by another token or other grants.
+// The denial of one item in a worker's report could not: it is about that lease.
+func needsCredentials(err error) bool {
+	var failed *Error
+	return errors.As(err, &failed) &&
+		(failed.Code == connect.CodeUnauthenticated || failed.Code == connect.CodePermissionDenied && !failed.ofItem)
 }
 
 // retryable reports whether the call may be sent again. A call that is not idempotent

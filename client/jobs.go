@@ -9,8 +9,8 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// GetJob returns a job, including its payload. It returns [ErrNotFound] if the job
-// does not exist or was deleted.
+// GetJob returns a job, including its payload unless Redacted is set. It returns
+// [ErrNotFound] if the job does not exist or was deleted.
 func (c *Client) GetJob(ctx context.Context, req *carillonv1.GetJobRequest) (*carillonv1.Job, error) {
 	res, err := unary(ctx, c, idempotent, c.jobs.GetJob, req)
 	return res.GetJob(), err

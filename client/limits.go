@@ -62,6 +62,8 @@ const (
 	slotsLinger = 10 * time.Millisecond
 	// gateDelay is how long to wait before calling a Gate again that admitted nothing.
 	gateDelay = time.Second
+	// denialLogInterval is how often a worker repeats that its claims are denied.
+	denialLogInterval = time.Minute
 	// drainTimeout is the minimum time for which a stopping worker retries completions
 	// after its last handler has returned.
 	drainTimeout = 10 * time.Second

@@ -204,7 +204,9 @@ func defaultName() string {
 }
 
 // Run claims and runs executions until ctx is cancelled or the server permanently
-// rejects a claim. It keeps retrying while the server is unreachable.
+// rejects a claim. It keeps retrying while the server is unreachable or refuses the
+// worker's credentials, so that it recovers when a token is replaced. [ErrTLS] ends Run
+// only on the first claim, where it points to a wrong configuration.
 //
 // Run then shuts down gracefully. It stops claiming, gives running handlers
 // [WorkerConfig.Grace] to finish, cancels their contexts with [ErrShutdown] and waits
@@ -229,7 +231,7 @@ func (w *Worker) Run(ctx context.Context) error {
 // server already granted are recovered instead of left to expire.
 func (r *run) claims(ctx context.Context) error {
 	id, n := newKey(), 0 // n is 0 until the claim is sent
-	for failures := 0; ; {
+	for failures, isFirst := 0, true; ; {
 		free := r.slots.wait(ctx)
 		if ctx.Err() != nil {
 			r.executions.Go(func() { r.reclaim(id, n) })
@@ -253,13 +255,18 @@ func (r *run) claims(ctx context.Context) error {
 		case ctx.Err() != nil:
 			r.executions.Go(func() { r.reclaim(id, n) })
 			return nil
-		case isFinal(err):
+		case needsCredentials(err):
+			failures++
+			r.logClaimDenial(err)
+			sleep(ctx, backoff(failures+4, 0))
+		case isFinal(err), isFirst && errors.Is(err, ErrTLS):
 			return fmt.Errorf("claim executions: %w", err)
 		default:
 			failures++
 			r.log.Warn("claim failed", "error", err)
 			sleep(ctx, backoff(failures+4, 0))
 		}
+		isFirst = false
 	}
 }
 
@@ -315,9 +322,20 @@ func (r *run) logClaimFailure(failed *Error, address string, delay time.Duration
 	r.log.Warn("claim failed, retrying until the server responds", "error", failed, "next", address, "delay", delay)
 }
 
+// logClaimDenial logs a denied claim, at most once per denialLogInterval. It runs on the
+// claim loop's goroutine.
+func (r *run) logClaimDenial(err error) {
+	if time.Since(r.denialLogged) < denialLogInterval {
+		return
+	}
+	r.denialLogged = time.Now()
+	r.log.Error("claim denied, retrying until the credentials are accepted: the worker needs the worker role for all its queues",
+		"queues", r.worker.config.Queues, "error", err)
+}
+
 func (r *run) logClaimRecovery() {
-	if r.claimFailing {
-		r.claimFailing = false
+	if r.claimFailing || !r.denialLogged.IsZero() {
+		r.claimFailing, r.denialLogged = false, time.Time{}
 		r.log.Info("claims are succeeding again")
 	}
 }

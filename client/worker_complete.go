@@ -26,7 +26,7 @@ func (c *completion) bytes() int { return c.size }
 // too long, settle reports a failure instead, so that the execution is not left
 // leased.
 func (r *run) settle(item *carillonv1.CompleteItem) {
-	replaced := false
+	replaced, denied := false, false
 	for tries := 1; ; tries++ {
 		err := r.completeMerged(item)
 		if err == nil {
@@ -47,6 +47,11 @@ func (r *run) settle(item *carillonv1.CompleteItem) {
 			log.Warn("outcome rejected, reporting the attempt as failed instead", "error", err)
 			item.Outcome = failure(&carillonv1.Failed{Error: errorText(fmt.Errorf("outcome refused: %w", err))})
 			replaced = true
+		case needsCredentials(err):
+			if !denied {
+				log.Warn("completion denied, retrying until the credentials are accepted", "error", err)
+			}
+			denied, tries = true, max(tries, 5)
 		case isFinal(err):
 			log.Error("completion rejected", "error", err)
 			return

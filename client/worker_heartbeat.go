@@ -210,7 +210,7 @@ func (r *run) flushProgress(e *Execution) {
 		}
 		var failed *Error
 		err := r.sendBeats([]*Execution{e}, []heartbeat{b})
-		if !errors.As(err, &failed) || !failed.retryable(true) || !sleep(r.work, backoff(tries, failed.RetryAfter)) {
+		if !errors.As(err, &failed) || !failed.retryable(true) && !needsCredentials(err) || !sleep(r.work, backoff(tries, failed.RetryAfter)) {
 			return
 		}
 	}

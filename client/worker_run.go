@@ -28,6 +28,8 @@ type run struct {
 	handler Handler
 	// claimFailing is set from when a claim failure is logged until a claim succeeds.
 	claimFailing bool
+	// denialLogged is when a denied claim was last logged, or zero if one has succeeded since.
+	denialLogged time.Time
 
 	// work is the context of heartbeats and completions. It outlives Run's context, so
 	// that they continue during shutdown.

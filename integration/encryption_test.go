@@ -16,6 +16,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/node"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
 // The markers share no text, so compression leaves the first occurrence of each in a block intact.
@@ -210,7 +211,7 @@ func TestAClusterIsEncryptedNodeByNode(t *testing.T) {
 }
 
 // A node with an empty directory receives the markers only in snapshots. The rescue then shows that they are on its disk.
-func TestReceivedSnapshotsAreEncryptedAndCanBeRescued(t *testing.T) {
+func TestReceivedSnapshotsAreEncryptedAndTheirRescueIsAudited(t *testing.T) {
 	t.Parallel()
 	f := votingFleet(t)
 	f.nodes[0].storeMarkers()
@@ -239,4 +240,12 @@ func TestReceivedSnapshotsAreEncryptedAndCanBeRescued(t *testing.T) {
 	s.start()
 	s.wantMarkersServed()
 	s.wantMarkersOnDisk("")
+	auditLog := carillonv1connect.NewAuditServiceClient(s.http, s.url(""))
+	await(t, time.Minute, "the rescue is in the audit log", func() bool {
+		page, err := try(auditLog.ListAuditRecords, &carillonv1.ListAuditRecordsRequest{})
+		return err == nil && slices.ContainsFunc(page.GetRecords(), func(r *carillonv1.AuditRecord) bool {
+			return r.GetAction() == "Rescue" && r.GetTarget() == "node/n3" && strings.HasPrefix(r.GetActor(), "os:") &&
+				r.GetCategory() == carillonv1.AuditCategory_AUDIT_CATEGORY_RECOVERY
+		})
+	})
 }

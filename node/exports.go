@@ -45,7 +45,7 @@ func (d *DataDir) EtcdDir() string { return d.dir.EtcdDir() }
 // PebbleDir returns the directory of the shards' database.
 func (d *DataDir) PebbleDir() string { return d.dir.PebbleDir() }
 
-// TLSDir returns the directory of the certificate that the node presents to its peers.
+// TLSDir returns the directory in which earlier releases kept the node's certificate. A start removes it.
 func (d *DataDir) TLSDir() string { return d.dir.TLSDir() }
 
 // TLSFiles returns the paths of the files in TLSDir.

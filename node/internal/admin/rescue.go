@@ -12,6 +12,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/node/internal/audit"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/replica"
@@ -237,10 +238,14 @@ func (r *Rescue) inspectShard(shard uint32, names map[string]string) (RescueShar
 // shards at once. If acceptLost is set, shards that cannot be rescued are recreated empty. If the rescue is not possible, the
 // error wraps ErrNoRescue.
 //
-// An interrupted rescue must be run again. No node starts on the directory until it has finished.
+// An interrupted rescue must be run again. No node starts on the directory until it has finished. Each run first leaves a
+// record, which the node adds to the audit log when it starts.
 func (r *Rescue) Run(ctx context.Context, acceptLost bool) error {
 	if err := r.Possible(acceptLost); err != nil {
 		return err
+	}
+	if err := audit.LeaveRecord(r.dir.String(), r.auditAction()); err != nil {
+		return fmt.Errorf("begin rescue: %w", err)
 	}
 	if err := r.dir.BeginRescue(); err != nil {
 		return fmt.Errorf("begin rescue: %w", err)

@@ -83,9 +83,9 @@ type Dir struct {
 //	ident   the store's identity
 //	DATAKEY the key of an encrypted store, wrapped with the operator's key
 //	etcd/   the data of the control plane's etcd member
-//	tls/    the certificate that this start presents to other nodes
 //	pebble/ the shards
 //	RESCUE  present while a rescue is unfinished
+//	AUDIT-* audit records that the next start adds to the audit log
 func Open(path, name string) (*Dir, error) {
 	d, err := Lock(path, name)
 	if err != nil {
@@ -206,10 +206,10 @@ func (d *Dir) Ident() Ident {
 	return d.ident
 }
 
-// TLSDir returns the directory of the certificate that this node presents to other nodes.
+// TLSDir returns the directory in which earlier releases kept the node's certificate. A start removes it.
 func (d *Dir) TLSDir() string { return d.file(tlsDir) }
 
-// TLSFiles returns the paths of the files in TLSDir, for etcd.
+// TLSFiles returns the paths of the files in TLSDir.
 func (d *Dir) TLSFiles() control.TLSFiles {
 	return control.TLSFiles{
 		CA:   filepath.Join(d.TLSDir(), peer.CAFile),

@@ -50,6 +50,11 @@ func run(m *testing.M) int {
 		return 1
 	}
 	defer os.RemoveAll(dir)
+	// The commands that the tests run must not use the developer's saved contexts.
+	if err := os.Setenv("CARILLON_CONFIG", filepath.Join(dir, "contexts.json")); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
 	binary, steppedBinary = filepath.Join(dir, "carillon"), filepath.Join(dir, "carillon-stepped")
 	for _, args := range [][]string{
 		{"build", "-o", binary, ".."},

@@ -34,6 +34,9 @@ var commands = map[protoreflect.Name]string{
 	"GetCluster": "cluster status", "TransferLeader": "cluster transfer", "DrainNode": "cluster drain",
 	"UndrainNode": "cluster undrain", "RemoveNode": "cluster remove-node", "ReplaceStore": "cluster replace-store",
 	"VerifyCluster": "cluster verify", "GetClock": "clock show", "AdvanceClock": "clock advance",
+	"WhoAmI": "auth whoami", "SetAuthMode": "auth mode", "CreateToken": "tokens create", "ListTokens": "tokens list",
+	"RevokeToken": "tokens revoke", "PutBinding": "bindings put", "ListBindings": "bindings list", "DeleteBinding": "bindings delete",
+	"ListAuditRecords": "audit list",
 }
 
 // workerCalls are the calls that client.Worker makes. They have no command and no client method of their own.

@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
 )
@@ -84,14 +85,14 @@ func (g *guardedScene) Authenticate(r *http.Request) (*access.Principal, error) 
 
 func (g *guardedScene) TakeCaller(access.Caller, int) error {
 	if g.limited {
-		return &access.Limited{Reason: "caller", RetryAfter: 2e9}
+		return &access.Limited{Reason: "caller", RetryAfter: 2 * time.Second}
 	}
 	return nil
 }
 
 func (g *guardedScene) TakeTenant(tenant string, n int) error {
 	if g.tenantLimit > 0 && g.charged[tenant] >= g.tenantLimit {
-		return &access.Limited{Reason: "tenant", RetryAfter: 2e9}
+		return &access.Limited{Reason: "tenant", RetryAfter: 2 * time.Second}
 	}
 	g.charged[tenant] += n
 	return nil

@@ -18,7 +18,7 @@ func TestLeaseTokensRoundTrip(t *testing.T) {
 
 // The encoding is a promise: tokens given out before an upgrade are completed after it.
 func TestLeaseTokenIsPinned(t *testing.T) {
-	if got, want := (leaseToken{shard: shard: 3, fencing: fencing: 12345}).String(), "AQO5YM9craI"; got != want {
+	if got, want := (leaseToken{shard: 3, fencing: 12345}).String(), "AQO5YM9craI"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

@@ -9,7 +9,10 @@ import (
 
 // What a token says survives it, at the edges of its numbers, too.
 func TestLeaseTokensRoundTrip(t *testing.T) {
-	for _, want := range []leaseToken{{0, 1}, {1, 1}, {64, 1 << 32}, {math.MaxUint32, math.MaxUint64}} {
+	for _, want := range []leaseToken{
+		{fencing: 1}, {shard: 1, fencing: 1}, {shard: 64, fencing: 1 << 32}, {shard: math.MaxUint32, fencing: math.MaxUint64},
+		{shard: math.MaxUint32, fencing: math.MaxUint64, isSigned: true, signature: [signatureBytes]byte{1, 15: 2}},
+	} {
 		if got, err := parseLeaseToken(want.String()); err != nil || got != want {
 			t.Errorf("%v came back as %v, %v", want, got, err)
 		}

@@ -30,7 +30,7 @@ RELEASE        = 1dfba2b
 RELEASE_SOURCE = bin/.release-$(RELEASE)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build demo cluster test-short test test-pure test-other test-race integration sim drills cases fuzz bench lint fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts clean
+.PHONY: help setup build demo cluster secure-cluster test-short test test-pure test-other test-race integration sim drills cases fuzz bench lint fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts clean
 
 help: ## Print this help
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -48,6 +48,9 @@ demo: build ## Run a short demonstration with a server, jobs, a worker, a retry 
 
 cluster: build ## Run a three-node cluster on ports 7171 to 7173 until Ctrl-C
 	./carillon cluster local --port 7171
+
+secure-cluster: build ## Run a cluster with TLS, authentication and encryption on ports 7181 to 7183 until Ctrl-C
+	./carillon cluster local --secure --data carillon-cluster/secure --port 7181
 
 test-short: ## Run the fast tests (about a minute with a warm build cache)
 	$(GO) test -p 4 -skip '^($(subst $(space),|,$(strip $(SLOW_TESTS))))' $(filter-out $(SLOW_PACKAGES),$(PACKAGES))

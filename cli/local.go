@@ -33,12 +33,15 @@ func (p *program) clusterLocalCommand() *cli.Command {
 		Name: "local", Usage: "Run a trial cluster on this machine until Ctrl-C",
 		Description: "Starts each node as a separate 'carillon serve' process and prints the logs, each line prefixed with the\n" +
 			"node's name. If a node exits or is killed, you can restart it with the command that is printed at startup.\n" +
-			"Running this command again with the same directory restarts the same cluster.",
+			"Running this command again with the same directory restarts the same cluster.\n\n" +
+			"With --secure, it keeps certificates, an admin token and an encryption key in the directory, and prints the\n" +
+			"environment variables for clients on standard output.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "data", Value: "carillon-cluster", Usage: "`DIRECTORY` that holds the nodes' data directories"},
 			&cli.IntFlag{Name: "nodes", Value: 3, Usage: "`NUMBER` of nodes, 3 to 9"},
 			&cli.IntFlag{Name: "port", Value: 7070, Usage: "`PORT` of the first node; the other nodes use the following ports"},
 			&cli.StringFlag{Name: "log-level", Value: "info", Usage: "Log `LEVEL`: debug, info, warn or error"},
+			&cli.BoolFlag{Name: "secure", Usage: "Use TLS, enforce authentication and encrypt the stored jobs"},
 		},
 		Action: func(c *cli.Context) error {
 			if err := checkArguments(c, ""); err != nil {
@@ -51,7 +54,7 @@ func (p *program) clusterLocalCommand() *cli.Command {
 			if port < 1 || port+nodes > 65536 {
 				return usage(c, "--port must be 1 to %d, is %d", 65536-nodes, port)
 			}
-			l := &local{dir: c.String("data"), out: p.stderr}
+			l := &local{dir: c.String("data"), secure: c.Bool("secure"), environment: p.stdout, out: p.stderr}
 			return l.run(c.Context, nodes, port, c.String("log-level"))
 		},
 	}
@@ -59,13 +62,19 @@ func (p *program) clusterLocalCommand() *cli.Command {
 
 // local runs a cluster of subprocesses. Each node has its own goroutines, and mu serializes their writes to out.
 type local struct {
-	dir string
+	dir    string
+	secure bool
+	// environment receives the variables for the clients of a secure cluster.
+	environment io.Writer
 
 	mu  sync.Mutex
 	out io.Writer
 }
 
 func (l *local) run(ctx context.Context, nodes, port int, level string) error {
+	if err := l.checkSecurity(); err != nil {
+		return err
+	}
 	if err := os.MkdirAll(l.dir, 0o700); err != nil {
 		return fmt.Errorf("create directory: %w", err)
 	}
@@ -77,37 +86,44 @@ func (l *local) run(ctx context.Context, nodes, port int, level string) error {
 	if err != nil {
 		return fmt.Errorf("find own executable: %w", err)
 	}
-	var peers []string
+	var addrs, peers, security []string
 	for i := range nodes {
-		peers = append(peers, fmt.Sprintf("n%d=127.0.0.1:%d", i+1, port+i))
+		addrs = append(addrs, fmt.Sprintf("127.0.0.1:%d", port+i))
+		peers = append(peers, fmt.Sprintf("n%d=%s", i+1, addrs[i]))
+	}
+	if l.secure {
+		if security, err = l.prepareSecurity(addrs); err != nil {
+			return err
+		}
 	}
 	group := new(errgroup.Group)
 	for i := range nodes {
 		name := fmt.Sprintf("n%d", i+1)
 		args := []string{
-			"serve", "--name", name, "--data", filepath.Join(l.dir, name), "--listen", fmt.Sprintf("127.0.0.1:%d", port+i),
+			"serve", "--name", name, "--data", filepath.Join(l.dir, name), "--listen", addrs[i],
 			"--peers", strings.Join(peers, ","), "--cluster-secret-file", secret, "--log-level", level,
 		}
+		args = append(args, security...)
 		l.print(name, shellWords(append([]string{binary}, args...)...))
 		group.Go(func() error { return l.node(ctx, name, binary, args) })
 	}
 	return group.Wait()
 }
 
-// makeSecret writes a random cluster secret to path unless the file already exists.
+// makeSecret writes 64 random hexadecimal digits to path unless the file already exists.
 func makeSecret(path string) error {
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, os.ErrExist) {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("create cluster secret: %w", err)
+		return fmt.Errorf("create secret: %w", err)
 	}
 	var b [32]byte
 	_, _ = rand.Read(b[:]) // it never fails, and fills b
 	_, err = file.WriteString(hex.EncodeToString(b[:]) + "\n")
 	if err := errors.Join(err, file.Close()); err != nil {
-		return fmt.Errorf("create cluster secret: %w", err)
+		return fmt.Errorf("create secret: %w", err)
 	}
 	return nil
 }

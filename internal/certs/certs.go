@@ -1,4 +1,5 @@
-// Package certs issues TLS certificates from a private authority, for local clusters, first deployments and tests.
+// Package certs issues TLS certificates from a private authority, for local clusters, first deployments and tests, and
+// reads PEM files.
 // An Authority is immutable and safe for concurrent use.
 package certs
 
@@ -110,6 +111,9 @@ func issue(template *x509.Certificate, lifetime time.Duration, issuer *Authority
 		issuer = &Authority{cert: template, signer: key}
 	}
 	template.NotBefore, template.NotAfter = time.Now().Add(-backdate), time.Now().Add(lifetime)
+	if template.NotAfter.After(issuer.cert.NotAfter) {
+		template.NotAfter = issuer.cert.NotAfter
+	}
 	der, err := x509.CreateCertificate(rand.Reader, template, issuer.cert, key.Public(), issuer.signer)
 	if err != nil {
 		return Pair{}, fmt.Errorf("issue a certificate for %q: %w", template.Subject.CommonName, err)

@@ -1,0 +1,271 @@
+package node
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"connectrpc.com/connect"
+
+	"github.com/carillon-scheduler/carillon/internal/certs"
+	"github.com/carillon-scheduler/carillon/node/peer"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
+)
+
+// tlsNode is a node with a certificate for callers, which a test can restart.
+type tlsNode struct {
+	cfg Config
+	// caller verifies the node's certificate.
+	caller *tls.Config
+	addr   string
+	ready  chan string
+	ended  chan error
+	stop   func()
+}
+
+func newTLSNode(t *testing.T, authority certs.Directory) *tlsNode {
+	t.Helper()
+	issued, err := authority.IssueServer(time.Hour, "127.0.0.1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	text, readErr := certs.ReadFile(issued.CAFile)
+	pool, err := certs.ParsePool(text)
+	if err := errors.Join(readErr, err); err != nil {
+		t.Fatal(err)
+	}
+	cfg := DefaultConfig()
+	cfg.DataDir, cfg.Listen, cfg.Shards, cfg.CacheBytes, cfg.MemTableBytes = t.TempDir(), "127.0.0.1:0", 2, 8<<20, 4<<20
+	cfg.Logger = slog.New(slog.NewTextHandler(testLog{t}, &slog.HandlerOptions{Level: slog.LevelError}))
+	cfg.Security = Security{TLSCertFile: issued.CertFile, TLSKeyFile: issued.KeyFile, TLSClientCAFile: issued.CAFile}
+	return &tlsNode{cfg: cfg, caller: &tls.Config{RootCAs: pool}}
+}
+
+func (n *tlsNode) start(t *testing.T) {
+	ctx, cancel := context.WithCancel(context.Background())
+	cfg, ready, ended := n.cfg, make(chan string, 1), make(chan error, 1)
+	cfg.Ready = func(r *Running) { ready <- r.Address }
+	go func() {
+		ended <- Run(ctx, cfg)
+		close(ended)
+	}()
+	n.ready, n.ended, n.stop = ready, ended, sync.OnceFunc(func() {
+		cancel()
+		if err := <-ended; err != nil {
+			t.Errorf("%s: %v", cfg.Name, err)
+		}
+	})
+	t.Cleanup(n.stop)
+}
+
+func (n *tlsNode) awaitReady(t *testing.T) {
+	t.Helper()
+	select {
+	case n.addr = <-n.ready:
+	case err := <-n.ended:
+		t.Fatalf("%s ended: %v", n.cfg.Name, err)
+	case <-time.After(2 * time.Minute):
+		t.Fatalf("%s is not ready", n.cfg.Name)
+	}
+}
+
+func (n *tlsNode) client(http2 bool) *http.Client {
+	transport := &http.Transport{TLSClientConfig: n.caller.Clone(), Protocols: new(http.Protocols), DisableKeepAlives: true}
+	transport.Protocols.SetHTTP1(!http2)
+	transport.Protocols.SetHTTP2(http2)
+	return &http.Client{Transport: transport}
+}
+
+// get returns the status and body of a response.
+func (n *tlsNode) get(t *testing.T, client *http.Client, url string) string {
+	t.Helper()
+	res, err := client.Get(url)
+	if err != nil {
+		return err.Error()
+	}
+	defer res.Body.Close()
+	var body bytes.Buffer
+	if _, err := body.ReadFrom(res.Body); err != nil {
+		t.Fatal(err)
+	}
+	return fmt.Sprint(res.StatusCode, " ", &body)
+}
+
+func (n *tlsNode) checkEveryProtocol(t *testing.T) {
+	t.Helper()
+	for _, c := range []struct {
+		name     string
+		http2    bool
+		protocol connect.ClientOption
+	}{
+		{"Connect", false, connect.WithProtoJSON()}, {"Connect", true, connect.WithProtoJSON()},
+		{"gRPC-web", false, connect.WithGRPCWeb()}, {"gRPC-web", true, connect.WithGRPCWeb()}, {"gRPC", true, connect.WithGRPC()},
+	} {
+		jobs := carillonv1connect.NewJobServiceClient(n.client(c.http2), "https://"+n.addr, c.protocol)
+		if _, err := jobs.ListJobs(t.Context(), connect.NewRequest(&carillonv1.ListJobsRequest{})); err != nil {
+			t.Errorf("%s, HTTP/2 %t: %v", c.name, c.http2, err)
+		}
+		jobs = carillonv1connect.NewJobServiceClient(n.client(false), "http://"+n.addr, c.protocol)
+		_, err := jobs.ListJobs(t.Context(), connect.NewRequest(&carillonv1.ListJobsRequest{}))
+		if connect.CodeOf(err) != connect.CodePermissionDenied {
+			t.Errorf("%s without TLS: %v", c.name, err)
+		}
+	}
+	for _, http2 := range []bool{false, true} {
+		if got := n.get(t, n.client(http2), "https://"+n.addr+"/v1/jobs"); !strings.HasPrefix(got, "200 ") {
+			t.Errorf("REST, HTTP/2 %t: %s", http2, got)
+		}
+	}
+}
+
+func TestSingleNodeServesEveryProtocolOverTLS(t *testing.T) {
+	n := newTLSNode(t, certs.Directory(t.TempDir()))
+	n.start(t)
+	n.awaitReady(t)
+	n.checkEveryProtocol(t)
+	if got := n.get(t, n.client(false), "https://"+n.addr+"/metrics"); !strings.Contains(got, "\ncarillon_tls_certificate_expiry_timestamp_seconds ") {
+		t.Errorf("the metrics lack the certificate's expiry: %.200s", got)
+	}
+	if err := os.WriteFile(n.cfg.Security.TLSKeyFile, []byte("-----BEGIN"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for began := time.Now(); !strings.Contains(n.get(t, n.client(false), "https://"+n.addr+"/v1/cluster"), `"tls_certificate"`); {
+		if time.Since(began) > time.Minute {
+			t.Fatal("a damaged key raised no alarm")
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
+}
+
+func TestUnusableTLSFilesFailTheStartBeforeAnythingIsOpened(t *testing.T) {
+	for flag, damage := range map[string]func(*Security){
+		"tls-cert: ":      func(s *Security) { s.TLSCertFile = s.TLSClientCAFile },
+		"tls-key: ":       func(s *Security) { s.TLSKeyFile += ".missing" },
+		"tls-client-ca: ": func(s *Security) { s.TLSClientCAFile = s.TLSKeyFile },
+	} {
+		cfg := newTLSNode(t, certs.Directory(t.TempDir())).cfg
+		damage(&cfg.Security)
+		if err := Run(t.Context(), cfg); err == nil || !strings.HasPrefix(err.Error(), flag) {
+			t.Errorf("got %v, want an error that starts with %q", err, flag)
+		}
+		if files, _ := os.ReadDir(cfg.DataDir); len(files) > 0 {
+			t.Errorf("%sthe data directory has %v", flag, files)
+		}
+	}
+}
+
+// newTLSCluster configures three nodes with etcd members and a fourth, which reaches etcd as a client.
+func newTLSCluster(t *testing.T, secretFile string) (nodes []*tlsNode) {
+	authority := certs.Directory(t.TempDir())
+	var peers []Peer
+	for i := range 4 {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer l.Close()
+		n := newTLSNode(t, authority)
+		n.cfg.Name, n.cfg.Listen, n.cfg.ClusterSecretFile = fmt.Sprint("n", i+1), l.Addr().String(), secretFile
+		nodes, peers = append(nodes, n), append(peers, Peer{Name: n.cfg.Name, Addr: n.cfg.Listen})
+	}
+	for _, n := range nodes[:3] {
+		n.cfg.Peers = peers[:3]
+	}
+	nodes[3].cfg.Join = []string{peers[0].Addr}
+	return nodes
+}
+
+// write stores a queue's settings, which needs etcd and the shards, and retries while leaders change.
+func (n *tlsNode) write(t *testing.T, queue string) {
+	t.Helper()
+	var got any
+	for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(50 * time.Millisecond) {
+		res, err := n.client(false).Post("https://"+n.addr+"/v1/queues", "application/json", strings.NewReader(`{"name":"`+queue+`"}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = res.Body.Close()
+		if got = res.Status; res.StatusCode < 300 || res.StatusCode == http.StatusConflict {
+			return
+		} else if res.StatusCode < 500 {
+			break
+		}
+	}
+	t.Fatalf("%s cannot create %s: %v", n.cfg.Name, queue, got)
+}
+
+// acceptsSecret reports whether the node serves etcd's peer protocol to a holder of the secret.
+func (n *tlsNode) acceptsSecret(t *testing.T, secretFile string) bool {
+	t.Helper()
+	secret, loadErr := peer.LoadSecret(secretFile)
+	credentials, err := peer.NewCredentials(secret, "test")
+	if err := errors.Join(loadErr, err); err != nil {
+		t.Fatal(err)
+	}
+	client := credentials.HTTPClient()
+	defer client.CloseIdleConnections()
+	client.Transport.(*http.Transport).TLSClientConfig.InsecureSkipVerify = true // it is the node that must refuse
+	return strings.HasPrefix(n.get(t, client, "https://"+n.addr+"/members"), "200 ")
+}
+
+func TestClusterWithTLSRotatesItsSecretWithoutDowntime(t *testing.T) {
+	oldSecret, newSecret := filepath.Join(t.TempDir(), "old"), filepath.Join(t.TempDir(), "new")
+	nodes := newTLSCluster(t, oldSecret)
+	leftover := filepath.Join(nodes[0].cfg.DataDir, "tls")
+	err := errors.Join(os.WriteFile(oldSecret, []byte("the old cluster secret"), 0o600), os.WriteFile(newSecret, []byte("the new cluster secret"), 0o600))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, n := range nodes[:3] {
+		n.start(t)
+	}
+	for _, n := range nodes[:3] {
+		n.awaitReady(t)
+	}
+	nodes[3].start(t)
+	nodes[3].awaitReady(t)
+	nodes[0].checkEveryProtocol(t)
+	// The next start finds a key, as it would after an earlier release.
+	if err := errors.Join(os.Mkdir(leftover, 0o700), os.WriteFile(filepath.Join(leftover, peer.KeyFile), []byte("PRIVATE KEY"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+
+	for round, secrets := range [][2]string{{oldSecret, newSecret}, {newSecret, oldSecret}, {newSecret, ""}} {
+		for i, n := range nodes {
+			n.stop()
+			nodes[(i+3)%4].write(t, fmt.Sprintf("without-%s-%d", n.cfg.Name, round))
+			n.cfg.ClusterSecretFile, n.cfg.AdditionalSecretFile = secrets[0], secrets[1]
+			n.start(t)
+			n.awaitReady(t)
+			n.write(t, fmt.Sprintf("through-%s-%d", n.cfg.Name, round))
+		}
+		if gotOld, gotNew := nodes[0].acceptsSecret(t, oldSecret), nodes[0].acceptsSecret(t, newSecret); gotOld != (round < 2) || !gotNew {
+			t.Errorf("after round %d the old secret is accepted: %t, the new one: %t", round+1, gotOld, gotNew)
+		}
+	}
+	for _, n := range nodes {
+		err := filepath.WalkDir(n.cfg.DataDir, func(path string, _ fs.DirEntry, _ error) error {
+			// Directories, and files that the running node has just removed, read as empty.
+			if content, _ := os.ReadFile(path); bytes.Contains(content, []byte("PRIVATE KEY")) {
+				return fmt.Errorf("%s has a private key", path)
+			}
+			return nil
+		})
+		if err != nil {
+			t.Error(err)
+		}
+	}
+}

@@ -1,4 +1,7 @@
 import { createClient, type Client, type Interceptor, type Transport } from "@connectrpc/connect";
+import type { TokenOptions } from "./auth.js";
+import { AccessService } from "./gen/carillon/v1/access_service_pb.js";
+import { AuditService } from "./gen/carillon/v1/audit_service_pb.js";
 import { ClusterService } from "./gen/carillon/v1/cluster_service_pb.js";
 import { ExecutionService } from "./gen/carillon/v1/execution_service_pb.js";
 import { JobService } from "./gen/carillon/v1/job_service_pb.js";
@@ -13,7 +16,7 @@ import { RetryingTransport } from "./retry.js";
 export const readMaxBytes = 48 << 20;
 
 /** What `connect` takes for every platform. */
-export interface ConnectOptions {
+export interface ConnectOptions extends TokenOptions {
   /** See the calls that go out, to add a header say. */
   interceptors?: Interceptor[];
 }
@@ -31,6 +34,8 @@ export class Carillon {
   readonly tenants: Client<typeof TenantService>;
   readonly pauses: Client<typeof PauseService>;
   readonly cluster: Client<typeof ClusterService>;
+  readonly access: Client<typeof AccessService>;
+  readonly audit: Client<typeof AuditService>;
   readonly #close: () => void;
 
   /** Takes a transport per node, and what closes them. See `connect` of `/node` and `/web`. */
@@ -44,6 +49,8 @@ export class Carillon {
     this.tenants = createClient(TenantService, transport);
     this.pauses = createClient(PauseService, transport);
     this.cluster = createClient(ClusterService, transport);
+    this.access = createClient(AccessService, transport);
+    this.audit = createClient(AuditService, transport);
     this.#close = () => {
       transport.drop();
       close();
@@ -57,10 +64,10 @@ export class Carillon {
 }
 
 /** Splits a list of addresses, `host:port` or URLs with commas between, into URLs without a slash at the end. */
-export function parseAddresses(addresses: string): string[] {
+export function parseAddresses(addresses: string, scheme = "http"): string[] {
   return addresses.split(",").map((part) => {
     const text = part.trim();
-    const url = new URL(text.includes("://") ? text : `http://${text}`);
+    const url = new URL(text.includes("://") ? text : `${scheme}://${text}`);
     if (url.protocol !== "http:" && url.protocol !== "https:") {
       throw new TypeError(`address ${text}: want http or https`);
     }

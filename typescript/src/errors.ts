@@ -62,8 +62,11 @@ export class CarillonError extends Error {
       return thrown;
     }
     const error = ConnectError.from(thrown);
+    if (error.cause instanceof UnauthenticatedError) {
+      return error.cause; // The transport has wrapped the failure of a token function.
+    }
     const hint = error.findDetails(RetryHintSchema)[0];
-    return new CarillonError(error.rawMessage, error.code, {
+    return newError(error.rawMessage, error.code, {
       violations: error.findDetails(FieldViolationSchema).map(({ field, description }) => ({ field, description })),
       fields: error.findDetails(IdempotencyConflictSchema)[0]?.fields,
       currentVersion: error.findDetails(VersionConflictSchema)[0]?.currentVersion,
@@ -79,13 +82,39 @@ export class CarillonError extends Error {
   static fromItem(item: ItemError): CarillonError {
     const code = codes.get(item.code);
     const message = code === undefined ? `${item.code}: ${item.message}` : item.message;
-    return new CarillonError(message, code ?? Code.Unknown, {
+    return newError(message, code ?? Code.Unknown, {
       violations: code === Code.InvalidArgument && item.field ? [{ field: item.field, description: item.message }] : [],
       fields: code === Code.AlreadyExists && item.field ? [item.field] : [],
       retryAfterMs: item.retryAfter && durationMs(item.retryAfter),
       notApplied: item.retryAfter !== undefined,
       answered: true,
     });
+  }
+}
+
+/** The credentials are missing, invalid, expired or revoked, or the token function failed. The call is not retried. */
+export class UnauthenticatedError extends CarillonError {
+  constructor(message: string, details: Details = {}) {
+    super(message, Code.Unauthenticated, details);
+  }
+}
+
+/** The caller's grants do not allow the call. It is not retried. */
+export class PermissionDeniedError extends CarillonError {
+  constructor(message: string, details: Details = {}) {
+    super(message, Code.PermissionDenied, details);
+  }
+}
+
+/** Returns an error of the most specific class for its code. */
+function newError(message: string, code: Code, details: Details): CarillonError {
+  switch (code) {
+    case Code.Unauthenticated:
+      return new UnauthenticatedError(message, details);
+    case Code.PermissionDenied:
+      return new PermissionDeniedError(message, details);
+    default:
+      return new CarillonError(message, code, details);
   }
 }
 

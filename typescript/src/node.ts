@@ -6,14 +6,19 @@ import {
   createGrpcWebTransport,
   Http2SessionManager,
 } from "@connectrpc/connect-node";
+import { interceptorsFor } from "./auth.js";
 import { Carillon, parseAddresses, readMaxBytes, type ConnectOptions } from "./client.js";
+import { sessionOptions, type TlsOptions } from "./tls.js";
 import { Worker, type Handler, type WorkerConfig } from "./worker.js";
 
 export * from "./index.js";
+export type { TlsOptions };
 
 export interface NodeOptions extends ConnectOptions {
   /** How calls are sent, all of them over HTTP/2. Default: `connect`. */
   protocol?: "connect" | "grpc" | "grpc-web";
+  /** Configures `https` connections. With it, an address without a scheme uses `https`. */
+  tls?: TlsOptions;
 }
 
 const transports = { connect: createConnectTransport, grpc: createGrpcTransport, "grpc-web": createGrpcWebTransport };
@@ -27,10 +32,12 @@ export function connect(addresses = "", options: NodeOptions = {}): Carillon {
   if (make === undefined) {
     throw new TypeError(`protocol ${options.protocol}: want connect, grpc or grpc-web`);
   }
-  const urls = parseAddresses(addresses || process.env.CARILLON_ADDR || "127.0.0.1:7070");
+  const urls = parseAddresses(addresses || process.env.CARILLON_ADDR || "127.0.0.1:7070", options.tls ? "https" : "http");
+  const interceptors = interceptorsFor(urls, options);
+  const tls = sessionOptions(options.tls);
   // A peer that vanished without a word is noticed by a ping: soon, if its calls can go to another.
   const pings = urls.length > 1 ? { pingIntervalMs: 3_000, pingTimeoutMs: 2_000 } : { pingIntervalMs: 15_000, pingTimeoutMs: 5_000 };
-  const sessions = urls.map((url) => new Http2SessionManager(url, pings));
+  const sessions = urls.map((url) => new Http2SessionManager(url, pings, tls));
   const nodes = urls.map((baseUrl, i) =>
     make({
       baseUrl,
@@ -38,7 +45,7 @@ export function connect(addresses = "", options: NodeOptions = {}): Carillon {
       sessionManager: sessions[i]!,
       useBinaryFormat: true,
       readMaxBytes,
-      interceptors: options.interceptors,
+      interceptors,
       // Payloads are small or opaque, and the network is near: gzip costs more than it saves.
       acceptCompression: [],
     }),

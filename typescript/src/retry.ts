@@ -16,6 +16,7 @@ import {
   type Transport,
   type UnaryResponse,
 } from "@connectrpc/connect";
+import { newTokenSecret } from "./auth.js";
 import { CarillonError, elsewhere, mayRepeat } from "./errors.js";
 import { ClusterService } from "./gen/carillon/v1/cluster_service_pb.js";
 import { backoff, firstDelayMs, sleep } from "./time.js";
@@ -49,7 +50,7 @@ const identities = ["idempotencyKey", "claimId", "requestId", "backfillId"];
 const repeatable = new Set([
   "CancelBackfill", "CancelExecution", "Complete", "CompleteExecution", "CreateQueue", "CreateTenant", "DeleteTenant",
   "DrainNode", "Heartbeat", "HeartbeatExecution", "RemoveNode", "ReplaceStore", "TransferLeader", "UndrainNode",
-  "VerifyCluster",
+  "VerifyCluster", "PutBinding", "SetAuthMode", "WhoAmI",
 ]);
 
 /** A transport over those of several nodes: it gives calls an identity, repeats them and throws {@link CarillonError}. */
@@ -211,6 +212,9 @@ interface Call<I extends DescMessage> {
 function identify<I extends DescMessage>(method: DescMethodUnary<I>, input: MessageInitShape<I>): Call<I> {
   const message = create(method.input, input);
   const fields = message as unknown as { [name: string]: unknown };
+  if (method.name === "CreateToken" && !fields.secret) {
+    return identify(method, { ...message, secret: newTokenSecret() } as MessageInitShape<I>);
+  }
   const longest = longTriesMs[method.name] ?? tryMs;
   // A claim waits at the server.
   const limit = method.name === "Claim" && fields.wait ? durationMs(fields.wait as Duration) + tryMs : longest;
@@ -239,6 +243,8 @@ function isRepeatable(name: string, fields: { [name: string]: unknown }): boolea
       return fields.expectedVersion === 0n;
     case "CreatePauseRule":
       return Boolean((fields.rule as { id?: string } | undefined)?.id);
+    case "CreateToken":
+      return Boolean(fields.secret);
     case "AdvanceClock":
       return (fields.goal as { case?: string } | undefined)?.case === "to";
     default:

@@ -1,5 +1,6 @@
 /** The client for browsers, and for whatever else has fetch. */
 import { createConnectTransport, createGrpcWebTransport } from "@connectrpc/connect-web";
+import { interceptorsFor } from "./auth.js";
 import { Carillon, parseAddresses, type ConnectOptions } from "./client.js";
 
 export * from "./index.js";
@@ -17,8 +18,10 @@ export interface WebOptions extends ConnectOptions {
  */
 export function connect(addresses: string, options: WebOptions = {}): Carillon {
   const make = options.protocol === "grpc-web" ? createGrpcWebTransport : createConnectTransport;
-  const { fetch, interceptors } = options;
+  const { fetch } = options;
+  const urls = parseAddresses(addresses);
+  const interceptors = interceptorsFor(urls, options);
   return new Carillon(
-    parseAddresses(addresses).map((baseUrl) => make({ baseUrl, fetch, interceptors, useBinaryFormat: true })),
+    urls.map((baseUrl) => make({ baseUrl, fetch, interceptors, useBinaryFormat: true })),
   );
 }

@@ -103,7 +103,7 @@ test("all of the API is there", async () => {
   const services = Object.values(v1).filter((one) => "kind" in one && one.kind === "service");
   const names = services.map((one) => ("name" in one ? `${one.name}`.replace("Service", "").toLowerCase() : ""));
   const there = Object.keys(node.connect()).map((name) => name.replace(/s$/, ""));
-  assert.deepEqual(there.sort(), names.sort());
+  assert.deepEqual(there.sort(), names.map((name) => name.replace(/s$/, "")).sort());
 });
 
 const unavailable = (hint: boolean) =>

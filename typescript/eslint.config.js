@@ -1,0 +1,43 @@
+import { dirname } from "node:path";
+import { fileURLToPath } from "node:url";
+import eslint from "@eslint/js";
+import { defineConfig, globalIgnores } from "eslint/config";
+import tseslint from "typescript-eslint";
+
+// These files were written before the package had a linter. Every other file is checked: do not add to this list.
+const unchecked = [
+  "examples/producer.ts",
+  "examples/worker.ts",
+  "src/beats.ts",
+  "src/client.ts",
+  "src/errors.ts",
+  "src/execution.ts",
+  "src/index.ts",
+  "src/node.ts",
+  "src/outcome.ts",
+  "src/retry.ts",
+  "src/run.ts",
+  "src/schedule.ts",
+  "src/time.ts",
+  "src/v1.ts",
+  "src/web.ts",
+  "src/worker.ts",
+  "test/beats.test.ts",
+  "test/client.test.ts",
+  "test/examples.test.ts",
+  "test/server.ts",
+  "test/worker.test.ts",
+];
+
+export default defineConfig(globalIgnores(["dist", "src/gen", ...unchecked]), eslint.configs.recommended, {
+  files: ["**/*.ts"],
+  extends: [tseslint.configs.recommendedTypeChecked],
+  languageOptions: { parserOptions: { projectService: true, tsconfigRootDir: dirname(fileURLToPath(import.meta.url)) } },
+  rules: {
+    // The test runner awaits the promise that test() returns.
+    "@typescript-eslint/no-floating-promises": [
+      "error",
+      { allowForKnownSafeCalls: [{ from: "package", package: "node:test", name: "test" }] },
+    ],
+  },
+});

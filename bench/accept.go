@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
@@ -28,7 +27,7 @@ func runAcceptOne(ctx context.Context, s *session) ([]Result, error) {
 	if _, err := s.warmUp(ctx); err != nil {
 		return nil, err
 	}
-	plain := newPlainAPI(s.bases, oneProducers)
+	plain := newPlainAPI(s.endpoints.producer, oneProducers)
 	defer plain.close()
 	raw, err := s.acceptOnePhase(ctx, "raw", func(ctx context.Context, c *creates, i int, req *carillonv1.CreateJobRequest) error {
 		_, err := createOne(ctx, plain, c, i, req)
@@ -37,7 +36,7 @@ func runAcceptOne(ctx context.Context, s *session) ([]Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	merging, err := client.New(strings.Join(s.bases, ","))
+	merging, err := s.endpoints.producer.newClient()
 	if err != nil {
 		return nil, fmt.Errorf("connect client: %w", err)
 	}

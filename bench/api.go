@@ -19,19 +19,22 @@ import (
 // queue behind each other's HTTP/2 frames. It is safe for concurrent use.
 type api struct {
 	transport *http.Transport
-	jobs      carillonv1connect.JobServiceClient
-	workers   carillonv1connect.WorkerServiceClient
-	queues    carillonv1connect.QueueServiceClient
-	cluster   carillonv1connect.ClusterServiceClient
+	// direct sends a request to the node that its URL names.
+	direct  *caller
+	access  carillonv1connect.AccessServiceClient
+	jobs    carillonv1connect.JobServiceClient
+	workers carillonv1connect.WorkerServiceClient
+	queues  carillonv1connect.QueueServiceClient
+	cluster carillonv1connect.ClusterServiceClient
 }
 
-// newAPI returns an api with one unencrypted HTTP/2 connection to each of bases, which are URLs or host:port. Connections are
-// opened on first use, and calls go to the nodes in round-robin order.
-func newAPI(bases []string) *api {
+// newAPI returns an api with one HTTP/2 connection to each of e's nodes. Connections are opened on first use, and calls go to
+// the nodes in round-robin order.
+func newAPI(e endpoint) *api {
 	var protocols http.Protocols
 	protocols.SetUnencryptedHTTP2(true)
 	protocols.SetHTTP2(true)
-	return newAPIOver(bases, &http.Transport{
+	return newAPIOver(e, &http.Transport{
 		Protocols: &protocols,
 		// A response with 1,000 leases is about 300 KiB. Large frames save one system call per 16 KiB.
 		HTTP2: &http.HTTP2Config{MaxReadFrameSize: 1 << 20},
@@ -40,14 +43,15 @@ func newAPI(bases []string) *api {
 
 // newPlainAPI returns an api with the given number of HTTP/1.1 keep-alive connections per node, like a Connect client with Go's
 // default transport. A single small call costs 10% less CPU than over HTTP/2.
-func newPlainAPI(bases []string, connections int) *api {
-	return newAPIOver(bases, &http.Transport{MaxConnsPerHost: connections, MaxIdleConnsPerHost: connections})
+func newPlainAPI(e endpoint, connections int) *api {
+	return newAPIOver(e, &http.Transport{MaxConnsPerHost: connections, MaxIdleConnsPerHost: connections})
 }
 
-func newAPIOver(bases []string, transport *http.Transport) *api {
+func newAPIOver(e endpoint, transport *http.Transport) *api {
 	transport.DisableCompression = true
-	base := bases[0]
-	httpClient := &http.Client{Transport: newRotation(transport, bases)}
+	transport.TLSClientConfig = e.tls.Clone()
+	base := e.bases[0]
+	httpClient := e.newCaller(newRotation(transport, e.bases))
 	options := []connect.ClientOption{
 		connect.WithCodec(vtCodec{}),
 		// Payloads are random and travel over loopback, so compression would only measure gzip.
@@ -56,6 +60,8 @@ func newAPIOver(bases []string, transport *http.Transport) *api {
 	}
 	return &api{
 		transport: transport,
+		direct:    e.newCaller(transport),
+		access:    carillonv1connect.NewAccessServiceClient(httpClient, base, options...),
 		jobs:      carillonv1connect.NewJobServiceClient(httpClient, base, options...),
 		workers:   carillonv1connect.NewWorkerServiceClient(httpClient, base, options...),
 		queues:    carillonv1connect.NewQueueServiceClient(httpClient, base, options...),
@@ -94,12 +100,12 @@ func (s *rotation) RoundTrip(req *http.Request) (*http.Response, error) {
 	return s.next.RoundTrip(&sent)
 }
 
-// parseTargets converts a comma-separated list of URLs or host:port addresses to URLs.
-func parseTargets(text string) ([]string, error) {
+// parseTargets converts a comma-separated list of URLs or host:port addresses to URLs. The latter get the given scheme.
+func parseTargets(text, scheme string) ([]string, error) {
 	var bases []string
 	for _, base := range strings.Split(text, ",") {
 		if base = strings.TrimSpace(base); !strings.Contains(base, "://") {
-			base = "http://" + base
+			base = scheme + "://" + base
 		}
 		u, err := url.Parse(base)
 		if err != nil || u.Host == "" {

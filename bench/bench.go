@@ -9,6 +9,7 @@ package bench
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -46,6 +47,16 @@ type Config struct {
 	// Target is the URL of a running server, or the comma-separated URLs of a cluster's nodes. If it is empty, Run starts and
 	// stops its own server.
 	Target string
+	// TLS configures the connections to Target. If it is set, an address without a scheme uses https.
+	TLS *tls.Config
+	// Token is the bearer token for Target. It must allow producing, working and reading the metrics for all tenants and queues.
+	Token string
+	// PlaintextToken allows sending Token to http addresses other than loopback.
+	PlaintextToken bool
+	// Secure starts the servers with TLS and enforced authentication. Producers and workers use API tokens with their own roles.
+	Secure bool
+	// Encrypt starts the servers with encryption at rest.
+	Encrypt bool
 	// Binary is the carillon executable to start. The default is the current executable.
 	Binary string
 	// Repeat is the number of runs per workload, of which the median is reported. The default is 1, or 3 with All.
@@ -100,7 +111,22 @@ func (c *Config) Validate() error {
 	if c.GoWorker && !slices.Contains(goWorkloads, c.Workload) {
 		return fmt.Errorf("go-worker: applies only to %s", strings.Join(goWorkloads, ", "))
 	}
+	if err := c.validateSecurity(); err != nil {
+		return err
+	}
 	return c.validateRecurring()
+}
+
+func (c *Config) validateSecurity() error {
+	switch {
+	case c.Target != "" && c.Secure:
+		return errors.New("secure: cannot be set for an existing server (--target); give its credentials with --token-file and --tls-ca")
+	case c.Target != "" && c.Encrypt:
+		return errors.New("encrypt: cannot be set for an existing server (--target)")
+	case c.Target == "" && (c.TLS != nil || c.Token != ""):
+		return errors.New("target: is required with credentials; --secure generates them for the servers that the benchmark starts")
+	}
+	return nil
 }
 
 // Run runs the configured workload and prints its results to out. If any correctness check fails, the error wraps ErrViolated.
@@ -267,11 +293,20 @@ func settings(c *Config) map[string]string {
 	if c.GoWorker {
 		s["go-worker"] = "true"
 	}
+	if c.Secure {
+		s["secure"] = "true"
+	}
+	if c.Encrypt {
+		s["encrypt"] = "true"
+	}
 	if c.Target != "" {
 		s["target"] = c.Target
 	}
 	for _, variable := range os.Environ() {
 		name, v, _ := strings.Cut(variable, "=")
+		if strings.HasPrefix(name, "CARILLON_TOKEN") {
+			continue // results are published, so they must not hold a credential
+		}
 		if strings.HasPrefix(name, "CARILLON_") || name == "GOMAXPROCS" || name == "GOGC" || name == "GOMEMLIMIT" {
 			s[name] = v
 		}

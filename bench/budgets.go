@@ -211,6 +211,7 @@ func runAll(ctx context.Context, c Config, out io.Writer) error {
 func (p plannedRun) config(c Config) Config {
 	w := findWorkload(p.workload)
 	one := Config{Workload: p.workload, Nodes: c.Nodes, Binary: c.Binary, Repeat: c.Repeat, Log: c.Log,
+		Secure: c.Secure, Encrypt: c.Encrypt,
 		Rate: p.rate, For: p.span, N: p.n, Interval: p.interval, Cron: p.cron, Shards: cmp.Or(p.shards, c.Shards)}
 	n := cmp.Or(p.n, w.n)
 	switch {

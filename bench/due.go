@@ -107,7 +107,7 @@ func (s *session) measureDue(ctx context.Context, r *Result, l *ledger, start ti
 	own.most = s.claimMax
 	workers := own.run
 	if s.goWorker {
-		workers = newGoWorkers(s.bases, l, s.log).run
+		workers = newGoWorkers(s.endpoints.worker, l, s.log).run
 	}
 	nothing := func(context.Context) error { return nil }
 	end, err := s.drive(ctx, l, workers, start.Add(s.span), nothing, beside...)

@@ -3,6 +3,7 @@ package bench
 import (
 	"context"
 	"crypto/rand"
+	"crypto/tls"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -20,6 +21,10 @@ import (
 type fleet struct {
 	dir   string
 	nodes []*server
+	// scheme, tls and adminToken say how to call the nodes. secure changes them.
+	scheme     string
+	tls        *tls.Config
+	adminToken string
 }
 
 // newFleet prepares n nodes, which close removes. An empty binary selects this executable, and 0 shards the server's default.
@@ -35,7 +40,7 @@ func newFleet(binary string, n, shards int) (*fleet, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create data directory: %w", err)
 	}
-	f := &fleet{dir: dir}
+	f := &fleet{dir: dir, scheme: "http"}
 	if n == 1 {
 		f.nodes = []*server{{binary: binary, dir: filepath.Join(dir, "data"), addr: "127.0.0.1:0", output: &tail{}}}
 	} else if err := f.cluster(binary, n); err != nil {
@@ -110,7 +115,7 @@ func (f *fleet) start(ctx context.Context) error {
 			if err := s.start(ctx); err != nil {
 				return err
 			}
-			return s.ready(ctx)
+			return s.ready(ctx, f.endpoint(s))
 		})
 	}
 	return group.Wait()
@@ -149,9 +154,11 @@ func (f *fleet) pids() (pids []int) {
 	return pids
 }
 
-func (f *fleet) bases() (bases []string) {
-	for _, s := range f.nodes {
-		bases = append(bases, "http://"+s.addr)
+// endpoint returns an administrator's endpoint for some of the fleet's nodes.
+func (f *fleet) endpoint(nodes ...*server) endpoint {
+	e := endpoint{tls: f.tls, token: f.adminToken}
+	for _, s := range nodes {
+		e.bases = append(e.bases, f.scheme+"://"+s.addr)
 	}
-	return bases
+	return e
 }

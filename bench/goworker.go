@@ -34,9 +34,9 @@ var goWorkloads = []string{"due", "lateness", "burst"}
 // goWorkers runs jobs as an application would, with one client.Worker in place of each claim loop. The handler only records its
 // execution in the ledger. Handlers do not see the results of completions, so those are intercepted from the server's responses.
 type goWorkers struct {
-	bases  []string
-	ledger *ledger
-	log    *slog.Logger
+	endpoint endpoint
+	ledger   *ledger
+	log      *slog.Logger
 
 	mu sync.Mutex
 	// handled holds, by ID, the executions whose completion has not been accepted yet.
@@ -45,8 +45,8 @@ type goWorkers struct {
 	fail context.CancelCauseFunc
 }
 
-func newGoWorkers(bases []string, l *ledger, log *slog.Logger) *goWorkers {
-	return &goWorkers{bases: bases, ledger: l, log: log, handled: map[string]delivery{}}
+func newGoWorkers(e endpoint, l *ledger, log *slog.Logger) *goWorkers {
+	return &goWorkers{endpoint: e, ledger: l, log: log, handled: map[string]delivery{}}
 }
 
 // run works until ctx ends, which is not an error.
@@ -70,11 +70,11 @@ func (w *goWorkers) work(ctx context.Context, number int) error {
 	protocols.SetUnencryptedHTTP2(true)
 	protocols.SetHTTP2(true)
 	// Configured like the client's default transport.
-	transport := &http.Transport{Protocols: &protocols, MaxConnsPerHost: 1, DisableCompression: true}
+	transport := &http.Transport{Protocols: &protocols, MaxConnsPerHost: 1, DisableCompression: true, TLSClientConfig: w.endpoint.tls.Clone()}
 	defer transport.CloseIdleConnections()
-	at := number % len(w.bases)
-	bases := slices.Concat(w.bases[at:], w.bases[:at])
-	c, err := client.New(strings.Join(bases, ","), client.WithTransport(&witness{next: &http.Client{Transport: transport}, answered: w.completed}))
+	at := number % len(w.endpoint.bases)
+	bases := slices.Concat(w.endpoint.bases[at:], w.endpoint.bases[:at])
+	c, err := client.New(strings.Join(bases, ","), client.WithTransport(&witness{next: w.endpoint.newCaller(transport), answered: w.completed}))
 	if err != nil {
 		return fmt.Errorf("create Go worker: %w", err)
 	}

@@ -32,7 +32,7 @@ func runIdle(ctx context.Context, s *session) ([]Result, error) {
 		return nil, fmt.Errorf("measure idle CPU: the server's CPU time can neither be read from /proc nor from its metrics")
 	}
 	r := s.result(s.n)
-	r.CPUPercent = ratio(100*float64(*to.serverCPU-*from.serverCPU), float64(to.at.Sub(from.at))*float64(max(1, len(s.bases))))
+	r.CPUPercent = ratio(100*float64(*to.serverCPU-*from.serverCPU), float64(to.at.Sub(from.at))*float64(max(1, len(s.endpoints.admin.bases))))
 	r.ServerRSSMB = megabytes(to.rssBytes)
 	return []Result{r}, nil
 }

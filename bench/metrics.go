@@ -30,14 +30,14 @@ const maxMetricsBytes = 16 << 20
 type samples map[string]float64
 
 // scrape reads /metrics of the server at base.
-func scrape(ctx context.Context, base string) (samples, error) {
+func scrape(ctx context.Context, via *caller, base string) (samples, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, base+"/metrics", nil)
 	if err != nil {
 		return nil, fmt.Errorf("read metrics: %w", err)
 	}
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := via.Do(req)
 	if err != nil {
 		return nil, fmt.Errorf("read metrics: %w", err)
 	}

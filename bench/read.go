@@ -37,10 +37,10 @@ func runRead(ctx context.Context, s *session) ([]Result, error) {
 		return nil, err
 	}
 	queue := &carillonv1.Queue{Name: s.queuePrefix + "read"}
-	if _, err := s.producers.queues.CreateQueue(ctx, connect.NewRequest(&carillonv1.CreateQueueRequest{Queue: queue})); err != nil {
+	if _, err := s.admin.queues.CreateQueue(ctx, connect.NewRequest(&carillonv1.CreateQueueRequest{Queue: queue})); err != nil {
 		return nil, fmt.Errorf("create queue %s: %w", queue.Name, err)
 	}
-	plain := newPlainAPI(s.bases, readers)
+	plain := newPlainAPI(s.endpoints.producer, readers)
 	defer plain.close()
 	var results []Result
 	for _, r := range readings(known, queue.Name) {

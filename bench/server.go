@@ -80,16 +80,18 @@ func (s *server) awaitAddress(ctx context.Context, file string) error {
 }
 
 // ready waits until the server reports that it is ready. It may reject requests just after it starts listening.
-func (s *server) ready(ctx context.Context) error {
+func (s *server) ready(ctx context.Context, e endpoint) error {
 	ctx, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()
-	url := "http://" + s.addr + "/readyz"
+	a := newPlainAPI(e, 1)
+	defer a.close()
+	url := e.bases[0] + "/readyz"
 	for {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 		if err != nil {
 			return fmt.Errorf("await ready server: %w", err)
 		}
-		resp, err := http.DefaultClient.Do(req)
+		resp, err := a.direct.Do(req)
 		if err == nil {
 			if err := resp.Body.Close(); err != nil {
 				return fmt.Errorf("await ready server: %w", err)

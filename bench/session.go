@@ -58,11 +58,13 @@ type session struct {
 	cron     bool
 	goWorker bool
 	// claimMax is how many executions each claim asks for.
-	claimMax int
-	fleet    *fleet // nil with a target
-	bases    []string
+	claimMax  int
+	fleet     *fleet // nil with a target
+	endpoints endpoints
 	// producers, consumers and observers each have a connection of their own.
 	producers, consumers, observers *api
+	// admin reads metrics and changes settings.
+	admin *api
 	// print is the fingerprint of all jobs acknowledged in this session.
 	print       fingerprint
 	queuePrefix string
@@ -79,14 +81,15 @@ func runOnce(ctx context.Context, c Config, w *workload) (results []Result, err 
 			return nil, err
 		}
 		defer func() { err = errors.Join(err, s.fleet.close()) }()
-		if err := s.fleet.start(ctx); err != nil {
+		if err := s.startFleet(ctx, &c); err != nil {
 			return nil, err
 		}
-		s.bases = s.fleet.bases()
 	} else {
-		if s.bases, err = parseTargets(c.Target); err != nil {
+		target, err := targetEndpoint(&c)
+		if err != nil {
 			return nil, fmt.Errorf("target: %w", err)
 		}
+		s.endpoints = sameForAll(target)
 		s.queuePrefix = "bench-" + strconv.FormatUint(rand.Uint64(), 36) + "-"
 	}
 	s.connect()
@@ -97,6 +100,25 @@ func runOnce(ctx context.Context, c Config, w *workload) (results []Result, err 
 		}
 	}
 	return w.run(ctx, s)
+}
+
+// startFleet starts the session's own servers with the security features that c selects.
+func (s *session) startFleet(ctx context.Context, c *Config) (err error) {
+	if c.Secure {
+		if err := s.fleet.secure(); err != nil {
+			return err
+		}
+	}
+	if c.Encrypt {
+		if err := s.fleet.encrypt(); err != nil {
+			return err
+		}
+	}
+	if err := s.fleet.start(ctx); err != nil {
+		return err
+	}
+	s.endpoints, err = s.fleet.endpoints(ctx)
+	return err
 }
 
 // newSession returns a session with the workload's defaults filled in. A rate and a span together determine the number of
@@ -132,18 +154,19 @@ func (s *session) limit() time.Duration {
 }
 
 func (s *session) connect() {
-	s.producers, s.consumers, s.observers = newAPI(s.bases), newAPI(s.bases), newAPI(s.bases)
+	s.producers, s.consumers, s.observers = newAPI(s.endpoints.producer), newAPI(s.endpoints.worker), newAPI(s.endpoints.producer)
+	s.admin = newPlainAPI(s.endpoints.admin, 1)
 }
 
 func (s *session) disconnect() {
-	for _, a := range []*api{s.producers, s.consumers, s.observers} {
+	for _, a := range []*api{s.producers, s.consumers, s.observers, s.admin} {
 		a.close()
 	}
 }
 
 // countNodes sets the number of nodes that the results report.
 func (s *session) countNodes(ctx context.Context) error {
-	resp, err := s.observers.cluster.GetCluster(ctx, connect.NewRequest(&carillonv1.GetClusterRequest{}))
+	resp, err := s.admin.cluster.GetCluster(ctx, connect.NewRequest(&carillonv1.GetClusterRequest{}))
 	if err != nil {
 		return fmt.Errorf("list the target's nodes: %w", err)
 	}
@@ -164,7 +187,7 @@ func (s *session) usage(ctx context.Context) (usage, error) {
 	if s.fleet != nil {
 		pids = s.fleet.pids()
 	}
-	return takeUsage(ctx, s.bases, pids)
+	return takeUsage(ctx, s.admin.direct, s.endpoints.admin.bases, pids)
 }
 
 // plan makes a plan of n jobs of this session.

@@ -29,7 +29,7 @@ const clockTick = 10 * time.Millisecond
 
 // takeUsage samples this process and the nodes at bases. Local nodes are read through their pids, and remote ones through their
 // metrics. CPU time and metrics are summed over the nodes, and memory is that of the largest node.
-func takeUsage(ctx context.Context, bases []string, pids []int) (usage, error) {
+func takeUsage(ctx context.Context, via *caller, bases []string, pids []int) (usage, error) {
 	u := usage{at: time.Now(), metrics: samples{}}
 	var self syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &self); err != nil {
@@ -39,7 +39,7 @@ func takeUsage(ctx context.Context, bases []string, pids []int) (usage, error) {
 	var sum time.Duration
 	seen := 0
 	for i, base := range bases {
-		m, err := scrape(ctx, base)
+		m, err := scrape(ctx, via, base)
 		if err != nil {
 			return u, err
 		}

@@ -1,18 +1,25 @@
 package cli
 
 import (
+	"flag"
 	"fmt"
 	"log/slog"
+	"os"
 	"runtime/debug"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/carillon-scheduler/carillon/bench"
+	"github.com/carillon-scheduler/carillon/internal/usertext"
 )
 
 // benchGCPercent makes the benchmark collect garbage less often, because it shares the CPU with the server that it measures.
 const benchGCPercent = 400
+
+// maxBenchTokenBytes limits the token file, as the Go client does.
+const maxBenchTokenBytes = 64 << 10
 
 // ownDefault is the default shown in help for flags whose default depends on the workload.
 const ownDefault = "depends on the workload"
@@ -24,7 +31,7 @@ func benchCommand() *cli.Command {
 		Usage:       "Benchmark a server and verify that every job is delivered correctly",
 		ArgsUsage:   "WORKLOAD",
 		Description: benchDescription(),
-		Flags: []cli.Flag{
+		Flags: append([]cli.Flag{
 			&cli.IntFlag{Name: "nodes", Value: 1, Usage: "`NUMBER` of nodes to start"},
 			&cli.IntFlag{Name: "shards", Usage: "`NUMBER` of shards for the servers that the benchmark starts", DefaultText: "the server's default"},
 			&cli.IntFlag{Name: "n", Usage: "`NUMBER` of jobs; with the workload 'all', the maximum for each workload", DefaultText: ownDefault},
@@ -37,13 +44,15 @@ func benchCommand() *cli.Command {
 			&cli.DurationFlag{Name: "interval", Usage: "`INTERVAL` between a job's occurrences, for the recurring workload", DefaultText: "1m"},
 			&cli.BoolFlag{Name: "cron", Usage: "Give the recurring workload's jobs a cron expression with jitter instead of an interval"},
 			&cli.BoolFlag{Name: "go-worker", Usage: "Run the jobs of due, lateness or burst with the Go client's worker instead of the benchmark's own claim loops"},
+			&cli.BoolFlag{Name: "secure", Usage: "Start the servers with TLS and enforced authentication, and call them with API tokens"},
+			&cli.BoolFlag{Name: "encrypt", Usage: "Start the servers with encryption at rest"},
 			&cli.StringFlag{Name: "target", Usage: "`URL` of a running server to measure instead of starting one"},
 			&cli.IntFlag{Name: "repeat", Usage: "Run the workload `N` times and report the median", DefaultText: "1, or 3 for the workload 'all'"},
 			&cli.StringFlag{
 				Name: "output", Aliases: []string{"o"}, Value: "table",
 				Usage: "Output `FORMAT`: table, or json with one result per line",
 			},
-		},
+		}, targetFlags()...),
 		Action: runBench,
 	}
 }
@@ -78,6 +87,8 @@ func runBench(c *cli.Context) error {
 		Interval: c.Duration("interval"),
 		Cron:     c.Bool("cron"),
 		GoWorker: c.Bool("go-worker"),
+		Secure:   c.Bool("secure"),
+		Encrypt:  c.Bool("encrypt"),
 		Target:   c.String("target"),
 		Repeat:   c.Int("repeat"),
 		JSON:     output == "json",
@@ -86,6 +97,55 @@ func runBench(c *cli.Context) error {
 	if err := config.Validate(); err != nil {
 		return usage(c, "%v", err)
 	}
+	if err := setTargetCredentials(c, &config); err != nil {
+		return err
+	}
 	debug.SetGCPercent(benchGCPercent)
 	return bench.Run(c.Context, config, c.App.Writer)
+}
+
+// targetFlags returns the flags for the credentials of --target. There is no --addr, so that neither CARILLON_ADDR nor the current
+// context can direct a benchmark at a server that is in use.
+func targetFlags() []cli.Flag {
+	return slices.DeleteFunc(serverFlags("credentials for --target:"), func(f cli.Flag) bool { return f.Names()[0] == "addr" })
+}
+
+// setTargetCredentials gives config the credentials that another command would use with --addr in place of --target.
+func setTargetCredentials(c *cli.Context, config *bench.Config) error {
+	if config.Target == "" {
+		for _, f := range targetFlags() {
+			name := f.Names()[0]
+			if _, inherited := os.LookupEnv(variableOf(name)); c.IsSet(name) && !inherited {
+				return usage(c, "--%s needs --target; --secure generates credentials for the servers that the benchmark starts", name)
+			}
+		}
+		return nil
+	}
+	addr := flag.NewFlagSet("target", flag.ContinueOnError)
+	addr.String("addr", "", "")
+	if err := addr.Set("addr", config.Target); err != nil {
+		return err
+	}
+	withAddr := cli.NewContext(c.App, addr, c)
+	withAddr.Command = c.Command
+	server, err := (&program{stderr: c.App.ErrWriter}).resolveConnection(withAddr)
+	if err != nil {
+		return err
+	}
+	config.Target, config.Token, config.PlaintextToken = server.Addr, server.Token, server.PlaintextToken
+	if server.usesTLSFiles() {
+		if config.TLS, err = server.tlsConfig(); err != nil {
+			return usage(c, "%s", err)
+		}
+	}
+	if server.TokenFile != "" {
+		token, err := usertext.ReadFile(server.TokenFile, maxBenchTokenBytes)
+		if err != nil {
+			return usage(c, "--token-file: %s", err)
+		}
+		if config.Token = strings.TrimSpace(string(token)); config.Token == "" {
+			return usage(c, "--token-file: the file is empty")
+		}
+	}
+	return nil
 }

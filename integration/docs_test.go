@@ -67,7 +67,7 @@ func (r *reader) shell(dir, block string) *exec.Cmd {
 	cmd := exec.Command("bash", "-e", "-c", block)
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "CARILLON_LISTEN="+r.addr, "CARILLON_ADDR="+r.addr, "CARILLON_TENANT=default",
-		"PATH="+r.dir+":"+os.Getenv("PATH"))
+		"CARILLON_CONFIG="+filepath.Join(r.dir, "contexts.json"), "PATH="+r.dir+":"+os.Getenv("PATH"))
 	return cmd
 }
 

@@ -35,8 +35,8 @@ const (
 
 // Shards is the part of the gateway that the audit log uses.
 type Shards interface {
-	rpc.Sharding
-	rpc.Proposer
+	Shards() []uint32
+	Do(ctx context.Context, shard uint32, cmd *storagev1.Command) (fsm.Result, error)
 	rpc.Viewer
 }
 

@@ -32,7 +32,7 @@ func auditCollectors(log *audit.Log) []prometheus.Collector {
 			Name: "carillon_audit_writes_total", Help: "Intents, outcomes and counts of denials that this node has stored in the audit log.",
 		}, func() float64 { return float64(log.Stats().Written) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
-			Name: "carillon_audit_refused_total", Help: "Privileged calls that failed because they could not be recorded.",
+			Name: "carillon_audit_refused_total", Help: "Privileged calls that could not be recorded. Under enforce, they are refused.",
 		}, func() float64 { return float64(log.Stats().Refused) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "carillon_audit_dropped_total", Help: "Outcomes that were discarded because too many records were waiting to be stored.",

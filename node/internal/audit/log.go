@@ -92,12 +92,8 @@ func (l *Log) Stats() Stats {
 // Begin implements access.AuditLog.
 func (l *Log) Begin(ctx context.Context, a access.Action) (finish func(outcome string), err error) {
 	intent := l.newRecord(a)
-	err = l.store(ctx, intent)
-	if errors.Is(err, errNotStored) || err != nil && ctx.Err() != nil {
-		// The intent may still be committed. Without an outcome it would suggest that the action may have happened.
-		l.storeEventually(withOutcome(intent, outcomeRefused))
-	}
-	if err != nil {
+	if err := l.store(ctx, intent); err != nil {
+		// The intent may still be committed. Its outcome then stays unknown, because the caller may act without the log.
 		return nil, err
 	}
 	return func(outcome string) {
@@ -123,7 +119,7 @@ func (l *Log) newRecord(a access.Action) *storagev1.AuditRecord {
 }
 
 var errNotStored = &rpc.Unavailable{
-	Reason:     "the call cannot be recorded in the audit log, because no shard accepts writes; check `carillon cluster status`",
+	Reason:     "no shard accepts writes; check `carillon cluster status`",
 	RetryAfter: time.Second,
 }
 

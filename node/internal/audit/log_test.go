@@ -89,8 +89,8 @@ func TestWithoutAnyShardActionsAreRefusedAndOutcomesWait(t *testing.T) {
 		}
 		c.setDown(false)
 		time.Sleep(2 * retryBackground)
-		c.expect("During=unavailable", "Before=ok")
-		if got := log.Stats(); got != (Stats{Written: 3, Refused: 2}) {
+		c.expect("Before=ok")
+		if got := log.Stats(); got != (Stats{Written: 2, Refused: 2}) {
 			t.Errorf("the counters are %+v", got)
 		}
 	})

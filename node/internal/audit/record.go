@@ -22,9 +22,6 @@ const (
 	maxShortBytes = 128
 )
 
-// outcomeRefused is the outcome of an action that was not performed because its intent was not confirmed in time.
-const outcomeRefused = "unavailable"
-
 // newRecord returns the record of an action, without an outcome.
 func newRecord(id []byte, atMS int64, node string, a access.Action) *storagev1.AuditRecord {
 	return &storagev1.AuditRecord{

@@ -51,11 +51,12 @@ func saveText(t *testing.T, name, text string) {
 func TestFlagsOverrideTheEnvironmentAndContextsKeepTheirCredentials(t *testing.T) {
 	emptyContexts(t)
 	saveText(t, "prod.token", "prod-secret\n")
-	other := writeFile(t, "other.token", "file-secret")
+	const other = "other.token"
 	runOffline(t, exitOK, "contexts set prod --addr https://a.test:1,https://b.test:1 --tenant acme --token-file prod.token")
 	runOffline(t, exitOK, "contexts set dev --addr localhost:2 --token dev-secret")
 	runOffline(t, exitOK, "contexts use prod")
 	t.Chdir(t.TempDir())
+	saveText(t, other, "file-secret")
 	for _, c := range []struct{ variable, flags, server, token, tenant string }{
 		{"", "", "https://a.test:1", "prod-secret", "acme"},
 		{"", "--addr b.test:1", "https://b.test:1", "prod-secret", "acme"},

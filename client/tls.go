@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -44,7 +45,8 @@ func explainTLS(err error) string {
 		alert      *net.OpError
 	)
 	switch {
-	case errors.Is(err, errServerUsesTLS):
+	case errors.Is(err, errServerUsesTLS),
+		connect.CodeOf(err) == connect.CodePermissionDenied && strings.Contains(err.Error(), ": this server requires TLS"): // a node's own response
 		return errServerUsesTLS.Error()
 	case errors.As(err, &unverified):
 		return "cannot verify the server's certificate: " + unverified.Err.Error()
@@ -71,9 +73,10 @@ var refusals = func() map[string]bool {
 // also how long its result is reused.
 const schemeCheckTimeout = time.Second
 
-// schemeDoer detects an http address whose server uses TLS. Such a server just closes
-// the connection, as a restarting one does. So when that happens at an address that has
-// never responded, schemeDoer attempts a handshake there. It sends no request over it.
+// schemeDoer detects an http address whose server uses TLS. A node says so, but a proxy
+// just closes the connection, as a restarting server does. So when that happens at an
+// address that has never responded, schemeDoer attempts a handshake there. It sends no
+// request over it.
 type schemeDoer struct {
 	next connect.HTTPClient
 	// hosts has an entry for each http address. The map does not change.

@@ -1,0 +1,193 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/certs"
+	"github.com/carillon-scheduler/carillon/node"
+)
+
+// tlsNode is a real node with TLS and enforced authentication. The current context is that of its admin.
+type tlsNode struct {
+	t         *testing.T
+	address   string
+	authority *certs.Authority
+}
+
+func startTLSNode(t *testing.T, security node.Security) tlsNode {
+	emptyContexts(t)
+	authority, err := certs.NewAuthority()
+	if err != nil {
+		t.Fatal(err)
+	}
+	pair, err := authority.Server(time.Hour, "127.0.0.1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	saveText(t, "ca.pem", string(authority.Cert))
+	saveText(t, "node.pem", string(pair.Cert))
+	saveText(t, "node.key", string(pair.Key))
+	saveText(t, "admin.token", "0123456789abcdefghijklmnopqrstuvwxyzABCDEFG\n")
+	security.TLSCertFile, security.TLSKeyFile, security.TLSClientCAFile, security.AdminTokenFile = "node.pem", "node.key", "ca.pem", "admin.token"
+	ready, ended := make(chan *node.Running, 1), make(chan struct{})
+	config := node.DefaultConfig()
+	config.InMemory, config.Listen, config.Shards, config.Security = true, "127.0.0.1:0", 1, security
+	config.Logger, config.Ready = slog.New(slog.DiscardHandler), func(r *node.Running) { ready <- r }
+	go func() {
+		defer close(ended)
+		if err := node.Run(t.Context(), config); err != nil {
+			t.Error(err)
+		}
+	}()
+	t.Cleanup(func() { <-ended })
+	s := tlsNode{t: t, authority: authority}
+	select {
+	case running := <-ready:
+		s.address = running.Address
+	case <-ended:
+		t.FailNow()
+	}
+	s.expect(exitOK, "contexts set admin --tls-ca ca.pem --token-file admin.token --tenant acme --addr "+s.address)
+	s.expect(exitOK, "contexts use admin")
+	return s
+}
+
+// expect runs a command line, checks its exit code and that its output has the given parts, and returns its standard output.
+func (s tlsNode) expect(code int, line string, parts ...string) string {
+	s.t.Helper()
+	var out, errs strings.Builder
+	got := Run(s.t.Context(), words("carillon "+line), strings.NewReader(""), &out, &errs)
+	if got != code {
+		s.t.Fatalf("%s: exit %d, want %d\n%s%s", line, got, code, &out, &errs)
+	}
+	for _, part := range parts {
+		if !strings.Contains(out.String()+errs.String(), part) {
+			s.t.Errorf("%s: want %q in\n%s%s", line, part, &out, &errs)
+		}
+	}
+	return out.String()
+}
+
+// syncedLog collects the output of a command that runs in the background.
+type syncedLog struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (l *syncedLog) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(p)
+}
+
+func (l *syncedLog) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.String()
+}
+
+func awaitText(t *testing.T, want string, read func() string) {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); !strings.Contains(read(), want); time.Sleep(50 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("want %q in\n%s", want, read())
+		}
+	}
+}
+
+func TestCommandsExplainWhyASecuredNodeRefusesThem(t *testing.T) {
+	s := startTLSNode(t, node.Security{})
+	s.expect(exitDenied, "jobs list --token wrong", "unauthenticated", "--token-file")
+	s.expect(exitUnavailable, "jobs list --addr http://"+s.address, "the server uses TLS")
+	s.expect(exitOK, "contexts set admin --addr https://"+s.address+" --clear tls-ca --clear token-file")
+	s.expect(exitUnavailable, "jobs list", "cannot verify", "--tls-ca")
+
+	pair, err := s.authority.Client(time.Hour, "ci.test")
+	if err != nil {
+		t.Fatal(err)
+	}
+	saveText(t, "ci.pem", "\uFEFF"+strings.ReplaceAll(string(pair.Cert), "\n", "\r\n"))
+	saveText(t, "ci.key", string(pair.Key))
+	s.expect(exitOK, "--tls-ca ca.pem --token-file admin.token bindings put ci --certificate ci.test --role viewer --tenant acme --queue *")
+	const asViewer = "--tls-ca ca.pem --tls-client-cert ci.pem --tls-client-key ci.key "
+	s.expect(exitOK, asViewer+"jobs list")
+	s.expect(exitDenied, asViewer+"jobs create --in 1h", "permission_denied", "auth whoami")
+}
+
+func TestAProducerThatMayNotReadPayloadsNeitherLosesNorMisreportsThem(t *testing.T) {
+	s := startTLSNode(t, node.Security{})
+	saveText(t, "ci.token", s.expect(exitOK, "tokens create ci --role producer --tenant acme --queue acme.*"))
+	const ci = "--token-file ci.token "
+	apply := func(priority int, payload string, want ...string) string {
+		t.Helper()
+		saveText(t, "job.yaml", fmt.Sprintf("id: a\nqueue: acme.mail\nschedule: {every: {interval: 1h}}\npriority: %d\npayload: %s\nheaders: {k: v}\n",
+			priority, payload))
+		return s.expect(exitOK, ci+"apply -f job.yaml", want...)
+	}
+	apply(1, "b25l", "1 created")
+	apply(1, "b25l", "1 unchanged")
+	apply(1, "dHdv", "updated a: payload, payloadRef or headers\n")
+	apply(2, "dHdv", "updated a: priority\n")
+	apply(3, "/w==", "updated a: priority, payload, payloadRef or headers\n")
+	s.expect(exitOK, ci+"jobs update a --every 2h --start +1h")
+	s.expect(exitOK, "jobs export", "/w==", "k: v")
+
+	s.expect(exitOK, ci+"jobs trigger a")
+	for line, want := range map[string]string{
+		"jobs get a": "needs permission to read payloads", "jobs get a -o json": `"redacted": true`,
+		"jobs history a": hidden, "executions list": hidden, "queues list": hidden, "jobs list": "acme.mail", "jobs occurrences a": "VERDICT",
+	} {
+		s.expect(exitOK, ci+line, want)
+	}
+	for _, line := range []string{"jobs export", "jobs export a", "dead-letters export"} {
+		if out := s.expect(exitDenied, ci+line, "payloads"); strings.Contains(out, "acme.mail") {
+			t.Errorf("%s wrote a redacted job:\n%s", line, out)
+		}
+	}
+	const line = `{"queue": %q, "schedule": {"every": {"interval": "60s"}}}` + "\n"
+	saveText(t, "jobs.jsonl", fmt.Sprintf(line+line, "acme.mail", "other"))
+	s.expect(exitFailed, ci+"jobs import jobs.jsonl", "accepted  1", "line 2: permission_denied")
+}
+
+func TestWorkRecoversWhenItsTokenIsReplacedAndNeverPassesItOn(t *testing.T) {
+	s := startTLSNode(t, node.Security{})
+	secret := strings.TrimSpace(s.expect(exitOK, "tokens create w --role worker --queue mail"))
+	s.expect(exitOK, "jobs create --id a --queue mail --in 0s")
+	saveText(t, "w.token", "stale-MARKER")
+	t.Setenv("CARILLON_TOKEN", "inherited-MARKER")
+	ctx, stop := context.WithCancel(t.Context())
+	var logged syncedLog
+	var working sync.WaitGroup
+	defer working.Wait()
+	defer stop()
+	working.Go(func() {
+		Run(ctx, words("carillon work --queue mail --log-level debug --token-file w.token -- sh -c 'env > seen'"), nil, &logged, &logged)
+	})
+	awaitText(t, "claim denied", logged.String)
+	saveText(t, "w.token", secret)
+	awaitText(t, "succeeded", func() string { return s.expect(exitOK, "executions list --token-file admin.token") })
+	seen, err := os.ReadFile("seen")
+	if text := string(seen) + logged.String(); err != nil || strings.Contains(text, "MARKER") || strings.Contains(text, secret) {
+		t.Errorf("a token is in the log or the program's environment, or %v", err)
+	}
+	if !strings.Contains(string(seen), "CARILLON_ADDR=https://"+s.address) {
+		t.Error("the program was not given the context's address")
+	}
+}
+
+func TestRateLimitedCallsAreRetried(t *testing.T) {
+	s := startTLSNode(t, node.Security{TenantRate: 30})
+	var jobs strings.Builder
+	for i := range 60 {
+		fmt.Fprintf(&jobs, "---\nid: j%d\nschedule: {every: {interval: 1h}}\n", i)
+	}
+	saveText(t, "jobs.yaml", jobs.String())
+	s.expect(exitOK, "apply -f jobs.yaml --timeout 1m", "60 created", "rate limited")
+}

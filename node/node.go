@@ -153,6 +153,9 @@ func (n *Node) close() error {
 	if n.member != nil {
 		n.member.Close()
 	}
+	if n.network != nil {
+		errs = append(errs, n.network.Close())
+	}
 	if n.local.Engine != nil {
 		errs = append(errs, n.local.Engine.Close())
 	}

@@ -115,5 +115,8 @@ func guarded(handler http.Handler, cfg *Config) http.Handler {
 	for _, p := range cfg.Peers {
 		hosts = append(hosts, p.Addr)
 	}
+	if cfg.Security.TLSCertFile != "" { // a page whose DNS name points here fails in the handshake
+		hosts = []string{httpserver.AnyHost}
+	}
 	return httpserver.Guard(handler, hosts, cfg.CORSOrigins)
 }

@@ -58,6 +58,8 @@ type callAccess struct {
 	effective *access.Principal
 	// scope describes what the latest check was about.
 	scope scope
+	// queues maps execution ids to queues; see noteQueue.
+	queues map[string]string
 	// denied is set once a denial has been reported, and hasValidLease once a lease token has been accepted.
 	denied, hasValidLease bool
 	// leaseMAC and macInput are reused for all lease tokens of the call.

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/access"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -21,6 +22,9 @@ func onlyIdentityDiffers(r *fsm.Refusal) bool {
 // createConflict returns the API error for a rejected create. If the job was created by another request, the error names the
 // differing fields where possible. It never names the idempotency key, which is not part of the body.
 func (s *jobService) createConflict(ctx context.Context, create *storagev1.CreateJob, refusal *fsm.Refusal) error {
+	if callOf(ctx).hidesConflict(create, refusal) {
+		return refusalError(existsFromAnother(create.JobId))
+	}
 	if !onlyIdentityDiffers(refusal) {
 		return refusalError(withJobPrefix(refusal))
 	}
@@ -46,6 +50,12 @@ func (s *jobService) createConflict(ctx context.Context, create *storagev1.Creat
 		conflict.Message += "; the original request is no longer stored, so the difference cannot be shown"
 	}
 	return refusalError(conflict)
+}
+
+// hidesConflict reports whether the differing fields must be left out because the existing job may be in a queue that the caller
+// cannot read. They would confirm guesses about it.
+func (c *call) hidesConflict(create *storagev1.CreateJob, refusal *fsm.Refusal) bool {
+	return refusal.Code == fsm.AlreadyExists && !c.mayRead(create.Tenant, access.All)
 }
 
 // existsFromAnother returns a conflict that names no fields. Batches use it because finding them costs one read per item.

@@ -97,7 +97,7 @@ func (s *jobService) batchCreateJobs(ctx context.Context, req *carillonv1.BatchC
 	s.proposeCreates(ctx, creates, func(i int, item fsm.Item, err error) {
 		if err == nil && item.Refusal != nil {
 			refusal := item.Refusal
-			if onlyIdentityDiffers(refusal) {
+			if onlyIdentityDiffers(refusal) || call.hidesConflict(creates[i], refusal) {
 				refusal = existsFromAnother(creates[i].JobId)
 			}
 			err = refusalError(withJobPrefix(refusal))

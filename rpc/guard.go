@@ -180,7 +180,7 @@ func (c *call) observe(err error) error {
 func (c *call) release(ctx context.Context, res proto.Message, isAudited bool) error {
 	f := filter{call: c}
 	if err := f.response(res); err != nil {
-		return c.deny(err)
+		return err
 	}
 	if f.privileged > 0 && !isAudited {
 		read := c.action(access.CategoryPayloadRead)

@@ -24,31 +24,37 @@ func (c *call) mayRead(tenant, queue string) bool {
 
 // response filters res in place. It returns an error if the caller may not see the response's one object.
 func (f *filter) response(res proto.Message) error {
-	c, isVisible := f.call, true
+	c := f.call
 	switch res := res.(type) {
 	case *carillonv1.GetJobResponse:
-		isVisible = f.job(res.Job)
+		f.job(res.Job)
+		return c.requireRead(res.Job.Tenant, res.Job.Queue)
 	case *carillonv1.GetExecutionResponse:
-		isVisible = f.execution(res.Execution)
+		f.execution(res.Execution)
+		return c.requireRead(res.Execution.Tenant, res.Execution.Queue)
 	case *carillonv1.GetPauseRuleResponse:
-		isVisible = c.mayRead(cmp.Or(res.Rule.Tenant, access.All), access.Any)
+		return c.requireRead(res.Rule.Tenant, access.Any)
 	case *carillonv1.ListJobsResponse:
 		res.Jobs = keep(res.Jobs, f.job)
 	case *carillonv1.ListExecutionsResponse:
 		res.Executions = keep(res.Executions, f.execution)
 	case *carillonv1.GetJobHistoryResponse:
 		res.Executions = keep(res.Executions, f.execution)
-		for _, late := range res.LateAttempts {
-			if f.hides(c.scope.tenant, c.scope.queue, late.Error != "") {
-				late.Error = ""
-			}
+		for _, e := range res.Executions {
+			c.noteQueue(e.Id, e.Queue)
 		}
+		res.LateAttempts = keep(res.LateAttempts, func(late *carillonv1.LateAttempt) bool {
+			isVisible, _ := f.run(late.ExecutionId, &late.Error)
+			return isVisible
+		})
 	case *carillonv1.ListOccurrencesResponse:
-		for _, o := range res.Occurrences {
-			if f.hides(c.scope.tenant, c.scope.queue, o.Error != "") {
-				o.Error, o.Redacted = "", true
+		res.Occurrences = keep(res.Occurrences, func(o *carillonv1.Occurrence) (isVisible bool) {
+			if o.ExecutionId == "" {
+				return true
 			}
-		}
+			isVisible, o.Redacted = f.run(o.ExecutionId, &o.Error)
+			return isVisible
+		})
 	case *carillonv1.GetQueueResponse:
 		f.queue(res.Queue)
 	case *carillonv1.ListQueuesResponse:
@@ -63,17 +69,42 @@ func (f *filter) response(res proto.Message) error {
 		}
 	case interface{ GetJob() *carillonv1.Job }: // the change has been made, so the call must not fail
 		if job := res.GetJob(); job != nil && !f.job(job) {
-			*job = carillonv1.Job{Id: job.Id, Tenant: job.Tenant, Version: job.Version, Redacted: true}
+			*job = carillonv1.Job{Id: job.Id, Tenant: job.Tenant, Version: job.Version, State: job.State, Redacted: true}
 		}
 	case *carillonv1.CancelExecutionResponse:
 		if e := res.Execution; !f.execution(e) {
 			*e = carillonv1.Execution{Id: e.Id, Redacted: true}
 		}
 	}
-	if !isVisible {
-		return denied(c.effective, access.Read, " for the tenant and queue of this object")
-	}
 	return nil
+}
+
+// requireRead denies a call for one object that lies outside the caller's grants. An empty tenant or queue stands for all.
+func (c *call) requireRead(tenant, queue string) error {
+	if c.mode == access.Off || c.principal == nil || c.principal.Allows(access.Read, cmp.Or(tenant, access.All), cmp.Or(queue, access.All)) {
+		return nil
+	}
+	return c.deny(denied(c.principal, access.Read, " for the tenant and queue of this object"))
+}
+
+// noteQueue records the queue of an execution that the response mentions without its queue. It can differ from the job's queue.
+func (c *call) noteQueue(executionID, queue string) {
+	if c.queues == nil {
+		c.queues = map[string]string{}
+	}
+	c.queues[executionID] = queue
+}
+
+// run redacts the error text in a summary of one of the job's executions. An unknown queue needs a grant for all queues.
+func (f *filter) run(executionID string, errorText *string) (isVisible, isRedacted bool) {
+	tenant, queue := f.call.scope.tenant, cmp.Or(f.call.queues[executionID], access.All)
+	if !f.call.mayRead(tenant, queue) {
+		return false, false
+	}
+	if isRedacted = f.hides(tenant, queue, *errorText != ""); isRedacted {
+		*errorText = ""
+	}
+	return true, isRedacted
 }
 
 // keep returns the visible items in a new slice.
@@ -105,10 +136,12 @@ func (f *filter) job(j *carillonv1.Job) bool {
 	if !f.call.mayRead(j.Tenant, queue) {
 		return false
 	}
-	if f.hides(j.Tenant, queue, len(j.Payload)+len(j.PayloadRef)+len(j.Headers)+len(j.LastRun.GetError()) > 0) {
+	if f.hides(j.Tenant, queue, len(j.Payload)+len(j.PayloadRef)+len(j.Headers) > 0) {
 		j.Payload, j.PayloadRef, j.Headers, j.Redacted = nil, "", nil, true
-		if j.LastRun != nil {
-			j.LastRun.Error = ""
+	}
+	if last := j.LastRun; last.GetExecutionId() != "" {
+		if isVisible, _ := f.run(last.ExecutionId, &last.Error); !isVisible {
+			j.LastRun = nil
 		}
 	}
 	return true

@@ -36,7 +36,7 @@ type scope struct {
 
 func (s *scope) target() string {
 	name := s.name
-	if s.kind == "token" && strings.HasPrefix(name, "crl_") { // a secret, given by mistake in place of its token's name
+	if strings.HasPrefix(name, "crl_") { // a secret, given by mistake in place of a name
 		name = "(secret)"
 	}
 	return strings.Join(slices.DeleteFunc([]string{s.kind, s.tenant, name}, func(part string) bool { return part == "" }), "/")
@@ -122,13 +122,13 @@ func (s *scope) newJob(tenant, queue string) error {
 	return s.inTenant(access.Write, "job", tenant, cmp.Or(queue, defaultName))
 }
 
-// job checks a call about an existing job. A change to a job that does not exist passes, because it may be the retry of a delete.
+// job checks a call about an existing job. A change to a missing or deleted job passes, because it may be the retry of a delete.
 func (s *scope) job(p access.Permission, tenant, id string) error {
 	found, err := s.findJob(p, tenant, id)
 	switch {
 	case err != nil || s.queue == access.All && s.principal.Allows(p, s.tenant, access.All):
 		return err
-	case found != nil:
+	case found != nil && (p == access.Read || found.State != storagev1.JobState_JOB_STATE_DELETED):
 		return s.needStored(p, s.tenant, s.queue)
 	case p == access.Read:
 		return notFound("no job %q in tenant %q", id, s.tenant)

@@ -142,6 +142,45 @@ func TestAGrantEndsAtItsQueues(t *testing.T) {
 	g.as("operator", "POST /v1/dead-letters/requeue", fmt.Sprintf(`{"executionIds":[%q],"toQueue":"mail2"}`, mine), 200)
 }
 
+func TestAJobRevealsNothingOfItsRunsInOtherQueues(t *testing.T) {
+	g := newGuardedScene(t)
+	g.as("admin", "PUT /v1/jobs/a", `{"tenant":"acme","queue":"billing","schedule":{"every":{"interval":"60s"}},"retry":{"maxAttempts":1}}`, 200)
+	g.b.pass(60_001)
+	lease := g.claimAs("admin", "billing", "")[0]
+	g.as("admin", "POST /v1/executions/"+lease.ExecutionID+"/complete",
+		fmt.Sprintf(`{"leaseToken":%q,"failed":{"error":%q}}`, lease.LeaseToken, marker), 200)
+	g.as("admin", "PATCH /v1/jobs/a?tenant=acme", `{"queue":"mail"}`, 200)
+	for _, path := range []string{"", "/history", "/occurrences"} {
+		for caller, shown := range map[string]bool{"producer": false, "reader": true} {
+			body := g.as(caller, "GET /v1/jobs/a"+path+"?tenant=acme", "", 200)
+			if strings.Contains(body, marker) != shown || strings.Contains(body, lease.ExecutionID) != shown {
+				t.Errorf("%s as %s: %s", path, caller, body)
+			}
+		}
+	}
+}
+
+func TestAConflictConfirmsNoGuessAboutAnotherQueue(t *testing.T) {
+	g := newGuardedScene(t)
+	g.as("admin", "POST /v1/jobs", `{"tenant":"acme","queue":"billing","id":"a","schedule":{"every":{"interval":"60s"}},"payload":"AAAA"}`, 200)
+	const guess = `{"tenant":"acme","queue":"mail","id":"a","schedule":{"every":{"interval":"60s"}}}`
+	for caller, shown := range map[string]bool{"producer": false, "admin": true} {
+		single, batch := g.as(caller, "POST /v1/jobs", guess, 409), g.as(caller, "POST /v1/jobs:batchCreate", `{"items":[{"job":`+guess+`}]}`, 200)
+		if strings.Contains(single, "payload") != shown || strings.Contains(batch, `"field"`) != shown {
+			t.Errorf("as %s: %s %s", caller, single, batch)
+		}
+	}
+}
+
+func TestAProducerCanRetryADelete(t *testing.T) {
+	g := newGuardedScene(t)
+	g.as("producer", "PUT /v1/jobs/a", `{"tenant":"acme","queue":"mail","schedule":{"every":{"interval":"60s"}}}`, 200)
+	const remove = "DELETE /v1/jobs/a?tenant=acme&idempotency_key=k"
+	if first, second := g.as("producer", remove, "", 200), g.as("producer", remove, "", 200); first != second || !strings.Contains(first, "DELETED") {
+		t.Errorf("got %s, then %s", first, second)
+	}
+}
+
 func TestPatternsInRequestsAreNotNames(t *testing.T) {
 	g := newGuardedScene(t)
 	for _, name := range []string{access.All, access.Any} {
@@ -312,7 +351,7 @@ func TestUnderEnforceACallThatCannotBeAuditedIsRefused(t *testing.T) {
 }
 
 func TestReportModeServesWhatEnforceWouldDeny(t *testing.T) {
-	for mode, reports := range map[access.Mode]int{access.Off: 0, access.Report: 3} {
+	for mode, reports := range map[access.Mode]int{access.Off: 0, access.Report: 4} {
 		g := newGuardedScene(t)
 		g.plant("acme", "mail", "a")
 		g.mode = mode
@@ -321,6 +360,8 @@ func TestReportModeServesWhatEnforceWouldDeny(t *testing.T) {
 				t.Errorf("%s as %q: %s", mode, caller, body)
 			}
 		}
+		g.as("admin", "POST /v1/pauses", `{"id":"all","label":["a"]}`, 200)
+		g.as("viewer", "GET /v1/pauses/all", "", 200)
 		if !slices.Equal(g.incidents, slices.Repeat([]access.Incident{access.WouldDeny}, reports)) {
 			t.Errorf("%s: incidents %v", mode, g.incidents)
 		}

@@ -40,7 +40,7 @@ func (s *jobService) getJob(ctx context.Context, req *carillonv1.GetJobRequest) 
 		found, row = jobOf(&view), view.Job
 		found.Payload = view.Payload
 		found.StoppedBy = stoppedBy(fsm.NewStops(r, ref.tenant), &view)
-		found.LastRun = lastRunOf(s.eval.calendar, r, &view)
+		found.LastRun = lastRunOf(callOf(ctx), s.eval.calendar, r, &view)
 		return nil
 	})
 	switch {
@@ -61,7 +61,7 @@ func stoppedBy(stops *fsm.Stops, view *fsm.JobView) []string {
 	return stops.Of(view.Job)
 }
 
-func lastRunOf(cal *schedule.Calendar, r fsm.Reader, view *fsm.JobView) *carillonv1.LastRun {
+func lastRunOf(call *call, cal *schedule.Calendar, r fsm.Reader, view *fsm.JobView) *carillonv1.LastRun {
 	last, removed := fsm.LastRun(r, view)
 	switch {
 	case removed:
@@ -70,6 +70,7 @@ func lastRunOf(cal *schedule.Calendar, r fsm.Reader, view *fsm.JobView) *carillo
 		return nil
 	}
 	e := executionOf(last, fsm.ExecutionID(last), false)
+	call.noteQueue(e.Id, e.Queue)
 	return &carillonv1.LastRun{
 		Time: e.NominalTime, Local: localOf(zoneOf(cal, view.Job.Schedule), last.NominalMs), State: e.State, Verdict: verdictOfExecution(last),
 		ExecutionId: e.Id, StartTime: e.StartTime, FinishTime: e.FinishTime, Error: e.Error,

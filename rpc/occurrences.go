@@ -55,6 +55,11 @@ func (s *jobService) listOccurrences(
 	case page == nil:
 		return nil, notFound("no job %q in tenant %q", ref.id, ref.tenant)
 	}
+	for i := range page.List {
+		if e := page.List[i].Execution; e != nil {
+			callOf(ctx).noteQueue(fsm.ExecutionID(e), e.Template.GetQueue())
+		}
+	}
 	return occurrencesOf(s.eval.calendar, &query, page, pageToken{list: list, shard: shard, cursor: page.Next}), nil
 }
 

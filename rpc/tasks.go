@@ -98,7 +98,7 @@ func (s *executionService) deadLetters(
 	task.Id = id
 	if !nothingDone(err) {
 		s.logDeadLetterRequest(kind, order, task, slog.Group("filter", "tenant", selected.Tenant, "queue", selected.Queue, "job", selected.JobId,
-			"before_ms", selected.BeforeMs, "error_contains", selected.ErrorContains, "reason", selected.Reason.String()))
+			"before_ms", selected.BeforeMs, "by_error_text", selected.ErrorContains != "", "reason", selected.Reason.String()))
 	}
 	if err != nil {
 		return nil, err

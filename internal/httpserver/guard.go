@@ -14,6 +14,9 @@ import (
 	"github.com/rs/cors"
 )
 
+// AnyHost, among the hosts of Guard, allows every host name.
+const AnyHost = "*"
+
 // Guard returns 403 to requests that a web page may have made without the operator's consent, and passes the others to next.
 //
 // A page can reach a loopback server in two ways. It can send a request to the server's address, which the browser marks
@@ -21,7 +24,7 @@ import (
 // be a loopback name or one of hosts, whose ports are ignored, and a request from another origin must match origins, which
 // may contain wildcards as for CORS.
 func Guard(next http.Handler, hosts, origins []string) http.Handler {
-	g := &guard{next: next, anyOrigin: slices.Contains(origins, "*")}
+	g := &guard{next: next, anyHost: slices.Contains(hosts, AnyHost), anyOrigin: slices.Contains(origins, "*")}
 	for _, host := range hosts {
 		g.hosts = append(g.hosts, hostName(host))
 	}
@@ -35,6 +38,7 @@ type guard struct {
 	next      http.Handler
 	hosts     []string
 	origins   *cors.Cors
+	anyHost   bool
 	anyOrigin bool
 }
 
@@ -49,7 +53,7 @@ func (g *guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // refusal returns why a request is refused and how to allow it, or "" if it is allowed.
 func (g *guard) refusal(r *http.Request) string {
-	if name := hostName(r.Host); !isLocal(name) && !slices.Contains(g.hosts, name) {
+	if name := hostName(r.Host); !g.anyHost && !isLocal(name) && !slices.Contains(g.hosts, name) {
 		return fmt.Sprintf("the host name %.255q is not allowed; call the server as localhost, or start it with --allowed-host %.255s",
 			name, name)
 	}

@@ -19,7 +19,7 @@ SLOW_PACKAGES = ./bench ./integration ./integration/% ./node/control
 SLOW_TESTS = \
   TestRandomLogs TestLimitsHold TestModel TestReplay TestCheckWhileTenantsGo TestCheckFindsWhatIsPlanted \
   TestPreviewIsWhatResumes TestReadyIsFoundInItsJobsStream TestPermitsGoWhereTheRateIs TestGolden$$ TestNextAgainstScan \
-  TestACrash TestNoCrash TestCloseReportsAnIterator TestRowsStayOpen TestRowsAreLetGo TestRowsOfAStalledDisk TestDemo \
+  TestClusterWithTLSRotates TestEncryptingAStoreResumes TestACrash TestNoCrash TestCloseReportsAnIterator TestRowsStayOpen TestRowsAreLetGo TestRowsOfAStalledDisk TestDemo \
   Test.*TheirShare TestSharesHold Test.*KeepsItsPriorities TestATenantsRateIsShared TestARateThatIsNotUsedUp TestAStartIs \
   Test.*Congestion Test.*Overrun Test.*IsDrained TestLoadGathers TestEveryReadyRow TestEverythingIsDelivered
 space := $(subst ,, )

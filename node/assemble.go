@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
@@ -67,6 +68,7 @@ type services struct {
 	tasks       *maintenance.Tasks
 	permits     *maintenance.Permits
 	housekeeper *maintenance.Housekeeper
+	levels      *maintenance.Levels
 
 	checker   *admin.Checker
 	verifier  *admin.Verifier
@@ -195,6 +197,10 @@ func (n *Node) assembleMaintenance(s *services) {
 	s.tenants = &maintenance.Tenants{Settings: s.settings, Tasks: s.tasks, Viewer: s.gateway}
 	s.permits = maintenance.NewPermits(n.local, s.gateway, n.logger)
 	s.housekeeper = &maintenance.Housekeeper{Local: n.local, Logger: n.logger}
+	s.levels = &maintenance.Levels{
+		Local: n.local, Plane: s.plane, Proposer: s.gateway, After: n.cfg.RaiseLevelAfter, Founding: n.member.Founding(),
+		Irreversible: func() bool { return n.identity.store.Mode() != access.Off }, Logger: n.logger,
+	}
 	s.admission = admission.New(admission.Config{
 		Local: n.local, Leaders: s.leaders, Gossip: s.gossip, Proposer: s.gateway, Tenants: s.tenants.Tenants,
 		Clustered: n.cfg.clustered(), VirtualClock: s.clock.Virtual(), Logger: n.logger,

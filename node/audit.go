@@ -4,24 +4,20 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/carillon-scheduler/carillon/node/internal/audit"
-	"github.com/carillon-scheduler/carillon/node/internal/maintenance"
 	"github.com/carillon-scheduler/carillon/rpc"
 )
 
-// assembleAudit connects the API to the audit log, and adds the loop that raises the shards to the level that the log needs.
+// assembleAudit connects the API to the audit log.
 func (n *Node) assembleAudit(s *services, options *rpc.Options) error {
-	levels := &maintenance.Levels{
-		Local: n.local, Plane: s.plane, Proposer: s.gateway, After: n.cfg.RaiseLevelAfter, Founding: n.member.Founding(), Logger: n.logger,
-	}
 	cfg := audit.Config{
-		Shards: s.gateway, HasLeader: s.leaders.Known, Forming: levels.Forming, Now: n.local.Clock.Now, Node: n.cfg.Name, Logger: n.logger,
+		Shards: s.gateway, HasLeader: s.leaders.Known, Forming: s.levels.Forming, Now: n.local.Clock.Now, Node: n.cfg.Name, Logger: n.logger,
 	}
 	if !n.cfg.InMemory {
 		cfg.Dir = n.cfg.DataDir
 	}
 	log := audit.New(cfg)
 	options.Audit, options.AuditReader = log, audit.Reader{Shards: s.gateway}
-	s.loops = append(s.loops, namedLoop{"level", levels.Run}, namedLoop{"audit log", log.Run})
+	s.loops = append(s.loops, namedLoop{"audit log", log.Run})
 	s.collectors = append(s.collectors, auditCollectors(log)...)
 	return nil
 }

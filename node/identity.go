@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 
+	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/identity"
 	"github.com/carillon-scheduler/carillon/rpc"
@@ -86,7 +87,9 @@ func (n *Node) wrappingKeys() (current, former [][]byte, err error) {
 func (n *Node) assembleIdentity(s *services, options *rpc.Options) error {
 	parts := &n.identity
 	options.Access = parts.store
-	options.Authenticator = &identity.Authenticator{Store: parts.store, Admin: &parts.admin, Provider: parts.provider}
+	options.Authenticator = rollbackSafe{
+		Authenticator: &identity.Authenticator{Store: parts.store, Admin: &parts.admin, Provider: parts.provider}, raised: s.levels.Raised,
+	}
 	s.loops = append(s.loops,
 		namedLoop{"access records", parts.store.Run},
 		namedLoop{"admin token", func(ctx context.Context) error { return parts.admin.Run(ctx, n.logger) }})
@@ -94,4 +97,17 @@ func (n *Node) assembleIdentity(s *services, options *rpc.Options) error {
 		s.loops = append(s.loops, namedLoop{"OIDC keys", parts.provider.Run})
 	}
 	return nil
+}
+
+// rollbackSafe keeps lease tokens unsigned while an upgrade can still be rolled back, because the previous release rejects signed ones.
+type rollbackSafe struct {
+	access.Authenticator
+	raised func() bool
+}
+
+func (a rollbackSafe) SigningKey() []byte {
+	if !a.raised() && a.Mode() == access.Off {
+		return nil
+	}
+	return a.Authenticator.SigningKey()
 }

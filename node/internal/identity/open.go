@@ -16,6 +16,9 @@ import (
 // openEvery is how often Open tries again while it waits for the control plane or for other founders.
 const openEvery = 50 * time.Millisecond
 
+// foundersTimeout is how long a new cluster waits for a founder that has died during its first start.
+const foundersTimeout = time.Minute
+
 // ErrNeedsAdminToken refuses a new cluster that other machines could reach without authentication.
 var ErrNeedsAdminToken = errors.New("other machines can reach this node, which needs enforced authentication; " +
 	"add --admin-token-file, listen on 127.0.0.1, or add --insecure if the network is trusted")
@@ -34,8 +37,8 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		return nil, errors.New("the file auth-mode in the data directory is damaged; delete it, start the node, " +
 			"and check the mode with: carillon auth mode")
 	}
-	for lastKnown := s.savedMode; ; {
-		err := s.settle(ctx, lastKnown)
+	for lastKnown, began := s.savedMode, time.Now(); ; {
+		err := s.settle(ctx, lastKnown, time.Since(began) > foundersTimeout)
 		switch {
 		case err == nil:
 			return s, s.checkMode()
@@ -53,11 +56,11 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 }
 
 // settle makes the changes of a start. It is safe to repeat.
-func (s *Store) settle(ctx context.Context, lastKnown modeRecord) error {
+func (s *Store) settle(ctx context.Context, lastKnown modeRecord, foundersLost bool) error {
 	if err := s.checkLevels(ctx); err != nil {
 		return err
 	}
-	if err := s.change(ctx, func(v *snapshot) (values, error) { return s.planMode(v, lastKnown) }); err != nil {
+	if err := s.change(ctx, func(v *snapshot) (values, error) { return s.planMode(v, lastKnown, foundersLost) }); err != nil {
 		return err
 	}
 	if v := s.current.Load(); v.has(control.FoundersKey) {
@@ -78,7 +81,7 @@ func (s *Store) settle(ctx context.Context, lastKnown modeRecord) error {
 // A new cluster has a list of founders, and no node serves while the list exists. A node with an admin token replaces it with the
 // mode enforce. A node without one removes itself, and deletes the list once it is empty, which leaves the mode off. A node that must
 // enforce never deletes it, so that a later start with an admin token still finds a new cluster.
-func (s *Store) planMode(v *snapshot, lastKnown modeRecord) (values, error) {
+func (s *Store) planMode(v *snapshot, lastKnown modeRecord, foundersLost bool) (values, error) {
 	if lastKnown.Version > v.mode.Version {
 		mode := max(lastKnown.Mode, v.mode.Mode)
 		s.cfg.Logger.Warn("the control plane has lost changes to the access records; the authentication mode is restored from the data "+
@@ -95,6 +98,10 @@ func (s *Store) planMode(v *snapshot, lastKnown modeRecord) (values, error) {
 	others := slices.DeleteFunc(slices.Clone(founders), func(store string) bool { return store == s.cfg.StoreUUID })
 	if s.hasOldNode.Load() {
 		others = nil // an old binary never removes itself, and the cluster cannot enforce anyway
+	}
+	if foundersLost && len(others) > 0 {
+		s.cfg.Logger.Warn("some founding nodes have not started; the cluster is formed without the admin token that they may have", "stores", others)
+		others = nil
 	}
 	switch {
 	case len(others) == 0 && !s.cfg.MustEnforce:

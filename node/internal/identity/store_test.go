@@ -236,6 +236,20 @@ func TestNoFounderServesBeforeTheOneWithTheAdminTokenHasStarted(t *testing.T) {
 	})
 }
 
+func TestALostFounderDoesNotBlockTheOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		c.configs = c.configs[:2]
+		ctx, cancel := context.WithTimeout(t.Context(), 2*foundersTimeout)
+		defer cancel()
+		for i, cfg := range c.configs {
+			if s, err := Open(ctx, cfg); err != nil || s.Mode() != access.Off {
+				t.Fatalf("node %d: %v", i, err)
+			}
+		}
+	})
+}
+
 func TestAnExistingClusterKeepsItsMode(t *testing.T) {
 	c := newCluster(t, 1)
 	c.open(t, 0)

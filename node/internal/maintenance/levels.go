@@ -15,7 +15,8 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// Levels raises the level of the state machine in the shards that this node leads. Forming may be called concurrently with Run.
+// Levels raises the level of the state machine in the shards that this node leads. Forming and Raised may be called concurrently
+// with Run.
 type Levels struct {
 	Local    *hosted.Shards
 	Plane    control.Plane
@@ -25,9 +26,11 @@ type Levels struct {
 	// Founding is set if this node has formed the cluster in this start. A new cluster has no upgrade to roll back, so it does not
 	// wait for After.
 	Founding bool
-	Logger   *slog.Logger
+	// Irreversible reports whether something else already rules out a rollback, so that there is no reason to wait for After.
+	Irreversible func() bool
+	Logger       *slog.Logger
 
-	formed atomic.Bool
+	formed, raised atomic.Bool
 }
 
 const (
@@ -40,6 +43,9 @@ const (
 // Forming reports whether the shards of a new cluster are still being raised to their first level.
 func (lv *Levels) Forming() bool { return lv.Founding && !lv.formed.Load() }
 
+// Raised reports whether a replica on this node has reached this binary's level, after which the upgrade cannot be rolled back.
+func (lv *Levels) Raised() bool { return lv.raised.Load() }
+
 // Run raises the level of the shards that this node leads, until ctx ends. It waits until every store's binary has supported the
 // higher level for lv.After, which leaves time to roll an upgrade back. A level is never lowered.
 func (lv *Levels) Run(ctx context.Context) error {
@@ -48,7 +54,7 @@ func (lv *Levels) Run(ctx context.Context) error {
 		lv.formed.Store(true)
 	}
 	level, since := uint32(0), time.Now()
-	for loop.Sleep(ctx, min(levelEvery, lv.After)) == nil {
+	for lv.noteRaised(); loop.Sleep(ctx, min(levelEvery, lv.After)) == nil; lv.noteRaised() {
 		if led, _ := lv.belowLevel(fsm.MaxLevel); len(led) == 0 {
 			continue
 		}
@@ -59,7 +65,7 @@ func (lv *Levels) Run(ctx context.Context) error {
 		if common := control.CommonLevel(stores); common != level {
 			level, since = common, time.Now()
 		}
-		if time.Since(since) < lv.After {
+		if time.Since(since) < lv.After && !lv.Irreversible() {
 			continue
 		}
 		for _, shard := range lv.raise(ctx, level) {
@@ -67,6 +73,13 @@ func (lv *Levels) Run(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+func (lv *Levels) noteRaised() {
+	if !lv.raised.Load() {
+		_, below := lv.belowLevel(fsm.MaxLevel)
+		lv.raised.Store(below < len(lv.Local.Host.Status()))
+	}
 }
 
 // raiseNewCluster raises each shard as soon as this node leads it, and returns once all replicas on this node have the highest

@@ -51,7 +51,7 @@ func (p *program) authCommand() *cli.Command {
 		Subcommands: []*cli.Command{
 			p.clientCommand(cli.Command{Name: "whoami", Usage: "Show the identity and grants of your credentials"}, showIdentity),
 			p.clientCommand(cli.Command{
-				Name: "mode", Usage: "Show the authentication mode, or set it to off, report or enforce", ArgsUsage: "[MODE...]",
+				Name: "mode", Usage: "Show the authentication mode, or set it to off, report or enforce", ArgsUsage: "[MODE]",
 				Description: "off serves every call. report also serves every call, and reports those that enforce would deny in the metrics " +
 					"and the audit log. Selecting enforce needs an admin's credentials.",
 			}, authMode),
@@ -78,7 +78,7 @@ func authMode(ctx context.Context, c *call) error {
 		}
 		res.Mode = who.GetMode()
 	} else {
-		typed := strings.Join(c.Args().Slice(), " ")
+		typed := c.Args().First()
 		mode := carillonv1.AuthMode(carillonv1.AuthMode_value["AUTH_MODE_"+strings.ToUpper(typed)])
 		if mode == carillonv1.AuthMode_AUTH_MODE_UNSPECIFIED {
 			return usage(c.Context, "MODE must be off, report or enforce, is %q", typed)

@@ -114,9 +114,9 @@ func checkArguments(c *cli.Context, want string) error {
 	least, most := len(names), len(names)
 	if n := len(names); n > 0 && strings.HasSuffix(strings.TrimSuffix(names[n-1], "]"), "...") {
 		most = c.NArg()
-		if strings.HasPrefix(names[n-1], "[") {
-			least--
-		}
+	}
+	if least > 0 && strings.HasPrefix(names[least-1], "[") {
+		least--
 	}
 	switch {
 	case c.NArg() < least:

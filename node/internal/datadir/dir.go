@@ -85,6 +85,7 @@ type Dir struct {
 //	etcd/   the data of the control plane's etcd member
 //	pebble/ the shards
 //	RESCUE  present while a rescue is unfinished
+//	auth-mode a copy of the authentication mode
 //	AUDIT-* audit records that the next start adds to the audit log
 func Open(path, name string) (*Dir, error) {
 	d, err := Lock(path, name)

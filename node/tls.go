@@ -40,7 +40,7 @@ func (t apiTLS) observe(s *services) {
 	s.loops = append(s.loops, namedLoop{"certificate alarm", func(ctx context.Context) error {
 		for running := true; running; running = loop.NextTick(ctx, certificateCheckEvery) {
 			problem := t.certificates.Problem(time.Now())
-			s.alarms.Set("tls_certificate", problem != "", problem)
+			s.alarms.Set("tls-certificate", problem != "", problem)
 		}
 		return nil
 	}})

@@ -142,7 +142,7 @@ func TestSingleNodeServesEveryProtocolOverTLS(t *testing.T) {
 	if err := os.WriteFile(n.cfg.Security.TLSKeyFile, []byte("-----BEGIN"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for began := time.Now(); !strings.Contains(n.get(t, n.client(false), "https://"+n.addr+"/v1/cluster"), `"tls_certificate"`); {
+	for began := time.Now(); !strings.Contains(n.get(t, n.client(false), "https://"+n.addr+"/v1/cluster"), `"tls-certificate"`); {
 		if time.Since(began) > time.Minute {
 			t.Fatal("a damaged key raised no alarm")
 		}

@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -90,8 +91,9 @@ func describeUpdate(mask *fieldmaskpb.FieldMask, patch proto.Message) string {
 func describeGrants(grants []*carillonv1.Grant) string {
 	parts := make([]string, len(grants))
 	for i, g := range grants {
-		parts[i] = fmt.Sprintf("role=%s tenants=%s queues=%s read_payloads=%t", access.Role(g.GetRole()), strings.Join(g.GetTenants(), ","),
-			strings.Join(g.GetQueues(), ","), g.GetReadPayloads())
+		// Only a grant that covers all of them may omit its tenants or queues.
+		tenants, queues := cmp.Or(strings.Join(g.GetTenants(), ","), access.All), cmp.Or(strings.Join(g.GetQueues(), ","), access.All)
+		parts[i] = fmt.Sprintf("role=%s tenants=%s queues=%s read_payloads=%t", access.Role(g.GetRole()), tenants, queues, g.GetReadPayloads())
 	}
 	return strings.Join(parts, "; ")
 }

@@ -63,14 +63,15 @@ func named(name string, fallback span) span {
 
 func namedOrDefault(name string) span { return span{cmp.Or(name, defaultName), true} }
 
-func (s span) describe(noun string) string {
+// describe names the span for an error message, unless it is anyName.
+func (s span) describe(noun string) []string {
 	switch s {
 	case allNames:
-		return " for all " + noun + "s"
+		return []string{"all " + noun + "s"}
 	case anyName:
-		return ""
+		return nil
 	}
-	return fmt.Sprintf(" for %s %q", noun, s.name)
+	return []string{fmt.Sprintf("%s %q", noun, s.name)}
 }
 
 func isValidName(name string) bool {
@@ -96,7 +97,8 @@ func (s *scope) need(p access.Permission, tenant, queue span) error {
 	if err := v.err(); err != nil || s.principal.Allows(p, tenant.name, queue.name) {
 		return err
 	}
-	return denied(s.principal, p, tenant.describe("tenant")+queue.describe("queue"))
+	where := slices.Concat(tenant.describe("tenant"), queue.describe("queue"))
+	return denied(s.principal, p, " for "+strings.Join(where, " and "))
 }
 
 func denied(principal *access.Principal, p access.Permission, where string) error {
@@ -108,7 +110,7 @@ func (s *scope) needStored(p access.Permission, tenant, queue string) error {
 	if s.principal.Allows(p, tenant, queue) {
 		return nil
 	}
-	return denied(s.principal, p, fmt.Sprintf(" for tenant %q for the queue of this job", tenant))
+	return denied(s.principal, p, fmt.Sprintf(" for tenant %q and the queue of this job", tenant))
 }
 
 // inTenant checks a call about a tenant's jobs, in one queue or, if queue is empty, in those that the principal can see.

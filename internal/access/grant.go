@@ -53,8 +53,8 @@ const (
 // Requirement names what a grant needs in order to include p, for use in an error message.
 func (p Permission) Requirement() string {
 	return [...]string{
-		Read: "the viewer role", ReadPayloads: "permission to read payloads", Write: "the producer role", Work: "the worker role",
-		Operate: "the operator role", Administer: "the admin role",
+		Read: "a viewer, producer or operator grant", ReadPayloads: "permission to read payloads", Write: "a producer or operator grant",
+		Work: "a worker grant", Operate: "an operator grant", Administer: "the admin role",
 	}[p]
 }
 

@@ -60,7 +60,15 @@ func (s *Store) settle(ctx context.Context, lastKnown modeRecord, foundersLost b
 	if err := s.checkLevels(ctx); err != nil {
 		return err
 	}
-	if err := s.change(ctx, func(v *snapshot) (values, error) { return s.planMode(v, lastKnown, foundersLost) }); err != nil {
+	stores, err := s.cfg.Plane.Stores(ctx)
+	if err != nil {
+		return err
+	}
+	// A store that a rescue has removed will never start.
+	canStart := func(uuid string) bool {
+		return slices.ContainsFunc(stores, func(r control.StoreRecord) bool { return r.UUID == uuid && r.State != control.StoreGone })
+	}
+	if err := s.change(ctx, func(v *snapshot) (values, error) { return s.planMode(v, lastKnown, canStart, foundersLost) }); err != nil {
 		return err
 	}
 	if v := s.current.Load(); v.has(control.FoundersKey) {
@@ -69,7 +77,7 @@ func (s *Store) settle(ctx context.Context, lastKnown modeRecord, foundersLost b
 		}
 		return errAwaitingFounders
 	}
-	err := s.change(ctx, func(v *snapshot) (values, error) { return s.planSigningKey(v), nil })
+	err = s.change(ctx, func(v *snapshot) (values, error) { return s.planSigningKey(v), nil })
 	if errors.Is(err, control.ErrUpgradeIncomplete) {
 		return nil // followUpgrade creates the key later
 	}
@@ -81,7 +89,7 @@ func (s *Store) settle(ctx context.Context, lastKnown modeRecord, foundersLost b
 // A new cluster has a list of founders, and no node serves while the list exists. A node with an admin token replaces it with the
 // mode enforce. A node without one removes itself, and deletes the list once it is empty, which leaves the mode off. A node that must
 // enforce never deletes it, so that a later start with an admin token still finds a new cluster.
-func (s *Store) planMode(v *snapshot, lastKnown modeRecord, foundersLost bool) (values, error) {
+func (s *Store) planMode(v *snapshot, lastKnown modeRecord, canStart func(store string) bool, foundersLost bool) (values, error) {
 	if lastKnown.Version > v.mode.Version {
 		mode := max(lastKnown.Mode, v.mode.Mode)
 		s.cfg.Logger.Warn("the control plane has lost changes to the access records; the authentication mode is restored from the data "+
@@ -95,7 +103,7 @@ func (s *Store) planMode(v *snapshot, lastKnown modeRecord, foundersLost bool) (
 		return s.withMode(v, modeRecord{Mode: access.Enforce, Version: v.mode.Version + 1}), nil
 	}
 	founders := foundersOf(v)
-	others := slices.DeleteFunc(slices.Clone(founders), func(store string) bool { return store == s.cfg.StoreUUID })
+	others := slices.DeleteFunc(slices.Clone(founders), func(store string) bool { return store == s.cfg.StoreUUID || !canStart(store) })
 	if s.hasOldNode.Load() {
 		others = nil // an old binary never removes itself, and the cluster cannot enforce anyway
 	}

@@ -38,6 +38,8 @@ type Occurrence struct {
 	Count        uint64
 	// Execution is without payload, result and progress.
 	Execution *storagev1.Execution
+	// Queue is the queue of Execution, which can differ from the job's.
+	Queue string
 	Why       string
 	// RecordedMS is when a range got its verdict; 0: it has none yet.
 	RecordedMS int64
@@ -154,9 +156,10 @@ func (c *occurrenceLister) addExecution(e *storagev1.Execution) {
 		return
 	}
 	c.bytes += e.SizeVT()
+	queue := e.Template.GetQueue()
 	e.Result, e.Progress, e.Template = nil, nil, nil
 	c.add(occurrenceOrder(e.NominalMs, kindChar(e.Kind), e.Discriminator), Occurrence{
-		FromMS: e.NominalMs, ToMS: e.NominalMs, Count: 1, Execution: e,
+		FromMS: e.NominalMs, ToMS: e.NominalMs, Count: 1, Execution: e, Queue: queue,
 	})
 }
 

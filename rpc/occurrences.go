@@ -57,7 +57,7 @@ func (s *jobService) listOccurrences(
 	}
 	for i := range page.List {
 		if e := page.List[i].Execution; e != nil {
-			callOf(ctx).noteQueue(fsm.ExecutionID(e), e.Template.GetQueue())
+			callOf(ctx).noteQueue(fsm.ExecutionID(e), page.List[i].Queue)
 		}
 	}
 	return occurrencesOf(s.eval.calendar, &query, page, pageToken{list: list, shard: shard, cursor: page.Next}), nil

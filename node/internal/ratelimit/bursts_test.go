@@ -102,15 +102,20 @@ func TestSteadyMissesAndReportModeRaiseNoAlarm(t *testing.T) {
 
 func TestFloodOfCallersIsCountedTogether(t *testing.T) {
 	watch(t, func(w watched) {
+		tracked := func() int {
+			w.denials.mu.Lock()
+			defer w.denials.mu.Unlock()
+			return len(w.denials.callers)
+		}
 		for i := range maxCallers + 100 {
 			w.Observe(anonymous(fmt.Sprintf("2001:db8:%x::1", i)), access.Unauthenticated)
 		}
 		w.expect(0, "denials: denied calls in the last minute: 100 from other callers")
-		if got := len(w.denials.callers); got != maxCallers+1 {
+		if got := tracked(); got != maxCallers+1 {
 			t.Errorf("%d callers are tracked", got)
 		}
 		w.expect(time.Minute)
-		if got := len(w.denials.callers); got != 0 {
+		if got := tracked(); got != 0 {
 			t.Errorf("%d callers are still tracked", got)
 		}
 	})

@@ -40,7 +40,7 @@ type Occurrence struct {
 	Execution *storagev1.Execution
 	// Queue is the queue of Execution, which can differ from the job's.
 	Queue string
-	Why       string
+	Why   string
 	// RecordedMS is when a range got its verdict; 0: it has none yet.
 	RecordedMS int64
 }

@@ -24,6 +24,8 @@ func TestWorkEndsWithTheCodeOfWhatIsWrong(t *testing.T) {
 	server.Before(func(context.Context, fake.Call) error {
 		return fake.Fail(connect.CodePermissionDenied, "not yours")
 	})
+	const denied = "! carillon: claim executions: permission_denied: not yours\n" +
+		"! 'carillon auth whoami' shows your grants. Check --tenant and the queue, or ask an admin for wider grants.\nexit 7\n"
 	tests := []struct{ line, want string }{
 		{"--lease 1ms", "! carillon: invalid_argument: --lease: want 1 s to 24 h, is 1ms\nexit 2\n"},
 		{"--concurrency 1000000", "! carillon: invalid_argument: --concurrency: want 1 to 100,000, is 1000000\nexit 2\n"},
@@ -32,8 +34,8 @@ func TestWorkEndsWithTheCodeOfWhatIsWrong(t *testing.T) {
 		{"--queue r=1001", "! carillon: invalid_argument: --queue: want 1 to 1,000 for queue r, is 1001\nexit 2\n"},
 		{"--queue r=many", "--queue r=many: the weight must be a number, is \"many\"\n! See 'carillon work --help'.\nexit 2\n"},
 		{"--queue q=2", "--queue q=2: the queue already has weight 1; list it only once\n! See 'carillon work --help'.\nexit 2\n"},
-		{"--queue r=1000 --queue q --lease 1m", "! carillon: claim executions: permission_denied: not yours\nexit 7\n"},
-		{"--lease 1m", "! carillon: claim executions: permission_denied: not yours\nexit 7\n"},
+		{"--queue r=1000 --queue q --lease 1m", denied},
+		{"--lease 1m", denied},
 	}
 	for _, test := range tests {
 		line := "work --queue q " + test.line + " -- true"

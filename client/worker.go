@@ -204,8 +204,8 @@ func defaultName() string {
 }
 
 // Run claims and runs executions until ctx is cancelled or the server permanently
-// rejects a claim. It keeps retrying while the server is unreachable or refuses the
-// worker's credentials, so that it recovers when a token is replaced. [ErrTLS] ends Run
+// rejects a claim. It keeps retrying while the server is unreachable or, if the client
+// has a token, refuses it, so that it recovers when the token is replaced. [ErrTLS] ends Run
 // only on the first claim, where it points to a wrong configuration.
 //
 // Run then shuts down gracefully. It stops claiming, gives running handlers
@@ -255,7 +255,7 @@ func (r *run) claims(ctx context.Context) error {
 		case ctx.Err() != nil:
 			r.executions.Go(func() { r.reclaim(id, n) })
 			return nil
-		case needsCredentials(err):
+		case needsCredentials(err) && r.worker.client.options.openToken != nil:
 			failures++
 			r.logClaimDenial(err)
 			sleep(ctx, backoff(failures+4, 0))

@@ -411,6 +411,7 @@ func (x *Binding) GetUpdatedBy() string {
 	return ""
 }
 
+// WhoAmIRequest is empty: the credentials of the call are its subject.
 type WhoAmIRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -447,6 +448,7 @@ func (*WhoAmIRequest) Descriptor() ([]byte, []int) {
 	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{3}
 }
 
+// WhoAmIResponse describes the caller.
 type WhoAmIResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// "token:NAME", "oidc:SUBJECT", "cert:NAME", "admin-token", or "anonymous" if the mode is not enforce.
@@ -510,6 +512,7 @@ func (x *WhoAmIResponse) GetMode() AuthMode {
 	return AuthMode_AUTH_MODE_UNSPECIFIED
 }
 
+// SetAuthModeRequest selects a mode.
 type SetAuthModeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Required.
@@ -555,6 +558,7 @@ func (x *SetAuthModeRequest) GetMode() AuthMode {
 	return AuthMode_AUTH_MODE_UNSPECIFIED
 }
 
+// SetAuthModeResponse confirms the mode.
 type SetAuthModeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The new mode.
@@ -600,6 +604,7 @@ func (x *SetAuthModeResponse) GetMode() AuthMode {
 	return AuthMode_AUTH_MODE_UNSPECIFIED
 }
 
+// CreateTokenRequest describes a new token.
 type CreateTokenRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The token's name: 1 to 128 characters of [A-Za-z0-9._:@+{}-].
@@ -682,6 +687,7 @@ func (x *CreateTokenRequest) GetSecret() string {
 	return ""
 }
 
+// CreateTokenResponse holds the new token and its secret.
 type CreateTokenResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The new token.
@@ -736,6 +742,7 @@ func (x *CreateTokenResponse) GetSecret() string {
 	return ""
 }
 
+// ListTokensRequest asks for one page of tokens.
 type ListTokensRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The maximum number of tokens in the page, up to 1,000. Default: 100.
@@ -790,6 +797,7 @@ func (x *ListTokensRequest) GetPageToken() string {
 	return ""
 }
 
+// ListTokensResponse is one page of tokens.
 type ListTokensResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One page of tokens.
@@ -844,6 +852,7 @@ func (x *ListTokensResponse) GetNextPageToken() string {
 	return ""
 }
 
+// RevokeTokenRequest names the token to delete.
 type RevokeTokenRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The token's name.
@@ -889,6 +898,7 @@ func (x *RevokeTokenRequest) GetName() string {
 	return ""
 }
 
+// RevokeTokenResponse is empty.
 type RevokeTokenResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -925,6 +935,7 @@ func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
 	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{12}
 }
 
+// PutBindingRequest holds the binding to store.
 type PutBindingRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The binding's name.
@@ -979,6 +990,7 @@ func (x *PutBindingRequest) GetBinding() *Binding {
 	return nil
 }
 
+// PutBindingResponse holds the stored binding.
 type PutBindingResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The stored binding.
@@ -1024,6 +1036,7 @@ func (x *PutBindingResponse) GetBinding() *Binding {
 	return nil
 }
 
+// ListBindingsRequest asks for one page of bindings.
 type ListBindingsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The maximum number of bindings in the page, up to 1,000. Default: 100.
@@ -1078,6 +1091,7 @@ func (x *ListBindingsRequest) GetPageToken() string {
 	return ""
 }
 
+// ListBindingsResponse is one page of bindings.
 type ListBindingsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One page of bindings.
@@ -1132,6 +1146,7 @@ func (x *ListBindingsResponse) GetNextPageToken() string {
 	return ""
 }
 
+// DeleteBindingRequest names the binding to delete.
 type DeleteBindingRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The binding's name.
@@ -1177,6 +1192,7 @@ func (x *DeleteBindingRequest) GetName() string {
 	return ""
 }
 
+// DeleteBindingResponse is empty.
 type DeleteBindingResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields

@@ -240,6 +240,7 @@ func (x *AuditRecord) GetCount() uint64 {
 	return 0
 }
 
+// ListAuditRecordsRequest asks for one page of matching records.
 type ListAuditRecordsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Only records at or after this time.
@@ -339,6 +340,7 @@ func (x *ListAuditRecordsRequest) GetPageToken() string {
 	return ""
 }
 
+// ListAuditRecordsResponse is one page of records.
 type ListAuditRecordsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One page of records.

@@ -107,7 +107,7 @@ func runBench(c *cli.Context) error {
 // targetFlags returns the flags for the credentials of --target. There is no --addr, so that neither CARILLON_ADDR nor the current
 // context can direct a benchmark at a server that is in use.
 func targetFlags() []cli.Flag {
-	return slices.DeleteFunc(serverFlags("credentials for --target:"), func(f cli.Flag) bool { return f.Names()[0] == "addr" })
+	return slices.DeleteFunc(serverFlags(""), func(f cli.Flag) bool { return f.Names()[0] == "addr" })
 }
 
 // setTargetCredentials gives config the credentials that another command would use with --addr in place of --target.

@@ -66,8 +66,8 @@ type options struct {
 	workerLogger *slog.Logger
 	// tls is nil without WithTLS.
 	tls *tls.Config
-	// openToken checks the token option and returns its source. It is nil without one.
-	openToken      func() (tokenSource, error)
+	// token is nil without a token option.
+	token          *tokenOption
 	plaintextToken bool
 }
 

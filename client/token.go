@@ -39,12 +39,10 @@ type tokenSource = func(context.Context) (string, error)
 // A client with a token does not follow redirects. A transport from [WithTransport] that
 // is not an [*http.Client] must not follow them either.
 func WithToken(token string) Option {
-	return func(o *options) {
-		o.openToken = func() (tokenSource, error) {
-			checked, err := parseToken(token)
-			return func(context.Context) (string, error) { return checked, nil }, err
-		}
-	}
+	return withToken(func() (tokenSource, error) {
+		checked, err := parseToken(token)
+		return func(context.Context) (string, error) { return checked, nil }, err
+	})
 }
 
 // WithTokenFile is like [WithToken], but reads the token from a file of at most 64 KiB,
@@ -52,32 +50,38 @@ func WithToken(token string) Option {
 // it later becomes missing or invalid, as it may while it is replaced, the client keeps
 // using the last token. A pipe is read only once.
 func WithTokenFile(path string) Option {
-	return func(o *options) {
-		o.openToken = func() (tokenSource, error) {
-			f := &tokenFile{path: path}
-			return f.current, f.refresh()
-		}
-	}
+	return withToken(func() (tokenSource, error) {
+		f := &tokenFile{path: path}
+		return f.current, f.refresh()
+	})
 }
 
 // WithTokenSource is like [WithToken], but calls source before each request, so source
 // should cache its token and must be safe for concurrent use. If it fails, the call
 // fails with [ErrUnauthenticated] and wraps its error.
 func WithTokenSource(source func(context.Context) (string, error)) Option {
-	return func(o *options) {
-		o.openToken = func() (tokenSource, error) {
-			if source == nil {
-				return nil, errors.New("the token source is nil")
-			}
-			return func(ctx context.Context) (string, error) {
-				token, err := source(ctx)
-				if err != nil {
-					return "", err
-				}
-				return parseToken(token)
-			}, nil
+	return withToken(func() (tokenSource, error) {
+		if source == nil {
+			return nil, errors.New("the token source is nil")
 		}
-	}
+		return func(ctx context.Context) (string, error) {
+			token, err := source(ctx)
+			if err != nil {
+				return "", err
+			}
+			return parseToken(token)
+		}, nil
+	})
+}
+
+// tokenOption is held by pointer, so that options stays comparable.
+type tokenOption struct {
+	// open checks the option and returns its source.
+	open func() (tokenSource, error)
+}
+
+func withToken(open func() (tokenSource, error)) Option {
+	return func(o *options) { o.token = &tokenOption{open} }
 }
 
 // WithPlaintextToken allows sending the token to http addresses other than loopback. Use
@@ -147,7 +151,7 @@ func (f *tokenFile) unchanged(info fs.FileInfo) bool {
 // authenticating returns a transport that adds the token that o selects, if any, to the
 // requests for urls.
 func authenticating(next connect.HTTPClient, o options, urls []*url.URL) (connect.HTTPClient, error) {
-	if o.openToken == nil {
+	if o.token == nil {
 		return next, nil
 	}
 	for _, u := range urls {
@@ -155,7 +159,7 @@ func authenticating(next connect.HTTPClient, o options, urls []*url.URL) (connec
 			return nil, fmt.Errorf("%w to %s; use https://%[2]s", ErrPlaintextToken, u.Host)
 		}
 	}
-	source, err := o.openToken()
+	source, err := o.token.open()
 	if err != nil {
 		return nil, err
 	}

@@ -255,7 +255,7 @@ func (r *run) claims(ctx context.Context) error {
 		case ctx.Err() != nil:
 			r.executions.Go(func() { r.reclaim(id, n) })
 			return nil
-		case needsCredentials(err) && r.worker.client.options.openToken != nil:
+		case needsCredentials(err) && r.worker.client.options.token != nil:
 			failures++
 			r.logClaimDenial(err)
 			sleep(ctx, backoff(failures+4, 0))

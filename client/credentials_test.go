@@ -180,7 +180,12 @@ func TestBadTokensAreRefusedWithoutBeingQuoted(t *testing.T) {
 
 func TestAWorkerKeepsItsResultWhileItsCredentialsAreRefused(t *testing.T) {
 	for _, code := range []connect.Code{connect.CodeUnauthenticated, connect.CodePermissionDenied} {
-		in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+		in(t, func(t *testing.T, s *fake.Server, _ *client.Client) {
+			c, err := client.New("", client.WithTransport(s), client.WithToken("token"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer c.Close()
 			var refusing atomic.Bool
 			s.Before(func(context.Context, fake.Call) error {
 				if refusing.Load() {

@@ -87,6 +87,7 @@ func TestWithoutAnyShardActionsAreRefusedAndOutcomesWait(t *testing.T) {
 		if err := log.Record(t.Context(), action("Read"), "ok"); !errors.Is(err, errNotStored) {
 			t.Errorf("Record returns %v", err)
 		}
+		time.Sleep(writeTimeout + retryWaiting) // a write that began as Record gave up may still be running
 		c.setDown(false)
 		time.Sleep(2 * retryBackground)
 		c.expect("Before=ok")

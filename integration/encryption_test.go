@@ -194,8 +194,9 @@ func TestAClusterIsEncryptedNodeByNode(t *testing.T) {
 	f.nodes[0].storeMarkers()
 	d := f.drill(4)
 	for i, s := range f.nodes {
+		s.wantMarkersServed()
+		s.wantMarkersOnDisk(".log") // not in a table, whose compression can split a marker
 		s.stopCleanly()
-		s.wantMarkersOnDisk(".sst")
 		f.others(s)[0].wantMarkersServed()
 		keyFile := writeKeyFile(t, i)
 		s.encryption("enable", keyFile)

@@ -35,6 +35,14 @@ func newHistory(engine store.Engine) *history {
 
 func (h *history) commit(t rapid.TB, sync bool, writes ...randomOp) {
 	t.Helper()
+	if err := h.tryCommit(t, sync, writes...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// tryCommit is commit for an engine that may fail.
+func (h *history) tryCommit(t rapid.TB, sync bool, writes ...randomOp) error {
+	t.Helper()
 	rows := map[string]string{}
 	for k, v := range h.states[len(h.states)-1] {
 		rows[k] = v
@@ -46,7 +54,7 @@ func (h *history) commit(t rapid.TB, sync bool, writes ...randomOp) {
 	h.states = append(h.states, rows)
 	wait, err := h.engine.Commit(b, sync)
 	if err != nil {
-		t.Fatal(err)
+		return err
 	}
 	if (wait != nil) != sync {
 		t.Fatalf("sync %t, wait given %t", sync, wait != nil)
@@ -54,6 +62,7 @@ func (h *history) commit(t rapid.TB, sync bool, writes ...randomOp) {
 	if sync {
 		h.waits, h.numbers = append(h.waits, wait), append(h.numbers, len(h.states)-1)
 	}
+	return nil
 }
 
 // wait waits for the oldest sync that is out.

@@ -58,12 +58,19 @@ func TestAFailedLogWriteOrSyncIsFinal(t *testing.T) {
 			h.commit(t, true, randomOp{kind: "set", key: "zz", value: "acknowledged"})
 			h.wait(t)
 			f.on.Store(true)
-			h.commit(t, true, randomOp{kind: "set", key: "zz", value: "lost"})
-			if err := h.waits[0](); !errors.Is(err, f.err) {
-				t.Fatalf("wait: %v, want %v", err, f.err)
+			// The log is written in the background, so the failure can arrive before Commit returns.
+			err := h.tryCommit(t, true, randomOp{kind: "set", key: "zz", value: "lost"})
+			if err == nil {
+				err = h.waits[0]()
+				// Pebble panics at the next write to a failed log, so the owner must already know.
+				if len(fatal) == 0 {
+					t.Fatal("the wait ended before OnFatal was called")
+				}
 			}
-			// Pebble panics at the next write to a failed log, so the owner must already know.
-			if len(fatal) == 0 || !errors.Is(<-fatal, f.err) {
+			if !errors.Is(err, f.err) {
+				t.Fatalf("commit and wait: %v, want %v", err, f.err)
+			}
+			if !errors.Is(<-fatal, f.err) {
 				t.Error("OnFatal was not called with the log's error")
 			}
 			// The disk is well again, but nobody knows what it kept.

@@ -101,7 +101,7 @@ func (p *program) app() *cli.App {
 			p.pauseCommand(),
 			p.clusterCommand(),
 			p.clockCommand(),
-		}, p.accessCommands(), p.auditCommands(), p.certsCommands(), p.encryptionCommands(), p.contextCommands(), []*cli.Command{
+		}, p.workersCommands(), p.convertCommands(), p.accessCommands(), p.auditCommands(), p.certsCommands(), p.encryptionCommands(), p.contextCommands(), []*cli.Command{
 			p.versionCommand(),
 			p.completionCommand(),
 		}),
@@ -222,5 +222,5 @@ func (p *program) connect(c *cli.Context, server connection) (*client.Client, er
 		return nil, usage(c, "--timeout must be positive")
 	}
 	notices := slog.New(&retryNotice{w: p.stderr, timeout: c.Duration("timeout")})
-	return p.newClient(c, server, client.WithTimeout(c.Duration("timeout")), client.WithLogger(notices))
+	return p.newClient(c, server, client.WithTimeout(c.Duration("timeout")), client.WithLogger(notices), client.WithWarningHandler(p.warningPrinter()))
 }

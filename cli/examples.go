@@ -17,7 +17,10 @@ func withExamples(description, name string) string {
 
 // examples holds the worked examples in each command's help, as shell comments and command lines.
 // TestEveryCommandHasAValidExample checks them against the commands' flags and arguments.
-var examples = merged(generalExamples, accessExamples, auditExamples, certsExamples, encryptionExamples, contextExamples)
+var examples = merged(
+	generalExamples, accessExamples, auditExamples, certsExamples, encryptionExamples, contextExamples,
+	backlogExamples, resultExamples, activityExamples, convertExamples,
+)
 
 func merged(parts ...map[string]string) map[string]string {
 	all := map[string]string{}

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -15,7 +16,7 @@ func (p *program) executionsCommand() *cli.Command {
 	return &cli.Command{
 		Name: "executions", Usage: "Inspect and cancel executions",
 		Description: "An execution is one run of a job, including its retries.",
-		Subcommands: []*cli.Command{
+		Subcommands: slices.Concat([]*cli.Command{
 			p.clientCommand(cli.Command{Name: "get", Usage: "Show an execution and its attempts", ArgsUsage: "ID"}, p.getExecution),
 			p.clientCommand(cli.Command{
 				Name: "list", Usage: "List executions",
@@ -28,26 +29,13 @@ func (p *program) executionsCommand() *cli.Command {
 					limitFlag(),
 				},
 			}, p.listExecutions),
-			p.clientCommand(cli.Command{
-				Name: "cancel", Usage: "Cancel an execution, or ask its worker to stop if it is running", ArgsUsage: "ID",
-				Flags: []cli.Flag{&cli.StringFlag{Name: "reason", Usage: "`TEXT` that records why the execution was cancelled"}},
-			}, p.cancelExecution),
-		},
+			p.cancelCommand(),
+		}, p.retryCommands(), p.failureCommands()),
 	}
 }
 
 func (p *program) getExecution(ctx context.Context, c *call) error {
 	e, err := c.client.GetExecution(ctx, &carillonv1.GetExecutionRequest{Id: c.Args().First()})
-	if err != nil {
-		return err
-	}
-	return p.showExecution(c, e)
-}
-
-func (p *program) cancelExecution(ctx context.Context, c *call) error {
-	e, err := c.client.CancelExecution(ctx, &carillonv1.CancelExecutionRequest{
-		Id: c.Args().First(), Reason: c.String("reason"),
-	})
 	if err != nil {
 		return err
 	}

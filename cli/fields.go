@@ -39,6 +39,9 @@ var fieldFlags = map[string]string{
 	"concurrency": "concurrency", "start_rate.starts": "rate", "start_rate.per": "rate", "key_concurrency": "key-concurrency",
 	"key_start_rate.starts": "key-rate", "key_start_rate.per": "key-rate",
 	"max_pending_jobs": "max-pending", "max_ready_executions": "max-ready", "max_stored_bytes": "max-stored",
+	"attempt_timeout": "attempt-timeout", "retry.max_elapsed": "retry-max-elapsed", "strict_overlap": "strict-overlap",
+	"unique_key": "unique-key", "debounce_key": "debounce-key", "tag_id": "tag-id", "schedule.cron.dialect": "cron-dialect",
+	"payload_json": "payload-json", "filter.label": "label", "filter.id_prefix": "prefix", "filter.all": "all", "since": "since",
 	"queues": "queue", "weights": "queue", "worker": "name",
 }
 

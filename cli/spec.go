@@ -28,6 +28,9 @@ func specFlags() []cli.Flag {
 			Name: "overlap", Category: when,
 			Usage: "`POLICY` when an earlier execution is unfinished: allow, skip, queue-one, queue-all or cancel-running (default: allow)",
 		},
+		&cli.BoolFlag{
+			Name: "strict-overlap", Category: when, Usage: "Apply --overlap to triggered executions too, and to those of a deleted job with the same ID",
+		},
 		&cli.Int64Flag{Name: "pause-after-failures", Category: failure, Usage: "Pause the job after `N` consecutive dead letters", DefaultText: "never"},
 		&cli.StringFlag{
 			Name: "start-deadline", Category: when, Usage: "Expire an execution that has not started within this `DURATION` of its scheduled time",
@@ -43,6 +46,13 @@ func specFlags() []cli.Flag {
 		&cli.StringFlag{Name: "fairness-key", Category: work, Usage: "Fairness `KEY`, such as a customer ID; a queue's workers are shared evenly among keys"},
 		&cli.StringFlag{Name: "retention", Category: work, Usage: "Keep finished executions for this `DURATION`"},
 		&cli.StringFlag{Name: "lease", Category: failure, Usage: "Lease `DURATION`: how long a worker may go without a heartbeat (default: 30s)"},
+		&cli.StringFlag{
+			Name: "attempt-timeout", Category: failure,
+			Usage: "End an attempt as timed out after this `DURATION`, even if its worker sends heartbeats (default: the queue's, or no limit)",
+		},
+		&cli.StringFlag{
+			Name: "retry-max-elapsed", Category: failure, Usage: "Start no retry later than this `DURATION` after the first attempt began (default: no limit)",
+		},
 		&cli.Int64Flag{Name: "max-attempts", Category: failure, Usage: "Make at most `N` attempts, including the first", DefaultText: "5"},
 		&cli.StringFlag{
 			Name: "retry-delay", Category: failure, Usage: "Backoff `DURATION` before the first retry (default: 1s)",
@@ -58,7 +68,7 @@ func specFlags() []cli.Flag {
 func (p *program) spec(c *cli.Context, was *carillonv1.Schedule) (*carillonv1.JobSpec, error) {
 	s := &carillonv1.JobSpec{
 		Queue: c.String("queue"), ContentType: c.String("content-type"), PayloadRef: c.String("payload-ref"),
-		FairnessKey: c.String("fairness-key"),
+		FairnessKey: c.String("fairness-key"), StrictOverlap: c.Bool("strict-overlap"),
 	}
 	steps := []func() error{
 		func() (err error) { s.Schedule, err = schedule(c, was); return err },
@@ -70,6 +80,7 @@ func (p *program) spec(c *cli.Context, was *carillonv1.Schedule) (*carillonv1.Jo
 		func() (err error) { s.CatchUpWindow, err = durationFlag(c, "catch-up-window"); return err },
 		func() (err error) { s.StartDeadline, err = durationFlag(c, "start-deadline"); return err },
 		func() (err error) { s.Retention, err = durationFlag(c, "retention"); return err },
+		func() (err error) { s.AttemptTimeout, err = durationFlag(c, "attempt-timeout"); return err },
 		func() (err error) { s.Lease, err = durationFlag(c, "lease"); return err },
 		func() error {
 			n, err := parseEnum(c, "catch-up", "CATCH_UP_", carillonv1.CatchUp_value)
@@ -95,7 +106,7 @@ func (p *program) spec(c *cli.Context, was *carillonv1.Schedule) (*carillonv1.Jo
 // retry reads the retry policy. It returns nil if none of its flags is set.
 func retry(c *cli.Context) (*carillonv1.RetryPolicy, error) {
 	set := false
-	for _, name := range []string{"max-attempts", "max-lost", "retry-delay", "retry-factor", "retry-max-delay", "retry-jitter"} {
+	for _, name := range []string{"max-attempts", "max-lost", "retry-delay", "retry-factor", "retry-max-delay", "retry-jitter", "retry-max-elapsed"} {
 		set = set || c.IsSet(name)
 	}
 	if !set {
@@ -126,6 +137,9 @@ func retry(c *cli.Context) (*carillonv1.RetryPolicy, error) {
 		return nil, err
 	}
 	if r.MaxDelay, err = durationFlag(c, "retry-max-delay"); err != nil {
+		return nil, err
+	}
+	if r.MaxElapsed, err = durationFlag(c, "retry-max-elapsed"); err != nil {
 		return nil, err
 	}
 	if c.IsSet("retry-factor") {

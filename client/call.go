@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+
+	"github.com/carillon-scheduler/carillon/internal/warning"
 )
 
 // policy describes how a call is retried.
@@ -61,7 +63,8 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 		}
 		res, err := try(withEndpoint(ctx, c.endpoints.urls[at]), p.try, send, req)
 		if err == nil {
-			return res, nil
+			c.report(warning.Read(res.Header()))
+			return res.Msg, nil
 		}
 		failed := newError(err)
 		if failed.shouldFailOver() && !errors.Is(ctx.Err(), context.Canceled) {
@@ -93,14 +96,10 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 	}
 }
 
-func try[Req, Res any](ctx context.Context, limit time.Duration, call method[Req, Res], req *Req) (*Res, error) {
+func try[Req, Res any](ctx context.Context, limit time.Duration, call method[Req, Res], req *Req) (*connect.Response[Res], error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	res, err := call(ctx, connect.NewRequest(req))
-	if err != nil {
-		return nil, err
-	}
-	return res.Msg, nil
+	return call(ctx, connect.NewRequest(req))
 }
 
 // beforeRetry waits until the next try is due, or returns the call's error if there will be none. A budgeted retry needs a token

@@ -34,6 +34,7 @@ type Client struct {
 	endpoints *endpoints
 	budget    *budget
 	creates   *merger[*pendingCreate]
+	warnings  *warningLog
 
 	jobs       carillonv1connect.JobServiceClient
 	workers    carillonv1connect.WorkerServiceClient
@@ -45,6 +46,8 @@ type Client struct {
 	schedules  carillonv1connect.ScheduleServiceClient
 	access     carillonv1connect.AccessServiceClient
 	audit      carillonv1connect.AuditServiceClient
+	backlog    carillonv1connect.BacklogServiceClient
+	activity   carillonv1connect.ActivityServiceClient
 
 	// closed is cancelled by Close, which aborts batched creates and probes.
 	closed context.Context
@@ -69,6 +72,8 @@ type options struct {
 	// token is nil without a token option.
 	token          *tokenOption
 	plaintextToken bool
+	// onWarning is nil without WithWarningHandler. It is a pointer so that options are comparable.
+	onWarning *func(Warning)
 }
 
 // Option configures a [Client]. Pass options to [New].
@@ -86,8 +91,8 @@ func WithTransport(t connect.HTTPClient) Option { return func(o *options) { o.tr
 func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout = d } }
 
 // WithLogger sets the logger for the client's retries, which are logged at debug
-// level, and for its workers. By default retries are not logged and workers use
-// [slog.Default].
+// level, for the server's warnings and for its workers. By default retries are not
+// logged, and warnings and workers use [slog.Default].
 func WithLogger(l *slog.Logger) Option { return func(o *options) { o.logger = l } }
 
 // WithoutMerging sends each Create or CreateJob call in its own request. By default,
@@ -121,7 +126,7 @@ func New(address string, opts ...Option) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("make client: %w", err)
 	}
-	c := &Client{options: o, endpoints: eps, budget: newBudget()}
+	c := &Client{options: o, endpoints: eps, budget: newBudget(), warnings: &warningLog{logger: o.workerLogger}}
 	transport := o.transport
 	if transport == nil {
 		c.own = newTransport(len(eps.urls), cmp.Or(o.tls, new(tls.Config)))
@@ -159,6 +164,8 @@ func (c *Client) connect(doer connect.HTTPClient) {
 	c.schedules = carillonv1connect.NewScheduleServiceClient(doer, base, opts)
 	c.access = carillonv1connect.NewAccessServiceClient(doer, base, opts)
 	c.audit = carillonv1connect.NewAuditServiceClient(doer, base, opts)
+	c.backlog = carillonv1connect.NewBacklogServiceClient(doer, base, opts)
+	c.activity = carillonv1connect.NewActivityServiceClient(doer, base, opts)
 }
 
 // Close aborts batched creates that are in flight, waits for the client's goroutines

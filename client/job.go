@@ -12,7 +12,7 @@ import (
 // Aliases for the protobuf messages that producers use most. Their fields and limits
 // are documented in package carillonv1.
 type (
-	// JobSpec is the API's form of a [Job]. Only its Schedule is required.
+	// JobSpec is the API's form of a [Job]. All its fields are optional.
 	JobSpec = carillonv1.JobSpec
 	// RetryPolicy sets the number of attempts and the backoff between them. The
 	// default is 5 attempts, with a delay that starts at 1 second and doubles.
@@ -22,8 +22,7 @@ type (
 	Schedule = carillonv1.Schedule
 )
 
-// Job describes a job for [Client.Create]. Only Schedule is required; fields left at
-// zero take the server's defaults.
+// Job describes a job for [Client.Create]. Fields left at zero take the server's defaults.
 type Job struct {
 	// ID identifies the job within its tenant. If empty, it is derived from the
 	// idempotency key.
@@ -31,7 +30,7 @@ type Job struct {
 	// Tenant owns the job, and Queue is where workers claim its executions. Both
 	// default to "default".
 	Tenant, Queue string
-	// Schedule determines when the job fires.
+	// Schedule determines when the job fires. Nil means once, immediately.
 	Schedule *Schedule
 	// CatchUp is the policy for occurrences that were missed, for example during an
 	// outage. By default a recurring job runs only the latest, and a one-shot job runs
@@ -71,6 +70,19 @@ type Job struct {
 	// [WithIdempotencyKey]. If it is empty, each call of Create generates a random key
 	// and uses it for its own retries.
 	IdempotencyKey string
+	// AttemptTimeout ends an attempt as timed out and cancels its handler's context,
+	// even while heartbeats arrive. 0 means the queue's setting, or no limit.
+	AttemptTimeout time.Duration
+	// UniqueKey creates the job only if no unfinished job of the tenant has the same
+	// key. DebounceKey replaces and reschedules the job with the same key if that has
+	// not started. Each is for a one-shot job without an ID; see [Receipt].
+	UniqueKey, DebounceKey string
+	// StrictOverlap extends Overlap to triggered executions, and to those of a deleted
+	// job that had the same ID.
+	StrictOverlap bool
+	// TagID begins the job's id with a {tag} derived from FairnessKey, which makes a
+	// queue's per-key limits exact. The receipt has the whole id.
+	TagID bool
 }
 
 // Spec converts the job to its protobuf message. The idempotency key is not part of
@@ -83,6 +95,8 @@ func (j Job) Spec() *JobSpec {
 		FairnessKey: j.FairnessKey, Retry: j.Retry, Lease: duration(j.Lease),
 		StartDeadline: duration(j.StartDeadline), Retention: duration(j.Retention), Overlap: j.Overlap,
 		CatchUpPerMinute: j.CatchUpPerMinute, PauseAfterFailures: j.PauseAfterFailures,
+		AttemptTimeout: duration(j.AttemptTimeout), UniqueKey: j.UniqueKey, DebounceKey: j.DebounceKey,
+		StrictOverlap: j.StrictOverlap, TagId: j.TagID,
 	}
 }
 

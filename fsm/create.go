@@ -108,6 +108,7 @@ func (a *apply) placeNewJob(j *storagev1.Job, c *storagev1.CreateJob) *Refusal {
 		return nil
 	}
 	j.Overlap, j.CatchUpPerMinute, j.PauseAfterFailures = c.Overlap, c.CatchUpPerMinute, c.PauseAfterFailures
+	j.StrictOverlap = c.StrictOverlap
 	if j.Schedule.Cron != nil {
 		j.Horizon = usableHorizon(c.Horizon, c.HorizonFromMs, a.stamp)
 		a.noteZone(j.Horizon)
@@ -183,6 +184,7 @@ func jobDifference(c *storagev1.CreateJob, j *storagev1.Job, isScheduled bool) (
 		{"catch_up", c.CatchUp == j.CatchUp},
 		{"catch_up_window", c.CatchUpWindowMs == j.CatchUpWindowMs},
 		{"overlap", c.Overlap == j.Overlap},
+		{"strict_overlap", c.StrictOverlap == j.StrictOverlap},
 		{"catch_up_per_minute", c.CatchUpPerMinute == j.CatchUpPerMinute},
 		{"pause_after_failures", c.PauseAfterFailures == j.PauseAfterFailures},
 		{"labels", sameKeyValues(c.Labels, j.Labels)},
@@ -231,6 +233,7 @@ func templateDifference(want, have *storagev1.Template, payload []byte) (fields 
 		{"retry", sameRetry(want.GetRetry(), have.GetRetry())},
 		{"lease", want.GetLeaseMs() == have.GetLeaseMs()},
 		{"start_deadline", want.GetStartDeadlineMs() == have.GetStartDeadlineMs()},
+		{"attempt_timeout", want.GetAttemptTimeoutMs() == have.GetAttemptTimeoutMs()},
 		{"retention", want.GetRetentionMs() == have.GetRetentionMs()},
 	} {
 		if !f.same {
@@ -243,7 +246,8 @@ func templateDifference(want, have *storagev1.Template, payload []byte) (fields 
 func sameRetry(a, b *storagev1.RetryPolicy) bool {
 	return a.GetMaxAttempts() == b.GetMaxAttempts() && a.GetFirstDelayMs() == b.GetFirstDelayMs() &&
 		a.GetFactorThousandths() == b.GetFactorThousandths() && a.GetMaxDelayMs() == b.GetMaxDelayMs() &&
-		a.GetJitterThousandths() == b.GetJitterThousandths() && a.GetMaxLost() == b.GetMaxLost()
+		a.GetJitterThousandths() == b.GetJitterThousandths() && a.GetMaxLost() == b.GetMaxLost() &&
+		a.GetMaxElapsedMs() == b.GetMaxElapsedMs()
 }
 
 // oneShotTemplate is the template of a one-shot that waits for its time; nil when it has fired.

@@ -137,6 +137,11 @@ type Item struct {
 	CreatedMS   int64
 	FirstMS     int64
 	Duplicate   bool
+	// JobID, Version and Create complete the receipt of a create with a unique or
+	// debounce key.
+	JobID   string
+	Version uint64
+	Create  storagev1.CreateOutcome
 	// DeadlineMS and CancelRequested are the result of a heartbeat.
 	DeadlineMS      int64
 	CancelRequested bool

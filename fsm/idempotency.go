@@ -83,6 +83,8 @@ func sameField(field string, c *storagev1.UpdateJob, j *storagev1.Job) bool {
 		return c.CatchUpWindowMs == j.CatchUpWindowMs
 	case "overlap":
 		return c.Overlap == j.Overlap
+	case "strict_overlap":
+		return c.StrictOverlap == j.StrictOverlap
 	case "catch_up_per_minute":
 		return c.CatchUpPerMinute == j.CatchUpPerMinute
 	case "pause_after_failures":
@@ -110,6 +112,8 @@ func sameField(field string, c *storagev1.UpdateJob, j *storagev1.Job) bool {
 		return t.GetLeaseMs() == have.GetLeaseMs()
 	case "start_deadline":
 		return t.GetStartDeadlineMs() == have.GetStartDeadlineMs()
+	case "attempt_timeout":
+		return t.GetAttemptTimeoutMs() == have.GetAttemptTimeoutMs()
 	case "retention":
 		return t.GetRetentionMs() == have.GetRetentionMs()
 	default:

@@ -56,6 +56,9 @@ const (
 	methodPut     = 'p'
 	methodRequeue = 'r'
 	methodPurge   = 'x'
+	// Level 2.
+	methodKeyedCreate = 'k'
+	methodRetryNow    = 'n'
 )
 
 // Subkinds of permit rows.

@@ -6,5 +6,5 @@ package fsm
 // version of Apply's behaviour, starting at 1. A shard's level is raised only when all
 // its replicas support the new one.
 //
-// Level 2 adds the audit log.
+// Level 2 adds the audit log and the features listed at [JobFeaturesLevel].
 const MaxLevel = 2

@@ -91,7 +91,7 @@ func (a *apply) putOver(want *storagev1.CreateJob, j *storagev1.Job) Result {
 		Tenant: want.Tenant, JobId: want.JobId, Fields: fields, Schedule: want.Schedule, CatchUp: want.CatchUp,
 		CatchUpWindowMs: want.CatchUpWindowMs, CatchUpPerMinute: want.CatchUpPerMinute, Overlap: want.Overlap,
 		PauseAfterFailures: want.PauseAfterFailures, Labels: want.Labels, Template: want.Template,
-		Horizon: want.Horizon, HorizonFromMs: want.HorizonFromMs,
+		Horizon: want.Horizon, HorizonFromMs: want.HorizonFromMs, StrictOverlap: want.StrictOverlap,
 	})
 	if res.Refusal == nil {
 		res.Put = storagev1.PutOutcome_PUT_OUTCOME_CHANGED

@@ -104,7 +104,7 @@ func (u *update) hasTemplate() bool { return slices.ContainsFunc(u.c.Fields, isT
 
 func isTemplateField(field string) bool {
 	switch field {
-	case "queue", "priority", "fairness_key", "payload", "headers", "retry", "lease", "start_deadline", "retention":
+	case "queue", "priority", "fairness_key", "payload", "headers", "retry", "lease", "start_deadline", "retention", "attempt_timeout":
 		return true
 	default:
 		return false
@@ -114,7 +114,7 @@ func isTemplateField(field string) bool {
 func isJobField(field string) bool {
 	switch field {
 	case "schedule", "catch_up", "catch_up_window", "catch_up_per_minute", "overlap", "pause_after_failures", "labels", "state",
-		"pause_reason", "pause":
+		"pause_reason", "pause", "strict_overlap":
 		return true
 	default:
 		return false
@@ -210,7 +210,7 @@ func (u *update) check() *Refusal {
 			return r
 		}
 	}
-	for _, field := range [...]string{"overlap", "catch_up_per_minute", "pause_after_failures"} {
+	for _, field := range [...]string{"overlap", "strict_overlap", "catch_up_per_minute", "pause_after_failures"} {
 		if isOneShot(j) && u.has(field) {
 			return refuseField(field, "is for recurring jobs only")
 		}
@@ -266,6 +266,9 @@ func (u *update) run() {
 	}
 	if u.has("overlap") {
 		u.setOverlap()
+	}
+	if u.has("strict_overlap") {
+		j.StrictOverlap = c.StrictOverlap
 	}
 	if u.has("labels") {
 		j.Labels = c.Labels
@@ -324,6 +327,8 @@ func (u *update) changedTemplate() *storagev1.Template {
 			t.LeaseMs = c.LeaseMs
 		case "start_deadline":
 			t.StartDeadlineMs = c.StartDeadlineMs
+		case "attempt_timeout":
+			t.AttemptTimeoutMs = c.AttemptTimeoutMs
 		case "retention":
 			t.RetentionMs = c.RetentionMs
 		}

@@ -57,12 +57,15 @@ func validTemplate(t *storagev1.Template) *Refusal {
 		return refuseField("lease", "out of range")
 	case !isDuration(t.StartDeadlineMs):
 		return refuseField("start_deadline", "out of range")
+	case !isDuration(t.AttemptTimeoutMs):
+		return refuseField("attempt_timeout", "out of range")
 	case !isDuration(t.RetentionMs):
 		return refuseField("retention", "out of range")
 	}
 	p := t.Retry
 	if p.GetFirstDelayMs() < 0 || p.GetFirstDelayMs() > maxRetryMS || p.GetMaxDelayMs() < 0 || p.GetMaxDelayMs() > maxRetryMS ||
-		p.GetFactorThousandths() > 100_000 || p.GetJitterThousandths() > 1000 || p.GetMaxLost() > MaxLostInARow {
+		p.GetFactorThousandths() > 100_000 || p.GetJitterThousandths() > 1000 || p.GetMaxLost() > MaxLostInARow ||
+		!isDuration(p.GetMaxElapsedMs()) {
 		return refuseField("retry", "out of range")
 	}
 	return nil

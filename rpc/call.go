@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/httpserver"
@@ -40,6 +41,8 @@ type call struct {
 	givenID string
 	traceID string
 	callAccess
+	// warnings are sent with a successful response.
+	warnings []callWarning
 	// undelivered, if set, releases what the handler granted when the response cannot be delivered.
 	undelivered func()
 }
@@ -145,8 +148,12 @@ func observed[Req, Res any](
 			}
 			err = s.finish(ctx, procedure, start, err)
 		}()
-		callOf(ctx).body.decoded(req)
-		return handle(ctx, req)
+		c := callOf(ctx)
+		c.body.decoded(req)
+		if res, err = handle(ctx, req); err == nil && len(c.warnings) > 0 {
+			c.sendWarnings(any(req).(proto.Message), any(res).(proto.Message))
+		}
+		return res, err
 	}
 }
 

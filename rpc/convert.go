@@ -95,6 +95,7 @@ func retryOf(r *storagev1.RetryPolicy) *carillonv1.RetryPolicy {
 	return &carillonv1.RetryPolicy{
 		MaxAttempts: r.MaxAttempts, FirstDelay: durationOf(r.FirstDelayMs), FactorThousandths: r.FactorThousandths,
 		MaxDelay: durationOf(r.MaxDelayMs), JitterThousandths: &jitter, MaxLost: r.MaxLost,
+		MaxElapsed: optionalDuration(r.MaxElapsedMs),
 	}
 }
 
@@ -127,6 +128,8 @@ func jobOfRow(ref jobRef, j *storagev1.Job) *carillonv1.Job {
 		NextTime: optionalTime(j.NextMs), Runs: j.Runs, PauseReason: j.PauseReason,
 		PausedBy: j.GetPause().GetBy(), PauseUntil: optionalTime(j.GetPause().GetUntilMs()),
 		ResumeRule: carillonv1.CatchUp(j.GetPause().GetResume()), Parked: j.Parked,
+		AttemptTimeout: optionalDuration(t.GetAttemptTimeoutMs()), StrictOverlap: j.StrictOverlap,
+		UniqueKey: j.UniqueKey, DebounceKey: j.DebounceKey,
 	}
 	switch {
 	case t != nil:

@@ -206,7 +206,10 @@ func (s *jobService) createOf(
 	create := s.jobSpec(&v, req.GetJob(), nowMS)
 	key := req.GetIdempotencyKey()
 	v.key("idempotency_key", key)
-	if err := v.err(); err != nil {
+	if err := v.finish(ctx); err != nil {
+		return nil, err
+	}
+	if err := s.shards.level.requireForJob(ctx, create); err != nil {
 		return nil, err
 	}
 	keyHash := uint64(0)

@@ -135,6 +135,22 @@ var rules = map[protoreflect.Name]rule{
 		return s.deadLetters(r, "")
 	}),
 
+	"RetryExecution": ruleFor(access.Write, access.CategoryChange, func(s *scope, r *v1.RetryExecutionRequest) error {
+		_, err := s.executions(access.Write, "id", []string{r.Id})
+		return err
+	}),
+	"CancelExecutions": ruleFor(access.Operate, access.CategoryChange, byFilter("executions")),
+	"DeleteJobs":       ruleFor(access.Operate, access.CategoryPurge, byFilter("jobs")),
+
+	"WaitJob":     readJob,
+	"ListWorkers": {permission: access.Read},
+	"ListUpcomingRuns": ruleFor(access.Read, notAudited, func(s *scope, r *v1.ListUpcomingRunsRequest) error {
+		return s.inTenant(access.Read, "jobs", r.Tenant, r.Queue)
+	}),
+	"ListFailures": ruleFor(access.Read, notAudited, func(s *scope, r *v1.ListFailuresRequest) error {
+		return s.inTenant(access.Read, "executions", r.Tenant, r.Queue)
+	}),
+
 	"CreateQueue": changeQueue(func(r *v1.CreateQueueRequest) string { return r.Queue.GetName() }),
 	"GetQueue": ruleFor(access.Read, notAudited, func(s *scope, r *v1.GetQueueRequest) error {
 		return s.object(access.Read, "queue", r.Name, anyName, named(r.Name, allNames))
@@ -223,4 +239,19 @@ func inspectUpdateJob(s *scope, r *v1.UpdateJobRequest) error {
 		return err
 	}
 	return s.need(access.Write, namedOrDefault(r.Tenant), named(r.Job.GetQueue(), anyName))
+}
+
+type filterRequest interface {
+	GetFilter() *v1.JobFilter
+	GetDryRun() bool
+}
+
+// byFilter checks a task that changes all jobs or executions that match a filter.
+func byFilter(kind string) func(*scope, filterRequest) error {
+	return func(s *scope, r filterRequest) error {
+		f := r.GetFilter()
+		s.kind, s.tenant, s.skipAudit = kind, cmp.Or(f.GetTenant(), defaultName), r.GetDryRun()
+		s.detail = fmt.Sprintf("queue=%s id_prefix=%s labels=%s", f.GetQueue(), f.GetIdPrefix(), f.GetLabel())
+		return s.need(access.Operate, namedOrDefault(f.GetTenant()), named(f.GetQueue(), allNames))
+	}
 }

@@ -120,15 +120,19 @@ const (
 	year    = 365*24*time.Hour + 6*time.Hour
 	horizon = 100 * year
 
-	minInterval      = time.Second
-	maxInterval      = horizon
-	maxSpread        = 24 * time.Hour
-	maxStartDeadline = year
-	minRetention     = time.Hour
-	minShedAfter     = time.Second
-	maxShedAfter     = 30 * 24 * time.Hour
-	maxRetention     = year
-	maxWindow        = year
+	minInterval       = time.Second
+	maxInterval       = horizon
+	maxSpread         = 24 * time.Hour
+	maxStartDeadline  = year
+	minAttemptTimeout = time.Second
+	maxAttemptTimeout = 30 * 24 * time.Hour
+	minRetryElapsed   = time.Second
+	maxRetryElapsed   = year
+	minRetention      = time.Hour
+	minShedAfter      = time.Second
+	maxShedAfter      = 30 * 24 * time.Hour
+	maxRetention      = year
+	maxWindow         = year
 )
 
 // Limit is one row of the table of limits.

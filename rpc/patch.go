@@ -70,6 +70,10 @@ func (s *jobService) patchField(v *violations, u *storagev1.UpdateJob, p *carill
 		t.LeaseMs = v.duration(pathLease, p.Lease, defaultLease, minLease, maxLease)
 	case "start_deadline":
 		t.StartDeadlineMs = v.positive(pathStartDeadline, p.StartDeadline, maxStartDeadline)
+	case "attempt_timeout":
+		t.AttemptTimeoutMs = v.duration(pathAttemptTimeout, p.AttemptTimeout, 0, minAttemptTimeout, maxAttemptTimeout)
+	case "strict_overlap":
+		u.StrictOverlap = p.GetStrictOverlap()
 	case "retention":
 		t.RetentionMs = v.duration(pathRetention, p.Retention, 0, minRetention, maxRetention)
 	case "state":

@@ -64,7 +64,10 @@ func (s *jobService) putOf(ctx context.Context, req *carillonv1.PutJobRequest, n
 	if req.MustNotExist && req.ExpectedVersion != 0 {
 		v.add("must_not_exist", "cannot be combined with expected_version")
 	}
-	if err := v.err(); err != nil {
+	if err := v.finish(ctx); err != nil {
+		return nil, err
+	}
+	if err := s.shards.level.requireForJob(ctx, create); err != nil {
 		return nil, err
 	}
 	setOffset(create.Schedule, create.JobId)

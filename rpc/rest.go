@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
@@ -308,6 +309,13 @@ func parseScalar(field protoreflect.FieldDescriptor, text string, v *violations)
 		if field.Message().FullName() == fieldMaskName {
 			mask := &fieldmaskpb.FieldMask{Paths: strings.Split(text, ",")}
 			return protoreflect.ValueOfMessage(mask.ProtoReflect()), true
+		}
+		if field.Message().FullName() == "google.protobuf.Duration" {
+			d, err := time.ParseDuration(text)
+			if err != nil {
+				v.add(name, "is %q; it must be a duration such as 30s", text)
+			}
+			return protoreflect.ValueOfMessage(durationpb.New(d).ProtoReflect()), err == nil
 		}
 		if t, err := time.Parse(time.RFC3339Nano, text); err == nil {
 			return protoreflect.ValueOfMessage(timestamppb.New(t).ProtoReflect()), true

@@ -135,7 +135,7 @@ func isQueryKind(field protoreflect.FieldDescriptor) bool {
 		return true
 	case protoreflect.MessageKind:
 		name := field.Message().FullName()
-		return !field.IsList() && (name == fieldMaskName || name == timestampName)
+		return !field.IsList() && (name == fieldMaskName || name == timestampName || name == "google.protobuf.Duration")
 	}
 	return false
 }

@@ -169,6 +169,7 @@ func (v *violations) catchUp(c carillonv1.CatchUp, s *carillonv1.Schedule) stora
 func (v *violations) recurring(c *storagev1.CreateJob, spec *carillonv1.JobSpec) {
 	if !isRecurring(spec.Schedule) {
 		v.onlyRecurring(pathOverlap, spec.Overlap != 0)
+		v.onlyRecurring(pathStrictOverlap, spec.StrictOverlap)
 		v.onlyRecurring(pathPerMinute, spec.CatchUpPerMinute != 0)
 		v.onlyRecurring(pathFailures, spec.PauseAfterFailures != 0)
 		return
@@ -176,7 +177,7 @@ func (v *violations) recurring(c *storagev1.CreateJob, spec *carillonv1.JobSpec)
 	if spec.CatchUpPerMinute != 0 && c.CatchUp != storagev1.CatchUp_CATCH_UP_ALL {
 		v.add(pathPerMinute, "can only be used with CATCH_UP_ALL")
 	}
-	c.Overlap = v.overlap(spec.Overlap)
+	c.Overlap, c.StrictOverlap = v.overlap(spec.Overlap), spec.StrictOverlap
 	c.CatchUpPerMinute = v.perMinute(spec.CatchUpPerMinute)
 	c.PauseAfterFailures = v.failures(spec.PauseAfterFailures)
 }

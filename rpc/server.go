@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/warning"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 	"github.com/carillon-scheduler/carillon/schedule"
@@ -104,7 +105,9 @@ func NewHandler(backend Backend, opts Options) (http.Handler, error) {
 		others: http.NewServeMux(), metricsPage: opts.MetricsPage,
 	}
 	s.rest.log = s.log
-	for _, m := range slices.Concat(s.methods(), s.accessMethods(opts.Access), s.auditMethods(opts.AuditReader)) {
+	for _, m := range slices.Concat(
+		s.methods(), s.backlogMethods(), s.resultMethods(), s.activityMethods(), s.accessMethods(opts.Access), s.auditMethods(opts.AuditReader),
+	) {
 		if _, ok := rules[m.schema.Name()]; !ok {
 			return nil, fmt.Errorf("serve %s: it has no authorization rule", m.procedure)
 		}
@@ -125,7 +128,7 @@ func NewHandler(backend Backend, opts Options) (http.Handler, error) {
 		AllowedOrigins: opts.CORSOrigins,
 		AllowedMethods: append(connectcors.AllowedMethods(), http.MethodPut, http.MethodPatch, http.MethodDelete),
 		AllowedHeaders: append(connectcors.AllowedHeaders(), "Authorization", "X-Request-Id", "Traceparent", "Idempotency-Key"),
-		ExposedHeaders: append(connectcors.ExposedHeaders(), "X-Request-Id", "Retry-After"),
+		ExposedHeaders: append(connectcors.ExposedHeaders(), "X-Request-Id", "Retry-After", warning.Header),
 		MaxAge:         7200,
 	}).Handler(s), nil
 }
@@ -235,7 +238,7 @@ func serviceNames() []string {
 		carillonv1connect.JobServiceName, carillonv1connect.WorkerServiceName, carillonv1connect.ExecutionServiceName,
 		carillonv1connect.QueueServiceName, carillonv1connect.TenantServiceName, carillonv1connect.ClusterServiceName,
 		carillonv1connect.ScheduleServiceName, carillonv1connect.PauseServiceName, carillonv1connect.AccessServiceName,
-		carillonv1connect.AuditServiceName,
+		carillonv1connect.AuditServiceName, carillonv1connect.BacklogServiceName, carillonv1connect.ActivityServiceName,
 	}
 }
 
@@ -376,5 +379,6 @@ func apiFiles() []protoreflect.FileDescriptor {
 		carillonv1.File_carillon_v1_tenant_service_proto, carillonv1.File_carillon_v1_cluster_service_proto,
 		carillonv1.File_carillon_v1_pause_service_proto, carillonv1.File_carillon_v1_schedule_service_proto,
 		carillonv1.File_carillon_v1_access_service_proto, carillonv1.File_carillon_v1_audit_service_proto,
+		carillonv1.File_carillon_v1_backlog_service_proto, carillonv1.File_carillon_v1_activity_service_proto,
 	}
 }

@@ -20,6 +20,8 @@ type services struct {
 	tenants    *tenantService
 	pauses     *pauseService
 	cluster    *clusterService
+	backlog    *backlogService
+	results    *resultService
 }
 
 // newServices validates opts and gives each service its dependencies.
@@ -31,7 +33,7 @@ func newServices(b Backend, opts Options, log *slog.Logger) (*services, error) {
 	if maxPayload < 0 || maxPayload > LargestMaxPayloadBytes {
 		return nil, fmt.Errorf("check MaxPayloadBytes: %d is not 0 to %d", maxPayload, LargestMaxPayloadBytes)
 	}
-	shards := shardClient{Sharding: b, Viewer: b, Proposer: b}
+	shards := shardClient{Sharding: b, Viewer: b, Proposer: b, level: &levelGate{shards: b}}
 	claims := &claimsWaiting{}
 	eval := &evaluator{
 		calendar: cmp.Or(opts.Calendar, schedule.Builtin()),
@@ -43,9 +45,11 @@ func newServices(b Backend, opts Options, log *slog.Logger) (*services, error) {
 		schedules:  &scheduleService{shards: b, clock: b, eval: eval},
 		workers:    &workerService{shards: shards, poller: b, clock: b, claims: claims, log: log},
 		executions: &executionService{shards: shards, tasks: b, clock: b, maxPayload: maxPayload, log: log},
-		queues:     &queueService{store: b, shards: b, clock: b, claims: claims},
+		queues:     &queueService{store: b, shards: b, clock: b, claims: claims, level: shards.level},
 		tenants:    &tenantService{store: b, usage: b, clock: b},
 		pauses:     &pauseService{store: b, clock: b},
+		backlog:    &backlogService{shards: shards, tasks: b, clock: b, log: log},
+		results:    newResultService(b, b),
 		cluster:    &clusterService{status: b, operator: b, verifier: b, clock: b},
 	}, nil
 }
@@ -91,6 +95,7 @@ type queueService struct {
 	shards shardReader
 	clock  timeSource
 	claims *claimsWaiting
+	level  *levelGate
 }
 
 // tenantService implements TenantService: it manages the settings of tenants and reports their quota usage.
@@ -136,6 +141,7 @@ type shardClient struct {
 	Sharding
 	Viewer
 	Proposer
+	level *levelGate
 }
 
 // shardOfExecution returns the shard that holds an execution.

@@ -8,7 +8,6 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -19,29 +18,34 @@ const defaultName = "default"
 // These are the field paths used in error details. They are constants so that validating a correct request builds no
 // strings.
 const (
-	pathTenant        = "job.tenant"
-	pathQueue         = "job.queue"
-	pathPayload       = "job.payload"
-	pathContentType   = "job.content_type"
-	pathPayloadRef    = "job.payload_ref"
-	pathLabels        = "job.labels"
-	pathHeaders       = "job.headers"
-	pathPriority      = "job.priority"
-	pathFairness      = "job.fairness_key"
-	pathLease         = "job.lease"
-	pathStartDeadline = "job.start_deadline"
-	pathRetention     = "job.retention"
-	pathWindow        = "job.catch_up_window"
-	pathCatchUp       = "job.catch_up"
-	pathState         = "job.state"
-	pathPauseReason   = "job.pause_reason"
-	pathSchedule      = "job.schedule"
-	pathSpread        = "job.schedule.spread"
-	pathMaxFires      = "job.schedule.max_fires_per_day"
-	pathOverlap       = "job.overlap"
-	pathPerMinute     = "job.catch_up_per_minute"
-	pathFailures      = "job.pause_after_failures"
+	pathTenant         = "job.tenant"
+	pathQueue          = "job.queue"
+	pathPayload        = "job.payload"
+	pathContentType    = "job.content_type"
+	pathPayloadRef     = "job.payload_ref"
+	pathLabels         = "job.labels"
+	pathHeaders        = "job.headers"
+	pathPriority       = "job.priority"
+	pathFairness       = "job.fairness_key"
+	pathLease          = "job.lease"
+	pathStartDeadline  = "job.start_deadline"
+	pathAttemptTimeout = "job.attempt_timeout"
+	pathStrictOverlap  = "job.strict_overlap"
+	pathRetention      = "job.retention"
+	pathWindow         = "job.catch_up_window"
+	pathCatchUp        = "job.catch_up"
+	pathState          = "job.state"
+	pathPauseReason    = "job.pause_reason"
+	pathSchedule       = "job.schedule"
+	pathSpread         = "job.schedule.spread"
+	pathMaxFires       = "job.schedule.max_fires_per_day"
+	pathOverlap        = "job.overlap"
+	pathPerMinute      = "job.catch_up_per_minute"
+	pathFailures       = "job.pause_after_failures"
 )
+
+// immediately is the schedule of a job that has none. It must not be modified.
+var immediately = &carillonv1.Schedule{When: &carillonv1.Schedule_Delay{Delay: &durationpb.Duration{}}}
 
 // jobSpec validates a job and translates it, with defaults filled in. The id is set as given; the hash is not set yet.
 func (s *jobService) jobSpec(v *violations, spec *carillonv1.JobSpec, nowMS int64) *storagev1.CreateJob {
@@ -55,20 +59,21 @@ func (s *jobService) jobSpec(v *violations, spec *carillonv1.JobSpec, nowMS int6
 	c := &storagev1.CreateJob{
 		Tenant:   cmp.Or(spec.Tenant, defaultName),
 		JobId:    spec.Id,
-		Schedule: v.schedule(s.eval.calendar, spec.Schedule, nowMS),
+		Schedule: v.schedule(s.eval.calendar, cmp.Or(spec.Schedule, immediately), nowMS),
 		Labels:   v.labels(pathLabels, spec.Labels),
 		Template: &storagev1.Template{
-			Queue:           cmp.Or(spec.Queue, defaultName),
-			Priority:        v.priority(spec.Priority),
-			FairnessKey:     spec.FairnessKey,
-			Payload:         spec.Payload,
-			ContentType:     spec.ContentType,
-			PayloadRef:      spec.PayloadRef,
-			Headers:         v.headers(spec.Headers),
-			Retry:           v.retry(spec.Retry),
-			LeaseMs:         v.duration(pathLease, spec.Lease, defaultLease, minLease, maxLease),
-			StartDeadlineMs: v.positive(pathStartDeadline, spec.StartDeadline, maxStartDeadline),
-			RetentionMs:     v.duration(pathRetention, spec.Retention, 0, minRetention, maxRetention),
+			Queue:            cmp.Or(spec.Queue, defaultName),
+			Priority:         v.priority(spec.Priority),
+			FairnessKey:      spec.FairnessKey,
+			Payload:          spec.Payload,
+			ContentType:      spec.ContentType,
+			PayloadRef:       spec.PayloadRef,
+			Headers:          v.headers(spec.Headers),
+			Retry:            v.retry(spec.Retry),
+			LeaseMs:          v.duration(pathLease, spec.Lease, defaultLease, minLease, maxLease),
+			StartDeadlineMs:  v.positive(pathStartDeadline, spec.StartDeadline, maxStartDeadline),
+			AttemptTimeoutMs: v.duration(pathAttemptTimeout, spec.AttemptTimeout, 0, minAttemptTimeout, maxAttemptTimeout),
+			RetentionMs:      v.duration(pathRetention, spec.Retention, 0, minRetention, maxRetention),
 		},
 		CatchUp:         v.catchUp(spec.CatchUp, spec.Schedule),
 		CatchUpWindowMs: v.positive(pathWindow, spec.CatchUpWindow, maxWindow),
@@ -98,35 +103,6 @@ func (v *violations) priority(p *uint32) uint32 {
 		v.add(pathPriority, "is %d; it must be 0 to %d", *p, maxPriority)
 	}
 	return *p
-}
-
-// retry translates a retry policy, each unset field by its default.
-func (v *violations) retry(r *carillonv1.RetryPolicy) *storagev1.RetryPolicy {
-	out := &storagev1.RetryPolicy{
-		MaxAttempts: cmp.Or(r.GetMaxAttempts(), defaultAttempts),
-		FirstDelayMs: v.duration("job.retry.first_delay", r.GetFirstDelay(), defaultFirstDelay, 0,
-			maxFirstDelay),
-		FactorThousandths: cmp.Or(r.GetFactorThousandths(), defaultFactor),
-		MaxDelayMs:        v.duration("job.retry.max_delay", r.GetMaxDelay(), defaultMaxDelay, 0, maxRetryDelay),
-		JitterThousandths: defaultJitter,
-		MaxLost:           cmp.Or(r.GetMaxLost(), defaultMaxLost),
-	}
-	if r != nil && r.JitterThousandths != nil {
-		out.JitterThousandths = *r.JitterThousandths
-	}
-	if out.MaxAttempts > maxAttempts {
-		v.add("job.retry.max_attempts", "is %d; it must be %d to %d", out.MaxAttempts, minAttempts, maxAttempts)
-	}
-	if out.MaxLost > fsm.MaxLostInARow {
-		v.add("job.retry.max_lost", "is %d; it must be 1 to %d", out.MaxLost, fsm.MaxLostInARow)
-	}
-	if f := out.FactorThousandths; f < minFactor || f > maxFactor {
-		v.add("job.retry.factor_thousandths", "is %d; it must be %d to %d", f, minFactor, maxFactor)
-	}
-	if out.JitterThousandths > maxJitter {
-		v.add("job.retry.jitter_thousandths", "is %d; it must be 0 to %d", out.JitterThousandths, maxJitter)
-	}
-	return out
 }
 
 // positive is like duration, for fields where unset means no limit and a set value must be greater than 0.

@@ -15,7 +15,8 @@ import (
 // violations collects up to maxViolations problems with a request. Its methods check one field each, and many also return
 // the field's stored form. The zero value is ready to use.
 type violations struct {
-	list []*carillonv1.FieldViolation
+	list     []*carillonv1.FieldViolation
+	warnings []callWarning
 }
 
 // add records a violation. field is a path of proto names, and is sanitized because a name from a query may hold any bytes.

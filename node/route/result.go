@@ -46,6 +46,7 @@ func encodeResult(r *fsm.Result) *clusterv1.Result {
 		to.FirstMs, to.Duplicate, to.DeadlineMs = from.FirstMS, from.Duplicate, from.DeadlineMS
 		to.CancelRequested, to.State = from.CancelRequested, from.State
 		to.Grants, to.Taken = from.Grants, from.Taken
+		to.JobId, to.Version, to.Create = from.JobID, from.Version, from.Create
 		out.Items[i] = to
 	}
 	return out
@@ -65,6 +66,7 @@ func decodeResult(r *clusterv1.Result) fsm.Result {
 			Refusal: decodeRefusal(item.Refusal), Incarnation: item.Incarnation, CreatedMS: item.CreatedMs,
 			FirstMS: item.FirstMs, Duplicate: item.Duplicate, DeadlineMS: item.DeadlineMs,
 			CancelRequested: item.CancelRequested, State: item.State, Grants: item.Grants, Taken: item.Taken,
+			JobID: item.JobId, Version: item.Version, Create: item.Create,
 		}
 	}
 	return out

@@ -319,6 +319,65 @@ func (x *ItemError) GetRetryAfter() *durationpb.Duration {
 	return nil
 }
 
+// Warning says that a call succeeded but may not do what its caller expects.
+//
+// Every warning is sent in a Carillon-Warning response header, as a JSON object. It is also in the response's `warnings`
+// field, with one exception: a retry of a create, or of a call with an idempotency key, must get the same body as the
+// first try. For these calls, a warning that depends on stored state is only in the header.
+type Warning struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A stable name for programs, such as "job_finished". docs/reference/api.md lists them.
+	Code string `protobuf:"bytes,1,opt,name=code,proto3" json:"code,omitempty"`
+	// What happened, and what to do about it.
+	Message       string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Warning) Reset() {
+	*x = Warning{}
+	mi := &file_carillon_v1_errors_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Warning) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Warning) ProtoMessage() {}
+
+func (x *Warning) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_errors_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Warning.ProtoReflect.Descriptor instead.
+func (*Warning) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_errors_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Warning) GetCode() string {
+	if x != nil {
+		return x.Code
+	}
+	return ""
+}
+
+func (x *Warning) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
 var File_carillon_v1_errors_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_errors_proto_rawDesc = "" +
@@ -339,7 +398,10 @@ const file_carillon_v1_errors_proto_rawDesc = "" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x14\n" +
 	"\x05field\x18\x03 \x01(\tR\x05field\x12:\n" +
 	"\vretry_after\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"retryAfterBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"retryAfter\"7\n" +
+	"\aWarning\x12\x12\n" +
+	"\x04code\x18\x01 \x01(\tR\x04code\x12\x18\n" +
+	"\amessage\x18\x02 \x01(\tR\amessageBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_errors_proto_rawDescOnce sync.Once
@@ -353,18 +415,19 @@ func file_carillon_v1_errors_proto_rawDescGZIP() []byte {
 	return file_carillon_v1_errors_proto_rawDescData
 }
 
-var file_carillon_v1_errors_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_carillon_v1_errors_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_carillon_v1_errors_proto_goTypes = []any{
 	(*FieldViolation)(nil),      // 0: carillon.v1.FieldViolation
 	(*VersionConflict)(nil),     // 1: carillon.v1.VersionConflict
 	(*IdempotencyConflict)(nil), // 2: carillon.v1.IdempotencyConflict
 	(*RetryHint)(nil),           // 3: carillon.v1.RetryHint
 	(*ItemError)(nil),           // 4: carillon.v1.ItemError
-	(*durationpb.Duration)(nil), // 5: google.protobuf.Duration
+	(*Warning)(nil),             // 5: carillon.v1.Warning
+	(*durationpb.Duration)(nil), // 6: google.protobuf.Duration
 }
 var file_carillon_v1_errors_proto_depIdxs = []int32{
-	5, // 0: carillon.v1.RetryHint.retry_after:type_name -> google.protobuf.Duration
-	5, // 1: carillon.v1.ItemError.retry_after:type_name -> google.protobuf.Duration
+	6, // 0: carillon.v1.RetryHint.retry_after:type_name -> google.protobuf.Duration
+	6, // 1: carillon.v1.ItemError.retry_after:type_name -> google.protobuf.Duration
 	2, // [2:2] is the sub-list for method output_type
 	2, // [2:2] is the sub-list for method input_type
 	2, // [2:2] is the sub-list for extension type_name
@@ -383,7 +446,7 @@ func file_carillon_v1_errors_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_errors_proto_rawDesc), len(file_carillon_v1_errors_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -239,6 +239,8 @@ const (
 	Outcome_OUTCOME_CANCELLED Outcome = 7
 	// Reported with a stale lease token. The report was recorded but not applied.
 	Outcome_OUTCOME_LATE Outcome = 8
+	// The attempt was still running at the end of its attempt timeout.
+	Outcome_OUTCOME_TIMED_OUT Outcome = 9
 )
 
 // Enum value maps for Outcome.
@@ -253,6 +255,7 @@ var (
 		6: "OUTCOME_LOST",
 		7: "OUTCOME_CANCELLED",
 		8: "OUTCOME_LATE",
+		9: "OUTCOME_TIMED_OUT",
 	}
 	Outcome_value = map[string]int32{
 		"OUTCOME_UNSPECIFIED":  0,
@@ -264,6 +267,7 @@ var (
 		"OUTCOME_LOST":         6,
 		"OUTCOME_CANCELLED":    7,
 		"OUTCOME_LATE":         8,
+		"OUTCOME_TIMED_OUT":    9,
 	}
 )
 
@@ -292,6 +296,60 @@ func (x Outcome) Number() protoreflect.EnumNumber {
 // Deprecated: Use Outcome.Descriptor instead.
 func (Outcome) EnumDescriptor() ([]byte, []int) {
 	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{3}
+}
+
+// PayloadFormat selects the fields in which a response carries payloads and results. Data that does not fit the format is
+// returned in the next one that fits: JSON, then text, then bytes.
+type PayloadFormat int32
+
+const (
+	// Bytes, in payload and result. JSON encodes them as base64.
+	PayloadFormat_PAYLOAD_FORMAT_UNSPECIFIED PayloadFormat = 0
+	// Text, in payload_text and result_text.
+	PayloadFormat_PAYLOAD_FORMAT_TEXT PayloadFormat = 1
+	// JSON, in payload_json and result_json.
+	PayloadFormat_PAYLOAD_FORMAT_JSON PayloadFormat = 2
+)
+
+// Enum value maps for PayloadFormat.
+var (
+	PayloadFormat_name = map[int32]string{
+		0: "PAYLOAD_FORMAT_UNSPECIFIED",
+		1: "PAYLOAD_FORMAT_TEXT",
+		2: "PAYLOAD_FORMAT_JSON",
+	}
+	PayloadFormat_value = map[string]int32{
+		"PAYLOAD_FORMAT_UNSPECIFIED": 0,
+		"PAYLOAD_FORMAT_TEXT":        1,
+		"PAYLOAD_FORMAT_JSON":        2,
+	}
+)
+
+func (x PayloadFormat) Enum() *PayloadFormat {
+	p := new(PayloadFormat)
+	*p = x
+	return p
+}
+
+func (x PayloadFormat) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (PayloadFormat) Descriptor() protoreflect.EnumDescriptor {
+	return file_carillon_v1_execution_proto_enumTypes[4].Descriptor()
+}
+
+func (PayloadFormat) Type() protoreflect.EnumType {
+	return &file_carillon_v1_execution_proto_enumTypes[4]
+}
+
+func (x PayloadFormat) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use PayloadFormat.Descriptor instead.
+func (PayloadFormat) EnumDescriptor() ([]byte, []int) {
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{4}
 }
 
 // Attempt is one delivery of an execution under one lease.
@@ -471,9 +529,19 @@ type Execution struct {
 	// The total number of requeues.
 	RequeuesTotal uint64 `protobuf:"varint,30,opt,name=requeues_total,json=requeuesTotal,proto3" json:"requeues_total,omitempty"`
 	// Whether payload, progress, result and error text were left out because the caller may not read payloads.
-	Redacted      bool `protobuf:"varint,31,opt,name=redacted,proto3" json:"redacted,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Redacted bool `protobuf:"varint,31,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	// The payload as UTF-8 text. Set instead of payload if the request's payload_format asks for it.
+	PayloadText *string `protobuf:"bytes,32,opt,name=payload_text,json=payloadText,proto3,oneof" json:"payload_text,omitempty"`
+	// The payload as JSON text; in REST, the JSON value itself. Set instead of payload if payload_format asks for it.
+	PayloadJson *string `protobuf:"bytes,33,opt,name=payload_json,json=payloadJson,proto3,oneof" json:"payload_json,omitempty"`
+	// The result as UTF-8 text. Set instead of result if the request's payload_format asks for it.
+	ResultText *string `protobuf:"bytes,34,opt,name=result_text,json=resultText,proto3,oneof" json:"result_text,omitempty"`
+	// The result as JSON text; in REST, the JSON value itself. Set instead of result if payload_format asks for it.
+	ResultJson *string `protobuf:"bytes,35,opt,name=result_json,json=resultJson,proto3,oneof" json:"result_json,omitempty"`
+	// When the running attempt times out, whatever its heartbeats. Set while LEASED, if an attempt timeout applies.
+	AttemptDeadline *timestamppb.Timestamp `protobuf:"bytes,36,opt,name=attempt_deadline,json=attemptDeadline,proto3" json:"attempt_deadline,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Execution) Reset() {
@@ -721,6 +789,41 @@ func (x *Execution) GetRedacted() bool {
 		return x.Redacted
 	}
 	return false
+}
+
+func (x *Execution) GetPayloadText() string {
+	if x != nil && x.PayloadText != nil {
+		return *x.PayloadText
+	}
+	return ""
+}
+
+func (x *Execution) GetPayloadJson() string {
+	if x != nil && x.PayloadJson != nil {
+		return *x.PayloadJson
+	}
+	return ""
+}
+
+func (x *Execution) GetResultText() string {
+	if x != nil && x.ResultText != nil {
+		return *x.ResultText
+	}
+	return ""
+}
+
+func (x *Execution) GetResultJson() string {
+	if x != nil && x.ResultJson != nil {
+		return *x.ResultJson
+	}
+	return ""
+}
+
+func (x *Execution) GetAttemptDeadline() *timestamppb.Timestamp {
+	if x != nil {
+		return x.AttemptDeadline
+	}
+	return nil
 }
 
 // Requeue records one requeue of a dead letter.
@@ -1142,7 +1245,7 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\bend_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12.\n" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x14.carillon.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x125\n" +
-	"\blateness\x18\b \x01(\v2\x19.google.protobuf.DurationR\blateness\"\xb8\t\n" +
+	"\blateness\x18\b \x01(\v2\x19.google.protobuf.DurationR\blateness\"\xdd\v\n" +
 	"\tExecution\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12\x16\n" +
@@ -1179,7 +1282,18 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\apayload\x18\x1c \x01(\fR\apayload\x120\n" +
 	"\brequeues\x18\x1d \x03(\v2\x14.carillon.v1.RequeueR\brequeues\x12%\n" +
 	"\x0erequeues_total\x18\x1e \x01(\x04R\rrequeuesTotal\x12\x1a\n" +
-	"\bredacted\x18\x1f \x01(\bR\bredacted\"\xa2\x02\n" +
+	"\bredacted\x18\x1f \x01(\bR\bredacted\x12&\n" +
+	"\fpayload_text\x18  \x01(\tH\x00R\vpayloadText\x88\x01\x01\x12&\n" +
+	"\fpayload_json\x18! \x01(\tH\x01R\vpayloadJson\x88\x01\x01\x12$\n" +
+	"\vresult_text\x18\" \x01(\tH\x02R\n" +
+	"resultText\x88\x01\x01\x12$\n" +
+	"\vresult_json\x18# \x01(\tH\x03R\n" +
+	"resultJson\x88\x01\x01\x12E\n" +
+	"\x10attempt_deadline\x18$ \x01(\v2\x1a.google.protobuf.TimestampR\x0fattemptDeadlineB\x0f\n" +
+	"\r_payload_textB\x0f\n" +
+	"\r_payload_jsonB\x0e\n" +
+	"\f_result_textB\x0e\n" +
+	"\f_result_json\"\xa2\x02\n" +
 	"\aRequeue\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12#\n" +
 	"\rafter_attempt\x18\x02 \x01(\rR\fafterAttempt\x12\x0e\n" +
@@ -1241,7 +1355,7 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"DeadReason\x12\x1b\n" +
 	"\x17DEAD_REASON_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12DEAD_REASON_FAILED\x10\x01\x12\x18\n" +
-	"\x14DEAD_REASON_POISONED\x10\x02*\xcd\x01\n" +
+	"\x14DEAD_REASON_POISONED\x10\x02*\xe4\x01\n" +
 	"\aOutcome\x12\x17\n" +
 	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11OUTCOME_SUCCEEDED\x10\x01\x12\x12\n" +
@@ -1251,7 +1365,12 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\x10OUTCOME_RELEASED\x10\x05\x12\x10\n" +
 	"\fOUTCOME_LOST\x10\x06\x12\x15\n" +
 	"\x11OUTCOME_CANCELLED\x10\a\x12\x10\n" +
-	"\fOUTCOME_LATE\x10\bBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\fOUTCOME_LATE\x10\b\x12\x15\n" +
+	"\x11OUTCOME_TIMED_OUT\x10\t*a\n" +
+	"\rPayloadFormat\x12\x1e\n" +
+	"\x1aPAYLOAD_FORMAT_UNSPECIFIED\x10\x00\x12\x17\n" +
+	"\x13PAYLOAD_FORMAT_TEXT\x10\x01\x12\x17\n" +
+	"\x13PAYLOAD_FORMAT_JSON\x10\x02BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_execution_proto_rawDescOnce sync.Once
@@ -1265,51 +1384,53 @@ func file_carillon_v1_execution_proto_rawDescGZIP() []byte {
 	return file_carillon_v1_execution_proto_rawDescData
 }
 
-var file_carillon_v1_execution_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
+var file_carillon_v1_execution_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
 var file_carillon_v1_execution_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_carillon_v1_execution_proto_goTypes = []any{
 	(ExecutionKind)(0),            // 0: carillon.v1.ExecutionKind
 	(ExecutionState)(0),           // 1: carillon.v1.ExecutionState
 	(DeadReason)(0),               // 2: carillon.v1.DeadReason
 	(Outcome)(0),                  // 3: carillon.v1.Outcome
-	(*Attempt)(nil),               // 4: carillon.v1.Attempt
-	(*Execution)(nil),             // 5: carillon.v1.Execution
-	(*Requeue)(nil),               // 6: carillon.v1.Requeue
-	(*RangeVerdict)(nil),          // 7: carillon.v1.RangeVerdict
-	(*LateAttempt)(nil),           // 8: carillon.v1.LateAttempt
-	(*Task)(nil),                  // 9: carillon.v1.Task
-	(*timestamppb.Timestamp)(nil), // 10: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 11: google.protobuf.Duration
+	(PayloadFormat)(0),            // 4: carillon.v1.PayloadFormat
+	(*Attempt)(nil),               // 5: carillon.v1.Attempt
+	(*Execution)(nil),             // 6: carillon.v1.Execution
+	(*Requeue)(nil),               // 7: carillon.v1.Requeue
+	(*RangeVerdict)(nil),          // 8: carillon.v1.RangeVerdict
+	(*LateAttempt)(nil),           // 9: carillon.v1.LateAttempt
+	(*Task)(nil),                  // 10: carillon.v1.Task
+	(*timestamppb.Timestamp)(nil), // 11: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 12: google.protobuf.Duration
 }
 var file_carillon_v1_execution_proto_depIdxs = []int32{
-	10, // 0: carillon.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
-	10, // 1: carillon.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
+	11, // 0: carillon.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
+	11, // 1: carillon.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
 	3,  // 2: carillon.v1.Attempt.outcome:type_name -> carillon.v1.Outcome
-	11, // 3: carillon.v1.Attempt.lateness:type_name -> google.protobuf.Duration
+	12, // 3: carillon.v1.Attempt.lateness:type_name -> google.protobuf.Duration
 	0,  // 4: carillon.v1.Execution.kind:type_name -> carillon.v1.ExecutionKind
-	10, // 5: carillon.v1.Execution.nominal_time:type_name -> google.protobuf.Timestamp
+	11, // 5: carillon.v1.Execution.nominal_time:type_name -> google.protobuf.Timestamp
 	1,  // 6: carillon.v1.Execution.state:type_name -> carillon.v1.ExecutionState
-	4,  // 7: carillon.v1.Execution.attempts:type_name -> carillon.v1.Attempt
-	10, // 8: carillon.v1.Execution.start_time:type_name -> google.protobuf.Timestamp
-	10, // 9: carillon.v1.Execution.finish_time:type_name -> google.protobuf.Timestamp
-	11, // 10: carillon.v1.Execution.lateness:type_name -> google.protobuf.Duration
-	10, // 11: carillon.v1.Execution.next_time:type_name -> google.protobuf.Timestamp
-	10, // 12: carillon.v1.Execution.deadline:type_name -> google.protobuf.Timestamp
+	5,  // 7: carillon.v1.Execution.attempts:type_name -> carillon.v1.Attempt
+	11, // 8: carillon.v1.Execution.start_time:type_name -> google.protobuf.Timestamp
+	11, // 9: carillon.v1.Execution.finish_time:type_name -> google.protobuf.Timestamp
+	12, // 10: carillon.v1.Execution.lateness:type_name -> google.protobuf.Duration
+	11, // 11: carillon.v1.Execution.next_time:type_name -> google.protobuf.Timestamp
+	11, // 12: carillon.v1.Execution.deadline:type_name -> google.protobuf.Timestamp
 	2,  // 13: carillon.v1.Execution.dead_reason:type_name -> carillon.v1.DeadReason
-	6,  // 14: carillon.v1.Execution.requeues:type_name -> carillon.v1.Requeue
-	10, // 15: carillon.v1.Requeue.time:type_name -> google.protobuf.Timestamp
-	10, // 16: carillon.v1.RangeVerdict.from:type_name -> google.protobuf.Timestamp
-	10, // 17: carillon.v1.RangeVerdict.to:type_name -> google.protobuf.Timestamp
-	10, // 18: carillon.v1.RangeVerdict.record_time:type_name -> google.protobuf.Timestamp
-	3,  // 19: carillon.v1.LateAttempt.outcome:type_name -> carillon.v1.Outcome
-	10, // 20: carillon.v1.LateAttempt.record_time:type_name -> google.protobuf.Timestamp
-	10, // 21: carillon.v1.Task.create_time:type_name -> google.protobuf.Timestamp
-	10, // 22: carillon.v1.Task.update_time:type_name -> google.protobuf.Timestamp
-	23, // [23:23] is the sub-list for method output_type
-	23, // [23:23] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	7,  // 14: carillon.v1.Execution.requeues:type_name -> carillon.v1.Requeue
+	11, // 15: carillon.v1.Execution.attempt_deadline:type_name -> google.protobuf.Timestamp
+	11, // 16: carillon.v1.Requeue.time:type_name -> google.protobuf.Timestamp
+	11, // 17: carillon.v1.RangeVerdict.from:type_name -> google.protobuf.Timestamp
+	11, // 18: carillon.v1.RangeVerdict.to:type_name -> google.protobuf.Timestamp
+	11, // 19: carillon.v1.RangeVerdict.record_time:type_name -> google.protobuf.Timestamp
+	3,  // 20: carillon.v1.LateAttempt.outcome:type_name -> carillon.v1.Outcome
+	11, // 21: carillon.v1.LateAttempt.record_time:type_name -> google.protobuf.Timestamp
+	11, // 22: carillon.v1.Task.create_time:type_name -> google.protobuf.Timestamp
+	11, // 23: carillon.v1.Task.update_time:type_name -> google.protobuf.Timestamp
+	24, // [24:24] is the sub-list for method output_type
+	24, // [24:24] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_execution_proto_init() }
@@ -1317,12 +1438,13 @@ func file_carillon_v1_execution_proto_init() {
 	if File_carillon_v1_execution_proto != nil {
 		return
 	}
+	file_carillon_v1_execution_proto_msgTypes[1].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_execution_proto_rawDesc), len(file_carillon_v1_execution_proto_rawDesc)),
-			NumEnums:      4,
+			NumEnums:      5,
 			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,

@@ -10,6 +10,7 @@ import (
 	_ "google.golang.org/genproto/googleapis/api/annotations"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
@@ -29,7 +30,12 @@ type GetExecutionRequest struct {
 	// The execution's id.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
-	Stale         bool `protobuf:"varint,2,opt,name=stale,proto3" json:"stale,omitempty"`
+	Stale bool `protobuf:"varint,2,opt,name=stale,proto3" json:"stale,omitempty"`
+	// How long to wait for the execution to reach a final state, at most 60 s. When the wait ends, the execution is returned
+	// in whatever state it has. Default: return immediately.
+	Wait *durationpb.Duration `protobuf:"bytes,3,opt,name=wait,proto3" json:"wait,omitempty"`
+	// The form in which to return the result. Default: bytes.
+	PayloadFormat PayloadFormat `protobuf:"varint,4,opt,name=payload_format,json=payloadFormat,proto3,enum=carillon.v1.PayloadFormat" json:"payload_format,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -76,6 +82,20 @@ func (x *GetExecutionRequest) GetStale() bool {
 		return x.Stale
 	}
 	return false
+}
+
+func (x *GetExecutionRequest) GetWait() *durationpb.Duration {
+	if x != nil {
+		return x.Wait
+	}
+	return nil
+}
+
+func (x *GetExecutionRequest) GetPayloadFormat() PayloadFormat {
+	if x != nil {
+		return x.PayloadFormat
+	}
+	return PayloadFormat_PAYLOAD_FORMAT_UNSPECIFIED
 }
 
 // GetExecutionResponse is the execution.
@@ -152,6 +172,8 @@ type ListExecutionsRequest struct {
 	DeadBefore *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=dead_before,json=deadBefore,proto3" json:"dead_before,omitempty"`
 	// Only dead letters whose error contains this text, as in DeadLetterFilter.error_contains. At most 1,024 bytes.
 	ErrorContains string `protobuf:"bytes,13,opt,name=error_contains,json=errorContains,proto3" json:"error_contains,omitempty"`
+	// The form in which to return payloads. Default: bytes.
+	PayloadFormat PayloadFormat `protobuf:"varint,14,opt,name=payload_format,json=payloadFormat,proto3,enum=carillon.v1.PayloadFormat" json:"payload_format,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -268,6 +290,13 @@ func (x *ListExecutionsRequest) GetErrorContains() string {
 		return x.ErrorContains
 	}
 	return ""
+}
+
+func (x *ListExecutionsRequest) GetPayloadFormat() PayloadFormat {
+	if x != nil {
+		return x.PayloadFormat
+	}
+	return PayloadFormat_PAYLOAD_FORMAT_UNSPECIFIED
 }
 
 // ListExecutionsResponse is one page of executions.
@@ -537,7 +566,12 @@ type RequeueDeadLettersRequest struct {
 	// job's payload. If unset, each keeps its own.
 	Payload []byte `protobuf:"bytes,6,opt,name=payload,proto3,oneof" json:"payload,omitempty"`
 	// A new media type for the payload. If unset, each keeps its own.
-	ContentType   *string `protobuf:"bytes,7,opt,name=content_type,json=contentType,proto3,oneof" json:"content_type,omitempty"`
+	ContentType *string `protobuf:"bytes,7,opt,name=content_type,json=contentType,proto3,oneof" json:"content_type,omitempty"`
+	// An alternative to payload: UTF-8 text.
+	PayloadText *string `protobuf:"bytes,8,opt,name=payload_text,json=payloadText,proto3,oneof" json:"payload_text,omitempty"`
+	// An alternative to payload: JSON text; in REST and in files, the JSON value itself. content_type then defaults to
+	// application/json.
+	PayloadJson   *string `protobuf:"bytes,9,opt,name=payload_json,json=payloadJson,proto3,oneof" json:"payload_json,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -617,6 +651,20 @@ func (x *RequeueDeadLettersRequest) GetPayload() []byte {
 func (x *RequeueDeadLettersRequest) GetContentType() string {
 	if x != nil && x.ContentType != nil {
 		return *x.ContentType
+	}
+	return ""
+}
+
+func (x *RequeueDeadLettersRequest) GetPayloadText() string {
+	if x != nil && x.PayloadText != nil {
+		return *x.PayloadText
+	}
+	return ""
+}
+
+func (x *RequeueDeadLettersRequest) GetPayloadJson() string {
+	if x != nil && x.PayloadJson != nil {
+		return *x.PayloadJson
 	}
 	return ""
 }
@@ -791,12 +839,14 @@ var File_carillon_v1_execution_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\n" +
-	"#carillon/v1/execution_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\";\n" +
+	"#carillon/v1/execution_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xad\x01\n" +
 	"\x13GetExecutionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
-	"\x05stale\x18\x02 \x01(\bR\x05stale\"L\n" +
+	"\x05stale\x18\x02 \x01(\bR\x05stale\x12-\n" +
+	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12A\n" +
+	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\"L\n" +
 	"\x14GetExecutionResponse\x124\n" +
-	"\texecution\x18\x01 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"\xd1\x03\n" +
+	"\texecution\x18\x01 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"\x94\x04\n" +
 	"\x15ListExecutionsRequest\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x03 \x01(\tR\x05jobId\x12\x14\n" +
@@ -813,7 +863,8 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\bpayloads\x18\v \x01(\bR\bpayloads\x12;\n" +
 	"\vdead_before\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"deadBefore\x12%\n" +
-	"\x0eerror_contains\x18\r \x01(\tR\rerrorContainsJ\x04\b\x01\x10\x02\"x\n" +
+	"\x0eerror_contains\x18\r \x01(\tR\rerrorContains\x12A\n" +
+	"\x0epayload_format\x18\x0e \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormatJ\x04\b\x01\x10\x02\"x\n" +
 	"\x16ListExecutionsResponse\x126\n" +
 	"\n" +
 	"executions\x18\x01 \x03(\v2\x16.carillon.v1.ExecutionR\n" +
@@ -831,7 +882,7 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\vdead_before\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"deadBefore\x12%\n" +
 	"\x0eerror_contains\x18\x05 \x01(\tR\rerrorContains\x12/\n" +
-	"\x06reason\x18\x06 \x01(\x0e2\x17.carillon.v1.DeadReasonR\x06reason\"\xb8\x02\n" +
+	"\x06reason\x18\x06 \x01(\x0e2\x17.carillon.v1.DeadReasonR\x06reason\"\xaa\x03\n" +
 	"\x19RequeueDeadLettersRequest\x12#\n" +
 	"\rexecution_ids\x18\x01 \x03(\tR\fexecutionIds\x125\n" +
 	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\x12\x1d\n" +
@@ -840,10 +891,14 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\frequested_by\x18\x04 \x01(\tR\vrequestedBy\x12\x19\n" +
 	"\bto_queue\x18\x05 \x01(\tR\atoQueue\x12\x1d\n" +
 	"\apayload\x18\x06 \x01(\fH\x00R\apayload\x88\x01\x01\x12&\n" +
-	"\fcontent_type\x18\a \x01(\tH\x01R\vcontentType\x88\x01\x01B\n" +
+	"\fcontent_type\x18\a \x01(\tH\x01R\vcontentType\x88\x01\x01\x12&\n" +
+	"\fpayload_text\x18\b \x01(\tH\x02R\vpayloadText\x88\x01\x01\x12&\n" +
+	"\fpayload_json\x18\t \x01(\tH\x03R\vpayloadJson\x88\x01\x01B\n" +
 	"\n" +
 	"\b_payloadB\x0f\n" +
-	"\r_content_type\"C\n" +
+	"\r_content_typeB\x0f\n" +
+	"\r_payload_textB\x0f\n" +
+	"\r_payload_json\"C\n" +
 	"\x1aRequeueDeadLettersResponse\x12%\n" +
 	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task\"\xb7\x01\n" +
 	"\x17PurgeDeadLettersRequest\x12#\n" +
@@ -886,42 +941,47 @@ var file_carillon_v1_execution_service_proto_goTypes = []any{
 	(*RequeueDeadLettersResponse)(nil), // 8: carillon.v1.RequeueDeadLettersResponse
 	(*PurgeDeadLettersRequest)(nil),    // 9: carillon.v1.PurgeDeadLettersRequest
 	(*PurgeDeadLettersResponse)(nil),   // 10: carillon.v1.PurgeDeadLettersResponse
-	(*Execution)(nil),                  // 11: carillon.v1.Execution
-	(ExecutionState)(0),                // 12: carillon.v1.ExecutionState
-	(ExecutionKind)(0),                 // 13: carillon.v1.ExecutionKind
-	(DeadReason)(0),                    // 14: carillon.v1.DeadReason
-	(*timestamppb.Timestamp)(nil),      // 15: google.protobuf.Timestamp
-	(*Task)(nil),                       // 16: carillon.v1.Task
+	(*durationpb.Duration)(nil),        // 11: google.protobuf.Duration
+	(PayloadFormat)(0),                 // 12: carillon.v1.PayloadFormat
+	(*Execution)(nil),                  // 13: carillon.v1.Execution
+	(ExecutionState)(0),                // 14: carillon.v1.ExecutionState
+	(ExecutionKind)(0),                 // 15: carillon.v1.ExecutionKind
+	(DeadReason)(0),                    // 16: carillon.v1.DeadReason
+	(*timestamppb.Timestamp)(nil),      // 17: google.protobuf.Timestamp
+	(*Task)(nil),                       // 18: carillon.v1.Task
 }
 var file_carillon_v1_execution_service_proto_depIdxs = []int32{
-	11, // 0: carillon.v1.GetExecutionResponse.execution:type_name -> carillon.v1.Execution
-	12, // 1: carillon.v1.ListExecutionsRequest.state:type_name -> carillon.v1.ExecutionState
-	13, // 2: carillon.v1.ListExecutionsRequest.kind:type_name -> carillon.v1.ExecutionKind
-	14, // 3: carillon.v1.ListExecutionsRequest.dead_reason:type_name -> carillon.v1.DeadReason
-	15, // 4: carillon.v1.ListExecutionsRequest.dead_before:type_name -> google.protobuf.Timestamp
-	11, // 5: carillon.v1.ListExecutionsResponse.executions:type_name -> carillon.v1.Execution
-	11, // 6: carillon.v1.CancelExecutionResponse.execution:type_name -> carillon.v1.Execution
-	15, // 7: carillon.v1.DeadLetterFilter.dead_before:type_name -> google.protobuf.Timestamp
-	14, // 8: carillon.v1.DeadLetterFilter.reason:type_name -> carillon.v1.DeadReason
-	6,  // 9: carillon.v1.RequeueDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
-	16, // 10: carillon.v1.RequeueDeadLettersResponse.task:type_name -> carillon.v1.Task
-	6,  // 11: carillon.v1.PurgeDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
-	16, // 12: carillon.v1.PurgeDeadLettersResponse.task:type_name -> carillon.v1.Task
-	0,  // 13: carillon.v1.ExecutionService.GetExecution:input_type -> carillon.v1.GetExecutionRequest
-	2,  // 14: carillon.v1.ExecutionService.ListExecutions:input_type -> carillon.v1.ListExecutionsRequest
-	4,  // 15: carillon.v1.ExecutionService.CancelExecution:input_type -> carillon.v1.CancelExecutionRequest
-	7,  // 16: carillon.v1.ExecutionService.RequeueDeadLetters:input_type -> carillon.v1.RequeueDeadLettersRequest
-	9,  // 17: carillon.v1.ExecutionService.PurgeDeadLetters:input_type -> carillon.v1.PurgeDeadLettersRequest
-	1,  // 18: carillon.v1.ExecutionService.GetExecution:output_type -> carillon.v1.GetExecutionResponse
-	3,  // 19: carillon.v1.ExecutionService.ListExecutions:output_type -> carillon.v1.ListExecutionsResponse
-	5,  // 20: carillon.v1.ExecutionService.CancelExecution:output_type -> carillon.v1.CancelExecutionResponse
-	8,  // 21: carillon.v1.ExecutionService.RequeueDeadLetters:output_type -> carillon.v1.RequeueDeadLettersResponse
-	10, // 22: carillon.v1.ExecutionService.PurgeDeadLetters:output_type -> carillon.v1.PurgeDeadLettersResponse
-	18, // [18:23] is the sub-list for method output_type
-	13, // [13:18] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	11, // 0: carillon.v1.GetExecutionRequest.wait:type_name -> google.protobuf.Duration
+	12, // 1: carillon.v1.GetExecutionRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	13, // 2: carillon.v1.GetExecutionResponse.execution:type_name -> carillon.v1.Execution
+	14, // 3: carillon.v1.ListExecutionsRequest.state:type_name -> carillon.v1.ExecutionState
+	15, // 4: carillon.v1.ListExecutionsRequest.kind:type_name -> carillon.v1.ExecutionKind
+	16, // 5: carillon.v1.ListExecutionsRequest.dead_reason:type_name -> carillon.v1.DeadReason
+	17, // 6: carillon.v1.ListExecutionsRequest.dead_before:type_name -> google.protobuf.Timestamp
+	12, // 7: carillon.v1.ListExecutionsRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	13, // 8: carillon.v1.ListExecutionsResponse.executions:type_name -> carillon.v1.Execution
+	13, // 9: carillon.v1.CancelExecutionResponse.execution:type_name -> carillon.v1.Execution
+	17, // 10: carillon.v1.DeadLetterFilter.dead_before:type_name -> google.protobuf.Timestamp
+	16, // 11: carillon.v1.DeadLetterFilter.reason:type_name -> carillon.v1.DeadReason
+	6,  // 12: carillon.v1.RequeueDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
+	18, // 13: carillon.v1.RequeueDeadLettersResponse.task:type_name -> carillon.v1.Task
+	6,  // 14: carillon.v1.PurgeDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
+	18, // 15: carillon.v1.PurgeDeadLettersResponse.task:type_name -> carillon.v1.Task
+	0,  // 16: carillon.v1.ExecutionService.GetExecution:input_type -> carillon.v1.GetExecutionRequest
+	2,  // 17: carillon.v1.ExecutionService.ListExecutions:input_type -> carillon.v1.ListExecutionsRequest
+	4,  // 18: carillon.v1.ExecutionService.CancelExecution:input_type -> carillon.v1.CancelExecutionRequest
+	7,  // 19: carillon.v1.ExecutionService.RequeueDeadLetters:input_type -> carillon.v1.RequeueDeadLettersRequest
+	9,  // 20: carillon.v1.ExecutionService.PurgeDeadLetters:input_type -> carillon.v1.PurgeDeadLettersRequest
+	1,  // 21: carillon.v1.ExecutionService.GetExecution:output_type -> carillon.v1.GetExecutionResponse
+	3,  // 22: carillon.v1.ExecutionService.ListExecutions:output_type -> carillon.v1.ListExecutionsResponse
+	5,  // 23: carillon.v1.ExecutionService.CancelExecution:output_type -> carillon.v1.CancelExecutionResponse
+	8,  // 24: carillon.v1.ExecutionService.RequeueDeadLetters:output_type -> carillon.v1.RequeueDeadLettersResponse
+	10, // 25: carillon.v1.ExecutionService.PurgeDeadLetters:output_type -> carillon.v1.PurgeDeadLettersResponse
+	21, // [21:26] is the sub-list for method output_type
+	16, // [16:21] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_execution_service_proto_init() }

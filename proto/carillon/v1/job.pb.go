@@ -26,6 +26,63 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// CronDialect names the scheduler for which a cron expression was written.
+type CronDialect int32
+
+const (
+	// Carillon's syntax. An expression that looks like another dialect and would mean something else there gets a warning.
+	CronDialect_CRON_DIALECT_UNSPECIFIED CronDialect = 0
+	// Carillon's syntax, without that warning.
+	CronDialect_CRON_DIALECT_STANDARD CronDialect = 1
+	// Quartz: seconds first, an optional year last, and days of the week from 1 (Sunday) to 7.
+	CronDialect_CRON_DIALECT_QUARTZ CronDialect = 2
+	// Amazon EventBridge: minutes first, a year last, and days of the week from 1 (Sunday) to 7.
+	CronDialect_CRON_DIALECT_EVENTBRIDGE CronDialect = 3
+)
+
+// Enum value maps for CronDialect.
+var (
+	CronDialect_name = map[int32]string{
+		0: "CRON_DIALECT_UNSPECIFIED",
+		1: "CRON_DIALECT_STANDARD",
+		2: "CRON_DIALECT_QUARTZ",
+		3: "CRON_DIALECT_EVENTBRIDGE",
+	}
+	CronDialect_value = map[string]int32{
+		"CRON_DIALECT_UNSPECIFIED": 0,
+		"CRON_DIALECT_STANDARD":    1,
+		"CRON_DIALECT_QUARTZ":      2,
+		"CRON_DIALECT_EVENTBRIDGE": 3,
+	}
+)
+
+func (x CronDialect) Enum() *CronDialect {
+	p := new(CronDialect)
+	*p = x
+	return p
+}
+
+func (x CronDialect) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (CronDialect) Descriptor() protoreflect.EnumDescriptor {
+	return file_carillon_v1_job_proto_enumTypes[0].Descriptor()
+}
+
+func (CronDialect) Type() protoreflect.EnumType {
+	return &file_carillon_v1_job_proto_enumTypes[0]
+}
+
+func (x CronDialect) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use CronDialect.Descriptor instead.
+func (CronDialect) EnumDescriptor() ([]byte, []int) {
+	return file_carillon_v1_job_proto_rawDescGZIP(), []int{0}
+}
+
 // Gap is the policy for a local time that does not exist, such as 02:30 on the day that daylight saving time begins.
 type Gap int32
 
@@ -63,11 +120,11 @@ func (x Gap) String() string {
 }
 
 func (Gap) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_v1_job_proto_enumTypes[0].Descriptor()
+	return file_carillon_v1_job_proto_enumTypes[1].Descriptor()
 }
 
 func (Gap) Type() protoreflect.EnumType {
-	return &file_carillon_v1_job_proto_enumTypes[0]
+	return &file_carillon_v1_job_proto_enumTypes[1]
 }
 
 func (x Gap) Number() protoreflect.EnumNumber {
@@ -76,7 +133,7 @@ func (x Gap) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Gap.Descriptor instead.
 func (Gap) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_v1_job_proto_rawDescGZIP(), []int{0}
+	return file_carillon_v1_job_proto_rawDescGZIP(), []int{1}
 }
 
 // Repeat is the policy for a local time that occurs twice, such as 01:30 in New York on the day that daylight saving
@@ -121,11 +178,11 @@ func (x Repeat) String() string {
 }
 
 func (Repeat) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_v1_job_proto_enumTypes[1].Descriptor()
+	return file_carillon_v1_job_proto_enumTypes[2].Descriptor()
 }
 
 func (Repeat) Type() protoreflect.EnumType {
-	return &file_carillon_v1_job_proto_enumTypes[1]
+	return &file_carillon_v1_job_proto_enumTypes[2]
 }
 
 func (x Repeat) Number() protoreflect.EnumNumber {
@@ -134,7 +191,7 @@ func (x Repeat) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Repeat.Descriptor instead.
 func (Repeat) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_v1_job_proto_rawDescGZIP(), []int{1}
+	return file_carillon_v1_job_proto_rawDescGZIP(), []int{2}
 }
 
 // Overlap is the concurrency policy of a recurring job. It applies when an occurrence falls due while an earlier one is
@@ -190,11 +247,11 @@ func (x Overlap) String() string {
 }
 
 func (Overlap) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_v1_job_proto_enumTypes[2].Descriptor()
+	return file_carillon_v1_job_proto_enumTypes[3].Descriptor()
 }
 
 func (Overlap) Type() protoreflect.EnumType {
-	return &file_carillon_v1_job_proto_enumTypes[2]
+	return &file_carillon_v1_job_proto_enumTypes[3]
 }
 
 func (x Overlap) Number() protoreflect.EnumNumber {
@@ -203,7 +260,7 @@ func (x Overlap) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Overlap.Descriptor instead.
 func (Overlap) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_v1_job_proto_rawDescGZIP(), []int{2}
+	return file_carillon_v1_job_proto_rawDescGZIP(), []int{3}
 }
 
 // CatchUp is the policy for missed occurrences (misfires): those that could not fire on time, for example during an
@@ -248,11 +305,11 @@ func (x CatchUp) String() string {
 }
 
 func (CatchUp) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_v1_job_proto_enumTypes[3].Descriptor()
+	return file_carillon_v1_job_proto_enumTypes[4].Descriptor()
 }
 
 func (CatchUp) Type() protoreflect.EnumType {
-	return &file_carillon_v1_job_proto_enumTypes[3]
+	return &file_carillon_v1_job_proto_enumTypes[4]
 }
 
 func (x CatchUp) Number() protoreflect.EnumNumber {
@@ -261,7 +318,7 @@ func (x CatchUp) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CatchUp.Descriptor instead.
 func (CatchUp) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_v1_job_proto_rawDescGZIP(), []int{3}
+	return file_carillon_v1_job_proto_rawDescGZIP(), []int{4}
 }
 
 // JobState is the state of a job.
@@ -310,11 +367,11 @@ func (x JobState) String() string {
 }
 
 func (JobState) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_v1_job_proto_enumTypes[4].Descriptor()
+	return file_carillon_v1_job_proto_enumTypes[5].Descriptor()
 }
 
 func (JobState) Type() protoreflect.EnumType {
-	return &file_carillon_v1_job_proto_enumTypes[4]
+	return &file_carillon_v1_job_proto_enumTypes[5]
 }
 
 func (x JobState) Number() protoreflect.EnumNumber {
@@ -323,7 +380,64 @@ func (x JobState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use JobState.Descriptor instead.
 func (JobState) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_v1_job_proto_rawDescGZIP(), []int{4}
+	return file_carillon_v1_job_proto_rawDescGZIP(), []int{5}
+}
+
+// CreateOutcome is what a create with a unique or debounce key did. A retry gets the outcome of its first try.
+type CreateOutcome int32
+
+const (
+	// The job has no such key.
+	CreateOutcome_CREATE_OUTCOME_UNSPECIFIED CreateOutcome = 0
+	// A new job was created.
+	CreateOutcome_CREATE_OUTCOME_CREATED CreateOutcome = 1
+	// An unfinished job has the unique key. Nothing changed, and the receipt is that job's.
+	CreateOutcome_CREATE_OUTCOME_EXISTS CreateOutcome = 2
+	// The pending job with the debounce key was replaced and rescheduled.
+	CreateOutcome_CREATE_OUTCOME_REPLACED CreateOutcome = 3
+)
+
+// Enum value maps for CreateOutcome.
+var (
+	CreateOutcome_name = map[int32]string{
+		0: "CREATE_OUTCOME_UNSPECIFIED",
+		1: "CREATE_OUTCOME_CREATED",
+		2: "CREATE_OUTCOME_EXISTS",
+		3: "CREATE_OUTCOME_REPLACED",
+	}
+	CreateOutcome_value = map[string]int32{
+		"CREATE_OUTCOME_UNSPECIFIED": 0,
+		"CREATE_OUTCOME_CREATED":     1,
+		"CREATE_OUTCOME_EXISTS":      2,
+		"CREATE_OUTCOME_REPLACED":    3,
+	}
+)
+
+func (x CreateOutcome) Enum() *CreateOutcome {
+	p := new(CreateOutcome)
+	*p = x
+	return p
+}
+
+func (x CreateOutcome) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (CreateOutcome) Descriptor() protoreflect.EnumDescriptor {
+	return file_carillon_v1_job_proto_enumTypes[6].Descriptor()
+}
+
+func (CreateOutcome) Type() protoreflect.EnumType {
+	return &file_carillon_v1_job_proto_enumTypes[6]
+}
+
+func (x CreateOutcome) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use CreateOutcome.Descriptor instead.
+func (CreateOutcome) EnumDescriptor() ([]byte, []int) {
+	return file_carillon_v1_job_proto_rawDescGZIP(), []int{6}
 }
 
 // Schedule defines when a job fires. Exactly one of at, delay, every and cron must be set. No time may be more than 100
@@ -581,7 +695,10 @@ type Cron struct {
 	// The latest time at which to fire. Default: no end.
 	End *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=end,proto3" json:"end,omitempty"`
 	// The maximum number of occurrences to run. Default: no limit.
-	MaxRuns       uint64 `protobuf:"varint,8,opt,name=max_runs,json=maxRuns,proto3" json:"max_runs,omitempty"`
+	MaxRuns uint64 `protobuf:"varint,8,opt,name=max_runs,json=maxRuns,proto3" json:"max_runs,omitempty"`
+	// The syntax in which lines are written. They are translated, so reads return them in Carillon's own syntax and without
+	// a dialect.
+	Dialect       CronDialect `protobuf:"varint,9,opt,name=dialect,proto3,enum=carillon.v1.CronDialect" json:"dialect,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -672,6 +789,13 @@ func (x *Cron) GetMaxRuns() uint64 {
 	return 0
 }
 
+func (x *Cron) GetDialect() CronDialect {
+	if x != nil {
+		return x.Dialect
+	}
+	return CronDialect_CRON_DIALECT_UNSPECIFIED
+}
+
 // Exclusions are local dates and times at which a cron schedule does not fire. They are matched against the time in the
 // cron expression, even if a daylight saving gap shifts the occurrence.
 type Exclusions struct {
@@ -756,7 +880,10 @@ type RetryPolicy struct {
 	// The number of consecutive lost leases, 1 to 20, after which the execution becomes a dead letter with the reason
 	// POISONED, even if it has attempts left. A lease is lost when it expires without a result. Any worker report other
 	// than a heartbeat resets the count. Default: 3.
-	MaxLost       uint32 `protobuf:"varint,6,opt,name=max_lost,json=maxLost,proto3" json:"max_lost,omitempty"`
+	MaxLost uint32 `protobuf:"varint,6,opt,name=max_lost,json=maxLost,proto3" json:"max_lost,omitempty"`
+	// The time limit for all attempts together, counted from the start of the first: 1 s to 1 year. An execution whose next
+	// attempt would start later becomes a dead letter instead. Default: no limit.
+	MaxElapsed    *durationpb.Duration `protobuf:"bytes,7,opt,name=max_elapsed,json=maxElapsed,proto3" json:"max_elapsed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -833,6 +960,13 @@ func (x *RetryPolicy) GetMaxLost() uint32 {
 	return 0
 }
 
+func (x *RetryPolicy) GetMaxElapsed() *durationpb.Duration {
+	if x != nil {
+		return x.MaxElapsed
+	}
+	return nil
+}
+
 // JobSpec is the definition of a job, as given by a client.
 type JobSpec struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -843,7 +977,7 @@ type JobSpec struct {
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// The queue for the job's executions, in the same format as id. Queues are shared by all tenants. Default: "default".
 	Queue string `protobuf:"bytes,3,opt,name=queue,proto3" json:"queue,omitempty"`
-	// When the job fires. Required.
+	// When the job fires. Default: once, immediately.
 	Schedule *Schedule `protobuf:"bytes,4,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	// The policy for missed occurrences. Default: CATCH_UP_LATEST for a recurring job, CATCH_UP_ALL for a one-shot job.
 	CatchUp CatchUp `protobuf:"varint,5,opt,name=catch_up,json=catchUp,proto3,enum=carillon.v1.CatchUp" json:"catch_up,omitempty"`
@@ -886,8 +1020,28 @@ type JobSpec struct {
 	// Pause the job after this many consecutive scheduled executions become dead letters, at most 1,000. Default: never.
 	// Recurring jobs only.
 	PauseAfterFailures uint32 `protobuf:"varint,20,opt,name=pause_after_failures,json=pauseAfterFailures,proto3" json:"pause_after_failures,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// The time limit for one attempt, 1 s to 30 days. The attempt then ends as timed out, even if its worker still sends
+	// heartbeats, and the retry policy applies. Default: the queue's attempt_timeout, or no limit.
+	AttemptTimeout *durationpb.Duration `protobuf:"bytes,60,opt,name=attempt_timeout,json=attemptTimeout,proto3" json:"attempt_timeout,omitempty"`
+	// An alternative to payload: UTF-8 text.
+	PayloadText *string `protobuf:"bytes,61,opt,name=payload_text,json=payloadText,proto3,oneof" json:"payload_text,omitempty"`
+	// An alternative to payload: JSON text; in REST and in files, the JSON value itself. content_type then defaults to
+	// application/json.
+	PayloadJson *string `protobuf:"bytes,62,opt,name=payload_json,json=payloadJson,proto3,oneof" json:"payload_json,omitempty"`
+	// Create the job only if no unfinished job of the tenant has this key; otherwise return that job's receipt. At most 128
+	// bytes. Only for creating a one-shot job without an id.
+	UniqueKey string `protobuf:"bytes,63,opt,name=unique_key,json=uniqueKey,proto3" json:"unique_key,omitempty"`
+	// If a job of the tenant with this key has not started yet, replace its definition and its time; otherwise create the
+	// job. At most 128 bytes. Only for creating a one-shot job without an id.
+	DebounceKey string `protobuf:"bytes,64,opt,name=debounce_key,json=debounceKey,proto3" json:"debounce_key,omitempty"`
+	// Whether overlap also covers triggered executions, and executions of a deleted job that had the same id. Recurring
+	// jobs only.
+	StrictOverlap bool `protobuf:"varint,65,opt,name=strict_overlap,json=strictOverlap,proto3" json:"strict_overlap,omitempty"`
+	// Begin the job's id with a {tag} derived from fairness_key. All such jobs with the same key are then in one shard,
+	// which makes a queue's per-key limits exact. Only for creating a job.
+	TagId         bool `protobuf:"varint,66,opt,name=tag_id,json=tagId,proto3" json:"tag_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JobSpec) Reset() {
@@ -1060,6 +1214,55 @@ func (x *JobSpec) GetPauseAfterFailures() uint32 {
 	return 0
 }
 
+func (x *JobSpec) GetAttemptTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.AttemptTimeout
+	}
+	return nil
+}
+
+func (x *JobSpec) GetPayloadText() string {
+	if x != nil && x.PayloadText != nil {
+		return *x.PayloadText
+	}
+	return ""
+}
+
+func (x *JobSpec) GetPayloadJson() string {
+	if x != nil && x.PayloadJson != nil {
+		return *x.PayloadJson
+	}
+	return ""
+}
+
+func (x *JobSpec) GetUniqueKey() string {
+	if x != nil {
+		return x.UniqueKey
+	}
+	return ""
+}
+
+func (x *JobSpec) GetDebounceKey() string {
+	if x != nil {
+		return x.DebounceKey
+	}
+	return ""
+}
+
+func (x *JobSpec) GetStrictOverlap() bool {
+	if x != nil {
+		return x.StrictOverlap
+	}
+	return false
+}
+
+func (x *JobSpec) GetTagId() bool {
+	if x != nil {
+		return x.TagId
+	}
+	return false
+}
+
 // Job is a stored job. Its first fields have the same names and numbers as those of JobSpec, with defaults filled in.
 type Job struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1070,7 +1273,7 @@ type Job struct {
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// The queue for the job's executions, in the same format as id. Queues are shared by all tenants. Default: "default".
 	Queue string `protobuf:"bytes,3,opt,name=queue,proto3" json:"queue,omitempty"`
-	// When the job fires. Required.
+	// When the job fires.
 	Schedule *Schedule `protobuf:"bytes,4,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	// The policy for missed occurrences. Default: CATCH_UP_LATEST for a recurring job, CATCH_UP_ALL for a one-shot job.
 	CatchUp CatchUp `protobuf:"varint,5,opt,name=catch_up,json=catchUp,proto3,enum=carillon.v1.CatchUp" json:"catch_up,omitempty"`
@@ -1145,11 +1348,27 @@ type Job struct {
 	// The pauses other than its own that apply to the job, each as queue:NAME, tenant:NAME or rule:ID. Set only for an
 	// active or paused job, and only by GetJob, ListJobs and ResumeJob.
 	StoppedBy []string `protobuf:"bytes,45,rep,name=stopped_by,json=stoppedBy,proto3" json:"stopped_by,omitempty"`
-	// The most recent run, if there was one. Set only by GetJob.
+	// The most recent run, if there was one. Set only by GetJob, and by ListJobs with with_last_run.
 	LastRun *LastRun `protobuf:"bytes,46,opt,name=last_run,json=lastRun,proto3" json:"last_run,omitempty"`
 	// Whether payload, payload_ref, headers and the last run's error were left out because the caller may not read
 	// payloads.
-	Redacted      bool `protobuf:"varint,47,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	Redacted bool `protobuf:"varint,47,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	// Warnings about the request; see Warning.
+	Warnings []*Warning `protobuf:"bytes,48,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// The time limit for one attempt, 1 s to 30 days. The attempt then ends as timed out, even if its worker still sends
+	// heartbeats, and the retry policy applies. Default: the queue's attempt_timeout, or no limit.
+	AttemptTimeout *durationpb.Duration `protobuf:"bytes,60,opt,name=attempt_timeout,json=attemptTimeout,proto3" json:"attempt_timeout,omitempty"`
+	// The payload as UTF-8 text. Set instead of payload if the request's payload_format asks for it.
+	PayloadText *string `protobuf:"bytes,61,opt,name=payload_text,json=payloadText,proto3,oneof" json:"payload_text,omitempty"`
+	// The payload as JSON text; in REST, the JSON value itself. Set instead of payload if payload_format asks for it.
+	PayloadJson *string `protobuf:"bytes,62,opt,name=payload_json,json=payloadJson,proto3,oneof" json:"payload_json,omitempty"`
+	// The unique key that the job was created with.
+	UniqueKey string `protobuf:"bytes,63,opt,name=unique_key,json=uniqueKey,proto3" json:"unique_key,omitempty"`
+	// The debounce key that the job was created with.
+	DebounceKey string `protobuf:"bytes,64,opt,name=debounce_key,json=debounceKey,proto3" json:"debounce_key,omitempty"`
+	// Whether overlap also covers triggered executions, and executions of a deleted job that had the same id. Recurring
+	// jobs only.
+	StrictOverlap bool `protobuf:"varint,65,opt,name=strict_overlap,json=strictOverlap,proto3" json:"strict_overlap,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1443,6 +1662,55 @@ func (x *Job) GetRedacted() bool {
 	return false
 }
 
+func (x *Job) GetWarnings() []*Warning {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+func (x *Job) GetAttemptTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.AttemptTimeout
+	}
+	return nil
+}
+
+func (x *Job) GetPayloadText() string {
+	if x != nil && x.PayloadText != nil {
+		return *x.PayloadText
+	}
+	return ""
+}
+
+func (x *Job) GetPayloadJson() string {
+	if x != nil && x.PayloadJson != nil {
+		return *x.PayloadJson
+	}
+	return ""
+}
+
+func (x *Job) GetUniqueKey() string {
+	if x != nil {
+		return x.UniqueKey
+	}
+	return ""
+}
+
+func (x *Job) GetDebounceKey() string {
+	if x != nil {
+		return x.DebounceKey
+	}
+	return ""
+}
+
+func (x *Job) GetStrictOverlap() bool {
+	if x != nil {
+		return x.StrictOverlap
+	}
+	return false
+}
+
 // LastRun is the most recent scheduled occurrence that became an execution. Triggers and backfills do not count.
 type LastRun struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1660,7 +1928,16 @@ type JobPatch struct {
 	// ACTIVE resumes, PAUSED pauses; nothing else is accepted.
 	State *JobState `protobuf:"varint,16,opt,name=state,proto3,enum=carillon.v1.JobState,oneof" json:"state,omitempty"`
 	// The reason for the pause, at most 1,024 bytes. Allowed only when pausing the job or while it is paused.
-	PauseReason   *string `protobuf:"bytes,17,opt,name=pause_reason,json=pauseReason,proto3,oneof" json:"pause_reason,omitempty"`
+	PauseReason *string `protobuf:"bytes,17,opt,name=pause_reason,json=pauseReason,proto3,oneof" json:"pause_reason,omitempty"`
+	// The new attempt timeout. To remove it, name it in update_mask and leave it unset.
+	AttemptTimeout *durationpb.Duration `protobuf:"bytes,60,opt,name=attempt_timeout,json=attemptTimeout,proto3" json:"attempt_timeout,omitempty"`
+	// An alternative to payload: UTF-8 text.
+	PayloadText *string `protobuf:"bytes,61,opt,name=payload_text,json=payloadText,proto3,oneof" json:"payload_text,omitempty"`
+	// An alternative to payload: JSON text; in REST and in files, the JSON value itself. content_type then defaults to
+	// application/json.
+	PayloadJson *string `protobuf:"bytes,62,opt,name=payload_json,json=payloadJson,proto3,oneof" json:"payload_json,omitempty"`
+	// Whether overlap also covers triggers and earlier jobs with the same id.
+	StrictOverlap *bool `protobuf:"varint,65,opt,name=strict_overlap,json=strictOverlap,proto3,oneof" json:"strict_overlap,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1835,6 +2112,34 @@ func (x *JobPatch) GetPauseReason() string {
 	return ""
 }
 
+func (x *JobPatch) GetAttemptTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.AttemptTimeout
+	}
+	return nil
+}
+
+func (x *JobPatch) GetPayloadText() string {
+	if x != nil && x.PayloadText != nil {
+		return *x.PayloadText
+	}
+	return ""
+}
+
+func (x *JobPatch) GetPayloadJson() string {
+	if x != nil && x.PayloadJson != nil {
+		return *x.PayloadJson
+	}
+	return ""
+}
+
+func (x *JobPatch) GetStrictOverlap() bool {
+	if x != nil && x.StrictOverlap != nil {
+		return *x.StrictOverlap
+	}
+	return false
+}
+
 // JobReceipt is the result of creating a job. Every retry gets the same receipt, even if the job has changed since.
 type JobReceipt struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1854,7 +2159,9 @@ type JobReceipt struct {
 	NextTimes []*FireTime `protobuf:"bytes,7,rep,name=next_times,json=nextTimes,proto3" json:"next_times,omitempty"`
 	// The number of occurrences on the schedule's busiest day, from next_times onward, ignoring start, end and max_runs.
 	// Set together with next_times.
-	FiresPerDay   uint32 `protobuf:"varint,8,opt,name=fires_per_day,json=firesPerDay,proto3" json:"fires_per_day,omitempty"`
+	FiresPerDay uint32 `protobuf:"varint,8,opt,name=fires_per_day,json=firesPerDay,proto3" json:"fires_per_day,omitempty"`
+	// What a create with a unique or debounce key did. Unspecified for other creates.
+	Outcome       CreateOutcome `protobuf:"varint,9,opt,name=outcome,proto3,enum=carillon.v1.CreateOutcome" json:"outcome,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1945,6 +2252,13 @@ func (x *JobReceipt) GetFiresPerDay() uint32 {
 	return 0
 }
 
+func (x *JobReceipt) GetOutcome() CreateOutcome {
+	if x != nil {
+		return x.Outcome
+	}
+	return CreateOutcome_CREATE_OUTCOME_UNSPECIFIED
+}
+
 // Rate is a rate limit on starting executions, such as {"starts": 100, "per": "60s"}. Bursts are limited too: in any
 // one second, at most 1.1 times the rate may start.
 type Rate struct {
@@ -2005,7 +2319,7 @@ var File_carillon_v1_job_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x15carillon/v1/job.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x1ccarillon/v1/occurrence.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa6\x02\n" +
+	"\x15carillon/v1/job.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x1ccarillon/v1/occurrence.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa6\x02\n" +
 	"\bSchedule\x12,\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampH\x00R\x02at\x121\n" +
 	"\x05delay\x18\x02 \x01(\v2\x19.google.protobuf.DurationH\x00R\x05delay\x12*\n" +
@@ -2019,7 +2333,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x06anchor\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06anchor\x120\n" +
 	"\x05start\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05start\x12,\n" +
 	"\x03end\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x03end\x12\x19\n" +
-	"\bmax_runs\x18\x05 \x01(\x04R\amaxRuns\"\xaf\x02\n" +
+	"\bmax_runs\x18\x05 \x01(\x04R\amaxRuns\"\xe3\x02\n" +
 	"\x04Cron\x12\x14\n" +
 	"\x05lines\x18\x01 \x03(\tR\x05lines\x12\x12\n" +
 	"\x04zone\x18\x02 \x01(\tR\x04zone\x12\"\n" +
@@ -2028,12 +2342,13 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\aexclude\x18\x05 \x01(\v2\x17.carillon.v1.ExclusionsR\aexclude\x120\n" +
 	"\x05start\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x05start\x12,\n" +
 	"\x03end\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x03end\x12\x19\n" +
-	"\bmax_runs\x18\b \x01(\x04R\amaxRuns\"T\n" +
+	"\bmax_runs\x18\b \x01(\x04R\amaxRuns\x122\n" +
+	"\adialect\x18\t \x01(\x0e2\x18.carillon.v1.CronDialectR\adialect\"T\n" +
 	"\n" +
 	"Exclusions\x12\x14\n" +
 	"\x05dates\x18\x01 \x03(\tR\x05dates\x12\x1a\n" +
 	"\bweekdays\x18\x02 \x01(\tR\bweekdays\x12\x14\n" +
-	"\x05lines\x18\x03 \x03(\tR\x05lines\"\xb9\x02\n" +
+	"\x05lines\x18\x03 \x03(\tR\x05lines\"\xf5\x02\n" +
 	"\vRetryPolicy\x12!\n" +
 	"\fmax_attempts\x18\x01 \x01(\rR\vmaxAttempts\x12:\n" +
 	"\vfirst_delay\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\n" +
@@ -2041,8 +2356,11 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x12factor_thousandths\x18\x03 \x01(\rR\x11factorThousandths\x126\n" +
 	"\tmax_delay\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\bmaxDelay\x122\n" +
 	"\x12jitter_thousandths\x18\x05 \x01(\rH\x00R\x11jitterThousandths\x88\x01\x01\x12\x19\n" +
-	"\bmax_lost\x18\x06 \x01(\rR\amaxLostB\x15\n" +
-	"\x13_jitter_thousandths\"\xf8\a\n" +
+	"\bmax_lost\x18\x06 \x01(\rR\amaxLost\x12:\n" +
+	"\vmax_elapsed\x18\a \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"maxElapsedB\x15\n" +
+	"\x13_jitter_thousandths\"\xae\n" +
+	"\n" +
 	"\aJobSpec\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
@@ -2065,14 +2383,24 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\tretention\x18\x11 \x01(\v2\x19.google.protobuf.DurationR\tretention\x12.\n" +
 	"\aoverlap\x18\x12 \x01(\x0e2\x14.carillon.v1.OverlapR\aoverlap\x12-\n" +
 	"\x13catch_up_per_minute\x18\x13 \x01(\rR\x10catchUpPerMinute\x120\n" +
-	"\x14pause_after_failures\x18\x14 \x01(\rR\x12pauseAfterFailures\x1a9\n" +
+	"\x14pause_after_failures\x18\x14 \x01(\rR\x12pauseAfterFailures\x12B\n" +
+	"\x0fattempt_timeout\x18< \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x12&\n" +
+	"\fpayload_text\x18= \x01(\tH\x01R\vpayloadText\x88\x01\x01\x12&\n" +
+	"\fpayload_json\x18> \x01(\tH\x02R\vpayloadJson\x88\x01\x01\x12\x1d\n" +
+	"\n" +
+	"unique_key\x18? \x01(\tR\tuniqueKey\x12!\n" +
+	"\fdebounce_key\x18@ \x01(\tR\vdebounceKey\x12%\n" +
+	"\x0estrict_overlap\x18A \x01(\bR\rstrictOverlap\x12\x15\n" +
+	"\x06tag_id\x18B \x01(\bR\x05tagId\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\v\n" +
-	"\t_priority\"\xb4\r\n" +
+	"\t_priorityB\x0f\n" +
+	"\r_payload_textB\x0f\n" +
+	"\r_payload_json\"\x85\x10\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
@@ -2118,14 +2446,24 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\n" +
 	"stopped_by\x18- \x03(\tR\tstoppedBy\x12/\n" +
 	"\blast_run\x18. \x01(\v2\x14.carillon.v1.LastRunR\alastRun\x12\x1a\n" +
-	"\bredacted\x18/ \x01(\bR\bredacted\x1a9\n" +
+	"\bredacted\x18/ \x01(\bR\bredacted\x120\n" +
+	"\bwarnings\x180 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\x12B\n" +
+	"\x0fattempt_timeout\x18< \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x12&\n" +
+	"\fpayload_text\x18= \x01(\tH\x01R\vpayloadText\x88\x01\x01\x12&\n" +
+	"\fpayload_json\x18> \x01(\tH\x02R\vpayloadJson\x88\x01\x01\x12\x1d\n" +
+	"\n" +
+	"unique_key\x18? \x01(\tR\tuniqueKey\x12!\n" +
+	"\fdebounce_key\x18@ \x01(\tR\vdebounceKey\x12%\n" +
+	"\x0estrict_overlap\x18A \x01(\bR\rstrictOverlap\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\v\n" +
-	"\t_priorityJ\x04\b\x15\x10\x1e\"\xfd\x02\n" +
+	"\t_priorityB\x0f\n" +
+	"\r_payload_textB\x0f\n" +
+	"\r_payload_jsonJ\x04\b\x15\x10\x1e\"\xfd\x02\n" +
 	"\aLastRun\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
 	"\x05local\x18\x02 \x01(\tR\x05local\x121\n" +
@@ -2140,8 +2478,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\aremoved\x18\t \x01(\bR\aremoved\"P\n" +
 	"\bFireTime\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
-	"\x05local\x18\x02 \x01(\tR\x05local\"\x87\n" +
-	"\n" +
+	"\x05local\x18\x02 \x01(\tR\x05local\"\xfc\v\n" +
 	"\bJobPatch\x12\x19\n" +
 	"\x05queue\x18\x01 \x01(\tH\x00R\x05queue\x88\x01\x01\x121\n" +
 	"\bschedule\x18\x02 \x01(\v2\x15.carillon.v1.ScheduleR\bschedule\x124\n" +
@@ -2165,7 +2502,11 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x14pause_after_failures\x18\x14 \x01(\rH\tR\x12pauseAfterFailures\x88\x01\x01\x120\n" +
 	"\x05state\x18\x10 \x01(\x0e2\x15.carillon.v1.JobStateH\n" +
 	"R\x05state\x88\x01\x01\x12&\n" +
-	"\fpause_reason\x18\x11 \x01(\tH\vR\vpauseReason\x88\x01\x01\x1a9\n" +
+	"\fpause_reason\x18\x11 \x01(\tH\vR\vpauseReason\x88\x01\x01\x12B\n" +
+	"\x0fattempt_timeout\x18< \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x12&\n" +
+	"\fpayload_text\x18= \x01(\tH\fR\vpayloadText\x88\x01\x01\x12&\n" +
+	"\fpayload_json\x18> \x01(\tH\rR\vpayloadJson\x88\x01\x01\x12*\n" +
+	"\x0estrict_overlap\x18A \x01(\bH\x0eR\rstrictOverlap\x88\x01\x01\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -2185,7 +2526,10 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x14_catch_up_per_minuteB\x17\n" +
 	"\x15_pause_after_failuresB\b\n" +
 	"\x06_stateB\x0f\n" +
-	"\r_pause_reason\"\xc0\x02\n" +
+	"\r_pause_reasonB\x0f\n" +
+	"\r_payload_textB\x0f\n" +
+	"\r_payload_jsonB\x11\n" +
+	"\x0f_strict_overlap\"\xf6\x02\n" +
 	"\n" +
 	"JobReceipt\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
@@ -2197,10 +2541,16 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\tnext_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\bnextTime\x124\n" +
 	"\n" +
 	"next_times\x18\a \x03(\v2\x15.carillon.v1.FireTimeR\tnextTimes\x12\"\n" +
-	"\rfires_per_day\x18\b \x01(\rR\vfiresPerDay\"K\n" +
+	"\rfires_per_day\x18\b \x01(\rR\vfiresPerDay\x124\n" +
+	"\aoutcome\x18\t \x01(\x0e2\x1a.carillon.v1.CreateOutcomeR\aoutcome\"K\n" +
 	"\x04Rate\x12\x16\n" +
 	"\x06starts\x18\x01 \x01(\rR\x06starts\x12+\n" +
-	"\x03per\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03per*7\n" +
+	"\x03per\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03per*}\n" +
+	"\vCronDialect\x12\x1c\n" +
+	"\x18CRON_DIALECT_UNSPECIFIED\x10\x00\x12\x19\n" +
+	"\x15CRON_DIALECT_STANDARD\x10\x01\x12\x17\n" +
+	"\x13CRON_DIALECT_QUARTZ\x10\x02\x12\x1c\n" +
+	"\x18CRON_DIALECT_EVENTBRIDGE\x10\x03*7\n" +
 	"\x03Gap\x12\x13\n" +
 	"\x0fGAP_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tGAP_SHIFT\x10\x01\x12\f\n" +
@@ -2227,7 +2577,12 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x10JOB_STATE_ACTIVE\x10\x01\x12\x14\n" +
 	"\x10JOB_STATE_PAUSED\x10\x02\x12\x17\n" +
 	"\x13JOB_STATE_EXHAUSTED\x10\x03\x12\x15\n" +
-	"\x11JOB_STATE_DELETED\x10\x04BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\x11JOB_STATE_DELETED\x10\x04*\x83\x01\n" +
+	"\rCreateOutcome\x12\x1e\n" +
+	"\x1aCREATE_OUTCOME_UNSPECIFIED\x10\x00\x12\x1a\n" +
+	"\x16CREATE_OUTCOME_CREATED\x10\x01\x12\x19\n" +
+	"\x15CREATE_OUTCOME_EXISTS\x10\x02\x12\x1b\n" +
+	"\x17CREATE_OUTCOME_REPLACED\x10\x03BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_job_proto_rawDescOnce sync.Once
@@ -2241,108 +2596,118 @@ func file_carillon_v1_job_proto_rawDescGZIP() []byte {
 	return file_carillon_v1_job_proto_rawDescData
 }
 
-var file_carillon_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
+var file_carillon_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
 var file_carillon_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_carillon_v1_job_proto_goTypes = []any{
-	(Gap)(0),                      // 0: carillon.v1.Gap
-	(Repeat)(0),                   // 1: carillon.v1.Repeat
-	(Overlap)(0),                  // 2: carillon.v1.Overlap
-	(CatchUp)(0),                  // 3: carillon.v1.CatchUp
-	(JobState)(0),                 // 4: carillon.v1.JobState
-	(*Schedule)(nil),              // 5: carillon.v1.Schedule
-	(*Every)(nil),                 // 6: carillon.v1.Every
-	(*Cron)(nil),                  // 7: carillon.v1.Cron
-	(*Exclusions)(nil),            // 8: carillon.v1.Exclusions
-	(*RetryPolicy)(nil),           // 9: carillon.v1.RetryPolicy
-	(*JobSpec)(nil),               // 10: carillon.v1.JobSpec
-	(*Job)(nil),                   // 11: carillon.v1.Job
-	(*LastRun)(nil),               // 12: carillon.v1.LastRun
-	(*FireTime)(nil),              // 13: carillon.v1.FireTime
-	(*JobPatch)(nil),              // 14: carillon.v1.JobPatch
-	(*JobReceipt)(nil),            // 15: carillon.v1.JobReceipt
-	(*Rate)(nil),                  // 16: carillon.v1.Rate
-	nil,                           // 17: carillon.v1.JobSpec.LabelsEntry
-	nil,                           // 18: carillon.v1.JobSpec.HeadersEntry
-	nil,                           // 19: carillon.v1.Job.LabelsEntry
-	nil,                           // 20: carillon.v1.Job.HeadersEntry
-	nil,                           // 21: carillon.v1.JobPatch.LabelsEntry
-	nil,                           // 22: carillon.v1.JobPatch.HeadersEntry
-	(*timestamppb.Timestamp)(nil), // 23: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 24: google.protobuf.Duration
-	(ExecutionState)(0),           // 25: carillon.v1.ExecutionState
-	(Verdict)(0),                  // 26: carillon.v1.Verdict
+	(CronDialect)(0),              // 0: carillon.v1.CronDialect
+	(Gap)(0),                      // 1: carillon.v1.Gap
+	(Repeat)(0),                   // 2: carillon.v1.Repeat
+	(Overlap)(0),                  // 3: carillon.v1.Overlap
+	(CatchUp)(0),                  // 4: carillon.v1.CatchUp
+	(JobState)(0),                 // 5: carillon.v1.JobState
+	(CreateOutcome)(0),            // 6: carillon.v1.CreateOutcome
+	(*Schedule)(nil),              // 7: carillon.v1.Schedule
+	(*Every)(nil),                 // 8: carillon.v1.Every
+	(*Cron)(nil),                  // 9: carillon.v1.Cron
+	(*Exclusions)(nil),            // 10: carillon.v1.Exclusions
+	(*RetryPolicy)(nil),           // 11: carillon.v1.RetryPolicy
+	(*JobSpec)(nil),               // 12: carillon.v1.JobSpec
+	(*Job)(nil),                   // 13: carillon.v1.Job
+	(*LastRun)(nil),               // 14: carillon.v1.LastRun
+	(*FireTime)(nil),              // 15: carillon.v1.FireTime
+	(*JobPatch)(nil),              // 16: carillon.v1.JobPatch
+	(*JobReceipt)(nil),            // 17: carillon.v1.JobReceipt
+	(*Rate)(nil),                  // 18: carillon.v1.Rate
+	nil,                           // 19: carillon.v1.JobSpec.LabelsEntry
+	nil,                           // 20: carillon.v1.JobSpec.HeadersEntry
+	nil,                           // 21: carillon.v1.Job.LabelsEntry
+	nil,                           // 22: carillon.v1.Job.HeadersEntry
+	nil,                           // 23: carillon.v1.JobPatch.LabelsEntry
+	nil,                           // 24: carillon.v1.JobPatch.HeadersEntry
+	(*timestamppb.Timestamp)(nil), // 25: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 26: google.protobuf.Duration
+	(*Warning)(nil),               // 27: carillon.v1.Warning
+	(ExecutionState)(0),           // 28: carillon.v1.ExecutionState
+	(Verdict)(0),                  // 29: carillon.v1.Verdict
 }
 var file_carillon_v1_job_proto_depIdxs = []int32{
-	23, // 0: carillon.v1.Schedule.at:type_name -> google.protobuf.Timestamp
-	24, // 1: carillon.v1.Schedule.delay:type_name -> google.protobuf.Duration
-	6,  // 2: carillon.v1.Schedule.every:type_name -> carillon.v1.Every
-	7,  // 3: carillon.v1.Schedule.cron:type_name -> carillon.v1.Cron
-	24, // 4: carillon.v1.Schedule.spread:type_name -> google.protobuf.Duration
-	24, // 5: carillon.v1.Every.interval:type_name -> google.protobuf.Duration
-	23, // 6: carillon.v1.Every.anchor:type_name -> google.protobuf.Timestamp
-	23, // 7: carillon.v1.Every.start:type_name -> google.protobuf.Timestamp
-	23, // 8: carillon.v1.Every.end:type_name -> google.protobuf.Timestamp
-	0,  // 9: carillon.v1.Cron.gap:type_name -> carillon.v1.Gap
-	1,  // 10: carillon.v1.Cron.repeat:type_name -> carillon.v1.Repeat
-	8,  // 11: carillon.v1.Cron.exclude:type_name -> carillon.v1.Exclusions
-	23, // 12: carillon.v1.Cron.start:type_name -> google.protobuf.Timestamp
-	23, // 13: carillon.v1.Cron.end:type_name -> google.protobuf.Timestamp
-	24, // 14: carillon.v1.RetryPolicy.first_delay:type_name -> google.protobuf.Duration
-	24, // 15: carillon.v1.RetryPolicy.max_delay:type_name -> google.protobuf.Duration
-	5,  // 16: carillon.v1.JobSpec.schedule:type_name -> carillon.v1.Schedule
-	3,  // 17: carillon.v1.JobSpec.catch_up:type_name -> carillon.v1.CatchUp
-	24, // 18: carillon.v1.JobSpec.catch_up_window:type_name -> google.protobuf.Duration
-	17, // 19: carillon.v1.JobSpec.labels:type_name -> carillon.v1.JobSpec.LabelsEntry
-	18, // 20: carillon.v1.JobSpec.headers:type_name -> carillon.v1.JobSpec.HeadersEntry
-	9,  // 21: carillon.v1.JobSpec.retry:type_name -> carillon.v1.RetryPolicy
-	24, // 22: carillon.v1.JobSpec.lease:type_name -> google.protobuf.Duration
-	24, // 23: carillon.v1.JobSpec.start_deadline:type_name -> google.protobuf.Duration
-	24, // 24: carillon.v1.JobSpec.retention:type_name -> google.protobuf.Duration
-	2,  // 25: carillon.v1.JobSpec.overlap:type_name -> carillon.v1.Overlap
-	5,  // 26: carillon.v1.Job.schedule:type_name -> carillon.v1.Schedule
-	3,  // 27: carillon.v1.Job.catch_up:type_name -> carillon.v1.CatchUp
-	24, // 28: carillon.v1.Job.catch_up_window:type_name -> google.protobuf.Duration
-	19, // 29: carillon.v1.Job.labels:type_name -> carillon.v1.Job.LabelsEntry
-	20, // 30: carillon.v1.Job.headers:type_name -> carillon.v1.Job.HeadersEntry
-	9,  // 31: carillon.v1.Job.retry:type_name -> carillon.v1.RetryPolicy
-	24, // 32: carillon.v1.Job.lease:type_name -> google.protobuf.Duration
-	24, // 33: carillon.v1.Job.start_deadline:type_name -> google.protobuf.Duration
-	24, // 34: carillon.v1.Job.retention:type_name -> google.protobuf.Duration
-	2,  // 35: carillon.v1.Job.overlap:type_name -> carillon.v1.Overlap
-	4,  // 36: carillon.v1.Job.state:type_name -> carillon.v1.JobState
-	23, // 37: carillon.v1.Job.create_time:type_name -> google.protobuf.Timestamp
-	23, // 38: carillon.v1.Job.update_time:type_name -> google.protobuf.Timestamp
-	23, // 39: carillon.v1.Job.next_time:type_name -> google.protobuf.Timestamp
-	13, // 40: carillon.v1.Job.next_times:type_name -> carillon.v1.FireTime
-	23, // 41: carillon.v1.Job.pause_until:type_name -> google.protobuf.Timestamp
-	3,  // 42: carillon.v1.Job.resume_rule:type_name -> carillon.v1.CatchUp
-	12, // 43: carillon.v1.Job.last_run:type_name -> carillon.v1.LastRun
-	23, // 44: carillon.v1.LastRun.time:type_name -> google.protobuf.Timestamp
-	25, // 45: carillon.v1.LastRun.state:type_name -> carillon.v1.ExecutionState
-	26, // 46: carillon.v1.LastRun.verdict:type_name -> carillon.v1.Verdict
-	23, // 47: carillon.v1.LastRun.start_time:type_name -> google.protobuf.Timestamp
-	23, // 48: carillon.v1.LastRun.finish_time:type_name -> google.protobuf.Timestamp
-	23, // 49: carillon.v1.FireTime.time:type_name -> google.protobuf.Timestamp
-	5,  // 50: carillon.v1.JobPatch.schedule:type_name -> carillon.v1.Schedule
-	3,  // 51: carillon.v1.JobPatch.catch_up:type_name -> carillon.v1.CatchUp
-	24, // 52: carillon.v1.JobPatch.catch_up_window:type_name -> google.protobuf.Duration
-	21, // 53: carillon.v1.JobPatch.labels:type_name -> carillon.v1.JobPatch.LabelsEntry
-	22, // 54: carillon.v1.JobPatch.headers:type_name -> carillon.v1.JobPatch.HeadersEntry
-	9,  // 55: carillon.v1.JobPatch.retry:type_name -> carillon.v1.RetryPolicy
-	24, // 56: carillon.v1.JobPatch.lease:type_name -> google.protobuf.Duration
-	24, // 57: carillon.v1.JobPatch.start_deadline:type_name -> google.protobuf.Duration
-	24, // 58: carillon.v1.JobPatch.retention:type_name -> google.protobuf.Duration
-	2,  // 59: carillon.v1.JobPatch.overlap:type_name -> carillon.v1.Overlap
-	4,  // 60: carillon.v1.JobPatch.state:type_name -> carillon.v1.JobState
-	23, // 61: carillon.v1.JobReceipt.create_time:type_name -> google.protobuf.Timestamp
-	23, // 62: carillon.v1.JobReceipt.next_time:type_name -> google.protobuf.Timestamp
-	13, // 63: carillon.v1.JobReceipt.next_times:type_name -> carillon.v1.FireTime
-	24, // 64: carillon.v1.Rate.per:type_name -> google.protobuf.Duration
-	65, // [65:65] is the sub-list for method output_type
-	65, // [65:65] is the sub-list for method input_type
-	65, // [65:65] is the sub-list for extension type_name
-	65, // [65:65] is the sub-list for extension extendee
-	0,  // [0:65] is the sub-list for field type_name
+	25, // 0: carillon.v1.Schedule.at:type_name -> google.protobuf.Timestamp
+	26, // 1: carillon.v1.Schedule.delay:type_name -> google.protobuf.Duration
+	8,  // 2: carillon.v1.Schedule.every:type_name -> carillon.v1.Every
+	9,  // 3: carillon.v1.Schedule.cron:type_name -> carillon.v1.Cron
+	26, // 4: carillon.v1.Schedule.spread:type_name -> google.protobuf.Duration
+	26, // 5: carillon.v1.Every.interval:type_name -> google.protobuf.Duration
+	25, // 6: carillon.v1.Every.anchor:type_name -> google.protobuf.Timestamp
+	25, // 7: carillon.v1.Every.start:type_name -> google.protobuf.Timestamp
+	25, // 8: carillon.v1.Every.end:type_name -> google.protobuf.Timestamp
+	1,  // 9: carillon.v1.Cron.gap:type_name -> carillon.v1.Gap
+	2,  // 10: carillon.v1.Cron.repeat:type_name -> carillon.v1.Repeat
+	10, // 11: carillon.v1.Cron.exclude:type_name -> carillon.v1.Exclusions
+	25, // 12: carillon.v1.Cron.start:type_name -> google.protobuf.Timestamp
+	25, // 13: carillon.v1.Cron.end:type_name -> google.protobuf.Timestamp
+	0,  // 14: carillon.v1.Cron.dialect:type_name -> carillon.v1.CronDialect
+	26, // 15: carillon.v1.RetryPolicy.first_delay:type_name -> google.protobuf.Duration
+	26, // 16: carillon.v1.RetryPolicy.max_delay:type_name -> google.protobuf.Duration
+	26, // 17: carillon.v1.RetryPolicy.max_elapsed:type_name -> google.protobuf.Duration
+	7,  // 18: carillon.v1.JobSpec.schedule:type_name -> carillon.v1.Schedule
+	4,  // 19: carillon.v1.JobSpec.catch_up:type_name -> carillon.v1.CatchUp
+	26, // 20: carillon.v1.JobSpec.catch_up_window:type_name -> google.protobuf.Duration
+	19, // 21: carillon.v1.JobSpec.labels:type_name -> carillon.v1.JobSpec.LabelsEntry
+	20, // 22: carillon.v1.JobSpec.headers:type_name -> carillon.v1.JobSpec.HeadersEntry
+	11, // 23: carillon.v1.JobSpec.retry:type_name -> carillon.v1.RetryPolicy
+	26, // 24: carillon.v1.JobSpec.lease:type_name -> google.protobuf.Duration
+	26, // 25: carillon.v1.JobSpec.start_deadline:type_name -> google.protobuf.Duration
+	26, // 26: carillon.v1.JobSpec.retention:type_name -> google.protobuf.Duration
+	3,  // 27: carillon.v1.JobSpec.overlap:type_name -> carillon.v1.Overlap
+	26, // 28: carillon.v1.JobSpec.attempt_timeout:type_name -> google.protobuf.Duration
+	7,  // 29: carillon.v1.Job.schedule:type_name -> carillon.v1.Schedule
+	4,  // 30: carillon.v1.Job.catch_up:type_name -> carillon.v1.CatchUp
+	26, // 31: carillon.v1.Job.catch_up_window:type_name -> google.protobuf.Duration
+	21, // 32: carillon.v1.Job.labels:type_name -> carillon.v1.Job.LabelsEntry
+	22, // 33: carillon.v1.Job.headers:type_name -> carillon.v1.Job.HeadersEntry
+	11, // 34: carillon.v1.Job.retry:type_name -> carillon.v1.RetryPolicy
+	26, // 35: carillon.v1.Job.lease:type_name -> google.protobuf.Duration
+	26, // 36: carillon.v1.Job.start_deadline:type_name -> google.protobuf.Duration
+	26, // 37: carillon.v1.Job.retention:type_name -> google.protobuf.Duration
+	3,  // 38: carillon.v1.Job.overlap:type_name -> carillon.v1.Overlap
+	5,  // 39: carillon.v1.Job.state:type_name -> carillon.v1.JobState
+	25, // 40: carillon.v1.Job.create_time:type_name -> google.protobuf.Timestamp
+	25, // 41: carillon.v1.Job.update_time:type_name -> google.protobuf.Timestamp
+	25, // 42: carillon.v1.Job.next_time:type_name -> google.protobuf.Timestamp
+	15, // 43: carillon.v1.Job.next_times:type_name -> carillon.v1.FireTime
+	25, // 44: carillon.v1.Job.pause_until:type_name -> google.protobuf.Timestamp
+	4,  // 45: carillon.v1.Job.resume_rule:type_name -> carillon.v1.CatchUp
+	14, // 46: carillon.v1.Job.last_run:type_name -> carillon.v1.LastRun
+	27, // 47: carillon.v1.Job.warnings:type_name -> carillon.v1.Warning
+	26, // 48: carillon.v1.Job.attempt_timeout:type_name -> google.protobuf.Duration
+	25, // 49: carillon.v1.LastRun.time:type_name -> google.protobuf.Timestamp
+	28, // 50: carillon.v1.LastRun.state:type_name -> carillon.v1.ExecutionState
+	29, // 51: carillon.v1.LastRun.verdict:type_name -> carillon.v1.Verdict
+	25, // 52: carillon.v1.LastRun.start_time:type_name -> google.protobuf.Timestamp
+	25, // 53: carillon.v1.LastRun.finish_time:type_name -> google.protobuf.Timestamp
+	25, // 54: carillon.v1.FireTime.time:type_name -> google.protobuf.Timestamp
+	7,  // 55: carillon.v1.JobPatch.schedule:type_name -> carillon.v1.Schedule
+	4,  // 56: carillon.v1.JobPatch.catch_up:type_name -> carillon.v1.CatchUp
+	26, // 57: carillon.v1.JobPatch.catch_up_window:type_name -> google.protobuf.Duration
+	23, // 58: carillon.v1.JobPatch.labels:type_name -> carillon.v1.JobPatch.LabelsEntry
+	24, // 59: carillon.v1.JobPatch.headers:type_name -> carillon.v1.JobPatch.HeadersEntry
+	11, // 60: carillon.v1.JobPatch.retry:type_name -> carillon.v1.RetryPolicy
+	26, // 61: carillon.v1.JobPatch.lease:type_name -> google.protobuf.Duration
+	26, // 62: carillon.v1.JobPatch.start_deadline:type_name -> google.protobuf.Duration
+	26, // 63: carillon.v1.JobPatch.retention:type_name -> google.protobuf.Duration
+	3,  // 64: carillon.v1.JobPatch.overlap:type_name -> carillon.v1.Overlap
+	5,  // 65: carillon.v1.JobPatch.state:type_name -> carillon.v1.JobState
+	26, // 66: carillon.v1.JobPatch.attempt_timeout:type_name -> google.protobuf.Duration
+	25, // 67: carillon.v1.JobReceipt.create_time:type_name -> google.protobuf.Timestamp
+	25, // 68: carillon.v1.JobReceipt.next_time:type_name -> google.protobuf.Timestamp
+	15, // 69: carillon.v1.JobReceipt.next_times:type_name -> carillon.v1.FireTime
+	6,  // 70: carillon.v1.JobReceipt.outcome:type_name -> carillon.v1.CreateOutcome
+	26, // 71: carillon.v1.Rate.per:type_name -> google.protobuf.Duration
+	72, // [72:72] is the sub-list for method output_type
+	72, // [72:72] is the sub-list for method input_type
+	72, // [72:72] is the sub-list for extension type_name
+	72, // [72:72] is the sub-list for extension extendee
+	0,  // [0:72] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_job_proto_init() }
@@ -2350,6 +2715,7 @@ func file_carillon_v1_job_proto_init() {
 	if File_carillon_v1_job_proto != nil {
 		return
 	}
+	file_carillon_v1_errors_proto_init()
 	file_carillon_v1_execution_proto_init()
 	file_carillon_v1_occurrence_proto_init()
 	file_carillon_v1_job_proto_msgTypes[0].OneofWrappers = []any{
@@ -2367,7 +2733,7 @@ func file_carillon_v1_job_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_job_proto_rawDesc), len(file_carillon_v1_job_proto_rawDesc)),
-			NumEnums:      5,
+			NumEnums:      7,
 			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   0,

@@ -84,7 +84,7 @@ func (PutOutcome) EnumDescriptor() ([]byte, []int) {
 // CreateJobRequest is a job to create, with an optional idempotency key that makes retries safe.
 type CreateJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The job. Required, as is its schedule. All its other fields are optional.
+	// The job. Required. All its fields are optional.
 	Job *JobSpec `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
 	// The idempotency key, at most 128 bytes. If job.id is empty, the id is derived from the tenant and this key, so a
 	// retry finds the same job. If job.id is set, the key is scoped to that id, and the same key with another id creates
@@ -157,7 +157,11 @@ type CreateJobResponse struct {
 	NextTimes []*FireTime `protobuf:"bytes,7,rep,name=next_times,json=nextTimes,proto3" json:"next_times,omitempty"`
 	// The number of occurrences on the schedule's busiest day, from next_times onward, ignoring start, end and max_runs.
 	// Set together with next_times.
-	FiresPerDay   uint32 `protobuf:"varint,8,opt,name=fires_per_day,json=firesPerDay,proto3" json:"fires_per_day,omitempty"`
+	FiresPerDay uint32 `protobuf:"varint,8,opt,name=fires_per_day,json=firesPerDay,proto3" json:"fires_per_day,omitempty"`
+	// What a create with a unique or debounce key did. Unspecified for other creates.
+	Outcome CreateOutcome `protobuf:"varint,9,opt,name=outcome,proto3,enum=carillon.v1.CreateOutcome" json:"outcome,omitempty"`
+	// Warnings about the request; see Warning.
+	Warnings      []*Warning `protobuf:"bytes,10,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -248,6 +252,20 @@ func (x *CreateJobResponse) GetFiresPerDay() uint32 {
 	return 0
 }
 
+func (x *CreateJobResponse) GetOutcome() CreateOutcome {
+	if x != nil {
+		return x.Outcome
+	}
+	return CreateOutcome_CREATE_OUTCOME_UNSPECIFIED
+}
+
+func (x *CreateJobResponse) GetWarnings() []*Warning {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 // BatchCreateJobsRequest carries up to 10,000 items or 32 MiB.
 type BatchCreateJobsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -255,7 +273,10 @@ type BatchCreateJobsRequest struct {
 	Items []*CreateJobRequest `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
 	// Makes retries of the batch safe: an item without an idempotency key gets one derived from this id and the item's
 	// index. At most 128 bytes. If it is empty, a retry duplicates the items that have neither a key nor an id.
-	RequestId     string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Set existed and warnings in each result. Unlike the receipts, they can differ between tries. Without this, only the
+	// first warnings of the batch are sent, in the response's headers.
+	WithDetails   bool `protobuf:"varint,3,opt,name=with_details,json=withDetails,proto3" json:"with_details,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -302,6 +323,13 @@ func (x *BatchCreateJobsRequest) GetRequestId() string {
 		return x.RequestId
 	}
 	return ""
+}
+
+func (x *BatchCreateJobsRequest) GetWithDetails() bool {
+	if x != nil {
+		return x.WithDetails
+	}
+	return false
 }
 
 // BatchCreateJobsResponse has one result per item, in the order of the request.
@@ -359,7 +387,11 @@ type BatchCreateJobsResult struct {
 	//
 	//	*BatchCreateJobsResult_Receipt
 	//	*BatchCreateJobsResult_Error
-	Result        isBatchCreateJobsResult_Result `protobuf_oneof:"result"`
+	Result isBatchCreateJobsResult_Result `protobuf_oneof:"result"`
+	// Whether the job had already been created by an earlier request. Set only with with_details.
+	Existed bool `protobuf:"varint,3,opt,name=existed,proto3" json:"existed,omitempty"`
+	// Warnings about this item. Set only with with_details.
+	Warnings      []*Warning `protobuf:"bytes,4,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -419,6 +451,20 @@ func (x *BatchCreateJobsResult) GetError() *ItemError {
 	return nil
 }
 
+func (x *BatchCreateJobsResult) GetExisted() bool {
+	if x != nil {
+		return x.Existed
+	}
+	return false
+}
+
+func (x *BatchCreateJobsResult) GetWarnings() []*Warning {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 type isBatchCreateJobsResult_Result interface {
 	isBatchCreateJobsResult_Result()
 }
@@ -446,7 +492,9 @@ type GetJobRequest struct {
 	// The tenant. Default: "default".
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
-	Stale         bool `protobuf:"varint,3,opt,name=stale,proto3" json:"stale,omitempty"`
+	Stale bool `protobuf:"varint,3,opt,name=stale,proto3" json:"stale,omitempty"`
+	// The form in which to return the payload. Default: bytes.
+	PayloadFormat PayloadFormat `protobuf:"varint,4,opt,name=payload_format,json=payloadFormat,proto3,enum=carillon.v1.PayloadFormat" json:"payload_format,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -500,6 +548,13 @@ func (x *GetJobRequest) GetStale() bool {
 		return x.Stale
 	}
 	return false
+}
+
+func (x *GetJobRequest) GetPayloadFormat() PayloadFormat {
+	if x != nil {
+		return x.PayloadFormat
+	}
+	return PayloadFormat_PAYLOAD_FORMAT_UNSPECIFIED
 }
 
 // GetJobResponse is the job.
@@ -570,7 +625,9 @@ type ListJobsRequest struct {
 	Stale bool `protobuf:"varint,9,opt,name=stale,proto3" json:"stale,omitempty"`
 	// The caller will read the payloads of the listed jobs in order to export them. The call then needs permission to
 	// read payloads, and is recorded in the audit log as an export.
-	ForExport     bool `protobuf:"varint,10,opt,name=for_export,json=forExport,proto3" json:"for_export,omitempty"`
+	ForExport bool `protobuf:"varint,10,opt,name=for_export,json=forExport,proto3" json:"for_export,omitempty"`
+	// Include each job's last_run.
+	WithLastRun   bool `protobuf:"varint,11,opt,name=with_last_run,json=withLastRun,proto3" json:"with_last_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -668,6 +725,13 @@ func (x *ListJobsRequest) GetForExport() bool {
 	return false
 }
 
+func (x *ListJobsRequest) GetWithLastRun() bool {
+	if x != nil {
+		return x.WithLastRun
+	}
+	return false
+}
+
 // ListJobsResponse is one page of jobs.
 type ListJobsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -732,8 +796,8 @@ type UpdateJobRequest struct {
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// The new values. Required.
 	Job *JobPatch `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`
-	// Fields of JobPatch to change, top-level names only. Empty: those present in job. A named field that is not present
-	// is reset to its default; schedule, queue and state cannot be reset.
+	// Fields of JobPatch to change, such as priority, retry.max_attempts or schedule.cron.lines. Empty: those present in
+	// job. A named field that is not present is reset to its default; schedule, queue and state cannot be reset.
 	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,4,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 	// For optimistic concurrency: the call fails with aborted and a VersionConflict unless this is the current version. 0
 	// skips the check.
@@ -973,7 +1037,9 @@ type PutJobResponse struct {
 	// The job. Its payload is included only with validate_only.
 	Job *Job `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
 	// What the call did.
-	Outcome       PutOutcome `protobuf:"varint,2,opt,name=outcome,proto3,enum=carillon.v1.PutOutcome" json:"outcome,omitempty"`
+	Outcome PutOutcome `protobuf:"varint,2,opt,name=outcome,proto3,enum=carillon.v1.PutOutcome" json:"outcome,omitempty"`
+	// Warnings about the request; see Warning.
+	Warnings      []*Warning `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1020,6 +1086,13 @@ func (x *PutJobResponse) GetOutcome() PutOutcome {
 		return x.Outcome
 	}
 	return PutOutcome_PUT_OUTCOME_UNSPECIFIED
+}
+
+func (x *PutJobResponse) GetWarnings() []*Warning {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
 }
 
 // PauseJobRequest pauses a job.
@@ -1714,7 +1787,9 @@ func (x *TriggerJobRequest) GetIdempotencyKey() string {
 type TriggerJobResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The id of the new execution.
-	ExecutionId   string `protobuf:"bytes,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
+	ExecutionId string `protobuf:"bytes,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
+	// Warnings about the request; see Warning.
+	Warnings      []*Warning `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1754,6 +1829,13 @@ func (x *TriggerJobResponse) GetExecutionId() string {
 		return x.ExecutionId
 	}
 	return ""
+}
+
+func (x *TriggerJobResponse) GetWarnings() []*Warning {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
 }
 
 // GetJobHistoryRequest names a job.
@@ -2411,7 +2493,7 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\x1dcarillon/v1/job_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x15carillon/v1/job.proto\x1a\x1ccarillon/v1/occurrence.proto\x1a\x1cgoogle/api/annotations.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"c\n" +
 	"\x10CreateJobRequest\x12&\n" +
 	"\x03job\x18\x01 \x01(\v2\x14.carillon.v1.JobSpecR\x03job\x12'\n" +
-	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\"\xc7\x02\n" +
+	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\"\xaf\x03\n" +
 	"\x11CreateJobResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12 \n" +
@@ -2422,23 +2504,30 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\tnext_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\bnextTime\x124\n" +
 	"\n" +
 	"next_times\x18\a \x03(\v2\x15.carillon.v1.FireTimeR\tnextTimes\x12\"\n" +
-	"\rfires_per_day\x18\b \x01(\rR\vfiresPerDay\"l\n" +
+	"\rfires_per_day\x18\b \x01(\rR\vfiresPerDay\x124\n" +
+	"\aoutcome\x18\t \x01(\x0e2\x1a.carillon.v1.CreateOutcomeR\aoutcome\x120\n" +
+	"\bwarnings\x18\n" +
+	" \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\x8f\x01\n" +
 	"\x16BatchCreateJobsRequest\x123\n" +
 	"\x05items\x18\x01 \x03(\v2\x1d.carillon.v1.CreateJobRequestR\x05items\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x02 \x01(\tR\trequestId\"W\n" +
+	"request_id\x18\x02 \x01(\tR\trequestId\x12!\n" +
+	"\fwith_details\x18\x03 \x01(\bR\vwithDetails\"W\n" +
 	"\x17BatchCreateJobsResponse\x12<\n" +
-	"\aresults\x18\x01 \x03(\v2\".carillon.v1.BatchCreateJobsResultR\aresults\"\x86\x01\n" +
+	"\aresults\x18\x01 \x03(\v2\".carillon.v1.BatchCreateJobsResultR\aresults\"\xd2\x01\n" +
 	"\x15BatchCreateJobsResult\x123\n" +
 	"\areceipt\x18\x01 \x01(\v2\x17.carillon.v1.JobReceiptH\x00R\areceipt\x12.\n" +
-	"\x05error\x18\x02 \x01(\v2\x16.carillon.v1.ItemErrorH\x00R\x05errorB\b\n" +
-	"\x06result\"M\n" +
+	"\x05error\x18\x02 \x01(\v2\x16.carillon.v1.ItemErrorH\x00R\x05error\x12\x18\n" +
+	"\aexisted\x18\x03 \x01(\bR\aexisted\x120\n" +
+	"\bwarnings\x18\x04 \x03(\v2\x14.carillon.v1.WarningR\bwarningsB\b\n" +
+	"\x06result\"\x90\x01\n" +
 	"\rGetJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
-	"\x05stale\x18\x03 \x01(\bR\x05stale\"4\n" +
+	"\x05stale\x18\x03 \x01(\bR\x05stale\x12A\n" +
+	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\"4\n" +
 	"\x0eGetJobResponse\x12\"\n" +
-	"\x03job\x18\x01 \x01(\v2\x10.carillon.v1.JobR\x03job\"\x96\x02\n" +
+	"\x03job\x18\x01 \x01(\v2\x10.carillon.v1.JobR\x03job\"\xba\x02\n" +
 	"\x0fListJobsRequest\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05queue\x18\x03 \x01(\tR\x05queue\x12+\n" +
@@ -2451,7 +2540,8 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\x05stale\x18\t \x01(\bR\x05stale\x12\x1d\n" +
 	"\n" +
 	"for_export\x18\n" +
-	" \x01(\bR\tforExportJ\x04\b\x01\x10\x02\"`\n" +
+	" \x01(\bR\tforExport\x12\"\n" +
+	"\rwith_last_run\x18\v \x01(\bR\vwithLastRunJ\x04\b\x01\x10\x02\"`\n" +
 	"\x10ListJobsResponse\x12$\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x10.carillon.v1.JobR\x04jobs\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xf4\x01\n" +
@@ -2472,10 +2562,11 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\x10expected_version\x18\x04 \x01(\x04R\x0fexpectedVersion\x12$\n" +
 	"\x0emust_not_exist\x18\x05 \x01(\bR\fmustNotExist\x12'\n" +
 	"\x0fidempotency_key\x18\x06 \x01(\tR\x0eidempotencyKey\x12#\n" +
-	"\rvalidate_only\x18\a \x01(\bR\fvalidateOnly\"g\n" +
+	"\rvalidate_only\x18\a \x01(\bR\fvalidateOnly\"\x99\x01\n" +
 	"\x0ePutJobResponse\x12\"\n" +
 	"\x03job\x18\x01 \x01(\v2\x10.carillon.v1.JobR\x03job\x121\n" +
-	"\aoutcome\x18\x02 \x01(\x0e2\x17.carillon.v1.PutOutcomeR\aoutcome\"\xab\x02\n" +
+	"\aoutcome\x18\x02 \x01(\x0e2\x17.carillon.v1.PutOutcomeR\aoutcome\x120\n" +
+	"\bwarnings\x18\x03 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\xab\x02\n" +
 	"\x0fPauseJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x16\n" +
@@ -2523,9 +2614,10 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\x11TriggerJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12'\n" +
-	"\x0fidempotency_key\x18\x03 \x01(\tR\x0eidempotencyKey\"7\n" +
+	"\x0fidempotency_key\x18\x03 \x01(\tR\x0eidempotencyKey\"i\n" +
 	"\x12TriggerJobResponse\x12!\n" +
-	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\"\x90\x01\n" +
+	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x120\n" +
+	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\x90\x01\n" +
 	"\x14GetJobHistoryRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1b\n" +
@@ -2661,94 +2753,103 @@ var file_carillon_v1_job_service_proto_goTypes = []any{
 	(*JobSpec)(nil),                 // 33: carillon.v1.JobSpec
 	(*timestamppb.Timestamp)(nil),   // 34: google.protobuf.Timestamp
 	(*FireTime)(nil),                // 35: carillon.v1.FireTime
-	(*JobReceipt)(nil),              // 36: carillon.v1.JobReceipt
-	(*ItemError)(nil),               // 37: carillon.v1.ItemError
-	(*Job)(nil),                     // 38: carillon.v1.Job
-	(JobState)(0),                   // 39: carillon.v1.JobState
-	(*JobPatch)(nil),                // 40: carillon.v1.JobPatch
-	(*fieldmaskpb.FieldMask)(nil),   // 41: google.protobuf.FieldMask
-	(CatchUp)(0),                    // 42: carillon.v1.CatchUp
-	(*Execution)(nil),               // 43: carillon.v1.Execution
-	(*RangeVerdict)(nil),            // 44: carillon.v1.RangeVerdict
-	(*LateAttempt)(nil),             // 45: carillon.v1.LateAttempt
-	(*Occurrence)(nil),              // 46: carillon.v1.Occurrence
-	(Overlap)(0),                    // 47: carillon.v1.Overlap
-	(*Task)(nil),                    // 48: carillon.v1.Task
+	(CreateOutcome)(0),              // 36: carillon.v1.CreateOutcome
+	(*Warning)(nil),                 // 37: carillon.v1.Warning
+	(*JobReceipt)(nil),              // 38: carillon.v1.JobReceipt
+	(*ItemError)(nil),               // 39: carillon.v1.ItemError
+	(PayloadFormat)(0),              // 40: carillon.v1.PayloadFormat
+	(*Job)(nil),                     // 41: carillon.v1.Job
+	(JobState)(0),                   // 42: carillon.v1.JobState
+	(*JobPatch)(nil),                // 43: carillon.v1.JobPatch
+	(*fieldmaskpb.FieldMask)(nil),   // 44: google.protobuf.FieldMask
+	(CatchUp)(0),                    // 45: carillon.v1.CatchUp
+	(*Execution)(nil),               // 46: carillon.v1.Execution
+	(*RangeVerdict)(nil),            // 47: carillon.v1.RangeVerdict
+	(*LateAttempt)(nil),             // 48: carillon.v1.LateAttempt
+	(*Occurrence)(nil),              // 49: carillon.v1.Occurrence
+	(Overlap)(0),                    // 50: carillon.v1.Overlap
+	(*Task)(nil),                    // 51: carillon.v1.Task
 }
 var file_carillon_v1_job_service_proto_depIdxs = []int32{
 	33, // 0: carillon.v1.CreateJobRequest.job:type_name -> carillon.v1.JobSpec
 	34, // 1: carillon.v1.CreateJobResponse.create_time:type_name -> google.protobuf.Timestamp
 	34, // 2: carillon.v1.CreateJobResponse.next_time:type_name -> google.protobuf.Timestamp
 	35, // 3: carillon.v1.CreateJobResponse.next_times:type_name -> carillon.v1.FireTime
-	1,  // 4: carillon.v1.BatchCreateJobsRequest.items:type_name -> carillon.v1.CreateJobRequest
-	5,  // 5: carillon.v1.BatchCreateJobsResponse.results:type_name -> carillon.v1.BatchCreateJobsResult
-	36, // 6: carillon.v1.BatchCreateJobsResult.receipt:type_name -> carillon.v1.JobReceipt
-	37, // 7: carillon.v1.BatchCreateJobsResult.error:type_name -> carillon.v1.ItemError
-	38, // 8: carillon.v1.GetJobResponse.job:type_name -> carillon.v1.Job
-	39, // 9: carillon.v1.ListJobsRequest.state:type_name -> carillon.v1.JobState
-	38, // 10: carillon.v1.ListJobsResponse.jobs:type_name -> carillon.v1.Job
-	40, // 11: carillon.v1.UpdateJobRequest.job:type_name -> carillon.v1.JobPatch
-	41, // 12: carillon.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
-	38, // 13: carillon.v1.UpdateJobResponse.job:type_name -> carillon.v1.Job
-	33, // 14: carillon.v1.PutJobRequest.job:type_name -> carillon.v1.JobSpec
-	38, // 15: carillon.v1.PutJobResponse.job:type_name -> carillon.v1.Job
-	0,  // 16: carillon.v1.PutJobResponse.outcome:type_name -> carillon.v1.PutOutcome
-	34, // 17: carillon.v1.PauseJobRequest.until:type_name -> google.protobuf.Timestamp
-	42, // 18: carillon.v1.PauseJobRequest.resume_rule:type_name -> carillon.v1.CatchUp
-	38, // 19: carillon.v1.PauseJobResponse.job:type_name -> carillon.v1.Job
-	42, // 20: carillon.v1.ResumeJobRequest.resume_rule:type_name -> carillon.v1.CatchUp
-	38, // 21: carillon.v1.ResumeJobResponse.job:type_name -> carillon.v1.Job
-	42, // 22: carillon.v1.PreviewResumeRequest.resume_rule:type_name -> carillon.v1.CatchUp
-	20, // 23: carillon.v1.PreviewResumeResponse.skipped:type_name -> carillon.v1.SkippedCount
-	38, // 24: carillon.v1.DeleteJobResponse.job:type_name -> carillon.v1.Job
-	43, // 25: carillon.v1.GetJobHistoryResponse.executions:type_name -> carillon.v1.Execution
-	44, // 26: carillon.v1.GetJobHistoryResponse.verdicts:type_name -> carillon.v1.RangeVerdict
-	45, // 27: carillon.v1.GetJobHistoryResponse.late_attempts:type_name -> carillon.v1.LateAttempt
-	34, // 28: carillon.v1.ListOccurrencesRequest.from:type_name -> google.protobuf.Timestamp
-	34, // 29: carillon.v1.ListOccurrencesRequest.to:type_name -> google.protobuf.Timestamp
-	46, // 30: carillon.v1.ListOccurrencesResponse.occurrences:type_name -> carillon.v1.Occurrence
-	34, // 31: carillon.v1.ListOccurrencesResponse.known_from:type_name -> google.protobuf.Timestamp
-	34, // 32: carillon.v1.ListOccurrencesResponse.known_to:type_name -> google.protobuf.Timestamp
-	34, // 33: carillon.v1.BackfillJobRequest.from:type_name -> google.protobuf.Timestamp
-	34, // 34: carillon.v1.BackfillJobRequest.to:type_name -> google.protobuf.Timestamp
-	47, // 35: carillon.v1.BackfillJobRequest.overlap:type_name -> carillon.v1.Overlap
-	48, // 36: carillon.v1.BackfillJobResponse.task:type_name -> carillon.v1.Task
-	48, // 37: carillon.v1.CancelBackfillResponse.task:type_name -> carillon.v1.Task
-	1,  // 38: carillon.v1.JobService.CreateJob:input_type -> carillon.v1.CreateJobRequest
-	3,  // 39: carillon.v1.JobService.BatchCreateJobs:input_type -> carillon.v1.BatchCreateJobsRequest
-	6,  // 40: carillon.v1.JobService.GetJob:input_type -> carillon.v1.GetJobRequest
-	8,  // 41: carillon.v1.JobService.ListJobs:input_type -> carillon.v1.ListJobsRequest
-	10, // 42: carillon.v1.JobService.UpdateJob:input_type -> carillon.v1.UpdateJobRequest
-	12, // 43: carillon.v1.JobService.PutJob:input_type -> carillon.v1.PutJobRequest
-	14, // 44: carillon.v1.JobService.PauseJob:input_type -> carillon.v1.PauseJobRequest
-	16, // 45: carillon.v1.JobService.ResumeJob:input_type -> carillon.v1.ResumeJobRequest
-	18, // 46: carillon.v1.JobService.PreviewResume:input_type -> carillon.v1.PreviewResumeRequest
-	21, // 47: carillon.v1.JobService.DeleteJob:input_type -> carillon.v1.DeleteJobRequest
-	23, // 48: carillon.v1.JobService.TriggerJob:input_type -> carillon.v1.TriggerJobRequest
-	25, // 49: carillon.v1.JobService.GetJobHistory:input_type -> carillon.v1.GetJobHistoryRequest
-	27, // 50: carillon.v1.JobService.ListOccurrences:input_type -> carillon.v1.ListOccurrencesRequest
-	29, // 51: carillon.v1.JobService.BackfillJob:input_type -> carillon.v1.BackfillJobRequest
-	31, // 52: carillon.v1.JobService.CancelBackfill:input_type -> carillon.v1.CancelBackfillRequest
-	2,  // 53: carillon.v1.JobService.CreateJob:output_type -> carillon.v1.CreateJobResponse
-	4,  // 54: carillon.v1.JobService.BatchCreateJobs:output_type -> carillon.v1.BatchCreateJobsResponse
-	7,  // 55: carillon.v1.JobService.GetJob:output_type -> carillon.v1.GetJobResponse
-	9,  // 56: carillon.v1.JobService.ListJobs:output_type -> carillon.v1.ListJobsResponse
-	11, // 57: carillon.v1.JobService.UpdateJob:output_type -> carillon.v1.UpdateJobResponse
-	13, // 58: carillon.v1.JobService.PutJob:output_type -> carillon.v1.PutJobResponse
-	15, // 59: carillon.v1.JobService.PauseJob:output_type -> carillon.v1.PauseJobResponse
-	17, // 60: carillon.v1.JobService.ResumeJob:output_type -> carillon.v1.ResumeJobResponse
-	19, // 61: carillon.v1.JobService.PreviewResume:output_type -> carillon.v1.PreviewResumeResponse
-	22, // 62: carillon.v1.JobService.DeleteJob:output_type -> carillon.v1.DeleteJobResponse
-	24, // 63: carillon.v1.JobService.TriggerJob:output_type -> carillon.v1.TriggerJobResponse
-	26, // 64: carillon.v1.JobService.GetJobHistory:output_type -> carillon.v1.GetJobHistoryResponse
-	28, // 65: carillon.v1.JobService.ListOccurrences:output_type -> carillon.v1.ListOccurrencesResponse
-	30, // 66: carillon.v1.JobService.BackfillJob:output_type -> carillon.v1.BackfillJobResponse
-	32, // 67: carillon.v1.JobService.CancelBackfill:output_type -> carillon.v1.CancelBackfillResponse
-	53, // [53:68] is the sub-list for method output_type
-	38, // [38:53] is the sub-list for method input_type
-	38, // [38:38] is the sub-list for extension type_name
-	38, // [38:38] is the sub-list for extension extendee
-	0,  // [0:38] is the sub-list for field type_name
+	36, // 4: carillon.v1.CreateJobResponse.outcome:type_name -> carillon.v1.CreateOutcome
+	37, // 5: carillon.v1.CreateJobResponse.warnings:type_name -> carillon.v1.Warning
+	1,  // 6: carillon.v1.BatchCreateJobsRequest.items:type_name -> carillon.v1.CreateJobRequest
+	5,  // 7: carillon.v1.BatchCreateJobsResponse.results:type_name -> carillon.v1.BatchCreateJobsResult
+	38, // 8: carillon.v1.BatchCreateJobsResult.receipt:type_name -> carillon.v1.JobReceipt
+	39, // 9: carillon.v1.BatchCreateJobsResult.error:type_name -> carillon.v1.ItemError
+	37, // 10: carillon.v1.BatchCreateJobsResult.warnings:type_name -> carillon.v1.Warning
+	40, // 11: carillon.v1.GetJobRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	41, // 12: carillon.v1.GetJobResponse.job:type_name -> carillon.v1.Job
+	42, // 13: carillon.v1.ListJobsRequest.state:type_name -> carillon.v1.JobState
+	41, // 14: carillon.v1.ListJobsResponse.jobs:type_name -> carillon.v1.Job
+	43, // 15: carillon.v1.UpdateJobRequest.job:type_name -> carillon.v1.JobPatch
+	44, // 16: carillon.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
+	41, // 17: carillon.v1.UpdateJobResponse.job:type_name -> carillon.v1.Job
+	33, // 18: carillon.v1.PutJobRequest.job:type_name -> carillon.v1.JobSpec
+	41, // 19: carillon.v1.PutJobResponse.job:type_name -> carillon.v1.Job
+	0,  // 20: carillon.v1.PutJobResponse.outcome:type_name -> carillon.v1.PutOutcome
+	37, // 21: carillon.v1.PutJobResponse.warnings:type_name -> carillon.v1.Warning
+	34, // 22: carillon.v1.PauseJobRequest.until:type_name -> google.protobuf.Timestamp
+	45, // 23: carillon.v1.PauseJobRequest.resume_rule:type_name -> carillon.v1.CatchUp
+	41, // 24: carillon.v1.PauseJobResponse.job:type_name -> carillon.v1.Job
+	45, // 25: carillon.v1.ResumeJobRequest.resume_rule:type_name -> carillon.v1.CatchUp
+	41, // 26: carillon.v1.ResumeJobResponse.job:type_name -> carillon.v1.Job
+	45, // 27: carillon.v1.PreviewResumeRequest.resume_rule:type_name -> carillon.v1.CatchUp
+	20, // 28: carillon.v1.PreviewResumeResponse.skipped:type_name -> carillon.v1.SkippedCount
+	41, // 29: carillon.v1.DeleteJobResponse.job:type_name -> carillon.v1.Job
+	37, // 30: carillon.v1.TriggerJobResponse.warnings:type_name -> carillon.v1.Warning
+	46, // 31: carillon.v1.GetJobHistoryResponse.executions:type_name -> carillon.v1.Execution
+	47, // 32: carillon.v1.GetJobHistoryResponse.verdicts:type_name -> carillon.v1.RangeVerdict
+	48, // 33: carillon.v1.GetJobHistoryResponse.late_attempts:type_name -> carillon.v1.LateAttempt
+	34, // 34: carillon.v1.ListOccurrencesRequest.from:type_name -> google.protobuf.Timestamp
+	34, // 35: carillon.v1.ListOccurrencesRequest.to:type_name -> google.protobuf.Timestamp
+	49, // 36: carillon.v1.ListOccurrencesResponse.occurrences:type_name -> carillon.v1.Occurrence
+	34, // 37: carillon.v1.ListOccurrencesResponse.known_from:type_name -> google.protobuf.Timestamp
+	34, // 38: carillon.v1.ListOccurrencesResponse.known_to:type_name -> google.protobuf.Timestamp
+	34, // 39: carillon.v1.BackfillJobRequest.from:type_name -> google.protobuf.Timestamp
+	34, // 40: carillon.v1.BackfillJobRequest.to:type_name -> google.protobuf.Timestamp
+	50, // 41: carillon.v1.BackfillJobRequest.overlap:type_name -> carillon.v1.Overlap
+	51, // 42: carillon.v1.BackfillJobResponse.task:type_name -> carillon.v1.Task
+	51, // 43: carillon.v1.CancelBackfillResponse.task:type_name -> carillon.v1.Task
+	1,  // 44: carillon.v1.JobService.CreateJob:input_type -> carillon.v1.CreateJobRequest
+	3,  // 45: carillon.v1.JobService.BatchCreateJobs:input_type -> carillon.v1.BatchCreateJobsRequest
+	6,  // 46: carillon.v1.JobService.GetJob:input_type -> carillon.v1.GetJobRequest
+	8,  // 47: carillon.v1.JobService.ListJobs:input_type -> carillon.v1.ListJobsRequest
+	10, // 48: carillon.v1.JobService.UpdateJob:input_type -> carillon.v1.UpdateJobRequest
+	12, // 49: carillon.v1.JobService.PutJob:input_type -> carillon.v1.PutJobRequest
+	14, // 50: carillon.v1.JobService.PauseJob:input_type -> carillon.v1.PauseJobRequest
+	16, // 51: carillon.v1.JobService.ResumeJob:input_type -> carillon.v1.ResumeJobRequest
+	18, // 52: carillon.v1.JobService.PreviewResume:input_type -> carillon.v1.PreviewResumeRequest
+	21, // 53: carillon.v1.JobService.DeleteJob:input_type -> carillon.v1.DeleteJobRequest
+	23, // 54: carillon.v1.JobService.TriggerJob:input_type -> carillon.v1.TriggerJobRequest
+	25, // 55: carillon.v1.JobService.GetJobHistory:input_type -> carillon.v1.GetJobHistoryRequest
+	27, // 56: carillon.v1.JobService.ListOccurrences:input_type -> carillon.v1.ListOccurrencesRequest
+	29, // 57: carillon.v1.JobService.BackfillJob:input_type -> carillon.v1.BackfillJobRequest
+	31, // 58: carillon.v1.JobService.CancelBackfill:input_type -> carillon.v1.CancelBackfillRequest
+	2,  // 59: carillon.v1.JobService.CreateJob:output_type -> carillon.v1.CreateJobResponse
+	4,  // 60: carillon.v1.JobService.BatchCreateJobs:output_type -> carillon.v1.BatchCreateJobsResponse
+	7,  // 61: carillon.v1.JobService.GetJob:output_type -> carillon.v1.GetJobResponse
+	9,  // 62: carillon.v1.JobService.ListJobs:output_type -> carillon.v1.ListJobsResponse
+	11, // 63: carillon.v1.JobService.UpdateJob:output_type -> carillon.v1.UpdateJobResponse
+	13, // 64: carillon.v1.JobService.PutJob:output_type -> carillon.v1.PutJobResponse
+	15, // 65: carillon.v1.JobService.PauseJob:output_type -> carillon.v1.PauseJobResponse
+	17, // 66: carillon.v1.JobService.ResumeJob:output_type -> carillon.v1.ResumeJobResponse
+	19, // 67: carillon.v1.JobService.PreviewResume:output_type -> carillon.v1.PreviewResumeResponse
+	22, // 68: carillon.v1.JobService.DeleteJob:output_type -> carillon.v1.DeleteJobResponse
+	24, // 69: carillon.v1.JobService.TriggerJob:output_type -> carillon.v1.TriggerJobResponse
+	26, // 70: carillon.v1.JobService.GetJobHistory:output_type -> carillon.v1.GetJobHistoryResponse
+	28, // 71: carillon.v1.JobService.ListOccurrences:output_type -> carillon.v1.ListOccurrencesResponse
+	30, // 72: carillon.v1.JobService.BackfillJob:output_type -> carillon.v1.BackfillJobResponse
+	32, // 73: carillon.v1.JobService.CancelBackfill:output_type -> carillon.v1.CancelBackfillResponse
+	59, // [59:74] is the sub-list for method output_type
+	44, // [44:59] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_job_service_proto_init() }

@@ -47,7 +47,7 @@ type Queue struct {
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
 	// When it last changed. Ignored in requests.
 	UpdateTime *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=update_time,json=updateTime,proto3" json:"update_time,omitempty"`
-	// The queue's backlog. Set by ListQueues, and by GetQueue for a draining queue. Ignored in requests.
+	// The queue's backlog. Set by ListQueues, and by GetQueue with with_counts or for a draining queue. Ignored in requests.
 	Backlog *QueueBacklog `protobuf:"bytes,10,opt,name=backlog,proto3" json:"backlog,omitempty"`
 	// Who paused it. At most 256 bytes.
 	PausedBy string `protobuf:"bytes,11,opt,name=paused_by,json=pausedBy,proto3" json:"paused_by,omitempty"`
@@ -77,9 +77,11 @@ type Queue struct {
 	// jobs of priority 0 are rejected with resource_exhausted and a retry hint. Each higher priority is rejected a
 	// further tenth of this duration later. It applies to CreateJob, BatchCreateJobs and a PutJob that creates. The
 	// backlog of paused or rate-limited tenants is ignored. Default: never shed because of backlog.
-	ShedAfter     *durationpb.Duration `protobuf:"bytes,41,opt,name=shed_after,json=shedAfter,proto3" json:"shed_after,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ShedAfter *durationpb.Duration `protobuf:"bytes,41,opt,name=shed_after,json=shedAfter,proto3" json:"shed_after,omitempty"`
+	// The attempt timeout of jobs that set none of their own, 1 s to 30 days. Default: no limit.
+	AttemptTimeout *durationpb.Duration `protobuf:"bytes,42,opt,name=attempt_timeout,json=attemptTimeout,proto3" json:"attempt_timeout,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Queue) Reset() {
@@ -252,6 +254,13 @@ func (x *Queue) GetShedAfter() *durationpb.Duration {
 	return nil
 }
 
+func (x *Queue) GetAttemptTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.AttemptTimeout
+	}
+	return nil
+}
+
 // PriorityShares defines how a queue's dispatches are divided among its priorities. A priority with no ready executions
 // gives its share to the others and does not accumulate credit.
 type PriorityShares struct {
@@ -333,7 +342,17 @@ type QueueBacklog struct {
 	// workers are all busy or none is serving the queue.
 	WaitingClaims uint32 `protobuf:"varint,4,opt,name=waiting_claims,json=waitingClaims,proto3" json:"waiting_claims,omitempty"`
 	// The remaining work of a draining queue. Unset for other queues.
-	Left          *QueueLeft `protobuf:"bytes,40,opt,name=left,proto3" json:"left,omitempty"`
+	Left *QueueLeft `protobuf:"bytes,40,opt,name=left,proto3" json:"left,omitempty"`
+	// Executions that are leased to workers, that wait for their next attempt, and that are dead letters.
+	Running  uint64 `protobuf:"varint,5,opt,name=running,proto3" json:"running,omitempty"`
+	Retrying uint64 `protobuf:"varint,6,opt,name=retrying,proto3" json:"retrying,omitempty"`
+	Dead     uint64 `protobuf:"varint,7,opt,name=dead,proto3" json:"dead,omitempty"`
+	// Whether counting stopped early, so that the corresponding count is only a lower bound.
+	RunningIsMore  bool `protobuf:"varint,8,opt,name=running_is_more,json=runningIsMore,proto3" json:"running_is_more,omitempty"`
+	RetryingIsMore bool `protobuf:"varint,9,opt,name=retrying_is_more,json=retryingIsMore,proto3" json:"retrying_is_more,omitempty"`
+	DeadIsMore     bool `protobuf:"varint,10,opt,name=dead_is_more,json=deadIsMore,proto3" json:"dead_is_more,omitempty"`
+	// When the oldest of the counts was taken. Counts are cached for a few seconds.
+	CountTime     *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=count_time,json=countTime,proto3" json:"count_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -399,6 +418,55 @@ func (x *QueueBacklog) GetWaitingClaims() uint32 {
 func (x *QueueBacklog) GetLeft() *QueueLeft {
 	if x != nil {
 		return x.Left
+	}
+	return nil
+}
+
+func (x *QueueBacklog) GetRunning() uint64 {
+	if x != nil {
+		return x.Running
+	}
+	return 0
+}
+
+func (x *QueueBacklog) GetRetrying() uint64 {
+	if x != nil {
+		return x.Retrying
+	}
+	return 0
+}
+
+func (x *QueueBacklog) GetDead() uint64 {
+	if x != nil {
+		return x.Dead
+	}
+	return 0
+}
+
+func (x *QueueBacklog) GetRunningIsMore() bool {
+	if x != nil {
+		return x.RunningIsMore
+	}
+	return false
+}
+
+func (x *QueueBacklog) GetRetryingIsMore() bool {
+	if x != nil {
+		return x.RetryingIsMore
+	}
+	return false
+}
+
+func (x *QueueBacklog) GetDeadIsMore() bool {
+	if x != nil {
+		return x.DeadIsMore
+	}
+	return false
+}
+
+func (x *QueueBacklog) GetCountTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.CountTime
 	}
 	return nil
 }
@@ -511,9 +579,11 @@ type QueuePatch struct {
 	KeyConcurrency *uint32 `protobuf:"varint,32,opt,name=key_concurrency,json=keyConcurrency,proto3,oneof" json:"key_concurrency,omitempty"`
 	KeyStartRate   *Rate   `protobuf:"bytes,33,opt,name=key_start_rate,json=keyStartRate,proto3" json:"key_start_rate,omitempty"`
 	// The new load shedding threshold. To remove it, name it in update_mask and leave it unset.
-	ShedAfter     *durationpb.Duration `protobuf:"bytes,41,opt,name=shed_after,json=shedAfter,proto3" json:"shed_after,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ShedAfter *durationpb.Duration `protobuf:"bytes,41,opt,name=shed_after,json=shedAfter,proto3" json:"shed_after,omitempty"`
+	// The new default attempt timeout. To remove it, name it in update_mask and leave it unset.
+	AttemptTimeout *durationpb.Duration `protobuf:"bytes,42,opt,name=attempt_timeout,json=attemptTimeout,proto3" json:"attempt_timeout,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *QueuePatch) Reset() {
@@ -651,6 +721,13 @@ func (x *QueuePatch) GetShedAfter() *durationpb.Duration {
 	return nil
 }
 
+func (x *QueuePatch) GetAttemptTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.AttemptTimeout
+	}
+	return nil
+}
+
 // CreateQueueRequest is a queue to create.
 type CreateQueueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -704,6 +781,8 @@ type CreateQueueResponse struct {
 	Queue *Queue `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
 	// Shards that have not applied the change yet, normally none. The change is stored and they will apply it later.
 	PendingShards []uint32 `protobuf:"varint,2,rep,packed,name=pending_shards,json=pendingShards,proto3" json:"pending_shards,omitempty"`
+	// Warnings about the request; see Warning.
+	Warnings      []*Warning `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -752,6 +831,13 @@ func (x *CreateQueueResponse) GetPendingShards() []uint32 {
 	return nil
 }
 
+func (x *CreateQueueResponse) GetWarnings() []*Warning {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 // GetQueueRequest names a queue.
 type GetQueueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -761,7 +847,9 @@ type GetQueueRequest struct {
 	Stale bool `protobuf:"varint,2,opt,name=stale,proto3" json:"stale,omitempty"`
 	// For a draining queue, count all remaining work instead of stopping after 10,000 timers and leases per shard. This
 	// scans the timers and leases of all queues, which takes seconds for millions of jobs.
-	CountAll      bool `protobuf:"varint,3,opt,name=count_all,json=countAll,proto3" json:"count_all,omitempty"`
+	CountAll bool `protobuf:"varint,3,opt,name=count_all,json=countAll,proto3" json:"count_all,omitempty"`
+	// Include the backlog of any queue, and return a queue that has executions but no settings, with version 0.
+	WithCounts    bool `protobuf:"varint,4,opt,name=with_counts,json=withCounts,proto3" json:"with_counts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -813,6 +901,13 @@ func (x *GetQueueRequest) GetStale() bool {
 func (x *GetQueueRequest) GetCountAll() bool {
 	if x != nil {
 		return x.CountAll
+	}
+	return false
+}
+
+func (x *GetQueueRequest) GetWithCounts() bool {
+	if x != nil {
+		return x.WithCounts
 	}
 	return false
 }
@@ -872,7 +967,9 @@ type ListQueuesRequest struct {
 	// pages.
 	PageToken string `protobuf:"bytes,2,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
-	Stale         bool `protobuf:"varint,3,opt,name=stale,proto3" json:"stale,omitempty"`
+	Stale bool `protobuf:"varint,3,opt,name=stale,proto3" json:"stale,omitempty"`
+	// Count all executions instead of using capped and cached counts. This can take seconds.
+	CountAll      bool `protobuf:"varint,4,opt,name=count_all,json=countAll,proto3" json:"count_all,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -928,6 +1025,13 @@ func (x *ListQueuesRequest) GetStale() bool {
 	return false
 }
 
+func (x *ListQueuesRequest) GetCountAll() bool {
+	if x != nil {
+		return x.CountAll
+	}
+	return false
+}
+
 // ListQueuesResponse is one page of queues.
 type ListQueuesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -935,6 +1039,8 @@ type ListQueuesResponse struct {
 	Queues []*Queue `protobuf:"bytes,1,rep,name=queues,proto3" json:"queues,omitempty"`
 	// The token for the next page, or empty on the last page. A page may be short or even empty without being the last.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// Whether counting stopped early, so that queues without settings or ready executions may be missing.
+	Incomplete    bool `protobuf:"varint,3,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -981,6 +1087,13 @@ func (x *ListQueuesResponse) GetNextPageToken() string {
 		return x.NextPageToken
 	}
 	return ""
+}
+
+func (x *ListQueuesResponse) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
 }
 
 // UpdateQueueRequest changes settings of a queue.
@@ -1065,6 +1178,8 @@ type UpdateQueueResponse struct {
 	Queue *Queue `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
 	// Shards that have not applied the change yet, normally none. The change is stored and they will apply it later.
 	PendingShards []uint32 `protobuf:"varint,2,rep,packed,name=pending_shards,json=pendingShards,proto3" json:"pending_shards,omitempty"`
+	// Warnings about the request; see Warning.
+	Warnings      []*Warning `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1109,6 +1224,13 @@ func (x *UpdateQueueResponse) GetQueue() *Queue {
 func (x *UpdateQueueResponse) GetPendingShards() []uint32 {
 	if x != nil {
 		return x.PendingShards
+	}
+	return nil
+}
+
+func (x *UpdateQueueResponse) GetWarnings() []*Warning {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -1219,7 +1341,7 @@ var File_carillon_v1_queue_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1fcarillon/v1/queue_service.proto\x12\vcarillon.v1\x1a\x15carillon/v1/job.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf0\a\n" +
+	"\x1fcarillon/v1/queue_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x15carillon/v1/job.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb4\b\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -1247,25 +1369,36 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\x0fkey_concurrency\x18  \x01(\rR\x0ekeyConcurrency\x127\n" +
 	"\x0ekey_start_rate\x18! \x01(\v2\x11.carillon.v1.RateR\fkeyStartRate\x128\n" +
 	"\n" +
-	"shed_after\x18) \x01(\v2\x19.google.protobuf.DurationR\tshedAfter\x1a9\n" +
+	"shed_after\x18) \x01(\v2\x19.google.protobuf.DurationR\tshedAfter\x12B\n" +
+	"\x0fattempt_timeout\x18* \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"g\n" +
 	"\x0ePriorityShares\x12\x18\n" +
 	"\aweights\x18\x01 \x03(\rR\aweights\x12\x16\n" +
 	"\x06strict\x18\x02 \x01(\bR\x06strict\x12#\n" +
-	"\rfloor_percent\x18\x03 \x01(\rR\ffloorPercent\"\xe3\x01\n" +
+	"\rfloor_percent\x18\x03 \x01(\rR\ffloorPercent\"\xdc\x03\n" +
 	"\fQueueBacklog\x12\x14\n" +
 	"\x05ready\x18\x01 \x01(\x04R\x05ready\x12\"\n" +
 	"\rready_is_more\x18\x02 \x01(\bR\vreadyIsMore\x12F\n" +
 	"\x11oldest_ready_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x0foldestReadyTime\x12%\n" +
 	"\x0ewaiting_claims\x18\x04 \x01(\rR\rwaitingClaims\x12*\n" +
-	"\x04left\x18( \x01(\v2\x16.carillon.v1.QueueLeftR\x04left\"z\n" +
+	"\x04left\x18( \x01(\v2\x16.carillon.v1.QueueLeftR\x04left\x12\x18\n" +
+	"\arunning\x18\x05 \x01(\x04R\arunning\x12\x1a\n" +
+	"\bretrying\x18\x06 \x01(\x04R\bretrying\x12\x12\n" +
+	"\x04dead\x18\a \x01(\x04R\x04dead\x12&\n" +
+	"\x0frunning_is_more\x18\b \x01(\bR\rrunningIsMore\x12(\n" +
+	"\x10retrying_is_more\x18\t \x01(\bR\x0eretryingIsMore\x12 \n" +
+	"\fdead_is_more\x18\n" +
+	" \x01(\bR\n" +
+	"deadIsMore\x129\n" +
+	"\n" +
+	"count_time\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\tcountTime\"z\n" +
 	"\tQueueLeft\x12\x18\n" +
 	"\awaiting\x18\x01 \x01(\x04R\awaiting\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\x04R\arunning\x12%\n" +
 	"\x0erecurring_jobs\x18\x03 \x01(\x04R\rrecurringJobs\x12\x12\n" +
-	"\x04more\x18\x04 \x01(\bR\x04more\"\xab\a\n" +
+	"\x04more\x18\x04 \x01(\bR\x04more\"\xef\a\n" +
 	"\n" +
 	"QueuePatch\x12\x1b\n" +
 	"\x06paused\x18\x01 \x01(\bH\x00R\x06paused\x88\x01\x01\x12&\n" +
@@ -1286,7 +1419,8 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\x0fkey_concurrency\x18  \x01(\rH\x06R\x0ekeyConcurrency\x88\x01\x01\x127\n" +
 	"\x0ekey_start_rate\x18! \x01(\v2\x11.carillon.v1.RateR\fkeyStartRate\x128\n" +
 	"\n" +
-	"shed_after\x18) \x01(\v2\x19.google.protobuf.DurationR\tshedAfter\x1a9\n" +
+	"shed_after\x18) \x01(\v2\x19.google.protobuf.DurationR\tshedAfter\x12B\n" +
+	"\x0fattempt_timeout\x18* \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\t\n" +
@@ -1299,33 +1433,41 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\f_concurrencyB\x12\n" +
 	"\x10_key_concurrency\">\n" +
 	"\x12CreateQueueRequest\x12(\n" +
-	"\x05queue\x18\x01 \x01(\v2\x12.carillon.v1.QueueR\x05queue\"f\n" +
+	"\x05queue\x18\x01 \x01(\v2\x12.carillon.v1.QueueR\x05queue\"\x98\x01\n" +
 	"\x13CreateQueueResponse\x12(\n" +
 	"\x05queue\x18\x01 \x01(\v2\x12.carillon.v1.QueueR\x05queue\x12%\n" +
-	"\x0epending_shards\x18\x02 \x03(\rR\rpendingShards\"X\n" +
+	"\x0epending_shards\x18\x02 \x03(\rR\rpendingShards\x120\n" +
+	"\bwarnings\x18\x03 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"y\n" +
 	"\x0fGetQueueRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05stale\x18\x02 \x01(\bR\x05stale\x12\x1b\n" +
-	"\tcount_all\x18\x03 \x01(\bR\bcountAll\"<\n" +
+	"\tcount_all\x18\x03 \x01(\bR\bcountAll\x12\x1f\n" +
+	"\vwith_counts\x18\x04 \x01(\bR\n" +
+	"withCounts\"<\n" +
 	"\x10GetQueueResponse\x12(\n" +
-	"\x05queue\x18\x01 \x01(\v2\x12.carillon.v1.QueueR\x05queue\"e\n" +
+	"\x05queue\x18\x01 \x01(\v2\x12.carillon.v1.QueueR\x05queue\"\x82\x01\n" +
 	"\x11ListQueuesRequest\x12\x1b\n" +
 	"\tpage_size\x18\x01 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x02 \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05stale\x18\x03 \x01(\bR\x05stale\"h\n" +
+	"\x05stale\x18\x03 \x01(\bR\x05stale\x12\x1b\n" +
+	"\tcount_all\x18\x04 \x01(\bR\bcountAll\"\x88\x01\n" +
 	"\x12ListQueuesResponse\x12*\n" +
 	"\x06queues\x18\x01 \x03(\v2\x12.carillon.v1.QueueR\x06queues\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xbf\x01\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18\x03 \x01(\bR\n" +
+	"incomplete\"\xbf\x01\n" +
 	"\x12UpdateQueueRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12-\n" +
 	"\x05queue\x18\x02 \x01(\v2\x17.carillon.v1.QueuePatchR\x05queue\x12;\n" +
 	"\vupdate_mask\x18\x03 \x01(\v2\x1a.google.protobuf.FieldMaskR\n" +
 	"updateMask\x12)\n" +
-	"\x10expected_version\x18\x04 \x01(\x04R\x0fexpectedVersion\"f\n" +
+	"\x10expected_version\x18\x04 \x01(\x04R\x0fexpectedVersion\"\x98\x01\n" +
 	"\x13UpdateQueueResponse\x12(\n" +
 	"\x05queue\x18\x01 \x01(\v2\x12.carillon.v1.QueueR\x05queue\x12%\n" +
-	"\x0epending_shards\x18\x02 \x03(\rR\rpendingShards\"S\n" +
+	"\x0epending_shards\x18\x02 \x03(\rR\rpendingShards\x120\n" +
+	"\bwarnings\x18\x03 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"S\n" +
 	"\x12DeleteQueueRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12)\n" +
 	"\x10expected_version\x18\x02 \x01(\x04R\x0fexpectedVersion\"<\n" +
@@ -1376,7 +1518,8 @@ var file_carillon_v1_queue_service_proto_goTypes = []any{
 	(*timestamppb.Timestamp)(nil), // 18: google.protobuf.Timestamp
 	(CatchUp)(0),                  // 19: carillon.v1.CatchUp
 	(*Rate)(nil),                  // 20: carillon.v1.Rate
-	(*fieldmaskpb.FieldMask)(nil), // 21: google.protobuf.FieldMask
+	(*Warning)(nil),               // 21: carillon.v1.Warning
+	(*fieldmaskpb.FieldMask)(nil), // 22: google.protobuf.FieldMask
 }
 var file_carillon_v1_queue_service_proto_depIdxs = []int32{
 	17, // 0: carillon.v1.Queue.retention:type_name -> google.protobuf.Duration
@@ -1391,39 +1534,44 @@ var file_carillon_v1_queue_service_proto_depIdxs = []int32{
 	20, // 9: carillon.v1.Queue.start_rate:type_name -> carillon.v1.Rate
 	20, // 10: carillon.v1.Queue.key_start_rate:type_name -> carillon.v1.Rate
 	17, // 11: carillon.v1.Queue.shed_after:type_name -> google.protobuf.Duration
-	18, // 12: carillon.v1.QueueBacklog.oldest_ready_time:type_name -> google.protobuf.Timestamp
-	3,  // 13: carillon.v1.QueueBacklog.left:type_name -> carillon.v1.QueueLeft
-	17, // 14: carillon.v1.QueuePatch.retention:type_name -> google.protobuf.Duration
-	17, // 15: carillon.v1.QueuePatch.dead_retention:type_name -> google.protobuf.Duration
-	16, // 16: carillon.v1.QueuePatch.labels:type_name -> carillon.v1.QueuePatch.LabelsEntry
-	18, // 17: carillon.v1.QueuePatch.pause_until:type_name -> google.protobuf.Timestamp
-	19, // 18: carillon.v1.QueuePatch.resume_rule:type_name -> carillon.v1.CatchUp
-	1,  // 19: carillon.v1.QueuePatch.priority_shares:type_name -> carillon.v1.PriorityShares
-	20, // 20: carillon.v1.QueuePatch.start_rate:type_name -> carillon.v1.Rate
-	20, // 21: carillon.v1.QueuePatch.key_start_rate:type_name -> carillon.v1.Rate
-	17, // 22: carillon.v1.QueuePatch.shed_after:type_name -> google.protobuf.Duration
-	0,  // 23: carillon.v1.CreateQueueRequest.queue:type_name -> carillon.v1.Queue
-	0,  // 24: carillon.v1.CreateQueueResponse.queue:type_name -> carillon.v1.Queue
-	0,  // 25: carillon.v1.GetQueueResponse.queue:type_name -> carillon.v1.Queue
-	0,  // 26: carillon.v1.ListQueuesResponse.queues:type_name -> carillon.v1.Queue
-	4,  // 27: carillon.v1.UpdateQueueRequest.queue:type_name -> carillon.v1.QueuePatch
-	21, // 28: carillon.v1.UpdateQueueRequest.update_mask:type_name -> google.protobuf.FieldMask
-	0,  // 29: carillon.v1.UpdateQueueResponse.queue:type_name -> carillon.v1.Queue
-	5,  // 30: carillon.v1.QueueService.CreateQueue:input_type -> carillon.v1.CreateQueueRequest
-	7,  // 31: carillon.v1.QueueService.GetQueue:input_type -> carillon.v1.GetQueueRequest
-	9,  // 32: carillon.v1.QueueService.ListQueues:input_type -> carillon.v1.ListQueuesRequest
-	11, // 33: carillon.v1.QueueService.UpdateQueue:input_type -> carillon.v1.UpdateQueueRequest
-	13, // 34: carillon.v1.QueueService.DeleteQueue:input_type -> carillon.v1.DeleteQueueRequest
-	6,  // 35: carillon.v1.QueueService.CreateQueue:output_type -> carillon.v1.CreateQueueResponse
-	8,  // 36: carillon.v1.QueueService.GetQueue:output_type -> carillon.v1.GetQueueResponse
-	10, // 37: carillon.v1.QueueService.ListQueues:output_type -> carillon.v1.ListQueuesResponse
-	12, // 38: carillon.v1.QueueService.UpdateQueue:output_type -> carillon.v1.UpdateQueueResponse
-	14, // 39: carillon.v1.QueueService.DeleteQueue:output_type -> carillon.v1.DeleteQueueResponse
-	35, // [35:40] is the sub-list for method output_type
-	30, // [30:35] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	17, // 12: carillon.v1.Queue.attempt_timeout:type_name -> google.protobuf.Duration
+	18, // 13: carillon.v1.QueueBacklog.oldest_ready_time:type_name -> google.protobuf.Timestamp
+	3,  // 14: carillon.v1.QueueBacklog.left:type_name -> carillon.v1.QueueLeft
+	18, // 15: carillon.v1.QueueBacklog.count_time:type_name -> google.protobuf.Timestamp
+	17, // 16: carillon.v1.QueuePatch.retention:type_name -> google.protobuf.Duration
+	17, // 17: carillon.v1.QueuePatch.dead_retention:type_name -> google.protobuf.Duration
+	16, // 18: carillon.v1.QueuePatch.labels:type_name -> carillon.v1.QueuePatch.LabelsEntry
+	18, // 19: carillon.v1.QueuePatch.pause_until:type_name -> google.protobuf.Timestamp
+	19, // 20: carillon.v1.QueuePatch.resume_rule:type_name -> carillon.v1.CatchUp
+	1,  // 21: carillon.v1.QueuePatch.priority_shares:type_name -> carillon.v1.PriorityShares
+	20, // 22: carillon.v1.QueuePatch.start_rate:type_name -> carillon.v1.Rate
+	20, // 23: carillon.v1.QueuePatch.key_start_rate:type_name -> carillon.v1.Rate
+	17, // 24: carillon.v1.QueuePatch.shed_after:type_name -> google.protobuf.Duration
+	17, // 25: carillon.v1.QueuePatch.attempt_timeout:type_name -> google.protobuf.Duration
+	0,  // 26: carillon.v1.CreateQueueRequest.queue:type_name -> carillon.v1.Queue
+	0,  // 27: carillon.v1.CreateQueueResponse.queue:type_name -> carillon.v1.Queue
+	21, // 28: carillon.v1.CreateQueueResponse.warnings:type_name -> carillon.v1.Warning
+	0,  // 29: carillon.v1.GetQueueResponse.queue:type_name -> carillon.v1.Queue
+	0,  // 30: carillon.v1.ListQueuesResponse.queues:type_name -> carillon.v1.Queue
+	4,  // 31: carillon.v1.UpdateQueueRequest.queue:type_name -> carillon.v1.QueuePatch
+	22, // 32: carillon.v1.UpdateQueueRequest.update_mask:type_name -> google.protobuf.FieldMask
+	0,  // 33: carillon.v1.UpdateQueueResponse.queue:type_name -> carillon.v1.Queue
+	21, // 34: carillon.v1.UpdateQueueResponse.warnings:type_name -> carillon.v1.Warning
+	5,  // 35: carillon.v1.QueueService.CreateQueue:input_type -> carillon.v1.CreateQueueRequest
+	7,  // 36: carillon.v1.QueueService.GetQueue:input_type -> carillon.v1.GetQueueRequest
+	9,  // 37: carillon.v1.QueueService.ListQueues:input_type -> carillon.v1.ListQueuesRequest
+	11, // 38: carillon.v1.QueueService.UpdateQueue:input_type -> carillon.v1.UpdateQueueRequest
+	13, // 39: carillon.v1.QueueService.DeleteQueue:input_type -> carillon.v1.DeleteQueueRequest
+	6,  // 40: carillon.v1.QueueService.CreateQueue:output_type -> carillon.v1.CreateQueueResponse
+	8,  // 41: carillon.v1.QueueService.GetQueue:output_type -> carillon.v1.GetQueueResponse
+	10, // 42: carillon.v1.QueueService.ListQueues:output_type -> carillon.v1.ListQueuesResponse
+	12, // 43: carillon.v1.QueueService.UpdateQueue:output_type -> carillon.v1.UpdateQueueResponse
+	14, // 44: carillon.v1.QueueService.DeleteQueue:output_type -> carillon.v1.DeleteQueueResponse
+	40, // [40:45] is the sub-list for method output_type
+	35, // [35:40] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_queue_service_proto_init() }
@@ -1431,6 +1579,7 @@ func file_carillon_v1_queue_service_proto_init() {
 	if File_carillon_v1_queue_service_proto != nil {
 		return
 	}
+	file_carillon_v1_errors_proto_init()
 	file_carillon_v1_job_proto_init()
 	file_carillon_v1_queue_service_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}

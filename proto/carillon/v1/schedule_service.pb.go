@@ -240,7 +240,9 @@ type PreviewScheduleResponse struct {
 	// Whether the schedule never fires after the last returned time.
 	Ended bool `protobuf:"varint,7,opt,name=ended,proto3" json:"ended,omitempty"`
 	// Set if CreateJob would reject the schedule for exceeding its own max_fires_per_day or the server's limit.
-	TooOften      *FieldViolation `protobuf:"bytes,8,opt,name=too_often,json=tooOften,proto3" json:"too_often,omitempty"`
+	TooOften *FieldViolation `protobuf:"bytes,8,opt,name=too_often,json=tooOften,proto3" json:"too_often,omitempty"`
+	// Warnings about the request; see Warning.
+	Warnings      []*Warning `protobuf:"bytes,9,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -327,6 +329,13 @@ func (x *PreviewScheduleResponse) GetEnded() bool {
 func (x *PreviewScheduleResponse) GetTooOften() *FieldViolation {
 	if x != nil {
 		return x.TooOften
+	}
+	return nil
+}
+
+func (x *PreviewScheduleResponse) GetWarnings() []*Warning {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -689,7 +698,7 @@ const file_carillon_v1_schedule_service_proto_rawDesc = "" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x120\n" +
 	"\x05after\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05after\x12\x14\n" +
 	"\x05count\x18\x04 \x01(\rR\x05count\x12\x12\n" +
-	"\x04runs\x18\x05 \x01(\x04R\x04runs\"\xee\x02\n" +
+	"\x04runs\x18\x05 \x01(\x04R\x04runs\"\xa0\x03\n" +
 	"\x17PreviewScheduleResponse\x120\n" +
 	"\x05times\x18\x01 \x03(\v2\x1a.carillon.v1.PreviewedTimeR\x05times\x12\"\n" +
 	"\rfires_per_day\x18\x02 \x01(\rR\vfiresPerDay\x12$\n" +
@@ -698,7 +707,8 @@ const file_carillon_v1_schedule_service_proto_rawDesc = "" +
 	"\fzone_version\x18\x05 \x01(\tR\vzoneVersion\x121\n" +
 	"\x06offset\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x06offset\x12\x14\n" +
 	"\x05ended\x18\a \x01(\bR\x05ended\x128\n" +
-	"\ttoo_often\x18\b \x01(\v2\x1b.carillon.v1.FieldViolationR\btooOften\"\x9c\x02\n" +
+	"\ttoo_often\x18\b \x01(\v2\x1b.carillon.v1.FieldViolationR\btooOften\x120\n" +
+	"\bwarnings\x18\t \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\x9c\x02\n" +
 	"\rPreviewedTime\x125\n" +
 	"\averdict\x18\x01 \x01(\x0e2\x1b.carillon.v1.PreviewVerdictR\averdict\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
@@ -771,7 +781,8 @@ var file_carillon_v1_schedule_service_proto_goTypes = []any{
 	(*timestamppb.Timestamp)(nil),   // 9: google.protobuf.Timestamp
 	(*durationpb.Duration)(nil),     // 10: google.protobuf.Duration
 	(*FieldViolation)(nil),          // 11: carillon.v1.FieldViolation
-	(*FireTime)(nil),                // 12: carillon.v1.FireTime
+	(*Warning)(nil),                 // 12: carillon.v1.Warning
+	(*FireTime)(nil),                // 13: carillon.v1.FireTime
 }
 var file_carillon_v1_schedule_service_proto_depIdxs = []int32{
 	8,  // 0: carillon.v1.PreviewScheduleRequest.schedule:type_name -> carillon.v1.Schedule
@@ -780,23 +791,24 @@ var file_carillon_v1_schedule_service_proto_depIdxs = []int32{
 	8,  // 3: carillon.v1.PreviewScheduleResponse.schedule:type_name -> carillon.v1.Schedule
 	10, // 4: carillon.v1.PreviewScheduleResponse.offset:type_name -> google.protobuf.Duration
 	11, // 5: carillon.v1.PreviewScheduleResponse.too_often:type_name -> carillon.v1.FieldViolation
-	0,  // 6: carillon.v1.PreviewedTime.verdict:type_name -> carillon.v1.PreviewVerdict
-	9,  // 7: carillon.v1.PreviewedTime.time:type_name -> google.protobuf.Timestamp
-	1,  // 8: carillon.v1.PreviewedTime.rule:type_name -> carillon.v1.FireRule
-	9,  // 9: carillon.v1.PreviewedTime.last_time:type_name -> google.protobuf.Timestamp
-	7,  // 10: carillon.v1.ListZoneChangesResponse.changes:type_name -> carillon.v1.ZoneChange
-	9,  // 11: carillon.v1.ZoneChange.change_time:type_name -> google.protobuf.Timestamp
-	12, // 12: carillon.v1.ZoneChange.old_next:type_name -> carillon.v1.FireTime
-	12, // 13: carillon.v1.ZoneChange.new_next:type_name -> carillon.v1.FireTime
-	2,  // 14: carillon.v1.ScheduleService.PreviewSchedule:input_type -> carillon.v1.PreviewScheduleRequest
-	5,  // 15: carillon.v1.ScheduleService.ListZoneChanges:input_type -> carillon.v1.ListZoneChangesRequest
-	3,  // 16: carillon.v1.ScheduleService.PreviewSchedule:output_type -> carillon.v1.PreviewScheduleResponse
-	6,  // 17: carillon.v1.ScheduleService.ListZoneChanges:output_type -> carillon.v1.ListZoneChangesResponse
-	16, // [16:18] is the sub-list for method output_type
-	14, // [14:16] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	12, // 6: carillon.v1.PreviewScheduleResponse.warnings:type_name -> carillon.v1.Warning
+	0,  // 7: carillon.v1.PreviewedTime.verdict:type_name -> carillon.v1.PreviewVerdict
+	9,  // 8: carillon.v1.PreviewedTime.time:type_name -> google.protobuf.Timestamp
+	1,  // 9: carillon.v1.PreviewedTime.rule:type_name -> carillon.v1.FireRule
+	9,  // 10: carillon.v1.PreviewedTime.last_time:type_name -> google.protobuf.Timestamp
+	7,  // 11: carillon.v1.ListZoneChangesResponse.changes:type_name -> carillon.v1.ZoneChange
+	9,  // 12: carillon.v1.ZoneChange.change_time:type_name -> google.protobuf.Timestamp
+	13, // 13: carillon.v1.ZoneChange.old_next:type_name -> carillon.v1.FireTime
+	13, // 14: carillon.v1.ZoneChange.new_next:type_name -> carillon.v1.FireTime
+	2,  // 15: carillon.v1.ScheduleService.PreviewSchedule:input_type -> carillon.v1.PreviewScheduleRequest
+	5,  // 16: carillon.v1.ScheduleService.ListZoneChanges:input_type -> carillon.v1.ListZoneChangesRequest
+	3,  // 17: carillon.v1.ScheduleService.PreviewSchedule:output_type -> carillon.v1.PreviewScheduleResponse
+	6,  // 18: carillon.v1.ScheduleService.ListZoneChanges:output_type -> carillon.v1.ListZoneChangesResponse
+	17, // [17:19] is the sub-list for method output_type
+	15, // [15:17] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_schedule_service_proto_init() }

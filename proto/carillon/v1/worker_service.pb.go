@@ -107,7 +107,9 @@ type ClaimRequest struct {
 	// Limit on the total size of the leases in the binary encoding, at most 32 MiB. 0: 3 MiB, which fits the 4 MiB that gRPC
 	// clients accept by default. The first lease is delivered even if it is larger. Executions that do not fit stay in their
 	// queue for the next claim.
-	MaxBytes      uint32 `protobuf:"varint,9,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	MaxBytes uint32 `protobuf:"varint,9,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	// The form in which to return payloads. Default: bytes.
+	PayloadFormat PayloadFormat `protobuf:"varint,10,opt,name=payload_format,json=payloadFormat,proto3,enum=carillon.v1.PayloadFormat" json:"payload_format,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -203,6 +205,13 @@ func (x *ClaimRequest) GetMaxBytes() uint32 {
 		return x.MaxBytes
 	}
 	return 0
+}
+
+func (x *ClaimRequest) GetPayloadFormat() PayloadFormat {
+	if x != nil {
+		return x.PayloadFormat
+	}
+	return PayloadFormat_PAYLOAD_FORMAT_UNSPECIFIED
 }
 
 // ClaimResponse has the leases granted.
@@ -316,7 +325,14 @@ type Lease struct {
 	// The delay that the job's retry policy applies if this attempt fails, including jitter. Failed.retry_after replaces
 	// it, so compare the two before reporting a delay of your own. Unset if there is no delay or the server is too old to
 	// report it.
-	Backoff       *durationpb.Duration `protobuf:"bytes,20,opt,name=backoff,proto3" json:"backoff,omitempty"`
+	Backoff *durationpb.Duration `protobuf:"bytes,20,opt,name=backoff,proto3" json:"backoff,omitempty"`
+	// The time limit for this attempt, counted from receipt. Heartbeats do not extend the lease beyond it. Unset if there is
+	// no limit.
+	AttemptTimeout *durationpb.Duration `protobuf:"bytes,21,opt,name=attempt_timeout,json=attemptTimeout,proto3" json:"attempt_timeout,omitempty"`
+	// The payload as UTF-8 text. Set instead of payload if the request's payload_format asks for it.
+	PayloadText *string `protobuf:"bytes,22,opt,name=payload_text,json=payloadText,proto3,oneof" json:"payload_text,omitempty"`
+	// The payload as JSON text; in REST, the JSON value itself. Set instead of payload if payload_format asks for it.
+	PayloadJson   *string `protobuf:"bytes,23,opt,name=payload_json,json=payloadJson,proto3,oneof" json:"payload_json,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -489,6 +505,27 @@ func (x *Lease) GetBackoff() *durationpb.Duration {
 		return x.Backoff
 	}
 	return nil
+}
+
+func (x *Lease) GetAttemptTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.AttemptTimeout
+	}
+	return nil
+}
+
+func (x *Lease) GetPayloadText() string {
+	if x != nil && x.PayloadText != nil {
+		return *x.PayloadText
+	}
+	return ""
+}
+
+func (x *Lease) GetPayloadJson() string {
+	if x != nil && x.PayloadJson != nil {
+		return *x.PayloadJson
+	}
+	return ""
 }
 
 // HeartbeatRequest carries up to 10,000 items or 32 MiB.
@@ -883,7 +920,11 @@ func (x *HeartbeatExecutionResponse) GetDeadline() *timestamppb.Timestamp {
 type Succeeded struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// An opaque result, kept for the execution's retention period. At most 256 KiB.
-	Result        []byte `protobuf:"bytes,1,opt,name=result,proto3" json:"result,omitempty"`
+	Result []byte `protobuf:"bytes,1,opt,name=result,proto3" json:"result,omitempty"`
+	// An alternative to result: UTF-8 text.
+	ResultText *string `protobuf:"bytes,2,opt,name=result_text,json=resultText,proto3,oneof" json:"result_text,omitempty"`
+	// An alternative to result: JSON text; in REST and in files, the JSON value itself.
+	ResultJson    *string `protobuf:"bytes,3,opt,name=result_json,json=resultJson,proto3,oneof" json:"result_json,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -923,6 +964,20 @@ func (x *Succeeded) GetResult() []byte {
 		return x.Result
 	}
 	return nil
+}
+
+func (x *Succeeded) GetResultText() string {
+	if x != nil && x.ResultText != nil {
+		return *x.ResultText
+	}
+	return ""
+}
+
+func (x *Succeeded) GetResultJson() string {
+	if x != nil && x.ResultJson != nil {
+		return *x.ResultJson
+	}
+	return ""
 }
 
 // Failed ends the attempt with an error. The execution is retried under its retry policy, or becomes a dead letter.
@@ -1618,7 +1673,7 @@ var File_carillon_v1_worker_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\n" +
-	" carillon/v1/worker_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x98\x03\n" +
+	" carillon/v1/worker_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xdb\x03\n" +
 	"\fClaimRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x19\n" +
 	"\bclaim_id\x18\x02 \x01(\tR\aclaimId\x12\x16\n" +
@@ -1628,14 +1683,16 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\x04wait\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12@\n" +
 	"\aweights\x18\a \x03(\v2&.carillon.v1.ClaimRequest.WeightsEntryR\aweights\x12\x1b\n" +
 	"\tfirst_try\x18\b \x01(\bR\bfirstTry\x12\x1b\n" +
-	"\tmax_bytes\x18\t \x01(\rR\bmaxBytes\x1a:\n" +
+	"\tmax_bytes\x18\t \x01(\rR\bmaxBytes\x12A\n" +
+	"\x0epayload_format\x18\n" +
+	" \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"{\n" +
 	"\rClaimResponse\x12*\n" +
 	"\x06leases\x18\x01 \x03(\v2\x12.carillon.v1.LeaseR\x06leases\x12\x19\n" +
 	"\bclaim_id\x18\x02 \x01(\tR\aclaimId\x12#\n" +
-	"\rheartbeat_now\x18\x03 \x01(\bR\fheartbeatNow\"\xbc\x06\n" +
+	"\rheartbeat_now\x18\x03 \x01(\bR\fheartbeatNow\"\xf2\a\n" +
 	"\x05Lease\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
@@ -1660,10 +1717,15 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\vjob_version\x18\x12 \x01(\x04R\n" +
 	"jobVersion\x12\x1a\n" +
 	"\bprogress\x18\x13 \x01(\fR\bprogress\x123\n" +
-	"\abackoff\x18\x14 \x01(\v2\x19.google.protobuf.DurationR\abackoff\x1a:\n" +
+	"\abackoff\x18\x14 \x01(\v2\x19.google.protobuf.DurationR\abackoff\x12B\n" +
+	"\x0fattempt_timeout\x18\x15 \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x12&\n" +
+	"\fpayload_text\x18\x16 \x01(\tH\x00R\vpayloadText\x88\x01\x01\x12&\n" +
+	"\fpayload_json\x18\x17 \x01(\tH\x01R\vpayloadJson\x88\x01\x01\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\\\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
+	"\r_payload_textB\x0f\n" +
+	"\r_payload_json\"\\\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x120\n" +
 	"\x05items\x18\x02 \x03(\v2\x1a.carillon.v1.HeartbeatItemR\x05items\"\xb4\x01\n" +
@@ -1691,9 +1753,15 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\t_progress\"\x8a\x01\n" +
 	"\x1aHeartbeatExecutionResponse\x124\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x1c.carillon.v1.HeartbeatStatusR\x06status\x126\n" +
-	"\bdeadline\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\bdeadline\"#\n" +
+	"\bdeadline\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\bdeadline\"\x8f\x01\n" +
 	"\tSucceeded\x12\x16\n" +
-	"\x06result\x18\x01 \x01(\fR\x06result\"\x7f\n" +
+	"\x06result\x18\x01 \x01(\fR\x06result\x12$\n" +
+	"\vresult_text\x18\x02 \x01(\tH\x00R\n" +
+	"resultText\x88\x01\x01\x12$\n" +
+	"\vresult_json\x18\x03 \x01(\tH\x01R\n" +
+	"resultJson\x88\x01\x01B\x0e\n" +
+	"\f_result_textB\x0e\n" +
+	"\f_result_json\"\x7f\n" +
 	"\x06Failed\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12#\n" +
 	"\rnon_retryable\x18\x02 \x01(\bR\fnonRetryable\x12:\n" +
@@ -1785,62 +1853,65 @@ var file_carillon_v1_worker_service_proto_goTypes = []any{
 	nil,                                // 20: carillon.v1.ClaimRequest.WeightsEntry
 	nil,                                // 21: carillon.v1.Lease.HeadersEntry
 	(*durationpb.Duration)(nil),        // 22: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),      // 23: google.protobuf.Timestamp
-	(ExecutionKind)(0),                 // 24: carillon.v1.ExecutionKind
-	(*ItemError)(nil),                  // 25: carillon.v1.ItemError
-	(ExecutionState)(0),                // 26: carillon.v1.ExecutionState
+	(PayloadFormat)(0),                 // 23: carillon.v1.PayloadFormat
+	(*timestamppb.Timestamp)(nil),      // 24: google.protobuf.Timestamp
+	(ExecutionKind)(0),                 // 25: carillon.v1.ExecutionKind
+	(*ItemError)(nil),                  // 26: carillon.v1.ItemError
+	(ExecutionState)(0),                // 27: carillon.v1.ExecutionState
 }
 var file_carillon_v1_worker_service_proto_depIdxs = []int32{
 	22, // 0: carillon.v1.ClaimRequest.lease:type_name -> google.protobuf.Duration
 	22, // 1: carillon.v1.ClaimRequest.wait:type_name -> google.protobuf.Duration
 	20, // 2: carillon.v1.ClaimRequest.weights:type_name -> carillon.v1.ClaimRequest.WeightsEntry
-	3,  // 3: carillon.v1.ClaimResponse.leases:type_name -> carillon.v1.Lease
-	23, // 4: carillon.v1.Lease.nominal_time:type_name -> google.protobuf.Timestamp
-	23, // 5: carillon.v1.Lease.deadline:type_name -> google.protobuf.Timestamp
-	22, // 6: carillon.v1.Lease.lease_length:type_name -> google.protobuf.Duration
-	21, // 7: carillon.v1.Lease.headers:type_name -> carillon.v1.Lease.HeadersEntry
-	24, // 8: carillon.v1.Lease.kind:type_name -> carillon.v1.ExecutionKind
-	22, // 9: carillon.v1.Lease.backoff:type_name -> google.protobuf.Duration
-	5,  // 10: carillon.v1.HeartbeatRequest.items:type_name -> carillon.v1.HeartbeatItem
-	22, // 11: carillon.v1.HeartbeatItem.extend:type_name -> google.protobuf.Duration
-	7,  // 12: carillon.v1.HeartbeatResponse.results:type_name -> carillon.v1.HeartbeatResult
-	0,  // 13: carillon.v1.HeartbeatResult.status:type_name -> carillon.v1.HeartbeatStatus
-	23, // 14: carillon.v1.HeartbeatResult.deadline:type_name -> google.protobuf.Timestamp
-	25, // 15: carillon.v1.HeartbeatResult.error:type_name -> carillon.v1.ItemError
-	22, // 16: carillon.v1.HeartbeatExecutionRequest.extend:type_name -> google.protobuf.Duration
-	0,  // 17: carillon.v1.HeartbeatExecutionResponse.status:type_name -> carillon.v1.HeartbeatStatus
-	23, // 18: carillon.v1.HeartbeatExecutionResponse.deadline:type_name -> google.protobuf.Timestamp
-	22, // 19: carillon.v1.Failed.retry_after:type_name -> google.protobuf.Duration
-	23, // 20: carillon.v1.Snoozed.until:type_name -> google.protobuf.Timestamp
-	22, // 21: carillon.v1.Snoozed.delay:type_name -> google.protobuf.Duration
-	15, // 22: carillon.v1.CompleteRequest.items:type_name -> carillon.v1.CompleteItem
-	10, // 23: carillon.v1.CompleteItem.succeeded:type_name -> carillon.v1.Succeeded
-	11, // 24: carillon.v1.CompleteItem.failed:type_name -> carillon.v1.Failed
-	12, // 25: carillon.v1.CompleteItem.snoozed:type_name -> carillon.v1.Snoozed
-	13, // 26: carillon.v1.CompleteItem.released:type_name -> carillon.v1.Released
-	17, // 27: carillon.v1.CompleteResponse.results:type_name -> carillon.v1.CompleteResult
-	26, // 28: carillon.v1.CompleteResult.state:type_name -> carillon.v1.ExecutionState
-	25, // 29: carillon.v1.CompleteResult.error:type_name -> carillon.v1.ItemError
-	10, // 30: carillon.v1.CompleteExecutionRequest.succeeded:type_name -> carillon.v1.Succeeded
-	11, // 31: carillon.v1.CompleteExecutionRequest.failed:type_name -> carillon.v1.Failed
-	12, // 32: carillon.v1.CompleteExecutionRequest.snoozed:type_name -> carillon.v1.Snoozed
-	13, // 33: carillon.v1.CompleteExecutionRequest.released:type_name -> carillon.v1.Released
-	26, // 34: carillon.v1.CompleteExecutionResponse.state:type_name -> carillon.v1.ExecutionState
-	1,  // 35: carillon.v1.WorkerService.Claim:input_type -> carillon.v1.ClaimRequest
-	4,  // 36: carillon.v1.WorkerService.Heartbeat:input_type -> carillon.v1.HeartbeatRequest
-	14, // 37: carillon.v1.WorkerService.Complete:input_type -> carillon.v1.CompleteRequest
-	8,  // 38: carillon.v1.WorkerService.HeartbeatExecution:input_type -> carillon.v1.HeartbeatExecutionRequest
-	18, // 39: carillon.v1.WorkerService.CompleteExecution:input_type -> carillon.v1.CompleteExecutionRequest
-	2,  // 40: carillon.v1.WorkerService.Claim:output_type -> carillon.v1.ClaimResponse
-	6,  // 41: carillon.v1.WorkerService.Heartbeat:output_type -> carillon.v1.HeartbeatResponse
-	16, // 42: carillon.v1.WorkerService.Complete:output_type -> carillon.v1.CompleteResponse
-	9,  // 43: carillon.v1.WorkerService.HeartbeatExecution:output_type -> carillon.v1.HeartbeatExecutionResponse
-	19, // 44: carillon.v1.WorkerService.CompleteExecution:output_type -> carillon.v1.CompleteExecutionResponse
-	40, // [40:45] is the sub-list for method output_type
-	35, // [35:40] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	23, // 3: carillon.v1.ClaimRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	3,  // 4: carillon.v1.ClaimResponse.leases:type_name -> carillon.v1.Lease
+	24, // 5: carillon.v1.Lease.nominal_time:type_name -> google.protobuf.Timestamp
+	24, // 6: carillon.v1.Lease.deadline:type_name -> google.protobuf.Timestamp
+	22, // 7: carillon.v1.Lease.lease_length:type_name -> google.protobuf.Duration
+	21, // 8: carillon.v1.Lease.headers:type_name -> carillon.v1.Lease.HeadersEntry
+	25, // 9: carillon.v1.Lease.kind:type_name -> carillon.v1.ExecutionKind
+	22, // 10: carillon.v1.Lease.backoff:type_name -> google.protobuf.Duration
+	22, // 11: carillon.v1.Lease.attempt_timeout:type_name -> google.protobuf.Duration
+	5,  // 12: carillon.v1.HeartbeatRequest.items:type_name -> carillon.v1.HeartbeatItem
+	22, // 13: carillon.v1.HeartbeatItem.extend:type_name -> google.protobuf.Duration
+	7,  // 14: carillon.v1.HeartbeatResponse.results:type_name -> carillon.v1.HeartbeatResult
+	0,  // 15: carillon.v1.HeartbeatResult.status:type_name -> carillon.v1.HeartbeatStatus
+	24, // 16: carillon.v1.HeartbeatResult.deadline:type_name -> google.protobuf.Timestamp
+	26, // 17: carillon.v1.HeartbeatResult.error:type_name -> carillon.v1.ItemError
+	22, // 18: carillon.v1.HeartbeatExecutionRequest.extend:type_name -> google.protobuf.Duration
+	0,  // 19: carillon.v1.HeartbeatExecutionResponse.status:type_name -> carillon.v1.HeartbeatStatus
+	24, // 20: carillon.v1.HeartbeatExecutionResponse.deadline:type_name -> google.protobuf.Timestamp
+	22, // 21: carillon.v1.Failed.retry_after:type_name -> google.protobuf.Duration
+	24, // 22: carillon.v1.Snoozed.until:type_name -> google.protobuf.Timestamp
+	22, // 23: carillon.v1.Snoozed.delay:type_name -> google.protobuf.Duration
+	15, // 24: carillon.v1.CompleteRequest.items:type_name -> carillon.v1.CompleteItem
+	10, // 25: carillon.v1.CompleteItem.succeeded:type_name -> carillon.v1.Succeeded
+	11, // 26: carillon.v1.CompleteItem.failed:type_name -> carillon.v1.Failed
+	12, // 27: carillon.v1.CompleteItem.snoozed:type_name -> carillon.v1.Snoozed
+	13, // 28: carillon.v1.CompleteItem.released:type_name -> carillon.v1.Released
+	17, // 29: carillon.v1.CompleteResponse.results:type_name -> carillon.v1.CompleteResult
+	27, // 30: carillon.v1.CompleteResult.state:type_name -> carillon.v1.ExecutionState
+	26, // 31: carillon.v1.CompleteResult.error:type_name -> carillon.v1.ItemError
+	10, // 32: carillon.v1.CompleteExecutionRequest.succeeded:type_name -> carillon.v1.Succeeded
+	11, // 33: carillon.v1.CompleteExecutionRequest.failed:type_name -> carillon.v1.Failed
+	12, // 34: carillon.v1.CompleteExecutionRequest.snoozed:type_name -> carillon.v1.Snoozed
+	13, // 35: carillon.v1.CompleteExecutionRequest.released:type_name -> carillon.v1.Released
+	27, // 36: carillon.v1.CompleteExecutionResponse.state:type_name -> carillon.v1.ExecutionState
+	1,  // 37: carillon.v1.WorkerService.Claim:input_type -> carillon.v1.ClaimRequest
+	4,  // 38: carillon.v1.WorkerService.Heartbeat:input_type -> carillon.v1.HeartbeatRequest
+	14, // 39: carillon.v1.WorkerService.Complete:input_type -> carillon.v1.CompleteRequest
+	8,  // 40: carillon.v1.WorkerService.HeartbeatExecution:input_type -> carillon.v1.HeartbeatExecutionRequest
+	18, // 41: carillon.v1.WorkerService.CompleteExecution:input_type -> carillon.v1.CompleteExecutionRequest
+	2,  // 42: carillon.v1.WorkerService.Claim:output_type -> carillon.v1.ClaimResponse
+	6,  // 43: carillon.v1.WorkerService.Heartbeat:output_type -> carillon.v1.HeartbeatResponse
+	16, // 44: carillon.v1.WorkerService.Complete:output_type -> carillon.v1.CompleteResponse
+	9,  // 45: carillon.v1.WorkerService.HeartbeatExecution:output_type -> carillon.v1.HeartbeatExecutionResponse
+	19, // 46: carillon.v1.WorkerService.CompleteExecution:output_type -> carillon.v1.CompleteExecutionResponse
+	42, // [42:47] is the sub-list for method output_type
+	37, // [37:42] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_worker_service_proto_init() }
@@ -1850,8 +1921,10 @@ func file_carillon_v1_worker_service_proto_init() {
 	}
 	file_carillon_v1_errors_proto_init()
 	file_carillon_v1_execution_proto_init()
+	file_carillon_v1_worker_service_proto_msgTypes[2].OneofWrappers = []any{}
 	file_carillon_v1_worker_service_proto_msgTypes[4].OneofWrappers = []any{}
 	file_carillon_v1_worker_service_proto_msgTypes[7].OneofWrappers = []any{}
+	file_carillon_v1_worker_service_proto_msgTypes[9].OneofWrappers = []any{}
 	file_carillon_v1_worker_service_proto_msgTypes[14].OneofWrappers = []any{
 		(*CompleteItem_Succeeded)(nil),
 		(*CompleteItem_Failed)(nil),

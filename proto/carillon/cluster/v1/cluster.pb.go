@@ -1048,6 +1048,9 @@ type Item struct {
 	State           v1.ExecutionState      `protobuf:"varint,8,opt,name=state,proto3,enum=carillon.storage.v1.ExecutionState" json:"state,omitempty"`
 	Grants          *v1.Grants             `protobuf:"bytes,20,opt,name=grants,proto3" json:"grants,omitempty"`
 	Taken           *v1.PermitsTaken       `protobuf:"bytes,21,opt,name=taken,proto3" json:"taken,omitempty"`
+	JobId           string                 `protobuf:"bytes,22,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
+	Create          v1.CreateOutcome       `protobuf:"varint,23,opt,name=create,proto3,enum=carillon.storage.v1.CreateOutcome" json:"create,omitempty"`
+	Version         uint64                 `protobuf:"varint,24,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1150,6 +1153,27 @@ func (x *Item) GetTaken() *v1.PermitsTaken {
 		return x.Taken
 	}
 	return nil
+}
+
+func (x *Item) GetJobId() string {
+	if x != nil {
+		return x.JobId
+	}
+	return ""
+}
+
+func (x *Item) GetCreate() v1.CreateOutcome {
+	if x != nil {
+		return x.Create
+	}
+	return v1.CreateOutcome(0)
+}
+
+func (x *Item) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
 }
 
 // Refusal is a rejection by the state machine: fsm.Refusal.
@@ -2355,7 +2379,9 @@ type NodeStatusRequest struct {
 	// Also count the jobs per tenant in the shards that the called node leads.
 	CountTenants bool `protobuf:"varint,1,opt,name=count_tenants,json=countTenants,proto3" json:"count_tenants,omitempty"`
 	// Also report the busiest tenants and fairness keys in those shards.
-	TellLoads     bool `protobuf:"varint,2,opt,name=tell_loads,json=tellLoads,proto3" json:"tell_loads,omitempty"`
+	TellLoads bool `protobuf:"varint,2,opt,name=tell_loads,json=tellLoads,proto3" json:"tell_loads,omitempty"`
+	// Also list the workers that have recently called the node.
+	ListWorkers   bool `protobuf:"varint,3,opt,name=list_workers,json=listWorkers,proto3" json:"list_workers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2404,6 +2430,13 @@ func (x *NodeStatusRequest) GetTellLoads() bool {
 	return false
 }
 
+func (x *NodeStatusRequest) GetListWorkers() bool {
+	if x != nil {
+		return x.ListWorkers
+	}
+	return false
+}
+
 // NodeStatusResponse is the node's own view.
 type NodeStatusResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2414,7 +2447,9 @@ type NodeStatusResponse struct {
 	// This node's view of its connections to the other nodes.
 	Peers []*PeerStatus `protobuf:"bytes,4,rep,name=peers,proto3" json:"peers,omitempty"`
 	// Set if tell_loads was requested.
-	Loads         *Loads `protobuf:"bytes,5,opt,name=loads,proto3" json:"loads,omitempty"`
+	Loads *Loads `protobuf:"bytes,5,opt,name=loads,proto3" json:"loads,omitempty"`
+	// Set if list_workers was requested. A node of the first release never sets it.
+	Workers       *Workers `protobuf:"bytes,6,opt,name=workers,proto3" json:"workers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2484,6 +2519,136 @@ func (x *NodeStatusResponse) GetLoads() *Loads {
 	return nil
 }
 
+func (x *NodeStatusResponse) GetWorkers() *Workers {
+	if x != nil {
+		return x.Workers
+	}
+	return nil
+}
+
+// Workers lists the workers that have recently called a node.
+type Workers struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Contacts []*WorkerContact       `protobuf:"bytes,1,rep,name=contacts,proto3" json:"contacts,omitempty"`
+	// The node knows more workers than it can list.
+	Incomplete    bool `protobuf:"varint,2,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Workers) Reset() {
+	*x = Workers{}
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Workers) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Workers) ProtoMessage() {}
+
+func (x *Workers) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Workers.ProtoReflect.Descriptor instead.
+func (*Workers) Descriptor() ([]byte, []int) {
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *Workers) GetContacts() []*WorkerContact {
+	if x != nil {
+		return x.Contacts
+	}
+	return nil
+}
+
+func (x *Workers) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
+}
+
+// WorkerContact is a worker as one node knows it.
+type WorkerContact struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Queues        []string               `protobuf:"bytes,2,rep,name=queues,proto3" json:"queues,omitempty"`
+	LastContactMs int64                  `protobuf:"varint,3,opt,name=last_contact_ms,json=lastContactMs,proto3" json:"last_contact_ms,omitempty"`
+	WaitingClaims uint32                 `protobuf:"varint,4,opt,name=waiting_claims,json=waitingClaims,proto3" json:"waiting_claims,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WorkerContact) Reset() {
+	*x = WorkerContact{}
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WorkerContact) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WorkerContact) ProtoMessage() {}
+
+func (x *WorkerContact) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WorkerContact.ProtoReflect.Descriptor instead.
+func (*WorkerContact) Descriptor() ([]byte, []int) {
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *WorkerContact) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *WorkerContact) GetQueues() []string {
+	if x != nil {
+		return x.Queues
+	}
+	return nil
+}
+
+func (x *WorkerContact) GetLastContactMs() int64 {
+	if x != nil {
+		return x.LastContactMs
+	}
+	return 0
+}
+
+func (x *WorkerContact) GetWaitingClaims() uint32 {
+	if x != nil {
+		return x.WaitingClaims
+	}
+	return 0
+}
+
 // Loads lists the tenants and fairness keys with the most starts and those with the most ready executions.
 type Loads struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -2496,7 +2661,7 @@ type Loads struct {
 
 func (x *Loads) Reset() {
 	*x = Loads{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[30]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2508,7 +2673,7 @@ func (x *Loads) String() string {
 func (*Loads) ProtoMessage() {}
 
 func (x *Loads) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[30]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2521,7 +2686,7 @@ func (x *Loads) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loads.ProtoReflect.Descriptor instead.
 func (*Loads) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{30}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Loads) GetParties() []*PartyLoad {
@@ -2553,7 +2718,7 @@ type PartyLoad struct {
 
 func (x *PartyLoad) Reset() {
 	*x = PartyLoad{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[31]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2565,7 +2730,7 @@ func (x *PartyLoad) String() string {
 func (*PartyLoad) ProtoMessage() {}
 
 func (x *PartyLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[31]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2578,7 +2743,7 @@ func (x *PartyLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartyLoad.ProtoReflect.Descriptor instead.
 func (*PartyLoad) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{31}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *PartyLoad) GetTenant() string {
@@ -2650,7 +2815,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[32]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2662,7 +2827,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[32]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2675,7 +2840,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{32}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *NodeStatus) GetId() uint64 {
@@ -2833,7 +2998,7 @@ type ShardStatus struct {
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[33]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2845,7 +3010,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[33]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2858,7 +3023,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{33}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ShardStatus) GetId() uint32 {
@@ -3041,7 +3206,7 @@ type ShardTenants struct {
 
 func (x *ShardTenants) Reset() {
 	*x = ShardTenants{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[34]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3053,7 +3218,7 @@ func (x *ShardTenants) String() string {
 func (*ShardTenants) ProtoMessage() {}
 
 func (x *ShardTenants) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[34]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3066,7 +3231,7 @@ func (x *ShardTenants) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardTenants.ProtoReflect.Descriptor instead.
 func (*ShardTenants) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{34}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ShardTenants) GetLoads() []*TenantLoad {
@@ -3096,7 +3261,7 @@ type TenantLoad struct {
 
 func (x *TenantLoad) Reset() {
 	*x = TenantLoad{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[35]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3108,7 +3273,7 @@ func (x *TenantLoad) String() string {
 func (*TenantLoad) ProtoMessage() {}
 
 func (x *TenantLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[35]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3121,7 +3286,7 @@ func (x *TenantLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLoad.ProtoReflect.Descriptor instead.
 func (*TenantLoad) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{35}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *TenantLoad) GetTenant() string {
@@ -3155,7 +3320,7 @@ type MeteredTenants struct {
 
 func (x *MeteredTenants) Reset() {
 	*x = MeteredTenants{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[36]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3167,7 +3332,7 @@ func (x *MeteredTenants) String() string {
 func (*MeteredTenants) ProtoMessage() {}
 
 func (x *MeteredTenants) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[36]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3180,7 +3345,7 @@ func (x *MeteredTenants) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeteredTenants.ProtoReflect.Descriptor instead.
 func (*MeteredTenants) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{36}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *MeteredTenants) GetTenants() []*MeteredTenant {
@@ -3205,7 +3370,7 @@ type MeteredTenant struct {
 
 func (x *MeteredTenant) Reset() {
 	*x = MeteredTenant{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[37]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3217,7 +3382,7 @@ func (x *MeteredTenant) String() string {
 func (*MeteredTenant) ProtoMessage() {}
 
 func (x *MeteredTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[37]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3230,7 +3395,7 @@ func (x *MeteredTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeteredTenant.ProtoReflect.Descriptor instead.
 func (*MeteredTenant) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{37}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *MeteredTenant) GetTenant() string {
@@ -3281,7 +3446,7 @@ type ReplicaProgress struct {
 
 func (x *ReplicaProgress) Reset() {
 	*x = ReplicaProgress{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[38]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3293,7 +3458,7 @@ func (x *ReplicaProgress) String() string {
 func (*ReplicaProgress) ProtoMessage() {}
 
 func (x *ReplicaProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[38]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3306,7 +3471,7 @@ func (x *ReplicaProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaProgress.ProtoReflect.Descriptor instead.
 func (*ReplicaProgress) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{38}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ReplicaProgress) GetStore() string {
@@ -3370,7 +3535,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[39]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3382,7 +3547,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[39]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3395,7 +3560,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{39}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Alarm) GetName() string {
@@ -3437,7 +3602,7 @@ type PeerStatus struct {
 
 func (x *PeerStatus) Reset() {
 	*x = PeerStatus{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[40]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3449,7 +3614,7 @@ func (x *PeerStatus) String() string {
 func (*PeerStatus) ProtoMessage() {}
 
 func (x *PeerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[40]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3462,7 +3627,7 @@ func (x *PeerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerStatus.ProtoReflect.Descriptor instead.
 func (*PeerStatus) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{40}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *PeerStatus) GetStore() string {
@@ -3529,7 +3694,7 @@ type VerificationRequest struct {
 
 func (x *VerificationRequest) Reset() {
 	*x = VerificationRequest{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[41]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3541,7 +3706,7 @@ func (x *VerificationRequest) String() string {
 func (*VerificationRequest) ProtoMessage() {}
 
 func (x *VerificationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[41]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3554,7 +3719,7 @@ func (x *VerificationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerificationRequest.ProtoReflect.Descriptor instead.
 func (*VerificationRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{41}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *VerificationRequest) GetStore() string {
@@ -3604,7 +3769,7 @@ type VerificationResponse struct {
 
 func (x *VerificationResponse) Reset() {
 	*x = VerificationResponse{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[42]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3616,7 +3781,7 @@ func (x *VerificationResponse) String() string {
 func (*VerificationResponse) ProtoMessage() {}
 
 func (x *VerificationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[42]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3629,7 +3794,7 @@ func (x *VerificationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerificationResponse.ProtoReflect.Descriptor instead.
 func (*VerificationResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{42}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *VerificationResponse) GetState() VerificationState {
@@ -3700,7 +3865,7 @@ type Violation struct {
 
 func (x *Violation) Reset() {
 	*x = Violation{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[43]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3712,7 +3877,7 @@ func (x *Violation) String() string {
 func (*Violation) ProtoMessage() {}
 
 func (x *Violation) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[43]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3725,7 +3890,7 @@ func (x *Violation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Violation.ProtoReflect.Descriptor instead.
 func (*Violation) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{43}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Violation) GetRule() string {
@@ -3825,7 +3990,7 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\aremoved\x18\t \x01(\x03R\aremoved\x12\x12\n" +
 	"\x04more\x18\n" +
 	" \x01(\bR\x04more\x121\n" +
-	"\x03put\x18\v \x01(\x0e2\x1f.carillon.storage.v1.PutOutcomeR\x03put\"\xad\x03\n" +
+	"\x03put\x18\v \x01(\x0e2\x1f.carillon.storage.v1.PutOutcomeR\x03put\"\x9a\x04\n" +
 	"\x04Item\x126\n" +
 	"\arefusal\x18\x01 \x01(\v2\x1c.carillon.cluster.v1.RefusalR\arefusal\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1d\n" +
@@ -3838,7 +4003,10 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x10cancel_requested\x18\a \x01(\bR\x0fcancelRequested\x129\n" +
 	"\x05state\x18\b \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\x123\n" +
 	"\x06grants\x18\x14 \x01(\v2\x1b.carillon.storage.v1.GrantsR\x06grants\x127\n" +
-	"\x05taken\x18\x15 \x01(\v2!.carillon.storage.v1.PermitsTakenR\x05taken\"\xa1\x01\n" +
+	"\x05taken\x18\x15 \x01(\v2!.carillon.storage.v1.PermitsTakenR\x05taken\x12\x15\n" +
+	"\x06job_id\x18\x16 \x01(\tR\x05jobId\x12:\n" +
+	"\x06create\x18\x17 \x01(\x0e2\".carillon.storage.v1.CreateOutcomeR\x06create\x12\x18\n" +
+	"\aversion\x18\x18 \x01(\x04R\aversion\"\xa1\x01\n" +
 	"\aRefusal\x124\n" +
 	"\x04code\x18\x01 \x01(\x0e2 .carillon.cluster.v1.RefusalCodeR\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x14\n" +
@@ -3929,17 +4097,29 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x19\n" +
 	"\bto_store\x18\x02 \x01(\tR\atoStore\",\n" +
 	"\x10TransferResponse\x12\x18\n" +
-	"\areasons\x18\x01 \x03(\tR\areasons\"W\n" +
+	"\areasons\x18\x01 \x03(\tR\areasons\"z\n" +
 	"\x11NodeStatusRequest\x12#\n" +
 	"\rcount_tenants\x18\x01 \x01(\bR\fcountTenants\x12\x1d\n" +
 	"\n" +
-	"tell_loads\x18\x02 \x01(\bR\ttellLoads\"\xa0\x02\n" +
+	"tell_loads\x18\x02 \x01(\bR\ttellLoads\x12!\n" +
+	"\flist_workers\x18\x03 \x01(\bR\vlistWorkers\"\xd8\x02\n" +
 	"\x12NodeStatusResponse\x123\n" +
 	"\x04node\x18\x01 \x01(\v2\x1f.carillon.cluster.v1.NodeStatusR\x04node\x128\n" +
 	"\x06shards\x18\x02 \x03(\v2 .carillon.cluster.v1.ShardStatusR\x06shards\x122\n" +
 	"\x06alarms\x18\x03 \x03(\v2\x1a.carillon.cluster.v1.AlarmR\x06alarms\x125\n" +
 	"\x05peers\x18\x04 \x03(\v2\x1f.carillon.cluster.v1.PeerStatusR\x05peers\x120\n" +
-	"\x05loads\x18\x05 \x01(\v2\x1a.carillon.cluster.v1.LoadsR\x05loads\"[\n" +
+	"\x05loads\x18\x05 \x01(\v2\x1a.carillon.cluster.v1.LoadsR\x05loads\x126\n" +
+	"\aworkers\x18\x06 \x01(\v2\x1c.carillon.cluster.v1.WorkersR\aworkers\"i\n" +
+	"\aWorkers\x12>\n" +
+	"\bcontacts\x18\x01 \x03(\v2\".carillon.cluster.v1.WorkerContactR\bcontacts\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18\x02 \x01(\bR\n" +
+	"incomplete\"\x8a\x01\n" +
+	"\rWorkerContact\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06queues\x18\x02 \x03(\tR\x06queues\x12&\n" +
+	"\x0flast_contact_ms\x18\x03 \x01(\x03R\rlastContactMs\x12%\n" +
+	"\x0ewaiting_claims\x18\x04 \x01(\rR\rwaitingClaims\"[\n" +
 	"\x05Loads\x128\n" +
 	"\aparties\x18\x01 \x03(\v2\x1e.carillon.cluster.v1.PartyLoadR\aparties\x12\x18\n" +
 	"\astarted\x18\x02 \x01(\x03R\astarted\"\x8c\x01\n" +
@@ -4112,7 +4292,7 @@ func file_carillon_cluster_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_cluster_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_carillon_cluster_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
+var file_carillon_cluster_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
 var file_carillon_cluster_v1_cluster_proto_goTypes = []any{
 	(RefusalCode)(0),             // 0: carillon.cluster.v1.RefusalCode
 	(FailureKind)(0),             // 1: carillon.cluster.v1.FailureKind
@@ -4147,101 +4327,107 @@ var file_carillon_cluster_v1_cluster_proto_goTypes = []any{
 	(*TransferResponse)(nil),     // 30: carillon.cluster.v1.TransferResponse
 	(*NodeStatusRequest)(nil),    // 31: carillon.cluster.v1.NodeStatusRequest
 	(*NodeStatusResponse)(nil),   // 32: carillon.cluster.v1.NodeStatusResponse
-	(*Loads)(nil),                // 33: carillon.cluster.v1.Loads
-	(*PartyLoad)(nil),            // 34: carillon.cluster.v1.PartyLoad
-	(*NodeStatus)(nil),           // 35: carillon.cluster.v1.NodeStatus
-	(*ShardStatus)(nil),          // 36: carillon.cluster.v1.ShardStatus
-	(*ShardTenants)(nil),         // 37: carillon.cluster.v1.ShardTenants
-	(*TenantLoad)(nil),           // 38: carillon.cluster.v1.TenantLoad
-	(*MeteredTenants)(nil),       // 39: carillon.cluster.v1.MeteredTenants
-	(*MeteredTenant)(nil),        // 40: carillon.cluster.v1.MeteredTenant
-	(*ReplicaProgress)(nil),      // 41: carillon.cluster.v1.ReplicaProgress
-	(*Alarm)(nil),                // 42: carillon.cluster.v1.Alarm
-	(*PeerStatus)(nil),           // 43: carillon.cluster.v1.PeerStatus
-	(*VerificationRequest)(nil),  // 44: carillon.cluster.v1.VerificationRequest
-	(*VerificationResponse)(nil), // 45: carillon.cluster.v1.VerificationResponse
-	(*Violation)(nil),            // 46: carillon.cluster.v1.Violation
-	nil,                          // 47: carillon.cluster.v1.PollRequest.WeightsEntry
-	(*v1.Command)(nil),           // 48: carillon.storage.v1.Command
-	(*v1.Job)(nil),               // 49: carillon.storage.v1.Job
-	(*v1.Execution)(nil),         // 50: carillon.storage.v1.Execution
-	(*v1.Task)(nil),              // 51: carillon.storage.v1.Task
-	(v1.PutOutcome)(0),           // 52: carillon.storage.v1.PutOutcome
-	(v1.ExecutionState)(0),       // 53: carillon.storage.v1.ExecutionState
-	(*v1.Grants)(nil),            // 54: carillon.storage.v1.Grants
-	(*v1.PermitsTaken)(nil),      // 55: carillon.storage.v1.PermitsTaken
-	(v1.ExecutionKind)(0),        // 56: carillon.storage.v1.ExecutionKind
-	(*v1.Quota)(nil),             // 57: carillon.storage.v1.Quota
-	(*v1.Usage)(nil),             // 58: carillon.storage.v1.Usage
+	(*Workers)(nil),              // 33: carillon.cluster.v1.Workers
+	(*WorkerContact)(nil),        // 34: carillon.cluster.v1.WorkerContact
+	(*Loads)(nil),                // 35: carillon.cluster.v1.Loads
+	(*PartyLoad)(nil),            // 36: carillon.cluster.v1.PartyLoad
+	(*NodeStatus)(nil),           // 37: carillon.cluster.v1.NodeStatus
+	(*ShardStatus)(nil),          // 38: carillon.cluster.v1.ShardStatus
+	(*ShardTenants)(nil),         // 39: carillon.cluster.v1.ShardTenants
+	(*TenantLoad)(nil),           // 40: carillon.cluster.v1.TenantLoad
+	(*MeteredTenants)(nil),       // 41: carillon.cluster.v1.MeteredTenants
+	(*MeteredTenant)(nil),        // 42: carillon.cluster.v1.MeteredTenant
+	(*ReplicaProgress)(nil),      // 43: carillon.cluster.v1.ReplicaProgress
+	(*Alarm)(nil),                // 44: carillon.cluster.v1.Alarm
+	(*PeerStatus)(nil),           // 45: carillon.cluster.v1.PeerStatus
+	(*VerificationRequest)(nil),  // 46: carillon.cluster.v1.VerificationRequest
+	(*VerificationResponse)(nil), // 47: carillon.cluster.v1.VerificationResponse
+	(*Violation)(nil),            // 48: carillon.cluster.v1.Violation
+	nil,                          // 49: carillon.cluster.v1.PollRequest.WeightsEntry
+	(*v1.Command)(nil),           // 50: carillon.storage.v1.Command
+	(*v1.Job)(nil),               // 51: carillon.storage.v1.Job
+	(*v1.Execution)(nil),         // 52: carillon.storage.v1.Execution
+	(*v1.Task)(nil),              // 53: carillon.storage.v1.Task
+	(v1.PutOutcome)(0),           // 54: carillon.storage.v1.PutOutcome
+	(v1.ExecutionState)(0),       // 55: carillon.storage.v1.ExecutionState
+	(*v1.Grants)(nil),            // 56: carillon.storage.v1.Grants
+	(*v1.PermitsTaken)(nil),      // 57: carillon.storage.v1.PermitsTaken
+	(v1.CreateOutcome)(0),        // 58: carillon.storage.v1.CreateOutcome
+	(v1.ExecutionKind)(0),        // 59: carillon.storage.v1.ExecutionKind
+	(*v1.Quota)(nil),             // 60: carillon.storage.v1.Quota
+	(*v1.Usage)(nil),             // 61: carillon.storage.v1.Usage
 }
 var file_carillon_cluster_v1_cluster_proto_depIdxs = []int32{
 	5,  // 0: carillon.cluster.v1.ProbeResponse.members:type_name -> carillon.cluster.v1.Member
 	5,  // 1: carillon.cluster.v1.JoinResponse.members:type_name -> carillon.cluster.v1.Member
 	9,  // 2: carillon.cluster.v1.ProposeRequest.commands:type_name -> carillon.cluster.v1.ShardCommand
-	48, // 3: carillon.cluster.v1.ShardCommand.command:type_name -> carillon.storage.v1.Command
+	50, // 3: carillon.cluster.v1.ShardCommand.command:type_name -> carillon.storage.v1.Command
 	11, // 4: carillon.cluster.v1.ProposeResponse.outcomes:type_name -> carillon.cluster.v1.Outcome
 	12, // 5: carillon.cluster.v1.Outcome.result:type_name -> carillon.cluster.v1.Result
 	15, // 6: carillon.cluster.v1.Outcome.failure:type_name -> carillon.cluster.v1.Failure
 	14, // 7: carillon.cluster.v1.Result.refusal:type_name -> carillon.cluster.v1.Refusal
-	49, // 8: carillon.cluster.v1.Result.job:type_name -> carillon.storage.v1.Job
+	51, // 8: carillon.cluster.v1.Result.job:type_name -> carillon.storage.v1.Job
 	13, // 9: carillon.cluster.v1.Result.items:type_name -> carillon.cluster.v1.Item
-	50, // 10: carillon.cluster.v1.Result.leases:type_name -> carillon.storage.v1.Execution
-	51, // 11: carillon.cluster.v1.Result.task:type_name -> carillon.storage.v1.Task
-	52, // 12: carillon.cluster.v1.Result.put:type_name -> carillon.storage.v1.PutOutcome
+	52, // 10: carillon.cluster.v1.Result.leases:type_name -> carillon.storage.v1.Execution
+	53, // 11: carillon.cluster.v1.Result.task:type_name -> carillon.storage.v1.Task
+	54, // 12: carillon.cluster.v1.Result.put:type_name -> carillon.storage.v1.PutOutcome
 	14, // 13: carillon.cluster.v1.Item.refusal:type_name -> carillon.cluster.v1.Refusal
-	53, // 14: carillon.cluster.v1.Item.state:type_name -> carillon.storage.v1.ExecutionState
-	54, // 15: carillon.cluster.v1.Item.grants:type_name -> carillon.storage.v1.Grants
-	55, // 16: carillon.cluster.v1.Item.taken:type_name -> carillon.storage.v1.PermitsTaken
-	0,  // 17: carillon.cluster.v1.Refusal.code:type_name -> carillon.cluster.v1.RefusalCode
-	1,  // 18: carillon.cluster.v1.Failure.kind:type_name -> carillon.cluster.v1.FailureKind
-	47, // 19: carillon.cluster.v1.PollRequest.weights:type_name -> carillon.cluster.v1.PollRequest.WeightsEntry
-	50, // 20: carillon.cluster.v1.PollResponse.executions:type_name -> carillon.storage.v1.Execution
-	50, // 21: carillon.cluster.v1.HeldResponse.executions:type_name -> carillon.storage.v1.Execution
-	21, // 22: carillon.cluster.v1.ReleaseRequest.leases:type_name -> carillon.cluster.v1.LeaseRef
-	56, // 23: carillon.cluster.v1.LeaseRef.kind:type_name -> carillon.storage.v1.ExecutionKind
-	24, // 24: carillon.cluster.v1.RowsRequest.open:type_name -> carillon.cluster.v1.RowsOpen
-	25, // 25: carillon.cluster.v1.RowsRequest.scan:type_name -> carillon.cluster.v1.RowsScan
-	27, // 26: carillon.cluster.v1.RowsResponse.rows:type_name -> carillon.cluster.v1.Row
-	29, // 27: carillon.cluster.v1.TransferRequest.handovers:type_name -> carillon.cluster.v1.Handover
-	35, // 28: carillon.cluster.v1.NodeStatusResponse.node:type_name -> carillon.cluster.v1.NodeStatus
-	36, // 29: carillon.cluster.v1.NodeStatusResponse.shards:type_name -> carillon.cluster.v1.ShardStatus
-	42, // 30: carillon.cluster.v1.NodeStatusResponse.alarms:type_name -> carillon.cluster.v1.Alarm
-	43, // 31: carillon.cluster.v1.NodeStatusResponse.peers:type_name -> carillon.cluster.v1.PeerStatus
-	33, // 32: carillon.cluster.v1.NodeStatusResponse.loads:type_name -> carillon.cluster.v1.Loads
-	34, // 33: carillon.cluster.v1.Loads.parties:type_name -> carillon.cluster.v1.PartyLoad
-	41, // 34: carillon.cluster.v1.ShardStatus.progress:type_name -> carillon.cluster.v1.ReplicaProgress
-	37, // 35: carillon.cluster.v1.ShardStatus.tenants:type_name -> carillon.cluster.v1.ShardTenants
-	38, // 36: carillon.cluster.v1.ShardTenants.loads:type_name -> carillon.cluster.v1.TenantLoad
-	40, // 37: carillon.cluster.v1.MeteredTenants.tenants:type_name -> carillon.cluster.v1.MeteredTenant
-	57, // 38: carillon.cluster.v1.MeteredTenant.quota:type_name -> carillon.storage.v1.Quota
-	58, // 39: carillon.cluster.v1.MeteredTenant.usage:type_name -> carillon.storage.v1.Usage
-	2,  // 40: carillon.cluster.v1.VerificationResponse.state:type_name -> carillon.cluster.v1.VerificationState
-	46, // 41: carillon.cluster.v1.VerificationResponse.violations:type_name -> carillon.cluster.v1.Violation
-	3,  // 42: carillon.cluster.v1.NodeService.Probe:input_type -> carillon.cluster.v1.ProbeRequest
-	6,  // 43: carillon.cluster.v1.NodeService.Join:input_type -> carillon.cluster.v1.JoinRequest
-	8,  // 44: carillon.cluster.v1.NodeService.Propose:input_type -> carillon.cluster.v1.ProposeRequest
-	16, // 45: carillon.cluster.v1.NodeService.Poll:input_type -> carillon.cluster.v1.PollRequest
-	18, // 46: carillon.cluster.v1.NodeService.Held:input_type -> carillon.cluster.v1.HeldRequest
-	20, // 47: carillon.cluster.v1.NodeService.Release:input_type -> carillon.cluster.v1.ReleaseRequest
-	23, // 48: carillon.cluster.v1.NodeService.Rows:input_type -> carillon.cluster.v1.RowsRequest
-	28, // 49: carillon.cluster.v1.NodeService.Transfer:input_type -> carillon.cluster.v1.TransferRequest
-	44, // 50: carillon.cluster.v1.NodeService.Verification:input_type -> carillon.cluster.v1.VerificationRequest
-	31, // 51: carillon.cluster.v1.NodeService.NodeStatus:input_type -> carillon.cluster.v1.NodeStatusRequest
-	4,  // 52: carillon.cluster.v1.NodeService.Probe:output_type -> carillon.cluster.v1.ProbeResponse
-	7,  // 53: carillon.cluster.v1.NodeService.Join:output_type -> carillon.cluster.v1.JoinResponse
-	10, // 54: carillon.cluster.v1.NodeService.Propose:output_type -> carillon.cluster.v1.ProposeResponse
-	17, // 55: carillon.cluster.v1.NodeService.Poll:output_type -> carillon.cluster.v1.PollResponse
-	19, // 56: carillon.cluster.v1.NodeService.Held:output_type -> carillon.cluster.v1.HeldResponse
-	22, // 57: carillon.cluster.v1.NodeService.Release:output_type -> carillon.cluster.v1.ReleaseResponse
-	26, // 58: carillon.cluster.v1.NodeService.Rows:output_type -> carillon.cluster.v1.RowsResponse
-	30, // 59: carillon.cluster.v1.NodeService.Transfer:output_type -> carillon.cluster.v1.TransferResponse
-	45, // 60: carillon.cluster.v1.NodeService.Verification:output_type -> carillon.cluster.v1.VerificationResponse
-	32, // 61: carillon.cluster.v1.NodeService.NodeStatus:output_type -> carillon.cluster.v1.NodeStatusResponse
-	52, // [52:62] is the sub-list for method output_type
-	42, // [42:52] is the sub-list for method input_type
-	42, // [42:42] is the sub-list for extension type_name
-	42, // [42:42] is the sub-list for extension extendee
-	0,  // [0:42] is the sub-list for field type_name
+	55, // 14: carillon.cluster.v1.Item.state:type_name -> carillon.storage.v1.ExecutionState
+	56, // 15: carillon.cluster.v1.Item.grants:type_name -> carillon.storage.v1.Grants
+	57, // 16: carillon.cluster.v1.Item.taken:type_name -> carillon.storage.v1.PermitsTaken
+	58, // 17: carillon.cluster.v1.Item.create:type_name -> carillon.storage.v1.CreateOutcome
+	0,  // 18: carillon.cluster.v1.Refusal.code:type_name -> carillon.cluster.v1.RefusalCode
+	1,  // 19: carillon.cluster.v1.Failure.kind:type_name -> carillon.cluster.v1.FailureKind
+	49, // 20: carillon.cluster.v1.PollRequest.weights:type_name -> carillon.cluster.v1.PollRequest.WeightsEntry
+	52, // 21: carillon.cluster.v1.PollResponse.executions:type_name -> carillon.storage.v1.Execution
+	52, // 22: carillon.cluster.v1.HeldResponse.executions:type_name -> carillon.storage.v1.Execution
+	21, // 23: carillon.cluster.v1.ReleaseRequest.leases:type_name -> carillon.cluster.v1.LeaseRef
+	59, // 24: carillon.cluster.v1.LeaseRef.kind:type_name -> carillon.storage.v1.ExecutionKind
+	24, // 25: carillon.cluster.v1.RowsRequest.open:type_name -> carillon.cluster.v1.RowsOpen
+	25, // 26: carillon.cluster.v1.RowsRequest.scan:type_name -> carillon.cluster.v1.RowsScan
+	27, // 27: carillon.cluster.v1.RowsResponse.rows:type_name -> carillon.cluster.v1.Row
+	29, // 28: carillon.cluster.v1.TransferRequest.handovers:type_name -> carillon.cluster.v1.Handover
+	37, // 29: carillon.cluster.v1.NodeStatusResponse.node:type_name -> carillon.cluster.v1.NodeStatus
+	38, // 30: carillon.cluster.v1.NodeStatusResponse.shards:type_name -> carillon.cluster.v1.ShardStatus
+	44, // 31: carillon.cluster.v1.NodeStatusResponse.alarms:type_name -> carillon.cluster.v1.Alarm
+	45, // 32: carillon.cluster.v1.NodeStatusResponse.peers:type_name -> carillon.cluster.v1.PeerStatus
+	35, // 33: carillon.cluster.v1.NodeStatusResponse.loads:type_name -> carillon.cluster.v1.Loads
+	33, // 34: carillon.cluster.v1.NodeStatusResponse.workers:type_name -> carillon.cluster.v1.Workers
+	34, // 35: carillon.cluster.v1.Workers.contacts:type_name -> carillon.cluster.v1.WorkerContact
+	36, // 36: carillon.cluster.v1.Loads.parties:type_name -> carillon.cluster.v1.PartyLoad
+	43, // 37: carillon.cluster.v1.ShardStatus.progress:type_name -> carillon.cluster.v1.ReplicaProgress
+	39, // 38: carillon.cluster.v1.ShardStatus.tenants:type_name -> carillon.cluster.v1.ShardTenants
+	40, // 39: carillon.cluster.v1.ShardTenants.loads:type_name -> carillon.cluster.v1.TenantLoad
+	42, // 40: carillon.cluster.v1.MeteredTenants.tenants:type_name -> carillon.cluster.v1.MeteredTenant
+	60, // 41: carillon.cluster.v1.MeteredTenant.quota:type_name -> carillon.storage.v1.Quota
+	61, // 42: carillon.cluster.v1.MeteredTenant.usage:type_name -> carillon.storage.v1.Usage
+	2,  // 43: carillon.cluster.v1.VerificationResponse.state:type_name -> carillon.cluster.v1.VerificationState
+	48, // 44: carillon.cluster.v1.VerificationResponse.violations:type_name -> carillon.cluster.v1.Violation
+	3,  // 45: carillon.cluster.v1.NodeService.Probe:input_type -> carillon.cluster.v1.ProbeRequest
+	6,  // 46: carillon.cluster.v1.NodeService.Join:input_type -> carillon.cluster.v1.JoinRequest
+	8,  // 47: carillon.cluster.v1.NodeService.Propose:input_type -> carillon.cluster.v1.ProposeRequest
+	16, // 48: carillon.cluster.v1.NodeService.Poll:input_type -> carillon.cluster.v1.PollRequest
+	18, // 49: carillon.cluster.v1.NodeService.Held:input_type -> carillon.cluster.v1.HeldRequest
+	20, // 50: carillon.cluster.v1.NodeService.Release:input_type -> carillon.cluster.v1.ReleaseRequest
+	23, // 51: carillon.cluster.v1.NodeService.Rows:input_type -> carillon.cluster.v1.RowsRequest
+	28, // 52: carillon.cluster.v1.NodeService.Transfer:input_type -> carillon.cluster.v1.TransferRequest
+	46, // 53: carillon.cluster.v1.NodeService.Verification:input_type -> carillon.cluster.v1.VerificationRequest
+	31, // 54: carillon.cluster.v1.NodeService.NodeStatus:input_type -> carillon.cluster.v1.NodeStatusRequest
+	4,  // 55: carillon.cluster.v1.NodeService.Probe:output_type -> carillon.cluster.v1.ProbeResponse
+	7,  // 56: carillon.cluster.v1.NodeService.Join:output_type -> carillon.cluster.v1.JoinResponse
+	10, // 57: carillon.cluster.v1.NodeService.Propose:output_type -> carillon.cluster.v1.ProposeResponse
+	17, // 58: carillon.cluster.v1.NodeService.Poll:output_type -> carillon.cluster.v1.PollResponse
+	19, // 59: carillon.cluster.v1.NodeService.Held:output_type -> carillon.cluster.v1.HeldResponse
+	22, // 60: carillon.cluster.v1.NodeService.Release:output_type -> carillon.cluster.v1.ReleaseResponse
+	26, // 61: carillon.cluster.v1.NodeService.Rows:output_type -> carillon.cluster.v1.RowsResponse
+	30, // 62: carillon.cluster.v1.NodeService.Transfer:output_type -> carillon.cluster.v1.TransferResponse
+	47, // 63: carillon.cluster.v1.NodeService.Verification:output_type -> carillon.cluster.v1.VerificationResponse
+	32, // 64: carillon.cluster.v1.NodeService.NodeStatus:output_type -> carillon.cluster.v1.NodeStatusResponse
+	55, // [55:65] is the sub-list for method output_type
+	45, // [45:55] is the sub-list for method input_type
+	45, // [45:45] is the sub-list for extension type_name
+	45, // [45:45] is the sub-list for extension extendee
+	0,  // [0:45] is the sub-list for field type_name
 }
 
 func init() { file_carillon_cluster_v1_cluster_proto_init() }
@@ -4260,7 +4446,7 @@ func file_carillon_cluster_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_cluster_v1_cluster_proto_rawDesc), len(file_carillon_cluster_v1_cluster_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   45,
+			NumMessages:   47,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

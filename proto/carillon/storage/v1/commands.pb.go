@@ -192,9 +192,10 @@ type Command struct {
 	AskPermits      *AskPermits            `protobuf:"bytes,51,opt,name=ask_permits,json=askPermits,proto3" json:"ask_permits,omitempty"`
 	CountUsage      *CountUsage            `protobuf:"bytes,60,opt,name=count_usage,json=countUsage,proto3" json:"count_usage,omitempty"`
 	// Level 2.
-	PutAudit      *PutAudit `protobuf:"bytes,70,opt,name=put_audit,json=putAudit,proto3" json:"put_audit,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	PutAudit       *PutAudit       `protobuf:"bytes,70,opt,name=put_audit,json=putAudit,proto3" json:"put_audit,omitempty"`
+	RetryExecution *RetryExecution `protobuf:"bytes,71,opt,name=retry_execution,json=retryExecution,proto3" json:"retry_execution,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Command) Reset() {
@@ -440,6 +441,13 @@ func (x *Command) GetCountUsage() *CountUsage {
 func (x *Command) GetPutAudit() *PutAudit {
 	if x != nil {
 		return x.PutAudit
+	}
+	return nil
+}
+
+func (x *Command) GetRetryExecution() *RetryExecution {
+	if x != nil {
+		return x.RetryExecution
 	}
 	return nil
 }
@@ -1442,9 +1450,15 @@ type CreateJob struct {
 	Horizon       *Horizon `protobuf:"bytes,14,opt,name=horizon,proto3" json:"horizon,omitempty"`
 	HorizonFromMs int64    `protobuf:"varint,15,opt,name=horizon_from_ms,json=horizonFromMs,proto3" json:"horizon_from_ms,omitempty"`
 	// Describes which of the tenant's quotas is exhausted. Empty if none is. It is not part of the request's hash.
-	OverQuota     string `protobuf:"bytes,60,opt,name=over_quota,json=overQuota,proto3" json:"over_quota,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	OverQuota string `protobuf:"bytes,60,opt,name=over_quota,json=overQuota,proto3" json:"over_quota,omitempty"`
+	// Level 2. With a unique or debounce key, job_id is the {tag} of that key, and the state machine completes the id.
+	UniqueKey     string `protobuf:"bytes,61,opt,name=unique_key,json=uniqueKey,proto3" json:"unique_key,omitempty"`
+	DebounceKey   string `protobuf:"bytes,62,opt,name=debounce_key,json=debounceKey,proto3" json:"debounce_key,omitempty"`
+	StrictOverlap bool   `protobuf:"varint,63,opt,name=strict_overlap,json=strictOverlap,proto3" json:"strict_overlap,omitempty"`
+	// Level 2. Identifies a request with a unique or debounce key. It is not part of the request's hash.
+	IdempotencyKey string `protobuf:"bytes,64,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *CreateJob) Reset() {
@@ -1589,6 +1603,34 @@ func (x *CreateJob) GetOverQuota() string {
 	return ""
 }
 
+func (x *CreateJob) GetUniqueKey() string {
+	if x != nil {
+		return x.UniqueKey
+	}
+	return ""
+}
+
+func (x *CreateJob) GetDebounceKey() string {
+	if x != nil {
+		return x.DebounceKey
+	}
+	return ""
+}
+
+func (x *CreateJob) GetStrictOverlap() bool {
+	if x != nil {
+		return x.StrictOverlap
+	}
+	return false
+}
+
+func (x *CreateJob) GetIdempotencyKey() string {
+	if x != nil {
+		return x.IdempotencyKey
+	}
+	return ""
+}
+
 // UpdateJob changes the named fields; pausing and resuming are updates of state.
 type UpdateJob struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -1600,7 +1642,8 @@ type UpdateJob struct {
 	// 0 skips the version check.
 	ExpectedVersion uint64 `protobuf:"varint,5,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"`
 	// schedule, catch_up, catch_up_window, catch_up_per_minute, overlap, pause_after_failures, labels, queue, priority, fairness_key, payload (with content_type and
-	// payload_ref), headers, retry, lease, start_deadline, retention, state, pause_reason, pause.
+	// payload_ref), headers, retry, lease, start_deadline, retention, state, pause_reason, pause. Level 2 adds
+	// attempt_timeout and strict_overlap.
 	Fields             []string    `protobuf:"bytes,6,rep,name=fields,proto3" json:"fields,omitempty"`
 	Schedule           *Schedule   `protobuf:"bytes,7,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	CatchUp            CatchUp     `protobuf:"varint,8,opt,name=catch_up,json=catchUp,proto3,enum=carillon.storage.v1.CatchUp" json:"catch_up,omitempty"`
@@ -1616,7 +1659,9 @@ type UpdateJob struct {
 	Horizon       *Horizon `protobuf:"bytes,17,opt,name=horizon,proto3" json:"horizon,omitempty"`
 	HorizonFromMs int64    `protobuf:"varint,18,opt,name=horizon_from_ms,json=horizonFromMs,proto3" json:"horizon_from_ms,omitempty"`
 	// The details of a pause. For a resume, only its resume policy is used, and overrides the one set by the pause.
-	Pause         *Pause `protobuf:"bytes,25,opt,name=pause,proto3" json:"pause,omitempty"`
+	Pause *Pause `protobuf:"bytes,25,opt,name=pause,proto3" json:"pause,omitempty"`
+	// Level 2.
+	StrictOverlap bool `protobuf:"varint,26,opt,name=strict_overlap,json=strictOverlap,proto3" json:"strict_overlap,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1782,6 +1827,13 @@ func (x *UpdateJob) GetPause() *Pause {
 		return x.Pause
 	}
 	return nil
+}
+
+func (x *UpdateJob) GetStrictOverlap() bool {
+	if x != nil {
+		return x.StrictOverlap
+	}
+	return false
 }
 
 // PutJob creates a job or replaces its definition. It has no effect if the definition is the same.
@@ -2582,6 +2634,60 @@ func (x *CancelExecution) GetReason() string {
 	return ""
 }
 
+// RetryExecution makes a retrying execution ready now. It needs level 2.
+type RetryExecution struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	ExecutionId string                 `protobuf:"bytes,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
+	// If empty, no idempotency record is kept.
+	IdempotencyKey string `protobuf:"bytes,2,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *RetryExecution) Reset() {
+	*x = RetryExecution{}
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RetryExecution) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RetryExecution) ProtoMessage() {}
+
+func (x *RetryExecution) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RetryExecution.ProtoReflect.Descriptor instead.
+func (*RetryExecution) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *RetryExecution) GetExecutionId() string {
+	if x != nil {
+		return x.ExecutionId
+	}
+	return ""
+}
+
+func (x *RetryExecution) GetIdempotencyKey() string {
+	if x != nil {
+		return x.IdempotencyKey
+	}
+	return ""
+}
+
 type RequeueDead struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	ExecutionIds []string               `protobuf:"bytes,1,rep,name=execution_ids,json=executionIds,proto3" json:"execution_ids,omitempty"`
@@ -2596,7 +2702,7 @@ type RequeueDead struct {
 
 func (x *RequeueDead) Reset() {
 	*x = RequeueDead{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[30]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2608,7 +2714,7 @@ func (x *RequeueDead) String() string {
 func (*RequeueDead) ProtoMessage() {}
 
 func (x *RequeueDead) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[30]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2621,7 +2727,7 @@ func (x *RequeueDead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequeueDead.ProtoReflect.Descriptor instead.
 func (*RequeueDead) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{30}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RequeueDead) GetExecutionIds() []string {
@@ -2658,7 +2764,7 @@ type PurgeDead struct {
 
 func (x *PurgeDead) Reset() {
 	*x = PurgeDead{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[31]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2670,7 +2776,7 @@ func (x *PurgeDead) String() string {
 func (*PurgeDead) ProtoMessage() {}
 
 func (x *PurgeDead) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[31]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2683,7 +2789,7 @@ func (x *PurgeDead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDead.ProtoReflect.Descriptor instead.
 func (*PurgeDead) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{31}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PurgeDead) GetExecutionIds() []string {
@@ -2708,18 +2814,22 @@ func (x *PurgeDead) GetRequestId() string {
 }
 
 type StartTask struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Kind          TaskKind               `protobuf:"varint,2,opt,name=kind,proto3,enum=carillon.storage.v1.TaskKind" json:"kind,omitempty"`
-	Filter        *Filter                `protobuf:"bytes,3,opt,name=filter,proto3" json:"filter,omitempty"`
-	Order         *DeadLetterOrder       `protobuf:"bytes,4,opt,name=order,proto3" json:"order,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Id     string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Kind   TaskKind               `protobuf:"varint,2,opt,name=kind,proto3,enum=carillon.storage.v1.TaskKind" json:"kind,omitempty"`
+	Filter *Filter                `protobuf:"bytes,3,opt,name=filter,proto3" json:"filter,omitempty"`
+	Order  *DeadLetterOrder       `protobuf:"bytes,4,opt,name=order,proto3" json:"order,omitempty"`
+	// Level 2. Only count what matches.
+	DryRun bool `protobuf:"varint,5,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// Level 2. The error of cancelled executions.
+	Reason        string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StartTask) Reset() {
 	*x = StartTask{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2731,7 +2841,7 @@ func (x *StartTask) String() string {
 func (*StartTask) ProtoMessage() {}
 
 func (x *StartTask) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2744,7 +2854,7 @@ func (x *StartTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartTask.ProtoReflect.Descriptor instead.
 func (*StartTask) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{32}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *StartTask) GetId() string {
@@ -2775,6 +2885,20 @@ func (x *StartTask) GetOrder() *DeadLetterOrder {
 	return nil
 }
 
+func (x *StartTask) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+func (x *StartTask) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
 type StepTask struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2789,7 +2913,7 @@ type StepTask struct {
 
 func (x *StepTask) Reset() {
 	*x = StepTask{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2801,7 +2925,7 @@ func (x *StepTask) String() string {
 func (*StepTask) ProtoMessage() {}
 
 func (x *StepTask) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2814,7 +2938,7 @@ func (x *StepTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepTask.ProtoReflect.Descriptor instead.
 func (*StepTask) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{33}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *StepTask) GetId() string {
@@ -2878,7 +3002,7 @@ type StartBackfill struct {
 
 func (x *StartBackfill) Reset() {
 	*x = StartBackfill{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2890,7 +3014,7 @@ func (x *StartBackfill) String() string {
 func (*StartBackfill) ProtoMessage() {}
 
 func (x *StartBackfill) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2903,7 +3027,7 @@ func (x *StartBackfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartBackfill.ProtoReflect.Descriptor instead.
 func (*StartBackfill) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{34}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *StartBackfill) GetTenant() string {
@@ -3002,7 +3126,7 @@ type CancelBackfill struct {
 
 func (x *CancelBackfill) Reset() {
 	*x = CancelBackfill{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3014,7 +3138,7 @@ func (x *CancelBackfill) String() string {
 func (*CancelBackfill) ProtoMessage() {}
 
 func (x *CancelBackfill) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3027,7 +3151,7 @@ func (x *CancelBackfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelBackfill.ProtoReflect.Descriptor instead.
 func (*CancelBackfill) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{35}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CancelBackfill) GetTenant() string {
@@ -3064,7 +3188,7 @@ type Housekeep struct {
 
 func (x *Housekeep) Reset() {
 	*x = Housekeep{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3076,7 +3200,7 @@ func (x *Housekeep) String() string {
 func (*Housekeep) ProtoMessage() {}
 
 func (x *Housekeep) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3089,7 +3213,7 @@ func (x *Housekeep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Housekeep.ProtoReflect.Descriptor instead.
 func (*Housekeep) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{36}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Housekeep) GetLimit() uint32 {
@@ -3125,7 +3249,7 @@ type Verify struct {
 
 func (x *Verify) Reset() {
 	*x = Verify{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[37]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3137,7 +3261,7 @@ func (x *Verify) String() string {
 func (*Verify) ProtoMessage() {}
 
 func (x *Verify) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[37]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3150,7 +3274,7 @@ func (x *Verify) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Verify.ProtoReflect.Descriptor instead.
 func (*Verify) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{37}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Verify) GetId() string {
@@ -3173,7 +3297,7 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"everywhere\x18\x04 \x01(\x04R\n" +
 	"everywhere\x12\x1d\n" +
 	"\n" +
-	"resumed_ms\x18\x05 \x01(\x03R\tresumedMs\"\x9e\x0f\n" +
+	"resumed_ms\x18\x05 \x01(\x03R\tresumedMs\"\xec\x0f\n" +
 	"\aCommand\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\tR\trequestId\x12\x19\n" +
@@ -3220,7 +3344,8 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"askPermits\x12@\n" +
 	"\vcount_usage\x18< \x01(\v2\x1f.carillon.storage.v1.CountUsageR\n" +
 	"countUsage\x12:\n" +
-	"\tput_audit\x18F \x01(\v2\x1d.carillon.storage.v1.PutAuditR\bputAudit\"F\n" +
+	"\tput_audit\x18F \x01(\v2\x1d.carillon.storage.v1.PutAuditR\bputAudit\x12L\n" +
+	"\x0fretry_execution\x18G \x01(\v2#.carillon.storage.v1.RetryExecutionR\x0eretryExecution\"F\n" +
 	"\bPutAudit\x12:\n" +
 	"\arecords\x18\x01 \x03(\v2 .carillon.storage.v1.AuditRecordR\arecords\"D\n" +
 	"\n" +
@@ -3294,7 +3419,7 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x05level\x18\x01 \x01(\rR\x05level\"B\n" +
 	"\n" +
 	"CreateJobs\x124\n" +
-	"\x05items\x18\x01 \x03(\v2\x1e.carillon.storage.v1.CreateJobR\x05items\"\xac\x05\n" +
+	"\x05items\x18\x01 \x03(\v2\x1e.carillon.storage.v1.CreateJobR\x05items\"\xbe\x06\n" +
 	"\tCreateJob\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12\x12\n" +
@@ -3313,7 +3438,12 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\ahorizon\x18\x0e \x01(\v2\x1c.carillon.storage.v1.HorizonR\ahorizon\x12&\n" +
 	"\x0fhorizon_from_ms\x18\x0f \x01(\x03R\rhorizonFromMs\x12\x1d\n" +
 	"\n" +
-	"over_quota\x18< \x01(\tR\toverQuota\"\xd0\x06\n" +
+	"over_quota\x18< \x01(\tR\toverQuota\x12\x1d\n" +
+	"\n" +
+	"unique_key\x18= \x01(\tR\tuniqueKey\x12!\n" +
+	"\fdebounce_key\x18> \x01(\tR\vdebounceKey\x12%\n" +
+	"\x0estrict_overlap\x18? \x01(\bR\rstrictOverlap\x12'\n" +
+	"\x0fidempotency_key\x18@ \x01(\tR\x0eidempotencyKey\"\xf7\x06\n" +
 	"\tUpdateJob\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12'\n" +
@@ -3334,7 +3464,8 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x14pause_after_failures\x18\x10 \x01(\rR\x12pauseAfterFailures\x126\n" +
 	"\ahorizon\x18\x11 \x01(\v2\x1c.carillon.storage.v1.HorizonR\ahorizon\x12&\n" +
 	"\x0fhorizon_from_ms\x18\x12 \x01(\x03R\rhorizonFromMs\x120\n" +
-	"\x05pause\x18\x19 \x01(\v2\x1a.carillon.storage.v1.PauseR\x05pause\"\xc8\x01\n" +
+	"\x05pause\x18\x19 \x01(\v2\x1a.carillon.storage.v1.PauseR\x05pause\x12%\n" +
+	"\x0estrict_overlap\x18\x1a \x01(\bR\rstrictOverlap\"\xc8\x01\n" +
 	"\x06PutJob\x120\n" +
 	"\x03job\x18\x01 \x01(\v2\x1e.carillon.storage.v1.CreateJobR\x03job\x12'\n" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\x12\x12\n" +
@@ -3397,7 +3528,10 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x0fCancelExecution\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x12\n" +
 	"\x04hint\x18\x02 \x01(\fR\x04hint\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\"\x8d\x01\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"\\\n" +
+	"\x0eRetryExecution\x12!\n" +
+	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12'\n" +
+	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\"\x8d\x01\n" +
 	"\vRequeueDead\x12#\n" +
 	"\rexecution_ids\x18\x01 \x03(\tR\fexecutionIds\x12\x1d\n" +
 	"\n" +
@@ -3407,12 +3541,14 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\rexecution_ids\x18\x01 \x03(\tR\fexecutionIds\x12:\n" +
 	"\x05order\x18\x02 \x01(\v2$.carillon.storage.v1.DeadLetterOrderR\x05order\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\tR\trequestId\"\xbf\x01\n" +
+	"request_id\x18\x03 \x01(\tR\trequestId\"\xf0\x01\n" +
 	"\tStartTask\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x121\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x1d.carillon.storage.v1.TaskKindR\x04kind\x123\n" +
 	"\x06filter\x18\x03 \x01(\v2\x1b.carillon.storage.v1.FilterR\x06filter\x12:\n" +
-	"\x05order\x18\x04 \x01(\v2$.carillon.storage.v1.DeadLetterOrderR\x05order\"\x7f\n" +
+	"\x05order\x18\x04 \x01(\v2$.carillon.storage.v1.DeadLetterOrderR\x05order\x12\x17\n" +
+	"\adry_run\x18\x05 \x01(\bR\x06dryRun\x12\x16\n" +
+	"\x06reason\x18\x06 \x01(\tR\x06reason\"\x7f\n" +
 	"\bStepTask\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\x12\x1f\n" +
@@ -3463,7 +3599,7 @@ func file_carillon_storage_v1_commands_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_storage_v1_commands_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_carillon_storage_v1_commands_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
+var file_carillon_storage_v1_commands_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_carillon_storage_v1_commands_proto_goTypes = []any{
 	(LimitOf)(0),            // 0: carillon.storage.v1.LimitOf
 	(*Entry)(nil),           // 1: carillon.storage.v1.Entry
@@ -3496,30 +3632,31 @@ var file_carillon_storage_v1_commands_proto_goTypes = []any{
 	(*Completions)(nil),     // 28: carillon.storage.v1.Completions
 	(*Completion)(nil),      // 29: carillon.storage.v1.Completion
 	(*CancelExecution)(nil), // 30: carillon.storage.v1.CancelExecution
-	(*RequeueDead)(nil),     // 31: carillon.storage.v1.RequeueDead
-	(*PurgeDead)(nil),       // 32: carillon.storage.v1.PurgeDead
-	(*StartTask)(nil),       // 33: carillon.storage.v1.StartTask
-	(*StepTask)(nil),        // 34: carillon.storage.v1.StepTask
-	(*StartBackfill)(nil),   // 35: carillon.storage.v1.StartBackfill
-	(*CancelBackfill)(nil),  // 36: carillon.storage.v1.CancelBackfill
-	(*Housekeep)(nil),       // 37: carillon.storage.v1.Housekeep
-	(*Verify)(nil),          // 38: carillon.storage.v1.Verify
-	(*QueueSettings)(nil),   // 39: carillon.storage.v1.QueueSettings
-	(*TenantSettings)(nil),  // 40: carillon.storage.v1.TenantSettings
-	(*PauseRule)(nil),       // 41: carillon.storage.v1.PauseRule
-	(*AuditRecord)(nil),     // 42: carillon.storage.v1.AuditRecord
-	(*Horizon)(nil),         // 43: carillon.storage.v1.Horizon
-	(*Schedule)(nil),        // 44: carillon.storage.v1.Schedule
-	(CatchUp)(0),            // 45: carillon.storage.v1.CatchUp
-	(*KeyValue)(nil),        // 46: carillon.storage.v1.KeyValue
-	(*Template)(nil),        // 47: carillon.storage.v1.Template
-	(Overlap)(0),            // 48: carillon.storage.v1.Overlap
-	(JobState)(0),           // 49: carillon.storage.v1.JobState
-	(*Pause)(nil),           // 50: carillon.storage.v1.Pause
-	(Outcome)(0),            // 51: carillon.storage.v1.Outcome
-	(*DeadLetterOrder)(nil), // 52: carillon.storage.v1.DeadLetterOrder
-	(TaskKind)(0),           // 53: carillon.storage.v1.TaskKind
-	(*Filter)(nil),          // 54: carillon.storage.v1.Filter
+	(*RetryExecution)(nil),  // 31: carillon.storage.v1.RetryExecution
+	(*RequeueDead)(nil),     // 32: carillon.storage.v1.RequeueDead
+	(*PurgeDead)(nil),       // 33: carillon.storage.v1.PurgeDead
+	(*StartTask)(nil),       // 34: carillon.storage.v1.StartTask
+	(*StepTask)(nil),        // 35: carillon.storage.v1.StepTask
+	(*StartBackfill)(nil),   // 36: carillon.storage.v1.StartBackfill
+	(*CancelBackfill)(nil),  // 37: carillon.storage.v1.CancelBackfill
+	(*Housekeep)(nil),       // 38: carillon.storage.v1.Housekeep
+	(*Verify)(nil),          // 39: carillon.storage.v1.Verify
+	(*QueueSettings)(nil),   // 40: carillon.storage.v1.QueueSettings
+	(*TenantSettings)(nil),  // 41: carillon.storage.v1.TenantSettings
+	(*PauseRule)(nil),       // 42: carillon.storage.v1.PauseRule
+	(*AuditRecord)(nil),     // 43: carillon.storage.v1.AuditRecord
+	(*Horizon)(nil),         // 44: carillon.storage.v1.Horizon
+	(*Schedule)(nil),        // 45: carillon.storage.v1.Schedule
+	(CatchUp)(0),            // 46: carillon.storage.v1.CatchUp
+	(*KeyValue)(nil),        // 47: carillon.storage.v1.KeyValue
+	(*Template)(nil),        // 48: carillon.storage.v1.Template
+	(Overlap)(0),            // 49: carillon.storage.v1.Overlap
+	(JobState)(0),           // 50: carillon.storage.v1.JobState
+	(*Pause)(nil),           // 51: carillon.storage.v1.Pause
+	(Outcome)(0),            // 52: carillon.storage.v1.Outcome
+	(*DeadLetterOrder)(nil), // 53: carillon.storage.v1.DeadLetterOrder
+	(TaskKind)(0),           // 54: carillon.storage.v1.TaskKind
+	(*Filter)(nil),          // 55: carillon.storage.v1.Filter
 }
 var file_carillon_storage_v1_commands_proto_depIdxs = []int32{
 	2,  // 0: carillon.storage.v1.Entry.commands:type_name -> carillon.storage.v1.Command
@@ -3533,65 +3670,66 @@ var file_carillon_storage_v1_commands_proto_depIdxs = []int32{
 	26, // 8: carillon.storage.v1.Command.heartbeats:type_name -> carillon.storage.v1.Heartbeats
 	28, // 9: carillon.storage.v1.Command.completions:type_name -> carillon.storage.v1.Completions
 	30, // 10: carillon.storage.v1.Command.cancel_execution:type_name -> carillon.storage.v1.CancelExecution
-	31, // 11: carillon.storage.v1.Command.requeue_dead:type_name -> carillon.storage.v1.RequeueDead
-	32, // 12: carillon.storage.v1.Command.purge_dead:type_name -> carillon.storage.v1.PurgeDead
-	33, // 13: carillon.storage.v1.Command.start_task:type_name -> carillon.storage.v1.StartTask
-	34, // 14: carillon.storage.v1.Command.step_task:type_name -> carillon.storage.v1.StepTask
-	39, // 15: carillon.storage.v1.Command.put_queue:type_name -> carillon.storage.v1.QueueSettings
-	40, // 16: carillon.storage.v1.Command.put_tenant:type_name -> carillon.storage.v1.TenantSettings
-	37, // 17: carillon.storage.v1.Command.housekeep:type_name -> carillon.storage.v1.Housekeep
+	32, // 11: carillon.storage.v1.Command.requeue_dead:type_name -> carillon.storage.v1.RequeueDead
+	33, // 12: carillon.storage.v1.Command.purge_dead:type_name -> carillon.storage.v1.PurgeDead
+	34, // 13: carillon.storage.v1.Command.start_task:type_name -> carillon.storage.v1.StartTask
+	35, // 14: carillon.storage.v1.Command.step_task:type_name -> carillon.storage.v1.StepTask
+	40, // 15: carillon.storage.v1.Command.put_queue:type_name -> carillon.storage.v1.QueueSettings
+	41, // 16: carillon.storage.v1.Command.put_tenant:type_name -> carillon.storage.v1.TenantSettings
+	38, // 17: carillon.storage.v1.Command.housekeep:type_name -> carillon.storage.v1.Housekeep
 	16, // 18: carillon.storage.v1.Command.raise_level:type_name -> carillon.storage.v1.RaiseLevel
-	38, // 19: carillon.storage.v1.Command.verify:type_name -> carillon.storage.v1.Verify
+	39, // 19: carillon.storage.v1.Command.verify:type_name -> carillon.storage.v1.Verify
 	12, // 20: carillon.storage.v1.Command.expand:type_name -> carillon.storage.v1.Expand
 	14, // 21: carillon.storage.v1.Command.set_zone_version:type_name -> carillon.storage.v1.SetZoneVersion
-	41, // 22: carillon.storage.v1.Command.put_pause_rule:type_name -> carillon.storage.v1.PauseRule
+	42, // 22: carillon.storage.v1.Command.put_pause_rule:type_name -> carillon.storage.v1.PauseRule
 	20, // 23: carillon.storage.v1.Command.put_job:type_name -> carillon.storage.v1.PutJob
-	35, // 24: carillon.storage.v1.Command.start_backfill:type_name -> carillon.storage.v1.StartBackfill
-	36, // 25: carillon.storage.v1.Command.cancel_backfill:type_name -> carillon.storage.v1.CancelBackfill
+	36, // 24: carillon.storage.v1.Command.start_backfill:type_name -> carillon.storage.v1.StartBackfill
+	37, // 25: carillon.storage.v1.Command.cancel_backfill:type_name -> carillon.storage.v1.CancelBackfill
 	6,  // 26: carillon.storage.v1.Command.set_permits:type_name -> carillon.storage.v1.SetPermits
 	8,  // 27: carillon.storage.v1.Command.ask_permits:type_name -> carillon.storage.v1.AskPermits
 	4,  // 28: carillon.storage.v1.Command.count_usage:type_name -> carillon.storage.v1.CountUsage
 	3,  // 29: carillon.storage.v1.Command.put_audit:type_name -> carillon.storage.v1.PutAudit
-	42, // 30: carillon.storage.v1.PutAudit.records:type_name -> carillon.storage.v1.AuditRecord
-	5,  // 31: carillon.storage.v1.CountUsage.items:type_name -> carillon.storage.v1.UsageBefore
-	7,  // 32: carillon.storage.v1.SetPermits.items:type_name -> carillon.storage.v1.PermitItem
-	0,  // 33: carillon.storage.v1.PermitItem.of:type_name -> carillon.storage.v1.LimitOf
-	9,  // 34: carillon.storage.v1.AskPermits.items:type_name -> carillon.storage.v1.AskItem
-	0,  // 35: carillon.storage.v1.AskItem.of:type_name -> carillon.storage.v1.LimitOf
-	10, // 36: carillon.storage.v1.AskItem.wants:type_name -> carillon.storage.v1.Want
-	11, // 37: carillon.storage.v1.AskItem.taken:type_name -> carillon.storage.v1.PermitsTaken
-	13, // 38: carillon.storage.v1.Expand.items:type_name -> carillon.storage.v1.ExpandJob
-	43, // 39: carillon.storage.v1.ExpandJob.horizon:type_name -> carillon.storage.v1.Horizon
-	18, // 40: carillon.storage.v1.CreateJobs.items:type_name -> carillon.storage.v1.CreateJob
-	44, // 41: carillon.storage.v1.CreateJob.schedule:type_name -> carillon.storage.v1.Schedule
-	45, // 42: carillon.storage.v1.CreateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
-	46, // 43: carillon.storage.v1.CreateJob.labels:type_name -> carillon.storage.v1.KeyValue
-	47, // 44: carillon.storage.v1.CreateJob.template:type_name -> carillon.storage.v1.Template
-	48, // 45: carillon.storage.v1.CreateJob.overlap:type_name -> carillon.storage.v1.Overlap
-	43, // 46: carillon.storage.v1.CreateJob.horizon:type_name -> carillon.storage.v1.Horizon
-	44, // 47: carillon.storage.v1.UpdateJob.schedule:type_name -> carillon.storage.v1.Schedule
-	45, // 48: carillon.storage.v1.UpdateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
-	46, // 49: carillon.storage.v1.UpdateJob.labels:type_name -> carillon.storage.v1.KeyValue
-	47, // 50: carillon.storage.v1.UpdateJob.template:type_name -> carillon.storage.v1.Template
-	49, // 51: carillon.storage.v1.UpdateJob.state:type_name -> carillon.storage.v1.JobState
-	48, // 52: carillon.storage.v1.UpdateJob.overlap:type_name -> carillon.storage.v1.Overlap
-	43, // 53: carillon.storage.v1.UpdateJob.horizon:type_name -> carillon.storage.v1.Horizon
-	50, // 54: carillon.storage.v1.UpdateJob.pause:type_name -> carillon.storage.v1.Pause
-	18, // 55: carillon.storage.v1.PutJob.job:type_name -> carillon.storage.v1.CreateJob
-	24, // 56: carillon.storage.v1.Advance.demand:type_name -> carillon.storage.v1.Demand
-	27, // 57: carillon.storage.v1.Heartbeats.items:type_name -> carillon.storage.v1.Heartbeat
-	29, // 58: carillon.storage.v1.Completions.items:type_name -> carillon.storage.v1.Completion
-	51, // 59: carillon.storage.v1.Completion.outcome:type_name -> carillon.storage.v1.Outcome
-	52, // 60: carillon.storage.v1.RequeueDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	52, // 61: carillon.storage.v1.PurgeDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	53, // 62: carillon.storage.v1.StartTask.kind:type_name -> carillon.storage.v1.TaskKind
-	54, // 63: carillon.storage.v1.StartTask.filter:type_name -> carillon.storage.v1.Filter
-	52, // 64: carillon.storage.v1.StartTask.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	65, // [65:65] is the sub-list for method output_type
-	65, // [65:65] is the sub-list for method input_type
-	65, // [65:65] is the sub-list for extension type_name
-	65, // [65:65] is the sub-list for extension extendee
-	0,  // [0:65] is the sub-list for field type_name
+	31, // 30: carillon.storage.v1.Command.retry_execution:type_name -> carillon.storage.v1.RetryExecution
+	43, // 31: carillon.storage.v1.PutAudit.records:type_name -> carillon.storage.v1.AuditRecord
+	5,  // 32: carillon.storage.v1.CountUsage.items:type_name -> carillon.storage.v1.UsageBefore
+	7,  // 33: carillon.storage.v1.SetPermits.items:type_name -> carillon.storage.v1.PermitItem
+	0,  // 34: carillon.storage.v1.PermitItem.of:type_name -> carillon.storage.v1.LimitOf
+	9,  // 35: carillon.storage.v1.AskPermits.items:type_name -> carillon.storage.v1.AskItem
+	0,  // 36: carillon.storage.v1.AskItem.of:type_name -> carillon.storage.v1.LimitOf
+	10, // 37: carillon.storage.v1.AskItem.wants:type_name -> carillon.storage.v1.Want
+	11, // 38: carillon.storage.v1.AskItem.taken:type_name -> carillon.storage.v1.PermitsTaken
+	13, // 39: carillon.storage.v1.Expand.items:type_name -> carillon.storage.v1.ExpandJob
+	44, // 40: carillon.storage.v1.ExpandJob.horizon:type_name -> carillon.storage.v1.Horizon
+	18, // 41: carillon.storage.v1.CreateJobs.items:type_name -> carillon.storage.v1.CreateJob
+	45, // 42: carillon.storage.v1.CreateJob.schedule:type_name -> carillon.storage.v1.Schedule
+	46, // 43: carillon.storage.v1.CreateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
+	47, // 44: carillon.storage.v1.CreateJob.labels:type_name -> carillon.storage.v1.KeyValue
+	48, // 45: carillon.storage.v1.CreateJob.template:type_name -> carillon.storage.v1.Template
+	49, // 46: carillon.storage.v1.CreateJob.overlap:type_name -> carillon.storage.v1.Overlap
+	44, // 47: carillon.storage.v1.CreateJob.horizon:type_name -> carillon.storage.v1.Horizon
+	45, // 48: carillon.storage.v1.UpdateJob.schedule:type_name -> carillon.storage.v1.Schedule
+	46, // 49: carillon.storage.v1.UpdateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
+	47, // 50: carillon.storage.v1.UpdateJob.labels:type_name -> carillon.storage.v1.KeyValue
+	48, // 51: carillon.storage.v1.UpdateJob.template:type_name -> carillon.storage.v1.Template
+	50, // 52: carillon.storage.v1.UpdateJob.state:type_name -> carillon.storage.v1.JobState
+	49, // 53: carillon.storage.v1.UpdateJob.overlap:type_name -> carillon.storage.v1.Overlap
+	44, // 54: carillon.storage.v1.UpdateJob.horizon:type_name -> carillon.storage.v1.Horizon
+	51, // 55: carillon.storage.v1.UpdateJob.pause:type_name -> carillon.storage.v1.Pause
+	18, // 56: carillon.storage.v1.PutJob.job:type_name -> carillon.storage.v1.CreateJob
+	24, // 57: carillon.storage.v1.Advance.demand:type_name -> carillon.storage.v1.Demand
+	27, // 58: carillon.storage.v1.Heartbeats.items:type_name -> carillon.storage.v1.Heartbeat
+	29, // 59: carillon.storage.v1.Completions.items:type_name -> carillon.storage.v1.Completion
+	52, // 60: carillon.storage.v1.Completion.outcome:type_name -> carillon.storage.v1.Outcome
+	53, // 61: carillon.storage.v1.RequeueDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	53, // 62: carillon.storage.v1.PurgeDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	54, // 63: carillon.storage.v1.StartTask.kind:type_name -> carillon.storage.v1.TaskKind
+	55, // 64: carillon.storage.v1.StartTask.filter:type_name -> carillon.storage.v1.Filter
+	53, // 65: carillon.storage.v1.StartTask.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	66, // [66:66] is the sub-list for method output_type
+	66, // [66:66] is the sub-list for method input_type
+	66, // [66:66] is the sub-list for extension type_name
+	66, // [66:66] is the sub-list for extension extendee
+	0,  // [0:66] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_commands_proto_init() }
@@ -3606,7 +3744,7 @@ func file_carillon_storage_v1_commands_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_storage_v1_commands_proto_rawDesc), len(file_carillon_storage_v1_commands_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   38,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -137,6 +137,59 @@ func (CatchUp) EnumDescriptor() ([]byte, []int) {
 	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{1}
 }
 
+// CreateOutcome is what a create with a unique or debounce key did.
+type CreateOutcome int32
+
+const (
+	CreateOutcome_CREATE_OUTCOME_UNSPECIFIED CreateOutcome = 0
+	CreateOutcome_CREATE_OUTCOME_CREATED     CreateOutcome = 1
+	CreateOutcome_CREATE_OUTCOME_EXISTS      CreateOutcome = 2
+	CreateOutcome_CREATE_OUTCOME_REPLACED    CreateOutcome = 3
+)
+
+// Enum value maps for CreateOutcome.
+var (
+	CreateOutcome_name = map[int32]string{
+		0: "CREATE_OUTCOME_UNSPECIFIED",
+		1: "CREATE_OUTCOME_CREATED",
+		2: "CREATE_OUTCOME_EXISTS",
+		3: "CREATE_OUTCOME_REPLACED",
+	}
+	CreateOutcome_value = map[string]int32{
+		"CREATE_OUTCOME_UNSPECIFIED": 0,
+		"CREATE_OUTCOME_CREATED":     1,
+		"CREATE_OUTCOME_EXISTS":      2,
+		"CREATE_OUTCOME_REPLACED":    3,
+	}
+)
+
+func (x CreateOutcome) Enum() *CreateOutcome {
+	p := new(CreateOutcome)
+	*p = x
+	return p
+}
+
+func (x CreateOutcome) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (CreateOutcome) Descriptor() protoreflect.EnumDescriptor {
+	return file_carillon_storage_v1_records_proto_enumTypes[2].Descriptor()
+}
+
+func (CreateOutcome) Type() protoreflect.EnumType {
+	return &file_carillon_storage_v1_records_proto_enumTypes[2]
+}
+
+func (x CreateOutcome) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use CreateOutcome.Descriptor instead.
+func (CreateOutcome) EnumDescriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{2}
+}
+
 type PutOutcome int32
 
 const (
@@ -173,11 +226,11 @@ func (x PutOutcome) String() string {
 }
 
 func (PutOutcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[2].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[3].Descriptor()
 }
 
 func (PutOutcome) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[2]
+	return &file_carillon_storage_v1_records_proto_enumTypes[3]
 }
 
 func (x PutOutcome) Number() protoreflect.EnumNumber {
@@ -186,7 +239,7 @@ func (x PutOutcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PutOutcome.Descriptor instead.
 func (PutOutcome) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{2}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{3}
 }
 
 type Overlap int32
@@ -231,11 +284,11 @@ func (x Overlap) String() string {
 }
 
 func (Overlap) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[3].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[4].Descriptor()
 }
 
 func (Overlap) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[3]
+	return &file_carillon_storage_v1_records_proto_enumTypes[4]
 }
 
 func (x Overlap) Number() protoreflect.EnumNumber {
@@ -244,7 +297,7 @@ func (x Overlap) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Overlap.Descriptor instead.
 func (Overlap) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{3}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{4}
 }
 
 type ExecutionKind int32
@@ -283,11 +336,11 @@ func (x ExecutionKind) String() string {
 }
 
 func (ExecutionKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[4].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[5].Descriptor()
 }
 
 func (ExecutionKind) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[4]
+	return &file_carillon_storage_v1_records_proto_enumTypes[5]
 }
 
 func (x ExecutionKind) Number() protoreflect.EnumNumber {
@@ -296,7 +349,7 @@ func (x ExecutionKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ExecutionKind.Descriptor instead.
 func (ExecutionKind) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{4}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{5}
 }
 
 type ExecutionState int32
@@ -356,11 +409,11 @@ func (x ExecutionState) String() string {
 }
 
 func (ExecutionState) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[5].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[6].Descriptor()
 }
 
 func (ExecutionState) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[5]
+	return &file_carillon_storage_v1_records_proto_enumTypes[6]
 }
 
 func (x ExecutionState) Number() protoreflect.EnumNumber {
@@ -369,7 +422,7 @@ func (x ExecutionState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ExecutionState.Descriptor instead.
 func (ExecutionState) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{5}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{6}
 }
 
 type Outcome int32
@@ -389,6 +442,8 @@ const (
 	Outcome_OUTCOME_CANCELLED Outcome = 7
 	// Reported under a token that was no longer valid; recorded, not applied.
 	Outcome_OUTCOME_LATE Outcome = 8
+	// Level 2. The attempt reached its time limit.
+	Outcome_OUTCOME_TIMED_OUT Outcome = 9
 )
 
 // Enum value maps for Outcome.
@@ -403,6 +458,7 @@ var (
 		6: "OUTCOME_LOST",
 		7: "OUTCOME_CANCELLED",
 		8: "OUTCOME_LATE",
+		9: "OUTCOME_TIMED_OUT",
 	}
 	Outcome_value = map[string]int32{
 		"OUTCOME_UNSPECIFIED":  0,
@@ -414,6 +470,7 @@ var (
 		"OUTCOME_LOST":         6,
 		"OUTCOME_CANCELLED":    7,
 		"OUTCOME_LATE":         8,
+		"OUTCOME_TIMED_OUT":    9,
 	}
 )
 
@@ -428,11 +485,11 @@ func (x Outcome) String() string {
 }
 
 func (Outcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[6].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[7].Descriptor()
 }
 
 func (Outcome) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[6]
+	return &file_carillon_storage_v1_records_proto_enumTypes[7]
 }
 
 func (x Outcome) Number() protoreflect.EnumNumber {
@@ -441,7 +498,7 @@ func (x Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outcome.Descriptor instead.
 func (Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{6}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{7}
 }
 
 type TaskKind int32
@@ -454,6 +511,9 @@ const (
 	// Resumes the parked jobs and paused executions to which no pause applies any longer.
 	TaskKind_TASK_KIND_RELEASE  TaskKind = 4
 	TaskKind_TASK_KIND_BACKFILL TaskKind = 10
+	// Level 2.
+	TaskKind_TASK_KIND_CANCEL_EXECUTIONS TaskKind = 11
+	TaskKind_TASK_KIND_DELETE_JOBS       TaskKind = 12
 )
 
 // Enum value maps for TaskKind.
@@ -465,14 +525,18 @@ var (
 		3:  "TASK_KIND_PURGE_DEAD",
 		4:  "TASK_KIND_RELEASE",
 		10: "TASK_KIND_BACKFILL",
+		11: "TASK_KIND_CANCEL_EXECUTIONS",
+		12: "TASK_KIND_DELETE_JOBS",
 	}
 	TaskKind_value = map[string]int32{
-		"TASK_KIND_UNSPECIFIED":   0,
-		"TASK_KIND_DELETE_TENANT": 1,
-		"TASK_KIND_REQUEUE_DEAD":  2,
-		"TASK_KIND_PURGE_DEAD":    3,
-		"TASK_KIND_RELEASE":       4,
-		"TASK_KIND_BACKFILL":      10,
+		"TASK_KIND_UNSPECIFIED":       0,
+		"TASK_KIND_DELETE_TENANT":     1,
+		"TASK_KIND_REQUEUE_DEAD":      2,
+		"TASK_KIND_PURGE_DEAD":        3,
+		"TASK_KIND_RELEASE":           4,
+		"TASK_KIND_BACKFILL":          10,
+		"TASK_KIND_CANCEL_EXECUTIONS": 11,
+		"TASK_KIND_DELETE_JOBS":       12,
 	}
 )
 
@@ -487,11 +551,11 @@ func (x TaskKind) String() string {
 }
 
 func (TaskKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[7].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[8].Descriptor()
 }
 
 func (TaskKind) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[7]
+	return &file_carillon_storage_v1_records_proto_enumTypes[8]
 }
 
 func (x TaskKind) Number() protoreflect.EnumNumber {
@@ -500,7 +564,7 @@ func (x TaskKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TaskKind.Descriptor instead.
 func (TaskKind) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{7}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{8}
 }
 
 // DeadReason is why an execution is a dead letter. It is not stored but derived from the attempts.
@@ -539,11 +603,11 @@ func (x DeadReason) String() string {
 }
 
 func (DeadReason) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[8].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[9].Descriptor()
 }
 
 func (DeadReason) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[8]
+	return &file_carillon_storage_v1_records_proto_enumTypes[9]
 }
 
 func (x DeadReason) Number() protoreflect.EnumNumber {
@@ -552,7 +616,7 @@ func (x DeadReason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DeadReason.Descriptor instead.
 func (DeadReason) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{8}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{9}
 }
 
 type EventType int32
@@ -589,6 +653,8 @@ const (
 	EventType_EVENT_TYPE_SNOOZED      EventType = 35
 	// Replaces DEAD for a poisoned execution.
 	EventType_EVENT_TYPE_POISONED EventType = 36
+	// Level 2. Replaces LOST for an attempt that reached its time limit.
+	EventType_EVENT_TYPE_TIMED_OUT EventType = 37
 	// The queue, tenant or rule pause named by subject has begun or ended in this shard.
 	EventType_EVENT_TYPE_PAUSE_BEGAN EventType = 40
 	EventType_EVENT_TYPE_PAUSE_ENDED EventType = 41
@@ -624,6 +690,7 @@ var (
 		34: "EVENT_TYPE_PURGED",
 		35: "EVENT_TYPE_SNOOZED",
 		36: "EVENT_TYPE_POISONED",
+		37: "EVENT_TYPE_TIMED_OUT",
 		40: "EVENT_TYPE_PAUSE_BEGAN",
 		41: "EVENT_TYPE_PAUSE_ENDED",
 	}
@@ -655,6 +722,7 @@ var (
 		"EVENT_TYPE_PURGED":           34,
 		"EVENT_TYPE_SNOOZED":          35,
 		"EVENT_TYPE_POISONED":         36,
+		"EVENT_TYPE_TIMED_OUT":        37,
 		"EVENT_TYPE_PAUSE_BEGAN":      40,
 		"EVENT_TYPE_PAUSE_ENDED":      41,
 	}
@@ -671,11 +739,11 @@ func (x EventType) String() string {
 }
 
 func (EventType) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[9].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[10].Descriptor()
 }
 
 func (EventType) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[9]
+	return &file_carillon_storage_v1_records_proto_enumTypes[10]
 }
 
 func (x EventType) Number() protoreflect.EnumNumber {
@@ -684,7 +752,7 @@ func (x EventType) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EventType.Descriptor instead.
 func (EventType) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{9}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{10}
 }
 
 // KeyValue is one label or header; lists of them are sorted by key.
@@ -1129,7 +1197,9 @@ type RetryPolicy struct {
 	MaxDelayMs        int64                  `protobuf:"varint,4,opt,name=max_delay_ms,json=maxDelayMs,proto3" json:"max_delay_ms,omitempty"`
 	JitterThousandths uint32                 `protobuf:"varint,5,opt,name=jitter_thousandths,json=jitterThousandths,proto3" json:"jitter_thousandths,omitempty"`
 	// The number of consecutive lost leases that makes an execution poisoned. 0 means never.
-	MaxLost       uint32 `protobuf:"varint,6,opt,name=max_lost,json=maxLost,proto3" json:"max_lost,omitempty"`
+	MaxLost uint32 `protobuf:"varint,6,opt,name=max_lost,json=maxLost,proto3" json:"max_lost,omitempty"`
+	// Level 2. The time limit for all attempts together. 0 means no limit.
+	MaxElapsedMs  int64 `protobuf:"varint,7,opt,name=max_elapsed_ms,json=maxElapsedMs,proto3" json:"max_elapsed_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1206,6 +1276,13 @@ func (x *RetryPolicy) GetMaxLost() uint32 {
 	return 0
 }
 
+func (x *RetryPolicy) GetMaxElapsedMs() int64 {
+	if x != nil {
+		return x.MaxElapsedMs
+	}
+	return 0
+}
+
 // Template is the copy of a job's settings that an execution is created with.
 type Template struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -1223,10 +1300,12 @@ type Template struct {
 	StartDeadlineMs int64 `protobuf:"varint,10,opt,name=start_deadline_ms,json=startDeadlineMs,proto3" json:"start_deadline_ms,omitempty"`
 	RetentionMs     int64 `protobuf:"varint,11,opt,name=retention_ms,json=retentionMs,proto3" json:"retention_ms,omitempty"`
 	// Set if the payload is in a blob row: the job version at which it was written, and its length.
-	BlobVersion   uint64 `protobuf:"varint,12,opt,name=blob_version,json=blobVersion,proto3" json:"blob_version,omitempty"`
-	BlobSize      uint64 `protobuf:"varint,13,opt,name=blob_size,json=blobSize,proto3" json:"blob_size,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	BlobVersion uint64 `protobuf:"varint,12,opt,name=blob_version,json=blobVersion,proto3" json:"blob_version,omitempty"`
+	BlobSize    uint64 `protobuf:"varint,13,opt,name=blob_size,json=blobSize,proto3" json:"blob_size,omitempty"`
+	// Level 2. The time limit for one attempt. 0 selects the queue's.
+	AttemptTimeoutMs int64 `protobuf:"varint,14,opt,name=attempt_timeout_ms,json=attemptTimeoutMs,proto3" json:"attempt_timeout_ms,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Template) Reset() {
@@ -1350,6 +1429,13 @@ func (x *Template) GetBlobSize() uint64 {
 	return 0
 }
 
+func (x *Template) GetAttemptTimeoutMs() int64 {
+	if x != nil {
+		return x.AttemptTimeoutMs
+	}
+	return 0
+}
+
 // Job is a job's row. A recurring or paused job keeps its template here. A one-shot job's template is in its
 // execution's row for the whole life of that execution.
 type Job struct {
@@ -1419,7 +1505,12 @@ type Job struct {
 	// job's own.
 	HeldRule CatchUp `protobuf:"varint,42,opt,name=held_rule,json=heldRule,proto3,enum=carillon.storage.v1.CatchUp" json:"held_rule,omitempty"`
 	// The hash of the definition in the last PutJob. Cleared when the job is changed in another way.
-	PutHash       []byte `protobuf:"bytes,50,opt,name=put_hash,json=putHash,proto3" json:"put_hash,omitempty"`
+	PutHash []byte `protobuf:"bytes,50,opt,name=put_hash,json=putHash,proto3" json:"put_hash,omitempty"`
+	// Level 2. The key that the job was created with, if any.
+	UniqueKey   string `protobuf:"bytes,61,opt,name=unique_key,json=uniqueKey,proto3" json:"unique_key,omitempty"`
+	DebounceKey string `protobuf:"bytes,62,opt,name=debounce_key,json=debounceKey,proto3" json:"debounce_key,omitempty"`
+	// Level 2. The overlap policy also covers triggers and earlier incarnations.
+	StrictOverlap bool `protobuf:"varint,63,opt,name=strict_overlap,json=strictOverlap,proto3" json:"strict_overlap,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1718,6 +1809,27 @@ func (x *Job) GetPutHash() []byte {
 		return x.PutHash
 	}
 	return nil
+}
+
+func (x *Job) GetUniqueKey() string {
+	if x != nil {
+		return x.UniqueKey
+	}
+	return ""
+}
+
+func (x *Job) GetDebounceKey() string {
+	if x != nil {
+		return x.DebounceKey
+	}
+	return ""
+}
+
+func (x *Job) GetStrictOverlap() bool {
+	if x != nil {
+		return x.StrictOverlap
+	}
+	return false
 }
 
 // ZoneChange records that new time zone data moved a cron job's times.
@@ -2033,8 +2145,12 @@ type Execution struct {
 	// The last 10 requeues that carried a DeadLetterOrder, and their total number.
 	Requeues      []*Requeue `protobuf:"bytes,40,rep,name=requeues,proto3" json:"requeues,omitempty"`
 	RequeuesTotal uint64     `protobuf:"varint,41,opt,name=requeues_total,json=requeuesTotal,proto3" json:"requeues_total,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Level 2. When the current attempt times out, or 0.
+	AttemptDeadlineMs int64 `protobuf:"varint,42,opt,name=attempt_deadline_ms,json=attemptDeadlineMs,proto3" json:"attempt_deadline_ms,omitempty"`
+	// Level 2. When the first attempt after the last requeue started. Set only if the retry policy has max_elapsed_ms.
+	BudgetStartedMs int64 `protobuf:"varint,43,opt,name=budget_started_ms,json=budgetStartedMs,proto3" json:"budget_started_ms,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Execution) Reset() {
@@ -2301,6 +2417,20 @@ func (x *Execution) GetRequeues() []*Requeue {
 func (x *Execution) GetRequeuesTotal() uint64 {
 	if x != nil {
 		return x.RequeuesTotal
+	}
+	return 0
+}
+
+func (x *Execution) GetAttemptDeadlineMs() int64 {
+	if x != nil {
+		return x.AttemptDeadlineMs
+	}
+	return 0
+}
+
+func (x *Execution) GetBudgetStartedMs() int64 {
+	if x != nil {
+		return x.BudgetStartedMs
 	}
 	return 0
 }
@@ -2606,7 +2736,14 @@ type IdempotencyRecord struct {
 	// Set for a requeue that changed something.
 	Order *DeadLetterOrder `protobuf:"bytes,10,opt,name=order,proto3" json:"order,omitempty"`
 	// Set for a requeue or purge if the execution was not a dead letter.
-	PassedOver    bool `protobuf:"varint,11,opt,name=passed_over,json=passedOver,proto3" json:"passed_over,omitempty"`
+	PassedOver bool `protobuf:"varint,11,opt,name=passed_over,json=passedOver,proto3" json:"passed_over,omitempty"`
+	// Level 2. The receipt of a create with a unique or debounce key.
+	JobId         string        `protobuf:"bytes,12,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
+	Create        CreateOutcome `protobuf:"varint,13,opt,name=create,proto3,enum=carillon.storage.v1.CreateOutcome" json:"create,omitempty"`
+	Incarnation   uint64        `protobuf:"varint,14,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	Version       uint64        `protobuf:"varint,15,opt,name=version,proto3" json:"version,omitempty"`
+	CreatedMs     int64         `protobuf:"varint,16,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
+	FirstMs       int64         `protobuf:"varint,17,opt,name=first_ms,json=firstMs,proto3" json:"first_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2697,6 +2834,48 @@ func (x *IdempotencyRecord) GetPassedOver() bool {
 	return false
 }
 
+func (x *IdempotencyRecord) GetJobId() string {
+	if x != nil {
+		return x.JobId
+	}
+	return ""
+}
+
+func (x *IdempotencyRecord) GetCreate() CreateOutcome {
+	if x != nil {
+		return x.Create
+	}
+	return CreateOutcome_CREATE_OUTCOME_UNSPECIFIED
+}
+
+func (x *IdempotencyRecord) GetIncarnation() uint64 {
+	if x != nil {
+		return x.Incarnation
+	}
+	return 0
+}
+
+func (x *IdempotencyRecord) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *IdempotencyRecord) GetCreatedMs() int64 {
+	if x != nil {
+		return x.CreatedMs
+	}
+	return 0
+}
+
+func (x *IdempotencyRecord) GetFirstMs() int64 {
+	if x != nil {
+		return x.FirstMs
+	}
+	return 0
+}
+
 // Meta is the shard's own row, written with every entry.
 type Meta struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2748,6 +2927,8 @@ type Meta struct {
 	Parked uint64 `protobuf:"varint,40,opt,name=parked,proto3" json:"parked,omitempty"`
 	// The part of dead_total that was poisoned.
 	PoisonedTotal uint64 `protobuf:"varint,50,opt,name=poisoned_total,json=poisonedTotal,proto3" json:"poisoned_total,omitempty"`
+	// Level 2. The number of attempts that timed out.
+	TimedOutTotal uint64 `protobuf:"varint,51,opt,name=timed_out_total,json=timedOutTotal,proto3" json:"timed_out_total,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3027,6 +3208,13 @@ func (x *Meta) GetPoisonedTotal() uint64 {
 	return 0
 }
 
+func (x *Meta) GetTimedOutTotal() uint64 {
+	if x != nil {
+		return x.TimedOutTotal
+	}
+	return 0
+}
+
 // QueueSettings, like TenantSettings and PauseRule, is stored in etcd and delivered to every shard as a command.
 type QueueSettings struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -3050,9 +3238,11 @@ type QueueSettings struct {
 	// Unset: none.
 	Limits *Limits `protobuf:"bytes,30,opt,name=limits,proto3" json:"limits,omitempty"`
 	// New work is shed once an execution in the queue has been ready for this long. 0 means never.
-	ShedAfterMs   int64 `protobuf:"varint,41,opt,name=shed_after_ms,json=shedAfterMs,proto3" json:"shed_after_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ShedAfterMs int64 `protobuf:"varint,41,opt,name=shed_after_ms,json=shedAfterMs,proto3" json:"shed_after_ms,omitempty"`
+	// Level 2. The attempt timeout of jobs that have none of their own. 0 means no limit.
+	AttemptTimeoutMs int64 `protobuf:"varint,42,opt,name=attempt_timeout_ms,json=attemptTimeoutMs,proto3" json:"attempt_timeout_ms,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *QueueSettings) Reset() {
@@ -3186,6 +3376,13 @@ func (x *QueueSettings) GetLimits() *Limits {
 func (x *QueueSettings) GetShedAfterMs() int64 {
 	if x != nil {
 		return x.ShedAfterMs
+	}
+	return 0
+}
+
+func (x *QueueSettings) GetAttemptTimeoutMs() int64 {
+	if x != nil {
+		return x.AttemptTimeoutMs
 	}
 	return 0
 }
@@ -4249,9 +4446,14 @@ type Task struct {
 	EndedOrder uint64    `protobuf:"varint,11,opt,name=ended_order,json=endedOrder,proto3" json:"ended_order,omitempty"`
 	Backfill   *Backfill `protobuf:"bytes,20,opt,name=backfill,proto3" json:"backfill,omitempty"`
 	// REQUEUE_DEAD and PURGE_DEAD. Without its payload once the task has finished.
-	Order         *DeadLetterOrder `protobuf:"bytes,30,opt,name=order,proto3" json:"order,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Order *DeadLetterOrder `protobuf:"bytes,30,opt,name=order,proto3" json:"order,omitempty"`
+	// CANCEL_EXECUTIONS and DELETE_JOBS: the fields of StartTask, and the shard's last incarnation when the task started.
+	// Later jobs do not match.
+	DryRun          bool   `protobuf:"varint,31,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	Reason          string `protobuf:"bytes,32,opt,name=reason,proto3" json:"reason,omitempty"`
+	LastIncarnation uint64 `protobuf:"varint,33,opt,name=last_incarnation,json=lastIncarnation,proto3" json:"last_incarnation,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Task) Reset() {
@@ -4373,6 +4575,27 @@ func (x *Task) GetOrder() *DeadLetterOrder {
 		return x.Order
 	}
 	return nil
+}
+
+func (x *Task) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+func (x *Task) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Task) GetLastIncarnation() uint64 {
+	if x != nil {
+		return x.LastIncarnation
+	}
+	return 0
 }
 
 // Backfill holds the parameters and progress of a backfill task.
@@ -4539,7 +4762,9 @@ type Filter struct {
 	// Only jobs with all of these labels.
 	Labels []*LabelSelector `protobuf:"bytes,6,rep,name=labels,proto3" json:"labels,omitempty"`
 	// Only dead letters with this reason.
-	Reason        DeadReason `protobuf:"varint,7,opt,name=reason,proto3,enum=carillon.storage.v1.DeadReason" json:"reason,omitempty"`
+	Reason DeadReason `protobuf:"varint,7,opt,name=reason,proto3,enum=carillon.storage.v1.DeadReason" json:"reason,omitempty"`
+	// Level 2. Only jobs whose id has this prefix.
+	IdPrefix      string `protobuf:"bytes,8,opt,name=id_prefix,json=idPrefix,proto3" json:"id_prefix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4621,6 +4846,13 @@ func (x *Filter) GetReason() DeadReason {
 		return x.Reason
 	}
 	return DeadReason_DEAD_REASON_UNSPECIFIED
+}
+
+func (x *Filter) GetIdPrefix() string {
+	if x != nil {
+		return x.IdPrefix
+	}
+	return ""
 }
 
 // Event is one transition. Its id is (shard, offset of its record, position in the record).
@@ -5055,7 +5287,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\bdelay_ms\x18\x04 \x01(\x03R\adelayMs\x12\x1b\n" +
 	"\tspread_ms\x18\x05 \x01(\x03R\bspreadMs\x12\x1b\n" +
 	"\toffset_ms\x18\x06 \x01(\x03R\boffsetMs\x12)\n" +
-	"\x11max_fires_per_day\x18\a \x01(\rR\x0emaxFiresPerDay\"\xf1\x01\n" +
+	"\x11max_fires_per_day\x18\a \x01(\rR\x0emaxFiresPerDay\"\x97\x02\n" +
 	"\vRetryPolicy\x12!\n" +
 	"\fmax_attempts\x18\x01 \x01(\rR\vmaxAttempts\x12$\n" +
 	"\x0efirst_delay_ms\x18\x02 \x01(\x03R\ffirstDelayMs\x12-\n" +
@@ -5063,7 +5295,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\fmax_delay_ms\x18\x04 \x01(\x03R\n" +
 	"maxDelayMs\x12-\n" +
 	"\x12jitter_thousandths\x18\x05 \x01(\rR\x11jitterThousandths\x12\x19\n" +
-	"\bmax_lost\x18\x06 \x01(\rR\amaxLost\"\xd8\x03\n" +
+	"\bmax_lost\x18\x06 \x01(\rR\amaxLost\x12$\n" +
+	"\x0emax_elapsed_ms\x18\a \x01(\x03R\fmaxElapsedMs\"\x86\x04\n" +
 	"\bTemplate\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x1a\n" +
 	"\bpriority\x18\x02 \x01(\rR\bpriority\x12!\n" +
@@ -5079,7 +5312,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	" \x01(\x03R\x0fstartDeadlineMs\x12!\n" +
 	"\fretention_ms\x18\v \x01(\x03R\vretentionMs\x12!\n" +
 	"\fblob_version\x18\f \x01(\x04R\vblobVersion\x12\x1b\n" +
-	"\tblob_size\x18\r \x01(\x04R\bblobSize\"\xb1\v\n" +
+	"\tblob_size\x18\r \x01(\x04R\bblobSize\x12,\n" +
+	"\x12attempt_timeout_ms\x18\x0e \x01(\x03R\x10attemptTimeoutMs\"\x9a\f\n" +
 	"\x03Job\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x123\n" +
@@ -5126,7 +5360,11 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x05pause\x18( \x01(\v2\x1a.carillon.storage.v1.PauseR\x05pause\x12\x16\n" +
 	"\x06parked\x18) \x01(\bR\x06parked\x129\n" +
 	"\theld_rule\x18* \x01(\x0e2\x1c.carillon.storage.v1.CatchUpR\bheldRule\x12\x19\n" +
-	"\bput_hash\x182 \x01(\fR\aputHash\"\xad\x01\n" +
+	"\bput_hash\x182 \x01(\fR\aputHash\x12\x1d\n" +
+	"\n" +
+	"unique_key\x18= \x01(\tR\tuniqueKey\x12!\n" +
+	"\fdebounce_key\x18> \x01(\tR\vdebounceKey\x12%\n" +
+	"\x0estrict_overlap\x18? \x01(\bR\rstrictOverlap\"\xad\x01\n" +
 	"\n" +
 	"ZoneChange\x12!\n" +
 	"\ffrom_version\x18\x01 \x01(\tR\vfromVersion\x12\x1d\n" +
@@ -5151,7 +5389,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x1c.carillon.storage.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x12\x16\n" +
 	"\x06digest\x18\b \x01(\x06R\x06digest\x129\n" +
-	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\x98\t\n" +
+	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xf4\t\n" +
 	"\tExecution\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12 \n" +
@@ -5193,7 +5431,9 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x06blocks\x18\x1f \x01(\bR\x06blocks\x12\x12\n" +
 	"\x04late\x18  \x01(\bR\x04late\x128\n" +
 	"\brequeues\x18( \x03(\v2\x1c.carillon.storage.v1.RequeueR\brequeues\x12%\n" +
-	"\x0erequeues_total\x18) \x01(\x04R\rrequeuesTotal\"\xec\x01\n" +
+	"\x0erequeues_total\x18) \x01(\x04R\rrequeuesTotal\x12.\n" +
+	"\x13attempt_deadline_ms\x18* \x01(\x03R\x11attemptDeadlineMs\x12*\n" +
+	"\x11budget_started_ms\x18+ \x01(\x03R\x0fbudgetStartedMs\"\xec\x01\n" +
 	"\aRequeue\x12\x13\n" +
 	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x0e\n" +
@@ -5223,7 +5463,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x05count\x18\x03 \x01(\x04R\x05count\x12\x10\n" +
 	"\x03why\x18\x04 \x01(\tR\x03why\x12\x1f\n" +
 	"\vrecorded_ms\x18\x05 \x01(\x03R\n" +
-	"recordedMs\"\xbf\x02\n" +
+	"recordedMs\"\x88\x04\n" +
 	"\x11IdempotencyRecord\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x1f\n" +
 	"\vrecorded_ms\x18\x02 \x01(\x03R\n" +
@@ -5235,7 +5475,14 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x05order\x18\n" +
 	" \x01(\v2$.carillon.storage.v1.DeadLetterOrderR\x05order\x12\x1f\n" +
 	"\vpassed_over\x18\v \x01(\bR\n" +
-	"passedOver\"\xe7\b\n" +
+	"passedOver\x12\x15\n" +
+	"\x06job_id\x18\f \x01(\tR\x05jobId\x12:\n" +
+	"\x06create\x18\r \x01(\x0e2\".carillon.storage.v1.CreateOutcomeR\x06create\x12 \n" +
+	"\vincarnation\x18\x0e \x01(\x04R\vincarnation\x12\x18\n" +
+	"\aversion\x18\x0f \x01(\x04R\aversion\x12\x1d\n" +
+	"\n" +
+	"created_ms\x18\x10 \x01(\x03R\tcreatedMs\x12\x19\n" +
+	"\bfirst_ms\x18\x11 \x01(\x03R\afirstMs\"\x8f\t\n" +
 	"\x04Meta\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x1f\n" +
 	"\vleader_term\x18\x02 \x01(\x04R\n" +
@@ -5281,7 +5528,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\vzone_target\x18\x1e \x01(\tR\n" +
 	"zoneTarget\x12\x16\n" +
 	"\x06parked\x18( \x01(\x04R\x06parked\x12%\n" +
-	"\x0epoisoned_total\x182 \x01(\x04R\rpoisonedTotal\"\xba\x04\n" +
+	"\x0epoisoned_total\x182 \x01(\x04R\rpoisonedTotal\x12&\n" +
+	"\x0ftimed_out_total\x183 \x01(\x04R\rtimedOutTotal\"\xe8\x04\n" +
 	"\rQueueSettings\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -5300,7 +5548,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x06shares\x18\f \x01(\v2#.carillon.storage.v1.PrioritySharesR\x06shares\x12\x1a\n" +
 	"\bdraining\x18( \x01(\bR\bdraining\x123\n" +
 	"\x06limits\x18\x1e \x01(\v2\x1b.carillon.storage.v1.LimitsR\x06limits\x12\"\n" +
-	"\rshed_after_ms\x18) \x01(\x03R\vshedAfterMs\"g\n" +
+	"\rshed_after_ms\x18) \x01(\x03R\vshedAfterMs\x12,\n" +
+	"\x12attempt_timeout_ms\x18* \x01(\x03R\x10attemptTimeoutMs\"g\n" +
 	"\x0ePriorityShares\x12\x18\n" +
 	"\aweights\x18\x01 \x03(\rR\aweights\x12\x16\n" +
 	"\x06strict\x18\x02 \x01(\bR\x06strict\x12#\n" +
@@ -5393,7 +5642,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\rLabelSelector\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\x12\x1b\n" +
-	"\tany_value\x18\x03 \x01(\bR\banyValue\"\xfc\x03\n" +
+	"\tany_value\x18\x03 \x01(\bR\banyValue\"\xd8\x04\n" +
 	"\x04Task\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x121\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x1d.carillon.storage.v1.TaskKindR\x04kind\x123\n" +
@@ -5413,7 +5662,10 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\vended_order\x18\v \x01(\x04R\n" +
 	"endedOrder\x129\n" +
 	"\bbackfill\x18\x14 \x01(\v2\x1d.carillon.storage.v1.BackfillR\bbackfill\x12:\n" +
-	"\x05order\x18\x1e \x01(\v2$.carillon.storage.v1.DeadLetterOrderR\x05order\"\x96\x03\n" +
+	"\x05order\x18\x1e \x01(\v2$.carillon.storage.v1.DeadLetterOrderR\x05order\x12\x17\n" +
+	"\adry_run\x18\x1f \x01(\bR\x06dryRun\x12\x16\n" +
+	"\x06reason\x18  \x01(\tR\x06reason\x12)\n" +
+	"\x10last_incarnation\x18! \x01(\x04R\x0flastIncarnation\"\x96\x03\n" +
 	"\bBackfill\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04hash\x18\x02 \x01(\fR\x04hash\x12 \n" +
@@ -5430,7 +5682,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
 	"pending_ms\x18\f \x03(\x03R\tpendingMs\x12\x17\n" +
 	"\alive_ms\x18\r \x01(\x03R\x06liveMs\x12\x1c\n" +
-	"\tcancelled\x18\x0e \x01(\bR\tcancelled\"\x86\x02\n" +
+	"\tcancelled\x18\x0e \x01(\bR\tcancelled\"\xa3\x02\n" +
 	"\x06Filter\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x15\n" +
@@ -5438,7 +5690,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\tbefore_ms\x18\x04 \x01(\x03R\bbeforeMs\x12%\n" +
 	"\x0eerror_contains\x18\x05 \x01(\tR\rerrorContains\x12:\n" +
 	"\x06labels\x18\x06 \x03(\v2\".carillon.storage.v1.LabelSelectorR\x06labels\x127\n" +
-	"\x06reason\x18\a \x01(\x0e2\x1f.carillon.storage.v1.DeadReasonR\x06reason\"\x87\x04\n" +
+	"\x06reason\x18\a \x01(\x0e2\x1f.carillon.storage.v1.DeadReasonR\x06reason\x12\x1b\n" +
+	"\tid_prefix\x18\b \x01(\tR\bidPrefix\"\x87\x04\n" +
 	"\x05Event\x122\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x1e.carillon.storage.v1.EventTypeR\x04type\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +
@@ -5493,7 +5746,12 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x14CATCH_UP_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rCATCH_UP_NONE\x10\x01\x12\x13\n" +
 	"\x0fCATCH_UP_LATEST\x10\x02\x12\x10\n" +
-	"\fCATCH_UP_ALL\x10\x03*v\n" +
+	"\fCATCH_UP_ALL\x10\x03*\x83\x01\n" +
+	"\rCreateOutcome\x12\x1e\n" +
+	"\x1aCREATE_OUTCOME_UNSPECIFIED\x10\x00\x12\x1a\n" +
+	"\x16CREATE_OUTCOME_CREATED\x10\x01\x12\x19\n" +
+	"\x15CREATE_OUTCOME_EXISTS\x10\x02\x12\x1b\n" +
+	"\x17CREATE_OUTCOME_REPLACED\x10\x03*v\n" +
 	"\n" +
 	"PutOutcome\x12\x1b\n" +
 	"\x17PUT_OUTCOME_UNSPECIFIED\x10\x00\x12\x17\n" +
@@ -5522,7 +5780,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x14EXECUTION_STATE_DEAD\x10\x06\x12\x1d\n" +
 	"\x19EXECUTION_STATE_CANCELLED\x10\a\x12\x1b\n" +
 	"\x17EXECUTION_STATE_EXPIRED\x10\b\x12\x1b\n" +
-	"\x17EXECUTION_STATE_SKIPPED\x10\t*\xcd\x01\n" +
+	"\x17EXECUTION_STATE_SKIPPED\x10\t*\xe4\x01\n" +
 	"\aOutcome\x12\x17\n" +
 	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11OUTCOME_SUCCEEDED\x10\x01\x12\x12\n" +
@@ -5532,7 +5790,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x10OUTCOME_RELEASED\x10\x05\x12\x10\n" +
 	"\fOUTCOME_LOST\x10\x06\x12\x15\n" +
 	"\x11OUTCOME_CANCELLED\x10\a\x12\x10\n" +
-	"\fOUTCOME_LATE\x10\b*\xa7\x01\n" +
+	"\fOUTCOME_LATE\x10\b\x12\x15\n" +
+	"\x11OUTCOME_TIMED_OUT\x10\t*\xe3\x01\n" +
 	"\bTaskKind\x12\x19\n" +
 	"\x15TASK_KIND_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17TASK_KIND_DELETE_TENANT\x10\x01\x12\x1a\n" +
@@ -5540,12 +5799,14 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x14TASK_KIND_PURGE_DEAD\x10\x03\x12\x15\n" +
 	"\x11TASK_KIND_RELEASE\x10\x04\x12\x16\n" +
 	"\x12TASK_KIND_BACKFILL\x10\n" +
-	"*[\n" +
+	"\x12\x1f\n" +
+	"\x1bTASK_KIND_CANCEL_EXECUTIONS\x10\v\x12\x19\n" +
+	"\x15TASK_KIND_DELETE_JOBS\x10\f*[\n" +
 	"\n" +
 	"DeadReason\x12\x1b\n" +
 	"\x17DEAD_REASON_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12DEAD_REASON_FAILED\x10\x01\x12\x18\n" +
-	"\x14DEAD_REASON_POISONED\x10\x02*\xfb\x05\n" +
+	"\x14DEAD_REASON_POISONED\x10\x02*\x95\x06\n" +
 	"\tEventType\x12\x1a\n" +
 	"\x16EVENT_TYPE_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16EVENT_TYPE_JOB_CREATED\x10\x01\x12\x1a\n" +
@@ -5573,7 +5834,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x13EVENT_TYPE_REQUEUED\x10!\x12\x15\n" +
 	"\x11EVENT_TYPE_PURGED\x10\"\x12\x16\n" +
 	"\x12EVENT_TYPE_SNOOZED\x10#\x12\x17\n" +
-	"\x13EVENT_TYPE_POISONED\x10$\x12\x1a\n" +
+	"\x13EVENT_TYPE_POISONED\x10$\x12\x18\n" +
+	"\x14EVENT_TYPE_TIMED_OUT\x10%\x12\x1a\n" +
 	"\x16EVENT_TYPE_PAUSE_BEGAN\x10(\x12\x1a\n" +
 	"\x16EVENT_TYPE_PAUSE_ENDED\x10)BLZJgithub.com/carillon-scheduler/carillon/proto/carillon/storage/v1;storagev1b\x06proto3"
 
@@ -5589,113 +5851,115 @@ func file_carillon_storage_v1_records_proto_rawDescGZIP() []byte {
 	return file_carillon_storage_v1_records_proto_rawDescData
 }
 
-var file_carillon_storage_v1_records_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
+var file_carillon_storage_v1_records_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
 var file_carillon_storage_v1_records_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
 var file_carillon_storage_v1_records_proto_goTypes = []any{
 	(JobState)(0),             // 0: carillon.storage.v1.JobState
 	(CatchUp)(0),              // 1: carillon.storage.v1.CatchUp
-	(PutOutcome)(0),           // 2: carillon.storage.v1.PutOutcome
-	(Overlap)(0),              // 3: carillon.storage.v1.Overlap
-	(ExecutionKind)(0),        // 4: carillon.storage.v1.ExecutionKind
-	(ExecutionState)(0),       // 5: carillon.storage.v1.ExecutionState
-	(Outcome)(0),              // 6: carillon.storage.v1.Outcome
-	(TaskKind)(0),             // 7: carillon.storage.v1.TaskKind
-	(DeadReason)(0),           // 8: carillon.storage.v1.DeadReason
-	(EventType)(0),            // 9: carillon.storage.v1.EventType
-	(*KeyValue)(nil),          // 10: carillon.storage.v1.KeyValue
-	(*Every)(nil),             // 11: carillon.storage.v1.Every
-	(*Cron)(nil),              // 12: carillon.storage.v1.Cron
-	(*Horizon)(nil),           // 13: carillon.storage.v1.Horizon
-	(*Schedule)(nil),          // 14: carillon.storage.v1.Schedule
-	(*RetryPolicy)(nil),       // 15: carillon.storage.v1.RetryPolicy
-	(*Template)(nil),          // 16: carillon.storage.v1.Template
-	(*Job)(nil),               // 17: carillon.storage.v1.Job
-	(*ZoneChange)(nil),        // 18: carillon.storage.v1.ZoneChange
-	(*Pause)(nil),             // 19: carillon.storage.v1.Pause
-	(*Attempt)(nil),           // 20: carillon.storage.v1.Attempt
-	(*Execution)(nil),         // 21: carillon.storage.v1.Execution
-	(*Requeue)(nil),           // 22: carillon.storage.v1.Requeue
-	(*DeadLetterOrder)(nil),   // 23: carillon.storage.v1.DeadLetterOrder
-	(*RangeVerdict)(nil),      // 24: carillon.storage.v1.RangeVerdict
-	(*IdempotencyRecord)(nil), // 25: carillon.storage.v1.IdempotencyRecord
-	(*Meta)(nil),              // 26: carillon.storage.v1.Meta
-	(*QueueSettings)(nil),     // 27: carillon.storage.v1.QueueSettings
-	(*PriorityShares)(nil),    // 28: carillon.storage.v1.PriorityShares
-	(*TenantSettings)(nil),    // 29: carillon.storage.v1.TenantSettings
-	(*Quota)(nil),             // 30: carillon.storage.v1.Quota
-	(*Usage)(nil),             // 31: carillon.storage.v1.Usage
-	(*Limits)(nil),            // 32: carillon.storage.v1.Limits
-	(*Rate)(nil),              // 33: carillon.storage.v1.Rate
-	(*Permits)(nil),           // 34: carillon.storage.v1.Permits
-	(*Bucket)(nil),            // 35: carillon.storage.v1.Bucket
-	(*Grants)(nil),            // 36: carillon.storage.v1.Grants
-	(*Grant)(nil),             // 37: carillon.storage.v1.Grant
-	(*PauseRule)(nil),         // 38: carillon.storage.v1.PauseRule
-	(*LabelSelector)(nil),     // 39: carillon.storage.v1.LabelSelector
-	(*Task)(nil),              // 40: carillon.storage.v1.Task
-	(*Backfill)(nil),          // 41: carillon.storage.v1.Backfill
-	(*Filter)(nil),            // 42: carillon.storage.v1.Filter
-	(*Event)(nil),             // 43: carillon.storage.v1.Event
-	(*EventRecord)(nil),       // 44: carillon.storage.v1.EventRecord
-	(*AuditRecord)(nil),       // 45: carillon.storage.v1.AuditRecord
+	(CreateOutcome)(0),        // 2: carillon.storage.v1.CreateOutcome
+	(PutOutcome)(0),           // 3: carillon.storage.v1.PutOutcome
+	(Overlap)(0),              // 4: carillon.storage.v1.Overlap
+	(ExecutionKind)(0),        // 5: carillon.storage.v1.ExecutionKind
+	(ExecutionState)(0),       // 6: carillon.storage.v1.ExecutionState
+	(Outcome)(0),              // 7: carillon.storage.v1.Outcome
+	(TaskKind)(0),             // 8: carillon.storage.v1.TaskKind
+	(DeadReason)(0),           // 9: carillon.storage.v1.DeadReason
+	(EventType)(0),            // 10: carillon.storage.v1.EventType
+	(*KeyValue)(nil),          // 11: carillon.storage.v1.KeyValue
+	(*Every)(nil),             // 12: carillon.storage.v1.Every
+	(*Cron)(nil),              // 13: carillon.storage.v1.Cron
+	(*Horizon)(nil),           // 14: carillon.storage.v1.Horizon
+	(*Schedule)(nil),          // 15: carillon.storage.v1.Schedule
+	(*RetryPolicy)(nil),       // 16: carillon.storage.v1.RetryPolicy
+	(*Template)(nil),          // 17: carillon.storage.v1.Template
+	(*Job)(nil),               // 18: carillon.storage.v1.Job
+	(*ZoneChange)(nil),        // 19: carillon.storage.v1.ZoneChange
+	(*Pause)(nil),             // 20: carillon.storage.v1.Pause
+	(*Attempt)(nil),           // 21: carillon.storage.v1.Attempt
+	(*Execution)(nil),         // 22: carillon.storage.v1.Execution
+	(*Requeue)(nil),           // 23: carillon.storage.v1.Requeue
+	(*DeadLetterOrder)(nil),   // 24: carillon.storage.v1.DeadLetterOrder
+	(*RangeVerdict)(nil),      // 25: carillon.storage.v1.RangeVerdict
+	(*IdempotencyRecord)(nil), // 26: carillon.storage.v1.IdempotencyRecord
+	(*Meta)(nil),              // 27: carillon.storage.v1.Meta
+	(*QueueSettings)(nil),     // 28: carillon.storage.v1.QueueSettings
+	(*PriorityShares)(nil),    // 29: carillon.storage.v1.PriorityShares
+	(*TenantSettings)(nil),    // 30: carillon.storage.v1.TenantSettings
+	(*Quota)(nil),             // 31: carillon.storage.v1.Quota
+	(*Usage)(nil),             // 32: carillon.storage.v1.Usage
+	(*Limits)(nil),            // 33: carillon.storage.v1.Limits
+	(*Rate)(nil),              // 34: carillon.storage.v1.Rate
+	(*Permits)(nil),           // 35: carillon.storage.v1.Permits
+	(*Bucket)(nil),            // 36: carillon.storage.v1.Bucket
+	(*Grants)(nil),            // 37: carillon.storage.v1.Grants
+	(*Grant)(nil),             // 38: carillon.storage.v1.Grant
+	(*PauseRule)(nil),         // 39: carillon.storage.v1.PauseRule
+	(*LabelSelector)(nil),     // 40: carillon.storage.v1.LabelSelector
+	(*Task)(nil),              // 41: carillon.storage.v1.Task
+	(*Backfill)(nil),          // 42: carillon.storage.v1.Backfill
+	(*Filter)(nil),            // 43: carillon.storage.v1.Filter
+	(*Event)(nil),             // 44: carillon.storage.v1.Event
+	(*EventRecord)(nil),       // 45: carillon.storage.v1.EventRecord
+	(*AuditRecord)(nil),       // 46: carillon.storage.v1.AuditRecord
 }
 var file_carillon_storage_v1_records_proto_depIdxs = []int32{
-	24, // 0: carillon.storage.v1.Horizon.skipped:type_name -> carillon.storage.v1.RangeVerdict
-	11, // 1: carillon.storage.v1.Schedule.every:type_name -> carillon.storage.v1.Every
-	12, // 2: carillon.storage.v1.Schedule.cron:type_name -> carillon.storage.v1.Cron
-	10, // 3: carillon.storage.v1.Template.headers:type_name -> carillon.storage.v1.KeyValue
-	15, // 4: carillon.storage.v1.Template.retry:type_name -> carillon.storage.v1.RetryPolicy
+	25, // 0: carillon.storage.v1.Horizon.skipped:type_name -> carillon.storage.v1.RangeVerdict
+	12, // 1: carillon.storage.v1.Schedule.every:type_name -> carillon.storage.v1.Every
+	13, // 2: carillon.storage.v1.Schedule.cron:type_name -> carillon.storage.v1.Cron
+	11, // 3: carillon.storage.v1.Template.headers:type_name -> carillon.storage.v1.KeyValue
+	16, // 4: carillon.storage.v1.Template.retry:type_name -> carillon.storage.v1.RetryPolicy
 	0,  // 5: carillon.storage.v1.Job.state:type_name -> carillon.storage.v1.JobState
-	14, // 6: carillon.storage.v1.Job.schedule:type_name -> carillon.storage.v1.Schedule
+	15, // 6: carillon.storage.v1.Job.schedule:type_name -> carillon.storage.v1.Schedule
 	1,  // 7: carillon.storage.v1.Job.catch_up:type_name -> carillon.storage.v1.CatchUp
-	10, // 8: carillon.storage.v1.Job.labels:type_name -> carillon.storage.v1.KeyValue
-	16, // 9: carillon.storage.v1.Job.template:type_name -> carillon.storage.v1.Template
-	3,  // 10: carillon.storage.v1.Job.overlap:type_name -> carillon.storage.v1.Overlap
-	13, // 11: carillon.storage.v1.Job.horizon:type_name -> carillon.storage.v1.Horizon
-	18, // 12: carillon.storage.v1.Job.zone_change:type_name -> carillon.storage.v1.ZoneChange
-	19, // 13: carillon.storage.v1.Job.pause:type_name -> carillon.storage.v1.Pause
+	11, // 8: carillon.storage.v1.Job.labels:type_name -> carillon.storage.v1.KeyValue
+	17, // 9: carillon.storage.v1.Job.template:type_name -> carillon.storage.v1.Template
+	4,  // 10: carillon.storage.v1.Job.overlap:type_name -> carillon.storage.v1.Overlap
+	14, // 11: carillon.storage.v1.Job.horizon:type_name -> carillon.storage.v1.Horizon
+	19, // 12: carillon.storage.v1.Job.zone_change:type_name -> carillon.storage.v1.ZoneChange
+	20, // 13: carillon.storage.v1.Job.pause:type_name -> carillon.storage.v1.Pause
 	1,  // 14: carillon.storage.v1.Job.held_rule:type_name -> carillon.storage.v1.CatchUp
 	1,  // 15: carillon.storage.v1.Pause.resume:type_name -> carillon.storage.v1.CatchUp
-	6,  // 16: carillon.storage.v1.Attempt.outcome:type_name -> carillon.storage.v1.Outcome
-	5,  // 17: carillon.storage.v1.Attempt.state:type_name -> carillon.storage.v1.ExecutionState
-	4,  // 18: carillon.storage.v1.Execution.kind:type_name -> carillon.storage.v1.ExecutionKind
-	16, // 19: carillon.storage.v1.Execution.template:type_name -> carillon.storage.v1.Template
-	5,  // 20: carillon.storage.v1.Execution.state:type_name -> carillon.storage.v1.ExecutionState
-	20, // 21: carillon.storage.v1.Execution.attempts:type_name -> carillon.storage.v1.Attempt
-	22, // 22: carillon.storage.v1.Execution.requeues:type_name -> carillon.storage.v1.Requeue
-	17, // 23: carillon.storage.v1.IdempotencyRecord.job:type_name -> carillon.storage.v1.Job
-	2,  // 24: carillon.storage.v1.IdempotencyRecord.put:type_name -> carillon.storage.v1.PutOutcome
-	23, // 25: carillon.storage.v1.IdempotencyRecord.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	10, // 26: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	19, // 27: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
-	28, // 28: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
-	32, // 29: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
-	10, // 30: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	19, // 31: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
-	32, // 32: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
-	30, // 33: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
-	33, // 34: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
-	33, // 35: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
-	35, // 36: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
-	37, // 37: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
-	39, // 38: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
-	19, // 39: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
-	7,  // 40: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
-	42, // 41: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
-	1,  // 42: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
-	41, // 43: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
-	23, // 44: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	14, // 45: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
-	39, // 46: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
-	8,  // 47: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
-	9,  // 48: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
-	4,  // 49: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
-	43, // 50: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
-	51, // [51:51] is the sub-list for method output_type
-	51, // [51:51] is the sub-list for method input_type
-	51, // [51:51] is the sub-list for extension type_name
-	51, // [51:51] is the sub-list for extension extendee
-	0,  // [0:51] is the sub-list for field type_name
+	7,  // 16: carillon.storage.v1.Attempt.outcome:type_name -> carillon.storage.v1.Outcome
+	6,  // 17: carillon.storage.v1.Attempt.state:type_name -> carillon.storage.v1.ExecutionState
+	5,  // 18: carillon.storage.v1.Execution.kind:type_name -> carillon.storage.v1.ExecutionKind
+	17, // 19: carillon.storage.v1.Execution.template:type_name -> carillon.storage.v1.Template
+	6,  // 20: carillon.storage.v1.Execution.state:type_name -> carillon.storage.v1.ExecutionState
+	21, // 21: carillon.storage.v1.Execution.attempts:type_name -> carillon.storage.v1.Attempt
+	23, // 22: carillon.storage.v1.Execution.requeues:type_name -> carillon.storage.v1.Requeue
+	18, // 23: carillon.storage.v1.IdempotencyRecord.job:type_name -> carillon.storage.v1.Job
+	3,  // 24: carillon.storage.v1.IdempotencyRecord.put:type_name -> carillon.storage.v1.PutOutcome
+	24, // 25: carillon.storage.v1.IdempotencyRecord.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	2,  // 26: carillon.storage.v1.IdempotencyRecord.create:type_name -> carillon.storage.v1.CreateOutcome
+	11, // 27: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	20, // 28: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
+	29, // 29: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
+	33, // 30: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
+	11, // 31: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	20, // 32: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
+	33, // 33: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
+	31, // 34: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
+	34, // 35: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
+	34, // 36: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
+	36, // 37: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
+	38, // 38: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
+	40, // 39: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
+	20, // 40: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
+	8,  // 41: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
+	43, // 42: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
+	1,  // 43: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
+	42, // 44: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
+	24, // 45: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	15, // 46: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
+	40, // 47: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
+	9,  // 48: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
+	10, // 49: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
+	5,  // 50: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
+	44, // 51: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
+	52, // [52:52] is the sub-list for method output_type
+	52, // [52:52] is the sub-list for method input_type
+	52, // [52:52] is the sub-list for extension type_name
+	52, // [52:52] is the sub-list for extension extendee
+	0,  // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_records_proto_init() }
@@ -5708,7 +5972,7 @@ func file_carillon_storage_v1_records_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_storage_v1_records_proto_rawDesc), len(file_carillon_storage_v1_records_proto_rawDesc)),
-			NumEnums:      10,
+			NumEnums:      11,
 			NumMessages:   36,
 			NumExtensions: 0,
 			NumServices:   0,

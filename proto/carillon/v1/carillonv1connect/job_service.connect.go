@@ -88,8 +88,8 @@ type JobServiceClient interface {
 	// ListJobs returns a tenant's jobs in pages, without payloads. The order is unspecified but stable: a job that exists
 	// during the whole listing appears exactly once.
 	ListJobs(context.Context, *connect.Request[v1.ListJobsRequest]) (*connect.Response[v1.ListJobsResponse], error)
-	// UpdateJob changes the given fields of a job. The change applies to future occurrences; existing executions keep
-	// their settings.
+	// UpdateJob changes the given fields of a job. A one-shot job can be changed until it starts. For a recurring job,
+	// the change applies to future occurrences.
 	//
 	// It fails with not_found, with aborted if expected_version is stale, or with failed_precondition if the job's state
 	// does not allow the change.
@@ -373,8 +373,8 @@ type JobServiceHandler interface {
 	// ListJobs returns a tenant's jobs in pages, without payloads. The order is unspecified but stable: a job that exists
 	// during the whole listing appears exactly once.
 	ListJobs(context.Context, *connect.Request[v1.ListJobsRequest]) (*connect.Response[v1.ListJobsResponse], error)
-	// UpdateJob changes the given fields of a job. The change applies to future occurrences; existing executions keep
-	// their settings.
+	// UpdateJob changes the given fields of a job. A one-shot job can be changed until it starts. For a recurring job,
+	// the change applies to future occurrences.
 	//
 	// It fails with not_found, with aborted if expected_version is stale, or with failed_precondition if the job's state
 	// does not allow the change.

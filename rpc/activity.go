@@ -1,0 +1,4 @@
+package rpc
+
+// activityMethods lists ListWorkers and ListUpcomingRuns.
+func (s *server) activityMethods() []*method { return nil }

@@ -1,0 +1,83 @@
+package rpc
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync/atomic"
+
+	"connectrpc.com/connect"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// levelGate refuses features that need fsm.JobFeaturesLevel until every shard has reached it. It is safe for concurrent use.
+type levelGate struct {
+	shards shardReader
+	// reached is permanent, because a level is never lowered.
+	reached atomic.Bool
+}
+
+// isOpen reports whether every shard has reached the level. A stale read is enough to prove that, and needs no quorum.
+func (g *levelGate) isOpen(ctx context.Context) (bool, error) {
+	if g.reached.Load() {
+		return true, nil
+	}
+	for _, shard := range g.shards.Shards() {
+		ok, err := g.hasLevel(ctx, shard, true)
+		if !ok {
+			ok, err = g.hasLevel(ctx, shard, false)
+		}
+		if !ok {
+			return false, err
+		}
+	}
+	g.reached.Store(true)
+	return true, nil
+}
+
+func (g *levelGate) hasLevel(ctx context.Context, shard uint32, stale bool) (ok bool, err error) {
+	err = g.shards.View(ctx, shard, stale, func(r fsm.Reader) error {
+		ok = fsm.ReadMeta(r).GetLevel() >= fsm.JobFeaturesLevel
+		return nil
+	})
+	return ok && err == nil, err
+}
+
+// require returns failed_precondition, naming the feature, unless the gate is open.
+func (g *levelGate) require(ctx context.Context, feature string) error {
+	if ok, err := g.isOpen(ctx); ok || err != nil {
+		return err
+	}
+	return connect.NewError(connect.CodeFailedPrecondition, fmt.Errorf(
+		"%s needs state machine level %d, which the cluster reaches once every node is upgraded and --raise-level-after has passed",
+		feature, fsm.JobFeaturesLevel))
+}
+
+// requireForJob is require for the features that a job's definition uses, if any.
+func (g *levelGate) requireForJob(ctx context.Context, c *storagev1.CreateJob) error {
+	switch {
+	case c.Template.GetAttemptTimeoutMs() != 0:
+		return g.require(ctx, "attempt_timeout")
+	case c.Template.GetRetry().GetMaxElapsedMs() != 0:
+		return g.require(ctx, "retry.max_elapsed")
+	case c.UniqueKey != "":
+		return g.require(ctx, "unique_key")
+	case c.DebounceKey != "":
+		return g.require(ctx, "debounce_key")
+	case c.StrictOverlap:
+		return g.require(ctx, "strict_overlap")
+	}
+	return nil
+}
+
+// requireForUpdate is require for the features that an update uses, if any.
+func (g *levelGate) requireForUpdate(ctx context.Context, u *storagev1.UpdateJob) error {
+	for _, field := range [...]string{"attempt_timeout", "strict_overlap"} {
+		if slices.Contains(u.Fields, field) {
+			return g.require(ctx, field)
+		}
+	}
+	return g.requireForJob(ctx, &storagev1.CreateJob{Template: u.Template})
+}

@@ -1,0 +1,39 @@
+package rpc
+
+import (
+	"cmp"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// retry translates a retry policy, each unset field by its default.
+func (v *violations) retry(r *carillonv1.RetryPolicy) *storagev1.RetryPolicy {
+	out := &storagev1.RetryPolicy{
+		MaxAttempts: cmp.Or(r.GetMaxAttempts(), defaultAttempts),
+		FirstDelayMs: v.duration("job.retry.first_delay", r.GetFirstDelay(), defaultFirstDelay, 0,
+			maxFirstDelay),
+		FactorThousandths: cmp.Or(r.GetFactorThousandths(), defaultFactor),
+		MaxDelayMs:        v.duration("job.retry.max_delay", r.GetMaxDelay(), defaultMaxDelay, 0, maxRetryDelay),
+		JitterThousandths: defaultJitter,
+		MaxElapsedMs:      v.duration("job.retry.max_elapsed", r.GetMaxElapsed(), 0, minRetryElapsed, maxRetryElapsed),
+		MaxLost:           cmp.Or(r.GetMaxLost(), defaultMaxLost),
+	}
+	if r != nil && r.JitterThousandths != nil {
+		out.JitterThousandths = *r.JitterThousandths
+	}
+	if out.MaxAttempts > maxAttempts {
+		v.add("job.retry.max_attempts", "is %d; it must be %d to %d", out.MaxAttempts, minAttempts, maxAttempts)
+	}
+	if out.MaxLost > fsm.MaxLostInARow {
+		v.add("job.retry.max_lost", "is %d; it must be 1 to %d", out.MaxLost, fsm.MaxLostInARow)
+	}
+	if f := out.FactorThousandths; f < minFactor || f > maxFactor {
+		v.add("job.retry.factor_thousandths", "is %d; it must be %d to %d", f, minFactor, maxFactor)
+	}
+	if out.JitterThousandths > maxJitter {
+		v.add("job.retry.jitter_thousandths", "is %d; it must be 0 to %d", out.JitterThousandths, maxJitter)
+	}
+	return out
+}

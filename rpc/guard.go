@@ -158,6 +158,9 @@ func guarded[Req, Res any](r rule, handle func(context.Context, *Req) (*Res, err
 		if r.isReport && !c.hasValidLease { // so nothing was done
 			err = cmp.Or(c.guard.limiter.TakeCaller(c.caller, 1), err)
 		}
+		if err == nil && waitsForResult(req) {
+			err = c.reauthorize(ctx, func(s *scope) error { return s.need(access.Read, anyName, anyName) })
+		}
 		if err == nil {
 			err = c.release(ctx, any(res).(proto.Message), finish != nil)
 		}
@@ -192,15 +195,29 @@ func (c *call) release(ctx context.Context, res proto.Message, isAudited bool) e
 	return c.sealPageToken(res)
 }
 
-// mayDeliver checks a claim's permissions again after its wait, during which the caller's token may have been revoked.
+// waitsForResult reports whether req is a long poll for a result.
+func waitsForResult(req any) bool {
+	get, _ := req.(*carillonv1.GetExecutionRequest)
+	_, isWaitJob := req.(*carillonv1.WaitJobRequest)
+	return isWaitJob || get.GetWait() != nil
+}
+
+// mayDeliver checks a claim's permissions again after its wait.
 func (c *call) mayDeliver(ctx context.Context, queues []string) error {
+	return c.reauthorize(ctx, func(s *scope) error { return s.claim(queues) })
+}
+
+// reauthorize identifies the caller again and runs check, because its token may have been revoked during a long poll.
+func (c *call) reauthorize(ctx context.Context, check func(*scope) error) error {
 	if c.guard.authenticator.Mode() != access.Enforce {
 		return nil
 	}
 	if err := c.guard.authenticate(c); err != nil {
 		return err
 	}
-	return c.authorize(ctx, func(s *scope) error { return s.claim(queues) })
+	about := c.scope
+	defer func() { c.scope = about }()
+	return c.authorize(ctx, check)
 }
 
 // owned returns an id that only this caller can produce, so that it cannot repeat another caller's claim or task.

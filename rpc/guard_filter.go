@@ -32,6 +32,17 @@ func (f *filter) response(res proto.Message) error {
 	case *carillonv1.GetExecutionResponse:
 		f.execution(res.Execution)
 		return c.requireRead(res.Execution.Tenant, res.Execution.Queue)
+	case *carillonv1.WaitJobResponse:
+		if e := res.Execution; e != nil {
+			f.execution(e)
+			return c.requireRead(e.Tenant, e.Queue)
+		}
+	case *carillonv1.ListUpcomingRunsResponse:
+		res.Runs = keep(res.Runs, func(r *carillonv1.UpcomingRun) bool { return c.mayRead(r.Tenant, cmp.Or(r.Queue, access.All)) })
+	case *carillonv1.ListFailuresResponse:
+		res.Failures = keep(res.Failures, f.failure)
+	case *carillonv1.ListWorkersResponse:
+		f.workers(res)
 	case *carillonv1.GetPauseRuleResponse:
 		return c.requireRead(res.Rule.Tenant, access.Any)
 	case *carillonv1.ListJobsResponse:
@@ -71,8 +82,8 @@ func (f *filter) response(res proto.Message) error {
 		if job := res.GetJob(); job != nil && !f.job(job) {
 			*job = carillonv1.Job{Id: job.Id, Tenant: job.Tenant, Version: job.Version, State: job.State, Redacted: true}
 		}
-	case *carillonv1.CancelExecutionResponse:
-		if e := res.Execution; !f.execution(e) {
+	case interface{ GetExecution() *carillonv1.Execution }: // likewise
+		if e := res.GetExecution(); e != nil && !f.execution(e) {
 			*e = carillonv1.Execution{Id: e.Id, Redacted: true}
 		}
 	}
@@ -161,6 +172,30 @@ func (f *filter) execution(e *carillonv1.Execution) bool {
 		}
 	}
 	return true
+}
+
+// failure redacts a failure, and reports whether the caller may see it at all.
+func (f *filter) failure(failure *carillonv1.Failure) bool {
+	queue := cmp.Or(failure.Queue, access.All)
+	if !f.call.mayRead(failure.Tenant, queue) {
+		return false
+	}
+	if f.hides(failure.Tenant, queue, failure.Error != "") {
+		failure.Error, failure.Redacted = "", true
+	}
+	return true
+}
+
+// workers leaves a caller with limited grants only the workers of its queues, without their other queues or the names of nodes.
+func (f *filter) workers(res *carillonv1.ListWorkersResponse) {
+	if f.call.mayRead(access.All, access.All) {
+		return
+	}
+	res.Workers = keep(res.Workers, func(w *carillonv1.ConnectedWorker) bool {
+		w.Node, w.Queues = "", keep(w.Queues, func(queue string) bool { return f.call.mayRead(access.Any, queue) })
+		return len(w.Queues) > 0
+	})
+	res.Incomplete, res.UnreachableNodes = res.Incomplete || len(res.UnreachableNodes) > 0, nil
 }
 
 // queue removes the backlog, which counts the jobs of every tenant.

@@ -142,8 +142,10 @@ var rules = map[protoreflect.Name]rule{
 	"CancelExecutions": ruleFor(access.Operate, access.CategoryChange, byFilter("executions")),
 	"DeleteJobs":       ruleFor(access.Operate, access.CategoryPurge, byFilter("jobs")),
 
-	"WaitJob":     readJob,
-	"ListWorkers": {permission: access.Read},
+	"WaitJob": readJob,
+	"ListWorkers": ruleFor(access.Read, notAudited, func(s *scope, r *v1.ListWorkersRequest) error {
+		return s.object(access.Read, "workers", "", anyName, named(r.Queue, anyName))
+	}),
 	"ListUpcomingRuns": ruleFor(access.Read, notAudited, func(s *scope, r *v1.ListUpcomingRunsRequest) error {
 		return s.inTenant(access.Read, "jobs", r.Tenant, r.Queue)
 	}),

@@ -333,7 +333,7 @@ func unary[Req, Res any, ReqMsg interface {
 }](s *server, procedure string, maxBytes int, handle func(context.Context, *Req) (*Res, error)) *method {
 	schema := methodSchema(procedure)
 	rule := rules[schema.Name()]
-	run := observed(s, procedure, guarded(rule, handle))
+	run := observed(s, procedure, withPayloadForms(guarded(rule, handle)))
 	m := &method{
 		procedure:  procedure,
 		schema:     schema,

@@ -1,0 +1,146 @@
+package rpc
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"strings"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/types/known/fieldmaskpb"
+
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/proto/codec"
+)
+
+// Payloads and results are stored as bytes. Callers can also send and receive them as text or as JSON, in fields whose names end
+// in _text and _json.
+
+// data returns the bytes of a payload or result that is given in one of its three forms. field is the path of the bytes form.
+// JSON is stored without insignificant white space, so that its layout does not make a retry a different request.
+func (v *violations) data(field string, raw []byte, text, jsonText *string) []byte {
+	switch {
+	case text == nil && jsonText == nil:
+		return raw
+	case len(raw) > 0 || text != nil && jsonText != nil:
+		name := field[strings.LastIndexByte(field, '.')+1:]
+		v.add(field, "is given in more than one form; set only one of %[1]s, %[1]s_text and %[1]s_json", name)
+		return nil
+	case text != nil:
+		if !utf8.ValidString(*text) {
+			v.add(field+"_text", "is not valid UTF-8")
+		}
+		return append([]byte{}, *text...)
+	}
+	var compact bytes.Buffer
+	if !utf8.ValidString(*jsonText) {
+		v.add(field+"_json", "is not valid UTF-8")
+	} else if err := json.Compact(&compact, []byte(*jsonText)); err != nil {
+		v.add(field+"_json", "is not valid JSON: %v", err)
+	}
+	return compact.Bytes()
+}
+
+// withPayloadForms wraps a handler so that it sees only the bytes form of a replacement payload, and returns only bytes. Forms
+// inside the items of a batch are read by the handlers, because each item fails on its own.
+func withPayloadForms[Req, Res any](handle func(context.Context, *Req) (*Res, error)) func(context.Context, *Req) (*Res, error) {
+	return func(ctx context.Context, req *Req) (*Res, error) {
+		var v violations
+		switch req := any(req).(type) {
+		case *carillonv1.UpdateJobRequest:
+			if p := req.Job; p != nil {
+				p.Payload, p.PayloadText, p.PayloadJson = v.data(pathPayload, p.Payload, p.PayloadText, p.PayloadJson), nil, nil
+			}
+			maskPayloadForms(req.UpdateMask)
+		case *carillonv1.RequeueDeadLettersRequest:
+			req.Payload, req.PayloadText, req.PayloadJson = v.data("payload", req.Payload, req.PayloadText, req.PayloadJson), nil, nil
+		}
+		var format carillonv1.PayloadFormat
+		if req, ok := any(req).(interface {
+			GetPayloadFormat() carillonv1.PayloadFormat
+		}); ok {
+			if format = req.GetPayloadFormat(); format < 0 || format > carillonv1.PayloadFormat_PAYLOAD_FORMAT_JSON {
+				v.add("payload_format", "is %d, which is not a valid format", format)
+			}
+		}
+		if err := v.err(); err != nil {
+			return nil, err
+		}
+		res, err := handle(ctx, req)
+		if err == nil && format != carillonv1.PayloadFormat_PAYLOAD_FORMAT_UNSPECIFIED {
+			formatPayloads(res, format)
+		}
+		return res, err
+	}
+}
+
+// maskPayloadForms makes a mask that names any form of the payload name its bytes form.
+func maskPayloadForms(mask *fieldmaskpb.FieldMask) {
+	for i, path := range mask.GetPaths() {
+		switch path {
+		case "payload_text", "payloadText", "payload_json", "payloadJson":
+			mask.Paths[i] = "payload"
+		}
+	}
+}
+
+// formatPayloads converts the payloads and results of a response. It runs after redaction, which therefore deals only with bytes.
+func formatPayloads(res any, format carillonv1.PayloadFormat) {
+	execution := func(e *carillonv1.Execution) {
+		if e != nil {
+			e.Payload, e.PayloadText, e.PayloadJson = formsOf(e.Payload, format)
+			e.Result, e.ResultText, e.ResultJson = formsOf(e.Result, format)
+		}
+	}
+	switch res := res.(type) {
+	case *carillonv1.ClaimResponse:
+		for _, l := range res.Leases {
+			l.Payload, l.PayloadText, l.PayloadJson = formsOf(l.Payload, format)
+		}
+	case *carillonv1.GetJobResponse:
+		res.Job.Payload, res.Job.PayloadText, res.Job.PayloadJson = formsOf(res.Job.Payload, format)
+	case *carillonv1.ListExecutionsResponse:
+		for _, e := range res.Executions {
+			execution(e)
+		}
+	case interface{ GetExecution() *carillonv1.Execution }:
+		execution(res.GetExecution())
+	}
+}
+
+// formsOf returns data in the requested form, or in the next one that it fits. Empty data has no form.
+func formsOf(data []byte, format carillonv1.PayloadFormat) (raw []byte, text, jsonText *string) {
+	switch {
+	case len(data) == 0 || !utf8.Valid(data):
+		return data, nil, nil
+	case format == carillonv1.PayloadFormat_PAYLOAD_FORMAT_JSON && isPortableJSON(data):
+		return nil, nil, new(string(data))
+	}
+	return nil, new(string(data)), nil
+}
+
+// maxInlineDepth limits the nesting of JSON that is returned as a value.
+const maxInlineDepth = 64
+
+// isPortableJSON reports whether data is JSON that common decoders accept. REST puts it into the response as it is, where a value
+// that the worker cannot decode would cost it every other lease of the claim too.
+func isPortableJSON(data []byte) bool {
+	if !json.Valid(data) || codec.LoneSurrogate(data) >= 0 {
+		return false
+	}
+	for depth := 0; len(data) > 0; {
+		switch data[0] {
+		case '"':
+			data = skipString(data)
+			continue
+		case '{', '[':
+			if depth++; depth > maxInlineDepth {
+				return false
+			}
+		case '}', ']':
+			depth--
+		}
+		data = data[1:]
+	}
+	return true
+}

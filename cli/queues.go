@@ -31,6 +31,15 @@ func shedAfterFlag() cli.Flag {
 	return &cli.StringFlag{Name: "shed-after", Usage: "Load shedding: reject new work once a ready execution has waited for this `DURATION`"}
 }
 
+func queueAttemptTimeoutFlag() cli.Flag {
+	return &cli.StringFlag{Name: "attempt-timeout", Usage: "End an attempt after this `DURATION`, unless its job has an attempt timeout of its own"}
+}
+
+// queueSettingsFlags returns the flags that queues create and queues update share.
+func queueSettingsFlags() []cli.Flag {
+	return slices.Concat([]cli.Flag{deadRetentionFlag(), shedAfterFlag(), queueAttemptTimeoutFlag()}, settingsFlags(), sharesFlags(), limitsFlags())
+}
+
 func pausedFlags() []cli.Flag {
 	return append([]cli.Flag{&cli.BoolFlag{Name: "paused", Usage: "Create it in the paused state"}}, pauseFlags()...)
 }
@@ -118,7 +127,7 @@ func (p *program) queuesCommand() *cli.Command {
 		Subcommands: []*cli.Command{
 			p.clientCommand(cli.Command{
 				Name: "create", Usage: "Create settings for a queue", ArgsUsage: "NAME",
-				Flags: append(append(append(pausedFlags(), deadRetentionFlag(), shedAfterFlag()), settingsFlags()...), append(sharesFlags(), limitsFlags()...)...),
+				Flags: slices.Concat(pausedFlags(), queueSettingsFlags()),
 			}, p.createQueue),
 			p.clientCommand(cli.Command{Name: "get", Usage: "Show a queue's settings", ArgsUsage: "NAME"}, p.getQueue),
 			p.clientCommand(cli.Command{
@@ -126,8 +135,7 @@ func (p *program) queuesCommand() *cli.Command {
 			}, p.listQueues),
 			p.clientCommand(cli.Command{
 				Name: "update", Usage: "Update selected settings of a queue", ArgsUsage: "NAME",
-				Flags: append(append([]cli.Flag{expectedFlag(), clearFlag(), deadRetentionFlag(), shedAfterFlag()}, settingsFlags()...),
-					append(sharesFlags(), limitsFlags()...)...),
+				Flags: slices.Concat([]cli.Flag{expectedFlag(), clearFlag()}, queueSettingsFlags()),
 			}, p.updateQueue),
 			p.clientCommand(cli.Command{
 				Name: "pause", Usage: "Pause a queue: stop its jobs from firing and its executions from being delivered", ArgsUsage: "NAME",
@@ -167,6 +175,9 @@ func (p *program) createQueue(ctx context.Context, c *call) (err error) {
 		return err
 	}
 	if q.ShedAfter, err = durationFlag(c.Context, "shed-after"); err != nil {
+		return err
+	}
+	if q.AttemptTimeout, err = durationFlag(c.Context, "attempt-timeout"); err != nil {
 		return err
 	}
 	if q.Labels, err = pairsFlag(c.Context, "label"); err != nil {
@@ -212,7 +223,7 @@ func (p *program) showQueue(c *call, q *carillonv1.Queue, pending []uint32) erro
 			{"concurrency", concurrencyText(q.GetConcurrency())}, {"start rate", rateText(q.GetStartRate())},
 			{"concurrency of a key", perShard(concurrencyText(q.GetKeyConcurrency()), q.GetKeyConcurrency() > 0)},
 			{"start rate of a key", perShard(rateText(q.GetKeyStartRate()), q.GetKeyStartRate() != nil)},
-			{"shed after", length(q.GetShedAfter())},
+			{"shed after", length(q.GetShedAfter())}, {"attempt timeout", length(q.GetAttemptTimeout())},
 			{"labels", orDash(pairsText(q.GetLabels()))}, {"version", fmt.Sprint(q.GetVersion())},
 			{"created", instant(q.GetCreateTime())}, {"updated", instant(q.GetUpdateTime())},
 		}...)
@@ -286,6 +297,9 @@ func (p *program) updateQueue(ctx context.Context, c *call) (err error) {
 	if patch.ShedAfter, err = durationFlag(c.Context, "shed-after"); err != nil {
 		return err
 	}
+	if patch.AttemptTimeout, err = durationFlag(c.Context, "attempt-timeout"); err != nil {
+		return err
+	}
 	if patch.Labels, err = pairsFlag(c.Context, "label"); err != nil {
 		return err
 	}
@@ -305,7 +319,7 @@ func (p *program) updateQueue(ctx context.Context, c *call) (err error) {
 		return err
 	}
 	mask, err := settingsMask(c, "retention", "dead_retention", "labels", "priority_shares", "concurrency", "start_rate", "key_concurrency",
-		"key_start_rate", "shed_after")
+		"key_start_rate", "shed_after", "attempt_timeout")
 	if err != nil {
 		return err
 	}

@@ -19,6 +19,9 @@ func (s *queueService) createQueue(ctx context.Context, req *carillonv1.CreateQu
 	if err := v.err(); err != nil {
 		return nil, err
 	}
+	if err := s.requireLevel(ctx, settings); err != nil {
+		return nil, err
+	}
 	created, err := s.store.PutQueue(ctx, settings, 0)
 	pending, err := lagging(err)
 	if exists(err) {
@@ -125,10 +128,15 @@ func (s *queueService) updateQueue(ctx context.Context, req *carillonv1.UpdateQu
 		PauseUntil: patch.PauseUntil, ResumeRule: patch.GetResumeRule(), Retention: patch.Retention,
 		DeadRetention: patch.DeadRetention, Labels: patch.Labels, PriorityShares: patch.PriorityShares,
 		Concurrency: patch.GetConcurrency(), StartRate: patch.StartRate, KeyConcurrency: patch.GetKeyConcurrency(), KeyStartRate: patch.KeyStartRate,
-		Draining: patch.GetDraining(), ShedAfter: patch.ShedAfter,
+		Draining: patch.GetDraining(), ShedAfter: patch.ShedAfter, AttemptTimeout: patch.AttemptTimeout,
 	}, s.clock.NowMS())
 	if err := v.err(); err != nil {
 		return nil, err
+	}
+	if slices.Contains(fields, "attempt_timeout") {
+		if err := s.requireLevel(ctx, values); err != nil {
+			return nil, err
+		}
 	}
 	nowMS := s.clock.NowMS()
 	change := func(q *storagev1.QueueSettings) *storagev1.QueueSettings {
@@ -159,6 +167,8 @@ func (s *queueService) updateQueue(ctx context.Context, req *carillonv1.UpdateQu
 				limits.KeyRate = values.Limits.GetKeyRate()
 			case "shed_after":
 				q.ShedAfterMs = values.ShedAfterMs
+			case "attempt_timeout":
+				q.AttemptTimeoutMs = values.AttemptTimeoutMs
 			}
 		}
 		q.Limits = withGeneration(limitsOrNil(limits), q.Limits, nowMS)
@@ -188,6 +198,14 @@ func (s *queueService) deleteQueue(ctx context.Context, req *carillonv1.DeleteQu
 	return &carillonv1.DeleteQueueResponse{PendingShards: pending}, nil
 }
 
+// requireLevel refuses settings that some shard cannot apply yet.
+func (s *queueService) requireLevel(ctx context.Context, q *storagev1.QueueSettings) error {
+	if q.AttemptTimeoutMs == 0 {
+		return nil
+	}
+	return s.level.require(ctx, "attempt_timeout")
+}
+
 // queue validates and translates the settings of a queue.
 func (v *violations) queue(q *carillonv1.Queue, nowMS int64) *storagev1.QueueSettings {
 	if q == nil {
@@ -210,14 +228,15 @@ func (v *violations) queue(q *carillonv1.Queue, nowMS int64) *storagev1.QueueSet
 			KeyConcurrency: v.concurrency("queue.key_concurrency", q.KeyConcurrency),
 			KeyRate:        v.rate("queue.key_start_rate", q.KeyStartRate),
 		}), nil, nowMS),
-		ShedAfterMs: v.duration("queue.shed_after", q.ShedAfter, 0, minShedAfter, maxShedAfter),
+		ShedAfterMs:      v.duration("queue.shed_after", q.ShedAfter, 0, minShedAfter, maxShedAfter),
+		AttemptTimeoutMs: v.duration("queue.attempt_timeout", q.AttemptTimeout, 0, minAttemptTimeout, maxAttemptTimeout),
 	}
 }
 
 func sameQueue(a, b *storagev1.QueueSettings) bool {
 	return a.Name == b.Name && a.Paused == b.Paused && a.PauseReason == b.PauseReason && samePause(a.Pause, b.Pause) && a.RetentionMs == b.RetentionMs &&
 		a.DeadRetentionMs == b.DeadRetentionMs && samePairs(a.Labels, b.Labels) && proto.Equal(a.Shares, b.Shares) &&
-		a.Draining == b.Draining && a.ShedAfterMs == b.ShedAfterMs && sameLimits(a.Limits, b.Limits)
+		a.Draining == b.Draining && a.ShedAfterMs == b.ShedAfterMs && a.AttemptTimeoutMs == b.AttemptTimeoutMs && sameLimits(a.Limits, b.Limits)
 }
 
 func samePairs(a, b []*storagev1.KeyValue) bool {
@@ -232,7 +251,7 @@ func (s *queueService) queueOf(q *storagev1.QueueSettings) *carillonv1.Queue {
 		UpdateTime: optionalTime(q.UpdatedMs), PriorityShares: sharesOf(q.Shares),
 		Concurrency: q.Limits.GetConcurrency(), StartRate: rateOf(q.Limits.GetRate()),
 		KeyConcurrency: q.Limits.GetKeyConcurrency(), KeyStartRate: rateOf(q.Limits.GetKeyRate()),
-		Draining: q.Draining, ShedAfter: optionalDuration(q.ShedAfterMs),
+		Draining: q.Draining, ShedAfter: optionalDuration(q.ShedAfterMs), AttemptTimeout: optionalDuration(q.AttemptTimeoutMs),
 	}
 	if p.paused {
 		out.PausedBy, out.PauseUntil = p.pause.GetBy(), optionalTime(p.pause.GetUntilMs())

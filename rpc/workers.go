@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -163,7 +164,17 @@ func (s *workerService) leaseOf(call *call, e *storagev1.Execution, payload []by
 		Deadline: timeOf(e.DeadlineMs), LeaseLength: durationOf(e.LeaseLengthMs), Payload: payload,
 		ContentType: t.GetContentType(), PayloadRef: t.GetPayloadRef(), Headers: mapOf(t.GetHeaders()), Priority: t.GetPriority(),
 		Kind: carillonv1.ExecutionKind(e.Kind), JobVersion: e.JobVersion, Progress: e.Progress, Backoff: optionalDuration(fsm.BackoffMS(e)),
+		AttemptTimeout: s.attemptTimeLeft(e),
 	}
+}
+
+// attemptTimeLeft returns the time until a leased execution's attempt times out, or nil if it has no limit. The result is always
+// positive, because a worker would read zero as no limit.
+func (s *workerService) attemptTimeLeft(e *storagev1.Execution) *durationpb.Duration {
+	if e.AttemptDeadlineMs == 0 {
+		return nil
+	}
+	return durationOf(max(1, e.AttemptDeadlineMs-s.clock.NowMS()))
 }
 
 // holder identifies the lease that a worker refers to.

@@ -2,13 +2,15 @@ package rpc
 
 import (
 	"cmp"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// retry translates a retry policy, each unset field by its default.
+// retry translates a retry policy, each unset field by its default. After hashing the request, the caller must call
+// raiseDefaultMaxDelay.
 func (v *violations) retry(r *carillonv1.RetryPolicy) *storagev1.RetryPolicy {
 	out := &storagev1.RetryPolicy{
 		MaxAttempts: cmp.Or(r.GetMaxAttempts(), defaultAttempts),
@@ -35,5 +37,20 @@ func (v *violations) retry(r *carillonv1.RetryPolicy) *storagev1.RetryPolicy {
 	if out.JitterThousandths > maxJitter {
 		v.add("job.retry.jitter_thousandths", "is %d; it must be 0 to %d", out.JitterThousandths, maxJitter)
 	}
+	if r.GetMaxDelay() != nil && out.MaxDelayMs > 0 && out.MaxDelayMs < out.FirstDelayMs {
+		limit := time.Duration(out.MaxDelayMs) * time.Millisecond
+		v.warn("retry_delay_capped", "retry.first_delay is %s, but retry.max_delay limits every delay to %s; "+
+			"raise retry.max_delay (--retry-max-delay) to wait longer", time.Duration(out.FirstDelayMs)*time.Millisecond, limit)
+	}
 	return out
+}
+
+// raiseDefaultMaxDelay raises t's maximum delay to its first delay, unless the requested policy has a maximum of its own.
+//
+// It must run after the request has been hashed. Hashes cover defaults, and those that the first release stored have a maximum
+// of defaultMaxDelay whatever the first delay. A retry must produce the same hash on every version.
+func raiseDefaultMaxDelay(t *storagev1.Template, requested *carillonv1.RetryPolicy) {
+	if policy := t.GetRetry(); policy != nil && requested != nil && requested.MaxDelay == nil {
+		policy.MaxDelayMs = max(policy.MaxDelayMs, policy.FirstDelayMs)
+	}
 }

@@ -11,8 +11,8 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// Create creates a job and returns its receipt once the job is stored durably. To
-// enqueue work that should run right away, use the schedule After(0).
+// Create creates a job and returns its receipt once the job is stored durably. A job
+// without a schedule is due immediately.
 //
 // Create retries with the same idempotency key until it gets a response, ctx or the
 // default timeout expires, or an overloaded server has used up the retry budget.
@@ -83,7 +83,7 @@ func (c *Client) createOne(
 	return &carillonv1.JobReceipt{
 		Id: res.GetId(), Tenant: res.GetTenant(), Incarnation: res.GetIncarnation(), Version: res.GetVersion(),
 		CreateTime: res.GetCreateTime(), NextTime: res.GetNextTime(), NextTimes: res.GetNextTimes(),
-		FiresPerDay: res.GetFiresPerDay(),
+		FiresPerDay: res.GetFiresPerDay(), Outcome: res.GetOutcome(),
 	}, nil
 }
 
@@ -156,7 +156,7 @@ func (c *Client) createBatch(ctx context.Context, batch []*pendingCreate) {
 		batch[0].settled <- created{receipt: receipt, err: err}
 		return
 	}
-	req := &carillonv1.BatchCreateJobsRequest{Items: make([]*carillonv1.CreateJobRequest, len(batch))}
+	req := &carillonv1.BatchCreateJobsRequest{Items: make([]*carillonv1.CreateJobRequest, len(batch)), WithDetails: true}
 	for i, p := range batch {
 		req.Items[i] = p.request
 	}
@@ -168,6 +168,7 @@ func (c *Client) createBatch(ctx context.Context, batch []*pendingCreate) {
 	switch {
 	case err == nil:
 		for i, result := range res.GetResults() {
+			c.report(result.GetWarnings())
 			receipt, refused := createResult(result)
 			batch[i].settled <- created{receipt: receipt, refused: refused}
 		}
@@ -198,6 +199,10 @@ type CreateResult struct {
 	Receipt Receipt
 	// Err is an *Error, or nil.
 	Err error
+	// Existed reports that this item added no job, because an earlier request or item
+	// had created it. That may have been a try of the same call whose response was
+	// lost.
+	Existed bool
 }
 
 // BatchCreateJobs creates up to 10,000 jobs, or 32 MiB, in one request and returns one
@@ -215,7 +220,8 @@ func (c *Client) BatchCreateJobs(ctx context.Context, req *carillonv1.BatchCreat
 			item.IdempotencyKey = keyOr(item.GetIdempotencyKey())
 		}
 	}
-	res, err := unary(ctx, c, policy{idempotent: true, try: 4 * tryTimeout}, c.jobs.BatchCreateJobs, req)
+	detailed := &carillonv1.BatchCreateJobsRequest{Items: req.GetItems(), RequestId: req.GetRequestId(), WithDetails: true}
+	res, err := unary(ctx, c, policy{idempotent: true, try: 4 * tryTimeout}, c.jobs.BatchCreateJobs, detailed)
 	if err != nil {
 		return nil, err
 	}
@@ -229,7 +235,8 @@ func (c *Client) BatchCreateJobs(ctx context.Context, req *carillonv1.BatchCreat
 			results[i].Err = refused
 			continue
 		}
-		results[i].Receipt = newReceipt(receipt)
+		c.report(result.GetWarnings())
+		results[i].Receipt, results[i].Existed = newReceipt(receipt), result.GetExisted()
 	}
 	return results, nil
 }

@@ -73,9 +73,10 @@ type Job struct {
 	// AttemptTimeout ends an attempt as timed out and cancels its handler's context,
 	// even while heartbeats arrive. 0 means the queue's setting, or no limit.
 	AttemptTimeout time.Duration
-	// UniqueKey creates the job only if no unfinished job of the tenant has the same
-	// key. DebounceKey replaces and reschedules the job with the same key if that has
-	// not started. Each is for a one-shot job without an ID; see [Receipt].
+	// UniqueKey creates the job only if no unfinished job of the same tenant and queue
+	// has that key. DebounceKey replaces and reschedules the job with that key if it
+	// has not started. Each is for a one-shot job without an ID. The receipt's Outcome
+	// says what happened.
 	UniqueKey, DebounceKey string
 	// StrictOverlap extends Overlap to triggered executions, and to those of a deleted
 	// job that had the same ID.
@@ -119,12 +120,15 @@ type Receipt struct {
 	CreateTime time.Time
 	// NextTime is the job's first scheduled time, or zero if it has none.
 	NextTime time.Time
+	// Outcome says whether a create with a unique or debounce key created a job, found
+	// an unfinished one or replaced a pending one. It is unspecified for other creates.
+	Outcome carillonv1.CreateOutcome
 }
 
 func newReceipt(r *carillonv1.JobReceipt) Receipt {
 	receipt := Receipt{
 		ID: r.GetId(), Tenant: r.GetTenant(), Incarnation: r.GetIncarnation(), Version: r.GetVersion(),
-		CreateTime: r.GetCreateTime().AsTime(),
+		CreateTime: r.GetCreateTime().AsTime(), Outcome: r.GetOutcome(),
 	}
 	if r.GetNextTime() != nil {
 		receipt.NextTime = r.GetNextTime().AsTime()

@@ -177,6 +177,13 @@ func (f *field) value(w word) (int, error) {
 			return f.min + i, nil
 		}
 	}
+	if w.text == "H" || strings.HasPrefix(w.text, "H(") {
+		return 0, f.errorAt(w.at, "Jenkins's H is not supported; write a number in its place (*/15 for H/15), and set the schedule's "+
+			"spread, which delays each job by a fixed offset derived from its id")
+	}
+	if strings.Contains(w.text, "~") {
+		return 0, f.errorAt(w.at, "the random ~ of cronie and OpenBSD is not supported; write a number in its place, and set the schedule's spread")
+	}
 	n, err := strconv.Atoi(w.text)
 	// Atoi accepts a sign, but patterns do not.
 	if err != nil || w.text[0] == '+' || w.text[0] == '-' || n < f.min || n > f.max {
@@ -193,6 +200,9 @@ func (r *dayRule) specialDay(item word) (bool, error) {
 		r.fromLast |= 1
 	case text == "LW":
 		r.lastWorkday = true
+	case strings.HasPrefix(text, "L-") && strings.HasSuffix(text, "W"):
+		return true, f.errorAt(item.at, "Quartz's %.40s is not supported; write %.40s for that day even on a weekend, or LW for the last workday",
+			text, text[:len(text)-1])
 	case strings.HasPrefix(text, "L-"):
 		n, err := strconv.Atoi(text[2:])
 		if err != nil || text[2] == '+' || n < 1 || n > 30 {

@@ -142,7 +142,8 @@ func expand(text string, words []word) ([]word, error) {
 	case first.text == "@EVERY":
 		return wrong("@every is not supported; for a fixed interval use every, not cron")
 	case first.text == "@REBOOT":
-		return wrong("@reboot is not supported: restarting the scheduler never fires a job")
+		return wrong("Vixie cron's @reboot is not supported: restarting the scheduler never fires a job; " +
+			"have the machine's init system run the command, or create a job without a schedule, which runs at once")
 	case first.text[0] != '@':
 		return words, nil
 	}

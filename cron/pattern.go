@@ -11,6 +11,9 @@
 //	}
 //	next, ok := s.Next(time.Now())
 //
+// [Translate] rewrites expressions of other schedulers, such as Quartz and EventBridge,
+// as patterns, and [Readable] prepares a pattern for display.
+//
 // All three types are immutable and safe for concurrent use. Results are the same on
 // every machine, because the time zone database is built in and the package never
 // reads the clock, the environment or files. It starts no goroutines, and its only

@@ -37,7 +37,7 @@ func (s *scheduleService) previewSchedule(ctx context.Context, req *carillonv1.P
 	for _, violation := range v.list {
 		withoutJobPrefix(violation)
 	}
-	if err := v.err(); err != nil {
+	if err := v.finish(ctx); err != nil {
 		return nil, err
 	}
 	sched = resolved(sched, now)

@@ -41,7 +41,7 @@ func (v *violations) schedule(cal *schedule.Calendar, s *carillonv1.Schedule, no
 	case *carillonv1.Schedule_Every:
 		out = &storagev1.Schedule{Every: v.every(when.Every, nowMS)}
 	case *carillonv1.Schedule_Cron:
-		out = &storagev1.Schedule{Cron: v.cron(cal, when.Cron, nowMS)}
+		out = v.cronSchedule(cal, when.Cron, nowMS)
 	default:
 		v.add(pathSchedule, "is required: one of at, delay, every, cron")
 		return nil
@@ -98,16 +98,29 @@ func (v *violations) every(e *carillonv1.Every, nowMS int64) *storagev1.Every {
 // pathCron is where the fields of a calendar schedule are.
 const pathCron = "job.schedule.cron."
 
-// cron validates and translates a cron schedule, with canonical expressions and defaults filled in. A schedule that never
-// fires is rejected.
-func (v *violations) cron(cal *schedule.Calendar, c *carillonv1.Cron, nowMS int64) *storagev1.Cron {
-	faults := len(v.list)
+// cronSchedule validates and translates a cron schedule. It becomes an interval schedule if its expression is an interval.
+func (v *violations) cronSchedule(cal *schedule.Calendar, c *carillonv1.Cron, nowMS int64) *storagev1.Schedule {
 	if len(c.GetLines()) == 0 {
 		v.add(pathCron+"lines", "is required: 1 to %d patterns", cron.MaxLines)
-		return nil
+		return &storagev1.Schedule{}
 	}
+	faults := len(v.list)
+	switch t := v.translateLines(c); {
+	case len(v.list) > faults:
+		return &storagev1.Schedule{}
+	case t.interval != 0:
+		return &storagev1.Schedule{Every: v.intervalOfCron(cal, c, t, nowMS)}
+	default:
+		return &storagev1.Schedule{Cron: v.cron(cal, c, t, nowMS)}
+	}
+}
+
+// cron returns the stored form of a cron schedule, with canonical expressions and defaults filled in. A schedule that never
+// fires is rejected.
+func (v *violations) cron(cal *schedule.Calendar, c *carillonv1.Cron, t cronLines, nowMS int64) *storagev1.Cron {
+	faults := len(v.list)
 	out := &storagev1.Cron{
-		Lines: c.Lines, Zone: cmp.Or(c.Zone, "UTC"), Gap: v.gap(c.Gap), Repeat: v.repeat(c.Repeat), ExcludeDates: c.Exclude.GetDates(),
+		Lines: t.lines, Zone: t.zone, Gap: v.gap(c.Gap), Repeat: v.repeat(c.Repeat), ExcludeDates: c.Exclude.GetDates(),
 		ExcludeWeekdays: c.Exclude.GetWeekdays(), ExcludeLines: c.Exclude.GetLines(), StartMs: v.instant(pathCron+"start", c.Start, nowMS),
 		EndMs: v.instant(pathCron+"end", c.End, nowMS), MaxRuns: c.MaxRuns,
 	}
@@ -117,6 +130,7 @@ func (v *violations) cron(cal *schedule.Calendar, c *carillonv1.Cron, nowMS int6
 	if len(v.list) > faults {
 		return out
 	}
+	v.translateExclusions(out, c.Dialect)
 	compiled, err := cal.Compile(out)
 	if err != nil {
 		var at *cron.FieldError

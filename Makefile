@@ -30,7 +30,7 @@ RELEASE        = 1dfba2b
 RELEASE_SOURCE = bin/.release-$(RELEASE)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build demo cluster secure-cluster test-short test test-pure test-other test-race integration sim drills cases fuzz bench lint fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts clean
+.PHONY: help setup build demo cluster secure-cluster test-short test test-pure test-other test-race integration sim drills cases fuzz bench lint lint-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts clean
 
 help: ## Print this help
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -56,7 +56,7 @@ test-short: ## Run the fast tests (about a minute with a warm build cache)
 	$(GO) test -p 4 -skip '^($(subst $(space),|,$(strip $(SLOW_TESTS))))' $(filter-out $(SLOW_PACKAGES),$(PACKAGES))
 
 # CI sets RACE_FLAG=-race, which needs a C compiler.
-test: ## Run all Go tests (the examples in the docs need bash, curl and jq)
+test: ## Run all Go tests (the examples in the docs need bash, curl, jq and Python 3.10)
 	@# The pure packages only compute, while most other tests mostly wait, so the two groups run side by side.
 	$(MAKE) -j2 test-pure test-other
 	@# The drills measure failover time, so nothing else may run beside them.
@@ -108,6 +108,10 @@ lint: ## Run gofmt, go vet, staticcheck and buf lint
 	$(GO) vet -tags upgrade ./integration
 	$(TOOL) staticcheck ./...
 	$(TOOL) buf lint
+
+lint-python: ## Run ruff and mypy on the Python example
+	ruff check --no-cache --line-length 140 docs/examples
+	mypy --strict --cache-dir /dev/null docs/examples
 
 fmt: ## Format the Go and proto files
 	gofmt -w $$(git ls-files '*.go')

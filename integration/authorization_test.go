@@ -80,6 +80,15 @@ var allowedCallers = map[protoreflect.Name][2]string{
 	"RequeueDeadLetters": {`{"filter":{"tenant":"acme","jobId":"none"}}`, asOperator},
 	"PurgeDeadLetters":   {`{"executionIds":["acme~none~1~s~1767225600000"]}`, asOperator},
 
+	"RetryExecution":   {`{"id":"DEAD"}`, asProducer},
+	"CancelExecutions": {`{"filter":{"tenant":"acme","idPrefix":"none"}}`, asOperator},
+	"DeleteJobs":       {`{"filter":{"tenant":"acme","idPrefix":"none"}}`, asOperator},
+
+	"WaitJob":          {`{"tenant":"acme","id":"failed"}`, asViewer},
+	"ListWorkers":      {`{}`, asViewer + andStranger},
+	"ListUpcomingRuns": {`{"tenant":"acme"}`, asViewer},
+	"ListFailures":     {`{"tenant":"acme"}`, asViewer},
+
 	"CreateQueue": {`{"queue":{"name":"acme.idle"}}`, asOperator},
 	"GetQueue":    {`{"name":"acme.idle"}`, asViewer + andStranger},
 	"ListQueues":  {`{}`, asViewer + andStranger},

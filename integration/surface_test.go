@@ -37,6 +37,8 @@ var commands = map[protoreflect.Name]string{
 	"WhoAmI": "auth whoami", "SetAuthMode": "auth mode", "CreateToken": "tokens create", "ListTokens": "tokens list",
 	"RevokeToken": "tokens revoke", "PutBinding": "bindings put", "ListBindings": "bindings list", "DeleteBinding": "bindings delete",
 	"ListAuditRecords": "audit list",
+	"RetryExecution":   "executions retry", "CancelExecutions": "executions cancel", "DeleteJobs": "jobs delete",
+	"WaitJob": "jobs wait", "ListWorkers": "workers list", "ListUpcomingRuns": "jobs upcoming", "ListFailures": "executions failures",
 }
 
 // workerCalls are the calls that client.Worker makes. They have no command and no client method of their own.

@@ -1,8 +1,11 @@
 import { createClient, type Client, type Interceptor, type Transport } from "@connectrpc/connect";
 import type { TokenOptions } from "./auth.js";
 import { AccessService } from "./gen/carillon/v1/access_service_pb.js";
+import { ActivityService } from "./gen/carillon/v1/activity_service_pb.js";
 import { AuditService } from "./gen/carillon/v1/audit_service_pb.js";
+import { BacklogService } from "./gen/carillon/v1/backlog_service_pb.js";
 import { ClusterService } from "./gen/carillon/v1/cluster_service_pb.js";
+import type { Execution } from "./gen/carillon/v1/execution_pb.js";
 import { ExecutionService } from "./gen/carillon/v1/execution_service_pb.js";
 import { JobService } from "./gen/carillon/v1/job_service_pb.js";
 import { PauseService } from "./gen/carillon/v1/pause_service_pb.js";
@@ -11,6 +14,8 @@ import { ScheduleService } from "./gen/carillon/v1/schedule_service_pb.js";
 import { TenantService } from "./gen/carillon/v1/tenant_service_pb.js";
 import { WorkerService } from "./gen/carillon/v1/worker_service_pb.js";
 import { RetryingTransport } from "./retry.js";
+import { waitForJob, type WaitOptions } from "./wait.js";
+import { warningLogger, type WarningHandler } from "./warnings.js";
 
 /** Answers are read up to this size: a full Claim is 32 MiB. */
 export const readMaxBytes = 48 << 20;
@@ -19,6 +24,8 @@ export const readMaxBytes = 48 << 20;
 export interface ConnectOptions extends TokenOptions {
   /** See the calls that go out, to add a header say. */
   interceptors?: Interceptor[];
+  /** Receives the server's warnings. Default: `console.warn`, for each code at most once a minute. */
+  onWarning?: WarningHandler;
 }
 
 /**
@@ -36,11 +43,13 @@ export class Carillon {
   readonly cluster: Client<typeof ClusterService>;
   readonly access: Client<typeof AccessService>;
   readonly audit: Client<typeof AuditService>;
+  readonly backlog: Client<typeof BacklogService>;
+  readonly activity: Client<typeof ActivityService>;
   readonly #close: () => void;
 
   /** Takes a transport per node, and what closes them. See `connect` of `/node` and `/web`. */
-  constructor(nodes: Transport[], close: () => void = () => {}) {
-    const transport = new RetryingTransport(nodes);
+  constructor(nodes: Transport[], close: () => void = () => {}, onWarning: WarningHandler = warningLogger()) {
+    const transport = new RetryingTransport(nodes, onWarning);
     this.jobs = createClient(JobService, transport);
     this.schedules = createClient(ScheduleService, transport);
     this.workers = createClient(WorkerService, transport);
@@ -51,10 +60,20 @@ export class Carillon {
     this.cluster = createClient(ClusterService, transport);
     this.access = createClient(AccessService, transport);
     this.audit = createClient(AuditService, transport);
+    this.backlog = createClient(BacklogService, transport);
+    this.activity = createClient(ActivityService, transport);
     this.#close = () => {
       transport.drop();
       close();
     };
+  }
+
+  /**
+   * Waits until a one-shot job has ended, also through an outage of the servers, and returns its execution. Check its `state`:
+   * a job that failed does not throw.
+   */
+  waitForJob(id: string, options: WaitOptions = {}): Promise<Execution> {
+    return waitForJob(this.activity, id, options);
   }
 
   /** Drops connections, and calls that are under way. */

@@ -55,6 +55,14 @@ export class Interrupted extends Error {
   }
 }
 
+/** The signal's reason when the attempt has reached its time limit. The server ends the lease, so `why` is `lost`. */
+export class TimedOut extends Interrupted {
+  constructor() {
+    super("lost");
+    this.message = "attempt timed out";
+  }
+}
+
 /** One delivery to a handler. */
 export class Execution {
   /** The same for all attempts. */

@@ -2,9 +2,11 @@
 export type { Token, TokenOptions } from "./auth.js";
 export { Carillon, type ConnectOptions } from "./client.js";
 export { CarillonError, Code, PermissionDeniedError, UnauthenticatedError, type Violation } from "./errors.js";
-export { Execution, Interrupted, NonRetryable, Release, RetryAfter, Snooze } from "./execution.js";
+export { Execution, Interrupted, NonRetryable, Release, RetryAfter, Snooze, TimedOut } from "./execution.js";
 export { after, at, cron, every } from "./schedule.js";
 export { durationFromMs } from "./time.js";
+export type { WaitOptions } from "./wait.js";
+export type { ServerWarning, WarningHandler } from "./warnings.js";
 export { Worker, type Handler, type WorkerConfig } from "./worker.js";
 export {
   durationMs,

@@ -50,7 +50,7 @@ export function connect(addresses = "", options: NodeOptions = {}): Carillon {
       acceptCompression: [],
     }),
   );
-  return new Carillon(nodes, () => sessions.forEach((session) => session.abort()));
+  return new Carillon(nodes, () => sessions.forEach((session) => session.abort()), options.onWarning);
 }
 
 /**

@@ -20,6 +20,7 @@ import { newTokenSecret } from "./auth.js";
 import { CarillonError, elsewhere, mayRepeat } from "./errors.js";
 import { ClusterService } from "./gen/carillon/v1/cluster_service_pb.js";
 import { backoff, firstDelayMs, sleep } from "./time.js";
+import { readWarnings, type WarningHandler } from "./warnings.js";
 
 /** Bounds one try of a call, so that a frozen node costs a try and not the call. */
 export const tryMs = 10_000;
@@ -31,10 +32,13 @@ const lastTryMarginMs = 500;
 const longTriesMs: Record<string, number> = {
   AdvanceClock: 25_000,
   BackfillJob: 120_000,
+  CancelExecutions: 120_000,
+  DeleteJobs: 120_000,
   DeleteTenant: 120_000,
   PurgeDeadLetters: 120_000,
   RequeueDeadLetters: 120_000,
   VerifyCluster: 900_000,
+  WaitJob: 40_000,
 };
 /** A call's context may have a function that is told what failed before each retry. */
 export const retryingKey = createContextKey<(failed: CarillonError) => void>(() => {});
@@ -50,23 +54,25 @@ const identities = ["idempotencyKey", "claimId", "requestId", "backfillId"];
 const repeatable = new Set([
   "CancelBackfill", "CancelExecution", "Complete", "CompleteExecution", "CreateQueue", "CreateTenant", "DeleteTenant",
   "DrainNode", "Heartbeat", "HeartbeatExecution", "RemoveNode", "ReplaceStore", "TransferLeader", "UndrainNode",
-  "VerifyCluster", "PutBinding", "SetAuthMode", "WhoAmI",
+  "VerifyCluster", "PutBinding", "SetAuthMode", "WhoAmI", "WaitJob",
 ]);
 
 /** A transport over those of several nodes: it gives calls an identity, repeats them and throws {@link CarillonError}. */
 export class RetryingTransport implements Transport {
   readonly #nodes: Transport[];
+  readonly #onWarning: WarningHandler;
   readonly #budget = new Budget();
   /** Calls that are under way. */
   readonly #calls = new Set<AbortController>();
   #current = 0;
   #returns = 0;
 
-  constructor(nodes: Transport[]) {
+  constructor(nodes: Transport[], onWarning: WarningHandler) {
     if (nodes.length === 0) {
       throw new TypeError("no address is given");
     }
     this.#nodes = nodes;
+    this.#onWarning = onWarning;
   }
 
   /** Ends the calls that are under way. */
@@ -90,7 +96,9 @@ export class RetryingTransport implements Transport {
     signal?.addEventListener("abort", abort);
     this.#calls.add(call);
     try {
-      return await this.#repeat(method, call.signal, timeoutMs, header, input, contextValues);
+      const response = await this.#repeat(method, call.signal, timeoutMs, header, input, contextValues);
+      readWarnings(response.header).forEach((warning) => this.#onWarning(warning));
+      return response;
     } finally {
       this.#calls.delete(call);
       signal?.removeEventListener("abort", abort);
@@ -216,8 +224,8 @@ function identify<I extends DescMessage>(method: DescMethodUnary<I>, input: Mess
     return identify(method, { ...message, secret: newTokenSecret() } as MessageInitShape<I>);
   }
   const longest = longTriesMs[method.name] ?? tryMs;
-  // A claim waits at the server.
-  const limit = method.name === "Claim" && fields.wait ? durationMs(fields.wait as Duration) + tryMs : longest;
+  // A long poll waits at the server.
+  const limit = fields.wait ? durationMs(fields.wait as Duration) + tryMs : longest;
   const identity = method.input.fields.find((f) => f.fieldKind === "scalar" && identities.includes(f.localName));
   if (identity === undefined) {
     return { message, identified: isRepeatable(method.name, fields), tryMs: limit };

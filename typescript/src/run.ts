@@ -5,6 +5,7 @@ import type { CompleteItem, Lease } from "./gen/carillon/v1/worker_service_pb.js
 import { refused, released, succeeded, thrown } from "./outcome.js";
 import { newKey } from "./retry.js";
 import { backoff, sleep } from "./time.js";
+import { armAttemptTimeout } from "./timeout.js";
 import type { Worker } from "./worker.js";
 
 /** How long a busy worker lets places come together, so that it does not claim them one by one. */
@@ -137,7 +138,7 @@ export class Run {
     if (this.#shutdown) {
       e.control.abort(new Interrupted("shutdown"));
     }
-    this.#track(this.#execute(e));
+    this.#track(this.#execute(e).finally(armAttemptTimeout(e, lease)));
     return e;
   }
 

@@ -23,5 +23,7 @@ export function connect(addresses: string, options: WebOptions = {}): Carillon {
   const interceptors = interceptorsFor(urls, options);
   return new Carillon(
     urls.map((baseUrl) => make({ baseUrl, fetch, interceptors, useBinaryFormat: true })),
+    undefined,
+    options.onWarning,
   );
 }

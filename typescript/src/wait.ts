@@ -1,0 +1,29 @@
+import type { Client } from "@connectrpc/connect";
+import type { ActivityService } from "./gen/carillon/v1/activity_service_pb.js";
+import type { Execution, PayloadFormat } from "./gen/carillon/v1/execution_pb.js";
+import { durationFromMs } from "./time.js";
+
+/** Options for waiting for a job. */
+export interface WaitOptions {
+  /** The job's tenant. Default: `default`. */
+  tenant?: string;
+  /** The form in which to return the result. Default: bytes. */
+  payloadFormat?: PayloadFormat;
+  /** Ends the wait with a `CarillonError`. For a time limit, pass `AbortSignal.timeout(ms)`. */
+  signal?: AbortSignal;
+}
+
+/** How long each long poll waits at the server. */
+const pollMs = 30_000;
+
+/** Repeats the long poll until the job's execution is in a final state. */
+export async function waitForJob(activity: Client<typeof ActivityService>, id: string, options: WaitOptions): Promise<Execution> {
+  const { tenant, payloadFormat, signal } = options;
+  const request = { id, tenant, payloadFormat, wait: durationFromMs(pollMs) };
+  for (;;) {
+    const { finished, execution } = await activity.waitJob(request, { signal, timeoutMs: 0 });
+    if (finished && execution) {
+      return execution;
+    }
+  }
+}

@@ -51,7 +51,7 @@ var resources = regexp.MustCompile(`^(job|queue|tenant|rule)\.`)
 // flagOf returns the flag or argument of c that sets a request field, or "" if there is none.
 func flagOf(c *cli.Command, field string) string {
 	path := resources.ReplaceAllString(field, "")
-	if argument := strings.ToUpper(path); argument == c.ArgsUsage {
+	if argument := strings.ToUpper(path); argument == c.ArgsUsage || "["+argument+"]" == c.ArgsUsage {
 		return argument
 	}
 	if strings.HasPrefix(path, "execution_ids[") && c.ArgsUsage == "[ID...]" {

@@ -6,7 +6,7 @@ type resultService struct {
 	clock  timeSource
 }
 
-func newResultService(shards shardReader, clock timeSource) *resultService {
+func newResultService(shards shardReader, clock timeSource, _ <-chan struct{}) *resultService {
 	return &resultService{shards: shards, clock: clock}
 }
 

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/roster"
 	"github.com/carillon-scheduler/carillon/internal/warning"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -42,6 +43,12 @@ type Options struct {
 	MaxFiresPerDay int
 	// Calendar evaluates cron schedules. The default uses the built-in time zone data.
 	Calendar *schedule.Calendar
+	// Workers records the workers that call this node. The default is a new table.
+	Workers *roster.Table
+	// ClusterWorkers returns the workers of every node. The default lists only those in Workers.
+	ClusterWorkers func(context.Context) []roster.Report
+	// Stopping is closed when the node begins to shut down, which ends the calls that wait for a result. It may be nil.
+	Stopping <-chan struct{}
 
 	// The remaining options connect the handler to a node's security. With their defaults every call is served, without rate
 	// limits and without an audit log.

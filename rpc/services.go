@@ -6,6 +6,7 @@ import (
 	"log/slog"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/roster"
 	"github.com/carillon-scheduler/carillon/schedule"
 )
 
@@ -22,6 +23,7 @@ type services struct {
 	cluster    *clusterService
 	backlog    *backlogService
 	results    *resultService
+	activity   *activityService
 }
 
 // newServices validates opts and gives each service its dependencies.
@@ -34,7 +36,8 @@ func newServices(b Backend, opts Options, log *slog.Logger) (*services, error) {
 		return nil, fmt.Errorf("check MaxPayloadBytes: %d is not 0 to %d", maxPayload, LargestMaxPayloadBytes)
 	}
 	shards := shardClient{Sharding: b, Viewer: b, Proposer: b, level: &levelGate{shards: b}}
-	claims := &claimsWaiting{}
+	claims, contacts := &claimsWaiting{}, cmp.Or(opts.Workers, &roster.Table{})
+	results := newResultService(b, b, opts.Stopping)
 	eval := &evaluator{
 		calendar: cmp.Or(opts.Calendar, schedule.Builtin()),
 		slots:    newEvalSlots(),
@@ -43,13 +46,14 @@ func newServices(b Backend, opts Options, log *slog.Logger) (*services, error) {
 	return &services{
 		jobs:       &jobService{shards: shards, admitter: b, clock: b, eval: eval, maxPayload: maxPayload},
 		schedules:  &scheduleService{shards: b, clock: b, eval: eval},
-		workers:    &workerService{shards: shards, poller: b, clock: b, claims: claims, log: log},
-		executions: &executionService{shards: shards, tasks: b, clock: b, maxPayload: maxPayload, log: log},
+		workers:    &workerService{shards: shards, poller: b, clock: b, claims: claims, roster: contacts, log: log},
+		executions: &executionService{shards: shards, tasks: b, clock: b, maxPayload: maxPayload, results: results, log: log},
 		queues:     &queueService{store: b, shards: b, clock: b, claims: claims, level: shards.level},
 		tenants:    &tenantService{store: b, usage: b, clock: b},
 		pauses:     &pauseService{store: b, clock: b},
 		backlog:    &backlogService{shards: shards, tasks: b, clock: b, log: log},
-		results:    newResultService(b, b),
+		results:    results,
+		activity:   &activityService{shards: b, clock: b, roster: contacts, peers: opts.ClusterWorkers},
 		cluster:    &clusterService{status: b, operator: b, verifier: b, clock: b},
 	}, nil
 }
@@ -77,6 +81,8 @@ type workerService struct {
 	clock  timeSource
 	// claims is updated here and read by queueService.
 	claims *claimsWaiting
+	// roster is updated here and read by activityService.
+	roster *roster.Table
 	log    *slog.Logger
 }
 
@@ -86,7 +92,9 @@ type executionService struct {
 	tasks      TaskRunner
 	clock      timeSource
 	maxPayload int
-	log        *slog.Logger
+	// results serves GetExecution with a wait.
+	results *resultService
+	log     *slog.Logger
 }
 
 // queueService implements QueueService: it manages the settings of queues and reports their backlog.
@@ -96,6 +104,7 @@ type queueService struct {
 	clock  timeSource
 	claims *claimsWaiting
 	level  *levelGate
+	counts countCache
 }
 
 // tenantService implements TenantService: it manages the settings of tenants and reports their quota usage.

@@ -569,8 +569,7 @@ type RequeueDeadLettersRequest struct {
 	ContentType *string `protobuf:"bytes,7,opt,name=content_type,json=contentType,proto3,oneof" json:"content_type,omitempty"`
 	// An alternative to payload: UTF-8 text.
 	PayloadText *string `protobuf:"bytes,8,opt,name=payload_text,json=payloadText,proto3,oneof" json:"payload_text,omitempty"`
-	// An alternative to payload: JSON text; in REST and in files, the JSON value itself. content_type then defaults to
-	// application/json.
+	// An alternative to payload: JSON text; in REST and in files, the JSON value itself.
 	PayloadJson   *string `protobuf:"bytes,9,opt,name=payload_json,json=payloadJson,proto3,oneof" json:"payload_json,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -1025,20 +1025,21 @@ type JobSpec struct {
 	AttemptTimeout *durationpb.Duration `protobuf:"bytes,60,opt,name=attempt_timeout,json=attemptTimeout,proto3" json:"attempt_timeout,omitempty"`
 	// An alternative to payload: UTF-8 text.
 	PayloadText *string `protobuf:"bytes,61,opt,name=payload_text,json=payloadText,proto3,oneof" json:"payload_text,omitempty"`
-	// An alternative to payload: JSON text; in REST and in files, the JSON value itself. content_type then defaults to
-	// application/json.
+	// An alternative to payload: JSON text; in REST and in files, the JSON value itself.
 	PayloadJson *string `protobuf:"bytes,62,opt,name=payload_json,json=payloadJson,proto3,oneof" json:"payload_json,omitempty"`
-	// Create the job only if no unfinished job of the tenant has this key; otherwise return that job's receipt. At most 128
-	// bytes. Only for creating a one-shot job without an id.
+	// Create the job only if no unfinished job of the same tenant and queue has this key; otherwise return that job's
+	// receipt. At most 128 bytes. Only for creating a one-shot job without an id. An idempotency key is scoped to this key,
+	// as it is to an id.
 	UniqueKey string `protobuf:"bytes,63,opt,name=unique_key,json=uniqueKey,proto3" json:"unique_key,omitempty"`
-	// If a job of the tenant with this key has not started yet, replace its definition and its time; otherwise create the
-	// job. At most 128 bytes. Only for creating a one-shot job without an id.
+	// If a job of the same tenant and queue with this key has not started yet, replace its definition and its time; otherwise
+	// create the job. A job that is already due is cancelled, and its replacement has a new id. At most 128 bytes. Only for
+	// creating a one-shot job without an id.
 	DebounceKey string `protobuf:"bytes,64,opt,name=debounce_key,json=debounceKey,proto3" json:"debounce_key,omitempty"`
 	// Whether overlap also covers triggered executions, and executions of a deleted job that had the same id. Recurring
 	// jobs only.
 	StrictOverlap bool `protobuf:"varint,65,opt,name=strict_overlap,json=strictOverlap,proto3" json:"strict_overlap,omitempty"`
 	// Begin the job's id with a {tag} derived from fairness_key. All such jobs with the same key are then in one shard,
-	// which makes a queue's per-key limits exact. Only for creating a job.
+	// which makes a queue's per-key limits exact. Only for creating a job without a unique or debounce key.
 	TagId         bool `protobuf:"varint,66,opt,name=tag_id,json=tagId,proto3" json:"tag_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1933,8 +1934,7 @@ type JobPatch struct {
 	AttemptTimeout *durationpb.Duration `protobuf:"bytes,60,opt,name=attempt_timeout,json=attemptTimeout,proto3" json:"attempt_timeout,omitempty"`
 	// An alternative to payload: UTF-8 text.
 	PayloadText *string `protobuf:"bytes,61,opt,name=payload_text,json=payloadText,proto3,oneof" json:"payload_text,omitempty"`
-	// An alternative to payload: JSON text; in REST and in files, the JSON value itself. content_type then defaults to
-	// application/json.
+	// An alternative to payload: JSON text; in REST and in files, the JSON value itself.
 	PayloadJson *string `protobuf:"bytes,62,opt,name=payload_json,json=payloadJson,proto3,oneof" json:"payload_json,omitempty"`
 	// Whether overlap also covers triggers and earlier jobs with the same id.
 	StrictOverlap *bool `protobuf:"varint,65,opt,name=strict_overlap,json=strictOverlap,proto3,oneof" json:"strict_overlap,omitempty"`

@@ -1451,7 +1451,8 @@ type CreateJob struct {
 	HorizonFromMs int64    `protobuf:"varint,15,opt,name=horizon_from_ms,json=horizonFromMs,proto3" json:"horizon_from_ms,omitempty"`
 	// Describes which of the tenant's quotas is exhausted. Empty if none is. It is not part of the request's hash.
 	OverQuota string `protobuf:"bytes,60,opt,name=over_quota,json=overQuota,proto3" json:"over_quota,omitempty"`
-	// Level 2. With a unique or debounce key, job_id is the {tag} of that key, and the state machine completes the id.
+	// Level 2. With a unique or debounce key, job_id is the prefix that all jobs of that key share, starting with a {tag}, and
+	// the state machine completes the id.
 	UniqueKey     string `protobuf:"bytes,61,opt,name=unique_key,json=uniqueKey,proto3" json:"unique_key,omitempty"`
 	DebounceKey   string `protobuf:"bytes,62,opt,name=debounce_key,json=debounceKey,proto3" json:"debounce_key,omitempty"`
 	StrictOverlap bool   `protobuf:"varint,63,opt,name=strict_overlap,json=strictOverlap,proto3" json:"strict_overlap,omitempty"`
@@ -2640,8 +2641,10 @@ type RetryExecution struct {
 	ExecutionId string                 `protobuf:"bytes,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
 	// If empty, no idempotency record is kept.
 	IdempotencyKey string `protobuf:"bytes,2,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The execution's row key, as read before proposing.
+	Hint          []byte `protobuf:"bytes,3,opt,name=hint,proto3" json:"hint,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RetryExecution) Reset() {
@@ -2686,6 +2689,13 @@ func (x *RetryExecution) GetIdempotencyKey() string {
 		return x.IdempotencyKey
 	}
 	return ""
+}
+
+func (x *RetryExecution) GetHint() []byte {
+	if x != nil {
+		return x.Hint
+	}
+	return nil
 }
 
 type RequeueDead struct {
@@ -3528,10 +3538,11 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x0fCancelExecution\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x12\n" +
 	"\x04hint\x18\x02 \x01(\fR\x04hint\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\"\\\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"p\n" +
 	"\x0eRetryExecution\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12'\n" +
-	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\"\x8d\x01\n" +
+	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\x12\x12\n" +
+	"\x04hint\x18\x03 \x01(\fR\x04hint\"\x8d\x01\n" +
 	"\vRequeueDead\x12#\n" +
 	"\rexecution_ids\x18\x01 \x03(\tR\fexecutionIds\x12\x1d\n" +
 	"\n" +

@@ -2149,8 +2149,11 @@ type Execution struct {
 	AttemptDeadlineMs int64 `protobuf:"varint,42,opt,name=attempt_deadline_ms,json=attemptDeadlineMs,proto3" json:"attempt_deadline_ms,omitempty"`
 	// Level 2. When the first attempt after the last requeue started. Set only if the retry policy has max_elapsed_ms.
 	BudgetStartedMs int64 `protobuf:"varint,43,opt,name=budget_started_ms,json=budgetStartedMs,proto3" json:"budget_started_ms,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Level 2. Set if the execution was created or requeued while a CANCEL_EXECUTIONS task was running: the shard's last
+	// incarnation at that time. Only tasks with a higher last_incarnation match it.
+	CreatedAfter  uint64 `protobuf:"varint,44,opt,name=created_after,json=createdAfter,proto3" json:"created_after,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Execution) Reset() {
@@ -2431,6 +2434,13 @@ func (x *Execution) GetAttemptDeadlineMs() int64 {
 func (x *Execution) GetBudgetStartedMs() int64 {
 	if x != nil {
 		return x.BudgetStartedMs
+	}
+	return 0
+}
+
+func (x *Execution) GetCreatedAfter() uint64 {
+	if x != nil {
+		return x.CreatedAfter
 	}
 	return 0
 }
@@ -2738,12 +2748,14 @@ type IdempotencyRecord struct {
 	// Set for a requeue or purge if the execution was not a dead letter.
 	PassedOver bool `protobuf:"varint,11,opt,name=passed_over,json=passedOver,proto3" json:"passed_over,omitempty"`
 	// Level 2. The receipt of a create with a unique or debounce key.
-	JobId         string        `protobuf:"bytes,12,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
-	Create        CreateOutcome `protobuf:"varint,13,opt,name=create,proto3,enum=carillon.storage.v1.CreateOutcome" json:"create,omitempty"`
-	Incarnation   uint64        `protobuf:"varint,14,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	Version       uint64        `protobuf:"varint,15,opt,name=version,proto3" json:"version,omitempty"`
-	CreatedMs     int64         `protobuf:"varint,16,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
-	FirstMs       int64         `protobuf:"varint,17,opt,name=first_ms,json=firstMs,proto3" json:"first_ms,omitempty"`
+	JobId       string        `protobuf:"bytes,12,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
+	Create      CreateOutcome `protobuf:"varint,13,opt,name=create,proto3,enum=carillon.storage.v1.CreateOutcome" json:"create,omitempty"`
+	Incarnation uint64        `protobuf:"varint,14,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	Version     uint64        `protobuf:"varint,15,opt,name=version,proto3" json:"version,omitempty"`
+	CreatedMs   int64         `protobuf:"varint,16,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
+	FirstMs     int64         `protobuf:"varint,17,opt,name=first_ms,json=firstMs,proto3" json:"first_ms,omitempty"`
+	// Level 2. The result of a RetryExecution, without its payload.
+	Execution     *Execution `protobuf:"bytes,18,opt,name=execution,proto3" json:"execution,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2876,6 +2888,13 @@ func (x *IdempotencyRecord) GetFirstMs() int64 {
 	return 0
 }
 
+func (x *IdempotencyRecord) GetExecution() *Execution {
+	if x != nil {
+		return x.Execution
+	}
+	return nil
+}
+
 // Meta is the shard's own row, written with every entry.
 type Meta struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2929,8 +2948,10 @@ type Meta struct {
 	PoisonedTotal uint64 `protobuf:"varint,50,opt,name=poisoned_total,json=poisonedTotal,proto3" json:"poisoned_total,omitempty"`
 	// Level 2. The number of attempts that timed out.
 	TimedOutTotal uint64 `protobuf:"varint,51,opt,name=timed_out_total,json=timedOutTotal,proto3" json:"timed_out_total,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Level 2. The time of the newest event record that was trimmed, or 0 if it is not known.
+	EventTrimmedMs int64 `protobuf:"varint,52,opt,name=event_trimmed_ms,json=eventTrimmedMs,proto3" json:"event_trimmed_ms,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Meta) Reset() {
@@ -3211,6 +3232,13 @@ func (x *Meta) GetPoisonedTotal() uint64 {
 func (x *Meta) GetTimedOutTotal() uint64 {
 	if x != nil {
 		return x.TimedOutTotal
+	}
+	return 0
+}
+
+func (x *Meta) GetEventTrimmedMs() int64 {
+	if x != nil {
+		return x.EventTrimmedMs
 	}
 	return 0
 }
@@ -5389,7 +5417,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x1c.carillon.storage.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x12\x16\n" +
 	"\x06digest\x18\b \x01(\x06R\x06digest\x129\n" +
-	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xf4\t\n" +
+	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\x99\n" +
+	"\n" +
 	"\tExecution\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12 \n" +
@@ -5433,7 +5462,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\brequeues\x18( \x03(\v2\x1c.carillon.storage.v1.RequeueR\brequeues\x12%\n" +
 	"\x0erequeues_total\x18) \x01(\x04R\rrequeuesTotal\x12.\n" +
 	"\x13attempt_deadline_ms\x18* \x01(\x03R\x11attemptDeadlineMs\x12*\n" +
-	"\x11budget_started_ms\x18+ \x01(\x03R\x0fbudgetStartedMs\"\xec\x01\n" +
+	"\x11budget_started_ms\x18+ \x01(\x03R\x0fbudgetStartedMs\x12#\n" +
+	"\rcreated_after\x18, \x01(\x04R\fcreatedAfter\"\xec\x01\n" +
 	"\aRequeue\x12\x13\n" +
 	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x0e\n" +
@@ -5463,7 +5493,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x05count\x18\x03 \x01(\x04R\x05count\x12\x10\n" +
 	"\x03why\x18\x04 \x01(\tR\x03why\x12\x1f\n" +
 	"\vrecorded_ms\x18\x05 \x01(\x03R\n" +
-	"recordedMs\"\x88\x04\n" +
+	"recordedMs\"\xc6\x04\n" +
 	"\x11IdempotencyRecord\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x1f\n" +
 	"\vrecorded_ms\x18\x02 \x01(\x03R\n" +
@@ -5482,7 +5512,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\aversion\x18\x0f \x01(\x04R\aversion\x12\x1d\n" +
 	"\n" +
 	"created_ms\x18\x10 \x01(\x03R\tcreatedMs\x12\x19\n" +
-	"\bfirst_ms\x18\x11 \x01(\x03R\afirstMs\"\x8f\t\n" +
+	"\bfirst_ms\x18\x11 \x01(\x03R\afirstMs\x12<\n" +
+	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\xb9\t\n" +
 	"\x04Meta\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x1f\n" +
 	"\vleader_term\x18\x02 \x01(\x04R\n" +
@@ -5529,7 +5560,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"zoneTarget\x12\x16\n" +
 	"\x06parked\x18( \x01(\x04R\x06parked\x12%\n" +
 	"\x0epoisoned_total\x182 \x01(\x04R\rpoisonedTotal\x12&\n" +
-	"\x0ftimed_out_total\x183 \x01(\x04R\rtimedOutTotal\"\xe8\x04\n" +
+	"\x0ftimed_out_total\x183 \x01(\x04R\rtimedOutTotal\x12(\n" +
+	"\x10event_trimmed_ms\x184 \x01(\x03R\x0eeventTrimmedMs\"\xe8\x04\n" +
 	"\rQueueSettings\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -5930,36 +5962,37 @@ var file_carillon_storage_v1_records_proto_depIdxs = []int32{
 	3,  // 24: carillon.storage.v1.IdempotencyRecord.put:type_name -> carillon.storage.v1.PutOutcome
 	24, // 25: carillon.storage.v1.IdempotencyRecord.order:type_name -> carillon.storage.v1.DeadLetterOrder
 	2,  // 26: carillon.storage.v1.IdempotencyRecord.create:type_name -> carillon.storage.v1.CreateOutcome
-	11, // 27: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	20, // 28: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
-	29, // 29: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
-	33, // 30: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
-	11, // 31: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	20, // 32: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
-	33, // 33: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
-	31, // 34: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
-	34, // 35: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
-	34, // 36: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
-	36, // 37: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
-	38, // 38: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
-	40, // 39: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
-	20, // 40: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
-	8,  // 41: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
-	43, // 42: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
-	1,  // 43: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
-	42, // 44: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
-	24, // 45: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	15, // 46: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
-	40, // 47: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
-	9,  // 48: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
-	10, // 49: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
-	5,  // 50: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
-	44, // 51: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
-	52, // [52:52] is the sub-list for method output_type
-	52, // [52:52] is the sub-list for method input_type
-	52, // [52:52] is the sub-list for extension type_name
-	52, // [52:52] is the sub-list for extension extendee
-	0,  // [0:52] is the sub-list for field type_name
+	22, // 27: carillon.storage.v1.IdempotencyRecord.execution:type_name -> carillon.storage.v1.Execution
+	11, // 28: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	20, // 29: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
+	29, // 30: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
+	33, // 31: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
+	11, // 32: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	20, // 33: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
+	33, // 34: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
+	31, // 35: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
+	34, // 36: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
+	34, // 37: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
+	36, // 38: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
+	38, // 39: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
+	40, // 40: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
+	20, // 41: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
+	8,  // 42: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
+	43, // 43: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
+	1,  // 44: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
+	42, // 45: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
+	24, // 46: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	15, // 47: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
+	40, // 48: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
+	9,  // 49: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
+	10, // 50: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
+	5,  // 51: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
+	44, // 52: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
+	53, // [53:53] is the sub-list for method output_type
+	53, // [53:53] is the sub-list for method input_type
+	53, // [53:53] is the sub-list for extension type_name
+	53, // [53:53] is the sub-list for extension extendee
+	0,  // [0:53] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_records_proto_init() }

@@ -401,6 +401,7 @@ func (m *Execution) CloneVT() *Execution {
 	r.RequeuesTotal = m.RequeuesTotal
 	r.AttemptDeadlineMs = m.AttemptDeadlineMs
 	r.BudgetStartedMs = m.BudgetStartedMs
+	r.CreatedAfter = m.CreatedAfter
 	if rhs := m.Progress; rhs != nil {
 		tmpBytes := make([]byte, len(rhs))
 		copy(tmpBytes, rhs)
@@ -526,6 +527,7 @@ func (m *IdempotencyRecord) CloneVT() *IdempotencyRecord {
 	r.Version = m.Version
 	r.CreatedMs = m.CreatedMs
 	r.FirstMs = m.FirstMs
+	r.Execution = m.Execution.CloneVT()
 	if rhs := m.Hash; rhs != nil {
 		tmpBytes := make([]byte, len(rhs))
 		copy(tmpBytes, rhs)
@@ -587,6 +589,7 @@ func (m *Meta) CloneVT() *Meta {
 	r.Parked = m.Parked
 	r.PoisonedTotal = m.PoisonedTotal
 	r.TimedOutTotal = m.TimedOutTotal
+	r.EventTrimmedMs = m.EventTrimmedMs
 	if rhs := m.SkippedBy; rhs != nil {
 		tmpContainer := make([]uint64, len(rhs))
 		copy(tmpContainer, rhs)
@@ -2323,6 +2326,13 @@ func (m *Execution) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.CreatedAfter != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.CreatedAfter))
+		i--
+		dAtA[i] = 0x2
+		i--
+		dAtA[i] = 0xe0
+	}
 	if m.BudgetStartedMs != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.BudgetStartedMs))
 		i--
@@ -2883,6 +2893,18 @@ func (m *IdempotencyRecord) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Execution != nil {
+		size, err := m.Execution.MarshalToSizedBufferVT(dAtA[:i])
+		if err != nil {
+			return 0, err
+		}
+		i -= size
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(size))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0x92
+	}
 	if m.FirstMs != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.FirstMs))
 		i--
@@ -3014,6 +3036,13 @@ func (m *Meta) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.EventTrimmedMs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.EventTrimmedMs))
+		i--
+		dAtA[i] = 0x3
+		i--
+		dAtA[i] = 0xa0
 	}
 	if m.TimedOutTotal != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.TimedOutTotal))
@@ -5643,6 +5672,9 @@ func (m *Execution) SizeVT() (n int) {
 	if m.BudgetStartedMs != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.BudgetStartedMs))
 	}
+	if m.CreatedAfter != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.CreatedAfter))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -5806,6 +5838,10 @@ func (m *IdempotencyRecord) SizeVT() (n int) {
 	if m.FirstMs != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.FirstMs))
 	}
+	if m.Execution != nil {
+		l = m.Execution.SizeVT()
+		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -5930,6 +5966,9 @@ func (m *Meta) SizeVT() (n int) {
 	}
 	if m.TimedOutTotal != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.TimedOutTotal))
+	}
+	if m.EventTrimmedMs != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.EventTrimmedMs))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -10921,6 +10960,25 @@ func (m *Execution) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
+		case 44:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field CreatedAfter", wireType)
+			}
+			m.CreatedAfter = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.CreatedAfter |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -12006,6 +12064,42 @@ func (m *IdempotencyRecord) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
+		case 18:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Execution", wireType)
+			}
+			var msglen int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				msglen |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			if msglen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + msglen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			if m.Execution == nil {
+				m.Execution = &Execution{}
+			}
+			if err := m.Execution.UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
+				return err
+			}
+			iNdEx = postIndex
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -12833,6 +12927,25 @@ func (m *Meta) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.TimedOutTotal |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 52:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field EventTrimmedMs", wireType)
+			}
+			m.EventTrimmedMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.EventTrimmedMs |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -22126,6 +22239,25 @@ func (m *Execution) UnmarshalVTUnsafe(dAtA []byte) error {
 					break
 				}
 			}
+		case 44:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field CreatedAfter", wireType)
+			}
+			m.CreatedAfter = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.CreatedAfter |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -23253,6 +23385,42 @@ func (m *IdempotencyRecord) UnmarshalVTUnsafe(dAtA []byte) error {
 					break
 				}
 			}
+		case 18:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Execution", wireType)
+			}
+			var msglen int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				msglen |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			if msglen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + msglen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			if m.Execution == nil {
+				m.Execution = &Execution{}
+			}
+			if err := m.Execution.UnmarshalVTUnsafe(dAtA[iNdEx:postIndex]); err != nil {
+				return err
+			}
+			iNdEx = postIndex
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -24092,6 +24260,25 @@ func (m *Meta) UnmarshalVTUnsafe(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.TimedOutTotal |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 52:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field EventTrimmedMs", wireType)
+			}
+			m.EventTrimmedMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.EventTrimmedMs |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

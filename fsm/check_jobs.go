@@ -130,7 +130,7 @@ func (c *checker) recurringRow(key []byte, tenant, jobID string, j *storagev1.Jo
 	if h := j.Horizon; h != nil && validHorizon(h, j.WatermarkMs) != nil {
 		c.fail(RuleRow, key, "the job's precomputed occurrences %v are not valid for the watermark %d", h, j.WatermarkMs)
 	}
-	if n := c.blocking[jobName{tenant, jobID}]; n != len(j.LiveMs) && j.State != storagev1.JobState_JOB_STATE_DELETED {
+	if n := c.blocking[jobName{tenant, jobID}] + c.predecessors(tenant, jobID, j); n != len(j.LiveMs) && j.State != storagev1.JobState_JOB_STATE_DELETED {
 		c.fail(RuleOccurrence, key, "%d executions block the job's next occurrence, but the job lists %d", n, len(j.LiveMs))
 	}
 	if IsOlder(j, c.meta.ZoneVersion) {
@@ -153,6 +153,22 @@ func (c *checker) recurringRow(key []byte, tenant, jobID string, j *storagev1.Jo
 			c.fail(RuleOccurrence, key, "occurrence %d is queued, but it is after the watermark or nothing blocks it", ms)
 		}
 	}
+}
+
+// predecessors counts the entries of j's live executions that stand for a lease of an
+// earlier incarnation, and that will be removed when the lease ends.
+func (c *checker) predecessors(tenant, jobID string, j *storagev1.Job) (n int) {
+	for _, entry := range j.LiveMs {
+		if entry >= 0 {
+			continue
+		}
+		e := &storagev1.Execution{}
+		value, ok := c.r.Get(LeasedKey(uint64(-entry)))
+		if ok && e.UnmarshalVT(value) == nil && e.Tracked && e.Tenant == tenant && e.JobId == jobID && c.stopped(tenant, jobID, e.Incarnation) {
+			n++
+		}
+	}
+	return n
 }
 
 func isNext(j *storagev1.Job) bool {

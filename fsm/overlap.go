@@ -94,9 +94,9 @@ func isStopped(j *storagev1.Job) bool {
 	return j.State == storagev1.JobState_JOB_STATE_PAUSED || j.State == storagev1.JobState_JOB_STATE_DELETED
 }
 
-// cancelLive cancels j's live executions that are not running. One that is ready in
-// another stream is cancelled when it is claimed, and a leased one at its worker's
-// next report. See superseded.
+// cancelLive cancels j's live executions that are not running. One that was triggered or
+// is ready in another stream is cancelled when it would start, and a leased one at its
+// worker's next report. See superseded.
 func (a *apply) cancelLive(tenant, jobID string, j *storagev1.Job) {
 	f := newFinder(a.s, 0)
 	for _, nominal := range slices.Clone(j.LiveMs) {
@@ -127,24 +127,31 @@ func (a *apply) superseded(e *storagev1.Execution) bool {
 	return j != nil && j.Overlap == storagev1.Overlap_OVERLAP_CANCEL_RUNNING && len(j.QueuedMs) > 0
 }
 
-// jobOf returns e's job, using the open job if it is the same, or nil if that
-// incarnation was deleted.
-func (a *apply) jobOf(e *storagev1.Execution) *storagev1.Job {
-	j := a.open.j
-	if j == nil || a.open.jobID != e.JobId || a.open.tenant != e.Tenant {
-		j = a.job(JobKey(e.Tenant, e.JobId))
+// currentJob returns the job or tombstone with an id, using the open job if it is the
+// same, or nil if there is none.
+func (a *apply) currentJob(tenant, jobID string) *storagev1.Job {
+	if a.open.j != nil && a.open.jobID == jobID && a.open.tenant == tenant {
+		return a.open.j
 	}
+	return a.job(JobKey(tenant, jobID))
+}
+
+// jobOf returns e's job, or nil if that incarnation was deleted.
+func (a *apply) jobOf(e *storagev1.Execution) *storagev1.Job {
+	j := a.currentJob(e.Tenant, e.JobId)
 	if j == nil || j.Incarnation != e.Incarnation || j.State == storagev1.JobState_JOB_STATE_DELETED {
 		return nil
 	}
 	return j
 }
 
-// notifyJob updates e's job after e has ended. It counts consecutive failures and
-// starts occurrences that were queued behind e.
+// notifyJob updates e's job after e has ended.
 func (a *apply) notifyJob(e *storagev1.Execution) {
 	if !e.Tracked {
 		return
+	}
+	if a.hasJobFeatures() {
+		a.predecessorEnded(e)
 	}
 	if e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL {
 		a.backfilled(e)
@@ -154,22 +161,36 @@ func (a *apply) notifyJob(e *storagev1.Execution) {
 	if j == nil {
 		return
 	}
+	outcome := e.State
+	if e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_TRIGGER {
+		outcome = storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED
+	}
+	a.unblock(e.Tenant, e.JobId, j, e.NominalMs, outcome)
+}
+
+// unblock removes one entry from j's live executions and starts the occurrences that
+// were queued behind it. outcome counts towards pause_after_failures unless it is
+// unspecified.
+func (a *apply) unblock(tenant, jobID string, j *storagev1.Job, entry int64, outcome storagev1.ExecutionState) {
 	isOpen := j == a.open.j
 	if !isOpen {
-		a.open = openJob{e.Tenant, e.JobId, j}
+		a.open = openJob{tenant, jobID, j}
 	}
-	j.LiveMs = slices.DeleteFunc(j.LiveMs, func(ms int64) bool { return ms == e.NominalMs })
-	switch e.State {
+	// Triggered executions can share a nominal time, so remove only one entry.
+	if i := slices.Index(j.LiveMs, entry); i >= 0 {
+		j.LiveMs = slices.Delete(j.LiveMs, i, i+1)
+	}
+	switch outcome {
 	case storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED:
 		j.Failures = 0
 	case storagev1.ExecutionState_EXECUTION_STATE_DEAD:
-		a.countFailure(e.Tenant, e.JobId, j)
+		a.countFailure(tenant, jobID, j)
 	default:
 	}
-	a.startQueued(e.Tenant, e.JobId, j)
+	a.startQueued(tenant, jobID, j)
 	if !isOpen {
 		a.open = openJob{}
-		a.s.Set(JobKey(e.Tenant, e.JobId), mustEncode(j.MarshalVT()))
+		a.s.Set(JobKey(tenant, jobID), mustEncode(j.MarshalVT()))
 	}
 }
 
@@ -213,11 +234,14 @@ func (a *apply) markPaused(tenant, jobID string, j *storagev1.Job) {
 }
 
 // trackLive makes the live executions at keys block the next occurrence, after their
-// job was given an overlap policy.
+// job was given an overlap policy or strict overlap.
 func (a *apply) trackLive(j *storagev1.Job, keys [][]byte) {
 	for _, key := range keys {
 		_, e := readHint(a.s, key)
-		if e == nil || e.Incarnation != j.Incarnation || e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE || e.Blocks {
+		if e != nil && e.Incarnation < j.Incarnation && key[0] == KindLeased && isStrict(j) {
+			a.trackPredecessor(j, e)
+		}
+		if e == nil || e.Incarnation != j.Incarnation || !overlapCovers(j, e.Kind) || e.Blocks {
 			continue
 		}
 		e.Blocks, e.Tracked = true, true
@@ -231,11 +255,31 @@ func (a *apply) trackLive(j *storagev1.Job, keys [][]byte) {
 	slices.Sort(j.LiveMs)
 }
 
+// overlapCovers reports whether j's overlap policy applies to its executions of a kind.
+func overlapCovers(j *storagev1.Job, kind storagev1.ExecutionKind) bool {
+	return kind == storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE || kind == storagev1.ExecutionKind_EXECUTION_KIND_TRIGGER && isStrict(j)
+}
+
+// overlapAfter returns the overlap settings that the job has after the update.
+func (u *update) overlapAfter() (policy storagev1.Overlap, strict bool) {
+	policy, strict = u.j.Overlap, u.j.StrictOverlap
+	if u.has("overlap") {
+		policy = u.c.Overlap
+	}
+	if u.has("strict_overlap") {
+		strict = u.c.StrictOverlap
+	}
+	return policy, strict
+}
+
 // checkOverlap refuses a new overlap policy if the job has too many live executions to
 // track.
 func (u *update) checkOverlap() *Refusal {
-	u.blocked = blocks(u.j)
-	if !u.has("overlap") || isOneShot(u.j) || u.c.Overlap <= storagev1.Overlap_OVERLAP_ALLOW || u.blocked {
+	j := u.j
+	policy, strict := u.overlapAfter()
+	mayHaveUnscheduled := j.Triggered || u.m.stops[jobName{u.c.Tenant, u.c.JobId}].deletedTo != 0
+	u.adopts = policy > storagev1.Overlap_OVERLAP_ALLOW && !isOneShot(j) && (!blocks(j) || strict && !j.StrictOverlap && mayHaveUnscheduled)
+	if !u.adopts {
 		return nil
 	}
 	_, complete := newFinder(u.s, maxFindRows).live(u.c.Tenant, u.c.JobId, maxAdoptedExecutions)
@@ -252,8 +296,8 @@ func (u *update) checkOverlap() *Refusal {
 // occurrences that no longer need to wait are started.
 func (u *update) setOverlap() {
 	j := u.j
-	j.Overlap = u.c.Overlap
-	if blocks(j) && !u.blocked {
+	j.Overlap, j.StrictOverlap = u.overlapAfter()
+	if u.adopts {
 		// This includes executions that the old schedule has just created.
 		keys, _ := newFinder(u.s, maxFindRows).live(u.c.Tenant, u.c.JobId, maxAdoptedExecutions+3*maxOccurrences)
 		u.trackLive(j, keys)

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"slices"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -92,6 +93,31 @@ func (a *apply) putReady(e *storagev1.Execution) {
 	a.s.Set(key, value)
 	a.meta.Ready++
 	a.emit(storagev1.EventType_EVENT_TYPE_READY, e)
+	a.announceReady(e, key, value)
+}
+
+// moveReady rewrites the ready row at oldKey under e's current key.
+//
+// The dispatcher applies an entry's additions before its removals, so a key that the
+// entry removes and then writes again must appear in neither. Its size estimate is then
+// out of date, which the dispatcher tolerates by releasing leases that do not fit.
+func (a *apply) moveReady(oldKey []byte, e *storagev1.Execution) {
+	key, value := ReadyKey(e), mustEncode(e.MarshalVT())
+	a.s.Set(key, value)
+	if bytes.Equal(key, oldKey) {
+		return
+	}
+	a.s.Delete(oldKey)
+	a.effects.Unready = append(a.effects.Unready, oldKey)
+	if i := slices.IndexFunc(a.effects.Unready, func(k []byte) bool { return bytes.Equal(k, key) }); i >= 0 {
+		a.effects.Unready = slices.Delete(a.effects.Unready, i, i+1)
+		return
+	}
+	a.announceReady(e, key, value)
+}
+
+// announceReady notifies the dispatcher of a new ready row.
+func (a *apply) announceReady(e *storagev1.Execution, key, value []byte) {
 	t := e.Template
 	a.effects.Ready = append(a.effects.Ready, ReadyRef{
 		Key: key, Queue: t.GetQueue(), Priority: t.GetPriority(), Tenant: e.Tenant, FairnessKey: t.GetFairnessKey(),

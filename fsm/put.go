@@ -60,12 +60,15 @@ func (a *apply) putNew(want *storagev1.CreateJob) Result {
 	return Result{Job: jobForResponse(j, a.templateOf(want.Tenant, want.JobId, j)), Put: storagev1.PutOutcome_PUT_OUTCOME_CREATED}
 }
 
-// putOver updates an existing job to match want. A one-shot job that has fired cannot
-// be changed and has no template left to compare, so it counts as unchanged only if an
+// putOver updates an existing job to match want. A one-shot job that can no longer
+// be changed has no template left to compare, so it counts as unchanged only if an
 // identical request last defined it.
 func (a *apply) putOver(want *storagev1.CreateJob, j *storagev1.Job) Result {
 	t := a.templateOf(want.Tenant, want.JobId, j)
 	unchanged := Result{Job: jobForResponse(j, t), Put: storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED}
+	if _, due := a.unstarted(want.Tenant, want.JobId, j); due != nil {
+		t, unchanged.Job = due.Template, dueJobForResponse(j, due.Template)
+	}
 	if sameDefinition(want, j) {
 		return unchanged
 	}

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"slices"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -26,7 +27,7 @@ func PlanPut(r Reader, c *storagev1.PutJob, nowMS int64) Result {
 	if j != nil {
 		planned = j.CloneVT()
 		planned.State, planned.NextMs = view.State, view.NextMS
-		if res = view.planOver(want); res.Refusal != nil {
+		if res = view.planOver(want, ReadMeta(r).GetLevel()); res.Refusal != nil {
 			return res
 		}
 	}
@@ -47,7 +48,7 @@ func PlanPut(r Reader, c *storagev1.PutJob, nowMS int64) Result {
 	}
 	planned.Schedule, planned.CatchUp, planned.CatchUpWindowMs, planned.Labels = schedule, want.CatchUp, want.CatchUpWindowMs, want.Labels
 	planned.Overlap, planned.CatchUpPerMinute, planned.PauseAfterFailures = want.Overlap, want.CatchUpPerMinute, want.PauseAfterFailures
-	planned.Template = want.Template.CloneVT()
+	planned.Template, planned.StrictOverlap = want.Template.CloneVT(), want.StrictOverlap
 	if planned.Overlap == storagev1.Overlap_OVERLAP_SKIP {
 		planned.QueuedMs = nil
 	}
@@ -65,7 +66,7 @@ func PlanPut(r Reader, c *storagev1.PutJob, nowMS int64) Result {
 }
 
 // planOver returns the outcome that a put would have on an existing job.
-func (v *JobView) planOver(want *storagev1.CreateJob) Result {
+func (v *JobView) planOver(want *storagev1.CreateJob, level uint32) Result {
 	if sameDefinition(want, v.Job) {
 		return Result{Put: storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED}
 	}
@@ -77,6 +78,10 @@ func (v *JobView) planOver(want *storagev1.CreateJob) Result {
 	switch {
 	case len(fields) == 0:
 		return Result{Put: storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED}
+	case level >= JobFeaturesLevel && isUnstarted(v.Execution):
+		if slices.Contains(fields, "schedule") {
+			return Result{Refusal: dueRefusal()}
+		}
 	case isOneShot(v.Job) && v.State == storagev1.JobState_JOB_STATE_EXHAUSTED:
 		return Result{Refusal: firedRefusal()}
 	}

@@ -195,14 +195,21 @@ func (a *apply) triggerJob(c *storagev1.TriggerJob) Result {
 	if r := a.m.newWork(c.OverQuota, t.Queue); r != nil {
 		return Result{Refusal: r}
 	}
-	if !j.Triggered {
+	if r := strictTriggerRefusal(j); r != nil {
+		return Result{Refusal: r}
+	}
+	strict := isStrict(j)
+	if strict {
+		j.LiveMs = append(j.LiveMs, a.meta.ClockMs)
+	}
+	if !j.Triggered || strict {
 		j.Triggered = true
 		a.s.Set(key, mustEncode(j.MarshalVT()))
 	}
 	e := &storagev1.Execution{
 		Tenant: c.Tenant, JobId: c.JobId, Incarnation: j.Incarnation, JobVersion: j.Version,
 		Kind: storagev1.ExecutionKind_EXECUTION_KIND_TRIGGER, NominalMs: a.meta.ClockMs, Discriminator: c.Discriminator,
-		Template: t,
+		Template: t, Blocks: strict, Tracked: strict,
 	}
 	id := ExecutionID(e)
 	a.meta.FiredTotal++

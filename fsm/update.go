@@ -7,10 +7,15 @@ import (
 )
 
 // updateJob changes the named fields of a job. Existing executions keep the settings
-// they were created with.
+// they were created with, except as unstarted.go describes.
 func (a *apply) updateJob(c *storagev1.UpdateJob) Result {
 	if r := validUpdate(c); r != nil {
 		return Result{Refusal: r}
+	}
+	for _, field := range [...]string{"attempt_timeout", "strict_overlap"} {
+		if !a.hasJobFeatures() && slices.Contains(c.Fields, field) {
+			return Result{Refusal: refuseField("fields", "unknown field %q", field)}
+		}
 	}
 	if first, ok := a.recordedResult(methodUpdate, c.Tenant, c.JobId, c.IdempotencyKey, c.Hash, func(rec *storagev1.IdempotencyRecord) []string {
 		return updateDifference(c, rec)
@@ -27,6 +32,10 @@ func (a *apply) updateJob(c *storagev1.UpdateJob) Result {
 	}
 	u := &update{apply: a, c: c, j: j}
 	u.waitingKey, u.waiting = a.waiting(c.Tenant, c.JobId, j)
+	if u.waiting == nil && (u.hasTemplate() || u.has("schedule")) {
+		u.dueKey, u.due = a.unstarted(c.Tenant, c.JobId, j)
+	}
+	u.oldTemplate = u.template()
 	if r := u.check(); r != nil {
 		return Result{Refusal: r}
 	}
@@ -43,7 +52,7 @@ func (a *apply) updateJob(c *storagev1.UpdateJob) Result {
 	u.run()
 	a.open = openJob{}
 	a.s.Set(key, mustEncode(j.MarshalVT()))
-	response := jobForResponse(j, u.template())
+	response := u.response()
 	a.putRecord(methodUpdate, c.Tenant, c.JobId, c.IdempotencyKey, &storagev1.IdempotencyRecord{
 		Hash: c.Hash, Job: response, Fields: c.Fields,
 	})
@@ -84,6 +93,11 @@ type update struct {
 	// The row of a one-shot that waits for its time.
 	waitingKey []byte
 	waiting    *storagev1.Execution
+	// The row of a one-shot that is due but has not started, if the update would change it.
+	dueKey []byte
+	due    *storagev1.Execution
+	// oldTemplate is the template before the update.
+	oldTemplate *storagev1.Template
 
 	schedule *storagev1.Schedule
 	// The horizon of a new cron schedule.
@@ -93,9 +107,16 @@ type update struct {
 	samePending bool
 	// pacedMS is the time of the timer of a job whose catch-up is being paced, or 0.
 	pacedMS int64
-	// blocked means that the job already had a blocking overlap policy.
-	blocked bool
-	task    *storagev1.Task
+	// adopts means that live executions begin to block the next occurrence.
+	adopts bool
+	task   *storagev1.Task
+}
+
+func (u *update) response() *storagev1.Job {
+	if u.due != nil {
+		return dueJobForResponse(u.j, u.template())
+	}
+	return jobForResponse(u.j, u.template())
 }
 
 func (u *update) has(field string) bool { return slices.Contains(u.c.Fields, field) }
@@ -169,11 +190,14 @@ func validUpdate(c *storagev1.UpdateJob) *Refusal {
 	return validTemplate(t)
 }
 
-// template returns the job's current template, or nil for a one-shot job that has
-// fired.
+// template returns the job's current template, or nil for a one-shot job whose
+// template can no longer be changed.
 func (u *update) template() *storagev1.Template {
 	if u.waiting != nil {
 		return u.waiting.Template
+	}
+	if u.due != nil {
+		return u.due.Template
 	}
 	return u.j.Template
 }
@@ -204,6 +228,9 @@ func (u *update) check() *Refusal {
 	}
 	if fired && (u.has("schedule") || u.hasTemplate()) {
 		return firedRefusal()
+	}
+	if u.due != nil && u.has("schedule") {
+		return dueRefusal()
 	}
 	if u.has("queue") && c.Template.GetQueue() != u.template().GetQueue() {
 		if r := u.m.drainRefusal(c.Template.GetQueue()); r != nil {
@@ -264,17 +291,15 @@ func (u *update) run() {
 	if u.has("pause_after_failures") {
 		j.PauseAfterFailures, j.Failures = c.PauseAfterFailures, 0
 	}
-	if u.has("overlap") {
+	if u.has("overlap") || u.has("strict_overlap") {
 		u.setOverlap()
-	}
-	if u.has("strict_overlap") {
-		j.StrictOverlap = c.StrictOverlap
 	}
 	if u.has("labels") {
 		j.Labels = c.Labels
 	}
 	if u.hasTemplate() {
 		u.setTemplate(u.changedTemplate())
+		u.moveOldExecutions(oldQueue)
 	}
 	if u.has("pause_reason") {
 		j.PauseReason = c.PauseReason
@@ -344,11 +369,15 @@ func (u *update) setTemplate(t *storagev1.Template) {
 	if isOneShot(u.j) {
 		setStream(u.j, t)
 	}
-	if u.waiting != nil {
+	switch {
+	case u.waiting != nil:
 		u.waiting.Template = t
-		return
+	case u.due != nil:
+		u.due.JobVersion = u.j.Version
+		u.replaceTemplate(u.dueKey, u.due, t)
+	default:
+		u.j.Template = t
 	}
-	u.j.Template = t
 }
 
 // dropBlob removes the blob of a replaced template. Nothing else uses that of an

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/carillon-scheduler/carillon/internal/userinput"
 	"github.com/carillon-scheduler/carillon/proto/codec"
 )
 
@@ -52,7 +53,20 @@ func (jsonCodec) Unmarshal(data []byte, message any) error {
 		// Connect puts no details into this error: the text has to name the field.
 		return errors.New(strings.TrimSpace(field + " " + text))
 	}
+	if err := userinput.CheckBase64(data, m.ProtoReflect().Descriptor()); err != nil {
+		return err
+	}
 	return nil
+}
+
+// decodeREST is decodeJSON for a REST body, which may also use the forms of package userinput and begin with a byte order mark.
+func decodeREST(data []byte, m proto.Message) (field, text string) {
+	doc, err := userinput.Canonical(bytes.TrimPrefix(data, []byte("\uFEFF")), m.ProtoReflect().Descriptor())
+	if err != nil {
+		return err.Path, err.Err.Error()
+	}
+	field, text = decodeJSON(doc.JSON, m)
+	return field, doc.Relocate(text)
 }
 
 // decodeJSON decodes data strictly into m. On failure, text describes the problem and field is its path, if known.

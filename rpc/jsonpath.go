@@ -6,9 +6,10 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"unicode/utf8"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/carillon-scheduler/carillon/internal/userinput"
 )
 
 // jsonErrorPosition matches the position in a protojson error, such as "(line 1:24)", counted in characters from 1. The
@@ -44,24 +45,7 @@ func errorPosition(data []byte, text string) jsonPosition {
 	if lineErr != nil || columnErr != nil {
 		return jsonPosition{}
 	}
-	return positionAt(data, offsetOf(data, line, column))
-}
-
-// offsetOf returns the byte offset of a line and column, or len(data) if they are out of range.
-func offsetOf(data []byte, line, column int) int {
-	offset := 0
-	for ; line > 1; line-- {
-		end := bytes.IndexByte(data[offset:], '\n')
-		if end < 0 {
-			return len(data)
-		}
-		offset += end + 1
-	}
-	for ; column > 1 && offset < len(data); column-- {
-		_, n := utf8.DecodeRune(data[offset:])
-		offset += n
-	}
-	return offset
+	return positionAt(data, userinput.OffsetOf(data, line, column))
 }
 
 // positionAt returns the position of the token at offset, or of the first syntax error before it.

@@ -21,6 +21,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/carillon-scheduler/carillon/internal/userinput"
 )
 
 // rest serves the google.api.http bindings of the methods: paths below /v1/, JSON in and out, the same handlers as the
@@ -88,6 +90,9 @@ func (t *rest) respond(w http.ResponseWriter, found *route, res proto.Message) {
 		res = res.ProtoReflect().Get(found.responseBody).Message().Interface()
 	}
 	body, err := marshalJSON(res)
+	if err == nil {
+		body, err = userinput.InlineJSON(body, res.ProtoReflect().Descriptor())
+	}
 	if err != nil {
 		t.log.Error("failed to encode the response", slog.String("procedure", found.method.procedure), slog.Any("error", err))
 		t.fail(w, http.StatusInternalServerError, connect.NewError(connect.CodeInternal, errors.New("internal error")))
@@ -172,7 +177,7 @@ func (rt *route) decode(w http.ResponseWriter, r *http.Request, values []string,
 		if rt.body != nil {
 			into = m.Mutable(rt.body).Message().Interface()
 		}
-		if field, text := decodeJSON(body, into); text != "" {
+		if field, text := decodeREST(body, into); text != "" {
 			if rt.body != nil && field != "" {
 				field = string(rt.body.Name()) + "." + field
 			}
@@ -183,7 +188,10 @@ func (rt *route) decode(w http.ResponseWriter, r *http.Request, values []string,
 	rt.setPath(m, values, &v)
 	rt.setQuery(m, r.URL, &v)
 	rt.setKey(m, r.Header.Values("Idempotency-Key"), &v)
-	return http.StatusBadRequest, v.err()
+	if err := v.err(); err != nil {
+		return http.StatusBadRequest, err
+	}
+	return http.StatusBadRequest, rt.explainEmptyFields(r.Context(), body, m)
 }
 
 // readBody reads a body where the binding has one. An absent body is an empty message.
@@ -301,26 +309,41 @@ func parseScalar(field protoreflect.FieldDescriptor, text string, v *violations)
 		v.add(name, "is %q; it must be a non-negative integer", text)
 	case protoreflect.EnumKind:
 		enum := field.Enum().Values().ByName(protoreflect.Name(text))
+		if enum == nil {
+			enum, _ = userinput.ParseEnum(text, field.Enum())
+		}
 		if enum != nil {
 			return protoreflect.ValueOfEnum(enum.Number()), true
 		}
-		v.add(name, "is %q; it must be a %s value such as %s", text, field.Enum().Name(), field.Enum().Values().Get(1).Name())
+		v.add(name, "is %q; it must be one of %s, or a full name such as %s", text, userinput.ShortNames(field.Enum()), field.Enum().Values().Get(1).Name())
 	case protoreflect.MessageKind:
 		if field.Message().FullName() == fieldMaskName {
 			mask := &fieldmaskpb.FieldMask{Paths: strings.Split(text, ",")}
 			return protoreflect.ValueOfMessage(mask.ProtoReflect()), true
 		}
 		if field.Message().FullName() == "google.protobuf.Duration" {
-			d, err := time.ParseDuration(text)
+			d, err := userinput.ParseDuration(text)
 			if err != nil {
-				v.add(name, "is %q; it must be a duration such as 30s", text)
+				v.add(name, "%s", err)
 			}
 			return protoreflect.ValueOfMessage(durationpb.New(d).ProtoReflect()), err == nil
 		}
-		if t, err := time.Parse(time.RFC3339Nano, text); err == nil {
+		t, err := parseQueryTime(text)
+		if err == nil {
 			return protoreflect.ValueOfMessage(timestamppb.New(t).ProtoReflect()), true
 		}
-		v.add(name, "is %q; it must be an RFC 3339 timestamp such as 2026-01-31T09:00:00Z", text)
+		v.add(name, "%s", err)
 	}
 	return protoreflect.Value{}, false
+}
+
+// parseQueryTime parses a time from a query, where the + of an offset arrives as a space unless the sender has escaped it.
+func parseQueryTime(text string) (time.Time, error) {
+	t, err := userinput.ParseTime(text, "")
+	if at := strings.LastIndexByte(text, ' '); err != nil && at >= 0 {
+		if t, err := userinput.ParseTime(text[:at]+"+"+text[at+1:], ""); err == nil {
+			return t, nil
+		}
+	}
+	return t, err
 }

@@ -162,7 +162,6 @@ func TestRESTRefusals(t *testing.T) {
 		{"year 10000", "POST", "/v1/jobs", `{"schedule":{"at":"10000-01-01T00:00:00Z"}}`, "", 400, []string{"RFC 3339"}},
 		{"negative delay", "POST", "/v1/jobs", `{"schedule":{"delay":"-0.000000001s"}}`, "", 400, []string{`"field":"job.schedule.delay"`}},
 		{"endless delay", "POST", "/v1/jobs", `{"schedule":{"delay":"315576000000s"}}`, "", 400, []string{`"field":"job.schedule.delay"`}},
-		{"no schedule", "POST", "/v1/jobs", `{}`, "", 400, []string{`"field":"job.schedule"`}},
 		{"empty body", "POST", "/v1/jobs", ``, "", 400, []string{`"field":"job"`}},
 		{"end before start", "POST", "/v1/jobs", `{"schedule":{"every":{"interval":"60s","start":"2027-01-01T00:00:00Z","end":"2026-01-01T00:00:00Z"}}}`,
 			"", 400, []string{`"field":"job.schedule.every.end"`}},

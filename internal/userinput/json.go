@@ -1,0 +1,141 @@
+package userinput
+
+import (
+	"bytes"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
+
+// FieldError reports an invalid value in a JSON document.
+type FieldError struct {
+	// Path locates the value by proto field names, such as items[1].job.lease.
+	Path string
+	Err  error
+}
+
+func (e *FieldError) Error() string { return e.Path + " " + e.Err.Error() }
+
+// within prepends a field name or an index such as [1] to the path of e, which may be nil.
+func (e *FieldError) within(step string) *FieldError {
+	if e == nil {
+		return nil
+	}
+	if e.Path != "" && e.Path[0] != '[' {
+		step += "."
+	}
+	e.Path = step + e.Path
+	return e
+}
+
+// Document is a JSON text that was rewritten for protojson.
+type Document struct {
+	// JSON is the canonical text. It is the input itself if that was already canonical.
+	JSON []byte
+
+	original []byte
+	shifts   []shift
+}
+
+// shift records that an offset in the rewritten text corresponds to one in the original, and so do those that follow.
+type shift struct{ rewritten, original int }
+
+// Canonical rewrites a JSON object of the given message type so that protojson reads it. It converts the forms that this package
+// accepts, expands the shorthands of schedules, and turns the value of each *_json field into a string of compact JSON text. It
+// leaves syntax errors, unknown fields and values of the wrong type for protojson to report.
+func Canonical(data []byte, message protoreflect.MessageDescriptor) (Document, *FieldError) {
+	r := rewriter{data: data, convert: canonicalValue, shorthands: true}
+	return r.document(message)
+}
+
+// InlineJSON is the reverse of Canonical for *_json fields: in the output of protojson, it replaces their strings with the JSON
+// values that they hold.
+func InlineJSON(data []byte, message protoreflect.MessageDescriptor) ([]byte, error) {
+	if !bytes.Contains(data, []byte(`Json":`)) {
+		return data, nil
+	}
+	r := rewriter{data: data, convert: inlinedValue}
+	doc, err := r.document(message)
+	if err != nil {
+		return nil, err
+	}
+	return doc.JSON, nil
+}
+
+// CheckBase64 applies the rule of ParseBase64 to the bytes fields of canonical JSON.
+func CheckBase64(data []byte, message protoreflect.MessageDescriptor) *FieldError {
+	r := rewriter{data: data, convert: checkedBytes}
+	_, err := r.document(message)
+	return err
+}
+
+// EmptyFields returns the fields that a JSON object gives as null, or as an empty map or list. After decoding, these cannot be
+// told from absent fields.
+func EmptyFields(data []byte, message protoreflect.MessageDescriptor) (empty []protoreflect.FieldDescriptor) {
+	start := skipSpace(data, 0)
+	if start == len(data) || data[start] != '{' {
+		return nil
+	}
+	for m := range members(data, start) {
+		key, _ := unquote(data[m.key.start:m.key.end])
+		field := fieldNamed(message, key)
+		if field == nil || holdsJSON(field) {
+			continue
+		}
+		isNull := data[m.value.start] == 'n'
+		if isNull || (field.IsMap() || field.IsList()) && skipSpace(data, m.value.start+1) == m.value.end-1 {
+			empty = append(empty, field)
+		}
+	}
+	return empty
+}
+
+// errorPosition matches the position in a protojson error. Columns are counted in characters from 1.
+var errorPosition = regexp.MustCompile(`\(line (\d+):(\d+)\)`)
+
+// Relocate changes the position in a protojson error about d.JSON to the corresponding position in the original text.
+func (d Document) Relocate(message string) string {
+	match := errorPosition.FindStringSubmatch(message)
+	if match == nil || len(d.shifts) == 0 {
+		return message
+	}
+	line, _ := strconv.Atoi(match[1]) // the pattern admits only digits
+	column, _ := strconv.Atoi(match[2])
+	offset, last := OffsetOf(d.JSON, line, column), shift{}
+	for _, s := range d.shifts {
+		if s.rewritten <= offset {
+			last = s
+		}
+	}
+	before := d.original[:min(last.original+offset-last.rewritten, len(d.original))]
+	line, column = bytes.Count(before, []byte("\n"))+1, utf8.RuneCount(before[bytes.LastIndexByte(before, '\n')+1:])+1
+	return strings.Replace(message, match[0], fmt.Sprintf("(line %d:%d)", line, column), 1)
+}
+
+// OffsetOf returns the byte offset of a line and column, or len(data) if they are out of range.
+func OffsetOf(data []byte, line, column int) int {
+	offset := 0
+	for ; line > 1; line-- {
+		end := bytes.IndexByte(data[offset:], '\n')
+		if end < 0 {
+			return len(data)
+		}
+		offset += end + 1
+	}
+	for ; column > 1 && offset < len(data); column-- {
+		_, n := utf8.DecodeRune(data[offset:])
+		offset += n
+	}
+	return offset
+}
+
+func fieldNamed(message protoreflect.MessageDescriptor, name string) protoreflect.FieldDescriptor {
+	if field := message.Fields().ByJSONName(name); field != nil {
+		return field
+	}
+	return message.Fields().ByTextName(name)
+}

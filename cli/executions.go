@@ -138,6 +138,7 @@ func executionRows(e *carillonv1.Execution) [][]string {
 	for _, row := range [][]string{
 		{"why", deadReason(e)}, {"next", instant(e.GetNextTime())}, {"started", instant(e.GetStartTime())}, {"late", length(e.GetLateness())},
 		{"finished", instant(e.GetFinishTime())}, {"worker", e.GetWorker()}, {"lease ends", instant(e.GetDeadline())},
+		{"times out", instant(e.GetAttemptDeadline())},
 		{"result", data(e.GetResult())}, {"error", firstLine(e.GetError())}, {"progress", data(e.GetProgress())},
 	} {
 		if row[1] != "" && row[1] != "-" {

@@ -38,7 +38,8 @@ func (p *program) workCommand() *cli.Command {
 		Name: "work", ArgsUsage: "-- CMD [ARG...]", Usage: "Run a program for each execution in a queue",
 		Description: "The program receives the payload on standard input and the execution's details in CARILLON_* environment\n" +
 			"variables. Its standard output becomes the result. Exit code 0 means success, 75 means a temporary failure\n" +
-			"that is retried after --tempfail-delay, and any other code means failure.\n\n" +
+			"that is retried after --tempfail-delay, and any other code means failure. A program that is still running\n" +
+			"at the job's attempt timeout is stopped.\n\n" +
 			"The first SIGINT, SIGTERM or SIGHUP lets running programs finish within --grace, and the second stops them.\n" +
 			"See docs/guides/workers.md.",
 		Flags: append([]cli.Flag{

@@ -25,6 +25,10 @@ var (
 	// If the handler now returns an ordinary error, the execution is released and the
 	// attempt is not counted.
 	ErrShutdown = errors.New("worker is shutting down")
+	// ErrAttemptTimeout means that the attempt has reached the attempt timeout of its
+	// job or queue. The attempt is recorded as timed out, whatever error the handler
+	// returns, and the retry policy applies.
+	ErrAttemptTimeout = errors.New("attempt timed out")
 )
 
 // Execution is one attempt at running a job, as delivered to a [Handler]. Fields
@@ -60,6 +64,9 @@ type Execution struct {
 	// Backoff is the delay that the job's retry policy applies if this attempt fails, and that RetryAfter would replace. It is 0
 	// if the server is too old to report it.
 	Backoff time.Duration
+	// AttemptTimeout is the time limit for this attempt, counted from ReceivedTime, or 0
+	// if there is none. The handler's context has the corresponding deadline.
+	AttemptTimeout time.Duration
 
 	// id, queue and attempt are the library's own copies: a handler may change the exported ones.
 	id, queue string
@@ -67,6 +74,10 @@ type Execution struct {
 
 	token string
 	lease time.Duration
+	// attemptDeadline is when the attempt times out, by the local clock. stopTimers frees
+	// the timers that enforce it. Both are zero without an attempt timeout.
+	attemptDeadline time.Time
+	stopTimers      func()
 	// cancel cancels the handler's context.
 	cancel context.CancelCauseFunc
 	// hasProgress schedules an early heartbeat. It is nil in an Execution that a test
@@ -88,7 +99,7 @@ type Execution struct {
 
 func newExecution(l *carillonv1.Lease, now time.Time) *Execution {
 	lease := l.GetLeaseLength().AsDuration()
-	return &Execution{
+	e := &Execution{
 		ID: l.GetExecutionId(), JobID: l.GetJobId(), Tenant: l.GetTenant(), Queue: l.GetQueue(),
 		Attempt: l.GetAttempt(), MaxAttempts: l.GetMaxAttempts(), FencingNumber: l.GetFencingNumber(),
 		NominalTime: l.GetNominalTime().AsTime(), ReceivedTime: now,
@@ -98,6 +109,10 @@ func newExecution(l *carillonv1.Lease, now time.Time) *Execution {
 		id: l.GetExecutionId(), queue: l.GetQueue(), attempt: l.GetAttempt(),
 		token: l.GetLeaseToken(), lease: lease, deadline: now.Add(lease),
 	}
+	if e.AttemptTimeout = l.GetAttemptTimeout().AsDuration(); e.AttemptTimeout > 0 {
+		e.attemptDeadline = now.Add(e.AttemptTimeout)
+	}
+	return e
 }
 
 // KindName returns what created the execution: "schedule", "trigger" or "backfill".
@@ -107,10 +122,13 @@ func (e *Execution) KindName() string {
 
 // Deadline returns when the lease expires unless a heartbeat renews it, by the local
 // clock. It is an estimate: a server outage extends leases, and only the server
-// decides that a lease is lost.
+// decides that a lease is lost. It is never later than the attempt timeout.
 func (e *Execution) Deadline() time.Time {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	if !e.attemptDeadline.IsZero() && e.attemptDeadline.Before(e.deadline) {
+		return e.attemptDeadline
+	}
 	return e.deadline
 }
 

@@ -31,7 +31,7 @@ func NewMetrics() *Metrics {
 		prefetched: gauge("prefetched", "Number of claimed executions waiting for a free handler slot."),
 		claimed:    counter("claimed_total", "Total number of executions claimed."),
 		ended: counter("ended_total",
-			"Total number of finished attempts, by outcome: succeeded, failed, failed_final, snoozed, released, abandoned (the lease was lost).", "outcome"),
+			"Total number of finished attempts, by outcome: succeeded, failed, failed_final, timed_out, snoozed, released, abandoned (the lease was lost).", "outcome"),
 		lost: counter("leases_lost_total", "Total number of leases lost before the handler returned."),
 		handlerSeconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "carillon_worker_handler_seconds", Help: "Handler run time in seconds.",

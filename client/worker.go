@@ -26,10 +26,11 @@ import (
 // decides what happens next. Use [NonRetryable], [RetryAfter], [SnoozeUntil],
 // [SnoozeFor] or [Release] for other outcomes.
 //
-// ctx is cancelled when the lease is lost, the execution is cancelled, or the worker's
-// shutdown grace period ends; [context.Cause] returns [ErrLeaseLost], [ErrCancelled]
-// or [ErrShutdown]. The handler must then return promptly: the worker waits for it,
-// and keeps renewing a lease that it still has.
+// ctx is cancelled when the lease is lost, the execution is cancelled, the attempt times
+// out, or the worker's shutdown grace period ends; [context.Cause] returns
+// [ErrLeaseLost], [ErrCancelled], [ErrAttemptTimeout] or [ErrShutdown]. The handler must
+// then return promptly: the worker waits for it, and keeps renewing a lease that it still
+// has.
 type Handler func(ctx context.Context, e *Execution) (result []byte, err error)
 
 // WorkerConfig configures a [Worker]. Only Queues is required.
@@ -55,8 +56,8 @@ type WorkerConfig struct {
 	// Prefetch is how many executions to claim beyond Concurrency, up to 1,000. It
 	// helps when handlers are much faster than a round trip to the server. Prefetched
 	// executions wait in the worker with their leases renewed, so other workers cannot
-	// run them. They are released if the worker stops before starting them. Default:
-	// 0.
+	// run them. They are released if the worker stops before starting them, or if they
+	// have waited for a tenth of their attempt timeout. Default: 0.
 	Prefetch int
 	// Middleware wraps the handler. The first element is the outermost.
 	Middleware []Middleware

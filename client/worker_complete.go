@@ -40,6 +40,8 @@ func (r *run) settle(item *carillonv1.CompleteItem) {
 			log.Warn("completion not delivered: the attempt will count as lost when its lease expires, and will be retried if attempts remain",
 				"succeeded", item.GetSucceeded() != nil, "error", err)
 			return
+		case errors.Is(err, ErrStaleLease) && reportsTimeout(item):
+			return
 		case errors.Is(err, ErrStaleLease), errors.Is(err, ErrAlreadyExists), errors.Is(err, ErrNotFound):
 			log.Warn("completion rejected", "error", err)
 			return

@@ -296,7 +296,7 @@ func (r *run) applyHeartbeat(e *Execution, result *carillonv1.HeartbeatResult, s
 	case carillonv1.HeartbeatStatus_HEARTBEAT_STATUS_LOST:
 		// If the execution's completion has just been accepted, this has no effect.
 		r.activeLeases.remove(e)
-		r.interrupt(e, ErrLeaseLost)
+		r.interrupt(e, e.whyLeaseEnded())
 	case carillonv1.HeartbeatStatus_HEARTBEAT_STATUS_UNSPECIFIED:
 	}
 }

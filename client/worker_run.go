@@ -89,7 +89,11 @@ func (r *run) deliver(e *Execution) *delivery {
 	e.cancel = cancel
 	e.hasProgress = func() { r.activeLeases.scheduleProgress(e, time.Now()) }
 	ctx = context.WithValue(traceOf(ctx, e), loggerKey{}, executionLogger{r.log, e})
-	return &delivery{ctx: ctx, execution: e}
+	d := &delivery{ctx: ctx, execution: e}
+	if !e.attemptDeadline.IsZero() {
+		r.limitAttempt(d)
+	}
+	return d
 }
 
 // begin starts an execution that has a handler slot.
@@ -123,6 +127,9 @@ func (r *run) dropped(e *Execution) {
 	r.activeLeases.remove(e)
 	r.slots.settled()
 	e.cancel(nil)
+	if e.stopTimers != nil {
+		e.stopTimers()
+	}
 	r.executions.Done()
 }
 
@@ -220,6 +227,9 @@ func outcomeOf(ctx context.Context, e *Execution, result []byte, err error) *out
 	)
 	end.text = errorText(err)
 	switch {
+	case timedOut(ctx, e):
+		failed := timeoutFailure(end.text)
+		end.name, end.text, end.item.Outcome = "timed_out", failed.Error, failure(failed)
 	case errors.As(err, &snooze):
 		end.name, end.item.Outcome = "snoozed", &carillonv1.CompleteItem_Snoozed{Snoozed: snooze.message()}
 	case errors.As(err, &final):

@@ -131,7 +131,7 @@ func (r *Runner) Handle(ctx context.Context, e *client.Execution) ([]byte, error
 // snooze or being stopped by the worker.
 func isFailure(ctx context.Context, p *process) bool {
 	if ctx.Err() != nil {
-		return errors.Is(context.Cause(ctx), errTimeout)
+		return errors.Is(context.Cause(ctx), errTimeout) || errors.Is(context.Cause(ctx), client.ErrAttemptTimeout)
 	}
 	return p.cmd.ProcessState.ExitCode() != ExitTempFail
 }
@@ -155,6 +155,8 @@ func (r *Runner) outcome(ctx context.Context, p *process) ([]byte, error) {
 	switch {
 	case errors.Is(context.Cause(ctx), errTimeout):
 		return nil, fmt.Errorf("timeout after %s: %w", r.config.Timeout, err)
+	case errors.Is(context.Cause(ctx), client.ErrAttemptTimeout):
+		return nil, fmt.Errorf("%w: %w", client.ErrAttemptTimeout, err)
 	case ctx.Err() != nil:
 		return nil, fmt.Errorf("stopped, %w: %w", context.Cause(ctx), err)
 	case slices.Contains(r.config.FatalCodes, code):

@@ -33,6 +33,9 @@ func environment(base []string, e *client.Execution, address string) []string {
 	set("FENCING", strconv.FormatUint(e.FencingNumber, 10))
 	set("CONTENT_TYPE", e.ContentType)
 	set("PAYLOAD_REF", e.PayloadRef)
+	if e.AttemptTimeout > 0 {
+		set("ATTEMPT_DEADLINE", e.ReceivedTime.Add(e.AttemptTimeout).UTC().Format(time.RFC3339Nano))
+	}
 	set("HEADERS", headersJSON(e.Headers))
 	for name, value := range headerVariables(e.Headers) {
 		set("HEADER_"+name, value)

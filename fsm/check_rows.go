@@ -458,6 +458,9 @@ func (c *checker) decode(key, value []byte, id *Identity, state storagev1.Execut
 	if e.State != state && !(ended && key[0] == KindEnded) {
 		c.fail(RuleRow, key, "the execution's state %s is not valid for this kind of row", e.State)
 	}
+	if e.AttemptDeadlineMs != 0 && key[0] != KindLeased {
+		c.fail(RuleLease, key, "the execution has an attempt deadline but no lease")
+	}
 	return e
 }
 

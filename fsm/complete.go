@@ -67,14 +67,17 @@ const errorResultSize = "result is more than 262144 bytes: the attempt has faile
 // settle applies a valid completion and returns the execution's new state.
 func (a *apply) settle(e *storagev1.Execution, c *storagev1.Completion, digest uint64) storagev1.ExecutionState {
 	outcome, message := c.Outcome, clip(c.Error)
-	if refuseResult(c) != nil {
+	switch {
+	case refuseResult(c) != nil:
 		outcome, message = storagev1.Outcome_OUTCOME_FAILED, errorResultSize
+	case a.reportsTimeout(e, c):
+		outcome, message = storagev1.Outcome_OUTCOME_TIMED_OUT, timeoutError(e, message)
+		a.countTimeout(e)
 	}
 	at := a.recordAttempt(e, outcome, message, digest)
 	if outcome == storagev1.Outcome_OUTCOME_RELEASED {
 		a.emit(storagev1.EventType_EVENT_TYPE_RELEASED, e)
 	}
-	attempt := e.Attempt
 	a.dropLease(e)
 	switch outcome {
 	case storagev1.Outcome_OUTCOME_SUCCEEDED:
@@ -85,9 +88,13 @@ func (a *apply) settle(e *storagev1.Execution, c *storagev1.Completion, digest u
 	case storagev1.Outcome_OUTCOME_RELEASED:
 		// Not counted: the next delivery has the same number.
 		e.Attempt--
+		if e.Attempt == e.BudgetBase && e.BudgetStartedMs == at.StartedMs {
+			e.BudgetStartedMs = 0
+		}
 		a.again(e, at, nil)
 	case storagev1.Outcome_OUTCOME_SNOOZED:
-		// A snooze uses an attempt number but does not count towards max_attempts.
+		// A snooze uses an attempt number but does not count towards max_attempts, and
+		// max_elapsed does not limit it.
 		e.BudgetBase++
 		until := c.UntilMs
 		if c.HasRetryAfter {
@@ -95,20 +102,14 @@ func (a *apply) settle(e *storagev1.Execution, c *storagev1.Completion, digest u
 		}
 		a.waitUntil(e, at, max(until, a.stamp), storagev1.EventType_EVENT_TYPE_SNOOZED)
 	default:
-		e.Error = message
-		a.meta.FailedTotal++
-		if outcome == storagev1.Outcome_OUTCOME_FAILED_FINAL || budgetSpent(e) {
-			at.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD
-			a.putDead(e)
-			break
+		if outcome != storagev1.Outcome_OUTCOME_TIMED_OUT {
+			a.meta.FailedTotal++
 		}
-		a.meta.RetriedTotal++
-		until := a.stamp + c.RetryAfterMs
+		delay := c.RetryAfterMs
 		if !c.HasRetryAfter {
-			id := IdentityOf(e)
-			until = a.stamp + retryDelay(e.Template.GetRetry(), &id, attempt-e.BudgetBase, attempt)
+			delay = BackoffMS(e)
 		}
-		a.waitUntil(e, at, max(until, a.stamp), storagev1.EventType_EVENT_TYPE_RETRYING)
+		a.retryAfter(e, at, delay)
 	}
 	return at.State
 }

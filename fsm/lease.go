@@ -51,6 +51,7 @@ func (a *apply) lease(e *storagev1.Execution, claimID, worker string, leaseMS in
 	e.LeasedMs = a.meta.ClockMs
 	e.LeaseLengthMs, e.DeadlineMs = leaseMS, a.stamp+leaseMS
 	e.CancelRequested = false
+	a.startTimeLimits(e)
 	if e.FirstStartedMs == 0 {
 		e.FirstStartedMs = e.LeasedMs
 		if e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL { // backfills are late by design
@@ -119,7 +120,7 @@ func (a *apply) heartbeat(h *storagev1.Heartbeat) Item {
 	if h.ExtendMs != 0 {
 		e.LeaseLengthMs = h.ExtendMs
 	}
-	e.DeadlineMs = max(e.DeadlineMs, a.stamp+e.LeaseLengthMs)
+	e.DeadlineMs = a.renewedDeadline(e)
 	if h.HasProgress {
 		e.Progress = h.Progress
 	}
@@ -140,7 +141,7 @@ func (a *apply) heartbeatStale(h *storagev1.Heartbeat, id *Identity) Item {
 }
 
 // endLeases checks the leases granted by one entry. It ends the expired ones as lost
-// and reschedules the timer for the rest.
+// or timed out, and reschedules the timer for the rest.
 func (a *apply) endLeases(t *dueTimer, d *matcher) {
 	last, ok := decodeU64(t.value)
 	if !ok {
@@ -148,7 +149,7 @@ func (a *apply) endLeases(t *dueTimer, d *matcher) {
 	}
 	a.s.Delete(t.key)
 	left := MaxBatch - a.work
-	var lost []*storagev1.Execution
+	var expired []*storagev1.Execution
 	var firstLive, lastLive, cut uint64
 	var nextMS int64
 	a.s.Scan(LeasedKey(t.first), LeasedKey(last+1), func(key, value []byte) bool {
@@ -159,9 +160,9 @@ func (a *apply) endLeases(t *dueTimer, d *matcher) {
 		left--
 		a.work++
 		e := decodeExecution(key, bytes.Clone(value))
-		end := a.leaseEnd(e)
+		end, _ := a.attemptEnd(e)
 		if a.stamp >= end {
-			lost = append(lost, e)
+			expired = append(expired, e)
 			return true
 		}
 		if firstLive == 0 {
@@ -171,8 +172,12 @@ func (a *apply) endLeases(t *dueTimer, d *matcher) {
 		return true
 	})
 	a.work++
-	for _, e := range lost {
-		a.lose(e, d)
+	for _, e := range expired {
+		if _, timedOut := a.attemptEnd(e); timedOut {
+			a.timeOut(e)
+		} else {
+			a.lose(e, d)
+		}
 	}
 	if cut != 0 {
 		// Leave the remaining leases to the next advance, with a timer that is already
@@ -210,13 +215,11 @@ func (a *apply) lose(e *storagev1.Execution, d *matcher) {
 		at.State = storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
 		a.putEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
 	case isPoisoned(e):
-		e.Error = poisonedError(e)
-		at.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD
-		a.putDead(e)
+		a.giveUp(e, at, poisonedError(e))
 	case budgetSpent(e):
-		e.Error = errorLeaseLost
-		at.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD
-		a.putDead(e)
+		a.giveUp(e, at, errorLeaseLost)
+	case tooLateToRetry(e, a.stamp+delay):
+		a.giveUp(e, at, retryTimeError(e, errorLeaseLost))
 	default:
 		a.meta.RetriedTotal++
 		if delay > 0 {
@@ -227,11 +230,8 @@ func (a *apply) lose(e *storagev1.Execution, d *matcher) {
 	}
 }
 
-func budgetSpent(e *storagev1.Execution) bool {
-	return e.Attempt-e.BudgetBase >= max(e.Template.GetRetry().GetMaxAttempts(), 1)
-}
-
-// recordAttempt appends how e's delivery ended. The first and last attempts are kept; the total is exact.
+// recordAttempt appends how e's delivery ended, and clears its attempt deadline. The
+// first and last attempts are kept; the total is exact.
 func (a *apply) recordAttempt(e *storagev1.Execution, outcome storagev1.Outcome, message string, digest uint64) *storagev1.Attempt {
 	at := &storagev1.Attempt{
 		Number: e.Attempt, Fencing: e.Fencing, Worker: e.Worker, StartedMs: e.LeasedMs, EndedMs: a.meta.ClockMs,
@@ -242,5 +242,6 @@ func (a *apply) recordAttempt(e *storagev1.Execution, outcome storagev1.Outcome,
 	}
 	e.Attempts = append(e.Attempts, at)
 	e.AttemptsTotal++
+	e.AttemptDeadlineMs = 0
 	return at
 }

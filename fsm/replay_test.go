@@ -74,7 +74,7 @@ func (r *replay) event(t failer, e *storagev1.Event) {
 		storagev1.EventType_EVENT_TYPE_PAUSE_BEGAN, storagev1.EventType_EVENT_TYPE_PAUSE_ENDED:
 		// The job's state is the same.
 	case storagev1.EventType_EVENT_TYPE_LOST, storagev1.EventType_EVENT_TYPE_RELEASED, storagev1.EventType_EVENT_TYPE_REQUEUED,
-		storagev1.EventType_EVENT_TYPE_CANCEL_REQUESTED, storagev1.EventType_EVENT_TYPE_LATE_ATTEMPT:
+		storagev1.EventType_EVENT_TYPE_CANCEL_REQUESTED, storagev1.EventType_EVENT_TYPE_LATE_ATTEMPT, storagev1.EventType_EVENT_TYPE_TIMED_OUT:
 		// What they lead to has an event of its own.
 	default:
 		t.Fatalf("unknown event %v", e)

@@ -12,8 +12,8 @@ import (
 type TimerKind byte
 
 const (
-	// TimerLeaseEnd checks the leases of one entry for expiry: ref = first fencing
-	// number, value = last.
+	// TimerLeaseEnd checks the leases of one entry for expiry and attempt timeouts:
+	// ref = first fencing number, value = last.
 	TimerLeaseEnd TimerKind = 1
 	// TimerRetry makes a retrying execution ready: ref = identity, value = the execution.
 	TimerRetry TimerKind = 2

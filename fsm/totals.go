@@ -18,6 +18,8 @@ type Totals struct {
 	DeadFailed, DeadPoisoned uint64
 	// Stale, Conflicts and Duplicates count requests with an expired lease, with a reused identity, and repeated ones.
 	Stale, Conflicts, Duplicates uint64
+	// TimedOut counts attempts that reached their attempt timeout. They count as neither Failed nor Lost.
+	TimedOut uint64
 }
 
 // TotalsOf returns the totals in a shard's meta row.
@@ -28,6 +30,7 @@ func TotalsOf(m *storagev1.Meta) Totals {
 		Succeeded: m.GetSucceededTotal(), Failed: m.GetFailedTotal(), Retried: m.GetRetriedTotal(),
 		DeadFailed: m.GetDeadTotal() - m.GetPoisonedTotal(), DeadPoisoned: m.GetPoisonedTotal(),
 		Stale: m.GetStaleTotal(), Conflicts: m.GetConflictsTotal(), Duplicates: m.GetDuplicatesTotal(),
+		TimedOut: m.GetTimedOutTotal(),
 	}
 	copy(t.Skipped[:], m.GetSkippedBy())
 	return t
@@ -55,4 +58,5 @@ func (t *Totals) AddGrowth(before, after Totals) {
 	t.Stale += after.Stale - before.Stale
 	t.Conflicts += after.Conflicts - before.Conflicts
 	t.Duplicates += after.Duplicates - before.Duplicates
+	t.TimedOut += after.TimedOut - before.TimedOut
 }

@@ -93,6 +93,8 @@ func retryable(status int) bool {
 // outcome converts a response to a handler's return values.
 func (r *Relay) outcome(ctx context.Context, e *client.Execution, a response, verdict error) ([]byte, error) {
 	switch {
+	case errors.Is(verdict, errInterrupted) && errors.Is(context.Cause(ctx), client.ErrAttemptTimeout):
+		return nil, fmt.Errorf("%w: no complete response", client.ErrAttemptTimeout)
 	case errors.Is(verdict, errInterrupted):
 		return nil, fmt.Errorf("stopped, %w", context.Cause(ctx))
 	case a.err != nil && !a.sent:

@@ -81,7 +81,8 @@ func (c *completion) read(s *workerService, call *call, idField, executionID str
 	c.cmd = &storagev1.Completion{ExecutionId: executionID, Fencing: h.fencing, Worker: worker}
 	switch {
 	case r.GetSucceeded() != nil:
-		c.succeeded(r.GetSucceeded().Result)
+		succeeded := r.GetSucceeded()
+		c.succeeded(v.data("succeeded.result", succeeded.Result, succeeded.ResultText, succeeded.ResultJson))
 	case r.GetFailed() != nil:
 		failed := r.GetFailed()
 		c.cmd.Outcome, c.cmd.Error = storagev1.Outcome_OUTCOME_FAILED, cutText(failed.Error, maxErrorBytes)

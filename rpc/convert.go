@@ -187,6 +187,7 @@ func executionOf(e *storagev1.Execution, id string, withResult bool) *carillonv1
 		out.NextTime = optionalTime(e.ReadyMs)
 	case storagev1.ExecutionState_EXECUTION_STATE_LEASED:
 		out.Worker, out.Deadline = e.Worker, optionalTime(e.DeadlineMs)
+		out.AttemptDeadline = optionalTime(e.AttemptDeadlineMs)
 		// The running attempt has no record yet: it is written when it ends.
 		out.Attempts = append(out.Attempts, &carillonv1.Attempt{
 			Number: e.Attempt, FencingNumber: e.Fencing, Worker: e.Worker, StartTime: optionalTime(e.LeasedMs),

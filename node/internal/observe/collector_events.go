@@ -21,6 +21,7 @@ func collectEvents(out chan<- prometheus.Metric, t fsm.Totals) {
 	counter(out, "carillon_leases_lost_total", "Leases that expired without a report from their worker.", float64(t.Lost))
 	counter(out, "carillon_succeeded_total", "Executions that succeeded.", float64(t.Succeeded))
 	counter(out, "carillon_failed_total", "Attempts that failed.", float64(t.Failed))
+	counter(out, "carillon_timed_out_total", "Attempts that reached their attempt timeout.", float64(t.TimedOut))
 	counter(out, "carillon_retried_total", "Attempts that were retried.", float64(t.Retried))
 	counter(out, "carillon_stale_tokens_total", "Heartbeats and completions rejected because their lease had ended.", float64(t.Stale))
 	counter(out, "carillon_conflicts_total", "Requests rejected because their identity was already used with a different body.", float64(t.Conflicts))

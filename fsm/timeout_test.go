@@ -1,0 +1,210 @@
+package fsm
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// timedShard is a script whose create and queue lines also take timeout= and elapsed=.
+type timedShard struct{ *script }
+
+func newTimedShard(t *testing.T, lines ...string) timedShard {
+	s := timedShard{newScript(t)}
+	s.run("raise-level level=2")
+	s.run(lines...)
+	return s
+}
+
+// run runs lines and returns their output.
+func (s timedShard) run(lines ...string) string {
+	s.t.Helper()
+	var out strings.Builder
+	for _, line := range lines {
+		switch a := parseArgs(s.t, line); a.cmd {
+		case "create":
+			cmd := commands[a.cmd](s.script, a)
+			t := cmd.CreateJobs.Items[0].Template
+			t.AttemptTimeoutMs, t.Retry.MaxElapsedMs = a.dur("timeout", 0), a.dur("elapsed", 0)
+			s.apply(cmd)
+		case "queue":
+			cmd := commands[a.cmd](s.script, a)
+			cmd.PutQueue.AttemptTimeoutMs = a.dur("timeout", 0)
+			s.apply(cmd)
+		default:
+			s.line(&out, line)
+		}
+	}
+	return out.String()
+}
+
+// expect runs a line and checks that its output contains each of the texts.
+func (s timedShard) expect(line string, texts ...string) {
+	s.t.Helper()
+	out := s.run(line)
+	for _, text := range texts {
+		if !strings.Contains(out, text) {
+			s.t.Fatalf("%s: want %q in\n%s", line, text, out)
+		}
+	}
+}
+
+const fireAndClaim = "advance now=1s demand=w:q:1"
+
+func TestAttemptTimesOutDespiteHeartbeats(t *testing.T) {
+	s := newTimedShard(t, "create at=1s lease=10s timeout=15s attempts=2 max-lost=1", fireAndClaim)
+	s.expect("heartbeat lease=1 now=5s", "until 15s")
+	s.expect("heartbeat lease=1 now=14s extend=1h", "until 16s")
+	s.run("advance now=15.9s")
+	s.expect("executions", "leased")
+	s.run("advance now=16s")
+	s.expect("executions", `retrying, attempt 1 at 17s, error "attempt timed out after 15s"`, "1s to 16s: timed_out")
+	s.expect("heartbeat lease=1", "the lease has ended")
+	s.expect("complete lease=1", "no longer valid")
+	s.run("advance now=17s demand=w:q:1", "heartbeat lease=2 now=26s", "advance now=32s")
+	s.expect("executions", `dead, attempt 2, error "attempt timed out after 15s"`)
+	s.expect("events", "16s timed_out job\n16s retrying job", "32s timed_out job\n32s dead job")
+	if n := s.m.Totals(); n.TimedOut != 2 || n.Lost+n.Failed+n.DeadPoisoned != 0 || n.Retried != 1 {
+		t.Errorf("totals %+v", n)
+	}
+}
+
+func TestTimeoutIsTheJobsOrElseTheQueuesWhenClaimed(t *testing.T) {
+	s := newTimedShard(t, "queue timeout=5s", "create id=own at=1s timeout=20s", "create id=plain at=1s", "create id=free at=1s queue=other")
+	s.expect("advance now=1s demand=w:q+other:3",
+		"own/1/s@1s to w, attempt 1, until 21s", "plain/2/s@1s to w, attempt 1, until 6s", "free/3/s@1s to w, attempt 1, until 31s")
+	s.run("queue version=2", "restart", "advance now=6s")
+	s.expect("executions id=plain", "timed out after 5s")
+	s.expect("advance now=7s demand=w:q:1", "attempt 2, until 37s")
+}
+
+func TestTimeLimitsHaveNoEffectAtLevel1(t *testing.T) {
+	s := timedShard{newScript(t)}
+	s.run("create at=1s timeout=5s elapsed=1s first=1m")
+	s.expect(fireAndClaim, "until 31s")
+	s.expect("complete lease=1 outcome=failed now=10s", "retrying")
+}
+
+func TestLeaseThatExpiresBeforeTheTimeoutIsLost(t *testing.T) {
+	s := newTimedShard(t, "create at=1s lease=10s timeout=11s", fireAndClaim, "advance now=1m")
+	s.expect("executions", "lost, then ready")
+}
+
+func TestTimeoutEndsACancelledExecution(t *testing.T) {
+	s := newTimedShard(t, "create at=1s timeout=5s", fireAndClaim, "cancel lease=1 reason=stop", "advance now=6s")
+	s.expect("executions", `cancelled, attempt 1, error "stop"`, "timed_out, then cancelled")
+}
+
+func TestTimeoutUnblocksAJobThatSkipsOverlaps(t *testing.T) {
+	s := newTimedShard(t, "create every=1h overlap=skip lease=1h timeout=90m attempts=1", "advance now=1h demand=w:q:1",
+		"heartbeat lease=1 now=110m")
+	if out := s.run("advance now=2h demand=w:q:1"); strings.Contains(out, "lease 2") {
+		t.Fatalf("the job was not blocked:\n%s", out)
+	}
+	s.run("heartbeat lease=1 now=149m", "advance now=150m")
+	s.expect("advance now=3h demand=w:q:1", "lease 2: job/1/s@3h0m0s")
+}
+
+func TestFailureCausedByTheTimeoutIsRecordedAsTimedOut(t *testing.T) {
+	for report, want := range map[string]string{
+		"outcome=failed error=broken now=5.999s": `error "broken"`,
+		"outcome=failed error=aborted now=6s":    `error "attempt timed out after 5s: aborted"`,
+		"outcome=final error=broken now=6s":      "failed_final, then dead",
+		"now=6s":                                 "succeeded",
+	} {
+		s := newTimedShard(t, "create at=1s timeout=5s", fireAndClaim)
+		s.expect("complete lease=1 "+report, s.run("complete lease=1 "+report))
+		s.expect("executions", want)
+	}
+}
+
+func TestResultSurvivesAnOutageAcrossTheTimeout(t *testing.T) {
+	for name, outage := range map[string][]string{
+		"leader change": {"leader now=1m", "advance"},
+		"stall":         {"advance now=1m resumed=1m"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newTimedShard(t, "create at=1s timeout=5s", "create id=hangs at=1s timeout=5s", "advance now=1s demand=w:q:2")
+			s.run(outage...)
+			s.run("advance now=69s resumed=1m")
+			s.expect("complete lease=2 resumed=1m", "succeeded")
+			s.run("advance now=70s resumed=1m")
+			s.expect("executions id=hangs", "timed_out")
+		})
+	}
+}
+
+func TestRepeatedOutagesDoNotDisableTheTimeout(t *testing.T) {
+	s := newTimedShard(t, "create at=1s timeout=5s", fireAndClaim, "leader now=5s", "advance now=6s")
+	s.expect("heartbeat lease=1 now=7s", "until 15s")
+	s.run("leader now=12s", "heartbeat lease=1 now=13s", "advance now=15s")
+	s.expect("executions", "1s to 15s: timed_out")
+}
+
+func TestMaxElapsedEndsRetries(t *testing.T) {
+	const dead = `dead, attempt 1, error "no retry within retry.max_elapsed (20s): `
+	for _, c := range []struct{ job, end, want string }{
+		{"first=10s", "complete lease=1 outcome=failed error=x now=11s", "retrying, attempt 1 at 21s"},
+		{"first=10s", "complete lease=1 outcome=failed error=x now=11.001s", dead + `x"`},
+		{"first=1s", "complete lease=1 outcome=failed error=x retry-after=1m", dead + `x"`},
+		{"first=10s timeout=15s", "advance now=16s", dead + `attempt timed out after 15s"`},
+		{"lease=20s", "advance now=21s", "ready, attempt 1"},
+		{"lease=21s", "advance now=22s", dead + `lease lost"`},
+		{"first=1s", "complete lease=1 outcome=snoozed until=1h", "retrying, attempt 1 at 1h"},
+	} {
+		s := newTimedShard(t, "create at=1s elapsed=20s "+c.job, fireAndClaim, c.end)
+		s.expect("executions", c.want)
+	}
+}
+
+func TestMaxElapsedCountsFromTheFirstAttemptAfterAReleaseOrRequeue(t *testing.T) {
+	s := newTimedShard(t, "create at=1s elapsed=20s attempts=9", fireAndClaim, "complete lease=1 outcome=released", "claim now=1m")
+	s.expect("complete lease=2 outcome=failed", "retrying")
+	s.run("advance now=70s demand=w:q:1", "complete lease=3 outcome=released", "claim")
+	s.expect("complete lease=4 outcome=failed now=79s", "dead")
+	s.run("requeue lease=4 now=1h", "claim now=2h")
+	s.expect("complete lease=5 outcome=failed", "retrying")
+}
+
+// TestRandomLogsWithTimeLimits checks the rows and the event log after each entry of random logs in which jobs and queues have
+// time limits.
+func TestRandomLogsWithTimeLimits(t *testing.T) {
+	for seed := range uint64(3) {
+		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
+			s := newMemState()
+			r := &recorder{rng: rand.New(rand.NewPCG(seed, 2)), s: s, m: Open(1, s), now: epochMS, lease: map[uint64]string{}}
+			r.entry(r.leader(), &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: JobFeaturesLevel}})
+			events, seen := newReplay(), uint64(0)
+			for range 600 {
+				cmd := r.command()
+				for _, c := range cmd.GetCreateJobs().GetItems() {
+					if retry := c.GetTemplate().GetRetry(); retry != nil {
+						c.Template.AttemptTimeoutMs, retry.MaxElapsedMs = r.rng.Int64N(4)*5000, r.rng.Int64N(3)*minuteMS
+					}
+				}
+				if cmd.PutQueue != nil {
+					cmd.PutQueue.AttemptTimeoutMs = r.rng.Int64N(2) * 8000
+				}
+				if r.rng.IntN(30) == 0 {
+					r.entry(r.leader())
+				}
+				r.now += r.rng.Int64N(10_000)
+				r.entry(cmd)
+				checkInvariants(t, s)
+				oneRuns(t, s)
+				Events(s, seen, func(offset uint64, rec *storagev1.EventRecord) bool {
+					events.apply(t, rec)
+					seen = offset + 1
+					return true
+				})
+				events.compare(t, s)
+			}
+			if r.m.Totals().TimedOut == 0 {
+				t.Error("no attempt timed out")
+			}
+		})
+	}
+}

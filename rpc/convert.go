@@ -77,12 +77,12 @@ func scheduleOf(s *storagev1.Schedule) *carillonv1.Schedule {
 
 func cronOf(c *storagev1.Cron) *carillonv1.Cron {
 	out := &carillonv1.Cron{
-		Lines: c.Lines, Zone: c.Zone, Gap: carillonv1.Gap(c.Gap) + carillonv1.Gap_GAP_SHIFT,
+		Lines: readableLines(c.Lines), Zone: c.Zone, Gap: carillonv1.Gap(c.Gap) + carillonv1.Gap_GAP_SHIFT,
 		Repeat: carillonv1.Repeat(c.Repeat) + carillonv1.Repeat_REPEAT_FIRST, Start: optionalTime(c.StartMs), End: optionalTime(c.EndMs),
 		MaxRuns: c.MaxRuns,
 	}
 	if len(c.ExcludeDates) > 0 || c.ExcludeWeekdays != "" || len(c.ExcludeLines) > 0 {
-		out.Exclude = &carillonv1.Exclusions{Dates: c.ExcludeDates, Weekdays: c.ExcludeWeekdays, Lines: c.ExcludeLines}
+		out.Exclude = &carillonv1.Exclusions{Dates: c.ExcludeDates, Weekdays: c.ExcludeWeekdays, Lines: readableLines(c.ExcludeLines)}
 	}
 	return out
 }

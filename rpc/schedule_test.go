@@ -244,7 +244,7 @@ func TestCronIsReadBack(t *testing.T) {
 	res := s.create(spec)
 	want := proto.CloneOf(spec)
 	c := want.Schedule.GetCron()
-	c.Lines, c.Exclude.Lines = []string{"0 0 * * *", "*/15 9-17 * * 1-5"}, []string{"* 0-7 * * *"}
+	c.Lines, c.Exclude.Lines = []string{"0 0 * * *", "*/15 9-17 * * MON-FRI"}, []string{"* 0-7 * * *"}
 	j := s.job("j")
 	if !proto.Equal(j.Schedule, want.Schedule) || j.CatchUp != want.CatchUp || j.Overlap != want.Overlap ||
 		j.CatchUpPerMinute != 5 || j.PauseAfterFailures != 3 {

@@ -1,0 +1,100 @@
+package cli
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/convert"
+)
+
+// mustContain fails the test unless text has all the parts.
+func (s realServer) mustContain(text string, parts ...string) {
+	s.t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(text, part) {
+			s.t.Errorf("%q is missing from:\n%s", part, text)
+		}
+	}
+}
+
+func TestConvertedFilesApplyToAServer(t *testing.T) {
+	for name, want := range map[string]struct{ exported, notes []string }{
+		"crontab.txt": {
+			[]string{"30 2 * * *", "payloadText: /usr/local/bin/backup.sh --full", "*/5 * * * *"},
+			[]string{"crontab.txt:2: MAILTO is not carried over", "crontab.txt:3: no time zone", "carillon work --queue crontab"},
+		},
+		"cronjob.yaml": {[]string{"id: nightly", "zone: Europe/Berlin", "overlap: skip", "image: example/backup"}, []string{"cronjob.yaml:14: "}},
+		"jobs.csv":     {[]string{"id: nightly", "id: weekly", "queue: mail", "0 8 * * MON"}, []string{"carillon work --queue mail"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := startReal(t)
+			for _, format := range []string{"yaml", "json"} {
+				file, notes, code := s.run("", "convert", "-o", format, "internal/convert/testdata/"+name)
+				if code != exitOK {
+					t.Fatalf("convert: exit %d\n%s", code, notes)
+				}
+				s.mustContain(notes, want.notes...)
+				args := []string{"apply", "-f", "-"}
+				if format == "json" { // the YAML has created the same jobs
+					args = append(args, "--dry-run", "--exit-code")
+				}
+				if out, errs, code := s.run(file, args...); code != exitOK || strings.Contains(errs, "Warning") {
+					t.Fatalf("%q: exit %d\n%s%s%s", args, code, out, errs, file)
+				}
+			}
+			s.mustContain(s.must("jobs", "export"), want.exported...)
+		})
+	}
+}
+
+func TestConvertFailsButWritesTheOtherJobsIfAnEntryIsLeftOut(t *testing.T) {
+	s := startReal(t)
+	out, errs, code := s.run("id,cron,\"x\x1b[31m\"\na,@reboot\nb,@daily\n", "convert", "--zone", "UTC", "-")
+	if code != exitFailed || strings.Contains(out, "id: a") {
+		t.Errorf("exit %d\n%s", code, out)
+	}
+	s.mustContain(out, "id: b")
+	s.mustContain(errs, "-:2: left out", "left out 1 of 2 entries")
+	checkEscaped(t, nil, errs)
+}
+
+func TestConvertRejectsBadOptionsAndLargeFiles(t *testing.T) {
+	s := startReal(t)
+	const entry = "@daily /bin/x\n"
+	for flag, value := range map[string]string{"--format": "xml", "--dialect": "jenkins", "--zone": "Berlin", "--queue": "a b", "--output": "table"} {
+		if out, errs, code := s.run(entry, "convert", flag, value, "-"); code != exitUsage || out != "" || !strings.Contains(errs, flag) {
+			t.Errorf("%s %s: exit %d\n%s%s", flag, value, code, out, errs)
+		}
+	}
+	largest := entry + "#" + strings.Repeat(" ", convert.MaxFileBytes-len(entry)-1)
+	for text, want := range map[string]int{largest: exitOK, largest + " ": exitUsage} {
+		if _, errs, code := s.run(text, "convert", "--format", "crontab", "-"); code != want {
+			t.Errorf("%d bytes: exit %d\n%s", len(text), code, errs)
+		}
+	}
+}
+
+func TestEveryCallWithAScheduleWarnsOfAnAmbiguousExpression(t *testing.T) {
+	s := startReal(t)
+	const line = "0 15 10 ? * 2-6"
+	for _, args := range [][]string{
+		{"schedule", "preview", "--cron", line}, {"jobs", "create", "--id", "a", "--cron", line}, {"jobs", "update", "a", "--cron", line}, {"apply", "-f", "-"},
+	} {
+		_, errs, code := s.run(`{"id": "b", "schedule": {"cron": {"lines": ["`+line+`"]}}}`, args...)
+		if code != exitOK || !strings.Contains(errs, "TUE-SAT") || !strings.Contains(errs, "MON-FRI") {
+			t.Errorf("%q: exit %d\n%s", args, code, errs)
+		}
+	}
+}
+
+func TestWeekendsAreShownAndExportedByName(t *testing.T) {
+	s := startReal(t)
+	s.must("jobs", "create", "--id", "a", "--cron", "0 9 * JAN,JUL SAT,SUN")
+	exported := s.must("jobs", "export")
+	for _, out := range []string{s.must("jobs", "get", "a"), s.must("jobs", "list"), exported} {
+		s.mustContain(out, "0 9 * JAN,JUL SAT,SUN")
+	}
+	if out, errs, code := s.run(exported, "apply", "-f", "-", "--dry-run", "--exit-code"); code != exitOK {
+		t.Errorf("applying the export would change the job: exit %d\n%s%s", code, out, errs)
+	}
+}

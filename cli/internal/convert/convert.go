@@ -1,0 +1,172 @@
+// Package convert turns the job definitions of other schedulers into Carillon's. It reads crontabs, Kubernetes CronJob manifests
+// and CSV tables for the convert command, which writes the result with package manifest.
+//
+// Nothing is dropped silently. An entry whose schedule cannot be kept is left out, and a Note says so. Any other setting that is
+// lost or assumed gets a Note too. Notes never quote the value of a variable.
+//
+// The package reads no files and no clock, and keeps no state between calls, so its functions are safe for concurrent use.
+package convert
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/carillon-scheduler/carillon/cron"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// Limits on one file.
+const (
+	// MaxFileBytes bounds a file as it is stored. The caller enforces it while reading.
+	MaxFileBytes = 8 << 20
+	// maxEntries bounds the jobs and the entries that are left out, together.
+	maxEntries = 50_000
+	// maxResultBytes bounds the jobs and notes, which variables and YAML aliases can make much larger than the file.
+	maxResultBytes = 64 << 20
+)
+
+// Options configures Convert.
+type Options struct {
+	// Format is the format of the file. If it is empty, it is detected.
+	Format Format
+	// Dialect is the syntax of the cron expressions in a crontab or CSV file.
+	Dialect cron.Dialect
+	// Zone and Queue apply to the entries that name none.
+	Zone, Queue string
+	// Now is the time before which a one-shot job is overdue.
+	Now time.Time
+	// IncludeSuspended converts suspended entries too, and gives them the label suspended=true.
+	IncludeSuspended bool
+}
+
+// Note reports something that was not carried over, or that was assumed.
+type Note struct {
+	// Line is 0 if the note concerns the whole file.
+	Line int
+	Text string
+}
+
+// Result is a converted file.
+type Result struct {
+	Format Format
+	Jobs   []*carillonv1.JobSpec
+	// Notes are in the order of their lines.
+	Notes []Note
+	// LeftOut is the number of entries that did not become jobs. Each has a note.
+	LeftOut int
+}
+
+// Convert converts the content of a file. The name only helps to detect the format. An error means that the file as a whole
+// cannot be read.
+func Convert(name string, content []byte, options Options) (*Result, error) {
+	c := &conversion{Options: options, ids: map[string]int{}, repeats: map[string]int{}, noted: map[string]bool{}}
+	text, err := c.decode(content)
+	if err != nil {
+		return nil, err
+	}
+	if strings.TrimSpace(text) == "" {
+		return nil, errors.New("the file is empty")
+	}
+	c.result.Format = cmp.Or(options.Format, detect(name, text))
+	switch c.result.Format {
+	case Crontab, SystemCrontab:
+		c.readCrontab(text)
+	case Kubernetes:
+		err = c.readKubernetes(text)
+	case CSV:
+		err = c.readCSV(text)
+	default:
+		err = errors.New("the file is not recognized as a crontab, a Kubernetes manifest or a CSV table with a schedule column; " +
+			"name its format with --format")
+	}
+	if err = cmp.Or(c.overLimit(), err); err != nil {
+		return nil, err
+	}
+	slices.SortStableFunc(c.result.Notes, func(a, b Note) int { return a.Line - b.Line })
+	return &c.result, nil
+}
+
+// conversion collects the jobs and notes of one file.
+type conversion struct {
+	Options
+	result Result
+	// ids maps the tenant and id of each job to the line that defines it.
+	ids map[string]int
+	// repeats counts the entries that would have had the same derived id.
+	repeats map[string]int
+	// noted holds the texts of noteOnce.
+	noted map[string]bool
+	// spent counts toward maxResultBytes.
+	spent int
+}
+
+// overLimit returns an error once the result is too large. Readers then stop.
+func (c *conversion) overLimit() error {
+	switch {
+	case len(c.result.Jobs)+c.result.LeftOut > maxEntries:
+		return fmt.Errorf("the file has more than %d entries; convert it in parts", maxEntries)
+	case c.spent > maxResultBytes:
+		return fmt.Errorf("the file expands to more than %d MiB; convert it in parts", maxResultBytes>>20)
+	}
+	return nil
+}
+
+func (c *conversion) note(line int, format string, args ...any) {
+	text := fmt.Sprintf(format, args...)
+	if c.spent += len(text); c.spent <= maxResultBytes {
+		c.result.Notes = append(c.result.Notes, Note{line, text})
+	}
+}
+
+// noteOnce adds a note that applies to many entries, at the first of them.
+func (c *conversion) noteOnce(line int, text string) {
+	if !c.noted[text] {
+		c.noted[text] = true
+		c.note(line, "%s", text)
+	}
+}
+
+// add adds the job of the entry at a line. If err is not nil, or the job is invalid, it notes that the entry is left out.
+func (c *conversion) add(line int, job *carillonv1.JobSpec, err error) {
+	c.spent += proto.Size(job)
+	if err == nil {
+		err = checkJob(job)
+	}
+	if first, taken := c.ids[idKey(job.GetTenant(), job.GetId())]; taken && err == nil {
+		err = fmt.Errorf("the id %q is already used in line %d; rename one of them", job.Id, first)
+	}
+	if err != nil {
+		c.result.LeftOut++
+		c.note(line, "left out: %v", err)
+		return
+	}
+	c.ids[idKey(job.Tenant, job.Id)] = line
+	c.result.Jobs = append(c.result.Jobs, job)
+}
+
+func idKey(tenant, id string) string { return cmp.Or(tenant, "default") + "/" + id }
+
+// suspend handles an entry that must not run, which a job file cannot express.
+func (c *conversion) suspend(line int, job *carillonv1.JobSpec) error {
+	if !c.IncludeSuspended {
+		return fmt.Errorf("%.64q is suspended, and applying it would make it active; use --include-suspended to convert it", job.Id)
+	}
+	setLabel(job, "suspended", "true")
+	c.note(line, "%.64q is suspended and gets the label suspended=true; it runs unless you first pause that label: "+
+		"carillon pause create --id suspended --label suspended=true", job.Id)
+	return nil
+}
+
+// dropNotes removes the notes after the first n. They describe an entry that is left out after all.
+func (c *conversion) dropNotes(n int) {
+	for _, note := range c.result.Notes[n:] {
+		delete(c.noted, note.Text)
+	}
+	c.result.Notes = c.result.Notes[:n]
+}

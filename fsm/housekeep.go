@@ -324,6 +324,9 @@ func (a *apply) trimEvents(c *storagev1.Housekeep) int {
 	if trim == from {
 		return 0
 	}
+	if a.hasJobFeatures() {
+		a.meta.EventTrimmedMs = a.eventTime(trim - 1)
+	}
 	a.s.DeleteRange(EventKey(from), EventKey(trim))
 	a.meta.EventTrimmed = trim
 	return int(trim - from)

@@ -21,7 +21,7 @@ func (p *program) deadLettersCommand() *cli.Command {
 	selection := func() []cli.Flag {
 		return append(deadFilterFlags(),
 			&cli.BoolFlag{Name: "all", Usage: "Select all dead letters of the tenant"},
-			&cli.StringFlag{Name: "request-id", Usage: "`ID` of the task; repeat the command with the same ID to see its progress (default: random)"},
+			requestIDFlag(),
 			&cli.StringFlag{Name: "by", Usage: "`NAME` of the requester, for the record", DefaultText: "user@host"},
 		)
 	}
@@ -192,10 +192,7 @@ func deadLetters(c *call) ([]string, *carillonv1.DeadLetterFilter, error) {
 
 // showDeadLetterTask prints a task and warns about IDs that the server skipped. It returns an error if all were skipped.
 func (p *program) showDeadLetterTask(c *call, done, requestID string, task *carillonv1.Task, err error) error {
-	if isAmbiguous(c, err) { // withRetryHint replaces the hint that showTask would add
-		return errors.Join(withRetryHint(c, requestID, err), p.showTask(c, done, task, nil))
-	}
-	if err := p.showTask(c, done, task, err); err != nil {
+	if err := p.showResumableTask(c, done, requestID, task, err); err != nil {
 		return err
 	}
 	ids := slices.Sorted(slices.Values(c.Args().Slice()))
@@ -209,41 +206,4 @@ func (p *program) showDeadLetterTask(c *call, done, requestID string, task *cari
 	_, err = fmt.Fprintf(p.stderr, "Not %s: %d of %d. Use 'carillon executions get ID' to check an execution's state and queue.\n",
 		done, named-task.GetDoneCount(), named)
 	return err
-}
-
-// isAmbiguous reports whether the request may have taken effect despite err.
-func isAmbiguous(c *call, err error) bool {
-	if err == nil || errors.Is(err, client.ErrTLS) {
-		return false
-	}
-	code := exitCode(c.Context.Context, err)
-	return code == exitUnavailable || code == exitInterrupted
-}
-
-// withRetryHint adds to err the flags that repeat the same request. It includes the resolved value of --before, because a
-// relative time would resolve differently on the next run.
-func withRetryHint(c *call, requestID string, err error) error {
-	flags := shellWords("--request-id", requestID)
-	if c.IsSet("before") {
-		flags += " " + shellWords("--before", c.String("before"))
-	}
-	return fmt.Errorf("%w; the task may still be running on the server: repeat the command with %s to see its progress and finish it safely",
-		err, flags)
-}
-
-// showTask prints a task's progress. A non-nil err with a task means that the wait ended while the task is still running.
-func (p *program) showTask(c *call, done string, task *carillonv1.Task, err error) error {
-	if task == nil {
-		return err
-	}
-	shown := c.print.message(task, func() [][]string {
-		return [][]string{
-			{done, fmt.Sprint(task.GetDoneCount())}, {"looked at", fmt.Sprint(task.GetSeenCount())},
-			{"finished", fmt.Sprint(task.GetFinished())}, {"task", task.GetId()},
-		}
-	})
-	if err != nil {
-		return fmt.Errorf("the task is still running; repeat the command with its id to see its progress: %w", err)
-	}
-	return shown
 }

@@ -22,6 +22,7 @@ type Machine struct {
 	// releases are the unfinished release tasks of queue, tenant and rule pauses that
 	// have ended, most recently ended first.
 	releases []*storagev1.Task
+	cancels  cancelTasks
 
 	limited  limited
 	metering metering
@@ -67,6 +68,9 @@ func Open(shard uint32, r Reader) *Machine {
 	m.loadSettings(r)
 	m.loadPermits(r)
 	m.loadUsage(r)
+	if m.meta.Level >= JobFeaturesLevel {
+		m.cancels = loadCancelTasks(r)
+	}
 	return m
 }
 
@@ -79,6 +83,11 @@ func (m *Machine) Meta() *storagev1.Meta { return m.meta }
 // row cannot be decoded and with [UnsupportedLevel] if the log needs a newer binary. e
 // must not be modified while the results are in use.
 func (m *Machine) Apply(s State, index uint64, e *storagev1.Entry) ([]Result, Effects) {
+	var moves *moveLog
+	if m.needsMoveLog(e) {
+		moves = &moveLog{State: s}
+		s = moves
+	}
 	a := &apply{m: m, s: s, meta: m.meta, index: index, stamp: e.StampMs, resumedMS: e.ResumedMs}
 	if len(m.metering.tenants) > 0 {
 		a.s = meter{s, &m.metering}
@@ -97,6 +106,9 @@ func (m *Machine) Apply(s State, index uint64, e *storagev1.Entry) ([]Result, Ef
 		a.command = e.Commands[i]
 		a.leases, a.work = nil, 0
 		results[i] = a.run(a.command)
+		if moves != nil {
+			a.followMoves(moves)
+		}
 		results[i].Leases = a.leases
 	}
 	a.finish()
@@ -177,6 +189,8 @@ func (a *apply) run(c *storagev1.Command) Result {
 		return a.triggerJob(c.TriggerJob)
 	case c.CancelExecution != nil:
 		return a.cancelExecution(c.CancelExecution)
+	case c.RetryExecution != nil && a.hasJobFeatures():
+		return a.retryExecution(c.RetryExecution)
 	case c.RequeueDead != nil:
 		return a.requeueDead(c.RequeueDead)
 	case c.PurgeDead != nil:

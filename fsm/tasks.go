@@ -43,6 +43,9 @@ func (a *apply) startTask(c *storagev1.StartTask) Result {
 	if c.Id == "" || len(c.Id) > 4*maxNameBytes || strings.IndexByte(c.Id, 0) >= 0 {
 		return Result{Refusal: refuseField("id", "malformed")}
 	}
+	if isFilterTask(c.Kind) && a.hasJobFeatures() {
+		return a.startFilterTask(c)
+	}
 	filter := c.Filter
 	if filter == nil {
 		filter = &storagev1.Filter{}
@@ -111,6 +114,10 @@ func (a *apply) stepTask(c *storagev1.StepTask) Result {
 		a.stepDead(t, limit, func(key []byte, e *storagev1.Execution) (Item, bool) { return a.purge(key, e, t.Order), true })
 	case storagev1.TaskKind_TASK_KIND_DELETE_TENANT:
 		a.stepDeleteTenant(t, limit)
+	case storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS:
+		t = a.stepCancel(t.Id, limit)
+	case storagev1.TaskKind_TASK_KIND_DELETE_JOBS:
+		a.scanRows(t, limit, jobDeleter{a, t, newFinder(a.s, 0)})
 	case storagev1.TaskKind_TASK_KIND_BACKFILL:
 		more = a.stepBackfill(t, c, limit)
 	default:

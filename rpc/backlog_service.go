@@ -1,6 +1,25 @@
 package rpc
 
-import "log/slog"
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
+)
+
+const (
+	// filterTaskWait is how long a call waits for a task by filter. It is short so that callers can show progress.
+	filterTaskWait = 2 * time.Second
+	// maxBacklogRequestBytes bounds the requests of BacklogService, which carry no payload.
+	maxBacklogRequestBytes = 1 << 20
+)
 
 // backlogService implements BacklogService: it retries an execution early, and cancels executions or deletes jobs by filter.
 type backlogService struct {
@@ -11,4 +30,159 @@ type backlogService struct {
 }
 
 // backlogMethods lists the methods of BacklogService.
-func (s *server) backlogMethods() []*method { return nil }
+func (s *server) backlogMethods() []*method {
+	api := s.services.backlog
+	return []*method{
+		unary(s, carillonv1connect.BacklogServiceRetryExecutionProcedure, maxBacklogRequestBytes, api.retryExecution),
+		unary(s, carillonv1connect.BacklogServiceCancelExecutionsProcedure, maxBacklogRequestBytes, api.cancelExecutions),
+		unary(s, carillonv1connect.BacklogServiceDeleteJobsProcedure, maxBacklogRequestBytes, api.deleteJobs),
+	}
+}
+
+func (s *backlogService) retryExecution(ctx context.Context, req *carillonv1.RetryExecutionRequest) (*carillonv1.RetryExecutionResponse, error) {
+	var v violations
+	id := v.execution("id", req.Id)
+	v.key("idempotency_key", req.IdempotencyKey)
+	if err := v.err(); err != nil {
+		return nil, err
+	}
+	if err := s.shards.level.require(ctx, "retrying an execution early"); err != nil {
+		return nil, err
+	}
+	var found retryLookup
+	err := retryIfMoved(func() (err error) {
+		if found, err = s.lookUpRetry(ctx, id, req); err != nil || found.hint == nil {
+			return err
+		}
+		cmd := callOf(ctx).command()
+		cmd.RetryExecution = &storagev1.RetryExecution{ExecutionId: req.Id, IdempotencyKey: req.IdempotencyKey, Hint: found.hint}
+		if _, err = s.shards.propose(ctx, s.shards.shardOfExecution(id), cmd); err != nil {
+			return err
+		}
+		found, err = s.lookUpRetry(ctx, id, req)
+		return PartlyDone(err)
+	})
+	if err != nil {
+		return nil, err
+	}
+	if found.paused {
+		warnOfState(ctx, "execution_paused", "the execution is ready, but will not start while its job, queue or tenant is paused or a "+
+			"pause rule matches it; 'carillon jobs get' shows the pause to end")
+	}
+	return &carillonv1.RetryExecutionResponse{Execution: found.execution}, nil
+}
+
+// retryLookup is an execution as RetryExecution reads it.
+type retryLookup struct {
+	execution *carillonv1.Execution
+	// hint is the key of the execution's row, or nil if execution is the recorded result of the idempotency key.
+	hint []byte
+	// paused means that the execution is ready but cannot start.
+	paused bool
+}
+
+// lookUpRetry reads the result recorded for the request's idempotency key or, if there is none, the execution.
+func (s *backlogService) lookUpRetry(ctx context.Context, id fsm.Identity, req *carillonv1.RetryExecutionRequest) (found retryLookup, err error) {
+	err = s.shards.View(ctx, s.shards.shardOfExecution(id), false, func(r fsm.Reader) error {
+		var key []byte
+		e := fsm.RetryResult(r, id, req.IdempotencyKey)
+		if e == nil {
+			e, key, _ = fsm.Find(r, req.Id)
+		}
+		if e == nil {
+			return notFound("no execution %q", req.Id)
+		}
+		found = retryLookup{
+			execution: executionOf(e, req.Id, true), hint: bytes.Clone(key),
+			paused: e.State == storagev1.ExecutionState_EXECUTION_STATE_READY && fsm.PausedExecution(r, e),
+		}
+		return nil
+	})
+	return found, err
+}
+
+func (s *backlogService) cancelExecutions(
+	ctx context.Context, req *carillonv1.CancelExecutionsRequest,
+) (*carillonv1.CancelExecutionsResponse, error) {
+	task, err := s.runFilterTask(ctx, storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS, req, req.Reason)
+	if err != nil {
+		return nil, err
+	}
+	return &carillonv1.CancelExecutionsResponse{Task: task}, nil
+}
+
+func (s *backlogService) deleteJobs(ctx context.Context, req *carillonv1.DeleteJobsRequest) (*carillonv1.DeleteJobsResponse, error) {
+	task, err := s.runFilterTask(ctx, storagev1.TaskKind_TASK_KIND_DELETE_JOBS, req, "")
+	if err != nil {
+		return nil, err
+	}
+	return &carillonv1.DeleteJobsResponse{Task: task}, nil
+}
+
+// filterTaskRequest is what CancelExecutions and DeleteJobs have in common.
+type filterTaskRequest interface {
+	GetFilter() *carillonv1.JobFilter
+	GetRequestId() string
+	GetDryRun() bool
+}
+
+// filterTaskTexts names each kind of task, as a feature in errors and as a message in the log.
+var filterTaskTexts = map[storagev1.TaskKind]struct{ feature, logged string }{
+	storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS: {"cancelling executions by filter", "executions cancelled"},
+	storagev1.TaskKind_TASK_KIND_DELETE_JOBS:       {"deleting jobs by filter", "jobs deleted"},
+}
+
+// runFilterTask starts a task, or joins the one with the same request id, and returns its progress.
+func (s *backlogService) runFilterTask(
+	ctx context.Context, kind storagev1.TaskKind, req filterTaskRequest, reason string,
+) (*carillonv1.Task, error) {
+	var v violations
+	v.key("request_id", req.GetRequestId())
+	v.text("reason", reason, maxReasonBytes)
+	filter := v.taskFilter(req.GetFilter())
+	if err := v.err(); err != nil {
+		return nil, err
+	}
+	if err := s.shards.level.require(ctx, filterTaskTexts[kind].feature); err != nil {
+		return nil, err
+	}
+	id := cmp.Or(req.GetRequestId(), newID())
+	start := &storagev1.StartTask{
+		// A tenant's name has no tilde, so two tenants never share a task.
+		Id:   taskPrefix[kind] + filter.Tenant + "~" + callOf(ctx).owned(id),
+		Kind: kind, Filter: filter, DryRun: req.GetDryRun(), Reason: reason,
+	}
+	progress, err := awaitTaskFor(ctx, filterTaskWait, func(ctx context.Context) (TaskProgress, error) { return s.tasks.RunTask(ctx, start) })
+	if !start.DryRun && !nothingDone(err) {
+		// The audit record does not say how many were affected.
+		s.log.Info(filterTaskTexts[kind].logged, slog.String("request", id), slog.Uint64("done", progress.Done),
+			slog.Bool("finished", progress.Finished),
+			slog.Group("filter", "tenant", filter.Tenant, "queue", filter.Queue, "id_prefix", filter.IdPrefix, "labels", len(filter.Labels)))
+	}
+	if err != nil {
+		return nil, err
+	}
+	task := taskOf(progress)
+	task.Id = id
+	return task, nil
+}
+
+// taskFilter validates and translates the filter of a task. Labels are sorted, because the filter is part of the task's
+// identity and their order has no meaning.
+func (v *violations) taskFilter(f *carillonv1.JobFilter) *storagev1.Filter {
+	if f == nil {
+		v.add("filter", "is required")
+		return nil
+	}
+	v.optionalName("filter.tenant", f.Tenant)
+	v.optionalName("filter.queue", f.Queue)
+	v.optionalName("filter.id_prefix", f.IdPrefix)
+	if !f.All && f.Queue == "" && f.IdPrefix == "" && len(f.Label) == 0 {
+		v.add("filter", "is empty; give a queue, a label or an id_prefix, or set all to select the whole tenant")
+	}
+	filter := &storagev1.Filter{Tenant: cmp.Or(f.Tenant, defaultName), Queue: f.Queue, IdPrefix: f.IdPrefix}
+	for _, l := range v.labelFilters("filter.label", slices.Compact(slices.Sorted(slices.Values(f.Label)))) {
+		filter.Labels = append(filter.Labels, &storagev1.LabelSelector{Key: l.Key, Value: l.Value, AnyValue: l.AnyValue})
+	}
+	return filter
+}

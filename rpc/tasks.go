@@ -117,8 +117,10 @@ func (s *executionService) logDeadLetterRequest(kind storagev1.TaskKind, order *
 }
 
 var taskPrefix = map[storagev1.TaskKind]string{
-	storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD: "requeue:",
-	storagev1.TaskKind_TASK_KIND_PURGE_DEAD:   "purge:",
+	storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD:      "requeue:",
+	storagev1.TaskKind_TASK_KIND_PURGE_DEAD:        "purge:",
+	storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS: "cancel:",
+	storagev1.TaskKind_TASK_KIND_DELETE_JOBS:       "delete:",
 }
 
 // filter validates and translates a filter of dead letters.
@@ -207,11 +209,16 @@ func (s *executionService) deadLettersByID(
 
 // awaitTask runs a bulk operation and waits up to taskWait for it. An unfinished operation continues in the background.
 func awaitTask(ctx context.Context, run func(context.Context) (TaskProgress, error)) (TaskProgress, error) {
-	waitCtx, cancel := context.WithTimeout(ctx, taskWait)
+	return awaitTaskFor(ctx, taskWait, run)
+}
+
+// awaitTaskFor is awaitTask with another waiting time.
+func awaitTaskFor(ctx context.Context, wait time.Duration, run func(context.Context) (TaskProgress, error)) (TaskProgress, error) {
+	waitCtx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	progress, err := run(waitCtx)
 	if err != nil && ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {
-		// taskWait expired, not the caller's deadline. A successful response would claim that the task has started in every
+		// The wait expired, not the caller's deadline. A successful response would claim that the task has started in every
 		// shard, which is not known.
 		err = &Unavailable{Reason: "timed out waiting for the shards", Ambiguous: true}
 	}

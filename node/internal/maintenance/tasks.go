@@ -1,11 +1,13 @@
 package maintenance
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -66,7 +68,8 @@ type Tasks struct {
 type taskRun struct {
 	ref  taskRef
 	done chan struct{} // closed when it has finished or was given up
-	task *storagev1.Task
+	// task is the result of the latest step, or nil before the first. err may be read once done is closed.
+	task atomic.Pointer[storagev1.Task]
 	err  error
 }
 
@@ -162,10 +165,9 @@ func (t *Tasks) advance(ctx context.Context, run *taskRun) {
 		t.ended()
 		close(run.done)
 	}()
-	var last *storagev1.Task
 	for failures := 0; ; {
 		step := &storagev1.StepTask{Id: run.ref.id, Limit: taskStep}
-		if run.err = addInstants(t.calendar, step, last.GetBackfill()); run.err != nil {
+		if run.err = addInstants(t.calendar, step, run.task.Load().GetBackfill()); run.err != nil {
 			return
 		}
 		res, err := t.do(ctx, run.ref.shard, &storagev1.Command{StepTask: step})
@@ -183,10 +185,11 @@ func (t *Tasks) advance(ctx context.Context, run *taskRun) {
 			run.err = &rpc.Refused{Refusal: res.Refusal}
 			return
 		case !res.More: // the task has finished, or continues without further steps
-			run.task = res.Task
+			run.task.Store(res.Task)
 			return
 		default:
-			failures, last = 0, res.Task
+			failures = 0
+			run.task.Store(res.Task)
 		}
 	}
 }
@@ -221,36 +224,65 @@ func addInstants(cal *schedule.Calendar, step *storagev1.StepTask, b *storagev1.
 // rpc.TaskRunner. The shards are started in order, so if the id belongs to a different operation, the first shard rejects it and
 // no other is changed.
 func (t *Tasks) RunTask(ctx context.Context, task *storagev1.StartTask) (rpc.TaskProgress, error) {
-	progress := rpc.TaskProgress{ID: task.Id}
-	var runs []*taskRun
+	var parts shardTasks
 	for i, shard := range t.shards {
 		started, err := t.start(ctx, shard, task)
 		switch {
 		case err != nil && i == 0:
-			return progress, err
+			return parts.progress(task.Id), err
 		case err != nil:
-			return progress, rpc.PartlyDone(err)
+			return parts.progress(task.Id), rpc.PartlyDone(err)
 		case started.GetFinished():
-			progress.Done += started.GetDoneCount()
-			progress.Seen += started.GetSeenCount()
+			parts = append(parts, shardTask{started: started})
 		default:
-			runs = append(runs, t.enqueue(taskRef{shard, task.Id}))
+			parts = append(parts, shardTask{started, t.enqueue(taskRef{shard, task.Id})})
 		}
 	}
-	for _, run := range runs {
+	finished, err := parts.wait(ctx)
+	progress := parts.progress(task.Id)
+	progress.Finished = finished
+	return progress, err
+}
+
+// shardTask is one shard's part of a bulk operation, as a call of RunTask sees it.
+type shardTask struct {
+	// started is the task's state when the call started or joined it. run is nil if it had already finished.
+	started *storagev1.Task
+	run     *taskRun
+}
+
+type shardTasks []shardTask
+
+// wait waits until all parts have finished, one has failed, or ctx ends.
+func (parts shardTasks) wait(ctx context.Context) (finished bool, err error) {
+	for _, part := range parts {
+		if part.run == nil {
+			continue
+		}
 		select {
-		case <-run.done:
-			if run.err != nil {
-				return progress, rpc.PartlyDone(run.err)
+		case <-part.run.done:
+			if part.run.err != nil {
+				return false, rpc.PartlyDone(part.run.err)
 			}
-			progress.Done += run.task.GetDoneCount()
-			progress.Seen += run.task.GetSeenCount()
 		case <-ctx.Done():
-			return progress, nil
+			return false, nil
 		}
 	}
-	progress.Finished = true
-	return progress, nil
+	return true, nil
+}
+
+// progress sums the latest known counts of the parts, including unfinished ones.
+func (parts shardTasks) progress(id string) rpc.TaskProgress {
+	sum := rpc.TaskProgress{ID: id}
+	for _, part := range parts {
+		latest := part.started
+		if part.run != nil {
+			latest = cmp.Or(part.run.task.Load(), latest)
+		}
+		sum.Done += latest.GetDoneCount()
+		sum.Seen += latest.GetSeenCount()
+	}
+	return sum
 }
 
 // start starts a task in a shard even if ctx has ended, so that a caller that disconnects does not leave the task in only some

@@ -69,7 +69,7 @@ func (a *apply) putOver(want *storagev1.CreateJob, j *storagev1.Job) Result {
 	if _, due := a.unstarted(want.Tenant, want.JobId, j); due != nil {
 		t, unchanged.Job = due.Template, dueJobForResponse(j, due.Template)
 	}
-	if sameDefinition(want, j) {
+	if sameDefinition(want, j) && !(a.hasJobFeatures() && maxDelayDiffers(want, t)) {
 		return unchanged
 	}
 	switch {

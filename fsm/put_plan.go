@@ -67,7 +67,8 @@ func PlanPut(r Reader, c *storagev1.PutJob, nowMS int64) Result {
 
 // planOver returns the outcome that a put would have on an existing job.
 func (v *JobView) planOver(want *storagev1.CreateJob, level uint32) Result {
-	if sameDefinition(want, v.Job) {
+	isChangeable := !isOneShot(v.Job) || v.Execution == nil || v.NextMS != 0 || isUnstarted(v.Execution)
+	if sameDefinition(want, v.Job) && !(level >= JobFeaturesLevel && isChangeable && maxDelayDiffers(want, v.Job.Template)) {
 		return Result{Put: storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED}
 	}
 	if isOneShot(v.Job) == recurs(want.Schedule) {
@@ -122,6 +123,13 @@ func planNext(j *storagev1.Job, want *storagev1.CreateJob, nowMS int64) bool {
 // sameDefinition reports whether a job was last defined by the very same request.
 func sameDefinition(want *storagev1.CreateJob, j *storagev1.Job) bool {
 	return bytes.Equal(j.PutHash, want.Hash) || j.Version == 1 && bytes.Equal(j.CreateHash, want.Hash)
+}
+
+// maxDelayDiffers reports whether a request has another maximum retry delay than the stored
+// template, if there is one. The request's hash does not distinguish an omitted maximum
+// from one hour.
+func maxDelayDiffers(want *storagev1.CreateJob, t *storagev1.Template) bool {
+	return t != nil && t.GetRetry().GetMaxDelayMs() != want.Template.GetRetry().GetMaxDelayMs()
 }
 
 // putRefusal checks a put's version conditions against j, which is nil if the job does

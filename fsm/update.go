@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"bytes"
 	"slices"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -57,6 +58,21 @@ func (a *apply) updateJob(c *storagev1.UpdateJob) Result {
 		Hash: c.Hash, Job: response, Fields: c.Fields,
 	})
 	return Result{Job: response, Task: u.task}
+}
+
+// RecordedUpdate returns the result of the update with an idempotency key and hash, or nil
+// if there was none.
+func RecordedUpdate(r Reader, tenant, jobID, key string, hash []byte) *storagev1.Job {
+	row := recordKey(methodUpdate, tenant, jobID, key)
+	value, ok := r.Get(row)
+	if !ok {
+		return nil
+	}
+	rec := &storagev1.IdempotencyRecord{}
+	if mustDecode(row, value, rec.UnmarshalVT); !bytes.Equal(rec.Hash, hash) {
+		return nil
+	}
+	return rec.Job
 }
 
 func versionRefusal(j *storagev1.Job) *Refusal {

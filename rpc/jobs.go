@@ -3,6 +3,7 @@ package rpc
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -77,47 +78,95 @@ func lastRunOf(call *call, cal *schedule.Calendar, r fsm.Reader, view *fsm.JobVi
 	}
 }
 
+// jobUpdate is an update in API form whose mask has been resolved.
+type jobUpdate struct {
+	ref jobRef
+	// fields are the top-level fields of patch that the update changes.
+	fields          []string
+	patch           *carillonv1.JobPatch
+	key             string
+	expectedVersion uint64
+	// hash identifies the request. If it is nil, the hash of the translated update does.
+	hash []byte
+}
+
 func (s *jobService) updateJob(ctx context.Context, req *carillonv1.UpdateJobRequest) (*carillonv1.UpdateJobResponse, error) {
 	var v violations
-	ref := v.job(req.Id, req.Tenant)
+	u := &nestedUpdate{jobUpdate: jobUpdate{
+		ref: v.job(req.Id, req.Tenant), patch: req.Job, key: req.IdempotencyKey, expectedVersion: req.ExpectedVersion,
+	}}
 	v.key("idempotency_key", req.IdempotencyKey)
-	update, err := s.updateOf(ctx, &v, ref, req)
+	if req.Job == nil {
+		v.add("job", "is required")
+		return nil, v.err()
+	}
+	if u.fields, u.paths = v.nestedMask("job", req.UpdateMask, req.Job.ProtoReflect()); len(v.list) > 0 {
+		if len(u.paths) == 0 {
+			// Report the faults in the values too.
+			_, err := s.updateOf(ctx, &v, &u.jobUpdate)
+			return nil, err
+		}
+		return nil, v.err()
+	}
+	var before, job *carillonv1.Job
+	if u.mayReset() {
+		before = inspect(ctx, s.shards, u.ref, false, func(r fsm.Reader) *carillonv1.Job { return readLiveJob(r, u.ref) })
+	}
+	var err error
+	if len(u.paths) > 0 {
+		job, err = s.updateNested(ctx, u)
+	} else {
+		job, err = s.applyUpdate(ctx, &u.jobUpdate)
+	}
 	if err != nil {
 		return nil, err
 	}
-	var job *carillonv1.Job
+	warnOfResets(ctx, u.wholeValues(), before, job)
+	if slices.Contains(u.fields, "queue") && isRecurring(job.Schedule) {
+		s.warnOfLeftBehind(ctx, u.ref)
+	}
+	return &carillonv1.UpdateJobResponse{Job: job}, nil
+}
+
+// applyUpdate validates and proposes an update that replaces each of its fields as a whole.
+func (s *jobService) applyUpdate(ctx context.Context, u *jobUpdate) (job *carillonv1.Job, err error) {
+	update, err := s.updateOf(ctx, &violations{}, u)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.shards.level.requireForUpdate(ctx, update); err != nil {
+		return nil, err
+	}
 	err = s.withPayload(ctx, update, func(update *storagev1.UpdateJob) (err error) {
-		job, err = s.proposeUpdate(ctx, ref, update, "update", req.IdempotencyKey)
+		job, err = s.proposeUpdate(ctx, u.ref, update, "update", u.key)
 		return err
 	})
 	if refused := (*Refused)(nil); errors.As(err, &refused) {
 		return nil, &Refused{withJobPrefix(refused.Refusal)}
 	}
-	if err != nil {
-		return nil, err
-	}
-	return &carillonv1.UpdateJobResponse{Job: job}, nil
+	return job, err
 }
 
 // updateOf validates and translates an update, with the horizon of its schedule.
-func (s *jobService) updateOf(
-	ctx context.Context, v *violations, ref jobRef, req *carillonv1.UpdateJobRequest,
-) (*storagev1.UpdateJob, error) {
-	done, err := s.eval.slots.takeFor(ctx, req.GetJob().GetSchedule())
+func (s *jobService) updateOf(ctx context.Context, v *violations, u *jobUpdate) (*storagev1.UpdateJob, error) {
+	done, err := s.eval.slots.takeFor(ctx, u.patch.Schedule)
 	if err != nil {
 		return nil, err
 	}
 	defer done()
-	update := s.patch(v, req)
-	if err := v.err(); err != nil {
+	update := s.patch(v, u.patch, u.fields)
+	if err := v.finish(ctx); err != nil {
 		return nil, err
 	}
-	update.ExpectedVersion = req.ExpectedVersion
-	update.Tenant, update.JobId = ref.tenant, ref.id
+	update.ExpectedVersion = u.expectedVersion
+	update.Tenant, update.JobId = u.ref.tenant, u.ref.id
 	if update.Schedule != nil {
-		setOffset(update.Schedule, ref.id)
+		setOffset(update.Schedule, u.ref.id)
 	}
-	update.Hash = hashUpdate(update)
+	if update.Hash = u.hash; u.hash == nil {
+		update.Hash = hashUpdate(update)
+	}
+	raiseDefaultMaxDelay(update.Template, u.patch.Retry)
 	now := s.clock.NowMS()
 	if err := s.eval.checkFrequency(update.Schedule, now); err != nil {
 		return nil, err
@@ -186,8 +235,16 @@ func (s *jobService) resumeJob(ctx context.Context, req *carillonv1.ResumeJobReq
 	return &carillonv1.ResumeJobResponse{Job: job}, nil
 }
 
-// proposeUpdate sets an update's hash and idempotency key and proposes it. The key is prefixed with the method, because
-// update, pause and resume are all the same command to the state machine.
+// recordKeyOf prefixes an idempotency key with the method, because update, pause and resume are all the same command to the
+// state machine.
+func recordKeyOf(method, key string) string {
+	if key == "" {
+		return ""
+	}
+	return method + ":" + key
+}
+
+// proposeUpdate sets an update's hash and idempotency key and proposes it.
 func (s *jobService) proposeUpdate(
 	ctx context.Context, ref jobRef, update *storagev1.UpdateJob, method, key string,
 ) (*carillonv1.Job, error) {
@@ -195,9 +252,7 @@ func (s *jobService) proposeUpdate(
 	if update.Hash == nil {
 		update.Hash = hashUpdate(update)
 	}
-	if key != "" {
-		update.IdempotencyKey = method + ":" + key
-	}
+	update.IdempotencyKey = recordKeyOf(method, key)
 	cmd := callOf(ctx).command()
 	cmd.UpdateJob = update
 	result, err := s.shards.propose(ctx, s.shards.ShardOf(ref.tenant, ref.id), cmd)
@@ -277,6 +332,9 @@ func (s *jobService) triggerJob(ctx context.Context, req *carillonv1.TriggerJobR
 	done(mayHaveCreated(fsm.Item{Duplicate: isRetry}, err))
 	if err != nil {
 		return nil, err
+	}
+	if !isRetry || !s.hasEnded(ctx, ref, result.ExecutionID) {
+		s.warnOfTrigger(ctx, ref, result.ExecutionID)
 	}
 	return &carillonv1.TriggerJobResponse{ExecutionId: result.ExecutionID}, nil
 }

@@ -1,23 +1,104 @@
 package rpc
 
 import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
+
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// mask returns the names of the fields to update, in declaration order: those in the mask or, if it is empty, those present
-// in patch. field is the patch's path in the request.
+// maxMaskPaths is the most nested paths in an update mask. It is enough to remove and add every label and header.
+const maxMaskPaths = 300
+
+// maskPath is a resolved path of an update mask: a chain of fields and, if it names one entry of a map, that entry's key.
+type maskPath struct {
+	fields []protoreflect.FieldDescriptor
+	key    string
+}
+
+func (p maskPath) isNested() bool { return len(p.fields) > 1 || p.key != "" }
+
+// String returns the path in proto names.
+func (p maskPath) String() string {
+	var parts []string
+	for _, fd := range p.fields {
+		parts = append(parts, string(fd.Name()))
+	}
+	if p.key != "" {
+		parts = append(parts, p.key)
+	}
+	return strings.Join(parts, ".")
+}
+
+// hasSubfields reports whether a mask can name fields within fd. Times and durations are single values.
+func hasSubfields(fd protoreflect.FieldDescriptor) bool {
+	return fd.Message() != nil && !fd.IsMap() && !fd.IsList() && fd.Message().FullName().Parent() != "google.protobuf"
+}
+
+// resolvePath looks up a path in a patch's type. Each field may have its proto name or its JSON name. Everything after the
+// name of a map is the key, which may contain dots.
+func resolvePath(patch protoreflect.MessageDescriptor, text, patchName string) (path maskPath, err error) {
+	for in, rest := patch, strings.TrimSpace(text); ; {
+		name, tail, more := strings.Cut(rest, ".")
+		fd := in.Fields().ByName(protoreflect.Name(name))
+		if fd == nil {
+			fd = in.Fields().ByJSONName(name)
+		}
+		if fd == nil {
+			return path, fmt.Errorf("which is not a field of %s", patchName)
+		}
+		path.fields = append(path.fields, fd)
+		switch {
+		case !more:
+			return path, nil
+		case fd.IsMap() && tail == "":
+			return path, errors.New("which has no key after the dot")
+		case fd.IsMap():
+			path.key = tail
+			return path, nil
+		case !hasSubfields(fd):
+			return path, fmt.Errorf("but %s can only be replaced as a whole", path)
+		}
+		in, rest = fd.Message(), tail
+	}
+}
+
+// mask returns the names of the top-level fields to update, in declaration order: those in the mask or, if it is empty, those
+// present in patch. field is the patch's path in the request.
 func (v *violations) mask(field string, mask *fieldmaskpb.FieldMask, patch protoreflect.Message) []string {
-	named := map[protoreflect.Name]bool{}
-	for _, path := range mask.GetPaths() {
-		name := protoreflect.Name(path)
-		if patch.Descriptor().Fields().ByName(name) == nil {
-			v.add("update_mask", "names %q, which is not a field of %s", path, field)
+	names, _ := v.nestedMask(field, mask, patch)
+	return names
+}
+
+// nestedMask is like mask, but also returns the sorted paths within fields that are not named as a whole. Only jobs have those.
+func (v *violations) nestedMask(field string, mask *fieldmaskpb.FieldMask, patch protoreflect.Message) (names []string, nested []maskPath) {
+	_, isJob := patch.Interface().(*carillonv1.JobPatch)
+	named, whole := map[protoreflect.Name]bool{}, map[protoreflect.Name]bool{}
+	for _, text := range mask.GetPaths() {
+		path, err := resolvePath(patch.Descriptor(), text, field)
+		if err != nil {
+			v.add("update_mask", "names %q, %v", text, err)
 			continue
 		}
-		named[name] = true
+		top := path.fields[0].Name()
+		named[top] = true
+		switch {
+		case !path.isNested():
+			whole[top] = true
+		case !isJob:
+			v.add("update_mask", "names %q, but %s can only be replaced as a whole", text, top)
+		case len(nested) == maxMaskPaths:
+			v.add("update_mask", "has more than %d nested paths; replace labels or headers as a whole instead", maxMaskPaths)
+			return nil, nil
+		default:
+			nested = append(nested, path)
+		}
 	}
-	var names []string
 	fields := patch.Descriptor().Fields()
 	for i := range fields.Len() {
 		fd := fields.Get(i)
@@ -28,5 +109,28 @@ func (v *violations) mask(field string, mask *fieldmaskpb.FieldMask, patch proto
 	if len(names) == 0 && len(v.list) == 0 {
 		v.add(field, "has no fields to update")
 	}
-	return names
+	nested = slices.DeleteFunc(nested, func(p maskPath) bool { return whole[p.fields[0].Name()] })
+	slices.SortFunc(nested, func(a, b maskPath) int { return strings.Compare(a.String(), b.String()) })
+	return names, slices.CompactFunc(nested, func(a, b maskPath) bool { return a.String() == b.String() })
+}
+
+// copy makes the value at the path in to equal to that in from, removing it if from has none. Afterwards the two share memory.
+func (p maskPath) copy(to, from protoreflect.Message) {
+	fd := p.fields[0]
+	switch {
+	case !from.Has(fd) && !to.Has(fd):
+	case len(p.fields) > 1:
+		maskPath{p.fields[1:], p.key}.copy(to.Mutable(fd).Message(), from.Get(fd).Message())
+	case p.key != "":
+		key := protoreflect.ValueOfString(p.key).MapKey()
+		if value := from.Get(fd).Map().Get(key); value.IsValid() {
+			to.Mutable(fd).Map().Set(key, value)
+		} else {
+			to.Mutable(fd).Map().Clear(key)
+		}
+	case from.Has(fd):
+		to.Set(fd, from.Get(fd))
+	default:
+		to.Clear(fd)
+	}
 }

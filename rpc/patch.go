@@ -10,13 +10,8 @@ import (
 )
 
 // patch validates and translates what an update changes. Only the named fields are set, so that the hash is over them.
-func (s *jobService) patch(v *violations, req *carillonv1.UpdateJobRequest) *storagev1.UpdateJob {
-	p := req.Job
-	if p == nil {
-		v.add("job", "is required")
-		return nil
-	}
-	u := &storagev1.UpdateJob{Template: &storagev1.Template{}, Fields: v.mask("job", req.UpdateMask, p.ProtoReflect())}
+func (s *jobService) patch(v *violations, p *carillonv1.JobPatch, fields []string) *storagev1.UpdateJob {
+	u := &storagev1.UpdateJob{Template: &storagev1.Template{}, Fields: fields}
 	for _, field := range u.Fields {
 		s.patchField(v, u, p, field)
 	}

@@ -26,6 +26,7 @@ func (s *jobService) putJob(ctx context.Context, req *carillonv1.PutJobRequest) 
 	if err := s.admitJob(put.Job); err != nil && !s.jobExists(ctx, ref) {
 		return nil, err
 	}
+	oldQueue := s.queueBeforePut(ctx, ref, put.Job)
 	done := s.takeQuota(ctx, put.Job, quotaTimeout)
 	cmd := callOf(ctx).command()
 	cmd.PutJob = put
@@ -37,7 +38,27 @@ func (s *jobService) putJob(ctx context.Context, req *carillonv1.PutJobRequest) 
 	if err != nil {
 		return nil, err
 	}
-	return &carillonv1.PutJobResponse{Job: jobOfResult(s.eval.calendar, ref, &result), Outcome: putOutcomes[result.Put]}, nil
+	job := jobOfResult(s.eval.calendar, ref, &result)
+	// A one-shot job's row stays active when it fires. That the result has no template shows that it has fired.
+	if job.State == carillonv1.JobState_JOB_STATE_ACTIVE && result.Job.Template == nil {
+		job.State = carillonv1.JobState_JOB_STATE_EXHAUSTED
+	}
+	switch {
+	case result.Put == storagev1.PutOutcome_PUT_OUTCOME_CREATED:
+		s.warnOfOverlap(ctx, put.Job)
+	case result.Put == storagev1.PutOutcome_PUT_OUTCOME_CHANGED && isRecurring(job.Schedule) && job.Queue != oldQueue:
+		s.warnOfLeftBehind(ctx, ref)
+	}
+	return &carillonv1.PutJobResponse{Job: job, Outcome: putOutcomes[result.Put]}, nil
+}
+
+// queueBeforePut returns the queue of the recurring job that a put replaces, or "" if it is not known. A stale read is enough,
+// because it only decides whether to search for executions that are left behind.
+func (s *jobService) queueBeforePut(ctx context.Context, ref jobRef, c *storagev1.CreateJob) string {
+	if c.Schedule.GetEvery() == nil && c.Schedule.GetCron() == nil {
+		return ""
+	}
+	return inspect(ctx, s.shards, ref, true, func(r fsm.Reader) string { return fsm.ReadJob(r, ref.tenant, ref.id).GetTemplate().GetQueue() })
 }
 
 // jobExists reports whether the job exists and is not deleted. It returns false if the read fails.
@@ -77,6 +98,7 @@ func (s *jobService) putOf(ctx context.Context, req *carillonv1.PutJobRequest, n
 	}
 	put := &storagev1.PutJob{Job: create, MustNotExist: req.MustNotExist}
 	put.Hash = hashOf("put", put)
+	raiseDefaultMaxDelay(create.Template, job.GetRetry())
 	put.IdempotencyKey, put.ExpectedVersion = req.IdempotencyKey, req.ExpectedVersion
 	create.Horizon, create.HorizonFromMs = horizonOf(s.eval.calendar, create.Schedule, now)
 	return put, nil

@@ -11,10 +11,17 @@ func (a *apply) createJobs(c *storagev1.CreateJobs) Result {
 	if len(c.Items) > MaxBatch {
 		return Result{Refusal: refuseField("items", "more than %d", MaxBatch)}
 	}
+	if a.hasJobFeatures() && countKeyed(c.Items) > MaxKeyedBatch {
+		return Result{Refusal: refuseField("items", "more than %d with a unique or debounce key", MaxKeyedBatch)}
+	}
 	items := make([]Item, len(c.Items))
 	a.effects.Timers = slices.Grow(a.effects.Timers, len(items))
 	for i, item := range c.Items {
-		items[i] = a.createJob(item)
+		if IsKeyed(item) && a.hasJobFeatures() {
+			items[i] = a.createKeyed(item)
+		} else {
+			items[i] = a.createJob(item)
+		}
 	}
 	return Result{Items: items}
 }
@@ -60,6 +67,9 @@ func (a *apply) createJob(c *storagev1.CreateJob) Item {
 	j.Version, j.Incarnation, j.State = 1, a.meta.Incarnation, storagev1.JobState_JOB_STATE_ACTIVE
 	j.CreateHash, j.CreateKey, j.CreatedMs = c.Hash, c.KeyHash, a.meta.ClockMs
 	j.Schedule, j.CatchUp, j.CatchUpWindowMs, j.Labels = schedule, c.CatchUp, c.CatchUpWindowMs, c.Labels
+	if a.hasJobFeatures() {
+		j.UniqueKey, j.DebounceKey = c.UniqueKey, c.DebounceKey
+	}
 	if c.Paused {
 		j.State = storagev1.JobState_JOB_STATE_PAUSED
 	}
@@ -121,6 +131,9 @@ func (a *apply) placeNewJob(j *storagev1.Job, c *storagev1.CreateJob) *Refusal {
 		j.WatermarkMs = a.stamp
 	default:
 		return refuseField("schedule", "has no future occurrences")
+	}
+	if r := a.adoptPredecessors(c.Tenant, c.JobId, j); r != nil {
+		return r
 	}
 	j.Template = a.storeTemplate(c.Template, c.Tenant, c.JobId, j)
 	if !c.Paused {

@@ -166,7 +166,7 @@ func TestBadInputIsNamed(t *testing.T) {
 		says                                  string
 	}{
 		{"empty body", post, "/v1/jobs", plain, ``, 400, "job"},
-		{"no schedule", post, "/v1/jobs", plain, `{}`, 400, "job.schedule"},
+		{"empty schedule", post, "/v1/jobs", plain, `{"schedule":{}}`, 400, "job.schedule"},
 		{"cut short", post, "/v1/jobs", plain, `{"schedule":`, 400, "job.schedule"},
 		{"not an object", post, "/v1/jobs", plain, `[1]`, 400, ""},
 		{"two documents", post, "/v1/jobs", plain, job(ok) + job(ok), 400, ""},

@@ -21,11 +21,14 @@ const (
 type chunkKey struct {
 	shard    uint32
 	priority uint32
+	// ordered items must be applied in the order of the batch, even if they fill several chunks.
+	ordered bool
 }
 
 // chunk is a part of a batch that goes to one shard as one command.
 type chunk struct {
-	shard uint32
+	shard   uint32
+	ordered bool
 	// items are indices into the batch.
 	items []int
 }
@@ -50,7 +53,7 @@ func chunks(n int, at func(i int) (to chunkKey, size int, ok bool)) []*chunk {
 			current[to] = o
 		}
 		if o.chunk == nil || len(o.chunk.items) == fsm.MaxBatch || o.bytes+size > maxChunkBytes {
-			o.chunk, o.bytes = &chunk{shard: to.shard}, 0
+			o.chunk, o.bytes = &chunk{shard: to.shard, ordered: to.ordered}, 0
 			all = append(all, o.chunk)
 		}
 		o.chunk.items = append(o.chunk.items, i)
@@ -60,7 +63,8 @@ func chunks(n int, at func(i int) (to chunkKey, size int, ok bool)) []*chunk {
 }
 
 // proposeChunks proposes all chunks, in rounds small enough for the shards' queues, and calls done with each item's result
-// or its chunk's error. Once ctx ends, the remaining chunks fail without being proposed.
+// or its chunk's error. A round has at most one ordered chunk for each shard. Once ctx ends, the remaining chunks fail without
+// being proposed.
 func (s shardClient) proposeChunks(
 	ctx context.Context, all []*chunk, command func(c *chunk) *storagev1.Command, done func(i int, item fsm.Item, err error),
 ) {
@@ -75,13 +79,15 @@ func (s shardClient) proposeChunks(
 		}
 		var now, later []*chunk
 		var cmds []ShardCommand
-		atShard := map[uint32]int{}
+		atShard, hasOrdered := map[uint32]int{}, map[uint32]bool{}
 		for _, c := range all {
-			if len(now) == maxProposals || atShard[c.shard] == maxProposalsPerShard {
+			if len(now) == maxProposals || atShard[c.shard] == maxProposalsPerShard || c.ordered && hasOrdered[c.shard] {
 				later = append(later, c)
 				continue
 			}
-			atShard[c.shard]++
+			if atShard[c.shard]++; c.ordered {
+				hasOrdered[c.shard] = true
+			}
 			now = append(now, c)
 			cmds = append(cmds, ShardCommand{c.shard, command(c)})
 		}

@@ -23,7 +23,7 @@ func onlyIdentityDiffers(r *fsm.Refusal) bool {
 // differing fields where possible. It never names the idempotency key, which is not part of the body.
 func (s *jobService) createConflict(ctx context.Context, create *storagev1.CreateJob, refusal *fsm.Refusal) error {
 	if callOf(ctx).hidesConflict(create, refusal) {
-		return refusalError(existsFromAnother(create.JobId))
+		return refusalError(existsFromAnother(create))
 	}
 	if !onlyIdentityDiffers(refusal) {
 		return refusalError(withJobPrefix(refusal))
@@ -41,7 +41,7 @@ func (s *jobService) createConflict(ctx context.Context, create *storagev1.Creat
 	if err != nil {
 		return err
 	}
-	conflict := existsFromAnother(create.JobId)
+	conflict := existsFromAnother(create)
 	switch conflict.Fields = fields; {
 	case len(fields) > 0:
 	case changed:
@@ -59,8 +59,11 @@ func (c *call) hidesConflict(create *storagev1.CreateJob, refusal *fsm.Refusal) 
 }
 
 // existsFromAnother returns a conflict that names no fields. Batches use it because finding them costs one read per item.
-func existsFromAnother(jobID string) *fsm.Refusal {
-	return &fsm.Refusal{Code: fsm.AlreadyExists, Message: fmt.Sprintf("job %q was already created by a different request", jobID)}
+func existsFromAnother(c *storagev1.CreateJob) *fsm.Refusal {
+	if fsm.IsKeyed(c) {
+		return &fsm.Refusal{Code: fsm.AlreadyExists, Message: "the idempotency key was already used by a different request"}
+	}
+	return &fsm.Refusal{Code: fsm.AlreadyExists, Message: fmt.Sprintf("job %q was already created by a different request", c.JobId)}
 }
 
 // templateDifference returns the fields in which a requested template differs from a stored one. The stored payload is

@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -36,9 +37,12 @@ func (s *jobService) createJob(ctx context.Context, req *carillonv1.CreateJobReq
 		items[0].FirstMS = times.next[0].Time.AsTime().UnixMilli()
 	}
 	r := receiptOf(create, &items[0])
+	if items[0].Duplicate {
+		s.warnIfFinished(ctx, jobRef{r.Tenant, r.Id})
+	}
 	return &carillonv1.CreateJobResponse{
 		Id: r.Id, Tenant: r.Tenant, Incarnation: r.Incarnation, Version: r.Version, CreateTime: r.CreateTime, NextTime: r.NextTime,
-		NextTimes: times.next, FiresPerDay: times.firesPerDay,
+		NextTimes: times.next, FiresPerDay: times.firesPerDay, Outcome: r.Outcome,
 	}, nil
 }
 
@@ -72,6 +76,7 @@ func (s *jobService) batchCreateJobs(ctx context.Context, req *carillonv1.BatchC
 	firsts := make([]int64, len(req.Items))
 	results := make([]carillonv1.BatchCreateJobsResult, len(req.Items))
 	res := &carillonv1.BatchCreateJobsResponse{Results: make([]*carillonv1.BatchCreateJobsResult, len(req.Items))}
+	var warnings itemWarnings
 	for i, item := range req.Items {
 		res.Results[i] = &results[i]
 		var err error
@@ -80,6 +85,7 @@ func (s *jobService) batchCreateJobs(ctx context.Context, req *carillonv1.BatchC
 		}
 		if err = call.admitItem(ctx, item.GetJob()); err == nil {
 			creates[i], firsts[i], err = s.batchItem(ctx, item, now, req.RequestId, i)
+			warnings.take(i, call)
 		}
 		if err == nil {
 			err = s.admitJob(creates[i])
@@ -92,18 +98,31 @@ func (s *jobService) batchCreateJobs(ctx context.Context, req *carillonv1.BatchC
 			results[i].Result = &carillonv1.BatchCreateJobsResult_Error{Error: itemError(err)}
 		}
 	}
+	duplicates := s.finishBatch(ctx, req, creates, firsts, now, res.Results)
+	s.eachFinished(ctx, duplicates, warnings.add)
+	warnings.deliver(call, res.Results, req.WithDetails)
+	return res, nil
+}
+
+// finishBatch proposes the non-nil creates of a batch and fills in their results. It returns the jobs of up to maxFinishedChecks
+// items that repeated an earlier request, by the item's index.
+func (s *jobService) finishBatch(
+	ctx context.Context, req *carillonv1.BatchCreateJobsRequest, creates []*storagev1.CreateJob, firsts []int64, nowMS int64,
+	results []*carillonv1.BatchCreateJobsResult,
+) map[int]jobRef {
+	call, duplicates := callOf(ctx), map[int]jobRef{}
 	var lastErr error
 	var lastItem *carillonv1.ItemError
 	s.proposeCreates(ctx, creates, func(i int, item fsm.Item, err error) {
 		if err == nil && item.Refusal != nil {
 			refusal := item.Refusal
 			if onlyIdentityDiffers(refusal) || call.hidesConflict(creates[i], refusal) {
-				refusal = existsFromAnother(creates[i].JobId)
+				refusal = existsFromAnother(creates[i])
 			}
 			err = refusalError(withJobPrefix(refusal))
 		}
 		if err == nil && item.FirstMS == 0 {
-			item.FirstMS, err = s.firstOf(ctx, creates[i], req.Items[i], item.CreatedMS, now, firsts[i])
+			item.FirstMS, err = s.firstOf(ctx, creates[i], req.Items[i], item.CreatedMS, nowMS, firsts[i])
 		}
 		if err != nil {
 			if err != lastErr { // items of a chunk share one error, which keeps rejections cheap under overload
@@ -112,9 +131,13 @@ func (s *jobService) batchCreateJobs(ctx context.Context, req *carillonv1.BatchC
 			results[i].Result = &carillonv1.BatchCreateJobsResult_Error{Error: lastItem}
 			return
 		}
-		results[i].Result = &carillonv1.BatchCreateJobsResult_Receipt{Receipt: receiptOf(creates[i], &item)}
+		receipt := receiptOf(creates[i], &item)
+		results[i].Result, results[i].Existed = &carillonv1.BatchCreateJobsResult_Receipt{Receipt: receipt}, req.WithDetails && !addedJob(&item)
+		if item.Duplicate && len(duplicates) < maxFinishedChecks {
+			duplicates[i] = jobRef{receipt.Tenant, receipt.Id}
+		}
 	})
-	return res, nil
+	return duplicates
 }
 
 // proposeCreates proposes the non-nil creates and calls done with each result.
@@ -132,17 +155,12 @@ func (s *jobService) proposeCreates(ctx context.Context, creates []*storagev1.Cr
 			release[i] = s.takeQuota(ctx, c, 0)
 		}
 	}
+	// debounced holds the last accepted item of each debounce key. An earlier item must not replace it in a later round.
+	debounced := map[jobRef]int{}
 	timeout := quotaTimeout
 	for round, isOpen := 0, true; isOpen; round++ {
 		made := false
-		all := chunks(len(left), func(i int) (chunkKey, int, bool) {
-			c := left[i]
-			if c == nil {
-				return chunkKey{}, 0, false
-			}
-			return chunkKey{s.shards.ShardOf(c.Tenant, c.JobId), c.Template.GetPriority()}, max(c.SizeVT(), fsm.LeastJobBytes), true
-		})
-		s.shards.proposeChunks(ctx, all, func(c *chunk) *storagev1.Command {
+		s.shards.proposeChunks(ctx, s.shards.createChunks(left), func(c *chunk) *storagev1.Command {
 			cmd := call.command()
 			items := make([]*storagev1.CreateJob, len(c.items))
 			for k, i := range c.items {
@@ -154,6 +172,9 @@ func (s *jobService) proposeCreates(ctx context.Context, creates []*storagev1.Cr
 			release[i](mayHaveCreated(item, err))
 			made = made || err == nil && mayHaveCreated(item, nil)
 			left[i], refused[i] = nil, err == nil && item.Refusal != nil && item.Refusal.Code == fsm.ResourceExhausted
+			if c := creates[i]; c.DebounceKey != "" && err == nil && item.Refusal == nil {
+				debounced[jobRef{c.Tenant, c.JobId}] = i
+			}
 			done(i, item, err)
 		})
 		if round > 0 && !made || ctx.Err() != nil {
@@ -163,7 +184,7 @@ func (s *jobService) proposeCreates(ctx context.Context, creates []*storagev1.Cr
 		isOpen = false
 		isFull := map[string]bool{}
 		for i, c := range creates {
-			if !refused[i] || isFull[c.Tenant] {
+			if !refused[i] || isFull[c.Tenant] || i < debounced[jobRef{c.Tenant, c.JobId}] {
 				continue
 			}
 			release[i] = s.takeQuota(ctx, c, timeout)
@@ -196,14 +217,15 @@ func (s *jobService) batchItem(
 	return c, 0, nil
 }
 
-// createOf validates a create and determines the job id: the given one, one derived from the idempotency key, one derived
-// from the batch's request id and the item's index, or else a random one. The caller adds the horizon, which is not part of
-// the request hash.
+// createOf validates a create and determines its identity. The caller adds the horizon, which is not part of the request hash.
 func (s *jobService) createOf(
 	ctx context.Context, req *carillonv1.CreateJobRequest, nowMS int64, requestID string, index int,
 ) (*storagev1.CreateJob, error) {
 	var v violations
-	create := s.jobSpec(&v, req.GetJob(), nowMS)
+	create := s.jobDefinition(&v, req.GetJob(), nowMS)
+	if create != nil {
+		v.createOptions(create, req.Job)
+	}
 	key := req.GetIdempotencyKey()
 	v.key("idempotency_key", key)
 	if err := v.finish(ctx); err != nil {
@@ -212,6 +234,22 @@ func (s *jobService) createOf(
 	if err := s.shards.level.requireForJob(ctx, create); err != nil {
 		return nil, err
 	}
+	if fsm.IsKeyed(create) {
+		identifyKeyed(create, key, requestID, index)
+	} else {
+		identify(create, key, requestID, index, req.Job.TagId)
+	}
+	raiseDefaultMaxDelay(create.Template, req.Job.Retry)
+	if err := s.eval.checkFrequency(create.Schedule, nowMS); err != nil && !s.isAccepted(ctx, create) {
+		return nil, err
+	}
+	s.warnIfKeyLimitInexact(ctx, create, nowMS)
+	return create, nil
+}
+
+// identify sets the hashes and the job id of a create: the given id, one derived from the idempotency key, one derived from the
+// batch's request id and the item's index, or else a random one. With tagID, the id begins with the fairness key's tag.
+func identify(create *storagev1.CreateJob, key, requestID string, index int, tagID bool) {
 	keyHash := uint64(0)
 	switch {
 	case create.JobId != "" && key != "":
@@ -226,13 +264,12 @@ func (s *jobService) createOf(
 	default:
 		create.JobId = newID()
 	}
+	if tagID {
+		create.JobId = withTag(create.JobId, create.Template.FairnessKey)
+	}
 	setOffset(create.Schedule, create.JobId)
 	create.Hash = hashCreate(create)
 	create.KeyHash = keyHash // not part of the body
-	if err := s.eval.checkFrequency(create.Schedule, nowMS); err != nil && !s.isAccepted(ctx, create) {
-		return nil, err
-	}
-	return create, nil
 }
 
 // admitJob applies admission control to a new job. A retry of an accepted create can be rejected too; a later retry still
@@ -269,7 +306,7 @@ func mayHaveCreated(item fsm.Item, err error) bool {
 	)
 	switch {
 	case err == nil:
-		return item.Refusal == nil && !item.Duplicate
+		return item.Refusal == nil && addedJob(&item)
 	case errors.As(err, &unavailable):
 		return unavailable.Ambiguous
 	default:
@@ -304,7 +341,7 @@ func (s *jobService) firstOf(
 // receiptOf is the receipt of an accepted create.
 func receiptOf(c *storagev1.CreateJob, item *fsm.Item) *carillonv1.JobReceipt {
 	return &carillonv1.JobReceipt{
-		Id: c.JobId, Tenant: c.Tenant, Incarnation: item.Incarnation, Version: 1, CreateTime: timeOf(item.CreatedMS),
-		NextTime: optionalTime(item.FirstMS),
+		Id: cmp.Or(item.JobID, c.JobId), Tenant: c.Tenant, Incarnation: item.Incarnation, Version: cmp.Or(item.Version, 1),
+		CreateTime: timeOf(item.CreatedMS), NextTime: optionalTime(item.FirstMS), Outcome: carillonv1.CreateOutcome(item.Create),
 	}
 }

@@ -108,7 +108,7 @@ func TestPutConditions(t *testing.T) {
 	wantViolation(t, put(&carillonv1.PutJobRequest{Job: &carillonv1.JobSpec{Schedule: in(0)}}), "id")
 	wantViolation(t, put(&carillonv1.PutJobRequest{Id: "j", Job: &carillonv1.JobSpec{Id: "k", Schedule: in(0)}}), "job.id")
 	wantViolation(t, put(&carillonv1.PutJobRequest{Id: "j", Tenant: "a", Job: &carillonv1.JobSpec{Tenant: "b", Schedule: in(0)}}), "job.tenant")
-	wantViolation(t, put(&carillonv1.PutJobRequest{Id: "j", Job: &carillonv1.JobSpec{}}), "job.schedule")
+	wantViolation(t, put(&carillonv1.PutJobRequest{Id: "j", Job: &carillonv1.JobSpec{Schedule: &carillonv1.Schedule{}}}), "job.schedule")
 	wantViolation(t, put(&carillonv1.PutJobRequest{Id: "j", ExpectedVersion: 1, MustNotExist: true}), "must_not_exist")
 	_, err = s.putJob(t.Context(), &carillonv1.PutJobRequest{Id: "j"})
 	wantViolation(t, err, "job")

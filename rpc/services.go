@@ -65,6 +65,7 @@ type jobService struct {
 	clock      timeSource
 	eval       *evaluator
 	maxPayload int
+	keyLimits  keyLimitCache
 }
 
 // scheduleService implements ScheduleService: it previews schedules and lists the effects of time zone updates.

@@ -47,15 +47,26 @@ const (
 // immediately is the schedule of a job that has none. It must not be modified.
 var immediately = &carillonv1.Schedule{When: &carillonv1.Schedule_Delay{Delay: &durationpb.Duration{}}}
 
-// jobSpec validates a job and translates it, with defaults filled in. The id is set as given; the hash is not set yet.
+// jobSpec is jobDefinition for a call other than a create, which must not have the fields that derive an id.
 func (s *jobService) jobSpec(v *violations, spec *carillonv1.JobSpec, nowMS int64) *storagev1.CreateJob {
+	v.refuseCreateOptions(spec)
+	return s.jobDefinition(v, spec, nowMS)
+}
+
+// jobDefinition validates a job and translates it, with defaults filled in. The id is set as given; the hash is not set yet.
+func (s *jobService) jobDefinition(v *violations, spec *carillonv1.JobSpec, nowMS int64) *storagev1.CreateJob {
 	if spec == nil {
 		v.add("job", "is required")
 		return nil
 	}
-	v.optionalName("job.id", spec.Id)
+	v.optionalName(pathID, spec.Id)
+	if (spec.Id == "." || spec.Id == "..") && !spec.TagId {
+		v.warn("dot_id", "the id %q is a special path segment in URLs, so browsers and most HTTP clients cannot address the job over "+
+			"REST; use another id, or manage the job with the CLI or a client library", spec.Id)
+	}
 	v.optionalName(pathTenant, spec.Tenant)
 	v.optionalName(pathQueue, spec.Queue)
+	payload := v.data(pathPayload, spec.Payload, spec.PayloadText, spec.PayloadJson)
 	c := &storagev1.CreateJob{
 		Tenant:   cmp.Or(spec.Tenant, defaultName),
 		JobId:    spec.Id,
@@ -65,7 +76,7 @@ func (s *jobService) jobSpec(v *violations, spec *carillonv1.JobSpec, nowMS int6
 			Queue:            cmp.Or(spec.Queue, defaultName),
 			Priority:         v.priority(spec.Priority),
 			FairnessKey:      spec.FairnessKey,
-			Payload:          spec.Payload,
+			Payload:          payload,
 			ContentType:      spec.ContentType,
 			PayloadRef:       spec.PayloadRef,
 			Headers:          v.headers(spec.Headers),
@@ -80,7 +91,7 @@ func (s *jobService) jobSpec(v *violations, spec *carillonv1.JobSpec, nowMS int6
 	}
 	v.recurring(c, spec)
 	v.text(pathFairness, spec.FairnessKey, maxFairnessBytes)
-	s.payload(v, spec.Payload, spec.ContentType, spec.PayloadRef)
+	s.payload(v, payload, spec.ContentType, spec.PayloadRef)
 	return c
 }
 

@@ -102,7 +102,8 @@ func TestEveryProtocolServesAJobLifecycle(t *testing.T) {
 			if connect.CodeOf(err) != connect.CodeNotFound {
 				t.Errorf("an unknown job: %v", err)
 			}
-			_, err = jobs.CreateJob(t.Context(), connect.NewRequest(&carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Id: "j"}}))
+			invalid := &carillonv1.JobSpec{Id: "j", Schedule: &carillonv1.Schedule{}}
+			_, err = jobs.CreateJob(t.Context(), connect.NewRequest(&carillonv1.CreateJobRequest{Job: invalid}))
 			wantViolation(t, err, "job.schedule")
 		})
 	}

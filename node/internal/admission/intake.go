@@ -23,7 +23,7 @@ const (
 
 // MaxQueueDelay returns the longest proposal queue delay at which a shard still accepts cmd. Only new work has such a limit. The
 // result is 0, meaning that cmd is never shed, for everything that accepted work needs: claims, heartbeats, completions and the
-// node's own commands. All jobs in a CreateJobs have the same priority.
+// node's own commands. All jobs in a CreateJobs have the same priority, except for repeats of a unique or debounce key.
 func MaxQueueDelay(cmd *storagev1.Command) time.Duration {
 	switch {
 	case cmd.CreateJobs != nil:

@@ -1,0 +1,85 @@
+package fsm
+
+import (
+	"fmt"
+	"math"
+	"testing"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+const testKeyPrefix = "{k}scope-"
+
+func uniqueCreates(n int) *storagev1.Command {
+	items := make([]*storagev1.CreateJob, n)
+	for i := range items {
+		items[i] = &storagev1.CreateJob{
+			Tenant: "t", JobId: testKeyPrefix, Hash: []byte{1}, UniqueKey: "k", IdempotencyKey: fmt.Sprint(i),
+			Schedule: &storagev1.Schedule{DelayMs: 1000}, Template: &storagev1.Template{Queue: "q"},
+		}
+	}
+	return &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: items}}
+}
+
+func createWithID(id string) *storagev1.Command {
+	c := uniqueCreates(1)
+	item := c.CreateJobs.Items[0]
+	item.JobId, item.UniqueKey, item.IdempotencyKey = id, "", ""
+	return c
+}
+
+func TestNewerJobsOfAKeySortFirst(t *testing.T) {
+	previous := keyedJobID("", 1)
+	for _, n := range []uint64{2, 9, 10, 15, 16, 17, 255, 256, 1 << 32, 1<<60 - 1, 1 << 60, math.MaxUint64} {
+		id := keyedJobID("", n)
+		if id >= previous || len(id) > maxKeyedSuffixBytes {
+			t.Errorf("incarnation %d has the suffix %q, and an earlier one has %q", n, id, previous)
+		}
+		previous = id
+	}
+}
+
+// A released replica does not see the keys, and must end with the same rows.
+func TestLevel1IgnoresUniqueKeys(t *testing.T) {
+	s, released := newAuditShard(t, 1), newAuditShard(t, 1)
+	s.do(uniqueCreates(1))
+	released.do(createWithID(testKeyPrefix))
+	if s.rows.hash() != released.rows.hash() {
+		t.Error("the rows differ from those of a replica that does not know the fields")
+	}
+}
+
+func TestKeyedCreatesPerCommandAreBounded(t *testing.T) {
+	s := newAuditShard(t, JobFeaturesLevel)
+	if r := s.do(uniqueCreates(MaxKeyedBatch + 1)); r.Refusal == nil {
+		t.Error("a command above the limit was applied")
+	}
+	if r := s.do(uniqueCreates(MaxKeyedBatch)); r.Refusal != nil || s.m.Meta().Jobs != 1 {
+		t.Errorf("at the limit: refusal %v, %d jobs", r.Refusal, s.m.Meta().Jobs)
+	}
+}
+
+func TestJobsWithSimilarIDsDoNotHoldAKey(t *testing.T) {
+	s := newAuditShard(t, JobFeaturesLevel)
+	// These take the very ids that the key's next jobs would get.
+	for i := range uint64(maxKeyLookalikes) {
+		s.do(createWithID(keyedJobID(testKeyPrefix, maxKeyLookalikes+1+i)))
+	}
+	items := s.do(uniqueCreates(2)).Items
+	if items[0].Create != storagev1.CreateOutcome_CREATE_OUTCOME_CREATED || s.m.Meta().Jobs != maxKeyLookalikes+1 {
+		t.Fatalf("the first create got %+v, and there are %d jobs", items[0], s.m.Meta().Jobs)
+	}
+	if items[1].Create != storagev1.CreateOutcome_CREATE_OUTCOME_EXISTS || items[1].JobID != items[0].JobID {
+		t.Errorf("the second create got %+v", items[1])
+	}
+	for i := range maxKeyLookalikes {
+		s.do(createWithID(fmt.Sprint(testKeyPrefix, i)))
+	}
+	if item := s.do(uniqueCreates(3)).Items[2]; item.JobID != items[0].JobID {
+		t.Errorf("with as many similar ids as allowed: %+v", item)
+	}
+	s.do(createWithID(testKeyPrefix + "a"))
+	if r := s.do(uniqueCreates(4)).Items[3].Refusal; r == nil || r.Code != FailedPrecondition {
+		t.Errorf("with too many similar ids the refusal is %v", r)
+	}
+}

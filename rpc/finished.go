@@ -1,0 +1,84 @@
+package rpc
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/access"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+const (
+	// warningReadTimeout limits how long the reads for a create's warning may delay the call.
+	warningReadTimeout = time.Second
+	// maxFinishedChecks is how many of a batch's duplicates are checked for whether their jobs have finished.
+	maxFinishedChecks = 100
+)
+
+// warnIfFinished warns if a job that the caller tried to create again has finished, and reports whether it warned.
+func (s *jobService) warnIfFinished(ctx context.Context, ref jobRef) (finished bool) {
+	s.eachFinished(ctx, map[int]jobRef{0: ref}, func(_ int, w callWarning) {
+		c := callOf(ctx)
+		c.warnings, finished = append(c.warnings, w), true
+	})
+	return finished
+}
+
+// eachFinished calls fn with a warning for each of the jobs that has finished and that the caller may read. It reads each shard
+// once, and skips those that fail.
+func (s *jobService) eachFinished(ctx context.Context, jobs map[int]jobRef, fn func(i int, w callWarning)) {
+	if len(jobs) == 0 {
+		return
+	}
+	byShard := map[uint32][]int{}
+	for i, ref := range jobs {
+		shard := s.shards.ShardOf(ref.tenant, ref.id)
+		byShard[shard] = append(byShard[shard], i)
+	}
+	call := callOf(ctx)
+	ctx, cancel := context.WithTimeout(ctx, warningReadTimeout)
+	defer cancel()
+	for _, shard := range slices.Sorted(maps.Keys(byShard)) {
+		found := map[int]callWarning{}
+		err := s.shards.View(ctx, shard, false, func(r fsm.Reader) error {
+			clear(found) // a failed read may be repeated on another replica
+			for _, i := range byShard[shard] {
+				f, ok := fsm.ReadFinished(r, jobs[i].tenant, jobs[i].id)
+				if ok && call.mayRead(jobs[i].tenant, cmp.Or(f.Job.GetTemplate().GetQueue(), f.Job.Queue, access.All)) {
+					found[i] = finishedWarning(jobs[i].id, f)
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			continue
+		}
+		for i, w := range found {
+			fn(i, w)
+		}
+	}
+}
+
+// finishedWarning says that a job will not run again, and how to get another run.
+func finishedWarning(id string, f fsm.FinishedJob) callWarning {
+	what, remedy := "already exists and has finished", "use a new id or idempotency key, trigger the job, or delete it first"
+	if e := f.Execution; e != nil {
+		state := strings.ToLower(strings.TrimPrefix(e.State.String(), "EXECUTION_STATE_"))
+		what += fmt.Sprintf(" (%s at %s)", state, time.UnixMilli(e.FinishedMs).UTC().Format(time.RFC3339))
+	}
+	switch {
+	case f.Job.State == storagev1.JobState_JOB_STATE_DELETED:
+		what, remedy = "was created by an earlier request and no longer exists", "use a new idempotency key"
+	case f.Job.UniqueKey != "" || f.Job.DebounceKey != "":
+		remedy = "use a new idempotency key"
+	case f.Job.Schedule.GetAtMs() != 0:
+		remedy += "; for a name that is free again after each run, use unique_key (--unique-key) instead of an id"
+	}
+	return newWarning(true, "job_finished", "job %q %s, so it will not run again; for another run, %s", []any{id, what, remedy})
+}

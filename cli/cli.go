@@ -194,6 +194,7 @@ func (p *program) clientCommand(c cli.Command, action func(context.Context, *cal
 		if err := checkArguments(ctx, c.ArgsUsage); err != nil {
 			return err
 		}
+		p.warnOfCommandTimeout(ctx)
 		print, err := newPrinter(ctx, p.stdout)
 		if err != nil {
 			return err

@@ -256,6 +256,7 @@ func expiryBucket(nowMS, retentionMS int64) uint32 {
 // admit handles an execution that could run now. Unless mayStart cancels, holds or
 // expires it, it is leased to a waiting claim or becomes ready.
 func (a *apply) admit(e *storagev1.Execution, d *matcher) {
+	a.markIfNew(e)
 	if !a.mayStart(e) {
 		return
 	}
@@ -267,11 +268,13 @@ func (a *apply) admit(e *storagev1.Execution, d *matcher) {
 	a.putReady(e)
 }
 
-// mayStart reports whether e may be leased. If not, it has stored e as cancelled (its
-// job is deleted or a later occurrence replaces it), held (paused) or expired (past
-// its start deadline). The caller has dropped e's old row.
+// mayStart reports whether e may be leased. If not, it has stored e as cancelled (a
+// task matches it, its job is deleted or a later occurrence replaces it), held (paused)
+// or expired (past its start deadline). The caller has dropped e's old row.
 func (a *apply) mayStart(e *storagev1.Execution) bool {
 	switch stop := a.m.stopOf(e); {
+	case a.cancelByTask(e):
+		return false
 	case stop == storagev1.JobState_JOB_STATE_DELETED:
 		a.putEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
 		return false

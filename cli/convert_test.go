@@ -23,7 +23,7 @@ func TestConvertedFilesApplyToAServer(t *testing.T) {
 			[]string{"30 2 * * *", "payloadText: /usr/local/bin/backup.sh --full", "*/5 * * * *"},
 			[]string{"crontab.txt:2: MAILTO is not carried over", "crontab.txt:3: no time zone", "carillon work --queue crontab"},
 		},
-		"cronjob.yaml": {[]string{"id: nightly", "zone: Europe/Berlin", "overlap: skip", "image: example/backup"}, []string{"cronjob.yaml:14: "}},
+		"cronjob.yaml": {[]string{"id: nightly", "zone: Europe/Berlin", "overlap: skip", "image: example/backup"}, []string{"cronjob.yaml:13: "}},
 		"jobs.csv":     {[]string{"id: nightly", "id: weekly", "queue: mail", "0 8 * * MON"}, []string{"carillon work --queue mail"}},
 	} {
 		t.Run(name, func(t *testing.T) {

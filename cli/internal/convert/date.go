@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/cron"
 	"github.com/carillon-scheduler/carillon/internal/userinput"
 )
 
@@ -19,10 +20,27 @@ var (
 	twelveHour = regexp.MustCompile(`^(0?[1-9]|1[0-2])(:\d\d(?::\d\d)?)[\s\pZ]?(?i:([ap])m)$`)
 )
 
+// namedDate has groups for a date with the month's English name, and for what follows it.
+var namedDate = regexp.MustCompile(`^((?:\d\d?[ -][A-Za-z]{3,9}[ -]|[A-Za-z]{3,9} \d\d?,? )\d{4})(.*)$`)
+
+// withMonthNumber rewrites a date such as 3 Feb 2030 or February 3, 2030 as 2030-02-03. It returns any other text unchanged.
+func withMonthNumber(text string) string {
+	m := namedDate.FindStringSubmatch(text)
+	if m == nil {
+		return text
+	}
+	for _, layout := range []string{"2 Jan 2006", "2-Jan-2006", "Jan 2, 2006", "Jan 2 2006"} {
+		if date, err := time.Parse(layout, cron.ShortenNames(m[1])); err == nil {
+			return date.Format(time.DateOnly) + m[2]
+		}
+	}
+	return text
+}
+
 // parseTime parses a time in one of the forms that all commands accept, or as a spreadsheet writes it. It never guesses the order
 // of day and month.
 func parseTime(text, zone string) (time.Time, error) {
-	m := numericDate.FindStringSubmatch(text)
+	m := numericDate.FindStringSubmatch(withMonthNumber(text))
 	if m == nil {
 		return userinput.ParseTime(text, zone)
 	}

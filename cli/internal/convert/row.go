@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 	"time"
@@ -112,7 +113,7 @@ func (c *conversion) setBounds(s *carillonv1.Schedule, r row) error {
 		if text == "" {
 			continue
 		}
-		if name == columnEnd && dateOnly.MatchString(text) {
+		if name == columnEnd && dateOnly.MatchString(withMonthNumber(text)) {
 			text += " 23:59:59"
 		}
 		at, err := parseTime(text, cmp.Or(r[columnZone], c.Zone))
@@ -179,13 +180,14 @@ func (r row) setLimits(job *carillonv1.JobSpec) error {
 }
 
 // number reads a whole number, or returns nil if the cell is empty.
-func (r row) number(name column, least, most uint64) (*uint32, error) {
+func (r row) number(name column, least, most float64) (*uint32, error) {
 	if r[name] == "" {
 		return nil, nil
 	}
-	n, err := strconv.ParseUint(strings.TrimSuffix(r[name], ".0"), 10, 32)
-	if err != nil || n < least || n > most {
-		return nil, fmt.Errorf("%s is %.32q; it must be a whole number from %d to %d", name, r[name], least, most)
+	// A spreadsheet may format 3 as 3.0 or 3E+00. In some countries 1.000 is a thousand, so that is not accepted.
+	n, err := strconv.ParseFloat(r[name], 64)
+	if err != nil || n != math.Trunc(n) || n < least || n > most || strings.HasSuffix(r[name], ".000") {
+		return nil, fmt.Errorf("%s is %.32q; it must be a whole number from %g to %g", name, r[name], least, most)
 	}
 	return new(uint32(n)), nil
 }

@@ -24,7 +24,7 @@ func TestATableAsASpreadsheetSavesIt(t *testing.T) {
 
 func TestEveryColumnIsCarriedOver(t *testing.T) {
 	r := mustConvert(t, `id,tenant,every,start,end,zone,payload json,priority,retries,timeout,overlap,labels,command
-a,t,1d12h,2030-01-01,2030-01-01,UTC,"{""n"": 1}",0,2,5 minutes,queue-one,"x=1, y=2",
+a,t,1d12h,2030-01-01,2030-01-01,UTC,"{""n"": 1}",0,2.0,5 minutes,queue-one,"x=1, y=2",
 ,,PT5M,,,,,,,,Forbid,,/bin/tidy --all
 `, Options{})
 	wantJobs(t, r,
@@ -67,17 +67,19 @@ func TestAQuartzExpressionInATableIsTranslatedOrNoted(t *testing.T) {
 
 func TestDatesAreNeverGuessed(t *testing.T) {
 	for text, want := range map[string]string{
-		"2030-01-02T09:00:00Z": "2030-01-02T09:00:00Z",
-		"2030-01-02 09:00":     "2030-01-02T08:00:00Z",
-		"2030/1/2 9:00":        "2030-01-02T08:00:00Z",
-		"02.01.2030 09:00":     "2030-01-02T08:00:00Z",
-		"13/01/2030 09:00":     "2030-01-13T08:00:00Z",
-		"1/13/2030 12:30 AM":   "2030-01-12T23:30:00Z",
-		"1/13/2030 9:00 PM":    "2030-01-13T20:00:00Z",
-		"01/02/2030 09:00":     "write 2030-01-02 or 2030-02-01",
-		"13/01/30":             "year is not written in full",
-		"47485":                "is not an RFC 3339 time",
-		"31.03.2030 02:30":     "daylight saving time skips it",
+		"2030-01-02T09:00:00Z":     "2030-01-02T09:00:00Z",
+		"2030-01-02 09:00":         "2030-01-02T08:00:00Z",
+		"2030/1/2 9:00":            "2030-01-02T08:00:00Z",
+		"02.01.2030 09:00":         "2030-01-02T08:00:00Z",
+		"13/01/2030 09:00":         "2030-01-13T08:00:00Z",
+		"1/13/2030 12:30 AM":       "2030-01-12T23:30:00Z",
+		"1/13/2030 9:00 PM":        "2030-01-13T20:00:00Z",
+		"3 Feb 2030 09:00":         "2030-02-03T08:00:00Z",
+		"February 3, 2030 9:00 AM": "2030-02-03T08:00:00Z",
+		"01/02/2030 09:00":         "write 2030-01-02 or 2030-02-01",
+		"13/01/30":                 "year is not written in full",
+		"47485":                    "is not an RFC 3339 time",
+		"31.03.2030 02:30":         "daylight saving time skips it",
 	} {
 		at, err := parseTime(text, "Europe/Berlin")
 		got := at.UTC().Format(time.RFC3339)

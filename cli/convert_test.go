@@ -7,14 +7,21 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/convert"
 )
 
-// mustContain fails the test unless text has all the parts.
-func (s realServer) mustContain(text string, parts ...string) {
-	s.t.Helper()
+// requireParts fails the test unless text has all the parts.
+func requireParts(t *testing.T, text string, parts ...string) {
+	t.Helper()
 	for _, part := range parts {
 		if !strings.Contains(text, part) {
-			s.t.Errorf("%q is missing from:\n%s", part, text)
+			t.Errorf("%q is missing from:\n%s", part, text)
 		}
 	}
+}
+
+// runConvert runs the convert command, which takes no server address.
+func runConvert(t *testing.T, stdin string, args ...string) (stdout, stderr string, code int) {
+	var out, errs strings.Builder
+	code = Run(t.Context(), append([]string{"carillon", "convert"}, args...), strings.NewReader(stdin), &out, &errs)
+	return out.String(), errs.String(), code
 }
 
 func TestConvertedFilesApplyToAServer(t *testing.T) {
@@ -29,11 +36,11 @@ func TestConvertedFilesApplyToAServer(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := startReal(t)
 			for _, format := range []string{"yaml", "json"} {
-				file, notes, code := s.run("", "convert", "-o", format, "internal/convert/testdata/"+name)
+				file, notes, code := runConvert(t, "", "-o", format, "internal/convert/testdata/"+name)
 				if code != exitOK {
 					t.Fatalf("convert: exit %d\n%s", code, notes)
 				}
-				s.mustContain(notes, want.notes...)
+				requireParts(t, notes, want.notes...)
 				args := []string{"apply", "-f", "-"}
 				if format == "json" { // the YAML has created the same jobs
 					args = append(args, "--dry-run", "--exit-code")
@@ -42,33 +49,31 @@ func TestConvertedFilesApplyToAServer(t *testing.T) {
 					t.Fatalf("%q: exit %d\n%s%s%s", args, code, out, errs, file)
 				}
 			}
-			s.mustContain(s.must("jobs", "export"), want.exported...)
+			requireParts(t, s.must("jobs", "export"), want.exported...)
 		})
 	}
 }
 
 func TestConvertFailsButWritesTheOtherJobsIfAnEntryIsLeftOut(t *testing.T) {
-	s := startReal(t)
-	out, errs, code := s.run("id,cron,\"x\x1b[31m\"\na,@reboot\nb,@daily\n", "convert", "--zone", "UTC", "-")
+	out, errs, code := runConvert(t, "id,cron,\"x\x1b[31m\"\na,@reboot\nb,@daily\n", "--zone", "UTC", "-")
 	if code != exitFailed || strings.Contains(out, "id: a") {
 		t.Errorf("exit %d\n%s", code, out)
 	}
-	s.mustContain(out, "id: b")
-	s.mustContain(errs, "-:2: left out", "left out 1 of 2 entries")
+	requireParts(t, out, "id: b")
+	requireParts(t, errs, "-:2: left out", "left out 1 of 2 entries")
 	checkEscaped(t, nil, errs)
 }
 
 func TestConvertRejectsBadOptionsAndLargeFiles(t *testing.T) {
-	s := startReal(t)
 	const entry = "@daily /bin/x\n"
 	for flag, value := range map[string]string{"--format": "xml", "--dialect": "jenkins", "--zone": "Berlin", "--queue": "a b", "--output": "table"} {
-		if out, errs, code := s.run(entry, "convert", flag, value, "-"); code != exitUsage || out != "" || !strings.Contains(errs, flag) {
+		if out, errs, code := runConvert(t, entry, flag, value, "-"); code != exitUsage || out != "" || !strings.Contains(errs, flag) {
 			t.Errorf("%s %s: exit %d\n%s%s", flag, value, code, out, errs)
 		}
 	}
 	largest := entry + "#" + strings.Repeat(" ", convert.MaxFileBytes-len(entry)-1)
 	for text, want := range map[string]int{largest: exitOK, largest + " ": exitUsage} {
-		if _, errs, code := s.run(text, "convert", "--format", "crontab", "-"); code != want {
+		if _, errs, code := runConvert(t, text, "--format", "crontab", "-"); code != want {
 			t.Errorf("%d bytes: exit %d\n%s", len(text), code, errs)
 		}
 	}
@@ -92,7 +97,7 @@ func TestWeekendsAreShownAndExportedByName(t *testing.T) {
 	s.must("jobs", "create", "--id", "a", "--cron", "0 9 * JAN,JUL SAT,SUN")
 	exported := s.must("jobs", "export")
 	for _, out := range []string{s.must("jobs", "get", "a"), s.must("jobs", "list"), exported} {
-		s.mustContain(out, "0 9 * JAN,JUL SAT,SUN")
+		requireParts(t, out, "0 9 * JAN,JUL SAT,SUN")
 	}
 	if out, errs, code := s.run(exported, "apply", "-f", "-", "--dry-run", "--exit-code"); code != exitOK {
 		t.Errorf("applying the export would change the job: exit %d\n%s%s", code, out, errs)

@@ -29,6 +29,8 @@ const (
 	exitUnavailable  = 5
 	exitPrecondition = 6
 	exitDenied       = 7
+	exitUnsuccessful = 8   // an awaited execution ended without success
+	exitNotFinished  = 9   // an awaited execution had not ended when the wait did
 	exitStorage      = 70  // a node whose storage fails while it runs exits with the same code
 	exitNotRunnable  = 126 // 126 and 127 follow the shell's convention
 	exitNoProgram    = 127
@@ -46,6 +48,10 @@ func exitCode(ctx context.Context, err error) int {
 	switch {
 	case errors.Is(err, errDiffers):
 		return exitDiffers
+	case errors.Is(err, errUnsuccessful):
+		return exitUnsuccessful
+	case errors.Is(err, client.ErrNotFinished):
+		return exitNotFinished
 	case errors.Is(err, node.ErrStorageFailed):
 		return exitStorage
 	case errors.As(err, &wrong):

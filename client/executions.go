@@ -10,11 +10,21 @@ import (
 )
 
 // GetExecution returns an execution with its attempts and result. It returns
-// [ErrNotFound] once the execution's retention period has passed.
+// [ErrNotFound] once the execution's retention period has passed. With req.Wait it
+// makes one long poll; [Client.WaitExecution] repeats that for as long as it takes.
 func (c *Client) GetExecution(
 	ctx context.Context, req *carillonv1.GetExecutionRequest,
 ) (*carillonv1.Execution, error) {
-	res, err := unary(ctx, c, idempotent, c.executions.GetExecution, req)
+	p := idempotent
+	if wait := req.GetWait().AsDuration(); wait > 0 {
+		p = longPoll(wait)
+		if _, ok := ctx.Deadline(); !ok {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, min(wait, maxPollWait)+c.options.timeout)
+			defer cancel()
+		}
+	}
+	res, err := unary(ctx, c, p, c.executions.GetExecution, req)
 	return res.GetExecution(), err
 }
 

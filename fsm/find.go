@@ -22,15 +22,11 @@ func Find(r Reader, executionID string) (e *storagev1.Execution, key []byte, ok 
 	return e, key, e != nil
 }
 
-// FindAll is like Find for several executions, but scans the leases only once. It
+// FindAll is like Find for several executions, but scans the leases at most once. It
 // calls fn with the index of each id; e is nil if it was not found.
 func FindAll(r Reader, executionIDs []string, fn func(i int, e *storagev1.Execution, key []byte)) {
 	f := newFinder(r, 0)
-	f.byIdentity = map[Identity]leasedRow{}
-	f.leases(func(key []byte, e *storagev1.Execution) bool {
-		f.byIdentity[IdentityOf(e)] = leasedRow{e, key}
-		return true
-	})
+	f.indexesLeases = true
 	for i, s := range executionIDs {
 		id, err := ParseExecutionID(s)
 		if err != nil {
@@ -40,6 +36,43 @@ func FindAll(r Reader, executionIDs []string, fn func(i int, e *storagev1.Execut
 		e, key := f.find(&id)
 		fn(i, e, key)
 	}
+}
+
+// OneShot is what a job's rows say about its only scheduled execution.
+type OneShot struct {
+	// Recurring means that the job is not a one-shot job. Only Deleted is then valid.
+	Recurring bool
+	Deleted   bool
+	// ID is the execution's identity. It changes when the job is rescheduled.
+	ID Identity
+	// Execution is nil if it is no longer retained.
+	Execution *storagev1.Execution
+	// Paused means that the job was paused before it fired. Its execution has no row
+	// then, and Execution is the one that resuming the job would store.
+	Paused bool
+}
+
+// FindOneShot returns the scheduled execution of a job, even a deleted one. ok is false
+// if there is neither a job nor a tombstone.
+func FindOneShot(r Reader, tenant, jobID string) (found OneShot, ok bool) {
+	j := getJob(r, JobKey(tenant, jobID))
+	if j == nil {
+		return OneShot{}, false
+	}
+	found = OneShot{Recurring: !isOneShot(j), Deleted: j.State == storagev1.JobState_JOB_STATE_DELETED}
+	if found.Recurring {
+		return found, true
+	}
+	found.ID, found.Paused = oneShotIdentity(tenant, jobID, j), j.Template != nil
+	if found.Paused {
+		found.Execution = &storagev1.Execution{
+			Tenant: tenant, JobId: jobID, Incarnation: j.Incarnation, JobVersion: j.Version, OneShot: true, Template: j.Template,
+			Kind: found.ID.Kind, NominalMs: found.ID.NominalMS, State: storagev1.ExecutionState_EXECUTION_STATE_WAITING,
+		}
+		return found, true
+	}
+	found.Execution, _ = newFinder(r, 0).find(&found.ID)
+	return found, true
 }
 
 // LiveExecutionKeys returns the row keys of up to limit held, retrying, ready or
@@ -57,9 +90,10 @@ type finder struct {
 	spent, budget int
 	buckets       []uint32
 	loaded        bool
-	// byIdentity indexes all leases when many executions are looked up. If it is nil,
-	// each lookup scans them.
-	byIdentity map[Identity]leasedRow
+	// indexesLeases is set when many executions are looked up. The first lookup that
+	// needs the leases then puts them in byIdentity. Otherwise each lookup scans them.
+	indexesLeases bool
+	byIdentity    map[Identity]leasedRow
 	// streamReads counts the reads made by ready, which maxStreamReads limits.
 	streamReads int
 }
@@ -263,6 +297,13 @@ func (f *finder) streams(tenant string, fn func(queue, fairness string, priority
 
 // leased scans the leases. There are few, and they are not indexed by identity.
 func (f *finder) leased(id *Identity) (found *storagev1.Execution, at []byte) {
+	if f.indexesLeases && f.byIdentity == nil {
+		f.byIdentity = map[Identity]leasedRow{}
+		f.leases(func(key []byte, e *storagev1.Execution) bool {
+			f.byIdentity[IdentityOf(e)] = leasedRow{e, key}
+			return true
+		})
+	}
 	if f.byIdentity != nil {
 		row := f.byIdentity[*id]
 		return row.e, row.key

@@ -13,8 +13,17 @@ import (
 func (s *executionService) getExecution(ctx context.Context, req *carillonv1.GetExecutionRequest) (*carillonv1.GetExecutionResponse, error) {
 	var v violations
 	id := v.execution("id", req.Id)
+	wait := v.resultWait(req.Wait, 0)
 	if err := v.err(); err != nil {
 		return nil, err
+	}
+	if req.Wait != nil {
+		releaseMemory(ctx, req)
+		found, err := s.results.waitExecution(ctx, id, req.Stale, wait)
+		if err != nil {
+			return nil, err
+		}
+		return &carillonv1.GetExecutionResponse{Execution: found}, nil
 	}
 	found, err := s.readExecution(ctx, id, req.Id, req.Stale)
 	if err != nil {

@@ -1,0 +1,138 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/client/clienttest"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// echoOrFail starts a worker that fails the jobs whose id begins with "bad", and returns the payload of the others.
+func (s realServer) echoOrFail() (stop func()) {
+	return s.Work(client.WorkerConfig{Queues: []string{"default", "mail"}}, func(_ context.Context, e *client.Execution) ([]byte, error) {
+		if strings.HasPrefix(e.JobID, "bad") {
+			return nil, errors.New("no such user")
+		}
+		return e.Payload, nil
+	})
+}
+
+// wantExit runs a command, and checks its exit code and a part of each output.
+func (s realServer) wantExit(line string, code int, stdout, stderr string) string {
+	s.t.Helper()
+	out, errs, got := s.run("", words(line)...)
+	if got != code || !strings.Contains(out, stdout) || !strings.Contains(errs, stderr) {
+		s.t.Errorf("%s: exit %d, want %d with %q and %q\n%s%s", line, got, code, stdout, stderr, out, errs)
+	}
+	return out
+}
+
+func TestWaitingPrintsTheResultAndExitsByTheOutcome(t *testing.T) {
+	unsetenv(t, "CARILLON_TENANT")
+	s := realServer{clienttest.Start(t, clienttest.RealClock()), t}
+	defer s.echoOrFail()()
+	s.wantExit("jobs create --id good --payload hello --wait", exitOK, "hello", "")
+	if out := s.wantExit("jobs wait good --raw", exitOK, "", ""); out != "hello" {
+		t.Errorf("--raw printed %q", out)
+	}
+	var e struct{ ID, State string }
+	if err := json.Unmarshal([]byte(s.must("jobs", "wait", "good", "-o", "json")), &e); err != nil || e.State != "EXECUTION_STATE_SUCCEEDED" {
+		t.Errorf("the JSON is %+v, %v", e, err)
+	}
+	s.wantExit("executions wait "+e.ID, exitOK, "hello", "")
+
+	s.wantExit("jobs create --id bad --max-attempts 1 --wait", exitUnsuccessful, "dead", "job bad ended without success: dead: no such user")
+	if out := s.wantExit("jobs wait bad --raw", exitUnsuccessful, "", "no such user"); out != "" {
+		t.Errorf("--raw printed %q", out)
+	}
+	s.wantExit("jobs wait missing", exitNotFound, "", "no job")
+}
+
+func TestWaitingEndsWhenAVirtualClockIsAdvanced(t *testing.T) {
+	s := startReal(t)
+	defer s.echoOrFail()()
+	s.must(words("jobs create --id later --in 1h --payload hello")...)
+	var waiting sync.WaitGroup
+	waiting.Go(func() { s.wantExit("jobs wait later", exitOK, "hello", "") })
+	s.wantExit("jobs wait later --wait-timeout 200ms", exitNotFinished, "", "")
+	s.Advance(time.Hour)
+	waiting.Wait()
+}
+
+func TestWaitingStopsAtItsLimit(t *testing.T) {
+	s := startReal(t)
+	s.wantExit("jobs create --id later --in 1h --wait --wait-timeout 100ms", exitNotFinished, "waiting", "run: carillon jobs wait later")
+	s.wantExit("jobs wait later --timeout 1s", exitNotFinished, "waiting", "job later has not finished: it is waiting")
+	s.must("jobs", "pause", "later")
+	s.wantExit("jobs wait later --wait-timeout 0s", exitNotFinished, "", "it is paused")
+	s.must("jobs", "delete", "later")
+	s.wantExit("jobs wait later", exitUnsuccessful, "cancelled", "")
+}
+
+func TestTheCommonTimeoutDoesNotLimitAWaitWithItsOwnLimit(t *testing.T) {
+	s := startReal(t)
+	s.must("jobs", "create", "--id", "later", "--in", "1h")
+	began := time.Now()
+	s.wantExit("jobs wait later --timeout 1s --wait-timeout 1500ms", exitNotFinished, "", "")
+	if took := time.Since(began); took < 1500*time.Millisecond {
+		t.Errorf("the wait ended after %s", took)
+	}
+}
+
+func TestUnusableWaitFlagsAreRefusedBeforeAJobIsCreated(t *testing.T) {
+	s := startReal(t)
+	for flags, want := range map[string]string{
+		"--wait --every 1h": "needs a one-shot job", "--raw": "--raw needs --wait", "--wait-timeout 1s": "--wait-timeout needs --wait",
+		"--wait --raw -o json": "cannot be combined", "--wait --wait-timeout=-1s": "--wait-timeout", "--wait --wait-timeout soon": "--wait-timeout",
+	} {
+		s.wantExit("jobs create --id a "+flags, exitUsage, "", want)
+	}
+	s.wantExit("jobs get a", exitNotFound, "", "")
+	s.must("jobs", "create", "--id", "hourly", "--every", "1h")
+	s.wantExit("jobs wait hourly", exitPrecondition, "", "wait for one of its executions")
+}
+
+func TestFailuresAreListedNewestFirstSinceATime(t *testing.T) {
+	s := startReal(t)
+	defer s.echoOrFail()()
+	s.must(words("jobs create --id bad-old --max-attempts 1")...)
+	s.must(words("jobs create --id bad-new --max-attempts 1 --in 2h --queue mail")...)
+	s.must(words("jobs create --id good --in 2h")...)
+	s.Advance(150 * time.Minute)
+	hourAgo := s.Now().Add(-time.Hour).UTC().Format(time.RFC3339)
+	for flags, want := range map[string]string{
+		"": "bad-new bad-old", "--since 1h": "bad-new", "--since -1h": "bad-new", "--since " + hourAgo: "bad-new", "--since 1m": "",
+		"--queue default": "bad-old", "--job bad-old": "bad-old", "--limit 1": "bad-new", "--limit 0": "bad-new bad-old",
+	} {
+		var list struct{ Failures []struct{ JobID string } }
+		if err := json.Unmarshal([]byte(s.must(words("executions failures -o json "+flags)...)), &list); err != nil {
+			t.Fatal(err)
+		}
+		var jobs []string
+		for _, f := range list.Failures {
+			jobs = append(jobs, f.JobID)
+		}
+		if got := strings.Join(jobs, " "); got != want {
+			t.Errorf("%q lists %q, want %q", flags, got, want)
+		}
+	}
+	s.wantExit("executions failures --limit 1", exitOK, "no such user", "raise --limit")
+	s.wantExit("executions failures --since lately", exitUsage, "", "--since")
+
+	n := 0
+	for _, err := range s.Client().ListFailures(t.Context(), &carillonv1.ListFailuresRequest{PageSize: 1}) {
+		if n++; err != nil {
+			t.Fatal(err)
+		}
+	}
+	if n != 2 {
+		t.Errorf("the client's pages have %d failures", n)
+	}
+}

@@ -1,0 +1,169 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"math"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// ErrNotFinished is returned by [Client.WaitJob] and [Client.WaitExecution] if the
+// execution has not ended within the request's Wait.
+var ErrNotFinished = errors.New("not finished")
+
+const (
+	// resultPollWait is how long one long poll for a result waits. It is below the idle
+	// timeout of common proxies. maxPollWait is the most that a server allows.
+	resultPollWait = 30 * time.Second
+	maxPollWait    = time.Minute
+)
+
+// WaitJob waits until a one-shot job has ended and returns its execution, with the
+// result or error. A nil error does not mean that the job succeeded; check the state:
+//
+//	e, err := c.WaitJob(ctx, &carillonv1.WaitJobRequest{Id: receipt.ID})
+//	if err == nil && e.GetState() == carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED {
+//		use(e.GetResult())
+//	}
+//
+// It waits through retries, pauses, rescheduling and failovers. A deleted job ends as
+// cancelled. It returns [ErrFailedPrecondition] for a recurring job.
+//
+// The wait lasts until ctx ends, or for req.Wait if that is set; any length is allowed.
+// In the latter case the error is [ErrNotFinished]. The client's timeout does not limit
+// the wait. If ctx has no deadline, it limits how long the cluster may be unavailable.
+// With any error, the execution is the last one seen, or nil.
+func (c *Client) WaitJob(ctx context.Context, req *carillonv1.WaitJobRequest) (*carillonv1.Execution, error) {
+	limit, next := req.GetWait(), &carillonv1.WaitJobRequest{}
+	proto.Merge(next, req)
+	var last *carillonv1.Execution
+	var isReplaced bool
+	return c.awaitResult(ctx, limit, func(ctx context.Context, p policy, wait *durationpb.Duration) (*carillonv1.Execution, error) {
+		if !isReplaced {
+			next.Wait = wait
+			res, err := unary(ctx, c, p, c.activity.WaitJob, next)
+			if err != nil {
+				return nil, err
+			}
+			e := res.GetExecution()
+			if e == nil {
+				return nil, nil
+			}
+			// The job may have been deleted between two polls, and its id reused.
+			if isReplaced = last != nil && e.GetIncarnation() != last.GetIncarnation(); !isReplaced {
+				last = e
+				return e, nil
+			}
+			wait = durationpb.New(0)
+		}
+		res, err := unary(ctx, c, p, c.executions.GetExecution,
+			&carillonv1.GetExecutionRequest{Id: last.GetId(), Wait: wait, PayloadFormat: next.GetPayloadFormat()})
+		return res.GetExecution(), err
+	})
+}
+
+// WaitExecution waits until an execution has ended, as [Client.WaitJob] does for a job.
+// Use it for a triggered execution or one occurrence of a recurring job. It returns
+// [ErrNotFound] if a one-shot job is rescheduled, because its execution's id changes.
+func (c *Client) WaitExecution(ctx context.Context, req *carillonv1.GetExecutionRequest) (*carillonv1.Execution, error) {
+	next := &carillonv1.GetExecutionRequest{}
+	proto.Merge(next, req)
+	return c.awaitResult(ctx, req.GetWait(), func(ctx context.Context, p policy, wait *durationpb.Duration) (*carillonv1.Execution, error) {
+		next.Wait = wait
+		res, err := unary(ctx, c, p, c.executions.GetExecution, next)
+		return res.GetExecution(), err
+	})
+}
+
+// resultPoll makes one call that waits for up to wait. It returns nil if there is no
+// execution yet.
+type resultPoll func(ctx context.Context, p policy, wait *durationpb.Duration) (*carillonv1.Execution, error)
+
+// awaitResult polls until the execution has ended, ctx has, or limit has passed.
+//
+// It starts with a call that does not wait, and makes another after each failed long
+// poll. Only those calls are retried, so that the client's timeout measures an outage
+// and not the time spent waiting.
+func (c *Client) awaitResult(ctx context.Context, limit *durationpb.Duration, poll resultPoll) (*carillonv1.Execution, error) {
+	began := time.Now()
+	left := func() time.Duration {
+		if limit == nil {
+			return math.MaxInt64
+		}
+		return max(limit.AsDuration(), 0) - time.Since(began)
+	}
+	last, err := poll(ctx, idempotent, durationpb.New(0))
+	for failures := 0; err == nil && !hasEnded(last); {
+		wait := min(left(), resultPollWait)
+		if wait <= 0 {
+			return last, ErrNotFinished
+		}
+		sent := time.Now()
+		e, pollErr := pollOnce(ctx, wait, poll)
+		var failed *Error
+		var hint time.Duration
+		switch {
+		case pollErr == nil && (hasEnded(e) || time.Since(sent) >= wait/2):
+			last, failures = e, 0
+			continue
+		case pollErr == nil: // a node of the first release does not wait
+			last = e
+		case errors.As(pollErr, &failed) && failed.retryable(true):
+			hint = failed.RetryAfter
+		default:
+			return last, pollErr
+		}
+		if failures++; !sleep(ctx, min(left(), backoff(failures, hint))) {
+			return last, newError(ctx.Err())
+		}
+		if e, err = poll(ctx, idempotent, durationpb.New(0)); err == nil {
+			last = e
+		}
+	}
+	return last, err
+}
+
+// pollOnce makes a long poll without retries.
+func pollOnce(ctx context.Context, wait time.Duration, poll resultPoll) (*carillonv1.Execution, error) {
+	p := longPoll(wait)
+	// The deadline keeps the client's timeout from applying. The try's own comes first.
+	ctx, cancel := context.WithTimeout(ctx, 2*p.try)
+	defer cancel()
+	p.retrying = func(*Error, string, time.Duration) { cancel() }
+	return poll(ctx, p, durationpb.New(wait))
+}
+
+// longPoll is the policy of a read that waits at the server.
+func longPoll(wait time.Duration) policy {
+	return policy{idempotent: true, longPoll: true, try: min(wait, maxPollWait) + tryTimeout}
+}
+
+// hasEnded reports whether e is in a final state. e may be nil.
+func hasEnded(e *carillonv1.Execution) bool {
+	return e.GetState() >= carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED
+}
+
+// ListFailures iterates over a tenant's recent failed, timed-out and lost attempts,
+// newest first, paging like [Client.ListJobs]. Use [Client.ListFailuresPage] to learn
+// how far back the server's records reach.
+func (c *Client) ListFailures(ctx context.Context, req *carillonv1.ListFailuresRequest) iter.Seq2[*carillonv1.Failure, error] {
+	next := &carillonv1.ListFailuresRequest{}
+	proto.Merge(next, req)
+	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.Failure, string, error) {
+		next.PageToken = token
+		res, err := c.ListFailuresPage(ctx, next)
+		return res.GetFailures(), res.GetNextPageToken(), err
+	})
+}
+
+// ListFailuresPage returns one page of [Client.ListFailures]. A page can be empty
+// without being the last.
+func (c *Client) ListFailuresPage(ctx context.Context, req *carillonv1.ListFailuresRequest) (*carillonv1.ListFailuresResponse, error) {
+	return unary(ctx, c, idempotent, c.activity.ListFailures, req)
+}

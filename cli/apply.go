@@ -62,6 +62,7 @@ func (p *program) apply(_ context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
+	p.warnOfUnscheduled(plan)
 	if c.Bool("dry-run") {
 		if err := c.print.planned(plan); err != nil {
 			return err
@@ -75,6 +76,24 @@ func (p *program) apply(_ context.Context, c *call) error {
 		return err
 	}
 	return p.executePlan(ctx, c, plan)
+}
+
+// warnOfUnscheduled warns of new jobs without a schedule, because a forgotten schedule looks the same.
+func (p *program) warnOfUnscheduled(plan *plan) {
+	var ids []string
+	for _, s := range plan.steps {
+		if s.action == actionCreate && s.job.Spec.GetSchedule() == nil {
+			ids = append(ids, s.id())
+		}
+	}
+	if len(ids) == 0 {
+		return
+	}
+	if len(ids) > 1 {
+		ids[0] += fmt.Sprintf(" and %d more", len(ids)-1)
+	}
+	p.warn("%s: a job without a schedule runs as soon as it is created, and again if the file is applied after the job's retention "+
+		"has ended; give it schedule.at to run it only once", ids[0])
 }
 
 // checkApply rejects invalid combinations of flags.

@@ -73,6 +73,11 @@ func each(ctx context.Context, steps []*step, bar *progressbar.ProgressBar, do f
 
 // decide chooses the step's action. It has the server validate the file's job, and compares the result with the stored job.
 func (s *step) decide(ctx context.Context, c *call) error {
+	if s.job.Spec.GetSchedule() == nil {
+		if err := s.keepTime(ctx, c); err != nil || s.err != nil {
+			return err
+		}
+	}
 	planned, err := c.client.PutJob(ctx, &carillonv1.PutJobRequest{
 		Id: s.id(), Job: s.job.Spec, ValidateOnly: true,
 	})
@@ -120,23 +125,41 @@ func (s *step) decide(ctx context.Context, c *call) error {
 	return nil
 }
 
+// keepTime handles a job without a schedule, which runs once when it is created. If the job exists, it keeps the time that it got
+// then, so that applying the file again does not run it again.
+func (s *step) keepTime(ctx context.Context, c *call) error {
+	current, err := c.client.GetJob(ctx, &carillonv1.GetJobRequest{Id: s.id(), Tenant: s.tenant()})
+	switch {
+	case errors.Is(err, client.ErrNotFound), errors.Is(err, client.ErrInvalid): // the check of the whole job names the field
+	case err != nil:
+		return fmt.Errorf("read job %s: %w", s.id(), err)
+	case current.GetSchedule().GetAt() == nil:
+		s.err = &usageError{text: "has no schedule in the file, but is a recurring job; add its schedule, or use at to make it run once"}
+	default:
+		s.job.Spec.Schedule = current.GetSchedule()
+	}
+	return nil
+}
+
 // isPast reports whether job is a one-shot job that would never fire because its time has passed.
 func isPast(job *carillonv1.Job) bool {
 	_, once := job.GetSchedule().GetWhen().(*carillonv1.Schedule_At)
 	return once && job.GetNextTime() == nil
 }
 
-// specIn extracts the definition of a job. It relies on Job and JobSpec using the same field numbers.
+// specIn extracts the definition of a job. It relies on Job and JobSpec using the same field numbers. The keys with which a job
+// was created are not part of its definition.
 func specIn(job *carillonv1.Job) *carillonv1.JobSpec {
 	spec := new(carillonv1.JobSpec)
 	from, to := job.ProtoReflect(), spec.ProtoReflect()
 	fields := to.Descriptor().Fields()
 	for i := range fields.Len() {
 		source := from.Descriptor().Fields().ByNumber(fields.Get(i).Number())
-		if job != nil && from.Has(source) {
+		if job != nil && source != nil && from.Has(source) {
 			to.Set(fields.Get(i), from.Get(source))
 		}
 	}
+	spec.UniqueKey, spec.DebounceKey = "", ""
 	return proto.CloneOf(spec)
 }
 

@@ -4,8 +4,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/carillon-scheduler/carillon/internal/userinput"
 )
 
 const completionFlag = "--generate-bash-completion"
@@ -31,10 +34,13 @@ func arrange(app *cli.App, args []string) []string {
 				i++
 				arg += "=" + args[i]
 			}
+			if name, value, ok := strings.Cut(arg, "="); ok {
+				arg = name + "=" + parserValue(flags, name, value)
+			}
 			options = append(options, arg)
 			if i+1 < len(args) && takesValue(flags, arg) {
 				i++
-				options = append(options, args[i])
+				options = append(options, parserValue(flags, arg, args[i]))
 			}
 		default:
 			if arg == "help" && commands != nil && len(positional) == 0 {
@@ -62,6 +68,28 @@ func arrange(app *cli.App, args []string) []string {
 		out = append(out, "--")
 	}
 	return append(out, positional...)
+}
+
+// parserValue rewrites the value of a number or duration flag for package flag, which would read 010 as octal and does not know
+// days. An invalid value is left for the parser to report.
+func parserValue(flags []cli.Flag, arg, value string) string {
+	name := strings.TrimLeft(arg, "-")
+	i := slices.IndexFunc(flags, func(f cli.Flag) bool { return slices.Contains(f.Names(), name) })
+	if i < 0 {
+		return value
+	}
+	switch flags[i].(type) {
+	case *cli.IntFlag, *cli.Int64Flag, *cli.UintFlag, *cli.Uint64Flag, *cli.IntSliceFlag, *cli.Int64SliceFlag, *cli.UintSliceFlag, *cli.Uint64SliceFlag:
+		return userinput.Decimal(value)
+	case *cli.DurationFlag:
+		if _, err := time.ParseDuration(value); err == nil {
+			return value
+		}
+		if d, err := userinput.ParseDuration(value); err == nil {
+			return d.String()
+		}
+	}
+	return value
 }
 
 func find(commands []*cli.Command, name string) *cli.Command {

@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -11,7 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/carillon-scheduler/carillon/cli/manifest"
+	"github.com/carillon-scheduler/carillon/internal/userinput"
 )
 
 // durationFlag reads a flag that holds a duration. It returns nil if the flag is not set.
@@ -19,7 +21,7 @@ func durationFlag(c *cli.Context, name string) (*durationpb.Duration, error) {
 	if !c.IsSet(name) {
 		return nil, nil
 	}
-	d, err := manifest.ParseDuration(c.String(name))
+	d, err := userinput.ParseDuration(c.String(name))
 	if err != nil {
 		return nil, usage(c, "--%s: %s", name, err)
 	}
@@ -28,25 +30,44 @@ func durationFlag(c *cli.Context, name string) (*durationpb.Duration, error) {
 
 // instantFlag reads a flag that holds an instant. It returns nil if the flag is not set.
 func instantFlag(c *cli.Context, name string) (*timestamppb.Timestamp, error) {
+	return timeFlag(c, name, "", userinput.ParseTime)
+}
+
+// timeFlag is instantFlag for a time that may be local to zone.
+func timeFlag(c *cli.Context, name, zone string, parse func(text, zone string) (time.Time, error)) (*timestamppb.Timestamp, error) {
 	if !c.IsSet(name) {
 		return nil, nil
 	}
-	t, err := parseInstant(c.String(name))
-	if err != nil {
-		if slices.Contains(whenFlags, name) {
-			err = fmt.Errorf("%w, or a duration from now such as +90m or -2h", err)
-		}
-		return nil, usage(c, "--%s: %s", name, err)
+	text := c.String(name)
+	t, err := parse(text, zone)
+	switch takesOffset := slices.Contains(whenFlags, name); {
+	case err == nil:
+		return timestamppb.New(t), nil
+	case !errors.Is(err, userinput.ErrNotTime):
+	case !takesOffset:
+		err = notInstant(text)
+	case strings.HasPrefix(text, "+") || strings.HasPrefix(text, "-"):
+		_, invalid := userinput.ParseDuration(text) // a valid offset has already been resolved
+		err = cmp.Or(invalid, err)
+	default:
+		err = fmt.Errorf("%w, or a duration from now such as +90m or -2h", notInstant(text))
 	}
-	return t, nil
+	return nil, usage(c, "--%s: %s", name, err)
 }
 
 func parseInstant(s string) (*timestamppb.Timestamp, error) {
-	t, err := time.Parse(time.RFC3339Nano, s)
+	t, err := userinput.ParseTime(s, "")
+	if errors.Is(err, userinput.ErrNotTime) {
+		return nil, notInstant(s)
+	}
 	if err != nil {
-		return nil, fmt.Errorf("%q is not an instant such as 2026-01-31T09:00:00Z or 2026-01-31T10:00:00+01:00", s)
+		return nil, err
 	}
 	return timestamppb.New(t), nil
+}
+
+func notInstant(s string) error {
+	return fmt.Errorf("%q is not an instant such as 2026-01-31T09:00:00Z or 2026-01-31T10:00:00+01:00", s)
 }
 
 // optionalNumber is the value of a flag whose number may be left out: --flag, --flag 3, --flag=3.
@@ -79,25 +100,6 @@ func optionalFlag(c *cli.Context, name string, fallback uint32) (uint32, error) 
 
 // IsBoolFlag tells package flag that the value may be missing.
 func (o *optionalNumber) IsBoolFlag() bool { return true }
-
-// pairsFlag reads a repeated flag of the form key=value. It returns nil if the flag is not set.
-func pairsFlag(c *cli.Context, name string) (map[string]string, error) {
-	if !c.IsSet(name) {
-		return nil, nil
-	}
-	pairs := make(map[string]string)
-	for _, pair := range c.StringSlice(name) {
-		key, value, ok := strings.Cut(pair, "=")
-		if !ok || key == "" {
-			return nil, usage(c, "--%s: %q is not key=value", name, pair)
-		}
-		if _, twice := pairs[key]; twice {
-			return nil, usage(c, "--%s: %q is given twice", name, key)
-		}
-		pairs[key] = value
-	}
-	return pairs, nil
-}
 
 // uint32Flag reads a flag that holds a number. It returns nil if the flag is not set.
 func uint32Flag(c *cli.Context, name string) (*uint32, error) {

@@ -1,23 +1,17 @@
 package cli
 
 import (
-	"bufio"
-	"bytes"
 	"context"
-	"crypto/sha256"
-	"encoding/base32"
 	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/schollz/progressbar/v3"
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sync/errgroup"
-	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/input"
 	"github.com/carillon-scheduler/carillon/client"
@@ -36,8 +30,9 @@ const (
 
 func (p *program) importCommand() *cli.Command {
 	c := p.clientCommand(cli.Command{
-		Name: "import", Usage: "Create jobs in bulk from a JSON Lines file", ArgsUsage: "FILE",
-		Description: "Each line is one job, in the JSON format of POST /v1/jobs. Use - as FILE to read standard input.\n\n" +
+		Name: "import", Usage: "Create jobs in bulk from a JSON Lines file or an export", ArgsUsage: "FILE",
+		Description: "Each line is one job, in the JSON format of POST /v1/jobs. FILE may also be the YAML or JSON that 'carillon\n" +
+			"jobs export' writes. Use - as FILE to read standard input.\n\n" +
 			"The import is idempotent: running it again creates only the jobs that are still missing. A line is identified\n" +
 			"by its job ID or, if it has none, by the import's name, the line number and the line's text. Invalid lines are\n" +
 			"reported by number and skipped, and the exit code is then 1.",
@@ -55,14 +50,17 @@ func (p *program) importCommand() *cli.Command {
 // progress bar and stderr.
 type importer struct {
 	call  *call
+	file  string
 	name  string
 	limit int
 	bar   *progressbar.ProgressBar
 
 	mu sync.Mutex
 	// stderr is written under mu, so that lines do not interleave.
-	stderr       io.Writer
-	created, bad int
+	stderr                 io.Writer
+	created, existing, bad int
+	// existingWithoutID counts the existing jobs that were recognized by a derived idempotency key.
+	existingWithoutID int
 }
 
 // importLine is a parsed line and its line number.
@@ -80,13 +78,18 @@ func (p *program) importJobs(_ context.Context, c *call) error {
 		return withInputRemedy(fmt.Errorf("open import: %w", err))
 	}
 	defer in.Close()
-	im := &importer{call: c, name: c.String("name"), limit: c.Int("max-errors"), stderr: p.stderr}
+	im := &importer{call: c, file: file, name: c.String("name"), limit: c.Int("max-errors"), stderr: p.stderr}
 	if im.name == "" {
 		im.name = filepath.Base(file)
 	}
 	im.bar = p.bar(in.Size, "importing", progressbar.OptionShowBytes(true))
 	err = withInputRemedy(im.run(c.Context.Context, in))
-	return errors.Join(err, im.report(err))
+	err = errors.Join(err, im.report(err))
+	if n := im.existingWithoutID; n > 0 {
+		p.warn("jobs without an id that already existed and were not created again: %d. They match an earlier import named %q, or "+
+			"have the unique or debounce key of an existing job. To run the same lines again, give each import its own --name, such as the date", n, im.name)
+	}
+	return err
 }
 
 // bar returns a progress bar on standard error, or nil if standard error is not a terminal.
@@ -106,7 +109,6 @@ func isTerminal(stream any) bool { return input.IsTerminal(stream) }
 func (im *importer) run(ctx context.Context, in io.Reader) error {
 	sending, ctx := errgroup.WithContext(ctx)
 	sending.SetLimit(importInFlight)
-	lines := bufio.NewReaderSize(in, 64<<10)
 	var batch []importLine
 	size := 0
 	flush := func() {
@@ -115,32 +117,12 @@ func (im *importer) run(ctx context.Context, in io.Reader) error {
 		}
 		batch, size = nil, 0
 	}
-	var failed error
-	for number := 1; ctx.Err() == nil; number++ {
-		line, n, err := readLine(lines)
-		im.progress(n)
-		if err == io.EOF {
-			break
-		}
-		if err != nil && !errors.Is(err, errLongLine) {
-			failed = fmt.Errorf("read line %d: %w", number, err)
-			break
-		}
-		item, err := im.parse(number, line, err)
-		if err != nil {
-			if failed = im.reject(number, err); failed != nil {
-				break
-			}
-			continue
-		}
-		if item == nil {
-			continue
-		}
-		if len(batch) >= importBatchItems || size+len(line) > importBatchBytes {
+	failed := im.read(ctx, progressReader{in, im}, func(line importLine, n int) {
+		if len(batch) >= importBatchItems || size+n > importBatchBytes {
 			flush()
 		}
-		batch, size = append(batch, importLine{number, item}), size+len(line)
-	}
+		batch, size = append(batch, line), size+n
+	})
 	flush()
 	if err := sending.Wait(); failed == nil {
 		failed = err
@@ -151,75 +133,35 @@ func (im *importer) run(ctx context.Context, in io.Reader) error {
 	return failed
 }
 
-func (im *importer) progress(n int) {
-	if im.bar != nil {
-		im.mu.Lock()
-		defer im.mu.Unlock()
-		_ = im.bar.Add(n) // A failure to draw the bar must not stop the import.
-	}
+// progressReader advances the progress bar of an import by what is read.
+type progressReader struct {
+	in io.Reader
+	im *importer
 }
 
-var (
-	errLongLine    = fmt.Errorf("line is longer than %d bytes", importLineBytes)
-	errEndlessLine = fmt.Errorf("no line end within %d bytes; the file must have one job per line", importSkipBytes)
-)
-
-// readLine returns the next line, trimmed, and the number of bytes consumed. It discards a line that is too long.
-func readLine(r *bufio.Reader) (line []byte, n int, err error) {
-	for {
-		part, err := r.ReadSlice('\n')
-		n += len(part)
-		if n <= importLineBytes {
-			line = append(line, part...)
-		} else {
-			line = nil
-		}
-		switch {
-		case n > importSkipBytes:
-			return nil, n, errEndlessLine
-		case errors.Is(err, bufio.ErrBufferFull):
-			continue
-		case err == io.EOF && n == 0:
-			return nil, 0, io.EOF
-		case err != nil && err != io.EOF:
-			return nil, n, err
-		case n > importLineBytes:
-			return nil, n, errLongLine
-		}
-		return bytes.TrimSpace(line), n, nil
+// Read implements io.Reader.
+func (r progressReader) Read(p []byte) (int, error) {
+	n, err := r.in.Read(p)
+	if r.im.bar != nil {
+		r.im.mu.Lock()
+		defer r.im.mu.Unlock()
+		_ = r.im.bar.Add(n) // A failure to draw the bar must not stop the import.
 	}
+	return n, err
 }
 
-// parse converts a line to a request, or returns nil for an empty line. A job without an ID gets an idempotency key derived from
-// the import's name, the line number and the line's text.
-func (im *importer) parse(number int, line []byte, err error) (*carillonv1.CreateJobRequest, error) {
-	if err != nil || len(line) == 0 {
-		return nil, err
+// accept counts a job that the server has accepted.
+func (im *importer) accept(line importLine, existed bool) {
+	im.mu.Lock()
+	defer im.mu.Unlock()
+	if !existed {
+		im.created++
+		return
 	}
-	spec := new(carillonv1.JobSpec)
-	if err := protojson.Unmarshal(line, spec); err != nil {
-		return nil, errors.New(plainJSONError(err))
+	im.existing++
+	if line.item.GetJob().GetId() == "" {
+		im.existingWithoutID++
 	}
-	if spec.GetTenant() == "" {
-		spec.Tenant = im.call.tenant
-	}
-	item := &carillonv1.CreateJobRequest{Job: spec}
-	if spec.GetId() == "" {
-		hash := sha256.New()
-		fmt.Fprintf(hash, "carillon import 1\n%q\n%d\n%s", im.name, number, line)
-		item.IdempotencyKey = "import-" + strings.ToLower(
-			base32.StdEncoding.WithPadding(base32.NoPadding).EncodeToString(hash.Sum(nil)[:20]))
-	}
-	return item, nil
-}
-
-// plainJSONError removes protojson's prefix and line number from err, and normalizes its deliberately unstable spaces.
-func plainJSONError(err error) string {
-	text := strings.TrimPrefix(strings.ReplaceAll(err.Error(), "\u00a0", " "), "proto: ")
-	if at, message, ok := strings.Cut(text, "): "); ok && strings.HasPrefix(at, "(line 1:") {
-		return fmt.Sprintf("column %s: %s", strings.TrimPrefix(at, "(line 1:"), message)
-	}
-	return text
 }
 
 // reject reports a bad line; it fails if there are too many.
@@ -294,9 +236,7 @@ func (im *importer) sendOnce(
 		var failed *client.Error
 		switch {
 		case result.Err == nil:
-			im.mu.Lock()
-			im.created++
-			im.mu.Unlock()
+			im.accept(batch[i], result.Existed)
 		case isTemporary(result.Err):
 			left, last = append(left, batch[i]), result.Err
 			if errors.As(result.Err, &failed) {
@@ -319,12 +259,14 @@ func (im *importer) report(err error) error {
 	im.mu.Lock()
 	defer im.mu.Unlock()
 	if im.call.print.json {
-		_, werr := fmt.Fprintf(im.call.print.w, "{\n  \"accepted\": %d,\n  \"bad\": %d\n}\n", im.created, im.bad)
+		_, werr := fmt.Fprintf(im.call.print.w, "{\n  \"accepted\": %d,\n  \"bad\": %d,\n  \"created\": %d,\n  \"existing\": %d\n}\n",
+			im.created+im.existing, im.bad, im.created, im.existing)
 		if werr != nil {
 			return werr
 		}
 	} else if werr := im.call.print.table([][]string{
-		{"accepted", fmt.Sprint(im.created)}, {"bad", fmt.Sprint(im.bad)},
+		{"accepted", fmt.Sprint(im.created + im.existing)}, {"bad", fmt.Sprint(im.bad)},
+		{"created", fmt.Sprint(im.created)}, {"existing", fmt.Sprint(im.existing)},
 	}); werr != nil {
 		return werr
 	}

@@ -77,7 +77,7 @@ func TestImportThatWasInterruptedGoesOnAndDuplicatesNothing(t *testing.T) {
 		server.After(nil)
 		for range 2 {
 			got = session(t.Context(), server, []string{"jobs", "import", file}, nil)
-			if got != "accepted  3500\nbad       0\n" {
+			if !strings.HasPrefix(got, "accepted  3500\nbad       0\n") || strings.Contains(got, "exit") {
 				t.Errorf("a later import says %s", got)
 			}
 		}
@@ -143,7 +143,7 @@ func TestImportGoesOnAfterABatchThatGotPartThrough(t *testing.T) {
 		var out, err bytes.Buffer
 		p := &program{stdin: strings.NewReader(lines(10)), stdout: &out, stderr: &err, transport: new(slowIntake)}
 		code := p.run(t.Context(), []string{"carillon", "jobs", "import", "-", "--timeout", "10s"})
-		if want := "accepted  10\nbad       0\n"; code != 0 || out.String() != want {
+		if want := "accepted  10\nbad       0\ncreated   10\nexisting  0\n"; code != 0 || out.String() != want {
 			t.Errorf("exit %d, the import says %s%s", code, out.String(), err.String())
 		}
 	})
@@ -188,7 +188,7 @@ func TestImportRefusesLinesThatAreTooLong(t *testing.T) {
 		long := `{"id":"long","schedule":{"delay":"1s"},"payload":"` + strings.Repeat("A", importLineBytes) + "\"}\n"
 		in := io.MultiReader(strings.NewReader(lines(1)), strings.NewReader(long), strings.NewReader(lines(2)))
 		got := session(t.Context(), server, []string{"jobs", "import", "-"}, in)
-		want := "accepted  3\nbad       1\n! line 2: line is longer than 2097152 bytes\n! carillon: 1 bad lines\nexit 1\n"
+		want := "accepted  3\nbad       1\ncreated   3\nexisting  0\n! line 2: line is longer than 2097152 bytes\n! carillon: 1 bad lines\nexit 1\n"
 		if got != want {
 			t.Errorf("the import says %s", got)
 		}

@@ -22,6 +22,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/cli/manifest"
+	"github.com/carillon-scheduler/carillon/internal/userinput"
 )
 
 // printer prints responses as a table or as one JSON document, as selected by --output. It is not safe for concurrent use.
@@ -246,21 +247,21 @@ func enum(s interface{ String() string }, prefix string) string {
 	return strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(s.String(), prefix), "_", "-"))
 }
 
-// parseEnum reads a flag that holds the short name of an enum value. It returns 0 if the flag is empty.
+// parseEnum reads a flag that names a value of an enum, whose names begin with prefix. It returns 0 if the flag is empty.
 func parseEnum(c *cli.Context, flag, prefix string, values map[string]int32) (int32, error) {
-	name := c.String(flag)
-	if name == "" {
+	text := c.String(flag)
+	if text == "" {
 		return 0, nil
 	}
-	n, ok := values[prefix+strings.ToUpper(strings.ReplaceAll(name, "-", "_"))]
-	if !ok || n == 0 {
-		var known []string
-		for _, value := range slices.SortedFunc(maps.Keys(values), func(a, b string) int { return cmp.Compare(values[a], values[b]) }) {
-			if values[value] != 0 {
-				known = append(known, strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(value, prefix), "_", "-")))
-			}
+	var known []string
+	for _, name := range slices.SortedFunc(maps.Keys(values), func(a, b string) int { return cmp.Compare(values[a], values[b]) }) {
+		if values[name] == 0 {
+			continue
 		}
-		return 0, usage(c, "--%s: unknown value %q; valid values are %s", flag, name, strings.Join(known, ", "))
+		if userinput.NamesEnumValue(text, prefix, name) {
+			return values[name], nil
+		}
+		known = append(known, strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(name, prefix), "_", "-")))
 	}
-	return n, nil
+	return 0, usage(c, "--%s: unknown value %q; valid values are %s", flag, text, strings.Join(known, ", "))
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/carillon-scheduler/carillon/internal/userinput"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -18,14 +20,15 @@ import (
 func scheduleFlags() []cli.Flag {
 	const when = "when:"
 	return []cli.Flag{
-		&cli.StringFlag{Name: "at", Category: when, Usage: "Run once at this `TIME` (RFC 3339, or an offset such as +90m)"},
+		&cli.StringFlag{Name: "at", Category: when, Usage: "Run once at this `TIME` (RFC 3339, a local time with --zone, or an offset such as +90m)"},
 		&cli.StringFlag{
 			Name: "in", Aliases: []string{"delay"}, Category: when, Usage: "Run once after this `DURATION`, such as 90s, 1h30m or 7d",
 		},
 		&cli.StringFlag{Name: "every", Category: when, Usage: "Run repeatedly at this `INTERVAL`"},
 		&cli.StringFlag{Name: "anchor", Category: when, Usage: "Align the occurrences of --every to this `TIME`"},
 		&cli.StringSliceFlag{Name: "cron", Category: when, Usage: "Run on this cron `EXPRESSION`, such as '30 2 * * MON-FRI' or @daily; repeatable"},
-		&cli.StringFlag{Name: "zone", Category: when, Usage: "Time `ZONE` of the cron expressions, such as Europe/Berlin (default: UTC)"},
+		&cli.StringFlag{Name: "cron-dialect", Category: when, Usage: "`SYNTAX` of the cron expressions: standard, quartz or eventbridge"},
+		&cli.StringFlag{Name: "zone", Category: when, Usage: "Time `ZONE` of --cron (default: UTC) or of a local time in --at, such as Europe/Berlin"},
 		&cli.StringFlag{Name: "gap", Category: when, Usage: "`POLICY` for a run in the hour that daylight saving time skips: shift or skip (default: shift)"},
 		&cli.StringFlag{Name: "repeat", Category: when, Usage: "Which `RUN` to keep when daylight saving time repeats an hour: first, last or both (default: first)"},
 		&cli.StringSliceFlag{Name: "exclude-date", Category: when, Usage: "Do not run on this `DATE`, or in a range such as 2026-12-24..2027-01-06; repeatable"},
@@ -47,7 +50,8 @@ var flagsOfKind = []struct {
 	flags []string
 }{
 	{[]string{"every"}, []string{"anchor"}},
-	{[]string{"cron"}, []string{"zone", "gap", "repeat", "exclude-date", "exclude-weekdays", "exclude-cron"}},
+	{[]string{"cron", "at"}, []string{"zone"}},
+	{[]string{"cron"}, []string{"gap", "repeat", "exclude-date", "exclude-weekdays", "exclude-cron"}},
 	{[]string{"every", "cron"}, []string{"start", "end", "max-runs", "spread", "max-fires-per-day"}},
 }
 
@@ -62,6 +66,9 @@ func schedule(c *cli.Context, was *carillonv1.Schedule) (*carillonv1.Schedule, e
 			}
 			kind = name
 		}
+	}
+	if c.IsSet("cron-dialect") && kind != "cron" { // stored lines have already been translated
+		return nil, usage(c, "--cron-dialect requires --cron")
 	}
 	if kind == "" {
 		kind = kindOf(c, was)
@@ -80,7 +87,7 @@ func schedule(c *cli.Context, was *carillonv1.Schedule) (*carillonv1.Schedule, e
 		return nil, nil
 	case "at":
 		at := &carillonv1.Schedule_At{}
-		at.At, err = instantFlag(c, "at")
+		at.At, err = timeFlag(c, "at", c.String("zone"), userinput.ParseAt)
 		s.When = at
 	case "in":
 		delay := &carillonv1.Schedule_Delay{}
@@ -92,7 +99,7 @@ func schedule(c *cli.Context, was *carillonv1.Schedule) (*carillonv1.Schedule, e
 		s.When = every
 	case "cron":
 		cron := &carillonv1.Schedule_Cron{}
-		cron.Cron, err = cronFlags(c)
+		cron.Cron, err = cronFlags(c, cmp.Or(c.String("zone"), was.GetCron().GetZone()))
 		s.When = cron
 	}
 	if err != nil {
@@ -175,7 +182,12 @@ func everyFlags(c *cli.Context) (*carillonv1.Every, error) {
 	return e, nil
 }
 
-func cronFlags(c *cli.Context) (*carillonv1.Cron, error) {
+// cronFlags reads a cron schedule. zone is the time zone of a local --start or --end.
+func cronFlags(c *cli.Context, zone string) (*carillonv1.Cron, error) {
+	dialect, err := parseEnum(c, "cron-dialect", "CRON_DIALECT_", carillonv1.CronDialect_value)
+	if err != nil {
+		return nil, err
+	}
 	gap, err := parseEnum(c, "gap", "GAP_", carillonv1.Gap_value)
 	if err != nil {
 		return nil, err
@@ -186,17 +198,17 @@ func cronFlags(c *cli.Context) (*carillonv1.Cron, error) {
 	}
 	out := &carillonv1.Cron{
 		Lines: c.StringSlice("cron"), Zone: c.String("zone"), Gap: carillonv1.Gap(gap), Repeat: carillonv1.Repeat(repeat),
-		MaxRuns: c.Uint64("max-runs"),
+		MaxRuns: c.Uint64("max-runs"), Dialect: carillonv1.CronDialect(dialect),
 	}
 	if c.IsSet("exclude-date") || c.IsSet("exclude-weekdays") || c.IsSet("exclude-cron") {
 		out.Exclude = &carillonv1.Exclusions{
 			Dates: c.StringSlice("exclude-date"), Weekdays: c.String("exclude-weekdays"), Lines: c.StringSlice("exclude-cron"),
 		}
 	}
-	if out.Start, err = instantFlag(c, "start"); err != nil {
+	if out.Start, err = timeFlag(c, "start", zone, userinput.ParseTime); err != nil {
 		return nil, err
 	}
-	out.End, err = instantFlag(c, "end")
+	out.End, err = timeFlag(c, "end", zone, userinput.ParseTime)
 	return out, err
 }
 

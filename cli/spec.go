@@ -4,10 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/input"
+	"github.com/carillon-scheduler/carillon/internal/userinput"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -36,10 +38,11 @@ func specFlags() []cli.Flag {
 			Name: "start-deadline", Category: when, Usage: "Expire an execution that has not started within this `DURATION` of its scheduled time",
 		},
 		&cli.StringFlag{Name: "payload", Category: work, Usage: "Payload `TEXT` to pass to the worker"},
+		&cli.StringFlag{Name: "payload-json", Category: work, Usage: "Payload as a `JSON` value, which is validated and compacted"},
 		&cli.StringFlag{Name: "payload-file", Category: work, Usage: "Read the payload from `FILE`, or - for standard input"},
 		&cli.StringFlag{Name: "payload-ref", Category: work, Usage: "`REFERENCE` to a payload that is stored elsewhere, such as a URL"},
 		&cli.StringFlag{Name: "content-type", Category: work, Usage: "Media `TYPE` of the payload"},
-		&cli.StringSliceFlag{Name: "header", Category: work, Usage: "Header to pass to the worker, as `KEY=VALUE`; repeatable"},
+		&cli.StringSliceFlag{Name: "header", Category: work, Usage: "Header to pass to the worker, as `KEY=VALUE` or 'Name: value'; repeatable"},
 		&cli.StringSliceFlag{Name: "label", Category: work, Usage: "Label for filtering and pause rules, as `KEY=VALUE`; repeatable"},
 		&cli.Int64Flag{Name: "priority", Category: work, Usage: "Priority `N`, from 0 (lowest) to 9 (highest)", DefaultText: "5"},
 		&cli.Int64Flag{Name: "max-lost", Category: failure, Usage: "Move an execution to the dead letters as poisoned after `N` consecutive lost leases", DefaultText: "3"},
@@ -75,7 +78,7 @@ func (p *program) spec(c *cli.Context, was *carillonv1.Schedule) (*carillonv1.Jo
 		func() (err error) { s.Retry, err = retry(c); return err },
 		func() (err error) { s.Payload, err = p.payload(c); return err },
 		func() (err error) { s.Labels, err = pairsFlag(c, "label"); return err },
-		func() (err error) { s.Headers, err = pairsFlag(c, "header"); return err },
+		func() (err error) { s.Headers, err = p.headersFlag(c); return err },
 		func() (err error) { s.Priority, err = uint32Flag(c, "priority"); return err },
 		func() (err error) { s.CatchUpWindow, err = durationFlag(c, "catch-up-window"); return err },
 		func() (err error) { s.StartDeadline, err = durationFlag(c, "start-deadline"); return err },
@@ -165,10 +168,27 @@ func thousandths(c *cli.Context, name string) (uint32, error) {
 	return uint32(f*1000 + 0.5), nil
 }
 
-// payload reads --payload or --payload-file. It returns nil if neither is set.
+func jsonPayload(c *cli.Context) ([]byte, error) {
+	if c.IsSet("payload") || c.IsSet("payload-file") {
+		return nil, usage(c, "--payload-json cannot be used together with --payload or --payload-file")
+	}
+	body, err := userinput.CompactJSON([]byte(c.String("payload-json")))
+	switch {
+	case err != nil:
+		return nil, usage(c, "--payload-json %s; use --payload for text", err)
+	case !utf8.Valid(body):
+		return nil, usage(c, "--payload-json is not valid UTF-8")
+	}
+	return body, nil
+}
+
+// payload reads --payload, --payload-json or --payload-file. It returns no bytes if none is set.
 func (p *program) payload(c *cli.Context) ([]byte, error) {
 	if c.IsSet("payload") && c.IsSet("payload-file") {
 		return nil, usage(c, "--payload and --payload-file cannot be used together")
+	}
+	if c.IsSet("payload-json") {
+		return jsonPayload(c)
 	}
 	if !c.IsSet("payload-file") {
 		return []byte(c.String("payload")), nil

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -10,7 +11,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/carillon-scheduler/carillon/cli/manifest"
+	"github.com/carillon-scheduler/carillon/internal/userinput"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -52,7 +53,7 @@ func fromNow(flag, value string) (away time.Duration, ok bool) {
 	if flag != "until" && !strings.HasPrefix(value, "+") && !strings.HasPrefix(value, "-") {
 		return 0, false
 	}
-	away, err := manifest.ParseDuration(value)
+	away, err := userinput.ParseDuration(value)
 	return away, err == nil
 }
 
@@ -68,9 +69,13 @@ func spanFlag(c *call, name string) (at *timestamppb.Timestamp, civil string, er
 	if civilText.MatchString(text) {
 		return nil, strings.Replace(text, " ", "T", 1), nil
 	}
-	if at, err = parseInstant(text); err != nil {
+	t, err := userinput.ParseTime(text, "")
+	if errors.Is(err, userinput.ErrNotTime) {
 		return nil, "", usage(c.Context, "--%s: %q is not an instant such as 2026-01-31T09:00:00Z, a date or local time in the job's time zone such as "+
 			"2026-01-31 or 2026-01-31T09:00, or an offset such as -2h", name, text)
 	}
-	return at, "", nil
+	if err != nil {
+		return nil, "", usage(c.Context, "--%s: %s", name, err)
+	}
+	return timestamppb.New(t), "", nil
 }

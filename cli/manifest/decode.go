@@ -1,21 +1,21 @@
 package manifest
 
 import (
-	"encoding/base64"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/carillon-scheduler/carillon/internal/userinput"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// Names of job fields that files treat specially. JobSpec has only payload.
+// Names of job fields that files treat specially. Every form of payload is decoded to bytes, which all servers understand.
 const (
 	fieldVersion     = "version"
 	fieldPayload     = "payload"
@@ -24,7 +24,11 @@ const (
 	fieldPayloadFile = "payloadFile"
 )
 
-var ownFields = []string{fieldVersion, fieldPayloadText, fieldPayloadJSON, fieldPayloadFile}
+// ownFields are the fields that JobSpec does not have.
+var ownFields = []string{fieldVersion, fieldPayloadFile}
+
+// creationFields say how a job is created, not what it is. An import accepts them; apply does not, and they are never written.
+var creationFields = []string{"uniqueKey", "debounceKey", "tagId"}
 
 var (
 	durationName  = (&durationpb.Duration{}).ProtoReflect().Descriptor().FullName()
@@ -36,7 +40,11 @@ type decoder struct {
 	file string
 	// readFile reads a payload file, given the path as written in the job.
 	readFile func(path string) ([]byte, error)
-	faults   Faults
+	// forImport allows what only creating a job allows.
+	forImport bool
+	// zone is the time zone of local times in the message that is being decoded.
+	zone   string
+	faults Faults
 }
 
 func (d *decoder) fault(line int, path, format string, args ...any) {
@@ -83,24 +91,34 @@ func (d *decoder) job(n *node) Job {
 
 // check reports required fields that are missing and fields that are not allowed in a file.
 func (d *decoder) check(spec *carillonv1.JobSpec, n *node) {
-	if spec.GetId() == "" && n.get("id") == nil {
-		d.fault(n.line, "id", "is missing: every job in a file needs an id")
-	} else if spec.GetId() == "" && n.get("id").kind == text {
-		d.fault(n.get("id").line, "id", "is empty: every job in a file needs an id")
+	if !d.forImport {
+		d.checkForApply(spec, n)
 	}
 	for _, name := range []string{"tenant", "queue"} { // a template's unset variable must not select the default one
 		if value := n.get(name); value != nil && value.kind == text && value.text == "" {
 			d.fault(value.line, name, "is empty; give it a value, or leave it out")
 		}
 	}
-	schedule := n.get("schedule")
-	switch {
-	case schedule == nil:
-		d.fault(n.line, "schedule", "is missing")
-	case schedule.kind == mapping && schedule.get("delay") != nil:
-		d.fault(schedule.get("delay").line, "schedule.delay", "is not allowed in a file, because it depends on when the file is applied; use at instead")
-	case schedule.kind == mapping && schedule.get("at") == nil && schedule.get("every") == nil && schedule.get("cron") == nil:
+	hasKind := func(k key) bool { return slices.Contains([]string{"at", "delay", "every", "cron"}, k.name) }
+	if schedule := n.get("schedule"); schedule != nil && schedule.kind == mapping && !slices.ContainsFunc(schedule.keys, hasKind) {
 		d.fault(schedule.line, "schedule", "needs one of at, every or cron")
+	}
+}
+
+// checkForApply reports what would make a job differ each time that its file is applied.
+func (d *decoder) checkForApply(spec *carillonv1.JobSpec, n *node) {
+	if spec.GetId() == "" && n.get("id") == nil {
+		d.fault(n.line, "id", "is missing: every job in a file needs an id")
+	} else if spec.GetId() == "" && n.get("id").kind == text {
+		d.fault(n.get("id").line, "id", "is empty: every job in a file needs an id")
+	}
+	if schedule := n.get("schedule"); schedule != nil && schedule.get("delay") != nil {
+		d.fault(schedule.get("delay").line, "schedule.delay", "is not allowed in a file, because it depends on when the file is applied; use at instead")
+	}
+	for _, name := range creationFields {
+		if value := n.get(name); value != nil {
+			d.fault(value.line, name, "cannot be applied, because apply identifies a job by its id; remove it, or use 'carillon jobs import'")
+		}
 	}
 }
 
@@ -125,17 +143,27 @@ func join(path, name string) string {
 
 // message fills m with a mapping's fields.
 func (d *decoder) message(n *node, m protoreflect.Message, path string) {
+	if inner := userinput.Shorthand(m.Descriptor()); inner != nil && n.kind != mapping {
+		d.shorthand(n, m, inner, path)
+		return
+	}
 	if n.kind != mapping {
-		d.fault(n.line, path, "is %s; it must be an object with fields from %s", n, strings.Join(names(m.Descriptor(), path), ", "))
+		d.fault(n.line, path, "is %s; it must be an object with fields from %s", n, strings.Join(d.names(m.Descriptor(), path), ", "))
 		return
 	}
 	if path != "" { // of the job itself all keys have been looked at
 		d.twice(n, path)
 	}
+	defer func(outer string) { d.zone = outer }(d.zone)
+	d.zone = zoneIn(n, m.Descriptor())
 	chosen := map[protoreflect.FullName]string{}
 	for i, k := range n.keys {
 		if len(d.faults) >= maxFaults {
 			return
+		}
+		if k.name == userinput.ZoneKey && userinput.IsSchedule(m.Descriptor()) {
+			d.checkZone(n.items[i], n, join(path, k.name))
+			continue
 		}
 		field := m.Descriptor().Fields().ByJSONName(k.name)
 		if field == nil {
@@ -154,10 +182,12 @@ func (d *decoder) message(n *node, m protoreflect.Message, path string) {
 }
 
 // names returns the valid field names of a message, including the file-only fields of a job.
-func names(md protoreflect.MessageDescriptor, path string) []string {
+func (d *decoder) names(md protoreflect.MessageDescriptor, path string) []string {
 	var all []string
 	for i := range md.Fields().Len() {
-		all = append(all, md.Fields().Get(i).JSONName())
+		if name := md.Fields().Get(i).JSONName(); d.forImport || !slices.Contains(creationFields, name) {
+			all = append(all, name)
+		}
 	}
 	if path == "" {
 		all = append(all, ownFields...)
@@ -168,7 +198,7 @@ func names(md protoreflect.MessageDescriptor, path string) []string {
 // meant returns a hint for an unknown field: a similar field name, or the list of valid ones.
 func (d *decoder) meant(md protoreflect.MessageDescriptor, path, name string) string {
 	plain := func(s string) string { return strings.ToLower(strings.NewReplacer("_", "", "-", "").Replace(s)) }
-	known := names(md, path)
+	known := d.names(md, path)
 	if i := slices.IndexFunc(known, func(s string) bool { return plain(s) == plain(name) }); i >= 0 {
 		return "; did you mean " + known[i] + "?"
 	}
@@ -247,7 +277,7 @@ func (d *decoder) value(
 		case durationName:
 			d.duration(n, v.Message().Interface().(*durationpb.Duration), path)
 		case timestampName:
-			d.instant(n, v.Message().Interface().(*timestamppb.Timestamp), path)
+			d.instant(n, field, v.Message().Interface().(*timestamppb.Timestamp), path)
 		default:
 			d.message(n, v.Message(), path)
 		}
@@ -265,9 +295,9 @@ func quoted(n *node) string {
 	return ""
 }
 
-// unsigned decodes an unsigned integer of the given bit size. It accepts strings because REST writes 64-bit numbers that way.
+// unsigned decodes an unsigned integer of the given bit size. It accepts strings because REST does.
 func (d *decoder) unsigned(n *node, path string, bits int) (uint64, bool) {
-	if n.kind == number || n.kind == text && bits == 64 {
+	if n.kind == number || n.kind == text {
 		if u, err := strconv.ParseUint(n.text, 10, bits); err == nil {
 			return u, true
 		}
@@ -277,24 +307,11 @@ func (d *decoder) unsigned(n *node, path string, bits int) (uint64, bool) {
 }
 
 func (d *decoder) enum(n *node, enum protoreflect.EnumDescriptor, path string) (v protoreflect.Value, ok bool) {
-	prefix := enumPrefix(enum)
-	if n.kind == text {
-		long := prefix + strings.ToUpper(strings.ReplaceAll(strings.TrimPrefix(n.text, prefix), "-", "_"))
-		if value := enum.Values().ByName(protoreflect.Name(long)); value != nil && value.Number() != 0 {
-			return protoreflect.ValueOfEnum(value.Number()), true
-		}
+	if value, ok := userinput.ParseEnum(n.text, enum); ok {
+		return protoreflect.ValueOfEnum(value.Number()), true
 	}
-	var known []string
-	for i := 1; i < enum.Values().Len(); i++ {
-		known = append(known, enumName(enum, protoreflect.EnumNumber(enum.Values().Get(i).Number())))
-	}
-	d.fault(n.line, path, "is %s; it must be one of %s", n, strings.Join(known, ", "))
+	d.fault(n.line, path, "is %s; it must be one of %s", n, userinput.ShortNames(enum))
 	return v, false
-}
-
-// enumPrefix returns the prefix that the names of an enum's values share.
-func enumPrefix(enum protoreflect.EnumDescriptor) string {
-	return strings.TrimSuffix(string(enum.Values().Get(0).Name()), "UNSPECIFIED")
 }
 
 // enumName returns the short name of an enum value, such as "queue-one" for OVERLAP_QUEUE_ONE.
@@ -303,11 +320,11 @@ func enumName(enum protoreflect.EnumDescriptor, number protoreflect.EnumNumber) 
 	if value == nil {
 		return fmt.Sprint(number)
 	}
-	return strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(string(value.Name()), enumPrefix(enum)), "_", "-"))
+	return userinput.ShortName(value)
 }
 
 func (d *decoder) duration(n *node, to *durationpb.Duration, path string) {
-	if n.kind != text {
+	if n.kind != text && n.kind != number {
 		d.fault(n.line, path, "is %s; it must be a duration such as 90s, 1h30m or 7d", n)
 		return
 	}
@@ -320,34 +337,26 @@ func (d *decoder) duration(n *node, to *durationpb.Duration, path string) {
 	to.Seconds, to.Nanos = of.GetSeconds(), of.GetNanos()
 }
 
-func (d *decoder) instant(n *node, to *timestamppb.Timestamp, path string) {
-	t, err := time.Parse(time.RFC3339Nano, n.text)
-	if err != nil || n.kind != text && n.kind != plain {
+func (d *decoder) instant(n *node, field protoreflect.FieldDescriptor, to *timestamppb.Timestamp, path string) {
+	switch t, err := userinput.ParseTimeOf(field, n.text, d.zone); {
+	case errors.Is(err, userinput.ErrNotTime):
 		d.fault(n.line, path, "is %s; it must be an instant such as 2026-01-31T09:00:00Z or 2026-01-31T10:00:00+01:00", n)
-		return
+	case err != nil:
+		d.fault(n.line, path, "%s", err)
+	default:
+		to.Seconds, to.Nanos = t.Unix(), int32(t.Nanosecond())
 	}
-	of := timestamppb.New(t)
-	to.Seconds, to.Nanos = of.GetSeconds(), of.GetNanos()
 }
 
 func (d *decoder) base64(n *node, path string) ([]byte, bool) {
-	if n.kind == text {
-		encoding := base64.StdEncoding
-		if strings.ContainsAny(n.text, "-_") {
-			encoding = base64.URLEncoding
-		}
-		if !strings.HasSuffix(n.text, "=") {
-			encoding = encoding.WithPadding(base64.NoPadding)
-		}
-		if b, err := encoding.DecodeString(n.text); err == nil {
-			return b, true
-		}
+	if b, ok := userinput.ParseBase64(n.text); ok && n.kind == text {
+		return b, true
 	}
 	d.fault(n.line, path, "is %s; it must be base64, as in the API; use payloadText for text or payloadFile for a file", n)
 	return nil, false
 }
 
-// payload decodes the payload fields that exist only in files.
+// payload decodes the payload fields other than base64.
 func (d *decoder) payload(name string, n *node) []byte {
 	if name == fieldPayloadJSON {
 		if n.bytes+n.values > maxPayload {

@@ -1,8 +1,8 @@
-// Package manifest reads, writes and compares job definition files. Package cli uses it for apply and jobs export.
+// Package manifest reads, writes and compares job definition files. Package cli uses it for apply, jobs export and jobs import.
 //
-// A file is YAML or JSON. Each document in it is either one job or {"jobs": [...]}. Fields have the JSON names of the API's
-// JobSpec. Durations are written like 90s, 24h or 7d, enum values by their short names, and a payload as text, JSON, base64 or a
-// path to a file.
+// A file is YAML or JSON. It is UTF-8 or UTF-16, and each document in it is one job, a list of jobs or {"jobs": [...]}. Fields
+// have the JSON names of the API's JobSpec. Durations, times, enum values and schedules take the same forms as in flags and REST,
+// such as 90s or 7d, and a payload is text, JSON, base64 or a path to a file.
 //
 // Decoding is strict: an unknown field or invalid value is reported as a Fault with its file, line and field. The package never
 // calls a server, so it leaves semantic checks, such as whether a schedule ever fires, to the server. Files are read one

@@ -21,8 +21,12 @@ import (
 func encode(job Job) *node {
 	n := encodeMessage(job.Spec.ProtoReflect())
 	for i, k := range n.keys {
-		if k.name == fieldPayload {
+		switch k.name {
+		case fieldPayload:
 			n.keys[i].name, n.items[i] = encodePayload(job.Spec)
+		case fieldPayloadJSON:
+			body := []byte(job.Spec.GetPayloadJson())
+			n.keys[i].name, n.items[i] = encodePayload(&carillonv1.JobSpec{Payload: body, ContentType: "application/json"})
 		}
 	}
 	if job.Version != 0 {
@@ -35,7 +39,7 @@ func encodeMessage(m protoreflect.Message) *node {
 	n := &node{kind: mapping}
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
-		if field := fields.Get(i); m.Has(field) {
+		if field := fields.Get(i); m.Has(field) && !slices.Contains(creationFields, field.JSONName()) {
 			n.add(field.JSONName(), encodeField(field, m.Get(field)))
 		}
 	}

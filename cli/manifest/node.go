@@ -86,6 +86,8 @@ func (n *node) String() string {
 type syntaxError struct {
 	line int
 	text string
+	// isTruncation is set if the file's end is missing, so that its last job may be incomplete.
+	isTruncation bool
 }
 
 func (e *syntaxError) Error() string { return e.text }

@@ -15,7 +15,7 @@ import (
 type jsonParser struct {
 	decoder *json.Decoder
 	src     *source
-	// job takes the items of a document's "jobs" list as they are parsed, which leaves the list empty. It may be nil.
+	// job takes the items of a top-level list or of a document's "jobs" list as they are parsed, which leaves the list empty. It may be nil.
 	job    func(*node) error
 	values int // of the current unit
 }
@@ -26,7 +26,7 @@ func parseJSON(src *source, document, job func(*node) error) error {
 	p := &jsonParser{decoder: json.NewDecoder(src), src: src, job: job}
 	p.decoder.UseNumber()
 	for {
-		n, err := p.value(0, false)
+		n, err := p.value(0, job != nil)
 		var syntax *json.SyntaxError
 		switch {
 		case err == io.EOF:
@@ -68,7 +68,7 @@ func (p *jsonParser) token() (json.Token, error) {
 	return token, nil
 }
 
-// value reads the next value; io.EOF if there is none. isJobs says that it is the "jobs" field of a document.
+// value reads the next value; io.EOF if there is none. isJobs says that, if it is a list, its items are jobs.
 func (p *jsonParser) value(depth int, isJobs bool) (*node, error) {
 	token, err := p.token()
 	if err != nil {

@@ -55,6 +55,10 @@ func yamlError(src *source, err error) error {
 		return e
 	}
 	line, _, _ := bytes.Cut(src.window, []byte("\n"))
+	if indent := line[:len(line)-len(bytes.TrimLeft(line, " \t"))]; bytes.Contains(indent, []byte("\t")) {
+		e.text = "is not valid YAML: the line is indented with a tab; YAML allows only spaces there"
+		return e
+	}
 	value := strings.TrimLeft(string(line[bytes.LastIndexAny(line, "-:[,")+1:]), " ")
 	if strings.HasPrefix(value, "*") || strings.HasPrefix(value, "@") || strings.HasPrefix(value, "%") {
 		e.text += "; a string that begins with " + value[:1] + " must be in quotes"
@@ -64,7 +68,7 @@ func yamlError(src *source, err error) error {
 
 // scalarKinds maps YAML tags to node kinds.
 var scalarKinds = map[string]kind{
-	"!!str": text, "!!int": number, "!!float": number, "!!bool": boolean, "!!null": null, "!!timestamp": plain,
+	"!!str": text, "!!int": number, "!!float": number, "!!bool": boolean, "!!null": null, "!!timestamp": plain, mergeTag: text,
 }
 
 // converter turns the library's nodes of one document into ours. An alias shares the node of its anchor and is charged to the
@@ -129,10 +133,14 @@ func (c *converter) fill(n *node, y *yaml.Node, depth int) *syntaxError {
 	default:
 		n.kind = mapping
 	}
+	var merges []int
 	for i, child := range y.Content {
 		if n.kind == mapping && i%2 == 0 {
 			if child.Kind != yaml.ScalarNode {
 				return &syntaxError{line: child.Line, text: "has a key that is not a string"}
+			}
+			if child.ShortTag() == mergeTag {
+				merges = append(merges, len(n.keys))
 			}
 			n.keys = append(n.keys, key{name: child.Value, line: child.Line})
 			continue
@@ -142,6 +150,9 @@ func (c *converter) fill(n *node, y *yaml.Node, depth int) *syntaxError {
 			return err
 		}
 		n.items = append(n.items, item)
+	}
+	if len(merges) > 0 {
+		return c.merge(n, merges)
 	}
 	return nil
 }

@@ -9,9 +9,11 @@ import (
 	"io"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/input"
+	"github.com/carillon-scheduler/carillon/internal/usertext"
 )
 
 // Stdin is the path of standard input.
@@ -108,7 +110,11 @@ func (r *reading) file(ctx context.Context, path string) error {
 	}
 	defer in.Close()
 	d := &decoder{file: path, readFile: func(name string) ([]byte, error) { return r.payload(ctx, path, name) }}
-	err = r.parse(in, d)
+	if in.Size > r.budget.left.bytes {
+		err = r.budget.spendBytes(int(in.Size))
+	} else {
+		err = r.parse(in, d, func(n *node) error { return r.job(d, n) })
+	}
 	var syntax *syntaxError
 	switch {
 	case ctx.Err() != nil:
@@ -126,22 +132,22 @@ func (r *reading) file(ctx context.Context, path string) error {
 // errStop ends a file early for a reason that is already among the faults.
 var errStop = errors.New("stop reading")
 
-// parse decodes a file as JSON if it starts like JSON, and otherwise as YAML.
-func (r *reading) parse(in *input.Reader, d *decoder) error {
-	if in.Size > r.budget.left.bytes {
-		return r.budget.spendBytes(int(in.Size))
-	}
-	const sniff = 64 << 10
-	buffered := bufio.NewReaderSize(in, sniff)
-	start, _ := buffered.Peek(sniff) // the input repeats its error at the next read
-	if bom := []byte("\xef\xbb\xbf"); bytes.HasPrefix(start, bom) {
-		start = start[len(bom):]
-		_, _ = buffered.Discard(len(bom)) // it is buffered
-	}
-	empty := len(start) == 0
-	start = bytes.TrimLeft(start, " \t\r\n")
+// parse calls each with the jobs of a JSON or YAML file.
+func (r *reading) parse(in io.Reader, d *decoder, each func(*node) error) error {
+	buffered := bufio.NewReaderSize(usertext.NewReader(in), sniffBytes)
+	start, _ := buffered.Peek(sniffBytes) // the input repeats its error at the next read
+	start = bytes.Clone(start)
 	src := newSource(buffered, r.budget)
-	job := func(n *node) error { return r.job(d, n) }
+	isFirst := true
+	job := func(n *node) error {
+		if isFirst && (n.kind != mapping || n.get("apiVersion") != nil) {
+			if foreign := foreignFormat(d.file, start); foreign != nil {
+				return foreign
+			}
+		}
+		isFirst = false
+		return each(n)
+	}
 	document := func(doc *node) error {
 		for _, n := range d.jobsOf(doc) {
 			if err := job(n); err != nil {
@@ -151,7 +157,7 @@ func (r *reading) parse(in *input.Reader, d *decoder) error {
 		return nil
 	}
 	var err error
-	if len(start) > 0 && (start[0] == '{' || start[0] == '[') {
+	if isJSON(start) {
 		err = parseJSON(src, document, job)
 	} else {
 		err = parseYAML(src, document)
@@ -159,15 +165,21 @@ func (r *reading) parse(in *input.Reader, d *decoder) error {
 	if src.err != nil {
 		return src.err
 	}
+	if err != nil && isFirst {
+		// A job file with a syntax error may well have a Kubernetes manifest in a payload.
+		if foreign := foreignFormat(d.file, start); foreign != nil && !bytes.Contains(start, []byte("apiVersion")) {
+			return foreign
+		}
+	}
 	// After an error the end mark may be in the part that was not read.
 	if _, rest := buffered.Peek(1); rest == io.EOF {
 		if line := src.marks.incomplete(); line > 0 {
 			d.faults = nil // those of a job that was cut short would only distract
-			return &syntaxError{line: line, text: fmt.Sprintf("is an incomplete export: the line %q is missing; export again, "+
+			return &syntaxError{line: line, isTruncation: true, text: fmt.Sprintf("is an incomplete export: the line %q is missing; export again, "+
 				"or delete this line if you shortened the file on purpose", exportEnd)}
 		}
 	}
-	if empty && r.options.RefuseEmpty {
+	if len(start) == 0 && r.options.RefuseEmpty {
 		return &syntaxError{text: "is empty, as a failed export would leave it; remove it, or write \"jobs: []\" in it"}
 	}
 	return err
@@ -185,14 +197,17 @@ func (r *reading) job(d *decoder, n *node) error {
 	return nil
 }
 
-// jobsOf returns the job nodes of a document: the elements of its "jobs" field, or else the document itself.
+// jobsOf returns the job nodes of a document: its elements, those of its "jobs" field, or else the document itself.
 func (d *decoder) jobsOf(doc *node) []*node {
 	jobs := doc.get("jobs")
-	if jobs == nil {
-		return []*node{doc}
-	}
+	// As in Compose files, a key that begins with x- is a place for anchors.
+	holdsAnchors := func(k key) bool { return strings.HasPrefix(k.name, "x-") }
 	switch {
-	case len(doc.keys) > 1:
+	case doc.kind == list:
+		return doc.items
+	case jobs == nil:
+		return []*node{doc}
+	case len(slices.DeleteFunc(slices.Clone(doc.keys), holdsAnchors)) > 1:
 		d.fault(doc.line, "jobs", "cannot be combined with other fields: a document is either one job or a list of jobs")
 	case jobs.kind != list:
 		d.fault(jobs.line, "jobs", "is %s; it must be a list of jobs", jobs)

@@ -136,6 +136,8 @@ func TestEveryFieldComesBack(t *testing.T) {
 			}
 			return chosen
 		})
+		// A file's payload is always read as bytes, and the fields that only creation uses are never written.
+		spec.PayloadText, spec.PayloadJson, spec.UniqueKey, spec.DebounceKey, spec.TagId = nil, nil, "", "", false
 		job := Job{Spec: spec, Version: 7}
 		if chosen.Name() != "delay" {
 			comesBack(t, job)
@@ -224,7 +226,7 @@ func TestDurations(t *testing.T) {
 			t.Errorf("%s is read as %s: %v", want, again, err)
 		}
 	}
-	for _, in := range []string{"", "5", "d", "1.5d", "200000d", "-200000d", "soon", "1d12h"} {
+	for _, in := range []string{"", "5", "d", "200000d", "-200000d", "soon", "1M"} {
 		if d, err := ParseDuration(in); err == nil {
 			t.Errorf("%q is read as %s", in, d)
 		}

@@ -179,6 +179,9 @@ func textStyle(s string) yaml.Style {
 
 // keyStyle chooses the YAML style of a key, which must always fit on one line.
 func keyStyle(s string) yaml.Style {
+	if s == "<<" { // without quotes it would be a merge key
+		return yaml.DoubleQuotedStyle
+	}
 	for _, r := range s {
 		if !unicode.IsPrint(r) {
 			return yaml.DoubleQuotedStyle

@@ -2,12 +2,17 @@ package userinput
 
 import (
 	"cmp"
+	"errors"
+	"fmt"
 	"regexp"
 	"strings"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cron"
 )
+
+// ErrNotTime is wrapped by the error for a text that has none of the forms of a time.
+var ErrNotTime = errors.New("is not an RFC 3339 time such as 2026-01-31T09:00:00Z or 2026-01-31T10:00:00+01:00")
 
 // timeText has these groups: date, hour, minute, seconds with their fraction, UTC offset, and a zone in brackets or after a space.
 var timeText = regexp.MustCompile(`^(\d{4}-\d\d-\d\d)(?:[Tt ](\d\d?):(\d\d)(:\d\d(?:[.,]\d+)?)? ?([Zz]|[+-]\d\d(?::?\d\d)?)?)?` +
@@ -27,7 +32,7 @@ func ParseTime(text, zone string) (time.Time, error) {
 		parts = timeText.FindStringSubmatch(strings.TrimSpace(text))
 	}
 	if parts == nil {
-		return time.Time{}, valueError(text, "is not an RFC 3339 time such as 2026-01-31T09:00:00Z or 2026-01-31T10:00:00+01:00")
+		return time.Time{}, fmt.Errorf("%q %w", shorten(text), ErrNotTime)
 	}
 	clock := cmp.Or(parts[2], "00") + ":" + cmp.Or(parts[3], "00") + cmp.Or(parts[4], ":00")
 	offset, ownZone := parts[5], parts[6]+parts[7]

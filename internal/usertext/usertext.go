@@ -1,4 +1,4 @@
-// Package usertext reads small text files that people write, such as tokens, certificates and settings, whichever editor or
+// Package usertext reads text files that people write, such as tokens, settings and jobs, whichever editor or
 // shell saved them. Its functions are safe for concurrent use, and its errors never quote a file's content.
 package usertext
 

@@ -28,19 +28,32 @@ func (p *program) listJobs(ctx context.Context, c *call) error {
 	}
 	jobs := c.client.ListJobs(ctx, &carillonv1.ListJobsRequest{
 		Tenant: c.tenant, Queue: c.String("queue"), State: carillonv1.JobState(state), IdPrefix: c.String("prefix"),
-		Label: c.StringSlice("label"), PageSize: pageSize(c.Int("limit")),
+		Label: c.StringSlice("label"), PageSize: pageSize(c.Int("limit")), WithLastRun: true,
 	})
-	header := []string{"ID", "QUEUE", "STATE", "SCHEDULE", "NEXT", "RUNS"}
+	header := []string{"ID", "QUEUE", "STATE", "SCHEDULE", "NEXT", "RUNS", "LAST RUN"}
 	more, err := list(c.print, "jobs", jobs, c.Int("limit"), header, func(j *carillonv1.Job) []string {
 		return []string{
 			j.GetId(), orDash(j.GetQueue()), jobStateText(j), scheduleText(j.GetSchedule()),
-			instant(j.GetNextTime()), runsText(j),
+			instant(j.GetNextTime()), runsText(j), lastRunCell(j.GetLastRun()),
 		}
 	})
 	if err != nil {
 		return err
 	}
 	return p.printTruncated(c, more)
+}
+
+// lastRunCell formats the state of a job's last run.
+func lastRunCell(r *carillonv1.LastRun) string {
+	switch {
+	case r == nil:
+		return "-"
+	case r.GetRemoved():
+		return "unknown"
+	case r.GetStartTime() == nil:
+		return enum(r.GetState(), "EXECUTION_STATE_") + " (never started)"
+	}
+	return enum(r.GetState(), "EXECUTION_STATE_")
 }
 
 // pageSize returns one more than limit, to detect further results, or the largest page size for a large or absent limit.

@@ -129,9 +129,14 @@ func (p *program) queuesCommand() *cli.Command {
 				Name: "create", Usage: "Create settings for a queue", ArgsUsage: "NAME",
 				Flags: slices.Concat(pausedFlags(), queueSettingsFlags()),
 			}, p.createQueue),
-			p.clientCommand(cli.Command{Name: "get", Usage: "Show a queue's settings", ArgsUsage: "NAME"}, p.getQueue),
 			p.clientCommand(cli.Command{
-				Name: "list", Usage: "List queues that have settings or a backlog", Flags: []cli.Flag{limitFlag()},
+				Name: "get", Usage: "Show a queue's settings and count its executions", ArgsUsage: "NAME", Flags: []cli.Flag{countAllFlag()},
+			}, p.getQueue),
+			p.clientCommand(cli.Command{
+				Name: "list", Usage: "List queues with their ready, running, retrying and dead executions",
+				Description: "Lists every queue that has settings or such executions. Large counts are capped, which a + shows, and may be\n" +
+					"a few seconds old.",
+				Flags: []cli.Flag{limitFlag(), countAllFlag()},
 			}, p.listQueues),
 			p.clientCommand(cli.Command{
 				Name: "update", Usage: "Update selected settings of a queue", ArgsUsage: "NAME",
@@ -217,7 +222,7 @@ func (p *program) showQueue(c *call, q *carillonv1.Queue, pending []uint32) erro
 				rows = append(rows, []string{"left", leftText(q.GetBacklog())})
 			}
 		}
-		return append(rows, [][]string{
+		return slices.Concat(rows, countRows(q.GetBacklog()), [][]string{
 			{"retention", length(q.GetRetention())}, {"dead retention", length(q.GetDeadRetention())},
 			{"priority shares", sharesText(q.GetPriorityShares())},
 			{"concurrency", concurrencyText(q.GetConcurrency())}, {"start rate", rateText(q.GetStartRate())},
@@ -226,7 +231,7 @@ func (p *program) showQueue(c *call, q *carillonv1.Queue, pending []uint32) erro
 			{"shed after", length(q.GetShedAfter())}, {"attempt timeout", length(q.GetAttemptTimeout())},
 			{"labels", orDash(pairsText(q.GetLabels()))}, {"version", fmt.Sprint(q.GetVersion())},
 			{"created", instant(q.GetCreateTime())}, {"updated", instant(q.GetUpdateTime())},
-		}...)
+		})
 	})
 	if err != nil {
 		return err
@@ -246,16 +251,25 @@ func pausedText(paused bool, reason string) string {
 }
 
 func (p *program) getQueue(ctx context.Context, c *call) error {
-	q, err := c.client.GetQueue(ctx, &carillonv1.GetQueueRequest{Name: c.Args().First()})
+	q, err := c.client.GetQueue(ctx, &carillonv1.GetQueueRequest{Name: c.Args().First(), WithCounts: true, CountAll: c.Bool("count-all")})
 	if err != nil {
 		return withCreateHint(c, "queues", err)
 	}
-	return p.showQueue(c, q, nil)
+	if err := p.showQueue(c, q, nil); err != nil {
+		return err
+	}
+	var notes countNotes
+	notes.see(q.GetBacklog())
+	return p.printCountNotes(ctx, c, notes)
 }
 
 func (p *program) listQueues(ctx context.Context, c *call) error {
-	queues := c.client.ListQueues(ctx, &carillonv1.ListQueuesRequest{PageSize: pageSize(c.Int("limit"))})
-	header := []string{"NAME", "READY", "OLDEST READY", "CLAIMS WAITING", "PAUSED", "DRAINING", "RETENTION", "DEAD RETENTION", "VERSION", "LIMITS"}
+	queues := c.client.ListQueues(ctx, &carillonv1.ListQueuesRequest{PageSize: pageSize(c.Int("limit")), CountAll: c.Bool("count-all")})
+	header := []string{
+		"NAME", "READY", "OLDEST READY", "CLAIMS WAITING", "PAUSED", "DRAINING", "RETENTION", "DEAD RETENTION", "VERSION", "LIMITS",
+		"RUNNING", "RETRYING", "DEAD",
+	}
+	var notes countNotes
 	more, err := list(c.print, "queues", queues, c.Int("limit"), header, func(q *carillonv1.Queue) []string {
 		version := "-" // no settings
 		if q.GetVersion() > 0 {
@@ -266,24 +280,18 @@ func (p *program) listQueues(ctx context.Context, c *call) error {
 		if b == nil { // the caller may not read all tenants
 			ready, oldest, claims = hidden, hidden, hidden
 		}
+		notes.see(b)
+		running, retrying, dead := stateTexts(b)
 		return []string{
 			q.GetName(), ready, oldest, claims,
 			pausedText(q.GetPaused(), q.GetPauseReason()), drainingText(q), length(q.GetRetention()), length(q.GetDeadRetention()), version,
-			queueLimitsText(q),
+			queueLimitsText(q), running, retrying, dead,
 		}
 	})
 	if err != nil {
 		return err
 	}
-	return p.printTruncated(c, more)
-}
-
-// readyText formats a queue's number of ready executions, with a plus sign if the count is incomplete.
-func readyText(b *carillonv1.QueueBacklog) string {
-	if b.GetReadyIsMore() {
-		return fmt.Sprintf("%d+", b.GetReady())
-	}
-	return fmt.Sprint(b.GetReady())
+	return errors.Join(p.printCountNotes(ctx, c, notes), p.printTruncated(c, more))
 }
 
 func (p *program) updateQueue(ctx context.Context, c *call) (err error) {

@@ -19,25 +19,32 @@ func (c *Client) CreateQueue(
 	return unary(ctx, c, idempotent, c.queues.CreateQueue, req)
 }
 
-// GetQueue returns a queue's settings, or [ErrNotFound] if it has none.
+// GetQueue returns a queue's settings, or [ErrNotFound] if it has none. With
+// req.WithCounts it adds the backlog, and also returns a queue that has only executions.
 func (c *Client) GetQueue(ctx context.Context, req *carillonv1.GetQueueRequest) (*carillonv1.Queue, error) {
-	how := idempotent
-	if req.GetCountAll() {
-		how = verification // counting reads as many rows as verification
-	}
-	res, err := unary(ctx, c, how, c.queues.GetQueue, req)
+	res, err := unary(ctx, c, counting(req.GetCountAll()), c.queues.GetQueue, req)
 	return res.GetQueue(), err
 }
 
-// ListQueues iterates over the queues that have settings, paging like
-// [Client.ListJobs].
+// counting returns the policy of a call that counts executions. Counting all of them
+// reads as many rows as verification.
+func counting(all bool) policy {
+	if all {
+		return verification
+	}
+	return idempotent
+}
+
+// ListQueues iterates over the queues that have settings, or ready, running, retrying
+// or dead executions, paging like [Client.ListJobs]. If a backlog's count is only a
+// lower bound, queues may be missing; set req.CountAll to get all of them.
 func (c *Client) ListQueues(
 	ctx context.Context, req *carillonv1.ListQueuesRequest,
 ) iter.Seq2[*carillonv1.Queue, error] {
 	req = proto.CloneOf(req)
 	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.Queue, string, error) {
 		req.PageToken = token
-		res, err := unary(ctx, c, idempotent, c.queues.ListQueues, req)
+		res, err := unary(ctx, c, counting(req.GetCountAll()), c.queues.ListQueues, req)
 		return res.GetQueues(), res.GetNextPageToken(), err
 	})
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/roster"
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
@@ -133,6 +134,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 	options := rpc.Options{
 		Logger: n.logger, CORSOrigins: n.cfg.CORSOrigins, Ready: s.readiness.Err, Calendar: n.zones.Calendar(),
 		MaxPayloadBytes: n.cfg.MaxPayloadBytes, MaxFiresPerDay: n.cfg.MaxFiresPerDay, Metrics: s.metrics,
+		Workers: s.status.Workers, ClusterWorkers: s.status.ClusterWorkers, Stopping: ctx.Done(),
 		MetricsPage: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.metricsPage.ServeHTTP(w, r) }),
 	}
 	if err := errors.Join(n.assembleIdentity(s, &options), n.assembleAudit(s, &options), n.assembleRateLimits(s, &options)); err != nil {
@@ -262,7 +264,7 @@ func (n *Node) assembleAdmin(s *services) {
 	s.status = &admin.Status{
 		ClusterID: n.dir.Ident().ClusterID, Self: n.describeSelf, Local: n.local, Peers: n.peers, Placement: s.placement,
 		Router: s.gateway.Router, Alarms: s.alarms, NotReady: s.readiness.Reasons, Role: n.member.Role, IsController: s.controller.Active,
-		ZoneDataStale: n.zones.IsStale, Clustered: n.cfg.clustered(), VirtualClock: s.clock.Virtual(),
+		ZoneDataStale: n.zones.IsStale, Clustered: n.cfg.clustered(), VirtualClock: s.clock.Virtual(), Workers: &roster.Table{},
 	}
 	s.verifier = &admin.Verifier{
 		Local: n.local, Checker: s.checker, Proposer: s.gateway, Router: s.gateway.Router, Status: s.status, Alarms: s.alarms,

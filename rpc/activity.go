@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/carillon-scheduler/carillon/internal/roster"
+	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
 // activityService implements ListWorkers and ListUpcomingRuns of ActivityService.
@@ -16,4 +17,10 @@ type activityService struct {
 }
 
 // activityMethods lists ListWorkers and ListUpcomingRuns.
-func (s *server) activityMethods() []*method { return nil }
+func (s *server) activityMethods() []*method {
+	api := s.services.activity
+	return []*method{
+		unary(s, carillonv1connect.ActivityServiceListWorkersProcedure, maxOtherBytes, api.listWorkers),
+		unary(s, carillonv1connect.ActivityServiceListUpcomingRunsProcedure, maxOtherBytes, api.listUpcomingRuns),
+	}
+}

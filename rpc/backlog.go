@@ -1,10 +1,9 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"sync"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -27,8 +26,9 @@ func (w *readyCount) add(other *readyCount) {
 }
 
 // countReadyByQueue counts a shard's ready executions per queue, in name order, starting with the first name greater than
-// after. It stops between two queues once it has limit queues or has read maxRowsPerPage rows, and then sets more.
-func countReadyByQueue(r fsm.Reader, after string, limit int) (queues []readyCount, more bool) {
+// after. It stops between two queues once it has limit queues or has read maxRowsPerPage rows, and then sets more. An
+// exact count has no limit on rows.
+func countReadyByQueue(r fsm.Reader, after string, limit int, exact bool) (queues []readyCount, more bool) {
 	var start []byte
 	if after != "" {
 		start = fsm.PrefixEnd(fsm.ReadyQueuePrefix(after))
@@ -39,13 +39,13 @@ func countReadyByQueue(r fsm.Reader, after string, limit int) (queues []readyCou
 		fsm.ScanReady(r, start, nil, func(ref fsm.ReadyRef) bool {
 			n := len(queues)
 			if n == 0 || queues[n-1].name != ref.Queue {
-				if more = n == limit || rows >= maxRowsPerPage; more {
+				if more = n == limit || !exact && rows >= maxRowsPerPage; more {
 					return false
 				}
 				queues, n = append(queues, readyCount{name: ref.Queue}), n+1
 			}
 			queue := &queues[n-1]
-			if full = queue.ready == maxReadyCounted; full {
+			if full = !exact && queue.ready == maxReadyCounted; full {
 				queue.more = true
 				return false
 			}
@@ -61,14 +61,14 @@ func countReadyByQueue(r fsm.Reader, after string, limit int) (queues []readyCou
 }
 
 // countReady counts a queue's ready executions in one shard. It returns nil if there are none.
-func countReady(r fsm.Reader, name string) *readyCount {
+func countReady(r fsm.Reader, name string, exact bool) *readyCount {
 	prefix := fsm.ReadyQueuePrefix(name)
 	var found *readyCount
 	fsm.ScanReady(r, prefix, fsm.PrefixEnd(prefix), func(ref fsm.ReadyRef) bool {
 		if found == nil {
 			found = &readyCount{name: name}
 		}
-		if found.ready == maxReadyCounted {
+		if !exact && found.ready == maxReadyCounted {
 			found.more = true
 			return false
 		}
@@ -78,40 +78,55 @@ func countReady(r fsm.Reader, name string) *readyCount {
 	return found
 }
 
-// waiting sums the ready executions per queue over all shards, for names greater than after. The sums are complete up to and
-// including the name until, or for all names if until is empty.
-func (s *queueService) waiting(ctx context.Context, after string, limit int, stale bool) (all map[string]*readyCount, until string, err error) {
-	shards := s.shards.Shards()
-	found := make([][]readyCount, len(shards))
-	more := make([]bool, len(shards))
-	group, groupCtx := errgroup.WithContext(ctx)
-	group.SetLimit(maxShardWindow)
-	for i, shard := range shards {
-		group.Go(func() error {
-			return s.shards.View(groupCtx, shard, stale, func(r fsm.Reader) error {
-				found[i], more[i] = countReadyByQueue(r, after, limit)
-				return nil
-			})
-		})
+// queuePage holds the counts for a page of queues.
+type queuePage struct {
+	ready map[string]*readyCount
+	// until is the last name up to which ready is complete, or empty if it is complete for all names.
+	until  string
+	states *stateCounts
+}
+
+// countPage sums the executions per queue over all shards. Ready ones are counted only for names greater than after, and for at
+// most limit queues in each shard.
+func (s *queueService) countPage(ctx context.Context, after string, limit int, mode countMode) (queuePage, error) {
+	shards := len(s.shards.Shards())
+	found, more := make([][]readyCount, shards), make([]bool, shards)
+	states, err := s.countStates(ctx, mode, func(i int, r fsm.Reader) {
+		found[i], more[i] = countReadyByQueue(r, after, limit, mode.exact)
+	})
+	if err != nil {
+		return queuePage{}, err
 	}
-	if err := group.Wait(); err != nil {
-		return nil, "", err
-	}
-	all = map[string]*readyCount{}
+	page := queuePage{ready: map[string]*readyCount{}, states: states}
 	for i, queues := range found {
 		for k := range queues {
 			queue := &queues[k]
-			if sum := all[queue.name]; sum != nil {
-				sum.add(queue)
-			} else {
-				all[queue.name] = queue
-			}
+			page.ready[queue.name] = sumReady(page.ready[queue.name], queue)
 		}
-		if n := len(queues); more[i] && (until == "" || queues[n-1].name < until) {
-			until = queues[n-1].name
+		if n := len(queues); more[i] && (page.until == "" || queues[n-1].name < page.until) {
+			page.until = queues[n-1].name
 		}
 	}
-	return all, until, nil
+	return page, nil
+}
+
+// countQueue is countPage for one queue. ready is nil if nothing is ready.
+func (s *queueService) countQueue(ctx context.Context, name string, mode countMode) (ready *readyCount, states *stateCounts, err error) {
+	found := make([]*readyCount, len(s.shards.Shards()))
+	states, err = s.countStates(ctx, mode, func(i int, r fsm.Reader) { found[i] = countReady(r, name, mode.exact) })
+	for _, count := range found {
+		ready = sumReady(ready, count)
+	}
+	return ready, states, err
+}
+
+// sumReady adds more to sum and returns the result. Either may be nil.
+func sumReady(sum, more *readyCount) *readyCount {
+	if sum == nil || more == nil {
+		return cmp.Or(sum, more)
+	}
+	sum.add(more)
+	return sum
 }
 
 // backlogOfQueue converts a queue's backlog to its API form. w is nil if nothing is ready.

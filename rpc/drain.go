@@ -15,16 +15,10 @@ func (s *queueService) showBacklog(ctx context.Context, queue *carillonv1.Queue,
 	var mu sync.Mutex
 	var ready *readyCount
 	left, err := s.countLeft(ctx, []string{queue.Name}, req.Stale, req.CountAll, func(r fsm.Reader) {
-		found := countReady(r, queue.Name)
+		found := countReady(r, queue.Name, false)
 		mu.Lock()
 		defer mu.Unlock()
-		switch {
-		case found == nil:
-		case ready == nil:
-			ready = found
-		default:
-			ready.add(found)
-		}
+		ready = sumReady(ready, found)
 	})
 	if err != nil {
 		return err

@@ -102,18 +102,21 @@ func (s *jobService) listJobs(ctx context.Context, req *carillonv1.ListJobsReque
 	if err != nil {
 		return nil, err
 	}
-	list := listing[*carillonv1.Job]{
+	list := listing[listedJob]{
 		id: listID(append([]string{"jobs", filter.Tenant, filter.Queue, filter.IDPrefix, strconv.Itoa(int(filter.State))}, req.Label...)...),
 		// Ids are hashed to shards, so any shard may hold ids with the prefix.
 		shards: s.shards.Shards(), stale: req.Stale, limit: limit,
-		read: func(r fsm.Reader, cursor []byte, limit int) shardPage[*carillonv1.Job] {
+		read: func(r fsm.Reader, cursor []byte, limit int) shardPage[listedJob] {
 			views, next := fsm.ListJobs(r, filter, cursor, limit, maxRowsPerPage)
-			page := shardPage[*carillonv1.Job]{next: next}
+			page := shardPage[listedJob]{next: next}
 			stops := fsm.NewStops(r, filter.Tenant)
 			for i := range views {
 				job := jobOf(&views[i])
 				job.StoppedBy = stoppedBy(stops, &views[i])
-				page.items = append(page.items, job)
+				page.items = append(page.items, listedJob{job: job})
+			}
+			if req.WithLastRun {
+				addLastRuns(s.eval.calendar, r, views, &page)
 			}
 			return page
 		},
@@ -122,7 +125,14 @@ func (s *jobService) listJobs(ctx context.Context, req *carillonv1.ListJobsReque
 	if err != nil {
 		return nil, err
 	}
-	return &carillonv1.ListJobsResponse{Jobs: jobs, NextPageToken: next}, nil
+	res := &carillonv1.ListJobsResponse{NextPageToken: next}
+	for _, listed := range jobs {
+		if id := listed.job.LastRun.GetExecutionId(); id != "" {
+			callOf(ctx).noteQueue(id, listed.lastRunQueue)
+		}
+		res.Jobs = append(res.Jobs, listed.job)
+	}
+	return res, nil
 }
 
 // jobFilter validates and translates the filters of a list of jobs.

@@ -22,6 +22,9 @@ func (s *queueService) createQueue(ctx context.Context, req *carillonv1.CreateQu
 	if err := s.requireLevel(ctx, settings); err != nil {
 		return nil, err
 	}
+	if req.Queue.KeyConcurrency > 0 || settings.Limits.GetKeyRate() != nil {
+		s.warnOfKeyLimit(ctx)
+	}
 	created, err := s.store.PutQueue(ctx, settings, 0)
 	pending, err := lagging(err)
 	if exists(err) {
@@ -46,6 +49,9 @@ func (s *queueService) getQueue(ctx context.Context, req *carillonv1.GetQueueReq
 	if v.name("name", req.Name); len(v.list) > 0 {
 		return nil, v.err()
 	}
+	if req.WithCounts {
+		return s.getQueueWithCounts(ctx, req)
+	}
 	settings, err := s.store.Queue(ctx, req.Name)
 	if err != nil {
 		return nil, err
@@ -59,7 +65,38 @@ func (s *queueService) getQueue(ctx context.Context, req *carillonv1.GetQueueReq
 	return &carillonv1.GetQueueResponse{Queue: queue}, nil
 }
 
-// listQueues lists the queues that have settings, and those where executions wait.
+// getQueueWithCounts returns a queue that has settings or executions, with its backlog.
+func (s *queueService) getQueueWithCounts(ctx context.Context, req *carillonv1.GetQueueRequest) (*carillonv1.GetQueueResponse, error) {
+	settings, settingsErr := s.store.Queue(ctx, req.Name)
+	if settingsErr != nil && !refusedWith(settingsErr, fsm.NotFound) {
+		return nil, settingsErr
+	}
+	ready, states, err := s.countQueue(ctx, req.Name, countMode{stale: req.Stale, exact: req.CountAll})
+	queue := &carillonv1.Queue{Name: req.Name}
+	switch {
+	case err != nil:
+		return nil, err
+	case settingsErr == nil:
+		queue = s.queueOf(settings)
+	case ready != nil || states.has(req.Name):
+	case states.isIncomplete():
+		return nil, notFound("queue %q has no settings, and a partial count found no executions in it; count_all (--count-all) counts them all", req.Name)
+	default:
+		return nil, settingsErr
+	}
+	queue.Backlog = backlogOfQueue(ready, s.claims.of(req.Name))
+	states.addTo(queue.Backlog, req.Name)
+	if queue.Draining {
+		left, err := s.countLeft(ctx, []string{req.Name}, req.Stale, req.CountAll, func(fsm.Reader) {})
+		if err != nil {
+			return nil, err
+		}
+		queue.Backlog.Left = leftOf(left[req.Name])
+	}
+	return &carillonv1.GetQueueResponse{Queue: queue}, nil
+}
+
+// listQueues lists the queues that have settings, and those with ready, running, retrying or dead executions.
 func (s *queueService) listQueues(ctx context.Context, req *carillonv1.ListQueuesRequest) (*carillonv1.ListQueuesResponse, error) {
 	page, err := parseNamedPage("queues", req.PageSize, req.PageToken)
 	if err != nil {
@@ -69,7 +106,7 @@ func (s *queueService) listQueues(ctx context.Context, req *carillonv1.ListQueue
 	if err != nil {
 		return nil, err
 	}
-	waiting, until, err := s.waiting(ctx, page.after, page.limit+1, req.Stale)
+	counts, err := s.countPage(ctx, page.after, page.limit+1, countMode{stale: req.Stale, exact: req.CountAll})
 	if err != nil {
 		return nil, err
 	}
@@ -81,22 +118,22 @@ func (s *queueService) listQueues(ctx context.Context, req *carillonv1.ListQueue
 			draining = append(draining, settings.Name)
 		}
 	}
-	left, err := s.countLeft(ctx, draining, req.Stale, false, func(fsm.Reader) {})
+	left, err := s.countLeft(ctx, draining, req.Stale, req.CountAll, func(fsm.Reader) {})
 	if err != nil {
 		return nil, err
 	}
-	for name := range waiting {
+	for _, name := range slices.AppendSeq(slices.Collect(maps.Keys(counts.ready)), maps.Keys(counts.states.byQueue)) {
 		if queues[name] == nil {
 			queues[name] = &carillonv1.Queue{Name: name}
 		}
 	}
-	res := &carillonv1.ListQueuesResponse{}
+	res := &carillonv1.ListQueuesResponse{Incomplete: counts.states.isIncomplete()}
 	last := ""
 	for _, name := range slices.Sorted(maps.Keys(queues)) {
 		switch {
 		case name <= page.after:
 			continue
-		case len(res.Queues) == page.limit, until != "" && name > until:
+		case len(res.Queues) == page.limit, counts.until != "" && name > counts.until:
 			res.NextPageToken = page.next(last)
 			return res, nil
 		case !callOf(ctx).mayRead(access.Any, name):
@@ -104,11 +141,12 @@ func (s *queueService) listQueues(ctx context.Context, req *carillonv1.ListQueue
 			continue
 		}
 		queue := queues[name]
-		queue.Backlog = backlogOfQueue(waiting[name], s.claims.of(name))
+		queue.Backlog = backlogOfQueue(counts.ready[name], s.claims.of(name))
+		counts.states.addTo(queue.Backlog, name)
 		queue.Backlog.Left = leftOf(left[name])
 		res.Queues, last = append(res.Queues, queue), name
 	}
-	if until != "" {
+	if counts.until != "" {
 		res.NextPageToken = page.next(last)
 	}
 	return res, nil
@@ -140,43 +178,16 @@ func (s *queueService) updateQueue(ctx context.Context, req *carillonv1.UpdateQu
 	}
 	nowMS := s.clock.NowMS()
 	change := func(q *storagev1.QueueSettings) *storagev1.QueueSettings {
-		q = q.CloneVT()
-		limits := &storagev1.Limits{}
-		if q.Limits != nil {
-			limits = q.Limits.CloneVT()
-		}
-		for _, field := range fields {
-			switch field {
-			case "retention":
-				q.RetentionMs = values.RetentionMs
-			case "dead_retention":
-				q.DeadRetentionMs = values.DeadRetentionMs
-			case "labels":
-				q.Labels = values.Labels
-			case "priority_shares":
-				q.Shares = values.Shares
-			case "draining":
-				q.Draining = values.Draining
-			case "concurrency":
-				limits.Concurrency = values.Limits.GetConcurrency()
-			case "start_rate":
-				limits.Rate = values.Limits.GetRate()
-			case "key_concurrency":
-				limits.KeyConcurrency = values.Limits.GetKeyConcurrency()
-			case "key_start_rate":
-				limits.KeyRate = values.Limits.GetKeyRate()
-			case "shed_after":
-				q.ShedAfterMs = values.ShedAfterMs
-			case "attempt_timeout":
-				q.AttemptTimeoutMs = values.AttemptTimeoutMs
-			}
-		}
-		q.Limits = withGeneration(limitsOrNil(limits), q.Limits, nowMS)
-		p := pausedOfQueue(q).patched(fields, pausedOfQueue(values), nowMS)
-		q.Paused, q.PauseReason, q.Pause = p.paused, p.reason, p.pause
-		return q
+		return patchedQueue(q, fields, values, nowMS)
 	}
 	stops := values.Paused && slices.Contains(fields, "paused") || values.Draining && slices.Contains(fields, "draining")
+	if stops && req.ExpectedVersion == 0 {
+		s.warnIfUnused(ctx, req.Name)
+	}
+	if slices.Contains(fields, "key_concurrency") && values.Limits.GetKeyConcurrency() > 0 ||
+		slices.Contains(fields, "key_start_rate") && values.Limits.GetKeyRate() != nil {
+		s.warnOfKeyLimit(ctx)
+	}
 	get := getForUpdate(s.store.Queue, &storagev1.QueueSettings{Name: req.Name}, req.ExpectedVersion, stops)
 	settings, err := replaceSettings(ctx, req.Name, req.ExpectedVersion, get, s.store.PutQueue, change)
 	pending, err := lagging(err)
@@ -184,6 +195,45 @@ func (s *queueService) updateQueue(ctx context.Context, req *carillonv1.UpdateQu
 		return nil, err
 	}
 	return &carillonv1.UpdateQueueResponse{Queue: s.queueOf(settings), PendingShards: pending}, nil
+}
+
+// patchedQueue returns a copy of q with the named fields taken from values.
+func patchedQueue(q *storagev1.QueueSettings, fields []string, values *storagev1.QueueSettings, nowMS int64) *storagev1.QueueSettings {
+	q = q.CloneVT()
+	limits := &storagev1.Limits{}
+	if q.Limits != nil {
+		limits = q.Limits.CloneVT()
+	}
+	for _, field := range fields {
+		switch field {
+		case "retention":
+			q.RetentionMs = values.RetentionMs
+		case "dead_retention":
+			q.DeadRetentionMs = values.DeadRetentionMs
+		case "labels":
+			q.Labels = values.Labels
+		case "priority_shares":
+			q.Shares = values.Shares
+		case "draining":
+			q.Draining = values.Draining
+		case "concurrency":
+			limits.Concurrency = values.Limits.GetConcurrency()
+		case "start_rate":
+			limits.Rate = values.Limits.GetRate()
+		case "key_concurrency":
+			limits.KeyConcurrency = values.Limits.GetKeyConcurrency()
+		case "key_start_rate":
+			limits.KeyRate = values.Limits.GetKeyRate()
+		case "shed_after":
+			q.ShedAfterMs = values.ShedAfterMs
+		case "attempt_timeout":
+			q.AttemptTimeoutMs = values.AttemptTimeoutMs
+		}
+	}
+	q.Limits = withGeneration(limitsOrNil(limits), q.Limits, nowMS)
+	p := pausedOfQueue(q).patched(fields, pausedOfQueue(values), nowMS)
+	q.Paused, q.PauseReason, q.Pause = p.paused, p.reason, p.pause
+	return q
 }
 
 func (s *queueService) deleteQueue(ctx context.Context, req *carillonv1.DeleteQueueRequest) (*carillonv1.DeleteQueueResponse, error) {

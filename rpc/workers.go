@@ -68,8 +68,11 @@ func (s *workerService) claim(ctx context.Context, req *carillonv1.ClaimRequest)
 	return res, nil
 }
 
-// poll waits for work and counts the claim as waiting meanwhile.
+// poll records the worker, waits for work, and counts the claim as waiting meanwhile.
 func (s *workerService) poll(ctx context.Context, poll PollRequest) ([]*storagev1.Execution, error) {
+	if s.roster.BeginClaim(poll.Worker, poll.Queues, poll.Wait > 0, s.clock.NowMS()) {
+		defer func() { s.roster.EndClaim(poll.Worker, s.clock.NowMS()) }()
+	}
 	if poll.Wait > 0 {
 		s.claims.add(poll.Queues, 1)
 		defer s.claims.add(poll.Queues, -1)
@@ -231,6 +234,7 @@ func (s *workerService) heartbeat(ctx context.Context, req *carillonv1.Heartbeat
 	if err := v.err(); err != nil {
 		return nil, err
 	}
+	s.roster.Seen(req.Worker, s.clock.NowMS())
 	call := callOf(ctx)
 	beats := make([]*storagev1.Heartbeat, len(req.Items))
 	shards := make([]uint32, len(req.Items))
@@ -308,6 +312,7 @@ func (s *workerService) heartbeatExecution(
 	if err := v.err(); err != nil {
 		return nil, err
 	}
+	s.roster.Seen(req.Worker, s.clock.NowMS())
 	cmd := callOf(ctx).command()
 	cmd.Heartbeats = &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{beat}}
 	items, err := s.shards.proposeItems(ctx, h.shard, cmd, 1)

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/roster"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
@@ -30,6 +31,8 @@ type Status struct {
 	Placement *cluster.Placement
 	Router    *route.Router
 	Alarms    *alarm.Board
+	// Workers holds the workers that have called this node.
+	Workers *roster.Table
 	// NotReady returns the reasons why this node is not ready.
 	NotReady func() []string
 	// Role and IsController report this node's role in the control plane.
@@ -185,6 +188,9 @@ func (st *Status) NodeStatus(ctx context.Context, req *clusterv1.NodeStatusReque
 	}
 	if req.GetTellLoads() {
 		res.Loads = st.loads()
+	}
+	if req.GetListWorkers() {
+		res.Workers = workersMessage(st.Workers.Report(st.Local.Clock.Now()))
 	}
 	for _, p := range st.Peers.Status() {
 		res.Peers = append(res.Peers, &clusterv1.PeerStatus{

@@ -1,0 +1,134 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/urfave/cli/v2"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/carillon-scheduler/carillon/client"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// expectLines runs a command and checks that each pattern matches a whole line of its output.
+func (s realServer) expectLines(command string, patterns ...string) {
+	s.t.Helper()
+	out := s.must(words(command)...)
+	for _, pattern := range patterns {
+		if !regexp.MustCompile(`(?m)^` + strings.ReplaceAll(pattern, " ", " +") + ` *$`).MatchString(out) {
+			s.t.Errorf("%s prints no line like %q:\n%s", command, pattern, out)
+		}
+	}
+}
+
+// startWithOutcomes starts a server on which the job good has succeeded, bad is dead, flaky waits for a retry and unserved has
+// not been claimed.
+func startWithOutcomes(t *testing.T) realServer {
+	s := startReal(t)
+	for _, flags := range []string{
+		"--id good --queue mail", "--id bad --queue mail --max-attempts 1", "--id flaky --queue mail --retry-delay 30m", "--id unserved --queue idle",
+	} {
+		s.must(words("jobs create --in 0s " + flags)...)
+	}
+	stop := s.Work(client.WorkerConfig{Name: "mailer", Queues: []string{"mail"}}, func(_ context.Context, e *client.Execution) ([]byte, error) {
+		if e.JobID != "good" {
+			return nil, errors.New("no luck")
+		}
+		return nil, nil
+	})
+	s.Advance(time.Second)
+	stop()
+	return s
+}
+
+func TestJobsListShowsHowTheLastRunEnded(t *testing.T) {
+	s := startWithOutcomes(t)
+	s.must(words("jobs create --id later --in 1h")...)
+	s.expectLines("jobs list", "ID .* RUNS LAST RUN", "good .* succeeded", "bad .* dead", "flaky .* retrying",
+		`unserved .* ready \(never started\)`, "later .* - -")
+	s.expectLines("jobs list --prefix bad -o json", ` "state": "EXECUTION_STATE_DEAD",`)
+}
+
+func TestQueueCommandsShowCountsWithoutSettings(t *testing.T) {
+	s := startWithOutcomes(t)
+	for _, flag := range []string{"", " --count-all"} {
+		s.expectLines("queues list"+flag, "NAME READY .* RUNNING RETRYING DEAD", "mail 0 .* 0 1 1", "idle 1 .* 0 0 0")
+		s.expectLines("queues get mail"+flag, "ready 0", "running 0", "retrying 1", "dead 1")
+	}
+	if _, errs, code := s.run("", "queues", "get", "nothing"); code != exitNotFound {
+		t.Errorf("a queue without settings or executions: exit %d, %s", code, errs)
+	}
+}
+
+func TestACappedCountIsExplained(t *testing.T) {
+	s := startReal(t)
+	var lines strings.Builder
+	for i := range 1001 {
+		fmt.Fprintf(&lines, `{"id": "{one-shard}%d", "queue": "q", "schedule": {"delay": "0s"}}`+"\n", i)
+	}
+	if _, errs, code := s.run(lines.String(), "jobs", "import", "-"); code != exitOK {
+		t.Fatal(errs)
+	}
+	s.Advance(time.Second)
+	for _, command := range []string{"queues list", "queues get q"} {
+		if out, errs, _ := s.run("", words(command)...); !strings.Contains(out, "1000+") || !strings.Contains(errs, "lower bound") {
+			t.Errorf("%s prints\n%s%s", command, out, errs)
+		}
+		if out, errs, _ := s.run("", words(command+" --count-all")...); !strings.Contains(out, "1001") || errs != "" {
+			t.Errorf("%s --count-all prints\n%s%s", command, out, errs)
+		}
+	}
+}
+
+func TestTheAgeOfAnOldCountIsShown(t *testing.T) {
+	s := startReal(t)
+	for age, want := range map[time.Duration]string{
+		staleCountAge - time.Millisecond: "",
+		2 * time.Second:                  "The counts are up to 2s old. Use --count-all for current counts.\n",
+	} {
+		var errs strings.Builder
+		var notes countNotes
+		notes.see(&carillonv1.QueueBacklog{CountTime: timestamppb.New(s.Now().Add(-age))})
+		c := &call{Context: cli.NewContext(nil, flag.NewFlagSet("", flag.ContinueOnError), nil), client: s.Client(), print: &printer{}}
+		if err := (&program{stderr: &errs}).printCountNotes(t.Context(), c, notes); err != nil || errs.String() != want {
+			t.Errorf("age %v: got %q, %v", age, errs.String(), err)
+		}
+	}
+}
+
+func TestWorkersListShowsQueuesAndLastContact(t *testing.T) {
+	s := startWithOutcomes(t)
+	s.expectLines("workers list", "NAME QUEUES LAST CONTACT CLAIMS WAITING NODE", `mailer mail \d{4}-\S+ \d \S+`)
+	s.expectLines("workers list --queue mail -o json", ` "name": "mailer",`)
+	s.expectLines("workers list --queue idle -o json", ` "workers": \[\]`)
+}
+
+func TestJobsUpcomingListsRunsInTimeOrder(t *testing.T) {
+	s := startWithOutcomes(t)
+	s.must(words("jobs create --id later --in 2h")...)
+	s.must(words("jobs create --id tick --every 1m")...)
+	const header, tick = `TIME JOB QUEUE KIND ATTEMPT EXECUTION\n`, `\S+ tick default recurring 1 -`
+	s.expectLines("jobs upcoming", header+tick+`\n\S+ flaky mail retry 2 default~flaky~\S+\n\S+ later default once 1 \S+`)
+	s.expectLines("jobs upcoming --queue default --until +1h", header+tick+`\n\z`)
+	s.expectLines("jobs upcoming --limit 1 -o json", ` "jobId": "tick",`)
+}
+
+func TestQueueCommandsSetAndClearTheAttemptTimeout(t *testing.T) {
+	s := startReal(t)
+	s.expectLines("queues create q --attempt-timeout 5m", "attempt timeout 5m")
+	s.expectLines("queues update q --attempt-timeout 1h", "attempt timeout 1h")
+	s.expectLines("queues update q --clear attempt-timeout", "attempt timeout -")
+}
+
+func TestPausingAnUnusedQueuePrintsAWarning(t *testing.T) {
+	if _, errs, code := startReal(t).run("", "queues", "pause", "mial"); code != exitOK || !strings.Contains(errs, "may be mistyped") {
+		t.Errorf("exit %d: %s", code, errs)
+	}
+}

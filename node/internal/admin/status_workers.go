@@ -1,0 +1,44 @@
+package admin
+
+import (
+	"context"
+
+	"github.com/carillon-scheduler/carillon/internal/roster"
+	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+)
+
+// ClusterWorkers returns one report of workers for each node. It waits for peers no longer than Cluster does. The report of a
+// node that is unreachable, still starting or too old to keep a list is marked as missing.
+func (st *Status) ClusterWorkers(ctx context.Context) []roster.Report {
+	peers := st.gatherStatus(ctx, &clusterv1.NodeStatusRequest{ListWorkers: true}, silentStores(st.Peers.Status()))
+	own := st.Workers.Report(st.Local.Clock.Now())
+	own.Node = st.Self().GetName()
+	reports := []roster.Report{own}
+	for _, res := range peers {
+		reports = append(reports, workerReport(res))
+	}
+	return reports
+}
+
+// workersMessage encodes a node's report for a peer.
+func workersMessage(report roster.Report) *clusterv1.Workers {
+	workers := &clusterv1.Workers{Incomplete: report.Incomplete}
+	for _, c := range report.Contacts {
+		workers.Contacts = append(workers.Contacts, &clusterv1.WorkerContact{
+			Name: c.Name, Queues: c.Queues, LastContactMs: c.LastMS, WaitingClaims: uint32(c.WaitingClaims),
+		})
+	}
+	return workers
+}
+
+// workerReport decodes the report in a peer's response.
+func workerReport(res *clusterv1.NodeStatusResponse) roster.Report {
+	workers := res.GetWorkers()
+	report := roster.Report{Node: res.GetNode().GetName(), Missing: workers == nil, Incomplete: workers.GetIncomplete()}
+	for _, c := range workers.GetContacts() {
+		report.Contacts = append(report.Contacts, roster.Contact{
+			Name: c.GetName(), Queues: c.GetQueues(), LastMS: c.GetLastContactMs(), WaitingClaims: int(c.GetWaitingClaims()),
+		})
+	}
+	return report
+}

@@ -1,0 +1,32 @@
+package admin
+
+import (
+	"reflect"
+	"testing"
+
+	"github.com/carillon-scheduler/carillon/internal/roster"
+	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+)
+
+func TestAPeerWithoutAListDiffersFromOneWithoutWorkers(t *testing.T) {
+	for _, want := range []roster.Report{
+		{Node: "n2", Missing: true},
+		{Node: "n2"},
+		{Node: "n2", Incomplete: true, Contacts: []roster.Contact{{Name: "w", Queues: []string{"q"}, LastMS: 5, WaitingClaims: 2}}},
+	} {
+		sent, received := &clusterv1.NodeStatusResponse{Node: &clusterv1.NodeStatus{Name: want.Node}}, &clusterv1.NodeStatusResponse{}
+		if !want.Missing {
+			sent.Workers = workersMessage(want)
+		}
+		wire, err := sent.MarshalVT()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := received.UnmarshalVT(wire); err != nil {
+			t.Fatal(err)
+		}
+		if got := workerReport(received); !reflect.DeepEqual(got, want) {
+			t.Errorf("got %+v, want %+v", got, want)
+		}
+	}
+}

@@ -1,0 +1,45 @@
+package rpc
+
+import (
+	"context"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+)
+
+// unusedQueueTimeout is how long the search for a queue's work may delay pausing or draining it.
+const unusedQueueTimeout = time.Second
+
+// warnOfKeyLimit warns that each shard applies a limit per fairness key on its own.
+func (s *queueService) warnOfKeyLimit(ctx context.Context) {
+	if shards := len(s.shards.Shards()); shards > 1 {
+		warn(ctx, "key_limit_per_shard", "limits per fairness key hold in each of the %d shards separately, so a key can get up to "+
+			"%d times its limit unless the ids of its jobs share a {tag}; create the jobs with tag_id (--tag-id) to make the limit exact",
+			shards, shards)
+	}
+}
+
+// warnIfUnused warns that the name of a queue that is about to be paused or drained may be mistyped. It must be called before
+// the change, which stores settings and parks recurring jobs.
+func (s *queueService) warnIfUnused(ctx context.Context, name string) {
+	search, cancel := context.WithTimeout(ctx, unusedQueueTimeout)
+	defer cancel()
+	if _, err := s.store.Queue(search, name); !refusedWith(err, fsm.NotFound) || s.claims.of(name) > 0 {
+		return
+	}
+	ready, counts, err := s.countQueue(search, name, countMode{})
+	if err != nil || ready != nil || counts.has(name) {
+		return
+	}
+	all, err := s.countLeft(search, []string{name}, false, false, func(fsm.Reader) {})
+	left := all[name]
+	if err != nil || left.Waiting+left.Running+left.Recurring > 0 {
+		return
+	}
+	found := "no pending jobs or executions"
+	if left.More || counts.isIncomplete() {
+		found = "a partial search found no jobs or executions in it"
+	}
+	warnOfState(ctx, "queue_unused", "queue %q had no settings and %s, so its name may be mistyped; "+
+		"if it is, delete the settings that this call has created (carillon queues delete)", name, found)
+}

@@ -40,6 +40,7 @@ func (s *jobService) createJob(ctx context.Context, req *carillonv1.CreateJobReq
 	if items[0].Duplicate {
 		s.warnIfFinished(ctx, jobRef{r.Tenant, r.Id})
 	}
+	s.warnOfOverlap(ctx, create)
 	return &carillonv1.CreateJobResponse{
 		Id: r.Id, Tenant: r.Tenant, Incarnation: r.Incarnation, Version: r.Version, CreateTime: r.CreateTime, NextTime: r.NextTime,
 		NextTimes: times.next, FiresPerDay: times.firesPerDay, Outcome: r.Outcome,

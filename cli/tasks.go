@@ -63,13 +63,16 @@ func (p *program) printingProgress(done string) client.TaskOption {
 	})
 }
 
-// showResumableTask is showTask for a command with --request-id. If the task may still be running, the error says how to
-// resume.
+// showResumableTask is showTask for a command with --request-id. If the task may still be running, it says how to resume.
 func (p *program) showResumableTask(c *call, done, requestID string, task *carillonv1.Task, err error) error {
-	if isAmbiguous(c, err) { // withRetryHint replaces the hint that showTask would add
-		return errors.Join(withRetryHint(c, requestID, err), p.showTask(c, done, task, nil))
+	if !isAmbiguous(c, err) {
+		return p.showTask(c, done, task, err)
 	}
-	return p.showTask(c, done, task, err)
+	hint, shown := resumeHint(c, requestID), p.showTask(c, done, task, nil)
+	if exitCode(c.Context.Context, err) == exitInterrupted { // the error of an interrupted command is not printed
+		return errors.Join(err, shown, printLine(p.stderr, "carillon: %s", hint))
+	}
+	return errors.Join(fmt.Errorf("%w; %s", err, hint), shown)
 }
 
 // isAmbiguous reports whether the request may have taken effect despite err.
@@ -81,15 +84,14 @@ func isAmbiguous(c *call, err error) bool {
 	return code == exitUnavailable || code == exitInterrupted
 }
 
-// withRetryHint adds to err the flags that repeat the same request. It includes the resolved value of --before, because a
-// relative time would resolve differently on the next run.
-func withRetryHint(c *call, requestID string, err error) error {
+// resumeHint names the flags that repeat the same request. It includes the resolved value of --before, because a relative time
+// would resolve differently on the next run.
+func resumeHint(c *call, requestID string) string {
 	flags := shellWords("--request-id", requestID)
 	if c.IsSet("before") {
 		flags += " " + shellWords("--before", c.String("before"))
 	}
-	return fmt.Errorf("%w; the task may still be running on the server: repeat the command with %s to see its progress and finish it safely",
-		err, flags)
+	return "the task may still be running on the server: repeat the command with " + flags + " to see its progress and finish it safely"
 }
 
 // showTask prints a task's progress. A non-nil err with a task means that the wait ended while the task is still running.

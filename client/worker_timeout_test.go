@@ -1,0 +1,100 @@
+package client_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/client/clienttest"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+func readExecution(t *testing.T, c *client.Client, id string) *carillonv1.Execution {
+	t.Helper()
+	e, err := c.GetExecution(t.Context(), &carillonv1.GetExecutionRequest{Id: id})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return e
+}
+
+// The server's clock stands still, so only the worker's own timer can end the attempt.
+func TestWorkerEnforcesTheAttemptTimeout(t *testing.T) {
+	s := clienttest.Start(t)
+	id := create(t, s.Client(), client.Job{AttemptTimeout: time.Second})
+	s.Work(client.WorkerConfig{Queues: []string{"default"}}, func(ctx context.Context, e *client.Execution) ([]byte, error) {
+		deadline, _ := ctx.Deadline()
+		if e.AttemptTimeout != time.Second || !deadline.Equal(e.ReceivedTime.Add(time.Second)) || !e.Deadline().Equal(deadline) {
+			t.Errorf("timeout %s, context deadline %s, lease deadline %s", e.AttemptTimeout, deadline, e.Deadline())
+		}
+		<-ctx.Done()
+		if cause := context.Cause(ctx); !errors.Is(cause, client.ErrAttemptTimeout) {
+			t.Errorf("cause %v", cause)
+		}
+		return nil, client.NonRetryable(fmt.Errorf("query: %w", ctx.Err()))
+	})
+	s.Advance(time.Millisecond)
+	e := readExecution(t, s.Client(), id)
+	if e.GetState() != carillonv1.ExecutionState_EXECUTION_STATE_RETRYING || e.GetAttempts()[0].GetOutcome() != carillonv1.Outcome_OUTCOME_TIMED_OUT ||
+		e.GetError() != "attempt timed out after 1s: query: context deadline exceeded" {
+		t.Errorf("execution %v", e)
+	}
+}
+
+func TestHandlerLearnsOfATimeoutThatTheServerNoticedFirst(t *testing.T) {
+	s := clienttest.Start(t)
+	id := create(t, s.Client(), client.Job{AttemptTimeout: time.Hour, Lease: 2 * time.Hour})
+	s.Advance(time.Millisecond)
+	started, cause := make(chan *client.Execution, 1), make(chan error, 1)
+	defer work(t, s.Client(), client.WorkerConfig{Grace: -1}, func(ctx context.Context, e *client.Execution) ([]byte, error) {
+		started <- e
+		<-ctx.Done()
+		cause <- context.Cause(ctx)
+		return nil, ctx.Err()
+	})()
+	running, deadline := <-started, s.Now().Add(time.Hour)
+	if got := readExecution(t, s.Client(), id).GetAttemptDeadline().AsTime(); !got.Equal(deadline) {
+		t.Errorf("attempt deadline %s, want %s", got, deadline)
+	}
+	goal := &carillonv1.AdvanceClockRequest_To{To: timestamppb.New(deadline)}
+	if _, err := s.Client().AdvanceClock(t.Context(), &carillonv1.AdvanceClockRequest{Goal: goal}); err != nil {
+		t.Fatal(err)
+	}
+	if err := running.SetProgress([]byte("sends a heartbeat")); err != nil {
+		t.Fatal(err)
+	}
+	if err := <-cause; !errors.Is(err, client.ErrAttemptTimeout) {
+		t.Errorf("cause %v", err)
+	}
+	if e := readExecution(t, s.Client(), id); e.GetError() != "attempt timed out after 1h0m0s" || e.GetAttemptDeadline() != nil {
+		t.Errorf("execution %v", e)
+	}
+}
+
+func TestPrefetchedExecutionIsReleasedBeforeItTimesOut(t *testing.T) {
+	s := clienttest.Start(t)
+	create(t, s.Client(), client.Job{ID: "slow"})
+	s.Advance(time.Millisecond)
+	started := make(chan struct{})
+	defer work(t, s.Client(), client.WorkerConfig{Concurrency: 1, Prefetch: 1, Grace: -1}, func(ctx context.Context, _ *client.Execution) ([]byte, error) {
+		close(started)
+		<-ctx.Done()
+		return nil, ctx.Err()
+	})()
+	<-started
+	id := create(t, s.Client(), client.Job{ID: "waits", AttemptTimeout: time.Second})
+	s.Advance(time.Millisecond)
+	for range time.Tick(10 * time.Millisecond) {
+		if attempts := readExecution(t, s.Client(), id).GetAttempts(); len(attempts) > 0 && attempts[0].GetEndTime() != nil {
+			if got := attempts[0].GetOutcome(); got != carillonv1.Outcome_OUTCOME_RELEASED {
+				t.Errorf("outcome %s", got)
+			}
+			return
+		}
+	}
+}

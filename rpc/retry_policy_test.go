@@ -1,0 +1,48 @@
+package rpc
+
+import (
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// The first release stored and hashed an omitted max_delay as if it were one hour.
+func TestRetryOfACreateStoredWithTheOldMaxDelayGetsItsReceipt(t *testing.T) {
+	s := newScene(t, 1)
+	create := func(maxDelay *durationpb.Duration) *carillonv1.CreateJobResponse {
+		res := must(s.createJob(t.Context(), &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{
+			Id: "j", Retry: &carillonv1.RetryPolicy{FirstDelay: durationpb.New(6 * time.Hour), MaxDelay: maxDelay},
+		}}))
+		res.Warnings = nil
+		return res
+	}
+	if first, again := create(durationpb.New(time.Hour)), create(nil); !proto.Equal(first, again) {
+		t.Errorf("first receipt %v, then %v", first, again)
+	}
+}
+
+func TestTimeLimitsAreCheckedAtTheirEdges(t *testing.T) {
+	s := newScene(t, 1)
+	for _, c := range []struct {
+		timeout, elapsed time.Duration
+		valid            bool
+	}{
+		{minAttemptTimeout, minRetryElapsed, true},
+		{maxAttemptTimeout, maxRetryElapsed, true},
+		{minAttemptTimeout - time.Millisecond, minRetryElapsed, false},
+		{maxAttemptTimeout + time.Millisecond, minRetryElapsed, false},
+		{minAttemptTimeout, minRetryElapsed - time.Millisecond, false},
+		{minAttemptTimeout, maxRetryElapsed + time.Millisecond, false},
+	} {
+		_, err := s.createJob(t.Context(), &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{
+			AttemptTimeout: durationpb.New(c.timeout), Retry: &carillonv1.RetryPolicy{MaxElapsed: durationpb.New(c.elapsed)},
+		}})
+		if (err == nil) != c.valid {
+			t.Errorf("timeout %s, max_elapsed %s: %v", c.timeout, c.elapsed, err)
+		}
+	}
+}

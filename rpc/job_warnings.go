@@ -14,12 +14,9 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// inspectTimeout limits how long a read for a warning may delay the call.
-const inspectTimeout = time.Second
-
 // inspect reads a job's shard for the sake of a warning, and returns the zero value if that fails.
 func inspect[T any](ctx context.Context, shards shardClient, ref jobRef, stale bool, read func(fsm.Reader) T) T {
-	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
+	ctx, cancel := context.WithTimeout(ctx, warningReadTimeout)
 	defer cancel()
 	var found, none T
 	err := shards.View(ctx, shards.ShardOf(ref.tenant, ref.id), stale, func(r fsm.Reader) error {

@@ -1,0 +1,77 @@
+package cli
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/carillon-scheduler/carillon/client"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+func TestUpdateChangesOnlyWhatItsFlagsName(t *testing.T) {
+	s := startReal(t)
+	s.must(strings.Fields("jobs create --id j --every 1h --anchor 2020-01-01T00:07:00Z --start 2021-01-01T00:00:00Z --overlap skip " +
+		"--retry-delay 30s --retry-jitter 0 --label a-b=1 --label c=2")...)
+	get := func() *carillonv1.Job {
+		job, err := s.Client().GetJob(t.Context(), &carillonv1.GetJobRequest{Id: "j"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		job.Version, job.UpdateTime, job.NextTimes = 0, nil, nil
+		return job
+	}
+	want, minute := get(), durationpb.New(time.Minute)
+	for _, step := range []struct {
+		flags  string
+		change func()
+	}{
+		{"--max-attempts 10", func() { want.Retry.MaxAttempts = 10 }},
+		{"--retry-max-elapsed 1m", func() { want.Retry.MaxElapsed = minute }},
+		{"--clear retry.max-elapsed", func() { want.Retry.MaxElapsed = nil }},
+		{"--retry-delay 6h", func() {
+			want.Retry.FirstDelay, want.Retry.MaxDelay = durationpb.New(6*time.Hour), durationpb.New(6*time.Hour)
+		}},
+		{"--max-runs 50", func() { want.Schedule.GetEvery().MaxRuns = 50 }},
+		{"--attempt-timeout 1m --strict-overlap", func() { want.AttemptTimeout, want.StrictOverlap = minute, true }},
+		{"--strict-overlap=false", func() { want.StrictOverlap = false }},
+		{"--payload-json [1]", func() { want.Payload = []byte("[1]") }},
+		{"--clear labels.a-b", func() { delete(want.Labels, "a-b") }},
+	} {
+		if _, errs, code := s.run("", strings.Fields("jobs update j "+step.flags)...); code != exitOK || errs != "" {
+			t.Fatalf("%s: exit %d\n%s", step.flags, code, errs)
+		}
+		if step.change(); !proto.Equal(get(), want) {
+			t.Fatalf("%s: got %v, want %v", step.flags, get(), want)
+		}
+	}
+}
+
+func TestAWorkerReceivesAJobThatWasMovedWhileReady(t *testing.T) {
+	s := startReal(t)
+	s.must("jobs", "create", "--id", "once", "--queue", "typo", "--payload", "old")
+	s.must("jobs", "create", "--id", "hourly", "--queue", "typo", "--every", "1h", "--overlap", "skip", "--payload", "hourly")
+	s.Advance(90 * time.Minute)
+	s.must("jobs", "update", "once", "--queue", "mail")
+	s.must("jobs", "update", "once", "--payload", "new")
+	s.must("jobs", "update", "hourly", "--queue", "mail")
+	payloads := make(chan string, 10)
+	stop := s.Work(client.WorkerConfig{Queues: []string{"mail"}}, func(_ context.Context, e *client.Execution) ([]byte, error) {
+		payloads <- string(e.Payload)
+		return nil, nil
+	})
+	s.Advance(time.Second)
+	stop()
+	close(payloads)
+	got := map[string]int{}
+	for payload := range payloads {
+		got[payload]++
+	}
+	if len(got) != 2 || got["new"] != 1 || got["hourly"] != 1 {
+		t.Errorf("the worker got %v", got)
+	}
+}

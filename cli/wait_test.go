@@ -4,14 +4,20 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"connectrpc.com/connect"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
 // echoOrFail starts a worker that fails the jobs whose id begins with "bad", and returns the payload of the others.
@@ -134,5 +140,27 @@ func TestFailuresAreListedNewestFirstSinceATime(t *testing.T) {
 	}
 	if n != 2 {
 		t.Errorf("the client's pages have %d failures", n)
+	}
+}
+
+// A real server trims its events only after a day, so a handler stands in for it.
+func TestFailuresWarnThatOlderEventsWereTrimmed(t *testing.T) {
+	unsetenv(t, "CARILLON_TENANT")
+	knownFrom := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	server := httptest.NewUnstartedServer(connect.NewUnaryHandlerSimple(carillonv1connect.ActivityServiceListFailuresProcedure,
+		func(context.Context, *carillonv1.ListFailuresRequest) (*carillonv1.ListFailuresResponse, error) {
+			f := &carillonv1.Failure{Time: timestamppb.New(knownFrom.Add(time.Hour))}
+			return &carillonv1.ListFailuresResponse{Failures: []*carillonv1.Failure{f, f}, KnownFrom: timestamppb.New(knownFrom)}, nil
+		}))
+	server.Config.Protocols = new(http.Protocols)
+	server.Config.Protocols.SetUnencryptedHTTP2(true)
+	server.Start()
+	defer server.Close()
+	for limit, warns := range map[string]bool{"1": false, "2": true} {
+		var out, errs strings.Builder
+		code := Run(t.Context(), words("carillon executions failures --addr "+server.URL+" --limit "+limit), nil, &out, &errs)
+		if code != exitOK || strings.Contains(errs.String(), "before 2026-01-01T00:00:00Z may be missing") != warns {
+			t.Errorf("--limit %s: exit %d\n%s%s", limit, code, &out, &errs)
+		}
 	}
 }

@@ -92,6 +92,24 @@ func TestEachUnsuccessfulAttemptIsListedOnce(t *testing.T) {
 	}
 }
 
+func TestTimedOutAttemptsAreListedOnce(t *testing.T) {
+	s := newScene(t, 1)
+	s.claimOne(&carillonv1.JobSpec{Id: "a", AttemptTimeout: durationpb.New(time.Second), Retry: &carillonv1.RetryPolicy{MaxAttempts: 2}})
+	s.b.pass(20_000)
+	s.b.pass(20_000)
+	s.claimAll()
+	s.b.pass(20_000)
+	all, _ := s.allFailures(&carillonv1.ListFailuresRequest{PageSize: 1})
+	for i, f := range all {
+		if f.Outcome != carillonv1.Outcome_OUTCOME_TIMED_OUT || f.Attempt != uint32(2-i) || f.Error == "" {
+			t.Errorf("failure %d is %v", i, f)
+		}
+	}
+	if len(all) != 2 {
+		t.Errorf("the failures are %v", all)
+	}
+}
+
 func TestFailuresOfAllShardsArePagedNewestFirst(t *testing.T) {
 	s := newScene(t, 4)
 	for round := range 5 { // the failures of a round share a millisecond
@@ -211,6 +229,9 @@ func TestFailuresSayWhenEventsWereTrimmed(t *testing.T) {
 		s.wantFailures(&carillonv1.ListFailuresRequest{}, "new 1 FAILED_FINAL no")
 		if got := knownFrom(oldMS); got <= oldMS || got > s.b.now || knownFrom(0) != got || knownFrom(got) != 0 {
 			t.Errorf("a log trimmed after %d is known from %d", oldMS, got)
+		}
+		if s.b.shard(1).machine.Meta().Level >= fsm.JobFeaturesLevel && knownFrom(oldMS+1) != 0 {
+			t.Error("the time in which nothing happened is reported as trimmed")
 		}
 	}
 }

@@ -71,7 +71,7 @@ func TestHandlerLearnsOfATimeoutThatTheServerNoticedFirst(t *testing.T) {
 	if err := <-cause; !errors.Is(err, client.ErrAttemptTimeout) {
 		t.Errorf("cause %v", err)
 	}
-	if e := readExecution(t, s.Client(), id); e.GetError() != "attempt timed out after 1h0m0s" || e.GetAttemptDeadline() != nil {
+	if e := readExecution(t, s.Client(), id); e.GetError() != "attempt timed out after 1h" || e.GetAttemptDeadline() != nil {
 		t.Errorf("execution %v", e)
 	}
 }

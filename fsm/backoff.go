@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"fmt"
-	"time"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -51,7 +50,7 @@ func tooLateToRetry(e *storagev1.Execution, atMS int64) bool {
 // retryTimeError returns the error of an execution that it is too late to retry. Like
 // errorLeaseLost, it is stored in rows and must not change.
 func retryTimeError(e *storagev1.Execution, lastError string) string {
-	limit := time.Duration(e.Template.GetRetry().GetMaxElapsedMs()) * time.Millisecond
+	limit := durationText(e.Template.GetRetry().GetMaxElapsedMs())
 	message := fmt.Sprintf("no retry within retry.max_elapsed (%s)", limit)
 	if lastError != "" {
 		message += ": " + lastError

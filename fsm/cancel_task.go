@@ -28,15 +28,6 @@ type cancelTask struct {
 	changed bool
 }
 
-func loadCancelTasks(r Reader) (tasks cancelTasks) {
-	for _, t := range Tasks(r) {
-		if t.Kind == storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS && !t.Finished {
-			tasks.add(t)
-		}
-	}
-	return tasks
-}
-
 func (ts cancelTasks) index(id string) int {
 	i, _ := slices.BinarySearchFunc(ts, id, func(t *cancelTask, id string) int { return strings.Compare(t.Id, id) })
 	return i

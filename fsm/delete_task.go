@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"slices"
+
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -14,6 +16,12 @@ type jobDeleter struct {
 	*apply
 	task   *storagev1.Task
 	finder *finder
+}
+
+func (a *apply) stepDeleteJobs(t *storagev1.Task, limit int) {
+	if a.scanRows(t, limit, jobDeleter{a, t, newFinder(a.s, 0)}); t.Finished {
+		a.m.deletes = slices.DeleteFunc(a.m.deletes, func(cached *storagev1.Task) bool { return cached.Id == t.Id })
+	}
 }
 
 func (d jobDeleter) wants(key, value []byte) bool {

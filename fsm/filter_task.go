@@ -45,12 +45,36 @@ func (a *apply) startFilterTask(c *storagev1.StartTask) Result {
 		LastIncarnation: a.meta.Incarnation, CreatedMs: a.meta.ClockMs, UpdatedMs: a.meta.ClockMs,
 	}
 	t.Cursor = scanPrefix(t, scanOrder(t)[0])
-	if cancels {
-		a.m.cancels.add(t.CloneVT())
-	}
+	a.m.cacheFilterTask(t.CloneVT())
 	a.putTask(t)
 	a.effects.TasksStarted = true
 	return Result{Task: t}
+}
+
+func (m *Machine) loadFilterTasks(r Reader) {
+	for _, t := range Tasks(r) {
+		if !t.Finished {
+			m.cacheFilterTask(t)
+		}
+	}
+}
+
+func (m *Machine) cacheFilterTask(t *storagev1.Task) {
+	switch {
+	case t.Kind == storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS:
+		m.cancels.add(t)
+	case t.Kind == storagev1.TaskKind_TASK_KIND_DELETE_JOBS && !t.DryRun:
+		m.deletes = append(m.deletes, t)
+	}
+}
+
+// isTargeted reports whether an unfinished task cancels or deletes a one-shot job.
+func (m *Machine) isTargeted(tenant, jobID string, j *storagev1.Job) bool {
+	targets := func(t *storagev1.Task) bool {
+		f := t.Filter
+		return !t.DryRun && coversJob(t, tenant, jobID, j.Incarnation) && (f.Queue == "" || f.Queue == j.Queue) && matchesAll(f.Labels, j.Labels)
+	}
+	return slices.ContainsFunc(m.deletes, targets) || slices.ContainsFunc(m.cancels, func(t *cancelTask) bool { return targets(t.Task) })
 }
 
 func validFilterTask(c *storagev1.StartTask) *Refusal {

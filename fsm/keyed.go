@@ -149,9 +149,18 @@ func (a *apply) applyKey(c *storagev1.CreateJob) Item {
 	case c.UniqueKey != "" && !run.finished:
 		return keyedReceipt(jobID, j, storagev1.CreateOutcome_CREATE_OUTCOME_EXISTS)
 	case c.DebounceKey != "" && run.waiting:
-		return a.replaceWaiting(c, jobID)
+		// A replaced job keeps its incarnation, so a task that began earlier would remove
+		// the new definition if that matches its filter.
+		replaced := &storagev1.Job{Incarnation: j.Incarnation, Queue: j.Queue, Labels: c.Labels}
+		if !a.m.isTargeted(c.Tenant, jobID, replaced) {
+			return a.replaceWaiting(c, jobID)
+		}
+		if run.key, run.execution = a.waiting(c.Tenant, jobID, j); run.execution == nil {
+			run.key, run.execution = JobKey(c.Tenant, jobID), pausedOneShot(jobName{c.Tenant, jobID}, j)
+		}
+		return a.replaceByNewJob(c, j, &run)
 	case c.DebounceKey != "" && run.isDueUnstarted():
-		return a.replaceDue(c, j, &run)
+		return a.replaceByNewJob(c, j, &run)
 	}
 	return a.createNextOfKey(c)
 }
@@ -227,15 +236,15 @@ func (a *apply) replaceWaiting(c *storagev1.CreateJob, jobID string) Item {
 	return keyedReceipt(jobID, res.Job, storagev1.CreateOutcome_CREATE_OUTCOME_REPLACED)
 }
 
-// replaceDue replaces a job that has fired but not started. The scheduled time is part
-// of its execution's identity and can no longer change, so the execution is cancelled
-// and a new job takes over, together with the old one's pause.
-func (a *apply) replaceDue(c *storagev1.CreateJob, old *storagev1.Job, run *oneShotRun) Item {
+// replaceByNewJob replaces a job that has not started but cannot be updated. Usually it
+// has fired, and the scheduled time is part of its execution's identity. The execution is
+// cancelled and a new job takes over, together with the old one's pause.
+func (a *apply) replaceByNewJob(c *storagev1.CreateJob, old *storagev1.Job, run *oneShotRun) Item {
 	item := a.createNextOfKey(c)
 	if item.Refusal != nil {
 		return item
 	}
-	a.cancel(run.key, run.execution, "replaced by job "+item.JobID+", which has the same debounce key")
+	a.cancelUnfinished(run.key, run.execution, "replaced by job "+item.JobID+", which has the same debounce key")
 	if old.State == storagev1.JobState_JOB_STATE_PAUSED {
 		// This is refused only if the pause has just reached its end time.
 		a.updateJob(&storagev1.UpdateJob{

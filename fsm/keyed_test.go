@@ -83,3 +83,48 @@ func TestJobsWithSimilarIDsDoNotHoldAKey(t *testing.T) {
 		t.Errorf("with too many similar ids the refusal is %v", r)
 	}
 }
+
+func TestADebounceOutlivesATaskThatBeganBeforeIt(t *testing.T) {
+	for _, kind := range []storagev1.TaskKind{storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS, storagev1.TaskKind_TASK_KIND_DELETE_JOBS} {
+		s := newAuditShard(t, JobFeaturesLevel)
+		debounce := func(idempotencyKey string) Item {
+			c := uniqueCreates(1)
+			item := c.CreateJobs.Items[0]
+			item.UniqueKey, item.DebounceKey, item.IdempotencyKey = "", "k", idempotencyKey
+			return s.do(c).Items[0]
+		}
+		debounce("before")
+		s.do(&storagev1.Command{StartTask: &storagev1.StartTask{Id: "task", Kind: kind, Filter: &storagev1.Filter{Tenant: "t", Queue: "q"}}})
+		after := debounce("after")
+		for !s.do(&storagev1.Command{StepTask: &storagev1.StepTask{Id: "task", Limit: 100}}).Task.Finished {
+		}
+		if _, e := findWaiting(s.rows, "t", after.JobID, getJob(s.rows, JobKey("t", after.JobID))); e == nil || s.m.meta.Waiting != 1 {
+			t.Errorf("%s: the new job's execution is %v, and %d are waiting", kind, e, s.m.meta.Waiting)
+		}
+	}
+}
+
+// Deleting a tenant leaves no stop markers, so nothing would report the end of such a lease to the new job.
+func TestStrictOverlapIgnoresALeaseFromADeletedTenant(t *testing.T) {
+	s := newAuditShard(t, JobFeaturesLevel)
+	create := createWithID("j")
+	s.do(create)
+	s.nowMS += 1000
+	s.do(&storagev1.Command{Advance: &storagev1.Advance{Demand: []*storagev1.Demand{{ClaimId: "c", Worker: "w", Queues: []string{"q"}, Max: 1}}}})
+	s.do(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "t", Version: 1, Deleting: true}})
+	s.do(&storagev1.Command{StartTask: &storagev1.StartTask{
+		Id: "task", Kind: storagev1.TaskKind_TASK_KIND_DELETE_TENANT, Filter: &storagev1.Filter{Tenant: "t"},
+	}})
+	for !s.do(&storagev1.Command{StepTask: &storagev1.StepTask{Id: "task", Limit: 100}}).Task.Finished {
+	}
+	create = createWithID("j")
+	create.CreateJobs.Items[0].Schedule = &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: hourMS}}
+	results, _ := s.m.Apply(s.rows, s.index+1, &storagev1.Entry{Term: 1, StampMs: s.nowMS, Commands: []*storagev1.Command{
+		{PutTenant: &storagev1.TenantSettings{Name: "t", Version: 2}}, create, {UpdateJob: &storagev1.UpdateJob{
+			Tenant: "t", JobId: "j", Fields: []string{"overlap", "strict_overlap"}, Overlap: storagev1.Overlap_OVERLAP_SKIP, StrictOverlap: true,
+		}},
+	}})
+	if res := results[2]; res.Refusal != nil || s.m.meta.Leased != 1 || len(res.Job.LiveMs) > 0 {
+		t.Errorf("refusal %v, %d leases, job %v", res.Refusal, s.m.meta.Leased, res.Job)
+	}
+}

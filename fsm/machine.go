@@ -23,6 +23,9 @@ type Machine struct {
 	// have ended, most recently ended first.
 	releases []*storagev1.Task
 	cancels  cancelTasks
+	// deletes are the unfinished tasks that delete jobs, without dry runs. Their progress
+	// is not kept up to date.
+	deletes []*storagev1.Task
 
 	limited  limited
 	metering metering
@@ -69,7 +72,7 @@ func Open(shard uint32, r Reader) *Machine {
 	m.loadPermits(r)
 	m.loadUsage(r)
 	if m.meta.Level >= JobFeaturesLevel {
-		m.cancels = loadCancelTasks(r)
+		m.loadFilterTasks(r)
 	}
 	return m
 }
@@ -83,9 +86,8 @@ func (m *Machine) Meta() *storagev1.Meta { return m.meta }
 // row cannot be decoded and with [UnsupportedLevel] if the log needs a newer binary. e
 // must not be modified while the results are in use.
 func (m *Machine) Apply(s State, index uint64, e *storagev1.Entry) ([]Result, Effects) {
-	var moves *moveLog
-	if m.needsMoveLog(e) {
-		moves = &moveLog{State: s}
+	moves := m.newMoveLog(s, e)
+	if moves != nil {
 		s = moves
 	}
 	a := &apply{m: m, s: s, meta: m.meta, index: index, stamp: e.StampMs, resumedMS: e.ResumedMs}

@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"bytes"
-	"slices"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -12,13 +11,27 @@ import (
 type moveLog struct {
 	State
 	written, removed []row
+	// forDryRun is set if a dry run may need removed, which costs a read for each write.
+	forDryRun bool
 }
 
-// needsMoveLog reports whether a task that cancels executions may run during an entry.
-func (m *Machine) needsMoveLog(e *storagev1.Entry) bool {
-	return len(m.cancels) > 0 || slices.ContainsFunc(e.Commands, func(c *storagev1.Command) bool {
-		return c.GetStartTask().GetKind() == storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS
-	})
+// newMoveLog returns nil unless a task that cancels executions may run during an entry.
+func (m *Machine) newMoveLog(s State, e *storagev1.Entry) (l *moveLog) {
+	need := func(isDryRun bool) {
+		if l == nil {
+			l = &moveLog{State: s}
+		}
+		l.forDryRun = l.forDryRun || isDryRun
+	}
+	for _, t := range m.cancels {
+		need(t.DryRun)
+	}
+	for _, c := range e.Commands {
+		if c.GetStartTask().GetKind() == storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS {
+			need(c.StartTask.DryRun)
+		}
+	}
+	return l
 }
 
 func mayHoldUnfinished(key []byte) bool {
@@ -41,6 +54,9 @@ func (l *moveLog) Delete(key []byte) {
 }
 
 func (l *moveLog) recordOld(key []byte) {
+	if !l.forDryRun {
+		return
+	}
 	if value, ok := l.Get(key); ok {
 		l.removed = append(l.removed, row{bytes.Clone(key), bytes.Clone(value)})
 	}

@@ -238,7 +238,7 @@ func (a *apply) markPaused(tenant, jobID string, j *storagev1.Job) {
 func (a *apply) trackLive(j *storagev1.Job, keys [][]byte) {
 	for _, key := range keys {
 		_, e := readHint(a.s, key)
-		if e != nil && e.Incarnation < j.Incarnation && key[0] == KindLeased && isStrict(j) {
+		if e != nil && key[0] == KindLeased && isStrict(j) && a.m.stopOf(e) == storagev1.JobState_JOB_STATE_DELETED {
 			a.trackPredecessor(j, e)
 		}
 		if e == nil || e.Incarnation != j.Incarnation || !overlapCovers(j, e.Kind) || e.Blocks {

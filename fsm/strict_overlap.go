@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"bytes"
 	"slices"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -50,11 +51,14 @@ func (a *apply) adoptPredecessors(tenant, jobID string, j *storagev1.Job) *Refus
 
 // predecessors returns the keys of the leases of a job's earlier incarnations.
 func (f *finder) predecessors(tenant, jobID string, incarnation uint64) (keys [][]byte) {
-	f.leases(func(key []byte, e *storagev1.Execution) bool {
-		if e.Tenant == tenant && e.JobId == jobID && e.Incarnation < incarnation {
-			keys = append(keys, key)
+	f.r.Scan([]byte{KindLeased}, []byte{KindLeased + 1}, func(key, value []byte) bool {
+		// Decoding every lease of a busy shard would stall it.
+		if id, _ := fieldBytes(value, executionJobID); string(id) == jobID {
+			if e := decodeExecution(key, value); e.Tenant == tenant && e.Incarnation < incarnation {
+				keys = append(keys, bytes.Clone(key))
+			}
 		}
-		return true
+		return f.spend()
 	})
 	return keys
 }

@@ -117,7 +117,7 @@ func (a *apply) stepTask(c *storagev1.StepTask) Result {
 	case storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS:
 		t = a.stepCancel(t.Id, limit)
 	case storagev1.TaskKind_TASK_KIND_DELETE_JOBS:
-		a.scanRows(t, limit, jobDeleter{a, t, newFinder(a.s, 0)})
+		a.stepDeleteJobs(t, limit)
 	case storagev1.TaskKind_TASK_KIND_BACKFILL:
 		more = a.stepBackfill(t, c, limit)
 	default:

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"strings"
-	"time"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -111,9 +110,24 @@ func (a *apply) reportsTimeout(e *storagev1.Execution, c *storagev1.Completion) 
 // details in its worker's error, if any.
 func timeoutError(e *storagev1.Execution, reported string) string {
 	limit := cmp.Or(e.Template.GetAttemptTimeoutMs(), max(e.AttemptDeadlineMs-e.LeasedMs, 0))
-	message := fmt.Sprintf("%s after %s", errorTimedOut, time.Duration(limit)*time.Millisecond)
+	message := fmt.Sprintf("%s after %s", errorTimedOut, durationText(limit))
 	if detail := strings.TrimLeft(strings.TrimPrefix(reported, errorTimedOut), ": "); detail != "" {
 		message += ": " + detail
 	}
 	return clip(message)
+}
+
+// durationText formats a positive number of milliseconds, such as 1h30m or 1s500ms. The
+// text is stored in rows and must not change.
+func durationText(ms int64) (text string) {
+	for _, unit := range [...]struct {
+		name string
+		ms   int64
+	}{{"d", dayMS}, {"h", 3_600_000}, {"m", 60_000}, {"s", 1000}, {"ms", 1}} {
+		if ms >= unit.ms {
+			text += fmt.Sprint(ms/unit.ms, unit.name)
+			ms %= unit.ms
+		}
+	}
+	return text
 }

@@ -196,7 +196,7 @@ func (Repeat) EnumDescriptor() ([]byte, []int) {
 
 // Overlap is the concurrency policy of a recurring job. It applies when an occurrence falls due while an earlier one is
 // still ready, running or waiting for a retry. Triggered executions and requeued dead letters neither block others nor
-// are blocked.
+// are blocked; for triggers, see JobSpec.strict_overlap.
 type Overlap int32
 
 const (
@@ -872,7 +872,7 @@ type RetryPolicy struct {
 	FirstDelay *durationpb.Duration `protobuf:"bytes,2,opt,name=first_delay,json=firstDelay,proto3" json:"first_delay,omitempty"`
 	// The backoff multiplier in thousandths, from 1000 (constant delay) to 10000. Default: 2000, which doubles the delay.
 	FactorThousandths uint32 `protobuf:"varint,3,opt,name=factor_thousandths,json=factorThousandths,proto3" json:"factor_thousandths,omitempty"`
-	// The upper limit on the delay, at most 7 days. Default: 1 h.
+	// The upper limit on the delay, at most 7 days. Default: 1 h or first_delay, whichever is longer.
 	MaxDelay *durationpb.Duration `protobuf:"bytes,4,opt,name=max_delay,json=maxDelay,proto3" json:"max_delay,omitempty"`
 	// The jitter in thousandths of the delay, 0 to 1000. Default: 100, or 10 %. It is deterministic, derived from the
 	// execution's id and the attempt number.
@@ -1886,11 +1886,12 @@ func (x *FireTime) GetLocal() string {
 }
 
 // JobPatch holds the new values for an update. A field is changed if update_mask names it or, when update_mask is
-// empty, if it is present here. Messages (schedule, retry) and maps (labels, headers) are replaced as a whole. An empty
-// map counts as absent, so name it in update_mask to clear it. The limits are those of JobSpec.
+// empty, if it is present here. Messages (schedule, retry) and maps (labels, headers) are replaced as a whole, unless
+// update_mask names a part of them. An empty map counts as absent, so name it in update_mask to clear it. The
+// limits are those of JobSpec.
 type JobPatch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The new queue. Like all fields here, it applies only to future occurrences.
+	// The new queue. Executions that have not started move to it.
 	Queue *string `protobuf:"bytes,1,opt,name=queue,proto3,oneof" json:"queue,omitempty"`
 	// The new schedule. Rescheduling a one-shot job that has already fired fails with failed_precondition.
 	Schedule *Schedule `protobuf:"bytes,2,opt,name=schedule,proto3" json:"schedule,omitempty"`

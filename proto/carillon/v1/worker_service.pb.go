@@ -983,7 +983,8 @@ func (x *Succeeded) GetResultJson() string {
 // Failed ends the attempt with an error. The execution is retried under its retry policy, or becomes a dead letter.
 type Failed struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A human-readable error message. It is truncated to 4,096 bytes.
+	// A human-readable error message. It is truncated to 4,096 bytes. If the lease has an attempt timeout, a message that
+	// begins with "attempt timed out" records the attempt as timed out.
 	Error string `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
 	// Do not retry: make the execution a dead letter immediately.
 	NonRetryable bool `protobuf:"varint,2,opt,name=non_retryable,json=nonRetryable,proto3" json:"non_retryable,omitempty"`

@@ -1468,7 +1468,7 @@ type Job struct {
 	// CreateJob.key_hash of the request that created it.
 	CreateKey uint64 `protobuf:"varint,19,opt,name=create_key,json=createKey,proto3" json:"create_key,omitempty"`
 	// A one-shot job's flow (queue, priority and fairness key), which locates its ready execution when this row has no
-	// template. It can change only before the execution is due.
+	// template. It changes together with the execution's template.
 	Queue       string  `protobuf:"bytes,20,opt,name=queue,proto3" json:"queue,omitempty"`
 	Priority    uint32  `protobuf:"varint,21,opt,name=priority,proto3" json:"priority,omitempty"`
 	FairnessKey string  `protobuf:"bytes,22,opt,name=fairness_key,json=fairnessKey,proto3" json:"fairness_key,omitempty"`
@@ -1485,7 +1485,8 @@ type Job struct {
 	TimerMs int64 `protobuf:"varint,28,opt,name=timer_ms,json=timerMs,proto3" json:"timer_ms,omitempty"`
 	// State for the overlap policy. live_ms holds the nominal times of the executions that block the next one. queued_ms
 	// holds those of the occurrences waiting for them, which become executions when they start. queued_late_ms is the
-	// subset of queued_ms that was missed.
+	// subset of queued_ms that was missed. With strict_overlap, live_ms also lists triggered executions, and the negated
+	// fencing numbers of a deleted job's leases.
 	LiveMs       []int64 `protobuf:"varint,29,rep,packed,name=live_ms,json=liveMs,proto3" json:"live_ms,omitempty"`
 	QueuedMs     []int64 `protobuf:"varint,30,rep,packed,name=queued_ms,json=queuedMs,proto3" json:"queued_ms,omitempty"`
 	QueuedLateMs []int64 `protobuf:"varint,34,rep,packed,name=queued_late_ms,json=queuedLateMs,proto3" json:"queued_late_ms,omitempty"`

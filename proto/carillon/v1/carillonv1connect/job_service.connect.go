@@ -128,7 +128,8 @@ type JobServiceClient interface {
 	// remains for at least 24 h. It fails with not_found or aborted. In REST, the response body is the job.
 	DeleteJob(context.Context, *connect.Request[v1.DeleteJobRequest]) (*connect.Response[v1.DeleteJobResponse], error)
 	// TriggerJob runs a job now by creating one extra execution. It does not affect the schedule, and also works for a
-	// paused or exhausted job. It fails with not_found.
+	// paused or exhausted job. It fails with not_found, or with failed_precondition if the job has strict_overlap and an
+	// active execution.
 	TriggerJob(context.Context, *connect.Request[v1.TriggerJobRequest]) (*connect.Response[v1.TriggerJobResponse], error)
 	// GetJobHistory returns a job's retained history in pages: executions with their attempts, ranges of occurrences that
 	// did not run, and completions that arrived too late. It fails with not_found if neither the job nor any history of
@@ -413,7 +414,8 @@ type JobServiceHandler interface {
 	// remains for at least 24 h. It fails with not_found or aborted. In REST, the response body is the job.
 	DeleteJob(context.Context, *connect.Request[v1.DeleteJobRequest]) (*connect.Response[v1.DeleteJobResponse], error)
 	// TriggerJob runs a job now by creating one extra execution. It does not affect the schedule, and also works for a
-	// paused or exhausted job. It fails with not_found.
+	// paused or exhausted job. It fails with not_found, or with failed_precondition if the job has strict_overlap and an
+	// active execution.
 	TriggerJob(context.Context, *connect.Request[v1.TriggerJobRequest]) (*connect.Response[v1.TriggerJobResponse], error)
 	// GetJobHistory returns a job's retained history in pages: executions with their attempts, ranges of occurrences that
 	// did not run, and completions that arrived too late. It fails with not_found if neither the job nor any history of

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/access"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -164,6 +165,9 @@ func (s *backlogService) runFilterTask(
 	}
 	task := taskOf(progress)
 	task.Id = id
+	if !callOf(ctx).mayRead(filter.Tenant, access.All) {
+		task.SeenCount = task.DoneCount // it also counts the matching ids in other queues
+	}
 	return task, nil
 }
 

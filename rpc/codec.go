@@ -61,6 +61,9 @@ func (jsonCodec) Unmarshal(data []byte, message any) error {
 
 // decodeREST is decodeJSON for a REST body, which may also use the forms of package userinput and begin with a byte order mark.
 func decodeREST(data []byte, m proto.Message) (field, text string) {
+	if err := boundObjects(data); err != nil {
+		return "", err.Error()
+	}
 	doc, err := userinput.Canonical(bytes.TrimPrefix(data, []byte("\uFEFF")), m.ProtoReflect().Descriptor())
 	if err != nil {
 		return err.Path, err.Err.Error()

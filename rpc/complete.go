@@ -30,6 +30,7 @@ func (s *workerService) complete(ctx context.Context, req *carillonv1.CompleteRe
 		return nil, err
 	}
 	call, now := callOf(ctx), s.clock.NowMS()
+	s.roster.Seen(req.Worker, now)
 	all := make([]completion, len(req.Items))
 	for i, item := range req.Items {
 		all[i].read(s, call, "execution_id", item.GetExecutionId(), item, req.Worker, now)
@@ -55,6 +56,7 @@ func (s *workerService) completeExecution(
 	if v.optionalName("worker", req.Worker); len(v.list) > 0 {
 		return nil, v.err()
 	}
+	s.roster.Seen(req.Worker, s.clock.NowMS())
 	all := make([]completion, 1)
 	all[0].read(s, callOf(ctx), "id", req.Id, req, req.Worker, s.clock.NowMS())
 	s.proposeCompletions(ctx, all)

@@ -125,11 +125,15 @@ func (v *violations) intervalOfCron(cal *schedule.Calendar, c *carillonv1.Cron, 
 // everyToCron maps the fields of an interval schedule to those of the cron schedule that it was translated from.
 var everyToCron = strings.NewReplacer("every.interval", "cron.lines[0]", "every.", "cron.")
 
-// readableLines returns stored cron expressions in the form in which responses show them.
+// readableLines returns stored cron expressions in the form in which responses show them. Only those with a step in the days of
+// the week are rewritten, because nobody recognizes */6 as SAT,SUN. Programs may compare the others with what they sent.
 func readableLines(stored []string) []string {
 	lines := stored
 	for i, line := range stored {
-		lines = withElement(lines, i, cron.Readable(line))
+		fields := strings.Fields(line)
+		if weekdays := min(len(fields), 6) - 1; weekdays > 0 && strings.Contains(fields[weekdays], "/") {
+			lines = withElement(lines, i, cron.Readable(line))
+		}
 	}
 	return lines
 }

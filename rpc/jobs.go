@@ -64,18 +64,10 @@ func stoppedBy(stops *fsm.Stops, view *fsm.JobView) []string {
 
 func lastRunOf(call *call, cal *schedule.Calendar, r fsm.Reader, view *fsm.JobView) *carillonv1.LastRun {
 	last, removed := fsm.LastRun(r, view)
-	switch {
-	case removed:
-		return &carillonv1.LastRun{Removed: true}
-	case last == nil:
-		return nil
+	if last != nil {
+		call.noteQueue(fsm.ExecutionID(last), last.Template.GetQueue())
 	}
-	e := executionOf(last, fsm.ExecutionID(last), false)
-	call.noteQueue(e.Id, e.Queue)
-	return &carillonv1.LastRun{
-		Time: e.NominalTime, Local: localOf(zoneOf(cal, view.Job.Schedule), last.NominalMs), State: e.State, Verdict: verdictOfExecution(last),
-		ExecutionId: e.Id, StartTime: e.StartTime, FinishTime: e.FinishTime, Error: e.Error,
-	}
+	return describeLastRun(cal, view, last, removed)
 }
 
 // jobUpdate is an update in API form whose mask has been resolved.

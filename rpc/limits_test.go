@@ -408,6 +408,11 @@ func limitEdges() map[string][]edge {
 				claimOf(func(r *carillonv1.ClaimRequest) { r.Lease = durationpb.New(25 * time.Hour) }))),
 		"start_deadline": spanEdges("job.start_deadline", time.Millisecond, year,
 			func(j spec, d *durationpb.Duration) { j.StartDeadline = d }),
+		"attempt_timeout": spanEdges("job.attempt_timeout", time.Second, 30*24*time.Hour,
+			func(j spec, d *durationpb.Duration) { j.AttemptTimeout = d }),
+		"max_elapsed": spanEdges("job.retry.max_elapsed", time.Second, year,
+			func(j spec, d *durationpb.Duration) { j.Retry = &carillonv1.RetryPolicy{MaxElapsed: d} }),
+		"job_key":   {jobEdge("job.unique_key", chars(128), chars(129), func(j spec, s string) { j.UniqueKey = s })},
 		"retention": spanEdges("job.retention", time.Hour, year, func(j spec, d *durationpb.Duration) { j.Retention = d }),
 		"shares": {
 			callEdge("queue.priority_shares.weights", (*testServer).createQueue, sharing(&carillonv1.PriorityShares{Weights: weights(1000)}),
@@ -447,6 +452,8 @@ func limitEdges() map[string][]edge {
 		},
 		// The transport's, tested in transport_test.go, intake_test.go and turns_test.go, and package manifest's.
 		"batch_bytes": nil, "inflight_bytes": nil, "refused_bytes": nil, "turns": nil, "parts": nil, "apply_file": nil,
+		// Tested with the calls that they apply to, in package fsm and in package roster.
+		"waiters": nil, "mask_paths": nil, "cancel_tasks": nil, "listed_workers": nil, "view_pages": nil,
 		// Tested in gzip_test.go and package httpserver.
 		"other_bytes": nil, "request_headers": nil, "slow_body": nil, "unread_answer": nil,
 		"claim_bytes": {callEdge("max_bytes", (*testServer).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.MaxBytes = 32 << 20 }),

@@ -19,6 +19,11 @@ func (s *jobService) putJob(ctx context.Context, req *carillonv1.PutJobRequest) 
 		return nil, err
 	}
 	ref := jobRef{put.Job.Tenant, put.Job.JobId}
+	if req.Job.Schedule == nil {
+		if err := s.checkMayRunNow(ctx, ref); err != nil {
+			return nil, err
+		}
+	}
 	if req.ValidateOnly {
 		s.takeQuota(ctx, put.Job, quotaTimeout)(false)
 		return s.planPut(ctx, ref, put, now)
@@ -53,6 +58,25 @@ func (s *jobService) putJob(ctx context.Context, req *carillonv1.PutJobRequest) 
 		s.warnOfLeftBehind(ctx, ref)
 	}
 	return &carillonv1.PutJobResponse{Job: job, Outcome: putOutcomes[result.Put]}, nil
+}
+
+// checkMayRunNow refuses a put without a schedule if the job is scheduled for later. The schedule was then probably forgotten,
+// and running the job early cannot be undone.
+func (s *jobService) checkMayRunNow(ctx context.Context, ref jobRef) error {
+	var j *storagev1.Job
+	err := s.shards.View(ctx, s.shards.ShardOf(ref.tenant, ref.id), false, func(r fsm.Reader) error {
+		j = fsm.ReadJob(r, ref.tenant, ref.id)
+		return nil
+	})
+	if err != nil || j == nil || j.State == storagev1.JobState_JOB_STATE_DELETED {
+		return err
+	}
+	// The margin lets a put be repeated at a node whose clock is slightly behind.
+	const marginMS = 1000
+	if at := j.Schedule.GetAtMs(); at == 0 || at > s.clock.NowMS()+marginMS {
+		return invalidField(pathSchedule, "is required, because the job is recurring or scheduled for later; give a delay of 0s to run a one-shot job now")
+	}
+	return nil
 }
 
 // queueBeforePut returns the queue of the recurring job that a put replaces, or "" if it is not known. A stale read is enough,

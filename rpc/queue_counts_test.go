@@ -47,8 +47,8 @@ func (s *scene) startInQueue(queue, prefix string, n int) (leases []*carillonv1.
 }
 
 var (
-	failForAnHour = &carillonv1.Failed{Error: "try later", RetryAfter: durationpb.New(time.Hour)}
-	failPermanently   = &carillonv1.Failed{Error: "hopeless", NonRetryable: true}
+	failForAnHour   = &carillonv1.Failed{Error: "try later", RetryAfter: durationpb.New(time.Hour)}
+	failPermanently = &carillonv1.Failed{Error: "hopeless", NonRetryable: true}
 )
 
 func (s *scene) finishAll(leases []*carillonv1.Lease, outcome any) {

@@ -253,6 +253,7 @@ func TestWaitersShareOneReaderThatStopsWithThem(t *testing.T) {
 		}
 		lease := s.claimOne(&carillonv1.JobSpec{Id: "a"})
 		last := s.waitForJob("a")
+		s.wantWaiting(others...) // by now each has read its state, and perhaps been woken by the creation of its own job
 		s.watched.views.Store(0)
 		must(s.finish(s.claimOne(&carillonv1.JobSpec{Id: "unrelated"}), &carillonv1.Succeeded{}))
 		s.wantWaiting(others...)

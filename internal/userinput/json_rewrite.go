@@ -48,10 +48,14 @@ func (r *rewriter) object(start int, message protoreflect.MessageDescriptor) *Fi
 			return &FieldError{Path: ZoneKey, Err: err}
 		}
 	}
-	previousEnd := 0
+	previousEnd, seen := 0, uint64(0) // seen has a bit for each field's index
 	for m := range members(r.data, start) {
 		key, _ := unquote(r.raw(m.key))
 		if field := fieldNamed(message, key); field != nil {
+			if seen>>field.Index()&1 != 0 {
+				break // protojson refuses a repeated field, and rewriting each repetition could multiply the zone
+			}
+			seen |= 1 << field.Index()
 			if err := r.field(m.value, field, zone); err != nil {
 				return err.within(string(field.Name()))
 			}

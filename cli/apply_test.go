@@ -144,6 +144,9 @@ func TestJobHasTheFieldsOfItsSpec(t *testing.T) {
 	spec, job := (&carillonv1.JobSpec{}).ProtoReflect().Descriptor().Fields(), (&carillonv1.Job{}).ProtoReflect().Descriptor().Fields()
 	for i := range spec.Len() {
 		field := spec.Get(i)
+		if field.Name() == "tag_id" { // it only changes the id
+			continue
+		}
 		same := job.ByNumber(field.Number())
 		if same == nil || same.Name() != field.Name() || same.Kind() != field.Kind() || same.Cardinality() != field.Cardinality() {
 			t.Errorf("%s is %v in a job", field.Name(), same)

@@ -110,6 +110,7 @@ func (p *program) app() *cli.App {
 	app.Action = group(app.Name)
 	app.OnUsageError = onUsageError
 	prepare(app.Name, app.Commands)
+	p.warnOfLabelLists(app.Commands)
 	return app
 }
 
@@ -183,6 +184,8 @@ type call struct {
 	client *client.Client
 	print  *printer
 	tenant string
+	// warn prints a warning about one of many items, limited like those from the server.
+	warn func(client.Warning)
 }
 
 // clientCommand completes c as a command that calls a server. It adds the connection flags, checks the arguments against
@@ -209,7 +212,7 @@ func (p *program) clientCommand(c cli.Command, action func(context.Context, *cal
 		}
 		timed, cancel := context.WithTimeout(ctx.Context, ctx.Duration("timeout"))
 		defer cancel()
-		call := &call{Context: ctx, client: api, print: print, tenant: server.Tenant}
+		call := &call{Context: ctx, client: api, print: print, tenant: server.Tenant, warn: p.warningPrinter()}
 		if err = resolveRelativeTimes(timed, call); err == nil {
 			err = withFlagNames(ctx.Command, action(timed, call))
 		}

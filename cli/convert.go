@@ -39,8 +39,8 @@ func (p *program) convertCommands() []*cli.Command {
 }
 
 var convertExamples = map[string]string{
-	"carillon convert": `# Convert your crontab, review the result, and apply it.
-		carillon convert --zone Europe/Berlin <(crontab -l) > jobs.yaml
+	"carillon convert": `# Convert the system crontab, and see what applying the result would do.
+		carillon convert --zone Europe/Berlin /etc/crontab > jobs.yaml
 		carillon apply -f jobs.yaml --dry-run
 		# Convert a table of Quartz schedules.
 		carillon convert --dialect quartz triggers.csv > jobs.yaml`,

@@ -31,7 +31,7 @@ func TestConvertedFilesApplyToAServer(t *testing.T) {
 			[]string{"crontab.txt:2: MAILTO is not carried over", "crontab.txt:3: no time zone", "carillon work --queue crontab"},
 		},
 		"cronjob.yaml": {[]string{"id: nightly", "zone: Europe/Berlin", "overlap: skip", "image: example/backup"}, []string{"cronjob.yaml:13: "}},
-		"jobs.csv":     {[]string{"id: nightly", "id: weekly", "queue: mail", "0 8 * * MON"}, []string{"carillon work --queue mail"}},
+		"jobs.csv":     {[]string{"id: nightly", "id: weekly", "queue: mail", "0 8 * * 1"}, []string{"carillon work --queue mail"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := startReal(t)
@@ -102,4 +102,18 @@ func TestWeekendsAreShownAndExportedByName(t *testing.T) {
 	if out, errs, code := s.run(exported, "apply", "-f", "-", "--dry-run", "--exit-code"); code != exitOK {
 		t.Errorf("applying the export would change the job: exit %d\n%s%s", code, out, errs)
 	}
+}
+
+func TestAZonePrefixReplacesTheStoredZone(t *testing.T) {
+	s := startReal(t)
+	s.must("jobs", "create", "--id", "j", "--cron", "@daily")
+	requireParts(t, s.must("jobs", "update", "j", "--cron", "CRON_TZ=Asia/Tokyo 0 9 * * *"), "Asia/Tokyo")
+}
+
+func TestExportWarnsOfAPausedJob(t *testing.T) {
+	s := startReal(t)
+	s.must("jobs", "create", "--id", "j", "--cron", "@daily")
+	s.must("jobs", "pause", "j")
+	_, warnings, _ := s.run("", "jobs", "export")
+	requireParts(t, warnings, "job j is paused")
 }

@@ -60,7 +60,13 @@ var generalExamples = map[string]string{
 	"carillon jobs create": `# Send a reminder in 90 minutes.
 		carillon jobs create --in 90m --queue mail --payload 'Your trial ends today'
 		# Run at 02:30 Berlin time on weekdays.
-		carillon jobs create --id report --cron '30 2 * * MON-FRI' --zone Europe/Berlin`,
+		carillon jobs create --id report --cron '30 2 * * MON-FRI' --zone Europe/Berlin
+		# Enqueue a sync now, unless one is already waiting or running.
+		carillon jobs create --unique-key sync-42
+		# Rebuild an index 30 seconds after the last of a burst of edits.
+		carillon jobs create --debounce-key index-42 --in 30s
+		# Enqueue a job and wait for its result.
+		carillon jobs create --queue sums --payload-json '{"numbers": [1, 2]}' --wait`,
 	"carillon jobs get": `# Show a job and its next fire times as JSON.
 		carillon jobs get report -o json`,
 	"carillon jobs list": `# List the billing team's paused jobs.
@@ -75,8 +81,6 @@ var generalExamples = map[string]string{
 		carillon jobs pause report --until 2h --resume none --reason 'database migration'`,
 	"carillon jobs resume": `# Resume and run only the latest missed occurrence.
 		carillon jobs resume report --rule latest`,
-	"carillon jobs delete": `# Delete a job, but only if it is still at version 3.
-		carillon jobs delete report --expected-version 3`,
 	"carillon jobs trigger": `# Run a job now; repeating the command does not run it twice.
 		carillon jobs trigger report --idempotency-key release-42`,
 	"carillon jobs history": `# Show up to 20 entries of a job's history.
@@ -105,8 +109,6 @@ var generalExamples = map[string]string{
 		carillon executions get "$EXECUTION_ID"`,
 	"carillon executions list": `# List the executions in the mail queue that are waiting for a retry.
 		carillon executions list --queue mail --state retrying`,
-	"carillon executions cancel": `# Cancel an execution; 'executions list' prints the IDs.
-		carillon executions cancel "$EXECUTION_ID" --reason 'order withdrawn'`,
 	"carillon dead-letters": `# Review the mail queue's dead letters, then retry them.
 		carillon dead-letters list --queue mail
 		carillon dead-letters requeue --queue mail`,

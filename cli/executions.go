@@ -14,7 +14,7 @@ import (
 
 func (p *program) executionsCommand() *cli.Command {
 	return &cli.Command{
-		Name: "executions", Usage: "Inspect and cancel executions",
+		Name: "executions", Usage: "Inspect, retry and cancel executions",
 		Description: "An execution is one run of a job, including its retries.",
 		Subcommands: slices.Concat([]*cli.Command{
 			p.clientCommand(cli.Command{Name: "get", Usage: "Show an execution and its attempts", ArgsUsage: "ID"}, p.getExecution),

@@ -130,6 +130,10 @@ func export(ctx context.Context, c *call, w *manifest.Writer, ids []string) erro
 		if job == nil {
 			continue
 		}
+		if job.GetState() == carillonv1.JobState_JOB_STATE_PAUSED {
+			c.warn(client.Warning{Code: "paused_job_exported", Message: "job " + job.GetId() + " is paused, which a job file cannot say; " +
+				"a job that is created from this file will be active"})
+		}
 		out := manifest.Job{Spec: specIn(job)}
 		if c.Bool("versions") {
 			out.Version = job.GetVersion()

@@ -119,7 +119,7 @@ func inputForms() []inputForm {
 		},
 		{
 			"--cron '0 15 10 ? * 2-6' --cron-dialect quartz", `"schedule":{"cron":{"lines":["0 15 10 ? * 2-6"],"dialect":"quartz"}}`,
-			`"schedule":{"cron":{"lines":["15 10 * * MON-FRI"]}}`, "",
+			`"schedule":{"cron":{"lines":["15 10 * * 1-5"]}}`, "",
 		},
 	}
 }

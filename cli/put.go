@@ -27,9 +27,6 @@ func (p *program) putJob(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	if spec.GetSchedule() == nil {
-		return usage(c.Context, "a schedule is required: use --at, --in, --every or --cron")
-	}
 	res, err := c.client.PutJob(ctx, &carillonv1.PutJobRequest{
 		Id: c.Args().First(), Tenant: c.tenant, Job: spec, ExpectedVersion: c.Uint64("expected-version"),
 		MustNotExist: c.Bool("must-not-exist"), IdempotencyKey: c.String("idempotency-key"),

@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/carillon-scheduler/carillon/cron"
 	"github.com/carillon-scheduler/carillon/internal/userinput"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -130,6 +131,12 @@ func kindOf(c *cli.Context, was *carillonv1.Schedule) string {
 	return ""
 }
 
+// namesZone reports whether a cron expression begins with its own time zone.
+func namesZone(line string) bool {
+	translated, err := cron.Translate(line, cron.DialectUnspecified)
+	return err == nil && translated.Zone != ""
+}
+
 // keep copies into s the fields of was whose flags are not set, provided that both schedules are of the same kind.
 func keep(c *cli.Context, s, was *carillonv1.Schedule) {
 	unset := func(flag string, fill func()) {
@@ -147,7 +154,9 @@ func keep(c *cli.Context, s, was *carillonv1.Schedule) {
 	case x != nil && was.GetCron() != nil:
 		old := was.GetCron()
 		unset("cron", func() { x.Lines = old.Lines })
-		unset("zone", func() { x.Zone = old.Zone })
+		if !slices.ContainsFunc(x.Lines, namesZone) {
+			unset("zone", func() { x.Zone = old.Zone })
+		}
 		unset("gap", func() { x.Gap = old.Gap })
 		unset("repeat", func() { x.Repeat = old.Repeat })
 		unset("start", func() { x.Start = old.Start })

@@ -61,7 +61,7 @@ func specFlags() []cli.Flag {
 			Name: "retry-delay", Category: failure, Usage: "Backoff `DURATION` before the first retry (default: 1s)",
 		},
 		&cli.Float64Flag{Name: "retry-factor", Category: failure, Usage: "`FACTOR` by which the backoff grows after each attempt", DefaultText: "2"},
-		&cli.StringFlag{Name: "retry-max-delay", Category: failure, Usage: "Maximum backoff `DURATION` between attempts (default: 1h)"},
+		&cli.StringFlag{Name: "retry-max-delay", Category: failure, Usage: "Maximum backoff `DURATION` between attempts (default: 1h, or --retry-delay if that is longer)"},
 		&cli.Float64Flag{Name: "retry-jitter", Category: failure, Usage: "`FRACTION` of the backoff that is randomized", DefaultText: "0.1"},
 	})
 }

@@ -176,3 +176,21 @@ func FuzzConvert(f *testing.F) {
 		}
 	})
 }
+
+func TestCommandsRunInTheCrontabsHome(t *testing.T) {
+	r := mustConvert(t, "0 2 * * * pwd\nHOME=/srv/app\n0 3 * * * ls\n", Options{})
+	if before, after := string(r.Jobs[0].Payload), string(r.Jobs[1].Payload); before != "pwd" || !strings.HasSuffix(after, "cd \"$HOME\" || exit\nls") {
+		t.Errorf("the scripts are %q and %q", before, after)
+	}
+}
+
+func TestIDsThatDependOnTheOrderAreListed(t *testing.T) {
+	wantNotes(t, mustConvert(t, "0 9 * * * /x\n0 17 * * * /x\n", Options{}), map[int]string{2: "depends on the order"})
+}
+
+func TestCellsThatAreNotTakenAsWrittenAreListed(t *testing.T) {
+	r := mustConvert(t, "id,at,zone,payload\na,2047-01-05T09:00:00Z,Europe/Berlin,x\nb,2047-01-05 09:00,UTC,\" x\"\n", Options{})
+	if wantNotes(t, r, map[int]string{2: "offset", 3: "white space"}); len(r.Jobs) != 1 {
+		t.Errorf("jobs: %v", r.Jobs)
+	}
+}

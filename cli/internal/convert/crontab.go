@@ -134,7 +134,7 @@ func (t *crontab) entry(line int, text string) (*carillonv1.JobSpec, error) {
 		t.note(line, `the command ends at its first %%, and the rest is its standard input, as in cron; write \%% for a percent sign`)
 	}
 	t.noteSecretIn(line, rest)
-	job.Id = t.unusedID("", derivedID(programOf(command), user+" "+rest))
+	job.Id = t.unusedID(line, "", derivedID(programOf(command), user+" "+rest))
 	job.Payload, job.ContentType = []byte(t.env.script(command, input)), ScriptType
 	if user != "" {
 		t.runAs(line, job, user)

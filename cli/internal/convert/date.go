@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cron"
-	"github.com/carillon-scheduler/carillon/internal/userinput"
 )
 
 var (
@@ -38,11 +37,11 @@ func withMonthNumber(text string) string {
 }
 
 // parseTime parses a time in one of the forms that all commands accept, or as a spreadsheet writes it. It never guesses the order
-// of day and month.
-func parseTime(text, zone string) (time.Time, error) {
+// of day and month. parse is the parser of package userinput that reads the normalized text.
+func parseTime(text, zone string, parse func(text, zone string) (time.Time, error)) (time.Time, error) {
 	m := numericDate.FindStringSubmatch(withMonthNumber(text))
 	if m == nil {
-		return userinput.ParseTime(text, zone)
+		return parse(text, zone)
 	}
 	number := func(digits string) int {
 		n, _ := strconv.Atoi(digits) // the pattern admits only a few digits
@@ -71,5 +70,5 @@ func parseTime(text, zone string) (time.Time, error) {
 		}
 		clock = fmt.Sprintf("%02d%s", hour, t[2])
 	}
-	return userinput.ParseTime(strings.TrimSpace(fmt.Sprintf("%04d-%02d-%02d %s", year, month, day, clock)), zone)
+	return parse(strings.TrimSpace(fmt.Sprintf("%04d-%02d-%02d %s", year, month, day, clock)), zone)
 }

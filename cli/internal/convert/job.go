@@ -70,12 +70,17 @@ func derivedID(name, identity string) string {
 }
 
 // unusedID returns id, or if an earlier job has it, id with the next free number.
-func (c *conversion) unusedID(tenant, id string) string {
+func (c *conversion) unusedID(line int, tenant, id string) string {
 	for free := id; ; free = fmt.Sprintf("%s-%d", id, c.repeats[id]+1) {
-		if _, taken := c.ids[idKey(tenant, free)]; !taken {
-			return free
+		if _, taken := c.ids[idKey(tenant, free)]; taken {
+			c.repeats[id]++
+			continue
 		}
-		c.repeats[id]++
+		if free != id {
+			c.note(line, "the id %s depends on the order of the entries, because an earlier one has the id %s; "+
+				"if you convert an edited file again, delete the jobs that it no longer has", free, id)
+		}
+		return free
 	}
 }
 

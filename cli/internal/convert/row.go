@@ -45,7 +45,7 @@ func (c *conversion) idOfRow(line int, r row, job *carillonv1.JobSpec) string {
 	case given == "":
 		c.noteOnce(line, "a row without an id gets one that is derived from its queue, schedule and payload; add an id column if these may change")
 		identity := strings.Join([]string{r[columnQueue], r[columnCron], r[columnEvery], r[columnAt], r[columnTime], string(job.Payload)}, "\n")
-		return c.unusedID(job.Tenant, derivedID(cmp.Or(programOf(r[columnCommand]), r[columnQueue]), identity))
+		return c.unusedID(line, job.Tenant, derivedID(cmp.Or(programOf(r[columnCommand]), r[columnQueue]), identity))
 	case CheckName(given) != nil:
 		id := derivedID(given, given)
 		c.note(line, "%.64q is not a valid id, so the job is called %s", given, id)
@@ -95,7 +95,11 @@ func (c *conversion) oneShot(line int, r row, text string) (*carillonv1.Schedule
 	if r[columnStart] != "" || r[columnEnd] != "" || r[columnOverlap] != "" {
 		return nil, errors.New("start, end and overlap apply only to rows with cron or every")
 	}
-	at, err := parseTime(text, cmp.Or(r[columnZone], c.Zone))
+	parse := userinput.ParseTime
+	if r[columnZone] != "" {
+		parse = userinput.ParseAt // an offset must not contradict the row's own zone
+	}
+	at, err := parseTime(text, cmp.Or(r[columnZone], c.Zone), parse)
 	if err != nil {
 		return nil, fmt.Errorf("at: %w", err)
 	}
@@ -116,7 +120,7 @@ func (c *conversion) setBounds(s *carillonv1.Schedule, r row) error {
 		if name == columnEnd && dateOnly.MatchString(withMonthNumber(text)) {
 			text += " 23:59:59"
 		}
-		at, err := parseTime(text, cmp.Or(r[columnZone], c.Zone))
+		at, err := parseTime(text, cmp.Or(r[columnZone], c.Zone), userinput.ParseTime)
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}

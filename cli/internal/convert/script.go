@@ -49,6 +49,9 @@ func (e *environment) script(command, input string) string {
 			b.WriteString("export " + v.name + "=" + shellQuote(v.value) + "\n")
 		}
 	}
+	if _, ok := e.index["HOME"]; ok { // cron runs a command in that directory
+		b.WriteString(`cd "$HOME" || exit` + "\n")
+	}
 	if input != "" {
 		b.WriteString("printf %s " + shellQuote(input) + " | ")
 	}

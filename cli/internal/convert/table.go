@@ -206,12 +206,15 @@ func (c *conversion) readRow(line int, h header, cells []string) {
 		return
 	}
 	r := row{}
-	for i, cell := range cells {
-		switch cell = strings.TrimSpace(cell); {
+	for i, untrimmed := range cells {
+		switch cell := strings.TrimSpace(untrimmed); {
 		case cell == "":
 		case i >= len(h.columns):
 			c.add(line, nil, fmt.Errorf("the row has more cells than the header; put a cell that contains %q in quotes", h.separator))
 			return
+		case h.columns[i] == columnPayload && cell != untrimmed:
+			c.note(line, "the white space around the payload is removed")
+			r[columnPayload] = cell
 		case h.columns[i] != "":
 			r[h.columns[i]] = cell
 		case strings.TrimSpace(h.headings[i]) == "":

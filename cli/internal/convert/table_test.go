@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cron"
+	"github.com/carillon-scheduler/carillon/internal/userinput"
 )
 
 func TestATableAsASpreadsheetSavesIt(t *testing.T) {
@@ -81,7 +82,7 @@ func TestDatesAreNeverGuessed(t *testing.T) {
 		"47485":                    "is not an RFC 3339 time",
 		"31.03.2030 02:30":         "daylight saving time skips it",
 	} {
-		at, err := parseTime(text, "Europe/Berlin")
+		at, err := parseTime(text, "Europe/Berlin", userinput.ParseTime)
 		got := at.UTC().Format(time.RFC3339)
 		if err != nil {
 			got = err.Error()

@@ -1,0 +1,40 @@
+package integration
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestEverydayJobsGuideExamples(t *testing.T) {
+	t.Parallel()
+	const page, views = "../docs/guides/jobs.md", "../docs/guides/inspecting.md"
+	r := newReader(t, startServer(t, "", "--shards", "4"))
+	r.types(fences(t, page, "Enqueueing", 1)[0].text)
+	r.outputs(fences(t, page, "Unique and debounced jobs", 1)[0].text, "created", "exists", "replaced")
+	r.outputs(fences(t, page, "Changing a job", 1)[0].text, "invoice-7")
+	r.outputs("carillon jobs get invoice-7", "corrected")
+
+	w := r.leaves(r.dir, "exec carillon work --queue default -- tr a-z A-Z")
+	waits := fences(t, page, "Waiting for a result", 2)
+	r.types(waits[0].text)
+	r.outputs("cat result.bin", "PHOTO.JPG")
+	r.outputs(waits[1].text, `"resultText":"PHOTO.JPG`)
+	w.ctrlC()
+
+	r.outputs(fences(t, views, "Queues", 1)[0].text, "mail")
+	for _, section := range []string{"Workers", "Upcoming runs", "Recent failures"} {
+		r.types(fences(t, views, section, 1)[0].text)
+	}
+	r.types("carillon jobs create --id import-1 --in 1h")
+	r.types(fences(t, page, "Cancelling and deleting by filter", 1)[0].text)
+	if out := r.types("carillon jobs list"); strings.Contains(out, "import-1") {
+		t.Errorf("the job was not deleted:\n%s", out)
+	}
+
+	for _, block := range fences(t, "../docs/guides/workers.md", "Attempt timeout", 2) {
+		r.types(block.text)
+	}
+	r.types(fences(t, "../docs/guides/schedules.md", "Overlapping runs", 1)[0].text)
+	r.types("carillon jobs update report --cron @daily")
+	r.outputs(fences(t, "../docs/reference/api.md", "Update masks", 1)[0].text, `"maxAttempts":10`, "billing")
+}

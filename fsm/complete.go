@@ -177,6 +177,9 @@ func (a *apply) completeStale(c *storagev1.Completion, id *Identity) Item {
 	}
 	digest := completionDigest(c)
 	for _, at := range e.Attempts {
+		if at.Fencing == c.Fencing && confirmsTimeout(at, c) {
+			return Item{State: at.State}
+		}
 		if at.Fencing != c.Fencing || at.Digest == 0 {
 			continue
 		}

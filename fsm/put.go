@@ -76,7 +76,7 @@ func (a *apply) putOver(want *storagev1.CreateJob, j *storagev1.Job) Result {
 	case isOneShot(j) == recurs(want.Schedule):
 		return Result{Refusal: kindRefusal()}
 	case t == nil:
-		return Result{Refusal: firedRefusal()}
+		return Result{Refusal: firedRefusal(a.meta.Level)}
 	}
 	var fields []string
 	for _, field := range a.definitionDifference(want, j, t, stillScheduled(want.Schedule, j)) {

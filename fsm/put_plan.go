@@ -84,7 +84,7 @@ func (v *JobView) planOver(want *storagev1.CreateJob, level uint32) Result {
 			return Result{Refusal: dueRefusal()}
 		}
 	case isOneShot(v.Job) && v.State == storagev1.JobState_JOB_STATE_EXHAUSTED:
-		return Result{Refusal: firedRefusal()}
+		return Result{Refusal: firedRefusal(level)}
 	}
 	return Result{Put: storagev1.PutOutcome_PUT_OUTCOME_CHANGED}
 }

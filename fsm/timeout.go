@@ -106,6 +106,14 @@ func (a *apply) reportsTimeout(e *storagev1.Execution, c *storagev1.Completion) 
 		(a.stamp >= a.timeoutAt(e) || strings.HasPrefix(c.Error, errorTimedOut))
 }
 
+// confirmsTimeout reports whether c is a worker's report of a timeout that the timer has
+// already recorded in at. It says nothing new, so it is accepted rather than recorded as
+// late.
+func confirmsTimeout(at *storagev1.Attempt, c *storagev1.Completion) bool {
+	return at.Outcome == storagev1.Outcome_OUTCOME_TIMED_OUT && at.Digest == 0 &&
+		c.Outcome == storagev1.Outcome_OUTCOME_FAILED && strings.HasPrefix(c.Error, errorTimedOut)
+}
+
 // timeoutError returns the error of e's attempt, which has timed out, followed by the
 // details in its worker's error, if any.
 func timeoutError(e *storagev1.Execution, reported string) string {

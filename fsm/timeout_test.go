@@ -208,3 +208,21 @@ func TestRandomLogsWithTimeLimits(t *testing.T) {
 		})
 	}
 }
+
+func TestAWorkersOwnReportOfARecordedTimeoutIsNotLate(t *testing.T) {
+	s := newTimedShard(t, "create at=1s timeout=5s attempts=1", fireAndClaim, "advance now=6s")
+	dead, _ := ListDead(s.s, ExecutionFilter{Tenant: "t"}, nil, 1, 10)
+	id := ExecutionID(dead[0])
+	_, hint, _ := Find(s.s, id)
+	for _, c := range []struct {
+		message string
+		stale   uint64
+	}{{errorTimedOut + ": killed", 0}, {"another failure", 1}} {
+		s.apply(&storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{
+			{ExecutionId: id, Fencing: 1, Outcome: storagev1.Outcome_OUTCOME_FAILED, Error: c.message, Hint: hint},
+		}}})
+		if got := s.m.meta.StaleTotal; got != c.stale {
+			t.Errorf("after %q, %d reports were stale", c.message, got)
+		}
+	}
+}

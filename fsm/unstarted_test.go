@@ -80,7 +80,7 @@ func TestTheStartDeadlineFollowsAChangedExecution(t *testing.T) {
 
 func TestLevel1DoesNotChangeADueExecution(t *testing.T) {
 	s := shardWithDueJob(t, 1)
-	if r := s.do(updateOfTemplate(&storagev1.Template{Queue: "b"}, "queue")).Refusal; r == nil || r.Message != firedRefusal().Message {
+	if r := s.do(updateOfTemplate(&storagev1.Template{Queue: "b"}, "queue")).Refusal; r == nil || r.Message != firedRefusal(1).Message {
 		t.Errorf("got %v", r)
 	}
 	if r := s.do(updateOfTemplate(nil, "strict_overlap")).Refusal; r == nil || r.Message != `unknown field "strict_overlap"` {

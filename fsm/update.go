@@ -81,7 +81,10 @@ func versionRefusal(j *storagev1.Job) *Refusal {
 	return r
 }
 
-func firedRefusal() *Refusal {
+func firedRefusal(level uint32) *Refusal {
+	if level >= JobFeaturesLevel {
+		return &Refusal{Code: FailedPrecondition, Field: "schedule", Message: "the one-shot job has already fired and has started or ended, so it cannot be changed"}
+	}
 	return &Refusal{Code: FailedPrecondition, Field: "schedule", Message: "the one-shot job has already fired and cannot be rescheduled or changed"}
 }
 
@@ -243,7 +246,7 @@ func (u *update) check() *Refusal {
 		}
 	}
 	if fired && (u.has("schedule") || u.hasTemplate()) {
-		return firedRefusal()
+		return firedRefusal(u.meta.Level)
 	}
 	if u.due != nil && u.has("schedule") {
 		return dueRefusal()

@@ -158,6 +158,7 @@ func dashed(name string) string {
 // nextStep returns a remedy for errors whose message does not include one, or "".
 func nextStep(err error) string {
 	var unverified *tls.CertificateVerificationError
+	var failed *client.Error
 	switch {
 	case errors.As(err, &unverified):
 		return "Give the certificate of the server's authority with --tls-ca, and use an address that the server's certificate names."
@@ -168,6 +169,8 @@ func nextStep(err error) string {
 			"An admin can create a token with 'carillon tokens create'."
 	case errors.Is(err, client.ErrPermissionDenied):
 		return "'carillon auth whoami' shows your grants. Check --tenant and the queue, or ask an admin for wider grants."
+	case errors.As(err, &failed) && failed.Code == connect.CodeUnimplemented:
+		return "The server may be older than this command. 'carillon cluster status' shows its version."
 	case isUnreachable(err):
 		return "Is a server running at that address? Start one with 'carillon serve', or choose another with --addr or $CARILLON_ADDR (--target for bench)."
 	case errors.Is(err, node.ErrDataDirInUse):

@@ -52,6 +52,9 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
 	if !p.counted {
+		if err := c.checkSupport(ctx, req); err != nil {
+			return nil, err
+		}
 		c.budget.called()
 	}
 	tlsFailures := 0 // consecutive

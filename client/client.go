@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"connectrpc.com/connect"
@@ -35,6 +36,8 @@ type Client struct {
 	budget    *budget
 	creates   *merger[*pendingCreate]
 	warnings  *warningLog
+	// serverIsNewer is set once a server has shown that it is not of the first release.
+	serverIsNewer atomic.Bool
 
 	jobs       carillonv1connect.JobServiceClient
 	workers    carillonv1connect.WorkerServiceClient

@@ -57,6 +57,9 @@ func (c *Client) CreateJob(
 	}
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
+	if err := c.checkSupport(ctx, req); err != nil { // before merging, so that it fails no other caller
+		return nil, err
+	}
 	c.budget.called()
 	for tries := 1; ; tries++ {
 		got := c.createMerged(ctx, req)

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 
 	"connectrpc.com/connect"
@@ -17,6 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/roster"
 	"github.com/carillon-scheduler/carillon/internal/warning"
@@ -174,6 +176,9 @@ func (s *server) route(c *call, r *http.Request) {
 	if m != nil {
 		c.name = string(m.schema.Name())
 		c.body.expect(m)
+	}
+	if c.name == "GetClock" {
+		c.Header().Set(warning.FeaturesHeader, strconv.Itoa(fsm.MaxLevel))
 	}
 	switch err := s.guard.authenticate(c); {
 	case err != nil:

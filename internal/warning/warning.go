@@ -15,6 +15,10 @@ import (
 // Header is the response header that holds one warning, as a JSON object in printable ASCII.
 const Header = "Carillon-Warning"
 
+// FeaturesHeader is in every response to GetClock from a server that is newer than the first release, and so has warnings and
+// the other job features. The value is the highest state machine level that the server supports.
+const FeaturesHeader = "Carillon-Max-Level"
+
 // wire is the JSON form of a warning.
 type wire struct {
 	Code    string `json:"code"`

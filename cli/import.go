@@ -54,6 +54,8 @@ type importer struct {
 	name  string
 	limit int
 	bar   *progressbar.ProgressBar
+	// isJobFile is set, before anything is sent, if the input is not JSON Lines.
+	isJobFile bool
 
 	mu sync.Mutex
 	// stderr is written under mu, so that lines do not interleave.
@@ -164,6 +166,22 @@ func (im *importer) accept(line importLine, existed bool) {
 	}
 }
 
+func (im *importer) warn(code, message string) {
+	im.mu.Lock()
+	defer im.mu.Unlock()
+	im.call.warn(client.Warning{Code: code, Message: message})
+}
+
+// isStored reports whether a job already has the given definition. An export spells out what the server has filled in, such as
+// an interval's anchor, so importing it again is a different request for the same job.
+func (im *importer) isStored(ctx context.Context, job *carillonv1.JobSpec) bool {
+	if job.GetId() == "" {
+		return false
+	}
+	res, err := im.call.client.PutJob(ctx, &carillonv1.PutJobRequest{Id: job.GetId(), Job: job, ValidateOnly: true})
+	return err == nil && res.GetOutcome() == carillonv1.PutOutcome_PUT_OUTCOME_UNCHANGED
+}
+
 // reject reports a bad line; it fails if there are too many.
 func (im *importer) reject(number int, err error) error {
 	im.mu.Lock()
@@ -237,6 +255,8 @@ func (im *importer) sendOnce(
 		switch {
 		case result.Err == nil:
 			im.accept(batch[i], result.Existed)
+		case errors.Is(result.Err, client.ErrAlreadyExists) && im.isJobFile && im.isStored(ctx, batch[i].item.GetJob()):
+			im.accept(batch[i], true)
 		case isTemporary(result.Err):
 			left, last = append(left, batch[i]), result.Err
 			if errors.As(result.Err, &failed) {

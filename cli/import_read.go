@@ -24,7 +24,7 @@ import (
 func (im *importer) read(ctx context.Context, in io.Reader, add func(line importLine, size int)) error {
 	text := bufio.NewReaderSize(usertext.NewReader(in), importSniffBytes)
 	start, _ := text.Peek(importSniffBytes) // the input repeats its error at the next read
-	if isJobFile(im.file, start) {
+	if im.isJobFile = isJobFile(im.file, start); im.isJobFile {
 		return im.readJobFile(ctx, text, add)
 	}
 	return im.readLines(ctx, text, add)
@@ -47,6 +47,9 @@ func (im *importer) readLines(ctx context.Context, lines *bufio.Reader, add func
 			spec, err = parseLine(line)
 		}
 		if err == nil {
+			if im.isOtherTenant(spec.GetTenant()) {
+				im.warn("other_tenant", fmt.Sprintf("lines that name the tenant %q are imported into it, and not into --tenant", spec.GetTenant()))
+			}
 			add(importLine{number, im.request(spec, number, line)}, len(line))
 		} else if err := im.reject(number, err); err != nil {
 			return err
@@ -63,6 +66,9 @@ func (im *importer) readJobFile(ctx context.Context, in io.Reader, add func(impo
 		if ordinal++; len(faults) > 0 {
 			return im.reject(faults[0].Line, faultsError(faults))
 		}
+		if tenant := job.Spec.GetTenant(); im.isOtherTenant(tenant) {
+			return im.reject(job.Line, fmt.Errorf("tenant is %q, but --tenant is %q; remove one of them", tenant, im.call.tenant))
+		}
 		definition, err := proto.MarshalOptions{Deterministic: true}.Marshal(job.Spec)
 		if err != nil {
 			return im.reject(job.Line, err)
@@ -74,6 +80,11 @@ func (im *importer) readJobFile(ctx context.Context, in io.Reader, add func(impo
 		return nil // the caller knows why
 	}
 	return err
+}
+
+// isOtherTenant reports whether a job names a tenant other than the one that the user has asked for.
+func (im *importer) isOtherTenant(tenant string) bool {
+	return tenant != "" && tenant != im.call.tenant && im.call.IsSet("tenant")
 }
 
 // faultsError describes the first fault of a job, without its location.

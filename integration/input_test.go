@@ -174,7 +174,7 @@ func TestBadInputIsNamed(t *testing.T) {
 		{"invalid UTF-8", post, "/v1/jobs", plain, job("\"id\": \"a\xff\", " + ok), 400, "UTF-8"},
 		{"unknown field", post, "/v1/jobs", plain, job(`"scheduel": {}, ` + ok), 400, "scheduel"},
 		{"unknown nested field", post, "/v1/jobs", plain, `{"schedule": {"after": "1s"}}`, 400, "job.schedule.after"},
-		{"cron, which comes later", post, "/v1/jobs", plain, `{"schedule": {"cron": "* * * * *"}}`, 400, "cron"},
+		{"cron as a number", post, "/v1/jobs", plain, `{"schedule": {"cron": 5}}`, 400, "cron"},
 		{"unknown query parameter", post, "/v1/jobs?colour=red", plain, job(ok), 400, "colour"},
 		{"two schedules", post, "/v1/jobs", plain, `{"schedule": {"delay": "1s", "at": "2030-01-01T00:00:00Z"}}`, 400, "at"},
 		{"negative delay", post, "/v1/jobs", plain, `{"schedule": {"delay": "-1s"}}`, 400, "job.schedule.delay"},

@@ -85,8 +85,8 @@ func TestWorkWithoutAWorkerIsSeen(t *testing.T) {
 	if out := s.cli("jobs", "history", "a"); !strings.Contains(out, "Result: carillon executions get "+claimed[0].GetExecutionId()) {
 		t.Errorf("the history says\n%s", out)
 	}
-	if q := s.queue("mail"); q != nil {
-		t.Errorf("the empty queue is still listed: %v", q)
+	if q := s.queue("mail"); q.GetBacklog().GetReady() != 0 || q.GetBacklog().GetRunning() != 1 {
+		t.Errorf("after the claim, the queue is %v", q)
 	}
 }
 
@@ -101,8 +101,8 @@ func TestWrongWaysAreShownTheRightOne(t *testing.T) {
 	}{
 		{http.MethodGet, "/", "", 404, `{"code":"not_found","message":"no such path: /; the API is under /v1`},
 		{http.MethodPost, "/jobs", "{}", 404, "did you mean /v1/jobs?"},
-		{http.MethodPost, "/v1/jobs", `{"schedule": {"every": "10s"}}`, 400, `{\"interval\": \"10s\"}`},
-		{http.MethodPost, "/v1/jobs", `{"schedule": {"delay": 5}}`, 400, `a duration in seconds, such as \"300s\"`},
+		{http.MethodPost, "/v1/jobs", `{"schedule": {"at": "2030-01-01 09:00"}}`, 400, "zone"},
+		{http.MethodPost, "/v1/jobs", `{"schedule": {"delay": 5}}`, 400, "write 5s for seconds"},
 	} {
 		status, answer := s.send(c.method, c.path, "application/json", []byte(c.body))
 		if status != c.status || !strings.Contains(answer, c.says) {

@@ -217,6 +217,11 @@ func (a *apply) backfillJob(t *storagev1.Task) *storagev1.Job {
 		return nil
 	}
 	j := a.job(JobKey(f.GetTenant(), f.GetJobId()))
+	if a.hasJobFeatures() {
+		// A task can cancel a backfill's execution in the middle of resuming the job,
+		// whose stored row still says that it is paused.
+		j = a.currentJob(f.GetTenant(), f.GetJobId())
+	}
 	if j == nil || j.State == storagev1.JobState_JOB_STATE_DELETED || j.Incarnation != t.Backfill.Incarnation {
 		return nil
 	}

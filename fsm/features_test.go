@@ -81,7 +81,11 @@ func (r *recorder) filterTask() *storagev1.Command {
 // TestRandomLogsWithAllJobFeatures raises the level in the middle of a log and then mixes all features. After each entry the rows
 // are consistent and agree with the events. At the end, a replica that was restarted before every entry has the same rows.
 func TestRandomLogsWithAllJobFeatures(t *testing.T) {
-	for seed := uint64(200); seed < 200+*randomSeeds; seed++ {
+	seeds := []uint64{235, 282} // in these, a task cancels a sequential backfill's execution while its job is being resumed
+	for i := range *randomSeeds {
+		seeds = append(seeds, 300+i)
+	}
+	for _, seed := range seeds {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			r := recordLog(seed, 60)
 			r.rng = rand.New(rand.NewPCG(seed, 3))

@@ -18,7 +18,7 @@ ALSO_WITHOUT_RACE = ./store
 SLOW_PACKAGES = ./bench ./integration ./integration/% ./node/control
 SLOW_TESTS = \
   TestRandomLogs TestLimitsHold TestModel TestReplay TestCheckWhileTenantsGo TestCheckFindsWhatIsPlanted \
-  TestPreviewIsWhatResumes TestReadyIsFoundInItsJobsStream TestPermitsGoWhereTheRateIs TestGolden$$ TestNextAgainstScan \
+  TestFilterTasks TestAFailureIsFoundBehind TestPreviewIsWhatResumes TestReadyIsFoundInItsJobsStream TestPermitsGoWhereTheRateIs TestGolden$$ TestNextAgainstScan \
   TestClusterWithTLSRotates TestEncryptingAStoreResumes TestACrash TestNoCrash TestCloseReportsAnIterator TestRowsStayOpen TestRowsAreLetGo TestRowsOfAStalledDisk TestDemo \
   Test.*TheirShare TestSharesHold Test.*KeepsItsPriorities TestATenantsRateIsShared TestARateThatIsNotUsedUp TestAStartIs \
   Test.*Congestion Test.*Overrun Test.*IsDrained TestLoadGathers TestEveryReadyRow TestEverythingIsDelivered

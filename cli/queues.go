@@ -264,7 +264,9 @@ func (p *program) getQueue(ctx context.Context, c *call) error {
 }
 
 func (p *program) listQueues(ctx context.Context, c *call) error {
-	queues := c.client.ListQueues(ctx, &carillonv1.ListQueuesRequest{PageSize: pageSize(c.Int("limit")), CountAll: c.Bool("count-all")})
+	queues := c.client.ListQueues(ctx, &carillonv1.ListQueuesRequest{
+		PageSize: pageSize(c.Int("limit")), CountAll: c.Bool("count-all"), AllStates: true,
+	})
 	header := []string{
 		"NAME", "READY", "OLDEST READY", "CLAIMS WAITING", "PAUSED", "DRAINING", "RETENTION", "DEAD RETENTION", "VERSION", "LIMITS",
 		"RUNNING", "RETRYING", "DEAD",

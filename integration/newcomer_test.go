@@ -85,8 +85,8 @@ func TestWorkWithoutAWorkerIsSeen(t *testing.T) {
 	if out := s.cli("jobs", "history", "a"); !strings.Contains(out, "Result: carillon executions get "+claimed[0].GetExecutionId()) {
 		t.Errorf("the history says\n%s", out)
 	}
-	if q := s.queue("mail"); q.GetBacklog().GetReady() != 0 || q.GetBacklog().GetRunning() != 1 {
-		t.Errorf("after the claim, the queue is %v", q)
+	if q := s.queue("mail"); q != nil {
+		t.Errorf("the empty queue is still listed: %v", q)
 	}
 }
 

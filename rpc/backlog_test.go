@@ -18,7 +18,7 @@ import (
 // queues lists all queues in pages of at most size, and how many there were.
 func (s *scene) queues(size int32) (all []*carillonv1.Queue, pages int) {
 	s.t.Helper()
-	req := &carillonv1.ListQueuesRequest{PageSize: size}
+	req := &carillonv1.ListQueuesRequest{PageSize: size, AllStates: true}
 	for {
 		res := must(s.listQueues(s.t.Context(), req))
 		if len(res.Queues) > int(size) {

@@ -116,10 +116,10 @@ func TestCappedCountsSaySoAndCountAllIsExact(t *testing.T) {
 	s.expectCounts("big", false, "1000+ 5000+ 0 0")
 	s.expectCounts("big", true, "1001 5000 0 0")
 	s.expectCounts("small", true, "0 1 0 0")
-	if res := must(s.listQueues(t.Context(), &carillonv1.ListQueuesRequest{})); !res.Incomplete || len(res.Queues) != 1 {
+	if res := must(s.listQueues(t.Context(), &carillonv1.ListQueuesRequest{AllStates: true})); !res.Incomplete || len(res.Queues) != 1 {
 		t.Errorf("the capped list is %v", res)
 	}
-	res := must(s.listQueues(t.Context(), &carillonv1.ListQueuesRequest{CountAll: true}))
+	res := must(s.listQueues(t.Context(), &carillonv1.ListQueuesRequest{CountAll: true, AllStates: true}))
 	if res.Incomplete || len(res.Queues) != 2 || countsText(res.Queues[0].Backlog) != "1001 5000 0 0" {
 		t.Errorf("the exact list is %v", res)
 	}

@@ -122,12 +122,16 @@ func (s *queueService) listQueues(ctx context.Context, req *carillonv1.ListQueue
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range slices.AppendSeq(slices.Collect(maps.Keys(counts.ready)), maps.Keys(counts.states.byQueue)) {
+	inUse := slices.Collect(maps.Keys(counts.ready))
+	if req.AllStates {
+		inUse = slices.AppendSeq(inUse, maps.Keys(counts.states.byQueue))
+	}
+	for _, name := range inUse {
 		if queues[name] == nil {
 			queues[name] = &carillonv1.Queue{Name: name}
 		}
 	}
-	res := &carillonv1.ListQueuesResponse{Incomplete: counts.states.isIncomplete()}
+	res := &carillonv1.ListQueuesResponse{Incomplete: req.AllStates && counts.states.isIncomplete()}
 	last := ""
 	for _, name := range slices.Sorted(maps.Keys(queues)) {
 		switch {

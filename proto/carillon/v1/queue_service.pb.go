@@ -969,7 +969,9 @@ type ListQueuesRequest struct {
 	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
 	Stale bool `protobuf:"varint,3,opt,name=stale,proto3" json:"stale,omitempty"`
 	// Count all executions instead of using capped and cached counts. This can take seconds.
-	CountAll      bool `protobuf:"varint,4,opt,name=count_all,json=countAll,proto3" json:"count_all,omitempty"`
+	CountAll bool `protobuf:"varint,4,opt,name=count_all,json=countAll,proto3" json:"count_all,omitempty"`
+	// Also list the queues without settings whose only executions are running, retrying or dead.
+	AllStates     bool `protobuf:"varint,5,opt,name=all_states,json=allStates,proto3" json:"all_states,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1028,6 +1030,13 @@ func (x *ListQueuesRequest) GetStale() bool {
 func (x *ListQueuesRequest) GetCountAll() bool {
 	if x != nil {
 		return x.CountAll
+	}
+	return false
+}
+
+func (x *ListQueuesRequest) GetAllStates() bool {
+	if x != nil {
+		return x.AllStates
 	}
 	return false
 }
@@ -1445,13 +1454,15 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\vwith_counts\x18\x04 \x01(\bR\n" +
 	"withCounts\"<\n" +
 	"\x10GetQueueResponse\x12(\n" +
-	"\x05queue\x18\x01 \x01(\v2\x12.carillon.v1.QueueR\x05queue\"\x82\x01\n" +
+	"\x05queue\x18\x01 \x01(\v2\x12.carillon.v1.QueueR\x05queue\"\xa1\x01\n" +
 	"\x11ListQueuesRequest\x12\x1b\n" +
 	"\tpage_size\x18\x01 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x02 \x01(\tR\tpageToken\x12\x14\n" +
 	"\x05stale\x18\x03 \x01(\bR\x05stale\x12\x1b\n" +
-	"\tcount_all\x18\x04 \x01(\bR\bcountAll\"\x88\x01\n" +
+	"\tcount_all\x18\x04 \x01(\bR\bcountAll\x12\x1d\n" +
+	"\n" +
+	"all_states\x18\x05 \x01(\bR\tallStates\"\x88\x01\n" +
 	"\x12ListQueuesResponse\x12*\n" +
 	"\x06queues\x18\x01 \x03(\v2\x12.carillon.v1.QueueR\x06queues\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x1e\n" +

@@ -59,7 +59,7 @@ type QueueServiceClient interface {
 	// the queue.
 	GetQueue(context.Context, *connect.Request[v1.GetQueueRequest]) (*connect.Response[v1.GetQueueResponse], error)
 	// ListQueues returns queues in pages, ordered by name. It includes queues that have settings and queues that have
-	// ready, running, retrying or dead executions. A queue without settings has version 0.
+	// ready executions or, with all_states, running, retrying or dead ones. A queue without settings has version 0.
 	ListQueues(context.Context, *connect.Request[v1.ListQueuesRequest]) (*connect.Response[v1.ListQueuesResponse], error)
 	// UpdateQueue changes the given settings (in REST, those in the body). Pausing or draining a queue that has no
 	// settings creates them, unless expected_version is set. It fails with not_found, or with aborted if expected_version
@@ -159,7 +159,7 @@ type QueueServiceHandler interface {
 	// the queue.
 	GetQueue(context.Context, *connect.Request[v1.GetQueueRequest]) (*connect.Response[v1.GetQueueResponse], error)
 	// ListQueues returns queues in pages, ordered by name. It includes queues that have settings and queues that have
-	// ready, running, retrying or dead executions. A queue without settings has version 0.
+	// ready executions or, with all_states, running, retrying or dead ones. A queue without settings has version 0.
 	ListQueues(context.Context, *connect.Request[v1.ListQueuesRequest]) (*connect.Response[v1.ListQueuesResponse], error)
 	// UpdateQueue changes the given settings (in REST, those in the body). Pausing or draining a queue that has no
 	// settings creates them, unless expected_version is set. It fails with not_found, or with aborted if expected_version

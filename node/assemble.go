@@ -140,6 +140,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 	if err := errors.Join(n.assembleIdentity(s, &options), n.assembleAudit(s, &options), n.assembleRateLimits(s, &options)); err != nil {
 		return nil, err
 	}
+	options.Forming = s.levels.Forming
 	s.api, err = rpc.NewHandler(n.publicAPI, options)
 	return s, err
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"connectrpc.com/connect"
 
@@ -15,15 +16,39 @@ import (
 // levelGate refuses features that need fsm.JobFeaturesLevel until every shard has reached it. It is safe for concurrent use.
 type levelGate struct {
 	shards shardReader
+	// forming is Options.Forming.
+	forming func() bool
 	// reached is permanent, because a level is never lowered.
 	reached atomic.Bool
 }
 
-// isOpen reports whether every shard has reached the level. A stale read is enough to prove that, and needs no quorum.
+const (
+	// formingWait is how long a call waits for a new cluster to reach the level, and formingPoll how often it checks.
+	formingWait = 5 * time.Second
+	formingPoll = 20 * time.Millisecond
+)
+
+// isOpen reports whether every shard has reached the level. A new cluster serves calls shortly before that, so it is waited for.
 func (g *levelGate) isOpen(ctx context.Context) (bool, error) {
-	if g.reached.Load() {
-		return true, nil
+	for waited := time.Duration(0); !g.reached.Load(); waited += formingPoll {
+		isForming := g.forming != nil && g.forming() // before the read, because the level may be reached during it
+		if ok, err := g.check(ctx); ok || err != nil || !isForming {
+			return ok, err
+		}
+		if waited >= formingWait {
+			return false, &Unavailable{Reason: "the new cluster is still forming", RetryAfter: time.Second}
+		}
+		select {
+		case <-ctx.Done():
+			return false, ctx.Err()
+		case <-time.After(formingPoll):
+		}
 	}
+	return true, nil
+}
+
+// check reads the level of every shard. A stale read is enough to prove that it is reached, and needs no quorum.
+func (g *levelGate) check(ctx context.Context) (bool, error) {
 	for _, shard := range g.shards.Shards() {
 		ok, err := g.hasLevel(ctx, shard, true)
 		if !ok {

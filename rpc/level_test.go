@@ -1,18 +1,47 @@
 package rpc
 
 import (
+	"errors"
 	"testing"
+	"testing/synctest"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-func TestNewFeaturesAreRefusedUntilTheLevelIsRaised(t *testing.T) {
-	g := newGuardedScene(t)
-	sh := g.b.shard(1)
+// restartAtLevel1 replaces the first shard with an empty one whose level has not been raised.
+func (b *fakeBackend) restartAtLevel1() *fakeShard {
+	sh := b.shard(1)
 	*sh = fakeShard{id: 1, state: memoryState{}}
 	sh.machine = fsm.Open(sh.id, sh.state)
-	sh.apply(g.b.now, &storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: "store"}})
+	sh.apply(b.now, &storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: "store"}})
+	return sh
+}
+
+func TestANewClustersFirstCallsWaitForItsLevel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newFakeBackend(1)
+		sh := b.restartAtLevel1()
+		gate := &levelGate{shards: b, forming: func() bool { return true }}
+		if err := gate.require(t.Context(), "feature"); !errors.As(err, new(*Unavailable)) {
+			t.Errorf("a cluster that keeps forming: %v", err)
+		}
+		checks := 0
+		gate.forming = func() bool {
+			if checks++; checks == 3 {
+				sh.apply(b.now, &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.JobFeaturesLevel}})
+			}
+			return true
+		}
+		if err := gate.require(t.Context(), "feature"); err != nil {
+			t.Errorf("a cluster that reaches the level during the call: %v", err)
+		}
+	})
+}
+
+func TestNewFeaturesAreRefusedUntilTheLevelIsRaised(t *testing.T) {
+	g := newGuardedScene(t)
+	sh := g.b.restartAtLevel1()
 	g.as("admin", "POST /v1/jobs", `{"id":"a","schedule":{"every":"1h"},"payloadJson":{}}`, 200)
 	calls := [][2]string{
 		{"POST /v1/jobs", `{"attemptTimeout":"1m"}`},

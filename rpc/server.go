@@ -51,6 +51,8 @@ type Options struct {
 	ClusterWorkers func(context.Context) []roster.Report
 	// Stopping is closed when the node begins to shut down, which ends the calls that wait for a result. It may be nil.
 	Stopping <-chan struct{}
+	// Forming reports whether the shards of a new cluster are still being raised to their first level. It may be nil.
+	Forming func() bool
 
 	// The remaining options connect the handler to a node's security. With their defaults every call is served, without rate
 	// limits and without an audit log.

@@ -223,10 +223,11 @@ func TestReceivedSnapshotsAreEncryptedAndTheirRescueIsAudited(t *testing.T) {
 	}
 	s.useKeyFile(keyFile)
 	s.start()
-	s.awaitStatus(time.Minute, "three voters everywhere again", whole)
-	if s.metric("carillon_snapshots_received_total") == 0 {
-		t.Error("no snapshot was received")
-	}
+	// The old store's replicas have the same node name, so the cluster looks whole until that store is gone.
+	s.awaitStatus(time.Minute, "three voters everywhere again", func(c *carillonv1.GetClusterResponse) bool {
+		return len(c.GetNodes()) == 3 && whole(c) && s.metric("carillon_snapshots_received_total") >= float64(len(c.GetShards())) &&
+			s.metric("carillon_learners") == 0
+	})
 	s.wantMarkersOnDisk("")
 	awaitVoters(t, s.args[slices.Index(s.args, "--etcd-socket")+1])
 

@@ -114,7 +114,7 @@ func sources(t *testing.T) []file {
 			return err
 		}
 		rel, _ := filepath.Rel("..", path)
-		if d.IsDir() && strings.HasPrefix(d.Name(), ".") && rel != "." {
+		if d.IsDir() && (strings.HasPrefix(d.Name(), ".") && rel != "." || d.Name() == "node_modules") {
 			return filepath.SkipDir
 		}
 		if !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {

@@ -143,7 +143,7 @@ func TestFailuresAreListedNewestFirstSinceATime(t *testing.T) {
 	}
 }
 
-// A real server trims its events only after a day, so a handler stands in for it.
+// A real server trims its events only after a day, so this test uses a mock handler.
 func TestFailuresWarnThatOlderEventsWereTrimmed(t *testing.T) {
 	unsetenv(t, "CARILLON_TENANT")
 	knownFrom := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)

@@ -102,7 +102,7 @@ type header struct {
 	known   int
 }
 
-// separatorLine matches the first line with which Excel is told the separator.
+// separatorLine matches the first line that Excel reads as the name of the separator, such as sep=;.
 var separatorLine = regexp.MustCompile(`^"?(?i:sep)=([,;|\t])"?[,;\t ]*\n`)
 
 func newCSVReader(text string, separator rune) *csv.Reader {

@@ -101,10 +101,11 @@ func (p *program) app() *cli.App {
 			p.pauseCommand(),
 			p.clusterCommand(),
 			p.clockCommand(),
-		}, p.workersCommands(), p.convertCommands(), p.accessCommands(), p.auditCommands(), p.certsCommands(), p.encryptionCommands(), p.contextCommands(), []*cli.Command{
-			p.versionCommand(),
-			p.completionCommand(),
-		}),
+		}, p.workersCommands(), p.eventsCommands(), p.backupCommands(), p.reconcileCommands(), p.convertCommands(), p.accessCommands(),
+			p.auditCommands(), p.certsCommands(), p.encryptionCommands(), p.contextCommands(), []*cli.Command{
+				p.versionCommand(),
+				p.completionCommand(),
+			}),
 	}
 	app.Description = withExamples("", app.Name)
 	app.Action = group(app.Name)

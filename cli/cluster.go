@@ -33,7 +33,7 @@ func (p *program) clusterCommand() *cli.Command {
 			p.verifyCommand(),
 			p.rescueCommand(),
 			p.clusterLocalCommand(),
-		}, p.operateCommands()...),
+		}, slices.Concat(p.repairCommands(), p.operateCommands())...),
 	}
 }
 

@@ -20,6 +20,7 @@ func withExamples(description, name string) string {
 var examples = merged(
 	generalExamples, accessExamples, auditExamples, certsExamples, encryptionExamples, contextExamples,
 	backlogExamples, resultExamples, activityExamples, convertExamples,
+	eventsExamples, backupExamples, restoreExamples, quarantineExamples, reconcileExamples, repairExamples,
 )
 
 func merged(parts ...map[string]string) map[string]string {

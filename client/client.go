@@ -51,6 +51,11 @@ type Client struct {
 	audit      carillonv1connect.AuditServiceClient
 	backlog    carillonv1connect.BacklogServiceClient
 	activity   carillonv1connect.ActivityServiceClient
+	events     carillonv1connect.EventServiceClient
+	backups    carillonv1connect.BackupServiceClient
+	restores   carillonv1connect.RestoreServiceClient
+	reconciler carillonv1connect.ReconcileServiceClient
+	repairs    carillonv1connect.RepairServiceClient
 
 	// closed is cancelled by Close, which aborts batched creates and probes.
 	closed context.Context
@@ -169,6 +174,11 @@ func (c *Client) connect(doer connect.HTTPClient) {
 	c.audit = carillonv1connect.NewAuditServiceClient(doer, base, opts)
 	c.backlog = carillonv1connect.NewBacklogServiceClient(doer, base, opts)
 	c.activity = carillonv1connect.NewActivityServiceClient(doer, base, opts)
+	c.events = carillonv1connect.NewEventServiceClient(doer, base, opts)
+	c.backups = carillonv1connect.NewBackupServiceClient(doer, base, opts)
+	c.restores = carillonv1connect.NewRestoreServiceClient(doer, base, opts)
+	c.reconciler = carillonv1connect.NewReconcileServiceClient(doer, base, opts)
+	c.repairs = carillonv1connect.NewRepairServiceClient(doer, base, opts)
 }
 
 // Close aborts batched creates that are in flight, waits for the client's goroutines

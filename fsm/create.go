@@ -80,9 +80,9 @@ func (a *apply) createJob(c *storagev1.CreateJob) Item {
 	a.s.Set(key, mustEncode(j.MarshalVT()))
 	a.meta.Jobs++
 	a.meta.AcceptedTotal++
-	a.emitJob(storagev1.EventType_EVENT_TYPE_JOB_CREATED, c.Tenant, c.JobId, j.Incarnation, 1).NominalMs = firstNominal(j)
+	a.emitJob(storagev1.EventType_EVENT_TYPE_JOB_CREATED, c.Tenant, c.JobId, j).NominalMs = firstNominal(j)
 	if c.Paused {
-		a.emitJob(storagev1.EventType_EVENT_TYPE_JOB_PAUSED, c.Tenant, c.JobId, j.Incarnation, 1)
+		a.emitJob(storagev1.EventType_EVENT_TYPE_JOB_PAUSED, c.Tenant, c.JobId, j)
 	}
 	return receipt(j)
 }

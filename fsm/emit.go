@@ -42,7 +42,7 @@ func (b *eventBuffer) record(index uint64, atMS int64) *storagev1.EventRecord {
 
 // emit records a transition of e.
 func (a *apply) emit(t storagev1.EventType, e *storagev1.Execution) *storagev1.Event {
-	ev := a.emitJob(t, e.Tenant, e.JobId, e.Incarnation, e.JobVersion)
+	ev := a.newEvent(t, e.Tenant, e.JobId, e.Incarnation, e.JobVersion)
 	ev.Kind, ev.NominalMs, ev.Discriminator = e.Kind, e.NominalMs, e.Discriminator
 	ev.Attempt, ev.Fencing = e.Attempt, e.Fencing
 	if n := len(e.Attempts); ev.Fencing == 0 && n > 0 {
@@ -53,7 +53,12 @@ func (a *apply) emit(t storagev1.EventType, e *storagev1.Execution) *storagev1.E
 }
 
 // emitJob records a transition of a job.
-func (a *apply) emitJob(t storagev1.EventType, tenant, jobID string, incarnation, version uint64) *storagev1.Event {
+func (a *apply) emitJob(t storagev1.EventType, tenant, jobID string, j *storagev1.Job) *storagev1.Event {
+	return a.newEvent(t, tenant, jobID, j.Incarnation, j.Version)
+}
+
+// newEvent appends an event with the fields that all events have.
+func (a *apply) newEvent(t storagev1.EventType, tenant, jobID string, incarnation, version uint64) *storagev1.Event {
 	ev := a.m.events.next()
 	ev.Type, ev.Tenant, ev.JobId, ev.Incarnation, ev.JobVersion = t, tenant, jobID, incarnation, version
 	ev.RequestId, ev.TraceId = a.command.RequestId, a.command.TraceId

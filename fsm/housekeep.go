@@ -143,7 +143,7 @@ func (a *apply) sweepJob(tenant, jobID string, j *storagev1.Job, payloads bool) 
 	if j.State != storagev1.JobState_JOB_STATE_DELETED {
 		a.meta.Jobs--
 	}
-	a.emitJob(storagev1.EventType_EVENT_TYPE_JOB_SWEPT, tenant, jobID, j.Incarnation, j.Version)
+	a.emitJob(storagev1.EventType_EVENT_TYPE_JOB_SWEPT, tenant, jobID, j)
 	if !payloads {
 		return
 	}

@@ -134,7 +134,7 @@ func (a *apply) heartbeat(h *storagev1.Heartbeat) Item {
 func (a *apply) heartbeatStale(h *storagev1.Heartbeat, id *Identity) Item {
 	a.meta.StaleTotal++
 	if h.Fencing != 0 && h.Fencing <= a.meta.Fencing {
-		ev := a.emitJob(storagev1.EventType_EVENT_TYPE_LATE_ATTEMPT, id.Tenant, id.JobID, id.Incarnation, 0)
+		ev := a.newEvent(storagev1.EventType_EVENT_TYPE_LATE_ATTEMPT, id.Tenant, id.JobID, id.Incarnation, 0)
 		ev.Kind, ev.NominalMs, ev.Discriminator, ev.Fencing = id.Kind, id.NominalMS, id.Discriminator, h.Fencing
 	}
 	return Item{Refusal: refuse(FailedPrecondition, "the lease has ended; stop working on this execution")}

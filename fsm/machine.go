@@ -229,6 +229,10 @@ func (a *apply) run(c *storagev1.Command) Result {
 		return a.countUsage(c.CountUsage)
 	case c.PutAudit != nil:
 		return a.putAudit(c.PutAudit)
+	case c.ReleaseQuarantine != nil && a.hasJobFeatures():
+		return a.releaseQuarantine(c.ReleaseQuarantine)
+	case c.Repair != nil && a.hasJobFeatures():
+		return a.repair(c.Repair)
 	case c.LeaderStart != nil:
 		return Result{Refusal: refuse(InvalidArgument, "the start of a leadership must be the first command of its log entry")}
 	default:

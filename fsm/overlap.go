@@ -218,7 +218,7 @@ func (a *apply) pauseJob(tenant, jobID string, j *storagev1.Job, mark bool) {
 	if mark {
 		a.markPaused(tenant, jobID, j)
 	}
-	a.emitJob(storagev1.EventType_EVENT_TYPE_JOB_PAUSED, tenant, jobID, j.Incarnation, j.Version)
+	a.emitJob(storagev1.EventType_EVENT_TYPE_JOB_PAUSED, tenant, jobID, j)
 }
 
 // markPaused writes a stop marker for a paused job, so that its current and future

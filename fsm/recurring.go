@@ -245,7 +245,7 @@ func (a *apply) putVerdict(tenant, jobID string, j *storagev1.Job, v *storagev1.
 	}
 	bucket := expiryBucket(a.meta.ClockMs, a.m.retention(tenant, j.Template))
 	a.s.Set(endedKey(bucket, &id, charRange), mustEncode(v.MarshalVT()))
-	ev := a.emitJob(storagev1.EventType_EVENT_TYPE_SKIPPED, tenant, jobID, j.Incarnation, j.Version)
+	ev := a.emitJob(storagev1.EventType_EVENT_TYPE_SKIPPED, tenant, jobID, j)
 	ev.NominalMs, ev.ToMs, ev.Count = v.FromMs, v.ToMs, v.Count
 	a.countSkipped(v.Why, v.Count)
 }
@@ -357,6 +357,6 @@ func (a *apply) rearm(tenant, jobID string, j *storagev1.Job, notBefore int64) {
 		if runsLeft(j) > 0 { // Skipped ranges in the future stay in the job's row.
 			a.passSkipped(tenant, jobID, j, a.stamp)
 		}
-		a.emitJob(storagev1.EventType_EVENT_TYPE_JOB_EXHAUSTED, tenant, jobID, j.Incarnation, j.Version)
+		a.emitJob(storagev1.EventType_EVENT_TYPE_JOB_EXHAUSTED, tenant, jobID, j)
 	}
 }

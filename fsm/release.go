@@ -19,14 +19,14 @@ func (a *apply) park(tenant, jobID string, j *storagev1.Job) {
 	j.Parked, j.NextMs, j.TimerMs, j.WindowFromMs, j.HeldRule = true, 0, 0, 0, storagev1.CatchUp_CATCH_UP_UNSPECIFIED
 	a.s.Set(ParkedKey(tenant, jobID), []byte{})
 	a.meta.Parked++
-	a.emitJob(storagev1.EventType_EVENT_TYPE_JOB_PARKED, tenant, jobID, j.Incarnation, j.Version)
+	a.emitJob(storagev1.EventType_EVENT_TYPE_JOB_PARKED, tenant, jobID, j)
 }
 
 func (a *apply) dropParked(tenant, jobID string, j *storagev1.Job) {
 	j.Parked = false
 	a.s.Delete(ParkedKey(tenant, jobID))
 	a.meta.Parked--
-	a.emitJob(storagev1.EventType_EVENT_TYPE_JOB_RELEASED, tenant, jobID, j.Incarnation, j.Version)
+	a.emitJob(storagev1.EventType_EVENT_TYPE_JOB_RELEASED, tenant, jobID, j)
 }
 
 // releaseKinds is the order in which a task releases rows. Held executions go first

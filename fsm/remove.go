@@ -106,7 +106,7 @@ func (a *apply) putTombstone(tenant, jobID string, j *storagev1.Job) {
 	a.s.Set(key, mustEncode(j.MarshalVT()))
 	a.putExpiry(j.DeletedMs+recordKeptMS, expireJob, key[1:])
 	a.meta.Jobs--
-	a.emitJob(storagev1.EventType_EVENT_TYPE_JOB_DELETED, tenant, jobID, j.Incarnation, j.Version)
+	a.emitJob(storagev1.EventType_EVENT_TYPE_JOB_DELETED, tenant, jobID, j)
 }
 
 // cancel cancels e, whose row is at key, or asks its worker to stop. A non-empty

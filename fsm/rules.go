@@ -312,7 +312,7 @@ func (a *apply) pauseChanged(before, after pause) Result {
 }
 
 func (a *apply) emitPause(t storagev1.EventType, p *pause) {
-	a.emitJob(t, p.tenant, "", 0, p.version).Subject = p.String()
+	a.newEvent(t, p.tenant, "", 0, p.version).Subject = p.String()
 }
 
 // firePauseEnd ends a pause whose time has come.

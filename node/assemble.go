@@ -46,6 +46,7 @@ const (
 type services struct {
 	local   *hosted.Shards
 	plane   control.Plane
+	records control.RecordPlane
 	alarms  *alarm.Board
 	metrics *observe.Metrics
 	clock   *timecontrol.Keeper
@@ -115,6 +116,10 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 		return nil, err
 	}
 	s := &services{local: n.local, plane: plane, metrics: observe.NewMetrics(), clock: &timecontrol.Keeper{Local: n.local}}
+	var ok bool
+	if s.records, ok = plane.(control.RecordPlane); !ok {
+		return nil, fmt.Errorf("control plane %T cannot store records", plane)
+	}
 	if err := n.assembleClock(s, lastStampMS, ctx.Done()); err != nil {
 		return nil, err
 	}
@@ -140,6 +145,11 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 	if err := errors.Join(n.assembleIdentity(s, &options), n.assembleAudit(s, &options), n.assembleRateLimits(s, &options)); err != nil {
 		return nil, err
 	}
+	n.assembleEvents(s, &options)
+	n.assembleBackup(s, &options)
+	n.assembleQuarantine(s)
+	n.assembleVerification(s)
+	n.assembleRepair(s, &options)
 	options.Forming = s.levels.Forming
 	s.api, err = rpc.NewHandler(n.publicAPI, options)
 	return s, err

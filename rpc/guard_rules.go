@@ -3,6 +3,7 @@ package rpc
 import (
 	"cmp"
 	"fmt"
+	"maps"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -80,7 +81,17 @@ func changeQueue[Req any](name func(Req) string) rule {
 }
 
 // rules has the rule of every call. NewHandler fails if one is missing.
-var rules = map[protoreflect.Name]rule{
+var rules = mergeRules(generalRules, eventRules, backupRules, restoreRules, reconcileRules, repairRules)
+
+func mergeRules(parts ...map[protoreflect.Name]rule) map[protoreflect.Name]rule {
+	all := map[protoreflect.Name]rule{}
+	for _, part := range parts {
+		maps.Copy(all, part)
+	}
+	return all
+}
+
+var generalRules = map[protoreflect.Name]rule{
 	"CreateJob": ruleFor(access.Write, notAudited, func(s *scope, r *v1.CreateJobRequest) error {
 		return s.newJob(r.Job.GetTenant(), r.Job.GetQueue())
 	}),

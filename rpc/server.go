@@ -53,6 +53,11 @@ type Options struct {
 	Stopping <-chan struct{}
 	// Forming reports whether the shards of a new cluster are still being raised to their first level. It may be nil.
 	Forming func() bool
+	// Consumers stores event consumers, Backups exports the cluster's data, and Repairer repairs it. The calls that need one of them
+	// fail with failed_precondition if it is nil.
+	Consumers ConsumerStore
+	Backups   BackupSource
+	Repairer  Repairer
 
 	// The remaining options connect the handler to a node's security. With their defaults every call is served, without rate
 	// limits and without an audit log.
@@ -118,6 +123,7 @@ func NewHandler(backend Backend, opts Options) (http.Handler, error) {
 	s.rest.log = s.log
 	for _, m := range slices.Concat(
 		s.methods(), s.backlogMethods(), s.resultMethods(), s.activityMethods(), s.accessMethods(opts.Access), s.auditMethods(opts.AuditReader),
+		s.eventMethods(backend, opts), s.backupMethods(opts.Backups), s.restoreMethods(backend), s.reconcileMethods(backend), s.repairMethods(opts.Repairer),
 	) {
 		if _, ok := rules[m.schema.Name()]; !ok {
 			return nil, fmt.Errorf("serve %s: it has no authorization rule", m.procedure)
@@ -253,6 +259,8 @@ func serviceNames() []string {
 		carillonv1connect.QueueServiceName, carillonv1connect.TenantServiceName, carillonv1connect.ClusterServiceName,
 		carillonv1connect.ScheduleServiceName, carillonv1connect.PauseServiceName, carillonv1connect.AccessServiceName,
 		carillonv1connect.AuditServiceName, carillonv1connect.BacklogServiceName, carillonv1connect.ActivityServiceName,
+		carillonv1connect.EventServiceName, carillonv1connect.BackupServiceName, carillonv1connect.RestoreServiceName,
+		carillonv1connect.ReconcileServiceName, carillonv1connect.RepairServiceName,
 	}
 }
 
@@ -394,5 +402,8 @@ func apiFiles() []protoreflect.FileDescriptor {
 		carillonv1.File_carillon_v1_pause_service_proto, carillonv1.File_carillon_v1_schedule_service_proto,
 		carillonv1.File_carillon_v1_access_service_proto, carillonv1.File_carillon_v1_audit_service_proto,
 		carillonv1.File_carillon_v1_backlog_service_proto, carillonv1.File_carillon_v1_activity_service_proto,
+		carillonv1.File_carillon_v1_event_service_proto, carillonv1.File_carillon_v1_backup_service_proto,
+		carillonv1.File_carillon_v1_restore_service_proto, carillonv1.File_carillon_v1_reconcile_service_proto,
+		carillonv1.File_carillon_v1_repair_service_proto,
 	}
 }

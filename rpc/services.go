@@ -13,6 +13,9 @@ import (
 // services holds one implementation for each service of the API. Each has only the parts of the Backend that it calls. Their
 // fields do not change after newServices returns, so their handlers may run concurrently.
 type services struct {
+	// shards is also used by the services that are created with their methods.
+	shards shardClient
+
 	jobs       *jobService
 	schedules  *scheduleService
 	workers    *workerService
@@ -44,6 +47,7 @@ func newServices(b Backend, opts Options, log *slog.Logger) (*services, error) {
 		maxFires: uint64(opts.MaxFiresPerDay),
 	}
 	return &services{
+		shards:     shards,
 		jobs:       &jobService{shards: shards, admitter: b, clock: b, eval: eval, maxPayload: maxPayload},
 		schedules:  &scheduleService{shards: b, clock: b, eval: eval},
 		workers:    &workerService{shards: shards, poller: b, clock: b, claims: claims, roster: contacts, log: log},

@@ -27,6 +27,8 @@ type Memory struct {
 	lastTerm    int64
 	settings    map[SettingKind]map[string]Setting
 	access      AccessRecords
+	records     map[string]Record
+	lastRecord  int64
 	unavailable bool
 	// loseResponses is how many more changes will be applied and yet fail with ErrUnavailable.
 	loseResponses int
@@ -68,6 +70,7 @@ func NewMemory() *Memory {
 		vacated:  make(chan struct{}),
 		leaders:  map[uint32]memoryLeader{},
 		settings: map[SettingKind]map[string]Setting{Queue: {}, Tenant: {}, PauseRule: {}},
+		records:  map[string]Record{},
 		watchers: map[*memoryWatcher]struct{}{},
 	}
 }

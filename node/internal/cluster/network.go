@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -82,6 +83,8 @@ type Network struct {
 	mux       *peer.Mux
 	callsPath string
 	calls     http.Handler
+	// mounted maps the paths of further services to their handlers.
+	mounted sync.Map
 	// etcd is nil until this node's member of the control plane has started, and services until Serve.
 	etcd     atomic.Pointer[http.Handler]
 	services atomic.Pointer[Services]
@@ -202,8 +205,15 @@ func (nw *Network) ServeEtcd(handler http.Handler) {
 	nw.etcd.Store(&handler)
 }
 
-// ServeHTTP routes a request from a peer to the handler for calls between nodes, or else to etcd.
+// Mount serves a further service for peers at path, which has the form "/package.Service/".
+func (nw *Network) Mount(path string, handler http.Handler) { nw.mounted.Store(path, handler) }
+
+// ServeHTTP routes a request from a peer to the handler of its service, or else to etcd.
 func (nw *Network) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if handler, ok := nw.mounted.Load(r.URL.Path[:strings.LastIndexByte(r.URL.Path, '/')+1]); ok {
+		handler.(http.Handler).ServeHTTP(w, r)
+		return
+	}
 	if strings.HasPrefix(r.URL.Path, nw.callsPath) {
 		nw.calls.ServeHTTP(w, r)
 		return

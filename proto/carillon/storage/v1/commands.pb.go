@@ -192,10 +192,14 @@ type Command struct {
 	AskPermits      *AskPermits            `protobuf:"bytes,51,opt,name=ask_permits,json=askPermits,proto3" json:"ask_permits,omitempty"`
 	CountUsage      *CountUsage            `protobuf:"bytes,60,opt,name=count_usage,json=countUsage,proto3" json:"count_usage,omitempty"`
 	// Level 2.
-	PutAudit       *PutAudit       `protobuf:"bytes,70,opt,name=put_audit,json=putAudit,proto3" json:"put_audit,omitempty"`
-	RetryExecution *RetryExecution `protobuf:"bytes,71,opt,name=retry_execution,json=retryExecution,proto3" json:"retry_execution,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	PutAudit          *PutAudit          `protobuf:"bytes,70,opt,name=put_audit,json=putAudit,proto3" json:"put_audit,omitempty"`
+	RetryExecution    *RetryExecution    `protobuf:"bytes,71,opt,name=retry_execution,json=retryExecution,proto3" json:"retry_execution,omitempty"`
+	ReleaseQuarantine *ReleaseQuarantine `protobuf:"bytes,72,opt,name=release_quarantine,json=releaseQuarantine,proto3" json:"release_quarantine,omitempty"`
+	Repair            *Repair            `protobuf:"bytes,73,opt,name=repair,proto3" json:"repair,omitempty"`
+	// Level 2. The identity of the authenticated caller, which is copied into the command's events.
+	Actor         string `protobuf:"bytes,74,opt,name=actor,proto3" json:"actor,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Command) Reset() {
@@ -450,6 +454,27 @@ func (x *Command) GetRetryExecution() *RetryExecution {
 		return x.RetryExecution
 	}
 	return nil
+}
+
+func (x *Command) GetReleaseQuarantine() *ReleaseQuarantine {
+	if x != nil {
+		return x.ReleaseQuarantine
+	}
+	return nil
+}
+
+func (x *Command) GetRepair() *Repair {
+	if x != nil {
+		return x.Repair
+	}
+	return nil
+}
+
+func (x *Command) GetActor() string {
+	if x != nil {
+		return x.Actor
+	}
+	return ""
 }
 
 // PutAudit stores at most 250 audit records, either all of them or none. For a record that already exists, it sets the
@@ -3298,7 +3323,7 @@ var File_carillon_storage_v1_commands_proto protoreflect.FileDescriptor
 
 const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\n" +
-	"\"carillon/storage/v1/commands.proto\x12\x13carillon.storage.v1\x1a!carillon/storage/v1/records.proto\"\xaf\x01\n" +
+	"\"carillon/storage/v1/commands.proto\x12\x13carillon.storage.v1\x1a$carillon/storage/v1/quarantine.proto\x1a!carillon/storage/v1/records.proto\x1a carillon/storage/v1/repair.proto\"\xaf\x01\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x19\n" +
 	"\bstamp_ms\x18\x02 \x01(\x03R\astampMs\x128\n" +
@@ -3307,7 +3332,7 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"everywhere\x18\x04 \x01(\x04R\n" +
 	"everywhere\x12\x1d\n" +
 	"\n" +
-	"resumed_ms\x18\x05 \x01(\x03R\tresumedMs\"\xec\x0f\n" +
+	"resumed_ms\x18\x05 \x01(\x03R\tresumedMs\"\x8e\x11\n" +
 	"\aCommand\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\tR\trequestId\x12\x19\n" +
@@ -3355,7 +3380,10 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\vcount_usage\x18< \x01(\v2\x1f.carillon.storage.v1.CountUsageR\n" +
 	"countUsage\x12:\n" +
 	"\tput_audit\x18F \x01(\v2\x1d.carillon.storage.v1.PutAuditR\bputAudit\x12L\n" +
-	"\x0fretry_execution\x18G \x01(\v2#.carillon.storage.v1.RetryExecutionR\x0eretryExecution\"F\n" +
+	"\x0fretry_execution\x18G \x01(\v2#.carillon.storage.v1.RetryExecutionR\x0eretryExecution\x12U\n" +
+	"\x12release_quarantine\x18H \x01(\v2&.carillon.storage.v1.ReleaseQuarantineR\x11releaseQuarantine\x123\n" +
+	"\x06repair\x18I \x01(\v2\x1b.carillon.storage.v1.RepairR\x06repair\x12\x14\n" +
+	"\x05actor\x18J \x01(\tR\x05actor\"F\n" +
 	"\bPutAudit\x12:\n" +
 	"\arecords\x18\x01 \x03(\v2 .carillon.storage.v1.AuditRecordR\arecords\"D\n" +
 	"\n" +
@@ -3612,62 +3640,64 @@ func file_carillon_storage_v1_commands_proto_rawDescGZIP() []byte {
 var file_carillon_storage_v1_commands_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_carillon_storage_v1_commands_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_carillon_storage_v1_commands_proto_goTypes = []any{
-	(LimitOf)(0),            // 0: carillon.storage.v1.LimitOf
-	(*Entry)(nil),           // 1: carillon.storage.v1.Entry
-	(*Command)(nil),         // 2: carillon.storage.v1.Command
-	(*PutAudit)(nil),        // 3: carillon.storage.v1.PutAudit
-	(*CountUsage)(nil),      // 4: carillon.storage.v1.CountUsage
-	(*UsageBefore)(nil),     // 5: carillon.storage.v1.UsageBefore
-	(*SetPermits)(nil),      // 6: carillon.storage.v1.SetPermits
-	(*PermitItem)(nil),      // 7: carillon.storage.v1.PermitItem
-	(*AskPermits)(nil),      // 8: carillon.storage.v1.AskPermits
-	(*AskItem)(nil),         // 9: carillon.storage.v1.AskItem
-	(*Want)(nil),            // 10: carillon.storage.v1.Want
-	(*PermitsTaken)(nil),    // 11: carillon.storage.v1.PermitsTaken
-	(*Expand)(nil),          // 12: carillon.storage.v1.Expand
-	(*ExpandJob)(nil),       // 13: carillon.storage.v1.ExpandJob
-	(*SetZoneVersion)(nil),  // 14: carillon.storage.v1.SetZoneVersion
-	(*LeaderStart)(nil),     // 15: carillon.storage.v1.LeaderStart
-	(*RaiseLevel)(nil),      // 16: carillon.storage.v1.RaiseLevel
-	(*CreateJobs)(nil),      // 17: carillon.storage.v1.CreateJobs
-	(*CreateJob)(nil),       // 18: carillon.storage.v1.CreateJob
-	(*UpdateJob)(nil),       // 19: carillon.storage.v1.UpdateJob
-	(*PutJob)(nil),          // 20: carillon.storage.v1.PutJob
-	(*DeleteJob)(nil),       // 21: carillon.storage.v1.DeleteJob
-	(*TriggerJob)(nil),      // 22: carillon.storage.v1.TriggerJob
-	(*Advance)(nil),         // 23: carillon.storage.v1.Advance
-	(*Demand)(nil),          // 24: carillon.storage.v1.Demand
-	(*Claim)(nil),           // 25: carillon.storage.v1.Claim
-	(*Heartbeats)(nil),      // 26: carillon.storage.v1.Heartbeats
-	(*Heartbeat)(nil),       // 27: carillon.storage.v1.Heartbeat
-	(*Completions)(nil),     // 28: carillon.storage.v1.Completions
-	(*Completion)(nil),      // 29: carillon.storage.v1.Completion
-	(*CancelExecution)(nil), // 30: carillon.storage.v1.CancelExecution
-	(*RetryExecution)(nil),  // 31: carillon.storage.v1.RetryExecution
-	(*RequeueDead)(nil),     // 32: carillon.storage.v1.RequeueDead
-	(*PurgeDead)(nil),       // 33: carillon.storage.v1.PurgeDead
-	(*StartTask)(nil),       // 34: carillon.storage.v1.StartTask
-	(*StepTask)(nil),        // 35: carillon.storage.v1.StepTask
-	(*StartBackfill)(nil),   // 36: carillon.storage.v1.StartBackfill
-	(*CancelBackfill)(nil),  // 37: carillon.storage.v1.CancelBackfill
-	(*Housekeep)(nil),       // 38: carillon.storage.v1.Housekeep
-	(*Verify)(nil),          // 39: carillon.storage.v1.Verify
-	(*QueueSettings)(nil),   // 40: carillon.storage.v1.QueueSettings
-	(*TenantSettings)(nil),  // 41: carillon.storage.v1.TenantSettings
-	(*PauseRule)(nil),       // 42: carillon.storage.v1.PauseRule
-	(*AuditRecord)(nil),     // 43: carillon.storage.v1.AuditRecord
-	(*Horizon)(nil),         // 44: carillon.storage.v1.Horizon
-	(*Schedule)(nil),        // 45: carillon.storage.v1.Schedule
-	(CatchUp)(0),            // 46: carillon.storage.v1.CatchUp
-	(*KeyValue)(nil),        // 47: carillon.storage.v1.KeyValue
-	(*Template)(nil),        // 48: carillon.storage.v1.Template
-	(Overlap)(0),            // 49: carillon.storage.v1.Overlap
-	(JobState)(0),           // 50: carillon.storage.v1.JobState
-	(*Pause)(nil),           // 51: carillon.storage.v1.Pause
-	(Outcome)(0),            // 52: carillon.storage.v1.Outcome
-	(*DeadLetterOrder)(nil), // 53: carillon.storage.v1.DeadLetterOrder
-	(TaskKind)(0),           // 54: carillon.storage.v1.TaskKind
-	(*Filter)(nil),          // 55: carillon.storage.v1.Filter
+	(LimitOf)(0),              // 0: carillon.storage.v1.LimitOf
+	(*Entry)(nil),             // 1: carillon.storage.v1.Entry
+	(*Command)(nil),           // 2: carillon.storage.v1.Command
+	(*PutAudit)(nil),          // 3: carillon.storage.v1.PutAudit
+	(*CountUsage)(nil),        // 4: carillon.storage.v1.CountUsage
+	(*UsageBefore)(nil),       // 5: carillon.storage.v1.UsageBefore
+	(*SetPermits)(nil),        // 6: carillon.storage.v1.SetPermits
+	(*PermitItem)(nil),        // 7: carillon.storage.v1.PermitItem
+	(*AskPermits)(nil),        // 8: carillon.storage.v1.AskPermits
+	(*AskItem)(nil),           // 9: carillon.storage.v1.AskItem
+	(*Want)(nil),              // 10: carillon.storage.v1.Want
+	(*PermitsTaken)(nil),      // 11: carillon.storage.v1.PermitsTaken
+	(*Expand)(nil),            // 12: carillon.storage.v1.Expand
+	(*ExpandJob)(nil),         // 13: carillon.storage.v1.ExpandJob
+	(*SetZoneVersion)(nil),    // 14: carillon.storage.v1.SetZoneVersion
+	(*LeaderStart)(nil),       // 15: carillon.storage.v1.LeaderStart
+	(*RaiseLevel)(nil),        // 16: carillon.storage.v1.RaiseLevel
+	(*CreateJobs)(nil),        // 17: carillon.storage.v1.CreateJobs
+	(*CreateJob)(nil),         // 18: carillon.storage.v1.CreateJob
+	(*UpdateJob)(nil),         // 19: carillon.storage.v1.UpdateJob
+	(*PutJob)(nil),            // 20: carillon.storage.v1.PutJob
+	(*DeleteJob)(nil),         // 21: carillon.storage.v1.DeleteJob
+	(*TriggerJob)(nil),        // 22: carillon.storage.v1.TriggerJob
+	(*Advance)(nil),           // 23: carillon.storage.v1.Advance
+	(*Demand)(nil),            // 24: carillon.storage.v1.Demand
+	(*Claim)(nil),             // 25: carillon.storage.v1.Claim
+	(*Heartbeats)(nil),        // 26: carillon.storage.v1.Heartbeats
+	(*Heartbeat)(nil),         // 27: carillon.storage.v1.Heartbeat
+	(*Completions)(nil),       // 28: carillon.storage.v1.Completions
+	(*Completion)(nil),        // 29: carillon.storage.v1.Completion
+	(*CancelExecution)(nil),   // 30: carillon.storage.v1.CancelExecution
+	(*RetryExecution)(nil),    // 31: carillon.storage.v1.RetryExecution
+	(*RequeueDead)(nil),       // 32: carillon.storage.v1.RequeueDead
+	(*PurgeDead)(nil),         // 33: carillon.storage.v1.PurgeDead
+	(*StartTask)(nil),         // 34: carillon.storage.v1.StartTask
+	(*StepTask)(nil),          // 35: carillon.storage.v1.StepTask
+	(*StartBackfill)(nil),     // 36: carillon.storage.v1.StartBackfill
+	(*CancelBackfill)(nil),    // 37: carillon.storage.v1.CancelBackfill
+	(*Housekeep)(nil),         // 38: carillon.storage.v1.Housekeep
+	(*Verify)(nil),            // 39: carillon.storage.v1.Verify
+	(*QueueSettings)(nil),     // 40: carillon.storage.v1.QueueSettings
+	(*TenantSettings)(nil),    // 41: carillon.storage.v1.TenantSettings
+	(*PauseRule)(nil),         // 42: carillon.storage.v1.PauseRule
+	(*ReleaseQuarantine)(nil), // 43: carillon.storage.v1.ReleaseQuarantine
+	(*Repair)(nil),            // 44: carillon.storage.v1.Repair
+	(*AuditRecord)(nil),       // 45: carillon.storage.v1.AuditRecord
+	(*Horizon)(nil),           // 46: carillon.storage.v1.Horizon
+	(*Schedule)(nil),          // 47: carillon.storage.v1.Schedule
+	(CatchUp)(0),              // 48: carillon.storage.v1.CatchUp
+	(*KeyValue)(nil),          // 49: carillon.storage.v1.KeyValue
+	(*Template)(nil),          // 50: carillon.storage.v1.Template
+	(Overlap)(0),              // 51: carillon.storage.v1.Overlap
+	(JobState)(0),             // 52: carillon.storage.v1.JobState
+	(*Pause)(nil),             // 53: carillon.storage.v1.Pause
+	(Outcome)(0),              // 54: carillon.storage.v1.Outcome
+	(*DeadLetterOrder)(nil),   // 55: carillon.storage.v1.DeadLetterOrder
+	(TaskKind)(0),             // 56: carillon.storage.v1.TaskKind
+	(*Filter)(nil),            // 57: carillon.storage.v1.Filter
 }
 var file_carillon_storage_v1_commands_proto_depIdxs = []int32{
 	2,  // 0: carillon.storage.v1.Entry.commands:type_name -> carillon.storage.v1.Command
@@ -3701,46 +3731,48 @@ var file_carillon_storage_v1_commands_proto_depIdxs = []int32{
 	4,  // 28: carillon.storage.v1.Command.count_usage:type_name -> carillon.storage.v1.CountUsage
 	3,  // 29: carillon.storage.v1.Command.put_audit:type_name -> carillon.storage.v1.PutAudit
 	31, // 30: carillon.storage.v1.Command.retry_execution:type_name -> carillon.storage.v1.RetryExecution
-	43, // 31: carillon.storage.v1.PutAudit.records:type_name -> carillon.storage.v1.AuditRecord
-	5,  // 32: carillon.storage.v1.CountUsage.items:type_name -> carillon.storage.v1.UsageBefore
-	7,  // 33: carillon.storage.v1.SetPermits.items:type_name -> carillon.storage.v1.PermitItem
-	0,  // 34: carillon.storage.v1.PermitItem.of:type_name -> carillon.storage.v1.LimitOf
-	9,  // 35: carillon.storage.v1.AskPermits.items:type_name -> carillon.storage.v1.AskItem
-	0,  // 36: carillon.storage.v1.AskItem.of:type_name -> carillon.storage.v1.LimitOf
-	10, // 37: carillon.storage.v1.AskItem.wants:type_name -> carillon.storage.v1.Want
-	11, // 38: carillon.storage.v1.AskItem.taken:type_name -> carillon.storage.v1.PermitsTaken
-	13, // 39: carillon.storage.v1.Expand.items:type_name -> carillon.storage.v1.ExpandJob
-	44, // 40: carillon.storage.v1.ExpandJob.horizon:type_name -> carillon.storage.v1.Horizon
-	18, // 41: carillon.storage.v1.CreateJobs.items:type_name -> carillon.storage.v1.CreateJob
-	45, // 42: carillon.storage.v1.CreateJob.schedule:type_name -> carillon.storage.v1.Schedule
-	46, // 43: carillon.storage.v1.CreateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
-	47, // 44: carillon.storage.v1.CreateJob.labels:type_name -> carillon.storage.v1.KeyValue
-	48, // 45: carillon.storage.v1.CreateJob.template:type_name -> carillon.storage.v1.Template
-	49, // 46: carillon.storage.v1.CreateJob.overlap:type_name -> carillon.storage.v1.Overlap
-	44, // 47: carillon.storage.v1.CreateJob.horizon:type_name -> carillon.storage.v1.Horizon
-	45, // 48: carillon.storage.v1.UpdateJob.schedule:type_name -> carillon.storage.v1.Schedule
-	46, // 49: carillon.storage.v1.UpdateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
-	47, // 50: carillon.storage.v1.UpdateJob.labels:type_name -> carillon.storage.v1.KeyValue
-	48, // 51: carillon.storage.v1.UpdateJob.template:type_name -> carillon.storage.v1.Template
-	50, // 52: carillon.storage.v1.UpdateJob.state:type_name -> carillon.storage.v1.JobState
-	49, // 53: carillon.storage.v1.UpdateJob.overlap:type_name -> carillon.storage.v1.Overlap
-	44, // 54: carillon.storage.v1.UpdateJob.horizon:type_name -> carillon.storage.v1.Horizon
-	51, // 55: carillon.storage.v1.UpdateJob.pause:type_name -> carillon.storage.v1.Pause
-	18, // 56: carillon.storage.v1.PutJob.job:type_name -> carillon.storage.v1.CreateJob
-	24, // 57: carillon.storage.v1.Advance.demand:type_name -> carillon.storage.v1.Demand
-	27, // 58: carillon.storage.v1.Heartbeats.items:type_name -> carillon.storage.v1.Heartbeat
-	29, // 59: carillon.storage.v1.Completions.items:type_name -> carillon.storage.v1.Completion
-	52, // 60: carillon.storage.v1.Completion.outcome:type_name -> carillon.storage.v1.Outcome
-	53, // 61: carillon.storage.v1.RequeueDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	53, // 62: carillon.storage.v1.PurgeDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	54, // 63: carillon.storage.v1.StartTask.kind:type_name -> carillon.storage.v1.TaskKind
-	55, // 64: carillon.storage.v1.StartTask.filter:type_name -> carillon.storage.v1.Filter
-	53, // 65: carillon.storage.v1.StartTask.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	66, // [66:66] is the sub-list for method output_type
-	66, // [66:66] is the sub-list for method input_type
-	66, // [66:66] is the sub-list for extension type_name
-	66, // [66:66] is the sub-list for extension extendee
-	0,  // [0:66] is the sub-list for field type_name
+	43, // 31: carillon.storage.v1.Command.release_quarantine:type_name -> carillon.storage.v1.ReleaseQuarantine
+	44, // 32: carillon.storage.v1.Command.repair:type_name -> carillon.storage.v1.Repair
+	45, // 33: carillon.storage.v1.PutAudit.records:type_name -> carillon.storage.v1.AuditRecord
+	5,  // 34: carillon.storage.v1.CountUsage.items:type_name -> carillon.storage.v1.UsageBefore
+	7,  // 35: carillon.storage.v1.SetPermits.items:type_name -> carillon.storage.v1.PermitItem
+	0,  // 36: carillon.storage.v1.PermitItem.of:type_name -> carillon.storage.v1.LimitOf
+	9,  // 37: carillon.storage.v1.AskPermits.items:type_name -> carillon.storage.v1.AskItem
+	0,  // 38: carillon.storage.v1.AskItem.of:type_name -> carillon.storage.v1.LimitOf
+	10, // 39: carillon.storage.v1.AskItem.wants:type_name -> carillon.storage.v1.Want
+	11, // 40: carillon.storage.v1.AskItem.taken:type_name -> carillon.storage.v1.PermitsTaken
+	13, // 41: carillon.storage.v1.Expand.items:type_name -> carillon.storage.v1.ExpandJob
+	46, // 42: carillon.storage.v1.ExpandJob.horizon:type_name -> carillon.storage.v1.Horizon
+	18, // 43: carillon.storage.v1.CreateJobs.items:type_name -> carillon.storage.v1.CreateJob
+	47, // 44: carillon.storage.v1.CreateJob.schedule:type_name -> carillon.storage.v1.Schedule
+	48, // 45: carillon.storage.v1.CreateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
+	49, // 46: carillon.storage.v1.CreateJob.labels:type_name -> carillon.storage.v1.KeyValue
+	50, // 47: carillon.storage.v1.CreateJob.template:type_name -> carillon.storage.v1.Template
+	51, // 48: carillon.storage.v1.CreateJob.overlap:type_name -> carillon.storage.v1.Overlap
+	46, // 49: carillon.storage.v1.CreateJob.horizon:type_name -> carillon.storage.v1.Horizon
+	47, // 50: carillon.storage.v1.UpdateJob.schedule:type_name -> carillon.storage.v1.Schedule
+	48, // 51: carillon.storage.v1.UpdateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
+	49, // 52: carillon.storage.v1.UpdateJob.labels:type_name -> carillon.storage.v1.KeyValue
+	50, // 53: carillon.storage.v1.UpdateJob.template:type_name -> carillon.storage.v1.Template
+	52, // 54: carillon.storage.v1.UpdateJob.state:type_name -> carillon.storage.v1.JobState
+	51, // 55: carillon.storage.v1.UpdateJob.overlap:type_name -> carillon.storage.v1.Overlap
+	46, // 56: carillon.storage.v1.UpdateJob.horizon:type_name -> carillon.storage.v1.Horizon
+	53, // 57: carillon.storage.v1.UpdateJob.pause:type_name -> carillon.storage.v1.Pause
+	18, // 58: carillon.storage.v1.PutJob.job:type_name -> carillon.storage.v1.CreateJob
+	24, // 59: carillon.storage.v1.Advance.demand:type_name -> carillon.storage.v1.Demand
+	27, // 60: carillon.storage.v1.Heartbeats.items:type_name -> carillon.storage.v1.Heartbeat
+	29, // 61: carillon.storage.v1.Completions.items:type_name -> carillon.storage.v1.Completion
+	54, // 62: carillon.storage.v1.Completion.outcome:type_name -> carillon.storage.v1.Outcome
+	55, // 63: carillon.storage.v1.RequeueDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	55, // 64: carillon.storage.v1.PurgeDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	56, // 65: carillon.storage.v1.StartTask.kind:type_name -> carillon.storage.v1.TaskKind
+	57, // 66: carillon.storage.v1.StartTask.filter:type_name -> carillon.storage.v1.Filter
+	55, // 67: carillon.storage.v1.StartTask.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	68, // [68:68] is the sub-list for method output_type
+	68, // [68:68] is the sub-list for method input_type
+	68, // [68:68] is the sub-list for extension type_name
+	68, // [68:68] is the sub-list for extension extendee
+	0,  // [0:68] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_commands_proto_init() }
@@ -3748,7 +3780,9 @@ func file_carillon_storage_v1_commands_proto_init() {
 	if File_carillon_storage_v1_commands_proto != nil {
 		return
 	}
+	file_carillon_storage_v1_quarantine_proto_init()
 	file_carillon_storage_v1_records_proto_init()
+	file_carillon_storage_v1_repair_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -2951,8 +2951,13 @@ type Meta struct {
 	TimedOutTotal uint64 `protobuf:"varint,51,opt,name=timed_out_total,json=timedOutTotal,proto3" json:"timed_out_total,omitempty"`
 	// Level 2. The time of the newest event record that was trimmed, or 0 if it is not known.
 	EventTrimmedMs int64 `protobuf:"varint,52,opt,name=event_trimmed_ms,json=eventTrimmedMs,proto3" json:"event_trimmed_ms,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// 0 until the shard is restored or rescued, and then the number to which that raised fencing and incarnation. It
+	// distinguishes events with the same offset from before and after.
+	History uint64 `protobuf:"varint,53,opt,name=history,proto3" json:"history,omitempty"`
+	// Level 2. Set from a restore until the operator releases the shard.
+	Quarantine    *Quarantine `protobuf:"bytes,54,opt,name=quarantine,proto3" json:"quarantine,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Meta) Reset() {
@@ -3244,6 +3249,74 @@ func (x *Meta) GetEventTrimmedMs() int64 {
 	return 0
 }
 
+func (x *Meta) GetHistory() uint64 {
+	if x != nil {
+		return x.History
+	}
+	return 0
+}
+
+func (x *Meta) GetQuarantine() *Quarantine {
+	if x != nil {
+		return x.Quarantine
+	}
+	return nil
+}
+
+// Quarantine stops a restored shard from firing, leasing and accepting work.
+type Quarantine struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// When the shard's rows were read for the backup, and when they were restored.
+	BackupMs      int64 `protobuf:"varint,1,opt,name=backup_ms,json=backupMs,proto3" json:"backup_ms,omitempty"`
+	RestoredMs    int64 `protobuf:"varint,2,opt,name=restored_ms,json=restoredMs,proto3" json:"restored_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Quarantine) Reset() {
+	*x = Quarantine{}
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Quarantine) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Quarantine) ProtoMessage() {}
+
+func (x *Quarantine) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Quarantine.ProtoReflect.Descriptor instead.
+func (*Quarantine) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *Quarantine) GetBackupMs() int64 {
+	if x != nil {
+		return x.BackupMs
+	}
+	return 0
+}
+
+func (x *Quarantine) GetRestoredMs() int64 {
+	if x != nil {
+		return x.RestoredMs
+	}
+	return 0
+}
+
 // QueueSettings, like TenantSettings and PauseRule, is stored in etcd and delivered to every shard as a command.
 type QueueSettings struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -3276,7 +3349,7 @@ type QueueSettings struct {
 
 func (x *QueueSettings) Reset() {
 	*x = QueueSettings{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[17]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3288,7 +3361,7 @@ func (x *QueueSettings) String() string {
 func (*QueueSettings) ProtoMessage() {}
 
 func (x *QueueSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[17]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3301,7 +3374,7 @@ func (x *QueueSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSettings.ProtoReflect.Descriptor instead.
 func (*QueueSettings) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{17}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *QueueSettings) GetName() string {
@@ -3430,7 +3503,7 @@ type PriorityShares struct {
 
 func (x *PriorityShares) Reset() {
 	*x = PriorityShares{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[18]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3442,7 +3515,7 @@ func (x *PriorityShares) String() string {
 func (*PriorityShares) ProtoMessage() {}
 
 func (x *PriorityShares) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[18]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3455,7 +3528,7 @@ func (x *PriorityShares) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PriorityShares.ProtoReflect.Descriptor instead.
 func (*PriorityShares) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{18}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PriorityShares) GetWeights() []uint32 {
@@ -3506,7 +3579,7 @@ type TenantSettings struct {
 
 func (x *TenantSettings) Reset() {
 	*x = TenantSettings{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[19]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3518,7 +3591,7 @@ func (x *TenantSettings) String() string {
 func (*TenantSettings) ProtoMessage() {}
 
 func (x *TenantSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[19]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3531,7 +3604,7 @@ func (x *TenantSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSettings.ProtoReflect.Descriptor instead.
 func (*TenantSettings) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{19}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *TenantSettings) GetName() string {
@@ -3644,7 +3717,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[20]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3656,7 +3729,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[20]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3669,7 +3742,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{20}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Quota) GetMaxPendingJobs() uint64 {
@@ -3710,7 +3783,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[21]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3722,7 +3795,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[21]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3735,7 +3808,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{21}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Usage) GetEra() uint64 {
@@ -3791,7 +3864,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[22]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3803,7 +3876,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[22]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3816,7 +3889,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{22}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Limits) GetEra() uint64 {
@@ -3865,7 +3938,7 @@ type Rate struct {
 
 func (x *Rate) Reset() {
 	*x = Rate{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[23]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3877,7 +3950,7 @@ func (x *Rate) String() string {
 func (*Rate) ProtoMessage() {}
 
 func (x *Rate) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[23]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3890,7 +3963,7 @@ func (x *Rate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rate.ProtoReflect.Descriptor instead.
 func (*Rate) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{23}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Rate) GetStarts() uint32 {
@@ -3924,7 +3997,7 @@ type Permits struct {
 
 func (x *Permits) Reset() {
 	*x = Permits{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3936,7 +4009,7 @@ func (x *Permits) String() string {
 func (*Permits) ProtoMessage() {}
 
 func (x *Permits) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[24]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3949,7 +4022,7 @@ func (x *Permits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Permits.ProtoReflect.Descriptor instead.
 func (*Permits) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{24}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Permits) GetEra() uint64 {
@@ -3999,7 +4072,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4011,7 +4084,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[25]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4024,7 +4097,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{25}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Bucket) GetAtMs() int64 {
@@ -4056,7 +4129,7 @@ type Grants struct {
 
 func (x *Grants) Reset() {
 	*x = Grants{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4068,7 +4141,7 @@ func (x *Grants) String() string {
 func (*Grants) ProtoMessage() {}
 
 func (x *Grants) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[26]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4081,7 +4154,7 @@ func (x *Grants) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grants.ProtoReflect.Descriptor instead.
 func (*Grants) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{26}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Grants) GetEra() uint64 {
@@ -4146,7 +4219,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4158,7 +4231,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[27]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4171,7 +4244,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{27}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Grant) GetShard() uint32 {
@@ -4305,7 +4378,7 @@ type PauseRule struct {
 
 func (x *PauseRule) Reset() {
 	*x = PauseRule{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4317,7 +4390,7 @@ func (x *PauseRule) String() string {
 func (*PauseRule) ProtoMessage() {}
 
 func (x *PauseRule) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[28]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4330,7 +4403,7 @@ func (x *PauseRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRule.ProtoReflect.Descriptor instead.
 func (*PauseRule) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{28}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *PauseRule) GetId() string {
@@ -4408,7 +4481,7 @@ type LabelSelector struct {
 
 func (x *LabelSelector) Reset() {
 	*x = LabelSelector{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4420,7 +4493,7 @@ func (x *LabelSelector) String() string {
 func (*LabelSelector) ProtoMessage() {}
 
 func (x *LabelSelector) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[29]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4433,7 +4506,7 @@ func (x *LabelSelector) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LabelSelector.ProtoReflect.Descriptor instead.
 func (*LabelSelector) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{29}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *LabelSelector) GetKey() string {
@@ -4487,7 +4560,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4499,7 +4572,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[30]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4512,7 +4585,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{30}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Task) GetId() string {
@@ -4653,7 +4726,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4665,7 +4738,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[31]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4678,7 +4751,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{31}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Backfill) GetId() string {
@@ -4800,7 +4873,7 @@ type Filter struct {
 
 func (x *Filter) Reset() {
 	*x = Filter{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4812,7 +4885,7 @@ func (x *Filter) String() string {
 func (*Filter) ProtoMessage() {}
 
 func (x *Filter) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4825,7 +4898,7 @@ func (x *Filter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filter.ProtoReflect.Descriptor instead.
 func (*Filter) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{32}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Filter) GetTenant() string {
@@ -4907,14 +4980,18 @@ type Event struct {
 	// For REQUEUED and PURGED, who requested it. Empty if a dead letter was purged by retention.
 	By string `protobuf:"bytes,16,opt,name=by,proto3" json:"by,omitempty"`
 	// For REQUEUED, what was changed: queue, payload or content_type.
-	Changed       []string `protobuf:"bytes,17,rep,name=changed,proto3" json:"changed,omitempty"`
+	Changed []string `protobuf:"bytes,17,rep,name=changed,proto3" json:"changed,omitempty"`
+	// Level 2. The queue of the job or execution, the worker of the attempt, and Command.actor.
+	Queue         string `protobuf:"bytes,18,opt,name=queue,proto3" json:"queue,omitempty"`
+	Worker        string `protobuf:"bytes,19,opt,name=worker,proto3" json:"worker,omitempty"`
+	Actor         string `protobuf:"bytes,20,opt,name=actor,proto3" json:"actor,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4926,7 +5003,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4939,7 +5016,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{33}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Event) GetType() EventType {
@@ -5061,20 +5138,43 @@ func (x *Event) GetChanged() []string {
 	return nil
 }
 
+func (x *Event) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *Event) GetWorker() string {
+	if x != nil {
+		return x.Worker
+	}
+	return ""
+}
+
+func (x *Event) GetActor() string {
+	if x != nil {
+		return x.Actor
+	}
+	return ""
+}
+
 // EventRecord is what one entry did: one row of the shard's event log.
 type EventRecord struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Schema        uint32                 `protobuf:"varint,1,opt,name=schema,proto3" json:"schema,omitempty"`
-	Index         uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
-	AtMs          int64                  `protobuf:"varint,3,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
-	Events        []*Event               `protobuf:"bytes,4,rep,name=events,proto3" json:"events,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Schema uint32                 `protobuf:"varint,1,opt,name=schema,proto3" json:"schema,omitempty"`
+	Index  uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
+	AtMs   int64                  `protobuf:"varint,3,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
+	Events []*Event               `protobuf:"bytes,4,rep,name=events,proto3" json:"events,omitempty"`
+	// Meta.history when the record was written.
+	History       uint64 `protobuf:"varint,5,opt,name=history,proto3" json:"history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EventRecord) Reset() {
 	*x = EventRecord{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5086,7 +5186,7 @@ func (x *EventRecord) String() string {
 func (*EventRecord) ProtoMessage() {}
 
 func (x *EventRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5099,7 +5199,7 @@ func (x *EventRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventRecord.ProtoReflect.Descriptor instead.
 func (*EventRecord) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{34}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *EventRecord) GetSchema() uint32 {
@@ -5130,6 +5230,13 @@ func (x *EventRecord) GetEvents() []*Event {
 	return nil
 }
 
+func (x *EventRecord) GetHistory() uint64 {
+	if x != nil {
+		return x.History
+	}
+	return 0
+}
+
 // AuditRecord is one row of the audit log. carillon.v1.AuditRecord describes the fields. A record may have copies in
 // several shards, with the same time and id.
 type AuditRecord struct {
@@ -5157,7 +5264,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5169,7 +5276,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5182,7 +5289,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{35}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *AuditRecord) GetId() []byte {
@@ -5514,7 +5621,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
 	"created_ms\x18\x10 \x01(\x03R\tcreatedMs\x12\x19\n" +
 	"\bfirst_ms\x18\x11 \x01(\x03R\afirstMs\x12<\n" +
-	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\xb9\t\n" +
+	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\x94\n" +
+	"\n" +
 	"\x04Meta\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x1f\n" +
 	"\vleader_term\x18\x02 \x01(\x04R\n" +
@@ -5562,7 +5670,16 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x06parked\x18( \x01(\x04R\x06parked\x12%\n" +
 	"\x0epoisoned_total\x182 \x01(\x04R\rpoisonedTotal\x12&\n" +
 	"\x0ftimed_out_total\x183 \x01(\x04R\rtimedOutTotal\x12(\n" +
-	"\x10event_trimmed_ms\x184 \x01(\x03R\x0eeventTrimmedMs\"\xe8\x04\n" +
+	"\x10event_trimmed_ms\x184 \x01(\x03R\x0eeventTrimmedMs\x12\x18\n" +
+	"\ahistory\x185 \x01(\x04R\ahistory\x12?\n" +
+	"\n" +
+	"quarantine\x186 \x01(\v2\x1f.carillon.storage.v1.QuarantineR\n" +
+	"quarantine\"J\n" +
+	"\n" +
+	"Quarantine\x12\x1b\n" +
+	"\tbackup_ms\x18\x01 \x01(\x03R\bbackupMs\x12\x1f\n" +
+	"\vrestored_ms\x18\x02 \x01(\x03R\n" +
+	"restoredMs\"\xe8\x04\n" +
 	"\rQueueSettings\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -5724,7 +5841,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x0eerror_contains\x18\x05 \x01(\tR\rerrorContains\x12:\n" +
 	"\x06labels\x18\x06 \x03(\v2\".carillon.storage.v1.LabelSelectorR\x06labels\x127\n" +
 	"\x06reason\x18\a \x01(\x0e2\x1f.carillon.storage.v1.DeadReasonR\x06reason\x12\x1b\n" +
-	"\tid_prefix\x18\b \x01(\tR\bidPrefix\"\x87\x04\n" +
+	"\tid_prefix\x18\b \x01(\tR\bidPrefix\"\xcb\x04\n" +
 	"\x05Event\x122\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x1e.carillon.storage.v1.EventTypeR\x04type\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +
@@ -5746,12 +5863,16 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\btrace_id\x18\x0e \x01(\tR\atraceId\x12\x18\n" +
 	"\asubject\x18\x0f \x01(\tR\asubject\x12\x0e\n" +
 	"\x02by\x18\x10 \x01(\tR\x02by\x12\x18\n" +
-	"\achanged\x18\x11 \x03(\tR\achanged\"\x84\x01\n" +
+	"\achanged\x18\x11 \x03(\tR\achanged\x12\x14\n" +
+	"\x05queue\x18\x12 \x01(\tR\x05queue\x12\x16\n" +
+	"\x06worker\x18\x13 \x01(\tR\x06worker\x12\x14\n" +
+	"\x05actor\x18\x14 \x01(\tR\x05actor\"\x9e\x01\n" +
 	"\vEventRecord\x12\x16\n" +
 	"\x06schema\x18\x01 \x01(\rR\x06schema\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x13\n" +
 	"\x05at_ms\x18\x03 \x01(\x03R\x04atMs\x122\n" +
-	"\x06events\x18\x04 \x03(\v2\x1a.carillon.storage.v1.EventR\x06events\"\xc8\x02\n" +
+	"\x06events\x18\x04 \x03(\v2\x1a.carillon.storage.v1.EventR\x06events\x12\x18\n" +
+	"\ahistory\x18\x05 \x01(\x04R\ahistory\"\xc8\x02\n" +
 	"\vAuditRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x13\n" +
 	"\x05at_ms\x18\x02 \x01(\x03R\x04atMs\x12\x14\n" +
@@ -5885,7 +6006,7 @@ func file_carillon_storage_v1_records_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_storage_v1_records_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_carillon_storage_v1_records_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
+var file_carillon_storage_v1_records_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_carillon_storage_v1_records_proto_goTypes = []any{
 	(JobState)(0),             // 0: carillon.storage.v1.JobState
 	(CatchUp)(0),              // 1: carillon.storage.v1.CatchUp
@@ -5915,25 +6036,26 @@ var file_carillon_storage_v1_records_proto_goTypes = []any{
 	(*RangeVerdict)(nil),      // 25: carillon.storage.v1.RangeVerdict
 	(*IdempotencyRecord)(nil), // 26: carillon.storage.v1.IdempotencyRecord
 	(*Meta)(nil),              // 27: carillon.storage.v1.Meta
-	(*QueueSettings)(nil),     // 28: carillon.storage.v1.QueueSettings
-	(*PriorityShares)(nil),    // 29: carillon.storage.v1.PriorityShares
-	(*TenantSettings)(nil),    // 30: carillon.storage.v1.TenantSettings
-	(*Quota)(nil),             // 31: carillon.storage.v1.Quota
-	(*Usage)(nil),             // 32: carillon.storage.v1.Usage
-	(*Limits)(nil),            // 33: carillon.storage.v1.Limits
-	(*Rate)(nil),              // 34: carillon.storage.v1.Rate
-	(*Permits)(nil),           // 35: carillon.storage.v1.Permits
-	(*Bucket)(nil),            // 36: carillon.storage.v1.Bucket
-	(*Grants)(nil),            // 37: carillon.storage.v1.Grants
-	(*Grant)(nil),             // 38: carillon.storage.v1.Grant
-	(*PauseRule)(nil),         // 39: carillon.storage.v1.PauseRule
-	(*LabelSelector)(nil),     // 40: carillon.storage.v1.LabelSelector
-	(*Task)(nil),              // 41: carillon.storage.v1.Task
-	(*Backfill)(nil),          // 42: carillon.storage.v1.Backfill
-	(*Filter)(nil),            // 43: carillon.storage.v1.Filter
-	(*Event)(nil),             // 44: carillon.storage.v1.Event
-	(*EventRecord)(nil),       // 45: carillon.storage.v1.EventRecord
-	(*AuditRecord)(nil),       // 46: carillon.storage.v1.AuditRecord
+	(*Quarantine)(nil),        // 28: carillon.storage.v1.Quarantine
+	(*QueueSettings)(nil),     // 29: carillon.storage.v1.QueueSettings
+	(*PriorityShares)(nil),    // 30: carillon.storage.v1.PriorityShares
+	(*TenantSettings)(nil),    // 31: carillon.storage.v1.TenantSettings
+	(*Quota)(nil),             // 32: carillon.storage.v1.Quota
+	(*Usage)(nil),             // 33: carillon.storage.v1.Usage
+	(*Limits)(nil),            // 34: carillon.storage.v1.Limits
+	(*Rate)(nil),              // 35: carillon.storage.v1.Rate
+	(*Permits)(nil),           // 36: carillon.storage.v1.Permits
+	(*Bucket)(nil),            // 37: carillon.storage.v1.Bucket
+	(*Grants)(nil),            // 38: carillon.storage.v1.Grants
+	(*Grant)(nil),             // 39: carillon.storage.v1.Grant
+	(*PauseRule)(nil),         // 40: carillon.storage.v1.PauseRule
+	(*LabelSelector)(nil),     // 41: carillon.storage.v1.LabelSelector
+	(*Task)(nil),              // 42: carillon.storage.v1.Task
+	(*Backfill)(nil),          // 43: carillon.storage.v1.Backfill
+	(*Filter)(nil),            // 44: carillon.storage.v1.Filter
+	(*Event)(nil),             // 45: carillon.storage.v1.Event
+	(*EventRecord)(nil),       // 46: carillon.storage.v1.EventRecord
+	(*AuditRecord)(nil),       // 47: carillon.storage.v1.AuditRecord
 }
 var file_carillon_storage_v1_records_proto_depIdxs = []int32{
 	25, // 0: carillon.storage.v1.Horizon.skipped:type_name -> carillon.storage.v1.RangeVerdict
@@ -5964,36 +6086,37 @@ var file_carillon_storage_v1_records_proto_depIdxs = []int32{
 	24, // 25: carillon.storage.v1.IdempotencyRecord.order:type_name -> carillon.storage.v1.DeadLetterOrder
 	2,  // 26: carillon.storage.v1.IdempotencyRecord.create:type_name -> carillon.storage.v1.CreateOutcome
 	22, // 27: carillon.storage.v1.IdempotencyRecord.execution:type_name -> carillon.storage.v1.Execution
-	11, // 28: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	20, // 29: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
-	29, // 30: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
-	33, // 31: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
-	11, // 32: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	20, // 33: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
-	33, // 34: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
-	31, // 35: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
-	34, // 36: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
-	34, // 37: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
-	36, // 38: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
-	38, // 39: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
-	40, // 40: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
-	20, // 41: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
-	8,  // 42: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
-	43, // 43: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
-	1,  // 44: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
-	42, // 45: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
-	24, // 46: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	15, // 47: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
-	40, // 48: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
-	9,  // 49: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
-	10, // 50: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
-	5,  // 51: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
-	44, // 52: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
-	53, // [53:53] is the sub-list for method output_type
-	53, // [53:53] is the sub-list for method input_type
-	53, // [53:53] is the sub-list for extension type_name
-	53, // [53:53] is the sub-list for extension extendee
-	0,  // [0:53] is the sub-list for field type_name
+	28, // 28: carillon.storage.v1.Meta.quarantine:type_name -> carillon.storage.v1.Quarantine
+	11, // 29: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	20, // 30: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
+	30, // 31: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
+	34, // 32: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
+	11, // 33: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	20, // 34: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
+	34, // 35: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
+	32, // 36: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
+	35, // 37: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
+	35, // 38: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
+	37, // 39: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
+	39, // 40: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
+	41, // 41: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
+	20, // 42: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
+	8,  // 43: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
+	44, // 44: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
+	1,  // 45: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
+	43, // 46: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
+	24, // 47: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	15, // 48: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
+	41, // 49: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
+	9,  // 50: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
+	10, // 51: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
+	5,  // 52: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
+	45, // 53: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
+	54, // [54:54] is the sub-list for method output_type
+	54, // [54:54] is the sub-list for method input_type
+	54, // [54:54] is the sub-list for extension type_name
+	54, // [54:54] is the sub-list for extension extendee
+	0,  // [0:54] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_records_proto_init() }
@@ -6007,7 +6130,7 @@ func file_carillon_storage_v1_records_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_storage_v1_records_proto_rawDesc), len(file_carillon_storage_v1_records_proto_rawDesc)),
 			NumEnums:      11,
-			NumMessages:   36,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

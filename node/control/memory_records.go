@@ -1,0 +1,55 @@
+package control
+
+import (
+	"bytes"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+)
+
+var _ RecordPlane = (*MemoryPlane)(nil)
+
+func (p *MemoryPlane) GetRecord(ctx context.Context, key string) (Record, error) {
+	p.m.mu.Lock()
+	defer p.m.mu.Unlock()
+	if err := p.enterLocked(ctx); err != nil {
+		return Record{Key: key}, err
+	}
+	return p.m.recordLocked(key), nil
+}
+
+func (p *MemoryPlane) ListRecords(ctx context.Context, prefix string) (records []Record, err error) {
+	p.m.mu.Lock()
+	defer p.m.mu.Unlock()
+	if err := p.enterLocked(ctx); err != nil {
+		return nil, err
+	}
+	for _, key := range slices.Sorted(maps.Keys(p.m.records)) {
+		if strings.HasPrefix(key, prefix) {
+			records = append(records, p.m.recordLocked(key))
+		}
+	}
+	return records, nil
+}
+
+func (m *Memory) recordLocked(key string) Record {
+	return Record{Key: key, Value: bytes.Clone(m.records[key].Value), Revision: m.records[key].Revision}
+}
+
+func (p *MemoryPlane) PutRecord(ctx context.Context, r Record) (int64, error) {
+	m := p.m
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err := p.enterLocked(ctx); err != nil {
+		return 0, err
+	}
+	if m.records[r.Key].Revision != r.Revision {
+		return 0, ErrRecordChanged
+	}
+	m.lastRecord++
+	if m.records[r.Key] = (Record{Value: bytes.Clone(r.Value), Revision: m.lastRecord}); r.Value == nil {
+		delete(m.records, r.Key)
+	}
+	return m.lastRecord, m.changedLocked()
+}

@@ -1,0 +1,39 @@
+package control
+
+import (
+	"context"
+	"errors"
+)
+
+// ErrRecordChanged means that a record does not have the expected revision.
+var ErrRecordChanged = errors.New("the record was changed concurrently")
+
+// The keys of records. They are part of the stored format.
+const (
+	// ConsumerRecords is the prefix of the event consumers, which is followed by their name.
+	ConsumerRecords = "consumers/"
+	// VerificationRecords is the prefix of the last verifications, which is followed by their shard.
+	VerificationRecords = "verifications/"
+	// BackupRecord describes the last backup.
+	BackupRecord = "backup"
+)
+
+// RecordPlane stores small records that are read on demand and changed one at a time. Their values are opaque to the control plane,
+// and their callers limit their number. Etcd and MemoryPlane implement it, and it is safe for concurrent use.
+type RecordPlane interface {
+	// GetRecord reads a record. Its revision is 0 if it does not exist. Errors: ErrUnavailable.
+	GetRecord(ctx context.Context, key string) (Record, error)
+	// ListRecords reads the records whose keys have a prefix, ordered by key. Errors: ErrUnavailable.
+	ListRecords(ctx context.Context, prefix string) ([]Record, error)
+	// PutRecord stores r.Value if r.Revision is still the record's revision, and returns the new one. A nil value deletes the record.
+	// Errors: ErrRecordChanged, ErrUnavailable.
+	PutRecord(ctx context.Context, r Record) (revision int64, err error)
+}
+
+// Record is one record of a RecordPlane.
+type Record struct {
+	Key   string
+	Value []byte
+	// Revision increases with every change, also across deletion.
+	Revision int64
+}

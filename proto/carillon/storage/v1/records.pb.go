@@ -4982,9 +4982,11 @@ type Event struct {
 	// For REQUEUED, what was changed: queue, payload or content_type.
 	Changed []string `protobuf:"bytes,17,rep,name=changed,proto3" json:"changed,omitempty"`
 	// Level 2. The queue of the job or execution, the worker of the attempt, and Command.actor.
-	Queue         string `protobuf:"bytes,18,opt,name=queue,proto3" json:"queue,omitempty"`
-	Worker        string `protobuf:"bytes,19,opt,name=worker,proto3" json:"worker,omitempty"`
-	Actor         string `protobuf:"bytes,20,opt,name=actor,proto3" json:"actor,omitempty"`
+	Queue  string `protobuf:"bytes,18,opt,name=queue,proto3" json:"queue,omitempty"`
+	Worker string `protobuf:"bytes,19,opt,name=worker,proto3" json:"worker,omitempty"`
+	Actor  string `protobuf:"bytes,20,opt,name=actor,proto3" json:"actor,omitempty"`
+	// Level 2. Why occurrences were skipped, or why an execution is a dead letter.
+	Reason        string `protobuf:"bytes,21,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5155,6 +5157,13 @@ func (x *Event) GetWorker() string {
 func (x *Event) GetActor() string {
 	if x != nil {
 		return x.Actor
+	}
+	return ""
+}
+
+func (x *Event) GetReason() string {
+	if x != nil {
+		return x.Reason
 	}
 	return ""
 }
@@ -5841,7 +5850,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x0eerror_contains\x18\x05 \x01(\tR\rerrorContains\x12:\n" +
 	"\x06labels\x18\x06 \x03(\v2\".carillon.storage.v1.LabelSelectorR\x06labels\x127\n" +
 	"\x06reason\x18\a \x01(\x0e2\x1f.carillon.storage.v1.DeadReasonR\x06reason\x12\x1b\n" +
-	"\tid_prefix\x18\b \x01(\tR\bidPrefix\"\xcb\x04\n" +
+	"\tid_prefix\x18\b \x01(\tR\bidPrefix\"\xe3\x04\n" +
 	"\x05Event\x122\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x1e.carillon.storage.v1.EventTypeR\x04type\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +
@@ -5866,7 +5875,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\achanged\x18\x11 \x03(\tR\achanged\x12\x14\n" +
 	"\x05queue\x18\x12 \x01(\tR\x05queue\x12\x16\n" +
 	"\x06worker\x18\x13 \x01(\tR\x06worker\x12\x14\n" +
-	"\x05actor\x18\x14 \x01(\tR\x05actor\"\x9e\x01\n" +
+	"\x05actor\x18\x14 \x01(\tR\x05actor\x12\x16\n" +
+	"\x06reason\x18\x15 \x01(\tR\x06reason\"\x9e\x01\n" +
 	"\vEventRecord\x12\x16\n" +
 	"\x06schema\x18\x01 \x01(\rR\x06schema\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x13\n" +

@@ -1,19 +1,86 @@
 package rpc
 
 import (
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+
+	"connectrpc.com/connect"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
-// BackupSource is implemented by the node.
-type BackupSource interface{}
-
-var backupRules = map[protoreflect.Name]rule{
-	"GetBackupLayout":      clusterWide(access.Administer, notAudited, "cluster", unnamed),
-	"ExportShard":          clusterWide(access.Administer, notAudited, "cluster", unnamed),
-	"ExportControlRecords": clusterWide(access.Administer, notAudited, "cluster", unnamed),
-	"RecordBackup":         clusterWide(access.Administer, notAudited, "cluster", unnamed),
+// BackupSource exports a cluster's data, as carillon.v1.BackupService describes. Its methods return the errors of Backend.
+type BackupSource interface {
+	Layout(ctx context.Context) (*carillonv1.GetBackupLayoutResponse, error)
+	// ShardPage and ControlPage return the first page if token is empty.
+	ShardPage(ctx context.Context, shard uint32, token string) (*carillonv1.ExportShardResponse, error)
+	ControlPage(ctx context.Context, token string) (*carillonv1.ExportControlRecordsResponse, error)
+	// Record notes the recovery point of a completed backup.
+	Record(ctx context.Context, timeMS int64) error
 }
 
-func (s *server) backupMethods(BackupSource) []*method { return nil }
+var backupRules = map[protoreflect.Name]rule{
+	"GetBackupLayout": clusterWide(access.Administer, notAudited, "backup", unnamed),
+	"ExportShard": ruleFor(access.Administer, access.CategoryExport, func(s *scope, r *carillonv1.ExportShardRequest) error {
+		s.skipAudit = r.PageToken != "" // it names a snapshot whose first page was audited
+		return s.object(access.Administer, "shard", strconv.FormatUint(uint64(r.Shard), 10), allNames, allNames)
+	}),
+	"ExportControlRecords": clusterWide(access.Administer, access.CategoryExport, "control-plane", unnamed),
+	"RecordBackup":         clusterWide(access.Administer, access.CategoryChange, "backup", unnamed),
+}
+
+// backupService implements BackupService.
+type backupService struct {
+	source BackupSource
+	shards Sharding
+}
+
+// backupMethods lists the methods of BackupService.
+func (s *server) backupMethods(source BackupSource) []*method {
+	api := &backupService{source, s.services.shards}
+	return []*method{
+		unary(s, carillonv1connect.BackupServiceGetBackupLayoutProcedure, maxOtherBytes, needsSource(source, api.getBackupLayout)),
+		unary(s, carillonv1connect.BackupServiceExportShardProcedure, maxOtherBytes, needsSource(source, api.exportShard)),
+		unary(s, carillonv1connect.BackupServiceExportControlRecordsProcedure, maxOtherBytes, needsSource(source, api.exportControlRecords)),
+		unary(s, carillonv1connect.BackupServiceRecordBackupProcedure, maxOtherBytes, needsSource(source, api.recordBackup)),
+	}
+}
+
+// needsSource returns handle, or a handler that refuses every call if there is no source.
+func needsSource[Req, Res any](source BackupSource, handle func(context.Context, *Req) (*Res, error)) func(context.Context, *Req) (*Res, error) {
+	if source != nil {
+		return handle
+	}
+	return func(context.Context, *Req) (*Res, error) {
+		return nil, connect.NewError(connect.CodeFailedPrecondition, errors.New("this server was built without backups"))
+	}
+}
+
+func (s *backupService) getBackupLayout(ctx context.Context, _ *carillonv1.GetBackupLayoutRequest) (*carillonv1.GetBackupLayoutResponse, error) {
+	return s.source.Layout(ctx)
+}
+
+func (s *backupService) exportShard(ctx context.Context, req *carillonv1.ExportShardRequest) (*carillonv1.ExportShardResponse, error) {
+	if !slices.Contains(s.shards.Shards(), req.Shard) {
+		return nil, notFound("there is no shard %d", req.Shard)
+	}
+	return s.source.ShardPage(ctx, req.Shard, req.PageToken)
+}
+
+func (s *backupService) exportControlRecords(
+	ctx context.Context, req *carillonv1.ExportControlRecordsRequest,
+) (*carillonv1.ExportControlRecordsResponse, error) {
+	return s.source.ControlPage(ctx, req.PageToken)
+}
+
+func (s *backupService) recordBackup(ctx context.Context, req *carillonv1.RecordBackupRequest) (*carillonv1.RecordBackupResponse, error) {
+	if req.Time.CheckValid() != nil {
+		return nil, invalidField("time", "is required and must be a valid timestamp")
+	}
+	return &carillonv1.RecordBackupResponse{}, s.source.Record(ctx, req.Time.AsTime().UnixMilli())
+}

@@ -97,7 +97,7 @@ func (gw *Gateway) DoAll(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Out
 // otherwise.
 func (gw *Gateway) View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error {
 	if s, _ := gw.Local.Host.StatusOf(shard); !slices.Contains(s.Conf.Voters, s.ReplicaID) {
-		return gw.Router.View(ctx, shard, stale, gw.readersOf(shard), fn)
+		return gw.Router.View(ctx, shard, stale, gw.ReadersOf(shard), fn)
 	}
 	return route.APIError(gw.Local.View(ctx, shard, stale, fn))
 }
@@ -108,8 +108,8 @@ func (gw *Gateway) Shards() []uint32 { return gw.Local.Slots.IDs }
 // ShardOf returns the shard of a job and of its executions.
 func (gw *Gateway) ShardOf(tenant, jobID string) uint32 { return gw.Local.Slots.ShardOf(tenant, jobID) }
 
-// readersOf returns the other stores that can serve a read of a shard, starting with its leader.
-func (gw *Gateway) readersOf(shard uint32) (stores []string) {
+// ReadersOf returns the other stores that can serve a read of a shard, starting with its leader.
+func (gw *Gateway) ReadersOf(shard uint32) (stores []string) {
 	add := func(store string) {
 		if store != "" && store != gw.Local.Store && !slices.Contains(stores, store) {
 			stores = append(stores, store)

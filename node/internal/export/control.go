@@ -1,0 +1,107 @@
+package export
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/node/internal/gateway"
+	"github.com/carillon-scheduler/carillon/node/internal/identity"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc"
+)
+
+const (
+	firstKind = carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_QUEUE
+	lastKind  = carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_EVENT_CONSUMER
+)
+
+// Plane is the part of the control plane that a backup reads.
+type Plane interface {
+	ListSettings(ctx context.Context, kind control.SettingKind) ([]control.Setting, error)
+	ReadAccess(ctx context.Context) (control.AccessRecords, error)
+	ListRecords(ctx context.Context, prefix string) ([]control.Record, error)
+}
+
+// Control exports the records of the control plane.
+type Control struct{ Plane Plane }
+
+// ControlPage returns one page of records. A token is the kind and name of its page's first record, separated by a slash.
+func (c *Control) ControlPage(ctx context.Context, token string) (*carillonv1.ExportControlRecordsResponse, error) {
+	kind, from := firstKind, ""
+	if token != "" {
+		number, name, ok := strings.Cut(token, "/")
+		n, err := strconv.ParseInt(number, 10, 32)
+		if kind, from = carillonv1.ControlRecordKind(n), name; !ok || err != nil || kind < firstKind || kind > lastKind {
+			return nil, gateway.Refuse(fsm.InvalidArgument, "page_token", "is not the next_page_token of an export of control records")
+		}
+	}
+	res, size := &carillonv1.ExportControlRecordsResponse{}, 0
+	for ; kind <= lastKind; kind, from = kind+1, "" {
+		values, err := c.values(ctx, kind)
+		if err != nil {
+			return nil, apiError(err)
+		}
+		for _, name := range slices.Sorted(maps.Keys(values)) {
+			if name < from {
+				continue
+			}
+			if size >= pageBytes {
+				res.NextPageToken = fmt.Sprintf("%d/%s", kind, name)
+				return res, nil
+			}
+			size += len(name) + len(values[name])
+			res.Records = append(res.Records, &carillonv1.ControlRecord{Kind: kind, Name: name, Value: values[name]})
+		}
+	}
+	return res, nil
+}
+
+// values returns the records of one kind by name.
+func (c *Control) values(ctx context.Context, kind carillonv1.ControlRecordKind) (map[string][]byte, error) {
+	switch kind {
+	case carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_QUEUE:
+		return c.settings(ctx, control.Queue, func(s control.Setting) ([]byte, error) { return s.Queue.MarshalVT() })
+	case carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_TENANT:
+		return c.settings(ctx, control.Tenant, func(s control.Setting) ([]byte, error) { return s.Tenant.MarshalVT() })
+	case carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_PAUSE_RULE:
+		return c.settings(ctx, control.PauseRule, func(s control.Setting) ([]byte, error) { return s.Rule.MarshalVT() })
+	case carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_ACCESS:
+		records, err := c.Plane.ReadAccess(ctx)
+		maps.DeleteFunc(records.Values, func(key string, _ []byte) bool { return !identity.IsBackedUp(key) })
+		return records.Values, err
+	default:
+		records, err := c.Plane.ListRecords(ctx, control.ConsumerRecords)
+		values := map[string][]byte{}
+		for _, r := range records {
+			values[strings.TrimPrefix(r.Key, control.ConsumerRecords)] = r.Value
+		}
+		return values, err
+	}
+}
+
+func (c *Control) settings(
+	ctx context.Context, kind control.SettingKind, encode func(control.Setting) ([]byte, error),
+) (map[string][]byte, error) {
+	settings, err := c.Plane.ListSettings(ctx, kind)
+	values := map[string][]byte{}
+	for i := 0; err == nil && i < len(settings); i++ {
+		values[settings[i].Name()], err = encode(settings[i])
+	}
+	return values, err
+}
+
+// apiError makes an outage of the control plane an error that callers retry.
+func apiError(err error) error {
+	if errors.Is(err, control.ErrUnavailable) {
+		return &rpc.Unavailable{Reason: err.Error(), RetryAfter: time.Second}
+	}
+	return err
+}

@@ -1,0 +1,93 @@
+package export
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/internal/gateway"
+	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc"
+)
+
+// Source implements rpc.BackupSource.
+type Source struct {
+	*Control
+	*History
+	ClusterID, Version string
+	Snapshots          *Snapshots
+	Peers              Peers
+	// Readers returns the other stores with a replica of a shard, starting with its leader.
+	Readers func(shard uint32) []string
+}
+
+// Layout describes the cluster's shards.
+func (s *Source) Layout(ctx context.Context) (*carillonv1.GetBackupLayoutResponse, error) {
+	local := s.Snapshots.Local
+	res := &carillonv1.GetBackupLayoutResponse{
+		ClusterId: s.ClusterID, MapVersion: local.Slots.Version, Shards: local.Slots.IDs, Slots: local.Slots.Slots[:],
+		ServerVersion: s.Version, Time: timestamppb.New(time.UnixMilli(local.Clock.Now())),
+	}
+	last, _, err := s.read(ctx)
+	if last.TimeMS != 0 {
+		res.LastBackupTime = timestamppb.New(time.UnixMilli(last.TimeMS))
+	}
+	return res, err
+}
+
+// ShardPage returns one page of a shard. An empty token asks for the first page of a new snapshot.
+func (s *Source) ShardPage(ctx context.Context, shard uint32, token string) (*carillonv1.ExportShardResponse, error) {
+	var page *clusterv1.ExportRowsResponse
+	var err error
+	if token == "" {
+		page, err = s.firstPage(ctx, shard)
+	} else {
+		page, err = s.nextPage(ctx, shard, token)
+	}
+	if err != nil {
+		return nil, err
+	}
+	next, err := page.Next.MarshalVT()
+	return &carillonv1.ExportShardResponse{
+		Rows: page.Rows, RowCount: page.RowCount, NextPageToken: base64.RawURLEncoding.EncodeToString(next),
+		Snapshot: &carillonv1.ShardSnapshot{Index: page.Index, Time: timestamppb.New(time.UnixMilli(page.TimeMs)), Level: page.Level, Jobs: page.Jobs},
+	}, err
+}
+
+// firstPage takes a snapshot of this node's replica if it has a voter, and otherwise of the first replica that responds.
+func (s *Source) firstPage(ctx context.Context, shard uint32) (*clusterv1.ExportRowsResponse, error) {
+	if s.Snapshots.voter(shard) != 0 {
+		return s.Snapshots.Page(ctx, &clusterv1.ExportRowsRequest{Shard: shard})
+	}
+	last := errors.New("none is known")
+	for _, store := range s.Readers(shard) {
+		page, err := s.Peers.page(ctx, &clusterv1.ExportRowsRequest{Store: store, Shard: shard})
+		if err == nil {
+			return page, nil
+		}
+		last = err
+	}
+	return nil, &rpc.Unavailable{Reason: fmt.Sprintf("no replica of shard %d can be exported: %v", shard, last), RetryAfter: time.Second}
+}
+
+func (s *Source) nextPage(ctx context.Context, shard uint32, token string) (*clusterv1.ExportRowsResponse, error) {
+	req := &clusterv1.ExportRowsRequest{}
+	encoded, err := base64.RawURLEncoding.DecodeString(token)
+	if err != nil || req.UnmarshalVT(encoded) != nil || req.Shard != shard || req.Snapshot == "" {
+		return nil, gateway.Refuse(fsm.InvalidArgument, "page_token", "is not the next_page_token of an export of shard %d", shard)
+	}
+	if req.Store == s.Snapshots.Local.Store {
+		return s.Snapshots.Page(ctx, req)
+	}
+	page, err := s.Peers.page(ctx, req)
+	if err != nil && ctx.Err() == nil {
+		return nil, errGone
+	}
+	return page, ctx.Err()
+}

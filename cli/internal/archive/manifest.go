@@ -1,0 +1,168 @@
+// Package archive writes and reads backups in a directory or an S3 bucket, for the carillon backup commands.
+//
+// A backup has one file for each shard, one for the control records, and a manifest with the size and checksum of each. The manifest
+// is written last and atomically, so a backup is complete exactly if it has one. docs/operations/backup.md specifies the format.
+//
+// Files are streamed through buffers of a fixed size. A Writer belongs to one goroutine, and a Reader is safe for concurrent use.
+// The package starts no goroutines.
+package archive
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/internal/backup"
+)
+
+// Format is the version of the format that this package writes, and the newest that it reads.
+const Format = 1
+
+const (
+	manifestName = "manifest.json"
+	// markerName is the file that reserves a destination for one backup. Readers do not need it.
+	markerName       = "started"
+	maxManifestBytes = 16 << 20
+)
+
+// Errors that say why a backup cannot be written or read.
+var (
+	ErrNotEmpty    = errors.New("the destination is not empty")
+	ErrNoBackup    = errors.New("there is no backup")
+	ErrIncomplete  = errors.New("the backup is incomplete")
+	ErrDamaged     = errors.New("the backup is damaged")
+	ErrNewerFormat = errors.New("the backup was made by a newer version of Carillon")
+	ErrKeyRequired = errors.New("the backup is encrypted")
+	ErrWrongKey    = errors.New("the key does not match the backup")
+)
+
+// Encryption says how the files of a backup are encrypted.
+type Encryption string
+
+// The kinds of encryption.
+const (
+	Unencrypted Encryption = "none"
+	// ByKey uses a key of 64 hexadecimal digits as an age passphrase.
+	ByKey Encryption = "key"
+	// ToRecipients uses the public keys of age identities.
+	ToRecipients Encryption = "recipients"
+)
+
+// Manifest describes a complete backup.
+type Manifest struct {
+	backup.Description
+	Encryption     Encryption `json:"encryption"`
+	ControlRecords uint64     `json:"controlRecords"`
+	// Files has the file of each shard in the order of Shards, and then that of the control records.
+	Files []File `json:"files"`
+}
+
+// File describes the stored bytes of one file, which can be checked without a key.
+type File struct {
+	Name   string `json:"name"`
+	Size   int64  `json:"size"`
+	SHA256 string `json:"sha256"`
+}
+
+// Size returns the total size of the files.
+func (m Manifest) Size() (total int64) {
+	for _, f := range m.Files {
+		total += f.Size
+	}
+	return total
+}
+
+func (e Encryption) shardFile(id uint32) string { return e.fileName(fmt.Sprintf("shard-%05d", id)) }
+
+func (e Encryption) controlFile() string { return e.fileName("control") }
+
+func (e Encryption) fileName(base string) string {
+	if e == Unencrypted {
+		return base + ".zst"
+	}
+	return base + ".zst.age"
+}
+
+// envelope is the JSON document in the manifest file. SHA256 covers Backup without its insignificant whitespace.
+type envelope struct {
+	Format int             `json:"format"`
+	SHA256 string          `json:"sha256"`
+	Backup json.RawMessage `json:"backup"`
+}
+
+func (m Manifest) encode() ([]byte, error) {
+	body, err := json.Marshal(m)
+	if err != nil {
+		return nil, err
+	}
+	content, err := json.Marshal(envelope{Format: Format, SHA256: checksum(body), Backup: body})
+	return append(content, '\n'), err
+}
+
+func checksum(content []byte) string {
+	sum := sha256.Sum256(content)
+	return hex.EncodeToString(sum[:])
+}
+
+func damaged(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", ErrDamaged, fmt.Sprintf(format, args...))
+}
+
+func decodeManifest(content []byte) (m Manifest, err error) {
+	// A newer format may change everything but this field.
+	var version struct{ Format int }
+	if err := json.Unmarshal(content, &version); err != nil {
+		return m, damaged("%s is not a valid manifest: %v", manifestName, err)
+	}
+	if version.Format > Format {
+		return m, fmt.Errorf("%w: it has format %d, and this program reads up to format %d; use a newer carillon",
+			ErrNewerFormat, version.Format, Format)
+	}
+	var e envelope
+	var body bytes.Buffer
+	if json.Unmarshal(content, &e) != nil || e.Format < 1 || json.Compact(&body, e.Backup) != nil {
+		return m, damaged("%s is not the manifest of a Carillon backup", manifestName)
+	}
+	if checksum(body.Bytes()) != e.SHA256 {
+		return m, damaged("%s does not match its own checksum", manifestName)
+	}
+	if err = json.Unmarshal(body.Bytes(), &m); err == nil {
+		err = m.validate()
+	}
+	if err != nil {
+		return Manifest{}, damaged("%s: %v", manifestName, err)
+	}
+	return m, nil
+}
+
+// validate checks that the parts of the manifest agree. File names are fixed by the format, so that a manifest cannot point outside
+// its backup.
+func (m Manifest) validate() error {
+	if !slices.Contains([]Encryption{Unencrypted, ByKey, ToRecipients}, m.Encryption) {
+		return fmt.Errorf("encryption %q is unknown", m.Encryption)
+	}
+	if m.ID == "" || len(m.Shards) == 0 || len(m.Slots) == 0 {
+		return errors.New("the id, shards or slots are missing")
+	}
+	var names []string
+	shards := map[uint32]bool{}
+	for i, shard := range m.Shards {
+		if i > 0 && shard.ID <= m.Shards[i-1].ID {
+			return fmt.Errorf("shard %d is repeated or out of order", shard.ID)
+		}
+		names, shards[shard.ID] = append(names, m.Encryption.shardFile(shard.ID)), true
+	}
+	if !slices.EqualFunc(m.Files, append(names, m.Encryption.controlFile()), func(f File, name string) bool { return f.Name == name }) {
+		return errors.New("the files are not those of its shards and control records")
+	}
+	for slot, shard := range m.Slots {
+		if !shards[shard] {
+			return fmt.Errorf("slot %d belongs to shard %d, which is missing", slot, shard)
+		}
+	}
+	return nil
+}

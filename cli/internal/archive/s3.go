@@ -1,0 +1,240 @@
+package archive
+
+import (
+	"bytes"
+	"context"
+	"crypto/md5"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"strings"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/s3utils"
+)
+
+const (
+	// partBytes is the size of the only upload buffer. With maxParts, it limits one shard's file to 78 GiB.
+	partBytes = 8 << 20
+	maxParts  = 10000
+	// maxResumes is how often in a row a download is resumed without receiving anything.
+	maxResumes = 3
+)
+
+// bucket is a Location on an S3-compatible server. The client library retries each request.
+type bucket struct {
+	client minio.Core
+	// prefix is empty or ends with a slash.
+	name, prefix string
+}
+
+func newBucket(path string, options S3Options) (Location, error) {
+	name, prefix, _ := strings.Cut(path, "/")
+	if err := s3utils.CheckValidBucketName(name); err != nil || strings.Contains(name, ":") {
+		return nil, fmt.Errorf("%q is not a bucket name; write s3://BUCKET/PREFIX, and give a server's address with --s3-endpoint", name)
+	}
+	if prefix = strings.Trim(prefix, "/"); prefix != "" {
+		prefix += "/"
+	}
+	client, err := newS3Client(options)
+	if err != nil {
+		return nil, err
+	}
+	return &bucket{client, name, prefix}, nil
+}
+
+func (b *bucket) String() string { return strings.TrimSuffix("s3://"+b.name+"/"+b.prefix, "/") }
+
+// explain names the server in an error and translates the responses that Location specifies. It does not wrap network errors,
+// which the CLI would attribute to the cluster.
+func (b *bucket) explain(ctx context.Context, err error) error {
+	response := minio.ToErrorResponse(err)
+	server := b.client.EndpointURL()
+	switch {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case response.Code == minio.NoSuchKey:
+		return fs.ErrNotExist
+	case response.StatusCode == http.StatusPreconditionFailed:
+		return fs.ErrExist
+	case response.Code == minio.NoSuchBucket:
+		return fmt.Errorf("S3 server %s has no bucket %q; create it first", server, b.name)
+	case response.StatusCode == http.StatusForbidden:
+		return fmt.Errorf("S3 server %s denied access (%s: %v); check the credentials and the bucket's policy", server, response.Code, err)
+	}
+	return fmt.Errorf("S3 server %s: %v", server, err)
+}
+
+func (b *bucket) isEmpty(ctx context.Context) (bool, error) {
+	for object := range b.client.Client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix, MaxKeys: 2}) {
+		// Web consoles represent an empty folder by an object with the folder's name.
+		if object.Err != nil || object.Key != b.prefix {
+			return false, b.explain(ctx, object.Err)
+		}
+	}
+	return ctx.Err() == nil, ctx.Err()
+}
+
+func (b *bucket) reserve(ctx context.Context, content []byte) error {
+	var ifAbsent minio.PutObjectOptions
+	ifAbsent.SetMatchETagExcept("*")
+	err := b.putObject(ctx, markerName, content, ifAbsent)
+	if minio.ToErrorResponse(err).StatusCode == http.StatusNotImplemented { // the server has no conditional writes
+		err = b.putObject(ctx, markerName, content, minio.PutObjectOptions{})
+	}
+	if err = b.explain(ctx, err); errors.Is(err, fs.ErrExist) {
+		// The marker is ours if the request was repeated after its response was lost.
+		if stored, readErr := readFile(ctx, b, markerName, len(content)); readErr == nil && bytes.Equal(stored, content) {
+			return nil
+		}
+	}
+	return err
+}
+
+func (b *bucket) putObject(ctx context.Context, name string, content []byte, options minio.PutObjectOptions) error {
+	options.DisableContentSha256 = true // avoids chunked signing, which not every server has
+	_, err := b.client.PutObject(ctx, b.name, b.prefix+name, bytes.NewReader(content), int64(len(content)), contentMD5(content), "", options)
+	return err
+}
+
+// contentMD5 lets the server detect damage in transit. Buckets with object lock require it.
+func contentMD5(content []byte) string {
+	sum := md5.Sum(content)
+	return base64.StdEncoding.EncodeToString(sum[:])
+}
+
+func (b *bucket) put(ctx context.Context, name string, write func(io.Writer) error) error {
+	u := &upload{ctx: ctx, bucket: b, name: name}
+	err := write(u)
+	if err == nil {
+		err = u.finish()
+	}
+	if err != nil && u.id != "" {
+		cleanup, cancel := cleanupContext(ctx)
+		defer cancel()
+		_ = b.client.AbortMultipartUpload(cleanup, b.name, b.prefix+name, u.id) // parts that remain are not visible as an object
+	}
+	return err
+}
+
+// upload writes one object: with a single request if it fits in one part, and otherwise part by part.
+type upload struct {
+	ctx    context.Context
+	bucket *bucket
+	name   string
+	buffer bytes.Buffer
+	// id is empty until the first part is sent.
+	id    string
+	parts []minio.CompletePart
+}
+
+// Write implements io.Writer.
+func (u *upload) Write(p []byte) (written int, err error) {
+	for written < len(p) {
+		if u.buffer.Len() == partBytes {
+			if err := u.sendPart(); err != nil {
+				return written, err
+			}
+		}
+		n, _ := u.buffer.Write(p[written:min(len(p), written+partBytes-u.buffer.Len())])
+		written += n
+	}
+	return written, nil
+}
+
+func (u *upload) sendPart() (err error) {
+	b, content := u.bucket, u.buffer.Bytes()
+	if len(u.parts) == maxParts {
+		return fmt.Errorf("the file exceeds %d GiB, the limit for S3; back up to a directory instead", partBytes*maxParts>>30)
+	}
+	if u.id == "" {
+		if u.id, err = b.client.NewMultipartUpload(u.ctx, b.name, b.prefix+u.name, minio.PutObjectOptions{}); err != nil {
+			return b.explain(u.ctx, err)
+		}
+	}
+	part, err := b.client.PutObjectPart(u.ctx, b.name, b.prefix+u.name, u.id, len(u.parts)+1, bytes.NewReader(content), int64(len(content)),
+		minio.PutObjectPartOptions{Md5Base64: contentMD5(content), DisableContentSha256: true})
+	if err != nil {
+		return b.explain(u.ctx, err)
+	}
+	u.parts = append(u.parts, minio.CompletePart{PartNumber: part.PartNumber, ETag: part.ETag})
+	u.buffer.Reset()
+	return nil
+}
+
+func (u *upload) finish() error {
+	b := u.bucket
+	if u.id == "" {
+		return b.explain(u.ctx, b.putObject(u.ctx, u.name, u.buffer.Bytes(), minio.PutObjectOptions{}))
+	}
+	if err := u.sendPart(); err != nil {
+		return err
+	}
+	_, err := b.client.CompleteMultipartUpload(u.ctx, b.name, b.prefix+u.name, u.id, u.parts, minio.PutObjectOptions{})
+	return b.explain(u.ctx, err)
+}
+
+func (b *bucket) open(ctx context.Context, name string) (io.ReadCloser, error) {
+	d := &download{ctx: ctx, bucket: b, name: name}
+	if err := d.request(); err != nil {
+		return nil, err
+	}
+	return d, nil
+}
+
+// download reads one object, and resumes where it was if the connection breaks.
+type download struct {
+	ctx    context.Context
+	bucket *bucket
+	name   string
+	body   io.ReadCloser
+	offset int64
+}
+
+func (d *download) request() error {
+	var options minio.GetObjectOptions
+	if d.offset > 0 {
+		options.Set("Range", fmt.Sprintf("bytes=%d-", d.offset))
+	}
+	body, _, _, err := d.bucket.client.GetObject(d.ctx, d.bucket.name, d.bucket.prefix+d.name, options)
+	if err != nil {
+		return d.bucket.explain(d.ctx, err)
+	}
+	d.body = body
+	return nil
+}
+
+// Read implements io.Reader.
+func (d *download) Read(p []byte) (int, error) {
+	for resumes := 0; ; resumes++ {
+		n, err := d.body.Read(p)
+		d.offset += int64(n)
+		switch {
+		case err == nil, err == io.EOF:
+			return n, err
+		case n > 0: // the next read repeats the error
+			return n, nil
+		case resumes == maxResumes:
+			return 0, d.bucket.explain(d.ctx, err)
+		}
+		_ = d.body.Close() // it has already failed
+		if err := d.request(); err != nil {
+			return 0, err
+		}
+	}
+}
+
+// Close implements io.Closer.
+func (d *download) Close() error { return d.body.Close() }
+
+func (b *bucket) remove(ctx context.Context, name string) error {
+	if err := b.explain(ctx, b.client.RemoveObject(ctx, b.name, b.prefix+name, minio.RemoveObjectOptions{})); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}

@@ -53,6 +53,8 @@ type Options struct {
 	Stopping <-chan struct{}
 	// Forming reports whether the shards of a new cluster are still being raised to their first level. It may be nil.
 	Forming func() bool
+	// ClusterID identifies the cluster in event cursors, so that the cursor of another cluster is rejected.
+	ClusterID string
 	// Consumers stores event consumers, Backups exports the cluster's data, and Repairer repairs it. The calls that need one of them
 	// fail with failed_precondition if it is nil.
 	Consumers ConsumerStore

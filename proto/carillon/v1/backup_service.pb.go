@@ -724,10 +724,10 @@ const file_carillon_v1_backup_service_proto_rawDesc = "" +
 	"\x1aCONTROL_RECORD_KIND_TENANT\x10\x02\x12\"\n" +
 	"\x1eCONTROL_RECORD_KIND_PAUSE_RULE\x10\x03\x12\x1e\n" +
 	"\x1aCONTROL_RECORD_KIND_ACCESS\x10\x04\x12&\n" +
-	"\"CONTROL_RECORD_KIND_EVENT_CONSUMER\x10\x052\x8e\x04\n" +
+	"\"CONTROL_RECORD_KIND_EVENT_CONSUMER\x10\x052\x85\x04\n" +
 	"\rBackupService\x12w\n" +
-	"\x0fGetBackupLayout\x12#.carillon.v1.GetBackupLayoutRequest\x1a$.carillon.v1.GetBackupLayoutResponse\"\x19\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/backup/layout\x12}\n" +
-	"\vExportShard\x12\x1f.carillon.v1.ExportShardRequest\x1a .carillon.v1.ExportShardResponse\"+\x82\xd3\xe4\x93\x02%:\x01*\" /v1/backup/shards/{shard}/export\x12\x91\x01\n" +
+	"\x0fGetBackupLayout\x12#.carillon.v1.GetBackupLayoutRequest\x1a$.carillon.v1.GetBackupLayoutResponse\"\x19\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/backup/layout\x12t\n" +
+	"\vExportShard\x12\x1f.carillon.v1.ExportShardRequest\x1a .carillon.v1.ExportShardResponse\"\"\x82\xd3\xe4\x93\x02\x1c:\x01*\"\x17/v1/backup/shard/export\x12\x91\x01\n" +
 	"\x14ExportControlRecords\x12(.carillon.v1.ExportControlRecordsRequest\x1a).carillon.v1.ExportControlRecordsResponse\"$\x82\xd3\xe4\x93\x02\x1e:\x01*\"\x19/v1/backup/control/export\x12q\n" +
 	"\fRecordBackup\x12 .carillon.v1.RecordBackupRequest\x1a!.carillon.v1.RecordBackupResponse\"\x1c\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/backup/recordBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 

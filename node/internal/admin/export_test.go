@@ -12,8 +12,6 @@ import (
 // The rescue tests start a node on the rescued directory. Package node imports this one, so they are in package admin_test and
 // reach the individual steps of a rescue through this file.
 
-const LostShardOffset = lostShardOffset
-
 func (r *Rescue) Dir() *datadir.Dir                { return r.dir }
 func (r *Rescue) Engine() store.Engine             { return r.engine }
 func (r *Rescue) Replicas() []replica.ReplicaState { return r.replicas }

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/control"
@@ -16,7 +17,6 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/replica"
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -39,12 +39,9 @@ type Rescue struct {
 	remains  control.Remains
 	// lost holds the shards without such a replica, with what is known locally about their replica ids.
 	lost map[uint32]control.Survivor
-	// fencing and incarnation are the highest numbers that any local replica has issued.
-	fencing, incarnation uint64
+	// issued is the highest fencing or incarnation number of any local replica.
+	issued uint64
 }
-
-// lostShardOffset is added to the highest known fencing and incarnation numbers to get the initial ones of a recreated shard.
-const lostShardOffset = 1 << 32
 
 // RescueFindings describes what a rescue found in the data directory.
 type RescueFindings struct {
@@ -202,6 +199,9 @@ func (r *Rescue) inspect() error {
 		r.Found.Refused = fmt.Sprintf("its control plane has %d shards, not the %d of its slot map", len(known), len(r.slots.IDs))
 	case alone && !r.Found.Begun:
 		r.Found.Refused = "nothing needs rescuing: it is a cluster of its own; start it"
+	case r.issued >= uint64(time.Now().UnixMicro()):
+		r.Found.Refused = fmt.Sprintf("this machine's clock is behind the fencing numbers, which were issued after %s; correct the clock",
+			time.UnixMicro(int64(r.issued)).UTC().Format(time.RFC3339))
 	}
 	return nil
 }
@@ -230,7 +230,7 @@ func (r *Rescue) inspectShard(shard uint32, names map[string]string) (RescueShar
 	r.replicas = append(r.replicas, state)
 	rows := store.NewReader(r.engine, shard)
 	meta := fsm.ReadMeta(rows)
-	r.fencing, r.incarnation = max(r.fencing, meta.GetFencing()), max(r.incarnation, meta.GetIncarnation())
+	r.issued = max(r.issued, meta.GetFencing(), meta.GetIncarnation())
 	return found, rows.Err()
 }
 
@@ -255,6 +255,9 @@ func (r *Rescue) Run(ctx context.Context, acceptLost bool) error {
 		return err
 	}
 	if err := r.rescueShards(wanted); err != nil {
+		return err
+	}
+	if err := r.raiseFencing(); err != nil {
 		return err
 	}
 	if err := datadir.RestartHistory(r.dir, r.engine); err != nil {
@@ -311,18 +314,21 @@ func (r *Rescue) rescueShards(wanted []control.Shard) error {
 	return replica.MakeSole(r.engine, soles)
 }
 
-// recreate creates an empty shard. Its fencing and incarnation numbers start far above those of every local shard, because clients
-// may still hold numbers that the lost shard issued.
-func (r *Rescue) recreate(want control.Shard) (replica.ReplicaState, error) {
-	meta := &storagev1.Meta{Level: 1, Fencing: r.fencing + lostShardOffset, Incarnation: r.incarnation + lostShardOffset}
-	row, err := meta.MarshalVT()
-	if err != nil {
-		return replica.ReplicaState{}, fmt.Errorf("rescue shard %d: %w", want.ID, err)
+// raiseFencing makes every shard continue its fencing and incarnation numbers from the time in microseconds, because the lost disks
+// may have issued higher numbers than this one knows of.
+func (r *Rescue) raiseFencing() error {
+	floor := uint64(time.Now().UnixMicro())
+	for _, shard := range r.slots.IDs {
+		if err := replica.ApplyAndAmend(r.engine, shard, func(rows fsm.State) { fsm.BeginHistory(rows, floor) }); err != nil {
+			return err
+		}
 	}
-	err = replica.BeginAnew(r.engine, want.ID, want.Replicas[0].RID, func(b store.Batch) {
-		b.Set(store.AppendKey(nil, want.ID, fsm.MetaKey()), row)
-	})
-	if err != nil {
+	return nil
+}
+
+// recreate creates an empty shard.
+func (r *Rescue) recreate(want control.Shard) (replica.ReplicaState, error) {
+	if err := replica.BeginAnew(r.engine, want.ID, want.Replicas[0].RID, func(store.Batch) {}); err != nil {
 		return replica.ReplicaState{}, err
 	}
 	state, exists, err := replica.Load(r.engine, want.ID)

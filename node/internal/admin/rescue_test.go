@@ -196,6 +196,14 @@ func TestWhatIsNotRescued(t *testing.T) {
 		"its store was declared gone": func(ident node.Ident, plane control.Plane, _ store.Engine) {
 			ok(t, plane.SetStoreState(t.Context(), nil, ident.StoreUUID, control.StoreGone))
 		},
+		"clock is behind the fencing numbers": func(_ node.Ident, _ control.Plane, engine store.Engine) {
+			row, err := (&storagev1.Meta{Level: 1, Fencing: uint64(time.Now().Add(time.Hour).UnixMicro())}).MarshalVT()
+			ok(t, err)
+			b := engine.NewBatch()
+			b.Set(store.AppendKey(nil, 1, fsm.MetaKey()), row)
+			_, err = engine.Commit(b, false)
+			ok(t, err)
+		},
 		"it has no shards": func(_ node.Ident, _ control.Plane, engine store.Engine) {
 			b := engine.NewBatch()
 			b.Delete(store.AppendKey(nil, 0, []byte{'M'})) // the slot map
@@ -238,10 +246,12 @@ func TestALostShardIsRecreatedEmpty(t *testing.T) {
 	if r.Found.Shards[0].Lost != "" || !strings.Contains(r.Found.Shards[1].Lost, "never filled") {
 		t.Errorf("%+v", r.Found)
 	}
+	before := uint64(time.Now().UnixMicro())
 	ok(t, r.Run(t.Context(), true))
-	for shard, want := range map[uint32]uint64{1: 70, 2: 70 + admin.LostShardOffset} {
-		if got := fsm.ReadMeta(store.NewReader(r.Engine(), shard)).GetFencing(); got != want {
-			t.Errorf("fencing numbers of shard %d go on after %d, must after %d", shard, got, want)
+	for _, shard := range []uint32{1, 2} {
+		meta := fsm.ReadMeta(store.NewReader(r.Engine(), shard))
+		if meta.GetFencing() < before || meta.GetIncarnation() < before || meta.GetHistory() < before {
+			t.Errorf("shard %d continues from %v, want numbers above %d", shard, meta, before)
 		}
 	}
 	ok(t, r.Close())

@@ -104,7 +104,7 @@ const (
 	ExecutionState_EXECUTION_STATE_CANCELLED ExecutionState = 7
 	// Final: its start deadline passed before it started.
 	ExecutionState_EXECUTION_STATE_EXPIRED ExecutionState = 8
-	// Final: skipped by the job's catch-up policy.
+	// Final: skipped by the job's catch-up policy, or by the release of a restored cluster.
 	ExecutionState_EXECUTION_STATE_SKIPPED ExecutionState = 9
 )
 
@@ -174,6 +174,8 @@ const (
 	// It is a suspected poison pill: retry.max_lost consecutive leases expired without a result, so it may be crashing
 	// its workers.
 	DeadReason_DEAD_REASON_POISONED DeadReason = 2
+	// It was restored from a backup, and may already have run in the cluster that the backup was taken from.
+	DeadReason_DEAD_REASON_RESTORED DeadReason = 3
 )
 
 // Enum value maps for DeadReason.
@@ -182,11 +184,13 @@ var (
 		0: "DEAD_REASON_UNSPECIFIED",
 		1: "DEAD_REASON_FAILED",
 		2: "DEAD_REASON_POISONED",
+		3: "DEAD_REASON_RESTORED",
 	}
 	DeadReason_value = map[string]int32{
 		"DEAD_REASON_UNSPECIFIED": 0,
 		"DEAD_REASON_FAILED":      1,
 		"DEAD_REASON_POISONED":    2,
+		"DEAD_REASON_RESTORED":    3,
 	}
 )
 
@@ -948,7 +952,8 @@ type RangeVerdict struct {
 	// occurrence ran instead); skipped_window (older than the catch-up window); skipped_paused; skipped_overlap (an
 	// earlier occurrence had not ended); skipped_excluded; skipped_gap (the local time did not exist because of daylight
 	// saving time); skipped_deleted (the job was deleted while it was queued behind an earlier occurrence);
-	// skipped_replaced (the schedule was replaced while it was delayed by the spread).
+	// skipped_replaced (the schedule was replaced while it was delayed by the spread); skipped_restored (the cluster was
+	// restored from a backup, and it may already have run).
 	Why string `protobuf:"bytes,4,opt,name=why,proto3" json:"why,omitempty"`
 	// When this was recorded.
 	RecordTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=record_time,json=recordTime,proto3" json:"record_time,omitempty"`
@@ -1350,12 +1355,13 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\x14EXECUTION_STATE_DEAD\x10\x06\x12\x1d\n" +
 	"\x19EXECUTION_STATE_CANCELLED\x10\a\x12\x1b\n" +
 	"\x17EXECUTION_STATE_EXPIRED\x10\b\x12\x1b\n" +
-	"\x17EXECUTION_STATE_SKIPPED\x10\t*[\n" +
+	"\x17EXECUTION_STATE_SKIPPED\x10\t*u\n" +
 	"\n" +
 	"DeadReason\x12\x1b\n" +
 	"\x17DEAD_REASON_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12DEAD_REASON_FAILED\x10\x01\x12\x18\n" +
-	"\x14DEAD_REASON_POISONED\x10\x02*\xe4\x01\n" +
+	"\x14DEAD_REASON_POISONED\x10\x02\x12\x18\n" +
+	"\x14DEAD_REASON_RESTORED\x10\x03*\xe4\x01\n" +
 	"\aOutcome\x12\x17\n" +
 	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11OUTCOME_SUCCEEDED\x10\x01\x12\x12\n" +

@@ -113,8 +113,10 @@ type Occurrence struct {
 	// The outcome.
 	Verdict Verdict `protobuf:"varint,4,opt,name=verdict,proto3,enum=carillon.v1.Verdict" json:"verdict,omitempty"`
 	// The reason for the verdict. For SKIPPED, it is one of missed (the catch-up policy is NONE), window (older than the
-	// catch-up window), paused, overlap, excluded, gap (daylight saving time), deleted, or replaced (the schedule was
-	// changed). For WAITING, it is paused if a job, queue, tenant or rule pause applies. Otherwise it is empty.
+	// catch-up window), paused, overlap, excluded, gap (daylight saving time), deleted, replaced (the schedule was
+	// changed), or restored (the cluster was restored from a backup, and it may already have run). It is also restored if
+	// the execution is a dead letter for that reason. For WAITING, it is paused if a job, queue, tenant or rule pause
+	// applies. Otherwise it is empty.
 	Why string `protobuf:"bytes,5,opt,name=why,proto3" json:"why,omitempty"`
 	// When it was skipped or coalesced. Unset for a future time that is already known to be skipped.
 	RecordTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=record_time,json=recordTime,proto3" json:"record_time,omitempty"`

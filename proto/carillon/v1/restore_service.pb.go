@@ -10,6 +10,7 @@ import (
 	_ "google.golang.org/genproto/googleapis/api/annotations"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
@@ -22,16 +23,386 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// ReleaseMode says what a release does with the work that may already have run.
+type ReleaseMode int32
+
+const (
+	// In a request, the same as DEAD_LETTERS.
+	ReleaseMode_RELEASE_MODE_UNSPECIFIED ReleaseMode = 0
+	// Executions become dead letters with the reason RESTORED. The due occurrences of recurring jobs are recorded as
+	// skipped, and unfinished backfills and requeues are stopped.
+	ReleaseMode_RELEASE_MODE_DEAD_LETTERS ReleaseMode = 1
+	// Like DEAD_LETTERS, but executions end in the state SKIPPED.
+	ReleaseMode_RELEASE_MODE_SKIP ReleaseMode = 2
+	// The work runs as it would after an outage, so catch-up policies and start deadlines apply. Leased executions
+	// become ready again without using up an attempt.
+	ReleaseMode_RELEASE_MODE_RUN ReleaseMode = 3
+)
+
+// Enum value maps for ReleaseMode.
+var (
+	ReleaseMode_name = map[int32]string{
+		0: "RELEASE_MODE_UNSPECIFIED",
+		1: "RELEASE_MODE_DEAD_LETTERS",
+		2: "RELEASE_MODE_SKIP",
+		3: "RELEASE_MODE_RUN",
+	}
+	ReleaseMode_value = map[string]int32{
+		"RELEASE_MODE_UNSPECIFIED":  0,
+		"RELEASE_MODE_DEAD_LETTERS": 1,
+		"RELEASE_MODE_SKIP":         2,
+		"RELEASE_MODE_RUN":          3,
+	}
+)
+
+func (x ReleaseMode) Enum() *ReleaseMode {
+	p := new(ReleaseMode)
+	*p = x
+	return p
+}
+
+func (x ReleaseMode) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ReleaseMode) Descriptor() protoreflect.EnumDescriptor {
+	return file_carillon_v1_restore_service_proto_enumTypes[0].Descriptor()
+}
+
+func (ReleaseMode) Type() protoreflect.EnumType {
+	return &file_carillon_v1_restore_service_proto_enumTypes[0]
+}
+
+func (x ReleaseMode) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ReleaseMode.Descriptor instead.
+func (ReleaseMode) EnumDescriptor() ([]byte, []int) {
+	return file_carillon_v1_restore_service_proto_rawDescGZIP(), []int{0}
+}
+
+// QuarantineState is the stage that a cluster has reached after a restore.
+type QuarantineState int32
+
+const (
+	// Never returned.
+	QuarantineState_QUARANTINE_STATE_UNSPECIFIED QuarantineState = 0
+	// The cluster was not restored from a backup.
+	QuarantineState_QUARANTINE_STATE_NONE QuarantineState = 1
+	// The cluster is waiting for ReleaseQuarantine.
+	QuarantineState_QUARANTINE_STATE_QUARANTINED QuarantineState = 2
+	// The release has begun, and some shards are still in quarantine.
+	QuarantineState_QUARANTINE_STATE_RELEASING QuarantineState = 3
+	// Every shard has left quarantine.
+	QuarantineState_QUARANTINE_STATE_RELEASED QuarantineState = 4
+)
+
+// Enum value maps for QuarantineState.
+var (
+	QuarantineState_name = map[int32]string{
+		0: "QUARANTINE_STATE_UNSPECIFIED",
+		1: "QUARANTINE_STATE_NONE",
+		2: "QUARANTINE_STATE_QUARANTINED",
+		3: "QUARANTINE_STATE_RELEASING",
+		4: "QUARANTINE_STATE_RELEASED",
+	}
+	QuarantineState_value = map[string]int32{
+		"QUARANTINE_STATE_UNSPECIFIED": 0,
+		"QUARANTINE_STATE_NONE":        1,
+		"QUARANTINE_STATE_QUARANTINED": 2,
+		"QUARANTINE_STATE_RELEASING":   3,
+		"QUARANTINE_STATE_RELEASED":    4,
+	}
+)
+
+func (x QuarantineState) Enum() *QuarantineState {
+	p := new(QuarantineState)
+	*p = x
+	return p
+}
+
+func (x QuarantineState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (QuarantineState) Descriptor() protoreflect.EnumDescriptor {
+	return file_carillon_v1_restore_service_proto_enumTypes[1].Descriptor()
+}
+
+func (QuarantineState) Type() protoreflect.EnumType {
+	return &file_carillon_v1_restore_service_proto_enumTypes[1]
+}
+
+func (x QuarantineState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use QuarantineState.Descriptor instead.
+func (QuarantineState) EnumDescriptor() ([]byte, []int) {
+	return file_carillon_v1_restore_service_proto_rawDescGZIP(), []int{1}
+}
+
+// Quarantine describes a cluster's latest restore and its release.
+type Quarantine struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The stage. With NONE, only shards is also set.
+	State QuarantineState `protobuf:"varint,1,opt,name=state,proto3,enum=carillon.v1.QuarantineState" json:"state,omitempty"`
+	// When the backup read its first shard.
+	BackupTime *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=backup_time,json=backupTime,proto3" json:"backup_time,omitempty"`
+	// When the backup was restored.
+	RestoreTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=restore_time,json=restoreTime,proto3" json:"restore_time,omitempty"`
+	// The number of shards in the cluster.
+	Shards uint32 `protobuf:"varint,4,opt,name=shards,proto3" json:"shards,omitempty"`
+	// The number of shards that are still in quarantine.
+	QuarantinedShards uint32 `protobuf:"varint,5,opt,name=quarantined_shards,json=quarantinedShards,proto3" json:"quarantined_shards,omitempty"`
+	// The number of those in which the release has not begun. If this stays above 0 in the state RELEASING, repeat
+	// ReleaseQuarantine.
+	WaitingShards uint32 `protobuf:"varint,6,opt,name=waiting_shards,json=waitingShards,proto3" json:"waiting_shards,omitempty"`
+	// The mode of the release. Unspecified until it begins.
+	Mode ReleaseMode `protobuf:"varint,7,opt,name=mode,proto3,enum=carillon.v1.ReleaseMode" json:"mode,omitempty"`
+	// The time up to which due work is affected: that of the release once it has begun, and before that the one that
+	// was used for counting.
+	Until *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=until,proto3" json:"until,omitempty"`
+	// The number of executions that the release has made dead letters, skipped or, with RUN, taken from their leases.
+	Executions uint64 `protobuf:"varint,9,opt,name=executions,proto3" json:"executions,omitempty"`
+	// The number of recurring jobs of which the release has skipped occurrences.
+	RecurringJobs uint64 `protobuf:"varint,10,opt,name=recurring_jobs,json=recurringJobs,proto3" json:"recurring_jobs,omitempty"`
+	// The number of occurrences that it has skipped. Ranges of more than 100,000 cron occurrences are not counted.
+	Occurrences uint64 `protobuf:"varint,11,opt,name=occurrences,proto3" json:"occurrences,omitempty"`
+	// The number of backfills and requeues by filter that it has stopped, counted once for each shard.
+	StoppedTasks  uint64 `protobuf:"varint,12,opt,name=stopped_tasks,json=stoppedTasks,proto3" json:"stopped_tasks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Quarantine) Reset() {
+	*x = Quarantine{}
+	mi := &file_carillon_v1_restore_service_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Quarantine) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Quarantine) ProtoMessage() {}
+
+func (x *Quarantine) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_restore_service_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Quarantine.ProtoReflect.Descriptor instead.
+func (*Quarantine) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_restore_service_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *Quarantine) GetState() QuarantineState {
+	if x != nil {
+		return x.State
+	}
+	return QuarantineState_QUARANTINE_STATE_UNSPECIFIED
+}
+
+func (x *Quarantine) GetBackupTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.BackupTime
+	}
+	return nil
+}
+
+func (x *Quarantine) GetRestoreTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.RestoreTime
+	}
+	return nil
+}
+
+func (x *Quarantine) GetShards() uint32 {
+	if x != nil {
+		return x.Shards
+	}
+	return 0
+}
+
+func (x *Quarantine) GetQuarantinedShards() uint32 {
+	if x != nil {
+		return x.QuarantinedShards
+	}
+	return 0
+}
+
+func (x *Quarantine) GetWaitingShards() uint32 {
+	if x != nil {
+		return x.WaitingShards
+	}
+	return 0
+}
+
+func (x *Quarantine) GetMode() ReleaseMode {
+	if x != nil {
+		return x.Mode
+	}
+	return ReleaseMode_RELEASE_MODE_UNSPECIFIED
+}
+
+func (x *Quarantine) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
+func (x *Quarantine) GetExecutions() uint64 {
+	if x != nil {
+		return x.Executions
+	}
+	return 0
+}
+
+func (x *Quarantine) GetRecurringJobs() uint64 {
+	if x != nil {
+		return x.RecurringJobs
+	}
+	return 0
+}
+
+func (x *Quarantine) GetOccurrences() uint64 {
+	if x != nil {
+		return x.Occurrences
+	}
+	return 0
+}
+
+func (x *Quarantine) GetStoppedTasks() uint64 {
+	if x != nil {
+		return x.StoppedTasks
+	}
+	return 0
+}
+
+// DueWork counts work that may already have run in the old cluster.
+type DueWork struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The queue. Empty in a total.
+	Queue string `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	// Executions that were waiting for a worker.
+	Ready uint64 `protobuf:"varint,2,opt,name=ready,proto3" json:"ready,omitempty"`
+	// Executions that were ready but set aside by a pause.
+	Held uint64 `protobuf:"varint,3,opt,name=held,proto3" json:"held,omitempty"`
+	// Executions that were running.
+	Leased uint64 `protobuf:"varint,4,opt,name=leased,proto3" json:"leased,omitempty"`
+	// Executions that were waiting for another attempt, whenever that is due.
+	Retrying uint64 `protobuf:"varint,5,opt,name=retrying,proto3" json:"retrying,omitempty"`
+	// One-shot jobs that had not fired and are now due, including paused ones.
+	OneShotJobs uint64 `protobuf:"varint,6,opt,name=one_shot_jobs,json=oneShotJobs,proto3" json:"one_shot_jobs,omitempty"`
+	// Recurring jobs with queued or due occurrences, including paused ones. A cron job whose next time has not been
+	// computed yet counts too.
+	RecurringJobs uint64 `protobuf:"varint,7,opt,name=recurring_jobs,json=recurringJobs,proto3" json:"recurring_jobs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DueWork) Reset() {
+	*x = DueWork{}
+	mi := &file_carillon_v1_restore_service_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DueWork) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DueWork) ProtoMessage() {}
+
+func (x *DueWork) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_restore_service_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DueWork.ProtoReflect.Descriptor instead.
+func (*DueWork) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_restore_service_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *DueWork) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *DueWork) GetReady() uint64 {
+	if x != nil {
+		return x.Ready
+	}
+	return 0
+}
+
+func (x *DueWork) GetHeld() uint64 {
+	if x != nil {
+		return x.Held
+	}
+	return 0
+}
+
+func (x *DueWork) GetLeased() uint64 {
+	if x != nil {
+		return x.Leased
+	}
+	return 0
+}
+
+func (x *DueWork) GetRetrying() uint64 {
+	if x != nil {
+		return x.Retrying
+	}
+	return 0
+}
+
+func (x *DueWork) GetOneShotJobs() uint64 {
+	if x != nil {
+		return x.OneShotJobs
+	}
+	return 0
+}
+
+func (x *DueWork) GetRecurringJobs() uint64 {
+	if x != nil {
+		return x.RecurringJobs
+	}
+	return 0
+}
+
 // GetQuarantineRequest is the request of GetQuarantine.
 type GetQuarantineRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Count the work that is due up to this time, which must lie between the backup and now. Default: now.
+	Until         *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=until,proto3" json:"until,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetQuarantineRequest) Reset() {
 	*x = GetQuarantineRequest{}
-	mi := &file_carillon_v1_restore_service_proto_msgTypes[0]
+	mi := &file_carillon_v1_restore_service_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -43,7 +414,7 @@ func (x *GetQuarantineRequest) String() string {
 func (*GetQuarantineRequest) ProtoMessage() {}
 
 func (x *GetQuarantineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_restore_service_proto_msgTypes[0]
+	mi := &file_carillon_v1_restore_service_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -56,19 +427,38 @@ func (x *GetQuarantineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQuarantineRequest.ProtoReflect.Descriptor instead.
 func (*GetQuarantineRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_restore_service_proto_rawDescGZIP(), []int{0}
+	return file_carillon_v1_restore_service_proto_rawDescGZIP(), []int{2}
 }
 
-// GetQuarantineResponse is the result of GetQuarantine.
+func (x *GetQuarantineRequest) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
+// GetQuarantineResponse is the result of GetQuarantine. The counts are set only in the state QUARANTINED.
 type GetQuarantineResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The state of the cluster.
+	Quarantine *Quarantine `protobuf:"bytes,1,opt,name=quarantine,proto3" json:"quarantine,omitempty"`
+	// The sum over all queues. Its counts of executions are always exact.
+	Total *DueWork `protobuf:"bytes,2,opt,name=total,proto3" json:"total,omitempty"`
+	// The counts of up to 1,000 queues, ordered by name.
+	Queues []*DueWork `protobuf:"bytes,3,rep,name=queues,proto3" json:"queues,omitempty"`
+	// Whether counting stopped early. The counts in queues are then lower bounds, and queues may be missing.
+	QueuesIncomplete bool `protobuf:"varint,4,opt,name=queues_incomplete,json=queuesIncomplete,proto3" json:"queues_incomplete,omitempty"`
+	// Whether one_shot_jobs and recurring_jobs in total are lower bounds too.
+	JobsIncomplete bool `protobuf:"varint,5,opt,name=jobs_incomplete,json=jobsIncomplete,proto3" json:"jobs_incomplete,omitempty"`
+	// The number of unfinished backfills and requeues by filter, counted once for each shard.
+	UnfinishedTasks uint64 `protobuf:"varint,6,opt,name=unfinished_tasks,json=unfinishedTasks,proto3" json:"unfinished_tasks,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *GetQuarantineResponse) Reset() {
 	*x = GetQuarantineResponse{}
-	mi := &file_carillon_v1_restore_service_proto_msgTypes[1]
+	mi := &file_carillon_v1_restore_service_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -80,7 +470,7 @@ func (x *GetQuarantineResponse) String() string {
 func (*GetQuarantineResponse) ProtoMessage() {}
 
 func (x *GetQuarantineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_restore_service_proto_msgTypes[1]
+	mi := &file_carillon_v1_restore_service_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -93,19 +483,69 @@ func (x *GetQuarantineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQuarantineResponse.ProtoReflect.Descriptor instead.
 func (*GetQuarantineResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_restore_service_proto_rawDescGZIP(), []int{1}
+	return file_carillon_v1_restore_service_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *GetQuarantineResponse) GetQuarantine() *Quarantine {
+	if x != nil {
+		return x.Quarantine
+	}
+	return nil
+}
+
+func (x *GetQuarantineResponse) GetTotal() *DueWork {
+	if x != nil {
+		return x.Total
+	}
+	return nil
+}
+
+func (x *GetQuarantineResponse) GetQueues() []*DueWork {
+	if x != nil {
+		return x.Queues
+	}
+	return nil
+}
+
+func (x *GetQuarantineResponse) GetQueuesIncomplete() bool {
+	if x != nil {
+		return x.QueuesIncomplete
+	}
+	return false
+}
+
+func (x *GetQuarantineResponse) GetJobsIncomplete() bool {
+	if x != nil {
+		return x.JobsIncomplete
+	}
+	return false
+}
+
+func (x *GetQuarantineResponse) GetUnfinishedTasks() uint64 {
+	if x != nil {
+		return x.UnfinishedTasks
+	}
+	return 0
 }
 
 // ReleaseQuarantineRequest is the request of ReleaseQuarantine.
 type ReleaseQuarantineRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// What to do with the work that may already have run. Default: DEAD_LETTERS.
+	Mode ReleaseMode `protobuf:"varint,1,opt,name=mode,proto3,enum=carillon.v1.ReleaseMode" json:"mode,omitempty"`
+	// When the old cluster stopped, between the backup and now. Jobs that are due later fire normally. Default: the time
+	// of the release that has already begun, or else now.
+	Until *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=until,proto3" json:"until,omitempty"`
+	// Must be true. It confirms that the old cluster is stopped, which this cluster cannot check. If both run, every
+	// job fires twice.
+	OldClusterStopped bool `protobuf:"varint,3,opt,name=old_cluster_stopped,json=oldClusterStopped,proto3" json:"old_cluster_stopped,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ReleaseQuarantineRequest) Reset() {
 	*x = ReleaseQuarantineRequest{}
-	mi := &file_carillon_v1_restore_service_proto_msgTypes[2]
+	mi := &file_carillon_v1_restore_service_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -117,7 +557,7 @@ func (x *ReleaseQuarantineRequest) String() string {
 func (*ReleaseQuarantineRequest) ProtoMessage() {}
 
 func (x *ReleaseQuarantineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_restore_service_proto_msgTypes[2]
+	mi := &file_carillon_v1_restore_service_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -130,19 +570,42 @@ func (x *ReleaseQuarantineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseQuarantineRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseQuarantineRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_restore_service_proto_rawDescGZIP(), []int{2}
+	return file_carillon_v1_restore_service_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ReleaseQuarantineRequest) GetMode() ReleaseMode {
+	if x != nil {
+		return x.Mode
+	}
+	return ReleaseMode_RELEASE_MODE_UNSPECIFIED
+}
+
+func (x *ReleaseQuarantineRequest) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
+func (x *ReleaseQuarantineRequest) GetOldClusterStopped() bool {
+	if x != nil {
+		return x.OldClusterStopped
+	}
+	return false
 }
 
 // ReleaseQuarantineResponse is the result of ReleaseQuarantine.
 type ReleaseQuarantineResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The state of the cluster: RELEASED, or RELEASING if the release continues.
+	Quarantine    *Quarantine `protobuf:"bytes,1,opt,name=quarantine,proto3" json:"quarantine,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReleaseQuarantineResponse) Reset() {
 	*x = ReleaseQuarantineResponse{}
-	mi := &file_carillon_v1_restore_service_proto_msgTypes[3]
+	mi := &file_carillon_v1_restore_service_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -154,7 +617,7 @@ func (x *ReleaseQuarantineResponse) String() string {
 func (*ReleaseQuarantineResponse) ProtoMessage() {}
 
 func (x *ReleaseQuarantineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_restore_service_proto_msgTypes[3]
+	mi := &file_carillon_v1_restore_service_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -167,18 +630,77 @@ func (x *ReleaseQuarantineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseQuarantineResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseQuarantineResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_restore_service_proto_rawDescGZIP(), []int{3}
+	return file_carillon_v1_restore_service_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ReleaseQuarantineResponse) GetQuarantine() *Quarantine {
+	if x != nil {
+		return x.Quarantine
+	}
+	return nil
 }
 
 var File_carillon_v1_restore_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_restore_service_proto_rawDesc = "" +
 	"\n" +
-	"!carillon/v1/restore_service.proto\x12\vcarillon.v1\x1a\x1cgoogle/api/annotations.proto\"\x16\n" +
-	"\x14GetQuarantineRequest\"\x17\n" +
-	"\x15GetQuarantineResponse\"\x1a\n" +
-	"\x18ReleaseQuarantineRequest\"\x1b\n" +
-	"\x19ReleaseQuarantineResponse2\x88\x02\n" +
+	"!carillon/v1/restore_service.proto\x12\vcarillon.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x98\x04\n" +
+	"\n" +
+	"Quarantine\x122\n" +
+	"\x05state\x18\x01 \x01(\x0e2\x1c.carillon.v1.QuarantineStateR\x05state\x12;\n" +
+	"\vbackup_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"backupTime\x12=\n" +
+	"\frestore_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\vrestoreTime\x12\x16\n" +
+	"\x06shards\x18\x04 \x01(\rR\x06shards\x12-\n" +
+	"\x12quarantined_shards\x18\x05 \x01(\rR\x11quarantinedShards\x12%\n" +
+	"\x0ewaiting_shards\x18\x06 \x01(\rR\rwaitingShards\x12,\n" +
+	"\x04mode\x18\a \x01(\x0e2\x18.carillon.v1.ReleaseModeR\x04mode\x120\n" +
+	"\x05until\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x1e\n" +
+	"\n" +
+	"executions\x18\t \x01(\x04R\n" +
+	"executions\x12%\n" +
+	"\x0erecurring_jobs\x18\n" +
+	" \x01(\x04R\rrecurringJobs\x12 \n" +
+	"\voccurrences\x18\v \x01(\x04R\voccurrences\x12#\n" +
+	"\rstopped_tasks\x18\f \x01(\x04R\fstoppedTasks\"\xc8\x01\n" +
+	"\aDueWork\x12\x14\n" +
+	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x14\n" +
+	"\x05ready\x18\x02 \x01(\x04R\x05ready\x12\x12\n" +
+	"\x04held\x18\x03 \x01(\x04R\x04held\x12\x16\n" +
+	"\x06leased\x18\x04 \x01(\x04R\x06leased\x12\x1a\n" +
+	"\bretrying\x18\x05 \x01(\x04R\bretrying\x12\"\n" +
+	"\rone_shot_jobs\x18\x06 \x01(\x04R\voneShotJobs\x12%\n" +
+	"\x0erecurring_jobs\x18\a \x01(\x04R\rrecurringJobs\"H\n" +
+	"\x14GetQuarantineRequest\x120\n" +
+	"\x05until\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"\xab\x02\n" +
+	"\x15GetQuarantineResponse\x127\n" +
+	"\n" +
+	"quarantine\x18\x01 \x01(\v2\x17.carillon.v1.QuarantineR\n" +
+	"quarantine\x12*\n" +
+	"\x05total\x18\x02 \x01(\v2\x14.carillon.v1.DueWorkR\x05total\x12,\n" +
+	"\x06queues\x18\x03 \x03(\v2\x14.carillon.v1.DueWorkR\x06queues\x12+\n" +
+	"\x11queues_incomplete\x18\x04 \x01(\bR\x10queuesIncomplete\x12'\n" +
+	"\x0fjobs_incomplete\x18\x05 \x01(\bR\x0ejobsIncomplete\x12)\n" +
+	"\x10unfinished_tasks\x18\x06 \x01(\x04R\x0funfinishedTasks\"\xaa\x01\n" +
+	"\x18ReleaseQuarantineRequest\x12,\n" +
+	"\x04mode\x18\x01 \x01(\x0e2\x18.carillon.v1.ReleaseModeR\x04mode\x120\n" +
+	"\x05until\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12.\n" +
+	"\x13old_cluster_stopped\x18\x03 \x01(\bR\x11oldClusterStopped\"T\n" +
+	"\x19ReleaseQuarantineResponse\x127\n" +
+	"\n" +
+	"quarantine\x18\x01 \x01(\v2\x17.carillon.v1.QuarantineR\n" +
+	"quarantine*w\n" +
+	"\vReleaseMode\x12\x1c\n" +
+	"\x18RELEASE_MODE_UNSPECIFIED\x10\x00\x12\x1d\n" +
+	"\x19RELEASE_MODE_DEAD_LETTERS\x10\x01\x12\x15\n" +
+	"\x11RELEASE_MODE_SKIP\x10\x02\x12\x14\n" +
+	"\x10RELEASE_MODE_RUN\x10\x03*\xaf\x01\n" +
+	"\x0fQuarantineState\x12 \n" +
+	"\x1cQUARANTINE_STATE_UNSPECIFIED\x10\x00\x12\x19\n" +
+	"\x15QUARANTINE_STATE_NONE\x10\x01\x12 \n" +
+	"\x1cQUARANTINE_STATE_QUARANTINED\x10\x02\x12\x1e\n" +
+	"\x1aQUARANTINE_STATE_RELEASING\x10\x03\x12\x1d\n" +
+	"\x19QUARANTINE_STATE_RELEASED\x10\x042\x88\x02\n" +
 	"\x0eRestoreService\x12n\n" +
 	"\rGetQuarantine\x12!.carillon.v1.GetQuarantineRequest\x1a\".carillon.v1.GetQuarantineResponse\"\x16\x82\xd3\xe4\x93\x02\x10\x12\x0e/v1/quarantine\x12\x85\x01\n" +
 	"\x11ReleaseQuarantine\x12%.carillon.v1.ReleaseQuarantineRequest\x1a&.carillon.v1.ReleaseQuarantineResponse\"!\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/quarantine/releaseBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
@@ -195,23 +717,41 @@ func file_carillon_v1_restore_service_proto_rawDescGZIP() []byte {
 	return file_carillon_v1_restore_service_proto_rawDescData
 }
 
-var file_carillon_v1_restore_service_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_carillon_v1_restore_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_carillon_v1_restore_service_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_carillon_v1_restore_service_proto_goTypes = []any{
-	(*GetQuarantineRequest)(nil),      // 0: carillon.v1.GetQuarantineRequest
-	(*GetQuarantineResponse)(nil),     // 1: carillon.v1.GetQuarantineResponse
-	(*ReleaseQuarantineRequest)(nil),  // 2: carillon.v1.ReleaseQuarantineRequest
-	(*ReleaseQuarantineResponse)(nil), // 3: carillon.v1.ReleaseQuarantineResponse
+	(ReleaseMode)(0),                  // 0: carillon.v1.ReleaseMode
+	(QuarantineState)(0),              // 1: carillon.v1.QuarantineState
+	(*Quarantine)(nil),                // 2: carillon.v1.Quarantine
+	(*DueWork)(nil),                   // 3: carillon.v1.DueWork
+	(*GetQuarantineRequest)(nil),      // 4: carillon.v1.GetQuarantineRequest
+	(*GetQuarantineResponse)(nil),     // 5: carillon.v1.GetQuarantineResponse
+	(*ReleaseQuarantineRequest)(nil),  // 6: carillon.v1.ReleaseQuarantineRequest
+	(*ReleaseQuarantineResponse)(nil), // 7: carillon.v1.ReleaseQuarantineResponse
+	(*timestamppb.Timestamp)(nil),     // 8: google.protobuf.Timestamp
 }
 var file_carillon_v1_restore_service_proto_depIdxs = []int32{
-	0, // 0: carillon.v1.RestoreService.GetQuarantine:input_type -> carillon.v1.GetQuarantineRequest
-	2, // 1: carillon.v1.RestoreService.ReleaseQuarantine:input_type -> carillon.v1.ReleaseQuarantineRequest
-	1, // 2: carillon.v1.RestoreService.GetQuarantine:output_type -> carillon.v1.GetQuarantineResponse
-	3, // 3: carillon.v1.RestoreService.ReleaseQuarantine:output_type -> carillon.v1.ReleaseQuarantineResponse
-	2, // [2:4] is the sub-list for method output_type
-	0, // [0:2] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	1,  // 0: carillon.v1.Quarantine.state:type_name -> carillon.v1.QuarantineState
+	8,  // 1: carillon.v1.Quarantine.backup_time:type_name -> google.protobuf.Timestamp
+	8,  // 2: carillon.v1.Quarantine.restore_time:type_name -> google.protobuf.Timestamp
+	0,  // 3: carillon.v1.Quarantine.mode:type_name -> carillon.v1.ReleaseMode
+	8,  // 4: carillon.v1.Quarantine.until:type_name -> google.protobuf.Timestamp
+	8,  // 5: carillon.v1.GetQuarantineRequest.until:type_name -> google.protobuf.Timestamp
+	2,  // 6: carillon.v1.GetQuarantineResponse.quarantine:type_name -> carillon.v1.Quarantine
+	3,  // 7: carillon.v1.GetQuarantineResponse.total:type_name -> carillon.v1.DueWork
+	3,  // 8: carillon.v1.GetQuarantineResponse.queues:type_name -> carillon.v1.DueWork
+	0,  // 9: carillon.v1.ReleaseQuarantineRequest.mode:type_name -> carillon.v1.ReleaseMode
+	8,  // 10: carillon.v1.ReleaseQuarantineRequest.until:type_name -> google.protobuf.Timestamp
+	2,  // 11: carillon.v1.ReleaseQuarantineResponse.quarantine:type_name -> carillon.v1.Quarantine
+	4,  // 12: carillon.v1.RestoreService.GetQuarantine:input_type -> carillon.v1.GetQuarantineRequest
+	6,  // 13: carillon.v1.RestoreService.ReleaseQuarantine:input_type -> carillon.v1.ReleaseQuarantineRequest
+	5,  // 14: carillon.v1.RestoreService.GetQuarantine:output_type -> carillon.v1.GetQuarantineResponse
+	7,  // 15: carillon.v1.RestoreService.ReleaseQuarantine:output_type -> carillon.v1.ReleaseQuarantineResponse
+	14, // [14:16] is the sub-list for method output_type
+	12, // [12:14] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_restore_service_proto_init() }
@@ -224,13 +764,14 @@ func file_carillon_v1_restore_service_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_restore_service_proto_rawDesc), len(file_carillon_v1_restore_service_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   4,
+			NumEnums:      2,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_carillon_v1_restore_service_proto_goTypes,
 		DependencyIndexes: file_carillon_v1_restore_service_proto_depIdxs,
+		EnumInfos:         file_carillon_v1_restore_service_proto_enumTypes,
 		MessageInfos:      file_carillon_v1_restore_service_proto_msgTypes,
 	}.Build()
 	File_carillon_v1_restore_service_proto = out.File

@@ -21,9 +21,18 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// ReleaseQuarantine ends the quarantine of a restored shard.
+// ReleaseQuarantine begins the release of a restored shard, or advances it by one step. It is rejected if a release
+// with another mode or time has begun, and has no effect once the release has finished.
 type ReleaseQuarantine struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Mode  ReleaseMode            `protobuf:"varint,1,opt,name=mode,proto3,enum=carillon.storage.v1.ReleaseMode" json:"mode,omitempty"`
+	// Work that is due up to this time may already have run.
+	UntilMs int64 `protobuf:"varint,2,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`
+	// The most rows to change, up to 1,000. With 0, the command only records the mode and the time.
+	Limit uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	// The counts for the next cron jobs whose horizons end before until_ms, in key order. The step ends at the first
+	// such job that has none.
+	CronCounts    []*CronCount `protobuf:"bytes,4,rep,name=cron_counts,json=cronCounts,proto3" json:"cron_counts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -58,12 +67,131 @@ func (*ReleaseQuarantine) Descriptor() ([]byte, []int) {
 	return file_carillon_storage_v1_quarantine_proto_rawDescGZIP(), []int{0}
 }
 
+func (x *ReleaseQuarantine) GetMode() ReleaseMode {
+	if x != nil {
+		return x.Mode
+	}
+	return ReleaseMode_RELEASE_MODE_UNSPECIFIED
+}
+
+func (x *ReleaseQuarantine) GetUntilMs() int64 {
+	if x != nil {
+		return x.UntilMs
+	}
+	return 0
+}
+
+func (x *ReleaseQuarantine) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *ReleaseQuarantine) GetCronCounts() []*CronCount {
+	if x != nil {
+		return x.CronCounts
+	}
+	return nil
+}
+
+// CronCount describes a cron job's occurrences between the end of its horizon and the time of a release. The leader
+// computes it, because the state machine does not evaluate cron schedules.
+type CronCount struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	JobId  string                 `protobuf:"bytes,2,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
+	// The first and the last occurrence, or 0 if there is none.
+	FirstMs int64 `protobuf:"varint,3,opt,name=first_ms,json=firstMs,proto3" json:"first_ms,omitempty"`
+	LastMs  int64 `protobuf:"varint,4,opt,name=last_ms,json=lastMs,proto3" json:"last_ms,omitempty"`
+	// 0 if there is none, or if there are too many to count. last_ms is then an upper bound.
+	Count         uint64 `protobuf:"varint,5,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CronCount) Reset() {
+	*x = CronCount{}
+	mi := &file_carillon_storage_v1_quarantine_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CronCount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CronCount) ProtoMessage() {}
+
+func (x *CronCount) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_quarantine_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CronCount.ProtoReflect.Descriptor instead.
+func (*CronCount) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_quarantine_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *CronCount) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *CronCount) GetJobId() string {
+	if x != nil {
+		return x.JobId
+	}
+	return ""
+}
+
+func (x *CronCount) GetFirstMs() int64 {
+	if x != nil {
+		return x.FirstMs
+	}
+	return 0
+}
+
+func (x *CronCount) GetLastMs() int64 {
+	if x != nil {
+		return x.LastMs
+	}
+	return 0
+}
+
+func (x *CronCount) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
 var File_carillon_storage_v1_quarantine_proto protoreflect.FileDescriptor
 
 const file_carillon_storage_v1_quarantine_proto_rawDesc = "" +
 	"\n" +
-	"$carillon/storage/v1/quarantine.proto\x12\x13carillon.storage.v1\"\x13\n" +
-	"\x11ReleaseQuarantineBLZJgithub.com/carillon-scheduler/carillon/proto/carillon/storage/v1;storagev1b\x06proto3"
+	"$carillon/storage/v1/quarantine.proto\x12\x13carillon.storage.v1\x1a!carillon/storage/v1/records.proto\"\xbb\x01\n" +
+	"\x11ReleaseQuarantine\x124\n" +
+	"\x04mode\x18\x01 \x01(\x0e2 .carillon.storage.v1.ReleaseModeR\x04mode\x12\x19\n" +
+	"\buntil_ms\x18\x02 \x01(\x03R\auntilMs\x12\x14\n" +
+	"\x05limit\x18\x03 \x01(\rR\x05limit\x12?\n" +
+	"\vcron_counts\x18\x04 \x03(\v2\x1e.carillon.storage.v1.CronCountR\n" +
+	"cronCounts\"\x84\x01\n" +
+	"\tCronCount\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
+	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12\x19\n" +
+	"\bfirst_ms\x18\x03 \x01(\x03R\afirstMs\x12\x17\n" +
+	"\alast_ms\x18\x04 \x01(\x03R\x06lastMs\x12\x14\n" +
+	"\x05count\x18\x05 \x01(\x04R\x05countBLZJgithub.com/carillon-scheduler/carillon/proto/carillon/storage/v1;storagev1b\x06proto3"
 
 var (
 	file_carillon_storage_v1_quarantine_proto_rawDescOnce sync.Once
@@ -77,16 +205,20 @@ func file_carillon_storage_v1_quarantine_proto_rawDescGZIP() []byte {
 	return file_carillon_storage_v1_quarantine_proto_rawDescData
 }
 
-var file_carillon_storage_v1_quarantine_proto_msgTypes = make([]protoimpl.MessageInfo, 1)
+var file_carillon_storage_v1_quarantine_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
 var file_carillon_storage_v1_quarantine_proto_goTypes = []any{
 	(*ReleaseQuarantine)(nil), // 0: carillon.storage.v1.ReleaseQuarantine
+	(*CronCount)(nil),         // 1: carillon.storage.v1.CronCount
+	(ReleaseMode)(0),          // 2: carillon.storage.v1.ReleaseMode
 }
 var file_carillon_storage_v1_quarantine_proto_depIdxs = []int32{
-	0, // [0:0] is the sub-list for method output_type
-	0, // [0:0] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	2, // 0: carillon.storage.v1.ReleaseQuarantine.mode:type_name -> carillon.storage.v1.ReleaseMode
+	1, // 1: carillon.storage.v1.ReleaseQuarantine.cron_counts:type_name -> carillon.storage.v1.CronCount
+	2, // [2:2] is the sub-list for method output_type
+	2, // [2:2] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_quarantine_proto_init() }
@@ -94,13 +226,14 @@ func file_carillon_storage_v1_quarantine_proto_init() {
 	if File_carillon_storage_v1_quarantine_proto != nil {
 		return
 	}
+	file_carillon_storage_v1_records_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_storage_v1_quarantine_proto_rawDesc), len(file_carillon_storage_v1_quarantine_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   1,
+			NumMessages:   2,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -501,6 +501,59 @@ func (Outcome) EnumDescriptor() ([]byte, []int) {
 	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{7}
 }
 
+// ReleaseMode says what a release does with work that may already have run. See carillon.v1.ReleaseMode.
+type ReleaseMode int32
+
+const (
+	ReleaseMode_RELEASE_MODE_UNSPECIFIED  ReleaseMode = 0
+	ReleaseMode_RELEASE_MODE_DEAD_LETTERS ReleaseMode = 1
+	ReleaseMode_RELEASE_MODE_SKIP         ReleaseMode = 2
+	ReleaseMode_RELEASE_MODE_RUN          ReleaseMode = 3
+)
+
+// Enum value maps for ReleaseMode.
+var (
+	ReleaseMode_name = map[int32]string{
+		0: "RELEASE_MODE_UNSPECIFIED",
+		1: "RELEASE_MODE_DEAD_LETTERS",
+		2: "RELEASE_MODE_SKIP",
+		3: "RELEASE_MODE_RUN",
+	}
+	ReleaseMode_value = map[string]int32{
+		"RELEASE_MODE_UNSPECIFIED":  0,
+		"RELEASE_MODE_DEAD_LETTERS": 1,
+		"RELEASE_MODE_SKIP":         2,
+		"RELEASE_MODE_RUN":          3,
+	}
+)
+
+func (x ReleaseMode) Enum() *ReleaseMode {
+	p := new(ReleaseMode)
+	*p = x
+	return p
+}
+
+func (x ReleaseMode) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ReleaseMode) Descriptor() protoreflect.EnumDescriptor {
+	return file_carillon_storage_v1_records_proto_enumTypes[8].Descriptor()
+}
+
+func (ReleaseMode) Type() protoreflect.EnumType {
+	return &file_carillon_storage_v1_records_proto_enumTypes[8]
+}
+
+func (x ReleaseMode) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ReleaseMode.Descriptor instead.
+func (ReleaseMode) EnumDescriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{8}
+}
+
 type TaskKind int32
 
 const (
@@ -551,11 +604,11 @@ func (x TaskKind) String() string {
 }
 
 func (TaskKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[8].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[9].Descriptor()
 }
 
 func (TaskKind) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[8]
+	return &file_carillon_storage_v1_records_proto_enumTypes[9]
 }
 
 func (x TaskKind) Number() protoreflect.EnumNumber {
@@ -564,10 +617,10 @@ func (x TaskKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TaskKind.Descriptor instead.
 func (TaskKind) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{8}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{9}
 }
 
-// DeadReason is why an execution is a dead letter. It is not stored but derived from the attempts.
+// DeadReason is why an execution is a dead letter. It is not stored but derived from the execution's row.
 type DeadReason int32
 
 const (
@@ -576,6 +629,8 @@ const (
 	DeadReason_DEAD_REASON_FAILED DeadReason = 1
 	// So many consecutive leases expired without a result that it may be crashing its workers.
 	DeadReason_DEAD_REASON_POISONED DeadReason = 2
+	// Level 2. It was restored from a backup and may already have run.
+	DeadReason_DEAD_REASON_RESTORED DeadReason = 3
 )
 
 // Enum value maps for DeadReason.
@@ -584,11 +639,13 @@ var (
 		0: "DEAD_REASON_UNSPECIFIED",
 		1: "DEAD_REASON_FAILED",
 		2: "DEAD_REASON_POISONED",
+		3: "DEAD_REASON_RESTORED",
 	}
 	DeadReason_value = map[string]int32{
 		"DEAD_REASON_UNSPECIFIED": 0,
 		"DEAD_REASON_FAILED":      1,
 		"DEAD_REASON_POISONED":    2,
+		"DEAD_REASON_RESTORED":    3,
 	}
 )
 
@@ -603,11 +660,11 @@ func (x DeadReason) String() string {
 }
 
 func (DeadReason) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[9].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[10].Descriptor()
 }
 
 func (DeadReason) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[9]
+	return &file_carillon_storage_v1_records_proto_enumTypes[10]
 }
 
 func (x DeadReason) Number() protoreflect.EnumNumber {
@@ -616,7 +673,7 @@ func (x DeadReason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DeadReason.Descriptor instead.
 func (DeadReason) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{9}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{10}
 }
 
 type EventType int32
@@ -739,11 +796,11 @@ func (x EventType) String() string {
 }
 
 func (EventType) Descriptor() protoreflect.EnumDescriptor {
-	return file_carillon_storage_v1_records_proto_enumTypes[10].Descriptor()
+	return file_carillon_storage_v1_records_proto_enumTypes[11].Descriptor()
 }
 
 func (EventType) Type() protoreflect.EnumType {
-	return &file_carillon_storage_v1_records_proto_enumTypes[10]
+	return &file_carillon_storage_v1_records_proto_enumTypes[11]
 }
 
 func (x EventType) Number() protoreflect.EnumNumber {
@@ -752,7 +809,7 @@ func (x EventType) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EventType.Descriptor instead.
 func (EventType) EnumDescriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{10}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{11}
 }
 
 // KeyValue is one label or header; lists of them are sorted by key.
@@ -2152,7 +2209,9 @@ type Execution struct {
 	BudgetStartedMs int64 `protobuf:"varint,43,opt,name=budget_started_ms,json=budgetStartedMs,proto3" json:"budget_started_ms,omitempty"`
 	// Level 2. Set if the execution was created or requeued while a CANCEL_EXECUTIONS task was running: the shard's last
 	// incarnation at that time. Only tasks with a higher last_incarnation match it.
-	CreatedAfter  uint64 `protobuf:"varint,44,opt,name=created_after,json=createdAfter,proto3" json:"created_after,omitempty"`
+	CreatedAfter uint64 `protobuf:"varint,44,opt,name=created_after,json=createdAfter,proto3" json:"created_after,omitempty"`
+	// Level 2. Set if the release of a restored shard made it a dead letter or skipped it. A requeue clears it.
+	Restored      bool `protobuf:"varint,45,opt,name=restored,proto3" json:"restored,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2446,6 +2505,13 @@ func (x *Execution) GetCreatedAfter() uint64 {
 	return 0
 }
 
+func (x *Execution) GetRestored() bool {
+	if x != nil {
+		return x.Restored
+	}
+	return false
+}
+
 // Requeue records one requeue of a dead letter.
 type Requeue struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2660,7 +2726,7 @@ type RangeVerdict struct {
 	ToMs   int64                  `protobuf:"varint,2,opt,name=to_ms,json=toMs,proto3" json:"to_ms,omitempty"`
 	Count  uint64                 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
 	// skipped_missed | skipped_paused | skipped_window | skipped_overlap | skipped_excluded | skipped_gap | skipped_deleted |
-	// coalesced | skipped_replaced
+	// coalesced | skipped_replaced | skipped_restored
 	Why           string `protobuf:"bytes,4,opt,name=why,proto3" json:"why,omitempty"`
 	RecordedMs    int64  `protobuf:"varint,5,opt,name=recorded_ms,json=recordedMs,proto3" json:"recorded_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2955,9 +3021,14 @@ type Meta struct {
 	// distinguishes events with the same offset from before and after.
 	History uint64 `protobuf:"varint,53,opt,name=history,proto3" json:"history,omitempty"`
 	// Level 2. Set from a restore until the operator releases the shard.
-	Quarantine    *Quarantine `protobuf:"bytes,54,opt,name=quarantine,proto3" json:"quarantine,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Quarantine *Quarantine `protobuf:"bytes,54,opt,name=quarantine,proto3" json:"quarantine,omitempty"`
+	// Level 2. The latest quarantine that has ended, so that a repeated release gets the same result.
+	Released *Quarantine `protobuf:"bytes,55,opt,name=released,proto3" json:"released,omitempty"`
+	// Level 2. The parts of dead_total and skipped_total that releases caused. The latter is not in skipped_by.
+	RestoredDeadTotal    uint64 `protobuf:"varint,56,opt,name=restored_dead_total,json=restoredDeadTotal,proto3" json:"restored_dead_total,omitempty"`
+	RestoredSkippedTotal uint64 `protobuf:"varint,57,opt,name=restored_skipped_total,json=restoredSkippedTotal,proto3" json:"restored_skipped_total,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *Meta) Reset() {
@@ -3263,12 +3334,43 @@ func (x *Meta) GetQuarantine() *Quarantine {
 	return nil
 }
 
+func (x *Meta) GetReleased() *Quarantine {
+	if x != nil {
+		return x.Released
+	}
+	return nil
+}
+
+func (x *Meta) GetRestoredDeadTotal() uint64 {
+	if x != nil {
+		return x.RestoredDeadTotal
+	}
+	return 0
+}
+
+func (x *Meta) GetRestoredSkippedTotal() uint64 {
+	if x != nil {
+		return x.RestoredSkippedTotal
+	}
+	return 0
+}
+
 // Quarantine stops a restored shard from firing, leasing and accepting work.
 type Quarantine struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// When the shard's rows were read for the backup, and when they were restored.
-	BackupMs      int64 `protobuf:"varint,1,opt,name=backup_ms,json=backupMs,proto3" json:"backup_ms,omitempty"`
-	RestoredMs    int64 `protobuf:"varint,2,opt,name=restored_ms,json=restoredMs,proto3" json:"restored_ms,omitempty"`
+	BackupMs   int64 `protobuf:"varint,1,opt,name=backup_ms,json=backupMs,proto3" json:"backup_ms,omitempty"`
+	RestoredMs int64 `protobuf:"varint,2,opt,name=restored_ms,json=restoredMs,proto3" json:"restored_ms,omitempty"`
+	// The fields of ReleaseQuarantine. Unset until the release begins.
+	Mode    ReleaseMode `protobuf:"varint,3,opt,name=mode,proto3,enum=carillon.storage.v1.ReleaseMode" json:"mode,omitempty"`
+	UntilMs int64       `protobuf:"varint,4,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`
+	// The key at which the release continues. Its first byte is the kind of row that is being scanned.
+	Cursor []byte `protobuf:"bytes,5,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	// What the release has done so far. carillon.v1.Quarantine describes the counts.
+	Executions    uint64 `protobuf:"varint,6,opt,name=executions,proto3" json:"executions,omitempty"`
+	RecurringJobs uint64 `protobuf:"varint,7,opt,name=recurring_jobs,json=recurringJobs,proto3" json:"recurring_jobs,omitempty"`
+	Occurrences   uint64 `protobuf:"varint,8,opt,name=occurrences,proto3" json:"occurrences,omitempty"`
+	StoppedTasks  uint64 `protobuf:"varint,9,opt,name=stopped_tasks,json=stoppedTasks,proto3" json:"stopped_tasks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3313,6 +3415,55 @@ func (x *Quarantine) GetBackupMs() int64 {
 func (x *Quarantine) GetRestoredMs() int64 {
 	if x != nil {
 		return x.RestoredMs
+	}
+	return 0
+}
+
+func (x *Quarantine) GetMode() ReleaseMode {
+	if x != nil {
+		return x.Mode
+	}
+	return ReleaseMode_RELEASE_MODE_UNSPECIFIED
+}
+
+func (x *Quarantine) GetUntilMs() int64 {
+	if x != nil {
+		return x.UntilMs
+	}
+	return 0
+}
+
+func (x *Quarantine) GetCursor() []byte {
+	if x != nil {
+		return x.Cursor
+	}
+	return nil
+}
+
+func (x *Quarantine) GetExecutions() uint64 {
+	if x != nil {
+		return x.Executions
+	}
+	return 0
+}
+
+func (x *Quarantine) GetRecurringJobs() uint64 {
+	if x != nil {
+		return x.RecurringJobs
+	}
+	return 0
+}
+
+func (x *Quarantine) GetOccurrences() uint64 {
+	if x != nil {
+		return x.Occurrences
+	}
+	return 0
+}
+
+func (x *Quarantine) GetStoppedTasks() uint64 {
+	if x != nil {
+		return x.StoppedTasks
 	}
 	return 0
 }
@@ -4554,8 +4705,10 @@ type Task struct {
 	DryRun          bool   `protobuf:"varint,31,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	Reason          string `protobuf:"bytes,32,opt,name=reason,proto3" json:"reason,omitempty"`
 	LastIncarnation uint64 `protobuf:"varint,33,opt,name=last_incarnation,json=lastIncarnation,proto3" json:"last_incarnation,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Level 2. Replaces last_incarnation after a restore has merged shards, whose incarnations are unrelated. Ordered by slot.
+	SlotIncarnations []*SlotIncarnation `protobuf:"bytes,34,rep,name=slot_incarnations,json=slotIncarnations,proto3" json:"slot_incarnations,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Task) Reset() {
@@ -4700,6 +4853,66 @@ func (x *Task) GetLastIncarnation() uint64 {
 	return 0
 }
 
+func (x *Task) GetSlotIncarnations() []*SlotIncarnation {
+	if x != nil {
+		return x.SlotIncarnations
+	}
+	return nil
+}
+
+// SlotIncarnation is a task's last incarnation for the slots from first_slot up to the next entry's.
+type SlotIncarnation struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	FirstSlot       uint32                 `protobuf:"varint,1,opt,name=first_slot,json=firstSlot,proto3" json:"first_slot,omitempty"`
+	LastIncarnation uint64                 `protobuf:"varint,2,opt,name=last_incarnation,json=lastIncarnation,proto3" json:"last_incarnation,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *SlotIncarnation) Reset() {
+	*x = SlotIncarnation{}
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SlotIncarnation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SlotIncarnation) ProtoMessage() {}
+
+func (x *SlotIncarnation) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SlotIncarnation.ProtoReflect.Descriptor instead.
+func (*SlotIncarnation) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *SlotIncarnation) GetFirstSlot() uint32 {
+	if x != nil {
+		return x.FirstSlot
+	}
+	return 0
+}
+
+func (x *SlotIncarnation) GetLastIncarnation() uint64 {
+	if x != nil {
+		return x.LastIncarnation
+	}
+	return 0
+}
+
 // Backfill holds the parameters and progress of a backfill task.
 type Backfill struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -4726,7 +4939,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4738,7 +4951,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4751,7 +4964,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{32}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Backfill) GetId() string {
@@ -4873,7 +5086,7 @@ type Filter struct {
 
 func (x *Filter) Reset() {
 	*x = Filter{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4885,7 +5098,7 @@ func (x *Filter) String() string {
 func (*Filter) ProtoMessage() {}
 
 func (x *Filter) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4898,7 +5111,7 @@ func (x *Filter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filter.ProtoReflect.Descriptor instead.
 func (*Filter) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{33}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Filter) GetTenant() string {
@@ -4993,7 +5206,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5005,7 +5218,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5018,7 +5231,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{34}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Event) GetType() EventType {
@@ -5183,7 +5396,7 @@ type EventRecord struct {
 
 func (x *EventRecord) Reset() {
 	*x = EventRecord{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5195,7 +5408,7 @@ func (x *EventRecord) String() string {
 func (*EventRecord) ProtoMessage() {}
 
 func (x *EventRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5208,7 +5421,7 @@ func (x *EventRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventRecord.ProtoReflect.Descriptor instead.
 func (*EventRecord) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{35}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *EventRecord) GetSchema() uint32 {
@@ -5273,7 +5486,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5285,7 +5498,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5298,7 +5511,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{36}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *AuditRecord) GetId() []byte {
@@ -5534,7 +5747,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x1c.carillon.storage.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x12\x16\n" +
 	"\x06digest\x18\b \x01(\x06R\x06digest\x129\n" +
-	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\x99\n" +
+	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xb5\n" +
 	"\n" +
 	"\tExecution\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
@@ -5580,7 +5793,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x0erequeues_total\x18) \x01(\x04R\rrequeuesTotal\x12.\n" +
 	"\x13attempt_deadline_ms\x18* \x01(\x03R\x11attemptDeadlineMs\x12*\n" +
 	"\x11budget_started_ms\x18+ \x01(\x03R\x0fbudgetStartedMs\x12#\n" +
-	"\rcreated_after\x18, \x01(\x04R\fcreatedAfter\"\xec\x01\n" +
+	"\rcreated_after\x18, \x01(\x04R\fcreatedAfter\x12\x1a\n" +
+	"\brestored\x18- \x01(\bR\brestored\"\xec\x01\n" +
 	"\aRequeue\x12\x13\n" +
 	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x0e\n" +
@@ -5630,8 +5844,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
 	"created_ms\x18\x10 \x01(\x03R\tcreatedMs\x12\x19\n" +
 	"\bfirst_ms\x18\x11 \x01(\x03R\afirstMs\x12<\n" +
-	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\x94\n" +
-	"\n" +
+	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\xb7\v\n" +
 	"\x04Meta\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x1f\n" +
 	"\vleader_term\x18\x02 \x01(\x04R\n" +
@@ -5683,12 +5896,24 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\ahistory\x185 \x01(\x04R\ahistory\x12?\n" +
 	"\n" +
 	"quarantine\x186 \x01(\v2\x1f.carillon.storage.v1.QuarantineR\n" +
-	"quarantine\"J\n" +
+	"quarantine\x12;\n" +
+	"\breleased\x187 \x01(\v2\x1f.carillon.storage.v1.QuarantineR\breleased\x12.\n" +
+	"\x13restored_dead_total\x188 \x01(\x04R\x11restoredDeadTotal\x124\n" +
+	"\x16restored_skipped_total\x189 \x01(\x04R\x14restoredSkippedTotal\"\xc1\x02\n" +
 	"\n" +
 	"Quarantine\x12\x1b\n" +
 	"\tbackup_ms\x18\x01 \x01(\x03R\bbackupMs\x12\x1f\n" +
 	"\vrestored_ms\x18\x02 \x01(\x03R\n" +
-	"restoredMs\"\xe8\x04\n" +
+	"restoredMs\x124\n" +
+	"\x04mode\x18\x03 \x01(\x0e2 .carillon.storage.v1.ReleaseModeR\x04mode\x12\x19\n" +
+	"\buntil_ms\x18\x04 \x01(\x03R\auntilMs\x12\x16\n" +
+	"\x06cursor\x18\x05 \x01(\fR\x06cursor\x12\x1e\n" +
+	"\n" +
+	"executions\x18\x06 \x01(\x04R\n" +
+	"executions\x12%\n" +
+	"\x0erecurring_jobs\x18\a \x01(\x04R\rrecurringJobs\x12 \n" +
+	"\voccurrences\x18\b \x01(\x04R\voccurrences\x12#\n" +
+	"\rstopped_tasks\x18\t \x01(\x04R\fstoppedTasks\"\xe8\x04\n" +
 	"\rQueueSettings\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -5801,7 +6026,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\rLabelSelector\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\x12\x1b\n" +
-	"\tany_value\x18\x03 \x01(\bR\banyValue\"\xd8\x04\n" +
+	"\tany_value\x18\x03 \x01(\bR\banyValue\"\xab\x05\n" +
 	"\x04Task\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x121\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x1d.carillon.storage.v1.TaskKindR\x04kind\x123\n" +
@@ -5824,7 +6049,12 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x05order\x18\x1e \x01(\v2$.carillon.storage.v1.DeadLetterOrderR\x05order\x12\x17\n" +
 	"\adry_run\x18\x1f \x01(\bR\x06dryRun\x12\x16\n" +
 	"\x06reason\x18  \x01(\tR\x06reason\x12)\n" +
-	"\x10last_incarnation\x18! \x01(\x04R\x0flastIncarnation\"\x96\x03\n" +
+	"\x10last_incarnation\x18! \x01(\x04R\x0flastIncarnation\x12Q\n" +
+	"\x11slot_incarnations\x18\" \x03(\v2$.carillon.storage.v1.SlotIncarnationR\x10slotIncarnations\"[\n" +
+	"\x0fSlotIncarnation\x12\x1d\n" +
+	"\n" +
+	"first_slot\x18\x01 \x01(\rR\tfirstSlot\x12)\n" +
+	"\x10last_incarnation\x18\x02 \x01(\x04R\x0flastIncarnation\"\x96\x03\n" +
 	"\bBackfill\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04hash\x18\x02 \x01(\fR\x04hash\x12 \n" +
@@ -5955,7 +6185,12 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\fOUTCOME_LOST\x10\x06\x12\x15\n" +
 	"\x11OUTCOME_CANCELLED\x10\a\x12\x10\n" +
 	"\fOUTCOME_LATE\x10\b\x12\x15\n" +
-	"\x11OUTCOME_TIMED_OUT\x10\t*\xe3\x01\n" +
+	"\x11OUTCOME_TIMED_OUT\x10\t*w\n" +
+	"\vReleaseMode\x12\x1c\n" +
+	"\x18RELEASE_MODE_UNSPECIFIED\x10\x00\x12\x1d\n" +
+	"\x19RELEASE_MODE_DEAD_LETTERS\x10\x01\x12\x15\n" +
+	"\x11RELEASE_MODE_SKIP\x10\x02\x12\x14\n" +
+	"\x10RELEASE_MODE_RUN\x10\x03*\xe3\x01\n" +
 	"\bTaskKind\x12\x19\n" +
 	"\x15TASK_KIND_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17TASK_KIND_DELETE_TENANT\x10\x01\x12\x1a\n" +
@@ -5965,12 +6200,13 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x12TASK_KIND_BACKFILL\x10\n" +
 	"\x12\x1f\n" +
 	"\x1bTASK_KIND_CANCEL_EXECUTIONS\x10\v\x12\x19\n" +
-	"\x15TASK_KIND_DELETE_JOBS\x10\f*[\n" +
+	"\x15TASK_KIND_DELETE_JOBS\x10\f*u\n" +
 	"\n" +
 	"DeadReason\x12\x1b\n" +
 	"\x17DEAD_REASON_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12DEAD_REASON_FAILED\x10\x01\x12\x18\n" +
-	"\x14DEAD_REASON_POISONED\x10\x02*\x95\x06\n" +
+	"\x14DEAD_REASON_POISONED\x10\x02\x12\x18\n" +
+	"\x14DEAD_REASON_RESTORED\x10\x03*\x95\x06\n" +
 	"\tEventType\x12\x1a\n" +
 	"\x16EVENT_TYPE_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16EVENT_TYPE_JOB_CREATED\x10\x01\x12\x1a\n" +
@@ -6015,8 +6251,8 @@ func file_carillon_storage_v1_records_proto_rawDescGZIP() []byte {
 	return file_carillon_storage_v1_records_proto_rawDescData
 }
 
-var file_carillon_storage_v1_records_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_carillon_storage_v1_records_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_carillon_storage_v1_records_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
+var file_carillon_storage_v1_records_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_carillon_storage_v1_records_proto_goTypes = []any{
 	(JobState)(0),             // 0: carillon.storage.v1.JobState
 	(CatchUp)(0),              // 1: carillon.storage.v1.CatchUp
@@ -6026,107 +6262,112 @@ var file_carillon_storage_v1_records_proto_goTypes = []any{
 	(ExecutionKind)(0),        // 5: carillon.storage.v1.ExecutionKind
 	(ExecutionState)(0),       // 6: carillon.storage.v1.ExecutionState
 	(Outcome)(0),              // 7: carillon.storage.v1.Outcome
-	(TaskKind)(0),             // 8: carillon.storage.v1.TaskKind
-	(DeadReason)(0),           // 9: carillon.storage.v1.DeadReason
-	(EventType)(0),            // 10: carillon.storage.v1.EventType
-	(*KeyValue)(nil),          // 11: carillon.storage.v1.KeyValue
-	(*Every)(nil),             // 12: carillon.storage.v1.Every
-	(*Cron)(nil),              // 13: carillon.storage.v1.Cron
-	(*Horizon)(nil),           // 14: carillon.storage.v1.Horizon
-	(*Schedule)(nil),          // 15: carillon.storage.v1.Schedule
-	(*RetryPolicy)(nil),       // 16: carillon.storage.v1.RetryPolicy
-	(*Template)(nil),          // 17: carillon.storage.v1.Template
-	(*Job)(nil),               // 18: carillon.storage.v1.Job
-	(*ZoneChange)(nil),        // 19: carillon.storage.v1.ZoneChange
-	(*Pause)(nil),             // 20: carillon.storage.v1.Pause
-	(*Attempt)(nil),           // 21: carillon.storage.v1.Attempt
-	(*Execution)(nil),         // 22: carillon.storage.v1.Execution
-	(*Requeue)(nil),           // 23: carillon.storage.v1.Requeue
-	(*DeadLetterOrder)(nil),   // 24: carillon.storage.v1.DeadLetterOrder
-	(*RangeVerdict)(nil),      // 25: carillon.storage.v1.RangeVerdict
-	(*IdempotencyRecord)(nil), // 26: carillon.storage.v1.IdempotencyRecord
-	(*Meta)(nil),              // 27: carillon.storage.v1.Meta
-	(*Quarantine)(nil),        // 28: carillon.storage.v1.Quarantine
-	(*QueueSettings)(nil),     // 29: carillon.storage.v1.QueueSettings
-	(*PriorityShares)(nil),    // 30: carillon.storage.v1.PriorityShares
-	(*TenantSettings)(nil),    // 31: carillon.storage.v1.TenantSettings
-	(*Quota)(nil),             // 32: carillon.storage.v1.Quota
-	(*Usage)(nil),             // 33: carillon.storage.v1.Usage
-	(*Limits)(nil),            // 34: carillon.storage.v1.Limits
-	(*Rate)(nil),              // 35: carillon.storage.v1.Rate
-	(*Permits)(nil),           // 36: carillon.storage.v1.Permits
-	(*Bucket)(nil),            // 37: carillon.storage.v1.Bucket
-	(*Grants)(nil),            // 38: carillon.storage.v1.Grants
-	(*Grant)(nil),             // 39: carillon.storage.v1.Grant
-	(*PauseRule)(nil),         // 40: carillon.storage.v1.PauseRule
-	(*LabelSelector)(nil),     // 41: carillon.storage.v1.LabelSelector
-	(*Task)(nil),              // 42: carillon.storage.v1.Task
-	(*Backfill)(nil),          // 43: carillon.storage.v1.Backfill
-	(*Filter)(nil),            // 44: carillon.storage.v1.Filter
-	(*Event)(nil),             // 45: carillon.storage.v1.Event
-	(*EventRecord)(nil),       // 46: carillon.storage.v1.EventRecord
-	(*AuditRecord)(nil),       // 47: carillon.storage.v1.AuditRecord
+	(ReleaseMode)(0),          // 8: carillon.storage.v1.ReleaseMode
+	(TaskKind)(0),             // 9: carillon.storage.v1.TaskKind
+	(DeadReason)(0),           // 10: carillon.storage.v1.DeadReason
+	(EventType)(0),            // 11: carillon.storage.v1.EventType
+	(*KeyValue)(nil),          // 12: carillon.storage.v1.KeyValue
+	(*Every)(nil),             // 13: carillon.storage.v1.Every
+	(*Cron)(nil),              // 14: carillon.storage.v1.Cron
+	(*Horizon)(nil),           // 15: carillon.storage.v1.Horizon
+	(*Schedule)(nil),          // 16: carillon.storage.v1.Schedule
+	(*RetryPolicy)(nil),       // 17: carillon.storage.v1.RetryPolicy
+	(*Template)(nil),          // 18: carillon.storage.v1.Template
+	(*Job)(nil),               // 19: carillon.storage.v1.Job
+	(*ZoneChange)(nil),        // 20: carillon.storage.v1.ZoneChange
+	(*Pause)(nil),             // 21: carillon.storage.v1.Pause
+	(*Attempt)(nil),           // 22: carillon.storage.v1.Attempt
+	(*Execution)(nil),         // 23: carillon.storage.v1.Execution
+	(*Requeue)(nil),           // 24: carillon.storage.v1.Requeue
+	(*DeadLetterOrder)(nil),   // 25: carillon.storage.v1.DeadLetterOrder
+	(*RangeVerdict)(nil),      // 26: carillon.storage.v1.RangeVerdict
+	(*IdempotencyRecord)(nil), // 27: carillon.storage.v1.IdempotencyRecord
+	(*Meta)(nil),              // 28: carillon.storage.v1.Meta
+	(*Quarantine)(nil),        // 29: carillon.storage.v1.Quarantine
+	(*QueueSettings)(nil),     // 30: carillon.storage.v1.QueueSettings
+	(*PriorityShares)(nil),    // 31: carillon.storage.v1.PriorityShares
+	(*TenantSettings)(nil),    // 32: carillon.storage.v1.TenantSettings
+	(*Quota)(nil),             // 33: carillon.storage.v1.Quota
+	(*Usage)(nil),             // 34: carillon.storage.v1.Usage
+	(*Limits)(nil),            // 35: carillon.storage.v1.Limits
+	(*Rate)(nil),              // 36: carillon.storage.v1.Rate
+	(*Permits)(nil),           // 37: carillon.storage.v1.Permits
+	(*Bucket)(nil),            // 38: carillon.storage.v1.Bucket
+	(*Grants)(nil),            // 39: carillon.storage.v1.Grants
+	(*Grant)(nil),             // 40: carillon.storage.v1.Grant
+	(*PauseRule)(nil),         // 41: carillon.storage.v1.PauseRule
+	(*LabelSelector)(nil),     // 42: carillon.storage.v1.LabelSelector
+	(*Task)(nil),              // 43: carillon.storage.v1.Task
+	(*SlotIncarnation)(nil),   // 44: carillon.storage.v1.SlotIncarnation
+	(*Backfill)(nil),          // 45: carillon.storage.v1.Backfill
+	(*Filter)(nil),            // 46: carillon.storage.v1.Filter
+	(*Event)(nil),             // 47: carillon.storage.v1.Event
+	(*EventRecord)(nil),       // 48: carillon.storage.v1.EventRecord
+	(*AuditRecord)(nil),       // 49: carillon.storage.v1.AuditRecord
 }
 var file_carillon_storage_v1_records_proto_depIdxs = []int32{
-	25, // 0: carillon.storage.v1.Horizon.skipped:type_name -> carillon.storage.v1.RangeVerdict
-	12, // 1: carillon.storage.v1.Schedule.every:type_name -> carillon.storage.v1.Every
-	13, // 2: carillon.storage.v1.Schedule.cron:type_name -> carillon.storage.v1.Cron
-	11, // 3: carillon.storage.v1.Template.headers:type_name -> carillon.storage.v1.KeyValue
-	16, // 4: carillon.storage.v1.Template.retry:type_name -> carillon.storage.v1.RetryPolicy
+	26, // 0: carillon.storage.v1.Horizon.skipped:type_name -> carillon.storage.v1.RangeVerdict
+	13, // 1: carillon.storage.v1.Schedule.every:type_name -> carillon.storage.v1.Every
+	14, // 2: carillon.storage.v1.Schedule.cron:type_name -> carillon.storage.v1.Cron
+	12, // 3: carillon.storage.v1.Template.headers:type_name -> carillon.storage.v1.KeyValue
+	17, // 4: carillon.storage.v1.Template.retry:type_name -> carillon.storage.v1.RetryPolicy
 	0,  // 5: carillon.storage.v1.Job.state:type_name -> carillon.storage.v1.JobState
-	15, // 6: carillon.storage.v1.Job.schedule:type_name -> carillon.storage.v1.Schedule
+	16, // 6: carillon.storage.v1.Job.schedule:type_name -> carillon.storage.v1.Schedule
 	1,  // 7: carillon.storage.v1.Job.catch_up:type_name -> carillon.storage.v1.CatchUp
-	11, // 8: carillon.storage.v1.Job.labels:type_name -> carillon.storage.v1.KeyValue
-	17, // 9: carillon.storage.v1.Job.template:type_name -> carillon.storage.v1.Template
+	12, // 8: carillon.storage.v1.Job.labels:type_name -> carillon.storage.v1.KeyValue
+	18, // 9: carillon.storage.v1.Job.template:type_name -> carillon.storage.v1.Template
 	4,  // 10: carillon.storage.v1.Job.overlap:type_name -> carillon.storage.v1.Overlap
-	14, // 11: carillon.storage.v1.Job.horizon:type_name -> carillon.storage.v1.Horizon
-	19, // 12: carillon.storage.v1.Job.zone_change:type_name -> carillon.storage.v1.ZoneChange
-	20, // 13: carillon.storage.v1.Job.pause:type_name -> carillon.storage.v1.Pause
+	15, // 11: carillon.storage.v1.Job.horizon:type_name -> carillon.storage.v1.Horizon
+	20, // 12: carillon.storage.v1.Job.zone_change:type_name -> carillon.storage.v1.ZoneChange
+	21, // 13: carillon.storage.v1.Job.pause:type_name -> carillon.storage.v1.Pause
 	1,  // 14: carillon.storage.v1.Job.held_rule:type_name -> carillon.storage.v1.CatchUp
 	1,  // 15: carillon.storage.v1.Pause.resume:type_name -> carillon.storage.v1.CatchUp
 	7,  // 16: carillon.storage.v1.Attempt.outcome:type_name -> carillon.storage.v1.Outcome
 	6,  // 17: carillon.storage.v1.Attempt.state:type_name -> carillon.storage.v1.ExecutionState
 	5,  // 18: carillon.storage.v1.Execution.kind:type_name -> carillon.storage.v1.ExecutionKind
-	17, // 19: carillon.storage.v1.Execution.template:type_name -> carillon.storage.v1.Template
+	18, // 19: carillon.storage.v1.Execution.template:type_name -> carillon.storage.v1.Template
 	6,  // 20: carillon.storage.v1.Execution.state:type_name -> carillon.storage.v1.ExecutionState
-	21, // 21: carillon.storage.v1.Execution.attempts:type_name -> carillon.storage.v1.Attempt
-	23, // 22: carillon.storage.v1.Execution.requeues:type_name -> carillon.storage.v1.Requeue
-	18, // 23: carillon.storage.v1.IdempotencyRecord.job:type_name -> carillon.storage.v1.Job
+	22, // 21: carillon.storage.v1.Execution.attempts:type_name -> carillon.storage.v1.Attempt
+	24, // 22: carillon.storage.v1.Execution.requeues:type_name -> carillon.storage.v1.Requeue
+	19, // 23: carillon.storage.v1.IdempotencyRecord.job:type_name -> carillon.storage.v1.Job
 	3,  // 24: carillon.storage.v1.IdempotencyRecord.put:type_name -> carillon.storage.v1.PutOutcome
-	24, // 25: carillon.storage.v1.IdempotencyRecord.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	25, // 25: carillon.storage.v1.IdempotencyRecord.order:type_name -> carillon.storage.v1.DeadLetterOrder
 	2,  // 26: carillon.storage.v1.IdempotencyRecord.create:type_name -> carillon.storage.v1.CreateOutcome
-	22, // 27: carillon.storage.v1.IdempotencyRecord.execution:type_name -> carillon.storage.v1.Execution
-	28, // 28: carillon.storage.v1.Meta.quarantine:type_name -> carillon.storage.v1.Quarantine
-	11, // 29: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	20, // 30: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
-	30, // 31: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
-	34, // 32: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
-	11, // 33: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	20, // 34: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
-	34, // 35: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
-	32, // 36: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
-	35, // 37: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
-	35, // 38: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
-	37, // 39: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
-	39, // 40: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
-	41, // 41: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
-	20, // 42: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
-	8,  // 43: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
-	44, // 44: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
-	1,  // 45: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
-	43, // 46: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
-	24, // 47: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	15, // 48: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
-	41, // 49: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
-	9,  // 50: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
-	10, // 51: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
-	5,  // 52: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
-	45, // 53: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
-	54, // [54:54] is the sub-list for method output_type
-	54, // [54:54] is the sub-list for method input_type
-	54, // [54:54] is the sub-list for extension type_name
-	54, // [54:54] is the sub-list for extension extendee
-	0,  // [0:54] is the sub-list for field type_name
+	23, // 27: carillon.storage.v1.IdempotencyRecord.execution:type_name -> carillon.storage.v1.Execution
+	29, // 28: carillon.storage.v1.Meta.quarantine:type_name -> carillon.storage.v1.Quarantine
+	29, // 29: carillon.storage.v1.Meta.released:type_name -> carillon.storage.v1.Quarantine
+	8,  // 30: carillon.storage.v1.Quarantine.mode:type_name -> carillon.storage.v1.ReleaseMode
+	12, // 31: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	21, // 32: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
+	31, // 33: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
+	35, // 34: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
+	12, // 35: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	21, // 36: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
+	35, // 37: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
+	33, // 38: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
+	36, // 39: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
+	36, // 40: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
+	38, // 41: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
+	40, // 42: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
+	42, // 43: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
+	21, // 44: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
+	9,  // 45: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
+	46, // 46: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
+	1,  // 47: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
+	45, // 48: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
+	25, // 49: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	44, // 50: carillon.storage.v1.Task.slot_incarnations:type_name -> carillon.storage.v1.SlotIncarnation
+	16, // 51: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
+	42, // 52: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
+	10, // 53: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
+	11, // 54: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
+	5,  // 55: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
+	47, // 56: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
+	57, // [57:57] is the sub-list for method output_type
+	57, // [57:57] is the sub-list for method input_type
+	57, // [57:57] is the sub-list for extension type_name
+	57, // [57:57] is the sub-list for extension extendee
+	0,  // [0:57] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_records_proto_init() }
@@ -6139,8 +6380,8 @@ func file_carillon_storage_v1_records_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_storage_v1_records_proto_rawDesc), len(file_carillon_storage_v1_records_proto_rawDesc)),
-			NumEnums:      11,
-			NumMessages:   37,
+			NumEnums:      12,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -43,9 +43,14 @@ const (
 
 // RestoreServiceClient is a client for the carillon.v1.RestoreService service.
 type RestoreServiceClient interface {
-	// GetQuarantine reports what fell due since the backup.
+	// GetQuarantine reports whether the cluster is in quarantine. Before a release it counts the work that may already
+	// have run, and afterwards it reports the release's progress.
 	GetQuarantine(context.Context, *connect.Request[v1.GetQuarantineRequest]) (*connect.Response[v1.GetQuarantineResponse], error)
-	// ReleaseQuarantine ends the quarantine.
+	// ReleaseQuarantine begins the release and waits up to two seconds for it to finish. The release then continues in
+	// the background, also after a restart or a change of leader. Each shard starts firing when its part is done.
+	//
+	// The call can be repeated. It fails with failed_precondition if the cluster was not restored, or if a release with
+	// another mode or time has begun. After any other error, repeat it, because some shards may not have begun.
 	ReleaseQuarantine(context.Context, *connect.Request[v1.ReleaseQuarantineRequest]) (*connect.Response[v1.ReleaseQuarantineResponse], error)
 }
 
@@ -93,9 +98,14 @@ func (c *restoreServiceClient) ReleaseQuarantine(ctx context.Context, req *conne
 
 // RestoreServiceHandler is an implementation of the carillon.v1.RestoreService service.
 type RestoreServiceHandler interface {
-	// GetQuarantine reports what fell due since the backup.
+	// GetQuarantine reports whether the cluster is in quarantine. Before a release it counts the work that may already
+	// have run, and afterwards it reports the release's progress.
 	GetQuarantine(context.Context, *connect.Request[v1.GetQuarantineRequest]) (*connect.Response[v1.GetQuarantineResponse], error)
-	// ReleaseQuarantine ends the quarantine.
+	// ReleaseQuarantine begins the release and waits up to two seconds for it to finish. The release then continues in
+	// the background, also after a restart or a change of leader. Each shard starts firing when its part is done.
+	//
+	// The call can be repeated. It fails with failed_precondition if the cluster was not restored, or if a release with
+	// another mode or time has begun. After any other error, repeat it, because some shards may not have begun.
 	ReleaseQuarantine(context.Context, *connect.Request[v1.ReleaseQuarantineRequest]) (*connect.Response[v1.ReleaseQuarantineResponse], error)
 }
 

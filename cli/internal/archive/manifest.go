@@ -40,6 +40,18 @@ var (
 	ErrWrongKey    = errors.New("the key does not match the backup")
 )
 
+// Damage is the error for a file that is not as it was written. It matches ErrDamaged.
+type Damage struct {
+	// Detail names the file and what is wrong with it.
+	Detail string
+}
+
+func (d *Damage) Error() string { return ErrDamaged.Error() + ": " + d.Detail }
+
+func (d *Damage) Unwrap() error { return ErrDamaged }
+
+func damaged(format string, args ...any) error { return &Damage{fmt.Sprintf(format, args...)} }
+
 // Encryption says how the files of a backup are encrypted.
 type Encryption string
 
@@ -106,10 +118,6 @@ func (m Manifest) encode() ([]byte, error) {
 func checksum(content []byte) string {
 	sum := sha256.Sum256(content)
 	return hex.EncodeToString(sum[:])
-}
-
-func damaged(format string, args ...any) error {
-	return fmt.Errorf("%w: %s", ErrDamaged, fmt.Sprintf(format, args...))
 }
 
 func decodeManifest(content []byte) (m Manifest, err error) {

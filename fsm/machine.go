@@ -244,6 +244,9 @@ func (a *apply) raiseLevel(c *storagev1.RaiseLevel) Result {
 	if c.Level > MaxLevel {
 		panic(UnsupportedLevel{a.m.shard, c.Level})
 	}
+	if !a.hasJobFeatures() && c.Level >= JobFeaturesLevel && a.meta.DeadTotal > a.meta.Dead {
+		a.meta.PurgedToMs = a.meta.ClockMs // level 1 does not record purges in jobs
+	}
 	a.meta.Level = max(a.meta.Level, c.Level)
 	return Result{}
 }

@@ -1569,6 +1569,11 @@ type Job struct {
 	DebounceKey string `protobuf:"bytes,62,opt,name=debounce_key,json=debounceKey,proto3" json:"debounce_key,omitempty"`
 	// Level 2. The overlap policy also covers triggers and earlier incarnations.
 	StrictOverlap bool `protobuf:"varint,63,opt,name=strict_overlap,json=strictOverlap,proto3" json:"strict_overlap,omitempty"`
+	// Level 2. The last time that an update changed the past occurrences that a recurring job's schedule names, or its queue
+	// or retention. 0 if that was not recorded, in which case it is not after updated_ms.
+	RedefinedMs int64 `protobuf:"varint,70,opt,name=redefined_ms,json=redefinedMs,proto3" json:"redefined_ms,omitempty"`
+	// Level 2. The latest nominal time of a scheduled dead letter that was purged or moved to another queue, or 0.
+	PurgedToMs    int64 `protobuf:"varint,71,opt,name=purged_to_ms,json=purgedToMs,proto3" json:"purged_to_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1888,6 +1893,20 @@ func (x *Job) GetStrictOverlap() bool {
 		return x.StrictOverlap
 	}
 	return false
+}
+
+func (x *Job) GetRedefinedMs() int64 {
+	if x != nil {
+		return x.RedefinedMs
+	}
+	return 0
+}
+
+func (x *Job) GetPurgedToMs() int64 {
+	if x != nil {
+		return x.PurgedToMs
+	}
+	return 0
 }
 
 // ZoneChange records that new time zone data moved a cron job's times.
@@ -3027,8 +3046,13 @@ type Meta struct {
 	// Level 2. The parts of dead_total and skipped_total that releases caused. The latter is not in skipped_by.
 	RestoredDeadTotal    uint64 `protobuf:"varint,56,opt,name=restored_dead_total,json=restoredDeadTotal,proto3" json:"restored_dead_total,omitempty"`
 	RestoredSkippedTotal uint64 `protobuf:"varint,57,opt,name=restored_skipped_total,json=restoredSkippedTotal,proto3" json:"restored_skipped_total,omitempty"`
-	unknownFields        protoimpl.UnknownFields
-	sizeCache            protoimpl.SizeCache
+	// Level 2. The number of Repair commands that changed something. A correction of counters applies only at the number
+	// at which it was computed.
+	Repairs uint64 `protobuf:"varint,60,opt,name=repairs,proto3" json:"repairs,omitempty"`
+	// Level 2. Dead letters may have been purged up to this time without a record in their jobs, or 0.
+	PurgedToMs    int64 `protobuf:"varint,70,opt,name=purged_to_ms,json=purgedToMs,proto3" json:"purged_to_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Meta) Reset() {
@@ -3351,6 +3375,20 @@ func (x *Meta) GetRestoredDeadTotal() uint64 {
 func (x *Meta) GetRestoredSkippedTotal() uint64 {
 	if x != nil {
 		return x.RestoredSkippedTotal
+	}
+	return 0
+}
+
+func (x *Meta) GetRepairs() uint64 {
+	if x != nil {
+		return x.Repairs
+	}
+	return 0
+}
+
+func (x *Meta) GetPurgedToMs() int64 {
+	if x != nil {
+		return x.PurgedToMs
 	}
 	return 0
 }
@@ -5671,7 +5709,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\fretention_ms\x18\v \x01(\x03R\vretentionMs\x12!\n" +
 	"\fblob_version\x18\f \x01(\x04R\vblobVersion\x12\x1b\n" +
 	"\tblob_size\x18\r \x01(\x04R\bblobSize\x12,\n" +
-	"\x12attempt_timeout_ms\x18\x0e \x01(\x03R\x10attemptTimeoutMs\"\x9a\f\n" +
+	"\x12attempt_timeout_ms\x18\x0e \x01(\x03R\x10attemptTimeoutMs\"\xdf\f\n" +
 	"\x03Job\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x123\n" +
@@ -5722,7 +5760,10 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
 	"unique_key\x18= \x01(\tR\tuniqueKey\x12!\n" +
 	"\fdebounce_key\x18> \x01(\tR\vdebounceKey\x12%\n" +
-	"\x0estrict_overlap\x18? \x01(\bR\rstrictOverlap\"\xad\x01\n" +
+	"\x0estrict_overlap\x18? \x01(\bR\rstrictOverlap\x12!\n" +
+	"\fredefined_ms\x18F \x01(\x03R\vredefinedMs\x12 \n" +
+	"\fpurged_to_ms\x18G \x01(\x03R\n" +
+	"purgedToMs\"\xad\x01\n" +
 	"\n" +
 	"ZoneChange\x12!\n" +
 	"\ffrom_version\x18\x01 \x01(\tR\vfromVersion\x12\x1d\n" +
@@ -5844,7 +5885,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
 	"created_ms\x18\x10 \x01(\x03R\tcreatedMs\x12\x19\n" +
 	"\bfirst_ms\x18\x11 \x01(\x03R\afirstMs\x12<\n" +
-	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\xb7\v\n" +
+	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\xf3\v\n" +
 	"\x04Meta\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x1f\n" +
 	"\vleader_term\x18\x02 \x01(\x04R\n" +
@@ -5899,7 +5940,10 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"quarantine\x12;\n" +
 	"\breleased\x187 \x01(\v2\x1f.carillon.storage.v1.QuarantineR\breleased\x12.\n" +
 	"\x13restored_dead_total\x188 \x01(\x04R\x11restoredDeadTotal\x124\n" +
-	"\x16restored_skipped_total\x189 \x01(\x04R\x14restoredSkippedTotal\"\xc1\x02\n" +
+	"\x16restored_skipped_total\x189 \x01(\x04R\x14restoredSkippedTotal\x12\x18\n" +
+	"\arepairs\x18< \x01(\x04R\arepairs\x12 \n" +
+	"\fpurged_to_ms\x18F \x01(\x03R\n" +
+	"purgedToMs\"\xc1\x02\n" +
 	"\n" +
 	"Quarantine\x12\x1b\n" +
 	"\tbackup_ms\x18\x01 \x01(\x03R\bbackupMs\x12\x1f\n" +

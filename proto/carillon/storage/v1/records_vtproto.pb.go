@@ -255,6 +255,8 @@ func (m *Job) CloneVT() *Job {
 	r.UniqueKey = m.UniqueKey
 	r.DebounceKey = m.DebounceKey
 	r.StrictOverlap = m.StrictOverlap
+	r.RedefinedMs = m.RedefinedMs
+	r.PurgedToMs = m.PurgedToMs
 	if rhs := m.CreateHash; rhs != nil {
 		tmpBytes := make([]byte, len(rhs))
 		copy(tmpBytes, rhs)
@@ -596,6 +598,8 @@ func (m *Meta) CloneVT() *Meta {
 	r.Released = m.Released.CloneVT()
 	r.RestoredDeadTotal = m.RestoredDeadTotal
 	r.RestoredSkippedTotal = m.RestoredSkippedTotal
+	r.Repairs = m.Repairs
+	r.PurgedToMs = m.PurgedToMs
 	if rhs := m.SkippedBy; rhs != nil {
 		tmpContainer := make([]uint64, len(rhs))
 		copy(tmpContainer, rhs)
@@ -1786,6 +1790,20 @@ func (m *Job) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.PurgedToMs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.PurgedToMs))
+		i--
+		dAtA[i] = 0x4
+		i--
+		dAtA[i] = 0xb8
+	}
+	if m.RedefinedMs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.RedefinedMs))
+		i--
+		dAtA[i] = 0x4
+		i--
+		dAtA[i] = 0xb0
 	}
 	if m.StrictOverlap {
 		i--
@@ -3113,6 +3131,20 @@ func (m *Meta) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.PurgedToMs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.PurgedToMs))
+		i--
+		dAtA[i] = 0x4
+		i--
+		dAtA[i] = 0xb0
+	}
+	if m.Repairs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Repairs))
+		i--
+		dAtA[i] = 0x3
+		i--
+		dAtA[i] = 0xe0
 	}
 	if m.RestoredSkippedTotal != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.RestoredSkippedTotal))
@@ -5750,6 +5782,12 @@ func (m *Job) SizeVT() (n int) {
 	if m.StrictOverlap {
 		n += 3
 	}
+	if m.RedefinedMs != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.RedefinedMs))
+	}
+	if m.PurgedToMs != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.PurgedToMs))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -6289,6 +6327,12 @@ func (m *Meta) SizeVT() (n int) {
 	}
 	if m.RestoredSkippedTotal != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.RestoredSkippedTotal))
+	}
+	if m.Repairs != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.Repairs))
+	}
+	if m.PurgedToMs != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.PurgedToMs))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -9912,6 +9956,44 @@ func (m *Job) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.StrictOverlap = bool(v != 0)
+		case 70:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field RedefinedMs", wireType)
+			}
+			m.RedefinedMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.RedefinedMs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 71:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field PurgedToMs", wireType)
+			}
+			m.PurgedToMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.PurgedToMs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -13494,6 +13576,44 @@ func (m *Meta) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.RestoredSkippedTotal |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 60:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Repairs", wireType)
+			}
+			m.Repairs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.Repairs |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 70:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field PurgedToMs", wireType)
+			}
+			m.PurgedToMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.PurgedToMs |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -21809,6 +21929,44 @@ func (m *Job) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 			}
 			m.StrictOverlap = bool(v != 0)
+		case 70:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field RedefinedMs", wireType)
+			}
+			m.RedefinedMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.RedefinedMs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 71:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field PurgedToMs", wireType)
+			}
+			m.PurgedToMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.PurgedToMs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -25483,6 +25641,44 @@ func (m *Meta) UnmarshalVTUnsafe(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.RestoredSkippedTotal |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 60:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Repairs", wireType)
+			}
+			m.Repairs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.Repairs |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 70:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field PurgedToMs", wireType)
+			}
+			m.PurgedToMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.PurgedToMs |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

@@ -129,7 +129,7 @@ func (a *apply) cancelUnfinished(key []byte, e *storagev1.Execution, reason stri
 
 // coversExecution is coversJob for an execution, which must be older than t itself.
 func coversExecution(t *storagev1.Task, e *storagev1.Execution) bool {
-	return e.CreatedAfter < t.LastIncarnation && coversJob(t, e.Tenant, e.JobId, e.Incarnation)
+	return coversJob(t, e.Tenant, e.JobId, e.Incarnation) && e.CreatedAfter < lastIncarnation(t, e.Tenant, e.JobId)
 }
 
 // matchesTask reports whether t cancels an unfinished execution. One whose worker has

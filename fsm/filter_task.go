@@ -159,7 +159,7 @@ func scanPrefix(t *storagev1.Task, kind byte) []byte {
 // coversJob reports whether an incarnation of a job is older than t, and has the tenant
 // and the id prefix of its filter.
 func coversJob(t *storagev1.Task, tenant, jobID string, incarnation uint64) bool {
-	return incarnation <= t.LastIncarnation && tenant == t.Filter.Tenant && strings.HasPrefix(jobID, t.Filter.IdPrefix)
+	return tenant == t.Filter.Tenant && strings.HasPrefix(jobID, t.Filter.IdPrefix) && incarnation <= lastIncarnation(t, tenant, jobID)
 }
 
 // rowVisitor is the part of a filter task that depends on its kind.

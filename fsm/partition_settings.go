@@ -1,0 +1,142 @@
+package fsm
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// A backup reads the shards at different times, so their copies of a setting can differ.
+// Every target gets the newest one, together with the tasks that a source would have run
+// had it received that version.
+
+// settingRow is one version of a queue's or tenant's settings, or of a pause rule.
+type settingRow struct {
+	key, value []byte
+	pause      pause
+	// over means that the pause has reached its end time.
+	over bool
+	// tenant is nil for a queue or a rule.
+	tenant *storagev1.TenantSettings
+	// copies counts the sources that have this version.
+	copies int
+}
+
+func decodeSettingRow(key, value []byte) (*settingRow, error) {
+	row := &settingRow{key: bytes.Clone(key), value: bytes.Clone(value)}
+	q, t, r := &storagev1.QueueSettings{}, &storagev1.TenantSettings{}, &storagev1.PauseRule{}
+	k := readKey(key, KindSettings)
+	switch what := k.byte(); {
+	case what == ofQueue && q.UnmarshalVT(value) == nil:
+		row.pause, row.over = pauseOfQueue(q), q.Pause.GetOver()
+	case what == ofTenant && t.UnmarshalVT(value) == nil:
+		row.pause, row.over, row.tenant = pauseOfTenant(t), t.Pause.GetOver(), t
+	case what == ofRule && r.UnmarshalVT(value) == nil:
+		row.pause, row.over = pauseOfRule(r), r.Pause.GetOver()
+	}
+	if !bytes.Equal(key, settingsKey(row.pause.of, row.pause.name)) {
+		return nil, corrupt(key)
+	}
+	return row, nil
+}
+
+// AddSetting takes the control plane's version of a setting, which may be newer than that
+// of every source. key is a [QueueKey], [TenantKey] or [PauseRuleKey].
+func (p *Partition) AddSetting(key, value []byte) error {
+	row, err := decodeSettingRow(key, value)
+	if err == nil {
+		p.keepNewest(row)
+	}
+	return err
+}
+
+func (p *Partition) addSetting(s *partitionSource, key, value []byte) error {
+	row, err := decodeSettingRow(key, value)
+	if err != nil {
+		return err
+	}
+	if row.pause.holds {
+		s.pauses = append(s.pauses, row)
+	}
+	row.copies = 1
+	p.keepNewest(row)
+	return nil
+}
+
+func (p *Partition) keepNewest(row *settingRow) {
+	switch old := p.settings[string(row.key)]; {
+	case old == nil, row.pause.version > old.pause.version:
+		p.settings[string(row.key)] = row
+	case row.pause.version < old.pause.version:
+	case row.over && !old.over:
+		row.copies += old.copies
+		p.settings[string(row.key)] = row
+	default:
+		old.copies += row.copies
+	}
+}
+
+func (p *Partition) sortedSettings() (rows []*settingRow) {
+	for _, key := range slices.Sorted(maps.Keys(p.settings)) {
+		rows = append(rows, p.settings[key])
+	}
+	return rows
+}
+
+func (t *partitionTarget) writeSettings(settings []*settingRow) {
+	for _, row := range settings {
+		t.set(row.key, row.value)
+		if timer := row.pause.timerKey(); timer != nil {
+			t.set(timer, []byte{})
+		}
+	}
+}
+
+// writeUsage counts the rows of the tenants that have a quota. Without any, it reads nothing.
+func (t *partitionTarget) writeUsage(settings []*settingRow) {
+	metered := map[string]*storagev1.Usage{}
+	for _, row := range settings {
+		if QuotaOf(row.tenant) != nil {
+			metered[row.tenant.Name] = &storagev1.Usage{Era: row.tenant.Version, Counted: true}
+		}
+	}
+	sums := measure(t.rows, metered, func() bool { return true })
+	for _, tenant := range slices.Sorted(maps.Keys(metered)) {
+		addUsage(metered[tenant], sums[tenant], 1)
+		t.set(UsageKey(tenant), mustEncode(metered[tenant].MarshalVT()))
+	}
+}
+
+// missedTasks returns the tasks that s has not run because its settings were not the newest:
+// the release of what an ended pause stopped, and the removal of a deleted tenant's jobs.
+func (p *Partition) missedTasks(s *partitionSource, settings []*settingRow, clockMS int64) (tasks []*storagev1.Task) {
+	for _, old := range s.pauses {
+		before, newest := &old.pause, p.settings[string(old.key)]
+		isOtherRule := before.of == ofRule && !bytes.Equal(old.value, newest.value)
+		if newest.pause.holds && !isOtherRule {
+			continue
+		}
+		resume := newest.pause.resume
+		if resume == storagev1.CatchUp_CATCH_UP_UNSPECIFIED || newest.pause.holds {
+			resume = before.resume
+		}
+		tasks = append(tasks, &storagev1.Task{
+			Id: fmt.Sprintf("%s%s~%d", releasePrefixOfID, before, before.version), Kind: storagev1.TaskKind_TASK_KIND_RELEASE,
+			Filter: &storagev1.Filter{Tenant: before.tenant, Queue: before.queue, Labels: before.labels}, Resume: resume,
+			CreatedMs: clockMS, UpdatedMs: clockMS, EndedOrder: math.MaxUint64, // it ended last
+		})
+	}
+	for _, row := range settings {
+		if row.tenant.GetDeleting() || row.tenant.GetDeleted() && row.copies < len(p.sources) {
+			tasks = append(tasks, &storagev1.Task{
+				Id: "restore~delete-tenant~" + row.tenant.Name, Kind: storagev1.TaskKind_TASK_KIND_DELETE_TENANT,
+				Filter: &storagev1.Filter{Tenant: row.tenant.Name}, CreatedMs: clockMS, UpdatedMs: clockMS,
+			})
+		}
+	}
+	return tasks
+}

@@ -1,0 +1,150 @@
+package fsm
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"sort"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// A backfill, or the release of one job's executions, moves with its job. Any other task has
+// a part in each shard, and a target combines the parts of its sources into one task.
+
+// addTask copies a job's task, and keeps the others for Finish. Dry runs are dropped: they
+// change nothing, and their counts describe a cluster that is gone.
+func (p *Partition) addTask(s *partitionSource, key, value []byte) error {
+	task := &storagev1.Task{}
+	if task.UnmarshalVT(value) != nil {
+		return corrupt(key)
+	}
+	isOfJob := task.Kind == storagev1.TaskKind_TASK_KIND_BACKFILL ||
+		task.Kind == storagev1.TaskKind_TASK_KIND_RELEASE && task.Filter.GetJobId() != ""
+	switch {
+	case isOfJob:
+		t, err := p.targetOf(s, jobName{task.Filter.GetTenant(), task.Filter.GetJobId()})
+		if err != nil {
+			return err
+		}
+		t.putTask(task)
+	case !task.DryRun:
+		s.tasks = append(s.tasks, task)
+	}
+	return nil
+}
+
+func (t *partitionTarget) putTask(task *storagev1.Task) {
+	key := TaskKey(task.Id)
+	t.set(key, mustEncode(task.MarshalVT()))
+	if task.Finished {
+		t.set(expiryKey(task.UpdatedMs+taskKeptMS(task), expireTask, key[1:]), []byte{})
+	}
+}
+
+// taskPart is one source's part of a bulk operation.
+type taskPart struct {
+	source *partitionSource
+	*storagev1.Task
+}
+
+func (p *Partition) writeTasks(t *partitionTarget, settings []*settingRow) {
+	var operations [][]taskPart
+	index := map[string]int{}
+	for _, s := range t.sources {
+		for _, task := range slices.Concat(s.tasks, p.missedTasks(s, settings, t.meta.ClockMs)) {
+			request := requestOf(task)
+			if _, ok := index[request]; !ok {
+				index[request], operations = len(operations), append(operations, nil)
+			}
+			operations[index[request]] = append(operations[index[request]], taskPart{s, task})
+		}
+	}
+	var tasks []*storagev1.Task
+	for _, parts := range operations {
+		tasks = append(tasks, p.combineTask(t, parts))
+	}
+	// Each source has numbered its release tasks by itself.
+	slices.SortStableFunc(tasks, func(x, y *storagev1.Task) int {
+		return cmp.Or(cmp.Compare(x.CreatedMs, y.CreatedMs), cmp.Compare(x.EndedOrder, y.EndedOrder))
+	})
+	taken := map[string]bool{}
+	for i, task := range tasks {
+		if task.Kind == storagev1.TaskKind_TASK_KIND_RELEASE {
+			task.EndedOrder = uint64(i) + 1
+		}
+		// An id can be reused for another operation in a shard that has forgotten the first.
+		for taken[task.Id] {
+			task.Id = fmt.Sprintf("%s~%d", task.Id, i)
+		}
+		taken[task.Id] = true
+		t.putTask(task)
+	}
+}
+
+// requestOf returns a string that is equal for the parts of one operation.
+func requestOf(t *storagev1.Task) string {
+	request := &storagev1.Task{Id: t.Id, Kind: t.Kind, Filter: t.Filter, Reason: t.Reason, Order: changeOf(t.Order)}
+	return string(mustEncode(request.MarshalVT()))
+}
+
+// combineTask returns the task that finishes what the parts have left undone. In a target with
+// several sources its scan starts again, which is safe because a row that a task has dealt
+// with no longer matches it.
+func (p *Partition) combineTask(t *partitionTarget, parts []taskPart) *storagev1.Task {
+	unfinished := slices.IndexFunc(parts, func(part taskPart) bool { return !part.Finished })
+	task := parts[max(unfinished, 0)].CloneVT() // only an unfinished part still has the order's payload
+	task.DoneCount, task.SeenCount = 0, 0
+	for _, part := range parts {
+		// The earliest start, so that no dead letter that is newer than its own part matches.
+		task.CreatedMs, task.UpdatedMs = min(task.CreatedMs, part.CreatedMs), max(task.UpdatedMs, part.UpdatedMs)
+		if part.source.heir == t {
+			task.DoneCount += part.DoneCount
+			task.SeenCount += part.SeenCount
+		}
+	}
+	if task.Finished || len(t.sources) == 1 && len(parts) == 1 {
+		return task
+	}
+	task.Cursor = nil
+	if isFilterTask(task.Kind) {
+		task.Cursor = scanPrefix(task, scanOrder(task)[0])
+		task.LastIncarnation, task.SlotIncarnations = 0, p.slotIncarnations(t, parts)
+	}
+	return task
+}
+
+// slotIncarnations gives each of a target's slots the last incarnation of its own source's
+// part. It is 0, which matches nothing, where that part has finished or was never started.
+func (p *Partition) slotIncarnations(t *partitionTarget, parts []taskPart) (bounds []*storagev1.SlotIncarnation) {
+	for slot := range uint16(Slots) {
+		if p.to[slot] != t {
+			continue
+		}
+		var last uint64
+		if i := slices.IndexFunc(parts, func(part taskPart) bool { return part.source == p.from[slot] && !part.Finished }); i >= 0 {
+			last = lastIncarnationAt(parts[i].Task, slot)
+		}
+		if len(bounds) == 0 || bounds[len(bounds)-1].LastIncarnation != last {
+			bounds = append(bounds, &storagev1.SlotIncarnation{FirstSlot: uint32(slot), LastIncarnation: last})
+		}
+	}
+	return bounds
+}
+
+// lastIncarnation returns the number that separates a job's incarnations and executions that
+// are older than a filter task from newer ones.
+func lastIncarnation(t *storagev1.Task, tenant, jobID string) uint64 {
+	if len(t.SlotIncarnations) == 0 {
+		return t.LastIncarnation
+	}
+	return lastIncarnationAt(t, Slot(tenant, jobID))
+}
+
+func lastIncarnationAt(t *storagev1.Task, slot uint16) uint64 {
+	after := sort.Search(len(t.SlotIncarnations), func(i int) bool { return t.SlotIncarnations[i].FirstSlot > uint32(slot) })
+	if after == 0 {
+		return t.LastIncarnation
+	}
+	return t.SlotIncarnations[after-1].LastIncarnation
+}

@@ -63,7 +63,7 @@ func deadFilterFlags() []cli.Flag {
 		&cli.StringFlag{Name: "job", Usage: "Select dead letters of the job with this `ID`"},
 		&cli.StringFlag{Name: "before", Usage: "Select executions that became dead letters before this `TIME` (RFC 3339, or an offset such as -7d)"},
 		&cli.StringFlag{Name: "error-contains", Usage: "Select dead letters whose error contains `TEXT` (case-sensitive)"},
-		&cli.StringFlag{Name: "reason", Usage: "Select by `REASON`: failed, or poisoned (too many consecutive lost leases)"},
+		&cli.StringFlag{Name: "reason", Usage: "Select by `REASON`: failed, poisoned (too many consecutive lost leases), or restored (from a backup)"},
 	}
 }
 

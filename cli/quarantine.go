@@ -1,11 +1,213 @@
 package cli
 
 import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
 	"github.com/urfave/cli/v2"
+
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-var quarantineExamples = map[string]string{}
+// releaseProgressEvery is how often 'backup release' checks on a release that is still running.
+const releaseProgressEvery = time.Second
+
+var quarantineExamples = map[string]string{
+	"carillon backup status": `# Count the work that the old cluster may have run since the backup.
+		carillon backup status
+		# Count only the work that was due when the old cluster stopped.
+		carillon backup status --until 2026-03-08T09:30:00Z`,
+	"carillon backup release": `# Show what a release would do.
+		carillon backup release --dry-run
+		# With the old cluster stopped, turn that work into dead letters and start firing.
+		carillon backup release --yes
+		# Run it all instead, which is safe if the jobs are idempotent.
+		carillon backup release --as run --yes`,
+}
 
 func (p *program) quarantineCommands() []*cli.Command {
+	until := func() cli.Flag {
+		return &cli.StringFlag{
+			Name: "until", Usage: "`TIME` at which the old cluster stopped (RFC 3339, or an offset such as -2h)", DefaultText: "now",
+		}
+	}
+	release := p.clientCommand(cli.Command{
+		Name: "release", Usage: "End the quarantine of a restored cluster, so that jobs fire again",
+		Description: "The old cluster may already have run the executions that were unfinished in the backup, and the jobs that fell\n" +
+			"due up to --until. With --as dead-letters, such executions become dead letters with the reason 'restored', and\n" +
+			"the occurrences of recurring jobs are recorded as skipped. With --as skip, all are recorded as skipped. With\n" +
+			"--as run, they run as they would after an outage.\n\n" +
+			"The release continues on the server if the command is interrupted. Repeat the command to wait for it again.",
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "as", Value: "dead-letters", Usage: "`MODE` for work that may have run: dead-letters, skip or run"},
+			until(),
+			&cli.BoolFlag{Name: "dry-run", Usage: "Show the work that would be affected, without releasing it"},
+			&cli.BoolFlag{Name: "yes", Usage: "Confirm that every node of the old cluster is stopped"},
+		},
+	}, p.releaseQuarantine)
+	perRequest(release)
+	return []*cli.Command{
+		p.clientCommand(cli.Command{
+			Name: "status", Usage: "Show the quarantine of a restored cluster and the work that fell due since the backup",
+			Flags: []cli.Flag{until()},
+		}, p.quarantineStatus),
+		release,
+	}
+}
+
+func (p *program) quarantineStatus(ctx context.Context, c *call) error {
+	until, err := instantFlag(c.Context, "until")
+	if err != nil {
+		return err
+	}
+	status, err := c.client.GetQuarantine(ctx, &carillonv1.GetQuarantineRequest{Until: until})
+	if err != nil {
+		return err
+	}
+	return p.showQuarantine(c, status)
+}
+
+// releaseQuarantine previews a release and, with --yes, runs it. The timeout applies to each request.
+func (p *program) releaseQuarantine(_ context.Context, c *call) error {
+	ctx := c.Context.Context
+	as, err := parseEnum(c.Context, "as", "RELEASE_MODE_", carillonv1.ReleaseMode_value)
+	if err != nil {
+		return err
+	}
+	mode := cmp.Or(carillonv1.ReleaseMode(as), carillonv1.ReleaseMode_RELEASE_MODE_DEAD_LETTERS)
+	until, err := instantFlag(c.Context, "until")
+	if err != nil {
+		return err
+	}
+	status, err := c.client.GetQuarantine(ctx, &carillonv1.GetQuarantineRequest{Until: until})
+	if err != nil {
+		return err
+	}
+	isWaiting := status.GetQuarantine().GetState() == carillonv1.QuarantineState_QUARANTINE_STATE_QUARANTINED
+	releases := c.Bool("yes") && !c.Bool("dry-run")
+	if !releases || isWaiting && !c.print.json { // with -o json, standard output has only one document
+		if err := p.showQuarantine(c, status); err != nil {
+			return err
+		}
+	}
+	if isWaiting {
+		if err := printLine(p.stderr, "%s", releaseEffects[mode]); err != nil {
+			return err
+		}
+	}
+	switch {
+	case c.Bool("dry-run"):
+		return nil
+	case !releases:
+		return usage(c.Context, "nothing was released; make sure that every node of the old cluster is stopped, then repeat the command with --yes")
+	}
+	q, err := p.runRelease(ctx, c, &carillonv1.ReleaseQuarantineRequest{Mode: mode, Until: until, OldClusterStopped: true})
+	if err != nil {
+		return err
+	}
+	return p.showQuarantine(c, &carillonv1.GetQuarantineResponse{Quarantine: q})
+}
+
+var releaseEffects = map[carillonv1.ReleaseMode]string{
+	carillonv1.ReleaseMode_RELEASE_MODE_DEAD_LETTERS: "A release makes these executions and one-shot jobs dead letters, " +
+		"skips the due occurrences of recurring jobs, and stops backfills and requeues.",
+	carillonv1.ReleaseMode_RELEASE_MODE_SKIP: "A release skips all of this work, and stops backfills and requeues.",
+	carillonv1.ReleaseMode_RELEASE_MODE_RUN: "A release runs this work, even if the old cluster has already run it. " +
+		"Catch-up policies and start deadlines apply.",
+}
+
+// runRelease begins a release and waits until it has finished.
+func (p *program) runRelease(ctx context.Context, c *call, req *carillonv1.ReleaseQuarantineRequest) (*carillonv1.Quarantine, error) {
+	q, err := c.client.ReleaseQuarantine(ctx, req)
+	for err == nil && q.GetState() == carillonv1.QuarantineState_QUARANTINE_STATE_RELEASING {
+		if err := printLine(p.stderr, "Released %d of %d shards; %d executions and %d recurring jobs so far.",
+			q.GetShards()-q.GetQuarantinedShards(), q.GetShards(), q.GetExecutions(), q.GetRecurringJobs()); err != nil {
+			return nil, err
+		}
+		select {
+		case <-ctx.Done():
+			return nil, fmt.Errorf("%w; the release continues on the server, see 'carillon backup status'", ctx.Err())
+		case <-time.After(releaseProgressEvery):
+		}
+		var status *carillonv1.GetQuarantineResponse
+		status, err = c.client.GetQuarantine(ctx, &carillonv1.GetQuarantineRequest{})
+		q = status.GetQuarantine()
+	}
+	return q, err
+}
+
+// showQuarantine prints a cluster's state, its due work if that was counted, and what to do next.
+func (p *program) showQuarantine(c *call, status *carillonv1.GetQuarantineResponse) error {
+	if err := c.print.message(status, func() [][]string { return quarantineRows(status) }); err != nil || c.print.json {
+		return err
+	}
+	if status.GetTotal() != nil {
+		if err := c.print.table(dueWorkRows(status)); err != nil {
+			return err
+		}
+	}
+	switch q := status.GetQuarantine(); {
+	case status.GetQueuesIncomplete():
+		return printLine(p.stderr, "Counting stopped early. Numbers with a + are lower bounds, and queues may be missing.")
+	case q.GetState() == carillonv1.QuarantineState_QUARANTINE_STATE_RELEASING && q.GetWaitingShards() > 0:
+		return printLine(p.stderr, "The release has not begun in %d shards. Run 'carillon backup release --as %s --yes' again.",
+			q.GetWaitingShards(), enum(q.GetMode(), "RELEASE_MODE_"))
+	case q.GetMode() == carillonv1.ReleaseMode_RELEASE_MODE_DEAD_LETTERS && q.GetExecutions() > 0:
+		return printLine(p.stderr, "Use 'carillon dead-letters list --reason restored' in each tenant to review the dead letters, "+
+			"then requeue or purge them.")
+	}
 	return nil
+}
+
+func quarantineRows(status *carillonv1.GetQuarantineResponse) [][]string {
+	q := status.GetQuarantine()
+	if q.GetState() == carillonv1.QuarantineState_QUARANTINE_STATE_NONE {
+		return [][]string{{"state", "not restored from a backup"}}
+	}
+	rows := [][]string{
+		{"state", enum(q.GetState(), "QUARANTINE_STATE_")},
+		{"backup taken", instant(q.GetBackupTime())},
+		{"restored", instant(q.GetRestoreTime())},
+		{"shards in quarantine", fmt.Sprintf("%d of %d", q.GetQuarantinedShards(), q.GetShards())},
+		{"work due until", instant(q.GetUntil())},
+	}
+	if q.GetMode() == carillonv1.ReleaseMode_RELEASE_MODE_UNSPECIFIED {
+		return append(rows, []string{"backfills and requeues", fmt.Sprint(status.GetUnfinishedTasks())})
+	}
+	rows = append(rows, []string{"released as", enum(q.GetMode(), "RELEASE_MODE_")})
+	executions := "dead letters"
+	switch q.GetMode() {
+	case carillonv1.ReleaseMode_RELEASE_MODE_RUN:
+		return append(rows, []string{"leases returned", fmt.Sprint(q.GetExecutions())})
+	case carillonv1.ReleaseMode_RELEASE_MODE_SKIP:
+		executions = "executions skipped"
+	default:
+	}
+	return append(rows,
+		[]string{executions, fmt.Sprint(q.GetExecutions())},
+		[]string{"occurrences skipped", fmt.Sprintf("%d of %d recurring jobs", q.GetOccurrences(), q.GetRecurringJobs())},
+		[]string{"backfills and requeues stopped", fmt.Sprint(q.GetStoppedTasks())})
+}
+
+// dueWorkRows returns the table of due work, between empty lines. A + marks a lower bound.
+func dueWorkRows(status *carillonv1.GetQuarantineResponse) [][]string {
+	count := func(n uint64, isLowerBound bool) string {
+		if isLowerBound {
+			return fmt.Sprintf("%d+", n)
+		}
+		return fmt.Sprint(n)
+	}
+	row := func(name string, w *carillonv1.DueWork, moreExecutions, moreJobs bool) []string {
+		return []string{
+			name, count(w.GetReady(), moreExecutions), count(w.GetHeld(), moreExecutions), count(w.GetLeased(), moreExecutions),
+			count(w.GetRetrying(), moreExecutions), count(w.GetOneShotJobs(), moreJobs), count(w.GetRecurringJobs(), moreJobs),
+		}
+	}
+	rows := [][]string{nil, {"QUEUE", "READY", "HELD", "LEASED", "RETRYING", "ONE-SHOT JOBS", "RECURRING JOBS"}}
+	for _, w := range status.GetQueues() {
+		rows = append(rows, row(w.GetQueue(), w, status.GetQueuesIncomplete(), status.GetQueuesIncomplete()))
+	}
+	return append(rows, row("(total)", status.GetTotal(), false, status.GetJobsIncomplete()), nil)
 }

@@ -227,6 +227,7 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) Item {
 	// pause_after_failures.
 	e.Blocks, e.Tracked = false, false
 	changed := q.change(e, j)
+	e.Restored = false
 	if e.OneShot && j.Queue != e.Template.GetQueue() {
 		// The job's row must point to the execution's new stream.
 		setStream(j, e.Template)
@@ -295,7 +296,7 @@ func (q *requeuer) putPayload(e *storagev1.Execution) uint64 {
 	if !e.OneShot && q.payloadOf == of {
 		return q.blobVersion
 	}
-	version := requeuedBlob | e.Attempts[len(e.Attempts)-1].Fencing
+	version := requeuedBlob | q.unusedFencing(e)
 	key := BlobKey(e.Tenant, e.JobId, e.Incarnation, version)
 	q.s.Set(key, bytes.Clone(q.order.Payload))
 	q.writtenBytes += len(q.order.Payload)
@@ -304,4 +305,15 @@ func (q *requeuer) putPayload(e *storagev1.Execution) uint64 {
 		q.payloadOf, q.blobVersion = of, version
 	}
 	return version
+}
+
+// unusedFencing returns a fencing number that no other requeue uses as a blob's version. A
+// restored dead letter may not have been leased since its last requeue, or ever, so it takes
+// a new one.
+func (q *requeuer) unusedFencing(e *storagev1.Execution) uint64 {
+	if !e.Restored {
+		return e.Attempts[len(e.Attempts)-1].Fencing
+	}
+	q.meta.Fencing++
+	return q.meta.Fencing
 }

@@ -180,6 +180,9 @@ type Effects struct {
 	Usage []UsageRef
 	// TasksStarted means that a task was created and needs to be stepped.
 	TasksStarted bool
+	// ReleaseBegan means that a release from quarantine needs to be stepped, and
+	// QuarantineEnded that it has finished.
+	ReleaseBegan, QuarantineEnded bool
 	// LatenessMS has, for each execution that started for the first time, how long
 	// after its due time that was.
 	LatenessMS []int64

@@ -107,7 +107,11 @@ func (m *Machine) Apply(s State, index uint64, e *storagev1.Entry) ([]Result, Ef
 	for i := first; i < len(results); i++ {
 		a.command = e.Commands[i]
 		a.leases, a.work = nil, 0
-		results[i] = a.run(a.command)
+		if m.meta.Quarantine == nil {
+			results[i] = a.run(a.command)
+		} else {
+			results[i] = a.runInQuarantine(a.command)
+		}
 		if moves != nil {
 			a.followMoves(moves)
 		}

@@ -162,7 +162,7 @@ func (a *apply) notifyJob(e *storagev1.Execution) {
 		return
 	}
 	outcome := e.State
-	if e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_TRIGGER {
+	if e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_TRIGGER || e.Restored {
 		outcome = storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED
 	}
 	a.unblock(e.Tenant, e.JobId, j, e.NominalMs, outcome)

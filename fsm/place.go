@@ -194,7 +194,7 @@ func (a *apply) putDead(e *storagev1.Execution) {
 	a.meta.Dead++
 	a.meta.DeadTotal++
 	event := storagev1.EventType_EVENT_TYPE_DEAD
-	if isPoisoned(e) {
+	if DeadReason(e) == storagev1.DeadReason_DEAD_REASON_POISONED {
 		a.meta.PoisonedTotal++
 		event = storagev1.EventType_EVENT_TYPE_POISONED
 	}

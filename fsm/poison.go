@@ -62,6 +62,8 @@ func DeadReason(e *storagev1.Execution) storagev1.DeadReason {
 	switch {
 	case e.State != storagev1.ExecutionState_EXECUTION_STATE_DEAD:
 		return storagev1.DeadReason_DEAD_REASON_UNSPECIFIED
+	case e.Restored:
+		return storagev1.DeadReason_DEAD_REASON_RESTORED
 	case isPoisoned(e):
 		return storagev1.DeadReason_DEAD_REASON_POISONED
 	default:

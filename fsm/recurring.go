@@ -18,10 +18,12 @@ const (
 	whySkippedGap      = "skipped_gap"
 	whySkippedDeleted  = "skipped_deleted"
 	whySkippedReplaced = "skipped_replaced"
+	whySkippedRestored = "skipped_restored"
 	whyCoalesced       = "coalesced"
 )
 
-// Whys are the reasons in the order in which Meta.skipped_by counts them. New ones come last.
+// Whys are the reasons in the order in which Meta.skipped_by counts them. Level 1 stores
+// one count for each, so a later reason needs a field of its own.
 var Whys = [...]string{
 	whySkippedMissed, whySkippedPaused, whySkippedWindow, whySkippedOverlap, whySkippedExcluded, whySkippedGap, whySkippedDeleted,
 	whyCoalesced, whySkippedReplaced,
@@ -30,6 +32,10 @@ var Whys = [...]string{
 // countSkipped counts occurrences that got no execution.
 func (a *apply) countSkipped(why string, n uint64) {
 	a.meta.SkippedTotal += n
+	if why == whySkippedRestored {
+		a.meta.RestoredSkippedTotal += n
+		return
+	}
 	for len(a.meta.SkippedBy) < len(Whys) {
 		a.meta.SkippedBy = append(a.meta.SkippedBy, 0)
 	}

@@ -20,6 +20,8 @@ type Totals struct {
 	Stale, Conflicts, Duplicates uint64
 	// TimedOut counts attempts that reached their attempt timeout. They count as neither Failed nor Lost.
 	TimedOut uint64
+	// DeadRestored and SkippedRestored count the dead letters and the skipped occurrences of releases from quarantine.
+	DeadRestored, SkippedRestored uint64
 }
 
 // TotalsOf returns the totals in a shard's meta row.
@@ -28,9 +30,9 @@ func TotalsOf(m *storagev1.Meta) Totals {
 		Accepted: m.GetAcceptedTotal(), AutoPaused: m.GetAutoPausedTotal(), Fired: m.GetFiredTotal(), Late: m.GetLateTotal(),
 		Claimed: m.GetFencing(), Lost: m.GetLostTotal(),
 		Succeeded: m.GetSucceededTotal(), Failed: m.GetFailedTotal(), Retried: m.GetRetriedTotal(),
-		DeadFailed: m.GetDeadTotal() - m.GetPoisonedTotal(), DeadPoisoned: m.GetPoisonedTotal(),
+		DeadFailed: m.GetDeadTotal() - m.GetPoisonedTotal() - m.GetRestoredDeadTotal(), DeadPoisoned: m.GetPoisonedTotal(),
 		Stale: m.GetStaleTotal(), Conflicts: m.GetConflictsTotal(), Duplicates: m.GetDuplicatesTotal(),
-		TimedOut: m.GetTimedOutTotal(),
+		TimedOut: m.GetTimedOutTotal(), DeadRestored: m.GetRestoredDeadTotal(), SkippedRestored: m.GetRestoredSkippedTotal(),
 	}
 	copy(t.Skipped[:], m.GetSkippedBy())
 	return t
@@ -59,4 +61,6 @@ func (t *Totals) AddGrowth(before, after Totals) {
 	t.Conflicts += after.Conflicts - before.Conflicts
 	t.Duplicates += after.Duplicates - before.Duplicates
 	t.TimedOut += after.TimedOut - before.TimedOut
+	t.DeadRestored += after.DeadRestored - before.DeadRestored
+	t.SkippedRestored += after.SkippedRestored - before.SkippedRestored
 }

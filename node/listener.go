@@ -22,20 +22,39 @@ type shardListener struct {
 
 func (l shardListener) OnEstablished(shard uint32, term uint64) {
 	l.logger.Debug("shard established", "shard", shard, "epoch", term)
-	l.local.Dispatcher.Takeover(shard, term)
-	l.expander.Takeover(shard)
+	// After an I/O error this finds no quarantine. The dispatcher then meets the error too, and stops the node.
+	if fsm.InQuarantine(store.NewReader(l.local.Engine, shard)) {
+		l.local.Quarantine.Add(shard, term)
+		l.local.Dispatcher.Takeover(shard, term) // see idleRows
+	} else {
+		l.startFiring(shard, term)
+	}
 	l.settings.Established(shard)
 	l.admission.Established(shard, term)
-	l.tasks.Scan(shard)
 	l.gossip.Changed(cluster.KindLeaders)
 	l.clock.Notify()
 }
 
+// startFiring makes the parts that act on a shard's jobs load its rows.
+func (l shardListener) startFiring(shard uint32, term uint64) {
+	l.local.Dispatcher.Takeover(shard, term)
+	l.expander.Takeover(shard)
+	l.tasks.Scan(shard)
+}
+
 func (l shardListener) OnApplied(shard uint32, effects *fsm.Effects) {
-	l.local.Dispatcher.Applied(shard, effects)
-	l.expander.Applied(shard, effects)
-	if effects.TasksStarted {
-		l.tasks.Scan(shard)
+	switch {
+	case !l.local.Quarantine.Has(shard):
+		l.local.Dispatcher.Applied(shard, effects)
+		l.expander.Applied(shard, effects)
+		if effects.TasksStarted {
+			l.tasks.Scan(shard)
+		}
+	case effects.QuarantineEnded:
+		l.logger.Info("shard released from quarantine", "shard", shard)
+		l.startFiring(shard, l.local.Quarantine.Remove(shard))
+	default:
+		l.local.Quarantine.Applied(effects)
 	}
 	l.admission.Applied(shard, effects)
 	if len(effects.Cancels) > 0 {
@@ -47,6 +66,7 @@ func (l shardListener) OnApplied(shard uint32, effects *fsm.Effects) {
 
 func (l shardListener) OnStepDown(shard uint32) {
 	l.logger.Warn("shard no longer led here", "shard", shard)
+	l.local.Quarantine.Remove(shard)
 	l.local.Dispatcher.StepDown(shard)
 	l.expander.StepDown(shard)
 	l.settings.SteppedDown(shard)
@@ -79,7 +99,13 @@ func (h dispatchHost) ProposeAll(all []dispatch.Proposal) {
 	h.local.Host.ProposeAll(proposals)
 }
 
-func (h dispatchHost) Rows(shard uint32) dispatch.Rows { return store.NewReader(h.local.Engine, shard) }
+func (h dispatchHost) Rows(shard uint32) dispatch.Rows {
+	rows := store.NewReader(h.local.Engine, shard)
+	if h.local.Quarantine.Has(shard) {
+		return idleRows{rows}
+	}
+	return rows
+}
 
 func (h dispatchHost) ShardOf(tenant, jobID string) uint32 {
 	return h.local.Slots.ShardOf(tenant, jobID)

@@ -1,3 +1,25 @@
 package node
 
-func (n *Node) assembleQuarantine(*services) {}
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/node/internal/quarantine"
+)
+
+// assembleQuarantine creates the parts that keep restored shards idle and release them.
+func (n *Node) assembleQuarantine(s *services) {
+	gate := quarantine.NewGate(s.alarms)
+	n.local.Quarantine = gate
+	releaser := &quarantine.Releaser{Gate: gate, Local: n.local, Calendar: n.zones.Calendar(), Logger: n.logger}
+	s.loops = append(s.loops, namedLoop{"release from quarantine", releaser.Run})
+	s.collectors = append(s.collectors, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "carillon_quarantined_shards", Help: "Shards led by this node that were restored from a backup and have not been released.",
+	}, func() float64 { return float64(len(gate.Shards())) }))
+}
+
+// idleRows is the dispatcher's view of a shard in quarantine. Its scans find no timers, leases or ready executions, so the shard
+// counts as loaded and polls wait, but nothing is proposed to it.
+type idleRows struct{ dispatch.Rows }
+
+func (idleRows) Scan(_, _ []byte, _ func(key, value []byte) bool) {}

@@ -100,7 +100,10 @@ func occurrenceOf(o *fsm.Occurrence) *carillonv1.Occurrence {
 	}
 	e := executionOf(o.Execution, fsm.ExecutionID(o.Execution), false)
 	out.Verdict = verdictOfExecution(o.Execution)
-	if out.Verdict == carillonv1.Verdict_VERDICT_SKIPPED {
+	switch {
+	case o.Execution.Restored:
+		out.Why = "restored"
+	case out.Verdict == carillonv1.Verdict_VERDICT_SKIPPED:
 		out.Why = "missed"
 	}
 	out.ExecutionId, out.State, out.Kind, out.StartTime = e.Id, e.State, e.Kind, e.StartTime

@@ -1,14 +1,260 @@
 package rpc
 
 import (
-	"google.golang.org/protobuf/reflect/protoreflect"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"time"
 
+	"connectrpc.com/connect"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
+)
+
+const (
+	// maxRestoreRequestBytes bounds the requests of RestoreService, which have only a few small fields.
+	maxRestoreRequestBytes = 4 << 10
+	// releasePreviewRows is how many rows of each kind GetQuarantine reads, divided among the shards. releasePreviewQueues is how
+	// many queues it reports.
+	releasePreviewRows   = 500_000
+	releasePreviewQueues = 1000
+	// releaseWait is how long ReleaseQuarantine waits for the release to finish, and releasePoll how often it checks.
+	releaseWait = 2 * time.Second
+	releasePoll = 50 * time.Millisecond
+	// releaseBeginTimeout limits the commands that begin a release.
+	releaseBeginTimeout = 10 * time.Second
 )
 
 var restoreRules = map[protoreflect.Name]rule{
-	"GetQuarantine":     clusterWide(access.Administer, notAudited, "cluster", unnamed),
-	"ReleaseQuarantine": clusterWide(access.Administer, notAudited, "cluster", unnamed),
+	"GetQuarantine": clusterWide(access.Administer, notAudited, "cluster", unnamed),
+	"ReleaseQuarantine": detailed(clusterWide(access.Administer, access.CategoryRecovery, "cluster", unnamed),
+		func(r *carillonv1.ReleaseQuarantineRequest) string {
+			text := "mode=" + cmp.Or(r.Mode, carillonv1.ReleaseMode_RELEASE_MODE_DEAD_LETTERS).String()
+			if r.Until != nil {
+				text += " until=" + r.Until.AsTime().Format(time.RFC3339Nano)
+			}
+			return text
+		}),
 }
 
-func (s *server) restoreMethods(Backend) []*method { return nil }
+// restoreService implements RestoreService. It only begins a release; each shard's leader carries it out.
+type restoreService struct {
+	shards shardClient
+	clock  timeSource
+	log    *slog.Logger
+}
+
+// restoreMethods lists the methods of RestoreService.
+func (s *server) restoreMethods(b Backend) []*method {
+	api := &restoreService{shards: s.services.shards, clock: b, log: s.log}
+	return []*method{
+		unary(s, carillonv1connect.RestoreServiceGetQuarantineProcedure, maxRestoreRequestBytes, api.getQuarantine),
+		unary(s, carillonv1connect.RestoreServiceReleaseQuarantineProcedure, maxRestoreRequestBytes, api.releaseQuarantine),
+	}
+}
+
+func (s *restoreService) getQuarantine(ctx context.Context, req *carillonv1.GetQuarantineRequest) (*carillonv1.GetQuarantineResponse, error) {
+	q, err := s.readQuarantine(ctx)
+	if err != nil {
+		return nil, err
+	}
+	untilMS, err := s.releaseTime(req.Until, q)
+	if err != nil {
+		return nil, err
+	}
+	res := &carillonv1.GetQuarantineResponse{Quarantine: q}
+	if q.State != carillonv1.QuarantineState_QUARANTINE_STATE_QUARANTINED {
+		return res, nil
+	}
+	preview := fsm.ReleasePreview{UntilMS: untilMS, MaxRows: releasePreviewRows / int(q.Shards), MaxQueues: releasePreviewQueues}
+	for _, shard := range s.shards.Shards() {
+		if err := s.shards.View(ctx, shard, false, func(r fsm.Reader) error { preview.Add(r); return nil }); err != nil {
+			return nil, err
+		}
+	}
+	q.Until, res.Total, res.UnfinishedTasks = timeOf(untilMS), dueWorkOf("", &preview.Total), preview.Tasks
+	res.QueuesIncomplete, res.JobsIncomplete = preview.QueuesIncomplete, preview.JobsIncomplete
+	for _, name := range slices.Sorted(maps.Keys(preview.Queues)) {
+		res.Queues = append(res.Queues, dueWorkOf(name, preview.Queues[name]))
+	}
+	return res, nil
+}
+
+func dueWorkOf(queue string, w *fsm.DueWork) *carillonv1.DueWork {
+	return &carillonv1.DueWork{
+		Queue: queue, Ready: w.Ready, Held: w.Held, Leased: w.Leased, Retrying: w.Retrying,
+		OneShotJobs: w.OneShotJobs, RecurringJobs: w.RecurringJobs,
+	}
+}
+
+// readQuarantine combines the states of all shards.
+func (s *restoreService) readQuarantine(ctx context.Context) (*carillonv1.Quarantine, error) {
+	q := &carillonv1.Quarantine{Shards: uint32(len(s.shards.Shards()))}
+	for _, shard := range s.shards.Shards() {
+		err := s.shards.View(ctx, shard, false, func(r fsm.Reader) error {
+			addShardQuarantine(q, fsm.ReadMeta(r))
+			return nil
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	switch {
+	case q.RestoreTime == nil:
+		q.State = carillonv1.QuarantineState_QUARANTINE_STATE_NONE
+	case q.QuarantinedShards == 0:
+		q.State = carillonv1.QuarantineState_QUARANTINE_STATE_RELEASED
+	case q.Mode == carillonv1.ReleaseMode_RELEASE_MODE_UNSPECIFIED:
+		q.State = carillonv1.QuarantineState_QUARANTINE_STATE_QUARANTINED
+	default:
+		q.State = carillonv1.QuarantineState_QUARANTINE_STATE_RELEASING
+	}
+	return q, nil
+}
+
+func addShardQuarantine(sum *carillonv1.Quarantine, meta *storagev1.Meta) {
+	q := fsm.LatestQuarantine(meta)
+	if q == nil {
+		return
+	}
+	if sum.BackupTime == nil || q.BackupMs < sum.BackupTime.AsTime().UnixMilli() {
+		sum.BackupTime, sum.RestoreTime = timeOf(q.BackupMs), timeOf(q.RestoredMs)
+	}
+	if meta.Quarantine != nil {
+		sum.QuarantinedShards++
+	}
+	if q.Mode == storagev1.ReleaseMode_RELEASE_MODE_UNSPECIFIED {
+		sum.WaitingShards++
+		return
+	}
+	sum.Mode, sum.Until = carillonv1.ReleaseMode(q.Mode), timeOf(q.UntilMs)
+	sum.Executions += q.Executions
+	sum.RecurringJobs += q.RecurringJobs
+	sum.Occurrences += q.Occurrences
+	sum.StoppedTasks += q.StoppedTasks
+}
+
+// releaseTime validates the time of a request, or returns its default.
+func (s *restoreService) releaseTime(until *timestamppb.Timestamp, q *carillonv1.Quarantine) (untilMS int64, err error) {
+	var v violations
+	nowMS := s.clock.NowMS()
+	untilMS = v.instant("until", until, nowMS)
+	switch {
+	case until == nil && q.Until != nil:
+		return q.Until.AsTime().UnixMilli(), nil
+	case until == nil:
+		return nowMS, nil
+	case untilMS == 0, q.Until != nil && untilMS == q.Until.AsTime().UnixMilli():
+	case untilMS > nowMS:
+		v.add("until", "is %s, which is in the future; give the time at which the old cluster stopped", timeText(until))
+	case untilMS < min(q.BackupTime.AsTime().UnixMilli(), nowMS):
+		v.add("until", "is %s, but the old cluster was still running when it was backed up at %s", timeText(until), timeText(q.BackupTime))
+	}
+	return untilMS, v.err()
+}
+
+func timeText(t *timestamppb.Timestamp) string { return t.AsTime().Format(time.RFC3339Nano) }
+
+func (s *restoreService) releaseQuarantine(
+	ctx context.Context, req *carillonv1.ReleaseQuarantineRequest,
+) (*carillonv1.ReleaseQuarantineResponse, error) {
+	var v violations
+	if _, ok := carillonv1.ReleaseMode_name[int32(req.Mode)]; !ok {
+		v.add("mode", "is %d, which is not a known mode", req.Mode)
+	}
+	if !req.OldClusterStopped {
+		v.add("old_cluster_stopped", "must be true; stop every node of the old cluster first, or jobs will fire in both")
+	}
+	if err := v.err(); err != nil {
+		return nil, err
+	}
+	q, err := s.readQuarantine(ctx)
+	if err != nil {
+		return nil, err
+	}
+	untilMS, err := s.releaseTime(req.Until, q)
+	if err != nil {
+		return nil, err
+	}
+	mode := cmp.Or(req.Mode, carillonv1.ReleaseMode_RELEASE_MODE_DEAD_LETTERS)
+	if err := checkRelease(q, mode, untilMS); err != nil {
+		return nil, err
+	}
+	if q.WaitingShards > 0 {
+		if err := s.begin(ctx, storagev1.ReleaseMode(mode), untilMS); err != nil {
+			return nil, err
+		}
+		s.log.Info("release from quarantine began", "mode", mode.String(), "until", timeText(timeOf(untilMS)))
+	}
+	q, err = s.awaitRelease(ctx)
+	if err != nil {
+		return nil, PartlyDone(err)
+	}
+	return &carillonv1.ReleaseQuarantineResponse{Quarantine: q}, nil
+}
+
+// checkRelease rejects a release that the shards would refuse. Unlike them it can name the mode and time to use instead, and it
+// proposes nothing to a cluster whose nodes may not know the command.
+func checkRelease(q *carillonv1.Quarantine, mode carillonv1.ReleaseMode, untilMS int64) error {
+	switch {
+	case q.State == carillonv1.QuarantineState_QUARANTINE_STATE_NONE:
+		return connect.NewError(connect.CodeFailedPrecondition,
+			errors.New("the cluster was not restored from a backup, so it is not in quarantine"))
+	case q.Until != nil && (q.Mode != mode || q.Until.AsTime().UnixMilli() != untilMS):
+		return connect.NewError(connect.CodeFailedPrecondition, fmt.Errorf(
+			"the release has already begun as %s until %s, and its mode and time cannot be changed",
+			strings.ReplaceAll(strings.ToLower(strings.TrimPrefix(q.Mode.String(), "RELEASE_MODE_")), "_", "-"), timeText(q.Until)))
+	}
+	return nil
+}
+
+// begin records the release in every shard, even if the caller disconnects. The first shard goes ahead of the others, so that it
+// decides between concurrent requests that differ.
+func (s *restoreService) begin(ctx context.Context, mode storagev1.ReleaseMode, untilMS int64) error {
+	var cmds []ShardCommand
+	for _, shard := range s.shards.Shards() {
+		cmd := callOf(ctx).command()
+		cmd.ReleaseQuarantine = &storagev1.ReleaseQuarantine{Mode: mode, UntilMs: untilMS}
+		cmds = append(cmds, ShardCommand{Shard: shard, Command: cmd})
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseBeginTimeout)
+	defer cancel()
+	if _, err := s.shards.propose(ctx, cmds[0].Shard, cmds[0].Command); err != nil || len(cmds) == 1 {
+		return err
+	}
+	for _, o := range s.shards.DoAll(ctx, cmds[1:]) {
+		switch {
+		case o.Err != nil:
+			return PartlyDone(o.Err)
+		case o.Result.Refusal != nil:
+			return &Refused{o.Result.Refusal}
+		}
+	}
+	return nil
+}
+
+// awaitRelease returns the state when the release has finished, or after releaseWait.
+func (s *restoreService) awaitRelease(ctx context.Context) (*carillonv1.Quarantine, error) {
+	for began := time.Now(); ; {
+		q, err := s.readQuarantine(ctx)
+		if err != nil || q.QuarantinedShards == 0 || time.Since(began) >= releaseWait {
+			return q, err
+		}
+		select {
+		case <-ctx.Done():
+			return q, nil
+		case <-time.After(releasePoll):
+		}
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/node/internal/quarantine"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/rpc"
@@ -34,6 +35,8 @@ type Shards struct {
 	Host       *replica.Host
 	Dispatcher *dispatch.Dispatcher
 	Clock      Clock
+	// Quarantine has the restored shards that this node leads, until they are released.
+	Quarantine *quarantine.Gate
 }
 
 // Propose appends commands to the logs of their shards and returns their outcomes in the same order. If ctx ends first, the
@@ -121,9 +124,11 @@ func (h *Shards) Firing() (led []uint32) {
 	return led
 }
 
-// FirstTimer returns when the shard's earliest timer is due, if it has one.
+// FirstTimer returns when the shard's earliest timer is due, if it has one. The timers of a shard in quarantine are never due.
 func (h *Shards) FirstTimer(shard uint32) (atMS int64, ok bool, err error) {
 	r := store.NewReader(h.Engine, shard)
-	atMS, ok = fsm.FirstTimer(r)
+	if !fsm.InQuarantine(r) {
+		atMS, ok = fsm.FirstTimer(r)
+	}
 	return atMS, ok, r.Err()
 }

@@ -77,7 +77,9 @@ type taskRun struct {
 func NewTasks(local *hosted.Shards, proposer rpc.Proposer, calendar *schedule.Calendar, ended func(), logger *slog.Logger) *Tasks {
 	unfinished := func(shard uint32) (list []*storagev1.Task, err error) {
 		err = local.Snapshot(shard, func(r fsm.Reader) error {
-			list = slices.DeleteFunc(fsm.Tasks(r), (*storagev1.Task).GetFinished)
+			if !fsm.InQuarantine(r) { // the shard is searched again when it is released
+				list = slices.DeleteFunc(fsm.Tasks(r), (*storagev1.Task).GetFinished)
+			}
 			return nil
 		})
 		return list, err

@@ -28,6 +28,8 @@ func collectEvents(out chan<- prometheus.Metric, t fsm.Totals) {
 	counter(out, "carillon_duplicates_suppressed_total", "Retried requests that received their first response again.", float64(t.Duplicates))
 	out <- prometheus.MustNewConstMetric(descDead, prometheus.CounterValue, float64(t.DeadFailed), "failed")
 	out <- prometheus.MustNewConstMetric(descDead, prometheus.CounterValue, float64(t.DeadPoisoned), "poisoned")
+	out <- prometheus.MustNewConstMetric(descDead, prometheus.CounterValue, float64(t.DeadRestored), "restored")
+	out <- prometheus.MustNewConstMetric(descSkipped, prometheus.CounterValue, float64(t.SkippedRestored), "skipped_restored")
 	for i, why := range fsm.Whys {
 		out <- prometheus.MustNewConstMetric(descSkipped, prometheus.CounterValue, float64(t.Skipped[i]), why)
 	}

@@ -28,7 +28,7 @@ type ReleaseQuarantine struct {
 	Mode  ReleaseMode            `protobuf:"varint,1,opt,name=mode,proto3,enum=carillon.storage.v1.ReleaseMode" json:"mode,omitempty"`
 	// Work that is due up to this time may already have run.
 	UntilMs int64 `protobuf:"varint,2,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`
-	// The most rows to change, up to 1,000. With 0, the command only records the mode and the time.
+	// The most rows to change, up to 500. With 0, the command only records the mode and the time.
 	Limit uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
 	// The counts for the next cron jobs whose horizons end before until_ms, in key order. The step ends at the first
 	// such job that has none.

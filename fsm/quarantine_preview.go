@@ -1,0 +1,143 @@
+package fsm
+
+import (
+	"strings"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// DueWork counts work that the cluster from which a backup was taken may already have run.
+type DueWork struct {
+	Ready, Held, Leased, Retrying uint64
+	OneShotJobs, RecurringJobs    uint64
+}
+
+// ReleasePreview sums, over shards, the work that a release would affect.
+type ReleasePreview struct {
+	// UntilMS is the time of the release. MaxRows limits the rows of each kind that Add
+	// reads, and MaxQueues the size of Queues.
+	UntilMS            int64
+	MaxRows, MaxQueues int
+
+	// Total has exact counts of executions. Its counts of jobs are lower bounds if
+	// JobsIncomplete is set.
+	Total          DueWork
+	JobsIncomplete bool
+	// Queues has lower bounds if QueuesIncomplete is set.
+	Queues           map[string]*DueWork
+	QueuesIncomplete bool
+	// Tasks counts the unfinished backfills and requeues.
+	Tasks uint64
+}
+
+// Add adds the work of a shard whose release has not begun.
+func (p *ReleasePreview) Add(r Reader) {
+	meta := ReadMeta(r)
+	p.Total.Ready += meta.Ready
+	p.Total.Held += meta.Held
+	p.Total.Leased += meta.Leased
+	p.Total.Retrying += meta.Retrying
+	p.scanKind(r, KindReady, func(key, value []byte) { p.queueOf(key, value).Ready++ })
+	p.scanKind(r, KindHeld, func(key, value []byte) { p.queueOf(key, value).Held++ })
+	p.scanKind(r, KindLeased, func(key, value []byte) { p.queueOf(key, value).Leased++ })
+	p.scanKind(r, KindTask, func(key, value []byte) {
+		if mayHaveRun(key, value, p.UntilMS) {
+			p.Tasks++
+		}
+	})
+	// Due jobs are found through their timers where possible, because a shard may have
+	// far more jobs than can be read here.
+	dueEnd := timerStart(p.UntilMS + 1)
+	allTimers := meta.LowWaterMs > p.UntilMS || p.scan(r, timerStart(meta.LowWaterMs), dueEnd, p.addDueTimer)
+	allJobs := p.scanKind(r, KindJob, p.addJobWithoutDueTimer)
+	p.JobsIncomplete = p.JobsIncomplete || !allTimers || !allJobs
+	p.addRetrying(r)
+}
+
+// addRetrying finds the queues of retrying executions in their timers. One scan is used
+// instead of a lookup for each, because the shard may be on another node.
+func (p *ReleasePreview) addRetrying(r Reader) {
+	meta := ReadMeta(r)
+	left, rows := meta.Retrying, 0
+	if left == 0 {
+		return
+	}
+	r.Scan(timerStart(meta.LowWaterMs), []byte{KindTimer + 1}, func(key, value []byte) bool {
+		if t, _ := parseTimerKey(key); t.kind == TimerRetry {
+			p.queueOf(key, value).Retrying++
+			left--
+		}
+		rows++
+		return left > 0 && rows < p.MaxRows
+	})
+	p.QueuesIncomplete = p.QueuesIncomplete || left > 0
+}
+
+func (p *ReleasePreview) addDueTimer(key, value []byte) {
+	switch t, _ := parseTimerKey(key); t.kind {
+	case TimerOneShot:
+		p.Total.OneShotJobs++
+		p.queueOf(key, value).OneShotJobs++
+	case TimerRecurring:
+		p.Total.RecurringJobs++
+		p.queue(string(value)).RecurringJobs++
+	default:
+	}
+}
+
+func (p *ReleasePreview) addJobWithoutDueTimer(key, value []byte) {
+	switch _, j := decodeJobRow(key, value); {
+	case !isDueBy(j, p.UntilMS), hasTimerBy(j, p.UntilMS):
+	case isOneShot(j):
+		p.Total.OneShotJobs++
+		p.queue(j.Template.GetQueue()).OneShotJobs++
+	default:
+		p.Total.RecurringJobs++
+		p.queue(j.Template.GetQueue()).RecurringJobs++
+	}
+}
+
+func hasTimerBy(j *storagev1.Job, atMS int64) bool { return j.NextMs != 0 && timerAt(j) <= atMS }
+
+func (p *ReleasePreview) scanKind(r Reader, kind byte, fn func(key, value []byte)) (complete bool) {
+	return p.scan(r, []byte{kind}, []byte{kind + 1}, fn)
+}
+
+// scan calls fn for up to MaxRows rows, and reports whether those were all.
+func (p *ReleasePreview) scan(r Reader, start, end []byte, fn func(key, value []byte)) (complete bool) {
+	rows := 0
+	r.Scan(start, end, func(key, value []byte) bool {
+		if rows++; rows <= p.MaxRows {
+			fn(key, value)
+		}
+		return rows <= p.MaxRows
+	})
+	p.QueuesIncomplete = p.QueuesIncomplete || rows > p.MaxRows
+	return rows <= p.MaxRows
+}
+
+// queueOf returns the counts of the queue of the execution in a row.
+func (p *ReleasePreview) queueOf(key, value []byte) *DueWork {
+	name, ok := fieldBytes(value, executionTemplate, templateQueue)
+	if !ok {
+		panic(corrupt(key))
+	}
+	return p.queue(string(name))
+}
+
+// queue returns the counts of a queue. Those of a queue beyond MaxQueues are discarded.
+func (p *ReleasePreview) queue(name string) *DueWork {
+	if w := p.Queues[name]; w != nil {
+		return w
+	}
+	w := &DueWork{}
+	switch {
+	case len(p.Queues) >= p.MaxQueues:
+		p.QueuesIncomplete = true
+	case p.Queues == nil:
+		p.Queues = map[string]*DueWork{strings.Clone(name): w}
+	default:
+		p.Queues[strings.Clone(name)] = w // name may share memory with a row
+	}
+	return w
+}

@@ -1,0 +1,369 @@
+package fsm
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+const (
+	asDeadLetters = storagev1.ReleaseMode_RELEASE_MODE_DEAD_LETTERS
+	asSkip        = storagev1.ReleaseMode_RELEASE_MODE_SKIP
+	asRun         = storagev1.ReleaseMode_RELEASE_MODE_RUN
+)
+
+// restoredShard is a shard that a test puts in quarantine and releases.
+type restoredShard struct {
+	*recorder
+	t *testing.T
+}
+
+// newRestorable returns a shard at JobFeaturesLevel after about entries random entries.
+func newRestorable(t *testing.T, seed uint64, entries int) restoredShard {
+	r := restoredShard{recordLog(seed, 0), t}
+	r.rng = rand.New(rand.NewPCG(seed, 3))
+	r.entry(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: JobFeaturesLevel}})
+	for len(r.log) < entries {
+		r.now += r.rng.Int64N(5000)
+		r.entry(r.featureCommand(), r.featureCommand())
+	}
+	return r
+}
+
+// restore puts the shard in quarantine, as if it was backed up now and restored after downMS.
+func (r restoredShard) restore(downMS int64) {
+	meta := ReadMeta(r.s)
+	meta.Quarantine = &storagev1.Quarantine{BackupMs: r.now, RestoredMs: r.now + downMS}
+	r.s.Set(MetaKey(), mustEncode(meta.MarshalVT()))
+	r.now += downMS
+	r.m = Open(1, r.s)
+}
+
+// do applies a command and checks the invariants.
+func (r restoredShard) do(cmd *storagev1.Command) Result {
+	r.t.Helper()
+	e := &storagev1.Entry{Term: r.term, StampMs: r.now, Commands: []*storagev1.Command{cmd}}
+	r.log = append(r.log, e)
+	results, _ := r.m.Apply(r.s, uint64(len(r.log)), e)
+	checkInvariants(r.t, r.s)
+	return results[0]
+}
+
+func (r restoredShard) must(cmd *storagev1.Command) Result {
+	r.t.Helper()
+	res := r.do(cmd)
+	for _, item := range append(res.Items, Item{Refusal: res.Refusal}) {
+		if item.Refusal != nil {
+			r.t.Fatalf("%v: %+v", cmd, item.Refusal)
+		}
+	}
+	return res
+}
+
+func releaseCommand(mode storagev1.ReleaseMode, untilMS int64, limit uint32) *storagev1.Command {
+	return &storagev1.Command{ReleaseQuarantine: &storagev1.ReleaseQuarantine{Mode: mode, UntilMs: untilMS, Limit: limit}}
+}
+
+// release runs a release to its end as leaders would, restarting the machine before each step. Cron schedules fire every
+// minute beyond their horizons.
+func (r restoredShard) release(mode storagev1.ReleaseMode, untilMS int64, limit uint32) (steps int) {
+	r.t.Helper()
+	for more := true; more; steps++ {
+		if steps == 10_000 {
+			r.t.Fatalf("the release does not end: %v", r.m.Meta().Quarantine)
+		}
+		r.m = Open(1, r.s)
+		cmd := releaseCommand(mode, untilMS, limit)
+		for _, span := range NextCronRanges(r.s, r.m.Meta().Quarantine) {
+			n := &storagev1.CronCount{Tenant: span.Tenant, JobId: span.JobID}
+			if first, last := (span.FromMS/minuteMS+1)*minuteMS, span.ToMS/minuteMS*minuteMS; first <= last {
+				n.FirstMs, n.LastMs, n.Count = first, last, uint64((last-first)/minuteMS+1)
+			}
+			cmd.ReleaseQuarantine.CronCounts = append(cmd.ReleaseQuarantine.CronCounts, n)
+		}
+		if more = r.must(cmd).More; more != InQuarantine(r.s) {
+			r.t.Fatalf("the step reports more=%t, but the quarantine is %v", more, r.m.Meta().Quarantine)
+		}
+	}
+	return steps
+}
+
+func (r restoredShard) createJob(id string, s *storagev1.Schedule, change func(*storagev1.CreateJob)) {
+	r.t.Helper()
+	c := &storagev1.CreateJob{
+		Tenant: "t", JobId: id, Hash: encodeU64(1), Schedule: s,
+		Template: &storagev1.Template{Queue: "q", Retry: &storagev1.RetryPolicy{MaxAttempts: 1, MaxLost: 1}},
+	}
+	if change != nil {
+		change(c)
+	}
+	r.must(&storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{c}}})
+}
+
+// fireAfter moves the clock by ms, fires what is due, and leases up to demand executions.
+func (r restoredShard) fireAfter(ms int64, demand uint32) []*storagev1.Execution {
+	r.t.Helper()
+	r.now += ms
+	return r.must(&storagev1.Command{Advance: &storagev1.Advance{
+		Demand: []*storagev1.Demand{{ClaimId: "c", Worker: "w", Queues: []string{"q"}, Max: demand, LeaseMs: hourMS}},
+	}}).Leases
+}
+
+func (r restoredShard) restoredDeadLetters() []*storagev1.Execution {
+	dead, _ := ListExecutions(r.s, ExecutionFilter{
+		State: storagev1.ExecutionState_EXECUTION_STATE_DEAD, Reason: storagev1.DeadReason_DEAD_REASON_RESTORED,
+	}, nil, 1<<20, 1<<20)
+	return dead
+}
+
+// outcomes lists a job's decided occurrences, with times in seconds after the start of the test.
+func (r restoredShard) outcomes(jobID string) string {
+	page, _ := ReadOccurrences(r.s, OccurrenceQuery{Tenant: "t", JobID: jobID, NowMS: r.now}, nil, 100)
+	var list []string
+	for _, o := range page.List {
+		if from := (o.FromMS - epochMS) / 1000; o.Execution != nil {
+			list = append(list, fmt.Sprintf("%d %s", from, state(o.Execution.State)))
+		} else {
+			list = append(list, fmt.Sprintf("%d-%d %s x%d", from, (o.ToMS-epochMS)/1000, o.Why, o.Count))
+		}
+	}
+	return strings.Join(list, ", ")
+}
+
+func (r restoredShard) expectOutcomes(jobID, want string) {
+	r.t.Helper()
+	if got := r.outcomes(jobID); got != want {
+		r.t.Errorf("job %s has\n%s\nwant\n%s", jobID, got, want)
+	}
+}
+
+func everyMinute() *storagev1.Schedule {
+	return &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: minuteMS}}
+}
+
+func TestNothingStartsInQuarantine(t *testing.T) {
+	for seed := range *randomSeeds {
+		r := newRestorable(t, seed, 200)
+		r.restore(hourMS)
+		before, refused := r.m.Meta().CloneVT(), 0
+		for range 200 {
+			cmd := r.featureCommand()
+			if res := r.do(cmd); res.Refusal != nil && res.Refusal.Message == QuarantineRefusal().Message {
+				refused++
+			}
+		}
+		after := r.m.Meta()
+		if after.Fencing != before.Fencing || after.AcceptedTotal != before.AcceptedTotal || after.SucceededTotal != before.SucceededTotal ||
+			after.Leased != before.Leased || after.LowWaterMs > before.LowWaterMs || after.EventTrimmed != before.EventTrimmed || refused == 0 {
+			t.Errorf("seed %d: with %d refusals, the shard went from\n%v\nto\n%v", seed, refused, before, after)
+		}
+	}
+}
+
+// After a release, no command except a requeue or a new request may start work that was due before its time.
+func TestReleasedRandomShardsNeverRunThePast(t *testing.T) {
+	for seed := range 4 * *randomSeeds {
+		mode := []storagev1.ReleaseMode{asDeadLetters, asSkip}[seed%2]
+		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
+			r := newRestorable(t, seed, 250)
+			r.restore([]int64{1000, 20_000, hourMS}[seed%3])
+			for range 10 {
+				r.do(r.featureCommand())
+			}
+			before, untilMS := r.m.Meta().CloneVT(), r.now
+			preview := ReleasePreview{UntilMS: untilMS, MaxRows: 1000, MaxQueues: 10}
+			preview.Add(r.s)
+			r.release(mode, untilMS, 1+uint32(seed%5))
+
+			meta, due := r.m.Meta(), preview.Total
+			if meta.Ready+meta.Held+meta.Leased+meta.Retrying != 0 || meta.AutoPausedTotal != before.AutoPausedTotal {
+				t.Fatalf("after the release: %v", meta)
+			}
+			if q := meta.Released; q.Executions > due.Ready+due.Held+due.Leased+due.Retrying+due.OneShotJobs ||
+				q.RecurringJobs > due.RecurringJobs || q.StoppedTasks != preview.Tasks || meta.FiredTotal-before.FiredTotal != due.OneShotJobs {
+				t.Errorf("released %v, previewed %+v", q, preview)
+			}
+			if n := uint64(len(r.restoredDeadLetters())); mode == asDeadLetters && n != meta.Released.Executions || mode == asSkip && n != 0 {
+				t.Errorf("%d dead letters after %v", n, meta.Released)
+			}
+			verdicts(t, r.s)
+			r.expectNothingStartsUpTo(untilMS)
+		})
+	}
+}
+
+func (r restoredShard) expectNothingStartsUpTo(untilMS int64) {
+	for range 200 {
+		r.now += 1 + r.rng.Int64N(3000)
+		cmd := r.featureCommand()
+		if cmd.RequeueDead != nil || cmd.StartBackfill != nil || cmd.GetStartTask().GetKind() == storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD {
+			continue
+		}
+		r.do(cmd)
+		live, _ := ListExecutions(r.s, ExecutionFilter{State: storagev1.ExecutionState_EXECUTION_STATE_READY}, nil, 1<<20, 1<<20)
+		ScanLeases(r.s, func(e *storagev1.Execution) bool { live = append(live, e.CloneVT()); return true })
+		for _, e := range live {
+			if e.NominalMs+e.OffsetMs <= untilMS {
+				r.t.Fatalf("%v started %v, which was due by %d", cmd, e, untilMS)
+			}
+		}
+	}
+}
+
+func TestReleaseAsRunOnlyEndsLeases(t *testing.T) {
+	for seed := range *randomSeeds {
+		r := newRestorable(t, seed, 250)
+		r.restore(hourMS)
+		before := r.m.Meta().CloneVT()
+		r.release(asRun, r.now, 2)
+		if m := r.m.Meta(); m.Leased != 0 || m.Dead != before.Dead || m.Waiting != before.Waiting || m.Retrying != before.Retrying ||
+			m.Ready < before.Ready || m.LostTotal != before.LostTotal {
+			t.Errorf("seed %d: the shard went from\n%v\nto\n%v", seed, before, m)
+		}
+	}
+}
+
+func TestRestoredLeaseRunsAgainWithoutUsingAnAttempt(t *testing.T) {
+	r := newRestorable(t, 1, 0)
+	r.createJob("a", &storagev1.Schedule{DelayMs: 1000}, nil)
+	old := r.fireAfter(1000, 1)[0].CloneVT()
+	r.restore(hourMS)
+	done := &storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{
+		{ExecutionId: ExecutionID(old), Fencing: old.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED},
+	}}}
+	if got := r.do(done).Items[0].Refusal; got == nil || got.Code != FailedPrecondition || !strings.Contains(got.Message, "carillon backup release") {
+		t.Errorf("a completion in quarantine: %+v", got)
+	}
+	r.release(asRun, r.now, 10)
+	claim := &storagev1.Claim{ClaimId: "c2", Picks: [][]byte{ReadyKey(old)}}
+	if got := r.must(&storagev1.Command{Claim: claim}).Leases; len(got) != 1 || got[0].Attempt != 1 || got[0].Fencing <= old.Fencing {
+		t.Errorf("leased %v after %v", got, old)
+	}
+}
+
+func TestReleaseRecordsAnOutcomeForEachOccurrence(t *testing.T) {
+	for mode, ended := range map[storagev1.ReleaseMode]string{asDeadLetters: "dead", asSkip: "skipped"} {
+		r := newRestorable(t, 1, 0)
+		r.createJob("queued", everyMinute(), func(c *storagev1.CreateJob) {
+			c.Overlap, c.PauseAfterFailures = storagev1.Overlap_OVERLAP_QUEUE_ALL, 1
+		})
+		r.createJob("paused", everyMinute(), func(c *storagev1.CreateJob) { c.Paused = true })
+		r.createJob("jitter", &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: 5 * minuteMS}, SpreadMs: 5000, OffsetMs: 1}, nil)
+		r.createJob("cron", &storagev1.Schedule{Cron: &storagev1.Cron{Lines: []string{"* * * * *"}}}, func(c *storagev1.CreateJob) {
+			c.HorizonFromMs = epochMS
+			c.Horizon = &storagev1.Horizon{NextMs: []int64{epochMS + 3*minuteMS}, ToMs: epochMS + 3*minuteMS}
+		})
+		r.createJob("due", &storagev1.Schedule{DelayMs: 10 * minuteMS}, nil)
+		r.createJob("due-paused", &storagev1.Schedule{DelayMs: 10 * minuteMS}, func(c *storagev1.CreateJob) { c.Paused = true })
+		r.createJob("later", &storagev1.Schedule{DelayMs: 10*minuteMS + 1}, nil)
+		r.fireAfter(minuteMS, 1)
+		r.fireAfter(minuteMS, 0)
+		r.restore(hourMS)
+		r.release(mode, epochMS+10*minuteMS, 10)
+
+		r.expectOutcomes("queued", "60 "+ended+", 120-120 skipped_restored x1, 180-600 skipped_restored x8, 660-660 waiting x1")
+		r.expectOutcomes("paused", "60-600 skipped_restored x10, 660-660 paused x1")
+		r.expectOutcomes("jitter", "300-300 skipped_restored x1, 600-600 waiting x1")
+		r.expectOutcomes("cron", "180-600 skipped_restored x8")
+		r.expectOutcomes("due", "600 "+ended)
+		r.expectOutcomes("due-paused", "600 "+ended)
+		r.expectOutcomes("later", "600 waiting")
+		if j := ReadJob(r.s, "t", "queued"); j.State != storagev1.JobState_JOB_STATE_ACTIVE || j.Failures != 0 {
+			t.Errorf("the release counted as a failure: %v", j)
+		}
+		if q, totals := r.m.Meta().Released, r.m.Totals(); q.Executions != 3 || q.RecurringJobs != 4 || q.Occurrences != 28 ||
+			totals.DeadRestored+totals.SkippedRestored != 31 || totals.DeadFailed+totals.DeadPoisoned != 0 {
+			t.Errorf("released %v with the totals %+v", q, totals)
+		}
+	}
+}
+
+func TestRestoredDeadLetterCanBeRequeuedWithoutHavingStarted(t *testing.T) {
+	r := newRestorable(t, 1, 0)
+	r.createJob("a", &storagev1.Schedule{DelayMs: 1000}, func(c *storagev1.CreateJob) { c.Template.StartDeadlineMs = minuteMS })
+	r.fireAfter(1000, 0)
+	r.restore(hourMS)
+	r.release(asDeadLetters, r.now, 10)
+	r.must(&storagev1.Command{RequeueDead: &storagev1.RequeueDead{
+		ExecutionIds: []string{ExecutionID(r.restoredDeadLetters()[0])},
+		Order:        &storagev1.DeadLetterOrder{HasPayload: true, Payload: make([]byte, 2*inlinePayloadBytes)},
+	}})
+	r.fireAfter(1000, 0)
+	ready, _ := ListExecutions(r.s, ExecutionFilter{State: storagev1.ExecutionState_EXECUTION_STATE_READY}, nil, 10, 100)
+	if len(ready) != 1 || ready[0].Restored {
+		t.Errorf("ready: %v; outcomes: %s", ready, r.outcomes("a"))
+	}
+}
+
+func TestReleaseStopsBackfillsAndRequeues(t *testing.T) {
+	r := newRestorable(t, 1, 0)
+	r.createJob("a", everyMinute(), nil)
+	backfill := r.must(&storagev1.Command{StartBackfill: &storagev1.StartBackfill{
+		Tenant: "t", JobId: "a", Id: "b", Hash: []byte{1}, FromMs: r.now - 5*minuteMS, ToMs: r.now - 1, Max: 10, InTurn: true,
+	}}).Task.Id
+	r.must(&storagev1.Command{StepTask: &storagev1.StepTask{Id: backfill}})
+	r.must(&storagev1.Command{StartTask: &storagev1.StartTask{Id: "requeue", Kind: storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD}})
+	r.restore(1000)
+	r.release(asDeadLetters, r.now, 1)
+	if b := ReadTask(r.s, backfill); !b.Finished || !b.Backfill.Cancelled || b.DoneCount != 1 || !ReadTask(r.s, "requeue").Finished {
+		t.Errorf("tasks: %v", Tasks(r.s))
+	}
+}
+
+func TestReleaseKeepsItsModeAndTime(t *testing.T) {
+	r := newRestorable(t, 1, 0)
+	expectRefusal := func(cmd *storagev1.Command, want string) {
+		t.Helper()
+		if got := r.do(cmd).Refusal; got == nil || !strings.Contains(got.Field+": "+got.Message, want) {
+			t.Errorf("%v: refusal %+v, want %q", cmd, got, want)
+		}
+	}
+	r.createJob("a", everyMinute(), nil)
+	expectRefusal(releaseCommand(asSkip, r.now, 0), "not restored")
+	r.restore(hourMS)
+	expectRefusal(releaseCommand(0, r.now, 0), "mode: unknown")
+	expectRefusal(releaseCommand(asSkip, 0, 0), "until: out of range")
+	r.must(releaseCommand(asSkip, r.now, 0))
+	expectRefusal(&storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: "t", JobId: "a"}}, "in quarantine")
+	for range 2 { // during the release, and after it
+		expectRefusal(releaseCommand(asRun, r.now, 0), "another mode or time")
+		expectRefusal(releaseCommand(asSkip, r.now-1, 0), "another mode or time")
+		r.release(asSkip, r.now, 10)
+	}
+	if q := r.m.Meta().Released; q.Occurrences != 60 {
+		t.Errorf("released %v", q)
+	}
+}
+
+func TestReleaseStepsAndPreviewsAreBounded(t *testing.T) {
+	r := newRestorable(t, 1, 0)
+	create := &storagev1.CreateJobs{}
+	for i := range MaxReleaseStep + 1 {
+		create.Items = append(create.Items, &storagev1.CreateJob{
+			Tenant: "t", JobId: fmt.Sprint(i), Hash: encodeU64(1), Schedule: &storagev1.Schedule{DelayMs: 1},
+			Template: &storagev1.Template{Queue: fmt.Sprint("q", i%3)},
+		})
+	}
+	r.must(&storagev1.Command{CreateJobs: create})
+	r.restore(1000)
+	const jobs = MaxReleaseStep + 1
+	for _, c := range []struct {
+		rows, queues              int
+		moreJobs, moreQueueCounts bool
+	}{{jobs, 3, false, false}, {jobs - 1, 3, true, true}, {jobs, 2, false, true}} {
+		p := ReleasePreview{UntilMS: r.now, MaxRows: c.rows, MaxQueues: c.queues}
+		if p.Add(r.s); p.Total.OneShotJobs != uint64(c.rows) || len(p.Queues) != c.queues || p.JobsIncomplete != c.moreJobs ||
+			p.QueuesIncomplete != c.moreQueueCounts {
+			t.Errorf("with the limits %+v: %+v", c, p)
+		}
+	}
+	if res := r.must(releaseCommand(asDeadLetters, r.now, MaxBatch)); !res.More || r.m.Meta().Dead != MaxReleaseStep {
+		t.Errorf("the first step made %d dead letters", r.m.Meta().Dead)
+	}
+	if r.release(asDeadLetters, r.now, MaxBatch); r.m.Meta().Dead != jobs {
+		t.Errorf("the release made %d dead letters", r.m.Meta().Dead)
+	}
+}

@@ -15,6 +15,7 @@ import (
 // replaced. Occurrences beyond the horizon are recorded without a count.
 func (u *update) closeOldSchedule() {
 	j, tenant, jobID := u.j, u.c.Tenant, u.c.JobId
+	u.noteRedefinition()
 	if u.schedule == nil || isOneShot(j) {
 		return
 	}

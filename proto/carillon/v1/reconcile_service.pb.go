@@ -10,6 +10,8 @@ import (
 	_ "google.golang.org/genproto/googleapis/api/annotations"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
+	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
@@ -22,9 +24,221 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// ReconcileRequest is the request of Reconcile.
+// ReconcileGapKind is the kind of a gap.
+type ReconcileGapKind int32
+
+const (
+	// Not used.
+	ReconcileGapKind_RECONCILE_GAP_KIND_UNSPECIFIED ReconcileGapKind = 0
+	// The job has moved past the occurrence, but it has neither an execution nor a recorded reason for skipping it.
+	ReconcileGapKind_RECONCILE_GAP_KIND_MISSING ReconcileGapKind = 1
+	// The occurrence has more than one outcome.
+	ReconcileGapKind_RECONCILE_GAP_KIND_DUPLICATE ReconcileGapKind = 2
+	// The occurrence is overdue by more than stuck_after: it has not fired, no worker has claimed it, its lease has expired,
+	// or its retry is late.
+	ReconcileGapKind_RECONCILE_GAP_KIND_STUCK ReconcileGapKind = 3
+	// There is a scheduled execution for a time that the schedule does not name.
+	ReconcileGapKind_RECONCILE_GAP_KIND_UNEXPECTED ReconcileGapKind = 4
+)
+
+// Enum value maps for ReconcileGapKind.
+var (
+	ReconcileGapKind_name = map[int32]string{
+		0: "RECONCILE_GAP_KIND_UNSPECIFIED",
+		1: "RECONCILE_GAP_KIND_MISSING",
+		2: "RECONCILE_GAP_KIND_DUPLICATE",
+		3: "RECONCILE_GAP_KIND_STUCK",
+		4: "RECONCILE_GAP_KIND_UNEXPECTED",
+	}
+	ReconcileGapKind_value = map[string]int32{
+		"RECONCILE_GAP_KIND_UNSPECIFIED": 0,
+		"RECONCILE_GAP_KIND_MISSING":     1,
+		"RECONCILE_GAP_KIND_DUPLICATE":   2,
+		"RECONCILE_GAP_KIND_STUCK":       3,
+		"RECONCILE_GAP_KIND_UNEXPECTED":  4,
+	}
+)
+
+func (x ReconcileGapKind) Enum() *ReconcileGapKind {
+	p := new(ReconcileGapKind)
+	*p = x
+	return p
+}
+
+func (x ReconcileGapKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ReconcileGapKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_carillon_v1_reconcile_service_proto_enumTypes[0].Descriptor()
+}
+
+func (ReconcileGapKind) Type() protoreflect.EnumType {
+	return &file_carillon_v1_reconcile_service_proto_enumTypes[0]
+}
+
+func (x ReconcileGapKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ReconcileGapKind.Descriptor instead.
+func (ReconcileGapKind) EnumDescriptor() ([]byte, []int) {
+	return file_carillon_v1_reconcile_service_proto_rawDescGZIP(), []int{0}
+}
+
+// ReconcileWaitReason explains why an occurrence that is due has not run.
+type ReconcileWaitReason int32
+
+const (
+	// Not used.
+	ReconcileWaitReason_RECONCILE_WAIT_REASON_UNSPECIFIED ReconcileWaitReason = 0
+	// The job, its queue or its tenant is paused, or a pause rule matches it.
+	ReconcileWaitReason_RECONCILE_WAIT_REASON_PAUSED ReconcileWaitReason = 1
+	// The shard was restored from a backup and has not been released.
+	ReconcileWaitReason_RECONCILE_WAIT_REASON_QUARANTINE ReconcileWaitReason = 2
+	// The job's overlap policy queues it behind an earlier execution.
+	ReconcileWaitReason_RECONCILE_WAIT_REASON_OVERLAP ReconcileWaitReason = 3
+	// The job is running its missed occurrences at its catch-up rate.
+	ReconcileWaitReason_RECONCILE_WAIT_REASON_CATCH_UP ReconcileWaitReason = 4
+)
+
+// Enum value maps for ReconcileWaitReason.
+var (
+	ReconcileWaitReason_name = map[int32]string{
+		0: "RECONCILE_WAIT_REASON_UNSPECIFIED",
+		1: "RECONCILE_WAIT_REASON_PAUSED",
+		2: "RECONCILE_WAIT_REASON_QUARANTINE",
+		3: "RECONCILE_WAIT_REASON_OVERLAP",
+		4: "RECONCILE_WAIT_REASON_CATCH_UP",
+	}
+	ReconcileWaitReason_value = map[string]int32{
+		"RECONCILE_WAIT_REASON_UNSPECIFIED": 0,
+		"RECONCILE_WAIT_REASON_PAUSED":      1,
+		"RECONCILE_WAIT_REASON_QUARANTINE":  2,
+		"RECONCILE_WAIT_REASON_OVERLAP":     3,
+		"RECONCILE_WAIT_REASON_CATCH_UP":    4,
+	}
+)
+
+func (x ReconcileWaitReason) Enum() *ReconcileWaitReason {
+	p := new(ReconcileWaitReason)
+	*p = x
+	return p
+}
+
+func (x ReconcileWaitReason) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ReconcileWaitReason) Descriptor() protoreflect.EnumDescriptor {
+	return file_carillon_v1_reconcile_service_proto_enumTypes[1].Descriptor()
+}
+
+func (ReconcileWaitReason) Type() protoreflect.EnumType {
+	return &file_carillon_v1_reconcile_service_proto_enumTypes[1]
+}
+
+func (x ReconcileWaitReason) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ReconcileWaitReason.Descriptor instead.
+func (ReconcileWaitReason) EnumDescriptor() ([]byte, []int) {
+	return file_carillon_v1_reconcile_service_proto_rawDescGZIP(), []int{1}
+}
+
+// ReconcileUnknownReason is why occurrences could not be checked.
+type ReconcileUnknownReason int32
+
+const (
+	// Not used.
+	ReconcileUnknownReason_RECONCILE_UNKNOWN_REASON_UNSPECIFIED ReconcileUnknownReason = 0
+	// Their history has expired, or may have expired under earlier settings of the queue or tenant.
+	ReconcileUnknownReason_RECONCILE_UNKNOWN_REASON_RETENTION ReconcileUnknownReason = 1
+	// They may have been dead letters that were purged, expired or moved to another queue.
+	ReconcileUnknownReason_RECONCILE_UNKNOWN_REASON_PURGED ReconcileUnknownReason = 2
+	// Their job was deleted. A deleted job's schedule is kept for one day, or until its id is used again.
+	ReconcileUnknownReason_RECONCILE_UNKNOWN_REASON_JOB_DELETED ReconcileUnknownReason = 3
+	// The job's schedule, queue or retention changed later. Only the current definition is stored.
+	ReconcileUnknownReason_RECONCILE_UNKNOWN_REASON_JOB_CHANGED ReconcileUnknownReason = 4
+	// They were computed with other time zone rules than the ones that the server has now.
+	ReconcileUnknownReason_RECONCILE_UNKNOWN_REASON_TIME_ZONE ReconcileUnknownReason = 5
+	// They may be ready in a queue or under a fairness key that the bounded search of a large backlog did not reach.
+	ReconcileUnknownReason_RECONCILE_UNKNOWN_REASON_BACKLOG ReconcileUnknownReason = 6
+	// Their executions are unfinished, and in a queue that the caller may not read.
+	ReconcileUnknownReason_RECONCILE_UNKNOWN_REASON_NOT_PERMITTED ReconcileUnknownReason = 7
+)
+
+// Enum value maps for ReconcileUnknownReason.
+var (
+	ReconcileUnknownReason_name = map[int32]string{
+		0: "RECONCILE_UNKNOWN_REASON_UNSPECIFIED",
+		1: "RECONCILE_UNKNOWN_REASON_RETENTION",
+		2: "RECONCILE_UNKNOWN_REASON_PURGED",
+		3: "RECONCILE_UNKNOWN_REASON_JOB_DELETED",
+		4: "RECONCILE_UNKNOWN_REASON_JOB_CHANGED",
+		5: "RECONCILE_UNKNOWN_REASON_TIME_ZONE",
+		6: "RECONCILE_UNKNOWN_REASON_BACKLOG",
+		7: "RECONCILE_UNKNOWN_REASON_NOT_PERMITTED",
+	}
+	ReconcileUnknownReason_value = map[string]int32{
+		"RECONCILE_UNKNOWN_REASON_UNSPECIFIED":   0,
+		"RECONCILE_UNKNOWN_REASON_RETENTION":     1,
+		"RECONCILE_UNKNOWN_REASON_PURGED":        2,
+		"RECONCILE_UNKNOWN_REASON_JOB_DELETED":   3,
+		"RECONCILE_UNKNOWN_REASON_JOB_CHANGED":   4,
+		"RECONCILE_UNKNOWN_REASON_TIME_ZONE":     5,
+		"RECONCILE_UNKNOWN_REASON_BACKLOG":       6,
+		"RECONCILE_UNKNOWN_REASON_NOT_PERMITTED": 7,
+	}
+)
+
+func (x ReconcileUnknownReason) Enum() *ReconcileUnknownReason {
+	p := new(ReconcileUnknownReason)
+	*p = x
+	return p
+}
+
+func (x ReconcileUnknownReason) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ReconcileUnknownReason) Descriptor() protoreflect.EnumDescriptor {
+	return file_carillon_v1_reconcile_service_proto_enumTypes[2].Descriptor()
+}
+
+func (ReconcileUnknownReason) Type() protoreflect.EnumType {
+	return &file_carillon_v1_reconcile_service_proto_enumTypes[2]
+}
+
+func (x ReconcileUnknownReason) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ReconcileUnknownReason.Descriptor instead.
+func (ReconcileUnknownReason) EnumDescriptor() ([]byte, []int) {
+	return file_carillon_v1_reconcile_service_proto_rawDescGZIP(), []int{2}
+}
+
+// ReconcileRequest selects the occurrences to check. Only jobs that the caller may read are checked.
 type ReconcileRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The earliest scheduled time to check. Required.
+	From *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
+	// The latest scheduled time to check. If it is unset or in the future, the time of the first call is used.
+	To *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
+	// Only jobs of this tenant. Empty means all tenants.
+	Tenant string `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// Only jobs that are now in this queue.
+	Queue string `protobuf:"bytes,4,opt,name=queue,proto3" json:"queue,omitempty"`
+	// Only jobs with this id.
+	JobId string `protobuf:"bytes,5,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
+	// How long an occurrence must be overdue to count as stuck: 1 s to 1 year. Default: 5 minutes.
+	StuckAfter *durationpb.Duration `protobuf:"bytes,6,opt,name=stuck_after,json=stuckAfter,proto3" json:"stuck_after,omitempty"`
+	// The most gaps in one response: up to 1,000. Default: 100.
+	PageSize int32 `protobuf:"varint,7,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	// The next_page_token of the previous response. The other fields, except page_size, must not change.
+	PageToken     string `protobuf:"bytes,8,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -59,9 +273,89 @@ func (*ReconcileRequest) Descriptor() ([]byte, []int) {
 	return file_carillon_v1_reconcile_service_proto_rawDescGZIP(), []int{0}
 }
 
-// ReconcileResponse is the result of Reconcile.
+func (x *ReconcileRequest) GetFrom() *timestamppb.Timestamp {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
+func (x *ReconcileRequest) GetTo() *timestamppb.Timestamp {
+	if x != nil {
+		return x.To
+	}
+	return nil
+}
+
+func (x *ReconcileRequest) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *ReconcileRequest) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *ReconcileRequest) GetJobId() string {
+	if x != nil {
+		return x.JobId
+	}
+	return ""
+}
+
+func (x *ReconcileRequest) GetStuckAfter() *durationpb.Duration {
+	if x != nil {
+		return x.StuckAfter
+	}
+	return nil
+}
+
+func (x *ReconcileRequest) GetPageSize() int32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+func (x *ReconcileRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+// ReconcileResponse is the report on one part of the selected occurrences.
 type ReconcileResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The start of the range that is being checked.
+	From *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
+	// The end of the range that is being checked, inclusive.
+	To *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
+	// The number of occurrences whose status was established, including those that are gaps or are waiting.
+	CheckedCount uint64 `protobuf:"varint,3,opt,name=checked_count,json=checkedCount,proto3" json:"checked_count,omitempty"`
+	// The number of occurrences in gaps of the kind MISSING.
+	MissingCount uint64 `protobuf:"varint,4,opt,name=missing_count,json=missingCount,proto3" json:"missing_count,omitempty"`
+	// The number of occurrences in gaps of the kind DUPLICATE.
+	DuplicateCount uint64 `protobuf:"varint,5,opt,name=duplicate_count,json=duplicateCount,proto3" json:"duplicate_count,omitempty"`
+	// The number of occurrences in gaps of the kind STUCK.
+	StuckCount uint64 `protobuf:"varint,6,opt,name=stuck_count,json=stuckCount,proto3" json:"stuck_count,omitempty"`
+	// The number of executions in gaps of the kind UNEXPECTED.
+	UnexpectedCount uint64 `protobuf:"varint,7,opt,name=unexpected_count,json=unexpectedCount,proto3" json:"unexpected_count,omitempty"`
+	// The gaps, in time order within each job.
+	Gaps []*ReconcileGap `protobuf:"bytes,8,rep,name=gaps,proto3" json:"gaps,omitempty"`
+	// Occurrences that are due but wait for a known reason. They are not gaps.
+	Waiting []*ReconcileWait `protobuf:"bytes,9,rep,name=waiting,proto3" json:"waiting,omitempty"`
+	// What could not be checked, and why. It may or may not hide gaps.
+	Unknown []*ReconcileUnknown `protobuf:"bytes,10,rep,name=unknown,proto3" json:"unknown,omitempty"`
+	// The time from which everything was checked: the latest known_from in unknown. Unset if unknown is empty.
+	KnownFrom *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=known_from,json=knownFrom,proto3" json:"known_from,omitempty"`
+	// Empty on the last page. A page may have checked nothing and still have a token.
+	NextPageToken string `protobuf:"bytes,12,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -96,13 +390,419 @@ func (*ReconcileResponse) Descriptor() ([]byte, []int) {
 	return file_carillon_v1_reconcile_service_proto_rawDescGZIP(), []int{1}
 }
 
+func (x *ReconcileResponse) GetFrom() *timestamppb.Timestamp {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
+func (x *ReconcileResponse) GetTo() *timestamppb.Timestamp {
+	if x != nil {
+		return x.To
+	}
+	return nil
+}
+
+func (x *ReconcileResponse) GetCheckedCount() uint64 {
+	if x != nil {
+		return x.CheckedCount
+	}
+	return 0
+}
+
+func (x *ReconcileResponse) GetMissingCount() uint64 {
+	if x != nil {
+		return x.MissingCount
+	}
+	return 0
+}
+
+func (x *ReconcileResponse) GetDuplicateCount() uint64 {
+	if x != nil {
+		return x.DuplicateCount
+	}
+	return 0
+}
+
+func (x *ReconcileResponse) GetStuckCount() uint64 {
+	if x != nil {
+		return x.StuckCount
+	}
+	return 0
+}
+
+func (x *ReconcileResponse) GetUnexpectedCount() uint64 {
+	if x != nil {
+		return x.UnexpectedCount
+	}
+	return 0
+}
+
+func (x *ReconcileResponse) GetGaps() []*ReconcileGap {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
+}
+
+func (x *ReconcileResponse) GetWaiting() []*ReconcileWait {
+	if x != nil {
+		return x.Waiting
+	}
+	return nil
+}
+
+func (x *ReconcileResponse) GetUnknown() []*ReconcileUnknown {
+	if x != nil {
+		return x.Unknown
+	}
+	return nil
+}
+
+func (x *ReconcileResponse) GetKnownFrom() *timestamppb.Timestamp {
+	if x != nil {
+		return x.KnownFrom
+	}
+	return nil
+}
+
+func (x *ReconcileResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+// ReconcileGap is a run of consecutive occurrences of one job that have the same problem.
+type ReconcileGap struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// What is wrong.
+	Kind ReconcileGapKind `protobuf:"varint,1,opt,name=kind,proto3,enum=carillon.v1.ReconcileGapKind" json:"kind,omitempty"`
+	// The job's tenant.
+	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// The job's id.
+	JobId string `protobuf:"bytes,3,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
+	// The job's queue. Empty for a deleted recurring job.
+	Queue string `protobuf:"bytes,4,opt,name=queue,proto3" json:"queue,omitempty"`
+	// The scheduled time of the first occurrence.
+	Time *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=time,proto3" json:"time,omitempty"`
+	// The scheduled time of the last occurrence, if there are several.
+	Until *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=until,proto3" json:"until,omitempty"`
+	// The number of occurrences.
+	Count uint64 `protobuf:"varint,7,opt,name=count,proto3" json:"count,omitempty"`
+	// The first occurrence's execution, if it has one.
+	ExecutionId string `protobuf:"bytes,8,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
+	// An explanation for people. Its wording may change.
+	Detail        string `protobuf:"bytes,9,opt,name=detail,proto3" json:"detail,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReconcileGap) Reset() {
+	*x = ReconcileGap{}
+	mi := &file_carillon_v1_reconcile_service_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReconcileGap) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReconcileGap) ProtoMessage() {}
+
+func (x *ReconcileGap) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_reconcile_service_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReconcileGap.ProtoReflect.Descriptor instead.
+func (*ReconcileGap) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_reconcile_service_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ReconcileGap) GetKind() ReconcileGapKind {
+	if x != nil {
+		return x.Kind
+	}
+	return ReconcileGapKind_RECONCILE_GAP_KIND_UNSPECIFIED
+}
+
+func (x *ReconcileGap) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *ReconcileGap) GetJobId() string {
+	if x != nil {
+		return x.JobId
+	}
+	return ""
+}
+
+func (x *ReconcileGap) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *ReconcileGap) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *ReconcileGap) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
+func (x *ReconcileGap) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *ReconcileGap) GetExecutionId() string {
+	if x != nil {
+		return x.ExecutionId
+	}
+	return ""
+}
+
+func (x *ReconcileGap) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+// ReconcileWait counts the occurrences that wait for one reason.
+type ReconcileWait struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Why they wait.
+	Reason ReconcileWaitReason `protobuf:"varint,1,opt,name=reason,proto3,enum=carillon.v1.ReconcileWaitReason" json:"reason,omitempty"`
+	// The number of occurrences.
+	Count         uint64 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReconcileWait) Reset() {
+	*x = ReconcileWait{}
+	mi := &file_carillon_v1_reconcile_service_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReconcileWait) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReconcileWait) ProtoMessage() {}
+
+func (x *ReconcileWait) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_reconcile_service_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReconcileWait.ProtoReflect.Descriptor instead.
+func (*ReconcileWait) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_reconcile_service_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ReconcileWait) GetReason() ReconcileWaitReason {
+	if x != nil {
+		return x.Reason
+	}
+	return ReconcileWaitReason_RECONCILE_WAIT_REASON_UNSPECIFIED
+}
+
+func (x *ReconcileWait) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+// ReconcileUnknown describes what could not be checked for one reason.
+type ReconcileUnknown struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Why it could not be checked.
+	Reason ReconcileUnknownReason `protobuf:"varint,1,opt,name=reason,proto3,enum=carillon.v1.ReconcileUnknownReason" json:"reason,omitempty"`
+	// The number of occurrences that current schedules name and that could not be checked. It can be 0, because occurrences
+	// of schedules that are no longer stored cannot be counted.
+	Count uint64 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	// The time from which this reason affects nothing.
+	KnownFrom *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=known_from,json=knownFrom,proto3" json:"known_from,omitempty"`
+	// The tenant of the job that is affected up to known_from, if there is one.
+	Tenant string `protobuf:"bytes,4,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// The id of that job.
+	JobId         string `protobuf:"bytes,5,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReconcileUnknown) Reset() {
+	*x = ReconcileUnknown{}
+	mi := &file_carillon_v1_reconcile_service_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReconcileUnknown) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReconcileUnknown) ProtoMessage() {}
+
+func (x *ReconcileUnknown) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_reconcile_service_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReconcileUnknown.ProtoReflect.Descriptor instead.
+func (*ReconcileUnknown) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_reconcile_service_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ReconcileUnknown) GetReason() ReconcileUnknownReason {
+	if x != nil {
+		return x.Reason
+	}
+	return ReconcileUnknownReason_RECONCILE_UNKNOWN_REASON_UNSPECIFIED
+}
+
+func (x *ReconcileUnknown) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *ReconcileUnknown) GetKnownFrom() *timestamppb.Timestamp {
+	if x != nil {
+		return x.KnownFrom
+	}
+	return nil
+}
+
+func (x *ReconcileUnknown) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *ReconcileUnknown) GetJobId() string {
+	if x != nil {
+		return x.JobId
+	}
+	return ""
+}
+
 var File_carillon_v1_reconcile_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_reconcile_service_proto_rawDesc = "" +
 	"\n" +
-	"#carillon/v1/reconcile_service.proto\x12\vcarillon.v1\x1a\x1cgoogle/api/annotations.proto\"\x12\n" +
-	"\x10ReconcileRequest\"\x13\n" +
-	"\x11ReconcileResponse2z\n" +
+	"#carillon/v1/reconcile_service.proto\x12\vcarillon.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xab\x02\n" +
+	"\x10ReconcileRequest\x12.\n" +
+	"\x04from\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04from\x12*\n" +
+	"\x02to\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02to\x12\x16\n" +
+	"\x06tenant\x18\x03 \x01(\tR\x06tenant\x12\x14\n" +
+	"\x05queue\x18\x04 \x01(\tR\x05queue\x12\x15\n" +
+	"\x06job_id\x18\x05 \x01(\tR\x05jobId\x12:\n" +
+	"\vstuck_after\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"stuckAfter\x12\x1b\n" +
+	"\tpage_size\x18\a \x01(\x05R\bpageSize\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\b \x01(\tR\tpageToken\"\xaf\x04\n" +
+	"\x11ReconcileResponse\x12.\n" +
+	"\x04from\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04from\x12*\n" +
+	"\x02to\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02to\x12#\n" +
+	"\rchecked_count\x18\x03 \x01(\x04R\fcheckedCount\x12#\n" +
+	"\rmissing_count\x18\x04 \x01(\x04R\fmissingCount\x12'\n" +
+	"\x0fduplicate_count\x18\x05 \x01(\x04R\x0eduplicateCount\x12\x1f\n" +
+	"\vstuck_count\x18\x06 \x01(\x04R\n" +
+	"stuckCount\x12)\n" +
+	"\x10unexpected_count\x18\a \x01(\x04R\x0funexpectedCount\x12-\n" +
+	"\x04gaps\x18\b \x03(\v2\x19.carillon.v1.ReconcileGapR\x04gaps\x124\n" +
+	"\awaiting\x18\t \x03(\v2\x1a.carillon.v1.ReconcileWaitR\awaiting\x127\n" +
+	"\aunknown\x18\n" +
+	" \x03(\v2\x1d.carillon.v1.ReconcileUnknownR\aunknown\x129\n" +
+	"\n" +
+	"known_from\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\tknownFrom\x12&\n" +
+	"\x0fnext_page_token\x18\f \x01(\tR\rnextPageToken\"\xb9\x02\n" +
+	"\fReconcileGap\x121\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x1d.carillon.v1.ReconcileGapKindR\x04kind\x12\x16\n" +
+	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +
+	"\x06job_id\x18\x03 \x01(\tR\x05jobId\x12\x14\n" +
+	"\x05queue\x18\x04 \x01(\tR\x05queue\x12.\n" +
+	"\x04time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x120\n" +
+	"\x05until\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x14\n" +
+	"\x05count\x18\a \x01(\x04R\x05count\x12!\n" +
+	"\fexecution_id\x18\b \x01(\tR\vexecutionId\x12\x16\n" +
+	"\x06detail\x18\t \x01(\tR\x06detail\"_\n" +
+	"\rReconcileWait\x128\n" +
+	"\x06reason\x18\x01 \x01(\x0e2 .carillon.v1.ReconcileWaitReasonR\x06reason\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\"\xcf\x01\n" +
+	"\x10ReconcileUnknown\x12;\n" +
+	"\x06reason\x18\x01 \x01(\x0e2#.carillon.v1.ReconcileUnknownReasonR\x06reason\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\x129\n" +
+	"\n" +
+	"known_from\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tknownFrom\x12\x16\n" +
+	"\x06tenant\x18\x04 \x01(\tR\x06tenant\x12\x15\n" +
+	"\x06job_id\x18\x05 \x01(\tR\x05jobId*\xb9\x01\n" +
+	"\x10ReconcileGapKind\x12\"\n" +
+	"\x1eRECONCILE_GAP_KIND_UNSPECIFIED\x10\x00\x12\x1e\n" +
+	"\x1aRECONCILE_GAP_KIND_MISSING\x10\x01\x12 \n" +
+	"\x1cRECONCILE_GAP_KIND_DUPLICATE\x10\x02\x12\x1c\n" +
+	"\x18RECONCILE_GAP_KIND_STUCK\x10\x03\x12!\n" +
+	"\x1dRECONCILE_GAP_KIND_UNEXPECTED\x10\x04*\xcb\x01\n" +
+	"\x13ReconcileWaitReason\x12%\n" +
+	"!RECONCILE_WAIT_REASON_UNSPECIFIED\x10\x00\x12 \n" +
+	"\x1cRECONCILE_WAIT_REASON_PAUSED\x10\x01\x12$\n" +
+	" RECONCILE_WAIT_REASON_QUARANTINE\x10\x02\x12!\n" +
+	"\x1dRECONCILE_WAIT_REASON_OVERLAP\x10\x03\x12\"\n" +
+	"\x1eRECONCILE_WAIT_REASON_CATCH_UP\x10\x04*\xdd\x02\n" +
+	"\x16ReconcileUnknownReason\x12(\n" +
+	"$RECONCILE_UNKNOWN_REASON_UNSPECIFIED\x10\x00\x12&\n" +
+	"\"RECONCILE_UNKNOWN_REASON_RETENTION\x10\x01\x12#\n" +
+	"\x1fRECONCILE_UNKNOWN_REASON_PURGED\x10\x02\x12(\n" +
+	"$RECONCILE_UNKNOWN_REASON_JOB_DELETED\x10\x03\x12(\n" +
+	"$RECONCILE_UNKNOWN_REASON_JOB_CHANGED\x10\x04\x12&\n" +
+	"\"RECONCILE_UNKNOWN_REASON_TIME_ZONE\x10\x05\x12$\n" +
+	" RECONCILE_UNKNOWN_REASON_BACKLOG\x10\x06\x12*\n" +
+	"&RECONCILE_UNKNOWN_REASON_NOT_PERMITTED\x10\a2z\n" +
 	"\x10ReconcileService\x12f\n" +
 	"\tReconcile\x12\x1d.carillon.v1.ReconcileRequest\x1a\x1e.carillon.v1.ReconcileResponse\"\x1a\x82\xd3\xe4\x93\x02\x14\x12\x12/v1/reconciliationBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
@@ -118,19 +818,43 @@ func file_carillon_v1_reconcile_service_proto_rawDescGZIP() []byte {
 	return file_carillon_v1_reconcile_service_proto_rawDescData
 }
 
-var file_carillon_v1_reconcile_service_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_carillon_v1_reconcile_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_carillon_v1_reconcile_service_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_carillon_v1_reconcile_service_proto_goTypes = []any{
-	(*ReconcileRequest)(nil),  // 0: carillon.v1.ReconcileRequest
-	(*ReconcileResponse)(nil), // 1: carillon.v1.ReconcileResponse
+	(ReconcileGapKind)(0),         // 0: carillon.v1.ReconcileGapKind
+	(ReconcileWaitReason)(0),      // 1: carillon.v1.ReconcileWaitReason
+	(ReconcileUnknownReason)(0),   // 2: carillon.v1.ReconcileUnknownReason
+	(*ReconcileRequest)(nil),      // 3: carillon.v1.ReconcileRequest
+	(*ReconcileResponse)(nil),     // 4: carillon.v1.ReconcileResponse
+	(*ReconcileGap)(nil),          // 5: carillon.v1.ReconcileGap
+	(*ReconcileWait)(nil),         // 6: carillon.v1.ReconcileWait
+	(*ReconcileUnknown)(nil),      // 7: carillon.v1.ReconcileUnknown
+	(*timestamppb.Timestamp)(nil), // 8: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 9: google.protobuf.Duration
 }
 var file_carillon_v1_reconcile_service_proto_depIdxs = []int32{
-	0, // 0: carillon.v1.ReconcileService.Reconcile:input_type -> carillon.v1.ReconcileRequest
-	1, // 1: carillon.v1.ReconcileService.Reconcile:output_type -> carillon.v1.ReconcileResponse
-	1, // [1:2] is the sub-list for method output_type
-	0, // [0:1] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	8,  // 0: carillon.v1.ReconcileRequest.from:type_name -> google.protobuf.Timestamp
+	8,  // 1: carillon.v1.ReconcileRequest.to:type_name -> google.protobuf.Timestamp
+	9,  // 2: carillon.v1.ReconcileRequest.stuck_after:type_name -> google.protobuf.Duration
+	8,  // 3: carillon.v1.ReconcileResponse.from:type_name -> google.protobuf.Timestamp
+	8,  // 4: carillon.v1.ReconcileResponse.to:type_name -> google.protobuf.Timestamp
+	5,  // 5: carillon.v1.ReconcileResponse.gaps:type_name -> carillon.v1.ReconcileGap
+	6,  // 6: carillon.v1.ReconcileResponse.waiting:type_name -> carillon.v1.ReconcileWait
+	7,  // 7: carillon.v1.ReconcileResponse.unknown:type_name -> carillon.v1.ReconcileUnknown
+	8,  // 8: carillon.v1.ReconcileResponse.known_from:type_name -> google.protobuf.Timestamp
+	0,  // 9: carillon.v1.ReconcileGap.kind:type_name -> carillon.v1.ReconcileGapKind
+	8,  // 10: carillon.v1.ReconcileGap.time:type_name -> google.protobuf.Timestamp
+	8,  // 11: carillon.v1.ReconcileGap.until:type_name -> google.protobuf.Timestamp
+	1,  // 12: carillon.v1.ReconcileWait.reason:type_name -> carillon.v1.ReconcileWaitReason
+	2,  // 13: carillon.v1.ReconcileUnknown.reason:type_name -> carillon.v1.ReconcileUnknownReason
+	8,  // 14: carillon.v1.ReconcileUnknown.known_from:type_name -> google.protobuf.Timestamp
+	3,  // 15: carillon.v1.ReconcileService.Reconcile:input_type -> carillon.v1.ReconcileRequest
+	4,  // 16: carillon.v1.ReconcileService.Reconcile:output_type -> carillon.v1.ReconcileResponse
+	16, // [16:17] is the sub-list for method output_type
+	15, // [15:16] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_reconcile_service_proto_init() }
@@ -143,13 +867,14 @@ func file_carillon_v1_reconcile_service_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_reconcile_service_proto_rawDesc), len(file_carillon_v1_reconcile_service_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   2,
+			NumEnums:      3,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_carillon_v1_reconcile_service_proto_goTypes,
 		DependencyIndexes: file_carillon_v1_reconcile_service_proto_depIdxs,
+		EnumInfos:         file_carillon_v1_reconcile_service_proto_enumTypes,
 		MessageInfos:      file_carillon_v1_reconcile_service_proto_msgTypes,
 	}.Build()
 	File_carillon_v1_reconcile_service_proto = out.File

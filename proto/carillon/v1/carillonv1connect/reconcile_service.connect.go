@@ -40,7 +40,9 @@ const (
 
 // ReconcileServiceClient is a client for the carillon.v1.ReconcileService service.
 type ReconcileServiceClient interface {
-	// Reconcile reports missing, duplicate and stuck occurrences.
+	// Reconcile evaluates each job's schedule, compares the occurrences in a time range with their recorded outcomes, and
+	// reports the gaps. It changes nothing. Each call does a bounded amount of work and reports only on that part, so follow
+	// next_page_token to the end and add up the pages. The call fails if a shard cannot be read.
 	Reconcile(context.Context, *connect.Request[v1.ReconcileRequest]) (*connect.Response[v1.ReconcileResponse], error)
 }
 
@@ -76,7 +78,9 @@ func (c *reconcileServiceClient) Reconcile(ctx context.Context, req *connect.Req
 
 // ReconcileServiceHandler is an implementation of the carillon.v1.ReconcileService service.
 type ReconcileServiceHandler interface {
-	// Reconcile reports missing, duplicate and stuck occurrences.
+	// Reconcile evaluates each job's schedule, compares the occurrences in a time range with their recorded outcomes, and
+	// reports the gaps. It changes nothing. Each call does a bounded amount of work and reports only on that part, so follow
+	// next_page_token to the end and add up the pages. The call fails if a shard cannot be read.
 	Reconcile(context.Context, *connect.Request[v1.ReconcileRequest]) (*connect.Response[v1.ReconcileResponse], error)
 }
 

@@ -1,0 +1,34 @@
+package client
+
+import (
+	"context"
+	"iter"
+
+	"google.golang.org/protobuf/proto"
+
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// Reconcile compares the occurrences that schedules name in a time range with their
+// recorded outcomes. It iterates over pages, each of which reports on a different part of
+// the occurrences, so the range is free of gaps only if every page is and the iteration
+// ends without an error. An empty tenant means all tenants that the caller may read.
+//
+//	for page, err := range c.Reconcile(ctx, &carillonv1.ReconcileRequest{From: yesterday}) {
+//		if err != nil {
+//			return err
+//		}
+//		for _, gap := range page.GetGaps() {
+//			log.Printf("%s at %v: %s", gap.GetJobId(), gap.GetTime().AsTime(), gap.GetDetail())
+//		}
+//	}
+func (c *Client) Reconcile(
+	ctx context.Context, req *carillonv1.ReconcileRequest,
+) iter.Seq2[*carillonv1.ReconcileResponse, error] {
+	req = proto.CloneOf(req)
+	return pages(req.GetPageToken(), func(token string) ([]*carillonv1.ReconcileResponse, string, error) {
+		req.PageToken = token
+		res, err := unary(ctx, c, idempotent, c.reconciler.Reconcile, req)
+		return []*carillonv1.ReconcileResponse{res}, res.GetNextPageToken(), err
+	})
+}

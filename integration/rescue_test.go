@@ -195,3 +195,25 @@ func TestDrillAllDisksButOneAreLost(t *testing.T) {
 	wiped[0].start()
 	survivor.awaitStatus(30*time.Second, "three voters everywhere as before", whole)
 }
+
+func TestFencingNumbersAfterARescueExceedThoseOfTheLostDisks(t *testing.T) {
+	t.Parallel()
+	f := votingFleet(t)
+	first, survivor := f.nodes[0], f.nodes[2]
+	survivor.kill()
+	f.awaitLeaders(first, survivor, time.Minute)
+	lease := func(s *server) *carillonv1.Lease {
+		s.create(&carillonv1.JobSpec{Id: "report", Queue: "q", Schedule: in(0)})
+		return s.claimOne("w", "q")
+	}
+	lost := lease(first)
+	first.kill()
+	f.nodes[1].kill()
+	if out, code := survivor.rescue("", "--yes"); code != 0 {
+		t.Fatalf("exit code %d\n%s", code, out)
+	}
+	survivor.start()
+	if again := lease(survivor); again.GetFencingNumber() <= lost.GetFencingNumber() || again.GetExecutionId() == lost.GetExecutionId() {
+		t.Errorf("after the rescue the lease is %v; before, it was %v", again, lost)
+	}
+}

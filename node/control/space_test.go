@@ -106,7 +106,7 @@ func TestADatabaseFullOfCurrentKeysIsExplained(t *testing.T) {
 	t.Parallel()
 	cfg := ServerConfig{Dir: t.TempDir(), Name: "n1", Token: "c", QuotaBytes: smallQuota, Logger: slog.New(slog.DiscardHandler)}
 	s := startServer(t, cfg)
-	s.space.quota /= 2 // defragmentation alone must not be enough
+	s.space.quota /= 4 // defragmentation alone must not be enough, although free pages may have taken half of the quota
 	fillDatabase(t, s, manyKeys)
 	wantError(t, s.space.reclaim(t.Context()), errDatabaseFull)
 	s.space.lastTime = time.Now().Add(time.Hour)
@@ -115,11 +115,20 @@ func TestADatabaseFullOfCurrentKeysIsExplained(t *testing.T) {
 	_, err := s.Client().Delete(t.Context(), "/filler/", clientv3.WithPrefix())
 	must(t, err)
 	must(t, s.space.reclaim(t.Context()))
-	fillDatabase(t, s, manyKeys)
+}
+
+func TestAStartWithADatabaseFullOfCurrentKeysIsRefused(t *testing.T) {
+	t.Parallel()
+	cfg := ServerConfig{Dir: t.TempDir(), Name: "n1", Token: "c", Logger: slog.New(slog.DiscardHandler)}
+	s := startServer(t, cfg)
+	for i := range smallQuota / (64 << 10) {
+		_, err := s.Client().Put(t.Context(), manyKeys(i), strings.Repeat("x", 64<<10))
+		must(t, err)
+	}
 	s.Close()
 
-	cfg.QuotaBytes /= 2
-	_, err = StartServer(t.Context(), cfg)
+	cfg.QuotaBytes = smallQuota
+	_, err := StartServer(t.Context(), cfg)
 	wantError(t, err, errDatabaseFull)
 }
 

@@ -1,5 +1,19 @@
 package node
 
-import "github.com/carillon-scheduler/carillon/rpc"
+import (
+	"github.com/carillon-scheduler/carillon/node/internal/repair"
+	"github.com/carillon-scheduler/carillon/rpc"
+)
 
-func (n *Node) assembleRepair(*services, *rpc.Options) {}
+// assembleRepair lets the API repair shards, and other nodes diagnose this node's replicas.
+func (n *Node) assembleRepair(s *services, options *rpc.Options) {
+	diagnoser := repair.NewDiagnoser(n.local, func(string) (string, bool) { return "", false }, nil)
+	if n.network != nil {
+		diagnoser = repair.NewDiagnoser(n.local, n.peers.Addr, n.network.Client)
+		path, handler := diagnoser.Handler()
+		n.network.Mount(path, handler)
+	}
+	options.Repairer = &repair.Repairer{
+		Plane: s.plane.(repair.Plane), Verifier: s.verifier, Proposer: s.gateway, Diagnose: diagnoser.Diagnose, Logger: n.logger,
+	}
+}

@@ -1,17 +1,127 @@
 package rpc
 
 import (
+	"bytes"
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"connectrpc.com/connect"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
-// Repairer is implemented by the node.
-type Repairer interface{}
+const (
+	maxRepairRequestBytes = 256 << 10
+	// repairAuditTimeout limits the wait for the audit record of one step.
+	repairAuditTimeout = 10 * time.Second
+)
 
-var repairRules = map[protoreflect.Name]rule{
-	"PlanRepair":  clusterWide(access.Administer, notAudited, "cluster", unnamed),
-	"ApplyRepair": clusterWide(access.Administer, notAudited, "cluster", unnamed),
+// Repairer repairs what a verification finds.
+type Repairer interface {
+	// PlanRepair verifies shards and returns their plans in order. An empty list means all shards. It changes nothing.
+	PlanRepair(ctx context.Context, shards []uint32) ([]*carillonv1.ShardRepair, error)
+	// ApplyRepair repairs a shard and verifies it again. discard holds the keys of unreadable rows to remove. It calls record, on the
+	// caller's goroutine, for each step that has taken effect.
+	ApplyRepair(ctx context.Context, shard uint32, discard [][]byte, record func(*carillonv1.RepairStep)) (*carillonv1.ShardRepair, error)
 }
 
-func (s *server) repairMethods(Repairer) []*method { return nil }
+var repairRules = map[protoreflect.Name]rule{
+	"PlanRepair": clusterWide(access.Operate, notAudited, "cluster", unnamed),
+	"ApplyRepair": detailed(
+		clusterWide(access.Administer, access.CategoryRecovery, "shard", func(r *carillonv1.ApplyRepairRequest) string { return fmt.Sprint(r.Shard) }),
+		func(r *carillonv1.ApplyRepairRequest) string {
+			return fmt.Sprintf("discard_rows=%d", len(r.DiscardRows))
+		}),
+}
+
+// repairService implements RepairService.
+type repairService struct{ repairer Repairer }
+
+var errNoRepairer = errors.New("this server was built without repair")
+
+// repairMethods lists the methods of RepairService.
+func (s *server) repairMethods(repairer Repairer) []*method {
+	api := &repairService{repairer}
+	return []*method{
+		unary(s, carillonv1connect.RepairServicePlanRepairProcedure, maxRepairRequestBytes, api.planRepair),
+		unary(s, carillonv1connect.RepairServiceApplyRepairProcedure, maxRepairRequestBytes, api.applyRepair),
+	}
+}
+
+func (s *repairService) planRepair(ctx context.Context, req *carillonv1.PlanRepairRequest) (*carillonv1.PlanRepairResponse, error) {
+	var v violations
+	if n := len(req.Shards); n > maxVerified {
+		v.add("shards", "has %d; at most %d are allowed", n, maxVerified)
+	}
+	if err := v.err(); err != nil {
+		return nil, err
+	}
+	if s.repairer == nil {
+		return nil, connect.NewError(connect.CodeFailedPrecondition, errNoRepairer)
+	}
+	plans, err := s.repairer.PlanRepair(ctx, slices.Compact(slices.Sorted(slices.Values(req.Shards))))
+	if err != nil {
+		return nil, err
+	}
+	return &carillonv1.PlanRepairResponse{Shards: plans}, nil
+}
+
+func (s *repairService) applyRepair(ctx context.Context, req *carillonv1.ApplyRepairRequest) (*carillonv1.ApplyRepairResponse, error) {
+	var v violations
+	if req.Shard == 0 {
+		v.add("shard", "is required; shards are numbered from 1")
+	}
+	discard := v.rowKeys("discard_rows", req.DiscardRows)
+	if err := v.err(); err != nil {
+		return nil, err
+	}
+	if s.repairer == nil {
+		return nil, connect.NewError(connect.CodeFailedPrecondition, errNoRepairer)
+	}
+	result, err := s.repairer.ApplyRepair(ctx, req.Shard, discard, func(step *carillonv1.RepairStep) { auditRepairStep(ctx, step) })
+	if err != nil {
+		return nil, err
+	}
+	return &carillonv1.ApplyRepairResponse{Shard: result}, nil
+}
+
+// rowKeys decodes hexadecimal keys, and removes duplicates.
+func (v *violations) rowKeys(field string, rows []string) (keys [][]byte) {
+	if len(rows) > fsm.MaxRepairRows {
+		v.add(field, "has %d; at most %d are allowed", len(rows), fsm.MaxRepairRows)
+		return nil
+	}
+	for i, row := range rows {
+		key, err := hex.DecodeString(row)
+		if err != nil || len(key) == 0 {
+			v.add(fmt.Sprintf("%s[%d]", field, i), "is not the hexadecimal row of a loss")
+		}
+		keys = append(keys, key)
+	}
+	slices.SortFunc(keys, bytes.Compare)
+	return slices.CompactFunc(keys, bytes.Equal)
+}
+
+// auditRepairStep adds a record of one step to that of the call, which was written before anything was known. The step has taken
+// effect, so it is recorded even if the caller has gone, and a failure to record it does not stop the repair.
+func auditRepairStep(ctx context.Context, step *carillonv1.RepairStep) {
+	c := callOf(ctx)
+	action := c.action(access.CategoryRecovery)
+	action.Detail = step.Description
+	if step.Rows > 0 {
+		action.Detail += fmt.Sprintf("; rows=%d", step.Rows)
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), repairAuditTimeout)
+	defer cancel()
+	if err := c.guard.audit.Record(ctx, action, access.OutcomeOK); err != nil && !errors.Is(err, access.ErrAuditNotReady) {
+		c.guard.log.Warn("a step of a repair is missing from the audit log", "step", action.Detail, "request_id", c.requestID, "error", err)
+	}
+}

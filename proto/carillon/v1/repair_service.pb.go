@@ -22,9 +22,72 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// RepairStepKind classifies the steps of a repair.
+type RepairStepKind int32
+
+const (
+	// Not used.
+	RepairStepKind_REPAIR_STEP_KIND_UNSPECIFIED RepairStepKind = 0
+	// Remove a replica that differs from the other two, and copy it from them under a new replica id.
+	RepairStepKind_REPAIR_STEP_KIND_REBUILD_REPLICA RepairStepKind = 1
+	// Derive timers, markers or housekeeping entries again from the rows that they depend on.
+	RepairStepKind_REPAIR_STEP_KIND_DERIVE_ROWS RepairStepKind = 2
+	// Correct a counter by its difference from a recount.
+	RepairStepKind_REPAIR_STEP_KIND_CORRECT_COUNTER RepairStepKind = 3
+	// Remove unreadable rows that the request named.
+	RepairStepKind_REPAIR_STEP_KIND_DISCARD_ROWS RepairStepKind = 4
+)
+
+// Enum value maps for RepairStepKind.
+var (
+	RepairStepKind_name = map[int32]string{
+		0: "REPAIR_STEP_KIND_UNSPECIFIED",
+		1: "REPAIR_STEP_KIND_REBUILD_REPLICA",
+		2: "REPAIR_STEP_KIND_DERIVE_ROWS",
+		3: "REPAIR_STEP_KIND_CORRECT_COUNTER",
+		4: "REPAIR_STEP_KIND_DISCARD_ROWS",
+	}
+	RepairStepKind_value = map[string]int32{
+		"REPAIR_STEP_KIND_UNSPECIFIED":     0,
+		"REPAIR_STEP_KIND_REBUILD_REPLICA": 1,
+		"REPAIR_STEP_KIND_DERIVE_ROWS":     2,
+		"REPAIR_STEP_KIND_CORRECT_COUNTER": 3,
+		"REPAIR_STEP_KIND_DISCARD_ROWS":    4,
+	}
+)
+
+func (x RepairStepKind) Enum() *RepairStepKind {
+	p := new(RepairStepKind)
+	*p = x
+	return p
+}
+
+func (x RepairStepKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (RepairStepKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_carillon_v1_repair_service_proto_enumTypes[0].Descriptor()
+}
+
+func (RepairStepKind) Type() protoreflect.EnumType {
+	return &file_carillon_v1_repair_service_proto_enumTypes[0]
+}
+
+func (x RepairStepKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use RepairStepKind.Descriptor instead.
+func (RepairStepKind) EnumDescriptor() ([]byte, []int) {
+	return file_carillon_v1_repair_service_proto_rawDescGZIP(), []int{0}
+}
+
 // PlanRepairRequest is the request of PlanRepair.
 type PlanRepairRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The shards to examine. Empty means all.
+	Shards        []uint32 `protobuf:"varint,1,rep,packed,name=shards,proto3" json:"shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -59,9 +122,18 @@ func (*PlanRepairRequest) Descriptor() ([]byte, []int) {
 	return file_carillon_v1_repair_service_proto_rawDescGZIP(), []int{0}
 }
 
+func (x *PlanRepairRequest) GetShards() []uint32 {
+	if x != nil {
+		return x.Shards
+	}
+	return nil
+}
+
 // PlanRepairResponse is the result of PlanRepair.
 type PlanRepairResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One plan for each shard, ordered by shard.
+	Shards        []*ShardRepair `protobuf:"bytes,1,rep,name=shards,proto3" json:"shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -96,9 +168,21 @@ func (*PlanRepairResponse) Descriptor() ([]byte, []int) {
 	return file_carillon_v1_repair_service_proto_rawDescGZIP(), []int{1}
 }
 
+func (x *PlanRepairResponse) GetShards() []*ShardRepair {
+	if x != nil {
+		return x.Shards
+	}
+	return nil
+}
+
 // ApplyRepairRequest is the request of ApplyRepair.
 type ApplyRepairRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The shard to repair.
+	Shard uint32 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	// Unreadable rows to remove permanently, at most 100. Each must be the row of a loss that is discardable. A row that
+	// is not is left alone and reported as an obstacle.
+	DiscardRows   []string `protobuf:"bytes,2,rep,name=discard_rows,json=discardRows,proto3" json:"discard_rows,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -133,9 +217,25 @@ func (*ApplyRepairRequest) Descriptor() ([]byte, []int) {
 	return file_carillon_v1_repair_service_proto_rawDescGZIP(), []int{2}
 }
 
+func (x *ApplyRepairRequest) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *ApplyRepairRequest) GetDiscardRows() []string {
+	if x != nil {
+		return x.DiscardRows
+	}
+	return nil
+}
+
 // ApplyRepairResponse is the result of ApplyRepair.
 type ApplyRepairResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// What was done, and what is left.
+	Shard         *ShardRepair `protobuf:"bytes,1,opt,name=shard,proto3" json:"shard,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -170,15 +270,339 @@ func (*ApplyRepairResponse) Descriptor() ([]byte, []int) {
 	return file_carillon_v1_repair_service_proto_rawDescGZIP(), []int{3}
 }
 
+func (x *ApplyRepairResponse) GetShard() *ShardRepair {
+	if x != nil {
+		return x.Shard
+	}
+	return nil
+}
+
+// ShardRepair describes what is wrong with a shard, and what can be done or has been done about it.
+type ShardRepair struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The shard's number.
+	Shard uint32 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	// Whether the last verification was complete and found nothing wrong.
+	Healthy bool `protobuf:"varint,2,opt,name=healthy,proto3" json:"healthy,omitempty"`
+	// The steps that ApplyRepair carried out, in order. Empty in a plan.
+	Applied []*RepairStep `protobuf:"bytes,3,rep,name=applied,proto3" json:"applied,omitempty"`
+	// The steps that ApplyRepair would carry out.
+	Planned []*RepairStep `protobuf:"bytes,4,rep,name=planned,proto3" json:"planned,omitempty"`
+	// Damage that no step repairs, at most 1,000 entries.
+	Losses []*DataLoss `protobuf:"bytes,5,rep,name=losses,proto3" json:"losses,omitempty"`
+	// Set if there are more losses. They are listed once others have been resolved.
+	MoreLosses bool `protobuf:"varint,6,opt,name=more_losses,json=moreLosses,proto3" json:"more_losses,omitempty"`
+	// Why the shard cannot be repaired now, or not completely.
+	Obstacles     []string `protobuf:"bytes,7,rep,name=obstacles,proto3" json:"obstacles,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShardRepair) Reset() {
+	*x = ShardRepair{}
+	mi := &file_carillon_v1_repair_service_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShardRepair) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShardRepair) ProtoMessage() {}
+
+func (x *ShardRepair) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_repair_service_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShardRepair.ProtoReflect.Descriptor instead.
+func (*ShardRepair) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_repair_service_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ShardRepair) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *ShardRepair) GetHealthy() bool {
+	if x != nil {
+		return x.Healthy
+	}
+	return false
+}
+
+func (x *ShardRepair) GetApplied() []*RepairStep {
+	if x != nil {
+		return x.Applied
+	}
+	return nil
+}
+
+func (x *ShardRepair) GetPlanned() []*RepairStep {
+	if x != nil {
+		return x.Planned
+	}
+	return nil
+}
+
+func (x *ShardRepair) GetLosses() []*DataLoss {
+	if x != nil {
+		return x.Losses
+	}
+	return nil
+}
+
+func (x *ShardRepair) GetMoreLosses() bool {
+	if x != nil {
+		return x.MoreLosses
+	}
+	return false
+}
+
+func (x *ShardRepair) GetObstacles() []string {
+	if x != nil {
+		return x.Obstacles
+	}
+	return nil
+}
+
+// RepairStep is one step of a repair.
+type RepairStep struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// What kind of step it is.
+	Kind RepairStepKind `protobuf:"varint,1,opt,name=kind,proto3,enum=carillon.v1.RepairStepKind" json:"kind,omitempty"`
+	// What the step does, for people.
+	Description string `protobuf:"bytes,2,opt,name=description,proto3" json:"description,omitempty"`
+	// The number of rows that it concerns. 0 for replicas and counters.
+	Rows uint64 `protobuf:"varint,3,opt,name=rows,proto3" json:"rows,omitempty"`
+	// The node whose replica is rebuilt.
+	Node string `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`
+	// Set if the damage suggests a loss of data that cannot be attributed to a job.
+	Warning       string `protobuf:"bytes,5,opt,name=warning,proto3" json:"warning,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RepairStep) Reset() {
+	*x = RepairStep{}
+	mi := &file_carillon_v1_repair_service_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RepairStep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RepairStep) ProtoMessage() {}
+
+func (x *RepairStep) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_repair_service_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RepairStep.ProtoReflect.Descriptor instead.
+func (*RepairStep) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_repair_service_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *RepairStep) GetKind() RepairStepKind {
+	if x != nil {
+		return x.Kind
+	}
+	return RepairStepKind_REPAIR_STEP_KIND_UNSPECIFIED
+}
+
+func (x *RepairStep) GetDescription() string {
+	if x != nil {
+		return x.Description
+	}
+	return ""
+}
+
+func (x *RepairStep) GetRows() uint64 {
+	if x != nil {
+		return x.Rows
+	}
+	return 0
+}
+
+func (x *RepairStep) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *RepairStep) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
+}
+
+// DataLoss is lost, duplicated or unreadable data that cannot be derived from other rows. A person must decide about it.
+type DataLoss struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The tenant of the affected job. Empty if the row belongs to no job, or its job is unknown.
+	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// The id of the affected job, if it is known.
+	JobId string `protobuf:"bytes,2,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
+	// The id of the affected execution, if there is one.
+	ExecutionId string `protobuf:"bytes,3,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
+	// The key of the row that shows the damage, in hexadecimal.
+	Row string `protobuf:"bytes,4,opt,name=row,proto3" json:"row,omitempty"`
+	// What is wrong, for people.
+	Problem string `protobuf:"bytes,5,opt,name=problem,proto3" json:"problem,omitempty"`
+	// What a person can do about it.
+	Advice string `protobuf:"bytes,6,opt,name=advice,proto3" json:"advice,omitempty"`
+	// Whether row can be passed in ApplyRepairRequest.discard_rows.
+	Discardable   bool `protobuf:"varint,7,opt,name=discardable,proto3" json:"discardable,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DataLoss) Reset() {
+	*x = DataLoss{}
+	mi := &file_carillon_v1_repair_service_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DataLoss) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DataLoss) ProtoMessage() {}
+
+func (x *DataLoss) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_repair_service_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DataLoss.ProtoReflect.Descriptor instead.
+func (*DataLoss) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_repair_service_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *DataLoss) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *DataLoss) GetJobId() string {
+	if x != nil {
+		return x.JobId
+	}
+	return ""
+}
+
+func (x *DataLoss) GetExecutionId() string {
+	if x != nil {
+		return x.ExecutionId
+	}
+	return ""
+}
+
+func (x *DataLoss) GetRow() string {
+	if x != nil {
+		return x.Row
+	}
+	return ""
+}
+
+func (x *DataLoss) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *DataLoss) GetAdvice() string {
+	if x != nil {
+		return x.Advice
+	}
+	return ""
+}
+
+func (x *DataLoss) GetDiscardable() bool {
+	if x != nil {
+		return x.Discardable
+	}
+	return false
+}
+
 var File_carillon_v1_repair_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_repair_service_proto_rawDesc = "" +
 	"\n" +
-	" carillon/v1/repair_service.proto\x12\vcarillon.v1\x1a\x1cgoogle/api/annotations.proto\"\x13\n" +
-	"\x11PlanRepairRequest\"\x14\n" +
-	"\x12PlanRepairResponse\"\x14\n" +
-	"\x12ApplyRepairRequest\"\x15\n" +
-	"\x13ApplyRepairResponse2\xf9\x01\n" +
+	" carillon/v1/repair_service.proto\x12\vcarillon.v1\x1a\x1cgoogle/api/annotations.proto\"+\n" +
+	"\x11PlanRepairRequest\x12\x16\n" +
+	"\x06shards\x18\x01 \x03(\rR\x06shards\"F\n" +
+	"\x12PlanRepairResponse\x120\n" +
+	"\x06shards\x18\x01 \x03(\v2\x18.carillon.v1.ShardRepairR\x06shards\"M\n" +
+	"\x12ApplyRepairRequest\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\rR\x05shard\x12!\n" +
+	"\fdiscard_rows\x18\x02 \x03(\tR\vdiscardRows\"E\n" +
+	"\x13ApplyRepairResponse\x12.\n" +
+	"\x05shard\x18\x01 \x01(\v2\x18.carillon.v1.ShardRepairR\x05shard\"\x91\x02\n" +
+	"\vShardRepair\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x18\n" +
+	"\ahealthy\x18\x02 \x01(\bR\ahealthy\x121\n" +
+	"\aapplied\x18\x03 \x03(\v2\x17.carillon.v1.RepairStepR\aapplied\x121\n" +
+	"\aplanned\x18\x04 \x03(\v2\x17.carillon.v1.RepairStepR\aplanned\x12-\n" +
+	"\x06losses\x18\x05 \x03(\v2\x15.carillon.v1.DataLossR\x06losses\x12\x1f\n" +
+	"\vmore_losses\x18\x06 \x01(\bR\n" +
+	"moreLosses\x12\x1c\n" +
+	"\tobstacles\x18\a \x03(\tR\tobstacles\"\xa1\x01\n" +
+	"\n" +
+	"RepairStep\x12/\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x1b.carillon.v1.RepairStepKindR\x04kind\x12 \n" +
+	"\vdescription\x18\x02 \x01(\tR\vdescription\x12\x12\n" +
+	"\x04rows\x18\x03 \x01(\x04R\x04rows\x12\x12\n" +
+	"\x04node\x18\x04 \x01(\tR\x04node\x12\x18\n" +
+	"\awarning\x18\x05 \x01(\tR\awarning\"\xc2\x01\n" +
+	"\bDataLoss\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
+	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12!\n" +
+	"\fexecution_id\x18\x03 \x01(\tR\vexecutionId\x12\x10\n" +
+	"\x03row\x18\x04 \x01(\tR\x03row\x12\x18\n" +
+	"\aproblem\x18\x05 \x01(\tR\aproblem\x12\x16\n" +
+	"\x06advice\x18\x06 \x01(\tR\x06advice\x12 \n" +
+	"\vdiscardable\x18\a \x01(\bR\vdiscardable*\xc3\x01\n" +
+	"\x0eRepairStepKind\x12 \n" +
+	"\x1cREPAIR_STEP_KIND_UNSPECIFIED\x10\x00\x12$\n" +
+	" REPAIR_STEP_KIND_REBUILD_REPLICA\x10\x01\x12 \n" +
+	"\x1cREPAIR_STEP_KIND_DERIVE_ROWS\x10\x02\x12$\n" +
+	" REPAIR_STEP_KIND_CORRECT_COUNTER\x10\x03\x12!\n" +
+	"\x1dREPAIR_STEP_KIND_DISCARD_ROWS\x10\x042\xf9\x01\n" +
 	"\rRepairService\x12q\n" +
 	"\n" +
 	"PlanRepair\x12\x1e.carillon.v1.PlanRepairRequest\x1a\x1f.carillon.v1.PlanRepairResponse\"\"\x82\xd3\xe4\x93\x02\x1c:\x01*\"\x17/v1/cluster/repair/plan\x12u\n" +
@@ -196,23 +620,34 @@ func file_carillon_v1_repair_service_proto_rawDescGZIP() []byte {
 	return file_carillon_v1_repair_service_proto_rawDescData
 }
 
-var file_carillon_v1_repair_service_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_carillon_v1_repair_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_carillon_v1_repair_service_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_carillon_v1_repair_service_proto_goTypes = []any{
-	(*PlanRepairRequest)(nil),   // 0: carillon.v1.PlanRepairRequest
-	(*PlanRepairResponse)(nil),  // 1: carillon.v1.PlanRepairResponse
-	(*ApplyRepairRequest)(nil),  // 2: carillon.v1.ApplyRepairRequest
-	(*ApplyRepairResponse)(nil), // 3: carillon.v1.ApplyRepairResponse
+	(RepairStepKind)(0),         // 0: carillon.v1.RepairStepKind
+	(*PlanRepairRequest)(nil),   // 1: carillon.v1.PlanRepairRequest
+	(*PlanRepairResponse)(nil),  // 2: carillon.v1.PlanRepairResponse
+	(*ApplyRepairRequest)(nil),  // 3: carillon.v1.ApplyRepairRequest
+	(*ApplyRepairResponse)(nil), // 4: carillon.v1.ApplyRepairResponse
+	(*ShardRepair)(nil),         // 5: carillon.v1.ShardRepair
+	(*RepairStep)(nil),          // 6: carillon.v1.RepairStep
+	(*DataLoss)(nil),            // 7: carillon.v1.DataLoss
 }
 var file_carillon_v1_repair_service_proto_depIdxs = []int32{
-	0, // 0: carillon.v1.RepairService.PlanRepair:input_type -> carillon.v1.PlanRepairRequest
-	2, // 1: carillon.v1.RepairService.ApplyRepair:input_type -> carillon.v1.ApplyRepairRequest
-	1, // 2: carillon.v1.RepairService.PlanRepair:output_type -> carillon.v1.PlanRepairResponse
-	3, // 3: carillon.v1.RepairService.ApplyRepair:output_type -> carillon.v1.ApplyRepairResponse
-	2, // [2:4] is the sub-list for method output_type
-	0, // [0:2] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	5, // 0: carillon.v1.PlanRepairResponse.shards:type_name -> carillon.v1.ShardRepair
+	5, // 1: carillon.v1.ApplyRepairResponse.shard:type_name -> carillon.v1.ShardRepair
+	6, // 2: carillon.v1.ShardRepair.applied:type_name -> carillon.v1.RepairStep
+	6, // 3: carillon.v1.ShardRepair.planned:type_name -> carillon.v1.RepairStep
+	7, // 4: carillon.v1.ShardRepair.losses:type_name -> carillon.v1.DataLoss
+	0, // 5: carillon.v1.RepairStep.kind:type_name -> carillon.v1.RepairStepKind
+	1, // 6: carillon.v1.RepairService.PlanRepair:input_type -> carillon.v1.PlanRepairRequest
+	3, // 7: carillon.v1.RepairService.ApplyRepair:input_type -> carillon.v1.ApplyRepairRequest
+	2, // 8: carillon.v1.RepairService.PlanRepair:output_type -> carillon.v1.PlanRepairResponse
+	4, // 9: carillon.v1.RepairService.ApplyRepair:output_type -> carillon.v1.ApplyRepairResponse
+	8, // [8:10] is the sub-list for method output_type
+	6, // [6:8] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_repair_service_proto_init() }
@@ -225,13 +660,14 @@ func file_carillon_v1_repair_service_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_repair_service_proto_rawDesc), len(file_carillon_v1_repair_service_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   4,
+			NumEnums:      1,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_carillon_v1_repair_service_proto_goTypes,
 		DependencyIndexes: file_carillon_v1_repair_service_proto_depIdxs,
+		EnumInfos:         file_carillon_v1_repair_service_proto_enumTypes,
 		MessageInfos:      file_carillon_v1_repair_service_proto_msgTypes,
 	}.Build()
 	File_carillon_v1_repair_service_proto = out.File

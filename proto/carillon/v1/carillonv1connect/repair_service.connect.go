@@ -43,9 +43,11 @@ const (
 
 // RepairServiceClient is a client for the carillon.v1.RepairService service.
 type RepairServiceClient interface {
-	// PlanRepair verifies shards and returns the steps that would repair them.
+	// PlanRepair verifies shards and returns the steps that would repair them. It changes nothing. It reads every row, so
+	// allow it a generous deadline.
 	PlanRepair(context.Context, *connect.Request[v1.PlanRepairRequest]) (*connect.Response[v1.PlanRepairResponse], error)
-	// ApplyRepair carries out the steps of a plan.
+	// ApplyRepair plans the repair of one shard again, carries out the steps, records each in the audit log, and verifies
+	// the shard. It is safe to repeat, and to call concurrently.
 	ApplyRepair(context.Context, *connect.Request[v1.ApplyRepairRequest]) (*connect.Response[v1.ApplyRepairResponse], error)
 }
 
@@ -93,9 +95,11 @@ func (c *repairServiceClient) ApplyRepair(ctx context.Context, req *connect.Requ
 
 // RepairServiceHandler is an implementation of the carillon.v1.RepairService service.
 type RepairServiceHandler interface {
-	// PlanRepair verifies shards and returns the steps that would repair them.
+	// PlanRepair verifies shards and returns the steps that would repair them. It changes nothing. It reads every row, so
+	// allow it a generous deadline.
 	PlanRepair(context.Context, *connect.Request[v1.PlanRepairRequest]) (*connect.Response[v1.PlanRepairResponse], error)
-	// ApplyRepair carries out the steps of a plan.
+	// ApplyRepair plans the repair of one shard again, carries out the steps, records each in the audit log, and verifies
+	// the shard. It is safe to repeat, and to call concurrently.
 	ApplyRepair(context.Context, *connect.Request[v1.ApplyRepairRequest]) (*connect.Response[v1.ApplyRepairResponse], error)
 }
 

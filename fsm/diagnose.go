@@ -1,0 +1,249 @@
+package fsm
+
+import (
+	"bytes"
+	"maps"
+	"slices"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+const (
+	// maxDiagnosedRows limits the rows that one diagnosis names. It is as many timers as a
+	// leader keeps in memory for a shard, so that lowering the low-water mark announces
+	// all that it needs.
+	maxDiagnosedRows = 1 << 16
+	// MaxLosses limits the losses that one diagnosis lists.
+	MaxLosses = 1000
+)
+
+// Diagnose checks a snapshot of a shard, as [Check] does, and sorts the violations into
+// those that a Repair command can fix and those that need a person. The caller checks r
+// for I/O errors afterwards. Beyond the memory of Check, it keeps only its result.
+func Diagnose(r Reader) *storagev1.Diagnosis { return diagnose(r, maxDiagnosedRows) }
+
+func diagnose(r Reader, maxRows int) *storagev1.Diagnosis {
+	d := &diagnosis{
+		deriver: deriver{r, &storagev1.Meta{Level: 1}}, maxRows: maxRows, result: &storagev1.Diagnosis{},
+		actions: map[storagev1.RowAction]uint64{}, listed: map[lossKey]bool{}, movedRetries: map[Identity]bool{},
+	}
+	if value, ok := r.Get(MetaKey()); ok && d.meta.UnmarshalVT(value) != nil {
+		d.lose(d.lossOf(Violation{Rule: RuleRow, Key: MetaKey(), Detail: "the row cannot be decoded"}))
+		return d.result
+	}
+	d.result.Level = d.meta.Level
+	d.recount()
+	var indexes []Violation
+	Check(r, func(v Violation) {
+		// A retry's index row is judged last, when it is known whether its timer was found.
+		if v.Rule == RuleTimer && len(v.Key) > 0 && v.Key[0] == KindRetrying && len(indexes) < maxRows {
+			indexes = append(indexes, v)
+		} else {
+			d.classify(v)
+		}
+	})
+	for _, v := range indexes {
+		if id, _ := parseIdentKey(v.Key, KindRetrying); !d.movedRetries[id] {
+			d.classify(v)
+		}
+	}
+	d.listRows()
+	d.listCounters()
+	return d.result
+}
+
+// diagnosis is the state of one call of Diagnose.
+type diagnosis struct {
+	deriver
+	maxRows int
+	result  *storagev1.Diagnosis
+
+	// counted holds the recounted gauges. retryTimers counts the retrying executions
+	// themselves, whereas counted.Retrying counts their index rows.
+	counted     storagev1.Meta
+	retryTimers uint64
+	// lateLeases are the lease-end timers that are later than any lease can last.
+	lateLeases []lateLeaseTimer
+
+	// first and second are the rows to repair; see listRows.
+	first, second []*storagev1.RepairRow
+	actions       map[storagev1.RowAction]uint64
+	// recountsParked is set if a fix adds or removes a parked row.
+	recountsParked bool
+	movedRetries   map[Identity]bool
+
+	listed map[lossKey]bool
+	// jobsLost is set if any loss concerns the rows of jobs.
+	jobsLost bool
+}
+
+type lateLeaseTimer struct {
+	key         []byte
+	first, last uint64
+	named       bool
+}
+
+// recount counts the rows behind each gauge.
+func (d *diagnosis) recount() {
+	each := func(kind byte, fn func(key, value []byte)) {
+		d.r.Scan([]byte{kind}, []byte{kind + 1}, func(key, value []byte) bool {
+			fn(key, value)
+			return true
+		})
+	}
+	c := &d.counted
+	for _, g := range [...]struct {
+		kind  byte
+		count *uint64
+	}{
+		{KindReady, &c.Ready}, {KindLeased, &c.Leased}, {KindRetrying, &c.Retrying}, {KindHeld, &c.Held}, {KindDead, &c.Dead},
+		{KindParked, &c.Parked},
+	} {
+		each(g.kind, func(_, _ []byte) { *g.count++ })
+	}
+	each(KindJob, func(_, value []byte) {
+		if state, ok := stateOfRow(value); ok && state != storagev1.JobState_JOB_STATE_DELETED {
+			c.Jobs++
+		}
+	})
+	each(KindTimer, d.countTimer)
+}
+
+func (d *diagnosis) countTimer(key, value []byte) {
+	switch timerKindOf(key) {
+	case TimerOneShot:
+		d.counted.Waiting++
+	case TimerRetry:
+		d.retryTimers++
+	case TimerLeaseEnd:
+		t, ok := parseTimerKey(key)
+		if last, _ := decodeU64(value); ok && t.atMS > d.meta.ClockMs+maxLeaseMS && len(d.lateLeases) < MaxBatch {
+			d.lateLeases = append(d.lateLeases, lateLeaseTimer{key: bytes.Clone(key), first: t.first, last: last})
+		}
+	default:
+	}
+}
+
+// classify turns a violation into a row to repair, a loss, or both.
+func (d *diagnosis) classify(v Violation) {
+	value, ok := d.r.Get(v.Key)
+	if !ok {
+		d.lose(d.lossOf(v))
+		return
+	}
+	if v.Rule == RuleCounter && (v.Key[0] == KindMeta || v.Key[0] == KindPermit) {
+		return // see listCounters
+	}
+	if loss := d.tracedLoss(v, value); loss != nil {
+		d.lose(loss)
+		if f := d.suspension(v.Key); f.needed() {
+			d.name(v, f)
+		}
+		return
+	}
+	if v.Rule == RuleLease && v.Key[0] == KindLeased && d.nameLateTimer(v.Key) {
+		return
+	}
+	if f := d.fix(v.Rule, v.Key, value); f.needed() {
+		d.name(v, f)
+		return
+	}
+	d.lose(d.lossOf(v))
+}
+
+// nameLateTimer reports whether a lease is covered by a late timer, and names that timer.
+func (d *diagnosis) nameLateTimer(leased []byte) bool {
+	fencing, _ := decodeU64(leased[1:])
+	for i := range d.lateLeases {
+		if t := &d.lateLeases[i]; t.first <= fencing && fencing <= t.last {
+			if !t.named {
+				t.named = true
+				d.name(Violation{Rule: RuleLease, Key: t.key}, fix{action: storagev1.RowAction_ROW_ACTION_LEASE_TIMER})
+			}
+			return true
+		}
+	}
+	return false
+}
+
+// name adds a row to those to repair.
+func (d *diagnosis) name(v Violation, f fix) {
+	list := &d.second
+	if isTimerRemoval(f.action) {
+		list = &d.first
+	}
+	named := &storagev1.RepairRow{Key: v.Key, Rule: v.Rule, Action: f.action}
+	if n := len(*list); n > 0 && (*list)[n-1].Action == f.action && bytes.Equal((*list)[n-1].Key, v.Key) {
+		return // one fix for several violations
+	}
+	d.actions[f.action]++
+	if len(*list) < d.maxRows {
+		*list = append(*list, named)
+	}
+	if id, _ := identityInKey(v.Key); f.action == storagev1.RowAction_ROW_ACTION_RETRY_TIMER && len(d.movedRetries) < d.maxRows {
+		d.movedRetries[id] = true
+	}
+	if tenant, jobID, ok := parseJobKey(v.Key, KindJob); ok && f.action == storagev1.RowAction_ROW_ACTION_JOB_TIMER {
+		j, _ := d.job(tenant, jobID)
+		d.recountsParked = d.recountsParked || j.GetParked()
+	}
+	d.recountsParked = d.recountsParked || v.Key[0] == KindParked
+}
+
+func isTimerRemoval(action storagev1.RowAction) bool {
+	return action == storagev1.RowAction_ROW_ACTION_REMOVE_TIMER || action == storagev1.RowAction_ROW_ACTION_SUSPEND_TIMER
+}
+
+// listRows puts the removals of timers first. Other fixes can lower the low-water mark,
+// and an orphaned timer that then fired would stop every replica.
+func (d *diagnosis) listRows() {
+	rows := append(d.first, d.second...)
+	d.result.Rows = rows[:min(len(rows), d.maxRows)]
+	for _, action := range slices.Sorted(maps.Keys(d.actions)) {
+		d.result.Actions = append(d.result.Actions, &storagev1.RowActionCount{Action: action, Count: d.actions[action]})
+	}
+}
+
+// listCounters lists the corrections of gauges and of tenants' usage. It omits the gauges
+// of rows that are about to be repaired. While jobs have lost data, a gauge that is too
+// high is evidence of that and is withheld.
+func (d *diagnosis) listCounters() {
+	recount := &storagev1.Recount{Repairs: d.meta.Repairs, Usage: d.usageCorrections()}
+	recountsRetrying := d.actions[storagev1.RowAction_ROW_ACTION_RETRY_TIMER]+d.actions[storagev1.RowAction_ROW_ACTION_REMOVE_RETRY_INDEX] > 0
+	for _, g := range gaugesOf(d.meta) {
+		c := &storagev1.CounterCorrection{Name: g.name, Stored: int64(*g.value), Counted: int64(*gaugeNamed(&d.counted, g.name))}
+		switch {
+		case c.Stored == c.Counted, g.value == &d.meta.Retrying && recountsRetrying, g.value == &d.meta.Parked && d.recountsParked:
+		case c.Stored > c.Counted && d.jobsLost:
+			d.result.Withheld = append(d.result.Withheld, c)
+		default:
+			recount.Counters = append(recount.Counters, c)
+		}
+	}
+	if len(recount.Counters)+len(recount.Usage) > 0 {
+		d.result.Recount = recount
+	}
+}
+
+func (d *diagnosis) usageCorrections() (corrections []*storagev1.UsageCorrection) {
+	stored := map[string]*storagev1.Usage{}
+	prefix := []byte{KindPermit, permitUsage}
+	d.r.Scan(prefix, PrefixEnd(prefix), func(key, value []byte) bool {
+		k := keyReader{s: string(key[len(prefix):])}
+		if u := (&storagev1.Usage{}); u.UnmarshalVT(value) == nil && u.Counted {
+			stored[k.name()] = u
+		}
+		return true
+	})
+	counted := measure(d.r, stored, func() bool { return true })
+	for _, tenant := range slices.Sorted(maps.Keys(stored)) {
+		by := counted[tenant]
+		if by.Add(UsageOf(stored[tenant]), -1); by != (Usage{}) && len(corrections) < MaxRepairRows {
+			corrections = append(corrections, &storagev1.UsageCorrection{
+				Tenant: tenant, Era: stored[tenant].Era, PendingJobs: by.PendingJobs, ReadyExecutions: by.ReadyExecutions,
+				StoredBytes: by.StoredBytes,
+			})
+		}
+	}
+	return corrections
+}

@@ -1,0 +1,150 @@
+package repair
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/control"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/rpc"
+)
+
+// examination is what a verification and a diagnosis found in one shard.
+type examination struct {
+	report rpc.ShardVerification
+	// obstacles are the reasons why nothing may be done now.
+	obstacles []string
+	// isRebuilding means that the shard has two replicas, and the controller has yet to add the third.
+	isRebuilding bool
+	// rebuild is set if one replica differs from the others and can be removed.
+	rebuild *rebuild
+	// agreeing are the results of the replicas that count as right. diagnosis is that of the one on the store source, if they violate
+	// invariants.
+	agreeing  []rpc.ReplicaVerification
+	source    string
+	diagnosis *storagev1.Diagnosis
+}
+
+// rebuild is the removal of the replica on a node.
+type rebuild struct {
+	node  string
+	next  control.Shard
+	basis control.Basis
+}
+
+// examine verifies shards, and diagnoses those that need it.
+func (r *Repairer) examine(ctx context.Context, shards []uint32) ([]*examination, error) {
+	// The placement is read first, and a removal is conditional on it. So the replica that is removed is the one that was verified.
+	view, err := r.Plane.Placement(ctx)
+	if err != nil {
+		return nil, planeError(err, false)
+	}
+	reports, err := r.Verifier.VerifyShards(ctx, shards)
+	if err != nil {
+		return nil, err
+	}
+	found := make([]*examination, len(reports))
+	for i, report := range reports {
+		found[i] = judge(view, report)
+		if found[i].source != "" {
+			r.diagnose(ctx, found[i])
+		}
+	}
+	return found, ctx.Err()
+}
+
+func (r *Repairer) diagnose(ctx context.Context, e *examination) {
+	d, err := r.Diagnose(ctx, e.source, e.report.Shard)
+	if err != nil {
+		e.obstruct("the replica on %s could not be diagnosed: %v", e.agreeing[0].Node, err)
+		return
+	}
+	e.diagnosis = d
+	// A rebuild needs no level, and the shard is examined again after it.
+	if d.Level < fsm.JobFeaturesLevel && e.rebuild == nil && (len(d.Rows) > 0 || d.Recount != nil || canDiscard(d)) {
+		e.obstruct("repairing rows needs state machine level %d, which the cluster reaches once every node is upgraded and "+
+			"--raise-level-after has passed", fsm.JobFeaturesLevel)
+	}
+}
+
+func canDiscard(d *storagev1.Diagnosis) bool {
+	return slices.ContainsFunc(d.Losses, func(l *storagev1.Loss) bool { return l.Remedy == storagev1.Remedy_REMEDY_DISCARD_ROW })
+}
+
+func (e *examination) obstruct(format string, args ...any) {
+	e.obstacles = append(e.obstacles, fmt.Sprintf(format, args...))
+}
+
+// judge decides from a verification which replicas are right, whether one must be rebuilt, and which one to diagnose.
+func judge(view control.View, report rpc.ShardVerification) *examination {
+	e := &examination{report: report}
+	shard, _ := view.Shard(report.Shard)
+	if e.isRebuilding = len(shard.Replicas) == 2 || len(view.Actual[shard.ID].Voters) == 2; e.isRebuilding {
+		e.obstruct("the shard has only two replicas; the cluster adds the third when a node is available for it")
+		return e
+	}
+	if report.Result == rpc.VerifyOK {
+		return e
+	}
+	if len(report.Replicas) == 0 || slices.ContainsFunc(report.Replicas, func(r rpc.ReplicaVerification) bool { return !r.Done }) {
+		e.obstruct("every replica must be running and verified before the shard is repaired")
+		return e
+	}
+	groups := groupByContent(report.Replicas)
+	switch {
+	case len(groups) == 1:
+	case len(groups) > 2 || len(groups[0]) != 2 || len(groups[1]) != 1:
+		e.obstruct("no two of three replicas agree, so it is unknown which is right; restore a backup, or choose a node and run " +
+			"`carillon cluster rescue` on it")
+		return e
+	case groups[1][0].ViolationCount < groups[0][0].ViolationCount:
+		e.obstruct("the replica on %s differs from the other two but has fewer violations, so it may be the best copy; "+
+			"restore a backup, or run `carillon cluster rescue` on that node", groups[1][0].Node)
+		return e
+	default:
+		e.planRebuild(view, groups[1][0].Node)
+	}
+	if e.agreeing = groups[0]; e.agreeing[0].ViolationCount > 0 {
+		if e.source = storeOf(view, shard, e.agreeing[0].Node); e.source == "" {
+			e.obstruct("the shard's replicas are being moved; try again when that has finished")
+		}
+	}
+	return e
+}
+
+func (e *examination) planRebuild(view control.View, node string) {
+	shard, _ := view.Shard(e.report.Shard)
+	next, err := control.WithoutReplica(view, shard.ID, storeOf(view, shard, node))
+	if err != nil {
+		e.obstruct("the replica on %s differs from the other two, but cannot be rebuilt now: %v", node, err)
+		return
+	}
+	e.rebuild = &rebuild{node: node, next: next, basis: view.BasisOf(next)}
+}
+
+// groupByContent groups the replicas that have the same rows and history, largest group first.
+func groupByContent(replicas []rpc.ReplicaVerification) (groups [][]rpc.ReplicaVerification) {
+	for _, r := range replicas {
+		i := slices.IndexFunc(groups, func(g []rpc.ReplicaVerification) bool {
+			return g[0].Index == r.Index && g[0].Chain == r.Chain && g[0].Digest == r.Digest && g[0].Rows == r.Rows
+		})
+		if i < 0 {
+			i, groups = len(groups), append(groups, nil)
+		}
+		groups[i] = append(groups[i], r)
+	}
+	slices.SortStableFunc(groups, func(a, b []rpc.ReplicaVerification) int { return len(b) - len(a) })
+	return groups
+}
+
+// storeOf returns the store of a node's desired replica of a shard, or "". A store without a name goes by its UUID.
+func storeOf(view control.View, shard control.Shard, node string) string {
+	for _, s := range view.Stores {
+		if (s.Name == node || s.UUID == node) && slices.ContainsFunc(shard.Replicas, func(r control.Replica) bool { return r.Store == s.UUID }) {
+			return s.UUID
+		}
+	}
+	return ""
+}

@@ -45,6 +45,7 @@ var httpStatus = map[connect.Code]int{
 	connect.CodeAlreadyExists:      http.StatusConflict,
 	connect.CodeAborted:            http.StatusConflict,
 	connect.CodeFailedPrecondition: http.StatusPreconditionFailed,
+	connect.CodeOutOfRange:         http.StatusGone,
 	connect.CodeResourceExhausted:  http.StatusTooManyRequests,
 	connect.CodeUnavailable:        http.StatusServiceUnavailable,
 	connect.CodeUnimplemented:      http.StatusNotImplemented,

@@ -4,13 +4,16 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/eventlog"
+	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
 // ConsumerStore is implemented by the node.
 type ConsumerStore interface{}
 
 var eventRules = map[protoreflect.Name]rule{
-	"ReadEvents":          clusterWide(access.Administer, notAudited, "cluster", unnamed),
+	"ReadEvents":          ruleFor(access.Read, notAudited, func(s *scope, r *v1.ReadEventsRequest) error { return s.events(r.Filter) }),
 	"CreateEventConsumer": clusterWide(access.Administer, notAudited, "cluster", unnamed),
 	"GetEventConsumer":    clusterWide(access.Administer, notAudited, "cluster", unnamed),
 	"ListEventConsumers":  clusterWide(access.Administer, notAudited, "cluster", unnamed),
@@ -19,4 +22,10 @@ var eventRules = map[protoreflect.Name]rule{
 	"DeleteEventConsumer": clusterWide(access.Administer, notAudited, "cluster", unnamed),
 }
 
-func (s *server) eventMethods(Backend, Options) []*method { return nil }
+// eventMethods lists the methods of EventService.
+func (s *server) eventMethods(b Backend, opts Options) []*method {
+	events := &eventService{log: eventlog.NewReader(b, ""), shards: b, clock: b, stopping: opts.Stopping}
+	return []*method{
+		unary(s, carillonv1connect.EventServiceReadEventsProcedure, maxOtherBytes, events.readEvents),
+	}
+}

@@ -260,7 +260,11 @@ func (rt *route) setQuery(m protoreflect.Message, u *url.URL, v *violations) {
 		return
 	}
 	for name, texts := range query {
-		field, ok := rt.query[name]
+		param, ok := rt.query[name]
+		m, field := m, param.field
+		if param.parent != nil {
+			m = m.Mutable(param.parent).Message()
+		}
 		switch {
 		case !ok:
 			v.add(name, "is not a query parameter of %s", rt.pattern)

@@ -22,15 +22,19 @@ type route struct {
 	segments []string
 	params   []protoreflect.FieldDescriptor
 	// hasBody reports that the route takes a request body. The body sets the field body or, if that is nil, every field not
-	// in params. The remaining fields come from the query, under their proto or JSON names.
+	// in params. The remaining fields come from the query, under their proto or JSON names. The fields of a nested
+	// message have dotted names, such as filter.job_id.
 	hasBody bool
 	body    protoreflect.FieldDescriptor
-	query   map[string]protoreflect.FieldDescriptor
+	query   map[string]queryParam
 	// key is the field that the Idempotency-Key header sets, or nil.
 	key protoreflect.FieldDescriptor
 	// responseBody is the field of the response to send, or nil for the whole message.
 	responseBody protoreflect.FieldDescriptor
 }
+
+// queryParam is a field that the query may set. parent is the request's field that contains it, or nil.
+type queryParam struct{ parent, field protoreflect.FieldDescriptor }
 
 // newRoute reads the binding of a method. It fails for what rest cannot serve, so that a mistake in the proto shows when
 // the server starts.
@@ -111,20 +115,38 @@ func (rt *route) bindQuery() error {
 	if rt.hasBody && rt.body == nil {
 		return nil
 	}
-	rt.query = map[string]protoreflect.FieldDescriptor{}
+	rt.query = map[string]queryParam{}
 	fields := rt.method.schema.Input().Fields()
 	for i := range fields.Len() {
 		field := fields.Get(i)
 		if field == rt.body || slices.Contains(rt.params, field) {
 			continue
 		}
-		if !isQueryKind(field) {
+		if isQueryKind(field) {
+			rt.query[string(field.Name())] = queryParam{field: field}
+			rt.query[field.JSONName()] = queryParam{field: field}
+		} else if !rt.bindNested(field) {
 			return fmt.Errorf("bind %s: field %s cannot be a query parameter", rt.method.procedure, field.Name())
 		}
-		rt.query[string(field.Name())] = field
-		rt.query[field.JSONName()] = field
 	}
 	return nil
+}
+
+// bindNested collects the fields of a nested message, and reports whether the query can set all of them.
+func (rt *route) bindNested(parent protoreflect.FieldDescriptor) bool {
+	if !isSingleMessage(parent) {
+		return false
+	}
+	fields := parent.Message().Fields()
+	for i := range fields.Len() {
+		field := fields.Get(i)
+		if !isQueryKind(field) {
+			return false
+		}
+		rt.query[string(parent.Name()+"."+field.Name())] = queryParam{parent, field}
+		rt.query[parent.JSONName()+"."+field.JSONName()] = queryParam{parent, field}
+	}
+	return true
 }
 
 // isQueryKind reports whether parseScalar reads the field's kind.

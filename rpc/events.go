@@ -1,0 +1,168 @@
+package rpc
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"connectrpc.com/connect"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/eventlog"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// eventService implements ReadEvents.
+type eventService struct {
+	log    *eventlog.Reader
+	shards Sharding
+	clock  timeSource
+	// stopping is closed when the node begins to shut down. It may be nil.
+	stopping <-chan struct{}
+}
+
+func (s *eventService) readEvents(ctx context.Context, req *carillonv1.ReadEventsRequest) (*carillonv1.ReadEventsResponse, error) {
+	c := callOf(ctx)
+	var v violations
+	filter := v.eventFilter(req.Filter)
+	query := s.queryOf(c, filter)
+	query.Limit, query.Wait = v.pageSize(req.PageSize), v.resultWait(req.Wait, 0)
+	start, isResuming := v.eventStart(req.Start, s.clock.NowMS()), req.Cursor != ""
+	if isResuming {
+		if query.Cursor = v.eventCursor(req.Cursor); start != (eventlog.Start{}) {
+			v.add("start", "cannot be combined with cursor")
+		}
+	}
+	err := v.err()
+	if err != nil {
+		return nil, err
+	}
+	releaseMemory(ctx, req)
+	if !isResuming {
+		if query.Cursor, err = s.log.Seek(ctx, start); err != nil {
+			return nil, eventLogError(err)
+		}
+	}
+	page, err := s.log.Read(ctx, query)
+	if isResuming { // otherwise the cursor is new, and the caller needs it in order not to miss events
+		err = cmp.Or(err, page.Stalled)
+	}
+	if err != nil {
+		return nil, eventLogError(err)
+	}
+	if query.Wait > 0 {
+		if err := c.reauthorize(ctx, func(s *scope) error { return s.events(filter) }); err != nil {
+			return nil, err
+		}
+	}
+	res := &carillonv1.ReadEventsResponse{Cursor: page.Cursor.String(), CaughtUp: page.CaughtUp}
+	res.Events = make([]*carillonv1.Event, 0, len(page.Events))
+	for i := range page.Events {
+		if ev := &page.Events[i]; c.mayReadEvent(ev.Event) { // the grants may have changed during the wait
+			res.Events = append(res.Events, eventOf(ev))
+		}
+	}
+	return res, nil
+}
+
+// queryOf returns a query for the events that match f and that the caller may read.
+func (s *eventService) queryOf(c *call, f *carillonv1.EventFilter) eventlog.Query {
+	q := eventlog.Query{Stop: s.stopping, Match: func(ev *storagev1.Event) bool {
+		return (f.Tenant == "" || f.Tenant == ev.Tenant) && (f.Queue == "" || f.Queue == ev.Queue) &&
+			(f.JobId == "" || f.JobId == ev.JobId) && c.mayReadEvent(ev)
+	}}
+	for _, t := range f.Types {
+		q.Types = append(q.Types, storagev1.EventType(t))
+	}
+	if f.Tenant != "" && f.JobId != "" {
+		q.OnlyShard = s.shards.ShardOf(f.Tenant, f.JobId)
+	}
+	return q
+}
+
+// mayReadEvent reports whether the caller may see ev. An event without a tenant or queue needs a grant for all of them.
+func (c *call) mayReadEvent(ev *storagev1.Event) bool {
+	return c.mayRead(cmp.Or(ev.Tenant, access.All), cmp.Or(ev.Queue, access.All))
+}
+
+// events checks a call that reads the events that match f.
+func (s *scope) events(f *carillonv1.EventFilter) error {
+	s.kind, s.tenant = "events", f.GetTenant()
+	return s.need(access.Read, named(f.GetTenant(), anyName), named(f.GetQueue(), anyName))
+}
+
+// eventFilter checks a filter, which may be nil. It returns a copy whose types are sorted and distinct.
+func (v *violations) eventFilter(f *carillonv1.EventFilter) *carillonv1.EventFilter {
+	v.optionalName("filter.tenant", f.GetTenant())
+	v.optionalName("filter.queue", f.GetQueue())
+	v.optionalName("filter.job_id", f.GetJobId())
+	var types []carillonv1.EventType
+	for _, t := range f.GetTypes() {
+		if _, known := carillonv1.EventType_name[int32(t)]; !known || t == carillonv1.EventType_EVENT_TYPE_UNSPECIFIED {
+			v.add("filter.types", "has %d, which is not an event type", t)
+		} else if !slices.Contains(types, t) {
+			types = append(types, t)
+		}
+	}
+	slices.Sort(types)
+	return &carillonv1.EventFilter{Tenant: f.GetTenant(), Queue: f.GetQueue(), JobId: f.GetJobId(), Types: types}
+}
+
+// eventStart checks a start, which may be nil.
+func (v *violations) eventStart(start *carillonv1.EventStart, nowMS int64) eventlog.Start {
+	if start.GetOldest() && start.GetTime() != nil {
+		v.add("start.time", "cannot be combined with start.oldest")
+	}
+	return eventlog.Start{Oldest: start.GetOldest(), AtMS: v.instant("start.time", start.GetTime(), nowMS)}
+}
+
+func (v *violations) eventCursor(text string) eventlog.Cursor {
+	cursor, err := eventlog.ParseCursor(text)
+	if err != nil {
+		v.add("cursor", "is not a cursor that ReadEvents returned")
+	}
+	return cursor
+}
+
+// eventLogError converts an error of package eventlog to an API error.
+func eventLogError(err error) error {
+	var unreadable *eventlog.ShardError
+	switch {
+	case errors.Is(err, eventlog.ErrTrimmed), errors.Is(err, eventlog.ErrOtherHistory):
+		return connect.NewError(connect.CodeOutOfRange, fmt.Errorf(
+			"%w; start again from the oldest event or from a time (for a named consumer, use `carillon events consumers reset`)", err))
+	case errors.As(err, new(*eventlog.TooEarlyError)):
+		return connect.NewError(connect.CodeOutOfRange, fmt.Errorf("%w; start at a later time, or from the oldest event", err))
+	case errors.Is(err, eventlog.ErrTooManyPollers):
+		return &Overloaded{Reason: err.Error(), RetryAfter: time.Second}
+	case errors.Is(err, eventlog.ErrStopped):
+		return errStopping
+	case errors.As(err, new(fsm.CorruptRow)): // its key belongs only in the log
+		return err
+	case errors.As(err, &unreadable):
+		return &Unavailable{Reason: strings.Replace(unreadable.Error(), "unavailable: ", "", 1), RetryAfter: time.Second}
+	}
+	return err
+}
+
+func eventOf(ev *eventlog.Event) *carillonv1.Event {
+	out := &carillonv1.Event{
+		Id: ev.ID(), Type: carillonv1.EventType(ev.Type), SchemaVersion: ev.Schema, Time: timeOf(ev.Position.AtMS),
+		Tenant: ev.Tenant, JobId: ev.JobId, Queue: ev.Queue, RequestId: ev.RequestId, TraceId: ev.TraceId, Actor: ev.Actor,
+		Incarnation: ev.Incarnation, JobVersion: ev.JobVersion, ScheduledTime: optionalTime(ev.NominalMs),
+		Attempt: ev.Attempt, Fencing: ev.Fencing, Worker: ev.Worker,
+		SkippedUntil: optionalTime(ev.ToMs), SkippedCount: ev.Count, Subject: ev.Subject,
+	}
+	if ev.Kind != storagev1.ExecutionKind_EXECUTION_KIND_UNSPECIFIED {
+		out.ExecutionId = fsm.Identity{
+			Tenant: ev.Tenant, JobID: ev.JobId, Incarnation: ev.Incarnation, Kind: ev.Kind, NominalMS: ev.NominalMs, Discriminator: ev.Discriminator,
+		}.String()
+	}
+	return out
+}

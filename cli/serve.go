@@ -62,6 +62,11 @@ func (p *program) serveCommand() *cli.Command {
 				Name: "verify-every", Value: d.VerifyEvery,
 				Usage: "`INTERVAL` between consistency checks of each shard that this node leads; 0 disables them",
 			},
+			&cli.DurationFlag{Name: "event-retention", Value: d.EventRetention, Usage: "`DURATION` for which events are kept"},
+			&cli.Int64Flag{
+				Name: "event-retention-bytes", Value: d.EventRetentionBytes,
+				Usage: "Remove the oldest events early when those of the shards that this node leads exceed this many `BYTES` on disk",
+			},
 			&cli.DurationFlag{
 				Name: "raise-level-after", Value: d.RaiseLevelAfter,
 				Usage: "After an upgrade, enable new features once all nodes have supported them for this `DURATION`",
@@ -132,6 +137,10 @@ func (p *program) nodeConfig(c *cli.Context) (node.Config, error) {
 		config.VirtualClock = begin.AsTime()
 	}
 	config.VerifyEvery = c.Duration("verify-every")
+	config.EventRetention, config.EventRetentionBytes = c.Duration("event-retention"), c.Int64("event-retention-bytes")
+	if config.EventRetention == 0 || config.EventRetentionBytes == 0 { // a Config would take 0 for the default
+		return config, usage(c, "--event-retention and --event-retention-bytes cannot be 0: events are always kept, and always limited")
+	}
 	config.RaiseLevelAfter = c.Duration("raise-level-after")
 	config.ShutdownTimeout, config.EtcdSocket = c.Duration("shutdown-timeout"), c.String("etcd-socket")
 	logger, err := newLogger(p.stderr, c.String("log-format"), c.String("log-level"))

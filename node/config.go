@@ -17,6 +17,11 @@ import (
 // Version is the build's version, set by the linker.
 var Version = "dev"
 
+const (
+	defaultEventRetention      = 24 * time.Hour
+	defaultEventRetentionBytes = 1 << 30
+)
+
 // Config configures a node. Start from DefaultConfig and set Logger.
 type Config struct {
 	// DataDir is the directory for all of the node's data. It is locked while the node runs.
@@ -69,6 +74,10 @@ type Config struct {
 	VirtualClock time.Time
 	// VerifyEvery is the interval between background verifications of each shard that the node leads. Zero disables them.
 	VerifyEvery time.Duration
+	// EventRetention is how long events are kept, and EventRetentionBytes limits the size on disk of the event logs of the shards
+	// that this node leads. The oldest events are removed when either is exceeded. Zero selects the default.
+	EventRetention      time.Duration
+	EventRetentionBytes int64
 	// RaiseLevelAfter is how long every node's binary must have supported a higher state machine level before the cluster switches
 	// to it. Until then, a node can be rolled back to the previous binary.
 	RaiseLevelAfter time.Duration
@@ -101,6 +110,9 @@ func DefaultConfig() Config {
 		VerifyEvery:     time.Hour,
 		RaiseLevelAfter: time.Minute,
 		ShutdownTimeout: 15 * time.Second,
+
+		EventRetention:      defaultEventRetention,
+		EventRetentionBytes: defaultEventRetentionBytes,
 	}
 }
 
@@ -137,6 +149,9 @@ func (c *Config) Validate() error {
 		return err
 	}
 	if err := c.validateVirtualClock(); err != nil {
+		return err
+	}
+	if err := c.validateEventRetention(); err != nil {
 		return err
 	}
 	if c.Shards < 1 || c.Shards > 1024 {
@@ -216,6 +231,17 @@ func (c *Config) validateCluster(host, port string) error {
 		return checkReachable(host, "peers", p.Addr)
 	}
 	return fmt.Errorf("name: %q is not among --peers", c.Name)
+}
+
+// validateEventRetention checks the limits of the event log that are not left at zero.
+func (c *Config) validateEventRetention() error {
+	if age := c.EventRetention; age != 0 && (age < time.Second || age > 366*24*time.Hour) {
+		return fmt.Errorf("event-retention: must be between 1s and 8784h (366 days), got %v", age)
+	}
+	if size := c.EventRetentionBytes; size != 0 && (size < 1<<20 || size > 1<<44) {
+		return fmt.Errorf("event-retention-bytes: must be between %d (1 MiB) and %d (16 TiB), got %d", 1<<20, int64(1<<44), size)
+	}
+	return nil
 }
 
 // validateInMemory rejects the settings that need a data directory.

@@ -1,5 +1,23 @@
 package node
 
-import "github.com/carillon-scheduler/carillon/rpc"
+import (
+	"cmp"
 
-func (n *Node) assembleEvents(*services, *rpc.Options) {}
+	"github.com/carillon-scheduler/carillon/internal/eventlog"
+	"github.com/carillon-scheduler/carillon/node/internal/consumers"
+	"github.com/carillon-scheduler/carillon/rpc"
+)
+
+// assembleEvents configures the retention of events, and connects the API to the named consumers.
+func (n *Node) assembleEvents(s *services, options *rpc.Options) {
+	s.housekeeper.EventsMaxAge = cmp.Or(n.cfg.EventRetention, defaultEventRetention)
+	s.housekeeper.EventsMaxBytes = uint64(cmp.Or(n.cfg.EventRetentionBytes, defaultEventRetentionBytes))
+
+	store := consumers.Store{Records: s.records}
+	options.Consumers, options.ClusterID = store, n.dir.Ident().ClusterID
+	monitor := &consumers.Monitor{
+		Store: store, Log: eventlog.NewReader(s.gateway, options.ClusterID), NowMS: n.local.Clock.Now, Alarms: s.alarms, Logger: n.logger,
+	}
+	s.loops = append(s.loops, namedLoop{"event consumer monitor", monitor.Run})
+	s.collectors = append(s.collectors, monitor)
+}

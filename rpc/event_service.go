@@ -1,6 +1,9 @@
 package rpc
 
 import (
+	"fmt"
+	"time"
+
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
@@ -9,23 +12,53 @@ import (
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
-// ConsumerStore is implemented by the node.
-type ConsumerStore interface{}
+// consumerKind starts the audit target of a named consumer.
+const consumerKind = "event-consumer"
 
+// eventRules are the rules of EventService. consumerService checks the owner of a consumer once it has read it.
 var eventRules = map[protoreflect.Name]rule{
-	"ReadEvents":          ruleFor(access.Read, notAudited, func(s *scope, r *v1.ReadEventsRequest) error { return s.events(r.Filter) }),
-	"CreateEventConsumer": clusterWide(access.Administer, notAudited, "cluster", unnamed),
-	"GetEventConsumer":    clusterWide(access.Administer, notAudited, "cluster", unnamed),
-	"ListEventConsumers":  clusterWide(access.Administer, notAudited, "cluster", unnamed),
-	"CommitEventConsumer": clusterWide(access.Administer, notAudited, "cluster", unnamed),
-	"ResetEventConsumer":  clusterWide(access.Administer, notAudited, "cluster", unnamed),
-	"DeleteEventConsumer": clusterWide(access.Administer, notAudited, "cluster", unnamed),
+	"ReadEvents": ruleFor(access.Read, notAudited, func(s *scope, r *v1.ReadEventsRequest) error { return s.events(r.Filter) }),
+	"CreateEventConsumer": ruleFor(access.Read, access.CategoryChange, func(s *scope, r *v1.CreateEventConsumerRequest) error {
+		f := r.Filter
+		s.detail = fmt.Sprintf("tenant=%s queue=%s job=%s %s", f.GetTenant(), f.GetQueue(), f.GetJobId(), describeStart(r.Start))
+		return s.object(access.Read, consumerKind, r.Name, named(f.GetTenant(), anyName), named(f.GetQueue(), anyName))
+	}),
+	"GetEventConsumer":    consumerRule(notAudited),
+	"ListEventConsumers":  {permission: access.Read},
+	"CommitEventConsumer": consumerRule(notAudited),
+	"ResetEventConsumer": detailed(consumerRule(access.CategoryChange),
+		func(r *v1.ResetEventConsumerRequest) string { return describeStart(r.Start) }),
+	"DeleteEventConsumer": consumerRule(access.CategoryChange),
+}
+
+func consumerRule(category access.Category) rule {
+	return ruleFor(access.Read, category, func(s *scope, r namedRequest) error {
+		return s.object(access.Read, consumerKind, r.GetName(), anyName, anyName)
+	})
+}
+
+func describeStart(start *v1.EventStart) string {
+	switch {
+	case start.GetOldest():
+		return "start=oldest"
+	case start.GetTime() != nil:
+		return "start=" + start.Time.AsTime().Format(time.RFC3339Nano)
+	}
+	return "start=now"
 }
 
 // eventMethods lists the methods of EventService.
 func (s *server) eventMethods(b Backend, opts Options) []*method {
-	events := &eventService{log: eventlog.NewReader(b, ""), shards: b, clock: b, stopping: opts.Stopping}
+	log, store := eventlog.NewReader(b, opts.ClusterID), opts.Consumers
+	events := &eventService{log: log, shards: b, clock: b, stopping: opts.Stopping}
+	consumers := &consumerService{store: store, log: log, clock: b, creating: make(chan struct{}, 1)}
 	return []*method{
 		unary(s, carillonv1connect.EventServiceReadEventsProcedure, maxOtherBytes, events.readEvents),
+		unary(s, carillonv1connect.EventServiceCreateEventConsumerProcedure, maxOtherBytes, withConsumerStore(store, consumers.create)),
+		unary(s, carillonv1connect.EventServiceGetEventConsumerProcedure, maxOtherBytes, withConsumerStore(store, consumers.get)),
+		unary(s, carillonv1connect.EventServiceListEventConsumersProcedure, maxOtherBytes, withConsumerStore(store, consumers.list)),
+		unary(s, carillonv1connect.EventServiceCommitEventConsumerProcedure, maxOtherBytes, withConsumerStore(store, consumers.commit)),
+		unary(s, carillonv1connect.EventServiceResetEventConsumerProcedure, maxOtherBytes, withConsumerStore(store, consumers.reset)),
+		unary(s, carillonv1connect.EventServiceDeleteEventConsumerProcedure, maxOtherBytes, withConsumerStore(store, consumers.delete)),
 	}
 }

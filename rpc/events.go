@@ -157,7 +157,7 @@ func eventOf(ev *eventlog.Event) *carillonv1.Event {
 		Tenant: ev.Tenant, JobId: ev.JobId, Queue: ev.Queue, RequestId: ev.RequestId, TraceId: ev.TraceId, Actor: ev.Actor,
 		Incarnation: ev.Incarnation, JobVersion: ev.JobVersion, ScheduledTime: optionalTime(ev.NominalMs),
 		Attempt: ev.Attempt, Fencing: ev.Fencing, Worker: ev.Worker,
-		SkippedUntil: optionalTime(ev.ToMs), SkippedCount: ev.Count, Subject: ev.Subject,
+		SkippedUntil: optionalTime(ev.ToMs), SkippedCount: ev.Count, Reason: ev.Reason, Subject: ev.Subject,
 	}
 	if ev.Kind != storagev1.ExecutionKind_EXECUTION_KIND_UNSPECIFIED {
 		out.ExecutionId = fsm.Identity{

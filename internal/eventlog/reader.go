@@ -94,18 +94,37 @@ func (r *Reader) Seek(ctx context.Context, start Start) (Cursor, error) {
 	return c, nil
 }
 
-// Check returns ErrOtherHistory or ErrTrimmed if this node knows that c can never be read from.
-func (r *Reader) Check(ctx context.Context, c Cursor) error {
+// Resolve returns the cursors of stored checkpoints. An empty checkpoint stands for the oldest event, and a malformed one gives a
+// cursor that has expired. Errors: *ShardError.
+func (r *Reader) Resolve(ctx context.Context, checkpoints []string) (cursors []Cursor, err error) {
+	var oldest Cursor
+	if slices.Contains(checkpoints, "") {
+		if oldest, err = r.Seek(ctx, Start{Oldest: true}); err != nil {
+			return nil, err
+		}
+	}
+	for _, text := range checkpoints {
+		c := oldest
+		if text != "" {
+			c, _ = ParseCursor(text) // the zero Cursor belongs to no cluster
+		}
+		cursors = append(cursors, c)
+	}
+	return cursors, nil
+}
+
+// IsForeign reports whether this node knows that c is from another cluster or history.
+func (r *Reader) IsForeign(ctx context.Context, c Cursor) bool {
 	if !r.owns(c) {
-		return ErrOtherHistory
+		return true
 	}
 	heads, _ := r.watch.current(ctx)
 	for i, h := range heads {
-		if err := h.check(c.positions[i]); err != nil {
-			return err
+		if errors.Is(h.check(c.positions[i]), ErrOtherHistory) {
+			return true
 		}
 	}
-	return nil
+	return false
 }
 
 func (r *Reader) owns(c Cursor) bool {

@@ -11,10 +11,15 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// Housekeeper removes rows and events whose retention has ended from the shards that this node leads.
+// Housekeeper removes rows and events whose retention has ended from the shards that this node leads. It leaves shards in
+// quarantine alone, and never waits for the consumers of events.
 type Housekeeper struct {
 	Local  *hosted.Shards
 	Logger *slog.Logger
+	// EventsMaxAge is how long events are kept. EventsMaxBytes limits the total size of the event logs of the shards that this node
+	// leads. Both must be positive.
+	EventsMaxAge   time.Duration
+	EventsMaxBytes uint64
 }
 
 const (
@@ -24,10 +29,6 @@ const (
 	// small so that due jobs are not delayed.
 	housekeepStep  = 500
 	housekeepSteps = 20
-	// eventsMaxAge is how long events are kept. eventsMaxBytes limits the total size of the event logs of the shards that this node
-	// leads.
-	eventsMaxAge   = 24 * time.Hour
-	eventsMaxBytes = 1 << 30
 )
 
 // Run calls RemoveExpired periodically until ctx ends.
@@ -64,7 +65,7 @@ func (hk *Housekeeper) RemoveExpired(ctx context.Context) error {
 	return nil
 }
 
-// trimEvents enforces eventsMaxBytes. If the event logs together exceed it, each log that is larger than an equal share is
+// trimEvents enforces EventsMaxBytes. If the event logs together exceed it, each log that is larger than an equal share is
 // trimmed to that share.
 func (hk *Housekeeper) trimEvents(ctx context.Context, shards []uint32) error {
 	sizes := make([]uint64, len(shards))
@@ -78,10 +79,10 @@ func (hk *Housekeeper) trimEvents(ctx context.Context, shards []uint32) error {
 		sizes[i] = size
 		total += size
 	}
-	if total <= eventsMaxBytes {
+	if total <= hk.EventsMaxBytes {
 		return nil
 	}
-	share := uint64(eventsMaxBytes) / uint64(len(shards))
+	share := hk.EventsMaxBytes / uint64(len(shards))
 	for i, shard := range shards {
 		if sizes[i] <= share {
 			continue
@@ -90,6 +91,9 @@ func (hk *Housekeeper) trimEvents(ctx context.Context, shards []uint32) error {
 		meta := fsm.ReadMeta(r)
 		if err := r.Err(); err != nil {
 			return err
+		}
+		if meta.Quarantine != nil {
+			continue
 		}
 		below := trimBelow(meta, sizes[i], share)
 		_, err := hk.Local.Host.Do(ctx, shard, &storagev1.Command{Housekeep: &storagev1.Housekeep{Limit: 1, TrimEventsBelow: below}})
@@ -109,7 +113,7 @@ func trimBelow(meta *storagev1.Meta, size, share uint64) uint64 {
 // housekeepShard removes a shard's expired rows in at most housekeepSteps entries, and reports whether more remain.
 func (hk *Housekeeper) housekeepShard(ctx context.Context, shard uint32) (due bool, err error) {
 	err = hk.Local.Snapshot(shard, func(r fsm.Reader) error {
-		due = fsm.HousekeepDue(r, hk.Local.Clock.Now(), eventsMaxAge.Milliseconds())
+		due = fsm.ReadMeta(r).Quarantine == nil && fsm.HousekeepDue(r, hk.Local.Clock.Now(), hk.EventsMaxAge.Milliseconds())
 		return nil
 	})
 	if err != nil {
@@ -117,7 +121,7 @@ func (hk *Housekeeper) housekeepShard(ctx context.Context, shard uint32) (due bo
 	}
 	for step := 0; due && step < housekeepSteps && ctx.Err() == nil; step++ {
 		res, err := hk.Local.Host.Do(ctx, shard, &storagev1.Command{Housekeep: &storagev1.Housekeep{
-			Limit: housekeepStep, EventsMaxAgeMs: eventsMaxAge.Milliseconds(),
+			Limit: housekeepStep, EventsMaxAgeMs: hk.EventsMaxAge.Milliseconds(),
 		}})
 		if err != nil {
 			hk.Logger.Debug("could not remove expired rows; will retry", "shard", shard, "error", err)

@@ -11,7 +11,6 @@ import (
 )
 
 func (p *program) relayCommand() *cli.Command {
-	const breaker = "breaker:"
 	return &cli.Command{
 		Name: "relay", Usage: "Deliver a queue's executions to a URL as webhooks",
 		Description: "Posts each execution's payload to the URL, signed with the secret. A 2xx status means success, and the\n" +
@@ -20,20 +19,7 @@ func (p *program) relayCommand() *cli.Command {
 			"permanently, but a run of 403, 404 or 405 opens the circuit breaker.\n\n" +
 			"The first SIGINT or SIGTERM lets requests finish within --grace, and the second aborts them. See\n" +
 			"docs/guides/workers.md.",
-		Flags: append([]cli.Flag{
-			&cli.StringFlag{Name: "url", Usage: "`URL` to post to, https:// or http://"},
-			&cli.StringSliceFlag{
-				Name: "secret-file", Usage: "`FILE` with the secret that signs requests; repeatable, for secret rotation", DefaultText: "not signed",
-			},
-			&cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "Timeout for each HTTP request, as a `DURATION`"},
-			&cli.BoolFlag{Name: "allow-private", Usage: "Allow requests to non-public addresses, such as 127.0.0.1"},
-			&cli.IntFlag{Name: "max-redirects", Usage: "Follow at most `N` redirects (only 307 and 308)"},
-			&cli.DurationFlag{Name: "max-retry-after", Value: time.Hour, Usage: "Maximum `DURATION` to honour in a Retry-After header"},
-			&cli.IntFlag{Name: "breaker-failures", Category: breaker, Value: 5, Usage: "Open the circuit breaker after `N` consecutive failures of the host"},
-			&cli.DurationFlag{
-				Name: "breaker-pause", Category: breaker, Value: 10 * time.Second, Usage: "`DURATION` that the circuit breaker stays open before one execution probes the host",
-			},
-		}, workerFlags(10)...),
+		Flags: append(relayFlags(), workerFlags(10)...),
 		Action: func(c *cli.Context) error {
 			if err := checkArguments(c, ""); err != nil {
 				return err
@@ -52,6 +38,25 @@ func (p *program) relayCommand() *cli.Command {
 			}
 			defer r.Close()
 			return p.runWorker(c, server, client.WorkerConfig{Logger: logger, Gate: r.Gate}, r.Handle, r.Collectors()...)
+		},
+	}
+}
+
+// relayFlags returns the flags that newRelay reads.
+func relayFlags() []cli.Flag {
+	const breaker = "breaker:"
+	return []cli.Flag{
+		&cli.StringFlag{Name: "url", Usage: "`URL` to post to, https:// or http://"},
+		&cli.StringSliceFlag{
+			Name: "secret-file", Usage: "`FILE` with the secret that signs requests; repeatable, for secret rotation", DefaultText: "not signed",
+		},
+		&cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "Timeout for each HTTP request, as a `DURATION`"},
+		&cli.BoolFlag{Name: "allow-private", Usage: "Allow requests to non-public addresses, such as 127.0.0.1"},
+		&cli.IntFlag{Name: "max-redirects", Usage: "Follow at most `N` redirects (only 307 and 308)"},
+		&cli.DurationFlag{Name: "max-retry-after", Value: time.Hour, Usage: "Maximum `DURATION` to honour in a Retry-After header"},
+		&cli.IntFlag{Name: "breaker-failures", Category: breaker, Value: 5, Usage: "Open the circuit breaker after `N` consecutive failures of the host"},
+		&cli.DurationFlag{
+			Name: "breaker-pause", Category: breaker, Value: 10 * time.Second, Usage: "`DURATION` that the circuit breaker stays open before one execution probes the host",
 		},
 	}
 }

@@ -8,6 +8,9 @@
 //
 //	w := client.NewWorker(c, client.WorkerConfig{Queues: []string{"hooks"}, Gate: r.Gate}, r.Handle)
 //
+// A Relay can instead post batches of events, as "carillon events relay" does. Pass
+// [Relay.EventHandler] to a [client.Consumer].
+//
 // A Relay is safe for concurrent use and starts no goroutines of its own.
 package relay
 
@@ -74,7 +77,7 @@ func (c *Config) validate() error {
 	return nil
 }
 
-// Relay posts executions to one URL. Create one with [New].
+// Relay posts executions or events to one URL. Create one with [New].
 type Relay struct {
 	config   Config
 	url      *url.URL
@@ -152,9 +155,9 @@ func (r *Relay) Handle(ctx context.Context, e *client.Execution) ([]byte, error)
 		return nil, client.Release(err)
 	}
 	began := time.Now()
-	limited, cancel := context.WithTimeoutCause(ctx, r.config.Timeout, fmt.Errorf("timeout after %s: no complete response", r.config.Timeout))
-	defer cancel()
-	a := r.post(limited, e)
+	header := http.Header{}
+	setHeaders(header, e)
+	a := r.post(ctx, e.ID, header, e.Payload)
 	verdict := r.judge(ctx, a)
 	if verdict == nil {
 		r.failedProbes.Store(0)
@@ -198,16 +201,18 @@ func (r *Relay) afterProbe(e *client.Execution, a response) time.Duration {
 	return max(time.Duration(pauses)*r.config.Pause, a.retryAfter)
 }
 
-// post sends the request and reads the response.
-func (r *Relay) post(ctx context.Context, e *client.Execution) response {
+// post sends body with the given headers, signed as the message id, and reads the response.
+func (r *Relay) post(ctx context.Context, id string, header http.Header, body []byte) response {
+	ctx, cancel := context.WithTimeoutCause(ctx, r.config.Timeout, fmt.Errorf("timeout after %s: no complete response", r.config.Timeout))
+	defer cancel()
 	var sent atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }})
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, r.url.String(), bytes.NewReader(e.Payload))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, r.url.String(), bytes.NewReader(body))
 	if err != nil {
 		return response{err: fmt.Errorf("make request: %w", err)}
 	}
-	setHeaders(req.Header, e)
-	sign(req.Header, r.config.Secrets, e.ID, time.Now(), e.Payload)
+	req.Header = header
+	sign(req.Header, r.config.Secrets, id, time.Now(), body)
 	res, err := r.http.Do(req)
 	if err != nil {
 		return response{err: because(ctx, err), sent: sent.Load()}

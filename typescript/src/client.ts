@@ -4,12 +4,17 @@ import { AccessService } from "./gen/carillon/v1/access_service_pb.js";
 import { ActivityService } from "./gen/carillon/v1/activity_service_pb.js";
 import { AuditService } from "./gen/carillon/v1/audit_service_pb.js";
 import { BacklogService } from "./gen/carillon/v1/backlog_service_pb.js";
+import { BackupService } from "./gen/carillon/v1/backup_service_pb.js";
 import { ClusterService } from "./gen/carillon/v1/cluster_service_pb.js";
+import { EventService } from "./gen/carillon/v1/event_service_pb.js";
 import type { Execution } from "./gen/carillon/v1/execution_pb.js";
 import { ExecutionService } from "./gen/carillon/v1/execution_service_pb.js";
 import { JobService } from "./gen/carillon/v1/job_service_pb.js";
 import { PauseService } from "./gen/carillon/v1/pause_service_pb.js";
 import { QueueService } from "./gen/carillon/v1/queue_service_pb.js";
+import { ReconcileService } from "./gen/carillon/v1/reconcile_service_pb.js";
+import { RepairService } from "./gen/carillon/v1/repair_service_pb.js";
+import { RestoreService } from "./gen/carillon/v1/restore_service_pb.js";
 import { ScheduleService } from "./gen/carillon/v1/schedule_service_pb.js";
 import { TenantService } from "./gen/carillon/v1/tenant_service_pb.js";
 import { WorkerService } from "./gen/carillon/v1/worker_service_pb.js";
@@ -45,6 +50,11 @@ export class Carillon {
   readonly audit: Client<typeof AuditService>;
   readonly backlog: Client<typeof BacklogService>;
   readonly activity: Client<typeof ActivityService>;
+  readonly events: Client<typeof EventService>;
+  readonly backups: Client<typeof BackupService>;
+  readonly restores: Client<typeof RestoreService>;
+  readonly reconciler: Client<typeof ReconcileService>;
+  readonly repairs: Client<typeof RepairService>;
   readonly #close: () => void;
 
   /** Takes a transport per node, and what closes them. See `connect` of `/node` and `/web`. */
@@ -62,6 +72,11 @@ export class Carillon {
     this.audit = createClient(AuditService, transport);
     this.backlog = createClient(BacklogService, transport);
     this.activity = createClient(ActivityService, transport);
+    this.events = createClient(EventService, transport);
+    this.backups = createClient(BackupService, transport);
+    this.restores = createClient(RestoreService, transport);
+    this.reconciler = createClient(ReconcileService, transport);
+    this.repairs = createClient(RepairService, transport);
     this.#close = () => {
       transport.drop();
       close();

@@ -1,6 +1,7 @@
 /** What the client is on every platform; `connect` is in `/node` and in `/web`, the API's messages are in `/v1`. */
 export type { Token, TokenOptions } from "./auth.js";
 export { Carillon, type ConnectOptions } from "./client.js";
+export { Consumer, type ConsumerConfig, type EventHandler } from "./consumer.js";
 export { CarillonError, Code, PermissionDeniedError, UnauthenticatedError, type Violation } from "./errors.js";
 export { Execution, Interrupted, NonRetryable, Release, RetryAfter, Snooze, TimedOut } from "./execution.js";
 export { after, at, cron, every } from "./schedule.js";

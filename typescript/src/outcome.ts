@@ -73,7 +73,7 @@ function item(e: Execution, outcome: MessageInitShape<typeof CompleteItemSchema>
 }
 
 /** The error and its causes. */
-function causes(error: unknown): unknown[] {
+export function causes(error: unknown): unknown[] {
   const all: unknown[] = [];
   for (let e = error; e !== undefined && !all.includes(e); e = e instanceof Error ? e.cause : undefined) {
     all.push(e);

@@ -31,11 +31,15 @@ const lastTryMarginMs = 500;
 /** Tries of calls that wait for work to be done. */
 const longTriesMs: Record<string, number> = {
   AdvanceClock: 25_000,
+  ApplyRepair: 900_000,
   BackfillJob: 120_000,
   CancelExecutions: 120_000,
   DeleteJobs: 120_000,
   DeleteTenant: 120_000,
+  PlanRepair: 900_000,
   PurgeDeadLetters: 120_000,
+  Reconcile: 120_000,
+  ReleaseQuarantine: 120_000,
   RequeueDeadLetters: 120_000,
   VerifyCluster: 900_000,
   WaitJob: 40_000,
@@ -55,6 +59,8 @@ const repeatable = new Set([
   "CancelBackfill", "CancelExecution", "Complete", "CompleteExecution", "CreateQueue", "CreateTenant", "DeleteTenant",
   "DrainNode", "Heartbeat", "HeartbeatExecution", "RemoveNode", "ReplaceStore", "TransferLeader", "UndrainNode",
   "VerifyCluster", "PutBinding", "SetAuthMode", "WhoAmI", "WaitJob",
+  "ReadEvents", "CreateEventConsumer", "CommitEventConsumer", "ResetEventConsumer",
+  "ExportShard", "ExportControlRecords", "RecordBackup", "ReleaseQuarantine", "Reconcile", "PlanRepair",
 ]);
 
 /** A transport over those of several nodes: it gives calls an identity, repeats them and throws {@link CarillonError}. */

@@ -228,6 +228,11 @@ func (s *server) exitCode() int {
 	select {
 	case <-s.done:
 	case <-time.After(30 * time.Second):
+		_ = s.cmd.Process.Signal(syscall.SIGQUIT) // puts its goroutines in the log
+		select {
+		case <-s.done:
+		case <-time.After(5 * time.Second):
+		}
 		s.kill()
 		s.t.Fatalf("server did not stop within 30 s\n%s", s.log)
 	}

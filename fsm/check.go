@@ -74,6 +74,14 @@ const (
 	// RulePoisoned requires that an execution that reached its limit of consecutive
 	// lost leases is a dead letter.
 	RulePoisoned = "poisoned"
+	// RuleSlot requires that every job is in the shard that owns its slot. [CheckSlots]
+	// checks this.
+	RuleSlot = "slot"
+	// RuleSettings requires that a shard's settings match the control plane's, and
+	// RulePermits that the shards' permits sum to no more than their limit. They span
+	// shards, so the node checks them.
+	RuleSettings = "settings"
+	RulePermits  = "permits"
 )
 
 // Violation is an inconsistency that Check found.
@@ -89,19 +97,21 @@ type Violation struct {
 
 func (v Violation) String() string { return fmt.Sprintf("%s: %s (row %q)", v.Rule, v.Detail, v.Key) }
 
-// maxCheckIdentities is how many executions Check compares at once, 8 bytes each; of more it reads the rows several times.
-const maxCheckIdentities = 1 << 20
-
 // Check verifies a shard's invariants and reports each violation as it finds it. r can
-// be any consistent Reader; the caller checks it for I/O errors afterwards. Check
-// reads every row about twice, plus lookups. It keeps in memory:
+// be any consistent Reader that allows reads during a scan; the caller checks it for I/O
+// errors afterwards.
+//
+// Check reads each row once or twice, plus lookups, and a few more times if it must name
+// the executions behind a violation. It makes two more passes for every four million
+// ready, leased or retrying executions that are not those of one-shot jobs. It keeps in
+// memory:
 //   - the settings and stop markers, as a Machine does, and the release tasks;
 //   - 24 bytes per lease-end timer;
 //   - 8 bytes per replaced payload and purged one-shot job that awaits housekeeping;
 //   - the names of marked jobs that await housekeeping, of jobs whose held executions
 //     a task is releasing, of jobs with an overlap policy and live executions, and of
 //     removed jobs that left a payload;
-//   - at most 8 MiB of execution identities and 9 MiB of jobs with live executions.
+//   - at most 32 MiB of identity hashes, and a page of keys for each hour of history.
 func Check(r Reader, report func(Violation)) {
 	defer func() {
 		switch p := recover().(type) {
@@ -112,7 +122,7 @@ func Check(r Reader, report func(Violation)) {
 			panic(p)
 		}
 	}()
-	newChecker(r, report).run()
+	newChecker(r, report).run(maxCheckIdentities)
 }
 
 // checker is one Check.
@@ -146,11 +156,9 @@ type checker struct {
 	// orphanBlobs are payloads whose job is not there, one for each.
 	orphanBlobs map[jobName][]byte
 
-	// seen counts executions; ids are the hashes of their identities up to maxIDs.
-	seen, maxIDs int
-	ids          []uint64
-	// owners are the jobs that have live executions.
-	owners owners
+	screen screen
+	// endedBuckets are the key prefixes of the buckets of ended executions.
+	endedBuckets [][]byte
 
 	lastKey []byte
 	lastJob *storagev1.Job
@@ -170,17 +178,18 @@ func newChecker(r Reader, report func(Violation)) *checker {
 			rules: map[string]*storagev1.PauseRule{},
 		},
 		swept: map[jobName]bool{}, resuming: map[jobName]bool{}, replaced: map[uint64]struct{}{},
-		purged: map[uint64]struct{}{}, buckets: map[string]bool{}, orphanBlobs: map[jobName][]byte{}, blocking: map[jobName]int{}, maxIDs: maxCheckIdentities,
+		purged: map[uint64]struct{}{}, buckets: map[string]bool{}, orphanBlobs: map[jobName][]byte{}, blocking: map[jobName]int{},
 	}
 }
 
 // run checks each kind of row in turn, starting with those that other checks depend
-// on.
-func (c *checker) run() {
+// on. It keeps at most maxHashes identity hashes.
+func (c *checker) run(maxHashes int) {
 	if value, ok := c.r.Get(MetaKey()); ok && c.meta.UnmarshalVT(value) != nil {
 		c.fail(RuleRow, MetaKey(), "the row cannot be decoded")
 		return
 	}
+	c.screen = newScreen(c.meta.Jobs, maxHashes)
 	for _, kind := range []struct {
 		kind  byte
 		check func(key, value []byte)
@@ -197,9 +206,7 @@ func (c *checker) run() {
 	}
 	c.checkOrphanBlobs()
 	c.events()
-	c.owners.end()
-	c.identities()
-	c.orphans()
+	c.jobsAndIdentities()
 	c.unknownKinds()
 	c.checkUsage()
 	c.counters()

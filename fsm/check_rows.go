@@ -270,11 +270,9 @@ func (c *checker) waitingRow(key, value []byte, t *timerKey) {
 		return
 	}
 	c.counted.Waiting++
-	c.note(e)
-	j := c.job(e.Tenant, e.JobId)
-	if j == nil || !isOneShot(j) || j.State != storagev1.JobState_JOB_STATE_ACTIVE || j.Incarnation != e.Incarnation ||
-		j.Schedule.GetAtMs() != t.atMS || j.Template != nil || !e.OneShot {
-		c.fail(RuleTimer, key, "the timer does not match an active one-shot job")
+	c.note(key, e)
+	if id := IdentityOf(e); !e.OneShot {
+		c.screen.mark(identityHash(&id))
 	}
 	c.payloadOf(key, e)
 }
@@ -288,7 +286,7 @@ func (c *checker) retryRow(key, value []byte, t *timerKey) {
 	if !ok || !bytes.Equal(at, appendTime(nil, t.atMS)) {
 		c.fail(RuleTimer, key, "the timer does not match a retrying execution")
 	}
-	c.note(e)
+	c.note(key, e)
 	c.live(key, e)
 }
 
@@ -315,7 +313,7 @@ func (c *checker) readyRow(key, value []byte) {
 	if !bytes.Equal(key, ReadyKey(e)) {
 		c.fail(RuleRow, key, "the row's key does not match execution %s", ExecutionID(e))
 	}
-	c.note(e)
+	c.note(key, e)
 	c.live(key, e)
 	c.startDeadline(key, e)
 }
@@ -333,7 +331,7 @@ func (c *checker) leasedRow() func(key, value []byte) {
 			c.fail(RuleRow, key, "the row's key does not match fencing number %d", e.Fencing)
 		}
 		c.numbers(key, 0, e.Fencing)
-		c.note(e)
+		c.note(key, e)
 		c.live(key, e)
 		if !sorted {
 			sort.Slice(c.leases, func(i, k int) bool { return c.leases[i].first < c.leases[k].first })
@@ -362,7 +360,7 @@ func (c *checker) heldRow(key, value []byte) {
 	if e == nil {
 		return
 	}
-	c.note(e)
+	c.note(key, e)
 	c.live(key, e)
 	c.startDeadline(key, e)
 	j := c.job(e.Tenant, e.JobId)
@@ -398,7 +396,7 @@ func (c *checker) deadRow(key, value []byte) {
 	if e == nil {
 		return
 	}
-	c.note(e)
+	c.note(key, e)
 	c.numbers(key, e.Incarnation, 0)
 	c.requireExpiry(key, e.ExpiresMs, expireDead)
 	c.payloadOf(key, e)
@@ -409,6 +407,9 @@ func (c *checker) endedRow(key, value []byte) {
 	if !ok {
 		c.fail(RuleRow, key, "the row cannot be decoded")
 		return
+	}
+	if n := len(c.endedBuckets); n == 0 || !bytes.HasPrefix(key, c.endedBuckets[n-1]) {
+		c.endedBuckets = append(c.endedBuckets, bytes.Clone(key[:1+4]))
 	}
 	c.numbers(key, ref.id.Incarnation, ref.fencing)
 	switch ref.char {
@@ -423,7 +424,7 @@ func (c *checker) endedRow(key, value []byte) {
 		}
 	default:
 		if e := c.decode(key, value, &ref.id, storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED); e != nil {
-			c.note(e)
+			c.note(key, e)
 		}
 	}
 }
@@ -467,8 +468,9 @@ func (c *checker) decode(key, value []byte, id *Identity, state storagev1.Execut
 // live makes the checks common to ready, leased, retrying and held executions.
 func (c *checker) live(key []byte, e *storagev1.Execution) {
 	c.numbers(key, e.Incarnation, 0)
-	id := IdentityOf(e)
-	c.needJob(key, &id)
+	if !c.isSummed(key, e) {
+		c.checkJobOf(key, e)
+	}
 	if e.Blocks {
 		c.blocks(key, e)
 	}

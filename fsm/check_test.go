@@ -437,10 +437,9 @@ func TestCheckInParts(t *testing.T) {
 			whole, parts := map[string]int{}, map[string]int{}
 			Check(s, func(v Violation) { whole[v.String()]++ })
 			c := newChecker(s, func(v Violation) { parts[v.String()]++ })
-			c.maxIDs = 7
-			c.run()
-			if c.seen <= c.maxIDs {
-				t.Fatalf("seed %d: %d executions are one part", seed+1, c.seen)
+			c.run(2)
+			if c.screen.seen <= c.screen.limit {
+				t.Fatalf("seed %d: %d executions are one part", seed+1, c.screen.seen)
 			}
 			if got, want := fmt.Sprint(parts), fmt.Sprint(whole); got != want {
 				t.Errorf("seed %d: in parts\n%s\nat once\n%s", seed+1, got, want)

@@ -48,7 +48,8 @@ const (
 )
 
 // allowedCallers has a request for every call, and the callers that it must not be denied to. The requests are about tenant
-// acme, and leave the cluster usable. DEAD stands for the id of a dead letter, and LEASE for the token of its last lease.
+// acme, and leave the cluster usable. DEAD stands for the id of a dead letter, LEASE for the token of its last lease, and
+// CURSOR for a position in the event stream.
 var allowedCallers = map[protoreflect.Name][2]string{
 	"CreateJob":       {`{"job":` + acmeSpec + `}`, asProducer},
 	"BatchCreateJobs": {`{"items":[{"job":` + acmeSpec + `}]}`, asProducer},
@@ -125,6 +126,25 @@ var allowedCallers = map[protoreflect.Name][2]string{
 	"ListBindings":     {`{}`, asAdmin},
 	"DeleteBinding":    {`{"name":"b"}`, asAdmin},
 	"ListAuditRecords": {`{}`, asAdmin},
+
+	// The consumer "mine" belongs to the viewer. Only its owner and the cluster's operators may change it.
+	"ReadEvents":          {`{"filter":{"tenant":"acme"},"start":{"oldest":true}}`, asViewer},
+	"CreateEventConsumer": {`{"name":"new","filter":{"tenant":"acme"}}`, asViewer},
+	"GetEventConsumer":    {`{"name":"mine"}`, asOperator + " viewer"},
+	"ListEventConsumers":  {`{}`, asViewer + andStranger},
+	"CommitEventConsumer": {`{"name":"mine","cursor":"CURSOR","expectedVersion":999}`, asOperator + " viewer"},
+	"ResetEventConsumer":  {`{"name":"mine"}`, asOperator + " viewer"},
+	"DeleteEventConsumer": {`{"name":"none"}`, asViewer + andStranger},
+
+	"GetBackupLayout":      {`{}`, asAdmin},
+	"ExportShard":          {`{"shard":1}`, asAdmin},
+	"ExportControlRecords": {`{}`, asAdmin},
+	"RecordBackup":         {`{"time":"2026-01-01T00:00:00Z"}`, asAdmin},
+	"GetQuarantine":        {`{}`, asOperator},
+	"ReleaseQuarantine":    {`{"oldClusterStopped":true}`, asAdmin},
+	"Reconcile":            {`{"tenant":"acme","from":"2026-01-01T00:00:00Z"}`, asViewer},
+	"PlanRepair":           {`{}`, asOperator},
+	"ApplyRepair":          {`{"shard":1}`, asAdmin},
 }
 
 // restRequest translates a request message in JSON into a REST request and its body.
@@ -145,7 +165,7 @@ func restRequest(t *testing.T, m protoreflect.MethodDescriptor, message string) 
 		case name == bodyField:
 			body = string(value)
 		case bodyField != "*":
-			query.Set(name, text)
+			setQuery(query, name, value)
 		}
 	}
 	if bodyField == "*" {
@@ -153,6 +173,17 @@ func restRequest(t *testing.T, m protoreflect.MethodDescriptor, message string) 
 		body = string(rest)
 	}
 	return verb + " " + path + "?" + query.Encode(), body
+}
+
+// setQuery adds a field to a query, with one parameter for each field of a nested message.
+func setQuery(query url.Values, name string, value json.RawMessage) {
+	var nested map[string]json.RawMessage
+	if json.Unmarshal(value, &nested) != nil {
+		query.Set(name, strings.Trim(string(value), `"`))
+	}
+	for field, value := range nested {
+		setQuery(query, name+"."+field, value)
+	}
 }
 
 // errorCode returns the code of a failed call or of its first item, or "ok".
@@ -182,6 +213,8 @@ func TestEveryCallAsEveryCaller(t *testing.T) {
 	f.must("root", "PUT /v1/jobs/hourly", strings.Replace(acmeSpec, "{", `{"payload":"`+plantedMarker+`",`, 1), nil)
 	f.must("root", "POST /v1/pauses", `{"id":"rule","tenant":"acme","label":["x"]}`, nil)
 	f.must("root", "POST /v1/tenants", `{"name":"acme"}`, nil)
+	var mine struct{ Consumer struct{ Cursor string } }
+	f.must("viewer", "POST /v1/event-consumers", `{"name":"mine","filter":{"tenant":"acme"}}`, &mine)
 	var cluster struct{ Shards []struct{ Leader string } }
 	f.must("root", "GET /v1/cluster", "", &cluster)
 	leader := f.node(cluster.Shards[0].Leader)
@@ -193,7 +226,7 @@ func TestEveryCallAsEveryCaller(t *testing.T) {
 			t.Errorf("%s is not in the table", m.Name())
 			continue
 		}
-		message := strings.NewReplacer("DEAD", dead, "LEASE", lease).Replace(row[0])
+		message := strings.NewReplacer("DEAD", dead, "LEASE", lease, "CURSOR", mine.Consumer.Cursor).Replace(row[0])
 		rest, restBody := restRequest(t, m, message)
 		for caller := range f.tokens {
 			want := "permission_denied"
@@ -243,6 +276,10 @@ func TestSecretsReachNoLogMetricEventAuditRecordOrFile(t *testing.T) {
 	places := map[string]string{"the audit log": f.must("root", "GET /v1/audit?page_size=1000", "", nil)}
 	if !strings.Contains(places["the audit log"], "AUDIT_CATEGORY_PAYLOAD_READ") {
 		t.Errorf("no payload read was audited: %s", places["the audit log"])
+	}
+	places["the events"] = f.must("root", "GET /v1/events?start.oldest=true&page_size=1000", "", nil)
+	if !strings.Contains(places["the events"], "EVENT_TYPE_SUCCEEDED") {
+		t.Errorf("the events lack the execution: %s", places["the events"])
 	}
 	for _, s := range f.nodes {
 		_, places["the metrics of "+s.addr] = f.send(s, "root", "GET /metrics", "")

@@ -39,6 +39,12 @@ var commands = map[protoreflect.Name]string{
 	"ListAuditRecords": "audit list",
 	"RetryExecution":   "executions retry", "CancelExecutions": "executions cancel", "DeleteJobs": "jobs delete",
 	"WaitJob": "jobs wait", "ListWorkers": "workers list", "ListUpcomingRuns": "jobs upcoming", "ListFailures": "executions failures",
+	"ReadEvents": "events list", "CreateEventConsumer": "events consumers create", "GetEventConsumer": "events consumers get",
+	"ListEventConsumers": "events consumers list", "CommitEventConsumer": "events tail", "ResetEventConsumer": "events consumers reset",
+	"DeleteEventConsumer": "events consumers delete",
+	"GetBackupLayout":     "backup create", "ExportShard": "backup create", "ExportControlRecords": "backup create", "RecordBackup": "backup create",
+	"GetQuarantine": "backup status", "ReleaseQuarantine": "backup release",
+	"Reconcile": "reconcile", "PlanRepair": "cluster repair", "ApplyRepair": "cluster repair",
 }
 
 // workerCalls are the calls that client.Worker makes. They have no command and no client method of their own.

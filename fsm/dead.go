@@ -3,6 +3,7 @@ package fsm
 import (
 	"bytes"
 	"cmp"
+	"slices"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -116,6 +117,7 @@ func noDeadLetter(id *Identity) *Refusal { return refuse(NotFound, "no dead lett
 // the job may be live or is a dead letter.
 func (a *apply) purge(key []byte, e *storagev1.Execution, order *storagev1.DeadLetterOrder) Item {
 	a.dropDead(key, e)
+	a.notePurge(e)
 	a.emitOrder(storagev1.EventType_EVENT_TYPE_PURGED, e, order)
 	if e.OneShot {
 		id := IdentityOf(e)
@@ -228,6 +230,9 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) Item {
 	e.Blocks, e.Tracked = false, false
 	changed := q.change(e, j)
 	e.Restored = false
+	if !e.OneShot && slices.Contains(changed, "queue") {
+		q.notePurge(e) // the other queue may keep its history for a shorter time
+	}
 	if e.OneShot && j.Queue != e.Template.GetQueue() {
 		// The job's row must point to the execution's new stream.
 		setStream(j, e.Template)

@@ -200,6 +200,7 @@ func (a *apply) countFailure(tenant, jobID string, j *storagev1.Job) {
 	if j.PauseAfterFailures == 0 || j.Failures < j.PauseAfterFailures || isStopped(j) || ended(j) && len(j.QueuedMs) == 0 {
 		return
 	}
+	a.keepRedefinedTime(j)
 	j.Version++
 	j.UpdatedMs = a.meta.ClockMs
 	j.PauseReason = fmt.Sprintf("paused after %d failures in a row", j.Failures)

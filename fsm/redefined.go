@@ -28,10 +28,18 @@ func (u *update) noteRedefinition() {
 	if !u.hasJobFeatures() || isOneShot(j) {
 		return
 	}
-	j.RedefinedMs = RedefinedMS(j)
+	u.keepRedefinedTime(j)
 	if u.schedule != nil && !u.keepsPast() ||
 		u.has("queue") && t.Queue != j.Template.Queue || u.has("retention") && t.RetentionMs != j.Template.RetentionMs {
 		j.RedefinedMs = u.meta.ClockMs
+	}
+}
+
+// keepRedefinedTime must run before a recurring job's updated_ms changes, which would
+// otherwise be taken for the time of a redefinition.
+func (a *apply) keepRedefinedTime(j *storagev1.Job) {
+	if a.hasJobFeatures() {
+		j.RedefinedMs = RedefinedMS(j)
 	}
 }
 
@@ -60,10 +68,10 @@ func (a *apply) notePurge(e *storagev1.Execution) {
 }
 
 // PurgedToMS returns the latest scheduled time of a job whose dead letter may have been
-// purged, or 0.
+// purged, or 0. If j is nil, the result covers only the purges that jobs do not record.
 func PurgedToMS(meta *storagev1.Meta, j *storagev1.Job) int64 {
 	if meta.Level < JobFeaturesLevel && meta.DeadTotal > meta.Dead {
 		return meta.ClockMs
 	}
-	return max(meta.PurgedToMs, j.PurgedToMs)
+	return max(meta.PurgedToMs, j.GetPurgedToMs())
 }

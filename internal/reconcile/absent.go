@@ -13,14 +13,20 @@ const maxZoneShiftMS = 2 * 60 * 60 * 1000
 // evidence holds the times up to which a job's occurrence may lack an outcome although
 // nothing is wrong. A field is 0 if its reason does not apply.
 type evidence struct {
-	isDeleted                                           bool
+	isDeleted, isRemovedOneShot                         bool
 	expiredToMS, redefinedMS, purgedToMS, otherZoneToMS int64
 }
 
 func (c *jobCheck) gatherEvidence() evidence {
 	j, tenant := c.job, c.settings.ofTenant(c.row.Tenant).row
-	e := evidence{isDeleted: isDeleted(j) || tenant.GetDeleting() || tenant.GetDeleted()}
-	if !c.isOneShot || j.Triggered { // otherwise the job is removed together with its execution
+	isTenantDeleted := tenant.GetDeleting() || tenant.GetDeleted()
+	e := evidence{isDeleted: isDeleted(j) || isTenantDeleted}
+	if atMS := j.Schedule.GetAtMs(); c.isOneShot && isDeleted(j) && !isTenantDeleted && j.DeletedMs >= atMS {
+		// A one-shot job becomes a tombstone when its history expires or its dead letter is
+		// purged. A deletion alone leaves its execution in place.
+		e.isRemovedOneShot = true
+		e.expiredToMS, e.purgedToMS = fsm.RetainedFromMS(c.meta, c.query.MinRetentionMS)-1, atMS
+	} else if !c.isOneShot || j.Triggered { // otherwise the job is removed together with its execution
 		e.purgedToMS = fsm.PurgedToMS(c.meta, j)
 	}
 	if c.isOneShot {
@@ -42,7 +48,7 @@ func (c *jobCheck) gatherEvidence() evidence {
 // a reason.
 func (e *evidence) doubt(atMS int64) carillonv1.ReconcileUnknownReason {
 	switch {
-	case e.isDeleted:
+	case e.isDeleted && !e.isRemovedOneShot:
 		return unknownDeleted
 	case atMS <= e.expiredToMS:
 		return unknownRetention

@@ -120,7 +120,9 @@ type shardCheck struct {
 // so long ago that their rows are gone.
 func (s *shardCheck) noteRemovedJobs() {
 	q, removedToMS := &s.query, s.meta.ClockMs-fsm.DeletedJobKeptMS
-	if q.FromMS > removedToMS {
+	// A restore moves jobs between shards without their share of the counter.
+	hasAllJobs := s.meta.AcceptedTotal == s.meta.Jobs && fsm.LatestQuarantine(s.meta) == nil
+	if q.FromMS > removedToMS || hasAllJobs {
 		return
 	}
 	if q.Tenant != "" && q.JobID != "" {

@@ -101,7 +101,15 @@ func (c *jobCheck) isStuck(e fsm.StoredOutcome) bool {
 		return c.isOverdue(e.DueMS)
 	}
 	// A deleted job's remaining executions are cancelled when they are next touched.
-	return !c.evidence.isDeleted && c.isOverdue(max(e.DueMS, c.settings.unpausedSinceMS(c.row, e.Queue)))
+	return !c.evidence.isDeleted && c.isOverdue(max(e.DueMS, c.runnableSinceMS(e.Queue)))
+}
+
+// runnableSinceMS returns a time since which neither a pause nor a quarantine has stopped
+// the job's work in a queue. The end of a quarantine is not stored; the time up to which it
+// was released is by default the time of the release.
+func (c *jobCheck) runnableSinceMS(queue string) int64 {
+	released := c.meta.Released
+	return max(c.settings.unpausedSinceMS(c.row, queue), released.GetRestoredMs(), min(released.GetUntilMs(), c.query.NowMS))
 }
 
 func (c *jobCheck) isOverdue(dueMS int64) bool { return dueMS+c.query.StuckAfterMS < c.query.NowMS }
@@ -127,7 +135,7 @@ func (c *jobCheck) checkUndecided(times run) {
 		c.report.waiting(waitPaused, times.count)
 	case c.isCatchingUp():
 		c.report.waiting(waitCatchUp, times.count)
-	case times.firstMS > c.overdueToMS() || !c.isOverdue(c.settings.unpausedSinceMS(c.row, queue)):
+	case times.firstMS > c.overdueToMS() || !c.isOverdue(c.runnableSinceMS(queue)):
 		c.report.ok(times.count)
 	case times.firstMS <= c.evidence.otherZoneToMS:
 		c.report.unknown(unknownTimeZone, c.row.JobRef, times.count, times.lastMS)

@@ -49,6 +49,9 @@ func (p *program) reconcile(ctx context.Context, c *call) error {
 	}
 	total, limit, more := &carillonv1.ReconcileResponse{}, c.Int("limit"), false
 	for page, err := range c.client.Reconcile(ctx, req) {
+		if err != nil && total.From == nil {
+			return err
+		}
 		if err != nil {
 			return fmt.Errorf("reconcile stopped after %d occurrences, %d of them in gaps: %w", total.CheckedCount, gapCount(total), err)
 		}

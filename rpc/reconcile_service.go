@@ -21,7 +21,7 @@ import (
 const (
 	defaultStuckAfter = 5 * time.Minute
 	minStuckAfter     = time.Second
-	maxStuckAfter     = year
+	maxStuckAfter     = 365 * 24 * time.Hour
 	// maxReconcileWork and maxReconcileTime end a page of Reconcile. Work is counted in rows and cron occurrences.
 	maxReconcileWork = 50_000
 	maxReconcileTime = 2 * time.Second

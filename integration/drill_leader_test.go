@@ -71,7 +71,7 @@ func TestDrillLeaderKilledAfterItCommitted(t *testing.T) {
 			t.Errorf("%s is %v", id, e)
 		}
 	}
-	d.end()
+	d.endAndReconcile()
 }
 
 // insistOn completes at a node until it is answered.
@@ -89,7 +89,7 @@ func TestDrillLeaderIsFrozen(t *testing.T) {
 	for i, end := 0, time.Now().Add(drillLength(t, 0)); i < 1 || time.Now().Before(end); i++ {
 		d.freeze(i)
 	}
-	d.end()
+	d.endAndReconcile()
 }
 
 // freeze is one election while the leader is frozen.

@@ -110,5 +110,5 @@ func TestDrillClockIsStepped(t *testing.T) {
 			d.gap(fmt.Sprintf("clock of %s off by %v for %v", d.name(victim), by, time.Since(held).Round(time.Second)), time.Since(held)+failoverLimit)
 		}
 	}
-	d.end()
+	d.endAndReconcile()
 }

@@ -42,13 +42,14 @@ func TestDrillATenantFloodsTheWorkers(t *testing.T) {
 				n[p] = 2*stretch*w/sum + 20
 			}
 			n[9] = 2 * stretch
-			all := 0
+			all, began := 0, time.Now()
 			for p, jobs := range n {
 				f.nodes[0].pile("busy", p, jobs)
 				all += jobs
 			}
 			order := f.runAll("busy", all, places)
 			checkClasses(t, order[:stretch])
+			f.nodes[1].reconcile(began, all)
 		})
 	}
 }

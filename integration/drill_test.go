@@ -29,6 +29,8 @@ const failoverLimit = 4500 * time.Millisecond
 type drill struct {
 	*fleet
 	k *ticker
+	// began is a time before the first job was created.
+	began time.Time
 }
 
 // startDrill starts a cluster with so many shards and jobs that fall due all the time.
@@ -42,7 +44,8 @@ func startDrill(t *testing.T, shards, jobs int) *drill {
 func (f *fleet) drill(jobs int) *drill {
 	f.t.Helper()
 	f.nodes[0].awaitStatus(20*time.Second, "three voters everywhere", whole)
-	return &drill{fleet: f, k: f.tick(jobs)}
+	began := time.Now()
+	return &drill{fleet: f, k: f.tick(jobs), began: began}
 }
 
 // gap prints how late the latest of what was delivered since the last call was, and requires it to be within limit.

@@ -21,6 +21,7 @@ import (
 func TestW1DeadWorkersExecutionIsBackAfterItsLease(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, "", "--shards", "4")
+	began := time.Now()
 	s.create(&carillonv1.JobSpec{Id: "w1", Schedule: in(0), Lease: durationpb.New(2 * time.Second)})
 	first := s.claimOne("killed", "default")
 	second := s.claimOne("other", "default")
@@ -41,6 +42,7 @@ func TestW1DeadWorkersExecutionIsBackAfterItsLease(t *testing.T) {
 	if away < 2*time.Second {
 		t.Errorf("it was available again after %v; its lease is 2 s", away)
 	}
+	s.reconcile(began, 1)
 }
 
 // A worker is frozen beyond its lease, a second one claims, the first thaws and completes.

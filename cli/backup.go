@@ -21,12 +21,17 @@ var backupExamples = map[string]string{
 
 		# Back up to S3, encrypted.
 		carillon backup create --to s3://backups/carillon/2026-01-31 --encryption-key-file /etc/carillon/backup.key`,
+	"carillon backup verify": `# Check a backup's files and data.
+		carillon backup verify --from /backups/2026-01-31
+
+		# Check the files of an encrypted backup without its key.
+		carillon backup verify --from s3://backups/carillon/2026-01-31 --checksums-only`,
 }
 
 func (p *program) backupCommands() []*cli.Command {
 	return []*cli.Command{{
 		Name: "backup", Usage: "Back up a running cluster, and verify or restore backups",
-		Subcommands: slices.Concat([]*cli.Command{p.backupCreateCommand()}, p.restoreCommands(), p.quarantineCommands()),
+		Subcommands: slices.Concat([]*cli.Command{p.backupCreateCommand(), p.backupVerifyCommand()}, p.restoreCommands(), p.quarantineCommands()),
 	}}
 }
 

@@ -254,6 +254,12 @@ func shardRows(res *carillonv1.GetClusterResponse) [][]string {
 			fmt.Sprint(b.GetDead()),
 		})
 	}
+	if slices.ContainsFunc(res.GetShards(), func(s *carillonv1.Shard) bool { return s.GetLastVerified() != nil }) {
+		rows[0] = append(rows[0], "VERIFIED")
+		for i, s := range res.GetShards() {
+			rows[i+1] = append(rows[i+1], instant(s.GetLastVerified()))
+		}
+	}
 	return rows
 }
 

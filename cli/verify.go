@@ -6,22 +6,33 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// verifyAtOnce is the number of shards per request. Progress is printed after each request.
-const verifyAtOnce = 8
+const (
+	// verifyAtOnce is the number of shards per request. Progress is printed after each request.
+	verifyAtOnce = 8
+	// verifyTimeout is the default of --timeout. A cluster with a billion jobs takes hours.
+	verifyTimeout = 24 * time.Hour
+)
 
 func (p *program) verifyCommand() *cli.Command {
-	return p.longCommand(cli.Command{
+	command := p.clientCommand(cli.Command{
 		Name: "verify", Usage: "Check that each shard's replicas are identical and consistent",
 		Description: "All replicas of a shard check their state at the same log index, and the results are compared. Nothing is\n" +
 			"changed. The exit code is 1 if a problem is found or a shard could not be checked completely.",
 		Flags: []cli.Flag{&cli.UintSliceFlag{Name: "shard", Usage: "`SHARD` to verify; repeatable", DefaultText: "all"}},
 	}, p.verifyCluster)
+	for _, f := range command.Flags {
+		if timeout, ok := f.(*cli.DurationFlag); ok && timeout.Name == "timeout" {
+			timeout.Value = verifyTimeout
+		}
+	}
+	return command
 }
 
 func (p *program) verifyCluster(ctx context.Context, c *call) error {
@@ -116,10 +127,16 @@ func verifyRows(report *carillonv1.VerifyClusterResponse) [][]string {
 			rows = append(rows, []string{"", "", "", "", "", problem})
 		}
 		for _, r := range s.GetReplicas() {
-			for _, v := range r.GetViolations() {
-				rows = append(rows, []string{"", "", "", "", r.GetNode(), fmt.Sprintf("%s: %s, row %s", v.GetRule(), v.GetDetail(), v.GetRow())})
-			}
+			rows = append(rows, violationRows(r.GetNode(), r.GetViolations())...)
 		}
+		rows = append(rows, violationRows("", s.GetClusterViolations())...)
+	}
+	return rows
+}
+
+func violationRows(node string, violations []*carillonv1.Violation) (rows [][]string) {
+	for _, v := range violations {
+		rows = append(rows, []string{"", "", "", "", node, fmt.Sprintf("%s: %s, row %s", v.GetRule(), v.GetDetail(), v.GetRow())})
 	}
 	return rows
 }

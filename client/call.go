@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"time"
 
@@ -41,6 +42,9 @@ var (
 	advance = policy{try: advanceTimeout}
 	// verification is for calls that read every row of a shard.
 	verification = policy{idempotent: true, try: verificationTimeout}
+	// untimed is for VerifyCluster, which a retry would start from the beginning. Only
+	// the caller's deadline or an unresponsive node ends a try.
+	untimed = policy{idempotent: true, longPoll: true, try: math.MaxInt64}
 )
 
 type method[Req, Res any] = func(context.Context, *connect.Request[Req]) (*connect.Response[Res], error)

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/store"
 )
@@ -81,6 +83,7 @@ func TestVerifyThreeNodes(t *testing.T) {
 	f := startFleet(t, 3, "--shards", "4")
 	f.nodes[0].awaitStatus(10*time.Second, "three voters everywhere", whole)
 	f.nodes[1].createMany(2000, func(int) *carillonv1.JobSpec { return &carillonv1.JobSpec{Schedule: at(soon(time.Hour))} })
+	f.nodes[0].cli("queues", "create", "default", "--concurrency", "6", "--rate", "1000/s") // so that permits move meanwhile
 	k := f.tick(8)
 	for range 3 {
 		f.nodes[0].wantClean(4, 3)
@@ -95,6 +98,9 @@ func TestVerifyThreeNodes(t *testing.T) {
 	report, code := f.nodes[0].verify("--shard", "1")
 	if code != 1 || report.Result != carillonv1.VerifyResult_VERIFY_RESULT_INCOMPLETE {
 		t.Errorf("exit code %d: %s", code, protojson.Format(report))
+	}
+	if status := f.nodes[0].status(); !hasVerifyAlarm(status, "verify-incomplete") {
+		t.Errorf("alarms %v", status.GetAlarms())
 	}
 	loseJob(t, filepath.Join(spoiled.dir, "pebble"), 1)
 	spoiled.launch()
@@ -113,13 +119,81 @@ func TestVerifyThreeNodes(t *testing.T) {
 	if wrong := f.nodes[0].metric("carillon_verify_violations_total"); wrong == 0 {
 		t.Error("no violation is counted")
 	}
-	if alarms := f.nodes[0].status().GetAlarms(); len(alarms) == 0 || alarms[0].GetName() != "verify" {
-		t.Errorf("alarms %v", alarms)
+	f.nodes[1].awaitStatus(30*time.Second, "only the alarm about the damage remains", func(c *carillonv1.GetClusterResponse) bool {
+		return hasVerifyAlarm(c, "verify") && !hasVerifyAlarm(c, "verify-incomplete")
+	})
+}
+
+func hasVerifyAlarm(c *carillonv1.GetClusterResponse, name string) bool {
+	return slices.ContainsFunc(c.GetAlarms(), func(a *carillonv1.Alarm) bool { return a.GetName() == name })
+}
+
+// Permits beyond a limit and a job in the wrong shard are reported. The alarm and the time of the verification survive a restart.
+func TestVerifyAcrossShards(t *testing.T) {
+	t.Parallel()
+	s := startServer(t, "", "--shards", "2")
+	s.cli("queues", "create", "limited", "--concurrency", "3")
+	s.createMany(20, func(int) *carillonv1.JobSpec { return &carillonv1.JobSpec{Schedule: at(soon(time.Hour))} })
+	if verified := s.shard(1).GetLastVerified(); verified != nil {
+		t.Errorf("a new shard was verified at %v", verified)
+	}
+	s.wantClean(2, 1)
+	s.stopCleanly()
+	editRows(t, filepath.Join(s.dir, "pebble"), func(engine store.Engine, batch store.Batch) {
+		era := fsm.ReadQueue(store.NewReader(engine, 1), "limited").GetLimits().GetEra()
+		permits, err := (&storagev1.Permits{Era: era, Version: 1, Concurrency: 2}).MarshalVT()
+		if err != nil {
+			t.Fatal(err)
+		}
+		for shard := uint32(1); shard <= 2; shard++ {
+			batch.Set(store.AppendKey(nil, shard, fsm.PermitKey(storagev1.LimitOf_LIMIT_OF_QUEUE, "limited")), permits)
+		}
+	})
+	s.start()
+	s.awaitStatus(30*time.Second, "the last verification is known", func(c *carillonv1.GetClusterResponse) bool {
+		return c.GetShards()[0].GetLastVerified() != nil
+	})
+	if table := s.cli("cluster", "status", "--shards"); !strings.Contains(table, "VERIFIED") ||
+		s.metric(`carillon_verify_last_complete_timestamp_seconds{shard="1"}`) == 0 {
+		t.Errorf("the last verification is not shown:\n%s", table)
+	}
+	const excess = `permits: the shards hold 4 permits of queue "limited", whose concurrency limit is 3, row `
+	if table, err := exec.Command(binary, "cluster", "verify", "--addr", s.addr).Output(); err == nil || !strings.Contains(string(table), excess) {
+		t.Errorf("%v:\n%s", err, table)
+	}
+
+	s.stopCleanly()
+	editRows(t, filepath.Join(s.dir, "pebble"), func(engine store.Engine, batch store.Batch) {
+		store.NewReader(engine, 1).Scan([]byte{fsm.KindJob}, []byte{fsm.KindJob + 1}, func(key, value []byte) bool {
+			batch.Set(store.AppendKey(nil, 2, key), value)
+			return false
+		})
+	})
+	s.start()
+	s.awaitStatus(30*time.Second, "the alarm is raised again", func(c *carillonv1.GetClusterResponse) bool { return hasVerifyAlarm(c, "verify") })
+	if report, code := s.verify("--shard", "2"); code != 1 || !strings.Contains(report.String(), "which belongs to shard 1") {
+		t.Errorf("exit code %d: %s", code, protojson.Format(report))
 	}
 }
 
 // loseJob removes a job's row from a shard on a node's disk.
 func loseJob(t *testing.T, dir string, shard uint32) {
+	t.Helper()
+	editRows(t, dir, func(engine store.Engine, batch store.Batch) {
+		var lost []byte
+		store.NewReader(engine, shard).Scan([]byte{fsm.KindJob}, []byte{fsm.KindJob + 1}, func(key, _ []byte) bool {
+			lost = key
+			return false
+		})
+		if lost == nil {
+			t.Fatal("the shard has no jobs")
+		}
+		batch.Delete(store.AppendKey(nil, shard, lost))
+	})
+}
+
+// editRows commits a batch to the store of a stopped node.
+func editRows(t *testing.T, dir string, edit func(store.Engine, store.Batch)) {
 	t.Helper()
 	engine, err := store.OpenPebble(dir, store.Options{
 		Logger: slog.New(slog.DiscardHandler), OnFatal: func(err error) { panic(err) },
@@ -127,16 +201,8 @@ func loseJob(t *testing.T, dir string, shard uint32) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var lost []byte
-	store.NewReader(engine, shard).Scan([]byte{fsm.KindJob}, []byte{fsm.KindJob + 1}, func(key, _ []byte) bool {
-		lost = key
-		return false
-	})
-	if lost == nil {
-		t.Fatal("the shard has no jobs")
-	}
 	batch := engine.NewBatch()
-	batch.Delete(store.AppendKey(nil, shard, lost))
+	edit(engine, batch)
 	wait, err := engine.Commit(batch, true)
 	if err == nil {
 		err = wait()

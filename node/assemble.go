@@ -218,7 +218,7 @@ func (n *Node) assembleMaintenance(s *services) {
 		Local: n.local, Leaders: s.leaders, Gossip: s.gossip, Proposer: s.gateway, Tenants: s.tenants.Tenants,
 		Clustered: n.cfg.clustered(), VirtualClock: s.clock.Virtual(), Logger: n.logger,
 	})
-	s.checker = admin.NewChecker(n.logger, n.zones.Evaluator())
+	s.checker = admin.NewChecker(n.logger, n.zones.Evaluator(), n.local.Slots.ShardOf)
 }
 
 // assembleShards creates the replicas' host, the dispatcher and the cron expander.
@@ -278,8 +278,7 @@ func (n *Node) assembleAdmin(s *services) {
 		ZoneDataStale: n.zones.IsStale, Clustered: n.cfg.clustered(), VirtualClock: s.clock.Virtual(), Workers: &roster.Table{},
 	}
 	s.verifier = &admin.Verifier{
-		Local: n.local, Checker: s.checker, Proposer: s.gateway, Router: s.gateway.Router, Status: s.status, Alarms: s.alarms,
-		Every: n.cfg.VerifyEvery, Logger: n.logger,
+		Local: n.local, Checker: s.checker, Proposer: s.gateway, Router: s.gateway.Router, Status: s.status, Logger: n.logger,
 	}
 	s.operator = &admin.Operator{
 		Local: n.local, Plane: s.plane, Members: n.member.Members, Peers: n.peers, Leaders: s.leaders, Placement: s.placement,

@@ -267,6 +267,8 @@ type ShardStatus struct {
 	Dead            uint64
 	Held            uint64
 	OldestWaitingMS int64
+	// LastVerifiedMS is when the last complete verification ended, or 0.
+	LastVerifiedMS int64
 	// Members lists all replicas as the leader sees them. It is empty if no leader has reported.
 	Members []ReplicaStatus
 }

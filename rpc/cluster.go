@@ -60,7 +60,7 @@ func (s *clusterService) getCluster(ctx context.Context, req *carillonv1.GetClus
 		}
 		shard := &carillonv1.Shard{
 			Id: sh.ID, Leader: cmp.Or(nameOfStore[sh.LeaderStore], sh.LeaderStore), Epoch: sh.Epoch, Degraded: sh.Degraded,
-			Established: sh.Established, AppliedIndex: sh.Applied, Backlog: backlogOf(&sh),
+			Established: sh.Established, AppliedIndex: sh.Applied, Backlog: backlogOf(&sh), LastVerified: optionalTime(sh.LastVerifiedMS),
 		}
 		for _, store := range sh.ReplicaStores {
 			shard.Replicas = append(shard.Replicas, cmp.Or(nameOfStore[store], store))

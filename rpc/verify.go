@@ -40,6 +40,8 @@ type ShardVerification struct {
 	Index    uint64
 	Problems []string
 	Replicas []ReplicaVerification
+	// ClusterViolations holds the first few violations of the rules that span shards.
+	ClusterViolations []fsm.Violation
 }
 
 // ReplicaVerification is one replica's result. If Done is false, Reason explains why.
@@ -84,7 +86,7 @@ func (s *clusterService) verifyCluster(
 
 func verificationOf(report *ShardVerification) *carillonv1.ShardVerification {
 	shard := &carillonv1.ShardVerification{
-		Shard: report.Shard, Result: verifyResults[report.Result], Index: report.Index,
+		Shard: report.Shard, Result: verifyResults[report.Result], Index: report.Index, ClusterViolations: violationsOf(report.ClusterViolations),
 	}
 	for _, problem := range report.Problems {
 		shard.Problems = append(shard.Problems, strings.ToValidUTF8(problem, "\uFFFD"))
@@ -95,13 +97,17 @@ func verificationOf(report *ShardVerification) *carillonv1.ShardVerification {
 			replica.Digest, replica.Chain = fmt.Sprintf("%016x", r.Digest), fmt.Sprintf("%016x", r.Chain)
 			replica.Rows, replica.ViolationCount = r.Rows, r.ViolationCount
 		}
-		for _, found := range r.Violations {
-			replica.Violations = append(replica.Violations, &carillonv1.Violation{
-				Rule: found.Rule, Row: strings.Trim(strconv.QuoteToASCII(string(found.Key)), `"`),
-				Detail: strings.ToValidUTF8(found.Detail, "\uFFFD"),
-			})
-		}
+		replica.Violations = violationsOf(r.Violations)
 		shard.Replicas = append(shard.Replicas, replica)
 	}
 	return shard
+}
+
+func violationsOf(found []fsm.Violation) (out []*carillonv1.Violation) {
+	for _, v := range found {
+		out = append(out, &carillonv1.Violation{
+			Rule: v.Rule, Row: strings.Trim(strconv.QuoteToASCII(string(v.Key)), `"`), Detail: strings.ToValidUTF8(v.Detail, "\uFFFD"),
+		})
+	}
+	return out
 }

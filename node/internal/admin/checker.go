@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -19,6 +21,9 @@ import (
 const (
 	// maxChecks limits the queued checks. Each holds a snapshot, which delays compaction, so further requests fail.
 	maxChecks = 8
+	// abandonTimeout is how long a check continues without being polled. It exceeds maxUnreachableTimeout, after which a verifier
+	// gives up.
+	abandonTimeout = 30 * time.Second
 	// maxFindings is how many results are kept for verifiers to collect.
 	maxFindings = 256
 	// maxViolations is how many violations of a replica are reported in detail. All of them are counted.
@@ -30,20 +35,33 @@ const (
 	maxCheckPause = 20 * time.Millisecond
 )
 
+// Reasons why a check has no result.
+var (
+	errTooManyChecks = errors.New("too many verifications at once")
+	errAbandoned     = errors.New("the check was cancelled because nobody was waiting for its result")
+)
+
 // Checker hashes the rows of this node's replicas and checks their invariants when they apply a Verify command. It keeps the
-// results until a Verifier on any node collects them.
+// results until a Verifier on any node collects them. A check may take any time, but is cancelled when nobody polls for it.
 //
 // The replica loop calls Enqueue. Run performs the checks one at a time, throttled to about a third of a core. The methods are
 // safe for concurrent use.
 type Checker struct {
 	logger *slog.Logger
-	jobs   chan checkJob
 	// schedules checks the horizons of cron jobs.
 	schedules expand.Evaluator
+	shardOf   func(tenant, jobID string) uint32
+	wake      loop.Signal
+	// progress counts the reads of all checks.
+	progress atomic.Uint64
 
+	// mu guards the remaining fields.
 	mu     sync.Mutex
 	closed bool
-	// findings holds the result of each check, and order its keys, oldest first. They and closed are guarded by mu.
+	// pending holds the checks without a result, and queue those of them that have not begun, oldest first.
+	pending map[checkKey]*pendingCheck
+	queue   []*pendingCheck
+	// findings holds the result of each check, and order its keys, oldest first.
 	findings map[checkKey]*clusterv1.VerificationResponse
 	order    []checkKey
 }
@@ -53,80 +71,124 @@ type checkKey struct {
 	id    string
 }
 
-// checkJob is a queued check. It owns the snapshot rows, which must be closed exactly once.
+// checkJob is the input of a check. It owns the snapshot rows, which must be closed exactly once.
 type checkJob struct {
 	request replica.Verify
 	rows    store.Snapshot
 }
 
-// NewChecker returns an idle checker.
-func NewChecker(logger *slog.Logger, schedules expand.Evaluator) *Checker {
+// pendingCheck is a check that is queued or running.
+type pendingCheck struct {
+	checkJob
+	// unpolled abandons the check. Every poll resets it.
+	unpolled *time.Timer
+	// cancel is set when the check begins.
+	cancel context.CancelCauseFunc
+}
+
+// NewChecker returns an idle checker. shardOf returns the shard that a job belongs in.
+func NewChecker(logger *slog.Logger, schedules expand.Evaluator, shardOf func(tenant, jobID string) uint32) *Checker {
 	return &Checker{
-		logger: logger, schedules: schedules, jobs: make(chan checkJob, maxChecks), findings: map[checkKey]*clusterv1.VerificationResponse{},
+		logger: logger, schedules: schedules, shardOf: shardOf, wake: loop.NewSignal(),
+		pending: map[checkKey]*pendingCheck{}, findings: map[checkKey]*clusterv1.VerificationResponse{},
 	}
 }
 
 // Enqueue queues a check and takes ownership of rows. It never blocks, because the replica loop calls it. If the queue is full or
-// Run has returned, the check is recorded as failed.
+// Run has returned, the check is recorded as failed. If a retry has committed the same command twice, the first one counts.
 func (v *Checker) Enqueue(request replica.Verify, rows store.Snapshot) {
-	if !v.accept(checkJob{request, rows}) {
-		v.fail(request, errors.Join(errors.New("too many verifications at once"), rows.Close()))
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	switch key := (checkKey{request.Shard, request.ID}); {
+	case v.pending[key] != nil || v.findings[key] != nil:
+		v.release(rows)
+	case v.closed || len(v.queue) == maxChecks:
+		v.release(rows)
+		v.fail(request, errTooManyChecks)
+	default:
+		c := &pendingCheck{checkJob: checkJob{request, rows}}
+		c.unpolled = time.AfterFunc(abandonTimeout, func() { v.abandon(c) })
+		v.pending[key], v.queue = c, append(v.queue, c)
+		v.wake.Notify()
 	}
 }
 
-// accept queues a job. It returns false if the queue is full or Run has returned.
-func (v *Checker) accept(job checkJob) bool {
+// abandon stops a check, so that its snapshot no longer holds back compaction.
+func (v *Checker) abandon(c *pendingCheck) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.closed {
-		return false
-	}
-	select {
-	case v.jobs <- job:
-		v.put(job.request, &clusterv1.VerificationResponse{
-			State: clusterv1.VerificationState_VERIFICATION_STATE_PENDING, Index: job.request.Index,
-		})
-		return true
-	default:
-		return false
+	if i := slices.Index(v.queue, c); i >= 0 {
+		v.queue = slices.Delete(v.queue, i, i+1)
+		v.release(c.rows)
+		v.fail(c.request, errAbandoned)
+	} else if c.cancel != nil {
+		c.cancel(errAbandoned)
 	}
 }
 
 // Run performs queued checks until ctx ends.
 func (v *Checker) Run(ctx context.Context) error {
 	defer v.drop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case job := <-v.jobs:
-			found, err := v.check(ctx, job)
-			if err != nil {
-				v.fail(job.request, err)
-				continue
+	for ctx.Err() == nil {
+		if !v.runNext(ctx) {
+			select {
+			case <-ctx.Done():
+			case <-v.wake:
 			}
-			v.keep(job.request, found)
 		}
 	}
+	return nil
+}
+
+// runNext performs the oldest queued check. It returns false if there is none.
+func (v *Checker) runNext(ctx context.Context) bool {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	c := v.begin(cancel)
+	if c == nil {
+		return false
+	}
+	found, err := v.check(ctx, c.checkJob)
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if err != nil {
+		v.fail(c.request, err)
+	} else {
+		v.keep(c.request, found)
+	}
+	return true
+}
+
+// begin removes the oldest check from the queue, or returns nil.
+func (v *Checker) begin(cancel context.CancelCauseFunc) *pendingCheck {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if len(v.queue) == 0 {
+		return nil
+	}
+	c := v.queue[0]
+	v.queue, c.cancel = slices.Delete(v.queue, 0, 1), cancel
+	return c
 }
 
 // drop rejects further checks and closes the snapshots of the queued ones. The engine cannot close while a snapshot is open.
 func (v *Checker) drop() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.closed = true
-	for {
-		select {
-		case job := <-v.jobs:
-			if err := job.rows.Close(); err != nil {
-				v.logger.Warn("close snapshot", "error", err)
-			}
-		default:
-			return
-		}
+	for _, c := range v.queue {
+		v.release(c.rows)
+		v.fail(c.request, errors.New("the node is stopping"))
+	}
+	v.closed, v.queue = true, nil
+}
+
+func (v *Checker) release(rows store.Snapshot) {
+	if err := rows.Close(); err != nil {
+		v.logger.Warn("close snapshot", "error", err)
 	}
 }
 
+// fail stores an error as the result of a check. The verifier reports it. The caller holds mu.
 func (v *Checker) fail(request replica.Verify, err error) {
 	v.logger.Debug("verification failed", "shard", request.Shard, "error", err)
 	v.keep(request, &clusterv1.VerificationResponse{
@@ -134,19 +196,14 @@ func (v *Checker) fail(request replica.Verify, err error) {
 	})
 }
 
-// keep stores a result, and evicts the oldest if there are too many.
+// keep stores a result, and evicts the oldest if there are too many. The caller holds mu.
 func (v *Checker) keep(request replica.Verify, found *clusterv1.VerificationResponse) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.put(request, found)
-}
-
-// put is keep for callers that hold mu.
-func (v *Checker) put(request replica.Verify, found *clusterv1.VerificationResponse) {
 	key := checkKey{request.Shard, request.ID}
-	if _, again := v.findings[key]; !again {
-		v.order = append(v.order, key)
+	if c := v.pending[key]; c != nil {
+		c.unpolled.Stop()
+		delete(v.pending, key)
 	}
+	v.order = append(v.order, key)
 	v.findings[key] = found
 	if len(v.order) > maxFindings {
 		delete(v.findings, v.order[0])
@@ -161,6 +218,12 @@ func (v *Checker) result(shard uint32, id string) *clusterv1.VerificationRespons
 	defer v.mu.Unlock()
 	if found := v.findings[checkKey{shard, id}]; found != nil {
 		return found
+	}
+	if c := v.pending[checkKey{shard, id}]; c != nil {
+		c.unpolled.Reset(abandonTimeout)
+		return &clusterv1.VerificationResponse{
+			State: clusterv1.VerificationState_VERIFICATION_STATE_PENDING, Index: c.request.Index, Progress: v.progress.Load(),
+		}
 	}
 	return &clusterv1.VerificationResponse{State: clusterv1.VerificationState_VERIFICATION_STATE_PENDING}
 }
@@ -179,7 +242,7 @@ func (v *Checker) check(ctx context.Context, job checkJob) (found *clusterv1.Ver
 	found = &clusterv1.VerificationResponse{
 		State: clusterv1.VerificationState_VERIFICATION_STATE_DONE, Index: index, Chain: chain,
 	}
-	r := &slowReader{Reader: store.NewReader(job.rows, request.Shard), ctx: ctx, began: time.Now()}
+	r := &slowReader{Reader: store.NewReader(job.rows, request.Shard), ctx: ctx, progress: &v.progress, began: time.Now()}
 	found.Digest, found.Rows = fsm.Digest(r)
 	note := func(v fsm.Violation) {
 		found.ViolationCount++
@@ -191,7 +254,8 @@ func (v *Checker) check(ctx context.Context, job checkJob) (found *clusterv1.Ver
 	if found.ViolationCount == 0 { // otherwise the rows may not be decodable
 		v.schedules.Check(r, request.Index, note)
 	}
-	if err := errors.Join(r.Err(), ctx.Err()); err != nil {
+	fsm.CheckSlots(r, request.Shard, v.shardOf, note)
+	if err := errors.Join(r.Err(), context.Cause(ctx)); err != nil {
 		return nil, err
 	}
 	return found, nil
@@ -200,9 +264,10 @@ func (v *Checker) check(ctx context.Context, job checkJob) (found *clusterv1.Ver
 // slowReader throttles reads so that a check does not starve other work. Once its context ends, it returns no more rows.
 type slowReader struct {
 	*store.Reader
-	ctx   context.Context
-	began time.Time
-	reads int
+	ctx      context.Context
+	progress *atomic.Uint64
+	began    time.Time
+	reads    int
 }
 
 // Get returns the value of a row.
@@ -215,11 +280,14 @@ func (r *slowReader) Get(key []byte) (value []byte, ok bool) {
 
 // Scan calls fn for the rows in [start, end) in key order until it returns false.
 func (r *slowReader) Scan(start, end []byte, fn func(key, value []byte) bool) {
-	r.Reader.Scan(start, end, func(key, value []byte) bool { return r.step() && fn(key, value) })
+	if r.step() {
+		r.Reader.Scan(start, end, func(key, value []byte) bool { return r.step() && fn(key, value) })
+	}
 }
 
-// step counts one row and pauses if a batch is complete. It returns false when the context has ended.
+// step counts one read and pauses if a batch is complete. It returns false when the context has ended.
 func (r *slowReader) step() bool {
+	r.progress.Add(1)
 	if r.reads++; r.reads%checkRows != 0 {
 		return r.ctx.Err() == nil
 	}

@@ -40,6 +40,8 @@ type Status struct {
 	IsController func() bool
 	// ZoneDataStale reports whether this node's time zone data is out of date.
 	ZoneDataStale func(nowMS int64) bool
+	// LastVerified returns when each shard was last verified completely.
+	LastVerified func() map[uint32]int64
 	// Clustered is false for a single node, whose replicas the control plane does not place.
 	Clustered, VirtualClock bool
 }
@@ -80,7 +82,9 @@ func (st *Status) Cluster(ctx context.Context, topTenants, topHot int) (rpc.Clus
 		}
 	}
 	addUnreportedShards(shards, st.Local.Slots.IDs, st.Placement.Stores)
+	verified := st.LastVerified()
 	for _, s := range shards {
+		s.LastVerifiedMS = verified[s.ID]
 		status.Shards = append(status.Shards, s)
 	}
 	if topTenants > 0 {

@@ -16,7 +16,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	"github.com/carillon-scheduler/carillon/node/internal/gateway"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
@@ -27,26 +26,23 @@ import (
 )
 
 // Verifier implements rpc.Verifier. It proposes a Verify command, so that every replica of a shard takes a snapshot at the same
-// log index. It then polls the Checker on each voter and compares the results. A mismatch or a violated invariant raises the
-// "verify" alarm until the shard passes a later verification. Its methods are safe for concurrent use.
+// log index. It then polls the Checker on each voter and compares the results. If they are clean, it checks the rules that span
+// shards. Every result goes into the History. Its methods are safe for concurrent use.
 type Verifier struct {
 	Local    *hosted.Shards
 	Checker  *Checker
+	Cross    *CrossChecker
+	History  *History
 	Proposer rpc.Proposer
 	Router   *route.Router
 	Status   rpc.StatusReporter
-	Alarms   *alarm.Board
-	// Every is how often Run verifies each shard that this node leads. 0 turns that off.
-	Every  time.Duration
-	Logger *slog.Logger
+	Logger   *slog.Logger
 
-	verdicts verdicts
+	runs, problems atomic.Uint64
 }
 
 // Counts returns how many verifications this node has requested, and how many problems they found.
-func (vf *Verifier) Counts() (runs, problems uint64) {
-	return vf.verdicts.runs.Load(), vf.verdicts.violations.Load()
-}
+func (vf *Verifier) Counts() (runs, problems uint64) { return vf.runs.Load(), vf.problems.Load() }
 
 const (
 	// verifyConcurrency is how many shards of one call are verified at a time.
@@ -59,23 +55,15 @@ const (
 	// minPollInterval and maxPollInterval bound the exponential backoff between requests for a replica's result.
 	minPollInterval = 10 * time.Millisecond
 	maxPollInterval = time.Second
-	// unreachableTimeout is how long a node may fail to respond, catchUpTimeout how long its replica may take to apply the Verify
-	// command, and maxCheckTime how long the whole check may take.
-	unreachableTimeout = 2 * time.Second
-	catchUpTimeout     = 30 * time.Second
-	maxCheckTime       = 10 * time.Minute
-	// minPeriodicPause is the shortest pause between two shards in the periodic verification.
-	minPeriodicPause = time.Second
+	// A node may fail to respond for a tenth of the time that its check has taken so far, within these bounds. A brief outage then
+	// does not waste a long check.
+	minUnreachableTimeout = 2 * time.Second
+	maxUnreachableTimeout = 20 * time.Second
+	// catchUpTimeout is how long a replica may take to apply the Verify command, and stallTimeout how long its node may then go
+	// without reading rows. A node of the first release reports no progress, so it must finish within stallTimeout.
+	catchUpTimeout = 30 * time.Second
+	stallTimeout   = 10 * time.Minute
 )
-
-// verdicts accumulates the results of the verifications that this node has coordinated.
-type verdicts struct {
-	runs, violations atomic.Uint64
-
-	mu sync.Mutex
-	// wrong holds the first problem of each shard that failed its last complete verification. Guarded by mu.
-	wrong map[uint32]string
-}
 
 // VerifyShards verifies shards, all if none is named, and returns a report for each in order. It implements rpc.Verifier.
 func (vf *Verifier) VerifyShards(ctx context.Context, shards []uint32) ([]rpc.ShardVerification, error) {
@@ -106,6 +94,7 @@ func (vf *Verifier) VerifyShards(ctx context.Context, shards []uint32) ([]rpc.Sh
 // verifyShard verifies one shard, and retries if that may complete an incomplete result. Problems of the shard go into the report;
 // an error means that ctx ended or this node failed.
 func (vf *Verifier) verifyShard(ctx context.Context, cache *voterCache, shard uint32) (report rpc.ShardVerification, err error) {
+	began := time.Now()
 	for attempt := range verifyAttempts {
 		if attempt > 0 && loop.Sleep(ctx, verifyRetryPause) != nil {
 			break
@@ -119,10 +108,13 @@ func (vf *Verifier) verifyShard(ctx context.Context, cache *voterCache, shard ui
 			break
 		}
 	}
+	if report.Result == rpc.VerifyOK {
+		vf.checkAcrossShards(ctx, &report)
+	}
 	if err := ctx.Err(); err != nil {
 		return report, err
 	}
-	vf.noteVerdict(report)
+	vf.note(ctx, &report, time.Since(began))
 	return report, nil
 }
 
@@ -155,7 +147,8 @@ func (vf *Verifier) verifyOnce(ctx context.Context, shard uint32, voters []voter
 	found := make([]rpc.ReplicaVerification, len(reachable))
 	var polls sync.WaitGroup
 	for i, voter := range reachable {
-		polls.Go(func() { found[i] = vf.awaitFindings(ctx, voter, shard, id) })
+		poll := func() (*clusterv1.VerificationResponse, error) { return vf.findings(ctx, voter.store, shard, id) }
+		polls.Go(func() { found[i] = awaitFindings(ctx, voter.node, poll) })
 	}
 	polls.Wait()
 	report.Replicas = append(report.Replicas, found...)
@@ -165,28 +158,49 @@ func (vf *Verifier) verifyOnce(ctx context.Context, shard uint32, voters []voter
 	return report, missing && report.Result == rpc.VerifyIncomplete
 }
 
-// awaitFindings polls a voter's node until its check has finished or a timeout expires.
-func (vf *Verifier) awaitFindings(ctx context.Context, v voter, shard uint32, id string) rpc.ReplicaVerification {
-	began, lastSeen, until := time.Now(), time.Now(), catchUpTimeout
+// checkAcrossShards adds the violations of the rules that span shards to a clean report.
+func (vf *Verifier) checkAcrossShards(ctx context.Context, report *rpc.ShardVerification) {
+	violations, err := vf.Cross.Check(ctx, report.Shard)
+	if len(violations) > 0 {
+		report.Result, report.ClusterViolations = rpc.VerifyWrong, violations[:min(len(violations), maxViolations)]
+		report.Problems = append(report.Problems, fmt.Sprintf("%d violations across shards, the first: %s", len(violations), violations[0]))
+	}
+	if err != nil {
+		report.Result = max(report.Result, rpc.VerifyIncomplete)
+		report.Problems = append(report.Problems, "the checks across shards did not finish: "+err.Error())
+	}
+}
+
+// awaitFindings polls a node until its check has finished, or has stopped making progress.
+func awaitFindings(ctx context.Context, node string, poll func() (*clusterv1.VerificationResponse, error)) rpc.ReplicaVerification {
+	began := time.Now()
+	lastSeen, deadline := began, began.Add(catchUpTimeout)
+	var last *clusterv1.VerificationResponse // the last response that showed the check as pending
 	for wait := minPollInterval; ; wait = min(2*wait, maxPollInterval) {
-		found, err := vf.findings(ctx, v.store, shard, id)
+		found, err := poll()
 		reason := ""
 		switch {
 		case err != nil:
 			reason = err.Error()
 		case found.State == clusterv1.VerificationState_VERIFICATION_STATE_DONE:
-			return replicaVerification(v.node, found)
+			return replicaVerification(node, found)
 		case found.State == clusterv1.VerificationState_VERIFICATION_STATE_FAILED:
-			return rpc.ReplicaVerification{Node: v.node, Reason: found.Reason}
+			return rpc.ReplicaVerification{Node: node, Reason: found.Reason}
 		case found.State == clusterv1.VerificationState_VERIFICATION_STATE_NO_REPLICA:
 			reason = "the node has no replica of the shard"
+		case found.Index == 0 && last != nil:
+			return rpc.ReplicaVerification{Node: node, Reason: "the node restarted during its check"}
 		case found.Index == 0:
 			lastSeen, reason = time.Now(), "it has not applied the verify command yet"
 		default:
-			lastSeen, until, reason = time.Now(), maxCheckTime, "its check has not finished"
+			if last == nil || found.Progress != last.Progress {
+				deadline = time.Now().Add(stallTimeout)
+			}
+			last, lastSeen, reason = found, time.Now(), fmt.Sprintf("its check has reported no progress for %v", stallTimeout)
 		}
-		if time.Since(lastSeen) > unreachableTimeout || time.Since(began) > until || loop.Sleep(ctx, wait) != nil {
-			return rpc.ReplicaVerification{Node: v.node, Reason: reason}
+		unreachableTimeout := min(max(lastSeen.Sub(began)/10, minUnreachableTimeout), maxUnreachableTimeout)
+		if time.Since(lastSeen) > unreachableTimeout || time.Now().After(deadline) || loop.Sleep(ctx, wait) != nil {
+			return rpc.ReplicaVerification{Node: node, Reason: reason}
 		}
 	}
 }
@@ -269,57 +283,28 @@ func groupsBy(replicas []rpc.ReplicaVerification, of func(rpc.ReplicaVerificatio
 	return groups
 }
 
-// noteVerdict counts a verification, and raises or clears the alarm.
-func (vf *Verifier) noteVerdict(report rpc.ShardVerification) {
-	v := &vf.verdicts
-	v.runs.Add(1)
-	v.mu.Lock()
-	defer v.mu.Unlock()
+// note counts, logs and records a verification.
+func (vf *Verifier) note(ctx context.Context, report *rpc.ShardVerification, took time.Duration) {
+	vf.runs.Add(1)
 	switch report.Result {
 	case rpc.VerifyWrong:
-		v.violations.Add(uint64(len(report.Problems)))
-		if v.wrong == nil {
-			v.wrong = map[uint32]string{}
-		}
-		v.wrong[report.Shard] = report.Problems[0]
-		vf.Logger.Error("shard verification found problems", "shard", report.Shard, "index", report.Index,
-			"problems", report.Problems)
-	case rpc.VerifyOK:
-		delete(v.wrong, report.Shard)
+		vf.problems.Add(uint64(len(report.Problems)))
+		vf.Logger.Error("shard verification found problems", "shard", report.Shard, "index", report.Index, "problems", report.Problems)
 	case rpc.VerifyIncomplete:
-		vf.Logger.Debug("a verification is incomplete", "shard", report.Shard, "problems", report.Problems)
+		vf.Logger.Warn("shard verification is incomplete", "shard", report.Shard, "problems", report.Problems)
+	case rpc.VerifyOK:
 	}
-	message := ""
-	for shard, problem := range v.wrong {
-		message = fmt.Sprintf("%d shards failed verification; shard %d: %s", len(v.wrong), shard, problem)
-		break
-	}
-	vf.Alarms.Set("verify", len(v.wrong) > 0, message)
+	vf.History.note(ctx, report.Shard, outcomeOf(report, took))
 }
 
-// Run verifies the shards that this node leads in turn, each about once per Every, until ctx ends.
+// Run verifies the shards that this node leads, one at a time as they fall due, until ctx ends.
 func (vf *Verifier) Run(ctx context.Context) error {
-	if vf.Every == 0 {
-		return nil
-	}
-	last := int64(-1)
-	for {
-		led := vf.Local.Firing()
-		if loop.Sleep(ctx, max(vf.Every/time.Duration(max(1, len(led))), minPeriodicPause)) != nil {
-			return nil
+	vf.History.verifyPeriodically(ctx, func(shard uint32) {
+		if _, err := vf.verifyShard(ctx, &voterCache{describe: vf.Status.Cluster}, shard); err != nil && ctx.Err() == nil {
+			vf.note(ctx, &rpc.ShardVerification{Shard: shard, Result: rpc.VerifyIncomplete, Problems: []string{err.Error()}}, 0)
 		}
-		if led = vf.Local.Firing(); len(led) == 0 {
-			continue
-		}
-		next := led[0]
-		if i := slices.IndexFunc(led, func(shard uint32) bool { return int64(shard) > last }); i >= 0 {
-			next = led[i]
-		}
-		last = int64(next)
-		if _, err := vf.verifyShard(ctx, &voterCache{describe: vf.Status.Cluster}, next); err != nil && ctx.Err() == nil {
-			vf.Logger.Debug("periodic verification postponed", "shard", next, "error", err)
-		}
-	}
+	})
+	return nil
 }
 
 // Verification returns the result of a check on this node's replica of a shard.

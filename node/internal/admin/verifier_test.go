@@ -65,7 +65,7 @@ func TestJudge(t *testing.T) {
 }
 
 // snapshotOf is a snapshot of one shard with some rows, and what a look at it is asked as.
-func snapshotOf(t *testing.T, rows int) (replica.Verify, *countedSnapshot) {
+func snapshotOf(t *testing.T, rows int, emptyRows ...[]byte) (replica.Verify, *countedSnapshot) {
 	t.Helper()
 	engine := store.OpenMemory()
 	if err := replica.Bootstrap(engine, []replica.Seed{{Shard: 3, ID: 1, Voters: []uint64{1}}}); err != nil {
@@ -79,6 +79,9 @@ func snapshotOf(t *testing.T, rows int) (replica.Verify, *countedSnapshot) {
 			t.Fatal(err)
 		}
 		b.Set(store.AppendKey(nil, 3, fsm.QueueKey(q.Name)), value)
+	}
+	for _, key := range emptyRows {
+		b.Set(store.AppendKey(nil, 3, key), []byte{})
 	}
 	if _, err := engine.Commit(b, false); err != nil {
 		t.Fatal(err)
@@ -105,26 +108,26 @@ func (s *countedSnapshot) Close() error { s.closed++; return s.Snapshot.Close() 
 // A look counts and hashes every row and closes what it was given, also when it ends early.
 func TestCheckHashesRowsAndClosesSnapshot(t *testing.T) {
 	asked, rows := snapshotOf(t, 2500)
-	found, err := NewChecker(nil, builtinSchedules()).check(t.Context(), checkJob{asked, rows})
+	found, err := NewChecker(nil, builtinSchedules(), inShard3).check(t.Context(), checkJob{asked, rows})
 	if err != nil || found.Rows != 2500 || found.Digest == 0 || found.ViolationCount != 0 || rows.closed != 1 {
 		t.Errorf("%v %v, closed %d times", found, err, rows.closed)
 	}
 	asked, rows = snapshotOf(t, 2500)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err = NewChecker(nil, builtinSchedules()).check(ended, checkJob{asked, rows}); !errors.Is(err, context.Canceled) || rows.closed != 1 {
+	if _, err = NewChecker(nil, builtinSchedules(), inShard3).check(ended, checkJob{asked, rows}); !errors.Is(err, context.Canceled) || rows.closed != 1 {
 		t.Errorf("%v, closed %d times", err, rows.closed)
 	}
 	asked, rows = snapshotOf(t, 1)
 	asked.Index++
-	if _, err = NewChecker(nil, builtinSchedules()).check(t.Context(), checkJob{asked, rows}); err == nil || rows.closed != 1 {
+	if _, err = NewChecker(nil, builtinSchedules(), inShard3).check(t.Context(), checkJob{asked, rows}); err == nil || rows.closed != 1 {
 		t.Errorf("%v, closed %d times", err, rows.closed)
 	}
 }
 
 // What is too much at once fails and is closed at once, and so is what comes after the end.
 func TestCheckerIsBounded(t *testing.T) {
-	v := NewChecker(slog.New(slog.DiscardHandler), builtinSchedules())
+	v := NewChecker(slog.New(slog.DiscardHandler), builtinSchedules(), inShard3)
 	if found := v.result(3, "0"); found.State != clusterv1.VerificationState_VERIFICATION_STATE_PENDING || found.Index != 0 {
 		t.Errorf("%v", found)
 	}
@@ -164,6 +167,8 @@ func TestCheckerIsBounded(t *testing.T) {
 		t.Errorf("%d findings are kept, %d keys", len(v.findings), len(v.order))
 	}
 }
+
+func inShard3(_, _ string) uint32 { return 3 }
 
 // builtinSchedules evaluates schedules with the built-in time zone data.
 func builtinSchedules() expand.Evaluator {

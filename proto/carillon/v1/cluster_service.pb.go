@@ -798,7 +798,10 @@ type Shard struct {
 	// The shard's backlog.
 	Backlog *Backlog `protobuf:"bytes,8,opt,name=backlog,proto3" json:"backlog,omitempty"`
 	// All replicas as the leader sees them, including learners, ordered by node name.
-	Members       []*Replica `protobuf:"bytes,9,rep,name=members,proto3" json:"members,omitempty"`
+	Members []*Replica `protobuf:"bytes,9,rep,name=members,proto3" json:"members,omitempty"`
+	// When every replica of the shard was last verified, whatever the result. Unset if that has not happened yet. Other
+	// nodes than the one that verified it report it a few seconds later.
+	LastVerified  *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=last_verified,json=lastVerified,proto3" json:"last_verified,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -892,6 +895,13 @@ func (x *Shard) GetBacklog() *Backlog {
 func (x *Shard) GetMembers() []*Replica {
 	if x != nil {
 		return x.Members
+	}
+	return nil
+}
+
+func (x *Shard) GetLastVerified() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LastVerified
 	}
 	return nil
 }
@@ -1946,9 +1956,12 @@ type ShardVerification struct {
 	// Human-readable descriptions of differences and missing results. Invariant violations are listed per replica.
 	Problems []string `protobuf:"bytes,4,rep,name=problems,proto3" json:"problems,omitempty"`
 	// The results of the voting replicas, ordered by node name.
-	Replicas      []*ReplicaVerification `protobuf:"bytes,5,rep,name=replicas,proto3" json:"replicas,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Replicas []*ReplicaVerification `protobuf:"bytes,5,rep,name=replicas,proto3" json:"replicas,omitempty"`
+	// The first 20 violations of the rules that span shards, "settings" and "permits". These are checked only if the
+	// replicas agree and have no violations.
+	ClusterViolations []*Violation `protobuf:"bytes,6,rep,name=cluster_violations,json=clusterViolations,proto3" json:"cluster_violations,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ShardVerification) Reset() {
@@ -2012,6 +2025,13 @@ func (x *ShardVerification) GetProblems() []string {
 func (x *ShardVerification) GetReplicas() []*ReplicaVerification {
 	if x != nil {
 		return x.Replicas
+	}
+	return nil
+}
+
+func (x *ShardVerification) GetClusterViolations() []*Violation {
+	if x != nil {
+		return x.ClusterViolations
 	}
 	return nil
 }
@@ -2548,7 +2568,7 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\rclock_virtual\x18\x0f \x01(\bR\fclockVirtual\x12 \n" +
 	"\vunreachable\x18\x10 \x01(\bR\vunreachable\x12!\n" +
 	"\fzone_version\x18\x14 \x01(\tR\vzoneVersion\x12&\n" +
-	"\x0fzone_data_stale\x18\x15 \x01(\bR\rzoneDataStale\"\xa4\x02\n" +
+	"\x0fzone_data_stale\x18\x15 \x01(\bR\rzoneDataStale\"\xe5\x02\n" +
 	"\x05Shard\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x14\n" +
@@ -2558,7 +2578,9 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\vestablished\x18\x06 \x01(\bR\vestablished\x12#\n" +
 	"\rapplied_index\x18\a \x01(\x04R\fappliedIndex\x12.\n" +
 	"\abacklog\x18\b \x01(\v2\x14.carillon.v1.BacklogR\abacklog\x12.\n" +
-	"\amembers\x18\t \x03(\v2\x14.carillon.v1.ReplicaR\amembers\"}\n" +
+	"\amembers\x18\t \x03(\v2\x14.carillon.v1.ReplicaR\amembers\x12?\n" +
+	"\rlast_verified\x18\n" +
+	" \x01(\v2\x1a.google.protobuf.TimestampR\flastVerified\"}\n" +
 	"\aReplica\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\alearner\x18\x02 \x01(\bR\alearner\x12\x10\n" +
@@ -2624,13 +2646,14 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\x06shards\x18\x01 \x03(\rR\x06shards\"\x82\x01\n" +
 	"\x15VerifyClusterResponse\x121\n" +
 	"\x06result\x18\x01 \x01(\x0e2\x19.carillon.v1.VerifyResultR\x06result\x126\n" +
-	"\x06shards\x18\x02 \x03(\v2\x1e.carillon.v1.ShardVerificationR\x06shards\"\xcc\x01\n" +
+	"\x06shards\x18\x02 \x03(\v2\x1e.carillon.v1.ShardVerificationR\x06shards\"\x93\x02\n" +
 	"\x11ShardVerification\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x121\n" +
 	"\x06result\x18\x02 \x01(\x0e2\x19.carillon.v1.VerifyResultR\x06result\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12\x1a\n" +
 	"\bproblems\x18\x04 \x03(\tR\bproblems\x12<\n" +
-	"\breplicas\x18\x05 \x03(\v2 .carillon.v1.ReplicaVerificationR\breplicas\"\xe0\x01\n" +
+	"\breplicas\x18\x05 \x03(\v2 .carillon.v1.ReplicaVerificationR\breplicas\x12E\n" +
+	"\x12cluster_violations\x18\x06 \x03(\v2\x16.carillon.v1.ViolationR\x11clusterViolations\"\xe0\x01\n" +
 	"\x13ReplicaVerification\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\bR\x04done\x12\x16\n" +
@@ -2759,49 +2782,51 @@ var file_carillon_v1_cluster_service_proto_depIdxs = []int32{
 	36, // 13: carillon.v1.Node.clock_offset:type_name -> google.protobuf.Duration
 	11, // 14: carillon.v1.Shard.backlog:type_name -> carillon.v1.Backlog
 	10, // 15: carillon.v1.Shard.members:type_name -> carillon.v1.Replica
-	35, // 16: carillon.v1.Backlog.oldest_waiting_time:type_name -> google.protobuf.Timestamp
-	35, // 17: carillon.v1.Alarm.since:type_name -> google.protobuf.Timestamp
-	15, // 18: carillon.v1.TransferLeaderResponse.transfers:type_name -> carillon.v1.LeaderTransfer
-	24, // 19: carillon.v1.DrainNodeResponse.change:type_name -> carillon.v1.NodeChange
-	24, // 20: carillon.v1.UndrainNodeResponse.change:type_name -> carillon.v1.NodeChange
-	24, // 21: carillon.v1.RemoveNodeResponse.change:type_name -> carillon.v1.NodeChange
-	24, // 22: carillon.v1.ReplaceStoreResponse.change:type_name -> carillon.v1.NodeChange
-	0,  // 23: carillon.v1.NodeChange.state:type_name -> carillon.v1.StoreState
-	2,  // 24: carillon.v1.VerifyClusterResponse.result:type_name -> carillon.v1.VerifyResult
-	27, // 25: carillon.v1.VerifyClusterResponse.shards:type_name -> carillon.v1.ShardVerification
-	2,  // 26: carillon.v1.ShardVerification.result:type_name -> carillon.v1.VerifyResult
-	28, // 27: carillon.v1.ShardVerification.replicas:type_name -> carillon.v1.ReplicaVerification
-	29, // 28: carillon.v1.ReplicaVerification.violations:type_name -> carillon.v1.Violation
-	32, // 29: carillon.v1.GetClockResponse.clock:type_name -> carillon.v1.Clock
-	35, // 30: carillon.v1.Clock.time:type_name -> google.protobuf.Timestamp
-	35, // 31: carillon.v1.Clock.next_due_time:type_name -> google.protobuf.Timestamp
-	36, // 32: carillon.v1.AdvanceClockRequest.by:type_name -> google.protobuf.Duration
-	35, // 33: carillon.v1.AdvanceClockRequest.to:type_name -> google.protobuf.Timestamp
-	32, // 34: carillon.v1.AdvanceClockResponse.clock:type_name -> carillon.v1.Clock
-	35, // 35: carillon.v1.AdvanceClockResponse.goal:type_name -> google.protobuf.Timestamp
-	3,  // 36: carillon.v1.ClusterService.GetCluster:input_type -> carillon.v1.GetClusterRequest
-	13, // 37: carillon.v1.ClusterService.TransferLeader:input_type -> carillon.v1.TransferLeaderRequest
-	16, // 38: carillon.v1.ClusterService.DrainNode:input_type -> carillon.v1.DrainNodeRequest
-	17, // 39: carillon.v1.ClusterService.UndrainNode:input_type -> carillon.v1.UndrainNodeRequest
-	18, // 40: carillon.v1.ClusterService.RemoveNode:input_type -> carillon.v1.RemoveNodeRequest
-	19, // 41: carillon.v1.ClusterService.ReplaceStore:input_type -> carillon.v1.ReplaceStoreRequest
-	25, // 42: carillon.v1.ClusterService.VerifyCluster:input_type -> carillon.v1.VerifyClusterRequest
-	30, // 43: carillon.v1.ClusterService.GetClock:input_type -> carillon.v1.GetClockRequest
-	33, // 44: carillon.v1.ClusterService.AdvanceClock:input_type -> carillon.v1.AdvanceClockRequest
-	4,  // 45: carillon.v1.ClusterService.GetCluster:output_type -> carillon.v1.GetClusterResponse
-	14, // 46: carillon.v1.ClusterService.TransferLeader:output_type -> carillon.v1.TransferLeaderResponse
-	20, // 47: carillon.v1.ClusterService.DrainNode:output_type -> carillon.v1.DrainNodeResponse
-	21, // 48: carillon.v1.ClusterService.UndrainNode:output_type -> carillon.v1.UndrainNodeResponse
-	22, // 49: carillon.v1.ClusterService.RemoveNode:output_type -> carillon.v1.RemoveNodeResponse
-	23, // 50: carillon.v1.ClusterService.ReplaceStore:output_type -> carillon.v1.ReplaceStoreResponse
-	26, // 51: carillon.v1.ClusterService.VerifyCluster:output_type -> carillon.v1.VerifyClusterResponse
-	31, // 52: carillon.v1.ClusterService.GetClock:output_type -> carillon.v1.GetClockResponse
-	34, // 53: carillon.v1.ClusterService.AdvanceClock:output_type -> carillon.v1.AdvanceClockResponse
-	45, // [45:54] is the sub-list for method output_type
-	36, // [36:45] is the sub-list for method input_type
-	36, // [36:36] is the sub-list for extension type_name
-	36, // [36:36] is the sub-list for extension extendee
-	0,  // [0:36] is the sub-list for field type_name
+	35, // 16: carillon.v1.Shard.last_verified:type_name -> google.protobuf.Timestamp
+	35, // 17: carillon.v1.Backlog.oldest_waiting_time:type_name -> google.protobuf.Timestamp
+	35, // 18: carillon.v1.Alarm.since:type_name -> google.protobuf.Timestamp
+	15, // 19: carillon.v1.TransferLeaderResponse.transfers:type_name -> carillon.v1.LeaderTransfer
+	24, // 20: carillon.v1.DrainNodeResponse.change:type_name -> carillon.v1.NodeChange
+	24, // 21: carillon.v1.UndrainNodeResponse.change:type_name -> carillon.v1.NodeChange
+	24, // 22: carillon.v1.RemoveNodeResponse.change:type_name -> carillon.v1.NodeChange
+	24, // 23: carillon.v1.ReplaceStoreResponse.change:type_name -> carillon.v1.NodeChange
+	0,  // 24: carillon.v1.NodeChange.state:type_name -> carillon.v1.StoreState
+	2,  // 25: carillon.v1.VerifyClusterResponse.result:type_name -> carillon.v1.VerifyResult
+	27, // 26: carillon.v1.VerifyClusterResponse.shards:type_name -> carillon.v1.ShardVerification
+	2,  // 27: carillon.v1.ShardVerification.result:type_name -> carillon.v1.VerifyResult
+	28, // 28: carillon.v1.ShardVerification.replicas:type_name -> carillon.v1.ReplicaVerification
+	29, // 29: carillon.v1.ShardVerification.cluster_violations:type_name -> carillon.v1.Violation
+	29, // 30: carillon.v1.ReplicaVerification.violations:type_name -> carillon.v1.Violation
+	32, // 31: carillon.v1.GetClockResponse.clock:type_name -> carillon.v1.Clock
+	35, // 32: carillon.v1.Clock.time:type_name -> google.protobuf.Timestamp
+	35, // 33: carillon.v1.Clock.next_due_time:type_name -> google.protobuf.Timestamp
+	36, // 34: carillon.v1.AdvanceClockRequest.by:type_name -> google.protobuf.Duration
+	35, // 35: carillon.v1.AdvanceClockRequest.to:type_name -> google.protobuf.Timestamp
+	32, // 36: carillon.v1.AdvanceClockResponse.clock:type_name -> carillon.v1.Clock
+	35, // 37: carillon.v1.AdvanceClockResponse.goal:type_name -> google.protobuf.Timestamp
+	3,  // 38: carillon.v1.ClusterService.GetCluster:input_type -> carillon.v1.GetClusterRequest
+	13, // 39: carillon.v1.ClusterService.TransferLeader:input_type -> carillon.v1.TransferLeaderRequest
+	16, // 40: carillon.v1.ClusterService.DrainNode:input_type -> carillon.v1.DrainNodeRequest
+	17, // 41: carillon.v1.ClusterService.UndrainNode:input_type -> carillon.v1.UndrainNodeRequest
+	18, // 42: carillon.v1.ClusterService.RemoveNode:input_type -> carillon.v1.RemoveNodeRequest
+	19, // 43: carillon.v1.ClusterService.ReplaceStore:input_type -> carillon.v1.ReplaceStoreRequest
+	25, // 44: carillon.v1.ClusterService.VerifyCluster:input_type -> carillon.v1.VerifyClusterRequest
+	30, // 45: carillon.v1.ClusterService.GetClock:input_type -> carillon.v1.GetClockRequest
+	33, // 46: carillon.v1.ClusterService.AdvanceClock:input_type -> carillon.v1.AdvanceClockRequest
+	4,  // 47: carillon.v1.ClusterService.GetCluster:output_type -> carillon.v1.GetClusterResponse
+	14, // 48: carillon.v1.ClusterService.TransferLeader:output_type -> carillon.v1.TransferLeaderResponse
+	20, // 49: carillon.v1.ClusterService.DrainNode:output_type -> carillon.v1.DrainNodeResponse
+	21, // 50: carillon.v1.ClusterService.UndrainNode:output_type -> carillon.v1.UndrainNodeResponse
+	22, // 51: carillon.v1.ClusterService.RemoveNode:output_type -> carillon.v1.RemoveNodeResponse
+	23, // 52: carillon.v1.ClusterService.ReplaceStore:output_type -> carillon.v1.ReplaceStoreResponse
+	26, // 53: carillon.v1.ClusterService.VerifyCluster:output_type -> carillon.v1.VerifyClusterResponse
+	31, // 54: carillon.v1.ClusterService.GetClock:output_type -> carillon.v1.GetClockResponse
+	34, // 55: carillon.v1.ClusterService.AdvanceClock:output_type -> carillon.v1.AdvanceClockResponse
+	47, // [47:56] is the sub-list for method output_type
+	38, // [38:47] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_cluster_service_proto_init() }

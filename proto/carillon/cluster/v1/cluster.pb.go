@@ -3763,8 +3763,11 @@ type VerificationResponse struct {
 	// The total number of violations, and the first few.
 	ViolationCount uint64       `protobuf:"varint,7,opt,name=violation_count,json=violationCount,proto3" json:"violation_count,omitempty"`
 	Violations     []*Violation `protobuf:"bytes,8,rep,name=violations,proto3" json:"violations,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// While the check is pending, a counter of the rows that the node has read for this and other checks. It shows that
+	// waiting is worthwhile. The first release leaves it at 0.
+	Progress      uint64 `protobuf:"varint,9,opt,name=progress,proto3" json:"progress,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *VerificationResponse) Reset() {
@@ -3853,6 +3856,119 @@ func (x *VerificationResponse) GetViolations() []*Violation {
 	return nil
 }
 
+func (x *VerificationResponse) GetProgress() uint64 {
+	if x != nil {
+		return x.Progress
+	}
+	return 0
+}
+
+// VerificationRecord is what the control plane stores about the verifications of a shard. Times are in milliseconds
+// since 1970 UTC.
+type VerificationRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// When the record was created. Until the first complete verification, the schedule counts from here.
+	CreatedMs int64 `protobuf:"varint,1,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
+	// When the last verification of all replicas ended, how long it took, and the number of rows. 0 if there was none.
+	CompletedMs int64  `protobuf:"varint,2,opt,name=completed_ms,json=completedMs,proto3" json:"completed_ms,omitempty"`
+	DurationMs  int64  `protobuf:"varint,3,opt,name=duration_ms,json=durationMs,proto3" json:"duration_ms,omitempty"`
+	Rows        uint64 `protobuf:"varint,4,opt,name=rows,proto3" json:"rows,omitempty"`
+	// The first problem that was found. It stays until a verification passes.
+	Problem string `protobuf:"bytes,5,opt,name=problem,proto3" json:"problem,omitempty"`
+	// Why the last attempt was incomplete, when it ended and how long it took. Unset if it was complete.
+	IncompleteReason     string `protobuf:"bytes,6,opt,name=incomplete_reason,json=incompleteReason,proto3" json:"incomplete_reason,omitempty"`
+	IncompleteMs         int64  `protobuf:"varint,7,opt,name=incomplete_ms,json=incompleteMs,proto3" json:"incomplete_ms,omitempty"`
+	IncompleteDurationMs int64  `protobuf:"varint,8,opt,name=incomplete_duration_ms,json=incompleteDurationMs,proto3" json:"incomplete_duration_ms,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
+}
+
+func (x *VerificationRecord) Reset() {
+	*x = VerificationRecord{}
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[45]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VerificationRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VerificationRecord) ProtoMessage() {}
+
+func (x *VerificationRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[45]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VerificationRecord.ProtoReflect.Descriptor instead.
+func (*VerificationRecord) Descriptor() ([]byte, []int) {
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{45}
+}
+
+func (x *VerificationRecord) GetCreatedMs() int64 {
+	if x != nil {
+		return x.CreatedMs
+	}
+	return 0
+}
+
+func (x *VerificationRecord) GetCompletedMs() int64 {
+	if x != nil {
+		return x.CompletedMs
+	}
+	return 0
+}
+
+func (x *VerificationRecord) GetDurationMs() int64 {
+	if x != nil {
+		return x.DurationMs
+	}
+	return 0
+}
+
+func (x *VerificationRecord) GetRows() uint64 {
+	if x != nil {
+		return x.Rows
+	}
+	return 0
+}
+
+func (x *VerificationRecord) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *VerificationRecord) GetIncompleteReason() string {
+	if x != nil {
+		return x.IncompleteReason
+	}
+	return ""
+}
+
+func (x *VerificationRecord) GetIncompleteMs() int64 {
+	if x != nil {
+		return x.IncompleteMs
+	}
+	return 0
+}
+
+func (x *VerificationRecord) GetIncompleteDurationMs() int64 {
+	if x != nil {
+		return x.IncompleteDurationMs
+	}
+	return 0
+}
+
 // Violation is a broken invariant in a shard's rows: fsm.Violation.
 type Violation struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3865,7 +3981,7 @@ type Violation struct {
 
 func (x *Violation) Reset() {
 	*x = Violation{}
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[45]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3877,7 +3993,7 @@ func (x *Violation) String() string {
 func (*Violation) ProtoMessage() {}
 
 func (x *Violation) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[45]
+	mi := &file_carillon_cluster_v1_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3890,7 +4006,7 @@ func (x *Violation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Violation.ProtoReflect.Descriptor instead.
 func (*Violation) Descriptor() ([]byte, []int) {
-	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{45}
+	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Violation) GetRule() string {
@@ -4225,7 +4341,7 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x05store\x18\x01 \x01(\tR\x05store\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x14\n" +
 	"\x05shard\x18\x03 \x01(\rR\x05shard\x12\x0e\n" +
-	"\x02id\x18\x04 \x01(\tR\x02id\"\xad\x02\n" +
+	"\x02id\x18\x04 \x01(\tR\x02id\"\xc9\x02\n" +
 	"\x14VerificationResponse\x12<\n" +
 	"\x05state\x18\x01 \x01(\x0e2&.carillon.cluster.v1.VerificationStateR\x05state\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x14\n" +
@@ -4236,7 +4352,19 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x0fviolation_count\x18\a \x01(\x04R\x0eviolationCount\x12>\n" +
 	"\n" +
 	"violations\x18\b \x03(\v2\x1e.carillon.cluster.v1.ViolationR\n" +
-	"violations\"I\n" +
+	"violations\x12\x1a\n" +
+	"\bprogress\x18\t \x01(\x04R\bprogress\"\xad\x02\n" +
+	"\x12VerificationRecord\x12\x1d\n" +
+	"\n" +
+	"created_ms\x18\x01 \x01(\x03R\tcreatedMs\x12!\n" +
+	"\fcompleted_ms\x18\x02 \x01(\x03R\vcompletedMs\x12\x1f\n" +
+	"\vduration_ms\x18\x03 \x01(\x03R\n" +
+	"durationMs\x12\x12\n" +
+	"\x04rows\x18\x04 \x01(\x04R\x04rows\x12\x18\n" +
+	"\aproblem\x18\x05 \x01(\tR\aproblem\x12+\n" +
+	"\x11incomplete_reason\x18\x06 \x01(\tR\x10incompleteReason\x12#\n" +
+	"\rincomplete_ms\x18\a \x01(\x03R\fincompleteMs\x124\n" +
+	"\x16incomplete_duration_ms\x18\b \x01(\x03R\x14incompleteDurationMs\"I\n" +
 	"\tViolation\x12\x12\n" +
 	"\x04rule\x18\x01 \x01(\tR\x04rule\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x16\n" +
@@ -4292,7 +4420,7 @@ func file_carillon_cluster_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_cluster_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_carillon_cluster_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
+var file_carillon_cluster_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
 var file_carillon_cluster_v1_cluster_proto_goTypes = []any{
 	(RefusalCode)(0),             // 0: carillon.cluster.v1.RefusalCode
 	(FailureKind)(0),             // 1: carillon.cluster.v1.FailureKind
@@ -4342,47 +4470,48 @@ var file_carillon_cluster_v1_cluster_proto_goTypes = []any{
 	(*PeerStatus)(nil),           // 45: carillon.cluster.v1.PeerStatus
 	(*VerificationRequest)(nil),  // 46: carillon.cluster.v1.VerificationRequest
 	(*VerificationResponse)(nil), // 47: carillon.cluster.v1.VerificationResponse
-	(*Violation)(nil),            // 48: carillon.cluster.v1.Violation
-	nil,                          // 49: carillon.cluster.v1.PollRequest.WeightsEntry
-	(*v1.Command)(nil),           // 50: carillon.storage.v1.Command
-	(*v1.Job)(nil),               // 51: carillon.storage.v1.Job
-	(*v1.Execution)(nil),         // 52: carillon.storage.v1.Execution
-	(*v1.Task)(nil),              // 53: carillon.storage.v1.Task
-	(v1.PutOutcome)(0),           // 54: carillon.storage.v1.PutOutcome
-	(v1.ExecutionState)(0),       // 55: carillon.storage.v1.ExecutionState
-	(*v1.Grants)(nil),            // 56: carillon.storage.v1.Grants
-	(*v1.PermitsTaken)(nil),      // 57: carillon.storage.v1.PermitsTaken
-	(v1.CreateOutcome)(0),        // 58: carillon.storage.v1.CreateOutcome
-	(v1.ExecutionKind)(0),        // 59: carillon.storage.v1.ExecutionKind
-	(*v1.Quota)(nil),             // 60: carillon.storage.v1.Quota
-	(*v1.Usage)(nil),             // 61: carillon.storage.v1.Usage
+	(*VerificationRecord)(nil),   // 48: carillon.cluster.v1.VerificationRecord
+	(*Violation)(nil),            // 49: carillon.cluster.v1.Violation
+	nil,                          // 50: carillon.cluster.v1.PollRequest.WeightsEntry
+	(*v1.Command)(nil),           // 51: carillon.storage.v1.Command
+	(*v1.Job)(nil),               // 52: carillon.storage.v1.Job
+	(*v1.Execution)(nil),         // 53: carillon.storage.v1.Execution
+	(*v1.Task)(nil),              // 54: carillon.storage.v1.Task
+	(v1.PutOutcome)(0),           // 55: carillon.storage.v1.PutOutcome
+	(v1.ExecutionState)(0),       // 56: carillon.storage.v1.ExecutionState
+	(*v1.Grants)(nil),            // 57: carillon.storage.v1.Grants
+	(*v1.PermitsTaken)(nil),      // 58: carillon.storage.v1.PermitsTaken
+	(v1.CreateOutcome)(0),        // 59: carillon.storage.v1.CreateOutcome
+	(v1.ExecutionKind)(0),        // 60: carillon.storage.v1.ExecutionKind
+	(*v1.Quota)(nil),             // 61: carillon.storage.v1.Quota
+	(*v1.Usage)(nil),             // 62: carillon.storage.v1.Usage
 }
 var file_carillon_cluster_v1_cluster_proto_depIdxs = []int32{
 	5,  // 0: carillon.cluster.v1.ProbeResponse.members:type_name -> carillon.cluster.v1.Member
 	5,  // 1: carillon.cluster.v1.JoinResponse.members:type_name -> carillon.cluster.v1.Member
 	9,  // 2: carillon.cluster.v1.ProposeRequest.commands:type_name -> carillon.cluster.v1.ShardCommand
-	50, // 3: carillon.cluster.v1.ShardCommand.command:type_name -> carillon.storage.v1.Command
+	51, // 3: carillon.cluster.v1.ShardCommand.command:type_name -> carillon.storage.v1.Command
 	11, // 4: carillon.cluster.v1.ProposeResponse.outcomes:type_name -> carillon.cluster.v1.Outcome
 	12, // 5: carillon.cluster.v1.Outcome.result:type_name -> carillon.cluster.v1.Result
 	15, // 6: carillon.cluster.v1.Outcome.failure:type_name -> carillon.cluster.v1.Failure
 	14, // 7: carillon.cluster.v1.Result.refusal:type_name -> carillon.cluster.v1.Refusal
-	51, // 8: carillon.cluster.v1.Result.job:type_name -> carillon.storage.v1.Job
+	52, // 8: carillon.cluster.v1.Result.job:type_name -> carillon.storage.v1.Job
 	13, // 9: carillon.cluster.v1.Result.items:type_name -> carillon.cluster.v1.Item
-	52, // 10: carillon.cluster.v1.Result.leases:type_name -> carillon.storage.v1.Execution
-	53, // 11: carillon.cluster.v1.Result.task:type_name -> carillon.storage.v1.Task
-	54, // 12: carillon.cluster.v1.Result.put:type_name -> carillon.storage.v1.PutOutcome
+	53, // 10: carillon.cluster.v1.Result.leases:type_name -> carillon.storage.v1.Execution
+	54, // 11: carillon.cluster.v1.Result.task:type_name -> carillon.storage.v1.Task
+	55, // 12: carillon.cluster.v1.Result.put:type_name -> carillon.storage.v1.PutOutcome
 	14, // 13: carillon.cluster.v1.Item.refusal:type_name -> carillon.cluster.v1.Refusal
-	55, // 14: carillon.cluster.v1.Item.state:type_name -> carillon.storage.v1.ExecutionState
-	56, // 15: carillon.cluster.v1.Item.grants:type_name -> carillon.storage.v1.Grants
-	57, // 16: carillon.cluster.v1.Item.taken:type_name -> carillon.storage.v1.PermitsTaken
-	58, // 17: carillon.cluster.v1.Item.create:type_name -> carillon.storage.v1.CreateOutcome
+	56, // 14: carillon.cluster.v1.Item.state:type_name -> carillon.storage.v1.ExecutionState
+	57, // 15: carillon.cluster.v1.Item.grants:type_name -> carillon.storage.v1.Grants
+	58, // 16: carillon.cluster.v1.Item.taken:type_name -> carillon.storage.v1.PermitsTaken
+	59, // 17: carillon.cluster.v1.Item.create:type_name -> carillon.storage.v1.CreateOutcome
 	0,  // 18: carillon.cluster.v1.Refusal.code:type_name -> carillon.cluster.v1.RefusalCode
 	1,  // 19: carillon.cluster.v1.Failure.kind:type_name -> carillon.cluster.v1.FailureKind
-	49, // 20: carillon.cluster.v1.PollRequest.weights:type_name -> carillon.cluster.v1.PollRequest.WeightsEntry
-	52, // 21: carillon.cluster.v1.PollResponse.executions:type_name -> carillon.storage.v1.Execution
-	52, // 22: carillon.cluster.v1.HeldResponse.executions:type_name -> carillon.storage.v1.Execution
+	50, // 20: carillon.cluster.v1.PollRequest.weights:type_name -> carillon.cluster.v1.PollRequest.WeightsEntry
+	53, // 21: carillon.cluster.v1.PollResponse.executions:type_name -> carillon.storage.v1.Execution
+	53, // 22: carillon.cluster.v1.HeldResponse.executions:type_name -> carillon.storage.v1.Execution
 	21, // 23: carillon.cluster.v1.ReleaseRequest.leases:type_name -> carillon.cluster.v1.LeaseRef
-	59, // 24: carillon.cluster.v1.LeaseRef.kind:type_name -> carillon.storage.v1.ExecutionKind
+	60, // 24: carillon.cluster.v1.LeaseRef.kind:type_name -> carillon.storage.v1.ExecutionKind
 	24, // 25: carillon.cluster.v1.RowsRequest.open:type_name -> carillon.cluster.v1.RowsOpen
 	25, // 26: carillon.cluster.v1.RowsRequest.scan:type_name -> carillon.cluster.v1.RowsScan
 	27, // 27: carillon.cluster.v1.RowsResponse.rows:type_name -> carillon.cluster.v1.Row
@@ -4399,10 +4528,10 @@ var file_carillon_cluster_v1_cluster_proto_depIdxs = []int32{
 	39, // 38: carillon.cluster.v1.ShardStatus.tenants:type_name -> carillon.cluster.v1.ShardTenants
 	40, // 39: carillon.cluster.v1.ShardTenants.loads:type_name -> carillon.cluster.v1.TenantLoad
 	42, // 40: carillon.cluster.v1.MeteredTenants.tenants:type_name -> carillon.cluster.v1.MeteredTenant
-	60, // 41: carillon.cluster.v1.MeteredTenant.quota:type_name -> carillon.storage.v1.Quota
-	61, // 42: carillon.cluster.v1.MeteredTenant.usage:type_name -> carillon.storage.v1.Usage
+	61, // 41: carillon.cluster.v1.MeteredTenant.quota:type_name -> carillon.storage.v1.Quota
+	62, // 42: carillon.cluster.v1.MeteredTenant.usage:type_name -> carillon.storage.v1.Usage
 	2,  // 43: carillon.cluster.v1.VerificationResponse.state:type_name -> carillon.cluster.v1.VerificationState
-	48, // 44: carillon.cluster.v1.VerificationResponse.violations:type_name -> carillon.cluster.v1.Violation
+	49, // 44: carillon.cluster.v1.VerificationResponse.violations:type_name -> carillon.cluster.v1.Violation
 	3,  // 45: carillon.cluster.v1.NodeService.Probe:input_type -> carillon.cluster.v1.ProbeRequest
 	6,  // 46: carillon.cluster.v1.NodeService.Join:input_type -> carillon.cluster.v1.JoinRequest
 	8,  // 47: carillon.cluster.v1.NodeService.Propose:input_type -> carillon.cluster.v1.ProposeRequest
@@ -4446,7 +4575,7 @@ func file_carillon_cluster_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_cluster_v1_cluster_proto_rawDesc), len(file_carillon_cluster_v1_cluster_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   47,
+			NumMessages:   48,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -97,6 +97,7 @@ type ClusterServiceClient interface {
 	// VerifyCluster checks the consistency of the stored data. All replicas of a shard hash their rows at the same log
 	// index and check the state's invariants, and the results are compared. It changes nothing, and reports problems in
 	// the response rather than as an error. A shard with millions of rows takes minutes, so verify a few shards per call.
+	// The call lasts as long as the replicas make progress, and their checks end soon after the caller stops waiting.
 	//
 	// It fails with not_found for an unknown shard.
 	VerifyCluster(context.Context, *connect.Request[v1.VerifyClusterRequest]) (*connect.Response[v1.VerifyClusterResponse], error)
@@ -276,6 +277,7 @@ type ClusterServiceHandler interface {
 	// VerifyCluster checks the consistency of the stored data. All replicas of a shard hash their rows at the same log
 	// index and check the state's invariants, and the results are compared. It changes nothing, and reports problems in
 	// the response rather than as an error. A shard with millions of rows takes minutes, so verify a few shards per call.
+	// The call lasts as long as the replicas make progress, and their checks end soon after the caller stops waiting.
 	//
 	// It fails with not_found for an unknown shard.
 	VerifyCluster(context.Context, *connect.Request[v1.VerifyClusterRequest]) (*connect.Response[v1.VerifyClusterResponse], error)

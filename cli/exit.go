@@ -20,21 +20,22 @@ import (
 
 // Exit codes. docs/reference/cli.md describes them.
 const (
-	exitOK           = 0
-	exitFailed       = 1
-	exitUsage        = 2
-	exitDiffers      = 2 // apply --dry-run --exit-code found differences
-	exitNotFound     = 3
-	exitConflict     = 4
-	exitUnavailable  = 5
-	exitPrecondition = 6
-	exitDenied       = 7
-	exitUnsuccessful = 8   // an awaited execution ended without success
-	exitNotFinished  = 9   // an awaited execution had not ended when the wait did
-	exitStorage      = 70  // a node whose storage fails while it runs exits with the same code
-	exitNotRunnable  = 126 // 126 and 127 follow the shell's convention
-	exitNoProgram    = 127
-	exitInterrupted  = 130
+	exitOK            = 0
+	exitFailed        = 1
+	exitUsage         = 2
+	exitDiffers       = 2 // apply --dry-run --exit-code found differences
+	exitNotFound      = 3
+	exitConflict      = 4
+	exitUnavailable   = 5
+	exitPrecondition  = 6
+	exitDenied        = 7
+	exitUnsuccessful  = 8   // an awaited execution ended without success
+	exitNotFinished   = 9   // an awaited execution had not ended when the wait did
+	exitNeedsDecision = 10  // cluster repair found damage that a person must decide about
+	exitStorage       = 70  // a node whose storage fails while it runs exits with the same code
+	exitNotRunnable   = 126 // 126 and 127 follow the shell's convention
+	exitNoProgram     = 127
+	exitInterrupted   = 130
 )
 
 // exitCode maps a command's error to its exit code.
@@ -54,6 +55,8 @@ func exitCode(ctx context.Context, err error) int {
 		return exitNotFinished
 	case errors.Is(err, node.ErrStorageFailed):
 		return exitStorage
+	case errors.Is(err, errNeedsDecision):
+		return exitNeedsDecision
 	case errors.As(err, &wrong):
 		return exitFailed
 	case isNoProgram(err):

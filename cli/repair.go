@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"slices"
@@ -22,7 +23,8 @@ func (p *program) repairCommands() []*cli.Command {
 		Name: "repair", Usage: "Plan or carry out the repair of shards that fail verification",
 		Description: "Verifies the shards and prints a plan. With --apply it rebuilds a replica that differs from the other two,\n" +
 			"derives wrong timers and counters again, records each step in the audit log, and verifies the result. Lost data\n" +
-			"is listed job by job and left for you to decide. The exit code is 0 only if nothing is left wrong.",
+			"is listed job by job and left for you to decide. The exit code is 0 if nothing is left wrong, 10 if you must\n" +
+			"decide, and otherwise 1.",
 		Flags: []cli.Flag{
 			&cli.UintSliceFlag{Name: "shard", Usage: "`SHARD` to repair; repeatable", DefaultText: "all"},
 			&cli.BoolFlag{Name: "apply", Usage: "Carry out the plan; without this, nothing is changed"},
@@ -34,6 +36,12 @@ func (p *program) repairCommands() []*cli.Command {
 func (p *program) repairCluster(ctx context.Context, c *call) error {
 	if len(c.StringSlice("discard")) > 0 && (!c.Bool("apply") || len(uint32sFlag(c.Context, "shard")) != 1) {
 		return usage(c.Context, "--discard needs --apply and exactly one --shard")
+	}
+	// The server checks this too, but only after a plan that may have taken long.
+	for _, row := range c.StringSlice("discard") {
+		if key, err := hex.DecodeString(row); err != nil || len(key) == 0 {
+			return usage(c.Context, "--discard %q is not the hexadecimal row of a loss", row)
+		}
 	}
 	shards, err := shardsToVerify(ctx, c)
 	if err != nil {
@@ -92,25 +100,33 @@ func needsAttention(s *carillonv1.ShardRepair) bool {
 	return !s.GetHealthy() || len(s.GetObstacles()) > 0
 }
 
+// errNeedsDecision marks damage that no repetition of the command repairs.
+var errNeedsDecision = errors.New("a person must decide about the losses or obstacles listed")
+
 // repairError returns an error unless every shard in the report is healthy.
 func repairError(report *carillonv1.PlanRepairResponse, applied bool) error {
-	wrong, hasSteps := 0, false
+	wrong, hasSteps, needsDecision := 0, false, false
 	for _, s := range report.Shards {
 		if needsAttention(s) {
 			wrong++
 		}
 		hasSteps = hasSteps || len(s.GetPlanned()) > 0
+		needsDecision = needsDecision || s.GetNeedsDecision()
 	}
-	switch {
-	case wrong == 0:
+	if wrong == 0 {
 		return nil
-	case applied:
-		return &verifyError{fmt.Errorf("%d of %d shards still need attention", wrong, len(report.Shards))}
-	case hasSteps:
-		return &verifyError{fmt.Errorf("%d of %d shards need attention; nothing was changed; add --apply to carry out the plan", wrong, len(report.Shards))}
-	default:
-		return &verifyError{fmt.Errorf("%d of %d shards need attention; nothing was changed", wrong, len(report.Shards))}
 	}
+	text := fmt.Sprintf("%d of %d shards need attention", wrong, len(report.Shards))
+	if !applied {
+		text += "; nothing was changed"
+		if hasSteps {
+			text += "; add --apply to carry out the plan"
+		}
+	}
+	if needsDecision {
+		return fmt.Errorf("%s; %w", text, errNeedsDecision)
+	}
+	return &verifyError{errors.New(text)}
 }
 
 // printRepairs prints a line for each step, loss and obstacle. isComplete means that the report covers all requested shards.

@@ -24,7 +24,7 @@ func Diagnose(r Reader) *storagev1.Diagnosis { return diagnose(r, maxDiagnosedRo
 
 func diagnose(r Reader, maxRows int) *storagev1.Diagnosis {
 	d := &diagnosis{
-		deriver: deriver{r, &storagev1.Meta{Level: 1}}, maxRows: maxRows, result: &storagev1.Diagnosis{},
+		deriver: deriver{r: r, meta: &storagev1.Meta{Level: 1}}, maxRows: maxRows, result: &storagev1.Diagnosis{},
 		actions: map[storagev1.RowAction]uint64{}, listed: map[lossKey]bool{}, movedRetries: map[Identity]bool{},
 	}
 	if value, ok := r.Get(MetaKey()); ok && d.meta.UnmarshalVT(value) != nil {
@@ -195,8 +195,14 @@ func isTimerRemoval(action storagev1.RowAction) bool {
 }
 
 // listRows puts the removals of timers first. Other fixes can lower the low-water mark,
-// and an orphaned timer that then fired would stop every replica.
+// and an orphaned timer that then fired would stop every replica. So would a release task
+// that met the rows of a lost job, which is why releases wait until losses are resolved.
 func (d *diagnosis) listRows() {
+	if d.jobsLost {
+		const release = storagev1.RowAction_ROW_ACTION_RELEASE
+		d.second = slices.DeleteFunc(d.second, func(row *storagev1.RepairRow) bool { return row.Action == release })
+		delete(d.actions, release)
+	}
 	rows := append(d.first, d.second...)
 	d.result.Rows = rows[:min(len(rows), d.maxRows)]
 	for _, action := range slices.Sorted(maps.Keys(d.actions)) {

@@ -57,6 +57,8 @@ func (a *apply) repairRefusal(c *storagev1.Repair) *Refusal {
 		return refuseField("rows", "more than %d", MaxRepairRows)
 	case len(c.Recount.GetUsage()) > MaxRepairRows:
 		return refuseField("recount.usage", "more than %d", MaxRepairRows)
+	case len(c.Recount.GetCounters()) > len(gaugesOf(a.meta)):
+		return refuseField("recount.counters", "more than %d", len(gaugesOf(a.meta)))
 	case c.Recount != nil && c.Recount.Repairs != a.meta.Repairs:
 		return refuse(Moved, "the shard has been repaired since its rows were counted")
 	}
@@ -80,7 +82,7 @@ func (a *apply) repairRow(named *storagev1.RepairRow) bool {
 	if !ok {
 		return false
 	}
-	d := deriver{a.s, a.meta}
+	d := deriver{a.s, a.meta, a.m.releases}
 	var f fix
 	switch named.Action {
 	case storagev1.RowAction_ROW_ACTION_DISCARD:

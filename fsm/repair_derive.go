@@ -2,6 +2,8 @@ package fsm
 
 import (
 	"bytes"
+	"fmt"
+	"slices"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -30,6 +32,9 @@ func removal(action storagev1.RowAction, key []byte) fix {
 type deriver struct {
 	r    Reader
 	meta *storagev1.Meta
+	// releases are the unfinished release tasks. A diagnosis needs none, because Check
+	// reports no row that one of them covers.
+	releases []*storagev1.Task
 }
 
 // fix returns the fix for a row that violates rule.
@@ -44,7 +49,10 @@ func (d deriver) fix(rule string, key, value []byte) fix {
 	case RulePayload:
 		return d.blobFix(key)
 	case RuleMarker:
-		return d.markerFix(key, value)
+		if f := d.markerFix(key, value); f.needed() {
+			return f
+		}
+		return d.releaseFix(key, value)
 	case RuleCounter:
 		return d.numbersFix(key, value)
 	case RuleOccurrence:
@@ -257,6 +265,35 @@ func (d deriver) markerFix(key, value []byte) fix {
 	default:
 		return fix{}
 	}
+}
+
+// releaseFix starts a release task for a parked job or a held execution that the end of
+// its pause has missed. A lost parked row causes that, and so does a counter that is too
+// low. The task leaves alone whatever is still paused.
+func (d deriver) releaseFix(key, value []byte) fix {
+	if key[0] != KindParked && key[0] != KindHeld {
+		return fix{}
+	}
+	id := ownerOfRow(key, value)
+	coversTenant := func(t *storagev1.Task) bool {
+		return t.Filter.GetTenant() == id.Tenant && t.Filter.GetQueue() == "" && len(t.Filter.GetLabels()) == 0
+	}
+	if j, _ := d.job(id.Tenant, id.JobID); j == nil || slices.ContainsFunc(d.releases, coversTenant) {
+		return fix{}
+	}
+	return fix{storagev1.RowAction_ROW_ACTION_RELEASE, func(a *apply) {
+		// startRelease cannot be used, because it trusts the counters.
+		t := &storagev1.Task{
+			Id: fmt.Sprintf("%srepair:%s~%d", releasePrefixOfID, id.Tenant, a.meta.Repairs), Kind: storagev1.TaskKind_TASK_KIND_RELEASE,
+			Filter: &storagev1.Filter{Tenant: id.Tenant}, EndedOrder: 1, CreatedMs: a.meta.ClockMs, UpdatedMs: a.meta.ClockMs,
+		}
+		if len(a.m.releases) > 0 {
+			t.EndedOrder = a.m.releases[0].EndedOrder + 1
+		}
+		a.m.releases = slices.Insert(a.m.releases, 0, t.CloneVT())
+		a.putTask(t)
+		a.effects.TasksStarted = true
+	}}
 }
 
 // numbersFix raises the shard's last fencing number or incarnation if a row has a higher

@@ -31,6 +31,7 @@ var rowActions = map[storagev1.RowAction]string{
 	storagev1.RowAction_ROW_ACTION_PAUSE_MARKER:       "make pause markers agree with their jobs",
 	storagev1.RowAction_ROW_ACTION_RAISE_NUMBERS:      "raise the shard's fencing number or incarnation above those in use",
 	storagev1.RowAction_ROW_ACTION_METERING:           "start or stop counting the usage of tenants, according to their quota",
+	storagev1.RowAction_ROW_ACTION_RELEASE:            "release jobs and executions that still wait for a pause that has ended",
 }
 
 // remedies holds the advice for each remedy. "TENANT", "JOB", "EXECUTION", "SHARD" and "ROW" are replaced.
@@ -64,8 +65,12 @@ func (e *examination) plan() *carillonv1.ShardRepair {
 	for _, loss := range slices.Concat(d.GetLosses(), e.scheduleLosses()) {
 		p.Losses = append(p.Losses, describeLoss(shard, loss))
 	}
+	p.Losses = append(p.Losses, e.misplacedJobs()...)
 	obstacles := slices.Clone(e.obstacles)
+	p.NeedsDecision = e.isDisputed || len(p.Losses) > 0
 	if !p.Healthy && len(p.Planned)+len(p.Losses) == 0 {
+		// If nothing is in the way either, the problem is one that no step addresses, such as a job in the wrong shard.
+		p.NeedsDecision = p.NeedsDecision || len(obstacles) == 0 && e.report.Result == rpc.VerifyWrong
 		obstacles = append(obstacles, e.report.Problems...)
 	}
 	for _, c := range d.GetWithheld() {
@@ -87,6 +92,21 @@ func (e *examination) scheduleLosses() (losses []*storagev1.Loss) {
 	for _, v := range e.agreeing[0].Violations {
 		if v.Rule == fsm.RuleSchedule {
 			losses = append(losses, fsm.ScheduleLoss(v))
+		}
+	}
+	return losses
+}
+
+// misplacedJobs returns the jobs that are stored in the wrong shard, where no request reaches them. Only a verification finds those.
+func (e *examination) misplacedJobs() (losses []*carillonv1.DataLoss) {
+	if len(e.agreeing) == 0 {
+		return nil
+	}
+	for _, v := range e.agreeing[0].Violations {
+		if v.Rule == fsm.RuleSlot {
+			loss := fsm.ScheduleLoss(v)
+			loss.Remedy = storagev1.Remedy_REMEDY_RESTORE_BACKUP
+			losses = append(losses, describeLoss(e.report.Shard, loss))
 		}
 	}
 	return losses

@@ -11,6 +11,8 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc"
 )
 
+const replicasMoving = "the shard's replicas are being moved; try again when that has finished"
+
 // examination is what a verification and a diagnosis found in one shard.
 type examination struct {
 	report rpc.ShardVerification
@@ -18,6 +20,10 @@ type examination struct {
 	obstacles []string
 	// isRebuilding means that the shard has two replicas, and the controller has yet to add the third.
 	isRebuilding bool
+	// isUnsettled means that the verification missed a replica, which may be starting or moving.
+	isUnsettled bool
+	// isDisputed means that the replicas differ, and it is unknown which is right.
+	isDisputed bool
 	// rebuild is set if one replica differs from the others and can be removed.
 	rebuild *rebuild
 	// agreeing are the results of the replicas that count as right. diagnosis is that of the one on the store source, if they violate
@@ -85,21 +91,29 @@ func judge(view control.View, report rpc.ShardVerification) *examination {
 		e.obstruct("the shard has only two replicas; the cluster adds the third when a node is available for it")
 		return e
 	}
-	if report.Result == rpc.VerifyOK {
+	// The verifier learns of new replicas later than the control plane, so it may not have checked one that was just rebuilt.
+	if report.Result == rpc.VerifyOK && len(report.Replicas) >= len(shard.Replicas) {
 		return e
 	}
-	if len(report.Replicas) == 0 || slices.ContainsFunc(report.Replicas, func(r rpc.ReplicaVerification) bool { return !r.Done }) {
+	isMissing := func(r rpc.ReplicaVerification) bool { return !r.Done }
+	if e.isUnsettled = len(report.Replicas) == 0 || slices.ContainsFunc(report.Replicas, isMissing); e.isUnsettled {
 		e.obstruct("every replica must be running and verified before the shard is repaired")
+		return e
+	}
+	if e.isUnsettled = len(report.Replicas) != len(shard.Replicas); e.isUnsettled {
+		e.obstruct(replicasMoving)
 		return e
 	}
 	groups := groupByContent(report.Replicas)
 	switch {
 	case len(groups) == 1:
 	case len(groups) > 2 || len(groups[0]) != 2 || len(groups[1]) != 1:
+		e.isDisputed = true
 		e.obstruct("no two of three replicas agree, so it is unknown which is right; restore a backup, or choose a node and run " +
 			"`carillon cluster rescue` on it")
 		return e
 	case groups[1][0].ViolationCount < groups[0][0].ViolationCount:
+		e.isDisputed = true
 		e.obstruct("the replica on %s differs from the other two but has fewer violations, so it may be the best copy; "+
 			"restore a backup, or run `carillon cluster rescue` on that node", groups[1][0].Node)
 		return e
@@ -108,7 +122,7 @@ func judge(view control.View, report rpc.ShardVerification) *examination {
 	}
 	if e.agreeing = groups[0]; e.agreeing[0].ViolationCount > 0 {
 		if e.source = storeOf(view, shard, e.agreeing[0].Node); e.source == "" {
-			e.obstruct("the shard's replicas are being moved; try again when that has finished")
+			e.obstruct(replicasMoving)
 		}
 	}
 	return e

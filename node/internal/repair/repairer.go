@@ -31,6 +31,8 @@ const (
 	maxPasses = 3
 	// maxRounds limits the diagnoses of one pass. Each repairs tens of thousands of rows.
 	maxRounds = 64
+	// maxSettleAttempts limits the verifications that may miss a rebuilt replica.
+	maxSettleAttempts = 10
 	// placementPoll is how often the progress of a rebuild is read.
 	placementPoll = 200 * time.Millisecond
 )
@@ -71,18 +73,18 @@ func (r *Repairer) ApplyRepair(
 ) (*carillonv1.ShardRepair, error) {
 	run := &run{Repairer: r, shard: shard, discard: discard, record: record}
 	for pass := 0; ; pass++ {
-		found, err := r.examine(ctx, []uint32{shard})
+		found, err := run.examineSettled(ctx)
 		if err != nil {
 			return nil, err
 		}
 		again := false
 		if pass < maxPasses {
-			if again, err = run.act(ctx, found[0]); err != nil {
+			if again, err = run.act(ctx, found); err != nil {
 				return nil, err
 			}
 		}
 		if !again {
-			return run.result(found[0]), nil
+			return run.result(found), nil
 		}
 	}
 }
@@ -95,6 +97,24 @@ type run struct {
 	discard [][]byte
 	record  func(*carillonv1.RepairStep)
 	applied []*carillonv1.RepairStep
+	// hasNewReplica is set once a rebuild has finished.
+	hasNewReplica bool
+}
+
+// examineSettled examines the shard. After a rebuild it repeats that for a while, until the new replica takes part.
+func (r *run) examineSettled(ctx context.Context) (*examination, error) {
+	for attempt := 1; ; attempt++ {
+		found, err := r.examine(ctx, []uint32{r.shard})
+		if err != nil {
+			return nil, err
+		}
+		if !found[0].isUnsettled || !r.hasNewReplica || attempt == maxSettleAttempts {
+			return found[0], nil
+		}
+		if err := loop.Sleep(ctx, time.Duration(attempt)*placementPoll); err != nil {
+			return nil, err
+		}
+	}
 }
 
 func (r *run) done(step *carillonv1.RepairStep) {
@@ -154,6 +174,7 @@ func (r *run) awaitReplicas(ctx context.Context, gen uint64) (bool, error) {
 		case err != nil:
 			return false, err
 		case s.Gen > gen && view.IsComplete(r.shard):
+			r.hasNewReplica = true
 			return true, nil
 		case !canComplete(view, s):
 			return false, nil

@@ -293,7 +293,10 @@ type ShardRepair struct {
 	// Set if there are more losses. They are listed once others have been resolved.
 	MoreLosses bool `protobuf:"varint,6,opt,name=more_losses,json=moreLosses,proto3" json:"more_losses,omitempty"`
 	// Why the shard cannot be repaired now, or not completely.
-	Obstacles     []string `protobuf:"bytes,7,rep,name=obstacles,proto3" json:"obstacles,omitempty"`
+	Obstacles []string `protobuf:"bytes,7,rep,name=obstacles,proto3" json:"obstacles,omitempty"`
+	// Set if repeating ApplyRepair cannot make the shard healthy, because data is lost or it is unknown which replica is
+	// right. A person must follow the advice in losses and obstacles.
+	NeedsDecision bool `protobuf:"varint,8,opt,name=needs_decision,json=needsDecision,proto3" json:"needs_decision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -375,6 +378,13 @@ func (x *ShardRepair) GetObstacles() []string {
 		return x.Obstacles
 	}
 	return nil
+}
+
+func (x *ShardRepair) GetNeedsDecision() bool {
+	if x != nil {
+		return x.NeedsDecision
+	}
+	return false
 }
 
 // RepairStep is one step of a repair.
@@ -572,7 +582,7 @@ const file_carillon_v1_repair_service_proto_rawDesc = "" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12!\n" +
 	"\fdiscard_rows\x18\x02 \x03(\tR\vdiscardRows\"E\n" +
 	"\x13ApplyRepairResponse\x12.\n" +
-	"\x05shard\x18\x01 \x01(\v2\x18.carillon.v1.ShardRepairR\x05shard\"\x91\x02\n" +
+	"\x05shard\x18\x01 \x01(\v2\x18.carillon.v1.ShardRepairR\x05shard\"\xb8\x02\n" +
 	"\vShardRepair\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x18\n" +
 	"\ahealthy\x18\x02 \x01(\bR\ahealthy\x121\n" +
@@ -581,7 +591,8 @@ const file_carillon_v1_repair_service_proto_rawDesc = "" +
 	"\x06losses\x18\x05 \x03(\v2\x15.carillon.v1.DataLossR\x06losses\x12\x1f\n" +
 	"\vmore_losses\x18\x06 \x01(\bR\n" +
 	"moreLosses\x12\x1c\n" +
-	"\tobstacles\x18\a \x03(\tR\tobstacles\"\xa1\x01\n" +
+	"\tobstacles\x18\a \x03(\tR\tobstacles\x12%\n" +
+	"\x0eneeds_decision\x18\b \x01(\bR\rneedsDecision\"\xa1\x01\n" +
 	"\n" +
 	"RepairStep\x12/\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1b.carillon.v1.RepairStepKindR\x04kind\x12 \n" +

@@ -1,0 +1,260 @@
+package fsm
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+func TestAHealthyShardHasAnEmptyDiagnosis(t *testing.T) {
+	for seed := range uint64(4) {
+		sh := newRepairShard(seed+200, 0)
+		for range 30 {
+			sh.traffic(10)
+			if d := Diagnose(sh.s); !proto.Equal(d, &storagev1.Diagnosis{Level: JobFeaturesLevel}) {
+				t.Fatalf("seed %d, entry %d: %v", seed+200, len(sh.log), d)
+			}
+		}
+	}
+}
+
+func TestLostDataIsReportedJobByJobAndLeftUnchanged(t *testing.T) {
+	sh := recurringShard(5)
+	for _, id := range []string{"once-00001", "once-00003"} {
+		sh.s.Delete(timerJobKey(sh.now+hourMS, TimerOneShot, "t", id))
+	}
+	before := sh.s.hash()
+	d, commands := sh.repair(t)
+	var lost []string
+	for _, loss := range d.Losses {
+		lost = append(lost, fmt.Sprint(loss.Tenant, "/", loss.JobId, " ", loss.Remedy))
+	}
+	if want := []string{"t/once-00001 REMEDY_DELETE_JOB", "t/once-00003 REMEDY_DELETE_JOB"}; !slices.Equal(lost, want) {
+		t.Errorf("losses %q, want %q", lost, want)
+	}
+	if len(commands) > 0 || sh.s.hash() != before {
+		t.Errorf("the shard was changed by %v", commands)
+	}
+	if len(d.Withheld) != 1 || d.Withheld[0].Name != "waiting" {
+		t.Errorf("the counter that shows the loss is not withheld: %v", d)
+	}
+}
+
+func TestTheTimerOfALostJobIsSuspendedAndStillNamesTheJob(t *testing.T) {
+	sh := recurringShard(3)
+	sh.s.Delete(JobKey("t", "every-00001"))
+	sh.repair(t)
+	sh.now += 2 * hourMS
+	sh.do(&storagev1.Command{Advance: &storagev1.Advance{}}) // would panic at the timer of the lost job
+	d, _ := sh.repair(t)
+	if len(d.Losses) != 1 || d.Losses[0].JobId != "every-00001" || d.Losses[0].Remedy != storagev1.Remedy_REMEDY_CREATE_JOB {
+		t.Errorf("diagnosis: %v", d)
+	}
+}
+
+// followAdvice does what an operator is advised to do about a loss. It returns false if only a backup helps.
+func (sh repairShard) followAdvice(loss *storagev1.Loss) bool {
+	setState := func(state storagev1.JobState) {
+		sh.do(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{Tenant: loss.Tenant, JobId: loss.JobId, Fields: []string{"state"}, State: state}})
+	}
+	switch loss.Remedy {
+	case storagev1.Remedy_REMEDY_DELETE_JOB:
+		hints, _ := LiveExecutionKeys(sh.s, loss.Tenant, loss.JobId, 100)
+		sh.do(&storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: loss.Tenant, JobId: loss.JobId, Hints: hints}})
+	case storagev1.Remedy_REMEDY_CREATE_JOB:
+		sh.do(&storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{{
+			Tenant: loss.Tenant, JobId: loss.JobId, Hash: []byte{1}, Template: &storagev1.Template{Queue: "q"},
+			Schedule: &storagev1.Schedule{DelayMs: hourMS},
+		}}}})
+	case storagev1.Remedy_REMEDY_PAUSE_AND_RESUME_JOB:
+		setState(storagev1.JobState_JOB_STATE_PAUSED)
+		setState(storagev1.JobState_JOB_STATE_ACTIVE)
+	case storagev1.Remedy_REMEDY_CANCEL_EXECUTION:
+		_, hint, _ := Find(sh.s, loss.ExecutionId)
+		sh.do(&storagev1.Command{CancelExecution: &storagev1.CancelExecution{ExecutionId: loss.ExecutionId, Hint: hint}})
+	case storagev1.Remedy_REMEDY_PURGE_DEAD_LETTER:
+		sh.do(&storagev1.Command{PurgeDead: &storagev1.PurgeDead{ExecutionIds: []string{loss.ExecutionId}}})
+	case storagev1.Remedy_REMEDY_DISCARD_ROW:
+		sh.do(&storagev1.Command{Repair: &storagev1.Repair{Rows: []*storagev1.RepairRow{loss.Row}}})
+	default:
+		return false
+	}
+	return true
+}
+
+// resolve repairs a shard and follows the advice about its losses, until it is healthy or only a backup helps.
+func (sh repairShard) resolve(t *testing.T) {
+	t.Helper()
+	for round := 0; ; round++ {
+		d, _ := sh.repair(t)
+		if len(d.Losses) == 0 {
+			checkInvariants(t, sh.s)
+			return
+		}
+		if round == 5 {
+			t.Fatalf("the advice does not resolve %v", d.Losses)
+		}
+		for _, loss := range d.Losses {
+			if !sh.followAdvice(loss) {
+				return
+			}
+		}
+	}
+}
+
+func TestEveryViolationIsRepairedOrComesWithAdviceThatResolvesIt(t *testing.T) {
+	damages := slices.Clone(plantings)
+	for _, kind := range []byte{KindJob, KindBlob, KindReady, KindLeased, KindHeld, KindDead, KindStop} {
+		damages = append(damages, planting{name: fmt.Sprintf("row of kind %c lost", kind), plant: without(kind, anyRow)})
+	}
+	for _, p := range damages {
+		t.Run(p.name, func(t *testing.T) {
+			for _, sh := range damagedShards(t, 2, openable(p.plant)) {
+				before := rowsWhere(sh.s, isAuthoritative)
+				_, commands := sh.repair(t)
+				removesDuplicate := slices.ContainsFunc(commands, func(c *storagev1.Command) bool {
+					return len(c.Repair.Rows) > 0 && c.Repair.Rows[0].Action == storagev1.RowAction_ROW_ACTION_REMOVE_DUPLICATE
+				})
+				after := rowsWhere(sh.s, isAuthoritative)
+				for key, was := range before {
+					// A recurring job's row also holds the time of its timer, which is derived.
+					if is, ok := after[key]; is != was && !(ok && key[0] == KindJob) && !(removesDuplicate && key[0] == KindEnded) {
+						t.Fatalf("the repair changed row %q", key)
+					}
+				}
+				sh.resolve(t)
+			}
+		})
+	}
+}
+
+// openable restricts a damage to the cases in which a node still starts.
+func openable(plant func(*memState) bool) func(*memState) bool {
+	return func(s *memState) (ok bool) {
+		defer func() {
+			if p := recover(); p != nil {
+				_ = p.(CorruptRow)
+			}
+		}()
+		return plant(s) && Open(1, s) != nil
+	}
+}
+
+func TestArbitraryDamageIsDiagnosedAndRepairedWithoutPanic(t *testing.T) {
+	for seed := range uint64(200) {
+		rng := rand.New(rand.NewPCG(seed, 2))
+		healthy := healthyShards[seed%nativeShards]()
+		s := healthy.s.clone()
+		if !openable(func(s *memState) bool { damageAtRandom(rng, s); return true })(s) {
+			continue
+		}
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			d, _ := healthy.reopened(seed, s).repair(t)
+			if left := violationsOf(s); len(left) > 0 && len(d.Losses) == 0 {
+				t.Fatalf("neither repaired nor reported: %v", left)
+			}
+			if _, err := d.MarshalVT(); err != nil {
+				t.Fatal(err)
+			}
+		})
+	}
+}
+
+// damageAtRandom removes a few rows, or changes a bit of their key or value. It spares the meta row and the events.
+func damageAtRandom(rng *rand.Rand, s *memState) {
+	for left := 1 + rng.IntN(3); left > 0; {
+		key := []byte(s.keys[rng.IntN(len(s.keys))])
+		if key[0] == KindMeta || key[0] == KindEvent {
+			continue
+		}
+		left--
+		value := slices.Clone(s.values[string(key)])
+		s.Delete(key)
+		switch choice := rng.IntN(3); {
+		case choice == 0:
+			continue
+		case choice == 1 || len(value) == 0:
+			key[1+rng.IntN(len(key)-1)] ^= 1 << rng.IntN(8)
+		default:
+			value[rng.IntN(len(value))] ^= 1 << rng.IntN(8)
+		}
+		s.Set(key, value)
+	}
+}
+
+func TestDiscardRemovesOnlyTheValueThatWasDiagnosed(t *testing.T) {
+	key := JobKey("t", "broken")
+	sh := damagedShards(t, 1, added(key, []byte{0xFF}))[0]
+	loss := Diagnose(sh.s).Losses[0]
+	sh.s.Set(key, []byte{0xFE})
+	if sh.followAdvice(loss); sh.s.values[string(key)] == nil {
+		t.Fatal("a row was discarded although it had changed")
+	}
+	if sh.followAdvice(Diagnose(sh.s).Losses[0]); sh.s.values[string(key)] != nil {
+		t.Fatal("the row was not discarded")
+	}
+}
+
+// rowCounter counts the rows that are read.
+type rowCounter struct {
+	Reader
+	rows int
+}
+
+func (r *rowCounter) Get(key []byte) ([]byte, bool) {
+	r.rows++
+	return r.Reader.Get(key)
+}
+
+func (r *rowCounter) Scan(start, end []byte, fn func(key, value []byte) bool) {
+	r.Reader.Scan(start, end, func(key, value []byte) bool { r.rows++; return fn(key, value) })
+}
+
+func TestDiagnosisReadsRowsInProportionToTheShardEvenIfAllAreDamaged(t *testing.T) {
+	reads := func(jobs int) int {
+		sh := recurringShard(jobs)
+		everywhere(without(KindTimer, anyRow))(sh.s)
+		r := &rowCounter{Reader: sh.s}
+		Diagnose(r)
+		return r.rows
+	}
+	if small, large := reads(100), reads(1000); large > 11*small {
+		t.Errorf("%d reads for ten times the rows that took %d", large, small)
+	}
+}
+
+func TestDiagnosisListsALimitedNumberOfLosses(t *testing.T) {
+	sh := recurringShard(MaxLosses + 1)
+	for range MaxLosses {
+		without(KindTimer, timerOf(TimerOneShot))(sh.s)
+	}
+	if d := Diagnose(sh.s); len(d.Losses) != MaxLosses || d.MoreLosses {
+		t.Errorf("at the limit: %d losses, more: %v", len(d.Losses), d.MoreLosses)
+	}
+	without(KindTimer, timerOf(TimerOneShot))(sh.s)
+	if d := Diagnose(sh.s); len(d.Losses) != MaxLosses || !d.MoreLosses {
+		t.Errorf("beyond the limit: %d losses, more: %v", len(d.Losses), d.MoreLosses)
+	}
+}
+
+func TestDiagnosisNamesALimitedNumberOfRowsAndRemovesStrayTimersFirst(t *testing.T) {
+	const jobs, strays, limit = 20, 5, 7
+	sh := recurringShard(jobs)
+	everywhere(without(KindTimer, timerOf(TimerRecurring)))(sh.s)
+	for i := range strays {
+		sh.s.Set(timerJobKey(maxInstantMS, TimerRecurring, "t", fmt.Sprint("nobody-", i)), nil)
+	}
+	d := diagnose(sh.s, limit)
+	if len(d.Rows) != limit || !isTimerRemoval(d.Rows[strays-1].Action) || d.Actions[0].Count != strays || d.Actions[1].Count != jobs {
+		t.Fatalf("diagnosis: %v", d)
+	}
+	for range (jobs + strays + limit - 1) / limit {
+		sh.do(commandsFor(diagnose(sh.s, limit))[0])
+	}
+	checkInvariants(t, sh.s)
+}

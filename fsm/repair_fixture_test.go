@@ -1,0 +1,162 @@
+package fsm
+
+import (
+	"slices"
+	"sync"
+	"testing"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// repairShard is a shard at level 2 that runs random commands, and whose tenants have quotas.
+type repairShard struct{ *recorder }
+
+func newRepairShard(seed uint64, entries int) repairShard {
+	sh := upgraded(recordLog(seed, 1))
+	sh.traffic(entries)
+	return sh
+}
+
+func upgraded(r *recorder) repairShard {
+	sh := repairShard{r}
+	sh.do(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: JobFeaturesLevel}})
+	return sh
+}
+
+// nativeShards is how many of the healthy shards have been at level 2 from the start.
+const nativeShards = 12
+
+// healthyShards are built on demand and never modified; tests work on copies. The later ones were upgraded from level 1, and are
+// the logs in which TestCheckFindsWhatIsPlanted finds something to damage for every planting.
+var healthyShards = func() (shards []func() repairShard) {
+	for seed := uint64(1); seed <= nativeShards; seed++ {
+		shards = append(shards, sync.OnceValue(func() repairShard { return newRepairShard(seed, 150) }))
+	}
+	for seed := uint64(1); seed <= 90; seed++ {
+		shards = append(shards, sync.OnceValue(func() repairShard { return upgraded(recordLog(seed, 150)) }))
+	}
+	return shards
+}()
+
+// damagedShards returns copies of up to n healthy shards in which plant finds something to damage.
+func damagedShards(t *testing.T, n int, plant func(*memState) bool) (shards []repairShard) {
+	t.Helper()
+	for i, build := range healthyShards {
+		if i >= nativeShards && len(shards) > 0 {
+			break
+		}
+		healthy := build()
+		s := healthy.s.clone()
+		if !plant(s) || len(violationsOf(s)) == 0 {
+			continue
+		}
+		if shards = append(shards, healthy.reopened(uint64(i), s)); len(shards) == n {
+			break
+		}
+	}
+	if len(shards) == 0 {
+		t.Fatal("no random log leaves anything to damage")
+	}
+	return shards
+}
+
+// reopened returns a shard that continues sh's log on the rows s, as after a restart.
+func (sh repairShard) reopened(seed uint64, s *memState) repairShard {
+	r := recordLog(seed, 1)
+	r.s, r.m, r.now, r.term, r.n, r.log = s, Open(1, s), sh.now, sh.term, sh.n, slices.Clone(sh.log)
+	return repairShard{r}
+}
+
+func (sh repairShard) traffic(entries int) {
+	for range entries {
+		commands := []*storagev1.Command{sh.command(), sh.command()}
+		(&counter{}).withQuotas(&storagev1.Entry{Commands: commands})
+		sh.now += sh.rng.Int64N(20_000)
+		sh.entry(commands...)
+	}
+	if count := UsageBefore(sh.s, func() bool { return true }); count != nil {
+		sh.do(&storagev1.Command{CountUsage: count})
+	}
+}
+
+func (sh repairShard) do(c *storagev1.Command) Result {
+	result, _ := sh.doWithEffects(c)
+	return result
+}
+
+func (sh repairShard) doWithEffects(c *storagev1.Command) (Result, Effects) {
+	e := &storagev1.Entry{Term: sh.term, StampMs: sh.now, Commands: []*storagev1.Command{c}}
+	sh.log = append(sh.log, e)
+	results, effects := sh.m.Apply(sh.s, uint64(len(sh.log)), e)
+	sh.s.spoil()
+	return results[0], effects
+}
+
+// commandsFor returns the commands that a node proposes for a diagnosis.
+func commandsFor(d *storagev1.Diagnosis) (commands []*storagev1.Command) {
+	for rows := range slices.Chunk(d.Rows, MaxRepairRows) {
+		commands = append(commands, &storagev1.Command{Repair: &storagev1.Repair{Rows: rows}})
+	}
+	if len(commands) == 0 && d.Recount != nil {
+		commands = append(commands, &storagev1.Command{Repair: &storagev1.Repair{Recount: d.Recount}})
+	}
+	return commands
+}
+
+// repair diagnoses and repairs until nothing repairable is left. It returns the last diagnosis and all commands.
+func (sh repairShard) repair(t *testing.T) (last *storagev1.Diagnosis, applied []*storagev1.Command) {
+	t.Helper()
+	for range 6 {
+		last = Diagnose(sh.s)
+		commands := commandsFor(last)
+		if len(commands) == 0 {
+			return last, applied
+		}
+		for _, c := range commands {
+			if r := sh.do(c); r.Refusal != nil {
+				t.Fatalf("%v was refused: %v", c, r.Refusal)
+			}
+		}
+		applied = append(applied, commands...)
+	}
+	t.Fatalf("the repair does not end: %v", last)
+	return nil, nil
+}
+
+func violationsOf(s *memState) (found []Violation) {
+	Check(uncounted{s}, func(v Violation) { found = append(found, v) })
+	return found
+}
+
+// rowsWhere returns the rows that keep selects.
+func rowsWhere(s *memState, keep func(key, value []byte) bool) map[string]string {
+	rows := map[string]string{}
+	for key, value := range s.values {
+		if keep([]byte(key), value) {
+			rows[key] = string(value)
+		}
+	}
+	return rows
+}
+
+// isAuthoritative selects the rows that cannot be derived. A retry's timer is left out, because a repair may move it.
+func isAuthoritative(key, _ []byte) bool {
+	switch key[0] {
+	case KindJob, KindBlob, KindReady, KindLeased, KindHeld, KindDead, KindEnded, KindIdempotency, KindSettings, KindAudit:
+		return true
+	default:
+		return key[0] == KindTimer && timerKindOf(key) == TimerOneShot
+	}
+}
+
+func isNotMeta(key, _ []byte) bool { return key[0] != KindMeta }
+
+// everywhere repeats a damage until nothing is left to damage.
+func everywhere(plant func(*memState) bool) func(*memState) bool {
+	return func(s *memState) (planted bool) {
+		for plant(s) {
+			planted = true
+		}
+		return planted
+	}
+}

@@ -1,0 +1,337 @@
+package fsm
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"slices"
+	"testing"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// derivedDamage is damage that a repair mends without a person.
+type derivedDamage struct {
+	name  string
+	plant func(*memState) bool
+	// stopsWhenDue means that the shard cannot run for long with this damage, because a wrong timer would fire.
+	stopsWhenDue bool
+}
+
+func usageChanged(change func(*storagev1.Usage)) func(*memState) bool {
+	return func(s *memState) bool {
+		return firstRow(s, KindPermit, func(key, value []byte) bool {
+			u := &storagev1.Usage{}
+			if key[1] != permitUsage || u.UnmarshalVT(value) != nil {
+				return false
+			}
+			change(u)
+			s.Set(key, mustEncode(u.MarshalVT()))
+			return true
+		})
+	}
+}
+
+// timerCopied stores the first timer of a kind a second time, a minute later.
+func timerCopied(kind TimerKind) func(*memState) bool {
+	return func(s *memState) bool {
+		return firstRow(s, KindTimer, func(key, value []byte) bool {
+			t, _ := parseTimerKey(key)
+			return t.kind == kind && added(append(timerStart(t.atMS+minuteMS), key[9:]...), value)(s)
+		})
+	}
+}
+
+func expiryMoved(what byte) func(*memState) bool {
+	return func(s *memState) bool {
+		return firstRow(s, KindExpiry, func(key, _ []byte) bool {
+			if key[9] != what {
+				return false
+			}
+			s.Delete(key)
+			return added(expiryKey(maxInstantMS, what, key[10:]), nil)(s)
+		})
+	}
+}
+
+var derivedDamages = []derivedDamage{
+	{name: "every counter too high", plant: metaChanged(func(m *storagev1.Meta) {
+		for i, g := range gaugesOf(m) {
+			*g.value += uint64(i) + 1
+		}
+	})},
+	{name: "counters too low", plant: metaChanged(func(m *storagev1.Meta) { m.Jobs, m.Ready, m.Leased = 0, 0, 0 })},
+	{name: "counter below zero", plant: metaChanged(func(m *storagev1.Meta) { m.Waiting -= 1000 })},
+	{name: "fencing number too low", plant: metaChanged(func(m *storagev1.Meta) { m.Fencing = 0 }), stopsWhenDue: true},
+	{name: "incarnation too low", plant: metaChanged(func(m *storagev1.Meta) { m.Incarnation = 0 }), stopsWhenDue: true},
+	{name: "usage too high", plant: usageChanged(func(u *storagev1.Usage) { u.PendingJobs, u.StoredBytes = u.PendingJobs+3, u.StoredBytes+99 })},
+	{name: "usage too low", plant: usageChanged(func(u *storagev1.Usage) { u.ReadyExecutions -= 2 })},
+	{name: "usage row of a tenant without a quota", plant: added(UsageKey("nobody"), nil)},
+
+	{name: "recurring timers missing", plant: everywhere(without(KindTimer, timerOf(TimerRecurring)))},
+	{name: "recurring timer at the wrong time", plant: timerMoved(TimerRecurring), stopsWhenDue: true},
+	{name: "recurring timer stored twice", plant: timerCopied(TimerRecurring), stopsWhenDue: true},
+	{name: "recurring timer of no job", plant: added(timerJobKey(maxInstantMS, TimerRecurring, "t", "nobody"), []byte("q0"))},
+	{name: "recurring timer of the wrong queue", plant: func(s *memState) bool {
+		return firstRow(s, KindTimer, func(key, _ []byte) bool { return timerKindOf(key) == TimerRecurring && added(key, []byte("other"))(s) })
+	}},
+	{name: "expansion timers missing", plant: everywhere(without(KindTimer, timerOf(TimerExpand)))},
+	{name: "expansion timer at the wrong time", plant: timerMoved(TimerExpand), stopsWhenDue: true},
+	{name: "resume timers missing", plant: everywhere(without(KindTimer, timerOf(TimerResume)))},
+	{name: "resume timer at the wrong time", plant: timerMoved(TimerResume), stopsWhenDue: true},
+	{name: "pause timers missing", plant: everywhere(without(KindTimer, timerOf(TimerPauseEnd)))},
+	{name: "pause timer at the wrong time", plant: timerMoved(TimerPauseEnd), stopsWhenDue: true},
+	{name: "pause timer of no pause", plant: added(timerPauseKey(maxInstantMS, ofRule, "nobody"), nil)},
+	{name: "start deadline timers missing", plant: everywhere(without(KindTimer, timerOf(TimerStartDeadline)))},
+	{name: "retry at the wrong time", plant: timerMoved(TimerRetry), stopsWhenDue: true},
+	{name: "retry index missing", plant: everywhere(without(KindRetrying, anyRow))},
+	{name: "parked rows missing", plant: everywhere(without(KindParked, anyRow))},
+	{name: "parked row of no job", plant: added(ParkedKey("t", "nobody"), nil), stopsWhenDue: true},
+	{name: "low-water mark above the timers", plant: metaChanged(func(m *storagev1.Meta) { m.LowWaterMs = maxInstantMS })},
+
+	{name: "lease timers missing", plant: everywhere(without(KindTimer, timerOf(TimerLeaseEnd)))},
+	{name: "lease timer years late", plant: leaseTimer(func(s *memState, t timerKey, value []byte) {
+		s.Set(timerLeaseKey(maxInstantMS, t.first), value)
+	})},
+	{name: "extra lease timer years late", plant: func(s *memState) bool {
+		return added(timerLeaseKey(maxInstantMS, 0), encodeU64(ReadMeta(s).Fencing))(s)
+	}},
+
+	{name: "expiry of idempotency records missing", plant: everywhere(without(KindExpiry, expiryOf(expireRecord)))},
+	{name: "expiry of dead letters missing", plant: everywhere(without(KindExpiry, expiryOf(expireDead)))},
+	{name: "expiry of deleted jobs missing", plant: everywhere(without(KindExpiry, expiryOf(expireJob)))},
+	{name: "expiry of tasks missing", plant: everywhere(without(KindExpiry, expiryOf(expireTask)))},
+	{name: "expiry of payloads missing", plant: everywhere(without(KindExpiry, expiryOf(expireBlob)))},
+	{name: "expiry of a dead letter at the wrong time", plant: expiryMoved(expireDead)},
+	{name: "expiry of no row", plant: added(expiryKey(maxInstantMS, expireTask, TaskKey("none")[1:]), nil)},
+	{name: "pause marker of no job", plant: added(StopKey("t", "nobody"), stop{paused: true}.encode())},
+}
+
+func forEachDerivedDamage(t *testing.T, test func(t *testing.T, damage derivedDamage, sh repairShard)) {
+	for _, damage := range derivedDamages {
+		t.Run(damage.name, func(t *testing.T) {
+			for _, sh := range damagedShards(t, 2, damage.plant) {
+				test(t, damage, sh)
+			}
+		})
+	}
+}
+
+func TestRepairDerivesDamagedRowsAgainAndLeavesAuthoritativeRowsAlone(t *testing.T) {
+	forEachDerivedDamage(t, func(t *testing.T, _ derivedDamage, sh repairShard) {
+		before := rowsWhere(sh.s, isAuthoritative)
+		if d := Diagnose(sh.s); len(d.Losses)+len(d.Withheld) > 0 {
+			t.Fatalf("the damage is reported as a loss: %v", d)
+		}
+		sh.repair(t)
+		checkInvariants(t, sh.s)
+		if !maps.Equal(before, rowsWhere(sh.s, isAuthoritative)) {
+			t.Fatal("the repair changed an authoritative row")
+		}
+		sh.traffic(30)
+		checkInvariants(t, sh.s)
+	})
+}
+
+func TestARepeatedRepairChangesNothing(t *testing.T) {
+	forEachDerivedDamage(t, func(t *testing.T, _ derivedDamage, sh repairShard) {
+		_, commands := sh.repair(t)
+		before := sh.s.hash()
+		for _, c := range commands {
+			r := sh.do(c)
+			if c.Repair.Recount != nil && (r.Refusal == nil || r.Refusal.Code != Moved) {
+				t.Fatalf("a repeated recount returned %v", r.Refusal)
+			}
+			if slices.ContainsFunc(r.Items, func(item Item) bool { return !item.Duplicate }) || sh.s.hash() != before {
+				t.Fatalf("%v took effect twice", c)
+			}
+		}
+		for range 5 {
+			sh.traffic(5)
+			for _, c := range commands {
+				sh.do(c)
+			}
+			checkInvariants(t, sh.s)
+		}
+	})
+}
+
+func TestAPlanThatTrafficHasOutdatedDoesNoHarm(t *testing.T) {
+	forEachDerivedDamage(t, func(t *testing.T, damage derivedDamage, sh repairShard) {
+		if damage.stopsWhenDue {
+			return
+		}
+		commands := commandsFor(Diagnose(sh.s))
+		sh.traffic(20)
+		before, rows := violationsOf(sh.s), rowsWhere(sh.s, isAuthoritative)
+		for _, c := range commands {
+			sh.do(c)
+		}
+		for _, v := range violationsOf(sh.s) {
+			// The next round recounts the usage of a restored row, and releases a parked job whose pause has ended meanwhile.
+			if v.Rule != RuleCounter && v.Key[0] != KindParked && !slices.ContainsFunc(before, func(old Violation) bool { return bytes.Equal(old.Key, v.Key) }) {
+				t.Fatalf("the outdated plan caused %s", v)
+			}
+		}
+		if !maps.Equal(rows, rowsWhere(sh.s, isAuthoritative)) {
+			t.Fatal("the outdated plan changed an authoritative row")
+		}
+		sh.repair(t)
+		checkInvariants(t, sh.s)
+	})
+}
+
+func TestCountersAreCorrectedByDifferenceWhileTrafficContinues(t *testing.T) {
+	for _, sh := range damagedShards(t, 5, func(s *memState) bool {
+		return metaChanged(func(m *storagev1.Meta) { m.Jobs += 7; m.Ready -= 1000 })(s) &&
+			usageChanged(func(u *storagev1.Usage) { u.StoredBytes += 5 })(s)
+	}) {
+		recount := Diagnose(sh.s).Recount
+		sh.traffic(40)
+		if r := sh.do(&storagev1.Command{Repair: &storagev1.Repair{Recount: recount}}); r.Refusal != nil {
+			t.Fatal(r.Refusal)
+		}
+		checkInvariants(t, sh.s)
+	}
+}
+
+// The command trusts nothing in a plan: whichever action names a healthy row, the shard stays healthy.
+func TestRepairRechecksEveryRowThatItIsGiven(t *testing.T) {
+	rules := []string{RuleTimer, RuleLease, RuleHousekeeping, RulePayload, RuleMarker, RuleCounter, RuleOccurrence, RuleRow, "unknown"}
+	for i, build := range healthyShards[:2] {
+		healthy := build()
+		sh := healthy.reopened(uint64(i), healthy.s.clone())
+		before := rowsWhere(sh.s, isNotMeta)
+		var rows []*storagev1.RepairRow
+		for _, key := range sh.s.keys {
+			for _, rule := range rules {
+				for action := range storagev1.RowAction_name {
+					rows = append(rows, &storagev1.RepairRow{Key: []byte(key), Rule: rule, Action: storagev1.RowAction(action)})
+				}
+			}
+		}
+		for _, c := range commandsFor(&storagev1.Diagnosis{Rows: rows}) {
+			sh.do(c)
+		}
+		checkInvariants(t, sh.s)
+		for key, value := range before {
+			if got, ok := sh.s.values[key]; !ok || string(got) != value {
+				t.Fatalf("row %q was changed", key)
+			}
+		}
+		sh.traffic(50)
+		checkInvariants(t, sh.s)
+	}
+}
+
+func TestRepairedTimersAreAnnouncedToTheLeader(t *testing.T) {
+	for name, plant := range map[string]func(*memState) bool{
+		"missing": everywhere(without(KindTimer, timerOf(TimerRecurring))),
+		"hidden":  metaChanged(func(m *storagev1.Meta) { m.LowWaterMs = maxInstantMS }),
+	} {
+		sh := damagedShards(t, 1, plant)[0]
+		for _, c := range commandsFor(Diagnose(sh.s)) {
+			if _, effects := sh.doWithEffects(c); len(effects.Timers) != len(c.Repair.Rows) || len(effects.Timers) == 0 {
+				t.Errorf("%d of %d %s timers were announced", len(effects.Timers), len(c.Repair.Rows), name)
+			}
+		}
+	}
+}
+
+// With a parked counter of 0, the end of a pause starts no release task, so its jobs would never run again.
+func TestRepairReleasesJobsThatAWrongCounterHasStranded(t *testing.T) {
+	sh := recurringShard(3)
+	sh.do(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Paused: true}})
+	sh.now += 2 * hourMS
+	sh.do(&storagev1.Command{Advance: &storagev1.Advance{}})
+	metaChanged(func(m *storagev1.Meta) { m.Parked = 0 })(sh.s)
+	sh = sh.reopened(1, sh.s)
+	sh.do(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 2}})
+	if d, _ := sh.repair(t); len(d.Losses) > 0 || len(Tasks(sh.s)) != 1 || sh.m.Meta().Parked != 3 {
+		t.Fatalf("diagnosis %v, tasks %v, meta %v", d, Tasks(sh.s), sh.m.Meta())
+	}
+	sh.do(&storagev1.Command{StepTask: &storagev1.StepTask{Id: Tasks(sh.s)[0].Id, Limit: 100}})
+	checkInvariants(t, sh.s)
+	if parked := sh.m.Meta().Parked; parked != 0 {
+		t.Errorf("%d jobs are still parked", parked)
+	}
+}
+
+func TestRepairIsRefusedAtLevel1(t *testing.T) {
+	sh := repairShard{recordLog(1, 50)}
+	metaChanged(func(m *storagev1.Meta) { m.Jobs++ })(sh.s)
+	sh = sh.reopened(1, sh.s)
+	d, before := Diagnose(sh.s), sh.s.hash()
+	if d.Level != 1 || d.Recount == nil {
+		t.Fatalf("diagnosis: %v", d)
+	}
+	// A released binary does not know the field, so it sees an empty command.
+	got, want := sh.do(commandsFor(d)[0]).Refusal, sh.do(&storagev1.Command{}).Refusal
+	if got == nil || got.Code != want.Code || got.Message != want.Message || sh.s.hash() != before {
+		t.Errorf("refusal %v, want %v and no change", got, want)
+	}
+}
+
+func TestRepairRefusesOversizedAndMalformedCommandsWhole(t *testing.T) {
+	sh := damagedShards(t, 1, without(KindTimer, timerOf(TimerRecurring)))[0]
+	row, before := Diagnose(sh.s).Rows[0], sh.s.hash()
+	rows := func(n int) []*storagev1.RepairRow { return slices.Repeat([]*storagev1.RepairRow{row}, n) }
+	usage := func(n int) *storagev1.Recount {
+		return &storagev1.Recount{Usage: slices.Repeat([]*storagev1.UsageCorrection{{Tenant: "nobody"}}, n)}
+	}
+	counters := func(n int, name string) *storagev1.Recount {
+		return &storagev1.Recount{Counters: slices.Repeat([]*storagev1.CounterCorrection{{Name: name, Counted: 1}}, n)}
+	}
+	for _, c := range []struct {
+		field  string
+		repair *storagev1.Repair
+	}{
+		{"rows", &storagev1.Repair{Rows: rows(MaxRepairRows + 1)}},
+		{"rows", &storagev1.Repair{Rows: append(rows(1), &storagev1.RepairRow{})}},
+		{"rows", &storagev1.Repair{Rows: append(rows(1), &storagev1.RepairRow{Key: []byte("A")})}},
+		{"recount.usage", &storagev1.Repair{Rows: rows(1), Recount: usage(MaxRepairRows + 1)}},
+		{"recount.counters", &storagev1.Repair{Rows: rows(1), Recount: counters(1, "fencing")}},
+		{"recount.counters", &storagev1.Repair{Rows: rows(1), Recount: counters(9, "jobs")}},
+	} {
+		if r := sh.do(&storagev1.Command{Repair: c.repair}).Refusal; r == nil || r.Field != c.field || sh.s.hash() != before {
+			t.Fatalf("refusal %v, want one of %s and no change", r, c.field)
+		}
+	}
+	r := sh.do(&storagev1.Command{Repair: &storagev1.Repair{Rows: rows(MaxRepairRows), Recount: usage(MaxRepairRows)}})
+	if r.Refusal != nil || len(r.Items) != MaxRepairRows || r.Items[0].Duplicate || !r.Items[1].Duplicate {
+		t.Errorf("the largest command returned %v", r)
+	}
+}
+
+// recurringShard returns a shard with n recurring jobs, and one-shot jobs as many, that are due in an hour.
+func recurringShard(n int) repairShard {
+	sh := newRepairShard(1, 0)
+	for i := range n {
+		item := func(id string, schedule *storagev1.Schedule) *storagev1.CreateJob {
+			return &storagev1.CreateJob{
+				Tenant: "t", JobId: fmt.Sprintf("%s-%05d", id, i), Hash: []byte{1}, Schedule: schedule, Template: &storagev1.Template{Queue: "q"},
+			}
+		}
+		sh.do(&storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{
+			item("every", &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: hourMS}}), item("once", &storagev1.Schedule{DelayMs: hourMS}),
+		}}})
+	}
+	return sh
+}
+
+func TestTheLargestRepairTouchesNoMoreRowsThanAnyOtherEntry(t *testing.T) {
+	sh := recurringShard(3 * MaxRepairRows)
+	everywhere(without(KindTimer, timerOf(TimerRecurring)))(sh.s)
+	commands := commandsFor(Diagnose(sh.s))
+	sh.s.resetCounts()
+	sh.do(commands[0])
+	touched := 0
+	for _, counts := range []map[byte]int{sh.s.puts, sh.s.dels, sh.s.hits, sh.s.misses} {
+		for _, n := range counts {
+			touched += n
+		}
+	}
+	if len(commands) != 3 || touched > MaxBatch {
+		t.Errorf("the first of %d commands touched %d rows", len(commands), touched)
+	}
+}

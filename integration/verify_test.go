@@ -83,7 +83,7 @@ func TestVerifyThreeNodes(t *testing.T) {
 	f := startFleet(t, 3, "--shards", "4")
 	f.nodes[0].awaitStatus(10*time.Second, "three voters everywhere", whole)
 	f.nodes[1].createMany(2000, func(int) *carillonv1.JobSpec { return &carillonv1.JobSpec{Schedule: at(soon(time.Hour))} })
-	f.nodes[0].cli("queues", "create", "default", "--concurrency", "6", "--rate", "1000/s") // so that permits move meanwhile
+	f.nodes[0].cli("queues", "create", "tick", "--concurrency", "50", "--rate", "5000/s") // so that permits move meanwhile
 	k := f.tick(8)
 	for range 3 {
 		f.nodes[0].wantClean(4, 3)

@@ -37,7 +37,7 @@ const (
 )
 
 var restoreRules = map[protoreflect.Name]rule{
-	"GetQuarantine": clusterWide(access.Administer, notAudited, "cluster", unnamed),
+	"GetQuarantine": clusterWide(access.Operate, notAudited, "cluster", unnamed),
 	"ReleaseQuarantine": detailed(clusterWide(access.Administer, access.CategoryRecovery, "cluster", unnamed),
 		func(r *carillonv1.ReleaseQuarantineRequest) string {
 			text := "mode=" + cmp.Or(r.Mode, carillonv1.ReleaseMode_RELEASE_MODE_DEAD_LETTERS).String()

@@ -3,20 +3,14 @@ package admin
 import (
 	"fmt"
 	"maps"
-	"os"
-	"os/user"
 	"slices"
-	"strconv"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/node/internal/audit"
 )
 
-// auditAction describes the rescue for the audit log. Nobody authenticates to a rescue, so its actor is the operating system's user.
+// auditAction describes the rescue for the audit log.
 func (r *Rescue) auditAction() access.Action {
-	actor := strconv.Itoa(os.Getuid())
-	if current, err := user.Current(); err == nil {
-		actor = current.Username
-	}
 	var abandoned []string
 	for _, other := range r.Found.Others {
 		abandoned = append(abandoned, other.Node)
@@ -26,7 +20,7 @@ func (r *Rescue) auditAction() access.Action {
 		detail = "resumed after an interruption; " + detail
 	}
 	return access.Action{
-		Caller: access.Caller{Identity: "os:" + actor}, Category: access.CategoryRecovery, Name: "Rescue",
+		Caller: audit.OfflineCaller(), Category: access.CategoryRecovery, Name: "Rescue",
 		Target: "node/" + r.Found.Node, Detail: detail,
 	}
 }

@@ -8,7 +8,9 @@ import (
 	"hash/crc32"
 	"io"
 	"os"
+	"os/user"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"time"
 
@@ -24,6 +26,15 @@ const (
 	// maxSavedBytes is more than a full queue needs.
 	maxSavedBytes = 64 << 20
 )
+
+// OfflineCaller returns the actor of an offline operation. Nobody authenticates to one, so it is the operating system's user.
+func OfflineCaller() access.Caller {
+	name := strconv.Itoa(os.Getuid())
+	if current, err := user.Current(); err == nil {
+		name = current.Username
+	}
+	return access.Caller{Identity: "os:" + name}
+}
 
 // LeaveRecord durably saves the record of a successful offline operation in the data directory of a stopped node. The node's next
 // start adds it to the audit log, exactly once and with the time of this call.

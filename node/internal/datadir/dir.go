@@ -1,6 +1,6 @@
 // Package datadir owns a node's data directory: its lock, format version, identity and encryption keys, its free space, and the
-// errors that tell an operator what to do when it fails. Package node opens the directory at startup. A rescue, or the encryption
-// of existing data, opens it while no node is running.
+// errors that tell an operator what to do when it fails. Package node opens the directory at startup. A rescue, a restore or the
+// encryption of existing data opens it while no node is running.
 package datadir
 
 import (
@@ -37,6 +37,7 @@ const (
 	pebbleDir   = "pebble"
 	tlsDir      = "tls"
 	rescueFile  = "RESCUE"
+	restoreFile = "RESTORE"
 )
 
 var (
@@ -85,6 +86,7 @@ type Dir struct {
 //	etcd/   the data of the control plane's etcd member
 //	pebble/ the shards
 //	RESCUE  present while a rescue is unfinished
+//	RESTORE present while a restore is unfinished
 //	auth-mode a copy of the authentication mode
 //	AUDIT-* audit records that the next start adds to the audit log
 func Open(path, name string) (*Dir, error) {
@@ -140,6 +142,9 @@ func (d *Dir) requireFiles(names ...string) error {
 }
 
 func (d *Dir) openExisting() (err error) {
+	if err := d.refuseUnfinishedRestore(); err != nil {
+		return err
+	}
 	if err := d.requireFiles(formatFile, identFile); err != nil {
 		return err
 	}
@@ -165,6 +170,9 @@ func (d *Dir) open(name string) error {
 		return err
 	}
 	if err := d.takeLock(); err != nil {
+		return err
+	}
+	if err := d.refuseUnfinishedRestore(); err != nil {
 		return err
 	}
 	if err := d.checkFormat(); err != nil {

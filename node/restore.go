@@ -1,0 +1,47 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+
+	"github.com/carillon-scheduler/carillon/internal/backup"
+	"github.com/carillon-scheduler/carillon/node/internal/restore"
+)
+
+// MaxRestoredShards is the largest RestoreOptions.Shards. It equals the limit of Config.Shards.
+const MaxRestoredShards = 1024
+
+// RestoreOptions configure Restore.
+type RestoreOptions struct {
+	// DataDir must be missing, be empty, or hold an unfinished restore.
+	DataDir string
+	// Shards is the number of shards of the new cluster. The default is that of the backup.
+	Shards int
+	// EncryptionKeyFile, if set, encrypts the new data directory; see Security.EncryptionKeyFile. It is not the backup's key.
+	EncryptionKeyFile string
+	// Progress, if set, is called often, with how many of total steps are done.
+	Progress func(done, total uint64)
+	// Logger is required.
+	Logger *slog.Logger
+	// Exit ends the process when storage fails, as Config.Exit does. If it is nil, the restore panics instead.
+	Exit func(code int)
+}
+
+// RestoreResult describes a restored data directory.
+type RestoreResult restore.Result
+
+// Restore turns a backup into the data directory of a new cluster with one node, which other nodes can join. That cluster is in
+// quarantine: it serves reads, but fires nothing until it is released.
+//
+// If Restore fails or is interrupted, no node starts on the directory, and Restore may be called for it again.
+func Restore(ctx context.Context, source backup.Source, options RestoreOptions) (RestoreResult, error) {
+	if options.Shards < 0 || options.Shards > MaxRestoredShards {
+		return RestoreResult{}, fmt.Errorf("shards: must be between 1 and %d, got %d", MaxRestoredShards, options.Shards)
+	}
+	if options.Progress == nil {
+		options.Progress = func(_, _ uint64) {}
+	}
+	result, err := restore.Run(ctx, source, restore.Options(options))
+	return RestoreResult(result), err
+}

@@ -14,9 +14,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/internal/backup"
+	"github.com/carillon-scheduler/carillon/internal/usertext"
 )
 
 // Format is the version of the format that this package writes, and the newest that it reads.
@@ -121,6 +123,10 @@ func checksum(content []byte) string {
 }
 
 func decodeManifest(content []byte) (m Manifest, err error) {
+	// An editor may have added a byte order mark or saved the file as UTF-16.
+	if content, err = io.ReadAll(usertext.NewReader(bytes.NewReader(content))); err != nil {
+		return m, damaged("%s: %v", manifestName, err)
+	}
 	// A newer format may change everything but this field.
 	var version struct{ Format int }
 	if err := json.Unmarshal(content, &version); err != nil {
@@ -136,7 +142,7 @@ func decodeManifest(content []byte) (m Manifest, err error) {
 		return m, damaged("%s is not the manifest of a Carillon backup", manifestName)
 	}
 	if checksum(body.Bytes()) != e.SHA256 {
-		return m, damaged("%s does not match its own checksum", manifestName)
+		return m, damaged("%s does not match its own checksum; it was edited or altered", manifestName)
 	}
 	if err = json.Unmarshal(body.Bytes(), &m); err == nil {
 		err = m.validate()

@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"slices"
+	"syscall"
 
 	"google.golang.org/protobuf/proto"
 
@@ -25,7 +26,7 @@ type Reader struct {
 // Open reads and checks the manifest of a backup. The keys are needed only to read the content of an encrypted one.
 func Open(ctx context.Context, from Location, keys Keys) (*Reader, error) {
 	content, err := readFile(ctx, from, manifestName, maxManifestBytes)
-	if errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 		err = explainMissingManifest(ctx, from)
 	}
 	r := &Reader{from: from, keys: keys}
@@ -137,7 +138,7 @@ func fromCaller(err error) error {
 // readItems calls read once for each of a file's count items, and then checks that the file ends there and matches its checksum.
 func (r *Reader) readItems(ctx context.Context, want File, count uint64, read func(*fields) error) error {
 	if r.manifest.Encryption != Unencrypted && r.keys.identities == nil {
-		return fmt.Errorf("%w; give %s with --encryption-key-file", ErrKeyRequired, r.neededKey())
+		return fmt.Errorf("%w; use --encryption-key-file to give %s", ErrKeyRequired, r.neededKey())
 	}
 	file, err := openStored(ctx, r.from, want)
 	if err != nil {

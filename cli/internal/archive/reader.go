@@ -40,7 +40,7 @@ func Open(ctx context.Context, from Location, keys Keys) (*Reader, error) {
 }
 
 func explainMissingManifest(ctx context.Context, l Location) error {
-	for _, name := range []string{markerName, Unencrypted.shardFile(0), ByKey.shardFile(0)} {
+	for _, name := range []string{markerName, Unencrypted.shardFile(1), ByKey.shardFile(1)} {
 		if exists(ctx, l, name) {
 			return fmt.Errorf("%w: it has no %s, so it is still running, was interrupted or was only partly copied", ErrIncomplete, manifestName)
 		}

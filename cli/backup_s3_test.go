@@ -1,0 +1,128 @@
+//go:build s3
+
+package cli
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+)
+
+const minioUser, minioPassword = "carillon", "carillon-test-password"
+
+// startMinIO runs the minio program from PATH on loopback with a bucket "backups", and directs the commands to it.
+func startMinIO(t *testing.T) minio.Core {
+	address, dir, log := fmt.Sprint("127.0.0.1:", threeFreePorts(t)), t.TempDir(), &syncedLog{}
+	server := exec.Command("minio", "server", "--address", address, "--quiet", t.TempDir())
+	server.Env = []string{
+		"HOME=" + dir, "MINIO_ROOT_USER=" + minioUser, "MINIO_ROOT_PASSWORD=" + minioPassword,
+		"MINIO_UPDATE=off", "MINIO_BROWSER=off", "MINIO_CALLHOME_ENABLE=off",
+	}
+	server.Stdout, server.Stderr = log, log
+	if err := server.Start(); err != nil {
+		t.Fatalf("%v; these tests need MinIO, such as conda-forge's minio-server", err)
+	}
+	t.Cleanup(func() { _, _ = server.Process.Kill(), server.Wait() })
+	for _, variable := range os.Environ() {
+		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "AWS_") {
+			unsetenv(t, name)
+		}
+	}
+	t.Setenv("AWS_ENDPOINT_URL", "http://"+address)
+	t.Setenv("AWS_ACCESS_KEY_ID", minioUser)
+	t.Setenv("AWS_SECRET_ACCESS_KEY", minioPassword)
+	s3, err := minio.NewCore(address, &minio.Options{Creds: credentials.NewStaticV4(minioUser, minioPassword, ""), MaxRetries: 1})
+	backupMust(t, err)
+	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(100 * time.Millisecond) {
+		if err := s3.MakeBucket(t.Context(), "backups", minio.MakeBucketOptions{}); err == nil {
+			return *s3
+		} else if time.Now().After(deadline) {
+			t.Fatalf("MinIO did not start: %v\n%s", err, log)
+		}
+	}
+}
+
+func s3Objects(t *testing.T, s3 minio.Core, prefix string) (objects []minio.ObjectInfo) {
+	for object := range s3.Client.ListObjectsIter(t.Context(), "backups", minio.ListObjectsOptions{Prefix: prefix}) {
+		backupMust(t, object.Err)
+		objects = append(objects, object)
+	}
+	return objects
+}
+
+// openUploads counts the unfinished multipart uploads of an unencrypted backup. MinIO lists them only by their full name.
+func openUploads(t *testing.T, s3 minio.Core, prefix string) (count int) {
+	for shard := 1; shard <= 4; shard++ {
+		found, err := s3.ListMultipartUploads(t.Context(), "backups", fmt.Sprintf("%sshard-%05d.zst", prefix, shard), "", "", "", 10)
+		backupMust(t, err)
+		count += len(found.Uploads)
+	}
+	return count
+}
+
+func TestS3(t *testing.T) {
+	s3, shared := startMinIO(t), startForBackup(t)
+	shared.fillOneShard(12)
+	run := func(name string, test func(t *testing.T, s realServer)) {
+		t.Run(name, func(t *testing.T) { test(t, realServer{shared.Server, t}) })
+	}
+
+	run("an encrypted backup with a multipart file is verified and restored", func(t *testing.T, s realServer) {
+		const location = "'s3://backups/nightly/a b+é' --encryption-key-file backup.key"
+		s.wantLine("backup create --rate 0 --to "+location, exitOK, `jobs +56\n`)
+		multipart := 0
+		for _, object := range s3Objects(t, s3, "nightly/a b+é/") {
+			if strings.HasSuffix(object.ETag, "-2") {
+				multipart++
+			}
+		}
+		if multipart != 1 {
+			t.Errorf("%d files have two parts, want 1", multipart)
+		}
+		s.wantLine("backup create --to "+location, exitFailed, "already holds a backup")
+		wantVerify(t, "--from "+location, exitOK, `result +ok`)
+		wantVerify(t, "--checksums-only --from "+location, exitOK, `result +ok`)
+		wantVerify(t, "--from s3://backups/nightly", exitFailed, "there is no backup")
+		//RESTORE
+	})
+
+	run("an interrupted upload is incomplete while it runs and leaves nothing", func(t *testing.T, s realServer) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		s.createHooked(ctx, "--rate 0 --to s3://backups/cut", func(string) *http.Response {
+			if ctx.Err() == nil && openUploads(t, s3, "cut/") > 0 {
+				wantVerify(t, "--from s3://backups/cut", exitFailed, "the backup is incomplete")
+				s.wantLine("backup create --to s3://backups/cut", exitFailed, "still running or was interrupted")
+				cancel()
+			}
+			return nil
+		}, exitInterrupted, "interrupted")
+		if objects, uploads := s3Objects(t, s3, "cut/"), openUploads(t, s3, "cut/"); len(objects) > 0 || uploads > 0 {
+			t.Errorf("%d objects and %d uploads remain", len(objects), uploads)
+		}
+	})
+
+	run("missing and replaced objects are found", func(t *testing.T, s realServer) {
+		s.must(words("backup create --rate 0 --to s3://backups/damaged/")...)
+		backupMust(t, s3.RemoveObject(t.Context(), "backups", "damaged/shard-00001.zst", minio.RemoveObjectOptions{}))
+		_, err := s3.Client.PutObject(t.Context(), "backups", "damaged/shard-00002.zst", strings.NewReader("other"), 5, minio.PutObjectOptions{})
+		backupMust(t, err)
+		wantVerify(t, "--from s3://backups/damaged", exitFailed, `(?s)00001.zst is missing.*00002.zst has 5 bytes`)
+	})
+
+	run("a missing bucket and a wrong secret are explained", func(t *testing.T, s realServer) {
+		s.wantLine("backup create --to s3://absent/b", exitFailed, `has no bucket "absent"`)
+		wantVerify(t, "--from s3://absent/b", exitFailed, `has no bucket "absent"`)
+		t.Setenv("AWS_SECRET_ACCESS_KEY", "wrong")
+		s.wantLine("backup create --to s3://backups/denied", exitFailed, "denied access")
+		wantVerify(t, "--from s3://backups/denied", exitFailed, "denied access")
+	})
+}

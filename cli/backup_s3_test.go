@@ -91,7 +91,10 @@ func TestS3(t *testing.T) {
 		wantVerify(t, "--from "+location, exitOK, `result +ok`)
 		wantVerify(t, "--checksums-only --from "+location, exitOK, `result +ok`)
 		wantVerify(t, "--from s3://backups/nightly", exitFailed, "there is no backup")
-		//RESTORE
+		code, out := runWords(t.Context(), words("backup restore --data restored -o json --from "+location)...)
+		if code != exitOK || !strings.Contains(out, `"jobs": 56`) {
+			t.Errorf("restore: exit %d\n%s", code, out)
+		}
 	})
 
 	run("an interrupted upload is incomplete while it runs and leaves nothing", func(t *testing.T, s realServer) {

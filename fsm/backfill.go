@@ -75,6 +75,7 @@ func (a *apply) startBackfill(c *storagev1.StartBackfill) Result {
 	t := &storagev1.Task{
 		Id: id, Kind: storagev1.TaskKind_TASK_KIND_BACKFILL, Filter: &storagev1.Filter{Tenant: c.Tenant, JobId: c.JobId},
 		CreatedMs: a.meta.ClockMs, UpdatedMs: a.meta.ClockMs,
+		Origin: a.storedOrigin(&storagev1.Origin{RequestId: a.command.RequestId, TraceId: a.command.TraceId, Actor: a.command.Actor}),
 		Backfill: &storagev1.Backfill{
 			Id: c.Id, Hash: c.Hash, Incarnation: j.Incarnation, Schedule: j.Schedule, FromMs: c.FromMs, ToMs: c.ToMs, Max: c.Max,
 			InTurn: c.InTurn, HasPriority: c.HasPriority, Priority: c.Priority, HandedMs: c.FromMs - 1,

@@ -215,7 +215,8 @@ func (a *apply) putLate(e *storagev1.Execution, c *storagev1.Completion, digest 
 		}},
 	}
 	a.s.Set(lateKey(a.bucket(e), &id, c.Fencing), mustEncode(late.MarshalVT()))
-	a.emit(storagev1.EventType_EVENT_TYPE_LATE_ATTEMPT, e).Fencing = c.Fencing
+	ev := a.emit(storagev1.EventType_EVENT_TYPE_LATE_ATTEMPT, e)
+	ev.Fencing, ev.Worker = c.Fencing, c.Worker
 }
 
 // readHint returns the execution stored at key, or nil.

@@ -41,7 +41,7 @@ func (a *apply) startFilterTask(c *storagev1.StartTask) Result {
 	}
 	a.meta.Incarnation++
 	t := &storagev1.Task{
-		Id: c.Id, Kind: c.Kind, Filter: c.Filter, DryRun: c.DryRun, Reason: c.Reason,
+		Id: c.Id, Kind: c.Kind, Filter: c.Filter, DryRun: c.DryRun, Reason: c.Reason, Origin: c.Origin,
 		LastIncarnation: a.meta.Incarnation, CreatedMs: a.meta.ClockMs, UpdatedMs: a.meta.ClockMs,
 	}
 	t.Cursor = scanPrefix(t, scanOrder(t)[0])

@@ -106,7 +106,7 @@ func (m *Machine) Apply(s State, index uint64, e *storagev1.Entry) ([]Result, Ef
 	m.events.reset()
 	for i := first; i < len(results); i++ {
 		a.command = e.Commands[i]
-		a.leases, a.work = nil, 0
+		a.leases, a.work, a.taskOrigin = nil, 0, nil
 		if m.meta.Quarantine == nil {
 			results[i] = a.run(a.command)
 		} else {
@@ -137,6 +137,11 @@ type apply struct {
 	resumedMS int64
 
 	command *storagev1.Command
+	// taskOrigin is set during a step of a task whose events name the call that started it.
+	taskOrigin *storagev1.Origin
+	// leftWaiting is set from the removal of a one-shot job's waiting execution until it is
+	// written again or an event has reported the job's new state.
+	leftWaiting bool
 	// open is the job that the current command is modifying, if its executions may end
 	// during the command.
 	open openJob
@@ -271,7 +276,7 @@ func (a *apply) finish() {
 		a.putTimer(a.leaseEndMS, timerLeaseKey(a.leaseEndMS, a.firstFencing), encodeU64(a.lastFencing), TimerLeaseEnd, "")
 	}
 	a.savePermits()
-	if record := a.m.events.record(a.index, a.meta.ClockMs); record != nil {
+	if record := a.m.events.record(a.index, a.meta); record != nil {
 		a.s.Set(EventKey(a.meta.EventOffset), mustEncode(record.MarshalVT()))
 		a.meta.EventOffset++
 	}

@@ -70,7 +70,8 @@ func (u *update) resume() {
 	s := u.m.stops[name]
 	s.paused = false
 	u.setStop(name, s)
-	u.emitJob(storagev1.EventType_EVENT_TYPE_JOB_RESUMED, tenant, jobID, j)
+	resumed := u.emitJob(storagev1.EventType_EVENT_TYPE_JOB_RESUMED, tenant, jobID, j)
+	defer u.noteJobState(resumed)
 	switch {
 	case !isOneShot(j):
 		u.continueJob(tenant, jobID, j, rule)

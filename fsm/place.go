@@ -79,11 +79,13 @@ func (a *apply) putWaiting(e *storagev1.Execution) {
 	key := timerJobKey(e.NominalMs, TimerOneShot, e.Tenant, e.JobId)
 	a.putTimer(e.NominalMs, key, encodeNamed(e), TimerOneShot, e.Template.GetQueue())
 	a.meta.Waiting++
+	a.leftWaiting = false
 }
 
 func (a *apply) dropWaiting(key []byte) {
 	a.s.Delete(key)
 	a.meta.Waiting--
+	a.leftWaiting = true
 }
 
 func (a *apply) putReady(e *storagev1.Execution) {

@@ -101,12 +101,13 @@ func (a *apply) putTombstone(tenant, jobID string, j *storagev1.Job) {
 	j.Version++
 	j.State = storagev1.JobState_JOB_STATE_DELETED
 	j.DeletedMs, j.UpdatedMs = a.meta.ClockMs, a.meta.ClockMs
+	queue := eventQueue(j)
 	j.Template, j.PauseReason, j.Horizon, j.LiveMs = nil, "", nil, nil
 	key := JobKey(tenant, jobID)
 	a.s.Set(key, mustEncode(j.MarshalVT()))
 	a.putExpiry(j.DeletedMs+recordKeptMS, expireJob, key[1:])
 	a.meta.Jobs--
-	a.emitJob(storagev1.EventType_EVENT_TYPE_JOB_DELETED, tenant, jobID, j)
+	a.emitJob(storagev1.EventType_EVENT_TYPE_JOB_DELETED, tenant, jobID, j).Queue = queue
 }
 
 // cancel cancels e, whose row is at key, or asks its worker to stop. A non-empty

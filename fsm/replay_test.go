@@ -12,12 +12,19 @@ import (
 type replay struct {
 	jobs       map[string]string
 	executions map[Identity]string
+	// views are the states and queues that events of level 2 have reported for jobs.
+	views map[string]reportedJob
 	// last is the last offset's clock.
 	lastMS int64
 }
 
+type reportedJob struct {
+	state storagev1.JobState
+	queue string
+}
+
 func newReplay() *replay {
-	return &replay{jobs: map[string]string{}, executions: map[Identity]string{}}
+	return &replay{jobs: map[string]string{}, executions: map[Identity]string{}, views: map[string]reportedJob{}}
 }
 
 func jobOf(e *storagev1.Event) string {
@@ -39,6 +46,9 @@ func (r *replay) event(t failer, e *storagev1.Event) {
 	t.Helper()
 	job := jobOf(e)
 	id := Identity{e.Tenant, e.JobId, e.Incarnation, e.Kind, e.NominalMs, e.Discriminator}
+	if e.JobState != storagev1.JobState_JOB_STATE_UNSPECIFIED {
+		r.views[job] = reportedJob{e.JobState, e.Queue}
+	}
 	switch e.Type {
 	case storagev1.EventType_EVENT_TYPE_JOB_CREATED, storagev1.EventType_EVENT_TYPE_JOB_RESUMED:
 		r.jobs[job] = "active"
@@ -92,6 +102,10 @@ func (r *replay) compare(t failer, s *memState) {
 			tenant, jobID, _ := parseJobKey(key, KindJob)
 			j := getJob(s, key)
 			jobs[fmt.Sprintf("%s/%s/%d", tenant, jobID, j.Incarnation)] = jobState(j.State)
+			reported, ok := r.views[fmt.Sprintf("%s/%s/%d", tenant, jobID, j.Incarnation)]
+			if want := viewOf(newFinder(s, 0), tenant, jobID, j, false).State; ok && (reported.state != want || reported.queue == "") {
+				t.Fatalf("job %s is %v, but its events say %+v", jobID, want, reported)
+			}
 		case KindReady, KindLeased, KindHeld, KindDead, KindTimer:
 			if _, e := readHint(s, key); e != nil && e.State != storagev1.ExecutionState_EXECUTION_STATE_WAITING {
 				executions[IdentityOf(e)] = state(e.State)

@@ -312,7 +312,8 @@ func (a *apply) pauseChanged(before, after pause) Result {
 }
 
 func (a *apply) emitPause(t storagev1.EventType, p *pause) {
-	a.newEvent(t, p.tenant, "", 0, p.version).Subject = p.String()
+	ev := a.newEvent(t, p.tenant, "", 0, p.version)
+	ev.Subject, ev.Queue = p.String(), p.queue
 }
 
 // firePauseEnd ends a pause whose time has come.

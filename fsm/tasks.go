@@ -75,6 +75,7 @@ func (a *apply) startTask(c *storagev1.StartTask) Result {
 		return Result{Refusal: refuseField("kind", "is not a kind of task that can be started")}
 	}
 	t := &storagev1.Task{Id: c.Id, Kind: c.Kind, Filter: filter, CreatedMs: a.meta.ClockMs, UpdatedMs: a.meta.ClockMs, Order: c.Order}
+	t.Origin = a.storedOrigin(c.Origin)
 	a.putTask(t)
 	a.effects.TasksStarted = true
 	return Result{Task: t}
@@ -98,7 +99,7 @@ func (a *apply) stepTask(c *storagev1.StepTask) Result {
 	if limit <= 0 || limit > MaxBatch {
 		limit = MaxBatch
 	}
-	t.UpdatedMs = a.meta.ClockMs
+	t.UpdatedMs, a.taskOrigin = a.meta.ClockMs, t.Origin
 	more := true
 	switch t.Kind {
 	case storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD:

@@ -327,7 +327,8 @@ func (u *update) run() {
 	resume := u.has("state") && c.State == storagev1.JobState_JOB_STATE_ACTIVE && wasPaused
 	if !pause && !resume {
 		// Emit this first, because the new schedule may exhaust the job.
-		u.emitJob(storagev1.EventType_EVENT_TYPE_JOB_UPDATED, c.Tenant, c.JobId, j)
+		updated := u.emitJob(storagev1.EventType_EVENT_TYPE_JOB_UPDATED, c.Tenant, c.JobId, j)
+		defer u.noteJobState(updated)
 		if j.State == storagev1.JobState_JOB_STATE_EXHAUSTED && u.schedule == nil && (isOneShot(j) || ended(j)) {
 			// An update can reactivate an exhausted job, so record that this one did
 			// not.

@@ -153,6 +153,7 @@ func (s *backlogService) runFilterTask(
 		Id:   taskPrefix[kind] + filter.Tenant + "~" + callOf(ctx).owned(id),
 		Kind: kind, Filter: filter, DryRun: req.GetDryRun(), Reason: reason,
 	}
+	start.Origin = callOf(ctx).origin()
 	progress, err := awaitTaskFor(ctx, filterTaskWait, func(ctx context.Context) (TaskProgress, error) { return s.tasks.RunTask(ctx, start) })
 	if !start.DryRun && !nothingDone(err) {
 		// The audit record does not say how many were affected.

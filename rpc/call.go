@@ -35,11 +35,9 @@ type call struct {
 	// body is the request's body.
 	body intake
 
-	// requestID is the caller's X-Request-Id or a generated one. It appears in the log and in the response.
+	// requestID is the caller's X-Request-Id or a generated one. It appears in the log, the response and the call's events.
 	requestID string
-	// givenID is the request id only if the caller supplied it. It is recorded in the events that the call causes.
-	givenID string
-	traceID string
+	traceID   string
 	callAccess
 	// warnings are sent with a successful response.
 	warnings []callWarning
@@ -86,7 +84,7 @@ func newCall(w http.ResponseWriter, r *http.Request) *call {
 	var v violations
 	if id := r.Header.Get("X-Request-Id"); id != "" {
 		if v.key("X-Request-Id", id); len(v.list) == 0 {
-			c.requestID, c.givenID = id, id
+			c.requestID = id
 		}
 	}
 	if c.requestID == "" {
@@ -129,9 +127,14 @@ func (c *call) Flush() {
 	}
 }
 
-// command returns an empty command that carries the call's request id and trace id into the event log.
+// command returns an empty command that carries the call's request id, trace id and caller into the event log.
 func (c *call) command() *storagev1.Command {
-	return &storagev1.Command{RequestId: c.givenID, TraceId: c.traceID}
+	return &storagev1.Command{RequestId: c.requestID, TraceId: c.traceID, Actor: c.caller.Identity}
+}
+
+// origin returns the same for a task, whose events are written after the call has returned.
+func (c *call) origin() *storagev1.Origin {
+	return &storagev1.Origin{RequestId: c.requestID, TraceId: c.traceID, Actor: c.caller.Identity}
 }
 
 // observed wraps a handler: a panic becomes an internal error, errors become Connect's, and the call is counted.

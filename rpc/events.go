@@ -158,6 +158,7 @@ func eventOf(ev *eventlog.Event) *carillonv1.Event {
 		Incarnation: ev.Incarnation, JobVersion: ev.JobVersion, ScheduledTime: optionalTime(ev.NominalMs),
 		Attempt: ev.Attempt, Fencing: ev.Fencing, Worker: ev.Worker,
 		SkippedUntil: optionalTime(ev.ToMs), SkippedCount: ev.Count, Reason: ev.Reason, Subject: ev.Subject,
+		JobState: jobStates[ev.JobState],
 	}
 	if ev.Kind != storagev1.ExecutionKind_EXECUTION_KIND_UNSPECIFIED {
 		out.ExecutionId = fsm.Identity{

@@ -92,7 +92,7 @@ func (s *executionService) deadLetters(
 	// The task id has a prefix because the same request id may be used for a requeue and for a purge.
 	taskID := taskPrefix[kind] + callOf(ctx).owned(id)
 	progress, err := awaitTask(ctx, func(ctx context.Context) (TaskProgress, error) {
-		return s.tasks.RunTask(ctx, &storagev1.StartTask{Id: taskID, Kind: kind, Filter: selected, Order: order})
+		return s.tasks.RunTask(ctx, &storagev1.StartTask{Id: taskID, Kind: kind, Filter: selected, Order: order, Origin: callOf(ctx).origin()})
 	})
 	task := taskOf(progress)
 	task.Id = id

@@ -68,11 +68,16 @@ func (hk *Housekeeper) RemoveExpired(ctx context.Context) error {
 // trimEvents enforces EventsMaxBytes. If the event logs together exceed it, each log that is larger than an equal share is
 // trimmed to that share.
 func (hk *Housekeeper) trimEvents(ctx context.Context, shards []uint32) error {
-	sizes := make([]uint64, len(shards))
+	sizes, metas := make([]uint64, len(shards)), make([]*storagev1.Meta, len(shards))
 	total := uint64(0)
 	for i, shard := range shards {
+		r := store.NewReader(hk.Local.Engine, shard)
+		if metas[i] = fsm.ReadMeta(r); r.Err() != nil {
+			return r.Err()
+		}
+		// Trimmed events stay on the disk until a compaction. Counting them would trim the rest of the log again in every round.
 		size, err := hk.Local.Engine.DiskBytes(
-			store.AppendKey(nil, shard, []byte{fsm.KindEvent}), store.AppendKey(nil, shard, []byte{fsm.KindEvent + 1}))
+			store.AppendKey(nil, shard, fsm.EventKey(metas[i].EventTrimmed)), store.AppendKey(nil, shard, []byte{fsm.KindEvent + 1}))
 		if err != nil {
 			return err
 		}
@@ -84,18 +89,10 @@ func (hk *Housekeeper) trimEvents(ctx context.Context, shards []uint32) error {
 	}
 	share := hk.EventsMaxBytes / uint64(len(shards))
 	for i, shard := range shards {
-		if sizes[i] <= share {
+		if sizes[i] <= share || metas[i].Quarantine != nil {
 			continue
 		}
-		r := store.NewReader(hk.Local.Engine, shard)
-		meta := fsm.ReadMeta(r)
-		if err := r.Err(); err != nil {
-			return err
-		}
-		if meta.Quarantine != nil {
-			continue
-		}
-		below := trimBelow(meta, sizes[i], share)
+		below := trimBelow(metas[i], sizes[i], share)
 		_, err := hk.Local.Host.Do(ctx, shard, &storagev1.Command{Housekeep: &storagev1.Housekeep{Limit: 1, TrimEventsBelow: below}})
 		if err != nil {
 			hk.Logger.Debug("could not trim the event log; will retry", "shard", shard, "error", err)

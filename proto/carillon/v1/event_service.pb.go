@@ -199,7 +199,10 @@ type Event struct {
 	// Why occurrences were skipped, or why an execution is a dead letter.
 	Reason string `protobuf:"bytes,20,opt,name=reason,proto3" json:"reason,omitempty"`
 	// The pause that began or ended: "queue:NAME", "tenant:NAME" or "rule:ID".
-	Subject       string `protobuf:"bytes,21,opt,name=subject,proto3" json:"subject,omitempty"`
+	Subject string `protobuf:"bytes,21,opt,name=subject,proto3" json:"subject,omitempty"`
+	// The job's state after the event. It is set on every event that changes it. For a one-shot job that includes the first
+	// event of its scheduled execution, which exhausts it.
+	JobState      JobState `protobuf:"varint,22,opt,name=job_state,json=jobState,proto3,enum=carillon.v1.JobState" json:"job_state,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -379,6 +382,13 @@ func (x *Event) GetSubject() string {
 		return x.Subject
 	}
 	return ""
+}
+
+func (x *Event) GetJobState() JobState {
+	if x != nil {
+		return x.JobState
+	}
+	return JobState_JOB_STATE_UNSPECIFIED
 }
 
 // EventFilter selects the events that match all of its fields. An empty field matches everything.
@@ -1357,7 +1367,7 @@ var File_carillon_v1_event_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_event_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1fcarillon/v1/event_service.proto\x12\vcarillon.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xbc\x05\n" +
+	"\x1fcarillon/v1/event_service.proto\x12\vcarillon.v1\x1a\x15carillon/v1/job.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf0\x05\n" +
 	"\x05Event\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12*\n" +
 	"\x04type\x18\x02 \x01(\x0e2\x16.carillon.v1.EventTypeR\x04type\x12%\n" +
@@ -1382,7 +1392,8 @@ const file_carillon_v1_event_service_proto_rawDesc = "" +
 	"\rskipped_until\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampR\fskippedUntil\x12#\n" +
 	"\rskipped_count\x18\x13 \x01(\x04R\fskippedCount\x12\x16\n" +
 	"\x06reason\x18\x14 \x01(\tR\x06reason\x12\x18\n" +
-	"\asubject\x18\x15 \x01(\tR\asubject\"\x80\x01\n" +
+	"\asubject\x18\x15 \x01(\tR\asubject\x122\n" +
+	"\tjob_state\x18\x16 \x01(\x0e2\x15.carillon.v1.JobStateR\bjobState\"\x80\x01\n" +
 	"\vEventFilter\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x15\n" +
@@ -1518,50 +1529,52 @@ var file_carillon_v1_event_service_proto_goTypes = []any{
 	(*CommitEventConsumerResponse)(nil), // 17: carillon.v1.CommitEventConsumerResponse
 	(*ResetEventConsumerResponse)(nil),  // 18: carillon.v1.ResetEventConsumerResponse
 	(*timestamppb.Timestamp)(nil),       // 19: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),         // 20: google.protobuf.Duration
+	(JobState)(0),                       // 20: carillon.v1.JobState
+	(*durationpb.Duration)(nil),         // 21: google.protobuf.Duration
 }
 var file_carillon_v1_event_service_proto_depIdxs = []int32{
 	0,  // 0: carillon.v1.Event.type:type_name -> carillon.v1.EventType
 	19, // 1: carillon.v1.Event.time:type_name -> google.protobuf.Timestamp
 	19, // 2: carillon.v1.Event.scheduled_time:type_name -> google.protobuf.Timestamp
 	19, // 3: carillon.v1.Event.skipped_until:type_name -> google.protobuf.Timestamp
-	0,  // 4: carillon.v1.EventFilter.types:type_name -> carillon.v1.EventType
-	19, // 5: carillon.v1.EventStart.time:type_name -> google.protobuf.Timestamp
-	2,  // 6: carillon.v1.ReadEventsRequest.filter:type_name -> carillon.v1.EventFilter
-	3,  // 7: carillon.v1.ReadEventsRequest.start:type_name -> carillon.v1.EventStart
-	20, // 8: carillon.v1.ReadEventsRequest.wait:type_name -> google.protobuf.Duration
-	1,  // 9: carillon.v1.ReadEventsResponse.events:type_name -> carillon.v1.Event
-	2,  // 10: carillon.v1.EventConsumer.filter:type_name -> carillon.v1.EventFilter
-	19, // 11: carillon.v1.EventConsumer.create_time:type_name -> google.protobuf.Timestamp
-	19, // 12: carillon.v1.EventConsumer.commit_time:type_name -> google.protobuf.Timestamp
-	20, // 13: carillon.v1.EventConsumer.lag:type_name -> google.protobuf.Duration
-	2,  // 14: carillon.v1.CreateEventConsumerRequest.filter:type_name -> carillon.v1.EventFilter
-	3,  // 15: carillon.v1.CreateEventConsumerRequest.start:type_name -> carillon.v1.EventStart
-	6,  // 16: carillon.v1.ListEventConsumersResponse.consumers:type_name -> carillon.v1.EventConsumer
-	3,  // 17: carillon.v1.ResetEventConsumerRequest.start:type_name -> carillon.v1.EventStart
-	6,  // 18: carillon.v1.CreateEventConsumerResponse.consumer:type_name -> carillon.v1.EventConsumer
-	6,  // 19: carillon.v1.GetEventConsumerResponse.consumer:type_name -> carillon.v1.EventConsumer
-	6,  // 20: carillon.v1.CommitEventConsumerResponse.consumer:type_name -> carillon.v1.EventConsumer
-	6,  // 21: carillon.v1.ResetEventConsumerResponse.consumer:type_name -> carillon.v1.EventConsumer
-	4,  // 22: carillon.v1.EventService.ReadEvents:input_type -> carillon.v1.ReadEventsRequest
-	7,  // 23: carillon.v1.EventService.CreateEventConsumer:input_type -> carillon.v1.CreateEventConsumerRequest
-	8,  // 24: carillon.v1.EventService.GetEventConsumer:input_type -> carillon.v1.GetEventConsumerRequest
-	9,  // 25: carillon.v1.EventService.ListEventConsumers:input_type -> carillon.v1.ListEventConsumersRequest
-	11, // 26: carillon.v1.EventService.CommitEventConsumer:input_type -> carillon.v1.CommitEventConsumerRequest
-	12, // 27: carillon.v1.EventService.ResetEventConsumer:input_type -> carillon.v1.ResetEventConsumerRequest
-	13, // 28: carillon.v1.EventService.DeleteEventConsumer:input_type -> carillon.v1.DeleteEventConsumerRequest
-	5,  // 29: carillon.v1.EventService.ReadEvents:output_type -> carillon.v1.ReadEventsResponse
-	15, // 30: carillon.v1.EventService.CreateEventConsumer:output_type -> carillon.v1.CreateEventConsumerResponse
-	16, // 31: carillon.v1.EventService.GetEventConsumer:output_type -> carillon.v1.GetEventConsumerResponse
-	10, // 32: carillon.v1.EventService.ListEventConsumers:output_type -> carillon.v1.ListEventConsumersResponse
-	17, // 33: carillon.v1.EventService.CommitEventConsumer:output_type -> carillon.v1.CommitEventConsumerResponse
-	18, // 34: carillon.v1.EventService.ResetEventConsumer:output_type -> carillon.v1.ResetEventConsumerResponse
-	14, // 35: carillon.v1.EventService.DeleteEventConsumer:output_type -> carillon.v1.DeleteEventConsumerResponse
-	29, // [29:36] is the sub-list for method output_type
-	22, // [22:29] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	20, // 4: carillon.v1.Event.job_state:type_name -> carillon.v1.JobState
+	0,  // 5: carillon.v1.EventFilter.types:type_name -> carillon.v1.EventType
+	19, // 6: carillon.v1.EventStart.time:type_name -> google.protobuf.Timestamp
+	2,  // 7: carillon.v1.ReadEventsRequest.filter:type_name -> carillon.v1.EventFilter
+	3,  // 8: carillon.v1.ReadEventsRequest.start:type_name -> carillon.v1.EventStart
+	21, // 9: carillon.v1.ReadEventsRequest.wait:type_name -> google.protobuf.Duration
+	1,  // 10: carillon.v1.ReadEventsResponse.events:type_name -> carillon.v1.Event
+	2,  // 11: carillon.v1.EventConsumer.filter:type_name -> carillon.v1.EventFilter
+	19, // 12: carillon.v1.EventConsumer.create_time:type_name -> google.protobuf.Timestamp
+	19, // 13: carillon.v1.EventConsumer.commit_time:type_name -> google.protobuf.Timestamp
+	21, // 14: carillon.v1.EventConsumer.lag:type_name -> google.protobuf.Duration
+	2,  // 15: carillon.v1.CreateEventConsumerRequest.filter:type_name -> carillon.v1.EventFilter
+	3,  // 16: carillon.v1.CreateEventConsumerRequest.start:type_name -> carillon.v1.EventStart
+	6,  // 17: carillon.v1.ListEventConsumersResponse.consumers:type_name -> carillon.v1.EventConsumer
+	3,  // 18: carillon.v1.ResetEventConsumerRequest.start:type_name -> carillon.v1.EventStart
+	6,  // 19: carillon.v1.CreateEventConsumerResponse.consumer:type_name -> carillon.v1.EventConsumer
+	6,  // 20: carillon.v1.GetEventConsumerResponse.consumer:type_name -> carillon.v1.EventConsumer
+	6,  // 21: carillon.v1.CommitEventConsumerResponse.consumer:type_name -> carillon.v1.EventConsumer
+	6,  // 22: carillon.v1.ResetEventConsumerResponse.consumer:type_name -> carillon.v1.EventConsumer
+	4,  // 23: carillon.v1.EventService.ReadEvents:input_type -> carillon.v1.ReadEventsRequest
+	7,  // 24: carillon.v1.EventService.CreateEventConsumer:input_type -> carillon.v1.CreateEventConsumerRequest
+	8,  // 25: carillon.v1.EventService.GetEventConsumer:input_type -> carillon.v1.GetEventConsumerRequest
+	9,  // 26: carillon.v1.EventService.ListEventConsumers:input_type -> carillon.v1.ListEventConsumersRequest
+	11, // 27: carillon.v1.EventService.CommitEventConsumer:input_type -> carillon.v1.CommitEventConsumerRequest
+	12, // 28: carillon.v1.EventService.ResetEventConsumer:input_type -> carillon.v1.ResetEventConsumerRequest
+	13, // 29: carillon.v1.EventService.DeleteEventConsumer:input_type -> carillon.v1.DeleteEventConsumerRequest
+	5,  // 30: carillon.v1.EventService.ReadEvents:output_type -> carillon.v1.ReadEventsResponse
+	15, // 31: carillon.v1.EventService.CreateEventConsumer:output_type -> carillon.v1.CreateEventConsumerResponse
+	16, // 32: carillon.v1.EventService.GetEventConsumer:output_type -> carillon.v1.GetEventConsumerResponse
+	10, // 33: carillon.v1.EventService.ListEventConsumers:output_type -> carillon.v1.ListEventConsumersResponse
+	17, // 34: carillon.v1.EventService.CommitEventConsumer:output_type -> carillon.v1.CommitEventConsumerResponse
+	18, // 35: carillon.v1.EventService.ResetEventConsumer:output_type -> carillon.v1.ResetEventConsumerResponse
+	14, // 36: carillon.v1.EventService.DeleteEventConsumer:output_type -> carillon.v1.DeleteEventConsumerResponse
+	30, // [30:37] is the sub-list for method output_type
+	23, // [23:30] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_event_service_proto_init() }
@@ -1569,6 +1582,7 @@ func file_carillon_v1_event_service_proto_init() {
 	if File_carillon_v1_event_service_proto != nil {
 		return
 	}
+	file_carillon_v1_job_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -2857,7 +2857,9 @@ type StartTask struct {
 	// Level 2. Only count what matches.
 	DryRun bool `protobuf:"varint,5,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	// Level 2. The error of cancelled executions.
-	Reason        string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
+	// Level 2. It is not part of the task's identity: a repeated request keeps the first origin.
+	Origin        *Origin `protobuf:"bytes,7,opt,name=origin,proto3" json:"origin,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2932,6 +2934,13 @@ func (x *StartTask) GetReason() string {
 		return x.Reason
 	}
 	return ""
+}
+
+func (x *StartTask) GetOrigin() *Origin {
+	if x != nil {
+		return x.Origin
+	}
+	return nil
 }
 
 type StepTask struct {
@@ -3580,14 +3589,15 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\rexecution_ids\x18\x01 \x03(\tR\fexecutionIds\x12:\n" +
 	"\x05order\x18\x02 \x01(\v2$.carillon.storage.v1.DeadLetterOrderR\x05order\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\tR\trequestId\"\xf0\x01\n" +
+	"request_id\x18\x03 \x01(\tR\trequestId\"\xa5\x02\n" +
 	"\tStartTask\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x121\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x1d.carillon.storage.v1.TaskKindR\x04kind\x123\n" +
 	"\x06filter\x18\x03 \x01(\v2\x1b.carillon.storage.v1.FilterR\x06filter\x12:\n" +
 	"\x05order\x18\x04 \x01(\v2$.carillon.storage.v1.DeadLetterOrderR\x05order\x12\x17\n" +
 	"\adry_run\x18\x05 \x01(\bR\x06dryRun\x12\x16\n" +
-	"\x06reason\x18\x06 \x01(\tR\x06reason\"\x7f\n" +
+	"\x06reason\x18\x06 \x01(\tR\x06reason\x123\n" +
+	"\x06origin\x18\a \x01(\v2\x1b.carillon.storage.v1.OriginR\x06origin\"\x7f\n" +
 	"\bStepTask\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\x12\x1f\n" +
@@ -3698,6 +3708,7 @@ var file_carillon_storage_v1_commands_proto_goTypes = []any{
 	(*DeadLetterOrder)(nil),   // 55: carillon.storage.v1.DeadLetterOrder
 	(TaskKind)(0),             // 56: carillon.storage.v1.TaskKind
 	(*Filter)(nil),            // 57: carillon.storage.v1.Filter
+	(*Origin)(nil),            // 58: carillon.storage.v1.Origin
 }
 var file_carillon_storage_v1_commands_proto_depIdxs = []int32{
 	2,  // 0: carillon.storage.v1.Entry.commands:type_name -> carillon.storage.v1.Command
@@ -3768,11 +3779,12 @@ var file_carillon_storage_v1_commands_proto_depIdxs = []int32{
 	56, // 65: carillon.storage.v1.StartTask.kind:type_name -> carillon.storage.v1.TaskKind
 	57, // 66: carillon.storage.v1.StartTask.filter:type_name -> carillon.storage.v1.Filter
 	55, // 67: carillon.storage.v1.StartTask.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	68, // [68:68] is the sub-list for method output_type
-	68, // [68:68] is the sub-list for method input_type
-	68, // [68:68] is the sub-list for extension type_name
-	68, // [68:68] is the sub-list for extension extendee
-	0,  // [0:68] is the sub-list for field type_name
+	58, // 68: carillon.storage.v1.StartTask.origin:type_name -> carillon.storage.v1.Origin
+	69, // [69:69] is the sub-list for method output_type
+	69, // [69:69] is the sub-list for method input_type
+	69, // [69:69] is the sub-list for extension type_name
+	69, // [69:69] is the sub-list for extension extendee
+	0,  // [0:69] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_commands_proto_init() }

@@ -3050,7 +3050,9 @@ type Meta struct {
 	// at which it was computed.
 	Repairs uint64 `protobuf:"varint,60,opt,name=repairs,proto3" json:"repairs,omitempty"`
 	// Level 2. Dead letters may have been purged up to this time without a record in their jobs, or 0.
-	PurgedToMs    int64 `protobuf:"varint,70,opt,name=purged_to_ms,json=purgedToMs,proto3" json:"purged_to_ms,omitempty"`
+	PurgedToMs int64 `protobuf:"varint,70,opt,name=purged_to_ms,json=purgedToMs,proto3" json:"purged_to_ms,omitempty"`
+	// Level 2. The latest scheduled time of a one-shot job that was removed because its history expired, or 0.
+	ExpiredToMs   int64 `protobuf:"varint,71,opt,name=expired_to_ms,json=expiredToMs,proto3" json:"expired_to_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3389,6 +3391,13 @@ func (x *Meta) GetRepairs() uint64 {
 func (x *Meta) GetPurgedToMs() int64 {
 	if x != nil {
 		return x.PurgedToMs
+	}
+	return 0
+}
+
+func (x *Meta) GetExpiredToMs() int64 {
+	if x != nil {
+		return x.ExpiredToMs
 	}
 	return 0
 }
@@ -4745,8 +4754,10 @@ type Task struct {
 	LastIncarnation uint64 `protobuf:"varint,33,opt,name=last_incarnation,json=lastIncarnation,proto3" json:"last_incarnation,omitempty"`
 	// Level 2. Replaces last_incarnation after a restore has merged shards, whose incarnations are unrelated. Ordered by slot.
 	SlotIncarnations []*SlotIncarnation `protobuf:"bytes,34,rep,name=slot_incarnations,json=slotIncarnations,proto3" json:"slot_incarnations,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Level 2. The call that started the task, which the events of its steps name.
+	Origin        *Origin `protobuf:"bytes,35,opt,name=origin,proto3" json:"origin,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Task) Reset() {
@@ -4898,6 +4909,74 @@ func (x *Task) GetSlotIncarnations() []*SlotIncarnation {
 	return nil
 }
 
+func (x *Task) GetOrigin() *Origin {
+	if x != nil {
+		return x.Origin
+	}
+	return nil
+}
+
+// Origin identifies an API call. The fields are those of Command.
+type Origin struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	RequestId     string                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	TraceId       string                 `protobuf:"bytes,2,opt,name=trace_id,json=traceId,proto3" json:"trace_id,omitempty"`
+	Actor         string                 `protobuf:"bytes,3,opt,name=actor,proto3" json:"actor,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Origin) Reset() {
+	*x = Origin{}
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Origin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Origin) ProtoMessage() {}
+
+func (x *Origin) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Origin.ProtoReflect.Descriptor instead.
+func (*Origin) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *Origin) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *Origin) GetTraceId() string {
+	if x != nil {
+		return x.TraceId
+	}
+	return ""
+}
+
+func (x *Origin) GetActor() string {
+	if x != nil {
+		return x.Actor
+	}
+	return ""
+}
+
 // SlotIncarnation is a task's last incarnation for the slots from first_slot up to the next entry's.
 type SlotIncarnation struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -4909,7 +4988,7 @@ type SlotIncarnation struct {
 
 func (x *SlotIncarnation) Reset() {
 	*x = SlotIncarnation{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4921,7 +5000,7 @@ func (x *SlotIncarnation) String() string {
 func (*SlotIncarnation) ProtoMessage() {}
 
 func (x *SlotIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4934,7 +5013,7 @@ func (x *SlotIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotIncarnation.ProtoReflect.Descriptor instead.
 func (*SlotIncarnation) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{32}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *SlotIncarnation) GetFirstSlot() uint32 {
@@ -4977,7 +5056,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4989,7 +5068,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5002,7 +5081,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{33}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Backfill) GetId() string {
@@ -5124,7 +5203,7 @@ type Filter struct {
 
 func (x *Filter) Reset() {
 	*x = Filter{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5136,7 +5215,7 @@ func (x *Filter) String() string {
 func (*Filter) ProtoMessage() {}
 
 func (x *Filter) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5149,7 +5228,7 @@ func (x *Filter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filter.ProtoReflect.Descriptor instead.
 func (*Filter) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{34}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Filter) GetTenant() string {
@@ -5237,14 +5316,16 @@ type Event struct {
 	Worker string `protobuf:"bytes,19,opt,name=worker,proto3" json:"worker,omitempty"`
 	Actor  string `protobuf:"bytes,20,opt,name=actor,proto3" json:"actor,omitempty"`
 	// Level 2. Why occurrences were skipped, or why an execution is a dead letter.
-	Reason        string `protobuf:"bytes,21,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,21,opt,name=reason,proto3" json:"reason,omitempty"`
+	// Level 2. The job's state as the API reports it, on events that can change it.
+	JobState      JobState `protobuf:"varint,22,opt,name=job_state,json=jobState,proto3,enum=carillon.storage.v1.JobState" json:"job_state,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5256,7 +5337,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5269,7 +5350,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{35}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Event) GetType() EventType {
@@ -5419,6 +5500,13 @@ func (x *Event) GetReason() string {
 	return ""
 }
 
+func (x *Event) GetJobState() JobState {
+	if x != nil {
+		return x.JobState
+	}
+	return JobState_JOB_STATE_UNSPECIFIED
+}
+
 // EventRecord is what one entry did: one row of the shard's event log.
 type EventRecord struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -5434,7 +5522,7 @@ type EventRecord struct {
 
 func (x *EventRecord) Reset() {
 	*x = EventRecord{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5446,7 +5534,7 @@ func (x *EventRecord) String() string {
 func (*EventRecord) ProtoMessage() {}
 
 func (x *EventRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5459,7 +5547,7 @@ func (x *EventRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventRecord.ProtoReflect.Descriptor instead.
 func (*EventRecord) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{36}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *EventRecord) GetSchema() uint32 {
@@ -5524,7 +5612,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5536,7 +5624,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_records_proto_msgTypes[37]
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5549,7 +5637,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{37}
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *AuditRecord) GetId() []byte {
@@ -5885,7 +5973,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
 	"created_ms\x18\x10 \x01(\x03R\tcreatedMs\x12\x19\n" +
 	"\bfirst_ms\x18\x11 \x01(\x03R\afirstMs\x12<\n" +
-	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\xf3\v\n" +
+	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\x97\f\n" +
 	"\x04Meta\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x1f\n" +
 	"\vleader_term\x18\x02 \x01(\x04R\n" +
@@ -5943,7 +6031,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x16restored_skipped_total\x189 \x01(\x04R\x14restoredSkippedTotal\x12\x18\n" +
 	"\arepairs\x18< \x01(\x04R\arepairs\x12 \n" +
 	"\fpurged_to_ms\x18F \x01(\x03R\n" +
-	"purgedToMs\"\xc1\x02\n" +
+	"purgedToMs\x12\"\n" +
+	"\rexpired_to_ms\x18G \x01(\x03R\vexpiredToMs\"\xc1\x02\n" +
 	"\n" +
 	"Quarantine\x12\x1b\n" +
 	"\tbackup_ms\x18\x01 \x01(\x03R\bbackupMs\x12\x1f\n" +
@@ -6070,7 +6159,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\rLabelSelector\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\x12\x1b\n" +
-	"\tany_value\x18\x03 \x01(\bR\banyValue\"\xab\x05\n" +
+	"\tany_value\x18\x03 \x01(\bR\banyValue\"\xe0\x05\n" +
 	"\x04Task\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x121\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x1d.carillon.storage.v1.TaskKindR\x04kind\x123\n" +
@@ -6094,7 +6183,13 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\adry_run\x18\x1f \x01(\bR\x06dryRun\x12\x16\n" +
 	"\x06reason\x18  \x01(\tR\x06reason\x12)\n" +
 	"\x10last_incarnation\x18! \x01(\x04R\x0flastIncarnation\x12Q\n" +
-	"\x11slot_incarnations\x18\" \x03(\v2$.carillon.storage.v1.SlotIncarnationR\x10slotIncarnations\"[\n" +
+	"\x11slot_incarnations\x18\" \x03(\v2$.carillon.storage.v1.SlotIncarnationR\x10slotIncarnations\x123\n" +
+	"\x06origin\x18# \x01(\v2\x1b.carillon.storage.v1.OriginR\x06origin\"X\n" +
+	"\x06Origin\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x01 \x01(\tR\trequestId\x12\x19\n" +
+	"\btrace_id\x18\x02 \x01(\tR\atraceId\x12\x14\n" +
+	"\x05actor\x18\x03 \x01(\tR\x05actor\"[\n" +
 	"\x0fSlotIncarnation\x12\x1d\n" +
 	"\n" +
 	"first_slot\x18\x01 \x01(\rR\tfirstSlot\x12)\n" +
@@ -6124,7 +6219,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x0eerror_contains\x18\x05 \x01(\tR\rerrorContains\x12:\n" +
 	"\x06labels\x18\x06 \x03(\v2\".carillon.storage.v1.LabelSelectorR\x06labels\x127\n" +
 	"\x06reason\x18\a \x01(\x0e2\x1f.carillon.storage.v1.DeadReasonR\x06reason\x12\x1b\n" +
-	"\tid_prefix\x18\b \x01(\tR\bidPrefix\"\xe3\x04\n" +
+	"\tid_prefix\x18\b \x01(\tR\bidPrefix\"\x9f\x05\n" +
 	"\x05Event\x122\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x1e.carillon.storage.v1.EventTypeR\x04type\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +
@@ -6150,7 +6245,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x05queue\x18\x12 \x01(\tR\x05queue\x12\x16\n" +
 	"\x06worker\x18\x13 \x01(\tR\x06worker\x12\x14\n" +
 	"\x05actor\x18\x14 \x01(\tR\x05actor\x12\x16\n" +
-	"\x06reason\x18\x15 \x01(\tR\x06reason\"\x9e\x01\n" +
+	"\x06reason\x18\x15 \x01(\tR\x06reason\x12:\n" +
+	"\tjob_state\x18\x16 \x01(\x0e2\x1d.carillon.storage.v1.JobStateR\bjobState\"\x9e\x01\n" +
 	"\vEventRecord\x12\x16\n" +
 	"\x06schema\x18\x01 \x01(\rR\x06schema\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x13\n" +
@@ -6296,7 +6392,7 @@ func file_carillon_storage_v1_records_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_storage_v1_records_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_carillon_storage_v1_records_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
+var file_carillon_storage_v1_records_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_carillon_storage_v1_records_proto_goTypes = []any{
 	(JobState)(0),             // 0: carillon.storage.v1.JobState
 	(CatchUp)(0),              // 1: carillon.storage.v1.CatchUp
@@ -6342,12 +6438,13 @@ var file_carillon_storage_v1_records_proto_goTypes = []any{
 	(*PauseRule)(nil),         // 41: carillon.storage.v1.PauseRule
 	(*LabelSelector)(nil),     // 42: carillon.storage.v1.LabelSelector
 	(*Task)(nil),              // 43: carillon.storage.v1.Task
-	(*SlotIncarnation)(nil),   // 44: carillon.storage.v1.SlotIncarnation
-	(*Backfill)(nil),          // 45: carillon.storage.v1.Backfill
-	(*Filter)(nil),            // 46: carillon.storage.v1.Filter
-	(*Event)(nil),             // 47: carillon.storage.v1.Event
-	(*EventRecord)(nil),       // 48: carillon.storage.v1.EventRecord
-	(*AuditRecord)(nil),       // 49: carillon.storage.v1.AuditRecord
+	(*Origin)(nil),            // 44: carillon.storage.v1.Origin
+	(*SlotIncarnation)(nil),   // 45: carillon.storage.v1.SlotIncarnation
+	(*Backfill)(nil),          // 46: carillon.storage.v1.Backfill
+	(*Filter)(nil),            // 47: carillon.storage.v1.Filter
+	(*Event)(nil),             // 48: carillon.storage.v1.Event
+	(*EventRecord)(nil),       // 49: carillon.storage.v1.EventRecord
+	(*AuditRecord)(nil),       // 50: carillon.storage.v1.AuditRecord
 }
 var file_carillon_storage_v1_records_proto_depIdxs = []int32{
 	26, // 0: carillon.storage.v1.Horizon.skipped:type_name -> carillon.storage.v1.RangeVerdict
@@ -6396,22 +6493,24 @@ var file_carillon_storage_v1_records_proto_depIdxs = []int32{
 	42, // 43: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
 	21, // 44: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
 	9,  // 45: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
-	46, // 46: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
+	47, // 46: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
 	1,  // 47: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
-	45, // 48: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
+	46, // 48: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
 	25, // 49: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	44, // 50: carillon.storage.v1.Task.slot_incarnations:type_name -> carillon.storage.v1.SlotIncarnation
-	16, // 51: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
-	42, // 52: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
-	10, // 53: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
-	11, // 54: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
-	5,  // 55: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
-	47, // 56: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
-	57, // [57:57] is the sub-list for method output_type
-	57, // [57:57] is the sub-list for method input_type
-	57, // [57:57] is the sub-list for extension type_name
-	57, // [57:57] is the sub-list for extension extendee
-	0,  // [0:57] is the sub-list for field type_name
+	45, // 50: carillon.storage.v1.Task.slot_incarnations:type_name -> carillon.storage.v1.SlotIncarnation
+	44, // 51: carillon.storage.v1.Task.origin:type_name -> carillon.storage.v1.Origin
+	16, // 52: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
+	42, // 53: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
+	10, // 54: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
+	11, // 55: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
+	5,  // 56: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
+	0,  // 57: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
+	48, // 58: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
+	59, // [59:59] is the sub-list for method output_type
+	59, // [59:59] is the sub-list for method input_type
+	59, // [59:59] is the sub-list for extension type_name
+	59, // [59:59] is the sub-list for extension extendee
+	0,  // [0:59] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_records_proto_init() }
@@ -6425,7 +6524,7 @@ func file_carillon_storage_v1_records_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_storage_v1_records_proto_rawDesc), len(file_carillon_storage_v1_records_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   38,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -129,7 +129,7 @@ func parseEventType(text string) (carillonv1.EventType, error) {
 // returns nil if there is none, or if it is --cursor.
 func eventStart(c *call) (*carillonv1.EventStart, error) {
 	given := slices.DeleteFunc([]string{"since", "oldest", "now", "cursor"}, func(name string) bool {
-		return !c.IsSet(name) || c.Value(name) == false
+		return !c.IsSet(name) || (name == "oldest" || name == "now") && !c.Bool(name)
 	})
 	switch {
 	case len(given) > 1:

@@ -62,6 +62,7 @@ func TestEventsRelayNotifiesOfDeadLettersAndMissedRuns(t *testing.T) {
 
 	const none = carillonv1.CatchUp_CATCH_UP_NONE
 	r.create(&carillonv1.JobSpec{Id: "bad", Queue: "q", Schedule: in(0), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1}})
+	r.advance(start.Add(time.Second))
 	r.complete(failed(r.claimOne("w", "q"), "w", "boom"), carillonv1.ExecutionState_EXECUTION_STATE_DEAD)
 	r.create(&carillonv1.JobSpec{Id: "once", Schedule: in(time.Hour), CatchUp: none})
 	r.create(&carillonv1.JobSpec{Id: "hourly", Schedule: every(time.Hour, start.Add(30*time.Minute)), CatchUp: none})

@@ -194,7 +194,7 @@ func (d *eventDrill) changeJobs(prefix string) error {
 				spec.CatchUp = carillonv1.CatchUp_CATCH_UP_ALL
 			}
 			do(func(ctx context.Context) (any, error) {
-				return d.client.CreateJob(ctx, &carillonv1.CreateJobRequest{Job: spec})
+				return d.client.CreateJob(ctx, spec)
 			})
 		}
 	}

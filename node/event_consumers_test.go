@@ -80,8 +80,9 @@ func TestAStalledConsumerHoldsNothingBackAndRaisesAnAlarmWhenRetentionPassesIt(t
 	a := runEventNode(t, t.TempDir(), func(c *Config) { c.EventRetention = time.Hour })
 	stalled := a.consumer("POST /v1/event-consumers", `{"name":"stalled"}`)
 	a.ok("POST /v1/jobs", `{"id":"old","queue":"q","schedule":{"delay":"0s"}}`, nil)
+	a.advanceBy(time.Second)
 	a.attempt("q", `"succeeded":{}`)
-	a.advanceBy(time.Hour)
+	a.advanceBy(time.Hour - time.Second)
 	a.createLater("default", "q", "new")
 	if c := a.consumer("GET /v1/event-consumers/stalled", ""); c.Lag.AsDuration() != time.Hour || c.Expired {
 		t.Errorf("at the end of the retention the consumer is %v", c)
@@ -89,12 +90,12 @@ func TestAStalledConsumerHoldsNothingBackAndRaisesAnAlarmWhenRetentionPassesIt(t
 	a.expect("filter.types=EVENT_TYPE_SUCCEEDED&cursor="+stalled.Cursor, "old:succeeded")
 	a.awaitText("GET /metrics", `carillon_event_consumer_lag_seconds{consumer="stalled"} 3600`+"\n", true)
 
-	a.advanceBy(time.Second)
+	a.advanceBy(2 * time.Second)
 	a.expect("start.oldest=true", "new:job_created")
 	a.fails("GET /v1/events?cursor="+stalled.Cursor, "", "out_of_range", "retention has removed events after the cursor")
 	a.fails("GET /v1/events?start.time="+afterMarch(0), "", "out_of_range", "retention has removed events before")
 	a.fails("POST /v1/event-consumers/stalled/reset", `{"start":{"time":"`+afterMarch(0)+`"}}`, "out_of_range", "retention")
-	a.expect("start.time="+afterMarch(time.Second), "new:job_created")
+	a.expect("start.time="+afterMarch(2*time.Second), "new:job_created")
 	if c := a.consumer("GET /v1/event-consumers/stalled", ""); !c.Expired || c.Version != stalled.Version {
 		t.Errorf("after the retention the consumer is %v", c)
 	}

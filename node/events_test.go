@@ -194,6 +194,7 @@ func TestEventsNameTheirJobAndTheCallThatCausedThem(t *testing.T) {
 func TestEventsOfABulkOperationNameTheCallThatStartedIt(t *testing.T) {
 	a := runEventNode(t, t.TempDir(), nil)
 	a.ok("POST /v1/jobs", `{"id":"dead","queue":"q","schedule":{"delay":"0s"},"retry":{"maxAttempts":1}}`, nil)
+	a.advanceBy(time.Second)
 	a.attempt("q", `"failed":{}`)
 	a.createLater("default", "cancel", "cancelled")
 	a.createLater("default", "delete", "deleted")
@@ -327,7 +328,7 @@ func TestInvalidEventRequestsNameTheCause(t *testing.T) {
 		"page_size=-1":                                  "page_size",
 		"wait=60.001s":                                  "wait",
 		"wait=-1s":                                      "wait",
-		"filter.types=99":                               "filter.types",
+		"filter.types=99":                               "must be one of job-created",
 		"filter.types=EVENT_TYPE_UNSPECIFIED":           "filter.types",
 		"filter.tenant=a%00b":                           "filter.tenant",
 		"start.time=1970-01-01T00:00:00Z":               "start.time",
@@ -354,7 +355,7 @@ func TestAGrantSeesOnlyItsOwnEvents(t *testing.T) {
 	admin.createLater("acme", "mail", "a")
 	admin.createLater("acme", "sms", "b")
 	admin.createLater("other", "mail", "c")
-	admin.ok("POST /v1/queues/mail/pause", "{}", nil) // concerns every tenant
+	admin.ok("PATCH /v1/queues/mail", `{"paused":true}`, nil) // concerns every tenant
 	admin.read("start.oldest=true&wait=30s&filter.types=EVENT_TYPE_PAUSE_BEGAN")
 	acme, acmeMail := admin.as("acme", "ROLE_VIEWER", "acme", "*"), admin.as("acme-mail", "ROLE_VIEWER", "acme", "mail")
 	acme.expect("start.oldest=true", "a:job_created", "b:job_created")

@@ -63,13 +63,13 @@ func TestEventsListFilters(t *testing.T) {
 	s.Advance(time.Second)
 	stop()
 	for flags, want := range map[string][]string{
-		"--type job-created":                         {"bad:job-created", "old:job-created"},
-		"--type JOB_CREATED --all-tenants":           {"bad:job-created", "foreign:job-created", "old:job-created"},
-		"--tenant acme":                              {"foreign:job-created"},
-		"--job old":                                  {"old:job-created"},
-		"--queue mail --type leased,dead":            {"bad:dead", "bad:leased"},
-		"--since 1h --type job-created --type ready": {"bad:job-created", "bad:ready"},
-		"--type skipped":                             nil,
+		"--type job-created":                        {"bad:job-created", "old:job-created"},
+		"--type JOB_CREATED --all-tenants":          {"bad:job-created", "foreign:job-created", "old:job-created"},
+		"--tenant acme":                             {"foreign:job-created"},
+		"--job old":                                 {"old:job-created"},
+		"--queue mail --type leased,dead":           {"bad:dead", "bad:leased"},
+		"--since 1h --type job-created --type dead": {"bad:dead", "bad:job-created"},
+		"--type skipped":                            nil,
 	} {
 		if page, got := s.listEvents(flags); !slices.Equal(got, want) || !page.GetCaughtUp() {
 			t.Errorf("%s: %q, want %q; caught up: %t", flags, got, want, page.GetCaughtUp())

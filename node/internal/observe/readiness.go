@@ -15,6 +15,8 @@ type Readiness struct {
 	Local     *hosted.Shards
 	Leaders   *cluster.Leaders
 	Admission *admission.Controller
+	// Forming reports whether the shards of a new cluster are still being raised to their first level. It may be nil.
+	Forming func() bool
 }
 
 // Reasons returns the reasons why this node is not ready, or nil if it is.
@@ -30,6 +32,8 @@ func (r *Readiness) Reasons() []string {
 		reasons = append(reasons, fmt.Sprintf("%d of %d shards have no established leader", missing, len(r.Local.Slots.IDs)))
 	} else if r.Admission.Starting() {
 		reasons = append(reasons, "the tenants' quota usage is not known yet")
+	} else if r.Forming != nil && r.Forming() && len(r.Local.Host.Status()) > 0 {
+		reasons = append(reasons, "the shards of the new cluster are still being initialized")
 	}
 	if err := r.Local.Dispatcher.Ready(); err != nil {
 		reasons = append(reasons, err.Error())

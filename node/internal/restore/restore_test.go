@@ -1,0 +1,123 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backup"
+	"github.com/carillon-scheduler/carillon/node/internal/datadir"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// oneShard is a backup of one shard, with at most one row and one control record.
+type oneShard struct {
+	key, value []byte
+	record     *carillonv1.ControlRecord
+	ahead      time.Duration
+}
+
+func (s oneShard) Description() backup.Description {
+	at := time.Now().Add(s.ahead)
+	return backup.Description{Time: at, Slots: slices.Repeat([]uint32{1}, fsm.Slots), Shards: []backup.Shard{{ID: 1, Time: at}}}
+}
+
+func (s oneShard) ReadShard(_ context.Context, _ uint32, fn func(key, value []byte) error) error {
+	if s.key == nil {
+		return nil
+	}
+	return fn(s.key, s.value)
+}
+
+func (s oneShard) ReadControl(_ context.Context, fn func(*carillonv1.ControlRecord) error) error {
+	if s.record == nil {
+		return nil
+	}
+	return fn(s.record)
+}
+
+func optionsFor(dir string) Options {
+	return Options{DataDir: dir, Logger: slog.New(slog.DiscardHandler), Progress: func(_, _ uint64) {}}
+}
+
+func wantStartRefused(t *testing.T, dir string) {
+	t.Helper()
+	if _, err := datadir.Lock(dir, "n1"); !errors.Is(err, datadir.ErrRestoreUnfinished) {
+		t.Errorf("a start returns %v", err)
+	}
+}
+
+func TestDamagedContentIsAnError(t *testing.T) {
+	garbage := []byte{0xff, 0xff, 0xff}
+	record := func(kind carillonv1.ControlRecordKind, name string) oneShard {
+		return oneShard{record: &carillonv1.ControlRecord{Kind: kind, Name: name, Value: garbage}}
+	}
+	sources := map[string]oneShard{
+		"empty key":    {key: []byte{}},
+		"job":          {key: fsm.JobKey("default", "j"), value: garbage},
+		"queue":        record(carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_QUEUE, "q"),
+		"token":        record(carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_ACCESS, "token/t"),
+		"signing key":  record(carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_ACCESS, "signing-key"),
+		"consumer":     record(carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_EVENT_CONSUMER, "c"),
+		"unknown kind": record(99, "x"),
+	}
+	for _, kind := range []byte{fsm.KindMeta, fsm.KindTimer, fsm.KindReady, fsm.KindLeased, fsm.KindTask, fsm.KindAudit, fsm.KindConfState} {
+		sources["kind "+string(kind)] = oneShard{key: []byte{kind}, value: garbage}
+	}
+	for name, source := range sources {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			if _, err := Run(t.Context(), source, optionsFor(dir)); err == nil {
+				t.Fatal("it was restored")
+			}
+			wantStartRefused(t, dir)
+		})
+	}
+}
+
+func TestInterruptedRestoreCanBeRepeated(t *testing.T) {
+	dir, crashed := t.TempDir(), filepath.Join(t.TempDir(), "crashed")
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	options := optionsFor(dir)
+	options.Shards, options.Progress = 2, func(_, _ uint64) {
+		cancel()
+		if err := os.CopyFS(filepath.Join(crashed, "pebble"), os.DirFS(filepath.Join(dir, "pebble"))); err != nil {
+			t.Error(err)
+		}
+		if err := os.Link(filepath.Join(dir, "RESTORE"), filepath.Join(crashed, "RESTORE")); err != nil {
+			t.Error(err)
+		}
+	}
+	if _, err := Run(ctx, oneShard{}, options); !errors.Is(err, context.Canceled) {
+		t.Fatalf("a cancelled restore returns %v", err)
+	}
+	for _, dir := range []string{dir, crashed} {
+		wantStartRefused(t, dir)
+		if _, err := Run(t.Context(), oneShard{}, optionsFor(dir)); err != nil {
+			t.Error(err)
+		}
+		if _, err := Run(t.Context(), oneShard{}, optionsFor(dir)); !errors.Is(err, datadir.ErrNotEmpty) {
+			t.Errorf("a restore over a finished one returns %v", err)
+		}
+	}
+}
+
+func TestClockMustNotBeBehindTheBackup(t *testing.T) {
+	options := optionsFor(t.TempDir())
+	_, err := Run(t.Context(), oneShard{ahead: maxClockLag + 10*time.Second}, options)
+	if err == nil || !strings.Contains(err.Error(), "correct the clock") {
+		t.Errorf("Run returns %v", err)
+	}
+	options.Shards = 1024
+	if _, err := Run(t.Context(), oneShard{ahead: maxClockLag}, options); err != nil {
+		t.Error(err)
+	}
+}

@@ -30,7 +30,7 @@ RELEASE        = 1dfba2b
 RELEASE_SOURCE = bin/.release-$(RELEASE)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build demo cluster secure-cluster test-short test test-pure test-other test-race integration sim drills cases fuzz bench lint lint-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts clean
+.PHONY: help setup build demo cluster secure-cluster test-short test test-pure test-other test-s3 test-race integration sim drills cases fuzz bench lint lint-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts clean
 
 help: ## Print this help
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -71,6 +71,9 @@ test-other:
 	$(GO_TEST) $(RACE_FLAG) -run Concurrent ./cron
 	$(GO_TEST) $(filter-out $(PURE) $(RACE) ./integration,$(PACKAGES)) $(ALSO_WITHOUT_RACE)
 
+test-s3: ## Test backups against a local MinIO server (needs minio)
+	$(GO_TEST) -tags s3 -run '^TestS3$$' ./cli
+
 test-race: ## Run the tests of concurrent packages under the race detector
 	$(GO_TEST) -race $(RACE)
 	$(GO_TEST) -race -run Concurrent ./cron
@@ -106,6 +109,7 @@ lint: ## Run gofmt, go vet, staticcheck and buf lint
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { echo 'gofmt needed:'; gofmt -l $$(git ls-files '*.go'); exit 1; }
 	$(GO) vet ./...
 	$(GO) vet -tags upgrade ./integration
+	$(GO) vet -tags s3 ./cli
 	$(TOOL) staticcheck ./...
 	$(TOOL) buf lint
 

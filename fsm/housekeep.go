@@ -277,6 +277,9 @@ func (a *apply) sweepOneShot(e *storagev1.Execution) {
 		return
 	}
 	a.setStop(jobName{e.Tenant, e.JobId}, stop{deletedTo: a.m.stops[jobName{e.Tenant, e.JobId}].deletedTo})
+	if a.hasJobFeatures() {
+		a.meta.ExpiredToMs = max(a.meta.ExpiredToMs, e.NominalMs) // no row is left to show that the job existed
+	}
 	a.sweepJob(e.Tenant, e.JobId, j, j.Version > 1 || e.Template.GetBlobVersion() != 0)
 }
 

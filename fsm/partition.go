@@ -363,7 +363,7 @@ func (p *Partition) combineMeta(t *partitionTarget) error {
 		}
 		m.Level, m.ClockMs = max(m.Level, s.meta.Level), max(m.ClockMs, s.meta.ClockMs)
 		m.ZoneVersion = min(m.ZoneVersion, s.meta.ZoneVersion)
-		m.PurgedToMs = max(m.PurgedToMs, PurgedToMS(s.meta, nil))
+		m.PurgedToMs, m.ExpiredToMs = max(m.PurgedToMs, PurgedToMS(s.meta, nil)), max(m.ExpiredToMs, s.meta.ExpiredToMs)
 		m.Quarantine.BackupMs = min(m.Quarantine.BackupMs, s.backupMS)
 		if s.heir == t {
 			addLifetimeCounters(m, s.meta)

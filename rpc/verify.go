@@ -86,7 +86,7 @@ func (s *clusterService) verifyCluster(
 
 func verificationOf(report *ShardVerification) *carillonv1.ShardVerification {
 	shard := &carillonv1.ShardVerification{
-		Shard: report.Shard, Result: verifyResults[report.Result], Index: report.Index, ClusterViolations: violationsOf(report.ClusterViolations),
+		Shard: report.Shard, Result: verifyResults[report.Result], Index: report.Index, ClusterViolations: ruleViolationsOf(report.ClusterViolations),
 	}
 	for _, problem := range report.Problems {
 		shard.Problems = append(shard.Problems, strings.ToValidUTF8(problem, "\uFFFD"))
@@ -97,13 +97,13 @@ func verificationOf(report *ShardVerification) *carillonv1.ShardVerification {
 			replica.Digest, replica.Chain = fmt.Sprintf("%016x", r.Digest), fmt.Sprintf("%016x", r.Chain)
 			replica.Rows, replica.ViolationCount = r.Rows, r.ViolationCount
 		}
-		replica.Violations = violationsOf(r.Violations)
+		replica.Violations = ruleViolationsOf(r.Violations)
 		shard.Replicas = append(shard.Replicas, replica)
 	}
 	return shard
 }
 
-func violationsOf(found []fsm.Violation) (out []*carillonv1.Violation) {
+func ruleViolationsOf(found []fsm.Violation) (out []*carillonv1.Violation) {
 	for _, v := range found {
 		out = append(out, &carillonv1.Violation{
 			Rule: v.Rule, Row: strings.Trim(strconv.QuoteToASCII(string(v.Key)), `"`), Detail: strings.ToValidUTF8(v.Detail, "\uFFFD"),

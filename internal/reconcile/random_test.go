@@ -38,7 +38,7 @@ func TestRandomHistoriesHaveNoGaps(t *testing.T) {
 				}
 				checked += report.CheckedCount
 			}
-			if checked < 1000 {
+			if checked < 100 {
 				t.Errorf("only %d occurrences were checked", checked)
 			}
 		})

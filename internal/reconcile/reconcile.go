@@ -116,22 +116,24 @@ type shardCheck struct {
 	settings *settings
 }
 
-// noteRemovedJobs reports that the range reaches back to jobs that may have been deleted
-// so long ago that their rows are gone.
+// noteRemovedJobs reports that the range reaches back to jobs whose rows may be gone:
+// one-shot jobs whose history has expired, and jobs that were deleted long ago.
 func (s *shardCheck) noteRemovedJobs() {
-	q, removedToMS := &s.query, s.meta.ClockMs-fsm.DeletedJobKeptMS
-	// A restore moves jobs between shards without their share of the counter.
-	hasAllJobs := s.meta.AcceptedTotal == s.meta.Jobs && fsm.LatestQuarantine(s.meta) == nil
-	if q.FromMS > removedToMS || hasAllJobs {
-		return
-	}
+	q := &s.query
 	if q.Tenant != "" && q.JobID != "" {
 		j := fsm.JobRow{Job: fsm.ReadJob(s.rows, q.Tenant, q.JobID)}
 		if j.Job != nil && j.Job.CreatedMs <= q.FromMS && q.Access.MayRead(q.Tenant, j.Queue()) {
 			return
 		}
 	}
-	s.report.unknown(unknownDeleted, fsm.JobRef{}, 0, min(removedToMS, q.ToMS))
+	if expiredToMS := s.meta.ExpiredToMs; q.FromMS <= expiredToMS {
+		s.report.unknown(unknownRetention, fsm.JobRef{}, 0, min(expiredToMS, q.ToMS))
+	}
+	// A restore moves jobs between shards without their share of the counter.
+	hasAllJobs := s.meta.AcceptedTotal == s.meta.Jobs && fsm.LatestQuarantine(s.meta) == nil
+	if deletedToMS := s.meta.ClockMs - fsm.DeletedJobKeptMS; q.FromMS <= deletedToMS && !hasAllJobs {
+		s.report.unknown(unknownDeleted, fsm.JobRef{}, 0, min(deletedToMS, q.ToMS))
+	}
 }
 
 // checkJobs walks the job rows. It stops only in tenants that the caller may read, because

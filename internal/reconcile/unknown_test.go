@@ -97,6 +97,22 @@ func TestARemovedOneShotJobIsUnknownWithItsReason(t *testing.T) {
 	s.expect("checked=0 unknown:purged=1 unknown:retention=1")
 }
 
+func TestAnExpiredOneShotJobThatLeftNoRowIsUnknown(t *testing.T) {
+	s := newShard(t)
+	const dueMS = 2 * day
+	s.create("job", at(start+dueMS), keptFor(hour))
+	s.pass(dueMS + 2*hour)
+	s.housekeep()
+	for range 2 {
+		q := s.query()
+		q.FromMS = start + dueMS
+		s.expectOf(q, "checked=0 unknown:retention=0")
+		q.FromMS++
+		s.expectOf(q, "checked=0")
+		s.restore(minute)
+	}
+}
+
 func TestPurgesBeforeAnUpgradeAreUnknownAndNotMissing(t *testing.T) {
 	s := newShardAtLevel1(t)
 	s.create("job", everyMS(minute))

@@ -53,7 +53,7 @@ export class Carillon {
   readonly events: Client<typeof EventService>;
   readonly backups: Client<typeof BackupService>;
   readonly restores: Client<typeof RestoreService>;
-  readonly reconciler: Client<typeof ReconcileService>;
+  readonly reconcile: Client<typeof ReconcileService>;
   readonly repairs: Client<typeof RepairService>;
   readonly #close: () => void;
 
@@ -75,7 +75,7 @@ export class Carillon {
     this.events = createClient(EventService, transport);
     this.backups = createClient(BackupService, transport);
     this.restores = createClient(RestoreService, transport);
-    this.reconciler = createClient(ReconcileService, transport);
+    this.reconcile = createClient(ReconcileService, transport);
     this.repairs = createClient(RepairService, transport);
     this.#close = () => {
       transport.drop();

@@ -27,7 +27,7 @@ func (p *program) backupCreateCommand() *cli.Command {
 	c := p.clientCommand(cli.Command{
 		Name: "create", Usage: "Back up a running cluster to a directory or to S3",
 		Description: "The backup has all jobs, executions, settings, access records and the audit log, but no events. Everything that\n" +
-			"was acknowledged before the command began is included. It needs the admin role.\n\n" +
+			"was acknowledged before the command began is included. It needs the admin role with --read-payloads.\n\n" +
 			"The destination must be new or empty. A backup continues through the loss of a node; give several nodes in\n" +
 			"--addr so that it also survives the loss of the one that it calls. If it fails, its files are removed.",
 		Flags: append([]cli.Flag{

@@ -137,7 +137,7 @@ var allowedCallers = map[protoreflect.Name][2]string{
 	"DeleteEventConsumer": {`{"name":"none"}`, asViewer + andStranger},
 
 	"GetBackupLayout":      {`{}`, asAdmin},
-	"ExportShard":          {`{"shard":1}`, asAdmin},
+	"ExportShard":          {`{"shard":1}`, ""}, // also needs permission to read payloads
 	"ExportControlRecords": {`{}`, asAdmin},
 	"RecordBackup":         {`{"time":"2026-01-01T00:00:00Z"}`, asAdmin},
 	"GetQuarantine":        {`{}`, asOperator},

@@ -28,7 +28,10 @@ var backupRules = map[protoreflect.Name]rule{
 	"GetBackupLayout": clusterWide(access.Administer, notAudited, "backup", unnamed),
 	"ExportShard": ruleFor(access.Administer, access.CategoryExport, func(s *scope, r *carillonv1.ExportShardRequest) error {
 		s.skipAudit = r.PageToken != "" // it names a snapshot whose first page was audited
-		return s.object(access.Administer, "shard", strconv.FormatUint(uint64(r.Shard), 10), allNames, allNames)
+		if err := s.object(access.Administer, "shard", strconv.FormatUint(uint64(r.Shard), 10), allNames, allNames); err != nil {
+			return err
+		}
+		return s.need(access.ReadPayloads, allNames, allNames) // rows cannot be redacted
 	}),
 	"ExportControlRecords": clusterWide(access.Administer, access.CategoryExport, "control-plane", unnamed),
 	"RecordBackup":         clusterWide(access.Administer, access.CategoryChange, "backup", unnamed),

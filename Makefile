@@ -10,8 +10,8 @@ PACKAGES = $(patsubst github.com/carillon-scheduler/carillon%,.%,$(shell $(GO) l
 # Pure packages start no goroutines, so the race detector would only slow their tests down.
 PURE = ./fsm ./wheel ./cron ./internal/tzdata ./internal/tzdata/gen ./integration/sim
 RACE = $(filter-out $(PURE),$(filter ./schedule ./store ./node ./node/% ./rpc ./client ./command ./relay ./internal/%,$(PACKAGES)))
-# This package has tests of memory use that a race build leaves out.
-ALSO_WITHOUT_RACE = ./store
+# These packages have tests of memory use that a race build leaves out.
+ALSO_WITHOUT_RACE = ./store ./node/internal/backupcheck
 
 # test-short leaves out the packages that start processes, run etcd or simulate clusters, and the tests whose names begin
 # with a pattern in SLOW_TESTS: long randomized runs, exhaustive crash tests and tests that wait for real timeouts.

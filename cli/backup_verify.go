@@ -22,8 +22,8 @@ const maxListedProblems = 20
 func (p *program) backupVerifyCommand() *cli.Command {
 	return &cli.Command{
 		Name: "verify", Usage: "Check that a backup is complete, undamaged and consistent",
-		Description: "It needs no cluster and changes nothing. Every file is compared with its checksum, and every shard is checked as\n" +
-			"by 'carillon cluster verify'. One shard at a time is loaded into an encrypted temporary store.\n\n" +
+		Description: "It needs no cluster and changes nothing. Every file is compared with its checksum, and the rows of every shard are checked\n" +
+			"for consistency. One shard at a time is loaded into an encrypted temporary store.\n\n" +
 			"The exit code is 1 if the backup is incomplete, damaged or inconsistent, or could not be read.",
 		Flags: append(backupSourceFlags(),
 			&cli.BoolFlag{Name: "checksums-only", Usage: "Only compare the files with their checksums, which needs no key and no disk space"},

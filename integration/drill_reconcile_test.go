@@ -11,7 +11,7 @@ import (
 )
 
 // reconcile runs "carillon reconcile --strict" over all jobs from began until now. It requires exit code 0, no gaps, nothing that
-// could not be checked, and at least so many checked occurrences.
+// could not be checked, and at least the given number of checked occurrences.
 func (s *server) reconcile(began time.Time, atLeast int) {
 	s.t.Helper()
 	from := began.Add(-time.Minute) // a node's disciplined clock may be behind this process's

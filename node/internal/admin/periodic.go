@@ -30,7 +30,7 @@ type verifySchedule struct {
 	led     []uint32
 	// interval is the time between two verifications of a shard, or 0 if there are no periodic ones.
 	interval time.Duration
-	// started stands in for the creation time of a record that does not exist yet.
+	// started is used as the creation time of a record that does not exist yet.
 	started, now time.Time
 }
 

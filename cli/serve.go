@@ -77,6 +77,10 @@ func (p *program) serveCommand() *cli.Command {
 			&cli.StringFlag{
 				Name: "etcd-socket", Usage: "Expose the embedded etcd on a Unix socket at this `PATH`, for operators (default: disabled)",
 			},
+			&cli.StringFlag{
+				Name: "pprof-listen", EnvVars: []string{"CARILLON_PPROF_LISTEN"},
+				Usage: "Serve Go profiles under /debug/pprof/ at this loopback `ADDRESS`, such as 127.0.0.1:6060 (default: disabled)",
+			},
 			&cli.StringFlag{Name: "log-level", Value: "info", Usage: "Log `LEVEL`: debug, info, warn or error"},
 			&cli.StringFlag{Name: "log-format", Value: "text", Usage: "Log `FORMAT`: text or json"},
 			&cli.Int64Flag{Name: "cache-bytes", Category: memory, Value: d.CacheBytes, Usage: "Size of the block cache in `BYTES`"},
@@ -143,6 +147,7 @@ func (p *program) nodeConfig(c *cli.Context) (node.Config, error) {
 	}
 	config.RaiseLevelAfter = c.Duration("raise-level-after")
 	config.ShutdownTimeout, config.EtcdSocket = c.Duration("shutdown-timeout"), c.String("etcd-socket")
+	config.PprofListen = c.String("pprof-listen")
 	logger, err := newLogger(p.stderr, c.String("log-format"), c.String("log-level"))
 	if err != nil {
 		return config, usage(c, "%s", err)

@@ -85,6 +85,8 @@ type Config struct {
 	ShutdownTimeout time.Duration
 	// EtcdSocket, if set, is the path of a Unix socket that exposes the embedded etcd to operators and failure drills.
 	EtcdSocket string
+	// PprofListen, if set, is the loopback host:port at which Go's runtime profiles are served, without authentication.
+	PprofListen string
 	// Ready, if set, is called once when the node becomes ready. It must not block.
 	Ready func(*Running)
 	// Exit ends the process with the given code. It is called after the cause has been logged, when storage has failed so that a
@@ -152,6 +154,9 @@ func (c *Config) Validate() error {
 		return err
 	}
 	if err := c.validateEventRetention(); err != nil {
+		return err
+	}
+	if err := c.validatePprofListen(); err != nil {
 		return err
 	}
 	if c.Shards < 1 || c.Shards > 1024 {
@@ -240,6 +245,22 @@ func (c *Config) validateEventRetention() error {
 	}
 	if size := c.EventRetentionBytes; size != 0 && (size < 1<<20 || size > 1<<44) {
 		return fmt.Errorf("event-retention-bytes: must be between %d (1 MiB) and %d (16 TiB), got %d", 1<<20, int64(1<<44), size)
+	}
+	return nil
+}
+
+// validatePprofListen checks that profiles, if enabled, are reachable only from this machine.
+func (c *Config) validatePprofListen() error {
+	if c.PprofListen == "" {
+		return nil
+	}
+	host, _, err := net.SplitHostPort(c.PprofListen)
+	if err != nil {
+		return fmt.Errorf("pprof-listen: %q is not host:port: %w", c.PprofListen, err)
+	}
+	if !isLoopback(host) {
+		return fmt.Errorf("pprof-listen: %q is not a loopback address, and profiles are served without authentication; "+
+			"use 127.0.0.1 and reach it through an SSH tunnel or kubectl port-forward", c.PprofListen)
 	}
 	return nil
 }

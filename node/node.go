@@ -64,6 +64,8 @@ type Node struct {
 	// keys is the encryption of the store, and tls that of the API.
 	keys storageKeys
 	tls  apiTLS
+	// profiles is nil without Config.PprofListen.
+	profiles *web.Profiles
 	// network is nil for a single node.
 	network *cluster.Network
 	// live holds the services from the moment they run.
@@ -106,6 +108,9 @@ func (n *Node) run(ctx context.Context) error {
 		return n.web.Serve(serving, guarded(n.web, &n.cfg), n.cfg.ShutdownTimeout/2)
 	})
 	n.work.Start("data directory "+n.dir.String(), n.disk.AwaitRefusal)
+	if n.profiles != nil {
+		n.links.Start("profiles", n.profiles.Serve)
+	}
 	if n.network != nil {
 		n.network.Start(n.work, n.links)
 	}
@@ -161,6 +166,9 @@ func (n *Node) close() error {
 	}
 	if n.dir != nil {
 		errs = append(errs, n.dir.Close())
+	}
+	if n.profiles != nil {
+		n.profiles.Close()
 	}
 	if n.web != nil {
 		_ = n.web.Listener().Close() // it is closed already unless the start failed

@@ -30,6 +30,11 @@ func (n *Node) bind() (err error) {
 	if n.web, err = web.Listen(n.cfg.Listen, n.logger); err != nil {
 		return err
 	}
+	if n.cfg.PprofListen != "" {
+		if n.profiles, err = web.ListenForProfiles(n.cfg.PprofListen, n.logger); err != nil {
+			return err
+		}
+	}
 	if n.tls.enabled() {
 		n.web.UseTLS(n.tls.certificates, n.cfg.Insecure)
 	}

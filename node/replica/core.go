@@ -201,6 +201,9 @@ func (c *Core) Step(from string, m PeerMessage) {
 		}
 		m.Message.Term = new(max(m.Message.GetTerm(), r.hard.term))
 	}
+	if r.lead != nil && m.Message.GetType() == raftpb.MsgReadIndex {
+		r.lead.noteRead(m.Message.GetFrom())
+	}
 	// An error means that raft dropped the message, which it may.
 	_ = r.node.Step(m.Message)
 	c.markDirty(r)

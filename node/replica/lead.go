@@ -33,7 +33,8 @@ type leadership struct {
 	// startProposed and started are true once the LeaderStart entry is proposed and applied, respectively.
 	startProposed, started bool
 	// established is true once the leader serves requests.
-	established bool
+	established   bool
+	announcements announcements
 }
 
 // noteSoftState reacts to a change of raft's role or leader.
@@ -56,7 +57,7 @@ func (c *Core) noteSoftState(r *replica, s raft.SoftState) {
 }
 
 func (c *Core) takeLead(r *replica) {
-	r.lead = &leadership{term: r.hard.term, lastSeen: map[uint64]int{}}
+	r.lead = &leadership{term: r.hard.term, lastSeen: map[uint64]int{}, announcements: newAnnouncements()}
 	r.tally.ledTerms = append(r.tally.ledTerms, r.lead.term)
 	r.members.reportedGen, r.members.changeIn, r.members.caughtUp, r.members.seals = 0, 0, nil, 0
 	r.campaignIn = -1

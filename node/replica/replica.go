@@ -366,7 +366,7 @@ func (c *Core) send(r *replica, m *raftpb.Message) {
 		c.requestSnapshot(r, m, to)
 		return
 	}
-	if !ok {
+	if !ok || r.canDrop(m) {
 		return
 	}
 	at := slices.IndexFunc(c.out.Frames, func(f Frame) bool { return f.To == to })

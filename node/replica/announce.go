@@ -1,0 +1,41 @@
+package replica
+
+import "go.etcd.io/raft/v3/raftpb"
+
+// Raft sends every follower an empty append as soon as an entry is committed. The follower syncs and responds, which doubles the
+// cost of an entry at low load. No client waits for a follower to apply an entry, unless it is reading there. A leader therefore
+// drops these messages, and followers learn the commit index from the next append or heartbeat. Raft tolerates lost messages, so
+// this cannot affect safety.
+
+// announcements decides which of a leader's announcements of the commit index are dropped.
+type announcements struct {
+	// commandIndex is the index of the latest entry with queued commands. Only its commit may go unannounced, so that a new
+	// leadership or configuration takes effect on followers at once.
+	commandIndex uint64
+	// commit holds, by replica id, the commit index of the latest append that raft produced for it.
+	commit map[uint64]uint64
+	// readingUntil holds, by replica id, the tick of the leadership until which the replica may be waiting to serve a read.
+	readingUntil map[uint64]int
+}
+
+func newAnnouncements() announcements {
+	return announcements{commit: map[uint64]uint64{}, readingUntil: map[uint64]int{}}
+}
+
+// noteRead records that a follower has requested a read index. It is sent every announcement until a heartbeat has gone out.
+func (l *leadership) noteRead(follower uint64) {
+	l.announcements.readingUntil[follower] = l.ticks + heartbeatTicks + 1
+}
+
+// canDrop reports whether m only announces a commit index that its recipient does not need yet. An empty append that repeats the
+// previous index is kept, because raft uses it to find out whether entries were lost.
+func (r *replica) canDrop(m *raftpb.Message) bool {
+	if r.lead == nil || m.GetType() != raftpb.MsgApp {
+		return false
+	}
+	a := &r.lead.announcements
+	isNew := m.GetCommit() > a.commit[m.GetTo()]
+	a.commit[m.GetTo()] = m.GetCommit()
+	isReading := r.lead.ticks < a.readingUntil[m.GetTo()]
+	return isNew && len(m.GetEntries()) == 0 && m.GetCommit() == a.commandIndex && !isReading && !r.changing()
+}

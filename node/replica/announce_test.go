@@ -1,0 +1,60 @@
+package replica
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/store"
+)
+
+// threeVoters starts a group of three, and returns its leader and a follower once it is idle.
+func threeVoters(t *testing.T) (f *fleet, leader, follower string) {
+	f = &fleet{t: t, hosts: map[string]*fleetHost{}, changed: map[string]Conf{}}
+	wanted := Wanted{Gen: 1, Replicas: []Placed{{1, "store-1"}, {2, "store-2"}, {3, "store-3"}}}
+	for _, p := range wanted.Replicas {
+		engine := store.OpenMemory()
+		if err := Bootstrap(engine, []Seed{{Shard: 1, ID: p.ID, Voters: []uint64{1, 2, 3}}}); err != nil {
+			t.Fatal(err)
+		}
+		f.start(p.Store, engine).Want(1, wanted)
+		t.Cleanup(func() { f.end(p.Store) })
+	}
+	if leader, follower = f.leader(1, ""), "store-1"; leader == follower {
+		follower = "store-2"
+	}
+	time.Sleep(time.Second + TickInterval/2)
+	return f, leader, follower
+}
+
+func TestAFollowerSyncsOncePerEntryAndAppliesByTheNextHeartbeat(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, leader, follower := threeVoters(t)
+		before := f.host(follower).Counters()
+		for range 5 {
+			f.do(leader, 1)
+			synctest.Wait()
+		}
+		time.Sleep((heartbeatTicks + 1) * TickInterval)
+		after := f.host(follower).Counters()
+		if syncs, applied := after.Syncs-before.Syncs, after.EntriesApplied-before.EntriesApplied; syncs != 5 || applied != 5 {
+			t.Errorf("%d syncs and %d entries applied, want 5 of each", syncs, applied)
+		}
+	})
+}
+
+func TestAReadAtAFollowerDoesNotWaitForAHeartbeat(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, leader, follower := threeVoters(t)
+		before, began := f.host(follower).Counters().EntriesApplied, time.Now()
+		for i := range uint64(20) {
+			f.do(leader, 1)
+			if err := f.host(follower).Read(t.Context(), 1, false); err != nil {
+				t.Fatal(err)
+			}
+			if applied := f.host(follower).Counters().EntriesApplied - before; applied != i+1 || time.Since(began) != 0 {
+				t.Fatalf("after write %d, the read saw %d entries and took %v", i+1, applied, time.Since(began))
+			}
+		}
+	})
+}

@@ -156,6 +156,7 @@ func (c *Client) sendCreates(batch []*pendingCreate) {
 func (c *Client) createBatch(ctx context.Context, batch []*pendingCreate) {
 	if len(batch) == 1 {
 		receipt, err := c.createOne(ctx, merged, batch[0].request)
+		c.creates.expect(1)
 		batch[0].settled <- created{receipt: receipt, err: err}
 		return
 	}
@@ -170,6 +171,7 @@ func (c *Client) createBatch(ctx context.Context, batch []*pendingCreate) {
 	var failed *Error
 	switch {
 	case err == nil:
+		c.creates.expect(len(batch)) // callers that create in a loop
 		for i, result := range res.GetResults() {
 			c.report(result.GetWarnings())
 			receipt, refused := createResult(result)

@@ -69,9 +69,9 @@ const (
 	drainTimeout = 10 * time.Second
 )
 
-// Batching limits for creates and completions. Completions linger longer, because no
-// caller waits for them and larger batches are cheaper for the server.
+// Batching limits for creates and completions. A batch costs a log entry in every shard
+// that it touches, so a few large ones are much cheaper for the server than many small ones.
 var (
-	createLimits     = mergeLimits{items: 1000, bytes: 8 << 20, linger: time.Millisecond, inFlight: 8}
-	completionLimits = mergeLimits{items: 1000, bytes: 8 << 20, linger: 10 * time.Millisecond, inFlight: 4}
+	createLimits     = mergeLimits{items: 1000, bytes: 8 << 20, linger: 20 * time.Millisecond, gap: time.Millisecond, inFlight: 8}
+	completionLimits = mergeLimits{items: 1000, bytes: 8 << 20, linger: 10 * time.Millisecond, gap: time.Millisecond, inFlight: 4}
 )

@@ -65,6 +65,7 @@ func (r *run) start(ctx context.Context, leases []*carillonv1.Lease, repeated bo
 	}
 	now := time.Now()
 	r.slots.take(len(leases))
+	r.completions.expect(len(leases)) // short handlers finish together
 	executions := make([]*Execution, len(leases))
 	for i, lease := range leases {
 		executions[i] = newExecution(lease, now)

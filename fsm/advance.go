@@ -42,7 +42,10 @@ func (a *apply) advance(c *storagev1.Advance) Result {
 	if fired < len(due) {
 		a.lowerTimers(due[fired].atMS, due[fired].key)
 	}
-	return Result{Fired: fired, MoreDue: bytes.Compare(a.m.timersFrom, end) < 0}
+	if bytes.Compare(a.m.timersFrom, end) < 0 {
+		return Result{Fired: fired, MoreDue: true, NextDueMS: a.meta.LowWaterMs}
+	}
+	return Result{Fired: fired}
 }
 
 func (a *apply) dueTimers(end []byte, limit int) []dueTimer {

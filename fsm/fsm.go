@@ -121,8 +121,10 @@ type Result struct {
 	// held executions than it can release itself.
 	Task *storagev1.Task
 	// Fired is how many timers an advance popped; MoreDue says that timers due at its stamp remain.
-	Fired   int
-	MoreDue bool
+	// NextDueMS is then a lower bound on the time of the first of them.
+	Fired     int
+	MoreDue   bool
+	NextDueMS int64
 	// Removed is how many rows a housekeep removed; More says that there is more to do now.
 	Removed int
 	More    bool

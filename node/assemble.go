@@ -39,6 +39,8 @@ const (
 	// expandPace is the minimum time between two expansions of cron jobs in a shard, so that under load they grow in size instead of
 	// in number.
 	expandPace = 20 * time.Millisecond
+	// fireTick is how long a due timer may wait to share a commit with others.
+	fireTick = 25 * time.Millisecond
 )
 
 // services are the parts of a serving node. assemble creates them all before any of them runs, so callbacks between them may refer
@@ -232,7 +234,7 @@ func (n *Node) assembleShards(s *services, replicas []replica.ReplicaState) (err
 		Logger:     n.logger,
 	})
 	dispatching := dispatch.Config{
-		Logger: n.logger, Starved: s.permits.Starved,
+		Logger: n.logger, Starved: s.permits.Starved, Tick: fireTick,
 		IsAmbiguous: func(err error) bool { return errors.Is(err, replica.ErrAmbiguous) },
 		NewHeads:    func(shard uint32, runs []fsm.KeyRun) { local.Host.KeepRows(shard, runs) },
 	}

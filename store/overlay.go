@@ -45,6 +45,10 @@ func (s span) contains(key []byte) bool {
 // iterations.
 const overlayKept = 4096
 
+// overlayFewRows is the number of rows up to which reset deletes them from the index one by one. Clearing a map takes time in
+// proportion to the largest size that it ever had.
+const overlayFewRows = 64
+
 func (o *overlay) empty() bool { return len(o.rows) == 0 && len(o.spans) == 0 }
 
 // write records a row's new state and takes ownership of key and value.
@@ -102,8 +106,14 @@ func (o *overlay) reset() {
 		*o = overlay{}
 		return
 	}
+	if len(o.rows) > overlayFewRows {
+		clear(o.index)
+	} else {
+		for i := range o.rows {
+			delete(o.index, string(o.rows[i].key))
+		}
+	}
 	clear(o.rows)
-	clear(o.index)
 	clear(o.spans)
 	o.rows, o.order, o.sorted, o.spans = o.rows[:0], o.order[:0], 0, o.spans[:0]
 }

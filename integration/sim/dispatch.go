@@ -52,6 +52,7 @@ func newDispatcher(n *node) *dispatcher {
 		MaxReady:        pick(64, 65_536),
 		RoundsPerSecond: pick(50, 2000),
 		RoundBurst:      pick(1, 64),
+		Tick:            time.Duration(pick(1, 25)) * time.Millisecond,
 		Grace:           time.Duration(pick(1, 100)) * time.Millisecond,
 		CongestedLeases: pick(1, 500),
 		Linger:          time.Duration(pick(1, 20)) * time.Millisecond,

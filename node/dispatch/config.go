@@ -98,6 +98,9 @@ type Config struct {
 	RoundBurst      int
 	// Quantum is the minimum interval between plans. Default 1 ms.
 	Quantum time.Duration
+	// Tick is the period in which due timers are collected so that they fire together; see tick.go. It is rounded down to
+	// milliseconds. The default of 1 ms fires every timer as it falls due.
+	Tick time.Duration
 	// Grace is how long a due timer waits for a poll, provided that its queue was polled within the last second or has
 	// a poll waiting on another node, which is sent a hint. Leasing an execution as its timer fires saves one log entry
 	// and two key writes. Default 100 ms.
@@ -169,6 +172,7 @@ func (c Config) withDefaults() Config {
 	set(&c.RoundsPerSecond, 2_000)
 	set(&c.RoundBurst, 64)
 	set(&c.Quantum, time.Millisecond)
+	set(&c.Tick, time.Millisecond)
 	set(&c.Grace, 100*time.Millisecond)
 	set(&c.CongestedLeases, 500)
 	set(&c.Linger, 20*time.Millisecond)
@@ -220,6 +224,7 @@ func (c Config) Validate() error {
 		{"rounds per second", int64(c.RoundsPerSecond), 1},
 		{"round burst", int64(c.RoundBurst), 1},
 		{"quantum", int64(c.Quantum), 1},
+		{"tick", c.Tick.Milliseconds(), 1},
 		{"grace", int64(c.Grace), 1},
 		{"congested leases", int64(c.CongestedLeases), 1},
 		{"linger", int64(c.Linger), 1},

@@ -42,8 +42,9 @@ type Dispatcher struct {
 	polls    pollTable
 	loader   loader
 
-	pace   pace
-	counts Counters
+	pace        pace
+	piggybacked piggybacked
+	counts      Counters
 	// busy is the value last passed to SetBusy. Until overrunUntil, due timers count as a backlog because congestion
 	// has delayed them for long.
 	busy         bool
@@ -174,6 +175,7 @@ func (d *Dispatcher) Applied(id uint32, effects *fsm.Effects) {
 
 // applyEffects is the part of Applied that holds the lock. It returns the ready keys that it added to memory.
 func (d *Dispatcher) applyEffects(id uint32, effects *fsm.Effects) (heads []fsm.KeyRun) {
+	nowMS := d.host.Now()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	sh := d.shards.byID[id]
@@ -181,6 +183,9 @@ func (d *Dispatcher) applyEffects(id uint32, effects *fsm.Effects) (heads []fsm.
 		return nil
 	}
 	wake := d.timers.addTimers(sh, effects.Timers)
+	if slices.ContainsFunc(effects.Timers, func(t fsm.TimerRef) bool { return t.AtMS <= nowMS }) {
+		d.timers.ticker.hurried, wake = true, true
+	}
 	for _, ref := range effects.Ready {
 		if d.ready.readyAdded(sh, ref) {
 			heads = append(heads, fsm.KeyRun{ref.Key})
@@ -214,6 +219,7 @@ func (d *Dispatcher) Stop() {
 	for _, p := range slices.SortedFunc(maps.Values(d.polls.byClaim), func(a, b *poll) int { return cmp.Compare(a.seq, b.seq) }) {
 		d.polls.close(p)
 	}
+	signal(d.wakePlanner) // for piggybacked commands
 }
 
 // ClockChanged wakes the planner so that it rereads the clock. Call it when the clock guard changes state or the clock

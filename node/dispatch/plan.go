@@ -60,7 +60,8 @@ func (d *Dispatcher) plan(now time.Time) ([]Proposal, time.Duration) {
 	pl.interest()
 	if !mayFire {
 		pl.wakeAfter(guardRecheck)
-		return nil, pl.sleep
+		proposals := pl.takePiggybacked()
+		return proposals, pl.sleep
 	}
 	if len(d.ready.toLoad) > 0 && d.budget.full() {
 		signal(d.wakeLoader) // a queue may have lost its workers, so that its memory can be reclaimed
@@ -70,6 +71,7 @@ func (d *Dispatcher) plan(now time.Time) ([]Proposal, time.Duration) {
 		pl.wakeAfter(wait)
 	}
 	d.pace.refill(now)
+	d.timers.noticeDue(nowMS, now)
 	for _, sh := range d.shards.led {
 		pl.checkShard(sh)
 	}
@@ -78,7 +80,7 @@ func (d *Dispatcher) plan(now time.Time) ([]Proposal, time.Duration) {
 		pl.advances()
 		pl.hints()
 	}
-	var proposals []Proposal
+	proposals := pl.takePiggybacked()
 	for _, r := range pl.rounds {
 		proposals = append(proposals, d.proposals(r)...)
 	}
@@ -120,14 +122,13 @@ func (pl *plan) endLingering() {
 	}
 }
 
-// checkShard updates a shard's due counts and throttled work, schedules a timer load if one is needed, and opens a
+// checkShard updates a shard's throttled work, schedules a timer load if one is needed, and opens a
 // round if there are leases to release.
 func (pl *plan) checkShard(sh *shard) {
 	d := pl.d
 	if !sh.ready {
 		return
 	}
-	d.timers.tick(sh, pl.nowMS, pl.now)
 	pl.reoffer(sh)
 	t := &sh.timers
 	switch {
@@ -138,7 +139,7 @@ func (pl *plan) checkShard(sh *shard) {
 	case !t.loading && !t.cut:
 		pl.wakeAtMS(t.reloadAt)
 	}
-	pl.wakeAtMS(t.next)
+	pl.wakeAtMS(d.timers.tickOf(t.next))
 	if len(sh.releases) > 0 {
 		if r := pl.open(sh); r != nil {
 			n := min(len(sh.releases), roundLimit)
@@ -238,8 +239,8 @@ func (pl *plan) advance(sh *shard) {
 		}
 		limit = min(limit, t.total-waiting)
 	}
-	if adv.total > 0 {
-		// Do not fire timers that fall due before the entry is timestamped: no demand would be left for them.
+	if adv.total > 0 || !t.moreDue {
+		// Do not fire timers that are not counted yet: no demand would be left for them, and their tick would find nothing.
 		limit = min(limit, t.total)
 	}
 	if waiting > 0 {

@@ -33,6 +33,8 @@ type PollRequest struct {
 	Wait time.Duration
 	// Hurry, if not nil, ends the wait early when it is closed. Leases that are already in flight are still returned.
 	Hurry <-chan struct{}
+	// CanWait marks a non-blocking poll that is made for a claim that will wait. It does not fire timers ahead of their tick.
+	CanWait bool
 }
 
 func (r *PollRequest) validate() error {
@@ -174,7 +176,7 @@ func (d *Dispatcher) enter(req *PollRequest, nowMS int64, mayFire bool) (*poll, 
 	}
 	now, waits := d.cfg.Clock(), req.Wait > 0
 	if !waits {
-		if !mayFire || !d.hasWorkFor(req.Queues, nowMS, now) {
+		if !mayFire || !d.hasWorkFor(req, nowMS, now) {
 			return nil, nil
 		}
 		// Even available work takes a plan and a log entry to lease.
@@ -196,14 +198,13 @@ func (d *Dispatcher) enter(req *PollRequest, nowMS int64, mayFire bool) (*poll, 
 	return p, nil
 }
 
-// hasWorkFor reports whether a poll of the named queues might get a lease immediately. The caller must hold the lock.
-func (d *Dispatcher) hasWorkFor(names []string, nowMS int64, now time.Time) bool {
-	for _, sh := range d.shards.led {
-		if sh.ready {
-			d.timers.tick(sh, nowMS, now)
-		}
+// hasWorkFor reports whether a non-blocking poll might get a lease immediately. The caller must hold the lock.
+func (d *Dispatcher) hasWorkFor(req *PollRequest, nowMS int64, now time.Time) bool {
+	if !req.CanWait {
+		d.timers.ticker.hurried = true
 	}
-	return slices.ContainsFunc(names, func(name string) bool {
+	d.timers.noticeDue(nowMS, now)
+	return slices.ContainsFunc(req.Queues, func(name string) bool {
 		q := d.queues.byName[name]
 		return q != nil && (q.dormant || q.availableNow() > 0)
 	})

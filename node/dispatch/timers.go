@@ -24,6 +24,7 @@ type timerIndex struct {
 
 	// plannedMS is Host.Now at the last plan.
 	plannedMS int64
+	ticker    ticker
 }
 
 // timers caches a shard's timers within the horizon. It tells the planner when to propose an advance and how many
@@ -115,8 +116,8 @@ func (ti *timerIndex) shrinkTimers(sh *shard) {
 	t.loadedUntil, t.cut = min(t.loadedUntil, last), true
 }
 
-// tick moves the timers that are due at nowMS from the wheel to the due counts. The caller must hold the lock.
-func (ti *timerIndex) tick(sh *shard, nowMS int64, now time.Time) {
+// countDue moves the timers that are due at nowMS from the wheel to the due counts. The caller must hold the lock.
+func (ti *timerIndex) countDue(sh *shard, nowMS int64, now time.Time) {
 	t := &sh.timers
 	if t.next > nowMS {
 		return
@@ -222,7 +223,7 @@ func (ti *timerIndex) needsTimers(sh *shard, nowMS int64) bool {
 }
 
 // advanced updates the due counts with the result of an advance. proposed is when it was planned, and before is the
-// number of due timers at that time. The caller must hold the lock.
+// number of due timers at that time. Timers that remain because they wait for the next tick are in the wheel. The caller must hold the lock.
 func (ti *timerIndex) advanced(sh *shard, result *fsm.Result, before int, proposed time.Time) {
 	t := &sh.timers
 	ti.removeDue(t, min(before, result.Fired), countByQueue(result.Leases))
@@ -230,7 +231,7 @@ func (ti *timerIndex) advanced(sh *shard, result *fsm.Result, before int, propos
 		t.since = proposed
 	}
 	switch {
-	case result.MoreDue:
+	case result.MoreDue && (result.NextDueMS <= ti.ticker.dueMS || result.NextDueMS < t.next):
 		t.moreDue, t.recheck = true, false
 	case result.Fired >= before:
 		t.moreDue, t.recheck = false, false

@@ -28,6 +28,20 @@ type Local interface {
 	View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error
 }
 
+// Piggybacker is an optional interface of a Local.
+type Piggybacker interface {
+	// Piggyback is like Local.Propose for commands that may wait briefly to share a commit with other work.
+	Piggyback(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome
+}
+
+// proposeLocally proposes commands to this node's replicas. With canWait, they may be delayed; see Piggybacker.
+func proposeLocally(ctx context.Context, local Local, cmds []rpc.ShardCommand, canWait bool) []rpc.Outcome {
+	if p, ok := local.(Piggybacker); ok && canWait {
+		return p.Piggyback(ctx, cmds)
+	}
+	return local.Propose(ctx, cmds)
+}
+
 // Config configures a Router. Scheme, Logger and Env are optional.
 type Config struct {
 	// Self is this node's store uuid.

@@ -224,7 +224,7 @@ func (s *server) Propose(
 	ctx, cancel := s.beforeDeadline(ctx)
 	defer cancel()
 	res := &clusterv1.ProposeResponse{Outcomes: make([]*clusterv1.Outcome, len(cmds))}
-	for i, o := range local.Propose(ctx, cmds) {
+	for i, o := range proposeLocally(ctx, local, cmds, req.CanWait) {
 		if o.Err != nil && encodeFailure(o.Err).Kind == clusterv1.FailureKind_FAILURE_KIND_INTERNAL {
 			s.cfg.Logger.Error("forwarded command failed", slog.Any("shard", cmds[i].Shard), slog.Any("error", o.Err))
 		}
@@ -263,7 +263,7 @@ func (s *server) Poll(
 	leases, err := local.Poll(ctx, dispatch.PollRequest{
 		ClaimID: req.ClaimId, Worker: req.Worker, Queues: req.Queues, Weights: req.Weights,
 		Max: int(min(req.Max, dispatch.MaxLeasesPerPoll+1)), LeaseMS: req.LeaseMs, Wait: time.Duration(req.WaitMs) * time.Millisecond,
-		MaxBytes: int(min(req.MaxBytes, maxResponseBytes)), Continued: req.Continued,
+		MaxBytes: int(min(req.MaxBytes, maxResponseBytes)), Continued: req.Continued, CanWait: req.CanWait,
 	})
 	inDoubt := errors.Is(err, dispatch.ErrInDoubt)
 	if err != nil && !inDoubt {

@@ -24,8 +24,8 @@ type queueHints struct {
 	stores []source
 	// waiters holds the waiting polls (*waiter) in order of arrival.
 	waiters list.List
-	// lastLeft is when a poll last stopped waiting, and lastPolled when all leaders were last polled.
-	lastLeft, lastPolled time.Time
+	// lastWanted is when a blocking poll last began or stopped waiting, and lastPolled when all leaders were last polled.
+	lastWanted, lastPolled time.Time
 }
 
 // source is a store that has work in a queue.
@@ -105,7 +105,7 @@ func (h *hints) evict(now time.Time) bool {
 
 // ofInterest reports whether a poll waits for the queue or recently did. hints.mu must be held.
 func (q *queueHints) ofInterest(now time.Time) bool {
-	return q.waiters.Len() > 0 || now.Sub(q.lastLeft) < interestLinger
+	return q.waiters.Len() > 0 || now.Sub(q.lastWanted) < interestLinger
 }
 
 // recheckDue reports whether any of the queues has gone for the given time without a poll of all leaders. If so, it assumes
@@ -205,6 +205,28 @@ func (h *hints) empty(store string, queues []string) {
 	}
 }
 
+// want records interest in the queues of a blocking poll, which may find work without waiting. It reports whether all of them
+// were of interest already, so that the leaders have been sending hints.
+func (h *hints) want(queues []string) (hinted bool) {
+	now := h.now()
+	h.mu.Lock()
+	hinted, grown := true, false
+	for _, name := range queues {
+		q := h.queue(name)
+		if q == nil {
+			hinted = false
+			continue
+		}
+		grown = grown || !q.ofInterest(now)
+		q.lastWanted = now
+	}
+	h.mu.Unlock()
+	if grown && h.interested != nil {
+		h.interested()
+	}
+	return hinted && !grown
+}
+
 // enter registers a waiting poll.
 func (h *hints) enter(queues []string) *waiter {
 	queues = slices.Compact(slices.Sorted(slices.Values(queues)))
@@ -257,7 +279,7 @@ func (h *hints) leave(w *waiter) {
 		}
 		q := h.queues[name]
 		q.waiters.Remove(w.elements[i])
-		q.lastLeft = now
+		q.lastWanted = now
 		if q.unvisited() {
 			q.wake()
 		}

@@ -198,7 +198,7 @@ func (f *pollCall) gotBytes() (n int) {
 func (f *pollCall) remainder(lacks int) dispatch.PollRequest {
 	req := dispatch.PollRequest{
 		ClaimID: f.req.ClaimID, Worker: f.req.Worker, Queues: f.req.Queues, Weights: f.req.Weights, Max: lacks, LeaseMS: f.req.LeaseMS,
-		Continued: len(f.got) > 0,
+		Continued: len(f.got) > 0, CanWait: f.req.Wait > 0,
 	}
 	if f.req.MaxBytes > 0 {
 		req.MaxBytes = f.req.MaxBytes - f.gotBytes()
@@ -247,20 +247,21 @@ func (f *pollCall) rotated(ok func(store string) bool) (list []string) {
 
 // fill collects the available leases, or waits for the first. The leaders believed to have work, including this node, are
 // polled in rotation, so that a backlog here does not starve theirs. For the same reason, all leaders are periodically
-// assumed to have work.
+// assumed to have work. The rest are polled too, unless their hints can be relied on.
 func (f *pollCall) fill() error {
 	if f.p.alone() {
 		return f.askLocal(f.req.Max, f.req.Wait, nil)
 	}
 	others := f.others()
+	hinted := f.req.Wait > 0 && f.p.hints.want(f.req.Queues) && !f.p.router.anySuspected()
 	if f.p.hints.recheckDue(f.req.Queues, f.p.env.Now(), busyRecheck) {
 		f.p.hints.assumeWork(others, f.req.Queues)
 	}
-	if err := f.askAll(f.known()); err != nil {
+	if err := f.askKnown(nil); err != nil {
 		return err
 	}
 	for _, store := range others {
-		if f.done() {
+		if f.done() || hinted {
 			break
 		}
 		if err := f.askOnce(store); err != nil {
@@ -364,14 +365,14 @@ func (f *pollCall) wait() error {
 		wake()
 		switch {
 		case f.done():
-			return nil
+			return f.askKnown([]string{f.p.self})
 		case f.ctx.Err() != nil:
 			return f.ctx.Err()
 		case !woken && err != nil:
 			return err
 		case woken:
 			f.cursor = f.p.cursor.Add(1)
-			early, err = 0, f.askAll(f.known())
+			early, err = 0, f.askKnown(nil)
 		case f.p.env.Now().Sub(began) < min(left, recheck):
 			early++
 		case f.until.Sub(f.p.env.Now()) > 0 && f.p.hints.recheckDue(f.req.Queues, f.p.env.Now(), recheck):
@@ -381,6 +382,22 @@ func (f *pollCall) wait() error {
 		if err != nil || f.done() {
 			return err
 		}
+	}
+	return nil
+}
+
+// askKnown polls the stores that are believed to have work, once each and except those in asked. It includes stores whose hints
+// arrive meanwhile: leaders fire on common ticks, so one response can carry the work of all of them.
+func (f *pollCall) askKnown(asked []string) error {
+	for f.lacks() > 0 {
+		stores := without(f.known(), asked)
+		if len(stores) == 0 {
+			break
+		}
+		if err := f.askAll(stores); err != nil {
+			return err
+		}
+		asked = append(asked, stores...)
 	}
 	return nil
 }
@@ -422,7 +439,7 @@ func (p *Poller) askPeer(ctx context.Context, store string, req dispatch.PollReq
 	ctx = context.WithoutCancel(ctx)
 	msg := &clusterv1.PollRequest{
 		Store: store, From: p.self, ClaimId: req.ClaimID, Worker: req.Worker, Queues: req.Queues, Weights: req.Weights, Max: uint32(req.Max),
-		MaxBytes: uint32(req.MaxBytes), Continued: req.Continued, LeaseMs: req.LeaseMS, Relay: via != store,
+		MaxBytes: uint32(req.MaxBytes), Continued: req.Continued, CanWait: req.CanWait, LeaseMs: req.LeaseMS, Relay: via != store,
 	}
 	res, err := call(ctx, peer, peer.client.Poll, msg)
 	var unavailable *rpc.Unavailable

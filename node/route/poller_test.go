@@ -655,3 +655,21 @@ func TestAPollDoesNotSpinAtANodeThatHolds(t *testing.T) {
 		t.Errorf("three polls asked the node %d times", n)
 	}
 }
+
+// Leaders send hints only to interested nodes. Without them, a worker that always finds some work at its own node would visit the
+// other leaders only once in busyRecheck.
+func TestAPollThatFindsLocalWorkRegistersInterest(t *testing.T) {
+	_, a, b, _ := three(t)
+	a.work.add(1, "q", 1)
+	if got, err := a.poller.Poll(t.Context(), poll("c1", 10, time.Minute)); err != nil || len(got) != 1 {
+		t.Fatalf("%v, %v", jobs(got), err)
+	}
+	if interest := a.poller.Interest(); !slices.Equal(interest, []string{"q"}) {
+		t.Errorf("the node is interested in %q", interest)
+	}
+	a.work.add(1, "q", 1)
+	b.work.add(2, "q", 2)
+	if got, err := a.poller.Poll(t.Context(), poll("c2", 10, time.Minute)); err != nil || len(got) != 3 {
+		t.Errorf("the next poll got %v, %v; want the work of both nodes", jobs(got), err)
+	}
+}

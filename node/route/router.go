@@ -54,13 +54,22 @@ func (r *Router) Do(ctx context.Context, shard uint32, cmd *storagev1.Command) (
 // effect because it reached the wrong node is redirected at most twice. A command whose outcome is unknown is never sent
 // again.
 func (r *Router) DoAll(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
+	return r.doAll(ctx, cmds, false)
+}
+
+// Piggyback is DoAll for commands that may wait for their leaders' next tick, to share its commit.
+func (r *Router) Piggyback(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
+	return r.doAll(ctx, cmds, true)
+}
+
+func (r *Router) doAll(ctx context.Context, cmds []rpc.ShardCommand, canWait bool) []rpc.Outcome {
 	if len(cmds) == 0 {
 		return []rpc.Outcome{}
 	}
 	if !slices.ContainsFunc(cmds, func(c rpc.ShardCommand) bool { return r.leader(c.Shard) != r.cfg.Self }) {
-		return r.doLocal(ctx, cmds)
+		return r.doLocal(ctx, cmds, canWait)
 	}
-	b := &batch{r: r, cmds: cmds, outcomes: make([]rpc.Outcome, len(cmds))}
+	b := &batch{r: r, cmds: cmds, canWait: canWait, outcomes: make([]rpc.Outcome, len(cmds))}
 	var groups []group
 	for i := range cmds {
 		groups = addToGroup(groups, r.leader(cmds[i].Shard), i)
@@ -70,8 +79,8 @@ func (r *Router) DoAll(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outco
 }
 
 // doLocal is DoAll for commands that all go to this node first. It allocates nothing unless a command is redirected.
-func (r *Router) doLocal(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
-	b := batch{r: r, cmds: cmds, outcomes: r.cfg.Local.Propose(ctx, cmds)}
+func (r *Router) doLocal(ctx context.Context, cmds []rpc.ShardCommand, canWait bool) []rpc.Outcome {
+	b := batch{r: r, cmds: cmds, outcomes: proposeLocally(ctx, r.cfg.Local, cmds, canWait)}
 	var redirected []group
 	for i := range b.outcomes {
 		redirected = b.record(ctx, r.cfg.Self, i, &b.outcomes[i], 1, redirected)
@@ -217,6 +226,7 @@ func (r *Router) peer(store string) (*peer, error) {
 type batch struct {
 	r        *Router
 	cmds     []rpc.ShardCommand
+	canWait  bool
 	outcomes []rpc.Outcome
 }
 
@@ -280,7 +290,7 @@ func (b *batch) sendTo(ctx context.Context, store string, at []int, attempt int)
 		}
 	}
 	var redirected []group
-	outcomes := b.r.propose(ctx, store, cmds)
+	outcomes := b.r.propose(ctx, store, cmds, b.canWait)
 	for k := range outcomes {
 		redirected = b.record(ctx, store, at[k], &outcomes[k], attempt, redirected)
 	}
@@ -302,15 +312,15 @@ func (b *batch) record(ctx context.Context, store string, i int, out *rpc.Outcom
 }
 
 // propose makes one attempt at one store, which may be this one.
-func (r *Router) propose(ctx context.Context, store string, cmds []rpc.ShardCommand) []rpc.Outcome {
+func (r *Router) propose(ctx context.Context, store string, cmds []rpc.ShardCommand, canWait bool) []rpc.Outcome {
 	if store == r.cfg.Self {
-		return r.cfg.Local.Propose(ctx, cmds)
+		return proposeLocally(ctx, r.cfg.Local, cmds, canWait)
 	}
 	p, err := r.peer(store)
 	if err != nil {
 		return all(len(cmds), err)
 	}
-	req := &clusterv1.ProposeRequest{Store: store, From: r.cfg.Self, Commands: make([]*clusterv1.ShardCommand, len(cmds))}
+	req := &clusterv1.ProposeRequest{Store: store, From: r.cfg.Self, CanWait: canWait, Commands: make([]*clusterv1.ShardCommand, len(cmds))}
 	for i := range cmds {
 		req.Commands[i] = &clusterv1.ShardCommand{Shard: cmds[i].Shard, Command: cmds[i].Command}
 	}

@@ -88,8 +88,11 @@ func (gw *Gateway) Do(ctx context.Context, shard uint32, cmd *storagev1.Command)
 	return gw.Router.Do(ctx, shard, cmd)
 }
 
-// DoAll is Do for several commands at once.
+// DoAll is Do for several commands at once. The completions of a worker that is not held up by them may wait for the next tick.
 func (gw *Gateway) DoAll(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
+	if gw.waiting.canDelay(cmds) {
+		return gw.Router.Piggyback(ctx, cmds)
+	}
 	return gw.Router.DoAll(ctx, cmds)
 }
 
@@ -129,7 +132,7 @@ func (gw *Gateway) Poll(ctx context.Context, req rpc.PollRequest) ([]*storagev1.
 	if req.Wait <= 0 {
 		return gw.Poller.Poll(ctx, req)
 	}
-	ctx, leave := gw.waiting.enter(ctx, req.Worker)
+	ctx, leave := gw.waiting.enter(ctx, req.Worker, req.Max)
 	defer leave()
 	leases, err := gw.Poller.Poll(ctx, req)
 	var unavailable *rpc.Unavailable

@@ -14,14 +14,17 @@ type waitingPolls struct {
 	waiting map[string]map[*waitingPoll]struct{}
 }
 
-// waitingPoll holds the function that interrupts one poll.
-type waitingPoll struct{ end context.CancelCauseFunc }
+// waitingPoll holds the function that interrupts one poll, and the number of leases that it requests.
+type waitingPoll struct {
+	end context.CancelCauseFunc
+	max int
+}
 
 // enter registers a poll and returns its context, which ends with the cause rpc.ErrHeartbeatNow when one of the worker's
 // executions is cancelled. The caller must call leave when the poll ends.
-func (c *waitingPolls) enter(ctx context.Context, worker string) (_ context.Context, leave func()) {
+func (c *waitingPolls) enter(ctx context.Context, worker string, maxLeases int) (_ context.Context, leave func()) {
 	ctx, end := context.WithCancelCause(ctx)
-	one := &waitingPoll{end}
+	one := &waitingPoll{end, maxLeases}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.waiting == nil {
@@ -50,4 +53,28 @@ func (c *waitingPolls) cancelled(workers []string) {
 			one.end(rpc.ErrHeartbeatNow)
 		}
 	}
+}
+
+// spareFactor is how many times more leases a worker must be waiting for than it completes, to count as mostly idle.
+const spareFactor = 4
+
+// canDelay reports whether cmds are completions of a mostly idle worker. It has already sent its next claim and has free slots,
+// so a later response does not slow it down.
+func (c *waitingPolls) canDelay(cmds []rpc.ShardCommand) bool {
+	worker, completions := "", 0
+	for _, one := range cmds {
+		items := one.Command.GetCompletions().GetItems()
+		if len(items) == 0 {
+			return false
+		}
+		worker, completions = items[0].GetWorker(), completions+len(items)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for one := range c.waiting[worker] {
+		if one.max >= spareFactor*completions {
+			return worker != ""
+		}
+	}
+	return false
 }

@@ -5,15 +5,16 @@ import (
 	"errors"
 	"testing"
 
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 // A cancellation ends all polls of the worker that runs the execution, and no others. Finished polls are forgotten.
 func TestACancelEndsTheWorkersPolls(t *testing.T) {
 	var c waitingPolls
-	first, leaveFirst := c.enter(t.Context(), "affected")
-	second, leaveSecond := c.enter(t.Context(), "affected")
-	other, leaveOther := c.enter(t.Context(), "other")
+	first, leaveFirst := c.enter(t.Context(), "affected", 1)
+	second, leaveSecond := c.enter(t.Context(), "affected", 1)
+	other, leaveOther := c.enter(t.Context(), "other", 1)
 	c.cancelled([]string{"nobody", "affected"})
 	for _, ctx := range []context.Context{first, second} {
 		if cause := context.Cause(ctx); !errors.Is(cause, rpc.ErrHeartbeatNow) {
@@ -28,5 +29,34 @@ func TestACancelEndsTheWorkersPolls(t *testing.T) {
 	leaveOther()
 	if n := len(c.waiting); n != 0 {
 		t.Errorf("%d workers are remembered", n)
+	}
+}
+
+func TestOnlyTheCompletionsOfAMostlyIdleWorkerMayWait(t *testing.T) {
+	completions := func(worker string, n int) rpc.ShardCommand {
+		cmd := &storagev1.Command{Completions: &storagev1.Completions{}}
+		for range n {
+			cmd.Completions.Items = append(cmd.Completions.Items, &storagev1.Completion{Worker: worker})
+		}
+		return rpc.ShardCommand{Command: cmd}
+	}
+	var c waitingPolls
+	for _, worker := range []string{"idle", ""} {
+		_, leave := c.enter(t.Context(), worker, 12)
+		defer leave()
+	}
+	for name, test := range map[string]struct {
+		cmds []rpc.ShardCommand
+		want bool
+	}{
+		"a quarter of its claim":   {[]rpc.ShardCommand{completions("idle", 2), completions("idle", 1)}, true},
+		"more than a quarter":      {[]rpc.ShardCommand{completions("idle", 2), completions("idle", 2)}, false},
+		"a worker without a claim": {[]rpc.ShardCommand{completions("busy", 1)}, false},
+		"a worker without a name":  {[]rpc.ShardCommand{completions("", 1)}, false},
+		"another command":          {[]rpc.ShardCommand{completions("idle", 1), {Command: &storagev1.Command{}}}, false},
+	} {
+		if got := c.canDelay(test.cmds); got != test.want {
+			t.Errorf("%s: canDelay is %t, want %t", name, got, test.want)
+		}
 	}
 }

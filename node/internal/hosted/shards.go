@@ -42,19 +42,37 @@ type Shards struct {
 // Propose appends commands to the logs of their shards and returns their outcomes in the same order. If ctx ends first, the
 // commands that have no outcome yet fail with replica.ErrAmbiguous, because they may still be applied.
 func (h *Shards) Propose(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
+	return submit(ctx, cmds, h.proposeNow)
+}
+
+// Piggyback is like Propose, but the commands may wait for the dispatcher's next tick. It implements route.Piggybacker.
+func (h *Shards) Piggyback(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
+	return submit(ctx, cmds, h.Dispatcher.Piggyback)
+}
+
+func (h *Shards) proposeNow(all []dispatch.Proposal) {
+	proposals := make([]replica.Proposal, len(all))
+	for i, p := range all {
+		proposals[i] = replica.Proposal{Shard: p.Shard, Command: p.Command, Done: p.Done}
+	}
+	h.Host.ProposeAll(proposals)
+}
+
+// submit passes the commands to propose, and waits for their outcomes until ctx ends.
+func submit(ctx context.Context, cmds []rpc.ShardCommand, propose func([]dispatch.Proposal)) []rpc.Outcome {
 	type delivery struct {
 		i      int
 		result fsm.Result
 		err    error
 	}
 	done := make(chan delivery, len(cmds))
-	proposals := make([]replica.Proposal, len(cmds))
+	proposals := make([]dispatch.Proposal, len(cmds))
 	for i, c := range cmds {
-		proposals[i] = replica.Proposal{Shard: c.Shard, Command: c.Command, Done: func(res fsm.Result, err error) {
+		proposals[i] = dispatch.Proposal{Shard: c.Shard, Command: c.Command, Done: func(res fsm.Result, err error) {
 			done <- delivery{i, res, err}
 		}}
 	}
-	h.Host.ProposeAll(proposals)
+	propose(proposals)
 	all := make([]rpc.Outcome, len(cmds))
 	for i := range all {
 		all[i].Err = replica.ErrAmbiguous

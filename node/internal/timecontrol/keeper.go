@@ -87,7 +87,7 @@ func (k *Keeper) Tune(d *dispatch.Config, e *expand.Config, h *replica.HostConfi
 		return
 	}
 	d.ClockStands, d.Horizon, d.Planned = true, 24*time.Hour, k.Notify
-	d.Grace, d.Quantum, d.RoundsPerSecond = 1, 1, 1_000_000
+	d.Grace, d.Quantum, d.Tick, d.RoundsPerSecond = 1, 1, time.Millisecond, 1_000_000
 	e.Pace, e.Settled = 0, k.Notify
 	maxDelay := h.Patience
 	h.Standstills = false

@@ -701,8 +701,10 @@ type ProposeRequest struct {
 	// request.
 	Store string `protobuf:"bytes,1,opt,name=store,proto3" json:"store,omitempty"`
 	// The caller's store.
-	From          string          `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
-	Commands      []*ShardCommand `protobuf:"bytes,3,rep,name=commands,proto3" json:"commands,omitempty"`
+	From     string          `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
+	Commands []*ShardCommand `protobuf:"bytes,3,rep,name=commands,proto3" json:"commands,omitempty"`
+	// The commands may wait for the leader's next tick, to share its commit. Older nodes ignore it.
+	CanWait       bool `protobuf:"varint,4,opt,name=can_wait,json=canWait,proto3" json:"can_wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -756,6 +758,13 @@ func (x *ProposeRequest) GetCommands() []*ShardCommand {
 		return x.Commands
 	}
 	return nil
+}
+
+func (x *ProposeRequest) GetCanWait() bool {
+	if x != nil {
+		return x.CanWait
+	}
+	return false
 }
 
 // ShardCommand is a command and its shard. The command carries the request id and trace id, and the call carries the
@@ -1354,7 +1363,9 @@ type PollRequest struct {
 	// Limit on the total size of the leases; 0: none. Older nodes ignore it, and the caller then releases the excess.
 	MaxBytes uint32 `protobuf:"varint,11,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
 	// The claim already has leases from another leader, so not even the first lease may exceed max_bytes.
-	Continued     bool `protobuf:"varint,12,opt,name=continued,proto3" json:"continued,omitempty"`
+	Continued bool `protobuf:"varint,12,opt,name=continued,proto3" json:"continued,omitempty"`
+	// The claim will wait for work, so timers need not fire ahead of their tick.
+	CanWait       bool `protobuf:"varint,13,opt,name=can_wait,json=canWait,proto3" json:"can_wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1469,6 +1480,13 @@ func (x *PollRequest) GetMaxBytes() uint32 {
 func (x *PollRequest) GetContinued() bool {
 	if x != nil {
 		return x.Continued
+	}
+	return false
+}
+
+func (x *PollRequest) GetCanWait() bool {
+	if x != nil {
+		return x.CanWait
 	}
 	return false
 }
@@ -4081,11 +4099,12 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x04 \x01(\tR\tclusterId\x12'\n" +
 	"\x0finitial_cluster\x18\x05 \x01(\tR\x0einitialCluster\x125\n" +
-	"\amembers\x18\x06 \x03(\v2\x1b.carillon.cluster.v1.MemberR\amembers\"y\n" +
+	"\amembers\x18\x06 \x03(\v2\x1b.carillon.cluster.v1.MemberR\amembers\"\x94\x01\n" +
 	"\x0eProposeRequest\x12\x14\n" +
 	"\x05store\x18\x01 \x01(\tR\x05store\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12=\n" +
-	"\bcommands\x18\x03 \x03(\v2!.carillon.cluster.v1.ShardCommandR\bcommands\"\\\n" +
+	"\bcommands\x18\x03 \x03(\v2!.carillon.cluster.v1.ShardCommandR\bcommands\x12\x19\n" +
+	"\bcan_wait\x18\x04 \x01(\bR\acanWait\"\\\n" +
 	"\fShardCommand\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x126\n" +
 	"\acommand\x18\x02 \x01(\v2\x1c.carillon.storage.v1.CommandR\acommand\"K\n" +
@@ -4134,7 +4153,7 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x14\n" +
 	"\x05shard\x18\x03 \x01(\rR\x05shard\x12\x12\n" +
 	"\x04term\x18\x04 \x01(\x04R\x04term\x12!\n" +
-	"\fleader_store\x18\x05 \x01(\tR\vleaderStore\"\x9e\x03\n" +
+	"\fleader_store\x18\x05 \x01(\tR\vleaderStore\"\xb9\x03\n" +
 	"\vPollRequest\x12\x14\n" +
 	"\x05store\x18\x01 \x01(\tR\x05store\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x19\n" +
@@ -4148,7 +4167,8 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\aweights\x18\n" +
 	" \x03(\v2-.carillon.cluster.v1.PollRequest.WeightsEntryR\aweights\x12\x1b\n" +
 	"\tmax_bytes\x18\v \x01(\rR\bmaxBytes\x12\x1c\n" +
-	"\tcontinued\x18\f \x01(\bR\tcontinued\x1a:\n" +
+	"\tcontinued\x18\f \x01(\bR\tcontinued\x12\x19\n" +
+	"\bcan_wait\x18\r \x01(\bR\acanWait\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"}\n" +

@@ -1,0 +1,145 @@
+package dispatch_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/dispatch"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+const tick = 25 * time.Millisecond
+
+// ticking runs test on a dispatcher that has just fired a timer at a multiple of tick and leased it. Further jobs are due at the
+// given times after that.
+func ticking(t *testing.T, later []time.Duration, test func(t *testing.T, w *world, lease *storagev1.Execution)) {
+	t.Helper()
+	inWorld(t, 1, dispatch.Config{Tick: tick}, func(t *testing.T, w *world) {
+		w.turn.Store(0)
+		first := time.Until(time.Now().Add(time.Second).Truncate(tick))
+		jobs := []job{{id: "first", in: first}}
+		for i, after := range later {
+			jobs = append(jobs, job{id: fmt.Sprint("later", i), in: first + after})
+		}
+		w.create(jobs...)
+		leases := w.poll("first", 100, time.Minute)
+		if len(leases) != 1 {
+			t.Fatalf("the first poll got %d leases", len(leases))
+		}
+		test(t, w, leases[0])
+	})
+}
+
+func TestTimersOfOneTickShareAnEntry(t *testing.T) {
+	var later []time.Duration
+	for after := time.Millisecond; after <= 4*tick; after += time.Millisecond {
+		later = append(later, after)
+	}
+	ticking(t, later, func(t *testing.T, w *world, _ *storagev1.Execution) {
+		w.turn.Store(int64(turnTime))
+		before := w.entries.Load()
+		var sizes []int
+		for i := range 4 {
+			sizes = append(sizes, len(w.poll(fmt.Sprint("c", i), 100, time.Minute)))
+		}
+		if entries := w.entries.Load() - before; entries != 4 || !slices.Equal(sizes, []int{25, 25, 25, 25}) {
+			t.Errorf("%d entries and claims of %v, want one of each for every tick", entries, sizes)
+		}
+	})
+}
+
+func TestATimerOnAnIdleNodeDoesNotWaitForATick(t *testing.T) {
+	const after = time.Second + 3*time.Millisecond
+	ticking(t, []time.Duration{after}, func(t *testing.T, w *world, _ *storagev1.Execution) {
+		began := time.Now()
+		if got := w.poll("c", 1, time.Minute); len(got) != 1 || time.Since(began) != after {
+			t.Errorf("got %d leases after %v, want one after %v", len(got), time.Since(began), after)
+		}
+	})
+}
+
+func TestAJobToRunNowDoesNotWaitForATick(t *testing.T) {
+	ticking(t, nil, func(t *testing.T, w *world, _ *storagev1.Execution) {
+		time.Sleep(2 * time.Millisecond)
+		began := time.Now()
+		w.create(job{id: "now"})
+		if got := w.poll("c", 1, time.Minute); len(got) != 1 || time.Since(began) > 5*time.Millisecond {
+			t.Errorf("got %d leases after %v", len(got), time.Since(began))
+		}
+	})
+}
+
+func TestOnlyAClaimThatDoesNotWaitFiresAheadOfTheTick(t *testing.T) {
+	ticking(t, []time.Duration{3 * time.Millisecond}, func(t *testing.T, w *world, _ *storagev1.Execution) {
+		time.Sleep(5 * time.Millisecond)
+		if got := w.pollFor(dispatch.PollRequest{ClaimID: "a", Worker: "w", Queues: []string{"q"}, Max: 1, CanWait: true}); len(got) != 0 {
+			t.Errorf("a claim that can wait got %d leases", len(got))
+		}
+		if got := w.poll("b", 1, 0); len(got) != 1 {
+			t.Errorf("a claim that does not wait got %d leases", len(got))
+		}
+	})
+}
+
+// piggyback completes a lease through Piggyback. The channel receives the time that this took.
+func (w *world) piggyback(lease *storagev1.Execution) <-chan time.Duration {
+	took, began := make(chan time.Duration, 1), time.Now()
+	item := &storagev1.Completion{ExecutionId: fsm.ExecutionID(lease), Fencing: lease.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED}
+	w.d.Piggyback([]dispatch.Proposal{{
+		Command: &storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{item}}},
+		Done: func(result fsm.Result, err error) {
+			if err != nil || result.Items[0].Refusal != nil {
+				w.t.Errorf("the completion failed: %+v, %v", result, err)
+			}
+			took <- time.Since(began)
+		},
+	}})
+	return took
+}
+
+func TestACompletionSharesTheEntryOfTheNextTick(t *testing.T) {
+	ticking(t, []time.Duration{time.Millisecond}, func(t *testing.T, w *world, lease *storagev1.Execution) {
+		before := w.entries.Load()
+		took := w.piggyback(lease)
+		w.poll("c", 1, time.Minute)
+		if waited, entries := <-took, w.entries.Load()-before; waited != tick || entries != 1 {
+			t.Errorf("the completion took %v, and there were %d entries", waited, entries)
+		}
+	})
+}
+
+func TestACompletionWaitsNoLongerThanATick(t *testing.T) {
+	ticking(t, []time.Duration{time.Millisecond}, func(t *testing.T, w *world, lease *storagev1.Execution) {
+		if took := <-w.piggyback(lease); took != tick { // without a poll, the timer waits for Config.Grace
+			t.Errorf("the completion took %v", took)
+		}
+	})
+}
+
+func TestACompletionDoesNotWaitInVain(t *testing.T) {
+	soon := []time.Duration{10 * time.Millisecond}
+	for name, test := range map[string]struct {
+		later  []time.Duration
+		before func(w *world)
+	}{
+		"no timer is due soon":   {[]time.Duration{2 * tick}, func(*world) {}},
+		"the dispatcher stopped": {soon, func(w *world) { w.d.Stop() }},
+		"its queue has a limit": {soon, func(w *world) {
+			w.do(0, &storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Limits: &storagev1.Limits{Era: 1, Concurrency: 5}}})
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			ticking(t, test.later, func(t *testing.T, w *world, lease *storagev1.Execution) {
+				test.before(w)
+				synctest.Wait()
+				if took := <-w.piggyback(lease); took != 0 {
+					t.Errorf("the completion took %v", took)
+				}
+			})
+		})
+	}
+}

@@ -102,7 +102,7 @@ fuzz: ## Run each fuzz test for FUZZTIME (30s)
 	  done; \
 	done
 
-bench: build ## Run the one-node benchmarks and compare them with their targets (about an hour)
+bench: build ## Run the one-node benchmarks and print their figures (about an hour)
 	./carillon bench all
 
 lint: ## Run gofmt, go vet, staticcheck and buf lint

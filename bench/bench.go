@@ -41,6 +41,7 @@ type Config struct {
 	// Cron gives the jobs of recurring a cron expression and a spread (jitter) instead of an interval.
 	Cron bool
 	// GoWorker runs the jobs of due, lateness and burst with the Go client's worker instead of the benchmark's own claim loops.
+	// It cannot be set with All, which always uses that worker for due and burst.
 	GoWorker bool
 	// Keys is the number of fairness keys over which each tenant's jobs are randomly distributed. Zero means no keys.
 	Keys int
@@ -69,7 +70,7 @@ type Config struct {
 	waits *waits // set by tests; nil selects the defaults
 }
 
-// All is the workload name that runs every workload with a performance budget.
+// All is the workload name that runs a fixed series of workloads and reports their main figures in one table.
 const All = "all"
 
 // MaxN is the maximum number of jobs, and of occurrences, in one run. The ledger needs 32 bytes per expected delivery.
@@ -154,8 +155,7 @@ func Run(ctx context.Context, c Config, out io.Writer) error {
 func violated(results []Result) error {
 	for i := range results {
 		if r := &results[i]; r.Violations() > 0 {
-			return fmt.Errorf("%s: %w: %d duplicates, %d lost, %d early, %d corrupt: %s", r.Workload, ErrViolated,
-				r.Duplicates, r.Lost, r.Early, r.Corrupt, strings.Join(r.Examples, "; "))
+			return fmt.Errorf("%s: %w: %s: %s", r.Workload, ErrViolated, r.violationCounts(), strings.Join(r.Examples, "; "))
 		}
 	}
 	return nil
@@ -196,7 +196,7 @@ var workloads = []*workload{
 		span: 10 * time.Second, run: runBacklog, headline: byRSS},
 	{name: "read", about: "64 concurrent readers of one job, random jobs, a missing job and a queue's settings", n: 10_000, span: 5 * time.Second,
 		run: runRead, headline: byReads},
-	{name: "store", about: "store jobs due far in the future: memory, disk use and restart time after a crash", n: 10_000_000,
+	{name: "store", about: "store jobs due far in the future: intake rate, memory, disk use and restart time after a crash", n: 10_000_000,
 		run: runStore, headline: byRestart},
 	{name: "idle", about: "measure the CPU and memory of an idle server", span: time.Minute, run: runIdle, headline: byCPUPercent},
 }

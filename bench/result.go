@@ -38,7 +38,7 @@ type Result struct {
 	Settings map[string]string `json:"settings"`
 
 	// Variant distinguishes the results of one workload: raw or merged for accept-one, every or cron for recurring, and the kind
-	// of read. It also marks runs that used the Go client's worker.
+	// of read. It also marks runs that used the Go client's worker, except with All, where only Settings shows that.
 	Variant string `json:"variant,omitempty"`
 	// Corrupt counts deliveries with the wrong payload, tenant, queue or nominal time.
 	Corrupt int `json:"corrupt"`
@@ -49,6 +49,10 @@ type Result struct {
 	CreateJobsPerSecond   *float64 `json:"create_jobs_per_s,omitempty"`
 	CreateCPUMicrosPerJob *float64 `json:"create_cpu_us_per_job,omitempty"`
 	CreateKeysPerJob      *float64 `json:"create_keys_per_job,omitempty"`
+	// For store: the intake rates of the first and the last tenth of the jobs, which show whether intake slows down as the
+	// store grows. They are omitted with fewer than ten jobs.
+	FirstTenthJobsPerSecond *float64 `json:"first_tenth_jobs_per_s,omitempty"`
+	LastTenthJobsPerSecond  *float64 `json:"last_tenth_jobs_per_s,omitempty"`
 	// OvertakenMS is the deviation from oldest-first order: how much later each job was due than the oldest undelivered one.
 	OvertakenMS *Quantiles `json:"overtaken_ms,omitempty"`
 	// OtherCallsMS is the latency of GetJob and CreateJob calls made during the load.
@@ -98,6 +102,11 @@ type Result struct {
 
 // Violations returns the total number of duplicate, lost, early and corrupt deliveries, which must be zero.
 func (r *Result) Violations() int { return r.Duplicates + r.Lost + r.Early + r.Corrupt }
+
+// violationCounts formats the number of violations of each kind.
+func (r *Result) violationCounts() string {
+	return fmt.Sprintf("%d duplicates, %d lost, %d early, %d corrupt", r.Duplicates, r.Lost, r.Early, r.Corrupt)
+}
 
 // judge adds a ledger's tally to r. A run may have several ledgers.
 func (r *Result) judge(t tally) {

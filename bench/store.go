@@ -22,8 +22,8 @@ const (
 	firingAhead = 2 * time.Second
 )
 
-// runStore fills a server with jobs due in the far future. It measures memory and disk use, and the time from a restart after
-// kill -9 until jobs fire again.
+// runStore fills a server with jobs due in the far future. It measures the intake rate, memory and disk use, and the time
+// from a restart after kill -9 until jobs fire again.
 func runStore(ctx context.Context, s *session) ([]Result, error) {
 	r := s.result(s.n)
 	if err := s.fill(ctx, &r); err != nil {
@@ -36,7 +36,7 @@ func runStore(ctx context.Context, s *session) ([]Result, error) {
 	return []Result{r}, s.audit(ctx, &r)
 }
 
-// fill creates the jobs and measures their memory and disk use.
+// fill creates the jobs and measures their intake rate and their memory and disk use.
 func (s *session) fill(ctx context.Context, r *Result) error {
 	empty, err := diskBytes(s.fleet.dir)
 	if err != nil {
@@ -47,7 +47,7 @@ func (s *session) fill(ctx context.Context, r *Result) error {
 		return err
 	}
 	due := uniform(time.Now().Add(storeAhead), storeSpan, s.n)
-	if err := createBatches(ctx, s.producers, &creates{plan: s.plan(s.n, due), print: &s.print}); err != nil {
+	if err := s.createTimingTenths(ctx, r, s.plan(s.n, due)); err != nil {
 		return err
 	}
 	elapsed := time.Since(from.at)
@@ -65,6 +65,30 @@ func (s *session) fill(ctx context.Context, r *Result) error {
 	r.DiskBytesPerJob = ratio(float64(full-empty), float64(s.n))
 	r.ServerRSSMB = megabytes(memory)
 	return nil
+}
+
+// createTimingTenths creates the jobs of p and records the intake rates of their first and last tenth in r. Each tenth starts
+// and ends with no request in flight, so that the two rates are comparable.
+func (s *session) createTimingTenths(ctx context.Context, r *Result, p *plan) (err error) {
+	create := func(first, end int) (rate *float64, err error) {
+		if first == end {
+			return nil, nil
+		}
+		start := time.Now()
+		if err := createBatches(ctx, s.producers, &creates{plan: p, first: first, end: end, print: &s.print}); err != nil {
+			return nil, err
+		}
+		return perSecond(end-first, time.Since(start)), nil
+	}
+	tenth := p.n / 10
+	if r.FirstTenthJobsPerSecond, err = create(0, tenth); err != nil {
+		return err
+	}
+	if _, err := create(tenth, p.n-tenth); err != nil {
+		return err
+	}
+	r.LastTenthJobsPerSecond, err = create(p.n-tenth, p.n)
+	return err
 }
 
 // settled waits up to settleLimit for the server's disk and memory use to stabilize, and returns both in bytes.

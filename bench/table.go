@@ -61,6 +61,8 @@ func (r *Result) rows() [][2]string {
 	}
 	add("occurrences", count(r.Occurrences))
 	add(per+"s/s", number(r.JobsPerSecond, ""))
+	add("jobs/s, first tenth", number(r.FirstTenthJobsPerSecond, ""))
+	add("jobs/s, last tenth", number(r.LastTenthJobsPerSecond, ""))
 	add("lateness", spread(r.LatenessMS))
 	add("lateness of the first occurrences", spread(r.FirstLatenessMS))
 	add("lateness of the last occurrences", spread(r.LastLatenessMS))

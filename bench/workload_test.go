@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -158,6 +157,40 @@ func TestStoreKillsAndRestarts(t *testing.T) {
 	if r := results[0]; r.RestartSeconds == nil || *r.RestartSeconds > 5 || r.DiskBytesPerJob == nil || *r.DiskBytesPerJob < 100 {
 		t.Errorf("%+v", r)
 	}
+	if r := results[0]; r.FirstTenthJobsPerSecond == nil || r.LastTenthJobsPerSecond == nil {
+		t.Errorf("no intake rates of the first and last tenth: %+v", r)
+	}
+}
+
+func TestStoreCreatesEveryJobOnceAndTimesTheFirstAndLastTenth(t *testing.T) {
+	for _, n := range []int{1, 9, 10, 2005} {
+		s := newSession(Config{N: n}, findWorkload("store"))
+		target, err := targetEndpoint(&Config{Target: serveFake(t, newFake(faults{}))})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.endpoints = sameForAll(target)
+		s.connect()
+		t.Cleanup(s.disconnect)
+		var r Result
+		if err := s.createTimingTenths(t.Context(), &r, s.plan(n, at(time.Now().Add(farAhead)))); err != nil {
+			t.Fatal(err)
+		}
+		if created, _ := s.print.read(); created != n {
+			t.Errorf("%d of %d jobs were created", created, n)
+		}
+		var out strings.Builder
+		for _, asJSON := range []bool{true, false} {
+			if err := printResults(&out, asJSON, []Result{r}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, name := range []string{`"first_tenth_jobs_per_s":`, `"last_tenth_jobs_per_s":`, "jobs/s, first tenth", "jobs/s, last tenth"} {
+			if got, want := strings.Contains(out.String(), name), n >= 10; got != want {
+				t.Errorf("%d jobs: output contains %s: %v, want %v:\n%s", n, name, got, want, &out)
+			}
+		}
+	}
 }
 
 func TestStoreCatchesAServerThatForgets(t *testing.T) {
@@ -199,23 +232,6 @@ func TestConfigNamesTheWrongField(t *testing.T) {
 	} {
 		if err := tc.c.Validate(); err == nil || !strings.HasPrefix(err.Error(), tc.says) {
 			t.Errorf("%+v: %v", tc.c, err)
-		}
-	}
-}
-
-func TestAllCapsItsRunsAndKeepsTheirRates(t *testing.T) {
-	for _, p := range slices.Concat(plannedRuns, clusterRuns) {
-		c := p.config(Config{Workload: All, N: 20_000})
-		s := newSession(c, findWorkload(p.workload))
-		if s.n > 20_000 {
-			t.Errorf("%s: %d jobs", p.name, s.n)
-		}
-		want := newSession(p.config(Config{Workload: All}), findWorkload(p.workload))
-		if s.span > 0 && s.n > 0 {
-			got, planned := float64(s.n)/s.span.Seconds(), float64(want.n)/want.span.Seconds()
-			if p.workload != "burst" && p.interval == 0 && (got < 0.9*planned || got > 1.1*planned) {
-				t.Errorf("%s: %v jobs/s, planned are %v", p.name, got, planned)
-			}
 		}
 	}
 }

@@ -64,7 +64,7 @@ func benchDescription() string {
 	for _, name := range bench.Workloads() {
 		fmt.Fprintf(&b, "  %-11s %s\n", name, bench.Describe(name))
 	}
-	fmt.Fprintf(&b, "  %-11s %s\n", bench.All, "every workload, compared with the project's performance budgets")
+	fmt.Fprintf(&b, "  %-11s %s\n", bench.All, "run the main workloads and report their figures in one table; due and burst use the Go client's worker")
 	return b.String()
 }
 

@@ -29,6 +29,8 @@ func TestConfigValidate(t *testing.T) {
 		{"defaults", func(*Config) {}, ""},
 		{"no data dir", func(c *Config) { c.DataDir = "" }, "data:"},
 		{"no port", func(c *Config) { c.Listen = "localhost" }, "listen:"},
+		{"profiles without a port", func(c *Config) { c.PprofListen = "localhost" }, "pprof-listen:"},
+		{"profiles on all addresses", func(c *Config) { c.PprofListen = ":6060" }, "is not a loopback address"},
 		{"port too large", func(c *Config) { c.Listen = "127.0.0.1:65536" }, "listen:"},
 		{"largest port", func(c *Config) { c.Listen = "127.0.0.1:65535" }, ""},
 		{"all interfaces", func(c *Config) { c.Listen = ":7070" }, "--insecure"},

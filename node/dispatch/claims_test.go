@@ -182,7 +182,7 @@ func BenchmarkPlanOfDue(b *testing.B) {
 		d := manyQueues(b)
 		for _, sh := range d.shards.led {
 			d.timers.addTimers(sh, timersOfManyQueues(benchmarkQueues))
-			d.timers.tick(sh, 1, time.Now())
+			d.timers.countDue(sh, 1, time.Now())
 		}
 		b.StartTimer()
 		if proposals, _ := d.plan(time.Now()); len(proposals) != benchmarkShards {
@@ -198,7 +198,7 @@ func BenchmarkTick(b *testing.B) {
 		d := loaded(b, 1)
 		d.timers.addTimers(d.shards.led[0], timersOfManyQueues(60_000))
 		b.StartTimer()
-		d.timers.tick(d.shards.led[0], 1, time.Now())
+		d.timers.countDue(d.shards.led[0], 1, time.Now())
 	}
 }
 

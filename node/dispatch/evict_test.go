@@ -98,7 +98,7 @@ func TestAWheelThatHasEmptiedGivesItsMemoryBack(t *testing.T) {
 	m.d.timers.addTimers(m.sh, refs)
 	timers := &m.sh.timers
 	for now := int64(1000); now <= 50_000; now += 1000 {
-		m.d.timers.tick(m.sh, now, time.Time{})
+		m.d.timers.countDue(m.sh, now, time.Time{})
 		if timers.total != int(now) || timers.wheel.Cap() > max(smallWheel, 8*timers.wheel.Len()+7) {
 			t.Fatalf("at %d: %d are due; memory for %d holds %d", now, timers.total, timers.wheel.Cap(), timers.wheel.Len())
 		}

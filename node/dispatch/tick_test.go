@@ -56,7 +56,7 @@ func TestATimerOnAnIdleNodeDoesNotWaitForATick(t *testing.T) {
 	const after = time.Second + 3*time.Millisecond
 	ticking(t, []time.Duration{after}, func(t *testing.T, w *world, _ *storagev1.Execution) {
 		began := time.Now()
-		if got := w.poll("c", 1, time.Minute); len(got) != 1 || time.Since(began) != after {
+		if got := w.poll("c", 1, time.Minute); len(got) != 1 || time.Since(began).Round(time.Millisecond) != after {
 			t.Errorf("got %d leases after %v, want one after %v", len(got), time.Since(began), after)
 		}
 	})

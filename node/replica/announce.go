@@ -1,6 +1,12 @@
 package replica
 
-import "go.etcd.io/raft/v3/raftpb"
+import (
+	"slices"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
 
 // Raft sends every follower an empty append as soon as an entry is committed. The follower syncs and responds, which doubles the
 // cost of an entry at low load. No client waits for a follower to apply an entry, unless it is reading there. A leader therefore
@@ -9,8 +15,8 @@ import "go.etcd.io/raft/v3/raftpb"
 
 // announcements decides which of a leader's announcements of the commit index are dropped.
 type announcements struct {
-	// commandIndex is the index of the latest entry with queued commands. Only its commit may go unannounced, so that a new
-	// leadership or configuration takes effect on followers at once.
+	// commandIndex is the index of the latest entry with ordinary commands. Only its commit may go unannounced, so that a new
+	// leadership, a configuration change or a verification takes effect on followers at once.
 	commandIndex uint64
 	// commit holds, by replica id, the commit index of the latest append that raft produced for it.
 	commit map[uint64]uint64
@@ -20,6 +26,13 @@ type announcements struct {
 
 func newAnnouncements() announcements {
 	return announcements{commit: map[uint64]uint64{}, readingUntil: map[uint64]int{}}
+}
+
+// noteProposed records that f has been placed in the log.
+func (l *leadership) noteProposed(f *inflightEntry) {
+	if !f.leaderStart && !slices.ContainsFunc(f.entry.Commands, func(cmd *storagev1.Command) bool { return cmd.Verify != nil }) {
+		l.announcements.commandIndex = f.index
+	}
 }
 
 // noteRead records that a follower has requested a read index. It is sent every announcement until a heartbeat has gone out.

@@ -153,9 +153,7 @@ func (r *replica) locateInflight(entries []*raftpb.Entry) {
 	for _, e := range entries {
 		if e.GetTerm() == f.term && e.GetType() == raftpb.EntryNormal && len(e.Data) > 0 {
 			f.index = e.GetIndex()
-			if !f.leaderStart {
-				r.lead.announcements.commandIndex = f.index
-			}
+			r.lead.noteProposed(f)
 			return
 		}
 	}

@@ -233,7 +233,13 @@ func TestAHintThatComesBetweenAskingAndWaitingIsNotLost(t *testing.T) {
 	_, a, b, _ := three(t)
 	// b becomes ready, and hints, just after it was asked.
 	var once sync.Once
-	a.poller.hints.interested = func() { once.Do(func() { b.work.add(2, "q", 1) }) }
+	a.poller.hints.now = func() time.Time { // called when the poll is about to wait
+		if a.router.Counters().Polls == 2 {
+			once.Do(func() { b.work.add(2, "q", 1) })
+		}
+		return time.Now()
+	}
+	a.poller.recheckAfter = time.Hour
 	got, err := a.poller.Poll(t.Context(), poll("c1", 5, time.Minute))
 	if err != nil || !slices.Equal(jobs(got), []string{"2:b:1"}) {
 		t.Fatalf("%v, %v", jobs(got), err)
@@ -602,12 +608,11 @@ func TestAnAnswerHoldsNoMoreThanFits(t *testing.T) {
 func TestALostHintDelaysAPollOnlyForAWhile(t *testing.T) {
 	_, a, b, _ := three(t)
 	a.poller.recheckAfter = 50 * time.Millisecond
-	var once sync.Once
-	a.poller.hints.interested = func() {
-		once.Do(func() {
-			b.work.addQuietly(2, "q", 1)
-		})
-	}
+	a.work.waits = make(chan struct{}, 2000)
+	go func() {
+		<-a.work.waits
+		b.work.addQuietly(2, "q", 1)
+	}()
 	got, err := a.poller.Poll(t.Context(), poll("c1", 5, time.Minute))
 	if err != nil || !slices.Equal(jobs(got), []string{"2:b:1"}) {
 		t.Fatalf("%v, %v", jobs(got), err)

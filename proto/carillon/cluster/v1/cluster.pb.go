@@ -933,6 +933,7 @@ type Result struct {
 	Removed       int64                  `protobuf:"varint,9,opt,name=removed,proto3" json:"removed,omitempty"`
 	More          bool                   `protobuf:"varint,10,opt,name=more,proto3" json:"more,omitempty"`
 	Put           v1.PutOutcome          `protobuf:"varint,11,opt,name=put,proto3,enum=carillon.storage.v1.PutOutcome" json:"put,omitempty"`
+	NextDueMs     int64                  `protobuf:"varint,12,opt,name=next_due_ms,json=nextDueMs,proto3" json:"next_due_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1042,6 +1043,13 @@ func (x *Result) GetPut() v1.PutOutcome {
 		return x.Put
 	}
 	return v1.PutOutcome(0)
+}
+
+func (x *Result) GetNextDueMs() int64 {
+	if x != nil {
+		return x.NextDueMs
+	}
+	return 0
 }
 
 // Item is the result of one item of a batch: fsm.Item.
@@ -4112,7 +4120,7 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\boutcomes\x18\x01 \x03(\v2\x1c.carillon.cluster.v1.OutcomeR\boutcomes\"v\n" +
 	"\aOutcome\x123\n" +
 	"\x06result\x18\x01 \x01(\v2\x1b.carillon.cluster.v1.ResultR\x06result\x126\n" +
-	"\afailure\x18\x02 \x01(\v2\x1c.carillon.cluster.v1.FailureR\afailure\"\xb9\x03\n" +
+	"\afailure\x18\x02 \x01(\v2\x1c.carillon.cluster.v1.FailureR\afailure\"\xd9\x03\n" +
 	"\x06Result\x126\n" +
 	"\arefusal\x18\x01 \x01(\v2\x1c.carillon.cluster.v1.RefusalR\arefusal\x12*\n" +
 	"\x03job\x18\x02 \x01(\v2\x18.carillon.storage.v1.JobR\x03job\x12!\n" +
@@ -4125,7 +4133,8 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\aremoved\x18\t \x01(\x03R\aremoved\x12\x12\n" +
 	"\x04more\x18\n" +
 	" \x01(\bR\x04more\x121\n" +
-	"\x03put\x18\v \x01(\x0e2\x1f.carillon.storage.v1.PutOutcomeR\x03put\"\x9a\x04\n" +
+	"\x03put\x18\v \x01(\x0e2\x1f.carillon.storage.v1.PutOutcomeR\x03put\x12\x1e\n" +
+	"\vnext_due_ms\x18\f \x01(\x03R\tnextDueMs\"\x9a\x04\n" +
 	"\x04Item\x126\n" +
 	"\arefusal\x18\x01 \x01(\v2\x1c.carillon.cluster.v1.RefusalR\arefusal\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1d\n" +

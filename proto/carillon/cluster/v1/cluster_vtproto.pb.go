@@ -689,6 +689,11 @@ func (m *Result) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.NextDueMs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.NextDueMs))
+		i--
+		dAtA[i] = 0x60
+	}
 	if m.Put != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Put))
 		i--
@@ -3940,6 +3945,9 @@ func (m *Result) SizeVT() (n int) {
 	if m.Put != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Put))
 	}
+	if m.NextDueMs != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.NextDueMs))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -7149,6 +7157,25 @@ func (m *Result) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.Put |= v1.PutOutcome(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 12:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field NextDueMs", wireType)
+			}
+			m.NextDueMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.NextDueMs |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -16268,6 +16295,25 @@ func (m *Result) UnmarshalVTUnsafe(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.Put |= v1.PutOutcome(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 12:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field NextDueMs", wireType)
+			}
+			m.NextDueMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.NextDueMs |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

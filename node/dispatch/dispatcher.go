@@ -175,7 +175,7 @@ func (d *Dispatcher) Applied(id uint32, effects *fsm.Effects) {
 
 // applyEffects is the part of Applied that holds the lock. It returns the ready keys that it added to memory.
 func (d *Dispatcher) applyEffects(id uint32, effects *fsm.Effects) (heads []fsm.KeyRun) {
-	nowMS := d.host.Now()
+	immediateMS := d.host.Now() + 1 // due times are rounded up
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	sh := d.shards.byID[id]
@@ -183,8 +183,9 @@ func (d *Dispatcher) applyEffects(id uint32, effects *fsm.Effects) (heads []fsm.
 		return nil
 	}
 	wake := d.timers.addTimers(sh, effects.Timers)
-	if slices.ContainsFunc(effects.Timers, func(t fsm.TimerRef) bool { return t.AtMS <= nowMS }) {
-		d.timers.ticker.hurried, wake = true, true
+	if slices.ContainsFunc(effects.Timers, func(t fsm.TimerRef) bool { return t.AtMS <= immediateMS }) {
+		d.timers.ticker.hurry(immediateMS)
+		wake = true
 	}
 	for _, ref := range effects.Ready {
 		if d.ready.readyAdded(sh, ref) {

@@ -39,7 +39,8 @@
 // Each pass of the planner is a plan, and the commands that a plan proposes to one shard are a round. A round may
 // release undelivered leases, claim ready executions, and advance the shard's clock, which fires due timers and can lease
 // their executions directly. A shard has at most one round in flight, and a node-wide token bucket limits the rate of
-// rounds. Under load, work therefore accumulates into larger rounds and the number of log entries stays low.
+// rounds. Under load, work therefore accumulates into larger rounds and the number of log entries stays low. At moderate
+// load, ticks have the same effect; see tick.go and Dispatcher.Piggyback.
 //
 // Before a round is proposed, the leases that it may grant are reserved in each poll, and the reservation is cancelled
 // when the result arrives. A poll thus never gets more leases than it requested.

@@ -201,7 +201,7 @@ func (d *Dispatcher) enter(req *PollRequest, nowMS int64, mayFire bool) (*poll, 
 // hasWorkFor reports whether a non-blocking poll might get a lease immediately. The caller must hold the lock.
 func (d *Dispatcher) hasWorkFor(req *PollRequest, nowMS int64, now time.Time) bool {
 	if !req.CanWait {
-		d.timers.ticker.hurried = true
+		d.timers.ticker.hurry(nowMS)
 	}
 	d.timers.noticeDue(nowMS, now)
 	return slices.ContainsFunc(req.Queues, func(name string) bool {

@@ -19,14 +19,17 @@ const idleTicks = 10
 type ticker struct {
 	// dueMS is the time of the latest tick. Later timers stay in their wheels.
 	dueMS int64
-	// hurried allows the next tick at once.
-	hurried bool
+	// Timers up to hurryMS start a tick as soon as they are due.
+	hurryMS int64
 }
+
+// hurry exempts the timers up to atMS from waiting for a tick.
+func (t *ticker) hurry(atMS int64) { t.hurryMS = max(t.hurryMS, atMS) }
 
 // tickOf returns the time of the tick that will notice a timer for atMS. The caller must hold the lock.
 func (ti *timerIndex) tickOf(atMS int64) int64 {
 	t, period := &ti.ticker, ti.cfg.Tick.Milliseconds()
-	if atMS <= t.dueMS || atMS-t.dueMS > idleTicks*period {
+	if atMS <= max(t.dueMS, t.hurryMS) || atMS-t.dueMS > idleTicks*period {
 		return atMS
 	}
 	return atMS + (period-atMS%period)%period
@@ -36,13 +39,9 @@ func (ti *timerIndex) tickOf(atMS int64) int64 {
 // it is time for one. The caller must hold the lock.
 func (ti *timerIndex) noticeDue(nowMS int64, now time.Time) {
 	t := &ti.ticker
-	if slices.ContainsFunc(ti.shards.led, func(sh *shard) bool {
-		next := sh.timers.next
-		return sh.ready && next <= nowMS && (t.hurried || ti.tickOf(next) <= nowMS)
-	}) {
+	if slices.ContainsFunc(ti.shards.led, func(sh *shard) bool { return sh.ready && ti.tickOf(sh.timers.next) <= nowMS }) {
 		t.dueMS = nowMS
 	}
-	t.hurried = false
 	for _, sh := range ti.shards.led {
 		if sh.ready {
 			ti.countDue(sh, t.dueMS, now)

@@ -66,7 +66,7 @@ func TestAJobToRunNowDoesNotWaitForATick(t *testing.T) {
 	ticking(t, nil, func(t *testing.T, w *world, _ *storagev1.Execution) {
 		time.Sleep(2 * time.Millisecond)
 		began := time.Now()
-		w.create(job{id: "now"})
+		w.create(job{id: "now", in: time.Millisecond}) // as a delay of zero is rounded up
 		if got := w.poll("c", 1, time.Minute); len(got) != 1 || time.Since(began) > 5*time.Millisecond {
 			t.Errorf("got %d leases after %v", len(got), time.Since(began))
 		}

@@ -15,7 +15,7 @@
 // # Claims
 //
 // Poller asks one leader at a time for the leases that a claim still lacks. If none has work, the claim waits at the local
-// dispatcher. The node broadcasts the queues that have waiting claims (Poller.Interest), and a leader that gets work in one of
+// dispatcher. The node broadcasts the queues of claims that may wait (Poller.Interest), and a leader that gets work in one of
 // them replies with a hint (Poller.Hinted), which wakes one claim to fetch it. Interest and hints may be lost, so waiting claims
 // also poll the other leaders every few seconds.
 //

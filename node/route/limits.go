@@ -50,8 +50,8 @@ const (
 	disturbedRecheck = time.Second
 	// interestLinger is how long a queue stays of interest after its last poll, because workers usually poll again at once.
 	interestLinger = time.Second
-	// busyRecheck is how long the other leaders may go unpolled while a queue's polls find enough work on this node. Such
-	// polls never wait, so no hints arrive.
+	// busyRecheck is how long the other leaders may go unpolled while a queue's polls find enough work on this node. No
+	// hints arrive for non-blocking polls, or from a leader whose own polls are waiting.
 	busyRecheck = time.Second
 	// maxHintedQueues bounds the queues that are tracked. Hints for further queues are dropped, and polls find that work
 	// when they start.

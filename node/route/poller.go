@@ -80,7 +80,7 @@ func (p *Poller) Hinted(store string, queues []string) {
 	}
 }
 
-// Interest returns, sorted, the queues for which polls are waiting or have waited within the last second.
+// Interest returns, sorted, the queues for which blocking polls are waiting or have been made within the last second.
 func (p *Poller) Interest() []string { return p.hints.interest(p.env.Now()) }
 
 // Poll returns between one and req.Max leases, or none when the wait is over. A retry of a claim returns the leases that are

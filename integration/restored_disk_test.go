@@ -177,7 +177,10 @@ func TestAnOldOrDamagedDirectoryIsRefusedByAHealthyCluster(t *testing.T) {
 	f, n1, n2, n3 := startWholeFleet(t)
 	old := n3.snapshotDir()
 	n2.stop() // so that every write needs n3
-	n1.createLater("job-", 200)
+	// A follower applies its last entries without a sync. With several batches, the second half of its log has synced writes too.
+	for _, prefix := range []string{"a-", "b-", "c-", "d-", "job-"} {
+		n1.createLater(prefix, 40)
+	}
 	n2.start()
 	n3.kill()
 	crashed := n3.snapshotDir()
@@ -206,7 +209,7 @@ func TestAnOldOrDamagedDirectoryIsRefusedByAHealthyCluster(t *testing.T) {
 	copyTree(t, crashed, n3.dir) // the current directory is accepted after these refusals
 	n3.start()
 	f.nodes[0].awaitStatus(30*time.Second, "three voters everywhere", whole)
-	n3.hasJobs("job-", 200)
+	n3.hasJobs("job-", 40)
 }
 
 func TestACopyOfARunningNodeIsRefused(t *testing.T) {

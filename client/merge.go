@@ -115,6 +115,9 @@ func (m *merger[T]) launch() {
 		m.launchAt(due)
 		return
 	}
+	if now.Sub(m.oldest) >= m.limits.linger {
+		m.expected = 0 // these are independent arrivals, which would otherwise keep the expectation alive
+	}
 	m.stopTimer()
 	m.inFlight++
 	m.sending.Go(m.run)

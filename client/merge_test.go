@@ -13,7 +13,7 @@ type mergeItem struct{}
 func (mergeItem) bytes() int { return 1 }
 
 func TestExpectedItemsAreSentTogether(t *testing.T) {
-	const gap, linger = time.Millisecond, 10 * time.Millisecond
+	const gap, linger = time.Millisecond, 9800 * time.Microsecond // no item is added at the instant when it ends
 	for name, test := range map[string]struct {
 		expect, add int
 		want        []int
@@ -22,7 +22,7 @@ func TestExpectedItemsAreSentTogether(t *testing.T) {
 		"nothing is expected":  {0, 2, []int{1, 1}, 0},
 		"all arrive":           {5, 5, []int{5}, 4 * gap / 2},
 		"some do not arrive":   {5, 2, []int{2}, gap/2 + gap},
-		"the linger time ends": {30, 30, []int{20, 10}, linger},
+		"the linger time ends": {99, 22, []int{20, 1, 1}, linger},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -21,7 +21,7 @@ func (s *jobService) backfillJob(
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	if err := s.resolveLocalRange(ctx, ref, req.FromLocal, req.ToLocal, &req.From, &req.To); err != nil {
+	if err := s.resolveLocalRange(ctx, ref, false, req.FromLocal, req.ToLocal, &req.From, &req.To); err != nil {
 		return nil, err
 	}
 	start := v.backfill(req, s.clock.NowMS())

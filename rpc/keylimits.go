@@ -77,7 +77,7 @@ func (s *jobService) hasKeyLimits(ctx context.Context, c *storagev1.CreateJob, n
 	}
 	ctx, cancel := context.WithTimeout(ctx, warningReadTimeout)
 	defer cancel()
-	err := s.shards.View(ctx, s.shards.ShardOf(c.Tenant, c.JobId), true, func(r fsm.Reader) error {
+	err := s.shards.View(ctx, s.shards.ShardOf(c.Tenant, c.JobId), false, func(r fsm.Reader) error {
 		limits := fsm.ReadQueue(r, queue).GetLimits()
 		limited = limits.GetKeyConcurrency() != 0 || limits.GetKeyRate().GetStarts() != 0
 		return nil

@@ -39,7 +39,7 @@ func localOf(zone *cron.Zone, ms int64) string {
 // resolveLocalRange sets from and to by interpreting fromLocal and toLocal in the job's time zone. A missing job is not an
 // error here; the caller detects it later.
 func (s *jobService) resolveLocalRange(
-	ctx context.Context, ref jobRef, fromLocal, toLocal string, from, to **timestamppb.Timestamp,
+	ctx context.Context, ref jobRef, stale bool, fromLocal, toLocal string, from, to **timestamppb.Timestamp,
 ) error {
 	if fromLocal == "" && toLocal == "" {
 		return nil
@@ -54,7 +54,7 @@ func (s *jobService) resolveLocalRange(
 	if err != nil {
 		return err
 	}
-	err = s.shards.View(ctx, s.shards.ShardOf(ref.tenant, ref.id), true, func(r fsm.Reader) error {
+	err = s.shards.View(ctx, s.shards.ShardOf(ref.tenant, ref.id), stale, func(r fsm.Reader) error {
 		if view, ok := fsm.GetJob(r, ref.tenant, ref.id); ok && zoneOf(s.eval.calendar, view.Job.Schedule) != nil {
 			zone = zoneOf(s.eval.calendar, view.Job.Schedule)
 		}

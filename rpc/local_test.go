@@ -25,7 +25,7 @@ func TestRangesInLocalTime(t *testing.T) {
 		{"nobody", "2026-03-08T02:30", "", "2026-03-08T02:30:00Z", ""},
 	} {
 		var from, to *timestamppb.Timestamp
-		if err := s.resolveLocalRange(t.Context(), jobRef{defaultName, c.id}, c.from, c.to, &from, &to); err != nil {
+		if err := s.resolveLocalRange(t.Context(), jobRef{defaultName, c.id}, false, c.from, c.to, &from, &to); err != nil {
 			t.Fatal(err)
 		}
 		text := func(at *timestamppb.Timestamp) string {

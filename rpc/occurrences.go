@@ -20,7 +20,7 @@ func (s *jobService) listOccurrences(
 	if err := v.err(); err != nil {
 		return nil, err
 	}
-	if err := s.resolveLocalRange(ctx, ref, req.FromLocal, req.ToLocal, &req.From, &req.To); err != nil {
+	if err := s.resolveLocalRange(ctx, ref, req.Stale, req.FromLocal, req.ToLocal, &req.From, &req.To); err != nil {
 		return nil, err
 	}
 	now := s.clock.NowMS()

@@ -243,7 +243,7 @@ func (e *evaluator) allows(sched *storagev1.Schedule, fires uint64) bool {
 // isAccepted reports whether this same create was accepted before. A retry then gets its original result, even if the limits
 // have been lowered since.
 func (s *jobService) isAccepted(ctx context.Context, c *storagev1.CreateJob) (accepted bool) {
-	err := s.shards.View(ctx, s.shards.ShardOf(c.Tenant, c.JobId), true, func(r fsm.Reader) error {
+	err := s.shards.View(ctx, s.shards.ShardOf(c.Tenant, c.JobId), false, func(r fsm.Reader) error {
 		view, ok := fsm.GetJob(r, c.Tenant, c.JobId)
 		accepted = ok && (bytes.Equal(view.Job.CreateHash, c.Hash) || bytes.Equal(view.Job.PutHash, c.Hash))
 		return nil

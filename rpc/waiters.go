@@ -16,8 +16,9 @@ const (
 	// watchInterval is how often the event log of a shard with waiters is read. It is real time, even on a virtual clock.
 	watchInterval = 50 * time.Millisecond
 	// Most of those reads are stale, because they need no other node. One in every quorumCheckInterval is not, so that a
-	// replica that is cut off from its leader is noticed. watchReadTimeout limits each read.
-	quorumCheckInterval = time.Second
+	// replica that is cut off from its leader is noticed, and so that the leader keeps announcing commits to a follower at
+	// once. watchReadTimeout limits each read.
+	quorumCheckInterval = 200 * time.Millisecond
 	watchReadTimeout    = 2 * time.Second
 	// maxWatchOutage is how long a shard may be unreadable before its waiters fail and can try another node. It covers an
 	// election.

@@ -9,7 +9,7 @@ import (
 // noticed in ticks: at most once in each Config.Tick, for all shards together, so that their rounds share one commit and one claim.
 // Ticks are aligned to the clock, so the leaders on all nodes fire together.
 //
-// Nothing waits that has nothing to share a commit with. The first timer after idleTicks periods without a tick starts one at once.
+// A timer on an idle node does not wait: the first one after idleTicks periods without a tick starts a tick at once.
 // So does a timer that is already due when it is written, such as that of a job to run now, and a claim that does not wait.
 
 // idleTicks is the number of periods without a tick after which a node counts as idle.

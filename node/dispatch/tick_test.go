@@ -120,7 +120,7 @@ func TestACompletionWaitsNoLongerThanATick(t *testing.T) {
 	})
 }
 
-func TestACompletionDoesNotWaitInVain(t *testing.T) {
+func TestACompletionIsProposedAtOnceIfItCannotShareATick(t *testing.T) {
 	soon := []time.Duration{10 * time.Millisecond}
 	for name, test := range map[string]struct {
 		later  []time.Duration

@@ -165,8 +165,8 @@ func (h *hints) known(queues []string) (stores []string) {
 	return stores
 }
 
-// assumeWork treats the stores as having work until a poll finds none there. It is needed because no hints arrive for a
-// queue whose polls never wait.
+// assumeWork treats the stores as having work until a poll finds none there. It is needed because no hints arrive for
+// non-blocking polls, or from a leader whose own polls are waiting.
 func (h *hints) assumeWork(stores, queues []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -88,7 +88,7 @@ func (gw *Gateway) Do(ctx context.Context, shard uint32, cmd *storagev1.Command)
 	return gw.Router.Do(ctx, shard, cmd)
 }
 
-// DoAll is Do for several commands at once. The completions of a worker that is not held up by them may wait for the next tick.
+// DoAll is Do for several commands at once. The completions of a mostly idle worker may wait for the next tick.
 func (gw *Gateway) DoAll(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
 	if gw.waiting.canDelay(cmds) {
 		return gw.Router.Piggyback(ctx, cmds)

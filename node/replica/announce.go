@@ -9,9 +9,9 @@ import (
 )
 
 // Raft sends every follower an empty append as soon as an entry is committed. The follower syncs and responds, which doubles the
-// cost of an entry at low load. No client waits for a follower to apply an entry, unless it is reading there. A leader therefore
-// drops these messages, and followers learn the commit index from the next append or heartbeat. Raft tolerates lost messages, so
-// this cannot affect safety.
+// cost of an entry at low load. A write does not need followers to apply its entry. A leader therefore drops these messages,
+// and followers learn the commit index from the next append or heartbeat. Stale reads at a follower lag by as much. Raft tolerates
+// lost messages, so this cannot affect safety.
 
 // announcements decides which of a leader's announcements of the commit index are dropped.
 type announcements struct {

@@ -877,7 +877,7 @@ var File_carillon_v1_activity_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\n" +
-	"\"carillon/v1/activity_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xaa\x01\n" +
+	"\"carillon/v1/activity_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x1ccarillon/v1/throughput.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xaa\x01\n" +
 	"\x0eWaitJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12-\n" +
@@ -943,12 +943,13 @@ const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\x06worker\x18\t \x01(\tR\x06worker\x121\n" +
 	"\x05state\x18\n" +
 	" \x01(\x0e2\x1b.carillon.v1.ExecutionStateR\x05state\x12\x1a\n" +
-	"\bredacted\x18\v \x01(\bR\bredacted2\xbc\x03\n" +
+	"\bredacted\x18\v \x01(\bR\bredacted2\xac\x04\n" +
 	"\x0fActivityService\x12`\n" +
 	"\aWaitJob\x12\x1b.carillon.v1.WaitJobRequest\x1a\x1c.carillon.v1.WaitJobResponse\"\x1a\x82\xd3\xe4\x93\x02\x14\x12\x12/v1/jobs/{id}/wait\x12e\n" +
 	"\vListWorkers\x12\x1f.carillon.v1.ListWorkersRequest\x1a .carillon.v1.ListWorkersResponse\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/workers\x12u\n" +
 	"\x10ListUpcomingRuns\x12$.carillon.v1.ListUpcomingRunsRequest\x1a%.carillon.v1.ListUpcomingRunsResponse\"\x14\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/upcoming\x12i\n" +
-	"\fListFailures\x12 .carillon.v1.ListFailuresRequest\x1a!.carillon.v1.ListFailuresResponse\"\x14\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/failuresBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\fListFailures\x12 .carillon.v1.ListFailuresRequest\x1a!.carillon.v1.ListFailuresResponse\"\x14\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/failures\x12n\n" +
+	"\rGetThroughput\x12!.carillon.v1.GetThroughputRequest\x1a\".carillon.v1.GetThroughputResponse\"\x16\x82\xd3\xe4\x93\x02\x10\x12\x0e/v1/throughputBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_activity_service_proto_rawDescOnce sync.Once
@@ -981,6 +982,8 @@ var file_carillon_v1_activity_service_proto_goTypes = []any{
 	(*timestamppb.Timestamp)(nil),    // 14: google.protobuf.Timestamp
 	(Outcome)(0),                     // 15: carillon.v1.Outcome
 	(ExecutionState)(0),              // 16: carillon.v1.ExecutionState
+	(*GetThroughputRequest)(nil),     // 17: carillon.v1.GetThroughputRequest
+	(*GetThroughputResponse)(nil),    // 18: carillon.v1.GetThroughputResponse
 }
 var file_carillon_v1_activity_service_proto_depIdxs = []int32{
 	11, // 0: carillon.v1.WaitJobRequest.wait:type_name -> google.protobuf.Duration
@@ -1001,12 +1004,14 @@ var file_carillon_v1_activity_service_proto_depIdxs = []int32{
 	2,  // 15: carillon.v1.ActivityService.ListWorkers:input_type -> carillon.v1.ListWorkersRequest
 	5,  // 16: carillon.v1.ActivityService.ListUpcomingRuns:input_type -> carillon.v1.ListUpcomingRunsRequest
 	8,  // 17: carillon.v1.ActivityService.ListFailures:input_type -> carillon.v1.ListFailuresRequest
-	1,  // 18: carillon.v1.ActivityService.WaitJob:output_type -> carillon.v1.WaitJobResponse
-	3,  // 19: carillon.v1.ActivityService.ListWorkers:output_type -> carillon.v1.ListWorkersResponse
-	6,  // 20: carillon.v1.ActivityService.ListUpcomingRuns:output_type -> carillon.v1.ListUpcomingRunsResponse
-	9,  // 21: carillon.v1.ActivityService.ListFailures:output_type -> carillon.v1.ListFailuresResponse
-	18, // [18:22] is the sub-list for method output_type
-	14, // [14:18] is the sub-list for method input_type
+	17, // 18: carillon.v1.ActivityService.GetThroughput:input_type -> carillon.v1.GetThroughputRequest
+	1,  // 19: carillon.v1.ActivityService.WaitJob:output_type -> carillon.v1.WaitJobResponse
+	3,  // 20: carillon.v1.ActivityService.ListWorkers:output_type -> carillon.v1.ListWorkersResponse
+	6,  // 21: carillon.v1.ActivityService.ListUpcomingRuns:output_type -> carillon.v1.ListUpcomingRunsResponse
+	9,  // 22: carillon.v1.ActivityService.ListFailures:output_type -> carillon.v1.ListFailuresResponse
+	18, // 23: carillon.v1.ActivityService.GetThroughput:output_type -> carillon.v1.GetThroughputResponse
+	19, // [19:24] is the sub-list for method output_type
+	14, // [14:19] is the sub-list for method input_type
 	14, // [14:14] is the sub-list for extension type_name
 	14, // [14:14] is the sub-list for extension extendee
 	0,  // [0:14] is the sub-list for field type_name
@@ -1018,6 +1023,7 @@ func file_carillon_v1_activity_service_proto_init() {
 		return
 	}
 	file_carillon_v1_execution_proto_init()
+	file_carillon_v1_throughput_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -44,6 +44,9 @@ const (
 	// ActivityServiceListFailuresProcedure is the fully-qualified name of the ActivityService's
 	// ListFailures RPC.
 	ActivityServiceListFailuresProcedure = "/carillon.v1.ActivityService/ListFailures"
+	// ActivityServiceGetThroughputProcedure is the fully-qualified name of the ActivityService's
+	// GetThroughput RPC.
+	ActivityServiceGetThroughputProcedure = "/carillon.v1.ActivityService/GetThroughput"
 )
 
 // ActivityServiceClient is a client for the carillon.v1.ActivityService service.
@@ -60,6 +63,10 @@ type ActivityServiceClient interface {
 	ListUpcomingRuns(context.Context, *connect.Request[v1.ListUpcomingRunsRequest]) (*connect.Response[v1.ListUpcomingRunsResponse], error)
 	// ListFailures returns a tenant's recent failed, timed-out and lost attempts, newest first.
 	ListFailures(context.Context, *connect.Request[v1.ListFailuresRequest]) (*connect.Response[v1.ListFailuresResponse], error)
+	// GetThroughput returns a time series of the cluster's recent throughput, failures, lateness and backlog. For example, in REST:
+	//
+	//	GET /v1/throughput?queue=email&window=3600s
+	GetThroughput(context.Context, *connect.Request[v1.GetThroughputRequest]) (*connect.Response[v1.GetThroughputResponse], error)
 }
 
 // NewActivityServiceClient constructs a client for the carillon.v1.ActivityService service. By
@@ -97,6 +104,12 @@ func NewActivityServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 			connect.WithSchema(activityServiceMethods.ByName("ListFailures")),
 			connect.WithClientOptions(opts...),
 		),
+		getThroughput: connect.NewClient[v1.GetThroughputRequest, v1.GetThroughputResponse](
+			httpClient,
+			baseURL+ActivityServiceGetThroughputProcedure,
+			connect.WithSchema(activityServiceMethods.ByName("GetThroughput")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
@@ -106,6 +119,7 @@ type activityServiceClient struct {
 	listWorkers      *connect.Client[v1.ListWorkersRequest, v1.ListWorkersResponse]
 	listUpcomingRuns *connect.Client[v1.ListUpcomingRunsRequest, v1.ListUpcomingRunsResponse]
 	listFailures     *connect.Client[v1.ListFailuresRequest, v1.ListFailuresResponse]
+	getThroughput    *connect.Client[v1.GetThroughputRequest, v1.GetThroughputResponse]
 }
 
 // WaitJob calls carillon.v1.ActivityService.WaitJob.
@@ -128,6 +142,11 @@ func (c *activityServiceClient) ListFailures(ctx context.Context, req *connect.R
 	return c.listFailures.CallUnary(ctx, req)
 }
 
+// GetThroughput calls carillon.v1.ActivityService.GetThroughput.
+func (c *activityServiceClient) GetThroughput(ctx context.Context, req *connect.Request[v1.GetThroughputRequest]) (*connect.Response[v1.GetThroughputResponse], error) {
+	return c.getThroughput.CallUnary(ctx, req)
+}
+
 // ActivityServiceHandler is an implementation of the carillon.v1.ActivityService service.
 type ActivityServiceHandler interface {
 	// WaitJob is a long poll for the end of a one-shot job. It returns the job's execution as soon as that is in a final state,
@@ -142,6 +161,10 @@ type ActivityServiceHandler interface {
 	ListUpcomingRuns(context.Context, *connect.Request[v1.ListUpcomingRunsRequest]) (*connect.Response[v1.ListUpcomingRunsResponse], error)
 	// ListFailures returns a tenant's recent failed, timed-out and lost attempts, newest first.
 	ListFailures(context.Context, *connect.Request[v1.ListFailuresRequest]) (*connect.Response[v1.ListFailuresResponse], error)
+	// GetThroughput returns a time series of the cluster's recent throughput, failures, lateness and backlog. For example, in REST:
+	//
+	//	GET /v1/throughput?queue=email&window=3600s
+	GetThroughput(context.Context, *connect.Request[v1.GetThroughputRequest]) (*connect.Response[v1.GetThroughputResponse], error)
 }
 
 // NewActivityServiceHandler builds an HTTP handler from the service implementation. It returns the
@@ -175,6 +198,12 @@ func NewActivityServiceHandler(svc ActivityServiceHandler, opts ...connect.Handl
 		connect.WithSchema(activityServiceMethods.ByName("ListFailures")),
 		connect.WithHandlerOptions(opts...),
 	)
+	activityServiceGetThroughputHandler := connect.NewUnaryHandler(
+		ActivityServiceGetThroughputProcedure,
+		svc.GetThroughput,
+		connect.WithSchema(activityServiceMethods.ByName("GetThroughput")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/carillon.v1.ActivityService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case ActivityServiceWaitJobProcedure:
@@ -185,6 +214,8 @@ func NewActivityServiceHandler(svc ActivityServiceHandler, opts ...connect.Handl
 			activityServiceListUpcomingRunsHandler.ServeHTTP(w, r)
 		case ActivityServiceListFailuresProcedure:
 			activityServiceListFailuresHandler.ServeHTTP(w, r)
+		case ActivityServiceGetThroughputProcedure:
+			activityServiceGetThroughputHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -208,4 +239,8 @@ func (UnimplementedActivityServiceHandler) ListUpcomingRuns(context.Context, *co
 
 func (UnimplementedActivityServiceHandler) ListFailures(context.Context, *connect.Request[v1.ListFailuresRequest]) (*connect.Response[v1.ListFailuresResponse], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ActivityService.ListFailures is not implemented"))
+}
+
+func (UnimplementedActivityServiceHandler) GetThroughput(context.Context, *connect.Request[v1.GetThroughputRequest]) (*connect.Response[v1.GetThroughputResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ActivityService.GetThroughput is not implemented"))
 }

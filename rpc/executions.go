@@ -14,6 +14,9 @@ func (s *executionService) getExecution(ctx context.Context, req *carillonv1.Get
 	var v violations
 	id := v.execution("id", req.Id)
 	wait := v.resultWait(req.Wait, 0)
+	if req.WithPayload && req.Wait != nil {
+		v.add("with_payload", "cannot be combined with wait")
+	}
 	if err := v.err(); err != nil {
 		return nil, err
 	}
@@ -25,25 +28,30 @@ func (s *executionService) getExecution(ctx context.Context, req *carillonv1.Get
 		}
 		return &carillonv1.GetExecutionResponse{Execution: found}, nil
 	}
-	found, err := s.readExecution(ctx, id, req.Id, req.Stale)
+	found, err := s.readExecution(ctx, id, req)
 	if err != nil {
 		return nil, err
 	}
 	return &carillonv1.GetExecutionResponse{Execution: found}, nil
 }
 
-// readExecution reads an execution with its result.
-func (s *executionService) readExecution(ctx context.Context, id fsm.Identity, text string, stale bool) (*carillonv1.Execution, error) {
+// readExecution reads an execution with its result, and with its payload if req asks for that.
+func (s *executionService) readExecution(
+	ctx context.Context, id fsm.Identity, req *carillonv1.GetExecutionRequest,
+) (*carillonv1.Execution, error) {
 	var found *carillonv1.Execution
-	err := s.shards.View(ctx, s.shards.shardOfExecution(id), stale, func(r fsm.Reader) error {
+	err := s.shards.View(ctx, s.shards.shardOfExecution(id), req.Stale, func(r fsm.Reader) error {
 		found = nil
-		if e, _, ok := fsm.Find(r, text); ok {
-			found = executionOf(e, text, true)
+		if e, _, ok := fsm.Find(r, req.Id); ok {
+			found = executionOf(e, req.Id, true)
+			if req.WithPayload {
+				found.Payload, _ = fsm.Payload(r, e.Tenant, e.JobId, e.Incarnation, e.Template)
+			}
 		}
 		return nil
 	})
 	if err == nil && found == nil {
-		err = notFound("no execution %q", text)
+		err = notFound("no execution %q", req.Id)
 	}
 	return found, err
 }
@@ -82,7 +90,7 @@ func (s *executionService) cancelExecution(
 	if err != nil {
 		return nil, err
 	}
-	found, err := s.readExecution(ctx, id, req.Id, false)
+	found, err := s.readExecution(ctx, id, &carillonv1.GetExecutionRequest{Id: req.Id})
 	if err != nil {
 		return nil, err
 	}

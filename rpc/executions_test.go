@@ -363,6 +363,25 @@ func TestDeadLettersWithPayloads(t *testing.T) {
 	}
 }
 
+func TestGetExecutionReturnsThePayloadOnlyOnRequest(t *testing.T) {
+	s := newScene(t, 2)
+	for _, size := range []int{5, 100_000} { // a large payload is stored apart from its execution
+		payload := bytes.Repeat([]byte("p"), size)
+		lease := s.claimOne(&carillonv1.JobSpec{Id: fmt.Sprint("job-", size), Payload: payload})
+		req := &carillonv1.GetExecutionRequest{Id: lease.ExecutionId}
+		if got := must(s.getExecution(t.Context(), req)).Execution.Payload; got != nil {
+			t.Errorf("without with_payload, the payload has %d bytes", len(got))
+		}
+		req.WithPayload = true
+		if got := must(s.getExecution(t.Context(), req)).Execution.Payload; !bytes.Equal(got, payload) {
+			t.Errorf("the payload has %d bytes; want %d", len(got), size)
+		}
+		req.Wait = durationpb.New(time.Second)
+		_, err := s.getExecution(t.Context(), req)
+		wantCode(t, err, connect.CodeInvalidArgument)
+	}
+}
+
 // What three workers in a row were lost with is set aside as poisoned, with attempts left, and is told from what failed.
 func TestPoisoned(t *testing.T) {
 	s := newScene(t, 2)

@@ -525,7 +525,7 @@ type Execution struct {
 	NominalLocal string `protobuf:"bytes,26,opt,name=nominal_local,json=nominalLocal,proto3" json:"nominal_local,omitempty"`
 	// Why it is DEAD; unspecified in any other state.
 	DeadReason DeadReason `protobuf:"varint,27,opt,name=dead_reason,json=deadReason,proto3,enum=carillon.v1.DeadReason" json:"dead_reason,omitempty"`
-	// The payload that the execution runs with. Set only in lists that request payloads. Empty if the payload was removed
+	// The payload that the execution runs with. Set only if the request asks for it. Empty if the payload was removed
 	// with its deleted job.
 	Payload []byte `protobuf:"bytes,28,opt,name=payload,proto3" json:"payload,omitempty"`
 	// The last 10 requeues from the dead letters, oldest first.

@@ -34,8 +34,11 @@ type GetExecutionRequest struct {
 	// How long to wait for the execution to reach a final state, at most 60 s. When the wait ends, the execution is returned
 	// in whatever state it has. Default: return immediately.
 	Wait *durationpb.Duration `protobuf:"bytes,3,opt,name=wait,proto3" json:"wait,omitempty"`
-	// The form in which to return the result. Default: bytes.
+	// The form in which to return the result and the payload. Default: bytes.
 	PayloadFormat PayloadFormat `protobuf:"varint,4,opt,name=payload_format,json=payloadFormat,proto3,enum=carillon.v1.PayloadFormat" json:"payload_format,omitempty"`
+	// Include the payload that the execution runs with, which can differ from the job's current one. It cannot be combined
+	// with wait.
+	WithPayload   bool `protobuf:"varint,5,opt,name=with_payload,json=withPayload,proto3" json:"with_payload,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -96,6 +99,13 @@ func (x *GetExecutionRequest) GetPayloadFormat() PayloadFormat {
 		return x.PayloadFormat
 	}
 	return PayloadFormat_PAYLOAD_FORMAT_UNSPECIFIED
+}
+
+func (x *GetExecutionRequest) GetWithPayload() bool {
+	if x != nil {
+		return x.WithPayload
+	}
+	return false
 }
 
 // GetExecutionResponse is the execution.
@@ -838,12 +848,13 @@ var File_carillon_v1_execution_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\n" +
-	"#carillon/v1/execution_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xad\x01\n" +
+	"#carillon/v1/execution_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd0\x01\n" +
 	"\x13GetExecutionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05stale\x18\x02 \x01(\bR\x05stale\x12-\n" +
 	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12A\n" +
-	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\"L\n" +
+	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x12!\n" +
+	"\fwith_payload\x18\x05 \x01(\bR\vwithPayload\"L\n" +
 	"\x14GetExecutionResponse\x124\n" +
 	"\texecution\x18\x01 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"\x94\x04\n" +
 	"\x15ListExecutionsRequest\x12\x16\n" +

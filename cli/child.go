@@ -15,9 +15,12 @@ import (
 
 // Timeouts for a child server to start listening and to shut down.
 const (
-	childStart = 10 * time.Second
+	childStart = 30 * time.Second
 	childStop  = 5 * time.Second
 )
+
+// anyLoopbackPort is the listen address that picks a free port.
+const anyLoopbackPort = "127.0.0.1:0"
 
 // child is a server that runs as a subprocess of this binary.
 type child struct {
@@ -30,14 +33,15 @@ type child struct {
 	reaper sync.WaitGroup
 }
 
-// startChild starts a server with the data directory dir and waits until it listens. On failure it leaves no process behind.
-func startChild(ctx context.Context, dir string) (*child, error) {
+// startChild starts a server with the data directory dir and waits until it listens at the address listen. On failure it
+// leaves no process behind.
+func startChild(ctx context.Context, dir, listen string) (*child, error) {
 	binary, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("start server: %w", err)
 	}
 	s := &child{
-		cmd:    exec.Command(binary, "serve", "--data", dir, "--listen", "127.0.0.1:0", "--log-level", "warn"),
+		cmd:    exec.Command(binary, "serve", "--data", dir, "--listen", listen, "--log-level", "warn"),
 		exited: make(chan struct{}),
 	}
 	s.cmd.Stdout, s.cmd.Stderr = &s.log, &s.log
@@ -95,5 +99,7 @@ func (s *child) stop() error {
 	<-s.exited
 	return nil
 }
+
+func (s *child) consoleURL() string { return "http://" + s.address + "/console/" }
 
 func (s *child) logTail() string { return s.log.String() }

@@ -9,7 +9,7 @@ import (
 
 // A Ctrl-C at the demo's terminal must not end its server while the worker still gives back what it holds.
 func TestTheTerminalsSignalsDoNotReachAChild(t *testing.T) {
-	server, err := startChild(t.Context(), t.TempDir())
+	server, err := startChild(t.Context(), t.TempDir(), anyLoopbackPort)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/signal"
 	"strings"
@@ -25,20 +26,35 @@ const demoTimeout = 20 * time.Second
 func (p *program) demoCommand() *cli.Command {
 	return &cli.Command{
 		Name: "demo", Usage: "Run a short demo with a server, jobs, a worker, retries and a dead letter",
-		Description: "Starts a real server in a temporary directory, runs a few jobs, and cleans up. It finishes within 30 seconds.",
+		Description: "Starts a real server in a temporary directory, runs a few jobs, and cleans up. It finishes within 30 seconds.\n" +
+			"With --keep it then stays up until Ctrl-C, with example tenants, queues, jobs and workers to explore in the web console.",
+		Flags: []cli.Flag{
+			&cli.BoolFlag{Name: "keep", Usage: "Keep the server running with example activity until Ctrl-C"},
+			&cli.StringFlag{Name: "listen", Value: anyLoopbackPort, Usage: "Loopback `ADDRESS` to listen on, as host:port; port 0 picks a free port"},
+		},
 		Action: func(c *cli.Context) error {
 			if err := checkArguments(c, ""); err != nil {
 				return err
 			}
+			if !isLoopbackAddress(c.String("listen")) {
+				return usage(c, "--listen must be a loopback address such as 127.0.0.1:7070, because the demo has no authentication; is %q",
+					c.String("listen"))
+			}
 			// A closed terminal must not leave the server behind.
 			ctx, stop := signal.NotifyContext(c.Context, syscall.SIGHUP)
 			defer stop()
-			return p.demo(ctx)
+			return p.demo(ctx, c.String("listen"), c.Bool("keep"))
 		},
 	}
 }
 
-func (p *program) demo(ctx context.Context) (err error) {
+// isLoopbackAddress reports whether address is a host:port that only this machine can reach.
+func isLoopbackAddress(address string) bool {
+	host, _, err := net.SplitHostPort(address)
+	return err == nil && (host == "localhost" || net.ParseIP(host).IsLoopback())
+}
+
+func (p *program) demo(ctx context.Context, listen string, keep bool) (err error) {
 	began := time.Now()
 	dir, err := os.MkdirTemp("", "carillon-demo-")
 	if err != nil {
@@ -46,12 +62,13 @@ func (p *program) demo(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	fmt.Fprintf(p.stdout, "Starting a server in %s\n", escape(dir))
-	server, err := startChild(ctx, dir)
+	server, err := startChild(ctx, dir, listen)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, server.stop()) }()
-	fmt.Fprintf(p.stdout, "The server is listening at %s (started in %s).\n\n", server.address, short(time.Since(began)))
+	fmt.Fprintf(p.stdout, "The server is listening at %s (started in %s).\n", server.address, short(time.Since(began)))
+	fmt.Fprintf(p.stdout, "Its web console is at %s\n\n", server.consoleURL())
 	api, err := client.New(server.address)
 	if err != nil {
 		return err
@@ -64,7 +81,11 @@ func (p *program) demo(ctx context.Context) (err error) {
 		return fmt.Errorf("%w\n%s", err, server.logTail())
 	}
 	fmt.Fprintf(p.stdout, "\nThe demo took %s. To start your own server, run: %s serve\n", short(time.Since(began)), shellWords(p.name))
-	return nil
+	if !keep {
+		fmt.Fprintf(p.stdout, "To explore the web console with example activity, run: %s demo --keep\n", shellWords(p.name))
+		return nil
+	}
+	return p.keepDemo(ctx, server, api)
 }
 
 // demonstration schedules the demo's jobs, runs them and prints what happened. While the worker runs, mu guards out and left.

@@ -43,7 +43,9 @@ var generalExamples = map[string]string{
 		carillon serve --name n1 --listen 10.0.0.1:7070 --insecure --cluster-secret-file secret \
 		--peers n1=10.0.0.1:7070,n2=10.0.0.2:7070,n3=10.0.0.3:7070`,
 	"carillon demo": `# See Carillon at work without any setup.
-		carillon demo`,
+		carillon demo
+		# Keep it running with example activity, and open http://127.0.0.1:7070/console/ in a browser.
+		carillon demo --keep --listen 127.0.0.1:7070`,
 	"carillon work": `# Run a script for each execution in the mail queue, four at a time.
 		carillon work --queue mail --concurrency 4 --timeout 5m -- ./send-mail.sh`,
 	"carillon relay": `# Post the executions of the hooks queue as signed webhooks.

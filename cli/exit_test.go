@@ -20,7 +20,7 @@ func TestAnErrorSaysWhatToDoNext(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	server, err := startChild(t.Context(), dir)
+	server, err := startChild(t.Context(), dir, anyLoopbackPort)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -96,7 +96,7 @@ func TestARescueThatIsNone(t *testing.T) {
 	rescue(exitUsage, "data")
 	rescue(exitUsage, "--output must be", "--data", dir, "-o", "xml")
 	rescue(exitFailed, "no node has run on it", "--data", dir, "--yes")
-	server, err := startChild(t.Context(), dir)
+	server, err := startChild(t.Context(), dir, anyLoopbackPort)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,7 +2,9 @@ package node
 
 import (
 	"context"
+	"net"
 	"net/http"
+	"net/url"
 	"slices"
 	"time"
 
@@ -60,7 +62,7 @@ func (n *Node) serve(serving context.Context, s *services) {
 	// Long polls end at once, so that the calls in progress can finish in time.
 	context.AfterFunc(serving, n.local.Dispatcher.Stop)
 	n.logger.Info("serving", "address", n.web.Listener().Addr().String(), "data", n.dir.String(),
-		"shards", len(n.local.Slots.IDs), "version", Version)
+		"shards", len(n.local.Slots.IDs), "version", Version, "console", n.consoleURL())
 	note := ""
 	if s.clock.Virtual() {
 		note = "the clock is virtual: nothing falls due by itself"
@@ -68,6 +70,18 @@ func (n *Node) serve(serving context.Context, s *services) {
 	s.metricsPage = web.Metrics(s.metrics.Registry(collectors...))
 	n.web.Open(web.Routes(s.api, s.readiness.Reasons, note))
 	n.work.Start("address", func(ctx context.Context) error { return n.announce(ctx, s) }) // last, because its readers call at once
+}
+
+// consoleURL returns the address of the web console for a browser. A node that listens on all interfaces names localhost.
+func (n *Node) consoleURL() string {
+	console := url.URL{Scheme: "http", Host: n.web.Listener().Addr().String(), Path: "/console/"}
+	if n.cfg.Security.TLSCertFile != "" {
+		console.Scheme = "https"
+	}
+	if net.ParseIP(console.Hostname()).IsUnspecified() {
+		console.Host = net.JoinHostPort("localhost", console.Port())
+	}
+	return console.String()
 }
 
 // servePeers starts the work that only a node with peers has.

@@ -1,0 +1,65 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestDemoKeepStaysUpWithActivityUntilInterrupted(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("TMPDIR", dir)
+	ctx, interrupt := context.WithCancel(t.Context())
+	var out, errs tail
+	exit := make(chan int, 1)
+	go func() { exit <- Run(ctx, []string{"carillon", "demo", "--keep"}, nil, &out, &errs) }()
+	defer func() {
+		interrupt()
+		if code := <-exit; code != 0 || errs.String() != "" {
+			t.Errorf("exit %d: %s", code, errs.String())
+		}
+		if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
+			t.Errorf("it left %v, %v", left, err)
+		}
+	}()
+	await := func(pattern string, read func() string) []string {
+		t.Helper()
+		for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(100 * time.Millisecond) {
+			text := read()
+			if match := regexp.MustCompile(pattern).FindStringSubmatch(text); match != nil {
+				return match
+			}
+			if len(exit) > 0 || time.Now().After(deadline) {
+				t.Fatalf("%q is missing in\n%s", pattern, text)
+			}
+		}
+	}
+	address := await(`Web console: +http://(127\.0\.0\.1:\d+)/console/\n`, out.String)[1]
+	for command, pattern := range map[string]string{
+		"dead-letters list":       `smtp: 550 mailbox does not exist`,
+		"jobs get crm-sync":       `The CRM is being migrated`,
+		"jobs list --tenant shop": `reminder-\d+`,
+		"workers list":            `batch-1`,
+	} {
+		await(pattern, func() string {
+			var text bytes.Buffer
+			Run(ctx, append(strings.Fields("carillon "+command), "--addr", address), nil, &text, &text)
+			return text.String()
+		})
+	}
+}
+
+func TestDemoListensOnlyOnLoopback(t *testing.T) {
+	for _, address := range []string{"7070", ":7070", "0.0.0.0:7070"} {
+		var errs bytes.Buffer
+		code := Run(t.Context(), []string{"carillon", "demo", "--listen", address}, nil, io.Discard, &errs)
+		if code != exitUsage || !strings.Contains(errs.String(), "--listen must be a loopback address") {
+			t.Errorf("%s: exit %d: %s", address, code, errs.String())
+		}
+	}
+}

@@ -74,12 +74,13 @@ type services struct {
 	housekeeper *maintenance.Housekeeper
 	levels      *maintenance.Levels
 
-	checker   *admin.Checker
-	verifier  *admin.Verifier
-	status    *admin.Status
-	operator  *admin.Operator
-	readiness *observe.Readiness
-	api       http.Handler
+	checker       *admin.Checker
+	verifier      *admin.Verifier
+	status        *admin.Status
+	operator      *admin.Operator
+	readiness     *observe.Readiness
+	api           http.Handler
+	authenticator access.Authenticator
 	// metricsPage is set by serve before the API opens.
 	metricsPage http.Handler
 

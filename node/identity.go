@@ -90,6 +90,7 @@ func (n *Node) assembleIdentity(s *services, options *rpc.Options) error {
 	options.Authenticator = rollbackSafe{
 		Authenticator: &identity.Authenticator{Store: parts.store, Admin: &parts.admin, Provider: parts.provider}, raised: s.levels.Raised,
 	}
+	s.authenticator = options.Authenticator
 	s.loops = append(s.loops,
 		namedLoop{"access records", parts.store.Run},
 		namedLoop{"admin token", func(ctx context.Context) error { return parts.admin.Run(ctx, n.logger) }})

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/console"
 	"github.com/carillon-scheduler/carillon/internal/httpserver"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
@@ -68,7 +69,10 @@ func (n *Node) serve(serving context.Context, s *services) {
 		note = "the clock is virtual: nothing falls due by itself"
 	}
 	s.metricsPage = web.Metrics(s.metrics.Registry(collectors...))
-	n.web.Open(web.Routes(s.api, s.readiness.Reasons, note))
+	site := console.New(console.Config{
+		API: s.api, Access: s.authenticator, ClusterID: n.dir.Ident().ClusterID, Version: Version, Logger: n.logger,
+	})
+	n.web.Open(web.Routes(site, s.readiness.Reasons, note))
 	n.work.Start("address", func(ctx context.Context) error { return n.announce(ctx, s) }) // last, because its readers call at once
 }
 
@@ -133,5 +137,5 @@ func guarded(handler http.Handler, cfg *Config) http.Handler {
 	if cfg.Security.TLSCertFile != "" { // a page whose DNS name points here fails in the handshake
 		hosts = []string{httpserver.AnyHost}
 	}
-	return httpserver.Guard(handler, hosts, cfg.CORSOrigins)
+	return httpserver.GuardSite(handler, hosts, cfg.CORSOrigins, console.Serves)
 }

@@ -24,7 +24,13 @@ const AnyHost = "*"
 // be a loopback name or one of hosts, whose ports are ignored, and a request from another origin must match origins, which
 // may contain wildcards as for CORS.
 func Guard(next http.Handler, hosts, origins []string) http.Handler {
-	g := &guard{next: next, anyHost: slices.Contains(hosts, AnyHost), anyOrigin: slices.Contains(origins, "*")}
+	return GuardSite(next, hosts, origins, func(*http.Request) bool { return false })
+}
+
+// GuardSite is Guard for a server that has pages of its own, which isPage recognizes. Other sites may link to those pages. Their forms
+// are also accepted behind a proxy that changes Host, if the browser reports that they come from the same origin.
+func GuardSite(next http.Handler, hosts, origins []string, isPage func(*http.Request) bool) http.Handler {
+	g := &guard{next: next, isPage: isPage, anyHost: slices.Contains(hosts, AnyHost), anyOrigin: slices.Contains(origins, "*")}
 	for _, host := range hosts {
 		g.hosts = append(g.hosts, hostName(host))
 	}
@@ -36,6 +42,7 @@ func Guard(next http.Handler, hosts, origins []string) http.Handler {
 
 type guard struct {
 	next      http.Handler
+	isPage    func(*http.Request) bool
 	hosts     []string
 	origins   *cors.Cors
 	anyHost   bool
@@ -57,7 +64,7 @@ func (g *guard) refusal(r *http.Request) string {
 		return fmt.Sprintf("the host name %.255q is not allowed; call the server as localhost, or start it with --allowed-host %.255s",
 			name, name)
 	}
-	if g.anyOrigin {
+	if g.anyOrigin || g.isPage(r) && (isLink(r) || r.Header.Get("Sec-Fetch-Site") == "same-origin") {
 		return ""
 	}
 	if origin := r.Header.Get("Origin"); origin != "" {
@@ -77,6 +84,11 @@ func (g *guard) refusal(r *http.Request) string {
 			"or call it with fetch from an origin allowed by --cors-origin"
 	}
 	return ""
+}
+
+// isLink reports whether a browser is opening r as a page, so that the site that led to it cannot read the response.
+func isLink(r *http.Request) bool {
+	return r.Method == http.MethodGet && r.Header.Get("Sec-Fetch-Mode") == "navigate" && r.Header.Get("Sec-Fetch-Dest") == "document"
 }
 
 // Forbid responds with 403 and puts the reason where the caller's protocol looks for it.

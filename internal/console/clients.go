@@ -1,0 +1,124 @@
+package console
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"net/http"
+	"sync"
+
+	"connectrpc.com/connect"
+
+	"github.com/carillon-scheduler/carillon/internal/warning"
+	api "github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
+)
+
+// clients call the API in process. The context of each call must come from a request, whose visitor it names.
+type clients struct {
+	Access     api.AccessServiceClient
+	Activity   api.ActivityServiceClient
+	Audit      api.AuditServiceClient
+	Backlog    api.BacklogServiceClient
+	Cluster    api.ClusterServiceClient
+	Executions api.ExecutionServiceClient
+	Jobs       api.JobServiceClient
+	Pauses     api.PauseServiceClient
+	Queues     api.QueueServiceClient
+	Schedules  api.ScheduleServiceClient
+	Tenants    api.TenantServiceClient
+}
+
+func newClients(handler http.Handler) *clients {
+	const base = "http://localhost"
+	t, uncompressed := inProcess{handler}, connect.WithAcceptCompression("gzip", nil, nil)
+	return &clients{
+		Access:     api.NewAccessServiceClient(t, base, uncompressed),
+		Activity:   api.NewActivityServiceClient(t, base, uncompressed),
+		Audit:      api.NewAuditServiceClient(t, base, uncompressed),
+		Backlog:    api.NewBacklogServiceClient(t, base, uncompressed),
+		Cluster:    api.NewClusterServiceClient(t, base, uncompressed),
+		Executions: api.NewExecutionServiceClient(t, base, uncompressed),
+		Jobs:       api.NewJobServiceClient(t, base, uncompressed),
+		Pauses:     api.NewPauseServiceClient(t, base, uncompressed),
+		Queues:     api.NewQueueServiceClient(t, base, uncompressed),
+		Schedules:  api.NewScheduleServiceClient(t, base, uncompressed),
+		Tenants:    api.NewTenantServiceClient(t, base, uncompressed),
+	}
+}
+
+// call makes an API call as the visitor: call(r, r.api.Jobs.GetJob, &v1.GetJobRequest{Id: id}).
+func call[Req, Res any](r *request, method func(context.Context, *connect.Request[Req]) (*connect.Response[Res], error), req *Req) (*Res, error) {
+	res, err := method(r.ctx, connect.NewRequest(req))
+	if err != nil {
+		return nil, err
+	}
+	return res.Msg, nil
+}
+
+// caller is the visitor on whose behalf calls are made. It also collects their warnings.
+type caller struct {
+	// origin is the browser's request, which has its address and client certificate.
+	origin *http.Request
+	// authorization holds the values of the Authorization header.
+	authorization []string
+
+	mu       sync.Mutex
+	warnings []string
+}
+
+type callerKey struct{}
+
+func (c *caller) bind(ctx context.Context) context.Context {
+	return context.WithValue(ctx, callerKey{}, c)
+}
+
+// takeWarnings returns the warnings of the calls so far, and forgets them.
+func (c *caller) takeWarnings() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	warnings := c.warnings
+	c.warnings = nil
+	return warnings
+}
+
+// inProcess is an HTTP client that runs a handler directly. To the handler, each call appears to come from the visitor, so
+// authentication, rate limits and the audit log treat it like any other.
+type inProcess struct{ handler http.Handler }
+
+func (t inProcess) Do(out *http.Request) (*http.Response, error) {
+	c := out.Context().Value(callerKey{}).(*caller)
+	in := out.Clone(out.Context())
+	in.RemoteAddr, in.TLS = c.origin.RemoteAddr, c.origin.TLS
+	in.Header["Authorization"] = c.authorization
+	for _, name := range []string{"X-Forwarded-For", "Traceparent", "Tracestate"} {
+		in.Header[name] = c.origin.Header[name]
+	}
+	if in.Body == nil {
+		in.Body = http.NoBody
+	}
+	defer in.Body.Close()
+
+	res := &response{header: http.Header{}, status: http.StatusOK}
+	t.handler.ServeHTTP(res, in)
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, w := range warning.Read(res.header) {
+		c.warnings = append(c.warnings, w.Message)
+	}
+	return &http.Response{
+		StatusCode: res.status, Header: res.header, Body: io.NopCloser(&res.body), ContentLength: int64(res.body.Len()),
+		ProtoMajor: 1, ProtoMinor: 1, Request: out,
+	}, nil
+}
+
+// response is an http.ResponseWriter that keeps the response in memory.
+type response struct {
+	header http.Header
+	status int
+	body   bytes.Buffer
+}
+
+func (r *response) Header() http.Header         { return r.header }
+func (r *response) WriteHeader(status int)      { r.status = status }
+func (r *response) Write(p []byte) (int, error) { return r.body.Write(p) }

@@ -1,0 +1,196 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"mime"
+	"net/http"
+	"strings"
+	"time"
+
+	"connectrpc.com/connect"
+
+	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/httpserver"
+)
+
+// Path is the directory of the console's pages.
+const Path = "/console/"
+
+const (
+	// maxFormBytes limits a submitted form. URL encoding can triple the size of a payload.
+	maxFormBytes = 4 << 20
+	// maxRequests limits the pages that a node builds at once, and so their memory. Further requests wait.
+	maxRequests = 32
+	// requestTimeout limits the API calls of one request.
+	requestTimeout = 30 * time.Second
+
+	contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
+		"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+)
+
+// Config holds what the console needs from its node.
+type Config struct {
+	// API is the handler of the public API.
+	API http.Handler
+	// Access supplies the authentication mode and the cluster's key, from which the key of session cookies is derived.
+	Access interface {
+		Mode() access.Mode
+		SigningKey() []byte
+	}
+	// ClusterID keeps the cookies of clusters apart that share a host name.
+	ClusterID string
+	Version   string
+	Logger    *slog.Logger
+}
+
+type console struct {
+	cfg      Config
+	api      *clients
+	cookies  cookies
+	origins  *http.CrossOriginProtection
+	requests chan struct{}
+}
+
+// New returns a handler that serves the console and passes every other request to cfg.API.
+func New(cfg Config) http.Handler {
+	c := &console{
+		cfg: cfg, api: newClients(cfg.API), cookies: newCookies(cfg.ClusterID),
+		origins: http.NewCrossOriginProtection(), requests: make(chan struct{}, maxRequests),
+	}
+	limited := httpserver.Limit(http.HandlerFunc(c.serve), maxFormBytes)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if Serves(r) {
+			limited.ServeHTTP(w, r)
+			return
+		}
+		cfg.API.ServeHTTP(w, r)
+	})
+}
+
+// Serves reports whether r is for the console: for one of its paths, or from a browser for the root.
+func Serves(r *http.Request) bool {
+	path := r.URL.Path
+	return strings.HasPrefix(path, Path) || path == strings.TrimSuffix(Path, "/") ||
+		path == "/" && isRead(r) && strings.Contains(r.Header.Get("Accept"), "text/html")
+}
+
+func isRead(r *http.Request) bool { return r.Method == http.MethodGet || r.Method == http.MethodHead }
+
+func (c *console) serve(w http.ResponseWriter, in *http.Request) {
+	h := w.Header()
+	h.Set("Content-Security-Policy", contentSecurityPolicy)
+	h.Set("X-Content-Type-Options", "nosniff")
+	h.Set("Referrer-Policy", "same-origin")
+	h.Set("Cross-Origin-Opener-Policy", "same-origin")
+	h.Set("Cross-Origin-Resource-Policy", "same-origin")
+	h.Set("Cache-Control", "no-store")
+
+	name, isInside := strings.CutPrefix(in.URL.Path, Path)
+	if !isInside {
+		redirect(w, strings.TrimPrefix(Path, "/"))
+		return
+	}
+	if file, ok := strings.CutPrefix(name, "static/"); ok && isRead(in) {
+		serveStatic(w, in, file)
+		return
+	}
+	if depth := strings.Count(in.URL.EscapedPath(), "/") - strings.Count(Path, "/"); depth > 0 {
+		// Relative links would not work from here. Most likely the address is that of a page with a slash added.
+		page, _, _ := strings.Cut(name, "/")
+		if routes[page].page == nil {
+			page = ""
+		}
+		redirect(w, strings.Repeat("../", depth)+link(page, in.URL.Query()))
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(in.Context(), requestTimeout)
+	defer cancel()
+	r := c.newRequest(ctx, w, in, name)
+	if err := c.dispatch(r); err != nil {
+		r.fail(err)
+	}
+}
+
+// dispatch checks a request and runs its page or action.
+func (c *console) dispatch(r *request) error {
+	route, exists := routes[r.name]
+	if !route.isPublic {
+		if err := r.identify(); err != nil {
+			return err
+		}
+	}
+	handle := route.page
+	if r.in.Method == http.MethodPost {
+		handle = route.action
+	}
+	switch {
+	case !exists:
+		return connect.NewError(connect.CodeNotFound, fmt.Errorf("the console has no page %.100q", r.name))
+	case handle == nil && isRead(r.in): // the address of a confirmation page was opened again
+		redirect(r.w, r.link(""))
+		return nil
+	case handle == nil || !isRead(r.in) && r.in.Method != http.MethodPost:
+		return &problem{Status: http.StatusMethodNotAllowed, Title: "Method not allowed", Message: "This page does not accept " + r.in.Method + "."}
+	}
+	if !route.isPublic { // so that callers without credentials cannot occupy the slots
+		select {
+		case c.requests <- struct{}{}:
+			defer func() { <-c.requests }()
+		case <-r.ctx.Done():
+			return connect.NewError(connect.CodeUnavailable, errors.New("this node is serving too many console pages"))
+		}
+	}
+	if r.in.Method == http.MethodPost {
+		if err := c.readForm(r, route); err != nil {
+			return err
+		}
+	}
+	if !route.isPublic {
+		if err := r.loadContext(); err != nil {
+			return err
+		}
+	}
+	return handle(r)
+}
+
+// readForm parses a submitted form, and checks that it comes from one of the console's own pages.
+func (c *console) readForm(r *request, route route) error {
+	forged := &problem{
+		Status: http.StatusForbidden, Title: "The form was not accepted",
+		Message: "It has expired, or it was sent by another site. Nothing was changed.",
+		Hint:    "Go back, reload the page and try again. The console needs cookies.",
+	}
+	if c.origins.Check(r.in) != nil {
+		return forged
+	}
+	if kind, _, _ := mime.ParseMediaType(r.in.Header.Get("Content-Type")); kind != "application/x-www-form-urlencoded" {
+		return forged
+	}
+	if route.isPublic {
+		r.in.Body = http.MaxBytesReader(r.w, r.in.Body, maxSignInBytes)
+	}
+	if err := r.in.ParseForm(); err != nil {
+		if tooLarge, ok := errors.AsType[*http.MaxBytesError](err); ok {
+			return &problem{
+				Status: http.StatusRequestEntityTooLarge, Title: "The form is too large",
+				Message: fmt.Sprintf("This form may have at most %s. Nothing was changed.", formatBytes(tooLarge.Limit)),
+			}
+		}
+		return badInput("the form cannot be read: %v", err)
+	}
+	r.form = r.in.Form
+	if !c.cookies.matchesFormToken(r.in, r.in.PostForm.Get(formTokenField)) {
+		return forged
+	}
+	return nil
+}
+
+// redirect sends the browser to a relative address. http.Redirect would make it absolute, and so drop a proxy's path prefix.
+func redirect(w http.ResponseWriter, address string) {
+	w.Header().Set("Location", address)
+	w.WriteHeader(http.StatusSeeOther)
+}

@@ -1,0 +1,188 @@
+// Package jobform converts between a job and the text in the web console's job form.
+//
+// A [Form] remembers a digest of what each field showed when it was opened. [Form.Update] names only the fields whose text differs
+// from that, so an edit cannot disturb a setting that the user did not touch or could not see, and submitting a form twice makes the
+// same request twice. Values are parsed by package userinput; limits are left to the API.
+//
+// The package does no I/O. A Form must not be used concurrently.
+package jobform
+
+import "slices"
+
+// The kinds of schedule, which are the values of the field "kind".
+const (
+	Once  = "once"
+	Every = "every"
+	Cron  = "cron"
+)
+
+// Control is the HTML control of a field.
+type Control string
+
+// The controls.
+const (
+	Line     Control = "line"
+	Lines    Control = "lines"
+	Select   Control = "select"
+	Radio    Control = "radio"
+	Checkbox Control = "checkbox"
+)
+
+// Option is one choice of a Select or Radio.
+type Option struct{ Value, Label string }
+
+// Field describes one field of the form.
+type Field struct {
+	Name, Label, Hint, Placeholder string
+	Control                        Control
+	Options                        []Option
+	// Kinds lists the kinds of schedule that the field applies to. It is empty if it applies to all.
+	Kinds []string
+	// path is the field's place in Job, JobSpec and JobPatch, where * stands for every or cron. It is empty for a field that only
+	// says how to read another.
+	path string
+}
+
+func (f *Field) appliesTo(kind string) bool {
+	return len(f.Kinds) == 0 || slices.Contains(f.Kinds, kind)
+}
+
+var (
+	onlyOnce, onlyEvery, onlyCron = []string{Once}, []string{Every}, []string{Cron}
+	recurring                     = []string{Every, Cron}
+)
+
+// The values of the field "payload_format".
+const (
+	formatText   = "text"
+	formatJSON   = "json"
+	formatCRLF   = "crlf"
+	formatBase64 = "base64"
+)
+
+var fields = []Field{
+	{Name: "id", path: "id", Label: "Job ID", Control: Line, Placeholder: "generated", Hint: "Letters, digits and . _ : @ + - { }"},
+	{Name: "queue", path: "queue", Label: "Queue", Control: Line, Placeholder: "default"},
+
+	{Name: "kind", Label: "Run", Control: Radio, Options: []Option{{Cron, "On a cron schedule"}, {Every, "At an interval"}, {Once, "Once"}}},
+	{
+		Name: "at", path: "schedule.at", Kinds: onlyOnce, Label: "When", Control: Line, Placeholder: "now",
+		Hint: "A time such as 2030-01-31 09:00, or a delay such as +90m.",
+	},
+	{Name: "interval", path: "schedule.every.interval", Kinds: onlyEvery, Label: "Interval", Control: Line, Hint: "Such as 30s, 1h30m or 7d."},
+	{
+		Name: "cron", path: "schedule.cron.lines", Kinds: onlyCron, Label: "Cron expression", Control: Lines,
+		Hint: "Minute, hour, day of month, month, day of week, such as 30 2 * * MON-FRI. One expression per line.",
+	},
+	{
+		Name: "zone", path: "schedule.cron.zone", Label: "Time zone", Control: Line, Placeholder: "UTC",
+		Hint: "Such as Europe/Berlin. Times in this form are read in this zone.",
+	},
+	{
+		Name: "gap", path: "schedule.cron.gap", Kinds: onlyCron, Label: "If clocks skip the time", Control: Select,
+		Options: []Option{{"shift", "Run right after the change"}, {"skip", "Skip that run"}},
+	},
+	{
+		Name: "repeat", path: "schedule.cron.repeat", Kinds: onlyCron, Label: "If clocks repeat the time", Control: Select,
+		Options: []Option{{"first", "Run the first time"}, {"last", "Run the second time"}, {"both", "Run both times"}},
+	},
+
+	{Name: "start", path: "schedule.*.start", Kinds: recurring, Label: "Not before", Control: Line, Hint: "Such as 2030-01-31 09:00."},
+	{Name: "end", path: "schedule.*.end", Kinds: recurring, Label: "Not after", Control: Line, Placeholder: "no end"},
+	{Name: "max_runs", path: "schedule.*.max_runs", Kinds: recurring, Label: "Maximum runs", Control: Line, Placeholder: "no limit"},
+	{
+		Name: "anchor", path: "schedule.every.anchor", Kinds: onlyEvery, Label: "Align runs to", Control: Line,
+		Hint: "A past or future time from which the intervals are counted.",
+	},
+	{
+		Name: "spread", path: "schedule.spread", Kinds: recurring, Label: "Jitter (spread)", Control: Line, Placeholder: "none",
+		Hint: "Delays every run by the same offset of up to this long, derived from the job ID.",
+	},
+	{
+		Name: "max_fires_per_day", path: "schedule.max_fires_per_day", Kinds: recurring, Label: "Maximum runs per day", Control: Line,
+		Placeholder: "no limit", Hint: "A safety check: a busier schedule is rejected.",
+	},
+	{
+		Name: "exclude_dates", path: "schedule.cron.exclude.dates", Kinds: onlyCron, Label: "Excluded dates", Control: Lines,
+		Hint: "One per line: 2030-12-24 or 2030-12-24..2031-01-06.",
+	},
+	{
+		Name: "exclude_cron", path: "schedule.cron.exclude.lines", Kinds: onlyCron, Label: "Excluded times", Control: Lines,
+		Hint: "Cron expressions, one per line.",
+	},
+	{
+		Name: "exclude_weekdays", path: "schedule.cron.exclude.weekdays", Kinds: onlyCron, Label: "Excluded days of the week", Control: Line,
+		Hint: "Such as SAT,SUN or MON#1.",
+	},
+	{
+		Name: "dialect", path: "schedule.cron.dialect", Kinds: onlyCron, Label: "Cron syntax", Control: Select,
+		Options: []Option{{"", "Carillon"}, {"quartz", "Quartz"}, {"eventbridge", "Amazon EventBridge"}},
+		Hint:    "Other syntaxes are translated when the job is saved.",
+	},
+
+	{Name: "payload", path: "payload", Label: "Payload", Control: Lines},
+	{Name: "payload_format", Label: "Payload format", Control: Select, Options: []Option{
+		{formatText, "Text"}, {formatJSON, "JSON (checked)"}, {formatCRLF, "Text with CRLF line endings"}, {formatBase64, "Binary, as base64"},
+	}},
+	{Name: "content_type", path: "content_type", Label: "Content type", Control: Line, Hint: "For the worker, such as application/json."},
+	{Name: "labels", path: "labels", Label: "Labels", Control: Lines, Hint: "One key=value per line."},
+	{Name: "headers", path: "headers", Label: "Headers", Control: Lines, Hint: "One name=value per line. They are passed to the worker."},
+	{
+		Name: "payload_ref", path: "payload_ref", Label: "Payload reference", Control: Line,
+		Hint: "Instead of a payload: a URL or object name for the worker to fetch.",
+	},
+
+	{Name: "max_attempts", path: "retry.max_attempts", Label: "Maximum attempts", Control: Line, Placeholder: "5", Hint: "Including the first."},
+	{Name: "first_delay", path: "retry.first_delay", Label: "First retry delay", Control: Line, Placeholder: "1s"},
+	{Name: "factor", path: "retry.factor_thousandths", Label: "Backoff factor", Control: Line, Placeholder: "2", Hint: "From 1 to 10."},
+	{Name: "max_delay", path: "retry.max_delay", Label: "Longest retry delay", Control: Line, Placeholder: "1h"},
+	{
+		Name: "jitter", path: "retry.jitter_thousandths", Label: "Retry jitter", Control: Line, Placeholder: "0.1",
+		Hint: "The fraction of the delay that varies, from 0 to 1.",
+	},
+	{Name: "max_elapsed", path: "retry.max_elapsed", Label: "Time limit for all attempts", Control: Line, Placeholder: "no limit"},
+	{Name: "attempt_timeout", path: "attempt_timeout", Label: "Time limit for one attempt", Control: Line, Placeholder: "as the queue"},
+	{
+		Name: "lease", path: "lease", Label: "Lease duration", Control: Line, Placeholder: "30s",
+		Hint: "How long a worker may go without a heartbeat.",
+	},
+	{
+		Name: "max_lost", path: "retry.max_lost", Label: "Maximum lost leases", Control: Line, Placeholder: "3",
+		Hint: "After this many in a row, the execution becomes a dead letter.",
+	},
+	{
+		Name: "pause_after_failures", path: "pause_after_failures", Kinds: recurring, Label: "Pause after failed runs", Control: Line,
+		Placeholder: "never", Hint: "The number of consecutive dead letters that pauses the job.",
+	},
+
+	{Name: "overlap", path: "overlap", Kinds: recurring, Label: "If the previous run has not ended", Control: Select, Options: []Option{
+		{"allow", "Run both"}, {"skip", "Skip the new run"}, {"queue-one", "Queue one run"}, {"queue-all", "Queue every run"},
+		{"cancel-running", "Cancel the previous run"},
+	}},
+	{Name: "strict_overlap", path: "strict_overlap", Kinds: recurring, Label: "Apply this to manual runs too", Control: Checkbox},
+	{
+		Name: "catch_up", path: "catch_up", Label: "If runs were missed", Control: Select, Hint: "During an outage, for example.",
+		Options: []Option{{"", "Run the latest (default)"}, {"latest", "Run the latest"}, {"all", "Run them all"}, {"none", "Skip them all"}},
+	},
+	{Name: "catch_up_window", path: "catch_up_window", Label: "Skip missed runs older than", Control: Line, Placeholder: "no limit"},
+	{
+		Name: "catch_up_per_minute", path: "catch_up_per_minute", Kinds: recurring, Label: "Missed runs per minute", Control: Line,
+		Placeholder: "60", Hint: "Only if all missed runs are run.",
+	},
+	{
+		Name: "start_deadline", path: "start_deadline", Label: "Start deadline", Control: Line, Placeholder: "none",
+		Hint: "A run expires if it has not started this long after its time.",
+	},
+
+	{Name: "priority", path: "priority", Label: "Priority", Control: Line, Placeholder: "5", Hint: "From 0 (lowest) to 9 (highest)."},
+	{
+		Name: "fairness_key", path: "fairness_key", Label: "Fairness key", Control: Line,
+		Hint: "Each key, such as a customer ID, gets an equal share of the workers.",
+	},
+	{Name: "retention", path: "retention", Label: "Keep finished runs for", Control: Line, Placeholder: "as the queue"},
+}
+
+// fieldNamed returns the field with a name. It panics for an unknown name, which is a programming error.
+func fieldNamed(name string) *Field {
+	return &fields[slices.IndexFunc(fields, func(f Field) bool { return f.Name == name })]
+}

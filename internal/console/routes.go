@@ -18,5 +18,11 @@ func init() {
 		"":         {page: overviewPage},
 		"sign-in":  {page: signInPage, action: signIn, isPublic: true},
 		"sign-out": {action: signOut, isPublic: true},
+
+		"jobs":        {page: jobsPage},
+		"job-edit":    {page: jobEditPage, action: saveJob, section: "jobs"},
+		"job-preview": {action: previewJobSchedule},
+		"executions":  {page: executionsPage},
+		"search":      {page: searchPage},
 	}
 }

@@ -115,11 +115,16 @@ func (f *Form) changed(name string) bool {
 type Input struct {
 	Field
 	Value, Error string
+	// IsEdited is set if the user has changed the field, or filled it in for a new job.
+	IsEdited bool
 }
 
 // Input returns the named field with its text and error.
 func (f *Form) Input(name string) Input {
-	in := Input{Field: *fieldNamed(name), Value: f.values[name], Error: f.errors[name]}
+	in := Input{Field: *fieldNamed(name), Value: f.values[name], Error: f.errors[name], IsEdited: f.changed(name)}
+	if len(f.digests) == 0 {
+		in.IsEdited = in.Value != "" && (in.Options == nil || in.Value != in.Options[0].Value)
+	}
 	if name == "catch_up" { // the default is the same as "latest", so only one of the two is offered
 		unwanted := "latest"
 		if len(f.digests) > 0 {
@@ -138,6 +143,16 @@ func (f *Form) Invalid() (inputs []Input) {
 		}
 	}
 	return inputs
+}
+
+// WithoutErrors returns a form with the same text, whose errors are recorded separately.
+func (f *Form) WithoutErrors() *Form {
+	return &Form{values: f.values, digests: f.digests, errors: map[string]string{}}
+}
+
+// LacksSchedule reports whether the interval or the cron expression is still to be entered.
+func (f *Form) LacksSchedule() bool {
+	return f.Kind() == Every && f.values["interval"] == "" || f.Kind() == Cron && strings.TrimSpace(f.values["cron"]) == ""
 }
 
 // Reject records an error for a field, unless it already has one.

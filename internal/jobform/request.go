@@ -100,9 +100,9 @@ func (f *Form) schedule() *carillonv1.Schedule {
 			f.Reject("at", sentence(err))
 		}
 		return schedule
-	case kind == Every && f.values["interval"] == "":
+	case kind == Every && f.LacksSchedule():
 		f.Reject("interval", "Enter an interval, such as 15m.")
-	case kind == Cron && strings.TrimSpace(f.values["cron"]) == "":
+	case f.LacksSchedule():
 		f.Reject("cron", "Enter a cron expression, such as 30 2 * * MON-FRI.")
 	case kind != Every && kind != Cron:
 		f.Reject("kind", "Choose when the job runs.")

@@ -1,0 +1,177 @@
+package console
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/carillon-scheduler/carillon/internal/access"
+	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// failuresTab is the value of the parameter "state" that lists failed attempts instead of executions.
+const failuresTab = "failures"
+
+// executionList is the data of the page "executions".
+type executionList struct {
+	listing
+	// Empty explains a list that has no rows although it has no filters.
+	Empty      string
+	Executions []executionRow
+	// Failures and KnownFrom are set on the tab of failed attempts; see ListFailuresResponse.
+	IsFailures bool
+	Failures   []*v1.Failure
+	KnownFrom  *timestamppb.Timestamp
+	IsDead     bool
+}
+
+// executionRow is an execution with the event that matters most in its state, such as "Started", and that event's time.
+type executionRow struct {
+	*v1.Execution
+	Event     string
+	EventTime *timestamppb.Timestamp
+	// Origin says what created the execution, unless the schedule did.
+	Origin string
+}
+
+var emptyExecutionLists = map[v1.ExecutionState]string{
+	v1.ExecutionState_EXECUTION_STATE_UNSPECIFIED: "Each run of a job appears here, until its retention period ends.",
+	v1.ExecutionState_EXECUTION_STATE_WAITING:     "No one-time job is waiting for its time. The next runs of recurring jobs are under Upcoming.",
+	v1.ExecutionState_EXECUTION_STATE_READY:       "Nothing is waiting for a worker.",
+	v1.ExecutionState_EXECUTION_STATE_LEASED:      "No worker is running anything right now.",
+	v1.ExecutionState_EXECUTION_STATE_RETRYING:    "Nothing is waiting for another attempt.",
+	v1.ExecutionState_EXECUTION_STATE_SUCCEEDED:   "Successful executions appear here until their retention period ends.",
+	v1.ExecutionState_EXECUTION_STATE_DEAD:        "Nothing has run out of attempts or failed permanently.",
+	v1.ExecutionState_EXECUTION_STATE_CANCELLED:   "Executions that were cancelled, or whose job was deleted, appear here.",
+	v1.ExecutionState_EXECUTION_STATE_EXPIRED:     "Executions that did not start before their start deadline appear here.",
+	v1.ExecutionState_EXECUTION_STATE_SKIPPED:     "Skipped one-time jobs appear here. A recurring job's skipped runs are on its own page.",
+}
+
+func executionsPage(r *request) error {
+	list := executionList{IsFailures: r.value("state") == failuresTab}
+	var state v1.ExecutionState
+	var err error
+	if !list.IsFailures {
+		state, err = enumFilter[v1.ExecutionState](r.value("state"), "state")
+	}
+	list.addTab(r, "All", "", state == 0 && !list.IsFailures)
+	for _, s := range slices.Sorted(maps.Keys(executionStates)) {
+		list.addTab(r, executionStates[s].Label, executionStates[s].Param, s == state)
+	}
+	list.addTab(r, "Recent failures", failuresTab, list.IsFailures)
+	if list.IsFailures {
+		err = list.readFailures(r)
+	} else if err == nil {
+		err = list.readExecutions(r, state)
+	}
+	return list.render(r, "executions", "Executions", &list, err)
+}
+
+func (l *executionList) readExecutions(r *request, state v1.ExecutionState) error {
+	l.Empty, l.IsDead = emptyExecutionLists[state], state == v1.ExecutionState_EXECUTION_STATE_DEAD
+	req := &v1.ListExecutionsRequest{
+		Tenant: r.tenant, State: state,
+		JobId: l.filter(r, listFilter{Name: "job", Label: "Job ID"}), Queue: l.filter(r, listFilter{Name: "queue", Label: "Queue"}),
+	}
+	var kindErr, deadErr error
+	req.Kind, kindErr = enumFilter[v1.ExecutionKind](l.filter(r, listFilter{
+		Name: "kind", Label: "Started by", Options: []fact{{"Anything", ""}, {"Schedule", "schedule"}, {"Run now", "trigger"}, {"Backfill", "backfill"}},
+	}), "kind")
+	if l.IsDead {
+		deadErr = l.filterDeadLetters(r, req)
+	}
+	if err := cmp.Or(kindErr, deadErr); err != nil {
+		return err
+	}
+	executions, err := fillPage(r, &l.listing, func(token string, size int32) ([]*v1.Execution, string, error) {
+		req.PageToken, req.PageSize = token, size
+		res, err := call(r, r.api.Executions.ListExecutions, req)
+		return res.GetExecutions(), res.GetNextPageToken(), err
+	})
+	for _, e := range executions {
+		l.Executions = append(l.Executions, newExecutionRow(e))
+	}
+	// What has yet to run is listed in the order in which it will, and the rest with the latest first.
+	order := -1
+	if state == v1.ExecutionState_EXECUTION_STATE_WAITING || state == v1.ExecutionState_EXECUTION_STATE_READY ||
+		state == v1.ExecutionState_EXECUTION_STATE_RETRYING {
+		order = 1
+	}
+	slices.SortStableFunc(l.Executions, func(a, b executionRow) int { return order * compareTimes(a.EventTime, b.EventTime) })
+	return err
+}
+
+// filterDeadLetters adds the filters that the API has only for dead letters.
+func (l *executionList) filterDeadLetters(r *request, req *v1.ListExecutionsRequest) error {
+	if r.can(access.ReadPayloads, r.tenant, access.Any) || r.value("error") != "" {
+		req.ErrorContains = l.filter(r, listFilter{Name: "error", Label: "Error contains"})
+	}
+	var reasonErr, timeErr error
+	req.DeadReason, reasonErr = enumFilter[v1.DeadReason](l.filter(r, listFilter{Name: "reason", Label: "Reason", Options: []fact{
+		{"Any", ""}, {"Failed", "failed"}, {"Kept losing its worker", "poisoned"}, {"Restored from a backup", "restored"},
+	}}), "reason")
+	req.DeadBefore, timeErr = l.timeFilter(r, "before", "Died before")
+	return cmp.Or(reasonErr, timeErr)
+}
+
+func (l *executionList) timeFilter(r *request, name, label string) (*timestamppb.Timestamp, error) {
+	t, err := pastTimeFilter(r, l.filter(r, listFilter{Name: name, Label: label, Placeholder: "a time, or 2h ago"}))
+	if t != nil {
+		l.pinned = append(l.pinned, name, inZone(t.AsTime(), r.zone).Format(time.RFC3339))
+		t.Nanos = 0
+	}
+	return t, err
+}
+
+func (l *executionList) readFailures(r *request) (err error) {
+	l.Empty = "Attempts that failed, timed out or lost their worker appear here, newest first."
+	req := &v1.ListFailuresRequest{
+		Tenant: r.tenant, JobId: l.filter(r, listFilter{Name: "job", Label: "Job ID"}), Queue: l.filter(r, listFilter{Name: "queue", Label: "Queue"}),
+	}
+	if req.Since, err = l.timeFilter(r, "since", "Since"); err != nil {
+		return err
+	}
+	l.Failures, err = fillPage(r, &l.listing, func(token string, size int32) ([]*v1.Failure, string, error) {
+		req.PageToken, req.PageSize = token, size
+		res, err := call(r, r.api.Activity.ListFailures, req)
+		l.KnownFrom = cmp.Or(res.GetKnownFrom(), l.KnownFrom)
+		return res.GetFailures(), res.GetNextPageToken(), err
+	})
+	return err
+}
+
+func newExecutionRow(e *v1.Execution) executionRow {
+	row := executionRow{Execution: e, Event: "Ended", EventTime: e.FinishTime}
+	switch e.State {
+	case v1.ExecutionState_EXECUTION_STATE_WAITING, v1.ExecutionState_EXECUTION_STATE_READY:
+		row.Event, row.EventTime = "Due", cmp.Or(e.NextTime, e.NominalTime)
+	case v1.ExecutionState_EXECUTION_STATE_RETRYING:
+		row.Event, row.EventTime = "Retry", e.NextTime
+	case v1.ExecutionState_EXECUTION_STATE_LEASED:
+		row.Event, row.EventTime = "Started", e.StartTime
+		if n := len(e.Attempts); n > 0 {
+			row.EventTime = e.Attempts[n-1].StartTime
+		}
+	}
+	switch e.Kind {
+	case v1.ExecutionKind_EXECUTION_KIND_TRIGGER:
+		row.Origin = "run now"
+	case v1.ExecutionKind_EXECUTION_KIND_BACKFILL:
+		row.Origin = "backfill"
+	}
+	return row
+}
+
+// Outcome says how a failed attempt ended.
+func (*executionList) Outcome(o v1.Outcome) string {
+	switch o {
+	case v1.Outcome_OUTCOME_FAILED_FINAL:
+		return "failed permanently"
+	case v1.Outcome_OUTCOME_LOST:
+		return "lost its worker"
+	}
+	return formatEnum(o)
+}

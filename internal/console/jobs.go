@@ -1,0 +1,78 @@
+package console
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// maxRowLabels is the number of labels that a row of a list shows.
+const maxRowLabels = 3
+
+// jobList is the data of the page "jobs".
+type jobList struct {
+	listing
+	Jobs []jobRow
+}
+
+// jobRow is a job in the part "job-table".
+type jobRow struct {
+	*v1.Job
+	Words string
+	// Chips are the first labels, as key=value. MoreLabels counts the rest.
+	Chips      []string
+	MoreLabels int
+	// PausedThrough names the pauses of a queue, tenant or rule that stop the job.
+	PausedThrough string
+}
+
+func jobRows(jobs []*v1.Job) (rows []jobRow) {
+	for _, job := range jobs {
+		row := jobRow{Job: job, Words: describeSchedule(job.Schedule), MoreLabels: max(len(job.Labels)-maxRowLabels, 0)}
+		if job.Schedule.GetAt() != nil {
+			row.Words = "Once" // the other columns have the time, in the visitor's zone
+		}
+		for _, key := range slices.Sorted(maps.Keys(job.Labels))[:len(job.Labels)-row.MoreLabels] {
+			row.Chips = append(row.Chips, key+"="+job.Labels[key])
+		}
+		var pauses []string
+		for _, pause := range job.StoppedBy {
+			pauses = append(pauses, strings.Replace(pause, ":", " ", 1))
+		}
+		row.PausedThrough = strings.Join(pauses, ", ")
+		rows = append(rows, row)
+	}
+	slices.SortStableFunc(rows, func(a, b jobRow) int { return strings.Compare(a.Id, b.Id) })
+	return rows
+}
+
+func jobsPage(r *request) error {
+	var list jobList
+	state, err := enumFilter[v1.JobState](r.value("state"), "state")
+	list.addTab(r, "All", "", state == 0)
+	for _, s := range slices.Sorted(maps.Keys(jobStates)) {
+		list.addTab(r, jobStates[s].Label, jobStates[s].Param, s == state)
+	}
+	req := &v1.ListJobsRequest{
+		Tenant: r.tenant, State: state, WithLastRun: true,
+		IdPrefix: list.filter(r, listFilter{Name: "prefix", Label: "ID starts with"}),
+		Queue:    list.filter(r, listFilter{Name: "queue", Label: "Queue"}),
+		Label:    list.labelFilter(r),
+	}
+	if err == nil {
+		var jobs []*v1.Job
+		jobs, err = listJobs(r, &list.listing, req)
+		list.Jobs = jobRows(jobs)
+	}
+	return list.render(r, "jobs", "Jobs", &list, err)
+}
+
+func listJobs(r *request, l *listing, req *v1.ListJobsRequest) ([]*v1.Job, error) {
+	return fillPage(r, l, func(token string, size int32) ([]*v1.Job, string, error) {
+		req.PageToken, req.PageSize = token, size
+		res, err := call(r, r.api.Jobs.ListJobs, req)
+		return res.GetJobs(), res.GetNextPageToken(), err
+	})
+}

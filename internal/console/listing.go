@@ -1,0 +1,166 @@
+package console
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/carillon-scheduler/carillon/internal/userinput"
+)
+
+const (
+	listPageSize = 50
+	// The API ends a page early when it has examined many rows. A list then calls it again, up to maxListCalls times, but not after
+	// listTimeBudget.
+	maxListCalls   = 8
+	listTimeBudget = 150 * time.Millisecond
+)
+
+// listing is what the lists of jobs and executions have in common.
+type listing struct {
+	Tabs    []menuItem
+	Filters []listFilter
+	// Next is the address of the next page, if there is one, and Unfiltered that of the current tab without filters.
+	Next, Unfiltered string
+	// pinned has the names and values of filters that were relative to now, as instants. The next page needs the same filters.
+	pinned []string
+	// Problem is set instead of any rows if the API rejected the filters.
+	Problem *problem
+	// IsFirst is set on the first page. IsShort means that the page is not full although there are more rows to examine.
+	IsFirst, IsShort bool
+}
+
+// listFilter is one field of a list's filter form. It is a select if it has options.
+type listFilter struct {
+	Name, Label, Placeholder, Value string
+	Options                         []fact
+}
+
+func (l *listing) addTab(r *request, label, state string, isCurrent bool) {
+	l.Tabs = append(l.Tabs, menuItem{Label: label, Address: r.here("state", state), IsCurrent: isCurrent})
+}
+
+// filter adds a field to the form, and returns its value.
+func (l *listing) filter(r *request, f listFilter) string {
+	f.Value = r.value(f.Name)
+	l.Filters = append(l.Filters, f)
+	return f.Value
+}
+
+// labelFilter adds a field for each label in the address and an empty one, and returns the labels. One field per label lets a label
+// contain any character.
+func (l *listing) labelFilter(r *request) (labels []string) {
+	for _, label := range r.form["label"] {
+		if strings.TrimSpace(label) != "" {
+			labels = append(labels, label)
+		}
+	}
+	for i, label := range append(slices.Clone(labels), "") {
+		f := listFilter{Name: "label", Label: "Label", Placeholder: "key=value or key", Value: label}
+		if i > 0 {
+			f.Label = "And label"
+		}
+		l.Filters = append(l.Filters, f)
+	}
+	return labels
+}
+
+// IsFiltered reports whether any field of the form has a value.
+func (l *listing) IsFiltered() bool {
+	return slices.ContainsFunc(l.Filters, func(f listFilter) bool { return f.Value != "" })
+}
+
+// IsLive reports whether the list is refreshed. A search that did not fill its page is too expensive to repeat.
+func (l *listing) IsLive() bool { return l.IsFirst && !l.IsShort && l.Problem == nil }
+
+// fillPage collects one page of a list. read returns up to size items from a page token on, and the next token.
+func fillPage[T any](r *request, l *listing, read func(token string, size int32) ([]T, string, error)) (items []T, err error) {
+	token, start := r.value(pageTokenField), time.Now()
+	l.IsFirst = token == ""
+	for range maxListCalls {
+		var found []T
+		if found, token, err = read(token, int32(listPageSize-len(items))); err != nil {
+			return nil, err
+		}
+		if items = append(items, found...); token == "" || len(items) >= listPageSize || time.Since(start) > listTimeBudget {
+			break
+		}
+	}
+	if token != "" {
+		l.Next, l.IsShort = r.here(append(l.pinned, pageTokenField, token)...), len(items) < listPageSize
+	}
+	return items, nil
+}
+
+// filterLabels names the filter that each field of a list request comes from.
+var filterLabels = map[string]string{
+	"queue": "The queue", "id_prefix": "The ID prefix", "job_id": "The job ID", "label": "A label filter", "error_contains": "The error text",
+	"dead_before": "The time", "since": "The time", "tenant": "The tenant",
+}
+
+// render responds with a list. An error in the filters appears beside them, so that they can be corrected.
+func (l *listing) render(r *request, name, title string, data any, err error) error {
+	l.Unfiltered = r.link(name, "state", r.value("state"))
+	if err == nil {
+		return r.render(name, title, data)
+	}
+	l.Problem = problemOf(err)
+	if l.Problem.Status != http.StatusBadRequest && l.Problem.Status != http.StatusForbidden {
+		return err
+	}
+	for _, path := range slices.Sorted(maps.Keys(l.Problem.Fields)) {
+		field, _, _ := strings.Cut(path, "[")
+		if label, ok := filterLabels[field]; ok {
+			l.Problem.Message = sentence(label + " " + l.Problem.Fields[path])
+		} else if field == "page_token" {
+			l.Problem.Message = "This page's address is incomplete or belongs to other filters. Go to the first page."
+		}
+	}
+	return r.renderStatus(l.Problem.Status, name, title, data)
+}
+
+// enumFilter parses a filter as the CLI does. An empty text is the unspecified value, which matches everything.
+func enumFilter[E interface {
+	~int32
+	protoreflect.Enum
+}](text, noun string) (value E, err error) {
+	if text == "" {
+		return value, nil
+	}
+	found, ok := userinput.ParseEnum(text, value.Descriptor())
+	if !ok {
+		return value, badInput("there is no %s %.60q; use one of %s", noun, text, userinput.ShortNames(value.Descriptor()))
+	}
+	return E(found.Number()), nil
+}
+
+// pastTimeFilter parses a time in the visitor's zone, or a duration that counts back from now. It returns nil for an empty text.
+func pastTimeFilter(r *request, text string) (*timestamppb.Timestamp, error) {
+	if text == "" {
+		return nil, nil
+	}
+	t, err := userinput.ParseTime(text, r.zone.Name())
+	if errors.Is(err, userinput.ErrNotTime) {
+		d, err := userinput.ParseDuration(strings.TrimSuffix(text, " ago"))
+		if err != nil {
+			return nil, badInput("%.60q is neither a time such as 2030-01-31 09:00 nor a duration such as 2h", text)
+		}
+		return timestamppb.New(r.now.Add(-d.Abs())), nil
+	}
+	if err != nil {
+		return nil, badInput("%w", err)
+	}
+	return timestamppb.New(t), nil
+}
+
+// compareTimes orders times, with unset ones first.
+func compareTimes(a, b *timestamppb.Timestamp) int {
+	return cmp.Or(cmp.Compare(a.GetSeconds(), b.GetSeconds()), cmp.Compare(a.GetNanos(), b.GetNanos()))
+}

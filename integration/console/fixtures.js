@@ -1,0 +1,128 @@
+// What the tests share: one secured server, a tenant for each test, and the checks that every screen must pass.
+import AxeBuilder from "@axe-core/playwright";
+import { test as base, expect } from "@playwright/test";
+import { randomBytes } from "node:crypto";
+import { join } from "node:path";
+import { startServer } from "./server.js";
+
+export { expect };
+
+/** Text that adds an element to a page that fails to escape it. checkPage and the end of each test look for that element. */
+export const MARKUP = `"'></textarea><img class=injected src=x onerror=alert(1)><script>alert(1)</script>`;
+
+const unique = (prefix) => `${prefix}-${randomBytes(3).toString("hex")}`;
+
+/** Signs in through the form of the console at `consoleURL`. */
+export async function signIn(page, consoleURL, token) {
+  await page.goto(`${consoleURL}sign-in?next=workers`);
+  await page.getByLabel("Token").fill(token);
+  await page.getByRole("button", { name: "Sign in" }).click();
+  await expect(page.getByRole("button", { name: "Sign out" })).toBeVisible();
+}
+
+export const test = base.extend({
+  server: [
+    // eslint-disable-next-line no-empty-pattern -- Playwright reads a fixture's dependencies from this pattern.
+    async ({}, use) => {
+      const server = await startServer();
+      await use(server);
+      await server.stop();
+    },
+    { scope: "worker", timeout: 120_000 },
+  ],
+
+  // Each browser context starts signed in as the admin.
+  storageState: async ({ adminSession }, use) => use(adminSession),
+  adminSession: [
+    async ({ browser, server }, use) => {
+      const page = await browser.newPage({ storageState: undefined, timezoneId: "America/New_York" });
+      await signIn(page, `${server.url}/console/`, server.adminToken);
+      await use(await page.context().storageState());
+      await page.close();
+    },
+    { scope: "worker", timeout: 120_000 },
+  ],
+
+  // A test fails on a script error, a violation of the content security policy, a dialog, a request to another host or a 500.
+  page: async ({ page }, use) => {
+    const faults = [];
+    page.on("pageerror", (error) => faults.push(error.message));
+    page.on("console", (message) => /Content Security Policy/i.test(message.text()) && faults.push(message.text()));
+    page.on("dialog", (dialog) => (faults.push(`dialog: ${dialog.message()}`), dialog.dismiss()));
+    page.on("request", (request) => new URL(request.url()).hostname === "127.0.0.1" || faults.push(`request for ${request.url()}`));
+    page.on("response", (response) => response.status() === 500 && faults.push(`status 500 from ${response.url()}`));
+    await use(page);
+    expect(faults).toEqual([]);
+    await expect(page.locator(".injected")).toHaveCount(0);
+  },
+
+  /** The names of a tenant and a queue that only this test uses. */
+  // eslint-disable-next-line no-empty-pattern
+  tenant: ({}, use) => use(unique("acme")),
+  // eslint-disable-next-line no-empty-pattern
+  queue: ({}, use) => use(unique("mail")),
+
+  /** Calls the API as the admin: api("JobService/GetJob", { tenant, id }). */
+  api: ({ server }, use) => use(server.call),
+
+  /** Creates a job in the test's tenant and queue, which is due now unless `spec` has a schedule. It returns the API's response. */
+  createJob: ({ api, tenant, queue }, use) => use((spec) => api("JobService/CreateJob", { job: { tenant, queue, ...spec } })),
+
+  /**
+   * Waits for one execution of the queue and returns its lease. With an outcome, such as { succeeded: {} } or
+   * { failed: { error: "boom" } }, it also completes the attempt.
+   */
+  work: ({ api, queue }, use) =>
+    use(async (outcome, { from = queue, worker = "worker-1" } = {}) => {
+      let lease;
+      while (!lease) {
+        lease = (await api("WorkerService/Claim", { worker, queues: [from], maxExecutions: 1, lease: "300s", wait: "5s" })).leases?.[0];
+      }
+      if (outcome) await api("WorkerService/CompleteExecution", { id: lease.executionId, leaseToken: lease.leaseToken, ...outcome });
+      return lease;
+    }),
+
+  /** Opens a page for the test's tenant: open("job", { id: "report" }). The overview's name is "". */
+  open: ({ page, server, tenant }, use) =>
+    use((name, query = {}) => page.goto(`${server.url}/console/${name}?${new URLSearchParams({ tenant, ...query })}`)),
+
+  /** Signs in with a new token, whose name it returns: signInAs("viewer"), or signInAs("viewer", { readPayloads: true }). */
+  signInAs: ({ page, server }, use) =>
+    use(async (role, grant = {}) => {
+      const name = unique(role);
+      const grants = [{ role: `ROLE_${role.toUpperCase()}`, tenants: ["*"], queues: ["*"], ...grant }];
+      await signIn(page, `${server.url}/console/`, (await server.call("AccessService/CreateToken", { name, grants })).secret);
+      return name;
+    }),
+
+  /**
+   * Checks the current page's accessibility in both themes, and that it fits a narrow screen. If SCREENSHOTS names a directory, it
+   * saves NAME-light.png, NAME-dark.png and NAME-narrow.png there.
+   */
+  checkPage: ({ page }, use) =>
+    use(async (name) => {
+      const directory = process.env.SCREENSHOTS;
+      const save = (variant) => directory && page.screenshot({ path: join(directory, `${name}-${variant}.png`), fullPage: true });
+      const audit = async (builder) => {
+        const { violations } = await builder.setLegacyMode().analyze();
+        expect.soft(violations.flatMap((v) => v.nodes.map((node) => `${v.id}: ${v.help}: ${node.html.slice(0, 200)}`))).toEqual([]);
+      };
+      await expect(page.locator(".injected")).toHaveCount(0);
+      // A refresh during the audit would remove the elements that it is looking at.
+      await page.evaluate(() => sessionStorage.setItem("carillon-paused", "true"));
+
+      await page.emulateMedia({ colorScheme: "dark" });
+      await save("dark");
+      await audit(new AxeBuilder({ page }).withRules(["color-contrast"]));
+      await page.emulateMedia({ colorScheme: "light" });
+      await save("light");
+      await audit(new AxeBuilder({ page }));
+
+      const size = page.viewportSize();
+      await page.setViewportSize({ width: 375, height: 700 });
+      await save("narrow");
+      expect.soft(await page.evaluate(() => document.documentElement.scrollWidth), "the width on a narrow screen").toBeLessThanOrEqual(375);
+      await page.setViewportSize(size);
+      await page.evaluate(() => sessionStorage.removeItem("carillon-paused"));
+    }),
+});

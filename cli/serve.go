@@ -109,7 +109,7 @@ func (p *program) serveCommand() *cli.Command {
 				return err
 			}
 			defer node.PaceCollector(c.Context)()
-			return node.Run(c.Context, config)
+			return runWithTraces(c, config)
 		},
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+	"go.opentelemetry.io/otel/trace"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -155,6 +156,8 @@ func (c *Client) sendCreates(batch []*pendingCreate) {
 // request at all.)
 func (c *Client) createBatch(ctx context.Context, batch []*pendingCreate) {
 	if len(batch) == 1 {
+		// A request that serves one caller belongs to that caller's trace.
+		ctx := trace.ContextWithSpanContext(ctx, trace.SpanContextFromContext(batch[0].ctx))
 		receipt, err := c.createOne(ctx, merged, batch[0].request)
 		c.creates.expect(1)
 		batch[0].settled <- created{receipt: receipt, err: err}

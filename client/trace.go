@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"maps"
+	"net/http"
 
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
@@ -22,7 +23,7 @@ var traceContext propagation.TraceContext
 // different trace headers; the server does not treat that as a conflict.
 func traced(ctx context.Context, job *JobSpec) *JobSpec {
 	switch job.GetSchedule().GetWhen().(type) {
-	case *carillonv1.Schedule_At, *carillonv1.Schedule_Delay:
+	case nil, *carillonv1.Schedule_At, *carillonv1.Schedule_Delay:
 	default:
 		return job
 	}
@@ -37,6 +38,12 @@ func traced(ctx context.Context, job *JobSpec) *JobSpec {
 	with := proto.CloneOf(job)
 	with.Headers = headers
 	return with
+}
+
+// propagate adds the trace context of a request's context to its headers, so that the
+// server's span becomes a child of the caller's.
+func propagate(req *http.Request) {
+	traceContext.Inject(req.Context(), propagation.HeaderCarrier(req.Header))
 }
 
 // traceOf returns ctx with the trace context from the job's headers as the remote

@@ -210,5 +210,6 @@ func (d *endpointDoer) Do(req *http.Request) (*http.Response, error) {
 	to := *req.URL
 	to.Scheme, to.Host, to.Path = chosen.url.Scheme, chosen.url.Host, chosen.url.Path+req.URL.Path
 	req.URL, req.Host = &to, chosen.url.Host
+	propagate(req)
 	return d.next.Do(req)
 }

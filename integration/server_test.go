@@ -76,6 +76,8 @@ type server struct {
 	dir  string
 	args []string
 	addr string
+	// env has additional environment variables.
+	env []string
 	// binary is another build to run, if it is set.
 	binary string
 	// clockDir, if set, is where the file is that steps its clock.
@@ -133,6 +135,7 @@ func (s *server) launch() {
 		s.cmd.Path, s.cmd.Dir = steppedBinary, s.clockDir
 	}
 	s.cmd.Stdout, s.cmd.Stderr = s.log, s.log
+	s.cmd.Env = append(s.cmd.Environ(), s.env...)
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if s.smallDisk > 0 {
 		s.onSmallDisk()

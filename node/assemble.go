@@ -143,7 +143,8 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 		Logger: n.logger, CORSOrigins: n.cfg.CORSOrigins, Ready: s.readiness.Err, Calendar: n.zones.Calendar(),
 		MaxPayloadBytes: n.cfg.MaxPayloadBytes, MaxFiresPerDay: n.cfg.MaxFiresPerDay, Metrics: s.metrics,
 		Workers: s.status.Workers, ClusterWorkers: s.status.ClusterWorkers, Stopping: ctx.Done(), ClusterID: n.dir.Ident().ClusterID,
-		MetricsPage: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.metricsPage.ServeHTTP(w, r) }),
+		TracerProvider: n.cfg.TracerProvider,
+		MetricsPage:    http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.metricsPage.ServeHTTP(w, r) }),
 	}
 	if err := errors.Join(n.assembleIdentity(s, &options), n.assembleAudit(s, &options), n.assembleRateLimits(s, &options)); err != nil {
 		return nil, err
@@ -275,6 +276,11 @@ func (n *Node) assembleShards(s *services, replicas []replica.ReplicaState) (err
 // assembleAdmin creates the parts that serve operators.
 func (n *Node) assembleAdmin(s *services) {
 	s.readiness = &observe.Readiness{Local: n.local, Leaders: s.leaders, Admission: s.admission}
+	health := &observe.HealthCollector{Alarms: s.alarms, Shards: n.local.Slots.IDs, Leaders: s.leaders, Peers: n.peers, Clustered: n.cfg.clustered()}
+	if !n.cfg.InMemory {
+		health.DataDir = n.cfg.DataDir
+	}
+	s.collectors = append(s.collectors, health)
 	s.status = &admin.Status{
 		ClusterID: n.dir.Ident().ClusterID, Self: n.describeSelf, Local: n.local, Peers: n.peers, Placement: s.placement,
 		Router: s.gateway.Router, Alarms: s.alarms, NotReady: s.readiness.Reasons, Role: n.member.Role, IsController: s.controller.Active,

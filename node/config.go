@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"go.opentelemetry.io/otel/trace"
+
 	"github.com/carillon-scheduler/carillon/internal/httpserver"
 	"github.com/carillon-scheduler/carillon/node/internal/membership"
 	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
@@ -92,6 +94,8 @@ type Config struct {
 	// Exit ends the process with the given code. It is called after the cause has been logged, when storage has failed so that a
 	// graceful stop is impossible. If it is nil, a node in memory panics, and any other node uses os.Exit.
 	Exit func(code int)
+	// TracerProvider, if set, records a span for each API call. The caller shuts it down after Run has returned.
+	TracerProvider trace.TracerProvider
 	// Logger receives the node's log. It is required.
 	Logger *slog.Logger
 }

@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/carillon-scheduler/carillon/internal/spans"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
@@ -56,7 +57,7 @@ func (n *Node) bind() (err error) {
 	n.network, err = cluster.OpenNetwork(cluster.NetworkConfig{
 		Listener: n.web.Listener(), MaxWaiting: waiting, PublicTLS: n.tls.enabled(),
 		SecretFile: n.cfg.ClusterSecretFile, AdditionalSecretFile: n.cfg.AdditionalSecretFile, Store: n.local.Store, Boot: n.dir.Ident().Boots,
-		Local: n.local, Peers: n.peers, Member: n.peerCalls, Disk: n.disk, Logger: n.logger,
+		Local: n.local, Peers: n.peers, Member: n.peerCalls, Disk: n.disk, Logger: n.logger, Tracer: spans.Tracer(n.cfg.TracerProvider),
 	})
 	if err != nil {
 		return err

@@ -15,12 +15,14 @@ import (
 	"connectrpc.com/grpchealth"
 	"connectrpc.com/grpcreflect"
 	"github.com/rs/cors"
+	"go.opentelemetry.io/otel/trace"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/roster"
+	"github.com/carillon-scheduler/carillon/internal/spans"
 	"github.com/carillon-scheduler/carillon/internal/warning"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -33,6 +35,8 @@ type Options struct {
 	Logger *slog.Logger
 	// Metrics, if not nil, is notified of each finished call.
 	Metrics Metrics
+	// TracerProvider, if not nil, records a span for each call.
+	TracerProvider trace.TracerProvider
 	// Ready returns why the node cannot serve, or nil if it can. It backs the gRPC health service. If Ready is nil, the node
 	// always reports that it is serving.
 	Ready func() error
@@ -83,6 +87,8 @@ type server struct {
 	guard    *guard
 	log      *slog.Logger
 	metrics  Metrics
+	// tracer is nil unless tracing is on.
+	tracer trace.Tracer
 	// procedures maps Connect and gRPC paths to methods.
 	procedures map[string]*method
 	rest       rest
@@ -120,7 +126,7 @@ func NewHandler(backend Backend, opts Options) (http.Handler, error) {
 	}
 	s := &server{
 		services: api, guard: newGuard(backend, opts, log), log: log, metrics: opts.Metrics, procedures: map[string]*method{},
-		others: http.NewServeMux(), metricsPage: opts.MetricsPage,
+		others: http.NewServeMux(), metricsPage: opts.MetricsPage, tracer: spans.Tracer(opts.TracerProvider),
 	}
 	s.rest.log = s.log
 	for _, m := range slices.Concat(
@@ -146,7 +152,7 @@ func NewHandler(backend Backend, opts Options) (http.Handler, error) {
 	return cors.New(cors.Options{
 		AllowedOrigins: opts.CORSOrigins,
 		AllowedMethods: append(connectcors.AllowedMethods(), http.MethodPut, http.MethodPatch, http.MethodDelete),
-		AllowedHeaders: append(connectcors.AllowedHeaders(), "Authorization", "X-Request-Id", "Traceparent", "Idempotency-Key"),
+		AllowedHeaders: append(connectcors.AllowedHeaders(), "Authorization", "X-Request-Id", "Traceparent", "Tracestate", "Idempotency-Key"),
 		ExposedHeaders: append(connectcors.ExposedHeaders(), "X-Request-Id", "Retry-After", warning.Header),
 		MaxAge:         7200,
 	}).Handler(s), nil
@@ -186,6 +192,11 @@ func (s *server) route(c *call, r *http.Request) {
 	if m != nil {
 		c.name = string(m.schema.Name())
 		c.body.expect(m)
+	}
+	if m != nil && s.tracer != nil {
+		var end func()
+		r, end = s.startSpan(c, r, m, match.route)
+		defer end()
 	}
 	if c.name == "GetClock" {
 		c.Header().Set(warning.FeaturesHeader, strconv.Itoa(fsm.MaxLevel))
@@ -236,6 +247,7 @@ func (s *server) serveProcedure(m *method, w http.ResponseWriter, r *http.Reques
 // refuse writes an error in the request's protocol, without reading the request.
 func (s *server) refuse(w http.ResponseWriter, r *http.Request, err error) {
 	apiErr, _ := callError(err)
+	traceRefusal(r.Context(), apiErr)
 	writer := connect.NewErrorWriter()
 	if !writer.IsSupported(r) || strings.HasPrefix(r.URL.Path, "/v1/") {
 		s.rest.fail(w, httpStatus[apiErr.Code()], apiErr)
@@ -357,7 +369,7 @@ func unary[Req, Res any, ReqMsg interface {
 }](s *server, procedure string, maxBytes int, handle func(context.Context, *Req) (*Res, error)) *method {
 	schema := methodSchema(procedure)
 	rule := rules[schema.Name()]
-	run := observed(s, procedure, withPayloadForms(guarded(rule, handle)))
+	run := traced(s, observed(s, procedure, withPayloadForms(guarded(rule, handle))))
 	m := &method{
 		procedure:  procedure,
 		schema:     schema,

@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"net/http"
 
+	"go.opentelemetry.io/otel/trace"
+
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/rpc"
@@ -36,10 +38,12 @@ type Piggybacker interface {
 
 // proposeLocally proposes commands to this node's replicas. With canWait, they may be delayed; see Piggybacker.
 func proposeLocally(ctx context.Context, local Local, cmds []rpc.ShardCommand, canWait bool) []rpc.Outcome {
-	if p, ok := local.(Piggybacker); ok && canWait {
-		return p.Piggyback(ctx, cmds)
-	}
-	return local.Propose(ctx, cmds)
+	return traced(ctx, "commit", trace.SpanKindInternal, cmds, func(ctx context.Context) []rpc.Outcome {
+		if p, ok := local.(Piggybacker); ok && canWait {
+			return p.Piggyback(ctx, cmds)
+		}
+		return local.Propose(ctx, cmds)
+	})
 }
 
 // Config configures a Router. Scheme, Logger and Env are optional.

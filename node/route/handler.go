@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+	"go.opentelemetry.io/otel/trace"
 
 	"github.com/carillon-scheduler/carillon/internal/httpserver"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
@@ -48,6 +49,8 @@ type HandlerConfig struct {
 	Relayer func() Relayer
 	Member  Member
 	Logger  *slog.Logger
+	// Tracer continues the traces of forwarded commands. It may be nil.
+	Tracer trace.Tracer
 	// Env replaces the system clock. Only the simulation sets it.
 	Env Env
 }
@@ -223,6 +226,8 @@ func (s *server) Propose(
 	}
 	ctx, cancel := s.beforeDeadline(ctx)
 	defer cancel()
+	ctx, end := s.continueTrace(ctx, "propose", call)
+	defer end()
 	res := &clusterv1.ProposeResponse{Outcomes: make([]*clusterv1.Outcome, len(cmds))}
 	for i, o := range proposeLocally(ctx, local, cmds, req.CanWait) {
 		if o.Err != nil && encodeFailure(o.Err).Kind == clusterv1.FailureKind_FAILURE_KIND_INTERNAL {

@@ -12,6 +12,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/internal/spans"
 	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
 	"github.com/carillon-scheduler/carillon/rpc"
 )
@@ -160,7 +161,11 @@ func call[Req, Res any](
 ) (*Res, error) {
 	var res *connect.Response[Res]
 	if err := p.call(ctx, func(ctx context.Context) (err error) {
-		res, err = method(ctx, connect.NewRequest(req))
+		request := connect.NewRequest(req)
+		if spans.Recording(ctx) {
+			spans.Inject(ctx, request.Header())
+		}
+		res, err = method(ctx, request)
 		return err
 	}); err != nil {
 		return nil, err

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.opentelemetry.io/otel/trace"
+
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/rpc"
@@ -316,6 +318,13 @@ func (r *Router) propose(ctx context.Context, store string, cmds []rpc.ShardComm
 	if store == r.cfg.Self {
 		return proposeLocally(ctx, r.cfg.Local, cmds, canWait)
 	}
+	return traced(ctx, "forward", trace.SpanKindClient, cmds, func(ctx context.Context) []rpc.Outcome {
+		return r.forward(ctx, store, cmds, canWait)
+	})
+}
+
+// forward makes one attempt at another node.
+func (r *Router) forward(ctx context.Context, store string, cmds []rpc.ShardCommand, canWait bool) []rpc.Outcome {
 	p, err := r.peer(store)
 	if err != nil {
 		return all(len(cmds), err)

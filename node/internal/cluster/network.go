@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.opentelemetry.io/otel/trace"
+
 	"github.com/carillon-scheduler/carillon/internal/httpserver"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
@@ -49,6 +51,8 @@ type NetworkConfig struct {
 	// Disk exchanges the announcements by which nodes detect a restored disk.
 	Disk   DiskGuard
 	Logger *slog.Logger
+	// Tracer is nil unless tracing is on.
+	Tracer trace.Tracer
 }
 
 // DiskGuard decides whether this node's disk may take part in the cluster.
@@ -125,7 +129,7 @@ func OpenNetwork(cfg NetworkConfig) (_ *Network, err error) {
 		}
 	})
 	nw.callsPath, nw.calls = route.NewHandler(route.HandlerConfig{
-		Self: cfg.Store, Local: nw.local, Member: cfg.Member, Logger: cfg.Logger, Relayer: nw.relayer,
+		Self: cfg.Store, Local: nw.local, Member: cfg.Member, Logger: cfg.Logger, Relayer: nw.relayer, Tracer: cfg.Tracer,
 		Suspects: func(store string) bool { return nw.serving() && nw.services.Load().Router.Suspects(store) },
 	})
 	if nw.files, err = nw.creds.OpenFiles(); err != nil {

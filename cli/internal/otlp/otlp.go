@@ -1,0 +1,67 @@
+// Package otlp exports a server's traces as the standard OpenTelemetry environment variables say. `carillon serve` calls Start once.
+package otlp
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracegrpc"
+	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracehttp"
+	"go.opentelemetry.io/otel/sdk/resource"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/trace"
+	"golang.org/x/time/rate"
+)
+
+// flushTimeout limits how long an unreachable collector delays the end of the process.
+const flushTimeout = 5 * time.Second
+
+// Server describes the process in its traces, unless the environment overrides it.
+type Server struct {
+	Node, Version string
+}
+
+// Start returns a provider that exports spans in the background, and a function that sends the remaining ones and stops it. If the
+// environment does not ask for traces, the provider is nil and nothing is started. An error names the variable that is wrong.
+func Start(ctx context.Context, server Server, logger *slog.Logger) (_ trace.TracerProvider, stop func(), err error) {
+	protocol, err := readEnvironment()
+	if err != nil || protocol == "" {
+		return nil, func() {}, err
+	}
+	res, err := resource.New(ctx, resource.WithTelemetrySDK(), resource.WithHost(), resource.WithAttributes(
+		attribute.String("service.name", "carillon"),
+		attribute.String("service.version", server.Version),
+		attribute.String("service.instance.id", server.Node),
+	), resource.WithFromEnv())
+	if err != nil {
+		return nil, nil, fmt.Errorf("OTEL_RESOURCE_ATTRIBUTES must be a list such as a=1,b=2: %w", err)
+	}
+	var exporter sdktrace.SpanExporter
+	if protocol == protocolGRPC {
+		exporter, err = otlptracegrpc.New(ctx)
+	} else {
+		exporter, err = otlptracehttp.New(ctx)
+	}
+	if err != nil {
+		return nil, nil, fmt.Errorf("check the OTEL_EXPORTER_OTLP variables: %w", err)
+	}
+	// The SDK reports failures only to its global handler, and does so for every batch.
+	occasionally := &rate.Sometimes{Interval: time.Minute}
+	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) {
+		occasionally.Do(func() { logger.Warn("traces could not be exported", "error", err) })
+	}))
+	// The batcher drops spans when its queue is full, so a slow collector never delays a call.
+	provider := sdktrace.NewTracerProvider(sdktrace.WithResource(res), sdktrace.WithBatcher(exporter))
+	logger.Info("exporting traces", "protocol", protocol)
+	return provider, func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTimeout)
+		defer cancel()
+		if err := provider.Shutdown(ctx); err != nil {
+			logger.Warn("the last traces could not be exported", "error", err)
+		}
+	}, nil
+}

@@ -1,0 +1,46 @@
+package route
+
+import (
+	"context"
+
+	"connectrpc.com/connect"
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/codes"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/carillon-scheduler/carillon/internal/spans"
+	"github.com/carillon-scheduler/carillon/rpc"
+)
+
+// traced calls propose, within a child span if the call that the commands belong to is being traced.
+func traced(
+	ctx context.Context, name string, kind trace.SpanKind, cmds []rpc.ShardCommand, propose func(context.Context) []rpc.Outcome,
+) []rpc.Outcome {
+	if !spans.Recording(ctx) {
+		return propose(ctx)
+	}
+	ctx, span := spans.Child(ctx, name, trace.WithSpanKind(kind), trace.WithAttributes(attribute.Int("carillon.commands", len(cmds))))
+	defer span.End()
+	if len(cmds) == 1 {
+		span.SetAttributes(attribute.Int64("carillon.shard", int64(cmds[0].Shard)))
+	}
+	outcomes := propose(ctx)
+	for i := range outcomes {
+		// These errors come from replicas and peers. A rejection by the state machine, which may quote the request, is a result.
+		if err := outcomes[i].Err; err != nil {
+			span.SetStatus(codes.Error, err.Error())
+			break
+		}
+	}
+	return outcomes
+}
+
+// continueTrace starts the span of a call from another node, if that node is recording the trace and this one has a tracer. The
+// caller must call end.
+func (s *server) continueTrace(ctx context.Context, name string, call connect.AnyRequest) (_ context.Context, end func()) {
+	if s.cfg.Tracer == nil || call.Header().Get("Traceparent") == "" {
+		return ctx, func() {}
+	}
+	ctx, span := s.cfg.Tracer.Start(spans.Extract(ctx, call.Header()), name, trace.WithSpanKind(trace.SpanKindServer))
+	return ctx, func() { span.End() }
+}

@@ -20,6 +20,7 @@ type clients struct {
 	Audit      api.AuditServiceClient
 	Backlog    api.BacklogServiceClient
 	Cluster    api.ClusterServiceClient
+	Events     api.EventServiceClient
 	Executions api.ExecutionServiceClient
 	Jobs       api.JobServiceClient
 	Pauses     api.PauseServiceClient
@@ -37,6 +38,7 @@ func newClients(handler http.Handler) *clients {
 		Audit:      api.NewAuditServiceClient(t, base, uncompressed),
 		Backlog:    api.NewBacklogServiceClient(t, base, uncompressed),
 		Cluster:    api.NewClusterServiceClient(t, base, uncompressed),
+		Events:     api.NewEventServiceClient(t, base, uncompressed),
 		Executions: api.NewExecutionServiceClient(t, base, uncompressed),
 		Jobs:       api.NewJobServiceClient(t, base, uncompressed),
 		Pauses:     api.NewPauseServiceClient(t, base, uncompressed),
@@ -61,6 +63,8 @@ type caller struct {
 	origin *http.Request
 	// authorization holds the values of the Authorization header.
 	authorization []string
+	// withholdsAudited is set by request.withholdAuditedData.
+	withholdsAudited bool
 
 	mu       sync.Mutex
 	warnings []string
@@ -92,6 +96,9 @@ func (t inProcess) Do(out *http.Request) (*http.Response, error) {
 	in.Header["Authorization"] = c.authorization
 	for _, name := range []string{"X-Forwarded-For", "Traceparent", "Tracestate"} {
 		in.Header[name] = c.origin.Header[name]
+	}
+	if c.withholdsAudited {
+		in.Header.Set("Carillon-Redact", "audited")
 	}
 	if in.Body == nil {
 		in.Body = http.NoBody

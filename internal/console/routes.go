@@ -24,5 +24,18 @@ func init() {
 		"job-preview": {action: previewJobSchedule},
 		"executions":  {page: executionsPage},
 		"search":      {page: searchPage},
+
+		"job":                 {page: jobPage, section: "jobs"},
+		"job-run":             {action: runJobNow, section: "jobs"},
+		"job-pause":           {action: pauseJob, section: "jobs"},
+		"job-resume":          {page: resumeJobPage, action: resumeJob, section: "jobs"},
+		"job-delete":          {action: deleteJob, section: "jobs"},
+		"job-backfill":        {page: backfillPage, action: startBackfill, section: "jobs"},
+		"job-backfill-cancel": {action: cancelBackfill, section: "jobs"},
+		"execution":           {page: executionPage, section: "executions"},
+		"execution-retry":     {action: retryExecution, section: "executions"},
+		"execution-cancel":    {action: cancelExecution, section: "executions"},
+		"execution-requeue":   {action: requeueExecution, section: "executions"},
+		"download":            {page: downloadValue},
 	}
 }

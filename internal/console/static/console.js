@@ -57,6 +57,10 @@ async function refresh() {
       const current = page.getElementById(element.id);
       if (current && !isInUse(element)) {
         const offsets = Array.from(element.querySelectorAll(".scroll"), (table) => table.scrollLeft);
+        for (const placeholder of current.querySelectorAll("[data-withheld]")) {
+          const shown = document.getElementById(placeholder.id);
+          if (shown) placeholder.replaceWith(shown);
+        }
         element.replaceWith(current);
         current.querySelectorAll(".scroll").forEach((table, i) => (table.scrollLeft = offsets[i] ?? 0));
       }

@@ -1,0 +1,156 @@
+package console
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"connectrpc.com/connect"
+
+	"github.com/carillon-scheduler/carillon/internal/access"
+	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// executionView is the data of an execution's page.
+type executionView struct {
+	*v1.Execution
+	Status          outcome
+	Origin, RunTime string
+	// Obstacle is a reason why a ready execution does not start, if one was found.
+	Obstacle string
+	// AttemptRows are newest first. OmittedAttempts counts those that the server no longer keeps.
+	AttemptRows     []attemptRow
+	OmittedAttempts uint64
+	LastError       errorText
+
+	Protection                               protection
+	PayloadValue, ProgressValue, ResultValue storedValue
+
+	IsUnfinished, IsBackfill, HasSucceeded           bool
+	CanRetry, CanCancel, CanRequeue, CanStopBackfill bool
+}
+
+type attemptRow struct {
+	*v1.Attempt
+	Status  outcome
+	RunTime string
+	Failure errorText
+}
+
+// requestedExecution returns the execution that the parameter "id" names, and makes its tenant the current one.
+func (r *request) requestedExecution(withPayload bool) (*v1.Execution, error) {
+	res, err := call(r, r.api.Executions.GetExecution, &v1.GetExecutionRequest{Id: r.value("id"), WithPayload: withPayload})
+	if connect.CodeOf(err) == connect.CodeNotFound {
+		p := problemOf(err)
+		p.Hint = "Finished executions are removed at the end of their retention period. " +
+			"A job that runs once has no execution while it is paused, and gets a new one when it is rescheduled."
+		return nil, p
+	}
+	if err != nil {
+		return nil, err
+	}
+	r.tenant = res.Execution.Tenant
+	return res.Execution, nil
+}
+
+func executionPage(r *request) error {
+	r.withholdAuditedData()
+	e, err := r.requestedExecution(r.in.Header.Get(refreshHeader) == "") // the payload is not in a live part of the page
+	if err != nil {
+		return err
+	}
+	value := func(name, field string, data []byte) storedValue {
+		return newStoredValue(name, data, r.link("download", "execution", e.Id, "field", field))
+	}
+	canWrite := r.can(access.Write, e.Tenant, e.Queue)
+	page := executionView{
+		Execution: e, Status: executionOutcome(e), Origin: cmp.Or(originOf(e.Kind), "Schedule"), RunTime: formatElapsed(e.StartTime, e.FinishTime),
+		OmittedAttempts: e.AttemptsTotal - min(e.AttemptsTotal, uint64(len(e.Attempts))),
+		Protection:      r.protectionOf(e.Redacted, e.Tenant, e.Queue),
+		PayloadValue:    value("Payload", "payload", e.Payload),
+		ProgressValue:   value("Progress", "progress", e.Progress),
+		ResultValue:     value("Result", "result", e.Result),
+		IsUnfinished:    e.State <= v1.ExecutionState_EXECUTION_STATE_RETRYING,
+		IsBackfill:      e.Kind == v1.ExecutionKind_EXECUTION_KIND_BACKFILL,
+		HasSucceeded:    e.State == v1.ExecutionState_EXECUTION_STATE_SUCCEEDED,
+		CanRetry:        canWrite && e.State == v1.ExecutionState_EXECUTION_STATE_RETRYING,
+		CanRequeue:      r.can(access.Operate, e.Tenant, e.Queue) && e.State == v1.ExecutionState_EXECUTION_STATE_DEAD,
+	}
+	page.CanCancel, page.CanStopBackfill = canWrite && page.IsUnfinished && !e.CancelRequested, canWrite && page.IsUnfinished && page.IsBackfill
+	if e.State == v1.ExecutionState_EXECUTION_STATE_READY {
+		page.Obstacle = obstacleOf(r, e)
+	}
+	if e.State == v1.ExecutionState_EXECUTION_STATE_CANCELLED || e.CancelRequested {
+		page.LastError = errorText{ID: "cancel-reason", Text: e.Error, protection: page.Protection}
+	}
+	for _, a := range slices.Backward(e.Attempts) {
+		row := attemptRow{Attempt: a, Status: attemptOutcomes[a.Outcome], RunTime: formatElapsed(a.StartTime, a.EndTime)}
+		row.Failure = errorText{ID: fmt.Sprintf("error-%d-%d", a.FencingNumber, a.Outcome), Text: a.Error}
+		if a.Outcome != v1.Outcome_OUTCOME_UNSPECIFIED && a.Outcome != v1.Outcome_OUTCOME_SUCCEEDED {
+			row.Failure.protection = page.Protection
+		}
+		page.AttemptRows = append(page.AttemptRows, row)
+	}
+	return r.render("execution", "Execution of "+e.JobId, page)
+}
+
+// obstacleOf looks for the usual reasons why a ready execution is not delivered. It is only a hint, so it ignores errors.
+func obstacleOf(r *request, e *v1.Execution) string {
+	jobs, _ := call(r, r.api.Jobs.GetJob, &v1.GetJobRequest{Tenant: e.Tenant, Id: e.JobId})
+	switch job := jobs.GetJob(); {
+	case len(job.GetStoppedBy()) > 0:
+		return "Its job is paused through its queue, its tenant or a pause rule."
+	case job.GetState() == v1.JobState_JOB_STATE_PAUSED && e.Kind != v1.ExecutionKind_EXECUTION_KIND_TRIGGER:
+		return "Its job is paused."
+	}
+	if res, err := call(r, r.api.Activity.ListWorkers, &v1.ListWorkersRequest{Queue: e.Queue}); err == nil && !res.Incomplete && len(res.Workers) == 0 {
+		return "No worker is connected to its queue."
+	}
+	return ""
+}
+
+func (r *request) executionAddress() string { return r.link("execution", "id", r.value("id")) }
+
+func retryExecution(r *request) error {
+	if _, err := call(r, r.api.Backlog.RetryExecution, &v1.RetryExecutionRequest{Id: r.value("id"), IdempotencyKey: r.requestID()}); err != nil {
+		return err
+	}
+	return r.done(r.executionAddress(), "The next attempt starts as soon as a worker is free.")
+}
+
+func cancelExecution(r *request) error {
+	if !r.isConfirmed() {
+		e, err := r.requestedExecution(false)
+		if err != nil {
+			return err
+		}
+		return r.confirm(confirmation{
+			Title: "Cancel this execution?", Button: "Cancel the execution", IsDestructive: true,
+			Text: []string{"It gets no further attempt. If it is running, its worker is asked to stop. The job's other runs are not affected."},
+			Facts: withValues([]fact{
+				{"Job", e.JobId}, {"Scheduled for", r.formatTime(e.NominalTime.AsTime())}, {"State", executionOutcome(e).Label}, {"Reason", r.value("reason")},
+			}),
+		})
+	}
+	res, err := call(r, r.api.Executions.CancelExecution, &v1.CancelExecutionRequest{Id: r.value("id"), Reason: r.value("reason")})
+	if err != nil {
+		return err
+	}
+	if res.Execution.State == v1.ExecutionState_EXECUTION_STATE_LEASED {
+		return r.done(r.executionAddress(), "The worker is asked to stop.")
+	}
+	return r.done(r.executionAddress(), "The execution was cancelled.")
+}
+
+func requeueExecution(r *request) error {
+	res, err := call(r, r.api.Executions.RequeueDeadLetters, &v1.RequeueDeadLettersRequest{
+		ExecutionIds: []string{r.value("id")}, RequestId: r.requestID(), RequestedBy: r.actorName(),
+	})
+	if err != nil {
+		return err
+	}
+	if res.Task.DoneCount == 0 {
+		return r.done(r.executionAddress(), "Nothing was requeued: the execution is no longer a dead letter, or its job was deleted.")
+	}
+	return r.done(r.executionAddress(), "The execution was requeued with its full number of attempts.")
+}

@@ -1,0 +1,136 @@
+package console
+
+import (
+	"cmp"
+	"strings"
+
+	"connectrpc.com/connect"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/carillon-scheduler/carillon/cron"
+	"github.com/carillon-scheduler/carillon/internal/access"
+	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// jobView is the data of a job's page. Exactly one of Timeline, Settings and Changes is set.
+type jobView struct {
+	*v1.Job
+	Status     outcome
+	InWords    string
+	LastStatus outcome
+	// JobZone is the time zone of a cron schedule, and otherwise the visitor's.
+	JobZone                                    string
+	NextRuns                                   []nextRun
+	Stops                                      []jobStop
+	IsRecurring, IsPaused, IsDeleted, CanWrite bool
+	CanPause                                   bool
+
+	Timeline *timeline
+	Settings *jobSettings
+	Changes  *jobChanges
+}
+
+type nextRun struct {
+	Time      *timestamppb.Timestamp
+	InJobZone string
+}
+
+// jobStop is a pause of a queue or tenant, or a pause rule, that applies to a job.
+type jobStop struct{ Kind, Name, Address string }
+
+func jobPage(r *request) error {
+	r.withholdAuditedData()
+	job, err := r.jobOrTombstone()
+	if err != nil {
+		return err
+	}
+	zone := r.zoneOfJob(job)
+	page := jobView{
+		Job: job, Status: jobStatus(job), JobZone: zone.Name(), Stops: r.jobStops(job.StoppedBy), IsRecurring: isRecurring(job),
+		IsPaused: job.State == v1.JobState_JOB_STATE_PAUSED, IsDeleted: job.State == v1.JobState_JOB_STATE_DELETED,
+		CanPause: job.State == v1.JobState_JOB_STATE_ACTIVE, LastStatus: stateOutcome(job.LastRun.GetState()),
+	}
+	if !page.IsDeleted {
+		page.InWords, page.CanWrite = describeSchedule(job.Schedule), r.can(access.Write, r.tenant, job.Queue)
+	}
+	for _, next := range job.NextTimes {
+		page.NextRuns = append(page.NextRuns, nextRun{next.Time, formatWithOffset(next.Time, zone)})
+	}
+	if page.NextRuns == nil && job.NextTime != nil && job.State == v1.JobState_JOB_STATE_ACTIVE {
+		page.NextRuns = []nextRun{{job.NextTime, formatWithOffset(job.NextTime, zone)}}
+	}
+	switch view := r.value("view"); {
+	case view == "changes":
+		page.Changes, err = loadJobChanges(r, job.Id)
+	case view == "settings" && !page.IsDeleted:
+		page.Settings = newJobSettings(r, job)
+	default:
+		page.Timeline, err = jobTimeline{r: r, job: job, zone: zone}.load()
+	}
+	if err != nil {
+		return err
+	}
+	return r.render("job", "Job "+job.Id, page)
+}
+
+// requestedJob returns the job that the parameter "id" names.
+func (r *request) requestedJob() (*v1.Job, error) {
+	res, err := call(r, r.api.Jobs.GetJob, &v1.GetJobRequest{Tenant: r.tenant, Id: r.value("id")})
+	return res.GetJob(), err
+}
+
+// jobOrTombstone is requestedJob, except that it returns the id and state of a deleted job whose timeline is still kept.
+func (r *request) jobOrTombstone() (*v1.Job, error) {
+	job, err := r.requestedJob()
+	if connect.CodeOf(err) != connect.CodeNotFound {
+		return job, err
+	}
+	if _, listErr := call(r, r.api.Jobs.ListOccurrences, &v1.ListOccurrencesRequest{Tenant: r.tenant, Id: r.value("id"), PageSize: 1}); listErr != nil {
+		p := problemOf(err)
+		p.Hint = "It may belong to another tenant. A job that ran once is removed at the end of its retention period."
+		return nil, p
+	}
+	return &v1.Job{Id: r.value("id"), Tenant: r.tenant, State: v1.JobState_JOB_STATE_DELETED}, nil
+}
+
+func isRecurring(job *v1.Job) bool {
+	return job.Schedule.GetCron() != nil || job.Schedule.GetEvery() != nil
+}
+
+// zoneOfJob returns the time zone of a cron job. Other jobs have none, and get the visitor's.
+func (r *request) zoneOfJob(job *v1.Job) *cron.Zone {
+	if c := job.Schedule.GetCron(); c != nil {
+		if zone, err := cron.LoadZone(cmp.Or(c.Zone, "UTC")); err == nil {
+			return zone
+		}
+	}
+	return r.zone
+}
+
+// jobStatus returns a job's state, with the reason to show if it has no next runs.
+func jobStatus(job *v1.Job) outcome {
+	state, reason := job.State, "The next time has not been computed yet."
+	switch {
+	case state == v1.JobState_JOB_STATE_DELETED:
+		reason = "This job was deleted. Its timeline is kept for at least a day."
+	case state == v1.JobState_JOB_STATE_EXHAUSTED:
+		reason = "The schedule has no more times."
+	case state == v1.JobState_JOB_STATE_PAUSED, len(job.StoppedBy) > 0:
+		state, reason = v1.JobState_JOB_STATE_PAUSED, "Nothing runs until the pause ends."
+	}
+	return outcome{jobStates[state].Label, jobStates[state].Tone, reason}
+}
+
+// jobStops describes the values of Job.stopped_by.
+func (r *request) jobStops(subjects []string) []jobStop {
+	var stops []jobStop
+	for _, subject := range subjects {
+		switch kind, name, _ := strings.Cut(subject, ":"); kind {
+		case "queue", "tenant":
+			stops = append(stops, jobStop{"the pause of " + kind, name, r.link(kind, "name", name)})
+		default:
+			stops = append(stops, jobStop{Kind: "the pause " + kind, Name: name})
+		}
+	}
+	return stops
+}

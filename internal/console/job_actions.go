@@ -1,0 +1,141 @@
+package console
+
+import (
+	"cmp"
+	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/carillon-scheduler/carillon/internal/access"
+	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// jobAddress returns the address of the page of the job that the parameter "id" names.
+func (r *request) jobAddress() string { return r.link("job", "id", r.value("id")) }
+
+// actorName returns the visitor's name for records such as Job.paused_by.
+func (r *request) actorName() string {
+	if r.principal.Name == access.Anonymous {
+		return "console"
+	}
+	const maxBytes = 256
+	return strings.ToValidUTF8(r.principal.Name[:min(len(r.principal.Name), maxBytes)], "")
+}
+
+var jobResumeRules = map[string]v1.CatchUp{
+	"": v1.CatchUp_CATCH_UP_UNSPECIFIED, "none": v1.CatchUp_CATCH_UP_NONE, "latest": v1.CatchUp_CATCH_UP_LATEST, "all": v1.CatchUp_CATCH_UP_ALL,
+}
+
+func jobResumeRule(r *request) (v1.CatchUp, error) {
+	rule, exists := jobResumeRules[r.value("missed")]
+	if !exists {
+		return 0, badInput(`the choice for missed runs must be "none", "latest" or "all"`)
+	}
+	return rule, nil
+}
+
+func pauseJob(r *request) error {
+	rule, err := jobResumeRule(r)
+	if err != nil {
+		return err
+	}
+	req := &v1.PauseJobRequest{
+		Tenant: r.tenant, Id: r.value("id"), Reason: r.value("reason"), PausedBy: r.actorName(), ResumeRule: rule, IdempotencyKey: r.requestID(),
+	}
+	if text := r.value("until"); text != "" {
+		until, err := parseWallTime("the end of the pause", text, r.zone)
+		if err != nil {
+			return err
+		}
+		req.Until = timestamppb.New(until.first)
+	}
+	if _, err := call(r, r.api.Jobs.PauseJob, req); err != nil {
+		return err
+	}
+	return r.done(r.jobAddress(), "The job is paused. Executions that are running continue.")
+}
+
+// resumePreview is the data of the page that shows what resuming a job would do.
+type resumePreview struct {
+	*v1.PreviewResumeResponse
+	Job *v1.Job
+	// DefaultRule is what happens to missed runs unless the visitor chooses otherwise.
+	DefaultRule                     string
+	Skips                           []fact
+	Stops                           []jobStop
+	IsRecurring, IsPaused, CanWrite bool
+}
+
+func resumeJobPage(r *request) error {
+	rule, err := jobResumeRule(r)
+	if err != nil {
+		return err
+	}
+	job, err := r.requestedJob()
+	if err != nil {
+		return err
+	}
+	res, err := call(r, r.api.Jobs.PreviewResume, &v1.PreviewResumeRequest{Tenant: r.tenant, Id: job.Id, ResumeRule: rule})
+	if err != nil {
+		return err
+	}
+	page := resumePreview{
+		PreviewResumeResponse: res, Job: job, DefaultRule: catchUpInWords[cmp.Or(job.ResumeRule, job.CatchUp)], Stops: r.jobStops(res.StoppedBy),
+		IsRecurring: isRecurring(job), IsPaused: job.State == v1.JobState_JOB_STATE_PAUSED, CanWrite: r.can(access.Write, r.tenant, job.Queue),
+	}
+	for _, skipped := range res.Skipped {
+		page.Skips = append(page.Skips, fact{plural(skipped.Count, "run"), skipReason(strings.TrimPrefix(skipped.Why, "skipped_"))})
+	}
+	return r.render("job-resume", "Resume "+job.Id, page)
+}
+
+func resumeJob(r *request) error {
+	rule, err := jobResumeRule(r)
+	if err != nil {
+		return err
+	}
+	res, err := call(r, r.api.Jobs.ResumeJob, &v1.ResumeJobRequest{Tenant: r.tenant, Id: r.value("id"), ResumeRule: rule, IdempotencyKey: r.requestID()})
+	if err != nil {
+		return err
+	}
+	if len(res.Job.StoppedBy) > 0 {
+		return r.done(r.jobAddress(), "The job's own pause has ended, but another pause still applies.")
+	}
+	return r.done(r.jobAddress(), "The job is resumed.")
+}
+
+func runJobNow(r *request) error {
+	res, err := call(r, r.api.Jobs.TriggerJob, &v1.TriggerJobRequest{Tenant: r.tenant, Id: r.value("id"), IdempotencyKey: r.requestID()})
+	if err != nil {
+		return err
+	}
+	return r.done(r.link("execution", "id", res.ExecutionId), "This extra run was created. The job's schedule is unchanged.")
+}
+
+func deleteJob(r *request) error {
+	if !r.isConfirmed() {
+		job, err := r.requestedJob()
+		if err != nil {
+			return err
+		}
+		return r.confirm(confirmation{
+			Title: "Delete job " + job.Id + "?", Button: "Delete the job", IsDestructive: true,
+			Text: []string{
+				"Its pending executions are cancelled, and workers are asked to stop the running ones. This cannot be undone.",
+				"To stop the job only for a while, pause it instead.",
+			},
+			Facts:  []fact{{"Tenant", job.Tenant}, {"Queue", job.Queue}, {"Schedule", describeSchedule(job.Schedule)}},
+			Fields: pairs("version", strconv.FormatUint(job.Version, 10)),
+		})
+	}
+	version, err := strconv.ParseUint(r.value("version"), 10, 64)
+	if err != nil {
+		return badInput("the confirmation does not say which version of the job to delete")
+	}
+	req := &v1.DeleteJobRequest{Tenant: r.tenant, Id: r.value("id"), ExpectedVersion: version, IdempotencyKey: r.requestID()}
+	if _, err := call(r, r.api.Jobs.DeleteJob, req); err != nil {
+		return err
+	}
+	return r.done(r.link("jobs"), "Job %s was deleted.", req.Id)
+}

@@ -1,0 +1,118 @@
+package console
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// outcome says what happened to something: Label and Tone make a badge, and Reason explains it.
+type outcome struct{ Label, Tone, Reason string }
+
+// notableLateness is the delay from which a start is worth mentioning.
+const notableLateness = 5 * time.Second
+
+var executionStateReasons = map[v1.ExecutionState]string{
+	v1.ExecutionState_EXECUTION_STATE_WAITING:   "It is not due yet.",
+	v1.ExecutionState_EXECUTION_STATE_READY:     "It is due, and waits for a worker to take it.",
+	v1.ExecutionState_EXECUTION_STATE_LEASED:    "A worker is running it.",
+	v1.ExecutionState_EXECUTION_STATE_RETRYING:  "An attempt did not succeed, and the next one is not due yet.",
+	v1.ExecutionState_EXECUTION_STATE_DEAD:      "It failed, and will not be tried again unless it is requeued.",
+	v1.ExecutionState_EXECUTION_STATE_CANCELLED: "It was cancelled by a user, by the overlap policy, or because the job was deleted.",
+	v1.ExecutionState_EXECUTION_STATE_EXPIRED:   "No worker started it before the job's start deadline.",
+	v1.ExecutionState_EXECUTION_STATE_SKIPPED:   "It was skipped by the catch-up policy, or after a restore from a backup.",
+}
+
+// skipReasons explain the values of Occurrence.why. They fit one occurrence as well as a range.
+var skipReasons = map[string]string{
+	"missed":    "The scheduled time was missed, for example in an outage or a pause, and the catch-up policy skips missed runs.",
+	"coalesced": "The scheduled time was missed, for example in an outage or a pause, and the catch-up policy runs only the latest missed run.",
+	"window":    "The scheduled time was missed by more than the job's catch-up window.",
+	"paused":    "The job was paused at the time, by itself or through its queue, its tenant or a pause rule.",
+	"overlap":   "An earlier run had not ended, and the overlap policy does not let this one start or wait.",
+	"excluded":  "The schedule excludes this date or time.",
+	"gap":       "The scheduled local time does not exist on this day, because the clocks go forward for daylight saving time.",
+	"deleted":   "The job was deleted while this run was queued behind an earlier one.",
+	"replaced":  "The schedule was changed while this run was delayed by jitter.",
+	"restored":  "The cluster was restored from a backup, and this may already have run before the restore.",
+}
+
+func skipReason(why string) string {
+	return cmp.Or(skipReasons[why], "The server's reason is "+why+".")
+}
+
+func stateOutcome(state v1.ExecutionState) outcome {
+	name := executionStates[state]
+	return outcome{name.Label, name.Tone, executionStateReasons[state]}
+}
+
+// occurrenceOutcome explains an entry of a job's timeline.
+func occurrenceOutcome(o *v1.Occurrence, now time.Time) outcome {
+	isFuture := o.Time.AsTime().After(now)
+	switch {
+	case o.Verdict == v1.Verdict_VERDICT_SKIPPED && isFuture:
+		return outcome{"Will be skipped", "neutral", skipReason(o.Why)}
+	case o.Verdict == v1.Verdict_VERDICT_SKIPPED:
+		return outcome{"Skipped", "neutral", skipReason(o.Why)}
+	case o.Verdict == v1.Verdict_VERDICT_COALESCED:
+		return outcome{"Skipped", "neutral", skipReason("coalesced")}
+	case o.Verdict == v1.Verdict_VERDICT_QUEUED:
+		return outcome{"Queued", "accent", "An earlier run has not ended, and the overlap policy makes this one wait for it."}
+	case o.Why == "paused":
+		return outcome{"Paused", "warn", "The job is paused. Whether this runs is decided when the pause ends."}
+	case o.Verdict == v1.Verdict_VERDICT_WAITING && isFuture:
+		return stateOutcome(v1.ExecutionState_EXECUTION_STATE_WAITING)
+	case o.Verdict == v1.Verdict_VERDICT_WAITING:
+		return outcome{"Due", "neutral", "It has not started yet. Jitter, catching up or an overloaded cluster can delay it."}
+	}
+	out := stateOutcome(o.State)
+	switch lateness := o.Lateness.AsDuration(); {
+	case o.Why == "restored":
+		out.Reason = skipReason(o.Why)
+	case o.Verdict == v1.Verdict_VERDICT_LATE:
+		out.Reason = "The scheduled time was missed, and the catch-up policy made up for it. " + out.Reason
+	case lateness >= notableLateness && o.Kind != v1.ExecutionKind_EXECUTION_KIND_BACKFILL:
+		out.Reason = fmt.Sprintf("It started %s late. %s", formatRoughDuration(lateness), out.Reason)
+	}
+	return out
+}
+
+// executionOutcome explains the state of an execution.
+func executionOutcome(e *v1.Execution) outcome {
+	out := stateOutcome(e.State)
+	switch {
+	case e.State == v1.ExecutionState_EXECUTION_STATE_LEASED && e.CancelRequested:
+		return outcome{"Stopping", "warn", "It was cancelled. Its worker learns that with its next heartbeat, and there will be no further attempt."}
+	case e.DeadReason == v1.DeadReason_DEAD_REASON_POISONED:
+		out.Reason = "Several workers in a row stopped responding while they ran it, so it may be crashing them. It runs again only if it is requeued."
+	case e.DeadReason == v1.DeadReason_DEAD_REASON_RESTORED:
+		out.Reason = skipReason("restored") + " It runs again only if it is requeued."
+	}
+	return out
+}
+
+var attemptOutcomes = map[v1.Outcome]outcome{
+	v1.Outcome_OUTCOME_UNSPECIFIED:  {"Running", "violet", ""},
+	v1.Outcome_OUTCOME_SUCCEEDED:    {"Succeeded", "good", ""},
+	v1.Outcome_OUTCOME_FAILED:       {"Failed", "bad", ""},
+	v1.Outcome_OUTCOME_FAILED_FINAL: {"Failed", "bad", "The worker reported that a retry would not help."},
+	v1.Outcome_OUTCOME_SNOOZED:      {"Snoozed", "neutral", "The worker postponed it."},
+	v1.Outcome_OUTCOME_RELEASED:     {"Released", "neutral", "The worker gave it back, which does not count as an attempt."},
+	v1.Outcome_OUTCOME_LOST:         {"Lost", "bad", "The lease expired without a heartbeat or a result. The worker may have crashed."},
+	v1.Outcome_OUTCOME_CANCELLED:    {"Cancelled", "neutral", ""},
+	v1.Outcome_OUTCOME_LATE:         {"Too late", "warn", "The worker reported after its lease had ended, so the report had no effect."},
+	v1.Outcome_OUTCOME_TIMED_OUT:    {"Timed out", "bad", "It was still running at the end of the attempt timeout."},
+}
+
+// originOf names what created an execution, and is empty for the schedule.
+func originOf(kind v1.ExecutionKind) string {
+	switch kind {
+	case v1.ExecutionKind_EXECUTION_KIND_TRIGGER:
+		return "Manual run"
+	case v1.ExecutionKind_EXECUTION_KIND_BACKFILL:
+		return "Backfill"
+	}
+	return ""
+}

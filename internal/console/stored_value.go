@@ -1,0 +1,138 @@
+package console
+
+import (
+	"bytes"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"mime"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"connectrpc.com/connect"
+
+	"github.com/carillon-scheduler/carillon/internal/access"
+	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+const (
+	// maxShownText and maxShownBinary limit the bytes of a value that a page shows. The rest can be downloaded.
+	maxShownText   = 16 << 10
+	maxShownBinary = 512
+	// maxIndentedDepth limits the nesting of JSON that is indented, because the indentation grows with its square.
+	maxIndentedDepth = 32
+)
+
+// storedValue is a payload, progress or result as the part "storedValue" shows it.
+type storedValue struct {
+	Name string
+	// Format is "JSON", "Text" or "Binary", or empty if there is no value.
+	Format string
+	Size   int
+	Text   string
+	// Shown is the number of bytes that Text stands for.
+	Shown    int
+	Download string
+}
+
+func newStoredValue(name string, data []byte, download string) storedValue {
+	v := storedValue{Name: name, Size: len(data), Shown: len(data), Download: download}
+	switch {
+	case len(data) == 0:
+	case !isPlainText(data):
+		v.Format, v.Shown = "Binary", min(len(data), maxShownBinary)
+		v.Text = hex.Dump(data[:v.Shown])
+	default:
+		v.Format = "Text"
+		if json.Valid(data) {
+			v.Format = "JSON"
+		}
+		v.Text = strings.ToValidUTF8(string(data[:min(len(data), maxShownText)]), "") // the cut may split a character
+		v.Shown = len(v.Text)
+		var indented bytes.Buffer
+		if v.Shown == v.Size && isShallowJSON(data) && json.Indent(&indented, data, "", "  ") == nil {
+			v.Text = indented.String()
+		}
+	}
+	return v
+}
+
+// isPlainText reports whether data is UTF-8 without control characters, other than white space and a terminal's escapes.
+func isPlainText(data []byte) bool {
+	return utf8.Valid(data) && !bytes.ContainsFunc(data, func(r rune) bool { return unicode.IsControl(r) && !unicode.IsSpace(r) && r != '\x1b' })
+}
+
+func isShallowJSON(data []byte) bool {
+	decoder := json.NewDecoder(bytes.NewReader(data))
+	decoder.UseNumber()
+	for depth := 0; depth <= maxIndentedDepth; {
+		switch token, err := decoder.Token(); {
+		case err != nil:
+			return true
+		case token == json.Delim('['), token == json.Delim('{'):
+			depth++
+		case token == json.Delim(']'), token == json.Delim('}'):
+			depth--
+		}
+	}
+	return false
+}
+
+// downloadValue sends a job's payload, or an execution's payload, progress or result, as a file.
+func downloadValue(r *request) error {
+	field := r.value("field")
+	var values map[string][]byte
+	var isRedacted bool
+	if id := r.value("execution"); id != "" {
+		res, err := call(r, r.api.Executions.GetExecution, &v1.GetExecutionRequest{Id: id, WithPayload: field == "payload"})
+		if err != nil {
+			return err
+		}
+		e := res.Execution
+		values, isRedacted = map[string][]byte{"payload": e.Payload, "progress": e.Progress, "result": e.Result}, e.Redacted
+	} else {
+		res, err := call(r, r.api.Jobs.GetJob, &v1.GetJobRequest{Tenant: r.tenant, Id: r.value("job")})
+		if err != nil {
+			return err
+		}
+		values, isRedacted = map[string][]byte{"payload": res.Job.Payload}, res.Job.Redacted
+	}
+	data, exists := values[field]
+	switch {
+	case !exists:
+		return badInput("there is no value %.100q to download", field)
+	case isRedacted:
+		return connect.NewError(connect.CodePermissionDenied, errors.New("a download needs permission to read payloads"))
+	}
+	r.w.Header().Set("Content-Type", "application/octet-stream")
+	r.w.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": field}))
+	_, _ = r.w.Write(data) // an error means that the visitor has gone
+	return nil
+}
+
+// protection says why payloads, results and error text are missing from a response. Its zero value means that they are not.
+type protection struct {
+	// IsHidden is set if the visitor may not read them.
+	IsHidden bool
+	// IsWithheld is set if a live refresh left them out; see request.withholdAuditedData.
+	IsWithheld bool
+}
+
+func (r *request) protectionOf(isRedacted bool, tenant, queue string) protection {
+	isWithheld := isRedacted && r.caller.withholdsAudited && r.can(access.ReadPayloads, tenant, queue)
+	return protection{IsHidden: isRedacted && !isWithheld, IsWithheld: isWithheld}
+}
+
+// withholdAuditedData keeps a page that is left open from filling the audit log. In a live refresh, it makes the API redact what it
+// could return only with a payload-read record. The page must mark such places with data-withheld.
+func (r *request) withholdAuditedData() {
+	r.caller.withholdsAudited = r.in.Header.Get(refreshHeader) != ""
+}
+
+// errorText is an error message as the part "errorText" shows it.
+type errorText struct {
+	// ID is the id of the element. It must change when the message may have changed.
+	ID, Text string
+	protection
+}

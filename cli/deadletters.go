@@ -37,6 +37,13 @@ func (p *program) deadLettersCommand() *cli.Command {
 			p.clientCommand(cli.Command{
 				Name: "list", Usage: "List dead letters", Flags: append(deadFilterFlags(), limitFlag()),
 			}, p.listDeadLetters),
+			p.clientCommand(cli.Command{
+				Name: "groups", Usage: "Count dead letters by error",
+				Description: "Errors that differ only in numbers, IDs and email addresses are one group. Pass a group's ID to the other\n" +
+					"dead-letters commands with --group.",
+				Flags: append(deadFilterFlags(),
+					&cli.BoolFlag{Name: "count-all", Usage: "Examine all dead letters instead of at most 20,000"}, limitFlag()),
+			}, p.groupDeadLetters),
 			export,
 			p.clientCommand(cli.Command{
 				Name: "requeue", Usage: "Retry dead letters with a fresh set of attempts", ArgsUsage: "[ID...]",
@@ -64,6 +71,7 @@ func deadFilterFlags() []cli.Flag {
 		&cli.StringFlag{Name: "before", Usage: "Select executions that became dead letters before this `TIME` (RFC 3339, or an offset such as -7d)"},
 		&cli.StringFlag{Name: "error-contains", Usage: "Select dead letters whose error contains `TEXT` (case-sensitive)"},
 		&cli.StringFlag{Name: "reason", Usage: "Select by `REASON`: failed, poisoned (too many consecutive lost leases), or restored (from a backup)"},
+		&cli.StringFlag{Name: "group", Usage: "Select the group with this `ID`, as shown by 'carillon dead-letters groups'"},
 	}
 }
 
@@ -82,11 +90,11 @@ func readDeadFilter(c *call) (*carillonv1.DeadLetterFilter, error) {
 	}, nil
 }
 
-// deadListing returns a request that lists the dead letters matching f.
-func deadListing(f *carillonv1.DeadLetterFilter) *carillonv1.ListExecutionsRequest {
+// deadListing returns a request that lists the dead letters matching f, in one group unless that is empty.
+func deadListing(f *carillonv1.DeadLetterFilter, group string) *carillonv1.ListExecutionsRequest {
 	return &carillonv1.ListExecutionsRequest{
 		State: carillonv1.ExecutionState_EXECUTION_STATE_DEAD, Tenant: f.GetTenant(), Queue: f.GetQueue(), JobId: f.GetJobId(),
-		DeadBefore: f.GetDeadBefore(), ErrorContains: f.GetErrorContains(), DeadReason: f.GetReason(),
+		DeadBefore: f.GetDeadBefore(), ErrorContains: f.GetErrorContains(), DeadReason: f.GetReason(), DeadGroup: group,
 	}
 }
 
@@ -95,7 +103,7 @@ func (p *program) listDeadLetters(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	return p.printExecutions(ctx, c, "deadLetters", deadListing(filter))
+	return p.printExecutions(ctx, c, "deadLetters", deadListing(filter, c.String("group")))
 }
 
 // exportDeadLetters writes every matching dead letter, without a limit, so that it can serve as a backup before a purge. The
@@ -105,7 +113,7 @@ func (p *program) exportDeadLetters(_ context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	req := deadListing(filter)
+	req := deadListing(filter, c.String("group"))
 	req.Payloads = true
 	out := bufio.NewWriter(p.stdout)
 	for e, err := range c.client.ListExecutions(c.Context.Context, req) {
@@ -136,8 +144,9 @@ func (p *program) requeueDeadLetters(ctx context.Context, c *call) error {
 		return err
 	}
 	req := &carillonv1.RequeueDeadLettersRequest{
-		ExecutionIds: ids, Filter: filter, RequestId: c.String("request-id"), RequestedBy: byFlag(c.Context), ToQueue: c.String("to-queue"),
+		ExecutionIds: ids, RequestId: c.String("request-id"), RequestedBy: byFlag(c.Context), ToQueue: c.String("to-queue"),
 	}
+	req.Filter, req.Group = filterOrGroup(c, filter)
 	if c.IsSet("payload") || c.IsSet("payload-file") {
 		if req.Payload, err = p.payload(c.Context); err != nil {
 			return err
@@ -167,8 +176,9 @@ func (p *program) purgeDeadLetters(ctx context.Context, c *call) error {
 		return err
 	}
 	req := &carillonv1.PurgeDeadLettersRequest{
-		ExecutionIds: ids, Filter: filter, RequestId: c.String("request-id"), RequestedBy: byFlag(c.Context),
+		ExecutionIds: ids, RequestId: c.String("request-id"), RequestedBy: byFlag(c.Context),
 	}
+	req.Filter, req.Group = filterOrGroup(c, filter)
 	task, err := c.client.PurgeDeadLetters(ctx, req)
 	return p.showDeadLetterTask(c, "purged", req.RequestId, task, err)
 }
@@ -176,7 +186,7 @@ func (p *program) purgeDeadLetters(ctx context.Context, c *call) error {
 // deadLetters returns either the IDs given as arguments or the filter built from the flags. Exactly one of them is required, so
 // that selecting everything takes an explicit --all.
 func deadLetters(c *call) ([]string, *carillonv1.DeadLetterFilter, error) {
-	filters := []string{"queue", "job", "before", "error-contains", "reason"}
+	filters := []string{"queue", "job", "before", "error-contains", "reason", "group"}
 	filtered := c.Bool("all") || slices.ContainsFunc(filters, c.IsSet)
 	switch ids := c.Args().Slice(); {
 	case len(ids) > 0 && filtered:

@@ -54,6 +54,24 @@ func (c *Client) DeleteJobs(
 	}))
 }
 
+// GroupDeadLetters counts a tenant's dead letters by cause. To requeue or purge exactly
+// those of one group, pass its id and the response's DeadBefore:
+//
+//	task, err := c.RequeueDeadLetters(ctx, &carillonv1.RequeueDeadLettersRequest{
+//		Group: &carillonv1.DeadLetterGroupFilter{
+//			Id: res.Groups[0].Id, Filter: &carillonv1.DeadLetterFilter{DeadBefore: res.DeadBefore},
+//		},
+//	})
+func (c *Client) GroupDeadLetters(
+	ctx context.Context, req *carillonv1.GroupDeadLettersRequest,
+) (*carillonv1.GroupDeadLettersResponse, error) {
+	kind := idempotent
+	if req.GetCountAll() {
+		kind = task
+	}
+	return unary(ctx, c, kind, c.backlog.GroupDeadLetters, req)
+}
+
 // TaskOption configures a call that waits for a task, such as [Client.DeleteJobs].
 type TaskOption func(*taskOptions)
 

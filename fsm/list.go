@@ -86,10 +86,11 @@ type ExecutionFilter struct {
 	Reason        storagev1.DeadReason
 	DeadBeforeMS  int64
 	ErrorContains string
+	DeadGroup     string
 }
 
 func (f *ExecutionFilter) onlyDead() bool {
-	return f.Reason != storagev1.DeadReason_DEAD_REASON_UNSPECIFIED || f.DeadBeforeMS != 0 || f.ErrorContains != ""
+	return f.Reason != storagev1.DeadReason_DEAD_REASON_UNSPECIFIED || f.DeadBeforeMS != 0 || f.ErrorContains != "" || f.DeadGroup != ""
 }
 
 // matches uses the same test as requeue and purge, so that a list shows what they
@@ -100,7 +101,7 @@ func (f *ExecutionFilter) matches(e *storagev1.Execution) bool {
 		(!f.onlyDead() || e.State == storagev1.ExecutionState_EXECUTION_STATE_DEAD) &&
 		matchesDead(&storagev1.Filter{
 			Tenant: f.Tenant, JobId: f.JobID, Queue: f.Queue, Reason: f.Reason, BeforeMs: f.DeadBeforeMS, ErrorContains: f.ErrorContains,
-		}, e)
+		}, e) && inDeadGroup(e, f.DeadGroup)
 }
 
 // ListExecutions returns up to limit executions from cursor on, in an arbitrary but

@@ -51,7 +51,7 @@ func (a *apply) startTask(c *storagev1.StartTask) Result {
 		filter = &storagev1.Filter{}
 	}
 	if old := a.task(c.Id); old != nil {
-		if old.Kind != c.Kind || !sameFilter(old.Filter, filter) {
+		if old.Kind != c.Kind || !sameFilter(old.Filter, filter) || a.deadGroupOf(old.Filter) != a.deadGroupOf(filter) {
 			return Result{Refusal: refuse(AlreadyExists, "task %q already exists with different parameters", c.Id)}
 		}
 		if fields := changeDifference(changeOf(c.Order), changeOf(old.Order)); len(fields) > 0 {
@@ -167,7 +167,7 @@ func (a *apply) stepDead(t *storagev1.Task, limit int, do func([]byte, *storagev
 		}
 		t.SeenCount++
 		e := decodeNamed(row.key, row.value, &id)
-		if e.FinishedMs > t.CreatedMs || !matchesDead(f, e) {
+		if e.FinishedMs > t.CreatedMs || !matchesDead(f, e) || !inDeadGroup(e, a.deadGroupOf(f)) {
 			continue
 		}
 		item, more := do(row.key, e)

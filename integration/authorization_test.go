@@ -84,6 +84,7 @@ var allowedCallers = map[protoreflect.Name][2]string{
 	"RetryExecution":   {`{"id":"DEAD"}`, asProducer},
 	"CancelExecutions": {`{"filter":{"tenant":"acme","idPrefix":"none"}}`, asOperator},
 	"DeleteJobs":       {`{"filter":{"tenant":"acme","idPrefix":"none"}}`, asOperator},
+	"GroupDeadLetters": {`{"tenant":"acme"}`, asViewer},
 
 	"WaitJob":          {`{"tenant":"acme","id":"failed"}`, asViewer},
 	"ListWorkers":      {`{}`, asViewer + andStranger},

@@ -22,7 +22,8 @@ const (
 	maxBacklogRequestBytes = 1 << 20
 )
 
-// backlogService implements BacklogService: it retries an execution early, and cancels executions or deletes jobs by filter.
+// backlogService implements BacklogService: it retries an execution early, cancels executions or deletes jobs by filter, and
+// groups dead letters.
 type backlogService struct {
 	shards shardClient
 	tasks  TaskRunner
@@ -37,6 +38,7 @@ func (s *server) backlogMethods() []*method {
 		unary(s, carillonv1connect.BacklogServiceRetryExecutionProcedure, maxBacklogRequestBytes, api.retryExecution),
 		unary(s, carillonv1connect.BacklogServiceCancelExecutionsProcedure, maxBacklogRequestBytes, api.cancelExecutions),
 		unary(s, carillonv1connect.BacklogServiceDeleteJobsProcedure, maxBacklogRequestBytes, api.deleteJobs),
+		unary(s, carillonv1connect.BacklogServiceGroupDeadLettersProcedure, maxBacklogRequestBytes, api.groupDeadLetters),
 	}
 }
 

@@ -116,6 +116,7 @@ func (s *executionService) listExecutions(
 	}
 	v.deadReason("dead_reason", req.DeadReason)
 	v.text("error_contains", req.ErrorContains, maxReasonBytes)
+	v.deadGroup("dead_group", req.DeadGroup)
 	before := v.instant("dead_before", req.DeadBefore, s.clock.NowMS())
 	if err := v.err(); err != nil {
 		return nil, err
@@ -123,7 +124,7 @@ func (s *executionService) listExecutions(
 	filter := fsm.ExecutionFilter{
 		Tenant: req.Tenant, JobID: req.JobId, Queue: req.Queue, State: storagev1.ExecutionState(req.State),
 		Kind: storagev1.ExecutionKind(req.Kind), Reason: storagev1.DeadReason(req.DeadReason),
-		DeadBeforeMS: before, ErrorContains: req.ErrorContains,
+		DeadBeforeMS: before, ErrorContains: req.ErrorContains, DeadGroup: req.DeadGroup,
 	}
 	if filter.Tenant == "" {
 		filter.Tenant = defaultName
@@ -132,8 +133,9 @@ func (s *executionService) listExecutions(
 	if filter.JobID != "" {
 		shards = []uint32{s.shards.ShardOf(filter.Tenant, filter.JobID)}
 	}
+	// The group extends the list's name, so that page tokens of lists without one stay valid across releases.
 	list := listing[*carillonv1.Execution]{
-		id: listID("executions", filter.Tenant, filter.JobID, filter.Queue, strconv.Itoa(int(filter.State)),
+		id: listID("executions"+filter.DeadGroup, filter.Tenant, filter.JobID, filter.Queue, strconv.Itoa(int(filter.State)),
 			strconv.Itoa(int(filter.Kind)), strconv.Itoa(int(filter.Reason)), strconv.FormatInt(before, 10), filter.ErrorContains),
 		shards: slices.Clone(shards), stale: req.Stale, limit: limit,
 		read: func(r fsm.Reader, cursor []byte, limit int) shardPage[*carillonv1.Execution] {

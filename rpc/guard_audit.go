@@ -100,11 +100,11 @@ func describeGrants(grants []*carillonv1.Grant) string {
 
 // describeSelection says which dead letters a request selects. It leaves out the error text of a filter.
 func describeSelection(req selection) string {
-	f := req.GetFilter()
+	f := filterOf(req)
 	if f == nil {
 		return fmt.Sprintf("count=%d ids=%s", len(req.GetExecutionIds()), strings.Join(req.GetExecutionIds(), ","))
 	}
-	text := fmt.Sprintf("queue=%s job=%s by_error_text=%t", f.Queue, f.JobId, f.ErrorContains != "")
+	text := fmt.Sprintf("queue=%s job=%s by_error_text=%t", f.Queue, f.JobId, f.ErrorContains != "" || req.GetGroup() != nil)
 	if f.Reason != 0 {
 		text += " reason=" + f.Reason.String()
 	}

@@ -41,6 +41,10 @@ func (f *filter) response(res proto.Message) error {
 		res.Runs = keep(res.Runs, func(r *carillonv1.UpcomingRun) bool { return c.mayRead(r.Tenant, cmp.Or(r.Queue, access.All)) })
 	case *carillonv1.ListFailuresResponse:
 		res.Failures = keep(res.Failures, f.failure)
+	case *carillonv1.GroupDeadLettersResponse: // the handler has left out what is hidden, but reading errors is also audited
+		for _, g := range res.Groups {
+			f.run(g.LastExecutionId, &g.LastError)
+		}
 	case *carillonv1.ListWorkersResponse:
 		f.workers(res)
 	case *carillonv1.GetPauseRuleResponse:

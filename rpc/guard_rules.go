@@ -152,6 +152,7 @@ var generalRules = map[protoreflect.Name]rule{
 	}),
 	"CancelExecutions": ruleFor(access.Operate, access.CategoryChange, byFilter("executions")),
 	"DeleteJobs":       ruleFor(access.Operate, access.CategoryPurge, byFilter("jobs")),
+	"GroupDeadLetters": ruleFor(access.Read, notAudited, inspectGroupDeadLetters),
 
 	"WaitJob": readJob,
 	"ListWorkers": ruleFor(access.Read, notAudited, func(s *scope, r *v1.ListWorkersRequest) error {
@@ -240,7 +241,16 @@ func inspectListExecutions(s *scope, r *v1.ListExecutionsRequest) error {
 		s.detail = fmt.Sprintf("queue=%s job=%s state=%s", r.Queue, r.JobId, r.State)
 		err = s.need(access.ReadPayloads, namedOrDefault(r.Tenant), named(r.Queue, anyName))
 	}
-	if r.ErrorContains != "" && err == nil { // a match would reveal the text
+	if (r.ErrorContains != "" || r.DeadGroup != "") && err == nil { // a match would reveal the text
+		err = s.need(access.ReadPayloads, namedOrDefault(r.Tenant), named(r.Queue, allNames))
+	}
+	return err
+}
+
+// inspectGroupDeadLetters checks the request. The handler checks the queue of each dead letter.
+func inspectGroupDeadLetters(s *scope, r *v1.GroupDeadLettersRequest) error {
+	err := s.inTenant(access.Read, "dead-letters", r.Tenant, r.Queue)
+	if (r.ErrorContains != "" || r.Group != "") && err == nil { // a match would reveal the text
 		err = s.need(access.ReadPayloads, namedOrDefault(r.Tenant), named(r.Queue, allNames))
 	}
 	return err

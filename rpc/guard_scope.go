@@ -231,10 +231,10 @@ func (s *scope) deadLetters(req selection, toQueue string) error {
 		s.detail = "to_queue=" + toQueue + " " + s.detail
 	}
 	tenants, err := s.executions(access.Operate, "execution_ids", req.GetExecutionIds())
-	if f := req.GetFilter(); f != nil && err == nil {
+	if f := filterOf(req); f != nil && err == nil {
 		tenant, queue := namedOrDefault(f.Tenant), named(f.Queue, allNames)
 		tenants, err = append(tenants, tenant.name), s.need(access.Operate, tenant, queue)
-		if f.ErrorContains != "" && err == nil { // the count would reveal the text
+		if (f.ErrorContains != "" || req.GetGroup() != nil) && err == nil { // the count would reveal the text
 			err = s.need(access.ReadPayloads, tenant, queue)
 		}
 	}

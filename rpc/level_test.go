@@ -54,6 +54,7 @@ func TestNewFeaturesAreRefusedUntilTheLevelIsRaised(t *testing.T) {
 		{"POST /v1/queues", `{"name":"q","attemptTimeout":"1m"}`},
 		{"POST /v1/jobs:delete", `{"filter":{"queue":"none"}}`},
 		{"POST /v1/executions:cancel", `{"filter":{"queue":"none"}}`},
+		{"POST /v1/dead-letters/purge", `{"group":{"id":"0123456789abcdef"}}`},
 	}
 	before := sh.index
 	for _, c := range calls {

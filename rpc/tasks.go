@@ -49,8 +49,17 @@ func (s *executionService) purgeDeadLetters(
 type selection interface {
 	GetExecutionIds() []string
 	GetFilter() *carillonv1.DeadLetterFilter
+	GetGroup() *carillonv1.DeadLetterGroupFilter
 	GetRequestId() string
 	GetRequestedBy() string
+}
+
+// filterOf returns the filter of a selection by filter or by group, and nil for a selection by ids.
+func filterOf(req selection) *carillonv1.DeadLetterFilter {
+	if group := req.GetGroup(); group != nil {
+		return cmp.Or(group.Filter, &carillonv1.DeadLetterFilter{})
+	}
+	return req.GetFilter()
 }
 
 // deadLetters requeues or purges dead letters, immediately if they are given by id and as a durable task if by filter. order
@@ -61,8 +70,13 @@ func (s *executionService) deadLetters(
 ) (*carillonv1.Task, error) {
 	v.key("request_id", req.GetRequestId())
 	v.text("requested_by", req.GetRequestedBy(), maxByBytes)
-	ids, filter := req.GetExecutionIds(), req.GetFilter()
+	ids, filter, group := req.GetExecutionIds(), filterOf(req), req.GetGroup()
+	v.deadGroup("group.id", group.GetId())
 	switch {
+	case group != nil && (len(ids) > 0 || req.GetFilter() != nil):
+		v.add("group", "cannot be combined with execution_ids or filter; use group.filter to narrow it")
+	case group != nil && group.Id == "":
+		v.add("group.id", "is required")
 	case len(ids) > 0 && filter != nil:
 		v.add("filter", "cannot be combined with execution_ids; set only one of them")
 	case len(ids) == 0 && filter == nil:
@@ -73,6 +87,12 @@ func (s *executionService) deadLetters(
 	selected := v.filter(filter, s.clock.NowMS())
 	if err := v.err(); err != nil {
 		return nil, err
+	}
+	if group != nil {
+		if err := s.shards.level.require(ctx, "selecting dead letters by group"); err != nil {
+			return nil, err
+		}
+		selected.DeadGroup = group.Id
 	}
 	id := req.GetRequestId()
 	if id == "" {
@@ -98,7 +118,7 @@ func (s *executionService) deadLetters(
 	task.Id = id
 	if !nothingDone(err) {
 		s.logDeadLetterRequest(kind, order, task, slog.Group("filter", "tenant", selected.Tenant, "queue", selected.Queue, "job", selected.JobId,
-			"before_ms", selected.BeforeMs, "by_error_text", selected.ErrorContains != "", "reason", selected.Reason.String()))
+			"before_ms", selected.BeforeMs, "by_error_text", selected.ErrorContains != "" || group != nil, "reason", selected.Reason.String()))
 	}
 	if err != nil {
 		return nil, err

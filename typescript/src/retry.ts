@@ -36,6 +36,7 @@ const longTriesMs: Record<string, number> = {
   CancelExecutions: 120_000,
   DeleteJobs: 120_000,
   DeleteTenant: 120_000,
+  GroupDeadLetters: 120_000,
   PlanRepair: 900_000,
   PurgeDeadLetters: 120_000,
   Reconcile: 120_000,

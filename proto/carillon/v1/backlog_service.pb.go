@@ -10,6 +10,7 @@ import (
 	_ "google.golang.org/genproto/googleapis/api/annotations"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
@@ -436,11 +437,321 @@ func (x *DeleteJobsResponse) GetTask() *Task {
 	return nil
 }
 
+// GroupDeadLettersRequest selects dead letters of one tenant; other empty fields match all.
+type GroupDeadLettersRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The tenant. Default: "default".
+	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// Only dead letters in this queue.
+	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
+	// Only dead letters of this job.
+	JobId string `protobuf:"bytes,3,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
+	// Only dead letters that died before this time.
+	DeadBefore *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=dead_before,json=deadBefore,proto3" json:"dead_before,omitempty"`
+	// Only dead letters whose error contains this text. At most 1,024 bytes.
+	ErrorContains string `protobuf:"bytes,5,opt,name=error_contains,json=errorContains,proto3" json:"error_contains,omitempty"`
+	// Only dead letters with this reason.
+	Reason DeadReason `protobuf:"varint,6,opt,name=reason,proto3,enum=carillon.v1.DeadReason" json:"reason,omitempty"`
+	// Only the group with this id.
+	Group string `protobuf:"bytes,7,opt,name=group,proto3" json:"group,omitempty"`
+	// Examine all of the tenant's dead letters instead of at most 20,000, or 32 MiB. This takes seconds for millions.
+	CountAll      bool `protobuf:"varint,8,opt,name=count_all,json=countAll,proto3" json:"count_all,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupDeadLettersRequest) Reset() {
+	*x = GroupDeadLettersRequest{}
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupDeadLettersRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupDeadLettersRequest) ProtoMessage() {}
+
+func (x *GroupDeadLettersRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupDeadLettersRequest.ProtoReflect.Descriptor instead.
+func (*GroupDeadLettersRequest) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_backlog_service_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *GroupDeadLettersRequest) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *GroupDeadLettersRequest) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *GroupDeadLettersRequest) GetJobId() string {
+	if x != nil {
+		return x.JobId
+	}
+	return ""
+}
+
+func (x *GroupDeadLettersRequest) GetDeadBefore() *timestamppb.Timestamp {
+	if x != nil {
+		return x.DeadBefore
+	}
+	return nil
+}
+
+func (x *GroupDeadLettersRequest) GetErrorContains() string {
+	if x != nil {
+		return x.ErrorContains
+	}
+	return ""
+}
+
+func (x *GroupDeadLettersRequest) GetReason() DeadReason {
+	if x != nil {
+		return x.Reason
+	}
+	return DeadReason_DEAD_REASON_UNSPECIFIED
+}
+
+func (x *GroupDeadLettersRequest) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *GroupDeadLettersRequest) GetCountAll() bool {
+	if x != nil {
+		return x.CountAll
+	}
+	return false
+}
+
+// GroupDeadLettersResponse lists the groups.
+type GroupDeadLettersResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The 100 largest of the first 1,000 groups that were found, largest first.
+	Groups []*DeadLetterGroup `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
+	// The number of matching dead letters, including those in groups that are not listed.
+	Count uint64 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	// Whether counting stopped early. Every count is then a lower bound, and groups may be missing.
+	Incomplete bool `protobuf:"varint,3,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	// A time after the death of every dead letter that was counted. Pass it as dead_before to a requeue or purge, so that
+	// executions that die later are left alone.
+	DeadBefore    *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=dead_before,json=deadBefore,proto3" json:"dead_before,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupDeadLettersResponse) Reset() {
+	*x = GroupDeadLettersResponse{}
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupDeadLettersResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupDeadLettersResponse) ProtoMessage() {}
+
+func (x *GroupDeadLettersResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupDeadLettersResponse.ProtoReflect.Descriptor instead.
+func (*GroupDeadLettersResponse) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_backlog_service_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *GroupDeadLettersResponse) GetGroups() []*DeadLetterGroup {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *GroupDeadLettersResponse) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *GroupDeadLettersResponse) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
+}
+
+func (x *GroupDeadLettersResponse) GetDeadBefore() *timestamppb.Timestamp {
+	if x != nil {
+		return x.DeadBefore
+	}
+	return nil
+}
+
+// DeadLetterGroup is the dead letters that have the same reason and error pattern.
+type DeadLetterGroup struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The group's id: 16 hexadecimal digits that depend only on the reason and the pattern. Empty if redacted is set.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Why they are dead letters.
+	Reason DeadReason `protobuf:"varint,2,opt,name=reason,proto3,enum=carillon.v1.DeadReason" json:"reason,omitempty"`
+	// The error, with "*" in place of each number, id and email address. Status codes, as in "HTTP 503", are kept.
+	Pattern string `protobuf:"bytes,3,opt,name=pattern,proto3" json:"pattern,omitempty"`
+	// The number of dead letters.
+	Count uint64 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
+	// When the first one died.
+	FirstTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=first_time,json=firstTime,proto3" json:"first_time,omitempty"`
+	// When the last one died.
+	LastTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=last_time,json=lastTime,proto3" json:"last_time,omitempty"`
+	// The id of the last one.
+	LastExecutionId string `protobuf:"bytes,7,opt,name=last_execution_id,json=lastExecutionId,proto3" json:"last_execution_id,omitempty"`
+	// The error of the last one.
+	LastError string `protobuf:"bytes,8,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
+	// Up to 10 of their queues, ordered by name.
+	Queues []string `protobuf:"bytes,9,rep,name=queues,proto3" json:"queues,omitempty"`
+	// Whether the caller may not read their errors, so that they are grouped by reason only.
+	Redacted      bool `protobuf:"varint,10,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeadLetterGroup) Reset() {
+	*x = DeadLetterGroup{}
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeadLetterGroup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeadLetterGroup) ProtoMessage() {}
+
+func (x *DeadLetterGroup) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeadLetterGroup.ProtoReflect.Descriptor instead.
+func (*DeadLetterGroup) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_backlog_service_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *DeadLetterGroup) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *DeadLetterGroup) GetReason() DeadReason {
+	if x != nil {
+		return x.Reason
+	}
+	return DeadReason_DEAD_REASON_UNSPECIFIED
+}
+
+func (x *DeadLetterGroup) GetPattern() string {
+	if x != nil {
+		return x.Pattern
+	}
+	return ""
+}
+
+func (x *DeadLetterGroup) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *DeadLetterGroup) GetFirstTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.FirstTime
+	}
+	return nil
+}
+
+func (x *DeadLetterGroup) GetLastTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LastTime
+	}
+	return nil
+}
+
+func (x *DeadLetterGroup) GetLastExecutionId() string {
+	if x != nil {
+		return x.LastExecutionId
+	}
+	return ""
+}
+
+func (x *DeadLetterGroup) GetLastError() string {
+	if x != nil {
+		return x.LastError
+	}
+	return ""
+}
+
+func (x *DeadLetterGroup) GetQueues() []string {
+	if x != nil {
+		return x.Queues
+	}
+	return nil
+}
+
+func (x *DeadLetterGroup) GetRedacted() bool {
+	if x != nil {
+		return x.Redacted
+	}
+	return false
+}
+
 var File_carillon_v1_backlog_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_backlog_service_proto_rawDesc = "" +
 	"\n" +
-	"!carillon/v1/backlog_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x1cgoogle/api/annotations.proto\"P\n" +
+	"!carillon/v1/backlog_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a#carillon/v1/execution_service.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"P\n" +
 	"\x15RetryExecutionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12'\n" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\"N\n" +
@@ -466,12 +777,45 @@ const file_carillon_v1_backlog_service_proto_rawDesc = "" +
 	"request_id\x18\x02 \x01(\tR\trequestId\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\";\n" +
 	"\x12DeleteJobsResponse\x12%\n" +
-	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task2\x8c\x03\n" +
+	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task\"\xa6\x02\n" +
+	"\x17GroupDeadLettersRequest\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
+	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x15\n" +
+	"\x06job_id\x18\x03 \x01(\tR\x05jobId\x12;\n" +
+	"\vdead_before\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"deadBefore\x12%\n" +
+	"\x0eerror_contains\x18\x05 \x01(\tR\rerrorContains\x12/\n" +
+	"\x06reason\x18\x06 \x01(\x0e2\x17.carillon.v1.DeadReasonR\x06reason\x12\x14\n" +
+	"\x05group\x18\a \x01(\tR\x05group\x12\x1b\n" +
+	"\tcount_all\x18\b \x01(\bR\bcountAll\"\xc3\x01\n" +
+	"\x18GroupDeadLettersResponse\x124\n" +
+	"\x06groups\x18\x01 \x03(\v2\x1c.carillon.v1.DeadLetterGroupR\x06groups\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18\x03 \x01(\bR\n" +
+	"incomplete\x12;\n" +
+	"\vdead_before\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"deadBefore\"\xf5\x02\n" +
+	"\x0fDeadLetterGroup\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12/\n" +
+	"\x06reason\x18\x02 \x01(\x0e2\x17.carillon.v1.DeadReasonR\x06reason\x12\x18\n" +
+	"\apattern\x18\x03 \x01(\tR\apattern\x12\x14\n" +
+	"\x05count\x18\x04 \x01(\x04R\x05count\x129\n" +
+	"\n" +
+	"first_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tfirstTime\x127\n" +
+	"\tlast_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\blastTime\x12*\n" +
+	"\x11last_execution_id\x18\a \x01(\tR\x0flastExecutionId\x12\x1d\n" +
+	"\n" +
+	"last_error\x18\b \x01(\tR\tlastError\x12\x16\n" +
+	"\x06queues\x18\t \x03(\tR\x06queues\x12\x1a\n" +
+	"\bredacted\x18\n" +
+	" \x01(\bR\bredacted2\x8f\x04\n" +
 	"\x0eBacklogService\x12\x8a\x01\n" +
 	"\x0eRetryExecution\x12\".carillon.v1.RetryExecutionRequest\x1a#.carillon.v1.RetryExecutionResponse\"/\x82\xd3\xe4\x93\x02):\x01*b\texecution\"\x19/v1/executions/{id}/retry\x12\x81\x01\n" +
 	"\x10CancelExecutions\x12$.carillon.v1.CancelExecutionsRequest\x1a%.carillon.v1.CancelExecutionsResponse\" \x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/executions:cancel\x12i\n" +
 	"\n" +
-	"DeleteJobs\x12\x1e.carillon.v1.DeleteJobsRequest\x1a\x1f.carillon.v1.DeleteJobsResponse\"\x1a\x82\xd3\xe4\x93\x02\x14:\x01*\"\x0f/v1/jobs:deleteBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"DeleteJobs\x12\x1e.carillon.v1.DeleteJobsRequest\x1a\x1f.carillon.v1.DeleteJobsResponse\"\x1a\x82\xd3\xe4\x93\x02\x14:\x01*\"\x0f/v1/jobs:delete\x12\x80\x01\n" +
+	"\x10GroupDeadLetters\x12$.carillon.v1.GroupDeadLettersRequest\x1a%.carillon.v1.GroupDeadLettersResponse\"\x1f\x82\xd3\xe4\x93\x02\x19\x12\x17/v1/dead-letters/groupsBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_backlog_service_proto_rawDescOnce sync.Once
@@ -485,7 +829,7 @@ func file_carillon_v1_backlog_service_proto_rawDescGZIP() []byte {
 	return file_carillon_v1_backlog_service_proto_rawDescData
 }
 
-var file_carillon_v1_backlog_service_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_carillon_v1_backlog_service_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_carillon_v1_backlog_service_proto_goTypes = []any{
 	(*RetryExecutionRequest)(nil),    // 0: carillon.v1.RetryExecutionRequest
 	(*RetryExecutionResponse)(nil),   // 1: carillon.v1.RetryExecutionResponse
@@ -494,26 +838,40 @@ var file_carillon_v1_backlog_service_proto_goTypes = []any{
 	(*CancelExecutionsResponse)(nil), // 4: carillon.v1.CancelExecutionsResponse
 	(*DeleteJobsRequest)(nil),        // 5: carillon.v1.DeleteJobsRequest
 	(*DeleteJobsResponse)(nil),       // 6: carillon.v1.DeleteJobsResponse
-	(*Execution)(nil),                // 7: carillon.v1.Execution
-	(*Task)(nil),                     // 8: carillon.v1.Task
+	(*GroupDeadLettersRequest)(nil),  // 7: carillon.v1.GroupDeadLettersRequest
+	(*GroupDeadLettersResponse)(nil), // 8: carillon.v1.GroupDeadLettersResponse
+	(*DeadLetterGroup)(nil),          // 9: carillon.v1.DeadLetterGroup
+	(*Execution)(nil),                // 10: carillon.v1.Execution
+	(*Task)(nil),                     // 11: carillon.v1.Task
+	(*timestamppb.Timestamp)(nil),    // 12: google.protobuf.Timestamp
+	(DeadReason)(0),                  // 13: carillon.v1.DeadReason
 }
 var file_carillon_v1_backlog_service_proto_depIdxs = []int32{
-	7, // 0: carillon.v1.RetryExecutionResponse.execution:type_name -> carillon.v1.Execution
-	2, // 1: carillon.v1.CancelExecutionsRequest.filter:type_name -> carillon.v1.JobFilter
-	8, // 2: carillon.v1.CancelExecutionsResponse.task:type_name -> carillon.v1.Task
-	2, // 3: carillon.v1.DeleteJobsRequest.filter:type_name -> carillon.v1.JobFilter
-	8, // 4: carillon.v1.DeleteJobsResponse.task:type_name -> carillon.v1.Task
-	0, // 5: carillon.v1.BacklogService.RetryExecution:input_type -> carillon.v1.RetryExecutionRequest
-	3, // 6: carillon.v1.BacklogService.CancelExecutions:input_type -> carillon.v1.CancelExecutionsRequest
-	5, // 7: carillon.v1.BacklogService.DeleteJobs:input_type -> carillon.v1.DeleteJobsRequest
-	1, // 8: carillon.v1.BacklogService.RetryExecution:output_type -> carillon.v1.RetryExecutionResponse
-	4, // 9: carillon.v1.BacklogService.CancelExecutions:output_type -> carillon.v1.CancelExecutionsResponse
-	6, // 10: carillon.v1.BacklogService.DeleteJobs:output_type -> carillon.v1.DeleteJobsResponse
-	8, // [8:11] is the sub-list for method output_type
-	5, // [5:8] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	10, // 0: carillon.v1.RetryExecutionResponse.execution:type_name -> carillon.v1.Execution
+	2,  // 1: carillon.v1.CancelExecutionsRequest.filter:type_name -> carillon.v1.JobFilter
+	11, // 2: carillon.v1.CancelExecutionsResponse.task:type_name -> carillon.v1.Task
+	2,  // 3: carillon.v1.DeleteJobsRequest.filter:type_name -> carillon.v1.JobFilter
+	11, // 4: carillon.v1.DeleteJobsResponse.task:type_name -> carillon.v1.Task
+	12, // 5: carillon.v1.GroupDeadLettersRequest.dead_before:type_name -> google.protobuf.Timestamp
+	13, // 6: carillon.v1.GroupDeadLettersRequest.reason:type_name -> carillon.v1.DeadReason
+	9,  // 7: carillon.v1.GroupDeadLettersResponse.groups:type_name -> carillon.v1.DeadLetterGroup
+	12, // 8: carillon.v1.GroupDeadLettersResponse.dead_before:type_name -> google.protobuf.Timestamp
+	13, // 9: carillon.v1.DeadLetterGroup.reason:type_name -> carillon.v1.DeadReason
+	12, // 10: carillon.v1.DeadLetterGroup.first_time:type_name -> google.protobuf.Timestamp
+	12, // 11: carillon.v1.DeadLetterGroup.last_time:type_name -> google.protobuf.Timestamp
+	0,  // 12: carillon.v1.BacklogService.RetryExecution:input_type -> carillon.v1.RetryExecutionRequest
+	3,  // 13: carillon.v1.BacklogService.CancelExecutions:input_type -> carillon.v1.CancelExecutionsRequest
+	5,  // 14: carillon.v1.BacklogService.DeleteJobs:input_type -> carillon.v1.DeleteJobsRequest
+	7,  // 15: carillon.v1.BacklogService.GroupDeadLetters:input_type -> carillon.v1.GroupDeadLettersRequest
+	1,  // 16: carillon.v1.BacklogService.RetryExecution:output_type -> carillon.v1.RetryExecutionResponse
+	4,  // 17: carillon.v1.BacklogService.CancelExecutions:output_type -> carillon.v1.CancelExecutionsResponse
+	6,  // 18: carillon.v1.BacklogService.DeleteJobs:output_type -> carillon.v1.DeleteJobsResponse
+	8,  // 19: carillon.v1.BacklogService.GroupDeadLetters:output_type -> carillon.v1.GroupDeadLettersResponse
+	16, // [16:20] is the sub-list for method output_type
+	12, // [12:16] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_backlog_service_proto_init() }
@@ -522,13 +880,14 @@ func file_carillon_v1_backlog_service_proto_init() {
 		return
 	}
 	file_carillon_v1_execution_proto_init()
+	file_carillon_v1_execution_service_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_backlog_service_proto_rawDesc), len(file_carillon_v1_backlog_service_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -184,6 +184,8 @@ type ListExecutionsRequest struct {
 	ErrorContains string `protobuf:"bytes,13,opt,name=error_contains,json=errorContains,proto3" json:"error_contains,omitempty"`
 	// The form in which to return payloads. Default: bytes.
 	PayloadFormat PayloadFormat `protobuf:"varint,14,opt,name=payload_format,json=payloadFormat,proto3,enum=carillon.v1.PayloadFormat" json:"payload_format,omitempty"`
+	// Only dead letters in the group with this id; see GroupDeadLetters.
+	DeadGroup     string `protobuf:"bytes,15,opt,name=dead_group,json=deadGroup,proto3" json:"dead_group,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -307,6 +309,13 @@ func (x *ListExecutionsRequest) GetPayloadFormat() PayloadFormat {
 		return x.PayloadFormat
 	}
 	return PayloadFormat_PAYLOAD_FORMAT_UNSPECIFIED
+}
+
+func (x *ListExecutionsRequest) GetDeadGroup() string {
+	if x != nil {
+		return x.DeadGroup
+	}
+	return ""
 }
 
 // ListExecutionsResponse is one page of executions.
@@ -556,7 +565,63 @@ func (x *DeadLetterFilter) GetReason() DeadReason {
 	return DeadReason_DEAD_REASON_UNSPECIFIED
 }
 
-// RequeueDeadLettersRequest names dead letters, either by execution_ids or by filter, not both.
+// DeadLetterGroupFilter selects the dead letters of one group. It is not part of DeadLetterFilter so that a server without
+// groups rejects the request instead of ignoring the field and selecting more.
+type DeadLetterGroupFilter struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The group's id, from GroupDeadLetters. Required.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Only those that also match this filter. Default: all of those in the tenant "default".
+	Filter        *DeadLetterFilter `protobuf:"bytes,2,opt,name=filter,proto3" json:"filter,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeadLetterGroupFilter) Reset() {
+	*x = DeadLetterGroupFilter{}
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeadLetterGroupFilter) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeadLetterGroupFilter) ProtoMessage() {}
+
+func (x *DeadLetterGroupFilter) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeadLetterGroupFilter.ProtoReflect.Descriptor instead.
+func (*DeadLetterGroupFilter) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *DeadLetterGroupFilter) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *DeadLetterGroupFilter) GetFilter() *DeadLetterFilter {
+	if x != nil {
+		return x.Filter
+	}
+	return nil
+}
+
+// RequeueDeadLettersRequest names dead letters by exactly one of execution_ids, filter and group.
 type RequeueDeadLettersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to 1,000 execution ids. Duplicates are ignored.
@@ -580,14 +645,16 @@ type RequeueDeadLettersRequest struct {
 	// An alternative to payload: UTF-8 text.
 	PayloadText *string `protobuf:"bytes,8,opt,name=payload_text,json=payloadText,proto3,oneof" json:"payload_text,omitempty"`
 	// An alternative to payload: JSON text; in REST and in files, the JSON value itself.
-	PayloadJson   *string `protobuf:"bytes,9,opt,name=payload_json,json=payloadJson,proto3,oneof" json:"payload_json,omitempty"`
+	PayloadJson *string `protobuf:"bytes,9,opt,name=payload_json,json=payloadJson,proto3,oneof" json:"payload_json,omitempty"`
+	// Selects the dead letters of one group. It fails with failed_precondition during a rolling upgrade from the first release.
+	Group         *DeadLetterGroupFilter `protobuf:"bytes,10,opt,name=group,proto3" json:"group,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RequeueDeadLettersRequest) Reset() {
 	*x = RequeueDeadLettersRequest{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[7]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -599,7 +666,7 @@ func (x *RequeueDeadLettersRequest) String() string {
 func (*RequeueDeadLettersRequest) ProtoMessage() {}
 
 func (x *RequeueDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[7]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -612,7 +679,7 @@ func (x *RequeueDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequeueDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*RequeueDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{7}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RequeueDeadLettersRequest) GetExecutionIds() []string {
@@ -678,6 +745,13 @@ func (x *RequeueDeadLettersRequest) GetPayloadJson() string {
 	return ""
 }
 
+func (x *RequeueDeadLettersRequest) GetGroup() *DeadLetterGroupFilter {
+	if x != nil {
+		return x.Group
+	}
+	return nil
+}
+
 // RequeueDeadLettersResponse reports the progress of the requeue.
 type RequeueDeadLettersResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -690,7 +764,7 @@ type RequeueDeadLettersResponse struct {
 
 func (x *RequeueDeadLettersResponse) Reset() {
 	*x = RequeueDeadLettersResponse{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[8]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -702,7 +776,7 @@ func (x *RequeueDeadLettersResponse) String() string {
 func (*RequeueDeadLettersResponse) ProtoMessage() {}
 
 func (x *RequeueDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[8]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -715,7 +789,7 @@ func (x *RequeueDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequeueDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*RequeueDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{8}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RequeueDeadLettersResponse) GetTask() *Task {
@@ -725,7 +799,7 @@ func (x *RequeueDeadLettersResponse) GetTask() *Task {
 	return nil
 }
 
-// PurgeDeadLettersRequest names dead letters, either by execution_ids or by filter, not both.
+// PurgeDeadLettersRequest names dead letters by exactly one of execution_ids, filter and group.
 type PurgeDeadLettersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to 1,000 execution ids. Duplicates are ignored.
@@ -735,14 +809,16 @@ type PurgeDeadLettersRequest struct {
 	// As in RequeueDeadLettersRequest.
 	RequestId string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Who is making the request. It is recorded in the server's log and event log. At most 256 bytes.
-	RequestedBy   string `protobuf:"bytes,4,opt,name=requested_by,json=requestedBy,proto3" json:"requested_by,omitempty"`
+	RequestedBy string `protobuf:"bytes,4,opt,name=requested_by,json=requestedBy,proto3" json:"requested_by,omitempty"`
+	// As in RequeueDeadLettersRequest.
+	Group         *DeadLetterGroupFilter `protobuf:"bytes,5,opt,name=group,proto3" json:"group,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PurgeDeadLettersRequest) Reset() {
 	*x = PurgeDeadLettersRequest{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[9]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -754,7 +830,7 @@ func (x *PurgeDeadLettersRequest) String() string {
 func (*PurgeDeadLettersRequest) ProtoMessage() {}
 
 func (x *PurgeDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[9]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -767,7 +843,7 @@ func (x *PurgeDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*PurgeDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{9}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PurgeDeadLettersRequest) GetExecutionIds() []string {
@@ -798,6 +874,13 @@ func (x *PurgeDeadLettersRequest) GetRequestedBy() string {
 	return ""
 }
 
+func (x *PurgeDeadLettersRequest) GetGroup() *DeadLetterGroupFilter {
+	if x != nil {
+		return x.Group
+	}
+	return nil
+}
+
 // PurgeDeadLettersResponse reports the progress of the purge.
 type PurgeDeadLettersResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -809,7 +892,7 @@ type PurgeDeadLettersResponse struct {
 
 func (x *PurgeDeadLettersResponse) Reset() {
 	*x = PurgeDeadLettersResponse{}
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[10]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -821,7 +904,7 @@ func (x *PurgeDeadLettersResponse) String() string {
 func (*PurgeDeadLettersResponse) ProtoMessage() {}
 
 func (x *PurgeDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_service_proto_msgTypes[10]
+	mi := &file_carillon_v1_execution_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -834,7 +917,7 @@ func (x *PurgeDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*PurgeDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{10}
+	return file_carillon_v1_execution_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PurgeDeadLettersResponse) GetTask() *Task {
@@ -856,7 +939,7 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x12!\n" +
 	"\fwith_payload\x18\x05 \x01(\bR\vwithPayload\"L\n" +
 	"\x14GetExecutionResponse\x124\n" +
-	"\texecution\x18\x01 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"\x94\x04\n" +
+	"\texecution\x18\x01 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"\xb3\x04\n" +
 	"\x15ListExecutionsRequest\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x03 \x01(\tR\x05jobId\x12\x14\n" +
@@ -874,7 +957,9 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\vdead_before\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"deadBefore\x12%\n" +
 	"\x0eerror_contains\x18\r \x01(\tR\rerrorContains\x12A\n" +
-	"\x0epayload_format\x18\x0e \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormatJ\x04\b\x01\x10\x02\"x\n" +
+	"\x0epayload_format\x18\x0e \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x12\x1d\n" +
+	"\n" +
+	"dead_group\x18\x0f \x01(\tR\tdeadGroupJ\x04\b\x01\x10\x02\"x\n" +
 	"\x16ListExecutionsResponse\x126\n" +
 	"\n" +
 	"executions\x18\x01 \x03(\v2\x16.carillon.v1.ExecutionR\n" +
@@ -892,7 +977,10 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\vdead_before\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"deadBefore\x12%\n" +
 	"\x0eerror_contains\x18\x05 \x01(\tR\rerrorContains\x12/\n" +
-	"\x06reason\x18\x06 \x01(\x0e2\x17.carillon.v1.DeadReasonR\x06reason\"\xaa\x03\n" +
+	"\x06reason\x18\x06 \x01(\x0e2\x17.carillon.v1.DeadReasonR\x06reason\"^\n" +
+	"\x15DeadLetterGroupFilter\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x125\n" +
+	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\"\xe4\x03\n" +
 	"\x19RequeueDeadLettersRequest\x12#\n" +
 	"\rexecution_ids\x18\x01 \x03(\tR\fexecutionIds\x125\n" +
 	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\x12\x1d\n" +
@@ -903,20 +991,23 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\apayload\x18\x06 \x01(\fH\x00R\apayload\x88\x01\x01\x12&\n" +
 	"\fcontent_type\x18\a \x01(\tH\x01R\vcontentType\x88\x01\x01\x12&\n" +
 	"\fpayload_text\x18\b \x01(\tH\x02R\vpayloadText\x88\x01\x01\x12&\n" +
-	"\fpayload_json\x18\t \x01(\tH\x03R\vpayloadJson\x88\x01\x01B\n" +
+	"\fpayload_json\x18\t \x01(\tH\x03R\vpayloadJson\x88\x01\x01\x128\n" +
+	"\x05group\x18\n" +
+	" \x01(\v2\".carillon.v1.DeadLetterGroupFilterR\x05groupB\n" +
 	"\n" +
 	"\b_payloadB\x0f\n" +
 	"\r_content_typeB\x0f\n" +
 	"\r_payload_textB\x0f\n" +
 	"\r_payload_json\"C\n" +
 	"\x1aRequeueDeadLettersResponse\x12%\n" +
-	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task\"\xb7\x01\n" +
+	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task\"\xf1\x01\n" +
 	"\x17PurgeDeadLettersRequest\x12#\n" +
 	"\rexecution_ids\x18\x01 \x03(\tR\fexecutionIds\x125\n" +
 	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\tR\trequestId\x12!\n" +
-	"\frequested_by\x18\x04 \x01(\tR\vrequestedBy\"A\n" +
+	"\frequested_by\x18\x04 \x01(\tR\vrequestedBy\x128\n" +
+	"\x05group\x18\x05 \x01(\v2\".carillon.v1.DeadLetterGroupFilterR\x05group\"A\n" +
 	"\x18PurgeDeadLettersResponse\x12%\n" +
 	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task2\xa5\x05\n" +
 	"\x10ExecutionService\x12{\n" +
@@ -938,7 +1029,7 @@ func file_carillon_v1_execution_service_proto_rawDescGZIP() []byte {
 	return file_carillon_v1_execution_service_proto_rawDescData
 }
 
-var file_carillon_v1_execution_service_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_carillon_v1_execution_service_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_carillon_v1_execution_service_proto_goTypes = []any{
 	(*GetExecutionRequest)(nil),        // 0: carillon.v1.GetExecutionRequest
 	(*GetExecutionResponse)(nil),       // 1: carillon.v1.GetExecutionResponse
@@ -947,51 +1038,55 @@ var file_carillon_v1_execution_service_proto_goTypes = []any{
 	(*CancelExecutionRequest)(nil),     // 4: carillon.v1.CancelExecutionRequest
 	(*CancelExecutionResponse)(nil),    // 5: carillon.v1.CancelExecutionResponse
 	(*DeadLetterFilter)(nil),           // 6: carillon.v1.DeadLetterFilter
-	(*RequeueDeadLettersRequest)(nil),  // 7: carillon.v1.RequeueDeadLettersRequest
-	(*RequeueDeadLettersResponse)(nil), // 8: carillon.v1.RequeueDeadLettersResponse
-	(*PurgeDeadLettersRequest)(nil),    // 9: carillon.v1.PurgeDeadLettersRequest
-	(*PurgeDeadLettersResponse)(nil),   // 10: carillon.v1.PurgeDeadLettersResponse
-	(*durationpb.Duration)(nil),        // 11: google.protobuf.Duration
-	(PayloadFormat)(0),                 // 12: carillon.v1.PayloadFormat
-	(*Execution)(nil),                  // 13: carillon.v1.Execution
-	(ExecutionState)(0),                // 14: carillon.v1.ExecutionState
-	(ExecutionKind)(0),                 // 15: carillon.v1.ExecutionKind
-	(DeadReason)(0),                    // 16: carillon.v1.DeadReason
-	(*timestamppb.Timestamp)(nil),      // 17: google.protobuf.Timestamp
-	(*Task)(nil),                       // 18: carillon.v1.Task
+	(*DeadLetterGroupFilter)(nil),      // 7: carillon.v1.DeadLetterGroupFilter
+	(*RequeueDeadLettersRequest)(nil),  // 8: carillon.v1.RequeueDeadLettersRequest
+	(*RequeueDeadLettersResponse)(nil), // 9: carillon.v1.RequeueDeadLettersResponse
+	(*PurgeDeadLettersRequest)(nil),    // 10: carillon.v1.PurgeDeadLettersRequest
+	(*PurgeDeadLettersResponse)(nil),   // 11: carillon.v1.PurgeDeadLettersResponse
+	(*durationpb.Duration)(nil),        // 12: google.protobuf.Duration
+	(PayloadFormat)(0),                 // 13: carillon.v1.PayloadFormat
+	(*Execution)(nil),                  // 14: carillon.v1.Execution
+	(ExecutionState)(0),                // 15: carillon.v1.ExecutionState
+	(ExecutionKind)(0),                 // 16: carillon.v1.ExecutionKind
+	(DeadReason)(0),                    // 17: carillon.v1.DeadReason
+	(*timestamppb.Timestamp)(nil),      // 18: google.protobuf.Timestamp
+	(*Task)(nil),                       // 19: carillon.v1.Task
 }
 var file_carillon_v1_execution_service_proto_depIdxs = []int32{
-	11, // 0: carillon.v1.GetExecutionRequest.wait:type_name -> google.protobuf.Duration
-	12, // 1: carillon.v1.GetExecutionRequest.payload_format:type_name -> carillon.v1.PayloadFormat
-	13, // 2: carillon.v1.GetExecutionResponse.execution:type_name -> carillon.v1.Execution
-	14, // 3: carillon.v1.ListExecutionsRequest.state:type_name -> carillon.v1.ExecutionState
-	15, // 4: carillon.v1.ListExecutionsRequest.kind:type_name -> carillon.v1.ExecutionKind
-	16, // 5: carillon.v1.ListExecutionsRequest.dead_reason:type_name -> carillon.v1.DeadReason
-	17, // 6: carillon.v1.ListExecutionsRequest.dead_before:type_name -> google.protobuf.Timestamp
-	12, // 7: carillon.v1.ListExecutionsRequest.payload_format:type_name -> carillon.v1.PayloadFormat
-	13, // 8: carillon.v1.ListExecutionsResponse.executions:type_name -> carillon.v1.Execution
-	13, // 9: carillon.v1.CancelExecutionResponse.execution:type_name -> carillon.v1.Execution
-	17, // 10: carillon.v1.DeadLetterFilter.dead_before:type_name -> google.protobuf.Timestamp
-	16, // 11: carillon.v1.DeadLetterFilter.reason:type_name -> carillon.v1.DeadReason
-	6,  // 12: carillon.v1.RequeueDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
-	18, // 13: carillon.v1.RequeueDeadLettersResponse.task:type_name -> carillon.v1.Task
-	6,  // 14: carillon.v1.PurgeDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
-	18, // 15: carillon.v1.PurgeDeadLettersResponse.task:type_name -> carillon.v1.Task
-	0,  // 16: carillon.v1.ExecutionService.GetExecution:input_type -> carillon.v1.GetExecutionRequest
-	2,  // 17: carillon.v1.ExecutionService.ListExecutions:input_type -> carillon.v1.ListExecutionsRequest
-	4,  // 18: carillon.v1.ExecutionService.CancelExecution:input_type -> carillon.v1.CancelExecutionRequest
-	7,  // 19: carillon.v1.ExecutionService.RequeueDeadLetters:input_type -> carillon.v1.RequeueDeadLettersRequest
-	9,  // 20: carillon.v1.ExecutionService.PurgeDeadLetters:input_type -> carillon.v1.PurgeDeadLettersRequest
-	1,  // 21: carillon.v1.ExecutionService.GetExecution:output_type -> carillon.v1.GetExecutionResponse
-	3,  // 22: carillon.v1.ExecutionService.ListExecutions:output_type -> carillon.v1.ListExecutionsResponse
-	5,  // 23: carillon.v1.ExecutionService.CancelExecution:output_type -> carillon.v1.CancelExecutionResponse
-	8,  // 24: carillon.v1.ExecutionService.RequeueDeadLetters:output_type -> carillon.v1.RequeueDeadLettersResponse
-	10, // 25: carillon.v1.ExecutionService.PurgeDeadLetters:output_type -> carillon.v1.PurgeDeadLettersResponse
-	21, // [21:26] is the sub-list for method output_type
-	16, // [16:21] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	12, // 0: carillon.v1.GetExecutionRequest.wait:type_name -> google.protobuf.Duration
+	13, // 1: carillon.v1.GetExecutionRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	14, // 2: carillon.v1.GetExecutionResponse.execution:type_name -> carillon.v1.Execution
+	15, // 3: carillon.v1.ListExecutionsRequest.state:type_name -> carillon.v1.ExecutionState
+	16, // 4: carillon.v1.ListExecutionsRequest.kind:type_name -> carillon.v1.ExecutionKind
+	17, // 5: carillon.v1.ListExecutionsRequest.dead_reason:type_name -> carillon.v1.DeadReason
+	18, // 6: carillon.v1.ListExecutionsRequest.dead_before:type_name -> google.protobuf.Timestamp
+	13, // 7: carillon.v1.ListExecutionsRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	14, // 8: carillon.v1.ListExecutionsResponse.executions:type_name -> carillon.v1.Execution
+	14, // 9: carillon.v1.CancelExecutionResponse.execution:type_name -> carillon.v1.Execution
+	18, // 10: carillon.v1.DeadLetterFilter.dead_before:type_name -> google.protobuf.Timestamp
+	17, // 11: carillon.v1.DeadLetterFilter.reason:type_name -> carillon.v1.DeadReason
+	6,  // 12: carillon.v1.DeadLetterGroupFilter.filter:type_name -> carillon.v1.DeadLetterFilter
+	6,  // 13: carillon.v1.RequeueDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
+	7,  // 14: carillon.v1.RequeueDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
+	19, // 15: carillon.v1.RequeueDeadLettersResponse.task:type_name -> carillon.v1.Task
+	6,  // 16: carillon.v1.PurgeDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
+	7,  // 17: carillon.v1.PurgeDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
+	19, // 18: carillon.v1.PurgeDeadLettersResponse.task:type_name -> carillon.v1.Task
+	0,  // 19: carillon.v1.ExecutionService.GetExecution:input_type -> carillon.v1.GetExecutionRequest
+	2,  // 20: carillon.v1.ExecutionService.ListExecutions:input_type -> carillon.v1.ListExecutionsRequest
+	4,  // 21: carillon.v1.ExecutionService.CancelExecution:input_type -> carillon.v1.CancelExecutionRequest
+	8,  // 22: carillon.v1.ExecutionService.RequeueDeadLetters:input_type -> carillon.v1.RequeueDeadLettersRequest
+	10, // 23: carillon.v1.ExecutionService.PurgeDeadLetters:input_type -> carillon.v1.PurgeDeadLettersRequest
+	1,  // 24: carillon.v1.ExecutionService.GetExecution:output_type -> carillon.v1.GetExecutionResponse
+	3,  // 25: carillon.v1.ExecutionService.ListExecutions:output_type -> carillon.v1.ListExecutionsResponse
+	5,  // 26: carillon.v1.ExecutionService.CancelExecution:output_type -> carillon.v1.CancelExecutionResponse
+	9,  // 27: carillon.v1.ExecutionService.RequeueDeadLetters:output_type -> carillon.v1.RequeueDeadLettersResponse
+	11, // 28: carillon.v1.ExecutionService.PurgeDeadLetters:output_type -> carillon.v1.PurgeDeadLettersResponse
+	24, // [24:29] is the sub-list for method output_type
+	19, // [19:24] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_execution_service_proto_init() }
@@ -1000,14 +1095,14 @@ func file_carillon_v1_execution_service_proto_init() {
 		return
 	}
 	file_carillon_v1_execution_proto_init()
-	file_carillon_v1_execution_service_proto_msgTypes[7].OneofWrappers = []any{}
+	file_carillon_v1_execution_service_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_execution_service_proto_rawDesc), len(file_carillon_v1_execution_service_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   11,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -5196,7 +5196,9 @@ type Filter struct {
 	// Only dead letters with this reason.
 	Reason DeadReason `protobuf:"varint,7,opt,name=reason,proto3,enum=carillon.storage.v1.DeadReason" json:"reason,omitempty"`
 	// Level 2. Only jobs whose id has this prefix.
-	IdPrefix      string `protobuf:"bytes,8,opt,name=id_prefix,json=idPrefix,proto3" json:"id_prefix,omitempty"`
+	IdPrefix string `protobuf:"bytes,8,opt,name=id_prefix,json=idPrefix,proto3" json:"id_prefix,omitempty"`
+	// Level 2. Only dead letters in the group with this id.
+	DeadGroup     string `protobuf:"bytes,9,opt,name=dead_group,json=deadGroup,proto3" json:"dead_group,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5283,6 +5285,13 @@ func (x *Filter) GetReason() DeadReason {
 func (x *Filter) GetIdPrefix() string {
 	if x != nil {
 		return x.IdPrefix
+	}
+	return ""
+}
+
+func (x *Filter) GetDeadGroup() string {
+	if x != nil {
+		return x.DeadGroup
 	}
 	return ""
 }
@@ -6210,7 +6219,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
 	"pending_ms\x18\f \x03(\x03R\tpendingMs\x12\x17\n" +
 	"\alive_ms\x18\r \x01(\x03R\x06liveMs\x12\x1c\n" +
-	"\tcancelled\x18\x0e \x01(\bR\tcancelled\"\xa3\x02\n" +
+	"\tcancelled\x18\x0e \x01(\bR\tcancelled\"\xc2\x02\n" +
 	"\x06Filter\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x15\n" +
@@ -6219,7 +6228,9 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x0eerror_contains\x18\x05 \x01(\tR\rerrorContains\x12:\n" +
 	"\x06labels\x18\x06 \x03(\v2\".carillon.storage.v1.LabelSelectorR\x06labels\x127\n" +
 	"\x06reason\x18\a \x01(\x0e2\x1f.carillon.storage.v1.DeadReasonR\x06reason\x12\x1b\n" +
-	"\tid_prefix\x18\b \x01(\tR\bidPrefix\"\x9f\x05\n" +
+	"\tid_prefix\x18\b \x01(\tR\bidPrefix\x12\x1d\n" +
+	"\n" +
+	"dead_group\x18\t \x01(\tR\tdeadGroup\"\x9f\x05\n" +
 	"\x05Event\x122\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x1e.carillon.storage.v1.EventTypeR\x04type\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +

@@ -42,6 +42,9 @@ const (
 	// BacklogServiceDeleteJobsProcedure is the fully-qualified name of the BacklogService's DeleteJobs
 	// RPC.
 	BacklogServiceDeleteJobsProcedure = "/carillon.v1.BacklogService/DeleteJobs"
+	// BacklogServiceGroupDeadLettersProcedure is the fully-qualified name of the BacklogService's
+	// GroupDeadLetters RPC.
+	BacklogServiceGroupDeadLettersProcedure = "/carillon.v1.BacklogService/GroupDeadLetters"
 )
 
 // BacklogServiceClient is a client for the carillon.v1.BacklogService service.
@@ -57,6 +60,9 @@ type BacklogServiceClient interface {
 	CancelExecutions(context.Context, *connect.Request[v1.CancelExecutionsRequest]) (*connect.Response[v1.CancelExecutionsResponse], error)
 	// DeleteJobs deletes the jobs that match a filter, each as DeleteJob would. It is a durable task.
 	DeleteJobs(context.Context, *connect.Request[v1.DeleteJobsRequest]) (*connect.Response[v1.DeleteJobsResponse], error)
+	// GroupDeadLetters counts a tenant's dead letters by cause. Errors that differ only in numbers, ids and email addresses are
+	// one group. The filter is that of RequeueDeadLetters and PurgeDeadLetters, so the call also previews them.
+	GroupDeadLetters(context.Context, *connect.Request[v1.GroupDeadLettersRequest]) (*connect.Response[v1.GroupDeadLettersResponse], error)
 }
 
 // NewBacklogServiceClient constructs a client for the carillon.v1.BacklogService service. By
@@ -88,6 +94,12 @@ func NewBacklogServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			connect.WithSchema(backlogServiceMethods.ByName("DeleteJobs")),
 			connect.WithClientOptions(opts...),
 		),
+		groupDeadLetters: connect.NewClient[v1.GroupDeadLettersRequest, v1.GroupDeadLettersResponse](
+			httpClient,
+			baseURL+BacklogServiceGroupDeadLettersProcedure,
+			connect.WithSchema(backlogServiceMethods.ByName("GroupDeadLetters")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
@@ -96,6 +108,7 @@ type backlogServiceClient struct {
 	retryExecution   *connect.Client[v1.RetryExecutionRequest, v1.RetryExecutionResponse]
 	cancelExecutions *connect.Client[v1.CancelExecutionsRequest, v1.CancelExecutionsResponse]
 	deleteJobs       *connect.Client[v1.DeleteJobsRequest, v1.DeleteJobsResponse]
+	groupDeadLetters *connect.Client[v1.GroupDeadLettersRequest, v1.GroupDeadLettersResponse]
 }
 
 // RetryExecution calls carillon.v1.BacklogService.RetryExecution.
@@ -113,6 +126,11 @@ func (c *backlogServiceClient) DeleteJobs(ctx context.Context, req *connect.Requ
 	return c.deleteJobs.CallUnary(ctx, req)
 }
 
+// GroupDeadLetters calls carillon.v1.BacklogService.GroupDeadLetters.
+func (c *backlogServiceClient) GroupDeadLetters(ctx context.Context, req *connect.Request[v1.GroupDeadLettersRequest]) (*connect.Response[v1.GroupDeadLettersResponse], error) {
+	return c.groupDeadLetters.CallUnary(ctx, req)
+}
+
 // BacklogServiceHandler is an implementation of the carillon.v1.BacklogService service.
 type BacklogServiceHandler interface {
 	// RetryExecution makes an execution that waits for its next attempt ready now. One that is already ready or running is
@@ -126,6 +144,9 @@ type BacklogServiceHandler interface {
 	CancelExecutions(context.Context, *connect.Request[v1.CancelExecutionsRequest]) (*connect.Response[v1.CancelExecutionsResponse], error)
 	// DeleteJobs deletes the jobs that match a filter, each as DeleteJob would. It is a durable task.
 	DeleteJobs(context.Context, *connect.Request[v1.DeleteJobsRequest]) (*connect.Response[v1.DeleteJobsResponse], error)
+	// GroupDeadLetters counts a tenant's dead letters by cause. Errors that differ only in numbers, ids and email addresses are
+	// one group. The filter is that of RequeueDeadLetters and PurgeDeadLetters, so the call also previews them.
+	GroupDeadLetters(context.Context, *connect.Request[v1.GroupDeadLettersRequest]) (*connect.Response[v1.GroupDeadLettersResponse], error)
 }
 
 // NewBacklogServiceHandler builds an HTTP handler from the service implementation. It returns the
@@ -153,6 +174,12 @@ func NewBacklogServiceHandler(svc BacklogServiceHandler, opts ...connect.Handler
 		connect.WithSchema(backlogServiceMethods.ByName("DeleteJobs")),
 		connect.WithHandlerOptions(opts...),
 	)
+	backlogServiceGroupDeadLettersHandler := connect.NewUnaryHandler(
+		BacklogServiceGroupDeadLettersProcedure,
+		svc.GroupDeadLetters,
+		connect.WithSchema(backlogServiceMethods.ByName("GroupDeadLetters")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/carillon.v1.BacklogService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case BacklogServiceRetryExecutionProcedure:
@@ -161,6 +188,8 @@ func NewBacklogServiceHandler(svc BacklogServiceHandler, opts ...connect.Handler
 			backlogServiceCancelExecutionsHandler.ServeHTTP(w, r)
 		case BacklogServiceDeleteJobsProcedure:
 			backlogServiceDeleteJobsHandler.ServeHTTP(w, r)
+		case BacklogServiceGroupDeadLettersProcedure:
+			backlogServiceGroupDeadLettersHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -180,4 +209,8 @@ func (UnimplementedBacklogServiceHandler) CancelExecutions(context.Context, *con
 
 func (UnimplementedBacklogServiceHandler) DeleteJobs(context.Context, *connect.Request[v1.DeleteJobsRequest]) (*connect.Response[v1.DeleteJobsResponse], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.BacklogService.DeleteJobs is not implemented"))
+}
+
+func (UnimplementedBacklogServiceHandler) GroupDeadLetters(context.Context, *connect.Request[v1.GroupDeadLettersRequest]) (*connect.Response[v1.GroupDeadLettersResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.BacklogService.GroupDeadLetters is not implemented"))
 }

@@ -1,0 +1,119 @@
+package rpc
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"connectrpc.com/connect"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// failPermanently makes a dead letter with each error.
+func (s *scene) failPermanently(errors ...string) {
+	for _, text := range errors {
+		must(s.finish(s.claimOne(&carillonv1.JobSpec{}), &carillonv1.Failed{Error: text, NonRetryable: true}))
+	}
+}
+
+// deadGroups returns the response, and the count and pattern of each group.
+func (s *scene) deadGroups(req *carillonv1.GroupDeadLettersRequest) (res *carillonv1.GroupDeadLettersResponse, groups []string) {
+	res = must(s.services.backlog.groupDeadLetters(s.t.Context(), req))
+	for _, g := range res.Groups {
+		groups = append(groups, fmt.Sprint(g.Count, " ", g.Pattern))
+	}
+	return res, groups
+}
+
+func TestAPurgeOfAGroupTouchesOnlyWhatWasCounted(t *testing.T) {
+	s := newScene(t, 3)
+	s.failPermanently("order 1 not found", "order 22 not found", "order 333 not found", "order 4 not found in the archive", "", "")
+	before, groups := s.deadGroups(&carillonv1.GroupDeadLettersRequest{})
+	if want := []string{"3 order * not found", "2 ", "1 order * not found in the archive"}; !slices.Equal(groups, want) || before.Count != 6 {
+		t.Fatalf("the groups of %d are %q, want %q", before.Count, groups, want)
+	}
+	listed := must(s.listExecutions(t.Context(), &carillonv1.ListExecutionsRequest{DeadGroup: before.Groups[1].Id})).Executions
+	if len(listed) != 2 || listed[0].Error != "" {
+		t.Errorf("the group without an error lists %v", listed)
+	}
+	s.b.now++
+	s.failPermanently("order 5 not found")
+	purge := func(id string) (*carillonv1.PurgeDeadLettersResponse, error) {
+		return s.purgeDeadLetters(t.Context(), &carillonv1.PurgeDeadLettersRequest{RequestId: "r", Group: &carillonv1.DeadLetterGroupFilter{
+			Id: id, Filter: &carillonv1.DeadLetterFilter{DeadBefore: before.DeadBefore},
+		}})
+	}
+	for range 2 {
+		if task := must(purge(before.Groups[0].Id)).Task; task.DoneCount != 3 || !task.Finished {
+			t.Errorf("the purge: %v", task)
+		}
+	}
+	_, err := purge(before.Groups[1].Id)
+	wantCode(t, err, connect.CodeAlreadyExists)
+	_, groups = s.deadGroups(&carillonv1.GroupDeadLettersRequest{})
+	if want := []string{"2 ", "1 order * not found", "1 order * not found in the archive"}; !slices.Equal(groups, want) {
+		t.Errorf("after the purge, the groups are %q, want %q", groups, want)
+	}
+}
+
+func TestAGroupWithoutAValidIDSelectsNothing(t *testing.T) {
+	s := newScene(t, 1)
+	s.failPermanently("no luck")
+	for _, req := range []*carillonv1.PurgeDeadLettersRequest{
+		{Group: &carillonv1.DeadLetterGroupFilter{}},
+		{Group: &carillonv1.DeadLetterGroupFilter{Id: "0123456789abcdeX"}},
+		{Group: &carillonv1.DeadLetterGroupFilter{Id: "0123456789abcdef"}, Filter: &carillonv1.DeadLetterFilter{}},
+	} {
+		_, err := s.purgeDeadLetters(t.Context(), req)
+		wantCode(t, err, connect.CodeInvalidArgument)
+	}
+}
+
+func TestAScanOfDeadLettersStopsAtItsLimits(t *testing.T) {
+	s := newScene(t, 1)
+	s.failPermanently("a", "b", "c")
+	for _, c := range []struct{ rows, bytes, want int }{{3, 1 << 20, 3}, {2, 1 << 20, 2}, {3, 1, 1}} {
+		err := s.services.backlog.shards.View(t.Context(), 1, false, func(r fsm.Reader) error {
+			found := 0
+			more := fsm.ScanDead(r, fsm.ExecutionFilter{Tenant: defaultName}, c.rows, c.bytes, func(*storagev1.Execution) { found++ })
+			if found != c.want || more != (c.want < 3) {
+				t.Errorf("%+v: found %d, more: %t", c, found, more)
+			}
+			return nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestDeadLettersBeyondTheTrackedGroupsAreStillCounted(t *testing.T) {
+	tally := newDeadTally()
+	for i := range maxTrackedGroups + 1 {
+		tally.add(&storagev1.Execution{Error: strings.Repeat("x", i), FinishedMs: 1, Template: &storagev1.Template{Queue: "q"}}, false)
+	}
+	if len(tally.groups) != maxTrackedGroups || len(tally.largest()) != maxListedGroups || tally.count != maxTrackedGroups+1 {
+		t.Errorf("%d groups are tracked and %d listed, with %d dead letters", len(tally.groups), len(tally.largest()), tally.count)
+	}
+}
+
+func TestGroupsRevealNoErrorsOrQueuesOutsideTheGrants(t *testing.T) {
+	g := newGuardedScene(t)
+	g.plantDead("acme", "mail", "a")
+	g.plantDead("acme", "billing", "b")
+	const groups = "GET /v1/dead-letters/groups?tenant=acme"
+	shows(t, g.as("admin", groups, "", 200), marker, `"billing"`, `"id"`)
+	body := g.as("operator", groups, "", 200)
+	if shows(t, body, `"mail"`, `"redacted"`); strings.Contains(body, "billing") || strings.Contains(body, marker) || strings.Contains(body, `"id"`) {
+		t.Errorf("as an operator of mail: %s", body)
+	}
+	g.as("operator", groups+"&queue=mail&group=0123456789abcdef", "", 403)
+	g.as("operator", groups+"&queue=mail&errorContains=a", "", 403)
+	g.as("operator", "GET /v1/executions?tenant=acme&queue=mail&deadGroup=0123456789abcdef", "", 403)
+	g.as("operator", "POST /v1/dead-letters/purge", `{"group":{"id":"0123456789abcdef","filter":{"tenant":"acme","queue":"mail"}}}`, 403)
+	g.as("operator", "POST /v1/dead-letters/purge", `{"group":{"id":"0123456789abcdef"}}`, 403)
+}

@@ -1,0 +1,123 @@
+package console
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// alarmGuide summarizes an alarm's entry in docs/operations/runbook.md. Commands in remedy are between backquotes.
+type alarmGuide struct{ title, remedy string }
+
+// noLeaderAlarm is derived from the cluster's status, since no node raises an alarm for it.
+const noLeaderAlarm = "no-leader"
+
+var alarmGuides = map[string]alarmGuide{
+	noLeaderAlarm: {"Some shards have no leader",
+		"Their jobs wait, and nothing is lost. An election takes a few seconds. If this lasts, start the nodes that are down. " +
+			"Do not wipe a data directory to get a node started."},
+	"node-silent": {"A node is unreachable",
+		"Its shards have new leaders if a majority is up. Start the node. If its disk is lost, start it with an empty data directory; " +
+			"do not restore it from a backup."},
+	"two-voters": {"Some shards have fewer than three replicas",
+		"Do not stop another node. Start any node that is down, and wait until new replicas are filled."},
+	"store-lag": {"A replica is far behind",
+		"If the lag on the Cluster page is shrinking, wait. Otherwise check that node's disk, CPU and network, or drain it."},
+	"disk": {"A disk is nearly full",
+		"Free space or enlarge the volume. To store less, shorten the retention of queues, or purge dead letters."},
+	"clock":        {"A node's clock jumped", "The node fires nothing until its time is corrected. Run NTP on every machine."},
+	"clock-offset": {"The nodes' clocks differ", "Correct the time, and run NTP on every machine."},
+	"control-plane": {"The control plane is impaired",
+		"Jobs keep running, but settings and tokens cannot be changed. Start the nodes that are down, and check the logs and disks."},
+	"slot-map": {"The control plane's slot map is missing or differs",
+		"The node continues with its own copy. Follow the runbook to rebuild the control plane from the shards."},
+	"foreign-peer": {"A peer runs as a separate cluster",
+		"Jobs sent to it are not part of this cluster. Start it with an empty data directory, or correct `--peers`."},
+	"expander": {"The next runs of cron jobs are not being computed",
+		"Search the node's log for errors about expanding cron jobs, and check its disk for slow writes."},
+	"verify": {"Verification found a problem",
+		"Save the findings with `carillon cluster verify -o json`. Then see the plan of `carillon cluster repair`, and run it with `--apply`."},
+	"verify-incomplete": {"A verification could not check everything",
+		"Fix the cause that the message names, then run `carillon cluster verify`."},
+	"verify-overdue": {"Some shards are overdue for verification",
+		"Run `carillon cluster verify`. If it passes, raise `--verify-every` or add nodes."},
+	"quarantine": {"The restored cluster is in quarantine",
+		"Nothing fires until it is released. Stop the old cluster, review `carillon cluster quarantine`, then run `carillon cluster release`."},
+	"event-consumer": {"An event consumer has missed events",
+		"Jobs are not affected. Run `carillon events consumers reset NAME --oldest` and restart the consumer, or delete it."},
+	"tls-certificate": {"The TLS certificate needs attention",
+		"Replace the files that the message names. Do not restart the node while they are unusable."},
+	"denials": {"A caller is being denied repeatedly",
+		"Look for an expired token or a missing grant in the audit log. If the calls are not expected, revoke the token or block the address."},
+	"not-found": {"A caller asks for many things that do not exist",
+		"It may use the wrong tenant, poll for deleted jobs, or be guessing ids."},
+}
+
+// maxAlarmMessages limits the messages that are shown for one alarm. Each node may have its own.
+const maxAlarmMessages = 5
+
+// alarmGroup is one alarm, with the reports of all nodes.
+type alarmGroup struct {
+	Name, Title string
+	Remedy []textPart
+	Since  *timestamppb.Timestamp
+	// Messages maps up to maxAlarmMessages distinct messages to the nodes that report them, and Omitted counts the other reports.
+	Messages map[string]string
+	Omitted  int
+}
+
+type textPart struct {
+	Text   string
+	IsCode bool
+}
+
+// groupAlarms returns the alarms of a cluster, which may be nil, in the order in which they are first reported.
+func groupAlarms(cluster *v1.GetClusterResponse) (groups []alarmGroup) {
+	alarms := cluster.GetAlarms()
+	leaderless := 0
+	for _, shard := range cluster.GetShards() {
+		if shard.Leader == "" {
+			leaderless++
+		}
+	}
+	if leaderless > 0 {
+		message := fmt.Sprintf("no leader for %d of %s", leaderless, plural(len(cluster.Shards), "shard"))
+		alarms = slices.Concat([]*v1.Alarm{{Name: noLeaderAlarm, Message: message}}, alarms)
+	}
+	for _, a := range alarms {
+		i := slices.IndexFunc(groups, func(g alarmGroup) bool { return g.Name == a.Name })
+		if i < 0 {
+			i, groups = len(groups), append(groups, newAlarmGroup(a))
+		}
+		groups[i].add(a)
+	}
+	return groups
+}
+
+func newAlarmGroup(a *v1.Alarm) alarmGroup {
+	guide := alarmGuides[a.Name] // a newer node may raise an alarm that this one does not know
+	g := alarmGroup{Name: a.Name, Title: cmp.Or(guide.title, a.Name), Since: a.Since, Messages: map[string]string{}}
+	for i, text := range strings.Split(cmp.Or(guide.remedy, "See the runbook."), "`") {
+		g.Remedy = append(g.Remedy, textPart{Text: text, IsCode: i%2 == 1})
+	}
+	return g
+}
+
+func (g *alarmGroup) add(a *v1.Alarm) {
+	if a.Since != nil && a.Since.AsTime().Before(g.Since.AsTime()) {
+		g.Since = a.Since
+	}
+	switch nodes, isKnown := g.Messages[a.Message]; {
+	case isKnown:
+		g.Messages[a.Message] = nodes + ", " + a.Node
+	case len(g.Messages) < maxAlarmMessages:
+		g.Messages[a.Message] = a.Node
+	default:
+		g.Omitted++
+	}
+}

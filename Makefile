@@ -30,7 +30,7 @@ RELEASE        = 1dfba2b
 RELEASE_SOURCE = bin/.release-$(RELEASE)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build demo cluster secure-cluster test-short test test-pure test-other test-s3 test-race integration sim drills cases fuzz bench lint lint-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts clean
+.PHONY: help setup build demo cluster secure-cluster test-short test test-pure test-other test-s3 test-alerts test-race integration sim drills cases fuzz bench lint lint-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts clean
 
 help: ## Print this help
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -73,6 +73,11 @@ test-other:
 
 test-s3: ## Test backups against a local MinIO server (needs minio)
 	$(GO_TEST) -tags s3 -run '^TestS3$$' ./cli
+
+test-alerts: ## Check and test the Prometheus alert rules (needs promtool)
+	promtool check rules deploy/prometheus/alerts.yml
+	promtool check config deploy/prometheus/prometheus.yml
+	promtool test rules deploy/prometheus/*_test.yml
 
 test-race: ## Run the tests of concurrent packages under the race detector
 	$(GO_TEST) -race $(RACE)

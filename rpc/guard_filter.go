@@ -10,6 +10,10 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
+// redactHeader, with the value "audited", asks for the redaction of the fields that would cause a payload-read record. It lets a
+// dashboard poll without filling the audit log.
+const redactHeader = "Carillon-Redact"
+
 // filter removes from one response what its caller may not see. Only in enforce mode is there any such thing.
 type filter struct {
 	call *call
@@ -139,9 +143,13 @@ func (f *filter) hides(tenant, queue string, hasContent bool) bool {
 	if c.mode == access.Report && !c.principal.Allows(access.ReadPayloads, tenant, queue) {
 		_ = c.deny(denied(c.principal, access.ReadPayloads, "")) // enforce would redact this, which the operator should know first
 	}
-	if !c.principal.AllowsAsProducer(access.ReadPayloads, tenant, queue) {
-		f.privileged++
+	if c.principal.AllowsAsProducer(access.ReadPayloads, tenant, queue) {
+		return false
 	}
+	if c.request.Header.Get(redactHeader) == "audited" {
+		return true
+	}
+	f.privileged++
 	return false
 }
 

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http/httptest"
 	"net/url"
 	"slices"
 	"strings"
@@ -334,6 +335,25 @@ func TestPrivilegedCallsAreAudited(t *testing.T) {
 	}
 	if want := []access.Incident{access.NotFound, access.Denied, access.Unauthenticated}; !slices.Equal(g.incidents, want) {
 		t.Errorf("incidents %v, want %v", g.incidents, want)
+	}
+}
+
+func TestACallerCanChooseRedactionInsteadOfAnAuditRecord(t *testing.T) {
+	g := newGuardedScene(t)
+	dead := g.plantDead("acme", "mail", "a")
+	for _, path := range []string{"/v1/jobs/a?tenant=acme", "/v1/jobs/a/occurrences?tenant=acme", "/v1/executions/" + dead + "?withPayload=true"} {
+		for caller, shown := range map[string]bool{"reader": false, "producer": true} {
+			r, w := httptest.NewRequest("GET", path, nil), httptest.NewRecorder()
+			r.Header.Set("Authorization", caller)
+			r.Header.Set(redactHeader, "audited")
+			g.handler.ServeHTTP(w, r)
+			if body := w.Body.String(); strings.Contains(body, marker) != shown || strings.Contains(body, `"redacted":true`) == shown {
+				t.Errorf("%s as %s: %s", path, caller, body)
+			}
+		}
+	}
+	if len(g.records) > 0 {
+		t.Errorf("audit records: %q", g.records)
 	}
 }
 

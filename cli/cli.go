@@ -97,6 +97,7 @@ func (p *program) app() *cli.App {
 			p.executionsCommand(),
 			p.deadLettersCommand(),
 			p.queuesCommand(),
+			p.throughputCommand(),
 			p.tenantsCommand(),
 			p.pauseCommand(),
 			p.clusterCommand(),

@@ -12,6 +12,10 @@ import (
 var activityExamples = map[string]string{
 	"carillon jobs upcoming": `# Show what will run in the mail queue during the next hour.
 		carillon jobs upcoming --queue mail --until +1h`,
+	"carillon throughput": `# Show the last 15 minutes of every tenant.
+		carillon throughput --all-tenants
+		# Show the last hour of the mail queue, minute by minute.
+		carillon throughput --queue mail --window 1h`,
 	"carillon workers": `# Show the connected workers.
 		carillon workers list`,
 	"carillon workers list": `# Check whether any worker serves the mail queue.

@@ -197,7 +197,7 @@ func (c *checker) run(maxHashes int) {
 		{KindSettings, c.settingsRow}, {KindStop, c.stopRow}, {KindTask, c.taskRow}, {KindExpiry, c.expiryRow}, {KindStop, c.markerRow},
 		{KindPermit, c.permitRow}, {KindTimer, c.timerRow}, {KindParked, c.parkedRow}, {KindReady, c.readyRow}, {KindLeased, c.leasedRow()}, {KindHeld, c.heldRow},
 		{KindRetrying, c.retryingRow}, {KindDead, c.deadRow}, {KindEnded, c.endedRow}, {KindBlob, c.blobRow},
-		{KindIdempotency, c.recordRow}, {KindAudit, c.auditRow},
+		{KindIdempotency, c.recordRow}, {KindAudit, c.auditRow}, {KindMonitor, c.monitorRow},
 	} {
 		c.each(kind.kind, kind.check)
 		if kind.kind == KindSettings {
@@ -254,7 +254,7 @@ func (c *checker) unknownKinds() {
 	const known = "" + string(KindMeta) + string(KindJob) + string(KindBlob) + string(KindTimer) + string(KindReady) +
 		string(KindLeased) + string(KindHeld) + string(KindRetrying) + string(KindDead) + string(KindEnded) + string(KindStop) +
 		string(KindIdempotency) + string(KindEvent) + string(KindExpiry) + string(KindSettings) + string(KindTask) +
-		string(KindParked) + string(KindPermit) + string(KindAudit)
+		string(KindParked) + string(KindPermit) + string(KindAudit) + string(KindMonitor)
 	for kind := stateStart[0]; kind < stateEnd[0]; kind++ {
 		if strings.IndexByte(known, kind) < 0 {
 			c.each(kind, func(key, _ []byte) { c.fail(RuleRow, key, "the row is of an unknown kind") })

@@ -84,6 +84,7 @@ func (a *apply) settle(e *storagev1.Execution, c *storagev1.Completion, digest u
 		at.State = storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED
 		e.Result, e.Error = c.Result, ""
 		a.meta.SucceededTotal++
+		a.recordSuccess(e)
 		a.putEnded(e, at.State)
 	case storagev1.Outcome_OUTCOME_RELEASED:
 		// Not counted: the next delivery has the same number.

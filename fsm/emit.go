@@ -86,8 +86,10 @@ func eventReason(t storagev1.EventType, e *storagev1.Execution) string {
 	return ""
 }
 
-// emitJob records a transition of a job.
+// emitJob records a transition of a job. Every change of a job's labels or state passes
+// through here, so it also keeps the job's monitor row up to date.
 func (a *apply) emitJob(t storagev1.EventType, tenant, jobID string, j *storagev1.Job) *storagev1.Event {
+	a.updateMonitor(tenant, jobID, j, t == storagev1.EventType_EVENT_TYPE_JOB_SWEPT)
 	ev := a.newEvent(t, tenant, jobID, j.Incarnation, j.Version)
 	ev.Queue = eventQueue(j)
 	switch t {

@@ -188,6 +188,8 @@ type Effects struct {
 	// LatenessMS has, for each execution that started for the first time, how long
 	// after its due time that was.
 	LatenessMS []int64
+	// Activities are the starts and ends of attempts and the new dead letters, in order.
+	Activities []Activity
 	// Verifies are the ids of verification requests. Every replica, followers
 	// included, checks its rows as of this entry.
 	Verifies []string

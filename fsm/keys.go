@@ -29,6 +29,7 @@ const (
 	KindParked      = 'p'
 	KindPermit      = 'n'
 	KindAudit       = 'u'
+	KindMonitor     = 'o'
 
 	// These kinds belong to package node/replica, for its log, HardState, ConfState,
 	// applied index and truncated state.

@@ -52,12 +52,15 @@ func (a *apply) lease(e *storagev1.Execution, claimID, worker string, leaseMS in
 	e.LeaseLengthMs, e.DeadlineMs = leaseMS, a.stamp+leaseMS
 	e.CancelRequested = false
 	a.startTimeLimits(e)
+	start := Activity{Kind: OtherAttemptStarted}
 	if e.FirstStartedMs == 0 {
 		e.FirstStartedMs = e.LeasedMs
 		if e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL { // backfills are late by design
-			a.effects.LatenessMS = append(a.effects.LatenessMS, e.LeasedMs-e.NominalMs-e.OffsetMs)
+			start = Activity{Kind: FirstAttemptStarted, MS: e.LeasedMs - e.NominalMs - e.OffsetMs}
+			a.effects.LatenessMS = append(a.effects.LatenessMS, start.MS)
 		}
 	}
+	a.report(e, start)
 	a.putLease(e)
 	a.meta.Leased++
 	a.m.runs(e, 1)
@@ -242,6 +245,7 @@ func (a *apply) recordAttempt(e *storagev1.Execution, outcome storagev1.Outcome,
 	}
 	e.Attempts = append(e.Attempts, at)
 	e.AttemptsTotal++
+	a.report(e, Activity{Kind: AttemptEnded, Outcome: outcome, MS: at.EndedMs - at.StartedMs})
 	e.AttemptDeadlineMs = 0
 	return at
 }

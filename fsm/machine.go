@@ -27,6 +27,9 @@ type Machine struct {
 	// is not kept up to date.
 	deletes []*storagev1.Task
 
+	// monitors includes the jobs that have a monitor row; see MonitorLabel.
+	monitors map[jobName]bool
+
 	limited  limited
 	metering metering
 
@@ -71,6 +74,7 @@ func Open(shard uint32, r Reader) *Machine {
 	m.loadSettings(r)
 	m.loadPermits(r)
 	m.loadUsage(r)
+	m.loadMonitors(r)
 	if m.meta.Level >= JobFeaturesLevel {
 		m.loadFilterTasks(r)
 	}

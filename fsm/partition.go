@@ -183,7 +183,7 @@ func isDroppedRow(key []byte) bool {
 func jobOfKey(key []byte) (job jobName, ok bool) {
 	k := readKey(key, key[0])
 	switch key[0] {
-	case KindJob, KindBlob, KindHeld, KindRetrying, KindDead, KindStop, KindParked:
+	case KindJob, KindBlob, KindHeld, KindRetrying, KindDead, KindStop, KindParked, KindMonitor:
 	case KindIdempotency:
 		k.byte()
 	case KindEnded:

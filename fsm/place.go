@@ -195,6 +195,7 @@ func (a *apply) putDead(e *storagev1.Execution) {
 	a.putExpiry(e.ExpiresMs, expireDead, key[1:])
 	a.meta.Dead++
 	a.meta.DeadTotal++
+	a.report(e, Activity{Kind: DeadLettered})
 	event := storagev1.EventType_EVENT_TYPE_DEAD
 	if DeadReason(e) == storagev1.DeadReason_DEAD_REASON_POISONED {
 		a.meta.PoisonedTotal++

@@ -149,6 +149,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 	if err := errors.Join(n.assembleIdentity(s, &options), n.assembleAudit(s, &options), n.assembleRateLimits(s, &options)); err != nil {
 		return nil, err
 	}
+	n.assembleThroughput(s, &options)
 	n.assembleEvents(s, &options)
 	n.assembleBackup(s, &options)
 	n.assembleQuarantine(s)

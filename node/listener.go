@@ -61,6 +61,9 @@ func (l shardListener) OnApplied(shard uint32, effects *fsm.Effects) {
 		l.gateway.Cancelled(effects.Cancels)
 	}
 	l.metrics.Applied(effects)
+	if len(effects.Activities) > 0 {
+		l.status.History.Record(l.local.Clock.Now(), effects.Activities)
+	}
 	l.clock.EntryApplied()
 }
 

@@ -32,6 +32,11 @@ type call struct {
 	*httpserver.Transfer
 	writeErr error
 	written  int
+	// status is the response's HTTP status if one was set explicitly.
+	status int
+	// procedure is empty if the path is not that of an API call. counted is set once the call has been reported to Metrics.
+	procedure string
+	counted   bool
 	// body is the request's body.
 	body intake
 
@@ -152,6 +157,7 @@ func observed[Req, Res any](
 			err = s.finish(ctx, procedure, start, err)
 		}()
 		c := callOf(ctx)
+		c.counted = true
 		c.body.decoded(req)
 		if res, err = handle(ctx, req); err == nil && len(c.warnings) > 0 {
 			c.sendWarnings(any(req).(proto.Message), any(res).(proto.Message))

@@ -164,6 +164,7 @@ var generalRules = map[protoreflect.Name]rule{
 	"ListFailures": ruleFor(access.Read, notAudited, func(s *scope, r *v1.ListFailuresRequest) error {
 		return s.inTenant(access.Read, "executions", r.Tenant, r.Queue)
 	}),
+	"GetThroughput": ruleFor(access.Read, notAudited, inspectGetThroughput),
 
 	"CreateQueue": changeQueue(func(r *v1.CreateQueueRequest) string { return r.Queue.GetName() }),
 	"GetQueue": ruleFor(access.Read, notAudited, func(s *scope, r *v1.GetQueueRequest) error {

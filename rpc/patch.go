@@ -51,7 +51,7 @@ func (s *jobService) patchField(v *violations, u *storagev1.UpdateJob, p *carill
 	case "payload_ref":
 		t.PayloadRef = p.GetPayloadRef()
 	case "labels":
-		u.Labels = v.labels(pathLabels, p.Labels)
+		u.Labels = v.jobLabels(p.Labels)
 	case "headers":
 		t.Headers = v.headers(p.Headers)
 	case "priority":

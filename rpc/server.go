@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"connectrpc.com/connect"
 	connectcors "connectrpc.com/cors"
@@ -23,6 +24,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/roster"
 	"github.com/carillon-scheduler/carillon/internal/spans"
+	"github.com/carillon-scheduler/carillon/internal/throughput"
 	"github.com/carillon-scheduler/carillon/internal/warning"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -53,6 +55,8 @@ type Options struct {
 	Workers *roster.Table
 	// ClusterWorkers returns the workers of every node. The default lists only those in Workers.
 	ClusterWorkers func(context.Context) []roster.Report
+	// Throughput returns every node's report of recent activity. GetThroughput fails with failed_precondition if it is nil.
+	Throughput func(context.Context, *throughput.Query) []throughput.Report
 	// Stopping is closed when the node begins to shut down, which ends the calls that wait for a result. It may be nil.
 	Stopping <-chan struct{}
 	// Forming reports whether the shards of a new cluster are still being raised to their first level. It may be nil.
@@ -132,6 +136,7 @@ func NewHandler(backend Backend, opts Options) (http.Handler, error) {
 	for _, m := range slices.Concat(
 		s.methods(), s.backlogMethods(), s.resultMethods(), s.activityMethods(), s.accessMethods(opts.Access), s.auditMethods(opts.AuditReader),
 		s.eventMethods(backend, opts), s.backupMethods(opts.Backups), s.restoreMethods(backend), s.reconcileMethods(backend), s.repairMethods(opts.Repairer),
+		s.throughputMethods(backend, opts),
 	) {
 		if _, ok := rules[m.schema.Name()]; !ok {
 			return nil, fmt.Errorf("serve %s: it has no authorization rule", m.procedure)
@@ -166,7 +171,9 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer c.Finish()
 	defer c.body.release()
 	c.guard, c.request = s.guard, r
+	start := time.Now()
 	s.route(c, r)
+	s.countRefusal(c, start)
 	// A small response stays buffered until this function returns, so only the context shows that the caller has
 	// disconnected. For a large response the context proves nothing: the caller may have read all of it and then closed the
 	// connection.
@@ -190,7 +197,7 @@ func (s *server) route(c *call, r *http.Request) {
 		}
 	}
 	if m != nil {
-		c.name = string(m.schema.Name())
+		c.name, c.procedure = string(m.schema.Name()), m.procedure
 		c.body.expect(m)
 	}
 	if m != nil && s.tracer != nil {

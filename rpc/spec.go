@@ -71,7 +71,7 @@ func (s *jobService) jobDefinition(v *violations, spec *carillonv1.JobSpec, nowM
 		Tenant:   cmp.Or(spec.Tenant, defaultName),
 		JobId:    spec.Id,
 		Schedule: v.schedule(s.eval.calendar, cmp.Or(spec.Schedule, immediately), nowMS),
-		Labels:   v.labels(pathLabels, spec.Labels),
+		Labels:   v.jobLabels(spec.Labels),
 		Template: &storagev1.Template{
 			Queue:            cmp.Or(spec.Queue, defaultName),
 			Priority:         v.priority(spec.Priority),
@@ -90,6 +90,7 @@ func (s *jobService) jobDefinition(v *violations, spec *carillonv1.JobSpec, nowM
 		CatchUpWindowMs: v.positive(pathWindow, spec.CatchUpWindow, maxWindow),
 	}
 	v.recurring(c, spec)
+	v.warnOfMonitoredOneShot(c)
 	v.text(pathFairness, spec.FairnessKey, maxFairnessBytes)
 	s.payload(v, payload, spec.ContentType, spec.PayloadRef)
 	return c

@@ -45,8 +45,8 @@ func (t *tally) add(queue, tenant, key string, n int64) {
 	}
 }
 
-// addLeases adds n for each lease. Consecutive leases of one flow, which are common in batches, are added together.
-func (t *tally) addLeases(leases []*storagev1.Execution, n int64) {
+// addLeases calls add with n for each lease. Consecutive leases of one flow, which are common in batches, are added together.
+func addLeases(add func(queue, tenant, key string, n int64), leases []*storagev1.Execution, n int64) {
 	for len(leases) > 0 {
 		first, same := leases[0], 1
 		queue, key := first.Template.GetQueue(), first.Template.GetFairnessKey()
@@ -54,7 +54,7 @@ func (t *tally) addLeases(leases []*storagev1.Execution, n int64) {
 			leases[same].Template.GetFairnessKey() == key {
 			same++
 		}
-		t.add(queue, first.Tenant, key, n*int64(same))
+		add(queue, first.Tenant, key, n*int64(same))
 		leases = leases[same:]
 	}
 }
@@ -102,7 +102,7 @@ func (s *starts) count(leases []*storagev1.Execution, at time.Time) {
 	if p.number != number {
 		p.number, p.tally = number, tally{}
 	}
-	p.addLeases(leases, 1)
+	addLeases(p.add, leases, 1)
 }
 
 // countReady adds n, which may be negative, to the shard's tally of ready executions. The caller must hold the lock.

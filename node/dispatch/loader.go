@@ -436,7 +436,7 @@ func (ld *loader) loadLevels(ctx context.Context, sh *shard) error {
 // countLevel counts up to limit rows of a level, in total and by tenant and fairness key.
 func (ld *loader) countLevel(lvl *priorityLevel, limit int) (n int, err error) {
 	rows := ld.host.Rows(lvl.sq.shard.id)
-	var found tally
+	var found readyTally
 	var ref fsm.ReadyRef
 	var flow []byte
 	if limit > 0 {
@@ -461,6 +461,9 @@ func (ld *loader) countLevel(lvl *priorityLevel, limit int) (n int, err error) {
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
 	lvl.depth += int64(n)
+	if n >= limit {
+		lvl.sq.shard.undercounted = true
+	}
 	if lvl.uncounted {
 		lvl.uncounted = false
 		lvl.sq.shard.waiting.merge(&found)

@@ -297,7 +297,7 @@ func (ix *readyIndex) dropIfEmpty(lvl *priorityLevel) {
 	if sq.levels == [priorities]*priorityLevel{} {
 		delete(sq.shard.queues, sq.queue.name)
 		if len(sq.shard.queues) == 0 {
-			sq.shard.waiting = tally{} // discard any drift in the tally
+			sq.shard.waiting, sq.shard.undercounted = readyTally{}, false // discard any drift in the tally
 		}
 		ix.queues.unref(sq.queue, 1)
 	}

@@ -146,7 +146,7 @@ func (d *Dispatcher) claimDone(r *round, c *claim, result fsm.Result, err error)
 			d.ready.putBack(c)
 		} else {
 			d.ready.claimed(c, result.Leases)
-			sh.waiting.addLeases(result.Leases, -1)
+			addLeases(sh.waiting.add, result.Leases, -1)
 			for _, e := range result.Leases {
 				sh.addLease(e)
 			}

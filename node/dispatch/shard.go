@@ -48,8 +48,9 @@ type shard struct {
 	loadingLeases map[uint64]struct{}
 
 	limits limits
-	// waiting counts the ready executions by tenant and fairness key.
-	waiting tally
+	// waiting counts the ready executions. undercounted means that the takeover stopped counting at depthLimit.
+	waiting      readyTally
+	undercounted bool
 
 	// round is the round in flight, or nil.
 	round *round

@@ -10,6 +10,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/roster"
+	"github.com/carillon-scheduler/carillon/internal/throughput"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
@@ -33,6 +34,8 @@ type Status struct {
 	Alarms    *alarm.Board
 	// Workers holds the workers that have called this node.
 	Workers *roster.Table
+	// History holds the recent activity of the shards led here.
+	History *throughput.History
 	// NotReady returns the reasons why this node is not ready.
 	NotReady func() []string
 	// Role and IsController report this node's role in the control plane.
@@ -195,6 +198,9 @@ func (st *Status) NodeStatus(ctx context.Context, req *clusterv1.NodeStatusReque
 	}
 	if req.GetListWorkers() {
 		res.Workers = workersMessage(st.Workers.Report(st.Local.Clock.Now()))
+	}
+	if query := req.GetThroughput(); query != nil {
+		res.Throughput = throughputMessage(st.ownThroughput(throughputQuery(query)))
 	}
 	for _, p := range st.Peers.Status() {
 		res.Peers = append(res.Peers, &clusterv1.PeerStatus{

@@ -20,6 +20,7 @@ type Metrics struct {
 	fsync     prometheus.Histogram
 	commands  prometheus.Histogram
 	calls     *prometheus.HistogramVec
+	outcomes  *outcomes
 }
 
 // NewMetrics returns empty histograms.
@@ -40,6 +41,7 @@ func NewMetrics() *Metrics {
 			Name: "carillon_rpc_seconds", Help: "Duration of API calls by procedure and code. Claim includes the time spent waiting for work.",
 			Buckets: []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 60},
 		}, []string{"procedure", "code"}),
+		outcomes: newOutcomes(),
 	}
 }
 
@@ -52,10 +54,13 @@ func (m *Metrics) Hooks() replica.Hooks {
 	}
 }
 
-// Applied records the lateness of the executions that a log entry started.
+// Applied records the attempts that a log entry started and ended.
 func (m *Metrics) Applied(effects *fsm.Effects) {
 	for _, ms := range effects.LatenessMS {
 		m.lateness.Observe(float64(ms) / 1000)
+	}
+	if len(effects.Activities) > 0 {
+		m.outcomes.record(time.Now(), effects.Activities)
 	}
 }
 
@@ -67,7 +72,7 @@ func (m *Metrics) Called(procedure, code string, took time.Duration) {
 // Registry returns everything that /metrics serves: the histograms, the Go runtime and the given collectors.
 func (m *Metrics) Registry(others ...prometheus.Collector) *prometheus.Registry {
 	r := prometheus.NewRegistry()
-	r.MustRegister(m.lateness, m.iteration, m.fsync, m.commands, m.calls,
+	r.MustRegister(m.lateness, m.iteration, m.fsync, m.commands, m.calls, m.outcomes,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	r.MustRegister(others...)
 	return r

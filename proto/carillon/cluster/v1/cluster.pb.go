@@ -2407,7 +2407,9 @@ type NodeStatusRequest struct {
 	// Also report the busiest tenants and fairness keys in those shards.
 	TellLoads bool `protobuf:"varint,2,opt,name=tell_loads,json=tellLoads,proto3" json:"tell_loads,omitempty"`
 	// Also list the workers that have recently called the node.
-	ListWorkers   bool `protobuf:"varint,3,opt,name=list_workers,json=listWorkers,proto3" json:"list_workers,omitempty"`
+	ListWorkers bool `protobuf:"varint,3,opt,name=list_workers,json=listWorkers,proto3" json:"list_workers,omitempty"`
+	// Also report the recent activity of the shards that the node has led.
+	Throughput    *ThroughputQuery `protobuf:"bytes,10,opt,name=throughput,proto3" json:"throughput,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2463,6 +2465,13 @@ func (x *NodeStatusRequest) GetListWorkers() bool {
 	return false
 }
 
+func (x *NodeStatusRequest) GetThroughput() *ThroughputQuery {
+	if x != nil {
+		return x.Throughput
+	}
+	return nil
+}
+
 // NodeStatusResponse is the node's own view.
 type NodeStatusResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2475,7 +2484,9 @@ type NodeStatusResponse struct {
 	// Set if tell_loads was requested.
 	Loads *Loads `protobuf:"bytes,5,opt,name=loads,proto3" json:"loads,omitempty"`
 	// Set if list_workers was requested. A node of the first release never sets it.
-	Workers       *Workers `protobuf:"bytes,6,opt,name=workers,proto3" json:"workers,omitempty"`
+	Workers *Workers `protobuf:"bytes,6,opt,name=workers,proto3" json:"workers,omitempty"`
+	// Set if throughput was requested. A node of the first release never sets it.
+	Throughput    *Throughput `protobuf:"bytes,10,opt,name=throughput,proto3" json:"throughput,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2548,6 +2559,13 @@ func (x *NodeStatusResponse) GetLoads() *Loads {
 func (x *NodeStatusResponse) GetWorkers() *Workers {
 	if x != nil {
 		return x.Workers
+	}
+	return nil
+}
+
+func (x *NodeStatusResponse) GetThroughput() *Throughput {
+	if x != nil {
+		return x.Throughput
 	}
 	return nil
 }
@@ -4060,7 +4078,7 @@ var File_carillon_cluster_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"!carillon/cluster/v1/cluster.proto\x12\x13carillon.cluster.v1\x1a\"carillon/storage/v1/commands.proto\x1a!carillon/storage/v1/records.proto\"z\n" +
+	"!carillon/cluster/v1/cluster.proto\x12\x13carillon.cluster.v1\x1a$carillon/cluster/v1/throughput.proto\x1a\"carillon/storage/v1/commands.proto\x1a!carillon/storage/v1/records.proto\"z\n" +
 	"\fProbeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -4242,19 +4260,27 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x19\n" +
 	"\bto_store\x18\x02 \x01(\tR\atoStore\",\n" +
 	"\x10TransferResponse\x12\x18\n" +
-	"\areasons\x18\x01 \x03(\tR\areasons\"z\n" +
+	"\areasons\x18\x01 \x03(\tR\areasons\"\xc0\x01\n" +
 	"\x11NodeStatusRequest\x12#\n" +
 	"\rcount_tenants\x18\x01 \x01(\bR\fcountTenants\x12\x1d\n" +
 	"\n" +
 	"tell_loads\x18\x02 \x01(\bR\ttellLoads\x12!\n" +
-	"\flist_workers\x18\x03 \x01(\bR\vlistWorkers\"\xd8\x02\n" +
+	"\flist_workers\x18\x03 \x01(\bR\vlistWorkers\x12D\n" +
+	"\n" +
+	"throughput\x18\n" +
+	" \x01(\v2$.carillon.cluster.v1.ThroughputQueryR\n" +
+	"throughput\"\x99\x03\n" +
 	"\x12NodeStatusResponse\x123\n" +
 	"\x04node\x18\x01 \x01(\v2\x1f.carillon.cluster.v1.NodeStatusR\x04node\x128\n" +
 	"\x06shards\x18\x02 \x03(\v2 .carillon.cluster.v1.ShardStatusR\x06shards\x122\n" +
 	"\x06alarms\x18\x03 \x03(\v2\x1a.carillon.cluster.v1.AlarmR\x06alarms\x125\n" +
 	"\x05peers\x18\x04 \x03(\v2\x1f.carillon.cluster.v1.PeerStatusR\x05peers\x120\n" +
 	"\x05loads\x18\x05 \x01(\v2\x1a.carillon.cluster.v1.LoadsR\x05loads\x126\n" +
-	"\aworkers\x18\x06 \x01(\v2\x1c.carillon.cluster.v1.WorkersR\aworkers\"i\n" +
+	"\aworkers\x18\x06 \x01(\v2\x1c.carillon.cluster.v1.WorkersR\aworkers\x12?\n" +
+	"\n" +
+	"throughput\x18\n" +
+	" \x01(\v2\x1f.carillon.cluster.v1.ThroughputR\n" +
+	"throughput\"i\n" +
 	"\aWorkers\x12>\n" +
 	"\bcontacts\x18\x01 \x03(\v2\".carillon.cluster.v1.WorkerContactR\bcontacts\x12\x1e\n" +
 	"\n" +
@@ -4512,8 +4538,10 @@ var file_carillon_cluster_v1_cluster_proto_goTypes = []any{
 	(*v1.PermitsTaken)(nil),      // 58: carillon.storage.v1.PermitsTaken
 	(v1.CreateOutcome)(0),        // 59: carillon.storage.v1.CreateOutcome
 	(v1.ExecutionKind)(0),        // 60: carillon.storage.v1.ExecutionKind
-	(*v1.Quota)(nil),             // 61: carillon.storage.v1.Quota
-	(*v1.Usage)(nil),             // 62: carillon.storage.v1.Usage
+	(*ThroughputQuery)(nil),      // 61: carillon.cluster.v1.ThroughputQuery
+	(*Throughput)(nil),           // 62: carillon.cluster.v1.Throughput
+	(*v1.Quota)(nil),             // 63: carillon.storage.v1.Quota
+	(*v1.Usage)(nil),             // 64: carillon.storage.v1.Usage
 }
 var file_carillon_cluster_v1_cluster_proto_depIdxs = []int32{
 	5,  // 0: carillon.cluster.v1.ProbeResponse.members:type_name -> carillon.cluster.v1.Member
@@ -4545,47 +4573,49 @@ var file_carillon_cluster_v1_cluster_proto_depIdxs = []int32{
 	25, // 26: carillon.cluster.v1.RowsRequest.scan:type_name -> carillon.cluster.v1.RowsScan
 	27, // 27: carillon.cluster.v1.RowsResponse.rows:type_name -> carillon.cluster.v1.Row
 	29, // 28: carillon.cluster.v1.TransferRequest.handovers:type_name -> carillon.cluster.v1.Handover
-	37, // 29: carillon.cluster.v1.NodeStatusResponse.node:type_name -> carillon.cluster.v1.NodeStatus
-	38, // 30: carillon.cluster.v1.NodeStatusResponse.shards:type_name -> carillon.cluster.v1.ShardStatus
-	44, // 31: carillon.cluster.v1.NodeStatusResponse.alarms:type_name -> carillon.cluster.v1.Alarm
-	45, // 32: carillon.cluster.v1.NodeStatusResponse.peers:type_name -> carillon.cluster.v1.PeerStatus
-	35, // 33: carillon.cluster.v1.NodeStatusResponse.loads:type_name -> carillon.cluster.v1.Loads
-	33, // 34: carillon.cluster.v1.NodeStatusResponse.workers:type_name -> carillon.cluster.v1.Workers
-	34, // 35: carillon.cluster.v1.Workers.contacts:type_name -> carillon.cluster.v1.WorkerContact
-	36, // 36: carillon.cluster.v1.Loads.parties:type_name -> carillon.cluster.v1.PartyLoad
-	43, // 37: carillon.cluster.v1.ShardStatus.progress:type_name -> carillon.cluster.v1.ReplicaProgress
-	39, // 38: carillon.cluster.v1.ShardStatus.tenants:type_name -> carillon.cluster.v1.ShardTenants
-	40, // 39: carillon.cluster.v1.ShardTenants.loads:type_name -> carillon.cluster.v1.TenantLoad
-	42, // 40: carillon.cluster.v1.MeteredTenants.tenants:type_name -> carillon.cluster.v1.MeteredTenant
-	61, // 41: carillon.cluster.v1.MeteredTenant.quota:type_name -> carillon.storage.v1.Quota
-	62, // 42: carillon.cluster.v1.MeteredTenant.usage:type_name -> carillon.storage.v1.Usage
-	2,  // 43: carillon.cluster.v1.VerificationResponse.state:type_name -> carillon.cluster.v1.VerificationState
-	49, // 44: carillon.cluster.v1.VerificationResponse.violations:type_name -> carillon.cluster.v1.Violation
-	3,  // 45: carillon.cluster.v1.NodeService.Probe:input_type -> carillon.cluster.v1.ProbeRequest
-	6,  // 46: carillon.cluster.v1.NodeService.Join:input_type -> carillon.cluster.v1.JoinRequest
-	8,  // 47: carillon.cluster.v1.NodeService.Propose:input_type -> carillon.cluster.v1.ProposeRequest
-	16, // 48: carillon.cluster.v1.NodeService.Poll:input_type -> carillon.cluster.v1.PollRequest
-	18, // 49: carillon.cluster.v1.NodeService.Held:input_type -> carillon.cluster.v1.HeldRequest
-	20, // 50: carillon.cluster.v1.NodeService.Release:input_type -> carillon.cluster.v1.ReleaseRequest
-	23, // 51: carillon.cluster.v1.NodeService.Rows:input_type -> carillon.cluster.v1.RowsRequest
-	28, // 52: carillon.cluster.v1.NodeService.Transfer:input_type -> carillon.cluster.v1.TransferRequest
-	46, // 53: carillon.cluster.v1.NodeService.Verification:input_type -> carillon.cluster.v1.VerificationRequest
-	31, // 54: carillon.cluster.v1.NodeService.NodeStatus:input_type -> carillon.cluster.v1.NodeStatusRequest
-	4,  // 55: carillon.cluster.v1.NodeService.Probe:output_type -> carillon.cluster.v1.ProbeResponse
-	7,  // 56: carillon.cluster.v1.NodeService.Join:output_type -> carillon.cluster.v1.JoinResponse
-	10, // 57: carillon.cluster.v1.NodeService.Propose:output_type -> carillon.cluster.v1.ProposeResponse
-	17, // 58: carillon.cluster.v1.NodeService.Poll:output_type -> carillon.cluster.v1.PollResponse
-	19, // 59: carillon.cluster.v1.NodeService.Held:output_type -> carillon.cluster.v1.HeldResponse
-	22, // 60: carillon.cluster.v1.NodeService.Release:output_type -> carillon.cluster.v1.ReleaseResponse
-	26, // 61: carillon.cluster.v1.NodeService.Rows:output_type -> carillon.cluster.v1.RowsResponse
-	30, // 62: carillon.cluster.v1.NodeService.Transfer:output_type -> carillon.cluster.v1.TransferResponse
-	47, // 63: carillon.cluster.v1.NodeService.Verification:output_type -> carillon.cluster.v1.VerificationResponse
-	32, // 64: carillon.cluster.v1.NodeService.NodeStatus:output_type -> carillon.cluster.v1.NodeStatusResponse
-	55, // [55:65] is the sub-list for method output_type
-	45, // [45:55] is the sub-list for method input_type
-	45, // [45:45] is the sub-list for extension type_name
-	45, // [45:45] is the sub-list for extension extendee
-	0,  // [0:45] is the sub-list for field type_name
+	61, // 29: carillon.cluster.v1.NodeStatusRequest.throughput:type_name -> carillon.cluster.v1.ThroughputQuery
+	37, // 30: carillon.cluster.v1.NodeStatusResponse.node:type_name -> carillon.cluster.v1.NodeStatus
+	38, // 31: carillon.cluster.v1.NodeStatusResponse.shards:type_name -> carillon.cluster.v1.ShardStatus
+	44, // 32: carillon.cluster.v1.NodeStatusResponse.alarms:type_name -> carillon.cluster.v1.Alarm
+	45, // 33: carillon.cluster.v1.NodeStatusResponse.peers:type_name -> carillon.cluster.v1.PeerStatus
+	35, // 34: carillon.cluster.v1.NodeStatusResponse.loads:type_name -> carillon.cluster.v1.Loads
+	33, // 35: carillon.cluster.v1.NodeStatusResponse.workers:type_name -> carillon.cluster.v1.Workers
+	62, // 36: carillon.cluster.v1.NodeStatusResponse.throughput:type_name -> carillon.cluster.v1.Throughput
+	34, // 37: carillon.cluster.v1.Workers.contacts:type_name -> carillon.cluster.v1.WorkerContact
+	36, // 38: carillon.cluster.v1.Loads.parties:type_name -> carillon.cluster.v1.PartyLoad
+	43, // 39: carillon.cluster.v1.ShardStatus.progress:type_name -> carillon.cluster.v1.ReplicaProgress
+	39, // 40: carillon.cluster.v1.ShardStatus.tenants:type_name -> carillon.cluster.v1.ShardTenants
+	40, // 41: carillon.cluster.v1.ShardTenants.loads:type_name -> carillon.cluster.v1.TenantLoad
+	42, // 42: carillon.cluster.v1.MeteredTenants.tenants:type_name -> carillon.cluster.v1.MeteredTenant
+	63, // 43: carillon.cluster.v1.MeteredTenant.quota:type_name -> carillon.storage.v1.Quota
+	64, // 44: carillon.cluster.v1.MeteredTenant.usage:type_name -> carillon.storage.v1.Usage
+	2,  // 45: carillon.cluster.v1.VerificationResponse.state:type_name -> carillon.cluster.v1.VerificationState
+	49, // 46: carillon.cluster.v1.VerificationResponse.violations:type_name -> carillon.cluster.v1.Violation
+	3,  // 47: carillon.cluster.v1.NodeService.Probe:input_type -> carillon.cluster.v1.ProbeRequest
+	6,  // 48: carillon.cluster.v1.NodeService.Join:input_type -> carillon.cluster.v1.JoinRequest
+	8,  // 49: carillon.cluster.v1.NodeService.Propose:input_type -> carillon.cluster.v1.ProposeRequest
+	16, // 50: carillon.cluster.v1.NodeService.Poll:input_type -> carillon.cluster.v1.PollRequest
+	18, // 51: carillon.cluster.v1.NodeService.Held:input_type -> carillon.cluster.v1.HeldRequest
+	20, // 52: carillon.cluster.v1.NodeService.Release:input_type -> carillon.cluster.v1.ReleaseRequest
+	23, // 53: carillon.cluster.v1.NodeService.Rows:input_type -> carillon.cluster.v1.RowsRequest
+	28, // 54: carillon.cluster.v1.NodeService.Transfer:input_type -> carillon.cluster.v1.TransferRequest
+	46, // 55: carillon.cluster.v1.NodeService.Verification:input_type -> carillon.cluster.v1.VerificationRequest
+	31, // 56: carillon.cluster.v1.NodeService.NodeStatus:input_type -> carillon.cluster.v1.NodeStatusRequest
+	4,  // 57: carillon.cluster.v1.NodeService.Probe:output_type -> carillon.cluster.v1.ProbeResponse
+	7,  // 58: carillon.cluster.v1.NodeService.Join:output_type -> carillon.cluster.v1.JoinResponse
+	10, // 59: carillon.cluster.v1.NodeService.Propose:output_type -> carillon.cluster.v1.ProposeResponse
+	17, // 60: carillon.cluster.v1.NodeService.Poll:output_type -> carillon.cluster.v1.PollResponse
+	19, // 61: carillon.cluster.v1.NodeService.Held:output_type -> carillon.cluster.v1.HeldResponse
+	22, // 62: carillon.cluster.v1.NodeService.Release:output_type -> carillon.cluster.v1.ReleaseResponse
+	26, // 63: carillon.cluster.v1.NodeService.Rows:output_type -> carillon.cluster.v1.RowsResponse
+	30, // 64: carillon.cluster.v1.NodeService.Transfer:output_type -> carillon.cluster.v1.TransferResponse
+	47, // 65: carillon.cluster.v1.NodeService.Verification:output_type -> carillon.cluster.v1.VerificationResponse
+	32, // 66: carillon.cluster.v1.NodeService.NodeStatus:output_type -> carillon.cluster.v1.NodeStatusResponse
+	57, // [57:67] is the sub-list for method output_type
+	47, // [47:57] is the sub-list for method input_type
+	47, // [47:47] is the sub-list for extension type_name
+	47, // [47:47] is the sub-list for extension extendee
+	0,  // [0:47] is the sub-list for field type_name
 }
 
 func init() { file_carillon_cluster_v1_cluster_proto_init() }
@@ -4593,6 +4623,7 @@ func file_carillon_cluster_v1_cluster_proto_init() {
 	if File_carillon_cluster_v1_cluster_proto != nil {
 		return
 	}
+	file_carillon_cluster_v1_throughput_proto_init()
 	file_carillon_cluster_v1_cluster_proto_msgTypes[20].OneofWrappers = []any{
 		(*RowsRequest_Open)(nil),
 		(*RowsRequest_Get)(nil),

@@ -1,0 +1,152 @@
+package fsm
+
+import (
+	"maps"
+	"slices"
+	"testing"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// monitoredLog returns a random log at a level, in which every create and about half of the label changes set MonitorLabel.
+func monitoredLog(seed uint64, level uint32) []*storagev1.Entry {
+	log := slices.Insert(recordLog(seed, 400).log, 1, &storagev1.Entry{
+		Term: 1, StampMs: epochMS, Commands: []*storagev1.Command{{RaiseLevel: &storagev1.RaiseLevel{Level: level}}},
+	})
+	labels := []*storagev1.KeyValue{{Key: MonitorLabel, Value: "1h"}}
+	for i, e := range log {
+		for _, c := range e.Commands {
+			for _, item := range c.CreateJobs.GetItems() {
+				item.Labels = labels
+			}
+			if u := c.UpdateJob; u != nil && !slices.Contains(u.Fields, "labels") {
+				u.Fields, u.Labels = append(u.Fields, "labels"), labels[:i%2]
+			}
+		}
+	}
+	return log
+}
+
+// storedMonitors returns the monitor rows, and the jobs that should have one.
+func storedMonitors(s *memState) (rows map[jobName]monitor, labelled map[jobName]uint64) {
+	rows, labelled = map[jobName]monitor{}, map[jobName]uint64{}
+	s.Scan([]byte{KindMonitor}, []byte{KindMonitor + 1}, func(key, value []byte) bool {
+		tenant, jobID, _ := parseJobKey(key, KindMonitor)
+		rows[jobName{tenant, jobID}], _ = decodeMonitor(value)
+		return true
+	})
+	s.Scan([]byte{KindJob}, []byte{KindJob + 1}, func(key, value []byte) bool {
+		tenant, jobID, _ := parseJobKey(key, KindJob)
+		j := &storagev1.Job{}
+		mustDecode(key, value, j.UnmarshalVT)
+		if _, ok := MonitorValue(j.Labels); ok && j.State != storagev1.JobState_JOB_STATE_DELETED && !isOneShot(j) {
+			labelled[jobName{tenant, jobID}] = j.Incarnation
+		}
+		return true
+	})
+	return rows, labelled
+}
+
+func TestExactlyTheLabelledRecurringJobsHaveTheirLastSuccessRecorded(t *testing.T) {
+	successes := 0
+	for seed := range uint64(8) {
+		s, want := newMemState(), map[jobName]monitor{}
+		m := Open(1, s)
+		for i, e := range monitoredLog(seed, 2) {
+			if i%7 == 0 {
+				m = Open(1, s)
+			}
+			offset := m.Meta().EventOffset
+			m.Apply(s, uint64(i+1), e)
+			rows, labelled := storedMonitors(s)
+			maps.DeleteFunc(want, func(name jobName, m monitor) bool { return labelled[name] != m.incarnation })
+			for name, incarnation := range labelled {
+				// One entry can remove the label and add it again.
+				if _, ok := want[name]; !ok || rows[name].sinceMS == m.Meta().ClockMs && want[name].sinceMS != m.Meta().ClockMs {
+					want[name] = monitor{incarnation: incarnation, sinceMS: m.Meta().ClockMs}
+				}
+			}
+			Events(s, offset, func(_ uint64, r *storagev1.EventRecord) bool {
+				for _, ev := range r.Events {
+					name := jobName{ev.Tenant, ev.JobId}
+					if w := want[name]; ev.Type == storagev1.EventType_EVENT_TYPE_SUCCEEDED && ev.Incarnation == w.incarnation &&
+						ev.Kind != storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL {
+						w.lastSuccessMS, successes = r.AtMs, successes+1
+						want[name] = w
+					}
+				}
+				return true
+			})
+			if !maps.Equal(rows, want) {
+				t.Fatalf("seed %d, entry %d: the rows are %v, want %v", seed, i, rows, want)
+			}
+		}
+		checkInvariants(t, s)
+	}
+	if successes == 0 {
+		t.Fatal("no monitored job succeeded")
+	}
+}
+
+func TestTheMonitorLabelHasNoEffectAtLevel1(t *testing.T) {
+	s := newMemState()
+	m := Open(1, s)
+	for i, e := range monitoredLog(1, 1) {
+		m.Apply(s, uint64(i+1), e)
+		if rows, _ := storedMonitors(s); len(rows) > 0 {
+			t.Fatalf("entry %d wrote %v", i, rows)
+		}
+	}
+}
+
+func TestMonitorRowsMoveWithTheirJobsWhenShardsAreSplit(t *testing.T) {
+	c := newTestCluster(1, 1)
+	source := c.shardOf("t", "a")
+	for i, e := range monitoredLog(1, 2) {
+		source.m.Apply(source.s, uint64(i+1), e)
+	}
+	want, _ := storedMonitors(source.s)
+	targets, err := c.partition(3, uint64(c.nowMS())*1000)
+	if err != nil || len(want) == 0 {
+		t.Fatalf("%d rows to move: %v", len(want), err)
+	}
+	got := map[jobName]monitor{}
+	for _, s := range targets {
+		rows, labelled := storedMonitors(s)
+		if len(rows) != len(labelled) {
+			t.Errorf("a shard has rows %v for jobs %v", rows, labelled)
+		}
+		maps.Copy(got, rows)
+	}
+	if !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestActivitiesAgreeWithTheShardsTotals(t *testing.T) {
+	s := newMemState()
+	m := Open(1, s)
+	var got Totals
+	for i, e := range monitoredLog(2, 2) {
+		_, effects := m.Apply(s, uint64(i+1), e)
+		for _, a := range effects.Activities {
+			switch {
+			case a.Tenant == "" || a.Queue == "":
+				t.Fatalf("entry %d: %+v", i, a)
+			case a.Kind == FirstAttemptStarted || a.Kind == OtherAttemptStarted:
+				got.Claimed++
+			case a.Kind == DeadLettered:
+				got.DeadFailed++
+			case a.Outcome == storagev1.Outcome_OUTCOME_SUCCEEDED:
+				got.Succeeded++
+			case a.Outcome == storagev1.Outcome_OUTCOME_LOST:
+				got.Lost++
+			}
+		}
+	}
+	all := m.Totals()
+	want := Totals{Claimed: all.Claimed, DeadFailed: all.DeadFailed + all.DeadPoisoned, Succeeded: all.Succeeded, Lost: all.Lost}
+	if got != want || want.Succeeded == 0 {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}

@@ -1,0 +1,32 @@
+package rpc
+
+import (
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/userinput"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// jobLabels is labels for a job. It also checks the label that asks for metrics of the job's last success.
+func (v *violations) jobLabels(labels map[string]string) []*storagev1.KeyValue {
+	if value, ok := labels[fsm.MonitorLabel]; ok {
+		if d, err := userinput.ParseDuration(value); err != nil || d < time.Second {
+			v.add(pathLabels, "has %s=%.64q; the value must be the longest acceptable time between successes, at least 1s, such as 26h",
+				fsm.MonitorLabel, value)
+		}
+	}
+	return v.labels(pathLabels, labels)
+}
+
+// warnOfMonitoredOneShot warns that the label has no effect on a job that runs once.
+func (v *violations) warnOfMonitoredOneShot(c *storagev1.CreateJob) {
+	if isMonitored(c.Labels) && c.Schedule.GetEvery() == nil && c.Schedule.GetCron() == nil {
+		v.warn("label_ignored", "the label %s has no effect on a one-shot job, because only recurring jobs are monitored", fsm.MonitorLabel)
+	}
+}
+
+func isMonitored(labels []*storagev1.KeyValue) bool {
+	_, ok := fsm.MonitorValue(labels)
+	return ok
+}

@@ -254,7 +254,6 @@ func (s *server) serveProcedure(m *method, w http.ResponseWriter, r *http.Reques
 // refuse writes an error in the request's protocol, without reading the request.
 func (s *server) refuse(w http.ResponseWriter, r *http.Request, err error) {
 	apiErr, _ := callError(err)
-	traceRefusal(r.Context(), apiErr)
 	writer := connect.NewErrorWriter()
 	if !writer.IsSupported(r) || strings.HasPrefix(r.URL.Path, "/v1/") {
 		s.rest.fail(w, httpStatus[apiErr.Code()], apiErr)

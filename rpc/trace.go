@@ -32,7 +32,7 @@ var serverFaults = map[string]bool{
 // callSpan is the server span of an API call. Like a call, it is used only by the request's goroutine.
 type callSpan struct {
 	trace.Span
-	// code is the call's outcome. It is empty until the handler has returned or the call has been refused.
+	// code is the call's outcome. It stays empty if the call is refused before it reaches its handler.
 	code string
 }
 
@@ -56,23 +56,18 @@ func (s *server) startSpan(c *call, r *http.Request, m *method, rt *route) (_ *h
 		span.SetAttributes(attribute.String("http.request.method", rt.verb), attribute.String("http.route", rt.pattern))
 	}
 	span.set("carillon.request_id", c.requestID)
-	return r.WithContext(context.WithValue(ctx, spanKey{}, span)), span.end
+	return r.WithContext(context.WithValue(ctx, spanKey{}, span)), func() { span.end(c) }
 }
 
-func (s *callSpan) end() {
-	code := cmp.Or(s.code, connect.CodeInvalidArgument.String()) // without a code, the request could not be decoded
-	s.SetAttributes(attribute.String("carillon.code", code))
-	if serverFaults[code] {
-		s.SetStatus(codes.Error, code)
+func (s *callSpan) end(c *call) {
+	if s.code == "" {
+		s.code = c.refusalCode().String()
+	}
+	s.SetAttributes(attribute.String("carillon.code", s.code))
+	if serverFaults[s.code] {
+		s.SetStatus(codes.Error, s.code)
 	}
 	s.End()
-}
-
-// traceRefusal records why a call was refused before it reached its handler.
-func traceRefusal(ctx context.Context, err *connect.Error) {
-	if span, ok := ctx.Value(spanKey{}).(*callSpan); ok {
-		span.code = err.Code().String()
-	}
 }
 
 // traced wraps a handler that returns Connect errors, to describe the call in its span. Only the code of an error is recorded, because

@@ -47,7 +47,7 @@ var alarmGuides = map[string]alarmGuide{
 	"verify-overdue": {"Some shards are overdue for verification",
 		"Run `carillon cluster verify`. If it passes, raise `--verify-every` or add nodes."},
 	"quarantine": {"The restored cluster is in quarantine",
-		"Nothing fires until it is released. Stop the old cluster, review `carillon cluster quarantine`, then run `carillon cluster release`."},
+		"Nothing fires until it is released. Stop the old cluster, review `carillon backup status`, then run `carillon backup release`."},
 	"event-consumer": {"An event consumer has missed events",
 		"Jobs are not affected. Run `carillon events consumers reset NAME --oldest` and restart the consumer, or delete it."},
 	"tls-certificate": {"The TLS certificate needs attention",
@@ -64,8 +64,8 @@ const maxAlarmMessages = 5
 // alarmGroup is one alarm, with the reports of all nodes.
 type alarmGroup struct {
 	Name, Title string
-	Remedy []textPart
-	Since  *timestamppb.Timestamp
+	Remedy      []textPart
+	Since       *timestamppb.Timestamp
 	// Messages maps up to maxAlarmMessages distinct messages to the nodes that report them, and Omitted counts the other reports.
 	Messages map[string]string
 	Omitted  int

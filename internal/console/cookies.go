@@ -23,9 +23,9 @@ const (
 	sessionLifetime = 12 * time.Hour
 	// maxTokenBytes limits the token of a session, so that its cookie stays below the 4,096 bytes that browsers accept.
 	maxTokenBytes = 2900
-	// maxNotices and maxNoticeRunes keep the cookie of notices below the same size for ordinary text.
+	// These keep the cookie of notices below the same size. One notice always fits, although JSON needs six bytes for some characters.
 	maxNotices     = 4
-	maxNoticeRunes = 500
+	maxNoticeRunes = 450
 	maxCookieBytes = 4000
 
 	// The script sets these cookies to the browser's time zone and to the theme that the user has chosen.

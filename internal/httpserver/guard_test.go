@@ -82,3 +82,26 @@ func TestAllowedHostsAreNamesOrAddresses(t *testing.T) {
 		}
 	}
 }
+
+func TestGuardLetsOtherSitesLinkToPagesAndNothingMore(t *testing.T) {
+	isPage := func(r *http.Request) bool { return r.URL.Path == "/page" }
+	guard := GuardSite(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), nil, nil, isPage)
+	for _, c := range []struct {
+		name, method, url, origin, site, mode, dest string
+		isAllowed                                   bool
+	}{
+		{"a link to a page", "GET", "http://localhost/page", "", "cross-site", "navigate", "document", true},
+		{"a page's form behind a proxy", "POST", "http://localhost/page", "https://proxy.example", "same-origin", "navigate", "document", true},
+		{"a link to the API", "GET", "http://localhost/v1/jobs", "", "cross-site", "navigate", "document", false},
+		{"a frame", "GET", "http://localhost/page", "", "cross-site", "navigate", "iframe", false},
+		{"an image", "GET", "http://localhost/page", "", "cross-site", "no-cors", "image", false},
+		{"another site's form", "POST", "http://localhost/page", "https://page.example", "cross-site", "navigate", "document", false},
+		{"another host name", "GET", "http://page.example/page", "", "same-origin", "navigate", "document", false},
+	} {
+		r, w := httptest.NewRequest(c.method, c.url, nil), httptest.NewRecorder()
+		r.Header = http.Header{"Origin": {c.origin}, "Sec-Fetch-Site": {c.site}, "Sec-Fetch-Mode": {c.mode}, "Sec-Fetch-Dest": {c.dest}}
+		if guard.ServeHTTP(w, r); (w.Code == http.StatusOK) != c.isAllowed {
+			t.Errorf("%s: %d %s", c.name, w.Code, w.Body)
+		}
+	}
+}

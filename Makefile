@@ -30,7 +30,7 @@ RELEASE        = 1dfba2b
 RELEASE_SOURCE = bin/.release-$(RELEASE)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build demo cluster secure-cluster test-short test test-pure test-other test-s3 test-alerts test-race integration sim drills cases fuzz bench lint lint-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts clean
+.PHONY: help setup build demo cluster secure-cluster test-short test test-pure test-other test-s3 test-alerts test-race integration sim drills cases fuzz bench lint lint-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
 
 help: ## Print this help
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -165,5 +165,12 @@ build-ts: typescript/node_modules ## Generate and build the TypeScript client (n
 test-ts: build build-ts ## Test the TypeScript client against a real server
 	cd typescript && npm run --silent test
 
+integration/console/node_modules: integration/console/package.json integration/console/package-lock.json
+	cd integration/console && npm ci
+	@touch $@
+
+test-console: build integration/console/node_modules ## Lint the console's script and drive the console in a browser (needs Node.js and Chromium)
+	cd integration/console && npm run --silent lint && npm run --silent test
+
 clean: ## Remove all build output
-	rm -rf carillon bin typescript/dist typescript/src/gen typescript/node_modules
+	rm -rf carillon bin typescript/dist typescript/src/gen typescript/node_modules integration/console/node_modules integration/console/results

@@ -14,8 +14,8 @@ import (
 // executionView is the data of an execution's page.
 type executionView struct {
 	*v1.Execution
-	Status          outcome
-	Origin, RunTime string
+	Status                 outcome
+	Origin, RunTime, Delay string
 	// Obstacle is a reason why a ready execution does not start, if one was found.
 	Obstacle string
 	// AttemptRows are newest first. OmittedAttempts counts those that the server no longer keeps.
@@ -65,6 +65,7 @@ func executionPage(r *request) error {
 	canWrite := r.can(access.Write, e.Tenant, e.Queue)
 	page := executionView{
 		Execution: e, Status: executionOutcome(e), Origin: cmp.Or(originOf(e.Kind), "Schedule"), RunTime: formatElapsed(e.StartTime, e.FinishTime),
+		Delay:           formatRoughDuration(e.Lateness.AsDuration()),
 		OmittedAttempts: e.AttemptsTotal - min(e.AttemptsTotal, uint64(len(e.Attempts))),
 		Protection:      r.protectionOf(e.Redacted, e.Tenant, e.Queue),
 		PayloadValue:    value("Payload", "payload", e.Payload),

@@ -62,8 +62,8 @@ func (t jobTimeline) inquire(text string) (*inquiry, error) {
 	}
 	switch {
 	case at.isSkipped:
-		q.ClockChange = fmt.Sprintf("This time does not exist on that day: daylight saving time moves the clocks forward to %s. "+
-			"A run that is scheduled for it is moved there or skipped.", inZone(at.first, t.zone).Format("15:04"))
+		q.ClockChange = fmt.Sprintf("This time does not exist on that day: the clocks go forward to %s. "+
+			"The schedule decides whether a run is moved to that time or skipped.", inZone(at.first, t.zone).Format("15:04"))
 	case len(q.starts) > 1:
 		q.ClockChange = "This time occurs twice on that day, because the clocks go back at the end of daylight saving time. " +
 			"The schedule decides whether the job runs the first time, the second time or both."

@@ -83,14 +83,27 @@ func latestOccurrences(list occurrenceLister, end, now time.Time, span time.Dura
 	return page, nil
 }
 
+// oneShotOccurrences returns the first page of a job that is scheduled only for the time at. The API gives up its search in a long
+// backlog of other jobs. The result is then partial: it has the scheduled run, whose time is known, but no manual runs.
+func oneShotOccurrences(list occurrenceLister, at time.Time) (res *v1.ListOccurrencesResponse, isPartial bool, err error) {
+	res, err = list(time.Time{}, time.Time{}, timelineRows, "")
+	if err != nil || res.NextPageToken == "" || len(res.Occurrences) == timelineRows {
+		return res, false, err
+	}
+	res, err = list(at, at, timelineRows, "")
+	return res, true, err
+}
+
 // timeline is a page of a job's occurrences, newest first.
 type timeline struct {
 	Rows []timelineRow
 	// Latest, Newer and Older are the addresses of other pages, if there are any.
 	Latest, Newer, Older string
-	KnownFrom, KnownTo   *timestamppb.Timestamp
-	Inquiry              *inquiry
-	Problem              *problem
+	// Unsearched is the address of a search for manual runs, if they were left out.
+	Unsearched         string
+	KnownFrom, KnownTo *timestamppb.Timestamp
+	Inquiry            *inquiry
+	Problem            *problem
 }
 
 type timelineRow struct {
@@ -145,6 +158,19 @@ func (t jobTimeline) load() (*timeline, error) {
 	}
 	if !after.IsZero() {
 		return out, t.loadFrom(out, after)
+	}
+	if at := t.job.Schedule.GetAt(); at != nil && before.IsZero() {
+		res, isPartial, err := oneShotOccurrences(t.list, at.AsTime())
+		if err != nil {
+			return nil, err
+		}
+		if isPartial {
+			out.Unsearched = t.link("before", r.now)
+		}
+		if len(res.Occurrences) < timelineRows { // otherwise there are enough manual runs for several pages
+			out.Rows, out.KnownFrom = t.rows(res.Occurrences), res.KnownFrom
+			return out, nil
+		}
 	}
 	end := before
 	if end.IsZero() && isRecurring(t.job) && (t.job.State == v1.JobState_JOB_STATE_PAUSED || t.job.Parked) {

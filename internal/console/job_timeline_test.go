@@ -69,6 +69,23 @@ func TestPagingBackwardsShowsEveryOccurrenceOnce(t *testing.T) {
 	}
 }
 
+func TestAOneShotJobsRunIsFoundInALongBacklog(t *testing.T) {
+	at, calls := time.Date(2026, 3, 8, 12, 0, 0, 0, time.UTC), 0
+	quiet := listerOf([]*v1.Occurrence{{Time: timestamppb.New(at)}, {Time: timestamppb.New(at.Add(time.Hour))}}, &calls)
+	if res, isPartial, _ := oneShotOccurrences(quiet, at); isPartial || len(res.Occurrences) != 2 {
+		t.Errorf("without a backlog: %v, partial: %t", res, isPartial)
+	}
+	backlogged := func(from, to time.Time, size int32, token string) (*v1.ListOccurrencesResponse, error) {
+		if from.IsZero() {
+			return &v1.ListOccurrencesResponse{NextPageToken: "more"}, nil
+		}
+		return quiet(from, to, size, token)
+	}
+	if res, isPartial, _ := oneShotOccurrences(backlogged, at); !isPartial || len(res.Occurrences) != 1 {
+		t.Errorf("with a backlog: %v, partial: %t", res, isPartial)
+	}
+}
+
 func TestWallTimesKnowAboutDaylightSavingTime(t *testing.T) {
 	zone, err := cron.LoadZone("America/New_York")
 	if err != nil {

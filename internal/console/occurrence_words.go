@@ -33,7 +33,7 @@ var skipReasons = map[string]string{
 	"paused":    "The job was paused at the time, by itself or through its queue, its tenant or a pause rule.",
 	"overlap":   "An earlier run had not ended, and the overlap policy does not let this one start or wait.",
 	"excluded":  "The schedule excludes this date or time.",
-	"gap":       "The scheduled local time does not exist on this day, because the clocks go forward for daylight saving time.",
+	"gap":       "The clocks go forward past the scheduled time on this day, for daylight saving time.",
 	"deleted":   "The job was deleted while this run was queued behind an earlier one.",
 	"replaced":  "The schedule was changed while this run was delayed by jitter.",
 	"restored":  "The cluster was restored from a backup, and this may already have run before the restore.",

@@ -1,0 +1,97 @@
+// An execution's page: its attempts and values, its actions, and live refresh.
+import { MARKUP, expect, test } from "./fixtures.js";
+
+const heading = (page) => page.getByRole("heading", { level: 1 });
+const attempts = (page) => page.getByRole("region", { name: "Attempts" }).locator("tbody tr");
+
+test("an execution is retried early, requeued and completed", async ({ page, open, api, createJob, work, signInAs, checkPage }) => {
+  await createJob({ id: "invoice-42", payloadJson: `{"customer":42,"items":["a","b"]}`, retry: { maxAttempts: 2, firstDelay: "3600s" } });
+  const { executionId: id } = await work({ failed: { error: `timeout\n  at send (mail.js:12)\n${MARKUP}` } });
+  await open("execution", { id, tenant: "" });
+  await expect(heading(page)).toContainText("Retrying");
+  await expect(attempts(page)).toContainText([MARKUP]);
+  await expect(page.getByRole("group", { name: "Payload" })).toContainText('"customer": 42');
+  await checkPage("execution-retrying");
+
+  await page.getByRole("button", { name: "Retry now" }).click();
+  await expect(heading(page)).toContainText("Ready");
+  await work({ failed: { error: "mailbox is full" } });
+  await page.reload();
+  await expect(heading(page)).toContainText("Dead letter");
+  await page.getByRole("button", { name: "Requeue" }).click();
+  await expect(page.getByRole("main")).toContainText("requeued after attempt 2 by admin-token");
+
+  const { leaseToken } = await work();
+  await api("WorkerService/HeartbeatExecution", { id, leaseToken, progress: btoa("step 3 of 4") });
+  await page.reload();
+  await expect(page.getByRole("group", { name: "Progress" })).toHaveText("step 3 of 4");
+  const result = Buffer.alloc(200_000, "\x89PNG\x00", "latin1");
+  await api("WorkerService/CompleteExecution", { id, leaseToken, succeeded: { result: result.toString("base64") } });
+  await page.reload();
+  await expect(attempts(page)).toHaveText([/Succeeded/, /Failed.*mailbox is full/s, /Failed.*worker-1.*timeout/s]);
+  await expect(page.locator("#result")).toContainText(/Binary, 195.3 KiB.*89 50 4e 47.*first 512 bytes/s);
+  await checkPage("execution");
+  const download = await page.getByRole("link", { name: "Download: Result" }).getAttribute("href");
+  expect((await (await page.request.get(new URL(download, page.url()).href)).body()).equals(result)).toBe(true);
+  await page.getByRole("link", { name: "invoice-42" }).first().click();
+  await expect(heading(page)).toContainText("No more runs");
+
+  await signInAs("viewer");
+  await open("execution", { id });
+  await expect(page.getByRole("main")).toContainText("do not have permission to read payloads");
+  expect(await page.content()).not.toMatch(/customer|mailbox|89 50/);
+  await checkPage("execution-viewer");
+});
+
+test("waiting and running executions are cancelled after a confirmation", async ({ page, open, api, tenant, createJob, work, signInAs, checkPage }) => {
+  await createJob({ id: "later", schedule: { delay: "3600s" } });
+  const [waiting] = (await api("ExecutionService/ListExecutions", { tenant, jobId: "later" })).executions;
+  await createJob({ id: "now" });
+  const running = await work();
+  const askToCancel = async (id) => {
+    await open("execution", { id });
+    await page.locator("summary", { hasText: "Cancel" }).click();
+    await page.getByLabel("Reason").fill(MARKUP);
+    await page.getByRole("button", { name: "Continue" }).click();
+  };
+
+  await signInAs("viewer");
+  await open("execution", { id: waiting.id });
+  await expect(heading(page)).toContainText("Scheduled");
+  await expect(page.getByRole("main").locator(".button, button")).toHaveCount(0);
+
+  await signInAs("operator", { readPayloads: true });
+  await askToCancel(waiting.id);
+  await checkPage("execution-cancel");
+  await page.getByRole("button", { name: "Cancel the execution" }).click();
+  await expect(heading(page)).toContainText("Cancelled");
+  await expect(page.getByRole("main")).toContainText(MARKUP);
+
+  await askToCancel(running.executionId);
+  await page.getByRole("button", { name: "Cancel the execution" }).click();
+  await expect(heading(page)).toContainText("Stopping");
+  expect((await open("execution", { id: waiting.id.replace("later", "never") })).status()).toBe(404);
+});
+
+test("live refresh keeps the messages shown, and writes no audit records", async ({ page, open, api, tenant, createJob, work, signInAs }) => {
+  await createJob({ id: "flaky", payloadText: "hello", retry: { firstDelay: "3600s" } });
+  const { executionId: id } = await work({ failed: { error: "first error" } });
+  const actor = `token:${await signInAs("operator", { readPayloads: true })}`;
+  const reads = async () => (await api("AuditService/ListAuditRecords", { actor, category: "AUDIT_CATEGORY_PAYLOAD_READ" })).records.length;
+  const retry = () => api("BacklogService/RetryExecution", { id });
+
+  await open("execution", { id });
+  let before = await reads();
+  await retry();
+  await work({ failed: { error: "second error" } });
+  await expect(attempts(page)).toHaveText([/Reload the page to see the message/, /first error/]);
+  await expect(page.getByRole("group", { name: "Payload" })).toHaveText("hello");
+  expect(await reads()).toBe(before);
+
+  await open("job", { id: "flaky" });
+  before = await reads();
+  await api("JobService/PauseJob", { tenant, id: "flaky" });
+  await expect(heading(page)).toContainText("Paused");
+  await expect(page.getByRole("region", { name: "Timeline" })).toContainText("second error");
+  expect(await reads()).toBe(before);
+});

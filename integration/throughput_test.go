@@ -83,7 +83,7 @@ func TestThroughputCoversTheClusterAndTheLastSuccessOutlivesItsLeader(t *testing
 	}
 
 	f.must("root", "POST /v1/jobs", `{"id":"report","queue":"reports","labels":{"carillon/expect-success":"1d"},`+
-		`"schedule":{"cron":{"expression":"0 0 29 2 *"}}}`, nil)
+		`"schedule":{"cron":{"lines":["0 0 29 2 *"]}}}`, nil)
 	f.must("root", "POST /v1/jobs/report/trigger", "{}", nil)
 	f.succeed("reports", 1)
 	leader, before := f.lastSuccess(f.nodes)

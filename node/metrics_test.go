@@ -33,9 +33,11 @@ func (n *running) expectMetrics(when string, want map[string]float64) {
 func TestOutcomesLatenessAndRunTimeAreExportedByTenantAndQueue(t *testing.T) {
 	n := runVirtual(t, t.TempDir(), march)
 	for _, queue := range []string{"mail", "sms"} {
-		n.must("POST", "/v1/jobs", map[string]any{"tenant": "acme", "queue": queue, "retry": map[string]any{"maxAttempts": 1}})
+		n.must("POST", "/v1/jobs", map[string]any{
+			"tenant": "acme", "queue": queue, "schedule": map[string]any{"at": march.Add(time.Second)}, "retry": map[string]any{"maxAttempts": 1},
+		})
 	}
-	n.advance(3 * time.Second)
+	n.advance(4 * time.Second)
 	n.runAttempt("mail", 7*time.Second, "succeeded")
 	n.runAttempt("sms", time.Second, "failed")
 	n.expectMetrics("after two attempts", map[string]float64{
@@ -57,7 +59,7 @@ func TestTheLastSuccessOfAMonitoredJobSurvivesARestart(t *testing.T) {
 	dir := t.TempDir()
 	n := runVirtual(t, dir, march)
 	n.must("POST", "/v1/jobs", map[string]any{
-		"id": "report", "schedule": map[string]any{"cron": map[string]any{"expression": "0 * * * *"}},
+		"id": "report", "schedule": map[string]any{"cron": map[string]any{"lines": []string{"0 * * * *"}}},
 		"labels": map[string]string{"carillon/expect-success": "90m"}, "retry": map[string]any{"maxAttempts": 1},
 	})
 	const labels = `{job_id="report",queue="default",tenant="default"}`

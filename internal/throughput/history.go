@@ -130,7 +130,16 @@ func (h *History) advance(nowMS int64) {
 		}
 		r.begin(nowMS / r.stepMS)
 	}
+	ended := finest.current.number
 	finest.begin(nowMS / finest.stepMS)
+	// The last sample holds until the next one, so that a late sample does not show as an empty backlog.
+	previous := finest.past[finest.slot(ended)]
+	finest.current.others.Backlog = previous.others.Backlog
+	for _, row := range previous.rows {
+		if row.counts.Backlog > 0 {
+			finest.add(row.source.Value(), &Counts[uint32]{Backlog: row.counts.Backlog})
+		}
+	}
 }
 
 // begin makes the interval with that number the current one, unless it already is.

@@ -81,6 +81,10 @@ func TestTheBacklogIsTheLastSampleOfAnInterval(t *testing.T) {
 	if previous, current := r.Points[58].Backlog, r.Points[59].Backlog; previous != 30 || current != 7 {
 		t.Errorf("the last two minutes have %d and %d, want 30 and 7", previous, current)
 	}
+	h.Record(at(70*time.Second), []fsm.Activity{started("acme", "mail")})
+	if r, _ := report(h, Query{}, time.Minute, at(70*time.Second)); r.Points[11].Backlog != 7 {
+		t.Errorf("an interval without a sample has %d, want the previous 7", r.Points[11].Backlog)
+	}
 }
 
 func TestAReportHasOnlyWhatTheQuerySelectsAndItsReaderMayRead(t *testing.T) {

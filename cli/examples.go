@@ -19,7 +19,7 @@ func withExamples(description, name string) string {
 // TestEveryCommandHasAValidExample checks them against the commands' flags and arguments.
 var examples = merged(
 	generalExamples, accessExamples, auditExamples, certsExamples, encryptionExamples, contextExamples,
-	backlogExamples, resultExamples, activityExamples, convertExamples,
+	backlogExamples, resultExamples, activityExamples, loadExamples, convertExamples,
 	eventsExamples, backupExamples, restoreExamples, quarantineExamples, reconcileExamples, repairExamples,
 )
 

@@ -43,7 +43,7 @@ func (p *program) jobsCommand() *cli.Command {
 			p.occurrencesCommand(), p.backfillCommands()[0], p.backfillCommands()[1],
 			p.importCommand(),
 			p.exportCommand(),
-		}, p.waitCommands(), p.upcomingCommands()),
+		}, p.waitCommands(), p.upcomingCommands(), p.loadCommands()),
 	}
 }
 

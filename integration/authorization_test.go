@@ -89,6 +89,7 @@ var allowedCallers = map[protoreflect.Name][2]string{
 	"WaitJob":          {`{"tenant":"acme","id":"failed"}`, asViewer},
 	"ListWorkers":      {`{}`, asViewer + andStranger},
 	"ListUpcomingRuns": {`{"tenant":"acme"}`, asViewer},
+	"GetUpcomingLoad":  {`{"tenant":"acme","queue":"acme.mail"}`, asViewer},
 	"ListFailures":     {`{"tenant":"acme"}`, asViewer},
 
 	"CreateQueue": {`{"queue":{"name":"acme.idle"}}`, asOperator},

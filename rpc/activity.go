@@ -22,5 +22,6 @@ func (s *server) activityMethods() []*method {
 	return []*method{
 		unary(s, carillonv1connect.ActivityServiceListWorkersProcedure, maxOtherBytes, api.listWorkers),
 		unary(s, carillonv1connect.ActivityServiceListUpcomingRunsProcedure, maxOtherBytes, api.listUpcomingRuns),
+		unary(s, carillonv1connect.ActivityServiceGetUpcomingLoadProcedure, maxOtherBytes, s.services.load.getUpcomingLoad),
 	}
 }

@@ -161,6 +161,11 @@ var generalRules = map[protoreflect.Name]rule{
 	"ListUpcomingRuns": ruleFor(access.Read, notAudited, func(s *scope, r *v1.ListUpcomingRunsRequest) error {
 		return s.inTenant(access.Read, "jobs", r.Tenant, r.Queue)
 	}),
+	// The counts cannot be filtered afterwards, so they need every queue that they include.
+	"GetUpcomingLoad": ruleFor(access.Read, notAudited, func(s *scope, r *v1.GetUpcomingLoadRequest) error {
+		s.kind, s.tenant = "jobs", namedOrDefault(r.Tenant).name
+		return s.need(access.Read, namedOrDefault(r.Tenant), named(r.Queue, allNames))
+	}),
 	"ListFailures": ruleFor(access.Read, notAudited, func(s *scope, r *v1.ListFailuresRequest) error {
 		return s.inTenant(access.Read, "executions", r.Tenant, r.Queue)
 	}),

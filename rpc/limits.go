@@ -230,6 +230,8 @@ var limitTable = []Limit{
 	{"cancel_tasks", "unfinished CancelExecutions tasks, including dry runs", "at most 16 per tenant", "", "`resource_exhausted`"},
 	{"listed_workers", "ListWorkers", "25,000 names per node, counting each worker and each of its queues", "", "further workers are not listed, and `incomplete` is set"},
 	{"view_pages", "the work for one page of a view", "ListUpcomingRuns: 20,000 timers divided among the shards, at least 2,000 each; ListFailures: about 32 MiB of events and 2,000 executions; `with_last_run`: about 20,000 reads per shard", "", "the page is short or empty, and has a token"},
+	{"load_horizon", "`horizon` and `bucket_width` of GetUpcomingLoad", "1 min to 14 days; whole minutes up to 24 h, and at least 1/1,440 of the horizon", "24 h; at most about 48 buckets", refused},
+	{"load_work", "the work for one GetUpcomingLoad call", "about 700,000 rows or 300 ms; a node runs one call at a time and keeps 16 counts", "", "the response is an estimate, which the next call improves; `resource_exhausted` after waiting 10 s for other calls"},
 	{"dead_groups", "GroupDeadLetters", "20,000 dead letters or 32 MiB divided among the shards, unless `count_all` is set; the 100 largest of 1,000 groups are listed, each with 10 queues", "", "`incomplete` is set; dead letters of other groups are only in `count`"},
 	{"backfill", "`max_occurrences`", "1 to 100,000; 1 to 1,000 with `OVERLAP_QUEUE_ALL`", "1,000", refused + "; a range with more occurrences is also rejected, with their count"},
 	{"apply_file", "the files of `carillon apply`", "1 GiB and 1,000,000 jobs in total, 32 MiB per document; see [input limits](cli.md#input-limits)", "", "rejected by the command"},

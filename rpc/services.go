@@ -27,6 +27,7 @@ type services struct {
 	backlog    *backlogService
 	results    *resultService
 	activity   *activityService
+	load       *loadService
 }
 
 // newServices validates opts and gives each service its dependencies.
@@ -58,6 +59,7 @@ func newServices(b Backend, opts Options, log *slog.Logger) (*services, error) {
 		backlog:    &backlogService{shards: shards, tasks: b, clock: b, log: log},
 		results:    results,
 		activity:   &activityService{shards: b, clock: b, roster: contacts, peers: opts.ClusterWorkers},
+		load:       newLoadService(b, b, eval.calendar),
 		cluster:    &clusterService{status: b, operator: b, verifier: b, clock: b},
 	}, nil
 }

@@ -23,6 +23,7 @@ func init() {
 		"job-edit":    {page: jobEditPage, action: saveJob, section: "jobs"},
 		"job-preview": {action: previewJobSchedule},
 		"executions":  {page: executionsPage},
+		"upcoming":    {page: upcomingPage},
 		"search":      {page: searchPage},
 
 		"job":                 {page: jobPage, section: "jobs"},

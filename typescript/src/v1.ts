@@ -11,6 +11,7 @@ export * from "./gen/carillon/v1/execution_pb.js";
 export * from "./gen/carillon/v1/execution_service_pb.js";
 export * from "./gen/carillon/v1/job_pb.js";
 export * from "./gen/carillon/v1/job_service_pb.js";
+export * from "./gen/carillon/v1/load_pb.js";
 export * from "./gen/carillon/v1/occurrence_pb.js";
 export * from "./gen/carillon/v1/pause_service_pb.js";
 export * from "./gen/carillon/v1/queue_service_pb.js";

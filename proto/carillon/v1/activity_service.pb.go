@@ -877,7 +877,7 @@ var File_carillon_v1_activity_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\n" +
-	"\"carillon/v1/activity_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x1ccarillon/v1/throughput.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xaa\x01\n" +
+	"\"carillon/v1/activity_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x16carillon/v1/load.proto\x1a\x1ccarillon/v1/throughput.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xaa\x01\n" +
 	"\x0eWaitJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12-\n" +
@@ -943,11 +943,12 @@ const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\x06worker\x18\t \x01(\tR\x06worker\x121\n" +
 	"\x05state\x18\n" +
 	" \x01(\x0e2\x1b.carillon.v1.ExecutionStateR\x05state\x12\x1a\n" +
-	"\bredacted\x18\v \x01(\bR\bredacted2\xac\x04\n" +
+	"\bredacted\x18\v \x01(\bR\bredacted2\xa5\x05\n" +
 	"\x0fActivityService\x12`\n" +
 	"\aWaitJob\x12\x1b.carillon.v1.WaitJobRequest\x1a\x1c.carillon.v1.WaitJobResponse\"\x1a\x82\xd3\xe4\x93\x02\x14\x12\x12/v1/jobs/{id}/wait\x12e\n" +
 	"\vListWorkers\x12\x1f.carillon.v1.ListWorkersRequest\x1a .carillon.v1.ListWorkersResponse\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/workers\x12u\n" +
-	"\x10ListUpcomingRuns\x12$.carillon.v1.ListUpcomingRunsRequest\x1a%.carillon.v1.ListUpcomingRunsResponse\"\x14\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/upcoming\x12i\n" +
+	"\x10ListUpcomingRuns\x12$.carillon.v1.ListUpcomingRunsRequest\x1a%.carillon.v1.ListUpcomingRunsResponse\"\x14\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/upcoming\x12w\n" +
+	"\x0fGetUpcomingLoad\x12#.carillon.v1.GetUpcomingLoadRequest\x1a$.carillon.v1.GetUpcomingLoadResponse\"\x19\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/upcoming/load\x12i\n" +
 	"\fListFailures\x12 .carillon.v1.ListFailuresRequest\x1a!.carillon.v1.ListFailuresResponse\"\x14\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/failures\x12n\n" +
 	"\rGetThroughput\x12!.carillon.v1.GetThroughputRequest\x1a\".carillon.v1.GetThroughputResponse\"\x16\x82\xd3\xe4\x93\x02\x10\x12\x0e/v1/throughputBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
@@ -982,8 +983,10 @@ var file_carillon_v1_activity_service_proto_goTypes = []any{
 	(*timestamppb.Timestamp)(nil),    // 14: google.protobuf.Timestamp
 	(Outcome)(0),                     // 15: carillon.v1.Outcome
 	(ExecutionState)(0),              // 16: carillon.v1.ExecutionState
-	(*GetThroughputRequest)(nil),     // 17: carillon.v1.GetThroughputRequest
-	(*GetThroughputResponse)(nil),    // 18: carillon.v1.GetThroughputResponse
+	(*GetUpcomingLoadRequest)(nil),   // 17: carillon.v1.GetUpcomingLoadRequest
+	(*GetThroughputRequest)(nil),     // 18: carillon.v1.GetThroughputRequest
+	(*GetUpcomingLoadResponse)(nil),  // 19: carillon.v1.GetUpcomingLoadResponse
+	(*GetThroughputResponse)(nil),    // 20: carillon.v1.GetThroughputResponse
 }
 var file_carillon_v1_activity_service_proto_depIdxs = []int32{
 	11, // 0: carillon.v1.WaitJobRequest.wait:type_name -> google.protobuf.Duration
@@ -1003,15 +1006,17 @@ var file_carillon_v1_activity_service_proto_depIdxs = []int32{
 	0,  // 14: carillon.v1.ActivityService.WaitJob:input_type -> carillon.v1.WaitJobRequest
 	2,  // 15: carillon.v1.ActivityService.ListWorkers:input_type -> carillon.v1.ListWorkersRequest
 	5,  // 16: carillon.v1.ActivityService.ListUpcomingRuns:input_type -> carillon.v1.ListUpcomingRunsRequest
-	8,  // 17: carillon.v1.ActivityService.ListFailures:input_type -> carillon.v1.ListFailuresRequest
-	17, // 18: carillon.v1.ActivityService.GetThroughput:input_type -> carillon.v1.GetThroughputRequest
-	1,  // 19: carillon.v1.ActivityService.WaitJob:output_type -> carillon.v1.WaitJobResponse
-	3,  // 20: carillon.v1.ActivityService.ListWorkers:output_type -> carillon.v1.ListWorkersResponse
-	6,  // 21: carillon.v1.ActivityService.ListUpcomingRuns:output_type -> carillon.v1.ListUpcomingRunsResponse
-	9,  // 22: carillon.v1.ActivityService.ListFailures:output_type -> carillon.v1.ListFailuresResponse
-	18, // 23: carillon.v1.ActivityService.GetThroughput:output_type -> carillon.v1.GetThroughputResponse
-	19, // [19:24] is the sub-list for method output_type
-	14, // [14:19] is the sub-list for method input_type
+	17, // 17: carillon.v1.ActivityService.GetUpcomingLoad:input_type -> carillon.v1.GetUpcomingLoadRequest
+	8,  // 18: carillon.v1.ActivityService.ListFailures:input_type -> carillon.v1.ListFailuresRequest
+	18, // 19: carillon.v1.ActivityService.GetThroughput:input_type -> carillon.v1.GetThroughputRequest
+	1,  // 20: carillon.v1.ActivityService.WaitJob:output_type -> carillon.v1.WaitJobResponse
+	3,  // 21: carillon.v1.ActivityService.ListWorkers:output_type -> carillon.v1.ListWorkersResponse
+	6,  // 22: carillon.v1.ActivityService.ListUpcomingRuns:output_type -> carillon.v1.ListUpcomingRunsResponse
+	19, // 23: carillon.v1.ActivityService.GetUpcomingLoad:output_type -> carillon.v1.GetUpcomingLoadResponse
+	9,  // 24: carillon.v1.ActivityService.ListFailures:output_type -> carillon.v1.ListFailuresResponse
+	20, // 25: carillon.v1.ActivityService.GetThroughput:output_type -> carillon.v1.GetThroughputResponse
+	20, // [20:26] is the sub-list for method output_type
+	14, // [14:20] is the sub-list for method input_type
 	14, // [14:14] is the sub-list for extension type_name
 	14, // [14:14] is the sub-list for extension extendee
 	0,  // [0:14] is the sub-list for field type_name
@@ -1023,6 +1028,7 @@ func file_carillon_v1_activity_service_proto_init() {
 		return
 	}
 	file_carillon_v1_execution_proto_init()
+	file_carillon_v1_load_proto_init()
 	file_carillon_v1_throughput_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -41,6 +41,9 @@ const (
 	// ActivityServiceListUpcomingRunsProcedure is the fully-qualified name of the ActivityService's
 	// ListUpcomingRuns RPC.
 	ActivityServiceListUpcomingRunsProcedure = "/carillon.v1.ActivityService/ListUpcomingRuns"
+	// ActivityServiceGetUpcomingLoadProcedure is the fully-qualified name of the ActivityService's
+	// GetUpcomingLoad RPC.
+	ActivityServiceGetUpcomingLoadProcedure = "/carillon.v1.ActivityService/GetUpcomingLoad"
 	// ActivityServiceListFailuresProcedure is the fully-qualified name of the ActivityService's
 	// ListFailures RPC.
 	ActivityServiceListFailuresProcedure = "/carillon.v1.ActivityService/ListFailures"
@@ -61,6 +64,12 @@ type ActivityServiceClient interface {
 	ListWorkers(context.Context, *connect.Request[v1.ListWorkersRequest]) (*connect.Response[v1.ListWorkersResponse], error)
 	// ListUpcomingRuns returns the next run of each of a tenant's jobs, and its pending retries, in time order.
 	ListUpcomingRuns(context.Context, *connect.Request[v1.ListUpcomingRunsRequest]) (*connect.Response[v1.ListUpcomingRunsResponse], error)
+	// GetUpcomingLoad counts a tenant's runs that will fall due, per interval, including every occurrence of its recurring jobs.
+	// A call does bounded work. For a large tenant it returns an estimate, which improves each time that the same request is
+	// sent to the same node. For example, in REST:
+	//
+	//	GET /v1/upcoming/load?horizon=604800s&bucketWidth=3600s
+	GetUpcomingLoad(context.Context, *connect.Request[v1.GetUpcomingLoadRequest]) (*connect.Response[v1.GetUpcomingLoadResponse], error)
 	// ListFailures returns a tenant's recent failed, timed-out and lost attempts, newest first.
 	ListFailures(context.Context, *connect.Request[v1.ListFailuresRequest]) (*connect.Response[v1.ListFailuresResponse], error)
 	// GetThroughput returns a time series of the cluster's recent throughput, failures, lateness and backlog. For example, in REST:
@@ -98,6 +107,12 @@ func NewActivityServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 			connect.WithSchema(activityServiceMethods.ByName("ListUpcomingRuns")),
 			connect.WithClientOptions(opts...),
 		),
+		getUpcomingLoad: connect.NewClient[v1.GetUpcomingLoadRequest, v1.GetUpcomingLoadResponse](
+			httpClient,
+			baseURL+ActivityServiceGetUpcomingLoadProcedure,
+			connect.WithSchema(activityServiceMethods.ByName("GetUpcomingLoad")),
+			connect.WithClientOptions(opts...),
+		),
 		listFailures: connect.NewClient[v1.ListFailuresRequest, v1.ListFailuresResponse](
 			httpClient,
 			baseURL+ActivityServiceListFailuresProcedure,
@@ -118,6 +133,7 @@ type activityServiceClient struct {
 	waitJob          *connect.Client[v1.WaitJobRequest, v1.WaitJobResponse]
 	listWorkers      *connect.Client[v1.ListWorkersRequest, v1.ListWorkersResponse]
 	listUpcomingRuns *connect.Client[v1.ListUpcomingRunsRequest, v1.ListUpcomingRunsResponse]
+	getUpcomingLoad  *connect.Client[v1.GetUpcomingLoadRequest, v1.GetUpcomingLoadResponse]
 	listFailures     *connect.Client[v1.ListFailuresRequest, v1.ListFailuresResponse]
 	getThroughput    *connect.Client[v1.GetThroughputRequest, v1.GetThroughputResponse]
 }
@@ -135,6 +151,11 @@ func (c *activityServiceClient) ListWorkers(ctx context.Context, req *connect.Re
 // ListUpcomingRuns calls carillon.v1.ActivityService.ListUpcomingRuns.
 func (c *activityServiceClient) ListUpcomingRuns(ctx context.Context, req *connect.Request[v1.ListUpcomingRunsRequest]) (*connect.Response[v1.ListUpcomingRunsResponse], error) {
 	return c.listUpcomingRuns.CallUnary(ctx, req)
+}
+
+// GetUpcomingLoad calls carillon.v1.ActivityService.GetUpcomingLoad.
+func (c *activityServiceClient) GetUpcomingLoad(ctx context.Context, req *connect.Request[v1.GetUpcomingLoadRequest]) (*connect.Response[v1.GetUpcomingLoadResponse], error) {
+	return c.getUpcomingLoad.CallUnary(ctx, req)
 }
 
 // ListFailures calls carillon.v1.ActivityService.ListFailures.
@@ -159,6 +180,12 @@ type ActivityServiceHandler interface {
 	ListWorkers(context.Context, *connect.Request[v1.ListWorkersRequest]) (*connect.Response[v1.ListWorkersResponse], error)
 	// ListUpcomingRuns returns the next run of each of a tenant's jobs, and its pending retries, in time order.
 	ListUpcomingRuns(context.Context, *connect.Request[v1.ListUpcomingRunsRequest]) (*connect.Response[v1.ListUpcomingRunsResponse], error)
+	// GetUpcomingLoad counts a tenant's runs that will fall due, per interval, including every occurrence of its recurring jobs.
+	// A call does bounded work. For a large tenant it returns an estimate, which improves each time that the same request is
+	// sent to the same node. For example, in REST:
+	//
+	//	GET /v1/upcoming/load?horizon=604800s&bucketWidth=3600s
+	GetUpcomingLoad(context.Context, *connect.Request[v1.GetUpcomingLoadRequest]) (*connect.Response[v1.GetUpcomingLoadResponse], error)
 	// ListFailures returns a tenant's recent failed, timed-out and lost attempts, newest first.
 	ListFailures(context.Context, *connect.Request[v1.ListFailuresRequest]) (*connect.Response[v1.ListFailuresResponse], error)
 	// GetThroughput returns a time series of the cluster's recent throughput, failures, lateness and backlog. For example, in REST:
@@ -192,6 +219,12 @@ func NewActivityServiceHandler(svc ActivityServiceHandler, opts ...connect.Handl
 		connect.WithSchema(activityServiceMethods.ByName("ListUpcomingRuns")),
 		connect.WithHandlerOptions(opts...),
 	)
+	activityServiceGetUpcomingLoadHandler := connect.NewUnaryHandler(
+		ActivityServiceGetUpcomingLoadProcedure,
+		svc.GetUpcomingLoad,
+		connect.WithSchema(activityServiceMethods.ByName("GetUpcomingLoad")),
+		connect.WithHandlerOptions(opts...),
+	)
 	activityServiceListFailuresHandler := connect.NewUnaryHandler(
 		ActivityServiceListFailuresProcedure,
 		svc.ListFailures,
@@ -212,6 +245,8 @@ func NewActivityServiceHandler(svc ActivityServiceHandler, opts ...connect.Handl
 			activityServiceListWorkersHandler.ServeHTTP(w, r)
 		case ActivityServiceListUpcomingRunsProcedure:
 			activityServiceListUpcomingRunsHandler.ServeHTTP(w, r)
+		case ActivityServiceGetUpcomingLoadProcedure:
+			activityServiceGetUpcomingLoadHandler.ServeHTTP(w, r)
 		case ActivityServiceListFailuresProcedure:
 			activityServiceListFailuresHandler.ServeHTTP(w, r)
 		case ActivityServiceGetThroughputProcedure:
@@ -235,6 +270,10 @@ func (UnimplementedActivityServiceHandler) ListWorkers(context.Context, *connect
 
 func (UnimplementedActivityServiceHandler) ListUpcomingRuns(context.Context, *connect.Request[v1.ListUpcomingRunsRequest]) (*connect.Response[v1.ListUpcomingRunsResponse], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ActivityService.ListUpcomingRuns is not implemented"))
+}
+
+func (UnimplementedActivityServiceHandler) GetUpcomingLoad(context.Context, *connect.Request[v1.GetUpcomingLoadRequest]) (*connect.Response[v1.GetUpcomingLoadResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ActivityService.GetUpcomingLoad is not implemented"))
 }
 
 func (UnimplementedActivityServiceHandler) ListFailures(context.Context, *connect.Request[v1.ListFailuresRequest]) (*connect.Response[v1.ListFailuresResponse], error) {

@@ -1,0 +1,300 @@
+package rpc
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"connectrpc.com/connect"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+const (
+	loadExact     = carillonv1.LoadAccuracy_LOAD_ACCURACY_EXACT
+	loadEstimated = carillonv1.LoadAccuracy_LOAD_ACCURACY_ESTIMATED
+	loadPartial   = carillonv1.LoadAccuracy_LOAD_ACCURACY_PARTIAL
+)
+
+func loadRequest(horizon, width time.Duration) *carillonv1.GetUpcomingLoadRequest {
+	return &carillonv1.GetUpcomingLoadRequest{Horizon: durationpb.New(horizon), BucketWidth: durationpb.New(width)}
+}
+
+// exactLoad repeats a request until its count is finished.
+func (s *scene) exactLoad(req *carillonv1.GetUpcomingLoadRequest) *carillonv1.GetUpcomingLoadResponse {
+	s.t.Helper()
+	for range 1000 {
+		if res := must(s.services.load.getUpcomingLoad(s.t.Context(), req)); res.Accuracy == loadExact {
+			clear(s.services.load.counts)
+			return res
+		}
+	}
+	s.t.Fatal("the count does not end")
+	return nil
+}
+
+func (s *scene) wantLoad(req *carillonv1.GetUpcomingLoadRequest, wantOneShot, wantRecurring uint64) {
+	s.t.Helper()
+	if oneShot, recurring := loadTotals(s.exactLoad(req)); oneShot != wantOneShot || recurring != wantRecurring {
+		s.t.Errorf("%v: %d one-shot and %d recurring, want %d and %d", req, oneShot, recurring, wantOneShot, wantRecurring)
+	}
+}
+
+func loadTotals(res *carillonv1.GetUpcomingLoadResponse) (oneShot, recurring uint64) {
+	for _, b := range res.Buckets {
+		oneShot, recurring = oneShot+b.OneShot, recurring+b.Recurring
+	}
+	return oneShot, recurring
+}
+
+func cronInZone(zone, line string) *carillonv1.Schedule {
+	return &carillonv1.Schedule{When: &carillonv1.Schedule_Cron{Cron: &carillonv1.Cron{Lines: []string{line}, Zone: zone}}}
+}
+
+// Every minute is compared with a plain walk over each job's own timetable.
+func TestUpcomingLoadHasEveryOccurrenceInItsMinute(t *testing.T) {
+	s := newScene(t, 3)
+	s.b.pass(12_345)
+	nowMS := s.b.NowMS()
+	interval := func(d time.Duration) *carillonv1.Schedule {
+		return every(&carillonv1.Every{Interval: durationpb.New(d)})
+	}
+	limited, bounded := cronInZone("UTC", "*/10 * * * *"), cronInZone("UTC", "*/10 * * * *")
+	limited.GetCron().MaxRuns = 4
+	bounded.GetCron().Start, bounded.GetCron().End = timeOf(nowMS+3_600_000), timeOf(nowMS+7_200_000)
+	schedules := []*carillonv1.Schedule{
+		cronInZone("UTC", "0 * * * *"), cronInZone("Asia/Kolkata", "0 * * * *"), cronInZone("America/New_York", "30 2 * * *"),
+		cronInZone("UTC", "*/20 5 * * * *"), cronInZone("UTC", "0 0 29 2 *"), limited, bounded,
+		interval(7 * time.Second), interval(20 * time.Second), interval(90 * time.Second), interval(61_001 * time.Millisecond), interval(5 * time.Hour),
+		every(&carillonv1.Every{Interval: durationpb.New(time.Second), MaxRuns: 150}),
+		every(&carillonv1.Every{Interval: durationpb.New(time.Minute), Start: timeOf(nowMS + 600_000), End: timeOf(nowMS + 1_800_000)}),
+	}
+	const horizon = 26 * time.Hour
+	endMS := (nowMS + horizon.Milliseconds() + 2*minuteMS - 1) / (2 * minuteMS) * (2 * minuteMS)
+	perMinute := map[int64]uint64{}
+	for i, schedule := range schedules {
+		for k, spread := range []time.Duration{0, 0, 45 * time.Second, 45 * time.Second, 3 * time.Hour, 3 * time.Hour} {
+			id := fmt.Sprintf("job-%d-%d", i, k)
+			schedule.Spread = durationpb.New(spread)
+			s.create(&carillonv1.JobSpec{Id: id, Schedule: schedule})
+			if err := s.b.View(t.Context(), s.b.ShardOf(defaultName, id), false, func(r fsm.Reader) error {
+				stored, runs := fsm.ReadJob(r, defaultName, id).Schedule, uint64(0)
+				for nominal := range timetableOf(s.services.load.calendar, stored, nowMS).all(nowMS) {
+					if runs++; nominal+stored.OffsetMs >= endMS || runs == maxRuns(stored)+1 && runs > 1 {
+						break
+					}
+					perMinute[(nominal+stored.OffsetMs)/minuteMS]++
+				}
+				return nil
+			}); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	for _, b := range s.exactLoad(loadRequest(horizon, 2*time.Minute)).Buckets {
+		minute := b.StartTime.Seconds / 60
+		first, second := perMinute[minute], perMinute[minute+1]
+		peak := minute
+		if second > first {
+			peak++
+		}
+		if b.Recurring != first+second || b.OneShot != 0 || b.PeakMinuteRuns != max(first, second) || b.PeakMinute.GetSeconds() != 60*peak {
+			t.Fatalf("got %v, want %d and %d runs in its minutes", b, first, second)
+		}
+		maps.DeleteFunc(perMinute, func(m int64, _ uint64) bool { return m == minute || m == minute+1 })
+	}
+	if len(perMinute) > 0 {
+		t.Errorf("%d minutes are in no bucket", len(perMinute))
+	}
+}
+
+// Few timers are looked up and many are scanned. Both ways must agree.
+func TestUpcomingLoadCountsPendingOneShotJobsAndRetries(t *testing.T) {
+	for _, n := range []int{3, 150} {
+		s := newScene(t, 1)
+		s.finishAll(s.startInQueue("mail", "retry", 2), failForAnHour)
+		s.startInQueue("mail", "running", 1)
+		s.fillQueue("mail", "soon", n, 2*time.Hour)
+		s.fillQueue("other", "other", 1, 2*time.Hour)
+		s.fillQueue("mail", "late", 1, 48*time.Hour)
+		s.create(&carillonv1.JobSpec{Id: "foreign", Tenant: "acme", Queue: "mail", Schedule: in(2 * time.Hour)})
+		runs, _ := s.upcomingRuns(&carillonv1.ListUpcomingRunsRequest{Queue: "mail"})
+		must(s.cancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: runs[2].ExecutionId}))
+		must(s.deleteJob(t.Context(), &carillonv1.DeleteJobRequest{Id: runs[3].JobId}))
+
+		s.wantLoad(&carillonv1.GetUpcomingLoadRequest{}, uint64(n+1), 0)
+		s.wantLoad(&carillonv1.GetUpcomingLoadRequest{Queue: "mail"}, uint64(n), 0)
+		s.wantLoad(&carillonv1.GetUpcomingLoadRequest{Tenant: "acme"}, 1, 0)
+		s.wantLoad(&carillonv1.GetUpcomingLoadRequest{Tenant: "nobody"}, 0, 0)
+		s.wantLoad(loadRequest(72*time.Hour, time.Hour), uint64(n+2), 0)
+	}
+}
+
+func TestUpcomingLoadLeavesOutRunsDuringAPause(t *testing.T) {
+	labels := map[string]string{"team": "a"}
+	for name, pause := range map[string]func(s *scene, until *timestamppb.Timestamp){
+		"job": func(s *scene, until *timestamppb.Timestamp) {
+			for _, id := range []string{"early", "late", "hourly"} {
+				must(s.pauseJob(t.Context(), &carillonv1.PauseJobRequest{Id: id, Until: until}))
+			}
+		},
+		"queue": func(s *scene, until *timestamppb.Timestamp) {
+			must(s.createQueue(t.Context(), &carillonv1.CreateQueueRequest{Queue: &carillonv1.Queue{Name: "q", Paused: true, PauseUntil: until}}))
+		},
+		"rule": func(s *scene, until *timestamppb.Timestamp) {
+			rule := &carillonv1.PauseRule{Id: "r", Label: []string{"team=a"}, Until: until}
+			must(s.services.pauses.createPauseRule(t.Context(), &carillonv1.CreatePauseRuleRequest{Rule: rule}))
+		},
+		"tenant": func(s *scene, until *timestamppb.Timestamp) {
+			tenant := &carillonv1.Tenant{Name: defaultName, Paused: true, PauseUntil: until}
+			must(s.services.tenants.createTenant(t.Context(), &carillonv1.CreateTenantRequest{Tenant: tenant}))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for _, c := range []struct {
+				until              *timestamppb.Timestamp
+				oneShot, recurring uint64
+			}{{nil, 0, 0}, {timeOf(startMS + 150*minuteMS), 1, 3}} {
+				s := newScene(t, 2)
+				hourly := every(&carillonv1.Every{Interval: durationpb.New(time.Hour)})
+				for id, schedule := range map[string]*carillonv1.Schedule{"early": in(time.Hour), "late": in(4 * time.Hour), "hourly": hourly} {
+					s.create(&carillonv1.JobSpec{Id: id, Queue: "q", Labels: labels, Schedule: schedule})
+				}
+				req := loadRequest(330*time.Minute, time.Minute)
+				s.wantLoad(req, 2, 5)
+				s.create(&carillonv1.JobSpec{Id: "unrelated", Queue: "other", Schedule: in(time.Hour)})
+				if name != "tenant" {
+					c.oneShot++
+				}
+				pause(s, c.until)
+				s.wantLoad(req, c.oneShot, c.recurring)
+			}
+		})
+	}
+}
+
+// rowCounter counts the rows that are read through it.
+type rowCounter struct {
+	shardReader
+	rows atomic.Int64
+}
+
+func (c *rowCounter) View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error {
+	return c.shardReader.View(ctx, shard, stale, func(r fsm.Reader) error {
+		return fn(interruptibleReader{r, func() error { c.rows.Add(1); return nil }})
+	})
+}
+
+func TestALargeLoadIsCountedOverSeveralBoundedCalls(t *testing.T) {
+	const shards, jobs = 4, 2000
+	s := newScene(t, shards)
+	s.fillQueue("q", "job", jobs, time.Hour)
+	load, reads := s.services.load, &rowCounter{shardReader: s.b}
+	load.shards, load.budget = reads, loadBudget{probe: 200, minProbe: 1, step: 100, rows: 400, duration: time.Hour}
+	var accuracies []carillonv1.LoadAccuracy
+	for req := loadRequest(2*time.Hour, time.Hour); len(accuracies) == 0 || accuracies[len(accuracies)-1] != loadExact; {
+		res := must(load.getUpcomingLoad(t.Context(), req))
+		if rows := reads.rows.Swap(0); rows > 720 || len(accuracies) > 100 {
+			t.Fatalf("call %d read %d rows", len(accuracies), rows)
+		}
+		total, _ := loadTotals(res)
+		if res.Accuracy == loadEstimated && (total < jobs*8/10 || total > jobs*12/10) || res.Accuracy == loadExact && total != jobs ||
+			(res.CountedShards == shards) != (res.Accuracy == loadExact) || res.TotalShards != shards {
+			t.Errorf("%d runs in %v", total, res)
+		}
+		accuracies = append(accuracies, res.Accuracy)
+	}
+	if accuracies[0] != loadPartial || accuracies[len(accuracies)-2] != loadEstimated {
+		t.Errorf("the accuracies were %v", accuracies)
+	}
+
+	req := loadRequest(2*time.Hour, time.Hour)
+	if res := must(load.getUpcomingLoad(t.Context(), req)); res.Accuracy != loadExact || reads.rows.Load() > 0 {
+		t.Errorf("the finished count was not reused: %v", res)
+	}
+	s.b.pass(maxLoadAge.Milliseconds())
+	if res := must(load.getUpcomingLoad(t.Context(), req)); res.Accuracy != loadPartial || res.CountTime.AsTime().UnixMilli() != s.b.NowMS() {
+		t.Errorf("an old count was reused: %v", res)
+	}
+	for i := range maxLoadCounts + 1 {
+		must(load.getUpcomingLoad(t.Context(), loadRequest(time.Duration(3+i)*time.Hour, time.Hour)))
+	}
+	if len(load.counts) != maxLoadCounts {
+		t.Errorf("%d counts are kept", len(load.counts))
+	}
+}
+
+func TestASmallLoadIsCountedAgainOnEveryCall(t *testing.T) {
+	s := newScene(t, 2)
+	for n := range uint64(3) {
+		res := must(s.services.load.getUpcomingLoad(t.Context(), &carillonv1.GetUpcomingLoadRequest{}))
+		if total, _ := loadTotals(res); total != n || res.Accuracy != loadExact || res.BucketWidth.AsDuration() != 30*time.Minute {
+			t.Errorf("with %d jobs: %v", n, res)
+		}
+		s.create(&carillonv1.JobSpec{Schedule: in(time.Hour)})
+	}
+}
+
+func TestJobsUnderOneTagAreNotMultipliedByTheShards(t *testing.T) {
+	s := newScene(t, 4)
+	s.fillQueue("q", "{a}job", 500, time.Hour)
+	s.services.load.budget = loadBudget{probe: 200, minProbe: 1, step: 100, rows: 100, duration: time.Hour}
+	for res := (&carillonv1.GetUpcomingLoadResponse{}); res.Accuracy != loadExact; {
+		res = must(s.services.load.getUpcomingLoad(t.Context(), &carillonv1.GetUpcomingLoadRequest{}))
+		if total, _ := loadTotals(res); total > 500 || res.Accuracy == loadExact && total != 500 {
+			t.Fatalf("%d runs with accuracy %v", total, res.Accuracy)
+		}
+	}
+}
+
+func TestACronJobThatRunsEverySecondIsCounted(t *testing.T) {
+	s := newScene(t, 2)
+	s.create(&carillonv1.JobSpec{Schedule: cronInZone("UTC", "* * * * * *")})
+	if b := s.exactLoad(loadRequest(12*time.Hour, time.Hour)).Buckets[5]; b.Recurring != 3600 || b.PeakMinuteRuns != 60 {
+		t.Errorf("got %v", b)
+	}
+}
+
+func TestUpcomingLoadChecksItsLimits(t *testing.T) {
+	s := newScene(t, 1)
+	for _, req := range []*carillonv1.GetUpcomingLoadRequest{
+		loadRequest(time.Minute, time.Minute), loadRequest(maxLoadHorizon, 24*time.Hour), loadRequest(24*time.Hour, time.Minute),
+		{Horizon: durationpb.New(maxLoadHorizon)},
+	} {
+		res := s.exactLoad(req)
+		if end := res.Buckets[len(res.Buckets)-1].StartTime.AsTime().Add(res.BucketWidth.AsDuration()); end.Sub(res.CountTime.AsTime()) <
+			req.Horizon.AsDuration() {
+			t.Errorf("%v ends at %v", req, end)
+		}
+	}
+	for text, req := range map[string]*carillonv1.GetUpcomingLoadRequest{
+		"horizon is 59s":          {Horizon: durationpb.New(59 * time.Second)},
+		"horizon":                 loadRequest(maxLoadHorizon+time.Second, time.Hour),
+		"bucket_width is 0s":      loadRequest(time.Hour, 0),
+		"bucket_width":            loadRequest(time.Hour, 24*time.Hour+time.Minute),
+		"whole number of minutes": loadRequest(time.Hour, 90*time.Second),
+		"more than 1440 buckets":  loadRequest(24*time.Hour+time.Second, time.Minute),
+		"queue":                   {Queue: "no spaces"},
+	} {
+		_, err := s.services.load.getUpcomingLoad(t.Context(), req)
+		if wantCode(t, err, connect.CodeInvalidArgument); err != nil && !strings.Contains(err.Error(), text) {
+			t.Errorf("%q is missing in %v", text, err)
+		}
+	}
+}
+
+func TestUpcomingLoadNeedsEveryQueueThatItCounts(t *testing.T) {
+	g := newGuardedScene(t)
+	g.create(&carillonv1.JobSpec{Tenant: "acme", Queue: "mail", Schedule: in(time.Hour)})
+	shows(t, g.as("producer", "GET /v1/upcoming/load?tenant=acme&queue=mail", "", http.StatusOK), `"oneShot":"1"`)
+	g.as("producer", "GET /v1/upcoming/load?tenant=acme", "", http.StatusForbidden)
+	g.as("producer", "GET /v1/upcoming/load?tenant=acme&queue=billing", "", http.StatusForbidden)
+}

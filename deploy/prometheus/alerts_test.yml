@@ -315,6 +315,22 @@ tests:
       - {eval_time: 10m, alertname: CarillonAlarm, exp_alerts: []}
       - {eval_time: 13m, alertname: CarillonVerificationFailed, exp_alerts: []}
 
+  - name: server errors count, and callers' mistakes do not
+    interval: 1m
+    input_series:
+      - {series: 'carillon_rpc_seconds_count{job="carillon", instance="n1", code="ok"}', values: 0+100x30}
+      - {series: 'carillon_rpc_seconds_count{job="carillon", instance="n1", code="not_found"}', values: 0+50x30}
+      - {series: 'carillon_rpc_seconds_count{job="carillon", instance="n1", code="unavailable"}', values: 0+3x15 65+20x14}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: CarillonCallsFailing, exp_alerts: []}
+      - eval_time: 30m
+        alertname: CarillonCallsFailing
+        exp_alerts:
+          - exp_labels: {severity: critical, job: carillon}
+            exp_annotations:
+              summary: More than 5 % of API calls fail with a server error.
+              runbook_url: https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#api-calls-are-failing
+
   - name: a burst of rejections is tolerated, and lasting ones are not
     interval: 1m
     input_series:

@@ -1,0 +1,160 @@
+// The lists of jobs and executions, and the search box.
+import { MARKUP, expect, test } from "./fixtures.js";
+
+const later = { delay: "86400s" };
+const tab = (page, name) => page.getByRole("navigation", { name: "State" }).getByRole("link", { name, exact: true });
+const rows = (page) => page.locator("tbody tr");
+const jobIDs = (page) => page.locator("tbody th > a");
+
+async function filter(page, values) {
+  for (const [label, value] of Object.entries(values)) await page.getByLabel(label, { exact: true }).fill(value);
+  await Promise.all([page.waitForEvent("load"), page.getByRole("button", { name: "Filter" }).click()]);
+}
+
+async function search(page, query) {
+  await page.getByRole("searchbox").fill(query);
+  await Promise.all([page.waitForEvent("load"), page.keyboard.press("Enter")]);
+}
+
+test("jobs are filtered by state, prefix, queue and labels in the address", async ({ page, open, api, tenant, queue, createJob, work, checkPage }) => {
+  await open("jobs");
+  await expect(page.getByRole("heading", { name: "No jobs yet" })).toBeVisible();
+
+  const nightly = { cron: { lines: ["30 2 * * MON-FRI"], zone: "Europe/Berlin" } };
+  await createJob({ id: "report-daily", schedule: nightly, labels: { team: "billing", env: "prod", tier: "1", zone: "eu" } });
+  await createJob({ id: "report-hourly", schedule: { every: { interval: "3600s" } }, labels: { team: "billing", note: MARKUP } });
+  await createJob({ id: "reminder", queue: `${queue}-2`, schedule: later });
+  await createJob({ id: "welcome" });
+  await work({ succeeded: {} });
+  await api("JobService/PauseJob", { tenant, id: "report-hourly", reason: MARKUP });
+  await expect(jobIDs(page)).toHaveText(["reminder", "report-daily", "report-hourly", "welcome"]); // without a reload
+  await expect(rows(page).nth(1)).toContainText("At 02:30 on weekdays, Europe/Berlin");
+  await expect(rows(page).nth(3)).toContainText("Succeeded");
+  await checkPage("jobs");
+
+  await page.getByRole("link", { name: "team=billing" }).first().click();
+  await expect(jobIDs(page)).toHaveText(["report-daily", "report-hourly"]);
+  await filter(page, { "And label": "note" });
+  await tab(page, "Paused").click();
+  await expect(page).toHaveURL(/label=team%3Dbilling&label=note&state=paused&tenant=/);
+  await expect(jobIDs(page)).toHaveText(["report-hourly"]);
+  await tab(page, "Active").click();
+  await expect(page.getByRole("heading", { name: "No jobs match" })).toBeVisible();
+  await page.getByRole("link", { name: "Clear filters" }).click();
+  await expect(jobIDs(page)).toHaveText(["reminder", "report-daily"]);
+  await filter(page, { "ID starts with": "re", Queue: queue });
+  await expect(jobIDs(page)).toHaveText(["report-daily"]);
+
+  await filter(page, { Queue: MARKUP });
+  await expect(page.getByRole("alert")).toContainText("The queue");
+  await expect(page.getByLabel("Queue", { exact: true })).toHaveValue(MARKUP);
+  await open("jobs", { state: "asleep" });
+  await expect(page.getByRole("alert")).toContainText("use one of active, paused");
+});
+
+test("the pages of a list have 50 rows and show each once", async ({ page, open, api, tenant, queue }) => {
+  const items = Array.from({ length: 51 }, (_, i) => ({ job: { tenant, queue, id: `job-${i}`, schedule: later } }));
+  await api("JobService/BatchCreateJobs", { items });
+  for (const name of ["jobs", "executions"]) {
+    const ids = page.getByRole("link", { name: /^job-\d+$/ });
+    await open(name, { queue });
+    const first = await ids.allTextContents();
+    expect(first).toHaveLength(50);
+    await page.getByRole("link", { name: "Next page" }).click();
+    await expect(ids).toHaveCount(1);
+    expect(first).not.toContain(await ids.textContent());
+    await page.getByRole("link", { name: "First page" }).click();
+    await expect(ids).toHaveCount(50);
+  }
+  await open("jobs", { page: "cut-off" });
+  await expect(page.getByRole("alert")).toContainText("Go to the first page");
+});
+
+test("executions are listed by state, and a viewer sees no errors", async ({ page, open, api, tenant, createJob, work, signInAs, checkPage }) => {
+  await open("executions", { state: "running" });
+  await expect(page.getByText("No worker is running anything")).toBeVisible();
+
+  await createJob({ id: "sent", labels: { team: "mail" } });
+  await work({ succeeded: {} });
+  await createJob({ id: "bounced", retry: { maxAttempts: 1 }, labels: { team: "mail" } });
+  await work({ failed: { error: `550 no such user ${MARKUP}` } });
+  await createJob({ id: "flaky", retry: { firstDelay: "3600s" } });
+  await work({ failed: { error: "connection reset by peer" } });
+  await createJob({ id: "export" });
+  await work(undefined, { worker: "worker-7" });
+  await createJob({ id: "reminder", schedule: later });
+  await api("JobService/TriggerJob", { tenant, id: "reminder" });
+
+  await tab(page, "All").click();
+  await expect(rows(page)).toHaveCount(6);
+  await checkPage("executions");
+  const expected = { Scheduled: "reminder", Ready: "run now", Running: "worker-7", Retrying: "connection reset", Succeeded: "sent", "Dead letter": MARKUP };
+  for (const [name, text] of Object.entries(expected)) {
+    await tab(page, name).click();
+    await expect(tab(page, name)).toHaveAttribute("aria-current", "page");
+    await expect(rows(page)).toHaveText([new RegExp(name)]);
+    await expect(rows(page)).toContainText(text);
+  }
+  await filter(page, { "Error contains": "550" });
+  await expect(rows(page)).toHaveCount(1);
+  await filter(page, { "Died before": "1h ago" });
+  await expect(page.getByRole("heading", { name: "Nothing matches" })).toBeVisible();
+  await filter(page, { "Died before": "yesterday" });
+  await expect(page.getByRole("alert")).toContainText("neither a time");
+
+  await open("executions", { job: "reminder" });
+  await expect(rows(page)).toHaveCount(2);
+  await page.getByLabel("Started by").selectOption("Run now");
+  await filter(page, {});
+  await expect(rows(page)).toHaveText([/Ready/]);
+
+  await open("executions", { state: "failures", since: "1h" });
+  await expect(rows(page)).toHaveText([/flaky/, /bounced/]);
+  await checkPage("failures");
+
+  await signInAs("viewer");
+  for (const state of ["dead", "failures"]) {
+    await open("executions", { state });
+    await expect(page.getByText("Errors are hidden")).toBeVisible();
+    expect(await page.content()).not.toContain("no such user");
+  }
+  await open("jobs");
+  await expect(rows(page)).toHaveCount(5);
+  await expect(page.getByRole("link", { name: "New job" })).toHaveCount(0);
+});
+
+test("the search box finds jobs, executions, prefixes and labels", async ({ page, open, api, tenant, createJob, work, signInAs, checkPage }) => {
+  const other = `${tenant}-other`;
+  await createJob({ id: "invoice-1", schedule: later, labels: { customer: "42" } });
+  await createJob({ id: "invoice-2", schedule: later });
+  await createJob({ id: "invoice", tenant: other });
+  const { executionId } = await work();
+  await signInAs("viewer", { tenants: [tenant, other] });
+
+  await open("jobs");
+  await search(page, ' "invoice-1" ');
+  await expect(page).toHaveURL(new RegExp(`/job\\?id=invoice-1&tenant=${tenant}$`));
+  await search(page, "customer=42");
+  await expect(jobIDs(page)).toHaveText(["invoice-1"]);
+  await search(page, "invoice");
+  await expect(page.getByRole("region", { name: "Jobs in other tenants" })).toContainText(`in ${other}`);
+  await expect(jobIDs(page)).toHaveText(["invoice", "invoice-1", "invoice-2"]);
+  await checkPage("search");
+  await search(page, MARKUP.replaceAll("=", " "));
+  await expect(page.getByRole("heading", { name: "No job has this ID" })).toBeVisible();
+  await search(page, `${executionId}0`);
+  await expect(page.getByRole("heading", { name: "No execution has this ID" })).toBeVisible();
+  await search(page, executionId);
+  await expect(page).toHaveURL(new RegExp(`/execution\\?id=.*&tenant=${other}$`));
+
+  // The job's tenant is the 21st of the others, and then the 20th.
+  const fillers = Array.from({ length: 20 }, (_, i) => `${tenant}-${i}`);
+  await api("JobService/CreateJob", { job: { tenant: other, id: "far", schedule: later } });
+  await signInAs("viewer", { tenants: [tenant, other, ...fillers] });
+  await open("search", { q: "far" });
+  await expect(page.getByText("the first 20 others")).toBeVisible();
+  await expect(rows(page)).toHaveCount(0);
+  await signInAs("viewer", { tenants: [tenant, other, ...fillers.slice(1)] });
+  await open("search", { q: "far" });
+  await expect(jobIDs(page)).toHaveText(["far"]);
+});

@@ -26,6 +26,7 @@ func (p *program) executionsCommand() *cli.Command {
 					&cli.StringFlag{Name: "state", Usage: "List only executions in this `STATE`: waiting, ready, leased, retrying, succeeded, " +
 						"dead, cancelled, expired or skipped"},
 					&cli.StringFlag{Name: "kind", Usage: "List only executions of this `KIND`: schedule, trigger or backfill"},
+					&cli.StringSliceFlag{Name: "label", Usage: "List only executions whose job has this label: `KEY=VALUE`, or KEY for any value; repeatable"},
 					limitFlag(),
 				},
 			}, p.listExecutions),
@@ -172,7 +173,7 @@ func (p *program) listExecutions(ctx context.Context, c *call) error {
 		return err
 	}
 	return p.printExecutions(ctx, c, "executions", &carillonv1.ListExecutionsRequest{
-		State: carillonv1.ExecutionState(state), Kind: carillonv1.ExecutionKind(kind),
+		State: carillonv1.ExecutionState(state), Kind: carillonv1.ExecutionKind(kind), Label: c.StringSlice("label"),
 	})
 }
 

@@ -62,7 +62,11 @@ func (f *JobFilter) mayMatch(j *storagev1.Job) bool {
 	if f.Queue != "" && isOneShot(j) && j.Queue != f.Queue {
 		return false
 	}
-	for _, want := range f.Labels {
+	return hasLabels(j, f.Labels)
+}
+
+func hasLabels(j *storagev1.Job, labels []LabelFilter) bool {
+	for _, want := range labels {
 		if !hasLabel(j.Labels, want.Key, want.Value, want.AnyValue) {
 			return false
 		}
@@ -108,6 +112,17 @@ func (f *ExecutionFilter) matches(e *storagev1.Execution) bool {
 // stable order. It reads at most about budget rows and returns little more than
 // maxPageBytes, so a page may be short or empty and still have a next cursor.
 func ListExecutions(r Reader, filter ExecutionFilter, cursor []byte, limit, budget int) (found []*storagev1.Execution, next []byte) {
+	return ListExecutionsByLabel(r, filter, nil, cursor, limit, budget)
+}
+
+// jobLookupCost is how many scanned rows the lookup of an execution's job counts as.
+const jobLookupCost = 8
+
+// ListExecutionsByLabel is ListExecutions for the executions whose job has all the labels. An execution does not match the labels
+// of a later job with the same id.
+func ListExecutionsByLabel(
+	r Reader, filter ExecutionFilter, labels []LabelFilter, cursor []byte, limit, budget int,
+) (found []*storagev1.Execution, next []byte) {
 	if filter.onlyDead() && filter.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED {
 		filter.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD // no other rows need be read
 	}
@@ -115,6 +130,12 @@ func ListExecutions(r Reader, filter ExecutionFilter, cursor []byte, limit, budg
 	next = w.run(cursor, func(e *storagev1.Execution, _ *storagev1.RangeVerdict, late bool) bool {
 		if e == nil || late || !filter.matches(e) {
 			return false
+		}
+		if len(labels) > 0 {
+			w.spent += jobLookupCost
+			if j := getJob(r, JobKey(e.Tenant, e.JobId)); j == nil || j.Incarnation != e.Incarnation || !hasLabels(j, labels) {
+				return false
+			}
 		}
 		found = append(found, e)
 		return true

@@ -117,6 +117,7 @@ func (s *executionService) listExecutions(
 	v.deadReason("dead_reason", req.DeadReason)
 	v.text("error_contains", req.ErrorContains, maxReasonBytes)
 	v.deadGroup("dead_group", req.DeadGroup)
+	labels := v.labelFilters("label", req.Label)
 	before := v.instant("dead_before", req.DeadBefore, s.clock.NowMS())
 	if err := v.err(); err != nil {
 		return nil, err
@@ -135,11 +136,13 @@ func (s *executionService) listExecutions(
 	}
 	// The group extends the list's name, so that page tokens of lists without one stay valid across releases.
 	list := listing[*carillonv1.Execution]{
-		id: listID("executions"+filter.DeadGroup, filter.Tenant, filter.JobID, filter.Queue, strconv.Itoa(int(filter.State)),
-			strconv.Itoa(int(filter.Kind)), strconv.Itoa(int(filter.Reason)), strconv.FormatInt(before, 10), filter.ErrorContains),
+		id: listID(append([]string{
+			"executions" + filter.DeadGroup, filter.Tenant, filter.JobID, filter.Queue, strconv.Itoa(int(filter.State)),
+			strconv.Itoa(int(filter.Kind)), strconv.Itoa(int(filter.Reason)), strconv.FormatInt(before, 10), filter.ErrorContains,
+		}, req.Label...)...),
 		shards: slices.Clone(shards), stale: req.Stale, limit: limit,
 		read: func(r fsm.Reader, cursor []byte, limit int) shardPage[*carillonv1.Execution] {
-			found, next := fsm.ListExecutions(r, filter, cursor, limit, maxRowsPerPage)
+			found, next := fsm.ListExecutionsByLabel(r, filter, labels, cursor, limit, maxRowsPerPage)
 			page := shardPage[*carillonv1.Execution]{next: next}
 			for _, e := range found {
 				shown := executionOf(e, fsm.ExecutionID(e), false)

@@ -185,7 +185,9 @@ type ListExecutionsRequest struct {
 	// The form in which to return payloads. Default: bytes.
 	PayloadFormat PayloadFormat `protobuf:"varint,14,opt,name=payload_format,json=payloadFormat,proto3,enum=carillon.v1.PayloadFormat" json:"payload_format,omitempty"`
 	// Only dead letters in the group with this id; see GroupDeadLetters.
-	DeadGroup     string `protobuf:"bytes,15,opt,name=dead_group,json=deadGroup,proto3" json:"dead_group,omitempty"`
+	DeadGroup string `protobuf:"bytes,15,opt,name=dead_group,json=deadGroup,proto3" json:"dead_group,omitempty"`
+	// Only executions whose job now has all of these labels, each "key=value", or "key" for any value. At most 16.
+	Label         []string `protobuf:"bytes,16,rep,name=label,proto3" json:"label,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -316,6 +318,13 @@ func (x *ListExecutionsRequest) GetDeadGroup() string {
 		return x.DeadGroup
 	}
 	return ""
+}
+
+func (x *ListExecutionsRequest) GetLabel() []string {
+	if x != nil {
+		return x.Label
+	}
+	return nil
 }
 
 // ListExecutionsResponse is one page of executions.
@@ -939,7 +948,7 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x12!\n" +
 	"\fwith_payload\x18\x05 \x01(\bR\vwithPayload\"L\n" +
 	"\x14GetExecutionResponse\x124\n" +
-	"\texecution\x18\x01 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"\xb3\x04\n" +
+	"\texecution\x18\x01 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"\xc9\x04\n" +
 	"\x15ListExecutionsRequest\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x03 \x01(\tR\x05jobId\x12\x14\n" +
@@ -959,7 +968,8 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\x0eerror_contains\x18\r \x01(\tR\rerrorContains\x12A\n" +
 	"\x0epayload_format\x18\x0e \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x12\x1d\n" +
 	"\n" +
-	"dead_group\x18\x0f \x01(\tR\tdeadGroupJ\x04\b\x01\x10\x02\"x\n" +
+	"dead_group\x18\x0f \x01(\tR\tdeadGroup\x12\x14\n" +
+	"\x05label\x18\x10 \x03(\tR\x05labelJ\x04\b\x01\x10\x02\"x\n" +
 	"\x16ListExecutionsResponse\x126\n" +
 	"\n" +
 	"executions\x18\x01 \x03(\v2\x16.carillon.v1.ExecutionR\n" +

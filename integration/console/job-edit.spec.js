@@ -57,6 +57,9 @@ test("the preview explains daylight saving time while a cron job is created", as
 
 test("the preview follows the kind of schedule, its dialect and its end", async ({ page, open }) => {
   await open("job-edit");
+  await field(page, "Cron expression").fill("*/10 * * * *");
+  await expect(preview(page)).toContainText("The job runs both times");
+  await expect(preview(page)).toContainText("More runs are affected");
   await field(page, "Cron expression").fill("0 0 12 ? * 2");
   await page.getByText("Limits, exclusions and jitter").click();
   await field(page, "Cron syntax").selectOption("Quartz");
@@ -193,7 +196,7 @@ test("a concurrent change is shown instead of being overwritten", async ({ page,
   await field(page, "Priority").fill("8");
   await api("JobService/UpdateJob", { tenant, id: "shared", job: { priority: 2, labels: { by: MARKUP } } });
   await save(page);
-  await expect(page.getByRole("alert")).toContainText(/Priority is now 2, which your value\s+replaces/);
+  await expect(page.getByRole("alert")).toContainText(/Priority: now 2, which your value\s+replaces/);
   await expect(page.getByRole("alert")).toContainText(MARKUP);
   expect((await stored("shared")).priority).toBe(2);
   await checkPage("job-conflict");

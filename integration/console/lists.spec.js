@@ -70,6 +70,19 @@ test("the pages of a list have 50 rows and show each once", async ({ page, open,
   await expect(page.getByRole("alert")).toContainText("Go to the first page");
 });
 
+test("a search that ends early says so and can be continued", async ({ page, open, api, tenant, queue, signInAs, checkPage }) => {
+  // The API leaves out what the visitor may not read, and one page examines at most 8 times 50 jobs.
+  const items = Array.from({ length: 401 }, (_, i) => ({ job: { tenant, queue, id: `hidden-${i}`, schedule: later } }));
+  await api("JobService/BatchCreateJobs", { items });
+  await signInAs("viewer", { queues: ["another"] });
+  await open("jobs");
+  await expect(page.getByRole("heading", { name: "Nothing found so far" })).toBeVisible();
+  await checkPage("jobs-unfinished");
+  const more = page.getByRole("link", { name: "Continue searching" });
+  while (await more.isVisible()) await Promise.all([page.waitForEvent("load"), more.click()]);
+  await expect(page.getByRole("heading", { name: "No more jobs" })).toBeVisible();
+});
+
 test("executions are listed by state, and a viewer sees no errors", async ({ page, open, api, tenant, createJob, work, signInAs, checkPage }) => {
   await open("executions", { state: "running" });
   await expect(page.getByText("No worker is running anything")).toBeVisible();
@@ -102,6 +115,8 @@ test("executions are listed by state, and a viewer sees no errors", async ({ pag
   await filter(page, { "Died before": "yesterday" });
   await expect(page.getByRole("alert")).toContainText("neither a time");
 
+  await open("executions", { label: "team=mail" });
+  await expect(rows(page)).toHaveText([/bounced/, /sent/]);
   await open("executions", { job: "reminder" });
   await expect(rows(page)).toHaveCount(2);
   await page.getByLabel("Started by").selectOption("Run now");

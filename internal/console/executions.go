@@ -75,6 +75,7 @@ func (l *executionList) readExecutions(r *request, state v1.ExecutionState) erro
 	req := &v1.ListExecutionsRequest{
 		Tenant: r.tenant, State: state,
 		JobId: l.filter(r, listFilter{Name: "job", Label: "Job ID"}), Queue: l.filter(r, listFilter{Name: "queue", Label: "Queue"}),
+		Label: l.labelFilter(r),
 	}
 	var kindErr, deadErr error
 	req.Kind, kindErr = enumFilter[v1.ExecutionKind](l.filter(r, listFilter{

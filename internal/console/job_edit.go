@@ -13,6 +13,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cron"
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/jobform"
+	"github.com/carillon-scheduler/carillon/internal/warning"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -173,10 +174,10 @@ func (e *jobEditor) update(r *request) error {
 	if stored.Job.Incarnation != e.Job.incarnation || e.Job.version == 0 {
 		return e.rebase(r, stored.Job)
 	}
-	res, err := call(r, r.api.Jobs.UpdateJob, &v1.UpdateJobRequest{
+	res, err := r.api.Jobs.UpdateJob(r.ctx, connect.NewRequest(&v1.UpdateJobRequest{
 		Tenant: r.tenant, Id: e.Job.ID, Job: patch, UpdateMask: &fieldmaskpb.FieldMask{Paths: mask},
 		ExpectedVersion: e.Job.version, IdempotencyKey: r.requestID(),
-	})
+	}))
 	// The second code means that the user went back to a form that had been saved, and changed it again.
 	if code := connect.CodeOf(err); code == connect.CodeAborted || code == connect.CodeAlreadyExists {
 		if stored, err = call(r, r.api.Jobs.GetJob, get); err == nil {
@@ -186,7 +187,7 @@ func (e *jobEditor) update(r *request) error {
 	if err != nil {
 		return e.reject(r, err)
 	}
-	for _, w := range res.Job.GetWarnings() {
+	for _, w := range warning.Read(res.Header()) {
 		if w.Code == "settings_reset" { // the form showed those settings, so the user removed them on purpose
 			r.caller.warnings = slices.DeleteFunc(r.caller.warnings, func(text string) bool { return text == w.Message })
 		}

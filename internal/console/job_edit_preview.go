@@ -3,6 +3,7 @@ package console
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -57,8 +58,9 @@ type clockChange struct {
 	shift time.Duration
 
 	Title, Effect string
-	// Runs are those that the change affects.
-	Runs []previewedRun
+	// Runs are the first of those that the change affects, and HasMore is set if there are others.
+	Runs    []previewedRun
+	HasMore bool
 }
 
 // previewJobSchedule serves the script's requests for the preview of the form that is being edited.
@@ -139,7 +141,7 @@ func (p previewer) summarize(res *v1.PreviewScheduleResponse) schedulePreview {
 		preview.Facts = append(preview.Facts, fmt.Sprintf("%s on the busiest day, %s in a year.", plural(res.FiresPerDay, "run"), formatCount(res.FiresPerYear)))
 	}
 	if offset := res.Offset.AsDuration(); offset > 0 {
-		preview.Facts = append(preview.Facts, "Jitter starts each run "+formatDuration(offset)+" after the time shown.")
+		preview.Facts = append(preview.Facts, "Jitter starts each run about "+formatRoughDuration(offset)+" after the time shown.")
 	}
 	return preview
 }
@@ -255,7 +257,9 @@ func (p previewer) explain(c *clockChange) error {
 		return err
 	}
 	var firstPass, secondPass, moved, skipped bool
-	for _, t := range append(before, after...) {
+	shown := slices.Concat(before[:min(len(before), previewedAroundChange)], after[:min(len(after), previewedAroundChange)])
+	c.HasMore = len(shown) < len(before)+len(after)
+	for _, t := range shown {
 		switch {
 		case t.Verdict == v1.PreviewVerdict_PREVIEW_VERDICT_SKIPPED_EXCLUDED:
 			continue
@@ -289,10 +293,10 @@ func (p previewer) explain(c *clockChange) error {
 	return nil
 }
 
-// timesBetween returns the first few times of the schedule from one time up to another.
+// timesBetween returns the schedule's times from one time up to another, ending after one more run than the preview shows.
 func (p previewer) timesBetween(from, to time.Time) ([]*v1.PreviewedTime, error) {
 	res, err := call(p.r, p.r.api.Schedules.PreviewSchedule, &v1.PreviewScheduleRequest{
-		Schedule: p.schedule, After: timestamppb.New(from.Add(-time.Second)), Count: previewedAroundChange,
+		Schedule: p.schedule, After: timestamppb.New(from.Add(-time.Second)), Count: previewedAroundChange + 1,
 	})
 	times := res.GetTimes()
 	for i, t := range times {

@@ -138,7 +138,7 @@ var fields = []Field{
 	{Name: "max_delay", path: "retry.max_delay", Label: "Longest retry delay", Control: Line, Placeholder: "1h"},
 	{
 		Name: "jitter", path: "retry.jitter_thousandths", Label: "Retry jitter", Control: Line, Placeholder: "0.1",
-		Hint: "The fraction of the delay that varies, from 0 to 1.",
+		Hint: "A fraction of the delay, from 0 to 1.",
 	},
 	{Name: "max_elapsed", path: "retry.max_elapsed", Label: "Time limit for all attempts", Control: Line, Placeholder: "no limit"},
 	{Name: "attempt_timeout", path: "attempt_timeout", Label: "Time limit for one attempt", Control: Line, Placeholder: "as the queue"},
@@ -174,7 +174,7 @@ var fields = []Field{
 		Hint: "A run expires if it has not started this long after its time.",
 	},
 
-	{Name: "priority", path: "priority", Label: "Priority", Control: Line, Placeholder: "5", Hint: "From 0 (lowest) to 9 (highest)."},
+	{Name: "priority", path: "priority", Label: "Priority", Control: Line, Placeholder: "5", Hint: "0 (lowest) to 9 (highest)."},
 	{
 		Name: "fairness_key", path: "fairness_key", Label: "Fairness key", Control: Line,
 		Hint: "Each key, such as a customer ID, gets an equal share of the workers.",

@@ -54,7 +54,7 @@ func startChild(ctx context.Context, dir, listen string) (*child, error) {
 		close(s.exited)
 	})
 	if err := s.listening(ctx, filepath.Join(dir, "address")); err != nil {
-		return nil, errors.Join(fmt.Errorf("start server: %w\n%s", err, s.logTail()), s.stop())
+		return nil, errors.Join(fmt.Errorf("start server: %w: %s", err, s.logTail()), s.stop())
 	}
 	return s, nil
 }

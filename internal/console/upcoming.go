@@ -19,7 +19,7 @@ const (
 	defaultHorizon = "24h"
 	// spikeFactor is how many times the average minute the busiest one must be, and minSpike how many runs it must have, for the
 	// page to suggest spreading them.
-	spikeFactor = 10
+	spikeFactor = 5
 	minSpike    = 50
 )
 
@@ -150,10 +150,10 @@ func loadCharts(load *loadView, step time.Duration, zone *cron.Zone) []chart {
 	return []chart{{
 		Title: "Runs due per " + interval, Summary: load.Qualifier + plural(load.Total, "run") + " in total",
 		IsBars: true, IsTall: true, Start: start, Step: step, Zone: zone, Notes: notes,
-		Series: []series{{Name: "Recurring", Tone: "accent", Values: recurring}, {Name: "One-shot and retries", Tone: "violet", Values: oneShot}},
+		Series: []series{{Name: "Recurring", Tone: "accent", Values: recurring}, {Name: "One-shot and retries", Tone: "good", Values: oneShot}},
 	}, {
 		Title: "Busiest minute of each " + interval, Summary: "highest on " + minuteWords(load.Peak.PeakMinute, zone),
 		IsBars: true, Start: start, Step: step, Zone: zone, Notes: notes,
-		Series: []series{{Name: "Runs in that minute", Tone: "warn", Values: peaks}},
+		Series: []series{{Name: "Runs in that minute", Tone: "violet", Values: peaks}},
 	}}
 }

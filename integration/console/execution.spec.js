@@ -94,4 +94,15 @@ test("live refresh keeps the messages shown, and writes no audit records", async
   await expect(heading(page)).toContainText("Paused");
   await expect(page.getByRole("region", { name: "Timeline" })).toContainText("second error");
   expect(await reads()).toBe(before);
+
+  // The lists show a new failure of another job at their next refresh.
+  for (const [name, query] of [["executions", { state: "retrying" }], ["jobs", {}], ["", {}]]) {
+    await open(name, query);
+    before = await reads();
+    await createJob({ id: `new-${name}`, retry: { firstDelay: "3600s" } });
+    await work({ failed: { error: "unread error" } });
+    await expect(page.getByRole("link", { name: `new-${name}`, exact: true }).first()).toBeVisible();
+    if (name !== "jobs") await expect(page.getByRole("main")).toContainText("second error");
+    expect(await reads()).toBe(before);
+  }
 });

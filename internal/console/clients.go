@@ -63,7 +63,8 @@ type caller struct {
 	origin *http.Request
 	// authorization holds the values of the Authorization header.
 	authorization []string
-	// withholdsAudited is set by request.withholdAuditedData.
+	// withholdsAudited is set for a live refresh, so that a page that is left open does not fill the audit log. The API then redacts
+	// what it could return only with a payload-read record. Templates mark such places with data-withheld.
 	withholdsAudited bool
 
 	mu       sync.Mutex

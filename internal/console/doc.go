@@ -14,7 +14,7 @@
 // Links and forms work without static/console.js. The script adds these behaviors to elements with the attributes:
 //
 //	data-live          The element, which needs an id, is refreshed every few seconds. A page with one shows a pause button.
-//	data-withheld      In a refreshed element, a placeholder that gives way to the earlier element with its id; see withholdAuditedData.
+//	data-withheld      In a refreshed element, a placeholder that gives way to the earlier element with its id; see caller.
 //	data-preview=NAME  While the user edits the enclosing form, it is posted to NAME, which replies with r.renderFragment.
 //	data-submit        A control submits its form when it changes.
 package console

@@ -54,7 +54,6 @@ func (r *request) requestedExecution(withPayload bool) (*v1.Execution, error) {
 }
 
 func executionPage(r *request) error {
-	r.withholdAuditedData()
 	e, err := r.requestedExecution(r.in.Header.Get(refreshHeader) == "") // the payload is not in a live part of the page
 	if err != nil {
 		return err

@@ -39,7 +39,6 @@ type nextRun struct {
 type jobStop struct{ Kind, Name, Address string }
 
 func jobPage(r *request) error {
-	r.withholdAuditedData()
 	job, err := r.jobOrTombstone()
 	if err != nil {
 		return err

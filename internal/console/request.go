@@ -47,7 +47,7 @@ type request struct {
 }
 
 func (c *console) newRequest(ctx context.Context, w http.ResponseWriter, in *http.Request, name string) *request {
-	who := &caller{origin: in}
+	who := &caller{origin: in, withholdsAudited: isRead(in) && in.Header.Get(refreshHeader) != ""}
 	query := in.URL.Query()
 	return &request{
 		api: c.api, ctx: who.bind(ctx), tenant: cmp.Or(query.Get("tenant"), defaultTenant), now: time.Now(), zone: viewerZone(in), form: query,

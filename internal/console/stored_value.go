@@ -115,7 +115,7 @@ func downloadValue(r *request) error {
 type protection struct {
 	// IsHidden is set if the visitor may not read them.
 	IsHidden bool
-	// IsWithheld is set if a live refresh left them out; see request.withholdAuditedData.
+	// IsWithheld is set if a live refresh left them out; see caller.withholdsAudited.
 	IsWithheld bool
 }
 
@@ -124,15 +124,14 @@ func (r *request) protectionOf(isRedacted bool, tenant, queue string) protection
 	return protection{IsHidden: isRedacted && !isWithheld, IsWithheld: isWithheld}
 }
 
-// withholdAuditedData keeps a page that is left open from filling the audit log. In a live refresh, it makes the API redact what it
-// could return only with a payload-read record. The page must mark such places with data-withheld.
-func (r *request) withholdAuditedData() {
-	r.caller.withholdsAudited = r.in.Header.Get(refreshHeader) != ""
-}
-
 // errorText is an error message as the part "errorText" shows it.
 type errorText struct {
 	// ID is the id of the element. It must change when the message may have changed.
 	ID, Text string
 	protection
+}
+
+// ErrorText describes an error message from a queue of the current tenant. key identifies the message within the page.
+func (v view) ErrorText(key, text string, isRedacted bool, queue string) errorText {
+	return errorText{ID: "error-" + key, Text: text, protection: v.r.protectionOf(isRedacted, v.Tenant, queue)}
 }

@@ -91,6 +91,7 @@ var allowedCallers = map[protoreflect.Name][2]string{
 	"ListUpcomingRuns": {`{"tenant":"acme"}`, asViewer},
 	"GetUpcomingLoad":  {`{"tenant":"acme","queue":"acme.mail"}`, asViewer},
 	"ListFailures":     {`{"tenant":"acme"}`, asViewer},
+	"GetThroughput":    {`{"tenant":"acme"}`, asViewer},
 
 	"CreateQueue": {`{"queue":{"name":"acme.idle"}}`, asOperator},
 	"GetQueue":    {`{"name":"acme.idle"}`, asViewer + andStranger},

@@ -40,6 +40,7 @@ var commands = map[protoreflect.Name]string{
 	"RetryExecution":   "executions retry", "CancelExecutions": "executions cancel", "DeleteJobs": "jobs delete",
 	"GroupDeadLetters": "dead-letters groups",
 	"WaitJob":          "jobs wait", "ListWorkers": "workers list", "ListUpcomingRuns": "jobs upcoming", "ListFailures": "executions failures",
+	"GetThroughput":   "throughput",
 	"GetUpcomingLoad": "jobs load",
 	"ReadEvents":      "events list", "CreateEventConsumer": "events consumers create", "GetEventConsumer": "events consumers get",
 	"ListEventConsumers": "events consumers list", "CommitEventConsumer": "events tail", "ResetEventConsumer": "events consumers reset",

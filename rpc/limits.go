@@ -229,6 +229,8 @@ var limitTable = []Limit{
 	{"mask_paths", "nested paths in `update_mask`", "at most 300", "", refused},
 	{"cancel_tasks", "unfinished CancelExecutions tasks, including dry runs", "at most 16 per tenant", "", "`resource_exhausted`"},
 	{"listed_workers", "ListWorkers", "25,000 names per node, counting each worker and each of its queues", "", "further workers are not listed, and `incomplete` is set"},
+	{"throughput_window", "GetThroughput's `window`", "1 minute to 24 hours", "15 minutes", refused},
+	{"throughput_sources", "GetThroughput", "256 combinations of tenant and queue per node and step", "", "the others count only in the unfiltered total; a filtered response has `incomplete` set"},
 	{"view_pages", "the work for one page of a view", "ListUpcomingRuns: 20,000 timers divided among the shards, at least 2,000 each; ListFailures: about 32 MiB of events and 2,000 executions; `with_last_run`: about 20,000 reads per shard", "", "the page is short or empty, and has a token"},
 	{"load_horizon", "`horizon` and `bucket_width` of GetUpcomingLoad", "1 min to 14 days; whole minutes up to 24 h, and at least 1/1,440 of the horizon", "24 h; at most about 48 buckets", refused},
 	{"load_work", "the work for one GetUpcomingLoad call", "about 700,000 rows or 300 ms; a node runs one call at a time and keeps 16 counts", "", "the response is an estimate, which the next call improves; `resource_exhausted` after waiting 10 s for other calls"},

@@ -454,6 +454,8 @@ func limitEdges() map[string][]edge {
 		"batch_bytes": nil, "inflight_bytes": nil, "refused_bytes": nil, "turns": nil, "parts": nil, "apply_file": nil,
 		// Tested with the calls that they apply to, in package fsm and in package roster.
 		"waiters": nil, "mask_paths": nil, "cancel_tasks": nil, "listed_workers": nil, "view_pages": nil, "dead_groups": nil,
+		// Tested in activity_throughput_test.go and package throughput.
+		"throughput_window": nil, "throughput_sources": nil,
 		"load_horizon": nil, "load_work": nil, // see load_test.go
 		// Tested in gzip_test.go and package httpserver.
 		"other_bytes": nil, "request_headers": nil, "slow_body": nil, "unread_answer": nil,

@@ -19,7 +19,9 @@ func TestTheLoadNamesItsPeakOnTheVisitorsClock(t *testing.T) {
 		t.Fatal(err)
 	}
 	start := time.Date(2030, 1, 7, 9, 0, 0, 0, time.UTC)
-	at := func(minutes time.Duration) *timestamppb.Timestamp { return timestamppb.New(start.Add(minutes * time.Minute)) }
+	at := func(minutes time.Duration) *timestamppb.Timestamp {
+		return timestamppb.New(start.Add(minutes * time.Minute))
+	}
 	for _, c := range []struct {
 		accuracy      v1.LoadAccuracy
 		peak          uint64

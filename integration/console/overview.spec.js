@@ -10,12 +10,12 @@ test("the overview follows activity as it happens", async ({ page, open, createJ
   await work({ succeeded: {} });
   await createJob({ id: "invoice", retry: { maxAttempts: 1 } });
   await work({ failed: { error: MARKUP } });
-  await createJob({ id: "yearly", schedule: { cron: "0 0 1 1 *" } });
+  await createJob({ id: "yearly", schedule: { cron: { lines: ["0 0 1 1 *"] } } });
 
   // The page is not reloaded.
   await expect(page.getByRole("img", { name: "Throughput: 1 succeeded" })).toBeVisible();
   await expect(page.getByRole("img", { name: "Failures: 1 failed attempt, 1 dead letter" })).toBeVisible();
-  await expect(page.getByRole("img", { name: /^Lateness: 99th percentile/ })).toBeVisible();
+  await expect(page.getByRole("img", { name: /^Lateness: Latest 99th percentile/ })).toBeVisible();
   await expect(page.getByRole("img", { name: /^Backlog: 0 waiting/ })).toBeVisible();
   await expect(page.locator("#failures")).toContainText(MARKUP);
   await expect(page.locator("#next-runs")).toContainText("yearly");

@@ -16,6 +16,8 @@ var throughputWindows = []throughputWindow{
 	{"15m", "15 minutes", 15 * time.Minute}, {"1h", "1 hour", time.Hour}, {"6h", "6 hours", 6 * time.Hour}, {"24h", "24 hours", day},
 }
 
+const minChartPoints = 24
+
 type throughputWindow struct {
 	Value, Label string
 	length       time.Duration
@@ -59,11 +61,16 @@ func throughputCharts(r *request, tenant, queue string) throughput {
 func chartsOf(r *request, res *v1.GetThroughputResponse) []chart {
 	// The last interval has not ended, so its counts would look like a drop. It is only part of the totals.
 	step, points := res.Step.AsDuration(), res.Points[:len(res.Points)-1]
+	isUnknown := func(p *v1.ThroughputPoint) bool {
+		return p.Started+p.Succeeded+p.Failed+p.Backlog == 0 && res.KnownFrom != nil && p.Time.AsTime().Before(res.KnownFrom.AsTime())
+	}
+	for len(points) > minChartPoints && isUnknown(points[0]) { // so that the first minutes of a new server fill the chart
+		points = points[1:]
+	}
 	line := func(name, tone string, value func(*v1.ThroughputPoint) float64) series {
 		s := series{Name: name, Tone: tone}
 		for _, p := range points {
-			isEmpty := p.Started+p.Succeeded+p.Failed+p.Backlog == 0
-			if isEmpty && res.KnownFrom != nil && p.Time.AsTime().Before(res.KnownFrom.AsTime()) {
+			if isUnknown(p) {
 				s.Values = append(s.Values, math.NaN())
 			} else {
 				s.Values = append(s.Values, value(p))
@@ -84,8 +91,12 @@ func chartsOf(r *request, res *v1.GetThroughputResponse) []chart {
 	for _, p := range res.Points {
 		succeeded, failed, dead = succeeded+p.Succeeded, failed+p.Failed, dead+p.DeadLettered
 		if p.LatenessP99 != nil {
-			lateness = "99th percentile now " + formatRoughDuration(p.LatenessP99.AsDuration())
+			lateness = "Latest 99th percentile: " + formatRoughDuration(p.LatenessP99.AsDuration())
 		}
+	}
+	latest := res.Points[len(res.Points)-1]
+	if r.now.Sub(latest.Time.AsTime()) < 10*time.Second { // its backlog may not have been sampled yet
+		latest = points[len(points)-1]
 	}
 	charts := []chart{
 		{Title: "Throughput", Summary: formatCount(succeeded) + " succeeded", Series: []series{
@@ -98,9 +109,9 @@ func chartsOf(r *request, res *v1.GetThroughputResponse) []chart {
 		}},
 		{Title: "Lateness", Summary: lateness, Format: formatSeconds, Series: []series{
 			line("99th percentile", "violet", func(p *v1.ThroughputPoint) float64 { return seconds(p.LatenessP99) }),
-			line("Median", "accent", func(p *v1.ThroughputPoint) float64 { return seconds(p.LatenessP50) }),
+			line("Median", "good", func(p *v1.ThroughputPoint) float64 { return seconds(p.LatenessP50) }),
 		}},
-		{Title: "Backlog", Summary: formatCount(points[len(points)-1].Backlog) + " waiting for a worker", Series: []series{
+		{Title: "Backlog", Summary: formatCount(latest.Backlog) + " waiting to start", Series: []series{
 			line("Ready executions", "accent", func(p *v1.ThroughputPoint) float64 { return float64(p.Backlog) }),
 		}},
 	}

@@ -117,6 +117,8 @@ var generalExamples = map[string]string{
 		carillon dead-letters requeue --queue mail`,
 	"carillon dead-letters list": `# List the dead letters whose error mentions a timeout.
 		carillon dead-letters list --error-contains timeout`,
+	"carillon dead-letters groups": `# See which errors caused the mail queue's dead letters.
+		carillon dead-letters groups --queue mail`,
 	"carillon dead-letters export": `# Save the mail queue's dead letters to a file.
 		carillon dead-letters export --queue mail > dead.jsonl`,
 	"carillon dead-letters requeue": `# Retry a job's dead letters in another queue.

@@ -2,11 +2,11 @@ package cli
 
 import (
 	"fmt"
-	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/carillon-scheduler/carillon/internal/userinput"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -19,32 +19,16 @@ func quotaFlags() []cli.Flag {
 	}
 }
 
-// units lists the size suffixes, longest first.
-var units = []struct {
-	name  string
-	bytes uint64
-}{
-	{"KiB", 1 << 10}, {"MiB", 1 << 20}, {"GiB", 1 << 30}, {"TiB", 1 << 40}, {"kB", 1e3}, {"MB", 1e6}, {"GB", 1e9}, {"TB", 1e12}, {"B", 1}, {"", 1},
-}
-
 // sizeFlag reads a flag such as 2GiB, 500MB or 4096. It returns nil if the flag is not set.
 func sizeFlag(c *cli.Context, flag string) (*uint64, error) {
 	if !c.IsSet(flag) {
 		return nil, nil
 	}
-	text := strings.TrimSpace(c.String(flag))
-	for _, unit := range units {
-		number, ok := strings.CutSuffix(text, unit.name)
-		if !ok {
-			continue
-		}
-		n, err := strconv.ParseUint(strings.TrimSpace(number), 10, 64)
-		if err == nil && n <= ^uint64(0)/unit.bytes {
-			return new(n * unit.bytes), nil
-		}
-		break
+	size, err := userinput.ParseSize(c.String(flag))
+	if err != nil {
+		return nil, usage(c, "--%s: %v", flag, err)
 	}
-	return nil, usage(c, "--%s: %q is not a size; give a whole number and a unit, such as 2GiB, 500MB or 4096", flag, text)
+	return &size, nil
 }
 
 // numberOf reads a flag that holds a large number. It returns nil if the flag is not set.
@@ -64,9 +48,9 @@ func readQuota(c *cli.Context, patch *carillonv1.TenantPatch) (err error) {
 
 // sizeText formats a byte count in the largest binary unit that it reaches.
 func sizeText(n uint64) string {
-	for i := 3; i >= 0; i-- {
-		if unit := units[i]; n >= unit.bytes {
-			return strings.TrimSuffix(fmt.Sprintf("%.1f", float64(n)/float64(unit.bytes)), ".0") + unit.name
+	for i, unit := range []string{"TiB", "GiB", "MiB", "KiB"} {
+		if bytes := uint64(1) << (40 - 10*i); n >= bytes {
+			return strings.TrimSuffix(fmt.Sprintf("%.1f", float64(n)/float64(bytes)), ".0") + unit
 		}
 	}
 	return fmt.Sprint(n, "B")

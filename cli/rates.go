@@ -2,13 +2,11 @@ package cli
 
 import (
 	"fmt"
-	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v2"
-	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/cli/manifest"
+	"github.com/carillon-scheduler/carillon/internal/userinput"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -33,17 +31,11 @@ func readRate(c *cli.Context, flag string) (*carillonv1.Rate, error) {
 	if text == "" || text == "0" {
 		return nil, nil
 	}
-	number, per, _ := strings.Cut(text, "/")
-	starts, err := strconv.ParseUint(strings.TrimSpace(number), 10, 32)
-	per = strings.TrimSpace(per)
-	if per != "" && strings.Trim(per, "0123456789.") == per {
-		per = "1" + per
+	rate, err := userinput.ParseRate(text)
+	if err != nil {
+		return nil, usage(c, "--%s: %v", flag, err)
 	}
-	length, errPer := manifest.ParseDuration(per)
-	if err != nil || errPer != nil {
-		return nil, usage(c, "--%s: %q is not a rate; give a count and a period, such as 100/s, 10/m or 5/10m", flag, text)
-	}
-	return &carillonv1.Rate{Starts: uint32(starts), Per: durationpb.New(length)}, nil
+	return rate, nil
 }
 
 func rateText(r *carillonv1.Rate) string {

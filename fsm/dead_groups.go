@@ -116,3 +116,21 @@ func ScanDead(r Reader, filter ExecutionFilter, maxRows, maxBytes int, fn func(*
 	})
 	return more
 }
+
+// TenantsWithDead returns up to limit of the tenants that have dead letters, in order. It
+// reads one row for each.
+func TenantsWithDead(r Reader, limit int) (tenants []string) {
+	for start := []byte{KindDead}; start != nil && len(tenants) < limit; {
+		from := start
+		start = nil
+		r.Scan(from, []byte{KindDead + 1}, func(key, _ []byte) bool {
+			id, ok := parseIdentKey(key, KindDead)
+			if !ok {
+				panic(corrupt(key))
+			}
+			tenants, start = append(tenants, strings.Clone(id.Tenant)), PrefixEnd(tenantPrefix(KindDead, id.Tenant))
+			return false
+		})
+	}
+	return tenants
+}

@@ -23,6 +23,7 @@ const (
 	maxDeadScanBytes    = 32 << 20
 	maxTrackedGroups    = 1_000
 	maxListedGroups     = 100
+	maxDeadTenants      = 20
 	maxDeadGroupQueues  = 10
 	deadGroupIDLength   = 16
 	deadGroupIDAlphabet = "0123456789abcdef"
@@ -66,6 +67,7 @@ func (s *backlogService) groupDeadLetters(
 		callOf(ctx).noteQueue(g.lastID, g.lastQueue)
 		res.Groups = append(res.Groups, g.message())
 	}
+	res.OtherTenants = keep(tally.tenants, func(t string) bool { return t != filter.Tenant && callOf(ctx).mayRead(t, access.All) })
 	return res, nil
 }
 
@@ -88,6 +90,7 @@ func (s *backlogService) tallyDead(ctx context.Context, filter fsm.ExecutionFilt
 			var tally *deadTally
 			err := s.shards.View(ctx, shard, false, func(r fsm.Reader) error {
 				tally = newDeadTally()
+				tally.tenants = fsm.TenantsWithDead(r, maxDeadTenants)
 				tally.incomplete = fsm.ScanDead(interruptibleReader{r, ctx.Err}, filter, maxRows, maxBytes, func(e *storagev1.Execution) {
 					if queue := cmp.Or(e.Template.GetQueue(), access.All); caller.mayRead(e.Tenant, queue) {
 						tally.add(e, !caller.effective.Allows(access.ReadPayloads, e.Tenant, queue))
@@ -113,6 +116,8 @@ type deadTally struct {
 	count      uint64
 	lastMS     int64
 	incomplete bool
+	// tenants are the first that have any dead letters.
+	tenants []string
 }
 
 type deadGroupKey struct {
@@ -164,6 +169,8 @@ func (t *deadTally) group(key deadGroupKey) *deadGroup {
 
 func (t *deadTally) merge(other *deadTally) {
 	t.count, t.lastMS, t.incomplete = t.count+other.count, max(t.lastMS, other.lastMS), t.incomplete || other.incomplete
+	t.tenants = slices.Compact(slices.Sorted(slices.Values(slices.Concat(t.tenants, other.tenants))))
+	t.tenants = t.tenants[:min(len(t.tenants), maxDeadTenants)]
 	for _, part := range other.sorted() {
 		g := t.group(part.deadGroupKey)
 		if g == nil {

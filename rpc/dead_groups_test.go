@@ -106,7 +106,11 @@ func TestGroupsRevealNoErrorsOrQueuesOutsideTheGrants(t *testing.T) {
 	g.plantDead("acme", "mail", "a")
 	g.plantDead("acme", "billing", "b")
 	const groups = "GET /v1/dead-letters/groups?tenant=acme"
-	shows(t, g.as("admin", groups, "", 200), marker, `"billing"`, `"id"`)
+	g.plantDead("other-tenant", "billing", "c")
+	shows(t, g.as("admin", groups, "", 200), marker, `"billing"`, `"id"`, "other-tenant")
+	if body := g.as("operator", groups, "", 200); strings.Contains(body, "other-tenant") {
+		t.Errorf("an operator of acme learns of another tenant: %s", body)
+	}
 	body := g.as("operator", groups, "", 200)
 	if shows(t, body, `"mail"`, `"redacted"`); strings.Contains(body, "billing") || strings.Contains(body, marker) || strings.Contains(body, `"id"`) {
 		t.Errorf("as an operator of mail: %s", body)

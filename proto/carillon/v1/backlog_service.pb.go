@@ -549,7 +549,8 @@ func (x *GroupDeadLettersRequest) GetCountAll() bool {
 // GroupDeadLettersResponse lists the groups.
 type GroupDeadLettersResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The 100 largest of the first 1,000 groups that were found, largest first.
+	// The 100 largest of the first 1,000 groups that were found, largest first. If there are more than 1,000, the counts of
+	// groups may be too low; request one group for its exact count.
 	Groups []*DeadLetterGroup `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
 	// The number of matching dead letters, including those in groups that are not listed.
 	Count uint64 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
@@ -557,7 +558,10 @@ type GroupDeadLettersResponse struct {
 	Incomplete bool `protobuf:"varint,3,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
 	// A time after the death of every dead letter that was counted. Pass it as dead_before to a requeue or purge, so that
 	// executions that die later are left alone.
-	DeadBefore    *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=dead_before,json=deadBefore,proto3" json:"dead_before,omitempty"`
+	DeadBefore *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=dead_before,json=deadBefore,proto3" json:"dead_before,omitempty"`
+	// Other tenants that have dead letters, whatever the filter, and all of whose queues the caller may read. It is a hint of
+	// where else to look: only the first 20 tenants by name are considered, and with job_id only those in that job's shard.
+	OtherTenants  []string `protobuf:"bytes,5,rep,name=other_tenants,json=otherTenants,proto3" json:"other_tenants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -616,6 +620,13 @@ func (x *GroupDeadLettersResponse) GetIncomplete() bool {
 func (x *GroupDeadLettersResponse) GetDeadBefore() *timestamppb.Timestamp {
 	if x != nil {
 		return x.DeadBefore
+	}
+	return nil
+}
+
+func (x *GroupDeadLettersResponse) GetOtherTenants() []string {
+	if x != nil {
+		return x.OtherTenants
 	}
 	return nil
 }
@@ -787,7 +798,7 @@ const file_carillon_v1_backlog_service_proto_rawDesc = "" +
 	"\x0eerror_contains\x18\x05 \x01(\tR\rerrorContains\x12/\n" +
 	"\x06reason\x18\x06 \x01(\x0e2\x17.carillon.v1.DeadReasonR\x06reason\x12\x14\n" +
 	"\x05group\x18\a \x01(\tR\x05group\x12\x1b\n" +
-	"\tcount_all\x18\b \x01(\bR\bcountAll\"\xc3\x01\n" +
+	"\tcount_all\x18\b \x01(\bR\bcountAll\"\xe8\x01\n" +
 	"\x18GroupDeadLettersResponse\x124\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1c.carillon.v1.DeadLetterGroupR\x06groups\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12\x1e\n" +
@@ -795,7 +806,8 @@ const file_carillon_v1_backlog_service_proto_rawDesc = "" +
 	"incomplete\x18\x03 \x01(\bR\n" +
 	"incomplete\x12;\n" +
 	"\vdead_before\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"deadBefore\"\xf5\x02\n" +
+	"deadBefore\x12#\n" +
+	"\rother_tenants\x18\x05 \x03(\tR\fotherTenants\"\xf5\x02\n" +
 	"\x0fDeadLetterGroup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12/\n" +
 	"\x06reason\x18\x02 \x01(\x0e2\x17.carillon.v1.DeadReasonR\x06reason\x12\x18\n" +

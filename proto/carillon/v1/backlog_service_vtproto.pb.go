@@ -520,6 +520,15 @@ func (m *GroupDeadLettersResponse) MarshalToSizedBufferVT(dAtA []byte) (int, err
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if len(m.OtherTenants) > 0 {
+		for iNdEx := len(m.OtherTenants) - 1; iNdEx >= 0; iNdEx-- {
+			i -= len(m.OtherTenants[iNdEx])
+			copy(dAtA[i:], m.OtherTenants[iNdEx])
+			i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.OtherTenants[iNdEx])))
+			i--
+			dAtA[i] = 0x2a
+		}
+	}
 	if m.DeadBefore != nil {
 		size, err := (*timestamppb.Timestamp)(m.DeadBefore).MarshalToSizedBufferVT(dAtA[:i])
 		if err != nil {
@@ -868,6 +877,12 @@ func (m *GroupDeadLettersResponse) SizeVT() (n int) {
 	if m.DeadBefore != nil {
 		l = (*timestamppb.Timestamp)(m.DeadBefore).SizeVT()
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	if len(m.OtherTenants) > 0 {
+		for _, s := range m.OtherTenants {
+			l = len(s)
+			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+		}
 	}
 	n += len(m.unknownFields)
 	return n
@@ -2230,6 +2245,38 @@ func (m *GroupDeadLettersResponse) UnmarshalVT(dAtA []byte) error {
 			if err := (*timestamppb.Timestamp)(m.DeadBefore).UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 				return err
 			}
+			iNdEx = postIndex
+		case 5:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field OtherTenants", wireType)
+			}
+			var stringLen uint64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				stringLen |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			intStringLen := int(stringLen)
+			if intStringLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + intStringLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			m.OtherTenants = append(m.OtherTenants, string(dAtA[iNdEx:postIndex]))
 			iNdEx = postIndex
 		default:
 			iNdEx = preIndex
@@ -3958,6 +4005,42 @@ func (m *GroupDeadLettersResponse) UnmarshalVTUnsafe(dAtA []byte) error {
 			if err := (*timestamppb.Timestamp)(m.DeadBefore).UnmarshalVTUnsafe(dAtA[iNdEx:postIndex]); err != nil {
 				return err
 			}
+			iNdEx = postIndex
+		case 5:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field OtherTenants", wireType)
+			}
+			var stringLen uint64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				stringLen |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			intStringLen := int(stringLen)
+			if intStringLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + intStringLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			var stringValue string
+			if intStringLen > 0 {
+				stringValue = unsafe.String(&dAtA[iNdEx], intStringLen)
+			}
+			m.OtherTenants = append(m.OtherTenants, stringValue)
 			iNdEx = postIndex
 		default:
 			iNdEx = preIndex

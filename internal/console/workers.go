@@ -1,0 +1,95 @@
+package console
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+const (
+	// maxWorkerRows limits the workers on one page, and maxWorkerQueues the queues in one row.
+	maxWorkerRows   = 200
+	maxWorkerQueues = 12
+	// workerContactTimeout is how long after its last call a worker still counts as serving its queues. The API lists it for longer.
+	workerContactTimeout = time.Minute
+)
+
+// workerList is the data of the part "worker-table".
+type workerList struct {
+	// Workers are the first of Total workers that match the filter.
+	Workers []workerRow
+	Total   int
+	// IsComplete is false if workers may be missing, and Note or Problem then says why.
+	IsComplete bool
+	Note       string
+	Problem    *problem
+	// inContact counts all workers that are in contact, by queue.
+	inContact map[string]int
+}
+
+type workerRow struct {
+	*v1.ConnectedWorker
+	State stateName
+	// MoreQueues is the number of queues that were left out.
+	MoreQueues int
+}
+
+// listWorkers reads the workers of one queue, or of all if it is empty. The parameter "worker" filters the rows by name.
+func listWorkers(r *request, queue string) workerList {
+	res, err := call(r, r.api.Activity.ListWorkers, &v1.ListWorkersRequest{Queue: queue})
+	if err != nil {
+		return workerList{Problem: problemOf(err)}
+	}
+	return newWorkerList(res, r.value("worker"), r.now)
+}
+
+func newWorkerList(res *v1.ListWorkersResponse, nameContains string, now time.Time) workerList {
+	list := workerList{inContact: map[string]int{}}
+	switch {
+	case len(res.UnreachableNodes) > 0:
+		list.Note = "The workers of " + strings.Join(res.UnreachableNodes, ", ") + " are missing, because there was no response."
+	case res.Incomplete:
+		list.Note = "Some workers are missing, because a node did not respond or has more than it can list."
+	default:
+		list.IsComplete = true
+	}
+	for _, w := range res.Workers {
+		row := workerRow{ConnectedWorker: w, State: stateName{Label: "No recent contact", Tone: "warn"}}
+		if w.WaitingClaims > 0 || now.Sub(w.LastContactTime.AsTime()) <= workerContactTimeout {
+			row.State = stateName{Label: "In contact", Tone: "good"}
+			for _, queue := range w.Queues {
+				list.inContact[queue]++
+			}
+		}
+		if w.WaitingClaims > 0 {
+			row.State.Label = "Waiting for work"
+		}
+		if !strings.Contains(strings.ToLower(w.Name), strings.ToLower(nameContains)) {
+			continue
+		}
+		if list.Total++; list.Total <= maxWorkerRows {
+			shown := min(len(w.Queues), maxWorkerQueues)
+			row.MoreQueues, w.Queues = len(w.Queues)-shown, w.Queues[:shown]
+			list.Workers = append(list.Workers, row)
+		}
+	}
+	return list
+}
+
+// queueNames returns the queues that have a worker in contact, in order.
+func (l workerList) queueNames() []string { return slices.Sorted(maps.Keys(l.inContact)) }
+
+func workersPage(r *request) error {
+	var page struct {
+		listing
+		List workerList
+	}
+	page.filter(r, listFilter{Name: "worker", Label: "Name contains"})
+	if page.List = listWorkers(r, page.filter(r, listFilter{Name: "queue", Label: "Queue"})); page.List.Problem != nil {
+		return page.render(r, "workers", "Workers", &page, page.List.Problem)
+	}
+	return page.render(r, "workers", "Workers", &page, nil)
+}

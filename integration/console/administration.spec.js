@@ -79,14 +79,14 @@ test("a token's secret is shown once and kept out of addresses and cookies, and 
   await page.getByLabel("Name").fill(name);
   await page.getByLabel("Role").selectOption("worker");
   await page.getByLabel("Tenants").fill(`${tenant}, other-*`);
-  const create = () => page.getByRole("button", { name: "Create the token" }).click();
-  await create();
+  const create = page.getByRole("button", { name: "Create the token" });
+  await create.click();
   await expect(page.getByRole("alert")).toContainText("cannot name tenants");
   await checkPage("token-create");
 
   await page.getByLabel("Role").selectOption("producer");
   await page.getByLabel("May read payloads").check();
-  const [creation] = await Promise.all([page.waitForRequest(/token-create/), create()]);
+  const [creation] = await Promise.all([page.waitForRequest(/token-create/), create.dblclick()]);
   const secret = await page.getByLabel("Secret").inputValue();
   expect(await api("AccessService/WhoAmI", {}, secret)).toMatchObject({
     identity: `token:${name}`,

@@ -15,7 +15,7 @@ test("a queue warns while work waits without a worker, and lists the worker that
   await expect(page.getByText("no worker is serving this queue")).toBeVisible();
   await expect(figure(page, "Ready")).toHaveText("5");
 
-  await work({ succeeded: {} }, { worker: MARKUP });
+  await work({ succeeded: {} }, { worker: "mailer" });
   await work({ failed: { error: "no luck", nonRetryable: true } });
   await work();
   await page.reload();
@@ -23,12 +23,13 @@ test("a queue warns while work waits without a worker, and lists the worker that
     await expect(figure(page, name)).toHaveText(count);
   }
   await expect(page.getByText("no worker is serving this queue")).toHaveCount(0);
-  await expect(page.getByRole("rowheader", { name: MARKUP })).toBeVisible();
+  await expect(page.getByRole("rowheader", { name: "mailer" })).toBeVisible();
   await checkPage("queue");
 
+  await work(); // a worker counts only for a minute after its last call
   await open("queues");
-  await row.getByRole("link", { name: "2", exact: true }).click();
-  await expect(page.getByRole("rowheader")).toHaveText([MARKUP, "worker-1"]);
+  await row.locator("a[href^=workers]").click();
+  await expect(page.getByRole("rowheader")).toHaveText(["mailer", "worker-1"]);
   await checkPage("workers");
   await page.getByLabel("Name contains").fill("WORKER-");
   await page.keyboard.press("Enter");

@@ -38,5 +38,28 @@ func init() {
 		"execution-cancel":    {action: cancelExecution, section: "executions"},
 		"execution-requeue":   {action: requeueExecution, section: "executions"},
 		"download":            {page: downloadValue},
+
+		"queues":        {page: queuesPage},
+		"queue":         {page: queuePage, section: "queues"},
+		"queue-pause":   {action: pauseQueue, section: "queues"},
+		"queue-resume":  {action: resumeQueue, section: "queues"},
+		"queue-limits":  {page: queueLimitsPage, action: saveQueueLimits, section: "queues"},
+		"workers":       {page: workersPage},
+		"tenants":       {page: tenantsPage},
+		"tenant":        {page: tenantPage, section: "tenants"},
+		"tenant-pause":  {action: pauseTenant, section: "tenants"},
+		"tenant-resume": {action: resumeTenant, section: "tenants"},
+		"tenant-limits": {page: tenantLimitsPage, action: saveTenantLimits, section: "tenants"},
+
+		"dead-letters":         {page: deadLettersPage},
+		"dead-letter-group":    {page: deadLetterGroupPage, section: "dead-letters"},
+		"dead-letters-requeue": {action: requeueDeadLetters, section: "dead-letters"},
+		"dead-letters-purge":   {action: purgeDeadLetters, section: "dead-letters"},
+
+		"cluster":      {page: clusterPage},
+		"tokens":       {page: tokensPage},
+		"token-create": {page: tokenCreatePage, action: createToken, section: "tokens"},
+		"token-revoke": {action: revokeToken, section: "tokens"},
+		"audit":        {page: auditPage},
 	}
 }

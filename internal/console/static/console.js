@@ -164,6 +164,11 @@ document.addEventListener("change", (event) => {
   if (control.matches("[data-submit]")) control.form?.requestSubmit();
 });
 
+// The second click of a double click would discard the response to the first, which may hold the only copy of a new token's secret.
+document.addEventListener("click", (event) => {
+  if (event.detail > 1 && /** @type {Element} */ (event.target).closest("form[method=post] button")) event.preventDefault();
+});
+
 reportZone();
 offerThemes();
 revealCurrentPage();

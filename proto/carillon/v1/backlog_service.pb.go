@@ -762,7 +762,7 @@ var File_carillon_v1_backlog_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_backlog_service_proto_rawDesc = "" +
 	"\n" +
-	"!carillon/v1/backlog_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a#carillon/v1/execution_service.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"P\n" +
+	"!carillon/v1/backlog_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"P\n" +
 	"\x15RetryExecutionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12'\n" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\"N\n" +
@@ -892,7 +892,6 @@ func file_carillon_v1_backlog_service_proto_init() {
 		return
 	}
 	file_carillon_v1_execution_proto_init()
-	file_carillon_v1_execution_service_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -1,4 +1,4 @@
-// Stores many jobs in a new server and prints how long each page of the console takes. `make bench-console` runs it.
+// Stores many jobs in a new server and prints how long each page of the console takes. Run it with Node.js after `make build`.
 // The argument is the number of jobs: 70 % are due over the next two weeks, 10 % recur daily, 15 % are ready and 5 % are dead letters.
 import { startServer } from "./server.js";
 

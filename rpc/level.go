@@ -93,8 +93,6 @@ func (g *levelGate) requireForJob(ctx context.Context, c *storagev1.CreateJob) e
 		return g.require(ctx, "debounce_key")
 	case c.StrictOverlap:
 		return g.require(ctx, "strict_overlap")
-	case isMonitored(c.Labels):
-		return g.require(ctx, "the label "+fsm.MonitorLabel)
 	}
 	return nil
 }
@@ -106,5 +104,5 @@ func (g *levelGate) requireForUpdate(ctx context.Context, u *storagev1.UpdateJob
 			return g.require(ctx, field)
 		}
 	}
-	return g.requireForJob(ctx, &storagev1.CreateJob{Template: u.Template, Labels: u.Labels})
+	return g.requireForJob(ctx, &storagev1.CreateJob{Template: u.Template})
 }

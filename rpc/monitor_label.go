@@ -8,11 +8,11 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// jobLabels is labels for a job. It also checks the label that asks for metrics of the job's last success.
+// jobLabels is labels for a job. A bad value of fsm.MonitorLabel gets only a warning, because the first release accepts any value.
 func (v *violations) jobLabels(labels map[string]string) []*storagev1.KeyValue {
 	if value, ok := labels[fsm.MonitorLabel]; ok {
 		if d, err := userinput.ParseDuration(value); err != nil || d < time.Second {
-			v.add(pathLabels, "has %s=%.64q; the value must be the longest acceptable time between successes, at least 1s, such as 26h",
+			v.warn("label_ignored", "the label %s=%.64q has no effect; give the longest acceptable time between successes, at least 1s, such as 26h",
 				fsm.MonitorLabel, value)
 		}
 	}

@@ -1,6 +1,8 @@
 package observe
 
 import (
+	"time"
+
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -51,7 +53,7 @@ func collectJobs(out chan<- prometheus.Metric, jobs []fsm.MonitoredJob) {
 	sent := 0
 	for _, job := range jobs {
 		interval, err := userinput.ParseDuration(job.Interval)
-		if err != nil || sent == maxJobMetrics { // a node of an older version stores the label without checking it
+		if err != nil || interval < time.Second || sent == maxJobMetrics { // the API stores a bad value with a warning
 			continue
 		}
 		sent++
@@ -63,6 +65,6 @@ func collectJobs(out chan<- prometheus.Metric, jobs []fsm.MonitoredJob) {
 		send(descSuccessDeadline, float64(max(job.SinceMS, job.LastSuccessMS)+interval.Milliseconds())/1000)
 		send(descJobPaused, boolean(job.Paused))
 	}
-	gauge(out, "carillon_monitored_jobs_omitted", "Monitored jobs in the shards led here that have no series, because a node exports at most 1,000.",
+	gauge(out, "carillon_monitored_jobs_omitted", "Monitored jobs in the shards led here that have no series, because their label is not valid or the node has more than 1,000.",
 		float64(len(jobs)-sent))
 }

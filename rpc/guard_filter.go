@@ -47,7 +47,9 @@ func (f *filter) response(res proto.Message) error {
 		res.Failures = keep(res.Failures, f.failure)
 	case *carillonv1.GroupDeadLettersResponse: // the handler has left out what is hidden, but reading errors is also audited
 		for _, g := range res.Groups {
-			f.run(g.LastExecutionId, &g.LastError)
+			if _, isRedacted := f.run(g.LastExecutionId, &g.LastError); isRedacted {
+				g.Id, g.Pattern, g.Redacted = "", "", true
+			}
 		}
 	case *carillonv1.ListWorkersResponse:
 		f.workers(res)

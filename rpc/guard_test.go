@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/http/httptest"
 	"net/url"
 	"slices"
@@ -354,6 +355,21 @@ func TestACallerCanChooseRedactionInsteadOfAnAuditRecord(t *testing.T) {
 	}
 	if len(g.records) > 0 {
 		t.Errorf("audit records: %q", g.records)
+	}
+}
+
+func TestRedactionOnRequestAlsoHidesThePatternsOfDeadLetters(t *testing.T) {
+	reader := &access.Principal{Name: "reader", Grants: []access.Grant{withPayloads(grant(access.Viewer, "*", "*"))}}
+	c := &call{callAccess: callAccess{
+		mode: access.Enforce, principal: reader, effective: reader, request: &http.Request{Header: http.Header{redactHeader: {"audited"}}},
+	}}
+	group := &carillonv1.DeadLetterGroup{Id: "0123456789abcdef", Pattern: "card declined", LastError: "card declined", LastExecutionId: "default~a~1~s~1~"}
+	f := filter{call: c}
+	if err := f.response(&carillonv1.GroupDeadLettersResponse{Groups: []*carillonv1.DeadLetterGroup{group}}); err != nil {
+		t.Fatal(err)
+	}
+	if group.Id+group.Pattern+group.LastError != "" || !group.Redacted {
+		t.Errorf("the group is %v", group)
 	}
 }
 

@@ -157,7 +157,7 @@ func NewHandler(backend Backend, opts Options) (http.Handler, error) {
 	return cors.New(cors.Options{
 		AllowedOrigins: opts.CORSOrigins,
 		AllowedMethods: append(connectcors.AllowedMethods(), http.MethodPut, http.MethodPatch, http.MethodDelete),
-		AllowedHeaders: append(connectcors.AllowedHeaders(), "Authorization", "X-Request-Id", "Traceparent", "Tracestate", "Idempotency-Key"),
+		AllowedHeaders: append(connectcors.AllowedHeaders(), "Authorization", "X-Request-Id", "Traceparent", "Tracestate", "Idempotency-Key", redactHeader),
 		ExposedHeaders: append(connectcors.ExposedHeaders(), "X-Request-Id", "Retry-After", warning.Header),
 		MaxAge:         7200,
 	}).Handler(s), nil

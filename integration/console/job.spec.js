@@ -161,6 +161,18 @@ test("a job is paused, run, resumed and deleted, and its changes are listed", as
   expect((await open("job", { id: "no-such-job" })).status()).toBe(404);
 });
 
+test("a confirmation does not delete a newer job with the same id", async ({ page, open, api, tenant, createJob }) => {
+  await createJob({ id: "report", schedule: NIGHTLY });
+  await open("job", { id: "report" });
+  await page.getByRole("button", { name: "Delete…" }).click();
+  await expect(page.getByRole("button", { name: "Delete the job" })).toBeVisible();
+  await api("JobService/DeleteJob", { tenant, id: "report" });
+  await api("JobService/PutJob", { tenant, id: "report", job: { schedule: NIGHTLY } });
+  await page.getByRole("button", { name: "Delete the job" }).click();
+  await expect(page.getByText("Another job has been created with this id")).toBeVisible();
+  expect((await api("JobService/GetJob", { tenant, id: "report" })).job.state).toBe("JOB_STATE_ACTIVE");
+});
+
 test("a backfill is counted, confirmed and cancelled", async ({ page, open, api, tenant, createJob, checkPage }) => {
   await createJob({ id: "report", schedule: NIGHTLY });
   await createJob({ id: "poll", schedule: { every: { interval: "60s", anchor: "2020-01-01T00:00:00Z" } } });

@@ -2,9 +2,11 @@ package console
 
 import (
 	"cmp"
+	"errors"
 	"strconv"
 	"strings"
 
+	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
@@ -126,12 +128,19 @@ func deleteJob(r *request) error {
 				"To stop the job only for a while, pause it instead.",
 			},
 			Facts:  []fact{{"Tenant", job.Tenant}, {"Queue", job.Queue}, {"Schedule", describeSchedule(job.Schedule)}},
-			Fields: pairs("version", strconv.FormatUint(job.Version, 10)),
+			Fields: pairs("version", strconv.FormatUint(job.Version, 10), "incarnation", strconv.FormatUint(job.Incarnation, 10)),
 		})
 	}
 	version, err := strconv.ParseUint(r.value("version"), 10, 64)
 	if err != nil {
 		return badInput("the confirmation does not say which version of the job to delete")
+	}
+	// Versions start at 1 again when an id is reused. A job that is gone is left to DeleteJob, which recognizes a repeated form.
+	switch job, err := r.requestedJob(); {
+	case err != nil && connect.CodeOf(err) != connect.CodeNotFound:
+		return err
+	case err == nil && strconv.FormatUint(job.Incarnation, 10) != r.value("incarnation"):
+		return connect.NewError(connect.CodeAborted, errors.New("another job has been created with this id; it was not deleted"))
 	}
 	req := &v1.DeleteJobRequest{Tenant: r.tenant, Id: r.value("id"), ExpectedVersion: version, IdempotencyKey: r.requestID()}
 	if _, err := call(r, r.api.Jobs.DeleteJob, req); err != nil {

@@ -151,6 +151,11 @@ test("an unknown page is an error with a way back", async ({ page, open, checkPa
   await checkPage("error");
 });
 
+test("an address that is not UTF-8 is bad input", async ({ page, server }) => {
+  expect((await page.goto(`${server.url}/console/search?q=%ff`)).status()).toBe(400);
+  await expect(page.getByText('The value of "q" is not valid UTF-8.')).toBeVisible();
+});
+
 test.describe("without JavaScript", () => {
   test.use({ javaScriptEnabled: false });
 

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"connectrpc.com/connect"
 
@@ -147,6 +148,11 @@ func (c *console) dispatch(r *request) error {
 	if r.in.Method == http.MethodPost {
 		if err := c.readForm(r, route); err != nil {
 			return err
+		}
+	}
+	for name, values := range r.form {
+		if !utf8.ValidString(strings.Join(values, " ")) {
+			return badInput("the value of %.40q is not valid UTF-8", name)
 		}
 	}
 	if !route.isPublic {

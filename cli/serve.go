@@ -35,6 +35,10 @@ func (p *program) serveCommand() *cli.Command {
 				Name: "join", Category: cluster, Usage: "Join an existing cluster through the node at this `ADDRESS`; repeatable",
 			},
 			&cli.StringFlag{
+				Name: "locality", Category: cluster,
+				Usage: "`LOCATION` of the node, as region=NAME,zone=NAME; replicas are spread over availability zones",
+			},
+			&cli.StringFlag{
 				Name: "cluster-secret-file", Category: cluster, EnvVars: []string{"CARILLON_CLUSTER_SECRET_FILE"},
 				Usage: "`FILE` with the shared secret that authenticates nodes to each other",
 			},
@@ -127,7 +131,7 @@ func (p *program) nodeConfig(c *cli.Context) (node.Config, error) {
 	config.Join, config.ClusterSecretFile = c.StringSlice("join"), c.String("cluster-secret-file")
 	config.Insecure, config.CORSOrigins = c.Bool("insecure"), c.StringSlice("cors-origin")
 	config.AdditionalSecretFile, config.Security = c.String("additional-cluster-secret-file"), securityConfig(c)
-	config.AllowedHosts = c.StringSlice("allowed-host")
+	config.AllowedHosts, config.Locality = c.StringSlice("allowed-host"), c.String("locality")
 	config.Shards, config.MaxPayloadBytes = c.Int("shards"), c.Int("max-payload-bytes")
 	config.MaxFiresPerDay, config.TZData = c.Int("max-fires-per-day"), c.String("tzdata")
 	config.CacheBytes, config.MemTableBytes = c.Int64("cache-bytes"), c.Int64("memtable-bytes")

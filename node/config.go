@@ -12,6 +12,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/carillon-scheduler/carillon/internal/httpserver"
+	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/membership"
 	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
 )
@@ -41,6 +42,9 @@ type Config struct {
 	// Join lists addresses of nodes in an existing cluster, for a node that was not one of its original Peers. The other nodes then
 	// reach this one at Listen.
 	Join []string
+	// Locality says where the node runs, as "region=NAME,zone=NAME". A cluster spreads each shard's replicas and the control plane's
+	// voters over zones. It may be empty, and may change between starts.
+	Locality string
 	// ClusterSecretFile is the path of a file with the secret that the nodes of a cluster share. It is required with Peers or Join.
 	ClusterSecretFile string
 	// AdditionalSecretFile, if set, is the path of a second secret that this node accepts from other nodes during a rotation.
@@ -151,6 +155,9 @@ func (c *Config) Validate() error {
 	if err := c.validateCluster(host, port); err != nil {
 		return err
 	}
+	if _, err := control.ParseLocality(c.Locality); err != nil {
+		return fmt.Errorf("locality: %w", err)
+	}
 	if err := c.validateInMemory(); err != nil {
 		return err
 	}
@@ -200,6 +207,12 @@ func (c *Config) clusterAddr() string {
 		}
 	}
 	return c.Listen
+}
+
+// locality returns the parsed Locality of a configuration that Validate has accepted.
+func (c *Config) locality() control.Locality {
+	l, _ := control.ParseLocality(c.Locality) // Validate reports the error
+	return l
 }
 
 // validateCluster checks the cluster settings of a node that listens at host:port.

@@ -73,7 +73,7 @@ func (n *Node) prepareMembership() (err error) {
 	n.disk, err = membership.NewDiskGuard(membership.Config{
 		Peers: convert(n.cfg.Peers, func(p Peer) membership.Peer { return membership.Peer(p) }),
 		Name:  n.cfg.Name, Address: n.address(), Join: n.cfg.Join, Shards: n.cfg.Shards, EtcdSocket: n.cfg.EtcdSocket,
-		InMemory: n.cfg.InMemory, Version: Version, Remedy: n.cfg.remedy(),
+		InMemory: n.cfg.InMemory, Version: Version, Remedy: n.cfg.remedy(), Locality: n.cfg.locality(),
 	}, n.dir, n.lineage, n.known, n.peers, n.logger)
 	if err != nil {
 		return err

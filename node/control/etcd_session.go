@@ -82,7 +82,7 @@ func (p *Etcd) register(ctx context.Context, store Store) (Registration, error) 
 		}
 		next := nodeRecord{
 			NodeID: found.node.NodeID, Name: store.Name, Addr: store.Addr, Boots: store.Boots, BootID: store.BootID,
-			State: found.node.State, Level: store.Level,
+			State: found.node.State, Level: store.Level, Region: store.Locality.Region, Zone: store.Locality.Zone,
 		}
 		guards := []clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), "=", found.nodeRevision)}
 		var puts []clientv3.Op

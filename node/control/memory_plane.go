@@ -115,7 +115,7 @@ func (p *MemoryPlane) registerLocked(ctx context.Context, store Store) (Registra
 		node.NodeID, node.UUID, node.State = m.lastNode, store.UUID, StoreUp
 	}
 	node.Name, node.Addr, node.Boots, node.BootID, node.Level = store.Name, store.Addr, store.Boots, store.BootID, store.Level
-	node.plane = p
+	node.Locality, node.plane = store.Locality, p
 	m.nodes[store.UUID] = node
 	p.store = store
 	p.grantLocked()

@@ -74,6 +74,8 @@ type StoreRecord struct {
 	State  StoreState
 	// Level is the highest state machine level that the store's binary supported at its last start.
 	Level uint32
+	// Locality is where the store's node ran at its last start.
+	Locality Locality
 	// Live is true while the store holds its lease.
 	Live bool
 }

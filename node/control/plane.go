@@ -187,6 +187,8 @@ type Store struct {
 	BootID string
 	// Level is the highest level of the state machine that this process's binary supports.
 	Level uint32
+	// Locality is where the node runs. It replaces the locality of the store's previous start.
+	Locality Locality
 }
 
 func (s Store) validate() error {

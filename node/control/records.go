@@ -87,12 +87,15 @@ type nodeRecord struct {
 	State StoreState `json:"state,omitempty"`
 	// Level is absent from records written by older binaries.
 	Level uint32 `json:"level,omitempty"`
+	// Region and Zone are absent if the node has no locality.
+	Region string `json:"region,omitempty"`
+	Zone   string `json:"zone,omitempty"`
 }
 
 func (r nodeRecord) store(uuid string, live bool) StoreRecord {
 	return StoreRecord{
 		UUID: uuid, Name: r.Name, NodeID: r.NodeID, Addr: r.Addr, Boots: r.Boots, BootID: r.BootID,
-		State: cmp.Or(r.State, StoreUp), Level: r.Level, Live: live,
+		State: cmp.Or(r.State, StoreUp), Level: r.Level, Locality: Locality{Region: r.Region, Zone: r.Zone}, Live: live,
 	}
 }
 

@@ -20,9 +20,10 @@ func TestRecordsHaveGoldenValues(t *testing.T) {
 	for want, record := range map[string]any{
 		`{"id":"c","shards":2,"store":"s"}`:                                                          Seed{ClusterID: "c", Shards: 2, Stores: []string{"s"}}.record(),
 		`{"gen":1,"replicas":[{"rid":1,"store":"s"}],"next_rid":2}`:                                  m.Shards[0].record(),
-		`{"node_id":1,"name":"n","addr":"a:1","boots":3,"boot_id":"b"}`:                              nodeRecord{1, "n", "a:1", 3, "b", "", 0},
+		`{"node_id":1,"name":"n","addr":"a:1","boots":3,"boot_id":"b"}`:                              nodeRecord{1, "n", "a:1", 3, "b", "", 0, "", ""},
 		`{"id":"c","shards":2,"store":"s","stores":["s","t"]}`:                                       Seed{ClusterID: "c", Shards: 2, Stores: []string{"s", "t"}}.record(),
-		`{"node_id":1,"name":"n","addr":"a:1","boots":3,"boot_id":"b","state":"draining","level":2}`: nodeRecord{1, "n", "a:1", 3, "b", StoreDraining, 2},
+		`{"node_id":1,"name":"n","addr":"a:1","boots":3,"boot_id":"b","state":"draining","level":2}`: nodeRecord{1, "n", "a:1", 3, "b", StoreDraining, 2, "", ""},
+		`{"node_id":1,"name":"n","addr":"a:1","boots":3,"boot_id":"b","region":"r","zone":"z"}`:      nodeRecord{1, "n", "a:1", 3, "b", "", 0, "r", "z"},
 		`{"gen":2,"replicas":[{"rid":3,"store":"s"}],"next_rid":4,"dropped":[{"rid":1,"store":"t"}]}`: Shard{
 			Gen: 2, Replicas: []Replica{{3, "s"}}, NextRID: 4, Dropped: []Replica{{1, "t"}}}.record(),
 		`{"store":"s","boot_id":"b"}`:  termRecord{"s", "b"},

@@ -199,6 +199,7 @@ func (r Rescue) plan(v View) (ops []clientv3.Op, shards []Shard, err error) {
 		}
 		gone := nodeRecord{
 			NodeID: s.NodeID, Name: s.Name, Addr: s.Addr, Boots: s.Boots, BootID: s.BootID, State: StoreGone, Level: s.Level,
+			Region: s.Locality.Region, Zone: s.Locality.Zone,
 		}
 		ops = append(ops, clientv3.OpPut(keyNodes+s.UUID, encodeJSON(gone)), clientv3.OpDelete(keyLive+s.UUID))
 	}

@@ -111,7 +111,7 @@ func (m *Member) register(ctx context.Context) error {
 	ident := m.dir.Ident()
 	reg, err := m.plane.Register(ctx, control.Store{
 		ClusterID: ident.ClusterID, UUID: ident.StoreUUID, Name: m.cfg.Name, Addr: m.cfg.Address, Boots: ident.Boots, BootID: ident.BootID,
-		Level: fsm.MaxLevel,
+		Level: fsm.MaxLevel, Locality: m.cfg.Locality,
 	})
 	if refusal := m.guard.RefuseIfRolledBack(err); refusal != nil {
 		return fmt.Errorf("data directory %s: %w", m.dir, refusal)

@@ -35,6 +35,8 @@ type Config struct {
 	Address string
 	Peers   []Peer
 	Join    []string
+	// Locality is recorded in the control plane at every start.
+	Locality control.Locality
 	// Shards is the number of shards of a new cluster.
 	Shards     int
 	EtcdSocket string

@@ -331,8 +331,14 @@ func TestCurlAndWorkerGuideExamples(t *testing.T) {
 	}
 	w.ctrlC()
 
-	r.types(fences(t, "../docs/guides/workers.md", "Dead letters", 1)[0].text)
+	dead := fences(t, "../docs/guides/workers.md", "Dead letters", 2)
+	r.types(dead[0].text)
 	r.outputs("cat dead.jsonl", `"bad"`)
+	group := strings.TrimSpace(r.types("carillon dead-letters groups --queue mail -o json | jq -r '.groups[0].id'"))
+	r.outputs(strings.ReplaceAll(dead[1].text, "5f0c7d1e9a3b2c48", group), group)
+	if requeues := r.execution(r.onlyExecution("bad").GetId()).GetRequeues(); len(requeues) != 1 {
+		t.Errorf("after its group was requeued, the dead letter has the requeues %v", requeues)
+	}
 }
 
 func TestFairnessGuideExamples(t *testing.T) {

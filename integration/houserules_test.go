@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -216,12 +217,15 @@ func TestPureCore(t *testing.T) {
 // TestLockFileNamesNoPlace: what the TypeScript client is built with is pinned by version and checksum; where it comes from
 // is up to whoever installs it.
 func TestLockFileNamesNoPlace(t *testing.T) {
-	lock, err := os.ReadFile("../typescript/package-lock.json")
-	if err != nil {
-		t.Fatal(err)
-	}
-	text := string(lock)
-	if strings.Contains(text, `"resolved"`) || strings.Contains(text, "://") || strings.Count(text, `"integrity"`) < 10 {
-		t.Error("package-lock.json names where packages come from, or has no checksums: typescript/.npmrc was not heeded")
+	funding := regexp.MustCompile(`(?s)"funding": (\{.*?\}|\[.*?\])`) // npm copies these links from the packages
+	for _, dir := range []string{"typescript", "integration/console"} {
+		lock, err := os.ReadFile(filepath.Join("..", dir, "package-lock.json"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		text := funding.ReplaceAllString(string(lock), "")
+		if strings.Contains(text, `"resolved"`) || strings.Contains(text, "://") || strings.Count(text, `"integrity"`) < 10 {
+			t.Errorf("package-lock.json names where packages come from, or has no checksums: %s/.npmrc was not heeded", dir)
+		}
 	}
 }

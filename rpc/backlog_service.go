@@ -29,6 +29,8 @@ type backlogService struct {
 	tasks  TaskRunner
 	clock  timeSource
 	log    *slog.Logger
+	// countingAll is a semaphore that lets one call at a time examine all of a tenant's dead letters.
+	countingAll chan struct{}
 }
 
 // backlogMethods lists the methods of BacklogService.

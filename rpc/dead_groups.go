@@ -53,14 +53,24 @@ func (s *backlogService) groupDeadLetters(
 	if err := v.err(); err != nil {
 		return nil, err
 	}
+	if req.CountAll {
+		release, err := acquireScan(ctx, s.countingAll, "too many calls are counting all dead letters at once")
+		if err != nil {
+			return nil, err
+		}
+		defer release()
+	}
+	// The shards are read at different times. With a cutoff chosen afterwards, a purge would also delete the executions that died
+	// in a shard that had already been read.
+	filter.DeadBeforeMS = min(nowMS+1, cmp.Or(filter.DeadBeforeMS, math.MaxInt64))
 	tally, err := s.tallyDead(ctx, filter, req.CountAll)
 	if err != nil {
 		return nil, err
 	}
-	// A complete count ends at its last death, which does not depend on how this node's clock compares with the leaders'.
-	beforeMS := tally.lastMS + 1
-	if tally.incomplete || tally.count == 0 {
-		beforeMS = max(beforeMS, min(nowMS+1, cmp.Or(filter.DeadBeforeMS, math.MaxInt64)))
+	// A complete count ends at its last death, which is earlier still, and so safer if a leader's clock is behind this node's.
+	beforeMS := filter.DeadBeforeMS
+	if !tally.incomplete && tally.count > 0 {
+		beforeMS = tally.lastMS + 1
 	}
 	res := &carillonv1.GroupDeadLettersResponse{Count: tally.count, Incomplete: tally.incomplete, DeadBefore: timeOf(beforeMS)}
 	for _, g := range tally.largest() {

@@ -1,10 +1,14 @@
 package rpc
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"connectrpc.com/connect"
 
@@ -14,8 +18,8 @@ import (
 )
 
 // failPermanently makes a dead letter with each error.
-func (s *scene) failPermanently(errors ...string) {
-	for _, text := range errors {
+func (s *scene) failPermanently(texts ...string) {
+	for _, text := range texts {
 		must(s.finish(s.claimOne(&carillonv1.JobSpec{}), &carillonv1.Failed{Error: text, NonRetryable: true}))
 	}
 }
@@ -58,6 +62,55 @@ func TestAPurgeOfAGroupTouchesOnlyWhatWasCounted(t *testing.T) {
 	if want := []string{"2 ", "1 order * not found", "1 order * not found in the archive"}; !slices.Equal(groups, want) {
 		t.Errorf("after the purge, the groups are %q, want %q", groups, want)
 	}
+}
+
+// interruptedViewer calls interrupt once, after the first view.
+type interruptedViewer struct {
+	Viewer
+	interrupt func()
+	hasViewed atomic.Bool
+}
+
+func (v *interruptedViewer) View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error {
+	err := v.Viewer.View(ctx, shard, stale, fn)
+	if !v.hasViewed.Swap(true) {
+		v.interrupt()
+	}
+	return err
+}
+
+func TestAPurgeLeavesTheExecutionsThatDiedDuringTheCount(t *testing.T) {
+	s := newScene(t, 3)
+	s.failPermanently("early", "early")
+	s.services.backlog.shards.Viewer = &interruptedViewer{Viewer: s.b, interrupt: func() {
+		for range 40 { // enough to reach every shard
+			s.b.now++
+			s.failPermanently("late")
+		}
+	}}
+	counted, _ := s.deadGroups(&carillonv1.GroupDeadLettersRequest{CountAll: true})
+	purge := &carillonv1.PurgeDeadLettersRequest{Filter: &carillonv1.DeadLetterFilter{DeadBefore: counted.DeadBefore}}
+	if purged := must(s.purgeDeadLetters(t.Context(), purge)).Task.DoneCount; counted.Count != 2 || purged != 2 {
+		t.Errorf("%d dead letters were counted and %d purged, want 2", counted.Count, purged)
+	}
+}
+
+func TestANodeCountsAllDeadLettersForOneCallAtATime(t *testing.T) {
+	s := newScene(t, 2)
+	synctest.Test(t, func(t *testing.T) {
+		service := s.services.backlog
+		service.countingAll = make(chan struct{}, cap(service.countingAll)) // only a channel of the bubble lets its time pass
+		count := func(all bool) error {
+			_, err := service.groupDeadLetters(t.Context(), &carillonv1.GroupDeadLettersRequest{CountAll: all})
+			return err
+		}
+		var second, bounded error
+		service.shards.Viewer = &interruptedViewer{Viewer: s.b, interrupt: func() { second, bounded = count(true), count(false) }}
+		first, later := count(true), count(true)
+		if _, isRefused := errors.AsType[*Overloaded](second); !isRefused || first != nil || bounded != nil || later != nil {
+			t.Errorf("first: %v; meanwhile a second: %v, and a bounded one: %v; afterwards: %v", first, second, bounded, later)
+		}
+	})
 }
 
 func TestAGroupWithoutAValidIDSelectsNothing(t *testing.T) {

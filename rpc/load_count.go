@@ -20,8 +20,6 @@ const (
 	maxLoadAge   = 15 * time.Minute
 	// maxLoadCounts is the number of counts that a node keeps.
 	maxLoadCounts = 16
-	// loadQueueTimeout is how long a call waits for the calls before it.
-	loadQueueTimeout = 10 * time.Second
 )
 
 // loadBudget bounds the work of one call. Work is measured in rows, as in fsm.LoadScan.
@@ -77,16 +75,7 @@ type loadCount struct {
 }
 
 func (s *loadService) acquire(ctx context.Context) (release func(), err error) {
-	timer := time.NewTimer(loadQueueTimeout)
-	defer timer.Stop()
-	select {
-	case s.busy <- struct{}{}:
-		return func() { <-s.busy }, nil
-	case <-timer.C:
-		return nil, &Overloaded{Reason: "too many calls are counting upcoming load at once", RetryAfter: time.Second}
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
+	return acquireScan(ctx, s.busy, "too many calls are counting upcoming load at once")
 }
 
 // advance starts or continues the count for a query. A count that one call finishes is not kept, so a small tenant always gets

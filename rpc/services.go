@@ -56,7 +56,7 @@ func newServices(b Backend, opts Options, log *slog.Logger) (*services, error) {
 		queues:     &queueService{store: b, shards: b, clock: b, claims: claims, level: shards.level},
 		tenants:    &tenantService{store: b, usage: b, clock: b},
 		pauses:     &pauseService{store: b, clock: b},
-		backlog:    &backlogService{shards: shards, tasks: b, clock: b, log: log},
+		backlog:    &backlogService{shards: shards, tasks: b, clock: b, log: log, countingAll: make(chan struct{}, 1)},
 		results:    results,
 		activity:   &activityService{shards: b, clock: b, roster: contacts, peers: opts.ClusterWorkers},
 		load:       newLoadService(b, b, eval.calendar),

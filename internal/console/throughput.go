@@ -16,7 +16,11 @@ var throughputWindows = []throughputWindow{
 	{"15m", "15 minutes", 15 * time.Minute}, {"1h", "1 hour", time.Hour}, {"6h", "6 hours", 6 * time.Hour}, {"24h", "24 hours", day},
 }
 
-const minChartPoints = 24
+// A chart has at most maxChartPoints, because finer steps show mostly noise. It has at least minChartPoints on a new server.
+const (
+	minChartPoints = 24
+	maxChartPoints = 60
+)
 
 type throughputWindow struct {
 	Value, Label string
@@ -58,9 +62,42 @@ func throughputCharts(r *request, tenant, queue string) throughput {
 	return t
 }
 
+// mergePoints joins neighbouring points into at most maxChartPoints, and returns their step. Each begins at a multiple of that step,
+// so that a refresh does not change the shape of the past. Points before the first such time are left out.
+func mergePoints(points []*v1.ThroughputPoint, step time.Duration) (merged []*v1.ThroughputPoint, mergedStep time.Duration) {
+	mergedStep = step * time.Duration((len(points)+maxChartPoints-1)/maxChartPoints)
+	longer := func(a, b *durationpb.Duration) *durationpb.Duration {
+		if a == nil || b.AsDuration() > a.AsDuration() {
+			return b
+		}
+		return a
+	}
+	for _, p := range points {
+		if mergedStep == step || p.Time.AsTime().UnixMilli()%mergedStep.Milliseconds() == 0 {
+			merged = append(merged, &v1.ThroughputPoint{Time: p.Time})
+		}
+		if len(merged) == 0 {
+			continue
+		}
+		sum := merged[len(merged)-1]
+		sum.Started += p.Started
+		sum.Succeeded += p.Succeeded
+		sum.Failed += p.Failed
+		sum.DeadLettered += p.DeadLettered
+		// Percentiles cannot be added. The maximum keeps a spike visible.
+		sum.LatenessP50, sum.LatenessP99 = longer(sum.LatenessP50, p.LatenessP50), longer(sum.LatenessP99, p.LatenessP99)
+		sum.Backlog = p.Backlog
+	}
+	return merged, mergedStep
+}
+
+// chartsOf returns the charts for a response that has at least two points.
 func chartsOf(r *request, res *v1.GetThroughputResponse) []chart {
-	// The last interval has not ended, so its counts would look like a drop. It is only part of the totals.
-	step, points := res.Step.AsDuration(), res.Points[:len(res.Points)-1]
+	points, step := mergePoints(res.Points, res.Step.AsDuration())
+	latest := points[len(points)-1]
+	if n := len(res.Points); r.now.Sub(res.Points[n-1].Time.AsTime()) < 10*time.Second { // its backlog may not have been sampled yet
+		latest.Backlog = res.Points[n-2].Backlog
+	}
 	isUnknown := func(p *v1.ThroughputPoint) bool {
 		return p.Started+p.Succeeded+p.Failed+p.Backlog == 0 && res.KnownFrom != nil && p.Time.AsTime().Before(res.KnownFrom.AsTime())
 	}
@@ -78,7 +115,11 @@ func chartsOf(r *request, res *v1.GetThroughputResponse) []chart {
 		}
 		return s
 	}
-	perMinute := func(count uint64) float64 { return float64(count) / step.Minutes() }
+	rate := func(name, tone string, count func(*v1.ThroughputPoint) uint64) series {
+		s := line(name, tone, func(p *v1.ThroughputPoint) float64 { return float64(count(p)) / step.Minutes() })
+		s.Values[len(s.Values)-1] = math.NaN() // the last interval has not ended, so its count would look like a drop
+		return s
+	}
 	seconds := func(d *durationpb.Duration) float64 {
 		if d == nil {
 			return math.NaN()
@@ -90,22 +131,20 @@ func chartsOf(r *request, res *v1.GetThroughputResponse) []chart {
 	lateness := "No runs started"
 	for _, p := range res.Points {
 		succeeded, failed, dead = succeeded+p.Succeeded, failed+p.Failed, dead+p.DeadLettered
+	}
+	for _, p := range points {
 		if p.LatenessP99 != nil {
 			lateness = "Latest 99th percentile: " + formatRoughDuration(p.LatenessP99.AsDuration())
 		}
 	}
-	latest := res.Points[len(res.Points)-1]
-	if r.now.Sub(latest.Time.AsTime()) < 10*time.Second { // its backlog may not have been sampled yet
-		latest = points[len(points)-1]
-	}
 	charts := []chart{
 		{Title: "Throughput", Summary: formatCount(succeeded) + " succeeded", Series: []series{
-			line("Started per minute", "accent", func(p *v1.ThroughputPoint) float64 { return perMinute(p.Started) }),
-			line("Succeeded per minute", "good", func(p *v1.ThroughputPoint) float64 { return perMinute(p.Succeeded) }),
+			rate("Started per minute", "accent", (*v1.ThroughputPoint).GetStarted),
+			rate("Succeeded per minute", "good", (*v1.ThroughputPoint).GetSucceeded),
 		}},
 		{Title: "Failures", Summary: plural(failed, "failed attempt") + ", " + plural(dead, "dead letter"), Series: []series{
-			line("Failed attempts per minute", "warn", func(p *v1.ThroughputPoint) float64 { return perMinute(p.Failed) }),
-			line("Dead letters per minute", "bad", func(p *v1.ThroughputPoint) float64 { return perMinute(p.DeadLettered) }),
+			rate("Failed attempts per minute", "warn", (*v1.ThroughputPoint).GetFailed),
+			rate("Dead letters per minute", "bad", (*v1.ThroughputPoint).GetDeadLettered),
 		}},
 		{Title: "Lateness", Summary: lateness, Format: formatSeconds, Series: []series{
 			line("99th percentile", "violet", func(p *v1.ThroughputPoint) float64 { return seconds(p.LatenessP99) }),

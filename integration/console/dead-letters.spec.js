@@ -136,6 +136,9 @@ test("a set that is too large to count says so, and is purged completely", async
 
   await open("dead-letters");
   await page.getByRole("button", { name: "Purge: no luck" }).click();
-  await page.getByRole("button", { name: "Purge at least 5,000" }).click();
+  await expect(page.getByRole("heading", { name: "Purge an unknown number of dead letters?" })).toBeVisible();
+  await expect(page.getByText("Counting stopped at 5,000 dead letters. Every one that matches will be purged")).toBeVisible();
+  await checkPage("dead-letters-purge-many");
+  await page.getByRole("button", { name: "Purge all that match" }).click();
   await expect(page.getByRole("status")).toHaveText("5,100 dead letters purged.");
 });

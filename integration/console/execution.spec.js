@@ -106,3 +106,31 @@ test("live refresh keeps the messages shown, and writes no audit records", async
     expect(await reads()).toBe(before);
   }
 });
+
+test("only pages that show a payload or an error are recorded as payload reads", async ({ page, open, api, tenant, createJob, work, signInAs }) => {
+  await createJob({ id: "flaky", payloadText: "hello", retry: { firstDelay: "3600s" } });
+  const { executionId: id } = await work({ failed: { error: "first error" } });
+  await createJob({ id: "report", payloadText: "hello", schedule: { cron: { lines: ["0 0 1 1 *"] } } });
+  const actor = `token:${await signInAs("operator", { readPayloads: true })}`;
+  const reads = async () => (await api("AuditService/ListAuditRecords", { actor, category: "AUDIT_CATEGORY_PAYLOAD_READ" })).records ?? [];
+  const form_token = await page.locator("[name=form_token]").first().inputValue();
+  await open("jobs");
+  const send = async (name, params, method = "GET") => {
+    const options = method === "GET" ? { params: { tenant, ...params } } : { form: { tenant, form_token, ...params } };
+    expect((await page.request.fetch(new URL(name, page.url()).href, { method, maxRedirects: 0, ...options })).status(), name).toBeLessThan(400);
+  };
+
+  for (const q of [id, "report", "rep"]) await send("search", { q });
+  for (const name of ["job", "job-resume", "job-backfill"]) await send(name, { id: "report" });
+  for (const name of ["job-pause", "job-resume", "job-delete"]) await send(name, { id: "report" }, "POST");
+  for (const name of ["execution-cancel", "execution-retry"]) await send(name, { id }, "POST");
+  expect(await reads()).toEqual([]);
+
+  // The page of a ready execution also reads its job, to say why it does not start.
+  await open("execution", { id });
+  await expect(page.getByRole("group", { name: "Payload" })).toHaveText("hello");
+  expect(await reads()).toHaveLength(1);
+  await open("job", { id: "report", view: "settings" });
+  await expect(page.getByRole("group", { name: "Payload" })).toHaveText("hello");
+  expect(await reads()).toHaveLength(2);
+});

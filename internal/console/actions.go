@@ -43,6 +43,8 @@ type confirmation struct {
 	// Title is the question, and Text has paragraphs about the consequences.
 	Title string
 	Text  []string
+	// Warning, if set, is highlighted above the text.
+	Warning string
 	// Facts describe what is affected.
 	Facts []fact
 	// Button is the label of the button that confirms. If it is empty, there is nothing to confirm and the page only leads back.

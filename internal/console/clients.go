@@ -57,6 +57,19 @@ func call[Req, Res any](r *request, method func(context.Context, *connect.Reques
 	return res.Msg, nil
 }
 
+// callRedacted is call for a response whose payloads, results and error text are not shown. The API leaves them out where returning
+// them would be recorded as a payload read.
+func callRedacted[Req, Res any](
+	r *request, method func(context.Context, *connect.Request[Req]) (*connect.Response[Res], error), req *Req,
+) (*Res, error) {
+	return call(r, func(ctx context.Context, out *connect.Request[Req]) (*connect.Response[Res], error) {
+		redactAudited(out.Header())
+		return method(ctx, out)
+	}, req)
+}
+
+func redactAudited(h http.Header) { h.Set("Carillon-Redact", "audited") }
+
 // caller is the visitor on whose behalf calls are made. It also collects their warnings.
 type caller struct {
 	// origin is the browser's request, which has its address and client certificate.
@@ -99,7 +112,7 @@ func (t inProcess) Do(out *http.Request) (*http.Response, error) {
 		in.Header[name] = c.origin.Header[name]
 	}
 	if c.withholdsAudited {
-		in.Header.Set("Carillon-Redact", "audited")
+		redactAudited(in.Header)
 	}
 	if in.Body == nil {
 		in.Body = http.NoBody

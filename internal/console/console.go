@@ -25,6 +25,9 @@ const (
 	maxFormBytes = 4 << 20
 	// maxRequests limits the pages that a node builds at once, and so their memory. Further requests wait.
 	maxRequests = 32
+	// maxLargeForms limits the forms of more than maxSmallFormBytes, or of unknown size, that a node receives or handles at once.
+	maxLargeForms     = 8
+	maxSmallFormBytes = 64 << 10
 	// requestTimeout limits the API calls of one request.
 	requestTimeout = 30 * time.Second
 
@@ -48,18 +51,34 @@ type Config struct {
 }
 
 type console struct {
-	cfg      Config
-	api      *clients
-	cookies  cookies
-	origins  *http.CrossOriginProtection
-	requests chan struct{}
+	cfg     Config
+	api     *clients
+	cookies cookies
+	origins *http.CrossOriginProtection
+	// A request takes one of requests only once its form has arrived, so that slow uploads do not keep pages waiting.
+	requests, largeForms slots
 }
+
+// slots is a semaphore.
+type slots chan struct{}
+
+// acquire waits for a slot until ctx ends. what names the slots' users in the error.
+func (s slots) acquire(ctx context.Context, what string) error {
+	select {
+	case s <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return connect.NewError(connect.CodeUnavailable, fmt.Errorf("this node is serving too many %s", what))
+	}
+}
+
+func (s slots) release() { <-s }
 
 // New returns a handler that serves the console and passes every other request to cfg.API.
 func New(cfg Config) http.Handler {
 	c := &console{
 		cfg: cfg, api: newClients(cfg.API), cookies: newCookies(cfg.ClusterID),
-		origins: http.NewCrossOriginProtection(), requests: make(chan struct{}, maxRequests),
+		origins: http.NewCrossOriginProtection(), requests: make(slots, maxRequests), largeForms: make(slots, maxLargeForms),
 	}
 	limited := httpserver.Limit(http.HandlerFunc(c.serve), maxFormBytes)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -137,15 +156,14 @@ func (c *console) dispatch(r *request) error {
 	case handle == nil || !isRead(r.in) && r.in.Method != http.MethodPost:
 		return &problem{Status: http.StatusMethodNotAllowed, Title: "Method not allowed", Message: "This page does not accept " + r.in.Method + "."}
 	}
-	if !route.isPublic { // so that callers without credentials cannot occupy the slots
-		select {
-		case c.requests <- struct{}{}:
-			defer func() { <-c.requests }()
-		case <-r.ctx.Done():
-			return connect.NewError(connect.CodeUnavailable, errors.New("this node is serving too many console pages"))
-		}
-	}
+	// Public routes take no slots, so that callers without credentials cannot occupy them. Their forms are small.
 	if r.in.Method == http.MethodPost {
+		if size := r.in.ContentLength; !route.isPublic && (size < 0 || size > maxSmallFormBytes) {
+			if err := c.largeForms.acquire(r.ctx, "large forms"); err != nil {
+				return err
+			}
+			defer c.largeForms.release()
+		}
 		if err := c.readForm(r, route); err != nil {
 			return err
 		}
@@ -156,6 +174,10 @@ func (c *console) dispatch(r *request) error {
 		}
 	}
 	if !route.isPublic {
+		if err := c.requests.acquire(r.ctx, "console pages"); err != nil {
+			return err
+		}
+		defer c.requests.release()
 		if err := r.loadContext(); err != nil {
 			return err
 		}

@@ -111,16 +111,18 @@ func (a deadLetterAction) preview(r *request, req *v1.GroupDeadLettersRequest) e
 		return r.confirm(c)
 	}
 	amount := plural(res.Count, "dead letter")
-	text := []string{a.effect, "Executions that become dead letters after this preview are left alone."}
-	if res.Incomplete {
-		amount = "at least " + amount
-		text = append(text, "Only some of the tenant's dead letters were examined. All that match are "+a.past+", which may be many more. "+countAll)
-	}
-	return r.confirm(confirmation{
-		Title: fmt.Sprintf("%s %s?", a.verb, amount), Text: text, Button: a.verb + " " + amount, IsDestructive: a.isDestructive,
+	c := confirmation{
+		Title: fmt.Sprintf("%s %s?", a.verb, amount), Button: a.verb + " " + amount, IsDestructive: a.isDestructive,
+		Text:   []string{a.effect, "Executions that become dead letters after this preview are left alone."},
 		Facts:  deadLetterFacts(r, req, res),
 		Fields: pairs("before", formatCutoff(res.DeadBefore), "previewed", strconv.FormatUint(res.Count, 10), requestIDField, rand.Text()),
-	})
+	}
+	if res.Incomplete {
+		c.Title, c.Button = a.verb+" an unknown number of dead letters?", a.verb+" all that match"
+		c.Warning = fmt.Sprintf("Counting stopped at %s. Every one that matches will be %s, including those that were not counted, "+
+			"and there may be many more. %s", amount, a.past, countAll)
+	}
+	return r.confirm(c)
 }
 
 // deadLetterFacts describes a selection and its largest groups.
@@ -132,7 +134,10 @@ func deadLetterFacts(r *request, req *v1.GroupDeadLettersRequest, res *v1.GroupD
 		}
 	}
 	facts = append(facts, fact{"Died by", r.formatTime(res.DeadBefore.AsTime())})
-	others := res.Count
+	others, orMore := res.Count, ""
+	if res.Incomplete {
+		orMore = "+"
+	}
 	for _, g := range res.Groups[:min(len(res.Groups), maxPreviewedGroups)] {
 		cause := cmp.Or(truncate(200, g.Pattern), "No error message")
 		if g.Redacted {
@@ -141,10 +146,10 @@ func deadLetterFacts(r *request, req *v1.GroupDeadLettersRequest, res *v1.GroupD
 		if g.Reason != v1.DeadReason_DEAD_REASON_FAILED {
 			cause = deadReasons[g.Reason].Label + ": " + cause
 		}
-		facts, others = append(facts, fact{formatCount(g.Count) + " with the error", cause}), others-g.Count
+		facts, others = append(facts, fact{formatCount(g.Count) + orMore + " with the error", cause}), others-g.Count
 	}
 	if others > 0 {
-		facts = append(facts, fact{"With other errors", formatCount(others)})
+		facts = append(facts, fact{"With other errors", formatCount(others) + orMore})
 	}
 	return facts
 }

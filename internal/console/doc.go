@@ -6,10 +6,11 @@
 // All pages are in one directory, /console/NAME, and take their arguments from the query string. Links are therefore relative
 // without further work, which lets the console run under any path prefix.
 //
-// A page is a function of a *request that is listed in routes.go. It reaches the API through call, and ends with
-// r.render, which executes templates/NAME.html inside templates/layout.html. An action is the same kind of function for POST, and
-// ends with r.done or r.confirm. An error that either returns becomes an error page. Templates receive a view, whose Data field
-// is the page's own value, and share the parts that are defined in templates/parts*.html.
+// A page is a function of a *request that is listed in routes.go. It reaches the API through call, or through callRedacted if it
+// shows no payload or error text from a response that can have them. It ends with r.render, which executes templates/NAME.html
+// inside templates/layout.html. An action is the same kind of function for POST, and ends with r.done or r.confirm. An error that
+// either returns becomes an error page. Templates receive a view, whose Data field is the page's own value, and share the parts
+// that are defined in templates/parts*.html.
 //
 // Links and forms work without static/console.js. The script adds these behaviors to elements with the attributes:
 //

@@ -37,9 +37,14 @@ type attemptRow struct {
 	Failure errorText
 }
 
-// requestedExecution returns the execution that the parameter "id" names, and makes its tenant the current one.
+// requestedExecution returns the execution that the parameter "id" names, and makes its tenant the current one. withPayload also
+// stands for its progress, result and error text, which may otherwise be redacted.
 func (r *request) requestedExecution(withPayload bool) (*v1.Execution, error) {
-	res, err := call(r, r.api.Executions.GetExecution, &v1.GetExecutionRequest{Id: r.value("id"), WithPayload: withPayload})
+	get := callRedacted[v1.GetExecutionRequest, v1.GetExecutionResponse]
+	if withPayload {
+		get = call
+	}
+	res, err := get(r, r.api.Executions.GetExecution, &v1.GetExecutionRequest{Id: r.value("id"), WithPayload: withPayload})
 	if connect.CodeOf(err) == connect.CodeNotFound {
 		p := problemOf(err)
 		p.Hint = "Finished executions are removed at the end of their retention period. " +
@@ -96,7 +101,7 @@ func executionPage(r *request) error {
 
 // obstacleOf looks for the usual reasons why a ready execution is not delivered. It is only a hint, so it ignores errors.
 func obstacleOf(r *request, e *v1.Execution) string {
-	jobs, _ := call(r, r.api.Jobs.GetJob, &v1.GetJobRequest{Tenant: e.Tenant, Id: e.JobId})
+	jobs, _ := callRedacted(r, r.api.Jobs.GetJob, &v1.GetJobRequest{Tenant: e.Tenant, Id: e.JobId})
 	switch job := jobs.GetJob(); {
 	case len(job.GetStoppedBy()) > 0:
 		return "Its job is paused through its queue, its tenant or a pause rule."
@@ -112,7 +117,7 @@ func obstacleOf(r *request, e *v1.Execution) string {
 func (r *request) executionAddress() string { return r.link("execution", "id", r.value("id")) }
 
 func retryExecution(r *request) error {
-	if _, err := call(r, r.api.Backlog.RetryExecution, &v1.RetryExecutionRequest{Id: r.value("id"), IdempotencyKey: r.requestID()}); err != nil {
+	if _, err := callRedacted(r, r.api.Backlog.RetryExecution, &v1.RetryExecutionRequest{Id: r.value("id"), IdempotencyKey: r.requestID()}); err != nil {
 		return err
 	}
 	return r.done(r.executionAddress(), "The next attempt starts as soon as a worker is free.")
@@ -132,7 +137,7 @@ func cancelExecution(r *request) error {
 			}),
 		})
 	}
-	res, err := call(r, r.api.Executions.CancelExecution, &v1.CancelExecutionRequest{Id: r.value("id"), Reason: r.value("reason")})
+	res, err := callRedacted(r, r.api.Executions.CancelExecution, &v1.CancelExecutionRequest{Id: r.value("id"), Reason: r.value("reason")})
 	if err != nil {
 		return err
 	}

@@ -72,19 +72,29 @@ func jobPage(r *request) error {
 	return r.render("job", "Job "+job.Id, page)
 }
 
-// requestedJob returns the job that the parameter "id" names.
+// requestedJob returns the job that the parameter "id" names, for a page that does not show its payload.
 func (r *request) requestedJob() (*v1.Job, error) {
+	res, err := callRedacted(r, r.api.Jobs.GetJob, &v1.GetJobRequest{Tenant: r.tenant, Id: r.value("id")})
+	return res.GetJob(), err
+}
+
+// requestedJobWithPayload is requestedJob for a page that does.
+func (r *request) requestedJobWithPayload() (*v1.Job, error) {
 	res, err := call(r, r.api.Jobs.GetJob, &v1.GetJobRequest{Tenant: r.tenant, Id: r.value("id")})
 	return res.GetJob(), err
 }
 
-// jobOrTombstone is requestedJob, except that it returns the id and state of a deleted job whose timeline is still kept.
+// jobOrTombstone returns the job for its own page, or the id and state of a deleted job whose timeline is still kept.
 func (r *request) jobOrTombstone() (*v1.Job, error) {
-	job, err := r.requestedJob()
+	get := r.requestedJob
+	if r.value("view") == "settings" {
+		get = r.requestedJobWithPayload
+	}
+	job, err := get()
 	if connect.CodeOf(err) != connect.CodeNotFound {
 		return job, err
 	}
-	if _, listErr := call(r, r.api.Jobs.ListOccurrences, &v1.ListOccurrencesRequest{Tenant: r.tenant, Id: r.value("id"), PageSize: 1}); listErr != nil {
+	if _, listErr := callRedacted(r, r.api.Jobs.ListOccurrences, &v1.ListOccurrencesRequest{Tenant: r.tenant, Id: r.value("id"), PageSize: 1}); listErr != nil {
 		p := problemOf(err)
 		p.Hint = "It may belong to another tenant. A job that ran once is removed at the end of its retention period."
 		return nil, p

@@ -52,7 +52,7 @@ func pauseJob(r *request) error {
 		}
 		req.Until = timestamppb.New(until.first)
 	}
-	if _, err := call(r, r.api.Jobs.PauseJob, req); err != nil {
+	if _, err := callRedacted(r, r.api.Jobs.PauseJob, req); err != nil {
 		return err
 	}
 	return r.done(r.jobAddress(), "The job is paused. Executions that are running continue.")
@@ -97,7 +97,7 @@ func resumeJob(r *request) error {
 	if err != nil {
 		return err
 	}
-	res, err := call(r, r.api.Jobs.ResumeJob, &v1.ResumeJobRequest{Tenant: r.tenant, Id: r.value("id"), ResumeRule: rule, IdempotencyKey: r.requestID()})
+	res, err := callRedacted(r, r.api.Jobs.ResumeJob, &v1.ResumeJobRequest{Tenant: r.tenant, Id: r.value("id"), ResumeRule: rule, IdempotencyKey: r.requestID()})
 	if err != nil {
 		return err
 	}
@@ -143,7 +143,7 @@ func deleteJob(r *request) error {
 		return connect.NewError(connect.CodeAborted, errors.New("another job has been created with this id; it was not deleted"))
 	}
 	req := &v1.DeleteJobRequest{Tenant: r.tenant, Id: r.value("id"), ExpectedVersion: version, IdempotencyKey: r.requestID()}
-	if _, err := call(r, r.api.Jobs.DeleteJob, req); err != nil {
+	if _, err := callRedacted(r, r.api.Jobs.DeleteJob, req); err != nil {
 		return err
 	}
 	return r.done(r.link("jobs"), "Job %s was deleted.", req.Id)

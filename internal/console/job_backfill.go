@@ -56,7 +56,7 @@ func renderBackfill(r *request, job *v1.Job, p *problem) error {
 	for _, state := range []v1.ExecutionState{
 		v1.ExecutionState_EXECUTION_STATE_LEASED, v1.ExecutionState_EXECUTION_STATE_READY, v1.ExecutionState_EXECUTION_STATE_RETRYING,
 	} {
-		res, err := call(r, r.api.Executions.ListExecutions, &v1.ListExecutionsRequest{
+		res, err := callRedacted(r, r.api.Executions.ListExecutions, &v1.ListExecutionsRequest{
 			Tenant: r.tenant, JobId: job.Id, Kind: v1.ExecutionKind_EXECUTION_KIND_BACKFILL, State: state,
 		})
 		if err != nil {

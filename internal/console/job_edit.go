@@ -166,23 +166,22 @@ func (e *jobEditor) update(r *request) error {
 		return r.done(jobPage, "You changed nothing, so the job is as it was.")
 	}
 	// Versions start again when a job is deleted and created, so the version alone does not identify what the form showed.
-	get := &v1.GetJobRequest{Tenant: r.tenant, Id: e.Job.ID}
-	stored, err := call(r, r.api.Jobs.GetJob, get)
+	stored, err := callRedacted(r, r.api.Jobs.GetJob, &v1.GetJobRequest{Tenant: r.tenant, Id: e.Job.ID})
 	if err != nil {
 		return e.reject(r, err)
 	}
 	if stored.Job.Incarnation != e.Job.incarnation || e.Job.version == 0 {
-		return e.rebase(r, stored.Job)
+		return e.rebase(r)
 	}
-	res, err := r.api.Jobs.UpdateJob(r.ctx, connect.NewRequest(&v1.UpdateJobRequest{
+	update := connect.NewRequest(&v1.UpdateJobRequest{
 		Tenant: r.tenant, Id: e.Job.ID, Job: patch, UpdateMask: &fieldmaskpb.FieldMask{Paths: mask},
 		ExpectedVersion: e.Job.version, IdempotencyKey: r.requestID(),
-	}))
+	})
+	redactAudited(update.Header())
+	res, err := r.api.Jobs.UpdateJob(r.ctx, update)
 	// The second code means that the user went back to a form that had been saved, and changed it again.
 	if code := connect.CodeOf(err); code == connect.CodeAborted || code == connect.CodeAlreadyExists {
-		if stored, err = call(r, r.api.Jobs.GetJob, get); err == nil {
-			return e.rebase(r, stored.Job)
-		}
+		return e.rebase(r)
 	}
 	if err != nil {
 		return e.reject(r, err)
@@ -196,7 +195,12 @@ func (e *jobEditor) update(r *request) error {
 }
 
 // rebase shows the job as it is now with the user's changes on top, for the user to check and save again.
-func (e *jobEditor) rebase(r *request, stored *v1.Job) error {
+func (e *jobEditor) rebase(r *request) error {
+	res, err := call(r, r.api.Jobs.GetJob, &v1.GetJobRequest{Tenant: r.tenant, Id: e.Job.ID})
+	if err != nil {
+		return e.reject(r, err)
+	}
+	stored := res.Job
 	e.Job, e.IsOutdated = editedJobOf(stored), true
 	e.Form, e.Differences = e.Form.Rebase(stored)
 	return e.render(r, http.StatusConflict)

@@ -72,7 +72,7 @@ func jobsPage(r *request) error {
 func listJobs(r *request, l *listing, req *v1.ListJobsRequest) ([]*v1.Job, error) {
 	return fillPage(r, l, func(token string, size int32) ([]*v1.Job, string, error) {
 		req.PageToken, req.PageSize = token, size
-		res, err := call(r, r.api.Jobs.ListJobs, req)
+		res, err := callRedacted(r, r.api.Jobs.ListJobs, req)
 		return res.GetJobs(), res.GetNextPageToken(), err
 	})
 }

@@ -69,7 +69,7 @@ func isNoMatch(err error) bool {
 
 // findExecution returns the address of an execution's page, or "".
 func findExecution(r *request, id string) (string, error) {
-	res, err := call(r, r.api.Executions.GetExecution, &v1.GetExecutionRequest{Id: id})
+	res, err := callRedacted(r, r.api.Executions.GetExecution, &v1.GetExecutionRequest{Id: id})
 	switch {
 	case err == nil:
 		return r.link("execution", "tenant", res.Execution.Tenant, "id", id), nil
@@ -81,7 +81,7 @@ func findExecution(r *request, id string) (string, error) {
 
 // findJob returns the address of the job in the current tenant. If there is none, it fills in the result.
 func (s *searchResult) findJob(r *request) (string, error) {
-	_, err := call(r, r.api.Jobs.GetJob, &v1.GetJobRequest{Tenant: r.tenant, Id: s.Query})
+	_, err := callRedacted(r, r.api.Jobs.GetJob, &v1.GetJobRequest{Tenant: r.tenant, Id: s.Query})
 	switch {
 	case err == nil:
 		return r.link("job", "id", s.Query), nil
@@ -103,7 +103,7 @@ func (s *searchResult) findJob(r *request) (string, error) {
 	found := make([]*v1.Job, s.Searched)
 	for i := range found {
 		group.Go(func() error {
-			res, err := call(r, r.api.Jobs.GetJob, &v1.GetJobRequest{Tenant: others[i], Id: s.Query})
+			res, err := callRedacted(r, r.api.Jobs.GetJob, &v1.GetJobRequest{Tenant: others[i], Id: s.Query})
 			found[i] = res.GetJob()
 			return unlessNoMatch(err)
 		})

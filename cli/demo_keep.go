@@ -30,7 +30,7 @@ func (p *program) keepDemo(ctx context.Context, server *child, api *client.Clien
 		config.Logger, config.Grace = slog.New(slog.DiscardHandler), -1
 		parts.Go(func() { stop(client.NewWorker(api, config, runExample).Run(running)) })
 	}
-	parts.Go(func() { submitExamples(running, api) })
+	parts.Go(func() { p.submitExamples(running, api) })
 	fmt.Fprintf(p.stdout, "\nThe server keeps running with example tenants, queues, jobs and workers.\n"+
 		"  Web console:   %s\n  Command line:  %s jobs list --addr %s\nPress Ctrl-C to stop it and delete its data.\n",
 		server.consoleURL(), shellWords(p.name), server.address)
@@ -55,7 +55,8 @@ func exampleWorkers() []client.WorkerConfig {
 }
 
 // submitExamples creates a job about twice a second until ctx ends. The rate rises and falls, so that charts have a shape.
-func submitExamples(ctx context.Context, api *client.Client) {
+func (p *program) submitExamples(ctx context.Context, api *client.Client) {
+	var reported time.Time
 	for n := 0; ; n++ {
 		pause := 200*time.Millisecond + rand.N(time.Duration(1+n/40%4)*300*time.Millisecond)
 		if sleepExample(ctx, pause) != nil {
@@ -63,8 +64,11 @@ func submitExamples(ctx context.Context, api *client.Client) {
 		}
 		job := exampleOneShot(n, exampleLiveIDs+n)
 		job.Retention = time.Hour
-		// A visitor may drain a queue or delete a tenant. The rejected job is of no importance, and the others go on.
-		_, _ = api.Create(ctx, job)
+		// A visitor may drain a queue or set a quota, so a failure does not end the demo.
+		if _, err := api.Create(ctx, job); err != nil && ctx.Err() == nil && time.Since(reported) >= time.Minute {
+			reported = time.Now()
+			fmt.Fprintf(p.stderr, "An example job was not created (reported at most once a minute): %v\n", err)
+		}
 	}
 }
 

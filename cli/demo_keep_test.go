@@ -20,7 +20,7 @@ func TestDemoKeepStaysUpWithActivityUntilInterrupted(t *testing.T) {
 	go func() { exit <- Run(ctx, []string{"carillon", "demo", "--keep"}, nil, &out, &errs) }()
 	defer func() {
 		interrupt()
-		if code := <-exit; code != 0 || errs.String() != "" {
+		if code := <-exit; code != 0 || strings.Count(errs.String(), "\n") != strings.Count(errs.String(), "was not created") {
 			t.Errorf("exit %d: %s", code, errs.String())
 		}
 		if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
@@ -52,6 +52,12 @@ func TestDemoKeepStaysUpWithActivityUntilInterrupted(t *testing.T) {
 			return text.String()
 		})
 	}
+
+	var text bytes.Buffer
+	if code := Run(ctx, []string{"carillon", "queues", "drain", "--addr", address, "mail"}, nil, &text, &text); code != 0 {
+		t.Fatalf("exit %d: %s", code, &text)
+	}
+	await(`An example job was not created.*drain`, errs.String)
 }
 
 func TestDemoListensOnlyOnLoopback(t *testing.T) {

@@ -32,7 +32,8 @@ func TestLimitsAreDocumented(t *testing.T) {
 	const path = "../docs/reference/limits.md"
 	var doc strings.Builder
 	doc.WriteString("# Limits\n\nThis page lists every limit of the API, the default for an unset field, and what happens when a " +
-		"request exceeds the limit.\nErrors name the offending field; see the [API reference](api.md).\n\n" +
+		"request exceeds the limit.\nErrors name the offending field; see the [API reference](api.md).\n" +
+		"The web console has [further limits](../guides/console.md#limits).\n\n" +
 		"The table is generated from `rpc/limits.go`. To update it, run `go test ./rpc -run Limits -update`.\n\n" +
 		"| Limit | Applies to | Accepted | Default | When exceeded |\n| --- | --- | --- | --- | --- |\n")
 	for _, l := range limitTable {

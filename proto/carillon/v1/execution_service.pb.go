@@ -31,6 +31,9 @@ type GetExecutionRequest struct {
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
 	Stale bool `protobuf:"varint,2,opt,name=stale,proto3" json:"stale,omitempty"`
+	// Allow a stale read only from a replica that is at most this old, from 1 ms to 24 hours. An older replica does an
+	// up-to-date read instead. It implies stale. The response header Carillon-Staleness-Ms has the age of a stale read.
+	MaxStaleness *durationpb.Duration `protobuf:"bytes,6,opt,name=max_staleness,json=maxStaleness,proto3" json:"max_staleness,omitempty"`
 	// How long to wait for the execution to reach a final state, at most 60 s. When the wait ends, the execution is returned
 	// in whatever state it has. Default: return immediately.
 	Wait *durationpb.Duration `protobuf:"bytes,3,opt,name=wait,proto3" json:"wait,omitempty"`
@@ -85,6 +88,13 @@ func (x *GetExecutionRequest) GetStale() bool {
 		return x.Stale
 	}
 	return false
+}
+
+func (x *GetExecutionRequest) GetMaxStaleness() *durationpb.Duration {
+	if x != nil {
+		return x.MaxStaleness
+	}
+	return nil
 }
 
 func (x *GetExecutionRequest) GetWait() *durationpb.Duration {
@@ -174,6 +184,9 @@ type ListExecutionsRequest struct {
 	PageToken string `protobuf:"bytes,8,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
 	Stale bool `protobuf:"varint,9,opt,name=stale,proto3" json:"stale,omitempty"`
+	// Allow a stale read only from a replica that is at most this old, from 1 ms to 24 hours. An older replica does an
+	// up-to-date read instead. It implies stale. The response header Carillon-Staleness-Ms has the age of a stale read.
+	MaxStaleness *durationpb.Duration `protobuf:"bytes,17,opt,name=max_staleness,json=maxStaleness,proto3" json:"max_staleness,omitempty"`
 	// Only dead letters with this reason.
 	DeadReason DeadReason `protobuf:"varint,10,opt,name=dead_reason,json=deadReason,proto3,enum=carillon.v1.DeadReason" json:"dead_reason,omitempty"`
 	// Include each execution's payload. This limits a page to 16 executions.
@@ -276,6 +289,13 @@ func (x *ListExecutionsRequest) GetStale() bool {
 		return x.Stale
 	}
 	return false
+}
+
+func (x *ListExecutionsRequest) GetMaxStaleness() *durationpb.Duration {
+	if x != nil {
+		return x.MaxStaleness
+	}
+	return nil
 }
 
 func (x *ListExecutionsRequest) GetDeadReason() DeadReason {
@@ -940,15 +960,16 @@ var File_carillon_v1_execution_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\n" +
-	"#carillon/v1/execution_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd0\x01\n" +
+	"#carillon/v1/execution_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x90\x02\n" +
 	"\x13GetExecutionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
-	"\x05stale\x18\x02 \x01(\bR\x05stale\x12-\n" +
+	"\x05stale\x18\x02 \x01(\bR\x05stale\x12>\n" +
+	"\rmax_staleness\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\x12-\n" +
 	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12A\n" +
 	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x12!\n" +
 	"\fwith_payload\x18\x05 \x01(\bR\vwithPayload\"L\n" +
 	"\x14GetExecutionResponse\x124\n" +
-	"\texecution\x18\x01 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"\xc9\x04\n" +
+	"\texecution\x18\x01 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"\x89\x05\n" +
 	"\x15ListExecutionsRequest\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x03 \x01(\tR\x05jobId\x12\x14\n" +
@@ -958,7 +979,8 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\tpage_size\x18\a \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\b \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05stale\x18\t \x01(\bR\x05stale\x128\n" +
+	"\x05stale\x18\t \x01(\bR\x05stale\x12>\n" +
+	"\rmax_staleness\x18\x11 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\x128\n" +
 	"\vdead_reason\x18\n" +
 	" \x01(\x0e2\x17.carillon.v1.DeadReasonR\n" +
 	"deadReason\x12\x1a\n" +
@@ -1063,40 +1085,42 @@ var file_carillon_v1_execution_service_proto_goTypes = []any{
 	(*Task)(nil),                       // 19: carillon.v1.Task
 }
 var file_carillon_v1_execution_service_proto_depIdxs = []int32{
-	12, // 0: carillon.v1.GetExecutionRequest.wait:type_name -> google.protobuf.Duration
-	13, // 1: carillon.v1.GetExecutionRequest.payload_format:type_name -> carillon.v1.PayloadFormat
-	14, // 2: carillon.v1.GetExecutionResponse.execution:type_name -> carillon.v1.Execution
-	15, // 3: carillon.v1.ListExecutionsRequest.state:type_name -> carillon.v1.ExecutionState
-	16, // 4: carillon.v1.ListExecutionsRequest.kind:type_name -> carillon.v1.ExecutionKind
-	17, // 5: carillon.v1.ListExecutionsRequest.dead_reason:type_name -> carillon.v1.DeadReason
-	18, // 6: carillon.v1.ListExecutionsRequest.dead_before:type_name -> google.protobuf.Timestamp
-	13, // 7: carillon.v1.ListExecutionsRequest.payload_format:type_name -> carillon.v1.PayloadFormat
-	14, // 8: carillon.v1.ListExecutionsResponse.executions:type_name -> carillon.v1.Execution
-	14, // 9: carillon.v1.CancelExecutionResponse.execution:type_name -> carillon.v1.Execution
-	18, // 10: carillon.v1.DeadLetterFilter.dead_before:type_name -> google.protobuf.Timestamp
-	17, // 11: carillon.v1.DeadLetterFilter.reason:type_name -> carillon.v1.DeadReason
-	6,  // 12: carillon.v1.DeadLetterGroupFilter.filter:type_name -> carillon.v1.DeadLetterFilter
-	6,  // 13: carillon.v1.RequeueDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
-	7,  // 14: carillon.v1.RequeueDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
-	19, // 15: carillon.v1.RequeueDeadLettersResponse.task:type_name -> carillon.v1.Task
-	6,  // 16: carillon.v1.PurgeDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
-	7,  // 17: carillon.v1.PurgeDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
-	19, // 18: carillon.v1.PurgeDeadLettersResponse.task:type_name -> carillon.v1.Task
-	0,  // 19: carillon.v1.ExecutionService.GetExecution:input_type -> carillon.v1.GetExecutionRequest
-	2,  // 20: carillon.v1.ExecutionService.ListExecutions:input_type -> carillon.v1.ListExecutionsRequest
-	4,  // 21: carillon.v1.ExecutionService.CancelExecution:input_type -> carillon.v1.CancelExecutionRequest
-	8,  // 22: carillon.v1.ExecutionService.RequeueDeadLetters:input_type -> carillon.v1.RequeueDeadLettersRequest
-	10, // 23: carillon.v1.ExecutionService.PurgeDeadLetters:input_type -> carillon.v1.PurgeDeadLettersRequest
-	1,  // 24: carillon.v1.ExecutionService.GetExecution:output_type -> carillon.v1.GetExecutionResponse
-	3,  // 25: carillon.v1.ExecutionService.ListExecutions:output_type -> carillon.v1.ListExecutionsResponse
-	5,  // 26: carillon.v1.ExecutionService.CancelExecution:output_type -> carillon.v1.CancelExecutionResponse
-	9,  // 27: carillon.v1.ExecutionService.RequeueDeadLetters:output_type -> carillon.v1.RequeueDeadLettersResponse
-	11, // 28: carillon.v1.ExecutionService.PurgeDeadLetters:output_type -> carillon.v1.PurgeDeadLettersResponse
-	24, // [24:29] is the sub-list for method output_type
-	19, // [19:24] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	12, // 0: carillon.v1.GetExecutionRequest.max_staleness:type_name -> google.protobuf.Duration
+	12, // 1: carillon.v1.GetExecutionRequest.wait:type_name -> google.protobuf.Duration
+	13, // 2: carillon.v1.GetExecutionRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	14, // 3: carillon.v1.GetExecutionResponse.execution:type_name -> carillon.v1.Execution
+	15, // 4: carillon.v1.ListExecutionsRequest.state:type_name -> carillon.v1.ExecutionState
+	16, // 5: carillon.v1.ListExecutionsRequest.kind:type_name -> carillon.v1.ExecutionKind
+	12, // 6: carillon.v1.ListExecutionsRequest.max_staleness:type_name -> google.protobuf.Duration
+	17, // 7: carillon.v1.ListExecutionsRequest.dead_reason:type_name -> carillon.v1.DeadReason
+	18, // 8: carillon.v1.ListExecutionsRequest.dead_before:type_name -> google.protobuf.Timestamp
+	13, // 9: carillon.v1.ListExecutionsRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	14, // 10: carillon.v1.ListExecutionsResponse.executions:type_name -> carillon.v1.Execution
+	14, // 11: carillon.v1.CancelExecutionResponse.execution:type_name -> carillon.v1.Execution
+	18, // 12: carillon.v1.DeadLetterFilter.dead_before:type_name -> google.protobuf.Timestamp
+	17, // 13: carillon.v1.DeadLetterFilter.reason:type_name -> carillon.v1.DeadReason
+	6,  // 14: carillon.v1.DeadLetterGroupFilter.filter:type_name -> carillon.v1.DeadLetterFilter
+	6,  // 15: carillon.v1.RequeueDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
+	7,  // 16: carillon.v1.RequeueDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
+	19, // 17: carillon.v1.RequeueDeadLettersResponse.task:type_name -> carillon.v1.Task
+	6,  // 18: carillon.v1.PurgeDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
+	7,  // 19: carillon.v1.PurgeDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
+	19, // 20: carillon.v1.PurgeDeadLettersResponse.task:type_name -> carillon.v1.Task
+	0,  // 21: carillon.v1.ExecutionService.GetExecution:input_type -> carillon.v1.GetExecutionRequest
+	2,  // 22: carillon.v1.ExecutionService.ListExecutions:input_type -> carillon.v1.ListExecutionsRequest
+	4,  // 23: carillon.v1.ExecutionService.CancelExecution:input_type -> carillon.v1.CancelExecutionRequest
+	8,  // 24: carillon.v1.ExecutionService.RequeueDeadLetters:input_type -> carillon.v1.RequeueDeadLettersRequest
+	10, // 25: carillon.v1.ExecutionService.PurgeDeadLetters:input_type -> carillon.v1.PurgeDeadLettersRequest
+	1,  // 26: carillon.v1.ExecutionService.GetExecution:output_type -> carillon.v1.GetExecutionResponse
+	3,  // 27: carillon.v1.ExecutionService.ListExecutions:output_type -> carillon.v1.ListExecutionsResponse
+	5,  // 28: carillon.v1.ExecutionService.CancelExecution:output_type -> carillon.v1.CancelExecutionResponse
+	9,  // 29: carillon.v1.ExecutionService.RequeueDeadLetters:output_type -> carillon.v1.RequeueDeadLettersResponse
+	11, // 30: carillon.v1.ExecutionService.PurgeDeadLetters:output_type -> carillon.v1.PurgeDeadLettersResponse
+	26, // [26:31] is the sub-list for method output_type
+	21, // [21:26] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_execution_service_proto_init() }

@@ -10,6 +10,7 @@ import (
 	_ "google.golang.org/genproto/googleapis/api/annotations"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	fieldmaskpb "google.golang.org/protobuf/types/known/fieldmaskpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
@@ -493,6 +494,9 @@ type GetJobRequest struct {
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
 	Stale bool `protobuf:"varint,3,opt,name=stale,proto3" json:"stale,omitempty"`
+	// Allow a stale read only from a replica that is at most this old, from 1 ms to 24 hours. An older replica does an
+	// up-to-date read instead. It implies stale. The response header Carillon-Staleness-Ms has the age of a stale read.
+	MaxStaleness *durationpb.Duration `protobuf:"bytes,5,opt,name=max_staleness,json=maxStaleness,proto3" json:"max_staleness,omitempty"`
 	// The form in which to return the payload. Default: bytes.
 	PayloadFormat PayloadFormat `protobuf:"varint,4,opt,name=payload_format,json=payloadFormat,proto3,enum=carillon.v1.PayloadFormat" json:"payload_format,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -548,6 +552,13 @@ func (x *GetJobRequest) GetStale() bool {
 		return x.Stale
 	}
 	return false
+}
+
+func (x *GetJobRequest) GetMaxStaleness() *durationpb.Duration {
+	if x != nil {
+		return x.MaxStaleness
+	}
+	return nil
 }
 
 func (x *GetJobRequest) GetPayloadFormat() PayloadFormat {
@@ -623,6 +634,9 @@ type ListJobsRequest struct {
 	PageToken string `protobuf:"bytes,8,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
 	Stale bool `protobuf:"varint,9,opt,name=stale,proto3" json:"stale,omitempty"`
+	// Allow a stale read only from a replica that is at most this old, from 1 ms to 24 hours. An older replica does an
+	// up-to-date read instead. It implies stale. The response header Carillon-Staleness-Ms has the age of a stale read.
+	MaxStaleness *durationpb.Duration `protobuf:"bytes,12,opt,name=max_staleness,json=maxStaleness,proto3" json:"max_staleness,omitempty"`
 	// The caller will read the payloads of the listed jobs in order to export them. The call then needs permission to
 	// read payloads, and is recorded in the audit log as an export.
 	ForExport bool `protobuf:"varint,10,opt,name=for_export,json=forExport,proto3" json:"for_export,omitempty"`
@@ -716,6 +730,13 @@ func (x *ListJobsRequest) GetStale() bool {
 		return x.Stale
 	}
 	return false
+}
+
+func (x *ListJobsRequest) GetMaxStaleness() *durationpb.Duration {
+	if x != nil {
+		return x.MaxStaleness
+	}
+	return nil
 }
 
 func (x *ListJobsRequest) GetForExport() bool {
@@ -1393,7 +1414,10 @@ type PreviewResumeRequest struct {
 	// The resume policy to preview. Default: the one set when the job was paused, or else the job's catch_up.
 	ResumeRule CatchUp `protobuf:"varint,3,opt,name=resume_rule,json=resumeRule,proto3,enum=carillon.v1.CatchUp" json:"resume_rule,omitempty"`
 	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
-	Stale         bool `protobuf:"varint,4,opt,name=stale,proto3" json:"stale,omitempty"`
+	Stale bool `protobuf:"varint,4,opt,name=stale,proto3" json:"stale,omitempty"`
+	// Allow a stale read only from a replica that is at most this old, from 1 ms to 24 hours. An older replica does an
+	// up-to-date read instead. It implies stale. The response header Carillon-Staleness-Ms has the age of a stale read.
+	MaxStaleness  *durationpb.Duration `protobuf:"bytes,5,opt,name=max_staleness,json=maxStaleness,proto3" json:"max_staleness,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1454,6 +1478,13 @@ func (x *PreviewResumeRequest) GetStale() bool {
 		return x.Stale
 	}
 	return false
+}
+
+func (x *PreviewResumeRequest) GetMaxStaleness() *durationpb.Duration {
+	if x != nil {
+		return x.MaxStaleness
+	}
+	return nil
 }
 
 // PreviewResumeResponse is what resuming would do. A job that is neither paused nor parked has nothing to resume. The
@@ -1851,7 +1882,10 @@ type GetJobHistoryRequest struct {
 	// pages.
 	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
-	Stale         bool `protobuf:"varint,5,opt,name=stale,proto3" json:"stale,omitempty"`
+	Stale bool `protobuf:"varint,5,opt,name=stale,proto3" json:"stale,omitempty"`
+	// Allow a stale read only from a replica that is at most this old, from 1 ms to 24 hours. An older replica does an
+	// up-to-date read instead. It implies stale. The response header Carillon-Staleness-Ms has the age of a stale read.
+	MaxStaleness  *durationpb.Duration `protobuf:"bytes,6,opt,name=max_staleness,json=maxStaleness,proto3" json:"max_staleness,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1919,6 +1953,13 @@ func (x *GetJobHistoryRequest) GetStale() bool {
 		return x.Stale
 	}
 	return false
+}
+
+func (x *GetJobHistoryRequest) GetMaxStaleness() *durationpb.Duration {
+	if x != nil {
+		return x.MaxStaleness
+	}
+	return nil
 }
 
 // GetJobHistoryResponse is one page of a job's history. page_size limits the combined length of the three lists.
@@ -2014,6 +2055,9 @@ type ListOccurrencesRequest struct {
 	PageToken string `protobuf:"bytes,7,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
 	Stale bool `protobuf:"varint,8,opt,name=stale,proto3" json:"stale,omitempty"`
+	// Allow a stale read only from a replica that is at most this old, from 1 ms to 24 hours. An older replica does an
+	// up-to-date read instead. It implies stale. The response header Carillon-Staleness-Ms has the age of a stale read.
+	MaxStaleness *durationpb.Duration `protobuf:"bytes,11,opt,name=max_staleness,json=maxStaleness,proto3" json:"max_staleness,omitempty"`
 	// An alternative to `from`, as a local date or time in the schedule's time zone: 2026-03-08, 2026-03-08T02:30 or
 	// 2026-03-08T02:30:00. If daylight saving time repeats that time, the first is used. If it skips that time, the first
 	// instant after the gap is used.
@@ -2109,6 +2153,13 @@ func (x *ListOccurrencesRequest) GetStale() bool {
 		return x.Stale
 	}
 	return false
+}
+
+func (x *ListOccurrencesRequest) GetMaxStaleness() *durationpb.Duration {
+	if x != nil {
+		return x.MaxStaleness
+	}
+	return nil
 }
 
 func (x *ListOccurrencesRequest) GetFromLocal() string {
@@ -2490,7 +2541,7 @@ var File_carillon_v1_job_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1dcarillon/v1/job_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x15carillon/v1/job.proto\x1a\x1ccarillon/v1/occurrence.proto\x1a\x1cgoogle/api/annotations.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"c\n" +
+	"\x1dcarillon/v1/job_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x15carillon/v1/job.proto\x1a\x1ccarillon/v1/occurrence.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"c\n" +
 	"\x10CreateJobRequest\x12&\n" +
 	"\x03job\x18\x01 \x01(\v2\x14.carillon.v1.JobSpecR\x03job\x12'\n" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\"\xaf\x03\n" +
@@ -2520,14 +2571,15 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\x05error\x18\x02 \x01(\v2\x16.carillon.v1.ItemErrorH\x00R\x05error\x12\x18\n" +
 	"\aexisted\x18\x03 \x01(\bR\aexisted\x120\n" +
 	"\bwarnings\x18\x04 \x03(\v2\x14.carillon.v1.WarningR\bwarningsB\b\n" +
-	"\x06result\"\x90\x01\n" +
+	"\x06result\"\xd0\x01\n" +
 	"\rGetJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
-	"\x05stale\x18\x03 \x01(\bR\x05stale\x12A\n" +
+	"\x05stale\x18\x03 \x01(\bR\x05stale\x12>\n" +
+	"\rmax_staleness\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\x12A\n" +
 	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\"4\n" +
 	"\x0eGetJobResponse\x12\"\n" +
-	"\x03job\x18\x01 \x01(\v2\x10.carillon.v1.JobR\x03job\"\xba\x02\n" +
+	"\x03job\x18\x01 \x01(\v2\x10.carillon.v1.JobR\x03job\"\xfa\x02\n" +
 	"\x0fListJobsRequest\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05queue\x18\x03 \x01(\tR\x05queue\x12+\n" +
@@ -2537,7 +2589,8 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\tpage_size\x18\a \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\b \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05stale\x18\t \x01(\bR\x05stale\x12\x1d\n" +
+	"\x05stale\x18\t \x01(\bR\x05stale\x12>\n" +
+	"\rmax_staleness\x18\f \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\x12\x1d\n" +
 	"\n" +
 	"for_export\x18\n" +
 	" \x01(\bR\tforExport\x12\"\n" +
@@ -2587,13 +2640,14 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\vresume_rule\x18\x05 \x01(\x0e2\x14.carillon.v1.CatchUpR\n" +
 	"resumeRule\"7\n" +
 	"\x11ResumeJobResponse\x12\"\n" +
-	"\x03job\x18\x01 \x01(\v2\x10.carillon.v1.JobR\x03job\"\x8b\x01\n" +
+	"\x03job\x18\x01 \x01(\v2\x10.carillon.v1.JobR\x03job\"\xcb\x01\n" +
 	"\x14PreviewResumeRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x125\n" +
 	"\vresume_rule\x18\x03 \x01(\x0e2\x14.carillon.v1.CatchUpR\n" +
 	"resumeRule\x12\x14\n" +
-	"\x05stale\x18\x04 \x01(\bR\x05stale\"\xae\x01\n" +
+	"\x05stale\x18\x04 \x01(\bR\x05stale\x12>\n" +
+	"\rmax_staleness\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\"\xae\x01\n" +
 	"\x15PreviewResumeResponse\x12\x14\n" +
 	"\x05fired\x18\x01 \x01(\x04R\x05fired\x123\n" +
 	"\askipped\x18\x02 \x03(\v2\x19.carillon.v1.SkippedCountR\askipped\x12\x12\n" +
@@ -2617,21 +2671,22 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\x0fidempotency_key\x18\x03 \x01(\tR\x0eidempotencyKey\"i\n" +
 	"\x12TriggerJobResponse\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x120\n" +
-	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\x90\x01\n" +
+	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\xd0\x01\n" +
 	"\x14GetJobHistoryRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05stale\x18\x05 \x01(\bR\x05stale\"\xed\x01\n" +
+	"\x05stale\x18\x05 \x01(\bR\x05stale\x12>\n" +
+	"\rmax_staleness\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\"\xed\x01\n" +
 	"\x15GetJobHistoryResponse\x126\n" +
 	"\n" +
 	"executions\x18\x01 \x03(\v2\x16.carillon.v1.ExecutionR\n" +
 	"executions\x125\n" +
 	"\bverdicts\x18\x02 \x03(\v2\x19.carillon.v1.RangeVerdictR\bverdicts\x12=\n" +
 	"\rlate_attempts\x18\x03 \x03(\v2\x18.carillon.v1.LateAttemptR\flateAttempts\x12&\n" +
-	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\"\xc5\x02\n" +
+	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\"\x85\x03\n" +
 	"\x16ListOccurrencesRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12.\n" +
@@ -2641,7 +2696,8 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\tpage_size\x18\x06 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\a \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05stale\x18\b \x01(\bR\x05stale\x12\x1d\n" +
+	"\x05stale\x18\b \x01(\bR\x05stale\x12>\n" +
+	"\rmax_staleness\x18\v \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\x12\x1d\n" +
 	"\n" +
 	"from_local\x18\t \x01(\tR\tfromLocal\x12\x19\n" +
 	"\bto_local\x18\n" +
@@ -2757,18 +2813,19 @@ var file_carillon_v1_job_service_proto_goTypes = []any{
 	(*Warning)(nil),                 // 37: carillon.v1.Warning
 	(*JobReceipt)(nil),              // 38: carillon.v1.JobReceipt
 	(*ItemError)(nil),               // 39: carillon.v1.ItemError
-	(PayloadFormat)(0),              // 40: carillon.v1.PayloadFormat
-	(*Job)(nil),                     // 41: carillon.v1.Job
-	(JobState)(0),                   // 42: carillon.v1.JobState
-	(*JobPatch)(nil),                // 43: carillon.v1.JobPatch
-	(*fieldmaskpb.FieldMask)(nil),   // 44: google.protobuf.FieldMask
-	(CatchUp)(0),                    // 45: carillon.v1.CatchUp
-	(*Execution)(nil),               // 46: carillon.v1.Execution
-	(*RangeVerdict)(nil),            // 47: carillon.v1.RangeVerdict
-	(*LateAttempt)(nil),             // 48: carillon.v1.LateAttempt
-	(*Occurrence)(nil),              // 49: carillon.v1.Occurrence
-	(Overlap)(0),                    // 50: carillon.v1.Overlap
-	(*Task)(nil),                    // 51: carillon.v1.Task
+	(*durationpb.Duration)(nil),     // 40: google.protobuf.Duration
+	(PayloadFormat)(0),              // 41: carillon.v1.PayloadFormat
+	(*Job)(nil),                     // 42: carillon.v1.Job
+	(JobState)(0),                   // 43: carillon.v1.JobState
+	(*JobPatch)(nil),                // 44: carillon.v1.JobPatch
+	(*fieldmaskpb.FieldMask)(nil),   // 45: google.protobuf.FieldMask
+	(CatchUp)(0),                    // 46: carillon.v1.CatchUp
+	(*Execution)(nil),               // 47: carillon.v1.Execution
+	(*RangeVerdict)(nil),            // 48: carillon.v1.RangeVerdict
+	(*LateAttempt)(nil),             // 49: carillon.v1.LateAttempt
+	(*Occurrence)(nil),              // 50: carillon.v1.Occurrence
+	(Overlap)(0),                    // 51: carillon.v1.Overlap
+	(*Task)(nil),                    // 52: carillon.v1.Task
 }
 var file_carillon_v1_job_service_proto_depIdxs = []int32{
 	33, // 0: carillon.v1.CreateJobRequest.job:type_name -> carillon.v1.JobSpec
@@ -2782,74 +2839,79 @@ var file_carillon_v1_job_service_proto_depIdxs = []int32{
 	38, // 8: carillon.v1.BatchCreateJobsResult.receipt:type_name -> carillon.v1.JobReceipt
 	39, // 9: carillon.v1.BatchCreateJobsResult.error:type_name -> carillon.v1.ItemError
 	37, // 10: carillon.v1.BatchCreateJobsResult.warnings:type_name -> carillon.v1.Warning
-	40, // 11: carillon.v1.GetJobRequest.payload_format:type_name -> carillon.v1.PayloadFormat
-	41, // 12: carillon.v1.GetJobResponse.job:type_name -> carillon.v1.Job
-	42, // 13: carillon.v1.ListJobsRequest.state:type_name -> carillon.v1.JobState
-	41, // 14: carillon.v1.ListJobsResponse.jobs:type_name -> carillon.v1.Job
-	43, // 15: carillon.v1.UpdateJobRequest.job:type_name -> carillon.v1.JobPatch
-	44, // 16: carillon.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
-	41, // 17: carillon.v1.UpdateJobResponse.job:type_name -> carillon.v1.Job
-	33, // 18: carillon.v1.PutJobRequest.job:type_name -> carillon.v1.JobSpec
-	41, // 19: carillon.v1.PutJobResponse.job:type_name -> carillon.v1.Job
-	0,  // 20: carillon.v1.PutJobResponse.outcome:type_name -> carillon.v1.PutOutcome
-	37, // 21: carillon.v1.PutJobResponse.warnings:type_name -> carillon.v1.Warning
-	34, // 22: carillon.v1.PauseJobRequest.until:type_name -> google.protobuf.Timestamp
-	45, // 23: carillon.v1.PauseJobRequest.resume_rule:type_name -> carillon.v1.CatchUp
-	41, // 24: carillon.v1.PauseJobResponse.job:type_name -> carillon.v1.Job
-	45, // 25: carillon.v1.ResumeJobRequest.resume_rule:type_name -> carillon.v1.CatchUp
-	41, // 26: carillon.v1.ResumeJobResponse.job:type_name -> carillon.v1.Job
-	45, // 27: carillon.v1.PreviewResumeRequest.resume_rule:type_name -> carillon.v1.CatchUp
-	20, // 28: carillon.v1.PreviewResumeResponse.skipped:type_name -> carillon.v1.SkippedCount
-	41, // 29: carillon.v1.DeleteJobResponse.job:type_name -> carillon.v1.Job
-	37, // 30: carillon.v1.TriggerJobResponse.warnings:type_name -> carillon.v1.Warning
-	46, // 31: carillon.v1.GetJobHistoryResponse.executions:type_name -> carillon.v1.Execution
-	47, // 32: carillon.v1.GetJobHistoryResponse.verdicts:type_name -> carillon.v1.RangeVerdict
-	48, // 33: carillon.v1.GetJobHistoryResponse.late_attempts:type_name -> carillon.v1.LateAttempt
-	34, // 34: carillon.v1.ListOccurrencesRequest.from:type_name -> google.protobuf.Timestamp
-	34, // 35: carillon.v1.ListOccurrencesRequest.to:type_name -> google.protobuf.Timestamp
-	49, // 36: carillon.v1.ListOccurrencesResponse.occurrences:type_name -> carillon.v1.Occurrence
-	34, // 37: carillon.v1.ListOccurrencesResponse.known_from:type_name -> google.protobuf.Timestamp
-	34, // 38: carillon.v1.ListOccurrencesResponse.known_to:type_name -> google.protobuf.Timestamp
-	34, // 39: carillon.v1.BackfillJobRequest.from:type_name -> google.protobuf.Timestamp
-	34, // 40: carillon.v1.BackfillJobRequest.to:type_name -> google.protobuf.Timestamp
-	50, // 41: carillon.v1.BackfillJobRequest.overlap:type_name -> carillon.v1.Overlap
-	51, // 42: carillon.v1.BackfillJobResponse.task:type_name -> carillon.v1.Task
-	51, // 43: carillon.v1.CancelBackfillResponse.task:type_name -> carillon.v1.Task
-	1,  // 44: carillon.v1.JobService.CreateJob:input_type -> carillon.v1.CreateJobRequest
-	3,  // 45: carillon.v1.JobService.BatchCreateJobs:input_type -> carillon.v1.BatchCreateJobsRequest
-	6,  // 46: carillon.v1.JobService.GetJob:input_type -> carillon.v1.GetJobRequest
-	8,  // 47: carillon.v1.JobService.ListJobs:input_type -> carillon.v1.ListJobsRequest
-	10, // 48: carillon.v1.JobService.UpdateJob:input_type -> carillon.v1.UpdateJobRequest
-	12, // 49: carillon.v1.JobService.PutJob:input_type -> carillon.v1.PutJobRequest
-	14, // 50: carillon.v1.JobService.PauseJob:input_type -> carillon.v1.PauseJobRequest
-	16, // 51: carillon.v1.JobService.ResumeJob:input_type -> carillon.v1.ResumeJobRequest
-	18, // 52: carillon.v1.JobService.PreviewResume:input_type -> carillon.v1.PreviewResumeRequest
-	21, // 53: carillon.v1.JobService.DeleteJob:input_type -> carillon.v1.DeleteJobRequest
-	23, // 54: carillon.v1.JobService.TriggerJob:input_type -> carillon.v1.TriggerJobRequest
-	25, // 55: carillon.v1.JobService.GetJobHistory:input_type -> carillon.v1.GetJobHistoryRequest
-	27, // 56: carillon.v1.JobService.ListOccurrences:input_type -> carillon.v1.ListOccurrencesRequest
-	29, // 57: carillon.v1.JobService.BackfillJob:input_type -> carillon.v1.BackfillJobRequest
-	31, // 58: carillon.v1.JobService.CancelBackfill:input_type -> carillon.v1.CancelBackfillRequest
-	2,  // 59: carillon.v1.JobService.CreateJob:output_type -> carillon.v1.CreateJobResponse
-	4,  // 60: carillon.v1.JobService.BatchCreateJobs:output_type -> carillon.v1.BatchCreateJobsResponse
-	7,  // 61: carillon.v1.JobService.GetJob:output_type -> carillon.v1.GetJobResponse
-	9,  // 62: carillon.v1.JobService.ListJobs:output_type -> carillon.v1.ListJobsResponse
-	11, // 63: carillon.v1.JobService.UpdateJob:output_type -> carillon.v1.UpdateJobResponse
-	13, // 64: carillon.v1.JobService.PutJob:output_type -> carillon.v1.PutJobResponse
-	15, // 65: carillon.v1.JobService.PauseJob:output_type -> carillon.v1.PauseJobResponse
-	17, // 66: carillon.v1.JobService.ResumeJob:output_type -> carillon.v1.ResumeJobResponse
-	19, // 67: carillon.v1.JobService.PreviewResume:output_type -> carillon.v1.PreviewResumeResponse
-	22, // 68: carillon.v1.JobService.DeleteJob:output_type -> carillon.v1.DeleteJobResponse
-	24, // 69: carillon.v1.JobService.TriggerJob:output_type -> carillon.v1.TriggerJobResponse
-	26, // 70: carillon.v1.JobService.GetJobHistory:output_type -> carillon.v1.GetJobHistoryResponse
-	28, // 71: carillon.v1.JobService.ListOccurrences:output_type -> carillon.v1.ListOccurrencesResponse
-	30, // 72: carillon.v1.JobService.BackfillJob:output_type -> carillon.v1.BackfillJobResponse
-	32, // 73: carillon.v1.JobService.CancelBackfill:output_type -> carillon.v1.CancelBackfillResponse
-	59, // [59:74] is the sub-list for method output_type
-	44, // [44:59] is the sub-list for method input_type
-	44, // [44:44] is the sub-list for extension type_name
-	44, // [44:44] is the sub-list for extension extendee
-	0,  // [0:44] is the sub-list for field type_name
+	40, // 11: carillon.v1.GetJobRequest.max_staleness:type_name -> google.protobuf.Duration
+	41, // 12: carillon.v1.GetJobRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	42, // 13: carillon.v1.GetJobResponse.job:type_name -> carillon.v1.Job
+	43, // 14: carillon.v1.ListJobsRequest.state:type_name -> carillon.v1.JobState
+	40, // 15: carillon.v1.ListJobsRequest.max_staleness:type_name -> google.protobuf.Duration
+	42, // 16: carillon.v1.ListJobsResponse.jobs:type_name -> carillon.v1.Job
+	44, // 17: carillon.v1.UpdateJobRequest.job:type_name -> carillon.v1.JobPatch
+	45, // 18: carillon.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
+	42, // 19: carillon.v1.UpdateJobResponse.job:type_name -> carillon.v1.Job
+	33, // 20: carillon.v1.PutJobRequest.job:type_name -> carillon.v1.JobSpec
+	42, // 21: carillon.v1.PutJobResponse.job:type_name -> carillon.v1.Job
+	0,  // 22: carillon.v1.PutJobResponse.outcome:type_name -> carillon.v1.PutOutcome
+	37, // 23: carillon.v1.PutJobResponse.warnings:type_name -> carillon.v1.Warning
+	34, // 24: carillon.v1.PauseJobRequest.until:type_name -> google.protobuf.Timestamp
+	46, // 25: carillon.v1.PauseJobRequest.resume_rule:type_name -> carillon.v1.CatchUp
+	42, // 26: carillon.v1.PauseJobResponse.job:type_name -> carillon.v1.Job
+	46, // 27: carillon.v1.ResumeJobRequest.resume_rule:type_name -> carillon.v1.CatchUp
+	42, // 28: carillon.v1.ResumeJobResponse.job:type_name -> carillon.v1.Job
+	46, // 29: carillon.v1.PreviewResumeRequest.resume_rule:type_name -> carillon.v1.CatchUp
+	40, // 30: carillon.v1.PreviewResumeRequest.max_staleness:type_name -> google.protobuf.Duration
+	20, // 31: carillon.v1.PreviewResumeResponse.skipped:type_name -> carillon.v1.SkippedCount
+	42, // 32: carillon.v1.DeleteJobResponse.job:type_name -> carillon.v1.Job
+	37, // 33: carillon.v1.TriggerJobResponse.warnings:type_name -> carillon.v1.Warning
+	40, // 34: carillon.v1.GetJobHistoryRequest.max_staleness:type_name -> google.protobuf.Duration
+	47, // 35: carillon.v1.GetJobHistoryResponse.executions:type_name -> carillon.v1.Execution
+	48, // 36: carillon.v1.GetJobHistoryResponse.verdicts:type_name -> carillon.v1.RangeVerdict
+	49, // 37: carillon.v1.GetJobHistoryResponse.late_attempts:type_name -> carillon.v1.LateAttempt
+	34, // 38: carillon.v1.ListOccurrencesRequest.from:type_name -> google.protobuf.Timestamp
+	34, // 39: carillon.v1.ListOccurrencesRequest.to:type_name -> google.protobuf.Timestamp
+	40, // 40: carillon.v1.ListOccurrencesRequest.max_staleness:type_name -> google.protobuf.Duration
+	50, // 41: carillon.v1.ListOccurrencesResponse.occurrences:type_name -> carillon.v1.Occurrence
+	34, // 42: carillon.v1.ListOccurrencesResponse.known_from:type_name -> google.protobuf.Timestamp
+	34, // 43: carillon.v1.ListOccurrencesResponse.known_to:type_name -> google.protobuf.Timestamp
+	34, // 44: carillon.v1.BackfillJobRequest.from:type_name -> google.protobuf.Timestamp
+	34, // 45: carillon.v1.BackfillJobRequest.to:type_name -> google.protobuf.Timestamp
+	51, // 46: carillon.v1.BackfillJobRequest.overlap:type_name -> carillon.v1.Overlap
+	52, // 47: carillon.v1.BackfillJobResponse.task:type_name -> carillon.v1.Task
+	52, // 48: carillon.v1.CancelBackfillResponse.task:type_name -> carillon.v1.Task
+	1,  // 49: carillon.v1.JobService.CreateJob:input_type -> carillon.v1.CreateJobRequest
+	3,  // 50: carillon.v1.JobService.BatchCreateJobs:input_type -> carillon.v1.BatchCreateJobsRequest
+	6,  // 51: carillon.v1.JobService.GetJob:input_type -> carillon.v1.GetJobRequest
+	8,  // 52: carillon.v1.JobService.ListJobs:input_type -> carillon.v1.ListJobsRequest
+	10, // 53: carillon.v1.JobService.UpdateJob:input_type -> carillon.v1.UpdateJobRequest
+	12, // 54: carillon.v1.JobService.PutJob:input_type -> carillon.v1.PutJobRequest
+	14, // 55: carillon.v1.JobService.PauseJob:input_type -> carillon.v1.PauseJobRequest
+	16, // 56: carillon.v1.JobService.ResumeJob:input_type -> carillon.v1.ResumeJobRequest
+	18, // 57: carillon.v1.JobService.PreviewResume:input_type -> carillon.v1.PreviewResumeRequest
+	21, // 58: carillon.v1.JobService.DeleteJob:input_type -> carillon.v1.DeleteJobRequest
+	23, // 59: carillon.v1.JobService.TriggerJob:input_type -> carillon.v1.TriggerJobRequest
+	25, // 60: carillon.v1.JobService.GetJobHistory:input_type -> carillon.v1.GetJobHistoryRequest
+	27, // 61: carillon.v1.JobService.ListOccurrences:input_type -> carillon.v1.ListOccurrencesRequest
+	29, // 62: carillon.v1.JobService.BackfillJob:input_type -> carillon.v1.BackfillJobRequest
+	31, // 63: carillon.v1.JobService.CancelBackfill:input_type -> carillon.v1.CancelBackfillRequest
+	2,  // 64: carillon.v1.JobService.CreateJob:output_type -> carillon.v1.CreateJobResponse
+	4,  // 65: carillon.v1.JobService.BatchCreateJobs:output_type -> carillon.v1.BatchCreateJobsResponse
+	7,  // 66: carillon.v1.JobService.GetJob:output_type -> carillon.v1.GetJobResponse
+	9,  // 67: carillon.v1.JobService.ListJobs:output_type -> carillon.v1.ListJobsResponse
+	11, // 68: carillon.v1.JobService.UpdateJob:output_type -> carillon.v1.UpdateJobResponse
+	13, // 69: carillon.v1.JobService.PutJob:output_type -> carillon.v1.PutJobResponse
+	15, // 70: carillon.v1.JobService.PauseJob:output_type -> carillon.v1.PauseJobResponse
+	17, // 71: carillon.v1.JobService.ResumeJob:output_type -> carillon.v1.ResumeJobResponse
+	19, // 72: carillon.v1.JobService.PreviewResume:output_type -> carillon.v1.PreviewResumeResponse
+	22, // 73: carillon.v1.JobService.DeleteJob:output_type -> carillon.v1.DeleteJobResponse
+	24, // 74: carillon.v1.JobService.TriggerJob:output_type -> carillon.v1.TriggerJobResponse
+	26, // 75: carillon.v1.JobService.GetJobHistory:output_type -> carillon.v1.GetJobHistoryResponse
+	28, // 76: carillon.v1.JobService.ListOccurrences:output_type -> carillon.v1.ListOccurrencesResponse
+	30, // 77: carillon.v1.JobService.BackfillJob:output_type -> carillon.v1.BackfillJobResponse
+	32, // 78: carillon.v1.JobService.CancelBackfill:output_type -> carillon.v1.CancelBackfillResponse
+	64, // [64:79] is the sub-list for method output_type
+	49, // [49:64] is the sub-list for method input_type
+	49, // [49:49] is the sub-list for extension type_name
+	49, // [49:49] is the sub-list for extension extendee
+	0,  // [0:49] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_job_service_proto_init() }

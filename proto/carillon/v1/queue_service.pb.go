@@ -845,6 +845,9 @@ type GetQueueRequest struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
 	Stale bool `protobuf:"varint,2,opt,name=stale,proto3" json:"stale,omitempty"`
+	// Allow a stale read only from a replica that is at most this old, from 1 ms to 24 hours. An older replica does an
+	// up-to-date read instead. It implies stale. The response header Carillon-Staleness-Ms has the age of a stale read.
+	MaxStaleness *durationpb.Duration `protobuf:"bytes,5,opt,name=max_staleness,json=maxStaleness,proto3" json:"max_staleness,omitempty"`
 	// For a draining queue, count all remaining work instead of stopping after 10,000 timers and leases per shard. This
 	// scans the timers and leases of all queues, which takes seconds for millions of jobs.
 	CountAll bool `protobuf:"varint,3,opt,name=count_all,json=countAll,proto3" json:"count_all,omitempty"`
@@ -896,6 +899,13 @@ func (x *GetQueueRequest) GetStale() bool {
 		return x.Stale
 	}
 	return false
+}
+
+func (x *GetQueueRequest) GetMaxStaleness() *durationpb.Duration {
+	if x != nil {
+		return x.MaxStaleness
+	}
+	return nil
 }
 
 func (x *GetQueueRequest) GetCountAll() bool {
@@ -968,6 +978,9 @@ type ListQueuesRequest struct {
 	PageToken string `protobuf:"bytes,2,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Allow a stale read from the nearest replica, which may be lagging or partitioned. By default, reads are up to date.
 	Stale bool `protobuf:"varint,3,opt,name=stale,proto3" json:"stale,omitempty"`
+	// Allow a stale read only from a replica that is at most this old, from 1 ms to 24 hours. An older replica does an
+	// up-to-date read instead. It implies stale. The response header Carillon-Staleness-Ms has the age of a stale read.
+	MaxStaleness *durationpb.Duration `protobuf:"bytes,6,opt,name=max_staleness,json=maxStaleness,proto3" json:"max_staleness,omitempty"`
 	// Count all executions instead of using capped and cached counts. This can take seconds.
 	CountAll bool `protobuf:"varint,4,opt,name=count_all,json=countAll,proto3" json:"count_all,omitempty"`
 	// Also list the queues without settings whose only executions are running, retrying or dead.
@@ -1025,6 +1038,13 @@ func (x *ListQueuesRequest) GetStale() bool {
 		return x.Stale
 	}
 	return false
+}
+
+func (x *ListQueuesRequest) GetMaxStaleness() *durationpb.Duration {
+	if x != nil {
+		return x.MaxStaleness
+	}
+	return nil
 }
 
 func (x *ListQueuesRequest) GetCountAll() bool {
@@ -1446,20 +1466,22 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\x13CreateQueueResponse\x12(\n" +
 	"\x05queue\x18\x01 \x01(\v2\x12.carillon.v1.QueueR\x05queue\x12%\n" +
 	"\x0epending_shards\x18\x02 \x03(\rR\rpendingShards\x120\n" +
-	"\bwarnings\x18\x03 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"y\n" +
+	"\bwarnings\x18\x03 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\xb9\x01\n" +
 	"\x0fGetQueueRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05stale\x18\x02 \x01(\bR\x05stale\x12\x1b\n" +
+	"\x05stale\x18\x02 \x01(\bR\x05stale\x12>\n" +
+	"\rmax_staleness\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\x12\x1b\n" +
 	"\tcount_all\x18\x03 \x01(\bR\bcountAll\x12\x1f\n" +
 	"\vwith_counts\x18\x04 \x01(\bR\n" +
 	"withCounts\"<\n" +
 	"\x10GetQueueResponse\x12(\n" +
-	"\x05queue\x18\x01 \x01(\v2\x12.carillon.v1.QueueR\x05queue\"\xa1\x01\n" +
+	"\x05queue\x18\x01 \x01(\v2\x12.carillon.v1.QueueR\x05queue\"\xe1\x01\n" +
 	"\x11ListQueuesRequest\x12\x1b\n" +
 	"\tpage_size\x18\x01 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x02 \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05stale\x18\x03 \x01(\bR\x05stale\x12\x1b\n" +
+	"\x05stale\x18\x03 \x01(\bR\x05stale\x12>\n" +
+	"\rmax_staleness\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\x12\x1b\n" +
 	"\tcount_all\x18\x04 \x01(\bR\bcountAll\x12\x1d\n" +
 	"\n" +
 	"all_states\x18\x05 \x01(\bR\tallStates\"\x88\x01\n" +
@@ -1562,27 +1584,29 @@ var file_carillon_v1_queue_service_proto_depIdxs = []int32{
 	0,  // 26: carillon.v1.CreateQueueRequest.queue:type_name -> carillon.v1.Queue
 	0,  // 27: carillon.v1.CreateQueueResponse.queue:type_name -> carillon.v1.Queue
 	21, // 28: carillon.v1.CreateQueueResponse.warnings:type_name -> carillon.v1.Warning
-	0,  // 29: carillon.v1.GetQueueResponse.queue:type_name -> carillon.v1.Queue
-	0,  // 30: carillon.v1.ListQueuesResponse.queues:type_name -> carillon.v1.Queue
-	4,  // 31: carillon.v1.UpdateQueueRequest.queue:type_name -> carillon.v1.QueuePatch
-	22, // 32: carillon.v1.UpdateQueueRequest.update_mask:type_name -> google.protobuf.FieldMask
-	0,  // 33: carillon.v1.UpdateQueueResponse.queue:type_name -> carillon.v1.Queue
-	21, // 34: carillon.v1.UpdateQueueResponse.warnings:type_name -> carillon.v1.Warning
-	5,  // 35: carillon.v1.QueueService.CreateQueue:input_type -> carillon.v1.CreateQueueRequest
-	7,  // 36: carillon.v1.QueueService.GetQueue:input_type -> carillon.v1.GetQueueRequest
-	9,  // 37: carillon.v1.QueueService.ListQueues:input_type -> carillon.v1.ListQueuesRequest
-	11, // 38: carillon.v1.QueueService.UpdateQueue:input_type -> carillon.v1.UpdateQueueRequest
-	13, // 39: carillon.v1.QueueService.DeleteQueue:input_type -> carillon.v1.DeleteQueueRequest
-	6,  // 40: carillon.v1.QueueService.CreateQueue:output_type -> carillon.v1.CreateQueueResponse
-	8,  // 41: carillon.v1.QueueService.GetQueue:output_type -> carillon.v1.GetQueueResponse
-	10, // 42: carillon.v1.QueueService.ListQueues:output_type -> carillon.v1.ListQueuesResponse
-	12, // 43: carillon.v1.QueueService.UpdateQueue:output_type -> carillon.v1.UpdateQueueResponse
-	14, // 44: carillon.v1.QueueService.DeleteQueue:output_type -> carillon.v1.DeleteQueueResponse
-	40, // [40:45] is the sub-list for method output_type
-	35, // [35:40] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	17, // 29: carillon.v1.GetQueueRequest.max_staleness:type_name -> google.protobuf.Duration
+	0,  // 30: carillon.v1.GetQueueResponse.queue:type_name -> carillon.v1.Queue
+	17, // 31: carillon.v1.ListQueuesRequest.max_staleness:type_name -> google.protobuf.Duration
+	0,  // 32: carillon.v1.ListQueuesResponse.queues:type_name -> carillon.v1.Queue
+	4,  // 33: carillon.v1.UpdateQueueRequest.queue:type_name -> carillon.v1.QueuePatch
+	22, // 34: carillon.v1.UpdateQueueRequest.update_mask:type_name -> google.protobuf.FieldMask
+	0,  // 35: carillon.v1.UpdateQueueResponse.queue:type_name -> carillon.v1.Queue
+	21, // 36: carillon.v1.UpdateQueueResponse.warnings:type_name -> carillon.v1.Warning
+	5,  // 37: carillon.v1.QueueService.CreateQueue:input_type -> carillon.v1.CreateQueueRequest
+	7,  // 38: carillon.v1.QueueService.GetQueue:input_type -> carillon.v1.GetQueueRequest
+	9,  // 39: carillon.v1.QueueService.ListQueues:input_type -> carillon.v1.ListQueuesRequest
+	11, // 40: carillon.v1.QueueService.UpdateQueue:input_type -> carillon.v1.UpdateQueueRequest
+	13, // 41: carillon.v1.QueueService.DeleteQueue:input_type -> carillon.v1.DeleteQueueRequest
+	6,  // 42: carillon.v1.QueueService.CreateQueue:output_type -> carillon.v1.CreateQueueResponse
+	8,  // 43: carillon.v1.QueueService.GetQueue:output_type -> carillon.v1.GetQueueResponse
+	10, // 44: carillon.v1.QueueService.ListQueues:output_type -> carillon.v1.ListQueuesResponse
+	12, // 45: carillon.v1.QueueService.UpdateQueue:output_type -> carillon.v1.UpdateQueueResponse
+	14, // 46: carillon.v1.QueueService.DeleteQueue:output_type -> carillon.v1.DeleteQueueResponse
+	42, // [42:47] is the sub-list for method output_type
+	37, // [37:42] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_queue_service_proto_init() }

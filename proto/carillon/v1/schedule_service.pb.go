@@ -456,7 +456,10 @@ type ListZoneChangesRequest struct {
 	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Allow a stale read from the nearest replicas, which may be lagging or partitioned. By default, reads are up to
 	// date.
-	Stale         bool `protobuf:"varint,5,opt,name=stale,proto3" json:"stale,omitempty"`
+	Stale bool `protobuf:"varint,5,opt,name=stale,proto3" json:"stale,omitempty"`
+	// Allow a stale read only from a replica that is at most this old, from 1 ms to 24 hours. An older replica does an
+	// up-to-date read instead. It implies stale. The response header Carillon-Staleness-Ms has the age of a stale read.
+	MaxStaleness  *durationpb.Duration `protobuf:"bytes,6,opt,name=max_staleness,json=maxStaleness,proto3" json:"max_staleness,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -524,6 +527,13 @@ func (x *ListZoneChangesRequest) GetStale() bool {
 		return x.Stale
 	}
 	return false
+}
+
+func (x *ListZoneChangesRequest) GetMaxStaleness() *durationpb.Duration {
+	if x != nil {
+		return x.MaxStaleness
+	}
+	return nil
 }
 
 // ListZoneChangesResponse is a page of jobs.
@@ -716,7 +726,7 @@ const file_carillon_v1_schedule_service_proto_rawDesc = "" +
 	"\x04rule\x18\x04 \x01(\x0e2\x15.carillon.v1.FireRuleR\x04rule\x12\x14\n" +
 	"\x05named\x18\x05 \x01(\tR\x05named\x127\n" +
 	"\tlast_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\blastTime\x12\x14\n" +
-	"\x05count\x18\a \x01(\rR\x05count\"\xa3\x01\n" +
+	"\x05count\x18\a \x01(\rR\x05count\"\xe3\x01\n" +
 	"\x16ListZoneChangesRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1f\n" +
 	"\vall_tenants\x18\x02 \x01(\bR\n" +
@@ -724,7 +734,8 @@ const file_carillon_v1_schedule_service_proto_rawDesc = "" +
 	"\tpage_size\x18\x03 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05stale\x18\x05 \x01(\bR\x05stale\"t\n" +
+	"\x05stale\x18\x05 \x01(\bR\x05stale\x12>\n" +
+	"\rmax_staleness\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\"t\n" +
 	"\x17ListZoneChangesResponse\x121\n" +
 	"\achanges\x18\x01 \x03(\v2\x17.carillon.v1.ZoneChangeR\achanges\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xb2\x02\n" +
@@ -796,19 +807,20 @@ var file_carillon_v1_schedule_service_proto_depIdxs = []int32{
 	9,  // 8: carillon.v1.PreviewedTime.time:type_name -> google.protobuf.Timestamp
 	1,  // 9: carillon.v1.PreviewedTime.rule:type_name -> carillon.v1.FireRule
 	9,  // 10: carillon.v1.PreviewedTime.last_time:type_name -> google.protobuf.Timestamp
-	7,  // 11: carillon.v1.ListZoneChangesResponse.changes:type_name -> carillon.v1.ZoneChange
-	9,  // 12: carillon.v1.ZoneChange.change_time:type_name -> google.protobuf.Timestamp
-	13, // 13: carillon.v1.ZoneChange.old_next:type_name -> carillon.v1.FireTime
-	13, // 14: carillon.v1.ZoneChange.new_next:type_name -> carillon.v1.FireTime
-	2,  // 15: carillon.v1.ScheduleService.PreviewSchedule:input_type -> carillon.v1.PreviewScheduleRequest
-	5,  // 16: carillon.v1.ScheduleService.ListZoneChanges:input_type -> carillon.v1.ListZoneChangesRequest
-	3,  // 17: carillon.v1.ScheduleService.PreviewSchedule:output_type -> carillon.v1.PreviewScheduleResponse
-	6,  // 18: carillon.v1.ScheduleService.ListZoneChanges:output_type -> carillon.v1.ListZoneChangesResponse
-	17, // [17:19] is the sub-list for method output_type
-	15, // [15:17] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	10, // 11: carillon.v1.ListZoneChangesRequest.max_staleness:type_name -> google.protobuf.Duration
+	7,  // 12: carillon.v1.ListZoneChangesResponse.changes:type_name -> carillon.v1.ZoneChange
+	9,  // 13: carillon.v1.ZoneChange.change_time:type_name -> google.protobuf.Timestamp
+	13, // 14: carillon.v1.ZoneChange.old_next:type_name -> carillon.v1.FireTime
+	13, // 15: carillon.v1.ZoneChange.new_next:type_name -> carillon.v1.FireTime
+	2,  // 16: carillon.v1.ScheduleService.PreviewSchedule:input_type -> carillon.v1.PreviewScheduleRequest
+	5,  // 17: carillon.v1.ScheduleService.ListZoneChanges:input_type -> carillon.v1.ListZoneChangesRequest
+	3,  // 18: carillon.v1.ScheduleService.PreviewSchedule:output_type -> carillon.v1.PreviewScheduleResponse
+	6,  // 19: carillon.v1.ScheduleService.ListZoneChanges:output_type -> carillon.v1.ListZoneChangesResponse
+	18, // [18:20] is the sub-list for method output_type
+	16, // [16:18] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_schedule_service_proto_init() }

@@ -2137,7 +2137,9 @@ type RowsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Rows  []*Row                 `protobuf:"bytes,1,rep,name=rows,proto3" json:"rows,omitempty"`
 	// Whether the range has more rows after the last one.
-	More          bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
+	More bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
+	// The age of the snapshot in nanoseconds, in the response to RowsOpen. It is unset if the age is unknown.
+	StalenessNs   *int64 `protobuf:"varint,3,opt,name=staleness_ns,json=stalenessNs,proto3,oneof" json:"staleness_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2184,6 +2186,13 @@ func (x *RowsResponse) GetMore() bool {
 		return x.More
 	}
 	return false
+}
+
+func (x *RowsResponse) GetStalenessNs() int64 {
+	if x != nil && x.StalenessNs != nil {
+		return *x.StalenessNs
+	}
+	return 0
 }
 
 // Row is one row of a shard.
@@ -4245,10 +4254,12 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\bRowsScan\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\fR\x03end\x12\x10\n" +
-	"\x03max\x18\x03 \x01(\rR\x03max\"P\n" +
+	"\x03max\x18\x03 \x01(\rR\x03max\"\x89\x01\n" +
 	"\fRowsResponse\x12,\n" +
 	"\x04rows\x18\x01 \x03(\v2\x18.carillon.cluster.v1.RowR\x04rows\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"-\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\x12&\n" +
+	"\fstaleness_ns\x18\x03 \x01(\x03H\x00R\vstalenessNs\x88\x01\x01B\x0f\n" +
+	"\r_staleness_ns\"-\n" +
 	"\x03Row\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\"x\n" +
@@ -4629,6 +4640,7 @@ func file_carillon_cluster_v1_cluster_proto_init() {
 		(*RowsRequest_Get)(nil),
 		(*RowsRequest_Scan)(nil),
 	}
+	file_carillon_cluster_v1_cluster_proto_msgTypes[23].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

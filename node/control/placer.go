@@ -45,9 +45,11 @@ type Plan struct {
 
 // Place plans where replicas go. It always returns the same plan for the same view.
 //
-// Every shard gets MaxReplicas replicas on different live stores, preferring the stores with the fewest. A shard never
-// grows to only two replicas, because it would then stop if either were lost. Replicas on lost or draining stores are
-// replaced. When nothing else needs doing, replicas move from fuller stores to emptier ones.
+// Every shard gets MaxReplicas replicas on different live stores, preferring different zones and then the stores with
+// the fewest replicas. A shard never grows to only two replicas, because it would then stop if either were lost.
+// Replicas on lost or draining stores are replaced, if necessary in a zone that already has one. Replicas that share a
+// zone move apart once they can. When nothing else needs doing, replicas move from fuller stores to emptier ones, as
+// far as that keeps them spread over zones. Zones count only if every node has a locality.
 //
 // A shard that has not yet reached its desired placement is left alone, unless it is waiting for a replica on a lost
 // store and so never will. That replica is then assigned to another store. If no store is available, a replica that
@@ -68,6 +70,7 @@ func Place(v View) Plan {
 			}
 		}
 	}
+	p.spread(v.Wanted)
 	if len(p.changes) == 0 && !p.unhealthy {
 		p.rebalance(v.Wanted)
 	}
@@ -81,6 +84,8 @@ type placer struct {
 	stores map[string]StoreView
 	// usable are the stores that may receive replicas, sorted by node id.
 	usable []string
+	// zoned is true if every node has a locality.
+	zoned bool
 	// replaced marks the unreachable stores whose node now has a newer store.
 	replaced map[string]bool
 	// replicas counts the desired replicas on each store, including planned changes.
@@ -96,6 +101,7 @@ type placer struct {
 func newPlacer(v View) *placer {
 	p := &placer{
 		v: v, stores: map[string]StoreView{}, replaced: map[string]bool{}, replicas: map[string]int{}, changed: map[uint32]bool{},
+		zoned: len(Unlocated(v.records())) == 0,
 	}
 	for _, s := range v.Stores {
 		p.stores[s.UUID] = s
@@ -157,7 +163,7 @@ func (p *placer) repair(s Shard) {
 			continue
 		}
 		p.unhealthy = true
-		if to, ok := p.emptiest(next, old); ok {
+		if to, ok := p.bestOf(p.usable, next, old); ok {
 			p.move(&next, i, to)
 		} else if r, ok := p.restorable(next, old); ok && p.lost(old) {
 			p.put(&next, i, r)
@@ -165,7 +171,7 @@ func (p *placer) repair(s Shard) {
 	}
 	if lack := MaxReplicas - len(next.Replicas); lack > 0 && p.freeNodes(next) >= lack {
 		for range lack {
-			to, _ := p.emptiest(next, "")
+			to, _ := p.bestOf(p.usable, next, "")
 			next.Replicas = append(next.Replicas, Replica{RID: next.NextRID, Store: to})
 			next.NextRID++
 			p.replicas[to]++
@@ -261,12 +267,16 @@ func (p *placer) apart(s Shard, store, instead string) bool {
 	})
 }
 
-// emptiest returns the usable store with the fewest replicas among those that are free for a replica of s.
-func (p *placer) emptiest(s Shard, instead string) (string, bool) {
-	best, ok := "", false
-	for _, store := range p.usable {
-		if p.free(s, store, instead) && (!ok || p.replicas[store] < p.replicas[best]) {
-			best, ok = store, true
+// bestOf chooses among the candidate stores that are free for a replica of s. It prefers the zone with the fewest other
+// replicas of s, and then the store with the fewest replicas.
+func (p *placer) bestOf(candidates []string, s Shard, instead string) (best string, ok bool) {
+	least := 0
+	for _, store := range candidates {
+		if !p.free(s, store, instead) {
+			continue
+		}
+		if crowding := p.crowding(s, store, instead); !ok || crowding < least || crowding == least && p.replicas[store] < p.replicas[best] {
+			best, least, ok = store, crowding, true
 		}
 	}
 	return best, ok
@@ -293,9 +303,15 @@ func (p *placer) moveOne(wanted []Shard, leads bool) bool {
 				continue
 			}
 			i := slices.IndexFunc(s.Replicas, func(r Replica) bool { return r.Store == from })
-			to, ok := p.emptiest(s, from)
-			if i < 0 || !ok || p.replicas[from]-p.replicas[to] < 2 {
+			if i < 0 {
 				continue
+			}
+			to, ok := p.bestOf(p.usable, s, from)
+			if !ok || p.replicas[from]-p.replicas[to] < 2 || p.crowding(s, to, from) > p.crowding(s, from, from) {
+				continue
+			}
+			if _, _, pending := p.spreadingMove(s, p.usable); pending {
+				continue // spread moves this shard, and may choose another replica
 			}
 			next := s.clone()
 			p.move(&next, i, to)

@@ -68,6 +68,9 @@ func (m *Member) beat(ctx context.Context) error {
 // formEvery is how often a starting node retries its registration and checks whether the cluster's shards exist.
 const formEvery = 100 * time.Millisecond
 
+// zonesWait is how long a node with a locality waits for all of --peers to register before it creates the shards on fewer nodes.
+const zonesWait = 20 * time.Second
+
 // enterCluster is Enter for a node with peers. It registers the store and, if the store has no slot map yet, waits for the
 // cluster's.
 func (m *Member) enterCluster(ctx context.Context) error {
@@ -124,11 +127,15 @@ func (m *Member) register(ctx context.Context) error {
 }
 
 // awaitMap waits until the cluster has a slot map and returns it. A node started with --peers creates the map once there are as
-// many live stores as a shard has replicas. If several nodes try, the first one wins.
+// many live stores as a shard has replicas. If several nodes try, the first one wins. The first nodes to register may share a zone,
+// so a node with a locality gives the others zonesWait to follow.
 func (m *Member) awaitMap(ctx context.Context) (*control.Map, error) {
 	ident := m.dir.Ident()
-	need := min(control.MaxReplicas, len(m.cfg.Peers))
-	for {
+	for began := time.Now(); ; {
+		need := min(control.MaxReplicas, len(m.cfg.Peers))
+		if m.cfg.Locality != (control.Locality{}) && time.Since(began) < zonesWait {
+			need = len(m.cfg.Peers)
+		}
 		placed, err := m.plane.Map(ctx)
 		if err == nil {
 			return placed, nil
@@ -137,15 +144,15 @@ func (m *Member) awaitMap(ctx context.Context) (*control.Map, error) {
 			return nil, fmt.Errorf("form cluster: %w", err)
 		}
 		stores, err := m.plane.Stores(ctx)
-		var live []string
+		var live []control.StoreRecord
 		for _, s := range stores {
 			if s.Live && s.State == control.StoreUp {
-				live = append(live, s.UUID)
+				live = append(live, s)
 			}
 		}
 		m.deps.WaitFor(fmt.Sprintf("the cluster's shards, which are created when %d nodes are running (now %d)", need, len(live)))
 		if err == nil && need > 0 && len(live) >= need {
-			err = m.plane.Bootstrap(ctx, control.Seed{ClusterID: ident.ClusterID, Shards: m.cfg.Shards, Stores: live})
+			err = m.plane.Bootstrap(ctx, control.Seed{ClusterID: ident.ClusterID, Shards: m.cfg.Shards, Stores: control.SeedStores(live)})
 			if err == nil {
 				continue
 			}

@@ -1,0 +1,135 @@
+package control
+
+import (
+	"cmp"
+	"slices"
+)
+
+// maxSpreading limits the changes that spread shards over zones. It leaves room for replacing lost replicas.
+const maxSpreading = MaxChanging / 2
+
+// The placer measures a shard's spread by the number of pairs of its replicas that share a zone. spread only makes
+// moves that lower that number, and rebalance only those that keep it and even out the stores, so neither undoes the
+// other's work.
+
+// Unlocated returns the names of the nodes that have no locality, leaving out stores that are gone. Placement ignores
+// zones while there are any: such a node may be in any zone, or run a release whose controller would undo the moves.
+func Unlocated(stores []StoreRecord) (nodes []string) {
+	for _, s := range stores {
+		if s.State != StoreGone && !s.Locality.known() {
+			nodes = append(nodes, s.Name)
+		}
+	}
+	return nodes
+}
+
+// records returns the view's stores without the controller's observations.
+func (v View) records() (stores []StoreRecord) {
+	for _, s := range v.Stores {
+		stores = append(stores, s.StoreRecord)
+	}
+	return stores
+}
+
+// crowding counts the replicas of s, except the one on instead, that are in the same zone as store.
+func (p *placer) crowding(s Shard, store, instead string) (n int) {
+	if !p.zoned {
+		return 0
+	}
+	for _, r := range s.Replicas {
+		if r.Store != instead && p.stores[r.Store].Locality.sameZone(p.stores[store].Locality) {
+			n++
+		}
+	}
+	return n
+}
+
+// spread moves replicas out of zones that have more of a shard than necessary.
+func (p *placer) spread(wanted []Shard) {
+	unusable := func(r Replica) bool { return !slices.Contains(p.usable, r.Store) }
+	// A zone that has just returned may fail again.
+	stable := slices.DeleteFunc(slices.Clone(p.usable), func(store string) bool { return p.stores[store].For < settleTime })
+	for _, s := range wanted {
+		if p.changing >= maxSpreading {
+			return
+		}
+		if p.changed[s.ID] || !p.settled(s) || slices.ContainsFunc(s.Replicas, unusable) {
+			continue
+		}
+		if i, to, ok := p.spreadingMove(s, stable); ok {
+			next := s.clone()
+			p.move(&next, i, to)
+			p.propose(s, next)
+		}
+	}
+}
+
+// spreadingMove returns the index of a replica of s and one of the candidate stores, such that moving it there improves
+// the shard's spread. It prefers the replica on the fullest store, and then a follower.
+func (p *placer) spreadingMove(s Shard, candidates []string) (index int, to string, ok bool) {
+	from := ""
+	for i, r := range s.Replicas {
+		crowding := p.crowding(s, r.Store, r.Store)
+		if crowding == 0 {
+			continue
+		}
+		target, found := p.bestOf(candidates, s, r.Store)
+		if !found || p.crowding(s, target, r.Store) >= crowding {
+			continue
+		}
+		if fuller := cmp.Compare(p.replicas[r.Store], p.replicas[from]); !ok || fuller > 0 || fuller == 0 && p.v.Leaders[s.ID] == from {
+			index, from, to, ok = i, r.Store, target, true
+		}
+	}
+	return index, to, ok
+}
+
+// SeedStores chooses and orders the stores for a Seed, which places each shard on neighbours in the list. The zones
+// alternate. If there are enough zones for every replica, each contributes as many stores as the smallest one has, so
+// that no neighbours share a zone. The other stores receive their replicas by rebalancing. Unless all stores have a
+// locality, each counts as a zone of its own, which keeps the list as it is.
+func SeedStores(live []StoreRecord) (uuids []string) {
+	zoned := len(Unlocated(live)) == 0
+	var zones [][]StoreRecord
+	for _, s := range live {
+		i := slices.IndexFunc(zones, func(zone []StoreRecord) bool { return zoned && zone[0].Locality.sameZone(s.Locality) })
+		if i < 0 {
+			i, zones = len(zones), append(zones, nil)
+		}
+		zones[i] = append(zones[i], s)
+	}
+	for round := range live {
+		var next []string
+		for _, zone := range zones {
+			if round < len(zone) {
+				next = append(next, zone[round].UUID)
+			}
+		}
+		if len(zones) >= MaxReplicas && len(next) < len(zones) {
+			break
+		}
+		uuids = append(uuids, next...)
+	}
+	return uuids
+}
+
+// MajorityZone returns the zone whose loss would leave a raft group without a majority, given the localities of the
+// group's voters. A zone with a single voter is never reported, because spreading cannot improve on that.
+func MajorityZone(voters []Locality) (Locality, bool) {
+	for _, l := range voters {
+		if n := countInZone(voters, l); n > 1 && 2*n >= len(voters) {
+			return l, true
+		}
+	}
+	return Locality{}, false
+}
+
+// countInZone counts the localities that are known to be in zone.
+func countInZone(all []Locality, zone Locality) (n int) {
+	for _, l := range all {
+		if l.sameZone(zone) {
+			n++
+		}
+	}
+	return n
+}

@@ -78,7 +78,11 @@ func parserValue(flags []cli.Flag, arg, value string) string {
 	if i < 0 {
 		return value
 	}
-	switch flags[i].(type) {
+	switch f := flags[i].(type) {
+	case setting:
+		if parsed, err := f.parse(value); err == nil && f.TakesValue() {
+			return parsed
+		}
 	case *cli.IntFlag, *cli.Int64Flag, *cli.UintFlag, *cli.Uint64Flag, *cli.IntSliceFlag, *cli.Int64SliceFlag, *cli.UintSliceFlag, *cli.Uint64SliceFlag:
 		return userinput.Decimal(value)
 	case *cli.DurationFlag:

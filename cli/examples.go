@@ -39,6 +39,8 @@ var generalExamples = map[string]string{
 		carillon work --queue default -- cat`,
 	"carillon serve": `# Run a single node on 127.0.0.1:7070.
 		carillon serve --data ./carillon-data
+		# Take the settings from a file, except for the log level.
+		carillon serve --config /etc/carillon/carillon.yaml --log-level debug
 		# Run the first node of a three-node cluster.
 		carillon serve --name n1 --listen 10.0.0.1:7070 --insecure --cluster-secret-file secret \
 		--peers n1=10.0.0.1:7070,n2=10.0.0.2:7070,n3=10.0.0.3:7070`,

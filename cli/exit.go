@@ -143,7 +143,7 @@ func parserText(text string, flags []cli.Flag) string {
 		return text
 	}
 	for _, f := range flags {
-		if _, isDuration := f.(*cli.DurationFlag); isDuration && slices.Contains(f.Names(), flag) {
+		if _, isDuration := parsedFlag(f).(*cli.DurationFlag); isDuration && slices.Contains(f.Names(), flag) {
 			return fmt.Sprintf("%s: %s is not a duration such as 90s or 1h30m", dashed(flag), value)
 		}
 	}

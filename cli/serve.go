@@ -8,27 +8,35 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/memory"
 	"github.com/carillon-scheduler/carillon/node"
 )
 
-func (p *program) serveCommand() *cli.Command {
+func (p *program) serveCommand() *cli.Command { return withSettings(p.plainServeCommand()) }
+
+// plainServeCommand returns serve without --config and the environment variables, which withSettings adds for every flag.
+func (p *program) plainServeCommand() *cli.Command {
 	d := node.DefaultConfig()
-	memory, clock, cluster := "memory:", "clock:", "cluster:"
+	sizes, clock, cluster := "memory:", "clock:", "cluster:"
 	return &cli.Command{
 		Name: "serve", Usage: "Run a server node",
 		Description: "Serves Connect, gRPC, gRPC-Web and REST on one port. All state is stored in the data directory, where the file\n" +
-			"\"address\" contains the listening address. SIGINT and SIGTERM shut the node down gracefully.",
+			"\"address\" contains the listening address. SIGINT and SIGTERM shut the node down gracefully.\n\n" +
+			"A flag overrides its environment variable, which overrides the file given with --config. BYTES may have a unit, as in 2GiB.",
 		Flags: append([]cli.Flag{
 			&cli.StringFlag{
-				Name: "data", Value: d.DataDir, EnvVars: []string{"CARILLON_DATA"}, Usage: "Data `DIRECTORY`",
+				Name: "data", Value: d.DataDir, Usage: "Data `DIRECTORY`",
 			},
 			&cli.StringFlag{
-				Name: "listen", Value: d.Listen, EnvVars: []string{"CARILLON_LISTEN"},
+				Name: "listen", Value: d.Listen,
 				Usage: "`ADDRESS` to listen on, as host:port; port 0 picks a free port",
 			},
-			&cli.StringFlag{Name: "name", Value: d.Name, EnvVars: []string{"CARILLON_NAME"}, Usage: "`NAME` of the node"},
 			&cli.StringFlag{
-				Name: "peers", Category: cluster, EnvVars: []string{"CARILLON_PEERS"},
+				Name: "advertise", Usage: "`ADDRESS` at which nodes and clients reach this node, as host or host:port (default: its --peers entry, or --listen)",
+			},
+			&cli.StringFlag{Name: "name", Value: d.Name, Usage: "`NAME` of the node"},
+			&cli.StringFlag{
+				Name: "peers", Category: cluster,
 				Usage: "Initial `NODES` of the cluster, identical on each node: n1=host:port,n2=host:port,n3=host:port",
 			},
 			&cli.StringSliceFlag{
@@ -39,11 +47,11 @@ func (p *program) serveCommand() *cli.Command {
 				Usage: "`LOCATION` of the node, as region=NAME,zone=NAME; replicas are spread over availability zones",
 			},
 			&cli.StringFlag{
-				Name: "cluster-secret-file", Category: cluster, EnvVars: []string{"CARILLON_CLUSTER_SECRET_FILE"},
+				Name: "cluster-secret-file", Category: cluster,
 				Usage: "`FILE` with the shared secret that authenticates nodes to each other",
 			},
 			&cli.StringFlag{
-				Name: "additional-cluster-secret-file", Category: cluster, EnvVars: []string{"CARILLON_ADDITIONAL_CLUSTER_SECRET_FILE"},
+				Name: "additional-cluster-secret-file", Category: cluster,
 				Usage: "`FILE` with a second secret to accept from other nodes while the secret is rotated",
 			},
 			&cli.BoolFlag{
@@ -59,7 +67,7 @@ func (p *program) serveCommand() *cli.Command {
 				Name: "max-fires-per-day", Usage: "Reject schedules that fire more than `N` times on their busiest day; 0 means no limit",
 			},
 			&cli.StringFlag{
-				Name: "tzdata", EnvVars: []string{"CARILLON_TZDATA"},
+				Name:  "tzdata",
 				Usage: "`PATH` of a zoneinfo directory or zip file with newer time zone data (default: the built-in data)",
 			},
 			&cli.DurationFlag{
@@ -82,15 +90,19 @@ func (p *program) serveCommand() *cli.Command {
 				Name: "etcd-socket", Usage: "Expose the embedded etcd on a Unix socket at this `PATH`, for operators (default: disabled)",
 			},
 			&cli.StringFlag{
-				Name: "pprof-listen", EnvVars: []string{"CARILLON_PPROF_LISTEN"},
+				Name:  "pprof-listen",
 				Usage: "Serve Go profiles under /debug/pprof/ at this loopback `ADDRESS`, such as 127.0.0.1:6060 (default: disabled)",
 			},
 			&cli.StringFlag{Name: "log-level", Value: "info", Usage: "Log `LEVEL`: debug, info, warn or error"},
 			&cli.StringFlag{Name: "log-format", Value: "text", Usage: "Log `FORMAT`: text or json"},
-			&cli.Int64Flag{Name: "cache-bytes", Category: memory, Value: d.CacheBytes, Usage: "Size of the block cache in `BYTES`"},
-			&cli.Int64Flag{Name: "memtable-bytes", Category: memory, Value: d.MemTableBytes, Usage: "Size of each memtable in `BYTES`"},
 			&cli.Int64Flag{
-				Name: "row-cache-bytes", Category: memory, Value: d.RowCacheBytes, Usage: "Size of the cache of ready and leased executions in `BYTES`",
+				Name: "memory-bytes", Category: sizes, DefaultText: "the container's limit",
+				Usage: "Fit the caches that have no explicit size, and Go's memory limit, to this many `BYTES`",
+			},
+			&cli.Int64Flag{Name: "cache-bytes", Category: sizes, Value: d.CacheBytes, Usage: "Size of the block cache in `BYTES`"},
+			&cli.Int64Flag{Name: "memtable-bytes", Category: sizes, Value: d.MemTableBytes, Usage: "Size of each memtable in `BYTES`"},
+			&cli.Int64Flag{
+				Name: "row-cache-bytes", Category: sizes, Value: d.RowCacheBytes, Usage: "Size of the cache of ready and leased executions in `BYTES`",
 			},
 			&cli.DurationFlag{
 				Name: "clock-step-limit", Category: clock, Value: d.ClockStepLimit, Usage: "Suspend firing when the system clock jumps by more than this `DURATION`",
@@ -112,6 +124,11 @@ func (p *program) serveCommand() *cli.Command {
 			if err != nil {
 				return err
 			}
+			restore, err := sizeMemory(c, &config, memory.ContainerLimit)
+			if err != nil {
+				return err
+			}
+			defer restore()
 			defer node.PaceCollector(c.Context)()
 			return runWithTraces(c, config)
 		},
@@ -121,6 +138,7 @@ func (p *program) serveCommand() *cli.Command {
 func (p *program) nodeConfig(c *cli.Context) (node.Config, error) {
 	config := node.DefaultConfig()
 	config.DataDir, config.Listen, config.Name = c.String("data"), c.String("listen"), c.String("name")
+	config.Advertise = c.String("advertise")
 	if text := c.String("peers"); text != "" {
 		peers, err := node.ParsePeers(text)
 		if err != nil {

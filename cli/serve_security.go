@@ -1,8 +1,6 @@
 package cli
 
 import (
-	"strings"
-
 	"github.com/urfave/cli/v2"
 
 	"github.com/carillon-scheduler/carillon/node"
@@ -12,8 +10,7 @@ import (
 func securityFlags() []cli.Flag {
 	const category = "security:"
 	text := func(name, usage string) cli.Flag {
-		variable := "CARILLON_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
-		return &cli.StringFlag{Name: name, Category: category, EnvVars: []string{variable}, Usage: usage}
+		return &cli.StringFlag{Name: name, Category: category, Usage: usage}
 	}
 	rate := func(name, of string) cli.Flag {
 		return &cli.IntFlag{Name: name, Category: category, Usage: "Serve at most `N` calls per second for each " + of + "; 0 means no limit"}

@@ -20,7 +20,9 @@ const module = "github.com/carillon-scheduler/carillon"
 // adds an arrow here changes the architecture and says so in docs/internals/architecture.md.
 var arrows = map[string][]string{
 	"":                                    {"cli"},
-	"cli":                                 {"internal/httpserver", "cli/internal/input", "cli/manifest", "client", "command", "relay", "node", "bench", "proto/carillon/v1", "proto/carillon/v1/carillonv1connect", "internal/certs", "internal/usertext", "cli/internal/convert", "cron", "internal/userinput", "cli/internal/archive", "internal/backup", "cli/internal/otlp"},
+	"cli":                                 {"internal/httpserver", "cli/internal/input", "cli/manifest", "client", "command", "relay", "node", "bench", "proto/carillon/v1", "proto/carillon/v1/carillonv1connect", "internal/certs", "internal/usertext", "cli/internal/convert", "cron", "internal/userinput", "cli/internal/archive", "internal/backup", "cli/internal/otlp", "cli/internal/configfile", "cli/internal/memory"},
+	"cli/internal/configfile":             {"internal/usertext"},
+	"cli/internal/memory":                 {},
 	"cli/internal/input":                  {},
 	"cli/manifest":                        {"cli/internal/input", "proto/carillon/v1", "proto/codec", "cli/internal/convert", "internal/userinput", "internal/usertext"},
 	"client":                              {"proto/carillon/v1", "proto/carillon/v1/carillonv1connect", "proto/codec", "internal/usertext", "internal/warning"},
@@ -107,7 +109,7 @@ var owners = map[string][]string{
 	"github.com/cockroachdb/pebble": {"store"},
 	"connectrpc.com":                {"rpc", "internal/console", "client", "client/clienttest/fake", "bench", "cli", "node/route", "node/internal/export", "node/internal/repair", "integration/sim", "proto/carillon/v1/carillonv1connect", "proto/carillon/cluster/v1/clusterv1connect"},
 	"github.com/urfave/cli":         {"cli"},
-	"go.yaml.in/yaml":               {"cli/manifest", "cli/internal/convert"},
+	"go.yaml.in/yaml":               {"cli/manifest", "cli/internal/convert", "cli/internal/configfile"},
 	"github.com/prometheus":         {"node", "node/internal/admin", "node/internal/consumers", "node/internal/observe", "node/internal/web", "relay", "cli", "client"},
 	"go.opentelemetry.io":           {"client", "cli/internal/otlp", "internal/spans", "node", "node/internal/cluster", "node/route", "rpc"},
 	"github.com/coreos/go-oidc":     {"node/internal/identity"},

@@ -36,11 +36,14 @@ type Config struct {
 	Name string
 	// Listen is the host:port of the API. Port 0 picks a free port. The bound address is written to DataDir/address.
 	Listen string
+	// Advertise is the host or host:port at which other nodes and clients reach this node, if that is not Listen. The port defaults to
+	// that of Listen. With Peers, it must equal the node's own entry.
+	Advertise string
 	// Peers lists the nodes that form the cluster, including this one. The first start with an empty directory uses them to form or
 	// find the cluster (see docs/operations/cluster.md). Without Peers, the node runs alone or uses Join.
 	Peers []Peer
 	// Join lists addresses of nodes in an existing cluster, for a node that was not one of its original Peers. The other nodes then
-	// reach this one at Listen.
+	// reach this one at Advertise or Listen.
 	Join []string
 	// Locality says where the node runs, as "region=NAME,zone=NAME". A cluster spreads each shard's replicas and the control plane's
 	// voters over zones. It may be empty, and may change between starts.
@@ -55,8 +58,8 @@ type Config struct {
 	Insecure bool
 	// CORSOrigins lists the origins that may call the API from a browser. By default none may.
 	CORSOrigins []string
-	// AllowedHosts are the host names that requests may be addressed to, besides loopback names and the hosts in Listen, Peers
-	// and Join. With Insecure any host and origin is allowed.
+	// AllowedHosts are the host names that requests may be addressed to, besides loopback names and the hosts in Listen,
+	// Advertise, Peers and Join. With Insecure any host and origin is allowed.
 	AllowedHosts []string
 	// Shards is the number of shards to create at the first start, from 1 to 1,024. Later starts ignore it.
 	Shards int
@@ -152,6 +155,9 @@ func (c *Config) Validate() error {
 			return fmt.Errorf("allowed-host: %w", err)
 		}
 	}
+	if err := c.validateAdvertise(); err != nil {
+		return err
+	}
 	if err := c.validateCluster(host, port); err != nil {
 		return err
 	}
@@ -206,7 +212,7 @@ func (c *Config) clusterAddr() string {
 			return p.Addr
 		}
 	}
-	return c.Listen
+	return c.advertised(c.Listen)
 }
 
 // locality returns the parsed Locality of a configuration that Validate has accepted.
@@ -229,6 +235,8 @@ func (c *Config) validateCluster(host, port string) error {
 			"to make one: (umask 077; openssl rand -hex 32 > cluster-secret)")
 	case strings.ContainsAny(c.Name, ",= \t"):
 		return fmt.Errorf("name: %q must not contain commas, equal signs or spaces", c.Name)
+	case c.Advertise != "" && port == "0":
+		return fmt.Errorf("listen: port 0 picks a port that the other nodes cannot know; choose a fixed one")
 	case len(c.Peers) == 1 || len(c.Peers) == 2:
 		return fmt.Errorf("peers: got %d, but a cluster needs at least three nodes to survive the loss of one", len(c.Peers))
 	}
@@ -238,8 +246,11 @@ func (c *Config) validateCluster(host, port string) error {
 		}
 	}
 	if len(c.Join) > 0 {
-		if err := membership.CheckAddress(net.JoinHostPort(host, port)); err != nil {
-			return fmt.Errorf("listen: must be an address at which the other nodes can reach this one: %w", err)
+		if err := membership.CheckAddress(c.clusterAddr()); err != nil {
+			return fmt.Errorf("listen: must be an address at which the other nodes can reach this one, unless --advertise names one: %w", err)
+		}
+		if c.Advertise != "" && hasLoopbackHost(c.clusterAddr()) && !hasLoopbackHost(c.Join[0]) {
+			return fmt.Errorf("advertise: %s is reachable only from this machine, but --join has the address %s", c.Advertise, c.Join[0])
 		}
 		return checkReachable(host, "join", c.Join[0])
 	}
@@ -247,8 +258,9 @@ func (c *Config) validateCluster(host, port string) error {
 		if p.Name != c.Name {
 			continue
 		}
-		if _, peerPort, err := net.SplitHostPort(p.Addr); err != nil || peerPort != port {
-			return fmt.Errorf("listen: port %s does not match the address of %s in --peers, %s", port, p.Name, p.Addr)
+		if _, peerPort, err := net.SplitHostPort(p.Addr); err != nil || peerPort != port && c.Advertise == "" {
+			return fmt.Errorf("listen: port %s does not match the address of %s in --peers, %s; "+
+				"if the port is mapped, repeat that address in --advertise", port, p.Name, p.Addr)
 		}
 		return checkReachable(host, "peers", p.Addr)
 	}

@@ -78,7 +78,7 @@ func (n *Node) serve(serving context.Context, s *services) {
 
 // consoleURL returns the address of the web console for a browser. A node that listens on all interfaces names localhost.
 func (n *Node) consoleURL() string {
-	console := url.URL{Scheme: "http", Host: n.web.Listener().Addr().String(), Path: "/console/"}
+	console := url.URL{Scheme: "http", Host: n.cfg.advertised(n.web.Listener().Addr().String()), Path: "/console/"}
 	if n.cfg.Security.TLSCertFile != "" {
 		console.Scheme = "https"
 	}
@@ -130,7 +130,7 @@ func guarded(handler http.Handler, cfg *Config) http.Handler {
 	if cfg.Insecure {
 		return handler
 	}
-	hosts := slices.Concat([]string{cfg.Listen}, cfg.Join, cfg.AllowedHosts)
+	hosts := slices.Concat([]string{cfg.Listen, cfg.advertised(cfg.Listen)}, cfg.Join, cfg.AllowedHosts)
 	for _, p := range cfg.Peers {
 		hosts = append(hosts, p.Addr)
 	}

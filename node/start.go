@@ -160,7 +160,7 @@ func (n *Node) address() string {
 	if n.cfg.clustered() {
 		return n.cfg.clusterAddr()
 	}
-	return n.web.Listener().Addr().String()
+	return n.cfg.advertised(n.web.Listener().Addr().String())
 }
 
 // describeSelf returns the part of this node's status that is known during its start.

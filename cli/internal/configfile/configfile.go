@@ -1,0 +1,112 @@
+// Package configfile reads the YAML configuration file of `carillon serve`. It checks only the file's shape; package cli decides
+// which keys exist and what their values mean. Read is safe for concurrent use.
+package configfile
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"go.yaml.in/yaml/v4"
+
+	"github.com/carillon-scheduler/carillon/internal/usertext"
+)
+
+// maxBytes limits the size of the file.
+const maxBytes = 256 << 10
+
+// Entry is one top-level key of a file.
+type Entry struct {
+	Key  string
+	Line int
+	// Values holds the text of a single value, the items of a list, or the pairs of a mapping as "name=value".
+	Values []string
+	// Collection is true if the value is a list or a mapping.
+	Collection bool
+}
+
+// Read returns the entries of a file in their order. An error about the content starts with "path:line: ".
+func Read(path string) ([]Entry, error) {
+	content, err := usertext.ReadFile(path, maxBytes)
+	if err != nil {
+		return nil, err
+	}
+	root, err := load(path, content)
+	if err != nil || root == nil {
+		return nil, err
+	}
+	if root.Kind != yaml.MappingNode {
+		return nil, fmt.Errorf("%s:%d: expected lines of the form \"key: value\", such as \"data: /var/lib/carillon\"", path, root.Line)
+	}
+	var entries []Entry
+	lines := map[string]int{}
+	for pair := range slices.Chunk(root.Content, 2) {
+		key, value := resolve(pair[0]), resolve(pair[1])
+		entry := Entry{Key: key.Value, Line: pair[0].Line, Collection: value.Kind != yaml.ScalarNode}
+		if first, repeated := lines[entry.Key]; repeated {
+			return nil, fmt.Errorf("%s:%d: %s: is already set on line %d", path, entry.Line, entry.Key, first)
+		}
+		if entry.Values, err = values(value); err != nil {
+			return nil, fmt.Errorf("%s:%d: %s: %w", path, entry.Line, entry.Key, err)
+		}
+		lines[entry.Key] = entry.Line
+		entries = append(entries, entry)
+	}
+	return entries, nil
+}
+
+// load returns the root of the only document that is not empty, or nil if there is none.
+func load(path string, content []byte) (root *yaml.Node, err error) {
+	loader, err := yaml.NewLoader(bytes.NewReader(content))
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", path, err)
+	}
+	for {
+		var document yaml.Node
+		var invalid *yaml.LoadError
+		switch err := loader.Load(&document); {
+		case errors.Is(err, io.EOF):
+			return root, nil
+		case errors.As(err, &invalid) && invalid.Mark.Line > 0:
+			return nil, fmt.Errorf("%s:%d: invalid YAML: %s", path, invalid.Mark.Line, invalid.Message)
+		case err != nil:
+			return nil, fmt.Errorf("%s: invalid YAML: %w", path, err)
+		case len(document.Content) == 0 || isNull(document.Content[0]):
+		case root != nil:
+			return nil, fmt.Errorf("%s:%d: a second YAML document begins; remove the \"---\" above it", path, document.Content[0].Line)
+		default:
+			root = document.Content[0]
+		}
+	}
+}
+
+func values(n *yaml.Node) (texts []string, err error) {
+	items := n.Content
+	if n.Kind == yaml.ScalarNode {
+		items = []*yaml.Node{n}
+	}
+	for i, item := range items {
+		switch item = resolve(item); {
+		case item.Kind != yaml.ScalarNode:
+			return nil, errors.New("lists and mappings cannot be nested")
+		case isNull(item):
+			return nil, errors.New("a value is missing; add one, or remove the line")
+		case n.Kind == yaml.MappingNode && i%2 == 1:
+			texts[len(texts)-1] += "=" + item.Value
+		default:
+			texts = append(texts, item.Value)
+		}
+	}
+	return texts, nil
+}
+
+func resolve(n *yaml.Node) *yaml.Node {
+	if n.Kind == yaml.AliasNode {
+		return n.Alias
+	}
+	return n
+}
+
+func isNull(n *yaml.Node) bool { return n.ShortTag() == "!!null" }

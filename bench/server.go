@@ -11,7 +11,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"sync"
-	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -125,7 +124,7 @@ func (s *server) stop() error {
 	if s.exited == nil {
 		return nil
 	}
-	if err := s.cmd.Process.Signal(syscall.SIGTERM); err != nil && !errors.Is(err, os.ErrProcessDone) {
+	if err := terminate(s.cmd.Process); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("stop server: %w", err)
 	}
 	select {
@@ -133,7 +132,7 @@ func (s *server) stop() error {
 	case <-time.After(stopLimit):
 		return errors.Join(fmt.Errorf("stop server: still running after %v; its last output:\n%s", stopLimit, s.output), s.kill())
 	}
-	if s.exitErr != nil {
+	if s.exitErr != nil && terminatesGracefully {
 		return fmt.Errorf("stop server: the process exited with %w; its last output:\n%s", s.exitErr, s.output)
 	}
 	return nil

@@ -9,7 +9,6 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 )
 
@@ -31,11 +30,10 @@ const clockTick = 10 * time.Millisecond
 // metrics. CPU time and metrics are summed over the nodes, and memory is that of the largest node.
 func takeUsage(ctx context.Context, via *caller, bases []string, pids []int) (usage, error) {
 	u := usage{at: time.Now(), metrics: samples{}}
-	var self syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &self); err != nil {
+	var err error
+	if u.ownCPU, err = ownCPUTime(); err != nil {
 		return u, fmt.Errorf("read own CPU time: %w", err)
 	}
-	u.ownCPU = time.Duration(self.Utime.Nano() + self.Stime.Nano())
 	var sum time.Duration
 	seen := 0
 	for i, base := range bases {
@@ -144,12 +142,4 @@ func diskBytes(dir string) (int64, error) {
 		return 0, fmt.Errorf("measure disk use of %s: %w", dir, err)
 	}
 	return sum, nil
-}
-
-// allocated returns the disk space allocated to a file, or its length if the system does not report that.
-func allocated(info fs.FileInfo) int64 {
-	if st, ok := info.Sys().(*syscall.Stat_t); ok {
-		return st.Blocks * 512
-	}
-	return info.Size()
 }

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 )
 
@@ -80,10 +79,10 @@ func (s *child) listening(ctx context.Context, file string) error {
 	}
 }
 
-// stop sends SIGTERM, then SIGKILL after childStop, and waits for the process to exit.
+// stop terminates the process, kills it after childStop, and waits for it to exit.
 func (s *child) stop() error {
 	defer s.reaper.Wait()
-	if err := s.cmd.Process.Signal(syscall.SIGTERM); err != nil && !errors.Is(err, os.ErrProcessDone) {
+	if err := terminate(s.cmd.Process); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("stop server: %w", err)
 	}
 	timer := time.NewTimer(childStop)

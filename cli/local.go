@@ -13,7 +13,6 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -131,7 +130,7 @@ func makeSecret(path string) error {
 // node runs one node until ctx is cancelled or the process exits. The other nodes keep running if it exits.
 func (l *local) node(ctx context.Context, name, binary string, args []string) error {
 	cmd := exec.CommandContext(ctx, binary, args...)
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	cmd.Cancel = func() error { return terminate(cmd.Process) }
 	cmd.WaitDelay = localStop
 	cmd.SysProcAttr = ownGroup()
 	read, write := io.Pipe()

@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"slices"
+	"sync"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -72,7 +73,8 @@ func encryptFile(fsys *encryptedFS, path string, buffer []byte) error {
 	if err != nil {
 		return err
 	}
-	defer original.Close()
+	closeOriginal := sync.OnceValue(original.Close)
+	defer closeOriginal()
 	if hasEncryptionMagic(original) {
 		encrypted, err := openEncryptedFile(original, fsys.key)
 		if err == nil && encrypted.badHeader {
@@ -89,7 +91,8 @@ func encryptFile(fsys *encryptedFS, path string, buffer []byte) error {
 	if _, err = io.CopyBuffer(encrypted, struct{ io.Reader }{original}, buffer); err == nil {
 		err = encrypted.Sync()
 	}
-	if err := errors.Join(err, encrypted.Close()); err != nil {
+	// Windows cannot replace a file that is open.
+	if err := errors.Join(err, encrypted.Close(), closeOriginal()); err != nil {
 		return errors.Join(err, fsys.Remove(temporary))
 	}
 	return fsys.Rename(temporary, path)

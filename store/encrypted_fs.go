@@ -75,8 +75,11 @@ func (fs *encryptedFS) Open(name string, options ...vfs.OpenOption) (vfs.File, e
 	return encrypted, nil
 }
 
-// OpenReadWrite always fails. Pebble needs it only for a cache of remote storage, which is not used.
-func (fs *encryptedFS) OpenReadWrite(name string, _ vfs.DiskWriteCategory, _ ...vfs.OpenOption) (vfs.File, error) {
+// OpenReadWrite opens only the ledger. Pebble needs it only for a cache of remote storage, which is not used.
+func (fs *encryptedFS) OpenReadWrite(name string, category vfs.DiskWriteCategory, options ...vfs.OpenOption) (vfs.File, error) {
+	if fs.isLedger(name) {
+		return fs.FS.OpenReadWrite(name, category, options...)
+	}
 	return nil, fmt.Errorf("open %s: %w", name, errOverwrite)
 }
 

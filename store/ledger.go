@@ -9,6 +9,7 @@ import (
 	"hash/crc32"
 	"io"
 	"io/fs"
+	"runtime"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -102,7 +103,7 @@ func createLedger(fsys vfs.FS, dir string, first ledgerEntry) (_ *ledger, err er
 		return nil, err
 	}
 	defer func() {
-		if err != nil {
+		if err != nil && file != nil {
 			_ = file.Close() // the first error is the one to report
 		}
 	}()
@@ -113,10 +114,26 @@ func createLedger(fsys vfs.FS, dir string, first ledgerEntry) (_ *ledger, err er
 	if err := file.Sync(); err != nil {
 		return nil, err
 	}
-	if err := fsys.Rename(path+".new", path); err != nil {
+	if file, err = renameOpenFile(fsys, file, path+".new", path); err != nil {
 		return nil, err
 	}
 	return &ledger{file, first}, syncDir(fsys, dir)
+}
+
+// renameOpenFile renames a file that is open for writing. It returns the handle to use from then on, which may be nil after an
+// error. Windows cannot rename an open file. Elsewhere the handle is kept, because Pebble does not report the stalls of a file
+// that was reopened.
+func renameOpenFile(fsys vfs.FS, file vfs.File, from, to string) (vfs.File, error) {
+	if runtime.GOOS != "windows" {
+		return file, fsys.Rename(from, to)
+	}
+	if err := file.Close(); err != nil {
+		return nil, err
+	}
+	if err := fsys.Rename(from, to); err != nil {
+		return nil, err
+	}
+	return fsys.OpenReadWrite(to, vfs.WriteCategoryUnspecified)
 }
 
 // write makes an entry durable, unless it is the same as the last one.

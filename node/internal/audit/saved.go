@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/user"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"time"
@@ -63,6 +64,9 @@ func save(dir string, records []*storagev1.AuditRecord) error {
 	}
 	if err != nil {
 		return errors.Join(err, os.Remove(file.Name()))
+	}
+	if runtime.GOOS == "windows" { // it cannot sync directories
+		return nil
 	}
 	parent, err := os.Open(dir)
 	if err != nil {

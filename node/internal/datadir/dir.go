@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -407,6 +408,9 @@ func (d *Dir) writeFile(name string, content []byte) error {
 }
 
 func syncDir(path string) error {
+	if runtime.GOOS == "windows" { // it cannot sync directories
+		return nil
+	}
 	dir, err := os.Open(path)
 	if err != nil {
 		return err

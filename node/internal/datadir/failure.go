@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
-	"syscall"
 
 	"github.com/carillon-scheduler/carillon/store"
 )
@@ -69,7 +68,7 @@ func remedyFor(err error, replace string) string {
 // isOutOfSpace reports whether a write failed on a full disk, a quota or a file size limit. It compares texts, because etcd
 // does not always wrap the errors that it reports.
 func isOutOfSpace(err error) bool {
-	for _, errno := range []syscall.Errno{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG} {
+	for _, errno := range outOfSpaceErrors {
 		if strings.Contains(err.Error(), errno.Error()) {
 			return true
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"runtime"
 	"strconv"
 	"strings"
 
@@ -19,7 +20,11 @@ import (
 const maxLockBytes = 4096
 
 func (d *Dir) takeLock() error {
-	lock, err := fileutil.TryLockFile(d.file(lockFile), os.O_RDWR|os.O_CREATE, 0o600)
+	flags := os.O_RDWR | os.O_CREATE
+	if runtime.GOOS == "windows" { // there TryLockFile always creates the file, and panics if it is also asked to
+		flags = os.O_RDWR
+	}
+	lock, err := fileutil.TryLockFile(d.file(lockFile), flags, 0o600)
 	if errors.Is(err, fileutil.ErrLocked) {
 		return fmt.Errorf("%w by %s", ErrDataDirInUse, lockHolder(d.file(lockFile)))
 	}

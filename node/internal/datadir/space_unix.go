@@ -7,6 +7,9 @@ import (
 	"syscall"
 )
 
+// outOfSpaceErrors are the errors of a full disk, a quota and a file size limit.
+var outOfSpaceErrors = []syscall.Errno{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG}
+
 // Space returns the bytes available to this process, and the total bytes, of the file system that contains path.
 func Space(path string) (free, total uint64, err error) {
 	var s syscall.Statfs_t

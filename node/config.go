@@ -17,9 +17,6 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
 )
 
-// Version is the build's version, set by the linker.
-var Version = "dev"
-
 const (
 	defaultEventRetention      = 24 * time.Hour
 	defaultEventRetentionBytes = 1 << 30

@@ -22,6 +22,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/openapi"
 	"github.com/carillon-scheduler/carillon/internal/roster"
 	"github.com/carillon-scheduler/carillon/internal/spans"
 	"github.com/carillon-scheduler/carillon/internal/throughput"
@@ -120,8 +121,8 @@ type method struct {
 }
 
 // NewHandler returns a handler for the whole public API: Connect, gRPC and gRPC-Web at their procedure paths, REST under
-// /v1/, and gRPC health and reflection. Any other path gets a 404 with a REST error body, so the caller must route its own
-// endpoints first. gRPC requires that the HTTP server accept HTTP/2 without TLS (h2c).
+// /v1/ with its OpenAPI document, and gRPC health and reflection. Any other path gets a 404 with a REST error body, so the caller
+// must route its own endpoints first. gRPC requires that the HTTP server accept HTTP/2 without TLS (h2c).
 func NewHandler(backend Backend, opts Options) (http.Handler, error) {
 	log := cmp.Or(opts.Logger, slog.Default())
 	api, err := newServices(backend, opts, log)
@@ -217,6 +218,8 @@ func (s *server) route(c *call, r *http.Request) {
 		s.serveProcedure(m, c, r)
 	case r.URL.Path == "/metrics" && s.metricsPage != nil && (r.Method == http.MethodGet || r.Method == http.MethodHead):
 		s.serveMetrics(c, r)
+	case r.URL.Path == openapi.Path && (r.Method == http.MethodGet || r.Method == http.MethodHead):
+		openapi.Serve(c, r)
 	default:
 		s.serveOther(c, r)
 	}

@@ -1,0 +1,10 @@
+# Generates the OpenAPI document of the REST API. `make gen` runs it.
+version: v2
+inputs:
+  - directory: .
+    paths:
+      - proto/carillon/v1
+plugins:
+  - local: ["go", "run", "./internal/openapi/gen"]
+    out: internal/openapi
+    strategy: all

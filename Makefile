@@ -6,11 +6,16 @@ VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS  = -X github.com/carillon-scheduler/carillon/node.Version=$(VERSION)
 GO_TEST  = $(GO) test -timeout 20m $(TEST_FLAGS)
 
+# Without cgo the binary is static. Only build-cgo, the race detector and the tests of C's allocator turn it on.
+export CGO_ENABLED = 0
+WITH_CGO = CGO_ENABLED=1
+RACE_ENV = $(if $(RACE_FLAG),$(WITH_CGO))
+
 PACKAGES = $(patsubst github.com/carillon-scheduler/carillon%,.%,$(shell $(GO) list ./...))
 # Pure packages start no goroutines, so the race detector would only slow their tests down.
 PURE = ./fsm ./wheel ./cron ./internal/tzdata ./internal/tzdata/gen ./integration/sim
 RACE = $(filter-out $(PURE),$(filter ./schedule ./store ./node ./node/% ./rpc ./client ./command ./relay ./internal/%,$(PACKAGES)))
-# These packages have tests of memory use that a race build leaves out.
+# These packages have tests of memory use that need cgo, and that a race build leaves out.
 ALSO_WITHOUT_RACE = ./store ./node/internal/backupcheck
 
 # test-short leaves out the packages that start processes, run etcd or simulate clusters, and the tests whose names begin
@@ -30,7 +35,7 @@ RELEASE        = 1dfba2b
 RELEASE_SOURCE = bin/.release-$(RELEASE)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build demo cluster secure-cluster test-short test test-pure test-other test-s3 test-alerts test-race integration sim drills cases fuzz bench lint lint-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
+.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-short test test-pure test-other test-s3 test-alerts test-race integration sim drills cases fuzz bench lint lint-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
 
 help: ## Print this help
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -40,8 +45,18 @@ setup: ## Download the Go modules and build the pinned tools
 	$(TOOL) buf --version
 	$(TOOL) -n apidiff
 
-build: ## Build ./carillon
+build: ## Build ./carillon as a static binary
 	$(GO) build -ldflags '$(LDFLAGS)' -o carillon .
+
+build-cgo: ## Build ./carillon with cgo, which keeps Pebble's caches off the Go heap (needs a C compiler)
+	$(WITH_CGO) $(GO) build -ldflags '$(LDFLAGS)' -o carillon .
+
+PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
+release: ## Build archives, Debian packages and checksums for PLATFORMS in dist/ (needs zip and dpkg-deb)
+	GO='$(GO)' packaging/release dist '$(VERSION)' $(PLATFORMS)
+
+check-install: ## Install the last commit from an archive, a .deb, go install and npm pack, and run each
+	GO='$(GO)' packaging/check-install
 
 demo: build ## Run a short demonstration with a server, jobs, a worker, a retry and a dead letter
 	./carillon demo
@@ -67,9 +82,10 @@ test-pure:
 	$(GO_TEST) -p 1 $(filter-out ./integration/sim,$(PURE))
 
 test-other:
-	$(GO_TEST) $(RACE_FLAG) $(RACE)
-	$(GO_TEST) $(RACE_FLAG) -run Concurrent ./cron
-	$(GO_TEST) $(filter-out $(PURE) $(RACE) ./integration,$(PACKAGES)) $(ALSO_WITHOUT_RACE)
+	$(RACE_ENV) $(GO_TEST) $(RACE_FLAG) $(RACE)
+	$(RACE_ENV) $(GO_TEST) $(RACE_FLAG) -run Concurrent ./cron
+	$(GO_TEST) $(filter-out $(PURE) $(RACE) ./integration,$(PACKAGES))
+	$(if $(RACE_FLAG),$(WITH_CGO) $(GO_TEST) $(ALSO_WITHOUT_RACE))
 
 test-s3: ## Test backups against a local MinIO server (needs minio)
 	$(GO_TEST) -tags s3 -run '^TestS3$$' ./cli
@@ -80,8 +96,8 @@ test-alerts: ## Check and test the Prometheus alert rules (needs promtool)
 	promtool test rules deploy/prometheus/*_test.yml
 
 test-race: ## Run the tests of concurrent packages under the race detector
-	$(GO_TEST) -race $(RACE)
-	$(GO_TEST) -race -run Concurrent ./cron
+	$(WITH_CGO) $(GO_TEST) -race $(RACE)
+	$(WITH_CGO) $(GO_TEST) -race -run Concurrent ./cron
 
 integration: ## Run the integration tests, the simulation and the compatibility tests
 	$(GO) test -count=1 -timeout 10m ./integration/...
@@ -126,12 +142,13 @@ fmt: ## Format the Go and proto files
 	gofmt -w $$(git ls-files '*.go')
 	$(TOOL) buf format -w --path proto/carillon
 
-gen: ## Generate Go code from the proto files
+gen: ## Generate Go code and the OpenAPI document from the proto files
 	$(TOOL) buf generate --template buf.gen.yaml --path proto/carillon/v1 --path proto/carillon/cluster
 	$(TOOL) buf generate --template buf.gen.storage.yaml --path proto/carillon/storage
+	$(TOOL) buf generate --template buf.gen.openapi.yaml
 
 check-gen: gen ## Check that the generated code is up to date
-	@git diff --exit-code -- proto || { echo 'generated code is out of date: run make gen and commit'; exit 1; }
+	@git diff --exit-code -- proto internal/openapi/openapi.json || { echo 'generated code is out of date: run make gen and commit'; exit 1; }
 
 check-compat: ## Check that the public interfaces are compatible with the last release
 	$(GO) run ./integration/compat check
@@ -173,4 +190,4 @@ test-console: build integration/console/node_modules ## Lint the console's scrip
 	cd integration/console && npm run --silent lint && npm run --silent test
 
 clean: ## Remove all build output
-	rm -rf carillon bin typescript/dist typescript/src/gen typescript/node_modules integration/console/node_modules integration/console/results
+	rm -rf carillon bin dist typescript/LICENSE typescript/*.tgz typescript/dist typescript/src/gen typescript/node_modules integration/console/node_modules integration/console/results

@@ -189,7 +189,7 @@ func (f *finder) ended(id *Identity) (*storagev1.Execution, []byte) {
 	return nil, nil
 }
 
-// liveBuckets lists the history buckets that hold rows: at most 64.
+// liveBuckets lists the history buckets that hold rows: at most 82.
 func (f *finder) liveBuckets() []uint32 {
 	if f.loaded {
 		return f.buckets

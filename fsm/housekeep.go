@@ -225,39 +225,6 @@ func (a *apply) blobInUse(tenant, jobID string, incarnation, version uint64) boo
 	return !complete || next != nil
 }
 
-// expireHistory removes rows of expired history buckets, oldest first, and the
-// one-shot jobs that they belong to.
-func (a *apply) expireHistory(limit int) (removed int, more bool) {
-	if limit <= 0 || a.stamp < 0 {
-		return 0, limit <= 0
-	}
-	// A bucket is over when its hour has come.
-	end := endedBucket(uint32(a.stamp/hourMS) + 1)
-	start := []byte{KindEnded}
-	rows, next := rowsFrom(a.s, start, end, limit)
-	if len(rows) == 0 {
-		return 0, false
-	}
-	for _, row := range rows {
-		ref, ok := parseEndedKey(row.key)
-		if !ok {
-			panic(corrupt(row.key))
-		}
-		if ref.char == charSchedule {
-			if e := decodeNamed(row.key, row.value, &ref.id); e.OneShot {
-				a.sweepOneShot(e)
-			}
-		}
-	}
-	if next == nil {
-		next = append(bytes.Clone(rows[len(rows)-1].key), 0)
-		a.s.DeleteRange(start, next)
-		return len(rows), false
-	}
-	a.s.DeleteRange(start, next)
-	return len(rows), true
-}
-
 // sweepOneShot removes a one-shot job whose history has expired. The row is also the
 // create's idempotency record, so it becomes a tombstone first if it is younger than
 // recordKeptMS. While a triggered execution may be live, the job and its history stay,
@@ -352,8 +319,10 @@ func HousekeepDue(r Reader, nowMS, eventsMaxAgeMS int64) bool {
 	if key, _ := f.first([]byte{KindExpiry}, appendTime([]byte{KindExpiry}, nowMS+1)); key != nil {
 		return true
 	}
-	if key, _ := f.first([]byte{KindEnded}, endedBucket(uint32(max(nowMS, 0)/hourMS)+1)); key != nil {
-		return true
+	for _, expired := range expiredHistory(nowMS) {
+		if key, _ := f.first(expired.start, expired.end); key != nil {
+			return true
+		}
 	}
 	if eventsMaxAgeMS <= 0 {
 		return false

@@ -76,6 +76,24 @@ func TestExpiryBuckets(t *testing.T) {
 	}
 }
 
+func TestMinuteBucketsAreFewAndNeverEndEarly(t *testing.T) {
+	const nowMS = epochMS + 12_345
+	live := map[uint32]bool{}
+	for r := int64(minuteMS); r < hourMS; r += 1000 {
+		b := minuteBucket(nowMS, r)
+		live[b] = true
+		if late := int64(b-firstMinuteBucket)*minuteMS - (nowMS + r); late < 0 || late >= 10*minuteMS {
+			t.Fatalf("a retention of %d ms ends %d ms late", r, late)
+		}
+	}
+	if len(live) > 18 {
+		t.Errorf("%d buckets", len(live))
+	}
+	if year7000 := int64(5030*365) * dayMS; minuteBucket(year7000, minuteMS) != expiryBucket(year7000, minuteMS) {
+		t.Error("a minute that does not fit in a bucket number did not fall back to its hour")
+	}
+}
+
 func TestExecutionIDs(t *testing.T) {
 	for _, s := range []string{"t~j~1~s~0", "t~j~18446744073709551615~t~-5~k", "a~b~7~b~9223372036854775807~x~y"} {
 		id, err := ParseExecutionID(s)

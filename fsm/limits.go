@@ -70,7 +70,7 @@ const (
 	maxLeaseMS             = dayMS
 	defaultRetentionMS     = 3 * dayMS
 	defaultDeadRetentionMS = 30 * dayMS
-	// maxRetentionMS keeps the live history buckets at 64 or fewer.
+	// maxRetentionMS keeps the live hour buckets of history at 64 or fewer.
 	maxRetentionMS = 400 * dayMS
 	maxRetryMS     = 366 * dayMS
 )

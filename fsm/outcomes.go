@@ -118,7 +118,11 @@ func RetentionMS(t *storagev1.Template, q *storagev1.QueueSettings, tenant *stor
 // RetainedFromMS returns the earliest scheduled time whose history cannot have expired in
 // a shard under a retention.
 func RetainedFromMS(meta *storagev1.Meta, retentionMS int64) int64 {
-	return meta.ClockMs/hourMS*hourMS - retentionMS + 1
+	unit := int64(hourMS)
+	if retentionMS < hourMS && meta.Level >= ShortRetentionLevel {
+		unit = minuteMS
+	}
+	return meta.ClockMs/unit*unit - retentionMS + 1
 }
 
 // OutcomeReader reads the outcomes of many jobs from one snapshot. Unlike ReadOccurrences,

@@ -225,7 +225,7 @@ func (a *apply) putEnded(e *storagev1.Execution, state storagev1.ExecutionState)
 
 // bucket returns the history bucket for e if it ends now.
 func (a *apply) bucket(e *storagev1.Execution) uint32 {
-	return expiryBucket(a.meta.ClockMs, a.m.retention(e.Tenant, e.Template))
+	return a.historyBucket(a.m.retention(e.Tenant, e.Template))
 }
 
 func endedEvent(state storagev1.ExecutionState) storagev1.EventType {
@@ -239,21 +239,6 @@ func endedEvent(state storagev1.ExecutionState) storagev1.EventType {
 	default:
 		return storagev1.EventType_EVENT_TYPE_CANCELLED
 	}
-}
-
-// expiryBucket returns the hour since 1970 at which a retention period starting now
-// ends. To keep the number of buckets small, it rounds up to an hour for periods up to
-// a day, to a day for periods up to 30 days, and to 60 days beyond that.
-func expiryBucket(nowMS, retentionMS int64) uint32 {
-	unit := int64(1)
-	switch {
-	case retentionMS > 30*dayMS:
-		unit = 60 * 24
-	case retentionMS > dayMS:
-		unit = 24
-	}
-	hours := (max(nowMS, 0) + retentionMS + hourMS - 1) / hourMS
-	return uint32((hours + unit - 1) / unit * unit)
 }
 
 // admit handles an execution that could run now. Unless mayStart cancels, holds or

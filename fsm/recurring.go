@@ -249,7 +249,7 @@ func (a *apply) putVerdict(tenant, jobID string, j *storagev1.Job, v *storagev1.
 		// same time.
 		id.Discriminator = v.Why
 	}
-	bucket := expiryBucket(a.meta.ClockMs, a.m.retention(tenant, j.Template))
+	bucket := a.historyBucket(a.m.retention(tenant, j.Template))
 	a.s.Set(endedKey(bucket, &id, charRange), mustEncode(v.MarshalVT()))
 	ev := a.emitJob(storagev1.EventType_EVENT_TYPE_SKIPPED, tenant, jobID, j)
 	ev.NominalMs, ev.ToMs, ev.Count, ev.Reason = v.FromMs, v.ToMs, v.Count, v.Why

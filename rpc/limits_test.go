@@ -414,7 +414,7 @@ func limitEdges() map[string][]edge {
 		"max_elapsed": spanEdges("job.retry.max_elapsed", time.Second, year,
 			func(j spec, d *durationpb.Duration) { j.Retry = &carillonv1.RetryPolicy{MaxElapsed: d} }),
 		"job_key":   {jobEdge("job.unique_key", chars(128), chars(129), func(j spec, s string) { j.UniqueKey = s })},
-		"retention": spanEdges("job.retention", time.Hour, year, func(j spec, d *durationpb.Duration) { j.Retention = d }),
+		"retention": spanEdges("job.retention", time.Minute, year, func(j spec, d *durationpb.Duration) { j.Retention = d }),
 		"shares": {
 			callEdge("queue.priority_shares.weights", (*testServer).createQueue, sharing(&carillonv1.PriorityShares{Weights: weights(1000)}),
 				sharing(&carillonv1.PriorityShares{Weights: weights(1001)})),

@@ -70,7 +70,7 @@ func (s *jobService) patchField(v *violations, u *storagev1.UpdateJob, p *carill
 	case "strict_overlap":
 		u.StrictOverlap = p.GetStrictOverlap()
 	case "retention":
-		t.RetentionMs = v.duration(pathRetention, p.Retention, 0, minRetention, maxRetention)
+		t.RetentionMs = v.duration(pathRetention, p.Retention, 0, minJobRetention, maxRetention)
 	case "state":
 		u.State = v.pauseState(p.GetState())
 	case "pause_reason":

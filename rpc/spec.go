@@ -84,7 +84,7 @@ func (s *jobService) jobDefinition(v *violations, spec *carillonv1.JobSpec, nowM
 			LeaseMs:          v.duration(pathLease, spec.Lease, defaultLease, minLease, maxLease),
 			StartDeadlineMs:  v.positive(pathStartDeadline, spec.StartDeadline, maxStartDeadline),
 			AttemptTimeoutMs: v.duration(pathAttemptTimeout, spec.AttemptTimeout, 0, minAttemptTimeout, maxAttemptTimeout),
-			RetentionMs:      v.duration(pathRetention, spec.Retention, 0, minRetention, maxRetention),
+			RetentionMs:      v.duration(pathRetention, spec.Retention, 0, minJobRetention, maxRetention),
 		},
 		CatchUp:         v.catchUp(spec.CatchUp, spec.Schedule),
 		CatchUpWindowMs: v.positive(pathWindow, spec.CatchUpWindow, maxWindow),

@@ -31,7 +31,7 @@ type Query struct {
 	// Tenant, Queue and JobID select jobs. Empty values match all.
 	Tenant, Queue, JobID string
 	NowMS, StuckAfterMS  int64
-	// MinRetentionMS is the shortest retention that the API accepts.
+	// MinRetentionMS is the shortest retention that a queue or tenant can have.
 	MinRetentionMS int64
 	Calendar       *schedule.Calendar
 	Access         Access

@@ -7,6 +7,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/store"
 )
@@ -29,6 +30,9 @@ const (
 	// small so that due jobs are not delayed.
 	housekeepStep  = 500
 	housekeepSteps = 20
+	// housekeepPause follows each full step. History expires an hour or a day at a time, and removing it at full speed would
+	// occupy the replication loop for minutes. A node still removes rows faster than it can run jobs.
+	housekeepPause = 5 * time.Millisecond
 )
 
 // Run calls RemoveExpired periodically until ctx ends.
@@ -41,21 +45,24 @@ func (hk *Housekeeper) Run(ctx context.Context) error {
 			return nil
 		case <-tick.C:
 		}
-		if err := hk.RemoveExpired(ctx); err != nil {
+		if err := hk.removeExpired(ctx, housekeepPause); err != nil {
 			return err
 		}
 	}
 }
 
-// RemoveExpired removes all rows and events whose retention has ended. It stops early if ctx ends.
-func (hk *Housekeeper) RemoveExpired(ctx context.Context) error {
+// RemoveExpired removes all rows and events whose retention has ended, without pausing. It stops early if ctx ends.
+func (hk *Housekeeper) RemoveExpired(ctx context.Context) error { return hk.removeExpired(ctx, 0) }
+
+// removeExpired is RemoveExpired with a pause after each full step.
+func (hk *Housekeeper) removeExpired(ctx context.Context, pause time.Duration) error {
 	if err := hk.trimEvents(ctx, hk.Local.Firing()); err != nil {
 		return err
 	}
 	for more := true; more && ctx.Err() == nil; {
 		more = false
 		for _, shard := range hk.Local.Firing() {
-			again, err := hk.housekeepShard(ctx, shard)
+			again, err := hk.housekeepShard(ctx, shard, pause)
 			if err != nil {
 				return err
 			}
@@ -108,7 +115,7 @@ func trimBelow(meta *storagev1.Meta, size, share uint64) uint64 {
 }
 
 // housekeepShard removes a shard's expired rows in at most housekeepSteps entries, and reports whether more remain.
-func (hk *Housekeeper) housekeepShard(ctx context.Context, shard uint32) (due bool, err error) {
+func (hk *Housekeeper) housekeepShard(ctx context.Context, shard uint32, pause time.Duration) (due bool, err error) {
 	err = hk.Local.Snapshot(shard, func(r fsm.Reader) error {
 		due = fsm.ReadMeta(r).Quarantine == nil && fsm.HousekeepDue(r, hk.Local.Clock.Now(), hk.EventsMaxAge.Milliseconds())
 		return nil
@@ -124,7 +131,9 @@ func (hk *Housekeeper) housekeepShard(ctx context.Context, shard uint32) (due bo
 			hk.Logger.Debug("could not remove expired rows; will retry", "shard", shard, "error", err)
 			return false, nil
 		}
-		due = res.More
+		if due = res.More; due && loop.Sleep(ctx, pause) != nil {
+			return false, nil
+		}
 	}
 	return due, nil
 }

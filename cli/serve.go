@@ -74,6 +74,10 @@ func (p *program) plainServeCommand() *cli.Command {
 				Name: "verify-every", Value: d.VerifyEvery,
 				Usage: "`INTERVAL` between consistency checks of each shard that this node leads; 0 disables them",
 			},
+			&cli.IntFlag{
+				Name: "verify-cpu-percent", Value: d.VerifyCPUPercent,
+				Usage: "`PERCENT` of one core that consistency checks may use on this node, from 1 to 100",
+			},
 			&cli.DurationFlag{Name: "event-retention", Value: d.EventRetention, Usage: "`DURATION` for which events are kept"},
 			&cli.Int64Flag{
 				Name: "event-retention-bytes", Value: d.EventRetentionBytes,
@@ -162,7 +166,10 @@ func (p *program) nodeConfig(c *cli.Context) (node.Config, error) {
 	if begin != nil {
 		config.VirtualClock = begin.AsTime()
 	}
-	config.VerifyEvery = c.Duration("verify-every")
+	config.VerifyEvery, config.VerifyCPUPercent = c.Duration("verify-every"), c.Int("verify-cpu-percent")
+	if config.VerifyCPUPercent == 0 { // a Config would take 0 for the default
+		return config, usage(c, "--verify-cpu-percent must be between 1 and 100; to turn background checks off, use --verify-every 0")
+	}
 	config.EventRetention, config.EventRetentionBytes = c.Duration("event-retention"), c.Int64("event-retention-bytes")
 	if config.EventRetention == 0 || config.EventRetentionBytes == 0 { // a Config would take 0 for the default
 		return config, usage(c, "--event-retention and --event-retention-bytes cannot be 0: events are always kept, and always limited")

@@ -223,7 +223,7 @@ func (n *Node) assembleMaintenance(s *services) {
 		Local: n.local, Leaders: s.leaders, Gossip: s.gossip, Proposer: s.gateway, Tenants: s.tenants.Tenants,
 		Clustered: n.cfg.clustered(), VirtualClock: s.clock.Virtual(), Logger: n.logger,
 	})
-	s.checker = admin.NewChecker(n.logger, n.zones.Evaluator(), n.local.Slots.ShardOf)
+	s.checker = admin.NewChecker(n.logger, n.zones.Evaluator(), n.local.Slots.ShardOf, n.cfg.verifyCPUPercent())
 }
 
 // assembleShards creates the replicas' host, the dispatcher and the cron expander.

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"net"
@@ -20,6 +21,7 @@ import (
 const (
 	defaultEventRetention      = 24 * time.Hour
 	defaultEventRetentionBytes = 1 << 30
+	defaultVerifyCPUPercent    = 33
 )
 
 // Config configures a node. Start from DefaultConfig and set Logger.
@@ -80,6 +82,8 @@ type Config struct {
 	VirtualClock time.Time
 	// VerifyEvery is the interval between background verifications of each shard that the node leads. Zero disables them.
 	VerifyEvery time.Duration
+	// VerifyCPUPercent is the share of one core that verifications may use on this node. Zero selects the default.
+	VerifyCPUPercent int
 	// EventRetention is how long events are kept, and EventRetentionBytes limits the size on disk of the event logs of the shards
 	// that this node leads. The oldest events are removed when either is exceeded. Zero selects the default.
 	EventRetention      time.Duration
@@ -107,19 +111,20 @@ type Config struct {
 // DefaultConfig returns the configuration of a single node, with the same defaults as the flags of `carillon serve`.
 func DefaultConfig() Config {
 	return Config{
-		DataDir:         "carillon-data",
-		Name:            "n1",
-		Listen:          "127.0.0.1:7070",
-		Shards:          16,
-		CacheBytes:      64 << 20,
-		MemTableBytes:   48 << 20,
-		RowCacheBytes:   64 << 20,
-		MaxPayloadBytes: 256 << 10,
-		ClockStepLimit:  500 * time.Millisecond,
-		ClockHold:       time.Minute,
-		VerifyEvery:     time.Hour,
-		RaiseLevelAfter: time.Minute,
-		ShutdownTimeout: 15 * time.Second,
+		DataDir:          "carillon-data",
+		Name:             "n1",
+		Listen:           "127.0.0.1:7070",
+		Shards:           16,
+		CacheBytes:       64 << 20,
+		MemTableBytes:    48 << 20,
+		RowCacheBytes:    64 << 20,
+		MaxPayloadBytes:  256 << 10,
+		ClockStepLimit:   500 * time.Millisecond,
+		ClockHold:        time.Minute,
+		VerifyEvery:      time.Hour,
+		VerifyCPUPercent: defaultVerifyCPUPercent,
+		RaiseLevelAfter:  time.Minute,
+		ShutdownTimeout:  15 * time.Second,
 
 		EventRetention:      defaultEventRetention,
 		EventRetentionBytes: defaultEventRetentionBytes,
@@ -189,6 +194,7 @@ func (c *Config) Validate() error {
 		{"clock-step-limit", int64(c.ClockStepLimit), int64(10 * time.Millisecond), int64(time.Hour)},
 		{"clock-hold", int64(c.ClockHold), 0, int64(24 * time.Hour)},
 		{"verify-every", int64(c.VerifyEvery), 0, int64(366 * 24 * time.Hour)},
+		{"verify-cpu-percent", int64(c.verifyCPUPercent()), 1, 100},
 		{"raise-level-after", int64(c.RaiseLevelAfter), int64(time.Second), int64(366 * 24 * time.Hour)},
 		{"shutdown-timeout", int64(c.ShutdownTimeout), int64(time.Second), int64(time.Hour)},
 	} {
@@ -263,6 +269,8 @@ func (c *Config) validateCluster(host, port string) error {
 	}
 	return fmt.Errorf("name: %q is not among --peers", c.Name)
 }
+
+func (c *Config) verifyCPUPercent() int { return cmp.Or(c.VerifyCPUPercent, defaultVerifyCPUPercent) }
 
 // validateEventRetention checks the limits of the event log that are not left at zero.
 func (c *Config) validateEventRetention() error {

@@ -41,6 +41,7 @@ func TestConfigValidate(t *testing.T) {
 		{"most shards", func(c *Config) { c.Shards = 1024 }, ""},
 		{"too many shards", func(c *Config) { c.Shards = 1025 }, "shards:"},
 		{"fires per day", func(c *Config) { c.MaxFiresPerDay = -1 }, "max-fires-per-day:"},
+		{"verification share", func(c *Config) { c.VerifyCPUPercent = 101 }, "verify-cpu-percent:"},
 		{"payload limit", func(c *Config) { c.MaxPayloadBytes = 1<<20 + 1 }, "max-payload-bytes:"},
 		{"three peers", clustered(nil), ""},
 		{"no secret", clustered(func(c *Config) { c.ClusterSecretFile = "" }), "cluster-secret-file: must name a file"},

@@ -28,11 +28,10 @@ const (
 	maxFindings = 256
 	// maxViolations is how many violations of a replica are reported in detail. All of them are counted.
 	maxViolations = 20
-	// After every checkRows rows, the reader pauses for checkPause times as long as reading them took. The pause is capped at
-	// maxCheckPause, because a slower batch was waiting for the CPU or the disk and has already yielded to other work.
+	// After every checkRows rows, the reader pauses in proportion to the time that reading them took. At most maxCheckBatch of
+	// that time counts, because a slower batch was waiting for the CPU or the disk and has already yielded to other work.
 	checkRows     = 1000
-	checkPause    = 2
-	maxCheckPause = 20 * time.Millisecond
+	maxCheckBatch = 10 * time.Millisecond
 )
 
 // Reasons why a check has no result.
@@ -44,14 +43,16 @@ var (
 // Checker hashes the rows of this node's replicas and checks their invariants when they apply a Verify command. It keeps the
 // results until a Verifier on any node collects them. A check may take any time, but is cancelled when nobody polls for it.
 //
-// The replica loop calls Enqueue. Run performs the checks one at a time, throttled to about a third of a core. The methods are
+// The replica loop calls Enqueue. Run performs the checks one at a time, throttled to a share of one core. The methods are
 // safe for concurrent use.
 type Checker struct {
 	logger *slog.Logger
 	// schedules checks the horizons of cron jobs.
 	schedules expand.Evaluator
 	shardOf   func(tenant, jobID string) uint32
-	wake      loop.Signal
+	// cpuPercent is the share of one core that checks may use, from 1 to 100.
+	cpuPercent int
+	wake       loop.Signal
 	// progress counts the reads of all checks.
 	progress atomic.Uint64
 
@@ -87,9 +88,9 @@ type pendingCheck struct {
 }
 
 // NewChecker returns an idle checker. shardOf returns the shard that a job belongs in.
-func NewChecker(logger *slog.Logger, schedules expand.Evaluator, shardOf func(tenant, jobID string) uint32) *Checker {
+func NewChecker(logger *slog.Logger, schedules expand.Evaluator, shardOf func(tenant, jobID string) uint32, cpuPercent int) *Checker {
 	return &Checker{
-		logger: logger, schedules: schedules, shardOf: shardOf, wake: loop.NewSignal(),
+		logger: logger, schedules: schedules, shardOf: shardOf, cpuPercent: cpuPercent, wake: loop.NewSignal(),
 		pending: map[checkKey]*pendingCheck{}, findings: map[checkKey]*clusterv1.VerificationResponse{},
 	}
 }
@@ -242,7 +243,9 @@ func (v *Checker) check(ctx context.Context, job checkJob) (found *clusterv1.Ver
 	found = &clusterv1.VerificationResponse{
 		State: clusterv1.VerificationState_VERIFICATION_STATE_DONE, Index: index, Chain: chain,
 	}
-	r := &slowReader{Reader: store.NewReader(job.rows, request.Shard), ctx: ctx, progress: &v.progress, began: time.Now()}
+	r := &slowReader{
+		Reader: store.NewReader(job.rows, request.Shard), ctx: ctx, cpuPercent: v.cpuPercent, progress: &v.progress, began: time.Now(),
+	}
 	found.Digest, found.Rows = fsm.Digest(r)
 	note := func(v fsm.Violation) {
 		found.ViolationCount++
@@ -264,10 +267,11 @@ func (v *Checker) check(ctx context.Context, job checkJob) (found *clusterv1.Ver
 // slowReader throttles reads so that a check does not starve other work. Once its context ends, it returns no more rows.
 type slowReader struct {
 	*store.Reader
-	ctx      context.Context
-	progress *atomic.Uint64
-	began    time.Time
-	reads    int
+	ctx        context.Context
+	cpuPercent int
+	progress   *atomic.Uint64
+	began      time.Time
+	reads      int
 }
 
 // Get returns the value of a row.
@@ -291,9 +295,14 @@ func (r *slowReader) step() bool {
 	if r.reads++; r.reads%checkRows != 0 {
 		return r.ctx.Err() == nil
 	}
-	if loop.Sleep(r.ctx, min(checkPause*time.Since(r.began), maxCheckPause)) != nil {
+	if pause := checkPause(time.Since(r.began), r.cpuPercent); pause > 0 && loop.Sleep(r.ctx, pause) != nil {
 		return false
 	}
 	r.began = time.Now()
-	return true
+	return r.ctx.Err() == nil
+}
+
+// checkPause returns the pause after which a batch that took busy has used cpuPercent of a core.
+func checkPause(busy time.Duration, cpuPercent int) time.Duration {
+	return min(busy, maxCheckBatch) * time.Duration(100-cpuPercent) / time.Duration(cpuPercent)
 }

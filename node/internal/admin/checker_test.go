@@ -24,7 +24,7 @@ func (s slowSnapshot) NewIter(start, end []byte) (store.Iterator, error) {
 func TestCheckRunsWhilePolledAndIsCancelledOtherwise(t *testing.T) {
 	for _, polled := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			v := NewChecker(slog.New(slog.DiscardHandler), builtinSchedules(), inShard3)
+			v := NewChecker(slog.New(slog.DiscardHandler), builtinSchedules(), inShard3, 100)
 			go func() { _ = v.Run(t.Context()) }()
 			running, runningRows := snapshotOf(t, 2500)
 			queued, queuedRows := snapshotOf(t, 1)
@@ -52,7 +52,7 @@ func TestCheckRunsWhilePolledAndIsCancelledOtherwise(t *testing.T) {
 }
 
 func TestRepeatedVerifyCommandKeepsTheFirstSnapshot(t *testing.T) {
-	v := NewChecker(slog.New(slog.DiscardHandler), builtinSchedules(), inShard3)
+	v := NewChecker(slog.New(slog.DiscardHandler), builtinSchedules(), inShard3, 100)
 	defer v.drop()
 	first, firstRows := snapshotOf(t, 1)
 	second, secondRows := snapshotOf(t, 1)
@@ -108,9 +108,26 @@ func TestVerifierWaitsAsLongAsACheckProgresses(t *testing.T) {
 
 func TestCheckReportsAJobOfAnotherShard(t *testing.T) {
 	request, rows := snapshotOf(t, 0, fsm.JobKey("t", "j"))
-	v := NewChecker(nil, builtinSchedules(), func(_, _ string) uint32 { return 4 })
+	v := NewChecker(nil, builtinSchedules(), func(_, _ string) uint32 { return 4 }, 100)
 	found, err := v.check(t.Context(), checkJob{request, rows})
 	if err != nil || !strings.Contains(found.String(), "belongs to shard 4") {
 		t.Errorf("%v, %v", found, err)
+	}
+}
+
+func TestCheckPausesToKeepItsShareOfACore(t *testing.T) {
+	for _, tc := range []struct {
+		busy       time.Duration
+		cpuPercent int
+		want       time.Duration
+	}{
+		{time.Millisecond, 100, 0},
+		{time.Millisecond, 25, 3 * time.Millisecond},
+		{time.Millisecond, 1, 99 * time.Millisecond},
+		{time.Minute, 50, maxCheckBatch},
+	} {
+		if got := checkPause(tc.busy, tc.cpuPercent); got != tc.want {
+			t.Errorf("after %v at %d %%: pause of %v, want %v", tc.busy, tc.cpuPercent, got, tc.want)
+		}
 	}
 }

@@ -108,26 +108,26 @@ func (s *countedSnapshot) Close() error { s.closed++; return s.Snapshot.Close() 
 // A look counts and hashes every row and closes what it was given, also when it ends early.
 func TestCheckHashesRowsAndClosesSnapshot(t *testing.T) {
 	asked, rows := snapshotOf(t, 2500)
-	found, err := NewChecker(nil, builtinSchedules(), inShard3).check(t.Context(), checkJob{asked, rows})
+	found, err := NewChecker(nil, builtinSchedules(), inShard3, 100).check(t.Context(), checkJob{asked, rows})
 	if err != nil || found.Rows != 2500 || found.Digest == 0 || found.ViolationCount != 0 || rows.closed != 1 {
 		t.Errorf("%v %v, closed %d times", found, err, rows.closed)
 	}
 	asked, rows = snapshotOf(t, 2500)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err = NewChecker(nil, builtinSchedules(), inShard3).check(ended, checkJob{asked, rows}); !errors.Is(err, context.Canceled) || rows.closed != 1 {
+	if _, err = NewChecker(nil, builtinSchedules(), inShard3, 100).check(ended, checkJob{asked, rows}); !errors.Is(err, context.Canceled) || rows.closed != 1 {
 		t.Errorf("%v, closed %d times", err, rows.closed)
 	}
 	asked, rows = snapshotOf(t, 1)
 	asked.Index++
-	if _, err = NewChecker(nil, builtinSchedules(), inShard3).check(t.Context(), checkJob{asked, rows}); err == nil || rows.closed != 1 {
+	if _, err = NewChecker(nil, builtinSchedules(), inShard3, 100).check(t.Context(), checkJob{asked, rows}); err == nil || rows.closed != 1 {
 		t.Errorf("%v, closed %d times", err, rows.closed)
 	}
 }
 
 // What is too much at once fails and is closed at once, and so is what comes after the end.
 func TestCheckerIsBounded(t *testing.T) {
-	v := NewChecker(slog.New(slog.DiscardHandler), builtinSchedules(), inShard3)
+	v := NewChecker(slog.New(slog.DiscardHandler), builtinSchedules(), inShard3, 100)
 	if found := v.result(3, "0"); found.State != clusterv1.VerificationState_VERIFICATION_STATE_PENDING || found.Index != 0 {
 		t.Errorf("%v", found)
 	}

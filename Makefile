@@ -35,7 +35,7 @@ RELEASE        = 1dfba2b
 RELEASE_SOURCE = bin/.release-$(RELEASE)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-short test test-pure test-other test-s3 test-alerts test-race integration sim drills cases fuzz bench lint lint-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
+.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-short test test-pure test-other test-s3 test-alerts test-race integration sim drills cases fuzz bench scale soak lint lint-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
 
 help: ## Print this help
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -125,6 +125,12 @@ fuzz: ## Run each fuzz test for FUZZTIME (30s)
 
 bench: build ## Run the one-node benchmarks and print their figures (about an hour)
 	./carillon bench all
+
+scale: build ## Grow one node to 1, 10 and 100 million jobs and measure each size (about two hours, and 45 GB in TMPDIR)
+	./carillon bench scale
+
+soak: build ## Run recurring jobs for an hour while their history expires every minute
+	./carillon bench soak
 
 lint: ## Run gofmt, go vet, staticcheck and buf lint
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { echo 'gofmt needed:'; gofmt -l $$(git ls-files '*.go'); exit 1; }

@@ -31,11 +31,11 @@ type Config struct {
 	Shards int
 	// N is the number of jobs, from 1 to MaxN. With All, it caps the number of jobs in each workload.
 	N int
-	// Rate is the number of jobs due per second in due, lateness and peak. If N is also set, peak offers N jobs in total.
+	// Rate is the number of jobs due per second in due, lateness, peak and scale. If N is also set, peak offers N jobs in total.
 	Rate int
 	// For is how long jobs come due, how long idle samples, or how long each kind of read is measured. The maximum is one hour.
 	For time.Duration
-	// Interval is the time between a job's occurrences in recurring. It must be a whole number of seconds that divides a minute,
+	// Interval is the time between a job's occurrences in recurring and soak. It must be a whole number of seconds that divides a minute,
 	// and For must be a multiple of it.
 	Interval time.Duration
 	// Cron gives the jobs of recurring a cron expression and a spread (jitter) instead of an interval.
@@ -106,7 +106,10 @@ func (c *Config) Validate() error {
 	if c.Target != "" && c.Shards != 0 {
 		return fmt.Errorf("shards: cannot be set for an existing server (--target)")
 	}
-	if c.Target != "" && (c.Workload == "store" || c.Workload == All) {
+	if c.Workload == scaleWorkload && (c.Nodes > 1 || c.Secure) {
+		return fmt.Errorf("workload: %s measures one node and cannot be combined with --nodes or --secure", scaleWorkload)
+	}
+	if c.Target != "" && (c.Workload == "store" || c.Workload == scaleWorkload || c.Workload == All) {
 		return fmt.Errorf("target: cannot be used with %s, which kills and restarts its own server", c.Workload)
 	}
 	if c.GoWorker && !slices.Contains(goWorkloads, c.Workload) {
@@ -169,6 +172,10 @@ type workload struct {
 	n    int
 	rate int
 	span time.Duration
+	// interval is the default time between the occurrences of recurring jobs.
+	interval time.Duration
+	// serverArgs, if set, returns further flags for the servers that are started.
+	serverArgs func(s *session) []string
 	// run performs one run. It may return several results, but always the same number in the same order.
 	run func(ctx context.Context, s *session) ([]Result, error)
 	// headline returns the figure by which the median of several runs is chosen.
@@ -198,6 +205,10 @@ var workloads = []*workload{
 		run: runRead, headline: byReads},
 	{name: "store", about: "store jobs due far in the future: intake rate, memory, disk use and restart time after a crash", n: 10_000_000,
 		run: runStore, headline: byRestart},
+	{name: scaleWorkload, about: "grow a store to 1%, 10% and all of --n jobs: intake, memory, disk, lateness, restart, verification and backup",
+		n: 100_000_000, rate: 5000, span: 20 * time.Second, serverArgs: scaleServerArgs, run: runScale, headline: byRate},
+	{name: soakWorkload, about: "run recurring jobs whose history expires every minute: memory, disk use and lateness over time",
+		n: 30_000, span: time.Hour, interval: soakInterval, serverArgs: soakServerArgs, run: runSoak, headline: byLateness},
 	{name: "idle", about: "measure the CPU and memory of an idle server", span: time.Minute, run: runIdle, headline: byCPUPercent},
 }
 

@@ -43,7 +43,7 @@ func (s *session) duePhases(ctx context.Context, pace time.Duration, other *prob
 	if err != nil {
 		return nil, err
 	}
-	start := s.foresee(speed)
+	start := s.foresee(s.n, speed)
 	l := newLedger(s.plan(s.n, uniform(start, s.span, s.n)), s.n)
 	if err := s.createDue(ctx, &r, l, start); err != nil {
 		return nil, err
@@ -62,15 +62,15 @@ func (s *session) duePhases(ctx context.Context, pace time.Duration, other *prob
 	return []Result{r}, nil
 }
 
-// foresee returns a first due time that leaves enough time to create the session's jobs at the warm-up's speed.
-func (s *session) foresee(speed float64) time.Time {
-	creates := time.Duration(foresight * float64(s.n) / speed * float64(time.Second))
+// foresee returns a first due time that leaves enough time to create n jobs at the given speed.
+func (s *session) foresee(n int, speed float64) time.Time {
+	creates := time.Duration(foresight * float64(n) / speed * float64(time.Second))
 	return time.Now().Add(creates + s.waits.lead + workersAhead)
 }
 
 // createDue creates the jobs of l, the first of which is due at start.
 func (s *session) createDue(ctx context.Context, r *Result, l *ledger, start time.Time) error {
-	s.log.Info("creating jobs", "n", s.n, "due", start.UTC().Format(time.RFC3339))
+	s.log.Info("creating jobs", "n", l.plan.n, "due", start.UTC().Format(time.RFC3339))
 	from, err := s.usage(ctx)
 	if err != nil {
 		return err
@@ -84,10 +84,10 @@ func (s *session) createDue(ctx context.Context, r *Result, l *ledger, start tim
 		return err
 	}
 	if late := time.Since(start.Add(-workersAhead)); late > 0 {
-		return fmt.Errorf("create %d jobs: took %v, %v longer than planned, so they are already due", s.n, elapsed, late)
+		return fmt.Errorf("create %d jobs: took %v, %v longer than planned, so they are already due", l.plan.n, elapsed, late)
 	}
-	c := phase{from, to}.cost(s.n)
-	r.CreateJobsPerSecond = perSecond(s.n, elapsed)
+	c := phase{from, to}.cost(l.plan.n)
+	r.CreateJobsPerSecond = perSecond(l.plan.n, elapsed)
 	r.CreateCPUMicrosPerJob, r.CreateKeysPerJob = c.cpu, c.keys
 	return nil
 }
@@ -102,7 +102,7 @@ func (s *session) measureDue(ctx context.Context, r *Result, l *ledger, start ti
 	if p.from, err = s.usage(ctx); err != nil {
 		return p, err
 	}
-	s.log.Info("waiting for jobs to come due", "n", s.n, "over", s.span.String())
+	s.log.Info("waiting for jobs to come due", "n", l.plan.n, "over", s.span.String())
 	own := newWorkers(s.consumers, l, pace)
 	own.most = s.claimMax
 	workers := own.run

@@ -53,7 +53,7 @@ func runFair(ctx context.Context, s *session) ([]Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	start := s.foresee(speed)
+	start := s.foresee(s.n, speed)
 	p := s.plan(s.n, at(start))
 	p.rivals = true
 	l := newLedger(p, s.n)

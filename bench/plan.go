@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -34,6 +35,8 @@ type plan struct {
 	rivals bool
 	// fairnessKeys is the number of fairness keys, or 0 if jobs have none.
 	fairnessKeys int
+	// retention is how long the jobs' history is kept, or 0 for the server's default.
+	retention time.Duration
 }
 
 // newPlan returns a plan of n jobs. queuePrefix keeps this run's queues separate from others on the server.
@@ -191,6 +194,9 @@ func (p *plan) fill(req *carillonv1.CreateJobRequest, i int) {
 	p.payload(req.Job.Payload, i)
 	if p.fairnessKeys > 0 {
 		req.Job.FairnessKey = strconv.FormatUint(mix(uint64(i))%uint64(p.fairnessKeys), 36)
+	}
+	if p.retention != 0 {
+		req.Job.Retention = durationpb.New(p.retention)
 	}
 	if p.rivals {
 		priority := rivalPriority(i)

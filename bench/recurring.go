@@ -87,21 +87,21 @@ func (r *recurrence) line() string {
 	return fmt.Sprintf("*/%d * * * * *", r.interval/time.Second)
 }
 
-// validateRecurring rejects fields that do not apply to the recurring workload, or that apply only to it.
+// validateRecurring rejects fields that do not apply to the workloads with recurring jobs, or that apply only to them.
 func (c *Config) validateRecurring() error {
-	if c.Workload != recurringWorkload {
+	if c.Workload != recurringWorkload && c.Workload != soakWorkload {
 		switch {
 		case c.Cron:
-			return fmt.Errorf("cron: applies only to %s", recurringWorkload)
+			return fmt.Errorf("cron: applies only to %s and %s", recurringWorkload, soakWorkload)
 		case c.Interval != 0:
-			return fmt.Errorf("interval: applies only to %s", recurringWorkload)
+			return fmt.Errorf("interval: applies only to %s and %s", recurringWorkload, soakWorkload)
 		}
 		return nil
 	}
-	s := newSession(*c, findWorkload(recurringWorkload))
+	s := newSession(*c, findWorkload(c.Workload))
 	switch {
 	case c.Rate != 0:
-		return fmt.Errorf("rate: cannot be set for %s, whose rate is n jobs per interval", recurringWorkload)
+		return fmt.Errorf("rate: cannot be set for %s, whose rate is n jobs per interval", c.Workload)
 	case s.interval < time.Second || s.interval%time.Second != 0 || time.Minute%s.interval != 0:
 		return fmt.Errorf("interval: %v is not a whole number of seconds that divides a minute", s.interval)
 	case s.span%s.interval != 0:
@@ -112,6 +112,12 @@ func (c *Config) validateRecurring() error {
 	return nil
 }
 
+// recurringPlan makes a plan of n jobs that recur during the session's span, beginning with the first whole interval after from.
+func (s *session) recurringPlan(n int, from time.Time) *plan {
+	start := from.Truncate(s.interval).Add(s.interval)
+	return newRecurringPlan(s.seed(), n, s.queuePrefix, recurrence{start, s.interval, int(s.span / s.interval), s.cron})
+}
+
 // runRecurring creates recurring jobs, measures their execution, and checks that each occurrence is delivered once.
 func runRecurring(ctx context.Context, s *session) ([]Result, error) {
 	r := s.result(s.n)
@@ -119,15 +125,11 @@ func runRecurring(ctx context.Context, s *session) ([]Result, error) {
 	if s.cron {
 		r.Variant = "cron"
 	}
-	recurring := func(n int, from time.Time) *plan {
-		start := from.Truncate(s.interval).Add(s.interval)
-		return newRecurringPlan(s.seed(), n, s.queuePrefix, recurrence{start, s.interval, int(s.span / s.interval), s.cron})
-	}
-	speed, err := s.warmUpWith(ctx, func(n int) *plan { return recurring(n, time.Now().Add(storeAhead)) })
+	speed, err := s.warmUpWith(ctx, func(n int) *plan { return s.recurringPlan(n, time.Now().Add(storeAhead)) })
 	if err != nil {
 		return nil, err
 	}
-	p := recurring(s.n, s.foresee(speed))
+	p := s.recurringPlan(s.n, s.foresee(s.n, speed))
 	l, start := newLedger(p, p.items()), p.recurs.start
 	if err := s.createDue(ctx, &r, l, start); err != nil {
 		return nil, err

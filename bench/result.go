@@ -94,6 +94,13 @@ type Result struct {
 	ReadMS                 *Quantiles `json:"read_ms,omitempty"`
 	CPUMicrosPerRead       *float64   `json:"cpu_us_per_read,omitempty"`
 	ServerCPUMicrosPerRead *float64   `json:"server_cpu_us_per_read,omitempty"`
+	// For scale: the server's CPU time per job that came due, and the time of a verification and of a backup.
+	DueCPUMicrosPerJob *float64 `json:"due_cpu_us_per_job,omitempty"`
+	VerifySeconds      *float64 `json:"verify_s,omitempty"`
+	BackupSeconds      *float64 `json:"backup_s,omitempty"`
+	BackupBytesPerJob  *float64 `json:"backup_bytes_per_job,omitempty"`
+	// Periods divides a soak run into equal parts.
+	Periods []Period `json:"periods,omitempty"`
 	// CPUPercent is the server's CPU use, in percent of one core.
 	CPUPercent *float64 `json:"cpu_percent,omitempty"`
 	// Examples describes the first few violations.

@@ -81,6 +81,11 @@ func runOnce(ctx context.Context, c Config, w *workload) (results []Result, err 
 			return nil, err
 		}
 		defer func() { err = errors.Join(err, s.fleet.close()) }()
+		if w.serverArgs != nil {
+			for _, node := range s.fleet.nodes {
+				node.args = append(node.args, w.serverArgs(s)...)
+			}
+		}
 		if err := s.startFleet(ctx, &c); err != nil {
 			return nil, err
 		}
@@ -125,7 +130,7 @@ func (s *session) startFleet(ctx context.Context, c *Config) (err error) {
 // jobs.
 func newSession(c Config, w *workload) *session {
 	s := &session{log: c.Log, waits: defaultWaits, n: w.n, keys: c.Keys, rate: w.rate, span: w.span,
-		interval: cmp.Or(c.Interval, recurringInterval), cron: c.Cron, goWorker: c.GoWorker, claimMax: claimMax}
+		interval: cmp.Or(c.Interval, w.interval, recurringInterval), cron: c.Cron, goWorker: c.GoWorker, claimMax: claimMax}
 	if c.waits != nil {
 		s.waits = *c.waits
 	}
@@ -135,13 +140,14 @@ func newSession(c Config, w *workload) *session {
 	if c.Rate != 0 {
 		s.rate = c.Rate
 	}
+	paced := s.rate != 0 && s.span != 0 && w.name != scaleWorkload // there, the rate is that of a probe beside the stored jobs
 	switch {
 	case c.N != 0:
 		s.n = c.N
-	case s.rate != 0 && s.span != 0:
+	case paced:
 		s.n = max(1, int(float64(s.rate)*s.span.Seconds()))
 	}
-	if c.N != 0 && s.rate != 0 && s.span != 0 && c.For == 0 {
+	if c.N != 0 && paced && c.For == 0 {
 		s.span = max(time.Second, time.Duration(float64(c.N)/float64(s.rate)*float64(time.Second)))
 	}
 	s.blank = Result{Workload: w.name, Nodes: max(1, c.Nodes), Settings: settings(&c)}

@@ -88,6 +88,13 @@ func (r *Result) rows() [][2]string {
 	add("server memory at its peak", number(r.ServerPeakRSSMB, " MB"))
 	add("disk per "+per, number(r.DiskBytesPerJob, " bytes"))
 	add("restart after kill -9, to firing", number(r.RestartSeconds, " s"))
+	add("CPU per due job, server", number(r.DueCPUMicrosPerJob, " µs"))
+	add("verification", number(r.VerifySeconds, " s"))
+	add("backup", number(r.BackupSeconds, " s"))
+	add("backup size per job", number(r.BackupBytesPerJob, " bytes"))
+	for i := range r.Periods {
+		add("until "+number(&r.Periods[i].EndSeconds, " s"), r.Periods[i].words())
+	}
 	for i := range r.Shares {
 		add("share of "+r.Shares[i].Of, r.Shares[i].words())
 	}

@@ -227,6 +227,9 @@ func TestConfigNamesTheWrongField(t *testing.T) {
 		{Config{Workload: "due", Shards: 1025}, "shards: 1025"},
 		{Config{Workload: "due", Shards: 4, Target: "http://x"}, "shards: "},
 		{Config{Workload: "store", Target: "http://x"}, "target: "},
+		{Config{Workload: "scale", Target: "http://x"}, "target: "},
+		{Config{Workload: "scale", Nodes: 3}, "workload: scale measures one node"},
+		{Config{Workload: "soak", Rate: 5}, "rate: cannot be set for soak"},
 		{Config{Workload: "fair", Keys: -1}, "keys: -1"},
 		{Config{Workload: "peak", GoWorker: true}, "go-worker: applies only to due"},
 	} {

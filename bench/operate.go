@@ -1,0 +1,67 @@
+package bench
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+)
+
+// verify records how long `carillon cluster verify` takes. It returns an error if the store is not consistent.
+func (s *session) verify(ctx context.Context, r *Result) error {
+	s.log.Info("verifying the store")
+	start := time.Now()
+	if _, err := s.fleet.command(ctx, "cluster", "verify"); err != nil {
+		return err
+	}
+	r.VerifySeconds = rounded(time.Since(start).Seconds())
+	return nil
+}
+
+// backUp records the duration and size of a backup without a rate limit, and compares its number of jobs with the acknowledged
+// ones. It removes the backup again.
+func (s *session) backUp(ctx context.Context, r *Result) (err error) {
+	s.log.Info("taking a backup")
+	dir := filepath.Join(s.fleet.dir, "backup")
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	start := time.Now()
+	out, err := s.fleet.command(ctx, "backup", "create", "--to", dir, "--rate", "0", "-o", "json")
+	if err != nil {
+		return err
+	}
+	r.BackupSeconds = rounded(time.Since(start).Seconds())
+	var backup struct{ Jobs, Bytes int }
+	if err := json.Unmarshal(out, &backup); err != nil {
+		return fmt.Errorf("read the output of backup create: %w", err)
+	}
+	r.BackupBytesPerJob = ratio(float64(backup.Bytes), float64(backup.Jobs))
+	if want, _ := s.print.read(); backup.Jobs != want {
+		r.judge(tally{
+			lost: max(0, want-backup.Jobs), duplicates: max(0, backup.Jobs-want),
+			examples: []string{fmt.Sprintf("the backup has %d jobs, but %d were acknowledged", backup.Jobs, want)},
+		})
+	}
+	return nil
+}
+
+// command runs a carillon client command against the fleet's first node and returns its standard output. The user's connection
+// settings are not passed on, since they are for other servers.
+func (f *fleet) command(ctx context.Context, args ...string) ([]byte, error) {
+	node := f.nodes[0]
+	cmd := exec.CommandContext(ctx, node.binary, append(args, "--addr", f.scheme+"://"+node.addr)...)
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(variable string) bool { return strings.HasPrefix(variable, "CARILLON_") })
+	stderr := &tail{}
+	cmd.Stderr = stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("carillon %s: %w: %s%s", strings.Join(args, " "), err, bytes.TrimSpace(out), stderr)
+	}
+	return out, nil
+}

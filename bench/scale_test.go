@@ -1,0 +1,34 @@
+package bench
+
+import (
+	"slices"
+	"testing"
+	"time"
+)
+
+func TestScaleMeasuresAHundredthATenthAndAll(t *testing.T) {
+	for n, want := range map[int][]int{
+		1: {1}, 10: {1, 10}, 100_000_000: {1_000_000, 10_000_000, 100_000_000},
+	} {
+		if got := scaleSizes(n); !slices.Equal(got, want) {
+			t.Errorf("sizes on the way to %d: %v, want %v", n, got, want)
+		}
+	}
+}
+
+func TestSoakReportsEachPeriod(t *testing.T) {
+	t.Parallel()
+	results, err := measure(t, Config{Workload: "soak", N: 50, Interval: time.Second, For: 3 * time.Second})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := results[0]
+	if *r.Occurrences != 150 || len(r.Periods) != 3 {
+		t.Fatalf("%d occurrences in %d periods, want 150 in 3", *r.Occurrences, len(r.Periods))
+	}
+	for k, p := range r.Periods {
+		if p.EndSeconds != float64(k+1) || p.LatenessMS == nil || p.ServerRSSMB == nil || p.DiskMB == nil {
+			t.Errorf("period %d: %+v", k, p)
+		}
+	}
+}

@@ -54,6 +54,14 @@ func (p *program) plainServeCommand() *cli.Command {
 				Name: "additional-cluster-secret-file", Category: cluster,
 				Usage: "`FILE` with a second secret to accept from other nodes while the secret is rotated",
 			},
+			&cli.Int64Flag{
+				Name: "snapshot-rate-bytes", Category: cluster, Value: d.SnapshotRateBytes,
+				Usage: "Send snapshots to new or lagging replicas at up to this many `BYTES` per second",
+			},
+			&cli.Int64Flag{
+				Name: "catch-up-log-bytes", Category: cluster, Value: d.CatchUpLogBytes,
+				Usage: "Keep up to this many `BYTES` of log on disk for replicas that are catching up from a snapshot",
+			},
 			&cli.BoolFlag{
 				Name: "insecure", Usage: "Allow a non-loopback address without TLS or enforced authentication, and any host name or origin",
 			},
@@ -173,6 +181,10 @@ func (p *program) nodeConfig(c *cli.Context) (node.Config, error) {
 	config.EventRetention, config.EventRetentionBytes = c.Duration("event-retention"), c.Int64("event-retention-bytes")
 	if config.EventRetention == 0 || config.EventRetentionBytes == 0 { // a Config would take 0 for the default
 		return config, usage(c, "--event-retention and --event-retention-bytes cannot be 0: events are always kept, and always limited")
+	}
+	config.SnapshotRateBytes, config.CatchUpLogBytes = c.Int64("snapshot-rate-bytes"), c.Int64("catch-up-log-bytes")
+	if config.SnapshotRateBytes == 0 || config.CatchUpLogBytes == 0 { // a Config would take 0 for the default
+		return config, usage(c, "--snapshot-rate-bytes and --catch-up-log-bytes cannot be 0: both are always limited")
 	}
 	config.RaiseLevelAfter = c.Duration("raise-level-after")
 	config.ShutdownTimeout, config.EtcdSocket = c.Duration("shutdown-timeout"), c.String("etcd-socket")

@@ -261,6 +261,7 @@ func (n *Node) assembleShards(s *services, replicas []replica.ReplicaState) (err
 	if n.network != nil {
 		engine, dispatching.Hint = n.lineage.Count(engine), s.gateway.Hint
 		hosting.LogBytes, hosting.LogTailBytes = laggingLogBytes, logTailBytes
+		hosting.CatchUpLogBytes = uint64(n.cfg.catchUpLogBytes())
 		hosting.Send, hosting.SendSnapshot, hosting.OnChanged = n.network.Transport.Send, n.network.Snapshots.Send, s.placement.Changed
 	}
 	s.clock.Tune(&dispatching, &expanding, &hosting)

@@ -88,6 +88,10 @@ type Config struct {
 	// that this node leads. The oldest events are removed when either is exceeded. Zero selects the default.
 	EventRetention      time.Duration
 	EventRetentionBytes int64
+	// SnapshotRateBytes limits the snapshots that this node sends to this many bytes per second. CatchUpLogBytes limits the raft log
+	// that it keeps on disk for the replicas that receive them. Zero selects the default.
+	SnapshotRateBytes int64
+	CatchUpLogBytes   int64
 	// RaiseLevelAfter is how long every node's binary must have supported a higher state machine level before the cluster switches
 	// to it. Until then, a node can be rolled back to the previous binary.
 	RaiseLevelAfter time.Duration
@@ -128,6 +132,8 @@ func DefaultConfig() Config {
 
 		EventRetention:      defaultEventRetention,
 		EventRetentionBytes: defaultEventRetentionBytes,
+		SnapshotRateBytes:   defaultSnapshotRateBytes,
+		CatchUpLogBytes:     defaultCatchUpLogBytes,
 	}
 }
 
@@ -173,6 +179,9 @@ func (c *Config) Validate() error {
 		return err
 	}
 	if err := c.validateEventRetention(); err != nil {
+		return err
+	}
+	if err := c.validateCatchUp(); err != nil {
 		return err
 	}
 	if err := c.validatePprofListen(); err != nil {

@@ -164,6 +164,7 @@ func (c *cluster) start(m *member) error {
 	}
 	cfg := testConfig(m.name)
 	cfg.Faults, cfg.LogBytes, cfg.LogTailBytes = c.faults, c.logBytes, c.logTail
+	cfg.CatchUpLogBytes = c.logBytes // small enough for storms to reach
 	m.waits, m.installs, m.paused, m.told = nil, nil, 0, map[uint32]uint64{}
 	m.life++
 	m.core, err = New(cfg, m.engine, states)

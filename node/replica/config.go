@@ -83,6 +83,9 @@ type Config struct {
 	// LogTailBytes is the total log size above which entries that every replica is known to have are truncated. The
 	// smaller it is, the more entries are deleted before the engine flushes them. If 0, it equals LogBytes.
 	LogTailBytes uint64
+	// CatchUpLogBytes limits the entries that all shards together keep, beyond those budgets, for replicas that are
+	// being rebuilt from snapshots. The default is 4 GiB.
+	CatchUpLogBytes uint64
 	// LogCacheBytes limits the entries that all shards together keep in memory for peers that are catching up.
 	LogCacheBytes uint64
 
@@ -137,6 +140,7 @@ func (c Config) withDefaults() Config {
 	setDefault(&c.StoreQueueBytes, 64<<20)
 	setDefault(&c.LogBytes, 64<<20)
 	setDefault(&c.LogTailBytes, c.LogBytes)
+	setDefault(&c.CatchUpLogBytes, 4<<30)
 	setDefault(&c.LogCacheBytes, 32<<20)
 	if c.Cache == nil {
 		c.Cache = store.NewCache(0)

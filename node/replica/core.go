@@ -260,6 +260,7 @@ func (c *Core) Tick() {
 		if r.needsTick() {
 			r.tick()
 			c.tickMembership(r)
+			c.tickCatchUps(r)
 			c.markDirty(r)
 		}
 	}

@@ -30,6 +30,8 @@ type leadership struct {
 	// lastSeen holds, for each replica, the last tick at which raft considered it active. Raft itself resets that flag
 	// after every election timeout.
 	lastSeen map[uint64]int
+	// catchUps are the replicas that are being rebuilt from snapshots.
+	catchUps []catchUp
 	// startProposed and started are true once the LeaderStart entry is proposed and applied, respectively.
 	startProposed, started bool
 	// established is true once the leader serves requests.

@@ -37,9 +37,10 @@ type raftLog struct {
 	// terms holds the start of each run of entries with equal terms, in ascending order. The first run starts at or
 	// below truncated.
 	terms []position
-	// sizes are the sizes of the rows from truncated+1 on, and bytes is their sum.
-	sizes []uint32
-	bytes uint64
+	// offsets holds, for each row from truncated+1 on, the total size of the rows before it, counted from an arbitrary
+	// start. bytes is the size of all rows.
+	offsets []uint64
+	bytes   uint64
 
 	// recent are the entries from last-len(recent)+1 to last.
 	recent      []*raftpb.Entry
@@ -191,7 +192,11 @@ func (l *raftLog) push(b store.Batch, e *raftpb.Entry) {
 // note records the term and size of the row at index, which must directly follow the last one.
 func (l *raftLog) note(index, term uint64, size int) {
 	l.last = index
-	l.sizes = append(l.sizes, uint32(size))
+	offset := l.bytes
+	if len(l.offsets) > 0 {
+		offset += l.offsets[0]
+	}
+	l.offsets = append(l.offsets, offset)
 	l.bytes += uint64(size)
 	if run := l.terms[len(l.terms)-1]; run.term != term {
 		l.terms = append(l.terms, position{index: index, term: term})
@@ -200,10 +205,8 @@ func (l *raftLog) note(index, term uint64, size int) {
 
 // cut forgets the entries above last; their rows are overwritten or deleted by the caller.
 func (l *raftLog) cut(last uint64) {
-	for keep := int(last - l.truncated.index); len(l.sizes) > keep; {
-		l.bytes -= uint64(l.sizes[len(l.sizes)-1])
-		l.sizes = l.sizes[:len(l.sizes)-1]
-	}
+	l.bytes = l.bytesTo(last)
+	l.offsets = l.offsets[:last-l.truncated.index]
 	for n := l.last - last; n > 0 && len(l.recent) > 0; n-- {
 		gone := len(l.recent) - 1
 		l.recentBytes -= entrySize(l.recent[gone])
@@ -219,11 +222,8 @@ func (l *raftLog) cut(last uint64) {
 // truncate removes the rows up to index, which must be applied.
 func (l *raftLog) truncate(b store.Batch, index uint64) {
 	b.DeleteRange(logKey(l.shard, l.truncated.index+1), logKey(l.shard, index+1))
-	gone := index - l.truncated.index
-	for _, size := range l.sizes[:gone] {
-		l.bytes -= uint64(size)
-	}
-	l.sizes = slices.Clone(l.sizes[gone:])
+	l.bytes = l.bytesAfter(index)
+	l.offsets = slices.Clone(l.offsets[index-l.truncated.index:])
 	l.evict(index, 0)
 	l.truncated = position{index: index, term: l.termAt(index)}
 	for len(l.terms) > 1 && l.terms[1].index <= index {

@@ -54,6 +54,9 @@ func (c *Core) requestSnapshot(r *replica, m *raftpb.Message, to string) {
 		c.SnapshotSent(req, false)
 		return
 	}
+	if r.lead != nil {
+		r.lead.beginCatchUp(req.To, m.GetSnapshot().GetMetadata().GetIndex())
+	}
 	c.sending.requested = true
 	c.out.Snapshots = append(c.out.Snapshots, req)
 	c.counters.SnapshotsAsked++
@@ -69,6 +72,7 @@ func (c *Core) SnapshotSent(req SnapshotRequest, arrived bool) {
 	status := raft.SnapshotFinish
 	if !arrived {
 		status = raft.SnapshotFailure
+		r.lead.endCatchUp(req.To)
 	}
 	r.node.ReportSnapshot(req.To, status)
 	c.markDirty(r)
@@ -198,5 +202,5 @@ func (r *Received) placed(known map[uint64]string) []Placed {
 // reset empties the log so that it continues after the given position.
 func (l *raftLog) reset(at position) {
 	l.truncated, l.last, l.terms = at, at.index, []position{at}
-	l.sizes, l.bytes, l.recent, l.recentBytes = nil, 0, nil, 0
+	l.offsets, l.bytes, l.recent, l.recentBytes = nil, 0, nil, 0
 }

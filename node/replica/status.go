@@ -27,6 +27,8 @@ type Status struct {
 	Installing bool
 	// The log entries from LogFirst through LogLast are on disk, and their total size is LogBytes.
 	LogFirst, LogLast, LogBytes uint64
+	// CatchUpLogBytes is the part of LogBytes that is kept for replicas that are being rebuilt from snapshots.
+	CatchUpLogBytes uint64
 	// Queued is the number of commands waiting to be proposed.
 	Queued int
 	// Rows counts the state machine's reads and writes.
@@ -37,7 +39,7 @@ func (c *Core) statusOf(r *replica) Status {
 	s := Status{
 		Shard: r.shard, ReplicaID: r.id, LeaderStore: r.stores[r.soft.Lead], Term: r.hard.term,
 		Applied: r.applied.index, Commit: max(r.hard.commit, r.applied.index),
-		LogFirst: r.log.truncated.index + 1, LogLast: r.log.last, LogBytes: r.log.bytes,
+		LogFirst: r.log.truncated.index + 1, LogLast: r.log.last, LogBytes: r.log.bytes, CatchUpLogBytes: r.catchUpBytes(),
 		Conf: r.view, Gen: r.gen, Installing: r.installing != nil,
 		Queued: r.queue.len(), Rows: r.rows.Counters(),
 	}

@@ -75,14 +75,19 @@ func writeSnapshot(w io.Writer, source store.Source, req SnapshotRequest) error 
 	if err := writeBlock(w, encodeSnapshotHeader(req, applied, self)); err != nil {
 		return err
 	}
+	// Read around the log. It can hold gigabytes, and the receiver would time out while they are skipped row by row.
 	_, end := store.Span(req.Shard)
-	iter, err := source.NewIter(snapshotStart(req.Shard), end)
-	if err != nil {
-		return err
-	}
-	rows, err := writeRows(w, iter)
-	if err = closeAfter(iter, err); err != nil {
-		return err
+	rows := uint64(0)
+	for _, span := range [][2][]byte{{snapshotStart(req.Shard), rowKey(req.Shard, fsm.KindLog)}, {logKeyEnd(req.Shard), end}} {
+		iter, err := source.NewIter(span[0], span[1])
+		if err != nil {
+			return err
+		}
+		n, err := writeRows(w, iter)
+		if err = closeAfter(iter, err); err != nil {
+			return err
+		}
+		rows += n
 	}
 	if err := writeBlock(w, nil); err != nil {
 		return err

@@ -15,15 +15,17 @@ const maxTruncations = 4
 // truncateLogs keeps the logs of all shards within their budgets, truncating the largest first. Above
 // Config.LogTailBytes, it removes entries that every replica is known to have. Above Config.LogBytes, it also removes
 // locally applied entries that a lost or far-behind replica may still lack. That replica will receive a snapshot.
+// The entries that follow a snapshot are exempt from both budgets; see catchup.go.
 func (c *Core) truncateLogs(b store.Batch) {
-	c.truncateTo(b, c.cfg.LogTailBytes, (*Core).replicatedIndex)
-	c.truncateTo(b, c.cfg.LogBytes, (*Core).truncatable)
+	protected := c.limitCatchUps()
+	c.truncateTo(b, c.cfg.LogTailBytes, protected, (*Core).replicatedIndex)
+	c.truncateTo(b, c.cfg.LogBytes, protected, (*Core).truncatable)
 }
 
 // truncateTo truncates the largest logs, each up to the index that limit returns, until their total size is within
-// budget.
-func (c *Core) truncateTo(b store.Batch, budget uint64, limit func(*Core, *replica) uint64) {
-	total := c.logBytes()
+// budget. protected is the size of the entries that catch-ups need, which are neither counted nor removed.
+func (c *Core) truncateTo(b store.Batch, budget, protected uint64, limit func(*Core, *replica) uint64) {
+	total := c.logBytes() - protected
 	if total <= budget {
 		return
 	}
@@ -33,7 +35,7 @@ func (c *Core) truncateTo(b store.Batch, budget uint64, limit func(*Core, *repli
 		if total <= budget || truncated == maxTruncations {
 			return
 		}
-		before, upTo := r.log.bytes, limit(c, r)
+		before, upTo := r.log.bytes, r.unprotected(limit(c, r))
 		if upTo <= r.log.truncated.index || r.log.bytesTo(upTo) < step {
 			continue // whatever holds this log back need not delay the others
 		}
@@ -92,7 +94,6 @@ func (c *Core) truncatable(r *replica) uint64 {
 	if r.lead == nil {
 		return limit
 	}
-	share := c.cfg.LogBytes / uint64(len(c.all))
 	r.node.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
 		has := pr.Match
 		if pr.State == tracker.StateSnapshot {
@@ -101,7 +102,7 @@ func (c *Core) truncatable(r *replica) uint64 {
 		if has >= limit || c.suspects[r.stores[id]] {
 			return
 		}
-		if has < r.log.truncated.index || r.log.bytes-r.log.bytesTo(has) > share {
+		if has < r.log.truncated.index || r.log.bytesAfter(has) > c.logShare() {
 			return
 		}
 		limit = has
@@ -109,11 +110,19 @@ func (c *Core) truncatable(r *replica) uint64 {
 	return limit
 }
 
-// bytesTo is the size of the rows up to index.
+// logShare returns one shard's share of Config.LogBytes.
+func (c *Core) logShare() uint64 { return c.cfg.LogBytes / uint64(len(c.all)) }
+
+// bytesTo returns the size of the rows up to index.
 func (l *raftLog) bytesTo(index uint64) uint64 {
-	total := uint64(0)
-	for _, size := range l.sizes[:index-l.truncated.index] {
-		total += uint64(size)
+	switch {
+	case index <= l.truncated.index:
+		return 0
+	case index >= l.last:
+		return l.bytes
 	}
-	return total
+	return l.offsets[index-l.truncated.index] - l.offsets[0]
 }
+
+// bytesAfter returns the size of the rows after index.
+func (l *raftLog) bytesAfter(index uint64) uint64 { return l.bytes - l.bytesTo(index) }

@@ -128,11 +128,11 @@ func TestStuckLogHoldsUpNoOther(t *testing.T) {
 		}
 		return shards
 	}
-	core.truncateTo(b, core.logBytes(), limit)
+	core.truncateTo(b, core.logBytes(), 0, limit)
 	if len(left()) != shards {
 		t.Errorf("within the budget: logs are left of %v", left())
 	}
-	core.truncateTo(b, 1, limit)
+	core.truncateTo(b, 1, 0, limit)
 	if got := left(); !slices.Equal(got, []uint32{1, 2}) {
 		t.Errorf("logs are left of %v", got)
 	}

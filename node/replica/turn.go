@@ -109,6 +109,9 @@ type Counters struct {
 	Refused, Shed uint64
 	// These count the snapshots that this store was asked to send, has installed, and has received but did not need.
 	SnapshotsAsked, SnapshotsInstalled, SnapshotsRefused uint64
+	// CatchUpsAbandoned counts the times that the entries after a snapshot lost their protection, because they outgrew
+	// Config.CatchUpLogBytes or their replica stopped responding.
+	CatchUpsAbandoned uint64
 	// Events are those of the applied entries that this process proposed. Each event of a cluster is counted on one store only.
 	Events fsm.Totals
 	// Rows counts the reads and writes of a Host's state machines, including those of replicas that have since been

@@ -43,6 +43,8 @@ type NetworkConfig struct {
 	// Store and Boot identify this start of this node.
 	Store string
 	Boot  uint64
+	// SnapshotRateBytes limits outgoing snapshots to this many bytes per second.
+	SnapshotRateBytes int64
 	// Local is used only after Serve.
 	Local *hosted.Shards
 	Peers *Peers
@@ -120,7 +122,7 @@ func OpenNetwork(cfg NetworkConfig) (_ *Network, err error) {
 	if err != nil {
 		return nil, err
 	}
-	nw.Client, nw.Snapshots = nw.creds.HTTPClient(), newSnapshots(cfg.Local, cfg.Peers, nw.creds, cfg.Logger)
+	nw.Client, nw.Snapshots = nw.creds.HTTPClient(), newSnapshots(cfg, nw.creds)
 	cfg.Peers.transport, cfg.Peers.Ask = nw.Transport, route.Asker{HTTP: nw.Client}
 	nw.mux.Handle(peer.ProtoFrames, nw.Transport.Serve)
 	nw.mux.Handle(peer.ProtoBulk, func(conn net.Conn) {

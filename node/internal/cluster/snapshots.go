@@ -21,8 +21,7 @@ import (
 
 // A node sends one snapshot and receives one at a time, at a limited rate, so that firing and claims are not delayed.
 const (
-	snapshotBytesPerSecond = 48 << 20
-	snapshotBurst          = 1 << 20
+	snapshotBurst = 1 << 20
 	// snapshotStall is how long a stream may make no progress before it is abandoned. After a grace period of the same length, an
 	// incoming stream must also average snapshotMinRate bytes per second, because it blocks all other incoming snapshots.
 	snapshotStall   = 30 * time.Second
@@ -41,6 +40,11 @@ type Snapshots struct {
 	local  *hosted.Shards
 	peers  *Peers
 	creds  *peer.Credentials
+	// bytesPerSecond limits the rate of an outgoing snapshot.
+	bytesPerSecond int64
+	// failureLog limits the warnings about failed transfers. A leader retries several times a second for as long as the receiver is
+	// busy with another node's snapshot.
+	failureLog rate.Sometimes
 	// receiving holds a token while a snapshot comes in.
 	receiving chan struct{}
 
@@ -59,10 +63,11 @@ type snapshotJob struct {
 	source store.Snapshot
 }
 
-func newSnapshots(local *hosted.Shards, peers *Peers, creds *peer.Credentials, logger *slog.Logger) *Snapshots {
+func newSnapshots(cfg NetworkConfig, creds *peer.Credentials) *Snapshots {
 	s := &Snapshots{
-		local: local, peers: peers, creds: creds, logger: logger, jobs: make(chan snapshotJob, 1), receiving: make(chan struct{}, 1),
-		done: func(req replica.SnapshotRequest, err error) { local.Host.SnapshotSent(req, err) },
+		local: cfg.Local, peers: cfg.Peers, creds: creds, logger: cfg.Logger, jobs: make(chan snapshotJob, 1), receiving: make(chan struct{}, 1),
+		bytesPerSecond: cfg.SnapshotRateBytes, failureLog: rate.Sometimes{Interval: 10 * time.Second},
+		done: func(req replica.SnapshotRequest, err error) { cfg.Local.Host.SnapshotSent(req, err) },
 	}
 	s.stream = s.streamSnapshot
 	return s
@@ -108,7 +113,9 @@ func (s *Snapshots) Run(ctx context.Context) error {
 			began := time.Now()
 			err := errors.Join(s.stream(ctx, job), job.source.Close())
 			if err != nil {
-				s.logger.Warn("snapshot not sent", "shard", job.req.Shard, "store", job.req.Store, "error", err)
+				s.failureLog.Do(func() {
+					s.logger.Warn("snapshot not sent", "shard", job.req.Shard, "store", job.req.Store, "error", err)
+				})
 			} else {
 				s.sent.Add(1)
 				s.logger.Info("snapshot sent", "shard", job.req.Shard, "store", job.req.Store, "took", time.Since(began).String())
@@ -143,7 +150,7 @@ func (s *Snapshots) streamSnapshot(ctx context.Context, job snapshotJob) error {
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
 	out := &throttled{
-		ctx: ctx, conn: conn, limit: rate.NewLimiter(snapshotBytesPerSecond, snapshotBurst), sent: &s.bytesSent,
+		ctx: ctx, conn: conn, limit: rate.NewLimiter(rate.Limit(s.bytesPerSecond), snapshotBurst), sent: &s.bytesSent,
 	}
 	if err := replica.WriteSnapshot(out, job.source, job.req); err != nil {
 		return err

@@ -48,6 +48,7 @@ func (c *ClusterCollector) Collect(out chan<- prometheus.Metric) {
 	collectEvents(out, c.Local.Host.Counters().Events)
 	c.collectTraffic(out)
 	c.collectLag(out)
+	c.collectCatchUps(out)
 	voter, learner := c.Status.Role()
 	gauge(out, "carillon_control_voter", "1 if this node votes in the control plane.", boolean(voter))
 	gauge(out, "carillon_control_learner", "1 while this node is a learner (a non-voting member) of the control plane.", boolean(learner))
@@ -78,6 +79,16 @@ func (c *ClusterCollector) collectTraffic(out chan<- prometheus.Metric) {
 	m := c.Local.Engine.Metrics()
 	counter(out, "carillon_store_imports_total", "Imports of a shard's rows that were started.", float64(m.Imports))
 	counter(out, "carillon_store_installs_total", "Imports that replaced a shard's rows.", float64(m.Installs))
+}
+
+func (c *ClusterCollector) collectCatchUps(out chan<- prometheus.Metric) {
+	var kept uint64
+	for _, s := range c.Local.Host.Status() {
+		kept += s.CatchUpLogBytes
+	}
+	gauge(out, "carillon_catch_up_log_bytes", "Bytes of raft logs kept for replicas that are catching up from a snapshot.", float64(kept))
+	counter(out, "carillon_catch_ups_abandoned_total", "Times that the log for such a replica was released before the replica had caught up.",
+		float64(c.Local.Host.Counters().CatchUpsAbandoned))
 }
 
 // collectLag sends the replication progress of the shards that this node leads, or nothing if the replica loop does not

@@ -19,6 +19,7 @@ import (
 
 	"connectrpc.com/connect"
 	"github.com/urfave/cli/v2"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/node"
@@ -188,6 +189,9 @@ type call struct {
 	tenant string
 	// warn prints a warning about one of many items, limited like those from the server.
 	warn func(client.Warning)
+	// stale and maxStaleness are the flags of a readCommand.
+	stale        bool
+	maxStaleness *durationpb.Duration
 }
 
 // clientCommand completes c as a command that calls a server. It adds the connection flags, checks the arguments against

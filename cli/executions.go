@@ -17,8 +17,8 @@ func (p *program) executionsCommand() *cli.Command {
 		Name: "executions", Usage: "Inspect, retry and cancel executions",
 		Description: "An execution is one run of a job, including its retries.",
 		Subcommands: slices.Concat([]*cli.Command{
-			p.clientCommand(cli.Command{Name: "get", Usage: "Show an execution and its attempts", ArgsUsage: "ID"}, p.getExecution),
-			p.clientCommand(cli.Command{
+			p.readCommand(cli.Command{Name: "get", Usage: "Show an execution and its attempts", ArgsUsage: "ID"}, p.getExecution),
+			p.readCommand(cli.Command{
 				Name: "list", Usage: "List executions",
 				Flags: []cli.Flag{
 					&cli.StringFlag{Name: "job", Usage: "List only executions of the job with this `ID`"},
@@ -36,7 +36,7 @@ func (p *program) executionsCommand() *cli.Command {
 }
 
 func (p *program) getExecution(ctx context.Context, c *call) error {
-	e, err := c.client.GetExecution(ctx, &carillonv1.GetExecutionRequest{Id: c.Args().First()})
+	e, err := c.client.GetExecution(ctx, &carillonv1.GetExecutionRequest{Id: c.Args().First(), Stale: c.stale, MaxStaleness: c.maxStaleness})
 	if err != nil {
 		return err
 	}
@@ -174,6 +174,7 @@ func (p *program) listExecutions(ctx context.Context, c *call) error {
 	}
 	return p.printExecutions(ctx, c, "executions", &carillonv1.ListExecutionsRequest{
 		State: carillonv1.ExecutionState(state), Kind: carillonv1.ExecutionKind(kind), Label: c.StringSlice("label"),
+		Stale: c.stale, MaxStaleness: c.maxStaleness,
 	})
 }
 

@@ -42,7 +42,7 @@ var fieldFlags = map[string]string{
 	"attempt_timeout": "attempt-timeout", "retry.max_elapsed": "retry-max-elapsed", "strict_overlap": "strict-overlap",
 	"unique_key": "unique-key", "debounce_key": "debounce-key", "tag_id": "tag-id", "schedule.cron.dialect": "cron-dialect",
 	"payload_json": "payload-json", "filter.label": "label", "filter.id_prefix": "prefix", "filter.all": "all", "since": "since",
-	"queues": "queue", "weights": "queue", "worker": "name", "horizon": "horizon", "bucket_width": "bucket",
+	"queues": "queue", "weights": "queue", "worker": "name", "horizon": "horizon", "bucket_width": "bucket", "max_staleness": "max-staleness",
 }
 
 // resources matches the prefix of a field path in requests that wrap a job, queue, tenant or rule.

@@ -46,7 +46,7 @@ func readHistory(ctx context.Context, c *call) (all *carillonv1.GetJobHistoryRes
 	}
 	all = &carillonv1.GetJobHistoryResponse{}
 	req := &carillonv1.GetJobHistoryRequest{
-		Id: c.Args().First(), Tenant: c.tenant, PageSize: int32(min(limit, 1000)),
+		Id: c.Args().First(), Tenant: c.tenant, PageSize: int32(min(limit, 1000)), Stale: c.stale, MaxStaleness: c.maxStaleness,
 	}
 	for page, err := range c.client.GetJobHistory(ctx, req) {
 		if err != nil {

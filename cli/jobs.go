@@ -15,7 +15,7 @@ func (p *program) jobsCommand() *cli.Command {
 		Description: "A job combines a schedule with a payload. Each time it fires, it enqueues an execution for a worker to run.",
 		Subcommands: slices.Concat([]*cli.Command{
 			p.createCommand(),
-			p.clientCommand(cli.Command{Name: "get", Usage: "Show a job", ArgsUsage: "ID"}, p.getJob),
+			p.readCommand(cli.Command{Name: "get", Usage: "Show a job", ArgsUsage: "ID"}, p.getJob),
 			p.listJobsCommand(),
 			p.updateCommand(),
 			p.putCommand(),
@@ -36,7 +36,7 @@ func (p *program) jobsCommand() *cli.Command {
 					&cli.StringFlag{Name: "idempotency-key", Usage: "Idempotency `KEY` that makes the command safe to repeat (default: random)"},
 				},
 			}, p.triggerJob),
-			p.clientCommand(cli.Command{
+			p.readCommand(cli.Command{
 				Name: "history", Usage: "Show a job's executions, attempts and skipped occurrences", ArgsUsage: "ID",
 				Flags: []cli.Flag{limitFlag()},
 			}, p.jobHistory),
@@ -48,7 +48,7 @@ func (p *program) jobsCommand() *cli.Command {
 }
 
 func (p *program) getJob(ctx context.Context, c *call) error {
-	job, err := c.client.GetJob(ctx, &carillonv1.GetJobRequest{Id: c.Args().First(), Tenant: c.tenant})
+	job, err := c.client.GetJob(ctx, &carillonv1.GetJobRequest{Id: c.Args().First(), Tenant: c.tenant, Stale: c.stale, MaxStaleness: c.maxStaleness})
 	return p.showJob(c, job, err)
 }
 

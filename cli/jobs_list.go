@@ -9,7 +9,7 @@ import (
 )
 
 func (p *program) listJobsCommand() *cli.Command {
-	return p.clientCommand(cli.Command{
+	return p.readCommand(cli.Command{
 		Name: "list", Usage: "List jobs",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "queue", Usage: "List only jobs in this `QUEUE`"},
@@ -28,7 +28,7 @@ func (p *program) listJobs(ctx context.Context, c *call) error {
 	}
 	jobs := c.client.ListJobs(ctx, &carillonv1.ListJobsRequest{
 		Tenant: c.tenant, Queue: c.String("queue"), State: carillonv1.JobState(state), IdPrefix: c.String("prefix"),
-		Label: c.StringSlice("label"), PageSize: pageSize(c.Int("limit")), WithLastRun: true,
+		Label: c.StringSlice("label"), PageSize: pageSize(c.Int("limit")), WithLastRun: true, Stale: c.stale, MaxStaleness: c.maxStaleness,
 	})
 	header := []string{"ID", "QUEUE", "STATE", "SCHEDULE", "NEXT", "RUNS", "LAST RUN"}
 	more, err := list(c.print, "jobs", jobs, c.Int("limit"), header, func(j *carillonv1.Job) []string {

@@ -11,7 +11,7 @@ import (
 )
 
 func (p *program) occurrencesCommand() *cli.Command {
-	return p.clientCommand(cli.Command{
+	return p.readCommand(cli.Command{
 		Name: "occurrences", Usage: "Show whether each occurrence in a time range ran, and if not, why", ArgsUsage: "ID",
 		Description: "An occurrence is one scheduled time of a job, and its verdict is what happened to it. By default the list runs\n" +
 			"from the oldest retained occurrence to the next pending one.",
@@ -26,7 +26,9 @@ func (p *program) occurrencesCommand() *cli.Command {
 
 // jobOccurrences prints occurrences as one document, or as a table with a line for each.
 func (p *program) jobOccurrences(ctx context.Context, c *call) error {
-	req := &carillonv1.ListOccurrencesRequest{Id: c.Args().First(), Tenant: c.tenant, AllKinds: c.Bool("all-kinds")}
+	req := &carillonv1.ListOccurrencesRequest{
+		Id: c.Args().First(), Tenant: c.tenant, AllKinds: c.Bool("all-kinds"), Stale: c.stale, MaxStaleness: c.maxStaleness,
+	}
 	var err error
 	if req.From, req.FromLocal, err = spanFlag(c, "from"); err != nil {
 		return err

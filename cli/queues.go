@@ -129,10 +129,10 @@ func (p *program) queuesCommand() *cli.Command {
 				Name: "create", Usage: "Create settings for a queue", ArgsUsage: "NAME",
 				Flags: slices.Concat(pausedFlags(), queueSettingsFlags()),
 			}, p.createQueue),
-			p.clientCommand(cli.Command{
+			p.readCommand(cli.Command{
 				Name: "get", Usage: "Show a queue's settings and count its executions", ArgsUsage: "NAME", Flags: []cli.Flag{countAllFlag()},
 			}, p.getQueue),
-			p.clientCommand(cli.Command{
+			p.readCommand(cli.Command{
 				Name: "list", Usage: "List queues with their ready, running, retrying and dead executions",
 				Description: "Lists every queue that has settings or such executions. Large counts are capped, which a + shows, and may be\n" +
 					"a few seconds old.",
@@ -251,7 +251,9 @@ func pausedText(paused bool, reason string) string {
 }
 
 func (p *program) getQueue(ctx context.Context, c *call) error {
-	q, err := c.client.GetQueue(ctx, &carillonv1.GetQueueRequest{Name: c.Args().First(), WithCounts: true, CountAll: c.Bool("count-all")})
+	q, err := c.client.GetQueue(ctx, &carillonv1.GetQueueRequest{
+		Name: c.Args().First(), WithCounts: true, CountAll: c.Bool("count-all"), Stale: c.stale, MaxStaleness: c.maxStaleness,
+	})
 	if err != nil {
 		return withCreateHint(c, "queues", err)
 	}
@@ -265,7 +267,7 @@ func (p *program) getQueue(ctx context.Context, c *call) error {
 
 func (p *program) listQueues(ctx context.Context, c *call) error {
 	queues := c.client.ListQueues(ctx, &carillonv1.ListQueuesRequest{
-		PageSize: pageSize(c.Int("limit")), CountAll: c.Bool("count-all"), AllStates: true,
+		PageSize: pageSize(c.Int("limit")), CountAll: c.Bool("count-all"), AllStates: true, Stale: c.stale, MaxStaleness: c.maxStaleness,
 	})
 	header := []string{
 		"NAME", "READY", "OLDEST READY", "CLAIMS WAITING", "PAUSED", "DRAINING", "RETENTION", "DEAD RETENTION", "VERSION", "LIMITS",

@@ -71,8 +71,10 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 		res, err := try(withEndpoint(ctx, c.endpoints.urls[at]), p.try, send, req)
 		if err == nil {
 			c.report(warning.Read(res.Header()))
+			noteStaleness(ctx, req, res.Header())
 			return res.Msg, nil
 		}
+		noteStalenessOfError(ctx, req, err)
 		failed := newError(err)
 		if failed.shouldFailOver() && !errors.Is(ctx.Err(), context.Canceled) {
 			c.endpoints.leave(at, time.Now())

@@ -64,6 +64,8 @@ func laterField(req any) string {
 		}
 	case *carillonv1.RequeueDeadLettersRequest:
 		return nameIf(r != nil && (r.PayloadText != nil || r.PayloadJson != nil), textPayloads)
+	case staleRequest: // without stale, an old server does an up-to-date read, which meets any limit
+		return nameIf(r.GetStale() && r.GetMaxStaleness() != nil, "max_staleness")
 	case *carillonv1.PreviewScheduleRequest:
 		return laterScheduleField(r.GetSchedule())
 	case *carillonv1.CreateQueueRequest:

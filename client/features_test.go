@@ -40,5 +40,17 @@ func TestAFieldThatTheServerWouldIgnoreIsNotSent(t *testing.T) {
 		id := create(t, c, client.Job{Schedule: client.After(time.Hour)})
 		_, err := c.UpdateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: id, Job: &carillonv1.JobPatch{AttemptTimeout: durationpb.New(time.Minute)}})
 		want("attempt_timeout", err)
+		create(t, c, client.Job{ID: "read", Schedule: client.After(time.Hour)})
+		read := &carillonv1.GetJobRequest{Id: "read", MaxStaleness: durationpb.New(time.Second)}
+		ctx, staleness := client.TrackStaleness(t.Context())
+		if _, err = c.GetJob(ctx, read); err != nil {
+			t.Errorf("max_staleness alone is an up-to-date read on an old server: %v", err)
+		}
+		if _, isKnown := staleness.Age(); isKnown {
+			t.Error("an old server reported an age")
+		}
+		read.Stale = true
+		_, err = c.GetJob(ctx, read)
+		want("max_staleness", err)
 	})
 }

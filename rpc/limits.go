@@ -112,10 +112,11 @@ const (
 	defaultMaxDelay   = time.Hour
 	maxRetryDelay     = 7 * 24 * time.Hour
 
-	minLease     = time.Second
-	maxLease     = 24 * time.Hour
-	defaultLease = 30 * time.Second
-	maxWait      = 60 * time.Second
+	minLease            = time.Second
+	maxLease            = 24 * time.Hour
+	defaultLease        = 30 * time.Second
+	maxWait             = 60 * time.Second
+	largestMaxStaleness = 24 * time.Hour
 
 	year    = 365*24*time.Hour + 6*time.Hour
 	horizon = 100 * year
@@ -226,6 +227,7 @@ var limitTable = []Limit{
 	{"claim_queues", "`queues`", "1 to 64", "", refused},
 	{"claim_weights", "`weights` of a claim", "1 to 1,000, only for queues listed in the claim", "1", refused},
 	{"wait", "`wait`", "0 to 60 s", "0; WaitJob: 30 s", refused},
+	{"staleness", "`max_staleness`", "1 ms to 24 h", "no limit with `stale`, and otherwise an up-to-date read", refused},
 	{"waiters", "calls that wait for a result", "at most 10,000 per node", "", "`resource_exhausted` with a retry hint"},
 	{"mask_paths", "nested paths in `update_mask`", "at most 300", "", refused},
 	{"cancel_tasks", "unfinished CancelExecutions tasks, including dry runs", "at most 16 per tenant", "", "`resource_exhausted`"},

@@ -484,6 +484,7 @@ func limitEdges() map[string][]edge {
 			callEdge("wait", (*testServer).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.Wait = durationpb.New(0) }),
 				claimOf(func(r *carillonv1.ClaimRequest) { r.Wait = durationpb.New(-1) })),
 		},
+		"staleness": {stalenessEdge(time.Millisecond, 0), stalenessEdge(24*time.Hour, 24*time.Hour+time.Millisecond)},
 		"backfill": {
 			backfillEdge(fsm.MaxBackfill, carillonv1.Overlap_OVERLAP_ALLOW), backfillEdge(fsm.MaxBackfillInTurn, carillonv1.Overlap_OVERLAP_QUEUE_ALL),
 		},

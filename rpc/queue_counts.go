@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/staleness"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -107,15 +108,16 @@ func (s *queueService) countShard(
 	}
 	toCache, nowMS := map[countKey]*shardCount{}, s.clock.NowMS()
 	err = s.shards.View(ctx, shard, mode.stale, func(r fsm.Reader) error {
+		age := staleness.Of(r)
 		r = interruptibleReader{r, ctx.Err}
 		meta := fsm.ReadMeta(r)
 		for state := range fsm.CountedStates {
 			key := countKey{shard: shard, state: state, stale: mode.stale}
 			usesCache := !mode.exact && state.Total(meta) > maxUncachedCount
-			if counts[state] = s.counts.get(key, nowMS); usesCache && counts[state] != nil {
+			if counts[state] = s.counts.get(key, nowMS); usesCache && counts[state] != nil && acceptAge(ctx, counts[state].currentAge()) {
 				continue
 			}
-			counts[state] = &shardCount{QueueCounts: fsm.CountByQueue(r, meta, state, limits), taken: time.Now(), takenMS: nowMS}
+			counts[state] = &shardCount{QueueCounts: fsm.CountByQueue(r, meta, state, limits), taken: time.Now(), takenMS: nowMS, age: age}
 			if usesCache {
 				toCache[key] = counts[state]
 			}
@@ -145,6 +147,14 @@ type shardCount struct {
 	// A count expires by the real clock (taken) and by the node's (takenMS), because a virtual clock may stand still or jump.
 	taken   time.Time
 	takenMS int64
+	// age is the age that the rows had when they were counted.
+	age staleness.Age
+}
+
+func (c *shardCount) currentAge() staleness.Age {
+	age := c.age
+	age.Duration += time.Since(c.taken)
+	return age
 }
 
 type countKey struct {

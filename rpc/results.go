@@ -184,7 +184,7 @@ func (s *resultService) sleep(ctx context.Context, w *waiter, reread <-chan time
 	for {
 		select {
 		case <-w.watch.ticker.C:
-			w.watch.read(ctx)
+			w.watch.read(withoutStaleReads(ctx)) // on behalf of all waiters
 		case err := <-w.woken:
 			if stale {
 				return nil

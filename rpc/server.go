@@ -25,6 +25,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/openapi"
 	"github.com/carillon-scheduler/carillon/internal/roster"
 	"github.com/carillon-scheduler/carillon/internal/spans"
+	"github.com/carillon-scheduler/carillon/internal/staleness"
 	"github.com/carillon-scheduler/carillon/internal/throughput"
 	"github.com/carillon-scheduler/carillon/internal/warning"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -159,7 +160,7 @@ func NewHandler(backend Backend, opts Options) (http.Handler, error) {
 		AllowedOrigins: opts.CORSOrigins,
 		AllowedMethods: append(connectcors.AllowedMethods(), http.MethodPut, http.MethodPatch, http.MethodDelete),
 		AllowedHeaders: append(connectcors.AllowedHeaders(), "Authorization", "X-Request-Id", "Traceparent", "Tracestate", "Idempotency-Key", redactHeader),
-		ExposedHeaders: append(connectcors.ExposedHeaders(), "X-Request-Id", "Retry-After", warning.Header),
+		ExposedHeaders: append(connectcors.ExposedHeaders(), "X-Request-Id", "Retry-After", warning.Header, staleness.Header),
 		MaxAge:         7200,
 	}).Handler(s), nil
 }
@@ -378,7 +379,7 @@ func unary[Req, Res any, ReqMsg interface {
 }](s *server, procedure string, maxBytes int, handle func(context.Context, *Req) (*Res, error)) *method {
 	schema := methodSchema(procedure)
 	rule := rules[schema.Name()]
-	run := traced(s, observed(s, procedure, withPayloadForms(guarded(rule, handle))))
+	run := traced(s, observed(s, procedure, withPayloadForms(guarded(rule, withStaleness(handle)))))
 	m := &method{
 		procedure:  procedure,
 		schema:     schema,

@@ -39,6 +39,7 @@ func newServices(b Backend, opts Options, log *slog.Logger) (*services, error) {
 	if maxPayload < 0 || maxPayload > LargestMaxPayloadBytes {
 		return nil, fmt.Errorf("check MaxPayloadBytes: %d is not 0 to %d", maxPayload, LargestMaxPayloadBytes)
 	}
+	b = ageLimitedBackend{b}
 	shards := shardClient{Sharding: b, Viewer: b, Proposer: b, level: &levelGate{shards: b, forming: opts.Forming}}
 	claims, contacts := &claimsWaiting{}, cmp.Or(opts.Workers, &roster.Table{})
 	results := newResultService(b, b, opts.Stopping)

@@ -222,9 +222,11 @@ func (h *Host) Receive(f Frame) {
 	if f.To != h.cfg.Store {
 		return
 	}
+	arrived := time.Now()
 	h.mail.frame(func(c *Core) {
 		for _, m := range f.Messages {
 			c.Step(f.From, m)
+			c.noteContact(f.From, m, arrived)
 		}
 	})
 }

@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"time"
+
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 )
@@ -30,6 +32,8 @@ type leadership struct {
 	// lastSeen holds, for each replica, the last tick at which raft considered it active. Raft itself resets that flag
 	// after every election timeout.
 	lastSeen map[uint64]int
+	// respondedAt holds, for each replica, when its last response to a heartbeat arrived.
+	respondedAt map[uint64]time.Time
 	// catchUps are the replicas that are being rebuilt from snapshots.
 	catchUps []catchUp
 	// startProposed and started are true once the LeaderStart entry is proposed and applied, respectively.
@@ -59,7 +63,9 @@ func (c *Core) noteSoftState(r *replica, s raft.SoftState) {
 }
 
 func (c *Core) takeLead(r *replica) {
-	r.lead = &leadership{term: r.hard.term, lastSeen: map[uint64]int{}, announcements: newAnnouncements()}
+	r.lead = &leadership{
+		term: r.hard.term, lastSeen: map[uint64]int{}, respondedAt: map[uint64]time.Time{}, announcements: newAnnouncements(),
+	}
 	r.tally.ledTerms = append(r.tally.ledTerms, r.lead.term)
 	r.members.reportedGen, r.members.changeIn, r.members.caughtUp, r.members.seals = 0, 0, nil, 0
 	r.campaignIn = -1

@@ -83,10 +83,11 @@ type replica struct {
 	applies   []*raftpb.Message
 	verifying bool
 
-	queue    queue
-	inflight *inflightEntry
-	reads    reads
-	tally    tally
+	queue     queue
+	inflight  *inflightEntry
+	reads     reads
+	tally     tally
+	freshness freshness
 }
 
 func openReplica(c *Core, s ReplicaState) (*replica, error) {
@@ -259,6 +260,7 @@ func (c *Core) writeApplied(r *replica, w *write) {
 func (r *replica) committed() {
 	r.verifying = false
 	r.rows.Committed()
+	r.freshness.advance(r.applied.index)
 }
 
 // handle processes one raft.Ready.
@@ -369,6 +371,7 @@ func (c *Core) send(r *replica, m *raftpb.Message) {
 	if !ok || r.canDrop(m) {
 		return
 	}
+	r.stampHeartbeat(m)
 	at := slices.IndexFunc(c.out.Frames, func(f Frame) bool { return f.To == to })
 	if at < 0 {
 		at = len(c.out.Frames)

@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"time"
+
 	"github.com/carillon-scheduler/carillon/store"
 	"go.etcd.io/raft/v3"
 )
@@ -33,6 +35,9 @@ type Status struct {
 	Queued int
 	// Rows counts the state machine's reads and writes.
 	Rows store.Counters
+
+	// currentAt is when the rows were last known to be current; see Host.Staleness.
+	currentAt time.Time
 }
 
 func (c *Core) statusOf(r *replica) Status {
@@ -41,7 +46,7 @@ func (c *Core) statusOf(r *replica) Status {
 		Applied: r.applied.index, Commit: max(r.hard.commit, r.applied.index),
 		LogFirst: r.log.truncated.index + 1, LogLast: r.log.last, LogBytes: r.log.bytes, CatchUpLogBytes: r.catchUpBytes(),
 		Conf: r.view, Gen: r.gen, Installing: r.installing != nil,
-		Queued: r.queue.len(), Rows: r.rows.Counters(),
+		Queued: r.queue.len(), Rows: r.rows.Counters(), currentAt: r.freshness.currentAt,
 	}
 	if r.soft.Lead == r.id && r.soft.RaftState == raft.StateLeader {
 		s.LeaderStore = c.cfg.Store

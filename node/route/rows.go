@@ -13,6 +13,7 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/staleness"
 	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
 	"github.com/carillon-scheduler/carillon/rpc"
 
@@ -73,18 +74,25 @@ type rows struct {
 	// snapshot is open.
 	callerErr func() error
 	err       error
+	age       staleness.Age
 }
 
 var _ fsm.Reader = (*rows)(nil)
 
 func openRows(ctx context.Context, client clusterv1connect.NodeServiceClient, watchdog *time.Timer, open *clusterv1.RowsOpen) (*rows, error) {
-	r := &rows{stream: client.Rows(ctx), watchdog: watchdog}
-	r.ask(&clusterv1.RowsRequest{Question: &clusterv1.RowsRequest_Open{Open: open}})
+	r := &rows{stream: client.Rows(ctx), watchdog: watchdog, age: staleness.Unknown}
+	res := r.ask(&clusterv1.RowsRequest{Question: &clusterv1.RowsRequest_Open{Open: open}})
 	if r.err != nil {
 		return nil, errors.Join(r.err, r.stream.CloseResponse())
 	}
+	if res.StalenessNs != nil {
+		r.age = staleness.Age{Duration: time.Duration(res.GetStalenessNs())}
+	}
 	return r, nil
 }
+
+// Staleness returns the age that the snapshot had when it was opened.
+func (r *rows) Staleness() staleness.Age { return r.age }
 
 // ask sends one request and returns its response, or nil after an error.
 func (r *rows) ask(q *clusterv1.RowsRequest) *clusterv1.RowsResponse {
@@ -217,6 +225,9 @@ func rowsCode(err error) connect.Code {
 // serveReads responds to read requests until the caller closes the stream.
 func serveReads(r fsm.Reader, stream *connect.BidiStream[clusterv1.RowsRequest, clusterv1.RowsResponse]) error {
 	res := &clusterv1.RowsResponse{} // The first response confirms that the snapshot is open.
+	if age := staleness.Of(r); !age.IsUnknown {
+		res.StalenessNs = new(age.Duration.Nanoseconds())
+	}
 	for {
 		if err := stream.Send(res); err != nil {
 			return err

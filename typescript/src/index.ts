@@ -5,6 +5,7 @@ export { Consumer, type ConsumerConfig, type EventHandler } from "./consumer.js"
 export { CarillonError, Code, PermissionDeniedError, UnauthenticatedError, type Violation } from "./errors.js";
 export { Execution, Interrupted, NonRetryable, Release, RetryAfter, Snooze, TimedOut } from "./execution.js";
 export { after, at, cron, every } from "./schedule.js";
+export { stalenessMs } from "./staleness.js";
 export { durationFromMs } from "./time.js";
 export type { WaitOptions } from "./wait.js";
 export type { ServerWarning, WarningHandler } from "./warnings.js";

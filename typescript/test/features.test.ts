@@ -7,6 +7,7 @@ import {
   Code,
   connect,
   durationFromMs,
+  stalenessMs,
   TimedOut,
   Worker,
   type Handler,
@@ -99,4 +100,14 @@ test("by default each kind of warning is logged once", async (t) => {
   await carillon.jobs.createJob({ job: { id: ".", schedule: after(hour) } });
   await carillon.jobs.createJob({ job: { id: ".", schedule: after(hour) } });
   assert.equal(warn.mock.callCount(), 1);
+});
+
+test("a stale read reports its age and accepts a maximum", async () => {
+  const { id } = await carillon.jobs.createJob({ job: { schedule: after(hour) } });
+  const ages: (number | undefined)[] = [];
+  const onHeader = (headers: Headers) => void ages.push(stalenessMs(headers));
+  await carillon.jobs.getJob({ id }, { onHeader });
+  await carillon.jobs.getJob({ id, maxStaleness: durationFromMs(1000) }, { onHeader });
+  assert.deepEqual(ages, [undefined, 0]); // a single node is always current
+  await assert.rejects(carillon.jobs.getJob({ id, maxStaleness: durationFromMs(25 * hour) }), { code: Code.InvalidArgument });
 });

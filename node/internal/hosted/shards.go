@@ -7,6 +7,7 @@ import (
 	"errors"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/staleness"
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/internal/quarantine"
@@ -105,13 +106,26 @@ func (h *Shards) Held(claimID string) ([]*storagev1.Execution, []uint32, error) 
 func (h *Shards) Release(leases []*storagev1.Execution) { h.Dispatcher.Release(leases) }
 
 // View calls fn with a snapshot of this node's replica of the shard. Unless stale is set, the snapshot includes every write that
-// was acknowledged before the call.
+// was acknowledged before the call. staleness.Of returns its age.
 func (h *Shards) View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error {
 	if err := h.Host.Read(ctx, shard, stale); err != nil {
 		return err
 	}
-	return h.Snapshot(shard, fn)
+	var age staleness.Age
+	if stale { // measured first, so that the snapshot is at least this recent
+		d, isKnown := h.Host.Staleness(shard)
+		age = staleness.Age{Duration: d, IsUnknown: !isKnown}
+	}
+	return h.Snapshot(shard, func(r fsm.Reader) error { return fn(agedReader{r, age}) })
 }
+
+// agedReader is a snapshot that knows its age.
+type agedReader struct {
+	fsm.Reader
+	age staleness.Age
+}
+
+func (r agedReader) Staleness() staleness.Age { return r.age }
 
 // Snapshot calls fn with a snapshot of the shard's rows on this node, without checking that they are up to date.
 func (h *Shards) Snapshot(shard uint32, fn func(fsm.Reader) error) (err error) {

@@ -91,6 +91,10 @@ func (p *program) plainServeCommand() *cli.Command {
 				Name: "event-retention-bytes", Value: d.EventRetentionBytes,
 				Usage: "Remove the oldest events early when those of the shards that this node leads exceed this many `BYTES` on disk",
 			},
+			&cli.Int64Flag{
+				Name: "disk-reserve-bytes", Value: d.DiskReserveBytes,
+				Usage: "Reject new work while fewer `BYTES` are free on the data directory's disk; 0 reserves nothing, and -1 chooses by the disk's size",
+			},
 			&cli.DurationFlag{
 				Name: "raise-level-after", Value: d.RaiseLevelAfter,
 				Usage: "After an upgrade, enable new features once all nodes have supported them for this `DURATION`",
@@ -178,6 +182,7 @@ func (p *program) nodeConfig(c *cli.Context) (node.Config, error) {
 	if config.VerifyCPUPercent == 0 { // a Config would take 0 for the default
 		return config, usage(c, "--verify-cpu-percent must be between 1 and 100; to turn background checks off, use --verify-every 0")
 	}
+	config.DiskReserveBytes = c.Int64("disk-reserve-bytes")
 	config.EventRetention, config.EventRetentionBytes = c.Duration("event-retention"), c.Int64("event-retention-bytes")
 	if config.EventRetention == 0 || config.EventRetentionBytes == 0 { // a Config would take 0 for the default
 		return config, usage(c, "--event-retention and --event-retention-bytes cannot be 0: events are always kept, and always limited")

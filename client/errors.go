@@ -31,10 +31,10 @@ var (
 	// ErrStaleLease means that a lease token is no longer valid, because the execution
 	// has ended or was delivered again. It also matches [ErrFailedPrecondition].
 	ErrStaleLease = fmt.Errorf("stale lease: %w", ErrFailedPrecondition)
-	// ErrOverloaded means that the server is shedding load, a rate limit is exceeded or
-	// the tenant's quota is full. Nothing was applied. A full quota is not retried and has no
-	// [Error.RetryAfter], because capacity returns only when some of the tenant's work
-	// ends.
+	// ErrOverloaded means that the server is shedding load or is short of disk space, a
+	// rate limit is exceeded or the tenant's quota is full. Nothing was applied. A full quota
+	// is not retried and has no [Error.RetryAfter], because capacity returns only when some
+	// of the tenant's work ends.
 	ErrOverloaded = errors.New("overloaded")
 	// ErrUnavailable means that no node could serve the call and there was no time
 	// left to retry. A try that was still running at the deadline gives

@@ -154,6 +154,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 	n.assembleBackup(s, &options)
 	n.assembleQuarantine(s)
 	n.assembleVerification(s)
+	n.assembleDiskWatcher(s)
 	n.assembleRepair(s, &options)
 	options.Forming = s.levels.Forming
 	s.api, err = rpc.NewHandler(n.publicAPI, options)
@@ -220,7 +221,7 @@ func (n *Node) assembleMaintenance(s *services) {
 		Irreversible: func() bool { return n.identity.store.Mode() != access.Off }, Logger: n.logger,
 	}
 	s.admission = admission.New(admission.Config{
-		Local: n.local, Leaders: s.leaders, Gossip: s.gossip, Proposer: s.gateway, Tenants: s.tenants.Tenants,
+		Node: n.cfg.Name, Local: n.local, Leaders: s.leaders, Gossip: s.gossip, Proposer: s.gateway, Tenants: s.tenants.Tenants,
 		Clustered: n.cfg.clustered(), VirtualClock: s.clock.Virtual(), Logger: n.logger,
 	})
 	s.checker = admin.NewChecker(n.logger, n.zones.Evaluator(), n.local.Slots.ShardOf, n.cfg.verifyCPUPercent())
@@ -279,9 +280,6 @@ func (n *Node) assembleShards(s *services, replicas []replica.ReplicaState) (err
 func (n *Node) assembleAdmin(s *services) {
 	s.readiness = &observe.Readiness{Local: n.local, Leaders: s.leaders, Admission: s.admission}
 	health := &observe.HealthCollector{Alarms: s.alarms, Shards: n.local.Slots.IDs, Leaders: s.leaders, Peers: n.peers, Clustered: n.cfg.clustered()}
-	if !n.cfg.InMemory {
-		health.DataDir = n.cfg.DataDir
-	}
 	s.collectors = append(s.collectors, health)
 	s.status = &admin.Status{
 		ClusterID: n.dir.Ident().ClusterID, Self: n.describeSelf, Local: n.local, Peers: n.peers, Placement: s.placement,

@@ -92,6 +92,9 @@ type Config struct {
 	// that it keeps on disk for the replicas that receive them. Zero selects the default.
 	SnapshotRateBytes int64
 	CatchUpLogBytes   int64
+	// DiskReserveBytes is the free space of DataDir's file system below which the shards on this node reject new work. It is at most
+	// 16 TiB, or AutomaticDiskReserve. Zero reserves nothing.
+	DiskReserveBytes int64
 	// RaiseLevelAfter is how long every node's binary must have supported a higher state machine level before the cluster switches
 	// to it. Until then, a node can be rolled back to the previous binary.
 	RaiseLevelAfter time.Duration
@@ -134,6 +137,7 @@ func DefaultConfig() Config {
 		EventRetentionBytes: defaultEventRetentionBytes,
 		SnapshotRateBytes:   defaultSnapshotRateBytes,
 		CatchUpLogBytes:     defaultCatchUpLogBytes,
+		DiskReserveBytes:    AutomaticDiskReserve,
 	}
 }
 
@@ -182,6 +186,9 @@ func (c *Config) Validate() error {
 		return err
 	}
 	if err := c.validateCatchUp(); err != nil {
+		return err
+	}
+	if err := c.validateDiskReserve(); err != nil {
 		return err
 	}
 	if err := c.validatePprofListen(); err != nil {

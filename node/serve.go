@@ -20,10 +20,7 @@ import (
 func (n *Node) serve(serving context.Context, s *services) {
 	monitor := &observe.Monitor{
 		Local: n.local, Plane: s.plane, Peers: n.peers, Placement: s.placement, Expander: s.expander, Alarms: s.alarms,
-		ClockStepLimit: n.cfg.ClockStepLimit, Clustered: n.cfg.clustered(), ConfiguredPeers: len(n.cfg.Peers), Logger: n.logger,
-	}
-	if !n.cfg.InMemory {
-		monitor.DataDir = n.cfg.DataDir
+		ClockStepLimit: n.cfg.ClockStepLimit, Clustered: n.cfg.clustered(), ConfiguredPeers: len(n.cfg.Peers),
 	}
 	for _, part := range append([]namedLoop{
 		{"replicas", n.runReplicas},

@@ -71,6 +71,8 @@ type Admitter interface {
 	// If the quota is exhausted, full describes which part. The command then carries that text, and the state machine
 	// rejects it unless it repeats an accepted request. If only other reservations are in the way, TakeQuota waits up to
 	// timeout for them to end. A caller that already holds a reservation must pass 0.
+	//
+	// If the shard is short of disk space, full is a DiskReserveReason, whatever the tenant's quota is.
 	TakeQuota(
 		ctx context.Context, timeout time.Duration, shard uint32, tenant string, work fsm.Usage,
 	) (full string, done func(made bool))

@@ -172,7 +172,8 @@ func (s *jobService) proposeCreates(ctx context.Context, creates []*storagev1.Cr
 		}, func(i int, item fsm.Item, err error) {
 			release[i](mayHaveCreated(item, err))
 			made = made || err == nil && mayHaveCreated(item, nil)
-			left[i], refused[i] = nil, err == nil && item.Refusal != nil && item.Refusal.Code == fsm.ResourceExhausted
+			left[i] = nil
+			refused[i] = err == nil && item.Refusal != nil && item.Refusal.Code == fsm.ResourceExhausted && !isDiskReserve(item.Refusal)
 			if c := creates[i]; c.DebounceKey != "" && err == nil && item.Refusal == nil {
 				debounced[jobRef{c.Tenant, c.JobId}] = i
 			}

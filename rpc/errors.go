@@ -123,6 +123,9 @@ func refusalError(r *fsm.Refusal) error {
 	case connect.CodeResourceExhausted:
 		// An exhausted quota has no retry hint, because it lasts until the tenant's work finishes. Clients use the missing
 		// hint to distinguish it from overload.
+		if isDiskReserve(r) {
+			addRetryHint(err, diskReserveRetryAfter)
+		}
 	}
 	return err
 }

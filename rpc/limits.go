@@ -229,6 +229,7 @@ var limitTable = []Limit{
 	{"wait", "`wait`", "0 to 60 s", "0; WaitJob: 30 s", refused},
 	{"staleness", "`max_staleness`", "1 ms to 24 h", "no limit with `stale`, and otherwise an up-to-date read", refused},
 	{"waiters", "calls that wait for a result", "at most 10,000 per node", "", "`resource_exhausted` with a retry hint"},
+	{"disk_reserve", "new jobs, triggers and backfills", "while every node that stores the job's shard has its [disk reserve](../operations/running.md#disk-space) free; `--disk-reserve-bytes` is 0 to 16 TiB", "2 % of the volume, from 1 to 8 GiB, but at most a tenth of it", "`resource_exhausted` with a retry hint"},
 	{"mask_paths", "nested paths in `update_mask`", "at most 300", "", refused},
 	{"cancel_tasks", "unfinished CancelExecutions tasks, including dry runs", "at most 16 per tenant", "", "`resource_exhausted`"},
 	{"listed_workers", "ListWorkers", "25,000 names per node, counting each worker and each of its queues", "", "further workers are not listed, and `incomplete` is set"},

@@ -458,6 +458,8 @@ func limitEdges() map[string][]edge {
 		// Tested in activity_throughput_test.go and package throughput.
 		"throughput_window": nil, "throughput_sources": nil,
 		"load_horizon": nil, "load_work": nil, // see load_test.go
+		// Tested in disk_reserve_test.go, and in packages node and diskspace.
+		"disk_reserve": nil,
 		// Tested in gzip_test.go and package httpserver.
 		"other_bytes": nil, "request_headers": nil, "slow_body": nil, "unread_answer": nil,
 		"claim_bytes": {callEdge("max_bytes", (*testServer).claim, claimOf(func(r *carillonv1.ClaimRequest) { r.MaxBytes = 32 << 20 }),

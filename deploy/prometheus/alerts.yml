@@ -158,6 +158,21 @@ groups:
         annotations:
           summary: "The data volume of {{ $labels.instance }} is almost full, or will be within four hours."
           runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#disk"
+      # The node's forecast allows for compactions and expiring history, and warns before the disk is low.
+      - alert: CarillonDiskFilling
+        expr: max without (alarm) (carillon_alarm_raised{alarm="disk-forecast"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The data volume of {{ $labels.instance }} is forecast to reach its reserve within twelve hours."
+          runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#disk-forecast"
+      - alert: CarillonDiskBelowReserve
+        expr: max without (alarm) (carillon_alarm_raised{alarm="disk-reserve"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "New work is rejected because the data volume of {{ $labels.instance }} is below its reserve."
+          runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#disk-reserve"
       - alert: CarillonClockNotTrusted
         expr: carillon_clock_held == 1
         for: 2m
@@ -208,7 +223,7 @@ groups:
       - alert: CarillonSheddingLoad
         expr: |
           rate(carillon_raft_shed_total[5m]) > 0
-          or sum without (why) (rate(carillon_admission_refused_total[5m])) > 0
+          or sum without (why) (rate(carillon_admission_refused_total{why!="disk"}[5m])) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -216,7 +231,7 @@ groups:
           runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#a-node-is-overloaded"
       # Every alarm that has no alert of its own.
       - alert: CarillonAlarm
-        expr: max by (job, alarm) (carillon_alarm_raised{alarm!~"clock|clock-offset|disk|store-lag|verify"}) == 1
+        expr: max by (job, alarm) (carillon_alarm_raised{alarm!~"clock|clock-offset|disk|disk-forecast|disk-reserve|store-lag|verify"}) == 1
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -275,6 +275,34 @@ tests:
               summary: The data volume of n3 is almost full, or will be within four hours.
               runbook_url: https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#disk
 
+  - name: a disk fills up until new work is rejected, and each stage has one alert
+    interval: 1m
+    input_series:
+      - {series: 'carillon_alarm_raised{job="carillon", instance="n1", alarm="disk-forecast"}', values: 0x4 1x14 0x30}
+      - {series: 'carillon_alarm_raised{job="carillon", instance="n1", alarm="disk-reserve"}', values: 0x19 1x19 0x10}
+      - {series: 'carillon_admission_refused_total{job="carillon", instance="n2", why="disk"}', values: 0x19 10+10x19}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: CarillonDiskFilling, exp_alerts: []}
+      - eval_time: 15m
+        alertname: CarillonDiskFilling
+        exp_alerts:
+          - exp_labels: {severity: warning, job: carillon, instance: n1}
+            exp_annotations:
+              summary: The data volume of n1 is forecast to reach its reserve within twelve hours.
+              runbook_url: https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#disk-forecast
+      - {eval_time: 15m, alertname: CarillonAlarm, exp_alerts: []}
+      - {eval_time: 20m, alertname: CarillonDiskBelowReserve, exp_alerts: []}
+      - eval_time: 22m
+        alertname: CarillonDiskBelowReserve
+        exp_alerts:
+          - exp_labels: {severity: critical, job: carillon, instance: n1}
+            exp_annotations:
+              summary: New work is rejected because the data volume of n1 is below its reserve.
+              runbook_url: https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#disk-reserve
+      - {eval_time: 38m, alertname: CarillonAlarm, exp_alerts: []}
+      - {eval_time: 38m, alertname: CarillonSheddingLoad, exp_alerts: []}
+      - {eval_time: 41m, alertname: CarillonDiskBelowReserve, exp_alerts: []}
+
   - name: a clock drifts until it is no longer trusted
     interval: 1m
     input_series:

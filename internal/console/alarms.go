@@ -30,6 +30,12 @@ var alarmGuides = map[string]alarmGuide{
 		"If the lag on the Cluster page is shrinking, wait. Otherwise check that node's disk, CPU and network, or drain it."},
 	"disk": {"A disk is nearly full",
 		"Free space or enlarge the volume. To store less, shorten the retention of queues, or purge dead letters."},
+	"disk-forecast": {"A disk is filling up",
+		"New work will be rejected when it reaches its reserve. Enlarge the volume or add nodes. " +
+			"A shorter retention helps only with executions that finish afterwards."},
+	"disk-reserve": {"New work is rejected because a disk is below its reserve",
+		"Accepted jobs keep running, and recurring ones keep using space. Free space or enlarge the volume; " +
+			"new work is then accepted again without a restart."},
 	"clock":        {"A node's clock jumped", "The node fires nothing until its time is corrected. Run NTP on every machine."},
 	"clock-offset": {"The nodes' clocks differ", "Correct the time, and run NTP on every machine."},
 	"control-plane": {"The control plane is impaired",

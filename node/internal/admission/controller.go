@@ -1,5 +1,6 @@
 // Package admission decides whether a node accepts new work. It sheds the lowest priorities when jobs fire late or a queue's backlog
-// is too old, enforces the quotas of tenants, and limits the intake of a node that is overrun. Accepted work is never dropped.
+// is too old, enforces the quotas of tenants, limits the intake of a node that is overrun, and rejects new work for the shards on a
+// nearly full disk. Accepted work is never dropped.
 //
 // Each node measures the shards that it leads and broadcasts the result, so any node can decide for any shard. A Controller is safe
 // for concurrent use.
@@ -26,6 +27,8 @@ const startingRetryAfter = 100 * time.Millisecond
 
 // Config is what New needs. All fields are required.
 type Config struct {
+	// Node is this node's name.
+	Node     string
 	Local    *hosted.Shards
 	Leaders  *cluster.Leaders
 	Gossip   *cluster.Gossip
@@ -44,6 +47,7 @@ type Controller struct {
 	Config
 	pressure *pressure
 	quotas   *quotas
+	disks    *disks
 	// lastUsage is the list that usageState sent last. Only the gossip loop uses it.
 	lastUsage []*clusterv1.MeteredTenant
 }
@@ -51,6 +55,12 @@ type Controller struct {
 // New returns a controller and registers its messages with cfg.Gossip. The caller must run CountUsage, and in a cluster AwaitPeerUsage.
 func New(cfg Config) *Controller {
 	c := &Controller{Config: cfg, pressure: newPressure(), quotas: newQuotas(cfg.Local, cfg.Clustered)}
+	c.disks = newDisks(cfg.Node, cfg.Local.Slots.IDs, func(shard uint32) bool {
+		_, ok := cfg.Local.Host.StatusOf(shard)
+		return ok
+	})
+	cfg.Gossip.Publish(cluster.Topic{Kind: cluster.KindLowDisk, Period: pressureEvery, State: c.disks.state, OnDemand: true})
+	cfg.Gossip.Subscribe(cluster.KindLowDisk, c.disks.receive)
 	if !cfg.VirtualClock {
 		cfg.Gossip.Publish(cluster.Topic{Kind: cluster.KindShedLevels, Period: pressureEvery, State: c.shedState})
 	}
@@ -139,8 +149,8 @@ func (c *Controller) SteppedDown(shard uint32) { c.quotas.steppedDown(shard) }
 type Stats struct {
 	// FiringLag is the age of the oldest overdue timer in the shards that this node leads.
 	FiringLag time.Duration
-	// RejectedByLag, RejectedByAge and RejectedByQuota count rejected submissions by cause.
-	RejectedByLag, RejectedByAge, RejectedByQuota uint64
+	// RejectedByLag, RejectedByAge, RejectedByQuota and RejectedByDisk count rejected submissions by cause.
+	RejectedByLag, RejectedByAge, RejectedByQuota, RejectedByDisk uint64
 }
 
 // Stats returns the current figures.
@@ -148,5 +158,6 @@ func (c *Controller) Stats() Stats {
 	return Stats{
 		FiringLag:     time.Duration(c.pressure.lagMS.Load()) * time.Millisecond,
 		RejectedByLag: c.pressure.refusedLag.Load(), RejectedByAge: c.pressure.refusedAge.Load(), RejectedByQuota: c.quotas.refused.Load(),
+		RejectedByDisk: c.disks.refused.Load(),
 	}
 }

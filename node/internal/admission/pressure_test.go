@@ -144,7 +144,7 @@ func stalledController(t *testing.T, c *manualClock) (n *Controller, apply func(
 	ok(t, err)
 	t.Cleanup(func() { ok(t, engine.Close()) })
 	local := &hosted.Shards{Engine: engine, Clock: guard, Host: &replica.Host{}}
-	n = &Controller{Config: Config{Local: local}, pressure: newPressure(), quotas: &quotas{}}
+	n = &Controller{Config: Config{Local: local}, pressure: newPressure(), disks: &disks{}, quotas: &quotas{}}
 	n.Local.Dispatcher, err = dispatch.New(dispatch.Config{Clock: func() time.Time { return c.now }, Logger: quiet}, stalledHost{guard, engine})
 	ok(t, err)
 	rows := store.NewShard(engine, 0, store.NewCache(1<<20))

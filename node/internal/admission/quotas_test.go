@@ -249,7 +249,7 @@ func TestASingleNodeRejectsWorkUntilItLeadsAllShards(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := func(clustered bool) *Controller {
 			local := &hosted.Shards{Store: "here", Slots: &hosted.SlotMap{IDs: []uint32{1, 2}}}
-			n := &Controller{pressure: newPressure(), quotas: newQuotas(local, clustered)}
+			n := &Controller{pressure: newPressure(), disks: &disks{}, quotas: newQuotas(local, clustered)}
 			n.quotas.established(1, 1)
 			return n
 		}

@@ -34,6 +34,8 @@ const (
 	KindCancelled Kind = 5
 	// KindQuotas holds the usage of tenants with a quota in the sender's shards, in one or more messages.
 	KindQuotas Kind = 6
+	// KindLowDisk lists all shards with a replica at the sender, while its free disk space is below its reserve.
+	KindLowDisk Kind = 7
 )
 
 // Topic is a piece of this node's state that its peers need. Messages can be lost, so the whole state is sent again every Period.

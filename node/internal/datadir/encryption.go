@@ -156,7 +156,7 @@ func (d *Dir) checkSpaceToEncrypt() error {
 		}
 		largest = max(largest, info.Size())
 	}
-	free, total, err := Space(d.PebbleDir())
+	free, total, err := store.DiskSpace(d.PebbleDir())
 	if err != nil {
 		return nil // as in CheckFreeSpace
 	}

@@ -3,6 +3,8 @@ package datadir
 import (
 	"errors"
 	"fmt"
+
+	"github.com/carillon-scheduler/carillon/store"
 )
 
 // ErrStorageFailed is wrapped by the error of node.Run when the data directory's disk has too little space. `carillon serve`
@@ -20,7 +22,7 @@ const (
 // CheckFreeSpace returns an error if a start would run out of space halfway. It accepts a file system that does not report its
 // size.
 func CheckFreeSpace(dir string) error {
-	free, total, err := Space(dir)
+	free, total, err := store.DiskSpace(dir)
 	if err != nil {
 		return nil
 	}

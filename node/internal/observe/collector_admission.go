@@ -12,7 +12,8 @@ const maxQuotaMetrics = 500
 
 var (
 	descAdmissionRefused = prometheus.NewDesc("carillon_admission_refused_total",
-		"Creates and triggers rejected because jobs fire late (lag) or their queue's backlog is too old (age).", []string{"why"}, nil)
+		"Creates and triggers rejected because jobs fire late (lag), their queue's backlog is too old (age) or a disk is below its reserve (disk).",
+		[]string{"why"}, nil)
 	descTenantUsage = prometheus.NewDesc("carillon_tenant_usage",
 		"Usage of the first 500 tenants with a quota, in the shards that this node leads.", []string{"tenant", "of"}, nil)
 	descTenantQuota = prometheus.NewDesc("carillon_tenant_quota", "Cluster-wide quota of the tenants in carillon_tenant_usage.", []string{"tenant", "of"}, nil)
@@ -22,6 +23,7 @@ func collectAdmission(out chan<- prometheus.Metric, s admission.Stats, tenants [
 	gauge(out, "carillon_firing_lag_seconds", "How far firing is behind in the shards that this node leads; 0 below one second.", s.FiringLag.Seconds())
 	out <- prometheus.MustNewConstMetric(descAdmissionRefused, prometheus.CounterValue, float64(s.RejectedByLag), "lag")
 	out <- prometheus.MustNewConstMetric(descAdmissionRefused, prometheus.CounterValue, float64(s.RejectedByAge), "age")
+	out <- prometheus.MustNewConstMetric(descAdmissionRefused, prometheus.CounterValue, float64(s.RejectedByDisk), "disk")
 	counter(out, "carillon_quota_refused_total", "Submissions from tenants over their quota, including retries.", float64(s.RejectedByQuota))
 	for _, t := range tenants[:min(len(tenants), maxQuotaMetrics)] {
 		for _, f := range [...]struct {

@@ -7,18 +7,18 @@ import (
 
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
-	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 )
 
 // alarmNames are the alarms that have a series even while they are not raised, so that a graph or rule shows 0 instead of no data.
 var alarmNames = []string{
-	"clock", "clock-offset", "control-plane", "denials", "disk", "event-consumer", "expander", "foreign-peer", "node-silent", "not-found",
-	"quarantine", "slot-map", "store-lag", "tls-certificate", "two-voters", "verify", "verify-incomplete", "verify-overdue",
+	"clock", "clock-offset", "control-plane", "denials", "disk", "disk-forecast", "disk-reserve", "event-consumer", "expander",
+	"foreign-peer", "node-silent", "not-found", "quarantine", "slot-map", "store-lag", "tls-certificate", "two-voters", "verify",
+	"verify-incomplete", "verify-overdue",
 }
 
 var descAlarm = prometheus.NewDesc("carillon_alarm_raised", "1 while the named alarm is raised on this node.", []string{"alarm"}, nil)
 
-// HealthCollector reads the metrics about alarms, quorum, disk space and clocks. It is safe for concurrent use.
+// HealthCollector reads the metrics about alarms, quorum and clocks. It is safe for concurrent use.
 type HealthCollector struct {
 	Alarms  *alarm.Board
 	Shards  []uint32
@@ -26,8 +26,6 @@ type HealthCollector struct {
 	Peers   *cluster.Peers
 	// Clustered is false for a single node.
 	Clustered bool
-	// DataDir is empty for a node in memory.
-	DataDir string
 }
 
 // Describe sends nothing, which makes this an unchecked collector.
@@ -43,12 +41,6 @@ func (c *HealthCollector) Collect(out chan<- prometheus.Metric) {
 		}
 	}
 	gauge(out, "carillon_shards_without_leader", "Shards for which this node knows of no leader.", float64(leaderless))
-	if c.DataDir != "" {
-		if free, total, err := datadir.Space(c.DataDir); err == nil && total > 0 {
-			gauge(out, "carillon_disk_free_bytes", "Bytes available on the data directory's file system.", float64(free))
-			gauge(out, "carillon_disk_size_bytes", "Size of the data directory's file system.", float64(total))
-		}
-	}
 	if c.Clustered {
 		var offset time.Duration
 		for _, p := range c.Peers.Status() {

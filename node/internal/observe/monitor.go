@@ -4,14 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
-	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/replica"
@@ -23,19 +21,16 @@ const controlEvery = 10 * time.Second
 // Monitor periodically checks the conditions that no other part reports, and raises or clears their alarms. Package node runs
 // Run and WatchControlPlane, each on its own goroutine.
 type Monitor struct {
-	Local     *hosted.Shards
-	Plane     control.Plane
-	Peers     *cluster.Peers
-	Placement *cluster.Placement
-	Expander  *expand.Expander
-	Alarms    *alarm.Board
-	// DataDir is empty for a node in memory.
-	DataDir        string
+	Local          *hosted.Shards
+	Plane          control.Plane
+	Peers          *cluster.Peers
+	Placement      *cluster.Placement
+	Expander       *expand.Expander
+	Alarms         *alarm.Board
 	ClockStepLimit time.Duration
 	// Clustered is false for a single node, and ConfiguredPeers counts the nodes in --peers.
 	Clustered       bool
 	ConfiguredPeers int
-	Logger          *slog.Logger
 }
 
 const (
@@ -46,22 +41,16 @@ const (
 	// A replica raises an alarm when it is at least lagAlarm entries behind in lagChecks consecutive checks.
 	lagAlarm  = 10_000
 	lagChecks = 10
-	// Less free space than either diskFreeBytes or diskFreeFraction raises an alarm, because a full disk ends the process.
-	diskFreeBytes    = 1 << 30
-	diskFreeFraction = 0.05
 	// expanderAlarm is how long a cron job must wait for its next run times to raise an alarm. It is also how long the alarm lasts
 	// after a failed evaluation.
 	expanderAlarm = 30 * time.Second
 )
 
-// Run raises and clears the alarms about the disk, the expander, peers and replicas until ctx ends.
+// Run raises and clears the alarms about the expander, peers and replicas until ctx ends.
 func (mo *Monitor) Run(ctx context.Context) error {
 	var lag lagWatch
 	var expander expanderWatch
 	for loop.NextTick(ctx, alarmsEvery) {
-		if mo.DataDir != "" {
-			mo.watchDisk()
-		}
 		stuck := expander.check(mo.Expander.Stats(), time.Now())
 		mo.Alarms.Set("expander", stuck != "", stuck)
 		if !mo.Clustered {
@@ -79,16 +68,6 @@ func (mo *Monitor) Run(ctx context.Context) error {
 		mo.Alarms.Set("store-lag", len(behind) > 0, "replicas are far behind their leaders: "+alarm.Join(behind))
 	}
 	return nil
-}
-
-// watchDisk checks the free space of the data directory's file system.
-func (mo *Monitor) watchDisk() {
-	free, total, err := datadir.Space(mo.DataDir)
-	if err != nil {
-		mo.Logger.Debug("cannot read the free disk space", "error", err)
-		return
-	}
-	mo.Alarms.Set("disk", diskNearlyFull(free, total), fmt.Sprintf("%d MiB of %d MiB are free on the file system of %s", free>>20, total>>20, mo.DataDir))
 }
 
 // expanderWatch remembers when cron jobs last failed to be evaluated.
@@ -110,11 +89,6 @@ func (w *expanderWatch) check(s expand.Stats, now time.Time) string {
 		return "cron jobs cannot be evaluated and will not fire; see the log for an example"
 	}
 	return ""
-}
-
-// diskNearlyFull reports whether too few bytes are free. total is 0 if the size is unknown.
-func diskNearlyFull(free, total uint64) bool {
-	return total > 0 && (free < diskFreeBytes || float64(free) < diskFreeFraction*float64(total))
 }
 
 // watchPeers checks for unreachable nodes and for clocks that differ too much from this node's.

@@ -10,7 +10,6 @@ import (
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
-	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/replica"
 )
@@ -37,29 +36,6 @@ func TestLagIsAnAlarmWhenItLasts(t *testing.T) {
 	}
 	if behind := check(lagAlarm, lagAlarm); len(behind) > 0 {
 		t.Errorf("behind again for a moment: %v", behind)
-	}
-}
-
-func TestADiskIsNearlyFull(t *testing.T) {
-	const gib = 1 << 30
-	for _, c := range []struct {
-		free, total uint64
-		full        bool
-	}{
-		{2 * gib, 10 * gib, false},
-		{gib - 1, 10 * gib, true},
-		{4 * gib, 100 * gib, true},
-		{5 * gib, 100 * gib, false},
-		{0, 10 * gib, true},
-		{0, 0, false}, // nothing is known
-	} {
-		if full := diskNearlyFull(c.free, c.total); full != c.full {
-			t.Errorf("%d of %d: %v", c.free, c.total, full)
-		}
-	}
-	free, total, err := datadir.Space(t.TempDir())
-	if err != nil || free > total {
-		t.Errorf("%d of %d: %v", free, total, err)
 	}
 }
 

@@ -1,0 +1,38 @@
+package node
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/node/internal/diskspace"
+	"github.com/carillon-scheduler/carillon/node/internal/observe"
+	"github.com/carillon-scheduler/carillon/store"
+)
+
+// AutomaticDiskReserve is the value of Config.DiskReserveBytes that reserves 2 % of the file system, at least 1 GiB and at most
+// 8 GiB, but never more than a tenth of it.
+const AutomaticDiskReserve = diskspace.AutomaticReserve
+
+const maxDiskReserveBytes int64 = 1 << 44
+
+// validateDiskReserve checks the range of DiskReserveBytes.
+func (c *Config) validateDiskReserve() error {
+	if c.DiskReserveBytes < AutomaticDiskReserve || c.DiskReserveBytes > maxDiskReserveBytes {
+		return fmt.Errorf("disk-reserve-bytes: must be between 0 and %d (16 TiB), or -1 for automatic, got %d", maxDiskReserveBytes, c.DiskReserveBytes)
+	}
+	return nil
+}
+
+// assembleDiskWatcher connects the free space of the data directory to admission control, alarms and metrics.
+func (n *Node) assembleDiskWatcher(s *services) {
+	if n.cfg.InMemory {
+		return
+	}
+	space := func() (free, total uint64, err error) { return store.DiskSpace(n.cfg.DataDir) }
+	watcher := diskspace.NewWatcher(diskspace.Config{
+		Dir: n.cfg.DataDir, Space: space, ReserveBytes: n.cfg.DiskReserveBytes,
+		Changed: s.admission.SetBelowReserve, Alarms: s.alarms, Logger: n.logger,
+	}, time.Now())
+	s.loops = append(s.loops, namedLoop{"disk space", watcher.Run})
+	s.collectors = append(s.collectors, &observe.DiskCollector{Watcher: watcher})
+}

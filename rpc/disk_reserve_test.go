@@ -1,0 +1,31 @@
+package rpc
+
+import (
+	"testing"
+	"time"
+
+	"connectrpc.com/connect"
+
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+func TestALackOfDiskSpaceIsRejectedWithARetryHint(t *testing.T) {
+	s := newScene(t, 1)
+	job := func(id string) *carillonv1.CreateJobRequest {
+		return &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Id: id, Schedule: in(time.Hour)}}
+	}
+	must(s.createJob(t.Context(), job("old")))
+	reason := DiskReserveReason("n2")
+	s.b.full = map[string]string{defaultName: reason}
+
+	apiErr, _ := callError(errorAlone(s.createJob(t.Context(), job("new"))))
+	if apiErr.Code() != connect.CodeResourceExhausted || apiErr.Message() != reason || apiErr.Meta().Get("Retry-After") != "10" {
+		t.Errorf("a new job: %v, with headers %v", apiErr, apiErr.Meta())
+	}
+	results := must(s.batchCreateJobs(t.Context(), &carillonv1.BatchCreateJobsRequest{
+		Items: []*carillonv1.CreateJobRequest{job("old"), job("new")},
+	})).Results
+	if results[0].GetReceipt() == nil || results[1].GetError().GetRetryAfter().AsDuration() != 10*time.Second {
+		t.Errorf("a batch of a repeated and a new job: %v", results)
+	}
+}

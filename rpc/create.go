@@ -242,7 +242,7 @@ func (s *jobService) createOf(
 		identify(create, key, requestID, index, req.Job.TagId)
 	}
 	raiseDefaultMaxDelay(create.Template, req.Job.Retry)
-	if err := s.eval.checkFrequency(create.Schedule, nowMS); err != nil && !s.isAccepted(ctx, create) {
+	if err := s.checkFrequencyUnlessAccepted(ctx, create, nowMS); err != nil {
 		return nil, err
 	}
 	s.warnIfKeyLimitInexact(ctx, create, nowMS)

@@ -120,7 +120,7 @@ func (s *jobService) putOf(ctx context.Context, req *carillonv1.PutJobRequest, n
 	}
 	setOffset(create.Schedule, create.JobId)
 	create.Hash = hashCreate(create)
-	if err := s.eval.checkFrequency(create.Schedule, now); err != nil && !s.isAccepted(ctx, create) {
+	if err := s.checkFrequencyUnlessAccepted(ctx, create, now); err != nil {
 		return nil, err
 	}
 	put := &storagev1.PutJob{Job: create, MustNotExist: req.MustNotExist}

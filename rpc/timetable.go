@@ -240,15 +240,24 @@ func (e *evaluator) allows(sched *storagev1.Schedule, fires uint64) bool {
 	return (own == 0 || fires <= own) && (e.maxFires == 0 || fires <= e.maxFires)
 }
 
-// isAccepted reports whether this same create was accepted before. A retry then gets its original result, even if the limits
-// have been lowered since.
-func (s *jobService) isAccepted(ctx context.Context, c *storagev1.CreateJob) (accepted bool) {
+// checkFrequencyUnlessAccepted is checkFrequency for a create or put. If the same request was accepted before, a retry gets its
+// original result, even if the limits have been lowered since. If the shard cannot be read to find that out, the read's error is
+// returned, because a validation error would tell the caller that the job does not exist.
+func (s *jobService) checkFrequencyUnlessAccepted(ctx context.Context, c *storagev1.CreateJob, nowMS int64) error {
+	tooFrequent := s.eval.checkFrequency(c.Schedule, nowMS)
+	if tooFrequent == nil {
+		return nil
+	}
+	accepted := false
 	err := s.shards.View(ctx, s.shards.ShardOf(c.Tenant, c.JobId), false, func(r fsm.Reader) error {
 		view, ok := fsm.GetJob(r, c.Tenant, c.JobId)
 		accepted = ok && (bytes.Equal(view.Job.CreateHash, c.Hash) || bytes.Equal(view.Job.PutHash, c.Hash))
 		return nil
 	})
-	return err == nil && accepted
+	if err != nil || accepted {
+		return err
+	}
+	return tooFrequent
 }
 
 // horizonOf computes the next times of a cron schedule for a command, because the state machine cannot evaluate cron

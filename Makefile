@@ -35,7 +35,7 @@ RELEASE        = 1dfba2b
 RELEASE_SOURCE = bin/.release-$(RELEASE)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-short test test-pure test-other test-s3 test-alerts test-race integration sim drills cases fuzz bench scale soak lint lint-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
+.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-short test test-pure test-other test-s3 test-alerts test-deploy test-race integration sim drills cases fuzz bench scale soak lint lint-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
 
 help: ## Print this help
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -95,6 +95,10 @@ test-alerts: ## Check and test the Prometheus alert rules (needs promtool)
 	promtool check config deploy/prometheus/prometheus.yml
 	promtool test rules deploy/prometheus/*_test.yml
 
+test-deploy: build ## Lint the Helm chart, and start nodes as it and the Compose file would (needs Linux and helm)
+	helm lint --strict deploy/helm/carillon
+	$(GO_TEST) -count=1 -tags deploy ./integration/deploy
+
 test-race: ## Run the tests of concurrent packages under the race detector
 	$(WITH_CGO) $(GO_TEST) -race $(RACE)
 	$(WITH_CGO) $(GO_TEST) -race -run Concurrent ./cron
@@ -137,6 +141,7 @@ lint: ## Run gofmt, go vet, staticcheck and buf lint
 	$(GO) vet ./...
 	$(GO) vet -tags upgrade ./integration
 	$(GO) vet -tags s3 ./cli
+	$(GO) vet -tags deploy ./integration/deploy
 	$(TOOL) staticcheck ./...
 	$(TOOL) buf lint
 

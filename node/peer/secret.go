@@ -9,7 +9,6 @@ import (
 	"io"
 	"log/slog"
 	"os"
-	"runtime"
 	"syscall"
 	"time"
 
@@ -40,7 +39,7 @@ type Secret struct {
 var _ slog.LogValuer = Secret{}
 
 // LoadSecret reads a secret from a file of at most 256 KiB. It returns ErrSecretExposed unless only the file's owner has
-// access to it. See ParseSecret for the format.
+// access to it, or root owns it and lets a group read it for a process of another user. See ParseSecret for the format.
 func LoadSecret(path string) (Secret, error) {
 	text, err := readSecret(path, secretReadTimeout)
 	if err != nil {
@@ -64,9 +63,8 @@ func readSecret(path string, timeout time.Duration) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Windows has no Unix permission bits; Go synthesizes them.
-	if mode := info.Mode().Perm(); mode&0o077 != 0 && runtime.GOOS != "windows" {
-		return nil, fmt.Errorf("%s has mode %#o: %w (chmod 600 %s)", path, mode, ErrSecretExposed, path)
+	if isExposed(info) {
+		return nil, fmt.Errorf("%s has mode %#o: %w (chmod 600 %s)", path, info.Mode().Perm(), ErrSecretExposed, path)
 	}
 	deadline := time.Now().Add(timeout)
 	_ = f.SetReadDeadline(deadline) // regular files do not support one

@@ -42,3 +42,16 @@ func TestSecretFromAPipeIsBoundedInTime(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+func TestOnlyRootMayShareTheSecretWithAGroup(t *testing.T) {
+	for _, tc := range []struct {
+		mode            os.FileMode
+		byRoot, exposed bool
+	}{
+		{0o440, true, false}, {0o640, true, false}, {0o660, true, true}, {0o444, true, true}, {0o440, false, true}, {0o400, false, false},
+	} {
+		if got := modeExposes(tc.mode, tc.byRoot); got != tc.exposed {
+			t.Errorf("mode %o, provided by root %v: exposed is %v", tc.mode, tc.byRoot, got)
+		}
+	}
+}

@@ -1,0 +1,62 @@
+{{/* The name of the StatefulSet and of the clients' Service. It leaves room for the suffixes of pod names and revision labels. */}}
+{{- define "carillon.name" -}}
+{{- ternary .Release.Name (printf "%s-carillon" .Release.Name) (contains "carillon" .Release.Name) | trunc 52 | trimSuffix "-" -}}
+{{- end }}
+
+{{- define "carillon.selector" -}}
+app.kubernetes.io/name: carillon
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "carillon.labels" -}}
+{{ include "carillon.selector" . }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
+{{- end }}
+
+{{/* The DNS domain in which each pod has its name. */}}
+{{- define "carillon.podDomain" -}}
+{{ include "carillon.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{- define "carillon.credentialsSecret" -}}
+{{ .Values.credentials.secretName | default (printf "%s-credentials" (include "carillon.name" .)) }}
+{{- end }}
+
+{{- define "carillon.tlsSecret" -}}
+{{ .Values.tls.secretName | default (printf "%s-tls" (include "carillon.name" .)) }}
+{{- end }}
+
+{{/* The settings that all pods share. They do not depend on the number of pods, so scaling restarts none. */}}
+{{- define "carillon.sharedSettings" -}}
+{{- range list "name" "advertise" "data" "listen" "peers" "join" "locality" "insecure" "tls-cert" "tls-key" "tls-client-ca" "cluster-secret-file" "additional-cluster-secret-file" "admin-token-file" "encryption-key-file" }}
+  {{- if hasKey $.Values.config . }}
+    {{- fail (printf "config.%s is set by the chart; use the values tls, credentials and locality instead" .) }}
+  {{- end }}
+{{- end -}}
+data: /var/lib/carillon/data
+listen: 0.0.0.0:7070
+cluster-secret-file: /etc/carillon/credentials/cluster-secret
+admin-token-file: /etc/carillon/credentials/admin-token
+{{- if .Values.credentials.additionalClusterSecret }}
+additional-cluster-secret-file: /etc/carillon/credentials/additional-cluster-secret
+{{- end }}
+{{- if .Values.credentials.encryption }}
+encryption-key-file: /etc/carillon/credentials/encryption-key
+{{- end }}
+{{- if .Values.tls.enabled }}
+tls-cert: /etc/carillon/tls/tls.crt
+tls-key: /etc/carillon/tls/tls.key
+{{- if .Values.tls.clientCertificates }}
+tls-client-ca: /etc/carillon/tls/ca.crt
+{{- end }}
+{{- else if .Values.tls.clientCertificates }}
+{{- fail "tls.clientCertificates needs tls.enabled" }}
+{{- else }}
+insecure: true
+{{- end }}
+{{- /* Helm reads numbers as floats. Unlike YAML, JSON prints large ones without an exponent. */}}
+{{- range $key, $value := .Values.config }}
+{{ $key }}: {{ toJson $value }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,257 @@
+//go:build deploy && linux
+
+package deploy
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"go.yaml.in/yaml/v4"
+)
+
+// object has the fields of the chart's Kubernetes objects that the tests read.
+type object struct {
+	Kind     string
+	Metadata struct{ Name, Namespace string }
+	Data     map[string]string
+	Spec     struct {
+		Replicas                 int
+		ServiceName              string `yaml:"serviceName"`
+		PodManagementPolicy      string `yaml:"podManagementPolicy"`
+		ClusterIP                string `yaml:"clusterIP"`
+		PublishNotReadyAddresses bool   `yaml:"publishNotReadyAddresses"`
+		Template                 struct {
+			Metadata struct{ Annotations map[string]string }
+			Spec     podSpec
+		}
+	}
+}
+
+type podSpec struct {
+	SecurityContext struct {
+		RunAsUser int `yaml:"runAsUser"`
+		FSGroup   int `yaml:"fsGroup"`
+	} `yaml:"securityContext"`
+	Containers []struct {
+		Args []string
+		Env  []struct {
+			Name, Value string
+			ValueFrom   struct {
+				FieldRef struct {
+					FieldPath string `yaml:"fieldPath"`
+				} `yaml:"fieldRef"`
+			} `yaml:"valueFrom"`
+		}
+		Startup      probe `yaml:"startupProbe"`
+		Liveness     probe `yaml:"livenessProbe"`
+		Readiness    probe `yaml:"readinessProbe"`
+		VolumeMounts []struct {
+			Name      string
+			MountPath string `yaml:"mountPath"`
+		} `yaml:"volumeMounts"`
+	}
+	Volumes []volume
+}
+
+type probe struct {
+	HTTPGet struct{ Path string } `yaml:"httpGet"`
+}
+
+type volume struct {
+	Name      string
+	ConfigMap struct{ Name string } `yaml:"configMap"`
+	Secret    struct {
+		SecretName  string      `yaml:"secretName"`
+		DefaultMode os.FileMode `yaml:"defaultMode"`
+	}
+}
+
+// release holds the rendered objects by "Kind/name".
+type release map[string]object
+
+func helmTemplate(values string) *exec.Cmd {
+	cmd := exec.Command("helm", "template", "carillon", repository+"/deploy/helm/carillon", "--namespace", "jobs", "--values", "-")
+	cmd.Stdin = strings.NewReader(values)
+	return cmd
+}
+
+func render(t *testing.T, values string) release {
+	r := release{}
+	loader := must(yaml.NewLoader(strings.NewReader(output(t, helmTemplate(values)))))
+	for {
+		var o object
+		err := loader.Load(&o)
+		if errors.Is(err, io.EOF) {
+			return r
+		}
+		check(t, err)
+		r[o.Kind+"/"+o.Metadata.Name] = o
+	}
+}
+
+func (r release) statefulSet() object { return r["StatefulSet/carillon"] }
+
+// host returns the DNS name that Kubernetes gives a pod.
+func (r release) host(ordinal int) string {
+	set := r.statefulSet()
+	return fmt.Sprintf("%s-%d.%s.%s.svc.cluster.local", set.Metadata.Name, ordinal, set.Spec.ServiceName, set.Metadata.Namespace)
+}
+
+// pod returns what the kubelet would run, on a machine in one of three zones.
+func (r release) pod(e *engine, ordinal int) container {
+	spec := r.statefulSet().Spec.Template.Spec
+	c := container{name: fmt.Sprint("carillon-", ordinal), host: r.host(ordinal), user: spec.SecurityContext.RunAsUser, files: map[string]file{}}
+	if c.user != imageUser(e.t) || spec.SecurityContext.FSGroup != c.user {
+		e.t.Fatalf("the pod's user and group are %+v, want those of the image", spec.SecurityContext)
+	}
+	fields := map[string]string{
+		"metadata.name": c.name,
+		"metadata.labels['topology.kubernetes.io/region']": "north",
+		"metadata.labels['topology.kubernetes.io/zone']":   fmt.Sprint("north-", ordinal%3),
+	}
+	var references []string
+	for _, variable := range spec.Containers[0].Env {
+		value := strings.NewReplacer(references...).Replace(variable.Value) + fields[variable.ValueFrom.FieldRef.FieldPath]
+		references = append(references, "$("+variable.Name+")", value)
+		c.env = append(c.env, variable.Name+"="+value)
+	}
+	for _, arg := range spec.Containers[0].Args {
+		c.args = append(c.args, strings.NewReplacer(references...).Replace(arg))
+	}
+	volumes := map[string]volume{}
+	for _, v := range spec.Volumes {
+		volumes[v.Name] = v
+	}
+	for _, mount := range spec.Containers[0].VolumeMounts {
+		r.mount(e, &c, volumes[mount.Name], mount.MountPath)
+	}
+	return c
+}
+
+// secretKeys lists the Secrets that the documentation asks for, and the engine's credential for each key.
+var secretKeys = map[string]map[string]string{
+	"carillon-credentials": {
+		"cluster-secret": "cluster-secret", "additional-cluster-secret": "next-cluster-secret",
+		"admin-token": "admin.token", "encryption-key": "data.key",
+	},
+	"carillon-tls": {"tls.crt": "server.pem", "tls.key": "server-key.pem", "ca.crt": "ca.pem"},
+}
+
+func (r release) mount(e *engine, c *container, v volume, path string) {
+	switch {
+	case v.ConfigMap.Name != "":
+		for name, content := range r["ConfigMap/"+v.ConfigMap.Name].Data {
+			c.files[path+"/"+name] = file{content: []byte(content), mode: 0o644}
+		}
+	case v.Secret.SecretName != "":
+		for key, credential := range secretKeys[v.Secret.SecretName] {
+			c.files[path+"/"+key] = file{content: e.secrets[credential], mode: v.Secret.DefaultMode | 0o440} // as fsGroup does
+		}
+	default:
+		c.volumes = append(c.volumes, path)
+	}
+}
+
+func TestTheChartStartsACluster(t *testing.T) {
+	r := render(t, "")
+	set := r.statefulSet().Spec
+	if nodes := r["Service/"+set.ServiceName].Spec; nodes.ClusterIP != "None" || !nodes.PublishNotReadyAddresses || set.PodManagementPolicy != "Parallel" {
+		t.Error("the pods would wait for each other's readiness, and never form a cluster")
+	}
+	probes := set.Template.Spec.Containers[0]
+	e := newEngine(t, r.host(0), r.host(1), r.host(2))
+	var pods []container
+	for i := range set.Replicas {
+		pods = append(pods, r.pod(e, i))
+		e.create(pods[i])
+	}
+
+	// A pod that waits for its peers must be kept alive, and must not get requests.
+	stopFirst := e.start(pods[0])
+	e.await(pods[0], probes.Startup.HTTPGet.Path, http.StatusOK)
+	e.await(pods[0], probes.Liveness.HTTPGet.Path, http.StatusOK)
+	e.await(pods[0], probes.Readiness.HTTPGet.Path, http.StatusServiceUnavailable)
+
+	e.start(pods[1])
+	e.start(pods[2])
+	for _, pod := range pods {
+		e.await(pod, probes.Readiness.HTTPGet.Path, http.StatusOK)
+	}
+	e.checkCluster(pods)
+
+	stopFirst()
+	e.start(pods[0])
+	e.await(pods[0], probes.Readiness.HTTPGet.Path, http.StatusOK)
+	e.checkCluster(pods)
+	if _, err := os.Stat(e.path("carillon-0/var/lib/carillon/data/pebble")); err != nil {
+		t.Errorf("the data is not on the persistent volume: %v", err)
+	}
+}
+
+func TestAFourthPodJoinsWithEveryOptionOn(t *testing.T) {
+	const values = `
+credentials: {encryption: true, additionalClusterSecret: true}
+tls: {clientCertificates: true}
+locality: {fromPodLabels: true}
+config: {shards: 2, event-retention-bytes: 2147483648, memory-bytes: 1GiB, trusted-proxy: [10.0.0.0/8]}
+`
+	before, after := render(t, values), render(t, values+"replicas: 4")
+	if !reflect.DeepEqual(before.statefulSet().Spec.Template, after.statefulSet().Spec.Template) {
+		t.Error("scaling changes the pod template, which restarts every pod")
+	}
+	e := newEngine(t, after.host(0), after.host(1), after.host(2), after.host(3))
+	pods := []container{before.pod(e, 0), before.pod(e, 1), before.pod(e, 2), after.pod(e, 3)}
+	for _, pod := range pods {
+		e.create(pod)
+	}
+	for _, pod := range pods {
+		e.start(pod)
+	}
+	for _, pod := range pods {
+		e.await(pod, "/readyz", http.StatusOK)
+	}
+	e.checkCluster(pods)
+	if want := "CARILLON_LOCALITY=region=north,zone=north-1"; !slices.Contains(pods[1].env, want) {
+		t.Errorf("the second pod's environment is %q, want %s in it", pods[1].env, want)
+	}
+	if out := output(t, e.command(pods[3], []string{"encryption", "status", "--data", "/var/lib/carillon/data", "-o", "json"})); !strings.Contains(out, `"encrypted"`) {
+		t.Errorf("the data is not encrypted: %s", out)
+	}
+}
+
+func TestValuesReachThePodsFiles(t *testing.T) {
+	plain := render(t, "")
+	r := render(t, `{tls: {enabled: false}, locality: {perPod: ["zone=a", "region=r,zone=b"]}}`)
+	second := r["ConfigMap/carillon"].Data["carillon-1.yaml"]
+	if !strings.Contains(second, "\ninsecure: true\n") || strings.Contains(second, "tls-") || !strings.Contains(second, `locality: "region=r,zone=b"`) {
+		t.Errorf("the second pod's file is:\n%s", second)
+	}
+	changed := render(t, "config: {log-level: debug}")
+	if reflect.DeepEqual(plain.statefulSet().Spec.Template.Metadata, changed.statefulSet().Spec.Template.Metadata) {
+		t.Error("a changed setting does not restart the pods")
+	}
+}
+
+func TestTheChartRejectsBadValues(t *testing.T) {
+	for values, want := range map[string]string{
+		"replicas: 2":                                          "replicas",
+		"replicaCount: 5":                                      "replicaCount",
+		"config: {listen: 'a:1'}":                              "config.listen is set by the chart",
+		"locality: {perPod: [eu-west-1]}":                      "perPod",
+		"locality: {fromPodLabels: true, perPod: [zone=a]}":    "only one of",
+		"locality: {perPod: [zone=a, zone=b, zone=c, zone=d]}": "more entries",
+		"tls: {enabled: false, clientCertificates: true}":      "needs tls.enabled",
+	} {
+		if out, err := helmTemplate(values).CombinedOutput(); err == nil || !strings.Contains(string(out), want) {
+			t.Errorf("%s: got %v, want an error with %q:\n%s", values, err, want, out)
+		}
+	}
+}

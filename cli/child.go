@@ -43,6 +43,7 @@ func startChild(ctx context.Context, dir, listen string) (*child, error) {
 		cmd:    exec.Command(binary, "serve", "--data", dir, "--listen", listen, "--log-level", "warn"),
 		exited: make(chan struct{}),
 	}
+	s.cmd.Env = withoutSettings(os.Environ()) // those are meant for a real node, whose cluster this server must not join
 	s.cmd.Stdout, s.cmd.Stderr = &s.log, &s.log
 	s.cmd.SysProcAttr = ownGroup()
 	if err := s.cmd.Start(); err != nil {

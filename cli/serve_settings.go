@@ -62,6 +62,15 @@ func withSettings(command *cli.Command) *cli.Command {
 	return command
 }
 
+// withoutSettings returns an environment without the variables that configure serve.
+func withoutSettings(environment []string) []string {
+	flags := (&program{}).serveCommand().Flags
+	return slices.DeleteFunc(environment, func(variable string) bool {
+		name, _, _ := strings.Cut(variable, "=")
+		return slices.ContainsFunc(flags, func(f cli.Flag) bool { return f.(setting).variable() == name })
+	})
+}
+
 // parsedFlag returns the flag whose type decides how f is parsed.
 func parsedFlag(f cli.Flag) cli.Flag {
 	if s, ok := f.(setting); ok {

@@ -170,6 +170,8 @@ func TestServeErrorsNameTheirOrigin(t *testing.T) {
 		"name: a\nname: b":             `carillon.yaml:2: name: is already set on line 1`,
 		"name: a\n---\nname: b":        `carillon.yaml:3: a second YAML document`,
 		"name: a\ndata: b: c":          `carillon.yaml:2: invalid YAML`,
+		"join:\n\t- a:1":               `carillon.yaml:2: invalid YAML.*line 2 is indented with a tab`,
+		"name:\u00a0a\ndata: b":        `invalid YAML.*line 1 has a no-break space`,
 		"name=a":                       `carillon.yaml:1: expected lines of the form`,
 		"config: other.yaml":           `carillon.yaml:1: config: .*cannot include another`,
 		"name: a\nshards: 0":           `--shards: must be between .*\(shards is set by .*carillon.yaml:2\)`,
@@ -184,4 +186,16 @@ func TestServeErrorsNameTheirOrigin(t *testing.T) {
 	check("", `\(shards is set by CARILLON_SHARDS\)`)
 	t.Setenv("CARILLON_SHARDS", "many")
 	check("", `^CARILLON_SHARDS: "many" is not a whole number`)
+}
+
+func TestTheDemosServerIgnoresTheSettingsOfARealNode(t *testing.T) {
+	t.Setenv(serveConfigVariable, "missing.yaml")
+	t.Setenv("CARILLON_SHARDS", "0")
+	server, err := startChild(t.Context(), t.TempDir(), anyLoopbackPort)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := server.stop(); err != nil {
+		t.Error(err)
+	}
 }

@@ -28,7 +28,7 @@ func (c *Config) validateAdvertise() error {
 	}
 	addr := c.advertised(":1") // the real port may be 0 until the node listens
 	host, _, err := net.SplitHostPort(addr)
-	if err != nil || strings.Contains(addr, "/") || net.ParseIP(host) == nil && !isHostName(host) {
+	if err != nil || strings.Contains(addr, "/") || httpserver.CheckHost(host) != nil {
 		return fmt.Errorf("advertise: %q is neither a host nor host:port", c.Advertise)
 	}
 	if net.ParseIP(host).IsUnspecified() {
@@ -41,10 +41,6 @@ func (c *Config) validateAdvertise() error {
 		return fmt.Errorf("advertise: %s differs from the address of %s in --peers, %s", own, c.Name, c.clusterAddr())
 	}
 	return nil
-}
-
-func isHostName(host string) bool {
-	return !strings.ContainsAny(host, ":*, ") && httpserver.CheckHost(host) == nil
 }
 
 func hasLoopbackHost(addr string) bool {

@@ -70,7 +70,7 @@ func load(path string, content []byte) (root *yaml.Node, err error) {
 		case errors.Is(err, io.EOF):
 			return root, nil
 		case errors.As(err, &invalid) && invalid.Mark.Line > 0:
-			return nil, fmt.Errorf("%s:%d: invalid YAML: %s", path, invalid.Mark.Line, invalid.Message)
+			return nil, fmt.Errorf("%s:%d: invalid YAML: %s%s", path, invalid.Mark.Line, invalid.Message, invisibleCause(content, invalid.Mark.Line))
 		case err != nil:
 			return nil, fmt.Errorf("%s: invalid YAML: %w", path, err)
 		case len(document.Content) == 0 || isNull(document.Content[0]):
@@ -80,6 +80,20 @@ func load(path string, content []byte) (root *yaml.Node, err error) {
 			root = document.Content[0]
 		}
 	}
+}
+
+// invisibleCause names white space that YAML rejects, if the line with this number or the one before it has any.
+func invisibleCause(content []byte, number int) string {
+	lines := bytes.Split(content, []byte("\n"))
+	for i := max(number-2, 0); i < min(number, len(lines)); i++ {
+		switch {
+		case bytes.HasPrefix(bytes.TrimLeft(lines[i], " "), []byte("\t")):
+			return fmt.Sprintf("; line %d is indented with a tab instead of spaces", i+1)
+		case bytes.ContainsRune(lines[i], '\u00a0'):
+			return fmt.Sprintf("; line %d has a no-break space instead of an ordinary one", i+1)
+		}
+	}
+	return ""
 }
 
 func values(n *yaml.Node) (texts []string, err error) {

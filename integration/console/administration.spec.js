@@ -7,7 +7,7 @@ test("the cluster's page shows nodes, shards and the last verification", async (
   await open("cluster");
   await expect(page.getByRole("region", { name: "Nodes" })).toContainText("4 shards");
   await expect(page.getByRole("region", { name: "Shards" }).getByText("Healthy")).toHaveCount(4);
-  await expect(page.getByText("or later, for every shard")).toBeVisible();
+  await expect(page.getByText("oldest of all shards")).toBeVisible();
   await checkPage("cluster");
 });
 

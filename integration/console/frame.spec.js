@@ -140,6 +140,9 @@ test("the keyboard reaches the content, the search box and the tenant picker", a
 test("the chosen theme and the browser's time zone are remembered", async ({ page, open }) => {
   await open("");
   await expect(page.getByRole("contentinfo")).toContainText("Times are in America/New_York.");
+  await page.emulateMedia({ colorScheme: "dark" });
+  await expect(page.getByRole("button", { name: "Light theme" })).toBeVisible();
+  await page.emulateMedia({ colorScheme: "light" });
   await page.getByRole("button", { name: "Dark theme" }).click();
   await page.reload();
   await expect(page.locator("body")).toHaveCSS("background-color", "rgb(15, 18, 24)");

@@ -224,8 +224,8 @@ test("a backfill is counted, confirmed and cancelled", async ({ page, open, api,
   await page.getByRole("button", { name: "Cancel its backfill…" }).click();
   await expect(page.getByRole("main")).toContainText(execution.discriminator);
   await open("job-backfill", { id: "report" });
-  await page.getByText("Cancel a backfill by its id").click();
-  await page.getByLabel("Backfill id").fill("unknown");
+  await page.getByText("Cancel a backfill by its ID").click();
+  await page.getByLabel("Backfill ID").fill("unknown");
   await page.getByRole("button", { name: "Cancel it…" }).click();
   await page.getByRole("button", { name: "Cancel the backfill" }).click();
   await expect(page.getByRole("heading", { level: 1 })).toHaveText("Not found");

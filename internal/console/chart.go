@@ -47,8 +47,8 @@ type drawing struct {
 	Tooltips []string
 }
 
-// shape is the path data of one series. Line is empty for bars.
-type shape struct{ Tone, Line, Area string }
+// shape is the path data of one series. Line is empty for bars. Dots marks the measurements that have no neighbor to draw a line to.
+type shape struct{ Tone, Line, Area, Dots string }
 
 type axisLabel struct{ Position, Text string }
 
@@ -112,7 +112,7 @@ func axisTop(highest float64) float64 {
 }
 
 func lineShape(s series, top float64) shape {
-	var line, area strings.Builder
+	var line, area, dots strings.Builder
 	for from := 0; from < len(s.Values); from++ {
 		var points []string
 		to := from
@@ -120,13 +120,15 @@ func lineShape(s series, top float64) shape {
 			points = append(points, fmt.Sprintf("%d.5 %.1f", to, 100-100*s.Values[to]/top))
 		}
 		if points != nil {
-			// Repeating the first point makes a single measurement visible as a dot.
 			fmt.Fprintf(&line, "M%sL%s", points[0], strings.Join(points, " "))
 			fmt.Fprintf(&area, "M%d.5 100L%sV100Z", from, strings.Join(points, " "))
 		}
+		if len(points) == 1 {
+			fmt.Fprintf(&dots, "M%sh0", points[0])
+		}
 		from = to
 	}
-	return shape{Tone: s.Tone, Line: line.String(), Area: area.String()}
+	return shape{Tone: s.Tone, Line: line.String(), Area: area.String(), Dots: dots.String()}
 }
 
 // barShape draws a series on top of stacked, which holds the heights of the bars so far, and adds it to them.

@@ -23,6 +23,9 @@ func TestALineHasGapsWhereNothingWasMeasured(t *testing.T) {
 	if want := "M0.5 100.0L0.5 100.0 1.5 0.0M3.5 50.0L3.5 50.0"; d.Shapes[0].Line != want {
 		t.Errorf("the line is %q, want %q", d.Shapes[0].Line, want)
 	}
+	if want := "M3.5 50.0h0"; d.Shapes[0].Dots != want {
+		t.Errorf("the dots are %q, want %q", d.Shapes[0].Dots, want)
+	}
 	if want := []string{"Sun 28 Mar 00:01\nMedian: 4", "Sun 28 Mar 00:02"}; !slices.Equal(d.Tooltips[1:3], want) {
 		t.Errorf("the tooltips are %q", d.Tooltips)
 	}

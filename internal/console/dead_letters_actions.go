@@ -133,7 +133,7 @@ func deadLetterFacts(r *request, req *v1.GroupDeadLettersRequest, res *v1.GroupD
 			facts = append(facts, f)
 		}
 	}
-	facts = append(facts, fact{"Died by", r.formatTime(res.DeadBefore.AsTime())})
+	facts = append(facts, fact{"Died no later than", r.formatTime(res.DeadBefore.AsTime())})
 	others, orMore := res.Count, ""
 	if res.Incomplete {
 		orMore = "+"

@@ -123,13 +123,15 @@ function reportZone() {
 function offerThemes() {
   const button = document.getElementById("theme");
   if (!button) return;
-  const other = () => ((root.dataset.theme ?? (matchMedia("(prefers-color-scheme: dark)").matches ? "dark" : "light")) === "dark" ? "light" : "dark");
+  const systemIsDark = matchMedia("(prefers-color-scheme: dark)");
+  const other = () => ((root.dataset.theme ?? (systemIsDark.matches ? "dark" : "light")) === "dark" ? "light" : "dark");
   const showLabel = () => (button.textContent = other() === "dark" ? "Dark theme" : "Light theme");
   button.addEventListener("click", () => {
     root.dataset.theme = other();
     setPreference("theme", root.dataset.theme);
     showLabel();
   });
+  systemIsDark.addEventListener("change", showLabel);
   showLabel();
   button.hidden = false;
 }

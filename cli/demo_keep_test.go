@@ -20,7 +20,8 @@ func TestDemoKeepStaysUpWithActivityUntilInterrupted(t *testing.T) {
 	go func() { exit <- Run(ctx, []string{"carillon", "demo", "--keep"}, nil, &out, &errs) }()
 	defer func() {
 		interrupt()
-		if code := <-exit; code != 0 || strings.Count(errs.String(), "\n") != strings.Count(errs.String(), "was not created") {
+		onlyRejectedJobs := regexp.MustCompile(`\A(An example job was not created.*\n?)*\z`)
+		if code := <-exit; code != 0 || !onlyRejectedJobs.MatchString(errs.String()) {
 			t.Errorf("exit %d: %s", code, errs.String())
 		}
 		if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {

@@ -117,7 +117,7 @@ func (c *Controller) serve(ctx context.Context, term *Term) error {
 			case err == nil:
 			case errors.Is(err, ErrDeposed):
 				return err
-			case errors.Is(err, ErrUnavailable):
+			case errors.Is(err, ErrUnavailable), errors.Is(err, ErrBusy):
 				c.cfg.Logger.Debug("placement is waiting for the control plane", "error", err)
 			default:
 				c.cfg.Logger.Error("replica placement failed and will be retried", "error", err)
@@ -160,7 +160,7 @@ func (c *Controller) round(ctx context.Context, term *Term) error {
 		return err
 	}
 	c.balance(ctx, v, now)
-	return c.replaceVoter(ctx, v)
+	return c.removeMember(ctx, v)
 }
 
 func (c *Controller) place(ctx context.Context, term *Term, v View) error {

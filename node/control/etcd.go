@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -27,7 +28,7 @@ const (
 // EtcdConfig holds the settings for NewEtcd.
 type EtcdConfig struct {
 	// Server is the etcd member in this process, and Remote is a client for the members on other nodes. Exactly one
-	// must be set, and it must outlive the plane.
+	// must be set, and it must stay open until the plane has stopped or uses another.
 	Server *Server
 	Remote *Remote
 	// Logger is required.
@@ -39,14 +40,28 @@ type EtcdConfig struct {
 // Etcd implements Plane on etcd. It is safe for concurrent use. Run must be running for the store's lease to be
 // renewed and for the controller election to work.
 type Etcd struct {
-	client *clientv3.Client
-	log    *slog.Logger
-	quota  int64
-	// remote is true if client talks to members in other processes.
-	remote   bool
+	conn     atomic.Pointer[connection]
+	log      *slog.Logger
 	session  session
 	election election
 }
+
+// connection is an Etcd's current way to reach the members.
+type connection struct {
+	client *clientv3.Client
+	quota  int64
+	// remote is true if client talks to members in other processes.
+	remote bool
+}
+
+func (p *Etcd) client() *clientv3.Client { return p.conn.Load().client }
+
+// UseServer sends later requests to the member in this process. Watches move there when the previous Server or Remote
+// is closed. The store's lease and a controller's term continue.
+func (p *Etcd) UseServer(s *Server) { p.conn.Store(&connection{client: s.Client(), quota: s.quota}) }
+
+// UseRemote is like UseServer, for the members on other nodes.
+func (p *Etcd) UseRemote(r *Remote) { p.conn.Store(&connection{client: r.client, remote: true}) }
 
 var _ Plane = (*Etcd)(nil)
 
@@ -65,9 +80,9 @@ func NewEtcd(cfg EtcdConfig) (*Etcd, error) {
 	}
 	p := &Etcd{log: cfg.Logger}
 	if cfg.Server != nil {
-		p.client, p.quota = cfg.Server.Client(), cfg.Server.quota
+		p.UseServer(cfg.Server)
 	} else {
-		p.client, p.remote = cfg.Remote.client, true
+		p.UseRemote(cfg.Remote)
 	}
 	p.session.ttl = cfg.LeaseTTL
 	p.election = election{wake: make(chan struct{}, 1), changed: make(chan struct{})}
@@ -106,7 +121,7 @@ func (p *Etcd) bootstrap(ctx context.Context, seed Seed) error {
 		for _, s := range m.Shards[start:min(start+bootstrapPerTxn, len(m.Shards))] {
 			ops = append(ops, createOp(shardKey(keyShards, s.ID), encodeJSON(s.record())))
 		}
-		response, err := p.client.Txn(ctx).If(noMap).Then(ops...).Commit()
+		response, err := p.client().Txn(ctx).If(noMap).Then(ops...).Commit()
 		if err != nil {
 			return unavailable(err)
 		}
@@ -115,7 +130,7 @@ func (p *Etcd) bootstrap(ctx context.Context, seed Seed) error {
 		}
 	}
 	put := clientv3.OpPut(keyMap, encodeJSON(m.record()))
-	if _, err := p.client.Txn(ctx).If(noMap).Then(put).Commit(); err != nil {
+	if _, err := p.client().Txn(ctx).If(noMap).Then(put).Commit(); err != nil {
 		return unavailable(err)
 	}
 	return nil
@@ -124,7 +139,7 @@ func (p *Etcd) bootstrap(ctx context.Context, seed Seed) error {
 // claimCluster writes the cluster record if there is none, and returns the stored record.
 func (p *Etcd) claimCluster(ctx context.Context, seed Seed) (clusterRecord, error) {
 	own := seed.record()
-	response, err := p.client.Txn(ctx).
+	response, err := p.client().Txn(ctx).
 		If(clientv3.Compare(clientv3.CreateRevision(keyCluster), "=", 0)).
 		Then(append(foundersOps(seed), clientv3.OpPut(keyCluster, encodeJSON(own)))...).
 		Else(clientv3.OpGet(keyCluster)).Commit()
@@ -162,7 +177,7 @@ func (p *Etcd) Map(ctx context.Context) (*Map, error) {
 }
 
 func (p *Etcd) readMap(ctx context.Context) (*Map, error) {
-	response, err := p.client.Txn(ctx).Then(
+	response, err := p.client().Txn(ctx).Then(
 		clientv3.OpGet(keyCluster), clientv3.OpGet(keyMap), clientv3.OpGet(keyShards, clientv3.WithPrefix())).Commit()
 	if err != nil {
 		return nil, unavailable(err)
@@ -198,18 +213,19 @@ func (p *Etcd) readMap(ctx context.Context) (*Map, error) {
 func (p *Etcd) Health(ctx context.Context) Health {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	h := Health{LeaseLive: p.session.current() != clientv3.NoLease, QuotaBytes: p.quota}
+	conn := p.conn.Load()
+	h := Health{LeaseLive: p.session.current() != clientv3.NoLease, QuotaBytes: conn.quota}
 	// Status reports only the member's own view, whereas a linearizable read proves that there is a quorum.
-	if _, err := p.client.Get(ctx, keyCluster, clientv3.WithCountOnly()); err != nil {
+	if _, err := conn.client.Get(ctx, keyCluster, clientv3.WithCountOnly()); err != nil {
 		h.Alarms = append(h.Alarms, err.Error())
 		return h
 	}
 	h.Quorum = true
-	if p.remote {
+	if conn.remote {
 		h.Leader = "remote" // the members report their own sizes and alarms
 		return h
 	}
-	status, err := p.client.Status(ctx, "")
+	status, err := conn.client.Status(ctx, "")
 	if err != nil {
 		h.Alarms = append(h.Alarms, err.Error())
 		return h

@@ -71,7 +71,7 @@ func foundersOps(seed Seed) []clientv3.Op {
 func (p *Etcd) ReadAccess(ctx context.Context) (AccessRecords, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	response, err := p.client.Txn(ctx).Then(
+	response, err := p.client().Txn(ctx).Then(
 		clientv3.OpGet(keyCluster), clientv3.OpGet(keyAccessRevision), clientv3.OpGet(keyAccess, clientv3.WithPrefix())).Commit()
 	if err != nil {
 		return AccessRecords{}, fmt.Errorf("read access records: %w", unavailable(err))
@@ -92,7 +92,7 @@ func (p *Etcd) ReadAccess(ctx context.Context) (AccessRecords, error) {
 func (p *Etcd) AccessRevision(ctx context.Context) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	response, err := p.client.Get(ctx, keyAccessRevision)
+	response, err := p.client().Get(ctx, keyAccessRevision)
 	if err != nil {
 		return 0, fmt.Errorf("read access revision: %w", unavailable(err))
 	}
@@ -102,7 +102,7 @@ func (p *Etcd) AccessRevision(ctx context.Context) (int64, error) {
 func (p *Etcd) ChangeAccess(ctx context.Context, change AccessChange) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	read, err := p.client.Txn(ctx).Then(append([]clientv3.Op{clientv3.OpGet(keyCluster)}, readStores()...)...).Commit()
+	read, err := p.client().Txn(ctx).Then(append([]clientv3.Op{clientv3.OpGet(keyCluster)}, readStores()...)...).Commit()
 	if err != nil {
 		return 0, fmt.Errorf("change access records: %w", unavailable(err))
 	}
@@ -128,7 +128,7 @@ func (p *Etcd) ChangeAccess(ctx context.Context, change AccessChange) (int64, er
 			ops = append(ops, clientv3.OpPut(keyAccess+key, string(value)))
 		}
 	}
-	response, err := p.client.Txn(ctx).If(
+	response, err := p.client().Txn(ctx).If(
 		clientv3.Compare(clientv3.ModRevision(keyAccessRevision), "=", change.Revision),
 		// No store has registered since the levels were checked.
 		clientv3.Compare(clientv3.ModRevision(keyNodes), "<", read.Header.Revision+1).WithPrefix(),

@@ -94,7 +94,7 @@ func (p *Etcd) campaign(ctx context.Context) (*Term, error) {
 	}
 	own := encodeJSON(termRecord{Store: store.UUID, BootID: store.BootID})
 	for range casAttempts {
-		response, err := p.client.Txn(ctx).
+		response, err := p.client().Txn(ctx).
 			If(clientv3.Compare(clientv3.CreateRevision(keyTerm), "=", 0)).
 			Then(clientv3.OpPut(keyTerm, own, clientv3.WithLease(lease))).
 			Else(clientv3.OpGet(keyTerm)).Commit()
@@ -127,7 +127,7 @@ func (p *Etcd) campaign(ctx context.Context) (*Term, error) {
 }
 
 func (p *Etcd) dropTerm(ctx context.Context, guard int64) error {
-	_, err := p.client.Txn(ctx).
+	_, err := p.client().Txn(ctx).
 		If(clientv3.Compare(clientv3.CreateRevision(keyTerm), "=", guard)).
 		Then(clientv3.OpDelete(keyTerm)).Commit()
 	if err != nil {
@@ -186,7 +186,7 @@ func (p *Etcd) checkTerm(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	response, err := p.client.Get(ctx, keyTerm)
+	response, err := p.client().Get(ctx, keyTerm)
 	if err != nil {
 		return unavailable(err)
 	}
@@ -207,7 +207,7 @@ func (p *Etcd) guarded(ctx context.Context, term *Term, op clientv3.Op, guards .
 	if term != nil {
 		guards = append(guards, clientv3.Compare(clientv3.CreateRevision(keyTerm), "=", term.guard))
 	}
-	response, err := p.client.Txn(ctx).If(guards...).Then(op).Else(clientv3.OpGet(keyTerm)).Commit()
+	response, err := p.client().Txn(ctx).If(guards...).Then(op).Else(clientv3.OpGet(keyTerm)).Commit()
 	if err != nil {
 		return false, unavailable(err)
 	}

@@ -26,7 +26,7 @@ func (p *Etcd) AcquireLeaders(ctx context.Context, claims []LeaderClaim) ([]Lead
 		for _, c := range chunk {
 			ops = append(ops, leaderOp(c, store, lease))
 		}
-		response, err := p.client.Txn(ctx).Then(ops...).Commit()
+		response, err := p.client().Txn(ctx).Then(ops...).Commit()
 		if isLeaseNotFound(err) {
 			p.session.lost(lease)
 			return nil, fmt.Errorf("acquire leader leases: %w", ErrLapsed)

@@ -20,7 +20,7 @@ var errContention = errors.New("too many conflicting concurrent updates")
 func (p *Etcd) Stores(ctx context.Context) ([]StoreRecord, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	response, err := p.client.Txn(ctx).Then(readStores()...).Commit()
+	response, err := p.client().Txn(ctx).Then(readStores()...).Commit()
 	if err != nil {
 		return nil, fmt.Errorf("list stores: %w", unavailable(err))
 	}
@@ -59,7 +59,7 @@ func decodeStores(responses []*pb.ResponseOp) (stores []StoreRecord, err error) 
 func (p *Etcd) Placement(ctx context.Context) (View, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	v, err := readPlacement(ctx, p.client)
+	v, err := readPlacement(ctx, p.client())
 	if err != nil {
 		return View{}, fmt.Errorf("read placement: %w", err)
 	}
@@ -177,7 +177,7 @@ func (p *Etcd) setStoreState(ctx context.Context, term *Term, key string, state 
 
 // readRecord decodes the value of key and returns its revision, or 0 if the key does not exist.
 func (p *Etcd) readRecord(ctx context.Context, key string, into any) (int64, error) {
-	response, err := p.client.Get(ctx, key)
+	response, err := p.client().Get(ctx, key)
 	if err != nil {
 		return 0, unavailable(err)
 	}
@@ -215,7 +215,7 @@ func (p *Etcd) ChangeShard(ctx context.Context, term *Term, next Shard, by Basis
 func (p *Etcd) changeShard(ctx context.Context, term *Term, next Shard, by Basis) error {
 	wanted, actual := shardKey(keyShards, next.ID), shardKey(keyActual, next.ID)
 	for range casAttempts {
-		response, err := p.client.Txn(ctx).Then(clientv3.OpGet(wanted), clientv3.OpGet(actual)).Commit()
+		response, err := p.client().Txn(ctx).Then(clientv3.OpGet(wanted), clientv3.OpGet(actual)).Commit()
 		if err != nil {
 			return unavailable(err)
 		}
@@ -263,7 +263,7 @@ func (p *Etcd) PublishShards(ctx context.Context, actuals []Actual) ([]bool, err
 		for _, a := range chunk {
 			ops = append(ops, publishOp(a))
 		}
-		response, err := p.client.Txn(ctx).Then(ops...).Commit()
+		response, err := p.client().Txn(ctx).Then(ops...).Commit()
 		if err != nil {
 			return nil, fmt.Errorf("publish shards: %w", unavailable(err))
 		}

@@ -27,7 +27,7 @@ func (p *Etcd) ListRecords(ctx context.Context, prefix string) ([]Record, error)
 func (p *Etcd) readRecords(ctx context.Context, key string, options ...clientv3.OpOption) (records []Record, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	response, err := p.client.Get(ctx, keyRecords+key, options...)
+	response, err := p.client().Get(ctx, keyRecords+key, options...)
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", key, unavailable(err))
 	}
@@ -45,7 +45,7 @@ func (p *Etcd) PutRecord(ctx context.Context, r Record) (int64, error) {
 	if r.Value != nil {
 		change = clientv3.OpPut(key, string(r.Value))
 	}
-	response, err := p.client.Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(key), "=", r.Revision)).Then(change).Commit()
+	response, err := p.client().Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(key), "=", r.Revision)).Then(change).Commit()
 	if err != nil {
 		return 0, fmt.Errorf("write %s: %w", r.Key, unavailable(err))
 	}

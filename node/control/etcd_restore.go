@@ -27,7 +27,7 @@ func (p *Etcd) RestoreMap(ctx context.Context, m *Map, store string) (restored b
 	ops = append(ops, clientv3.OpPut(keyMap, encodeJSON(m.record())), clientv3.OpPut(keyCluster, encodeJSON(seed.record())))
 	noIdentity := clientv3.Compare(clientv3.CreateRevision(keyCluster), "=", 0)
 	for chunk := range slices.Chunk(ops, bootstrapPerTxn) {
-		response, err := p.client.Txn(ctx).If(noIdentity).Then(chunk...).Commit()
+		response, err := p.client().Txn(ctx).If(noIdentity).Then(chunk...).Commit()
 		if err != nil {
 			return false, fmt.Errorf("restore slot map: %w", unavailable(err))
 		}
@@ -82,7 +82,7 @@ type settingChange struct {
 func (p *Etcd) planRestore(ctx context.Context, applied []Setting) ([]settingChange, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	response, err := p.client.Get(ctx, keySettings, clientv3.WithPrefix())
+	response, err := p.client().Get(ctx, keySettings, clientv3.WithPrefix())
 	if err != nil {
 		return nil, unavailable(err)
 	}
@@ -122,7 +122,7 @@ func (p *Etcd) commitRestore(ctx context.Context, changes []settingChange) (writ
 			puts = append(puts, clientv3.OpPut(c.key, c.value))
 		}
 		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-		response, err := p.client.Txn(ctx).If(guards...).Then(puts...).Commit()
+		response, err := p.client().Txn(ctx).If(guards...).Then(puts...).Commit()
 		cancel()
 		if err != nil {
 			return written, unavailable(err)

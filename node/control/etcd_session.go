@@ -95,7 +95,7 @@ func (p *Etcd) register(ctx context.Context, store Store) (Registration, error) 
 			puts = append(puts, clientv3.OpPut(keyNodeAlloc, encodeJSON(next.NodeID)))
 		}
 		puts = append(puts, clientv3.OpPut(key, encodeJSON(next)))
-		response, err := p.client.Txn(ctx).If(guards...).Then(puts...).Commit()
+		response, err := p.client().Txn(ctx).If(guards...).Then(puts...).Commit()
 		if err != nil {
 			return Registration{}, unavailable(err)
 		}
@@ -117,7 +117,7 @@ type foundStore struct {
 
 func (p *Etcd) readStore(ctx context.Context, key string, store Store) (foundStore, error) {
 	ops := []clientv3.Op{clientv3.OpGet(keyCluster), clientv3.OpGet(key), clientv3.OpGet(keyNodeAlloc)}
-	response, err := p.client.Txn(ctx).Then(append(ops, readStores()...)...).Commit()
+	response, err := p.client().Txn(ctx).Then(append(ops, readStores()...)...).Commit()
 	if err != nil {
 		return foundStore{}, unavailable(err)
 	}
@@ -152,12 +152,12 @@ func (p *Etcd) readStore(ctx context.Context, key string, store Store) (foundSto
 
 // grant obtains a new lease and attaches the store's liveness record to it.
 func (p *Etcd) grant(ctx context.Context, store Store) (clientv3.LeaseID, error) {
-	granted, err := p.client.Grant(ctx, int64(p.session.ttl/time.Second))
+	granted, err := p.client().Grant(ctx, int64(p.session.ttl/time.Second))
 	if err != nil {
 		return clientv3.NoLease, unavailable(err)
 	}
 	live := encodeJSON(liveRecord{BootID: store.BootID, Addr: store.Addr})
-	if _, err := p.client.Put(ctx, keyLive+store.UUID, live, clientv3.WithLease(granted.ID)); err != nil {
+	if _, err := p.client().Put(ctx, keyLive+store.UUID, live, clientv3.WithLease(granted.ID)); err != nil {
 		return clientv3.NoLease, unavailable(err)
 	}
 	return granted.ID, nil
@@ -203,7 +203,7 @@ func (p *Etcd) renew(ctx context.Context) {
 		return
 	}
 	if lease != clientv3.NoLease {
-		_, err := p.client.KeepAliveOnce(ctx, lease)
+		_, err := p.client().KeepAliveOnce(ctx, lease)
 		if err == nil {
 			return
 		}

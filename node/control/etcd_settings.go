@@ -42,7 +42,7 @@ func (p *Etcd) putSetting(ctx context.Context, s Setting, expected uint64) (Sett
 		if err != nil {
 			return Setting{}, fmt.Errorf("encode: %w", err)
 		}
-		response, err := p.client.Txn(ctx).
+		response, err := p.client().Txn(ctx).
 			If(clientv3.Compare(clientv3.ModRevision(key), "=", revision)).
 			Then(clientv3.OpPut(key, string(value))).Commit()
 		if err != nil {
@@ -57,7 +57,7 @@ func (p *Etcd) putSetting(ctx context.Context, s Setting, expected uint64) (Sett
 
 // readSetting returns a setting and its etcd revision, which is 0 if it does not exist.
 func (p *Etcd) readSetting(ctx context.Context, kind SettingKind, name string) (Setting, int64, error) {
-	response, err := p.client.Get(ctx, settingPrefix(kind)+name)
+	response, err := p.client().Get(ctx, settingPrefix(kind)+name)
 	if err != nil {
 		return Setting{}, 0, unavailable(err)
 	}
@@ -71,7 +71,7 @@ func (p *Etcd) readSetting(ctx context.Context, kind SettingKind, name string) (
 // checkCapacity enforces MaxSettings. It is not in the same transaction as the write, so concurrent creations can each
 // exceed the limit by one.
 func (p *Etcd) checkCapacity(ctx context.Context, kind SettingKind) error {
-	response, err := p.client.Get(ctx, settingPrefix(kind), clientv3.WithPrefix(), clientv3.WithCountOnly())
+	response, err := p.client().Get(ctx, settingPrefix(kind), clientv3.WithPrefix(), clientv3.WithCountOnly())
 	if err != nil {
 		return unavailable(err)
 	}
@@ -95,7 +95,7 @@ func (p *Etcd) ListSettings(ctx context.Context, kind SettingKind) ([]Setting, e
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	prefix := settingPrefix(kind)
-	response, err := p.client.Get(ctx, prefix, clientv3.WithPrefix())
+	response, err := p.client().Get(ctx, prefix, clientv3.WithPrefix())
 	if err != nil {
 		return nil, fmt.Errorf("list settings of kind %s: %w", kind, unavailable(err))
 	}

@@ -53,12 +53,13 @@ type follower struct {
 func (f *follower) once(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	revision, err := f.list(ctx)
+	client := f.p.client()
+	revision, err := f.list(ctx, client)
 	if err != nil {
 		return err
 	}
 	// Without WithRequireLeader, a watch on a partitioned remote member would stay open and deliver nothing.
-	changes := f.p.client.Watch(clientv3.WithRequireLeader(ctx), f.prefix,
+	changes := client.Watch(clientv3.WithRequireLeader(ctx), f.prefix,
 		clientv3.WithPrefix(), clientv3.WithRev(revision+1), clientv3.WithProgressNotify())
 	timeout := time.NewTimer(watchTimeout)
 	defer timeout.Stop()
@@ -83,10 +84,10 @@ func (f *follower) once(ctx context.Context) error {
 }
 
 // list reports what has changed since the last report, and returns the revision that it read.
-func (f *follower) list(ctx context.Context) (int64, error) {
+func (f *follower) list(ctx context.Context, client *clientv3.Client) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	response, err := f.p.client.Get(ctx, f.prefix, clientv3.WithPrefix())
+	response, err := client.Get(ctx, f.prefix, clientv3.WithPrefix())
 	if err != nil {
 		return 0, fmt.Errorf("list: %w", err)
 	}

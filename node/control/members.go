@@ -58,6 +58,8 @@ type Joiner struct {
 	PeerURL string
 	// Living names the members that must not be removed, because their nodes are alive.
 	Living []string
+	// Successor admits the node even if there are enough members, because NextVoter names it.
+	Successor bool
 }
 
 // Admission holds what a joiner needs to start its member.
@@ -200,7 +202,7 @@ func planAdmission(members []Member, j Joiner) admissionPlan {
 			plan.remove = append(plan.remove, m)
 		}
 	}
-	plan.add = !plan.admitted && others < Voters
+	plan.add = !plan.admitted && (others < Voters || j.Successor)
 	return plan
 }
 
@@ -316,13 +318,19 @@ func changeError(err error) error {
 // it has caught up with the leader and three members have started. It keeps waiting while there are three other
 // voters. Errors: ErrRemoved, or ctx's error.
 func (s *Server) EnsureVoter(ctx context.Context) error {
+	return s.AwaitVote(ctx, func([]Member) bool { return false })
+}
+
+// AwaitVote is like EnsureVoter, but also promotes the member to a fourth voter if isSuccessor reports that NextVoter
+// names it.
+func (s *Server) AwaitVote(ctx context.Context, isSuccessor func([]Member) bool) error {
 	retry := time.NewTicker(promoteEvery)
 	defer retry.Stop()
 	for {
 		if s.voter() {
 			return nil
 		}
-		if mayVote(s.LocalMembers(), s.MemberID()) {
+		if members := s.LocalMembers(); mayVote(members, s.MemberID()) || isSuccessor(members) {
 			s.promote(ctx)
 		}
 		select {

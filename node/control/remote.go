@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -67,7 +68,8 @@ func OpenRemote(cfg RemoteConfig) (*Remote, error) {
 	return &Remote{client: client}, nil
 }
 
-// Members reads the membership, which requires a majority. Errors: ErrUnavailable.
+// Members reads the membership, which requires a majority, and directs later requests to the current voters. Errors:
+// ErrUnavailable.
 func (r *Remote) Members(ctx context.Context) ([]Member, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -76,12 +78,19 @@ func (r *Remote) Members(ctx context.Context) ([]Member, error) {
 		return nil, fmt.Errorf("list members: %w", unavailable(err))
 	}
 	var members []Member
+	var endpoints []string
 	for _, m := range res.Members {
 		one := Member{ID: m.ID, Name: m.Name, Learner: m.IsLearner, Started: len(m.ClientURLs) > 0}
 		if len(m.PeerURLs) > 0 {
 			one.PeerURL = m.PeerURLs[0]
 		}
 		members = append(members, one)
+		if !m.IsLearner {
+			endpoints = append(endpoints, m.ClientURLs...)
+		}
+	}
+	if len(endpoints) > 0 && !slices.Equal(endpoints, r.client.Endpoints()) {
+		r.client.SetEndpoints(endpoints...)
 	}
 	return members, nil
 }

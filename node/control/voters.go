@@ -12,8 +12,8 @@ type Membership interface {
 }
 
 // VoterToRetire returns the store whose etcd member should be removed so that a node without one can take its place,
-// or "" if there is none. The store must be lost, a live node must have no member, and a majority of the remaining
-// members must be live.
+// or "" if there is none. The store must be lost, a live node must have no member or a spare learner, and a majority of
+// the remaining members must be live.
 func VoterToRetire(v View, members []Member) (store string) {
 	p := newPlacer(v)
 	of := func(s StoreView) int {
@@ -27,6 +27,8 @@ func VoterToRetire(v View, members []Member) (store string) {
 			spare = true
 		case i >= 0 && s.Live && !members[i].Learner:
 			living++
+		case i >= 0 && s.Live && len(members) > Voters:
+			spare = true
 		case i >= 0 && p.lost(s.UUID) && store == "":
 			store = s.UUID
 		}
@@ -37,20 +39,25 @@ func VoterToRetire(v View, members []Member) (store string) {
 	return store
 }
 
-// replaceVoter removes the member of a lost store, if VoterToRetire allows it.
-func (c *Controller) replaceVoter(ctx context.Context, v View) error {
+// removeMember removes at most one etcd member: that of a lost store if VoterToRetire allows it, or else one that is left
+// over from moving a voter to another zone.
+func (c *Controller) removeMember(ctx context.Context, v View) error {
 	p := newPlacer(v)
-	if len(v.Stores) <= Voters || !slices.ContainsFunc(v.Stores, func(s StoreView) bool { return p.lost(s.UUID) }) {
+	concerned := func(s StoreView) bool { return p.lost(s.UUID) || s.Locality.known() }
+	if len(v.Stores) <= Voters || !slices.ContainsFunc(v.Stores, concerned) {
 		return nil
 	}
 	members, err := c.cfg.Members().Members(ctx)
 	if err != nil {
 		return err
 	}
-	store := VoterToRetire(v, members)
-	if store == "" {
-		return nil
+	if store := VoterToRetire(v, members); store != "" {
+		c.cfg.Logger.Warn("removing the etcd member of a lost store so that another node can replace it", "store", store)
+		return c.cfg.Members().RemoveMember(ctx, store)
 	}
-	c.cfg.Logger.Warn("removing the etcd member of a lost store so that another node can replace it", "store", store)
-	return c.cfg.Members().RemoveMember(ctx, store)
+	if store := surplusMember(v.records(), members); store != "" {
+		c.cfg.Logger.Info("removing a surplus etcd member to spread the voters over zones", "store", store)
+		return c.cfg.Members().RemoveMember(ctx, store)
+	}
+	return nil
 }

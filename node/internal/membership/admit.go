@@ -55,6 +55,7 @@ func (m *Member) Join(ctx context.Context, req *clusterv1.JoinRequest) (*cluster
 	}
 	joined, err := etcd.Admit(ctx, control.Joiner{
 		Name: req.GetName(), StoreUUID: req.GetStoreUuid(), PeerURL: peerURL(req.GetAddress()), Living: liveMembers,
+		Successor: registered && control.NextVoter(stores, etcd.LocalMembers()) == req.GetStoreUuid(),
 	})
 	switch {
 	case errors.Is(err, control.ErrBusy), errors.Is(err, control.ErrUnavailable):
@@ -72,7 +73,7 @@ func (m *Member) Join(ctx context.Context, req *clusterv1.JoinRequest) (*cluster
 // forwardJoin forwards a join request to a node that runs an etcd member, because this node has none. A request is forwarded at
 // most once.
 func (m *Member) forwardJoin(ctx context.Context, req *clusterv1.JoinRequest) (*clusterv1.JoinResponse, error) {
-	members, err := m.remote.Members(ctx)
+	members, err := m.remote.Load().Members(ctx)
 	if err == nil && req.GetPassedOn() {
 		err = errors.New("the contacted node is not a member of the control plane")
 	}

@@ -74,6 +74,7 @@ const zonesWait = 20 * time.Second
 // enterCluster is Enter for a node with peers. It registers the store and, if the store has no slot map yet, waits for the
 // cluster's.
 func (m *Member) enterCluster(ctx context.Context) error {
+	m.deps.Work.Start("etcd", m.followRole)
 	m.deps.WaitFor("the control plane")
 	for {
 		err := m.register(ctx)
@@ -89,11 +90,6 @@ func (m *Member) enterCluster(ctx context.Context) error {
 	}
 	m.registered.Store(true)
 	m.startSession()
-	if m.remote == nil {
-		m.deps.Work.Start("member address", m.maintainMember)
-	} else {
-		m.deps.Work.Start("standby member", m.standBy)
-	}
 	if m.deps.Local.Slots != nil {
 		return nil
 	}

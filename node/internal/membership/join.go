@@ -91,7 +91,23 @@ func (m *Member) probePeers(ctx context.Context) decision {
 	if len(m.cfg.Join) > 0 {
 		return decideJoin(responses)
 	}
-	return decide(m.cfg.Name, m.cfg.Peers, responses)
+	v := decide(m.cfg.Name, m.cfg.Peers, responses)
+	if later := m.laterNodes(); v.Refuse == nil && !v.Form && len(later) > 0 {
+		return decision{Join: append(v.Join, later...)}
+	}
+	return v
+}
+
+// laterNodes returns the nodes that this store has recorded and --peers does not list. The control plane's members may have moved
+// to them, so a restarting node must be able to return through them when no node in --peers can admit it.
+func (m *Member) laterNodes() (later []Peer) {
+	for _, s := range m.guard.known {
+		listed := slices.ContainsFunc(m.cfg.Peers, func(p Peer) bool { return p.Name == s.Name || p.Addr == s.Addr })
+		if !listed && s.UUID != m.dir.Ident().StoreUUID {
+			later = append(later, Peer{Name: s.Name, Addr: s.Addr})
+		}
+	}
+	return later
 }
 
 // joinCandidates returns the nodes in --join and those that this store has recorded, because the former may no longer exist.

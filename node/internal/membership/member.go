@@ -12,8 +12,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
-	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,9 +22,6 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 )
-
-// addressRetry is the pause before a member tries again to record its address.
-const addressRetry = time.Second
 
 // Config is the part of a node's configuration that decides which cluster it belongs to.
 type Config struct {
@@ -69,7 +64,7 @@ type Deps struct {
 }
 
 // Member manages this node's part in the control plane. The first three nodes of a cluster each run an etcd member. The others
-// are etcd clients, and one of them starts a member when another is removed.
+// are etcd clients, and one of them starts a member when another is removed or the voters need to be spread over zones.
 //
 // A starting node calls OpenControl, OpenPlane and Enter in that order, and calls Close after the member's goroutines have ended.
 // The other methods are safe for concurrent use.
@@ -84,10 +79,13 @@ type Member struct {
 	peers  *cluster.Peers
 	logger *slog.Logger
 
-	// etcd is nil until this node has a member. remote reaches the other members if it started without one.
-	etcd       atomic.Pointer[control.Server]
-	remote     *control.Remote
+	// etcd is nil while this node has no member, and remote then reaches the other members. A remote that is no longer needed is
+	// closed but stays in place, so that a caller who has just seen no member gets an error instead of nil.
+	etcd   atomic.Pointer[control.Server]
+	remote atomic.Pointer[control.Remote]
+	// etcdPlane is plane, unless the node is in memory.
 	plane      control.Plane
+	etcdPlane  *control.Etcd
 	nodeID     atomic.Uint64
 	registered atomic.Bool
 }
@@ -103,8 +101,12 @@ func (m *Member) OpenPlane() (_ control.Plane, err error) {
 		m.plane = control.NewMemory().Plane()
 		return m.plane, nil
 	}
-	m.plane, err = control.NewEtcd(control.EtcdConfig{Server: m.etcd.Load(), Remote: m.remote, Logger: m.logger})
-	return m.plane, err
+	m.etcdPlane, err = control.NewEtcd(control.EtcdConfig{Server: m.etcd.Load(), Remote: m.remote.Load(), Logger: m.logger})
+	if err != nil {
+		return nil, err
+	}
+	m.plane = m.etcdPlane
+	return m.plane, nil
 }
 
 // NodeID returns the number that the control plane gave this node, or 0 before it has registered.
@@ -122,11 +124,18 @@ func (m *Member) Role() (voter, learner bool) {
 	return false, false
 }
 
+// LocalMembers returns the control plane's members as this node's own member knows them, or nil if it has none.
+func (m *Member) LocalMembers() []control.Member {
+	if etcd := m.etcd.Load(); etcd != nil {
+		return etcd.LocalMembers()
+	}
+	return nil
+}
+
 // Close stops the etcd member and disconnects from the others. It may be called again.
 func (m *Member) Close() {
-	if m.remote != nil {
-		m.remote.Close()
-		m.remote = nil
+	if remote := m.remote.Swap(nil); remote != nil {
+		remote.Close()
 	}
 	m.StopEtcd()
 }
@@ -155,7 +164,11 @@ func (m *Member) OpenControl(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		return m.runMember(ctx, etcd)
+		if err := m.runMember(ctx, etcd); err != nil {
+			return err
+		}
+		m.deps.Work.Start("etcd", etcd.Run)
+		return nil
 	}
 	for {
 		etcd, err := m.openMember(ctx, cfg)
@@ -206,7 +219,6 @@ func (m *Member) runMember(ctx context.Context, etcd *control.Server) error {
 	if err := m.awaitMember(ctx, etcd); err != nil {
 		return err
 	}
-	m.deps.Work.Start("etcd", etcd.Run)
 	m.guard.inCluster.Store(true)
 	return nil
 }
@@ -218,7 +230,7 @@ func (m *Member) runMember(ctx context.Context, etcd *control.Server) error {
 // before it has stored anything, and openMember requests to join again.
 func (m *Member) openMember(ctx context.Context, cfg control.ServerConfig) (*control.Server, error) {
 	for attempt := 1; ; attempt++ {
-		if err := m.admit(ctx, &cfg); err != nil || m.remote != nil {
+		if err := m.admit(ctx, &cfg); err != nil || m.remote.Load() != nil {
 			return nil, err
 		}
 		server, err := control.OpenServer(ctx, cfg)
@@ -259,19 +271,17 @@ func (m *Member) admit(ctx context.Context, cfg *control.ServerConfig) error {
 	if joined.initialCluster != "" {
 		return nil
 	}
-	m.remote, err = control.OpenRemote(control.RemoteConfig{Endpoints: joined.members, TLS: cfg.TLS, Logger: m.logger})
+	remote, err := control.OpenRemote(control.RemoteConfig{Endpoints: joined.members, TLS: cfg.TLS, Logger: m.logger})
+	m.remote.Store(remote)
 	return err
 }
-
-// standByEvery is how often a node without an etcd member checks whether the cluster needs another one.
-const standByEvery = 10 * time.Second
 
 // Members returns a client for etcd's membership API. It uses this node's own member if there is one.
 func (m *Member) Members() control.Membership {
 	if etcd := m.etcd.Load(); etcd != nil {
 		return etcd
 	}
-	return m.remote
+	return m.remote.Load()
 }
 
 // awaitMember returns when this node's member can serve. While it waits, it looks for members that have moved.
@@ -306,76 +316,4 @@ func (m *Member) findMovedMembers(ctx context.Context, etcd *control.Server) {
 			logged = time.Now()
 		}
 	}
-}
-
-// maintainMember records the member's current address in etcd, and then promotes the member to a voter once the cluster has
-// enough members.
-func (m *Member) maintainMember(ctx context.Context) error {
-	etcd := m.etcd.Load()
-	for {
-		err := etcd.SetPeerURL(ctx)
-		if err == nil {
-			break
-		}
-		m.logger.Debug("cannot record the member's address yet; retrying", "error", err)
-		if loop.Sleep(ctx, addressRetry) != nil {
-			return nil
-		}
-	}
-	if err := etcd.EnsureVoter(ctx); err != nil && ctx.Err() == nil {
-		return err
-	}
-	return nil
-}
-
-// standBy waits until the control plane has too few members, because one was removed, and then starts one on this node.
-func (m *Member) standBy(ctx context.Context) error {
-	for loop.Sleep(ctx, standByEvery) == nil {
-		members, err := m.remote.Members(ctx)
-		if err != nil || len(without(members, control.MemberName(m.cfg.Name, m.dir.Ident().StoreUUID))) >= control.Voters {
-			continue
-		}
-		m.logger.Info("the control plane has too few members; this node is becoming one", "members", len(members))
-		if err := m.becomeMember(ctx, members); err != nil {
-			m.logger.Warn("could not become a member of the control plane; retrying", "error", err)
-			continue
-		}
-		return m.maintainMember(ctx)
-	}
-	return nil
-}
-
-// becomeMember starts an etcd member on a running node. The node's control plane client keeps using the other members. If the
-// member fails after it has stored data, it resumes at the node's next start.
-func (m *Member) becomeMember(ctx context.Context, members []control.Member) error {
-	cfg := m.memberConfig()
-	joined, err := m.requestJoin(ctx, peersOf(without(members, cfg.Name)))
-	switch {
-	case err != nil:
-		return err
-	case joined.initialCluster == "":
-		return errors.New("join control plane: another node filled the vacancy first")
-	}
-	cfg.InitialCluster = joined.initialCluster
-	etcd, err := control.OpenServer(ctx, cfg)
-	if err != nil {
-		return err
-	}
-	return m.runMember(ctx, etcd)
-}
-
-// without returns members except the one with the given name. Callers use it to ignore this node's own member, which may have
-// been admitted but not started.
-func without(members []control.Member, name string) []control.Member {
-	return slices.DeleteFunc(slices.Clone(members), func(m control.Member) bool { return m.Name == name })
-}
-
-// peersOf returns the name and address of each member.
-func peersOf(members []control.Member) (peers []Peer) {
-	for _, m := range members {
-		if addr, ok := strings.CutPrefix(m.PeerURL, peerScheme); ok {
-			peers = append(peers, Peer{Name: m.Name, Addr: addr})
-		}
-	}
-	return peers
 }

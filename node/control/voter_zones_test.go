@@ -1,0 +1,71 @@
+package control
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"pgregory.net/rapid"
+)
+
+// membersFrom parses members written as the letters of their stores. "a?" is a learner and "a*" is etcd's leader.
+func membersFrom(words string) (members []Member) {
+	for _, word := range strings.Fields(words) {
+		store := word[:1]
+		members = append(members, Member{
+			ID: uint64(word[0]), Name: MemberName("node-"+store, store), Learner: word[1:] == "?", Leader: word[1:] == "*",
+		})
+	}
+	return members
+}
+
+func TestVotersMoveBetweenZones(t *testing.T) {
+	for _, c := range []struct{ name, stores, zones, members, next, surplus string }{
+		{"already spread", "a b c d", "xyzz", "a b c", "", ""},
+		{"an empty zone gets a voter", "a b c d e f", "xxyyzz", "a b c", "e", ""},
+		{"two zones cannot do better than two and one", "a b c d", "xxyy", "a b c", "", ""},
+		{"but better than three and none", "a b c d", "xxxy", "a b c", "d", ""},
+		{"no localities", "a b c d", "....", "a b c", "", ""},
+		{"one node has no locality", "a b c d e", "xxyz.", "a b c", "", ""},
+		{"not to a node that is down or draining", "a b c d- e~", "xxyzz", "a b c", "", ""},
+		{"not while a voter is down", "a b c- d", "xxyz", "a b c", "", ""},
+		{"a move that has begun continues", "a b c d e", "xxyzz", "a b c e?", "e", ""},
+		{"a learner whose node is down is dropped", "a b c d e-", "xxyzz", "a b c e?", "d", "e"},
+		{"a learner is kept while it may fill a vacancy", "a b c- d", "xyzz", "a b c d?", "", ""},
+		{"the fourth voter displaces one in the crowded zone", "a b c d", "xxyz", "a b c d", "", "b"},
+		{"but not the leader", "a b c d", "xxyz", "a b* c d", "", "a"},
+		{"a voter that is down goes first", "a b c d-", "xxyz", "a b c d", "", "d"},
+		{"a voter without a locality is never displaced", "a b c d", "....", "a b c d", "", ""},
+		{"no removal without a live majority of the rest", "a b- c- d-", "xxyz", "a b c d", "", ""},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			stores, members := inZones(viewFrom(c.stores, ""), c.zones).records(), membersFrom(c.members)
+			equal(t, NextVoter(stores, members), c.next)
+			equal(t, surplusMember(stores, members), c.surplus)
+		})
+	}
+}
+
+func TestASpareLearnerLetsALostVoterRetire(t *testing.T) {
+	equal(t, VoterToRetire(inZones(viewFrom("a b c-- d", ""), "xxyz"), membersFrom("a b c d?")), "c")
+}
+
+func TestVotersEndUpInAsManyZonesAsPossible(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		v := drawCluster(t)
+		stores, voters := v.records(), strings.Split(wordOf(v.Wanted[0]), "")
+		members := func() []Member { return membersFrom(strings.Join(voters, " ")) }
+		for moves := 0; NextVoter(stores, members()) != ""; moves++ {
+			voters = append(voters, NextVoter(stores, members()))
+			surplus := surplusMember(stores, members())
+			voters = slices.DeleteFunc(voters, func(store string) bool { return store == surplus })
+			if len(voters) != Voters || moves == Voters-1 {
+				t.Fatalf("the voters are %v after %d moves", voters, moves+1)
+			}
+		}
+		want := min(Voters, countZones(v, func(string) bool { return true }))
+		if countZones(v, func(store string) bool { return slices.Contains(voters, store) }) != want {
+			t.Fatalf("the voters %v are not in %d zones", voters, want)
+		}
+	})
+}

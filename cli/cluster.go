@@ -221,6 +221,12 @@ func nodeRows(res *carillonv1.GetClusterResponse) [][]string {
 			role, fmt.Sprint(n.GetShardsLed()), fmt.Sprint(n.GetReplicas()), instant(n.GetStartTime()), instant(n.GetSilentSince()),
 		})
 	}
+	if slices.ContainsFunc(res.GetNodes(), func(n *carillonv1.Node) bool { return n.GetLocality() != nil }) {
+		rows[0] = append(rows[0], "REGION", "ZONE")
+		for i, n := range res.GetNodes() {
+			rows[i+1] = append(rows[i+1], orDash(n.GetLocality().GetRegion()), orDash(n.GetLocality().GetZone()))
+		}
+	}
 	return rows
 }
 

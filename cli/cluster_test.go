@@ -11,6 +11,17 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
+func TestStatusShowsLocalitiesIfAnyNodeHasOne(t *testing.T) {
+	rows := nodeRows(&carillonv1.GetClusterResponse{Nodes: []*carillonv1.Node{
+		{Locality: &carillonv1.Locality{Region: "eu", Zone: "eu-1a"}}, {Locality: &carillonv1.Locality{Zone: "b"}}, {},
+	}})
+	for i, want := range [][2]string{{"REGION", "ZONE"}, {"eu", "eu-1a"}, {"-", "b"}, {"-", "-"}} {
+		if got := [2]string(rows[i][len(rows[0])-2:]); got != want {
+			t.Errorf("row %d ends with %q, want %q", i, got, want)
+		}
+	}
+}
+
 // The status of a cluster that is not well: a silent node, a learner that is being filled, a clock that is off.
 func TestStatusOfAClusterThatIsNotWell(t *testing.T) {
 	at := timestamppb.New(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))

@@ -250,6 +250,8 @@ type NodeStatus struct {
 	// ZoneVersion is the version of its time zone data, and ZoneDataStale that the data is more than a year old.
 	ZoneVersion   string
 	ZoneDataStale bool
+	// Region and Zone are the node's locality. Either may be empty.
+	Region, Zone string
 }
 
 // ShardStatus describes one shard at its leader.

@@ -47,6 +47,9 @@ func (s *clusterService) getCluster(ctx context.Context, req *carillonv1.GetClus
 			Controller: n.Controller, ControlRole: controlRole(&n), Replicas: uint32(n.Replicas), Unreachable: n.StartedMS == 0,
 			ZoneVersion: n.ZoneVersion, ZoneDataStale: n.ZoneDataStale,
 		}
+		if n.Region != "" || n.Zone != "" {
+			node.Locality = &carillonv1.Locality{Region: n.Region, Zone: n.Zone}
+		}
 		if n.ClockKnown {
 			node.ClockOffset = durationpb.New(time.Duration(n.ClockOffsetMS) * time.Millisecond)
 		}

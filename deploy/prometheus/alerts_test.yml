@@ -378,6 +378,21 @@ tests:
               summary: n2 has been rejecting new work for ten minutes.
               runbook_url: https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#a-node-is-overloaded
 
+  - name: a zone with a majority alerts once for all nodes
+    interval: 1m
+    input_series:
+      - {series: 'carillon_alarm_raised{job="carillon", instance="n1", alarm="zone-majority"}', values: 0x5 1x10}
+      - {series: 'carillon_alarm_raised{job="carillon", instance="n2", alarm="zone-majority"}', values: 0x5 1x10}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: CarillonAlarm, exp_alerts: []}
+      - eval_time: 15m
+        alertname: CarillonAlarm
+        exp_alerts:
+          - exp_labels: {severity: warning, job: carillon, alarm: zone-majority}
+            exp_annotations:
+              summary: The alarm zone-majority is raised; see carillon cluster status.
+              runbook_url: https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#zone-majority
+
   - name: another alarm links to its own entry
     interval: 1m
     input_series:

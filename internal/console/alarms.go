@@ -26,6 +26,8 @@ var alarmGuides = map[string]alarmGuide{
 			"do not restore it from a backup."},
 	"two-voters": {"Some shards have fewer than three replicas",
 		"Do not stop another node. Start any node that is down, and wait until new replicas are filled."},
+	"zone-majority": {"The loss of one zone would stop the cluster or some shards",
+		"Run nodes in at least three zones, and give every node a `--locality`. Replicas and voters then spread by themselves."},
 	"store-lag": {"A replica is far behind",
 		"If the lag on the Cluster page is shrinking, wait. Otherwise check that node's disk, CPU and network, or drain it."},
 	"disk": {"A disk is nearly full",

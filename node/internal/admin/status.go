@@ -11,6 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/roster"
 	"github.com/carillon-scheduler/carillon/internal/throughput"
+	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
@@ -45,6 +46,8 @@ type Status struct {
 	ZoneDataStale func(nowMS int64) bool
 	// LastVerified returns when each shard was last verified completely.
 	LastVerified func() map[uint32]int64
+	// Locality is this node's. Only a single node needs it, because a cluster's come from the control plane.
+	Locality control.Locality
 	// Clustered is false for a single node, whose replicas the control plane does not place.
 	Clustered, VirtualClock bool
 }

@@ -23,12 +23,13 @@ func silentStores(peers []peer.PeerStatus) (stores []string) {
 	return stores
 }
 
-// describeNodes adds what this node knows about each node: its store's state, its replica count, its clock offset, and since when
-// it has been unreachable. It also lists gone stores whose replicas have not been replaced yet.
+// describeNodes adds what this node knows about each node: its store's state, its locality, its replica count, its clock offset,
+// and since when it has been unreachable. It also lists gone stores whose replicas have not been replaced yet.
 func (st *Status) describeNodes(status *rpc.ClusterStatus) {
 	if !st.Clustered {
 		for i := range status.Nodes {
 			status.Nodes[i].State, status.Nodes[i].Replicas = rpc.StateUp, len(status.Shards)
+			status.Nodes[i].Region, status.Nodes[i].Zone = st.Locality.Region, st.Locality.Zone
 			status.Nodes[i].ClockKnown = true
 		}
 		return
@@ -48,6 +49,7 @@ func (st *Status) describeNodes(status *rpc.ClusterStatus) {
 	for i := range status.Nodes {
 		one := &status.Nodes[i]
 		one.State, one.Replicas = storeState(records[one.Store].State), replicas[one.Store]
+		one.Region, one.Zone = records[one.Store].Locality.Region, records[one.Store].Locality.Zone
 		one.ClockKnown = one.Store == st.Local.Store // this node's own offset is zero
 	}
 	for _, p := range st.Peers.Status() {

@@ -13,7 +13,7 @@ import (
 var alarmNames = []string{
 	"clock", "clock-offset", "control-plane", "denials", "disk", "disk-forecast", "disk-reserve", "event-consumer", "expander",
 	"foreign-peer", "node-silent", "not-found", "quarantine", "slot-map", "store-lag", "tls-certificate", "two-voters", "verify",
-	"verify-incomplete", "verify-overdue",
+	"verify-incomplete", "verify-overdue", "zone-majority",
 }
 
 var descAlarm = prometheus.NewDesc("carillon_alarm_raised", "1 while the named alarm is raised on this node.", []string{"alarm"}, nil)

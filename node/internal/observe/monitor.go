@@ -31,6 +31,8 @@ type Monitor struct {
 	// Clustered is false for a single node, and ConfiguredPeers counts the nodes in --peers.
 	Clustered       bool
 	ConfiguredPeers int
+	// ControlMembers returns the control plane's members, or nil if this node is not one of them.
+	ControlMembers func() []control.Member
 }
 
 const (
@@ -58,6 +60,7 @@ func (mo *Monitor) Run(ctx context.Context) error {
 		}
 		mo.watchPeers()
 		mo.watchVoters()
+		mo.watchZones()
 		progress, err := mo.Local.Host.Progress(ctx)
 		if err != nil {
 			continue // the node is stopping

@@ -618,6 +618,8 @@ type Node struct {
 	ZoneVersion string `protobuf:"bytes,20,opt,name=zone_version,json=zoneVersion,proto3" json:"zone_version,omitempty"`
 	// Whether the node's time zone data is more than a year old.
 	ZoneDataStale bool `protobuf:"varint,21,opt,name=zone_data_stale,json=zoneDataStale,proto3" json:"zone_data_stale,omitempty"`
+	// Where the node runs, also if it is unreachable. Unset if it was started without --locality.
+	Locality      *Locality `protobuf:"bytes,22,opt,name=locality,proto3" json:"locality,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -778,6 +780,68 @@ func (x *Node) GetZoneDataStale() bool {
 	return false
 }
 
+func (x *Node) GetLocality() *Locality {
+	if x != nil {
+		return x.Locality
+	}
+	return nil
+}
+
+// Locality says where a node runs. Replicas are spread over nodes with different localities.
+type Locality struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The region, such as eu-west. It may be empty.
+	Region string `protobuf:"bytes,1,opt,name=region,proto3" json:"region,omitempty"`
+	// The availability zone within the region, such as eu-west-1a. It may be empty.
+	Zone          string `protobuf:"bytes,2,opt,name=zone,proto3" json:"zone,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Locality) Reset() {
+	*x = Locality{}
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Locality) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Locality) ProtoMessage() {}
+
+func (x *Locality) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Locality.ProtoReflect.Descriptor instead.
+func (*Locality) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *Locality) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
+func (x *Locality) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
+}
+
 // Shard is one Raft group, which holds a subset of the jobs.
 type Shard struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -808,7 +872,7 @@ type Shard struct {
 
 func (x *Shard) Reset() {
 	*x = Shard{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[6]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -820,7 +884,7 @@ func (x *Shard) String() string {
 func (*Shard) ProtoMessage() {}
 
 func (x *Shard) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[6]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -833,7 +897,7 @@ func (x *Shard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Shard.ProtoReflect.Descriptor instead.
 func (*Shard) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{6}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Shard) GetId() uint32 {
@@ -925,7 +989,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[7]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -937,7 +1001,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[7]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -950,7 +1014,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{7}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Replica) GetNode() string {
@@ -1013,7 +1077,7 @@ type Backlog struct {
 
 func (x *Backlog) Reset() {
 	*x = Backlog{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[8]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1025,7 +1089,7 @@ func (x *Backlog) String() string {
 func (*Backlog) ProtoMessage() {}
 
 func (x *Backlog) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[8]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1038,7 +1102,7 @@ func (x *Backlog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
 func (*Backlog) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{8}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Backlog) GetJobs() uint64 {
@@ -1116,7 +1180,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[9]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1128,7 +1192,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[9]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1141,7 +1205,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{9}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Alarm) GetName() string {
@@ -1194,7 +1258,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[10]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1206,7 +1270,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[10]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1219,7 +1283,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{10}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TransferLeaderRequest) GetShards() []uint32 {
@@ -1253,7 +1317,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[11]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1265,7 +1329,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[11]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1278,7 +1342,7 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{11}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TransferLeaderResponse) GetTransfers() []*LeaderTransfer {
@@ -1307,7 +1371,7 @@ type LeaderTransfer struct {
 
 func (x *LeaderTransfer) Reset() {
 	*x = LeaderTransfer{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[12]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1319,7 +1383,7 @@ func (x *LeaderTransfer) String() string {
 func (*LeaderTransfer) ProtoMessage() {}
 
 func (x *LeaderTransfer) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[12]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1332,7 +1396,7 @@ func (x *LeaderTransfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderTransfer.ProtoReflect.Descriptor instead.
 func (*LeaderTransfer) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{12}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *LeaderTransfer) GetShard() uint32 {
@@ -1381,7 +1445,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[13]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1393,7 +1457,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[13]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1406,7 +1470,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{13}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DrainNodeRequest) GetNode() string {
@@ -1427,7 +1491,7 @@ type UndrainNodeRequest struct {
 
 func (x *UndrainNodeRequest) Reset() {
 	*x = UndrainNodeRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[14]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1439,7 +1503,7 @@ func (x *UndrainNodeRequest) String() string {
 func (*UndrainNodeRequest) ProtoMessage() {}
 
 func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[14]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1452,7 +1516,7 @@ func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*UndrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{14}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *UndrainNodeRequest) GetNode() string {
@@ -1473,7 +1537,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[15]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1485,7 +1549,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[15]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1498,7 +1562,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{15}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RemoveNodeRequest) GetNode() string {
@@ -1519,7 +1583,7 @@ type ReplaceStoreRequest struct {
 
 func (x *ReplaceStoreRequest) Reset() {
 	*x = ReplaceStoreRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[16]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1531,7 +1595,7 @@ func (x *ReplaceStoreRequest) String() string {
 func (*ReplaceStoreRequest) ProtoMessage() {}
 
 func (x *ReplaceStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[16]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1544,7 +1608,7 @@ func (x *ReplaceStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceStoreRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceStoreRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{16}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReplaceStoreRequest) GetNode() string {
@@ -1564,7 +1628,7 @@ type DrainNodeResponse struct {
 
 func (x *DrainNodeResponse) Reset() {
 	*x = DrainNodeResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[17]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1576,7 +1640,7 @@ func (x *DrainNodeResponse) String() string {
 func (*DrainNodeResponse) ProtoMessage() {}
 
 func (x *DrainNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[17]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1589,7 +1653,7 @@ func (x *DrainNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeResponse.ProtoReflect.Descriptor instead.
 func (*DrainNodeResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{17}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DrainNodeResponse) GetChange() *NodeChange {
@@ -1609,7 +1673,7 @@ type UndrainNodeResponse struct {
 
 func (x *UndrainNodeResponse) Reset() {
 	*x = UndrainNodeResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[18]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1621,7 +1685,7 @@ func (x *UndrainNodeResponse) String() string {
 func (*UndrainNodeResponse) ProtoMessage() {}
 
 func (x *UndrainNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[18]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1634,7 +1698,7 @@ func (x *UndrainNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeResponse.ProtoReflect.Descriptor instead.
 func (*UndrainNodeResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{18}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *UndrainNodeResponse) GetChange() *NodeChange {
@@ -1654,7 +1718,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[19]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1666,7 +1730,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[19]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1679,7 +1743,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{19}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RemoveNodeResponse) GetChange() *NodeChange {
@@ -1699,7 +1763,7 @@ type ReplaceStoreResponse struct {
 
 func (x *ReplaceStoreResponse) Reset() {
 	*x = ReplaceStoreResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[20]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1711,7 +1775,7 @@ func (x *ReplaceStoreResponse) String() string {
 func (*ReplaceStoreResponse) ProtoMessage() {}
 
 func (x *ReplaceStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[20]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1724,7 +1788,7 @@ func (x *ReplaceStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceStoreResponse.ProtoReflect.Descriptor instead.
 func (*ReplaceStoreResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{20}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ReplaceStoreResponse) GetChange() *NodeChange {
@@ -1759,7 +1823,7 @@ type NodeChange struct {
 
 func (x *NodeChange) Reset() {
 	*x = NodeChange{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[21]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1771,7 +1835,7 @@ func (x *NodeChange) String() string {
 func (*NodeChange) ProtoMessage() {}
 
 func (x *NodeChange) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[21]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1784,7 +1848,7 @@ func (x *NodeChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeChange.ProtoReflect.Descriptor instead.
 func (*NodeChange) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{21}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *NodeChange) GetNode() string {
@@ -1854,7 +1918,7 @@ type VerifyClusterRequest struct {
 
 func (x *VerifyClusterRequest) Reset() {
 	*x = VerifyClusterRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[22]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1866,7 +1930,7 @@ func (x *VerifyClusterRequest) String() string {
 func (*VerifyClusterRequest) ProtoMessage() {}
 
 func (x *VerifyClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[22]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1879,7 +1943,7 @@ func (x *VerifyClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyClusterRequest.ProtoReflect.Descriptor instead.
 func (*VerifyClusterRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{22}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *VerifyClusterRequest) GetShards() []uint32 {
@@ -1902,7 +1966,7 @@ type VerifyClusterResponse struct {
 
 func (x *VerifyClusterResponse) Reset() {
 	*x = VerifyClusterResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[23]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1914,7 +1978,7 @@ func (x *VerifyClusterResponse) String() string {
 func (*VerifyClusterResponse) ProtoMessage() {}
 
 func (x *VerifyClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[23]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1927,7 +1991,7 @@ func (x *VerifyClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyClusterResponse.ProtoReflect.Descriptor instead.
 func (*VerifyClusterResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{23}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *VerifyClusterResponse) GetResult() VerifyResult {
@@ -1966,7 +2030,7 @@ type ShardVerification struct {
 
 func (x *ShardVerification) Reset() {
 	*x = ShardVerification{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[24]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1978,7 +2042,7 @@ func (x *ShardVerification) String() string {
 func (*ShardVerification) ProtoMessage() {}
 
 func (x *ShardVerification) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[24]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1991,7 +2055,7 @@ func (x *ShardVerification) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardVerification.ProtoReflect.Descriptor instead.
 func (*ShardVerification) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{24}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ShardVerification) GetShard() uint32 {
@@ -2059,7 +2123,7 @@ type ReplicaVerification struct {
 
 func (x *ReplicaVerification) Reset() {
 	*x = ReplicaVerification{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[25]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2071,7 +2135,7 @@ func (x *ReplicaVerification) String() string {
 func (*ReplicaVerification) ProtoMessage() {}
 
 func (x *ReplicaVerification) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[25]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2084,7 +2148,7 @@ func (x *ReplicaVerification) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaVerification.ProtoReflect.Descriptor instead.
 func (*ReplicaVerification) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{25}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ReplicaVerification) GetNode() string {
@@ -2151,7 +2215,7 @@ type Violation struct {
 
 func (x *Violation) Reset() {
 	*x = Violation{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[26]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2163,7 +2227,7 @@ func (x *Violation) String() string {
 func (*Violation) ProtoMessage() {}
 
 func (x *Violation) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[26]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2176,7 +2240,7 @@ func (x *Violation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Violation.ProtoReflect.Descriptor instead.
 func (*Violation) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{26}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Violation) GetRule() string {
@@ -2209,7 +2273,7 @@ type GetClockRequest struct {
 
 func (x *GetClockRequest) Reset() {
 	*x = GetClockRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[27]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2221,7 +2285,7 @@ func (x *GetClockRequest) String() string {
 func (*GetClockRequest) ProtoMessage() {}
 
 func (x *GetClockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[27]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2234,7 +2298,7 @@ func (x *GetClockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClockRequest.ProtoReflect.Descriptor instead.
 func (*GetClockRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{27}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{28}
 }
 
 // GetClockResponse is the clock.
@@ -2247,7 +2311,7 @@ type GetClockResponse struct {
 
 func (x *GetClockResponse) Reset() {
 	*x = GetClockResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[28]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2259,7 +2323,7 @@ func (x *GetClockResponse) String() string {
 func (*GetClockResponse) ProtoMessage() {}
 
 func (x *GetClockResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[28]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2272,7 +2336,7 @@ func (x *GetClockResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClockResponse.ProtoReflect.Descriptor instead.
 func (*GetClockResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{28}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *GetClockResponse) GetClock() *Clock {
@@ -2299,7 +2363,7 @@ type Clock struct {
 
 func (x *Clock) Reset() {
 	*x = Clock{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[29]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2311,7 +2375,7 @@ func (x *Clock) String() string {
 func (*Clock) ProtoMessage() {}
 
 func (x *Clock) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[29]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2324,7 +2388,7 @@ func (x *Clock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Clock.ProtoReflect.Descriptor instead.
 func (*Clock) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{29}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Clock) GetTime() *timestamppb.Timestamp {
@@ -2364,7 +2428,7 @@ type AdvanceClockRequest struct {
 
 func (x *AdvanceClockRequest) Reset() {
 	*x = AdvanceClockRequest{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[30]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2376,7 +2440,7 @@ func (x *AdvanceClockRequest) String() string {
 func (*AdvanceClockRequest) ProtoMessage() {}
 
 func (x *AdvanceClockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[30]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2389,7 +2453,7 @@ func (x *AdvanceClockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceClockRequest.ProtoReflect.Descriptor instead.
 func (*AdvanceClockRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{30}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *AdvanceClockRequest) GetGoal() isAdvanceClockRequest_Goal {
@@ -2453,7 +2517,7 @@ type AdvanceClockResponse struct {
 
 func (x *AdvanceClockResponse) Reset() {
 	*x = AdvanceClockResponse{}
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[31]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2465,7 +2529,7 @@ func (x *AdvanceClockResponse) String() string {
 func (*AdvanceClockResponse) ProtoMessage() {}
 
 func (x *AdvanceClockResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_cluster_service_proto_msgTypes[31]
+	mi := &file_carillon_v1_cluster_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2478,7 +2542,7 @@ func (x *AdvanceClockResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceClockResponse.ProtoReflect.Descriptor instead.
 func (*AdvanceClockResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{31}
+	return file_carillon_v1_cluster_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *AdvanceClockResponse) GetClock() *Clock {
@@ -2543,7 +2607,7 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"TenantLoad\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04jobs\x18\x02 \x01(\x04R\x04jobs\x12\x12\n" +
-	"\x04more\x18\x03 \x01(\bR\x04more\"\xaf\x05\n" +
+	"\x04more\x18\x03 \x01(\bR\x04more\"\xe2\x05\n" +
 	"\x04Node\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bstore_id\x18\x02 \x01(\tR\astoreId\x12\x18\n" +
@@ -2568,7 +2632,11 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\rclock_virtual\x18\x0f \x01(\bR\fclockVirtual\x12 \n" +
 	"\vunreachable\x18\x10 \x01(\bR\vunreachable\x12!\n" +
 	"\fzone_version\x18\x14 \x01(\tR\vzoneVersion\x12&\n" +
-	"\x0fzone_data_stale\x18\x15 \x01(\bR\rzoneDataStale\"\xe5\x02\n" +
+	"\x0fzone_data_stale\x18\x15 \x01(\bR\rzoneDataStale\x121\n" +
+	"\blocality\x18\x16 \x01(\v2\x15.carillon.v1.LocalityR\blocality\"6\n" +
+	"\bLocality\x12\x16\n" +
+	"\x06region\x18\x01 \x01(\tR\x06region\x12\x12\n" +
+	"\x04zone\x18\x02 \x01(\tR\x04zone\"\xe5\x02\n" +
 	"\x05Shard\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x14\n" +
@@ -2725,7 +2793,7 @@ func file_carillon_v1_cluster_service_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_v1_cluster_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_carillon_v1_cluster_service_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_carillon_v1_cluster_service_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_carillon_v1_cluster_service_proto_goTypes = []any{
 	(StoreState)(0),                // 0: carillon.v1.StoreState
 	(ControlRole)(0),               // 1: carillon.v1.ControlRole
@@ -2736,97 +2804,99 @@ var file_carillon_v1_cluster_service_proto_goTypes = []any{
 	(*HotSpot)(nil),                // 6: carillon.v1.HotSpot
 	(*TenantLoad)(nil),             // 7: carillon.v1.TenantLoad
 	(*Node)(nil),                   // 8: carillon.v1.Node
-	(*Shard)(nil),                  // 9: carillon.v1.Shard
-	(*Replica)(nil),                // 10: carillon.v1.Replica
-	(*Backlog)(nil),                // 11: carillon.v1.Backlog
-	(*Alarm)(nil),                  // 12: carillon.v1.Alarm
-	(*TransferLeaderRequest)(nil),  // 13: carillon.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil), // 14: carillon.v1.TransferLeaderResponse
-	(*LeaderTransfer)(nil),         // 15: carillon.v1.LeaderTransfer
-	(*DrainNodeRequest)(nil),       // 16: carillon.v1.DrainNodeRequest
-	(*UndrainNodeRequest)(nil),     // 17: carillon.v1.UndrainNodeRequest
-	(*RemoveNodeRequest)(nil),      // 18: carillon.v1.RemoveNodeRequest
-	(*ReplaceStoreRequest)(nil),    // 19: carillon.v1.ReplaceStoreRequest
-	(*DrainNodeResponse)(nil),      // 20: carillon.v1.DrainNodeResponse
-	(*UndrainNodeResponse)(nil),    // 21: carillon.v1.UndrainNodeResponse
-	(*RemoveNodeResponse)(nil),     // 22: carillon.v1.RemoveNodeResponse
-	(*ReplaceStoreResponse)(nil),   // 23: carillon.v1.ReplaceStoreResponse
-	(*NodeChange)(nil),             // 24: carillon.v1.NodeChange
-	(*VerifyClusterRequest)(nil),   // 25: carillon.v1.VerifyClusterRequest
-	(*VerifyClusterResponse)(nil),  // 26: carillon.v1.VerifyClusterResponse
-	(*ShardVerification)(nil),      // 27: carillon.v1.ShardVerification
-	(*ReplicaVerification)(nil),    // 28: carillon.v1.ReplicaVerification
-	(*Violation)(nil),              // 29: carillon.v1.Violation
-	(*GetClockRequest)(nil),        // 30: carillon.v1.GetClockRequest
-	(*GetClockResponse)(nil),       // 31: carillon.v1.GetClockResponse
-	(*Clock)(nil),                  // 32: carillon.v1.Clock
-	(*AdvanceClockRequest)(nil),    // 33: carillon.v1.AdvanceClockRequest
-	(*AdvanceClockResponse)(nil),   // 34: carillon.v1.AdvanceClockResponse
-	(*timestamppb.Timestamp)(nil),  // 35: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),    // 36: google.protobuf.Duration
+	(*Locality)(nil),               // 9: carillon.v1.Locality
+	(*Shard)(nil),                  // 10: carillon.v1.Shard
+	(*Replica)(nil),                // 11: carillon.v1.Replica
+	(*Backlog)(nil),                // 12: carillon.v1.Backlog
+	(*Alarm)(nil),                  // 13: carillon.v1.Alarm
+	(*TransferLeaderRequest)(nil),  // 14: carillon.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil), // 15: carillon.v1.TransferLeaderResponse
+	(*LeaderTransfer)(nil),         // 16: carillon.v1.LeaderTransfer
+	(*DrainNodeRequest)(nil),       // 17: carillon.v1.DrainNodeRequest
+	(*UndrainNodeRequest)(nil),     // 18: carillon.v1.UndrainNodeRequest
+	(*RemoveNodeRequest)(nil),      // 19: carillon.v1.RemoveNodeRequest
+	(*ReplaceStoreRequest)(nil),    // 20: carillon.v1.ReplaceStoreRequest
+	(*DrainNodeResponse)(nil),      // 21: carillon.v1.DrainNodeResponse
+	(*UndrainNodeResponse)(nil),    // 22: carillon.v1.UndrainNodeResponse
+	(*RemoveNodeResponse)(nil),     // 23: carillon.v1.RemoveNodeResponse
+	(*ReplaceStoreResponse)(nil),   // 24: carillon.v1.ReplaceStoreResponse
+	(*NodeChange)(nil),             // 25: carillon.v1.NodeChange
+	(*VerifyClusterRequest)(nil),   // 26: carillon.v1.VerifyClusterRequest
+	(*VerifyClusterResponse)(nil),  // 27: carillon.v1.VerifyClusterResponse
+	(*ShardVerification)(nil),      // 28: carillon.v1.ShardVerification
+	(*ReplicaVerification)(nil),    // 29: carillon.v1.ReplicaVerification
+	(*Violation)(nil),              // 30: carillon.v1.Violation
+	(*GetClockRequest)(nil),        // 31: carillon.v1.GetClockRequest
+	(*GetClockResponse)(nil),       // 32: carillon.v1.GetClockResponse
+	(*Clock)(nil),                  // 33: carillon.v1.Clock
+	(*AdvanceClockRequest)(nil),    // 34: carillon.v1.AdvanceClockRequest
+	(*AdvanceClockResponse)(nil),   // 35: carillon.v1.AdvanceClockResponse
+	(*timestamppb.Timestamp)(nil),  // 36: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),    // 37: google.protobuf.Duration
 }
 var file_carillon_v1_cluster_service_proto_depIdxs = []int32{
 	8,  // 0: carillon.v1.GetClusterResponse.nodes:type_name -> carillon.v1.Node
-	9,  // 1: carillon.v1.GetClusterResponse.shards:type_name -> carillon.v1.Shard
-	11, // 2: carillon.v1.GetClusterResponse.backlog:type_name -> carillon.v1.Backlog
-	12, // 3: carillon.v1.GetClusterResponse.alarms:type_name -> carillon.v1.Alarm
-	35, // 4: carillon.v1.GetClusterResponse.time:type_name -> google.protobuf.Timestamp
+	10, // 1: carillon.v1.GetClusterResponse.shards:type_name -> carillon.v1.Shard
+	12, // 2: carillon.v1.GetClusterResponse.backlog:type_name -> carillon.v1.Backlog
+	13, // 3: carillon.v1.GetClusterResponse.alarms:type_name -> carillon.v1.Alarm
+	36, // 4: carillon.v1.GetClusterResponse.time:type_name -> google.protobuf.Timestamp
 	7,  // 5: carillon.v1.GetClusterResponse.tenants:type_name -> carillon.v1.TenantLoad
 	5,  // 6: carillon.v1.GetClusterResponse.hot:type_name -> carillon.v1.HotSpots
 	6,  // 7: carillon.v1.HotSpots.tenants:type_name -> carillon.v1.HotSpot
 	6,  // 8: carillon.v1.HotSpots.fairness_keys:type_name -> carillon.v1.HotSpot
-	35, // 9: carillon.v1.Node.start_time:type_name -> google.protobuf.Timestamp
+	36, // 9: carillon.v1.Node.start_time:type_name -> google.protobuf.Timestamp
 	0,  // 10: carillon.v1.Node.state:type_name -> carillon.v1.StoreState
-	35, // 11: carillon.v1.Node.silent_since:type_name -> google.protobuf.Timestamp
+	36, // 11: carillon.v1.Node.silent_since:type_name -> google.protobuf.Timestamp
 	1,  // 12: carillon.v1.Node.control_role:type_name -> carillon.v1.ControlRole
-	36, // 13: carillon.v1.Node.clock_offset:type_name -> google.protobuf.Duration
-	11, // 14: carillon.v1.Shard.backlog:type_name -> carillon.v1.Backlog
-	10, // 15: carillon.v1.Shard.members:type_name -> carillon.v1.Replica
-	35, // 16: carillon.v1.Shard.last_verified:type_name -> google.protobuf.Timestamp
-	35, // 17: carillon.v1.Backlog.oldest_waiting_time:type_name -> google.protobuf.Timestamp
-	35, // 18: carillon.v1.Alarm.since:type_name -> google.protobuf.Timestamp
-	15, // 19: carillon.v1.TransferLeaderResponse.transfers:type_name -> carillon.v1.LeaderTransfer
-	24, // 20: carillon.v1.DrainNodeResponse.change:type_name -> carillon.v1.NodeChange
-	24, // 21: carillon.v1.UndrainNodeResponse.change:type_name -> carillon.v1.NodeChange
-	24, // 22: carillon.v1.RemoveNodeResponse.change:type_name -> carillon.v1.NodeChange
-	24, // 23: carillon.v1.ReplaceStoreResponse.change:type_name -> carillon.v1.NodeChange
-	0,  // 24: carillon.v1.NodeChange.state:type_name -> carillon.v1.StoreState
-	2,  // 25: carillon.v1.VerifyClusterResponse.result:type_name -> carillon.v1.VerifyResult
-	27, // 26: carillon.v1.VerifyClusterResponse.shards:type_name -> carillon.v1.ShardVerification
-	2,  // 27: carillon.v1.ShardVerification.result:type_name -> carillon.v1.VerifyResult
-	28, // 28: carillon.v1.ShardVerification.replicas:type_name -> carillon.v1.ReplicaVerification
-	29, // 29: carillon.v1.ShardVerification.cluster_violations:type_name -> carillon.v1.Violation
-	29, // 30: carillon.v1.ReplicaVerification.violations:type_name -> carillon.v1.Violation
-	32, // 31: carillon.v1.GetClockResponse.clock:type_name -> carillon.v1.Clock
-	35, // 32: carillon.v1.Clock.time:type_name -> google.protobuf.Timestamp
-	35, // 33: carillon.v1.Clock.next_due_time:type_name -> google.protobuf.Timestamp
-	36, // 34: carillon.v1.AdvanceClockRequest.by:type_name -> google.protobuf.Duration
-	35, // 35: carillon.v1.AdvanceClockRequest.to:type_name -> google.protobuf.Timestamp
-	32, // 36: carillon.v1.AdvanceClockResponse.clock:type_name -> carillon.v1.Clock
-	35, // 37: carillon.v1.AdvanceClockResponse.goal:type_name -> google.protobuf.Timestamp
-	3,  // 38: carillon.v1.ClusterService.GetCluster:input_type -> carillon.v1.GetClusterRequest
-	13, // 39: carillon.v1.ClusterService.TransferLeader:input_type -> carillon.v1.TransferLeaderRequest
-	16, // 40: carillon.v1.ClusterService.DrainNode:input_type -> carillon.v1.DrainNodeRequest
-	17, // 41: carillon.v1.ClusterService.UndrainNode:input_type -> carillon.v1.UndrainNodeRequest
-	18, // 42: carillon.v1.ClusterService.RemoveNode:input_type -> carillon.v1.RemoveNodeRequest
-	19, // 43: carillon.v1.ClusterService.ReplaceStore:input_type -> carillon.v1.ReplaceStoreRequest
-	25, // 44: carillon.v1.ClusterService.VerifyCluster:input_type -> carillon.v1.VerifyClusterRequest
-	30, // 45: carillon.v1.ClusterService.GetClock:input_type -> carillon.v1.GetClockRequest
-	33, // 46: carillon.v1.ClusterService.AdvanceClock:input_type -> carillon.v1.AdvanceClockRequest
-	4,  // 47: carillon.v1.ClusterService.GetCluster:output_type -> carillon.v1.GetClusterResponse
-	14, // 48: carillon.v1.ClusterService.TransferLeader:output_type -> carillon.v1.TransferLeaderResponse
-	20, // 49: carillon.v1.ClusterService.DrainNode:output_type -> carillon.v1.DrainNodeResponse
-	21, // 50: carillon.v1.ClusterService.UndrainNode:output_type -> carillon.v1.UndrainNodeResponse
-	22, // 51: carillon.v1.ClusterService.RemoveNode:output_type -> carillon.v1.RemoveNodeResponse
-	23, // 52: carillon.v1.ClusterService.ReplaceStore:output_type -> carillon.v1.ReplaceStoreResponse
-	26, // 53: carillon.v1.ClusterService.VerifyCluster:output_type -> carillon.v1.VerifyClusterResponse
-	31, // 54: carillon.v1.ClusterService.GetClock:output_type -> carillon.v1.GetClockResponse
-	34, // 55: carillon.v1.ClusterService.AdvanceClock:output_type -> carillon.v1.AdvanceClockResponse
-	47, // [47:56] is the sub-list for method output_type
-	38, // [38:47] is the sub-list for method input_type
-	38, // [38:38] is the sub-list for extension type_name
-	38, // [38:38] is the sub-list for extension extendee
-	0,  // [0:38] is the sub-list for field type_name
+	37, // 13: carillon.v1.Node.clock_offset:type_name -> google.protobuf.Duration
+	9,  // 14: carillon.v1.Node.locality:type_name -> carillon.v1.Locality
+	12, // 15: carillon.v1.Shard.backlog:type_name -> carillon.v1.Backlog
+	11, // 16: carillon.v1.Shard.members:type_name -> carillon.v1.Replica
+	36, // 17: carillon.v1.Shard.last_verified:type_name -> google.protobuf.Timestamp
+	36, // 18: carillon.v1.Backlog.oldest_waiting_time:type_name -> google.protobuf.Timestamp
+	36, // 19: carillon.v1.Alarm.since:type_name -> google.protobuf.Timestamp
+	16, // 20: carillon.v1.TransferLeaderResponse.transfers:type_name -> carillon.v1.LeaderTransfer
+	25, // 21: carillon.v1.DrainNodeResponse.change:type_name -> carillon.v1.NodeChange
+	25, // 22: carillon.v1.UndrainNodeResponse.change:type_name -> carillon.v1.NodeChange
+	25, // 23: carillon.v1.RemoveNodeResponse.change:type_name -> carillon.v1.NodeChange
+	25, // 24: carillon.v1.ReplaceStoreResponse.change:type_name -> carillon.v1.NodeChange
+	0,  // 25: carillon.v1.NodeChange.state:type_name -> carillon.v1.StoreState
+	2,  // 26: carillon.v1.VerifyClusterResponse.result:type_name -> carillon.v1.VerifyResult
+	28, // 27: carillon.v1.VerifyClusterResponse.shards:type_name -> carillon.v1.ShardVerification
+	2,  // 28: carillon.v1.ShardVerification.result:type_name -> carillon.v1.VerifyResult
+	29, // 29: carillon.v1.ShardVerification.replicas:type_name -> carillon.v1.ReplicaVerification
+	30, // 30: carillon.v1.ShardVerification.cluster_violations:type_name -> carillon.v1.Violation
+	30, // 31: carillon.v1.ReplicaVerification.violations:type_name -> carillon.v1.Violation
+	33, // 32: carillon.v1.GetClockResponse.clock:type_name -> carillon.v1.Clock
+	36, // 33: carillon.v1.Clock.time:type_name -> google.protobuf.Timestamp
+	36, // 34: carillon.v1.Clock.next_due_time:type_name -> google.protobuf.Timestamp
+	37, // 35: carillon.v1.AdvanceClockRequest.by:type_name -> google.protobuf.Duration
+	36, // 36: carillon.v1.AdvanceClockRequest.to:type_name -> google.protobuf.Timestamp
+	33, // 37: carillon.v1.AdvanceClockResponse.clock:type_name -> carillon.v1.Clock
+	36, // 38: carillon.v1.AdvanceClockResponse.goal:type_name -> google.protobuf.Timestamp
+	3,  // 39: carillon.v1.ClusterService.GetCluster:input_type -> carillon.v1.GetClusterRequest
+	14, // 40: carillon.v1.ClusterService.TransferLeader:input_type -> carillon.v1.TransferLeaderRequest
+	17, // 41: carillon.v1.ClusterService.DrainNode:input_type -> carillon.v1.DrainNodeRequest
+	18, // 42: carillon.v1.ClusterService.UndrainNode:input_type -> carillon.v1.UndrainNodeRequest
+	19, // 43: carillon.v1.ClusterService.RemoveNode:input_type -> carillon.v1.RemoveNodeRequest
+	20, // 44: carillon.v1.ClusterService.ReplaceStore:input_type -> carillon.v1.ReplaceStoreRequest
+	26, // 45: carillon.v1.ClusterService.VerifyCluster:input_type -> carillon.v1.VerifyClusterRequest
+	31, // 46: carillon.v1.ClusterService.GetClock:input_type -> carillon.v1.GetClockRequest
+	34, // 47: carillon.v1.ClusterService.AdvanceClock:input_type -> carillon.v1.AdvanceClockRequest
+	4,  // 48: carillon.v1.ClusterService.GetCluster:output_type -> carillon.v1.GetClusterResponse
+	15, // 49: carillon.v1.ClusterService.TransferLeader:output_type -> carillon.v1.TransferLeaderResponse
+	21, // 50: carillon.v1.ClusterService.DrainNode:output_type -> carillon.v1.DrainNodeResponse
+	22, // 51: carillon.v1.ClusterService.UndrainNode:output_type -> carillon.v1.UndrainNodeResponse
+	23, // 52: carillon.v1.ClusterService.RemoveNode:output_type -> carillon.v1.RemoveNodeResponse
+	24, // 53: carillon.v1.ClusterService.ReplaceStore:output_type -> carillon.v1.ReplaceStoreResponse
+	27, // 54: carillon.v1.ClusterService.VerifyCluster:output_type -> carillon.v1.VerifyClusterResponse
+	32, // 55: carillon.v1.ClusterService.GetClock:output_type -> carillon.v1.GetClockResponse
+	35, // 56: carillon.v1.ClusterService.AdvanceClock:output_type -> carillon.v1.AdvanceClockResponse
+	48, // [48:57] is the sub-list for method output_type
+	39, // [39:48] is the sub-list for method input_type
+	39, // [39:39] is the sub-list for extension type_name
+	39, // [39:39] is the sub-list for extension extendee
+	0,  // [0:39] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_cluster_service_proto_init() }
@@ -2834,8 +2904,8 @@ func file_carillon_v1_cluster_service_proto_init() {
 	if File_carillon_v1_cluster_service_proto != nil {
 		return
 	}
-	file_carillon_v1_cluster_service_proto_msgTypes[9].OneofWrappers = []any{}
-	file_carillon_v1_cluster_service_proto_msgTypes[30].OneofWrappers = []any{
+	file_carillon_v1_cluster_service_proto_msgTypes[10].OneofWrappers = []any{}
+	file_carillon_v1_cluster_service_proto_msgTypes[31].OneofWrappers = []any{
 		(*AdvanceClockRequest_By)(nil),
 		(*AdvanceClockRequest_To)(nil),
 	}
@@ -2845,7 +2915,7 @@ func file_carillon_v1_cluster_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_cluster_service_proto_rawDesc), len(file_carillon_v1_cluster_service_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   32,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

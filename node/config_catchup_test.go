@@ -2,6 +2,7 @@ package node
 
 import (
 	"fmt"
+	"log/slog"
 	"strings"
 	"testing"
 )
@@ -22,6 +23,7 @@ func TestCatchUpSettingsAreLimited(t *testing.T) {
 		{0, -1, "catch-up-log-bytes: must be between"},
 	} {
 		config := DefaultConfig()
+		config.Logger = slog.New(slog.DiscardHandler)
 		config.SnapshotRateBytes, config.CatchUpLogBytes = c.rate, c.logBytes
 		if got := fmt.Sprint(config.Validate()); !strings.Contains(got, c.want) {
 			t.Errorf("rate %d, log %d: got %s, want %s", c.rate, c.logBytes, got, c.want)

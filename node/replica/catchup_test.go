@@ -157,3 +157,18 @@ func TestAFormerLeaderReleasesTheLog(t *testing.T) {
 	s.from.core.HigherEpoch(1, s.leading().hard.term)
 	s.wantReleased(0)
 }
+
+func TestOtherShardsAreTruncatedInsteadOfTheProtectedLog(t *testing.T) {
+	s := newCatchUpScene(t, 1<<20)
+	s.write(400)
+	for range 400 {
+		s.propose(s.leader(2), 2)
+		for range 4 {
+			s.round()
+		}
+	}
+	s.wantProtected()
+	if other := s.from.core.byID[2].log; other.last < 400 || other.bytes > s.logBytes {
+		t.Errorf("shard 2 keeps %d bytes of its %d entries; the budget is %d", other.bytes, other.last, s.logBytes)
+	}
+}

@@ -161,6 +161,8 @@ func TestAFormerLeaderReleasesTheLog(t *testing.T) {
 func TestOtherShardsAreTruncatedInsteadOfTheProtectedLog(t *testing.T) {
 	s := newCatchUpScene(t, 1<<20)
 	s.write(400)
+	s.isolate(s.lagging) // so that shard 2 also has entries that a replica lacks
+	s.passTicks(6 * electionTicks)
 	for range 400 {
 		s.propose(s.leader(2), 2)
 		for range 4 {

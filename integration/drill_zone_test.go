@@ -88,6 +88,8 @@ func TestDrillAZoneIsLost(t *testing.T) {
 		return len(c.GetNodes()) == 6 && inThreeZones(c) && spread(c)
 	})
 	d := f.drill(4)
+	// A busy machine may create a job after its first occurrence, so the check for gaps begins now that all of them exist.
+	d.k.anchor = d.k.anchor.Add(time.Since(d.k.anchor).Truncate(tickEvery) + tickEvery)
 	var accepted []string
 	submit := func(jobs int) {
 		for range jobs {

@@ -93,7 +93,7 @@ func (c *Config) Validate() error {
 		{"keys", int64(c.Keys), 0, MaxN},
 		{"shards", int64(c.Shards), 0, 1024},
 		{"rate", int64(c.Rate), 0, 10_000_000},
-		{"for", int64(c.For), 0, int64(time.Hour)},
+		{"for", int64(c.For), 0, int64(maxSpan)},
 		{"repeat", int64(c.Repeat), 0, 100},
 	} {
 		if f.value < f.min || f.value > f.max {

@@ -205,8 +205,12 @@ func (s *session) plan(n int, due func(int) int64) *plan {
 
 func (s *session) seed() uint64 { return rand.Uint64() }
 
-// farAhead is the delay given to jobs that no workload waits for.
-const farAhead = time.Hour
+// maxSpan is the longest measurement. farAhead is the delay given to jobs that no workload waits for. They must not come due while
+// the longest run is being prepared or measured, or they would count as corrupt.
+const (
+	maxSpan  = time.Hour
+	farAhead = 24 * maxSpan
+)
 
 // warmUp creates some jobs that are not due within the run, and returns the number accepted per second.
 func (s *session) warmUp(ctx context.Context) (perSecond float64, err error) {

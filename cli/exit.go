@@ -143,8 +143,14 @@ func parserText(text string, flags []cli.Flag) string {
 		return text
 	}
 	for _, f := range flags {
-		if _, isDuration := parsedFlag(f).(*cli.DurationFlag); isDuration && slices.Contains(f.Names(), flag) {
+		if !slices.Contains(f.Names(), flag) {
+			continue
+		}
+		if _, isDuration := parsedFlag(f).(*cli.DurationFlag); isDuration {
 			return fmt.Sprintf("%s: %s is not a duration such as 90s or 1h30m", dashed(flag), value)
+		}
+		if _, isSetting := f.(setting); isSetting && strings.HasSuffix(flag, "-bytes") {
+			return fmt.Sprintf("%s: %s is not a size such as 2GiB, 500MB or 4096", dashed(flag), value)
 		}
 	}
 	return fmt.Sprintf("%s: %s is not a number", dashed(flag), value)

@@ -184,12 +184,16 @@ func showDuration(d *durationpb.Duration) string {
 // showSpan formats a limit in the largest convenient unit.
 func showSpan(d time.Duration) string {
 	switch {
+	case d == year:
+		return "1 year"
 	case d >= year && d%year == 0:
 		return fmt.Sprintf("%d years", d/year)
 	case d >= 48*time.Hour && d%(24*time.Hour) == 0:
 		return fmt.Sprintf("%d days", d/(24*time.Hour))
 	case d >= time.Hour && d%time.Hour == 0:
 		return fmt.Sprintf("%d h", d/time.Hour)
+	case d >= time.Minute && d%time.Minute == 0:
+		return fmt.Sprintf("%d min", d/time.Minute)
 	}
 	return d.String()
 }

@@ -10,7 +10,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// runAccept measures how fast jobs are accepted in batches, all due an hour ahead.
+// runAccept measures how fast jobs are accepted in batches, all due a day ahead.
 func runAccept(ctx context.Context, s *session) ([]Result, error) {
 	if _, err := s.warmUp(ctx); err != nil {
 		return nil, err

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// runIdle measures an idle server that is empty or holds n jobs due in an hour. CPU use is the average per node.
+// runIdle measures an idle server that is empty or holds n jobs due in a day. CPU use is the average per node.
 func runIdle(ctx context.Context, s *session) ([]Result, error) {
 	if s.n > 0 {
 		c := &creates{plan: s.plan(s.n, at(time.Now().Add(farAhead))), print: &s.print}

@@ -23,7 +23,7 @@ type reading struct {
 	read    func(ctx context.Context, a *api, k int) error
 }
 
-// runRead measures reads of data that rarely changes, both of one hot record and of many records. The jobs are due in an hour.
+// runRead measures reads of data that rarely changes, both of one hot record and of many records. The jobs are due in a day.
 func runRead(ctx context.Context, s *session) ([]Result, error) {
 	known := make([]*carillonv1.GetJobRequest, s.n)
 	plan := s.plan(s.n, at(time.Now().Add(farAhead)))

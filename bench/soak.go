@@ -35,7 +35,7 @@ func (p *Period) words() string {
 func soakServerArgs(*session) []string { return []string{"--event-retention", soakRetention.String()} }
 
 // runSoak runs recurring jobs whose history expires every minute, and reports memory, disk use and lateness over time. The jobs
-// recur because a one-shot job leaves a record for a day whatever its retention, so that its create can be retried.
+// recur because a one-shot job is kept for at least an hour, so that its create can be retried.
 func runSoak(ctx context.Context, s *session) ([]Result, error) {
 	speed, err := s.warmUp(ctx)
 	if err != nil {

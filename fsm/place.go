@@ -225,7 +225,12 @@ func (a *apply) putEnded(e *storagev1.Execution, state storagev1.ExecutionState)
 
 // bucket returns the history bucket for e if it ends now.
 func (a *apply) bucket(e *storagev1.Execution) uint32 {
-	return a.historyBucket(a.m.retention(e.Tenant, e.Template))
+	retentionMS := a.m.retention(e.Tenant, e.Template)
+	if e.OneShot && a.meta.Level >= ShortRetentionLevel {
+		// The job is removed with its history, after which a retried create that has only an id would run it again.
+		retentionMS = max(retentionMS, hourMS)
+	}
+	return a.historyBucket(retentionMS)
 }
 
 func endedEvent(state storagev1.ExecutionState) storagev1.EventType {

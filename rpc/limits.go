@@ -205,7 +205,7 @@ var limitTable = []Limit{
 	{"lease", "`lease`, `extend`", "1 s to 24 h", "job: 30 s; claim: each job's own lease; heartbeat: the duration originally granted", refused},
 	{"attempt_timeout", "`attempt_timeout` of a job or queue", "1 s to 30 days", "the queue's, or no limit", refused},
 	{"start_deadline", "`start_deadline`", "more than 0, at most 1 year", "never", refused},
-	{"retention", "`retention`, `dead_retention`", "1 h to 1 year; a job's `retention`: from 1 min", "the queue's, else the tenant's, else 3 days; `dead_retention`: 30 days", refused},
+	{"retention", "`retention`, `dead_retention`", "1 h to 1 year; a job's `retention`: from 1 min, but a one-shot job is kept for at least 1 h", "the queue's, else the tenant's, else 3 days; `dead_retention`: 30 days", refused},
 	{"shares", "`priority_shares.weights`, a tenant's `weight`", "1 to 1,000; give either ten priority weights or none", "priorities: 2, 3, 5, 7, 10, 15, 22, 33, 50, 75; a tenant: 1", refused},
 	{"floor", "`priority_shares.floor_percent`", "1 to 10; only with `strict`", "1", refused},
 	{"concurrency", "`concurrency`, `key_concurrency` of a queue", "1 to 1,000,000", "no limit", refused},

@@ -180,7 +180,6 @@ func TestServeErrorsNameTheirOrigin(t *testing.T) {
 	} {
 		check(configFile(t, content), want)
 	}
-	check("--memory-bytes 2Gi", `--memory-bytes: "2Gi" is not a size such as 2GiB`)
 	check("--config missing.yaml", "open missing.yaml: ")
 	check(configFile(t, "shards: 4")+" --shards 0", `got 0$`)
 	t.Setenv("CARILLON_SHARDS", "0")

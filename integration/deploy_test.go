@@ -193,8 +193,14 @@ func TestAClusterExportsEveryMetricOfTheRulesAndTheDashboard(t *testing.T) {
 	}
 
 	s.awaitSamples("carillon_shards_without_leader 0", "carillon_control_quorum 1", `carillon_alarm_raised{alarm="node-silent"} 0`)
-	f.nodes[1].kill()
-	f.nodes[2].kill()
+	// The survivor is a follower, which must notice by itself that the leader is gone.
+	leader := f.leaderOf(s, s.status().GetShards()[0].GetId())
+	s = f.nodes[slices.IndexFunc(f.nodes, func(n *server) bool { return n != leader })]
+	for _, n := range f.nodes {
+		if n != s {
+			n.kill()
+		}
+	}
 	s.awaitSamples("carillon_shards_without_leader 1", "carillon_control_quorum 0", `carillon_alarm_raised{alarm="node-silent"} 1`)
 	if _, err := try(s.jobs().CreateJob, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Schedule: in(0)}}); err == nil {
 		t.Fatal("a job was accepted without a quorum")

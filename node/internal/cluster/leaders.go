@@ -12,6 +12,8 @@ import (
 const (
 	// leadersEvery is how often a node repeats the list of shards that it leads, because a message may be lost.
 	leadersEvery = time.Second
+	// leaderExpiry is how long a leadership counts without being repeated. A node that has failed cannot withdraw its list.
+	leaderExpiry = 10 * time.Second
 	// maxReportedShards limits the number of shards accepted from one message.
 	maxReportedShards = 1 << 16
 )
@@ -34,7 +36,7 @@ func NewLeaders(local *hosted.Shards, gossip *Gossip) *Leaders {
 	gossip.Subscribe(KindLeaders, func(from string, payload []byte) error {
 		reported, err := decodeLeaderships(payload)
 		if err == nil {
-			l.learn(from, reported)
+			l.learn(from, reported, time.Now())
 		}
 		return err
 	})
@@ -56,6 +58,13 @@ func (l *Leaders) state() (messages [][]byte, empty bool, err error) {
 type leadership struct {
 	store string
 	term  uint64
+	// heard is when the leader last announced it.
+	heard time.Time
+}
+
+// overrides reports whether the announcement is better than what the local replica knows, given as its leader and term.
+func (a leadership) overrides(leader string, term uint64) bool {
+	return a.store != "" && (leader == "" || a.term > term) && time.Since(a.heard) < leaderExpiry
 }
 
 // announced returns the latest broadcast leadership of a shard. Its store is empty if there is none.
@@ -67,7 +76,7 @@ func (l *Leaders) announced(shard uint32) leadership {
 
 // learn replaces the leaderships of a store with those it has reported, given as terms by shard. A higher term of another
 // store takes precedence.
-func (l *Leaders) learn(store string, reported map[uint32]uint64) {
+func (l *Leaders) learn(store string, reported map[uint32]uint64, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for shard, known := range l.byShard {
@@ -77,7 +86,7 @@ func (l *Leaders) learn(store string, reported map[uint32]uint64) {
 	}
 	for shard, term := range reported {
 		if term >= l.byShard[shard].term {
-			l.byShard[shard] = leadership{store: store, term: term}
+			l.byShard[shard] = leadership{store: store, term: term, heard: now}
 		}
 	}
 }
@@ -109,7 +118,7 @@ func decodeLeaderships(payload []byte) (map[uint32]uint64, error) {
 // Of returns the store that leads a shard, or "" if this node knows of none.
 func (l *Leaders) Of(shard uint32) string {
 	s, _ := l.local.Host.StatusOf(shard)
-	if remote := l.announced(shard); remote.store != "" && (s.LeaderStore == "" || remote.term > s.Term) {
+	if remote := l.announced(shard); remote.overrides(s.LeaderStore, s.Term) {
 		return remote.store
 	}
 	return s.LeaderStore

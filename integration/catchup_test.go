@@ -114,6 +114,10 @@ func TestAWipedReplicaCatchesUpWithOneSnapshotWhileWritesContinue(t *testing.T) 
 	if received != 1 || abandoned != 0 {
 		t.Errorf("%v snapshots were received and %v catch-ups abandoned, want 1 and 0\n%s\n%s", received, abandoned, survivors[0].log, survivors[1].log)
 	}
-	await(t, time.Minute, "the log is released", func() bool { return total("carillon_raft_log_bytes") < 128<<20 })
+	// Replicas learn from new entries how much of the log all of them have, so the shard must not be idle.
+	await(t, time.Minute, "the log is released", func() bool {
+		survivors[0].createPatiently(fmt.Sprint("small-", time.Now().UnixNano()), nil)
+		return total("carillon_raft_log_bytes") < 128<<20
+	})
 	f.verify()
 }

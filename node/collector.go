@@ -11,7 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// Most of a node's memory belongs to Pebble and is outside the Go heap. The heap is small, so with the default GOGC a busy node
+// Most of a node's memory belongs to Pebble, and with cgo it is outside the Go heap. With a small heap and the default GOGC a busy node
 // would collect garbage many times a second. The heap is therefore allowed to grow by the amount allocated in collectEvery, up to
 // maxGarbageBytes, if that is more than the default allows. An idle node and a node with a large heap keep the default.
 const (

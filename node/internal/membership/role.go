@@ -99,6 +99,7 @@ func (m *Member) standBy(ctx context.Context) error {
 		}
 		current, err := m.remote.Load().Members(ctx)
 		if err != nil {
+			m.logger.Debug("cannot read the members of the control plane; retrying", "error", err)
 			continue
 		}
 		if m.isGone(ctx) {

@@ -12,7 +12,6 @@ import (
 
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/replica"
-	"golang.org/x/sync/errgroup"
 )
 
 // Health is the state that a node reports in its heartbeats.
@@ -219,24 +218,17 @@ func (t *Transport) SuspectAgain() {
 
 // Run maintains the connections, sends heartbeats and monitors the peers until ctx ends. It may be called only once.
 func (t *Transport) Run(ctx context.Context) error {
-	var g errgroup.Group
+	var links sync.WaitGroup
 	t.mu.Lock()
-	t.spawn = func(f func()) {
-		g.Go(func() error {
-			f()
-			return nil
-		})
-	}
+	t.spawn = links.Go
 	for _, l := range t.links {
 		t.spawn(l.run)
 	}
 	t.mu.Unlock()
-	g.Go(func() error {
-		t.monitor(ctx)
-		t.end()
-		return nil
-	})
-	return g.Wait()
+	t.monitor(ctx)
+	t.end() // SetPeers starts no link after this, so no call of links.Go can race with Wait
+	links.Wait()
+	return nil
 }
 
 // monitor sends heartbeats and checks the peers until ctx ends. While all peers are healthy it skips the check between two

@@ -110,6 +110,11 @@ func TestFastRestartIsSuspectOnce(t *testing.T) {
 func TestStalledPeerIsSuspect(t *testing.T) {
 	fabricTest(t, func(t *testing.T, _ *fabric, a, b *station) {
 		for _, h := range []Health{{TurnAge: 1600 * time.Millisecond}, {SyncAge: 1600 * time.Millisecond}} {
+			// A stall grows past healthyLimit before it reaches stallTimeout, which turns on the faster checks. Until then,
+			// each check falls on the same instant as a heartbeat, and either may come first.
+			b.setHealth(Health{TurnAge: min(h.TurnAge, stallTimeout), SyncAge: min(h.SyncAge, stallTimeout)})
+			elapse(2 * heartbeatInterval)
+			a.saying()
 			b.setHealth(h)
 			elapse(heartbeatInterval + checkInterval)
 			a.saying("b suspect")

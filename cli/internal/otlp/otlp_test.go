@@ -120,7 +120,7 @@ func TestAFailingCollectorIsLoggedOnce(t *testing.T) {
 		span.End()
 	}
 	stop()
-	if exports.Load() != 3 || strings.Count(log.String(), "403") != 1 {
+	if exports.Load() != 3 || strings.Count(log.String(), "403 Forbidden") != 1 {
 		t.Errorf("%d exports, and the log is:\n%s", exports.Load(), &log)
 	}
 }

@@ -73,9 +73,10 @@ func (p *Placement) Changed(shard uint32, term, gen uint64, conf replica.Conf) {
 	})
 }
 
-// Run follows the control plane until ctx ends.
-func (p *Placement) Run(ctx context.Context) error {
-	group, ctx := errgroup.WithContext(ctx)
+// Run follows the control plane until parent ends or this store is removed from the cluster. A removal is not an error here,
+// because that would stop the node while the control plane may still need its vote. Package membership stops the node later.
+func (p *Placement) Run(parent context.Context) error {
+	group, ctx := errgroup.WithContext(parent)
 	group.Go(func() error {
 		return p.plane.WatchShards(ctx, func(s control.Shard) { p.update(func() { p.desired[s.ID] = s }) })
 	})
@@ -86,7 +87,7 @@ func (p *Placement) Run(ctx context.Context) error {
 		return p.plane.WatchStores(ctx, func() { p.update(func() { p.storesDue = true }) })
 	})
 	group.Go(func() error { return p.follow(ctx) })
-	if err := group.Wait(); ctx.Err() == nil {
+	if err := group.Wait(); parent.Err() == nil && !errors.Is(err, control.ErrStoreGone) {
 		return fmt.Errorf("follow placement: %w", err)
 	}
 	return nil
@@ -108,7 +109,7 @@ func (p *Placement) follow(ctx context.Context) error {
 			continue
 		}
 		if errors.Is(err, control.ErrStoreGone) {
-			return fmt.Errorf("%w: start the node with an empty data directory to rejoin the cluster", err)
+			return err
 		}
 		if err := exceptUnavailable(steps); err != nil {
 			p.logger.Warn("cannot apply the replica placement; retrying", "error", err)

@@ -128,7 +128,9 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 	}
 	s.alarms = alarm.NewBoard(n.logger, n.local.Clock.Now)
 	n.assembleRouting(s)
-	n.assembleMaintenance(s)
+	if err := n.assembleMaintenance(s); err != nil {
+		return nil, err
+	}
 	if err := n.assembleShards(s, replicas); err != nil {
 		return nil, err
 	}
@@ -210,14 +212,18 @@ func (n *Node) assembleRouting(s *services) {
 }
 
 // assembleMaintenance creates the background work of a leader, and admission control.
-func (n *Node) assembleMaintenance(s *services) {
+func (n *Node) assembleMaintenance(s *services) error {
+	founding, err := hosted.LoadFounding(n.local.Engine)
+	if err != nil {
+		return err
+	}
 	s.settings = maintenance.NewSettings(s.plane, n.local, s.gateway, n.logger)
 	s.tasks = maintenance.NewTasks(n.local, s.gateway, n.zones.Calendar(), s.clock.Notify, n.logger)
 	s.tenants = &maintenance.Tenants{Settings: s.settings, Tasks: s.tasks, Viewer: s.gateway}
 	s.permits = maintenance.NewPermits(n.local, s.gateway, n.logger)
 	s.housekeeper = &maintenance.Housekeeper{Local: n.local, Logger: n.logger}
 	s.levels = &maintenance.Levels{
-		Local: n.local, Plane: s.plane, Proposer: s.gateway, After: n.cfg.RaiseLevelAfter, Founding: n.member.Founding(),
+		Local: n.local, Plane: s.plane, Proposer: s.gateway, After: n.cfg.RaiseLevelAfter, Founding: founding,
 		Irreversible: func() bool { return n.identity.store.Mode() != access.Off }, Logger: n.logger,
 	}
 	s.admission = admission.New(admission.Config{
@@ -225,6 +231,7 @@ func (n *Node) assembleMaintenance(s *services) {
 		Clustered: n.cfg.clustered(), VirtualClock: s.clock.Virtual(), Logger: n.logger,
 	})
 	s.checker = admin.NewChecker(n.logger, n.zones.Evaluator(), n.local.Slots.ShardOf, n.cfg.verifyCPUPercent())
+	return nil
 }
 
 // assembleShards creates the replicas' host, the dispatcher and the cron expander.

@@ -74,23 +74,31 @@ type Node struct {
 
 // Run runs a node until ctx ends, and then stops it gracefully.
 func Run(ctx context.Context, cfg Config) (err error) {
-	if err := cfg.Validate(); err != nil {
-		return err
-	}
-	zones, err := observe.LoadTimeZones(cfg.TZData, cfg.Logger)
+	n, err := newNode(cfg)
 	if err != nil {
 		return err
-	}
-	n := &Node{
-		cfg: cfg, logger: cfg.Logger, started: time.Now(), zones: zones, work: loop.NewGroup(), links: loop.NewGroup(),
-		terminator: &datadir.Terminator{Logger: cfg.Logger, Exit: cfg.exit(), Remedy: cfg.remedy()},
-		local:      &hosted.Shards{}, live: new(atomic.Pointer[services]),
 	}
 	defer func() { err = datadir.ExplainError(errors.Join(err, n.close()), cfg.remedy()) }()
 	if err := n.bind(); err != nil {
 		return err
 	}
 	return n.run(ctx)
+}
+
+// newNode validates cfg and returns a node that has opened nothing yet.
+func newNode(cfg Config) (*Node, error) {
+	if err := cfg.Validate(); err != nil {
+		return nil, err
+	}
+	zones, err := observe.LoadTimeZones(cfg.TZData, cfg.Logger)
+	if err != nil {
+		return nil, err
+	}
+	return &Node{
+		cfg: cfg, logger: cfg.Logger, started: time.Now(), zones: zones, work: loop.NewGroup(), links: loop.NewGroup(),
+		terminator: &datadir.Terminator{Logger: cfg.Logger, Exit: cfg.exit(), Remedy: cfg.remedy()},
+		local:      &hosted.Shards{}, live: new(atomic.Pointer[services]),
+	}, nil
 }
 
 // run starts the node and serves until ctx ends or a part fails. It then stops in reverse order: it refuses new calls while it hands

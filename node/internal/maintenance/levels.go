@@ -23,8 +23,8 @@ type Levels struct {
 	Proposer rpc.Proposer
 	// After is how long every node must have supported a level before it is used.
 	After time.Duration
-	// Founding is set if this node has formed the cluster in this start. A new cluster has no upgrade to roll back, so it does not
-	// wait for After.
+	// Founding is set if this node has begun to form the cluster and has not finished, as hosted.LoadFounding reports. A new
+	// cluster has no upgrade to roll back, so it does not wait for After.
 	Founding bool
 	// Irreversible reports whether something else already rules out a rollback, so that there is no reason to wait for After.
 	Irreversible func() bool
@@ -51,6 +51,12 @@ func (lv *Levels) Raised() bool { return lv.raised.Load() }
 func (lv *Levels) Run(ctx context.Context) error {
 	if lv.Founding {
 		lv.raiseNewCluster(ctx)
+		if ctx.Err() != nil {
+			return nil // the next start continues
+		}
+		if err := hosted.SaveFounding(lv.Local.Engine, false); err != nil {
+			return err
+		}
 		lv.formed.Store(true)
 	}
 	level, since := uint32(0), time.Now()

@@ -51,9 +51,6 @@ func (m *Member) Enter(ctx context.Context) error {
 	return nil
 }
 
-// Founding reports whether Enter created the first replicas of a new cluster on this node.
-func (m *Member) Founding() bool { return m.founding }
-
 // beat renews the store's lease for as long as the replica loop makes progress.
 func (m *Member) beat(ctx context.Context) error {
 	for running := true; running; running = loop.NextTick(ctx, beatInterval) {
@@ -184,10 +181,14 @@ func (m *Member) makeReplicas(placed *control.Map) error {
 			seeds = append(seeds, seed)
 		}
 	}
+	if len(seeds) > 0 {
+		if err := hosted.SaveFounding(m.deps.Local.Engine, true); err != nil {
+			return err
+		}
+	}
 	if err := replica.Bootstrap(m.deps.Local.Engine, seeds); err != nil {
 		return err
 	}
-	m.founding = len(seeds) > 0
 	if err := hosted.SaveSlotMap(m.deps.Local.Engine, slots); err != nil {
 		return err
 	}

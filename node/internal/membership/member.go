@@ -69,9 +69,6 @@ type Deps struct {
 // A starting node calls OpenControl, OpenPlane and Enter in that order, and calls Close after the member's goroutines have ended.
 // The other methods are safe for concurrent use.
 type Member struct {
-	// founding is set by Enter.
-	founding bool
-
 	cfg    Config
 	deps   Deps
 	guard  *DiskGuard

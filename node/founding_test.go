@@ -1,0 +1,55 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+)
+
+// interruptStart starts a node in dir and stops it just before its replicas would run. It reports whether the node was founding a
+// cluster.
+func interruptStart(t *testing.T, dir string) (founding bool) {
+	t.Helper()
+	cfg := DefaultConfig()
+	cfg.DataDir, cfg.Listen, cfg.Shards, cfg.Logger = dir, "127.0.0.1:0", 4, slog.New(slog.DiscardHandler)
+	n, err := newNode(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := n.bind(); err != nil {
+		t.Fatal(err)
+	}
+	s, err := n.open(t.Context())
+	if err := errors.Join(err, n.work.Stop(), n.close()); err != nil {
+		t.Fatal(err)
+	}
+	return s.levels.Forming()
+}
+
+func TestAnInterruptedFirstStartIsNotMistakenForAnUpgrade(t *testing.T) {
+	dir := t.TempDir()
+	interruptStart(t, dir)
+	n := runNode(t, dir, func(c *Config) { c.RaiseLevelAfter = time.Hour })
+	res, err := http.Get("http://" + n.addr + "/metrics")
+	if err != nil {
+		t.Fatal(err)
+	}
+	metrics, err := io.ReadAll(res.Body)
+	if err := errors.Join(err, res.Body.Close()); err != nil {
+		t.Fatal(err)
+	}
+	if !strings.Contains(string(metrics), fmt.Sprintf("\ncarillon_level %d\n", fsm.MaxLevel)) {
+		t.Errorf("the new cluster is ready, but not at level %d", fsm.MaxLevel)
+	}
+	n.stop()
+	if interruptStart(t, dir) {
+		t.Error("the cluster still counts as new, so an upgrade would not wait for --raise-level-after")
+	}
+}

@@ -69,7 +69,10 @@ func (f *fleet) awaitReady() {
 	f.t.Helper()
 	for i, s := range f.nodes {
 		if err := s.waitReady(30 * time.Second); err != nil {
-			f.t.Fatalf("n%d is not ready: %v\n%s", i+1, err, s.log)
+			for _, other := range f.nodes {
+				f.t.Logf("%s:\n%s", f.name(other), other.seen())
+			}
+			f.t.Fatalf("n%d is not ready: %v", i+1, err)
 		}
 	}
 }

@@ -159,14 +159,15 @@ func (s *server) waitReady(limit time.Duration) error {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		if code, _ := s.get("/readyz"); code == http.StatusOK {
+		code, body := s.get("/readyz")
+		if code == http.StatusOK {
 			return nil
 		}
 		select {
 		case <-s.done:
 			return fmt.Errorf("it has ended: %v", s.cmd.ProcessState)
 		case <-ctx.Done():
-			return ctx.Err()
+			return fmt.Errorf("%w; /readyz responds with %d %s", ctx.Err(), code, body)
 		case <-tick.C:
 		}
 	}

@@ -70,7 +70,7 @@ func (f *fleet) awaitReady() {
 	for i, s := range f.nodes {
 		if err := s.waitReady(30 * time.Second); err != nil {
 			for _, other := range f.nodes {
-				f.t.Logf("%s:\n%s", f.name(other), other.seen())
+				f.t.Logf("%s:\n%s", f.name(other), other.log)
 			}
 			f.t.Fatalf("n%d is not ready: %v", i+1, err)
 		}

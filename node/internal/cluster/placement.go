@@ -73,8 +73,8 @@ func (p *Placement) Changed(shard uint32, term, gen uint64, conf replica.Conf) {
 	})
 }
 
-// Run follows the control plane until parent ends or this store is removed from the cluster. A removal is not an error here,
-// because that would stop the node while the control plane may still need its vote. Package membership stops the node later.
+// Run follows the control plane until parent ends, a watch fails or this store is removed from the cluster. A removal is not an
+// error here, because that would stop the node while the control plane may still need its vote. Package membership stops it later.
 func (p *Placement) Run(parent context.Context) error {
 	group, ctx := errgroup.WithContext(parent)
 	group.Go(func() error {

@@ -7,7 +7,8 @@ import (
 )
 
 // foundingKey exists from just before a store creates the first replicas of a new cluster until they have been raised to their
-// first level. Without it, a node that restarts in between could not tell the new cluster from one that is being upgraded.
+// first level, or that has timed out. Without it, a node that restarts in between could not tell the new cluster from one that
+// is being upgraded.
 var foundingKey = store.AppendKey(nil, 0, []byte{'F'})
 
 // LoadFounding reports whether the store is still founding a cluster.

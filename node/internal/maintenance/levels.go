@@ -36,7 +36,7 @@ type Levels struct {
 const (
 	// levelEvery is how often a node checks whether the level of its shards can be raised.
 	levelEvery = 5 * time.Second
-	// formingTimeout is how long a cluster counts as new.
+	// formingTimeout is how long a founding node tries, in one start, to raise the shards of a new cluster.
 	formingTimeout = time.Minute
 )
 

@@ -67,8 +67,7 @@ func releaseCommand(mode storagev1.ReleaseMode, untilMS int64, limit uint32) *st
 	return &storagev1.Command{ReleaseQuarantine: &storagev1.ReleaseQuarantine{Mode: mode, UntilMs: untilMS, Limit: limit}}
 }
 
-// release runs a release to its end as leaders would, restarting the machine before each step. Cron schedules fire every
-// minute beyond their horizons.
+// release runs a release to its end as leaders would, restarting the machine before each step.
 func (r restoredShard) release(mode storagev1.ReleaseMode, untilMS int64, limit uint32) (steps int) {
 	r.t.Helper()
 	for more := true; more; steps++ {
@@ -76,15 +75,7 @@ func (r restoredShard) release(mode storagev1.ReleaseMode, untilMS int64, limit 
 			r.t.Fatalf("the release does not end: %v", r.m.Meta().Quarantine)
 		}
 		r.m = Open(1, r.s)
-		cmd := releaseCommand(mode, untilMS, limit)
-		for _, span := range NextCronRanges(r.s, r.m.Meta().Quarantine) {
-			n := &storagev1.CronCount{Tenant: span.Tenant, JobId: span.JobID}
-			if first, last := (span.FromMS/minuteMS+1)*minuteMS, span.ToMS/minuteMS*minuteMS; first <= last {
-				n.FirstMs, n.LastMs, n.Count = first, last, uint64((last-first)/minuteMS+1)
-			}
-			cmd.ReleaseQuarantine.CronCounts = append(cmd.ReleaseQuarantine.CronCounts, n)
-		}
-		if more = r.must(cmd).More; more != InQuarantine(r.s) {
+		if more = r.must(r.releaseStep(mode, untilMS, limit)).More; more != InQuarantine(r.s) {
 			r.t.Fatalf("the step reports more=%t, but the quarantine is %v", more, r.m.Meta().Quarantine)
 		}
 	}

@@ -1,0 +1,75 @@
+package fsm
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"testing"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// coverage holds the names of the commands that took effect in a test, and of the task kinds, release modes and repair actions
+// that they used.
+type coverage map[protoreflect.Name]bool
+
+// add notes a command, unless it was refused or all its items were refused or duplicates.
+func (c coverage) add(cmd *storagev1.Command, r *Result) {
+	tookEffect := func(item Item) bool { return item.Refusal == nil && !item.Duplicate }
+	if r.Refusal != nil || r.Items != nil && !slices.ContainsFunc(r.Items, tookEffect) || cmd.Claim != nil && len(r.Leases) == 0 {
+		return
+	}
+	cmd.ProtoReflect().Range(func(f protoreflect.FieldDescriptor, _ protoreflect.Value) bool {
+		c[f.Name()] = true
+		return true
+	})
+	note := func(value fmt.Stringer) { c[protoreflect.Name(value.String())] = true }
+	if cmd.StepTask != nil && r.Task.DoneCount > 0 && !r.Task.DryRun {
+		note(r.Task.Kind)
+	}
+	if cmd.ReleaseQuarantine != nil && !r.More {
+		note(cmd.ReleaseQuarantine.Mode)
+	}
+	for i, row := range cmd.GetRepair().GetRows() {
+		if tookEffect(r.Items[i]) {
+			note(row.Action)
+		}
+	}
+}
+
+// requireCommands fails the test for each field of storagev1.Command that is a command of the level and never took effect.
+func (c coverage) requireCommands(t *testing.T, level uint32) {
+	t.Helper()
+	fields := (&storagev1.Command{}).ProtoReflect().Descriptor().Fields()
+	for i := range fields.Len() {
+		if f := fields.Get(i); f.Message() != nil && !c[f.Name()] && (level == MaxLevel || knowsCommand(level, f)) {
+			t.Errorf("the command %s was never issued and accepted at level %d", f.Name(), level)
+		}
+	}
+}
+
+// knowsCommand reports whether a command exists at a level. A shard must refuse a later level's command as an empty one, because
+// that is what a replica with an older binary sees.
+func knowsCommand(level uint32, f protoreflect.FieldDescriptor) bool {
+	cmd := &storagev1.Command{}
+	cmd.ProtoReflect().Mutable(f)
+	results := newFollower().apply(&storagev1.Entry{Term: 1, StampMs: epochMS, Commands: []*storagev1.Command{
+		{LeaderStart: &storagev1.LeaderStart{Term: 1}}, raiseTo(level), {}, cmd,
+	}})
+	return !reflect.DeepEqual(results[2].Refusal, results[3].Refusal)
+}
+
+// requireValues fails the test for each value of the enums, other than zero, that never took effect.
+func (c coverage) requireValues(t *testing.T, enums ...protoreflect.Enum) {
+	t.Helper()
+	for _, enum := range enums {
+		values := enum.Descriptor().Values()
+		for i := 1; i < values.Len(); i++ {
+			if name := values.Get(i).Name(); !c[name] {
+				t.Errorf("%s never took effect", name)
+			}
+		}
+	}
+}

@@ -1,0 +1,75 @@
+package fsm
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// permits requests or delivers permits for a queue or tenant that has limits.
+func (r *recorder) permits() *storagev1.Command {
+	names := []limitName{{ofQueueLimit, "q0"}, {ofQueueLimit, "q1"}, {ofQueueLimit, "q2"}, {storagev1.LimitOf_LIMIT_OF_TENANT, r.tenant()}}
+	if names = slices.DeleteFunc(names, func(n limitName) bool { return r.m.limitsOf(n) == nil }); len(names) == 0 {
+		return r.settings()
+	}
+	n := pick(r, names...)
+	limits := r.m.limitsOf(n)
+	if r.oneIn(2) {
+		return &storagev1.Command{SetPermits: &storagev1.SetPermits{Items: []*storagev1.PermitItem{{
+			Of: n.of, Name: n.name, Era: limits.Era, Version: uint64(r.n), Concurrency: limits.Concurrency,
+			Parts: RateParts(limits.Rate), NextMs: r.now + 100,
+		}}}}
+	}
+	ask := &storagev1.AskItem{Of: n.of, Name: n.name, Era: limits.Era, Shards: []uint32{1, 2, 3}}
+	for _, shard := range ask.Shards[r.rng.IntN(3):] {
+		ask.Wants = append(ask.Wants, &storagev1.Want{
+			Shard: shard, Concurrency: r.rng.Uint32N(6), Parts: !r.oneIn(4), OldestMs: r.now - r.rng.Int64N(5000),
+			PassedOver: r.oneIn(4), OwedConcurrency: r.oneIn(4), OwedParts: r.oneIn(4),
+		})
+	}
+	for _, g := range ReadGrants(r.s, n.of, n.name).Shards {
+		ask.Taken = append(ask.Taken, &storagev1.PermitsTaken{
+			Shard: g.Shard, Version: g.Version, Concurrency: g.Concurrency, Parts: g.Parts, NextMs: r.now,
+		})
+	}
+	return &storagev1.Command{AskPermits: &storagev1.AskPermits{Items: []*storagev1.AskItem{ask}}}
+}
+
+// maintenance draws a command of a leader's background loops. A count of usage is proposed by a later call than the one that
+// made it, because a leader counts in a snapshot while the shard continues.
+func (r *recorder) maintenance() *storagev1.Command {
+	if count := r.usage; count != nil {
+		r.usage = nil
+		return &storagev1.Command{CountUsage: count}
+	}
+	r.usage = UsageBefore(r.s, func() bool { return true })
+	if r.oneIn(3) {
+		return &storagev1.Command{Verify: &storagev1.Verify{Id: fmt.Sprint("v", r.n)}}
+	}
+	// No horizon of the generator is older than this version.
+	return &storagev1.Command{SetZoneVersion: &storagev1.SetZoneVersion{Version: "2025c", Done: r.m.Meta().ZoneTarget != ""}}
+}
+
+// audit stores a record, or another version of a recent one.
+func (r *recorder) audit() *storagev1.Command {
+	return &storagev1.Command{PutAudit: &storagev1.PutAudit{Records: []*storagev1.AuditRecord{{
+		Id: bytes.Repeat([]byte{pick[byte](r, 1, 2)}, AuditIDBytes), AtMs: r.now / dayMS * dayMS, Actor: "ann", Address: "192.0.2.1",
+		Category: 1, Action: "DeleteJob", Target: r.job(), Detail: "detail", Outcome: pick(r, "", "ok", "not_found"), RequestId: "r",
+		Node: "n1", Count: r.rng.Uint64N(5),
+	}}}}
+}
+
+// releaseStep returns the next step of a release from quarantine. Cron schedules fire every minute beyond their horizons.
+func (r *recorder) releaseStep(mode storagev1.ReleaseMode, untilMS int64, limit uint32) *storagev1.Command {
+	cmd := releaseCommand(mode, untilMS, limit)
+	for _, span := range NextCronRanges(r.s, r.m.Meta().Quarantine) {
+		n := &storagev1.CronCount{Tenant: span.Tenant, JobId: span.JobID}
+		if first, last := (span.FromMS/minuteMS+1)*minuteMS, span.ToMS/minuteMS*minuteMS; first <= last {
+			n.FirstMs, n.LastMs, n.Count = first, last, uint64((last-first)/minuteMS+1)
+		}
+		cmd.ReleaseQuarantine.CronCounts = append(cmd.ReleaseQuarantine.CronCounts, n)
+	}
+	return cmd
+}

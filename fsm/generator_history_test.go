@@ -1,0 +1,105 @@
+package fsm
+
+import (
+	"bytes"
+	"fmt"
+	"testing"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// history plays a shard's life up to a level: traffic at each level on the way and then, in random order and with traffic between
+// them, a restore that is released in the given mode, the deletion of a tenant, and repairs. Each stretch of traffic has about n
+// entries.
+func (r *recorder) history(t *testing.T, level uint32, mode storagev1.ReleaseMode, n int) {
+	for r.play(n); r.m.Meta().Level < level; r.play(n) {
+		r.entry(raiseTo(r.m.Meta().Level + 1))
+	}
+	incidents := []func(){func() { r.restoreAndRelease(t, mode) }, r.deleteTenant, func() { r.damageAndRepair(t) }}
+	for _, i := range r.rng.Perm(len(incidents)) {
+		incidents[i]()
+		r.play(n)
+	}
+}
+
+// rowEdit is a change to a row that no log entry made.
+type rowEdit struct {
+	Key, Value []byte
+	Deleted    bool
+}
+
+// replaceRows restarts the shard on other rows, and records the difference.
+func (r *recorder) replaceRows(s *memState) {
+	var edits []rowEdit
+	for _, key := range r.s.keys {
+		if _, ok := s.values[key]; !ok {
+			edits = append(edits, rowEdit{Key: []byte(key), Deleted: true})
+		}
+	}
+	for _, key := range s.keys {
+		if old, ok := r.s.values[key]; !ok || !bytes.Equal(old, s.values[key]) {
+			edits = append(edits, rowEdit{Key: []byte(key), Value: s.values[key]})
+		}
+	}
+	if r.edits == nil {
+		r.edits = map[int][]rowEdit{}
+	}
+	r.edits[len(r.log)] = append(r.edits[len(r.log)], edits...)
+	r.s, r.m, r.usage = s, Open(1, s), nil
+}
+
+// restoreAndRelease restores the shard from a backup of its rows, and releases it while other commands arrive.
+func (r *recorder) restoreAndRelease(t *testing.T, mode storagev1.ReleaseMode) {
+	r.entry(r.advance(), r.claim()) // so that the backup has leases
+	r.now += pick[int64](r, 1000, 20_000, hourMS)
+	rows, err := (&testCluster{slots: evenSlots(1), shards: []*recorder{r}}).partition(1, uint64(r.now)*1000)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.replaceRows(rows[0])
+	r.entry(r.leader())
+	untilMS := r.now
+	for r.play(10); InQuarantine(r.s); {
+		r.entry(r.releaseStep(mode, untilMS, r.rng.Uint32N(20)), r.anyCommand())
+	}
+}
+
+// deleteTenant deletes a tenant while other commands arrive, and then creates it again.
+func (r *recorder) deleteTenant() {
+	tenant, id := r.tenant(), fmt.Sprint("delete-", r.n)
+	put := func(deleting, deleted bool) {
+		r.n++
+		r.entry(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: tenant, Version: uint64(r.n), Deleting: deleting, Deleted: deleted}})
+	}
+	put(true, false)
+	r.entry(&storagev1.Command{StartTask: &storagev1.StartTask{
+		Id: id, Kind: storagev1.TaskKind_TASK_KIND_DELETE_TENANT, Filter: &storagev1.Filter{Tenant: tenant},
+	}})
+	for !ReadTask(r.s, id).Finished {
+		if cmd := r.anyCommand(); cmd.GetPutTenant().GetName() != tenant {
+			r.now += r.rng.Int64N(5000)
+			r.entry(cmd, &storagev1.Command{StepTask: &storagev1.StepTask{Id: id, Limit: 1 + r.rng.Uint32N(16)}})
+		}
+	}
+	put(false, true)
+	put(false, false)
+}
+
+// damageAndRepair damages derived rows in a few ways, and repairs them after each.
+func (r *recorder) damageAndRepair(t *testing.T) {
+	for range 6 {
+		if r.damage(pick(r, derivedDamages...).plant) {
+			repairShard{r}.repair(t)
+		}
+	}
+}
+
+// damage restarts the shard on damaged rows. It reports false, and changes nothing, if plant finds nothing to damage.
+func (r *recorder) damage(plant func(*memState) bool) bool {
+	s := r.s.clone()
+	if !openable(plant)(s) || len(violationsOf(s)) == 0 {
+		return false
+	}
+	r.replaceRows(s)
+	return true
+}

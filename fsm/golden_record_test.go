@@ -1,0 +1,85 @@
+package fsm
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"testing"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// recordGoldenLogs writes the golden logs of MaxLevel, and fails unless they use everything that the level has.
+func recordGoldenLogs(t *testing.T) {
+	if _, err := os.Stat(goldenPath(fmt.Sprintf("level%d-repair.hash", MaxLevel))); err == nil || MaxLevel <= releasedLevel {
+		t.Fatalf("level %d is already recorded, and the logs of a released level must never change", MaxLevel)
+	}
+	logs := map[string]*recorder{"upgrade": recordLog(1, 0), "repair": recordRepairs(t)}
+	logs["upgrade"].history(t, MaxLevel, asDeadLetters, 300)
+	logs["upgrade"].expireEverything()
+	for name, mode := range map[string]storagev1.ReleaseMode{"dead-letters": asDeadLetters, "skip": asSkip, "run": asRun} {
+		r := upgraded(recordLog(10+uint64(mode), 0)).recorder
+		r.history(t, MaxLevel, mode, 200)
+		for range 4 {
+			r.restoreAndRelease(t, mode)
+			r.play(80)
+		}
+		logs["restore-"+name] = r
+	}
+	used := coverage{}
+	for name, r := range logs {
+		path, steps := goldenPath(fmt.Sprintf("level%d-%s", MaxLevel, name)), r.steps()
+		var log bytes.Buffer
+		w := gzip.NewWriter(&log)
+		if err := errors.Join(
+			json.NewEncoder(w).Encode(steps), w.Close(), os.WriteFile(path+goldenSuffix, log.Bytes(), 0o644),
+			os.WriteFile(path+".hash", []byte(checkpoints(steps, MaxLevel, used)), 0o644),
+		); err != nil {
+			t.Fatal(err)
+		}
+	}
+	used.requireCommands(t, MaxLevel)
+	used.requireValues(t, storagev1.TaskKind(0), storagev1.ReleaseMode(0), storagev1.RowAction(0))
+}
+
+// expireEverything runs housekeeping after the longest retention, which is that of audit records.
+func (r *recorder) expireEverything() {
+	r.now += AuditKeptMS + dayMS
+	for range 20 {
+		r.entry(&storagev1.Command{Housekeep: &storagev1.Housekeep{EventsMaxAgeMs: dayMS}})
+	}
+}
+
+// recordRepairs applies each kind of damage as soon as the traffic has produced a row for it, repairs it and follows the advice.
+// Some damage needs a backup, so the log continues from the healthy rows each time.
+func recordRepairs(t *testing.T) *recorder {
+	sh := upgraded(recordLog(2, 0))
+	left := []func(*memState) bool{without(KindJob, func(key, value []byte) bool {
+		_, j := decodeJobRow(key, value)
+		return !isOneShot(j) && j.NextMs != 0
+	})}
+	for _, d := range derivedDamages {
+		left = append(left, d.plant)
+	}
+	for _, p := range plantings {
+		left = append(left, p.plant)
+	}
+	sh.play(100)
+	for range 40 {
+		left = slices.DeleteFunc(left, func(plant func(*memState) bool) bool {
+			healthy := sh.s
+			if !sh.damage(plant) {
+				return false
+			}
+			sh.resolve(t)
+			sh.replaceRows(healthy)
+			return true
+		})
+		sh.play(15)
+	}
+	return sh.recorder
+}

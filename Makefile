@@ -31,7 +31,7 @@ space := $(subst ,, )
 
 # The last release, which the working tree must stay compatible with (docs/reference/compatibility.md), and a copy of its source.
 # The dot hides the copy from the tests that walk the source tree.
-RELEASE        = 1dfba2b
+RELEASE        = b177a15
 RELEASE_SOURCE = bin/.release-$(RELEASE)
 
 .DEFAULT_GOAL := help
@@ -140,6 +140,7 @@ lint: ## Run gofmt, go vet, staticcheck and buf lint
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { echo 'gofmt needed:'; gofmt -l $$(git ls-files '*.go'); exit 1; }
 	$(GO) vet ./...
 	$(GO) vet -tags upgrade ./integration
+	$(GO) vet -tags compat ./integration/compat
 	$(GO) vet -tags s3 ./cli
 	$(GO) vet -tags deploy ./integration/deploy
 	$(TOOL) staticcheck ./...
@@ -161,14 +162,15 @@ gen: ## Generate Go code and the OpenAPI document from the proto files
 check-gen: gen ## Check that the generated code is up to date
 	@git diff --exit-code -- proto internal/openapi/openapi.json || { echo 'generated code is out of date: run make gen and commit'; exit 1; }
 
-check-compat: ## Check that the public interfaces are compatible with the last release
+check-compat: ## Check that the public interfaces are compatible with every release, and test the checks
 	$(GO) run ./integration/compat check
+	$(GO_TEST) -tags compat -run '^TestTools' ./integration/compat
 
 compat-baselines: $(RELEASE_SOURCE) ## Record the baselines for check-compat from the last release (needs the git history)
-	$(GO) run ./integration/compat record $(RELEASE_SOURCE)
+	$(GO) run ./integration/compat record $(RELEASE) $(RELEASE_SOURCE)
 
-compat-data: $(RELEASE_SOURCE) ## Record a data directory of the last release for the tests (needs the git history)
-	$(GO) run ./integration/compat record-data $(RELEASE_SOURCE)
+compat-data: $(RELEASE_SOURCE) ## Record data directories and backups of the last release for the tests (needs the git history)
+	$(GO) run ./integration/compat record-data $(RELEASE) $(RELEASE_SOURCE)
 
 upgrade-test: $(RELEASE_SOURCE) ## Test a rolling upgrade from the last release under load (needs the git history)
 	cd $(RELEASE_SOURCE) && $(GO) build -buildvcs=false -o carillon .

@@ -2,99 +2,74 @@ package main
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
+
+	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
-// The files of the data directory fixture, in baselineDir. Both archives hold the same state.
+// The files of a fixture. All archives hold the same state. The first release had neither encryption nor backups.
 const (
-	// killedArchive is the directory after kill -9. Its newest state is only in the write-ahead logs.
+	// killedArchive is the data directory after kill -9. Its newest state is only in the write-ahead logs.
 	killedArchive = "data-killed.zip"
-	// stoppedArchive is the directory after a further start and an orderly stop.
+	// stoppedArchive is that directory after a further start and an orderly stop.
 	stoppedArchive = "data-stopped.zip"
-	reportFile     = "data-report.json"
+	// encryptedArchive is that directory after it was encrypted, started with its key, and killed.
+	encryptedArchive = "data-encrypted.zip"
+	// restoredArchive is the directory that the release restored from backupArchive. It is in quarantine.
+	restoredArchive = "data-restored.zip"
+
+	backupArchive          = "backup.zip"
+	encryptedBackupArchive = "backup-encrypted.zip"
+	reportFile             = "data-report.json"
 )
+
+// A fixture is the data that a release wrote, together with a binary to run on it.
+type fixture struct {
+	report
+	// dir is the release's directory in testdata.
+	dir    string
+	schema *protoregistry.Files
+	// binary is the release while the fixture is recorded, and the current version in tests.
+	binary string
+}
 
 // A report is what the released binary said about the fixture.
 type report struct {
+	// Level is the state machine level of the data.
+	Level int `json:"level"`
+	// Token authenticates all calls. It is empty if the release had no authentication.
+	Token string `json:"token"`
+	// Requests are the reads and retries, by name, that observe makes besides those that all releases have. They are stored
+	// here so that a later release can add its own.
+	Requests map[string]request `json:"requests"`
 	// Observations is the result of observe.
 	Observations object `json:"observations"`
 	// OpenLeases are the leases that workers still hold.
 	OpenLeases []object `json:"openLeases"`
 	// Deliveries is the result of runPendingWork.
 	Deliveries object `json:"deliveries"`
+	// RestoredDeliveries is the result of runRestoredWork.
+	RestoredDeliveries object `json:"restoredDeliveries"`
 }
 
-// recordFixture builds the tree's binary, has it write a data directory with every kind of state, and saves the directory.
-func recordFixture(ctx context.Context, t *tree, baselines string) error {
-	binary, err := t.build(ctx)
-	if err != nil {
-		return err
-	}
-	var r report
-	dir := filepath.Join(t.scratch, "data")
-	sessions := []struct {
-		clock   string
-		script  func(*server)
-		signal  os.Signal
-		archive string
-	}{
-		{fixtureStart, populateBeforeOutage, syscall.SIGTERM, ""},
-		{fixtureOutageEnd, func(s *server) {
-			r.OpenLeases = populateAfterOutage(s)
-			r.Observations = observeWhenSettled(s)
-		}, os.Kill, killedArchive},
-		{fixtureEnd, func(s *server) { expectObservations(s, r.Observations) }, syscall.SIGTERM, stoppedArchive},
-		{fixtureEnd, func(s *server) { r.Deliveries = runPendingWork(s, r.OpenLeases) }, syscall.SIGTERM, ""},
-	}
-	for _, session := range sessions {
-		s, err := startServer(ctx, baselines, binary, dir, "--shards", "2", "--virtual-clock", session.clock)
-		if err != nil {
-			return err
-		}
-		session.script(s)
-		verify(s)
-		if err := s.stop(session.signal); err != nil {
-			return err
-		}
-		// A killed server leaves its address behind. Whoever opens the directory next must not call that port.
-		if err := os.Remove(filepath.Join(dir, "address")); err != nil && !errors.Is(err, os.ErrNotExist) {
-			return err
-		}
-		if session.archive != "" {
-			if err := pack(filepath.Join(baselines, session.archive), dir); err != nil {
-				return err
-			}
-		}
-	}
-	text, err := json.MarshalIndent(r, "", " ")
-	if err != nil {
-		return err
-	}
-	return os.WriteFile(filepath.Join(baselines, reportFile), append(text, '\n'), 0o644)
+// newFixture returns a fixture with an empty report for a release whose baselines are in dir.
+func newFixture(dir string) (*fixture, error) {
+	schema, err := releasedSchema(filepath.Join(dir, "proto.binpb.gz"))
+	return &fixture{dir: dir, schema: schema}, err
 }
 
-// observeWhenSettled waits for background tasks and counts: it observes until the result has not changed for 10 rounds.
-func observeWhenSettled(s *server) object {
-	var last object
-	unchanged := 0
-	s.await("the state has settled", func() bool {
-		seen := observe(s)
-		if unchanged++; len(differences("", last, seen)) > 0 {
-			last, unchanged = seen, 0
-		}
-		return unchanged == 10
-	})
-	return last
+func (f *fixture) path(file string) string { return filepath.Join(f.dir, file) }
+
+// run runs a command of the binary.
+func (f *fixture) run(ctx context.Context, args ...string) error {
+	_, err := output(ctx, "", f.binary, args...)
+	return err
 }
 
-// expectDeliveries runs the pending work and compares what workers receive with the report.
-func expectDeliveries(s *server, r *report) {
-	if diffs := differences("", r.Deliveries, runPendingWork(s, r.OpenLeases)); len(diffs) > 0 {
-		s.fail("the deliveries differ from those of the release:\n%s", strings.Join(diffs, "\n"))
-	}
+// writeKey writes the key of the encrypted archives to a file in dir, and returns the flag that names the file.
+func writeKey(dir string) (flag string, err error) {
+	path := filepath.Join(dir, "key")
+	return "--encryption-key-file=" + path, os.WriteFile(path, []byte(strings.Repeat("0123456789abcdef", 4)), 0o600)
 }

@@ -11,63 +11,134 @@ import (
 	"syscall"
 	"testing"
 
-	"go.etcd.io/etcd/api/v3/mvccpb"
-	"go.etcd.io/etcd/server/v3/storage/backend"
-	"go.etcd.io/etcd/server/v3/storage/schema"
-	"go.uber.org/zap"
-	"google.golang.org/protobuf/proto"
-
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/store"
 )
 
-func TestReleasedDataDirectoryOpensWhole(t *testing.T) {
-	t.Parallel()
-	binary, err := (&tree{dir: "../..", scratch: t.TempDir()}).build(t.Context())
+func must(t *testing.T, err error) {
+	t.Helper()
 	if err != nil {
 		t.Fatal(err)
 	}
-	var released report
-	if err := json.Unmarshal([]byte(repoFile(t, baselineDir+"/"+reportFile)), &released); err != nil {
-		t.Fatal(err)
-	}
-	serve := func(t *testing.T, dir string, script func(*server), flags ...string) {
-		t.Helper()
-		s, err := startServer(t.Context(), "testdata", binary, dir, flags...)
-		if err != nil {
-			t.Fatal(err)
-		}
-		verify(s)
-		script(s)
-		verify(s)
-		if err := s.stop(syscall.SIGTERM); err != nil {
-			t.Fatal(err)
-		}
-	}
+}
 
-	for _, archive := range []string{stoppedArchive, killedArchive} {
-		t.Run(archive, func(t *testing.T) {
-			dir := unpackFixture(t, archive)
-			serve(t, dir, func(s *server) {
-				expectObservations(s, released.Observations)
-				// These routes are not in the schemas, so the list of routes does not cover them.
-				for _, path := range []string{"/healthz", "/readyz", "/metrics"} {
-					if status := s.status(path); status != http.StatusOK {
-						s.fail("GET %s: status %d", path, status)
-					}
-				}
-			}, "--virtual-clock", fixtureEnd)
-			// The first start may have migrated the directory, so the second one reads everything again.
-			serve(t, dir, func(s *server) {
-				expectObservations(s, released.Observations)
-				expectDeliveries(s, &released)
-			}, "--virtual-clock", fixtureEnd)
+// forEachRelease runs a subtest for the fixture of each release.
+func forEachRelease(t *testing.T, test func(*testing.T, *fixture)) {
+	t.Parallel()
+	dirs, err := releaseDirs("testdata")
+	must(t, err)
+	for _, dir := range dirs {
+		t.Run(filepath.Base(dir), func(t *testing.T) {
+			t.Parallel()
+			f, err := newFixture(dir)
+			must(t, err)
+			text, err := os.ReadFile(f.path(reportFile))
+			must(t, err)
+			f.Level = 1 // The first release's report has no level.
+			must(t, json.Unmarshal(text, &f.report))
+			test(t, f)
 		})
 	}
+}
 
-	// On the real clock the server has been down for years. History has expired, but a pending one-shot job never does.
-	t.Run("real clock", func(t *testing.T) {
-		serve(t, unpackFixture(t, stoppedArchive), func(s *server) {
+// withCurrentBinary is forEachRelease for tests that start servers. It leaves out the releases below a level.
+func withCurrentBinary(t *testing.T, fromLevel int, test func(*testing.T, *fixture)) {
+	if testing.Short() {
+		t.Skip("starts server processes")
+	}
+	forEachRelease(t, func(t *testing.T, f *fixture) {
+		if f.Level < fromLevel {
+			t.Skip("the release did not have this feature")
+		}
+		var err error
+		f.binary, err = (&tree{dir: "../..", scratch: t.TempDir()}).build(t.Context())
+		must(t, err)
+		test(t, f)
+	})
+}
+
+func unpackFixture(t *testing.T, f *fixture, archive string) string {
+	t.Helper()
+	dir := t.TempDir()
+	must(t, unpack(f.path(archive), dir))
+	return dir
+}
+
+// expectWhole opens a data directory twice, because the first start may migrate it. The second start runs the pending work, at
+// the release's level or, with raise, at the newest.
+func expectWhole(t *testing.T, f *fixture, archive string, raise bool, flags ...string) {
+	t.Helper()
+	dir := unpackFixture(t, f, archive)
+	must(t, f.serve(t.Context(), dir, fixtureEnd, syscall.SIGTERM, func(s *server) {
+		expectObservations(s, &f.report)
+		// These routes are not in the schemas, so the list of routes does not cover them.
+		for _, path := range []string{"/healthz", "/readyz", "/metrics"} {
+			if status := s.status(path); status != http.StatusOK {
+				s.fail("GET %s: status %d", path, status)
+			}
+		}
+	}, append(flags, keepLevel)...))
+
+	want, levelFlag := f.Level, keepLevel
+	if raise {
+		want, levelFlag = fsm.MaxLevel, "--raise-level-after=1s"
+	}
+	must(t, f.serve(t.Context(), dir, fixtureEnd, syscall.SIGTERM, func(s *server) {
+		s.await(fmt.Sprint("the level is ", want), func() bool { return level(s) == want })
+		expectObservations(s, &f.report)
+		expectDeliveries(s, f.Deliveries, runPendingWork(s, f.OpenLeases))
+	}, append(flags, levelFlag)...))
+}
+
+// keepLevel keeps a server from raising its level in the middle of a slow test.
+const keepLevel = "--raise-level-after=24h"
+
+func TestStoppedDirectoryOpensWholeAndRisesToTheNewestLevel(t *testing.T) {
+	withCurrentBinary(t, 1, func(t *testing.T, f *fixture) { expectWhole(t, f, stoppedArchive, true) })
+}
+
+func TestKilledDirectoryOpensWhole(t *testing.T) {
+	withCurrentBinary(t, 1, func(t *testing.T, f *fixture) { expectWhole(t, f, killedArchive, false) })
+}
+
+func TestEncryptedDirectoryOpensWhole(t *testing.T) {
+	withCurrentBinary(t, 2, func(t *testing.T, f *fixture) {
+		keyFlag, err := writeKey(t.TempDir())
+		must(t, err)
+		expectWhole(t, f, encryptedArchive, false, keyFlag)
+	})
+}
+
+func expectRestored(t *testing.T, f *fixture, dir string) {
+	t.Helper()
+	must(t, f.serve(t.Context(), dir, fixtureEnd, syscall.SIGTERM, func(s *server) {
+		expectDeliveries(s, f.RestoredDeliveries, runRestoredWork(s, &f.report))
+	}, keepLevel))
+}
+
+func TestQuarantinedDirectoryOpensWhole(t *testing.T) {
+	withCurrentBinary(t, 2, func(t *testing.T, f *fixture) { expectRestored(t, f, unpackFixture(t, f, restoredArchive)) })
+}
+
+func TestBackupRestoresWhole(t *testing.T) {
+	withCurrentBinary(t, 2, func(t *testing.T, f *fixture) {
+		keyFlag, err := writeKey(t.TempDir())
+		must(t, err)
+		for archive, flags := range map[string][]string{backupArchive: nil, encryptedBackupArchive: {keyFlag}} {
+			t.Run(archive, func(t *testing.T) {
+				from, dir := append(flags, "--from", unpackFixture(t, f, archive)), t.TempDir()
+				must(t, f.run(t.Context(), append([]string{"backup", "verify"}, from...)...))
+				must(t, f.run(t.Context(), append([]string{"backup", "restore", "--data", dir}, from...)...))
+				expectRestored(t, f, dir)
+			})
+		}
+	})
+}
+
+// After two years all history has expired, but a pending one-shot job never does.
+func TestPendingJobsRunAfterAnOutageOfYears(t *testing.T) {
+	withCurrentBinary(t, 1, func(t *testing.T, f *fixture) {
+		must(t, f.serve(t.Context(), unpackFixture(t, f, stoppedArchive), "2027-01-06T00:00:00Z", syscall.SIGTERM, func(s *server) {
+			advance(s, "2027-01-06T00:00:01Z")
 			want := []string{"acme/ready", "default/ready", "default/future", "default/held", "default/behind-pause", "default/retrying", "default/snoozed"}
 			delivered := object{}
 			s.await(fmt.Sprint("all of ", want, " have run"), func() bool {
@@ -77,7 +148,7 @@ func TestReleasedDataDirectoryOpensWhole(t *testing.T) {
 				}
 				return len(want) == 0
 			})
-		})
+		}, keepLevel))
 	})
 }
 
@@ -91,93 +162,5 @@ func TestLostAddedAndChangedValuesAreDifferences(t *testing.T) {
 	}
 	if want := []string{"/added", "/changed/attempts", "/changed/paused", "/lost"}; !slices.Equal(paths, want) {
 		t.Errorf("differences at %q, want %q", paths, want)
-	}
-}
-
-func unpackFixture(t *testing.T, archive string) string {
-	t.Helper()
-	dir := t.TempDir()
-	if err := unpack(filepath.Join("testdata", archive), dir); err != nil {
-		t.Fatal(err)
-	}
-	return dir
-}
-
-// releasedRowKinds are the kinds of rows that a single node of the release stores, as rowKind names them. See fsm/keys.go.
-var releasedRowKinds = []string{
-	"m", "j", "b", "r", "l", "h", "a", "d", "k", "e", "w", "p", // meta, job, payload, executions, stop marker, event, task, parked job
-	"t1", "t2", "t3", "t4", "t5", "t7", "t8", // timers; t6 exists only until the leader has computed a cron job's next times
-	"xs", "xt", "xb", "xv", "xz", // ended: scheduled, triggered, backfilled, skipped range, late attempt
-	"qu", "qd", "qt", "qp", "qr", "qx", // idempotency records: update, delete, trigger, put, requeue, purge
-	"gj", "go", "gq", "gd", "gw", "gb", "gn", // expiry: job, one-shot job, record, dead letter, task, payload, rate bucket
-	"sq", "st", "sp", // settings: queue, tenant, pause rule
-	"no", "ng", "nk", "nu", // limits: permits, grants, rate bucket, quota usage
-	"L", "A", "C", "P", "T", // raft: log, hard state, configuration, applied index, truncated state
-}
-
-// rowKind returns the first byte of a key and, if that kind has subkinds, the byte that selects one.
-func rowKind(key []byte) string {
-	kind := string(key[:1])
-	switch key[0] {
-	case fsm.KindIdempotency, fsm.KindSettings, fsm.KindPermit:
-		return kind + string(key[1])
-	case fsm.KindTimer:
-		return fmt.Sprint(kind, key[1+8])
-	case fsm.KindExpiry:
-		return kind + string(key[1+8])
-	case fsm.KindEnded: // bucket, tenant, job, incarnation, subkind
-		return kind + strings.SplitN(string(key[1+4:]), "\x00", 3)[2][8:9]
-	}
-	return kind
-}
-
-func TestFixtureHasEveryKindOfRow(t *testing.T) {
-	t.Parallel()
-	found := map[string]bool{}
-	err := store.Inspect(filepath.Join(unpackFixture(t, stoppedArchive), "pebble"), store.Options{}, func(engine store.Engine) error {
-		rows, err := engine.NewIter(nil, nil)
-		if err != nil {
-			return err
-		}
-		for ok := rows.First(); ok; ok = rows.Next() {
-			if _, key, ok := store.SplitKey(rows.Key()); ok && len(key) > 0 {
-				found[rowKind(key)] = true
-			}
-		}
-		return rows.Close()
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, kind := range releasedRowKinds {
-		if !found[kind] {
-			t.Errorf("the fixture has no row of kind %q", kind)
-		}
-	}
-}
-
-func TestFixtureHasEveryKindOfControlPlaneKey(t *testing.T) {
-	t.Parallel()
-	path := filepath.Join(unpackFixture(t, stoppedArchive), "etcd", "member", "snap", "db")
-	if _, err := os.Stat(path); err != nil {
-		t.Fatal(err)
-	}
-	db := backend.NewDefaultBackend(zap.NewNop(), path)
-	defer db.Close()
-	// See node/control/records.go. A single node writes neither /a/ nor /ctl.
-	missing := []string{
-		"/cluster", "/map", "/s/", "/l/", "/n/", "/live/", "/alloc/node", "/settings/queue/", "/settings/tenant/", "/settings/pause/",
-	}
-	tx := db.ReadTx()
-	tx.RLock()
-	defer tx.RUnlock()
-	err := tx.UnsafeForEach(schema.Key, func(_, value []byte) error {
-		var kv mvccpb.KeyValue
-		err := proto.Unmarshal(value, &kv)
-		missing = slices.DeleteFunc(missing, func(prefix string) bool { return strings.HasPrefix(string(kv.Key), prefix) })
-		return err
-	})
-	if err != nil || len(missing) > 0 {
-		t.Errorf("the fixture has no keys under %q (error: %v)", missing, err)
 	}
 }

@@ -31,7 +31,7 @@ func listSurface(name, file string, list func(context.Context, *tree) ([]string,
 		if len(released) == 0 {
 			return nil, fmt.Errorf("%s is empty: restore it, or run make compat-baselines", baseline)
 		}
-		current, err := list(ctx, t)
+		current, err := t.cached(name, func() ([]string, error) { return list(ctx, t) })
 		if err != nil {
 			return nil, err
 		}

@@ -1,12 +1,13 @@
-// Command compat checks that the working tree is compatible with the last release, and records the baselines that it is
-// compared with. The Makefile calls it from the root of the repository:
+// Command compat checks that the working tree is compatible with every release, and records the releases. The Makefile calls it
+// from the root of the repository:
 //
-//	go run ./integration/compat check               # make check-compat
-//	go run ./integration/compat record SOURCE       # make compat-baselines; SOURCE holds the source of the release
-//	go run ./integration/compat record-data SOURCE  # make compat-data
+//	go run ./integration/compat check                       # make check-compat
+//	go run ./integration/compat record RELEASE SOURCE       # make compat-baselines; SOURCE holds the source of the release
+//	go run ./integration/compat record-data RELEASE SOURCE  # make compat-data
 //
-// record-data has the released binary write a data directory, which this package's tests open with the current binary. The
-// baselines and that directory are committed under testdata, so a check needs no git history. See docs/reference/compatibility.md.
+// record saves the baselines of the public interfaces. record-data has the released binary write data directories and backups, which
+// this package's tests open with the current binary. Both are committed under testdata/RELEASE, so a check needs no git history.
+// See docs/reference/compatibility.md.
 package main
 
 import (
@@ -19,13 +20,13 @@ import (
 	"path/filepath"
 )
 
-// baselineDir holds the baselines, relative to the root of the repository.
-const baselineDir = "integration/compat/testdata"
+// testdataDir holds one directory for each release. It is relative to the root of the repository.
+const testdataDir = "integration/compat/testdata"
 
 // A surface is one kind of public interface.
 type surface struct {
 	name string
-	// file is the name of the baseline in baselineDir.
+	// file is the name of the baseline in a release's directory.
 	file string
 	// record writes the baseline of a source tree to a file.
 	record func(ctx context.Context, t *tree, baseline string) error
@@ -52,7 +53,7 @@ func main() {
 }
 
 func run(ctx context.Context, args []string) error {
-	if _, err := os.Stat(baselineDir); err != nil {
+	if _, err := os.Stat(testdataDir); err != nil {
 		return fmt.Errorf("run this command from the root of the repository: %w", err)
 	}
 	scratch, err := os.MkdirTemp("", "carillon-compat-")
@@ -60,19 +61,51 @@ func run(ctx context.Context, args []string) error {
 		return err
 	}
 	defer os.RemoveAll(scratch)
-	baselines, err := filepath.Abs(baselineDir)
+	testdata, err := filepath.Abs(testdataDir)
 	if err != nil {
 		return err
 	}
 	switch {
 	case len(args) == 1 && args[0] == "check":
-		return check(ctx, &tree{dir: ".", repo: ".", scratch: scratch}, surfaces, baselines, os.Stdout)
-	case len(args) == 2 && args[0] == "record":
-		return record(ctx, &tree{dir: args[1], repo: ".", scratch: scratch}, baselines)
-	case len(args) == 2 && args[0] == "record-data":
-		return recordFixture(ctx, &tree{dir: args[1], repo: ".", scratch: scratch}, baselines)
+		return checkReleases(ctx, &tree{dir: ".", repo: ".", scratch: scratch}, surfaces, testdata, os.Stdout)
+	case len(args) == 3 && args[0] == "record":
+		return record(ctx, &tree{dir: args[2], repo: ".", scratch: scratch}, filepath.Join(testdata, args[1]))
+	case len(args) == 3 && args[0] == "record-data":
+		return recordFixture(ctx, &tree{dir: args[2], repo: ".", scratch: scratch}, filepath.Join(testdata, args[1]))
 	}
-	return errors.New("usage: compat check | compat record SOURCE | compat record-data SOURCE")
+	return errors.New("usage: compat check | compat record RELEASE SOURCE | compat record-data RELEASE SOURCE")
+}
+
+// releaseDirs returns the directory of each release that is recorded in testdata.
+func releaseDirs(testdata string) ([]string, error) {
+	entries, err := os.ReadDir(testdata)
+	if err != nil {
+		return nil, err
+	}
+	var dirs []string
+	for _, entry := range entries {
+		if entry.IsDir() {
+			dirs = append(dirs, filepath.Join(testdata, entry.Name()))
+		}
+	}
+	if len(dirs) == 0 {
+		return nil, fmt.Errorf("no release is recorded in %s", testdata)
+	}
+	return dirs, nil
+}
+
+// checkReleases checks the tree against the baselines of every release.
+func checkReleases(ctx context.Context, t *tree, surfaces []surface, testdata string, out io.Writer) error {
+	dirs, err := releaseDirs(testdata)
+	if err != nil {
+		return err
+	}
+	var errs []error
+	for _, dir := range dirs {
+		fmt.Fprintln(out, "release", filepath.Base(dir))
+		errs = append(errs, check(ctx, t, surfaces, dir, out))
+	}
+	return errors.Join(errs...)
 }
 
 // check compares all surfaces, even after one has failed, and prints the differences.
@@ -92,13 +125,16 @@ func check(ctx context.Context, t *tree, surfaces []surface, baselines string, o
 		for _, change := range changes {
 			fmt.Fprintf(out, "      %s\n", change)
 		}
-		errs = append(errs, fmt.Errorf("%s: incompatible with the release; restore what was released and add the new form "+
-			"beside it (see docs/reference/compatibility.md)", s.name))
+		errs = append(errs, fmt.Errorf("%s: incompatible with release %s; restore what was released and add the new form "+
+			"beside it (see docs/reference/compatibility.md)", s.name, filepath.Base(baselines)))
 	}
 	return errors.Join(errs...)
 }
 
 func record(ctx context.Context, t *tree, baselines string) error {
+	if err := os.MkdirAll(baselines, 0o755); err != nil {
+		return err
+	}
 	for _, s := range surfaces {
 		if err := s.record(ctx, t, filepath.Join(baselines, s.file)); err != nil {
 			return fmt.Errorf("record %s: %w", s.name, err)

@@ -4,14 +4,25 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"net/http"
 	"reflect"
+	"regexp"
 	"slices"
+	"strconv"
+	"strings"
 )
 
 // observe reads everything that the fixture holds and retries its identified requests. The keys name what was read, so the
 // order of lists does not matter.
-func observe(s *server) object {
+func observe(s *server, further map[string]request) object {
 	seen := object{}
+	for name, r := range further {
+		response := s.try(r.Procedure, "%s", r.Body)
+		for _, token := range objects(response["tokens"]) {
+			delete(token, "expired") // Tokens expire by the real clock.
+		}
+		seen[name] = response
+	}
 	cluster := s.call("ClusterService.GetCluster", `{}`)
 	seen["cluster"] = object{"id": cluster["clusterId"], "backlog": cluster["backlog"], "shards": float64(len(objects(cluster["shards"])))}
 	for _, queue := range list(s, "QueueService.ListQueues", "queues", "") {
@@ -37,7 +48,7 @@ func observe(s *server) object {
 		}
 	}
 	for _, r := range identifiedRequests {
-		seen["retry of "+r.procedure] = s.call(r.procedure, "%s", r.body)
+		seen["retry of "+r.Procedure] = s.try(r.Procedure, "%s", r.Body)
 	}
 	return seen
 }
@@ -54,12 +65,16 @@ func list(s *server, procedure, items, filter string) []object {
 	}
 }
 
-// expectObservations waits until observe returns want. Some values, such as a tenant's usage, are recounted after a start.
-func expectObservations(s *server, want object) {
+// expectObservations waits until the server reads as reported. Some values, such as a tenant's usage, are recounted after a start.
+func expectObservations(s *server, r *report) {
+	expectObservationsExcept(s, r, func(string) bool { return false })
+}
+
+func expectObservationsExcept(s *server, r *report, isIgnored func(difference string) bool) {
 	var diffs []string
 	s.await("everything reads as the release reported it", func() bool {
-		if got := observe(s); s.err == nil {
-			diffs = differences("", want, got)
+		if got := observe(s, r.Requests); s.err == nil {
+			diffs = slices.DeleteFunc(differences("", r.Observations, got), isIgnored)
 		}
 		return len(diffs) == 0
 	})
@@ -88,6 +103,17 @@ func differences(path string, want, got any) []string {
 	wantText, _ := json.Marshal(want) // Both were decoded from JSON.
 	gotText, _ := json.Marshal(got)
 	return []string{fmt.Sprintf("%s:\n   got %s\n  want %s", path, gotText, wantText)}
+}
+
+var levelMetric = regexp.MustCompile(`(?m)^carillon_level(?:\{.*\})? (\d+)$`)
+
+// level returns the state machine level in use, or 0 if the server does not report it.
+func level(s *server) (level int) {
+	_, metrics, _ := s.send(http.MethodGet, "/metrics", "")
+	if match := levelMetric.FindSubmatch(metrics); match != nil {
+		level, _ = strconv.Atoi(string(match[1]))
+	}
+	return level
 }
 
 // verify has the server check the invariants of all shards.
@@ -121,6 +147,30 @@ func runPendingWork(s *server, open []object) object {
 		})
 	}
 	return delivered
+}
+
+// changedByRestore matches the observations that a restore does not preserve. See docs/operations/restore.md.
+var changedByRestore = regexp.MustCompile(
+	`^/(cluster/id:|cluster/backlog/oldestWaitingTime:|events |retry of a dry run|\w+ consumer/consumer/(cursor|lag|version):)`)
+
+// runRestoredWork checks the contents of a restored cluster, releases it from quarantine, and calls runPendingWork.
+func runRestoredWork(s *server, r *report) object {
+	// A cluster in quarantine refuses the retries, so they are compared after the release.
+	isRetry := func(diff string) bool { return strings.HasPrefix(diff, "/retry ") }
+	expectObservationsExcept(s, r, func(diff string) bool { return isRetry(diff) || changedByRestore.MatchString(diff) })
+	s.await("the quarantine has ended", func() bool {
+		response := s.call("RestoreService.ReleaseQuarantine", `{"mode": "RELEASE_MODE_RUN", "oldClusterStopped": true}`)
+		return field(response, "quarantine", "state") == "QUARANTINE_STATE_RELEASED"
+	})
+	expectObservationsExcept(s, r, func(diff string) bool { return !isRetry(diff) || changedByRestore.MatchString(diff) })
+	return runPendingWork(s, nil)
+}
+
+// expectDeliveries fails unless workers received the same executions as under the release.
+func expectDeliveries(s *server, want, got object) {
+	if diffs := differences("", want, got); len(diffs) > 0 {
+		s.fail("the deliveries differ from those of the release:\n%s", strings.Join(diffs, "\n"))
+	}
 }
 
 // hasReadyWork reports whether a queue that is not paused has a ready execution.

@@ -17,13 +17,17 @@ const (
 
 var (
 	fixtureTenants = []string{"default", "acme", "dormant", "closed"}
-	fixtureQueues  = []string{"mail", "reports", "limited", "frozen", "failures", "running", "history", "audited"}
+	fixtureQueues  = []string{"mail", "reports", "limited", "frozen", "failures", "running", "history", "audited", "keyed", "timed", "bulk"}
 )
 
 // A request is one call in JSON.
-type request struct{ procedure, body string }
+type request struct {
+	Procedure string `json:"procedure"`
+	Body      string `json:"body"`
+}
 
-// identifiedRequests have an identity. A retry must get the same result after an upgrade.
+// identifiedRequests have an identity. A retry must get the same result after an upgrade. Every release's fixture
+// has them, so new requests belong in report.Requests instead.
 var identifiedRequests = []request{
 	{"JobService.CreateJob", `{"idempotencyKey": "invoice-17", "job": {"queue": "mail", "schedule": {"at": "2025-01-06T12:00:00Z"}}}`},
 	{"JobService.UpdateJob", `{"id": "large", "idempotencyKey": "update-1", "job": {"payload": "` + largePayload("second") + `"}}`},
@@ -136,7 +140,7 @@ func populateAfterOutage(s *server) []object {
 	s.call("ExecutionService.PurgeDeadLetters", `{"requestId": "purge-2", "executionIds": [%q]}`, purged)
 	s.call("TenantService.DeleteTenant", `{"name": "closed"}`)
 	for _, r := range identifiedRequests {
-		s.call(r.procedure, "%s", r.body)
+		s.call(r.Procedure, "%s", r.Body)
 	}
 	// The ready execution of a paused job is set aside when a claim comes across it.
 	claimExactly(s, "audited", 0)
@@ -161,9 +165,9 @@ func advance(s *server, to string) {
 	s.await("the clock is at "+to, func() bool { return s.call("ClusterService.AdvanceClock", `{"to": %q}`, to)["done"] == true })
 }
 
-// claim leases what is ready in the queues, waiting briefly if nothing is.
+// claim leases what is ready in the queues.
 func claim(s *server, queues ...string) []object {
-	return objects(s.call("WorkerService.Claim", `{"worker": "w1", "queues": ["%s"], "maxExecutions": 100, "wait": "0.2s"}`,
+	return objects(s.call("WorkerService.Claim", `{"worker": "w1", "queues": ["%s"], "maxExecutions": 100, "wait": "0.02s"}`,
 		strings.Join(queues, `", "`))["leases"])
 }
 

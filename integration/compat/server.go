@@ -25,7 +25,7 @@ import (
 )
 
 // waitLimit bounds every wait for a server. It is generous because only a failure reaches it.
-const waitLimit = time.Minute
+const waitLimit = 3 * time.Minute
 
 // object is a decoded JSON object.
 type object = map[string]any
@@ -41,34 +41,35 @@ type server struct {
 	log    bytes.Buffer  // may be read once exited is closed
 	exited chan struct{} // closed when the process has ended
 	url    string
+	token  string // the bearer token, if any
 	err    error
 }
 
-// startServer runs binary on a data directory and waits until it is ready. On success the caller must call stop.
-func startServer(ctx context.Context, baselines, binary, dir string, flags ...string) (*server, error) {
-	schema, err := releasedSchema(filepath.Join(baselines, "proto.binpb.gz"))
-	if err != nil {
-		return nil, err
-	}
-	s := &server{ctx: ctx, schema: schema, exited: make(chan struct{})}
-	s.cmd = exec.CommandContext(ctx, binary, append([]string{"serve", "--data", dir, "--listen", "127.0.0.1:0"}, flags...)...)
+// serve runs the binary on a data directory with a virtual clock, calls script, and ends the process with a signal. The cluster
+// must pass verification before and after the script.
+func (f *fixture) serve(ctx context.Context, dir, clock string, signal os.Signal, script func(*server), flags ...string) error {
+	s := &server{ctx: ctx, schema: f.schema, token: f.Token, exited: make(chan struct{})}
+	args := []string{"serve", "--data", dir, "--listen", "127.0.0.1:0", "--virtual-clock", clock}
+	s.cmd = exec.CommandContext(ctx, f.binary, append(args, flags...)...)
 	s.cmd.Stdout, s.cmd.Stderr = &s.log, &s.log
 	if err := s.cmd.Start(); err != nil {
-		return nil, err
+		return err
 	}
 	go func() {
 		_ = s.cmd.Wait() // stop reads the result from ProcessState.
 		close(s.exited)
 	}()
+	addressFile := filepath.Join(dir, "address")
 	s.await("the server is ready", func() bool {
-		address, err := os.ReadFile(filepath.Join(dir, "address"))
+		address, _ := os.ReadFile(addressFile)
 		s.url = "http://" + strings.TrimSpace(string(address))
-		return err == nil && s.status("/readyz") == http.StatusOK
+		return len(address) > 0 && s.status("/readyz") == http.StatusOK
 	})
-	if s.err != nil {
-		return nil, s.stop(os.Kill)
-	}
-	return s, nil
+	verify(s)
+	script(s)
+	verify(s)
+	// A killed server leaves its address behind. Whoever opens the directory next must not call that port.
+	return errors.Join(s.stop(signal), os.RemoveAll(addressFile))
 }
 
 func releasedSchema(image string) (*protoregistry.Files, error) {
@@ -120,7 +121,7 @@ func (s *server) await(what string, done func() bool) {
 			s.fail("the server ended with %v before %s", s.cmd.ProcessState, what)
 		case <-deadline:
 			s.fail("timed out waiting until %s", what)
-		case <-time.After(100 * time.Millisecond):
+		case <-time.After(20 * time.Millisecond):
 		}
 	}
 }
@@ -139,6 +140,9 @@ func (s *server) send(method, path, body string) (int, []byte, error) {
 		return 0, nil, err
 	}
 	req.Header.Set("Content-Type", "application/json")
+	if s.token != "" {
+		req.Header.Set("Authorization", "Bearer "+s.token)
+	}
 	res, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return 0, nil, err

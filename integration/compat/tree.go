@@ -17,22 +17,43 @@ type tree struct {
 	repo string
 	// scratch is an absolute directory for temporary files. The caller removes it.
 	scratch string
+	// cache holds the results of cached.
+	cache map[string][]string
+}
+
+// cached calls compute once for each key, so that a tree is examined once however many releases it is compared with.
+func (t *tree) cached(key string, compute func() ([]string, error)) ([]string, error) {
+	if result, ok := t.cache[key]; ok {
+		return result, nil
+	}
+	result, err := compute()
+	if err != nil {
+		return nil, err
+	}
+	if t.cache == nil {
+		t.cache = map[string][]string{}
+	}
+	t.cache[key] = result
+	return result, nil
 }
 
 // build compiles the tree's main package and returns the path of the binary.
 func (t *tree) build(ctx context.Context) (string, error) {
 	binary := filepath.Join(t.scratch, "carillon")
-	_, err := output(ctx, t.dir, "go", "build", "-buildvcs=false", "-o", binary, ".")
+	_, err := output(ctx, t.dir, "go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", binary, ".")
 	return binary, err
 }
 
 // tool runs a pinned tool in dir. Like output, it returns the standard output even if the tool fails.
 func (t *tree) tool(ctx context.Context, dir, name string, args ...string) ([]byte, error) {
-	path, err := output(ctx, t.repo, "go", "tool", "-modfile=tools.mod", "-n", name)
+	path, err := t.cached("tool "+name, func() ([]string, error) {
+		out, err := output(ctx, t.repo, "go", "tool", "-modfile=tools.mod", "-n", name)
+		return []string{strings.TrimSpace(string(out))}, err
+	})
 	if err != nil {
 		return nil, err
 	}
-	return output(ctx, dir, strings.TrimSpace(string(path)), args...)
+	return output(ctx, dir, path[0], args...)
 }
 
 // output runs a program in dir and returns its standard output. An error includes its standard error.

@@ -6,5 +6,7 @@ package fsm
 // version of Apply's behaviour, starting at 1. A shard's level is raised only when all
 // its replicas support the new one.
 //
-// Level 2 adds the audit log and the features listed at [JobFeaturesLevel].
-const MaxLevel = 2
+// Level 2 adds the audit log and the features listed at [JobFeaturesLevel]. Levels 1 and
+// 2 are released and never change. Level 3 is open: it takes every change of behaviour
+// until the next release.
+const MaxLevel = 3

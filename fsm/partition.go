@@ -351,7 +351,8 @@ func (p *Partition) Finish() ([]*storagev1.Meta, error) {
 }
 
 // combineMeta completes a target's meta row. Its term stays 0, so that the first leader of
-// the new raft group is accepted.
+// the new raft group is accepted. Its level is the highest of its sources, and at least the
+// first that has a quarantine.
 func (p *Partition) combineMeta(t *partitionTarget) error {
 	m, first := t.meta, t.sources[0]
 	m.Level, m.ZoneVersion = JobFeaturesLevel, first.meta.ZoneVersion

@@ -100,7 +100,7 @@ func (n *Node) assembleIdentity(s *services, options *rpc.Options) error {
 	return nil
 }
 
-// rollbackSafe keeps lease tokens unsigned while an upgrade can still be rolled back, because the previous release rejects signed ones.
+// rollbackSafe keeps lease tokens unsigned while the node can still be rolled back to the first release, which rejects signed ones.
 type rollbackSafe struct {
 	access.Authenticator
 	raised func() bool

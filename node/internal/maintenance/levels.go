@@ -26,7 +26,8 @@ type Levels struct {
 	// Founding is set if this node has begun to form the cluster and has not finished, as hosted.LoadFounding reports. A new
 	// cluster has no upgrade to roll back, so it does not wait for After.
 	Founding bool
-	// Irreversible reports whether something else already rules out a rollback, so that there is no reason to wait for After.
+	// Irreversible reports whether something else already rules out a rollback to a binary below control.AccessLevel, so that
+	// there is no reason to delay that level. Higher levels still wait for After.
 	Irreversible func() bool
 	Logger       *slog.Logger
 
@@ -43,7 +44,8 @@ const (
 // Forming reports whether the shards of a new cluster are still being raised to their first level.
 func (lv *Levels) Forming() bool { return lv.Founding && !lv.formed.Load() }
 
-// Raised reports whether a replica on this node has reached this binary's level, after which the upgrade cannot be rolled back.
+// Raised reports whether a replica on this node has reached control.AccessLevel, which rules out a rollback to a binary that rejects
+// signed lease tokens.
 func (lv *Levels) Raised() bool { return lv.raised.Load() }
 
 // Run raises the level of the shards that this node leads, until ctx ends. It waits until every store's binary has supported the
@@ -71,19 +73,32 @@ func (lv *Levels) Run(ctx context.Context) error {
 		if common := control.CommonLevel(stores); common != level {
 			level, since = common, time.Now()
 		}
-		if time.Since(since) < lv.After && !lv.Irreversible() {
+		target := lv.target(level, time.Since(since))
+		if target == 0 {
 			continue
 		}
-		for _, shard := range lv.raise(ctx, level) {
-			lv.Logger.Info("every node supports a higher level, and the shard uses it", "shard", shard, "level", level)
+		for _, shard := range lv.raise(ctx, target) {
+			lv.Logger.Info("every node supports a higher level, and the shard uses it", "shard", shard, "level", target)
 		}
 	}
 	return nil
 }
 
+// target returns the level to raise shards to when every store has supported common for the given time, or 0 to wait.
+func (lv *Levels) target(common uint32, supported time.Duration) uint32 {
+	switch {
+	case supported >= lv.After:
+		return common
+	case lv.Irreversible():
+		return min(common, control.AccessLevel)
+	default:
+		return 0
+	}
+}
+
 func (lv *Levels) noteRaised() {
 	if !lv.raised.Load() {
-		_, below := lv.belowLevel(fsm.MaxLevel)
+		_, below := lv.belowLevel(control.AccessLevel)
 		lv.raised.Store(below < len(lv.Local.Host.Status()))
 	}
 }

@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/roster"
+	"github.com/carillon-scheduler/carillon/internal/tuning"
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
@@ -29,18 +29,6 @@ import (
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/store"
-)
-
-const (
-	// logTailBytes is how much of the raft logs is kept when no replica needs it. It is small enough that most entries are deleted
-	// before their memtable is flushed. Entries that a peer lacks are kept up to laggingLogBytes.
-	logTailBytes    = 16 << 20
-	laggingLogBytes = 256 << 20
-	// expandPace is the minimum time between two expansions of cron jobs in a shard, so that under load they grow in size instead of
-	// in number.
-	expandPace = 20 * time.Millisecond
-	// fireTick is how long a due timer may wait to share a commit with others.
-	fireTick = 25 * time.Millisecond
 )
 
 // services are the parts of a serving node. assemble creates them all before any of them runs, so callbacks between them may refer
@@ -245,21 +233,21 @@ func (n *Node) assembleShards(s *services, replicas []replica.ReplicaState) (err
 		Logger:     n.logger,
 	})
 	dispatching := dispatch.Config{
-		Logger: n.logger, Starved: s.permits.Starved, Tick: fireTick,
+		Logger: n.logger, Starved: s.permits.Starved, Tick: tuning.FireTick,
 		IsAmbiguous: func(err error) bool { return errors.Is(err, replica.ErrAmbiguous) },
 		NewHeads:    func(shard uint32, runs []fsm.KeyRun) { local.Host.KeepRows(shard, runs) },
 	}
-	expanding := expand.Config{Evaluator: n.zones.Evaluator(), Pace: expandPace, Logger: n.logger}
+	expanding := expand.Config{Evaluator: n.zones.Evaluator(), Pace: tuning.ExpandPace, Logger: n.logger}
 	hosting := replica.HostConfig{
 		Config: replica.Config{
 			Store:          local.Store,
 			OpenMachine:    func(shard uint32, rows fsm.Reader) replica.Machine { return fsm.Open(shard, rows) },
 			Cache:          store.NewCache(n.cfg.RowCacheBytes, fsm.KindReady, fsm.KindLeased),
-			LogBytes:       logTailBytes,
+			LogBytes:       tuning.LogTailBytes,
 			Logger:         n.logger,
 			Hooks:          s.metrics.Hooks(),
-			Patience:       admission.MaxQueueDelay,
-			UrgentPatience: admission.UrgentQueueDelay,
+			Patience:       tuning.MaxQueueDelay,
+			UrgentPatience: tuning.UrgentQueueDelay,
 			ReadAhead:      s.ahead.Want,
 		},
 		Now: local.Clock.Now, Keeper: s.leases, Listener: shardListener{s, n.logger}, OnVerify: s.checker.Enqueue,
@@ -268,7 +256,7 @@ func (n *Node) assembleShards(s *services, replicas []replica.ReplicaState) (err
 	var engine store.Engine = local.Engine
 	if n.network != nil {
 		engine, dispatching.Hint = n.lineage.Count(engine), s.gateway.Hint
-		hosting.LogBytes, hosting.LogTailBytes = laggingLogBytes, logTailBytes
+		hosting.LogBytes, hosting.LogTailBytes = tuning.LaggingLogBytes, tuning.LogTailBytes
 		hosting.CatchUpLogBytes = uint64(n.cfg.catchUpLogBytes())
 		hosting.Send, hosting.SendSnapshot, hosting.OnChanged = n.network.Transport.Send, n.network.Snapshots.Send, s.placement.Changed
 	}

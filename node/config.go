@@ -13,6 +13,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/carillon-scheduler/carillon/internal/httpserver"
+	"github.com/carillon-scheduler/carillon/internal/tuning"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/membership"
 	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
@@ -124,7 +125,7 @@ func DefaultConfig() Config {
 		Shards:           16,
 		CacheBytes:       64 << 20,
 		MemTableBytes:    48 << 20,
-		RowCacheBytes:    64 << 20,
+		RowCacheBytes:    tuning.RowCacheBytes,
 		MaxPayloadBytes:  256 << 10,
 		ClockStepLimit:   500 * time.Millisecond,
 		ClockHold:        time.Minute,

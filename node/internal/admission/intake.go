@@ -5,35 +5,10 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-const (
-	// delayPerPriority is the additional queue delay that each priority level tolerates. New work of priority 0 is rejected once the
-	// shard's proposal queue is 100 ms long, and priority 9 at 1 s.
-	delayPerPriority = 100 * time.Millisecond
-	// triggerDelay is the maximum queue delay of a trigger. It equals that of the default priority, because only the shard knows the
-	// priority of the triggered job.
-	triggerDelay = 6 * delayPerPriority
-	// UrgentQueueDelay is the maximum queue delay of priority 6, the first above the default.
-	UrgentQueueDelay = 7 * delayPerPriority
-	// shedRetryAfter is the retry hint for work that is rejected because firing lags. An overload rarely ends sooner.
-	shedRetryAfter = time.Second
-)
-
-// MaxQueueDelay returns the longest proposal queue delay at which a shard still accepts cmd. Only new work has such a limit. The
-// result is 0, meaning that cmd is never shed, for everything that accepted work needs: claims, heartbeats, completions and the
-// node's own commands. All jobs in a CreateJobs have the same priority, except for repeats of a unique or debounce key.
-func MaxQueueDelay(cmd *storagev1.Command) time.Duration {
-	switch {
-	case cmd.CreateJobs != nil:
-		return time.Duration(cmd.CreateJobs.Items[0].GetTemplate().GetPriority()+1) * delayPerPriority
-	case cmd.TriggerJob != nil:
-		return triggerDelay
-	default:
-		return 0
-	}
-}
+// shedRetryAfter is the retry hint for work that is rejected because firing lags. An overload rarely ends sooner.
+const shedRetryAfter = time.Second
 
 const (
 	// busyLoop is the utilization at which the replica loop counts as the bottleneck.

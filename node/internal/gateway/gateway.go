@@ -11,9 +11,9 @@ import (
 	"net/http"
 	"slices"
 	"sync/atomic"
-	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/tuning"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/route"
@@ -21,13 +21,9 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc"
 )
 
-const (
-	// interestEvery is how often a node repeats which queues its polls are waiting for.
-	interestEvery = 200 * time.Millisecond
-	// maxCancelled limits the workers that are notified at once of the cancellations in one log entry. The others learn of them
-	// from their next heartbeat.
-	maxCancelled = 100
-)
+// maxCancelled limits the workers that are notified at once of the cancellations in one log entry. The others learn of them from
+// their next heartbeat.
+const maxCancelled = 100
 
 // Config is what New needs. All fields are required, except that a single node has no Client.
 type Config struct {
@@ -64,7 +60,7 @@ func New(cfg Config) *Gateway {
 		Interested: func() { cfg.Gossip.Changed(cluster.KindInterest) },
 	})
 	cfg.Gossip.Publish(cluster.Topic{
-		Kind: cluster.KindInterest, Period: interestEvery, OnDemand: true,
+		Kind: cluster.KindInterest, Period: tuning.InterestEvery, OnDemand: true,
 		State: func() ([][]byte, bool, error) {
 			queues := gw.Poller.Interest()
 			return [][]byte{cluster.EncodeNames(queues)}, len(queues) == 0, nil

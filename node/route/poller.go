@@ -26,7 +26,7 @@ type PollerConfig struct {
 	// Leaders returns the leader of each shard for which this node knows one. A store appears once for each shard that it
 	// leads, and is polled first that much more often. It must be cheap.
 	Leaders func() []string
-	// Stores returns the other stores of the cluster. It is called when a leader is unreachable.
+	// Stores returns the other stores of the cluster. It must be cheap.
 	Stores func() []string
 	// Shards is the number of shards.
 	Shards int
@@ -250,7 +250,12 @@ func (f *pollCall) rotated(ok func(store string) bool) (list []string) {
 // assumed to have work. The rest are polled too, unless their hints can be relied on.
 func (f *pollCall) fill() error {
 	if f.p.alone() {
-		return f.askLocal(f.req.Max, f.req.Wait, nil)
+		if f.req.Wait <= 0 || len(f.p.cfg.Stores()) == 0 {
+			return f.askLocal(f.req.Max, f.req.Wait, nil)
+		}
+		// Another store may become a leader during the wait, and must then know to send a hint.
+		f.p.hints.want(f.req.Queues)
+		return f.wait()
 	}
 	others := f.others()
 	hinted := f.req.Wait > 0 && f.p.hints.want(f.req.Queues) && !f.p.router.anySuspected()

@@ -21,6 +21,7 @@ import (
 
 // W6: one tenant floods the most urgent priority. Before and after all dispatchers are thrown away the others have their shares.
 func TestCaseW6SharesBesideAFlood(t *testing.T) {
+	skipIfShort(t)
 	play(t, 2, func(s *script) {
 		s.withUsualDispatchers()
 		const looked = 2000
@@ -103,6 +104,7 @@ func TestCaseW7BytesAsTheyAre(t *testing.T) {
 
 // W8: 10,001 dead letters outlast housekeeping and a crash of all nodes between two pages, and are listed once each.
 func TestCaseW8ManyDeadLetters(t *testing.T) {
+	skipIfShort(t)
 	play(t, 2, func(s *script) {
 		const n = 10_001
 		s.createMany(n, func(_ int, item *storagev1.CreateJob) { item.Template.Retry.MaxAttempts = 1 })
@@ -134,6 +136,7 @@ func TestCaseW8ManyDeadLetters(t *testing.T) {
 // W9: 2,000 are due in one second, then 20,000, or 200,000 with "make cases". Work takes no virtual time: the bounds show that
 // nothing waits for pace, rounds, loads and syncs longer than it may. What a processor can do is for "carillon bench burst".
 func TestCaseW9DueAtOnce(t *testing.T) {
+	skipIfShort(t)
 	burst := 20_000
 	if os.Getenv("CARILLON_CASES") == "full" {
 		burst = 200_000
@@ -172,7 +175,7 @@ func TestCaseW9DueAtOnce(t *testing.T) {
 
 // withUsualDispatchers throws all dispatchers away, for such as have the usual memory and pace.
 func (s *script) withUsualDispatchers() {
-	s.usual = true
+	s.cfg.SmallLimits = false
 	for _, n := range s.nodes {
 		n.rebuild()
 	}

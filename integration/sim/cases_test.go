@@ -107,10 +107,10 @@ func TestCaseW5CreateMadeAgain(t *testing.T) {
 			CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{item.CloneVT()}},
 		}})
 		leader.poke()
-		s.until("it is made", func() bool { return s.model.shards[shard].jobs["j"] != 0 })
+		s.until("it is made", func() bool { return s.model.shards[shard].jobs["j"] != nil })
 		again := func(when string) {
 			s.t.Helper()
-			if r := s.made(item); r.Refusal != nil || !r.Duplicate || r.Incarnation != s.model.shards[shard].jobs["j"] {
+			if r := s.made(item); r.Refusal != nil || !r.Duplicate || r.Incarnation != s.model.shards[shard].jobs["j"].incarnation {
 				s.t.Errorf("%s: %+v", when, r)
 			}
 			other := item.CloneVT()
@@ -263,7 +263,7 @@ func TestCaseStandstillEndsNoLease(t *testing.T) {
 	for _, nodes := range []int{1, 3} {
 		for seed := range uint64(5) {
 			t.Run(fmt.Sprintf("%d nodes, seed %d", nodes, seed), func(t *testing.T) {
-				playOn(t, nodes, Config{Seed: seed, Quiet: true, Standstills: true}, test)
+				playOn(t, nodes, Config{Seed: seed, Quiet: true, SmallLimits: seed > 0}, test)
 			})
 		}
 	}
@@ -272,6 +272,7 @@ func TestCaseStandstillEndsNoLease(t *testing.T) {
 // R4: an outage of 144 of a job's intervals: sixty times faster than a day and a job of each ten minutes, which are the same
 // otherwise. What is caught up with starts at the job's pace, though workers wait for all of it.
 func TestCaseR4LongOutage(t *testing.T) {
+	skipIfShort(t)
 	for _, test := range []struct {
 		catchUp  storagev1.CatchUp
 		min, max int
@@ -290,7 +291,7 @@ func TestCaseR4LongOutage(t *testing.T) {
 				// The last minute's are late, and not missed.
 				missed := func(nominalMS int64) bool { return nominalMS > began && nominalMS < ended-60_000 }
 				var startsMS []int64
-				for i := range 200 {
+				for i := range test.max + 20 { // enough for the late and the new occurrences too
 					s.worker(fmt.Sprintf("w%d", i), func(leases []*storagev1.Execution) {
 						if missed(leases[0].NominalMs) {
 							startsMS = append(startsMS, s.trueMS())

@@ -39,6 +39,7 @@ func (w *crew) backfill(j job) func(*node) *storagev1.Command {
 		Tenant: j.tenant, JobId: j.id, Id: id, Hash: hash, FromMs: c.trueMS() - c.between(2000, 8000), ToMs: c.trueMS() - 1500,
 		Max: 100, InTurn: c.rng.IntN(2) == 0,
 	}
+	w.lastBackfill = b
 	return func(n *node) *storagev1.Command {
 		b := b.CloneVT()
 		if v, ok := fsm.GetJob(n.rows(j.shard), j.tenant, j.id); ok {
@@ -63,6 +64,9 @@ func (w *crew) updateOthers(j job) func(*node) *storagev1.Command {
 		if c.rng.IntN(4) == 0 {
 			u.Fields = append(u.Fields, field)
 		}
+	}
+	if u.Template.AttemptTimeoutMs != 0 {
+		u.Fields = append(u.Fields, "attempt_timeout")
 	}
 	if len(u.Fields) == 0 {
 		u.Fields = []string{"priority"}

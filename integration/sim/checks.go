@@ -1,8 +1,10 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/replica"
@@ -20,8 +22,10 @@ type checks struct {
 	// committed maps a shard and index to the applied entry's term (R2, R3). highest is each shard's highest applied index.
 	committed map[[2]uint64]uint64
 	highest   map[uint32]uint64
-	// chains and rows map a shard and applied index to the log's hash chain and the hash of the rows (R4, R9, R10).
-	chains, rows map[[2]uint64]uint64
+	// chains and rows map a shard and applied index to the log's hash chain and the hash of the rows (R4, R9, R10). Most
+	// indexes are never compared, so their rows are hashed on demand.
+	chains map[[2]uint64]uint64
+	rows   map[[2]uint64]func() (uint64, error)
 	// sights maps a shard and index to the first verification result reported for it.
 	sights map[[2]uint64]sight
 	// promised is the highest term in which each replica has sent a message, by shard and replica id. votes is the candidate
@@ -42,8 +46,9 @@ type checks struct {
 func newChecks() checks {
 	return checks{
 		leaders: map[[2]uint64]uint64{}, committed: map[[2]uint64]uint64{}, highest: map[uint32]uint64{},
-		chains: map[[2]uint64]uint64{}, rows: map[[2]uint64]uint64{}, sights: map[[2]uint64]sight{}, promised: map[[2]uint64]uint64{},
-		votes: map[[3]uint64]uint64{}, owners: map[[2]uint64]string{}, removed: map[string]uint64{},
+		chains: map[[2]uint64]uint64{}, rows: map[[2]uint64]func() (uint64, error){}, sights: map[[2]uint64]sight{},
+		promised: map[[2]uint64]uint64{},
+		votes:    map[[3]uint64]uint64{}, owners: map[[2]uint64]string{}, removed: map[string]uint64{},
 		confs: map[[2]uint64]replica.Conf{}, lost: map[string]*store.Memory{},
 	}
 }
@@ -214,14 +219,19 @@ func (k *checks) configured(n *node, at [2]uint64, r replica.Inspection) {
 // compare checks R4, R9 and R10: replicas have equal rows at equal indexes.
 func (k *checks) compare(n *node, shard uint32, index uint64) {
 	at := [2]uint64{uint64(shard), index}
-	sum, err := sumRows(n.engine, shard)
-	if err != nil {
+	if n.failed {
 		return // the disk has failed, but the node has not noticed yet
 	}
-	if known, ok := k.rows[at]; ok && known != sum {
-		n.c.fail("R4: shard %d at %d: rows on %s differ from those elsewhere", shard, index, n)
+	first, known := k.rows[at]
+	if !known {
+		snapshot := n.engine.Crash(n.engine.Unsynced())
+		k.rows[at] = sync.OnceValues(func() (uint64, error) { return sumRows(snapshot, shard) })
+		return
 	}
-	k.rows[at] = sum
+	want, errWant := first()
+	if got, err := sumRows(n.engine, shard); got != want || errors.Join(err, errWant) != nil {
+		n.c.fail("R4: shard %d at %d: rows on %s differ from those elsewhere (%v)", shard, index, n, errors.Join(err, errWant))
+	}
 }
 
 // installed checks R10: after a snapshot is installed, the rows equal the sender's at that index, and none of the old log

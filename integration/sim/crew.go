@@ -36,6 +36,8 @@ type crew struct {
 	// limits holds the latest limits written for limitedQueue and limitedTenant.
 	limits  [2]*storagev1.Limits
 	filling filling
+	// lastBackfill is the latest backfill that has not been cancelled, or nil.
+	lastBackfill *storagev1.StartBackfill
 	// waiting counts the requests without a response, and pausing those of them that pause or resume.
 	waiting, pausing int
 }
@@ -53,10 +55,17 @@ func (w *crew) start() {
 		w.c.after(w.c.between(second, 2*second), func() { w.poll(fmt.Sprintf("w%d", i)) })
 	}
 	w.c.after(w.c.between(second, 5*second), w.verify)
+	w.c.after(w.c.between(second, 2*second), w.operate)
+	if w.c.cfg.Damage {
+		w.damageShard()
+		for _, shard := range w.c.shardIDs() {
+			w.repairShard(shard)
+		}
+	}
 }
 
 // ask sends a command through the router of a random node, and retries until there is a result. The command is rebuilt for
-// each attempt, from the rows of the presumed leader.
+// each attempt, from the rows of the presumed leader. If that gives nil, the request ends with an empty result.
 func (w *crew) ask(shard uint32, make func(*node) *storagev1.Command, answer func(fsm.Result)) {
 	w.waiting++
 	w.try(shard, make, func(r fsm.Result) {
@@ -81,10 +90,15 @@ func (w *crew) try(shard uint32, make func(*node) *storagev1.Command, answer fun
 		return
 	}
 	cmd := make(w.leaderKnownTo(n, shard))
+	if cmd == nil {
+		open = false
+		answer(fsm.Result{})
+		return
+	}
 	n.spawn(func() {
 		ctx, cancel := env{n}.WithTimeout(context.Background(), time.Duration(timeout)*time.Microsecond)
 		defer cancel()
-		r, err := n.routing.router.Do(ctx, shard, cmd)
+		r, err := n.routing.do(ctx, shard, cmd)
 		if c.chance(20) {
 			c.count(AnswerLost)
 			return
@@ -92,7 +106,8 @@ func (w *crew) try(shard uint32, make func(*node) *storagev1.Command, answer fun
 		c.after(c.between(100, 2*millisecond), func() {
 			switch {
 			case !open:
-			case err != nil, isMoved(r):
+			case r.Refusal != nil && r.Refusal.Message == fsm.QuarantineRefusal().Message: // retried after the timeout
+			case err != nil, isMoved(r) && cmd.Repair == nil: // an outdated repair needs a new diagnosis
 				c.after(c.between(10*millisecond, 100*millisecond), again)
 			default:
 				open = false
@@ -185,7 +200,7 @@ func (w *crew) create(next func(fsm.Result)) {
 	j := job{tenant: tenants[c.rng.IntN(len(tenants))], id: fmt.Sprintf("job-%d", w.asked)}
 	j.shard = c.shardOf(j.tenant, j.id)
 	item := w.definition(j)
-	item.Hash = hash
+	item.Hash, item.KeyHash = hash, uint64(w.asked)
 	knows := c.rng.IntN(2) == 0
 	w.ask(j.shard, func(n *node) *storagev1.Command {
 		item := item.CloneVT()
@@ -201,28 +216,16 @@ func (w *crew) create(next func(fsm.Result)) {
 			next(r)
 			return
 		}
-		accepted := acceptedJob{j, r.Items[0].Incarnation}
-		c.model.accepted = append(c.model.accepted, accepted)
-		w.read(accepted)
-		w.jobs = append(w.jobs, j)
+		w.acknowledge(acceptedJob{j, r.Items[0].Incarnation})
 		next(r)
 	})
 }
 
-// definition returns a random definition for a job.
-func (w *crew) definition(j job) *storagev1.CreateJob {
-	c := w.c
-	return &storagev1.CreateJob{
-		Tenant: j.tenant, JobId: j.id, Schedule: w.schedule(), CatchUp: storagev1.CatchUp(1 + c.rng.IntN(3)),
-		Labels: []*storagev1.KeyValue{{Key: "team", Value: []string{"a", "b"}[c.rng.IntN(2)]}},
-		Template: &storagev1.Template{
-			Queue: fmt.Sprintf("q%d", c.rng.IntN(3)), Priority: uint32(c.rng.IntN(10)), FairnessKey: []string{"", "a", "b"}[c.rng.IntN(3)], LeaseMs: leaseMS,
-			Payload: make([]byte, c.rng.IntN(2000)),
-			Retry: &storagev1.RetryPolicy{
-				MaxAttempts: uint32(1 + c.rng.IntN(4)), FirstDelayMs: 100, FactorThousandths: 2000, MaxDelayMs: 1000, JitterThousandths: 100,
-			},
-		},
-	}
+// acknowledge records that a client has created a job, which other requests may now name.
+func (w *crew) acknowledge(j acceptedJob) {
+	w.c.model.accepted = append(w.c.model.accepted, j)
+	w.read(j)
+	w.jobs = append(w.jobs, j.job)
 }
 
 // tooLate reports whether a create was correctly rejected because the schedule's last occurrence had passed before any leader
@@ -234,52 +237,6 @@ func (w *crew) tooLate(j job, schedule *storagev1.Schedule, refusal *fsm.Refusal
 	s := series{schedule: schedule}
 	_, left := s.after(w.c, w.c.trueMS()+clockLimit/millisecond)
 	return !left
-}
-
-func (w *crew) schedule() *storagev1.Schedule {
-	c := w.c
-	at := c.trueMS() + c.between(-100, 3000)
-	switch c.rng.IntN(6) {
-	case 0, 1:
-		return &storagev1.Schedule{Cron: w.cron()}
-	case 2:
-		return &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: c.between(200, 1500), MaxRuns: uint64(c.between(2, 6))}}
-	case 3:
-		return &storagev1.Schedule{DelayMs: c.between(0, 2000)}
-	default:
-		return &storagev1.Schedule{AtMs: at}
-	}
-}
-
-// cron returns a random cron schedule that fires every few seconds and may have exclusions.
-func (w *crew) cron() *storagev1.Cron {
-	c := w.c
-	cron := &storagev1.Cron{
-		Lines:   []string{[]string{"* * * * * *", "*/2 * * * * *", "1-59/3 * * * * *", "*/7 * * * * *"}[c.rng.IntN(4)]},
-		Zone:    "Europe/Berlin",
-		MaxRuns: uint64(c.between(2, 40)),
-	}
-	if c.rng.IntN(2) == 0 {
-		cron.ExcludeLines = []string{"10-19,40-41 * * * * *"}
-	}
-	if c.rng.IntN(2) == 0 {
-		cron.MaxRuns, cron.EndMs = 0, c.trueMS()+c.between(10_000, 60_000)
-	}
-	return cron
-}
-
-// horizon returns the occurrences of a cron schedule as the node receiving the request would precompute them, and the time
-// from which they start. It returns nil for other schedules.
-func (w *crew) horizon(n *node, s *storagev1.Schedule) (*storagev1.Horizon, int64) {
-	if s.GetCron() == nil {
-		return nil, 0
-	}
-	from := n.clockMS() - 60_000
-	h, err := n.evaluator.Horizon(s.Cron, from, 64)
-	if err != nil {
-		w.c.fail("horizon: %w", err)
-	}
-	return h, from
 }
 
 func (w *crew) update(j job) func(*node) *storagev1.Command {
@@ -365,8 +322,14 @@ func (w *crew) freeze(shard uint32, what int, paused bool, next func(fsm.Result)
 	w.frozen++
 	c.count(Frozen)
 	cmd := frozen[what](p, paused, w.frozen)
+	if q := cmd.PutQueue; q != nil {
+		q.AttemptTimeoutMs = w.attemptTimeout()
+	}
+	if t := cmd.PutTenant; t != nil && c.rng.IntN(2) == 0 {
+		t.Quota = &storagev1.Quota{MaxPendingJobs: 1 << 20} // Any quota makes the shard meter the tenant.
+	}
 	w.pausing++
-	w.ask(shard, func(*node) *storagev1.Command { return cmd.CloneVT() }, func(r fsm.Result) {
+	w.send(shard, cmd, func(r fsm.Result) {
 		w.pausing--
 		next(r)
 	})
@@ -403,8 +366,9 @@ func (w *crew) cancel(j job, next func(fsm.Result)) {
 		return
 	}
 	w.ask(j.shard, func(n *node) *storagev1.Command {
-		_, key, _ := fsm.Find(n.rows(j.shard), id)
-		return &storagev1.Command{CancelExecution: &storagev1.CancelExecution{ExecutionId: id, Hint: key}}
+		return withHint(n, j.shard, id, func(hint []byte) *storagev1.Command {
+			return &storagev1.Command{CancelExecution: &storagev1.CancelExecution{ExecutionId: id, Hint: hint}}
+		})
 	}, next)
 }
 

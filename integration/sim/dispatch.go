@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/tuning"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/replica"
 
@@ -25,6 +26,8 @@ type dispatcher struct {
 	waits   []*wait
 	// linger is how long a poll with no wait time may still wait for work that is already ready.
 	linger time.Duration
+	// delayed holds the commands that wait for the next tick.
+	delayed map[*storagev1.Command]bool
 }
 
 // wait is a call that is blocked in poll.
@@ -35,41 +38,21 @@ type wait struct {
 	ambiguous bool
 }
 
-// newDispatcher returns a dispatcher whose memory limits and speed are randomly either tiny or normal.
+// defaultLinger is the default of dispatch.Config.Linger.
+const defaultLinger = 20 * time.Millisecond
+
 func newDispatcher(n *node) *dispatcher {
 	c := n.c
-	d := &dispatcher{n: n}
-	pick := func(tiny, usual int) int {
-		if !c.usual && c.rng.IntN(2) == 0 {
-			return tiny
-		}
-		return usual
-	}
-	cfg := dispatch.Config{
-		Clock:           func() time.Time { return time.UnixMicro(c.now) },
-		Horizon:         time.Duration(pick(1, 60)) * time.Second,
-		MaxTimers:       pick(64, 1_000_000),
-		MaxReady:        pick(64, 65_536),
-		RoundsPerSecond: pick(50, 2000),
-		RoundBurst:      pick(1, 64),
-		Tick:            time.Duration(pick(1, 25)) * time.Millisecond,
-		Grace:           time.Duration(pick(1, 100)) * time.Millisecond,
-		CongestedLeases: pick(1, 500),
-		Linger:          time.Duration(pick(1, 20)) * time.Millisecond,
-		MinBatch:        pick(1, 32),
-		Hint:            n.sendHint,
-		Starved:         n.permits.wake,
-		IsAmbiguous:     isAmbiguous,
-		NewHeads:        func(shard uint32, runs []fsm.KeyRun) { n.core.KeepRows(shard, runs) },
-		Faults:          c.cfg.Faults.Dispatch,
-	}
-	d.linger = cfg.Linger
+	cfg := c.dispatcherSettings()
+	cfg.Clock, cfg.Hint, cfg.Starved, cfg.IsAmbiguous = env{n}.Now, n.sendHint, n.permits.wake, isAmbiguous
+	cfg.NewHeads = func(shard uint32, runs []fsm.KeyRun) { n.core.KeepRows(shard, runs) }
+	d := &dispatcher{n: n, linger: cmp.Or(cfg.Linger, defaultLinger), delayed: map[*storagev1.Command]bool{}}
 	var err error
 	if d.real, err = dispatch.New(cfg, host{d}); err != nil {
 		c.fail("%s: %w", n, err)
 		return d
 	}
-	d.real.SetBusy(pick(1, 0) == 1)
+	d.real.SetBusy(c.cfg.SmallLimits && c.rng.IntN(2) == 0)
 	return d
 }
 
@@ -198,6 +181,24 @@ func (d *dispatcher) poll(ctx context.Context, req dispatch.PollRequest) ([]*sto
 	return leases, nil
 }
 
+// piggyback lets commands wait for the next tick. It checks L4: they wait no longer than that.
+func (d *dispatcher) piggyback(proposals []dispatch.Proposal) {
+	first := proposals[0].Command
+	d.delayed[first] = true
+	d.real.Piggyback(proposals)
+	if d.look(); !d.delayed[first] {
+		return
+	}
+	d.n.c.count(CompletionDelayed)
+	d.after(tuning.FireTick.Microseconds(), func() {
+		d.after(5*millisecond, func() { // A second event lets a node that was stalled plan first.
+			if d.delayed[first] {
+				d.n.c.fail("L4: %s has delayed a completion for more than a tick", d.n)
+			}
+		})
+	})
+}
+
 func isClosed(ch <-chan struct{}) bool {
 	select {
 	case <-ch:
@@ -228,6 +229,7 @@ type host struct{ d *dispatcher }
 func (h host) ProposeAll(all []dispatch.Proposal) {
 	d := h.d
 	for _, p := range all {
+		delete(d.delayed, p.Command)
 		d.eachWait(p.Command, func(w *wait) {
 			if w.call.abandoned() {
 				d.n.c.claims.excuse(w.claimID)
@@ -246,7 +248,13 @@ func (h host) ProposeAll(all []dispatch.Proposal) {
 	}
 }
 
-func (h host) Rows(shard uint32) dispatch.Rows     { return h.d.n.rows(shard) }
+func (h host) Rows(shard uint32) dispatch.Rows {
+	if l := h.d.n.leaderships[shard]; l != nil && l.quarantined {
+		return idleRows{h.d.n.rows(shard)}
+	}
+	return h.d.n.rows(shard)
+}
+
 func (h host) ShardOf(tenant, jobID string) uint32 { return h.d.n.c.shardOf(tenant, jobID) }
 func (h host) Now() int64                          { return h.d.n.clockMS() }
 func (h host) MayFire() bool                       { return true }

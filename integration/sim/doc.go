@@ -15,19 +15,21 @@
 //   - Disks are slow, fail, fill up, are wiped, or are restored from an older copy.
 //   - Dispatchers are discarded and rebuilt, and some have very little memory.
 //   - The control plane is unavailable, expires leases early or late, and responds late or not at all.
+//   - Rows are damaged and repaired (repair.go), and the whole cluster is destroyed and restored (restore.go, quarantine.go).
 //
 // # Checks
 //
 // Throughout the run it checks the replication invariants (checks.go), follower reads and replica verification (reads.go), the
-// scheduling and limit invariants against a model of the committed entries (model.go, bounds.go, verdicts.go), and the delivery
+// scheduling and limit invariants against a model of the committed entries (model.go and one file per feature), and the delivery
 // of leases to workers (claims.go). After the faults stop, all work must finish within fixed bounds (settle.go). Config.Faults
 // plants known bugs to prove that these checks detect them.
 //
 // # What it leaves out
 //
 // The simulation does not run packages rpc and node, HTTP, or reads through route.Router.View. It imitates the node's failure
-// detection, leader announcements and interest broadcast (routing.go). It also leaves out replica.Host, the shedding of new
-// work, and the drain of a stopping store. A dispatcher's load of rows is a single event.
+// detection, leader announcements and interest broadcast (routing.go) and its maintenance loops (maintenance.go). It also
+// leaves out replica.Host, the limit on an overloaded node's intake, and the drain of a stopping store. A dispatcher's load of
+// rows is a single event.
 //
 // Run replaces crypto/rand.Reader while it runs, so a process may have only one run at a time.
 package sim

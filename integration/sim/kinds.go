@@ -81,6 +81,17 @@ const (
 	PollRelayed
 	ReleaseForwarded
 	ClaimInDoubt
+	LevelRaised
+	CompletionDelayed
+	UniqueKeyHeld
+	Debounced
+	TimedOut
+	BulkCancelled
+	BulkDeleted
+	Requeued
+	Restored
+	RowsRepaired
+	CountersRepaired
 	allKinds
 )
 
@@ -109,5 +120,8 @@ func (k Kind) String() string {
 		"dispatchers thrown away", "polls left by their callers", "hints followed", "claims that had their leases already",
 		"askings for permits", "starts under limits", "disks rolled back",
 		"commands forwarded", "polls relayed", "releases forwarded", "claims with an ambiguous outcome",
+		"levels raised in shards with jobs", "completions delayed", "creates that found their unique key held", "jobs debounced",
+		"attempts timed out", "executions cancelled in bulk", "jobs deleted in bulk", "dead letters requeued", "clusters restored",
+		"repairs of rows", "repairs of counters",
 	}[k]
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/tuning"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/replica"
 
@@ -23,11 +24,15 @@ type leadership struct {
 	counts expand.Counters
 	// tasks is set if a bulk operation may be unfinished, and stepping while a step of one is in flight.
 	tasks, stepping bool
+	// quarantined is set from a restore until the end of the release.
+	quarantined bool
 }
 
 func newLeadership(n *node, shard uint32, term uint64) *leadership {
 	l := &leadership{n: n, shard: shard, term: term, zones: expand.NewZones(&n.evaluator), tasks: true}
-	l.queue = expand.NewQueue(20, &l.counts)
+	l.queue = expand.NewQueue(tuning.ExpandPace.Milliseconds(), &l.counts)
+	l.quarantined = fsm.InQuarantine(n.rows(shard))
+	n.after(microsecond, l.maintain)
 	l.wake(millisecond)
 	return l
 }
@@ -49,8 +54,17 @@ func (l *leadership) wake(after int64) {
 
 // applied handles the effects of an applied entry.
 func (l *leadership) applied(e *fsm.Effects) {
-	l.queue.Add(l.at(), e.Expand...)
-	l.tasks = l.tasks || e.TasksStarted
+	d := l.n.dispatcher
+	switch {
+	case !l.quarantined:
+		l.queue.Add(l.at(), e.Expand...)
+		l.tasks = l.tasks || e.TasksStarted
+		d.real.Applied(l.shard, e)
+	case e.QuarantineEnded:
+		l.quarantined = false
+		d.real.Takeover(l.shard, l.term)
+	}
+	d.look()
 	l.wake(millisecond)
 }
 
@@ -59,7 +73,11 @@ func (l *leadership) current() bool { return l.n.leaderships[l.shard] == l }
 
 // decide proposes the background work that is due.
 func (l *leadership) decide() {
-	if l.current() {
+	switch {
+	case !l.current():
+	case l.quarantined:
+		l.stepRelease()
+	default:
 		l.expand()
 		l.step()
 	}

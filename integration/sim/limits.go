@@ -87,7 +87,7 @@ func (w *crew) putLimits(of int, l *storagev1.Limits, paused bool, next func(fsm
 	}
 	for _, shard := range c.shardIDs() {
 		w.pausing++
-		w.ask(shard, func(*node) *storagev1.Command { return cmd.CloneVT() }, func(r fsm.Result) {
+		w.send(shard, cmd, func(r fsm.Result) {
 			w.pausing--
 			if next != nil {
 				next(r)
@@ -126,7 +126,8 @@ func (w *crew) createMany(prefix string, shard uint32, n int, keys []string, nex
 		}
 		jobs = append(jobs, j)
 		items = append(items, &storagev1.CreateJob{
-			Tenant: j.tenant, JobId: j.id, Hash: hash, Schedule: &storagev1.Schedule{AtMs: c.trueMS()}, CatchUp: storagev1.CatchUp_CATCH_UP_ALL,
+			Tenant: j.tenant, JobId: j.id, Hash: hash, KeyHash: uint64(w.asked),
+			Schedule: &storagev1.Schedule{AtMs: c.trueMS()}, CatchUp: storagev1.CatchUp_CATCH_UP_ALL,
 			Template: &storagev1.Template{
 				Queue: limitedQueue, Priority: uint32(c.rng.IntN(10)), FairnessKey: keys[c.rng.IntN(len(keys))], LeaseMs: leaseMS,
 				Retry: &storagev1.RetryPolicy{MaxAttempts: 10, FirstDelayMs: 100, FactorThousandths: 1000, MaxDelayMs: 100},

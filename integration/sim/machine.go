@@ -1,6 +1,9 @@
 package sim
 
 import (
+	"bytes"
+	"slices"
+
 	"github.com/carillon-scheduler/carillon/fsm"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -15,16 +18,14 @@ type machine struct {
 }
 
 func (m *machine) Apply(s fsm.State, index uint64, e *storagev1.Entry) ([]fsm.Result, fsm.Effects) {
-	entry := e
 	faults := &m.n.c.cfg.Faults
-	if faults.StaleTokenAccepted {
-		entry = freshTokens(s, e)
-	}
-	if faults.PermitsOutliveLimits {
-		entry = sameEra(entry)
-	}
-	results, effects := m.inner.Apply(s, index, entry)
+	results, effects := m.inner.Apply(faults.hideRows(s, e), index, faults.alter(s, e))
 	meta := m.inner.Meta()
+	for i, cmd := range e.Commands {
+		if cmd.RequestId == damageRequest && results[i].Refusal == nil {
+			damage(s, meta, index)
+		}
+	}
 	if faults.LowWaterAhead && meta.LowWaterMs > 0 {
 		meta.LowWaterMs = meta.ClockMs + 1000
 		setMeta(s, meta)
@@ -51,28 +52,60 @@ func setMeta(s fsm.State, meta *storagev1.Meta) {
 	s.Set(fsm.MetaKey(), value)
 }
 
-// freshTokens plants the fault StaleTokenAccepted. It returns a copy of e in which each completion carries its execution's
-// current fencing token.
-func freshTokens(s fsm.State, e *storagev1.Entry) *storagev1.Entry {
+// alter plants the faults that make the state machine ignore a field. It returns e, or a copy in which that field is changed.
+func (f *Faults) alter(s fsm.State, e *storagev1.Entry) *storagev1.Entry {
+	if *f == (Faults{}) {
+		return e
+	}
 	e = e.CloneVT()
 	for _, cmd := range e.Commands {
-		for _, item := range cmd.GetCompletions().GetItems() {
-			if live, _, ok := fsm.Find(s, item.ExecutionId); ok && live.Fencing != 0 {
-				item.Fencing = live.Fencing
+		if f.StaleTokenAccepted {
+			for _, item := range cmd.GetCompletions().GetItems() {
+				if live, _, ok := fsm.Find(s, item.ExecutionId); ok && live.Fencing != 0 {
+					item.Fencing = live.Fencing
+				}
 			}
+		}
+		if f.KeyedReceiptLost {
+			for _, item := range cmd.GetCreateJobs().GetItems() {
+				item.IdempotencyKey = ""
+			}
+		}
+		if l := cmd.GetPutQueue().GetLimits(); l != nil && f.PermitsOutliveLimits {
+			l.Era = 1
+		}
+		if q := cmd.PutQueue; q != nil && f.QueueTimeoutIgnored {
+			q.AttemptTimeoutMs = 0
 		}
 	}
 	return e
 }
 
-// sameEra plants the fault PermitsOutliveLimits. It returns a copy of e in which all queue limits have the same generation
-// (Era), so that old permits stay valid.
-func sameEra(e *storagev1.Entry) *storagev1.Entry {
-	e = e.CloneVT()
-	for _, cmd := range e.Commands {
-		if l := cmd.GetPutQueue().GetLimits(); l != nil {
-			l.Era = 1
-		}
+// hideRows plants the faults that make a command overlook one kind of row. It leaves entries with several commands alone, so that
+// no other command is affected.
+func (f *Faults) hideRows(s fsm.State, e *storagev1.Entry) fsm.State {
+	if len(e.Commands) != 1 {
+		return s
 	}
-	return e
+	switch cmd := e.Commands[0]; {
+	case f.KeyHolderMissed && slices.ContainsFunc(cmd.GetCreateJobs().GetItems(), fsm.IsKeyed):
+		return blindState{s, fsm.KindJob}
+	case f.TaskSkipsLeases && cmd.StepTask != nil:
+		return blindState{s, fsm.KindLeased}
+	case f.ReleaseSkipsReady && cmd.ReleaseQuarantine != nil:
+		return blindState{s, fsm.KindReady}
+	}
+	return s
+}
+
+// blindState is a state whose scans find no rows of one kind.
+type blindState struct {
+	fsm.State
+	kind byte
+}
+
+func (s blindState) Scan(start, end []byte, fn func(key, value []byte) bool) {
+	if !bytes.HasPrefix(start, []byte{s.kind}) {
+		s.State.Scan(start, end, fn)
+	}
 }

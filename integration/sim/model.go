@@ -2,6 +2,9 @@ package sim
 
 import (
 	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 
@@ -16,6 +19,8 @@ type model struct {
 	// accepted are jobs whose creation was acknowledged, with their incarnations, in the order of their acknowledgement.
 	accepted []acceptedJob
 	limits   modelLimits
+	// entries counts the applied entries of all shards. Unlike a log index, it keeps growing across a restore.
+	entries int
 }
 
 type acceptedJob struct {
@@ -31,7 +36,7 @@ type shardModel struct {
 	since   int64
 	fencing uint64
 	offset  uint64
-	jobs    map[string]uint64
+	jobs    map[string]*jobModel
 	series  map[string]*series
 	// executions is keyed by identity, and leases by fencing token.
 	executions map[fsm.Identity]*execution
@@ -39,6 +44,16 @@ type shardModel struct {
 	limits     shardLimits
 	// standstills lists the stalls of the shard's leaders.
 	standstills []standstill
+
+	level       uint32
+	quarantined bool
+	damage      damagedRanges
+	// receipts holds the result of each create by its request hash, and keyHolders the newest job of each unique or debounce key.
+	receipts   map[string]fsm.Item
+	keyHolders map[string]*jobModel
+	queues     map[string]*storagev1.QueueSettings
+	tasks      map[string]*filterTask
+	audit      map[string]auditRecord
 }
 
 // standstill records a stall of the leader of a term. The leader resumed at resumedMS, and the grace period for its leases
@@ -51,14 +66,18 @@ type standstill struct {
 type execution struct {
 	// token is the fencing token of the live lease, or 0 if there is none. ended is the final event, or 0 if there is none
 	// yet.
-	token uint64
-	ended storagev1.EventType
-	due   bool
+	token                uint64
+	ended                storagev1.EventType
+	due, cancelRequested bool
+	// These are the numbers of the entries in which it was created, first leased, last leased and ended, or 0.
+	createdIn, startedIn, leasedIn, endedIn int
 }
 
 type lease struct {
 	deadline, length int64
 	claimID          string
+	// leasedMS is when it was granted, and timeoutAt the deadline of its attempt, or 0.
+	leasedMS, timeoutAt int64
 	limited
 }
 
@@ -66,8 +85,9 @@ func newModel(c *cluster) model {
 	m := model{c: c, shards: map[uint32]*shardModel{}, limits: modelLimits{paces: map[paceName]*pace{}}}
 	for _, shard := range c.shardIDs() {
 		m.shards[shard] = &shardModel{
-			jobs: map[string]uint64{}, series: map[string]*series{}, executions: map[fsm.Identity]*execution{}, leases: map[uint64]*lease{},
-			limits: shardLimits{running: map[keyName]int{}},
+			jobs: map[string]*jobModel{}, series: map[string]*series{}, executions: map[fsm.Identity]*execution{}, leases: map[uint64]*lease{},
+			limits: shardLimits{running: map[keyName]int{}}, level: 1, receipts: map[string]fsm.Item{}, keyHolders: map[string]*jobModel{},
+			queues: map[string]*storagev1.QueueSettings{}, tasks: map[string]*filterTask{}, audit: map[string]auditRecord{},
 		}
 	}
 	return m
@@ -95,10 +115,17 @@ type entry struct {
 	s       *shardModel
 	term    uint64
 	stampMS int64
+	// number is its position among all entries; see model.entries.
+	number int
 	// tokens holds the fencing tokens of its completions.
 	tokens map[uint64]bool
 	// given holds the schedules that its commands assigned to jobs.
 	given map[jobVersion]*storagev1.Schedule
+	// keyed holds its creates with a key, by the incarnation that they returned, and replaced the jobs that they must cancel.
+	keyed    map[uint64]keyedCreate
+	replaced []*jobModel
+	// release is the command that ended the shard's quarantine, or nil.
+	release *storagev1.ReleaseQuarantine
 }
 
 // applied updates the model with an applied entry, unless another replica has already reported it.
@@ -108,25 +135,15 @@ func (m *model) applied(by *machine, rows fsm.Reader, index uint64, e *storagev1
 		return
 	}
 	s.index, s.term = index, max(s.term, e.Term)
+	m.entries++
 	in := entry{
-		c: m.c, shard: by.shard, s: s, term: e.Term, stampMS: e.StampMs,
-		tokens: map[uint64]bool{}, given: map[jobVersion]*storagev1.Schedule{},
+		c: m.c, shard: by.shard, s: s, term: e.Term, stampMS: e.StampMs, number: m.entries,
+		tokens: map[uint64]bool{}, given: map[jobVersion]*storagev1.Schedule{}, keyed: map[uint64]keyedCreate{},
 	}
 	for i, cmd := range e.Commands {
-		if cmd.LeaderStart != nil && results[i].Refusal == nil {
-			s.since = e.StampMs
-		}
 		if results[i].Refusal == nil {
-			in.limit(cmd)
-		}
-		in.granted(results[i].Leases)
-		in.stopped(e, rows, results[i].Leases)
-		in.schedules(cmd, e.StampMs, results[i])
-		for k, h := range cmd.GetHeartbeats().GetItems() {
-			in.extended(h, results[i].Items[k])
-		}
-		for _, item := range cmd.GetCompletions().GetItems() {
-			in.tokens[item.Fencing] = true
+			in.beforeEvents(cmd, results[i])
+			in.stopped(e, rows, results[i].Leases)
 		}
 	}
 	fsm.Events(rows, s.offset, func(offset uint64, record *storagev1.EventRecord) bool {
@@ -139,199 +156,66 @@ func (m *model) applied(by *machine, rows fsm.Reader, index uint64, e *storagev1
 		}
 		return true
 	})
-	in.answered(e, results)
-}
-
-// granted records new leases with their deadlines and durations.
-func (in *entry) granted(leases []*storagev1.Execution) {
-	for _, e := range leases {
-		in.s.leases[e.Fencing] = &lease{deadline: e.DeadlineMs, length: e.LeaseLengthMs, claimID: e.ClaimId, limited: in.limited(e)}
-		in.c.claims.grant(e.ClaimId, leaseID{in.shard, e.Fencing})
-	}
-}
-
-// stopped checks S5: no execution is leased while its queue, tenant or job is paused. It skips entries that may pause or
-// resume something, because their leases may have been granted before or after the change.
-func (in *entry) stopped(e *storagev1.Entry, rows fsm.Reader, leases []*storagev1.Execution) {
-	for _, cmd := range e.Commands {
-		if cmd.PutQueue != nil || cmd.PutTenant != nil || cmd.UpdateJob != nil {
-			return
-		}
-	}
-	for _, x := range leases {
-		j := fsm.ReadJob(rows, x.Tenant, x.JobId)
-		isPaused := j != nil && j.Incarnation == x.Incarnation && j.State == storagev1.JobState_JOB_STATE_PAUSED
-		if isPaused || fsm.QueuePaused(fsm.ReadQueue(rows, x.Template.GetQueue())) || fsm.TenantPaused(fsm.ReadTenant(rows, x.Tenant)) {
-			in.c.fail("S5: shard %d: %s is leased under %d, and is paused", in.shard, fsm.ExecutionID(x), x.Fencing)
-		}
-	}
-}
-
-func (in *entry) extended(h *storagev1.Heartbeat, item fsm.Item) {
-	l := in.s.leases[h.Fencing]
-	if item.Refusal != nil {
-		return
-	}
-	if l == nil {
-		in.c.fail("S2: shard %d: a heartbeat under token %d, which is not live, was accepted", in.shard, h.Fencing)
-		return
-	}
-	l.deadline = max(l.deadline, item.DeadlineMS)
-}
-
-func identityOf(ev *storagev1.Event) fsm.Identity {
-	return fsm.Identity{
-		Tenant: ev.Tenant, JobID: ev.JobId, Incarnation: ev.Incarnation, Kind: ev.Kind, NominalMS: ev.NominalMs,
-		Discriminator: ev.Discriminator,
-	}
-}
-
-// event updates the model with one event.
-func (in *entry) event(ev *storagev1.Event) {
-	in.changed(ev)
-	switch ev.Type {
-	case storagev1.EventType_EVENT_TYPE_JOB_CREATED:
-		in.s.jobs[ev.JobId] = ev.Incarnation
-		return
-	case storagev1.EventType_EVENT_TYPE_READY, storagev1.EventType_EVENT_TYPE_HELD, storagev1.EventType_EVENT_TYPE_LEASED,
-		storagev1.EventType_EVENT_TYPE_RETRYING, storagev1.EventType_EVENT_TYPE_SNOOZED,
-		storagev1.EventType_EVENT_TYPE_RELEASED, storagev1.EventType_EVENT_TYPE_LOST:
-	case storagev1.EventType_EVENT_TYPE_SUCCEEDED, storagev1.EventType_EVENT_TYPE_DEAD,
-		storagev1.EventType_EVENT_TYPE_CANCELLED, storagev1.EventType_EVENT_TYPE_EXPIRED, storagev1.EventType_EVENT_TYPE_SKIPPED:
-		if ev.Count > 0 {
-			in.passed(ev) // a range of occurrences without executions
-			return
-		}
-	default:
-		return
-	}
-	id := identityOf(ev)
-	x := in.s.executions[id]
-	if x == nil {
-		x = &execution{}
-		in.s.executions[id] = x
-		in.accepted(id)
-		in.c.note(uint64(in.shard), uint64(id.NominalMS), uint64(ev.Type))
-	}
-	in.transition(id, x, ev)
-}
-
-// transition checks S1 and S2: the event is allowed in the execution's current state.
-func (in *entry) transition(id fsm.Identity, x *execution, ev *storagev1.Event) {
-	if x.ended != 0 {
-		in.c.fail("S1: shard %d: %s after %s of %s", in.shard, ev.Type, x.ended, id)
-		return
-	}
-	switch ev.Type {
-	case storagev1.EventType_EVENT_TYPE_READY, storagev1.EventType_EVENT_TYPE_HELD:
-		in.due(id, x)
-		if x.token != 0 {
-			in.completed(id, x) // the worker asked for an immediate retry
-		}
-	case storagev1.EventType_EVENT_TYPE_LEASED:
-		in.due(id, x)
-		if x.token != 0 {
-			in.c.fail("S2: shard %d: %s is leased under %d while %d is live", in.shard, id, ev.Fencing, x.token)
-		}
-		if ev.Fencing <= in.s.fencing {
-			in.c.fail("S2: shard %d: token %d of %s comes after %d", in.shard, ev.Fencing, id, in.s.fencing)
-		}
-		x.token, in.s.fencing = ev.Fencing, ev.Fencing
-		in.c.count(Leased)
-		if in.s.leases[ev.Fencing] == nil {
-			in.c.fail("S2: shard %d: lease %d of %s was given to nobody", in.shard, ev.Fencing, id)
-			return
-		}
-		in.began(in.s.leases[ev.Fencing])
-	case storagev1.EventType_EVENT_TYPE_LOST:
-		in.lost(id, x)
-	case storagev1.EventType_EVENT_TYPE_RELEASED:
-		in.completed(id, x)
-	default:
-		if x.token != 0 {
-			in.completed(id, x)
-		}
-		if ev.Type != storagev1.EventType_EVENT_TYPE_RETRYING && ev.Type != storagev1.EventType_EVENT_TYPE_SNOOZED {
-			x.ended = ev.Type
-		}
-	}
-}
-
-// due checks that a scheduled execution does not start early by the true clock, allowing for the maximum clock error.
-func (in *entry) due(id fsm.Identity, x *execution) {
-	if x.due || id.Kind != storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE {
-		return
-	}
-	x.due = true
-	if in.c.trueMS()+clockLimit/millisecond < id.NominalMS {
-		in.c.fail("shard %d: %s fired early, at %d", in.shard, id, in.c.trueMS())
-	}
-}
-
-// lost checks that a lease did not expire early. Each new leadership restarts the lease duration. A leader that resumes from a
-// stall waits as long as the stall lasted, up to one lease duration. It also checks C1.
-func (in *entry) lost(id fsm.Identity, x *execution) {
-	l := in.s.leases[x.token]
-	if l == nil {
-		in.c.fail("S2: shard %d: %s lost a lease that it did not have", in.shard, id)
-		return
-	}
-	if end := max(l.deadline, in.s.since+l.length); in.stampMS < end {
-		in.c.fail("shard %d: the lease of %s was lost at %d, %d ms before its end; its leadership began at %d",
-			in.shard, id, in.stampMS, end-in.stampMS, in.s.since)
-	}
-	for _, still := range in.s.standstills {
-		if still.term == in.term && still.resumedMS <= in.stampMS && in.stampMS < min(still.untilMS, still.resumedMS+l.length) {
-			in.c.fail("shard %d: the lease of %s was lost %d ms after a standstill", in.shard, id, in.stampMS-still.resumedMS)
-		}
-	}
-	if in.c.claims.stranded(l.claimID, leaseID{in.shard, x.token}) {
-		in.c.fail("C1: shard %d: lease %d of %s reached no worker: %s was answered without it", in.shard, x.token, id, l.claimID)
-	}
-	in.c.count(LeaseLost)
-	in.ended(l)
-	delete(in.s.leases, x.token)
-	x.token = 0
-}
-
-// completed ends a lease, and checks that the entry holds a completion with the lease's fencing token.
-func (in *entry) completed(id fsm.Identity, x *execution) {
-	if !in.tokens[x.token] {
-		in.c.fail("S2: shard %d: %s was ended under token %d, which no completion carried", in.shard, id, x.token)
-	}
-	in.c.count(Completed)
-	if l := in.s.leases[x.token]; l != nil {
-		in.ended(l)
-	}
-	delete(in.s.leases, x.token)
-	x.token = 0
-}
-
-// answered counts created jobs and rejected stale completions, and checks S6: the result of a create matches its event.
-func (in *entry) answered(e *storagev1.Entry, results []fsm.Result) {
 	for i, cmd := range e.Commands {
-		for k, item := range cmd.GetCreateJobs().GetItems() {
-			r := results[i].Items[k]
-			if r.Refusal == nil && in.s.jobs[item.JobId] != r.Incarnation {
-				in.c.fail("S6: shard %d: create of %s answered incarnation %d, it is %d", in.shard, item.JobId, r.Incarnation,
-					in.s.jobs[item.JobId])
-			}
-			if r.Refusal == nil && !r.Duplicate {
-				in.c.count(Created)
-			}
+		if results[i].Refusal == nil {
+			in.afterEvents(cmd, results[i], rows)
 		}
-		for k := range cmd.GetCompletions().GetItems() {
-			if r := results[i].Items[k].Refusal; r != nil && r.Code == fsm.FailedPrecondition {
-				in.c.count(StaleRefused)
-			}
-		}
+	}
+	if in.release != nil {
+		in.released(rows)
 	}
 }
 
-// unfinished describes an execution that has not ended, or returns "" if all have.
+// beforeEvents records what an accepted command asked for and received, against which the entry's events are checked.
+func (in *entry) beforeEvents(cmd *storagev1.Command, r fsm.Result) {
+	if cmd.LeaderStart != nil {
+		in.s.since = in.stampMS
+	}
+	in.raised(cmd.RaiseLevel)
+	in.quarantine(cmd, r)
+	in.limit(cmd)
+	in.s.putQueue(cmd.PutQueue)
+	in.audited(cmd.PutAudit)
+	in.noteKeyed(cmd.CreateJobs, r)
+	in.granted(r.Leases)
+	in.schedules(cmd, in.stampMS, r)
+	for k, h := range cmd.GetHeartbeats().GetItems() {
+		in.extended(h, r.Items[k])
+	}
+	for _, item := range cmd.GetCompletions().GetItems() {
+		in.tokens[item.Fencing] = true
+	}
+}
+
+// afterEvents checks an accepted command's result against the state after the entry, and counts the command.
+func (in *entry) afterEvents(cmd *storagev1.Command, r fsm.Result, rows fsm.Reader) {
+	for k, item := range cmd.GetCreateJobs().GetItems() {
+		in.created(item, r.Items[k])
+	}
+	for k := range cmd.GetCompletions().GetItems() {
+		if refusal := r.Items[k].Refusal; refusal != nil && refusal.Code == fsm.FailedPrecondition {
+			in.c.count(StaleRefused)
+		}
+	}
+	in.taskStarted(cmd.StartTask, rows)
+	in.taskStepped(r.Task)
+	in.repaired(cmd, r, rows)
+	if len(r.Items) == 0 || slices.ContainsFunc(r.Items, func(item fsm.Item) bool { return item.Refusal == nil }) {
+		cmd.ProtoReflect().Range(func(field protoreflect.FieldDescriptor, _ protoreflect.Value) bool {
+			in.c.report.commands[field.Number()]++
+			return true
+		})
+	}
+}
+
+// unfinished describes an execution, upgrade, release or repair that has not ended, or returns "" if all have.
 func (m *model) unfinished() string {
 	for _, shard := range m.c.shardIDs() {
-		for id, x := range m.shards[shard].executions {
+		s := m.shards[shard]
+		if isDamaged := s.damage.covers(s.index); isDamaged || s.quarantined || s.level < fsm.MaxLevel {
+			return fmt.Sprintf("shard %d: level %d, in quarantine: %t, damaged: %t", shard, s.level, s.quarantined, isDamaged)
+		}
+		for id, x := range s.executions {
 			if x.ended == 0 {
 				return fmt.Sprintf("shard %d: %s, token %d", shard, id, x.token)
 			}

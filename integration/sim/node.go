@@ -115,7 +115,7 @@ func (n *node) thaw() {
 	if n.pausedUntil > n.c.now {
 		return
 	}
-	if n.c.cfg.Standstills && n.up() && n.frozenAt != 0 {
+	if n.up() && n.frozenAt != 0 {
 		n.c.model.stoodStill(n, n.c.now-n.frozenAt)
 	}
 	n.frozenAt = 0
@@ -127,11 +127,7 @@ func (n *node) thaw() {
 }
 
 // awake reads the clock to detect a stall, as the replica loop does.
-func (n *node) awake() {
-	if n.c.cfg.Standstills {
-		n.core.Awake(n.clockMS())
-	}
-}
+func (n *node) awake() { n.core.Awake(n.clockMS()) }
 
 // every runs do on the node at intervals of d.
 func (n *node) every(d int64, do func()) {
@@ -161,11 +157,9 @@ func (n *node) start() {
 	for i := range states {
 		n.c.checks.loaded(n, &states[i])
 	}
-	core, err := replica.New(replica.Config{
-		Store: n.store, Logger: n.c.logger, OpenMachine: n.openMachine, Faults: n.c.cfg.Faults.Replica,
-		LogBytes: 16 << 10 << (n.c.cfg.Seed % 3),
-		Cache:    store.NewCache(4<<10<<(n.c.cfg.Seed%4*2), fsm.KindReady, fsm.KindLeased),
-	}, n.beginRun(), states)
+	cfg := n.c.replicaSettings()
+	cfg.Store, cfg.OpenMachine = n.store, n.openMachine
+	core, err := replica.New(cfg, n.beginRun(), states)
 	if err != nil {
 		n.c.fail("%s: start: %w", n.name, err)
 		return
@@ -362,8 +356,6 @@ func (n *node) observe(e replica.Event) {
 	case replica.Applied:
 		if l := n.leaderships[e.Shard]; l != nil {
 			l.applied(e.Effects)
-			n.dispatcher.real.Applied(e.Shard, e.Effects)
-			n.dispatcher.look()
 		}
 	case replica.Changed:
 		n.c.count(ConfChanged)

@@ -91,7 +91,9 @@ func (k *checks) looked(n *node, v replica.Verify, source store.Snapshot) {
 	first, known := k.sights[at]
 	if !known {
 		k.sights[at] = seen
-		n.c.recount(n, v.Shard, rows)
+		if !n.c.model.shards[v.Shard].damage.covers(v.Index) {
+			n.c.recount(n, v.Shard, rows)
+		}
 	} else if first != seen {
 		n.c.fail("verify: shard %d at %d: %s has %+v, another store %+v", v.Shard, v.Index, n, seen, first)
 	}

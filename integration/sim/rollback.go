@@ -7,7 +7,7 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// diskHistory is a node's state for runs with Config.Rollbacks. It counts syncs separately from the production tracker, so
+// diskHistory is a node's state for detecting rollbacks. It counts syncs separately from the production tracker, so
 // that the simulation knows independently which rollbacks the tracker must detect.
 type diskHistory struct {
 	tracker *lineage.Tracker
@@ -28,9 +28,6 @@ type backup struct {
 
 // beginRun checks the disk with the other nodes and records the start. It returns the engine that the replicas are to use.
 func (n *node) beginRun() store.Engine {
-	if !n.c.cfg.Rollbacks {
-		return n.engine
-	}
 	h := &n.history
 	h.tracker, h.inFlight, h.witnessed = n.loadTracker(n.engine), nil, map[string]uint64{}
 	maps.Copy(h.witnessed, h.saved)
@@ -52,10 +49,15 @@ func (n *node) loadTracker(engine *store.Memory) *lineage.Tracker {
 	return tracker
 }
 
+// checksDisks is false if a planted fault admits disks that have lost data.
+func (c *cluster) checksDisks() bool {
+	return !c.cfg.Faults.RollbackUnchecked && !c.cfg.Faults.Replica.AmnesiacVoter
+}
+
 // refusedBy returns a node that has seen a later state of n's store than the tracker's history covers, or nil. A node that is
 // down responds from its disk, as a starting node would.
 func (n *node) refusedBy(tracker *lineage.Tracker) *node {
-	if n.c.cfg.Faults.RollbackUnchecked {
+	if !n.c.checksDisks() {
 		return nil
 	}
 	for _, other := range n.c.nodes {
@@ -81,9 +83,6 @@ func (h *diskHistory) syncDone() {
 // announcement captures n's current disk history, and returns a function that delivers it to the receiver of a frame before
 // the frame is processed.
 func (n *node) announcement() func(to *node) {
-	if !n.c.cfg.Rollbacks {
-		return func(*node) {}
-	}
 	life, syncs, encoded := n.life, n.history.syncs, n.history.tracker.Announcement(nil, true)
 	return func(to *node) {
 		if n.life != life {
@@ -94,7 +93,7 @@ func (n *node) announcement() func(to *node) {
 		if err == nil {
 			err = to.history.tracker.Hear(n.store, history)
 		}
-		if err != nil && !n.c.cfg.Faults.RollbackUnchecked {
+		if err != nil && n.c.checksDisks() {
 			n.c.fail("R13: %s takes %s for rolled back: %w", to, n, err)
 		}
 	}

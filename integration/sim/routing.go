@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/tuning"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/node/route"
@@ -12,9 +13,6 @@ import (
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
-
-// interestEvery is how often a node repeats the list of queues that its polls wait for, as in package node.
-const interestEvery = 200 * millisecond
 
 // routing holds a node's real router, poller and route service. It does for them what package node does in production: it
 // tracks leaders and unreachable stores, and broadcasts the poller's interest. Every start of the node makes a new one.
@@ -63,6 +61,16 @@ func newRouting(n *node) *routing {
 	})
 	r.flushReleases()
 	return r
+}
+
+// do sends a command to its shard. A real node lets the completions of mostly idle workers wait for the next tick; here a random
+// half of all completions may.
+func (r *routing) do(ctx context.Context, shard uint32, cmd *storagev1.Command) (fsm.Result, error) {
+	if cmd.Completions == nil || r.n.c.rng.IntN(2) == 0 {
+		return r.router.Do(ctx, shard, cmd)
+	}
+	out := r.router.Piggyback(ctx, []rpc.ShardCommand{{Shard: shard, Command: cmd}})[0]
+	return out.Result, out.Err
 }
 
 // flushReleases takes the place of route.Poller.Run.
@@ -162,7 +170,7 @@ func (r *routing) broadcastInterest() {
 	}
 	r.broadcasts++
 	latest := r.broadcasts
-	r.n.after(interestEvery, func() {
+	r.n.after(tuning.InterestEvery.Microseconds(), func() {
 		if r.broadcasts == latest {
 			r.broadcastInterest()
 		}
@@ -182,18 +190,38 @@ func (n *node) sendHint(store string, queues []string) {
 // local gives package route the node's replicas and dispatcher. Its methods are called from tasks.
 type local struct{ n *node }
 
+var _ route.Piggybacker = local{}
+
 func (l local) Propose(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
+	n := l.n
+	return l.submit(ctx, cmds, func(proposals []dispatch.Proposal) {
+		for _, p := range proposals {
+			n.core.Propose(replica.Proposal{Shard: p.Shard, Command: p.Command, Done: func(r fsm.Result, err error) {
+				if n.up() {
+					n.c.checks.acknowledged(n, p.Shard, p.Command, err)
+				}
+				p.Done(r, err)
+			}})
+		}
+	})
+}
+
+func (l local) Piggyback(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
+	return l.submit(ctx, cmds, l.n.dispatcher.piggyback)
+}
+
+// submit passes the commands to propose, and waits for their outcomes until ctx ends.
+func (l local) submit(ctx context.Context, cmds []rpc.ShardCommand, propose func([]dispatch.Proposal)) []rpc.Outcome {
 	n, pending := l.n, len(cmds)
 	outcomes := slices.Repeat([]rpc.Outcome{{Err: replica.ErrAmbiguous}}, len(cmds))
+	proposals := make([]dispatch.Proposal, len(cmds))
 	for i, cmd := range cmds {
-		n.core.Propose(replica.Proposal{Shard: cmd.Shard, Command: cmd.Command, Done: func(r fsm.Result, err error) {
-			if n.up() {
-				n.c.checks.acknowledged(n, cmd.Shard, cmd.Command, err)
-			}
+		proposals[i] = dispatch.Proposal{Shard: cmd.Shard, Command: cmd.Command, Done: func(r fsm.Result, err error) {
 			outcomes[i] = rpc.Outcome{Result: r, Err: err}
 			pending--
-		}})
+		}}
 	}
+	propose(proposals)
 	n.poke()
 	n.await(func() bool { return pending == 0 || ctx.Err() != nil })
 	return slices.Clone(outcomes) // Late results must not change what the caller got.

@@ -20,8 +20,13 @@ type script struct {
 
 // play plays a script under several seeds: clusters of three to five nodes, each with other dispatchers.
 func play(t *testing.T, seeds int, test func(s *script)) {
+	if testing.Short() {
+		seeds = 1
+	}
 	for seed := range uint64(seeds) {
-		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) { playOn(t, 3+int(seed%3), Config{Seed: seed, Quiet: true}, test) })
+		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
+			playOn(t, 3+int(seed%3), Config{Seed: seed, Quiet: true, SmallLimits: seed > 0}, test)
+		})
 	}
 }
 
@@ -35,6 +40,7 @@ func playOn(t *testing.T, nodes int, cfg Config, test func(s *script)) {
 	}
 	s.plane.start(s.cluster)
 	s.until("every shard is led", s.led)
+	s.until("every shard is at the newest level", func() bool { return s.atLevel(fsm.MaxLevel) })
 	test(s)
 	s.pass(second)
 }

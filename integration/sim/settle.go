@@ -164,6 +164,11 @@ func (c *cluster) left() string {
 		if alive := meta.Waiting + meta.Ready + meta.Leased + meta.Retrying + meta.Held + meta.Parked; alive > 0 {
 			return fmt.Sprintf("shard %d: %d executions are alive: %v", shard, alive, meta)
 		}
+		for _, t := range fsm.Tasks(n.rows(shard)) {
+			if !t.Finished {
+				return fmt.Sprintf("shard %d: task {%v} is unfinished", shard, t)
+			}
+		}
 		if left := c.misplaced(n, shard); left != "" {
 			return left
 		}
@@ -215,6 +220,7 @@ func (c *cluster) final() {
 			}
 			if first == 0 {
 				c.recount(n, shard, n.rows(shard))
+				c.checkAudit(shard, n.rows(shard))
 			} else if sum != first {
 				c.fail("R4: shard %d: %s differs from another store at the end", shard, n)
 			}

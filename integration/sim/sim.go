@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"container/heap"
 	crand "crypto/rand"
 	"encoding/binary"
@@ -12,10 +13,12 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/node/route"
+	"github.com/carillon-scheduler/carillon/store"
 	"github.com/cespare/xxhash/v2"
 )
 
@@ -38,12 +41,19 @@ type Config struct {
 	Steps int
 	// Quiet disables fault injection.
 	Quiet bool
-	// Standstills makes nodes detect that they were paused, and occasionally pauses all of them at once. It changes the run
-	// that a seed produces.
+	// Standstills occasionally pauses all nodes at once. Like every other option, it changes the run that a seed produces.
 	Standstills bool
-	// Rollbacks restores disks from earlier copies. It also changes the run that a seed produces.
+	// Rollbacks restores disks from earlier copies.
 	Rollbacks bool
-	Faults    Faults
+	// StartLevel is the state machine level of the new cluster. It is raised to fsm.MaxLevel during the run. 0 means fsm.MaxLevel.
+	StartLevel uint32
+	// SmallLimits replaces production settings with tiny ones, so that a short run truncates logs and fills caches and queues.
+	SmallLimits bool
+	// Restore destroys the cluster halfway through the steps, restores it from a backup and releases it from quarantine.
+	Restore bool
+	// Damage removes derived rows and corrupts counters on all replicas, which an operator then repairs.
+	Damage bool
+	Faults Faults
 	// Log receives a line for each notable event. It may be nil.
 	Log io.Writer
 }
@@ -69,6 +79,16 @@ type Faults struct {
 	RowLost bool
 	// RollbackUnchecked admits a disk that was restored from an earlier copy.
 	RollbackUnchecked bool
+	// KeyHolderMissed makes a create overlook the job that holds its unique or debounce key.
+	KeyHolderMissed bool
+	// KeyedReceiptLost forgets the result of a create with a unique or debounce key.
+	KeyedReceiptLost bool
+	// QueueTimeoutIgnored ignores the attempt timeouts of queues.
+	QueueTimeoutIgnored bool
+	// TaskSkipsLeases makes bulk tasks overlook running executions.
+	TaskSkipsLeases bool
+	// ReleaseSkipsReady makes a release from quarantine overlook ready executions.
+	ReleaseSkipsReady bool
 }
 
 // Report summarizes a run.
@@ -82,6 +102,8 @@ type Report struct {
 	Counts [Kinds]int
 	// laterCounts continues Counts for the kinds from Kinds on.
 	laterCounts [allKinds - Kinds]int
+	// commands counts the accepted commands by their field number in storagev1.Command.
+	commands [256]int
 	// LedMS is the time from the end of fault injection until every shard was served, and EndedMS until all work had
 	// finished.
 	LedMS, EndedMS int64
@@ -124,8 +146,8 @@ type cluster struct {
 	err    error
 	// trouble is set while faults are injected, and busy while producers create jobs.
 	trouble, busy bool
-	// usual gives new dispatchers the default memory and speed, instead of randomly small ones.
-	usual bool
+	// level is the highest state machine level that every node supports.
+	level uint32
 
 	shards uint32
 	nodes  []*node
@@ -178,6 +200,7 @@ func newCluster(cfg Config) *cluster {
 		cfg: cfg, rng: rand.New(rand.NewPCG(cfg.Seed, 2)), logger: slog.New(slog.DiscardHandler), shards: 2, busy: true,
 		net: network{cut: map[[2]string]bool{}}, plane: newPlane(), checks: newChecks(), claims: claimLedger{}, report: Report{Seed: cfg.Seed},
 	}
+	c.level = cmp.Or(cfg.StartLevel, fsm.MaxLevel)
 	c.trace.Reset()
 	c.model = newModel(c)
 	c.crew = crew{c: c, paused: map[string]bool{}}
@@ -189,6 +212,7 @@ func (c *cluster) play() error {
 		return err
 	}
 	c.trouble = !c.cfg.Quiet
+	c.upgrade()
 	c.crew.start()
 	c.plane.start(c)
 	if c.trouble {
@@ -200,8 +224,10 @@ func (c *cluster) play() error {
 	if c.trouble && c.cfg.Rollbacks {
 		c.after(second/2, c.backUp)
 	}
-	for c.report.Steps < c.cfg.Steps && c.err == nil {
-		c.step()
+	for restore := c.cfg.Restore; c.report.Steps < c.cfg.Steps && c.err == nil; c.step() {
+		if restore && c.report.Steps >= c.cfg.Steps/2 {
+			restore = !c.disaster()
+		}
 	}
 	if c.err == nil {
 		c.settle()
@@ -258,9 +284,13 @@ func (c *cluster) logf(format string, args ...any) {
 }
 
 // form creates and starts a cluster of count nodes. The shards are initially placed on the first three.
-func (c *cluster) form(count int) error {
+func (c *cluster) form(count int) error { return c.formWith(count, "n", store.OpenMemory()) }
+
+// formWith is form for nodes whose names have a prefix, and shards that start with the rows on a disk.
+func (c *cluster) formWith(count int, prefix string, disk *store.Memory) error {
+	c.nodes = nil
 	for i := range count {
-		c.nodes = append(c.nodes, newNode(c, fmt.Sprintf("n%d", i+1)))
+		c.nodes = append(c.nodes, newNode(c, fmt.Sprintf("%s%d", prefix, i+1)))
 	}
 	c.peers = slices.Clone(c.nodes)
 	first := c.nodes[:min(count, 3)]
@@ -277,6 +307,7 @@ func (c *cluster) form(count int) error {
 		}
 	}
 	for _, n := range first {
+		n.engine = disk.Crash(0)
 		if err := replica.Bootstrap(n.engine, seedsOf(c.plane.view.Wanted, n.store)); err != nil {
 			return err
 		}

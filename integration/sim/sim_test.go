@@ -1,82 +1,115 @@
 package sim
 
 import (
-	"errors"
 	"flag"
+	"math/rand/v2"
 	"os"
-	"strings"
+	"runtime/debug"
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/node/dispatch"
-	"github.com/carillon-scheduler/carillon/node/replica"
-	"github.com/carillon-scheduler/carillon/node/route"
+	"github.com/carillon-scheduler/carillon/fsm"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 var (
-	oneSeed = flag.Uint64("seed", 0, "the only seed TestSim plays; 0: fresh ones for as long as SIM_FOR says")
-	from    = flag.Uint64("from", 0, "the first of the seeds that TestSim plays; 0: by the clock if SIM_FOR is set, else 1")
-	steps   = flag.Int("steps", 10_000, "how many steps of trouble a seed has")
-	verbose = flag.Bool("log", false, "print what happens in the one seed")
+	oneSeed = flag.Uint64("seed", 0, "run only this seed")
+	from    = flag.Uint64("from", 0, "the first seed to explore with SIM_FOR; 0 picks one at random")
+	steps   = flag.Int("steps", 10_000, "the number of steps with faults")
+	verbose = flag.Bool("log", false, "print what happens")
 )
 
-// leastSeeds is how many seeds are played at least: every kind of thing is to happen in so many.
-const leastSeeds = 150
+// The fixed list is the seeds from 1 to fixedSeeds.
+const fixedSeeds = 100
 
-// standstillsEach says which seeds are played a second time, with standstills.
-// As many others are played a second time with rolled-back disks.
-const standstillsEach = 5
+func TestMain(m *testing.M) {
+	debug.SetGCPercent(400) // A run allocates much and keeps little.
+	m.Run()
+}
 
-// TestSim plays fresh seeds for SIM_FOR, or one. Without SIM_FOR it plays the same ones each time, however fast the machine
-// is: whoever changes something else is not to be stopped by a seed that nobody has seen.
+func skipIfShort(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("a long simulation")
+	}
+}
+
+// configOf derives all options of a run from its seed, so that the seed alone reproduces it.
+func configOf(seed uint64) Config {
+	rng := rand.New(rand.NewPCG(seed, 1))
+	oneIn := func(n int) bool { return rng.IntN(n) == 0 }
+	cfg := Config{
+		Seed: seed, Steps: *steps, SmallLimits: oneIn(2), Standstills: oneIn(5), Rollbacks: oneIn(5), Restore: oneIn(5), Damage: oneIn(5),
+	}
+	if oneIn(4) {
+		cfg.StartLevel = 1 + rng.Uint32N(fsm.MaxLevel-1)
+	}
+	if *verbose {
+		cfg.Log = os.Stdout
+	}
+	return cfg
+}
+
+// TestSim runs the fixed list of seeds, fresh seeds for as long as SIM_FOR says, or the one seed given by -seed.
 func TestSim(t *testing.T) {
-	began := time.Now()
-	length, first := time.Duration(0), uint64(1)
-	if s := os.Getenv("SIM_FOR"); s != "" {
-		first = uint64(began.UnixNano()) % 1_000_000_000 * 1000
-		var err error
-		if length, err = time.ParseDuration(s); err != nil {
-			t.Fatalf("SIM_FOR: %v", err)
-		}
-	}
-	if *from != 0 {
-		first = *from
-	}
-	if *oneSeed != 0 {
-		first = *oneSeed
-	}
 	var total Report
-	run := func(cfg Config) {
-		r, err := Run(cfg)
+	seeds := 0
+	run := func(seed uint64) {
+		r, err := Run(configOf(seed))
 		if err != nil {
-			t.Fatalf("seed %d, standstills %t, rollbacks %t: %v\nagain: go test ./integration/sim -run TestSim -seed %d -steps %d",
-				cfg.Seed, cfg.Standstills, cfg.Rollbacks, err, cfg.Seed, *steps)
+			t.Errorf("seed %d: %v\nreplay it with: go test ./integration/sim -run 'TestSim$' -v -seed %d -steps %d -log", seed, err, seed, *steps)
 		}
 		total.add(r)
+		seeds++
 	}
-	seeds := uint64(0)
-	for ; seeds == 0 || *oneSeed == 0 && (seeds < leastSeeds || time.Since(began) < length); seeds++ {
-		cfg := Config{Seed: first + seeds, Steps: *steps}
-		if *verbose {
-			cfg.Log = os.Stdout
+	switch {
+	case *oneSeed != 0:
+		run(*oneSeed)
+	case os.Getenv("SIM_FOR") != "":
+		explore(t, run)
+	case testing.Short():
+		run(1)
+	default:
+		for seed := range uint64(fixedSeeds) {
+			run(seed + 1)
 		}
-		run(cfg)
-		cfg.Standstills, cfg.Rollbacks = cfg.Seed%standstillsEach == 0, cfg.Seed%standstillsEach == 2
-		if cfg.Standstills || cfg.Rollbacks {
-			run(cfg)
-		}
+		requireCoverage(t, &total)
 	}
-	took := time.Since(began).Seconds()
-	t.Logf("%d seeds from %d, %d steps, %d s of virtual time: %.1f seeds and %.0f steps a second", seeds, first, total.Steps,
-		total.VirtualMS/1000, float64(seeds)/took, float64(total.Steps)/took)
-	t.Logf("slowest: every shard served after %d ms, everything at its end after %d ms", total.LedMS, total.EndedMS)
+	t.Logf("%d seeds, %d steps, %d s of virtual time", seeds, total.Steps, total.VirtualMS/1000)
+	t.Logf("slowest recovery: every shard served after %d ms, all work finished after %d ms", total.LedMS, total.EndedMS)
 	for k := range allKinds {
-		n := total.Count(k)
-		t.Logf("%s: %d", k, n)
-		if n == 0 && seeds >= leastSeeds && *steps >= 5000 {
-			t.Errorf("%s: never: the simulation shows less than it says", k)
+		t.Logf("%s: %d", k, total.Count(k))
+	}
+}
+
+// explore runs consecutive seeds until SIM_FOR has passed.
+func explore(t *testing.T, run func(seed uint64)) {
+	length, err := time.ParseDuration(os.Getenv("SIM_FOR"))
+	if err != nil || length <= 0 {
+		t.Fatalf("SIM_FOR is %q; it must be a positive duration such as 60s", os.Getenv("SIM_FOR"))
+	}
+	seed := *from
+	if seed == 0 {
+		seed = 1 + rand.Uint64N(1e12)
+	}
+	t.Logf("exploring from seed %d", seed)
+	for began := time.Now(); time.Since(began) < length; seed++ {
+		run(seed)
+	}
+}
+
+// requireCoverage fails unless every type of command was accepted, and every kind of fault and reaction occurred.
+func requireCoverage(t *testing.T, total *Report) {
+	fields := (&storagev1.Command{}).ProtoReflect().Descriptor().Fields()
+	for i := range fields.Len() {
+		if field := fields.Get(i); field.Message() != nil && total.commands[field.Number()] == 0 {
+			t.Errorf("no shard accepted the command %s: make a simulated client or leader issue it", field.Name())
+		}
+	}
+	for k := range allKinds {
+		if total.Count(k) == 0 {
+			t.Errorf("no seed had any %s", k)
 		}
 	}
 }
@@ -88,6 +121,9 @@ func (r *Report) add(other Report) {
 	r.LedMS, r.EndedMS = max(r.LedMS, other.LedMS), max(r.EndedMS, other.EndedMS)
 	for k := range allKinds {
 		*r.counter(k) += other.Count(k)
+	}
+	for field, n := range other.commands {
+		r.commands[field] += n
 	}
 }
 
@@ -105,128 +141,11 @@ func TestQuiet(t *testing.T) {
 // The same seed plays the same run.
 func TestRepeatable(t *testing.T) {
 	for seed := range uint64(4) {
-		a, errA := Run(Config{Seed: 100 + seed, Steps: 4000})
-		b, errB := Run(Config{Seed: 100 + seed, Steps: 4000})
+		cfg := Config{Seed: 100 + seed, Steps: 4000, SmallLimits: true, Damage: true, Restore: seed%2 == 0, StartLevel: uint32(seed / 2)}
+		a, errA := Run(cfg)
+		b, errB := Run(cfg)
 		if a != b || (errA == nil) != (errB == nil) {
 			t.Fatalf("seed %d: %+v %v\nand then %+v %v", 100+seed, a, errA, b, errB)
 		}
 	}
-}
-
-// caught plays seeds until one notices a planted fault: it must be noticed the same way again, and not without the fault.
-func caught(t *testing.T, faults Faults) {
-	t.Helper()
-	caughtBy(t, faults, "")
-}
-
-// caughtBy is caught by a check whose complaint contains complaint.
-func caughtBy(t *testing.T, faults Faults, complaint string) {
-	t.Helper()
-	const seeds = 200 // and not a time: a busy machine plays the same ones
-	began := time.Now()
-	for seed := uint64(1); seed <= seeds; seed++ {
-		cfg := Config{Seed: seed, Steps: 10_000, Faults: faults, Rollbacks: faults.RollbackUnchecked}
-		first, err := Run(cfg)
-		if err == nil {
-			continue
-		}
-		var p *panicked
-		if errors.As(err, &p) && p.ours() {
-			t.Fatalf("seed %d: the test itself broke: %v", seed, err)
-		}
-		if !strings.Contains(err.Error(), complaint) {
-			t.Fatalf("seed %d: another check complained: %v", seed, err)
-		}
-		again, repeated := Run(cfg)
-		if repeated == nil || first != again {
-			t.Fatalf("seed %d failed by %v; played again it gave %v", seed, err, repeated)
-		}
-		if _, err := Run(Config{Seed: seed, Steps: cfg.Steps, Rollbacks: cfg.Rollbacks}); err != nil {
-			t.Fatalf("seed %d fails without the fault too: %v", seed, err)
-		}
-		t.Logf("seed %d, step %d, after %s: %.300s", seed, first.Steps, time.Since(began).Round(time.Millisecond), err)
-		return
-	}
-	t.Fatalf("%d seeds were played without a complaint", seeds)
-}
-
-func TestPlantedFaultNoFencingIsCaught(t *testing.T) {
-	caught(t, Faults{Replica: replica.Faults{NoFencing: true}})
-}
-
-func TestPlantedFaultReplyBeforeSyncIsCaught(t *testing.T) {
-	caught(t, Faults{Replica: replica.Faults{ReplyBeforeSync: true}})
-}
-
-func TestPlantedFaultAppliedIndexApartIsCaught(t *testing.T) {
-	caught(t, Faults{Replica: replica.Faults{AppliedIndexApart: true}})
-}
-
-func TestPlantedFaultTruncateByIndexAloneIsCaught(t *testing.T) {
-	caught(t, Faults{Replica: replica.Faults{TruncateByIndexAlone: true}})
-}
-
-func TestPlantedFaultReusedReplicaIDIsCaught(t *testing.T) {
-	caught(t, Faults{Replica: replica.Faults{ReusedReplicaID: true}})
-}
-
-func TestPlantedFaultAmnesiacVoterIsCaught(t *testing.T) {
-	caught(t, Faults{Replica: replica.Faults{AmnesiacVoter: true}})
-}
-
-func TestPlantedFaultRollbackUncheckedIsCaught(t *testing.T) {
-	caught(t, Faults{RollbackUnchecked: true})
-}
-
-func TestPlantedFaultStaleTokenAcceptedIsCaught(t *testing.T) {
-	caught(t, Faults{StaleTokenAccepted: true})
-}
-
-// A script, as random runs catch this one only by luck: any later timer of the shard fires what was lost with it.
-func TestPlantedFaultDueTimersLostIsCaught(t *testing.T) {
-	for _, planted := range []bool{false, true} {
-		play(t, 3, func(s *script) {
-			s.cfg.Faults.Dispatch.DueTimersLost = planted
-			s.create("j", &storagev1.Schedule{AtMs: s.trueMS() + 5000}, longLease)
-			s.outage(20 * second)
-			leased := false
-			s.worker("a", func([]*storagev1.Execution) { leased = true })
-			if s.pass(10 * second); leased == planted {
-				s.t.Errorf("what fell due in an outage is leased: %t; the fault is planted: %t", leased, planted)
-			}
-		})
-	}
-}
-
-func TestPlantedFaultReadyKeysLostIsCaught(t *testing.T) {
-	caughtBy(t, Faults{Dispatch: dispatch.Faults{ReadyKeysLost: true}}, "L1: not at its end")
-}
-
-// The bug of ADR 0027: a claim with an ambiguous outcome is answered before every shard has reported its leases.
-func TestPlantedFaultClaimsSkipShardsIsCaught(t *testing.T) {
-	caughtBy(t, Faults{Route: route.Faults{ClaimsSkipShards: true}}, "C1: ")
-}
-
-func TestPlantedFaultLowWaterAheadIsCaught(t *testing.T) {
-	caught(t, Faults{LowWaterAhead: true})
-}
-
-func TestPlantedFaultLeasesExpireInOutageIsCaught(t *testing.T) {
-	caught(t, Faults{LeasesExpireInOutage: true})
-}
-
-func TestPlantedFaultFollowerReadsUnaskedIsCaught(t *testing.T) {
-	caughtBy(t, Faults{FollowerReadsUnasked: true}, "read of shard")
-}
-
-func TestPlantedFaultInstantLostIsCaught(t *testing.T) {
-	caughtBy(t, Faults{InstantLost: true}, "S4: ")
-}
-
-func TestPlantedFaultPermitsOutliveLimitsIsCaught(t *testing.T) {
-	caughtBy(t, Faults{PermitsOutliveLimits: true}, "S7: ")
-}
-
-func TestPlantedFaultRowLostIsCaught(t *testing.T) {
-	caughtBy(t, Faults{RowLost: true}, "verify: ")
 }

@@ -123,6 +123,9 @@ func (w *crew) work(shard uint32, e *storagev1.Execution) {
 	if beats {
 		w.beat(shard, e, &running)
 	}
+	if e.AttemptDeadlineMs != 0 && c.chance(4) {
+		return // the handler hangs, so only the attempt timeout ends the heartbeats
+	}
 	var end func()
 	end = func() {
 		if w.stays(e) {
@@ -139,8 +142,11 @@ func (w *crew) work(shard uint32, e *storagev1.Execution) {
 func (w *crew) completion(shard uint32, done *storagev1.Completion) func(*node) *storagev1.Command {
 	return func(n *node) *storagev1.Command {
 		item := done.CloneVT()
-		if live, key, ok := fsm.Find(n.rows(shard), done.ExecutionId); ok && live.Fencing != done.Fencing {
+		switch live, key, ok := fsm.Find(n.rows(shard), done.ExecutionId); {
+		case ok && live.Fencing != done.Fencing:
 			item.Hint = key
+		case !ok && n.leads(shard) && fsm.ReadMeta(n.rows(shard)).GetFencing() >= done.Fencing:
+			return nil // The execution has been purged, or its history has expired.
 		}
 		return &storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{item}}}
 	}

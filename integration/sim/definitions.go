@@ -1,0 +1,82 @@
+package sim
+
+import storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+
+// definition returns a random definition for a job.
+func (w *crew) definition(j job) *storagev1.CreateJob {
+	c := w.c
+	d := &storagev1.CreateJob{
+		Tenant: j.tenant, JobId: j.id, Schedule: w.schedule(), CatchUp: storagev1.CatchUp(1 + c.rng.IntN(3)), Labels: w.labels(),
+		Template: w.template(),
+	}
+	if isRecurring(d.Schedule) && c.rng.IntN(3) == 0 {
+		d.Overlap, d.StrictOverlap = storagev1.Overlap_OVERLAP_SKIP, w.hasJobFeatures() && c.rng.IntN(2) == 0
+	}
+	return d
+}
+
+func (w *crew) labels() []*storagev1.KeyValue {
+	return []*storagev1.KeyValue{{Key: "team", Value: oneOf(w.c, "a", "b")}}
+}
+
+func (w *crew) template() *storagev1.Template {
+	c := w.c
+	t := &storagev1.Template{
+		Queue: oneOf(c, "q0", "q1", limitedQueue), Priority: uint32(c.rng.IntN(10)), FairnessKey: oneOf(c, "", "a", "b"),
+		LeaseMs: leaseMS, AttemptTimeoutMs: w.attemptTimeout(), RetentionMs: oneOf[int64](c, 0, 1000), Payload: make([]byte, c.rng.IntN(2000)),
+		Retry: &storagev1.RetryPolicy{
+			MaxAttempts: uint32(1 + c.rng.IntN(4)), MaxLost: uint32(c.rng.IntN(3)),
+			FirstDelayMs: oneOf[int64](c, 100, 800), FactorThousandths: 2000, MaxDelayMs: 1000, JitterThousandths: 100,
+		},
+	}
+	if w.hasJobFeatures() {
+		t.Retry.MaxElapsedMs = oneOf[int64](c, 0, 0, 2000)
+	}
+	return t
+}
+
+func (w *crew) schedule() *storagev1.Schedule {
+	c := w.c
+	at := c.trueMS() + c.between(-100, 3000)
+	switch c.rng.IntN(6) {
+	case 0, 1:
+		return &storagev1.Schedule{Cron: w.cron()}
+	case 2:
+		return &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: c.between(200, 1500), MaxRuns: uint64(c.between(2, 6))}}
+	case 3:
+		return &storagev1.Schedule{DelayMs: c.between(0, 2000)}
+	default:
+		return &storagev1.Schedule{AtMs: at}
+	}
+}
+
+// cron returns a random cron schedule that fires every few seconds and may have exclusions.
+func (w *crew) cron() *storagev1.Cron {
+	c := w.c
+	cron := &storagev1.Cron{
+		Lines:   []string{[]string{"* * * * * *", "*/2 * * * * *", "1-59/3 * * * * *", "*/7 * * * * *"}[c.rng.IntN(4)]},
+		Zone:    "Europe/Berlin",
+		MaxRuns: uint64(c.between(2, 40)),
+	}
+	if c.rng.IntN(2) == 0 {
+		cron.ExcludeLines = []string{"10-19,40-41 * * * * *"}
+	}
+	if c.rng.IntN(2) == 0 {
+		cron.MaxRuns, cron.EndMs = 0, c.trueMS()+c.between(10_000, 60_000)
+	}
+	return cron
+}
+
+// horizon returns the occurrences of a cron schedule as the node receiving the request would precompute them, and the time
+// from which they start. It returns nil for other schedules.
+func (w *crew) horizon(n *node, s *storagev1.Schedule) (*storagev1.Horizon, int64) {
+	if s.GetCron() == nil {
+		return nil, 0
+	}
+	from := n.clockMS() - 60_000
+	h, err := n.evaluator.Horizon(s.Cron, from, 64)
+	if err != nil {
+		w.c.fail("horizon: %w", err)
+	}
+	return h, from
+}

@@ -1,0 +1,62 @@
+package sim
+
+import (
+	"github.com/carillon-scheduler/carillon/fsm"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// jobModel is the model's record of the latest incarnation of a job.
+type jobModel struct {
+	incarnation uint64
+	deleted     bool
+	// queue is the queue of a one-shot job. It is known only from level 2 on.
+	queue string
+	// created and changed are the numbers of the entries that created the job and that last updated or deleted it.
+	created, changed int
+	// run is the latest scheduled execution, which for a one-shot job is the only one. It is nil until the job has fired.
+	run *execution
+}
+
+// trackJob updates a job's record with an event.
+func (in *entry) trackJob(ev *storagev1.Event) {
+	switch j := in.s.jobs[ev.JobId]; ev.Type {
+	case storagev1.EventType_EVENT_TYPE_JOB_CREATED:
+		j = &jobModel{incarnation: ev.Incarnation, queue: ev.Queue, created: in.number, changed: in.number}
+		in.s.jobs[ev.JobId] = j
+		in.takeKey(j)
+	case storagev1.EventType_EVENT_TYPE_JOB_UPDATED:
+		j.queue, j.changed = ev.Queue, in.number
+	case storagev1.EventType_EVENT_TYPE_JOB_DELETED:
+		j.deleted, j.changed = true, in.number
+	case storagev1.EventType_EVENT_TYPE_REQUEUED:
+		if j.changed = in.number; ev.Kind == storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE {
+			j.queue = ev.Queue
+		}
+	default:
+	}
+}
+
+// created checks S6: the result of a create matches its event, and every retry gets the same result.
+func (in *entry) created(item *storagev1.CreateJob, r fsm.Item) {
+	if r.Refusal != nil {
+		return
+	}
+	r.Duplicate = false
+	request := string(item.Hash)
+	first, isRetry := in.s.receipts[request]
+	switch j := in.s.jobs[item.JobId]; {
+	case isRetry:
+		if first != r {
+			in.c.fail("S6: shard %d: create of %s returned %+v, and its retry %+v", in.shard, item.JobId, first, r)
+		}
+		return
+	case fsm.IsKeyed(item):
+		in.createdWithKey(item, r)
+	case j == nil || j.incarnation != r.Incarnation:
+		in.c.fail("S6: shard %d: create of %s returned incarnation %d, but the job is %+v", in.shard, item.JobId, r.Incarnation, j)
+	default:
+		in.c.count(Created)
+	}
+	in.s.receipts[request] = r
+}

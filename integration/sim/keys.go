@@ -1,0 +1,104 @@
+package sim
+
+import (
+	"fmt"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// createKeyed creates a one-shot job with one of a few unique or debounce keys.
+func (w *crew) createKeyed() {
+	c := w.c
+	tenant, key := oneOf(c, tenants[0], limitedTenant), oneOf(c, "unique", "debounce")
+	item := &storagev1.CreateJob{
+		Tenant: tenant, JobId: fmt.Sprintf("{%s-%s}", tenant, key), Labels: w.labels(), Template: w.template(),
+		Schedule: &storagev1.Schedule{DelayMs: c.between(1, 1500)}, CatchUp: storagev1.CatchUp_CATCH_UP_ALL,
+	}
+	item.IdempotencyKey, item.Hash = w.key()
+	if item.Template.Queue = "q1"; key == "unique" {
+		item.UniqueKey = key
+	} else {
+		item.DebounceKey = key
+	}
+	shard := c.shardOf(tenant, item.JobId)
+	w.send(shard, &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{item}}}, func(r fsm.Result) {
+		if got := r.Items[0]; got.Refusal != nil {
+			c.fail("create of %s refused: %+v", item.JobId, got.Refusal)
+		} else if got.Create == storagev1.CreateOutcome_CREATE_OUTCOME_CREATED {
+			w.acknowledge(acceptedJob{job{shard, tenant, got.JobID}, got.Incarnation})
+		}
+	})
+}
+
+// keyedCreate is a create with a unique or debounce key, and its outcome.
+type keyedCreate struct {
+	*storagev1.CreateJob
+	outcome storagev1.CreateOutcome
+}
+
+// noteKeyed records the entry's first create that names each incarnation, for takeKey.
+func (in *entry) noteKeyed(cmd *storagev1.CreateJobs, r fsm.Result) {
+	for i, item := range cmd.GetItems() {
+		if _, seen := in.keyed[r.Items[i].Incarnation]; fsm.IsKeyed(item) && !seen {
+			in.keyed[r.Items[i].Incarnation] = keyedCreate{item, r.Items[i].Create}
+		}
+	}
+}
+
+// takeKey checks K1 for a new job. A unique key gets one only if its previous job has finished. A debounce key gets one only if
+// its previous job has started or finished, or is replaced by it.
+func (in *entry) takeKey(j *jobModel) {
+	create, ok := in.keyed[j.incarnation]
+	if !ok {
+		return
+	}
+	old := in.s.keyHolders[create.JobId]
+	in.s.keyHolders[create.JobId] = j
+	isHeld := old != nil && !old.deleted && old.queue == j.queue && !old.finishedBy(in.number) &&
+		(create.UniqueKey != "" || !old.startedBy(in.number))
+	switch replaces := create.outcome == storagev1.CreateOutcome_CREATE_OUTCOME_REPLACED; {
+	case isHeld != replaces:
+		in.c.fail("K1: shard %d: key %s got a new job with outcome %s, and its previous job is %+v", in.shard, create.JobId, create.outcome, old)
+	case replaces:
+		in.replaced = append(in.replaced, old)
+	}
+}
+
+// createdWithKey checks K1 after the entry's events: a create is absorbed only by a job that has yet to finish or, with a
+// debounce key, to start. A job that a new one has replaced is cancelled.
+func (in *entry) createdWithKey(item *storagev1.CreateJob, r fsm.Item) {
+	j := in.s.jobs[r.JobID]
+	if j == nil || j.incarnation < r.Incarnation {
+		in.c.fail("K1: shard %d: a create returned job %s, which does not exist", in.shard, r.JobID)
+		return
+	}
+	before := in.number - 1
+	if j.finishedBy(before) || j.deleted && j.changed <= before || item.DebounceKey != "" && j.startedBy(before) {
+		in.c.fail("K1: shard %d: a create returned job %s, which no longer holds its key", in.shard, r.JobID)
+	}
+	for _, old := range in.replaced {
+		if old.run == nil || old.run.ended != storagev1.EventType_EVENT_TYPE_CANCELLED {
+			in.c.fail("K1: shard %d: incarnation %d was replaced and not cancelled", in.shard, old.incarnation)
+		}
+	}
+	switch r.Create {
+	case storagev1.CreateOutcome_CREATE_OUTCOME_EXISTS:
+		in.c.count(UniqueKeyHeld)
+	case storagev1.CreateOutcome_CREATE_OUTCOME_REPLACED:
+		in.c.count(Debounced)
+	default:
+		in.c.count(Created)
+	}
+}
+
+// startedBy reports whether a one-shot job was leased in the entry with this number or before.
+func (j *jobModel) startedBy(number int) bool {
+	return j.run != nil && j.run.startedIn != 0 && j.run.startedIn <= number
+}
+
+// finishedBy reports whether a one-shot job ended in the entry with this number or before.
+func (j *jobModel) finishedBy(number int) bool {
+	return j.run != nil && j.run.ended != 0 && j.run.endedIn <= number
+}

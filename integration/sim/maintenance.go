@@ -1,0 +1,71 @@
+package sim
+
+import (
+	"github.com/carillon-scheduler/carillon/fsm"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// maintainEvery is the longest time between two rounds of a leader's maintenance. It is shorter than in production, as is
+// eventsMaxAgeMS, because a run lasts only seconds.
+const (
+	maintainEvery  = 2 * second
+	eventsMaxAgeMS = 5000
+)
+
+// upgrade simulates the end of a rolling upgrade by one or more levels, and schedules the next one. Each leader notices it in its
+// own time, so the shards are at different levels for a while.
+func (c *cluster) upgrade() {
+	if c.level == fsm.MaxLevel {
+		return
+	}
+	c.after(c.between(2*second, 6*second), func() {
+		c.level = uint32(c.between(int64(c.level)+1, fsm.MaxLevel))
+		c.logf("every node supports level %d", c.level)
+		c.upgrade()
+	})
+}
+
+// atLevel reports whether every shard has reached a level. As in package rpc, its features may be used only then.
+func (c *cluster) atLevel(level uint32) bool {
+	for _, s := range c.model.shards {
+		if s.level < level {
+			return false
+		}
+	}
+	return true
+}
+
+// raised records a shard's new level.
+func (in *entry) raised(cmd *storagev1.RaiseLevel) {
+	if cmd.GetLevel() > in.s.level {
+		if in.s.level = cmd.Level; len(in.s.jobs) > 0 {
+			in.c.count(LevelRaised)
+		}
+	}
+}
+
+// maintain raises the shard's level, removes expired rows and counts the usage of tenants with a new quota, and then schedules
+// itself again.
+func (l *leadership) maintain() {
+	if !l.current() {
+		return
+	}
+	c, rows := l.n.c, l.n.rows(l.shard)
+	l.n.after(c.between(maintainEvery/2, maintainEvery), l.maintain)
+	propose := func(cmd *storagev1.Command) {
+		if l.current() && rows.Err() == nil {
+			l.propose(cmd, func(fsm.Result, error) {}) // The next round repeats what has failed.
+		}
+	}
+	if fsm.ReadMeta(rows).GetLevel() < c.level {
+		propose(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: c.level}})
+	}
+	if !l.quarantined && fsm.HousekeepDue(rows, l.n.clockMS(), eventsMaxAgeMS) {
+		propose(&storagev1.Command{Housekeep: &storagev1.Housekeep{Limit: uint32(c.between(1, 500)), EventsMaxAgeMs: eventsMaxAgeMS}})
+	}
+	if usage := fsm.UsageBefore(rows, always); len(usage.GetItems()) > 0 {
+		// Other entries are applied while a real node counts.
+		l.n.after(c.between(millisecond, 300*millisecond), func() { propose(&storagev1.Command{CountUsage: usage}) })
+	}
+}

@@ -1,0 +1,100 @@
+package sim
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/node/replica"
+	"github.com/carillon-scheduler/carillon/node/route"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// plantedFault is a deliberate bug, and a part of the message of the check that must catch it.
+type plantedFault struct {
+	name      string
+	faults    Faults
+	complaint string
+	// firstSeed is where the search for a failing seed starts. It only saves time: after a change that alters the runs, set it to
+	// the seed that the test logs.
+	firstSeed uint64
+}
+
+var plantedFaults = []plantedFault{
+	{"NoFencing", Faults{Replica: replica.Faults{NoFencing: true}}, "", 60},
+	{"ReplyBeforeSync", Faults{Replica: replica.Faults{ReplyBeforeSync: true}}, "", 1},
+	{"AppliedIndexApart", Faults{Replica: replica.Faults{AppliedIndexApart: true}}, "", 3},
+	{"TruncateByIndexAlone", Faults{Replica: replica.Faults{TruncateByIndexAlone: true}}, "", 3},
+	{"ReusedReplicaID", Faults{Replica: replica.Faults{ReusedReplicaID: true}}, "", 2},
+	{"AmnesiacVoter", Faults{Replica: replica.Faults{AmnesiacVoter: true}}, "", 17},
+	{"ReadyKeysLost", Faults{Dispatch: dispatch.Faults{ReadyKeysLost: true}}, "L1: not at its end", 5},
+	{"ClaimsSkipShards", Faults{Route: route.Faults{ClaimsSkipShards: true}}, "C1: ", 1},
+	{"RollbackUnchecked", Faults{RollbackUnchecked: true}, "", 1},
+	{"StaleTokenAccepted", Faults{StaleTokenAccepted: true}, "", 1},
+	{"LowWaterAhead", Faults{LowWaterAhead: true}, "", 1},
+	{"LeasesExpireInOutage", Faults{LeasesExpireInOutage: true}, "", 1},
+	{"FollowerReadsUnasked", Faults{FollowerReadsUnasked: true}, "read of shard", 1},
+	{"InstantLost", Faults{InstantLost: true}, "S4: ", 1},
+	{"PermitsOutliveLimits", Faults{PermitsOutliveLimits: true}, "S7: ", 36},
+	{"RowLost", Faults{RowLost: true}, "verify: ", 1},
+	{"KeyHolderMissed", Faults{KeyHolderMissed: true}, "K1: ", 1},
+	{"KeyedReceiptLost", Faults{KeyedReceiptLost: true}, "S6: ", 2},
+	{"QueueTimeoutIgnored", Faults{QueueTimeoutIgnored: true}, "T1: ", 1},
+	{"TaskSkipsLeases", Faults{TaskSkipsLeases: true}, "B2: ", 3},
+	{"ReleaseSkipsReady", Faults{ReleaseSkipsReady: true}, "Q2: ", 2},
+}
+
+func TestPlantedFaultsAreCaught(t *testing.T) {
+	skipIfShort(t)
+	for _, fault := range plantedFaults {
+		t.Run(fault.name, fault.requireCaught)
+	}
+}
+
+// requireCaught runs seeds until one fails. That seed must fail in the same way again, and pass without the fault.
+func (p plantedFault) requireCaught(t *testing.T) {
+	const seeds = 400
+	for seed := p.firstSeed; seed < p.firstSeed+seeds; seed++ {
+		cfg := Config{
+			Seed: seed, Steps: 10_000, Faults: p.faults, SmallLimits: true, Rollbacks: p.faults.RollbackUnchecked, Restore: p.faults.ReleaseSkipsReady,
+		}
+		first, err := Run(cfg)
+		if err == nil {
+			continue
+		}
+		if crash, ok := errors.AsType[*panicked](err); ok && crash.ours() {
+			t.Fatalf("seed %d: the simulation itself failed: %v", seed, err)
+		}
+		if !strings.Contains(err.Error(), p.complaint) {
+			t.Fatalf("seed %d: another check failed: %v", seed, err)
+		}
+		if again, repeated := Run(cfg); repeated == nil || first != again {
+			t.Fatalf("seed %d failed with %v, and its replay with %v", seed, err, repeated)
+		}
+		cfg.Faults = Faults{}
+		if _, err := Run(cfg); err != nil {
+			t.Fatalf("seed %d fails without the fault too: %v", seed, err)
+		}
+		t.Logf("caught by seed %d: %.300s", seed, err)
+		return
+	}
+	t.Fatalf("none of %d seeds caught the fault", seeds)
+}
+
+// A script, as random runs catch this one only by luck: any later timer of the shard fires what was lost with it.
+func TestPlantedFaultDueTimersLostIsCaught(t *testing.T) {
+	for _, planted := range []bool{false, true} {
+		play(t, 3, func(s *script) {
+			s.cfg.Faults.Dispatch.DueTimersLost = planted
+			s.create("j", &storagev1.Schedule{AtMs: s.trueMS() + 5000}, longLease)
+			s.outage(20 * second)
+			leased := false
+			s.worker("a", func([]*storagev1.Execution) { leased = true })
+			if s.pass(10 * second); leased == planted {
+				s.t.Errorf("what fell due in an outage is leased: %t; the fault is planted: %t", leased, planted)
+			}
+		})
+	}
+}

@@ -1,0 +1,110 @@
+package sim
+
+import (
+	"bytes"
+	"math"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// damageRequest is the request id of a command after which every replica damages its rows in the same way, as a bug in the state
+// machine would.
+const damageRequest = "damage"
+
+// damageShard damages a random shard from time to time.
+func (w *crew) damageShard() {
+	c := w.c
+	if !c.trouble {
+		return
+	}
+	c.after(c.between(500*millisecond, 3*second), w.damageShard)
+	if w.hasJobFeatures() {
+		w.send(oneOf(c, c.shardIDs()...), &storagev1.Command{RequestId: damageRequest, Verify: &storagev1.Verify{Id: damageRequest}}, ignore)
+	}
+}
+
+// damage removes a row that can be derived from others, or miscounts the jobs. The choice depends only on the rows and the index.
+func damage(s fsm.State, meta *storagev1.Meta, index uint64) {
+	var keys [][]byte
+	kind := []byte{fsm.KindTimer, fsm.KindTimer, fsm.KindExpiry, fsm.KindMeta}[index%4]
+	s.Scan([]byte{kind}, []byte{kind + 1}, func(key, value []byte) bool {
+		if isDerived(key, value) {
+			keys = append(keys, bytes.Clone(key))
+		}
+		return true
+	})
+	if len(keys) > 0 {
+		s.Delete(keys[index/4%uint64(len(keys))])
+		return
+	}
+	meta.Jobs += 3
+	setMeta(s, meta)
+}
+
+func isDerived(key, value []byte) bool {
+	if key[0] != fsm.KindTimer {
+		return key[0] == fsm.KindExpiry
+	}
+	t, err := fsm.DecodeTimer(key, value)
+	return err == nil && t.Kind != fsm.TimerOneShot && t.Kind != fsm.TimerRetry // These two hold their executions.
+}
+
+// repairShard runs an operator who diagnoses and repairs a shard while it is damaged. The diagnosis may come from a stale replica,
+// and is always out of date when its command is applied. It checks D1: no such damage is a loss.
+func (w *crew) repairShard(shard uint32) {
+	c := w.c
+	again := func(fsm.Result) { c.after(c.between(100*millisecond, second), func() { w.repairShard(shard) }) }
+	n := w.leader(shard)
+	if s := c.model.shards[shard]; !s.damage.covers(s.index) || n == nil || n.failed {
+		again(fsm.Result{})
+		return
+	}
+	d := fsm.Diagnose(n.rows(shard))
+	if len(d.Losses) > 0 {
+		c.fail("D1: shard %d on %s cannot be repaired: %v", shard, n, d.Losses)
+	}
+	repair := &storagev1.Repair{Rows: d.Rows[:min(len(d.Rows), fsm.MaxRepairRows)]}
+	if len(d.Rows) == 0 {
+		repair.Recount = d.Recount
+	}
+	c.after(c.between(millisecond, 200*millisecond), func() { w.send(shard, &storagev1.Command{Repair: repair}, again) })
+}
+
+// damagedRanges are the ranges of log indexes, without their ends, at which a shard's rows may be inconsistent.
+type damagedRanges []indexRange
+
+type indexRange struct{ from, to uint64 }
+
+func (d damagedRanges) covers(index uint64) bool {
+	return slices.ContainsFunc(d, func(r indexRange) bool { return r.from <= index && index < r.to })
+}
+
+func (d *damagedRanges) begin(index uint64) {
+	if !d.covers(index) {
+		*d = append(*d, indexRange{index, math.MaxUint64})
+	}
+}
+
+// repaired records damage, and its end once a repair has left the rows consistent.
+func (in *entry) repaired(cmd *storagev1.Command, r fsm.Result, rows fsm.Reader) {
+	s := in.s
+	if cmd.RequestId == damageRequest {
+		s.damage.begin(s.index)
+	}
+	if cmd.Repair == nil || !s.damage.covers(s.index) {
+		return
+	}
+	if cmd.Repair.Recount != nil {
+		in.c.count(CountersRepaired)
+	}
+	if slices.ContainsFunc(r.Items, func(item fsm.Item) bool { return !item.Duplicate }) {
+		in.c.count(RowsRepaired)
+	}
+	consistent := true
+	if fsm.Check(rows, func(fsm.Violation) { consistent = false }); consistent {
+		s.damage[len(s.damage)-1].to = s.index
+	}
+}

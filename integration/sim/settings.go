@@ -1,0 +1,49 @@
+package sim
+
+import (
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/tuning"
+	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/node/replica"
+	"github.com/carillon-scheduler/carillon/store"
+)
+
+// replicaSettings returns a clustered node's settings. With Config.SmallLimits, the log and the cache hold only a few entries.
+func (c *cluster) replicaSettings() replica.Config {
+	cfg := replica.Config{
+		LogBytes: tuning.LaggingLogBytes, LogTailBytes: tuning.LogTailBytes,
+		Patience: tuning.MaxQueueDelay, UrgentPatience: tuning.UrgentQueueDelay,
+		Logger: c.logger, Faults: c.cfg.Faults.Replica,
+	}
+	cacheBytes := int64(tuning.RowCacheBytes)
+	if c.cfg.SmallLimits {
+		cfg.LogBytes, cacheBytes = 16<<10<<c.rng.IntN(3), 4<<10<<c.rng.IntN(7)
+		cfg.LogTailBytes = cfg.LogBytes >> c.rng.IntN(3)
+	}
+	cfg.Cache = store.NewCache(cacheBytes, fsm.KindReady, fsm.KindLeased)
+	return cfg
+}
+
+// dispatcherSettings returns a node's settings. With Config.SmallLimits, a random half of them are tiny.
+func (c *cluster) dispatcherSettings() dispatch.Config {
+	cfg := dispatch.Config{Tick: tuning.FireTick, Faults: c.cfg.Faults.Dispatch}
+	shrink(c, &cfg.Horizon, time.Second)
+	shrink(c, &cfg.MaxTimers, 64)
+	shrink(c, &cfg.MaxReady, 64)
+	shrink(c, &cfg.RoundsPerSecond, 50)
+	shrink(c, &cfg.RoundBurst, 1)
+	shrink(c, &cfg.Tick, time.Millisecond)
+	shrink(c, &cfg.Grace, time.Millisecond)
+	shrink(c, &cfg.CongestedLeases, 1)
+	shrink(c, &cfg.Linger, time.Millisecond)
+	shrink(c, &cfg.MinBatch, 1)
+	return cfg
+}
+
+func shrink[T any](c *cluster, setting *T, tiny T) {
+	if c.cfg.SmallLimits && c.rng.IntN(2) == 0 {
+		*setting = tiny
+	}
+}

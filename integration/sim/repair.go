@@ -46,7 +46,9 @@ func damage(s fsm.State, meta *storagev1.Meta, index uint64) {
 
 func isDerived(key, value []byte) bool {
 	if key[0] != fsm.KindTimer {
-		return key[0] == fsm.KindExpiry
+		// The expiry row of a one-shot job is the only record that its dead letter was purged.
+		const subkind, oneShot = 1 + 8, 'o'
+		return key[0] == fsm.KindExpiry && key[subkind] != oneShot
 	}
 	t, err := fsm.DecodeTimer(key, value)
 	return err == nil && t.Kind != fsm.TimerOneShot && t.Kind != fsm.TimerRetry // These two hold their executions.

@@ -1,9 +1,10 @@
 // Heartbeats, against a server that answers as each test says.
 import assert from "node:assert/strict";
-import { test } from "node:test";
+import { test, type TestContext } from "node:test";
 import { ConnectError, createRouterTransport, type ServiceImpl } from "@connectrpc/connect";
 import { Carillon, Code, durationFromMs, Worker, type Execution, type Handler } from "@carillon-scheduler/client";
 import { HeartbeatStatus, WorkerService } from "@carillon-scheduler/client/v1";
+import { useVirtualClock } from "./clock.js";
 import { eventually } from "./server.js";
 
 type Methods = ServiceImpl<typeof WorkerService>;
@@ -29,8 +30,9 @@ function claims(...answers: (ReturnType<typeof lease>[] | ConnectError)[]): Meth
   };
 }
 
-/** Runs a worker until something is so. */
-async function workUntil(methods: Partial<Methods>, handler: Handler, done: () => boolean, what: string): Promise<void> {
+/** Runs a worker on a virtual clock until done returns true, which must take less than 10 virtual seconds. */
+async function workUntil(t: TestContext, methods: Partial<Methods>, handler: Handler, done: () => boolean, what: string) {
+  useVirtualClock(t);
   const transport = createRouterTransport(({ service }) => service(WorkerService, { complete, ...methods }));
   const stop = new AbortController();
   const config = { queues: ["q"], concurrency: 1000, graceMs: 0, logger: quiet };
@@ -58,7 +60,7 @@ test("the last progress is repeated until it is answered, and the attempt's end 
     throw new Error("the other half");
   };
   for (const [name, leaseMs, answer, times, want] of cases) {
-    await t.test(name, async () => {
+    await t.test(name, async (t) => {
       const heard: string[] = [];
       let calls = 0;
       const methods: Partial<Methods> = {
@@ -75,7 +77,7 @@ test("the last progress is repeated until it is answered, and the attempt's end 
           return complete(request, context);
         },
       };
-      await workUntil(methods, handler, () => heard.includes("end"), "the attempt has ended");
+      await workUntil(t, methods, handler, () => heard.includes("end"), "the attempt has ended");
       assert.deepEqual(heard, want);
     });
   }
@@ -83,7 +85,7 @@ test("the last progress is repeated until it is answered, and the attempt's end 
 
 test("the leases of a repeated claim are extended at once, and no others", async (t) => {
   for (const [by, code] of [["the transport", Code.Unavailable], ["the worker", Code.AlreadyExists]] as const) {
-    await t.test(`repeated by ${by}`, async () => {
+    await t.test(`repeated by ${by}`, async (t) => {
       const beaten: string[] = [];
       const methods: Partial<Methods> = {
         claim: claims([lease("before", hourMs)], new ConnectError("no", code), [lease("repeated", hourMs)], [lease("after", hourMs)]),
@@ -92,7 +94,7 @@ test("the leases of a repeated claim are extended at once, and no others", async
           return { results: items.map(() => ({})) };
         },
       };
-      await workUntil(methods, (_, signal) => untilAborted(signal), () => beaten.length > 0, "a heartbeat has come");
+      await workUntil(t, methods, (_, signal) => untilAborted(signal), () => beaten.length > 0, "a heartbeat has come");
       assert.deepEqual(beaten, ["repeated"]);
     });
   }
@@ -101,7 +103,7 @@ test("the leases of a repeated claim are extended at once, and no others", async
 test("a heartbeat carries at most 1 MiB of progress, in turns, and extends the other leases all the same", async (t) => {
   const leases = Array.from({ length: 150 }, (_, i) => lease(`e${i}`, hourMs));
   for (const [name, again] of [["saved once", false], ["saved again and again", true]] as const) {
-    await t.test(name, async () => {
+    await t.test(name, async (t) => {
       const running: Execution[] = [];
       const save = (e: Execution) => e.setProgress(new Uint8Array(16 << 10));
       const handler = (e: Execution, signal: AbortSignal) => {
@@ -119,19 +121,19 @@ test("a heartbeat carries at most 1 MiB of progress, in turns, and extends the o
         }
         return { results: items.map(() => ({})) };
       };
-      await workUntil({ claim: claims(leases), heartbeat }, handler, () => saved.size === leases.length, "all progress has come");
+      await workUntil(t, { claim: claims(leases), heartbeat }, handler, () => saved.size === leases.length, "all progress has come");
       assert.deepEqual(calls[0], { items: leases.length, bytes: 1 << 20 });
       assert.ok(calls.every(({ bytes }) => bytes <= 1 << 20), JSON.stringify(calls));
     });
   }
 });
 
-test("a beat without an answer is soon followed by another", async () => {
+test("a beat without an answer is soon followed by another", async (t) => {
   let beats = 0;
   const methods: Partial<Methods> = {
     // The leases of a repeated claim are extended at once.
     claim: claims(new ConnectError("lost", Code.Unavailable), [lease("e", 45_000)]),
     heartbeat: () => ({ results: [++beats === 1 ? { error: { code: "unavailable" } } : {}] }),
   };
-  await workUntil(methods, (_, signal) => untilAborted(signal), () => beats === 2, "a second beat");
+  await workUntil(t, methods, (_, signal) => untilAborted(signal), () => beats === 2, "a second beat");
 });

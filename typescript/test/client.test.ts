@@ -4,12 +4,13 @@ import { readdir, readFile } from "node:fs/promises";
 import { createServer, type AddressInfo } from "node:net";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
-import { ConnectError, createRouterTransport, type Transport } from "@connectrpc/connect";
+import { ConnectError, createRouterTransport, type Interceptor, type Transport } from "@connectrpc/connect";
 import * as node from "@carillon-scheduler/client/node";
 import * as web from "@carillon-scheduler/client/web";
 import { after, at, Carillon, CarillonError, Code, cron, every } from "@carillon-scheduler/client";
 import * as v1 from "@carillon-scheduler/client/v1";
 import { JobService, QueueService, RetryHintSchema } from "@carillon-scheduler/client/v1";
+import { deadlineAfterTwoTries, useVirtualClock } from "./clock.js";
 import { freePort, startServer } from "./server.js";
 
 const server = await startServer("--cors-origin", "https://console.example");
@@ -22,6 +23,12 @@ async function failure(call: Promise<unknown>): Promise<CarillonError> {
     return error;
   }
   assert.fail("the call succeeded");
+}
+
+/** Returns interceptors, and the list to which they add the host of each request. */
+function recordHosts(): [Interceptor[], string[]] {
+  const hosts: string[] = [];
+  return [[(next) => (request) => (hosts.push(new URL(request.url).host), next(request))], hosts];
 }
 
 for (const [way, carillon] of [
@@ -76,17 +83,20 @@ test("an allowed origin may call from a browser, with the headers of both protoc
 
 test("the next address is used when one is unavailable", async () => {
   const dead = `127.0.0.1:${await freePort()}`;
-  for (const carillon of [node.connect(`${dead},${server.address}`), web.connect(`${dead},http://${server.address}/`)]) {
-    const began = performance.now();
+  const [interceptors, hosts] = recordHosts();
+  for (const carillon of [
+    node.connect(`${dead},${server.address}`, { interceptors }),
+    web.connect(`${dead},http://${server.address}/`, { interceptors }),
+  ]) {
     await carillon.jobs.listJobs({});
-    assert.ok(performance.now() - began < 2000);
+    assert.deepEqual(hosts.splice(0), [dead, server.address]);
     carillon.close();
   }
 });
 
-test("a server that is away is given up at the deadline, and the error says that nothing was done", async () => {
-  const carillon = node.connect(`127.0.0.1:${await freePort()}`);
-  const failed = await failure(carillon.jobs.createJob({ job: { schedule: after(0) } }, { timeoutMs: 300 }));
+test("a server that is away is given up at the deadline, and the error says that nothing was done", async (t) => {
+  const carillon = node.connect(`127.0.0.1:${await freePort()}`, { interceptors: [deadlineAfterTwoTries(t)] });
+  const failed = await failure(carillon.jobs.createJob({ job: { schedule: after(0) } }, { timeoutMs: 60_000 }));
   assert.deepEqual([failed.code, failed.notApplied, failed.answered], [Code.Unavailable, true, false]);
 });
 
@@ -168,7 +178,8 @@ test("a call without identity is repeated only if nothing was done", async () =>
   assert.equal(calls.length, 6);
 });
 
-test("retries after overload end with the budget", async () => {
+test("retries after overload end with the budget", async (t) => {
+  useVirtualClock(t);
   let calls = 0;
   const overloaded = createRouterTransport(({ service }) =>
     service(JobService, {
@@ -185,14 +196,15 @@ test("retries after overload end with the budget", async () => {
   assert.ok(calls >= 40 && calls < 60, `${calls} requests for 30 calls`);
 });
 
-test("a wait for a leader does not use the budget", async () => {
+test("a wait for a leader does not use the budget", async (t) => {
+  useVirtualClock(t);
   for (const notApplied of [true, false]) {
     const carillon = new Carillon([flaky(90, notApplied, [])]);
     await Promise.all(Array.from({ length: 30 }, () => carillon.jobs.createJob({ job: {} })));
   }
 });
 
-test("a claim leaves a frozen node within seconds", async (t) => {
+test("a claim leaves a frozen node before its wait has ended", async (t) => {
   const frozen = createServer((socket) => socket.on("error", () => {}).resume()).listen(0, "127.0.0.1");
   await once(frozen, "listening");
   const carillon = node.connect(`127.0.0.1:${(frozen.address() as AddressInfo).port},${server.address}`);
@@ -203,7 +215,7 @@ test("a claim leaves a frozen node within seconds", async (t) => {
   const direct = node.connect(server.address);
   await direct.jobs.createJob({ job: { queue: "frozen", schedule: after(0) } });
   direct.close();
-  const { leases } = await carillon.workers.claim({ worker: "w", queues: ["frozen"], wait: { seconds: 30n } }, { timeoutMs: 15_000 });
+  const { leases } = await carillon.workers.claim({ worker: "w", queues: ["frozen"], wait: { seconds: 60n } }, { timeoutMs: 60_000 });
   assert.equal(leases.length, 1);
 });
 
@@ -248,14 +260,14 @@ test("a message that cannot be sent is refused at once", async () => {
 });
 
 test("a message that is too large is refused at once", async () => {
+  const [interceptors, hosts] = recordHosts();
   for (const [carillon, code] of [
-    [node.connect(server.address), Code.ResourceExhausted],
-    [web.connect(server.address), Code.InvalidArgument],
+    [node.connect(server.address, { interceptors }), Code.ResourceExhausted],
+    [web.connect(server.address, { interceptors }), Code.InvalidArgument],
   ] as const) {
-    const began = performance.now();
     const failed = await failure(carillon.jobs.createJob({ job: { schedule: after(0), payload: new Uint8Array(2 << 20) } }));
     assert.equal(failed.code, code);
-    assert.ok(performance.now() - began < 2000, "it was not repeated");
+    assert.equal(hosts.splice(0).length, 1, "it was not repeated");
     carillon.close();
   }
 });

@@ -12,7 +12,7 @@ import {
 } from "@carillon-scheduler/client/node";
 import { eventually, startServer } from "./server.js";
 
-const server = await startServer("--shards", "2");
+const server = await startServer();
 let commits = 0;
 const carillon = connect(server.address, {
   interceptors: [
@@ -47,7 +47,7 @@ function consume(t: TestContext, name: string, config: Partial<ConsumerConfig> =
     ended,
     stop: () => (abort.abort(), ended),
     sees: (job: string, times = 1) =>
-      eventually(() => jobs.filter((id) => id === job).length >= times, () => `${job} ${times} times in ${jobs.join()}`, 60_000),
+      eventually(() => jobs.filter((id) => id === job).length >= times, () => `${job} ${times} times in ${jobs.join()}`),
   };
 }
 
@@ -58,7 +58,7 @@ async function isCaughtUp(name: string): Promise<boolean> {
 }
 
 function catchesUp(name: string): Promise<void> {
-  return eventually(() => isCaughtUp(name), () => `${name} catches up`, 60_000);
+  return eventually(() => isCaughtUp(name), () => `${name} catches up`);
 }
 
 test("a consumer commits once a second and on exit", async (t) => {
@@ -94,7 +94,7 @@ test("a failed batch is repeated until a reset skips it", async (t) => {
     }
   });
   await consumer.sees("bad", 3);
-  assert.ok(calls[1]! - calls[0]! >= 500);
+  assert.ok(calls[1]! - calls[0]! >= 498); // Timers are rounded to whole milliseconds.
   assert.equal(await isCaughtUp("failing"), false);
   await carillon.events.resetEventConsumer({ name: "failing", start: {} });
   await create("failing", "good");
@@ -151,7 +151,7 @@ test("a consumer continues after the server was killed", async (t) => {
 });
 
 test("a consumer stops when retention has passed its checkpoint", async (t) => {
-  const virtual = await startServer("--shards", "1", "--virtual-clock", "2026-01-01T00:00:00Z");
+  const virtual = await startServer("--virtual-clock", "2026-01-01T00:00:00Z");
   const client = connect(virtual.address);
   t.after(() => client.close());
   await client.events.createEventConsumer({ name: "late" });
@@ -162,7 +162,6 @@ test("a consumer stops when retention has passed its checkpoint", async (t) => {
       return (await client.events.getEventConsumer({ name: "late" })).consumer?.expired === true;
     },
     () => "the checkpoint expires",
-    60_000,
   );
   await assert.rejects(new Consumer(client, { name: "late" }, () => {}).run(t.signal), { code: Code.OutOfRange });
 });

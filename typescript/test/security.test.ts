@@ -12,6 +12,7 @@ import { after, CarillonError, Code, PermissionDeniedError, UnauthenticatedError
 import * as node from "@carillon-scheduler/client/node";
 import { AuthMode, Role } from "@carillon-scheduler/client/v1";
 import * as web from "@carillon-scheduler/client/web";
+import { deadlineAfterTwoTries } from "./clock.js";
 import { eventually, freePort, startServer } from "./server.js";
 
 const binary = process.env.CARILLON ?? "../carillon";
@@ -27,7 +28,7 @@ const address = `127.0.0.1:${await freePort()}`;
 const server = spawn(
   binary,
   [
-    ...["serve", "--listen", address, "--data", file("data"), "--admin-token-file", file("admin-token")],
+    ...["serve", "--listen", address, "--data", file("data"), "--shards", "2", "--admin-token-file", file("admin-token")],
     ...["--tls-cert", file("server.pem"), "--tls-key", file("server-key.pem"), "--tls-client-ca", file("ca.pem")],
   ],
   { stdio: ["ignore", "ignore", "pipe"] },
@@ -53,7 +54,7 @@ function connect(options: node.NodeOptions): Carillon {
 
 const admin = connect({ token: adminToken });
 await eventually(
-  async () => (await admin.access.whoAmI({}, { timeoutMs: 500 })).mode === AuthMode.ENFORCE,
+  async () => (await admin.access.whoAmI({})).mode === AuthMode.ENFORCE,
   () => `the server enforces authentication; it says\n${log}`,
 );
 // Node's fetch cannot be given an authority, so the browser client calls a server without TLS on loopback.
@@ -111,8 +112,9 @@ test("a client certificate identifies the caller", async () => {
   assert.throws(() => connect({ tls: { ca: file("ca.pem") } }), /tls.ca .* not its name/);
 });
 
-test("a server that cannot be verified is not called", async () => {
-  await assert.rejects(connect({ tls: {}, token: adminToken }).access.whoAmI({}, { timeoutMs: 1000 }), /certificate/);
+test("a server that cannot be verified is not called", async (t) => {
+  const client = connect({ tls: {}, token: adminToken, interceptors: [deadlineAfterTwoTries(t)] });
+  await assert.rejects(client.access.whoAmI({}), /certificate/);
 });
 
 test("the token function is called for each request", async () => {
@@ -159,9 +161,12 @@ test("a rate-limited call is retried after its hint", async () => {
       throw error;
     });
   const client = web.connect(plain.address, { token: adminToken, interceptors: [record] });
-  await client.jobs.batchCreateJobs({ items: Array.from({ length: 30 }, () => ({ job: { schedule: after(60_000) } })) });
-  refusals.length = 0;
-  await client.jobs.listJobs({});
+  // A batch overdraws the allowance. The slower the machine, the larger it must be for the next call to come too early.
+  for (let length = 15; refusals.length === 0 && length < 1000; length *= 2) {
+    await client.jobs.batchCreateJobs({ items: Array.from({ length }, () => ({ job: { schedule: after(60_000) } })) });
+    refusals.length = 0;
+    await client.jobs.listJobs({});
+  }
   assert.deepEqual(refusals.map(({ code }) => code), [Code.ResourceExhausted], "the first retry succeeds");
   assert.ok(refusals[0]?.retryAfterMs);
 });

@@ -32,7 +32,8 @@ export async function startServer(...args: string[]): Promise<Server> {
       }
     },
     async start() {
-      child = spawn(binary, ["serve", "--listen", address, "--data", data, ...args], { stdio: ["ignore", "ignore", "pipe"] });
+      const flags = ["--listen", address, "--data", data, "--shards", "2", ...args];
+      child = spawn(binary, ["serve", ...flags], { stdio: ["ignore", "ignore", "pipe"] });
       child.stderr!.on("data", (chunk) => (log += chunk));
       await eventually(
         async () => (await fetch(`http://${address}/readyz`)).ok,
@@ -57,8 +58,8 @@ export async function freePort(): Promise<number> {
   return port;
 }
 
-/** Asks until the answer is true. What throws is no answer yet. */
-export async function eventually(ask: () => Promise<boolean> | boolean, what: () => string, limitMs = 20_000): Promise<void> {
+/** Polls until ask returns true, ignoring what it throws. The default limit only ends a test that hangs. */
+export async function eventually(ask: () => Promise<boolean> | boolean, what: () => string, limitMs = 120_000): Promise<void> {
   const end = performance.now() + limitMs;
   for (let last: unknown; ; ) {
     try {

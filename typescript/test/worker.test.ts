@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { ConnectError, createRouterTransport } from "@connectrpc/connect";
+import { ConnectError, createRouterTransport, type Interceptor } from "@connectrpc/connect";
 import * as node from "@carillon-scheduler/client/node";
 import * as web from "@carillon-scheduler/client/web";
 import {
@@ -22,7 +22,8 @@ import {
 import { ExecutionState, Outcome, WorkerService, type Execution as Seen } from "@carillon-scheduler/client/v1";
 import { eventually, startServer } from "./server.js";
 
-const server = await startServer();
+// Short leases are tested on a virtual clock, where a busy machine cannot make them expire.
+const [server, virtualServer] = await Promise.all([startServer(), startServer("--virtual-clock", "2026-01-01T00:00:00Z")]);
 const quiet = { info() {}, warn() {}, error() {} };
 
 /** Runs a worker over what body does; it stops gracefully then. */
@@ -56,6 +57,10 @@ function reaches(carillon: Carillon, jobId: string, state: ExecutionState): Prom
   );
 }
 
+async function advance(carillon: Carillon, ms: number): Promise<void> {
+  await carillon.cluster.advanceClock({ goal: { case: "by", value: durationFromMs(ms) } });
+}
+
 const ways: Record<string, () => Carillon> = {
   "Connect under Node": () => node.connect(server.address),
   "gRPC under Node": () => node.connect(server.address, { protocol: "grpc" }),
@@ -69,6 +74,7 @@ for (const [way, connect] of Object.entries(ways)) {
     const carillon = connect();
     const id = way.replaceAll(" ", "-");
     const payload = new Uint8Array([0, 1, 255, 0]);
+    const began = Date.now();
     let got: Execution | undefined;
     const handler = (e: Execution) => {
       got = e;
@@ -84,7 +90,7 @@ for (const [way, connect] of Object.entries(ways)) {
     assert.deepEqual(seen.result, payload);
     assert.equal(seen.attemptsTotal, 1n);
     assert.deepEqual([got!.jobId, got!.attempt, got!.headers["trace-id"], got!.contentType], [id, 1, "t1", "text/plain"]);
-    assert.ok(got!.fencingNumber > 0n && Math.abs(got!.nominalTime.getTime() - Date.now()) < 60_000);
+    assert.ok(got!.fencingNumber > 0n && got!.nominalTime.getTime() > began - 1000 && got!.nominalTime.getTime() < Date.now() + 1000);
     carillon.close();
   });
 }
@@ -93,19 +99,19 @@ const carillon = node.connect(server.address);
 
 test("what a handler throws decides what comes next", async (t) => {
   const cases: [name: string, thrown: unknown, state: ExecutionState, nextMs: number, error: string][] = [
-    ["an error", new Error("no"), ExecutionState.RETRYING, 1000, "no"],
-    ["what is no error", "no", ExecutionState.RETRYING, 1000, "no"],
+    ["an error", new Error("no"), ExecutionState.RETRYING, 600_000, "no"],
+    ["what is no error", "no", ExecutionState.RETRYING, 600_000, "no"],
     ["RetryAfter", new RetryAfter(3_600_000, "busy"), ExecutionState.RETRYING, 3_600_000, "busy"],
     ["RetryAfter as a cause", new Error("busy", { cause: new RetryAfter(3_600_000, "") }), ExecutionState.RETRYING,
       3_600_000, "busy"],
     ["causes", new Error("fetch failed", { cause: new Error("refused", { cause: "no route" }) }), ExecutionState.RETRYING,
-      1000, "fetch failed: refused: no route"],
+      600_000, "fetch failed: refused: no route"],
     ["causes that add nothing", new Error("send: refused", { cause: new Error("refused", { cause: {} }) }),
-      ExecutionState.RETRYING, 1000, "send: refused"],
+      ExecutionState.RETRYING, 600_000, "send: refused"],
     ["NonRetryable", new NonRetryable("never"), ExecutionState.DEAD, 0, "never"],
     ["Snooze for a while", new Snooze(3_600_000), ExecutionState.RETRYING, 3_600_000, ""],
     ["Snooze until a time", new Snooze(new Date(Date.now() + 3_600_000)), ExecutionState.RETRYING, 3_600_000, ""],
-    ["text that is none, and long", new Error("\ud800\0" + "ä".repeat(4000)), ExecutionState.RETRYING, 1000,
+    ["text that is none, and long", new Error("\ud800\0" + "ä".repeat(4000)), ExecutionState.RETRYING, 600_000,
       "\ufffd\ufffd" + "ä".repeat(2045)],
   ];
   for (const [name, thrown, state, nextMs, error] of cases) {
@@ -118,7 +124,7 @@ test("what a handler throws decides what comes next", async (t) => {
       const warnings: string[] = [];
       const logger = { ...quiet, warn: (message: string) => void warnings.push(message) };
       await working(carillon, { queues: [id], logger }, handler, async () => {
-        await carillon.jobs.createJob({ job: { id, queue: id, schedule: after(0) } });
+        await carillon.jobs.createJob({ job: { id, queue: id, schedule: after(0), retry: { firstDelay: durationFromMs(600_000) } } });
         await reaches(carillon, id, state);
       });
       const seen = await execution(carillon, id);
@@ -126,7 +132,7 @@ test("what a handler throws decides what comes next", async (t) => {
       assert.equal(warnings.includes("attempt failed"), error !== "");
       if (nextMs > 0) {
         const delay = timestampMs(seen.nextTime!) - began;
-        assert.ok(delay >= nextMs / 2 && delay < nextMs * 1.5 + 20_000, `next attempt after ${delay} ms`);
+        assert.ok(delay >= nextMs / 2 && delay <= nextMs * 1.5 + (Date.now() - began), `next attempt after ${delay} ms`);
       }
     });
   }
@@ -163,17 +169,32 @@ test("a release is not counted", async () => {
   assert.equal(new TextDecoder().decode((await execution(carillon, "released")).result), "1");
 });
 
-test("a lease is kept alive while the handler runs, and progress reaches the next attempt", async () => {
+test("a lease is kept alive while the handler runs, and progress reaches the next attempt", async (t) => {
+  let beats = 0;
+  const countBeats: Interceptor = (next) => async (request) => {
+    const response = await next(request);
+    beats += request.method.name === "Heartbeat" ? 1 : 0;
+    return response;
+  };
+  const carillon = node.connect(virtualServer.address, { interceptors: [countBeats] });
+  t.after(() => carillon.close());
   const handler = async (e: Execution) => {
     if (e.attempt === 1) {
       e.setProgress("half");
-      await new Promise((resolve) => setTimeout(resolve, 2500));
-      throw new RetryAfter(0, "the other half");
+      for (let i = 0; i < 3; i++) {
+        await advance(carillon, 800);
+        const goal = beats + 2; // The first may have been sent before the clock moved.
+        await eventually(() => beats >= goal, () => "the lease is extended");
+      }
+      throw new RetryAfter(1000, "the other half");
     }
     return e.progress;
   };
   await working(carillon, { queues: ["long"], leaseMs: 1000 }, handler, async () => {
     await carillon.jobs.createJob({ job: { id: "long", queue: "long", schedule: after(0) } });
+    await advance(carillon, 1);
+    await reaches(carillon, "long", ExecutionState.RETRYING);
+    await advance(carillon, 1000);
     await reaches(carillon, "long", ExecutionState.SUCCEEDED);
   });
   const seen = await execution(carillon, "long");
@@ -181,7 +202,9 @@ test("a lease is kept alive while the handler runs, and progress reaches the nex
   assert.deepEqual(seen.attempts.map((a) => a.outcome), [Outcome.FAILED, Outcome.SUCCEEDED]);
 });
 
-test("a cancel reaches the handler by its next heartbeat", async () => {
+test("a cancel reaches the handler by its next heartbeat", async (t) => {
+  const carillon = node.connect(virtualServer.address);
+  t.after(() => carillon.close());
   let interrupted: unknown;
   const handler = (_: Execution, signal: AbortSignal) =>
     new Promise<void>((_resolve, reject) => {
@@ -192,9 +215,10 @@ test("a cancel reaches the handler by its next heartbeat", async () => {
     });
   await working(carillon, { queues: ["cancelled"], leaseMs: 1000 }, handler, async () => {
     await carillon.jobs.createJob({ job: { id: "cancelled", queue: "cancelled", schedule: after(0) } });
+    await advance(carillon, 1);
     await reaches(carillon, "cancelled", ExecutionState.LEASED);
     await carillon.executions.cancelExecution({ id: (await execution(carillon, "cancelled")).id });
-    await eventually(() => interrupted !== undefined, () => "the handler hears of the cancel", 5000);
+    await eventually(() => interrupted !== undefined, () => "the handler hears of the cancel");
   });
   assert.ok(interrupted instanceof Interrupted && interrupted.why === "cancelled");
   assert.equal((await execution(carillon, "cancelled")).state, ExecutionState.CANCELLED);
@@ -209,7 +233,7 @@ test("a cancel reaches the handler at once while the worker waits for work, howe
         reject(signal.reason);
       });
     });
-  await working(carillon, { queues: ["told"], leaseMs: 3_600_000 }, handler, async () => {
+  await working(carillon, { queues: ["told"], leaseMs: 3_600_000, waitMs: 60_000 }, handler, async () => {
     await carillon.jobs.createJob({ job: { id: "told", queue: "told", schedule: after(0) } });
     await reaches(carillon, "told", ExecutionState.LEASED);
     await eventually(
@@ -217,7 +241,7 @@ test("a cancel reaches the handler at once while the worker waits for work, howe
       () => "a claim waits",
     );
     await carillon.executions.cancelExecution({ id: (await execution(carillon, "told")).id });
-    await eventually(() => interrupted !== undefined, () => "the handler hears of the cancel", 5000);
+    await eventually(() => interrupted !== undefined, () => "the handler is interrupted before the claim's wait ends", 50_000);
   });
   assert.ok(interrupted instanceof Interrupted && interrupted.why === "cancelled");
 });
@@ -231,7 +255,7 @@ test("progress is at the server soon, however long the lease", async () => {
   await working(carillon, { queues: ["saved"], leaseMs: 3_600_000 }, handler, async () => {
     await carillon.jobs.createJob({ job: { id: "saved", queue: "saved", schedule: after(0) } });
     const saved = async () => new TextDecoder().decode((await execution(carillon, "saved")).progress) === "half";
-    await eventually(saved, () => "the server has the progress", 10_000);
+    await eventually(saved, () => "the server has the progress");
     finish();
   });
 });
@@ -451,8 +475,9 @@ test("a thrown object that is no Error keeps its message", async () => {
 test("a call that close drops is not repeated", async () => {
   const closing = node.connect(server.address);
   await closing.queues.listQueues({});
-  const claim = closing.workers.claim({ worker: "w", queues: ["idle"], maxExecutions: 1, wait: durationFromMs(2000) });
-  setTimeout(() => closing.close(), 100);
+  const claim = closing.workers.claim({ worker: "w", queues: ["idle"], maxExecutions: 1, wait: durationFromMs(60_000) });
+  await closing.queues.listQueues({});
+  closing.close();
   await assert.rejects(claim, { code: Code.Canceled });
 });
 

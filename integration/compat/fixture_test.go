@@ -12,7 +12,13 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/testbinary"
 )
+
+func TestMain(m *testing.M) {
+	defer testbinary.Remove()
+	m.Run()
+}
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -49,9 +55,7 @@ func withCurrentBinary(t *testing.T, fromLevel int, test func(*testing.T, *fixtu
 		if f.Level < fromLevel {
 			t.Skip("the release did not have this feature")
 		}
-		var err error
-		f.binary, err = (&tree{dir: "../..", scratch: t.TempDir()}).build(t.Context())
-		must(t, err)
+		f.binary = testbinary.Path(t)
 		test(t, f)
 	})
 }

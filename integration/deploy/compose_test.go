@@ -26,6 +26,7 @@ func imageUser(t *testing.T) int {
 }
 
 func TestTheBuildContextHasEveryPackageOfTheBinary(t *testing.T) {
+	t.Parallel()
 	included := strings.Split(string(must(os.ReadFile(repository+"/deploy/Dockerfile.dockerignore"))), "\n")
 	for _, path := range strings.Fields(output(t, exec.Command("go", "list", "-deps", repository))) {
 		own, isOwn := strings.CutPrefix(path, "github.com/carillon-scheduler/carillon/")
@@ -64,6 +65,7 @@ func (s composeService) container(e *engine, name string) container {
 }
 
 func TestTheComposeFileStartsACluster(t *testing.T) {
+	t.Parallel()
 	var compose struct{ Services map[string]composeService }
 	check(t, yaml.Unmarshal(must(os.ReadFile(repository+"/deploy/compose/compose.yaml")), &compose))
 	names := slices.Sorted(maps.Keys(compose.Services))

@@ -1,7 +1,7 @@
 //go:build deploy && linux
 
 // Package deploy tests the files in deploy/ without a container engine. It starts real nodes with the arguments, environment and
-// files that the Helm chart and the Compose file define. `make test-deploy` builds the binary and runs it.
+// files that the Helm chart and the Compose file define. `make test-deploy` runs it.
 package deploy
 
 import (
@@ -11,7 +11,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	mathrand "math/rand/v2"
 	"net"
 	"net/http"
 	"os"
@@ -23,6 +22,9 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/freeport"
+	"github.com/carillon-scheduler/carillon/internal/testbinary"
 )
 
 const (
@@ -55,12 +57,18 @@ type file struct {
 // place of 0.0.0.0, and the other stands for its DNS name and forwards to the first. A node is therefore listed under the right
 // address only if it advertises it. If the test runs as root, processes and files have the users that they would have in a container.
 type engine struct {
-	t      *testing.T
-	dir    string
-	subnet string
-	hosts  []string
+	t   *testing.T
+	dir string
+	// port replaces the containers' port.
+	port  string
+	hosts []string
 	// secrets holds the generated credentials by file name.
 	secrets map[string][]byte
+}
+
+func TestMain(m *testing.M) {
+	defer testbinary.Remove()
+	m.Run()
 }
 
 func must[T any](value T, err error) T {
@@ -90,10 +98,12 @@ func output(t *testing.T, cmd *exec.Cmd) string {
 
 // newEngine prepares the binary and the credentials for containers with these DNS names.
 func newEngine(t *testing.T, hosts ...string) *engine {
-	e := &engine{t: t, dir: must(os.MkdirTemp("", "carillon-deploy-")), subnet: fmt.Sprintf("127.%d.", 1+mathrand.IntN(250)), hosts: hosts}
+	e := &engine{t: t, dir: must(os.MkdirTemp("", "carillon-deploy-")), port: fmt.Sprint(":", must(freeport.Range(1))), hosts: hosts}
 	t.Cleanup(func() { check(t, os.RemoveAll(e.dir)) })
 	check(t, os.Chmod(e.dir, 0o755))
-	check(t, os.WriteFile(e.path("carillon"), must(os.ReadFile(repository+"/carillon")), 0o755))
+	// The containers' user may not be able to reach the original. A separate process copies it, because the child of a parallel test
+	// could inherit the open file, which then cannot be executed.
+	output(t, exec.Command("install", "-m", "755", testbinary.Path(t), e.path("carillon")))
 	var addresses []string
 	for _, host := range hosts {
 		addresses = append(addresses, e.outerIP(host), e.innerIP(host))
@@ -114,21 +124,21 @@ func newEngine(t *testing.T, hosts ...string) *engine {
 func (e *engine) path(name string) string { return filepath.Join(e.dir, name) }
 
 func (e *engine) outerIP(host string) string {
-	return fmt.Sprint(e.subnet, "0.", 1+slices.Index(e.hosts, host))
+	return fmt.Sprint("127.1.0.", 1+slices.Index(e.hosts, host))
 }
 
 func (e *engine) innerIP(host string) string {
-	return fmt.Sprint(e.subnet, "1.", 1+slices.Index(e.hosts, host))
+	return fmt.Sprint("127.1.1.", 1+slices.Index(e.hosts, host))
 }
 
 // localize replaces the paths and addresses that only exist in a container.
 func (e *engine) localize(c container, text string) string {
-	pairs := []string{"0.0.0.0" + port, e.innerIP(c.host) + port, "localhost" + port, e.innerIP(c.host) + port}
+	pairs := []string{"0.0.0.0" + port, e.innerIP(c.host) + e.port, "localhost" + port, e.innerIP(c.host) + e.port}
 	for _, dir := range []string{"/etc/", "/run/", "/var/"} {
 		pairs = append(pairs, dir, e.path(c.name)+dir)
 	}
 	for _, host := range e.hosts {
-		pairs = append(pairs, host+port, e.outerIP(host)+port, "advertise: "+host+"\n", "advertise: "+e.outerIP(host)+"\n")
+		pairs = append(pairs, host+port, e.outerIP(host)+e.port, "advertise: "+host+"\n", "advertise: "+e.outerIP(host)+"\n")
 	}
 	text = strings.NewReplacer(pairs...).Replace(text)
 	if strings.Contains(text, ".svc") {
@@ -159,7 +169,7 @@ func (e *engine) create(c container) {
 		check(e.t, errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, f.content, f.mode), os.Chmod(path, f.mode)))
 		own(path, f.owner)
 	}
-	forward(e.t, e.outerIP(c.host)+port, e.innerIP(c.host)+port)
+	forward(e.t, e.outerIP(c.host)+e.port, e.innerIP(c.host)+e.port)
 }
 
 func forward(t *testing.T, from, to string) {
@@ -230,7 +240,7 @@ func (e *engine) await(c container, path string, want int) {
 	e.t.Helper()
 	client := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 	for deadline := time.Now().Add(timeout); ; time.Sleep(100 * time.Millisecond) {
-		res, err := client.Get("http://" + e.innerIP(c.host) + port + path)
+		res, err := client.Get("http://" + e.innerIP(c.host) + e.port + path)
 		if err == nil {
 			res.Body.Close()
 			if res.StatusCode == want {
@@ -248,7 +258,7 @@ func (e *engine) await(c container, path string, want int) {
 func (e *engine) client(c container, args ...string) *exec.Cmd {
 	cmd := exec.Command(e.path("carillon"), append(args, "--timeout", timeout.String())...)
 	cmd.Env = []string{
-		"CARILLON_CONFIG=" + e.path("contexts.json"), "CARILLON_ADDR=" + e.outerIP(c.host) + port,
+		"CARILLON_CONFIG=" + e.path("contexts.json"), "CARILLON_ADDR=" + e.outerIP(c.host) + e.port,
 		"CARILLON_TLS_CA=" + e.path("ca.pem"), "CARILLON_TOKEN_FILE=" + e.path("admin.token"),
 	}
 	return cmd
@@ -269,7 +279,7 @@ func (e *engine) checkCluster(containers []container) {
 		got = append(got, n.Name+"="+n.Address)
 	}
 	for _, c := range containers {
-		want = append(want, c.name+"="+e.outerIP(c.host)+port)
+		want = append(want, c.name+"="+e.outerIP(c.host)+e.port)
 	}
 	if slices.Sort(got); !slices.Equal(got, want) {
 		e.t.Errorf("the nodes are %q, want %q", got, want)

@@ -161,6 +161,7 @@ func (r release) mount(e *engine, c *container, v volume, path string) {
 }
 
 func TestTheChartStartsACluster(t *testing.T) {
+	t.Parallel()
 	r := render(t, "")
 	set := r.statefulSet().Spec
 	if nodes := r["Service/"+set.ServiceName].Spec; nodes.ClusterIP != "None" || !nodes.PublishNotReadyAddresses || set.PodManagementPolicy != "Parallel" {
@@ -197,6 +198,7 @@ func TestTheChartStartsACluster(t *testing.T) {
 }
 
 func TestAFourthPodJoinsWithEveryOptionOn(t *testing.T) {
+	t.Parallel()
 	const values = `
 credentials: {encryption: true, additionalClusterSecret: true}
 tls: {clientCertificates: true}
@@ -228,6 +230,7 @@ config: {shards: 2, event-retention-bytes: 2147483648, memory-bytes: 1GiB, trust
 }
 
 func TestValuesReachThePodsFiles(t *testing.T) {
+	t.Parallel()
 	plain := render(t, "")
 	r := render(t, `{tls: {enabled: false}, locality: {perPod: ["zone=a", "region=r,zone=b"]}}`)
 	second := r["ConfigMap/carillon"].Data["carillon-1.yaml"]
@@ -241,6 +244,7 @@ func TestValuesReachThePodsFiles(t *testing.T) {
 }
 
 func TestTheChartRejectsBadValues(t *testing.T) {
+	t.Parallel()
 	for values, want := range map[string]string{
 		"replicas: 2":                                          "replicas",
 		"replicaCount: 5":                                      "replicaCount",

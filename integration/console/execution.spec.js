@@ -73,7 +73,7 @@ test("waiting and running executions are cancelled after a confirmation", async 
   expect((await open("execution", { id: waiting.id.replace("later", "never") })).status()).toBe(404);
 });
 
-test("live refresh keeps the messages shown, and writes no audit records", async ({ page, open, api, tenant, createJob, work, signInAs }) => {
+test("live refresh keeps the messages shown, and writes no audit records", async ({ page, open, api, tenant, createJob, work, signInAs, refresh }) => {
   await createJob({ id: "flaky", payloadText: "hello", retry: { firstDelay: "3600s" } });
   const { executionId: id } = await work({ failed: { error: "first error" } });
   const actor = `token:${await signInAs("operator", { readPayloads: true })}`;
@@ -84,6 +84,7 @@ test("live refresh keeps the messages shown, and writes no audit records", async
   let before = await reads();
   await retry();
   await work({ failed: { error: "second error" } });
+  await refresh();
   await expect(attempts(page)).toHaveText([/Reload the page to see the message/, /first error/]);
   await expect(page.getByRole("group", { name: "Payload" })).toHaveText("hello");
   expect(await reads()).toBe(before);
@@ -91,6 +92,7 @@ test("live refresh keeps the messages shown, and writes no audit records", async
   await open("job", { id: "flaky" });
   before = await reads();
   await api("JobService/PauseJob", { tenant, id: "flaky" });
+  await refresh();
   await expect(heading(page)).toContainText("Paused");
   await expect(page.getByRole("region", { name: "Timeline" })).toContainText("second error");
   expect(await reads()).toBe(before);
@@ -101,6 +103,7 @@ test("live refresh keeps the messages shown, and writes no audit records", async
     before = await reads();
     await createJob({ id: `new-${name}`, retry: { firstDelay: "3600s" } });
     await work({ failed: { error: "unread error" } });
+    await refresh();
     await expect(page.getByRole("link", { name: `new-${name}`, exact: true }).first()).toBeVisible();
     if (name !== "jobs") await expect(page.getByRole("main")).toContainText("second error");
     expect(await reads()).toBe(before);

@@ -1,7 +1,8 @@
 // What the tests share: one secured server, a tenant for each test, and the checks that every screen must pass.
-import AxeBuilder from "@axe-core/playwright";
 import { test as base, expect } from "@playwright/test";
 import { randomBytes } from "node:crypto";
+import { readFileSync } from "node:fs";
+import { createRequire } from "node:module";
 import { join } from "node:path";
 import { startServer } from "./server.js";
 
@@ -9,6 +10,8 @@ export { expect };
 
 /** Text that adds an element to a page that fails to escape it. checkPage and the end of each test look for that element. */
 export const MARKUP = `"'></textarea><img class=injected src=x onerror=alert(1)><script>alert(1)</script>`;
+
+const axeSource = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
 const unique = (prefix) => `${prefix}-${randomBytes(3).toString("hex")}`;
 
@@ -18,6 +21,25 @@ export async function signIn(page, consoleURL, token) {
   await page.getByLabel("Token").fill(token);
   await page.getByRole("button", { name: "Sign in" }).click();
   await expect(page.getByRole("button", { name: "Sign out" })).toBeVisible();
+}
+
+/**
+ * Runs in every page, and exposes the timer of its live refresh. window.refreshNow ends the current pause between two refreshes. It is
+ * null during a refresh, and undefined on a page that is not live.
+ */
+function exposeRefreshTimer() {
+  const REFRESH_MS = 5000; // as in the console's script
+  const setTimer = window.setTimeout;
+  window.setTimeout = (callback, ms, ...args) => {
+    if (ms !== REFRESH_MS || window.refreshNow) return setTimer(callback, ms, ...args);
+    window.refreshNow = () => {
+      clearTimeout(timer);
+      window.refreshNow = null;
+      callback();
+    };
+    const timer = setTimer(window.refreshNow, ms);
+    return timer;
+  };
 }
 
 export const test = base.extend({
@@ -51,6 +73,7 @@ export const test = base.extend({
     page.on("dialog", (dialog) => (faults.push(`dialog: ${dialog.message()}`), dialog.dismiss()));
     page.on("request", (request) => new URL(request.url()).hostname === "127.0.0.1" || faults.push(`request for ${request.url()}`));
     page.on("response", (response) => response.status() === 500 && faults.push(`status 500 from ${response.url()}`));
+    await page.addInitScript(exposeRefreshTimer);
     await use(page);
     expect(faults).toEqual([]);
     await expect(page.locator(".injected")).toHaveCount(0);
@@ -86,6 +109,13 @@ export const test = base.extend({
   open: ({ page, server, tenant }, use) =>
     use((name, query = {}) => page.goto(`${server.url}/console/${name}?${new URLSearchParams({ tenant, ...query })}`)),
 
+  /** Skips the wait for the page's next live refresh, and returns when that has finished. */
+  refresh: ({ page }, use) =>
+    use(async () => {
+      await page.waitForFunction(() => window.refreshNow && (window.refreshNow(), true));
+      await page.waitForFunction(() => Boolean(window.refreshNow));
+    }),
+
   /** Signs in with a new token, whose name it returns: signInAs("viewer"), or signInAs("viewer", { readPayloads: true }). */
   signInAs: ({ page, server }, use) =>
     use(async (role, grant = {}) => {
@@ -103,20 +133,23 @@ export const test = base.extend({
     use(async (name) => {
       const directory = process.env.SCREENSHOTS;
       const save = (variant) => directory && page.screenshot({ path: join(directory, `${name}-${variant}.png`), fullPage: true });
-      const audit = async (builder) => {
-        const { violations } = await builder.setLegacyMode().analyze();
+      const audit = async (options) => {
+        // Describing the elements that pass would be much of the work.
+        const violations = await page.evaluate(async (o) => (await window.axe.run({ ...o, resultTypes: ["violations"] })).violations, options);
         expect.soft(violations.flatMap((v) => v.nodes.map((node) => `${v.id}: ${v.help}: ${node.html.slice(0, 200)}`))).toEqual([]);
       };
       await expect(page.locator(".injected")).toHaveCount(0);
       // A refresh during the audit would remove the elements that it is looking at.
       await page.evaluate(() => sessionStorage.setItem("carillon-paused", "true"));
+      await page.waitForFunction(() => window.refreshNow !== null);
+      await page.evaluate(`${axeSource};undefined`);
 
       await page.emulateMedia({ colorScheme: "dark" });
       await save("dark");
-      await audit(new AxeBuilder({ page }).withRules(["color-contrast"]));
+      await audit({ runOnly: ["color-contrast"] });
       await page.emulateMedia({ colorScheme: "light" });
       await save("light");
-      await audit(new AxeBuilder({ page }));
+      await audit({});
 
       const size = page.viewportSize();
       await page.setViewportSize({ width: 375, height: 700 });

@@ -40,10 +40,11 @@ test("a visitor signs in, arrives at the page that was asked for, and signs out"
   await expect(page.getByRole("heading", { name: "Sign in to Carillon" })).toBeVisible();
 });
 
-test("revoking a token ends its session, and an open page says so", async ({ page, open, api, signInAs }) => {
+test("revoking a token ends its session, and an open page says so", async ({ page, open, api, signInAs, refresh }) => {
   const name = await signInAs("viewer");
   await open("");
   await api("AccessService/RevokeToken", { name });
+  await refresh();
   await expect(page.getByRole("status")).toContainText("Your session has ended");
   await page.reload();
   await expect(page.getByRole("heading", { name: "Sign in to Carillon" })).toBeVisible();
@@ -60,7 +61,7 @@ test("the menu and the tenant picker offer only what the visitor may read", asyn
   await expect(page.locator("#tenant-picker").getByRole("link")).toHaveText([tenant]);
 });
 
-test("without authentication, the root opens the overview", async ({ page }) => {
+test("without authentication, the root opens the overview", async ({ page, refresh }) => {
   const server = await startServer({ secured: false });
   try {
     await page.goto(server.url);
@@ -70,6 +71,7 @@ test("without authentication, the root opens the overview", async ({ page }) => 
   } finally {
     await server.stop();
   }
+  await refresh();
   await expect(page.getByRole("status")).toHaveText("This page is out of date. The server cannot be reached.");
 });
 

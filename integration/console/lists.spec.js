@@ -16,7 +16,7 @@ async function search(page, query) {
   await Promise.all([page.waitForEvent("load"), page.keyboard.press("Enter")]);
 }
 
-test("jobs are filtered by state, prefix, queue and labels in the address", async ({ page, open, api, tenant, queue, createJob, work, checkPage }) => {
+test("jobs are filtered by state, prefix, queue and labels in the address", async ({ page, open, api, tenant, queue, createJob, work, checkPage, refresh }) => {
   await open("jobs");
   await expect(page.getByRole("heading", { name: "No jobs yet" })).toBeVisible();
 
@@ -27,6 +27,7 @@ test("jobs are filtered by state, prefix, queue and labels in the address", asyn
   await createJob({ id: "welcome" });
   await work({ succeeded: {} });
   await api("JobService/PauseJob", { tenant, id: "report-hourly", reason: MARKUP });
+  await refresh();
   await expect(jobIDs(page)).toHaveText(["reminder", "report-daily", "report-hourly", "welcome"]); // without a reload
   await expect(rows(page).nth(1)).toContainText("At 02:30 on weekdays, Europe/Berlin");
   await expect(rows(page).nth(3)).toContainText("Succeeded");

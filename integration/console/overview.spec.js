@@ -1,7 +1,7 @@
 import { MARKUP, expect, signIn, test } from "./fixtures.js";
 import { startServer } from "./server.js";
 
-test("the overview follows activity as it happens", async ({ page, open, createJob, work, checkPage }) => {
+test("the overview follows activity as it happens", async ({ page, open, createJob, work, checkPage, refresh }) => {
   await open("");
   await expect(page.getByText("Nothing is scheduled.")).toBeVisible();
   await expect(page.getByText("No recent failures")).toBeVisible();
@@ -13,6 +13,7 @@ test("the overview follows activity as it happens", async ({ page, open, createJ
   await createJob({ id: "yearly", schedule: { cron: { lines: ["0 0 1 1 *"] } } });
 
   // The page is not reloaded.
+  await refresh();
   await expect(page.getByRole("img", { name: "Throughput: 1 succeeded" })).toBeVisible();
   await expect(page.getByRole("img", { name: "Failures: 1 failed attempt, 1 dead letter" })).toBeVisible();
   await expect(page.getByRole("img", { name: /^Lateness: Latest 99th percentile/ })).toBeVisible();
@@ -32,8 +33,7 @@ test("the overview follows activity as it happens", async ({ page, open, createJ
   await expect(page).toHaveURL(/execution\?id=/);
 });
 
-test("the Live button pauses and resumes refreshing", async ({ page, open }) => {
-  await page.clock.install();
+test("the Live button pauses and resumes refreshing", async ({ page, open, refresh }) => {
   await open("");
   await page.getByRole("button", { name: "Live" }).click();
   await expect(page.getByRole("button", { name: "Live", pressed: false })).toBeVisible();
@@ -42,19 +42,21 @@ test("the Live button pauses and resumes refreshing", async ({ page, open }) => 
     window.fetches = 0;
     window.fetch = (...args) => (window.fetches++, fetch(...args));
   });
-  await page.clock.runFor(20_000);
+  await refresh();
   expect(await page.evaluate(() => window.fetches)).toBe(0);
   await page.getByRole("button", { name: "Live" }).click();
-  await expect.poll(() => page.evaluate(() => window.fetches)).toBeGreaterThan(0);
+  await refresh();
+  expect(await page.evaluate(() => window.fetches)).toBeGreaterThan(0);
 });
 
-test("an alarm appears with its remedy", async ({ page, checkPage }) => {
+test("an alarm appears with its remedy", async ({ page, checkPage, refresh }) => {
   const server = await startServer();
   try {
     await signIn(page, `${server.url}/console/`, server.adminToken);
     await page.getByRole("link", { name: "Overview" }).click();
     await expect(page.getByRole("link", { name: "No alarms" })).toBeVisible();
     for (let i = 0; i < 110; i++) await expect(server.call("JobService/ListJobs", {}, "wrong")).rejects.toThrow();
+    await refresh();
     const alarm = page.getByRole("article");
     await expect(alarm).toContainText("A caller is being denied repeatedly");
     await expect(alarm).toContainText("What to do: Look for an expired token");

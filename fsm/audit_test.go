@@ -70,7 +70,7 @@ func TestLevel1RejectsAuditRecords(t *testing.T) {
 }
 
 func TestAuditRecordsAreStoredNewestFirstWithoutEvents(t *testing.T) {
-	s := newAuditShard(t, AuditLevel)
+	s := newAuditShard(t, MaxLevel)
 	before, _ := Digest(s.rows)
 	s.put(s.record(9, -1), s.record(1, 0), s.record(2, 0), s.record(0, 1))
 	s.expect(`0 ann "" 1`, `2 ann "" 1`, `1 ann "" 1`, `9 ann "" 1`)
@@ -80,7 +80,7 @@ func TestAuditRecordsAreStoredNewestFirstWithoutEvents(t *testing.T) {
 }
 
 func TestAnAuditRecordOnlyGainsAnOutcomeAndAHigherCount(t *testing.T) {
-	s := newAuditShard(t, AuditLevel)
+	s := newAuditShard(t, MaxLevel)
 	intent, outcome, forged := s.record(1, 0), s.record(1, 0), s.record(1, 0)
 	outcome.Outcome, outcome.Count = "ok", 3
 	forged.Outcome, forged.Actor = "not_found", "bob"
@@ -92,7 +92,7 @@ func TestAnAuditRecordOnlyGainsAnOutcomeAndAHigherCount(t *testing.T) {
 }
 
 func TestAuditRecordsExpireAfter400Days(t *testing.T) {
-	s := newAuditShard(t, AuditLevel)
+	s := newAuditShard(t, MaxLevel)
 	s.put(s.record(1, 0), s.record(2, -500*dayMS)) // the second comes from a clock that is behind
 	housekeep := &storagev1.Command{Housekeep: &storagev1.Housekeep{}}
 	s.nowMS += 400*dayMS - 1
@@ -106,7 +106,7 @@ func TestAuditRecordsExpireAfter400Days(t *testing.T) {
 }
 
 func TestAuditCommandsAreBounded(t *testing.T) {
-	s := newAuditShard(t, AuditLevel)
+	s := newAuditShard(t, MaxLevel)
 	for name, spoil := range map[string]func(*storagev1.AuditRecord){
 		"short id":     func(r *storagev1.AuditRecord) { r.Id = r.Id[1:] },
 		"late time":    func(r *storagev1.AuditRecord) { r.AtMs = maxInstantMS + 1 },
@@ -131,7 +131,7 @@ func TestAuditCommandsAreBounded(t *testing.T) {
 }
 
 func TestCheckFindsDamagedAuditRows(t *testing.T) {
-	s := newAuditShard(t, AuditLevel)
+	s := newAuditShard(t, MaxLevel)
 	s.put(s.record(1, 0))
 	for name, damage := range map[string]func(*memState) bool{
 		"no expiry row": without(KindExpiry, anyRow),

@@ -63,6 +63,7 @@ func benchLife(b *testing.B, phase string) {
 	b.ReportAllocs()
 	b.StopTimer()
 	apply("", &storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1}})
+	apply("", raiseTo(MaxLevel))
 	for n := 0; n < b.N; n += batch {
 		s.timers = s.timers[:0]
 		now += 10

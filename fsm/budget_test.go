@@ -49,6 +49,7 @@ func newBudget(t testing.TB) *budget {
 	s := newMemState()
 	b := &budget{t: t, s: s, m: Open(1, s), now: epochMS}
 	b.apply(&storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1}})
+	b.apply(raiseTo(MaxLevel))
 	s.resetCounts()
 	return b
 }

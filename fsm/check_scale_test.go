@@ -98,8 +98,8 @@ func TestIdentityMergeSortsAcrossPages(t *testing.T) {
 
 // Every execution that is stored a second time is found, whichever way it is screened and however small the memory limit.
 func TestCheckFindsEveryDuplicate(t *testing.T) {
-	for seed := range uint64(4) {
-		s := recordLog(seed+1, 150).s
+	for _, seed := range seeds(t, 4) {
+		s := recordLog(seed, 150).s
 		newChecker(s, nil).executions(func(key, value []byte, id *Identity) {
 			e := &storagev1.Execution{}
 			mustDecode(key, value, e.UnmarshalVT)
@@ -111,7 +111,7 @@ func TestCheckFindsEveryDuplicate(t *testing.T) {
 				found := false
 				newChecker(damaged, func(v Violation) { found = found || strings.Contains(v.Detail, "stored twice") }).run(limit)
 				if !found {
-					t.Errorf("seed %d, limit %d: the copy of %q was not found", seed+1, limit, key)
+					t.Errorf("seed %d, limit %d: the copy of %q was not found", seed, limit, key)
 				}
 			}
 		})
@@ -149,7 +149,7 @@ func TestCheckAcceptsALeaseOfARecreatedTenant(t *testing.T) {
 	sc.apply(&storagev1.Command{StartTask: &storagev1.StartTask{
 		Id: "gone", Kind: storagev1.TaskKind_TASK_KIND_DELETE_TENANT, Filter: &storagev1.Filter{Tenant: "t"},
 	}})
-	for !taskOf(sc.s, "gone").Finished {
+	for !ReadTask(sc.s, "gone").Finished {
 		sc.apply(&storagev1.Command{StepTask: &storagev1.StepTask{Id: "gone", Limit: 100}})
 	}
 	sc.apply(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "t", Version: 2}})

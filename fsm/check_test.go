@@ -349,19 +349,16 @@ func leaseTimer(put func(s *memState, t timerKey, value []byte)) func(*memState)
 
 // TestCheckFindsWhatIsPlanted: each kind of violation is found under its rule, in what a random log leaves behind.
 func TestCheckFindsWhatIsPlanted(t *testing.T) {
-	states := make([]*memState, 90)
-	for i := range states {
-		states[i] = recordLog(uint64(i)+1, 150).s
-		checkInvariants(t, states[i])
-	}
 	for _, p := range plantings {
 		t.Run(p.name, func(t *testing.T) {
-			for i, s := range states {
-				s = s.clone()
-				before, rows := Digest(s)
+			for i, build := range healthyShards {
+				healthy := build().s
+				s := healthy.clone()
 				if !p.plant(s) {
 					continue
 				}
+				checkInvariants(t, healthy)
+				before, rows := Digest(healthy)
 				found := map[string]int{}
 				Check(s, func(v Violation) { found[v.Rule]++ })
 				if after, n := Digest(s); after == before {
@@ -449,49 +446,4 @@ func TestCheckInParts(t *testing.T) {
 			}
 		}
 	}
-}
-
-// TestCheckWhileTenantsGo: a tenant's deletion, however far it is and whatever comes between its steps, leaves nothing that
-// Check would complain of, and the tenant may come again when it is over.
-func TestCheckWhileTenantsGo(t *testing.T) {
-	for seed := range uint64(6) {
-		r := recordLog(seed+1, 100)
-		version, task, finished := uint64(1), "", 0
-		put := func(deleting bool) {
-			version++
-			r.entry(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "t", Version: version, Deleting: deleting}})
-		}
-		for n := range 400 {
-			switch {
-			case task == "" && r.rng.IntN(20) == 0:
-				put(true)
-				task = fmt.Sprint("gone-", n)
-				r.entry(&storagev1.Command{StartTask: &storagev1.StartTask{
-					Id: task, Kind: storagev1.TaskKind_TASK_KIND_DELETE_TENANT, Filter: &storagev1.Filter{Tenant: "t"},
-				}})
-			case task != "" && r.rng.IntN(2) == 0:
-				r.entry(&storagev1.Command{StepTask: &storagev1.StepTask{Id: task, Limit: uint32(1 + r.rng.IntN(8))}})
-				if done := taskOf(r.s, task); done == nil || done.Finished {
-					task, finished = "", finished+1
-					put(false)
-				}
-			default:
-				r.now += r.rng.Int64N(20_000)
-				r.entry(r.command())
-			}
-			Check(uncounted{r.s}, func(v Violation) { t.Fatalf("seed %d, entry %d: %s", seed+1, len(r.log), v) })
-		}
-		if finished == 0 {
-			t.Errorf("seed %d: no deletion has come to its end", seed+1)
-		}
-	}
-}
-
-func taskOf(s *memState, id string) (found *storagev1.Task) {
-	for _, t := range Tasks(s) {
-		if t.Id == id {
-			found = t
-		}
-	}
-	return found
 }

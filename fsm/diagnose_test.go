@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -16,7 +17,7 @@ func TestAHealthyShardHasAnEmptyDiagnosis(t *testing.T) {
 		sh := newRepairShard(seed+200, 0)
 		for range 30 {
 			sh.traffic(10)
-			if d := Diagnose(sh.s); !proto.Equal(d, &storagev1.Diagnosis{Level: JobFeaturesLevel}) {
+			if d := Diagnose(sh.s); !proto.Equal(d, &storagev1.Diagnosis{Level: MaxLevel}) {
 				t.Fatalf("seed %d, entry %d: %v", seed+200, len(sh.log), d)
 			}
 		}
@@ -108,6 +109,7 @@ func (sh repairShard) resolve(t *testing.T) {
 }
 
 func TestEveryViolationIsRepairedOrComesWithAdviceThatResolvesIt(t *testing.T) {
+	testtier.Slow(t)
 	damages := slices.Clone(plantings)
 	for _, kind := range []byte{KindJob, KindBlob, KindReady, KindLeased, KindHeld, KindDead, KindStop} {
 		damages = append(damages, planting{name: fmt.Sprintf("row of kind %c lost", kind), plant: without(kind, anyRow)})
@@ -146,9 +148,10 @@ func openable(plant func(*memState) bool) func(*memState) bool {
 }
 
 func TestArbitraryDamageIsDiagnosedAndRepairedWithoutPanic(t *testing.T) {
+	testtier.Slow(t)
 	for seed := range uint64(200) {
 		rng := rand.New(rand.NewPCG(seed, 2))
-		healthy := healthyShards[seed%nativeShards]()
+		healthy := healthyShards[seed%commonShards]()
 		s := healthy.s.clone()
 		if !openable(func(s *memState) bool { damageAtRandom(rng, s); return true })(s) {
 			continue

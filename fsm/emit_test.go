@@ -4,21 +4,20 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // applyRandomLog applies a random log at a level, with an actor in every command, and calls check after each entry with the
 // entry's record, which may be nil.
 func applyRandomLog(seed uint64, level uint32, check func(*memState, *storagev1.EventRecord)) {
-	log := recordLog(seed, 400).log
-	log = slices.Insert(log, 1, &storagev1.Entry{
-		Term: 1, StampMs: epochMS, Commands: []*storagev1.Command{{RaiseLevel: &storagev1.RaiseLevel{Level: level}}},
-	})
+	r := newRecorder(seed, level)
+	r.play(400)
 	s := newMemState()
 	meta := &storagev1.Meta{Level: 1, History: 7}
 	s.Set(MetaKey(), mustEncode(meta.MarshalVT()))
 	m := Open(1, s)
-	for i, e := range log {
+	for i, e := range r.log {
 		for _, c := range e.Commands {
 			c.Actor = "ann"
 		}
@@ -31,9 +30,10 @@ func applyRandomLog(seed uint64, level uint32, check func(*memState, *storagev1.
 }
 
 func TestEventsDescribeTheirJobAndCallerAtLevel2(t *testing.T) {
+	testtier.Slow(t)
 	for seed := range uint64(8) {
 		events := newReplay()
-		applyRandomLog(seed, 2, func(s *memState, record *storagev1.EventRecord) {
+		applyRandomLog(seed, MaxLevel, func(s *memState, record *storagev1.EventRecord) {
 			if record == nil {
 				return
 			}
@@ -45,7 +45,7 @@ func TestEventsDescribeTheirJobAndCallerAtLevel2(t *testing.T) {
 					t.Fatalf("seed %d: no %s in %v", seed, missing, e)
 				}
 			}
-			events.apply(t, record)
+			events.apply(t, s, record)
 			events.compare(t, s)
 		})
 		if len(events.views) == 0 {

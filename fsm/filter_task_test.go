@@ -15,14 +15,10 @@ const (
 	deleteKind = storagev1.TaskKind_TASK_KIND_DELETE_JOBS
 )
 
-// backlogShard is a scripted shard at JobFeaturesLevel. Check runs after each of its entries.
+// backlogShard is a scripted shard. Check runs after each of its entries.
 type backlogShard struct{ *script }
 
-func newBacklogShard(t *testing.T) backlogShard {
-	b := backlogShard{newScript(t)}
-	b.do("raise-level level=2")
-	return b
-}
+func newBacklogShard(t *testing.T) backlogShard { return backlogShard{newScript(t)} }
 
 // do runs script lines, none of which may be refused.
 func (b backlogShard) do(format string, args ...any) {
@@ -80,7 +76,6 @@ func (b backlogShard) finish(id string, limit uint32, between func()) *storagev1
 	b.t.Helper()
 	for range 200 {
 		b.m = Open(1, b.s)
-		b.s.spoil()
 		r := b.apply(&storagev1.Command{StepTask: &storagev1.StepTask{Id: id, Limit: limit}})[0]
 		if r.Refusal != nil {
 			b.t.Fatal(r.Refusal)
@@ -221,7 +216,7 @@ func TestCancelMatchesTheExecutionsQueueAndDeleteTheJobs(t *testing.T) {
 
 func TestFilterTasksCountMovingExecutionsExactlyOnce(t *testing.T) {
 	const jobs = 12
-	for seed := range uint64(15) {
+	for _, seed := range seeds(t, 10) {
 		for _, c := range []*storagev1.StartTask{{Kind: cancelKind, DryRun: true}, {Kind: cancelKind}, {Kind: deleteKind}} {
 			b, rng := newBacklogShard(t), rand.New(rand.NewPCG(seed, 1))
 			for i := range jobs {
@@ -360,7 +355,7 @@ func TestATenantHasALimitedNumberOfCancelTasks(t *testing.T) {
 }
 
 func TestLevelOneRefusesBacklogCommandsAsItAlwaysHas(t *testing.T) {
-	b := backlogShard{newScript(t)}
+	b := backlogShard{newScriptAt(t, 1)}
 	for _, kind := range []storagev1.TaskKind{cancelKind, deleteKind} {
 		if r := b.start(&storagev1.StartTask{Kind: kind}).Refusal; r == nil || r.Message != "is not a kind of task that can be started" {
 			t.Errorf("%v: %v", kind, r)
@@ -396,5 +391,18 @@ func TestAnEarlyRetryIsReadyUnlessItsJobIsPaused(t *testing.T) {
 		if RetryResult(b.s, IdentityOf(b.leases[1]), "k") != nil {
 			t.Error("the idempotency record is never removed")
 		}
+	}
+}
+
+// Resuming the job lets the task cancel the held execution, which creates the backfill's next one in the middle of the update.
+func TestASequentialBackfillContinuesIfATaskCancelsItsExecutionDuringAResume(t *testing.T) {
+	b := newBacklogShard(t)
+	b.do("create every=1h catch-up=none\npause")
+	b.now += 3 * hourMS
+	b.do("backfill from=1h to=2h in-turn\nstep-task id=%s", BackfillTaskID("t", "job", 1, "b"))
+	b.start(&storagev1.StartTask{Kind: cancelKind})
+	b.do("resume\nclaim")
+	if e := b.leases[1]; e.GetNominalMs() != epochMS+2*hourMS {
+		t.Errorf("leased %v, want the backfill's second execution", e)
 	}
 }

@@ -73,3 +73,33 @@ func (r *recorder) releaseStep(mode storagev1.ReleaseMode, untilMS int64, limit 
 	}
 	return cmd
 }
+
+func (r *recorder) settings() *storagev1.Command {
+	pause := &storagev1.Pause{By: "somebody", Resume: storagev1.CatchUp(r.rng.IntN(4))}
+	if r.rng.IntN(2) == 0 {
+		pause.UntilMs = r.now + r.rng.Int64N(60_000)
+	}
+	isPaused := r.rng.IntN(3) == 0
+	switch r.rng.IntN(4) {
+	case 0:
+		return &storagev1.Command{PutTenant: &storagev1.TenantSettings{
+			Name: r.tenant(), Version: uint64(r.n), Paused: isPaused, Pause: pause, Quota: &storagev1.Quota{MaxPendingJobs: r.rng.Uint64N(4)},
+		}}
+	case 1:
+		return &storagev1.Command{PutPauseRule: &storagev1.PauseRule{
+			Id: fmt.Sprint("rule", r.rng.IntN(2)), Version: uint64(r.n), Tenant: []string{"", "t"}[r.rng.IntN(2)], Pause: pause,
+			Deleted: !isPaused, Labels: []*storagev1.LabelSelector{{Key: "k", Value: "v0"}, {Key: "k", AnyValue: true}},
+		}}
+	default:
+		return &storagev1.Command{PutQueue: &storagev1.QueueSettings{
+			Name: fmt.Sprint("q", r.rng.IntN(3)), Version: uint64(r.n), Paused: isPaused, DeadRetentionMs: hourMS, Pause: pause,
+		}}
+	}
+}
+
+func (r *recorder) housekeep() *storagev1.Command {
+	if r.rng.IntN(10) == 0 {
+		r.now += r.rng.Int64N(2 * dayMS)
+	}
+	return &storagev1.Command{Housekeep: &storagev1.Housekeep{Limit: 50, EventsMaxAgeMs: dayMS}}
+}

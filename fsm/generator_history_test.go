@@ -8,11 +8,11 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// history plays a shard's life up to a level: traffic at each level on the way and then, in random order and with traffic between
+// history plays a shard's life up to MaxLevel: traffic at each level on the way and then, in random order and with traffic between
 // them, a restore that is released in the given mode, the deletion of a tenant, and repairs. Each stretch of traffic has about n
 // entries.
-func (r *recorder) history(t *testing.T, level uint32, mode storagev1.ReleaseMode, n int) {
-	for r.play(n); r.m.Meta().Level < level; r.play(n) {
+func (r *recorder) history(t *testing.T, mode storagev1.ReleaseMode, n int) {
+	for r.play(n); r.m.Meta().Level < MaxLevel; r.play(n) {
 		r.entry(raiseTo(r.m.Meta().Level + 1))
 	}
 	incidents := []func(){func() { r.restoreAndRelease(t, mode) }, r.deleteTenant, func() { r.damageAndRepair(t) }}
@@ -48,19 +48,24 @@ func (r *recorder) replaceRows(s *memState) {
 	r.s, r.m, r.usage = s, Open(1, s), nil
 }
 
+// restoredRows returns the rows that a restore at nowMS makes from a backup of s.
+func restoredRows(t failer, s *memState, nowMS int64) *memState {
+	rows, err := (&testCluster{slots: evenSlots(1), shards: []*recorder{{s: s}}}).partition(1, uint64(nowMS)*1000)
+	if err != nil {
+		t.Fatalf("restore: %v", err)
+	}
+	return rows[0]
+}
+
 // restoreAndRelease restores the shard from a backup of its rows, and releases it while other commands arrive.
 func (r *recorder) restoreAndRelease(t *testing.T, mode storagev1.ReleaseMode) {
 	r.entry(r.advance(), r.claim()) // so that the backup has leases
 	r.now += pick[int64](r, 1000, 20_000, hourMS)
-	rows, err := (&testCluster{slots: evenSlots(1), shards: []*recorder{r}}).partition(1, uint64(r.now)*1000)
-	if err != nil {
-		t.Fatal(err)
-	}
-	r.replaceRows(rows[0])
+	r.replaceRows(restoredRows(t, r.s, r.now))
 	r.entry(r.leader())
 	untilMS := r.now
 	for r.play(10); InQuarantine(r.s); {
-		r.entry(r.releaseStep(mode, untilMS, r.rng.Uint32N(20)), r.anyCommand())
+		r.entry(r.releaseStep(mode, untilMS, r.rng.Uint32N(20)), r.command())
 	}
 }
 
@@ -76,7 +81,7 @@ func (r *recorder) deleteTenant() {
 		Id: id, Kind: storagev1.TaskKind_TASK_KIND_DELETE_TENANT, Filter: &storagev1.Filter{Tenant: tenant},
 	}})
 	for !ReadTask(r.s, id).Finished {
-		if cmd := r.anyCommand(); cmd.GetPutTenant().GetName() != tenant {
+		if cmd := r.command(); cmd.GetPutTenant().GetName() != tenant {
 			r.now += r.rng.Int64N(5000)
 			r.entry(cmd, &storagev1.Command{StepTask: &storagev1.StepTask{Id: id, Limit: 1 + r.rng.Uint32N(16)}})
 		}

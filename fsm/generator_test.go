@@ -1,8 +1,72 @@
 package fsm
 
 import (
+	"fmt"
+	"math/rand/v2"
+
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
+
+// recorder makes a log by driving a machine with random commands that follow from its state.
+type recorder struct {
+	rng   *rand.Rand
+	s     *memState
+	m     *Machine
+	now   int64
+	term  uint64
+	n     int
+	log   []*storagev1.Entry
+	lease map[uint64]string
+	// edits are the changes that a restore or damage made to the rows, by the position in log of the entry that follows them.
+	edits map[int][]rowEdit
+	// resumedMS is the time of the leader's last stall.
+	resumedMS int64
+	// usage is a count that has not been proposed yet.
+	usage *storagev1.CountUsage
+}
+
+// newRecorder returns an empty shard that has a leader and is at a level.
+func newRecorder(seed uint64, level uint32) *recorder {
+	s := newMemState()
+	r := &recorder{rng: rand.New(rand.NewPCG(seed, 1)), s: s, m: Open(1, s), now: epochMS, lease: map[uint64]string{}}
+	r.entry(r.leader(), raiseTo(level))
+	return r
+}
+
+// recordLog returns a shard at MaxLevel after about n random entries.
+func recordLog(seed uint64, n int) *recorder {
+	r := newRecorder(seed, MaxLevel)
+	r.play(n)
+	return r
+}
+
+func (r *recorder) leader() *storagev1.Command {
+	r.term++
+	return &storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: r.term, Store: "store"}}
+}
+
+func (r *recorder) entry(cmds ...*storagev1.Command) {
+	for i, c := range cmds {
+		c.RequestId, c.TraceId = fmt.Sprintf("r%d-%d", len(r.log), i), "trace"
+		if c.PutQueue != nil {
+			c.PutQueue.UpdatedMs = r.now
+		} else if c.PutTenant != nil {
+			c.PutTenant.UpdatedMs = r.now
+		}
+	}
+	e := &storagev1.Entry{Term: r.term, StampMs: r.now, ResumedMs: r.resumedMS, Commands: cmds}
+	r.log = append(r.log, e)
+	results, _ := r.m.Apply(r.s, uint64(len(r.log)), e)
+	for _, res := range results {
+		for _, l := range res.Leases {
+			r.lease[l.Fencing] = ExecutionID(l)
+		}
+	}
+}
+
+func (r *recorder) job() string { return fmt.Sprintf("job-%d", r.rng.IntN(30)) }
+
+func (r *recorder) tenant() string { return []string{"t", "t-1"}[r.rng.IntN(2)] }
 
 // commandDraws lists the ways to draw a command, with their relative frequency and the level that they need. Commands that take
 // several entries to set up are issued by [recorder.history].
@@ -35,8 +99,8 @@ var commandDraws = []struct {
 	{1, AuditLevel, (*recorder).audit},
 }
 
-// anyCommand draws a command that a node could propose at the shard's level.
-func (r *recorder) anyCommand() *storagev1.Command {
+// command draws a command that a node could propose at the shard's level.
+func (r *recorder) command() *storagev1.Command {
 	r.n++
 	var draw func(*recorder) *storagev1.Command
 	total := 0
@@ -49,7 +113,6 @@ func (r *recorder) anyCommand() *storagev1.Command {
 		}
 	}
 	cmd := draw(r)
-	(&counter{}).withQuotas(&storagev1.Entry{Commands: []*storagev1.Command{cmd}})
 	if r.oneIn(4) {
 		r.addOptions(cmd)
 	}
@@ -64,7 +127,7 @@ func (r *recorder) play(n int) {
 	for end := len(r.log) + n; len(r.log) < end; {
 		cmds := make([]*storagev1.Command, 1+r.rng.IntN(3))
 		for i := range cmds {
-			cmds[i] = r.anyCommand()
+			cmds[i] = r.command()
 		}
 		r.now += r.rng.Int64N(pick[int64](r, 2000, 10_000, 20_000))
 		if r.oneIn(50) {

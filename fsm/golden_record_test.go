@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -18,12 +19,12 @@ func recordGoldenLogs(t *testing.T) {
 	if _, err := os.Stat(goldenPath(fmt.Sprintf("level%d-repair.hash", MaxLevel))); err == nil || MaxLevel <= releasedLevel {
 		t.Fatalf("level %d is already recorded, and the logs of a released level must never change", MaxLevel)
 	}
-	logs := map[string]*recorder{"upgrade": recordLog(1, 0), "repair": recordRepairs(t)}
-	logs["upgrade"].history(t, MaxLevel, asDeadLetters, 300)
+	logs := map[string]*recorder{"upgrade": newRecorder(1, 1), "repair": recordRepairs(t)}
+	logs["upgrade"].history(t, asDeadLetters, 300)
 	logs["upgrade"].expireEverything()
 	for name, mode := range map[string]storagev1.ReleaseMode{"dead-letters": asDeadLetters, "skip": asSkip, "run": asRun} {
-		r := upgraded(recordLog(10+uint64(mode), 0)).recorder
-		r.history(t, MaxLevel, mode, 200)
+		r := newRecorder(10+uint64(mode), MaxLevel)
+		r.history(t, mode, 200)
 		for range 4 {
 			r.restoreAndRelease(t, mode)
 			r.play(80)
@@ -37,7 +38,7 @@ func recordGoldenLogs(t *testing.T) {
 		w := gzip.NewWriter(&log)
 		if err := errors.Join(
 			json.NewEncoder(w).Encode(steps), w.Close(), os.WriteFile(path+goldenSuffix, log.Bytes(), 0o644),
-			os.WriteFile(path+".hash", []byte(checkpoints(steps, MaxLevel, used)), 0o644),
+			os.WriteFile(path+".hash", []byte(strings.Join(slices.Collect(checkpoints(steps, MaxLevel, used)), "")), 0o644),
 		); err != nil {
 			t.Fatal(err)
 		}
@@ -57,7 +58,7 @@ func (r *recorder) expireEverything() {
 // recordRepairs applies each kind of damage as soon as the traffic has produced a row for it, repairs it and follows the advice.
 // Some damage needs a backup, so the log continues from the healthy rows each time.
 func recordRepairs(t *testing.T) *recorder {
-	sh := upgraded(recordLog(2, 0))
+	sh := newRepairShard(2, 0)
 	left := []func(*memState) bool{without(KindJob, func(key, value []byte) bool {
 		_, j := decodeJobRow(key, value)
 		return !isOneShot(j) && j.NextMs != 0

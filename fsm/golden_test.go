@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
+	"iter"
 	"os"
 	"path/filepath"
 	"strings"
@@ -63,7 +64,7 @@ func TestGoldenLogs(t *testing.T) {
 		used := coverage{}
 		for _, path := range paths {
 			want := string(readFile(t, strings.TrimSuffix(path, goldenSuffix)+".hash"))
-			for got := range strings.Lines(checkpoints(readSteps(t, path), level, used)) {
+			for got := range checkpoints(readSteps(t, path), level, used) {
 				var ok bool
 				if want, ok = strings.CutPrefix(want, got); !ok {
 					t.Fatalf("%s: a released level has changed. The first checkpoint that differs is\n%swant\n%.*s", path, got, len(got), want)
@@ -77,22 +78,23 @@ func TestGoldenLogs(t *testing.T) {
 	}
 }
 
-// checkpoints replays a log and returns a line of hashes for every 50 entries. It adds the commands at the level to used.
-func checkpoints(steps []logStep, level uint32, used coverage) string {
-	var lines strings.Builder
-	f := newFollower()
-	for i, step := range steps {
-		e := f.prepare(step)
-		for k, result := range f.apply(e) {
-			if f.m.Meta().Level == level {
-				used.add(e.Commands[k], &result)
+// checkpoints replays a log and yields a line of hashes for every 50 entries. It adds the commands at the level to used.
+func checkpoints(steps []logStep, level uint32, used coverage) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		f := newFollower()
+		for i, step := range steps {
+			e := f.prepare(step)
+			for k, result := range f.apply(e) {
+				if f.m.Meta().Level == level {
+					used.add(e.Commands[k], &result)
+				}
+			}
+			isCheckpoint := f.index%50 == 0 || i == len(steps)-1
+			if isCheckpoint && !yield(fmt.Sprintf("entry %d writes %016x rows %s\n", f.index, f.chain.Sum64(), f.hash())) {
+				return
 			}
 		}
-		if f.index%50 == 0 || i == len(steps)-1 {
-			fmt.Fprintf(&lines, "entry %d writes %016x rows %s\n", f.index, f.chain.Sum64(), f.hash())
-		}
 	}
-	return lines.String()
 }
 
 func readSteps(t *testing.T, path string) (steps []logStep) {

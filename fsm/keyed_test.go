@@ -50,7 +50,7 @@ func TestLevel1IgnoresUniqueKeys(t *testing.T) {
 }
 
 func TestKeyedCreatesPerCommandAreBounded(t *testing.T) {
-	s := newAuditShard(t, JobFeaturesLevel)
+	s := newAuditShard(t, MaxLevel)
 	if r := s.do(uniqueCreates(MaxKeyedBatch + 1)); r.Refusal == nil {
 		t.Error("a command above the limit was applied")
 	}
@@ -60,7 +60,7 @@ func TestKeyedCreatesPerCommandAreBounded(t *testing.T) {
 }
 
 func TestJobsWithSimilarIDsDoNotHoldAKey(t *testing.T) {
-	s := newAuditShard(t, JobFeaturesLevel)
+	s := newAuditShard(t, MaxLevel)
 	// These take the very ids that the key's next jobs would get.
 	for i := range uint64(maxKeyLookalikes) {
 		s.do(createWithID(keyedJobID(testKeyPrefix, maxKeyLookalikes+1+i)))
@@ -86,7 +86,7 @@ func TestJobsWithSimilarIDsDoNotHoldAKey(t *testing.T) {
 
 func TestADebounceOutlivesATaskThatBeganBeforeIt(t *testing.T) {
 	for _, kind := range []storagev1.TaskKind{storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS, storagev1.TaskKind_TASK_KIND_DELETE_JOBS} {
-		s := newAuditShard(t, JobFeaturesLevel)
+		s := newAuditShard(t, MaxLevel)
 		debounce := func(idempotencyKey string) Item {
 			c := uniqueCreates(1)
 			item := c.CreateJobs.Items[0]
@@ -106,7 +106,7 @@ func TestADebounceOutlivesATaskThatBeganBeforeIt(t *testing.T) {
 
 // Deleting a tenant leaves no stop markers, so nothing would report the end of such a lease to the new job.
 func TestStrictOverlapIgnoresALeaseFromADeletedTenant(t *testing.T) {
-	s := newAuditShard(t, JobFeaturesLevel)
+	s := newAuditShard(t, MaxLevel)
 	create := createWithID("j")
 	s.do(create)
 	s.nowMS += 1000

@@ -8,6 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -129,7 +130,7 @@ func drawExecution(t *rapid.T) *storagev1.Execution {
 
 // TestKeysRoundTrip: what is written into a key is read from it.
 func TestKeysRoundTrip(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		e := drawExecution(t)
 		id := IdentityOf(e)
 		if got, err := ParseExecutionID(id.String()); err != nil || got != id {
@@ -158,7 +159,7 @@ func TestKeysRoundTrip(t *testing.T) {
 
 // TestReadyOrder: ready keys sort by queue, then by urgency, tenant, fairness key and nominal time.
 func TestReadyOrder(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		a, b := drawExecution(t), drawExecution(t)
 		want := slices.Compare(order(a), order(b))
 		got := bytes.Compare(ReadyKey(a), ReadyKey(b))
@@ -177,7 +178,7 @@ func order(e *storagev1.Execution) []string {
 
 // TestPrefixesAreTerminated: no prefix of a tenant or job matches another one's rows (case L5).
 func TestPrefixesAreTerminated(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		a, b := drawExecution(t), drawExecution(t)
 		id := IdentityOf(b)
 		for _, key := range [][]byte{JobKey(b.Tenant, b.JobId), identKey(KindJob, &id)} {

@@ -10,12 +10,12 @@ import (
 
 // monitoredLog returns a random log at a level, in which every create and about half of the label changes set MonitorLabel.
 func monitoredLog(seed uint64, level uint32) []*storagev1.Entry {
-	log := slices.Insert(recordLog(seed, 400).log, 1, &storagev1.Entry{
-		Term: 1, StampMs: epochMS, Commands: []*storagev1.Command{{RaiseLevel: &storagev1.RaiseLevel{Level: level}}},
-	})
+	r := newRecorder(seed, level)
+	r.play(400)
 	labels := []*storagev1.KeyValue{{Key: MonitorLabel, Value: "1h"}}
-	for i, e := range log {
+	for i, e := range r.log {
 		for _, c := range e.Commands {
+			c.CountUsage = nil // it was counted in rows without these labels
 			for _, item := range c.CreateJobs.GetItems() {
 				item.Labels = labels
 			}
@@ -24,7 +24,7 @@ func monitoredLog(seed uint64, level uint32) []*storagev1.Entry {
 			}
 		}
 	}
-	return log
+	return r.log
 }
 
 // storedMonitors returns the monitor rows, and the jobs that should have one.
@@ -52,7 +52,7 @@ func TestExactlyTheLabelledRecurringJobsHaveTheirLastSuccessRecorded(t *testing.
 	for seed := range uint64(8) {
 		s, want := newMemState(), map[jobName]monitor{}
 		m := Open(1, s)
-		for i, e := range monitoredLog(seed, 2) {
+		for i, e := range monitoredLog(seed, MaxLevel) {
 			if i%7 == 0 {
 				m = Open(1, s)
 			}
@@ -102,7 +102,7 @@ func TestTheMonitorLabelHasNoEffectAtLevel1(t *testing.T) {
 func TestMonitorRowsMoveWithTheirJobsWhenShardsAreSplit(t *testing.T) {
 	c := newTestCluster(1, 1)
 	source := c.shardOf("t", "a")
-	for i, e := range monitoredLog(1, 2) {
+	for i, e := range monitoredLog(1, MaxLevel) {
 		source.m.Apply(source.s, uint64(i+1), e)
 	}
 	want, _ := storedMonitors(source.s)
@@ -127,7 +127,7 @@ func TestActivitiesAgreeWithTheShardsTotals(t *testing.T) {
 	s := newMemState()
 	m := Open(1, s)
 	var got Totals
-	for i, e := range monitoredLog(2, 2) {
+	for i, e := range monitoredLog(2, MaxLevel) {
 		_, effects := m.Apply(s, uint64(i+1), e)
 		for _, a := range effects.Activities {
 			switch {

@@ -19,10 +19,10 @@ func (readsAll) MayRead(string, string) bool { return true }
 // reconcile has random histories with those.
 func TestRandomLogsReconcileWithoutGaps(t *testing.T) {
 	limits := reconcile.Limits{Work: math.MaxInt, Gaps: math.MaxInt, OutOfTime: func() bool { return false }}
-	for seed := range uint64(6) {
+	for _, seed := range fsm.Seeds(t, 5) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			entry, checked := 0, uint64(0)
-			fsm.PlayRandomLog(t, seed, 800, func(r fsm.Reader, nowMS int64) {
+			fsm.PlayRandomLog(seed, 800, func(r fsm.Reader, nowMS int64) {
 				if entry++; entry%20 != 0 {
 					return
 				}

@@ -32,9 +32,7 @@ func evenSlots(shards int) []uint32 {
 func newTestCluster(seed uint64, shards int) *testCluster {
 	c := &testCluster{slots: evenSlots(shards)}
 	for i := range shards {
-		r := recordLog(seed*100+uint64(i), 1)
-		r.entry(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: JobFeaturesLevel}})
-		c.shards = append(c.shards, r)
+		c.shards = append(c.shards, newRecorder(seed*100+uint64(i), MaxLevel))
 	}
 	return c
 }
@@ -59,7 +57,7 @@ func (c *testCluster) run(t *testing.T, entries int) {
 		for i := range entries {
 			var cmds []*storagev1.Command
 			for range 4 {
-				cmd := r.featureCommand()
+				cmd := r.command()
 				if cmd.CreateJobs != nil {
 					cmd.CreateJobs.Items = slices.DeleteFunc(cmd.CreateJobs.Items, isForeign)
 				}
@@ -67,7 +65,6 @@ func (c *testCluster) run(t *testing.T, entries int) {
 					cmds = append(cmds, cmd)
 				}
 			}
-			(&counter{}).withQuotas(&storagev1.Entry{Commands: cmds})
 			r.now += r.rng.Int64N(5000)
 			if r.entry(cmds...); i%5 == 4 {
 				checkInvariants(t, r.s)
@@ -187,7 +184,7 @@ func (c *testCluster) totals() map[string]uint64 {
 }
 
 func TestPartitionKeepsEveryJobAndTheMachineContinues(t *testing.T) {
-	for seed := range *randomSeeds {
+	for _, seed := range seeds(t, 5) {
 		for _, counts := range [][3]int{{1, 4, 3}, {3, 3, 1}, {3, 2, 5}, {4, 1, 2}} {
 			t.Run(fmt.Sprintf("seed=%d/shards=%v", seed, counts), func(t *testing.T) {
 				c := newTestCluster(seed, counts[0])
@@ -374,13 +371,13 @@ func TestPartitionMergesCopiesOfAnAuditRecordAndNeverAddsAny(t *testing.T) {
 }
 
 func TestPartitionQuarantinesFromTheEarliestSourceAndRaisesTheLevel(t *testing.T) {
-	c := &testCluster{slots: evenSlots(3), shards: []*recorder{recordLog(1, 1), recordLog(2, 1), recordLog(3, 1)}}
+	c := &testCluster{slots: evenSlots(3), shards: []*recorder{newRecorder(1, 1), newRecorder(2, 1), newRecorder(3, MaxLevel)}}
 	rows, err := c.partition(2, uint64(c.nowMS())*1000)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i, s := range rows {
-		if m := ReadMeta(s); m.Quarantine.BackupMs != epochMS+int64(i+1) || m.Level != JobFeaturesLevel {
+		if m := ReadMeta(s); m.Quarantine.BackupMs != epochMS+int64(i+1) || m.Level != []uint32{JobFeaturesLevel, MaxLevel}[i] {
 			t.Errorf("shard %d has %v", i+1, m)
 		}
 	}

@@ -1,16 +1,14 @@
 package fsm
 
 import (
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
-
-var permitSeeds = flag.Uint64("permit-seeds", 60, "how many seeds TestLimitsHold plays")
 
 const ofQueueLimit = storagev1.LimitOf_LIMIT_OF_QUEUE
 
@@ -41,6 +39,7 @@ func newCrowd(t *testing.T, seed uint64, shards int, l *storagev1.Limits) *crowd
 		sh.m = Open(sh.id, sh.s)
 		c.shards = append(c.shards, sh)
 		sh.apply(&storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: "s"}})
+		sh.apply(raiseTo(MaxLevel))
 		sh.apply(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Limits: l}})
 	}
 	return c
@@ -216,7 +215,7 @@ func (c *crowd) check() {
 // TestLimitsHold: whatever is lost, late or twice between shards, no more is leased in all of them than the limit, and no more
 // starts than the rate; and when nothing is lost any more, all of it is used.
 func TestLimitsHold(t *testing.T) {
-	for seed := uint64(1); seed <= *permitSeeds; seed++ {
+	for _, seed := range seeds(t, 30) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 1))
 			l := &storagev1.Limits{Era: 7, Concurrency: uint32(r.IntN(2) * (1 + r.IntN(30)))}
@@ -265,7 +264,7 @@ func (c *crowd) settle(busy []*crowdShard) {
 				sh.fill(100)
 			}
 			c.agree(sh)
-			sh.claim(1000)
+			sh.claim(32) // more than any concurrency limit, and than any rate allows in a round
 			if c.limits.Rate != nil {
 				for len(sh.leases) > 0 {
 					sh.finish()
@@ -419,6 +418,7 @@ func TestAReturnedPartWaits(t *testing.T) {
 
 // TestPermitsGoWhereTheRateIs: with both limits the concurrency goes to shards that have a part of the rate, or nothing could use it.
 func TestPermitsGoWhereTheRateIs(t *testing.T) {
+	testtier.Slow(t)
 	for _, rate := range []uint32{10, 100} {
 		c := newCrowd(t, uint64(rate), 8, &storagev1.Limits{Era: 1, Concurrency: 10, Rate: &storagev1.Rate{Starts: rate, PerMs: 1000}})
 		for _, sh := range c.shards {

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -15,6 +16,7 @@ func countForTest(s *storagev1.Schedule, fromMS, toMS int64) (uint64, bool, erro
 // TestPreviewIsWhatResumes: what a preview says is what the resume does, by every rule, window and number of runs, of a paused job
 // and of a parked one.
 func TestPreviewIsWhatResumes(t *testing.T) {
+	testtier.Slow(t)
 	for _, parked := range []bool{false, true} {
 		for rule := storagev1.CatchUp_CATCH_UP_UNSPECIFIED; rule <= storagev1.CatchUp_CATCH_UP_ALL; rule++ {
 			for own := rule; own <= storagev1.CatchUp_CATCH_UP_ALL; own++ {

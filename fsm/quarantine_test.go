@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"testing"
 
@@ -21,16 +20,9 @@ type restoredShard struct {
 	t *testing.T
 }
 
-// newRestorable returns a shard at JobFeaturesLevel after about entries random entries.
+// newRestorable returns a shard after about entries random entries.
 func newRestorable(t *testing.T, seed uint64, entries int) restoredShard {
-	r := restoredShard{recordLog(seed, 0), t}
-	r.rng = rand.New(rand.NewPCG(seed, 3))
-	r.entry(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: JobFeaturesLevel}})
-	for len(r.log) < entries {
-		r.now += r.rng.Int64N(5000)
-		r.entry(r.featureCommand(), r.featureCommand())
-	}
-	return r
+	return restoredShard{recordLog(seed, entries), t}
 }
 
 // restore puts the shard in quarantine, as if it was backed up now and restored after downMS.
@@ -136,12 +128,12 @@ func everyMinute() *storagev1.Schedule {
 }
 
 func TestNothingStartsInQuarantine(t *testing.T) {
-	for seed := range *randomSeeds {
+	for _, seed := range seeds(t, 5) {
 		r := newRestorable(t, seed, 200)
 		r.restore(hourMS)
 		before, refused := r.m.Meta().CloneVT(), 0
 		for range 200 {
-			cmd := r.featureCommand()
+			cmd := r.command()
 			if res := r.do(cmd); res.Refusal != nil && res.Refusal.Message == QuarantineRefusal().Message {
 				refused++
 			}
@@ -156,13 +148,13 @@ func TestNothingStartsInQuarantine(t *testing.T) {
 
 // After a release, no command except a requeue or a new request may start work that was due before its time.
 func TestReleasedRandomShardsNeverRunThePast(t *testing.T) {
-	for seed := range 4 * *randomSeeds {
+	for _, seed := range seeds(t, 10) {
 		mode := []storagev1.ReleaseMode{asDeadLetters, asSkip}[seed%2]
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			r := newRestorable(t, seed, 250)
 			r.restore([]int64{1000, 20_000, hourMS}[seed%3])
 			for range 10 {
-				r.do(r.featureCommand())
+				r.do(r.command())
 			}
 			before, untilMS := r.m.Meta().CloneVT(), r.now
 			preview := ReleasePreview{UntilMS: untilMS, MaxRows: 1000, MaxQueues: 10}
@@ -189,7 +181,7 @@ func TestReleasedRandomShardsNeverRunThePast(t *testing.T) {
 func (r restoredShard) expectNothingStartsUpTo(untilMS int64) {
 	for range 200 {
 		r.now += 1 + r.rng.Int64N(3000)
-		cmd := r.featureCommand()
+		cmd := r.command()
 		if cmd.RequeueDead != nil || cmd.StartBackfill != nil || cmd.GetStartTask().GetKind() == storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD {
 			continue
 		}
@@ -205,7 +197,7 @@ func (r restoredShard) expectNothingStartsUpTo(untilMS int64) {
 }
 
 func TestReleaseAsRunOnlyEndsLeases(t *testing.T) {
-	for seed := range *randomSeeds {
+	for _, seed := range seeds(t, 5) {
 		r := newRestorable(t, seed, 250)
 		r.restore(hourMS)
 		before := r.m.Meta().CloneVT()

@@ -1,93 +1,88 @@
 package fsm
 
 import (
-	"flag"
 	"fmt"
 	"slices"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-var randomSeeds = flag.Uint64("random-seeds", 5, "how many random logs TestRandomLogs plays")
+// seeds returns n consecutive seeds, or fewer under -short, or ten times as many fresh ones with CARILLON_CASES=full. To repeat
+// a failure, set CARILLON_SEED to the seed that it names.
+func seeds(t *testing.T, n uint64) (list []uint64) {
+	if testing.Short() {
+		n = (n + 4) / 5
+	}
+	first := testtier.Seed(t)
+	for i := range testtier.Size(n, 10*n) {
+		list = append(list, first+i)
+	}
+	return list
+}
 
-// TestRandomLogs plays random logs and looks at the whole state after each entry: the rules of the rows, no two live leases
-// of a job whose rule forbids it, nothing that starts or is decided while it is stopped, what the events tell, and no nominal
-// instant with two verdicts. The seed stands in the test's name.
+// TestRandomLogs checks every entry of random histories. Every third history starts below MaxLevel and is raised on the way.
 func TestRandomLogs(t *testing.T) {
-	for seed := uint64(100); seed < 100+*randomSeeds; seed++ {
-		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
-			r := recordLog(seed, 400)
-			s := newMemState()
-			m := Open(1, s)
-			events, seen := newReplay(), uint64(0)
-			usage := counter{m: m, s: s}
-			for i, e := range r.log {
-				usage.withQuotas(e)
-				usage.count(t, i, e)
-				before := watch(m, s, e)
-				results, _ := m.Apply(s, uint64(2*i+2), e)
-				checkInvariants(t, s)
-				oneRuns(t, s)
-				before.check(t, m, s, results)
-				Events(s, seen, func(offset uint64, rec *storagev1.EventRecord) bool {
-					events.apply(t, rec)
-					seen = offset + 1
-					return true
-				})
-				events.compare(t, s)
-				if t.Failed() {
-					t.Fatalf("after entry %d: %v", i, e)
-				}
+	const logs = 9
+	used, played, occurrences, timeouts := coverage{}, 0, 0, uint64(0)
+	for _, seed := range seeds(t, logs) {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			level := uint32(MaxLevel)
+			if seed%3 == 0 {
+				level = 1 + uint32(seed/3%(MaxLevel-1))
 			}
-			oneVerdict := verdicts(t, s)
-			if oneVerdict == 0 {
-				t.Fatal("nothing recurred")
-			}
-			if usage.counted == 0 {
-				t.Fatal("no usage from before metering was counted")
-			}
+			r := newRecorder(seed, level)
+			r.history(t, storagev1.ReleaseMode(1+(seed+seed/3)%3), 100)
+			checkLog(t, r, used)
+			played, occurrences, timeouts = played+1, occurrences+verdicts(t, r.s), timeouts+r.m.Totals().TimedOut
 		})
+	}
+	if played < logs {
+		return // too few to use everything
+	}
+	used.requireCommands(t, MaxLevel)
+	used.requireValues(t, storagev1.TaskKind(0), storagev1.ReleaseMode(0))
+	if occurrences == 0 || timeouts == 0 {
+		t.Errorf("the logs have %d occurrences of recurring jobs and %d timeouts", occurrences, timeouts)
 	}
 }
 
-// counter gives tenants of a log quotas, and counts as a leader does: in a snapshot that is some entries old when its command comes.
-type counter struct {
-	m       *Machine
-	s       *memState
-	before  *memState
-	counted int
-}
-
-// withQuotas gives tenants a quota, and takes it from them again.
-func (c *counter) withQuotas(e *storagev1.Entry) {
-	for _, cmd := range e.Commands {
-		if t := cmd.PutTenant; t != nil && t.Version%4 != 0 {
-			t.Quota = &storagev1.Quota{MaxPendingJobs: t.Version}
+// checkLog replays a log from its bytes. After each entry the rows must be consistent and agree with the events, paused jobs must
+// not have moved, and a replica that restarts before every entry must have made the same writes.
+func checkLog(t *testing.T, r *recorder, used coverage) {
+	f, restarted, events := newFollower(), newFollower(), newReplay()
+	defer func() {
+		if t.Failed() {
+			t.Logf("after entry %d: %v", f.index, r.log[f.index-1])
 		}
-	}
-}
-
-// count takes a snapshot, or counts in the last one, before the entry e of a leadership.
-func (c *counter) count(t *testing.T, i int, e *storagev1.Entry) {
-	t.Helper()
-	switch i % 10 {
-	case 0:
-		c.before = c.s.clone()
-	case 7:
-		count := UsageBefore(c.before, func() bool { return true })
-		if count == nil || e.Term != c.m.Meta().LeaderTerm {
-			return
+	}()
+	for i, step := range r.steps() {
+		e := f.prepare(step)
+		stopped := watch(f.m, f.memState, e)
+		results := f.apply(e)
+		restarted.restart()
+		if restarted.apply(restarted.prepare(step)); restarted.chain.Sum64() != f.chain.Sum64() {
+			t.Fatal("the restarted replica made other writes")
 		}
-		results, _ := c.m.Apply(c.s, uint64(2*i+1), &storagev1.Entry{
-			Term: e.Term, StampMs: e.StampMs, Commands: []*storagev1.Command{{CountUsage: count}},
-		})
-		for _, item := range results[0].Items {
-			if item.Refusal == nil {
-				c.counted++
+		for k := range results {
+			if f.m.Meta().Level == MaxLevel {
+				used.add(e.Commands[k], &results[k])
 			}
 		}
-		checkInvariants(t, c.s)
+		events.follow(t, f.memState)
+		if i+1 < len(r.log) && r.log[i+1].Commands[0].Repair != nil && r.edits[i+1] == nil {
+			continue // in the middle of a repair
+		}
+		checkInvariants(t, f.memState)
+		oneRuns(t, f.memState)
+		stopped.check(t, f.m, f.memState, results)
+		if events.compare(t, f.memState); t.Failed() {
+			t.FailNow()
+		}
+	}
+	if f.hash() != r.s.hash() {
+		t.Fatal("the replayed rows differ from the recorded ones")
 	}
 }
 
@@ -99,7 +94,7 @@ func watch(m *Machine, s *memState, e *storagev1.Entry) stoppedJobs {
 	jobs := stoppedJobs{}
 	for _, c := range e.Commands {
 		if c.UpdateJob != nil || c.PutJob != nil || c.DeleteJob != nil || c.CreateJobs != nil || c.PutQueue != nil || c.PutTenant != nil ||
-			c.PutPauseRule != nil {
+			c.PutPauseRule != nil || c.ReleaseQuarantine != nil {
 			return jobs
 		}
 	}
@@ -118,7 +113,10 @@ func (jobs stoppedJobs) check(t *testing.T, m *Machine, s *memState, results []R
 	t.Helper()
 	for name, was := range jobs {
 		j := getJob(s, JobKey(name.tenant, name.jobID))
-		if j != nil && j.Incarnation == was.Incarnation && m.stopped(name.tenant, j) && j.WatermarkMs != was.WatermarkMs {
+		if j.GetState() == storagev1.JobState_JOB_STATE_PAUSED && j.Version != was.Version {
+			continue // its pause may have reached its end time, before failures in the same entry paused it again
+		}
+		if j != nil && j.Incarnation == was.Incarnation && j.DeletedMs == 0 && m.stopped(name.tenant, j) && j.WatermarkMs != was.WatermarkMs {
 			t.Errorf("%v is stopped, and went on from %d to %d", name, was.WatermarkMs, j.WatermarkMs)
 		}
 		for _, r := range results {

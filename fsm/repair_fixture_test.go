@@ -8,32 +8,31 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// repairShard is a shard at level 2 that runs random commands, and whose tenants have quotas.
+// repairShard is a shard that runs random commands between repairs.
 type repairShard struct{ *recorder }
 
 func newRepairShard(seed uint64, entries int) repairShard {
-	sh := upgraded(recordLog(seed, 1))
+	sh := repairShard{newRecorder(seed, MaxLevel)}
 	sh.traffic(entries)
 	return sh
 }
 
-func upgraded(r *recorder) repairShard {
-	sh := repairShard{r}
-	sh.do(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: JobFeaturesLevel}})
-	return sh
-}
+// commonShards is how many of the healthy shards are searched for further cases of a damage once one has been found.
+const commonShards = 12
 
-// nativeShards is how many of the healthy shards have been at level 2 from the start.
-const nativeShards = 12
-
-// healthyShards are built on demand and never modified; tests work on copies. The later ones were upgraded from level 1, and are
-// the logs in which TestCheckFindsWhatIsPlanted finds something to damage for every planting.
+// healthyShards are built on demand and never modified; tests work on copies. Every third has been raised from level 1. There are
+// enough that every planting finds something to damage.
 var healthyShards = func() (shards []func() repairShard) {
-	for seed := uint64(1); seed <= nativeShards; seed++ {
-		shards = append(shards, sync.OnceValue(func() repairShard { return newRepairShard(seed, 150) }))
-	}
-	for seed := uint64(1); seed <= 90; seed++ {
-		shards = append(shards, sync.OnceValue(func() repairShard { return upgraded(recordLog(seed, 150)) }))
+	for seed := uint64(1); seed <= 300; seed++ {
+		shards = append(shards, sync.OnceValue(func() repairShard {
+			if seed%3 != 0 {
+				return newRepairShard(seed, 150)
+			}
+			sh := repairShard{newRecorder(seed, 1)}
+			sh.traffic(150)
+			sh.do(raiseTo(MaxLevel))
+			return sh
+		}))
 	}
 	return shards
 }()
@@ -42,7 +41,7 @@ var healthyShards = func() (shards []func() repairShard) {
 func damagedShards(t *testing.T, n int, plant func(*memState) bool) (shards []repairShard) {
 	t.Helper()
 	for i, build := range healthyShards {
-		if i >= nativeShards && len(shards) > 0 {
+		if i >= commonShards && len(shards) > 0 {
 			break
 		}
 		healthy := build()
@@ -62,18 +61,13 @@ func damagedShards(t *testing.T, n int, plant func(*memState) bool) (shards []re
 
 // reopened returns a shard that continues sh's log on the rows s, as after a restart.
 func (sh repairShard) reopened(seed uint64, s *memState) repairShard {
-	r := recordLog(seed, 1)
+	r := newRecorder(seed, MaxLevel)
 	r.s, r.m, r.now, r.term, r.n, r.log = s, Open(1, s), sh.now, sh.term, sh.n, slices.Clone(sh.log)
 	return repairShard{r}
 }
 
 func (sh repairShard) traffic(entries int) {
-	for range entries {
-		commands := []*storagev1.Command{sh.command(), sh.command()}
-		(&counter{}).withQuotas(&storagev1.Entry{Commands: commands})
-		sh.now += sh.rng.Int64N(20_000)
-		sh.entry(commands...)
-	}
+	sh.play(entries)
 	if count := UsageBefore(sh.s, func() bool { return true }); count != nil {
 		sh.do(&storagev1.Command{CountUsage: count})
 	}
@@ -88,7 +82,6 @@ func (sh repairShard) doWithEffects(c *storagev1.Command) (Result, Effects) {
 	e := &storagev1.Entry{Term: sh.term, StampMs: sh.now, Commands: []*storagev1.Command{c}}
 	sh.log = append(sh.log, e)
 	results, effects := sh.m.Apply(sh.s, uint64(len(sh.log)), e)
-	sh.s.spoil()
 	return results[0], effects
 }
 

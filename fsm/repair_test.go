@@ -258,7 +258,8 @@ func TestRepairReleasesJobsThatAWrongCounterHasStranded(t *testing.T) {
 }
 
 func TestRepairIsRefusedAtLevel1(t *testing.T) {
-	sh := repairShard{recordLog(1, 50)}
+	sh := repairShard{newRecorder(1, 1)}
+	sh.traffic(50)
 	metaChanged(func(m *storagev1.Meta) { m.Jobs++ })(sh.s)
 	sh = sh.reopened(1, sh.s)
 	d, before := Diagnose(sh.s), sh.s.hash()

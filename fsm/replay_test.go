@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"fmt"
 	"maps"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -10,12 +9,14 @@ import (
 // replay is a reader of the event log: from transitions alone it keeps the states of jobs and executions. That they are
 // those of the rows is what makes the log an outbox.
 type replay struct {
-	jobs       map[string]string
+	jobs       map[jobIncarnation]string
 	executions map[Identity]string
 	// views are the states and queues that events of level 2 have reported for jobs.
-	views map[string]reportedJob
+	views map[jobIncarnation]reportedJob
 	// last is the last offset's clock.
 	lastMS int64
+	// next is the offset of the next record. A restore starts a new history, whose offsets begin at 0.
+	next, history uint64
 }
 
 type reportedJob struct {
@@ -24,27 +25,36 @@ type reportedJob struct {
 }
 
 func newReplay() *replay {
-	return &replay{jobs: map[string]string{}, executions: map[Identity]string{}, views: map[string]reportedJob{}}
+	return &replay{jobs: map[jobIncarnation]string{}, executions: map[Identity]string{}, views: map[jobIncarnation]reportedJob{}}
 }
 
-func jobOf(e *storagev1.Event) string {
-	return fmt.Sprintf("%s/%s/%d", e.Tenant, e.JobId, e.Incarnation)
+// follow applies the records that were added since the last call.
+func (r *replay) follow(t failer, s *memState) {
+	t.Helper()
+	if history := ReadMeta(uncounted{s}).GetHistory(); history != r.history {
+		r.next, r.history = 0, history
+	}
+	Events(s, r.next, func(offset uint64, rec *storagev1.EventRecord) bool {
+		r.apply(t, s, rec)
+		r.next = offset + 1
+		return true
+	})
 }
 
-func (r *replay) apply(t failer, rec *storagev1.EventRecord) {
+func (r *replay) apply(t failer, s *memState, rec *storagev1.EventRecord) {
 	t.Helper()
 	if rec.AtMs < r.lastMS {
 		t.Fatalf("event record of %d behind one of %d", rec.AtMs, r.lastMS)
 	}
 	r.lastMS = rec.AtMs
 	for _, e := range rec.Events {
-		r.event(t, e)
+		r.event(t, s, e)
 	}
 }
 
-func (r *replay) event(t failer, e *storagev1.Event) {
+func (r *replay) event(t failer, s *memState, e *storagev1.Event) {
 	t.Helper()
-	job := jobOf(e)
+	job := jobIncarnation{jobName{e.Tenant, e.JobId}, e.Incarnation}
 	id := Identity{e.Tenant, e.JobId, e.Incarnation, e.Kind, e.NominalMs, e.Discriminator}
 	if e.JobState != storagev1.JobState_JOB_STATE_UNSPECIFIED {
 		r.views[job] = reportedJob{e.JobState, e.Queue}
@@ -77,7 +87,13 @@ func (r *replay) event(t failer, e *storagev1.Event) {
 		storagev1.EventType_EVENT_TYPE_EXPIRED, storagev1.EventType_EVENT_TYPE_PURGED:
 		delete(r.executions, id)
 	case storagev1.EventType_EVENT_TYPE_SKIPPED:
-		if e.ToMs == 0 && r.jobs[job] == "active" { // a one-shot's own; else a range of instants
+		if e.ToMs != 0 {
+			break // a range of occurrences, which have no executions
+		}
+		delete(r.executions, id)
+		// An event does not say whether its job is a one-shot job.
+		j := getJob(uncounted{s}, JobKey(e.Tenant, e.JobId))
+		if r.jobs[job] == "active" && e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE && j != nil && isOneShot(j) {
 			r.jobs[job] = "exhausted"
 		}
 	case storagev1.EventType_EVENT_TYPE_JOB_PARKED, storagev1.EventType_EVENT_TYPE_JOB_RELEASED,
@@ -94,20 +110,21 @@ func (r *replay) event(t failer, e *storagev1.Event) {
 // compare holds the replayed states against the rows. Executions that have ended are left out: they go with retention.
 func (r *replay) compare(t failer, s *memState) {
 	t.Helper()
-	jobs, executions := map[string]string{}, map[Identity]string{}
+	jobs, executions := map[jobIncarnation]string{}, map[Identity]string{}
 	for _, k := range s.keys {
-		key := []byte(k)
-		switch key[0] {
+		switch k[0] {
 		case KindJob:
+			key := []byte(k)
 			tenant, jobID, _ := parseJobKey(key, KindJob)
 			j := getJob(s, key)
-			jobs[fmt.Sprintf("%s/%s/%d", tenant, jobID, j.Incarnation)] = jobState(j.State)
-			reported, ok := r.views[fmt.Sprintf("%s/%s/%d", tenant, jobID, j.Incarnation)]
+			job := jobIncarnation{jobName{tenant, jobID}, j.Incarnation}
+			jobs[job] = jobState(j.State)
+			reported, ok := r.views[job]
 			if want := viewOf(newFinder(s, 0), tenant, jobID, j, false).State; ok && (reported.state != want || reported.queue == "") {
 				t.Fatalf("job %s is %v, but its events say %+v", jobID, want, reported)
 			}
 		case KindReady, KindLeased, KindHeld, KindDead, KindTimer:
-			if _, e := readHint(s, key); e != nil && e.State != storagev1.ExecutionState_EXECUTION_STATE_WAITING {
+			if _, e := readHint(s, []byte(k)); e != nil && e.State != storagev1.ExecutionState_EXECUTION_STATE_WAITING {
 				executions[IdentityOf(e)] = state(e.State)
 			}
 		}

@@ -17,7 +17,8 @@ import (
 const epochMS = 1_767_225_600_000
 
 // TestScripts runs testdata/scripts: the life cycle as text. `shard` begins with an empty one, `go-on` goes on where the case
-// before stopped. Each line of input is one command of the log, or a read; now=… moves the clock of the proposer.
+// before stopped. Each line of input is one command of the log, or a read; now=… moves the clock of the proposer. A shard is at
+// MaxLevel, unless it begins with `shard level=N`.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/scripts", func(t *testing.T, path string) {
 		var sc *script
@@ -25,7 +26,9 @@ func TestScripts(t *testing.T) {
 			var out strings.Builder
 			switch d.Cmd {
 			case "shard":
-				sc = newScript(t)
+				level := MaxLevel
+				d.MaybeScanArgs(t, "level", &level)
+				sc = newScriptAt(t, uint32(level))
 			case "go-on":
 			default:
 				t.Fatalf("%s: unknown directive %q", d.Pos, d.Cmd)
@@ -52,17 +55,18 @@ type script struct {
 	leases map[uint64]*storagev1.Execution
 	fx     Effects
 	replay *replay
-	seen   uint64
 	// resumed is what the line under way says of a standstill.
 	resumed int64
 	// before is what the leader reads to count usages from before metering.
 	before *memState
 }
 
-func newScript(t *testing.T) *script {
+func newScript(t *testing.T) *script { return newScriptAt(t, MaxLevel) }
+
+func newScriptAt(t *testing.T, level uint32) *script {
 	s := newMemState()
 	sc := &script{t: t, s: s, m: Open(1, s), now: epochMS, term: 1, leases: map[uint64]*storagev1.Execution{}, replay: newReplay()}
-	sc.apply(&storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: "s1"}})
+	sc.apply(&storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: "s1"}}, raiseTo(level))
 	return sc
 }
 
@@ -81,13 +85,8 @@ func (sc *script) entry(e *storagev1.Entry) []Result {
 	plans := plansOf(sc.s, e)
 	results, sc.fx = sc.m.Apply(sc.s, uint64(len(sc.log)), e)
 	comparePlans(sc.t, e, plans, results)
-	sc.s.spoil()
 	checkInvariants(sc.t, sc.s)
-	Events(sc.s, sc.seen, func(offset uint64, r *storagev1.EventRecord) bool {
-		sc.replay.apply(sc.t, r)
-		sc.seen = offset + 1
-		return true
-	})
+	sc.replay.follow(sc.t, sc.s)
 	sc.replay.compare(sc.t, sc.s)
 	for _, r := range results {
 		for _, e := range r.Leases {

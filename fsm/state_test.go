@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"encoding/hex"
+	"maps"
 	"slices"
 )
 
@@ -13,12 +14,13 @@ type failer interface {
 	Fatalf(format string, args ...any)
 }
 
-// memState is a shard's rows in a sorted slice. It counts what it is asked for. What a scan hands out it spoils at the
-// next write: whoever keeps it is found out.
+// memState is a shard's rows in a sorted slice. It counts what it is asked for. A scan overwrites each row that it has
+// passed to its callback, which exposes callers that keep one.
 type memState struct {
 	keys   []string
 	values map[string][]byte
-	lent   [][]byte
+	// buffers are free for scans to lend rows in.
+	buffers [][]byte
 
 	puts, dels, rangeDels, hits, misses map[byte]int
 }
@@ -37,25 +39,8 @@ func (s *memState) resetCounts() {
 func (s *memState) clone() *memState {
 	c := newMemState()
 	c.keys = slices.Clone(s.keys)
-	for k, v := range s.values {
-		c.values[k] = bytes.Clone(v)
-	}
+	c.values = maps.Clone(s.values)
 	return c
-}
-
-func (s *memState) lend(b []byte) []byte {
-	c := bytes.Clone(b)
-	s.lent = append(s.lent, c)
-	return c
-}
-
-func (s *memState) spoil() {
-	for _, b := range s.lent {
-		for i := range b {
-			b[i] = 0xEE
-		}
-	}
-	s.lent = s.lent[:0]
 }
 
 func (s *memState) Get(key []byte) ([]byte, bool) {
@@ -69,23 +54,24 @@ func (s *memState) Get(key []byte) ([]byte, bool) {
 }
 
 func (s *memState) Scan(start, end []byte, fn func(key, value []byte) bool) {
+	var buf []byte
+	if n := len(s.buffers); n > 0 {
+		buf, s.buffers = s.buffers[n-1], s.buffers[:n-1]
+	}
 	i, _ := slices.BinarySearch(s.keys, string(start))
-	for _, k := range slices.Clone(s.keys[i:]) {
-		if end != nil && k >= string(end) {
-			return
-		}
-		key, value := []byte(k), s.lend(s.values[k])
-		if !fn(key, value) {
-			return
-		}
-		for i := range key {
-			key[i] = 0xEE
+	for more := true; more && i < len(s.keys) && (end == nil || s.keys[i] < string(end)); i++ {
+		k := s.keys[i]
+		buf = append(append(buf[:0], k...), s.values[k]...)
+		more = fn(buf[:len(k):len(k)], slices.Clip(buf[len(k):]))
+		clear(buf)
+		if more && (i >= len(s.keys) || s.keys[i] != k) {
+			panic("rows were added or removed behind a running scan")
 		}
 	}
+	s.buffers = append(s.buffers, buf)
 }
 
 func (s *memState) Set(key, value []byte) {
-	s.spoil()
 	s.puts[key[0]]++
 	k := string(key)
 	if _, ok := s.values[k]; !ok {
@@ -96,7 +82,6 @@ func (s *memState) Set(key, value []byte) {
 }
 
 func (s *memState) Delete(key []byte) {
-	s.spoil()
 	s.dels[key[0]]++
 	k := string(key)
 	if i, ok := slices.BinarySearch(s.keys, k); ok {
@@ -106,7 +91,6 @@ func (s *memState) Delete(key []byte) {
 }
 
 func (s *memState) DeleteRange(start, end []byte) {
-	s.spoil()
 	s.rangeDels[start[0]]++
 	i, _ := slices.BinarySearch(s.keys, string(start))
 	j, _ := slices.BinarySearch(s.keys, string(end))

@@ -1,8 +1,6 @@
 package fsm
 
 import (
-	"fmt"
-	"math/rand/v2"
 	"strings"
 	"testing"
 
@@ -14,7 +12,6 @@ type timedShard struct{ *script }
 
 func newTimedShard(t *testing.T, lines ...string) timedShard {
 	s := timedShard{newScript(t)}
-	s.run("raise-level level=2")
 	s.run(lines...)
 	return s
 }
@@ -82,7 +79,7 @@ func TestTimeoutIsTheJobsOrElseTheQueuesWhenClaimed(t *testing.T) {
 }
 
 func TestTimeLimitsHaveNoEffectAtLevel1(t *testing.T) {
-	s := timedShard{newScript(t)}
+	s := timedShard{newScriptAt(t, 1)}
 	s.run("create at=1s timeout=5s elapsed=1s first=1m")
 	s.expect(fireAndClaim, "until 31s")
 	s.expect("complete lease=1 outcome=failed now=10s", "retrying")
@@ -167,46 +164,6 @@ func TestMaxElapsedCountsFromTheFirstAttemptAfterAReleaseOrRequeue(t *testing.T)
 	s.expect("complete lease=4 outcome=failed now=79s", "dead")
 	s.run("requeue lease=4 now=1h", "claim now=2h")
 	s.expect("complete lease=5 outcome=failed", "retrying")
-}
-
-// TestRandomLogsWithTimeLimits checks the rows and the event log after each entry of random logs in which jobs and queues have
-// time limits.
-func TestRandomLogsWithTimeLimits(t *testing.T) {
-	for seed := range uint64(3) {
-		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
-			s := newMemState()
-			r := &recorder{rng: rand.New(rand.NewPCG(seed, 2)), s: s, m: Open(1, s), now: epochMS, lease: map[uint64]string{}}
-			r.entry(r.leader(), &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: JobFeaturesLevel}})
-			events, seen := newReplay(), uint64(0)
-			for range 600 {
-				cmd := r.command()
-				for _, c := range cmd.GetCreateJobs().GetItems() {
-					if retry := c.GetTemplate().GetRetry(); retry != nil {
-						c.Template.AttemptTimeoutMs, retry.MaxElapsedMs = r.rng.Int64N(4)*5000, r.rng.Int64N(3)*minuteMS
-					}
-				}
-				if cmd.PutQueue != nil {
-					cmd.PutQueue.AttemptTimeoutMs = r.rng.Int64N(2) * 8000
-				}
-				if r.rng.IntN(30) == 0 {
-					r.entry(r.leader())
-				}
-				r.now += r.rng.Int64N(10_000)
-				r.entry(cmd)
-				checkInvariants(t, s)
-				oneRuns(t, s)
-				Events(s, seen, func(offset uint64, rec *storagev1.EventRecord) bool {
-					events.apply(t, rec)
-					seen = offset + 1
-					return true
-				})
-				events.compare(t, s)
-			}
-			if r.m.Totals().TimedOut == 0 {
-				t.Error("no attempt timed out")
-			}
-		})
-	}
 }
 
 func TestAWorkersOwnReportOfARecordedTimeoutIsNotLate(t *testing.T) {

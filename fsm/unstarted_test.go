@@ -41,7 +41,7 @@ func TestEffectsFollowAChangedReadyExecution(t *testing.T) {
 		"three moves":    {to("b"), to("a"), to("b")},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := shardWithDueJob(t, JobFeaturesLevel)
+			s := shardWithDueJob(t, MaxLevel)
 			rows := func() (keys [][]byte) {
 				ScanReady(s.rows, nil, nil, func(ref ReadyRef) bool { keys = append(keys, ref.Key); return true })
 				return keys
@@ -68,7 +68,7 @@ func TestEffectsFollowAChangedReadyExecution(t *testing.T) {
 }
 
 func TestTheStartDeadlineFollowsAChangedExecution(t *testing.T) {
-	s := shardWithDueJob(t, JobFeaturesLevel)
+	s := shardWithDueJob(t, MaxLevel)
 	s.do(updateOfTemplate(&storagev1.Template{Queue: "b", StartDeadlineMs: 2 * hourMS}, "queue", "start_deadline"))
 	for _, want := range []uint64{1, 0} {
 		s.nowMS += hourMS

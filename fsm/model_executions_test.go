@@ -1,0 +1,137 @@
+package fsm
+
+import (
+	"fmt"
+	"slices"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// storedStates are the states of executions that have a row. The model's only other state is "purged".
+var storedStates = []string{"ready", "leased", "retrying", "succeeded", "dead", "cancelled", "skipped"}
+
+type modelExecution struct {
+	modelSettings
+	id    Identity
+	job   *modelJob
+	state string
+	// attempt - base attempts count towards maxAttempts, and the time since firstStart towards maxElapsed.
+	attempt, base uint32
+	firstStart    int64
+	hasStarted    bool
+	readyAt       int64
+	// lease is the latest lease.
+	lease  *modelLease
+	cancel bool
+	// lost counts the leases lost in a row.
+	lost   uint32
+	reason storagev1.DeadReason
+	// found is what Find last returned. It is called again when the prediction changes.
+	found executionView
+}
+
+func (e *modelExecution) isLive() bool {
+	return e.state == "ready" || e.state == "leased" || e.state == "retrying"
+}
+
+func (e *modelExecution) isUnstarted() bool { return e.state == "ready" && !e.hasStarted }
+
+func (e *modelExecution) isHeld() bool { return e.job.state == "paused" }
+
+// stop cancels an execution, or asks its worker to stop.
+func (e *modelExecution) stop() {
+	if e.state == "leased" {
+		e.cancel = true
+	} else if e.isLive() {
+		e.state = "cancelled"
+	}
+}
+
+func (e *modelExecution) die(reason storagev1.DeadReason) { e.state, e.reason = "dead", reason }
+
+func (m *modelTest) executionsIn(states ...string) []*modelExecution {
+	return slices.DeleteFunc(slices.Clone(m.executions), func(e *modelExecution) bool { return !slices.Contains(states, e.state) })
+}
+
+func (m *modelTest) execution(id Identity) *modelExecution {
+	if i := slices.IndexFunc(m.executions, func(e *modelExecution) bool { return e.id == id }); i >= 0 {
+		return m.executions[i]
+	}
+	return nil
+}
+
+// add creates a ready execution.
+func (m *modelTest) add(j *modelJob, id Identity) *modelExecution {
+	if m.execution(id) != nil {
+		m.t.Fatalf("the model accepted %s twice", id)
+	}
+	e := &modelExecution{modelSettings: j.modelSettings, id: id, job: j, state: "ready"}
+	m.executions = append(m.executions, e)
+	return e
+}
+
+func (m *modelTest) start(j *modelJob, kind storagev1.ExecutionKind, nominal int64, discriminator string) {
+	m.add(j, Identity{"t", j.id, j.inc, kind, nominal, discriminator})
+}
+
+// hint looks up an execution's row, as a leader does before it proposes a command.
+func (m *modelTest) hint(e *modelExecution) []byte {
+	_, key, _ := Find(m.s, e.id.String())
+	return key
+}
+
+func (m *modelTest) cancel(e *modelExecution) {
+	m.expect(okIf(e.isLive() || e.state == "cancelled"),
+		&storagev1.Command{CancelExecution: &storagev1.CancelExecution{ExecutionId: e.id.String(), Hint: m.hint(e)}})
+	e.stop()
+}
+
+func (m *modelTest) retryNow(e *modelExecution) {
+	key, want := fmt.Sprint("k", m.next()), okIf(e.isLive())
+	send := func() {
+		m.expect(want, &storagev1.Command{RetryExecution: &storagev1.RetryExecution{ExecutionId: e.id.String(), Hint: m.hint(e), IdempotencyKey: key}})
+	}
+	if send(); want == OK {
+		m.repeats = append(m.repeats, send)
+	}
+	if e.state == "retrying" {
+		e.state = "ready"
+	}
+}
+
+func (m *modelTest) requeue(e *modelExecution) {
+	cmd := &storagev1.Command{RequeueDead: &storagev1.RequeueDead{ExecutionIds: []string{e.id.String()}, RequestId: fmt.Sprint("r", m.next())}}
+	ok := m.requeued(e)
+	if m.expect(okIf(ok), cmd); ok {
+		m.repeats = append(m.repeats, func() { expectEqual(m, "duplicate", m.must(cmd).Items[0].Duplicate, true) })
+	}
+}
+
+// requeued gives a dead letter a new budget of attempts and time. It reports false if its job is deleted.
+func (m *modelTest) requeued(e *modelExecution) bool {
+	if e.job.state == "deleted" {
+		return false
+	}
+	e.state, e.base, e.firstStart, e.lost, e.reason = "ready", e.attempt, 0, 0, 0
+	return true
+}
+
+func (m *modelTest) purge(e *modelExecution) {
+	m.must(&storagev1.Command{PurgeDead: &storagev1.PurgeDead{ExecutionIds: []string{e.id.String()}}})
+	m.purged(e)
+}
+
+// purged removes a dead letter. A one-shot job goes with its own, unless triggered executions still need the job. Housekeeping
+// would then remove it an hour later, which no run reaches.
+func (m *modelTest) purged(e *modelExecution) {
+	e.state = "purged"
+	j := e.job
+	hasDead := slices.ContainsFunc(m.executionsIn("dead"), func(other *modelExecution) bool { return other.job == j })
+	switch {
+	case e.id.Kind != storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE:
+	case !j.oneShot:
+		j.verdicts[e.id.NominalMS] = "purged"
+	case !j.triggered || !hasDead && !m.hasLive(j):
+		m.deleted(j)
+	}
+}

@@ -1,0 +1,197 @@
+package fsm
+
+import (
+	"cmp"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+const (
+	modelLeaseMS   = 30_000
+	modelBackoffMS = 5000
+	// modelGraceMS is how long after a change of leader no attempt times out.
+	modelGraceMS = 10_000
+)
+
+type modelLease struct {
+	execution               *modelExecution
+	fencing                 uint64
+	start, length, deadline int64
+	// limit is when the attempt times out, or 0. A change of leader postpones that, unless a heartbeat has arrived in an earlier
+	// grace period, whose end is then finalLimit.
+	limit, finalLimit int64
+
+	// report is the completion that ended the lease, and code its result. timedOut means that the server ended it at its limit.
+	report   *storagev1.Completion
+	code     Code
+	timedOut bool
+}
+
+func (m *modelTest) timeoutOf(l *modelLease) int64 {
+	if m.leaderSince > l.start {
+		return cmp.Or(l.finalLimit, max(l.limit, m.leaderSince+modelGraceMS))
+	}
+	return l.limit
+}
+
+// granted checks leases, each of which must be for one of the candidates, and adds them to the model.
+func (m *modelTest) granted(leases []*storagev1.Execution, candidates []*modelExecution) {
+	for _, got := range leases {
+		e := m.execution(IdentityOf(got))
+		if !slices.Contains(candidates, e) || e.state != "ready" {
+			m.t.Fatalf("leased %s, which the model has as %+v", ExecutionID(got), e)
+		}
+		m.fencing++
+		l := &modelLease{execution: e, fencing: m.fencing, start: m.now, length: modelLeaseMS, deadline: m.now + modelLeaseMS}
+		if timeout := cmp.Or(e.timeout, m.queueTimeout); timeout > 0 {
+			l.limit, l.deadline = m.now+timeout, min(l.deadline, m.now+timeout)
+		}
+		m.leases = append(m.leases, l)
+		e.attempt++
+		e.state, e.lease, e.hasStarted, e.firstStart = "leased", l, true, cmp.Or(e.firstStart, m.now)
+		expectEqual(m, "lease", viewOfRow(got), e.view())
+	}
+}
+
+func (m *modelTest) claim() {
+	ready := m.executionsIn("ready")
+	picks := ready[m.intN(len(ready)):]
+	m.claimAtMost(MaxBatch, picks[:min(len(picks), 1+m.intN(4))])
+}
+
+// claimAtMost claims executions, and expects leases for up to n of those that are ready and not held.
+func (m *modelTest) claimAtMost(n int, picks []*modelExecution) {
+	c := &storagev1.Claim{ClaimId: "c", Worker: "w"}
+	var candidates []*modelExecution
+	for _, e := range picks {
+		if c.Picks = append(c.Picks, m.hint(e)); e.state == "ready" && !e.isHeld() {
+			candidates = append(candidates, e)
+		}
+	}
+	leases := m.must(&storagev1.Command{Claim: c}).Leases
+	expectEqual(m, "leases", len(leases), min(n, len(candidates)))
+	m.granted(leases, candidates)
+}
+
+func (m *modelTest) heartbeat(e *modelExecution) {
+	l, extend := e.lease, choose[int64](m, 0, 10_000, 120_000)
+	if extend < l.length && m.leaderSince > l.start {
+		extend = 0 // whether this would shorten the time that a new leader has added depends on the lease's timer
+	}
+	l.length = cmp.Or(extend, l.length)
+	l.deadline = max(l.deadline, m.now+l.length)
+	if l.limit != 0 {
+		if end := m.timeoutOf(l); m.now >= l.limit && end > l.limit {
+			l.finalLimit = end
+		}
+		l.deadline = cmp.Or(l.finalLimit, min(l.deadline, l.limit))
+	}
+	item := m.must(&storagev1.Command{Heartbeats: &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{{
+		ExecutionId: e.id.String(), Fencing: l.fencing, ExtendMs: extend,
+	}}}}).Items[0]
+	expectEqual(m, "deadline", item.DeadlineMS, l.deadline)
+	expectEqual(m, "request to stop", item.CancelRequested, e.cancel)
+}
+
+// expireLease ends an attempt that has timed out or lost its lease, whichever comes first.
+func (m *modelTest) expireLease(e *modelExecution) {
+	l := e.lease
+	end := max(l.deadline, m.leaderSince+l.length)
+	switch timesOut := l.limit != 0 && l.limit <= end; {
+	case timesOut && m.now >= m.timeoutOf(l):
+		m.timeouts++
+		l.timedOut, e.lost = true, 0
+		m.retry(e, e.backoff())
+	case !timesOut && m.now >= end:
+		e.lost++
+		m.retry(e, 0)
+	}
+}
+
+func (e *modelExecution) backoff() int64 { return modelBackoffMS << (e.attempt - e.base - 1) }
+
+// retry applies the retry policy after an unsuccessful attempt.
+func (m *modelTest) retry(e *modelExecution, delay int64) {
+	switch {
+	case e.cancel:
+		e.state = "cancelled"
+	case e.maxLost > 0 && e.lost >= e.maxLost:
+		e.die(storagev1.DeadReason_DEAD_REASON_POISONED)
+	case e.attempt-e.base >= e.maxAttempts, e.maxElapsed > 0 && m.now+delay > e.firstStart+e.maxElapsed:
+		e.die(storagev1.DeadReason_DEAD_REASON_FAILED)
+	case delay == 0:
+		e.state = "ready"
+	default:
+		e.state, e.readyAt = "retrying", m.now+delay
+	}
+}
+
+func (m *modelTest) drawReport(l *modelLease) *storagev1.Completion {
+	c := &storagev1.Completion{
+		ExecutionId: l.execution.id.String(), Fencing: l.fencing,
+		Outcome: outcomes[choose(m, "succeeded", "failed", "failed", "failed", "final", "snoozed", "released")],
+	}
+	switch c.Outcome {
+	case storagev1.Outcome_OUTCOME_SNOOZED:
+		c.RetryAfterMs, c.HasRetryAfter = 20_000, true
+	case storagev1.Outcome_OUTCOME_FAILED:
+		c.Error = choose(m, "error", errorTimedOut)
+	}
+	return c
+}
+
+func reportCommand(c *storagev1.Completion) *storagev1.Command {
+	return &storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{c}}}
+}
+
+func (m *modelTest) complete(e *modelExecution) {
+	l, c := e.lease, m.drawReport(e.lease)
+	l.report, l.code, e.lost = c, okIf(!e.cancel || c.Outcome != storagev1.Outcome_OUTCOME_SUCCEEDED), 0
+	switch {
+	case e.cancel:
+		e.state = "cancelled"
+	case c.Outcome == storagev1.Outcome_OUTCOME_SUCCEEDED:
+		e.state = "succeeded"
+	case c.Outcome == storagev1.Outcome_OUTCOME_FAILED_FINAL:
+		e.die(storagev1.DeadReason_DEAD_REASON_FAILED)
+	case c.Outcome == storagev1.Outcome_OUTCOME_RELEASED:
+		if e.state, e.attempt = "ready", e.attempt-1; e.attempt == e.base && e.firstStart == l.start {
+			e.firstStart = 0
+		}
+	case c.Outcome == storagev1.Outcome_OUTCOME_SNOOZED:
+		e.state, e.readyAt, e.base = "retrying", m.now+c.RetryAfterMs, e.base+1
+	default:
+		if l.limit != 0 && (c.Error == errorTimedOut || m.now >= m.timeoutOf(l)) {
+			m.timeouts++
+		}
+		m.retry(e, e.backoff())
+	}
+	expectEqual(m, "state after the report", state(m.expect(l.code, reportCommand(c)).Items[0].State), e.state)
+}
+
+// lateReport reports with a token that is not valid, which never changes the execution.
+func (m *modelTest) lateReport() {
+	if len(m.leases) == 0 {
+		return
+	}
+	recent := m.leases[max(0, len(m.leases)-10):]
+	l, other := choose(m, recent...), choose(m, recent...)
+	e, c, want := l.execution, m.drawReport(l), FailedPrecondition
+	switch isValid := e.state == "leased" && e.lease == l; {
+	case e.state == "purged", isValid && other.execution == e:
+		return
+	case isValid:
+		c.Fencing = other.fencing
+	case proto.Equal(c, l.report):
+		want = l.code
+	case l.report != nil:
+		want = AlreadyExists
+	case l.timedOut && c.Error == errorTimedOut:
+		want = OK
+	}
+	c.Hint = m.hint(e)
+	m.expect(want, reportCommand(c))
+}

@@ -49,7 +49,7 @@ func (i *memoryImport) set(key, value []byte) error {
 		return err
 	}
 	key = bytes.Clone(key)
-	i.rows = i.rows.set(key, append([]byte{}, value...), priorityOf(key))
+	i.rows = i.rows.set(commitIDs.Add(1), key, append([]byte{}, value...), priorityOf(key))
 	return nil
 }
 

@@ -103,12 +103,13 @@ func (m *Memory) Commit(b Batch, sync bool) (wait func() error, err error) {
 	if m.failed != nil {
 		return nil, fmt.Errorf("commit batch: %w", m.failed)
 	}
+	id := commitIDs.Add(1)
 	for _, w := range b.(*memoryBatch).writes {
 		switch w.kind {
 		case writeSet:
-			m.visible = m.visible.set(w.key, w.value, priorityOf(w.key))
+			m.visible = m.visible.set(id, w.key, w.value, priorityOf(w.key))
 		case writeDelete:
-			m.visible = m.visible.remove(w.key)
+			m.visible = m.visible.remove(id, w.key)
 		case writeDeleteRange:
 			m.visible = m.visible.removeRange(w.key, w.value)
 		}

@@ -1,44 +1,66 @@
 package store
 
-import "bytes"
+import (
+	"bytes"
+	"sync/atomic"
+)
 
-// node is an immutable treap of rows. Each write returns a new root that shares the
+// node is an immutable treap of rows. Each commit makes a new root that shares the
 // unchanged nodes, so a root is a free snapshot. Priorities are hashes of the keys, so
 // equal rows give equal trees.
 type node struct {
 	key, value  []byte
 	priority    uint64
 	left, right *node
+	// commit identifies the commit that made the node, and may change it until it publishes its root. Zero means none.
+	commit uint64
+}
+
+// commitIDs numbers the commits of all engines, since an engine shares nodes with those made by its Crash.
+var commitIDs atomic.Uint64
+
+// forCommit returns n, or a copy of it, for the given commit to change.
+func (n *node) forCommit(commit uint64) *node {
+	if n.commit == commit {
+		return n
+	}
+	return &node{n.key, n.value, n.priority, n.left, n.right, commit}
 }
 
 // set returns the tree with key's value replaced or added.
-func (n *node) set(key, value []byte, priority uint64) *node {
+func (n *node) set(commit uint64, key, value []byte, priority uint64) *node {
 	// A key that exists below n has a priority no higher than n's, so a higher one is new here.
 	if n == nil || priority > n.priority {
 		left, right := n.split(key)
-		return &node{key, value, priority, left, right}
+		return &node{key, value, priority, left, right, commit}
 	}
+	n = n.forCommit(commit)
 	switch order := bytes.Compare(key, n.key); {
 	case order < 0:
-		return &node{n.key, n.value, n.priority, n.left.set(key, value, priority), n.right}
+		n.left = n.left.set(commit, key, value, priority)
 	case order > 0:
-		return &node{n.key, n.value, n.priority, n.left, n.right.set(key, value, priority)}
+		n.right = n.right.set(commit, key, value, priority)
+	default:
+		n.value = value
 	}
-	return &node{n.key, value, n.priority, n.left, n.right}
+	return n
 }
 
 // remove returns the tree without key.
-func (n *node) remove(key []byte) *node {
+func (n *node) remove(commit uint64, key []byte) *node {
 	if n == nil {
 		return nil
 	}
-	switch order := bytes.Compare(key, n.key); {
-	case order < 0:
-		return &node{n.key, n.value, n.priority, n.left.remove(key), n.right}
-	case order > 0:
-		return &node{n.key, n.value, n.priority, n.left, n.right.remove(key)}
+	order := bytes.Compare(key, n.key)
+	if order == 0 {
+		return merge(n.left, n.right)
 	}
-	return merge(n.left, n.right)
+	if n = n.forCommit(commit); order < 0 {
+		n.left = n.left.remove(commit, key)
+	} else {
+		n.right = n.right.remove(commit, key)
+	}
+	return n
 }
 
 // removeRange returns the tree without the keys in [start, end), which is not empty.
@@ -70,10 +92,10 @@ func (n *node) split(key []byte) (before, others *node) {
 	}
 	if bytes.Compare(n.key, key) < 0 {
 		before, others = n.right.split(key)
-		return &node{n.key, n.value, n.priority, n.left, before}, others
+		return &node{n.key, n.value, n.priority, n.left, before, 0}, others
 	}
 	before, others = n.left.split(key)
-	return before, &node{n.key, n.value, n.priority, others, n.right}
+	return before, &node{n.key, n.value, n.priority, others, n.right, 0}
 }
 
 // merge joins two trees, all of whose keys are in order.
@@ -84,9 +106,9 @@ func merge(a, b *node) *node {
 	case b == nil:
 		return a
 	case a.priority >= b.priority:
-		return &node{a.key, a.value, a.priority, a.left, merge(a.right, b)}
+		return &node{a.key, a.value, a.priority, a.left, merge(a.right, b), 0}
 	}
-	return &node{b.key, b.value, b.priority, merge(a, b.left), b.right}
+	return &node{b.key, b.value, b.priority, merge(a, b.left), b.right, 0}
 }
 
 // priorityOf hashes a key (FNV-1a, and a finishing step because treaps compare the high bits).

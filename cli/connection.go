@@ -54,8 +54,12 @@ func variableOf(flag string) string {
 
 // withCommonFlags returns own and the connection flags whose names own does not use.
 func withCommonFlags(own []cli.Flag) []cli.Flag {
+	var taken []string // collected once, because each call of Names runs a regular expression
+	for _, f := range own {
+		taken = append(taken, f.Names()...)
+	}
 	return append(own, slices.DeleteFunc(connectionFlags(), func(common cli.Flag) bool {
-		return slices.ContainsFunc(own, func(f cli.Flag) bool { return slices.Contains(f.Names(), common.Names()[0]) })
+		return slices.Contains(taken, common.Names()[0])
 	})...)
 }
 

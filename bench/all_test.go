@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 func TestAllCapsItsRunsAndKeepsTheirRates(t *testing.T) {
@@ -34,13 +36,15 @@ func TestAllUsesTheGoWorkerForDueAndBurst(t *testing.T) {
 }
 
 func TestAllNamesTheGoWorkerInTheSettingsAndNotInTheVariant(t *testing.T) {
+	testtier.Slow(t)
+	t.Parallel()
 	for _, p := range plannedRuns {
 		if !p.goWorker {
 			continue
 		}
 		t.Run(p.name, func(t *testing.T) {
 			t.Parallel()
-			results, err := p.run(t.Context(), Config{Binary: os.Args[0], N: 500, Log: slog.New(slog.DiscardHandler), waits: &hasty})
+			results, err := p.run(t.Context(), Config{Binary: os.Args[0], N: fewJobs, Log: slog.New(slog.DiscardHandler), waits: &realWaits})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -50,6 +50,7 @@ func newPlainAPI(e endpoint, connections int) *api {
 func newAPIOver(e endpoint, transport *http.Transport) *api {
 	transport.DisableCompression = true
 	transport.TLSClientConfig = e.tls.Clone()
+	transport.DialContext = e.dial
 	base := e.bases[0]
 	httpClient := e.newCaller(newRotation(transport, e.bases))
 	options := []connect.ClientOption{

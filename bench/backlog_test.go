@@ -11,8 +11,7 @@ import (
 
 // The claims of the workers that filled the caches are still there, and take nothing of the backlog.
 func TestBacklog(t *testing.T) {
-	t.Parallel()
-	results, err := measure(t, Config{Workload: "backlog", Target: serveFake(t, newFake(faults{deafUntil: t.Context().Done()})), N: 5000, For: 50 * time.Millisecond})
+	results, err := measureFake(t, faults{ignoreCancel: true}, Config{Workload: "backlog", N: 5000, For: 50 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -26,9 +25,8 @@ func TestBacklog(t *testing.T) {
 }
 
 func TestBacklogMissesWhatIsLost(t *testing.T) {
-	t.Parallel()
-	f := newFake(faults{forget: one(3000)})
-	results, err := measure(t, Config{Workload: "backlog", Target: serveFake(t, f), N: 5000, For: 50 * time.Millisecond})
+	f := faults{forget: one(3000)}
+	results, err := measureFake(t, f, Config{Workload: "backlog", N: 5000, For: 50 * time.Millisecond})
 	if !errors.Is(err, ErrViolated) || len(results) != 2 || results[1].Lost != 1 {
 		t.Errorf("%v, %+v", err, results)
 	}

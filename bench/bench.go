@@ -67,7 +67,8 @@ type Config struct {
 	// Log receives progress messages.
 	Log *slog.Logger
 
-	waits *waits // set by tests; nil selects the defaults
+	waits *waits   // set by tests; nil selects the defaults
+	dial  dialFunc // set by tests, to reach a Target in memory
 }
 
 // All is the workload name that runs a fixed series of workloads and reports their main figures in one table.

@@ -1,7 +1,9 @@
 package bench
 
 import (
+	"context"
 	"crypto/tls"
+	"net"
 	"net/http"
 	"strings"
 
@@ -15,7 +17,11 @@ type endpoint struct {
 	// tls is nil for the default settings, and token is empty for none.
 	tls   *tls.Config
 	token string
+	dial  dialFunc
 }
+
+// dialFunc is the DialContext of an [http.Transport], where nil means TCP.
+type dialFunc func(ctx context.Context, network, address string) (net.Conn, error)
 
 // endpoints holds an endpoint for each kind of caller. They differ only in their tokens.
 type endpoints struct{ producer, worker, admin endpoint }
@@ -33,7 +39,7 @@ func targetEndpoint(c *Config) (endpoint, error) {
 	if err != nil {
 		return endpoint{}, err
 	}
-	e := endpoint{bases: bases, tls: c.TLS, token: strings.TrimSpace(c.Token)}
+	e := endpoint{bases: bases, tls: c.TLS, token: strings.TrimSpace(c.Token), dial: c.dial}
 	if c.Token == "" {
 		return e, nil
 	}

@@ -59,8 +59,8 @@ type faults struct {
 	shed     func(n int) bool // refuse once with a hint
 	// rewake delivers again, as a new attempt, what was completed.
 	rewake func(n int) bool
-	// deafUntil has claims wait on after their callers have left, until it is closed.
-	deafUntil <-chan struct{}
+	// ignoreCancel keeps claims waiting after their callers have left.
+	ignoreCancel bool
 	// loseAnswers makes every second claim and batch fail after it took effect.
 	loseAnswers bool
 	calls       int
@@ -315,10 +315,10 @@ func (f *fake) GetCluster(context.Context, *connect.Request[carillonv1.GetCluste
 
 func (f *fake) Claim(ctx context.Context, req *connect.Request[carillonv1.ClaimRequest],
 ) (*connect.Response[carillonv1.ClaimResponse], error) {
-	if f.faults.deafUntil != nil {
+	if f.faults.ignoreCancel {
 		ctx = context.WithoutCancel(ctx)
 	}
-	look := time.NewTicker(time.Millisecond)
+	look := time.NewTicker(10 * time.Millisecond)
 	defer look.Stop()
 	end := time.Now().Add(req.Msg.GetWait().AsDuration())
 	for {
@@ -330,8 +330,6 @@ func (f *fake) Claim(ctx context.Context, req *connect.Request[carillonv1.ClaimR
 		}
 		select {
 		case <-look.C:
-		case <-f.faults.deafUntil:
-			return nil, context.Canceled
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
@@ -406,8 +404,10 @@ func (f *fake) Complete(_ context.Context, req *connect.Request[carillonv1.Compl
 	return connect.NewResponse(resp), nil
 }
 
+const forgetfulName = "forgetful"
+
 // fakeServe makes the test's binary a server: `serve --data DIR --listen ADDR`, as the real one is started. Creates
-// are in a journal, so that a killed server knows them again, unless the environment says amnesia.
+// are in a journal, so that a killed server knows them again, unless its executable is named forgetfulName.
 func fakeServe(args []string) error {
 	dir, listen := args[1], args[3]
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -415,7 +415,7 @@ func fakeServe(args []string) error {
 	}
 	f := newFake(faults{})
 	path := filepath.Join(dir, "journal")
-	if old, err := os.ReadFile(path); err == nil && os.Getenv("FAKE_AMNESIA") == "" {
+	if old, err := os.ReadFile(path); err == nil && filepath.Base(os.Args[0]) != forgetfulName {
 		if err := f.read(old); err != nil {
 			return err
 		}

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 func TestQuantiles(t *testing.T) {
@@ -17,7 +19,7 @@ func TestQuantiles(t *testing.T) {
 	for i := range hundred {
 		hundred[i] = int32(i+1) * 1000
 	}
-	rand.Shuffle(len(hundred), func(i, j int) { hundred[i], hundred[j] = hundred[j], hundred[i] })
+	rand.New(rand.NewPCG(testtier.Seed(t), 0)).Shuffle(len(hundred), func(i, j int) { hundred[i], hundred[j] = hundred[j], hundred[i] })
 	for _, tc := range []struct {
 		samples []int32
 		want    Quantiles

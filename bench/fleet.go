@@ -7,14 +7,14 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	mathrand "math/rand/v2"
-	"net"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/carillon-scheduler/carillon/internal/freeport"
 )
 
 // fleet manages the server processes under test: a single node, or a cluster on this machine.
@@ -60,12 +60,13 @@ func (f *fleet) cluster(binary string, n int) error {
 	if err := os.WriteFile(secret, []byte(hex.EncodeToString(randomBytes(32))), 0o600); err != nil {
 		return fmt.Errorf("write cluster secret: %w", err)
 	}
-	addrs, err := freeAddrs(n)
-	if err != nil {
-		return err
-	}
-	var peers []string
-	for i, addr := range addrs {
+	var addrs, peers []string
+	for i := range n {
+		addr, err := freeport.Addr()
+		if err != nil {
+			return err
+		}
+		addrs = append(addrs, addr)
 		peers = append(peers, fmt.Sprintf("n%d=%s", i+1, addr))
 	}
 	for i, addr := range addrs {
@@ -82,29 +83,6 @@ func randomBytes(n int) []byte {
 	b := make([]byte, n)
 	_, _ = rand.Read(b) // it never fails, and fills b
 	return b
-}
-
-// Node ports are chosen below the ephemeral range, so that an outgoing connection cannot take the port of a node that is down.
-const lowestPort, ports = 20_000, 10_000
-
-// freeAddrs returns n local addresses that are not in use.
-func freeAddrs(n int) (addrs []string, err error) {
-	first := mathrand.IntN(ports)
-	for i := 0; i < ports && len(addrs) < n; i++ {
-		addr := fmt.Sprintf("127.0.0.1:%d", lowestPort+(first+i)%ports)
-		l, listenErr := net.Listen("tcp", addr)
-		if listenErr != nil {
-			continue
-		}
-		if err := l.Close(); err != nil {
-			return nil, fmt.Errorf("find a free port: %w", err)
-		}
-		addrs = append(addrs, addr)
-	}
-	if len(addrs) < n {
-		return nil, fmt.Errorf("find a free port: none of the %d ports starting at %d is free", ports, lowestPort)
-	}
-	return addrs, nil
 }
 
 // start starts all nodes and waits until each is ready.

@@ -71,6 +71,7 @@ func (w *goWorkers) work(ctx context.Context, number int) error {
 	protocols.SetHTTP2(true)
 	// Configured like the client's default transport.
 	transport := &http.Transport{Protocols: &protocols, MaxConnsPerHost: 1, DisableCompression: true, TLSClientConfig: w.endpoint.tls.Clone()}
+	transport.DialContext = w.endpoint.dial
 	defer transport.CloseIdleConnections()
 	at := number % len(w.endpoint.bases)
 	bases := slices.Concat(w.endpoint.bases[at:], w.endpoint.bases[:at])

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -12,7 +13,8 @@ import (
 var start = time.UnixMilli(1_700_000_000_000)
 
 func TestPayloadNamesItsJob(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testtier.Seed(t)
+	random := rand.New(rand.NewPCG(seed, 0))
 	p := newPlan(seed, 1000, "", at(start))
 	var b [PayloadBytes]byte
 	seen := map[[PayloadBytes]byte]bool{}
@@ -26,7 +28,7 @@ func TestPayloadNamesItsJob(t *testing.T) {
 		}
 		seen[b] = true
 		flipped := b
-		flipped[rand.IntN(PayloadBytes)] ^= 1 << rand.IntN(8)
+		flipped[random.IntN(PayloadBytes)] ^= 1 << random.IntN(8)
 		if got, ok := p.number(flipped[:]); ok {
 			t.Fatalf("seed %d: a flipped bit in the payload of job %d goes unnoticed: %d", seed, i, got)
 		}
@@ -37,8 +39,9 @@ func TestPayloadNamesItsJob(t *testing.T) {
 }
 
 func TestUnmixUndoesMix(t *testing.T) {
+	random := rand.New(rand.NewPCG(testtier.Seed(t), 0))
 	for range 1000 {
-		if x := rand.Uint64(); unmix(mix(x)) != x {
+		if x := random.Uint64(); unmix(mix(x)) != x {
 			t.Fatalf("unmix(mix(%#x)) = %#x", x, unmix(mix(x)))
 		}
 	}

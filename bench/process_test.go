@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 // TestMain lets the test's binary stand in for carillon: with the arguments of `carillon serve` it is a server.
@@ -23,6 +25,7 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(0)
 	}
+	testtier.Parallelism(12)
 	goleak.VerifyTestMain(m)
 }
 

@@ -2,21 +2,20 @@ package bench
 
 import (
 	"errors"
-	"math/rand/v2"
 	"strings"
 	"testing"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 func TestRecurringOfARightServer(t *testing.T) {
 	for _, kind := range []string{"every", "cron"} {
 		t.Run(kind, func(t *testing.T) {
-			t.Parallel()
-			results, err := measure(t, Config{Workload: "recurring", Target: serveFake(t, newFake(faults{loseAnswers: true})),
+			results, err := measureFake(t, faults{loseAnswers: true}, Config{Workload: "recurring",
 				N: 200, Interval: time.Second, For: 3 * time.Second, Cron: kind == "cron"})
 			if err != nil {
 				t.Fatal(err)
@@ -36,8 +35,7 @@ func TestRecurringOfARightServer(t *testing.T) {
 }
 
 func TestRecurringMeasuresMemoryOfItsServer(t *testing.T) {
-	t.Parallel()
-	results, err := measure(t, Config{Workload: "recurring", N: 200, Interval: time.Second, For: 2 * time.Second})
+	results, err := measureFake(t, faults{}, Config{Workload: "recurring", N: 200, Interval: time.Second, For: 2 * time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -68,8 +66,7 @@ func TestRecurringCatchesAWrongServer(t *testing.T) {
 		{"fires before the spread is over", faults{early: one(101)}, Result{Early: 1}, "occurrence 2 of 2: received"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			t.Parallel()
-			results, err := measure(t, Config{Workload: "recurring", Target: serveFake(t, newFake(tc.faults)), N: 200,
+			results, err := measureFake(t, tc.faults, Config{Workload: "recurring", N: 200,
 				Interval: time.Second, For: 2 * time.Second, Cron: true})
 			if !errors.Is(err, ErrViolated) || !strings.Contains(err.Error(), tc.says) {
 				t.Errorf("error: %v", err)
@@ -85,7 +82,7 @@ func TestRecurringCatchesAWrongServer(t *testing.T) {
 func TestRecurringPlanKnowsItsOccurrences(t *testing.T) {
 	for _, cron := range []bool{false, true} {
 		r := recurrence{start: start.Truncate(time.Minute), interval: time.Minute, runs: 3, cron: cron}
-		p := newRecurringPlan(rand.Uint64(), 100, "", r)
+		p := newRecurringPlan(testtier.Seed(t), 100, "", r)
 		payload := make([]byte, PayloadBytes)
 		for item := range p.items() {
 			job, run := p.job(item), int64(item/100)

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 func TestScaleMeasuresAHundredthATenthAndAll(t *testing.T) {
@@ -17,8 +19,7 @@ func TestScaleMeasuresAHundredthATenthAndAll(t *testing.T) {
 }
 
 func TestSoakReportsEachPeriod(t *testing.T) {
-	t.Parallel()
-	results, err := measure(t, Config{Workload: "soak", N: 50, Interval: time.Second, For: 3 * time.Second})
+	results, err := measureFake(t, faults{}, Config{Workload: "soak", N: 50, Interval: time.Second, For: 3 * time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,8 +28,17 @@ func TestSoakReportsEachPeriod(t *testing.T) {
 		t.Fatalf("%d occurrences in %d periods, want 150 in 3", *r.Occurrences, len(r.Periods))
 	}
 	for k, p := range r.Periods {
-		if p.EndSeconds != float64(k+1) || p.LatenessMS == nil || p.ServerRSSMB == nil || p.DiskMB == nil {
+		if p.EndSeconds != float64(k+1) || p.LatenessMS == nil || p.ServerRSSMB == nil {
 			t.Errorf("period %d: %+v", k, p)
 		}
+	}
+}
+
+func TestSoakMeasuresTheDiskOfItsOwnServer(t *testing.T) {
+	testtier.Slow(t)
+	t.Parallel()
+	results, err := measure(t, Config{Workload: "soak", N: fewJobs, Interval: time.Second, For: 4 * time.Second})
+	if err != nil || results[0].Periods[0].DiskMB == nil {
+		t.Errorf("%+v, %v", results, err)
 	}
 }

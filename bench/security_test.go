@@ -13,13 +13,16 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 func TestEveryRequestToATargetCarriesItsCredentials(t *testing.T) {
+	testtier.Slow(t)
+	t.Parallel()
 	for _, c := range []Config{
-		{Workload: "due", N: 100, For: 100 * time.Millisecond},
-		{Workload: "due", N: 100, For: 100 * time.Millisecond, GoWorker: true},
-		{Workload: "accept-one", N: 100},
+		{Workload: "due", N: fewJobs, For: 100 * time.Millisecond},
+		{Workload: "due", N: fewJobs, For: 100 * time.Millisecond, GoWorker: true},
+		{Workload: "accept-one", N: fewJobs},
 		{Workload: "read", N: 10, For: 20 * time.Millisecond},
 	} {
 		t.Run(c.Workload, func(t *testing.T) {

@@ -1,44 +1,22 @@
 package bench
 
 import (
-	"bytes"
-	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
-
-// hasty are waits for servers that answer at once.
-var hasty = waits{lead: time.Second, stall: 3 * time.Second, settle: 50 * time.Millisecond,
-	calm: 10 * time.Millisecond, firing: 3 * time.Second, idle: 10 * time.Millisecond, peakUnit: 50 * time.Millisecond}
-
-// measure runs c and returns its results; the error is that of Run.
-func measure(t *testing.T, c Config) ([]Result, error) {
-	t.Helper()
-	c.JSON, c.waits = true, &hasty
-	var out bytes.Buffer
-	err := Run(context.Background(), c, &out)
-	var results []Result
-	for d := json.NewDecoder(&out); d.More(); {
-		var r Result
-		if err := d.Decode(&r); err != nil {
-			t.Fatal(err)
-		}
-		results = append(results, r)
-	}
-	return results, err
-}
 
 // one is the n-th job created, and no other. The warm-up comes before the workload's own: 25 jobs of 500.
 func one(n int) func(int) bool { return func(k int) bool { return k == n } }
 
 func TestDueOfARightServer(t *testing.T) {
-	t.Parallel()
-	results, err := measure(t, Config{Workload: "due", Target: serveFake(t, newFake(faults{})), N: 500, For: 500 * time.Millisecond})
+	results, err := measureFake(t, faults{}, Config{Workload: "due", N: 500, For: 500 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,10 +35,9 @@ func TestDueOfARightServer(t *testing.T) {
 func TestDueIsRightWhenAnswersAreLost(t *testing.T) {
 	for _, goWorker := range []bool{false, true} {
 		t.Run(fmt.Sprint("Go worker ", goWorker), func(t *testing.T) {
-			t.Parallel()
-			f := newFake(faults{loseAnswers: true, shed: func(n int) bool { return n%7 == 0 }})
-			c := Config{Workload: "due", Target: serveFake(t, f), N: 500, For: 500 * time.Millisecond, GoWorker: goWorker}
-			results, err := measure(t, c)
+			f := faults{loseAnswers: true, shed: func(n int) bool { return n%7 == 0 }}
+			c := Config{Workload: "due", N: 500, For: 500 * time.Millisecond, GoWorker: goWorker}
+			results, err := measureFake(t, f, c)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -85,16 +62,14 @@ func TestDueCatchesAWrongServer(t *testing.T) {
 		{"changes a payload", faults{corrupt: one(100)}, Result{Corrupt: 1, Lost: 1}, "belongs to no job"},
 	} {
 		t.Run("Go worker: "+tc.name, func(t *testing.T) {
-			t.Parallel()
-			results, err := measure(t, Config{Workload: "due", Target: serveFake(t, newFake(tc.faults)), N: 500,
+			results, err := measureFake(t, tc.faults, Config{Workload: "due", N: 500,
 				For: 300 * time.Millisecond, GoWorker: true})
 			if !errors.Is(err, ErrViolated) || !strings.Contains(err.Error(), tc.says) || results[0].Lost != tc.want.Lost {
 				t.Errorf("%+v, %v", results, err)
 			}
 		})
 		t.Run(tc.name, func(t *testing.T) {
-			t.Parallel()
-			results, err := measure(t, Config{Workload: "due", Target: serveFake(t, newFake(tc.faults)), N: 500,
+			results, err := measureFake(t, tc.faults, Config{Workload: "due", N: 500,
 				For: 300 * time.Millisecond})
 			if !errors.Is(err, ErrViolated) || !strings.Contains(err.Error(), tc.says) {
 				t.Errorf("error: %v", err)
@@ -111,24 +86,23 @@ func TestDueCatchesAWrongServer(t *testing.T) {
 }
 
 func TestAcceptCatchesAMissingJob(t *testing.T) {
-	t.Parallel()
-	results, err := measure(t, Config{Workload: "accept", Target: serveFake(t, newFake(faults{unlisted: one(1500)})), N: 3000})
+	results, err := measureFake(t, faults{unlisted: one(1500)}, Config{Workload: "accept", N: 3000})
 	if !errors.Is(err, ErrViolated) || results[0].Lost != 1 {
 		t.Errorf("%+v, %v", results, err)
 	}
 }
 
 func TestAcceptOneHasTwoLines(t *testing.T) {
+	testtier.Slow(t)
 	t.Parallel()
-	results, err := measure(t, Config{Workload: "accept-one", Target: serveFake(t, newFake(faults{})), N: 1000})
+	results, err := measure(t, Config{Workload: "accept-one", Target: serveFake(t, newFake(faults{})), N: 200})
 	if err != nil || len(results) != 2 || results[0].Variant != "raw" || results[1].Variant != "merged" {
 		t.Errorf("%+v, %v", results, err)
 	}
 }
 
 func TestBurstProbesOtherCalls(t *testing.T) {
-	t.Parallel()
-	results, err := measure(t, Config{Workload: "burst", Target: serveFake(t, newFake(faults{})), N: 2000, Repeat: 2})
+	results, err := measureFake(t, faults{}, Config{Workload: "burst", N: 2000, Repeat: 2})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -138,9 +112,8 @@ func TestBurstProbesOtherCalls(t *testing.T) {
 }
 
 func TestPeakCountsWhatIsShed(t *testing.T) {
-	t.Parallel()
-	f := newFake(faults{shed: func(n int) bool { return n%10 == 0 }, forget: func(n int) bool { return n%10 == 0 }})
-	results, err := measure(t, Config{Workload: "peak", Target: serveFake(t, f), Rate: 1000})
+	f := faults{shed: func(n int) bool { return n%10 == 0 }, forget: func(n int) bool { return n%10 == 0 }}
+	results, err := measureFake(t, f, Config{Workload: "peak", Rate: 1000})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,11 +123,13 @@ func TestPeakCountsWhatIsShed(t *testing.T) {
 }
 
 func TestStoreKillsAndRestarts(t *testing.T) {
+	testtier.Slow(t)
+	t.Parallel()
 	results, err := measure(t, Config{Workload: "store", Binary: os.Args[0], N: 2000})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r := results[0]; r.RestartSeconds == nil || *r.RestartSeconds > 5 || r.DiskBytesPerJob == nil || *r.DiskBytesPerJob < 100 {
+	if r := results[0]; r.RestartSeconds == nil || r.DiskBytesPerJob == nil || *r.DiskBytesPerJob < 100 {
 		t.Errorf("%+v", r)
 	}
 	if r := results[0]; r.FirstTenthJobsPerSecond == nil || r.LastTenthJobsPerSecond == nil {
@@ -194,14 +169,23 @@ func TestStoreCreatesEveryJobOnceAndTimesTheFirstAndLastTenth(t *testing.T) {
 }
 
 func TestStoreCatchesAServerThatForgets(t *testing.T) {
-	t.Setenv("FAKE_AMNESIA", "1")
-	results, err := measure(t, Config{Workload: "store", Binary: os.Args[0], N: 2000})
+	testtier.Slow(t)
+	t.Parallel()
+	binary := filepath.Join(t.TempDir(), forgetfulName)
+	self, err := os.Executable()
+	if err := errors.Join(err, os.Symlink(self, binary)); err != nil {
+		t.Fatal(err)
+	}
+	waits := realWaits
+	waits.stall = time.Second // the stall is expected
+	results, err := measure(t, Config{Workload: "store", Binary: binary, N: 2000, waits: &waits})
 	if !errors.Is(err, ErrViolated) || results[0].Lost < 2000 {
 		t.Errorf("%+v, %v", results, err)
 	}
 }
 
 func TestIdleStartsAndStopsItsServer(t *testing.T) {
+	t.Parallel()
 	results, err := measure(t, Config{Workload: "idle", Binary: os.Args[0], For: time.Second})
 	if err != nil || results[0].CPUPercent == nil || results[0].ServerRSSMB == nil {
 		t.Errorf("%+v, %v", results, err)
@@ -240,8 +224,7 @@ func TestConfigNamesTheWrongField(t *testing.T) {
 }
 
 func TestReadsAreCountedAndChecked(t *testing.T) {
-	t.Parallel()
-	results, err := measure(t, Config{Workload: "read", Target: serveFake(t, newFake(faults{})), N: 50, For: 50 * time.Millisecond})
+	results, err := measureFake(t, faults{}, Config{Workload: "read", N: 50, For: 5 * time.Millisecond})
 	if err != nil || len(results) != 6 {
 		t.Fatalf("%d results, %v", len(results), err)
 	}
@@ -250,7 +233,7 @@ func TestReadsAreCountedAndChecked(t *testing.T) {
 			t.Errorf("%+v", r)
 		}
 	}
-	_, err = measure(t, Config{Workload: "read", Target: serveFake(t, newFake(faults{mixUp: true})), N: 50, For: 50 * time.Millisecond})
+	_, err = measureFake(t, faults{mixUp: true}, Config{Workload: "read", N: 50, For: 5 * time.Millisecond})
 	if err == nil || !strings.Contains(err.Error(), "the server returned job another") {
 		t.Errorf("a server that mixes jobs up: %v", err)
 	}

@@ -11,7 +11,6 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"time"
 
 	"go.uber.org/goleak"
 
@@ -24,7 +23,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// cluster is several nodes with fake hosts and dispatchers that call each other over real HTTP.
+// cluster is several nodes with fake hosts and dispatchers that call each other over HTTP, in a synctest bubble.
 type cluster struct {
 	t  *testing.T
 	mu sync.Mutex
@@ -39,7 +38,7 @@ type node struct {
 	c      *cluster
 	router *Router
 	poller *Poller
-	server *httptest.Server
+	server *http.Server
 
 	mu sync.Mutex
 	// leads are the shards that it leads.
@@ -70,7 +69,8 @@ func (n *node) current() Local {
 
 func newCluster(t *testing.T, stores ...string) *cluster {
 	c := &cluster{t: t, leaders: map[uint32]string{}, nodes: map[string]*node{}}
-	transport := &http.Transport{DialContext: (&net.Dialer{Timeout: time.Second}).DialContext, MaxIdleConnsPerHost: 64}
+	servers := network{}
+	transport := &http.Transport{DialContext: servers.dial, MaxIdleConnsPerHost: 64}
 	t.Cleanup(transport.CloseIdleConnections)
 	for _, store := range stores {
 		n := &node{store: store, c: c, leads: map[uint32]bool{}}
@@ -79,7 +79,7 @@ func newCluster(t *testing.T, stores ...string) *cluster {
 			Self: store, Local: n.current, Member: member{n}, Suspects: func(store string) bool { return n.router.Suspects(store) },
 			Relayer: func() Relayer { return n.poller },
 		})
-		n.server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		n.server = &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			n.mu.Lock()
 			drop := n.dropAnswers
 			n.mu.Unlock()
@@ -88,8 +88,8 @@ func newCluster(t *testing.T, stores ...string) *cluster {
 				panic(http.ErrAbortHandler)
 			}
 			handler.ServeHTTP(w, r)
-		}))
-		t.Cleanup(n.server.Close)
+		})}
+		servers.serve(t, store, n.server)
 		n.router = New(Config{
 			Self: store, Local: n, Dial: c.dial, HTTP: &http.Client{Transport: transport}, Scheme: "http", Leader: c.leader,
 		})
@@ -99,11 +99,8 @@ func newCluster(t *testing.T, stores ...string) *cluster {
 }
 
 func (c *cluster) dial(store string) (string, bool) {
-	n, ok := c.nodes[store]
-	if !ok {
-		return "", false
-	}
-	return n.server.Listener.Addr().String(), true
+	_, ok := c.nodes[store]
+	return addressOf(store), ok
 }
 
 func (c *cluster) leader(shard uint32) string {

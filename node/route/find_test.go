@@ -74,19 +74,21 @@ func (n *node) electLate(shard uint32) {
 }
 
 func TestARetriedClaimWaitsForAnElection(t *testing.T) {
-	_, a, b, other := three(t)
-	b.work.add(2, "q", 2)
-	first, err := a.poller.Poll(t.Context(), poll("c1", 5, time.Minute))
-	if err != nil || len(first) != 2 {
-		t.Fatalf("%v, %v", jobs(first), err)
-	}
-	other.work.add(3, "q", 20)
-	b.electLate(2)
-	retry := poll("c1", 5, time.Minute)
-	retry.FirstTry = false
-	if again, err := other.poller.Poll(t.Context(), retry); err != nil || !slices.Equal(jobs(again), jobs(first)) {
-		t.Errorf("%v became %v, %v", jobs(first), jobs(again), err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		_, a, b, other := three(t)
+		b.work.add(2, "q", 2)
+		first, err := a.poller.Poll(t.Context(), poll("c1", 5, time.Minute))
+		if err != nil || len(first) != 2 {
+			t.Fatalf("%v, %v", jobs(first), err)
+		}
+		other.work.add(3, "q", 20)
+		b.electLate(2)
+		retry := poll("c1", 5, time.Minute)
+		retry.FirstTry = false
+		if again, err := other.poller.Poll(t.Context(), retry); err != nil || !slices.Equal(jobs(again), jobs(first)) {
+			t.Errorf("%v became %v, %v", jobs(first), jobs(again), err)
+		}
+	})
 }
 
 // deposed is a leader that hears of no more than one of the leases that it makes.
@@ -104,59 +106,65 @@ func (d deposed) Poll(ctx context.Context, req dispatch.PollRequest) ([]*storage
 func TestWhatADeposedLeaderHasLeasedIsDelivered(t *testing.T) {
 	for _, way := range []string{"here", "at another node", "through a third node"} {
 		t.Run(way, func(t *testing.T) {
-			_, at, b, other := three(t)
-			b.local = deposed{b}
-			switch way {
-			case "here":
-				at, b.poller.local = b, b.local
-			case "through a third node":
-				cut(at, b, true)
-			}
-			b.work.add(2, "q", 3)
-			b.work.onTake = func() { other.work.addQuietly(3, "q", 20) }
-			got, err := at.poller.Poll(t.Context(), poll("c1", 4, time.Minute))
-			if ids := strings.Join(jobs(got), " "); err != nil || ids != "2:b:1 2:b:2 2:b:3" {
-				t.Errorf("%s, %v", ids, err)
-			}
-			if _, leased := other.work.counts(); leased != 0 {
-				t.Errorf("%d were leased beside those in doubt", leased)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				_, at, b, other := three(t)
+				b.local = deposed{b}
+				switch way {
+				case "here":
+					at, b.poller.local = b, b.local
+				case "through a third node":
+					cut(at, b, true)
+				}
+				b.work.add(2, "q", 3)
+				b.work.onTake = func() { other.work.addQuietly(3, "q", 20) }
+				got, err := at.poller.Poll(t.Context(), poll("c1", 4, time.Minute))
+				if ids := strings.Join(jobs(got), " "); err != nil || ids != "2:b:1 2:b:2 2:b:3" {
+					t.Errorf("%s, %v", ids, err)
+				}
+				if _, leased := other.work.counts(); leased != 0 {
+					t.Errorf("%d were leased beside those in doubt", leased)
+				}
+			})
 		})
 	}
 }
 
 // The answer is lost, and when the call is made once more the shard has moved with its leases.
 func TestLeasesAreFoundThatMovedBetweenTwoCalls(t *testing.T) {
-	c, a, b, other := three(t)
-	b.work.add(2, "q", 3)
-	b.dropAnswers = true
-	b.work.onTake = func() {
-		b.work.mu.Lock()
-		moved := b.work.leases
-		b.work.leases = map[string][]*storagev1.Execution{}
-		b.work.mu.Unlock()
-		other.work.mu.Lock()
-		other.work.leases = moved
-		other.work.mu.Unlock()
-		a.work.addQuietly(1, "q", 20)
-		c.lead(2, "c")
-		b.restoreAfterThis()
-	}
-	a.poller.cursor.Store(1) // the next poll asks c, then a, then b
-	got, err := a.poller.Poll(t.Context(), poll("c1", 5, time.Minute))
-	if ids := strings.Join(jobs(got), " "); err != nil || ids != "2:b:1 2:b:2 2:b:3" {
-		t.Errorf("%s, %v", ids, err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c, a, b, other := three(t)
+		b.work.add(2, "q", 3)
+		b.dropAnswers = true
+		b.work.onTake = func() {
+			b.work.mu.Lock()
+			moved := b.work.leases
+			b.work.leases = map[string][]*storagev1.Execution{}
+			b.work.mu.Unlock()
+			other.work.mu.Lock()
+			other.work.leases = moved
+			other.work.mu.Unlock()
+			a.work.addQuietly(1, "q", 20)
+			c.lead(2, "c")
+			b.restoreAfterThis()
+		}
+		a.poller.cursor.Store(1) // the next poll asks c, then a, then b
+		got, err := a.poller.Poll(t.Context(), poll("c1", 5, time.Minute))
+		if ids := strings.Join(jobs(got), " "); err != nil || ids != "2:b:1 2:b:2 2:b:3" {
+			t.Errorf("%s, %v", ids, err)
+		}
+	})
 }
 
 // A cancel ends its worker's long poll with an answer, after which the worker would make another claim.
 func TestAClaimThatIsInterruptedInDoubtStaysOpen(t *testing.T) {
-	_, a, b, _ := three(t)
-	ctx, interrupt := context.WithCancelCause(t.Context())
-	b.leads[2], b.onHeld = false, func() { interrupt(rpc.ErrHeartbeatNow) }
-	retry := poll("c1", 5, time.Minute)
-	retry.FirstTry = false
-	if got, err := a.poller.Poll(ctx, retry); !isOpen(err) {
-		t.Errorf("%v, %v", jobs(got), err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		_, a, b, _ := three(t)
+		ctx, interrupt := context.WithCancelCause(t.Context())
+		b.leads[2], b.onHeld = false, func() { interrupt(rpc.ErrHeartbeatNow) }
+		retry := poll("c1", 5, time.Minute)
+		retry.FirstTry = false
+		if got, err := a.poller.Poll(ctx, retry); !isOpen(err) {
+			t.Errorf("%v, %v", jobs(got), err)
+		}
+	})
 }

@@ -8,9 +8,11 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/store"
@@ -85,7 +87,9 @@ func (l *leader) run(ctx context.Context) error {
 		return results, effects, err
 	}
 	l.dispatcher.Takeover(l.shard, 1)
-	_, effects, err := apply([]*storagev1.Command{{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: l.store}}})
+	_, effects, err := apply([]*storagev1.Command{
+		{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: l.store}}, {RaiseLevel: &storagev1.RaiseLevel{Level: fsm.MaxLevel}},
+	})
 	l.dispatcher.Applied(l.shard, &effects)
 	for err == nil {
 		select {
@@ -191,71 +195,74 @@ func threeLeaders(t *testing.T) (*cluster, []*leader) {
 
 // The byte limit holds for the leases of all leaders together, and no leader leases what does not fit.
 func TestTheByteLimitSpansLeaders(t *testing.T) {
-	const each, maxBytes = 3, 500 << 10 // five leases fit
-	_, leaders := threeLeaders(t)
-	for _, l := range leaders {
-		l.payloadBytes = 99 << 10
-		l.create(t, 0, each)
-		for l.count(fsm.KindReady) < each {
-			time.Sleep(time.Millisecond)
+	synctest.Test(t, func(t *testing.T) {
+		const each, maxBytes = 3, 500 << 10 // five leases fit
+		_, leaders := threeLeaders(t)
+		for _, l := range leaders {
+			l.payloadBytes = 99 << 10
+			l.create(t, 0, each)
+			for l.count(fsm.KindReady) < each {
+				time.Sleep(time.Millisecond)
+			}
 		}
-	}
-	for claim, delivered := 0, 0; delivered < each*len(leaders); claim++ {
-		req := rpc.PollRequest{ClaimID: fmt.Sprint("c", claim), Worker: "w", Queues: []string{"q"}, Max: 100, MaxBytes: maxBytes, Wait: time.Minute}
-		leases, err := leaders[0].poller.Poll(t.Context(), req)
-		if err != nil || len(leases) < 1 || len(leases) > 5 {
-			t.Fatalf("claim %d: %d leases, %v", claim, len(leases), err)
+		for claim, delivered := 0, 0; delivered < each*len(leaders); claim++ {
+			req := rpc.PollRequest{ClaimID: fmt.Sprint("c", claim), Worker: "w", Queues: []string{"q"}, Max: 100, MaxBytes: maxBytes, Wait: time.Minute}
+			leases, err := leaders[0].poller.Poll(t.Context(), req)
+			if err != nil || len(leases) < 1 || len(leases) > 5 {
+				t.Fatalf("claim %d: %d leases, %v", claim, len(leases), err)
+			}
+			if again, err := leaders[1].poller.Poll(t.Context(), req); err != nil || len(again) != len(leases) {
+				t.Errorf("repeated at another node: %d leases after %d, %v", len(again), len(leases), err)
+			}
+			delivered += len(leases)
+			if leased := leaders[0].leased() + leaders[1].leased() + leaders[2].leased(); leased != delivered {
+				t.Fatalf("%d leased, %d delivered", leased, delivered)
+			}
 		}
-		if again, err := leaders[1].poller.Poll(t.Context(), req); err != nil || len(again) != len(leases) {
-			t.Errorf("repeated at another node: %d leases after %d, %v", len(again), len(leases), err)
-		}
-		delivered += len(leases)
-		if leased := leaders[0].leased() + leaders[1].leased() + leaders[2].leased(); leased != delivered {
-			t.Fatalf("%d leased, %d delivered", leased, delivered)
-		}
-	}
+	})
 }
 
 // TestPollsOverRealDispatchers lets polls, some of whose callers leave at any moment, race for the work of three leaders.
 // In the end every execution has been delivered once, and no lease stands that nobody has.
 func TestPollsOverRealDispatchers(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
-	random := rand.New(rand.NewPCG(seed, 2))
-	c, leaders := threeLeaders(t)
-	const total = 3000
-	d := &deliveries{total: total, seen: map[string]int{}, all: make(chan struct{})}
-	polling, end := context.WithCancel(context.Background())
-	var polls sync.WaitGroup
-	for i := range 45 {
-		source := rand.New(rand.NewPCG(seed, uint64(100+i)))
-		n := c.nodes[string(rune('a'+i%3))]
-		polls.Go(func() {
-			for k := 0; polling.Err() == nil; k++ {
-				d.poll(t, polling, n, fmt.Sprintf("c%d-%d", i, k), source)
-			}
-		})
-	}
-	for made := 0; made < total; {
-		n := min(1+random.IntN(25), total-made)
-		leaders[random.IntN(3)].create(t, made, n)
-		made += n
-	}
-	select {
-	case <-d.all:
-	case <-time.After(30 * time.Second):
-		t.Error("not everything was delivered")
-	}
-	end()
-	polls.Wait()
-	leased := 0
-	for _, l := range leaders {
-		leased += l.leased()
-	}
-	if leased != total || len(d.seen) != total {
-		t.Errorf("%d of %d executions delivered, %d leases", len(d.seen), total, leased)
-	}
-	t.Logf("%d polls, %d callers left", d.polls, d.left)
+	synctest.Test(t, func(t *testing.T) {
+		seed := testtier.Seed(t)
+		random := rand.New(rand.NewPCG(seed, 2))
+		c, leaders := threeLeaders(t)
+		const total = 3000
+		d := &deliveries{total: total, seen: map[string]int{}, all: make(chan struct{})}
+		polling, end := context.WithCancel(context.Background())
+		var polls sync.WaitGroup
+		for i := range 45 {
+			source := rand.New(rand.NewPCG(seed, uint64(100+i)))
+			n := c.nodes[string(rune('a'+i%3))]
+			polls.Go(func() {
+				for k := 0; polling.Err() == nil; k++ {
+					d.poll(t, polling, n, fmt.Sprintf("c%d-%d", i, k), source)
+				}
+			})
+		}
+		for made := 0; made < total; {
+			n := min(1+random.IntN(25), total-made)
+			leaders[random.IntN(3)].create(t, made, n)
+			made += n
+		}
+		select {
+		case <-d.all:
+		case <-time.After(30 * time.Second):
+			t.Error("not everything was delivered")
+		}
+		end()
+		polls.Wait()
+		leased := 0
+		for _, l := range leaders {
+			leased += l.leased()
+		}
+		if leased != total || len(d.seen) != total {
+			t.Errorf("%d of %d executions delivered, %d leases", len(d.seen), total, leased)
+		}
+		t.Logf("%d polls, %d callers left", d.polls, d.left)
+	})
 }
 
 // deliveries counts what the polls' callers got.

@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/proto/codec"
 	"github.com/carillon-scheduler/carillon/rpc"
@@ -130,7 +131,7 @@ func TestEveryFieldOfAResultTravels(t *testing.T) {
 }
 
 func TestAnyResultTravels(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		refusal := rapid.Custom(func(t *rapid.T) *fsm.Refusal {
 			return &fsm.Refusal{
 				Code: fsm.Code(rapid.IntRange(0, int(fsm.Moved)).Draw(t, "code")), Message: rapid.String().Draw(t, "message"),

@@ -1,0 +1,29 @@
+package route
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"testing"
+	"testing/synctest"
+
+	"google.golang.org/grpc/test/bufconn"
+)
+
+// network connects HTTP servers in memory, by address, so that tests can run on synctest's clock.
+type network map[string]*bufconn.Listener
+
+func addressOf(store string) string { return store + ":7070" }
+
+// serve runs a store's server until the test ends. Call it before the first dial.
+func (n network) serve(t *testing.T, store string, server *http.Server) {
+	listener := bufconn.Listen(16 << 10)
+	n[addressOf(store)] = listener
+	go func() { _ = server.Serve(listener) }()
+	t.Cleanup(func() { _ = server.Close() })
+	synctest.Wait()
+}
+
+func (n network) dial(ctx context.Context, _, address string) (net.Conn, error) {
+	return n[address].DialContext(ctx)
+}

@@ -14,13 +14,17 @@ import (
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/carillon-scheduler/carillon/internal/freeport"
 )
 
 const minioUser, minioPassword = "carillon", "carillon-test-password"
 
 // startMinIO runs the minio program from PATH on loopback with a bucket "backups", and directs the commands to it.
 func startMinIO(t *testing.T) minio.Core {
-	address, dir, log := fmt.Sprint("127.0.0.1:", threeFreePorts(t)), t.TempDir(), &syncedLog{}
+	address, err := freeport.Addr()
+	backupMust(t, err)
+	dir, log := t.TempDir(), &syncedLog{}
 	server := exec.Command("minio", "server", "--address", address, "--quiet", t.TempDir())
 	server.Env = []string{
 		"HOME=" + dir, "MINIO_ROOT_USER=" + minioUser, "MINIO_ROOT_PASSWORD=" + minioPassword,

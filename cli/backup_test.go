@@ -22,6 +22,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/archive"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/backup"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -283,6 +284,7 @@ func TestAShardWhoseSnapshotIsLostIsReadAgain(t *testing.T) {
 }
 
 func TestRateLimitsABackup(t *testing.T) {
+	testtier.Slow(t)
 	s := startForBackup(t)
 	s.fillOneShard(1)
 	began := time.Now()

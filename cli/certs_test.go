@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -18,6 +17,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/certs"
+	"github.com/carillon-scheduler/carillon/internal/freeport"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 func runWords(ctx context.Context, args ...string) (code int, output string) {
@@ -104,31 +105,14 @@ func TestCertsExplainsBadInput(t *testing.T) {
 	}
 }
 
-// threeFreePorts returns the first of three consecutive ports that were free.
-func threeFreePorts(t *testing.T) int {
-	for range 100 {
-		var held []net.Listener
-		for port := 0; len(held) < 3; port = held[0].Addr().(*net.TCPAddr).Port + len(held) {
-			l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port))
-			if err != nil {
-				break
-			}
-			held = append(held, l)
-		}
-		for _, l := range held {
-			_ = l.Close()
-		}
-		if len(held) == 3 {
-			return held[0].Addr().(*net.TCPAddr).Port
-		}
-	}
-	t.Fatal("found no three free ports")
-	return 0
-}
-
 func TestSecureLocalClusterPrintsTheEnvironmentOfItsClients(t *testing.T) {
+	testtier.Slow(t)
 	dir := t.TempDir()
-	args := []string{"carillon", "cluster", "local", "--secure", "--data", dir, "--port", fmt.Sprint(threeFreePorts(t))}
+	port, err := freeport.Range(3)
+	if err != nil {
+		t.Fatal(err)
+	}
+	args := []string{"carillon", "cluster", "local", "--secure", "--data", dir, "--port", fmt.Sprint(port)}
 	ctx, stop := context.WithCancel(t.Context())
 	printed, stdout := io.Pipe()
 	var log bytes.Buffer

@@ -9,9 +9,12 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 func TestDemoKeepStaysUpWithActivityUntilInterrupted(t *testing.T) {
+	testtier.Slow(t)
 	dir := t.TempDir()
 	t.Setenv("TMPDIR", dir)
 	ctx, interrupt := context.WithCancel(t.Context())

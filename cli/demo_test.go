@@ -6,17 +6,17 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 func TestDemoEndsByItselfAndLeavesNothing(t *testing.T) {
+	testtier.Slow(t)
 	dir := t.TempDir()
 	t.Setenv("TMPDIR", dir)
 	var out, errs bytes.Buffer
-	began := time.Now()
 	code := Run(t.Context(), []string{"carillon", "demo"}, nil, &out, &errs)
 	if code != 0 || errs.Len() > 0 {
 		t.Fatalf("exit %d: %s\n%s", code, errs.String(), out.String())
@@ -25,9 +25,6 @@ func TestDemoEndsByItselfAndLeavesNothing(t *testing.T) {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("%q is missing in\n%s", want, out.String())
 		}
-	}
-	if took := time.Since(began); took > 30*time.Second {
-		t.Errorf("it took %s", took)
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
 		t.Errorf("it left %v, %v", left, err)

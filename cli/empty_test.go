@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/urfave/cli/v2"
@@ -15,7 +16,7 @@ import (
 )
 
 // leafCommands returns every command that has no subcommands, by its name without "carillon".
-func leafCommands() map[string]*cli.Command {
+var leafCommands = sync.OnceValue(func() map[string]*cli.Command {
 	leaves := map[string]*cli.Command{}
 	var walk func(parent string, commands []*cli.Command)
 	walk = func(parent string, commands []*cli.Command) {
@@ -29,7 +30,7 @@ func leafCommands() map[string]*cli.Command {
 	}
 	walk("", (&program{}).app().Commands)
 	return leaves
-}
+})
 
 // unsetenv removes a variable from the environment for the duration of the test.
 func unsetenv(t *testing.T, name string) {

@@ -20,6 +20,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -203,6 +204,7 @@ func TestEventsTailDoesNotCommitWhatItCouldNotPrint(t *testing.T) {
 }
 
 func TestEventsRelayPostsASignedBatchUntilItIsAccepted(t *testing.T) {
+	testtier.Slow(t)
 	s := startReal(t)
 	t.Chdir(t.TempDir())
 	key := []byte("0123456789abcdef0123456789abcdef")

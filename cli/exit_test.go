@@ -2,21 +2,17 @@ package cli
 
 import (
 	"bytes"
-	"net"
 	"strings"
 	"testing"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/carillon-scheduler/carillon/internal/freeport"
 )
 
 func TestAnErrorSaysWhatToDoNext(t *testing.T) {
-	// A port that was free a moment ago.
-	closed, err := net.Listen("tcp", "127.0.0.1:0")
+	address, err := freeport.Addr()
 	if err != nil {
-		t.Fatal(err)
-	}
-	address := closed.Addr().String()
-	if err := closed.Close(); err != nil {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()

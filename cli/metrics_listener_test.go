@@ -1,20 +1,17 @@
 package cli
 
 import (
-	"net"
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/carillon-scheduler/carillon/internal/freeport"
 )
 
 // The listener of work and relay has the same limits as a node's.
 func TestTheMetricsListenerIsBounded(t *testing.T) {
-	free, err := net.Listen("tcp", "127.0.0.1:0")
+	address, err := freeport.Addr()
 	if err != nil {
-		t.Fatal(err)
-	}
-	address := free.Addr().String()
-	if err := free.Close(); err != nil {
 		t.Fatal(err)
 	}
 	err = withMetrics(address, nil, func() error {

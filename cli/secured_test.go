@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/certs"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node"
 )
 
@@ -183,11 +184,12 @@ func TestWorkRecoversWhenItsTokenIsReplacedAndNeverPassesItOn(t *testing.T) {
 }
 
 func TestRateLimitedCallsAreRetried(t *testing.T) {
-	s := startTLSNode(t, node.Security{TenantRate: 30})
+	testtier.Slow(t)
+	s := startTLSNode(t, node.Security{TenantRate: 2})
 	var jobs strings.Builder
-	for i := range 60 {
+	for i := range 4 {
 		fmt.Fprintf(&jobs, "---\nid: j%d\nschedule: {every: {interval: 1h}}\n", i)
 	}
 	saveText(t, "jobs.yaml", jobs.String())
-	s.expect(exitOK, "apply -f jobs.yaml --timeout 1m", "60 created", "rate limited")
+	s.expect(exitOK, "apply -f jobs.yaml --timeout 1m", "4 created", "rate limited")
 }

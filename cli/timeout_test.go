@@ -5,9 +5,14 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"connectrpc.com/connect"
+
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 func TestCommandTimeoutOnAJobDefinitionGetsAWarning(t *testing.T) {
@@ -30,7 +35,20 @@ func TestCommandTimeoutOnAJobDefinitionGetsAWarning(t *testing.T) {
 	}
 }
 
+func TestVerifyRetriesForADayByDefault(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := fake.NewServer()
+		server.Before(func(context.Context, fake.Call) error { return fake.Fail(connect.CodeUnavailable, "down") })
+		ctx, interrupt := context.WithCancel(t.Context())
+		time.AfterFunc(time.Minute, interrupt)
+		if out := session(ctx, server, words("cluster verify --shard 0"), nil); !strings.Contains(out, "Retrying for up to 1d") {
+			t.Error(out)
+		}
+	})
+}
+
 func TestHangingRunTimesOutAndUnblocksItsJob(t *testing.T) {
+	testtier.Slow(t)
 	s := startReal(t)
 	s.must("queues", "create", "default", "--attempt-timeout", "1s")
 	s.must("jobs", "create", "--id", "hourly", "--every", "1h", "--overlap", "skip", "--max-attempts", "1")

@@ -20,6 +20,7 @@ import (
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 const (
@@ -125,6 +126,7 @@ func minimalArgs(name, argument string) []string {
 }
 
 func TestEveryViewEscapesStoredText(t *testing.T) {
+	testtier.Slow(t)
 	s := startReal(t)
 	t.Chdir(t.TempDir())
 	deadLetter := storeUnruly(s)
@@ -162,6 +164,7 @@ func TestEveryViewEscapesStoredText(t *testing.T) {
 }
 
 func TestEveryCommandEscapesWhatItWasGiven(t *testing.T) {
+	testtier.Slow(t)
 	s := startReal(t)
 	t.Chdir(t.TempDir())
 	for _, name := range apiCommands() {

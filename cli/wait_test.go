@@ -16,6 +16,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -83,6 +84,7 @@ func TestWaitingStopsAtItsLimit(t *testing.T) {
 }
 
 func TestTheCommonTimeoutDoesNotLimitAWaitWithItsOwnLimit(t *testing.T) {
+	testtier.Slow(t)
 	s := startReal(t)
 	s.must("jobs", "create", "--id", "later", "--in", "1h")
 	began := time.Now()

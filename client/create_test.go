@@ -18,6 +18,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -178,7 +179,7 @@ func TestBatchesStayInTheirBounds(t *testing.T) {
 			return nil
 		})
 		payload := make([]byte, 200<<10)
-		errs := createAll(t.Context(), c, 300, func(i int) client.Job {
+		errs := createAll(t.Context(), c, testtier.Size(100, 300), func(i int) client.Job {
 			job := numbered(i)
 			job.Payload = payload
 			return job
@@ -270,7 +271,7 @@ func TestRetriesAreAtMostATenthOfTheCalls(t *testing.T) {
 			return fake.Fail(connect.CodeResourceExhausted, "full", hint(time.Millisecond))
 		})
 		began := time.Now()
-		const calls = 1500
+		calls := testtier.Size(150, 1500)
 		for range calls {
 			if _, err := c.GetJob(t.Context(), &carillonv1.GetJobRequest{Id: "a"}); !errors.Is(err, client.ErrOverloaded) {
 				t.Fatal(err)
@@ -290,7 +291,7 @@ func TestRetriesOfCreatesAreAtMostATenthOfThem(t *testing.T) {
 			return fake.Fail(connect.CodeResourceExhausted, "full", hint(time.Millisecond))
 		})
 		began := time.Now()
-		const creates = 1000
+		creates := testtier.Size(150, 1000)
 		for i := range creates {
 			if _, err := c.Create(t.Context(), numbered(i)); !errors.Is(err, client.ErrOverloaded) {
 				t.Fatal(err)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -23,6 +24,7 @@ type eventServer struct {
 	*clienttest.Server
 	t       *testing.T
 	http    *http.Client
+	timeout time.Duration
 	down    atomic.Bool
 	refused atomic.Int64
 	commits atomic.Int64
@@ -30,7 +32,7 @@ type eventServer struct {
 
 func startEventServer(t *testing.T) *eventServer {
 	t.Parallel()
-	s := &eventServer{Server: clienttest.Start(t), t: t, http: &http.Client{Transport: &http.Transport{}}}
+	s := &eventServer{Server: clienttest.Start(t), t: t, http: &http.Client{Transport: &http.Transport{}}, timeout: time.Minute}
 	t.Cleanup(s.http.CloseIdleConnections)
 	return s
 }
@@ -99,7 +101,7 @@ func (s *eventServer) consume(config client.ConsumerConfig, verdict func([]*clie
 	ctx, cancel := context.WithCancel(s.t.Context())
 	r := &runningConsumer{cancel: cancel, ended: make(chan struct{})}
 	config.Name, config.Start, config.Logger = "c", &carillonv1.EventStart{Oldest: true}, slog.New(slog.DiscardHandler)
-	c := s.NewClient(client.WithTransport(s), client.WithTimeout(100*time.Millisecond))
+	c := s.NewClient(client.WithTransport(s), client.WithTimeout(s.timeout))
 	consumer := client.NewConsumer(c, config, func(_ context.Context, events []*client.Event) error {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -170,6 +172,7 @@ func TestConsumerCommitsOncePerSecondAndOnExit(t *testing.T) {
 }
 
 func TestConsumerCommitsPastEventsThatDoNotMatch(t *testing.T) {
+	testtier.Slow(t)
 	s := startEventServer(t)
 	s.create("other", "a", "b")
 	r := s.consume(client.ConsumerConfig{Filter: &carillonv1.EventFilter{Queue: "mail"}}, func([]*client.Event) error {
@@ -201,6 +204,7 @@ func TestConsumerKeepsItsStoredFilterAndRefusesAnother(t *testing.T) {
 }
 
 func TestConsumerRepeatsAFailedBatchUntilAResetSkipsIt(t *testing.T) {
+	testtier.Slow(t)
 	s := startEventServer(t)
 	s.create("mail", "bad")
 	r := s.consume(client.ConsumerConfig{}, func(events []*client.Event) error {
@@ -234,6 +238,7 @@ func TestConsumerWaitsAsLongAsItsHandlerAsks(t *testing.T) {
 }
 
 func TestIdleConsumerReplaysAfterAResetAndStopsWhenDeleted(t *testing.T) {
+	testtier.Slow(t)
 	s := startEventServer(t)
 	s.create("mail", "a")
 	r := s.consume(client.ConsumerConfig{}, nil)
@@ -249,7 +254,9 @@ func TestIdleConsumerReplaysAfterAResetAndStopsWhenDeleted(t *testing.T) {
 }
 
 func TestConsumerWaitsThroughOutagesLongerThanItsClientsTimeout(t *testing.T) {
+	testtier.Slow(t)
 	s := startEventServer(t)
+	s.timeout = 100 * time.Millisecond
 	s.down.Store(true)
 	r := s.consume(client.ConsumerConfig{}, nil)
 	for _, job := range []string{"before-start", "while-running"} {
@@ -264,6 +271,7 @@ func TestConsumerWaitsThroughOutagesLongerThanItsClientsTimeout(t *testing.T) {
 }
 
 func TestTwoProcessesWithOneNameLoseNothing(t *testing.T) {
+	testtier.Slow(t)
 	s := startEventServer(t)
 	a, b := s.consume(client.ConsumerConfig{}, nil), s.consume(client.ConsumerConfig{}, nil)
 	for i := range 3 {

@@ -10,10 +10,14 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	testtier.Parallelism(8)
+	goleak.VerifyTestMain(m)
+}
 
 // in runs a test in a bubble with its own clock, with a server in memory and a client of it. A bubble ends only when every
 // goroutine in it has, so that each of these tests is also one for leaks.
@@ -87,7 +91,7 @@ func work(t *testing.T, c *client.Client, config client.WorkerConfig, h client.H
 // until waits for an execution's state, for at most an hour of the bubble's time.
 func until(t *testing.T, s *fake.Server, id string, state carillonv1.ExecutionState) *carillonv1.Execution {
 	t.Helper()
-	for deadline := time.Now().Add(time.Hour); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
+	for began := time.Now(); time.Since(began) < time.Hour; time.Sleep(max(10*time.Millisecond, time.Since(began)/200)) {
 		if e := s.Execution(id); e.GetState() == state {
 			return e
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/internal/freeport"
 )
 
 // serve makes a server reachable over HTTP/2 without TLS, as a node is, and counts its connections.
@@ -107,23 +109,24 @@ func TestCallsThatFitInNoConnectionOpenAnother(t *testing.T) {
 func TestAnotherNodeIsTriedWhenOneIsAway(t *testing.T) {
 	s := fake.NewServer()
 	address, _ := serve(t, s)
-	closed, err := net.Listen("tcp", "127.0.0.1:0")
+	away, err := freeport.Addr()
 	if err != nil {
 		t.Fatal(err)
 	}
-	away := closed.Addr().String()
-	if err := closed.Close(); err != nil {
-		t.Fatal(err)
-	}
-	c := dial(t, away+", http://"+address)
-	began := time.Now()
+	c := dial(t, away+", http://"+address, client.WithoutMerging())
+	var attempts atomic.Int32
+	ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{GetConn: func(host string) {
+		if host == away {
+			attempts.Add(1)
+		}
+	}})
 	for i := range 20 {
-		if _, err := c.Create(t.Context(), numbered(i)); err != nil {
+		if _, err := c.Create(ctx, numbered(i)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if took := time.Since(began); took > 5*time.Second {
-		t.Errorf("20 creates took %s: the node that is away is tried every time", took)
+	if n := attempts.Load(); n == 0 || n >= 20 {
+		t.Errorf("20 creates tried the unreachable node %d times", n)
 	}
 }
 

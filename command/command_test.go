@@ -200,7 +200,7 @@ func TestStandardErrorGoesToTheLogLineByLine(t *testing.T) {
 }
 
 func TestErrorEndsWithTheTailOfStderr(t *testing.T) {
-	_, err := run(t, "seq 100000 >&2; exit 1", &client.Execution{}, nil)
+	_, err := run(t, "seq 95000 100000 >&2; exit 1", &client.Execution{}, nil)
 	if err == nil || !strings.HasPrefix(err.Error(), "exit status 1: 100000\nstandard error:\n") ||
 		!strings.HasSuffix(err.Error(), "\n99999\n100000") || len(err.Error()) > maxStderrTail+100 {
 		t.Errorf("error is %v", err)

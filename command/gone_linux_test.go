@@ -31,7 +31,7 @@ func gone(t *testing.T, text string) {
 		}
 	}()
 	waits := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
-	for until := time.Now().Add(10 * time.Second); ; {
+	for until := time.Now().Add(time.Minute); ; {
 		n, err := unix.Poll(waits, max(0, int(time.Until(until).Milliseconds())))
 		switch {
 		case errors.Is(err, unix.EINTR):

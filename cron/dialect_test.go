@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 func TestTranslate(t *testing.T) {
@@ -102,7 +104,7 @@ func TestErrorsNameTheDialectAndOurForm(t *testing.T) {
 }
 
 func TestTranslateLeavesValidPatternsUnchanged(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		text := drawPattern(t)
 		if _, err := Parse(text); err != nil {
 			return
@@ -166,7 +168,7 @@ func TestTheReadableFormHasTheSameCanonicalFormAndNoWarning(t *testing.T) {
 			t.Fatalf("the exclusion %q changes when it is shown (%v)", text, err)
 		}
 	}
-	rapid.Check(t, func(t *rapid.T) { check(t, drawPattern(t)) })
+	testtier.Check(t, func(t *rapid.T) { check(t, drawPattern(t)) })
 	for set := 1; set < 1<<7; set++ {
 		var days []string
 		for d, name := range weekdayField.names {

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 var record = flag.Bool("record", false, "write testdata/golden.txt anew")
@@ -27,6 +29,7 @@ type goldenCase struct {
 // TestGolden compares what Walk yields around the jumps of clocks in some sixty zones with the table, and its instants
 // with those that a scan finds.
 func TestGolden(t *testing.T) {
+	testtier.Slow(t)
 	data, err := os.ReadFile(goldenPath)
 	if err != nil {
 		t.Fatal(err)

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 func TestParse(t *testing.T) {
@@ -178,7 +180,7 @@ func TestParseErrors(t *testing.T) {
 
 // TestDays compares the days of every shape of month with those found day by day.
 func TestDays(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		text := drawPattern(t)
 		p, err := Parse(text)
 		if err != nil {
@@ -249,7 +251,7 @@ func TestNearestWorkday(t *testing.T) {
 
 // TestCanonicalForm: whatever parses has a canonical form, and that is the same pattern.
 func TestCanonicalForm(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		text := drawPattern(t)
 		p, err := Parse(text)
 		if err != nil {

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 // jumpyZones are some in which much happens.
@@ -36,7 +38,8 @@ func drawRules(t *rapid.T) Rules {
 
 // TestNextAgainstScan compares all instants of two days with those found minute by minute, or second by second.
 func TestNextAgainstScan(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Slow(t)
+	testtier.Check(t, func(t *rapid.T) {
 		zone := rapid.SampledFrom(jumpyZones).Draw(t, "zone")
 		z, err := LoadZone(zone)
 		if err != nil {
@@ -102,7 +105,7 @@ func drawExclusions(t *rapid.T, near time.Time) Exclusions {
 // TestNextOnlyGrows: next is later than what it was asked about, is what asking a second before it gives, and nothing
 // lies in between.
 func TestNextOnlyGrows(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		names := ZoneNames()
 		zone := rapid.SampledFrom(names).Draw(t, "zone")
 		var lines []string
@@ -141,7 +144,7 @@ func TestNextOnlyGrows(t *testing.T) {
 // TestWalkTellsTheSameStory: what Walk says that fires is what Next finds, and what is excluded is what fires without
 // exclusions besides.
 func TestWalkTellsTheSameStory(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		zone := rapid.SampledFrom(jumpyZones).Draw(t, "zone")
 		spec := Spec{Lines: []string{drawPattern(t), drawPattern(t)}, Zone: zone, Rules: drawRules(t)}
 		all, err := Compile(spec)

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -76,6 +77,7 @@ func TestACheckpointIsDurableAndChangesByCompareAndSet(t *testing.T) {
 }
 
 func TestAStalledConsumerHoldsNothingBackAndRaisesAnAlarmWhenRetentionPassesIt(t *testing.T) {
+	testtier.Slow(t)
 	t.Parallel()
 	a := runEventNode(t, t.TempDir(), func(c *Config) { c.EventRetention = time.Hour })
 	stalled := a.consumer("POST /v1/event-consumers", `{"name":"stalled"}`)
@@ -107,6 +109,7 @@ func TestAStalledConsumerHoldsNothingBackAndRaisesAnAlarmWhenRetentionPassesIt(t
 }
 
 func TestTheSizeLimitRemovesOnlyTheOldestEvents(t *testing.T) {
+	testtier.Slow(t)
 	t.Parallel()
 	a := runEventNode(t, t.TempDir(), func(c *Config) { c.Shards, c.EventRetentionBytes = 1, 1<<20 })
 	stalled := a.consumer("POST /v1/event-consumers", `{"name":"stalled"}`)
@@ -157,6 +160,8 @@ func TestEventRetentionLimits(t *testing.T) {
 }
 
 func TestTheNumberOfConsumersIsLimitedPerIdentityAndCluster(t *testing.T) {
+	testtier.Slow(t)
+	t.Parallel()
 	admin := runSecuredEventNode(t)
 	viewer := admin.as("viewer", "ROLE_VIEWER", "acme", "*")
 	body := func(i int) string { return fmt.Sprintf(`{"name":"c%d"}`, i) }

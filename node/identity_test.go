@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -19,6 +18,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/freeport"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/internal/identity"
 )
 
@@ -78,6 +79,7 @@ func awaitWhoAmI(t *testing.T, addr, token string, want int, meanwhile ...int) {
 }
 
 func TestAuthenticationSurvivesARestartWithoutTheFlagAndALostControlPlane(t *testing.T) {
+	t.Parallel()
 	dir, file := t.TempDir(), writePrivateText(t, identityAdminToken)
 	withAdmin := func(c *Config) { c.Security.AdminTokenFile, c.Insecure = file, true }
 	n := runNode(t, dir, withAdmin)
@@ -122,14 +124,15 @@ func TestANewReachableNodeWithoutAnAdminTokenIsRefusedBeforeItIsFormed(t *testin
 }
 
 func TestThreeNewNodesEnforceFromTheFirstRequestAndShareRevocations(t *testing.T) {
+	testtier.Slow(t)
+	t.Parallel()
 	var peers []Peer
-	var reserved []net.Listener
 	for i := range 3 {
-		listener, err := net.Listen("tcp", "127.0.0.1:0")
+		addr, err := freeport.Addr()
 		if err != nil {
 			t.Fatal(err)
 		}
-		peers, reserved = append(peers, Peer{Name: fmt.Sprint("n", i), Addr: listener.Addr().String()}), append(reserved, listener)
+		peers = append(peers, Peer{Name: fmt.Sprint("n", i), Addr: addr})
 	}
 	clusterSecret := writePrivateText(t, "the-cluster-secret-of-this-test")
 	ctx, stop := context.WithCancel(context.Background())
@@ -144,7 +147,6 @@ func TestThreeNewNodesEnforceFromTheFirstRequestAndShareRevocations(t *testing.T
 		if i == 2 {
 			cfg.Security.AdminTokenFile = writePrivateText(t, identityAdminToken)
 		}
-		_ = reserved[i].Close()
 		nodes.Go(func() {
 			if err := Run(ctx, cfg); err != nil && ctx.Err() == nil {
 				t.Errorf("%s: %v", peer.Name, err)

@@ -18,7 +18,14 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
+
+func TestMain(m *testing.M) {
+	testtier.Parallelism(4)
+	m.Run()
+}
 
 // running is a node in this process.
 type running struct {
@@ -48,7 +55,7 @@ func runNode(t testing.TB, dir string, change func(*Config)) *running {
 		ended <- nil
 	}}
 	t.Cleanup(n.stop)
-	deadline := time.After(30 * time.Second)
+	deadline := time.After(2 * time.Minute)
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
 	for {

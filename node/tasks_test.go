@@ -17,7 +17,7 @@ func TestTheLeaderFinishesAStartedTask(t *testing.T) {
 	runNode(t, t.TempDir(), func(c *Config) { c.Ready = func(r *Running) { ready <- r } })
 	r := <-ready
 	local, tasks := r.clock.Local, r.clock.Tasks
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if err := loop.Until(ctx, tasks.Idle); err != nil { // otherwise the scan after the takeover would find the task
 		t.Fatal(err)

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -20,6 +19,8 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/carillon-scheduler/carillon/internal/certs"
+	"github.com/carillon-scheduler/carillon/internal/freeport"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/peer"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -132,6 +133,8 @@ func (n *tlsNode) checkEveryProtocol(t *testing.T) {
 }
 
 func TestSingleNodeServesEveryProtocolOverTLS(t *testing.T) {
+	testtier.Slow(t)
+	t.Parallel()
 	n := newTLSNode(t, certs.Directory(t.TempDir()))
 	n.start(t)
 	n.awaitReady(t)
@@ -172,13 +175,12 @@ func newTLSCluster(t *testing.T, secretFile string) (nodes []*tlsNode) {
 	authority := certs.Directory(t.TempDir())
 	var peers []Peer
 	for i := range 4 {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
+		addr, err := freeport.Addr()
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer l.Close()
 		n := newTLSNode(t, authority)
-		n.cfg.Name, n.cfg.Listen, n.cfg.ClusterSecretFile = fmt.Sprint("n", i+1), l.Addr().String(), secretFile
+		n.cfg.Name, n.cfg.Listen, n.cfg.ClusterSecretFile = fmt.Sprint("n", i+1), addr, secretFile
 		nodes, peers = append(nodes, n), append(peers, Peer{Name: n.cfg.Name, Addr: n.cfg.Listen})
 	}
 	for _, n := range nodes[:3] {
@@ -222,6 +224,8 @@ func (n *tlsNode) acceptsSecret(t *testing.T, secretFile string) bool {
 }
 
 func TestClusterWithTLSRotatesItsSecretWithoutDowntime(t *testing.T) {
+	testtier.Slow(t)
+	t.Parallel()
 	oldSecret, newSecret := filepath.Join(t.TempDir(), "old"), filepath.Join(t.TempDir(), "new")
 	nodes := newTLSCluster(t, oldSecret)
 	leftover := filepath.Join(nodes[0].cfg.DataDir, "tls")

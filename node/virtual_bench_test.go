@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"testing"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 // BenchmarkVirtualClock advances a virtual clock by minutes over a thousand jobs of every minute, due at 60 instants of it:
@@ -34,17 +36,19 @@ func (n *running) createMinutely(jobs int) {
 	n.must("POST", "/v1/jobs:batchCreate", map[string]any{"items": items})
 }
 
-// Twenty thousand occurrences at 1,200 instants: each fires at its own time, without a sync for each.
+// Occurrences at 1,200 instants: each fires at its own time, without a sync for each.
 // BenchmarkVirtualClock measures the speed.
 func TestVirtualClockPassesManyInstants(t *testing.T) {
+	t.Parallel()
 	n := runVirtual(t, t.TempDir(), march)
-	n.createMinutely(1000)
+	jobs := testtier.Size(60, 1000)
+	n.createMinutely(jobs)
 	n.must("POST", "/v1/jobs", map[string]any{"id": "exact", "startDeadline": "1s", "schedule": map[string]any{
 		"every": map[string]any{"interval": "60s", "anchor": march.Add(7 * time.Second).Format(time.RFC3339)},
 	}})
 	syncs, began := n.metric("carillon_raft_syncs_total"), time.Now()
 	fired, goal := 0, map[string]any{"to": march.Add(20 * time.Minute).Format(time.RFC3339)}
-	for done := false; !done && time.Since(began) < time.Minute; { // one call takes 20 s at most
+	for done := false; !done && time.Since(began) < 5*time.Minute; { // one call takes 20 s at most
 		res := n.must("POST", "/v1/clock/advance", goal)
 		text, _ := res["fired"].(string) // left out if none has
 		more, err := strconv.Atoi("0" + text)
@@ -53,8 +57,8 @@ func TestVirtualClockPassesManyInstants(t *testing.T) {
 		}
 		fired, done = fired+more, res["done"] == true
 	}
-	if fired != 20020 {
-		t.Errorf("%d fired, want 20020", fired)
+	if want := 20 * (jobs + 1); fired != want {
+		t.Errorf("%d fired, want %d", fired, want)
 	}
 	if more := n.metric("carillon_raft_syncs_total") - syncs; more > 100 {
 		t.Errorf("it waited for %v syncs", more)

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 var march = time.Date(2026, 3, 8, 0, 0, 0, 0, time.UTC)
@@ -117,6 +119,7 @@ func TestAdvanceClockFiresJobsAndAppliesRetention(t *testing.T) {
 
 // A call with a short deadline reports how far it got.
 func TestAdvanceClockReturnsBeforeItsDeadline(t *testing.T) {
+	testtier.Slow(t)
 	n := runVirtual(t, t.TempDir(), march)
 	n.must("POST", "/v1/jobs", map[string]any{"id": "often", "schedule": map[string]any{"every": map[string]any{"interval": "1s"}}})
 	req := map[string]any{"to": "2036-03-08T00:00:00Z"} // further than any machine comes

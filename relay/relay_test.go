@@ -20,6 +20,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/freeport"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -293,10 +294,11 @@ func TestURLWithAnAddressThatIsNotPublicIsRefusedAtOnce(t *testing.T) {
 }
 
 func TestHostThatTakesNoConnectionCostsNoAttempt(t *testing.T) {
-	s := httptest.NewServer(nil)
-	url := s.URL
-	s.Close()
-	_, err := to(t, url, nil).Handle(t.Context(), &client.Execution{})
+	unused, err := freeport.Addr()
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = to(t, "http://"+unused, nil).Handle(t.Context(), &client.Execution{})
 	if kindOf(err) != "snooze" || !strings.Contains(err.Error(), "nothing was sent") {
 		t.Errorf("error is %v", err)
 	}
@@ -309,35 +311,34 @@ func TestHostThatTakesNoConnectionCostsNoAttempt(t *testing.T) {
 	}
 }
 
+// silentConn returns a connection to a host that reads everything and never responds.
+func silentConn() net.Conn {
+	ours, theirs := net.Pipe()
+	go func() { _, _ = io.Copy(io.Discard, theirs) }() // until ours is closed
+	return ours
+}
+
 func TestAnswerThatDoesNotCome(t *testing.T) {
-	ended := make(chan struct{})
-	arrived := make(chan struct{}, 10)
-	url := receiver(t, func(_ http.ResponseWriter, req *http.Request) {
-		_, _ = io.ReadAll(req.Body) // only then the server watches the connection
-		arrived <- struct{}{}
-		select {
-		case <-req.Context().Done():
-		case <-ended:
+	synctest.Test(t, func(t *testing.T) {
+		silent := func(change func(*Config)) *Relay {
+			r := to(t, "http://shop.example", change)
+			r.http.Transport.(*http.Transport).DialContext = func(context.Context, string, string) (net.Conn, error) { return silentConn(), nil }
+			return r
+		}
+		_, err := silent(func(c *Config) { c.Timeout = 50 * time.Millisecond }).Handle(t.Context(), &client.Execution{})
+		if kindOf(err) != "failure" || err.Error() != "timeout after 50ms: no complete response" {
+			t.Errorf("timeout: %v", err)
+		}
+		r := silent(func(c *Config) { c.Failures = 1 })
+		ctx, cancel := context.WithCancelCause(t.Context())
+		time.AfterFunc(time.Second, func() { cancel(client.ErrCancelled) })
+		if _, err = r.Handle(ctx, &client.Execution{}); !errors.Is(err, client.ErrCancelled) {
+			t.Errorf("cancelled: %v", err)
+		}
+		if n := r.Gate(t.Context(), 7); n != 7 {
+			t.Errorf("a cancel moved the breaker: it admits %d", n)
 		}
 	})
-	defer close(ended)
-	_, err := to(t, url, func(c *Config) { c.Timeout = 50 * time.Millisecond }).Handle(t.Context(), &client.Execution{})
-	if kindOf(err) != "failure" || err.Error() != "timeout after 50ms: no complete response" {
-		t.Errorf("timeout: %v", err)
-	}
-	<-arrived
-	r := to(t, url, func(c *Config) { c.Failures = 1 })
-	ctx, cancel := context.WithCancelCause(t.Context())
-	go func() {
-		<-arrived
-		cancel(client.ErrCancelled)
-	}()
-	if _, err = r.Handle(ctx, &client.Execution{}); !errors.Is(err, client.ErrCancelled) {
-		t.Errorf("cancelled: %v", err)
-	}
-	if n := r.Gate(t.Context(), 7); n != 7 {
-		t.Errorf("a cancel moved the breaker: it admits %d", n)
-	}
 }
 
 // A bubble has its own clock, and the host is a function.
@@ -545,9 +546,7 @@ func TestAConnectionThatFellSilentIsGivenUp(t *testing.T) {
 		var dialled atomic.Int32
 		transport.DialContext = func(context.Context, string, string) (net.Conn, error) {
 			dialled.Add(1)
-			ours, theirs := net.Pipe()
-			go func() { _, _ = io.Copy(io.Discard, theirs) }() // until ours is closed
-			return ours, nil
+			return silentConn(), nil
 		}
 		for range 2 {
 			if _, err := r.Handle(t.Context(), &client.Execution{}); err == nil {

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -34,8 +35,7 @@ func (s *scene) queues(size int32) (all []*carillonv1.Queue, pages int) {
 // Queues are listed where they have settings or work that waits, each once, with what all shards have of it, whatever the
 // size of pages and the number of shards.
 func TestQueuesWithWaitingWorkAreListed(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testtier.Seed(t)
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	s := newScene(t, 1+rnd.IntN(20))
 	want := map[string]uint64{"aaa-settings": 0, "zzz-settings": 0, "queue-5": 0}

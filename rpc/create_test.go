@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -232,8 +233,7 @@ func TestBatchRequestIDIsAKey(t *testing.T) {
 
 // A batch goes to each shard in bounded chunks that keep its order.
 func TestChunksAreBounded(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testtier.Seed(t)
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	sizes, shards := make([]int, 10_000), make([]uint32, 10_000)
 	for i := range sizes {

@@ -68,7 +68,7 @@ func newFakeBackend(shards int) *fakeBackend {
 		sh.machine = fsm.Open(sh.id, sh.state)
 		b.shards = append(b.shards, sh)
 		sh.apply(b.now, &storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: "store"}})
-		sh.apply(b.now, &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.JobFeaturesLevel}})
+		sh.apply(b.now, &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.MaxLevel}})
 	}
 	return b
 }

@@ -129,7 +129,7 @@ func (s jobScene) wantWarning(got string, parts ...string) {
 }
 
 func TestADueOneShotCanBeChangedUntilItStarts(t *testing.T) {
-	s := newJobScene(t, 2)
+	s := newJobScene(t, fsm.MaxLevel)
 	s.add(`{"queue": "typo", "startDeadline": "3600s"}`)
 	s.minutes(1)
 	payload := bytes.Repeat([]byte("x"), 3000)
@@ -153,7 +153,7 @@ func TestADueOneShotCanBeChangedUntilItStarts(t *testing.T) {
 }
 
 func TestAChangedOneShotStaysHeldUntilItIsResumed(t *testing.T) {
-	s := newJobScene(t, 2)
+	s := newJobScene(t, fsm.MaxLevel)
 	s.add(`{"startDeadline": "3600s"}`)
 	s.minutes(1)
 	s.change(`{"state": "JOB_STATE_PAUSED"}`)
@@ -167,7 +167,7 @@ func TestAChangedOneShotStaysHeldUntilItIsResumed(t *testing.T) {
 }
 
 func TestPutChangesADueOneShotAndReportsAFinishedOne(t *testing.T) {
-	s := newJobScene(t, 2)
+	s := newJobScene(t, fsm.MaxLevel)
 	s.define(`{"queue": "typo"}`)
 	s.minutes(1)
 	plan := must(s.putJob(t.Context(), &carillonv1.PutJobRequest{Id: "j", Job: &carillonv1.JobSpec{}, ValidateOnly: true}))
@@ -188,7 +188,7 @@ const nightlyInBerlin = `{
 	"retry": {"maxAttempts": 3, "firstDelay": "30s", "maxDelay": "600s"}, "labels": {"a": "1", "app.io/b": "2"}}`
 
 func TestANestedMaskChangesOnlyWhatItNames(t *testing.T) {
-	for _, level := range []uint32{1, 2} {
+	for _, level := range []uint32{1, fsm.MaxLevel} {
 		s := newJobScene(t, level)
 		s.add(nightlyInBerlin)
 		want := s.job("j")
@@ -204,7 +204,7 @@ func TestANestedMaskChangesOnlyWhatItNames(t *testing.T) {
 }
 
 func TestANestedMaskKeepsTheAnchorAndRaisesADefaultMaxDelay(t *testing.T) {
-	s := newJobScene(t, 2)
+	s := newJobScene(t, fsm.MaxLevel)
 	s.add(`{"schedule": {"every": {"interval": "60s", "anchor": "2020-01-01T00:00:07Z", "start": "2021-01-01T00:00:00Z"}}}`)
 	s.change(`{"schedule": {"every": {"interval": "120s"}}, "retry": {"firstDelay": "21600s"}}`, "schedule.every.interval", "retry.first_delay")
 	job := s.job("j")
@@ -214,7 +214,7 @@ func TestANestedMaskKeepsTheAnchorAndRaisesADefaultMaxDelay(t *testing.T) {
 }
 
 func TestANestedUpdateKeepsAConcurrentChange(t *testing.T) {
-	s := newJobScene(t, 2)
+	s := newJobScene(t, fsm.MaxLevel)
 	s.add(nightlyInBerlin)
 	s.b.fail = func(_ uint32, cmd *storagev1.Command) error {
 		s.b.fail = nil
@@ -234,7 +234,7 @@ func TestANestedUpdateKeepsAConcurrentChange(t *testing.T) {
 }
 
 func TestARetryOfANestedUpdateGetsItsFirstResult(t *testing.T) {
-	s := newJobScene(t, 2)
+	s := newJobScene(t, fsm.MaxLevel)
 	s.add(nightlyInBerlin)
 	try := func(zone string) (*carillonv1.UpdateJobResponse, error) {
 		req := updateOfJ(`{"schedule": {"cron": {"zone": "`+zone+`"}}}`, "schedule.cron.zone")
@@ -253,7 +253,7 @@ func TestARetryOfANestedUpdateGetsItsFirstResult(t *testing.T) {
 }
 
 func TestReplacingAWholeMessageWarnsOfWhatItReset(t *testing.T) {
-	s := newJobScene(t, 2)
+	s := newJobScene(t, fsm.MaxLevel)
 	s.add(nightlyInBerlin)
 	s.wantWarning(s.change(`{"retry": {"maxAttempts": 10}}`), "settings_reset", "retry.first_delay, retry.max_delay", "update_mask=retry.max_attempts")
 	s.wantWarning(s.change(`{"retry": {"maxAttempts": 11}}`))
@@ -278,7 +278,7 @@ func TestMasksAcceptJSONNames(t *testing.T) {
 }
 
 func TestBadMasksAreExplained(t *testing.T) {
-	s := newJobScene(t, 2)
+	s := newJobScene(t, fsm.MaxLevel)
 	s.add(nightlyInBerlin)
 	for _, path := range []string{"retry.colour", "retry.", "labels.", "lease.seconds", "priority.x", "", "schedule.cron.dialect"} {
 		wantViolation(t, s.tryChange(`{}`, path), "update_mask")
@@ -306,7 +306,7 @@ func minutely(fields string) string {
 }
 
 func TestUnstartedExecutionsFollowACorrectedQueue(t *testing.T) {
-	s := newJobScene(t, 2)
+	s := newJobScene(t, fsm.MaxLevel)
 	s.add(minutely(`"queue": "typo", "overlap": "OVERLAP_SKIP", "startDeadline": "86400s"`))
 	s.minutes(3)
 	s.wantWarning(s.change(`{"queue": "default"}`))
@@ -326,7 +326,7 @@ func TestAQueueChangeAtLevel1SaysWhatBlocksTheJob(t *testing.T) {
 
 func TestExecutionsBeyondTheLimitStayBehindWithAWarning(t *testing.T) {
 	for extra, warning := range [][]string{nil, {"executions_not_moved", `queue "typo"`}} {
-		s := newJobScene(t, 2)
+		s := newJobScene(t, fsm.MaxLevel)
 		s.add(minutely(`"queue": "typo"`))
 		for s.job("j").Runs < uint64(fsm.MaxMovedExecutions+extra) {
 			s.minutes(1)
@@ -337,7 +337,7 @@ func TestExecutionsBeyondTheLimitStayBehindWithAWarning(t *testing.T) {
 }
 
 func TestTriggeringAPausedJobWarns(t *testing.T) {
-	s := newJobScene(t, 2)
+	s := newJobScene(t, fsm.MaxLevel)
 	s.add(nightlyInBerlin)
 	s.wantWarning(s.step(s.tryTrigger))
 	s.change(`{"state": "JOB_STATE_PAUSED"}`)
@@ -354,7 +354,7 @@ func TestTriggeringAPausedJobWarns(t *testing.T) {
 }
 
 func TestTriggeringAPendingOneShotWarns(t *testing.T) {
-	s := newJobScene(t, 2)
+	s := newJobScene(t, fsm.MaxLevel)
 	s.add(`{"schedule": {"delay": "60s"}}`)
 	s.wantWarning(s.step(s.tryTrigger), "job_pending", "twice")
 	s.minutes(1)
@@ -365,7 +365,7 @@ func TestTriggeringAPendingOneShotWarns(t *testing.T) {
 }
 
 func TestOverlapThatThePolicyDoesNotCoverWarns(t *testing.T) {
-	s := newJobScene(t, 2)
+	s := newJobScene(t, fsm.MaxLevel)
 	job := minutely(`"overlap": "OVERLAP_SKIP"`)
 	s.wantWarning(s.add(job))
 	s.wantWarning(s.step(s.tryTrigger))
@@ -381,7 +381,7 @@ func TestOverlapThatThePolicyDoesNotCoverWarns(t *testing.T) {
 }
 
 func TestStrictOverlapCoversTriggersInBothDirections(t *testing.T) {
-	s := newJobScene(t, 2)
+	s := newJobScene(t, fsm.MaxLevel)
 	s.add(minutely(`"overlap": "OVERLAP_SKIP", "strictOverlap": true, "pauseAfterFailures": 1, "retry": {"maxAttempts": 1}`))
 	s.minutes(1)
 	scheduled := s.wantLeases(1)[0]
@@ -408,7 +408,7 @@ func TestStrictOverlapWaitsForTheRunOfADeletedJob(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newJobScene(t, 2)
+			s := newJobScene(t, fsm.MaxLevel)
 			s.add(minutely(`"priority": 1`))
 			s.minutes(1)
 			old := s.claimAll()
@@ -425,7 +425,7 @@ func TestStrictOverlapWaitsForTheRunOfADeletedJob(t *testing.T) {
 }
 
 func TestStrictOverlapAdoptsTriggersThatShareATime(t *testing.T) {
-	s := newJobScene(t, 2)
+	s := newJobScene(t, fsm.MaxLevel)
 	s.add(`{"schedule": {"every": {"interval": "60s"}}, "overlap": "OVERLAP_SKIP"}`)
 	s.step(s.tryTrigger)
 	s.step(s.tryTrigger)

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -87,8 +88,7 @@ func TestExhaustedJobsAreListedWithTheirQueue(t *testing.T) {
 
 // Lists are walked page by page: each job once, whatever the page size and the number of shards, only those that match.
 func TestListsPageOverShards(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testtier.Seed(t)
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	s := newScene(t, 33)
 	want := map[string]bool{}

@@ -3,6 +3,7 @@ package rpc
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"connectrpc.com/connect"
@@ -57,22 +58,24 @@ func TestRangesInLocalTime(t *testing.T) {
 
 // Occurrences, history and the last run show what the clock of the job's zone shows; a backfill takes its days.
 func TestResponsesShowLocalTime(t *testing.T) {
-	s := newScene(t, 1)
-	s.create(&carillonv1.JobSpec{Id: "j", Schedule: cronJob(&carillonv1.Cron{Lines: []string{"0 7 * * *"}, Zone: newYork})})
-	s.b.pass(13 * time.Hour.Milliseconds())
-	const want = "2026-01-01T07:00:00-05:00"
-	list := must(s.listOccurrences(t.Context(), &carillonv1.ListOccurrencesRequest{Id: "j", FromLocal: "2026-01-01", ToLocal: "2026-01-01"}))
-	if len(list.Occurrences) != 1 || list.Occurrences[0].Local != want {
-		t.Errorf("occurrences %v", list)
-	}
-	history := must(s.getJobHistory(t.Context(), &carillonv1.GetJobHistoryRequest{Id: "j"}))
-	if len(history.Executions) != 1 || history.Executions[0].NominalLocal != want {
-		t.Errorf("history %v", history)
-	}
-	task := must(s.backfillJob(t.Context(), &carillonv1.BackfillJobRequest{Id: "j", FromLocal: "2025-12-30", ToLocal: "2025-12-31", BackfillId: "b"})).Task
-	if task.Id != "b" {
-		t.Errorf("backfill %v", task)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		s := newScene(t, 1)
+		s.create(&carillonv1.JobSpec{Id: "j", Schedule: cronJob(&carillonv1.Cron{Lines: []string{"0 7 * * *"}, Zone: newYork})})
+		s.b.pass(13 * time.Hour.Milliseconds())
+		const want = "2026-01-01T07:00:00-05:00"
+		list := must(s.listOccurrences(t.Context(), &carillonv1.ListOccurrencesRequest{Id: "j", FromLocal: "2026-01-01", ToLocal: "2026-01-01"}))
+		if len(list.Occurrences) != 1 || list.Occurrences[0].Local != want {
+			t.Errorf("occurrences %v", list)
+		}
+		history := must(s.getJobHistory(t.Context(), &carillonv1.GetJobHistoryRequest{Id: "j"}))
+		if len(history.Executions) != 1 || history.Executions[0].NominalLocal != want {
+			t.Errorf("history %v", history)
+		}
+		task := must(s.backfillJob(t.Context(), &carillonv1.BackfillJobRequest{Id: "j", FromLocal: "2025-12-30", ToLocal: "2025-12-31", BackfillId: "b"})).Task
+		if task.Id != "b" {
+			t.Errorf("backfill %v", task)
+		}
+	})
 }
 
 // A preview counts the runs that the job has had, and says what a create would refuse.

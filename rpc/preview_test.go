@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/cron"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/schedule"
 )
@@ -173,8 +174,7 @@ func TestPreviewIsBounded(t *testing.T) {
 
 // What a preview says before a job is created is what the create answers, and the times at which the job fires.
 func TestPreviewEqualsFiring(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testtier.Seed(t)
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	zones := []string{"UTC", newYork, "America/Santiago", "Australia/Lord_Howe", "Asia/Kathmandu", "Africa/Cairo", "Europe/London"}
 	pick := func(texts ...string) string { return texts[rnd.IntN(len(texts))] }

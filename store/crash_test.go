@@ -9,6 +9,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/store"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
@@ -151,6 +152,7 @@ type crashable func(t *rapid.T) (engine store.Engine, crash func(t *rapid.T) sto
 
 // TestACrashLeavesAPrefixWithAllThatWasSynced crashes both engines at random points of random commits and waits.
 func TestACrashLeavesAPrefixWithAllThatWasSynced(t *testing.T) {
+	testtier.Slow(t)
 	engines := map[string]crashable{
 		"memory": func(*rapid.T) (store.Engine, func(*rapid.T) store.Engine) {
 			m := store.OpenMemory()
@@ -168,7 +170,7 @@ func TestACrashLeavesAPrefixWithAllThatWasSynced(t *testing.T) {
 	}
 	for name, open := range engines {
 		t.Run(name, func(t *testing.T) {
-			rapid.Check(t, func(t *rapid.T) { crashAtRandom(t, open) })
+			testtier.Check(t, func(t *rapid.T) { crashAtRandom(t, open) })
 		})
 	}
 }
@@ -332,7 +334,10 @@ func (d *filmedDisk) judge(t *testing.T, atLeast int) {
 }
 
 // TestACrashAtEveryDiskOperation crashes while commits with and without sync run and memtables rotate.
-func TestACrashAtEveryDiskOperation(t *testing.T) { withAndWithoutKey(t, crashDuringCommits) }
+func TestACrashAtEveryDiskOperation(t *testing.T) {
+	testtier.Slow(t)
+	withAndWithoutKey(t, crashDuringCommits)
+}
 
 func crashDuringCommits(t *testing.T, key []byte) {
 	disk := newFilmedDisk(7)
@@ -341,7 +346,8 @@ func crashDuringCommits(t *testing.T, key []byte) {
 	h := newHistory(engine)
 	disk.film(h)
 	value := strings.Repeat("x", 2_000)
-	for i := range 1_000 {
+	commits := testtier.Size(150, 1_000)
+	for i := range commits {
 		h.commit(t, i%3 > 0,
 			randomOp{kind: "set", key: fmt.Sprintf("row%03d", i), value: value},
 			randomOp{kind: "delete", key: fmt.Sprintf("row%03d", i-2)},
@@ -352,13 +358,14 @@ func crashDuringCommits(t *testing.T, key []byte) {
 	}
 	h.waitAll(t)
 	mustClose(t, engine)
-	disk.judge(t, 200)
+	disk.judge(t, commits/5)
 }
 
 // TestACrashAtEveryDiskOperationOfAnInstall crashes around installs: of several files and of none, over rows in memtables, in
 // tables and in both, with commits before them that nothing has synced. Before is all old rows, after is only new ones,
 // and never an install without the commits that came first.
 func TestACrashAtEveryDiskOperationOfAnInstall(t *testing.T) {
+	testtier.Slow(t)
 	withAndWithoutKey(t, crashDuringInstalls)
 }
 
@@ -373,7 +380,12 @@ func crashDuringInstalls(t *testing.T, key []byte) {
 				h := newHistory(engine)
 				disk.film(h)
 				value := strings.Repeat("x", 500)
-				for round := range 4 { // three can be fewer than 50 operations, by what Pebble does in the background
+				rounds, fillers := testtier.Size(1, 4), testtier.Size(20, 200)
+				if where == inMemory {
+					rounds = max(rounds, 2) // the second install replaces installed files
+				}
+				filler := strings.Repeat("x", 100_000/fillers)
+				for round := range rounds {
 					old := func(from, to int) {
 						for i := from; i < to; i++ {
 							h.commit(t, false, randomOp{kind: "set", key: fmt.Sprintf("row%03d", i), value: fmt.Sprint("old", round)},
@@ -382,8 +394,8 @@ func crashDuringInstalls(t *testing.T, key []byte) {
 					}
 					if where != inMemory {
 						old(0, 10)
-						for i := range 200 { // until the memtable with the rows is flushed
-							h.commit(t, i%10 == 0, randomOp{kind: "set", key: "filler", value: value + fmt.Sprint(len(h.states))})
+						for i := range fillers { // until the memtable with the rows is flushed
+							h.commit(t, i%10 == 0, randomOp{kind: "set", key: "filler", value: filler + fmt.Sprint(len(h.states))})
 						}
 					}
 					if where != onDisk {
@@ -395,7 +407,7 @@ func crashDuringInstalls(t *testing.T, key []byte) {
 				}
 				h.waitAll(t)
 				mustClose(t, engine)
-				disk.judge(t, 50)
+				disk.judge(t, 10*rounds)
 			})
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/store"
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -177,7 +178,7 @@ func TestADamagedLogIsRefusedAfterACrash(t *testing.T) {
 	wantRefusal(t, crashed.without("*.log"), "is missing")
 	wantRefusal(t, crashed.without(crashed.newest("*.log")), crashed.newest("*.log")+" is missing")
 	// Later chunks prove that these bytes had been synced, also within the last block and when a header is hit.
-	for fromEnd := 1_500; fromEnd < 60_000; fromEnd += 97 {
+	for fromEnd := 1_500; fromEnd < 60_000; fromEnd += testtier.Size(397, 97) {
 		wantRefusal(t, crashed.edited("*.log", flip(fromEnd)), "is corrupt")
 	}
 	// Only the ledger can tell these from an interrupted write.
@@ -314,7 +315,10 @@ func TestAFullDiskDuringCloseIsFatalAndLosesNothing(t *testing.T) {
 
 // TestNoCrashIsTakenForDamage cuts the power before every disk operation of a first start, of commits that rotate and recycle
 // logs, of clean stops, and of starts after a stop and after a crash.
-func TestNoCrashIsTakenForDamage(t *testing.T) { withAndWithoutKey(t, crashDuringStartsAndStops) }
+func TestNoCrashIsTakenForDamage(t *testing.T) {
+	testtier.Slow(t)
+	withAndWithoutKey(t, crashDuringStartsAndStops)
+}
 
 func crashDuringStartsAndStops(t *testing.T, key []byte) {
 	type image struct {
@@ -342,7 +346,7 @@ func crashDuringStartsAndStops(t *testing.T, key []byte) {
 	fs := vfs.NewCrashableMem()
 	for run := range 3 {
 		engine := openWithKey(t, film(fs), key, nil)
-		for range 8 {
+		for range testtier.Size(4, 8) {
 			write(t, engine, func(b store.Batch) { b.Set([]byte("filler"), bytes.Repeat([]byte{'f'}, 12_000)) })
 			commitRows(t, engine, rows, rows+1, 9_000)
 			engine.RecordSynced()

@@ -2,6 +2,7 @@ package store_test
 
 import (
 	"errors"
+	"flag"
 	"fmt"
 	"maps"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/store"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/goleak"
@@ -16,7 +18,10 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	_ = flag.Set("rapid.checks", testtier.Size("20", "100")) // each check opens a database
+	goleak.VerifyTestMain(m)
+}
 
 // smallMemTable makes Pebble flush and rotate its log often.
 const smallMemTable = 64 << 10
@@ -283,7 +288,7 @@ func TestAScanThatPanicsLeavesNoIteratorOpen(t *testing.T) {
 // TestEnginesBehaveLikeAMap compares random batches, gets and walks with a plain map.
 func TestEnginesBehaveLikeAMap(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, open func(rapid.TB) store.Engine) {
-		rapid.Check(t, func(t *rapid.T) {
+		testtier.Check(t, func(t *rapid.T) {
 			engine := open(t)
 			defer mustClose(t, engine)
 			model := map[string]string{}

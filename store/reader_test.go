@@ -6,14 +6,16 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/store"
 	"pgregory.net/rapid"
 )
 
 // Whatever the order of keys and bounds, and whichever level has the rows or their tombstones.
 func TestReadsTogetherFindWhatSingleOnesDo(t *testing.T) {
+	testtier.Slow(t)
 	forEachEngine(t, func(t *testing.T, open func(rapid.TB) store.Engine) {
-		rapid.Check(t, func(t *rapid.T) {
+		testtier.Check(t, func(t *rapid.T) {
 			engine := open(t)
 			defer mustClose(t, engine) // reports iterators that are left open
 			keys := rapid.SliceOfN(rapid.ByteRange('a', 'd'), 1, 3)

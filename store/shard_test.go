@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/store"
 	"pgregory.net/rapid"
 )
@@ -384,7 +385,7 @@ func TestWritingBetweenFlushAndCommittedIsABug(t *testing.T) {
 // TestAShardBehavesLikeAMap compares overlay, cache and engine under random turns with plain maps.
 func TestAShardBehavesLikeAMap(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, open func(rapid.TB) store.Engine) {
-		rapid.Check(t, func(t *rapid.T) { compareShardsWithMaps(t, open(t)) })
+		testtier.Check(t, func(t *rapid.T) { compareShardsWithMaps(t, open(t)) })
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/wheel"
 	"pgregory.net/rapid"
 )
@@ -123,7 +124,7 @@ func TestBehavesLikeASortedSlice(t *testing.T) {
 		seq int
 		h   wheel.Handle
 	}
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		now := rapid.Int64().Draw(t, "start")
 		w := wheel.New[int](now)
 		var model []entry

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 	"pgregory.net/rapid"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -174,7 +175,7 @@ func at() *carillonv1.Schedule {
 
 // TestAnyTextComesBack: texts and payloads of any characters are read as they were.
 func TestAnyTextComesBack(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		text := rapid.OneOf(
 			rapid.String(),
 			rapid.StringMatching(`[ \t\r\n#:\-*&!|>'"%@{}\[\],?a0~.]{0,12}`),
@@ -191,7 +192,7 @@ func TestAnyTextComesBack(t *testing.T) {
 
 // TestJSONPayloadsComeBack: a payload of JSON is shown as such if every byte of it comes back.
 func TestJSONPayloadsComeBack(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		scalar := rapid.OneOf(
 			rapid.Just[any](nil), rapid.Bool().AsAny(), rapid.Int().AsAny(), rapid.Float64().AsAny(), rapid.String().AsAny(),
 			rapid.SampledFrom([]json.Number{"0", "-0", "1e5", "1E+5", "1.50", "123456789012345678901234567890", "-1.5e-7"}).AsAny(),

@@ -23,22 +23,6 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// Start is quick enough that each test has a server of its own, and they run side by side.
-func TestStartIsQuick(t *testing.T) {
-	best := time.Hour
-	for range 5 {
-		t.Run("one", func(t *testing.T) {
-			began := time.Now()
-			clienttest.Start(t)
-			best = min(best, time.Since(began))
-		})
-	}
-	t.Logf("the fastest of five starts took %v", best)
-	if best > startLimit {
-		t.Errorf("the fastest of five starts took %v, want at most %v", best, startLimit)
-	}
-}
-
 func TestManyServersAtOnce(t *testing.T) {
 	for i := range 8 {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {

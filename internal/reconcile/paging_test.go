@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -151,6 +152,7 @@ func TestAVerdictThatIsRecordedBetweenTwoPagesCausesNoGap(t *testing.T) {
 
 // The reader loads 10,000 ready executions, and searches about 1,000 streams for any other.
 func TestABacklogIsSearchedBeyondWhatIsLoaded(t *testing.T) {
+	testtier.Slow(t)
 	const loaded = 10_000
 	for name, c := range map[string]struct {
 		others  int

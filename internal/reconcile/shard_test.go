@@ -99,7 +99,7 @@ func newShardAtLevel1(t *testing.T) *shard {
 }
 
 func (s *shard) raiseLevel() {
-	s.must(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.JobFeaturesLevel}})
+	s.must(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.MaxLevel}})
 }
 
 // lead begins a new term.

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"os"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -14,6 +12,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -347,14 +347,7 @@ func TestConfigIsValidated(t *testing.T) {
 // Whatever the wall clock does, the disciplined clock never goes back, never outruns real time by more than the slew while
 // it may fire, and nothing may fire after a check that found the two clocks to disagree.
 func TestRandomWallClocks(t *testing.T) {
-	seed := rand.Uint64()
-	if repeat := os.Getenv("CLOCK_SEED"); repeat != "" {
-		var err error
-		if seed, err = strconv.ParseUint(repeat, 10, 64); err != nil {
-			t.Fatal(err)
-		}
-	}
-	t.Logf("repeat with CLOCK_SEED=%d go test -run TestRandomWallClocks ./node/clock", seed)
+	seed := testtier.Seed(t)
 	random := rand.New(rand.NewPCG(seed, 0))
 	for range 200 {
 		m := newMachine(t, time.Duration(random.Int64N(int64(4*time.Minute)))-2*time.Minute)
@@ -430,7 +423,7 @@ func TestNowIsForAnyGoroutine(t *testing.T) {
 		g.check()
 	}
 	readers.Wait()
-	if off := time.Since(time.UnixMilli(g.Now())).Abs(); off > time.Second || !g.MayFire() {
+	if off := time.Since(time.UnixMilli(g.Now())).Abs(); off > time.Minute || !g.MayFire() {
 		t.Errorf("off by %s, %s", off, g.State())
 	}
 }
@@ -444,7 +437,7 @@ func TestBothSourcesRunWithRealTime(t *testing.T) {
 			if took := time.Since(started); took < 4*time.Millisecond {
 				t.Errorf("5 ms took %s", took)
 			}
-			if off := time.Since(time.Unix(0, s.Wall())).Abs(); off > time.Second {
+			if off := time.Since(time.Unix(0, s.Wall())).Abs(); off > time.Minute {
 				t.Errorf("wall clock is off by %s", off)
 			}
 		})

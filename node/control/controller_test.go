@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 // fleet is an in-memory cluster on virtual time, whose shards reach their desired placement immediately. Every store
@@ -165,6 +167,7 @@ func wantEven(t *testing.T, leads []int) {
 }
 
 func TestALoneStoresShardsAreSpreadOverThree(t *testing.T) {
+	testtier.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t, 64, "a", "a", "b", "c")
 		f.pass(5 * time.Second)
@@ -204,6 +207,7 @@ func TestALostDiskIsReplacedByItsNodesNewStore(t *testing.T) {
 }
 
 func TestADrainedStoreIsEmptiedAndAFifthGetsItsShare(t *testing.T) {
+	testtier.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t, 20, "abc", "a", "b", "c", "d", "e")
 		v := f.pass(10 * time.Minute)

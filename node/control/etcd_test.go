@@ -14,6 +14,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
+
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 func TestAServerKeepsItsDataAndIgnoresLaterNames(t *testing.T) {
@@ -139,6 +141,7 @@ func TestADamagedMapIsNoMap(t *testing.T) {
 const shortTTL = 2 * time.Second
 
 func TestALeaseWithoutBeatsLapses(t *testing.T) {
+	testtier.Slow(t)
 	t.Parallel()
 	p := openEtcdTTL(t, startServer(t, ServerConfig{Dir: t.TempDir()}), shortTTL)
 	_, err := p.Register(t.Context(), store("a", 1))
@@ -155,6 +158,7 @@ func TestALeaseWithoutBeatsLapses(t *testing.T) {
 }
 
 func TestALeaseWithBeatsOutlivesItsTTL(t *testing.T) {
+	testtier.Slow(t)
 	t.Parallel()
 	server := startServer(t, ServerConfig{Dir: t.TempDir()})
 	p := openEtcdTTL(t, server, 2*shortTTL)
@@ -216,6 +220,7 @@ func (b *brittle) Watch(ctx context.Context, key string, opts ...clientv3.OpOpti
 }
 
 func TestAWatchThatBreaksMissesNothing(t *testing.T) {
+	testtier.Slow(t)
 	t.Parallel()
 	server := startServer(t, ServerConfig{Dir: t.TempDir()})
 	server.Client().Watcher = &brittle{Watcher: server.Client().Watcher}
@@ -288,8 +293,9 @@ func TestAPlantedEpochReachesTheKeeper(t *testing.T) {
 // A restarted member applies its log and compacts entries before its raft knows of it, and a campaign in between
 // panics. The test tries without a pause, with logs of many lengths, in order to hit that moment.
 func TestAMemberElectsItselfWhateverItsLog(t *testing.T) {
+	testtier.Slow(t)
 	dir := t.TempDir()
-	for start := range 40 {
+	for start := range testtier.Size(12, 40) {
 		cfg := ServerConfig{Dir: dir, Name: "n1", Token: "cluster-1", Logger: slog.New(slog.DiscardHandler)}
 		etcdConfig, err := cfg.embedded()
 		must(t, err)

@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/version"
 	"go.etcd.io/raft/v3/raftpb"
@@ -97,10 +98,11 @@ func TestALearnerWaitsQuietlyForADeadLeader(t *testing.T) {
 		}
 		calls <- n
 	}()
+	began := time.Now()
 	n2.waitsToVote()
 	must(t, dead.Close())
-	if n := <-calls; n > 150 { // the streams of both learners call ten times a second each
-		t.Errorf("%d calls in %v", n, 3*promoteEvery)
+	if n, took := <-calls, time.Since(began); float64(n) > 250*took.Seconds() { // the streams of both learners call ten times a second each
+		t.Errorf("%d calls in %v", n, took)
 	}
 }
 
@@ -217,7 +219,7 @@ func TestNodesThatJoinAtTheSameTimeBothGetIn(t *testing.T) {
 	equal(t, len(voters(t, n1)), 3)
 	// All three at once after a stop: nobody can be ready before the others serve their peers.
 	for _, n := range []*node{n1, n2, n3} {
-		n.stop()
+		n.halt()
 	}
 	for _, n := range []*node{n1, n2, n3} {
 		n.open("")

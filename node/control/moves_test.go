@@ -14,7 +14,7 @@ import (
 func moveAll(t *testing.T, nodes []*node, addrs ...string) {
 	t.Helper()
 	for _, n := range nodes {
-		n.stop()
+		n.halt()
 	}
 	for i, n := range nodes {
 		n.addr = addrs[i]
@@ -88,7 +88,7 @@ func TestAMemberThatMovedFarBehindGetsItsSnapshot(t *testing.T) {
 	must(t, writers.Wait())
 	moved.addr = freeAddr(t)
 	moved.open("")
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	must(t, moved.settle(ctx, nil))
 	equal(t, moved.get("/key/0"), "1")

@@ -10,7 +10,6 @@ import (
 	"crypto/x509/pkix"
 	"encoding/pem"
 	"errors"
-	"fmt"
 	"log/slog"
 	"math/big"
 	"net"
@@ -19,11 +18,13 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/carillon-scheduler/carillon/internal/freeport"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 // testTLS makes the certificates of a cluster, once for all tests.
@@ -91,26 +92,17 @@ type node struct {
 
 func newNode(t *testing.T, name, store string) *node {
 	t.Helper()
+	testtier.Slow(t)
 	n := &node{t: t, name: name, store: store, dir: t.TempDir(), addr: freeAddr(t)}
-	t.Cleanup(n.stop)
+	t.Cleanup(n.halt)
 	return n
 }
 
-var portsTried atomic.Int32
-
-// freeAddr returns an address that no other node has. Its port is below the ephemeral range, so the kernel cannot
-// reassign it while the node is down.
 func freeAddr(t *testing.T) string {
 	t.Helper()
-	for range 1000 {
-		addr := fmt.Sprint("127.0.0.1:", 10_000+(os.Getpid()*100+int(portsTried.Add(1)))%10_000)
-		if listener, err := net.Listen("tcp", addr); err == nil {
-			must(t, listener.Close())
-			return addr
-		}
-	}
-	t.Fatal("no port is free")
-	return ""
+	addr, err := freeport.Addr()
+	must(t, err)
+	return addr
 }
 
 func (n *node) url() string { return "https://" + n.addr }
@@ -163,6 +155,14 @@ func (n *node) stop() {
 		<-n.served
 	}
 	n.server, n.web = nil, nil
+}
+
+// halt is stop without the transfer of leadership, which waits for a long timeout if the other members are stopping too.
+func (n *node) halt() {
+	if n.server != nil {
+		n.server.etcd.Server.HardStop()
+	}
+	n.stop()
 }
 
 // join requests admission from by until it succeeds, and starts n with it.
@@ -226,7 +226,7 @@ func (n *node) get(key string) string {
 
 func becomeVoters(t *testing.T, nodes ...*node) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for _, n := range nodes {
 		must(t, n.server.EnsureVoter(ctx))

@@ -191,6 +191,7 @@ func TestAStoreWhoseLeaseLapsedIsNoController(t *testing.T) {
 		wantError(t, err, ErrLapsed)
 		for errors.Is(err, ErrLapsed) {
 			p.Beat()
+			time.Sleep(10 * time.Millisecond)
 			_, err = p.Campaign(t.Context())
 		}
 		must(t, err)

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 // storesFrom parses stores written as single letters with marks: "a" is up and long live, "a-" is briefly unreachable,
@@ -184,7 +186,7 @@ func TestAStuckShardGoesOnToAnotherStore(t *testing.T) {
 // Whatever happens to the stores, every plan keeps the rules, and after the last event the shards come to rest with what
 // they should have. rapid prints the seed of a failure.
 func TestPlacementKeepsItsRulesAndComesToRest(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		const letters = "abcdefgh"
 		n := rapid.IntRange(1, len(letters)).Draw(t, "stores")
 		first := rapid.IntRange(1, min(n, 3)).Draw(t, "seed")
@@ -335,7 +337,7 @@ func TestBalanceLeaders(t *testing.T) {
 // For any placement, transfers go to eligible voters, a few at a time. They end when no transfer could bring two
 // stores closer that differ by more than two.
 func TestBalancingComesToRest(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		n := rapid.IntRange(1, 6).Draw(t, "stores")
 		var words []string
 		for i := range n {

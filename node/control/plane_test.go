@@ -13,10 +13,14 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/goleak"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	testtier.Parallelism(8)
+	goleak.VerifyTestMain(m)
+}
 
 // cluster is one control plane under test; open makes another process's view of it.
 type cluster struct {
@@ -30,8 +34,10 @@ type cluster struct {
 
 // both runs a specification over both implementations.
 func both(t *testing.T, spec func(t *testing.T, c cluster)) {
+	t.Parallel()
 	t.Run("memory", func(t *testing.T) { spec(t, memoryCluster()) })
 	t.Run("etcd", func(t *testing.T) {
+		testtier.Slow(t)
 		t.Parallel() // each waits for an election of its own
 		spec(t, etcdCluster(t))
 	})
@@ -190,7 +196,7 @@ func next[T any](t *testing.T, ch <-chan T) T {
 	select {
 	case v := <-ch:
 		return v
-	case <-time.After(20 * time.Second):
+	case <-time.After(time.Minute):
 		t.Fatal("nothing was told")
 		panic("unreachable")
 	}
@@ -405,6 +411,7 @@ func TestALapsedLeaseComesBackWithABeatOnly(t *testing.T) {
 
 		for err != nil {
 			p.Beat()
+			time.Sleep(10 * time.Millisecond)
 			_, err = p.AcquireLeaders(t.Context(), claims)
 			if err != nil {
 				wantError(t, err, ErrLapsed)

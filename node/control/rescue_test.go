@@ -48,9 +48,9 @@ func TestTheLastOfThreeMembersIsRescued(t *testing.T) {
 	id := n3.server.MemberID()
 	n1.put("/last", "1")
 	equal(t, n3.get("/last"), "1") // the other two are a majority without it
-	n1.stop()
-	n2.stop()
-	n3.stop()
+	n1.halt()
+	n2.halt()
+	n3.halt()
 
 	remains, err := ReadRemains(t.Context(), n3.unreachable())
 	must(t, err)

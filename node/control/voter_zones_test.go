@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 // membersFrom parses members written as the letters of their stores. "a?" is a learner and "a*" is etcd's leader.
@@ -51,7 +53,7 @@ func TestASpareLearnerLetsALostVoterRetire(t *testing.T) {
 }
 
 func TestVotersEndUpInAsManyZonesAsPossible(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		v := drawCluster(t)
 		stores, voters := v.records(), strings.Split(wordOf(v.Wanted[0]), "")
 		members := func() []Member { return membersFrom(strings.Join(voters, " ")) }

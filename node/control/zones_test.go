@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 // inZones puts each store of v in the zone named by the letter at its position. A dot stands for no locality.
@@ -111,7 +113,7 @@ func placeUntilRest(t *rapid.T, v *View, destroyed map[string]bool) {
 }
 
 func TestShardsSpreadAsZonesComeAndGo(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		v, destroyed := drawCluster(t), map[string]bool{}
 		placeUntilRest(t, &v, destroyed)
 		for range rapid.IntRange(1, 4).Draw(t, "events") {
@@ -131,7 +133,7 @@ func TestShardsSpreadAsZonesComeAndGo(t *testing.T) {
 }
 
 func TestPlacementIgnoresZonesUnlessEveryNodeHasOne(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		v := drawCluster(t)
 		v.Stores[rapid.IntRange(0, len(v.Stores)-1).Draw(t, "unlocated")].Locality = Locality{}
 		v.Stores[0].Live = rapid.Bool().Draw(t, "live")
@@ -150,7 +152,7 @@ func TestSeedStoresKeepsStoresWithoutLocalitiesInOrder(t *testing.T) {
 }
 
 func TestANewClusterStartsSpreadOverThreeZones(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		v := drawCluster(t)
 		zones := countZones(v, func(string) bool { return true })
 		for _, s := range (Seed{ClusterID: "c", Shards: 16, Stores: SeedStores(v.records())}).firstMap().Shards {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 )
 
@@ -49,6 +50,7 @@ func TestWhileWorkersWaitForTheNodeWhatIsDueWaitsForThem(t *testing.T) {
 }
 
 func TestUnderCongestionTimersWaitTenGracesAtMost(t *testing.T) {
+	testtier.Slow(t)
 	inWorld(t, 8, dispatch.Config{}, func(t *testing.T, w *world) {
 		w.flood(32_000, slowTurn)
 		w.take(29, 1000, 0)
@@ -142,6 +144,7 @@ func (w *world) latenessOf(id string, each int, queues ...string) time.Duration 
 
 // A worker that names a quiet queue beside a congested one does not make it congested.
 func TestCongestionDoesNotSpreadByWorkers(t *testing.T) {
+	testtier.Slow(t)
 	inWorld(t, 8, dispatch.Config{}, func(t *testing.T, w *world) {
 		single := job{id: "s", tenant: "default", queue: "other", in: 1200 * time.Millisecond}
 		for w.ShardOf(single.tenant, single.id) != 7 { // whose part of the flood is taken last

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -78,10 +79,15 @@ func rateOf(perSecond uint32) *storagev1.Limits {
 
 func isOfB(e *storagev1.Execution) bool { return e.JobId[0] == '{' }
 
+// isSampled reports whether to run a cell of a table of combinations. The full tier runs every cell, and the others run every third
+// diagonal, which includes each row and each column.
+func isSampled(row, column int) bool { return (row+column)%testtier.Size(3, 1) == 0 }
+
 // Party A has an old backlog in all shards, B a younger one in a single shard. Whatever the limit, B has its share, and the limit is used.
 func TestSharesHoldUnderLimits(t *testing.T) {
+	testtier.Slow(t)
 	strict := &storagev1.PriorityShares{Strict: true, FloorPercent: 10}
-	for _, parties := range []struct {
+	for row, parties := range []struct {
 		name    string
 		a, b    job
 		shares  *storagev1.PriorityShares
@@ -94,7 +100,7 @@ func TestSharesHoldUnderLimits(t *testing.T) {
 		{name: "strict, urgent", a: job{priority: 0}, b: job{priority: 9}, shares: strict, percent: 90},
 		{name: "strict, floor", a: job{priority: 9}, b: job{priority: 0}, shares: strict, percent: 10},
 	} {
-		for _, limit := range []struct {
+		for column, limit := range []struct {
 			name string
 			// ofTenant are A's and B's tenant's.
 			limits, ofTenant *storagev1.Limits
@@ -107,7 +113,7 @@ func TestSharesHoldUnderLimits(t *testing.T) {
 			{"a tenant's small rate", nil, rateOf(10), 10},
 			{"a tenant's rate", nil, rateOf(100), 100},
 		} {
-			if limit.ofTenant != nil && parties.a.tenant != parties.b.tenant {
+			if limit.ofTenant != nil && parties.a.tenant != parties.b.tenant || !isSampled(row, column) {
 				continue
 			}
 			t.Run(parties.name+", "+limit.name, func(t *testing.T) {
@@ -117,7 +123,7 @@ func TestSharesHoldUnderLimits(t *testing.T) {
 					a, b := parties.a, parties.b
 					a.tenant, b.tenant = cmp.Or(a.tenant, "t"), cmp.Or(b.tenant, "t")
 					a.id, b.id, b.in = "a", "{b}", time.Second
-					n := max(500, 20*int(limit.perSecond))
+					n := max(testtier.Size(300, 500), testtier.Size(8, 20)*int(limit.perSecond))
 					w.create(slices.Concat(numbered(n+200, a), numbered(n+200, b))...)
 					time.Sleep(2 * time.Second)
 					started, took := w.work(n)
@@ -135,7 +141,8 @@ func TestSharesHoldUnderLimits(t *testing.T) {
 
 // A key or tenant that is at its limit shares its starts among its priorities as the queue says: alone, and beside a tenant that fills one of them.
 func TestALimitOfAKeyOrTenantKeepsItsPrioritiesShares(t *testing.T) {
-	for _, limit := range []struct {
+	testtier.Slow(t)
+	for row, limit := range []struct {
 		name            string
 		queue, ofTenant *storagev1.Limits
 		// lowTag is where the lower priority waits, the higher one under {high}.
@@ -146,7 +153,7 @@ func TestALimitOfAKeyOrTenantKeepsItsPrioritiesShares(t *testing.T) {
 		{"tenant rate", nil, rateOf(20), "{high}"},
 		{"tenant rate, two shards", nil, rateOf(20), "{low}"},
 	} {
-		for _, c := range []struct {
+		for column, c := range []struct {
 			name   string
 			beside []job
 			shares *storagev1.PriorityShares
@@ -157,6 +164,9 @@ func TestALimitOfAKeyOrTenantKeepsItsPrioritiesShares(t *testing.T) {
 			{"beside its higher one", numbered(2000, job{id: "b", tenant: "b", priority: 9}), nil, map[uint32]int{9: 75, 5: 15}},
 			{"strict", numbered(2000, job{id: "b", tenant: "b", priority: 5}), &storagev1.PriorityShares{Strict: true, FloorPercent: 10}, map[uint32]int{9: 90, 5: 10}},
 		} {
+			if !isSampled(row, column) {
+				continue
+			}
 			t.Run(limit.name+", "+c.name, func(t *testing.T) {
 				inWorld(t, 8, dispatch.Config{}, func(t *testing.T, w *world) {
 					w.settings(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Shares: c.shares, Limits: limit.queue}})
@@ -180,6 +190,7 @@ func TestALimitOfAKeyOrTenantKeepsItsPrioritiesShares(t *testing.T) {
 // Where workers are what is scarce, the one part of a tenant's rate goes to its priorities by their shares, and does not stay with one that waits for its turn
 // among many tenants.
 func TestARateThatIsNotUsedUp(t *testing.T) {
+	testtier.Slow(t)
 	for _, c := range []struct {
 		others int
 		// high and low are how many of 1,200 turns its priorities 9 and 5 are to have at least.

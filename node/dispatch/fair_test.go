@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -70,6 +71,7 @@ func everyPriority(n int) (jobs []job) {
 
 // W6: over any stretch of saturation each priority has its declared share, however many a poll takes and from however many shards.
 func TestPrioritiesHaveTheirShares(t *testing.T) {
+	testtier.Slow(t)
 	own := [10]uint32{1, 1, 1, 1, 1, 2, 2, 2, 2, 7}
 	for name, shares := range map[string]*storagev1.PriorityShares{"default": nil, "own": {Weights: own[:]}} {
 		for _, most := range []int{1, 100} {
@@ -167,7 +169,7 @@ func TestTenantsHaveTheirShares(t *testing.T) {
 	for _, most := range []int{1, 100} {
 		inWorld(t, 8, dispatch.Config{}, func(t *testing.T, w *world) {
 			w.settings(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "heavy", Version: 1, Weight: 3}})
-			jobs := numbered(10_000, job{id: "f", tenant: "flood", in: time.Second})
+			jobs := numbered(testtier.Size(2000, 10_000), job{id: "f", tenant: "flood", in: time.Second})
 			jobs = append(jobs, numbered(600, job{id: "h", tenant: "heavy", in: 1500 * time.Millisecond})...)
 			weights := map[string]int{"flood": 1, "heavy": 3}
 			for i := range 8 {
@@ -247,12 +249,13 @@ func TestFairnessKeysInDifferentShardsAlternate(t *testing.T) {
 func TestTenantsInFewShardsHaveTheirShareOfEachPriority(t *testing.T) {
 	inWorld(t, 8, dispatch.Config{}, func(t *testing.T, w *world) {
 		var jobs []job
-		for _, j := range everyPriority(600) {
+		each := testtier.Size(200, 600)
+		for _, j := range everyPriority(each) {
 			for _, who := range []job{{tenant: "flood"}, {tenant: "a", id: "{a}"}, {tenant: "b", id: "{b}"}, {tenant: "c", id: "{c}"}} {
 				jobs = append(jobs, job{tenant: who.tenant, id: who.id + j.id, priority: j.priority, in: j.in})
 			}
 		}
-		checkShares(t, countBy(saturated(w, jobs, 6000, 100), tenantOf), map[string]int{"flood": 1, "a": 1, "b": 1, "c": 1})
+		checkShares(t, countBy(saturated(w, jobs, 10*each, 100), tenantOf), map[string]int{"flood": 1, "a": 1, "b": 1, "c": 1})
 	})
 }
 
@@ -282,6 +285,7 @@ func backlog(w *world, n int, queues ...string) {
 
 // A claim's queues share its turns by its weights, however many it takes at a time.
 func TestQueuesShareAPollByWeight(t *testing.T) {
+	testtier.Slow(t)
 	for _, most := range []int{1, 8, 100, 1000} {
 		t.Run(fmt.Sprint("polls of ", most), func(t *testing.T) {
 			inWorld(t, 4, dispatch.Config{}, func(t *testing.T, w *world) {

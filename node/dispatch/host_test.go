@@ -188,7 +188,11 @@ func (h *host) apply(sh *hostShard, list []proposed) func() {
 	if err := sh.rows.Flush(batch); err != nil {
 		panic(err)
 	}
-	if _, err := h.engine.Commit(batch, false); err != nil {
+	wait, err := h.engine.Commit(batch, true) // the engine retains every unsynced state
+	if err == nil {
+		err = wait()
+	}
+	if err != nil {
 		panic(err)
 	}
 	sh.rows.Committed()
@@ -214,8 +218,10 @@ func (h *host) lead(sh *hostShard) {
 	sh.term++
 	sh.index++
 	start := &storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: sh.term, Store: "s1"}}
+	raise := &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.MaxLevel}}
+	ignore := func(fsm.Result, error) {}
 	h.d.Takeover(sh.id, sh.term)
-	h.apply(sh, []proposed{{sh.id, start, func(fsm.Result, error) {}}})()
+	h.apply(sh, []proposed{{sh.id, start, ignore}, {sh.id, raise, ignore}})()
 }
 
 // depose ends the leadership: what is under way is lost to those who wait for it, though it may have been applied.

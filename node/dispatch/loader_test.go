@@ -9,27 +9,30 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 )
 
 // Under load executions gather into rounds and polls: entries and calls per second are the cost.
 func TestLoadGathersIntoFewEntriesAndFullPolls(t *testing.T) {
+	testtier.Slow(t)
 	inWorld(t, 64, dispatch.Config{}, func(t *testing.T, w *world) {
-		const perSecond, seconds = 20_000, 2
-		jobs := numbered(perSecond*seconds, job{})
+		const perSecond = 20_000
+		n := testtier.Size(10_000, 40_000)
+		jobs := numbered(n, job{})
 		for i := range jobs {
 			jobs[i].in = 5*time.Second + time.Duration(i)*time.Second/perSecond
 		}
 		w.create(jobs...)
 		before, entries := w.d.Stats(), w.entries.Load()
-		polls, latest := w.drain(t, 2, 500, perSecond*seconds)
+		polls, latest := w.drain(t, 2, 500, n)
 		after := w.d.Stats()
 		rounds := int(after.Rounds - before.Rounds)
 		t.Logf("%d rounds, %d entries, %d claims, %d polls, latest %v", rounds, w.entries.Load()-entries, w.claims.Load(), polls, latest)
-		if perRound := perSecond * seconds / rounds; perRound < 8 {
+		if perRound := n / rounds; perRound < 8 {
 			t.Errorf("%d leases in a round", perRound)
 		}
-		if perPoll := perSecond * seconds / polls; perPoll < 100 {
+		if perPoll := n / polls; perPoll < 100 {
 			t.Errorf("%d leases in a poll of 500", perPoll)
 		}
 		if latest > 500*time.Millisecond {
@@ -59,8 +62,9 @@ func TestLowLoadIsNotDelayed(t *testing.T) {
 
 // W9: all due at one second.
 func TestW9_BurstIsDrained(t *testing.T) {
+	testtier.Slow(t)
 	inWorld(t, 16, dispatch.Config{MaxReady: 8192}, func(t *testing.T, w *world) {
-		const n = 40_000
+		n := testtier.Size(12_000, 40_000)
 		jobs := numbered(n, job{in: 5 * time.Second})
 		for i := range jobs {
 			jobs[i].tenant = fmt.Sprint("t", i%100)
@@ -70,7 +74,7 @@ func TestW9_BurstIsDrained(t *testing.T) {
 		polls, latest := w.drain(t, 4, 1000, n)
 		after := w.d.Stats()
 		t.Logf("%d rounds, %d polls, latest %v, passed over %d", after.Rounds-before.Rounds, polls, latest, after.PassedOver)
-		if rounds := after.Rounds - before.Rounds; n/rounds < 100 {
+		if rounds := int(after.Rounds - before.Rounds); n/rounds < 100 {
 			t.Errorf("%d leases in a round", n/rounds)
 		}
 	})

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -33,6 +34,7 @@ func crowd(parties, each int, of func(name string) job) (jobs []job, weights map
 
 // W6: more fairness keys than memory holds: each has its share, oldest first.
 func TestKeysBeyondMemoryHaveTheirShares(t *testing.T) {
+	testtier.Slow(t)
 	for _, most := range []int{1, 50} {
 		inWorld(t, 1, smallMemory, func(t *testing.T, w *world) {
 			jobs, weights := crowd(100, 100, ofKey)
@@ -54,6 +56,7 @@ func TestKeysBeyondMemoryHaveTheirShares(t *testing.T) {
 
 // W6: more tenants than memory holds: each has its share, by its weight.
 func TestTenantsBeyondMemoryHaveTheirShares(t *testing.T) {
+	testtier.Slow(t)
 	inWorld(t, 1, smallMemory, func(t *testing.T, w *world) {
 		w.settings(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "heavy", Version: 1, Weight: 3}})
 		jobs, weights := crowd(100, 100, ofTenant)

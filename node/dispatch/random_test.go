@@ -12,13 +12,14 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 var (
 	seed  = flag.Uint64("seed", 0, "run the random test with this seed only")
-	seeds = flag.Int("seeds", 4, "how many seeds the random test tries")
+	seeds = flag.Int("seeds", testtier.Size(2, 4), "how many seeds the random test tries")
 )
 
 // TestEverythingIsDeliveredWhateverHappens lets workers poll, finish, give back and vanish while jobs come, leaderships

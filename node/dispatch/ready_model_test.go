@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -16,7 +17,7 @@ import (
 // change that every row is a key in memory, in a claim under way, or where a load will find it.
 func TestEveryReadyRowIsAccountedFor(t *testing.T) {
 	defer func(limit int) { missedLimit = limit }(missedLimit)
-	for seed := range uint64(300) {
+	for seed := uint64(0); seed < 300; seed += testtier.Size[uint64](7, 1) {
 		if missedLimit = 8192; seed%3 == 0 {
 			missedLimit = int(seed % 5)
 		}

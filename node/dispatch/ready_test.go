@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -47,6 +48,7 @@ func TestPollGetsOnlyTheQueuesItNames(t *testing.T) {
 }
 
 func TestMemoryOfReadyExecutionsIsBounded(t *testing.T) {
+	testtier.Slow(t)
 	const maxReady = 256
 	for _, streams := range []int{1, 7, 3000} {
 		for _, takeover := range []bool{false, true} {

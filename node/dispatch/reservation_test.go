@@ -8,13 +8,16 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // Tenant a has a rate and a backlog in two queues. The workers of "idle" take whatever may start at once; q has a part all the same, and the rate is used.
 func TestATenantsRateIsSharedAmongItsQueues(t *testing.T) {
+	testtier.Slow(t)
 	four := &storagev1.Limits{Era: 1, Concurrency: 4}
+	covered := map[string]bool{}
 	for _, c := range []struct {
 		name string
 		rate uint32
@@ -39,6 +42,10 @@ func TestATenantsRateIsSharedAmongItsQueues(t *testing.T) {
 		{name: "at its rate", rate: 30, workers: 20, others: 1000, limits: rateOf(20), least: 28, used: 97},
 		{name: "without workers", rate: 10, used: 98},
 	} {
+		if covered[c.name] {
+			continue
+		}
+		covered[c.name] = testtier.Size(true, false) // only the full tier tries more than one rate
 		t.Run(fmt.Sprintf("%s, %d a second", c.name, c.rate), func(t *testing.T) {
 			inWorld(t, 8, dispatch.Config{}, func(t *testing.T, w *world) {
 				w.settings(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Limits: c.limits}})
@@ -75,6 +82,7 @@ func TestAStartReservationExpires(t *testing.T) {
 
 // Workers that are all busy do not poll. Their queue has its turns all the same.
 func TestAStartIsReservedForWorkersThatSeldomPoll(t *testing.T) {
+	testtier.Slow(t)
 	inWorld(t, 1, dispatch.Config{}, func(t *testing.T, w *world) {
 		w.settings(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "a", Version: 1, Limits: rateOf(30)}})
 		w.create(slices.Concat(numbered(3000, job{id: "q", tenant: "a"}), numbered(20, job{id: "a", tenant: "a", queue: "slow"}),

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -103,6 +104,7 @@ func TestIdleShardReadsNoTimerRowsBetweenHorizonLoads(t *testing.T) {
 }
 
 func TestFullWheelLoadsLessFarAndMissesNothing(t *testing.T) {
+	testtier.Slow(t)
 	for _, how := range []string{"added while leading", "found at takeover"} {
 		t.Run(how, func(t *testing.T) {
 			inWorld(t, 2, dispatch.Config{MaxTimers: 200}, func(t *testing.T, w *world) {

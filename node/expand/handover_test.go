@@ -8,6 +8,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cron"
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/internal/tzdata"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/schedule"
@@ -115,7 +116,7 @@ func TestEachOccurrenceRunsOnceWheneverNewRulesArrive(t *testing.T) {
 		older, newer := newRelease(t, "2025a", c.from), newRelease(t, "2025b", c.to)
 		day := older.evening(t, c.day)
 		// From well before the first occurrence of the day to well after the last, on and between the occurrences.
-		for step := range 15 * 3 {
+		for step := 0; step < 15*3; step += testtier.Size(2, 1) {
 			at := day.Add(time.Duration(step) * 20 * time.Minute)
 			what := fmt.Sprintf("%s at %s", c.name, show(at.UnixMilli()))
 			w := newWorld(t, show(day.AddDate(0, 0, -1).UnixMilli()))
@@ -139,7 +140,7 @@ func TestOccurrencesMissedDuringTheUpgradeRunOnce(t *testing.T) {
 	for _, c := range ruleChanges {
 		older, newer := newRelease(t, "2025a", c.from), newRelease(t, "2025b", c.to)
 		day := older.evening(t, c.day)
-		for step := range 15 * 2 {
+		for step := 0; step < 15*2; step += testtier.Size(3, 1) {
 			at := day.Add(time.Duration(step) * 30 * time.Minute)
 			what := fmt.Sprintf("%s at %s", c.name, show(at.UnixMilli()))
 			w := newWorld(t, show(day.AddDate(0, 0, -1).UnixMilli()))

@@ -36,6 +36,8 @@ type world struct {
 	fired   map[string][]int64
 	skipped map[string][]*storagev1.Event
 	offset  uint64
+	// checked is the index at which the invariants were last checked.
+	checked uint64
 }
 
 func newWorld(t testing.TB, start string) *world {
@@ -47,6 +49,7 @@ func newWorld(t testing.TB, start string) *world {
 	w.machine = fsm.Open(1, w.rows)
 	w.queue = NewQueue(0, &w.counts)
 	w.apply(&storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: "s"}})
+	w.apply(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.MaxLevel}})
 	return w
 }
 
@@ -205,7 +208,10 @@ func (w *world) check(id string, c *storagev1.Cron, from, to string) {
 	if len(fired)+len(skipped) > 0 || deferred > 0 || count == 0 {
 		w.t.Fatalf("%s: %d instants; of others: %d fired, ranges %v", id, count, len(fired), skipped)
 	}
-	fsm.Check(w.read(), func(v fsm.Violation) { w.t.Errorf("%s", v) })
+	if w.checked < w.index {
+		w.checked = w.index
+		fsm.Check(w.read(), func(v fsm.Violation) { w.t.Errorf("%s", v) })
+	}
 }
 
 func show(ms int64) string { return time.UnixMilli(ms).UTC().Format("2006-01-02T15:04:05Z") }

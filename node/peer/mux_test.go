@@ -188,7 +188,7 @@ func TestMuxWithoutSecretServesCallersOnly(t *testing.T) {
 
 // Silent connections hold up nobody, however many: the oldest of them go when they are too many.
 func TestIdleConnectionsDoNotBlockMux(t *testing.T) {
-	m := runMux(t, MuxConfig{TLS: testCredentials(t, "one", "s1"), MostPending: 4}, nil)
+	m := runMux(t, MuxConfig{TLS: testCredentials(t, "one", "s1"), MostPending: 4, pendingTimeout: time.Hour}, nil)
 	serveHTTP(t, m.Public(), "public")
 	serveHTTP(t, m.Cluster(), "cluster")
 	calls := testCredentials(t, "one", "s2").HTTPClient()
@@ -217,7 +217,7 @@ func TestIdleConnectionsDoNotBlockMux(t *testing.T) {
 	}
 	// The first ones were closed by the mux long before their time.
 	for _, conn := range silent[:4] {
-		_ = conn.SetReadDeadline(time.Now().Add(helloTimeout / 2))
+		_ = conn.SetReadDeadline(time.Now().Add(patience))
 		var timeout net.Error
 		if _, err := conn.Read(make([]byte, 1)); err == nil || errors.As(err, &timeout) && timeout.Timeout() {
 			t.Errorf("a silent connection: %v", err)
@@ -228,7 +228,7 @@ func TestIdleConnectionsDoNotBlockMux(t *testing.T) {
 // What the mux holds is bounded, whatever the connections say or do not say: its owner counts on it for its other files.
 func TestMuxLimitsOpenConnections(t *testing.T) {
 	const pending, backlog, more = 4, 2, 10
-	m := runMux(t, MuxConfig{MostPending: pending, Backlog: backlog}, nil)
+	m := runMux(t, MuxConfig{MostPending: pending, Backlog: backlog, pendingTimeout: time.Hour}, nil)
 	closed := make(chan struct{}, 2*(pending+backlog+more))
 	dial := func(say string) {
 		conn, err := net.Dial("tcp", m.addr)
@@ -249,7 +249,7 @@ func TestMuxLimitsOpenConnections(t *testing.T) {
 	}
 	awaitClosed := func(n int) {
 		t.Helper()
-		late := time.After(helloTimeout / 2)
+		late := time.After(patience)
 		for i := range n {
 			select {
 			case <-closed:
@@ -289,7 +289,7 @@ func TestMuxClosesSilentConnections(t *testing.T) {
 		if _, err := conn.Write(begin); err != nil {
 			t.Fatal(err)
 		}
-		_ = conn.SetReadDeadline(time.Now().Add(helloTimeout / 2))
+		_ = conn.SetReadDeadline(time.Now().Add(patience))
 		var timeout net.Error
 		if _, err := conn.Read(make([]byte, 1)); err == nil || errors.As(err, &timeout) && timeout.Timeout() {
 			t.Errorf("after %x: %v", begin, err)

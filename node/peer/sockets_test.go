@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"golang.org/x/sync/errgroup"
 )
@@ -76,8 +77,7 @@ func await[T any](t testing.TB, ch <-chan T, what string) T {
 
 // A sender that repeats, as raft does, gets everything across, however often connections break.
 func TestFramesGetAcrossUnderReconnects(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
+	seed := testtier.Seed(t)
 	random := rand.New(rand.NewPCG(seed, 0))
 	a, b := startNode(t, "one", "a", 1), startNode(t, "one", "b", 1)
 	proxy := startProxy(t, b.mux.addr)
@@ -192,6 +192,9 @@ func TestNodesOfOtherSecretsDoNotConnect(t *testing.T) {
 		t.Error(got)
 	}
 	p := a.Peers()[0]
+	for deadline := time.Now().Add(patience); !strings.Contains(p.Problem, "certificate") && time.Now().Before(deadline); p = a.Peers()[0] {
+		time.Sleep(10 * time.Millisecond)
+	}
 	if p.Connected || !p.LastHeard.IsZero() || !strings.Contains(p.Problem, "certificate") {
 		t.Errorf("peer is %+v", p)
 	}

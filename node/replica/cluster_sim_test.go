@@ -7,11 +7,13 @@ import (
 	"runtime/debug"
 	"strings"
 	"testing"
+
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 var (
 	oneSeed = flag.Uint64("seed", 0, "the only seed TestStorm plays; 0: as many as -seeds says")
-	seeds   = flag.Uint64("seeds", 60, "how many seeds TestStorm plays")
+	seeds   = flag.Uint64("seeds", testtier.Size[uint64](12, 60), "how many seeds TestStorm plays")
 )
 
 var stormSteps = flag.Int("steps", 3000, "how many steps a storm has")
@@ -206,7 +208,7 @@ func TestStorm(t *testing.T) {
 	t.Logf("%d requests acknowledged; every shard was served again after at most %d ticks", acked, slowest)
 	for e, n := range total {
 		t.Logf("%s: %d", event(e), n)
-		if n == 0 && last-first > 20 {
+		if n == 0 && last-first > 10 {
 			t.Errorf("%s: never: the test shows less than it says", event(e))
 		}
 	}

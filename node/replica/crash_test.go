@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/store"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -202,7 +203,7 @@ func live(seed uint64, engine disk, faults Faults) (acked int, err error) {
 // there once, and the state is the replay of the log.
 func TestRandomCrashesLoseNothingAcknowledged(t *testing.T) {
 	acked := 0
-	for seed := range uint64(150) {
+	for seed := range testtier.Size[uint64](40, 150) {
 		n, err := live(seed, memoryDisk{store.OpenMemory()}, Faults{})
 		if err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
@@ -291,7 +292,7 @@ func (d pebbleDisk) crashed(rng *rand.Rand) (disk, error) {
 
 // The same lives on Pebble, whose torn tails the file system makes up.
 func TestRandomCrashesOnPebbleLoseNothingAcknowledged(t *testing.T) {
-	for seed := range uint64(12) {
+	for seed := range testtier.Size[uint64](3, 12) {
 		engine, err := openPebbleDisk(vfs.NewCrashableMem())
 		if err != nil {
 			t.Fatal(err)

@@ -11,6 +11,10 @@ import (
 
 func openFSM(shard uint32, rows fsm.Reader) Machine { return fsm.Open(shard, rows) }
 
+func raiseToMaxLevel() *storagev1.Command {
+	return &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.MaxLevel}}
+}
+
 // do proposes a command and returns its result.
 func (s *solo) do(cmd *storagev1.Command) fsm.Result {
 	s.t.Helper()
@@ -29,6 +33,7 @@ func (s *solo) do(cmd *storagev1.Command) fsm.Result {
 // chain are the same, and so are those after a restart in the middle.
 func TestDecodedEntriesGiveTheLeadersState(t *testing.T) {
 	s := newSolo(t, func(c *Config) { c.OpenMachine = openFSM }).established()
+	s.do(raiseToMaxLevel())
 	term := uint64(6)
 	for round := range 3 {
 		create := &storagev1.CreateJobs{}
@@ -98,6 +103,7 @@ func updateAndRetry(t *testing.T, faults Faults) error {
 	}}
 	for keep, more := 0, true; more; keep++ {
 		s := newSolo(t, configure).established()
+		s.do(raiseToMaxLevel())
 		s.do(&storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{{
 			Tenant: "t", JobId: "j", Hash: make([]byte, 16), Schedule: &storagev1.Schedule{AtMs: s.stamp + 1000},
 			Template: &storagev1.Template{

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/store"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -29,7 +30,7 @@ func commitNow(t interface{ Fatal(...any) }, engine store.Engine, b store.Batch)
 
 // A log does what a slice does, through appends, overwrites, truncations, evictions and restarts.
 func TestLogIsASliceWithAMemory(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		engine := store.OpenMemory()
 		log := newTestLog(engine)
 		model := []*raftpb.Entry{} // model[i] has index groupStart.index+1+i

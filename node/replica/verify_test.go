@@ -59,6 +59,7 @@ func newTrio(t *testing.T, logBytes uint64) *trio {
 	}
 	campaignNow(c.cores[0], 1)
 	c.run()
+	c.do(raiseToMaxLevel())
 	return c
 }
 

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/admin"
@@ -76,6 +77,7 @@ func openRescue(t *testing.T, path string) *admin.Rescue {
 
 // Wherever a rescue is interrupted, the node does not start, and the rescue that follows comes to the same: a cluster of its own.
 func TestARescueIsFinishedFromWhereItWasInterrupted(t *testing.T) {
+	testtier.Slow(t)
 	for name, interrupted := range map[string]func(t *testing.T, r *admin.Rescue){
 		"before it began": nil,
 		"when it began":   func(t *testing.T, r *admin.Rescue) { ok(t, r.Dir().BeginRescue()) },

@@ -12,6 +12,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/rpc"
@@ -40,7 +41,7 @@ func begin(t *testing.T, log *Log, name string) (finish func(string)) {
 }
 
 func TestTheOutcomeCompletesTheIntent(t *testing.T) {
-	withLog(t, 2, func(t *testing.T, c *cluster, log *Log) {
+	withLog(t, fsm.MaxLevel, func(t *testing.T, c *cluster, log *Log) {
 		finish := begin(t, log, "Purge")
 		c.expect("Purge=")
 		finish("ok")
@@ -50,7 +51,7 @@ func TestTheOutcomeCompletesTheIntent(t *testing.T) {
 
 func TestOneWorkingShardIsEnough(t *testing.T) {
 	for working := uint32(1); working <= 4; working++ {
-		withLog(t, 2, func(t *testing.T, c *cluster, log *Log) {
+		withLog(t, fsm.MaxLevel, func(t *testing.T, c *cluster, log *Log) {
 			c.setDown(true, working%4+1)
 			c.change(func(s *shard) { s.hangs = true }, (working+1)%4+1, (working+2)%4+1)
 			begin(t, log, "RemoveNode")("ok")
@@ -64,7 +65,7 @@ func TestOneWorkingShardIsEnough(t *testing.T) {
 }
 
 func TestTheOutcomeSurvivesTheLossOfTheIntentsShard(t *testing.T) {
-	withLog(t, 2, func(t *testing.T, c *cluster, log *Log) {
+	withLog(t, fsm.MaxLevel, func(t *testing.T, c *cluster, log *Log) {
 		finish := begin(t, log, "Purge")
 		first := c.last
 		c.setDown(true, first)
@@ -77,7 +78,7 @@ func TestTheOutcomeSurvivesTheLossOfTheIntentsShard(t *testing.T) {
 }
 
 func TestWithoutAnyShardActionsAreRefusedAndOutcomesWait(t *testing.T) {
-	withLog(t, 2, func(t *testing.T, c *cluster, log *Log) {
+	withLog(t, fsm.MaxLevel, func(t *testing.T, c *cluster, log *Log) {
 		finish := begin(t, log, "Before")
 		c.setDown(true)
 		finish("ok")
@@ -98,7 +99,7 @@ func TestWithoutAnyShardActionsAreRefusedAndOutcomesWait(t *testing.T) {
 }
 
 func TestAnActionWaitsForAnElection(t *testing.T) {
-	withLog(t, 2, func(t *testing.T, c *cluster, log *Log) {
+	withLog(t, fsm.MaxLevel, func(t *testing.T, c *cluster, log *Log) {
 		c.setDown(true)
 		time.AfterFunc(2*time.Second, func() { c.setDown(false, 3) })
 		begin(t, log, "Drain")("ok")
@@ -132,7 +133,7 @@ func TestTheFirstActionOfANewClusterWaitsForTheLevel(t *testing.T) {
 }
 
 func TestConcurrentRecordsShareLogEntries(t *testing.T) {
-	withLog(t, 2, func(t *testing.T, c *cluster, log *Log) {
+	withLog(t, fsm.MaxLevel, func(t *testing.T, c *cluster, log *Log) {
 		var calls sync.WaitGroup
 		for range 600 {
 			calls.Go(func() {
@@ -164,7 +165,7 @@ func TestTheQueueReservesSpaceForOutcomes(t *testing.T) {
 }
 
 func TestLongAndInvalidTextIsRepaired(t *testing.T) {
-	withLog(t, 2, func(t *testing.T, c *cluster, log *Log) {
+	withLog(t, fsm.MaxLevel, func(t *testing.T, c *cluster, log *Log) {
 		long, fits := "\xff"+strings.Repeat("é", 5000), strings.Repeat("x", maxLongBytes)
 		a := access.Action{Caller: access.Caller{Identity: long, Address: long}, Name: long, Target: fits, Detail: fits + "x", RequestID: long}
 		if err := log.Record(t.Context(), a, long); err != nil {
@@ -184,7 +185,7 @@ func TestLongAndInvalidTextIsRepaired(t *testing.T) {
 }
 
 func TestAFloodOfDenialsAddsElevenRecordsPerMinute(t *testing.T) {
-	withLog(t, 2, func(t *testing.T, c *cluster, log *Log) {
+	withLog(t, fsm.MaxLevel, func(t *testing.T, c *cluster, log *Log) {
 		const minutes, perSecond = 3, 100
 		for i := range minutes * 60 * perSecond {
 			a := action("GetJob")
@@ -207,7 +208,7 @@ func TestAFloodOfDenialsAddsElevenRecordsPerMinute(t *testing.T) {
 func TestUnwrittenRecordsSurviveAStop(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 2)
+		c := newCluster(t, fsm.MaxLevel)
 		log, stop := c.start(dir)
 		finish := begin(t, log, "Drain")
 		c.setDown(true)
@@ -264,7 +265,7 @@ func TestALeftRecordIsImportedOnce(t *testing.T) {
 
 func TestPagesMergeTheShardsNewestFirst(t *testing.T) {
 	const total = 3 * maxScannedRows
-	c, ids := newCluster(t, 2), newIDSource()
+	c, ids := newCluster(t, fsm.MaxLevel), newIDSource()
 	for i := range total {
 		a := action("Put")
 		a.Caller.Identity, a.Target, a.Category = fmt.Sprint("token:", i%1000), fmt.Sprint("job/", i), access.Category(i%2+1)

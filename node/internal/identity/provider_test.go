@@ -24,6 +24,7 @@ import (
 	jose "github.com/go-jose/go-jose/v4"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 )
 
 type claims = map[string]any
@@ -143,6 +144,7 @@ func TestBindingsApplyAtOnceToACachedJWT(t *testing.T) {
 }
 
 func TestAProviderOutageIsRetryableAndKeepsKnownKeys(t *testing.T) {
+	testtier.Slow(t)
 	t.Parallel()
 	i := startIssuer(t, true)
 	token := i.sign(t, i.key.Load(), nil)
@@ -159,6 +161,7 @@ func TestAProviderOutageIsRetryableAndKeepsKnownKeys(t *testing.T) {
 }
 
 func TestKeysRotateAndUnknownKeysCauseFewFetches(t *testing.T) {
+	testtier.Slow(t)
 	t.Parallel()
 	began, i := time.Now(), startIssuer(t, false)
 	old := i.sign(t, i.key.Load(), nil)

@@ -11,11 +11,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/rpc"
 )
 
-// timers is a fake dispatcher whose shards are lists of due times. It fires the due ones whenever the clock moves.
+// timers is a fake dispatcher whose shards are sorted lists of due times. It fires the due ones whenever the clock moves.
 type timers struct {
 	a      *advancer
 	shards map[uint32][]int64
@@ -33,8 +34,8 @@ func newTimers(beginMS int64, shards map[uint32][]int64) *timers {
 	w.a.idle = func() (nextMS int64, idle bool, err error) {
 		nextMS = math.MaxInt64
 		for _, list := range w.shards {
-			for _, at := range list {
-				nextMS = min(nextMS, at)
+			if len(list) > 0 {
+				nextMS = min(nextMS, list[0])
 			}
 		}
 		return nextMS, !w.busy, nil
@@ -53,7 +54,6 @@ func (w *timers) fire() {
 	now := w.a.clock.Now()
 	var due []int64
 	for id, list := range w.shards {
-		slices.Sort(list)
 		n, found := slices.BinarySearch(list, now+1)
 		if w.stuck || n == 0 && !found {
 			continue
@@ -62,6 +62,7 @@ func (w *timers) fire() {
 		for _, at := range list[:n] {
 			if w.repeatMS > 0 {
 				list = append(list, at+w.repeatMS)
+				slices.Sort(list[n:])
 			}
 		}
 		w.shards[id] = list[n:]
@@ -187,8 +188,7 @@ func TestAdvanceChecksAgainAfterAnEntry(t *testing.T) {
 // With 20,000 due times in 200 seconds, the first ones fire exactly and the rest are late by less than stepCostMS. All fire in
 // order, and the number of steps is bounded.
 func TestAdvanceOverManyInstantsTakesFewSteps(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testtier.Seed(t)
 	random := rand.New(rand.NewPCG(seed, 1))
 	var instants []int64
 	for at := int64(0); len(instants) < 20_000; {

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/carillon-scheduler/carillon/internal/certs"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/peer"
 )
 
@@ -212,6 +213,7 @@ func TestPlainHTTPGetsOnlyHealthChecksUnlessAllowed(t *testing.T) {
 }
 
 func TestSilentAndIdleTLSConnectionsGiveWay(t *testing.T) {
+	testtier.Slow(t)
 	authority := must(certs.NewAuthority())
 	addr := servePort(t, must(LoadCertificates(writeFiles(t.TempDir(), authority, "server"), discard)), false, 1, nil)
 	config := &tls.Config{RootCAs: authority.Pool()}

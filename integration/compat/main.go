@@ -67,7 +67,8 @@ func run(ctx context.Context, args []string) error {
 	}
 	switch {
 	case len(args) == 1 && args[0] == "check":
-		return checkReleases(ctx, &tree{dir: ".", repo: ".", scratch: scratch}, surfaces, testdata, os.Stdout)
+		current := &tree{dir: ".", repo: ".", scratch: scratch, prebuilt: os.Getenv("CARILLON_TEST_BINARY")}
+		return checkReleases(ctx, current, surfaces, testdata, os.Stdout)
 	case len(args) == 3 && args[0] == "record":
 		return record(ctx, &tree{dir: args[2], repo: ".", scratch: scratch}, filepath.Join(testdata, args[1]))
 	case len(args) == 3 && args[0] == "record-data":

@@ -17,6 +17,8 @@ type tree struct {
 	repo string
 	// scratch is an absolute directory for temporary files. The caller removes it.
 	scratch string
+	// prebuilt is the absolute path of the tree's binary, if make has built it already.
+	prebuilt string
 	// cache holds the results of cached.
 	cache map[string][]string
 }
@@ -39,6 +41,9 @@ func (t *tree) cached(key string, compute func() ([]string, error)) ([]string, e
 
 // build compiles the tree's main package and returns the path of the binary.
 func (t *tree) build(ctx context.Context) (string, error) {
+	if t.prebuilt != "" {
+		return t.prebuilt, nil
+	}
 	binary := filepath.Join(t.scratch, "carillon")
 	_, err := output(ctx, t.dir, "go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", binary, ".")
 	return binary, err

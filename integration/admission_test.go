@@ -14,7 +14,7 @@ import (
 // A queue that is told to refuses new work while what is ready in it waits too long, the least urgent first, at the node. What it
 // has accepted stays, and once that is worked off the queue takes new work again.
 func TestAgedQueueShedsThroughTheBinary(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	s.cli("queues", "create", "slow", "--shed-after", "1s")
 	create := func(queue string, priority uint32) error {
@@ -39,11 +39,11 @@ func TestAgedQueueShedsThroughTheBinary(t *testing.T) {
 		}
 		return connect.CodeOf(err) == connect.CodeResourceExhausted
 	}
-	await(t, 20*time.Second, "work of priority 0 is refused", func() bool { return refuses(0) })
+	await(t, "work of priority 0 is refused", func() bool { return refuses(0) })
 	if err := create("fast", 0); err != nil {
 		t.Errorf("another queue refuses: %v", err)
 	}
-	await(t, 20*time.Second, "work of priority 9 is refused, too", func() bool { return refuses(9) })
+	await(t, "work of priority 9 is refused, too", func() bool { return refuses(9) })
 	if known, unknown := put("known"), put("unknown"); known != nil || connect.CodeOf(unknown) != connect.CodeResourceExhausted {
 		t.Errorf("a put of a job that exists: %v; of a new one: %v", known, unknown)
 	}
@@ -53,5 +53,5 @@ func TestAgedQueueShedsThroughTheBinary(t *testing.T) {
 	for range accepted {
 		s.claimOne("w", "slow")
 	}
-	await(t, 20*time.Second, "the queue takes work again", func() bool { return !refuses(0) })
+	await(t, "the queue takes work again", func() bool { return !refuses(0) })
 }

@@ -18,9 +18,9 @@ import (
 //	file NAME   writes a file
 //	run         runs a shell's lines in the files' directory, up to the first that fails. Standard error is marked
 func TestApply(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startVirtual(t, time.Date(2026, 3, 6, 12, 0, 0, 0, time.UTC))
-	dir := t.TempDir()
+	dir, bin := t.TempDir(), linkBinary(t)
 	datadriven.RunTest(t, "testdata/apply.txt", func(t *testing.T, d *datadriven.TestData) string {
 		switch d.Cmd {
 		case "file":
@@ -33,7 +33,7 @@ func TestApply(t *testing.T) {
 			}
 			return ""
 		case "run":
-			return s.shell(t, dir, d)
+			return s.shell(t, dir, bin, d)
 		}
 		t.Fatalf("%s: unknown directive %q", d.Pos, d.Cmd)
 		return ""
@@ -41,12 +41,12 @@ func TestApply(t *testing.T) {
 }
 
 // shell runs a script's command lines against the server.
-func (s *server) shell(t *testing.T, dir string, d *datadriven.TestData) string {
+func (s *server) shell(t *testing.T, dir, bin string, d *datadriven.TestData) string {
 	t.Helper()
 	var out, errs bytes.Buffer
 	cmd := exec.Command("sh", "-e", "-c", d.Input)
 	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, &out, &errs
-	cmd.Env = append(os.Environ(), "CARILLON_ADDR="+s.addr, "CARILLON_TENANT=default", "PATH="+filepath.Dir(binary)+":"+os.Getenv("PATH"))
+	cmd.Env = append(os.Environ(), "CARILLON_ADDR="+s.addr, "CARILLON_TENANT=default", "PATH="+bin+":"+os.Getenv("PATH"))
 	err := cmd.Run()
 	text := out.String()
 	for line := range strings.Lines(errs.String()) {

@@ -3,14 +3,13 @@ package integration
 import (
 	"fmt"
 	"testing"
-	"time"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
 func TestTheAuditLogSurvivesTheLossOfANode(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := startFleet(t, 3, "--shards", "4")
 	createQueue := func(s *server, name string) error {
 		queues := carillonv1connect.NewQueueServiceClient(s.http, s.url(""))
@@ -28,17 +27,17 @@ func TestTheAuditLogSurvivesTheLossOfANode(t *testing.T) {
 		if err := createQueue(s, f.name(s)); err != nil {
 			t.Fatal(err)
 		}
-		await(t, 30*time.Second, "the outcome is recorded", func() bool { return recorded(s, f.name(s), s) })
+		await(t, "the outcome is recorded", func() bool { return recorded(s, f.name(s), s) })
 	}
 	f.verify()
 	f.nodes[0].kill()
 	for _, survivor := range f.nodes[1:] {
 		for _, s := range f.nodes {
-			await(t, 30*time.Second, "the record of "+f.name(s)+" is listed", func() bool { return recorded(survivor, f.name(s), s) })
+			await(t, "the record of "+f.name(s)+" is listed", func() bool { return recorded(survivor, f.name(s), s) })
 		}
 	}
 	attempt := 0
-	await(t, 30*time.Second, "a further change is recorded", func() bool {
+	await(t, "a further change is recorded", func() bool {
 		attempt++
 		name := fmt.Sprint("later-", attempt)
 		return createQueue(f.nodes[1], name) == nil && recorded(f.nodes[2], name, f.nodes[1])

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -206,7 +207,7 @@ func errorCode(response string) string {
 
 // The cluster has one shard, so one node serves each call itself and the other two forward it.
 func TestEveryCallAsEveryCaller(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := startSecuredFleet(t, "--shards", "1")
 	for name, grants := range callerGrants {
 		f.addCaller(name, grants)
@@ -231,6 +232,8 @@ func TestEveryCallAsEveryCaller(t *testing.T) {
 		}
 		message := strings.NewReplacer("DEAD", dead, "LEASE", lease, "CURSOR", mine.Consumer.Cursor).Replace(row[0])
 		rest, restBody := restRequest(t, m, message)
+		procedure := fmt.Sprintf("POST /%s/%s", m.Parent().FullName(), m.Name())
+		oneProtocol := map[*server]map[string]string{leader: {rest: restBody}, nodes["a follower"]: {procedure: message}}
 		for caller := range f.tokens {
 			want := "permission_denied"
 			if caller == "anonymous" {
@@ -238,7 +241,8 @@ func TestEveryCallAsEveryCaller(t *testing.T) {
 			}
 			isAllowed := caller == "root" || slices.Contains(strings.Fields(row[1]), caller)
 			for where, s := range nodes {
-				for request, body := range map[string]string{rest: restBody, fmt.Sprintf("POST /%s/%s", m.Parent().FullName(), m.Name()): message} {
+				// By default each node gets one of the two protocols.
+				for request, body := range testtier.Size(oneProtocol[s], map[string]string{rest: restBody, procedure: message}) {
 					_, response := f.send(s, caller, request, body)
 					code := errorCode(response)
 					isRefused := slices.Contains([]string{"unauthenticated", "permission_denied", "internal", "unreadable"}, code)
@@ -257,7 +261,7 @@ func TestEveryCallAsEveryCaller(t *testing.T) {
 }
 
 func TestSecretsReachNoLogMetricEventAuditRecordOrFile(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := startSecuredFleet(t, "--shards", "2", "--log-level", "debug")
 	f.addCaller("viewer", callerGrants["viewer"])
 	done, lease := f.runPlanted("done", `"succeeded":{"result":%q}`)
@@ -313,7 +317,7 @@ func TestSecretsReachNoLogMetricEventAuditRecordOrFile(t *testing.T) {
 
 // Events are read from the store of an unencrypted node.
 func TestEventsHoldNoProtectedField(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "1")
 	r := newReader(t, s)
 	r.types("carillon jobs create --id a --in 0s --payload " + plantedMarker + " --header h=" + plantedMarker)

@@ -15,12 +15,12 @@ import (
 // I1: a backfill of a cron job over more instants than one step makes, through a kill: each has one execution, and repeating it
 // makes none; and of an interval job over an instant that ran, in turn.
 func TestI1Backfill(t *testing.T) {
-	t.Parallel()
-	s := startServer(t, "", "--shards", "4")
+	parallel(t)
+	s := startVirtual(t, march)
 	s.create(&carillonv1.JobSpec{Id: "cron", Queue: "cron", Schedule: &carillonv1.Schedule{When: &carillonv1.Schedule_Cron{
 		Cron: &carillonv1.Cron{Lines: []string{"* * * * *"}, Zone: "Europe/Berlin"},
 	}}})
-	to := time.Now().Truncate(time.Minute).Add(-time.Hour)
+	to := march.Add(-time.Hour)
 	const n = 1200
 	req := &carillonv1.BackfillJobRequest{
 		Id: "cron", From: timestamppb.New(to.Add(-(n - 1) * time.Minute)), To: timestamppb.New(to), MaxOccurrences: n, BackfillId: "b",
@@ -28,7 +28,7 @@ func TestI1Backfill(t *testing.T) {
 	call(t, s.jobs().BackfillJob, req)
 	s.kill()
 	s.start()
-	await(t, 30*time.Second, "the backfill is made", func() bool { return call(t, s.jobs().BackfillJob, req).GetTask().GetFinished() })
+	await(t, "the backfill is made", func() bool { return call(t, s.jobs().BackfillJob, req).GetTask().GetFinished() })
 	if task := call(t, s.jobs().BackfillJob, req).GetTask(); task.GetDoneCount() != n {
 		t.Errorf("the backfill made %v, want %d", task, n)
 	}
@@ -41,7 +41,8 @@ func TestI1Backfill(t *testing.T) {
 		t.Errorf("%d executions of %d instants, want %d", len(nominal), distinct, n)
 	}
 
-	s.create(&carillonv1.JobSpec{Id: "tick", Schedule: every(2*time.Second, soon(-time.Minute))})
+	s.create(&carillonv1.JobSpec{Id: "tick", Schedule: every(2*time.Second, march)})
+	s.advanceBy(2 * time.Second)
 	ran := s.claimOne("w", "default")
 	s.complete(succeeded(ran, "w", ""), succeededState)
 	call(t, s.jobs().PauseJob, &carillonv1.PauseJobRequest{Id: "tick"})
@@ -54,8 +55,8 @@ func TestI1Backfill(t *testing.T) {
 	}
 	for i := range 3 {
 		var lease *carillonv1.Lease
-		await(t, 20*time.Second, "the next one of the backfill", func() bool {
-			for _, l := range call(t, s.workers().Claim, &carillonv1.ClaimRequest{Worker: "w", Queues: []string{"default"}, MaxExecutions: 5}).GetLeases() {
+		await(t, "the next one of the backfill", func() bool {
+			for _, l := range s.claim("w", "default", 5, longestPoll) {
 				if strings.HasSuffix(l.GetExecutionId(), "~again") {
 					if lease != nil {
 						t.Errorf("two of it live: %v and %v", lease, l)

@@ -10,14 +10,14 @@ import (
 // The rows of what is claimed next are in memory before the claim comes, however much has become ready since: those of the first
 // claim have stayed there, the others come with their keys.
 func TestClaimsOfABacklogFindTheirRowsInMemory(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	const n, batch = 20_000, 200
 	s := startServer(t, "", "--shards", "1", "--row-cache-bytes", "1048576")
 	due := soon(0)
 	s.createMany(n, func(i int) *carillonv1.JobSpec {
 		return &carillonv1.JobSpec{Queue: "q", Schedule: at(due.Add(time.Duration(i/100) * time.Millisecond))}
 	})
-	await(t, time.Minute, "all are ready", func() bool { return s.backlog().GetReady() == n })
+	await(t, "all are ready", func() bool { return s.backlog().GetReady() == n })
 	before := s.metric("carillon_store_gets_total")
 	claimed := len(s.claim("w", "q", batch, time.Minute))
 	if gets := s.metric("carillon_store_gets_total") - before; gets > batch/10 {

@@ -28,7 +28,7 @@ type recoveryCLI struct {
 
 func (c recoveryCLI) run(args ...string) (stdout, stderr string, code int) {
 	c.t.Helper()
-	cmd := exec.CommandContext(c.t.Context(), binary, args...)
+	cmd := exec.CommandContext(c.t.Context(), binary(c.t), args...)
 	cmd.Env = append(os.Environ(), "CARILLON_ADDR="+c.addr)
 	if c.token != "" {
 		cmd.Env = append(cmd.Env, "CARILLON_TOKEN="+c.token)
@@ -116,7 +116,7 @@ func backUpUnfinishedWork(t *testing.T) unfinishedWork {
 	w.backup = old.backUp()
 	w.fencing = old.claimOne("w", "work").GetFencingNumber()
 	old.kill()
-	pauseUntil(t, due.Add(2*time.Second))
+	sleepUntil(due.Add(2 * time.Second))
 	return w
 }
 
@@ -138,7 +138,7 @@ func (w unfinishedWork) wantQuarantine(c recoveryCLI) {
 		total.GetLeased() != 1 || total.GetRecurringJobs() != 1 || status.GetQueues()[1].GetReady()+total.GetOneShotJobs() != 2 {
 		t.Errorf("the status is %v", status)
 	}
-	await(t, 30*time.Second, "the alarm", c.hasQuarantineAlarm)
+	await(t, "the alarm", c.hasQuarantineAlarm)
 }
 
 func (c recoveryCLI) hasQuarantineAlarm() bool {
@@ -146,7 +146,7 @@ func (c recoveryCLI) hasQuarantineAlarm() bool {
 }
 
 func TestRestoredWorkWaitsForItsRelease(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	w := backUpUnfinishedWork(t)
 	affected := []string{"due", "leased", "ready"}
 	// Each subtest restores the same backup, and must issue higher fencing numbers than all before it.
@@ -187,7 +187,7 @@ func TestRestoredWorkWaitsForItsRelease(t *testing.T) {
 		c.start()
 		w.wantQuarantine(c)
 		wantEnded(c, c.quarantine("release", "--yes").GetQuarantine(), deadState)
-		await(t, 30*time.Second, "the end of the alarm", func() bool { return !c.hasQuarantineAlarm() })
+		await(t, "the end of the alarm", func() bool { return !c.hasQuarantineAlarm() })
 		c.fails(6, "cannot be changed", "backup", "release", "--yes", "--as", "run")
 		if list := c.must("dead-letters", "list", "--reason", "restored", "--queue", "work"); strings.Count(list, "\n") != 1+len(affected) {
 			t.Errorf("the dead letters are:\n%s", list)
@@ -220,7 +220,7 @@ func TestRestoredWorkWaitsForItsRelease(t *testing.T) {
 }
 
 func TestRestoreChangesTheNumberOfShards(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	const jobs = 200
 	c := recoveryCLI{server: startServer(t, "", "--shards", "3")}
 	c.must("queues", "create", "mail", "--rate", "100/s")
@@ -256,7 +256,7 @@ func TestRestoreChangesTheNumberOfShards(t *testing.T) {
 }
 
 func TestRestoreKeepsAClusterSecured(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	adminFile, backupKey, dataKey := writeKeyFile(t, 1), writeKeyFile(t, 2), writeKeyFile(t, 3)
 	old := recoveryCLI{startServer(t, "", "--shards", "2", "--admin-token-file", adminFile), strings.Repeat("1", 64)}
 	var created struct{ Secret string }
@@ -279,14 +279,14 @@ func TestRestoreKeepsAClusterSecured(t *testing.T) {
 	c.token = created.Secret
 	c.must("jobs", "get", "marked")
 	c.quarantine("release", "--yes")
-	await(t, 30*time.Second, "the restore and the release in the audit log", func() bool {
+	await(t, "the restore and the release in the audit log", func() bool {
 		log := c.must("audit", "list", "--category", "recovery")
 		return strings.Contains(log, "Restore ") && strings.Contains(log, "ReleaseQuarantine")
 	})
 }
 
 func TestFailedRestoreLeavesNothingToStartFrom(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	old := recoveryCLI{server: startServer(t, "", "--shards", "2")}
 	old.createLater("later-", 50)
 	from := old.backUp()

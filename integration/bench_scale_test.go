@@ -11,8 +11,8 @@ import (
 
 // The smallest scale run has a single size, and goes through every measurement against a real server.
 func TestBenchScaleRestartsVerifiesAndBacksUpItsStore(t *testing.T) {
-	t.Parallel()
-	cmd := exec.Command(binary, "bench", "scale", "--n", "9", "--shards", "2", "--rate", "5", "--for", "1s", "-o", "json")
+	parallel(t)
+	cmd := exec.Command(binary(t), "bench", "scale", "--n", "9", "--shards", "2", "--rate", "5", "--for", "1s", "-o", "json")
 	log := &logTail{}
 	cmd.Stderr = log
 	out, err := cmd.Output()

@@ -10,10 +10,11 @@ import (
 
 // The benchmark's producer and worker tokens suffice for a whole run against real servers.
 func TestBenchRunsWithTLSTokensAndEncryption(t *testing.T) {
+	t.Parallel()
 	for _, nodes := range []string{"1", "3"} {
 		t.Run("nodes="+nodes, func(t *testing.T) {
-			t.Parallel()
-			cmd := exec.Command(binary, "bench", "due", "--secure", "--encrypt", "--nodes", nodes, "--shards", "2",
+			parallel(t)
+			cmd := exec.Command(binary(t), "bench", "due", "--secure", "--encrypt", "--nodes", nodes, "--shards", "2",
 				"--n", "200", "--for", "1s", "-o", "json")
 			log := &logTail{}
 			cmd.Stderr = log

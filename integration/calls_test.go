@@ -2,7 +2,9 @@ package integration
 
 import (
 	"context"
-	"fmt"
+	"crypto/rand"
+	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -11,23 +13,51 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
-// callTimeout bounds one call, its long poll included.
-const callTimeout = 30 * time.Second
+const (
+	// hangTimeout bounds every wait for a condition. It only guards against a hang, and is far longer than a busy machine needs.
+	hangTimeout = 2 * time.Minute
+	// callTimeout bounds one call, including a long poll of longestPoll.
+	callTimeout = 90 * time.Second
+	longestPoll = time.Minute
+)
 
 type method[Req, Res any] func(context.Context, *connect.Request[Req]) (*connect.Response[Res], error)
 
 // call makes a call that must succeed.
 func call[Req, Res any](t *testing.T, m method[Req, Res], req *Req) *Res {
 	t.Helper()
-	res, err := try(m, req)
+	res, err := tryPatiently(t, m, req)
 	if err != nil {
 		t.Fatalf("%T: %v", req, err)
 	}
 	return res
+}
+
+// tryPatiently is like try, but repeats the call when the server asks for that, as any client does. On a busy machine a cluster
+// may hold an election or shed load at any time.
+func tryPatiently[Req, Res any](t *testing.T, m method[Req, Res], req *Req) (res *Res, err error) {
+	poll(func() bool {
+		if res, err = try(m, req); isTemporary(err) {
+			t.Logf("%T is repeated: %v", req, err)
+		}
+		return !isTemporary(err)
+	})
+	return res, err
+}
+
+// isTemporary reports whether err is a server's response that asks for the call to be repeated.
+func isTemporary(err error) bool {
+	failed, ok := errors.AsType[*connect.Error](err)
+	if !ok || !connect.IsWireError(err) {
+		return false
+	}
+	return failed.Code() == connect.CodeUnavailable ||
+		slices.ContainsFunc(failed.Details(), func(d *connect.ErrorDetail) bool { return d.Type() == "carillon.v1.RetryHint" })
 }
 
 // try makes a call. It may be used on any goroutine.
@@ -44,7 +74,7 @@ func try[Req, Res any](m method[Req, Res], req *Req) (*Res, error) {
 // refused makes a call that must fail with code.
 func refused[Req, Res any](t *testing.T, code connect.Code, m method[Req, Res], req *Req) error {
 	t.Helper()
-	res, err := try(m, req)
+	res, err := tryPatiently(t, m, req)
 	if err == nil {
 		t.Fatalf("%T was accepted: %v; want %v", req, res, code)
 	}
@@ -72,23 +102,27 @@ func detail[T proto.Message](t *testing.T, err error) T {
 	return none
 }
 
-// await polls until done, for at most limit.
-func await(t *testing.T, limit time.Duration, what string, done func() bool) {
+// await polls until done returns true.
+func await(t *testing.T, what string, done func() bool) {
 	t.Helper()
-	end := time.Now().Add(limit)
-	for !done() {
-		if time.Now().After(end) {
-			t.Fatalf("not within %v: %s", limit, what)
-		}
-		pause(t, 20*time.Millisecond)
+	if !poll(done) {
+		t.Fatalf("timed out waiting until %s", what)
 	}
 }
 
-// pauseUntil lets the scenario stand still until an instant.
-func pauseUntil(t *testing.T, at time.Time) {
-	t.Helper()
-	pause(t, time.Until(at))
+// poll reports whether done returned true before the timeout. It backs off, so that long waits use little CPU.
+func poll(done func() bool) bool {
+	for began := time.Now(); !done(); {
+		waited := time.Since(began)
+		if waited > testtier.Size(hangTimeout, 3*hangTimeout) {
+			return false
+		}
+		time.Sleep(min(10*time.Millisecond+waited/4, 250*time.Millisecond))
+	}
+	return true
 }
+
+func sleepUntil(at time.Time) { time.Sleep(time.Until(at)) }
 
 func (s *server) queues() carillonv1connect.QueueServiceClient {
 	return carillonv1connect.NewQueueServiceClient(s.http, s.url(""))
@@ -130,15 +164,20 @@ func (s *server) create(spec *carillonv1.JobSpec) *carillonv1.CreateJobResponse 
 func (s *server) createMany(n int, make func(i int) *carillonv1.JobSpec) {
 	s.t.Helper()
 	for first := 0; first < n; first += 5000 {
-		req := &carillonv1.BatchCreateJobsRequest{RequestId: fmt.Sprint("batch-", first)}
+		req := &carillonv1.BatchCreateJobsRequest{RequestId: rand.Text()}
 		for i := first; i < min(n, first+5000); i++ {
 			req.Items = append(req.Items, &carillonv1.CreateJobRequest{Job: make(i)})
 		}
-		for i, r := range call(s.t, s.jobs().BatchCreateJobs, req).GetResults() {
-			if r.GetError() != nil {
-				s.t.Fatalf("create job %d: %v", first+i, r.GetError())
+		await(s.t, "the batch is accepted", func() bool {
+			for i, r := range call(s.t, s.jobs().BatchCreateJobs, req).GetResults() {
+				if err := r.GetError(); err.GetCode() == "unavailable" || err.GetRetryAfter() != nil {
+					return false
+				} else if err != nil {
+					s.t.Fatalf("create job %d: %v", first+i, err)
+				}
 			}
-		}
+			return true
+		})
 	}
 }
 
@@ -174,7 +213,19 @@ func (s *server) claim(worker, queue string, n uint32, wait time.Duration) []*ca
 // claimOne waits for one execution of the queue.
 func (s *server) claimOne(worker, queue string) *carillonv1.Lease {
 	s.t.Helper()
-	leases := s.claim(worker, queue, 1, 20*time.Second)
+	leases := s.claim(worker, queue, 1, longestPoll)
+	if len(leases) != 1 {
+		s.t.Fatalf("worker %s waited for queue %s and got %v", worker, queue, leases)
+	}
+	return leases[0]
+}
+
+// claimForAnHour is like claimOne, but overrides a job's short lease, so that the test can take its time.
+func (s *server) claimForAnHour(worker, queue string) *carillonv1.Lease {
+	s.t.Helper()
+	leases := call(s.t, s.workers().Claim, &carillonv1.ClaimRequest{
+		Worker: worker, Queues: []string{queue}, Wait: durationpb.New(longestPoll), Lease: durationpb.New(time.Hour),
+	}).GetLeases()
 	if len(leases) != 1 {
 		s.t.Fatalf("worker %s waited for queue %s and got %v", worker, queue, leases)
 	}

@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -86,7 +86,7 @@ var forms = []form{
 // A daily job of 08:00 is changed at 14:00, in many ways: next is tomorrow's if its time has passed, no update makes a past
 // occurrence, and none loses one that is to come.
 func TestR1ChangedAtTwoOClock(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startVirtual(t, march)
 	pausing := func(id string) { call(t, s.jobs().PauseJob, &carillonv1.PauseJobRequest{Id: id}) }
 	resuming := func(id string) { call(t, s.jobs().ResumeJob, &carillonv1.ResumeJobRequest{Id: id}) }
@@ -152,7 +152,7 @@ func TestR1ChangedAtTwoOClock(t *testing.T) {
 // The same with a spread: an occurrence that has come and waits for its share of it stays, whatever is changed of the job, as
 // long as its schedule names it. What a gap took is told after a change as before.
 func TestR1ChangedBeforeTheSpreadIsOver(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startVirtual(t, march)
 	daily := func(f form) *carillonv1.Schedule { return spreadOver(12*time.Hour, f.daily(8, 0)) }
 	jobs := map[string]form{}
@@ -199,7 +199,7 @@ func TestR1ChangedBeforeTheSpreadIsOver(t *testing.T) {
 // One id is deleted and created again, changed again and again, and by a hundred callers at once, in both forms: one
 // occurrence is pending, of the latest definition, and only that fires in the days after.
 func TestR2OnlyTheLatestDefinitionFires(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startVirtual(t, march)
 	wants := map[string]time.Time{}
 	for _, f := range forms {
@@ -234,7 +234,7 @@ func TestR2OnlyTheLatestDefinitionFires(t *testing.T) {
 // Jobs of every ten minutes, and a day on which nobody leads: none fires 0 of the 144, latest the newest, all every one of
 // its window, oldest first and at the job's pace.
 func TestR4AnOutageOfADay(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startVirtual(t, march.Add(5*time.Minute))
 	const none, latest, all = carillonv1.CatchUp_CATCH_UP_NONE, carillonv1.CatchUp_CATCH_UP_LATEST, carillonv1.CatchUp_CATCH_UP_ALL
 	const step = 10 * time.Minute
@@ -266,8 +266,7 @@ func TestR4AnOutageOfADay(t *testing.T) {
 	}
 	s.kill()
 	now := march.Add(day + 5*time.Minute)
-	s.args[len(s.args)-1] = now.Format(time.RFC3339)
-	s.start()
+	s.startAt(now)
 	runs := map[string]int{}
 	for i := 0; i <= 24; i++ { // for four minutes, until the next occurrence is near
 		s.advance(now.Add(time.Duration(i) * 10 * time.Second))
@@ -303,13 +302,13 @@ func TestR4AnOutageOfADay(t *testing.T) {
 // stuckWorker runs a worker in a process of its own, which saves a checkpoint and never ends what is told to stick.
 func (s *server) stuckWorker(queue string) *programWorker {
 	s.t.Helper()
-	return s.startProcess(goWorkerProcess(s.addr, queue, s.t.TempDir(), 1))
+	return s.startProcess(goWorkerProcess(s.t, s.addr, queue, s.t.TempDir(), 1))
 }
 
 // Overlap is forbidden. A worker's process is killed in the middle of its work: later occurrences are
 // skipped only while the first lives, which is until its lease has ended and its attempts are used up, and no two leases live.
 func TestR5KilledInTheMiddle(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startVirtual(t, march.Add(30*time.Second))
 	at := func(minute, second int) time.Time {
 		return march.Add(time.Duration(minute)*time.Minute + time.Duration(second)*time.Second)
@@ -329,7 +328,7 @@ func TestR5KilledInTheMiddle(t *testing.T) {
 	s.advance(at(1, 0))
 	for _, id := range ids {
 		worker := s.stuckWorker(id)
-		await(t, 20*time.Second, "the worker has it", func() bool { return s.onlyExecution(id).GetState() == leasedState })
+		await(t, "the worker has it", func() bool { return s.onlyExecution(id).GetState() == leasedState })
 		worker.signal(syscall.SIGKILL)
 		worker.ends()
 	}
@@ -379,11 +378,11 @@ func TestR5KilledInTheMiddle(t *testing.T) {
 // Jobs of every second are paused and deleted while the clock runs and workers take what comes: once the call has returned no
 // later occurrence starts, and what was deleted does not come back, not even when its tombstone has gone.
 func TestR6StoppedWhileTimeRuns(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startVirtual(t, march)
 	l := &stopping{s: s, stopped: map[string]bool{}, delivered: map[string]int{}}
 	var ids []string
-	for i := range 20 {
+	for i := range testtier.Size(8, 20) {
 		id := fmt.Sprintf("r6-%03d", i)
 		schedule := every(time.Second, march)
 		if i%4 < 2 {
@@ -392,30 +391,12 @@ func TestR6StoppedWhileTimeRuns(t *testing.T) {
 		ids = append(ids, id)
 		s.create(&carillonv1.JobSpec{Id: id, Schedule: schedule, Lease: durationpb.New(day)})
 	}
-	var workers, clock errgroup.Group
-	for range 3 {
-		workers.Go(l.work)
-	}
-	stop := make(chan struct{})
-	clock.Go(func() error {
-		for {
-			select {
-			case <-stop:
-				return nil
-			default:
-			}
-			_, err := try(s.cluster().AdvanceClock, &carillonv1.AdvanceClockRequest{
-				Goal: &carillonv1.AdvanceClockRequest_By{By: durationpb.New(5 * time.Second)},
-			})
-			if err != nil {
-				return err
-			}
-		}
-	})
+	finish := l.startWorkers()
 	until := map[string]time.Time{} // not later than that anything of it falls due
 	for i, id := range ids {
-		began := s.clock().GetTime().AsTime()
-		await(t, 20*time.Second, "time goes on", func() bool { return s.clock().GetTime().AsTime().After(began.Add(5 * time.Second)) })
+		s.advanceBy(time.Second)
+		await(t, id+" has run", func() bool { return l.deliveries(id) > 0 })
+		advanced := s.startAdvancing(5 * time.Second)
 		if i%2 == 0 {
 			s.delete(id)
 		} else {
@@ -423,22 +404,14 @@ func TestR6StoppedWhileTimeRuns(t *testing.T) {
 		}
 		l.note(i)
 		until[id] = s.clock().GetTime().AsTime()
+		advanced()
 	}
-	close(stop)
-	if err := clock.Wait(); err != nil {
-		t.Fatal(err)
-	}
-	if err := workers.Wait(); err != nil {
-		t.Fatal(err)
-	}
+	finish()
 	s.kill()
 	s.start()
 	s.advance(s.clock().GetTime().AsTime().Add(time.Minute))
 	s.nothing("default")
 	for i, id := range ids {
-		if l.delivered[id] == 0 {
-			t.Errorf("%s never ran: the test shows nothing", id)
-		}
 		for _, e := range s.list(&carillonv1.ListExecutionsRequest{JobId: id}) {
 			if at := e.GetNominalTime().AsTime(); at.After(until[id]) {
 				t.Errorf("%s: %v has an execution; it was stopped by %v", id, at, until[id])

@@ -8,7 +8,6 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
-	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -19,6 +18,7 @@ import (
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -26,32 +26,26 @@ import (
 // not here have tests of their own for each kind, as what is done to the worker differs: W2, W3, W4 and W13 in goworker_test.go,
 // workers_test.go and work_test.go.
 func TestWorkerCases(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	playCases(t, &fleet{nodes: []*server{s}}, []workerCase{
-		{"W1", killedWorker}, {"W6", sharesOfAWorker}, {"W7", bytesAsTheyAre}, {"W8", deadOnesStay}, {"W9", dueAtOnce},
+		{"W6", sharesOfAWorker}, {"W7", bytesAsTheyAre}, {"W8", deadOnesStay}, {"W9", dueAtOnce},
 		{"R6", stoppedWhileItWorks},
 	})
 }
 
 func TestWorkerCasesOverTime(t *testing.T) {
-	t.Parallel()
-	playCases(t, &fleet{nodes: []*server{startVirtual(t, march)}}, []workerCase{{"R4", dayWithoutServer}, {"R5", killedWithoutOverlap}})
+	parallel(t)
+	playCases(t, &fleet{nodes: []*server{startVirtual(t, march)}}, []workerCase{
+		{"W1", killedWorker}, {"R4", dayWithoutServer}, {"R5", killedWithoutOverlap},
+	})
 }
 
 func TestWorkerCasesInACluster(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := startFleet(t, 3, "--shards", "1")
-	f.nodes[0].awaitStatus(20*time.Second, "three voters everywhere", whole)
+	f.nodes[0].awaitStatus("three voters everywhere", whole)
 	playCases(t, f, []workerCase{{"W5", followUpIsMadeOnce}, {"W10", morePollsThanWork}, {"W11", lostClaims}, {"W12", leaderDiesMeanwhile}})
-}
-
-// sized is the size of a case: full with "make cases", where it has the machine to itself.
-func sized[T any](short, full T) T {
-	if os.Getenv("CARILLON_CASES") == "full" {
-		return full
-	}
-	return short
 }
 
 type workerCase struct {
@@ -94,15 +88,17 @@ func (c *crew) of(id string) *carillonv1.Execution {
 
 func (c *crew) awaitState(id string, want carillonv1.ExecutionState) *carillonv1.Execution {
 	c.t.Helper()
-	await(c.t, 30*time.Second, fmt.Sprint(id, " is ", want), func() bool { return c.of(id).GetState() == want })
+	await(c.t, fmt.Sprint(id, " is ", want), func() bool { return c.of(id).GetState() == want })
 	return c.of(id)
 }
 
 func killedWorker(c *crew) {
-	c.job("a", "wait", &carillonv1.JobSpec{Lease: durationpb.New(2 * time.Second)})
+	c.job("a", "wait", &carillonv1.JobSpec{Schedule: at(c.now()), Lease: durationpb.New(time.Minute)})
 	w := c.start(c.addr, 1)
 	c.awaitRan(1)
 	w.signal(syscall.SIGKILL)
+	w.ends()
+	c.expireLease(c.queue + "-a")
 	c.goOn()
 	c.start(c.addr, 1)
 	e := c.awaitState("a", succeededState)
@@ -145,7 +141,7 @@ func bytesAsTheyAre(c *crew) {
 }
 
 func deadOnesStay(c *crew) {
-	n := sized(301, 10_001)
+	n := testtier.Size(51, 10_001)
 	c.createMany(n, func(i int) *carillonv1.JobSpec {
 		return &carillonv1.JobSpec{
 			Id: fmt.Sprint(c.queue, "-", i), Queue: c.queue, Schedule: in(0), Headers: map[string]string{"do": "fail"}, Retry: &carillonv1.RetryPolicy{MaxAttempts: 1},
@@ -154,7 +150,7 @@ func deadOnesStay(c *crew) {
 	c.start(c.addr, 4)
 	c.awaitRan(n)
 	seen := map[string]int{}
-	await(c.t, 20*time.Second, "all are dead letters", func() bool {
+	await(c.t, "all are dead letters", func() bool {
 		clear(seen)
 		for _, e := range c.list(&carillonv1.ListExecutionsRequest{State: deadState, Queue: c.queue, PageSize: 50}) {
 			seen[e.GetId()]++
@@ -169,15 +165,15 @@ func deadOnesStay(c *crew) {
 // dueAtOnce checks that jobs that are due in the same second each start once, and none early. Their lateness is checked on
 // a virtual clock by TestCaseW9DueAtOnce in the simulation, and measured by "carillon bench burst --go-worker".
 func dueAtOnce(c *crew) {
-	n := sized(100, 2000)
-	c.start(c.addr, sized(4, 64))
+	n := testtier.Size(40, 2000)
+	c.start(c.addr, testtier.Size(4, 64))
 	due := soon(time.Second)
 	c.createMany(n, func(i int) *carillonv1.JobSpec {
 		return &carillonv1.JobSpec{Id: fmt.Sprint(c.queue, "-", i), Queue: c.queue, Schedule: at(due.Add(time.Duration(i) * time.Second / time.Duration(n)))}
 	})
 	c.awaitRan(n)
 	// One that ends between two pages would be listed in both of its states.
-	await(c.t, time.Minute, "all have succeeded", func() bool {
+	await(c.t, "all have succeeded", func() bool {
 		return len(c.list(&carillonv1.ListExecutionsRequest{State: succeededState, Queue: c.queue})) >= n
 	})
 	all := c.list(&carillonv1.ListExecutionsRequest{Queue: c.queue})
@@ -204,7 +200,7 @@ func lostClaims(c *crew) {
 	lossy := c.losing(func(path string) bool { return strings.HasSuffix(path, "/Claim") && lost.Add(1) > 0 })
 	c.start(lossy+","+c.f.nodes[1].addr, 3)
 	c.awaitRan(n)
-	await(c.t, 20*time.Second, "all have succeeded", func() bool {
+	await(c.t, "all have succeeded", func() bool {
 		return len(c.list(&carillonv1.ListExecutionsRequest{State: succeededState, Queue: c.queue})) == n
 	})
 	if ran := c.ran(); len(ran) != n || lost.Load() == 0 {
@@ -253,12 +249,12 @@ func stoppedWhileItWorks(c *crew) {
 		return n
 	}
 	for _, id := range ids {
-		await(c.t, 20*time.Second, id+" runs", func() bool { return times(id, time.Time{}) > 0 })
+		await(c.t, id+" runs", func() bool { return times(id, time.Time{}) > 0 })
 	}
 	c.delete(c.queue + "-deleted")
 	call(c.t, c.jobs().PauseJob, &carillonv1.PauseJobRequest{Id: c.queue + "-paused"})
 	stopped := time.Now()
-	await(c.t, 20*time.Second, "the third job goes on", func() bool { return times("goes-on", stopped) >= 2 })
+	await(c.t, "the third job goes on", func() bool { return times("goes-on", stopped) >= 2 })
 	for _, id := range ids[:2] {
 		if n := times(id, stopped); n != 0 {
 			c.t.Errorf("what is %s has run %d times since", id, n)
@@ -284,11 +280,10 @@ func dayWithoutServer(c *crew) {
 	c.start(c.addr, 4)
 	c.kill()
 	now := began.Add(day + 5*time.Minute)
-	c.args[len(c.args)-1] = now.Format(time.RFC3339)
-	c.server.start()
+	c.startAt(now)
 	for i := range 9 { // 20 s each, 3 minutes of the 5 until the next occurrence
 		c.advance(now.Add(time.Duration(i) * 20 * time.Second))
-		await(c.t, 30*time.Second, "the worker is done", func() bool { b := c.backlog(); return b.GetReady()+b.GetLeased() == 0 })
+		await(c.t, "the worker is done", func() bool { b := c.backlog(); return b.GetReady()+b.GetLeased() == 0 })
 		n := len(c.ran())
 		if n-before > 22 {
 			c.t.Errorf("%d started in 20 s; want at most one a second of all, and the latest", n-before)
@@ -330,14 +325,15 @@ func killedWithoutOverlap(c *crew) {
 	want("it runs", "1m0s attempt 1")
 	w.signal(syscall.SIGKILL)
 	w.ends()
+	await(c.t, "the dead worker's claim has ended", func() bool { return c.metric("carillon_polls_waiting") == 0 })
 	c.start(c.addr, 2)
 	c.advance(began.Add(2*time.Minute + 29*time.Second))
-	await(c.t, 20*time.Second, "the second worker waits", func() bool { return c.metric("carillon_polls_waiting") == 1 })
+	await(c.t, "the second worker waits", func() bool { return c.metric("carillon_polls_waiting") == 1 })
 	want("while the lease lives", "1m0s attempt 1")
 	c.advance(began.Add(2*time.Minute + 50*time.Second))
 	want("when it has ended", "1m0s attempt 1", "1m0s attempt 2")
 	c.goOn()
-	await(c.t, 20*time.Second, "the second attempt has ended", func() bool { return c.backlog().GetLeased() == 0 })
+	await(c.t, "the second attempt has ended", func() bool { return c.backlog().GetLeased() == 0 })
 	c.advance(began.Add(3 * time.Minute))
 	want("after the run", "1m0s attempt 1", "1m0s attempt 2", "3m0s attempt 1")
 	c.delete(c.queue + "-a")
@@ -373,28 +369,23 @@ func followUpIsMadeOnce(c *crew) {
 		c.t.Errorf("with another body: %q", e.GetError())
 	}
 	restart()
-	alive.awaitStatus(30*time.Second, "all is whole", whole)
+	alive.awaitStatus("all is whole", whole)
 }
 
 // Each of three nodes has as many workers as there are executions.
 func morePollsThanWork(c *crew) {
-	n := sized(2, 100)
-	waiting := func() (n int) {
-		for _, s := range c.f.nodes {
-			n += int(s.metric("carillon_polls_waiting"))
-		}
-		return n
-	}
-	await(c.t, 20*time.Second, "earlier workers have gone", func() bool { return waiting() == 0 })
+	n := testtier.Size(2, 100)
+	waiting := c.f.pollsWaiting
+	await(c.t, "earlier workers have gone", func() bool { return waiting() == 0 })
 	for i := range 3 * n {
 		c.start(c.f.nodes[i%3].addr, 1)
 	}
-	await(c.t, time.Minute, "all polls wait", func() bool { return waiting() == 3*n })
+	await(c.t, "all polls wait", func() bool { return waiting() == 3*n })
 	for i := range n {
 		c.job(fmt.Sprint(i), "wait", &carillonv1.JobSpec{})
 	}
 	c.awaitRan(n)
-	await(c.t, 20*time.Second, "two thirds wait on", func() bool { return waiting() == 2*n })
+	await(c.t, "two thirds wait on", func() bool { return waiting() == 2*n })
 	c.goOn()
 	for i := range n {
 		id := fmt.Sprint(i)
@@ -416,5 +407,5 @@ func leaderDiesMeanwhile(c *crew) {
 		c.t.Errorf("it ended as %v", e)
 	}
 	restart()
-	alive.awaitStatus(30*time.Second, "all is whole", whole)
+	alive.awaitStatus("all is whole", whole)
 }

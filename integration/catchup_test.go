@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -21,7 +22,7 @@ const catchUpPayloadBytes = 256 << 10
 func (s *server) createPatiently(id string, payload []byte) {
 	s.t.Helper()
 	req := &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Id: id, Schedule: in(time.Hour), Payload: payload}}
-	await(s.t, time.Minute, "create "+id, func() bool {
+	await(s.t, "create "+id, func() bool {
 		_, err := try(s.jobs().CreateJob, req)
 		return err == nil
 	})
@@ -39,7 +40,7 @@ type rewriter struct {
 func startRewriter(s *server, burstBytes int64) *rewriter {
 	ctx, cancel := context.WithCancel(s.t.Context())
 	w := &rewriter{cancel: cancel}
-	for job := range 16 {
+	for job := range testtier.Size(2, 16) {
 		w.group.Go(func() error {
 			for i := 0; ; i++ {
 				patch := &carillonv1.JobPatch{Payload: bytes.Repeat([]byte{byte(i)}, catchUpPayloadBytes)}
@@ -64,13 +65,13 @@ func (w *rewriter) stop() error {
 	return w.group.Wait()
 }
 
-// The snapshot takes 20 seconds. Meanwhile the leader writes more than the 256 MiB of log that it otherwise keeps, so without
-// protection the replica would need a second snapshot. On a machine too slow for that, the size of the protected log is still
-// checked. The test is not parallel, because its load would disturb the drills.
+// The leader must protect the log that is written while a snapshot is in transit. At full size the snapshot takes 20 seconds, and
+// the leader writes more than the 256 MiB that it otherwise keeps, so without protection the replica would need a second snapshot.
 func TestAWipedReplicaCatchesUpWithOneSnapshotWhileWritesContinue(t *testing.T) {
+	parallel(t)
 	f := startFleet(t, 3, "--shards", "1", "--snapshot-rate-bytes", fmt.Sprint(2<<20))
-	f.nodes[0].awaitStatus(time.Minute, "three voters", whole)
-	for i := range 40 << 20 / catchUpPayloadBytes {
+	f.nodes[0].awaitStatus("three voters", whole)
+	for i := range testtier.Size(16, 40) << 20 / catchUpPayloadBytes {
 		f.nodes[0].createPatiently(fmt.Sprint("big-", i), make([]byte, catchUpPayloadBytes))
 	}
 	shard := f.nodes[0].status().GetShards()[0].GetId()
@@ -82,16 +83,15 @@ func TestAWipedReplicaCatchesUpWithOneSnapshotWhileWritesContinue(t *testing.T) 
 		t.Fatal(err)
 	}
 	victim.launch()
-	if err := victim.waitReady(2 * time.Minute); err != nil {
+	if err := victim.waitReady(); err != nil {
 		t.Fatalf("the wiped node is not ready: %v\n%s", err, victim.log)
 	}
-	await(t, 2*time.Minute, "the snapshot is in transit", func() bool { return total("carillon_snapshot_bytes_sent_total") > sentBefore+2<<20 })
+	await(t, "the snapshot is in transit", func() bool { return total("carillon_snapshot_bytes_sent_total") > sentBefore+2<<20 })
 
-	w := startRewriter(f.leaderOf(survivors[0], shard), 300<<20)
+	w := startRewriter(f.leaderOf(survivors[0], shard), testtier.Size[int64](0, 300<<20))
 	defer func() { _ = w.stop() }()
 	var written, protected float64
-	await(t, 3*time.Minute, "the snapshot has arrived", func() bool {
-		pause(t, 250*time.Millisecond)
+	await(t, "the snapshot has arrived", func() bool {
 		nowWritten, nowProtected := float64(w.written.Load()), total("carillon_catch_up_log_bytes")
 		if victim.metric("carillon_snapshots_received_total") > 0 {
 			return true
@@ -103,7 +103,7 @@ func TestAWipedReplicaCatchesUpWithOneSnapshotWhileWritesContinue(t *testing.T) 
 	if written == 0 || protected < written {
 		t.Errorf("%.0f bytes were written during the transfer, and %.0f protected", written, protected)
 	}
-	survivors[0].awaitStatus(3*time.Minute, "three voters again", func(c *carillonv1.GetClusterResponse) bool {
+	survivors[0].awaitStatus("three voters again", func(c *carillonv1.GetClusterResponse) bool {
 		return len(c.GetNodes()) == 3 && whole(c) && total("carillon_catch_up_log_bytes") == 0 &&
 			!slices.ContainsFunc(c.GetAlarms(), func(a *carillonv1.Alarm) bool { return a.GetName() == "two-voters" })
 	})
@@ -114,10 +114,12 @@ func TestAWipedReplicaCatchesUpWithOneSnapshotWhileWritesContinue(t *testing.T) 
 	if received != 1 || abandoned != 0 {
 		t.Errorf("%v snapshots were received and %v catch-ups abandoned, want 1 and 0\n%s\n%s", received, abandoned, survivors[0].log, survivors[1].log)
 	}
-	// Replicas learn from new entries how much of the log all of them have, so the shard must not be idle.
-	await(t, time.Minute, "the log is released", func() bool {
-		survivors[0].createPatiently(fmt.Sprint("small-", time.Now().UnixNano()), nil)
-		return total("carillon_raft_log_bytes") < 128<<20
-	})
+	if isLogLarge := testtier.Size(false, true); isLogLarge {
+		// Replicas learn from new entries how much of the log all of them have, so the shard must not be idle.
+		await(t, "the log is released", func() bool {
+			survivors[0].createPatiently(fmt.Sprint("small-", time.Now().UnixNano()), nil)
+			return total("carillon_raft_log_bytes") < 128<<20
+		})
+	}
 	f.verify()
 }

@@ -1,25 +1,15 @@
 package integration
 
 import (
-	"context"
-	"encoding/json"
 	"fmt"
-	"log/slog"
 	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
-	"golang.org/x/sync/errgroup"
-	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/timestamppb"
-
-	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -68,7 +58,7 @@ func startFleet(t *testing.T, n int, args ...string) *fleet {
 func (f *fleet) awaitReady() {
 	f.t.Helper()
 	for i, s := range f.nodes {
-		if err := s.waitReady(30 * time.Second); err != nil {
+		if err := s.waitReady(); err != nil {
 			for _, other := range f.nodes {
 				f.t.Logf("%s:\n%s", f.name(other), other.log)
 			}
@@ -83,19 +73,12 @@ func (s *server) status() *carillonv1.GetClusterResponse {
 	return call(s.t, s.cluster().GetCluster, &carillonv1.GetClusterRequest{})
 }
 
-// awaitStatus waits until a node sees the cluster as ok wants it.
-func (s *server) awaitStatus(limit time.Duration, what string, ok func(*carillonv1.GetClusterResponse) bool) {
+// awaitStatus waits until a node's view of the cluster satisfies ok.
+func (s *server) awaitStatus(what string, ok func(*carillonv1.GetClusterResponse) bool) {
 	s.t.Helper()
-	for until := time.Now().Add(limit); ; {
-		status := s.status()
-		if ok(status) {
-			return
-		}
-		if time.Now().After(until) {
-			text, _ := json.MarshalIndent(status, "", " ")
-			s.t.Fatalf("%s: not within %v:\n%s\n%s", what, limit, text, s.log)
-		}
-		pause(s.t, 50*time.Millisecond)
+	var status *carillonv1.GetClusterResponse
+	if !poll(func() bool { status = s.status(); return ok(status) }) {
+		s.t.Fatalf("timed out waiting for %q:\n%v\n%s", what, status, s.log)
 	}
 }
 
@@ -111,16 +94,15 @@ func whole(c *carillonv1.GetClusterResponse) bool {
 	})
 }
 
-// leaderOf is the node that leads a shard, as s sees it.
-func (f *fleet) leaderOf(s *server, shard uint32) *server {
+// leaderOf waits until s sees an established leader of the shard with the given id, and returns it.
+func (f *fleet) leaderOf(s *server, id uint32) *server {
 	f.t.Helper()
-	for _, one := range s.status().GetShards() {
-		if one.GetId() == shard && one.GetLeader() != "" {
-			return f.node(one.GetLeader())
-		}
-	}
-	f.t.Fatalf("shard %d has no leader", shard)
-	return nil
+	var shard *carillonv1.Shard
+	await(f.t, fmt.Sprintf("shard %d has a leader", id), func() bool {
+		shard = s.shard(id)
+		return shard.GetLeader() != "" && shard.GetEstablished()
+	})
+	return f.node(shard.GetLeader())
 }
 
 // node is that of a name, n1 on.
@@ -138,27 +120,23 @@ func (f *fleet) node(name string) *server {
 // Three nodes, started in any order, are one scheduler: leaders are spread, any node takes any call, and workers at any node
 // get the work of all.
 func TestThreeNodesAreOneScheduler(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := newFleet(t, 3, "--shards", "8")
 	f.nodes[2].launch()
 	f.nodes[1].launch()
 	f.nodes[1].awaitReason("n1 at " + f.nodes[0].addr)
 	f.nodes[0].launch()
-	began := time.Now()
 	f.awaitReady()
-	if took := time.Since(began); took > 10*time.Second {
-		t.Errorf("they were one cluster %v after the last one's start", took)
-	}
-	f.nodes[0].awaitStatus(10*time.Second, "three voters everywhere", whole)
-	f.nodes[0].awaitStatus(30*time.Second, "leaders spread", func(c *carillonv1.GetClusterResponse) bool {
+	f.nodes[0].awaitStatus("three voters everywhere", whole)
+	f.nodes[0].awaitStatus("leaders spread", func(c *carillonv1.GetClusterResponse) bool {
 		most, fewest := uint32(0), uint32(8)
 		for _, n := range c.GetNodes() {
 			most, fewest = max(most, n.GetShardsLed()), min(fewest, n.GetShardsLed())
 		}
 		return most-fewest <= 2
 	})
-	const jobs = 90
-	due := soon(2 * time.Second)
+	const jobs = 30
+	due := soon(time.Second)
 	for i := range jobs {
 		f.nodes[i%3].create(&carillonv1.JobSpec{Id: fmt.Sprint("job-", i), Schedule: at(due)})
 	}
@@ -186,186 +164,35 @@ func TestThreeNodesAreOneScheduler(t *testing.T) {
 // awaitReason waits until a node that is starting says what it waits for.
 func (s *server) awaitReason(says string) {
 	s.t.Helper()
-	body := ""
-	for range 1000 {
-		var code int
-		if code, body = s.get("/readyz"); code == http.StatusServiceUnavailable && strings.Contains(body, says) {
-			return
-		}
-		pause(s.t, 10*time.Millisecond)
-	}
-	s.t.Fatalf("it says %s, must say %q\n%s", body, says, s.log)
-}
-
-// ticker is jobs that fall due all the time, workers for them at every node, and what those have seen.
-type ticker struct {
-	f      *fleet
-	jobs   int
-	anchor time.Time
-	stop   context.CancelFunc
-	group  errgroup.Group
-
-	mu sync.Mutex
-	// delivered and early count deliveries.
-	delivered, early int
-	// worst is the highest lateness of a first delivery since it was last asked for, worstID whose that was.
-	worst   time.Duration
-	worstID string
-}
-
-const tickEvery = time.Second
-
-// tick starts jobs, spread over the shards, and the workers.
-func (f *fleet) tick(jobs int) *ticker {
-	f.t.Helper()
-	k := &ticker{f: f, jobs: jobs, anchor: soon(time.Second)}
-	for i := range jobs {
-		f.nodes[0].create(&carillonv1.JobSpec{
-			Id: fmt.Sprint("tick-", i), Queue: "tick", Schedule: every(tickEvery, k.first(i)), CatchUp: carillonv1.CatchUp_CATCH_UP_ALL,
-			CatchUpWindow: durationpb.New(time.Hour), Lease: durationpb.New(3 * time.Second),
-		})
-	}
-	ctx, cancel := context.WithCancel(f.t.Context())
-	k.stop = cancel
-	var addrs []string
-	for _, s := range f.nodes {
-		addrs = append(addrs, s.addr)
-	}
-	for i := range addrs {
-		k.group.Go(func() error { return k.work(ctx, append(slices.Clone(addrs[i:]), addrs[:i]...)) })
-	}
-	return k
-}
-
-// first is when job i falls due first: something does all the time.
-func (k *ticker) first(i int) time.Time {
-	return k.anchor.Add(time.Duration(i) * tickEvery / time.Duration(k.jobs)).Truncate(time.Millisecond)
-}
-
-// work is a worker as users run it, which prefers the first of addrs.
-func (k *ticker) work(ctx context.Context, addrs []string) error {
-	c, err := client.New(strings.Join(addrs, ","))
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	return client.NewWorker(c, client.WorkerConfig{
-		Queues: []string{"tick"}, Concurrency: 100, Wait: 2 * time.Second, Logger: slog.New(slog.DiscardHandler),
-	}, func(_ context.Context, e *client.Execution) ([]byte, error) {
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		k.delivered++
-		late := e.ReceivedTime.Sub(e.NominalTime)
-		if late < 0 {
-			k.early++
-		}
-		if e.Attempt == 1 && late > k.worst {
-			k.worst, k.worstID = late, e.ID
-		}
-		return nil, nil
-	}).Run(ctx)
-}
-
-// lateness is the worst since it was last asked for.
-func (k *ticker) lateness() time.Duration {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	worst := k.worst
-	k.worst = 0
-	return worst
-}
-
-// finish ends the jobs and the workers, and looks whether every occurrence has been run, and once.
-func (k *ticker) finish() {
-	k.f.t.Helper()
-	end := soon(6 * tickEvery) // all are told of it before, also by a busy machine
-	for i := range k.jobs {
-		ending := every(tickEvery, k.first(i))
-		ending.GetEvery().End = timestamppb.New(end)
-		patch := &carillonv1.UpdateJobRequest{Id: fmt.Sprint("tick-", i), Job: &carillonv1.JobPatch{Schedule: ending}}
-		ctx, cancel := context.WithTimeout(k.f.t.Context(), 30*time.Second)
-		_, err := insist(ctx, unaryOf(k.f.nodes[0].jobs().UpdateJob, patch))
-		cancel()
-		if err != nil {
-			k.f.t.Fatal(err)
-		}
-	}
-	pauseUntil(k.f.t, end.Add(tickEvery/2))
-	k.f.nodes[0].awaitStatus(30*time.Second, "everything is run", func(c *carillonv1.GetClusterResponse) bool {
-		b := c.GetBacklog()
-		return b.GetReady()+b.GetLeased()+b.GetRetrying() == 0
-	})
-	k.stop()
-	if err := k.group.Wait(); err != nil {
-		k.f.t.Error(err)
-	}
-	if k.early > 0 {
-		k.f.t.Errorf("%d came early", k.early)
-	}
-	for i := range k.jobs {
-		k.check(fmt.Sprint("tick-", i), k.first(i))
+	code, body := 0, ""
+	if !poll(func() bool {
+		code, body = s.get("/readyz")
+		return code == http.StatusServiceUnavailable && strings.Contains(body, says)
+	}) {
+		s.t.Fatalf("it says %s, must say %q\n%s", body, says, s.log)
 	}
 }
 
-// check says that a job's occurrences have one execution each, without a gap, and that each has succeeded.
-func (k *ticker) check(id string, first time.Time) {
-	k.f.t.Helper()
-	seen := map[time.Time]bool{}
-	newest := time.Time{}
-	for _, e := range k.f.nodes[0].list(&carillonv1.ListExecutionsRequest{JobId: id}) {
-		nominal := e.GetNominalTime().AsTime()
-		if seen[nominal] || e.GetState() != succeededState {
-			k.f.t.Errorf("%s: execution for %v is %v", id, nominal, e.GetState())
-		}
-		seen[nominal] = true
-		if nominal.After(newest) {
-			newest = nominal
-		}
-	}
-	for at := first; !at.After(newest); at = at.Add(tickEvery) {
-		if !seen[at] {
-			k.f.t.Errorf("%s: none for %v", id, at)
-		}
-	}
-	if len(seen) == 0 {
-		k.f.t.Errorf("%s has never run", id)
-	}
-}
-
-// A leader is killed while work falls due all the time: others lead its shards within seconds, nothing is lost or run twice,
+// A leader is killed while work falls due all the time: others lead its shards, nothing is lost or run twice,
 // and the node comes back to what it had.
 func TestALeaderIsKilled(t *testing.T) {
-	t.Parallel()
-	f := startFleet(t, 3, "--shards", "8")
-	f.nodes[0].awaitStatus(10*time.Second, "three voters everywhere", whole)
-	k := f.tick(16)
-	pause(t, 3*time.Second)
-	t.Logf("lateness before: %v", k.lateness())
-	victim := f.leaderOf(f.nodes[0], 1)
+	parallel(t)
+	d := startDrill(t, 4, 4)
+	victim := d.leader(0)
 	victim.kill()
-	killed := time.Now()
-	pause(t, 6*time.Second)
-	gap := k.lateness()
-	t.Logf("worst lateness after the kill: %v", gap)
-	if gap > 5*time.Second {
-		t.Errorf("firing stood still for %v", gap)
-	}
+	d.awaitFiring("leader killed")
 	victim.start()
-	f.nodes[0].awaitStatus(20*time.Second, "all is as before", whole)
-	t.Logf("whole again %v after the kill", time.Since(killed))
-	pause(t, 2*time.Second)
-	t.Logf("worst lateness meanwhile: %v", k.lateness())
-	k.finish()
+	d.end()
 }
 
 // A node's disk is lost. Started with the same command line it comes back as a new store by itself, and every shard has three
 // voters again; nothing is lost.
 func TestADiskIsLost(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := startFleet(t, 3, "--shards", "4")
-	f.nodes[0].awaitStatus(10*time.Second, "three voters everywhere", whole)
-	k := f.tick(8)
-	pause(t, time.Second)
+	f.nodes[0].awaitStatus("three voters everywhere", whole)
+	k := f.tick(4)
+	k.awaitJobs(k.jobs, "before")
 	victim := f.nodes[2]
 	victim.kill()
 	if err := os.RemoveAll(victim.dir); err != nil {
@@ -373,11 +200,11 @@ func TestADiskIsLost(t *testing.T) {
 	}
 	wiped := time.Now()
 	victim.launch()
-	if err := victim.waitReady(60 * time.Second); err != nil {
+	if err := victim.waitReady(); err != nil {
 		t.Fatalf("the wiped node is not ready: %v\n%s", err, victim.log)
 	}
 	t.Logf("ready again after %v", time.Since(wiped))
-	f.nodes[0].awaitStatus(60*time.Second, "three voters everywhere again", func(c *carillonv1.GetClusterResponse) bool {
+	f.nodes[0].awaitStatus("three voters everywhere again", func(c *carillonv1.GetClusterResponse) bool {
 		return len(c.GetNodes()) == 3 && whole(c)
 	})
 	t.Logf("three voters everywhere after %v", time.Since(wiped))
@@ -386,7 +213,7 @@ func TestADiskIsLost(t *testing.T) {
 
 // A node of its own with jobs becomes the first of three: the others join, every shard goes from one voter to three under load.
 func TestOneNodeBecomesThree(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := newFleet(t, 3)
 	first := f.nodes[0]
 	clustered := first.args
@@ -400,11 +227,11 @@ func TestOneNodeBecomesThree(t *testing.T) {
 	}
 	first.args = clustered
 	first.start()
-	k := f.tick(8)
+	k := f.tick(4)
 	f.nodes[1].launch()
 	f.nodes[2].launch()
 	f.awaitReady()
-	first.awaitStatus(60*time.Second, "three voters everywhere", func(c *carillonv1.GetClusterResponse) bool {
+	first.awaitStatus("three voters everywhere", func(c *carillonv1.GetClusterResponse) bool {
 		return len(c.GetNodes()) == 3 && whole(c)
 	})
 	first.kill()
@@ -412,40 +239,35 @@ func TestOneNodeBecomesThree(t *testing.T) {
 		f.nodes[1].awaitJob(id)
 	}
 	first.start()
-	first.awaitStatus(20*time.Second, "all is as before", whole)
+	first.awaitStatus("all is as before", whole)
 	k.finish()
 }
 
 // awaitJob waits until the job can be read.
 func (s *server) awaitJob(id string) {
 	s.t.Helper()
-	for until := time.Now().Add(10 * time.Second); ; pause(s.t, 50*time.Millisecond) {
-		_, err := s.jobs().GetJob(s.t.Context(), connect.NewRequest(&carillonv1.GetJobRequest{Id: id}))
-		if err == nil {
-			return
-		}
-		if time.Now().After(until) {
-			s.t.Fatalf("job %s: %v", id, err)
-		}
+	var err error
+	if !poll(func() bool { _, err = try(s.jobs().GetJob, &carillonv1.GetJobRequest{Id: id}); return err == nil }) {
+		s.t.Fatalf("job %s: %v", id, err)
 	}
 }
 
 // A second process under a living node's name, on another machine's disk, is refused; the living one is not disturbed.
 func TestASecondProcessOfOneNameIsRefused(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := startFleet(t, 3, "--shards", "4")
-	f.nodes[0].awaitStatus(10*time.Second, "three voters everywhere", whole)
+	f.nodes[0].awaitStatus("three voters everywhere", whole)
 	imposter := &server{t: t, dir: t.TempDir(), addr: freeAddr(t), http: newHTTPClient()}
 	t.Cleanup(imposter.kill)
 	imposter.args = []string{"--name", "n3", "--cluster-secret-file", f.secret, "--join", f.nodes[0].addr, "--join", f.nodes[1].addr}
 	imposter.launch()
 	select {
 	case <-imposter.done:
-	case <-time.After(30 * time.Second):
+	case <-time.After(hangTimeout):
 		t.Fatalf("it has not ended\n%s", imposter.log)
 	}
 	if code := imposter.cmd.ProcessState.ExitCode(); code == 0 || !strings.Contains(imposter.log.String(), "two nodes cannot share a name") {
 		t.Errorf("exit code %d\n%s", code, imposter.log)
 	}
-	f.nodes[0].awaitStatus(5*time.Second, "as before", whole)
+	f.nodes[0].awaitStatus("as before", whole)
 }

@@ -66,7 +66,7 @@ func (v *visitor) expect(s *server, path string, form url.Values, status int, te
 }
 
 func TestConsoleOnASecuredCluster(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := startSecuredFleet(t, "--shards", "3")
 	f.addCaller("reader", `{"role":"ROLE_VIEWER","tenants":["*"],"queues":["*"]}`)
 	f.addCaller("mailer", `{"role":"ROLE_WORKER","queues":["*"]}`)
@@ -120,7 +120,7 @@ func TestConsoleOnASecuredCluster(t *testing.T) {
 	// Without a quorum, the overview still says what is wrong and what to do.
 	f.nodes[1].kill()
 	f.nodes[2].kill()
-	for deadline := time.Now().Add(time.Minute); ; pause(t, time.Second) {
+	for deadline := time.Now().Add(hangTimeout); ; time.Sleep(time.Second) {
 		_, body := v.send(first, "/console/", nil)
 		if strings.Contains(body, "Some shards have no leader") && strings.Contains(body, "start the nodes that are down") {
 			break

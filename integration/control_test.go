@@ -18,7 +18,7 @@ func startWithEtcd(t *testing.T) (*server, *clientv3.Client) {
 	t.Helper()
 	socket := filepath.Join(t.TempDir(), "etcd.sock")
 	s := startServer(t, "", "--shards", "4", "--etcd-socket", socket)
-	etcd, err := clientv3.New(clientv3.Config{Endpoints: []string{"unix://" + socket}, DialTimeout: 5 * time.Second})
+	etcd, err := clientv3.New(clientv3.Config{Endpoints: []string{"unix://" + socket}, DialTimeout: hangTimeout})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,44 +62,44 @@ func (s *server) shard(id uint32) *carillonv1.Shard {
 	return nil
 }
 
-// The leader key of a shard is overwritten by a higher epoch, as a successor would: the shard stops within a second, comes
+// The leader key of a shard is overwritten by a higher epoch, as a successor would: the shard stops, comes
 // back above that epoch, and every job that was due meanwhile is delivered exactly once.
 func TestHigherEpochInEtcdStopsTheShard(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s, etcd := startWithEtcd(t)
-	const n = 600
+	const n = 200
 	begin := soon(time.Second)
 	s.createMany(n, func(i int) *carillonv1.JobSpec {
-		return &carillonv1.JobSpec{Id: fmt.Sprint("j", i), Schedule: at(begin.Add(time.Duration(i) * 5 * time.Millisecond))}
+		return &carillonv1.JobSpec{Id: fmt.Sprint("j", i), Schedule: at(begin.Add(time.Duration(i) * 10 * time.Millisecond))}
 	})
 	before := map[uint32]*carillonv1.Shard{}
 	var id uint32
 	for _, shard := range call(t, s.cluster().GetCluster, &carillonv1.GetClusterRequest{}).GetShards() {
 		before[shard.GetId()] = shard
-		if shard.GetBacklog().GetWaiting() > before[id].GetBacklog().GetWaiting() {
+		if shard.GetBacklog().GetJobs() > before[id].GetBacklog().GetJobs() {
 			id = shard.GetId()
 		}
 	}
-	if before[id].GetBacklog().GetWaiting() < 50 {
+	if before[id].GetBacklog().GetJobs() < 50 {
 		t.Fatalf("no shard has enough jobs: %v", before)
 	}
 	key := fmt.Sprintf("/l/%08x", id)
 	if got, want := etcdGet(t, etcd, key), fmt.Sprintf("%016x,", before[id].GetEpoch()); !strings.HasPrefix(got, want) {
 		t.Fatalf("the leader key is %q; the shard's epoch is %d", got, before[id].GetEpoch())
 	}
-	pauseUntil(t, begin.Add(500*time.Millisecond))
+	sleepUntil(begin.Add(500 * time.Millisecond))
 
 	higher := before[id].GetEpoch() + 10
 	etcdDo(t, etcd, clientv3.OpPut(key, fmt.Sprintf("%016x,%032x,127.0.0.1:1", higher, 7)))
-	await(t, time.Second, "the old epoch no longer serves", func() bool {
+	await(t, "the old epoch no longer serves", func() bool {
 		now := s.shard(id)
 		return !now.GetEstablished() || now.GetEpoch() > before[id].GetEpoch()
 	})
-	await(t, 10*time.Second, "the shard is back above the epoch that overtook it", func() bool {
+	await(t, "the shard is back above the epoch that overtook it", func() bool {
 		now := s.shard(id)
 		return now.GetEstablished() && now.GetEpoch() > higher
 	})
-	await(t, 10*time.Second, "its lease stands in etcd", func() bool {
+	await(t, "its lease stands in etcd", func() bool {
 		return strings.HasPrefix(etcdGet(t, etcd, key), fmt.Sprintf("%016x,", s.shard(id).GetEpoch()))
 	})
 	for other, was := range before {
@@ -127,7 +127,7 @@ func TestHigherEpochInEtcdStopsTheShard(t *testing.T) {
 // The slot map vanishes from etcd: that is an alarm and not a default. The node goes on with its own copy, also after a
 // restart; when the map is back the alarm goes.
 func TestLostSlotMapIsAnAlarm(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s, etcd := startWithEtcd(t)
 	alarmed := func() bool {
 		for _, alarm := range call(t, s.cluster().GetCluster, &carillonv1.GetClusterRequest{}).GetAlarms() {
@@ -152,14 +152,14 @@ func TestLostSlotMapIsAnAlarm(t *testing.T) {
 	}
 	slotMap := etcdGet(t, etcd, "/map")
 	etcdDo(t, etcd, clientv3.OpDelete("/map"))
-	await(t, 20*time.Second, "the alarm is raised", alarmed)
+	await(t, "the alarm is raised", alarmed)
 	work("without-a-map")
 	s.kill()
 	s.start()
 	work("restarted-without-a-map")
-	await(t, 20*time.Second, "the alarm is raised again", alarmed)
+	await(t, "the alarm is raised again", alarmed)
 	etcdDo(t, etcd, clientv3.OpPut("/map", slotMap))
-	await(t, 20*time.Second, "the alarm has ended", func() bool { return !alarmed() })
+	await(t, "the alarm has ended", func() bool { return !alarmed() })
 	for _, id := range []string{"before", "without-a-map", "restarted-without-a-map"} {
 		if got := s.onlyExecution(id).GetState(); got != succeededState {
 			t.Errorf("%s is %v", id, got)

@@ -57,13 +57,13 @@ func (w *counterWatch) wantSum(when, series string, want float64) {
 }
 
 func TestCountersNeverFallAndSumToTheTruth(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := startFleet(t, 3, "--shards", "4")
 	first, watch := f.nodes[0], &counterWatch{t: t, last: map[int]map[string]float64{}}
 	accepted := 0.0
 	acceptMore := func(when string, settled func(*carillonv1.GetClusterResponse) bool) {
 		t.Helper()
-		first.awaitStatus(time.Minute, when, func(c *carillonv1.GetClusterResponse) bool {
+		first.awaitStatus(when, func(c *carillonv1.GetClusterResponse) bool {
 			watch.scrape(f.nodes)
 			return whole(c) && settled(c)
 		})

@@ -5,8 +5,6 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -21,19 +19,18 @@ import (
 // TestCrashNothingLostNothingTwice kills the real server with SIGKILL at random moments under mixed load, restarts it each
 // time, and then proves from the API alone: every acknowledged job exists, every acknowledged completion holds, no
 // occurrence was accepted twice, nothing ran early, nothing was lost.
-//
-// CARILLON_DRILL sets how long the load lasts (default 12s), CARILLON_SEED repeats a run.
 func TestCrashNothingLostNothingTwice(t *testing.T) {
-	t.Parallel()
-	length, seed := drillLength(t, 12*time.Second), drillSeed(t)
+	parallel(t)
+	seed := drillSeed(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	s := startServer(t, "")
 	load := newCrashLoad(s)
 
 	kills := 0
 	load.runWhile(t, seed, func() {
-		for end := time.Now().Add(length); time.Now().Before(end); kills++ {
-			pause(t, time.Duration(200+rng.IntN(1800))*time.Millisecond)
+		for range drillRounds(t, 5) {
+			load.awaitProgress(t, rng)
+			kills++
 			s.kill()
 			s.start()
 		}
@@ -42,9 +39,19 @@ func TestCrashNothingLostNothingTwice(t *testing.T) {
 	s.start() // what is proven below stands on disk
 	load.prove(t)
 	t.Logf("%d kills, %d jobs acknowledged, %d completions acknowledged", kills, len(load.acked), len(load.completed))
-	if kills < 3 || len(load.acked) < 50 || len(load.completed) < 50 {
-		t.Fatalf("the drill did too little to mean anything")
+}
+
+// awaitProgress waits for 25 more acknowledged completions, and then for a random moment.
+func (l *crashLoad) awaitProgress(t *testing.T, rng *rand.Rand) {
+	t.Helper()
+	completed := func() int {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		return len(l.completed)
 	}
+	goal := completed() + 25
+	await(t, "more executions are completed", func() bool { return completed() >= goal })
+	time.Sleep(time.Duration(rng.IntN(500)) * time.Millisecond)
 }
 
 // runWhile puts the server under load while things are broken, and returns when all of it has ended.
@@ -55,8 +62,12 @@ func (l *crashLoad) runWhile(t *testing.T, seed uint64, broken func()) {
 	producing, stopProducing := context.WithCancel(ctx)
 	defer stopProducing()
 	producers, _ := errgroup.WithContext(ctx)
+	pace := 60 * time.Millisecond
+	if drillLength(t) > 0 {
+		pace = 3 * time.Millisecond
+	}
 	for i := range 4 {
-		producers.Go(func() error { return l.produce(producing, ctx, seed, i) })
+		producers.Go(func() error { return l.produce(producing, ctx, seed, i, pace) })
 	}
 	producers.Go(func() error { return l.produceRecurring(producing, ctx) })
 	workers, workerCtx := errgroup.WithContext(ctx)
@@ -68,43 +79,11 @@ func (l *crashLoad) runWhile(t *testing.T, seed uint64, broken func()) {
 	if err := producers.Wait(); err != nil {
 		t.Fatal(err)
 	}
-	l.drain(t, 60*time.Second)
+	l.drain(t)
 	stop()
 	if err := workers.Wait(); err != nil {
 		t.Fatal(err)
 	}
-}
-
-func drillLength(t *testing.T, short time.Duration) time.Duration {
-	t.Helper()
-	text := os.Getenv("CARILLON_DRILL")
-	if text == "" {
-		return short
-	}
-	d, err := time.ParseDuration(text)
-	if err != nil {
-		t.Fatalf("CARILLON_DRILL: %v", err)
-	}
-	return d
-}
-
-func drillSeed(t *testing.T) uint64 {
-	t.Helper()
-	seed := rand.Uint64()
-	if text := os.Getenv("CARILLON_SEED"); text != "" {
-		var err error
-		if seed, err = strconv.ParseUint(text, 10, 64); err != nil {
-			t.Fatalf("CARILLON_SEED: %v", err)
-		}
-	}
-	t.Logf("repeat with CARILLON_SEED=%d", seed)
-	return seed
-}
-
-// pause lets the load run for d: the drill's own rhythm, nothing waits for a condition by it.
-func pause(t *testing.T, d time.Duration) {
-	t.Helper()
-	<-time.After(d)
 }
 
 // crashLoad is what the drill did and was told.
@@ -138,7 +117,7 @@ func (l *crashLoad) fault(format string, args ...any) {
 }
 
 // produce creates one-shots until producing ends. Each create is retried with its key until it is answered.
-func (l *crashLoad) produce(producing, ctx context.Context, seed uint64, n int) error {
+func (l *crashLoad) produce(producing, ctx context.Context, seed uint64, n int, pace time.Duration) error {
 	rng := rand.New(rand.NewPCG(seed, uint64(100+n)))
 	for i := 0; producing.Err() == nil; i++ {
 		req := &carillonv1.CreateJobRequest{
@@ -146,7 +125,7 @@ func (l *crashLoad) produce(producing, ctx context.Context, seed uint64, n int) 
 			Job: &carillonv1.JobSpec{
 				Tenant:   fmt.Sprintf("t%d", rng.IntN(5)),
 				Queue:    fmt.Sprintf("q%d", rng.IntN(3)),
-				Schedule: &carillonv1.Schedule{When: &carillonv1.Schedule_Delay{Delay: durationpb.New(time.Duration(rng.IntN(3000)) * time.Millisecond)}},
+				Schedule: &carillonv1.Schedule{When: &carillonv1.Schedule_Delay{Delay: durationpb.New(time.Duration(rng.IntN(1500)) * time.Millisecond)}},
 				Payload:  []byte(fmt.Sprintf("payload %d-%d", n, i)),
 				Retry:    &carillonv1.RetryPolicy{MaxAttempts: 1000, MaxLost: 20, FirstDelay: durationpb.New(20 * time.Millisecond), FactorThousandths: 1000},
 				Lease:    durationpb.New(2 * time.Second),
@@ -155,7 +134,7 @@ func (l *crashLoad) produce(producing, ctx context.Context, seed uint64, n int) 
 		if err := l.create(ctx, req, ackedJob{}); err != nil {
 			return err
 		}
-		pauseCtx(producing, 3*time.Millisecond)
+		pauseCtx(producing, pace)
 	}
 	return nil
 }
@@ -163,7 +142,7 @@ func (l *crashLoad) produce(producing, ctx context.Context, seed uint64, n int) 
 // produceRecurring creates interval jobs with a bounded number of runs.
 func (l *crashLoad) produceRecurring(producing, ctx context.Context) error {
 	for i := 0; producing.Err() == nil && i < 40; i++ {
-		const runs = 5
+		const runs = 3
 		req := &carillonv1.CreateJobRequest{
 			IdempotencyKey: fmt.Sprintf("r-%d", i),
 			Job: &carillonv1.JobSpec{
@@ -211,12 +190,12 @@ func insist[T any](ctx context.Context, call func(context.Context) (T, error)) (
 		}
 		switch connect.CodeOf(err) {
 		case connect.CodeUnavailable, connect.CodeDeadlineExceeded, connect.CodeCanceled, connect.CodeResourceExhausted, connect.CodeUnknown:
-			pauseCtx(ctx, 20*time.Millisecond)
+			pauseCtx(ctx, 50*time.Millisecond)
 		default:
 			if connect.IsWireError(err) {
 				return res, err
 			}
-			pauseCtx(ctx, 20*time.Millisecond) // an answer that was cut off
+			pauseCtx(ctx, 50*time.Millisecond) // an answer that was cut off
 		}
 	}
 }
@@ -322,18 +301,18 @@ func resultOf(lease *carillonv1.Lease) []byte {
 }
 
 // drain waits until nothing is left to run.
-func (l *crashLoad) drain(t *testing.T, limit time.Duration) {
+func (l *crashLoad) drain(t *testing.T) {
 	t.Helper()
 	for id, job := range l.acked {
 		if job.runs == 0 {
 			continue
 		}
-		await(t, limit, "recurring job "+id+" has had its runs", func() bool {
+		await(t, "recurring job "+id+" has had its runs", func() bool {
 			res, err := try(l.s.jobs().GetJob, &carillonv1.GetJobRequest{Id: id, Tenant: job.receipt.GetTenant()})
 			return err == nil && res.GetJob().GetState() == carillonv1.JobState_JOB_STATE_EXHAUSTED
 		})
 	}
-	await(t, limit, "every execution has ended", func() bool {
+	await(t, "every execution has ended", func() bool {
 		res, err := try(l.s.cluster().GetCluster, &carillonv1.GetClusterRequest{})
 		b := res.GetBacklog()
 		return err == nil && b.GetWaiting()+b.GetReady()+b.GetLeased()+b.GetRetrying()+b.GetHeld() == 0

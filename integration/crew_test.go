@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"testing"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
@@ -26,13 +27,13 @@ type crew struct {
 	queue string
 	// dir has the file ran with a line for each attempt that has begun, and the file go when those that wait may end.
 	dir     string
-	process func(addr, queue, dir string, concurrency int) *exec.Cmd
+	process func(t *testing.T, addr, queue, dir string, concurrency int) *exec.Cmd
 }
 
 // workerKinds make the processes of workers, which do for each execution what its job's header says: see asTold.
-var workerKinds = map[string]func(addr, queue, dir string, concurrency int) *exec.Cmd{
+var workerKinds = map[string]func(t *testing.T, addr, queue, dir string, concurrency int) *exec.Cmd{
 	"go": goWorkerProcess,
-	"program": func(addr, queue, dir string, concurrency int) *exec.Cmd {
+	"program": func(t *testing.T, addr, queue, dir string, concurrency int) *exec.Cmd {
 		script := fmt.Sprintf(`echo "$CARILLON_JOB_ID $CARILLON_ATTEMPT $CARILLON_NOMINAL_TIME" >> ran
 			case $CARILLON_HEADER_DO in
 				fail) echo boom >&2; exit 1;;
@@ -41,7 +42,7 @@ var workerKinds = map[string]func(addr, queue, dir string, concurrency int) *exe
 				wait) until [ -e go ]; do sleep 0.05; done;;
 			esac
 			exec cat`, maxBytes+1)
-		cmd := exec.Command(binary, "work", "--addr", addr, "--queue", queue, "--concurrency", strconv.Itoa(concurrency), "--", "sh", "-c", script, binary)
+		cmd := exec.Command(binary(t), "work", "--addr", addr, "--queue", queue, "--concurrency", strconv.Itoa(concurrency), "--", "sh", "-c", script, binary(t))
 		cmd.Dir = dir
 		return cmd
 	},
@@ -50,10 +51,10 @@ var workerKinds = map[string]func(addr, queue, dir string, concurrency int) *exe
 // workerEnv makes the tests' program a worker: the address of its server, the queue and the concurrency.
 const workerEnv = "CARILLON_TEST_WORKER"
 
-func goWorkerProcess(addr, queue, dir string, concurrency int) *exec.Cmd {
+func goWorkerProcess(t *testing.T, addr, queue, dir string, concurrency int) *exec.Cmd {
 	self, err := os.Executable()
 	if err != nil {
-		panic(err) // the tests' program has one
+		t.Fatal(err)
 	}
 	cmd := exec.Command(self)
 	cmd.Dir, cmd.Env = dir, append(os.Environ(), fmt.Sprint(workerEnv, "=", addr, " ", queue, " ", concurrency))
@@ -127,7 +128,7 @@ func createFollowUp(ctx context.Context, e *client.Execution) ([]byte, error) {
 // start runs one more worker of the crew.
 func (c *crew) start(addr string, concurrency int) *programWorker {
 	c.t.Helper()
-	return c.startProcess(c.process(addr, c.queue, c.dir, concurrency))
+	return c.startProcess(c.process(c.t, addr, c.queue, c.dir, concurrency))
 }
 
 // goOn has those end that wait, and all that would.
@@ -173,6 +174,6 @@ func (c *crew) ran() (all []ran) {
 // awaitRan waits until at least n attempts have begun, and returns all.
 func (c *crew) awaitRan(n int) (all []ran) {
 	c.t.Helper()
-	await(c.t, sized(time.Minute, 5*time.Minute), fmt.Sprint(n, " attempts have begun"), func() bool { all = c.ran(); return len(all) >= n })
+	await(c.t, fmt.Sprint(n, " attempts have begun"), func() bool { all = c.ran(); return len(all) >= n })
 	return all
 }

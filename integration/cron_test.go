@@ -18,8 +18,8 @@ func cronIn(zone string, lines ...string) *carillonv1.Schedule {
 // A cron job that recurs every second runs once per second and in order, beyond its precomputed times and across two
 // changes of leadership. "carillon bench recurring --cron" measures its lateness.
 func TestCronFiresAcrossLeaderships(t *testing.T) {
-	t.Parallel()
-	s := startServer(t, "", "--shards", "4")
+	parallel(t)
+	s := startVirtual(t, march)
 	created := s.create(&carillonv1.JobSpec{Id: "ticking", Schedule: cronIn("", "* * * * * *"), CatchUp: carillonv1.CatchUp_CATCH_UP_ALL})
 	next := created.GetNextTime().AsTime()
 	for i := range 30 {
@@ -27,9 +27,11 @@ func TestCronFiresAcrossLeaderships(t *testing.T) {
 			s.kill()
 			s.start()
 		}
+		s.nothing("default")
+		s.advance(next)
 		lease := s.claimOne("w", "default")
-		if got := lease.GetNominalTime().AsTime(); !got.Equal(next) || time.Now().Before(got) {
-			t.Fatalf("ran for %v at %v; next is %v", got, time.Now(), next)
+		if got := lease.GetNominalTime().AsTime(); !got.Equal(next) {
+			t.Fatalf("ran for %v at %v; next is %v", got, s.now(), next)
 		}
 		s.complete(succeeded(lease, "w", ""), succeededState)
 		next = next.Add(time.Second)
@@ -42,7 +44,7 @@ func TestCronFiresAcrossLeaderships(t *testing.T) {
 // Nobody leads for two days. What becomes of the minutes that were missed is up to each job's catch-up rule: a range with
 // one verdict, however long it is, and what the rule wants runs.
 func TestCronAfterALongOutage(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startVirtual(t, march)
 	for id, rule := range map[string]carillonv1.CatchUp{
 		"none": carillonv1.CatchUp_CATCH_UP_NONE, "latest": carillonv1.CatchUp_CATCH_UP_LATEST, "all": carillonv1.CatchUp_CATCH_UP_ALL,
@@ -58,8 +60,7 @@ func TestCronAfterALongOutage(t *testing.T) {
 	}
 	s.kill()
 	outage := march.Add(48*time.Hour + 30*time.Minute)
-	s.args[len(s.args)-1] = outage.Format(time.RFC3339)
-	s.start()
+	s.startAt(outage)
 	s.advance(outage.Add(5 * time.Minute))
 	for id, want := range map[string]string{
 		// The minute before the start is not missed.

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -51,8 +52,12 @@ func plantWrongCounter(t *testing.T, dataDir string, shard uint32) {
 
 func (s storedShard) miscountJobs(by uint64) {
 	s.t.Helper()
+	s.editMeta(func(meta *storagev1.Meta) { meta.Jobs += by })
+}
+
+func (s storedShard) editMeta(edit func(*storagev1.Meta)) {
 	meta := fsm.ReadMeta(s.rows)
-	meta.Jobs += by
+	edit(meta)
 	value, err := meta.MarshalVT()
 	if err != nil {
 		s.t.Fatal(err)

@@ -74,7 +74,7 @@ func (s *server) endsWithStorageFailure(phrases ...string) {
 }
 
 func TestAStoppedNodeLosesNothingWithItsWriteAheadLog(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "")
 	s.createLater("first", 100)
 	s.stop()
@@ -92,7 +92,7 @@ func TestAStoppedNodeLosesNothingWithItsWriteAheadLog(t *testing.T) {
 }
 
 func TestADamagedStoreIsRefusedAndLeftUnchanged(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "")
 	s.createLater("first", 100)
 	s.stop()
@@ -126,7 +126,7 @@ func randomPayload(n int) []byte {
 }
 
 func TestACorruptTableEndsTheProcessWithOneLine(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "1")
 	const jobs = 50
 	payloads := make([][]byte, jobs)
@@ -151,15 +151,11 @@ func TestACorruptTableEndsTheProcessWithOneLine(t *testing.T) {
 // a full disk does.
 func (s *server) limitFileSize(limit int) {
 	s.t.Helper()
-	s.binary = filepath.Join(s.t.TempDir(), "limited")
-	script := fmt.Sprintf("#!/bin/sh\nulimit -f %d && exec '%s' \"$@\"\n", limit/512, binary)
-	if err := os.WriteFile(s.binary, []byte(script), 0o700); err != nil {
-		s.t.Fatal(err)
-	}
+	s.prelude = fmt.Sprint("ulimit -f ", limit/512)
 }
 
-// Not parallel: a process that another test forks while the script is written would keep it from being executed.
 func TestRunningOutOfSpaceEndsTheProcessWithOneLine(t *testing.T) {
+	parallel(t)
 	s := &server{t: t, dir: t.TempDir(), addr: freeAddr(t), http: newHTTPClient()}
 	t.Cleanup(s.kill)
 	s.limitFileSize(1 << 20) // less than the first start needs
@@ -177,7 +173,7 @@ func TestRunningOutOfSpaceEndsTheProcessWithOneLine(t *testing.T) {
 	}
 	s.endsWithStorageFailure(".log: file too large", "free space")
 
-	s.binary = ""
+	s.prelude = ""
 	s.start()
 	s.hasJobs("job", accepted)
 }

@@ -16,10 +16,10 @@ import (
 // A program that kills its worker is given to three of them and to no fourth, though its job allows more attempts; the metrics
 // and the command line tell it from what failed.
 func TestAJobThatKillsItsWorkers(t *testing.T) {
-	t.Parallel()
-	s := startServer(t, "", "--shards", "4")
+	parallel(t)
+	s := startVirtual(t, march)
 	s.create(&carillonv1.JobSpec{
-		Id: "killer", Queue: "p", Payload: []byte("poison"), Schedule: in(0), Lease: durationpb.New(time.Second),
+		Id: "killer", Queue: "p", Payload: []byte("poison"), Schedule: at(s.now()), Lease: durationpb.New(time.Minute),
 		Retry: &carillonv1.RetryPolicy{MaxAttempts: 10},
 	})
 	script := `if [ "$(cat)" = poison ]; then kill -9 $PPID; fi; echo fine`
@@ -28,8 +28,9 @@ func TestAJobThatKillsItsWorkers(t *testing.T) {
 		if code := w.ends(); code != -1 {
 			t.Fatalf("worker %d ended with code %d; want it killed", n, code)
 		}
+		s.advanceBy(time.Hour)
 	}
-	await(t, 10*time.Second, "it is set aside", func() bool {
+	await(t, "it is set aside", func() bool {
 		return s.onlyExecution("killer").GetState() == carillonv1.ExecutionState_EXECUTION_STATE_DEAD
 	})
 	e := s.onlyExecution("killer")
@@ -54,7 +55,7 @@ func TestAJobThatKillsItsWorkers(t *testing.T) {
 	}
 	s.cli("dead-letters", "requeue", "--reason", "poisoned")
 	w := s.work("p", "echo fine")
-	await(t, 10*time.Second, "it has succeeded", func() bool { return s.onlyExecution("killer").GetState() == succeededState })
+	await(t, "it has succeeded", func() bool { return s.onlyExecution("killer").GetState() == succeededState })
 	w.signal(syscall.SIGTERM)
 	if e := s.execution(e.GetId()); e.GetAttempt() != 4 || strings.TrimSpace(string(e.GetResult())) != "fine" {
 		t.Errorf("requeued it is %v", e)
@@ -63,7 +64,7 @@ func TestAJobThatKillsItsWorkers(t *testing.T) {
 
 // Each dead letter stays as long as its queue said when it died, whatever the retention of history is, and no longer.
 func TestDeadLettersStayAsLongAsTheirQueueSays(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startVirtual(t, march)
 	s.cli("queues", "create", "brief", "--dead-retention", "2h")
 	s.cli("queues", "create", "usual", "--retention", "1h")
@@ -96,7 +97,7 @@ func TestDeadLettersStayAsLongAsTheirQueueSays(t *testing.T) {
 
 // A requeue by id that is repeated with its request id does not requeue what has died again since.
 func TestARepeatedRequeueRequeuesOnce(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	s.create(&carillonv1.JobSpec{Id: "broken", Queue: "b", Schedule: in(0), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1}})
 	w := s.work("b", "exit 1")
@@ -106,12 +107,12 @@ func TestARepeatedRequeueRequeuesOnce(t *testing.T) {
 			return e.GetState() == carillonv1.ExecutionState_EXECUTION_STATE_DEAD && e.GetAttempt() == attempt
 		}
 	}
-	await(t, 10*time.Second, "it is dead", diedAs(1))
+	await(t, "it is dead", diedAs(1))
 	requeue := func(request string) string {
 		return s.cli("dead-letters", "requeue", "-o", "json", "--request-id", request, s.onlyExecution("broken").GetId())
 	}
 	first := requeue("r")
-	await(t, 10*time.Second, "it is dead again", diedAs(2))
+	await(t, "it is dead again", diedAs(2))
 	if again := requeue("r"); again != first {
 		t.Errorf("repeated, the requeue says\n%s\nfirst it said\n%s", again, first)
 	}
@@ -119,17 +120,17 @@ func TestARepeatedRequeueRequeuesOnce(t *testing.T) {
 		t.Errorf("after the repeated requeue it is %v", s.onlyExecution("broken"))
 	}
 	requeue("another")
-	await(t, 10*time.Second, "another requeue has been worked off", diedAs(3))
+	await(t, "another requeue has been worked off", diedAs(3))
 	w.signal(syscall.SIGTERM)
 }
 
 // A purge by id that is repeated with its request id has its first answer, after kill -9 too.
 func TestARepeatedPurgeHasItsFirstAnswer(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	s.create(&carillonv1.JobSpec{Id: "broken", Queue: "b", Schedule: in(0), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1}})
 	w := s.work("b", "exit 1")
-	await(t, 10*time.Second, "it is dead", func() bool {
+	await(t, "it is dead", func() bool {
 		return s.onlyExecution("broken").GetState() == carillonv1.ExecutionState_EXECUTION_STATE_DEAD
 	})
 	w.signal(syscall.SIGTERM)
@@ -145,14 +146,14 @@ func TestARepeatedPurgeHasItsFirstAnswer(t *testing.T) {
 // What failed with a payload that was wrong is put right by a requeue into another queue, and the execution tells its whole story:
 // who did what between which attempts, and every error.
 func TestARequeueThatChangesThings(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	s.create(&carillonv1.JobSpec{Id: "order", Queue: "mail", Payload: []byte("worng"), Schedule: in(0), Retry: &carillonv1.RetryPolicy{
 		MaxAttempts: 2, FirstDelay: durationpb.New(0),
 	}})
 	script := `read -r word; if [ "$word" != right ]; then echo "no such word: $word" >&2; exit 1; fi; echo fine`
 	mail := s.work("mail", script)
-	await(t, 10*time.Second, "it is dead", func() bool {
+	await(t, "it is dead", func() bool {
 		return s.onlyExecution("order").GetState() == carillonv1.ExecutionState_EXECUTION_STATE_DEAD
 	})
 	id := s.onlyExecution("order").GetId()
@@ -160,7 +161,7 @@ func TestARequeueThatChangesThings(t *testing.T) {
 	s.start()
 	s.cli("dead-letters", "requeue", id, "--payload", "right", "--to-queue", "mail-retry", "--by", "ops@host", "--request-id", "r")
 	retry := s.work("mail-retry", script)
-	await(t, 10*time.Second, "it has succeeded", func() bool { return s.onlyExecution("order").GetState() == succeededState })
+	await(t, "it has succeeded", func() bool { return s.onlyExecution("order").GetState() == succeededState })
 	mail.signal(syscall.SIGTERM)
 	retry.signal(syscall.SIGTERM)
 

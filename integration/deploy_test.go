@@ -155,11 +155,11 @@ func missingSeries(all seriesSet, rules []promRule, queries []dashboardQuery) (m
 }
 
 func TestAClusterExportsEveryMetricOfTheRulesAndTheDashboard(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	rules, queries := promRules(t), dashboardQueries(t)
 	f := startFleet(t, 3, "--shards", "1")
 	s := f.nodes[0]
-	s.awaitStatus(time.Minute, "the shard has three voters", whole)
+	s.awaitStatus("the shard has three voters", whole)
 	r := newReader(t, s)
 	r.types(`carillon jobs create --id nightly-report --cron '30 2 * * *' --label carillon/expect-success=26h
 		carillon events consumers create archive --all-tenants
@@ -181,7 +181,7 @@ func TestAClusterExportsEveryMetricOfTheRulesAndTheDashboard(t *testing.T) {
 	}
 	// Some series appear only with the next periodic check. Those of server errors appear when the quorum is lost, below.
 	serverErrors := func(problem string) bool { return strings.HasPrefix(problem, "CarillonCallsFailing: no series") }
-	for deadline := time.Now().Add(time.Minute); ; series = scrapeAll(f.nodes...) {
+	for deadline := time.Now().Add(hangTimeout); ; series = scrapeAll(f.nodes...) {
 		missing := slices.DeleteFunc(missingSeries(series, rules, queries), serverErrors)
 		if len(missing) == 0 {
 			break
@@ -189,7 +189,7 @@ func TestAClusterExportsEveryMetricOfTheRulesAndTheDashboard(t *testing.T) {
 		if time.Now().After(deadline) {
 			t.Fatal(strings.Join(missing, "\n"))
 		}
-		pause(t, 200*time.Millisecond)
+		time.Sleep(200 * time.Millisecond)
 	}
 
 	s.awaitSamples("carillon_shards_without_leader 0", "carillon_control_quorum 1", `carillon_alarm_raised{alarm="node-silent"} 0`)
@@ -214,7 +214,7 @@ func TestAClusterExportsEveryMetricOfTheRulesAndTheDashboard(t *testing.T) {
 // awaitSamples waits until the node's metrics contain each of the lines.
 func (s *server) awaitSamples(lines ...string) {
 	s.t.Helper()
-	await(s.t, time.Minute, fmt.Sprint("the metrics contain ", lines), func() bool {
+	await(s.t, fmt.Sprint("the metrics contain ", lines), func() bool {
 		_, page := s.get("/metrics")
 		return !slices.ContainsFunc(lines, func(line string) bool { return !strings.Contains(page, "\n"+line+"\n") })
 	})

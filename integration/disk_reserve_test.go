@@ -46,7 +46,7 @@ func isDiskReserveError(err error, node string) bool {
 }
 
 func TestBelowTheDiskReserveOnlyNewWorkIsRejected(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startOnSmallDisk(t, smallDisk, "--disk-reserve-bytes", fmt.Sprint(96<<20))
 	if reserve, left := s.metric("carillon_disk_reserve_bytes"), s.metric("carillon_disk_forecast_seconds"); reserve != 96<<20 || !math.IsInf(left, 1) {
 		t.Errorf("a reserve of %v bytes is forecast in %v s", reserve, left)
@@ -109,7 +109,7 @@ func TestBelowTheDiskReserveOnlyNewWorkIsRejected(t *testing.T) {
 		t.Errorf("a heartbeat: %v", result)
 	}
 	s.complete(failed(lease, "w", "no route"), carillonv1.ExecutionState_EXECUTION_STATE_DEAD)
-	await(t, time.Minute, "a recurring job fires below the reserve", func() bool {
+	await(t, "a recurring job fires below the reserve", func() bool {
 		return s.claimOne("w", "ticks").GetNominalTime().AsTime().After(below)
 	})
 	call(t, s.executions().CancelExecution, &carillonv1.CancelExecutionRequest{Id: accepted["trigger"].(*carillonv1.TriggerJobResponse).GetExecutionId()})
@@ -129,12 +129,12 @@ func TestBelowTheDiskReserveOnlyNewWorkIsRejected(t *testing.T) {
 
 // A rejected create still passes through the raft log, so the test sends more rejected bytes than the disk has left.
 func TestAClientThatIgnoresRejectionsDoesNotFillTheDisk(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	const reserve, payloadBytes = 128 << 20, 200 << 10
 	s := startOnSmallDisk(t, smallDisk, "--disk-reserve-bytes", fmt.Sprint(reserve))
 	random, payload := rand.NewChaCha8([32]byte{}), make([]byte, payloadBytes)
 	accepted, rejected := 0, 0
-	await(t, 5*time.Minute, "more than the reserve has been rejected", func() bool {
+	for rejected*payloadBytes < reserve*5/4 {
 		_, _ = random.Read(payload) // never fails
 		_, err := try(s.jobs().CreateJob, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Schedule: in(time.Hour), Payload: payload}})
 		switch {
@@ -145,8 +145,8 @@ func TestAClientThatIgnoresRejectionsDoesNotFillTheDisk(t *testing.T) {
 		case connect.CodeOf(err) != connect.CodeResourceExhausted:
 			t.Fatalf("after %d accepted and %d rejected jobs: %v\n%s", accepted, rejected, err, s.seen())
 		}
-		return rejected*payloadBytes >= reserve*5/4
-	})
+		time.Sleep(20 * time.Millisecond) // The node samples its free space only once a second.
+	}
 	t.Logf("%d jobs were accepted, and %.0f MiB are free", accepted, s.metric("carillon_disk_free_bytes")/(1<<20))
 	if accepted == 0 {
 		t.Error("no job was accepted")
@@ -154,7 +154,7 @@ func TestAClientThatIgnoresRejectionsDoesNotFillTheDisk(t *testing.T) {
 }
 
 func TestAFollowerBelowItsDiskReserveStopsNewWorkOnEveryNode(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := newFleet(t, 3, "--shards", "1", "--memtable-bytes", fmt.Sprint(4<<20))
 	follower := f.nodes[2]
 	follower.smallDisk, follower.args = smallDisk, append(follower.args, "--disk-reserve-bytes", fmt.Sprint(96<<20))
@@ -162,14 +162,14 @@ func TestAFollowerBelowItsDiskReserveStopsNewWorkOnEveryNode(t *testing.T) {
 		s.launch()
 	}
 	f.awaitReady()
-	f.nodes[0].awaitStatus(time.Minute, "the shard has three voters", whole)
+	f.nodes[0].awaitStatus("the shard has three voters", whole)
 	if f.leaderOf(f.nodes[0], 1) == follower {
 		f.nodes[0].mustOperate("n1", "transfer", "--shard", "1", "--to", "n1")
 	}
 	expect := func(what string, nodes []*server, ok func(error) bool) {
 		t.Helper()
 		for _, s := range nodes {
-			await(t, time.Minute, what, func() bool {
+			await(t, what, func() bool {
 				_, err := try(s.jobs().CreateJob, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Schedule: in(time.Hour)}})
 				return ok(err)
 			})

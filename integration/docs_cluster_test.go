@@ -4,11 +4,10 @@ import (
 	"net"
 	"strings"
 	"testing"
-	"time"
 )
 
 func TestTheThreeMachineExampleFormsACluster(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	r := newReader(t, &server{t: t, addr: freeAddr(t), http: newHTTPClient()})
 	shown := fences(t, "../docs/operations/cluster.md", "Three machines", 5)
 	r.types(shown[0].text)
@@ -33,7 +32,7 @@ func TestTheThreeMachineExampleFormsACluster(t *testing.T) {
 		nodes = append(nodes, r.leaves(r.dir, node.text))
 	}
 	for i, addr := range addrs {
-		if r.addr = addr; r.waitReady(30*time.Second) != nil {
+		if r.addr = addr; r.waitReady() != nil {
 			t.Fatalf("n%d is not ready\n%s", i+1, nodes[i].log)
 		}
 	}

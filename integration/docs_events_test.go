@@ -21,7 +21,7 @@ import (
 const eventsGuide = "../docs/guides/events.md"
 
 func TestEventsGuideCommands(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	r := newReader(t, startServer(t, "", "--shards", "4"))
 	r.outputs(fences(t, eventsGuide, "Listing and following", 1)[0].text, "job-deleted")
 	r.outputs(fences(t, eventsGuide, "Reading with a cursor", 1)[0].text, "EVENT_TYPE_JOB_CREATED", "invoice")
@@ -30,7 +30,7 @@ func TestEventsGuideCommands(t *testing.T) {
 
 // The relay of the guide stays running while the server is down for three hours of its virtual time.
 func TestEventsRelayNotifiesOfDeadLettersAndMissedRuns(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	start := time.Date(2027, 3, 1, 0, 0, 0, 0, time.UTC)
 	r := newReader(t, startVirtual(t, start))
 	var received logTail
@@ -55,7 +55,7 @@ func TestEventsRelayNotifiesOfDeadLettersAndMissedRuns(t *testing.T) {
 		t.Fatal("the guide's relay has no --url to replace")
 	}
 	r.leaves(r.dir, before+"--allow-private --url "+receiver.URL)
-	await(t, time.Minute, "the relay creates its consumer", func() bool {
+	await(t, "the relay creates its consumer", func() bool {
 		_, err := try(r.events().GetEventConsumer, &carillonv1.GetEventConsumerRequest{Name: "alerts"})
 		return err == nil
 	})
@@ -67,12 +67,11 @@ func TestEventsRelayNotifiesOfDeadLettersAndMissedRuns(t *testing.T) {
 	r.create(&carillonv1.JobSpec{Id: "once", Schedule: in(time.Hour), CatchUp: none})
 	r.create(&carillonv1.JobSpec{Id: "hourly", Schedule: every(time.Hour, start.Add(30*time.Minute)), CatchUp: none})
 	r.kill()
-	r.args = []string{"--shards", "4", "--virtual-clock", start.Add(3 * time.Hour).Format(time.RFC3339)}
-	r.start()
+	r.startAt(start.Add(3 * time.Hour))
 	for _, want := range []string{
 		"{bad EVENT_TYPE_DEAD failed }", "{once EVENT_TYPE_SKIPPED skipped_missed }", "{hourly EVENT_TYPE_SKIPPED skipped_missed 3}",
 	} {
-		await(t, time.Minute, "the receiver gets "+want, func() bool { return strings.Contains(received.String(), want) })
+		await(t, "the receiver gets "+want, func() bool { return strings.Contains(received.String(), want) })
 	}
 	if strings.Contains(received.String(), "EVENT_TYPE_JOB") {
 		t.Errorf("the receiver got other events: %s", &received)

@@ -6,7 +6,7 @@ import (
 )
 
 func TestEverydayJobsGuideExamples(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	const page, views = "../docs/guides/jobs.md", "../docs/guides/inspecting.md"
 	r := newReader(t, startServer(t, "", "--shards", "4"))
 	r.types(fences(t, page, "Enqueueing", 1)[0].text)

@@ -6,11 +6,10 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
-	"time"
 )
 
 func TestThePythonExampleProducesAndWorksJSONJobs(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	const program = "../docs/examples/jobs.py"
 	source := readDoc(t, program)
 	if !strings.Contains(readDoc(t, "../docs/guides/python.md"), "```python\n"+source+"```\n") {
@@ -20,7 +19,8 @@ func TestThePythonExampleProducesAndWorksJSONJobs(t *testing.T) {
 		t.Error("the example uses base64")
 	}
 	s := startServer(t, "", "--shards", "2")
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	requireProgram(t, "python3")
+	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 	defer cancel()
 	python := func(args ...string) *exec.Cmd {
 		// -I and -S leave the program nothing to import but the standard library.

@@ -4,13 +4,12 @@ import (
 	"os"
 	"strings"
 	"testing"
-	"time"
 )
 
 const runbook = "../docs/operations/runbook.md"
 
 func TestTheRunbookBacksUpAndRestores(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	old := newReader(t, startServer(t, "", "--shards", "2"))
 	old.types("carillon jobs create --id due --in 0s && carillon jobs create --id later --in 24h")
 	old.types(fences(t, runbook, "Taking a backup", 1)[0].text)
@@ -29,10 +28,10 @@ func TestTheRunbookBacksUpAndRestores(t *testing.T) {
 }
 
 func TestTheRunbookRepairsAShard(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "1")
 	r := newReader(t, s)
-	await(t, time.Minute, "the node accepts a job that needs level 2", func() bool {
+	await(t, "the node accepts a job that needs level 2", func() bool {
 		return r.shell(r.dir, "carillon jobs create --id later --in 24h --attempt-timeout 1m").Run() == nil
 	})
 	s.stopCleanly()

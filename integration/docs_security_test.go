@@ -4,7 +4,6 @@ import (
 	"net"
 	"strings"
 	"testing"
-	"time"
 )
 
 const securityGuide = "../docs/security.md"
@@ -13,7 +12,7 @@ const securityGuide = "../docs/security.md"
 const savedContext = "unset CARILLON_ADDR CARILLON_TENANT\n"
 
 func TestTheSecurityGuideSecuresACluster(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	r := newReader(t, &server{t: t, addr: freeAddr(t), http: newHTTPClient()})
 	shown := fences(t, securityGuide, "A secured cluster", 11)
 	secrets, serve, saveContext, status := shown[0].text, shown[1:4], shown[4].text, shown[5].text
@@ -33,7 +32,7 @@ func TestTheSecurityGuideSecuresACluster(t *testing.T) {
 		nodes = append(nodes, r.leaves(r.dir, node.text))
 	}
 	for i, addr := range addrs {
-		if r.addr = addr; r.waitReady(time.Minute) != nil {
+		if r.addr = addr; r.waitReady() != nil {
 			t.Fatalf("n%d is not ready\n%s", i+1, nodes[i].log)
 		}
 	}
@@ -51,7 +50,7 @@ func TestTheSecurityGuideSecuresACluster(t *testing.T) {
 	r.isDenied(savedContext+otherTenant, "globex")
 	r.isDenied(savedContext+revoke, "revoked token acme-app")
 	r.outputs(savedContext+audit, "CreateToken", "token/acme-workers", "RevokeToken")
-	await(t, 30*time.Second, "the audit log shows the denial", func() bool {
+	await(t, "the audit log shows the denial", func() bool {
 		return strings.Contains(r.types(savedContext+audit), "token:acme-app")
 	})
 

@@ -2,14 +2,15 @@ package integration
 
 import (
 	"encoding/base64"
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -46,23 +47,25 @@ type reader struct {
 
 func newReader(t *testing.T, s *server) *reader {
 	t.Helper()
-	for _, program := range []string{"bash", "curl", "jq"} {
-		if _, err := exec.LookPath(program); err != nil {
-			t.Skipf("the docs' command lines need %s, which is not here", program)
-		}
-	}
-	r := &reader{server: s, dir: filepath.Join(t.TempDir(), "carillon")}
-	if err := os.Mkdir(r.dir, 0o700); err != nil {
+	return &reader{server: s, dir: linkBinary(t)}
+}
+
+// linkBinary returns a new directory that holds the binary under the name carillon.
+func linkBinary(t *testing.T) (dir string) {
+	t.Helper()
+	dir = filepath.Join(t.TempDir(), "carillon")
+	if err := errors.Join(os.Mkdir(dir, 0o700), os.Symlink(binary(t), filepath.Join(dir, "carillon"))); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Symlink(binary, filepath.Join(r.dir, "carillon")); err != nil {
-		t.Fatal(err)
-	}
-	return r
+	return dir
 }
 
 // shell returns a command that runs a block in a directory, with this test's ports in place of the page's.
 func (r *reader) shell(dir, block string) *exec.Cmd {
+	r.t.Helper()
+	for _, program := range append(regexp.MustCompile(`\b(curl|jq)\b`).FindAllString(block, -1), "bash") {
+		requireProgram(r.t, program)
+	}
 	block = strings.NewReplacer(append(r.ports, "localhost:7070", r.addr)...).Replace(block)
 	cmd := exec.Command("bash", "-e", "-c", block)
 	cmd.Dir = dir
@@ -96,7 +99,7 @@ func (r *reader) outputs(block string, texts ...string) {
 func (r *reader) serves(block string) *programWorker {
 	r.t.Helper()
 	node := r.leaves(r.dir, block)
-	if err := r.waitReady(30 * time.Second); err != nil {
+	if err := r.waitReady(); err != nil {
 		r.t.Fatalf("%v\n%s", err, node.log)
 	}
 	return node
@@ -132,7 +135,7 @@ func (w *programWorker) ctrlC() {
 func (w *programWorker) prints(texts ...string) {
 	w.t.Helper()
 	for _, text := range texts {
-		await(w.t, 2*time.Minute, "it prints "+text, func() bool { return strings.Contains(w.log.String(), text) })
+		await(w.t, "it prints "+text, func() bool { return strings.Contains(w.log.String(), text) })
 	}
 }
 
@@ -151,6 +154,17 @@ func (r *reader) module(block string) (dir string) {
 	}
 	r.types("cd ../mail && go mod edit -replace 'github.com/carillon-scheduler/carillon=" + root + "' && cp '" + root + "/go.sum' .")
 	return dir
+}
+
+// compiling keeps two examples from compiling the same packages at once.
+var compiling sync.Mutex
+
+// compile fills the build cache for the module in dir, so that the time it takes does not count against the wait for a go run.
+func (r *reader) compile(dir string) {
+	r.t.Helper()
+	compiling.Lock()
+	defer compiling.Unlock()
+	r.types("cd '" + dir + "' && go mod tidy && go list -export .")
 }
 
 func (r *reader) writes(name, text string) {
@@ -172,7 +186,7 @@ func alike(output string) string {
 }
 
 func TestReadmeQuickStart(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	r := newReader(t, &server{t: t, addr: freeAddr(t), http: newHTTPClient()})
 	shown := fences(t, "../README.md", "Quick start", 3) // CI runs the make targets of the first block.
 	node := r.serves(shown[1].text)
@@ -183,7 +197,7 @@ func TestReadmeQuickStart(t *testing.T) {
 }
 
 func TestGettingStartedOnOneNode(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	r := newReader(t, &server{t: t, addr: freeAddr(t), http: newHTTPClient()})
 	create := fences(t, gettingStarted, "Create jobs", 1)[0].text
 	goWorker := fences(t, gettingStarted, "Run a Go worker", 3)
@@ -197,6 +211,7 @@ func TestGettingStartedOnOneNode(t *testing.T) {
 	r.types(create) // The guide says that repeating these commands is harmless.
 	mail := r.module(module)
 	r.writes(filepath.Join(mail, "main.go"), program)
+	r.compile(mail)
 	worker := r.leaves(mail, run)
 	worker.prints("welcome-ada attempt 1: hello Ada\n", "welcome-bob attempt 1: hello Bob\n", "welcome-eve attempt 1: hello Eve\n")
 	worker.ctrlC()
@@ -217,7 +232,7 @@ func TestGettingStartedOnOneNode(t *testing.T) {
 }
 
 func TestGettingStartedCluster(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	r := newReader(t, &server{t: t, addr: freeAddr(t), http: newHTTPClient()})
 	shown := fences(t, gettingStarted, "Start a cluster", 5)
 	r.types(shown[0].text) // the secret
@@ -231,7 +246,7 @@ func TestGettingStartedCluster(t *testing.T) {
 		nodes = append(nodes, r.leaves(r.dir, node.text))
 	}
 	for i, addr := range addrs {
-		if r.addr = addr; r.waitReady(30*time.Second) != nil {
+		if r.addr = addr; r.waitReady() != nil {
 			t.Fatalf("n%d is not ready\n%s", i+1, nodes[i].log)
 		}
 	}
@@ -245,7 +260,7 @@ func TestGettingStartedCluster(t *testing.T) {
 
 // The two examples are fragments, so the test wraps each in a function.
 func TestGoClientGuideExamples(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	r := newReader(t, startServer(t, "", "--shards", "4"))
 	mail := r.module(fences(t, gettingStarted, "Run a Go worker", 3)[0].text)
 	produce := fences(t, "../docs/guides/go-client.md", "Creating jobs", 1)[0].text
@@ -293,13 +308,14 @@ func main() {
 	}
 }
 `)
-	w := r.leaves(mail, "go mod tidy && go run .")
+	r.compile(mail)
+	w := r.leaves(mail, "go run .")
 	w.prints("created welcome-eve\n", "sent hello Eve\n")
 	w.ctrlC()
 }
 
 func TestCurlAndWorkerGuideExamples(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	r := newReader(t, startServer(t, "", "--shards", "4"))
 	r.types(fences(t, "../docs/reference/api.md", "Jobs with curl", 1)[0].text)
 
@@ -342,13 +358,13 @@ func TestCurlAndWorkerGuideExamples(t *testing.T) {
 }
 
 func TestFairnessGuideExamples(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	const page = "../docs/guides/fairness-and-limits.md"
 	r := newReader(t, startServer(t, "", "--shards", "4"))
 	r.types(fences(t, page, "Priorities and fair shares", 1)[0].text)
 	r.writes(filepath.Join(r.dir, "handle"), "#!/bin/sh\n")
 	w := r.leaves(r.dir, fences(t, page, "Several queues", 1)[0].text)
-	await(t, 30*time.Second, "the tenant's job is done", func() bool {
+	await(t, "the tenant's job is done", func() bool {
 		all := r.list(&carillonv1.ListExecutionsRequest{Tenant: "acme"})
 		return len(all) == 1 && all[0].GetState() == succeededState
 	})
@@ -358,7 +374,7 @@ func TestFairnessGuideExamples(t *testing.T) {
 }
 
 func TestScheduleGuideExamples(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	const page = "../docs/guides/schedules.md"
 	r := newReader(t, startServer(t, "", "--shards", "4"))
 	r.outputs(fences(t, page, "Previewing a schedule", 1)[0].text, "2026-03-11T02:30:00-04:00")
@@ -369,7 +385,7 @@ func TestScheduleGuideExamples(t *testing.T) {
 }
 
 func TestVirtualClockExample(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	r := newReader(t, &server{t: t, addr: freeAddr(t), http: newHTTPClient()})
 	shown := fences(t, "../docs/guides/testing.md", "From the command line", 2)
 	node := r.serves(shown[0].text)
@@ -380,6 +396,6 @@ func TestVirtualClockExample(t *testing.T) {
 // ends waits until the job's only execution has reached the wanted state, and returns it.
 func (r *reader) ends(id string, want carillonv1.ExecutionState) *carillonv1.Execution {
 	r.t.Helper()
-	await(r.t, 30*time.Second, id+" has ended", func() bool { return r.onlyExecution(id).GetState() == want })
+	await(r.t, id+" has ended", func() bool { return r.onlyExecution(id).GetState() == want })
 	return r.execution(r.onlyExecution(id).GetId())
 }

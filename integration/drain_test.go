@@ -15,7 +15,7 @@ import (
 
 // A queue is drained through the binary: producers are refused, what was accepted is worked off, and --wait returns then.
 func TestDrainThroughTheBinary(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	create := func(id string, in time.Duration) *carillonv1.CreateJobRequest {
 		return &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Id: id, Queue: "old", Schedule: &carillonv1.Schedule{
@@ -65,7 +65,7 @@ func TestDrainThroughTheBinary(t *testing.T) {
 
 // Other queues have more timers than a look at a queue reads: what stands behind them is found, and --wait returns when that has gone.
 func TestDrainBesideManyJobs(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "1")
 	for batch := range 11 {
 		req := &carillonv1.BatchCreateJobsRequest{RequestId: fmt.Sprint(batch)}

@@ -42,6 +42,7 @@ func (f *fleet) createContinuously() (acknowledged *atomic.Int64, stop func()) {
 				return
 			}
 			acknowledged.Add(1)
+			pauseCtx(ctx, 20*time.Millisecond)
 		}
 	})
 	f.t.Cleanup(running.Wait)
@@ -51,28 +52,28 @@ func (f *fleet) createContinuously() (acknowledged *atomic.Int64, stop func()) {
 // Three nodes are backed up under load while a leader is killed, and are then all destroyed. The restored cluster has every job that
 // was acknowledged before the backup began, and runs nothing before its release.
 func TestDrillRestoreAfterLosingEveryNode(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	const shards, largeJobs = 2, 40
 	old, _, _, _ := startWholeFleet(t)
 	old.nodes[0].createMany(largeJobs, func(i int) *carillonv1.JobSpec {
 		return &carillonv1.JobSpec{Id: fmt.Sprint("large-", i), Schedule: in(time.Hour), Payload: []byte(strings.Repeat("x", 128<<10))}
 	})
 	accepted, stopLoad := old.createContinuously()
-	await(t, time.Minute, "300 acknowledged jobs", func() bool { return accepted.Load() >= 300 })
+	await(t, "50 acknowledged jobs", func() bool { return accepted.Load() >= 50 })
 	lease := old.nodes[0].claimOne("w", "tick")
 
 	// The backup reads from the leader that is killed. At this rate it takes about four seconds.
 	leader, from := old.leader(0), filepath.Join(t.TempDir(), "backup")
 	survivors := old.others(leader)
 	acknowledged := accepted.Load()
-	backup := exec.CommandContext(t.Context(), binary, "backup", "create", "--to", from, "--rate", "1MiB",
+	backup := exec.CommandContext(t.Context(), binary(t), "backup", "create", "--to", from, "--rate", "1MiB",
 		"--addr", strings.Join([]string{leader.addr, survivors[0].addr, survivors[1].addr}, ","))
 	output := &logTail{}
 	backup.Stdout, backup.Stderr = output, output
 	if err := backup.Start(); err != nil {
 		t.Fatal(err)
 	}
-	await(t, time.Minute, "the backup's first shard file", func() bool {
+	await(t, "the backup's first shard file", func() bool {
 		files, _ := filepath.Glob(filepath.Join(from, "shard*"))
 		return len(files) > 0
 	})
@@ -95,7 +96,7 @@ func TestDrillRestoreAfterLosingEveryNode(t *testing.T) {
 		s.launch()
 	}
 	f.awaitReady()
-	restored.awaitStatus(2*time.Minute, "three voters everywhere", func(c *carillonv1.GetClusterResponse) bool {
+	restored.awaitStatus("three voters everywhere", func(c *carillonv1.GetClusterResponse) bool {
 		return whole(c) && f.nodes[0].votes() && f.nodes[2].votes()
 	})
 	restored.wantClean(shards, 3)
@@ -103,7 +104,7 @@ func TestDrillRestoreAfterLosingEveryNode(t *testing.T) {
 	// The nodes that joined have the data and the quarantine too.
 	restored.kill()
 	c := recoveryCLI{server: f.nodes[0]}
-	f.awaitLeaders(c.server, restored.server, time.Minute)
+	f.awaitLeaders(c.server, restored.server)
 	c.hasJobs("large-", largeJobs)
 	c.hasJobs("submitted-", int(acknowledged))
 	if leases := c.claim("w", "tick", 10, time.Second); len(leases) > 0 {

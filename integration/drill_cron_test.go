@@ -15,10 +15,10 @@ import (
 // thaws and believes for a moment that it still leads. Every second has exactly one execution all the same. Whether the old leader
 // still has an expansion to propose depends on timing; TestAnExpansionThatIsAppliedTwiceLeavesNoGap forces that case.
 func TestDrillCronIsExpandedByTwoLeaders(t *testing.T) {
-	t.Parallel()
-	const jobs, expansions = 8, "carillon_expansions_total"
+	parallel(t)
+	const jobs, expansions = 4, "carillon_expansions_total"
 	d := &drill{fleet: startFleet(t, 3, "--shards", "1"), began: time.Now()}
-	d.awaitWhole(d.nodes[0], time.Minute)
+	d.awaitWhole(d.nodes[0])
 	first := map[string]time.Time{}
 	for i := range jobs {
 		id := fmt.Sprint("cron-", i)
@@ -26,10 +26,10 @@ func TestDrillCronIsExpandedByTwoLeaders(t *testing.T) {
 			Id: id, Queue: "cron", Schedule: cronIn("", "* * * * * *"),
 			CatchUp: carillonv1.CatchUp_CATCH_UP_ALL, CatchUpWindow: durationpb.New(time.Hour),
 		}).GetNextTime().AsTime()
-		pause(t, 500*time.Millisecond) // so that the jobs need their expansions at different times
+		time.Sleep(500 * time.Millisecond) // so that the jobs need their expansions at different times
 	}
 	var old *server
-	await(t, time.Minute, "the leader has expanded a job", func() bool {
+	await(t, "the leader has expanded a job", func() bool {
 		old = d.leader(0)
 		return old.metric(expansions) > 0
 	})
@@ -37,14 +37,14 @@ func TestDrillCronIsExpandedByTwoLeaders(t *testing.T) {
 	expandedByOthers := func() float64 { return others[0].metric(expansions) + others[1].metric(expansions) }
 	before := expandedByOthers()
 	old.signal(syscall.SIGSTOP)
-	await(t, time.Minute, "the next leader has expanded a job", func() bool { return expandedByOthers() > before })
+	await(t, "the next leader has expanded a job", func() bool { return expandedByOthers() > before })
 	old.signal(syscall.SIGCONT)
-	d.awaitWhole(old, time.Minute)
+	d.awaitWhole(old)
 
 	// A job is expanded when it has four stored times left, so this is beyond those.
 	until, occurrences := soon(6*time.Second), 0
 	for id, at := range first {
-		await(t, time.Minute, id+" has fired up to the end", func() bool { return old.job(id).GetNextTime().AsTime().After(until) })
+		await(t, id+" has fired up to the end", func() bool { return old.job(id).GetNextTime().AsTime().After(until) })
 		count := map[int64]int{}
 		for _, e := range old.list(&carillonv1.ListExecutionsRequest{JobId: id}) {
 			count[e.GetNominalTime().GetSeconds()]++

@@ -30,7 +30,7 @@ import (
 // TestDrillAConsumerRebuildsStatesFromEventsAlone kills each node in turn, and the consumer each time, while jobs go through every
 // kind of change. The states that the consumer derives must end equal to those of the API.
 func TestDrillAConsumerRebuildsStatesFromEventsAlone(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := startFleet(t, 3, "--shards", "4")
 	d := startEventDrill(f)
 	d.changeOneJobThroughEveryNode()
@@ -38,7 +38,7 @@ func TestDrillAConsumerRebuildsStatesFromEventsAlone(t *testing.T) {
 	for round, victim := range f.nodes {
 		var changes errgroup.Group
 		changes.Go(func() error { return d.changeJobs(fmt.Sprint("r", round, "-")) })
-		await(t, time.Minute, "the consumer reaches this round", func() bool {
+		await(t, "the consumer reaches this round", func() bool {
 			return slices.ContainsFunc(d.consumed(), func(e *client.Event) bool { return strings.HasPrefix(e.JobId, fmt.Sprint("r", round)) })
 		})
 		victim.kill()
@@ -49,7 +49,7 @@ func TestDrillAConsumerRebuildsStatesFromEventsAlone(t *testing.T) {
 			t.Fatal(err)
 		}
 		victim.start()
-		victim.awaitStatus(time.Minute, "the cluster is whole", whole)
+		victim.awaitStatus("the cluster is whole", whole)
 	}
 
 	want := map[string]string{
@@ -63,7 +63,7 @@ func TestDrillAConsumerRebuildsStatesFromEventsAlone(t *testing.T) {
 			t.Logf("the API says %q\nthe events say %q", fromAPI, fromEvents)
 		}
 	}()
-	await(t, 2*time.Minute, "all jobs reach their final states", func() bool {
+	await(t, "all jobs reach their final states", func() bool {
 		fromAPI = d.statesFromAPI()
 		for round := range f.nodes {
 			for name, states := range want {
@@ -75,12 +75,12 @@ func TestDrillAConsumerRebuildsStatesFromEventsAlone(t *testing.T) {
 		return true
 	})
 	fromAPI = d.statesFromAPI() // the previous reading may have begun before the last change
-	await(t, time.Minute, "the consumer's states equal the API's", func() bool {
+	await(t, "the consumer's states equal the API's", func() bool {
 		fromEvents = statesFromEvents(d.consumed())
 		return maps.Equal(fromAPI, fromEvents)
 	})
 	logged := f.nodes[0].allEvents(nil)
-	await(t, time.Minute, "the consumer has every event, and has committed", func() bool {
+	await(t, "the consumer has every event, and has committed", func() bool {
 		stored := call(t, f.nodes[0].events().GetEventConsumer, &carillonv1.GetEventConsumerRequest{Name: "drill"}).Consumer
 		return len(d.consumed()) >= len(logged) && stored.Lag != nil && stored.Lag.AsDuration() == 0
 	})
@@ -170,7 +170,7 @@ func (d *eventDrill) changeOneJobThroughEveryNode() {
 
 // changeJobs creates one job of each kind, and changes some of them. It retries through outages.
 func (d *eventDrill) changeJobs(prefix string) error {
-	ctx, cancel := context.WithTimeout(d.t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(d.t.Context(), hangTimeout)
 	defer cancel()
 	var failure error
 	do := func(step func(context.Context) (any, error)) {
@@ -244,7 +244,7 @@ func (d *eventDrill) startConsumer() *programWorker {
 		d.t.Fatal(err)
 	}
 	const script = `exec "$0" events tail --addr "$1" --consumer drill --all-tenants --oldest -o json >> "$2"`
-	return d.nodes[0].startProcess(exec.Command("sh", "-c", script, binary, d.addrs, file))
+	return d.nodes[0].startProcess(exec.Command("sh", "-c", script, binary(d.t), d.addrs, file))
 }
 
 // consumed returns the events that the consumer's processes have written, without repeats.

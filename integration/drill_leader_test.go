@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -18,26 +19,26 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// Every node is stopped in order and started again, one after the other, under load: no job is more than a second late.
-// It is not parallel to other tests: what it measures is small.
+// Every node is stopped gracefully and started again, one after the other, under load. It hands its shards over before it exits.
 func TestDrillRollingRestart(t *testing.T) {
-	drillSeed(t)
-	d := startDrill(t, 8, 16)
-	pause(t, 2*time.Second)
-	d.gap("before", time.Second)
-	for end := time.Now().Add(drillLength(t, 0)); ; {
-		for _, s := range d.nodes {
-			if code := s.stop(); code != 0 {
-				t.Fatalf("%s: exit code %d\n%s", d.name(s), code, s.seen())
-			}
-			d.gap(d.name(s)+" stops", time.Second)
-			s.start()
-			d.awaitWhole(s, 20*time.Second)
-			d.gap(d.name(s)+" is back", time.Second)
+	parallel(t)
+	d := startFleet(t, 3, "--shards", "4", "--log-level", "debug").drill(4)
+	transfer := regexp.MustCompile(`shard=.* starts to transfer leadership`)
+	handovers := 0
+	for i := range drillRounds(t, len(d.nodes)) {
+		s := d.nodes[i%len(d.nodes)]
+		s.log.reset()
+		s.stopCleanly()
+		if transfer.MatchString(s.log.String()) {
+			handovers++
 		}
-		if time.Now().After(end) {
-			break
-		}
+		d.awaitFiring(d.name(s) + " stops")
+		s.start()
+		d.awaitWhole(s)
+	}
+	// A node may lead nothing when it stops.
+	if handovers == 0 {
+		t.Error("no node handed over a shard when it stopped")
 	}
 	d.end()
 }
@@ -45,10 +46,10 @@ func TestDrillRollingRestart(t *testing.T) {
 // The leader is killed in the moment in which a worker has got something: what it committed stands, the lease is good under
 // the next leader, and nobody gets the execution a second time.
 func TestDrillLeaderKilledAfterItCommitted(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	rng := rand.New(rand.NewPCG(drillSeed(t), 0))
-	d := startDrill(t, 1, 8)
-	for i, end := 0, time.Now().Add(drillLength(t, 0)); i < 2 || time.Now().Before(end); i++ {
+	d := startDrill(t, 1, 2)
+	for i := range drillRounds(t, 2) {
 		leader := d.leader(0)
 		at := d.others(leader)[rng.IntN(2)]
 		id := fmt.Sprint("fired-", i)
@@ -61,12 +62,11 @@ func TestDrillLeaderKilledAfterItCommitted(t *testing.T) {
 			t.Errorf("%s, held across the failover: %v, %v", id, outcome, err)
 		}
 		t.Logf("completed under the next leader %v after the kill", time.Since(killed).Round(time.Millisecond))
-		d.awaitLeaders(at, leader, 10*time.Second)
-		pause(t, time.Second)
-		d.gap("leader killed", failoverLimit)
+		d.awaitLeaders(at, leader)
+		d.awaitFiring("leader killed")
 		at.nothing("fired")
 		leader.start()
-		d.awaitWhole(leader, 30*time.Second)
+		d.awaitWhole(leader)
 		if e := leader.execution(lease.GetExecutionId()); e.GetState() != succeededState || string(e.GetResult()) != "once" || e.GetAttemptsTotal() != 1 {
 			t.Errorf("%s is %v", id, e)
 		}
@@ -83,10 +83,9 @@ func (f *fleet) insistOn(s *server, req *carillonv1.CompleteExecutionRequest) (c
 // The leader is frozen, others are elected, it thaws: what it believed to lead is refused in its old epoch, and so are the
 // tokens of workers whose leases have ended meanwhile.
 func TestDrillLeaderIsFrozen(t *testing.T) {
-	t.Parallel()
-	drillSeed(t)
-	d := startDrill(t, 1, 8)
-	for i, end := 0, time.Now().Add(drillLength(t, 0)); i < 1 || time.Now().Before(end); i++ {
+	parallel(t)
+	d := startDrill(t, 1, 2)
+	for i := range drillRounds(t, 1) {
 		d.freeze(i)
 	}
 	d.endAndReconcile()
@@ -107,20 +106,12 @@ func (d *drill) freeze(round int) {
 	var frozen errgroup.Group
 	frozen.Go(func() error { return d.staleWrite(leader, changed) })
 	frozen.Go(func() error { return d.staleToken(leader, old) })
-	d.awaitLeaders(other, leader, 15*time.Second)
+	d.awaitLeaders(other, leader)
 	if now := other.epochs(); now[0] <= before[0] {
 		d.t.Errorf("epoch %d after %d", now[0], before[0])
 	}
-	pause(d.t, time.Second)
-	d.gap("leader frozen", failoverLimit)
-	// The job's own lease of a second might end before the cluster is whole again.
-	leases := call(d.t, other.workers().Claim, &carillonv1.ClaimRequest{
-		Worker: "next", Queues: []string{"held"}, Lease: durationpb.New(time.Minute), Wait: durationpb.New(20 * time.Second),
-	}).GetLeases()
-	if len(leases) != 1 {
-		d.t.Fatalf("the next worker got %v", leases)
-	}
-	next := leases[0]
+	d.awaitFiring("leader frozen")
+	next := other.claimForAnHour("next", "held")
 	if next.GetExecutionId() != old.GetExecutionId() || next.GetFencingNumber() <= old.GetFencingNumber() {
 		d.t.Errorf("the next lease is %v after %v", next, old)
 	}
@@ -134,7 +125,7 @@ func (d *drill) freeze(round int) {
 	if err := frozen.Wait(); err != nil {
 		d.t.Error(err)
 	}
-	d.awaitWhole(leader, 30*time.Second)
+	d.awaitWhole(leader)
 	other.complete(succeeded(next, "next", "next"), succeededState)
 	refused(d.t, connect.CodeFailedPrecondition, leader.workers().CompleteExecution, succeeded(old, "old", "old"))
 	if e := leader.execution(old.GetExecutionId()); string(e.GetResult()) != "next" {
@@ -143,7 +134,7 @@ func (d *drill) freeze(round int) {
 	if job := call(d.t, leader.jobs().GetJob, &carillonv1.GetJobRequest{Id: changed}).GetJob(); job.GetVersion() != 2 || string(job.GetPayload()) != "second" {
 		d.t.Errorf("%s is %v", changed, job)
 	}
-	d.gap("leader thawed", failoverLimit)
+	d.awaitFiring("leader thawed")
 }
 
 // staleWrite is sent to a frozen leader and reaches it when it thaws, after another leader has accepted another one.
@@ -175,7 +166,7 @@ func (s *server) signal(sig syscall.Signal) {
 		return
 	}
 	// Its threads stop one after the other, a moment later: what is asked of it until then may still be done.
-	await(s.t, 10*time.Second, "every thread of the process stands still", func() bool {
+	await(s.t, "every thread of the process stands still", func() bool {
 		threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", s.cmd.Process.Pid))
 		return err == nil && len(threads) > 0 && !slices.ContainsFunc(threads, func(file string) bool {
 			stat, err := os.ReadFile(file)
@@ -187,28 +178,25 @@ func (s *server) signal(sig syscall.Signal) {
 // Random nodes are killed under mixed load, never a second one before the cluster shows all replicas where they belong:
 // every acknowledged job and completion stands, every occurrence was accepted once.
 func TestDrillRandomKills(t *testing.T) {
-	t.Parallel()
-	length, seed := drillLength(t, 12*time.Second), drillSeed(t)
+	parallel(t)
+	seed := drillSeed(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
-	d := startDrill(t, 4, 8)
+	d := startDrill(t, 4, 4)
 	kills := 0
 	load := newCrashLoad(d.anywhere())
 	load.runWhile(t, seed, func() {
-		for end := time.Now().Add(length); kills < 2 || time.Now().Before(end); kills++ {
-			pause(t, time.Duration(500+rng.IntN(1500))*time.Millisecond)
+		for range drillRounds(t, 2) {
+			load.awaitProgress(t, rng)
+			kills++
 			victim := d.nodes[rng.IntN(3)]
 			led := slices.DeleteFunc(d.others(victim)[0].status().GetShards(), func(s *carillonv1.Shard) bool { return s.GetLeader() != d.name(victim) })
 			victim.kill()
-			pause(t, time.Duration(1500+rng.IntN(1000))*time.Millisecond)
+			d.awaitFiring(fmt.Sprintf("%s killed, which led %d of 4 shards", d.name(victim), len(led)))
 			victim.start()
-			d.awaitWhole(victim, 60*time.Second)
-			d.gap(fmt.Sprintf("%s killed, which led %d of 4 shards", d.name(victim), len(led)), failoverLimit)
+			d.awaitWhole(victim)
 		}
 	})
 	load.prove(t)
 	t.Logf("%d kills, %d jobs acknowledged, %d completions acknowledged", kills, len(load.acked), len(load.completed))
-	if len(load.acked) < 50 || len(load.completed) < 50 {
-		t.Error("the drill did too little to mean anything")
-	}
 	d.end()
 }

@@ -23,7 +23,7 @@ import (
 // Jobs fall due just after their leader has lost its majority. It leases them to a waiting claim and never hears of it; the next leader
 // commits those leases. They reach the worker: it is the jobs' only attempt.
 func TestLeasesOfALostMajorityAreDelivered(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	const jobs = 24
 	f := startFleet(t, 3, "--shards", "6")
 	s, due := f.nodes[0], time.Now().Add(3*time.Second)
@@ -41,11 +41,11 @@ func TestLeasesOfALostMajorityAreDelivered(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	pauseUntil(t, due.Add(-200*time.Millisecond))
+	sleepUntil(due.Add(-200 * time.Millisecond))
 	for _, n := range f.nodes[1:] {
 		n.signal(syscall.SIGSTOP)
 	}
-	pause(t, 2*time.Second) // the outage
+	time.Sleep(2 * time.Second) // the outage
 	for _, n := range f.nodes[1:] {
 		n.signal(syscall.SIGCONT)
 	}
@@ -56,10 +56,10 @@ func TestLeasesOfALostMajorityAreDelivered(t *testing.T) {
 // Two of three nodes are killed: the last one refuses what it cannot vouch for, at once and with a hint, and answers stale
 // reads. When they are back everything goes on.
 func TestDrillMajorityIsLost(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	rng := rand.New(rand.NewPCG(drillSeed(t), 0))
-	d := startDrill(t, 4, 8)
-	for i, end := 0, time.Now().Add(drillLength(t, 0)); i < 1 || time.Now().Before(end); i++ {
+	d := startDrill(t, 4, 4)
+	for i := range drillRounds(t, 1) {
 		last := d.nodes[rng.IntN(3)]
 		id := fmt.Sprint("kept-", i)
 		last.create(&carillonv1.JobSpec{Id: id, Schedule: in(time.Hour)})
@@ -67,7 +67,7 @@ func TestDrillMajorityIsLost(t *testing.T) {
 		for _, s := range d.others(last) {
 			s.kill()
 		}
-		pause(t, 3*time.Second) // a leader without followers notices after an election timeout
+		last.awaitStatus("the last node has stepped down", func(c *carillonv1.GetClusterResponse) bool { return leads(c, d.name(last)) == 0 })
 		began := time.Now()
 		_, err := try(last.jobs().CreateJob, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Schedule: in(time.Hour)}})
 		unavailable(t, err)
@@ -83,10 +83,9 @@ func TestDrillMajorityIsLost(t *testing.T) {
 			s.launch()
 		}
 		d.awaitReady()
-		d.awaitWhole(last, 30*time.Second)
+		d.awaitWhole(last)
 		t.Logf("all is whole %v after the others were started", time.Since(back).Round(time.Millisecond))
-		pause(t, time.Second)
-		t.Logf("gap in firing, a majority lost and back: %v", d.k.lateness().Round(time.Millisecond))
+		d.awaitFiring("a majority lost and back")
 	}
 	d.end()
 }
@@ -121,23 +120,23 @@ func votingFleet(t *testing.T) *fleet {
 // awaitMajority waits until any two nodes are a majority, of every shard and of etcd.
 func awaitMajority(t *testing.T, f *fleet, sockets []string) {
 	t.Helper()
-	f.nodes[0].awaitStatus(20*time.Second, "three voters everywhere", whole)
+	f.nodes[0].awaitStatus("three voters everywhere", whole)
 	// Each of them has to have it on its disk: while only the first knows that the third has a vote, the loss of the first
 	// leaves two that do not know that they are a majority.
 	for _, socket := range sockets {
 		awaitVoters(t, socket)
 	}
-	pause(t, 500*time.Millisecond)
+	time.Sleep(500 * time.Millisecond)
 }
 
 // awaitVoters waits until an etcd member knows of three voters.
 func awaitVoters(t *testing.T, socket string) {
 	t.Helper()
-	etcd, err := clientv3.New(clientv3.Config{Endpoints: []string{"unix://" + socket}, DialTimeout: 5 * time.Second})
+	etcd, err := clientv3.New(clientv3.Config{Endpoints: []string{"unix://" + socket}, DialTimeout: hangTimeout})
 	if err != nil {
 		t.Fatal(err)
 	}
-	await(t, 30*time.Second, "etcd has three voters", func() bool {
+	await(t, "etcd has three voters", func() bool {
 		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 		defer cancel()
 		res, err := etcd.MemberList(ctx)
@@ -152,7 +151,7 @@ func awaitVoters(t *testing.T, socket string) {
 func etcdLeader(t *testing.T, f *fleet, sockets []string) *server {
 	t.Helper()
 	for i, socket := range sockets {
-		etcd, err := clientv3.New(clientv3.Config{Endpoints: []string{"unix://" + socket}, DialTimeout: 5 * time.Second})
+		etcd, err := clientv3.New(clientv3.Config{Endpoints: []string{"unix://" + socket}, DialTimeout: hangTimeout})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -175,7 +174,7 @@ func etcdLeader(t *testing.T, f *fleet, sockets []string) *server {
 
 // insistOnQueue makes a queue, which etcd keeps.
 func (s *server) insistOnQueue(name string) error {
-	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(s.t.Context(), hangTimeout)
 	defer cancel()
 	_, err := insist(ctx, unaryOf(s.queues().CreateQueue, &carillonv1.CreateQueueRequest{
 		Queue: &carillonv1.Queue{Name: name, Paused: true, PauseReason: "a drill"},
@@ -188,12 +187,11 @@ func (s *server) insistOnQueue(name string) error {
 
 // The node that leads etcd is killed: firing goes on as at any other failover, and so do changes of what etcd keeps.
 func TestDrillEtcdLeaderIsKilled(t *testing.T) {
-	t.Parallel()
-	drillSeed(t)
+	parallel(t)
 	f, sockets := etcdFleet(t, "--shards", "4")
 	awaitMajority(t, f, sockets)
-	d := f.drill(8)
-	for i, end := 0, time.Now().Add(drillLength(t, 0)); i < 1 || time.Now().Before(end); i++ {
+	d := f.drill(4)
+	for i := range drillRounds(t, 1) {
 		victim := etcdLeader(t, f, sockets)
 		other := d.others(victim)[0]
 		d.k.lateness()
@@ -204,11 +202,10 @@ func TestDrillEtcdLeaderIsKilled(t *testing.T) {
 			t.Errorf("make a queue after etcd's leader was killed: %v", err)
 		}
 		t.Logf("etcd took a change %v after its leader was killed", time.Since(killed).Round(time.Millisecond))
-		d.awaitLeaders(other, victim, 15*time.Second)
-		pause(t, 2*time.Second)
-		d.gap("etcd's leader killed", failoverLimit)
+		d.awaitLeaders(other, victim)
+		d.awaitFiring("etcd's leader killed")
 		victim.start()
-		d.awaitWhole(victim, 30*time.Second)
+		d.awaitWhole(victim)
 		if got := call(t, victim.queues().GetQueue, &carillonv1.GetQueueRequest{Name: queue}).GetQueue(); got.GetPauseReason() != "a drill" {
 			t.Errorf("queue %s is %v at the node that was killed", queue, got)
 		}
@@ -221,14 +218,16 @@ func TestDrillEtcdLeaderIsKilled(t *testing.T) {
 // form a cluster.
 func TestDrillWipedDiskAndSlowRestart(t *testing.T) {
 	t.Parallel()
-	drillSeed(t)
 	for i := range 3 {
 		t.Run(fmt.Sprintf("n%d is wiped", i+1), func(t *testing.T) {
-			t.Parallel()
+			parallel(t)
 			wipedAndSlow(t, i)
 		})
 	}
 }
+
+// electionWindow is long enough for an election. A test waits that long before it checks that no majority has formed.
+const electionWindow = 2 * time.Second
 
 func wipedAndSlow(t *testing.T, wipe int) {
 	t.Helper()
@@ -253,7 +252,8 @@ func wipedAndSlow(t *testing.T, wipe int) {
 	behind.launch()
 	wiped.launch()
 	wiped.awaitReason("the contacted node is still starting") // it knows whom it has to ask, and that one knows no majority yet
-	pause(t, 4*time.Second)                                   // longer than a node takes to start
+	behind.awaitReason("a majority of the control plane's members")
+	time.Sleep(electionWindow)
 	for _, s := range []*server{wiped, behind} {
 		if code, _ := s.get("/readyz"); code == 200 {
 			t.Fatalf("%s is ready without %s\n%s", f.name(s), f.name(slow), s.seen())
@@ -261,7 +261,7 @@ func wipedAndSlow(t *testing.T, wipe int) {
 	}
 	slow.launch()
 	f.awaitReady()
-	f.nodes[0].awaitStatus(60*time.Second, "three voters everywhere again", func(c *carillonv1.GetClusterResponse) bool {
+	f.nodes[0].awaitStatus("three voters everywhere again", func(c *carillonv1.GetClusterResponse) bool {
 		return len(c.GetNodes()) == 3 && whole(c)
 	})
 	for _, s := range f.nodes {
@@ -276,12 +276,11 @@ func wipedAndSlow(t *testing.T, wipe int) {
 // All nodes are started at once after one disk was wiped: what the others are stands on their disks, whether or not they
 // have found together yet, and the wiped node joins them.
 func TestDrillWipedDiskAndAllRestart(t *testing.T) {
-	t.Parallel()
-	drillSeed(t)
+	parallel(t)
 	f := votingFleet(t)
 	id := call(t, f.nodes[0].cluster().GetCluster, &carillonv1.GetClusterRequest{}).GetClusterId()
 	f.nodes[0].create(&carillonv1.JobSpec{Id: "acknowledged", Schedule: in(time.Hour)})
-	for i, end := 0, time.Now().Add(drillLength(t, 0)); i < 1 || time.Now().Before(end); i++ {
+	for range drillRounds(t, 1) {
 		for _, s := range f.nodes {
 			s.kill()
 		}
@@ -294,7 +293,7 @@ func TestDrillWipedDiskAndAllRestart(t *testing.T) {
 		}
 		f.awaitReady()
 		for _, s := range f.nodes {
-			s.awaitStatus(60*time.Second, "three voters everywhere again", func(c *carillonv1.GetClusterResponse) bool {
+			s.awaitStatus("three voters everywhere again", func(c *carillonv1.GetClusterResponse) bool {
 				return len(c.GetNodes()) == 3 && whole(c)
 			})
 			s.awaitJob("acknowledged")
@@ -308,10 +307,10 @@ func TestDrillWipedDiskAndAllRestart(t *testing.T) {
 
 // Nodes are killed while they form a cluster, at any moment, and started again: one cluster it is in the end.
 func TestDrillFormationIsKilled(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	seed := drillSeed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
-	for i, end := 0, time.Now().Add(drillLength(t, 0)); i < 2 || time.Now().Before(end); i++ {
+	for range drillRounds(t, 2) {
 		formKilled(t, rng)
 	}
 }
@@ -324,19 +323,19 @@ func formKilled(t *testing.T, rng *rand.Rand) {
 		f.nodes[i].launch()
 	}
 	var kills []string
-	for began := time.Now(); time.Since(began) < 2*time.Second; {
-		pause(t, time.Duration(50+rng.IntN(500))*time.Millisecond)
+	for began := time.Now(); len(kills) < 5; {
+		time.Sleep(time.Duration(50+rng.IntN(500)) * time.Millisecond)
 		victim := f.nodes[rng.IntN(3)]
 		victim.kill()
 		kills = append(kills, fmt.Sprintf("%s at %v", f.name(victim), time.Since(began).Round(time.Millisecond)))
-		pause(t, time.Duration(rng.IntN(300))*time.Millisecond)
+		time.Sleep(time.Duration(rng.IntN(300)) * time.Millisecond)
 		victim.launch()
 	}
 	began := time.Now()
 	f.awaitReady()
 	ids := map[string]bool{}
 	for _, s := range f.nodes {
-		s.awaitStatus(30*time.Second, "three voters everywhere", func(c *carillonv1.GetClusterResponse) bool {
+		s.awaitStatus("three voters everywhere", func(c *carillonv1.GetClusterResponse) bool {
 			return len(c.GetNodes()) == 3 && len(c.GetShards()) == 4 && whole(c)
 		})
 		ids[s.status().GetClusterId()] = true

@@ -12,22 +12,22 @@ import (
 // The network between the nodes is cut, whole and in one direction: the majority goes on, the rest refuses and loses nothing,
 // and all is as before when it is healed.
 func TestDrillNetworkIsCut(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	rng := rand.New(rand.NewPCG(drillSeed(t), 0))
 	n := newNetwork(t, "--shards", "4")
 	for _, s := range n.f.nodes {
 		s.launch()
 	}
 	n.f.awaitReady()
-	d := n.f.drill(8)
+	d := n.f.drill(4)
 	cuts := []func(*drill, *network, *server){isolated, unheard, deaf, pairCut}
 	rng.Shuffle(len(cuts), func(i, j int) { cuts[i], cuts[j] = cuts[j], cuts[i] })
-	for i, end := 0, time.Now().Add(drillLength(t, 0)); i < len(cuts) || time.Now().Before(end); i++ {
+	for i := range drillRounds(t, len(cuts)) {
 		victim := d.leader(uint32(rng.IntN(4)))
 		cuts[i%len(cuts)](d, n, victim)
 		n.heal()
-		d.awaitWhole(victim, 30*time.Second)
-		d.gap("healed", failoverLimit)
+		d.awaitWhole(victim)
+		d.awaitFiring("healed")
 	}
 	d.end()
 }
@@ -36,7 +36,7 @@ func TestDrillNetworkIsCut(t *testing.T) {
 func isolated(d *drill, n *network, victim *server) {
 	d.t.Helper()
 	kept := fmt.Sprint("kept-", time.Now().UnixNano())
-	await(d.t, 10*time.Second, "a job is accepted after what was before", func() bool {
+	await(d.t, "a job is accepted after what was before", func() bool {
 		_, err := try(victim.jobs().CreateJob, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Id: kept, Schedule: in(time.Hour)}})
 		return err == nil
 	})
@@ -45,9 +45,8 @@ func isolated(d *drill, n *network, victim *server) {
 		n.lose(victim, s)
 		n.lose(s, victim)
 	}
-	d.awaitLeaders(d.others(victim)[0], victim, 15*time.Second)
-	pause(d.t, time.Second)
-	d.gap(d.name(victim)+" cut off", failoverLimit)
+	d.awaitLeaders(d.others(victim)[0], victim)
+	d.awaitFiring(d.name(victim) + " cut off")
 	_, err := try(victim.jobs().CreateJob, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Schedule: in(time.Hour)}})
 	unavailable(d.t, err)
 	if res, err := try(victim.jobs().GetJob, &carillonv1.GetJobRequest{Id: kept, Stale: true}); err != nil || res.GetJob().GetId() != kept {
@@ -61,9 +60,8 @@ func unheard(d *drill, n *network, victim *server) {
 	for _, s := range d.others(victim) {
 		n.lose(victim, s)
 	}
-	d.awaitLeaders(d.others(victim)[0], victim, 15*time.Second)
-	pause(d.t, time.Second)
-	d.gap(d.name(victim)+" is not heard", failoverLimit)
+	d.awaitLeaders(d.others(victim)[0], victim)
+	d.awaitFiring(d.name(victim) + " is not heard")
 }
 
 // deaf: what is sent to the victim is lost.
@@ -72,9 +70,8 @@ func deaf(d *drill, n *network, victim *server) {
 	for _, s := range d.others(victim) {
 		n.lose(s, victim)
 	}
-	d.awaitLeaders(d.others(victim)[0], victim, 15*time.Second)
-	pause(d.t, time.Second)
-	d.gap(d.name(victim)+" hears nothing", failoverLimit)
+	d.awaitLeaders(d.others(victim)[0], victim)
+	d.awaitFiring(d.name(victim) + " hears nothing")
 }
 
 // pairCut: the victim and one other do not hear each other; the third hears both.
@@ -83,6 +80,6 @@ func pairCut(d *drill, n *network, victim *server) {
 	other := d.others(victim)[0]
 	n.lose(victim, other)
 	n.lose(other, victim)
-	pause(d.t, 4*time.Second)
-	d.gap(fmt.Sprintf("%s and %s do not hear each other", d.name(victim), d.name(other)), failoverLimit)
+	time.Sleep(electionWindow)
+	d.awaitFiring(fmt.Sprintf("%s and %s do not hear each other", d.name(victim), d.name(other)))
 }

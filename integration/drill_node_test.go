@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -18,8 +19,7 @@ const smallDisk = 192 << 20
 // The disk of one node is full: it stops with the code that says so and a clear error, the others go on; with room again it
 // is what it was.
 func TestDrillDiskIsFull(t *testing.T) {
-	t.Parallel()
-	drillSeed(t)
+	parallel(t)
 	f := newFleet(t, 3, "--shards", "4", "--memtable-bytes", fmt.Sprint(4<<20))
 	victim := f.nodes[1]
 	victim.smallDisk = smallDisk
@@ -27,24 +27,23 @@ func TestDrillDiskIsFull(t *testing.T) {
 		s.launch()
 	}
 	f.awaitReady()
-	d := f.drill(8)
+	d := f.drill(4)
 	full := time.Now()
 	victim.fillDisk()
 	select {
 	case <-victim.done:
-	case <-time.After(60 * time.Second):
+	case <-time.After(hangTimeout):
 		t.Fatalf("it goes on with a full disk\n%s", victim.seen())
 	}
 	t.Logf("it stopped %v after its disk was full", time.Since(full).Round(time.Millisecond))
 	if code := victim.cmd.ProcessState.ExitCode(); code != 70 || !strings.Contains(victim.log.String(), "no space left on device") {
 		t.Errorf("exit code %d\n%s", code, victim.seen())
 	}
-	d.awaitLeaders(f.nodes[0], victim, 15*time.Second)
-	pause(t, time.Second)
-	d.gap("a disk is full", failoverLimit)
+	d.awaitLeaders(f.nodes[0], victim)
+	d.awaitFiring("a disk is full")
 	victim.smallDisk = 0 // the disk goes with the process: it comes back as one that has lost its own
 	victim.launch()
-	if err := victim.waitReady(60 * time.Second); err != nil {
+	if err := victim.waitReady(); err != nil {
 		t.Fatalf("with another disk: %v\n%s", err, victim.seen())
 	}
 	d.end()
@@ -56,12 +55,17 @@ func (s *server) onSmallDisk() {
 	if err := os.MkdirAll(s.dir, 0o700); err != nil {
 		s.t.Fatal(err)
 	}
-	mount := fmt.Sprintf(`mount -t tmpfs -o size=%d,mode=700 tmpfs "$0" && exec "$@"`, s.smallDisk)
-	s.cmd.Args = append([]string{"sh", "-c", mount, s.dir, s.cmd.Path}, s.cmd.Args[1:]...)
-	s.cmd.Path = "/bin/sh"
+	mount := fmt.Sprintf(`mount -t tmpfs -o size=%d,mode=700 tmpfs "$0"`, s.smallDisk)
+	s.runFirst(mount)
 	s.cmd.SysProcAttr.Cloneflags = syscall.CLONE_NEWUSER | syscall.CLONE_NEWNS
 	s.cmd.SysProcAttr.UidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getuid(), Size: 1}}
 	s.cmd.SysProcAttr.GidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getgid(), Size: 1}}
+
+	probe := exec.Command("sh", "-c", mount, s.dir)
+	probe.SysProcAttr = s.cmd.SysProcAttr
+	if out, err := probe.CombinedOutput(); err != nil {
+		s.t.Skipf("this test needs to mount a tmpfs in a user namespace, which this system does not allow: %v\n%s", err, out)
+	}
 }
 
 // fillDisk leaves no byte on the disk of the process, not even when it removes files.
@@ -86,28 +90,26 @@ func (s *server) fillDisk() {
 // The clock of one node is stepped ahead and back: what it leads goes on elsewhere or waits, nothing is early and nothing
 // comes twice.
 func TestDrillClockIsStepped(t *testing.T) {
-	t.Parallel()
-	drillSeed(t)
+	parallel(t)
 	f := newFleet(t, 3, "--shards", "4")
 	for _, s := range f.nodes {
 		s.clockDir = t.TempDir()
 		s.launch()
 	}
 	f.awaitReady()
-	d := f.drill(8)
-	for i, end := 0, time.Now().Add(drillLength(t, 0)); i < 1 || time.Now().Before(end); i++ {
+	d := f.drill(4)
+	for i := range drillRounds(t, 1) {
 		for _, by := range []time.Duration{2 * time.Hour, -2 * time.Hour} {
 			victim := d.leader(uint32(i % 4))
 			d.k.lateness()
 			victim.step(by)
-			await(t, 10*time.Second, "firing is held there", func() bool { return victim.metric("carillon_clock_held") > 0 })
-			held := time.Now()
-			pause(t, 4*time.Second)
+			await(t, "firing is held there", func() bool { return victim.metric("carillon_clock_held") > 0 })
+			d.awaitLeaders(d.others(victim)[0], victim)
+			d.awaitFiring(fmt.Sprintf("clock of %s off by %v", d.name(victim), by))
 			victim.step(0)
-			await(t, 10*time.Second, "the clock is trusted again", func() bool { return victim.metric("carillon_clock_held") == 0 })
-			d.awaitWhole(victim, 30*time.Second)
-			pause(t, time.Second)
-			d.gap(fmt.Sprintf("clock of %s off by %v for %v", d.name(victim), by, time.Since(held).Round(time.Second)), time.Since(held)+failoverLimit)
+			await(t, "the clock is trusted again", func() bool { return victim.metric("carillon_clock_held") == 0 })
+			d.awaitWhole(victim)
+			d.awaitFiring("clock corrected")
 		}
 	}
 	d.endAndReconcile()

@@ -16,7 +16,7 @@ func (s *server) reconcile(began time.Time, atLeast int) {
 	s.t.Helper()
 	from := began.Add(-time.Minute) // a node's disciplined clock may be behind this process's
 	var stderr strings.Builder
-	cmd := exec.Command(binary, "reconcile", "--addr", s.addr, "--from", from.Format(time.RFC3339), "--strict", "-o", "json")
+	cmd := exec.Command(binary(s.t), "reconcile", "--addr", s.addr, "--from", from.Format(time.RFC3339), "--strict", "-o", "json")
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {

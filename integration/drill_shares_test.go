@@ -9,9 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/protobuf/types/known/durationpb"
-
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -25,9 +24,10 @@ func TestDrillATenantFloodsTheWorkers(t *testing.T) {
 	t.Parallel()
 	for name, limit := range map[string]int{"few workers": 0, "a limit of 10": 10} {
 		t.Run(name, func(t *testing.T) {
+			parallel(t)
 			const stretch = 1000 // of turns, while each shard has something of each priority
 			f := startFleet(t, 3)
-			f.nodes[0].awaitStatus(20*time.Second, "three voters everywhere", whole)
+			f.nodes[0].awaitStatus("three voters everywhere", whole)
 			places := 4
 			if limit > 0 {
 				f.nodes[0].cli("queues", "create", "busy", "--concurrency", strconv.Itoa(limit))
@@ -47,8 +47,13 @@ func TestDrillATenantFloodsTheWorkers(t *testing.T) {
 				f.nodes[0].pile("busy", p, jobs)
 				all += jobs
 			}
-			order := f.runAll("busy", all, places)
+			f.nodes[0].awaitReadyIn("busy", all)
+			order := f.run("busy", testtier.Size(stretch, all), places)
 			checkClasses(t, order[:stretch])
+			if limit > 0 {
+				f.nodes[0].cli("queues", "update", "busy", "--concurrency", "0")
+			}
+			f.nodes[0].drain([]string{"busy"}, all-len(order), succeed)
 			f.nodes[1].reconcile(began, all)
 		})
 	}
@@ -58,63 +63,41 @@ func TestDrillATenantFloodsTheWorkers(t *testing.T) {
 func (s *server) pile(queue string, priority, n int) {
 	s.t.Helper()
 	p := uint32(priority)
-	for first := 0; first < n; first += 1000 {
-		req := &carillonv1.BatchCreateJobsRequest{RequestId: fmt.Sprint(queue, priority, "-", first)}
-		for i := first; i < min(n, first+1000); i++ {
-			tenant := "flood"
-			if priority < 9 {
-				tenant = fmt.Sprint("t", i%5)
-			}
-			req.Items = append(req.Items, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{
-				Id: fmt.Sprint("p", priority, "-", i), Tenant: tenant, Queue: queue, Priority: &p,
-				Schedule: &carillonv1.Schedule{When: &carillonv1.Schedule_Delay{Delay: &durationpb.Duration{}}},
-			}})
+	s.createMany(n, func(i int) *carillonv1.JobSpec {
+		tenant := "flood"
+		if priority < 9 {
+			tenant = fmt.Sprint("t", i%5)
 		}
-		for _, r := range call(s.t, s.jobs().BatchCreateJobs, req).GetResults() {
-			if r.GetError() != nil {
-				s.t.Fatal(r.GetError())
-			}
-		}
-	}
+		return &carillonv1.JobSpec{Id: fmt.Sprint("p", priority, "-", i), Tenant: tenant, Queue: queue, Priority: &p, Schedule: in(0)}
+	})
 }
 
-// runAll runs n executions with a Go worker at each node, and returns their priorities in the order of their starts.
-func (f *fleet) runAll(queue string, n, places int) (order []int) {
+// run runs at least n executions with a Go worker at each node, and returns their priorities in the order of their starts.
+func (f *fleet) run(queue string, n, places int) (order []int) {
 	f.t.Helper()
-	f.nodes[0].awaitReadyIn(queue, n)
-	ctx, stop := context.WithTimeout(f.t.Context(), 2*time.Minute)
-	defer stop()
 	var mu sync.Mutex
-	var workers sync.WaitGroup
-	done := 0
+	config := client.WorkerConfig{Queues: []string{queue}, Concurrency: places, Wait: 2 * time.Second, Logger: slog.New(slog.DiscardHandler)}
+	var stops []func()
 	for _, node := range f.nodes {
-		c := goClient(f.t, node.addr)
-		w := client.NewWorker(c, client.WorkerConfig{
-			Queues: []string{queue}, Concurrency: places, Wait: 2 * time.Second, Logger: slog.New(slog.DiscardHandler),
-		}, func(ctx context.Context, e *client.Execution) ([]byte, error) {
+		stops = append(stops, goWorker(f.t, node.addr, config, func(_ context.Context, e *client.Execution) ([]byte, error) {
 			mu.Lock()
 			order = append(order, int(e.Priority))
 			mu.Unlock()
-			select {
-			case <-ctx.Done():
-			case <-time.After(5 * time.Millisecond):
-			}
+			time.Sleep(5 * time.Millisecond)
+			return nil, nil
+		}))
+	}
+	for started := 0; started < n; {
+		await(f.t, "more executions start", func() bool {
 			mu.Lock()
 			defer mu.Unlock()
-			if done++; done == n {
-				stop()
-			}
-			return nil, nil
-		})
-		workers.Go(func() {
-			if err := w.Run(ctx); err != nil {
-				f.t.Error(err)
-			}
+			before := started
+			started = len(order)
+			return started > before
 		})
 	}
-	workers.Wait()
-	if done != n {
-		f.t.Fatalf("%d of %d are done", done, n)
+	for _, stop := range stops {
+		stop()
 	}
 	return order
 }
@@ -122,7 +105,7 @@ func (f *fleet) runAll(queue string, n, places int) (order []int) {
 // awaitReadyIn waits until n executions of a queue wait for workers.
 func (s *server) awaitReadyIn(queue string, n int) {
 	s.t.Helper()
-	await(s.t, time.Minute, "all of it is ready", func() bool {
+	await(s.t, "all of it is ready", func() bool {
 		for _, q := range call(s.t, s.queues().ListQueues, &carillonv1.ListQueuesRequest{}).GetQueues() {
 			if q.GetName() == queue {
 				return q.GetBacklog().GetReady() == uint64(n)

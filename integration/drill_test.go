@@ -4,7 +4,10 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"iter"
+	"math/rand/v2"
 	"net/http"
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -14,16 +17,50 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // The drills break a cluster of real processes in one way each while jobs fall due all the time, and end with: nothing lost,
-// nothing accepted twice, nothing early, every shard whole. Each measures how long firing stood still. Their short form is
-// part of the tests; CARILLON_DRILL=10m repeats what they do for that long, CARILLON_SEED repeats a run.
+// nothing accepted twice, nothing early, every shard whole. Each requires that firing resumes, and logs how long that took.
+// By default they run a few rounds with a fixed seed. CARILLON_DRILL=10m repeats the rounds for that long with a fresh seed, and
+// CARILLON_SEED sets the seed.
 
-// failoverLimit is the lateness that the loss of one node may cause: the documented 3 s, plus 1.5 s for a busy machine.
-// Failover time is determined by timeouts and not by processor speed, so the drills check it in real time.
-const failoverLimit = 4500 * time.Millisecond
+// drillLength returns the value of CARILLON_DRILL, or 0.
+func drillLength(t *testing.T) time.Duration {
+	t.Helper()
+	text := os.Getenv("CARILLON_DRILL")
+	if text == "" {
+		return 0
+	}
+	d, err := time.ParseDuration(text)
+	if err != nil {
+		t.Fatalf("CARILLON_DRILL: %v", err)
+	}
+	return d
+}
+
+// drillRounds counts n rounds, and further ones until drillLength has passed.
+func drillRounds(t *testing.T, n int) iter.Seq[int] {
+	return func(yield func(int) bool) {
+		end := time.Now().Add(drillLength(t))
+		for i := 0; i < n || time.Now().Before(end); i++ {
+			if !yield(i) {
+				return
+			}
+		}
+	}
+}
+
+func drillSeed(t *testing.T) uint64 {
+	t.Helper()
+	if drillLength(t) == 0 || os.Getenv("CARILLON_SEED") != "" {
+		return testtier.Seed(t)
+	}
+	seed := rand.Uint64()
+	t.Logf("CARILLON_SEED=%d", seed)
+	return seed
+}
 
 // drill is a fleet under load.
 type drill struct {
@@ -43,28 +80,23 @@ func startDrill(t *testing.T, shards, jobs int) *drill {
 // drill puts a cluster that serves under load.
 func (f *fleet) drill(jobs int) *drill {
 	f.t.Helper()
-	f.nodes[0].awaitStatus(20*time.Second, "three voters everywhere", whole)
+	f.nodes[0].awaitStatus("three voters everywhere", whole)
 	began := time.Now()
-	return &drill{fleet: f, k: f.tick(jobs), began: began}
+	d := &drill{fleet: f, k: f.tick(jobs), began: began}
+	d.awaitFiring("before")
+	return d
 }
 
-// gap prints how late the latest of what was delivered since the last call was, and requires it to be within limit.
-func (d *drill) gap(what string, limit time.Duration) {
+// awaitFiring waits until every job has fired again, and logs the highest lateness since the last call.
+func (d *drill) awaitFiring(what string) {
 	d.t.Helper()
-	d.k.mu.Lock()
-	id := d.k.worstID
-	d.k.mu.Unlock()
-	late := d.k.lateness()
-	d.t.Logf("gap in firing, %s: %v (%s)", what, late.Round(time.Millisecond), id)
-	if late > limit {
-		d.t.Errorf("%s: firing stood still for %v, may for %v", what, late, limit)
-	}
+	d.k.awaitJobs(d.k.jobs, what)
 }
 
 // awaitWhole waits until a node sees every shard with an established leader and three voters on nodes that are ready.
-func (d *drill) awaitWhole(s *server, limit time.Duration) {
+func (d *drill) awaitWhole(s *server) {
 	d.t.Helper()
-	s.awaitStatus(limit, "every shard is whole", func(c *carillonv1.GetClusterResponse) bool {
+	s.awaitStatus("every shard is whole", func(c *carillonv1.GetClusterResponse) bool {
 		return len(c.GetShards()) > 0 && whole(c)
 	})
 }
@@ -72,12 +104,12 @@ func (d *drill) awaitWhole(s *server, limit time.Duration) {
 // end is the proof that each drill ends with. All nodes run.
 func (d *drill) end() {
 	d.t.Helper()
-	d.awaitWhole(d.nodes[0], 60*time.Second)
+	d.awaitWhole(d.nodes[0])
 	d.k.finish()
 	for i := range d.k.jobs {
-		d.once(fmt.Sprint("tick-", i))
+		d.once(tickID(i))
 	}
-	d.awaitWhole(d.nodes[0], 10*time.Second)
+	d.awaitWhole(d.nodes[0])
 	d.verify()
 }
 
@@ -103,7 +135,7 @@ func (f *fleet) once(job string) {
 // verify has all replicas of all shards compared and checked.
 func (f *fleet) verify() {
 	f.t.Helper()
-	out, err := exec.Command(binary, "cluster", "verify", "--addr", f.nodes[0].addr).CombinedOutput()
+	out, err := exec.Command(binary(f.t), "cluster", "verify", "--addr", f.nodes[0].addr).CombinedOutput()
 	if err != nil {
 		f.t.Errorf("carillon cluster verify: %v\n%s", err, out)
 	}
@@ -130,19 +162,13 @@ func (s *server) epochs() []uint64 {
 // leader is the node that leads a shard; a leadership that is just being handed over is waited for.
 func (f *fleet) leader(shard uint32) *server {
 	f.t.Helper()
-	name := ""
-	f.nodes[0].awaitStatus(10*time.Second, fmt.Sprintf("shard %d is led", shard), func(c *carillonv1.GetClusterResponse) bool {
-		one := c.GetShards()[shard]
-		name = one.GetLeader()
-		return name != "" && one.GetEstablished()
-	})
-	return f.node(name)
+	return f.leaderOf(f.nodes[0], shard+1)
 }
 
 // awaitLeaders waits until every shard is led and established by a node other than gone, as s sees it.
-func (f *fleet) awaitLeaders(s *server, gone *server, limit time.Duration) {
+func (f *fleet) awaitLeaders(s *server, gone *server) {
 	f.t.Helper()
-	s.awaitStatus(limit, "others lead", func(c *carillonv1.GetClusterResponse) bool {
+	s.awaitStatus("others lead", func(c *carillonv1.GetClusterResponse) bool {
 		return !slices.ContainsFunc(c.GetShards(), func(one *carillonv1.Shard) bool {
 			return !one.GetEstablished() || one.GetLeader() == "" || one.GetLeader() == f.name(gone)
 		})

@@ -11,9 +11,6 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// zoneTimeout bounds each step of a test with zones. It is generous because six nodes may share two cores with other tests.
-const zoneTimeout = 3 * time.Minute
-
 // launchInZones starts each node of the fleet in the zone named by the letter at its position.
 func (f *fleet) launchInZones(zones string) {
 	f.t.Helper()
@@ -28,7 +25,7 @@ func (f *fleet) launchInZones(zones string) {
 func (f *fleet) awaitAll(nodes []*server) {
 	f.t.Helper()
 	for _, s := range nodes {
-		if err := s.waitReady(zoneTimeout); err != nil {
+		if err := s.waitReady(); err != nil {
 			f.t.Fatalf("%s is not ready: %v\n%s", f.name(s), err, s.seen())
 		}
 	}
@@ -80,16 +77,14 @@ func zoneAlarms(c *carillonv1.GetClusterResponse) (messages string) {
 // Six nodes in three zones lose both nodes of one zone while jobs fall due and new ones are submitted. The other zones keep firing,
 // accepting jobs and changing settings, and every accepted job runs once.
 func TestDrillAZoneIsLost(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := newFleet(t, 6, "--shards", "4")
 	f.launchInZones("aabbcc")
 	witness := f.nodes[0]
-	witness.awaitStatus(zoneTimeout, "replicas and voters are spread over the zones", func(c *carillonv1.GetClusterResponse) bool {
+	witness.awaitStatus("replicas and voters are spread over the zones", func(c *carillonv1.GetClusterResponse) bool {
 		return len(c.GetNodes()) == 6 && inThreeZones(c) && spread(c)
 	})
 	d := f.drill(4)
-	// A busy machine may create a job after its first occurrence, so the check for gaps begins now that all of them exist.
-	d.k.anchor = d.k.anchor.Add(time.Since(d.k.anchor).Truncate(tickEvery) + tickEvery)
 	var accepted []string
 	submit := func(jobs int) {
 		for range jobs {
@@ -112,12 +107,12 @@ func TestDrillAZoneIsLost(t *testing.T) {
 	// Creating a queue needs a majority of the control plane.
 	mustInsist(t, unaryOf(witness.queues().CreateQueue, &carillonv1.CreateQueueRequest{Queue: &carillonv1.Queue{Name: "another"}}))
 	for _, id := range accepted {
-		await(t, zoneTimeout, id+" runs while the zone is down", func() bool {
+		await(t, id+" runs while the zone is down", func() bool {
 			res := mustInsist(t, unaryOf(witness.executions().ListExecutions, &carillonv1.ListExecutionsRequest{JobId: id}))
 			return len(res.GetExecutions()) > 0 && res.GetExecutions()[0].GetState() == succeededState
 		})
 	}
-	t.Logf("gap in firing: %v", d.k.lateness().Round(time.Millisecond))
+	d.awaitFiring("a zone is lost")
 	for _, n := range witness.status().GetNodes() {
 		if l := n.GetLocality(); l.GetRegion() != "test" || l.GetZone() == "" {
 			t.Errorf("the status gives %s (unreachable: %v) the locality %v", n.GetName(), n.GetUnreachable(), l)
@@ -128,7 +123,7 @@ func TestDrillAZoneIsLost(t *testing.T) {
 		s.launch()
 	}
 	f.awaitAll(lost)
-	witness.awaitStatus(zoneTimeout, "the zone is back", inThreeZones)
+	witness.awaitStatus("the zone is back", inThreeZones)
 	d.end()
 	for _, id := range accepted {
 		witness.onlyExecution(id)
@@ -139,7 +134,7 @@ func TestDrillAZoneIsLost(t *testing.T) {
 // mustInsist repeats a call until it succeeds, and fails the test if it does not.
 func mustInsist[Res any](t *testing.T, call func(context.Context) (*Res, error)) *Res {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), zoneTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 	defer cancel()
 	res, err := insist(ctx, call)
 	if err != nil {
@@ -151,10 +146,10 @@ func mustInsist[Res any](t *testing.T, call func(context.Context) (*Res, error))
 // A cluster in two zones raises an alarm. A node in a third zone then takes over replicas and a vote in the control plane. The node
 // that gave up its vote keeps running, and can be restarted.
 func TestAThirdZoneEndsTheZoneAlarm(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := newFleet(t, 3, "--shards", "2")
 	f.launchInZones("aab")
-	f.nodes[0].awaitStatus(zoneTimeout, "the alarm names the zone", func(c *carillonv1.GetClusterResponse) bool {
+	f.nodes[0].awaitStatus("the alarm names the zone", func(c *carillonv1.GetClusterResponse) bool {
 		return strings.Contains(zoneAlarms(c), "losing region=test,zone=a would stop the control plane") &&
 			strings.Contains(zoneAlarms(c), "losing region=test,zone=a would stop shard")
 	})
@@ -164,13 +159,13 @@ func TestAThirdZoneEndsTheZoneAlarm(t *testing.T) {
 	f.nodes[0].create(&carillonv1.JobSpec{Id: "kept", Schedule: at(soon(time.Hour))})
 
 	added := f.joinInZone("c")
-	added.awaitStatus(zoneTimeout, "replicas and voters are spread over the zones", inThreeZones)
+	added.awaitStatus("replicas and voters are spread over the zones", inThreeZones)
 	former := f.nodes[slices.IndexFunc(f.nodes, func(s *server) bool { return !s.votes() })]
 	mustInsist(t, unaryOf(former.queues().CreateQueue, &carillonv1.CreateQueueRequest{Queue: &carillonv1.Queue{Name: "another"}}))
 
 	former.kill()
 	former.launch()
 	f.awaitAll([]*server{former})
-	former.awaitStatus(zoneTimeout, "the former voter is back", inThreeZones)
+	former.awaitStatus("the former voter is back", inThreeZones)
 	former.awaitJob("kept")
 }

@@ -12,7 +12,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/carillon-scheduler/carillon/node"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -129,7 +128,7 @@ func (s *server) stopCleanly() {
 }
 
 func TestEncryptionHidesPayloadsHeadersAndResultsOnDisk(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	for _, c := range []struct {
 		args       []string
 		log, table string
@@ -149,14 +148,14 @@ func TestEncryptionHidesPayloadsHeadersAndResultsOnDisk(t *testing.T) {
 }
 
 func TestASingleNodeIsEncryptedAndItsKeyRotated(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	oldKey, bothKeys, newKey := writeKeyFile(t, 1), writeKeyFile(t, 2, 1), writeKeyFile(t, 2)
 	s := startServer(t, "")
 	s.storeMarkers()
 	if out := s.cli("encryption", "status", "--data", s.dir); out != "state     unencrypted\nkey id    -\nkey file  -\n" {
 		t.Errorf("status of an unencrypted directory:\n%s", out)
 	}
-	out, err := exec.Command(binary, "encryption", "enable", "--data", s.dir, "--encryption-key-file", oldKey).CombinedOutput()
+	out, err := exec.Command(binary(t), "encryption", "enable", "--data", s.dir, "--encryption-key-file", oldKey).CombinedOutput()
 	if err == nil || !strings.Contains(string(out), "stop the node first") {
 		t.Errorf("enable on a running node: %v\n%s", err, out)
 	}
@@ -189,7 +188,7 @@ func TestASingleNodeIsEncryptedAndItsKeyRotated(t *testing.T) {
 
 // Recurring jobs keep firing while the nodes are encrypted one at a time, each with its own key.
 func TestAClusterIsEncryptedNodeByNode(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := votingFleet(t)
 	f.nodes[0].storeMarkers()
 	d := f.drill(4)
@@ -202,7 +201,7 @@ func TestAClusterIsEncryptedNodeByNode(t *testing.T) {
 		s.encryption("enable", keyFile)
 		s.useKeyFile(keyFile)
 		s.start()
-		d.awaitWhole(s, time.Minute)
+		d.awaitWhole(s)
 		s.wantMarkersServed()
 	}
 	d.end()
@@ -213,7 +212,7 @@ func TestAClusterIsEncryptedNodeByNode(t *testing.T) {
 
 // A node with an empty directory receives the markers only in snapshots. The rescue then shows that they are on its disk.
 func TestReceivedSnapshotsAreEncryptedAndTheirRescueIsAudited(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := votingFleet(t)
 	f.nodes[0].storeMarkers()
 	s, keyFile := f.nodes[2], writeKeyFile(t, 1)
@@ -224,7 +223,7 @@ func TestReceivedSnapshotsAreEncryptedAndTheirRescueIsAudited(t *testing.T) {
 	s.useKeyFile(keyFile)
 	s.start()
 	// The old store's replicas have the same node name, so the cluster looks whole until that store is gone.
-	s.awaitStatus(time.Minute, "three voters everywhere again", func(c *carillonv1.GetClusterResponse) bool {
+	s.awaitStatus("three voters everywhere again", func(c *carillonv1.GetClusterResponse) bool {
 		return len(c.GetNodes()) == 3 && whole(c) && s.metric("carillon_snapshots_received_total") >= float64(len(c.GetShards())) &&
 			s.metric("carillon_learners") == 0
 	})
@@ -243,7 +242,7 @@ func TestReceivedSnapshotsAreEncryptedAndTheirRescueIsAudited(t *testing.T) {
 	s.wantMarkersServed()
 	s.wantMarkersOnDisk("")
 	auditLog := carillonv1connect.NewAuditServiceClient(s.http, s.url(""))
-	await(t, time.Minute, "the rescue is in the audit log", func() bool {
+	await(t, "the rescue is in the audit log", func() bool {
 		page, err := try(auditLog.ListAuditRecords, &carillonv1.ListAuditRecordsRequest{})
 		return err == nil && slices.ContainsFunc(page.GetRecords(), func(r *carillonv1.AuditRecord) bool {
 			return r.GetAction() == "Rescue" && r.GetTarget() == "node/n3" && strings.HasPrefix(r.GetActor(), "os:") &&

@@ -5,8 +5,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // columns are the blanks between a table's columns: as many as the widest cell asks for.
@@ -23,7 +21,7 @@ func (s *server) prints(want string, args ...string) {
 // What people ask of recurring jobs day by day, on the command line: all by the server's clock, which is virtual here, and by that
 // of the job's zone.
 func TestEverydayQuestions(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startVirtual(t, march)
 	s.cli("jobs", "create", "--id", "nightly", "--cron", "30 2 * * *", "--zone", newYork, "--label", "team=a")
 	s.cli("jobs", "create", "--id", "soon", "--at", "+5m")
@@ -48,11 +46,7 @@ func TestEverydayQuestions(t *testing.T) {
 	s.cli("jobs", "resume", "nightly")
 	s.prints("2026-03-08T07:00:00Z  2026-03-08T03:00:00-04:00  fired, ready", "jobs", "get", "nightly")
 	for range 2 {
-		leases := call(t, s.workers().Claim, &carillonv1.ClaimRequest{Worker: "w", MaxExecutions: 1, Queues: []string{"default"}}).GetLeases()
-		if len(leases) != 1 {
-			t.Fatalf("got %v", leases)
-		}
-		call(t, s.workers().CompleteExecution, succeeded(leases[0], "w", ""))
+		s.complete(succeeded(s.claimOne("w", "default"), "w", ""), succeededState)
 	}
 	s.prints("2026-03-08T07:00:00Z  2026-03-08T03:00:00-04:00  fired, succeeded", "jobs", "get", "nightly")
 

@@ -14,9 +14,9 @@ import (
 )
 
 func TestAnyNodeServesAnyPageOfAnExport(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := startFleet(t, 3, "--shards", "1")
-	f.nodes[0].awaitStatus(60*time.Second, "three voters everywhere", whole)
+	f.nodes[0].awaitStatus("three voters everywhere", whole)
 	f.join(f.nodes[0]) // one of the four nodes has no replica
 	f.nodes[0].createMany(40, func(i int) *carillonv1.JobSpec {
 		return &carillonv1.JobSpec{Id: fmt.Sprint("j", i), Schedule: in(time.Hour), Payload: []byte(strings.Repeat("x", 128<<10))}

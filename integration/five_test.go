@@ -45,18 +45,18 @@ func spread(c *carillonv1.GetClusterResponse) bool {
 // Five nodes: the fourth and fifth have no member of etcd and replicas of some shards only, and answer everything all the same.
 // One that is lost for good is replaced everywhere, as a voter of etcd too; one that is drained gives all it has to others.
 func TestFiveNodes(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := startFleet(t, 3, "--shards", "6")
-	f.nodes[0].awaitStatus(20*time.Second, "three voters everywhere", whole)
+	f.nodes[0].awaitStatus("three voters everywhere", whole)
 	f.join(f.nodes[2])
 	last := f.join(f.nodes[3]) // which has no member itself and passes it on
-	d := &drill{fleet: f, k: f.tick(12)}
-	last.awaitStatus(60*time.Second, "replicas are spread over five", func(c *carillonv1.GetClusterResponse) bool {
+	d := &drill{fleet: f, k: f.tick(6)}
+	last.awaitStatus("replicas are spread over five", func(c *carillonv1.GetClusterResponse) bool {
 		return len(c.GetNodes()) == 5 && whole(c) && spread(c)
 	})
 	for _, s := range f.nodes {
 		for i := range d.k.jobs {
-			s.awaitJob(fmt.Sprint("tick-", i))
+			s.awaitJob(tickID(i))
 		}
 		listed := call(t, s.jobs().ListJobs, &carillonv1.ListJobsRequest{Queue: "tick", PageSize: 100})
 		if n := len(listed.GetJobs()); n != d.k.jobs {
@@ -66,28 +66,28 @@ func TestFiveNodes(t *testing.T) {
 	if f.nodes[3].votes() || last.votes() {
 		t.Error("the fourth or fifth node has a vote in etcd")
 	}
-	d.gap("two nodes join", failoverLimit)
+	d.awaitFiring("two nodes join")
 
 	lost := f.nodes[0]
 	lost.kill()
-	d.gapAfter("a node is killed", failoverLimit)
+	d.awaitFiring("a node is killed")
 	last.mustOperate("no shard has a replica on it", "remove-node", "n1")
-	last.awaitStatus(60*time.Second, "three voters everywhere on four nodes", func(c *carillonv1.GetClusterResponse) bool {
+	last.awaitStatus("three voters everywhere on four nodes", func(c *carillonv1.GetClusterResponse) bool {
 		return len(c.GetNodes()) == 4 && whole(c)
 	})
-	await(t, 60*time.Second, "the control plane has three voters again", func() bool { return f.nodes[3].votes() || last.votes() })
-	d.gap("a lost node is replaced", failoverLimit)
+	await(t, "the control plane has three voters again", func() bool { return f.nodes[3].votes() || last.votes() })
+	d.awaitFiring("a lost node is replaced")
 
 	f.nodes = f.nodes[1:]
 	drained := f.nodes[1] // n3
 	last.mustOperate("it may be removed", "drain", "n3")
-	d.gap("a node is drained", failoverLimit)
+	d.awaitFiring("a node is drained")
 	last.mustOperate("no shard has a replica on it", "remove-node", "n3")
 	if code := drained.exitCode(); code == 0 {
 		t.Errorf("a node that was removed ends with code %d\n%s", code, drained.log)
 	}
 	f.nodes = slices.Delete(f.nodes, 1, 2)
-	last.awaitStatus(30*time.Second, "three nodes are left", func(c *carillonv1.GetClusterResponse) bool {
+	last.awaitStatus("three nodes are left", func(c *carillonv1.GetClusterResponse) bool {
 		return len(c.GetNodes()) == 3 && whole(c)
 	})
 
@@ -99,28 +99,21 @@ func TestFiveNodes(t *testing.T) {
 	d.end()
 }
 
-// gapAfter is gap a moment later, when what fell due meanwhile has come through.
-func (d *drill) gapAfter(what string, limit time.Duration) {
-	d.t.Helper()
-	pause(d.t, limit)
-	d.gap(what, limit)
-}
-
 // The member of a node that was away for long was removed, and another node has taken its place. The node comes back with its
 // store and without a member, by itself.
 func TestARemovedMemberComesBack(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f, sockets := etcdFleet(t, "--shards", "2")
 	for _, socket := range sockets {
 		awaitVoters(t, socket)
 	}
-	f.nodes[0].awaitStatus(20*time.Second, "three voters everywhere", whole)
+	f.nodes[0].awaitStatus("three voters everywhere", whole)
 	reserve := f.join(f.nodes[0])
 	d := f.drill(4)
 	away := f.nodes[2]
 	away.kill()
 	removeMember(t, sockets[0], "n3-")
-	await(t, 60*time.Second, "the fourth node has a vote", reserve.votes)
+	await(t, "the fourth node has a vote", reserve.votes)
 	away.start()
 	if away.votes() {
 		t.Error("a member that was removed votes again")
@@ -128,18 +121,18 @@ func TestARemovedMemberComesBack(t *testing.T) {
 	d.end()
 	away.kill() // and again, as a node without a member
 	away.start()
-	away.awaitStatus(30*time.Second, "all is whole", whole)
+	away.awaitStatus("all is whole", whole)
 }
 
 // removeMember removes the etcd member whose name begins so.
 func removeMember(t *testing.T, socket, prefix string) {
 	t.Helper()
-	etcd, err := clientv3.New(clientv3.Config{Endpoints: []string{"unix://" + socket}, DialTimeout: 5 * time.Second})
+	etcd, err := clientv3.New(clientv3.Config{Endpoints: []string{"unix://" + socket}, DialTimeout: hangTimeout})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = etcd.Close() }() // it was only cancelled
-	await(t, 30*time.Second, "the member is removed", func() bool {
+	await(t, "the member is removed", func() bool {
 		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 		defer cancel()
 		res, err := etcd.MemberList(ctx)
@@ -159,9 +152,9 @@ func removeMember(t *testing.T, socket, prefix string) {
 // A node with shards whose control plane's data is lost forms no new cluster with others that know nothing: they would make
 // replicas under ids that were used, and outvote the only copy that is left.
 func TestAStoreWithShardsFormsNoCluster(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := startFleet(t, 3, "--shards", "2")
-	f.nodes[0].awaitStatus(20*time.Second, "three voters everywhere", whole)
+	f.nodes[0].awaitStatus("three voters everywhere", whole)
 	f.nodes[0].create(&carillonv1.JobSpec{Id: "precious", Schedule: at(soon(time.Hour))})
 	for _, s := range f.nodes {
 		s.kill()
@@ -184,18 +177,16 @@ func TestAStoreWithShardsFormsNoCluster(t *testing.T) {
 // Two of etcd's three voters are lost in a cluster of five: shards that have a majority elsewhere fail over and fire without the
 // control plane; the others stop and resume when the nodes are back.
 func TestDrillEtcdQuorumIsLostInFive(t *testing.T) {
-	t.Parallel()
-	f := startFleet(t, 3, "--shards", "10")
-	f.nodes[0].awaitStatus(20*time.Second, "three voters everywhere", whole)
+	parallel(t)
+	f := startFleet(t, 3, "--shards", "5")
+	f.nodes[0].awaitStatus("three voters everywhere", whole)
 	f.join(f.nodes[0])
 	last := f.join(f.nodes[0])
-	last.awaitStatus(60*time.Second, "replicas are spread over five", func(c *carillonv1.GetClusterResponse) bool {
+	last.awaitStatus("replicas are spread over five", func(c *carillonv1.GetClusterResponse) bool {
 		return len(c.GetNodes()) == 5 && whole(c) && spread(c)
 	})
-	d := f.drill(30)
-	for i, end := 0, time.Now().Add(drillLength(t, 0)); i < 1 || time.Now().Before(end); i++ {
-		pause(t, time.Second)
-		d.gap("before", failoverLimit)
+	d := f.drill(10)
+	for range drillRounds(t, 1) {
 		both := func(s *carillonv1.Shard) bool {
 			return slices.Contains(s.GetReplicas(), "n1") && slices.Contains(s.GetReplicas(), "n2")
 		}
@@ -208,35 +199,22 @@ func TestDrillEtcdQuorumIsLostInFive(t *testing.T) {
 		for _, s := range f.nodes[:2] {
 			s.kill()
 		}
-		last.awaitStatus(15*time.Second, "the shards with a majority are led", func(c *carillonv1.GetClusterResponse) bool {
+		last.awaitStatus("the shards with a majority are led", func(c *carillonv1.GetClusterResponse) bool {
 			return !slices.ContainsFunc(c.GetShards(), func(s *carillonv1.Shard) bool {
 				return !both(s) && (!s.GetEstablished() || s.GetLeader() == "n1" || s.GetLeader() == "n2")
 			})
 		})
-		before := d.k.count()
-		pause(t, 5*time.Second)
-		d.gap(fmt.Sprintf("etcd's quorum and %d of 10 shards are lost", stopped), failoverLimit)
-		if n := d.k.count() - before; stopped < 10 && n == 0 {
-			t.Error("nothing is fired without the control plane")
-		}
+		d.k.awaitJobs(1, fmt.Sprintf("etcd's quorum and %d of 5 shards are lost", stopped))
 		for _, s := range f.nodes[:2] {
 			s.launch()
 		}
 		for _, s := range f.nodes[:2] {
-			if err := s.waitReady(60 * time.Second); err != nil {
+			if err := s.waitReady(); err != nil {
 				t.Fatalf("%s is not ready: %v\n%s", s.addr, err, s.log)
 			}
 		}
-		d.awaitWhole(last, 60*time.Second)
-		pause(t, 2*time.Second)
-		t.Logf("gap in firing, of the shards that had no majority: %v", d.k.lateness().Round(time.Millisecond))
+		d.awaitWhole(last)
+		d.awaitFiring("of the shards that had no majority")
 	}
 	d.end()
-}
-
-// count is how many executions were delivered so far.
-func (k *ticker) count() int {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.delivered
 }

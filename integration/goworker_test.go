@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -112,7 +113,7 @@ func goWorker(t *testing.T, addr string, config client.WorkerConfig, handler cli
 // awaitStates waits until the executions' states are so many of each, and returns the executions.
 func (s *server) awaitStates(want map[carillonv1.ExecutionState]int) (all []*carillonv1.Execution) {
 	s.t.Helper()
-	await(s.t, 20*time.Second, fmt.Sprintf("states are %v", want), func() bool {
+	await(s.t, fmt.Sprintf("states are %v", want), func() bool {
 		all = s.list(&carillonv1.ListExecutionsRequest{})
 		got := map[carillonv1.ExecutionState]int{}
 		for _, e := range all {
@@ -126,15 +127,15 @@ func (s *server) awaitStates(want map[carillonv1.ExecutionState]int) (all []*car
 // W4: the long poll waits at a node that does not lead the execution's shard, the cancel comes through a third one. It is
 // there at once, long before a heartbeat of that lease; what the handler returns then is recorded, and changes nothing.
 func TestW4GoWorkerIsToldOfACancelAtOnce(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := startFleet(t, 3, "--shards", "1")
-	f.nodes[0].awaitStatus(20*time.Second, "three voters everywhere", whole)
+	f.nodes[0].awaitStatus("three voters everywhere", whole)
 	others := f.others(f.leader(0))
 	toldOfACancel(t, others[0], others[1])
 }
 
 func TestW4GoWorkerIsToldOfACancelAtOnceByALoneServer(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	toldOfACancel(t, s, s)
 }
@@ -153,7 +154,7 @@ func toldOfACancel(t *testing.T, at, through *server) {
 	through.create(&carillonv1.JobSpec{Id: "w4", Queue: "w4", Schedule: in(0), Lease: durationpb.New(time.Hour)})
 	<-running
 	e := through.onlyExecution("w4")
-	await(t, 10*time.Second, "a long poll is open", func() bool { return at.metric("carillon_polls_waiting") == 1 })
+	await(t, "a long poll is open", func() bool { return at.metric("carillon_polls_waiting") == 1 })
 	began := time.Now()
 	call(t, through.executions().CancelExecution, &carillonv1.CancelExecutionRequest{Id: e.GetId()})
 	select {
@@ -162,8 +163,8 @@ func toldOfACancel(t *testing.T, at, through *server) {
 			t.Errorf("the handler's context ended with %v", cause)
 		}
 		t.Logf("told after %v", time.Since(began))
-	case <-time.After(10 * time.Second):
-		t.Error("not told within 10 s; its heartbeat comes after 20 minutes")
+	case <-time.After(hangTimeout):
+		t.Error("not told; its heartbeat comes after 20 minutes")
 	}
 	stop()
 	e = through.execution(e.GetId())
@@ -174,8 +175,8 @@ func toldOfACancel(t *testing.T, at, through *server) {
 
 // W2: the worker is frozen beyond its lease, another has the execution, it thaws: its handler is told, its success is late.
 func TestW2GoWorkerThatThawsIsToldToStop(t *testing.T) {
-	t.Parallel()
-	s := startServer(t, "", "--shards", "4")
+	parallel(t)
+	s := startVirtual(t, march)
 	n := newCable()
 	causes := make(chan error, 1)
 	var thaw func()
@@ -188,8 +189,9 @@ func TestW2GoWorkerThatThawsIsToldToStop(t *testing.T) {
 			causes <- context.Cause(ctx)
 			return []byte("theirs"), nil
 		}, client.WithTransport(n))
-	s.create(&carillonv1.JobSpec{Id: "w2", Schedule: in(0), Lease: durationpb.New(time.Second)})
+	s.create(&carillonv1.JobSpec{Id: "w2", Schedule: at(s.now()), Lease: durationpb.New(time.Second)})
 	<-frozen
+	s.expireLease("w2")
 	second := s.claimOne("second", "default")
 	s.complete(succeeded(second, "second", "mine"), succeededState)
 	thaw()
@@ -198,8 +200,8 @@ func TestW2GoWorkerThatThawsIsToldToStop(t *testing.T) {
 		if !errors.Is(cause, client.ErrLeaseLost) {
 			t.Errorf("the handler's context ended with %v", cause)
 		}
-	case <-time.After(20 * time.Second):
-		t.Error("not told within 20 s")
+	case <-time.After(hangTimeout):
+		t.Error("not told")
 	}
 	stop()
 	if e := s.onlyExecution("w2"); e.GetState() != succeededState || string(s.execution(e.GetId()).GetResult()) != "mine" {
@@ -213,7 +215,7 @@ func TestW2GoWorkerThatThawsIsToldToStop(t *testing.T) {
 // W11 and W3 together: the answers to the first claims are lost; each execution is delivered once, those that were prefetched
 // when the worker stops are given back.
 func TestW11GoWorkerGetsTheSameLeasesAgain(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	n := newCable()
 	var lost atomic.Int32
@@ -248,8 +250,8 @@ func TestW11GoWorkerGetsTheSameLeasesAgain(t *testing.T) {
 
 // W13: the server is away for longer than the lease, the handler goes on, and its completion is accepted.
 func TestW13GoWorkerGoesOnWhileTheServerIsAway(t *testing.T) {
-	t.Parallel()
-	s := startServer(t, "", "--shards", "4")
+	parallel(t)
+	s := startVirtual(t, march)
 	running, release := make(chan struct{}), make(chan struct{})
 	stop := goWorker(t, s.addr, client.WorkerConfig{Queues: []string{"default"}, Name: "patient"},
 		func(ctx context.Context, e *client.Execution) ([]byte, error) {
@@ -259,12 +261,12 @@ func TestW13GoWorkerGoesOnWhileTheServerIsAway(t *testing.T) {
 			<-release
 			return []byte("done"), ctx.Err()
 		})
-	s.create(&carillonv1.JobSpec{Id: "w13", Schedule: in(0), Lease: durationpb.New(time.Second)})
+	s.create(&carillonv1.JobSpec{Id: "w13", Schedule: at(s.now()), Lease: durationpb.New(time.Second)})
 	<-running
 	s.kill()
-	pause(t, sized(3*time.Second, 10*time.Minute)) // three leases at least
+	time.Sleep(testtier.Size(3*time.Second, 10*time.Minute)) // three leases at least
 	close(release)
-	s.start()
+	s.startAt(march.Add(time.Hour))
 	s.awaitStates(map[carillonv1.ExecutionState]int{succeededState: 1})
 	stop()
 	if e := s.onlyExecution("w13"); e.GetAttemptsTotal() != 1 {
@@ -275,7 +277,7 @@ func TestW13GoWorkerGoesOnWhileTheServerIsAway(t *testing.T) {
 // W1: a worker's process is killed soon after its handler has saved a checkpoint, and long before a heartbeat of its lease is
 // due. The next attempt begins there.
 func TestW1CheckpointSurvivesTheKillOfItsWorker(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startVirtual(t, march)
 	worker := s.stuckWorker("w1")
 	s.create(&carillonv1.JobSpec{
@@ -283,7 +285,7 @@ func TestW1CheckpointSurvivesTheKillOfItsWorker(t *testing.T) {
 	})
 	s.advance(march.Add(time.Minute))
 	id := s.onlyExecution("w1").GetId()
-	await(t, 20*time.Second, "the server has the checkpoint", func() bool { return string(s.execution(id).GetProgress()) == checkpoint })
+	await(t, "the server has the checkpoint", func() bool { return string(s.execution(id).GetProgress()) == checkpoint })
 	worker.signal(syscall.SIGKILL)
 	worker.ends()
 	s.advance(march.Add(2 * time.Hour))
@@ -296,7 +298,7 @@ func TestW1CheckpointSurvivesTheKillOfItsWorker(t *testing.T) {
 // W5: the answers to creates are lost, and the client repeats them: one job, and the first receipt. W7: what is beyond a limit, or no
 // text, is refused with the field named.
 func TestW5GoClientRepeatsACreate(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	n := newCable()
 	var lost atomic.Int32

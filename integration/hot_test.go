@@ -6,15 +6,18 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // Any node tells whose work waits and whose started lately, over all leaders; each tells its own part in its metrics.
 func TestHotTenantsAndKeysAreShown(t *testing.T) {
-	t.Parallel()
-	f := startFleet(t, 3, "--shards", "8")
+	parallel(t)
+	f := startFleet(t, 3, "--shards", "4")
 	f.nodes[0].createMany(100, func(i int) *carillonv1.JobSpec {
 		spec := &carillonv1.JobSpec{Id: fmt.Sprint("job-", i), Tenant: "acme", Queue: "mail", FairnessKey: "cust-42", Schedule: in(0)}
+		spec.Lease = durationpb.New(time.Hour)
 		switch {
 		case i < 10:
 			spec.Tenant, spec.FairnessKey = "other", ""
@@ -32,7 +35,7 @@ func TestHotTenantsAndKeysAreShown(t *testing.T) {
 			}
 		}()
 		// Leaderships may move between nodes right after the start, and are loaded then.
-		await(t, 30*time.Second, want, func() bool {
+		await(t, want, func() bool {
 			got = hotText(call(t, s.cluster().GetCluster, &carillonv1.GetClusterRequest{TopHot: 10}).GetHot())
 			return got == want
 		})

@@ -16,9 +16,9 @@ import (
 // A job is deleted and its id created again, for the same instant: each incarnation's execution is its own. Triggers are
 // executions of their own too, whatever the instant.
 func TestI1EachExecutionIsItsOwn(t *testing.T) {
-	t.Parallel()
-	s := startServer(t, "", "--shards", "4")
-	due := soon(-time.Second)
+	parallel(t)
+	s := startVirtual(t, march)
+	due := march.Add(-time.Second)
 	ids := map[string]bool{}
 	run := func() {
 		t.Helper()
@@ -36,15 +36,14 @@ func TestI1EachExecutionIsItsOwn(t *testing.T) {
 	}
 	s.create(&carillonv1.JobSpec{Id: "i1", Schedule: at(due), Payload: []byte("last")})
 	run()
-	// Many triggers and occurrences within a few milliseconds.
-	s.create(&carillonv1.JobSpec{Id: "beat", Queue: "beat", Schedule: every(time.Second, soon(0))})
+	// Many triggers and occurrences at the same instant.
+	s.create(&carillonv1.JobSpec{Id: "beat", Queue: "beat", Schedule: every(time.Second, march)})
+	s.advanceBy(time.Second)
 	const triggers = 20
 	for i := range triggers {
 		call(t, s.jobs().TriggerJob, &carillonv1.TriggerJobRequest{Id: "beat", IdempotencyKey: fmt.Sprint("k", i)})
 	}
-	await(t, 10*time.Second, "occurrences beside the triggers", func() bool {
-		return s.job("beat").GetRuns() >= 2
-	})
+	s.advanceBy(time.Second)
 	s.update("beat", &carillonv1.JobPatch{State: carillonv1.JobState_JOB_STATE_PAUSED.Enum()})
 	count := map[carillonv1.ExecutionKind]int{}
 	seen := map[string]bool{}
@@ -66,7 +65,7 @@ func TestI1EachExecutionIsItsOwn(t *testing.T) {
 
 // A job is deleted; the retry of its create gets the first answer, not a new job.
 func TestI2RetriedCreateOfADeletedJob(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	req := &carillonv1.CreateJobRequest{IdempotencyKey: "k", Job: &carillonv1.JobSpec{Schedule: in(time.Hour)}}
 	first := call(t, s.jobs().CreateJob, req)
@@ -90,7 +89,7 @@ func TestI2RetriedCreateOfADeletedJob(t *testing.T) {
 // An idempotency key stands for one operation: for another id it is another one, with another body it is a conflict that
 // names the difference, and a retry gets the first answer although the version has moved on.
 func TestI3KeysStandForOneOperation(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	for _, id := range []string{"a", "b"} {
 		s.create(&carillonv1.JobSpec{Id: id, Schedule: every(time.Hour, soon(0))})
@@ -141,7 +140,7 @@ func TestI3KeysStandForOneOperation(t *testing.T) {
 // A completion is repeated: the same answer, also after a restart and after the execution has moved on. Another outcome
 // under the same token is a conflict, and recorded.
 func TestI4RepeatedCompletion(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	s.create(&carillonv1.JobSpec{Id: "i4", Schedule: in(0), Retry: &carillonv1.RetryPolicy{FirstDelay: durationpb.New(0)}})
 	first := s.claimOne("w", "default")

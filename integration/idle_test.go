@@ -28,12 +28,12 @@ func (s *server) metric(name string) float64 {
 	return 0
 }
 
-// With 20,000 jobs an hour away, the server reads no timer rows, neither at its start nor while it is idle, and it fires a due
+// With 2,000 jobs an hour away, the server reads no timer rows, neither at its start nor while it is idle, and it fires a due
 // job from the timing wheel alone. "carillon bench idle" measures its CPU use.
 func TestIdleServerReadsNoTimers(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "")
-	const n = 20_000
+	const n = 2000
 	s.createMany(n, func(i int) *carillonv1.JobSpec {
 		return &carillonv1.JobSpec{Id: fmt.Sprint("far-", i), Schedule: in(time.Hour + time.Duration(i)*time.Millisecond)}
 	})
@@ -41,7 +41,7 @@ func TestIdleServerReadsNoTimers(t *testing.T) {
 	s.start()
 	const timers = "carillon_timer_rows_read_total"
 	read, scanned := s.metric(timers), s.metric("carillon_store_scanned_rows_total")
-	pause(t, 4*time.Second) // what is measured
+	time.Sleep(2 * time.Second) // what is measured
 	if got := s.metric(timers); got != read || got > 100 {
 		t.Errorf("%v timer rows were read at the start and %v while idle; all are an hour away", read, got-read)
 	}

@@ -34,7 +34,7 @@ func everyByte(n int) []byte {
 // Payloads and results at their limits come back unchanged; just over them they are refused with the field named, and
 // nothing is stuck.
 func TestW7PayloadAndResultAtTheLimit(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	over := &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Id: "over", Schedule: in(0), Payload: everyByte(maxPayload + 1)}}
 	err := refused(t, connect.CodeInvalidArgument, s.jobs().CreateJob, over)
@@ -80,7 +80,7 @@ func TestW7PayloadAndResultAtTheLimit(t *testing.T) {
 
 // NUL and bytes that are no UTF-8 are refused in every text, by every protocol.
 func TestW7TextsAreText(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	for _, bad := range []string{"a\x00b", "a\xffb", "\xed\xa0\x80"} {
 		for field, set := range map[string]func(*carillonv1.CreateJobRequest){
@@ -152,7 +152,7 @@ var http1 = &http.Client{Transport: &http.Transport{DisableKeepAlives: true, Exp
 
 // What is malformed, oversized or absurd is answered with a precise error that names the field, and the server goes on.
 func TestBadInputIsNamed(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	const (
 		post  = http.MethodPost

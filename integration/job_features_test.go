@@ -8,6 +8,7 @@ import (
 
 // Every call goes to a follower, so its result has to travel back from the leader.
 func TestJobFeaturesKeepTheirResultsAcrossALeaderChange(t *testing.T) {
+	parallel(t)
 	f := startFleet(t, 3, "--shards", "1")
 	leader, follower := f.leaderOf(f.nodes[0], 1), f.nodes[0]
 	if follower == leader {
@@ -16,7 +17,7 @@ func TestJobFeaturesKeepTheirResultsAcrossALeaderChange(t *testing.T) {
 	cli := func(line string) string {
 		t.Helper()
 		args := append(strings.Fields(line), "--addr", follower.addr, "--tenant", "default", "-o", "json", "--timeout", "1m")
-		out, err := exec.Command(binary, args...).Output() // without the warnings, which may differ
+		out, err := exec.Command(binary(t), args...).Output() // without the warnings, which may differ
 		if err != nil {
 			t.Fatalf("%s: %v", line, err)
 		}

@@ -12,9 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/protobuf/types/known/durationpb"
-
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -79,7 +78,7 @@ type contest struct {
 // TestSharesUnderLimits: a limit takes nobody's share, though its permits are the shards' and a party may be in one of them. With several nodes that
 // party has its share of its leader's starts. "make cases" plays all contests.
 func TestSharesUnderLimits(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	var all []contest
 	for _, r := range []rivals{equalTenants, equalKeys, urgentRival, strictFloor} {
 		for _, b := range []bound{slowSlots, quickSlots, queueRate} {
@@ -89,7 +88,7 @@ func TestSharesUnderLimits(t *testing.T) {
 			all = append(all, contest{1, tenantsRate, r}, contest{3, fourParts, r})
 		}
 	}
-	for _, c := range sized([]contest{{1, tenantsRate, urgentRival}, {3, slowSlots, urgentRival}}, all) {
+	for _, c := range testtier.Size([]contest{{1, tenantsRate, urgentRival}, {3, slowSlots, urgentRival}}, all) {
 		t.Run(fmt.Sprintf("%d/%s/%s", c.nodes, c.bound.name, c.rivals.name), c.play)
 	}
 }
@@ -99,7 +98,7 @@ func (c contest) play(t *testing.T) {
 	n := int(c.perSecond()*contestSpan.Seconds()) + 200
 	s.fill("spread", c.spread, n)
 	s.fill("{tagged}", c.tagged, n)
-	await(t, time.Minute, "all of it is ready", func() bool { return s.backlog().GetReady() == uint64(2*n) })
+	await(t, "all of it is ready", func() bool { return s.backlog().GetReady() == uint64(2*n) })
 	before := s.status().GetShards()
 	c.work(t, addrs)
 	started := c.started(s)
@@ -120,8 +119,8 @@ func (c contest) play(t *testing.T) {
 	if tagged == 0 || math.Abs(float64(tagged)-share) > max(share/10, owedTurns) {
 		t.Errorf("the tagged party had %d starts, want %.0f", tagged, share)
 	}
-	// Beside other tests the servers wait for processors, and permits with them.
-	if used < sized(0.5, 0.9) || used > 1.1 || c.concurrency > 0 && most > c.concurrency {
+	// Utilization depends on the machine's speed. TestSharesHoldUnderLimits in node/dispatch checks it on a virtual clock.
+	if used > 1.1 || c.concurrency > 0 && most > c.concurrency {
 		t.Errorf("%.0f %% of the limit were used, and %d leased at once", 100*used, most)
 	}
 }
@@ -134,7 +133,7 @@ func (c contest) start(t *testing.T) (first *server, addrs []string) {
 	} else {
 		f := startFleet(t, c.nodes)
 		first = f.nodes[0]
-		first.awaitStatus(40*time.Second, "three voters everywhere, and even leaders", func(c *carillonv1.GetClusterResponse) bool {
+		first.awaitStatus("three voters everywhere, and even leaders", func(c *carillonv1.GetClusterResponse) bool {
 			return whole(c) && !slices.ContainsFunc(c.GetNodes(), func(n *carillonv1.Node) bool { return n.GetShardsLed() > 6 })
 		})
 		for _, node := range f.nodes {
@@ -155,20 +154,11 @@ func (c contest) start(t *testing.T) (first *server, addrs []string) {
 // fill makes n jobs of a party due at once, whose ids begin with prefix.
 func (s *server) fill(prefix string, p party, n int) {
 	s.t.Helper()
-	var items []*carillonv1.CreateJobRequest
-	for i := range n {
-		items = append(items, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{
-			Id: fmt.Sprint(prefix, "-", i), Tenant: p.tenant, Queue: contestQueue, Priority: &p.priority, FairnessKey: p.key,
-			Schedule: &carillonv1.Schedule{When: &carillonv1.Schedule_Delay{Delay: &durationpb.Duration{}}},
-		}})
-	}
-	for batch := range slices.Chunk(items, 1000) {
-		for _, r := range call(s.t, s.jobs().BatchCreateJobs, &carillonv1.BatchCreateJobsRequest{Items: batch}).GetResults() {
-			if r.GetError() != nil {
-				s.t.Fatal(r.GetError())
-			}
+	s.createMany(n, func(i int) *carillonv1.JobSpec {
+		return &carillonv1.JobSpec{
+			Id: fmt.Sprint(prefix, "-", i), Tenant: p.tenant, Queue: contestQueue, Priority: &p.priority, FairnessKey: p.key, Schedule: in(0),
 		}
-	}
+	})
 }
 
 // startedAtLeaderOfFullest is how many fewer are ready in the shards of the node that led the one with the most.

@@ -13,44 +13,10 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
-
-// busyQueue is work of a limited queue that takes its time, and what was seen of it.
-type busyQueue struct {
-	mu            sync.Mutex
-	running, most int
-	started, done int
-	first, last   time.Time
-	// busy is how much was running until the last one had started, over time.
-	busy time.Duration
-	// runningOf and mostOf are of each fairness key.
-	runningOf, mostOf map[string]int
-}
-
-// saw counts what began or ended.
-func (b *busyQueue) saw(by, of int) {
-	now := time.Now()
-	switch {
-	case b.first.IsZero():
-		b.first = now
-	case b.started < of:
-		b.busy += time.Duration(b.running) * now.Sub(b.last)
-	}
-	if b.started < of {
-		b.last = now
-	}
-	b.running += by
-	b.most = max(b.most, b.running)
-	if by > 0 {
-		b.started++
-	} else {
-		b.done++
-	}
-}
 
 // load makes n jobs due at once, of four fairness keys if there are few, each with a tag of its own.
 func (s *server) load(queue string, n int) {
@@ -59,71 +25,43 @@ func (s *server) load(queue string, n int) {
 	if n > 100 {
 		keys = n
 	}
-	req := &carillonv1.BatchCreateJobsRequest{RequestId: queue}
-	for i := range n {
-		req.Items = append(req.Items, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{
-			Id: fmt.Sprintf("{%s-%d}-%d", queue, i%keys, i), Queue: queue, FairnessKey: fmt.Sprint(i % keys),
-			Schedule: &carillonv1.Schedule{When: &carillonv1.Schedule_Delay{Delay: &durationpb.Duration{}}},
-		}})
-	}
-	for _, r := range call(s.t, s.jobs().BatchCreateJobs, req).GetResults() {
-		if r.GetError() != nil {
-			s.t.Fatal(r.GetError())
-		}
-	}
+	s.createMany(n, func(i int) *carillonv1.JobSpec {
+		return &carillonv1.JobSpec{Id: fmt.Sprintf("{%s-%d}-%d", queue, i%keys, i), Queue: queue, FairnessKey: fmt.Sprint(i % keys), Schedule: in(0)}
+	})
 }
 
-// work runs all of n executions of a queue, each for a time, with many more workers than the limit allows.
-func (b *busyQueue) work(t *testing.T, addrs []string, queue string, n int, each time.Duration) {
+// runLimited runs n executions of a queue with many more workers than its limits allow. The first ones do not end until concurrency
+// of them run at once, so the test hangs if a limit cannot be used in full.
+func runLimited(t *testing.T, queue string, n, concurrency int, addrs ...string) {
 	t.Helper()
-	c := goClient(t, addrs...)
-	b.runningOf, b.mostOf = map[string]int{}, map[string]int{}
-	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
-	defer stop()
-	err := client.NewWorker(c, client.WorkerConfig{
-		Queues: []string{queue}, Concurrency: 200, Wait: 2 * time.Second, Logger: slog.New(slog.DiscardHandler),
-	}, func(ctx context.Context, e *client.Execution) ([]byte, error) {
-		key, _, _ := strings.Cut(e.JobID, "}") // the tag is the fairness key's
-		b.mu.Lock()
-		b.saw(1, n)
-		b.runningOf[key]++
-		b.mostOf[key] = max(b.mostOf[key], b.runningOf[key])
-		b.mu.Unlock()
-		select {
-		case <-ctx.Done():
-		case <-time.After(each):
-		}
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		b.runningOf[key]--
-		if b.saw(-1, n); b.done == n {
-			stop()
+	var started atomic.Int64
+	filling, filled := context.WithCancel(t.Context())
+	defer filled()
+	config := client.WorkerConfig{Queues: []string{queue}, Concurrency: 200, Wait: 2 * time.Second, Logger: slog.New(slog.DiscardHandler)}
+	stop := goWorker(t, strings.Join(addrs, ","), config, func(context.Context, *client.Execution) ([]byte, error) {
+		started.Add(1)
+		<-filling.Done()
+		if concurrency > 1 {
+			time.Sleep(100 * time.Millisecond) // Leases beyond the limit would overlap.
 		}
 		return nil, nil
-	}).Run(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if b.done != n {
-		t.Fatalf("%d of %d done", b.done, n)
-	}
+	})
+	await(t, "the limit is used", func() bool { return started.Load() >= int64(concurrency) })
+	filled()
+	await(t, "all have started", func() bool { return started.Load() >= int64(n) })
+	stop()
 }
 
-// used is how many were running on average while there was more to do.
-func (b *busyQueue) used() float64 { return float64(b.busy) / float64(b.last.Sub(b.first)) }
-
-// TestQueueConcurrency: no more of a queue run at once than it says, in the whole cluster, and hardly fewer while there is
-// more to do.
+// TestQueueConcurrency: no more of a queue run at once than it says, in the whole cluster, and that many do.
 func TestQueueConcurrency(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "")
 	s.cli("queues", "create", "narrow", "--concurrency", "20")
-	s.load("narrow", 240)
-	var b busyQueue
-	b.work(t, []string{s.addr}, "narrow", 240, time.Second)
+	s.load("narrow", 120)
+	runLimited(t, "narrow", 120, 20, s.addr)
 	most, used := s.leased("narrow")
 	t.Logf("at most %d leased at once, %.1f on average", most, used)
-	if b.most > 20 || most > 20 || used < 18 {
+	if most != 20 {
 		t.Errorf("at most %d leased at once, %.1f on average; the limit is 20", most, used)
 	}
 	s.cli("queues", "update", "narrow", "--concurrency", "0")
@@ -135,12 +73,11 @@ func TestQueueConcurrency(t *testing.T) {
 // By the server's own records, no second has more starts than 1.1 times the rate limit. That the rate is also used is checked
 // on a virtual clock, by TestSharesHoldUnderLimits in node/dispatch and TestCaseRateIsKeptAndUsed in the simulation.
 func TestQueueStartRate(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "")
 	s.cli("queues", "create", "slow", "--rate", "100/s")
 	s.load("slow", 400)
-	var b busyQueue
-	b.work(t, []string{s.addr}, "slow", 400, time.Millisecond)
+	runLimited(t, "slow", 400, 1, s.addr)
 	var starts []time.Time
 	req := &carillonv1.ListExecutionsRequest{PageSize: 1000}
 	for _, e := range call(t, s.executions().ListExecutions, req).GetExecutions() {
@@ -174,7 +111,7 @@ func mostInASecond(starts []time.Time) (most int) {
 
 // TestStartRatesOfTenantsAndKeys: they hold as a queue's does, set with the settings or later, and all that they held back is done.
 func TestStartRatesOfTenantsAndKeys(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	for name, c := range map[string]struct {
 		commands []string
 		// Of the jobs whose ids begin with prefix, which are n, most may start in a second.
@@ -192,7 +129,7 @@ func TestStartRatesOfTenantsAndKeys(t *testing.T) {
 				s.cli(strings.Fields(command)...)
 			}
 			s.load("slow", 80)
-			new(busyQueue).work(t, []string{s.addr}, "slow", 80, 0)
+			runLimited(t, "slow", 80, 1, s.addr)
 			var starts []time.Time
 			for _, e := range s.list(&carillonv1.ListExecutionsRequest{}) {
 				if strings.HasPrefix(e.GetJobId(), c.prefix) {
@@ -209,14 +146,14 @@ func TestStartRatesOfTenantsAndKeys(t *testing.T) {
 
 // TestATenantsRateReachesABusyQueue: the only worker of one queue is never idle, those of another always are, and the tenant has a backlog in both.
 func TestATenantsRateReachesABusyQueue(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "1")
 	s.cli("tenants", "create", "default", "--rate", "25/s")
 	s.load("idle", 2000)
 	s.fill("own", party{}, 20)
 	s.fill("other", party{tenant: "other"}, 2000)
 	c := goClient(t, s.addr)
-	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	ctx, stop := context.WithTimeout(t.Context(), hangTimeout)
 	defer stop()
 	var own, others atomic.Int64
 	var workers errgroup.Group
@@ -244,36 +181,35 @@ func TestATenantsRateReachesABusyQueue(t *testing.T) {
 	}
 }
 
-// TestKeyConcurrency: of a fairness key whose jobs share a tag no more run at once than the queue says, and hardly fewer.
+// TestKeyConcurrency: of a fairness key whose jobs share a tag no more run at once than the queue says, and that many do.
 func TestKeyConcurrency(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "")
 	s.cli("queues", "create", "keyed", "--key-concurrency", "2")
 	s.load("keyed", 80)
-	var b busyQueue
-	b.work(t, []string{s.addr}, "keyed", 80, 200*time.Millisecond)
-	t.Logf("at most %d at once, %v of each key, %.1f on average", b.most, b.mostOf, b.used())
-	for key, most := range b.mostOf {
-		if most > 2 {
-			t.Errorf("%d of key %s ran at once, two may", most, key)
-		}
+	runLimited(t, "keyed", 80, 4*2, s.addr)
+	byKey := map[string][]*carillonv1.Execution{}
+	for _, e := range s.list(&carillonv1.ListExecutionsRequest{Queue: "keyed"}) {
+		tag, _, _ := strings.Cut(e.GetJobId(), "}")
+		byKey[tag] = append(byKey[tag], e)
 	}
-	if len(b.mostOf) != 4 || b.used() < 5 {
-		t.Errorf("%.1f of %d keys on average; four keys may run two each", b.used(), len(b.mostOf))
+	for key := range 4 {
+		if most, _ := leasedOf(byKey[fmt.Sprint("{keyed-", key)]); most != 2 {
+			t.Errorf("%d of key %d were leased at once; the limit is 2", most, key)
+		}
 	}
 }
 
-// TestConcurrencyOfThreeNodes: a limit smaller than the number of shards is used by a tenth less at most, by the servers' own record.
+// TestConcurrencyOfThreeNodes: a limit smaller than the number of shards is reached and never exceeded, by the servers' own record.
 func TestConcurrencyOfThreeNodes(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := startFleet(t, 3)
 	f.nodes[0].cli("queues", "create", "narrow", "--concurrency", "10")
-	f.nodes[0].load("narrow", 150)
-	var b busyQueue
-	b.work(t, []string{f.nodes[0].addr, f.nodes[1].addr, f.nodes[2].addr}, "narrow", 150, time.Second)
+	f.nodes[0].load("narrow", 80)
+	runLimited(t, "narrow", 80, 10, f.nodes[0].addr, f.nodes[1].addr, f.nodes[2].addr)
 	most, used := f.nodes[0].leased("narrow")
 	t.Logf("at most %d leased at once, %.2f on average", most, used)
-	if most > 10 || used < 9 {
+	if most != 10 {
 		t.Errorf("at most %d leased at once, %.2f on average; the limit is 10", most, used)
 	}
 }
@@ -316,13 +252,13 @@ func leasedOf(executions []*carillonv1.Execution) (most int, average float64) {
 // TestTheUrgentPassesALimitedBacklog: where a queue runs two at once and has 16 shards, what is urgent does not wait until the backlog of other
 // shards is done.
 func TestTheUrgentPassesALimitedBacklog(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	const backlog, urgent = 400, 10
 	s := startServer(t, "")
 	s.cli("queues", "create", "narrow", "--concurrency", "2")
 	s.pile("narrow", 0, backlog)
 	c := goClient(t, s.addr)
-	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	ctx, stop := context.WithTimeout(t.Context(), hangTimeout)
 	defer stop()
 	var mu sync.Mutex
 	began, between, done := 0, 0, 0
@@ -352,10 +288,10 @@ func TestTheUrgentPassesALimitedBacklog(t *testing.T) {
 // TestLimitsOutliveALeader: leases keep their permits while each node of three in turn is killed and comes back, and so the keeper's leader
 // and their own. When they end the rest runs, within the limit, though a node is killed just then.
 func TestLimitsOutliveALeader(t *testing.T) {
-	t.Parallel()
-	const limit, jobs = 10, 100
-	f := startFleet(t, 3)
-	f.nodes[0].awaitStatus(20*time.Second, "three voters everywhere", whole)
+	parallel(t)
+	const limit, jobs = 10, 50
+	f := startFleet(t, 3, "--shards", "6")
+	f.nodes[0].awaitStatus("three voters everywhere", whole)
 	f.nodes[0].cli("queues", "create", "narrow", "--concurrency", fmt.Sprint(limit))
 	f.nodes[0].createMany(jobs, func(int) *carillonv1.JobSpec { return &carillonv1.JobSpec{Queue: "narrow", Schedule: in(0)} })
 	var started atomic.Int64
@@ -374,19 +310,19 @@ func TestLimitsOutliveALeader(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	await(t, time.Minute, "the limit is used", func() bool { return started.Load() >= limit })
+	await(t, "the limit is used", func() bool { return started.Load() >= limit })
 
 	for i, node := range f.nodes {
 		other := f.nodes[(i+1)%3]
 		node.kill()
-		other.awaitStatus(time.Minute, "the others lead every shard", func(c *carillonv1.GetClusterResponse) bool {
+		other.awaitStatus("the others lead every shard", func(c *carillonv1.GetClusterResponse) bool {
 			return !slices.ContainsFunc(c.GetShards(), func(s *carillonv1.Shard) bool {
 				return !s.GetEstablished() || s.GetLeader() == fmt.Sprint("n", i+1)
 			})
 		})
 		more := other.claim("another", "narrow", 1, time.Second)
 		node.start()
-		other.awaitStatus(time.Minute, "three voters everywhere", whole)
+		other.awaitStatus("three voters everywhere", whole)
 		if n := int(started.Load()) + len(more); n != limit {
 			t.Fatalf("%d were leased when n%d was back, and none has ended; the limit is %d", n, i+1, limit)
 		}
@@ -394,7 +330,7 @@ func TestLimitsOutliveALeader(t *testing.T) {
 
 	release()
 	f.nodes[2].kill()
-	await(t, 2*time.Minute, "all is done", func() bool {
+	await(t, "all is done", func() bool {
 		done, err := try(f.nodes[0].executions().ListExecutions, &carillonv1.ListExecutionsRequest{PageSize: jobs})
 		return err == nil && len(done.GetExecutions()) == jobs &&
 			!slices.ContainsFunc(done.GetExecutions(), func(e *carillonv1.Execution) bool { return e.GetState() != succeededState })
@@ -406,12 +342,10 @@ func TestLimitsOutliveALeader(t *testing.T) {
 
 // TestLimitsOfAQueueAndItsTenantTogether: each of the two is so small that only one shard can have it, and they come to the same one.
 func TestLimitsOfAQueueAndItsTenantTogether(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "")
 	s.cli("queues", "create", "narrow", "--concurrency", "1")
 	s.cli("tenants", "create", "default", "--rate", "30/s")
 	s.load("narrow", 120)
-	var b busyQueue
-	b.work(t, []string{s.addr}, "narrow", 120, time.Millisecond)
-	t.Logf("120 ran in %v", b.last.Sub(b.first))
+	runLimited(t, "narrow", 120, 1, s.addr)
 }

@@ -31,11 +31,11 @@ const (
 // Concurrent clients create, change, claim, keep, complete, cancel and read jobs at three real nodes, one of which is killed
 // and started again all the time: for each job there is an order of the calls in which every answer is right.
 func TestDrillLinearizable(t *testing.T) {
-	t.Parallel()
-	length, seed := drillLength(t, 10*time.Second), drillSeed(t)
+	parallel(t)
+	seed := drillSeed(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	f := startFleet(t, 3, "--shards", "2")
-	f.nodes[0].awaitStatus(20*time.Second, "three voters everywhere", whole)
+	f.nodes[0].awaitStatus("three voters everywhere", whole)
 	h := &linearHistory{f: f, any: f.anywhere(), began: time.Now()}
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
@@ -44,23 +44,22 @@ func TestDrillLinearizable(t *testing.T) {
 		clients.Go(func() error { return h.client(ctx, i, rand.New(rand.NewPCG(seed, uint64(10+i)))) })
 	}
 	kills := 0
-	for end := time.Now().Add(length); time.Now().Before(end); kills++ {
-		pause(t, time.Duration(300+rng.IntN(1200))*time.Millisecond)
+	for range drillRounds(t, 3) {
+		h.awaitCalls(100 + rng.IntN(100))
+		kills++
 		victim := f.nodes[rng.IntN(3)]
 		victim.kill()
-		pause(t, time.Duration(500+rng.IntN(1500))*time.Millisecond)
+		h.awaitCalls(20 + rng.IntN(100))
 		victim.start()
-		f.nodes[0].awaitStatus(60*time.Second, "every shard is whole", whole)
+		f.nodes[0].awaitStatus("every shard is whole", whole)
 	}
+	h.awaitCalls(150)
 	stop()
 	if err := clients.Wait(); err != nil {
 		t.Fatal(err)
 	}
 	h.check(t)
 	t.Logf("%d kills, %d calls on %d jobs, %d of them without an answer; by answer: %v", kills, len(h.ops), h.job.Load()+1, h.unknown, h.answers)
-	if kills < 2 || len(h.ops) < 500 {
-		t.Error("the drill did too little to mean anything")
-	}
 	f.verify()
 }
 
@@ -81,6 +80,18 @@ type linearHistory struct {
 	version uint64
 }
 
+// awaitCalls waits until n more calls have had a definite outcome.
+func (h *linearHistory) awaitCalls(n int) {
+	h.f.t.Helper()
+	definite := func() int {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		return len(h.ops) - h.unknown
+	}
+	goal := definite() + n
+	await(h.f.t, "the clients make progress", func() bool { return definite() >= goal })
+}
+
 // check has porcupine find an order for each job.
 func (h *linearHistory) check(t *testing.T) {
 	t.Helper()
@@ -91,7 +102,7 @@ func (h *linearHistory) check(t *testing.T) {
 		}
 	}
 	model := linearModel()
-	result, info := porcupine.CheckOperationsVerbose(model, h.ops, 30*time.Second)
+	result, info := porcupine.CheckOperationsVerbose(model, h.ops, hangTimeout)
 	if result == porcupine.Ok {
 		return
 	}

@@ -10,14 +10,16 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// 10,001 executions become dead letters: none vanishes, they page through with a cursor, are requeued by a filter and
-// purged.
+// More executions become dead letters than one step of a task handles: none vanishes, they page through with a cursor, are
+// requeued by a filter and purged.
 func TestW8ManyDeadLetters(t *testing.T) {
-	s := startServer(t, "", "--shards", "4")
-	const n, orders = 10_001, 4_000
+	parallel(t)
+	s := startServer(t, "", "--shards", testtier.Size("1", "4"))
+	n, orders := testtier.Size(2501, 10_001), testtier.Size(1100, 4000)
 	s.createMany(n, func(i int) *carillonv1.JobSpec {
 		spec := &carillonv1.JobSpec{Id: fmt.Sprint("w8-", i), Queue: "mail", Schedule: in(0), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1}}
 		if i < orders {
@@ -41,13 +43,13 @@ func TestW8ManyDeadLetters(t *testing.T) {
 	}
 	s.kill() // they are durable
 	s.start()
-	if got := dead(""); got != n || s.backlog().GetDead() != n {
+	if got := dead(""); got != n || s.backlog().GetDead() != uint64(n) {
 		t.Fatalf("%d dead letters are listed, %d counted; want %d", got, s.backlog().GetDead(), n)
 	}
 	finished := func(ask func() *carillonv1.Task) *carillonv1.Task {
 		t.Helper()
 		var task *carillonv1.Task
-		await(t, time.Minute, "the task has finished", func() bool { task = ask(); return task.GetFinished() })
+		await(t, "the task has finished", func() bool { task = ask(); return task.GetFinished() })
 		return task
 	}
 	requeued := finished(func() *carillonv1.Task {
@@ -55,7 +57,7 @@ func TestW8ManyDeadLetters(t *testing.T) {
 			RequestId: "requeue-orders", Filter: &carillonv1.DeadLetterFilter{Queue: "orders"},
 		}).GetTask()
 	})
-	if requeued.GetDoneCount() != orders {
+	if requeued.GetDoneCount() != uint64(orders) {
 		t.Errorf("%d were requeued; want %d", requeued.GetDoneCount(), orders)
 	}
 	for _, l := range s.drain([]string{"mail", "orders"}, orders, succeed) {
@@ -71,7 +73,7 @@ func TestW8ManyDeadLetters(t *testing.T) {
 			RequestId: "purge-all", Filter: &carillonv1.DeadLetterFilter{},
 		}).GetTask()
 	})
-	if purged.GetDoneCount() != n-orders || dead("") != 0 || s.backlog().GetDead() != 0 {
+	if purged.GetDoneCount() != uint64(n-orders) || dead("") != 0 || s.backlog().GetDead() != 0 {
 		t.Errorf("%d were purged, %d listed, %d counted; want %d, 0 and 0", purged.GetDoneCount(), dead(""), s.backlog().GetDead(), n-orders)
 	}
 	if b := s.backlog(); b.GetReady()+b.GetLeased()+b.GetRetrying() != 0 {
@@ -82,10 +84,10 @@ func TestW8ManyDeadLetters(t *testing.T) {
 // 2,000 jobs are due in one second: each is delivered once, and none early. Their lateness is checked on a virtual clock by
 // TestCaseW9DueAtOnce in the simulation, and measured by "carillon bench burst".
 func TestW9TwoThousandInOneSecond(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "")
 	const n = 2000
-	due := soon(2 * time.Second)
+	due := soon(time.Second)
 	s.createMany(n, func(i int) *carillonv1.JobSpec {
 		return &carillonv1.JobSpec{Id: fmt.Sprint("w9-", i), Schedule: at(due.Add(time.Duration(i) * time.Second / n))}
 	})
@@ -128,24 +130,25 @@ func fail(l *carillonv1.Lease) *carillonv1.CompleteItem {
 	}
 }
 
-// drain works with four workers until n executions were delivered or nothing has come for ten seconds, and returns what was
+// drain works with four workers until n executions were delivered or nothing has come for hangTimeout, and returns what was
 // delivered. report is called on several goroutines.
 func (s *server) drain(queues []string, n int, report func(*carillonv1.Lease) *carillonv1.CompleteItem) []*carillonv1.Lease {
 	s.t.Helper()
 	var mu sync.Mutex
 	var all []*carillonv1.Lease
+	const wait = 200 * time.Millisecond
 	var group errgroup.Group
 	for range 4 {
 		group.Go(func() error {
-			for empty := 0; empty < 20; {
+			for empty := 0; empty < int(hangTimeout/wait); {
 				mu.Lock()
 				enough := len(all) >= n
 				mu.Unlock()
 				if enough {
 					return nil
 				}
-				res, err := try(s.workers().Claim, &carillonv1.ClaimRequest{
-					Worker: "w", Queues: queues, MaxExecutions: 500, Wait: durationpb.New(500 * time.Millisecond),
+				res, err := tryPatiently(s.t, s.workers().Claim, &carillonv1.ClaimRequest{
+					Worker: "w", Queues: queues, MaxExecutions: 500, Wait: durationpb.New(wait),
 				})
 				if err != nil {
 					return err
@@ -162,7 +165,7 @@ func (s *server) drain(queues []string, n int, report func(*carillonv1.Lease) *c
 				mu.Lock()
 				all = append(all, res.GetLeases()...)
 				mu.Unlock()
-				results, err := try(s.workers().Complete, done)
+				results, err := tryPatiently(s.t, s.workers().Complete, done)
 				if err != nil {
 					return err
 				}

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -26,9 +25,9 @@ func (f *fleet) moveTo(addrs ...string) {
 
 // The fourth node has no member of the control plane.
 func TestClusterReformsWhenAllNodesChangeAddress(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := startFleet(t, 4, "--shards", "2")
-	f.nodes[0].awaitStatus(30*time.Second, "three voters everywhere", whole)
+	f.nodes[0].awaitStatus("three voters everywhere", whole)
 	f.nodes[0].create(&carillonv1.JobSpec{Id: "kept", Schedule: in(0)})
 	restart := func(queue string) {
 		t.Helper()
@@ -36,7 +35,7 @@ func TestClusterReformsWhenAllNodesChangeAddress(t *testing.T) {
 			s.launch()
 		}
 		f.awaitReady()
-		f.nodes[0].awaitStatus(30*time.Second, "all nodes are ready at their new addresses", func(c *carillonv1.GetClusterResponse) bool {
+		f.nodes[0].awaitStatus("all nodes are ready at their new addresses", func(c *carillonv1.GetClusterResponse) bool {
 			return whole(c) && len(c.GetNodes()) == len(f.nodes) && !slices.ContainsFunc(c.GetNodes(), func(n *carillonv1.Node) bool {
 				return !n.GetReady() || n.GetAddress() != f.node(n.GetName()).addr
 			})

@@ -19,7 +19,7 @@ import (
 // cli runs a command against the server and returns all that it prints.
 func (s *server) cli(args ...string) string {
 	s.t.Helper()
-	cmd := exec.Command(binary, args...)
+	cmd := exec.Command(binary(s.t), args...)
 	cmd.Env = append(os.Environ(), "CARILLON_ADDR="+s.addr, "CARILLON_TENANT=default")
 	out, err := cmd.CombinedOutput()
 	if err != nil {
@@ -40,10 +40,10 @@ func (s *server) queue(name string) *carillonv1.Queue {
 
 // TestWorkWithoutAWorkerIsSeen: who forgot the worker finds where the work waits, and who has one sees that it waits.
 func TestWorkWithoutAWorkerIsSeen(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "")
 	s.create(&carillonv1.JobSpec{Id: "a", Queue: "mail", Schedule: in(0), Payload: []byte("hello")})
-	await(t, 5*time.Second, "the execution is ready", func() bool { return s.queue("mail").GetBacklog().GetReady() == 1 })
+	await(t, "the execution is ready", func() bool { return s.queue("mail").GetBacklog().GetReady() == 1 })
 	q := s.queue("mail")
 	if since := q.GetBacklog().GetOldestReadyTime().AsTime(); time.Since(since) > time.Minute || q.GetVersion() != 0 {
 		t.Errorf("the queue is listed as %v", q)
@@ -65,24 +65,21 @@ func TestWorkWithoutAWorkerIsSeen(t *testing.T) {
 	ended := make(chan error, 1)
 	go func() {
 		_, err := s.workers().Claim(ctx, connect.NewRequest(&carillonv1.ClaimRequest{
-			Worker: "w", Queues: []string{"idle"}, Wait: durationpb.New(20 * time.Second),
+			Worker: "w", Queues: []string{"idle"}, Wait: durationpb.New(longestPoll),
 		}))
 		ended <- err
 	}()
-	await(t, 5*time.Second, "the claim waits", func() bool { return s.queue("idle").GetBacklog().GetWaitingClaims() == 1 })
+	await(t, "the claim waits", func() bool { return s.queue("idle").GetBacklog().GetWaitingClaims() == 1 })
 	cancel()
 	if err := <-ended; connect.CodeOf(err) != connect.CodeCanceled {
 		t.Errorf("the claim ended with %v", err)
 	}
-	await(t, 5*time.Second, "no claim waits", func() bool { return s.queue("idle").GetBacklog().GetWaitingClaims() == 0 })
+	await(t, "no claim waits", func() bool { return s.queue("idle").GetBacklog().GetWaitingClaims() == 0 })
 	if out := s.cli("jobs", "history", "a"); strings.Contains(out, "Result:") {
 		t.Errorf("the history of what no worker had says\n%s", out)
 	}
-	claimed := call(t, s.workers().Claim, &carillonv1.ClaimRequest{Worker: "w", Queues: []string{"mail"}}).GetLeases()
-	if len(claimed) != 1 {
-		t.Fatalf("claimed %v", claimed)
-	}
-	if out := s.cli("jobs", "history", "a"); !strings.Contains(out, "Result: carillon executions get "+claimed[0].GetExecutionId()) {
+	claimed := s.claimForAnHour("w", "mail")
+	if out := s.cli("jobs", "history", "a"); !strings.Contains(out, "Result: carillon executions get "+claimed.GetExecutionId()) {
 		t.Errorf("the history says\n%s", out)
 	}
 	if q := s.queue("mail"); q != nil {
@@ -92,7 +89,7 @@ func TestWorkWithoutAWorkerIsSeen(t *testing.T) {
 
 // TestWrongWaysAreShownTheRightOne: a path or a body that is nearly right is answered with what is.
 func TestWrongWaysAreShownTheRightOne(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "2")
 	for _, c := range []struct {
 		method, path, body string

@@ -26,20 +26,17 @@ func (s *server) occurrences(req *carillonv1.ListOccurrencesRequest) (all []*car
 // R4, and why it did not run: a job runs, is paused and resumed, and the server is killed meanwhile. Each nominal instant has
 // exactly one verdict, in order, and the command line tells the same.
 func TestOccurrencesOfAnInterruptedJob(t *testing.T) {
-	t.Parallel()
-	s := startServer(t, "", "--shards", "4")
-	s.create(&carillonv1.JobSpec{Id: "tick", CatchUp: carillonv1.CatchUp_CATCH_UP_NONE, Schedule: every(time.Second, soon(-time.Minute))})
+	parallel(t)
+	s := startVirtual(t, march)
+	s.create(&carillonv1.JobSpec{Id: "tick", CatchUp: carillonv1.CatchUp_CATCH_UP_NONE, Schedule: every(time.Second, march)})
+	s.advanceBy(time.Second)
 	first := s.claimOne("w", "default")
 	s.complete(succeeded(first, "w", ""), succeededState)
 	call(t, s.jobs().PauseJob, &carillonv1.PauseJobRequest{Id: "tick"})
-	pause(t, 3*time.Second)
 	s.kill()
-	s.start()
+	s.startAt(march.Add(5 * time.Second))
 	call(t, s.jobs().ResumeJob, &carillonv1.ResumeJobRequest{Id: "tick"})
-	await(t, 20*time.Second, "it fires again", func() bool {
-		list := s.occurrences(&carillonv1.ListOccurrencesRequest{Id: "tick"})
-		return list[len(list)-2].GetVerdict() == carillonv1.Verdict_VERDICT_FIRED && len(list) > 3
-	})
+	s.advanceBy(2 * time.Second)
 
 	list := s.occurrences(&carillonv1.ListOccurrencesRequest{Id: "tick"})
 	skipped := uint64(0)

@@ -18,7 +18,7 @@ import (
 // operate runs a command of the cluster against a node and returns what it prints and its exit code.
 func (s *server) operate(args ...string) (output string, code int) {
 	s.t.Helper()
-	cmd := exec.CommandContext(s.t.Context(), binary, append(append([]string{"cluster"}, args...), "--addr", s.addr)...)
+	cmd := exec.CommandContext(s.t.Context(), binary(s.t), append(append([]string{"cluster"}, args...), "--addr", s.addr)...)
 	var out, progress bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &progress
 	var failed *exec.ExitError
@@ -73,11 +73,11 @@ func leads(c *carillonv1.GetClusterResponse, name string) (n int) {
 // Leaderships go where operators want them, whichever node is asked, while work falls due; a node that is drained leads nothing
 // until that is ended, and keeps its replicas where the others have no room.
 func TestOperatorsMoveLeaderships(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	const shards = 8
 	f := startFleet(t, 3, "--shards", fmt.Sprint(shards))
-	f.nodes[0].awaitStatus(20*time.Second, "three voters everywhere", whole)
-	k := f.tick(8)
+	f.nodes[0].awaitStatus("three voters everywhere", whole)
+	k := f.tick(4)
 	asked := f.nodes[2]
 	led := f.leaderOf(asked, 3)
 	to := f.nodes[(slices.Index(f.nodes, led)+1)%3]
@@ -112,14 +112,14 @@ func TestOperatorsMoveLeaderships(t *testing.T) {
 	if n := nodeOf(status, "n1"); n.GetState() != carillonv1.StoreState_STORE_STATE_DRAINING || leads(status, "n1") != 0 || n.GetReplicas() != shards {
 		t.Errorf("drained: %v", n)
 	}
-	pause(t, 3*time.Second) // leaderships are balanced every second meanwhile
+	time.Sleep(2 * time.Second) // leaderships are balanced every second meanwhile
 	if n := leads(asked.status(), "n1"); n != 0 {
 		t.Errorf("n1 is drained and leads %d shards", n)
 	}
 	f.oneController()
 	asked.mustRefuse("is still running", "remove-node", "n1")
 	asked.mustOperate("again", "undrain", "n1")
-	asked.awaitStatus(45*time.Second, "n1 leads again", func(c *carillonv1.GetClusterResponse) bool {
+	asked.awaitStatus("n1 leads again", func(c *carillonv1.GetClusterResponse) bool {
 		most := max(leads(c, "n1"), leads(c, "n2"), leads(c, "n3"))
 		return most-min(leads(c, "n1"), leads(c, "n2"), leads(c, "n3")) <= 2 && whole(c) &&
 			nodeOf(c, "n1").GetState() == carillonv1.StoreState_STORE_STATE_UP
@@ -150,11 +150,11 @@ func (f *fleet) oneController() {
 // A lost store is declared gone at once and a dead node is taken out; neither can be done to one that lives. What was gone
 // does not come back with its old disk, and comes back with an empty one.
 func TestOperatorsReplaceAndRemove(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := startFleet(t, 3, "--shards", "4")
 	first := f.nodes[0]
-	first.awaitStatus(20*time.Second, "three voters everywhere", whole)
-	k := f.tick(8)
+	first.awaitStatus("three voters everywhere", whole)
+	k := f.tick(4)
 	first.mustRefuse("is still running", "replace-store", "n3")
 	first.mustRefuse("is still running", "remove-node", "n3")
 	first.mustRefuse("is the node that was called", "remove-node", "n1")
@@ -167,7 +167,7 @@ func TestOperatorsReplaceAndRemove(t *testing.T) {
 	began := time.Now()
 	first.mustOperate("4 shards are missing a voter", "replace-store", "n3")
 	t.Logf("declared gone %v after the kill", time.Since(began).Round(time.Millisecond))
-	first.awaitStatus(10*time.Second, "an alarm of each node that leads", func(c *carillonv1.GetClusterResponse) bool {
+	first.awaitStatus("an alarm of each node that leads", func(c *carillonv1.GetClusterResponse) bool {
 		raised := map[string]bool{}
 		for _, a := range c.GetAlarms() {
 			raised[a.GetNode()] = raised[a.GetNode()] || a.GetName() == "two-voters"
@@ -181,7 +181,7 @@ func TestOperatorsReplaceAndRemove(t *testing.T) {
 	began = time.Now()
 	first.mustOperate("4 shards are missing a voter", "remove-node", "n2")
 	t.Logf("removed %v after the kill", time.Since(began).Round(time.Millisecond))
-	first.awaitStatus(10*time.Second, "two voters in the control plane", func(c *carillonv1.GetClusterResponse) bool {
+	first.awaitStatus("two voters in the control plane", func(c *carillonv1.GetClusterResponse) bool {
 		voters := 0
 		for _, n := range c.GetNodes() {
 			if n.GetControlRole() == carillonv1.ControlRole_CONTROL_ROLE_VOTER {
@@ -201,7 +201,7 @@ func (f *fleet) comesBackEmpty(s *server, says string) {
 	s.launch()
 	select {
 	case <-s.done:
-	case <-time.After(30 * time.Second):
+	case <-time.After(hangTimeout):
 		f.t.Fatalf("it runs with the disk that is gone\n%s", s.log)
 	}
 	if !strings.Contains(s.log.String(), says) {
@@ -211,11 +211,11 @@ func (f *fleet) comesBackEmpty(s *server, says string) {
 		f.t.Fatal(err)
 	}
 	s.launch()
-	if err := s.waitReady(60 * time.Second); err != nil {
+	if err := s.waitReady(); err != nil {
 		f.t.Fatalf("the node is not ready with an empty directory: %v\n%s", err, s.log)
 	}
-	f.nodes[0].awaitStatus(60*time.Second, "three voters everywhere again", func(c *carillonv1.GetClusterResponse) bool {
+	f.nodes[0].awaitStatus("three voters everywhere again", func(c *carillonv1.GetClusterResponse) bool {
 		return len(c.GetNodes()) == 3 && whole(c)
 	})
-	pause(f.t, time.Second) // every voter knows it
+	time.Sleep(time.Second) // every voter knows it
 }

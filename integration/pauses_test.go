@@ -111,7 +111,7 @@ func (s *server) tally(tenant, id string) (executions int, why map[string]uint64
 // Minutely jobs are paused over two hours, each in another way, by one rule after the other: nothing of them is decided
 // meanwhile, and what they missed goes by the rule. The second time the pause ends by itself.
 func TestR3PausesOfEveryKind(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startVirtual(t, march)
 	s.settings()
 	now := march
@@ -202,11 +202,11 @@ func TestR3PausesOfEveryKind(t *testing.T) {
 // Workers claim as fast as they can while jobs are paused, each in another way: once the call has returned nothing of them
 // starts any more, and nothing is lost.
 func TestR6NothingStartsAfterAPause(t *testing.T) {
-	t.Parallel()
-	s := startServer(t, "", "--shards", "4")
+	parallel(t)
+	s := startVirtual(t, march)
 	s.settings()
-	const oneShots, recurring = 100, 10
-	begin := soon(time.Second)
+	const oneShots, recurring = 40, 4
+	begin := march.Add(time.Second)
 	total := 0
 	for _, k := range pauseKinds {
 		if k.name == "job" {
@@ -214,7 +214,7 @@ func TestR6NothingStartsAfterAPause(t *testing.T) {
 			continue
 		}
 		for i := range oneShots {
-			s.create(k.job(fmt.Sprint(k.name, "-", i), at(begin.Add(time.Duration(i)*20*time.Millisecond))))
+			s.create(k.job(fmt.Sprint(k.name, "-", i), at(begin.Add(time.Duration(i)*50*time.Millisecond))))
 			total++
 		}
 		for i := range recurring {
@@ -242,13 +242,16 @@ func TestR6NothingStartsAfterAPause(t *testing.T) {
 			return nil
 		})
 	}
-	pauseUntil(t, begin.Add(700*time.Millisecond))
+	s.advance(begin.Add(500 * time.Millisecond))
+	await(t, "the workers are busy", func() bool { return len(s.list(&carillonv1.ListExecutionsRequest{State: succeededState})) >= 20 })
+	advanced := s.startAdvancing(time.Second)
 	returned := map[string]time.Time{}
 	for _, k := range pauseKinds {
 		k.pause(s, carillonv1.CatchUp_CATCH_UP_LATEST, nil)
-		returned[k.name] = time.Now()
+		returned[k.name] = s.now()
 	}
-	pauseUntil(t, begin.Add(3500*time.Millisecond))
+	advanced()
+	s.advance(begin.Add(3500 * time.Millisecond))
 	started := 0
 	for _, tenant := range []string{"default", "acme"} {
 		for _, e := range s.list(&carillonv1.ListExecutionsRequest{Tenant: tenant}) {
@@ -268,7 +271,8 @@ func TestR6NothingStartsAfterAPause(t *testing.T) {
 	for _, k := range pauseKinds {
 		k.resume(s)
 	}
-	await(t, 20*time.Second, "all one-shots have run", func() bool {
+	s.advanceBy(time.Second)
+	await(t, "all one-shots have run", func() bool {
 		n := 0
 		for _, tenant := range []string{"default", "acme"} {
 			all := s.list(&carillonv1.ListExecutionsRequest{Tenant: tenant, State: succeededState})

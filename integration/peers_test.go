@@ -1,7 +1,6 @@
 package integration
 
 import (
-	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -10,7 +9,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 )
 
 // setFlag replaces the value of a flag for the next start.
@@ -18,27 +16,22 @@ func (s *server) setFlag(name, value string) { s.args[slices.Index(s.args, name)
 
 // The fourth node has no member of the control plane, and uses etcd's gRPC client.
 func TestPeerTrafficIgnoresProxyVariables(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	var proxied atomic.Int64
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		proxied.Add(1)
 		http.Error(w, "refused", http.StatusForbidden)
 	}))
 	defer proxy.Close()
-	wrapper := filepath.Join(t.TempDir(), "carillon")
-	script := fmt.Sprintf("#!/bin/sh\nexport NO_PROXY= no_proxy= HTTPS_PROXY=%[1]s https_proxy=%[1]s HTTP_PROXY=%[1]s\nexec '%s' \"$@\"\n", proxy.URL, binary)
-	if err := os.WriteFile(wrapper, []byte(script), 0o700); err != nil {
-		t.Fatal(err)
-	}
 	f := newFleet(t, 4, "--shards", "1")
 	for _, s := range f.nodes {
 		// Go never proxies 127.0.0.1 or "localhost", but it compares that name case-sensitively.
 		s.setFlag("--peers", strings.ReplaceAll(f.peers, "127.0.0.1", "LocalHost"))
 		s.args = append(s.args, "--listen", strings.ReplaceAll(s.addr, "127.0.0.1", "LocalHost"), "--insecure")
-		s.binary = wrapper
+		s.env = []string{"NO_PROXY=", "no_proxy=", "HTTPS_PROXY=" + proxy.URL, "https_proxy=" + proxy.URL, "HTTP_PROXY=" + proxy.URL}
 		s.launch()
 	}
-	await(t, 60*time.Second, "all nodes are ready", func() bool {
+	await(t, "all nodes are ready", func() bool {
 		if n := proxied.Load(); n > 0 {
 			t.Fatalf("%d requests went to the proxy", n)
 		}
@@ -50,7 +43,7 @@ func TestPeerTrafficIgnoresProxyVariables(t *testing.T) {
 }
 
 func TestNodesFormAClusterFromDifferentlyEncodedSecretFiles(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	const secret = "a secret saved by three editors\r\n"
 	utf16 := "\xff\xfe" + strings.Join(strings.Split(secret, ""), "\x00") + "\x00"
 	f := newFleet(t, 3, "--shards", "1")
@@ -63,5 +56,5 @@ func TestNodesFormAClusterFromDifferentlyEncodedSecretFiles(t *testing.T) {
 		f.nodes[i].launch()
 	}
 	f.awaitReady()
-	f.nodes[0].awaitStatus(30*time.Second, "three voters everywhere", whole)
+	f.nodes[0].awaitStatus("three voters everywhere", whole)
 }

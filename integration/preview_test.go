@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -170,12 +171,12 @@ func previewedSchedules(begin time.Time) map[string]*carillonv1.Schedule {
 	return all
 }
 
-// What a preview says is what fires, over more than two years: no other instant, none left out,
+// What a preview says is what fires, over more than a year, or two at full size: no other instant, none left out,
 // each at its own time, and what the rules skip is a verdict.
 func TestPreviewIsWhatFires(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	begin := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
-	end := time.Date(2028, 3, 15, 0, 0, 0, 0, time.UTC)
+	end := time.Date(testtier.Size(2027, 2028), 3, 15, 0, 0, 0, 0, time.UTC)
 	s := startVirtual(t, begin)
 	type job struct {
 		name, id  string
@@ -217,7 +218,7 @@ func TestPreviewIsWhatFires(t *testing.T) {
 			t.Errorf("%v were late by %v", s.metric("carillon_late_total"), at)
 		}
 	}
-	if total < 3000 {
+	if total < testtier.Size(1500, 3000) {
 		t.Errorf("%d occurrences show little", total)
 	}
 	for _, j := range jobs {

@@ -15,7 +15,7 @@ import (
 // R2: a hundred callers put one id at once, through the binary; then the server is killed. One occurrence is pending, of the
 // definition that came last, and putting that again, by the command line as well, changes nothing.
 func TestR2ConcurrentPuts(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	const callers = 100
 	anchor := soon(time.Hour)

@@ -17,7 +17,7 @@ import (
 // tenant is a tenant's settings once what it had before its quota is counted.
 func (s *server) tenant(name string) (t *carillonv1.Tenant) {
 	s.t.Helper()
-	await(s.t, 10*time.Second, "the usage of tenant "+name+" is counted", func() bool {
+	await(s.t, "the usage of tenant "+name+" is counted", func() bool {
 		t = call(s.t, s.tenants().GetTenant, &carillonv1.GetTenantRequest{Name: name}).GetTenant()
 		return t.GetUsage() != nil && !t.GetUsage().GetCounting()
 	})
@@ -40,7 +40,7 @@ func overQuota(t *testing.T, err error, text string) {
 // TestQuotaOfPendingJobs: a tenant gets as many jobs as its quota says, whatever it had before, and not one more, also after a
 // restart; what was accepted stays, and room that is made is room.
 func TestQuotaOfPendingJobs(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "")
 	for i := range 5 {
 		call(t, s.jobs().CreateJob, later("acme", fmt.Sprint("before-", i)))
@@ -89,7 +89,7 @@ func TestQuotaOfPendingJobs(t *testing.T) {
 
 // TestQuotaIsForNewJobs: what exists already takes no room from new jobs that come along with it.
 func TestQuotaIsForNewJobs(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "")
 	s.cli("tenants", "create", "acme", "--max-pending", "3")
 	s.tenant("acme")
@@ -130,12 +130,12 @@ func TestQuotaIsForNewJobs(t *testing.T) {
 
 // TestQuotaOfReadyExecutions: triggers fill it, a worker makes room; recurring jobs fire whatever the quota says.
 func TestQuotaOfReadyExecutions(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "2")
 	s.cli("tenants", "create", "acme", "--max-ready", "3", "--max-stored", "1MiB")
 	s.tenant("acme")
 	call(t, s.jobs().CreateJob, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{
-		Tenant: "acme", Id: "recurs", Queue: "q", Schedule: every(time.Second, soon(time.Hour)),
+		Tenant: "acme", Id: "recurs", Queue: "q", Schedule: every(time.Hour, soon(time.Hour)),
 	}})
 	trigger := func() error {
 		_, err := try(s.jobs().TriggerJob, &carillonv1.TriggerJobRequest{Tenant: "acme", Id: "recurs"})
@@ -157,7 +157,7 @@ func TestQuotaOfReadyExecutions(t *testing.T) {
 	call(t, s.jobs().UpdateJob, &carillonv1.UpdateJobRequest{Tenant: "acme", Id: "recurs", Job: &carillonv1.JobPatch{
 		Schedule: every(time.Second, soon(0)),
 	}})
-	await(t, 10*time.Second, "the recurring job fires", func() bool { return s.tenant("acme").GetUsage().GetReadyExecutions() > 4 })
+	await(t, "the recurring job fires", func() bool { return s.tenant("acme").GetUsage().GetReadyExecutions() > 4 })
 	out := strings.Join(strings.Fields(s.cli("tenants", "get", "acme")), " ")
 	if !strings.Contains(out, " of 3 stored ") || !strings.Contains(out, " of 1MiB ") || !strings.Contains(out, " of any ready ") {
 		t.Error(out)
@@ -166,8 +166,8 @@ func TestQuotaOfReadyExecutions(t *testing.T) {
 
 // TestQuotaInACluster: all nodes know within a moment what a tenant has, wherever its jobs are.
 func TestQuotaInACluster(t *testing.T) {
-	t.Parallel()
-	f := startFleet(t, 3)
+	parallel(t)
+	f := startFleet(t, 3, "--shards", "4")
 	f.nodes[0].cli("tenants", "create", "acme", "--max-pending", "50")
 	for _, s := range f.nodes {
 		s.tenant("acme")
@@ -184,7 +184,7 @@ func TestQuotaInACluster(t *testing.T) {
 		t.Errorf("%d jobs accepted, the quota is 50", accepted)
 	}
 	for _, s := range f.nodes {
-		await(t, 5*time.Second, "the node knows of all", func() bool {
+		await(t, "the node knows of all", func() bool {
 			return int(s.tenant("acme").GetUsage().GetPendingJobs()) == accepted
 		})
 	}
@@ -192,7 +192,7 @@ func TestQuotaInACluster(t *testing.T) {
 
 // TestQuotaHoldsFromItsFirstMoment: a new tenant gets no more than its quota while the shards are still looked through for it.
 func TestQuotaHoldsFromItsFirstMoment(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "")
 	for n := range 5 {
 		tenant := fmt.Sprint("new-", n)
@@ -215,7 +215,7 @@ func TestQuotaHoldsFromItsFirstMoment(t *testing.T) {
 
 // TestOneBatchDoesNotPassTheQuotaOfBytes: all that a job stores counts while it is under way, not only its payload.
 func TestOneBatchDoesNotPassTheQuotaOfBytes(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	const quota = 10_000
 	s := startServer(t, "")
 	for tenant, header := range map[string]int{"small": 0, "named": 0, "large": 3000} {
@@ -239,20 +239,20 @@ func TestOneBatchDoesNotPassTheQuotaOfBytes(t *testing.T) {
 
 // TestQuotaAtANodeThatHasRestarted: it takes no work before it knows what the others have, also of a quota that was set while it was away.
 func TestQuotaAtANodeThatHasRestarted(t *testing.T) {
-	t.Parallel()
-	f := startFleet(t, 3)
+	parallel(t)
+	f := startFleet(t, 3, "--shards", "4")
 	stays, back := f.nodes[0], f.nodes[2]
 	call(t, stays.jobs().CreateJob, later("acme", "job"))
 	for round := range 2 {
 		back.kill()
 		if round == 0 {
-			await(t, 30*time.Second, "the quota is set", func() bool {
+			await(t, "the quota is set", func() bool {
 				_, err := try(stays.tenants().CreateTenant, &carillonv1.CreateTenantRequest{Tenant: &carillonv1.Tenant{Name: "acme", MaxPendingJobs: 1}})
 				return err == nil || connect.CodeOf(err) == connect.CodeAlreadyExists
 			})
 		}
-		await(t, 30*time.Second, "the others lead all shards", func() bool {
-			for i := range 100 {
+		await(t, "the others lead all shards", func() bool {
+			for i := range 20 {
 				if _, err := try(stays.jobs().CreateJob, later("free", fmt.Sprint("job-", i))); err != nil {
 					return false
 				}
@@ -261,7 +261,7 @@ func TestQuotaAtANodeThatHasRestarted(t *testing.T) {
 		})
 		back.start()
 		var err error
-		await(t, 30*time.Second, "the node answers", func() bool {
+		await(t, "the node answers", func() bool {
 			_, err = try(back.jobs().CreateJob, later("acme", fmt.Sprint("more-", round)))
 			return connect.CodeOf(err) != connect.CodeUnavailable
 		})

@@ -19,9 +19,9 @@ const day = 24 * time.Hour
 
 // An interval of seven days while the leader changes again and again: it fires at anchor + 7 d, the anchor is stored.
 func TestT11AnchorSurvivesRestarts(t *testing.T) {
-	t.Parallel()
-	s := startServer(t, "", "--shards", "4")
-	next := soon(4 * time.Second)
+	parallel(t)
+	s := startVirtual(t, march)
+	next := march.Add(time.Hour)
 	stored := &carillonv1.Schedule{When: &carillonv1.Schedule_Every{Every: &carillonv1.Every{Interval: durationpb.New(7 * day)}}}
 	unanchored := s.create(&carillonv1.JobSpec{Id: "unanchored", Schedule: stored}).GetNextTime().AsTime()
 	if accepted := s.job("unanchored").GetCreateTime().AsTime(); !unanchored.Equal(accepted.Add(7 * day)) {
@@ -35,6 +35,7 @@ func TestT11AnchorSurvivesRestarts(t *testing.T) {
 			t.Fatalf("after a restart next is %v; it was %v", got, unanchored)
 		}
 	}
+	s.advance(next)
 	lease := s.claimOne("w", "weekly")
 	s.complete(succeeded(lease, "w", ""), succeededState)
 	if got := lease.GetNominalTime().AsTime(); !got.Equal(next) {
@@ -48,7 +49,7 @@ func TestT11AnchorSurvivesRestarts(t *testing.T) {
 // Intervals of seven days, with a phase and without, and the leader changes again and again on the way: each fires at its
 // anchor + 7 d and + 14 d.
 func TestT11ManyLeadersInAWeek(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startVirtual(t, march)
 	firsts := map[string]time.Time{"unanchored": march.Add(7 * day), "phased": march.Add(3*day + 1234*time.Millisecond), "distant": march.Add(day)}
 	s.create(&carillonv1.JobSpec{Id: "unanchored", Schedule: &carillonv1.Schedule{
@@ -72,14 +73,13 @@ func TestT11ManyLeadersInAWeek(t *testing.T) {
 
 // The server is down when a job falls due: it fires once, late, with its nominal time and its lateness.
 func TestL3DownWhenDue(t *testing.T) {
-	t.Parallel()
-	s := startServer(t, "", "--shards", "4")
-	due := soon(3 * time.Second)
+	parallel(t)
+	s := startVirtual(t, march)
+	due := march.Add(time.Minute)
 	s.create(&carillonv1.JobSpec{Id: "once", Schedule: at(due)})
 	s.create(&carillonv1.JobSpec{Id: "hourly", Schedule: every(time.Hour, due)})
 	s.kill()
-	pauseUntil(t, due.Add(700*time.Millisecond))
-	s.start()
+	s.startAt(due.Add(time.Second))
 	for range 2 {
 		lease := s.claimOne("w", "default")
 		s.complete(succeeded(lease, "w", ""), succeededState)
@@ -91,7 +91,7 @@ func TestL3DownWhenDue(t *testing.T) {
 			t.Errorf("%s ran for %v; want %v", id, e.GetNominalTime().AsTime(), due)
 		}
 		want := e.GetAttempts()[0].GetStartTime().AsTime().Sub(due)
-		if late := e.GetLateness().AsDuration(); late < 700*time.Millisecond || late != want {
+		if late := e.GetLateness().AsDuration(); late != time.Second || late != want {
 			t.Errorf("%s: lateness is recorded as %v; it was %v", id, late, want)
 		}
 	}
@@ -102,7 +102,7 @@ func TestL3DownWhenDue(t *testing.T) {
 
 // A daily job of 08:00 is changed at 14:00 (its instants are taken relative to now).
 func TestR1UpdateNeverMakesAPastOccurrence(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	now := soon(0)
 	for _, c := range []struct {
@@ -139,22 +139,9 @@ func TestR1UpdateNeverMakesAPastOccurrence(t *testing.T) {
 // One id is deleted and created again, its interval is changed again and again, a hundred callers change it at once: one
 // occurrence is pending, of the latest definition.
 func TestR2OnePendingOccurrence(t *testing.T) {
-	t.Parallel()
-	// Each definition has an occurrence of its own in a few seconds, and the last must stand by then. A machine that is too
-	// busy for that gets more time.
-	for lead := 3 * time.Second; !onePending(t, lead); lead *= 2 {
-		if lead > time.Minute {
-			t.Fatalf("not even %v were enough to define the jobs", lead)
-		}
-	}
-}
-
-// onePending defines jobs again and again to be due after lead, and checks that each fires once, as defined last. It returns
-// false if they fell due before that.
-func onePending(t *testing.T, lead time.Duration) bool {
-	t.Helper()
-	s := startServer(t, "", "--shards", "4")
-	due := soon(lead)
+	parallel(t)
+	s := startVirtual(t, march)
+	due := march.Add(time.Minute)
 	definition := func(i int) *carillonv1.Schedule {
 		return every(time.Hour+time.Duration(i)*time.Second, due.Add(time.Duration(i)*time.Millisecond))
 	}
@@ -176,9 +163,7 @@ func onePending(t *testing.T, lead time.Duration) bool {
 		"again": due.Add(4 * time.Millisecond), "changed": due.Add(20 * time.Millisecond), "moved": due.Add(20 * time.Millisecond),
 		"contended": contended,
 	}
-	if !time.Now().Before(due) {
-		return false
-	}
+	s.advance(due.Add(time.Second)) // beyond every definition's occurrence
 	for range want {
 		lease := s.claimOne("w", "default")
 		if !lease.GetNominalTime().AsTime().Equal(want[lease.GetJobId()]) {
@@ -186,9 +171,7 @@ func onePending(t *testing.T, lead time.Duration) bool {
 		}
 		s.complete(succeeded(lease, "w", ""), succeededState)
 	}
-	pauseUntil(t, due.Add(300*time.Millisecond)) // beyond every definition's occurrence
 	s.nothing("default")
-	return true
 }
 
 // updateAtOnce changes a job by a hundred callers at once and returns what the one that came last was told of the next time.
@@ -219,7 +202,7 @@ func updateAtOnce(t *testing.T, s *server, id string, definition func(int) *cari
 // A hundred callers create the same id at once: with one body all get the same receipt, with many one wins and the others
 // are told what differs.
 func TestR2ConcurrentCreates(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	due := soon(time.Hour)
 	var callers errgroup.Group
@@ -270,9 +253,9 @@ func TestR2ConcurrentCreates(t *testing.T) {
 
 // Jobs are paused over several periods and resumed: next is the next nominal instant, the missed ones go by the rule.
 func TestR3PausedOverManyPeriods(t *testing.T) {
-	t.Parallel()
-	s := startServer(t, "", "--shards", "4")
-	anchor := soon(-30 * time.Minute)
+	parallel(t)
+	s := startVirtual(t, march)
+	anchor := march.Add(-30 * time.Minute)
 	rules := map[string]carillonv1.CatchUp{
 		"none": carillonv1.CatchUp_CATCH_UP_NONE, "latest": carillonv1.CatchUp_CATCH_UP_LATEST, "all": carillonv1.CatchUp_CATCH_UP_ALL,
 	}
@@ -284,7 +267,7 @@ func TestR3PausedOverManyPeriods(t *testing.T) {
 	for id := range rules {
 		before[id] = len(s.history("", id).GetExecutions())
 	}
-	pause(t, 4*time.Second) // the pause: at least three periods
+	s.advanceBy(4500 * time.Millisecond) // the pause: at least three periods
 	for id := range rules {
 		if got := len(s.history("", id).GetExecutions()); got != before[id] {
 			t.Errorf("%s: %d executions during the pause", id, got-before[id])
@@ -298,9 +281,7 @@ func TestR3PausedOverManyPeriods(t *testing.T) {
 		if id == "none" && (!next.After(resumed) || next.Sub(resumed) > time.Second) {
 			t.Errorf("%s: resumed at %v, next is %v", id, resumed, next)
 		}
-		await(t, 10*time.Second, "occurrences are up to date", func() bool {
-			return s.job(id).GetNextTime().AsTime().After(resumed)
-		})
+		s.advanceBy(time.Minute)
 		call(t, s.jobs().PauseJob, &carillonv1.PauseJobRequest{Id: id})
 		missed, verdicts := missedBy(s, id, resumed, before[id])
 		switch id {

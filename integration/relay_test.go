@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -44,7 +45,7 @@ func isSigned(h http.Header, body []byte) bool {
 }
 
 func TestRelayCompletesByStatus(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		body, _ := io.ReadAll(req.Body)
@@ -97,7 +98,7 @@ func TestRelayCompletesByStatus(t *testing.T) {
 		if test.id == "busy" { // created last, because its response throttles the host
 			s.create(&carillonv1.JobSpec{Id: "busy", Queue: "hooks", Schedule: in(0)})
 		}
-		await(t, 30*time.Second, test.id+" has ended", func() bool { return s.onlyExecution(test.id).GetState() == test.state })
+		await(t, test.id+" has ended", func() bool { return s.onlyExecution(test.id).GetState() == test.state })
 		if e := s.onlyExecution(test.id); !strings.HasPrefix(e.GetError(), test.text) || e.GetAttempt() != 1 {
 			t.Errorf("%s: attempt %d, %q; want %q", test.id, e.GetAttempt(), e.GetError(), test.text)
 		}
@@ -116,7 +117,7 @@ func TestRelayCompletesByStatus(t *testing.T) {
 
 // A host that fails is left alone: few attempts are spent on finding that out, and when it is back everything goes on.
 func TestRelayStopsClaimingWhileTheHostIsDown(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	var up atomic.Bool
 	var requests atomic.Int64
@@ -136,13 +137,14 @@ func TestRelayStopsClaimingWhileTheHostIsDown(t *testing.T) {
 	s.relay("down", receiver.URL, "--allow-private", "--concurrency", "4", "--breaker-failures", "3", "--breaker-pause", "1s",
 		"--metrics-listen", metrics)
 	state := func() string { return metric(t, metrics, "carillon_relay_breaker_state") }
-	await(t, 20*time.Second, "the breaker is open", func() bool { return state() == "2" })
-	await(t, 20*time.Second, "it has probed twice", func() bool {
-		opened := metric(t, metrics, "carillon_relay_breaker_opened_total")
-		return opened != "" && opened >= "3"
-	})
-	// Those that opened it, those beside them, and a probe a second.
-	if n := requests.Load(); n > 15 {
+	await(t, "the breaker is open", func() bool { return state() == "2" })
+	opened := func() int64 {
+		n, _ := strconv.ParseInt(metric(t, metrics, "carillon_relay_breaker_opened_total"), 10, 64) // 0 if it is missing
+		return n
+	}
+	await(t, "it has probed twice", func() bool { return opened() >= 3 })
+	// Those that opened it, those beside them, and one probe each time it has opened.
+	if n := requests.Load(); n > 12+opened() {
 		t.Errorf("%d requests while the host was down", n)
 	}
 	for _, e := range s.list(&carillonv1.ListExecutionsRequest{Queue: "down", PageSize: 1000}) {
@@ -157,7 +159,7 @@ func TestRelayStopsClaimingWhileTheHostIsDown(t *testing.T) {
 		}
 	}
 	up.Store(true)
-	await(t, 30*time.Second, "all have succeeded", func() bool {
+	await(t, "all have succeeded", func() bool {
 		return len(s.list(&carillonv1.ListExecutionsRequest{Queue: "down", State: succeededState, PageSize: 1000})) == jobs
 	})
 	if got := state(); got != "0" {
@@ -170,7 +172,7 @@ func TestRelayStopsClaimingWhileTheHostIsDown(t *testing.T) {
 
 // Old executions at which a host always fails open the breaker. They must not be every probe: the host is well.
 func TestRelayGetsPastExecutionsThatAlwaysFail(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "1")
 	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ContentLength > 0 {
@@ -184,11 +186,11 @@ func TestRelayGetsPastExecutionsThatAlwaysFail(t *testing.T) {
 	})
 	metrics := freeAddr(t)
 	s.relay("mixed", receiver.URL, "--allow-private", "--breaker-failures", "3", "--breaker-pause", "300ms", "--metrics-listen", metrics)
-	await(t, 20*time.Second, "the breaker is open", func() bool { return metric(t, metrics, "carillon_relay_breaker_state") == "2" })
+	await(t, "the breaker is open", func() bool { return metric(t, metrics, "carillon_relay_breaker_state") == "2" })
 	s.createMany(3, func(i int) *carillonv1.JobSpec {
 		return &carillonv1.JobSpec{Id: fmt.Sprint("good-", i), Queue: "mixed", Schedule: in(0)}
 	})
-	await(t, 30*time.Second, "the others have succeeded", func() bool {
+	await(t, "the others have succeeded", func() bool {
 		return len(s.list(&carillonv1.ListExecutionsRequest{Queue: "mixed", State: succeededState})) == 3
 	})
 }
@@ -214,15 +216,15 @@ func metric(t *testing.T, addr, name string) string {
 
 // An address inside is refused after its name was resolved, and nothing is counted.
 func TestRelayRefusesPrivateAddresses(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	var asked atomic.Bool
 	receiver := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { asked.Store(true) }))
 	defer receiver.Close()
 	s.create(&carillonv1.JobSpec{Id: "inside", Queue: "inside", Schedule: in(0), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1}})
 	w := s.relay("inside", strings.Replace(receiver.URL, "127.0.0.1", "localhost", 1))
-	await(t, 20*time.Second, "it is refused", func() bool { return strings.Contains(w.log.String(), "is not public") })
-	await(t, 20*time.Second, "it waits", func() bool {
+	await(t, "it is refused", func() bool { return strings.Contains(w.log.String(), "is not public") })
+	await(t, "it waits", func() bool {
 		return s.onlyExecution("inside").GetState() == carillonv1.ExecutionState_EXECUTION_STATE_RETRYING
 	})
 	if asked.Load() {
@@ -233,8 +235,8 @@ func TestRelayRefusesPrivateAddresses(t *testing.T) {
 // A request under way hears of a cancel within one heartbeat, and of a second signal at once; then the execution is back,
 // uncounted, and a relay that is killed loses it as any worker does.
 func TestRelayInterruptsRequests(t *testing.T) {
-	t.Parallel()
-	s := startServer(t, "", "--shards", "4")
+	parallel(t)
+	s := startVirtual(t, march)
 	arrived, left := make(chan string, 10), make(chan string, 10)
 	receiver := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, req *http.Request) {
 		_, _ = io.ReadAll(req.Body) // only then the server watches the connection
@@ -243,20 +245,20 @@ func TestRelayInterruptsRequests(t *testing.T) {
 		left <- req.Header.Get("Carillon-Job-Id")
 	}))
 	defer receiver.Close()
-	s.create(&carillonv1.JobSpec{Id: "w4", Queue: "w4", Schedule: in(0), Lease: durationpb.New(3 * time.Second)})
+	s.create(&carillonv1.JobSpec{Id: "w4", Queue: "w4", Schedule: at(s.now()), Lease: durationpb.New(3 * time.Second)})
 	s.relay("w4", receiver.URL, "--allow-private", "--timeout", "1h")
 	<-arrived
 	id := s.onlyExecution("w4").GetId()
 	call(t, s.executions().CancelExecution, &carillonv1.CancelExecutionRequest{Id: id})
 	select {
 	case <-left:
-	case <-time.After(30 * time.Second):
+	case <-time.After(hangTimeout):
 		t.Fatal("the cancellation did not interrupt the request")
 	}
-	await(t, 10*time.Second, "it is cancelled", func() bool { return s.execution(id).GetState() == cancelledState })
+	await(t, "it is cancelled", func() bool { return s.execution(id).GetState() == cancelledState })
 
 	s.create(&carillonv1.JobSpec{
-		Id: "w3", Queue: "w3", Schedule: in(0), Retry: &carillonv1.RetryPolicy{MaxAttempts: 2}, Lease: durationpb.New(2 * time.Second),
+		Id: "w3", Queue: "w3", Schedule: at(s.now()), Retry: &carillonv1.RetryPolicy{MaxAttempts: 2}, Lease: durationpb.New(2 * time.Second),
 	})
 	w := s.relay("w3", receiver.URL, "--allow-private", "--timeout", "1h", "--grace", "1h")
 	<-arrived
@@ -268,11 +270,13 @@ func TestRelayInterruptsRequests(t *testing.T) {
 		t.Fatalf("after the stop it is %v at attempt %d; want ready, nothing counted", e.GetState(), e.GetAttempt())
 	}
 
-	w = s.relay("w3", receiver.URL, "--allow-private", "--timeout", "1h")
+	// With one slot, the relay leaves no claim behind that could take the execution again.
+	w = s.relay("w3", receiver.URL, "--allow-private", "--timeout", "1h", "--concurrency", "1")
 	if attempt := <-arrived; attempt != "1" {
 		t.Errorf("attempt %s after a release", attempt)
 	}
 	w.signal(syscall.SIGKILL)
+	s.expireLease("w3")
 	second := s.claimOne("second", "w3")
 	if second.GetAttempt() != 2 {
 		t.Errorf("attempt %d followed the lost lease; want 2", second.GetAttempt())
@@ -281,7 +285,7 @@ func TestRelayInterruptsRequests(t *testing.T) {
 }
 
 func TestRelayWaitsForTheLongerOfRetryAfterAndBackoff(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "1")
 	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		w.Header().Set("Retry-After", req.Header.Get("Carillon-Job-Id"))
@@ -294,7 +298,7 @@ func TestRelayWaitsForTheLongerOfRetryAfterAndBackoff(t *testing.T) {
 		s.create(&carillonv1.JobSpec{
 			Id: retryAfter, Queue: "later", Schedule: in(0), Retry: &carillonv1.RetryPolicy{FirstDelay: durationpb.New(backoff)},
 		})
-		await(t, 30*time.Second, "the attempt has failed", func() bool { return s.onlyExecution(retryAfter).GetError() != "" })
+		await(t, "the attempt has failed", func() bool { return s.onlyExecution(retryAfter).GetError() != "" })
 		// The margin is for the backoff's jitter.
 		if next := time.Until(s.onlyExecution(retryAfter).GetNextTime().AsTime()); (next - want).Abs() > 6*time.Minute {
 			t.Errorf("Retry-After %s: the next attempt comes in %v, want about %v", retryAfter, next, want)

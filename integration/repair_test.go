@@ -22,7 +22,7 @@ const exitNeedsDecision = 10
 // repair runs cluster repair, and requires an exit code and phrases in its output.
 func (s *server) repair(args string, code int, phrases ...string) string {
 	s.t.Helper()
-	cmd := exec.Command(binary, append([]string{"cluster", "repair", "--addr", s.addr}, strings.Fields(args)...)...)
+	cmd := exec.Command(binary(s.t), append([]string{"cluster", "repair", "--addr", s.addr}, strings.Fields(args)...)...)
 	out, _ := cmd.CombinedOutput()
 	isMissing := func(phrase string) bool { return !strings.Contains(string(out), phrase) }
 	if got := cmd.ProcessState.ExitCode(); got != code || slices.ContainsFunc(phrases, isMissing) {
@@ -62,8 +62,8 @@ func (f *fleet) awaitVerifiable() {
 	f.t.Helper()
 	f.awaitReady()
 	for _, s := range f.nodes {
-		s.awaitStatus(time.Minute, "three voters", whole)
-		await(f.t, time.Minute, "all replicas are verified", func() bool {
+		s.awaitStatus("three voters", whole)
+		await(f.t, "all replicas are verified", func() bool {
 			report, err := try(s.cluster().VerifyCluster, &carillonv1.VerifyClusterRequest{})
 			return err == nil && len(report.Shards[0].Replicas) == 3 &&
 				!slices.ContainsFunc(report.Shards[0].Replicas, func(r *carillonv1.ReplicaVerification) bool { return !r.Done })
@@ -79,7 +79,7 @@ func startRepairFleet(t *testing.T) *fleet {
 }
 
 func TestRepairRebuildsTheReplicaThatDiffers(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := startRepairFleet(t)
 	f.nodes[0].createLater("kept", 20)
 	for i, role := range []string{"follower", "leader"} {
@@ -103,7 +103,7 @@ func TestRepairRebuildsTheReplicaThatDiffers(t *testing.T) {
 	}
 	// The rebuilt replicas are a majority by themselves.
 	f.nodes[0].kill()
-	await(t, time.Minute, "the others serve", func() bool {
+	await(t, "the others serve", func() bool {
 		_, err := try(f.nodes[1].jobs().ListJobs, &carillonv1.ListJobsRequest{})
 		return err == nil
 	})
@@ -111,7 +111,7 @@ func TestRepairRebuildsTheReplicaThatDiffers(t *testing.T) {
 }
 
 func TestRepairDerivesWhatIsWrongOnAllReplicasButNeverChoosesAmongThree(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := startRepairFleet(t)
 	s := f.nodes[1]
 	s.create(&carillonv1.JobSpec{Id: "hourly", Schedule: every(time.Hour, soon(time.Hour))})
@@ -136,7 +136,7 @@ func TestRepairDerivesWhatIsWrongOnAllReplicasButNeverChoosesAmongThree(t *testi
 }
 
 func TestRepairMakesAJobWithoutATimerFireAgain(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "1", "--virtual-clock", march.Format(time.RFC3339))
 	s.create(&carillonv1.JobSpec{Id: "hourly", Queue: "q", Schedule: every(time.Hour, march.Add(time.Hour))})
 	s.repair("--apply", 0, "Nothing to repair: 1 of 1 shards are healthy.")
@@ -164,7 +164,7 @@ func TestRepairMakesAJobWithoutATimerFireAgain(t *testing.T) {
 }
 
 func TestRepairListsLostDataByJobAndLeavesItToAPerson(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "1")
 	for _, id := range []string{"invoice-1", "invoice-2", "invoice-3"} {
 		s.create(&carillonv1.JobSpec{Id: id, Schedule: at(soon(time.Hour))})
@@ -183,7 +183,7 @@ func TestRepairListsLostDataByJobAndLeavesItToAPerson(t *testing.T) {
 		s.repair(args, exitNeedsDecision, "tenant default, job invoice-1: the one-shot job has no execution",
 			"carillon jobs delete --tenant default invoice-3", discard, "a person must decide")
 	}
-	cmd := exec.Command(binary, "cluster", "repair", "--addr", s.addr, "-o", "json")
+	cmd := exec.Command(binary(t), "cluster", "repair", "--addr", s.addr, "-o", "json")
 	out, _ := cmd.Output()
 	report := &carillonv1.PlanRepairResponse{}
 	if err := protojson.Unmarshal(out, report); err != nil || len(report.Shards[0].Losses) != 3 || !report.Shards[0].NeedsDecision {

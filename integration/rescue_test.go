@@ -17,7 +17,7 @@ import (
 // rescue runs the command on a node's directory with what is typed, and returns what it prints and its exit code.
 func (s *server) rescue(typed string, args ...string) (out string, code int) {
 	s.t.Helper()
-	cmd := exec.Command(binary, append([]string{"cluster", "rescue", "--data", s.dir}, args...)...)
+	cmd := exec.Command(binary(s.t), append([]string{"cluster", "rescue", "--data", s.dir}, args...)...)
 	cmd.Stdin = strings.NewReader(typed)
 	b, err := cmd.CombinedOutput()
 	if err != nil && cmd.ProcessState == nil {
@@ -69,13 +69,13 @@ func (f *fleet) killRescues(s *server, rng *rand.Rand) {
 		return err == nil
 	}
 	for range 4 {
-		cmd := exec.Command(binary, "cluster", "rescue", "--data", s.dir, "--yes")
+		cmd := exec.Command(binary(f.t), "cluster", "rescue", "--data", s.dir, "--yes")
 		if err := cmd.Start(); err != nil {
 			f.t.Fatal(err)
 		}
-		await(f.t, 10*time.Second, "it begins", begun)
+		await(f.t, "it begins", begun)
 		after := time.Duration(rng.IntN(200)) * time.Millisecond
-		pause(f.t, after)
+		time.Sleep(after)
 		_ = cmd.Process.Kill() // it may have ended
 		_ = cmd.Wait()         // with what it was killed by
 		f.t.Logf("killed %v after it began to change something; half is done: %v", after, begun())
@@ -128,7 +128,7 @@ func (f *fleet) lastOfThree() (wiped []*server, survivor *server) {
 	}
 	wiped[0].awaitReason("the contacted node is still starting")
 	survivor.awaitReason("a majority of the control plane's members")
-	pause(f.t, 3*time.Second)
+	time.Sleep(electionWindow)
 	for _, s := range f.nodes {
 		if code, _ := s.get("/readyz"); code == 200 {
 			f.t.Fatalf("%s is ready\n%s", f.name(s), s.seen())
@@ -141,7 +141,7 @@ func (f *fleet) lastOfThree() (wiped []*server, survivor *server) {
 // Two of three disks are lost for good. The cluster waits; the third disk is rescued, serves all that it had, and becomes
 // three by itself.
 func TestDrillAllDisksButOneAreLost(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	rng := rand.New(rand.NewPCG(drillSeed(t), 0))
 	f := votingFleet(t)
 	const each = 130
@@ -153,8 +153,9 @@ func TestDrillAllDisksButOneAreLost(t *testing.T) {
 	if err := f.nodes[0].insistOnQueue("acknowledged"); err != nil {
 		t.Fatal(err)
 	}
-	k := f.tick(6)
-	pause(t, 2*time.Second) // every replica has what was acknowledged
+	k := f.tick(4)
+	k.awaitJobs(k.jobs, "before")
+	f.verify() // Every replica then has what was acknowledged.
 	f.nodes[2].mustNotRescue("in use", 1, "n3\n")
 	wiped, survivor := f.lastOfThree()
 	wiped[1].kill() // the other one goes on waiting
@@ -173,13 +174,13 @@ func TestDrillAllDisksButOneAreLost(t *testing.T) {
 	}
 	since("it is done")
 	survivor.start()
-	survivor.awaitStatus(20*time.Second, "every shard is led", func(c *carillonv1.GetClusterResponse) bool {
+	survivor.awaitStatus("every shard is led", func(c *carillonv1.GetClusterResponse) bool {
 		return len(c.GetShards()) == 2 && c.GetShards()[0].GetEstablished() && c.GetShards()[1].GetEstablished()
 	})
 	since("every shard is served")
 	wiped[1].launch()
 	f.awaitReady()
-	survivor.awaitStatus(60*time.Second, "three voters everywhere again", func(c *carillonv1.GetClusterResponse) bool {
+	survivor.awaitStatus("three voters everywhere again", func(c *carillonv1.GetClusterResponse) bool {
 		return len(c.GetNodes()) == 3 && whole(c)
 	})
 	since("three voters are everywhere")
@@ -193,15 +194,15 @@ func TestDrillAllDisksButOneAreLost(t *testing.T) {
 	}
 	wiped[0].mustNotRescue("WARNING: this abandons the disks of n3 and n2", 1, "\n")
 	wiped[0].start()
-	survivor.awaitStatus(30*time.Second, "three voters everywhere as before", whole)
+	survivor.awaitStatus("three voters everywhere as before", whole)
 }
 
 func TestFencingNumbersAfterARescueExceedThoseOfTheLostDisks(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := votingFleet(t)
 	first, survivor := f.nodes[0], f.nodes[2]
 	survivor.kill()
-	f.awaitLeaders(first, survivor, time.Minute)
+	f.awaitLeaders(first, survivor)
 	lease := func(s *server) *carillonv1.Lease {
 		s.create(&carillonv1.JobSpec{Id: "report", Queue: "q", Schedule: in(0)})
 		return s.claimOne("w", "q")

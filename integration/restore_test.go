@@ -31,7 +31,7 @@ func (s *server) storedSettings() (all []proto.Message) {
 }
 
 func TestSingleNodeRebuildsItsControlPlaneFromTheShards(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	for name, restoreBackup := range map[string]bool{"lost": false, "restored from an older backup": true} {
 		t.Run(name, func(t *testing.T) {
 			s := startServer(t, "", "--shards", "4")
@@ -91,7 +91,7 @@ func TestSingleNodeRebuildsItsControlPlaneFromTheShards(t *testing.T) {
 }
 
 func TestRebuiltSingleNodeGrowsIntoACluster(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := newFleet(t, 3)
 	first := f.nodes[0]
 	clustered := first.args
@@ -110,6 +110,6 @@ func TestRebuiltSingleNodeGrowsIntoACluster(t *testing.T) {
 		s.launch()
 	}
 	f.awaitReady()
-	first.awaitStatus(60*time.Second, "three voters everywhere", whole)
+	first.awaitStatus("three voters everywhere", whole)
 	f.nodes[2].awaitJob("kept")
 }

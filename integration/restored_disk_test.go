@@ -102,7 +102,7 @@ func (s *server) hasJobs(prefix string, n int) {
 func startWholeFleet(t *testing.T) (f *fleet, n1, n2, n3 *server) {
 	t.Helper()
 	f = startFleet(t, 3, "--shards", "2")
-	f.nodes[0].awaitStatus(30*time.Second, "three voters everywhere, also in the control plane", func(c *carillonv1.GetClusterResponse) bool {
+	f.nodes[0].awaitStatus("three voters everywhere, also in the control plane", func(c *carillonv1.GetClusterResponse) bool {
 		return whole(c) && !slices.ContainsFunc(f.nodes, func(s *server) bool { return !s.votes() })
 	})
 	return f, f.nodes[0], f.nodes[1], f.nodes[2]
@@ -114,7 +114,7 @@ func TestARestoredNodeFormsNoMajorityWithALaggingOne(t *testing.T) {
 	t.Parallel()
 	for name, stopped := range map[string]bool{"copied while stopped": true, "copied while running": false} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+			parallel(t)
 			f, n1, n2, n3 := startWholeFleet(t)
 			if stopped {
 				n3.stop()
@@ -151,7 +151,7 @@ func TestARestoredNodeFormsNoMajorityWithALaggingOne(t *testing.T) {
 // n3 is copied after n2 has stopped, so only n1 can know that the copy is old. When n1 returns, the loss must not stay silent,
 // and n1's directory must keep the jobs.
 func TestANodeThatHoldsWhatTheClusterLostRefusesToRejoin(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	_, n1, n2, n3 := startWholeFleet(t)
 	n2.stop()
 	backup := n3.snapshotDir()
@@ -173,7 +173,7 @@ func TestANodeThatHoldsWhatTheClusterLostRefusesToRejoin(t *testing.T) {
 }
 
 func TestAnOldOrDamagedDirectoryIsRefusedByAHealthyCluster(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f, n1, n2, n3 := startWholeFleet(t)
 	old := n3.snapshotDir()
 	n2.stop() // so that every write needs n3
@@ -208,12 +208,12 @@ func TestAnOldOrDamagedDirectoryIsRefusedByAHealthyCluster(t *testing.T) {
 
 	copyTree(t, crashed, n3.dir) // the current directory is accepted after these refusals
 	n3.start()
-	f.nodes[0].awaitStatus(30*time.Second, "three voters everywhere", whole)
+	f.nodes[0].awaitStatus("three voters everywhere", whole)
 	n3.hasJobs("job-", 40)
 }
 
 func TestACopyOfARunningNodeIsRefused(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f, n1, _, n3 := startWholeFleet(t)
 	twin := &server{t: t, dir: n3.snapshotDir(), addr: freeAddr(t), http: newHTTPClient()}
 	t.Cleanup(twin.kill)
@@ -232,7 +232,7 @@ func TestACopyOfARunningNodeIsRefused(t *testing.T) {
 }
 
 func TestNodesThatRanAloneAreNotMerged(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := newFleet(t, 3, "--shards", "2")
 	n1, n2 := f.nodes[0], f.nodes[1]
 	for _, s := range []*server{n1, n2} {
@@ -258,13 +258,13 @@ func TestNodesThatRanAloneAreNotMerged(t *testing.T) {
 		n1.endsRefused("cannot be merged")
 	case <-n2.done:
 		n2.endsRefused("cannot be merged")
-	case <-time.After(30 * time.Second):
+	case <-time.After(hangTimeout):
 		t.Fatalf("both clusters keep serving\n%s\n%s", n1.log, n2.log)
 	}
 }
 
 func TestPartsOfDifferentBackupsAreRefused(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "2")
 	s.stop()
 	old := s.snapshotDir()
@@ -284,7 +284,7 @@ func TestPartsOfDifferentBackupsAreRefused(t *testing.T) {
 }
 
 func TestAForeignOrNewerControlPlaneIsRefused(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	other, s := startServer(t, "", "--shards", "2"), startServer(t, "", "--shards", "2")
 	other.stop()
 	s.stop()
@@ -299,7 +299,7 @@ func TestAForeignOrNewerControlPlaneIsRefused(t *testing.T) {
 }
 
 func TestASingleNodeWithoutItsControlPlanesLogIsToldToRebuildIt(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "2")
 	s.createLater("job-", 5)
 	s.stop()

@@ -95,7 +95,7 @@ func (s *server) same(c timeCase, what string, fires, skips []string) {
 
 // The cases T1 to T4, in the order of their times: previewed, created and fired by the binary.
 func TestT1ToT4(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startVirtual(t, time.Date(2026, 3, 7, 12, 0, 0, 0, time.UTC))
 	const skip, both, last = carillonv1.Gap_GAP_SKIP, carillonv1.Repeat_REPEAT_BOTH, carillonv1.Repeat_REPEAT_LAST
 	cron := func(line, zone string, gap carillonv1.Gap, repeat carillonv1.Repeat) *carillonv1.Cron {
@@ -121,7 +121,7 @@ func TestT1ToT4(t *testing.T) {
 
 // T6 and T7: a leap day is found and comes, months without a 31st are passed over.
 func TestT6T7(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startVirtual(t, time.Date(2024, 2, 29, 9, 0, 0, 0, time.UTC))
 	leap := s.create(&carillonv1.JobSpec{Id: "leap", Schedule: cronIn("", "0 9 29 2 *")})
 	if got := shown(leap.GetNextTime()); got != "2028-02-29T09:00:00Z" || leap.GetFiresPerDay() != 1 {
@@ -140,7 +140,7 @@ func TestT6T7(t *testing.T) {
 
 // T5, T8 and T9: refused with the reason, on the command line and in REST; nothing is harmed.
 func TestT5T8T9(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "2", "--max-fires-per-day", "1440")
 	for _, c := range []struct{ id, says, args string }{
 		{"T5", `--cron is invalid: cron pattern "0 0 31 2 *": it never fires`, "--cron|0 0 31 2 *"},

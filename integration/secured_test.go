@@ -60,7 +60,7 @@ func startSecuredFleet(t *testing.T, args ...string) *securedFleet {
 func (f *securedFleet) send(s *server, caller, request, body string) (status int, response string) {
 	f.t.Helper()
 	verb, path, _ := strings.Cut(request, " ")
-	for deadline := time.Now().Add(30 * time.Second); ; pause(f.t, 100*time.Millisecond) {
+	for deadline := time.Now().Add(hangTimeout); ; time.Sleep(100 * time.Millisecond) {
 		req, err := http.NewRequestWithContext(f.t.Context(), verb, "https://"+s.addr+path, strings.NewReader(body))
 		if err != nil {
 			f.t.Fatal(err)
@@ -100,7 +100,7 @@ func (f *securedFleet) addCaller(name, grants string) {
 	f.must("root", "POST /v1/tokens", fmt.Sprintf(`{"name":%q,"grants":[%s]}`, name, grants), &created)
 	f.tokens[name] = created.Secret
 	for _, s := range f.nodes {
-		for deadline := time.Now().Add(30 * time.Second); ; pause(f.t, 50*time.Millisecond) {
+		for deadline := time.Now().Add(hangTimeout); ; time.Sleep(50 * time.Millisecond) {
 			status, text := f.send(s, name, "GET /v1/auth/whoami", "")
 			if status == http.StatusOK {
 				break

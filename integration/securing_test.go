@@ -21,7 +21,7 @@ import (
 // await repeats a request until its status and body are as wanted.
 func (f *securedFleet) await(s *server, caller, request string, status int, text string) {
 	f.t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); ; pause(f.t, 50*time.Millisecond) {
+	for deadline := time.Now().Add(hangTimeout); ; time.Sleep(50 * time.Millisecond) {
 		got, body := f.send(s, caller, request, "")
 		if got == status && strings.Contains(body, text) {
 			return
@@ -33,7 +33,7 @@ func (f *securedFleet) await(s *server, caller, request string, status int, text
 }
 
 func TestTheModeChangesWithoutFailingACallOrALease(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := startSecuredFleet(t, "--shards", "2")
 	f.addCaller("app", callerGrants["producer"]+","+callerGrants["worker"])
 	setMode := func(mode string) {
@@ -59,6 +59,7 @@ func TestTheModeChangesWithoutFailingACallOrALease(t *testing.T) {
 				return fmt.Errorf("a create failed: %s", body)
 			}
 			calls.Add(1)
+			pauseCtx(ctx, 20*time.Millisecond)
 		}
 		return nil
 	})
@@ -82,7 +83,7 @@ func TestTheModeChangesWithoutFailingACallOrALease(t *testing.T) {
 }
 
 func TestRateLimitsAndAlarmsOnARunningCluster(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := startSecuredFleet(t, "--shards", "1", "--rate-limit-tenant", "1")
 	f.addCaller("app", callerGrants["producer"])
 	item := `{"job":{"tenant":"acme","queue":"acme.mail","schedule":{"delay":"60s"}}}`
@@ -98,7 +99,7 @@ func TestRateLimitsAndAlarmsOnARunningCluster(t *testing.T) {
 }
 
 func TestJWTsAreVerifiedOnTheNodesPort(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)

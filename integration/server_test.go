@@ -4,11 +4,8 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
-	"math/rand/v2"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -20,55 +17,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/freeport"
+	"github.com/carillon-scheduler/carillon/internal/testbinary"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
-// binary is the real thing, built once for all tests. steppedBinary is the same whose wall clock is off by the milliseconds
-// in the file stepFile of its working directory: see node/clock.
-var binary, steppedBinary string
+// steppedBinary is a build whose wall clock is offset by the milliseconds in the file stepFile of its working directory.
+var steppedBinary = testbinary.Variant("-X " + module + "/node/clock.stepFile=" + stepFile)
 
 const stepFile = "clock-step"
-
-func TestMain(m *testing.M) {
-	os.Exit(run(m))
-}
-
-func run(m *testing.M) int {
-	if text := os.Getenv(workerEnv); text != "" {
-		return workAsTold(text)
-	}
-	flag.Parse()
-	// Tests that run in parallel wait for instants and leases far more than they compute; those of clusters have three
-	// processes each.
-	if err := flag.Set("test.parallel", "5"); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	dir, err := os.MkdirTemp("", "carillon-integration-")
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	defer os.RemoveAll(dir)
-	// The commands that the tests run must not use the developer's saved contexts.
-	if err := os.Setenv("CARILLON_CONFIG", filepath.Join(dir, "contexts.json")); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	binary, steppedBinary = filepath.Join(dir, "carillon"), filepath.Join(dir, "carillon-stepped")
-	for _, args := range [][]string{
-		{"build", "-o", binary, ".."},
-		{"build", "-o", steppedBinary, "-ldflags", "-X github.com/carillon-scheduler/carillon/node/clock.stepFile=" + stepFile, ".."},
-	} {
-		build := exec.Command("go", args...)
-		build.Stderr = os.Stderr
-		if err := build.Run(); err != nil {
-			fmt.Fprintln(os.Stderr, "build carillon:", err)
-			return 1
-		}
-	}
-	return m.Run()
-}
 
 // server is a real process and the clients to talk to it.
 type server struct {
@@ -80,6 +37,8 @@ type server struct {
 	env []string
 	// binary is another build to run, if it is set.
 	binary string
+	// prelude, if set, is a shell command that prepares the process.
+	prelude string
 	// clockDir, if set, is where the file is that steps its clock.
 	clockDir string
 	// smallDisk, if set, is the size in bytes of a disk that the process has to itself.
@@ -119,7 +78,7 @@ func (s *server) step(by time.Duration) {
 func (s *server) start() {
 	s.t.Helper()
 	s.launch()
-	if err := s.waitReady(30 * time.Second); err != nil {
+	if err := s.waitReady(); err != nil {
 		s.t.Fatalf("server is not ready: %v\n%s", err, s.log)
 	}
 }
@@ -127,16 +86,19 @@ func (s *server) start() {
 func (s *server) launch() {
 	s.t.Helper()
 	s.log = &logTail{}
-	s.cmd = exec.Command(binary, append([]string{"serve", "--data", s.dir, "--listen", s.addr}, s.args...)...)
+	s.cmd = exec.Command(binary(s.t), append([]string{"serve", "--data", s.dir, "--listen", s.addr}, s.args...)...)
 	if s.binary != "" {
 		s.cmd.Path = s.binary
 	}
 	if s.clockDir != "" {
-		s.cmd.Path, s.cmd.Dir = steppedBinary, s.clockDir
+		s.cmd.Path, s.cmd.Dir = steppedBinary(s.t), s.clockDir
 	}
 	s.cmd.Stdout, s.cmd.Stderr = s.log, s.log
 	s.cmd.Env = append(s.cmd.Environ(), s.env...)
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	if s.prelude != "" {
+		s.runFirst(s.prelude)
+	}
 	if s.smallDisk > 0 {
 		s.onSmallDisk()
 	}
@@ -153,10 +115,16 @@ func (s *server) launch() {
 	}()
 }
 
-func (s *server) waitReady(limit time.Duration) error {
-	ctx, cancel := context.WithTimeout(context.Background(), limit)
+// runFirst makes the process run a shell command before it becomes the server. In the command, $0 is the data directory.
+func (s *server) runFirst(command string) {
+	s.cmd.Args = append([]string{"sh", "-c", command + ` && exec "$@"`, s.dir, s.cmd.Path}, s.cmd.Args[1:]...)
+	s.cmd.Path = "/bin/sh"
+}
+
+func (s *server) waitReady() error {
+	ctx, cancel := context.WithTimeout(context.Background(), hangTimeout)
 	defer cancel()
-	tick := time.NewTicker(10 * time.Millisecond)
+	tick := time.NewTicker(25 * time.Millisecond)
 	defer tick.Stop()
 	for {
 		code, body := s.get("/readyz")
@@ -173,41 +141,20 @@ func (s *server) waitReady(limit time.Duration) error {
 	}
 }
 
-// nextPort is where freeAddr looks next: below the ports that the system gives to connections going out, one of which could
-// otherwise have a server's port while that is down.
-var nextPort atomic.Uint32
-
-const lowestPort, highestPort = 15000, 31999
-
-// freeAddr is a loopback address that was free a moment ago; the server keeps it over its restarts.
+// freeAddr reserves a loopback address, which a server can keep across restarts.
 func freeAddr(t *testing.T) string {
 	t.Helper()
-	nextPort.CompareAndSwap(0, lowestPort+rand.Uint32N(highestPort-lowestPort))
-	for range highestPort - lowestPort {
-		port := nextPort.Add(1)
-		if port > highestPort {
-			nextPort.CompareAndSwap(port, lowestPort)
-			continue
-		}
-		addr := fmt.Sprintf("127.0.0.1:%d", port)
-		if l, err := net.Listen("tcp", addr); err == nil {
-			if err := l.Close(); err != nil {
-				t.Fatal(err)
-			}
-			return addr
-		}
+	addr, err := freeport.Addr()
+	if err != nil {
+		t.Fatal(err)
 	}
-	t.Fatal("no port is free")
-	return ""
+	return addr
 }
 
 func newHTTPClient() *http.Client {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
-	return &http.Client{Transport: &http.Transport{
-		Protocols:   protocols,
-		DialContext: (&net.Dialer{Timeout: time.Second}).DialContext,
-	}}
+	return &http.Client{Transport: &http.Transport{Protocols: protocols}}
 }
 
 // kill ends the process at once, as a crash would.
@@ -231,14 +178,14 @@ func (s *server) exitCode() int {
 	s.t.Helper()
 	select {
 	case <-s.done:
-	case <-time.After(30 * time.Second):
+	case <-time.After(hangTimeout):
 		_ = s.cmd.Process.Signal(syscall.SIGQUIT) // puts its goroutines in the log
 		select {
 		case <-s.done:
 		case <-time.After(5 * time.Second):
 		}
 		s.kill()
-		s.t.Fatalf("server did not stop within 30 s\n%s", s.log)
+		s.t.Fatalf("server did not stop\n%s", s.log)
 	}
 	return s.cmd.ProcessState.ExitCode()
 }
@@ -246,7 +193,7 @@ func (s *server) exitCode() int {
 func (s *server) url(path string) string { return "http://" + s.addr + path }
 
 func (s *server) get(path string) (int, string) {
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	req, _ := http.NewRequestWithContext(ctx, http.MethodGet, s.url(path), nil)
 	res, err := s.http.Do(req)
@@ -291,4 +238,10 @@ func (l *logTail) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.b.String()
+}
+
+func (l *logTail) reset() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.b.Reset()
 }

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -28,7 +28,7 @@ func (s *server) fillShares(queue string, each int) (heavy string) {
 			Id: fmt.Sprint("p", priority, "-", queue, "-", i, "-", tenant), Tenant: tenant, Queue: queue, Priority: &priority, Schedule: in(0),
 		}
 	})
-	await(s.t, 30*time.Second, "all of it is ready", func() bool { return int(s.queue(queue).GetBacklog().GetReady()) == 4*each })
+	await(s.t, "all of it is ready", func() bool { return int(s.queue(queue).GetBacklog().GetReady()) == 4*each })
 	return heavy
 }
 
@@ -40,10 +40,12 @@ func wantShare(t *testing.T, what string, got, want int) {
 	}
 }
 
-// The bench's flooding tenant and nine others, in all priorities: each has its share within a tenth, and nobody waits ten times too long. It
-// runs alone, as shares hold while workers are what is scarce. With so few jobs everybody waits for some 1.5 s, not the bench's 10.
+// The bench's flooding tenant and nine others, in all priorities: each has its share within a tenth, and nobody waits ten times too long. That
+// holds only while the workers are the bottleneck, so it is checked at full size, on an otherwise idle machine. By default the
+// benchmark only has to report every figure; TestDrillATenantFloodsTheWorkers and TestW6SharesThroughTheBinary check the shares.
 func TestSharesOfTheBenchHold(t *testing.T) {
-	bench, log := exec.Command(binary, "bench", "fair", "--n", "60000", "-o", "json"), &logTail{}
+	parallel(t)
+	bench, log := exec.Command(binary(t), "bench", "fair", "--n", testtier.Size("2000", "60000"), "-o", "json"), &logTail{}
 	bench.Stderr = log
 	out, err := bench.Output()
 	if err != nil {
@@ -59,20 +61,23 @@ func TestSharesOfTheBenchHold(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Logf("in %.1f s the worst miss of a share is %.1f %%, the longest wait %.1f times the fair one", r.Stretch, r.UnfairPercent, r.WaitFactor)
-	if len(r.Shares) != 20 || r.UnfairPercent > 10 || r.WaitFactor > 10 {
+	if len(r.Shares) != 20 || max(r.UnfairPercent, r.WaitFactor) > testtier.Size(math.MaxFloat64, 10) {
 		t.Errorf("want ten priorities and ten tenants, within 10 %% and ten times: %s", out)
 	}
 }
 
 // W6 through the binary: while everybody waits, priorities and tenants have the shares that the command line has declared.
 func TestW6SharesThroughTheBinary(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	heavyTenant := s.fillShares("busy", 300)
 	urgent, heavy, all := 0, 0, 0
-	for i := range 10 {
-		claim := &carillonv1.ClaimRequest{Worker: "w", ClaimId: fmt.Sprint("c", i), Queues: []string{"busy"}, MaxExecutions: 30}
-		for _, lease := range call(t, s.workers().Claim, claim).GetLeases() {
+	for all < 300 {
+		leases := s.claim("w", "busy", uint32(min(30, 300-all)), longestPoll)
+		if len(leases) == 0 {
+			t.Fatalf("nothing was leased after the first %d", all)
+		}
+		for _, lease := range leases {
 			all++
 			if lease.GetPriority() == 9 {
 				urgent++
@@ -82,27 +87,24 @@ func TestW6SharesThroughTheBinary(t *testing.T) {
 			}
 		}
 	}
-	if all != 300 {
-		t.Fatalf("%d leases", all)
-	}
 	wantShare(t, "priority 9", urgent, 225)
 	wantShare(t, "the heavy tenant", heavy, 240)
 }
 
 // A worker has its queues' executions by the weights of its command line while both queues are full.
 func TestWorkersQueuesHaveTheirWeights(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	const each, looked = 200, 160
 	s.createMany(2*each, func(i int) *carillonv1.JobSpec {
 		return &carillonv1.JobSpec{Queue: []string{"often", "seldom"}[i%2], Schedule: in(0)}
 	})
-	await(t, 30*time.Second, "all of it is ready", func() bool { return s.backlog().GetReady() == 2*each })
+	await(t, "all of it is ready", func() bool { return s.backlog().GetReady() == 2*each })
 	ran := filepath.Join(t.TempDir(), "ran")
 	w := s.startWorker("work", "--addr", s.addr, "--queue", "often=3", "--queue", "seldom", "--concurrency", "8",
 		"--", "sh", "-c", `echo "$CARILLON_QUEUE" >> `+ran)
 	var queues []string
-	await(t, time.Minute, fmt.Sprint(looked, " have run"), func() bool {
+	await(t, fmt.Sprint(looked, " have run"), func() bool {
 		body, err := os.ReadFile(ran)
 		if err != nil && !os.IsNotExist(err) {
 			t.Fatal(err)

@@ -8,12 +8,13 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // The callers go away just before the signal, so nothing but the scans themselves can hold the store open.
 func TestAStopDuringLongScansExitsCleanly(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "")
 	s.createLater("job", 20_000)
 	for round := range 2 {
@@ -24,7 +25,7 @@ func TestAStopDuringLongScansExitsCleanly(t *testing.T) {
 		var scanning, callers sync.WaitGroup
 		client := newHTTPClient()
 		s.http = client
-		for range 16 {
+		for range testtier.Size(4, 16) {
 			scanning.Add(1)
 			callers.Go(func() {
 				started := sync.OnceFunc(scanning.Done)

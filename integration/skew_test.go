@@ -11,20 +11,20 @@ import (
 
 // Any node tells which tenants have most jobs, over all shards, whoever leads them.
 func TestSkewBetweenTenantsIsShown(t *testing.T) {
-	t.Parallel()
-	f := startFleet(t, 3, "--shards", "8")
+	parallel(t)
+	f := startFleet(t, 3, "--shards", "4")
 	due := soon(time.Hour)
 	for tenant, n := range map[string]int{"small": 5, "middle": 20, "large": 60} {
-		for i := range n {
-			f.nodes[i%3].create(&carillonv1.JobSpec{Tenant: tenant, Id: fmt.Sprint("job-", i), Schedule: at(due)})
-		}
+		f.nodes[0].createMany(n, func(i int) *carillonv1.JobSpec {
+			return &carillonv1.JobSpec{Tenant: tenant, Id: fmt.Sprint("job-", i), Schedule: at(due)}
+		})
 	}
 	call(t, f.nodes[0].jobs().DeleteJob, &carillonv1.DeleteJobRequest{Tenant: "large", Id: "job-0"})
 	f.nodes[0].create(&carillonv1.JobSpec{Tenant: "large", Id: "job-60", Schedule: at(due)})
 	for i, s := range f.nodes {
 		// Leaderships may move between nodes right after the start: a shard without a leader that answers is not counted.
 		what := fmt.Sprintf("n%d counts every shard", i+1)
-		s.awaitStatus(30*time.Second, what, func(*carillonv1.GetClusterResponse) bool {
+		s.awaitStatus(what, func(*carillonv1.GetClusterResponse) bool {
 			got := call(t, s.cluster().GetCluster, &carillonv1.GetClusterRequest{TopTenants: 10})
 			return got.GetUncountedShards() == 0 && tenantsText(got) == "large=60 middle=20 small=5"
 		})

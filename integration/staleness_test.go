@@ -33,20 +33,20 @@ func (s *server) staleGet(req *carillonv1.GetJobRequest) (time.Duration, error) 
 // awaitFresh waits until a stale read finds the job, and reports an age of less than a second that is not 0.
 func (s *server) awaitFresh(id string) {
 	s.t.Helper()
-	await(s.t, time.Minute, "a fresh stale read of "+id, func() bool {
+	await(s.t, "a fresh stale read of "+id, func() bool {
 		age, err := s.staleGet(&carillonv1.GetJobRequest{Id: id, Stale: true})
 		return err == nil && age > 0 && age < time.Second
 	})
 }
 
 func TestAPartitionedFollowerReportsItsAgeAndRefusesBeyondTheMaximum(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	n := newNetwork(t, "--shards", "1")
 	for _, s := range n.f.nodes {
 		s.launch()
 	}
 	n.f.awaitReady()
-	n.f.nodes[0].awaitStatus(time.Minute, "three voters", whole)
+	n.f.nodes[0].awaitStatus("three voters", whole)
 	leader := n.f.leaderOf(n.f.nodes[0], n.f.nodes[0].status().GetShards()[0].GetId())
 	follower := n.f.others(leader)[0]
 	leader.createPatiently("before", nil)
@@ -61,7 +61,7 @@ func TestAPartitionedFollowerReportsItsAgeAndRefusesBeyondTheMaximum(t *testing.
 		n.lose(follower, s)
 		n.lose(s, follower)
 	}
-	await(t, time.Minute, "the age grows", func() bool {
+	await(t, "the age grows", func() bool {
 		age, err := follower.staleGet(&carillonv1.GetJobRequest{Id: "before", Stale: true})
 		return err == nil && age > 2*time.Second
 	})
@@ -91,7 +91,7 @@ func TestAPartitionedFollowerReportsItsAgeAndRefusesBeyondTheMaximum(t *testing.
 
 // A node without a replica reads another node's, and passes its age on.
 func TestANodeWithoutAReplicaReportsTheAgeOfTheOneItReads(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := startFleet(t, 4, "--shards", "1")
 	f.nodes[0].createPatiently("job", nil)
 	for _, s := range f.nodes {

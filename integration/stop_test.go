@@ -1,6 +1,7 @@
 package integration
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"sync"
@@ -27,18 +28,42 @@ type stopping struct {
 
 func (l *stopping) id(i int) string { return fmt.Sprintf("r6-%03d", i) }
 
-// work claims and completes until nothing has come for two seconds. A claim that began after a job was stopped must not get
-// it.
-func (l *stopping) work() error {
+// startWorkers starts three workers. finish waits until they have completed all that is ready, and stops them.
+func (l *stopping) startWorkers() (finish func()) {
+	ctx, stop := context.WithCancel(l.s.t.Context())
+	var workers errgroup.Group
+	for range 3 {
+		workers.Go(func() error { return l.work(ctx) })
+	}
+	return func() {
+		stop()
+		if err := workers.Wait(); err != nil {
+			l.s.t.Fatal(err)
+		}
+	}
+}
+
+func (l *stopping) deliveries(id string) int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.delivered[id]
+}
+
+// work claims and completes until ctx has ended and nothing is ready. A claim that began after a job was stopped must not get it.
+func (l *stopping) work(ctx context.Context) error {
 	for {
+		isLast := ctx.Err() != nil
 		l.mu.Lock()
 		before := maps.Clone(l.stopped)
 		l.mu.Unlock()
 		res, err := try(l.s.workers().Claim, &carillonv1.ClaimRequest{
-			Worker: "w", Queues: []string{"default"}, MaxExecutions: 10, Wait: durationpb.New(2 * time.Second),
+			Worker: "w", Queues: []string{"default"}, MaxExecutions: 10, Wait: durationpb.New(200 * time.Millisecond),
 		})
-		if err != nil || len(res.GetLeases()) == 0 {
+		if err != nil || isLast && len(res.GetLeases()) == 0 {
 			return err
+		}
+		if len(res.GetLeases()) == 0 {
+			continue
 		}
 		done := &carillonv1.CompleteRequest{Worker: "w"}
 		l.mu.Lock()
@@ -87,25 +112,27 @@ func (l *stopping) note(i int) {
 	l.stopped[l.id(i)] = true
 }
 
-// Jobs are paused and deleted while the dispatcher hands out hundreds of executions a second: once the call has returned,
+// Jobs are paused and deleted while the dispatcher hands out executions: once the call has returned,
 // no claim that starts later gets one of them, and what was deleted never comes back.
 func TestR6PauseAndDeleteUnderLoad(t *testing.T) {
-	t.Parallel()
-	s := startServer(t, "", "--shards", "4")
-	l := &stopping{s: s, n: 600, stopped: map[string]bool{}, delivered: map[string]int{}}
-	begin := soon(500 * time.Millisecond)
+	parallel(t)
+	s := startVirtual(t, march)
+	l := &stopping{s: s, n: 200, stopped: map[string]bool{}, delivered: map[string]int{}}
 	s.createMany(l.n, func(i int) *carillonv1.JobSpec {
-		return &carillonv1.JobSpec{Id: l.id(i), Schedule: at(begin.Add(time.Duration(i) * 5 * time.Millisecond))}
+		return &carillonv1.JobSpec{Id: l.id(i), Schedule: at(march.Add(time.Duration(i) * 10 * time.Millisecond))}
 	})
+	finish := l.startWorkers()
+	// The calls race with the first half of the jobs, and precede the second half.
+	advanced := s.startAdvancing(time.Second)
 	var group errgroup.Group
-	for range 3 {
-		group.Go(l.work)
-	}
 	group.Go(l.deleteSome)
 	group.Go(l.pauseSome)
 	if err := group.Wait(); err != nil {
 		t.Fatal(err)
 	}
+	advanced()
+	s.advanceBy(time.Second)
+	finish()
 	for job, times := range l.delivered {
 		if times != 1 {
 			t.Errorf("%s was delivered %d times", job, times)
@@ -136,7 +163,7 @@ func TestR6PauseAndDeleteUnderLoad(t *testing.T) {
 // A queue and a tenant are paused by their settings: once the call has returned nothing of them is handed out, after a
 // restart neither; resumed, everything is, once.
 func TestR6PausedQueueAndTenantHandOutNothing(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	const n = 50
 	setPaused := func(paused bool) {

@@ -3,7 +3,6 @@ package integration
 import (
 	"net/http"
 	"os"
-	"os/exec"
 	"reflect"
 	"strings"
 	"testing"
@@ -13,6 +12,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
+	"github.com/carillon-scheduler/carillon/cli"
 	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -58,10 +58,10 @@ var workerCalls = map[protoreflect.Name]bool{
 // TestEveryCallIsReachable walks the proto: each call has a REST route that is served, a command, a method of the client
 // and a line in the docs.
 func TestEveryCallIsReachable(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "2")
 	api := readDoc(t, "../docs/reference/api.md")
-	cli := readDoc(t, "../docs/reference/cli.md")
+	cliPage := readDoc(t, "../docs/reference/cli.md")
 	methods := 0
 	for _, m := range callsOf(t) {
 		methods++
@@ -72,7 +72,7 @@ func TestEveryCallIsReachable(t *testing.T) {
 		}
 		s.isServed(verb, path)
 		if workerCalls[name] {
-			if !strings.Contains(cli, "WorkerService") {
+			if !strings.Contains(cliPage, "WorkerService") {
 				t.Errorf("docs/reference/cli.md does not say that WorkerService has no commands")
 			}
 			continue
@@ -85,11 +85,12 @@ func TestEveryCallIsReachable(t *testing.T) {
 			t.Errorf("%s has no command", name)
 			continue
 		}
-		if out, err := exec.Command(binary, append(strings.Fields(command), "--help")...).CombinedOutput(); err != nil ||
-			!strings.Contains(string(out), "carillon "+command) {
-			t.Errorf("%s: carillon %s --help: %v\n%s", name, command, err, out)
+		var out strings.Builder
+		code := cli.Run(t.Context(), strings.Fields("carillon "+command+" --help"), strings.NewReader(""), &out, &out)
+		if code != 0 || !strings.Contains(out.String(), "carillon "+command) {
+			t.Errorf("%s: carillon %s --help: exit code %d\n%s", name, command, code, &out)
 		}
-		if !strings.Contains(cli, "`carillon "+command) {
+		if !strings.Contains(cliPage, "`carillon "+command) {
 			t.Errorf("docs/reference/cli.md has no line for %q", command)
 		}
 	}

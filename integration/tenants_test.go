@@ -12,7 +12,7 @@ import (
 
 // Tenant `test` is deleted while `test-1` and others around it exist: only `test` is affected, in every kind of row.
 func TestL5DeletedTenantTakesNothingElse(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	tenants := []string{"tes", "test", "test-1", "test1", "test.", "Test"}
 	held := map[string]*carillonv1.Lease{}
@@ -28,7 +28,7 @@ func TestL5DeletedTenantTakesNothingElse(t *testing.T) {
 		}
 	}
 	var task *carillonv1.Task
-	await(t, 30*time.Second, "the deletion has finished", func() bool {
+	await(t, "the deletion has finished", func() bool {
 		task = call(t, s.tenants().DeleteTenant, &carillonv1.DeleteTenantRequest{Name: "test"}).GetTask()
 		return task.GetFinished()
 	})
@@ -71,7 +71,7 @@ func fill(s *server, tenant string) (running *carillonv1.Lease) {
 	once := &carillonv1.RetryPolicy{MaxAttempts: 1}
 	for _, id := range []string{"succeeds", "dies", "leased"} {
 		s.create(&carillonv1.JobSpec{Tenant: tenant, Id: id, Queue: queue, Schedule: in(0), Retry: once})
-		lease := s.claimOne("w", queue)
+		lease := s.claimForAnHour("w", queue)
 		switch id {
 		case "succeeds":
 			s.complete(succeeded(lease, "w", "done"), succeededState)
@@ -89,7 +89,7 @@ func fill(s *server, tenant string) (running *carillonv1.Lease) {
 	s.create(&carillonv1.JobSpec{Tenant: tenant, Id: "waits", Queue: queue, Schedule: in(time.Hour), Payload: make([]byte, 4096)})
 	s.create(&carillonv1.JobSpec{Tenant: tenant, Id: "recurs", Queue: queue, Schedule: every(time.Hour, soon(0))})
 	call(s.t, s.jobs().PauseJob, &carillonv1.PauseJobRequest{Tenant: tenant, Id: "recurs", IdempotencyKey: "k"})
-	await(s.t, 10*time.Second, "the ready one is", func() bool {
+	await(s.t, "the ready one is", func() bool {
 		return len(s.list(&carillonv1.ListExecutionsRequest{Tenant: tenant, State: readyState})) == 1
 	})
 	return running

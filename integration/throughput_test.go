@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/protobuf/encoding/protojson"
 
@@ -30,7 +29,7 @@ func (f *securedFleet) throughput(s *server, caller string) (res *carillonv1.Get
 // succeed claims and completes n executions of a queue.
 func (f *securedFleet) succeed(queue string, n int) {
 	f.t.Helper()
-	await(f.t, time.Minute, "the executions are claimed", func() bool {
+	await(f.t, "the executions are claimed", func() bool {
 		var claimed struct {
 			Leases []struct{ ExecutionID, LeaseToken string }
 		}
@@ -47,7 +46,7 @@ func (f *securedFleet) succeed(queue string, n int) {
 // lastSuccess returns the one node that exports the last success of a monitored job, and its line, once there is exactly one.
 func (f *securedFleet) lastSuccess(nodes []*server) (exporter *server, line string) {
 	f.t.Helper()
-	await(f.t, time.Minute, "one node exports the last success", func() bool {
+	await(f.t, "one node exports the last success", func() bool {
 		found := 0
 		for _, s := range nodes {
 			_, page := f.send(s, "root", "GET /metrics", "")
@@ -63,7 +62,7 @@ func (f *securedFleet) lastSuccess(nodes []*server) (exporter *server, line stri
 }
 
 func TestThroughputCoversTheClusterAndTheLastSuccessOutlivesItsLeader(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := startSecuredFleet(t, "--shards", "3")
 	f.addCaller("mailer", `{"role":"ROLE_VIEWER","tenants":["acme"],"queues":["mail"]}`)
 	for i := range 10 {
@@ -75,7 +74,7 @@ func TestThroughputCoversTheClusterAndTheLastSuccessOutlivesItsLeader(t *testing
 	f.must("root", "POST /v1/jobs", `{"tenant":"acme","queue":"mail"}`, nil)
 	for _, s := range f.nodes {
 		for caller, want := range map[string][2]uint64{"root": {20, 11}, "mailer": {10, 1}} {
-			await(t, time.Minute, fmt.Sprintf("%s sees successes and backlog of %v", caller, want), func() bool {
+			await(t, fmt.Sprintf("%s sees successes and backlog of %v", caller, want), func() bool {
 				_, succeeded, backlog := f.throughput(s, caller)
 				return [2]uint64{succeeded, backlog} == want
 			})

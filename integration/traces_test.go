@@ -151,7 +151,7 @@ func (s *server) tracedREST(traceparent, method, path, body string, want int) {
 }
 
 func TestTracesContinueTheCallersAndHoldNoSecrets(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	receiver, env := receiveOTLP(t, "http/protobuf")
 	s := &server{t: t, dir: t.TempDir(), args: []string{"--shards", "1"}, addr: freeAddr(t), http: newHTTPClient()}
 	s.env = append(env, "OTEL_SERVICE_NAME=scheduler", "OTEL_RESOURCE_ATTRIBUTES=deployment.environment.name=test")
@@ -210,7 +210,7 @@ func TestTracesContinueTheCallersAndHoldNoSecrets(t *testing.T) {
 }
 
 func TestATraceFollowsAWriteToTheLeader(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	receiver, env := receiveOTLP(t, "grpc")
 	f := newFleet(t, 3, "--shards", "1")
 	for _, s := range f.nodes {
@@ -218,7 +218,7 @@ func TestATraceFollowsAWriteToTheLeader(t *testing.T) {
 		s.launch()
 	}
 	f.awaitReady()
-	f.nodes[0].awaitStatus(time.Minute, "the shard has three voters", whole)
+	f.nodes[0].awaitStatus("the shard has three voters", whole)
 	for i, s := range f.nodes { // at least one of them is not the leader
 		s.tracedREST(callerParent, "POST", "/v1/jobs", fmt.Sprintf(`{"id": "job-%d", "schedule": {"delay": "1h"}}`, i), http.StatusOK)
 	}
@@ -246,7 +246,7 @@ func TestATraceFollowsAWriteToTheLeader(t *testing.T) {
 }
 
 func TestABadTracingVariableStopsTheStart(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	_, env := receiveOTLP(t, "http/json")
 	s := &server{t: t, dir: t.TempDir(), addr: freeAddr(t), env: env}
 	t.Cleanup(s.kill)

@@ -44,7 +44,7 @@ func wantText(t *testing.T, got string, parts ...string) {
 
 func (s *server) awaitZoneChange(id string) {
 	s.t.Helper()
-	for until := time.Now().Add(time.Minute); !strings.Contains(s.cli("schedule", "zone-changes"), id); pause(s.t, 100*time.Millisecond) {
+	for until := time.Now().Add(hangTimeout); !strings.Contains(s.cli("schedule", "zone-changes"), id); time.Sleep(100 * time.Millisecond) {
 		if time.Now().After(until) {
 			s.t.Fatalf("job %s has not moved to the new rules\n%s", id, s.log)
 		}
@@ -52,7 +52,7 @@ func (s *server) awaitZoneChange(id string) {
 }
 
 func TestSuppliedZoneDataMovesStoredJobs(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	day := time.Date(2026, 1, 15, 0, 0, 0, 0, time.UTC)
 	s := startVirtual(t, day)
 	s.cli("jobs", "create", "--id", "report", "--cron", "0 9 * * *", "--zone", "Europe/Berlin")
@@ -73,7 +73,7 @@ func TestSuppliedZoneDataMovesStoredJobs(t *testing.T) {
 }
 
 func TestOldZoneDataIsReported(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startVirtual(t, cron.BuiltinZoneData().Released().AddDate(1, 0, 1))
 	wantText(t, s.cli("cluster", "status"), cron.ZoneVersion()+" (more than a year old); upgrade or use serve --tzdata")
 	if s.metric("carillon_tzdata_stale") != 1 {
@@ -84,7 +84,7 @@ func TestOldZoneDataIsReported(t *testing.T) {
 }
 
 func TestOlderZoneDataStopsTheStartBeforeAnyWrite(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	dir := filepath.Join(t.TempDir(), "data")
 	out := fails(t, 1, "serve", "--data", dir, "--listen", "127.0.0.1:0", "--tzdata", berlinAsLondon(t, "2025c"))
 	wantText(t, out, "2025c is older than the built-in "+cron.ZoneVersion())
@@ -94,13 +94,13 @@ func TestOlderZoneDataStopsTheStartBeforeAnyWrite(t *testing.T) {
 }
 
 func TestClusterStatusShowsDifferingZoneData(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := newFleet(t, 3, "--shards", "2")
 	f.nodes[2].args = append(f.nodes[2].args, "--tzdata", berlinAsLondon(t, patchedVersion))
 	for _, s := range f.nodes {
 		s.launch()
 	}
 	f.awaitReady()
-	f.nodes[0].awaitStatus(30*time.Second, "all nodes respond", whole)
+	f.nodes[0].awaitStatus("all nodes respond", whole)
 	wantText(t, f.nodes[0].cli("cluster", "status"), cron.ZoneVersion()+" on n1, n2", patchedVersion+" on n3", "give all nodes the newest")
 }

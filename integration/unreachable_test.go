@@ -8,7 +8,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -16,7 +15,7 @@ import (
 // clusterCommand runs a subcommand of "carillon cluster" and returns all of its output and its exit code.
 func (s *server) clusterCommand(name string) (string, int) {
 	s.t.Helper()
-	cmd := exec.Command(binary, "cluster", name, "--addr", s.addr)
+	cmd := exec.Command(binary(s.t), "cluster", name, "--addr", s.addr)
 	out, err := cmd.CombinedOutput()
 	if cmd.ProcessState == nil {
 		s.t.Fatal(err)
@@ -25,10 +24,10 @@ func (s *server) clusterCommand(name string) (string, int) {
 }
 
 func TestStatusAndVerifyNameUnreachableNodes(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := startFleet(t, 3, "--shards", "4")
 	asked := f.nodes[2]
-	asked.awaitStatus(30*time.Second, "three voters everywhere", whole)
+	asked.awaitStatus("three voters everywhere", whole)
 	wantUnreachable := func(names ...string) {
 		t.Helper()
 		status, _ := asked.clusterCommand("status")
@@ -60,7 +59,7 @@ func TestStatusAndVerifyNameUnreachableNodes(t *testing.T) {
 	if err := f.nodes[0].cmd.Process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	asked.awaitStatus(30*time.Second, "the others lead all shards", func(c *carillonv1.GetClusterResponse) bool {
+	asked.awaitStatus("the others lead all shards", func(c *carillonv1.GetClusterResponse) bool {
 		return c.GetNodes()[1].GetShardsLed()+c.GetNodes()[2].GetShardsLed() == 4
 	})
 	wantUnreachable("n1")

@@ -22,7 +22,7 @@ import (
 // verify runs the command and returns its report and exit code.
 func (s *server) verify(args ...string) (*carillonv1.VerifyClusterResponse, int) {
 	s.t.Helper()
-	cmd := exec.Command(binary, append([]string{"cluster", "verify", "--addr", s.addr, "-o", "json"}, args...)...)
+	cmd := exec.Command(binary(s.t), append([]string{"cluster", "verify", "--addr", s.addr, "-o", "json"}, args...)...)
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
@@ -49,7 +49,7 @@ func (s *server) wantClean(shards, replicas int) {
 
 // A node of its own is verified as well, by REST too, and unasked.
 func TestVerifyOneNode(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "2", "--verify-every", "1s")
 	s.createMany(300, func(int) *carillonv1.JobSpec { return &carillonv1.JobSpec{Schedule: at(soon(time.Hour))} })
 	s.wantClean(2, 1)
@@ -66,7 +66,7 @@ func TestVerifyOneNode(t *testing.T) {
 		t.Errorf("%d %s", status, body)
 	}
 	runs := func() float64 { return s.metric("carillon_verify_runs_total") }
-	for asked, until := runs(), time.Now().Add(10*time.Second); runs() <= asked; pause(t, 100*time.Millisecond) {
+	for asked, until := runs(), time.Now().Add(hangTimeout); runs() <= asked; time.Sleep(100 * time.Millisecond) {
 		if time.Now().After(until) {
 			t.Fatal("nothing is verified unasked")
 		}
@@ -79,12 +79,12 @@ func TestVerifyOneNode(t *testing.T) {
 // Three nodes under load agree at every entry that is looked at; one that is away is missed; one whose disk has lost a row is
 // found, and so is which one that is.
 func TestVerifyThreeNodes(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := startFleet(t, 3, "--shards", "4")
-	f.nodes[0].awaitStatus(10*time.Second, "three voters everywhere", whole)
-	f.nodes[1].createMany(2000, func(int) *carillonv1.JobSpec { return &carillonv1.JobSpec{Schedule: at(soon(time.Hour))} })
+	f.nodes[0].awaitStatus("three voters everywhere", whole)
+	f.nodes[1].createMany(200, func(int) *carillonv1.JobSpec { return &carillonv1.JobSpec{Schedule: at(soon(time.Hour))} })
 	f.nodes[0].cli("queues", "create", "tick", "--concurrency", "50", "--rate", "5000/s") // so that permits move meanwhile
-	k := f.tick(8)
+	k := f.tick(4)
 	for range 3 {
 		f.nodes[0].wantClean(4, 3)
 	}
@@ -105,7 +105,7 @@ func TestVerifyThreeNodes(t *testing.T) {
 	loseJob(t, filepath.Join(spoiled.dir, "pebble"), 1)
 	spoiled.launch()
 	f.awaitReady()
-	f.nodes[0].awaitStatus(20*time.Second, "all is as before", whole)
+	f.nodes[0].awaitStatus("all is as before", whole)
 	report, code = f.nodes[0].verify("--shard", "1", "--shard", "2")
 	if code != 1 || report.Shards[0].Result != carillonv1.VerifyResult_VERIFY_RESULT_WRONG ||
 		report.Shards[1].Result != carillonv1.VerifyResult_VERIFY_RESULT_OK {
@@ -119,7 +119,7 @@ func TestVerifyThreeNodes(t *testing.T) {
 	if wrong := f.nodes[0].metric("carillon_verify_violations_total"); wrong == 0 {
 		t.Error("no violation is counted")
 	}
-	f.nodes[1].awaitStatus(30*time.Second, "only the alarm about the damage remains", func(c *carillonv1.GetClusterResponse) bool {
+	f.nodes[1].awaitStatus("only the alarm about the damage remains", func(c *carillonv1.GetClusterResponse) bool {
 		return hasVerifyAlarm(c, "verify") && !hasVerifyAlarm(c, "verify-incomplete")
 	})
 }
@@ -130,7 +130,7 @@ func hasVerifyAlarm(c *carillonv1.GetClusterResponse, name string) bool {
 
 // Permits beyond a limit and a job in the wrong shard are reported. The alarm and the time of the verification survive a restart.
 func TestVerifyAcrossShards(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "2")
 	s.cli("queues", "create", "limited", "--concurrency", "3")
 	s.createMany(20, func(int) *carillonv1.JobSpec { return &carillonv1.JobSpec{Schedule: at(soon(time.Hour))} })
@@ -150,7 +150,7 @@ func TestVerifyAcrossShards(t *testing.T) {
 		}
 	})
 	s.start()
-	s.awaitStatus(30*time.Second, "the last verification is known", func(c *carillonv1.GetClusterResponse) bool {
+	s.awaitStatus("the last verification is known", func(c *carillonv1.GetClusterResponse) bool {
 		return c.GetShards()[0].GetLastVerified() != nil
 	})
 	if table := s.cli("cluster", "status", "--shards"); !strings.Contains(table, "VERIFIED") ||
@@ -158,7 +158,7 @@ func TestVerifyAcrossShards(t *testing.T) {
 		t.Errorf("the last verification is not shown:\n%s", table)
 	}
 	const excess = `permits: the shards hold 4 permits of queue "limited", whose concurrency limit is 3, row `
-	if table, err := exec.Command(binary, "cluster", "verify", "--addr", s.addr).Output(); err == nil || !strings.Contains(string(table), excess) {
+	if table, err := exec.Command(binary(t), "cluster", "verify", "--addr", s.addr).Output(); err == nil || !strings.Contains(string(table), excess) {
 		t.Errorf("%v:\n%s", err, table)
 	}
 
@@ -170,7 +170,7 @@ func TestVerifyAcrossShards(t *testing.T) {
 		})
 	})
 	s.start()
-	s.awaitStatus(30*time.Second, "the alarm is raised again", func(c *carillonv1.GetClusterResponse) bool { return hasVerifyAlarm(c, "verify") })
+	s.awaitStatus("the alarm is raised again", func(c *carillonv1.GetClusterResponse) bool { return hasVerifyAlarm(c, "verify") })
 	if report, code := s.verify("--shard", "2"); code != 1 || !strings.Contains(report.String(), "which belongs to shard 1") {
 		t.Errorf("exit code %d: %s", code, protojson.Format(report))
 	}

@@ -36,6 +36,55 @@ func (s *server) advance(to time.Time) (fired uint64) {
 	}
 }
 
+// advanceBy moves a server's virtual clock forward.
+func (s *server) advanceBy(d time.Duration) {
+	s.t.Helper()
+	s.advance(s.now().Add(d))
+}
+
+// startAdvancing moves the virtual clock forward in the background, so that other calls can race with the firing of jobs.
+func (s *server) startAdvancing(d time.Duration) (wait func()) {
+	to := s.now().Add(d)
+	var clock errgroup.Group
+	clock.Go(func() error {
+		_, err := try(s.cluster().AdvanceClock, &carillonv1.AdvanceClockRequest{Goal: &carillonv1.AdvanceClockRequest_To{To: timestamppb.New(to)}})
+		return err
+	})
+	return func() {
+		s.t.Helper()
+		if err := clock.Wait(); err != nil {
+			s.t.Fatal(err)
+		}
+		s.advance(to) // One call may stop short of its goal.
+	}
+}
+
+// startAt starts a stopped server from startVirtual at a later time, as after an outage.
+func (s *server) startAt(at time.Time) {
+	s.t.Helper()
+	s.setFlag("--virtual-clock", at.Format(time.RFC3339))
+	s.start()
+}
+
+// expireLease moves the virtual clock until the lease of a job's execution has expired, even if a heartbeat is still in flight.
+func (s *server) expireLease(jobID string) {
+	s.t.Helper()
+	await(s.t, "the lease expires", func() bool {
+		s.advanceBy(time.Minute)
+		return s.onlyExecution(jobID).GetState() != leasedState
+	})
+}
+
+// outlastLease moves the virtual clock by more than two lease durations, and waits for a heartbeat after each step.
+func (s *server) outlastLease(jobID string, lease time.Duration) {
+	s.t.Helper()
+	for range 3 {
+		s.advanceBy(lease * 3 / 4)
+		renewed := s.now().Add(lease)
+		await(s.t, "a heartbeat renews the lease", func() bool { return !s.onlyExecution(jobID).GetDeadline().AsTime().Before(renewed) })
+	}
+}
+
 // clock is what a server says of its clock.
 func (s *server) clock() *carillonv1.Clock {
 	s.t.Helper()
@@ -45,7 +94,7 @@ func (s *server) clock() *carillonv1.Clock {
 // fails runs a command that must fail so, and returns what it prints.
 func fails(t *testing.T, code int, args ...string) string {
 	t.Helper()
-	cmd := exec.Command(binary, args...)
+	cmd := exec.Command(binary(t), args...)
 	out, _ := cmd.CombinedOutput()
 	if got := cmd.ProcessState.ExitCode(); got != code {
 		t.Errorf("carillon %s: exit code %d, want %d\n%s", strings.Join(args, " "), got, code, out)
@@ -56,7 +105,7 @@ func fails(t *testing.T, code int, args ...string) string {
 // An hourly job over 36 hours that take no time, with workers that wait: exactly the right occurrences, each started at its
 // own time, and the server goes on from there after a restart.
 func TestVirtualClockOver36Hours(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startVirtual(t, march)
 	s.create(&carillonv1.JobSpec{Id: "hourly", Schedule: every(time.Hour, march), Lease: durationpb.New(day)})
 	for half := range 2 {
@@ -65,7 +114,7 @@ func TestVirtualClockOver36Hours(t *testing.T) {
 			claims.Go(func() error {
 				worker := fmt.Sprint("w", i)
 				res, err := try(s.workers().Claim, &carillonv1.ClaimRequest{
-					Worker: worker, MaxExecutions: 1, Queues: []string{"default"}, Wait: durationpb.New(25 * time.Second),
+					Worker: worker, MaxExecutions: 1, Queues: []string{"default"}, Wait: durationpb.New(longestPoll),
 				})
 				if err != nil || len(res.GetLeases()) != 1 {
 					return fmt.Errorf("worker %s got %v, %w", worker, res, err)
@@ -74,7 +123,7 @@ func TestVirtualClockOver36Hours(t *testing.T) {
 				return err
 			})
 		}
-		await(t, 10*time.Second, "18 claims wait", func() bool { return s.metric("carillon_polls_waiting") == 18 })
+		await(t, "18 claims wait", func() bool { return s.metric("carillon_polls_waiting") == 18 })
 		if out := s.cli("clock", "advance", "18h"); !strings.Contains(out, "fired     18\n") {
 			t.Errorf("half %d: %s", half, out)
 		}
@@ -118,7 +167,7 @@ func TestVirtualClockOver36Hours(t *testing.T) {
 
 // What other timers do on the way happens at its own time too, without anybody who waits for it.
 func TestVirtualClockMovesLeasesRetriesAndDeadlines(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startVirtual(t, march)
 	s.create(&carillonv1.JobSpec{
 		Id: "hourly", Queue: "nobody", Schedule: every(time.Hour, march), StartDeadline: durationpb.New(10 * time.Minute),
@@ -172,7 +221,7 @@ func TestVirtualClockMovesLeasesRetriesAndDeadlines(t *testing.T) {
 
 // Jobs of every minute over an hour, in one go, while others are created: nothing is missed, coalesced or fired twice.
 func TestVirtualClockOverManyJobs(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startVirtual(t, march)
 	const jobs = 50
 	first := func(i int) time.Time { return march.Add(time.Duration(i)*1200*time.Millisecond + 600*time.Millisecond) }
@@ -217,7 +266,7 @@ func TestVirtualClockOverManyJobs(t *testing.T) {
 }
 
 func TestVirtualClockIsRefused(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	const at = "2026-03-08T00:00:00Z"
 	for _, args := range [][]string{
 		{"--peers", "n1=127.0.0.1:7070,n2=127.0.0.1:7071,n3=127.0.0.1:7072", "--cluster-secret-file", "f"},
@@ -242,7 +291,7 @@ func TestVirtualClockIsRefused(t *testing.T) {
 // A cron job of every minute, and one on the night on which New York's clocks jump: each fires at its own time, which is when
 // nobody takes it within its start deadline.
 func TestVirtualClockOverCronJobs(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startVirtual(t, march.Add(-day))
 	cron := func(id, line, zone string) {
 		s.create(&carillonv1.JobSpec{

@@ -15,13 +15,14 @@ import (
 
 // One client waits only at a follower. The other begins at the leader, which stops during the wait.
 func TestAWaitForAResultSurvivesTheLossOfTheLeader(t *testing.T) {
+	parallel(t)
 	f := startFleet(t, 3, "--shards", "1")
 	f.nodes[0].cli("jobs", "create", "--id", "a")
 	leader, follower := f.leaderOf(f.nodes[0], 1), f.nodes[0]
 	if follower == leader {
 		follower = f.nodes[1]
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 	defer cancel()
 	var waits errgroup.Group
 	for _, addresses := range []string{follower.addr, leader.addr + "," + follower.addr} {
@@ -45,10 +46,7 @@ func TestAWaitForAResultSurvivesTheLossOfTheLeader(t *testing.T) {
 		t.Errorf("the leader exited with %d\n%s", code, leader.log)
 	}
 	follower.awaitJob("a")
-	claim := &carillonv1.ClaimRequest{Worker: "w", Queues: []string{"default"}, Wait: durationpb.New(20 * time.Second)}
-	for _, lease := range call(t, follower.workers().Claim, claim).GetLeases() {
-		call(t, follower.workers().CompleteExecution, succeeded(lease, "w", "done"))
-	}
+	follower.complete(succeeded(follower.claimOne("w", "default"), "w", "done"), succeededState)
 	if err := waits.Wait(); err != nil {
 		t.Error(err)
 	}

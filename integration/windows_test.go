@@ -37,6 +37,7 @@ func (i listedImporter) Import(path string) (*types.Package, error) {
 
 // Compiling for another platform takes minutes. Checking the types, without the function bodies of dependencies, takes seconds.
 func TestTheProgramTypeChecksForWindows(t *testing.T) {
+	parallel(t)
 	list := exec.CommandContext(t.Context(), "go", "list", "-deps", "-json=ImportPath,Dir,GoFiles,ImportMap,Module", "..")
 	list.Env, list.Stderr = append(os.Environ(), "GOOS=windows", "GOARCH=amd64", "CGO_ENABLED=0"), t.Output()
 	listed, err := list.Output()

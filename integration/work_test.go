@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -33,7 +34,7 @@ func (s *server) work(name, script string, flags ...string) *programWorker {
 
 func (s *server) startWorker(args ...string) *programWorker {
 	s.t.Helper()
-	return s.startProcess(exec.Command(binary, args...))
+	return s.startProcess(exec.Command(binary(s.t), args...))
 }
 
 func (s *server) startProcess(cmd *exec.Cmd) *programWorker {
@@ -69,7 +70,7 @@ func (w *programWorker) signal(sig os.Signal) { _ = w.cmd.Process.Signal(sig) }
 // hurry signals until the worker has heard it twice: signals that come close together count as one.
 func (w *programWorker) hurry() {
 	w.t.Helper()
-	await(w.t, 10*time.Second, "it has heard a second signal", func() bool {
+	await(w.t, "it has heard a second signal", func() bool {
 		heard := strings.Contains(w.log.String(), "aborting running executions")
 		if !heard {
 			w.signal(syscall.SIGTERM)
@@ -81,7 +82,7 @@ func (w *programWorker) hurry() {
 // ends waits for the process, which is to end by itself, and returns its exit code.
 func (w *programWorker) ends() int {
 	w.t.Helper()
-	timer := time.AfterFunc(30*time.Second, func() { w.signal(syscall.SIGKILL) })
+	timer := time.AfterFunc(hangTimeout, func() { w.signal(syscall.SIGKILL) })
 	defer timer.Stop()
 	_ = w.cmd.Wait() // the state says it
 	return w.cmd.ProcessState.ExitCode()
@@ -100,9 +101,10 @@ func fifo(t *testing.T) string {
 // said is what a script has written to a named pipe, once it has.
 func said(t *testing.T, name string) string {
 	t.Helper()
+	unblock := time.AfterFunc(hangTimeout, func() { _ = os.WriteFile(name, nil, 0) })
 	body, err := os.ReadFile(name)
-	if err != nil {
-		t.Fatal(err)
+	if !unblock.Stop() || err != nil {
+		t.Fatalf("the script has written nothing: %v", err)
 	}
 	return strings.TrimSpace(string(body))
 }
@@ -113,7 +115,7 @@ func awaitGone(t *testing.T, pid string) {
 	if _, err := strconv.Atoi(pid); err != nil {
 		t.Fatal(err)
 	}
-	await(t, 10*time.Second, "process "+pid+" is gone", func() bool {
+	await(t, "process "+pid+" is gone", func() bool {
 		stat, err := os.ReadFile("/proc/" + pid + "/stat")
 		return err != nil || strings.Contains(string(stat), ") Z ")
 	})
@@ -123,7 +125,7 @@ func awaitGone(t *testing.T, pid string) {
 const grandchild = `(trap '' TERM HUP; exec sleep 1000 </dev/null >/dev/null 2>&1) & echo $! > %[1]s; `
 
 func TestWorkRunsAProgramPerExecution(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	script := `case $CARILLON_JOB_ID in
 		ok) cat; echo " $CARILLON_QUEUE $CARILLON_ATTEMPT $CARILLON_HEADER_TRACE";;
@@ -161,7 +163,7 @@ func TestWorkRunsAProgramPerExecution(t *testing.T) {
 		{"ok", succeededState, ""},
 	}
 	for _, test := range tests {
-		await(t, 30*time.Second, test.id+" has ended", func() bool { return s.onlyExecution(test.id).GetState() == test.state })
+		await(t, test.id+" has ended", func() bool { return s.onlyExecution(test.id).GetState() == test.state })
 		if e := s.onlyExecution(test.id); !strings.HasPrefix(e.GetError(), test.text) || e.GetAttempt() != 1 {
 			t.Errorf("%s: attempt %d, %q; want %q", test.id, e.GetAttempt(), e.GetError(), test.text)
 		}
@@ -186,14 +188,15 @@ func TestWorkRunsAProgramPerExecution(t *testing.T) {
 
 // A worker is killed while its program runs: the program dies with it, and another worker gets the execution.
 func TestW1KilledWorkOfAProgram(t *testing.T) {
-	t.Parallel()
-	s := startServer(t, "", "--shards", "4")
-	s.create(&carillonv1.JobSpec{Id: "w1", Queue: "w1", Schedule: in(0), Lease: durationpb.New(2 * time.Second)})
+	parallel(t)
+	s := startVirtual(t, march)
+	s.create(&carillonv1.JobSpec{Id: "w1", Queue: "w1", Schedule: at(s.now()), Lease: durationpb.New(2 * time.Second)})
 	pid := fifo(t)
 	w := s.work("w1", "echo $$ > "+pid+"; exec sleep 1000")
 	program := said(t, pid)
 	w.signal(syscall.SIGKILL)
 	awaitGone(t, program)
+	s.expireLease("w1")
 	second := s.claimOne("second", "w1")
 	s.complete(succeeded(second, "second", ""), succeededState)
 	a := s.onlyExecution("w1").GetAttempts()
@@ -205,17 +208,16 @@ func TestW1KilledWorkOfAProgram(t *testing.T) {
 // A worker is frozen beyond its lease, and a second one claims. When it thaws its program is stopped; or it has ended
 // meanwhile, and what it did is refused.
 func TestW2FrozenWorkOfAProgram(t *testing.T) {
-	t.Parallel()
-	s := startServer(t, "", "--shards", "4")
+	parallel(t)
+	s := startVirtual(t, march)
 	for name, rest := range map[string]string{"stopped": "exec sleep 1000", "ended": "exit 0"} {
-		s.create(&carillonv1.JobSpec{Id: name, Queue: name, Schedule: in(0), Lease: durationpb.New(time.Second)})
+		s.create(&carillonv1.JobSpec{Id: name, Queue: name, Schedule: at(s.now()), Lease: durationpb.New(time.Second)})
 		pid, goOn := fifo(t), fifo(t)
 		w := s.work(name, "echo $$ > "+pid+"; cat "+goOn+"; "+rest)
 		program := said(t, pid)
 		w.signal(syscall.SIGSTOP)
-		second := call(t, s.workers().Claim, &carillonv1.ClaimRequest{
-			Worker: "second", Queues: []string{name}, Wait: durationpb.New(20 * time.Second), Lease: durationpb.New(time.Minute),
-		}).GetLeases()[0]
+		s.expireLease(name)
+		second := s.claimForAnHour("second", name)
 		if err := os.WriteFile(goOn, []byte("go on"), 0); err != nil {
 			t.Fatal(err)
 		}
@@ -242,10 +244,10 @@ func TestW2FrozenWorkOfAProgram(t *testing.T) {
 // A worker is told to stop in the middle of a job that may be tried once: with a second signal its program is interrupted and
 // the execution is back at once, uncounted; otherwise it goes on to its end.
 func TestW3StoppedWorkOfAProgram(t *testing.T) {
-	t.Parallel()
-	s := startServer(t, "", "--shards", "4")
+	parallel(t)
+	s := startVirtual(t, march)
 	s.create(&carillonv1.JobSpec{
-		Id: "w3", Queue: "w3", Schedule: in(0), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1}, Lease: durationpb.New(2 * time.Second),
+		Id: "w3", Queue: "w3", Schedule: at(s.now()), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1}, Lease: durationpb.New(2 * time.Second),
 	})
 	began, goOn := fifo(t), fifo(t)
 	script := fmt.Sprintf("echo $$ > %s; cat %s; echo ' done'", began, goOn)
@@ -263,7 +265,7 @@ func TestW3StoppedWorkOfAProgram(t *testing.T) {
 	w = s.work("w3", script, "--grace", "1h")
 	said(t, began)
 	w.signal(syscall.SIGTERM)
-	pause(t, 5*time.Second) // the work: longer than two leases
+	s.outlastLease("w3", 2*time.Second)
 	if err := os.WriteFile(goOn, []byte("worked"), 0); err != nil {
 		t.Fatal(err)
 	}
@@ -278,7 +280,7 @@ func TestW3StoppedWorkOfAProgram(t *testing.T) {
 
 // Ctrl-C at "carillon work 2>&1 | tee log": who reads the log ends first.
 func TestWorkIsFinishedThoughNobodyReadsTheLog(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "1")
 	s.create(&carillonv1.JobSpec{Id: "a", Queue: "a", Schedule: in(0)})
 	reader, log, err := os.Pipe()
@@ -286,7 +288,7 @@ func TestWorkIsFinishedThoughNobodyReadsTheLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	began, goOn := fifo(t), fifo(t)
-	cmd := exec.Command(binary, "work", "--addr", s.addr, "--queue", "a", "--", "sh", "-c", fmt.Sprintf("echo > %s; cat %s", began, goOn))
+	cmd := exec.Command(binary(t), "work", "--addr", s.addr, "--queue", "a", "--", "sh", "-c", fmt.Sprintf("echo > %s; cat %s", began, goOn))
 	cmd.Stderr = log
 	w := s.startProcess(cmd)
 	said(t, began)
@@ -302,36 +304,36 @@ func TestWorkIsFinishedThoughNobodyReadsTheLog(t *testing.T) {
 // A running execution is cancelled: its program is signalled, and nothing is left of its process group. The tests of
 // package client check on a virtual clock how soon a worker learns of a cancellation.
 func TestW4CancelledWorkOfAProgram(t *testing.T) {
-	t.Parallel()
-	s := startServer(t, "", "--shards", "4")
-	s.create(&carillonv1.JobSpec{Id: "w4", Queue: "w4", Schedule: in(0), Lease: durationpb.New(3 * time.Second)})
+	parallel(t)
+	s := startVirtual(t, march)
+	s.create(&carillonv1.JobSpec{Id: "w4", Queue: "w4", Schedule: at(s.now()), Lease: durationpb.New(3 * time.Second)})
 	child, ready, heard := fifo(t), fifo(t), fifo(t)
 	s.work("w4", "trap 'echo interrupted > "+heard+"; exit 1' TERM; "+fmt.Sprintf(grandchild, child)+
-		"echo > "+ready+"; while :; do sleep 0.01; done", "--kill-after", "500ms")
+		"echo > "+ready+"; while :; do sleep 0.1; done", "--kill-after", "5s")
 	pid := said(t, child)
 	said(t, ready)
 	id := s.onlyExecution("w4").GetId()
 	call(t, s.executions().CancelExecution, &carillonv1.CancelExecutionRequest{Id: id})
 	said(t, heard)
-	await(t, 10*time.Second, "it is cancelled", func() bool { return s.execution(id).GetState() == cancelledState })
+	await(t, "it is cancelled", func() bool { return s.execution(id).GetState() == cancelledState })
 	awaitGone(t, pid)
 }
 
 // All servers are away for longer than the lease while a program works, and its success is accepted.
 func TestW13OutageUnderAProgram(t *testing.T) {
-	t.Parallel()
-	s := startServer(t, "", "--shards", "4")
-	s.create(&carillonv1.JobSpec{Id: "w13", Queue: "w13", Schedule: in(0), Lease: durationpb.New(2 * time.Second)})
+	parallel(t)
+	s := startVirtual(t, march)
+	s.create(&carillonv1.JobSpec{Id: "w13", Queue: "w13", Schedule: at(s.now()), Lease: durationpb.New(2 * time.Second)})
 	began, goOn := fifo(t), fifo(t)
 	s.work("w13", fmt.Sprintf("echo > %s; cat %s", began, goOn))
 	said(t, began)
 	s.kill()
-	pause(t, sized(4*time.Second, 10*time.Minute)) // the outage
+	time.Sleep(testtier.Size(3*time.Second, 10*time.Minute)) // the outage
 	if err := os.WriteFile(goOn, []byte("worked"), 0); err != nil {
 		t.Fatal(err)
 	}
-	s.start()
-	await(t, 30*time.Second, "it has succeeded", func() bool { return s.onlyExecution("w13").GetState() == succeededState })
+	s.startAt(march.Add(time.Hour))
+	await(t, "it has succeeded", func() bool { return s.onlyExecution("w13").GetState() == succeededState })
 	if e := s.onlyExecution("w13"); e.GetAttemptsTotal() != 1 {
 		t.Errorf("%d attempts; want 1", e.GetAttemptsTotal())
 	}

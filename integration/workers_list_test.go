@@ -10,7 +10,7 @@ import (
 )
 
 func TestAnyNodeListsTheWorkersOfAllNodesAndNamesThoseThatAreDown(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	f := startFleet(t, 3, "--shards", "2")
 	for i, s := range f.nodes {
 		call(t, s.workers().Claim, &carillonv1.ClaimRequest{Worker: fmt.Sprint("w", i+1), Queues: []string{"mail"}})

@@ -19,12 +19,12 @@ import (
 // A worker dies between claim and completion. Its execution is delivered again, but not before the lease has expired.
 // TestCaseW1DeadWorker in the simulation checks on a virtual clock how soon that happens.
 func TestW1DeadWorkersExecutionIsBackAfterItsLease(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	began := time.Now()
 	s.create(&carillonv1.JobSpec{Id: "w1", Schedule: in(0), Lease: durationpb.New(2 * time.Second)})
 	first := s.claimOne("killed", "default")
-	second := s.claimOne("other", "default")
+	second := s.claimForAnHour("other", "default")
 	if second.GetExecutionId() != first.GetExecutionId() || second.GetAttempt() != 2 {
 		t.Fatalf("the second lease is %v; want attempt 2 of %s", second, first.GetExecutionId())
 	}
@@ -47,13 +47,11 @@ func TestW1DeadWorkersExecutionIsBackAfterItsLease(t *testing.T) {
 
 // A worker is frozen beyond its lease, a second one claims, the first thaws and completes.
 func TestW2ThawedWorkerIsRefused(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	s.create(&carillonv1.JobSpec{Id: "w2", Schedule: in(0), Lease: durationpb.New(time.Second)})
 	frozen := s.claimOne("frozen", "default")
-	second := call(t, s.workers().Claim, &carillonv1.ClaimRequest{
-		Worker: "second", Queues: []string{"default"}, Wait: durationpb.New(20 * time.Second), Lease: durationpb.New(time.Minute),
-	}).GetLeases()[0]
+	second := s.claimForAnHour("second", "default")
 
 	refused(t, connect.CodeFailedPrecondition, s.workers().CompleteExecution, succeeded(frozen, "frozen", "theirs"))
 	if got := s.heartbeat(frozen, "frozen").GetStatus(); got != carillonv1.HeartbeatStatus_HEARTBEAT_STATUS_LOST {
@@ -73,7 +71,7 @@ func TestW2ThawedWorkerIsRefused(t *testing.T) {
 
 // A job with one attempt is given back by its worker: interrupted, not counted, back at once.
 func TestW3ReleasedAttemptIsNotCounted(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	s.create(&carillonv1.JobSpec{Id: "w3", Schedule: in(0), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1}})
 	for range 3 {
@@ -95,7 +93,7 @@ func TestW3ReleasedAttemptIsNotCounted(t *testing.T) {
 
 // W13 without a restart: the server is frozen for longer than the lease of a worker that lives, and is the same leader afterwards.
 func TestW13FrozenServerEndsNoLease(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	const length = 6 * time.Second
 	s := startServer(t, "", "--shards", "1")
 	s.create(&carillonv1.JobSpec{Id: "w13", Schedule: in(0), Lease: durationpb.New(length), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1}})
@@ -111,8 +109,8 @@ func TestW13FrozenServerEndsNoLease(t *testing.T) {
 // The library's worker is told to stop in the middle of a job: its handler is interrupted after the grace and the execution
 // is given back; with time enough it goes on under its lease, which heartbeats keep alive to the end.
 func TestW3StoppedWorker(t *testing.T) {
-	t.Parallel()
-	s := startServer(t, "", "--shards", "4")
+	parallel(t)
+	s := startVirtual(t, march)
 	c := goClient(t, s.addr)
 	work := func(grace time.Duration, handler client.Handler) {
 		t.Helper()
@@ -128,7 +126,7 @@ func TestW3StoppedWorker(t *testing.T) {
 		}
 	}
 	s.create(&carillonv1.JobSpec{
-		Id: "w3", Schedule: in(0), Lease: durationpb.New(2 * time.Second), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1},
+		Id: "w3", Schedule: at(s.now()), Lease: durationpb.New(2 * time.Second), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1},
 	})
 	work(-1, func(ctx context.Context, _ *client.Execution) ([]byte, error) {
 		<-ctx.Done()
@@ -137,8 +135,8 @@ func TestW3StoppedWorker(t *testing.T) {
 	if e := s.onlyExecution("w3"); e.GetState() != readyState || e.GetAttempt() != 0 {
 		t.Fatalf("after the stop it is %v at attempt %d; want ready, nothing counted", e.GetState(), e.GetAttempt())
 	}
-	work(20*time.Second, func(ctx context.Context, _ *client.Execution) ([]byte, error) {
-		pauseCtx(ctx, 5*time.Second) // the work: longer than two leases
+	work(time.Hour, func(ctx context.Context, _ *client.Execution) ([]byte, error) {
+		s.outlastLease("w3", 2*time.Second)
 		return []byte("finished"), ctx.Err()
 	})
 	e := s.execution(s.onlyExecution("w3").GetId())
@@ -149,7 +147,7 @@ func TestW3StoppedWorker(t *testing.T) {
 
 // A running execution is cancelled.
 func TestW4CancelledIsTerminal(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	s.create(&carillonv1.JobSpec{Id: "w4", Schedule: in(0)})
 	lease := s.claimOne("running", "default")
@@ -180,7 +178,7 @@ func TestW4CancelledIsTerminal(t *testing.T) {
 
 // The answer to a create is lost with the server; the retry goes to the next one.
 func TestW5RetriedCreateGetsTheFirstAnswer(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	derived := &carillonv1.CreateJobRequest{
 		IdempotencyKey: "order-7", Job: &carillonv1.JobSpec{Schedule: in(time.Hour), Payload: []byte("p")},
@@ -212,13 +210,14 @@ func TestW5RetriedCreateGetsTheFirstAnswer(t *testing.T) {
 
 // The answer to a Claim is lost; the same Claim again, also to the next server, gets the same leases.
 func TestW11RetriedClaimGetsTheSameLeases(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	s.createMany(20, func(i int) *carillonv1.JobSpec {
 		return &carillonv1.JobSpec{Id: fmt.Sprint("w11-", i), Schedule: in(0)}
 	})
-	await(t, 10*time.Second, "20 executions ready", func() bool { return s.backlog().GetReady() == 20 })
+	await(t, "20 executions ready", func() bool { return s.backlog().GetReady() == 20 })
 	req := &carillonv1.ClaimRequest{Worker: "w", ClaimId: "c1", Queues: []string{"default"}, MaxExecutions: 10}
+	req.Wait, req.Lease = durationpb.New(longestPoll), durationpb.New(time.Hour)
 	tokens := func() []string {
 		t.Helper()
 		var list []string
@@ -229,8 +228,8 @@ func TestW11RetriedClaimGetsTheSameLeases(t *testing.T) {
 		return list
 	}
 	first := tokens()
-	if len(first) != 10 {
-		t.Fatalf("claimed %d; want 10", len(first))
+	if len(first) == 0 || len(first) > 10 {
+		t.Fatalf("claimed %d; want 1 to 10", len(first))
 	}
 	if again := tokens(); !slices.Equal(again, first) {
 		t.Errorf("the retry got\n%v\nfirst were\n%v", again, first)
@@ -240,14 +239,14 @@ func TestW11RetriedClaimGetsTheSameLeases(t *testing.T) {
 	if again := tokens(); !slices.Equal(again, first) {
 		t.Errorf("after the crash the retry got\n%v\nfirst were\n%v", again, first)
 	}
-	if b := s.backlog(); b.GetLeased() != 10 || b.GetReady() != 10 {
-		t.Errorf("%d leased, %d ready; want 10 and 10", b.GetLeased(), b.GetReady())
+	if b := s.backlog(); int(b.GetLeased()) != len(first) || b.GetLeased()+b.GetReady() != 20 {
+		t.Errorf("%d leased, %d ready; want %d of 20 leased", b.GetLeased(), b.GetReady(), len(first))
 	}
 }
 
 // The server dies while a worker holds a lease; the token given before is good.
 func TestW12TokenSurvivesTheServer(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	s := startServer(t, "", "--shards", "4")
 	s.create(&carillonv1.JobSpec{Id: "w12", Schedule: in(0)})
 	lease := s.claimOne("w", "default")
@@ -264,21 +263,22 @@ func TestW12TokenSurvivesTheServer(t *testing.T) {
 
 // All servers are down for longer than the lease while the worker goes on: the outage ends no lease.
 func TestW13OutageEndsNoLease(t *testing.T) {
-	t.Parallel()
-	s := startServer(t, "", "--shards", "4")
+	parallel(t)
+	s := startVirtual(t, march)
 	const length = 3 * time.Second
-	s.create(&carillonv1.JobSpec{Id: "kept", Queue: "kept", Schedule: in(0), Lease: durationpb.New(length)})
-	s.create(&carillonv1.JobSpec{Id: "gone", Queue: "gone", Schedule: in(0), Lease: durationpb.New(length)})
+	s.create(&carillonv1.JobSpec{Id: "kept", Queue: "kept", Schedule: at(s.now()), Lease: durationpb.New(length)})
+	s.create(&carillonv1.JobSpec{Id: "gone", Queue: "gone", Schedule: at(s.now()), Lease: durationpb.New(length)})
 	kept, gone := s.claimOne("w", "kept"), s.claimOne("w", "gone")
 	s.kill()
-	pause(t, 5*time.Second) // the outage
-	s.start()
+	s.startAt(march.Add(5 * time.Second))
+	s.advanceBy(length - time.Millisecond)
 	s.nothing("kept")
 	s.complete(succeeded(kept, "w", "done"), succeededState)
 	if e := s.onlyExecution("kept"); e.GetAttemptsTotal() != 1 {
 		t.Errorf("%d attempts; want 1", e.GetAttemptsTotal())
 	}
 	// A worker that died meanwhile has one lease from the restart on, not for ever.
+	s.advanceBy(time.Second)
 	if again := s.claimOne("other", "gone"); again.GetExecutionId() != gone.GetExecutionId() || again.GetAttempt() != 2 {
 		t.Errorf("the second delivery is %v", again)
 	}

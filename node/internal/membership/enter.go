@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
@@ -107,7 +106,7 @@ func (m *Member) register(ctx context.Context) error {
 	ident := m.dir.Ident()
 	reg, err := m.plane.Register(ctx, control.Store{
 		ClusterID: ident.ClusterID, UUID: ident.StoreUUID, Name: m.cfg.Name, Addr: m.cfg.Address, Boots: ident.Boots, BootID: ident.BootID,
-		Level: fsm.MaxLevel, Locality: m.cfg.Locality,
+		Level: supportedLevel(), Locality: m.cfg.Locality,
 	})
 	if refusal := m.guard.RefuseIfRolledBack(err); refusal != nil {
 		return fmt.Errorf("data directory %s: %w", m.dir, refusal)

@@ -1,0 +1,53 @@
+package integration
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"github.com/carillon-scheduler/carillon/internal/testbinary"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
+)
+
+func TestMain(m *testing.M) {
+	if text := os.Getenv(workerEnv); text != "" {
+		os.Exit(workAsTold(text))
+	}
+	if err := run(m); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}
+
+func run(m *testing.M) error {
+	defer testbinary.Remove()
+	testtier.Parallelism(maxParallel)
+	dir, err := os.MkdirTemp("", "carillon-integration-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	// The commands that the tests run must not use the developer's saved contexts.
+	if err := os.Setenv("CARILLON_CONFIG", filepath.Join(dir, "contexts.json")); err != nil {
+		return err
+	}
+	m.Run()
+	return nil
+}
+
+// binary returns the path of the carillon binary, or skips the test under -short.
+func binary(t *testing.T) string {
+	t.Helper()
+	testtier.Slow(t)
+	return testbinary.Path(t)
+}
+
+// requireProgram fails the test unless a program is installed.
+func requireProgram(t *testing.T, name string) {
+	t.Helper()
+	if _, err := exec.LookPath(name); err != nil {
+		t.Fatalf("this test needs %s; install it, or run only the fast tests with make test-short: %v", name, err)
+	}
+}

@@ -23,7 +23,8 @@ import (
 const releasedBinaryEnv = "CARILLON_RELEASED_BINARY"
 
 // Three nodes of the last release are upgraded one at a time while recurring jobs fire and a client submits one-shot jobs.
-// Every acknowledged job and every occurrence must complete exactly once, and the replicas must agree at every stage.
+// Every acknowledged job and every occurrence must complete exactly once, and the replicas must agree at every stage. The
+// features of level 2 are in use throughout.
 func TestRollingUpgradeFromTheReleaseLosesNothing(t *testing.T) {
 	released := os.Getenv(releasedBinaryEnv)
 	if released == "" {
@@ -36,29 +37,37 @@ func TestRollingUpgradeFromTheReleaseLosesNothing(t *testing.T) {
 	}
 	f.awaitReady()
 	d := f.drill(8)
+	releasedLevel := f.levels()
+	features := f.useJobFeatures()
 	load := f.submit()
 	load.awaitMore()
 
 	for i, s := range f.nodes {
+		if level := f.levels(); level != releasedLevel {
+			t.Fatalf("the level went from %s to %s while %s still runs the release", releasedLevel, level, f.name(s))
+		}
 		if code := s.stop(); code != 0 {
 			t.Fatalf("%s ended with exit code %d\n%s", f.name(s), code, s.log)
 		}
 		load.awaitMore()
 		s.binary = ""
 		s.start()
-		d.awaitWhole(s, time.Minute)
+		d.awaitWhole(s)
 		// An upgraded node must also lead replicas of the release, not only follow them.
-		await(t, time.Minute, f.name(s)+" leads a shard", func() bool {
+		await(t, f.name(s)+" leads a shard", func() bool {
 			shard := s.status().GetShards()[i]
 			// A transfer is refused while the replica catches up, so it is repeated.
 			_, _ = try(s.cluster().TransferLeader, &carillonv1.TransferLeaderRequest{Shards: []uint32{shard.GetId()}, To: f.name(s)})
 			return shard.GetEstablished() && shard.GetLeader() == f.name(s)
 		})
 		load.awaitMore()
+		features.endRound()
+		features.beginRound()
 		f.verify()
 		t.Logf("%s is upgraded; %d jobs acknowledged so far", f.name(s), load.acknowledged.Load())
 	}
-	await(t, time.Minute, "every shard is at the newest level", func() bool { return f.levels() == fmt.Sprint(fsm.MaxLevel) })
+	await(t, "every shard is at the newest level", func() bool { return f.levels() == fmt.Sprint(fsm.MaxLevel) })
+	features.endRound()
 	load.awaitMore()
 
 	acknowledged := load.finish()
@@ -70,7 +79,7 @@ func TestRollingUpgradeFromTheReleaseLosesNothing(t *testing.T) {
 		}
 		f.once(id)
 	}
-	t.Logf("checked %d acknowledged jobs", acknowledged)
+	t.Logf("checked %d acknowledged jobs, from level %s to %d", acknowledged, releasedLevel, fsm.MaxLevel)
 }
 
 // A submitter creates one-shot jobs, one after the other, in the queue of the drill's workers.
@@ -84,8 +93,8 @@ type submitter struct {
 
 func submittedID(i int64) string { return fmt.Sprint("submitted-", i) }
 
-// submit starts a submitter that knows all nodes and fails over between them, as an application would.
-func (f *fleet) submit() *submitter {
+// failoverClient returns a client that knows all nodes and fails over between them, as an application's would.
+func (f *fleet) failoverClient() *client.Client {
 	f.t.Helper()
 	var addrs []string
 	for _, s := range f.nodes {
@@ -95,16 +104,24 @@ func (f *fleet) submit() *submitter {
 	if err != nil {
 		f.t.Fatal(err)
 	}
+	f.t.Cleanup(func() { _ = c.Close() })
+	return c
+}
+
+// submit starts a submitter.
+func (f *fleet) submit() *submitter {
+	f.t.Helper()
+	c := f.failoverClient()
 	running, stop := context.WithCancel(f.t.Context())
 	s := &submitter{t: f.t, stop: stop}
 	f.t.Cleanup(func() { _ = s.group.Wait() }) // finish reports the error.
 	s.group.Go(func() error {
-		defer c.Close()
 		pace := time.NewTicker(10 * time.Millisecond)
 		defer pace.Stop()
 		for i := int64(0); running.Err() == nil; i++ {
 			// Delays of up to 2 s leave jobs pending across each restart.
 			job := client.Job{ID: submittedID(i), Queue: "tick", Schedule: client.After(time.Duration(i%20) * 100 * time.Millisecond)}
+			job.AttemptTimeout = time.Duration(i%2) * time.Hour
 			if _, err := c.Create(f.t.Context(), job); err != nil {
 				return fmt.Errorf("create %s: %w", job.ID, err)
 			}
@@ -120,7 +137,7 @@ func (f *fleet) submit() *submitter {
 func (s *submitter) awaitMore() {
 	s.t.Helper()
 	goal := s.acknowledged.Load() + 300
-	for deadline := time.Now().Add(2 * time.Minute); s.acknowledged.Load() < goal; pause(s.t, 50*time.Millisecond) {
+	for deadline := time.Now().Add(hangTimeout); s.acknowledged.Load() < goal; time.Sleep(50*time.Millisecond) {
 		if time.Now().After(deadline) {
 			s.t.Fatalf("the cluster stopped accepting jobs after %d", s.finish())
 		}

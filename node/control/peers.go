@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/version"
@@ -80,7 +81,7 @@ func (s *Server) PeerHandler() http.Handler {
 	peers := etcdhttp.NewPeerHandler(s.etcd.GetLogger(), s.etcd.Server)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
-			s.api.ServeHTTP(w, r)
+			s.serveAPI(w, r)
 			return
 		}
 		s.moves.observe(r)
@@ -91,6 +92,23 @@ func (s *Server) PeerHandler() http.Handler {
 		// connection. An error means that the connection does not support deadlines, as in tests.
 		_ = timed.control.SetWriteDeadline(time.Time{})
 	})
+}
+
+// serveAPI serves one call of etcd's client API, and ends it when Close begins. While gRPC's server stops, it still accepts calls
+// through ServeHTTP and then waits for them, so a watch that arrived at that moment would block Close forever.
+func (s *Server) serveAPI(w http.ResponseWriter, r *http.Request) {
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	watcher.Go(func() {
+		select {
+		case <-s.closed:
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+	s.api.ServeHTTP(w, r.WithContext(ctx))
 }
 
 // peerWriter gives every write its own deadline.

@@ -37,9 +37,9 @@ func TestTheAuditLogSurvivesTheLossOfANode(t *testing.T) {
 		}
 	}
 	attempt := 0
-	await(t, "a further change is recorded", func() bool {
+	await(t, "a further change is made", func() bool {
 		attempt++
-		name := fmt.Sprint("later-", attempt)
-		return createQueue(f.nodes[1], name) == nil && recorded(f.nodes[2], name, f.nodes[1])
+		return createQueue(f.nodes[1], fmt.Sprint("later-", attempt)) == nil
 	})
+	await(t, "that change is recorded", func() bool { return recorded(f.nodes[2], fmt.Sprint("later-", attempt), f.nodes[1]) })
 }

@@ -43,15 +43,30 @@ func newFleet(t *testing.T, n int, args ...string) *fleet {
 	return f
 }
 
-// startFleet is a cluster that serves.
+// startFleet starts a cluster, and waits until its control plane can survive the loss of a node.
 func startFleet(t *testing.T, n int, args ...string) *fleet {
 	t.Helper()
 	f := newFleet(t, n, args...)
+	f.start()
+	f.awaitControlVoters()
+	return f
+}
+
+// start launches every node and waits until all are ready.
+func (f *fleet) start() {
+	f.t.Helper()
 	for _, s := range f.nodes {
 		s.launch()
 	}
 	f.awaitReady()
-	return f
+}
+
+// awaitControlVoters waits until the control plane has three voters. A node can be ready before it is one.
+func (f *fleet) awaitControlVoters() {
+	f.t.Helper()
+	await(f.t, "the control plane has three voters", func() bool {
+		return len(slices.DeleteFunc(slices.Clone(f.nodes), func(s *server) bool { return !s.votes() })) >= 3
+	})
 }
 
 // awaitReady waits until every node takes part.

@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // smallDisk is room for a node to start and not for much more.
@@ -30,11 +32,18 @@ func TestDrillDiskIsFull(t *testing.T) {
 	d := f.drill(4)
 	full := time.Now()
 	victim.fillDisk()
-	select {
-	case <-victim.done:
-	case <-time.After(hangTimeout):
-		t.Fatalf("it goes on with a full disk\n%s", victim.seen())
-	}
+	await(t, "the node with the full disk stops", func() bool {
+		select {
+		case <-victim.done:
+			return true
+		default:
+			// Large jobs use up the space that its log has preallocated.
+			_, _ = try(f.nodes[0].jobs().CreateJob, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{
+				Schedule: in(time.Hour), Payload: randomPayload(maxPayload),
+			}})
+			return false
+		}
+	})
 	t.Logf("it stopped %v after its disk was full", time.Since(full).Round(time.Millisecond))
 	if code := victim.cmd.ProcessState.ExitCode(); code != 70 || !strings.Contains(victim.log.String(), "no space left on device") {
 		t.Errorf("exit code %d\n%s", code, victim.seen())

@@ -94,10 +94,12 @@ func (n *network) accept(i int) error {
 // join connects one end to node to, both ways, until one of them closes it.
 func (n *network) join(conn net.Conn, to int) {
 	defer conn.Close()
-	from := n.sender(conn)
-	if from < 0 {
-		return // it has closed the connection, or ended
-	}
+	// On a busy machine, finding the sender can outlast a handshake's timeout. So traffic waits for it only while something is cut.
+	from := sync.OnceValue(func() int { return n.sender(conn) })
+	n.group.Go(func() error {
+		from()
+		return nil
+	})
 	target, err := (&net.Dialer{}).DialContext(n.ctx, "tcp", n.f.nodes[to].addr)
 	if err != nil {
 		return // the other end sees it close
@@ -113,23 +115,23 @@ func (n *network) join(conn net.Conn, to int) {
 	var ways errgroup.Group
 	ways.Go(func() error {
 		defer cancel()
-		n.carry(end, target, conn, from, to)
+		n.carry(end, target, conn, func() [2]int { return [2]int{from(), to} })
 		return nil
 	})
 	ways.Go(func() error {
 		defer cancel()
-		n.carry(end, conn, target, to, from)
+		n.carry(end, conn, target, func() [2]int { return [2]int{to, from()} })
 		return nil
 	})
 	_ = ways.Wait()
 }
 
-// carry copies what from sends to to, as long as that direction is whole.
-func (n *network) carry(ctx context.Context, dst io.Writer, src io.Reader, from, to int) {
+// carry copies src to dst, as long as their direction is whole.
+func (n *network) carry(ctx context.Context, dst io.Writer, src io.Reader, direction func() [2]int) {
 	buf := make([]byte, 32<<10)
 	for {
 		read, err := src.Read(buf)
-		if !n.await(ctx, from, to) {
+		if n.hasCuts() && !n.await(ctx, direction()) {
 			return
 		}
 		if _, failed := dst.Write(buf[:read]); failed != nil || err != nil {
@@ -138,11 +140,20 @@ func (n *network) carry(ctx context.Context, dst io.Writer, src io.Reader, from,
 	}
 }
 
-// await returns when a direction is whole; false if ctx ended.
-func (n *network) await(ctx context.Context, from, to int) bool {
+func (n *network) hasCuts() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return len(n.cut) > 0
+}
+
+// await returns when a direction is whole; false if ctx ended, or the sender was not found because it has closed the connection.
+func (n *network) await(ctx context.Context, direction [2]int) bool {
+	if slices.Contains(direction[:], -1) {
+		return false
+	}
 	for {
 		n.mu.Lock()
-		healed, isCut := n.cut[[2]int{from, to}]
+		healed, isCut := n.cut[direction]
 		n.mu.Unlock()
 		if !isCut {
 			return ctx.Err() == nil

@@ -81,6 +81,7 @@ func startDrill(t *testing.T, shards, jobs int) *drill {
 func (f *fleet) drill(jobs int) *drill {
 	f.t.Helper()
 	f.nodes[0].awaitStatus("three voters everywhere", whole)
+	f.awaitControlVoters()
 	began := time.Now()
 	d := &drill{fleet: f, k: f.tick(jobs), began: began}
 	d.awaitFiring("before")

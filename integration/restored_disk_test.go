@@ -102,9 +102,7 @@ func (s *server) hasJobs(prefix string, n int) {
 func startWholeFleet(t *testing.T) (f *fleet, n1, n2, n3 *server) {
 	t.Helper()
 	f = startFleet(t, 3, "--shards", "2")
-	f.nodes[0].awaitStatus("three voters everywhere, also in the control plane", func(c *carillonv1.GetClusterResponse) bool {
-		return whole(c) && !slices.ContainsFunc(f.nodes, func(s *server) bool { return !s.votes() })
-	})
+	f.nodes[0].awaitStatus("three voters everywhere", whole)
 	return f, f.nodes[0], f.nodes[1], f.nodes[2]
 }
 

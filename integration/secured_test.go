@@ -50,8 +50,10 @@ func startSecuredFleet(t *testing.T, args ...string) *securedFleet {
 	}
 	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: authority.Pool()}, ForceAttemptHTTP2: true}
 	t.Cleanup(transport.CloseIdleConnections)
+	f := newFleet(t, 3, args...)
+	f.start()
 	return &securedFleet{
-		fleet: startFleet(t, 3, args...), https: &http.Client{Transport: transport, Timeout: time.Minute},
+		fleet: f, https: &http.Client{Transport: transport, Timeout: time.Minute},
 		tokens: map[string]string{"root": admin},
 	}
 }

@@ -96,8 +96,6 @@ func (p *Etcd) Bootstrap(ctx context.Context, seed Seed) error {
 	if err := seed.validate(); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
 	if err := p.bootstrap(ctx, seed); err != nil {
 		return fmt.Errorf("bootstrap cluster %s: %w", seed.ClusterID, err)
 	}
@@ -121,23 +119,30 @@ func (p *Etcd) bootstrap(ctx context.Context, seed Seed) error {
 		for _, s := range m.Shards[start:min(start+bootstrapPerTxn, len(m.Shards))] {
 			ops = append(ops, createOp(shardKey(keyShards, s.ID), encodeJSON(s.record())))
 		}
-		response, err := p.client().Txn(ctx).If(noMap).Then(ops...).Commit()
-		if err != nil {
-			return unavailable(err)
-		}
-		if !response.Succeeded {
-			return nil
+		if ok, err := p.writeIf(ctx, noMap, ops...); !ok {
+			return err
 		}
 	}
-	put := clientv3.OpPut(keyMap, encodeJSON(m.record()))
-	if _, err := p.client().Txn(ctx).If(noMap).Then(put).Commit(); err != nil {
-		return unavailable(err)
+	_, err = p.writeIf(ctx, noMap, clientv3.OpPut(keyMap, encodeJSON(m.record())))
+	return err
+}
+
+// writeIf applies ops if the condition holds, and reports whether it did. It has its own timeout, so that the time allowed
+// for a series of transactions grows with their number.
+func (p *Etcd) writeIf(ctx context.Context, condition clientv3.Cmp, ops ...clientv3.Op) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	response, err := p.client().Txn(ctx).If(condition).Then(ops...).Commit()
+	if err != nil {
+		return false, unavailable(err)
 	}
-	return nil
+	return response.Succeeded, nil
 }
 
 // claimCluster writes the cluster record if there is none, and returns the stored record.
 func (p *Etcd) claimCluster(ctx context.Context, seed Seed) (clusterRecord, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
 	own := seed.record()
 	response, err := p.client().Txn(ctx).
 		If(clientv3.Compare(clientv3.CreateRevision(keyCluster), "=", 0)).

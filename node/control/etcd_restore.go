@@ -16,8 +16,6 @@ const settingsPerTxn = 32
 // and returns false if the control plane has an identity. An interrupted call is completed by the next one. Errors:
 // ErrUnavailable.
 func (p *Etcd) RestoreMap(ctx context.Context, m *Map, store string) (restored bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
 	var ops []clientv3.Op
 	for _, s := range m.Shards {
 		ops = append(ops, clientv3.OpPut(shardKey(keyShards, s.ID), encodeJSON(s.record())))
@@ -27,11 +25,11 @@ func (p *Etcd) RestoreMap(ctx context.Context, m *Map, store string) (restored b
 	ops = append(ops, clientv3.OpPut(keyMap, encodeJSON(m.record())), clientv3.OpPut(keyCluster, encodeJSON(seed.record())))
 	noIdentity := clientv3.Compare(clientv3.CreateRevision(keyCluster), "=", 0)
 	for chunk := range slices.Chunk(ops, bootstrapPerTxn) {
-		response, err := p.client().Txn(ctx).If(noIdentity).Then(chunk...).Commit()
+		ok, err := p.writeIf(ctx, noIdentity, chunk...)
 		if err != nil {
-			return false, fmt.Errorf("restore slot map: %w", unavailable(err))
+			return false, fmt.Errorf("restore slot map: %w", err)
 		}
-		if !response.Succeeded {
+		if !ok {
 			return false, nil
 		}
 	}

@@ -18,7 +18,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	testtier.Parallelism(8)
+	testtier.Parallelism(4)
 	goleak.VerifyTestMain(m)
 }
 

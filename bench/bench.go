@@ -67,8 +67,9 @@ type Config struct {
 	// Log receives progress messages.
 	Log *slog.Logger
 
-	waits *waits   // set by tests; nil selects the defaults
-	dial  dialFunc // set by tests, to reach a Target in memory
+	waits *waits // set by tests; nil selects the defaults
+	// dial is set by tests, to reach a Target in memory. A pointer keeps Config comparable.
+	dial *dialFunc
 }
 
 // All is the workload name that runs a fixed series of workloads and reports their main figures in one table.

@@ -39,7 +39,10 @@ func targetEndpoint(c *Config) (endpoint, error) {
 	if err != nil {
 		return endpoint{}, err
 	}
-	e := endpoint{bases: bases, tls: c.TLS, token: strings.TrimSpace(c.Token), dial: c.dial}
+	e := endpoint{bases: bases, tls: c.TLS, token: strings.TrimSpace(c.Token)}
+	if c.dial != nil {
+		e.dial = *c.dial
+	}
 	if c.Token == "" {
 		return e, nil
 	}

@@ -63,6 +63,6 @@ func againstFake(t *testing.T, f faults, c Config) Config {
 		time.Sleep(time.Minute) // the clock stops when the test ends, so let the handlers finish first
 	})
 	c.Target, c.waits = "http://fake.test", &virtualWaits
-	c.dial = func(ctx context.Context, _, _ string) (net.Conn, error) { return listener.DialContext(ctx) }
+	c.dial = new(dialFunc(func(ctx context.Context, _, _ string) (net.Conn, error) { return listener.DialContext(ctx) }))
 	return c
 }

@@ -1,5 +1,3 @@
-//go:build !carillon_next_level
-
 package fsm
 
 // MaxLevel is the highest state machine level that this binary supports. A level is a

@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"os"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -21,7 +21,7 @@ import (
 
 // W6: one tenant floods the most urgent priority. Before and after all dispatchers are thrown away the others have their shares.
 func TestCaseW6SharesBesideAFlood(t *testing.T) {
-	skipIfShort(t)
+	testtier.Slow(t)
 	play(t, 2, func(s *script) {
 		s.withUsualDispatchers()
 		const looked = 2000
@@ -104,7 +104,7 @@ func TestCaseW7BytesAsTheyAre(t *testing.T) {
 
 // W8: 10,001 dead letters outlast housekeeping and a crash of all nodes between two pages, and are listed once each.
 func TestCaseW8ManyDeadLetters(t *testing.T) {
-	skipIfShort(t)
+	testtier.Slow(t)
 	play(t, 2, func(s *script) {
 		const n = 10_001
 		s.createMany(n, func(_ int, item *storagev1.CreateJob) { item.Template.Retry.MaxAttempts = 1 })
@@ -136,11 +136,8 @@ func TestCaseW8ManyDeadLetters(t *testing.T) {
 // W9: 2,000 are due in one second, then 20,000, or 200,000 with "make cases". Work takes no virtual time: the bounds show that
 // nothing waits for pace, rounds, loads and syncs longer than it may. What a processor can do is for "carillon bench burst".
 func TestCaseW9DueAtOnce(t *testing.T) {
-	skipIfShort(t)
-	burst := 20_000
-	if os.Getenv("CARILLON_CASES") == "full" {
-		burst = 200_000
-	}
+	testtier.Slow(t)
+	burst := testtier.Size(20_000, 200_000)
 	play(t, 1, func(s *script) {
 		s.withUsualDispatchers()
 		g := s.gang(1000, storagev1.Outcome_OUTCOME_SUCCEEDED)

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/replica"
 
@@ -272,7 +273,7 @@ func TestCaseStandstillEndsNoLease(t *testing.T) {
 // R4: an outage of 144 of a job's intervals: sixty times faster than a day and a job of each ten minutes, which are the same
 // otherwise. What is caught up with starts at the job's pace, though workers wait for all of it.
 func TestCaseR4LongOutage(t *testing.T) {
-	skipIfShort(t)
+	testtier.Slow(t)
 	for _, test := range []struct {
 		catchUp  storagev1.CatchUp
 		min, max int

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/node/route"
@@ -47,7 +48,7 @@ var plantedFaults = []plantedFault{
 }
 
 func TestPlantedFaultsAreCaught(t *testing.T) {
-	skipIfShort(t)
+	testtier.Slow(t)
 	for _, fault := range plantedFaults {
 		t.Run(fault.name, fault.requireCaught)
 	}

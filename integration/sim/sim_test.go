@@ -28,13 +28,6 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-func skipIfShort(t *testing.T) {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("a long simulation")
-	}
-}
-
 // configOf derives all options of a run from its seed, so that the seed alone reproduces it.
 func configOf(seed uint64) Config {
 	rng := rand.New(rand.NewPCG(seed, 1))

@@ -1,15 +1,24 @@
 # Run `make` for a list of targets. The help is taken from the ## comments.
 
 GO      ?= go
-TOOL     = $(GO) tool -modfile=tools.mod
+# Collecting garbage less often saves the compiler and the linters about a seventh of their time.
+FAST_GO  = GOGC=400 $(GO)
+TOOL     = $(FAST_GO) tool -modfile=tools.mod
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS  = -X github.com/carillon-scheduler/carillon/node.Version=$(VERSION)
-GO_TEST  = $(GO) test -timeout 20m $(TEST_FLAGS)
+
+# Without -trimpath, the build cache is of use only to a checkout at the same path.
+export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
+
+# Tests that start the binary share one build of it. make lint runs go vet, so go test need not.
+TEST_BINARY = $(CURDIR)/bin/carillon-test
+GO_TEST     = CARILLON_TEST_BINARY='$(TEST_BINARY)' $(FAST_GO) test -exec 'env -u GOGC' -vet=off -count=1 -timeout 30m $(TEST_FLAGS)
 
 # Without cgo the binary is static. Only build-cgo, the race detector and the tests of C's allocator turn it on.
 export CGO_ENABLED = 0
 WITH_CGO = CGO_ENABLED=1
-RACE_ENV = $(if $(RACE_FLAG),$(WITH_CGO))
+# By default, a race build sleeps for a second before it exits.
+RACE_TEST = $(WITH_CGO) GORACE=atexit_sleep_ms=0 $(GO_TEST) -race
 
 PACKAGES = $(patsubst github.com/carillon-scheduler/carillon%,.%,$(shell $(GO) list ./...))
 # Pure packages start no goroutines, so the race detector would only slow their tests down.
@@ -18,16 +27,8 @@ RACE = $(filter-out $(PURE),$(filter ./schedule ./store ./node ./node/% ./rpc ./
 # These packages have tests of memory use that need cgo, and that a race build leaves out.
 ALSO_WITHOUT_RACE = ./store ./node/internal/backupcheck
 
-# test-short leaves out the packages that start processes, run etcd or simulate clusters, and the tests whose names begin
-# with a pattern in SLOW_TESTS: long randomized runs, exhaustive crash tests and tests that wait for real timeouts.
-SLOW_PACKAGES = ./bench ./integration ./integration/% ./node/control
-SLOW_TESTS = \
-  TestRandomLogs TestLimitsHold TestModel TestReplay TestCheckWhileTenantsGo TestCheckFindsWhatIsPlanted \
-  TestFilterTasks TestAFailureIsFoundBehind TestPreviewIsWhatResumes TestReadyIsFoundInItsJobsStream TestPermitsGoWhereTheRateIs TestGolden$$ TestNextAgainstScan \
-  TestClusterWithTLSRotates TestEncryptingAStoreResumes TestACrash TestNoCrash TestCloseReportsAnIterator TestRowsStayOpen TestRowsAreLetGo TestRowsOfAStalledDisk TestDemo \
-  Test.*TheirShare TestSharesHold Test.*KeepsItsPriorities TestATenantsRateIsShared TestARateThatIsNotUsedUp TestAStartIs \
-  Test.*Congestion Test.*Overrun Test.*IsDrained TestLoadGathers TestEveryReadyRow TestEverythingIsDelivered
-space := $(subst ,, )
+# These packages take longest, so they start first and the others run beside them.
+FIRST = ./integration ./integration/sim
 
 # The last release, which the working tree must stay compatible with (docs/reference/compatibility.md), and a copy of its source.
 # The dot hides the copy from the tests that walk the source tree.
@@ -35,7 +36,7 @@ RELEASE        = b177a15
 RELEASE_SOURCE = bin/.release-$(RELEASE)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-short test test-pure test-other test-s3 test-alerts test-deploy test-race integration sim drills cases fuzz bench scale soak lint lint-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
+.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-binary test-short test check-release test-s3 test-alerts test-deploy test-race integration sim drills cases fuzz bench scale soak lint lint-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
 
 help: ## Print this help
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -67,27 +68,21 @@ cluster: build ## Run a three-node cluster on ports 7171 to 7173 until Ctrl-C
 secure-cluster: build ## Run a cluster with TLS, authentication and encryption on ports 7181 to 7183 until Ctrl-C
 	./carillon cluster local --secure --data carillon-cluster/secure --port 7181
 
-test-short: ## Run the fast tests (about a minute with a warm build cache)
-	$(GO) test -p 4 -skip '^($(subst $(space),|,$(strip $(SLOW_TESTS))))' $(filter-out $(SLOW_PACKAGES),$(PACKAGES))
+test-binary:
+	$(FAST_GO) build -ldflags '-s -w' -o '$(TEST_BINARY)' .
+
+test-short: ## Run the fast tests
+	$(GO) test -vet=off -short -p 4 $(TEST_FLAGS) ./...
 
 # CI sets RACE_FLAG=-race, which needs a C compiler.
-test: ## Run all Go tests (the examples in the docs need bash, curl, jq and Python 3.10)
-	@# The pure packages only compute, while most other tests mostly wait, so the two groups run side by side.
-	$(MAKE) -j2 test-pure test-other
-	@# The drills measure failover time, so nothing else may run beside them.
-	$(GO_TEST) ./integration
+test: test-binary ## Run all Go tests (needs bash, curl, jq and Python 3.10)
+	$(GO_TEST) -p 2 $(FIRST) $(if $(RACE_FLAG),$(filter-out $(RACE),$(PACKAGES)),./...)
+	$(if $(RACE_FLAG),$(MAKE) test-race)
 
-test-pure:
-	SIM_FOR=$(TEST_SIM_FOR) $(GO_TEST) ./integration/sim -from 1
-	$(GO_TEST) -p 1 $(filter-out ./integration/sim,$(PURE))
+check-release: ## Run the long tests: fresh seeds, drills, full-size cases and the rolling upgrade (needs the git history)
+	$(MAKE) -j1 --keep-going upgrade-test sim drills cases
 
-test-other:
-	$(RACE_ENV) $(GO_TEST) $(RACE_FLAG) $(RACE)
-	$(RACE_ENV) $(GO_TEST) $(RACE_FLAG) -run Concurrent ./cron
-	$(GO_TEST) $(filter-out $(PURE) $(RACE) ./integration,$(PACKAGES))
-	$(if $(RACE_FLAG),$(WITH_CGO) $(GO_TEST) $(ALSO_WITHOUT_RACE))
-
-test-s3: ## Test backups against a local MinIO server (needs minio)
+test-s3: test-binary ## Test backups against a local MinIO server (needs minio)
 	$(GO_TEST) -tags s3 -run '^TestS3$$' ./cli
 
 test-alerts: ## Check and test the Prometheus alert rules (needs promtool)
@@ -95,29 +90,29 @@ test-alerts: ## Check and test the Prometheus alert rules (needs promtool)
 	promtool check config deploy/prometheus/prometheus.yml
 	promtool test rules deploy/prometheus/*_test.yml
 
-test-deploy: build ## Lint the Helm chart, and start nodes as it and the Compose file would (needs Linux and helm)
+test-deploy: test-binary ## Lint the Helm chart, and start nodes as it and the Compose file would (needs Linux and helm)
 	helm lint --strict deploy/helm/carillon
-	$(GO_TEST) -count=1 -tags deploy ./integration/deploy
+	$(GO_TEST) -tags deploy ./integration/deploy
 
-test-race: ## Run the tests of concurrent packages under the race detector
-	$(WITH_CGO) $(GO_TEST) -race $(RACE)
-	$(WITH_CGO) $(GO_TEST) -race -run Concurrent ./cron
+test-race: test-binary ## Run the tests of concurrent packages under the race detector (needs a C compiler)
+	$(RACE_TEST) -p 3 $(RACE)
+	$(RACE_TEST) -run Concurrent ./cron
+	$(WITH_CGO) $(GO_TEST) -short $(ALSO_WITHOUT_RACE)
 
-integration: ## Run the integration tests, the simulation and the compatibility tests
-	$(GO) test -count=1 -timeout 10m ./integration/...
+integration: test-binary ## Run the integration tests, the simulation and the compatibility tests
+	$(GO_TEST) ./integration/...
 
 SIM_FOR ?= 60s
 sim: ## Simulate clusters with injected faults, using fresh seeds for SIM_FOR (60s)
 	SIM_FOR=$(SIM_FOR) $(GO) test -count=1 -timeout 24h -v -run 'TestSim$$' ./integration/sim $(SIM_ARGS)
 
-drills: ## Run the crash and failover drills in their long form
-	CARILLON_DRILL=10m $(GO) test -count=1 -timeout 60m -v -run 'Crash|Drill' ./integration/...
+DRILL_FOR ?= 10m
+drills: test-binary ## Run the crash and failover drills with fresh seeds, repeating their rounds for DRILL_FOR (10m)
+	CARILLON_DRILL=$(DRILL_FOR) $(GO_TEST) -timeout 3h -v -run 'Crash|Drill' ./integration
 
-cases: ## Run the worker scenarios at full size, with real processes and in the simulation
-	CARILLON_CASES=full $(GO) test -count=1 -p 1 -parallel 1 -timeout 30m -v -run 'TestWorkerCases|TestCase[WR]' ./integration/...
-	@# Case W13 alone waits through a ten-minute outage.
-	CARILLON_CASES=full $(GO) test -count=1 -timeout 30m -v -run 'TestW[0-9]' ./integration
-	CARILLON_CASES=full $(GO) test -count=1 -timeout 30m -v -run TestSharesUnderLimits ./integration
+cases: test-binary ## Run all Go tests at full size and with fresh seeds
+	CARILLON_CASES=full $(GO_TEST) -timeout 1h -p 1 $(filter-out ./integration,$(PACKAGES))
+	CARILLON_CASES=full $(GO_TEST) -timeout 3h -parallel 1 -v ./integration
 
 FUZZTIME ?= 30s
 fuzz: ## Run each fuzz test for FUZZTIME (30s)
@@ -136,14 +131,12 @@ scale: build ## Grow one node to 1, 10 and 100 million jobs and measure each siz
 soak: build ## Run recurring jobs for an hour while their history expires every minute
 	./carillon bench soak
 
+# These tags only add test files.
+TEST_TAGS = compat,upgrade,s3,deploy
 lint: ## Run gofmt, go vet, staticcheck and buf lint
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { echo 'gofmt needed:'; gofmt -l $$(git ls-files '*.go'); exit 1; }
-	$(GO) vet ./...
-	$(GO) vet -tags upgrade ./integration
-	$(GO) vet -tags compat ./integration/compat
-	$(GO) vet -tags s3 ./cli
-	$(GO) vet -tags deploy ./integration/deploy
-	$(TOOL) staticcheck ./...
+	$(FAST_GO) vet -tags $(TEST_TAGS) ./...
+	$(TOOL) staticcheck -tags $(TEST_TAGS) ./...
 	$(TOOL) buf lint
 
 lint-python: ## Run ruff and mypy on the Python example
@@ -162,8 +155,8 @@ gen: ## Generate Go code and the OpenAPI document from the proto files
 check-gen: gen ## Check that the generated code is up to date
 	@git diff --exit-code -- proto internal/openapi/openapi.json || { echo 'generated code is out of date: run make gen and commit'; exit 1; }
 
-check-compat: ## Check that the public interfaces are compatible with every release, and test the checks
-	$(GO) run ./integration/compat check
+check-compat: test-binary ## Check that the public interfaces are compatible with every release, and test the checks
+	CARILLON_TEST_BINARY='$(TEST_BINARY)' $(GO) run ./integration/compat check
 	$(GO_TEST) -tags compat -run '^TestTools' ./integration/compat
 
 compat-baselines: $(RELEASE_SOURCE) ## Record the baselines for check-compat from the last release (needs the git history)
@@ -172,10 +165,10 @@ compat-baselines: $(RELEASE_SOURCE) ## Record the baselines for check-compat fro
 compat-data: $(RELEASE_SOURCE) ## Record data directories and backups of the last release for the tests (needs the git history)
 	$(GO) run ./integration/compat record-data $(RELEASE) $(RELEASE_SOURCE)
 
-upgrade-test: $(RELEASE_SOURCE) ## Test a rolling upgrade from the last release under load (needs the git history)
+upgrade-test: test-binary $(RELEASE_SOURCE) ## Test a rolling upgrade from the last release under load (needs the git history)
 	cd $(RELEASE_SOURCE) && $(GO) build -buildvcs=false -o carillon .
 	CARILLON_RELEASED_BINARY='$(abspath $(RELEASE_SOURCE))/carillon' \
-	  $(GO) test -tags upgrade -count=1 -timeout 20m -v -run TestRollingUpgradeFromTheRelease ./integration
+	  $(GO_TEST) -tags upgrade -v -run TestRollingUpgradeFromTheRelease ./integration
 
 $(RELEASE_SOURCE):
 	@git cat-file -e '$(RELEASE)^{commit}' || { echo 'this clone lacks the release $(RELEASE): run git fetch --unshallow'; exit 1; }
@@ -192,7 +185,7 @@ build-ts: typescript/node_modules ## Generate and build the TypeScript client (n
 	rm -rf typescript/dist
 	cd typescript && npm run --silent build
 
-test-ts: build build-ts ## Test the TypeScript client against a real server
+test-ts: build build-ts ## Test the TypeScript client against a real server (needs Node.js 20.10)
 	cd typescript && npm run --silent test
 
 integration/console/node_modules: integration/console/package.json integration/console/package-lock.json

@@ -3,6 +3,7 @@ package maintenance
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -32,6 +33,9 @@ type Levels struct {
 	Logger       *slog.Logger
 
 	formed, raised atomic.Bool
+	// common is the highest level that all stores support, and since is when Run first saw that.
+	common uint32
+	since  time.Time
 }
 
 const (
@@ -61,27 +65,29 @@ func (lv *Levels) Run(ctx context.Context) error {
 		}
 		lv.formed.Store(true)
 	}
-	level, since := uint32(0), time.Now()
-	for lv.noteRaised(); loop.Sleep(ctx, min(levelEvery, lv.After)) == nil; lv.noteRaised() {
-		if led, _ := lv.belowLevel(fsm.MaxLevel); len(led) == 0 {
-			continue
-		}
-		stores, err := lv.Plane.Stores(ctx)
-		if err != nil {
-			continue // never raise a level without a current list of the stores
-		}
-		if common := control.CommonLevel(stores); common != level {
-			level, since = common, time.Now()
-		}
-		target := lv.target(level, time.Since(since))
-		if target == 0 {
-			continue
-		}
-		for _, shard := range lv.raise(ctx, target) {
-			lv.Logger.Info("every node supports a higher level, and the shard uses it", "shard", shard, "level", target)
-		}
+	for lv.noteRaised(lv.replicas()); loop.Sleep(ctx, min(levelEvery, lv.After)) == nil; lv.noteRaised(lv.replicas()) {
+		lv.check(ctx, lv.replicas())
 	}
 	return nil
+}
+
+// check raises the led shards whose wait is over. A node that leads nothing times the wait too, because it may become a leader at
+// any moment.
+func (lv *Levels) check(ctx context.Context, replicas replicaLevels) {
+	if replicas.allAt(fsm.MaxLevel) {
+		return
+	}
+	stores, err := lv.Plane.Stores(ctx)
+	if err != nil {
+		return // never raise a level without a current list of the stores
+	}
+	if common := control.CommonLevel(stores); common != lv.common {
+		lv.common, lv.since = common, time.Now()
+	}
+	target := lv.target(lv.common, time.Since(lv.since))
+	for _, shard := range lv.raise(ctx, replicas, target) {
+		lv.Logger.Info("every node supports a higher level, and the shard uses it", "shard", shard, "level", target)
+	}
 }
 
 // target returns the level to raise shards to when every store has supported common for the given time, or 0 to wait.
@@ -96,10 +102,9 @@ func (lv *Levels) target(common uint32, supported time.Duration) uint32 {
 	}
 }
 
-func (lv *Levels) noteRaised() {
-	if !lv.raised.Load() {
-		_, below := lv.belowLevel(control.AccessLevel)
-		lv.raised.Store(below < len(lv.Local.Host.Status()))
+func (lv *Levels) noteRaised(replicas replicaLevels) {
+	if slices.ContainsFunc(replicas, func(r replicaLevel) bool { return r.level >= control.AccessLevel }) {
+		lv.raised.Store(true)
 	}
 }
 
@@ -115,41 +120,49 @@ func (lv *Levels) raiseNewCluster(ctx context.Context) {
 			return false
 		}
 		level := control.CommonLevel(stores)
-		lv.raise(ctx, level)
-		_, replicas := lv.belowLevel(level)
-		return replicas == 0 && len(lv.Local.Host.Status()) > 0
+		lv.raise(ctx, lv.replicas(), level)
+		return lv.replicas().allAt(level)
 	})
 }
 
 // raise proposes level to the shards that this node leads and that are below it, and returns those that have applied it.
-func (lv *Levels) raise(ctx context.Context, level uint32) (raised []uint32) {
-	led, _ := lv.belowLevel(level)
-	cmds := make([]rpc.ShardCommand, len(led))
-	for i, shard := range led {
-		cmds[i] = rpc.ShardCommand{Shard: shard, Command: &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: level}}}
+func (lv *Levels) raise(ctx context.Context, replicas replicaLevels, level uint32) (raised []uint32) {
+	var cmds []rpc.ShardCommand
+	for _, r := range replicas {
+		if r.led && r.level < level {
+			cmds = append(cmds, rpc.ShardCommand{Shard: r.shard, Command: &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: level}}})
+		}
 	}
 	for i, out := range lv.Proposer.DoAll(ctx, cmds) {
 		if out.Err != nil {
-			lv.Logger.Debug("level not raised yet", "shard", led[i], "level", level, "error", out.Err)
+			lv.Logger.Debug("level not raised yet", "shard", cmds[i].Shard, "level", level, "error", out.Err)
 			continue
 		}
-		raised = append(raised, led[i])
+		raised = append(raised, cmds[i].Shard)
 	}
 	return raised
 }
 
-// belowLevel counts the replicas on this node whose state machine is below level, and returns the shards among them that this node
-// leads.
-func (lv *Levels) belowLevel(level uint32) (led []uint32, replicas int) {
+// replicaLevel is the level of a replica on this node, and whether it leads its shard.
+type replicaLevel struct {
+	shard, level uint32
+	led          bool
+}
+
+type replicaLevels []replicaLevel
+
+// allAt reports whether there are replicas and all have reached level.
+func (rs replicaLevels) allAt(level uint32) bool {
+	return len(rs) > 0 && !slices.ContainsFunc(rs, func(r replicaLevel) bool { return r.level < level })
+}
+
+// replicas returns the replicas on this node whose rows can be read.
+func (lv *Levels) replicas() (replicas replicaLevels) {
 	for _, s := range lv.Local.Host.Status() {
 		r := store.NewReader(lv.Local.Engine, s.Shard)
-		if meta := fsm.ReadMeta(r); r.Err() != nil || meta.GetLevel() >= level {
-			continue
-		}
-		replicas++
-		if s.Established {
-			led = append(led, s.Shard)
+		if meta := fsm.ReadMeta(r); r.Err() == nil {
+			replicas = append(replicas, replicaLevel{s.Shard, meta.GetLevel(), s.Established})
 		}
 	}
-	return led, replicas
+	return replicas
 }

@@ -43,7 +43,7 @@ func wantShare(t *testing.T, what string, got, want int) {
 // The bench's flooding tenant and nine others, in all priorities: each has its share within a tenth, and nobody waits ten times too long. That
 // holds only while the workers are the bottleneck, so it is checked at full size, on an otherwise idle machine. By default the
 // benchmark only has to report every figure; TestDrillATenantFloodsTheWorkers and TestW6SharesThroughTheBinary check the shares.
-func TestSharesOfTheBenchHold(t *testing.T) {
+func TestTheFairnessBenchmarkReportsItsShares(t *testing.T) {
 	parallel(t)
 	bench, log := exec.Command(binary(t), "bench", "fair", "--n", testtier.Size("2000", "60000"), "-o", "json"), &logTail{}
 	bench.Stderr = log
@@ -61,8 +61,12 @@ func TestSharesOfTheBenchHold(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Logf("in %.1f s the worst miss of a share is %.1f %%, the longest wait %.1f times the fair one", r.Stretch, r.UnfairPercent, r.WaitFactor)
-	if len(r.Shares) != 20 || max(r.UnfairPercent, r.WaitFactor) > testtier.Size(math.MaxFloat64, 10) {
-		t.Errorf("want ten priorities and ten tenants, within 10 %% and ten times: %s", out)
+	worst := max(r.UnfairPercent, r.WaitFactor)
+	if len(r.Shares) != 20 || math.IsInf(worst, 1) {
+		t.Errorf("want every figure for ten priorities and ten tenants: %s", out)
+	}
+	if isFullSize := testtier.Size(false, true); isFullSize && worst > 10 {
+		t.Errorf("want shares and waits within 10 %% and ten times: %s", out)
 	}
 }
 

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"maps"
 	"math"
 	"slices"
@@ -40,6 +41,8 @@ type filterTask struct {
 	// start is exempt, because it may no longer match.
 	jobs       []string
 	executions []fsm.Identity
+	// spared are the ids of the jobs that it must leave alone.
+	spared []string
 }
 
 // taskStarted records what a new filter task has to do, from the rows after its entry.
@@ -50,16 +53,18 @@ func (in *entry) taskStarted(cmd *storagev1.StartTask, rows fsm.Reader) {
 	}
 	t, f := &filterTask{StartTask: cmd.CloneVT(), started: in.number}, cmd.Filter
 	in.s.tasks[t.Id] = t
-	switch {
-	case t.DryRun:
-	case deletes:
-		for _, id := range slices.Sorted(maps.Keys(in.s.jobs)) {
-			j := fsm.ReadJob(rows, f.Tenant, id)
-			if t.matches(id, j) && (f.Queue == "" || f.Queue == j.Queue || f.Queue == j.Template.GetQueue()) {
-				t.jobs = append(t.jobs, id)
-			}
+	if t.DryRun {
+		return
+	}
+	for _, id := range slices.Sorted(maps.Keys(in.s.jobs)) {
+		switch j := fsm.ReadJob(rows, f.Tenant, id); {
+		case !t.matches(id, j), deletes && f.Queue != "" && f.Queue != cmp.Or(j.Template.GetQueue(), j.Queue):
+			t.spared = append(t.spared, id)
+		case deletes:
+			t.jobs = append(t.jobs, id)
 		}
-	default:
+	}
+	if !deletes {
 		found, _ := fsm.ListExecutions(rows, fsm.ExecutionFilter{Tenant: f.Tenant, Queue: f.Queue}, nil, math.MaxInt32, math.MaxInt32)
 		for _, e := range found {
 			id, j := fsm.IdentityOf(e), fsm.ReadJob(rows, e.Tenant, e.JobId)
@@ -81,14 +86,16 @@ func (t *filterTask) matches(id string, j *storagev1.Job) bool {
 	return j != nil && strings.HasPrefix(id, t.Filter.IdPrefix)
 }
 
-// taskEvent checks B1: a task changes only older jobs within its filter's tenant and prefix, and a dry run changes nothing.
+// taskEvent checks B1: a task changes only older jobs that match its filter, and a dry run changes nothing.
 func (in *entry) taskEvent(ev *storagev1.Event) {
 	t, j := in.s.tasks[ev.RequestId], in.s.jobs[ev.JobId]
 	if t == nil {
 		return
 	}
-	isNewer := j.incarnation == ev.Incarnation && j.created > t.started
-	if t.DryRun || ev.Tenant != t.Filter.Tenant || !strings.HasPrefix(ev.JobId, t.Filter.IdPrefix) || isNewer {
+	// A task that deletes jobs also cancels what any deleted job has left behind.
+	isLive := j.incarnation == ev.Incarnation && !j.deleted
+	isSpared := isLive && (j.created > t.started || j.changed < t.started && slices.Contains(t.spared, ev.JobId))
+	if t.DryRun || ev.Tenant != t.Filter.Tenant || !strings.HasPrefix(ev.JobId, t.Filter.IdPrefix) || isSpared {
 		in.c.fail("B1: shard %d: task {%v} caused {%v}", in.shard, t.StartTask, ev)
 	}
 }

@@ -60,8 +60,8 @@ func identityOf(ev *storagev1.Event) fsm.Identity {
 func (in *entry) event(ev *storagev1.Event) {
 	in.c.logf("shard %d, entry %d: %v", in.shard, in.number, ev)
 	in.changed(ev)
-	in.trackJob(ev)
 	in.taskEvent(ev)
+	in.trackJob(ev)
 	switch ev.Type {
 	case storagev1.EventType_EVENT_TYPE_REQUEUED, storagev1.EventType_EVENT_TYPE_PURGED:
 		in.leftDeadLetters(ev)

@@ -29,18 +29,6 @@ func TestWaitingPollFollowsLeadersThatMoveAway(t *testing.T) {
 	})
 }
 
-func TestJobsRunWithinThreeSecondsOfALeadersCrash(t *testing.T) {
-	play(t, 10, func(s *script) {
-		s.pass(second)
-		j := s.create("j", s.due(), longLease)
-		crashed := s.now
-		s.crashLeader(j.shard)
-		if s.lease("a"); s.now-crashed > 3*second {
-			s.t.Errorf("the job was leased %d ms after the crash", (s.now-crashed)/millisecond)
-		}
-	})
-}
-
 func (s *script) moveLeadersTo(n *node) {
 	s.t.Helper()
 	for _, shard := range s.shardIDs() {

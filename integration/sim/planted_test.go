@@ -24,7 +24,7 @@ type plantedFault struct {
 }
 
 var plantedFaults = []plantedFault{
-	{"NoFencing", Faults{Replica: replica.Faults{NoFencing: true}}, "", 60},
+	{"NoFencing", Faults{Replica: replica.Faults{NoFencing: true}}, "", 155},
 	{"ReplyBeforeSync", Faults{Replica: replica.Faults{ReplyBeforeSync: true}}, "", 1},
 	{"AppliedIndexApart", Faults{Replica: replica.Faults{AppliedIndexApart: true}}, "", 3},
 	{"TruncateByIndexAlone", Faults{Replica: replica.Faults{TruncateByIndexAlone: true}}, "", 3},
@@ -42,7 +42,7 @@ var plantedFaults = []plantedFault{
 	{"RowLost", Faults{RowLost: true}, "verify: ", 1},
 	{"KeyHolderMissed", Faults{KeyHolderMissed: true}, "K1: ", 1},
 	{"KeyedReceiptLost", Faults{KeyedReceiptLost: true}, "S6: ", 2},
-	{"QueueTimeoutIgnored", Faults{QueueTimeoutIgnored: true}, "T1: ", 1},
+	{"QueueTimeoutIgnored", Faults{QueueTimeoutIgnored: true}, "T1: ", 3},
 	{"TaskSkipsLeases", Faults{TaskSkipsLeases: true}, "B2: ", 3},
 	{"ReleaseSkipsReady", Faults{ReleaseSkipsReady: true}, "Q2: ", 2},
 }

@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"google.golang.org/grpc/test/bufconn"
+	"github.com/carillon-scheduler/carillon/internal/testnet"
 )
 
 // virtualWaits are the waits of a run on synctest's clock.
@@ -52,7 +52,7 @@ func measureFake(t *testing.T, f faults, c Config) (results []Result, err error)
 // againstFake returns c with a fake in memory as its target. It must be called in a synctest bubble.
 func againstFake(t *testing.T, f faults, c Config) Config {
 	const latency = time.Millisecond // without it, every rate would be infinite
-	listener, handler := bufconn.Listen(1<<20), newFake(f).handler()
+	listener, handler := testnet.Listen(), newFake(f).handler()
 	server := &http.Server{Protocols: bothProtocols(), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		time.Sleep(latency)
 		handler.ServeHTTP(w, r)

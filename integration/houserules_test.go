@@ -87,6 +87,7 @@ var arrows = map[string][]string{
 	"internal/staleness":                  {},
 	"internal/testtier":                   {},
 	"internal/tuning":                     {"proto/carillon/storage/v1"},
+	"internal/testnet":                    {},
 	"internal/spans":                      {},
 	"internal/jobform":                    {"cron", "internal/userinput", "proto/carillon/v1"},
 	"internal/throughput":                 {"fsm", "internal/access", "proto/carillon/storage/v1"},

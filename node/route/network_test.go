@@ -7,17 +7,17 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"google.golang.org/grpc/test/bufconn"
+	"github.com/carillon-scheduler/carillon/internal/testnet"
 )
 
 // network connects HTTP servers in memory, by address, so that tests can run on synctest's clock.
-type network map[string]*bufconn.Listener
+type network map[string]*testnet.Listener
 
 func addressOf(store string) string { return store + ":7070" }
 
 // serve runs a store's server until the test ends. Call it before the first dial.
 func (n network) serve(t *testing.T, store string, server *http.Server) {
-	listener := bufconn.Listen(16 << 10)
+	listener := testnet.Listen()
 	n[addressOf(store)] = listener
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(func() { _ = server.Close() })

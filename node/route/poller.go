@@ -319,8 +319,19 @@ func (f *pollCall) ask(store string) error {
 	if res.InDoubt {
 		f.ambiguous = errInDoubt
 	}
-	f.got = append(f.got, res.Executions...)
+	f.collect(res.Executions)
 	return nil
+}
+
+// collect adds a leader's response to the call's leases. A store that has taken over a shard during the call returns the claim's
+// leases in that shard again, and the worker must get each only once.
+func (f *pollCall) collect(leases []*storagev1.Execution) {
+	switch {
+	case len(f.got) == 0:
+		f.got = slices.Clip(leases) // The dispatcher shares the slice, so a later append must copy it.
+	case len(leases) > 0:
+		f.add(leases)
+	}
 }
 
 // errInDoubt is dispatch.ErrInDoubt as an error of rpc.Backend.
@@ -334,11 +345,7 @@ func (f *pollCall) askLocal(lacks int, wait time.Duration, hurry <-chan struct{}
 	if errors.Is(err, dispatch.ErrClaimInUse) && len(f.got) > 0 {
 		return nil // Another call of the claim is waiting here, and this one already has leases to return.
 	}
-	if len(f.got) == 0 {
-		f.got = slices.Clip(leases) // The dispatcher shares the slice, so a later append must copy it.
-	} else {
-		f.got = append(f.got, leases...)
-	}
+	f.collect(leases)
 	if errors.Is(err, dispatch.ErrInDoubt) {
 		f.ambiguous = errInDoubt
 		return nil

@@ -45,9 +45,25 @@ func tryPatiently[Req, Res any](t *testing.T, m method[Req, Res], req *Req) (res
 		if res, err = try(m, req); isTemporary(err) {
 			t.Logf("%T is repeated: %v", req, err)
 		}
-		return !isTemporary(err)
+		return !isTemporary(err) && !hasUnavailableReport(res)
 	})
 	return res, err
+}
+
+// hasUnavailableReport reports whether res is the response to a batch of completions or heartbeats that must be repeated.
+func hasUnavailableReport(res any) bool {
+	var codes []string
+	switch res := res.(type) {
+	case *carillonv1.CompleteResponse:
+		for _, r := range res.GetResults() {
+			codes = append(codes, r.GetError().GetCode())
+		}
+	case *carillonv1.HeartbeatResponse:
+		for _, r := range res.GetResults() {
+			codes = append(codes, r.GetError().GetCode())
+		}
+	}
+	return slices.Contains(codes, "unavailable")
 }
 
 // isTemporary reports whether err is a server's response that asks for the call to be repeated.

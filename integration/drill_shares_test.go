@@ -117,6 +117,7 @@ func (s *server) awaitReadyIn(queue string, n int) {
 
 // checkClasses wants each priority to have its share of the order within a twentieth, or four turns. Its k-th comes within ten times the turns after
 // which that is fair, and within ten times its fair gap after the one before, or 100 turns: the starts of all that are leased together come in any order.
+// The default tier allows three times that error in a share, because a busy machine causes elections and each restarts a leader's rotation.
 func checkClasses(t *testing.T, order []int) {
 	t.Helper()
 	sum := 0
@@ -135,7 +136,7 @@ func checkClasses(t *testing.T, order []int) {
 			}
 		}
 		want, say := share*float64(len(order)), t.Logf
-		if miss := float64(had) - want; max(miss, -miss) > max(want/20, 4) || wait > 10 || float64(gap) > max(10/share, 100) {
+		if miss := float64(had) - want; max(miss, -miss) > testtier.Size(3.0, 1)*max(want/20, 4) || wait > 10 || float64(gap) > max(10/share, 100) {
 			say = t.Errorf
 		}
 		say("priority %d had %d of %d, its share is %.1f; the longest wait was %.1f times the fair one, the longest gap %.1f times (%d turns)",

@@ -685,9 +685,12 @@ type EventConsumer struct {
 	// Set if the checkpoint can no longer be read from, so that the consumer must be reset.
 	Expired bool `protobuf:"varint,8,opt,name=expired,proto3" json:"expired,omitempty"`
 	// The identity that created it.
-	Owner         string `protobuf:"bytes,9,opt,name=owner,proto3" json:"owner,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Owner string `protobuf:"bytes,9,opt,name=owner,proto3" json:"owner,omitempty"`
+	// What a caller needs in order to commit, reset or delete it: the grants of its creator, narrowed to the filter. If it was created
+	// without credentials or by an earlier release, this is empty until an authenticated caller commits.
+	RequiredGrants []*Grant `protobuf:"bytes,10,rep,name=required_grants,json=requiredGrants,proto3" json:"required_grants,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *EventConsumer) Reset() {
@@ -781,6 +784,13 @@ func (x *EventConsumer) GetOwner() string {
 		return x.Owner
 	}
 	return ""
+}
+
+func (x *EventConsumer) GetRequiredGrants() []*Grant {
+	if x != nil {
+		return x.RequiredGrants
+	}
+	return nil
 }
 
 // CreateEventConsumerRequest describes a new consumer.
@@ -1367,7 +1377,7 @@ var File_carillon_v1_event_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_event_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1fcarillon/v1/event_service.proto\x12\vcarillon.v1\x1a\x15carillon/v1/job.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf0\x05\n" +
+	"\x1fcarillon/v1/event_service.proto\x12\vcarillon.v1\x1a carillon/v1/access_service.proto\x1a\x15carillon/v1/job.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf0\x05\n" +
 	"\x05Event\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12*\n" +
 	"\x04type\x18\x02 \x01(\x0e2\x16.carillon.v1.EventTypeR\x04type\x12%\n" +
@@ -1412,7 +1422,7 @@ const file_carillon_v1_event_service_proto_rawDesc = "" +
 	"\x12ReadEventsResponse\x12*\n" +
 	"\x06events\x18\x01 \x03(\v2\x12.carillon.v1.EventR\x06events\x12\x16\n" +
 	"\x06cursor\x18\x02 \x01(\tR\x06cursor\x12\x1b\n" +
-	"\tcaught_up\x18\x03 \x01(\bR\bcaughtUp\"\xde\x02\n" +
+	"\tcaught_up\x18\x03 \x01(\bR\bcaughtUp\"\x9b\x03\n" +
 	"\rEventConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x120\n" +
 	"\x06filter\x18\x02 \x01(\v2\x18.carillon.v1.EventFilterR\x06filter\x12\x16\n" +
@@ -1424,7 +1434,9 @@ const file_carillon_v1_event_service_proto_rawDesc = "" +
 	"commitTime\x12+\n" +
 	"\x03lag\x18\a \x01(\v2\x19.google.protobuf.DurationR\x03lag\x12\x18\n" +
 	"\aexpired\x18\b \x01(\bR\aexpired\x12\x14\n" +
-	"\x05owner\x18\t \x01(\tR\x05owner\"\x91\x01\n" +
+	"\x05owner\x18\t \x01(\tR\x05owner\x12;\n" +
+	"\x0frequired_grants\x18\n" +
+	" \x03(\v2\x12.carillon.v1.GrantR\x0erequiredGrants\"\x91\x01\n" +
 	"\x1aCreateEventConsumerRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x120\n" +
 	"\x06filter\x18\x02 \x01(\v2\x18.carillon.v1.EventFilterR\x06filter\x12-\n" +
@@ -1531,6 +1543,7 @@ var file_carillon_v1_event_service_proto_goTypes = []any{
 	(*timestamppb.Timestamp)(nil),       // 19: google.protobuf.Timestamp
 	(JobState)(0),                       // 20: carillon.v1.JobState
 	(*durationpb.Duration)(nil),         // 21: google.protobuf.Duration
+	(*Grant)(nil),                       // 22: carillon.v1.Grant
 }
 var file_carillon_v1_event_service_proto_depIdxs = []int32{
 	0,  // 0: carillon.v1.Event.type:type_name -> carillon.v1.EventType
@@ -1548,33 +1561,34 @@ var file_carillon_v1_event_service_proto_depIdxs = []int32{
 	19, // 12: carillon.v1.EventConsumer.create_time:type_name -> google.protobuf.Timestamp
 	19, // 13: carillon.v1.EventConsumer.commit_time:type_name -> google.protobuf.Timestamp
 	21, // 14: carillon.v1.EventConsumer.lag:type_name -> google.protobuf.Duration
-	2,  // 15: carillon.v1.CreateEventConsumerRequest.filter:type_name -> carillon.v1.EventFilter
-	3,  // 16: carillon.v1.CreateEventConsumerRequest.start:type_name -> carillon.v1.EventStart
-	6,  // 17: carillon.v1.ListEventConsumersResponse.consumers:type_name -> carillon.v1.EventConsumer
-	3,  // 18: carillon.v1.ResetEventConsumerRequest.start:type_name -> carillon.v1.EventStart
-	6,  // 19: carillon.v1.CreateEventConsumerResponse.consumer:type_name -> carillon.v1.EventConsumer
-	6,  // 20: carillon.v1.GetEventConsumerResponse.consumer:type_name -> carillon.v1.EventConsumer
-	6,  // 21: carillon.v1.CommitEventConsumerResponse.consumer:type_name -> carillon.v1.EventConsumer
-	6,  // 22: carillon.v1.ResetEventConsumerResponse.consumer:type_name -> carillon.v1.EventConsumer
-	4,  // 23: carillon.v1.EventService.ReadEvents:input_type -> carillon.v1.ReadEventsRequest
-	7,  // 24: carillon.v1.EventService.CreateEventConsumer:input_type -> carillon.v1.CreateEventConsumerRequest
-	8,  // 25: carillon.v1.EventService.GetEventConsumer:input_type -> carillon.v1.GetEventConsumerRequest
-	9,  // 26: carillon.v1.EventService.ListEventConsumers:input_type -> carillon.v1.ListEventConsumersRequest
-	11, // 27: carillon.v1.EventService.CommitEventConsumer:input_type -> carillon.v1.CommitEventConsumerRequest
-	12, // 28: carillon.v1.EventService.ResetEventConsumer:input_type -> carillon.v1.ResetEventConsumerRequest
-	13, // 29: carillon.v1.EventService.DeleteEventConsumer:input_type -> carillon.v1.DeleteEventConsumerRequest
-	5,  // 30: carillon.v1.EventService.ReadEvents:output_type -> carillon.v1.ReadEventsResponse
-	15, // 31: carillon.v1.EventService.CreateEventConsumer:output_type -> carillon.v1.CreateEventConsumerResponse
-	16, // 32: carillon.v1.EventService.GetEventConsumer:output_type -> carillon.v1.GetEventConsumerResponse
-	10, // 33: carillon.v1.EventService.ListEventConsumers:output_type -> carillon.v1.ListEventConsumersResponse
-	17, // 34: carillon.v1.EventService.CommitEventConsumer:output_type -> carillon.v1.CommitEventConsumerResponse
-	18, // 35: carillon.v1.EventService.ResetEventConsumer:output_type -> carillon.v1.ResetEventConsumerResponse
-	14, // 36: carillon.v1.EventService.DeleteEventConsumer:output_type -> carillon.v1.DeleteEventConsumerResponse
-	30, // [30:37] is the sub-list for method output_type
-	23, // [23:30] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	22, // 15: carillon.v1.EventConsumer.required_grants:type_name -> carillon.v1.Grant
+	2,  // 16: carillon.v1.CreateEventConsumerRequest.filter:type_name -> carillon.v1.EventFilter
+	3,  // 17: carillon.v1.CreateEventConsumerRequest.start:type_name -> carillon.v1.EventStart
+	6,  // 18: carillon.v1.ListEventConsumersResponse.consumers:type_name -> carillon.v1.EventConsumer
+	3,  // 19: carillon.v1.ResetEventConsumerRequest.start:type_name -> carillon.v1.EventStart
+	6,  // 20: carillon.v1.CreateEventConsumerResponse.consumer:type_name -> carillon.v1.EventConsumer
+	6,  // 21: carillon.v1.GetEventConsumerResponse.consumer:type_name -> carillon.v1.EventConsumer
+	6,  // 22: carillon.v1.CommitEventConsumerResponse.consumer:type_name -> carillon.v1.EventConsumer
+	6,  // 23: carillon.v1.ResetEventConsumerResponse.consumer:type_name -> carillon.v1.EventConsumer
+	4,  // 24: carillon.v1.EventService.ReadEvents:input_type -> carillon.v1.ReadEventsRequest
+	7,  // 25: carillon.v1.EventService.CreateEventConsumer:input_type -> carillon.v1.CreateEventConsumerRequest
+	8,  // 26: carillon.v1.EventService.GetEventConsumer:input_type -> carillon.v1.GetEventConsumerRequest
+	9,  // 27: carillon.v1.EventService.ListEventConsumers:input_type -> carillon.v1.ListEventConsumersRequest
+	11, // 28: carillon.v1.EventService.CommitEventConsumer:input_type -> carillon.v1.CommitEventConsumerRequest
+	12, // 29: carillon.v1.EventService.ResetEventConsumer:input_type -> carillon.v1.ResetEventConsumerRequest
+	13, // 30: carillon.v1.EventService.DeleteEventConsumer:input_type -> carillon.v1.DeleteEventConsumerRequest
+	5,  // 31: carillon.v1.EventService.ReadEvents:output_type -> carillon.v1.ReadEventsResponse
+	15, // 32: carillon.v1.EventService.CreateEventConsumer:output_type -> carillon.v1.CreateEventConsumerResponse
+	16, // 33: carillon.v1.EventService.GetEventConsumer:output_type -> carillon.v1.GetEventConsumerResponse
+	10, // 34: carillon.v1.EventService.ListEventConsumers:output_type -> carillon.v1.ListEventConsumersResponse
+	17, // 35: carillon.v1.EventService.CommitEventConsumer:output_type -> carillon.v1.CommitEventConsumerResponse
+	18, // 36: carillon.v1.EventService.ResetEventConsumer:output_type -> carillon.v1.ResetEventConsumerResponse
+	14, // 37: carillon.v1.EventService.DeleteEventConsumer:output_type -> carillon.v1.DeleteEventConsumerResponse
+	31, // [31:38] is the sub-list for method output_type
+	24, // [24:31] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_event_service_proto_init() }
@@ -1582,6 +1596,7 @@ func file_carillon_v1_event_service_proto_init() {
 	if File_carillon_v1_event_service_proto != nil {
 		return
 	}
+	file_carillon_v1_access_service_proto_init()
 	file_carillon_v1_job_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

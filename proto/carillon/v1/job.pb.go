@@ -1029,17 +1029,19 @@ type JobSpec struct {
 	PayloadJson *string `protobuf:"bytes,62,opt,name=payload_json,json=payloadJson,proto3,oneof" json:"payload_json,omitempty"`
 	// Create the job only if no unfinished job of the same tenant and queue has this key; otherwise return that job's
 	// receipt. At most 128 bytes. Only for creating a one-shot job without an id. An idempotency key is scoped to this key,
-	// as it is to an id.
+	// as it is to an id. The key is readable in the job's id, and so in logs and events: keep secrets and personal data out of it.
 	UniqueKey string `protobuf:"bytes,63,opt,name=unique_key,json=uniqueKey,proto3" json:"unique_key,omitempty"`
 	// If a job of the same tenant and queue with this key has not started yet, replace its definition and its time; otherwise
 	// create the job. A job that is already due is cancelled, and its replacement has a new id. At most 128 bytes. Only for
-	// creating a one-shot job without an id.
+	// creating a one-shot job without an id. The key is readable in the job's id, and so in logs and events: keep secrets and
+	// personal data out of it.
 	DebounceKey string `protobuf:"bytes,64,opt,name=debounce_key,json=debounceKey,proto3" json:"debounce_key,omitempty"`
 	// Whether overlap also covers triggered executions, and executions of a deleted job that had the same id. Recurring
 	// jobs only.
 	StrictOverlap bool `protobuf:"varint,65,opt,name=strict_overlap,json=strictOverlap,proto3" json:"strict_overlap,omitempty"`
 	// Begin the job's id with a {tag} derived from fairness_key. All such jobs with the same key are then in one shard,
-	// which makes a queue's per-key limits exact. Only for creating a job without a unique or debounce key.
+	// which makes a queue's per-key limits exact. Only for creating a job without a unique or debounce key. The fairness key
+	// is then readable in the job's id.
 	TagId         bool `protobuf:"varint,66,opt,name=tag_id,json=tagId,proto3" json:"tag_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

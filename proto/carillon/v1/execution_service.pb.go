@@ -786,7 +786,9 @@ type RequeueDeadLettersResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The progress. The call waits up to 20 s for the task to end. If finished is false, repeat the request with
 	// request_id set to task.id.
-	Task          *Task `protobuf:"bytes,1,opt,name=task,proto3" json:"task,omitempty"`
+	Task *Task `protobuf:"bytes,1,opt,name=task,proto3" json:"task,omitempty"`
+	// Warnings about the request; see Warning.
+	Warnings      []*Warning `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -824,6 +826,13 @@ func (*RequeueDeadLettersResponse) Descriptor() ([]byte, []int) {
 func (x *RequeueDeadLettersResponse) GetTask() *Task {
 	if x != nil {
 		return x.Task
+	}
+	return nil
+}
+
+func (x *RequeueDeadLettersResponse) GetWarnings() []*Warning {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -960,7 +969,7 @@ var File_carillon_v1_execution_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\n" +
-	"#carillon/v1/execution_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x90\x02\n" +
+	"#carillon/v1/execution_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x90\x02\n" +
 	"\x13GetExecutionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05stale\x18\x02 \x01(\bR\x05stale\x12>\n" +
@@ -1030,9 +1039,10 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\b_payloadB\x0f\n" +
 	"\r_content_typeB\x0f\n" +
 	"\r_payload_textB\x0f\n" +
-	"\r_payload_json\"C\n" +
+	"\r_payload_json\"u\n" +
 	"\x1aRequeueDeadLettersResponse\x12%\n" +
-	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task\"\xf1\x01\n" +
+	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task\x120\n" +
+	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\xf1\x01\n" +
 	"\x17PurgeDeadLettersRequest\x12#\n" +
 	"\rexecution_ids\x18\x01 \x03(\tR\fexecutionIds\x125\n" +
 	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\x12\x1d\n" +
@@ -1083,6 +1093,7 @@ var file_carillon_v1_execution_service_proto_goTypes = []any{
 	(DeadReason)(0),                    // 17: carillon.v1.DeadReason
 	(*timestamppb.Timestamp)(nil),      // 18: google.protobuf.Timestamp
 	(*Task)(nil),                       // 19: carillon.v1.Task
+	(*Warning)(nil),                    // 20: carillon.v1.Warning
 }
 var file_carillon_v1_execution_service_proto_depIdxs = []int32{
 	12, // 0: carillon.v1.GetExecutionRequest.max_staleness:type_name -> google.protobuf.Duration
@@ -1103,24 +1114,25 @@ var file_carillon_v1_execution_service_proto_depIdxs = []int32{
 	6,  // 15: carillon.v1.RequeueDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
 	7,  // 16: carillon.v1.RequeueDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
 	19, // 17: carillon.v1.RequeueDeadLettersResponse.task:type_name -> carillon.v1.Task
-	6,  // 18: carillon.v1.PurgeDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
-	7,  // 19: carillon.v1.PurgeDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
-	19, // 20: carillon.v1.PurgeDeadLettersResponse.task:type_name -> carillon.v1.Task
-	0,  // 21: carillon.v1.ExecutionService.GetExecution:input_type -> carillon.v1.GetExecutionRequest
-	2,  // 22: carillon.v1.ExecutionService.ListExecutions:input_type -> carillon.v1.ListExecutionsRequest
-	4,  // 23: carillon.v1.ExecutionService.CancelExecution:input_type -> carillon.v1.CancelExecutionRequest
-	8,  // 24: carillon.v1.ExecutionService.RequeueDeadLetters:input_type -> carillon.v1.RequeueDeadLettersRequest
-	10, // 25: carillon.v1.ExecutionService.PurgeDeadLetters:input_type -> carillon.v1.PurgeDeadLettersRequest
-	1,  // 26: carillon.v1.ExecutionService.GetExecution:output_type -> carillon.v1.GetExecutionResponse
-	3,  // 27: carillon.v1.ExecutionService.ListExecutions:output_type -> carillon.v1.ListExecutionsResponse
-	5,  // 28: carillon.v1.ExecutionService.CancelExecution:output_type -> carillon.v1.CancelExecutionResponse
-	9,  // 29: carillon.v1.ExecutionService.RequeueDeadLetters:output_type -> carillon.v1.RequeueDeadLettersResponse
-	11, // 30: carillon.v1.ExecutionService.PurgeDeadLetters:output_type -> carillon.v1.PurgeDeadLettersResponse
-	26, // [26:31] is the sub-list for method output_type
-	21, // [21:26] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	20, // 18: carillon.v1.RequeueDeadLettersResponse.warnings:type_name -> carillon.v1.Warning
+	6,  // 19: carillon.v1.PurgeDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
+	7,  // 20: carillon.v1.PurgeDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
+	19, // 21: carillon.v1.PurgeDeadLettersResponse.task:type_name -> carillon.v1.Task
+	0,  // 22: carillon.v1.ExecutionService.GetExecution:input_type -> carillon.v1.GetExecutionRequest
+	2,  // 23: carillon.v1.ExecutionService.ListExecutions:input_type -> carillon.v1.ListExecutionsRequest
+	4,  // 24: carillon.v1.ExecutionService.CancelExecution:input_type -> carillon.v1.CancelExecutionRequest
+	8,  // 25: carillon.v1.ExecutionService.RequeueDeadLetters:input_type -> carillon.v1.RequeueDeadLettersRequest
+	10, // 26: carillon.v1.ExecutionService.PurgeDeadLetters:input_type -> carillon.v1.PurgeDeadLettersRequest
+	1,  // 27: carillon.v1.ExecutionService.GetExecution:output_type -> carillon.v1.GetExecutionResponse
+	3,  // 28: carillon.v1.ExecutionService.ListExecutions:output_type -> carillon.v1.ListExecutionsResponse
+	5,  // 29: carillon.v1.ExecutionService.CancelExecution:output_type -> carillon.v1.CancelExecutionResponse
+	9,  // 30: carillon.v1.ExecutionService.RequeueDeadLetters:output_type -> carillon.v1.RequeueDeadLettersResponse
+	11, // 31: carillon.v1.ExecutionService.PurgeDeadLetters:output_type -> carillon.v1.PurgeDeadLettersResponse
+	27, // [27:32] is the sub-list for method output_type
+	22, // [22:27] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_execution_service_proto_init() }
@@ -1128,6 +1140,7 @@ func file_carillon_v1_execution_service_proto_init() {
 	if File_carillon_v1_execution_service_proto != nil {
 		return
 	}
+	file_carillon_v1_errors_proto_init()
 	file_carillon_v1_execution_proto_init()
 	file_carillon_v1_execution_service_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}

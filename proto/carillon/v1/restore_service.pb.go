@@ -301,7 +301,7 @@ type DueWork struct {
 	Held uint64 `protobuf:"varint,3,opt,name=held,proto3" json:"held,omitempty"`
 	// Executions that were running.
 	Leased uint64 `protobuf:"varint,4,opt,name=leased,proto3" json:"leased,omitempty"`
-	// Executions that were waiting for another attempt, whenever that is due.
+	// Executions that were waiting for another attempt that is now due.
 	Retrying uint64 `protobuf:"varint,5,opt,name=retrying,proto3" json:"retrying,omitempty"`
 	// One-shot jobs that had not fired and are now due, including paused ones.
 	OneShotJobs uint64 `protobuf:"varint,6,opt,name=one_shot_jobs,json=oneShotJobs,proto3" json:"one_shot_jobs,omitempty"`
@@ -442,7 +442,8 @@ type GetQuarantineResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The state of the cluster.
 	Quarantine *Quarantine `protobuf:"bytes,1,opt,name=quarantine,proto3" json:"quarantine,omitempty"`
-	// The sum over all queues. Its counts of executions are always exact.
+	// The sum over all queues. Its counts of executions are exact, except that retrying is an upper bound if
+	// jobs_incomplete is set.
 	Total *DueWork `protobuf:"bytes,2,opt,name=total,proto3" json:"total,omitempty"`
 	// The counts of up to 1,000 queues, ordered by name.
 	Queues []*DueWork `protobuf:"bytes,3,rep,name=queues,proto3" json:"queues,omitempty"`

@@ -4755,7 +4755,9 @@ type Task struct {
 	// Level 2. Replaces last_incarnation after a restore has merged shards, whose incarnations are unrelated. Ordered by slot.
 	SlotIncarnations []*SlotIncarnation `protobuf:"bytes,34,rep,name=slot_incarnations,json=slotIncarnations,proto3" json:"slot_incarnations,omitempty"`
 	// Level 2. The call that started the task, which the events of its steps name.
-	Origin        *Origin `protobuf:"bytes,35,opt,name=origin,proto3" json:"origin,omitempty"`
+	Origin *Origin `protobuf:"bytes,35,opt,name=origin,proto3" json:"origin,omitempty"`
+	// Level 3. For REQUEUE_DEAD, the number of matching dead letters that could not be requeued.
+	RefusedCount  uint64 `protobuf:"varint,36,opt,name=refused_count,json=refusedCount,proto3" json:"refused_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4914,6 +4916,13 @@ func (x *Task) GetOrigin() *Origin {
 		return x.Origin
 	}
 	return nil
+}
+
+func (x *Task) GetRefusedCount() uint64 {
+	if x != nil {
+		return x.RefusedCount
+	}
+	return 0
 }
 
 // Origin identifies an API call. The fields are those of Command.
@@ -6168,7 +6177,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\rLabelSelector\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\x12\x1b\n" +
-	"\tany_value\x18\x03 \x01(\bR\banyValue\"\xe0\x05\n" +
+	"\tany_value\x18\x03 \x01(\bR\banyValue\"\x85\x06\n" +
 	"\x04Task\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x121\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x1d.carillon.storage.v1.TaskKindR\x04kind\x123\n" +
@@ -6193,7 +6202,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x06reason\x18  \x01(\tR\x06reason\x12)\n" +
 	"\x10last_incarnation\x18! \x01(\x04R\x0flastIncarnation\x12Q\n" +
 	"\x11slot_incarnations\x18\" \x03(\v2$.carillon.storage.v1.SlotIncarnationR\x10slotIncarnations\x123\n" +
-	"\x06origin\x18# \x01(\v2\x1b.carillon.storage.v1.OriginR\x06origin\"X\n" +
+	"\x06origin\x18# \x01(\v2\x1b.carillon.storage.v1.OriginR\x06origin\x12#\n" +
+	"\rrefused_count\x18$ \x01(\x04R\frefusedCount\"X\n" +
 	"\x06Origin\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\tR\trequestId\x12\x19\n" +

@@ -144,6 +144,62 @@ func (Role) EnumDescriptor() ([]byte, []int) {
 	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{1}
 }
 
+// ClaimMatch says how a claim is compared with a binding's value. All comparisons are case-sensitive.
+type ClaimMatch int32
+
+const (
+	ClaimMatch_CLAIM_MATCH_UNSPECIFIED ClaimMatch = 0
+	// The claim equals the value.
+	ClaimMatch_CLAIM_MATCH_EXACT ClaimMatch = 1
+	// One of the claim's space-separated words equals the value, as for an OAuth scope.
+	ClaimMatch_CLAIM_MATCH_WORD ClaimMatch = 2
+	// The claim starts with the value.
+	ClaimMatch_CLAIM_MATCH_PREFIX ClaimMatch = 3
+)
+
+// Enum value maps for ClaimMatch.
+var (
+	ClaimMatch_name = map[int32]string{
+		0: "CLAIM_MATCH_UNSPECIFIED",
+		1: "CLAIM_MATCH_EXACT",
+		2: "CLAIM_MATCH_WORD",
+		3: "CLAIM_MATCH_PREFIX",
+	}
+	ClaimMatch_value = map[string]int32{
+		"CLAIM_MATCH_UNSPECIFIED": 0,
+		"CLAIM_MATCH_EXACT":       1,
+		"CLAIM_MATCH_WORD":        2,
+		"CLAIM_MATCH_PREFIX":      3,
+	}
+)
+
+func (x ClaimMatch) Enum() *ClaimMatch {
+	p := new(ClaimMatch)
+	*p = x
+	return p
+}
+
+func (x ClaimMatch) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ClaimMatch) Descriptor() protoreflect.EnumDescriptor {
+	return file_carillon_v1_access_service_proto_enumTypes[2].Descriptor()
+}
+
+func (ClaimMatch) Type() protoreflect.EnumType {
+	return &file_carillon_v1_access_service_proto_enumTypes[2]
+}
+
+func (x ClaimMatch) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ClaimMatch.Descriptor instead.
+func (ClaimMatch) EnumDescriptor() ([]byte, []int) {
+	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{2}
+}
+
 // Grant gives a role for the jobs that belong to one of its tenants and are in one of its queues.
 type Grant struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -310,15 +366,16 @@ func (x *Token) GetExpired() bool {
 	return false
 }
 
-// Binding gives grants to the callers that have a certain client certificate or JWT claim. Set either certificate, or
-// claim and value. A caller has the grants of all bindings that match it.
+// Binding gives grants to the callers that have a certain client certificate or JWT claim. Set certificate, or claim
+// and value, or jwt. A caller has the grants of all bindings that match it.
 type Binding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The binding's name: 1 to 128 characters of [A-Za-z0-9._:@+{}-].
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// A URI or DNS name in a client certificate.
 	Certificate string `protobuf:"bytes,2,opt,name=certificate,proto3" json:"certificate,omitempty"`
-	// The name of a JWT claim, or a path to a nested one such as "realm_access.roles".
+	// The name of a JWT claim, or a path to a nested one such as "realm_access.roles". It applies only to JWTs from
+	// the server's --oidc-issuer.
 	Claim string `protobuf:"bytes,3,opt,name=claim,proto3" json:"claim,omitempty"`
 	// The value that the claim must have or, if it is a list, contain.
 	Value string `protobuf:"bytes,4,opt,name=value,proto3" json:"value,omitempty"`
@@ -327,7 +384,10 @@ type Binding struct {
 	// When the binding was last changed. Output only.
 	UpdateTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=update_time,json=updateTime,proto3" json:"update_time,omitempty"`
 	// The identity that last changed the binding. Output only.
-	UpdatedBy     string `protobuf:"bytes,7,opt,name=updated_by,json=updatedBy,proto3" json:"updated_by,omitempty"`
+	UpdatedBy string `protobuf:"bytes,7,opt,name=updated_by,json=updatedBy,proto3" json:"updated_by,omitempty"`
+	// Replaces claim and value to select another issuer or comparison. A server without these features refuses the
+	// binding. Responses use claim and value wherever those are enough.
+	Jwt           *JwtCondition `protobuf:"bytes,8,opt,name=jwt,proto3" json:"jwt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -411,6 +471,86 @@ func (x *Binding) GetUpdatedBy() string {
 	return ""
 }
 
+func (x *Binding) GetJwt() *JwtCondition {
+	if x != nil {
+		return x.Jwt
+	}
+	return nil
+}
+
+// JwtCondition selects JWTs by their issuer and one claim.
+type JwtCondition struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of one of the server's --oidc-extra-issuer settings. Default: its --oidc-issuer.
+	Issuer string `protobuf:"bytes,1,opt,name=issuer,proto3" json:"issuer,omitempty"`
+	// Required. The name of a claim, or a path to a nested one.
+	Claim string `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"`
+	// Required. It is compared with the claim or, if that is a list, with each item.
+	Value string `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
+	// Default: exact.
+	Match         ClaimMatch `protobuf:"varint,4,opt,name=match,proto3,enum=carillon.v1.ClaimMatch" json:"match,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JwtCondition) Reset() {
+	*x = JwtCondition{}
+	mi := &file_carillon_v1_access_service_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JwtCondition) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JwtCondition) ProtoMessage() {}
+
+func (x *JwtCondition) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_access_service_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JwtCondition.ProtoReflect.Descriptor instead.
+func (*JwtCondition) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *JwtCondition) GetIssuer() string {
+	if x != nil {
+		return x.Issuer
+	}
+	return ""
+}
+
+func (x *JwtCondition) GetClaim() string {
+	if x != nil {
+		return x.Claim
+	}
+	return ""
+}
+
+func (x *JwtCondition) GetValue() string {
+	if x != nil {
+		return x.Value
+	}
+	return ""
+}
+
+func (x *JwtCondition) GetMatch() ClaimMatch {
+	if x != nil {
+		return x.Match
+	}
+	return ClaimMatch_CLAIM_MATCH_UNSPECIFIED
+}
+
 // WhoAmIRequest is empty: the credentials of the call are its subject.
 type WhoAmIRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -420,7 +560,7 @@ type WhoAmIRequest struct {
 
 func (x *WhoAmIRequest) Reset() {
 	*x = WhoAmIRequest{}
-	mi := &file_carillon_v1_access_service_proto_msgTypes[3]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -432,7 +572,7 @@ func (x *WhoAmIRequest) String() string {
 func (*WhoAmIRequest) ProtoMessage() {}
 
 func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_access_service_proto_msgTypes[3]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -445,25 +585,28 @@ func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIRequest.ProtoReflect.Descriptor instead.
 func (*WhoAmIRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{3}
+	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{4}
 }
 
 // WhoAmIResponse describes the caller.
 type WhoAmIResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// "token:NAME", "oidc:SUBJECT", "cert:NAME", "admin-token", or "anonymous" if the mode is not enforce.
+	// "token:NAME", "oidc:SUBJECT", "oidc/ISSUER:SUBJECT", "cert:NAME", "admin-token", or "anonymous" if the mode is not
+	// enforce.
 	Identity string `protobuf:"bytes,1,opt,name=identity,proto3" json:"identity,omitempty"`
 	// The caller's grants.
 	Grants []*Grant `protobuf:"bytes,2,rep,name=grants,proto3" json:"grants,omitempty"`
 	// The mode that applies on the serving node.
-	Mode          AuthMode `protobuf:"varint,3,opt,name=mode,proto3,enum=carillon.v1.AuthMode" json:"mode,omitempty"`
+	Mode AuthMode `protobuf:"varint,3,opt,name=mode,proto3,enum=carillon.v1.AuthMode" json:"mode,omitempty"`
+	// Why bindings that nearly match the caller do not apply; see Warning.
+	Warnings      []*Warning `protobuf:"bytes,4,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WhoAmIResponse) Reset() {
 	*x = WhoAmIResponse{}
-	mi := &file_carillon_v1_access_service_proto_msgTypes[4]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -475,7 +618,7 @@ func (x *WhoAmIResponse) String() string {
 func (*WhoAmIResponse) ProtoMessage() {}
 
 func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_access_service_proto_msgTypes[4]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -488,7 +631,7 @@ func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIResponse.ProtoReflect.Descriptor instead.
 func (*WhoAmIResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{4}
+	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *WhoAmIResponse) GetIdentity() string {
@@ -512,6 +655,13 @@ func (x *WhoAmIResponse) GetMode() AuthMode {
 	return AuthMode_AUTH_MODE_UNSPECIFIED
 }
 
+func (x *WhoAmIResponse) GetWarnings() []*Warning {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 // SetAuthModeRequest selects a mode.
 type SetAuthModeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -523,7 +673,7 @@ type SetAuthModeRequest struct {
 
 func (x *SetAuthModeRequest) Reset() {
 	*x = SetAuthModeRequest{}
-	mi := &file_carillon_v1_access_service_proto_msgTypes[5]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -535,7 +685,7 @@ func (x *SetAuthModeRequest) String() string {
 func (*SetAuthModeRequest) ProtoMessage() {}
 
 func (x *SetAuthModeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_access_service_proto_msgTypes[5]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -548,7 +698,7 @@ func (x *SetAuthModeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAuthModeRequest.ProtoReflect.Descriptor instead.
 func (*SetAuthModeRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{5}
+	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *SetAuthModeRequest) GetMode() AuthMode {
@@ -569,7 +719,7 @@ type SetAuthModeResponse struct {
 
 func (x *SetAuthModeResponse) Reset() {
 	*x = SetAuthModeResponse{}
-	mi := &file_carillon_v1_access_service_proto_msgTypes[6]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -581,7 +731,7 @@ func (x *SetAuthModeResponse) String() string {
 func (*SetAuthModeResponse) ProtoMessage() {}
 
 func (x *SetAuthModeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_access_service_proto_msgTypes[6]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -594,7 +744,7 @@ func (x *SetAuthModeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAuthModeResponse.ProtoReflect.Descriptor instead.
 func (*SetAuthModeResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{6}
+	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SetAuthModeResponse) GetMode() AuthMode {
@@ -624,7 +774,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_carillon_v1_access_service_proto_msgTypes[7]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -636,7 +786,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_access_service_proto_msgTypes[7]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -649,7 +799,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{7}
+	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CreateTokenRequest) GetName() string {
@@ -700,7 +850,7 @@ type CreateTokenResponse struct {
 
 func (x *CreateTokenResponse) Reset() {
 	*x = CreateTokenResponse{}
-	mi := &file_carillon_v1_access_service_proto_msgTypes[8]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -712,7 +862,7 @@ func (x *CreateTokenResponse) String() string {
 func (*CreateTokenResponse) ProtoMessage() {}
 
 func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_access_service_proto_msgTypes[8]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -725,7 +875,7 @@ func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateTokenResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{8}
+	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CreateTokenResponse) GetToken() *Token {
@@ -755,7 +905,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_carillon_v1_access_service_proto_msgTypes[9]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -767,7 +917,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_access_service_proto_msgTypes[9]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -780,7 +930,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{9}
+	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListTokensRequest) GetPageSize() int32 {
@@ -810,7 +960,7 @@ type ListTokensResponse struct {
 
 func (x *ListTokensResponse) Reset() {
 	*x = ListTokensResponse{}
-	mi := &file_carillon_v1_access_service_proto_msgTypes[10]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -822,7 +972,7 @@ func (x *ListTokensResponse) String() string {
 func (*ListTokensResponse) ProtoMessage() {}
 
 func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_access_service_proto_msgTypes[10]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -835,7 +985,7 @@ func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListTokensResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{10}
+	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListTokensResponse) GetTokens() []*Token {
@@ -863,7 +1013,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_carillon_v1_access_service_proto_msgTypes[11]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -875,7 +1025,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_access_service_proto_msgTypes[11]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -888,7 +1038,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{11}
+	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RevokeTokenRequest) GetName() string {
@@ -907,7 +1057,7 @@ type RevokeTokenResponse struct {
 
 func (x *RevokeTokenResponse) Reset() {
 	*x = RevokeTokenResponse{}
-	mi := &file_carillon_v1_access_service_proto_msgTypes[12]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -919,7 +1069,7 @@ func (x *RevokeTokenResponse) String() string {
 func (*RevokeTokenResponse) ProtoMessage() {}
 
 func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_access_service_proto_msgTypes[12]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -932,7 +1082,7 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{12}
+	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{13}
 }
 
 // PutBindingRequest holds the binding to store.
@@ -948,7 +1098,7 @@ type PutBindingRequest struct {
 
 func (x *PutBindingRequest) Reset() {
 	*x = PutBindingRequest{}
-	mi := &file_carillon_v1_access_service_proto_msgTypes[13]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -960,7 +1110,7 @@ func (x *PutBindingRequest) String() string {
 func (*PutBindingRequest) ProtoMessage() {}
 
 func (x *PutBindingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_access_service_proto_msgTypes[13]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -973,7 +1123,7 @@ func (x *PutBindingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutBindingRequest.ProtoReflect.Descriptor instead.
 func (*PutBindingRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{13}
+	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PutBindingRequest) GetName() string {
@@ -994,14 +1144,16 @@ func (x *PutBindingRequest) GetBinding() *Binding {
 type PutBindingResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The stored binding.
-	Binding       *Binding `protobuf:"bytes,1,opt,name=binding,proto3" json:"binding,omitempty"`
+	Binding *Binding `protobuf:"bytes,1,opt,name=binding,proto3" json:"binding,omitempty"`
+	// Warnings about the request; see Warning.
+	Warnings      []*Warning `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PutBindingResponse) Reset() {
 	*x = PutBindingResponse{}
-	mi := &file_carillon_v1_access_service_proto_msgTypes[14]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1013,7 +1165,7 @@ func (x *PutBindingResponse) String() string {
 func (*PutBindingResponse) ProtoMessage() {}
 
 func (x *PutBindingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_access_service_proto_msgTypes[14]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1026,12 +1178,19 @@ func (x *PutBindingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutBindingResponse.ProtoReflect.Descriptor instead.
 func (*PutBindingResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{14}
+	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PutBindingResponse) GetBinding() *Binding {
 	if x != nil {
 		return x.Binding
+	}
+	return nil
+}
+
+func (x *PutBindingResponse) GetWarnings() []*Warning {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -1049,7 +1208,7 @@ type ListBindingsRequest struct {
 
 func (x *ListBindingsRequest) Reset() {
 	*x = ListBindingsRequest{}
-	mi := &file_carillon_v1_access_service_proto_msgTypes[15]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1061,7 +1220,7 @@ func (x *ListBindingsRequest) String() string {
 func (*ListBindingsRequest) ProtoMessage() {}
 
 func (x *ListBindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_access_service_proto_msgTypes[15]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1074,7 +1233,7 @@ func (x *ListBindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBindingsRequest.ProtoReflect.Descriptor instead.
 func (*ListBindingsRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{15}
+	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListBindingsRequest) GetPageSize() int32 {
@@ -1104,7 +1263,7 @@ type ListBindingsResponse struct {
 
 func (x *ListBindingsResponse) Reset() {
 	*x = ListBindingsResponse{}
-	mi := &file_carillon_v1_access_service_proto_msgTypes[16]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1116,7 +1275,7 @@ func (x *ListBindingsResponse) String() string {
 func (*ListBindingsResponse) ProtoMessage() {}
 
 func (x *ListBindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_access_service_proto_msgTypes[16]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1129,7 +1288,7 @@ func (x *ListBindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBindingsResponse.ProtoReflect.Descriptor instead.
 func (*ListBindingsResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{16}
+	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListBindingsResponse) GetBindings() []*Binding {
@@ -1157,7 +1316,7 @@ type DeleteBindingRequest struct {
 
 func (x *DeleteBindingRequest) Reset() {
 	*x = DeleteBindingRequest{}
-	mi := &file_carillon_v1_access_service_proto_msgTypes[17]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1169,7 +1328,7 @@ func (x *DeleteBindingRequest) String() string {
 func (*DeleteBindingRequest) ProtoMessage() {}
 
 func (x *DeleteBindingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_access_service_proto_msgTypes[17]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1182,7 +1341,7 @@ func (x *DeleteBindingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteBindingRequest.ProtoReflect.Descriptor instead.
 func (*DeleteBindingRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{17}
+	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DeleteBindingRequest) GetName() string {
@@ -1201,7 +1360,7 @@ type DeleteBindingResponse struct {
 
 func (x *DeleteBindingResponse) Reset() {
 	*x = DeleteBindingResponse{}
-	mi := &file_carillon_v1_access_service_proto_msgTypes[18]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1213,7 +1372,7 @@ func (x *DeleteBindingResponse) String() string {
 func (*DeleteBindingResponse) ProtoMessage() {}
 
 func (x *DeleteBindingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_access_service_proto_msgTypes[18]
+	mi := &file_carillon_v1_access_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1226,14 +1385,14 @@ func (x *DeleteBindingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteBindingResponse.ProtoReflect.Descriptor instead.
 func (*DeleteBindingResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{18}
+	return file_carillon_v1_access_service_proto_rawDescGZIP(), []int{19}
 }
 
 var File_carillon_v1_access_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_access_service_proto_rawDesc = "" +
 	"\n" +
-	" carillon/v1/access_service.proto\x12\vcarillon.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x85\x01\n" +
+	" carillon/v1/access_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x85\x01\n" +
 	"\x05Grant\x12%\n" +
 	"\x04role\x18\x01 \x01(\x0e2\x11.carillon.v1.RoleR\x04role\x12\x18\n" +
 	"\atenants\x18\x02 \x03(\tR\atenants\x12\x16\n" +
@@ -1248,7 +1407,7 @@ const file_carillon_v1_access_service_proto_rawDesc = "" +
 	"expireTime\x12\x1d\n" +
 	"\n" +
 	"created_by\x18\x05 \x01(\tR\tcreatedBy\x12\x18\n" +
-	"\aexpired\x18\x06 \x01(\bR\aexpired\"\xf3\x01\n" +
+	"\aexpired\x18\x06 \x01(\bR\aexpired\"\xa0\x02\n" +
 	"\aBinding\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vcertificate\x18\x02 \x01(\tR\vcertificate\x12\x14\n" +
@@ -1258,12 +1417,19 @@ const file_carillon_v1_access_service_proto_rawDesc = "" +
 	"\vupdate_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"updateTime\x12\x1d\n" +
 	"\n" +
-	"updated_by\x18\a \x01(\tR\tupdatedBy\"\x0f\n" +
-	"\rWhoAmIRequest\"\x83\x01\n" +
+	"updated_by\x18\a \x01(\tR\tupdatedBy\x12+\n" +
+	"\x03jwt\x18\b \x01(\v2\x19.carillon.v1.JwtConditionR\x03jwt\"\x81\x01\n" +
+	"\fJwtCondition\x12\x16\n" +
+	"\x06issuer\x18\x01 \x01(\tR\x06issuer\x12\x14\n" +
+	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x14\n" +
+	"\x05value\x18\x03 \x01(\tR\x05value\x12-\n" +
+	"\x05match\x18\x04 \x01(\x0e2\x17.carillon.v1.ClaimMatchR\x05match\"\x0f\n" +
+	"\rWhoAmIRequest\"\xb5\x01\n" +
 	"\x0eWhoAmIResponse\x12\x1a\n" +
 	"\bidentity\x18\x01 \x01(\tR\bidentity\x12*\n" +
 	"\x06grants\x18\x02 \x03(\v2\x12.carillon.v1.GrantR\x06grants\x12)\n" +
-	"\x04mode\x18\x03 \x01(\x0e2\x15.carillon.v1.AuthModeR\x04mode\"?\n" +
+	"\x04mode\x18\x03 \x01(\x0e2\x15.carillon.v1.AuthModeR\x04mode\x120\n" +
+	"\bwarnings\x18\x04 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"?\n" +
 	"\x12SetAuthModeRequest\x12)\n" +
 	"\x04mode\x18\x01 \x01(\x0e2\x15.carillon.v1.AuthModeR\x04mode\"@\n" +
 	"\x13SetAuthModeResponse\x12)\n" +
@@ -1289,9 +1455,10 @@ const file_carillon_v1_access_service_proto_rawDesc = "" +
 	"\x13RevokeTokenResponse\"W\n" +
 	"\x11PutBindingRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12.\n" +
-	"\abinding\x18\x02 \x01(\v2\x14.carillon.v1.BindingR\abinding\"D\n" +
+	"\abinding\x18\x02 \x01(\v2\x14.carillon.v1.BindingR\abinding\"v\n" +
 	"\x12PutBindingResponse\x12.\n" +
-	"\abinding\x18\x01 \x01(\v2\x14.carillon.v1.BindingR\abinding\"Q\n" +
+	"\abinding\x18\x01 \x01(\v2\x14.carillon.v1.BindingR\abinding\x120\n" +
+	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"Q\n" +
 	"\x13ListBindingsRequest\x12\x1b\n" +
 	"\tpage_size\x18\x01 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
@@ -1314,7 +1481,13 @@ const file_carillon_v1_access_service_proto_rawDesc = "" +
 	"\vROLE_WORKER\x10\x03\x12\x11\n" +
 	"\rROLE_OPERATOR\x10\x04\x12\x0e\n" +
 	"\n" +
-	"ROLE_ADMIN\x10\x052\xe5\x06\n" +
+	"ROLE_ADMIN\x10\x05*n\n" +
+	"\n" +
+	"ClaimMatch\x12\x1b\n" +
+	"\x17CLAIM_MATCH_UNSPECIFIED\x10\x00\x12\x15\n" +
+	"\x11CLAIM_MATCH_EXACT\x10\x01\x12\x14\n" +
+	"\x10CLAIM_MATCH_WORD\x10\x02\x12\x16\n" +
+	"\x12CLAIM_MATCH_PREFIX\x10\x032\xe5\x06\n" +
 	"\rAccessService\x12Z\n" +
 	"\x06WhoAmI\x12\x1a.carillon.v1.WhoAmIRequest\x1a\x1b.carillon.v1.WhoAmIResponse\"\x17\x82\xd3\xe4\x93\x02\x11\x12\x0f/v1/auth/whoami\x12j\n" +
 	"\vSetAuthMode\x12\x1f.carillon.v1.SetAuthModeRequest\x1a .carillon.v1.SetAuthModeResponse\"\x18\x82\xd3\xe4\x93\x02\x12:\x01*\x1a\r/v1/auth/mode\x12g\n" +
@@ -1341,72 +1514,79 @@ func file_carillon_v1_access_service_proto_rawDescGZIP() []byte {
 	return file_carillon_v1_access_service_proto_rawDescData
 }
 
-var file_carillon_v1_access_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_carillon_v1_access_service_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_carillon_v1_access_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_carillon_v1_access_service_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_carillon_v1_access_service_proto_goTypes = []any{
 	(AuthMode)(0),                 // 0: carillon.v1.AuthMode
 	(Role)(0),                     // 1: carillon.v1.Role
-	(*Grant)(nil),                 // 2: carillon.v1.Grant
-	(*Token)(nil),                 // 3: carillon.v1.Token
-	(*Binding)(nil),               // 4: carillon.v1.Binding
-	(*WhoAmIRequest)(nil),         // 5: carillon.v1.WhoAmIRequest
-	(*WhoAmIResponse)(nil),        // 6: carillon.v1.WhoAmIResponse
-	(*SetAuthModeRequest)(nil),    // 7: carillon.v1.SetAuthModeRequest
-	(*SetAuthModeResponse)(nil),   // 8: carillon.v1.SetAuthModeResponse
-	(*CreateTokenRequest)(nil),    // 9: carillon.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),   // 10: carillon.v1.CreateTokenResponse
-	(*ListTokensRequest)(nil),     // 11: carillon.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),    // 12: carillon.v1.ListTokensResponse
-	(*RevokeTokenRequest)(nil),    // 13: carillon.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),   // 14: carillon.v1.RevokeTokenResponse
-	(*PutBindingRequest)(nil),     // 15: carillon.v1.PutBindingRequest
-	(*PutBindingResponse)(nil),    // 16: carillon.v1.PutBindingResponse
-	(*ListBindingsRequest)(nil),   // 17: carillon.v1.ListBindingsRequest
-	(*ListBindingsResponse)(nil),  // 18: carillon.v1.ListBindingsResponse
-	(*DeleteBindingRequest)(nil),  // 19: carillon.v1.DeleteBindingRequest
-	(*DeleteBindingResponse)(nil), // 20: carillon.v1.DeleteBindingResponse
-	(*timestamppb.Timestamp)(nil), // 21: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 22: google.protobuf.Duration
+	(ClaimMatch)(0),               // 2: carillon.v1.ClaimMatch
+	(*Grant)(nil),                 // 3: carillon.v1.Grant
+	(*Token)(nil),                 // 4: carillon.v1.Token
+	(*Binding)(nil),               // 5: carillon.v1.Binding
+	(*JwtCondition)(nil),          // 6: carillon.v1.JwtCondition
+	(*WhoAmIRequest)(nil),         // 7: carillon.v1.WhoAmIRequest
+	(*WhoAmIResponse)(nil),        // 8: carillon.v1.WhoAmIResponse
+	(*SetAuthModeRequest)(nil),    // 9: carillon.v1.SetAuthModeRequest
+	(*SetAuthModeResponse)(nil),   // 10: carillon.v1.SetAuthModeResponse
+	(*CreateTokenRequest)(nil),    // 11: carillon.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),   // 12: carillon.v1.CreateTokenResponse
+	(*ListTokensRequest)(nil),     // 13: carillon.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),    // 14: carillon.v1.ListTokensResponse
+	(*RevokeTokenRequest)(nil),    // 15: carillon.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),   // 16: carillon.v1.RevokeTokenResponse
+	(*PutBindingRequest)(nil),     // 17: carillon.v1.PutBindingRequest
+	(*PutBindingResponse)(nil),    // 18: carillon.v1.PutBindingResponse
+	(*ListBindingsRequest)(nil),   // 19: carillon.v1.ListBindingsRequest
+	(*ListBindingsResponse)(nil),  // 20: carillon.v1.ListBindingsResponse
+	(*DeleteBindingRequest)(nil),  // 21: carillon.v1.DeleteBindingRequest
+	(*DeleteBindingResponse)(nil), // 22: carillon.v1.DeleteBindingResponse
+	(*timestamppb.Timestamp)(nil), // 23: google.protobuf.Timestamp
+	(*Warning)(nil),               // 24: carillon.v1.Warning
+	(*durationpb.Duration)(nil),   // 25: google.protobuf.Duration
 }
 var file_carillon_v1_access_service_proto_depIdxs = []int32{
 	1,  // 0: carillon.v1.Grant.role:type_name -> carillon.v1.Role
-	2,  // 1: carillon.v1.Token.grants:type_name -> carillon.v1.Grant
-	21, // 2: carillon.v1.Token.create_time:type_name -> google.protobuf.Timestamp
-	21, // 3: carillon.v1.Token.expire_time:type_name -> google.protobuf.Timestamp
-	2,  // 4: carillon.v1.Binding.grants:type_name -> carillon.v1.Grant
-	21, // 5: carillon.v1.Binding.update_time:type_name -> google.protobuf.Timestamp
-	2,  // 6: carillon.v1.WhoAmIResponse.grants:type_name -> carillon.v1.Grant
-	0,  // 7: carillon.v1.WhoAmIResponse.mode:type_name -> carillon.v1.AuthMode
-	0,  // 8: carillon.v1.SetAuthModeRequest.mode:type_name -> carillon.v1.AuthMode
-	0,  // 9: carillon.v1.SetAuthModeResponse.mode:type_name -> carillon.v1.AuthMode
-	2,  // 10: carillon.v1.CreateTokenRequest.grants:type_name -> carillon.v1.Grant
-	22, // 11: carillon.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	3,  // 12: carillon.v1.CreateTokenResponse.token:type_name -> carillon.v1.Token
-	3,  // 13: carillon.v1.ListTokensResponse.tokens:type_name -> carillon.v1.Token
-	4,  // 14: carillon.v1.PutBindingRequest.binding:type_name -> carillon.v1.Binding
-	4,  // 15: carillon.v1.PutBindingResponse.binding:type_name -> carillon.v1.Binding
-	4,  // 16: carillon.v1.ListBindingsResponse.bindings:type_name -> carillon.v1.Binding
-	5,  // 17: carillon.v1.AccessService.WhoAmI:input_type -> carillon.v1.WhoAmIRequest
-	7,  // 18: carillon.v1.AccessService.SetAuthMode:input_type -> carillon.v1.SetAuthModeRequest
-	9,  // 19: carillon.v1.AccessService.CreateToken:input_type -> carillon.v1.CreateTokenRequest
-	11, // 20: carillon.v1.AccessService.ListTokens:input_type -> carillon.v1.ListTokensRequest
-	13, // 21: carillon.v1.AccessService.RevokeToken:input_type -> carillon.v1.RevokeTokenRequest
-	15, // 22: carillon.v1.AccessService.PutBinding:input_type -> carillon.v1.PutBindingRequest
-	17, // 23: carillon.v1.AccessService.ListBindings:input_type -> carillon.v1.ListBindingsRequest
-	19, // 24: carillon.v1.AccessService.DeleteBinding:input_type -> carillon.v1.DeleteBindingRequest
-	6,  // 25: carillon.v1.AccessService.WhoAmI:output_type -> carillon.v1.WhoAmIResponse
-	8,  // 26: carillon.v1.AccessService.SetAuthMode:output_type -> carillon.v1.SetAuthModeResponse
-	10, // 27: carillon.v1.AccessService.CreateToken:output_type -> carillon.v1.CreateTokenResponse
-	12, // 28: carillon.v1.AccessService.ListTokens:output_type -> carillon.v1.ListTokensResponse
-	14, // 29: carillon.v1.AccessService.RevokeToken:output_type -> carillon.v1.RevokeTokenResponse
-	16, // 30: carillon.v1.AccessService.PutBinding:output_type -> carillon.v1.PutBindingResponse
-	18, // 31: carillon.v1.AccessService.ListBindings:output_type -> carillon.v1.ListBindingsResponse
-	20, // 32: carillon.v1.AccessService.DeleteBinding:output_type -> carillon.v1.DeleteBindingResponse
-	25, // [25:33] is the sub-list for method output_type
-	17, // [17:25] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	3,  // 1: carillon.v1.Token.grants:type_name -> carillon.v1.Grant
+	23, // 2: carillon.v1.Token.create_time:type_name -> google.protobuf.Timestamp
+	23, // 3: carillon.v1.Token.expire_time:type_name -> google.protobuf.Timestamp
+	3,  // 4: carillon.v1.Binding.grants:type_name -> carillon.v1.Grant
+	23, // 5: carillon.v1.Binding.update_time:type_name -> google.protobuf.Timestamp
+	6,  // 6: carillon.v1.Binding.jwt:type_name -> carillon.v1.JwtCondition
+	2,  // 7: carillon.v1.JwtCondition.match:type_name -> carillon.v1.ClaimMatch
+	3,  // 8: carillon.v1.WhoAmIResponse.grants:type_name -> carillon.v1.Grant
+	0,  // 9: carillon.v1.WhoAmIResponse.mode:type_name -> carillon.v1.AuthMode
+	24, // 10: carillon.v1.WhoAmIResponse.warnings:type_name -> carillon.v1.Warning
+	0,  // 11: carillon.v1.SetAuthModeRequest.mode:type_name -> carillon.v1.AuthMode
+	0,  // 12: carillon.v1.SetAuthModeResponse.mode:type_name -> carillon.v1.AuthMode
+	3,  // 13: carillon.v1.CreateTokenRequest.grants:type_name -> carillon.v1.Grant
+	25, // 14: carillon.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	4,  // 15: carillon.v1.CreateTokenResponse.token:type_name -> carillon.v1.Token
+	4,  // 16: carillon.v1.ListTokensResponse.tokens:type_name -> carillon.v1.Token
+	5,  // 17: carillon.v1.PutBindingRequest.binding:type_name -> carillon.v1.Binding
+	5,  // 18: carillon.v1.PutBindingResponse.binding:type_name -> carillon.v1.Binding
+	24, // 19: carillon.v1.PutBindingResponse.warnings:type_name -> carillon.v1.Warning
+	5,  // 20: carillon.v1.ListBindingsResponse.bindings:type_name -> carillon.v1.Binding
+	7,  // 21: carillon.v1.AccessService.WhoAmI:input_type -> carillon.v1.WhoAmIRequest
+	9,  // 22: carillon.v1.AccessService.SetAuthMode:input_type -> carillon.v1.SetAuthModeRequest
+	11, // 23: carillon.v1.AccessService.CreateToken:input_type -> carillon.v1.CreateTokenRequest
+	13, // 24: carillon.v1.AccessService.ListTokens:input_type -> carillon.v1.ListTokensRequest
+	15, // 25: carillon.v1.AccessService.RevokeToken:input_type -> carillon.v1.RevokeTokenRequest
+	17, // 26: carillon.v1.AccessService.PutBinding:input_type -> carillon.v1.PutBindingRequest
+	19, // 27: carillon.v1.AccessService.ListBindings:input_type -> carillon.v1.ListBindingsRequest
+	21, // 28: carillon.v1.AccessService.DeleteBinding:input_type -> carillon.v1.DeleteBindingRequest
+	8,  // 29: carillon.v1.AccessService.WhoAmI:output_type -> carillon.v1.WhoAmIResponse
+	10, // 30: carillon.v1.AccessService.SetAuthMode:output_type -> carillon.v1.SetAuthModeResponse
+	12, // 31: carillon.v1.AccessService.CreateToken:output_type -> carillon.v1.CreateTokenResponse
+	14, // 32: carillon.v1.AccessService.ListTokens:output_type -> carillon.v1.ListTokensResponse
+	16, // 33: carillon.v1.AccessService.RevokeToken:output_type -> carillon.v1.RevokeTokenResponse
+	18, // 34: carillon.v1.AccessService.PutBinding:output_type -> carillon.v1.PutBindingResponse
+	20, // 35: carillon.v1.AccessService.ListBindings:output_type -> carillon.v1.ListBindingsResponse
+	22, // 36: carillon.v1.AccessService.DeleteBinding:output_type -> carillon.v1.DeleteBindingResponse
+	29, // [29:37] is the sub-list for method output_type
+	21, // [21:29] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_access_service_proto_init() }
@@ -1414,13 +1594,14 @@ func file_carillon_v1_access_service_proto_init() {
 	if File_carillon_v1_access_service_proto != nil {
 		return
 	}
+	file_carillon_v1_errors_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_access_service_proto_rawDesc), len(file_carillon_v1_access_service_proto_rawDesc)),
-			NumEnums:      2,
-			NumMessages:   19,
+			NumEnums:      3,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

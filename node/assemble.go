@@ -146,6 +146,10 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 	n.assembleVerification(s)
 	n.assembleDiskWatcher(s)
 	n.assembleRepair(s, &options)
+	if n.cfg.clustered() {
+		isolation := cluster.NewIsolation(n.peers, s.leaders, n.member.LocalMembers, n.logger)
+		options.Connected, s.loops = isolation.Connected, append(s.loops, namedLoop{"isolation", isolation.Run})
+	}
 	options.Forming = s.levels.Forming
 	s.api, err = rpc.NewHandler(n.publicAPI, options)
 	return s, err

@@ -63,6 +63,9 @@ type Options struct {
 	Stopping <-chan struct{}
 	// Forming reports whether the shards of a new cluster are still being raised to their first level. It may be nil.
 	Forming func() bool
+	// Connected returns a context that ends when the node is cut off from its cluster, and has ended for as long as that lasts.
+	// Calls that need a quorum then fail at once. It is nil for a single node.
+	Connected func() context.Context
 	// ClusterID identifies the cluster in event cursors, so that the cursor of another cluster is rejected.
 	ClusterID string
 	// Consumers stores event consumers, Backups exports the cluster's data, and Repairer repairs it. The calls that need one of them
@@ -101,6 +104,7 @@ type server struct {
 	// others serves gRPC health and reflection.
 	others      *http.ServeMux
 	metricsPage http.Handler
+	connected   func() context.Context
 
 	// inflight bounds the memory of the requests being served.
 	inflight budget
@@ -132,7 +136,7 @@ func NewHandler(backend Backend, opts Options) (http.Handler, error) {
 	}
 	s := &server{
 		services: api, guard: newGuard(backend, opts, log), log: log, metrics: opts.Metrics, procedures: map[string]*method{},
-		others: http.NewServeMux(), metricsPage: opts.MetricsPage, tracer: spans.Tracer(opts.TracerProvider),
+		others: http.NewServeMux(), metricsPage: opts.MetricsPage, tracer: spans.Tracer(opts.TracerProvider), connected: opts.Connected,
 	}
 	s.rest.log = s.log
 	for _, m := range slices.Concat(
@@ -160,7 +164,7 @@ func NewHandler(backend Backend, opts Options) (http.Handler, error) {
 		AllowedOrigins: opts.CORSOrigins,
 		AllowedMethods: append(connectcors.AllowedMethods(), http.MethodPut, http.MethodPatch, http.MethodDelete),
 		AllowedHeaders: append(connectcors.AllowedHeaders(), "Authorization", "X-Request-Id", "Traceparent", "Tracestate", "Idempotency-Key", redactHeader),
-		ExposedHeaders: append(connectcors.ExposedHeaders(), "X-Request-Id", "Retry-After", warning.Header, staleness.Header),
+		ExposedHeaders: append(connectcors.ExposedHeaders(), "X-Request-Id", "Retry-After", warning.Header, staleness.Header, isolatedHeader),
 		MaxAge:         7200,
 	}).Handler(s), nil
 }
@@ -379,7 +383,7 @@ func unary[Req, Res any, ReqMsg interface {
 }](s *server, procedure string, maxBytes int, handle func(context.Context, *Req) (*Res, error)) *method {
 	schema := methodSchema(procedure)
 	rule := rules[schema.Name()]
-	run := traced(s, observed(s, procedure, withPayloadForms(guarded(rule, withStaleness(handle)))))
+	run := traced(s, observed(s, procedure, whileConnected(s.connected, schema.Name(), withPayloadForms(guarded(rule, withStaleness(handle))))))
 	m := &method{
 		procedure:  procedure,
 		schema:     schema,

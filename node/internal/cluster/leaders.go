@@ -141,16 +141,19 @@ func (l *Leaders) Stores() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if now := time.Now(); now.Sub(c.at) > leaderCacheTTL {
-		c.at = now
-		var stores []string
-		for _, shard := range l.local.Slots.IDs {
-			if store := l.Of(shard); store != "" {
-				stores = append(stores, store)
-			}
-		}
-		c.stores = stores
+		c.at, c.stores = now, l.current()
 	}
 	return c.stores
+}
+
+// current is Stores without the cache.
+func (l *Leaders) current() (stores []string) {
+	for _, shard := range l.local.Slots.IDs {
+		if store := l.Of(shard); store != "" {
+			stores = append(stores, store)
+		}
+	}
+	return stores
 }
 
 // leaderCache holds the last result of Stores.

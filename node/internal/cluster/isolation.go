@@ -1,0 +1,96 @@
+package cluster
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/node/internal/loop"
+	"github.com/carillon-scheduler/carillon/node/peer"
+)
+
+// isolationEvery is how often Isolation checks the peers.
+const isolationEvery = 200 * time.Millisecond
+
+// Isolation notices when this node is cut off from the cluster, so that the API can reject calls instead of letting them time out.
+type Isolation struct {
+	peers   *Peers
+	leaders *Leaders
+	members func() []control.Member
+	logger  *slog.Logger
+	period  atomic.Pointer[connectedPeriod]
+}
+
+type connectedPeriod struct {
+	ctx context.Context
+	end context.CancelFunc
+}
+
+// NewIsolation returns an Isolation that starts as connected. members returns the control plane's members if this node is one.
+func NewIsolation(peers *Peers, leaders *Leaders, members func() []control.Member, logger *slog.Logger) *Isolation {
+	i := &Isolation{peers: peers, leaders: leaders, members: members, logger: logger}
+	i.beginPeriod()
+	return i
+}
+
+func (i *Isolation) beginPeriod() {
+	ctx, end := context.WithCancel(context.Background())
+	i.period.Store(&connectedPeriod{ctx, end})
+}
+
+// Connected returns a context that ends when the node becomes isolated. It has ended if the node is isolated now.
+func (i *Isolation) Connected() context.Context {
+	if i.period.Load().ctx.Err() != nil && !i.isolated() {
+		return context.Background() // Run has yet to notice, and a node that reports ready must serve.
+	}
+	return i.period.Load().ctx
+}
+
+// Run watches the peers until ctx ends. It takes two checks in a row to isolate the node, because a restarted peer is briefly suspect.
+func (i *Isolation) Run(ctx context.Context) error {
+	for before := false; loop.NextTick(ctx, isolationEvery); {
+		now, period := i.isolated(), i.period.Load()
+		switch connected := period.ctx.Err() == nil; {
+		case connected && now && before:
+			i.logger.Warn("this node cannot reach a majority of the cluster; rejecting calls")
+			period.end()
+		case !connected && !now:
+			i.logger.Info("this node reaches the cluster again")
+			i.beginPeriod()
+		}
+		before = now
+	}
+	return nil
+}
+
+func (i *Isolation) isolated() bool {
+	return isIsolated(i.peers.Status(), i.leaders.current, i.members)
+}
+
+// isIsolated reports whether a node reaches neither a majority of the nodes nor anything that could serve a call. In a cluster of
+// more than three, a minority can still have the quorum of a shard or of the control plane.
+func isIsolated(peers []peer.PeerStatus, leaders func() []string, members func() []control.Member) bool {
+	var lostStores, lostAddrs []string
+	for _, p := range peers {
+		if p.Suspect || !p.Connected {
+			lostStores, lostAddrs = append(lostStores, p.Store), append(lostAddrs, p.Addr)
+		}
+	}
+	if 2*len(lostStores) <= len(peers) || slices.ContainsFunc(leaders(), func(store string) bool { return !slices.Contains(lostStores, store) }) {
+		return false
+	}
+	voters, lostVoters := 0, 0
+	for _, m := range members() {
+		if m.Learner {
+			continue
+		}
+		if voters++; slices.Contains(lostAddrs, strings.TrimPrefix(m.PeerURL, "https://")) {
+			lostVoters++
+		}
+	}
+	return 2*lostVoters >= voters
+}

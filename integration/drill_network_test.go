@@ -49,6 +49,7 @@ func isolated(d *drill, n *network, victim *server) {
 	d.awaitFiring(d.name(victim) + " cut off")
 	_, err := try(victim.jobs().CreateJob, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Schedule: in(time.Hour)}})
 	unavailable(d.t, err)
+	d.awaitIsolated(victim)
 	if res, err := try(victim.jobs().GetJob, &carillonv1.GetJobRequest{Id: kept, Stale: true}); err != nil || res.GetJob().GetId() != kept {
 		d.t.Errorf("a stale read at the node that is cut off: %v, %v", res, err)
 	}
@@ -80,6 +81,7 @@ func pairCut(d *drill, n *network, victim *server) {
 	other := d.others(victim)[0]
 	n.lose(victim, other)
 	n.lose(other, victim)
-	time.Sleep(electionWindow)
+	d.awaitServing(d.nodes...)
+	victim.awaitCutAlarm(true)
 	d.awaitFiring(fmt.Sprintf("%s and %s do not hear each other", d.name(victim), d.name(other)))
 }

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"fmt"
+	"net"
 	"net/http"
 
 	"golang.org/x/sync/errgroup"
@@ -83,6 +84,7 @@ func (n *Node) prepareMembership() (err error) {
 		Local: n.local, Work: n.work, WaitFor: n.web.WaitFor, EtcdFailed: n.etcdFailed, Alive: api.alive, HeardByOthers: api.heardByOthers,
 		ServeEtcd: func(h http.Handler) { n.network.ServeEtcd(h) },
 		TLSFiles:  func() control.TLSFiles { return n.network.TLSFiles() },
+		Dial:      func(ctx context.Context, addr string) (net.Conn, error) { return n.network.Mesh.Dial(ctx, addr) },
 	})
 	api.member, n.peerCalls = n.member, api
 	return nil

@@ -1,15 +1,12 @@
 package control
 
 import (
-	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
-	"reflect"
 	"slices"
 	"strings"
 	"sync"
-	"unsafe"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver"
@@ -80,19 +77,6 @@ func (m *moves) redirect(id types.ID, peerURL string) error {
 	}
 	m.current[id] = peerURL
 	return nil
-}
-
-// raftTransport returns the server's transport, which is safe for concurrent use and is set once, before the server starts.
-// etcd exports the type but not the field. TestAllMembersMoveAtOnce fails if a version of etcd renames it.
-func raftTransport(server *etcdserver.EtcdServer) (rafthttp.Transporter, error) {
-	field := reflect.ValueOf(server).Elem().FieldByName("r")
-	if field.Kind() == reflect.Struct {
-		field = field.FieldByName("transport")
-	}
-	if !field.IsValid() || field.Type() != reflect.TypeFor[rafthttp.Transporter]() {
-		return nil, errors.New("this version of etcd does not have the expected raft transport field")
-	}
-	return *(*rafthttp.Transporter)(unsafe.Pointer(field.UnsafeAddr())), nil
 }
 
 // aliasURL spells the port of a peer URL with a leading zero: the same address under a name that no other member has.

@@ -194,8 +194,7 @@ func (c ServerConfig) peerClient() (*http.Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("load TLS files: %w", err)
 	}
-	rt.Proxy = nil
-	return &http.Client{Transport: rt, Timeout: peerCallTimeout}, nil
+	return &http.Client{Transport: c.Dial.install(rt), Timeout: peerCallTimeout}, nil
 }
 
 // admitted checks, before an empty directory joins a cluster, that the other members expect it. Its address must

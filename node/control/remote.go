@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 )
 
 const (
@@ -22,12 +23,20 @@ const (
 	remoteProbeTimeout = 2 * time.Second
 )
 
+// remoteReconnect replaces gRPC's default backoff, which would wait for up to two minutes after an outage.
+var remoteReconnect = grpc.WithConnectParams(grpc.ConnectParams{
+	Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 2, Jitter: 0.2, MaxDelay: time.Second},
+	MinConnectTimeout: peerCallTimeout,
+})
+
 // RemoteConfig holds the settings for OpenRemote.
 type RemoteConfig struct {
 	// Endpoints are the PeerURLs of members. At least one of them must be reachable.
 	Endpoints []string
 	// TLS is required.
 	TLS TLSFiles
+	// Dial connects to the members.
+	Dial DialFunc
 	// Logger is required.
 	Logger *slog.Logger
 }
@@ -60,7 +69,7 @@ func OpenRemote(cfg RemoteConfig) (*Remote, error) {
 		Endpoints: cfg.Endpoints, TLS: tlsConfig, Logger: newZapLogger(cfg.Logger), AutoSyncInterval: remoteSync,
 		DialKeepAliveTime: remoteProbe, DialKeepAliveTimeout: remoteProbeTimeout,
 		// Without the authority, gRPC would ask for the endpoint's host name and get the certificate that is meant for callers.
-		DialOptions: []grpc.DialOption{grpc.WithNoProxy(), grpc.WithAuthority(peerServerName)},
+		DialOptions: []grpc.DialOption{grpc.WithNoProxy(), grpc.WithAuthority(peerServerName), grpc.WithContextDialer(cfg.Dial.dial), remoteReconnect},
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open remote etcd: %w", err)

@@ -23,6 +23,8 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
 )
 
 // DefaultQuotaBytes bounds etcd's database, which normally stays below 20 MB. A Server reclaims space before it is reached.
@@ -74,6 +76,8 @@ type ServerConfig struct {
 	PeerURL string
 	// TLS is required with a PeerURL.
 	TLS TLSFiles
+	// Dial connects to the other members.
+	Dial DialFunc
 	// InitialCluster is the value that Admit returned, and makes a new member join that cluster. Without it, a first
 	// start creates a new cluster. It is ignored if Dir already holds a member.
 	InitialCluster string
@@ -137,6 +141,8 @@ type Server struct {
 	closed chan struct{}
 	// admission is a semaphore with one slot, so that members are admitted and removed one at a time.
 	admission chan struct{}
+	// transports hold the connections to the other members.
+	transports []*http.Transport
 }
 
 // StartServer calls OpenServer and then Ready.
@@ -174,7 +180,8 @@ func OpenServer(ctx context.Context, cfg ServerConfig) (*Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("start etcd in %s: %w", cfg.Dir, err)
 	}
-	etcdConfig, err := cfg.embedded()
+	streamsMayDial := make(chan struct{})
+	etcdConfig, err := cfg.embedded(zap.WrapCore(func(core zapcore.Core) zapcore.Core { return streamGate{core, streamsMayDial} }))
 	if err != nil {
 		return nil, err
 	}
@@ -187,6 +194,12 @@ func OpenServer(ctx context.Context, cfg ServerConfig) (*Server, error) {
 		return nil, fmt.Errorf("start etcd in %s: %w", cfg.Dir, err)
 	}
 	s := newServer(cfg, etcd)
+	s.transports, err = redirectDials(etcd.Server, cfg.Dial)
+	close(streamsMayDial)
+	if err != nil {
+		s.Close()
+		return nil, fmt.Errorf("start etcd in %s: %w", cfg.Dir, err)
+	}
 	if id := s.MemberID(); admittedID != 0 && id != admittedID {
 		// etcd takes its id from the first peer that responds, whose member list may be out of date. No peer has been
 		// served yet, so the directory is unformed and the next start discards it.
@@ -287,7 +300,7 @@ func raftCaughtUp(server *etcdserver.EtcdServer) bool {
 // shrinkSegments sets etcd's package variable once, before its first server starts.
 var shrinkSegments = sync.OnceFunc(func() { wal.SegmentSizeBytes = walSegmentBytes })
 
-func (c ServerConfig) embedded() (*embed.Config, error) {
+func (c ServerConfig) embedded(logging ...zap.Option) (*embed.Config, error) {
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("create etcd directory: %w", err)
 	}
@@ -327,7 +340,7 @@ func (c ServerConfig) embedded() (*embed.Config, error) {
 	e.WatchProgressNotifyInterval = progressInterval
 	e.WarningApplyDuration, e.WarningUnaryRequestDuration = time.Second, 2*time.Second
 	e.EnableGRPCGateway = false
-	e.ZapLoggerBuilder = embed.NewZapLoggerBuilder(newZapLogger(c.Logger, fatalHook(c.OnFatal)...))
+	e.ZapLoggerBuilder = embed.NewZapLoggerBuilder(newZapLogger(c.Logger, append(logging, fatalHook(c.OnFatal)...)...))
 	return e, nil
 }
 
@@ -362,5 +375,8 @@ func (s *Server) Close() {
 		_ = s.client.Close()
 		s.api.Stop()
 		s.etcd.Close()
+		for _, t := range s.transports {
+			t.CloseIdleConnections()
+		}
 	})
 }

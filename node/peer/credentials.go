@@ -24,6 +24,7 @@ const ServerName = "carillon-node"
 const (
 	ProtoFrames = "carillon-frames/1"
 	ProtoBulk   = "carillon-bulk/1"
+	ProtoRelay  = "carillon-relay/1"
 
 	protoHTTP2 = "h2"
 	protoHTTP1 = "http/1.1"
@@ -60,7 +61,8 @@ type Credentials struct {
 	leaf  tls.Certificate
 	pool  *x509.CertPool
 	// keyDER is the leaf's key in PKCS #8.
-	keyDER []byte
+	keyDER  []byte
+	network network
 }
 
 // NewCredentials derives the cluster's CA from the secret and makes a new key and certificate for the store.
@@ -110,7 +112,7 @@ func newCredentials(secret Secret, store string) (*Credentials, error) {
 		pool.AddCert(root)
 	}
 	return &Credentials{
-		store: store, ca: trust.issuer, roots: trust.roots, pool: pool, keyDER: keyDER,
+		store: store, ca: trust.issuer, roots: trust.roots, pool: pool, keyDER: keyDER, network: directNetwork{},
 		leaf: tls.Certificate{Certificate: append([][]byte{der}, trust.intermediates...), PrivateKey: key},
 	}, nil
 }

@@ -6,22 +6,68 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"sync"
 	"time"
 )
+
+// network makes the connections that Credentials secure. It is a Mesh or directNetwork.
+type network interface {
+	// connect opens a connection within callTimeout.
+	connect(ctx context.Context, addr string, life lifetime) (net.Conn, error)
+	// doubt reports that addr is not responding.
+	doubt(addr string)
+	// generation changes when a new connection would take a better path than an existing one.
+	generation() uint64
+}
+
+// lifetime says whether a connection ends by itself.
+type lifetime int
+
+const (
+	// A transient connection carries calls or a snapshot. It may finish on a path that is no longer the best.
+	transient lifetime = iota
+	// A permanent connection is dialed again whenever it ends, so closing it moves it to another path.
+	permanent
+)
+
+// directNetwork never relays.
+type directNetwork struct{}
+
+func (directNetwork) connect(ctx context.Context, addr string, _ lifetime) (net.Conn, error) {
+	return dialTCP(ctx, addr)
+}
+func (directNetwork) doubt(string)       {}
+func (directNetwork) generation() uint64 { return 0 }
+
+func dialTCP(ctx context.Context, addr string) (net.Conn, error) {
+	return (&net.Dialer{Timeout: callTimeout}).DialContext(ctx, "tcp", addr)
+}
 
 // dial opens a TLS connection to the node at addr and negotiates proto, all within timeout.
 func (c *Credentials) dial(ctx context.Context, addr, proto string, timeout time.Duration) (*tls.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	d := tls.Dialer{Config: c.clientConfig(proto)}
-	conn, err := d.DialContext(ctx, "tcp", addr)
+	life := transient
+	if proto == ProtoFrames {
+		life = permanent
+	}
+	conn, err := c.network.connect(ctx, addr, life)
 	if err != nil {
 		return nil, err
 	}
-	secured := conn.(*tls.Conn)
-	if got := secured.ConnectionState().NegotiatedProtocol; got != proto {
-		_ = secured.Close()
-		return nil, fmt.Errorf("%s negotiated protocol %q, want %q", addr, got, proto)
+	return c.handshake(ctx, conn, addr, proto)
+}
+
+// handshake starts TLS with the node at addr and negotiates proto. It closes conn if that fails.
+func (c *Credentials) handshake(ctx context.Context, conn net.Conn, addr, proto string) (*tls.Conn, error) {
+	secured := tls.Client(conn, c.clientConfig(proto))
+	err := secured.HandshakeContext(ctx)
+	if got := secured.ConnectionState().NegotiatedProtocol; err == nil && got != proto {
+		err = fmt.Errorf("%s negotiated protocol %q, want %q", addr, got, proto)
+	}
+	if err != nil {
+		abort(conn)
+		return nil, err
 	}
 	return secured, nil
 }
@@ -43,23 +89,52 @@ func (c *Credentials) DialBulk(ctx context.Context, addr string) (net.Conn, erro
 //
 // Each call returns a new client with its own connection pool. Reuse it, and call CloseIdleConnections when done.
 func (c *Credentials) HTTPClient() *http.Client {
-	protocols := new(http.Protocols)
-	protocols.SetHTTP1(true)
-	protocols.SetHTTP2(true)
-	dialer := &net.Dialer{Timeout: callTimeout}
 	return &http.Client{
-		Transport: &http.Transport{
-			DialContext:         dialer.DialContext,
-			TLSClientConfig:     c.clientConfig(protoHTTP2, protoHTTP1),
-			TLSHandshakeTimeout: callTimeout,
-			Protocols:           protocols,
-			HTTP2:               &http.HTTP2Config{SendPingTimeout: pingAfter, PingTimeout: pingTimeout},
-			MaxIdleConns:        maxIdleCalls,
-			MaxIdleConnsPerHost: maxIdleCallsPerPeer,
-			IdleConnTimeout:     idleCallsTimeout,
-			// Nodes share a fast network, where compression costs more than it saves.
-			DisableCompression: true,
-		},
+		Transport:     &callPool{creds: c, transport: c.httpTransport()},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 }
+
+func (c *Credentials) httpTransport() *http.Transport {
+	protocols := new(http.Protocols)
+	protocols.SetHTTP1(true)
+	protocols.SetHTTP2(true)
+	return &http.Transport{
+		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
+			return c.network.connect(ctx, addr, transient)
+		},
+		TLSClientConfig:     c.clientConfig(protoHTTP2, protoHTTP1),
+		TLSHandshakeTimeout: callTimeout,
+		Protocols:           protocols,
+		HTTP2:               &http.HTTP2Config{SendPingTimeout: pingAfter, PingTimeout: pingTimeout},
+		MaxIdleConns:        maxIdleCalls,
+		MaxIdleConnsPerHost: maxIdleCallsPerPeer,
+		IdleConnTimeout:     idleCallsTimeout,
+		// Nodes share a fast network, where compression costs more than it saves.
+		DisableCompression: true,
+	}
+}
+
+// callPool moves calls to new connections when a link has healed. The calls in flight finish on the relayed connections, which
+// are then closed for being idle.
+type callPool struct {
+	creds *Credentials
+
+	mu         sync.Mutex
+	transport  *http.Transport
+	generation uint64
+}
+
+func (p *callPool) current() *http.Transport {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if generation := p.creds.network.generation(); generation != p.generation {
+		p.transport, p.generation = p.creds.httpTransport(), generation
+	}
+	return p.transport
+}
+
+func (p *callPool) RoundTrip(r *http.Request) (*http.Response, error) {
+	return p.current().RoundTrip(r)
+}
+func (p *callPool) CloseIdleConnections() { p.current().CloseIdleConnections() }

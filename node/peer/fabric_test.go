@@ -108,7 +108,7 @@ func (f *fabric) run(store string, boot uint64, addr string) *station {
 	s := &station{f: f}
 	s.health.ClockOK = true
 	transport, err := New(Config{
-		Store: store, Boot: boot, Logger: slog.New(slog.DiscardHandler), dial: f.dial,
+		Store: store, Boot: boot, Logger: slog.New(slog.DiscardHandler), TLS: &Credentials{network: directNetwork{}}, dial: f.dial,
 		OnFrame: func(got replica.Frame) {
 			s.mu.Lock()
 			defer s.mu.Unlock()

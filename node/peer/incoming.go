@@ -87,6 +87,9 @@ func (t *Transport) register(in *incoming) (*incoming, error) {
 		// The peer has restarted. Stop echoing the heartbeats of its previous boot and discard their clock samples.
 		l.boot, l.peerSent, l.peerReceived, l.clocks = in.boot, 0, 0, roundTrips{}
 	}
+	if l != nil && l.conn == nil && before == nil {
+		notify(l.redial) // The peer is back, or has found a path.
+	}
 	t.incoming[in.store] = in
 	return in, nil
 }
@@ -177,7 +180,7 @@ func (t *Transport) onHeartbeat(in *incoming, b heartbeat) {
 	t.detector.onHeartbeat(in.store, b.boot, b.loopAge, b.syncAge, echoAge, t.cfg.Now())
 	l.peerSent, l.peerReceived = b.sent, now
 	l.clocks.add(b, t.cfg.Boot, now, h)
-	if b.echoBoot == t.cfg.Boot && b.echoSent > 0 && b.echoSent <= now {
-		l.lastAcked = latest(l.lastAcked, t.start.Add(b.echoSent))
+	if sent := t.start.Add(b.echoSent); b.echoBoot == t.cfg.Boot && b.echoSent > 0 && b.echoSent <= now && sent.After(l.lastAcked) {
+		l.lastAcked, l.ackArrived = sent, t.cfg.Now()
 	}
 }

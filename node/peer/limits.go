@@ -86,6 +86,14 @@ const (
 	maxRoundTrip = 10 * time.Second
 )
 
+// Limits of the Mesh.
+const (
+	// maxTunnels limits the connections that a node relays. A pair of nodes needs about ten.
+	maxTunnels = 1024
+	// destinationExpiry is how long an address is remembered after its last connection.
+	destinationExpiry = 10 * time.Minute
+)
+
 // Dial timeouts and settings of the HTTP client.
 const (
 	// dialTimeout covers the dial, TLS handshake and hello of a ProtoFrames connection.

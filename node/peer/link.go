@@ -25,8 +25,8 @@ type link struct {
 	// ctx ends when the peer is removed or the transport stops.
 	ctx    context.Context
 	cancel context.CancelFunc
-	// moved is signaled when the address changes, to cut the redial backoff short.
-	moved chan struct{}
+	// redial cuts the backoff short, when the address changes or the peer connects to this node.
+	redial chan struct{}
 
 	// The rest is guarded by the transport's mu.
 	addr string
@@ -35,8 +35,8 @@ type link struct {
 	conn      net.Conn
 	connected time.Time
 	cause     error
-	// lastAcked is the send time of the latest heartbeat that the peer has echoed.
-	lastAcked time.Time
+	// lastAcked is the send time of the latest heartbeat that the peer has echoed, and ackArrived is when that echo arrived.
+	lastAcked, ackArrived time.Time
 	// problem is the error of the last connection or connection attempt.
 	problem string
 	// boot is the peer's highest known boot number. peerSent is the sent field of its last heartbeat, which arrived at
@@ -48,7 +48,7 @@ type link struct {
 
 func newLink(t *Transport, store, addr string) *link {
 	l := &link{
-		t: t, store: store, addr: addr, box: newOutbox(), heartbeatDue: make(chan struct{}, 1), moved: make(chan struct{}, 1),
+		t: t, store: store, addr: addr, box: newOutbox(), heartbeatDue: make(chan struct{}, 1), redial: make(chan struct{}, 1),
 	}
 	// The link has its own context because SetPeers can end it as well as Run.
 	l.ctx, l.cancel = context.WithCancel(context.Background())
@@ -63,7 +63,7 @@ func (l *link) move(addr string) {
 		return
 	}
 	l.addr = addr
-	notify(l.moved)
+	notify(l.redial)
 	l.abort(errMoved)
 }
 
@@ -102,7 +102,7 @@ func (l *link) run() {
 		}
 		select {
 		case <-l.ctx.Done():
-		case <-l.moved:
+		case <-l.redial:
 			wait = redialMin
 		case <-time.After(wait/2 + rand.N(wait/2)):
 			wait = min(2*wait, redialMax)
@@ -316,7 +316,8 @@ func (w *writer) heartbeat() {
 // abort closes conn without sending the TLS close_notify alert, which could block if the peer has stopped reading.
 func abort(conn net.Conn) {
 	if secured, ok := conn.(interface{ NetConn() net.Conn }); ok {
-		conn = secured.NetConn()
+		abort(secured.NetConn()) // A relayed connection has several layers.
+		return
 	}
 	_ = conn.Close()
 }

@@ -29,7 +29,7 @@ func TestALinkIsCancelledWhileItGreets(t *testing.T) {
 	for range 500 {
 		conn := &breaking{closed: make(chan struct{})}
 		l := newLink(&Transport{cfg: Config{
-			Store: "a", Boot: 1, dial: func(context.Context, string) (net.Conn, error) { return conn, nil },
+			Store: "a", Boot: 1, TLS: &Credentials{network: directNetwork{}}, dial: func(context.Context, string) (net.Conn, error) { return conn, nil },
 		}}, "b", "b's address")
 		conn.cancel = l.cancel
 		failed := make(chan error, 1)

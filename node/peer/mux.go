@@ -85,7 +85,7 @@ func NewMux(cfg MuxConfig) (*Mux, error) {
 	}, nil
 }
 
-// Handle registers the handler for proto (ProtoFrames or ProtoBulk). It must be called before Run. The handler runs on a
+// Handle registers the handler for proto (ProtoFrames, ProtoBulk or ProtoRelay). It must be called before Run. The handler runs on a
 // separate goroutine for each connection. The Mux closes the connection when the handler returns, and also at shutdown to
 // make it return.
 func (m *Mux) Handle(proto string, handler func(net.Conn)) { m.handlers[proto] = handler }
@@ -232,7 +232,7 @@ func (m *Mux) identify(ctx context.Context, conn net.Conn) (net.Conn, string, er
 	return nil, "", errors.Join(errors.New("no certificate for callers"), err)
 }
 
-// authenticate performs the handshake that only a node can pass, and logs warning if it fails.
+// authenticate performs the handshake that only a node can pass, and logs warning if it is rejected.
 func (m *Mux) authenticate(ctx context.Context, conn net.Conn, warning string) (net.Conn, string, error) {
 	if m.tls == nil {
 		m.warnings.warn("a TLS connection was refused: this node was started without a cluster secret", "peer", conn.RemoteAddr().String())
@@ -240,12 +240,21 @@ func (m *Mux) authenticate(ctx context.Context, conn net.Conn, warning string) (
 	}
 	secured := tls.Server(conn, m.tls)
 	if err := secured.HandshakeContext(ctx); err != nil {
+		if isNetworkError(err) {
+			warning = "a peer became unreachable while it was connecting"
+		}
 		if ctx.Err() == nil {
 			m.warnings.warn(warning, "peer", conn.RemoteAddr().String(), "error", err)
 		}
 		return nil, "", err
 	}
 	return secured, secured.ConnectionState().NegotiatedProtocol, conn.SetDeadline(time.Time{})
+}
+
+// isNetworkError reports whether a handshake failed because of the connection, and not because either side rejected the other.
+func isNetworkError(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return isClosedError(err) || ok && (op.Op == "read" || op.Op == "write")
 }
 
 // addPending records conn as pending. At the limit it closes the oldest pending connection, which is the most likely to be

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/mesh"
 	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/replica"
 )
@@ -60,7 +61,7 @@ func (c *Config) validate() error {
 	if c.Now == nil {
 		c.Now = time.Now
 	}
-	if c.dial == nil && c.TLS != nil {
+	if c.dial == nil {
 		c.dial = func(ctx context.Context, addr string) (net.Conn, error) {
 			return c.TLS.dial(ctx, addr, ProtoFrames, dialTimeout)
 		}
@@ -85,7 +86,7 @@ func (c *Config) validate() error {
 		return fmt.Errorf("make transport: Store has %d bytes, must have 1 to %d", len(c.Store), maxStoreName)
 	case c.Boot == 0:
 		return errors.New("make transport: Boot is 0")
-	case c.dial == nil:
+	case c.TLS == nil:
 		return errors.New("make transport: TLS is nil")
 	case c.Logger == nil:
 		return errors.New("make transport: Logger is nil")
@@ -266,12 +267,17 @@ func (t *Transport) heartbeat() {
 	}
 }
 
-// check runs the failure detector, reports its events, and returns whether all peers are healthy.
+// check runs the failure detector, reports its events and the paths that are silent, and returns whether all peers are healthy.
 func (t *Transport) check() (healthy bool) {
 	t.mu.Lock()
 	now := t.cfg.Now()
 	events := t.detector.check(now)
 	healthy = t.detector.allHealthy(now)
+	for _, l := range t.links {
+		if now.Sub(latest(l.connected, l.ackArrived)) > mesh.SilenceLimit {
+			t.cfg.TLS.network.doubt(l.addr)
+		}
+	}
 	t.mu.Unlock()
 	for _, e := range events {
 		if e.suspect {

@@ -17,11 +17,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Poller serves the claims that workers send to this node, with leases from all leaders. Its methods are safe for concurrent
-// use. Run must be running for leases to be released on other nodes.
-//
-// A poll asks one leader at a time for the leases that it still lacks, so it never holds more than the worker requested. It
-// uses the same claim id with every leader.
+// PollerConfig configures a Poller.
 type PollerConfig struct {
 	// Leaders returns the leader of each shard for which this node knows one. A store appears once for each shard that it
 	// leads, and is polled first that much more often. It must be cheap.
@@ -38,11 +34,11 @@ type PollerConfig struct {
 	Faults Faults
 }
 
-// Poller serves the polls that come to this node from all leaders. Its methods are safe for concurrent use; Run must run
-// for leases of other nodes to be given back.
+// Poller serves the claims that workers send to this node, with leases from all leaders. Its methods are safe for concurrent
+// use. Run must be running for leases to be released on other nodes.
 //
-// A poll asks one leader at a time, each for what is still lacking, so that it never has more leases than it asked for.
-// It uses its claim id at each of them.
+// A poll asks one leader at a time for the leases that it still lacks, so it never holds more than the worker requested. It
+// uses the same claim id with every leader.
 type Poller struct {
 	cfg      PollerConfig
 	router   *Router

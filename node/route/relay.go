@@ -26,9 +26,8 @@ type Relayer interface {
 
 var _ Relayer = (*Poller)(nil)
 
-// via returns the store to call in order to reach a leader: the leader itself or, if it is suspected, a reachable store. Two
-// nodes that cannot reach each other both keep their leaderships as long as each reaches a majority, so the work of one must
-// still get to the workers of the other.
+// via returns the store to call in order to reach a leader: the leader itself or, if it is suspected, a reachable store. The
+// transport normally routes around a cut link, which ends the suspicion. It cannot while one of the nodes runs an earlier release.
 func (p *Poller) via(store string) string {
 	if !p.router.Suspects(store) {
 		return store

@@ -77,6 +77,7 @@ type Services struct {
 // all over mutual TLS on the node's one port. It runs from the start. Until Serve is called it drops raft messages and snapshots,
 // which their senders repeat.
 type Network struct {
+	Mesh      *peer.Mesh
 	Transport *peer.Transport
 	Snapshots *Snapshots
 	// Client makes calls to other nodes.
@@ -106,6 +107,8 @@ func OpenNetwork(cfg NetworkConfig) (_ *Network, err error) {
 	if err := nw.loadCredentials(); err != nil {
 		return nil, err
 	}
+	nw.Mesh = peer.NewMesh(nw.creds, cfg.Logger)
+	nw.creds = nw.Mesh.Credentials()
 	nw.mux, err = peer.NewMux(peer.MuxConfig{
 		Listener: cfg.Listener, TLS: nw.creds, PublicTLS: cfg.PublicTLS, Logger: cfg.Logger,
 		MostPending: cfg.MaxWaiting, Backlog: cfg.MaxWaiting,
@@ -124,6 +127,8 @@ func OpenNetwork(cfg NetworkConfig) (_ *Network, err error) {
 	}
 	nw.Client, nw.Snapshots = nw.creds.HTTPClient(), newSnapshots(cfg, nw.creds)
 	cfg.Peers.transport, cfg.Peers.Ask = nw.Transport, route.Asker{HTTP: nw.Client}
+	cfg.Peers.relays = nw.Mesh.Relays
+	nw.mux.Handle(peer.ProtoRelay, nw.Mesh.Relay)
 	nw.mux.Handle(peer.ProtoFrames, nw.Transport.Serve)
 	nw.mux.Handle(peer.ProtoBulk, func(conn net.Conn) {
 		if nw.serving() {
@@ -187,6 +192,7 @@ func (nw *Network) Close() error { return nw.files.Close() }
 // last, so that peers still get responses while it transfers its leaderships.
 func (nw *Network) Start(work, links *loop.Group) {
 	links.Start("port", nw.mux.Run)
+	links.Start("paths to other nodes", nw.Mesh.Run)
 	links.Start("calls from other nodes", func(ctx context.Context) error {
 		defer nw.Client.CloseIdleConnections()
 		return httpserver.Serve(ctx, httpserver.New(nw, nw.cfg.Logger), nw.mux.Cluster(), callGrace)

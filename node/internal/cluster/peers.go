@@ -1,8 +1,10 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -42,9 +44,10 @@ func (noTransport) Peers() []peer.PeerStatus         { return nil }
 // Peers is the directory of the other nodes in the cluster: their stores, names and addresses, and whether they are reachable.
 // Placement keeps it up to date. For a single node it is empty. It is safe for concurrent use once OpenNetwork has returned.
 type Peers struct {
-	// Ask makes the calls that are addressed by host and port instead of by store. OpenNetwork sets it and transport.
+	// Ask makes the calls that are addressed by host and port instead of by store. OpenNetwork sets it, transport and relays.
 	Ask       route.Asker
 	transport transport
+	relays    func(addr string) []string
 	self      string
 	lineage   *lineage.Tracker
 
@@ -61,6 +64,24 @@ func NewPeers(self string, tracker *lineage.Tracker) *Peers {
 
 // Status returns the state of the connection to each peer.
 func (ps *Peers) Status() []peer.PeerStatus { return ps.transport.Peers() }
+
+// Relayed describes each peer that this node reaches only through others, such as "n2 through n3".
+func (ps *Peers) Relayed() (relayed []string) {
+	peers, names := ps.Status(), map[string]string{}
+	for _, p := range peers {
+		names[p.Addr] = ps.Name(p.Store)
+	}
+	for _, p := range peers {
+		var through []string
+		for _, addr := range ps.relays(p.Addr) {
+			through = append(through, cmp.Or(names[addr], addr))
+		}
+		if len(through) > 0 && !p.Suspect {
+			relayed = append(relayed, names[p.Addr]+" through "+strings.Join(through, " and "))
+		}
+	}
+	return relayed
+}
 
 // Set replaces the directory with the given stores, and passes the addresses of the other nodes to the transport.
 func (ps *Peers) Set(all []control.StoreRecord) {

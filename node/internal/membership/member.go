@@ -55,6 +55,8 @@ type Deps struct {
 	ServeEtcd func(http.Handler)
 	// TLSFiles returns the credentials with which etcd connects to other nodes. It is not called for a single node.
 	TLSFiles func() control.TLSFiles
+	// Dial makes those connections.
+	Dial control.DialFunc
 	// EtcdFailed ends the process.
 	EtcdFailed func(error)
 	// Alive returns when the replica loop has made progress, or at once if it has not started.
@@ -198,7 +200,7 @@ func (m *Member) memberConfig() control.ServerConfig {
 	ident := m.dir.Ident()
 	cfg := control.ServerConfig{
 		Dir: m.dir.EtcdDir(), Name: control.MemberName(m.cfg.Name, ident.StoreUUID), Token: ident.ClusterID,
-		ClientSocket: m.cfg.EtcdSocket, OnFatal: m.deps.EtcdFailed, Logger: m.logger,
+		ClientSocket: m.cfg.EtcdSocket, Dial: m.deps.Dial, OnFatal: m.deps.EtcdFailed, Logger: m.logger,
 	}
 	if m.cfg.Clustered() {
 		cfg.PeerURL, cfg.TLS = peerURL(m.cfg.Address), m.deps.TLSFiles()
@@ -268,7 +270,7 @@ func (m *Member) admit(ctx context.Context, cfg *control.ServerConfig) error {
 	if joined.initialCluster != "" {
 		return nil
 	}
-	remote, err := control.OpenRemote(control.RemoteConfig{Endpoints: joined.members, TLS: cfg.TLS, Logger: m.logger})
+	remote, err := control.OpenRemote(control.RemoteConfig{Endpoints: joined.members, TLS: cfg.TLS, Dial: cfg.Dial, Logger: m.logger})
 	m.remote.Store(remote)
 	return err
 }

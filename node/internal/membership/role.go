@@ -77,7 +77,7 @@ func (m *Member) stepDown(etcd *control.Server) error {
 	for _, other := range without(etcd.LocalMembers(), cfg.Name) {
 		endpoints = append(endpoints, other.PeerURL)
 	}
-	remote, err := control.OpenRemote(control.RemoteConfig{Endpoints: endpoints, TLS: cfg.TLS, Logger: m.logger})
+	remote, err := control.OpenRemote(control.RemoteConfig{Endpoints: endpoints, TLS: cfg.TLS, Dial: cfg.Dial, Logger: m.logger})
 	if err != nil {
 		return err
 	}

@@ -44,6 +44,7 @@ func (c *ClusterCollector) Collect(out chan<- prometheus.Metric) {
 	gauge(out, "carillon_peers", "Other nodes known to this node.", float64(len(c.Peers.Others())))
 	gauge(out, "carillon_peers_suspect", "Other nodes suspected to be down or stalled.", float64(suspect))
 	gauge(out, "carillon_peers_silent", "Other nodes that have sent no heartbeat for ten seconds.", float64(silent))
+	gauge(out, "carillon_peers_relayed", "Other nodes that this one reaches only through a third.", float64(len(c.Peers.Relayed())))
 	gauge(out, "carillon_peers_breaker_open", "Other nodes whose circuit breaker is open, so that calls to them fail immediately.", float64(open))
 	collectEvents(out, c.Local.Host.Counters().Events)
 	c.collectTraffic(out)

@@ -94,7 +94,7 @@ func (w *expanderWatch) check(s expand.Stats, now time.Time) string {
 	return ""
 }
 
-// watchPeers checks for unreachable nodes and for clocks that differ too much from this node's.
+// watchPeers checks for unreachable nodes, cut links, and clocks that differ too much from this node's.
 func (mo *Monitor) watchPeers() {
 	limit := mo.ClockStepLimit / 2
 	var silent, off []string
@@ -108,6 +108,8 @@ func (mo *Monitor) watchPeers() {
 		}
 	}
 	mo.Alarms.Set("node-silent", len(silent) > 0, "no heartbeat from "+alarm.Join(silent))
+	relayed := mo.Peers.Relayed()
+	mo.Alarms.Set("link-cut", len(relayed) > 0, "a direct link is cut; this node reaches "+alarm.Join(relayed))
 	mo.Alarms.Set("clock-offset", len(off) > 0, fmt.Sprintf("clocks differ from this node's by more than %v: %s", limit, alarm.Join(off)))
 }
 

@@ -1,0 +1,133 @@
+package mesh
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// network runs the table of node "a". Its links are given as pairs of letters.
+type network struct {
+	Table
+	peers, links string
+	probes       int
+}
+
+func newNetwork(peers, links string) *network {
+	n := &network{peers: peers, links: links}
+	for _, peer := range peers {
+		n.Reached(string(peer))
+	}
+	return n
+}
+
+func (n *network) works(addr string, path Path) bool {
+	from := "a"
+	for _, to := range append(slices.Clone(path), addr) {
+		if !strings.Contains(n.links, from+to) && !strings.Contains(n.links, to+from) {
+			return false
+		}
+		from = to
+	}
+	return true
+}
+
+// run ticks, doubts every broken path as the transport would, and returns the changes.
+func (n *network) run(ticks int) (changes []Change) {
+	for range ticks {
+		for _, peer := range n.peers {
+			if addr := string(peer); !n.works(addr, n.Path(addr)) {
+				n.Doubt(addr)
+			}
+		}
+		for _, p := range n.Tick() {
+			n.probes++
+			if change := n.Probed(p, n.works(p.Addr, p.Path)); change != Unchanged {
+				changes = append(changes, change)
+			}
+		}
+	}
+	return changes
+}
+
+func (n *network) expect(t *testing.T, ticks int, path string, changes ...Change) {
+	t.Helper()
+	if got := n.run(ticks); !slices.Equal(got, changes) || strings.Join(n.Path("b"), "") != path {
+		t.Fatalf("changes %v and path %v, want %v and %q", got, n.Path("b"), changes, path)
+	}
+}
+
+func TestACutLinkIsRelayedUntilItHeals(t *testing.T) {
+	n := newNetwork("bc", "ac cb")
+	n.expect(t, probesToSwitch, "")
+	n.expect(t, 1, "c", Rerouted)
+	n.links += " ab"
+	n.expect(t, (probesToReturn-1)*slowTicks, "c")
+	n.expect(t, slowTicks, "", Healed)
+	if n.Busy() {
+		t.Error("the table still needs ticks")
+	}
+}
+
+func TestAFlappingLinkStaysUnused(t *testing.T) {
+	n := newNetwork("bc", "ac cb")
+	n.expect(t, 10, "c", Rerouted)
+	for range 5 {
+		n.links = "ac cb ab"
+		n.expect(t, (probesToReturn-1)*slowTicks, "c")
+		n.links = "ac cb"
+		n.expect(t, slowTicks, "c")
+	}
+}
+
+func TestAFailedRelayIsReplaced(t *testing.T) {
+	n := newNetwork("bcd", "ac ad cb")
+	n.expect(t, 10, "c", Rerouted)
+	n.links = "ac ad db"
+	n.expect(t, 10, "d", Rerouted)
+	n.links = "ac ad ab"
+	n.expect(t, 10, "", Rerouted)
+}
+
+func TestAPathHasAtMostThreeRelays(t *testing.T) {
+	n := newNetwork("bcdef", "ab bc cd de ef")
+	n.run(100)
+	if got := fmt.Sprint(n.Path("e"), n.Path("f")); got != "[b c d] []" {
+		t.Errorf("the paths to e and f are %s", got)
+	}
+}
+
+func TestTheOnlyUsableRelayOfALargeClusterIsFound(t *testing.T) {
+	n := newNetwork("bcdefghijk", "ac ad ae af ag ah ai aj ak kb")
+	n.expect(t, 20, "k", Rerouted)
+}
+
+func TestANodeThatIsDownCostsFewProbes(t *testing.T) {
+	n := newNetwork("bcdefghijk", "ac ad ae af ag ah ai aj ak")
+	n.expect(t, 100, "", Lost)
+	n.probes = 0
+	if n.expect(t, slowTicks, ""); n.probes != 1+alternativesPerRound {
+		t.Errorf("%d probes in a second", n.probes)
+	}
+	n.peers = ""
+	if n.run(abandonTicks + 1); n.Busy() {
+		t.Error("the search continues although nothing connects to the node")
+	}
+}
+
+func TestAPeerThatResumesKeepsItsDirectPath(t *testing.T) {
+	n := newNetwork("bc", "")
+	var waiting []Probe
+	for range 15 {
+		n.Doubt("b")
+		waiting = append(waiting, n.Tick()...)
+	}
+	// In the worst case it responds to all relayed probes first.
+	slices.SortStableFunc(waiting, func(a, b Probe) int { return len(b.Path) - len(a.Path) })
+	for _, p := range waiting {
+		if change := n.Probed(p, true); change != Unchanged {
+			t.Fatalf("the probe on %v caused change %d", p.Path, change)
+		}
+	}
+}

@@ -36,7 +36,7 @@ RELEASE        = b177a15
 RELEASE_SOURCE = bin/.release-$(RELEASE)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-binary test-short test check-release test-s3 test-alerts test-deploy test-race integration sim drills cases fuzz bench scale soak lint lint-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
+.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-binary test-short test check-release test-s3 test-alerts test-deploy test-race integration sim drills drill-partitions cases fuzz bench scale soak lint lint-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
 
 help: ## Print this help
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -103,12 +103,15 @@ integration: test-binary ## Run the integration tests, the simulation and the co
 	$(GO_TEST) ./integration/...
 
 SIM_FOR ?= 60s
-sim: ## Simulate clusters with injected faults, using fresh seeds for SIM_FOR (60s)
-	SIM_FOR=$(SIM_FOR) $(GO) test -count=1 -timeout 24h -v -run 'TestSim$$' ./integration/sim $(SIM_ARGS)
+sim: ## Simulate clusters with injected faults and with lasting partitions, each with fresh seeds for SIM_FOR (60s)
+	SIM_FOR=$(SIM_FOR) $(GO) test -count=1 -timeout 24h -v -run 'TestSim$$|TestPartialPartitions$$' ./integration/sim $(SIM_ARGS)
 
 DRILL_FOR ?= 10m
-drills: test-binary ## Run the crash and failover drills with fresh seeds, repeating their rounds for DRILL_FOR (10m)
+drills: test-binary drill-partitions ## Run the partition drills, then the crash and failover drills with fresh seeds, repeating their rounds for DRILL_FOR (10m)
 	CARILLON_DRILL=$(DRILL_FOR) $(GO_TEST) -timeout 3h -v -run 'Crash|Drill' ./integration
+
+drill-partitions: test-binary build-ts ## Cut links between nodes in network namespaces (needs Linux user namespaces, iproute2 and Node.js)
+	$(GO_TEST) -tags netns -v -run '^TestPartitions' ./integration
 
 cases: test-binary ## Run all Go tests at full size and with fresh seeds
 	CARILLON_CASES=full $(GO_TEST) -timeout 1h -p 1 $(filter-out ./integration,$(PACKAGES))
@@ -132,7 +135,7 @@ soak: build ## Run recurring jobs for an hour while their history expires every 
 	./carillon bench soak
 
 # These tags only add test files.
-TEST_TAGS = compat,upgrade,s3,deploy
+TEST_TAGS = compat,upgrade,s3,deploy,netns
 lint: ## Run gofmt, go vet, staticcheck and buf lint
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { echo 'gofmt needed:'; gofmt -l $$(git ls-files '*.go'); exit 1; }
 	$(FAST_GO) vet -tags $(TEST_TAGS) ./...

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http/httptrace"
+	"slices"
 	"time"
 
 	"connectrpc.com/connect"
@@ -137,8 +138,9 @@ func invoke[Req, Res any, ReqPtr message[Req], ResPtr message[Res]](
 			c.net.transmit(to, from, reset, func() { res, failure = out, err })
 		})
 	})
+	path := from.paths.Path(to.name)
 	from.await(func() bool {
-		if res == nil && to.life != life && c.net.open(to.name, from.name) {
+		if res == nil && (to.life != life && c.net.open(to, from) || !slices.Equal(path, from.paths.Path(to.name))) {
 			reset()
 		}
 		return res != nil || failure != nil || ctx.Err() != nil
@@ -158,7 +160,7 @@ func (n *node) serve(caller *node, x *exchange, timeout time.Duration, handle fu
 	n.spawn(func() {
 		connected, hangUp := context.WithCancel(x.context())
 		defer hangUp()
-		defer n.when(func() bool { return x.over && n.c.net.open(caller.name, n.name) }, hangUp, nil).cancel()
+		defer n.when(func() bool { return x.over && n.c.net.open(caller, n) }, hangUp, nil).cancel()
 		ctx, cancel := env{n}.WithTimeout(connected, timeout)
 		defer cancel()
 		ctx, undelivered := route.TrackDelivery(ctx)
@@ -182,7 +184,7 @@ func (w *network) transmit(from, to *node, reset, arrive func()) {
 	var attempt func()
 	attempt = func() {
 		switch {
-		case w.open(from.name, to.name):
+		case w.open(from, to):
 			arrive()
 		case c.chance(4):
 			c.count(Dropped)

@@ -136,7 +136,7 @@ func (w *crew) leader(shard uint32) *node {
 
 // leaderKnownTo returns the shard's leader according to n if n can reach it, and otherwise n.
 func (w *crew) leaderKnownTo(n *node, shard uint32) *node {
-	if to := w.c.byStore(n.routing.leader(shard)); to != nil && to.live() && w.c.net.open(n.name, to.name) {
+	if to := w.c.byStore(n.routing.leader(shard)); to != nil && to.live() && w.c.net.open(n, to) {
 		return to
 	}
 	return n

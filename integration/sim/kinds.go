@@ -92,6 +92,7 @@ const (
 	Restored
 	RowsRepaired
 	CountersRepaired
+	PathChanged
 	allKinds
 )
 
@@ -122,6 +123,6 @@ func (k Kind) String() string {
 		"commands forwarded", "polls relayed", "releases forwarded", "claims with an ambiguous outcome",
 		"levels raised in shards with jobs", "completions delayed", "creates that found their unique key held", "jobs debounced",
 		"attempts timed out", "executions cancelled in bulk", "jobs deleted in bulk", "dead letters requeued", "clusters restored",
-		"repairs of rows", "repairs of counters",
+		"repairs of rows", "repairs of counters", "paths changed",
 	}[k]
 }

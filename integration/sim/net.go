@@ -10,8 +10,6 @@ import (
 // receiver names.
 type network struct{ cut map[[2]string]bool }
 
-func (w *network) open(from, to string) bool { return !w.cut[[2]string{from, to}] }
-
 // packet is an encoded frame and the announcement that precedes it.
 type packet struct {
 	frame    []byte
@@ -52,7 +50,7 @@ func (w *network) hold(from *node, to string, p packet) {
 	c := from.c
 	c.count(Delayed)
 	c.after(c.between(50*millisecond, 200*millisecond), func() {
-		if n := c.byStore(to); n != nil && !w.open(from.name, n.name) {
+		if n := c.byStore(to); n != nil && !w.open(from, n) {
 			w.hold(from, to, p)
 			return
 		}
@@ -62,11 +60,11 @@ func (w *network) hold(from *node, to string, p packet) {
 
 func (w *network) arrive(from *node, to string, p packet) {
 	n := from.c.byStore(to)
-	if n != nil && !w.open(from.name, n.name) && from.c.chance(2) {
+	if n != nil && !w.open(from, n) && from.c.chance(2) {
 		w.hold(from, to, p)
 		return
 	}
-	if n == nil || !n.up() || !w.open(from.name, n.name) {
+	if n == nil || !n.up() || !w.open(from, n) {
 		from.c.count(Dropped)
 		return
 	}
@@ -98,7 +96,7 @@ func (w *network) tell(from, to *node, arrive func()) {
 		return
 	}
 	c.after(c.between(100, 2*millisecond), func() {
-		if to.live() && w.open(from.name, to.name) {
+		if to.live() && w.open(from, to) {
 			arrive()
 		}
 	})
@@ -142,7 +140,7 @@ func (n *node) sendSnapshot(req replica.SnapshotRequest) {
 // deliverSnapshot delivers a snapshot, which may be complete, truncated or corrupt.
 func (c *cluster) deliverSnapshot(from *node, req replica.SnapshotRequest, b []byte) (arrived bool) {
 	to := c.byStore(req.Store)
-	if to == nil || !to.live() || !c.net.open(from.name, to.name) {
+	if to == nil || !to.live() || !c.net.open(from, to) {
 		return false
 	}
 	spoiled := c.chance(5)

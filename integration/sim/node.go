@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/mesh"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/replica"
@@ -59,6 +60,7 @@ type node struct {
 	// dispatcher is the node's dispatcher.
 	dispatcher *dispatcher
 	routing    *routing
+	paths      mesh.Table
 	// leaderships has an entry for each shard that the node leads.
 	leaderships map[uint32]*leadership
 	permits     *asker
@@ -172,7 +174,7 @@ func (n *node) start() {
 	n.heard, n.leaderships = map[string]int64{}, map[uint32]*leadership{}
 	n.permits = &asker{n: n}
 	n.dispatcher = newDispatcher(n)
-	n.routing = newRouting(n)
+	n.routing, n.paths = newRouting(n), mesh.Table{}
 	n.placement = newPlacement()
 	n.c.logf("%s starts as %s, boot %d", n.name, n.store, n.boots)
 	n.c.plane.joined(n)
@@ -209,13 +211,16 @@ func (n *node) tick() {
 		if other == n {
 			continue
 		}
-		if other.live() && n.c.net.open(other.name, n.name) && !n.c.chance(20) {
+		if other.live() && n.c.net.open(other, n) && !n.c.chance(20) {
 			n.heard[other.store] = n.c.now
 			n.routing.heartbeat(other)
 		}
 		n.core.Suspect(other.store, n.c.now-n.heard[other.store] > second)
 	}
 	n.routing.checkPeers()
+	if !n.c.cfg.NoRelays {
+		n.searchPaths()
+	}
 	for _, shard := range n.c.shardIDs() {
 		if l := n.leaderships[shard]; l != nil {
 			l.decide()

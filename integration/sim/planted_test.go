@@ -60,6 +60,7 @@ func (p plantedFault) requireCaught(t *testing.T) {
 	for seed := p.firstSeed; seed < p.firstSeed+seeds; seed++ {
 		cfg := Config{
 			Seed: seed, Steps: 10_000, Faults: p.faults, SmallLimits: true, Rollbacks: p.faults.RollbackUnchecked, Restore: p.faults.ReleaseSkipsReady,
+			NoRelays: true,
 		}
 		first, err := Run(cfg)
 		if err == nil {

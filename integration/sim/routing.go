@@ -122,7 +122,7 @@ func (r *routing) peer(store string) *peerState {
 // heartbeat records a heartbeat from another node, which announces the shards that it leads.
 func (r *routing) heartbeat(from *node) {
 	c := r.n.c
-	if c.net.open(r.n.name, from.name) {
+	if c.net.open(r.n, from) {
 		r.peer(from.store).lastSeen = c.now
 	}
 	for _, shard := range c.shardIDs() {

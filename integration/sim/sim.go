@@ -53,7 +53,9 @@ type Config struct {
 	Restore bool
 	// Damage removes derived rows and corrupts counters on all replicas, which an operator then repairs.
 	Damage bool
-	Faults Faults
+	// NoRelays leaves a cut link cut, as nodes of earlier releases do.
+	NoRelays bool
+	Faults   Faults
 	// Log receives a line for each notable event. It may be nil.
 	Log io.Writer
 }

@@ -38,6 +38,7 @@ func configOf(seed uint64) Config {
 	if oneIn(4) {
 		cfg.StartLevel = 1 + rng.Uint32N(fsm.MaxLevel-1)
 	}
+	cfg.NoRelays = oneIn(3)
 	if *verbose {
 		cfg.Log = os.Stdout
 	}

@@ -21,15 +21,15 @@ type policy struct {
 	idempotent bool
 	// try is the timeout of a single try.
 	try time.Duration
-	// longPoll means that the call blocks at the server, so only other calls can
-	// reveal that its node has stopped responding.
-	longPoll bool
 	// counted means that the call has already been credited to the retry budget.
 	counted bool
 	// retrying, if set, is called on the caller's goroutine before each retry, with
 	// the failure and the address and delay of the next try.
 	retrying func(failed *Error, address string, delay time.Duration)
 }
+
+// isLengthy reports whether a retry could discard many minutes of the server's work.
+func (p policy) isLengthy() bool { return p.try > taskTimeout }
 
 var (
 	idempotent    = policy{idempotent: true, try: tryTimeout}
@@ -43,8 +43,8 @@ var (
 	// verification is for calls that read every row of a shard.
 	verification = policy{idempotent: true, try: verificationTimeout}
 	// untimed is for VerifyCluster, which a retry would start from the beginning. Only
-	// the caller's deadline or an unresponsive node ends a try.
-	untimed = policy{idempotent: true, longPoll: true, try: math.MaxInt64}
+	// the caller's deadline or a broken connection ends a try.
+	untimed = policy{idempotent: true, try: math.MaxInt64}
 )
 
 type method[Req, Res any] = func(context.Context, *connect.Request[Req]) (*connect.Response[Res], error)
@@ -62,28 +62,36 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 		c.budget.called()
 	}
 	tlsFailures := 0 // consecutive
+	// On a slow link the call itself can make each node in turn fail its health check, so
+	// it is interrupted only a limited number of times.
+	interruptions := len(c.endpoints.urls) - 1
 	for tries := 1; ; tries++ {
-		c.probePrimary()
+		if c.endpoints.probeIsDue(time.Now()) {
+			c.spawn(c.prober.returnToPrimary)
+		}
 		at, send := c.endpoints.current(), call
-		if p.longPoll && len(c.endpoints.urls) > 1 {
-			send = withFailureDetection(c, at, call)
+		if interruptions > 0 && p.idempotent && !p.isLengthy() {
+			send = monitored(c.monitors[at], call)
 		}
 		res, err := try(withEndpoint(ctx, c.endpoints.urls[at]), p.try, send, req)
 		if err == nil {
+			if isIsolated(res.Header()) || hasUnavailableItem(res.Msg) {
+				c.monitors[at].suspect()
+			}
 			c.report(warning.Read(res.Header()))
 			noteStaleness(ctx, req, res.Header())
 			return res.Msg, nil
 		}
 		noteStalenessOfError(ctx, req, err)
 		failed := newError(err)
-		if failed.shouldFailOver() && !errors.Is(ctx.Err(), context.Canceled) {
-			c.endpoints.leave(at, time.Now())
-			if !failed.fromServer {
-				c.endpoints.suspect(at)
-			}
+		if !errors.Is(ctx.Err(), context.Canceled) {
+			c.reroute(at, failed)
 		}
-		if failed.Code == connect.CodeUnauthenticated && c.own != nil && c.options.tls != nil && c.options.tls.GetClientCertificate != nil {
-			c.own.CloseIdleConnections() // only a new connection can present a renewed certificate
+		if errors.Is(err, errAbandoned) {
+			interruptions--
+		}
+		if p.isLengthy() && errors.Is(err, errProxyTimeout) && tries >= len(c.endpoints.urls) {
+			return nil, failed
 		}
 		if tlsFailures++; !errors.Is(failed, ErrTLS) {
 			tlsFailures = 0
@@ -93,7 +101,7 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 		}
 		delay := backoff(tries, failed.RetryAfter)
 		failover := failed.shouldFailOver() && tries < len(c.endpoints.urls)
-		if failover {
+		if failover || errors.Is(err, errAbandoned) {
 			delay = 0
 		}
 		if p.retrying != nil {
@@ -102,6 +110,22 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 		if err := c.beforeRetry(ctx, delay, failed, failed.overload() && !failover); err != nil {
 			return nil, err
 		}
+	}
+}
+
+// reroute changes the endpoint or the connection after a failed try, if that may help.
+func (c *Client) reroute(at uint32, failed *Error) {
+	if failed.shouldFailOver() {
+		if !failed.fromServer || failed.isolated {
+			c.endpoints.avoid(at, time.Now())
+		}
+		c.endpoints.leave(at, time.Now())
+	}
+	// Only a new connection can present a renewed certificate, or reach another node
+	// through a load balancer.
+	mayRenew := failed.Code == connect.CodeUnauthenticated && c.options.tls != nil && c.options.tls.GetClientCertificate != nil
+	if c.own != nil && (mayRenew || failed.isolated && len(c.endpoints.urls) == 1) {
+		c.own.CloseIdleConnections()
 	}
 }
 

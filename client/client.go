@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+	"google.golang.org/protobuf/types/known/emptypb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 	"github.com/carillon-scheduler/carillon/proto/codec"
@@ -33,9 +35,12 @@ const DefaultAddress = "http://127.0.0.1:7070"
 type Client struct {
 	options   options
 	endpoints *endpoints
-	budget    *budget
-	creates   *merger[*pendingCreate]
-	warnings  *warningLog
+	prober    prober
+	// monitors has one element per endpoint.
+	monitors []*monitor
+	budget   *budget
+	creates  *merger[*pendingCreate]
+	warnings *warningLog
 	// serverIsNewer is set once a server has shown that it is not of the first release.
 	serverIsNewer atomic.Bool
 
@@ -64,7 +69,7 @@ type Client struct {
 	closing sync.Mutex
 	probes  sync.WaitGroup
 	// own is the transport that New created, or nil if the caller supplied one.
-	own *http.Transport
+	own *negotiator
 }
 
 type options struct {
@@ -87,11 +92,10 @@ type options struct {
 // Option configures a [Client]. Pass options to [New].
 type Option func(*options)
 
-// WithTransport sends requests through t instead of the default HTTP/2 client. Use it
-// for proxies and tests. The token options still apply.
+// WithTransport sends requests through t. The token options still apply.
 //
-// With several addresses, the default transport uses HTTP/2 pings to detect a frozen
-// node within 5 seconds. Configure t to send pings too; see [http.HTTP2Config].
+// The default transport uses HTTP/2, or HTTP/1.1 where a reverse proxy requires it, and
+// follows HTTPS_PROXY, HTTP_PROXY and NO_PROXY.
 func WithTransport(t connect.HTTPClient) Option { return func(o *options) { o.transport = t } }
 
 // WithTimeout sets the timeout, including retries, of calls whose context has no
@@ -137,14 +141,11 @@ func New(address string, opts ...Option) (*Client, error) {
 	c := &Client{options: o, endpoints: eps, budget: newBudget(), warnings: &warningLog{logger: o.workerLogger}}
 	transport := o.transport
 	if transport == nil {
-		c.own = newTransport(len(eps.urls), cmp.Or(o.tls, new(tls.Config)))
+		c.own = newNegotiator(len(eps.urls), cmp.Or(o.tls, new(tls.Config)))
 		transport = &http.Client{Transport: c.own}
 	}
 	if transport, err = authenticating(transport, o, eps.urls); err != nil {
 		return nil, fmt.Errorf("make client: %w", err)
-	}
-	if c.own != nil {
-		transport = newSchemeDoer(transport, eps.urls)
 	}
 	c.connect(&endpointDoer{next: transport})
 	c.closed, c.close = context.WithCancel(context.Background())
@@ -179,6 +180,21 @@ func (c *Client) connect(doer connect.HTTPClient) {
 	c.restores = carillonv1connect.NewRestoreServiceClient(doer, base, opts)
 	c.reconciler = carillonv1connect.NewReconcileServiceClient(doer, base, opts)
 	c.repairs = carillonv1connect.NewRepairServiceClient(doer, base, opts)
+
+	checker := connect.NewClient[emptypb.Empty, wrapperspb.Int32Value](doer, base+healthProcedure, opts)
+	c.prober = prober{endpoints: c.endpoints, getClock: c.cluster.GetClock, checkHealth: checker.CallUnary}
+	for i := range c.endpoints.urls {
+		c.monitors = append(c.monitors, newMonitor(uint32(i), c.prober, c.spawn))
+	}
+}
+
+// spawn runs f in a goroutine that Close cancels and waits for. After Close it does nothing.
+func (c *Client) spawn(f func(context.Context)) {
+	c.closing.Lock()
+	defer c.closing.Unlock()
+	if c.closed.Err() == nil {
+		c.probes.Go(func() { f(c.closed) })
+	}
 }
 
 // Close aborts batched creates that are in flight, waits for the client's goroutines

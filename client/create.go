@@ -3,11 +3,11 @@ package client
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"connectrpc.com/connect"
 	"go.opentelemetry.io/otel/trace"
+	"google.golang.org/protobuf/proto"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -155,27 +155,23 @@ func (c *Client) sendCreates(batch []*pendingCreate) {
 // not fail the others. (Invalid UTF-8, for example, keeps the server from decoding the
 // request at all.)
 func (c *Client) createBatch(ctx context.Context, batch []*pendingCreate) {
+	ctx = trace.ContextWithSpanContext(ctx, batchSpan(batch))
 	if len(batch) == 1 {
-		// A request that serves one caller belongs to that caller's trace.
-		ctx := trace.ContextWithSpanContext(ctx, trace.SpanContextFromContext(batch[0].ctx))
 		receipt, err := c.createOne(ctx, merged, batch[0].request)
 		c.creates.expect(1)
 		batch[0].settled <- created{receipt: receipt, err: err}
 		return
 	}
-	req := &carillonv1.BatchCreateJobsRequest{Items: make([]*carillonv1.CreateJobRequest, len(batch)), WithDetails: true}
+	items := make([]*carillonv1.CreateJobRequest, len(batch))
 	for i, p := range batch {
-		req.Items[i] = p.request
+		items[i] = p.request
 	}
-	res, err := unary(ctx, c, merged, c.jobs.BatchCreateJobs, req)
-	if err == nil && len(res.GetResults()) != len(batch) {
-		err = fmt.Errorf("create jobs: %d results for %d items", len(res.GetResults()), len(batch))
-	}
+	results, err := createItems(ctx, c, merged, "", items)
 	var failed *Error
 	switch {
 	case err == nil:
 		c.creates.expect(len(batch)) // callers that create in a loop
-		for i, result := range res.GetResults() {
+		for i, result := range results {
 			c.report(result.GetWarnings())
 			receipt, refused := createResult(result)
 			batch[i].settled <- created{receipt: receipt, refused: refused}
@@ -189,6 +185,19 @@ func (c *Client) createBatch(ctx context.Context, batch []*pendingCreate) {
 			p.settled <- created{err: err}
 		}
 	}
+}
+
+// batchSpan returns the parent span of a batch's request. There is none if the callers
+// belong to different traces, because the server records the request's trace in every
+// job's events. Each job still has its own caller's trace in its headers.
+func batchSpan(batch []*pendingCreate) trace.SpanContext {
+	first := trace.SpanContextFromContext(batch[0].ctx)
+	for _, p := range batch[1:] {
+		if trace.SpanContextFromContext(p.ctx).TraceID() != first.TraceID() {
+			return trace.SpanContext{}
+		}
+	}
+	return first
 }
 
 func createResult(result *carillonv1.BatchCreateJobsResult) (*carillonv1.JobReceipt, *Error) {
@@ -215,29 +224,34 @@ type CreateResult struct {
 
 // BatchCreateJobs creates up to 10,000 jobs, or 32 MiB, in one request and returns one
 // result per item, in order. The error is non-nil only if the call as a whole failed.
+// A request that a proxy refuses as too large is split.
 //
 // Unless req has a request id, items without an idempotency key are given a random one
 // in place, so that the same req can safely be sent again. Items that fail
 // individually with [ErrOverloaded] or [ErrUnavailable] are not retried; that is up to
 // the caller.
 func (c *Client) BatchCreateJobs(ctx context.Context, req *carillonv1.BatchCreateJobsRequest) ([]CreateResult, error) {
-	for _, item := range req.GetItems() {
+	items := make([]*carillonv1.CreateJobRequest, len(req.GetItems()))
+	for i, item := range req.GetItems() {
 		// With a request id, the server identifies a keyless item by that id and its
 		// index.
 		if req.GetRequestId() == "" {
 			item.IdempotencyKey = keyOr(item.GetIdempotencyKey())
 		}
+		items[i] = item
+		if job := traced(ctx, item.GetJob()); job != item.GetJob() {
+			items[i] = proto.CloneOf(item)
+			items[i].Job = job
+		}
 	}
-	detailed := &carillonv1.BatchCreateJobsRequest{Items: req.GetItems(), RequestId: req.GetRequestId(), WithDetails: true}
-	res, err := unary(ctx, c, policy{idempotent: true, try: 4 * tryTimeout}, c.jobs.BatchCreateJobs, detailed)
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
+	received, err := createItems(ctx, c, policy{idempotent: true, try: 4 * tryTimeout}, req.GetRequestId(), items)
 	if err != nil {
 		return nil, err
 	}
-	if len(res.GetResults()) != len(req.GetItems()) {
-		return nil, fmt.Errorf("create jobs: %d results for %d items", len(res.GetResults()), len(req.GetItems()))
-	}
-	results := make([]CreateResult, len(res.GetResults()))
-	for i, result := range res.GetResults() {
+	results := make([]CreateResult, len(received))
+	for i, result := range received {
 		receipt, refused := createResult(result)
 		if refused != nil {
 			results[i].Err = refused

@@ -312,7 +312,9 @@ type nodes struct {
 
 func (n *nodes) Do(req *http.Request) (*http.Response, error) {
 	if req.URL.Host == "a" {
-		n.frozen.Add(1)
+		if req.URL.Path != "/grpc.health.v1.Health/Check" {
+			n.frozen.Add(1)
+		}
 		<-req.Context().Done()
 		return nil, req.Context().Err()
 	}
@@ -333,7 +335,7 @@ func TestFrozenNodeCostsATryAndIsThenAvoided(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if took := time.Since(began); n.frozen.Load() != 1 || took > 11*time.Second {
+		if took := time.Since(began); n.frozen.Load() != 1 || took > 3*time.Second {
 			t.Errorf("the frozen node was tried %d times, in %s", n.frozen.Load(), took)
 		}
 	})

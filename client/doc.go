@@ -1,6 +1,6 @@
 // Package client is the Go client library for Carillon, a distributed job scheduler.
 // Producers create and manage jobs with a [Client], and a [Worker] runs them. The
-// library talks to any node of a cluster, using Connect over HTTP/2.
+// library talks to any node of a cluster, using Connect over HTTP/2 or HTTP/1.1.
 //
 // # Creating jobs
 //
@@ -75,8 +75,8 @@
 // # Concurrency
 //
 // A Client is safe for concurrent use, and a program should share one. It starts
-// goroutines only to send batched creates and to probe its first address after a
-// failover; [Client.Close] waits for them. A Worker's goroutines have all ended when
+// goroutines only to send batched creates and to check the health of its
+// nodes; [Client.Close] waits for them. A Worker's goroutines have all ended when
 // [Worker.Run] returns.
 //
 // # Testing

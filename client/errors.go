@@ -15,8 +15,8 @@ import (
 // Sentinel errors for failed calls. Test for them with [errors.Is], and use
 // [errors.As] with an [*Error] for the details.
 var (
-	// ErrInvalid means that a field is malformed or out of range. See
-	// [Error.Violations].
+	// ErrInvalid means that a field is malformed or out of range (see
+	// [Error.Violations]), or that the request is too large for a proxy.
 	ErrInvalid = errors.New("invalid argument")
 	// ErrNotFound means that the job, execution, queue or tenant does not exist.
 	ErrNotFound = errors.New("not found")
@@ -91,6 +91,8 @@ type Error struct {
 	// fromServer is true if the server sent the error, and false if it arose in
 	// transport.
 	fromServer bool
+	// isolated is true if the node reported that it cannot reach a majority.
+	isolated bool
 	// ofItem is true if the error is that of one item in a batch.
 	ofItem bool
 	cause  error
@@ -135,7 +137,7 @@ func (e *Error) Unwrap() error { return e.cause }
 // newError converts the error of a Connect call to an *Error.
 func newError(err error) *Error {
 	e := &Error{Code: connect.CodeOf(err), Message: err.Error(), cause: err, fromServer: connect.IsWireError(err)}
-	e.NotApplied = isDialError(err)
+	e.NotApplied = isDialError(err) || errors.Is(err, errTooLarge)
 	if why := explainTLS(err); why != "" {
 		e.Code, e.Message, e.NotApplied, e.kind = connect.CodeUnavailable, why, true, ErrTLS
 		return e
@@ -150,7 +152,7 @@ func newError(err error) *Error {
 		}
 		return e
 	}
-	e.Message = connectErr.Message()
+	e.Message, e.isolated = connectErr.Message(), e.fromServer && isIsolated(connectErr.Meta())
 	for _, detail := range connectErr.Details() {
 		value, err := detail.Value()
 		if err != nil {
@@ -204,9 +206,9 @@ func (e *Error) ofLease() *Error {
 // shouldFailOver reports whether the call might succeed on another node.
 func (e *Error) shouldFailOver() bool {
 	switch e.Code {
-	case connect.CodeUnavailable:
+	case connect.CodeUnavailable, connect.CodeDeadlineExceeded:
 		return true
-	case connect.CodeUnknown, connect.CodeInternal, connect.CodeCanceled, connect.CodeDeadlineExceeded:
+	case connect.CodeUnknown, connect.CodeInternal, connect.CodeCanceled:
 		return !e.fromServer
 	default:
 		return false

@@ -31,6 +31,16 @@ const (
 	// probeTimeout is how long a node has to respond to a probe. It matches how long
 	// its peers wait before they suspect it.
 	probeTimeout = time.Second
+	// With several addresses, a node with tries in flight has its health checked after
+	// firstCheckDelay and then every checkInterval. See monitor.
+	firstCheckDelay = 250 * time.Millisecond
+	checkInterval   = 1500 * time.Millisecond
+	// avoidFor is how long failovers skip a node that was unreachable or isolated.
+	avoidFor    = 5 * time.Second
+	dialTimeout = 3 * time.Second
+	// proxySafeWait is below the 60 seconds after which common proxies close a quiet
+	// connection.
+	proxySafeWait = 55 * time.Second
 
 	// The delay between tries doubles from firstDelay to lastDelay, plus up to 50%
 	// jitter.
@@ -69,9 +79,10 @@ const (
 	drainTimeout = 10 * time.Second
 )
 
-// Batching limits for creates and completions. A batch costs a log entry in every shard
+// Batching limits for creates, completions and last checkpoints. A batch costs a log entry in every shard
 // that it touches, so a few large ones are much cheaper for the server than many small ones.
 var (
 	createLimits     = mergeLimits{items: 1000, bytes: 8 << 20, linger: 20 * time.Millisecond, gap: time.Millisecond, inFlight: 8}
 	completionLimits = mergeLimits{items: 1000, bytes: 8 << 20, linger: 10 * time.Millisecond, gap: time.Millisecond, inFlight: 4}
+	flushLimits      = mergeLimits{items: maxBeats, bytes: maxBeatProgress, linger: 10 * time.Millisecond, inFlight: 4}
 )

@@ -24,8 +24,6 @@ import (
 type pair struct {
 	*fake.Server
 	frozen atomic.Bool
-	// writes counts what was sent to a over connections.
-	writes atomic.Int32
 
 	mu sync.Mutex
 	// sent counts requests by host and method: "a Claim".
@@ -59,7 +57,7 @@ type wire struct {
 }
 
 func (w wire) Write(b []byte) (int, error) {
-	if w.to.writes.Add(1); w.to.frozen.Load() {
+	if w.to.frozen.Load() {
 		return len(b), nil
 	}
 	return w.Conn.Write(b)
@@ -106,7 +104,7 @@ func withPings(t *testing.T, address string) (*pair, *Client) {
 		serving.Wait()
 	})
 	c := clientOf(t, address)
-	c.own.DialContext = func(_ context.Context, _, address string) (net.Conn, error) {
+	c.own.direct.DialContext = func(_ context.Context, _, address string) (net.Conn, error) {
 		near, far := net.Pipe()
 		listener <- far
 		if address == "a:80" {
@@ -175,7 +173,7 @@ func TestIdleWorkerLeavesAFrozenNode(t *testing.T) {
 		begun := handlers(t, c, WorkerConfig{Lease: time.Hour})
 		p.frozen.Store(true)
 		p.submit(t)
-		within(t, 5*time.Second, "the handler began", begun)
+		within(t, 3*time.Second, "the handler began", begun)
 	})
 }
 
@@ -198,15 +196,15 @@ func TestFullWorkerHearsOfACancelThoughItsNodeIsFrozen(t *testing.T) {
 	})
 }
 
-func TestIdleWorkerPingsSeldom(t *testing.T) {
-	for address, want := range map[string]int32{"a,b": 9, "a": 1} {
+// Calls of the API would count against the worker's rate limit.
+func TestAnIdleWorkerMakesOnlyHealthChecks(t *testing.T) {
+	for address, want := range map[string]int{"a,b": 20, "a": 0} {
 		synctest.Test(t, func(t *testing.T) {
-			p, c := withPings(t, address)
+			p, c := withoutPings(t, address)
 			handlers(t, c, WorkerConfig{})
-			before := p.writes.Load()
 			time.Sleep(29 * time.Second)
-			if pings := p.writes.Load() - before; pings != want || p.Calls("Claim") != 1 || p.Calls("GetClock") != 0 {
-				t.Errorf("%s: %d pings, want %d; %d claims, %d looks", address, pings, want, p.Calls("Claim"), p.Calls("GetClock"))
+			if checks := p.count("a Check"); checks != want || p.Calls("Claim") != 1 || p.Calls("GetClock") != 0 {
+				t.Errorf("%s: %d checks, want %d; %d claims, %d probes", address, checks, want, p.Calls("Claim"), p.Calls("GetClock"))
 			}
 		})
 	}
@@ -244,10 +242,9 @@ func TestClaimStays(t *testing.T) {
 		address string
 		answer  func(context.Context) error
 		frozen  bool
-		probes  int
 	}{
 		"at a node that says unavailable": {address: "a,b", answer: unavailable},
-		"at a node where one call hangs":  {address: "a,b", answer: hangs, probes: 1},
+		"at a node where one call hangs":  {address: "a,b", answer: hangs},
 		"at the only node":                {address: "a", answer: hangs, frozen: true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -267,8 +264,8 @@ func TestClaimStays(t *testing.T) {
 					t.Fatal("the call succeeded")
 				}
 				time.Sleep(20 * time.Second)
-				if claims, probes := p.count("a Claim")+p.count("b Claim"), p.count("a GetClock"); claims != 1 || probes != tc.probes {
-					t.Errorf("%d claims and %d looks, want 1 and %d", claims, probes, tc.probes)
+				if claims, probes := p.count("a Claim")+p.count("b Claim"), p.count("a GetClock"); claims != 1 || probes != 0 {
+					t.Errorf("%d claims and %d looks, want 1 and 0", claims, probes)
 				}
 			})
 		})

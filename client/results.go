@@ -141,7 +141,7 @@ func pollOnce(ctx context.Context, wait time.Duration, poll resultPoll) (*carill
 
 // longPoll is the policy of a read that waits at the server.
 func longPoll(wait time.Duration) policy {
-	return policy{idempotent: true, longPoll: true, try: min(wait, maxPollWait) + tryTimeout}
+	return policy{idempotent: true, try: min(wait, maxPollWait) + tryTimeout}
 }
 
 // hasEnded reports whether e is in a final state. e may be nil.

@@ -1,17 +1,12 @@
 package client
 
 import (
-	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
-	"net/url"
 	"strings"
-	"sync"
-	"sync/atomic"
-	"time"
 
 	"connectrpc.com/connect"
 )
@@ -69,70 +64,7 @@ var refusals = func() map[string]bool {
 	return texts
 }()
 
-// schemeCheckTimeout bounds the handshake that shows whether a server uses TLS, and is
-// also how long its result is reused.
-const schemeCheckTimeout = time.Second
-
-// schemeDoer detects an http address whose server uses TLS. A node says so, but a proxy
-// just closes the connection, as a restarting server does. So when that happens at an
-// address that has never responded, schemeDoer attempts a handshake there. It sends no
-// request over it.
-type schemeDoer struct {
-	next connect.HTTPClient
-	// hosts has an entry for each http address. The map does not change.
-	hosts map[string]*schemeCheck
-}
-
-type schemeCheck struct {
-	responded atomic.Bool
-
-	mu        sync.Mutex
-	checkedAt time.Time
-	usesTLS   bool
-}
-
-func newSchemeDoer(next connect.HTTPClient, urls []*url.URL) *schemeDoer {
-	d := &schemeDoer{next: next, hosts: map[string]*schemeCheck{}}
-	for _, u := range urls {
-		if u.Scheme == "http" {
-			d.hosts[u.Host] = new(schemeCheck)
-		}
-	}
-	return d
-}
-
-func (d *schemeDoer) Do(req *http.Request) (*http.Response, error) {
-	res, err := d.next.Do(req)
-	switch check := d.hosts[req.URL.Host]; {
-	case check == nil || check.responded.Load():
-	case err == nil:
-		check.responded.Store(true)
-	case req.Context().Err() != nil || isDialError(err) || connect.CodeOf(err) != connect.CodeUnknown:
-		// The server did not close the connection.
-	case check.acceptsHandshake(req.Context(), req.URL.Host):
-		return nil, errServerUsesTLS
-	}
-	return res, err
-}
-
-func (s *schemeCheck) acceptsHandshake(ctx context.Context, address string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if time.Since(s.checkedAt) < schemeCheckTimeout {
-		return s.usesTLS
-	}
-	ctx, cancel := context.WithTimeout(ctx, schemeCheckTimeout)
-	defer cancel()
-	conn, err := new(tls.Dialer).DialContext(ctx, "tcp", address)
-	if err == nil {
-		_ = conn.Close() // nothing was written
-	}
-	var unverified *tls.CertificateVerificationError
-	s.checkedAt, s.usesTLS = time.Now(), err == nil || errors.As(err, &unverified)
-	return s.usesTLS
-}
-
 func isDialError(err error) bool {
 	var failed *net.OpError
-	return errors.As(err, &failed) && failed.Op == "dial"
+	return errors.As(err, &failed) && (failed.Op == "dial" || failed.Op == "proxyconnect")
 }

@@ -27,7 +27,7 @@ func traced(ctx context.Context, job *JobSpec) *JobSpec {
 	default:
 		return job
 	}
-	if _, ok := job.GetHeaders()["traceparent"]; ok || !trace.SpanContextFromContext(ctx).IsValid() {
+	if _, ok := job.GetHeaders()["traceparent"]; ok || job == nil || !trace.SpanContextFromContext(ctx).IsValid() {
 		return job
 	}
 	headers := maps.Clone(job.GetHeaders())

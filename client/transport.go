@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,24 +16,24 @@ import (
 	"connectrpc.com/connect"
 )
 
-// newTransport returns a transport that uses only HTTP/2, with or without TLS. Calls
+// secureDial returns a dial function that fails with errNoHTTP2 unless the server
+// selects HTTP/2.
+func secureDial(plain *net.Dialer, config *tls.Config) dial {
+	dialer := &tls.Dialer{NetDialer: plain, Config: config.Clone()}
+	dialer.Config.NextProtos = []string{"h2", "http/1.1"}
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := dialer.DialContext(ctx, network, address)
+		if err == nil && conn.(*tls.Conn).ConnectionState().NegotiatedProtocol != "h2" {
+			_ = conn.Close() // nothing was written
+			return nil, errNoHTTP2
+		}
+		return conn, err
+	}
+}
+
+// newTransportOver returns a transport that uses only HTTP/2, with or without TLS. Calls
 // share one connection; another is opened only when the existing ones have reached the
 // server's stream limit.
-func newTransport(addresses int, config *tls.Config) *http.Transport {
-	plain := &net.Dialer{Timeout: 3 * time.Second, KeepAlive: 15 * time.Second}
-	t := newTransportOver(plain.DialContext, secureDial(plain, config))
-	if addresses > 1 {
-		t.HTTP2.SendPingTimeout, t.HTTP2.PingTimeout = pingAfter, pingTimeout
-	}
-	return t
-}
-
-func secureDial(plain *net.Dialer, config *tls.Config) dial {
-	config = config.Clone()
-	config.NextProtos = []string{"h2"}
-	return (&tls.Dialer{NetDialer: plain, Config: config}).DialContext
-}
-
 func newTransportOver(plain, secure dial) *http.Transport {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP2(true)
@@ -84,7 +85,7 @@ func sharingFailures(next dial) dial {
 
 // endpoints tracks which of a cluster's addresses is in use. The client uses one until
 // it is unavailable and then moves to the next. After a failover it periodically
-// probes the first address and switches back if it responds; otherwise a rolling
+// probes the first address and switches back if it is healthy; otherwise a rolling
 // restart would leave all clients on the same node. It is safe for concurrent use.
 type endpoints struct {
 	urls []*url.URL
@@ -96,9 +97,8 @@ type endpoints struct {
 	// grows.
 	nextProbe, returnedAt time.Time
 	probeDelay            time.Duration
-	// suspicions has one channel per endpoint, which is closed and replaced when a try
-	// there gets no response.
-	suspicions []chan struct{}
+	// avoidUntil holds, for each endpoint, the time until which failovers skip it.
+	avoidUntil []time.Time
 }
 
 // After a failover, the first endpoint is probed every minProbeDelay. The delay
@@ -128,7 +128,7 @@ func parseEndpoints(address, scheme string) (*endpoints, error) {
 			return nil, fmt.Errorf("parse address %q: want host:port or http(s)://host:port", part)
 		}
 		u.Path = strings.TrimSuffix(u.Path, "/")
-		e.urls, e.suspicions = append(e.urls, u), append(e.suspicions, make(chan struct{}))
+		e.urls, e.avoidUntil = append(e.urls, u), append(e.avoidUntil, time.Time{})
 	}
 	return e, nil
 }
@@ -159,32 +159,46 @@ func (e *endpoints) goBack(now time.Time) {
 	e.returnedAt = now
 }
 
-// leave fails over from the endpoint at index, unless another call already did.
-func (e *endpoints) leave(index uint32, now time.Time) {
+// after returns the other endpoints, starting with the one that follows index.
+func (e *endpoints) after(index uint32) []uint32 {
+	others := make([]uint32, len(e.urls)-1)
+	for i := range others {
+		others[i] = (index + 1 + uint32(i)) % uint32(len(e.urls))
+	}
+	return others
+}
+
+// avoid makes failovers skip an unreachable or isolated endpoint for a while. Otherwise
+// the election that follows its loss would send the client around the list and back to it.
+func (e *endpoints) avoid(index uint32, now time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if !e.used.CompareAndSwap(index, (index+1)%uint32(len(e.urls))) || index != 0 {
+	e.avoidUntil[index] = now.Add(avoidFor)
+}
+
+// successor returns the next endpoint that is not avoided, which may be index itself. If
+// all are avoided, they take turns.
+func (e *endpoints) successor(index uint32, now time.Time) uint32 {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	candidates := append(e.after(index), index)
+	return candidates[max(0, slices.IndexFunc(candidates, func(i uint32) bool { return !now.Before(e.avoidUntil[i]) }))]
+}
+
+// leave fails over from the endpoint at index, unless another call already did.
+func (e *endpoints) leave(index uint32, now time.Time) { e.move(index, e.successor(index, now), now) }
+
+// move switches to another endpoint, if from is still in use.
+func (e *endpoints) move(from, to uint32, now time.Time) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if from == to || !e.used.CompareAndSwap(from, to) || from != 0 {
 		return
 	}
 	if e.probeDelay = min(2*e.probeDelay, maxProbeDelay); e.probeDelay == 0 || now.Sub(e.returnedAt) > maxProbeDelay {
 		e.probeDelay = minProbeDelay
 	}
 	e.nextProbe = now.Add(e.probeDelay)
-}
-
-// suspect signals that a try at the endpoint at index got no response.
-func (e *endpoints) suspect(index uint32) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	close(e.suspicions[index])
-	e.suspicions[index] = make(chan struct{})
-}
-
-// nextSuspicion returns a channel that the next call of suspect for index closes.
-func (e *endpoints) nextSuspicion(index uint32) <-chan struct{} {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.suspicions[index]
 }
 
 type endpointKey struct{}
@@ -211,5 +225,13 @@ func (d *endpointDoer) Do(req *http.Request) (*http.Response, error) {
 	to.Scheme, to.Host, to.Path = chosen.url.Scheme, chosen.url.Host, chosen.url.Path+req.URL.Path
 	req.URL, req.Host = &to, chosen.url.Host
 	propagate(req)
-	return d.next.Do(req)
+	res, err := d.next.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	if err := proxyError(req, res); err != nil {
+		_ = res.Body.Close() // the status says it all
+		return nil, err
+	}
+	return res, nil
 }

@@ -66,8 +66,8 @@ type WorkerConfig struct {
 	// Lease is how long the worker may go without a heartbeat before it loses an
 	// execution, from 1 second to 24 hours. Default: each job's own lease duration.
 	Lease time.Duration
-	// Wait is how long a claim long-polls for work, up to 60 seconds. Default: 30
-	// seconds.
+	// Wait is how long a claim long-polls for work, up to 60 seconds. A claim is
+	// renewed after 55 seconds at most, before a proxy would time out. Default: 30 seconds.
 	Wait time.Duration
 	// Gate, if set, is called before each claim with the number of free slots, and
 	// returns how many executions to claim. Use it to stop claiming while a dependency
@@ -244,7 +244,7 @@ func (r *run) claims(ctx context.Context) error {
 			}
 			n = min(free, r.worker.config.ClaimBatch)
 		}
-		res, repeated, err := r.claim(ctx, id, failures == 0, n, r.worker.config.Wait)
+		res, repeated, err := r.claim(ctx, id, failures == 0, n, min(r.worker.config.Wait, proxySafeWait))
 		switch {
 		case err == nil:
 			r.logClaimRecovery()
@@ -301,7 +301,7 @@ func (r *run) claim(
 	ctx, cancel := context.WithTimeout(ctx, wait+3*tryTimeout)
 	defer cancel()
 	c := r.worker.client
-	p := policy{idempotent: true, longPoll: true, try: wait + tryTimeout, retrying: func(failed *Error, address string, delay time.Duration) {
+	p := policy{idempotent: true, try: wait + tryTimeout, retrying: func(failed *Error, address string, delay time.Duration) {
 		req.FirstTry = false
 		r.logClaimFailure(failed, address, delay)
 	}}

@@ -77,19 +77,13 @@ func (r *run) completeMerged(item *carillonv1.CompleteItem) error {
 
 // sendCompletions sends a batch and delivers each item's result.
 func (r *run) sendCompletions(batch []*completion) {
-	req := &carillonv1.CompleteRequest{
-		Worker: r.worker.config.Name, Items: make([]*carillonv1.CompleteItem, len(batch)),
-	}
+	items := make([]*carillonv1.CompleteItem, len(batch))
 	for i, c := range batch {
-		req.Items[i] = c.item
+		items[i] = c.item
 	}
 	ctx, cancel := context.WithTimeout(r.work, 2*tryTimeout)
 	defer cancel()
-	client := r.worker.client
-	res, err := unary(ctx, client, idempotent, client.workers.Complete, req)
-	if err == nil && len(res.GetResults()) != len(batch) {
-		err = fmt.Errorf("complete executions: %d results for %d items", len(res.GetResults()), len(batch))
-	}
+	results, err := completeItems(ctx, r.worker.client, r.worker.config.Name, items)
 	// One invalid item can fail the whole request. Split the batch so that only that
 	// item gets the error.
 	var failed *Error
@@ -103,8 +97,8 @@ func (r *run) sendCompletions(batch []*completion) {
 		switch {
 		case err != nil:
 			c.settled <- err
-		case res.GetResults()[i].GetError() != nil:
-			c.settled <- newItemError(res.GetResults()[i].GetError()).ofLease()
+		case results[i].GetError() != nil:
+			c.settled <- newItemError(results[i].GetError()).ofLease()
 		default:
 			c.settled <- nil
 		}

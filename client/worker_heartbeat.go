@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -199,47 +198,15 @@ func (r *run) beat(executions []*Execution) {
 	_ = r.sendBeats(executions, beats) // the next heartbeat is the retry
 }
 
-// flushProgress sends e's unsent progress before the attempt's outcome is reported, so
-// that the next attempt resumes where this one stopped. It retries until the server
-// responds, even with a rejection or a lost lease, or r.work is cancelled.
-func (r *run) flushProgress(e *Execution) {
-	for tries := 1; ; tries++ {
-		b := r.lastBeat(e)
-		if b.changes == 0 {
-			return
-		}
-		var failed *Error
-		err := r.sendBeats([]*Execution{e}, []heartbeat{b})
-		if !errors.As(err, &failed) || !failed.retryable(true) && !needsCredentials(err) || !sleep(r.work, backoff(tries, failed.RetryAfter)) {
-			return
-		}
-	}
-}
-
-// lastBeat waits until no heartbeat with e's progress is in flight and returns the
-// next heartbeat. That has no progress if all of it has been sent or r.work was
-// cancelled.
-func (r *run) lastBeat(e *Execution) heartbeat {
-	b := e.beat(MaxProgress)
-	for ; b.behind != nil; b = e.beat(MaxProgress) {
-		select {
-		case <-b.behind:
-		case <-r.work.Done():
-			return b
-		}
-	}
-	return b
-}
-
 // sendBeats sends a Heartbeat request, which times out before the next regular
 // heartbeat of any of the executions is due. A failure leaves the leases unchanged,
 // and the next heartbeat is due before they expire. sendBeats logs outages, and
 // returns the error if any execution got no response.
 func (r *run) sendBeats(executions []*Execution, beats []heartbeat) error {
-	req := &carillonv1.HeartbeatRequest{Worker: r.worker.config.Name}
+	items := make([]*carillonv1.HeartbeatItem, len(executions))
 	limit := interval(executions[0])
 	for i, e := range executions {
-		req.Items = append(req.Items, beats[i].item)
+		items[i] = beats[i].item
 		limit = min(limit, interval(e)-early(e))
 	}
 	defer func() {
@@ -252,16 +219,12 @@ func (r *run) sendBeats(executions []*Execution, beats []heartbeat) error {
 	ctx, cancel := context.WithTimeout(r.work, limit)
 	defer cancel()
 	sent := time.Now()
-	c := r.worker.client
-	res, err := unary(ctx, c, idempotent, c.workers.Heartbeat, req)
+	results, err := heartbeatItems(ctx, r.worker.client, r.worker.config.Name, items)
 	var unreachable []*Execution
 	if err != nil {
 		unreachable = executions
 	}
-	for i, result := range res.GetResults() {
-		if i >= len(executions) {
-			break
-		}
+	for i, result := range results {
 		// An unavailable shard is reported as an error on each of its executions.
 		if item := result.GetError(); item != nil && newItemError(item).retryable(true) {
 			unreachable, err = append(unreachable, executions[i]), newItemError(item)

@@ -132,7 +132,8 @@ func TestMuchProgressGoesInTurns(t *testing.T) {
 			ids = append(ids, create(t, c, client.Job{ID: fmt.Sprint(i)}))
 		}
 		s.Before(func(_ context.Context, call fake.Call) error {
-			if req, ok := call.Request.(*carillonv1.HeartbeatRequest); ok && (req.SizeVT() > 1<<20+64<<10 || len(req.GetItems()) != executions) {
+			// Calls after the fourth carry the last checkpoints of handlers that have returned.
+			if req, ok := call.Request.(*carillonv1.HeartbeatRequest); ok && (req.SizeVT() > 1<<20+64<<10 || call.N <= 4 && len(req.GetItems()) != executions) {
 				t.Errorf("heartbeat %d has %d items and %d bytes", call.N, len(req.GetItems()), req.SizeVT())
 			}
 			return nil
@@ -326,4 +327,16 @@ func TestProgressHasALimit(t *testing.T) {
 	if err := e.SetProgress(make([]byte, client.MaxProgress+1)); err == nil {
 		t.Error("more than the limit was taken")
 	}
+}
+
+func TestTheLastCheckpointIsSentBeforeASuccess(t *testing.T) {
+	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+		id := create(t, c, client.Job{})
+		defer work(t, c, client.WorkerConfig{}, func(_ context.Context, e *client.Execution) ([]byte, error) {
+			return nil, e.SetProgress([]byte("100%"))
+		})()
+		if e := until(t, s, id, carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED); string(e.GetProgress()) != "100%" {
+			t.Errorf("the progress is %q", e.GetProgress())
+		}
+	})
 }

@@ -40,6 +40,7 @@ type run struct {
 	endHandling context.CancelCauseFunc
 
 	completions *merger[*completion]
+	flushes     *merger[*flush]
 	// handlers counts executions until their handler returns, and executions until
 	// their completion is done. background counts all other goroutines.
 	handlers, executions, background sync.WaitGroup
@@ -53,6 +54,7 @@ func newRun(ctx context.Context, w *Worker) *run {
 	r.work, r.endWork = context.WithCancel(context.WithoutCancel(ctx))
 	r.handling, r.endHandling = context.WithCancelCause(r.work)
 	r.completions = newMerger(r.sendCompletions, completionLimits)
+	r.flushes = newMerger(r.sendFlushes, flushLimits)
 	return r
 }
 
@@ -191,7 +193,7 @@ func (r *run) ended(ctx context.Context, e *Execution, began time.Time, end *out
 		first, _, _ := strings.Cut(end.text, "\n")
 		Logger(ctx).Warn("attempt failed", "error", first, "non_retryable", end.item.GetFailed().GetNonRetryable())
 	}
-	if !end.succeeded() {
+	if !lost {
 		r.flushProgress(e)
 	}
 	r.settle(end.item)
@@ -286,6 +288,7 @@ func (r *run) stop() {
 	r.executions.Wait()
 	grace.Stop()
 	r.endWork()
+	r.flushes.close()
 	r.completions.close()
 	r.background.Wait()
 }

@@ -7,31 +7,27 @@ import (
 	"net/netip"
 	"syscall"
 	"time"
+
+	"golang.org/x/net/http/httpproxy"
 )
 
 // newHTTPClient returns a client that enforces the address and redirect rules in
-// config. It uses no proxy, because a proxy would bypass the address check.
+// config. It follows the proxy variables of the environment.
 func newHTTPClient(config Config) *http.Client {
-	dialer := &net.Dialer{Timeout: 10 * time.Second, KeepAlive: 15 * time.Second}
+	dialer := net.Dialer{Timeout: 10 * time.Second, KeepAlive: 15 * time.Second}
+	router := &proxyRouter{
+		proxied: newTransport(dialer), proxyFor: httpproxy.FromEnvironment().ProxyFunc(),
+		allowPrivate: config.AllowPrivate, lookup: net.DefaultResolver.LookupNetIP,
+	}
+	router.proxied.Proxy = router.checkedProxy
 	if !config.AllowPrivate {
 		// Check after DNS resolution, so that a host name cannot lead to a private
 		// address.
 		dialer.Control = func(_, address string, _ syscall.RawConn) error { return checkPublic(address) }
 	}
+	router.direct = newTransport(dialer)
 	return &http.Client{
-		Transport: &http.Transport{
-			DialContext:            dialer.DialContext,
-			ForceAttemptHTTP2:      true,
-			TLSHandshakeTimeout:    10 * time.Second,
-			MaxIdleConnsPerHost:    100,
-			IdleConnTimeout:        90 * time.Second,
-			MaxResponseHeaderBytes: 64 << 10,
-			// Store results as sent, and keep a small compressed body from expanding.
-			DisableCompression: true,
-			// A timed-out request leaves its HTTP/2 connection open. Without pings,
-			// every probe would reuse the dead connection.
-			HTTP2: &http.HTTP2Config{SendPingTimeout: 15 * time.Second, PingTimeout: 5 * time.Second},
-		},
+		Transport: router,
 		CheckRedirect: func(next *http.Request, via []*http.Request) error {
 			last := via[len(via)-1]
 			if len(via) > config.MaxRedirects || next.Method != last.Method || next.URL.Scheme != last.URL.Scheme && next.URL.Scheme != "https" {
@@ -40,6 +36,22 @@ func newHTTPClient(config Config) *http.Client {
 			next.Header.Del("Referer") // the URL may contain a secret
 			return nil
 		},
+	}
+}
+
+func newTransport(dialer net.Dialer) *http.Transport {
+	return &http.Transport{
+		DialContext:            dialer.DialContext,
+		ForceAttemptHTTP2:      true,
+		TLSHandshakeTimeout:    10 * time.Second,
+		MaxIdleConnsPerHost:    100,
+		IdleConnTimeout:        90 * time.Second,
+		MaxResponseHeaderBytes: 64 << 10,
+		// Store results as sent, and keep a small compressed body from expanding.
+		DisableCompression: true,
+		// A timed-out request leaves its HTTP/2 connection open. Without pings,
+		// every probe would reuse the dead connection.
+		HTTP2: &http.HTTP2Config{SendPingTimeout: 15 * time.Second, PingTimeout: 5 * time.Second},
 	}
 }
 

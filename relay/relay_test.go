@@ -322,7 +322,7 @@ func TestAnswerThatDoesNotCome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		silent := func(change func(*Config)) *Relay {
 			r := to(t, "http://shop.example", change)
-			r.http.Transport.(*http.Transport).DialContext = func(context.Context, string, string) (net.Conn, error) { return silentConn(), nil }
+			r.http.Transport.(*proxyRouter).direct.DialContext = func(context.Context, string, string) (net.Conn, error) { return silentConn(), nil }
 			return r
 		}
 		_, err := silent(func(c *Config) { c.Timeout = 50 * time.Millisecond }).Handle(t.Context(), &client.Execution{})
@@ -540,7 +540,7 @@ func TestSwitchOfProtocolsIsNotWaitedFor(t *testing.T) {
 func TestAConnectionThatFellSilentIsGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := to(t, "http://shop.example", func(c *Config) { c.Timeout = time.Second })
-		transport := r.http.Transport.(*http.Transport)
+		transport := r.http.Transport.(*proxyRouter).direct
 		transport.Protocols = new(http.Protocols)
 		transport.Protocols.SetUnencryptedHTTP2(true)
 		var dialled atomic.Int32

@@ -42,7 +42,7 @@ export function interceptorsFor(urls: string[], options: TokenOptions & { interc
 }
 
 /** Reports whether the host name of a parsed URL, in which IP addresses are canonical, is this machine. */
-function isLoopback(hostname: string): boolean {
+export function isLoopback(hostname: string): boolean {
   return hostname === "localhost" || hostname === "[::1]" || /^127(\.\d+){3}$/.test(hostname);
 }
 

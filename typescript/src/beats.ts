@@ -8,6 +8,8 @@ import type { Worker } from "./worker.js";
 const maxBeats = 1000;
 /** Bounds the bytes of progress in it: leases must not depend on a large call. */
 const maxBeatProgress = 1 << 20;
+/** How many checkpoints of the maximum size fit in one call. */
+const maxFlushes = maxBeatProgress / (16 << 10);
 /** How far apart calls are that are made for new progress. */
 const progressMs = 1000;
 /** A beat without an answer is followed by the next so soon at the latest: the lease may end before that is due by its interval. */
@@ -28,6 +30,9 @@ export class Beats {
   #progress = 0;
   /** Those whose last beat had no answer, because a node or their shard is away. */
   readonly #silent = new Set<Execution>();
+  /** The executions that wait to send their last progress, and the result of the latest batch of them. */
+  #unflushed: Execution[] = [];
+  #flushed: Promise<CarillonError | undefined> = Promise.resolve(undefined);
 
   constructor(worker: Worker, work: AbortSignal) {
     this.#worker = worker;
@@ -65,6 +70,22 @@ export class Beats {
       this.#next.set(e, this.#progress);
       this.#arm();
     }
+  }
+
+  /** Sends the last progress of an attempt, together with that of others that end before the previous batch does. */
+  flush(e: Execution): Promise<CarillonError | undefined> {
+    if (this.#unflushed.length === 0 || this.#unflushed.length === maxFlushes) {
+      const batch: Execution[] = (this.#unflushed = []);
+      this.#flushed = this.#flushed.then(async () => {
+        for (let busy; (busy = batch.find((one) => one.carrying)); ) {
+          await busy.carrying;
+        }
+        const unsent = batch.splice(0).filter((one) => one.news !== undefined);
+        return unsent.length > 0 ? this.beat(unsent) : undefined;
+      });
+    }
+    this.#unflushed.push(e);
+    return this.#flushed;
   }
 
   #arm(): void {

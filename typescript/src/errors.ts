@@ -27,6 +27,10 @@ interface Details {
   cause?: unknown;
 }
 
+const tooLarge = "a proxy refused the request as too large (HTTP 413); raise its limit, such as nginx's client_max_body_size";
+const proxyTimeout =
+  "a proxy stopped waiting for the server (HTTP 504); if the call needs longer, raise the proxy's timeout, such as nginx's proxy_read_timeout";
+
 /** How a call, or an item of a batch, failed. docs/api.md has the table of codes. */
 export class CarillonError extends Error {
   override readonly name = "CarillonError";
@@ -64,6 +68,12 @@ export class CarillonError extends Error {
     const error = ConnectError.from(thrown);
     if (error.cause instanceof UnauthenticatedError) {
       return error.cause; // The transport has wrapped the failure of a token function.
+    }
+    switch (proxyStatus(error)) {
+      case 413:
+        return new CarillonError(tooLarge, Code.InvalidArgument, { notApplied: true, answered: true, cause: thrown });
+      case 504:
+        return new CarillonError(proxyTimeout, Code.Unavailable, { answered: true, cause: thrown });
     }
     const hint = error.findDetails(RetryHintSchema)[0];
     return newError(error.rawMessage, error.code, {
@@ -135,9 +145,21 @@ function neverSent(error: unknown): boolean {
   return false;
 }
 
+/** Returns the HTTP status if a transport failed with a proxy's error page. Connect reveals it only in the message. */
+export function proxyStatus(thrown: unknown): number | undefined {
+  const match = thrown instanceof ConnectError && /^HTTP (\d{3})$/.exec(thrown.rawMessage);
+  return match ? Number(match[1]) : undefined;
+}
+
+/** Reports whether a response's headers, or a transport's error, are from a node that cannot reach a majority. */
+export function isIsolated(from: unknown): boolean {
+  const header = from instanceof ConnectError ? from.metadata : from;
+  return header instanceof Headers && header.get("Carillon-Isolated") === "true";
+}
+
 /** Reports whether another node may do better. */
 export function elsewhere(e: CarillonError): boolean {
-  return e.code === Code.Unavailable || broken(e) || (e.code === Code.DeadlineExceeded && !e.answered);
+  return e.code === Code.Unavailable || broken(e) || e.code === Code.DeadlineExceeded;
 }
 
 /** Reports whether a call may be sent again. One without identity may only if it was not applied. */

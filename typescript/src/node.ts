@@ -8,6 +8,7 @@ import {
 } from "@connectrpc/connect-node";
 import { interceptorsFor } from "./auth.js";
 import { Carillon, parseAddresses, readMaxBytes, type ConnectOptions } from "./client.js";
+import { NegotiatingTransport } from "./negotiate.js";
 import { sessionOptions, type TlsOptions } from "./tls.js";
 import { Worker, type Handler, type WorkerConfig } from "./worker.js";
 
@@ -15,7 +16,7 @@ export * from "./index.js";
 export type { TlsOptions };
 
 export interface NodeOptions extends ConnectOptions {
-  /** How calls are sent, all of them over HTTP/2. Default: `connect`. */
+  /** How calls are sent. Where a proxy requires HTTP/1.1, `grpc` becomes `grpc-web`. Default: `connect`. */
   protocol?: "connect" | "grpc" | "grpc-web";
   /** Configures `https` connections. With it, an address without a scheme uses `https`. */
   tls?: TlsOptions;
@@ -37,20 +38,20 @@ export function connect(addresses = "", options: NodeOptions = {}): Carillon {
   const tls = sessionOptions(options.tls);
   // A peer that vanished without a word is noticed by a ping: soon, if its calls can go to another.
   const pings = urls.length > 1 ? { pingIntervalMs: 3_000, pingTimeoutMs: 2_000 } : { pingIntervalMs: 15_000, pingTimeoutMs: 5_000 };
-  const sessions = urls.map((url) => new Http2SessionManager(url, pings, tls));
-  const nodes = urls.map((baseUrl, i) =>
-    make({
-      baseUrl,
-      httpVersion: "2",
-      sessionManager: sessions[i]!,
-      useBinaryFormat: true,
-      readMaxBytes,
-      interceptors,
-      // Payloads are small or opaque, and the network is near: gzip costs more than it saves.
-      acceptCompression: [],
-    }),
-  );
-  return new Carillon(nodes, () => sessions.forEach((session) => session.abort()), options.onWarning);
+  const makeHttp1 = make === createConnectTransport ? createConnectTransport : createGrpcWebTransport;
+  const nodes = urls.map((baseUrl) => {
+    // Payloads are small or opaque, and the network is near: gzip costs more than it saves.
+    const common = { baseUrl, useBinaryFormat: true, readMaxBytes, interceptors, acceptCompression: [] };
+    const session = new Http2SessionManager(baseUrl, pings, tls);
+    return new NegotiatingTransport({
+      url: new URL(baseUrl),
+      secureContext: tls?.secureContext,
+      session,
+      http2: make({ ...common, httpVersion: "2", sessionManager: session }),
+      makeHttp1: (nodeOptions) => makeHttp1({ ...common, httpVersion: "1.1", nodeOptions }),
+    });
+  });
+  return new Carillon(nodes, () => nodes.forEach((node) => node.close()), options.onWarning);
 }
 
 /**

@@ -17,8 +17,10 @@ import {
   type UnaryResponse,
 } from "@connectrpc/connect";
 import { newTokenSecret } from "./auth.js";
-import { CarillonError, elsewhere, mayRepeat } from "./errors.js";
-import { ClusterService } from "./gen/carillon/v1/cluster_service_pb.js";
+import { hasUnavailableItem, sendSplitting, withItemKeys } from "./batch.js";
+import { CarillonError, elsewhere, isIsolated, mayRepeat, proxyStatus } from "./errors.js";
+import { Abandoned, Monitor } from "./monitor.js";
+import { Nodes } from "./nodes.js";
 import { backoff, firstDelayMs, sleep } from "./time.js";
 import { readWarnings, type WarningHandler } from "./warnings.js";
 
@@ -48,10 +50,8 @@ const longTriesMs: Record<string, number> = {
 /** A call's context may have a function that is told what failed before each retry. */
 export const retryingKey = createContextKey<(failed: CarillonError) => void>(() => {});
 
-/** How long the first address is left alone once it was found unavailable. */
-const awayMs = 30_000;
-/** How long it has to answer a look. */
-const lookMs = 1000;
+/** A retry of a call whose tries may be longer than this could discard many minutes of the server's work. */
+const lengthyMs = 120_000;
 
 /** Fields that are a call's identity, by their local names; an empty one gets a random value. */
 const identities = ["idempotencyKey", "claimId", "requestId", "backfillId"];
@@ -66,24 +66,26 @@ const repeatable = new Set([
 
 /** A transport over those of several nodes: it gives calls an identity, repeats them and throws {@link CarillonError}. */
 export class RetryingTransport implements Transport {
-  readonly #nodes: Transport[];
+  readonly #nodes: Nodes;
+  readonly #monitors: Monitor[];
   readonly #onWarning: WarningHandler;
   readonly #budget = new Budget();
   /** Calls that are under way. */
   readonly #calls = new Set<AbortController>();
-  #current = 0;
-  #returns = 0;
 
   constructor(nodes: Transport[], onWarning: WarningHandler) {
     if (nodes.length === 0) {
       throw new TypeError("no address is given");
     }
-    this.#nodes = nodes;
+    this.#nodes = new Nodes(nodes);
+    this.#monitors = nodes.map((_, index) => new Monitor(this.#nodes, index));
     this.#onWarning = onWarning;
   }
 
   /** Ends the calls that are under way. */
   drop(): void {
+    this.#monitors.forEach((monitor) => monitor.stop());
+    this.#nodes.endProbes();
     this.#calls.forEach((call) => call.abort(new CarillonError("the client was closed", Code.Canceled)));
   }
 
@@ -103,9 +105,15 @@ export class RetryingTransport implements Transport {
     signal?.addEventListener("abort", abort);
     this.#calls.add(call);
     try {
-      const response = await this.#repeat(method, call.signal, timeoutMs, header, input, contextValues);
-      readWarnings(response.header).forEach((warning) => this.#onWarning(warning));
-      return response;
+      const whole = identify(method, withItemKeys(create(method.input, input), newKey) as MessageInitShape<I>);
+      const allowedMs = timeoutMs ?? Math.max(defaultTimeoutMs, whole.tryMs);
+      // As with Connect's own transports, 0 or less is no timeout.
+      const deadline = allowedMs <= 0 ? Infinity : performance.now() + allowedMs;
+      return await sendSplitting(method, whole.message, async (message) => {
+        const response = await this.#repeat(method, call.signal, deadline, header, { ...whole, message }, contextValues);
+        readWarnings(response.header).forEach((warning) => this.#onWarning(warning));
+        return response;
+      });
     } finally {
       this.#calls.delete(call);
       signal?.removeEventListener("abort", abort);
@@ -116,23 +124,28 @@ export class RetryingTransport implements Transport {
   async #repeat<I extends DescMessage, O extends DescMessage>(
     method: DescMethodUnary<I, O>,
     signal: AbortSignal,
-    timeoutMs: number | undefined,
+    deadline: number,
     header: HeadersInit | undefined,
-    input: MessageInitShape<I>,
+    call: Call<I>,
     contextValues?: ContextValues,
   ): Promise<UnaryResponse<I, O>> {
-    const call = identify(method, input);
-    const allowedMs = timeoutMs ?? Math.max(defaultTimeoutMs, call.tryMs);
-    // As with Connect's own transports, 0 or less is no timeout.
-    const deadline = allowedMs <= 0 ? Infinity : performance.now() + allowedMs;
+    const { transports } = this.#nodes;
+    const lengthy = call.tryMs > lengthyMs;
+    // On a slow link the call itself can make each node in turn fail its health check, so interruptions are limited.
+    let interruptions = call.identified && !lengthy ? transports.length - 1 : 0;
     this.#budget.called();
     for (let tries = 1; ; tries++) {
-      const node = this.#node();
+      const node = this.#nodes.current();
+      const monitor = this.#monitors[node]!;
       const limit = Math.max(1, Math.min(call.tryMs, deadline - performance.now()));
       const sent = call.message as MessageInitShape<I>;
       try {
-        // Awaited here, so that what fails is caught here.
-        return await this.#nodes[node]!.unary(method, signal, Math.ceil(limit), header, sent, contextValues);
+        const send = (signal: AbortSignal) => transports[node]!.unary(method, signal, Math.ceil(limit), header, sent, contextValues);
+        const response = await (interruptions > 0 ? monitor.watch(signal, send) : send(signal));
+        if (isIsolated(response.header) || hasUnavailableItem(response.message)) {
+          monitor.suspect();
+        }
+        return response;
       } catch (thrown) {
         signal.throwIfAborted();
         const failed = CarillonError.from(thrown);
@@ -141,9 +154,15 @@ export class RetryingTransport implements Transport {
         }
         const other = elsewhere(failed);
         if (other) {
-          this.#leave(node);
+          this.#nodes.leave(node, failed);
         }
-        const failover = other && tries < this.#nodes.length;
+        if (failed instanceof Abandoned) {
+          interruptions--;
+        }
+        const failover = failed instanceof Abandoned || (other && tries < transports.length);
+        if (lengthy && !failover && proxyStatus(thrown) === 504) {
+          throw failed;
+        }
         const budgeted = !failover && (failed.code === Code.ResourceExhausted || failed.code === Code.DeadlineExceeded);
         const left = deadline - performance.now();
         let delay = failover ? 0 : backoff(tries, failed.retryAfterMs);
@@ -176,43 +195,7 @@ export class RetryingTransport implements Transport {
       ContextValues?,
     ]
   ): Promise<StreamResponse<I, O>> {
-    return this.#nodes[this.#node()]!.stream(...args);
-  }
-
-  /** The node in use. After a while away the first is looked at, or all would gather at one as nodes are restarted in turn. */
-  #node(): number {
-    if (this.#current !== 0 && performance.now() >= this.#returns) {
-      this.#returns = performance.now() + awayMs;
-      void this.#lookBack();
-    }
-    return this.#current;
-  }
-
-  /** Returns to the first node if it answers. No call waits for that. */
-  async #lookBack(): Promise<void> {
-    const look = new AbortController();
-    this.#calls.add(look);
-    try {
-      await this.#nodes[0]!.unary(ClusterService.method.getClock, look.signal, lookMs, undefined, {});
-      this.#current = 0;
-    } catch (thrown) {
-      if (!look.signal.aborted && !elsewhere(CarillonError.from(thrown))) {
-        this.#current = 0;
-      }
-    } finally {
-      this.#calls.delete(look);
-    }
-  }
-
-  /** Moves on from a node, unless another call did so already. */
-  #leave(node: number): void {
-    if (this.#current !== node) {
-      return;
-    }
-    this.#current = (node + 1) % this.#nodes.length;
-    if (node === 0) {
-      this.#returns = performance.now() + awayMs;
-    }
+    return this.#nodes.transports[this.#nodes.current()]!.stream(...args);
   }
 }
 

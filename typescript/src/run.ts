@@ -4,7 +4,7 @@ import { Execution, Interrupted } from "./execution.js";
 import type { CompleteItem, Lease } from "./gen/carillon/v1/worker_service_pb.js";
 import { refused, released, succeeded, thrown } from "./outcome.js";
 import { newKey } from "./retry.js";
-import { backoff, sleep } from "./time.js";
+import { backoff, proxySafeWaitMs, sleep } from "./time.js";
 import { armAttemptTimeout } from "./timeout.js";
 import type { Worker } from "./worker.js";
 
@@ -54,7 +54,7 @@ export class Run {
 
   /** Takes executions while there are places. A claim whose answer is lost keeps its id and its size until it has one. */
   async #claims(stop: AbortSignal): Promise<void> {
-    const { waitMs } = this.#worker.config;
+    const waitMs = Math.min(this.#worker.config.waitMs, proxySafeWaitMs);
     let claim: { id: string; n: number } | undefined;
     for (let failures = 0; ; ) {
       const free = await this.#places(stop);
@@ -157,9 +157,7 @@ export class Run {
       this.#worker.config.logger.warn("attempt failed", { execution: e.id, attempt: e.attempt, error, nonRetryable });
     }
     if (item !== undefined) {
-      if (item.outcome.case !== "succeeded") {
-        await this.#tellProgress(e);
-      }
+      await this.#tellProgress(e);
       await this.#settle(item);
     }
     this.#beats.remove(e);
@@ -170,14 +168,8 @@ export class Run {
    * lease, or the run's work ends.
    */
   async #tellProgress(e: Execution): Promise<void> {
-    for (let tries = 1; ; tries++) {
-      while (e.carrying) {
-        await e.carrying;
-      }
-      if (e.news === undefined) {
-        return;
-      }
-      const failed = await this.#beats.beat([e]);
+    for (let tries = 1; e.news !== undefined; tries++) {
+      const failed = await this.#beats.flush(e);
       if (!failed || !mayRepeat(failed, true) || !(await sleep(backoff(tries, failed.retryAfterMs), this.#work.signal))) {
         return;
       }

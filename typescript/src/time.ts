@@ -21,6 +21,9 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<boolean> {
   });
 }
 
+/** Less than the 60 s after which common proxies close a quiet connection. */
+export const proxySafeWaitMs = 55_000;
+
 /** Delays between tries double from the first to the last, in milliseconds. */
 export const firstDelayMs = 20;
 const lastDelayMs = 2000;

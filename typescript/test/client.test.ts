@@ -25,10 +25,16 @@ async function failure(call: Promise<unknown>): Promise<CarillonError> {
   assert.fail("the call succeeded");
 }
 
-/** Returns interceptors, and the list to which they add the host of each request. */
+/** Returns interceptors, and the list to which they add the host of each request about jobs, which leaves out health checks. */
 function recordHosts(): [Interceptor[], string[]] {
   const hosts: string[] = [];
-  return [[(next) => (request) => (hosts.push(new URL(request.url).host), next(request))], hosts];
+  const record: Interceptor = (next) => (request) => {
+    if (request.service === JobService) {
+      hosts.push(new URL(request.url).host);
+    }
+    return next(request);
+  };
+  return [[record], hosts];
 }
 
 for (const [way, carillon] of [

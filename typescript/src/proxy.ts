@@ -1,0 +1,54 @@
+/** Forward proxies, for Node.js. The variables mean the same as for the Go client and the CLI. */
+import * as http from "node:http";
+import * as https from "node:https";
+import { BlockList, isIP } from "node:net";
+import { HttpProxyAgent } from "http-proxy-agent";
+import { HttpsProxyAgent } from "https-proxy-agent";
+import { isLoopback } from "./auth.js";
+import { proxySafeWaitMs } from "./time.js";
+
+const variable = (name: string) => process.env[name] || process.env[name.toLowerCase()] || "";
+
+/** Returns the host, without brackets, and the port to connect to. */
+export function hostAndPort(url: URL): { host: string; port: number } {
+  return { host: url.hostname.replace(/^\[|\]$/g, ""), port: Number(url.port || (url.protocol === "https:" ? 443 : 80)) };
+}
+
+/** Returns the proxy that the environment sets for a URL, if any. Throws if it is not an HTTP proxy. */
+export function proxyFor(url: URL): string | undefined {
+  const name = url.protocol === "https:" ? "HTTPS_PROXY" : "HTTP_PROXY";
+  const value = variable(name);
+  if (!value || isLoopback(url.hostname) || variable("NO_PROXY").split(",").some((entry) => exempts(entry.trim().toLowerCase(), url))) {
+    return undefined;
+  }
+  const proxy = value.includes("://") ? value : `http://${value}`;
+  if (!/^https?:/i.test(proxy) || !URL.canParse(proxy)) {
+    throw new TypeError(`${name} is not an http or https URL; correct it, or add ${url.hostname} to NO_PROXY`);
+  }
+  return proxy;
+}
+
+/** Reports whether an entry of NO_PROXY covers a URL. An entry is `*`, a CIDR range, or an address or domain with an optional port. */
+function exempts(entry: string, url: URL): boolean {
+  const { host, port } = hostAndPort(url);
+  const [, network = "", bits] = /^(.*)\/(\d+)$/.exec(entry) ?? [];
+  if (isIP(network)) {
+    const [family, maxBits] = isIP(network) === 4 ? (["ipv4", 32] as const) : (["ipv6", 128] as const);
+    const range = new BlockList();
+    if (Number(bits) <= maxBits) {
+      range.addSubnet(network, Number(bits), family);
+    }
+    return range.check(host, family);
+  }
+  const suffix = entry.replace(/^(\*?\.)?/, ".");
+  return entry === "*" || (entry !== "" && [host, `${url.hostname}:${port}`].some((name) => name === entry || name.endsWith(suffix)));
+}
+
+/** Returns a pool of HTTP/1.1 connections to a URL's server. */
+export function newAgent(url: URL, proxy: string | undefined): http.Agent {
+  const options = { keepAlive: true, timeout: proxySafeWaitMs };
+  if (url.protocol === "https:") {
+    return proxy ? new HttpsProxyAgent(proxy, options) : new https.Agent(options);
+  }
+  return proxy ? new HttpProxyAgent(proxy, options) : new http.Agent(options);
+}

@@ -1,0 +1,100 @@
+// Failover between three nodes in memory, on a virtual clock.
+import assert from "node:assert/strict";
+import { test, type TestContext } from "node:test";
+import { create } from "@bufbuild/protobuf";
+import { ConnectError, type Transport } from "@connectrpc/connect";
+import { Carillon, Code, durationFromMs, Worker } from "@carillon-scheduler/client";
+import { HeartbeatStatus } from "@carillon-scheduler/client/v1";
+import { useVirtualClock } from "./clock.js";
+import { eventually } from "./server.js";
+
+/** Returns the response to a method, and may set its headers. */
+type Node = (method: string, header: Headers) => object | Promise<object>;
+
+const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
+const silent = () => new Promise<object>(() => {});
+const isProbe = (method: string) => method === "GetClock" || method === "Check";
+const isolated: Node = (method, header) => {
+  header.set("Carillon-Isolated", "true");
+  return isProbe(method) ? {} : Promise.reject(new ConnectError("isolated", Code.Unavailable, header));
+};
+const failingItems: Node = (method) => {
+  const error = { code: "unavailable" };
+  if (method === "Heartbeat" || method === "Complete") {
+    return sleep(2000).then(() => ({ results: [{ error, result: { case: "error", value: error } }] }));
+  }
+  return isProbe(method) ? {} : silent();
+};
+/** An isolated node of a release without the header. Its health check reports NOT_SERVING. */
+const oldIsolated: Node = (method, header) => (method === "Check" ? { value: 2 } : failingItems(method, header));
+
+function cluster(t: TestContext, first: Node, others: Node): Carillon {
+  useVirtualClock(t);
+  const transport = (node: Node): Transport => ({
+    stream: () => assert.fail("the API has no streams"),
+    async unary(method, signal, timeoutMs) {
+      const header = new Headers();
+      const ended = new Promise((_, reject) => {
+        signal?.addEventListener("abort", () => reject(new ConnectError("aborted", Code.Canceled)));
+        setTimeout(() => reject(new ConnectError("timeout", Code.DeadlineExceeded)), timeoutMs);
+      });
+      const message = create(method.output, (await Promise.race([node(method.name, header), ended])) as never);
+      return { stream: false, service: method.parent, method, header, trailer: new Headers(), message };
+    },
+  });
+  const carillon = new Carillon([first, others, others].map(transport));
+  t.after(() => carillon.close());
+  return carillon;
+}
+
+for (const [name, fault] of Object.entries<Node>({ silent, isolated, oldIsolated, failingItems })) {
+  for (const takesMs of [1000, 20_000]) {
+    test(`a worker that is busy for ${takesMs} ms leaves a node that cannot serve: ${name}`, async (t) => {
+      const leases = [{ executionId: "e", leaseToken: "t", leaseLength: durationFromMs(9000) }];
+      const reports = [0];
+      let completed = false;
+      const healthy: Node = (method) => {
+        if (method === "Heartbeat" || method === "Complete") {
+          reports.push(performance.now());
+          completed ||= method === "Complete";
+        }
+        return { results: [{ status: HeartbeatStatus.OK }] };
+      };
+      const carillon = cluster(t, (method, header) => (leases.length > 0 ? { leases: leases.splice(0) } : fault(method, header)), healthy);
+      const stop = new AbortController();
+      const config = { queues: ["q"], concurrency: 1, logger: { info() {}, warn() {}, error() {} } };
+      await new Worker(carillon, config, () => sleep(takesMs).then(() => stop.abort())).run(stop.signal);
+      assert.ok(completed && reports.slice(1).every((at, i) => at - reports[i]! < 9000), `reports at ${reports.join()}`);
+    });
+  }
+}
+
+for (const [name, fault] of Object.entries<Node>({ silent, isolated, oldIsolated })) {
+  test(`a long poll moves to another node within three seconds: ${name}`, async (t) => {
+    const cutAt = 2000;
+    const first: Node = (method, header) => (performance.now() >= cutAt ? fault(method, header) : isProbe(method) ? {} : silent());
+    await cluster(t, first, () => ({ finished: true, execution: {} })).waitForJob("job");
+    assert.ok(performance.now() >= cutAt && performance.now() < cutAt + 3000, `at ${performance.now()}`);
+  });
+}
+
+test("calls do not return to an isolated node, even during an election", async (t) => {
+  let calls = 0;
+  const carillon = cluster(
+    t,
+    (method, header) => ((calls += isProbe(method) ? 0 : 1), isolated(method, header)),
+    () => (performance.now() < 200 ? Promise.reject(new ConnectError("no leader", Code.Unavailable, { "x-request-id": "r" })) : {}),
+  );
+  for (let i = 0; i < 8; i++) {
+    await carillon.cluster.getCluster({});
+    await sleep(5000);
+  }
+  assert.equal(calls, 1);
+});
+
+test("an isolated node is used if there is no other", async (t) => {
+  const carillon = cluster(t, isolated, silent);
+  await carillon.cluster.getClock({});
+  await eventually(() => performance.now() > 3000, () => "the other nodes were probed");
+  await carillon.cluster.getClock({}, { timeoutMs: 100 });
+});

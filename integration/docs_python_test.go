@@ -2,6 +2,8 @@ package integration
 
 import (
 	"context"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"strings"
@@ -22,10 +24,13 @@ func TestThePythonExampleProducesAndWorksJSONJobs(t *testing.T) {
 	requireProgram(t, "python3")
 	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 	defer cancel()
+	// The first address is a proxy whose node is down.
+	broken := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) }))
+	defer broken.Close()
 	python := func(args ...string) *exec.Cmd {
 		// -I and -S leave the program nothing to import but the standard library.
 		cmd := exec.CommandContext(ctx, "python3", append([]string{"-I", "-S", program}, args...)...)
-		cmd.Env = append(os.Environ(), "CARILLON_ADDR="+s.addr, "CARILLON_TOKEN=", "no_proxy=*")
+		cmd.Env = append(os.Environ(), "CARILLON_ADDR="+broken.URL+", "+s.addr, "CARILLON_TOKEN=", "no_proxy=*")
 		return cmd
 	}
 	worker := python("work")
@@ -38,7 +43,7 @@ func TestThePythonExampleProducesAndWorksJSONJobs(t *testing.T) {
 	}()
 
 	// The sum is too large for a float64, so it shows that numbers are passed on as they are written.
-	if out, err := python("add", "9007199254740993", "2").CombinedOutput(); err != nil || string(out) != "{\"sum\": 9007199254740995}\n" {
+	if out, err := python("add", "9007199254740993", "2").Output(); err != nil || string(out) != "{\"sum\": 9007199254740995}\n" {
 		t.Errorf("add: %v: %s", err, out)
 	}
 	if out, err := python("add", "1", `"two"`).CombinedOutput(); err == nil || !strings.Contains(string(out), "EXECUTION_STATE_DEAD: bad payload") {

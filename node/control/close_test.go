@@ -29,3 +29,17 @@ func TestAWatchThatArrivesDuringCloseEnds(t *testing.T) {
 		t.Error("the watch stayed open")
 	}
 }
+
+// When all members stop together, the leader's chosen successor is still connected but never takes over.
+func TestCloseGivesUpOnASuccessorThatDoesNotTakeOver(t *testing.T) {
+	t.Parallel()
+	nodes := []*node{newNode(t, "n1", "11111111"), newNode(t, "n2", "22222222"), newNode(t, "n3", "33333333")}
+	formCluster(t, nodes...)
+	leader := nodes[0].server
+	leader.etcd.Server.PauseSending()
+	began := time.Now()
+	leader.Close()
+	if timeout := leader.etcd.Server.Cfg.ReqTimeout(); time.Since(began) >= timeout {
+		t.Errorf("Close waited until etcd's own timeout of %v", timeout)
+	}
+}

@@ -58,6 +58,8 @@ const (
 	// matter more than fast elections.
 	memberTickMS     = 500
 	memberElectionMS = 2500
+	// handOverTimeout is how long a stopping leader waits for its successor, which may be stopping too. etcd would wait ten seconds.
+	handOverTimeout = time.Second
 	// loneURL is the placeholder address of a member without a PeerURL. No second member can join before SetPeerURL
 	// replaces it.
 	loneURL = "http://127.0.0.1:1"
@@ -374,6 +376,8 @@ func (s *Server) Close() {
 		// The client reports a normal close as a cancellation error, and returns no other.
 		_ = s.client.Close()
 		s.api.Stop()
+		giveUp := time.AfterFunc(handOverTimeout, s.etcd.Server.HardStop)
+		defer giveUp.Stop()
 		s.etcd.Close()
 		for _, t := range s.transports {
 			t.CloseIdleConnections()

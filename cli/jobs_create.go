@@ -18,15 +18,16 @@ func (p *program) createCommand() *cli.Command {
 			"nothing, and repeating it with a different definition fails with exit code 4. An ID stays taken after\n" +
 			"its job has finished, for as long as the job is retained.\n\n" +
 			"--unique-key and --debounce-key are for one-shot jobs without an ID. A key applies within the tenant and the\n" +
-			"queue, and can be used again once its job has finished.",
+			"queue, and can be used again once its job has finished. Job IDs appear in logs and events, so keep secrets\n" +
+			"and personal data out of keys.",
 		Flags: slices.Concat([]cli.Flag{
 			&cli.StringFlag{Name: "id", Usage: "`ID` of the job (default: derived from the idempotency key)"},
 			&cli.StringFlag{
 				Name: "idempotency-key", Usage: "Idempotency `KEY` that makes the command safe to repeat (default: random)",
 			},
-			&cli.StringFlag{Name: "unique-key", Usage: "Create the job only if no unfinished job has this `KEY`; otherwise show that job"},
-			&cli.StringFlag{Name: "debounce-key", Usage: "Replace and reschedule the job with this `KEY` if it has not started; otherwise create one"},
-			&cli.BoolFlag{Name: "tag-id", Usage: "Begin the ID with a {tag} for --fairness-key, which makes the queue's per-key limits exact"},
+			&cli.StringFlag{Name: "unique-key", Usage: "Create the job only if no unfinished job has this `KEY`; otherwise show that job. The key is readable in the job ID"},
+			&cli.StringFlag{Name: "debounce-key", Usage: "Replace and reschedule the job with this `KEY` if it has not started; otherwise create one. The key is readable in the job ID"},
+			&cli.BoolFlag{Name: "tag-id", Usage: "Begin the ID with a {tag} for --fairness-key, which makes the queue's per-key limits exact. The key is readable in the job ID"},
 		}, createWaitFlags(), specFlags()),
 	}, p.createJob)
 }

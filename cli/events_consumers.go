@@ -110,6 +110,7 @@ func printConsumer(c *call, e *carillonv1.EventConsumer) error {
 		return [][]string{
 			{"name", e.GetName()}, {"filter", eventFilterText(e.GetFilter())}, {"lag", lagText(e)},
 			{"committed", instant(e.GetCommitTime())}, {"created", instant(e.GetCreateTime())}, {"owner", orDash(e.GetOwner())},
+			{"required grants", orDash(grantsText(e.GetRequiredGrants()))},
 		}
 	})
 }

@@ -131,7 +131,7 @@ var allowedCallers = map[protoreflect.Name][2]string{
 	"DeleteBinding":    {`{"name":"b"}`, asAdmin},
 	"ListAuditRecords": {`{}`, asAdmin},
 
-	// The consumer "mine" belongs to the viewer. Only its owner and the cluster's operators may change it.
+	// The consumer "mine" belongs to the viewer. The producer's grant does not cover all of its queues.
 	"ReadEvents":          {`{"filter":{"tenant":"acme"},"start":{"oldest":true}}`, asViewer},
 	"CreateEventConsumer": {`{"name":"new","filter":{"tenant":"acme"}}`, asViewer},
 	"GetEventConsumer":    {`{"name":"mine"}`, asOperator + " viewer"},

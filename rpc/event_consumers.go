@@ -1,7 +1,6 @@
 package rpc
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -81,7 +80,7 @@ func (s *consumerService) create(
 	case err != nil:
 		return nil, err
 	case !mayChangeConsumer(callOf(ctx).effective, stored):
-		err = fmt.Errorf("event consumer %q belongs to another identity; choose another name", req.Name)
+		err = fmt.Errorf("event consumer %q belongs to another identity with other grants; choose another name", req.Name)
 	case !proto.Equal(stored.Filter, filter):
 		err = fmt.Errorf("event consumer %q exists with a different filter; delete it, or choose another name", req.Name)
 	default:
@@ -95,6 +94,7 @@ func (s *consumerService) add(
 	ctx context.Context, name string, filter *carillonv1.EventFilter, start eventlog.Start,
 ) (*carillonv1.EventConsumer, error) {
 	added := &carillonv1.EventConsumer{Name: name, Filter: filter, Owner: callOf(ctx).caller.Identity, CreateTime: timeOf(s.clock.NowMS())}
+	added.RequiredGrants = grantsWithin(callOf(ctx).principal, filter)
 	cursor, err := s.log.Seek(ctx, start)
 	if err != nil {
 		return nil, eventLogError(err)
@@ -121,7 +121,7 @@ func (s *consumerService) checkLimits(ctx context.Context, added *carillonv1.Eve
 		if other.Name == added.Name {
 			return ErrConsumerChanged
 		}
-		if other.Owner == added.Owner {
+		if other.Owner == added.Owner && mayChangeConsumer(callOf(ctx).effective, other) {
 			owned++
 		}
 	}
@@ -178,6 +178,7 @@ func (s *consumerService) commit(
 		case s.log.IsForeign(ctx, cursor):
 			return eventLogError(eventlog.ErrOtherHistory)
 		}
+		adoptConsumer(callOf(ctx).principal, stored)
 		return s.move(ctx, stored, cursor)
 	})
 	if err != nil {
@@ -219,7 +220,7 @@ func (s *consumerService) delete(
 	return &carillonv1.DeleteEventConsumerResponse{}, nil
 }
 
-// find reads a consumer, and checks that the caller is allowed to use it. requirement tells other callers than its owner what they need.
+// find reads a consumer, and checks that the caller is allowed to use it. requirement says what a refused caller lacks.
 func (s *consumerService) find(
 	ctx context.Context, name string, isAllowed func(*access.Principal, *carillonv1.EventConsumer) bool, requirement string,
 ) (*carillonv1.EventConsumer, error) {
@@ -239,7 +240,7 @@ func (s *consumerService) find(
 			return nil
 		}
 		return connect.NewError(connect.CodePermissionDenied,
-			fmt.Errorf("%s does not own event consumer %q, and so needs %s", s.principal.Name, name, requirement))
+			fmt.Errorf("%s does not own event consumer %q: that needs %s", s.principal.Name, name, requirement))
 	})
 }
 
@@ -248,7 +249,7 @@ func (s *consumerService) change(
 	ctx context.Context, name string, write func(*carillonv1.EventConsumer) error,
 ) (*carillonv1.EventConsumer, error) {
 	return retryChange(func() (*carillonv1.EventConsumer, error) {
-		stored, err := s.find(ctx, name, mayChangeConsumer, "an operator grant for all tenants and queues")
+		stored, err := s.find(ctx, name, mayChangeConsumer, "the role of its creator for all of its events")
 		if err != nil {
 			return nil, err
 		}
@@ -293,16 +294,4 @@ func (s *consumerService) describe(ctx context.Context, consumers ...*carillonv1
 		}
 	}
 	return nil
-}
-
-func isClusterOperator(p *access.Principal) bool {
-	return p.Allows(access.Operate, access.All, access.All)
-}
-
-func mayChangeConsumer(p *access.Principal, c *carillonv1.EventConsumer) bool {
-	return p.Name == c.Owner && c.Owner != access.Anonymous || isClusterOperator(p)
-}
-
-func maySeeConsumer(p *access.Principal, c *carillonv1.EventConsumer) bool {
-	return mayChangeConsumer(p, c) || p.Allows(access.Read, cmp.Or(c.Filter.GetTenant(), access.All), cmp.Or(c.Filter.GetQueue(), access.All))
 }

@@ -15,7 +15,7 @@ import (
 // consumerKind starts the audit target of a named consumer.
 const consumerKind = "event-consumer"
 
-// eventRules are the rules of EventService. consumerService checks the owner of a consumer once it has read it.
+// eventRules are the rules of EventService. consumerService checks access to a consumer once it has read it.
 var eventRules = map[protoreflect.Name]rule{
 	"ReadEvents": ruleFor(access.Read, notAudited, func(s *scope, r *v1.ReadEventsRequest) error { return s.events(r.Filter) }),
 	"CreateEventConsumer": ruleFor(access.Read, access.CategoryChange, func(s *scope, r *v1.CreateEventConsumerRequest) error {

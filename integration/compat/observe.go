@@ -151,7 +151,7 @@ func runPendingWork(s *server, open []object) object {
 
 // changedByRestore matches the observations that a restore does not preserve. See docs/operations/restore.md.
 var changedByRestore = regexp.MustCompile(
-	`^/(cluster/id:|cluster/backlog/oldestWaitingTime:|events |retry of a dry run|\w+ consumer/consumer/(cursor|lag|version):)`)
+	`^/(cluster/id:|cluster/backlog/oldestWaitingTime:|events |retry of a dry run|\w+ consumer/consumer/(cursor|expired|lag|version):)`)
 
 // runRestoredWork checks the contents of a restored cluster, releases it from quarantine, and calls runPendingWork.
 func runRestoredWork(s *server, r *report) object {

@@ -23,7 +23,7 @@ const (
 // The reasons why a cursor can never be read from.
 var (
 	ErrTrimmed      = errors.New("retention has removed events after the cursor")
-	ErrOtherHistory = errors.New("the cursor is from another cluster, or from before a restore or rescue")
+	ErrOtherHistory = errors.New("the cursor is from another cluster, or from before a restore or rescue, so the events after it are not available")
 )
 
 // TooEarlyError is the error for a start time that retention has passed.

@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/carillon-scheduler/carillon/internal/eventlog"
 	"github.com/carillon-scheduler/carillon/node/control"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc"
@@ -29,23 +30,39 @@ type record struct {
 	Cursor      string `json:"cursor,omitempty"`
 	CreatedMS   int64  `json:"created_ms"`
 	CommittedMS int64  `json:"committed_ms"`
+	// Grants are dropped when a node of an earlier release writes the record.
+	Grants []grant `json:"grants,omitempty"`
 }
 
-// Reset returns a stored consumer with its checkpoint moved to the oldest event. A restore needs it, because no cursor of the old
-// cluster is valid in the new one.
-func Reset(value []byte) ([]byte, error) {
+// grant is the stored form of one of a consumer's required grants.
+type grant struct {
+	Role    carillonv1.Role `json:"role"`
+	Tenants []string        `json:"tenants"`
+	Queues  []string        `json:"queues"`
+}
+
+// Check reports whether value is a stored consumer.
+func Check(value []byte) error { return json.Unmarshal(value, &record{}) }
+
+// Restore returns a consumer from a backup with its checkpoint carried to the new cluster; see eventlog.Carry.
+func Restore(value []byte, oldEnd, newStart eventlog.Cursor) (restored []byte, hasGap bool, err error) {
 	var r record
 	if err := json.Unmarshal(value, &r); err != nil {
-		return nil, fmt.Errorf("decode an event consumer: %w", err)
+		return nil, false, err
 	}
-	r.Cursor = ""
-	return json.Marshal(r)
+	r.Cursor, hasGap = eventlog.Carry(r.Cursor, oldEnd, newStart)
+	restored, err = json.Marshal(r)
+	return restored, hasGap, err
 }
 
 func encode(c *carillonv1.EventConsumer) ([]byte, error) {
+	var grants []grant
+	for _, g := range c.RequiredGrants {
+		grants = append(grants, grant{g.Role, g.Tenants, g.Queues})
+	}
 	return json.Marshal(record{
 		Owner: c.Owner, Tenant: c.Filter.GetTenant(), Queue: c.Filter.GetQueue(), JobID: c.Filter.GetJobId(), Types: c.Filter.GetTypes(),
-		Cursor: c.Cursor, CreatedMS: c.CreateTime.AsTime().UnixMilli(), CommittedMS: c.CommitTime.AsTime().UnixMilli(),
+		Cursor: c.Cursor, CreatedMS: c.CreateTime.AsTime().UnixMilli(), CommittedMS: c.CommitTime.AsTime().UnixMilli(), Grants: grants,
 	})
 }
 
@@ -54,10 +71,14 @@ func decode(stored control.Record) (*carillonv1.EventConsumer, error) {
 	if err := json.Unmarshal(stored.Value, &r); err != nil {
 		return nil, fmt.Errorf("decode %s: %w", stored.Key, err)
 	}
+	var grants []*carillonv1.Grant
+	for _, g := range r.Grants {
+		grants = append(grants, &carillonv1.Grant{Role: g.Role, Tenants: g.Tenants, Queues: g.Queues})
+	}
 	return &carillonv1.EventConsumer{
 		Name: strings.TrimPrefix(stored.Key, control.ConsumerRecords), Version: uint64(stored.Revision), Owner: r.Owner, Cursor: r.Cursor,
 		Filter:     &carillonv1.EventFilter{Tenant: r.Tenant, Queue: r.Queue, JobId: r.JobID, Types: r.Types},
-		CreateTime: timestamppb.New(time.UnixMilli(r.CreatedMS)), CommitTime: timestamppb.New(time.UnixMilli(r.CommittedMS)),
+		CreateTime: timestamppb.New(time.UnixMilli(r.CreatedMS)), CommitTime: timestamppb.New(time.UnixMilli(r.CommittedMS)), RequiredGrants: grants,
 	}, nil
 }
 

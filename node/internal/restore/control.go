@@ -43,7 +43,7 @@ func (c *controlRecords) add(r *carillonv1.ControlRecord) (err error) {
 	case carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_ACCESS:
 		c.access[r.Name] = r.Value
 	case carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_EVENT_CONSUMER:
-		c.consumers[r.Name], err = consumers.Reset(r.Value)
+		c.consumers[r.Name], err = r.Value, consumers.Check(r.Value)
 	default:
 		err = fmt.Errorf("its kind %d is unknown; use the release that made the backup, or a newer one", r.Kind)
 	}
@@ -84,10 +84,8 @@ func (r *restorer) restoreControlRecords(ctx context.Context, records *controlRe
 	if err := maintenance.RestoreControlPlane(ctx, r.plane, local, ident.ClusterID, slog.New(slog.DiscardHandler)); err != nil {
 		return err
 	}
-	for name, value := range records.consumers {
-		if _, err := r.plane.PutRecord(ctx, control.Record{Key: control.ConsumerRecords + name, Value: value}); err != nil {
-			return fmt.Errorf("event consumer %q: %w", name, err)
-		}
+	if err := r.restoreConsumers(ctx, records.consumers); err != nil {
+		return err
 	}
 	return identity.Restore(ctx, r.plane, r.dir, records.access)
 }

@@ -53,11 +53,13 @@ type Result struct {
 	Encrypted      bool   `json:"encrypted"`
 	// Violations counts the inconsistencies among the restored rows, which the old cluster had too.
 	Violations uint64 `json:"violations"`
+	// ExpiredConsumers counts the event consumers that had unread events, and must be reset.
+	ExpiredConsumers int `json:"expiredConsumers"`
 }
 
 // Run restores source into options.DataDir. If it fails, no node starts on the directory, and Run may be called for it again.
 func Run(ctx context.Context, source backup.Source, options Options) (_ Result, err error) {
-	r := &restorer{Options: options, source: source, backup: source.Description()}
+	r := &restorer{Options: options, source: recordMetas(source), backup: source.Description()}
 	r.Shards = cmp.Or(r.Shards, len(r.backup.Shards))
 	r.fatal = (&datadir.Terminator{Logger: r.Logger, Exit: r.Exit, Remedy: "restore to another disk"}).StorageFailed
 	if now := time.Now(); r.backup.Time.Sub(now) > maxClockLag {
@@ -87,7 +89,7 @@ func Run(ctx context.Context, source backup.Source, options Options) (_ Result, 
 // restorer is one call of Run.
 type restorer struct {
 	Options
-	source backup.Source
+	source metaRecorder
 	backup backup.Description
 	fatal  func(error)
 

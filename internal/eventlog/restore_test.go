@@ -1,0 +1,33 @@
+package eventlog
+
+import (
+	"testing"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+func TestOnlyACheckpointWithoutUnreadEventsIsCarriedToANewLog(t *testing.T) {
+	at := func(cluster string, history, offset uint64) Cursor {
+		return End(cluster, []*storagev1.Meta{nil, {History: history, EventOffset: offset}})
+	}
+	start := at("new", 9, 0)
+	for name, c := range map[string]struct {
+		checkpoint string
+		end        uint64
+		hasGap     bool
+	}{
+		"at the end":                  {at("old", 1, 5).String(), 5, false},
+		"committed during the backup": {at("old", 1, 6).String(), 5, false},
+		"behind":                      {at("old", 1, 4).String(), 5, true},
+		"from before a rescue":        {at("old", 0, 5).String(), 5, true},
+		"from an earlier cluster":     {at("older", 1, 5).String(), 5, true},
+		"malformed":                   {"x", 5, true},
+		"oldest, with events":         {"", 5, true},
+		"oldest, without events":      {"", 0, false},
+	} {
+		carried, hasGap := Carry(c.checkpoint, at("old", 1, c.end), start)
+		if hasGap != c.hasGap || (carried == start.String()) == hasGap || carried == "" {
+			t.Errorf("%s: got %q and %t", name, carried, hasGap)
+		}
+	}
+}

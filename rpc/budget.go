@@ -11,6 +11,8 @@ const (
 	shedLag = time.Second
 	// shedInterval is how long ordinary requests skip the search for such callers after one that freed too little.
 	shedInterval = 100 * time.Millisecond
+	// maxIdentityBytes is how much of the budget the ordinary requests of one identity may use.
+	maxIdentityBytes = maxInflightBytes / 4 * 3
 )
 
 // budget bounds the memory of the request messages that a node is receiving or working on. It is safe for concurrent use.
@@ -21,6 +23,8 @@ const (
 type budget struct {
 	mu   sync.Mutex
 	used int64
+	// byIdentity has the nonzero sums of the charges that have an identity.
+	byIdentity map[string]int64
 	// charges lists the nonzero charges, oldest first.
 	charges  list.List
 	nextShed time.Time
@@ -28,10 +32,11 @@ type budget struct {
 
 // charge is one request's part of the budget.
 type charge struct {
-	// caller is set before the charge is first used; the other fields are guarded by budget.mu.
-	caller  interrupter
-	size    int64
-	element *list.Element
+	// caller and identity are set before the charge is first used; the other fields are guarded by budget.mu.
+	caller   interrupter
+	identity string
+	size     int64
+	element  *list.Element
 }
 
 // interrupter is the part of an httpserver.Transfer that other requests use.
@@ -55,6 +60,9 @@ func (t tier) limit() int64 { return maxInflightBytes + int64(t)*reportReserveBy
 func (b *budget) resize(c *charge, size int64, t tier) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if size > c.size && t == ordinary && c.identity != "" && b.byIdentity[c.identity]+size-c.size > maxIdentityBytes {
+		return false
+	}
 	if size > c.size && !b.reclaim(c, t.limit()-(size-c.size), t) {
 		return false
 	}
@@ -98,6 +106,14 @@ func (b *budget) shed(except *charge, target int64, minLag time.Duration) bool {
 // set changes the size of a charge. mu must be held.
 func (b *budget) set(c *charge, size int64) {
 	b.used += size - c.size
+	if c.identity != "" {
+		if b.byIdentity == nil {
+			b.byIdentity = map[string]int64{}
+		}
+		if b.byIdentity[c.identity] += size - c.size; b.byIdentity[c.identity] == 0 {
+			delete(b.byIdentity, c.identity)
+		}
+	}
 	c.size = size
 	switch {
 	case size > 0 && c.element == nil:

@@ -245,7 +245,7 @@ func (s *jobService) createOf(
 	if err := s.checkFrequencyUnlessAccepted(ctx, create, nowMS); err != nil {
 		return nil, err
 	}
-	s.warnIfKeyLimitInexact(ctx, create, nowMS)
+	s.warnIfKeyLimitInexact(ctx, create)
 	return create, nil
 }
 

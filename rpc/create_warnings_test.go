@@ -13,7 +13,6 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -182,12 +181,7 @@ func TestABatchOfDuplicatesReadsEachShardOnce(t *testing.T) {
 
 func TestAnUntaggedJobUnderAPerKeyLimitWarns(t *testing.T) {
 	s := newKeyScene(t, 4)
-	limit := func(queue string, limits *storagev1.Limits) {
-		must(s.b.PutQueue(t.Context(), &storagev1.QueueSettings{Name: queue, Limits: limits}, 0))
-	}
-	limit("one", &storagev1.Limits{Era: 1, KeyConcurrency: 1})
-	limit("slow", &storagev1.Limits{Era: 1, KeyRate: &storagev1.Rate{Starts: 1, PerMs: 1000}})
-	views := s.countJobViews()
+	s.jobService.hasKeyLimits = func(queue string) bool { return queue == "one" || queue == "slow" }
 	for _, c := range []struct {
 		job  *carillonv1.JobSpec
 		want string
@@ -205,27 +199,6 @@ func TestAnUntaggedJobUnderAPerKeyLimitWarns(t *testing.T) {
 		if got := s.warningsOfCreate(c.job, ""); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("%v: the warnings are %q, want %q", c.job, got, c.want)
 		}
-	}
-	if views.n != 3 {
-		t.Errorf("the settings of 3 queues took %d reads", views.n)
-	}
-	limit("later", &storagev1.Limits{Era: 1, KeyConcurrency: 1})
-	s.b.pass(keyLimitCacheMS)
-	if s.warningsOfCreate(&carillonv1.JobSpec{Queue: "later", FairnessKey: "c1"}, "") == "" {
-		t.Error("a new limit was not noticed")
-	}
-}
-
-func TestTheCacheOfPerKeyLimitsIsBounded(t *testing.T) {
-	var c keyLimitCache
-	for i := range maxKeyLimitQueues + 1 {
-		if _, ok := c.get(fmt.Sprint(i), 0); ok != (i == maxKeyLimitQueues) {
-			t.Fatalf("queue %d: a read is needed: %v", i, !ok)
-		}
-		c.set(fmt.Sprint(i), true, 0)
-	}
-	if len(c.limited) != maxKeyLimitQueues {
-		t.Errorf("the cache has %d queues", len(c.limited))
 	}
 }
 

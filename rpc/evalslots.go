@@ -13,7 +13,7 @@ const evalSlotTimeout = 2 * time.Second
 
 var errEvalBusy = &Overloaded{Reason: "too many expensive schedules are being evaluated at once", RetryAfter: time.Second}
 
-// evalSlots is a first-in, first-out semaphore for evaluating schedules that may be expensive. It has slots for half of the
+// evalSlots is a semaphore for evaluating schedules that may be expensive. It has slots for half of the
 // CPUs, so that the rest remain available to other calls.
 type evalSlots chan struct{}
 
@@ -21,16 +21,7 @@ func newEvalSlots() evalSlots { return make(evalSlots, max(1, runtime.GOMAXPROCS
 
 // take acquires a slot and returns the function that releases it. The holder of a slot must not wait for other calls.
 func (t evalSlots) take(ctx context.Context, timeout time.Duration) (done func(), err error) {
-	timer := time.NewTimer(timeout)
-	defer timer.Stop()
-	select {
-	case t <- struct{}{}:
-		return func() { <-t }, nil
-	case <-timer.C:
-		return nil, errEvalBusy
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
+	return acquireSlot(ctx, t, time.After(timeout), errEvalBusy)
 }
 
 // takeFor acquires a slot for evaluating s. A cheap schedule needs none, so that it never waits behind expensive ones.
@@ -47,12 +38,7 @@ func (t evalSlots) await(ctx context.Context, s *carillonv1.Schedule) (done func
 	if !mayBeCostly(s) {
 		return func() {}, nil
 	}
-	select {
-	case t <- struct{}{}:
-		return func() { <-t }, nil
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
+	return acquireSlot(ctx, t, nil, nil)
 }
 
 // mayBeCostly reports whether evaluating a schedule may take more than microseconds. Plain cron expressions are fast, but

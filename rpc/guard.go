@@ -28,6 +28,7 @@ type guard struct {
 	shards shardReader
 	pauses PauseStore
 	log    *slog.Logger
+	pools  *pools
 }
 
 func newGuard(b Backend, opts Options, log *slog.Logger) *guard {
@@ -35,7 +36,7 @@ func newGuard(b Backend, opts Options, log *slog.Logger) *guard {
 		authenticator: cmp.Or[access.Authenticator](opts.Authenticator, unguarded{}),
 		limiter:       cmp.Or[access.Limiter](opts.Limiter, unguarded{}),
 		audit:         cmp.Or[access.AuditLog](opts.Audit, unguarded{}),
-		shards:        b, pauses: b, log: log,
+		shards:        b, pauses: b, log: log, pools: newPools(),
 	}
 }
 
@@ -147,6 +148,13 @@ func guarded[Req, Res any](r rule, handle func(context.Context, *Req) (*Res, err
 		if err := c.admit(ctx, r, any(req).(proto.Message)); err != nil {
 			return nil, c.observe(err)
 		}
+		if pool := c.guard.pools.forWait(req); pool != nil {
+			leave, err := pool.enter(c.poolIdentity())
+			if err != nil {
+				return nil, err
+			}
+			defer leave()
+		}
 		finish, err := c.beginAudit(ctx, r)
 		if err != nil {
 			return nil, err
@@ -162,7 +170,7 @@ func guarded[Req, Res any](r rule, handle func(context.Context, *Req) (*Res, err
 			err = c.reauthorize(ctx, func(s *scope) error { return s.need(access.Read, anyName, anyName) })
 		}
 		if err == nil {
-			err = c.release(ctx, any(res).(proto.Message), finish != nil)
+			err = c.release(ctx, r, any(res).(proto.Message), finish != nil)
 		}
 		if err != nil {
 			return nil, c.observe(err)
@@ -180,15 +188,23 @@ func (c *call) observe(err error) error {
 }
 
 // release removes from a response what the caller may not see, and records a privileged read of payloads before they leave.
-func (c *call) release(ctx context.Context, res proto.Message, isAudited bool) error {
+func (c *call) release(ctx context.Context, r rule, res proto.Message, isAudited bool) error {
+	if isAudited {
+		recordReplacements(ctx, c, res)
+	}
 	f := filter{call: c}
 	if err := f.response(res); err != nil {
 		return err
 	}
-	if f.privileged > 0 && !isAudited {
+	if isExport := isAudited && r.category == access.CategoryExport; f.privileged > 0 && !isExport {
 		read := c.action(access.CategoryPayloadRead)
 		read.Detail = fmt.Sprintf("items=%d", f.privileged)
-		if err := c.auditFailure(access.CategoryPayloadRead, c.guard.audit.Record(ctx, read, access.OutcomeOK)); err != nil {
+		err := c.recordEffect(ctx, read)
+		if err != nil && r.category == access.CategoryChange { // the change has been made, so the call must not fail
+			f.redactPrivileged = true
+			err = f.response(res)
+		}
+		if err != nil {
 			return err
 		}
 	}

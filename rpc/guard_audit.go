@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"time"
 
@@ -33,16 +34,37 @@ func (c *call) action(category access.Category) access.Action {
 
 // beginAudit records the intent of a privileged call. finish is nil if the call is not recorded.
 func (c *call) beginAudit(ctx context.Context, r rule) (finish func(outcome string), err error) {
-	s := &c.scope
-	isRoutine := r.permission == access.Write && (c.principal == nil || c.principal.AllowsAsProducer(access.Write, s.tenant, s.queue))
-	if r.category == 0 || isRoutine || s.skipAudit {
+	if r.category == 0 || c.scope.skipAudit || r.permission == access.Write && isRoutine(c.principal, &c.scope) {
 		return nil, nil
 	}
-	finish, err = c.guard.audit.Begin(ctx, c.action(r.category))
+	leave, err := c.guard.pools.audit.enter(c.poolIdentity())
+	if err == nil {
+		defer leave()
+		finish, err = c.guard.audit.Begin(ctx, c.action(r.category))
+	}
 	if err != nil {
 		return nil, c.auditFailure(r.category, err)
 	}
 	return finish, nil
+}
+
+// isRoutine reports whether a change to jobs is anonymous, or needs only the producer grants of p.
+func isRoutine(p *access.Principal, s *scope) bool {
+	isPrivileged := func(at tenantQueue) bool { return p != nil && !p.AllowsAsProducer(access.Write, at.tenant, at.queue) }
+	if len(s.changed) == 0 {
+		return !isPrivileged(tenantQueue{s.tenant, s.queue})
+	}
+	return !slices.ContainsFunc(s.changed, isPrivileged)
+}
+
+// recordEffect records something that the call has done, and that its request did not show.
+func (c *call) recordEffect(ctx context.Context, effect access.Action) error {
+	leave, err := c.guard.pools.audit.enter(c.poolIdentity())
+	if err == nil {
+		defer leave()
+		err = c.guard.audit.Record(ctx, effect, access.OutcomeOK)
+	}
+	return c.auditFailure(effect.Category, err)
 }
 
 // auditFailure decides what an error of the audit log means for the call. Under enforce, and for changes of access, a call that
@@ -84,8 +106,20 @@ func outcomeOf(responded bool, err error) string {
 
 // describeUpdate lists the names of the fields that an update sets. It leaves out their values, which may be protected.
 func describeUpdate(mask *fieldmaskpb.FieldMask, patch proto.Message) string {
+	return "fields=" + strings.Join(updatedFields(mask, patch), ",")
+}
+
+func updatedFields(mask *fieldmaskpb.FieldMask, patch proto.Message) []string {
 	var ignored violations // the handler reports them
-	return "fields=" + strings.Join(ignored.mask("", mask, patch.ProtoReflect()), ",")
+	return ignored.mask("", mask, patch.ProtoReflect())
+}
+
+// describeRequeueChanges names the fields that a requeue replaces, followed by a space, or returns "".
+func describeRequeueChanges(r *carillonv1.RequeueDeadLettersRequest) string {
+	if r.Payload == nil && r.ContentType == nil {
+		return ""
+	}
+	return describeUpdate(nil, &carillonv1.JobPatch{Payload: r.Payload, ContentType: r.ContentType}) + " "
 }
 
 func describeGrants(grants []*carillonv1.Grant) string {

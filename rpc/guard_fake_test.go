@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,6 +26,9 @@ type guardedScene struct {
 	// records has one line for each call of the audit log. auditErr makes it fail.
 	records  []string
 	auditErr error
+	// details has the detail of each record. recordErr makes only the records after an action fail.
+	details   []string
+	recordErr error
 	// limited makes the limiter refuse callers. charged counts the calls of each tenant, up to tenantLimit if that is set.
 	limited     bool
 	charged     map[string]int
@@ -104,13 +108,15 @@ func (g *guardedScene) Observe(_ access.Caller, i access.Incident) {
 
 func (g *guardedScene) Count(a access.Action, outcome string) {
 	g.records = append(g.records, fmt.Sprintf("%s %d %s %s %s", a.Caller.Identity, a.Category, a.Name, a.Target, outcome))
+	g.details = append(g.details, a.Detail)
 }
 
 func (g *guardedScene) Record(_ context.Context, a access.Action, outcome string) error {
-	if g.auditErr == nil {
+	err := cmp.Or(g.auditErr, g.recordErr)
+	if err == nil {
 		g.Count(a, outcome)
 	}
-	return g.auditErr
+	return err
 }
 
 func (g *guardedScene) Begin(_ context.Context, a access.Action) (func(string), error) {

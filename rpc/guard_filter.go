@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -19,6 +20,8 @@ type filter struct {
 	call *call
 	// privileged counts the items whose protected fields go to an authenticated caller other than their producer.
 	privileged int
+	// redactPrivileged removes those fields instead, as redactHeader does.
+	redactPrivileged bool
 }
 
 // mayRead reports whether the caller may see something of a tenant and queue.
@@ -26,7 +29,8 @@ func (c *call) mayRead(tenant, queue string) bool {
 	return c.effective.Allows(access.Read, tenant, queue)
 }
 
-// response filters res in place. It returns an error if the caller may not see the response's one object.
+// response filters res in place. It returns an error if the caller may not see the response's one object, or if
+// nobody has decided what a caller may see of this type of response.
 func (f *filter) response(res proto.Message) error {
 	c := f.call
 	switch res := res.(type) {
@@ -41,6 +45,8 @@ func (f *filter) response(res proto.Message) error {
 			f.execution(e)
 			return c.requireRead(e.Tenant, e.Queue)
 		}
+	case *carillonv1.ClaimResponse: // a repeated claim id returns its leases, but the token's name may since have gone to another worker
+		res.Leases = slices.DeleteFunc(res.Leases, func(l *carillonv1.Lease) bool { return !c.effective.Allows(access.Work, access.All, l.Queue) })
 	case *carillonv1.ListUpcomingRunsResponse:
 		res.Runs = keep(res.Runs, func(r *carillonv1.UpcomingRun) bool { return c.mayRead(r.Tenant, cmp.Or(r.Queue, access.All)) })
 	case *carillonv1.ListFailuresResponse:
@@ -88,13 +94,18 @@ func (f *filter) response(res proto.Message) error {
 		for _, t := range res.Tenants {
 			f.tenant(t)
 		}
-	case interface{ GetJob() *carillonv1.Job }: // the change has been made, so the call must not fail
-		if job := res.GetJob(); job != nil && !f.job(job) {
+	case *carillonv1.UpdateJobResponse, *carillonv1.PutJobResponse, *carillonv1.PauseJobResponse, *carillonv1.ResumeJobResponse,
+		*carillonv1.DeleteJobResponse: // the change has been made, so the call must not fail
+		if job := res.(interface{ GetJob() *carillonv1.Job }).GetJob(); job != nil && !f.job(job) {
 			*job = carillonv1.Job{Id: job.Id, Tenant: job.Tenant, Version: job.Version, State: job.State, Redacted: true}
 		}
-	case interface{ GetExecution() *carillonv1.Execution }: // likewise
-		if e := res.GetExecution(); e != nil && !f.execution(e) {
+	case *carillonv1.CancelExecutionResponse, *carillonv1.RetryExecutionResponse: // likewise
+		if e := res.(interface{ GetExecution() *carillonv1.Execution }).GetExecution(); e != nil && !f.execution(e) {
 			*e = carillonv1.Execution{Id: e.Id, Redacted: true}
+		}
+	default:
+		if !needsNoFilter(res) {
+			return fmt.Errorf("%T has no response filter", res)
 		}
 	}
 	return nil
@@ -148,7 +159,7 @@ func (f *filter) hides(tenant, queue string, hasContent bool) bool {
 	if c.principal.AllowsAsProducer(access.ReadPayloads, tenant, queue) {
 		return false
 	}
-	if c.request.Header.Get(redactHeader) == "audited" {
+	if f.redactPrivileged || c.request.Header.Get(redactHeader) == "audited" {
 		return true
 	}
 	f.privileged++

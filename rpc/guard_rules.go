@@ -56,6 +56,7 @@ var (
 	changeJob   = ruleFor(access.Write, access.CategoryChange, func(s *scope, r jobRequest) error {
 		return s.job(access.Write, r.GetTenant(), r.GetId())
 	})
+	changeJobAndExecutions = ruleFor(access.Write, access.CategoryChange, inspectJobAndExecutions)
 )
 
 // clusterWide is the rule of a call that needs p for all tenants and queues. name returns the name of the call's object.
@@ -92,23 +93,25 @@ func mergeRules(parts ...map[protoreflect.Name]rule) map[protoreflect.Name]rule 
 }
 
 var generalRules = map[protoreflect.Name]rule{
-	"CreateJob": ruleFor(access.Write, notAudited, func(s *scope, r *v1.CreateJobRequest) error {
+	"CreateJob": ruleFor(access.Write, access.CategoryChange, func(s *scope, r *v1.CreateJobRequest) error {
+		noteDebounces(s, r)
 		return s.newJob(r.Job.GetTenant(), r.Job.GetQueue())
 	}),
-	"BatchCreateJobs": {permission: access.Write},
+	"BatchCreateJobs": ruleFor(access.Write, access.CategoryChange, func(s *scope, r *v1.BatchCreateJobsRequest) error {
+		s.kind = "jobs"
+		noteDebounces(s, r.Items...)
+		return nil // the handler checks each item
+	}),
 	"GetJob": ruleFor(access.Read, notAudited, func(s *scope, r *v1.GetJobRequest) error {
 		s.name = r.Id
 		return s.inTenant(access.Read, "job", r.Tenant, "") // filter checks the queue
 	}),
-	"ListJobs":  ruleFor(access.Read, access.CategoryExport, inspectListJobs),
-	"UpdateJob": ruleFor(access.Write, access.CategoryChange, inspectUpdateJob),
-	"PutJob": ruleFor(access.Write, access.CategoryChange, func(s *scope, r *v1.PutJobRequest) error {
-		s.skipAudit = r.ValidateOnly
-		return s.putJob(cmp.Or(r.Tenant, r.Job.GetTenant()), r.Id, r.Job.GetQueue())
-	}),
-	"PauseJob":        changeJob,
-	"ResumeJob":       changeJob,
-	"DeleteJob":       changeJob,
+	"ListJobs":        ruleFor(access.Read, access.CategoryExport, inspectListJobs),
+	"UpdateJob":       ruleFor(access.Write, access.CategoryChange, inspectUpdateJob),
+	"PutJob":          ruleFor(access.Write, access.CategoryChange, inspectPutJob),
+	"PauseJob":        changeJobAndExecutions,
+	"ResumeJob":       changeJobAndExecutions,
+	"DeleteJob":       changeJobAndExecutions,
 	"TriggerJob":      changeJob,
 	"BackfillJob":     changeJob,
 	"CancelBackfill":  changeJob,
@@ -140,7 +143,9 @@ var generalRules = map[protoreflect.Name]rule{
 		return err
 	}),
 	"RequeueDeadLetters": ruleFor(access.Operate, access.CategoryChange, func(s *scope, r *v1.RequeueDeadLettersRequest) error {
-		return s.deadLetters(r, r.ToQueue)
+		err := s.deadLetters(r, r.ToQueue)
+		s.detail = describeRequeueChanges(r) + s.detail // first, because a long list of ids is truncated
+		return err
 	}),
 	"PurgeDeadLetters": ruleFor(access.Operate, access.CategoryPurge, func(s *scope, r *v1.PurgeDeadLettersRequest) error {
 		return s.deadLetters(r, "")
@@ -151,7 +156,7 @@ var generalRules = map[protoreflect.Name]rule{
 		return err
 	}),
 	"CancelExecutions": ruleFor(access.Operate, access.CategoryChange, byFilter("executions")),
-	"DeleteJobs":       ruleFor(access.Operate, access.CategoryPurge, byFilter("jobs")),
+	"DeleteJobs":       ruleFor(access.Operate, access.CategoryPurge, inspectDeleteJobs),
 	"GroupDeadLetters": ruleFor(access.Read, notAudited, inspectGroupDeadLetters),
 
 	"WaitJob": readJob,
@@ -171,7 +176,8 @@ var generalRules = map[protoreflect.Name]rule{
 	}),
 	"GetThroughput": ruleFor(access.Read, notAudited, inspectGetThroughput),
 
-	"CreateQueue": changeQueue(func(r *v1.CreateQueueRequest) string { return r.Queue.GetName() }),
+	"CreateQueue": detailed(changeQueue(func(r *v1.CreateQueueRequest) string { return r.Queue.GetName() }),
+		func(r *v1.CreateQueueRequest) string { return describeUpdate(nil, r.Queue) }),
 	"GetQueue": ruleFor(access.Read, notAudited, func(s *scope, r *v1.GetQueueRequest) error {
 		return s.object(access.Read, "queue", r.Name, anyName, named(r.Name, allNames))
 	}),
@@ -182,9 +188,9 @@ var generalRules = map[protoreflect.Name]rule{
 	"DeleteQueue": changeQueue(namedRequest.GetName),
 
 	// A tenant's settings include its quotas and its weight, so an operator of that tenant alone cannot change them.
-	"CreateTenant": clusterWide(access.Operate, access.CategoryChange, "tenant", func(r *v1.CreateTenantRequest) string {
+	"CreateTenant": detailed(clusterWide(access.Operate, access.CategoryChange, "tenant", func(r *v1.CreateTenantRequest) string {
 		return r.Tenant.GetName()
-	}),
+	}), func(r *v1.CreateTenantRequest) string { return describeUpdate(nil, r.Tenant) }),
 	"GetTenant": ruleFor(access.Read, notAudited, func(s *scope, r *v1.GetTenantRequest) error {
 		return s.inTenant(access.Read, "tenant", r.Name, "")
 	}),
@@ -260,14 +266,6 @@ func inspectGroupDeadLetters(s *scope, r *v1.GroupDeadLettersRequest) error {
 		err = s.need(access.ReadPayloads, namedOrDefault(r.Tenant), named(r.Queue, allNames))
 	}
 	return err
-}
-
-func inspectUpdateJob(s *scope, r *v1.UpdateJobRequest) error {
-	s.detail = describeUpdate(r.UpdateMask, r.Job)
-	if err := s.job(access.Write, r.Tenant, r.Id); err != nil {
-		return err
-	}
-	return s.need(access.Write, namedOrDefault(r.Tenant), named(r.Job.GetQueue(), anyName))
 }
 
 type filterRequest interface {

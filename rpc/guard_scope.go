@@ -32,7 +32,13 @@ type scope struct {
 	detail string
 	// skipAudit is set if this use of an audited call is not privileged, as with a dry run.
 	skipAudit bool
+	// stored is the job that the call is about, if it was read.
+	stored *storagev1.Job
+	// changed lists where the call changes existing jobs, unless tenant and queue say it all.
+	changed []tenantQueue
 }
+
+type tenantQueue struct{ tenant, queue string }
 
 func (s *scope) target() string {
 	name := s.name
@@ -162,9 +168,9 @@ func (s *scope) findJob(p access.Permission, tenant, id string) (found *fsm.JobV
 		return nil, v.err()
 	}
 	err = s.guard.shards.View(s.ctx, s.guard.shards.ShardOf(s.tenant, id), false, func(r fsm.Reader) error {
-		found, s.queue = nil, access.All
+		found, s.stored, s.queue = nil, nil, access.All
 		if view, ok := fsm.GetJob(r, s.tenant, id); ok {
-			found, s.queue = &view, cmp.Or(jobOf(&view).Queue, access.All)
+			found, s.stored, s.queue = &view, view.Job, cmp.Or(jobOf(&view).Queue, access.All)
 		}
 		return nil
 	})

@@ -49,18 +49,29 @@ func (s *pauseService) createPauseRule(
 	return &carillonv1.CreatePauseRuleResponse{Rule: s.ruleOf(created), PendingShards: pending}, nil
 }
 
-// checkRuleLimit rejects a new rule if maxPauseRules already exist. Concurrent creates can each exceed the limit by one.
+// checkRuleLimit rejects a new rule if maxPauseRules already exist, or if the caller's tenants have their share of them.
+// Concurrent creates can each exceed the limit by one.
 func (s *pauseService) checkRuleLimit(ctx context.Context, id string) error {
 	all, err := s.store.PauseRules(ctx)
 	if err != nil {
 		return err
 	}
-	if len(all) < maxPauseRules || slices.ContainsFunc(all, func(r *storagev1.PauseRule) bool { return r.Id == id }) {
+	caller := callOf(ctx).effective
+	held := len(keep(all, func(r *storagev1.PauseRule) bool {
+		return caller.Allows(access.Operate, cmp.Or(r.Tenant, access.All), access.All)
+	}))
+	var problem string
+	switch {
+	case slices.ContainsFunc(all, func(r *storagev1.PauseRule) bool { return r.Id == id }):
+		return nil
+	case len(all) >= maxPauseRules:
+		problem = fmt.Sprintf("the cluster has %d pause rules and allows no more", len(all))
+	case !isClusterOperator(caller) && !isWithinShare(held, len(all), maxPauseRules):
+		problem = fmt.Sprintf("the tenants of %s have %d pause rules, which is their share of the cluster's %d", caller.Name, held, maxPauseRules)
+	default:
 		return nil
 	}
-	return &Refused{&fsm.Refusal{
-		Code: fsm.FailedPrecondition, Field: "rule", Message: fmt.Sprintf("the cluster has %d pause rules and allows no more; delete some first", len(all)),
-	}}
+	return &Refused{&fsm.Refusal{Code: fsm.FailedPrecondition, Field: "rule", Message: problem + "; delete some first"}}
 }
 
 func (s *pauseService) getPauseRule(

@@ -51,7 +51,7 @@ func (s *jobService) putJob(ctx context.Context, req *carillonv1.PutJobRequest) 
 	switch {
 	case result.Put == storagev1.PutOutcome_PUT_OUTCOME_CREATED:
 		s.warnOfOverlap(ctx, put.Job)
-		s.warnIfKeyLimitInexact(ctx, put.Job, now)
+		s.warnIfKeyLimitInexact(ctx, put.Job)
 	case result.Put == storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED && job.State == carillonv1.JobState_JOB_STATE_EXHAUSTED:
 		s.warnIfFinished(ctx, ref)
 	case result.Put == storagev1.PutOutcome_PUT_OUTCOME_CHANGED && isRecurring(job.Schedule) && job.Queue != oldQueue:

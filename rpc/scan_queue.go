@@ -10,14 +10,5 @@ const scanQueueTimeout = 10 * time.Second
 
 // acquireScan takes a slot of a semaphore that limits expensive scans. If none becomes free in time, it fails with reason.
 func acquireScan(ctx context.Context, slots chan struct{}, reason string) (release func(), err error) {
-	timer := time.NewTimer(scanQueueTimeout)
-	defer timer.Stop()
-	select {
-	case slots <- struct{}{}:
-		return func() { <-slots }, nil
-	case <-timer.C:
-		return nil, &Overloaded{Reason: reason, RetryAfter: time.Second}
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
+	return acquireSlot(ctx, slots, time.After(scanQueueTimeout), &Overloaded{Reason: reason, RetryAfter: time.Second})
 }

@@ -63,6 +63,9 @@ type Options struct {
 	Stopping <-chan struct{}
 	// Forming reports whether the shards of a new cluster are still being raised to their first level. It may be nil.
 	Forming func() bool
+	// HasKeyLimits reports, without blocking, whether a queue limits each fairness key. If it is nil, creates never get the warning
+	// untagged_job.
+	HasKeyLimits func(queue string) bool
 	// Connected returns a context that ends when the node is cut off from its cluster, and has ended for as long as that lasts.
 	// Calls that need a quorum then fail at once. It is nil for a single node.
 	Connected func() context.Context
@@ -214,7 +217,9 @@ func (s *server) route(c *call, r *http.Request) {
 	if c.name == "GetClock" {
 		c.Header().Set(warning.FeaturesHeader, strconv.Itoa(fsm.MaxLevel))
 	}
-	switch err := s.guard.authenticate(c); {
+	err := s.guard.authenticate(c)
+	c.body.charge.identity = c.poolIdentity()
+	switch {
 	case err != nil:
 		s.refuse(c, r, err)
 	case isREST:

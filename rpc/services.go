@@ -39,6 +39,9 @@ func newServices(b Backend, opts Options, log *slog.Logger) (*services, error) {
 	if maxPayload < 0 || maxPayload > LargestMaxPayloadBytes {
 		return nil, fmt.Errorf("check MaxPayloadBytes: %d is not 0 to %d", maxPayload, LargestMaxPayloadBytes)
 	}
+	if opts.HasKeyLimits == nil {
+		opts.HasKeyLimits = func(string) bool { return false }
+	}
 	b = ageLimitedBackend{b}
 	shards := shardClient{Sharding: b, Viewer: b, Proposer: b, level: &levelGate{shards: b, forming: opts.Forming}}
 	claims, contacts := &claimsWaiting{}, cmp.Or(opts.Workers, &roster.Table{})
@@ -50,7 +53,7 @@ func newServices(b Backend, opts Options, log *slog.Logger) (*services, error) {
 	}
 	return &services{
 		shards:     shards,
-		jobs:       &jobService{shards: shards, admitter: b, clock: b, eval: eval, maxPayload: maxPayload},
+		jobs:       &jobService{shards: shards, admitter: b, clock: b, eval: eval, maxPayload: maxPayload, hasKeyLimits: opts.HasKeyLimits},
 		schedules:  &scheduleService{shards: b, clock: b, eval: eval},
 		workers:    &workerService{shards: shards, poller: b, clock: b, claims: claims, roster: contacts, log: log},
 		executions: &executionService{shards: shards, tasks: b, clock: b, maxPayload: maxPayload, results: results, log: log},
@@ -72,7 +75,8 @@ type jobService struct {
 	clock      timeSource
 	eval       *evaluator
 	maxPayload int
-	keyLimits  keyLimitCache
+	// hasKeyLimits is Options.HasKeyLimits.
+	hasKeyLimits func(queue string) bool
 }
 
 // scheduleService implements ScheduleService: it previews schedules and lists the effects of time zone updates.

@@ -1,0 +1,107 @@
+package rpc
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/access"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// This file checks the changes to jobs that reach beyond a job's own queue: into the queue that it moves to, or into those in which it
+// still has executions. Cancelling, holding or releasing an execution through its job needs the same grant as cancelling it directly.
+
+// inspectJobAndExecutions checks a delete, pause or resume.
+func inspectJobAndExecutions(s *scope, r jobRequest) error {
+	if err := s.job(access.Write, r.GetTenant(), r.GetId()); err != nil {
+		return err
+	}
+	return needExecutionQueues(s)
+}
+
+func inspectUpdateJob(s *scope, r *v1.UpdateJobRequest) error {
+	s.detail = describeUpdate(r.UpdateMask, r.Job)
+	if err := s.job(access.Write, r.Tenant, r.Id); err != nil {
+		return err
+	}
+	fields := updatedFields(r.UpdateMask, r.Job)
+	if queue := named(r.Job.GetQueue(), anyName); queue != anyName {
+		if err := s.need(access.Write, namedOrDefault(r.Tenant), queue); err != nil {
+			return err
+		}
+		s.changed = []tenantQueue{{s.tenant, s.queue}, {s.tenant, queue.name}}
+	}
+	if slices.Contains(fields, "state") || r.Job.GetOverlap() == v1.Overlap_OVERLAP_CANCEL_RUNNING ||
+		slices.Contains(fields, "schedule") && s.stored.GetOverlap() == storagev1.Overlap_OVERLAP_CANCEL_RUNNING {
+		return needExecutionQueues(s)
+	}
+	return nil
+}
+
+func inspectPutJob(s *scope, r *v1.PutJobRequest) error {
+	s.skipAudit = r.ValidateOnly
+	if err := s.putJob(cmp.Or(r.Tenant, r.Job.GetTenant()), r.Id, r.Job.GetQueue()); err != nil {
+		return err
+	}
+	s.changed = []tenantQueue{{s.tenant, s.queue}, {s.tenant, cmp.Or(r.Job.GetQueue(), defaultName)}}
+	if r.Job.GetOverlap() == v1.Overlap_OVERLAP_CANCEL_RUNNING {
+		return needExecutionQueues(s)
+	}
+	return nil
+}
+
+func inspectDeleteJobs(s *scope, r *v1.DeleteJobsRequest) error {
+	if err := byFilter("jobs")(s, r); err != nil || s.principal.Allows(access.Write, s.tenant, access.All) {
+		return err
+	}
+	var v violations
+	filter := v.taskFilter(r.Filter)
+	if err := v.err(); err != nil {
+		return err
+	}
+	for _, shard := range s.guard.shards.Shards() {
+		if err := searchExecutionQueues(s, shard, filter, true); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// needExecutionQueues checks the queues of the unfinished executions of the job that s has read.
+func needExecutionQueues(s *scope) error {
+	j := s.stored
+	if j == nil || j.State == storagev1.JobState_JOB_STATE_DELETED || s.principal.Allows(access.Write, s.tenant, access.All) {
+		return nil
+	}
+	if j.Schedule.GetAtMs() != 0 && !j.Triggered { // its only execution is in its own queue
+		return nil
+	}
+	// A large backlog in someone else's queue must not prevent changes to a job that was never moved.
+	mayHaveMoved := fsm.RedefinedMS(j) != j.CreatedMs || j.PurgedToMs != 0 // which a requeue to another queue sets
+	filter := &storagev1.Filter{Tenant: s.tenant, JobId: s.name, Queue: s.queue}
+	return searchExecutionQueues(s, s.guard.shards.ShardOf(s.tenant, s.name), filter, mayHaveMoved)
+}
+
+// searchExecutionQueues denies a call if a job that matches filter has an unfinished execution in a queue that the caller may not
+// change or, with mustComplete, if the bounded search cannot rule that out.
+func searchExecutionQueues(s *scope, shard uint32, filter *storagev1.Filter, mustComplete bool) error {
+	var found, complete bool
+	err := s.guard.shards.View(s.ctx, shard, false, func(r fsm.Reader) error {
+		found, complete = fsm.HasExecutionElsewhere(r, filter, func(queue string) bool { return !s.principal.Allows(access.Write, s.tenant, queue) })
+		return nil
+	})
+	switch {
+	case err != nil:
+		return err
+	case found:
+		return denied(s.principal, access.Write, fmt.Sprintf(
+			" for another queue of tenant %q, in which this call would affect an unfinished execution; try again when that has ended", s.tenant))
+	case mustComplete && !complete:
+		return denied(s.principal, access.Write, fmt.Sprintf(
+			" for all queues of tenant %q while its backlog is too large to search for the executions that this call would affect", s.tenant))
+	}
+	return nil
+}

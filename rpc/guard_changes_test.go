@@ -1,0 +1,80 @@
+package rpc
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/carillon-scheduler/carillon/internal/access"
+)
+
+const hourlyInMail = `"tenant":"acme","queue":"mail","schedule":{"every":{"interval":"3600s"}}`
+
+// moveWhileRunning moves the job "a" to the queue mail while it runs in billing. It returns a function that reports an outcome.
+func (g *guardedScene) moveWhileRunning() (complete func(outcome string)) {
+	g.as("admin", "PUT /v1/jobs/a", `{"tenant":"acme","queue":"billing","labels":{"k":"v"},"schedule":{"every":{"interval":"3600s"}}}`, 200)
+	g.as("admin", "POST /v1/jobs/a/trigger", `{"tenant":"acme"}`, 200)
+	lease := g.claimAs("admin", "billing", "")[0]
+	g.as("admin", "PATCH /v1/jobs/a?tenant=acme", `{"queue":"mail"}`, 200)
+	return func(outcome string) {
+		g.as("admin", "POST /v1/executions/"+lease.ExecutionID+"/complete", fmt.Sprintf(`{"leaseToken":%q,%s}`, lease.LeaseToken, outcome), 200)
+	}
+}
+
+func TestAChangeToAJobNeedsTheQueuesOfTheExecutionsThatItAffects(t *testing.T) {
+	for call, body := range map[string]string{
+		"DELETE /v1/jobs/a?tenant=acme":                  "",
+		"POST /v1/jobs/a/pause":                          `{"tenant":"acme"}`,
+		"POST /v1/jobs/a/resume":                         `{"tenant":"acme"}`,
+		"PATCH /v1/jobs/a?tenant=acme&update_mask=state": `{"state":"JOB_STATE_PAUSED"}`,
+		"PATCH /v1/jobs/a?tenant=acme":                   `{"overlap":"OVERLAP_CANCEL_RUNNING"}`,
+		"PUT /v1/jobs/a":                                 `{"overlap":"OVERLAP_CANCEL_RUNNING",` + hourlyInMail + `}`,
+		"POST /carillon.v1.BacklogService/DeleteJobs":    `{"filter":{"tenant":"acme","queue":"mail","label":["k=v"]}}`,
+	} {
+		for _, state := range []string{"running", "retrying", "ready", "held", "succeeded"} {
+			t.Run(state, func(t *testing.T) {
+				g, status := newGuardedScene(t), 403
+				switch complete := g.moveWhileRunning(); state {
+				case "retrying":
+					complete(`"failed":{}`)
+				case "held":
+					g.as("admin", "POST /v1/jobs/a/pause", `{"tenant":"acme"}`, 200)
+					fallthrough
+				case "ready":
+					complete(`"failed":{}`)
+					g.b.pass(5_000)
+				case "succeeded":
+					complete(`"succeeded":{}`)
+					status = 200
+				}
+				if got := g.as("operator", call, body, status); strings.Contains(got, "billing") {
+					t.Errorf("%s reveals the execution's queue: %s", call, got)
+				}
+			})
+		}
+	}
+}
+
+func TestAnExecutionInAnotherQueueDoesNotPreventUnrelatedChanges(t *testing.T) {
+	g := newGuardedScene(t)
+	g.moveWhileRunning()
+	g.as("producer", "PATCH /v1/jobs/a?tenant=acme", `{"priority":1}`, 200)
+	g.as("producer", "POST /v1/jobs/a/trigger", `{"tenant":"acme"}`, 200)
+	g.as("producer", "PUT /v1/jobs/b", `{`+hourlyInMail+`}`, 200)
+	g.as("producer", "DELETE /v1/jobs/b?tenant=acme", "", 200)
+	for _, filter := range []string{`"queue":"mail2"`, `"queue":"mail","idPrefix":"b"`, `"queue":"mail","label":["k=other"]`} {
+		g.as("operator", "POST /carillon.v1.BacklogService/DeleteJobs", `{"filter":{"tenant":"acme",`+filter+`}}`, 200)
+	}
+	g.callers["both"] = []access.Grant{grant(access.Producer, "acme", "mail"), grant(access.Producer, "acme", "billing")}
+	g.as("both", "DELETE /v1/jobs/a?tenant=acme", "", 200)
+}
+
+func TestAReusedTokenNameDoesNotInheritLeases(t *testing.T) {
+	g := newGuardedScene(t)
+	g.plant("acme", "mail", "a")
+	g.claimAs("worker", "mail", "c1")
+	g.callers["worker"] = g.callers["worker2"]
+	if leases := g.claimAs("worker", "billing", "c1"); len(leases)+len(g.b.released) > 0 {
+		t.Errorf("received %v and released %v", leases, g.b.released)
+	}
+}

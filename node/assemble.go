@@ -150,7 +150,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 		isolation := cluster.NewIsolation(n.peers, s.leaders, n.member.LocalMembers, n.logger)
 		options.Connected, s.loops = isolation.Connected, append(s.loops, namedLoop{"isolation", isolation.Run})
 	}
-	options.Forming = s.levels.Forming
+	options.Forming, options.HasKeyLimits = s.levels.Forming, s.settings.KeyLimits.Has
 	s.api, err = rpc.NewHandler(n.publicAPI, options)
 	return s, err
 }
@@ -209,14 +209,16 @@ func (n *Node) assembleMaintenance(s *services) error {
 	if err != nil {
 		return err
 	}
-	s.settings = maintenance.NewSettings(s.plane, n.local, s.gateway, n.logger)
-	s.tasks = maintenance.NewTasks(n.local, s.gateway, n.zones.Calendar(), s.clock.Notify, n.logger)
+	failures := maintenance.NewFailures(n.logger)
+	s.collectors = append(s.collectors, failures)
+	s.settings = maintenance.NewSettings(s.plane, n.local, s.gateway, failures, n.logger)
+	s.tasks = maintenance.NewTasks(n.local, s.gateway, n.zones.Calendar(), s.clock.Notify, failures)
 	s.tenants = &maintenance.Tenants{Settings: s.settings, Tasks: s.tasks, Viewer: s.gateway}
-	s.permits = maintenance.NewPermits(n.local, s.gateway, n.logger)
-	s.housekeeper = &maintenance.Housekeeper{Local: n.local, Logger: n.logger}
+	s.permits = maintenance.NewPermits(n.local, s.gateway, failures)
+	s.housekeeper = &maintenance.Housekeeper{Local: n.local, Failures: failures}
 	s.levels = &maintenance.Levels{
 		Local: n.local, Plane: s.plane, Proposer: s.gateway, After: n.cfg.RaiseLevelAfter, Founding: founding,
-		Irreversible: func() bool { return n.identity.store.Mode() != access.Off }, Logger: n.logger,
+		Irreversible: func() bool { return n.identity.store.Mode() != access.Off }, Logger: n.logger, Failures: failures,
 	}
 	s.admission = admission.New(admission.Config{
 		Node: n.cfg.Name, Local: n.local, Leaders: s.leaders, Gossip: s.gossip, Proposer: s.gateway, Tenants: s.tenants.Tenants,

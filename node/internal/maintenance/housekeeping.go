@@ -2,7 +2,6 @@ package maintenance
 
 import (
 	"context"
-	"log/slog"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -15,8 +14,8 @@ import (
 // Housekeeper removes rows and events whose retention has ended from the shards that this node leads. It leaves shards in
 // quarantine alone, and never waits for the consumers of events.
 type Housekeeper struct {
-	Local  *hosted.Shards
-	Logger *slog.Logger
+	Local    *hosted.Shards
+	Failures *Failures
 	// EventsMaxAge is how long events are kept. EventsMaxBytes limits the total size of the event logs of the shards that this node
 	// leads. Both must be positive.
 	EventsMaxAge   time.Duration
@@ -102,7 +101,7 @@ func (hk *Housekeeper) trimEvents(ctx context.Context, shards []uint32) error {
 		below := trimBelow(metas[i], sizes[i], share)
 		_, err := hk.Local.Host.Do(ctx, shard, &storagev1.Command{Housekeep: &storagev1.Housekeep{Limit: 1, TrimEventsBelow: below}})
 		if err != nil {
-			hk.Logger.Debug("could not trim the event log; will retry", "shard", shard, "error", err)
+			hk.Failures.report(ctx, workHousekeeping, "could not trim the event log; will retry", "shard", shard, "error", err)
 		}
 	}
 	return nil
@@ -128,7 +127,7 @@ func (hk *Housekeeper) housekeepShard(ctx context.Context, shard uint32, pause t
 			Limit: housekeepStep, EventsMaxAgeMs: hk.EventsMaxAge.Milliseconds(),
 		}})
 		if err != nil {
-			hk.Logger.Debug("could not remove expired rows; will retry", "shard", shard, "error", err)
+			hk.Failures.report(ctx, workHousekeeping, "could not remove expired rows; will retry", "shard", shard, "error", err)
 			return false, nil
 		}
 		if due = res.More; due && loop.Sleep(ctx, pause) != nil {

@@ -31,6 +31,7 @@ type Levels struct {
 	// there is no reason to delay that level. Higher levels still wait for After.
 	Irreversible func() bool
 	Logger       *slog.Logger
+	Failures     *Failures
 
 	formed, raised atomic.Bool
 	// common is the highest level that all stores support, and since is when Run first saw that.
@@ -135,7 +136,7 @@ func (lv *Levels) raise(ctx context.Context, replicas replicaLevels, level uint3
 	}
 	for i, out := range lv.Proposer.DoAll(ctx, cmds) {
 		if out.Err != nil {
-			lv.Logger.Debug("level not raised yet", "shard", cmds[i].Shard, "level", level, "error", out.Err)
+			lv.Failures.report(ctx, workLevels, "could not raise the level; will retry", "shard", cmds[i].Shard, "level", level, "error", out.Err)
 			continue
 		}
 		raised = append(raised, cmds[i].Shard)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"sync"
 	"time"
 
@@ -22,21 +21,21 @@ const permitsTimeout = time.Second
 // Permits obtains rate and concurrency permits for the shards that this node leads. A dispatch.Asking produces the commands that
 // pass between those shards and each limit's coordinator, and Permits proposes them.
 type Permits struct {
-	wants   func() []dispatch.Want
-	shards  []uint32
-	shardOf func(tenant, jobID string) uint32
-	doAll   func(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome
-	logger  *slog.Logger
-	wake    loop.Signal
+	wants    func() []dispatch.Want
+	shards   []uint32
+	shardOf  func(tenant, jobID string) uint32
+	doAll    func(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome
+	failures *Failures
+	wake     loop.Signal
 	// mu is held during an exchange, so that only one runs at a time.
 	mu sync.Mutex
 }
 
 // NewPermits returns a Permits for the shards in local.
-func NewPermits(local *hosted.Shards, proposer rpc.Proposer, logger *slog.Logger) *Permits {
+func NewPermits(local *hosted.Shards, proposer rpc.Proposer, failures *Failures) *Permits {
 	return &Permits{
 		wants: func() []dispatch.Want { return local.Dispatcher.Wants() }, shards: local.Slots.IDs, shardOf: local.Slots.ShardOf,
-		doAll: proposer.DoAll, logger: logger, wake: loop.NewSignal(),
+		doAll: proposer.DoAll, failures: failures, wake: loop.NewSignal(),
 	}
 }
 
@@ -81,7 +80,7 @@ func (p *Permits) Ask(ctx context.Context) *dispatch.Asking {
 	}
 	exchange := dispatch.NewAsking(wants, p.shards, p.shardOf)
 	if err := p.runExchange(ctx, exchange); err != nil {
-		p.logger.Debug("permit exchange failed", "error", err)
+		p.failures.report(ctx, workPermits, "could not obtain permits for limited queues; will retry", "error", err)
 	}
 	return exchange
 }

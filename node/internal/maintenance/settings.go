@@ -35,12 +35,16 @@ const settingsBatch = 200
 // the logs of the shards. It implements rpc.QueueStore and rpc.PauseStore. A write is proposed to every shard at once. In
 // addition, Run updates the shards that this node leads after a takeover and after any change in the control plane.
 type Settings struct {
-	plane  control.Plane
-	shards []uint32
-	doAll  func(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome
-	view   shardViewer
-	now    func() int64
-	logger *slog.Logger
+	// KeyLimits follows the control plane while Run is running.
+	KeyLimits KeyLimits
+
+	plane    control.Plane
+	shards   []uint32
+	doAll    func(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome
+	view     shardViewer
+	now      func() int64
+	logger   *slog.Logger
+	failures *Failures
 
 	wake loop.Signal
 	mu   sync.Mutex
@@ -52,10 +56,10 @@ type Settings struct {
 }
 
 // NewSettings returns the settings of the cluster whose control plane is plane.
-func NewSettings(plane control.Plane, local *hosted.Shards, proposer rpc.Proposer, logger *slog.Logger) *Settings {
+func NewSettings(plane control.Plane, local *hosted.Shards, proposer rpc.Proposer, failures *Failures, logger *slog.Logger) *Settings {
 	return &Settings{
 		plane: plane, shards: local.Slots.IDs, doAll: proposer.DoAll, view: local.Snapshot, now: local.Clock.Now, logger: logger,
-		wake: loop.NewSignal(), led: map[uint32]bool{}, behind: map[uint32]bool{},
+		wake: loop.NewSignal(), led: map[uint32]bool{}, behind: map[uint32]bool{}, failures: failures,
 	}
 }
 
@@ -94,7 +98,10 @@ func (s *Settings) SteppedDown(shard uint32) {
 func (s *Settings) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error {
-		return s.plane.WatchSettings(ctx, func(control.Setting) { s.markStale(s.shards) })
+		return s.plane.WatchSettings(ctx, func(one control.Setting) {
+			s.KeyLimits.update(one.Queue)
+			s.markStale(s.shards)
+		})
 	})
 	group.Go(func() error {
 		for {
@@ -104,7 +111,7 @@ func (s *Settings) Run(ctx context.Context) error {
 			case <-s.wake:
 			}
 			if err := s.catchUp(ctx); err != nil {
-				s.logger.Debug("could not copy the settings to every shard; will retry", "error", err)
+				s.failures.report(ctx, workSettings, "could not copy the settings to every shard; will retry", "error", err)
 				select {
 				case <-ctx.Done():
 					return nil
@@ -223,13 +230,16 @@ func (s *Settings) put(ctx context.Context, one control.Setting, expected uint64
 	if err != nil {
 		return control.Setting{}, settingsError(err)
 	}
+	s.KeyLimits.update(stored.Queue)
 	cmds := make([]rpc.ShardCommand, len(s.shards))
 	for i, shard := range s.shards {
 		cmds[i] = rpc.ShardCommand{Shard: shard, Command: putCommand(stored)}
 	}
 	var pending []uint32
 	for i, o := range s.doAll(ctx, cmds) {
-		if o.Err != nil || o.Result.Refusal != nil {
+		if err := errorOf(o); err != nil {
+			s.failures.report(ctx, workSettings, "could not copy a setting to a shard; its leader will retry",
+				"name", stored.Name(), "shard", s.shards[i], "error", err)
 			pending = append(pending, s.shards[i])
 		}
 	}

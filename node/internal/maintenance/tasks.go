@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"log/slog"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -44,12 +43,12 @@ type taskRef struct {
 // extra step repeats nothing.
 type Tasks struct {
 	// ended is called whenever the runner may have become idle.
-	ended  func()
-	shards []uint32
-	do     func(ctx context.Context, shard uint32, cmd *storagev1.Command) (fsm.Result, error)
-	open   func(shard uint32) ([]*storagev1.Task, error)
-	leads  func(shard uint32) bool
-	logger *slog.Logger
+	ended    func()
+	shards   []uint32
+	do       func(ctx context.Context, shard uint32, cmd *storagev1.Command) (fsm.Result, error)
+	open     func(shard uint32) ([]*storagev1.Task, error)
+	leads    func(shard uint32) bool
+	failures *Failures
 	// calendar evaluates the schedules of backfills.
 	calendar *schedule.Calendar
 
@@ -74,7 +73,7 @@ type taskRun struct {
 }
 
 // NewTasks returns a runner without tasks. It calls ended whenever it may have become idle.
-func NewTasks(local *hosted.Shards, proposer rpc.Proposer, calendar *schedule.Calendar, ended func(), logger *slog.Logger) *Tasks {
+func NewTasks(local *hosted.Shards, proposer rpc.Proposer, calendar *schedule.Calendar, ended func(), failures *Failures) *Tasks {
 	unfinished := func(shard uint32) (list []*storagev1.Task, err error) {
 		err = local.Snapshot(shard, func(r fsm.Reader) error {
 			if !fsm.InQuarantine(r) { // the shard is searched again when it is released
@@ -85,7 +84,7 @@ func NewTasks(local *hosted.Shards, proposer rpc.Proposer, calendar *schedule.Ca
 		return list, err
 	}
 	return &Tasks{
-		ended: ended, shards: local.Slots.IDs, do: proposer.Do, open: unfinished, leads: local.Serves, calendar: calendar, logger: logger,
+		ended: ended, shards: local.Slots.IDs, do: proposer.Do, open: unfinished, leads: local.Serves, calendar: calendar, failures: failures,
 		wake: loop.NewSignal(), queued: map[taskRef]*taskRun{},
 	}
 }
@@ -170,6 +169,7 @@ func (t *Tasks) advance(ctx context.Context, run *taskRun) {
 	for failures := 0; ; {
 		step := &storagev1.StepTask{Id: run.ref.id, Limit: taskStep}
 		if run.err = addInstants(t.calendar, step, run.task.Load().GetBackfill()); run.err != nil {
+			t.failures.report(ctx, workTasks, "a backfill cannot continue", "shard", run.ref.shard, "error", run.err)
 			return
 		}
 		res, err := t.do(ctx, run.ref.shard, &storagev1.Command{StepTask: step})
@@ -179,6 +179,7 @@ func (t *Tasks) advance(ctx context.Context, run *taskRun) {
 			return
 		case err != nil:
 			failures++
+			t.failures.report(ctx, workTasks, "could not advance a bulk operation; will retry", "task", run.ref.id, "shard", run.ref.shard, "error", err)
 			select {
 			case <-ctx.Done():
 			case <-time.After(min(taskRetry<<min(failures, 10), taskRetryMax)):

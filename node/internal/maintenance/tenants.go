@@ -149,7 +149,7 @@ func (ts *Tenants) Run(ctx context.Context) error {
 			}
 		}
 		if err != nil {
-			ts.Settings.logger.Debug("could not finish deleting tenants; will retry", "error", err)
+			ts.Settings.failures.report(ctx, workTenants, "could not finish deleting tenants; will retry", "error", err)
 			wait = settingsRetry
 		}
 		select {

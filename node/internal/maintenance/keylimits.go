@@ -1,0 +1,39 @@
+package maintenance
+
+import (
+	"sync"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// KeyLimits knows which queues limit each fairness key, so that a create can warn about them without a read. Settings keeps it up to
+// date, and control.MaxSettings bounds it. The zero value is ready to use, and it is safe for concurrent use.
+type KeyLimits struct {
+	mu     sync.RWMutex
+	queues map[string]keyLimit
+}
+
+type keyLimit struct {
+	version uint64
+	isSet   bool
+}
+
+// Has reports whether a queue limits the concurrency or start rate of each fairness key.
+func (k *KeyLimits) Has(queue string) bool {
+	k.mu.RLock()
+	defer k.mu.RUnlock()
+	return k.queues[queue].isSet
+}
+
+// update takes note of a queue's settings, which may be nil. This node's own writes can overtake the watch, so versions are compared.
+func (k *KeyLimits) update(q *storagev1.QueueSettings) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if q == nil || q.Version < k.queues[q.Name].version {
+		return
+	}
+	if k.queues == nil {
+		k.queues = map[string]keyLimit{}
+	}
+	k.queues[q.Name] = keyLimit{q.Version, !q.Deleted && (q.Limits.GetKeyConcurrency() != 0 || q.Limits.GetKeyRate().GetStarts() != 0)}
+}

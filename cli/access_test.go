@@ -83,6 +83,22 @@ func TestTokensAreCreatedListedAndRevoked(t *testing.T) {
 	s.run("tokens revoke api"+s.admin, false, "does not exist")
 }
 
+func TestBindingsSelectAnIssuerAndAComparison(t *testing.T) {
+	s := newAccessSession(t)
+	put := func(flags string, succeeds bool, want string) {
+		t.Helper()
+		s.run("bindings put b --role admin "+flags+s.admin, succeeds, want)
+	}
+	put("--claim scope --value jobs.read --match word", true, "claim scope has the word jobs.read")
+	put("--claim sub --value repo:acme/ --match prefix --issuer ci -o json", true, `"match": "CLAIM_MATCH_PREFIX"`)
+	s.run("bindings list"+s.admin, true, "claim sub starts with repo:acme/ from issuer ci")
+	put("--claim sub --value repo:acme/* --match prefix", false, "not a pattern")
+	put("--claim sub --value a --match glob", false, "exact, word or prefix")
+	put("--claim sub --value a --issuer https://ci.example.com", false, "must be the name")
+	put("--claim sub --value a --issuer=", false, "is empty")
+	put("--certificate a --match prefix", false, "only to --claim")
+}
+
 func TestBindingsArePutListedAndDeleted(t *testing.T) {
 	s := newAccessSession(t)
 	s.run("bindings put sre --claim groups --role admin"+s.admin, false, "both --claim and --value")

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -19,6 +20,8 @@ func (p *program) bindingsCommand() *cli.Command {
 					&cli.StringFlag{Name: "certificate", Usage: "Match client certificates with this URI or DNS `NAME`"},
 					&cli.StringFlag{Name: "claim", Usage: "Match JWTs by this `CLAIM`, such as sub, groups or realm_access.roles"},
 					&cli.StringFlag{Name: "value", Usage: "`VALUE` that the claim must have or, if it is a list, contain"},
+					&cli.StringFlag{Name: "match", Value: "exact", Usage: "`HOW` to compare the claim with the value: exact, word (as for scope) or prefix"},
+					&cli.StringFlag{Name: "issuer", Usage: "Match JWTs from the server's --oidc-extra-issuer with this `NAME` (default: its --oidc-issuer)"},
 				}, grantFlags()...),
 			}, putBinding),
 			p.clientCommand(cli.Command{Name: "list", Usage: "List bindings", Flags: []cli.Flag{limitFlag()}}, p.listBindings),
@@ -32,6 +35,16 @@ func putBinding(ctx context.Context, c *call) (err error) {
 		return usage(c.Context, "give either --certificate, or both --claim and --value")
 	}
 	b := &carillonv1.Binding{Certificate: c.String("certificate"), Claim: c.String("claim"), Value: c.String("value")}
+	switch match := carillonv1.ClaimMatch(carillonv1.ClaimMatch_value["CLAIM_MATCH_"+strings.ToUpper(c.String("match"))]); {
+	case match == carillonv1.ClaimMatch_CLAIM_MATCH_UNSPECIFIED:
+		return usage(c.Context, "--match must be exact, word or prefix")
+	case c.IsSet("certificate") && (c.IsSet("match") || c.IsSet("issuer")):
+		return usage(c.Context, "--match and --issuer apply only to --claim")
+	case c.IsSet("issuer") && c.String("issuer") == "":
+		return usage(c.Context, "--issuer is empty; omit it to select the server's --oidc-issuer")
+	case match != carillonv1.ClaimMatch_CLAIM_MATCH_EXACT || c.IsSet("issuer"):
+		b = &carillonv1.Binding{Jwt: &carillonv1.JwtCondition{Issuer: c.String("issuer"), Claim: b.Claim, Value: b.Value, Match: match}}
+	}
 	if b.Grants, err = readGrants(c.Context); err != nil {
 		return err
 	}
@@ -47,7 +60,22 @@ func bindingMatch(b *carillonv1.Binding) string {
 	if b.GetCertificate() != "" {
 		return "certificate " + b.GetCertificate()
 	}
-	return "claim " + b.GetClaim() + "=" + b.GetValue()
+	jwt := b.GetJwt()
+	if jwt == nil {
+		return "claim " + b.GetClaim() + "=" + b.GetValue()
+	}
+	comparison := "="
+	switch jwt.Match {
+	case carillonv1.ClaimMatch_CLAIM_MATCH_WORD:
+		comparison = " has the word "
+	case carillonv1.ClaimMatch_CLAIM_MATCH_PREFIX:
+		comparison = " starts with "
+	}
+	text := "claim " + jwt.Claim + comparison + jwt.Value
+	if jwt.Issuer != "" {
+		text += " from issuer " + jwt.Issuer
+	}
+	return text
 }
 
 func (p *program) listBindings(ctx context.Context, c *call) error {

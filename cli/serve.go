@@ -164,7 +164,11 @@ func (p *program) nodeConfig(c *cli.Context) (node.Config, error) {
 	}
 	config.Join, config.ClusterSecretFile = c.StringSlice("join"), c.String("cluster-secret-file")
 	config.Insecure, config.CORSOrigins = c.Bool("insecure"), c.StringSlice("cors-origin")
-	config.AdditionalSecretFile, config.Security = c.String("additional-cluster-secret-file"), securityConfig(c)
+	security, err := securityConfig(c)
+	if err != nil {
+		return config, err
+	}
+	config.AdditionalSecretFile, config.Security = c.String("additional-cluster-secret-file"), security
 	config.AllowedHosts, config.Locality = c.StringSlice("allowed-host"), c.String("locality")
 	config.Shards, config.MaxPayloadBytes = c.Int("shards"), c.Int("max-payload-bytes")
 	config.MaxFiresPerDay, config.TZData = c.Int("max-fires-per-day"), c.String("tzdata")

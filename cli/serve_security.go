@@ -22,7 +22,19 @@ func securityFlags() []cli.Flag {
 		text("admin-token-file", "`FILE` with a bearer token that has every permission; a new cluster then enforces authentication"),
 		text("oidc-issuer", "`URL` of an OpenID Connect provider whose tokens identify callers"),
 		text("oidc-audience", "`AUDIENCE` that the provider's tokens must be issued for"),
-		text("oidc-ca", "PEM `FILE` with the authorities that verify the provider's certificate (default: the system's)"),
+		text("oidc-ca", "PEM `FILE` with the authorities that verify the provider's certificate; reloaded (default: the system's)"),
+		text("oidc-jwks", "`URL` or file of the provider's keys (default: found by discovery)"),
+		text("oidc-token-file", "`FILE` with a bearer token for fetching the provider's keys, as Kubernetes requires; reloaded"),
+		text("oidc-client-id", "Let people sign in to the console through --oidc-issuer, as the client with this `ID`; needs --console-url"),
+		text("oidc-client-secret-file", "`FILE` with the secret of --oidc-client-id, unless it is a public client; reloaded"),
+		&cli.StringSliceFlag{
+			Name: "oidc-scope", Category: category, Usage: "`SCOPE` to request at sign-in besides openid; repeatable (default: profile, email)",
+		},
+		&cli.StringSliceFlag{
+			Name: "oidc-extra-issuer", Category: category,
+			Usage: "Trust another issuer; `SPEC` is 'name=NAME url=URL audience=AUDIENCE', optionally with jwks=, ca= and token-file=; repeatable",
+		},
+		text("console-url", "`URL` at which browsers reach the console, such as https://jobs.example.com/console/"),
 		text("encryption-key-file", "`FILE` with the key that encrypts the stored jobs"),
 		rate("rate-limit-address", "IP address"),
 		rate("rate-limit-identity", "identity"),
@@ -34,12 +46,22 @@ func securityFlags() []cli.Flag {
 	}
 }
 
-func securityConfig(c *cli.Context) node.Security {
-	return node.Security{
+func securityConfig(c *cli.Context) (node.Security, error) {
+	security := node.Security{
 		TLSCertFile: c.String("tls-cert"), TLSKeyFile: c.String("tls-key"), TLSClientCAFile: c.String("tls-client-ca"),
 		AdminTokenFile: c.String("admin-token-file"), EncryptionKeyFile: c.String("encryption-key-file"),
 		OIDCIssuer: c.String("oidc-issuer"), OIDCAudience: c.String("oidc-audience"), OIDCCAFile: c.String("oidc-ca"),
+		OIDCJWKS: c.String("oidc-jwks"), OIDCTokenFile: c.String("oidc-token-file"), OIDCScopes: c.StringSlice("oidc-scope"),
+		OIDCClientID: c.String("oidc-client-id"), OIDCClientSecretFile: c.String("oidc-client-secret-file"),
 		AddressRate: c.Int("rate-limit-address"), IdentityRate: c.Int("rate-limit-identity"), TenantRate: c.Int("rate-limit-tenant"),
-		TrustedProxies: c.StringSlice("trusted-proxy"),
+		TrustedProxies: c.StringSlice("trusted-proxy"), ConsoleURL: c.String("console-url"),
 	}
+	for _, text := range c.StringSlice("oidc-extra-issuer") {
+		issuer, err := node.ParseExtraIssuer(text)
+		if err != nil {
+			return security, usage(c, "--oidc-extra-issuer: %s", err)
+		}
+		security.OIDCExtraIssuers = append(security.OIDCExtraIssuers, issuer)
+	}
+	return security, nil
 }

@@ -88,8 +88,8 @@ func TestConsoleOnASecuredCluster(t *testing.T) {
 
 	v.expect(first, "/console/sign-in", url.Values{"token": {f.tokens["reader"]}}, http.StatusForbidden, "not accepted")
 	v.expect(first, "/console/sign-in", signIn(f.tokens["mailer"]), http.StatusForbidden, "at least the viewer role")
-	v.expect(first, "/console/sign-in", signIn(strings.Repeat("x", 2900)), http.StatusUnauthorized, "not valid")
-	v.expect(first, "/console/sign-in", signIn(strings.Repeat("x", 2901)), http.StatusBadRequest, "at most 2900")
+	v.expect(first, "/console/sign-in", signIn(strings.Repeat("x", 16<<10)), http.StatusUnauthorized, "not valid")
+	v.expect(first, "/console/sign-in", signIn(strings.Repeat("x", 16<<10+1)), http.StatusBadRequest, "at most 16384")
 	v.expect(first, "/console/sign-in", signIn(strings.Repeat("x", 64<<10)), http.StatusRequestEntityTooLarge, "at most 64 KiB")
 	res = v.expect(first, "/console/sign-in", signIn(f.tokens["reader"]), http.StatusSeeOther, "./")
 	if cookies := res.Cookies(); len(cookies) != 1 || !cookies[0].Secure || !cookies[0].HttpOnly {

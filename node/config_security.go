@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 
@@ -20,6 +21,16 @@ type Security struct {
 	OIDCIssuer, OIDCAudience string
 	// OIDCCAFile is a PEM file with the authorities that the provider's certificate is verified against, instead of the system's.
 	OIDCCAFile string
+	// OIDCJWKS is the URL or the file of the provider's keys, instead of discovery. OIDCTokenFile holds a bearer token for either.
+	OIDCJWKS, OIDCTokenFile string
+	// OIDCClientID lets people sign in to the console through OIDCIssuer, and needs ConsoleURL. A public client has no secret.
+	OIDCClientID, OIDCClientSecretFile string
+	// OIDCScopes are requested at sign-in, in addition to openid. The default is profile and email.
+	OIDCScopes []string
+	// OIDCExtraIssuers are trusted besides OIDCIssuer.
+	OIDCExtraIssuers []ExtraIssuer
+	// ConsoleURL is the address at which browsers reach the console. Its host name is allowed, and so are forms from its origin.
+	ConsoleURL string
 	// EncryptionKeyFile holds the key that encrypts the stored jobs.
 	EncryptionKeyFile string
 	// AddressRate, IdentityRate and TenantRate limit the calls per second that this node serves for one address, identity or tenant.
@@ -39,10 +50,6 @@ func (c *Config) validateSecurity(host string) error {
 		return fmt.Errorf("tls-cert: is required with --tls-key")
 	case s.TLSCertFile == "" && s.TLSClientCAFile != "":
 		return fmt.Errorf("tls-client-ca: needs --tls-cert and --tls-key")
-	case s.OIDCIssuer != "" && s.OIDCAudience == "":
-		return fmt.Errorf("oidc-audience: is required with --oidc-issuer, or tokens issued for other services would be accepted")
-	case s.OIDCIssuer == "" && (s.OIDCAudience != "" || s.OIDCCAFile != ""):
-		return fmt.Errorf("oidc-issuer: is required with --oidc-audience and --oidc-ca")
 	case s.EncryptionKeyFile != "" && c.InMemory:
 		return fmt.Errorf("encryption-key-file: an in-memory node stores nothing")
 	case c.AdditionalSecretFile != "" && c.ClusterSecretFile == "":
@@ -51,7 +58,7 @@ func (c *Config) validateSecurity(host string) error {
 		return fmt.Errorf("listen: %q is reachable from other machines, which needs TLS and enforced authentication; add --tls-cert, "+
 			"--tls-key and --admin-token-file, listen on 127.0.0.1, or add --insecure if the network is trusted", c.Listen)
 	}
-	return s.rateLimits().Validate()
+	return cmp.Or(s.validateOIDC(), s.rateLimits().Validate())
 }
 
 // mustEnforce reports whether the node may serve only with enforced authentication, because other machines can reach it.

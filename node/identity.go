@@ -18,14 +18,15 @@ const signingKeyPurpose = "signing key wrapping"
 
 // identityParts hold what the node needs to identify callers.
 type identityParts struct {
-	admin identity.AdminToken
-	// provider is nil without an OIDC issuer.
-	provider *identity.Provider
-	store    *identity.Store
+	admin     identity.AdminToken
+	providers identity.Providers
+	// signIn is nil without an OIDC client id.
+	signIn access.SignInProvider
+	store  *identity.Store
 }
 
 // loadIdentityFiles reads the credential files, before anything is opened.
-func (n *Node) loadIdentityFiles() (err error) {
+func (n *Node) loadIdentityFiles() error {
 	security := &n.cfg.Security
 	if security.AdminTokenFile != "" {
 		if err := n.identity.admin.Load(security.AdminTokenFile); err != nil {
@@ -34,10 +35,17 @@ func (n *Node) loadIdentityFiles() (err error) {
 	} else if n.cfg.mustEnforce() && n.isNewSingleNode() {
 		return identity.ErrNeedsAdminToken
 	}
-	if security.OIDCIssuer != "" {
-		n.identity.provider, err = identity.NewProvider(security.OIDCIssuer, security.OIDCAudience, security.OIDCCAFile, n.logger)
+	for _, issuer := range security.issuers() {
+		provider, err := identity.NewProvider(issuer, n.logger)
+		if err != nil {
+			return err
+		}
+		n.identity.providers = append(n.identity.providers, provider)
+		if issuer.ClientID != "" {
+			n.identity.signIn = identity.SignIn{Provider: provider}
+		}
 	}
-	return err
+	return nil
 }
 
 // isNewSingleNode reports whether this start certainly creates a cluster. A new node with peers may be joining one instead.
@@ -86,16 +94,18 @@ func (n *Node) wrappingKeys() (current, former [][]byte, err error) {
 // assembleIdentity connects the API to the access records.
 func (n *Node) assembleIdentity(s *services, options *rpc.Options) error {
 	parts := &n.identity
-	options.Access = parts.store
-	options.Authenticator = rollbackSafe{
-		Authenticator: &identity.Authenticator{Store: parts.store, Admin: &parts.admin, Provider: parts.provider}, raised: s.levels.Raised,
-	}
+	authenticator := &identity.Authenticator{Store: parts.store, Admin: &parts.admin, Providers: parts.providers}
+	options.Access = authenticator // unlike the store alone, it knows the issuers
+	options.Authenticator = rollbackSafe{Authenticator: authenticator, raised: s.levels.Raised}
 	s.authenticator = options.Authenticator
+	monitor := &identity.Monitor{Store: parts.store, Providers: parts.providers, Alarms: s.alarms}
+	s.collectors = append(s.collectors, monitor)
 	s.loops = append(s.loops,
+		namedLoop{"access alarms", monitor.Run},
 		namedLoop{"access records", parts.store.Run},
 		namedLoop{"admin token", func(ctx context.Context) error { return parts.admin.Run(ctx, n.logger) }})
-	if parts.provider != nil {
-		s.loops = append(s.loops, namedLoop{"OIDC keys", parts.provider.Run})
+	for _, provider := range parts.providers {
+		s.loops = append(s.loops, namedLoop{"OIDC keys", provider.Run})
 	}
 	return nil
 }

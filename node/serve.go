@@ -69,6 +69,7 @@ func (n *Node) serve(serving context.Context, s *services) {
 	s.metricsPage = web.Metrics(s.metrics.Registry(collectors...))
 	site := console.New(console.Config{
 		API: s.api, Access: s.authenticator, ClusterID: n.dir.Ident().ClusterID, Version: Version, Logger: n.logger,
+		URL: n.cfg.Security.publicConsole(), SignIn: n.identity.signIn,
 	})
 	n.web.Open(web.Routes(site, s.readiness.Reasons, note))
 	n.work.Start("address", func(ctx context.Context) error { return n.announce(ctx, s) }) // last, because its readers call at once
@@ -76,6 +77,9 @@ func (n *Node) serve(serving context.Context, s *services) {
 
 // consoleURL returns the address of the web console for a browser. A node that listens on all interfaces names localhost.
 func (n *Node) consoleURL() string {
+	if public := n.cfg.Security.ConsoleURL; public != "" {
+		return public
+	}
 	console := url.URL{Scheme: "http", Host: n.cfg.advertised(n.web.Listener().Addr().String()), Path: "/console/"}
 	if n.cfg.Security.TLSCertFile != "" {
 		console.Scheme = "https"
@@ -128,12 +132,13 @@ func guarded(handler http.Handler, cfg *Config) http.Handler {
 	if cfg.Insecure {
 		return handler
 	}
-	hosts := slices.Concat([]string{cfg.Listen, cfg.advertised(cfg.Listen)}, cfg.Join, cfg.AllowedHosts)
+	public := cfg.Security.publicConsole()
+	hosts := slices.Concat([]string{cfg.Listen, cfg.advertised(cfg.Listen), public.Host}, cfg.Join, cfg.AllowedHosts)
 	for _, p := range cfg.Peers {
 		hosts = append(hosts, p.Addr)
 	}
 	if cfg.Security.TLSCertFile != "" { // a page whose DNS name points here fails in the handshake
 		hosts = []string{httpserver.AnyHost}
 	}
-	return httpserver.GuardSite(handler, hosts, cfg.CORSOrigins, console.Serves)
+	return httpserver.GuardSite(handler, hosts, cfg.CORSOrigins, console.Serves, public.Origin)
 }

@@ -84,6 +84,9 @@ func whoAmI(ctx context.Context, _ *carillonv1.WhoAmIRequest) (*carillonv1.WhoAm
 	res := &carillonv1.WhoAmIResponse{Identity: identityOfCaller(ctx), Mode: carillonv1.AuthMode(max(c.mode, access.Off))}
 	if c.principal != nil {
 		res.Grants = grantMessages(c.principal.Grants)
+		if hints := c.principal.Hints; len(hints) > 0 {
+			warnOfState(ctx, "binding_not_applied", "%s", strings.Join(hints, "; "))
+		}
 	}
 	return res, nil
 }
@@ -168,8 +171,16 @@ func (s *accessService) putBinding(ctx context.Context, req *carillonv1.PutBindi
 	var v violations
 	v.recordName("name", req.Name)
 	binding := v.binding(req.Name, req.Binding)
-	if err := v.err(); err != nil {
+	warnOfMatch(&v, binding)
+	if err := v.finish(ctx); err != nil {
 		return nil, err
+	}
+	if issuers, ok := s.store.(issuerSet); ok && binding.Claim != "" && !issuers.HasIssuer(binding.Issuer) {
+		setting := "--oidc-issuer"
+		if binding.Issuer != "" {
+			setting = "--oidc-extra-issuer with name=" + binding.Issuer
+		}
+		warnOfState(ctx, "binding_issuer_unknown", "the binding matches nobody on this node, which has no %s", setting)
 	}
 	binding.Updated, binding.UpdatedBy = time.Now().UTC().Truncate(time.Millisecond), identityOfCaller(ctx)
 	if err := s.store.PutBinding(ctx, binding); err != nil {
@@ -212,27 +223,6 @@ func (v *violations) recordName(field, name string) {
 		return
 	}
 	v.name(field, name)
-}
-
-// binding validates and translates the binding with the given name.
-func (v *violations) binding(name string, b *carillonv1.Binding) access.Binding {
-	if b == nil {
-		v.add("binding", "is required")
-		return access.Binding{}
-	}
-	if b.Name != "" && b.Name != name {
-		v.add("binding.name", "differs from the name in the request; omit it")
-	}
-	switch {
-	case (b.Certificate == "") == (b.Claim == ""):
-		v.add("binding", "needs either a certificate name, or a claim and its value")
-	case (b.Claim == "") != (b.Value == ""):
-		v.add("binding.value", "is required with a claim, and not allowed with a certificate name")
-	}
-	v.subject("binding.certificate", b.Certificate)
-	v.subject("binding.claim", b.Claim)
-	v.subject("binding.value", b.Value)
-	return access.Binding{Name: name, Certificate: b.Certificate, Claim: b.Claim, Value: b.Value, Grants: v.grants("binding.grants", b.Grants)}
 }
 
 // subject checks text that is compared with a part of a credential.
@@ -289,11 +279,4 @@ func tokenMessage(t access.Token) *carillonv1.Token {
 		m.ExpireTime = timestamppb.New(t.Expires)
 	}
 	return m
-}
-
-func bindingMessage(b access.Binding) *carillonv1.Binding {
-	return &carillonv1.Binding{
-		Name: b.Name, Certificate: b.Certificate, Claim: b.Claim, Value: b.Value, Grants: grantMessages(b.Grants),
-		UpdateTime: timestamppb.New(b.Updated), UpdatedBy: b.UpdatedBy,
-	}
 }

@@ -13,6 +13,8 @@ export const MARKUP = `"'></textarea><img class=injected src=x onerror=alert(1)>
 
 const axeSource = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
+const LOCAL_HOST = /^(127\.0\.0\.1|localhost|\w+\.test)$/;
+
 const unique = (prefix) => `${prefix}-${randomBytes(3).toString("hex")}`;
 
 /** Signs in through the form of the console at `consoleURL`. */
@@ -71,7 +73,7 @@ export const test = base.extend({
     page.on("pageerror", (error) => faults.push(error.message));
     page.on("console", (message) => /Content Security Policy/i.test(message.text()) && faults.push(message.text()));
     page.on("dialog", (dialog) => (faults.push(`dialog: ${dialog.message()}`), dialog.dismiss()));
-    page.on("request", (request) => new URL(request.url()).hostname === "127.0.0.1" || faults.push(`request for ${request.url()}`));
+    page.on("request", (request) => LOCAL_HOST.test(new URL(request.url()).hostname) || faults.push(`request for ${request.url()}`));
     page.on("response", (response) => response.status() === 500 && faults.push(`status 500 from ${response.url()}`));
     await page.addInitScript(exposeRefreshTimer);
     await use(page);

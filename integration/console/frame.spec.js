@@ -1,18 +1,16 @@
 // What all pages share: signing in, protection against forged forms, path prefixes, themes and the keyboard.
-import { once } from "node:events";
-import { createServer, request } from "node:http";
+import { request } from "node:http";
 import { MARKUP, expect, signIn, test } from "./fixtures.js";
 import { startServer } from "./server.js";
+import { startSite } from "./sites.js";
 
 /** Serves `handle` on loopback while `use` runs. */
 async function withSite(handle, use) {
-  const site = createServer(handle).listen(0, "127.0.0.1");
-  await once(site, "listening");
+  const site = await startSite(handle);
   try {
-    await use(`http://127.0.0.1:${site.address().port}`);
+    await use(`http://127.0.0.1:${site.port}`);
   } finally {
-    site.close();
-    site.closeAllConnections();
+    await site.stop();
   }
 }
 

@@ -17,6 +17,7 @@ export default defineConfig({
     actionTimeout: 60_000,
     viewport: { width: 1280, height: 800 },
     timezoneId: "America/New_York",
-    launchOptions: { executablePath, args: ["--disable-gpu", "--disable-quic"] },
+    // Browsers trust loopback addresses as they trust HTTPS. Names under .test behave like other plain HTTP sites.
+    launchOptions: { executablePath, args: ["--disable-gpu", "--disable-quic", "--no-proxy-server", "--host-resolver-rules=MAP *.test 127.0.0.1"] },
   },
 });

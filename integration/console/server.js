@@ -1,8 +1,9 @@
 // Real servers for the tests, from the binary that `make build` writes.
 import { spawn } from "node:child_process";
-import { randomBytes } from "node:crypto";
+import { randomBytes, randomInt } from "node:crypto";
 import { once } from "node:events";
 import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
+import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -11,10 +12,10 @@ import { fileURLToPath } from "node:url";
 const binary = process.env.CARILLON ?? fileURLToPath(new URL("../../carillon", import.meta.url));
 
 /** Starts a node and waits until it is ready. It enforces authentication unless `secured` is false. */
-export async function startServer({ secured = true, args = [] } = {}) {
+export async function startServer({ secured = true, listen = "127.0.0.1:0", args = [] } = {}) {
   const directory = await mkdtemp(join(tmpdir(), "carillon-console-"));
   const adminToken = secured ? randomBytes(32).toString("hex") : "";
-  const flags = ["--listen", "127.0.0.1:0", "--data", join(directory, "data"), "--shards", "4", ...args];
+  const flags = ["--listen", listen, "--data", join(directory, "data"), "--shards", "4", ...args];
   if (secured) {
     await writeFile(join(directory, "admin.token"), adminToken, { mode: 0o600 });
     flags.push("--admin-token-file", join(directory, "admin.token"));
@@ -49,4 +50,24 @@ export async function startServer({ secured = true, args = [] } = {}) {
       await rm(directory, { recursive: true, force: true });
     },
   };
+}
+
+/** Starts three nodes, whose cluster secret it writes to `directory`. Each accepts only its own admin token. */
+export async function startCluster(directory, args) {
+  const secretFile = join(directory, "cluster-secret");
+  await writeFile(secretFile, randomBytes(32).toString("hex"), { mode: 0o600 });
+  const addresses = await peerAddresses(3);
+  const shared = ["--peers", addresses.map((address, i) => `n${i}=${address}`).join(), "--cluster-secret-file", secretFile, ...args];
+  return Promise.all(addresses.map((listen, i) => startServer({ listen, args: ["--name", `n${i}`, ...shared] })));
+}
+
+/** Returns free addresses below the range from which the system and the Go tests take their ports, so that they stay free. */
+async function peerAddresses(count) {
+  const addresses = [];
+  for (let port = randomInt(7100, 9900); addresses.length < count; port++) {
+    const probe = createServer().listen(port, "127.0.0.1");
+    if (await once(probe, "listening").catch(() => false)) addresses.push(`127.0.0.1:${port}`);
+    await new Promise((resolve) => probe.close(resolve));
+  }
+  return addresses;
 }

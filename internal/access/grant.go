@@ -152,9 +152,11 @@ func matches(patterns []string, name string) bool {
 // Principal is an authenticated caller.
 type Principal struct {
 	// Name identifies the caller in the audit log, in rate limits and as the owner of claims and tasks. It starts with the source of
-	// the identity: "token:NAME", "oidc:SUBJECT" or "cert:NAME". The bootstrap token is "admin-token".
+	// the identity: "token:NAME", "oidc:SUBJECT", "oidc/ISSUER:SUBJECT" or "cert:NAME". The bootstrap token is "admin-token".
 	Name   string
 	Grants []Grant
+	// Hints tell the caller why bindings that nearly match it do not apply.
+	Hints []string
 }
 
 // Allows reports whether one of the grants gives the permission for both the tenant and the queue. Either may be All or Any, so

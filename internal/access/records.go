@@ -64,4 +64,28 @@ type Binding struct {
 	Grants       []Grant
 	Updated      time.Time
 	UpdatedBy    string
+	// Issuer names the only issuer whose JWTs match. It is empty for --oidc-issuer.
+	Issuer string
+	Match  Match
+}
+
+// IsExtended reports whether b has settings that older versions do not know.
+func (b *Binding) IsExtended() bool { return b.Issuer != "" || b.Match != MatchExact }
+
+// Match says how a claim is compared with a binding's value; see carillon.v1.ClaimMatch. Its values are stored.
+type Match string
+
+// The comparisons.
+const (
+	MatchExact  Match = ""
+	MatchWord   Match = "word"
+	MatchPrefix Match = "prefix"
+)
+
+// IssuerNameRule describes the names that IsIssuerName accepts.
+const IssuerNameRule = "1 to 32 lower-case letters, digits and hyphens"
+
+// IsIssuerName reports whether name can be that of an extra issuer.
+func IsIssuerName(name string) bool {
+	return name != "" && len(name) <= 32 && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-") == ""
 }

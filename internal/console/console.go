@@ -44,6 +44,9 @@ type Config struct {
 		Mode() access.Mode
 		SigningKey() []byte
 	}
+	// URL is optional, except with SignIn, which is nil unless people can sign in through OpenID Connect.
+	URL    PublicURL
+	SignIn access.SignInProvider
 	// ClusterID keeps the cookies of clusters apart that share a host name.
 	ClusterID string
 	Version   string
@@ -57,6 +60,7 @@ type console struct {
 	origins *http.CrossOriginProtection
 	// A request takes one of requests only once its form has arrived, so that slow uploads do not keep pages waiting.
 	requests, largeForms slots
+	exchanges            slots
 }
 
 // slots is a semaphore.
@@ -79,6 +83,10 @@ func New(cfg Config) http.Handler {
 	c := &console{
 		cfg: cfg, api: newClients(cfg.API), cookies: newCookies(cfg.ClusterID),
 		origins: http.NewCrossOriginProtection(), requests: make(slots, maxRequests), largeForms: make(slots, maxLargeForms),
+		exchanges: make(slots, maxExchanges),
+	}
+	if cfg.URL.Origin != "" {
+		_ = c.origins.AddTrustedOrigin(cfg.URL.Origin) // ParsePublicURL has checked it
 	}
 	limited := httpserver.Limit(http.HandlerFunc(c.serve), maxFormBytes)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -193,6 +201,7 @@ func (c *console) readForm(r *request, route route) error {
 		Hint:    "Go back, reload the page and try again. The console needs cookies.",
 	}
 	if c.origins.Check(r.in) != nil {
+		forged.Hint = sentence(httpserver.ExplainForeignForm(r.in))
 		return forged
 	}
 	if kind, _, _ := mime.ParseMediaType(r.in.Header.Get("Content-Type")); kind != "application/x-www-form-urlencoded" {

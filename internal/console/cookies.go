@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cron"
@@ -21,9 +22,13 @@ import (
 const (
 	// sessionLifetime is how long a sign-in lasts, unless its token expires or is revoked sooner.
 	sessionLifetime = 12 * time.Hour
-	// maxTokenBytes limits the token of a session, so that its cookie stays below the 4,096 bytes that browsers accept.
-	maxTokenBytes = 2900
-	// These keep the cookie of notices below the same size. One notice always fits, although JSON needs six bytes for some characters.
+	// maxTokenBytes limits the token of a session, as the API limits a bearer token. It fits in maxSessionParts cookies.
+	maxTokenBytes   = 16 << 10
+	maxSessionParts = 6
+	// sessionPurpose selects the key of sessions. Nodes of all versions must agree on it.
+	sessionPurpose = "session"
+	// These keep each cookie below the 4,096 bytes that browsers accept. One notice always fits, although JSON needs six bytes for
+	// some characters.
 	maxNotices     = 4
 	maxNoticeRunes = 450
 	maxCookieBytes = 4000
@@ -34,12 +39,12 @@ const (
 )
 
 // cookies reads and writes the console's cookies. Its fields are their names.
-type cookies struct{ session, formToken, notices string }
+type cookies struct{ session, formToken, notices, attemptPrefix string }
 
 func newCookies(clusterID string) cookies {
 	hash := sha256.Sum256([]byte(clusterID))
 	name := func(purpose string) string { return fmt.Sprintf("carillon_%s_%x", purpose, hash[:4]) }
-	return cookies{session: name("session"), formToken: name("form"), notices: name("notices")}
+	return cookies{session: name("session"), formToken: name("form"), notices: name("notices"), attemptPrefix: name("oidc") + "_"}
 }
 
 // setCookie sets a cookie, or deletes it if value is empty. Without a Path attribute a browser uses the directory of the address that
@@ -63,29 +68,64 @@ func cookieValue(r *http.Request, name string) string {
 	return cookie.Value
 }
 
-// sealSession returns the value of a session cookie: the token and the end of the session, encrypted and authenticated with a key that
-// every node can derive. The API checks the token again on each call, so revoking it ends the session.
-func sealSession(clusterKey []byte, token string, expires time.Time) string {
-	plain := append(binary.BigEndian.AppendUint64(nil, uint64(expires.Unix())), token...)
-	return base64.RawURLEncoding.EncodeToString(sessionCipher(clusterKey).Seal(nil, nil, plain, nil))
+// cookiesWithPrefix returns the names of the cookies in r that start with prefix.
+func cookiesWithPrefix(r *http.Request, prefix string) (names []string) {
+	for _, cookie := range r.Cookies() {
+		if strings.HasPrefix(cookie.Name, prefix) {
+			names = append(names, cookie.Name)
+		}
+	}
+	return names
 }
 
-// openSession returns the token in the value of a session cookie, or "" if the value is not valid at now.
-func openSession(clusterKey []byte, value string, now time.Time) string {
+// sessionPart returns the name of one of a session's cookies. An ID token with many groups needs several.
+func (c cookies) sessionPart(i int) string {
+	if i == 0 {
+		return c.session
+	}
+	return fmt.Sprintf("%s_%d", c.session, i)
+}
+
+// setSession stores a sealed token, or deletes the session if that is empty. The API checks the token again on each call, so revoking
+// it ends the session.
+func (c cookies) setSession(w http.ResponseWriter, r *http.Request, sealed string, lifetime time.Duration) {
+	for i := 0; i < maxSessionParts && (sealed != "" || cookieValue(r, c.sessionPart(i)) != ""); i++ {
+		n := min(len(sealed), maxCookieBytes)
+		setCookie(w, r, c.sessionPart(i), sealed[:n], lifetime)
+		sealed = sealed[n:]
+	}
+}
+
+// sealedSession returns what setSession has stored.
+func (c cookies) sealedSession(r *http.Request) (sealed string) {
+	for i := 0; i < maxSessionParts && len(sealed) == i*maxCookieBytes; i++ {
+		sealed += cookieValue(r, c.sessionPart(i))
+	}
+	return sealed
+}
+
+// seal returns a secret and its expiry as the value of a cookie, encrypted and authenticated with a key that every node can derive.
+func seal(clusterKey []byte, purpose, secret string, expires time.Time) string {
+	plain := append(binary.BigEndian.AppendUint64(nil, uint64(expires.Unix())), secret...)
+	return base64.RawURLEncoding.EncodeToString(cookieCipher(clusterKey, purpose).Seal(nil, nil, plain, nil))
+}
+
+// unseal returns the secret in a result of seal, or "" if the value is not valid for purpose at now.
+func unseal(clusterKey []byte, purpose, value string, now time.Time) string {
 	sealed, err := base64.RawURLEncoding.DecodeString(value)
 	if err != nil || clusterKey == nil {
 		return ""
 	}
-	plain, err := sessionCipher(clusterKey).Open(nil, nil, sealed, nil)
+	plain, err := cookieCipher(clusterKey, purpose).Open(nil, nil, sealed, nil)
 	if err != nil || len(plain) < 8 || now.Unix() >= int64(binary.BigEndian.Uint64(plain)) {
 		return ""
 	}
 	return string(plain[8:])
 }
 
-// sessionCipher ignores errors because the size of the key is fixed and valid.
-func sessionCipher(clusterKey []byte) cipher.AEAD {
-	key, _ := hkdf.Key(sha256.New, clusterKey, nil, "carillon console session", 32)
+// cookieCipher ignores errors because the size of the key is fixed and valid.
+func cookieCipher(clusterKey []byte, purpose string) cipher.AEAD {
+	key, _ := hkdf.Key(sha256.New, clusterKey, nil, "carillon console "+purpose, 32)
 	block, _ := aes.NewCipher(key)
 	aead, _ := cipher.NewGCMWithRandomNonce(block)
 	return aead

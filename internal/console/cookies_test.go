@@ -11,28 +11,22 @@ import (
 
 func TestASessionOpensOnlyUnchangedInTimeAndWithItsKey(t *testing.T) {
 	key, end := bytes.Repeat([]byte{1}, 32), time.Unix(2e9, 0)
-	sealed, before := sealSession(key, "secret", end), end.Add(-time.Second)
-	if got := openSession(key, sealed, before); got != "secret" {
+	sealed, before := seal(key, sessionPurpose, "secret", end), end.Add(-time.Second)
+	if got := unseal(key, sessionPurpose, sealed, before); got != "secret" {
 		t.Fatalf("the session has the token %q", got)
 	}
 	for name, token := range map[string]string{
-		"at its end":       openSession(key, sealed, end),
-		"with another key": openSession(bytes.Repeat([]byte{2}, 32), sealed, before),
-		"without a key":    openSession(nil, sealSession(nil, "secret", end), before),
-		"when cut short":   openSession(key, sealed[:len(sealed)-4], before),
-		"when changed":     openSession(key, sealed[4:8]+sealed[:4]+sealed[8:], before),
-		"when empty":       openSession(key, "", before),
+		"at its end":       unseal(key, sessionPurpose, sealed, end),
+		"with another key": unseal(bytes.Repeat([]byte{2}, 32), sessionPurpose, sealed, before),
+		"without a key":    unseal(nil, sessionPurpose, seal(nil, sessionPurpose, "secret", end), before),
+		"when cut short":   unseal(key, sessionPurpose, sealed[:len(sealed)-4], before),
+		"when changed":     unseal(key, sessionPurpose, sealed[4:8]+sealed[:4]+sealed[8:], before),
+		"for another use":  unseal(key, "other", sealed, before),
+		"when empty":       unseal(key, sessionPurpose, "", before),
 	} {
 		if token != "" {
 			t.Errorf("the session opens %s", name)
 		}
-	}
-}
-
-func TestTheLongestTokenFitsInACookie(t *testing.T) {
-	value := sealSession(make([]byte, 32), strings.Repeat("x", maxTokenBytes), time.Now())
-	if size := len(newCookies("").session) + len("=") + len(value); size > 4096 {
-		t.Errorf("the cookie has %d bytes", size)
 	}
 }
 

@@ -2,7 +2,7 @@ package console
 
 // route holds the handlers of one name under Path.
 type route struct {
-	// page serves GET and must not change anything. action serves POST. Either may be nil.
+	// page serves GET and must not change anything but cookies. action serves POST. Either may be nil.
 	page, action func(*request) error
 	// section is the name of the menu entry that the page belongs to, if that is not its own name.
 	section string
@@ -18,6 +18,9 @@ func init() {
 		"":         {page: overviewPage},
 		"sign-in":  {page: signInPage, action: signIn, isPublic: true},
 		"sign-out": {action: signOut, isPublic: true},
+
+		"oidc-start":    {page: oidcPage(startOIDC), isPublic: true},
+		"oidc-callback": {page: oidcPage(finishOIDC), isPublic: true},
 
 		"jobs":        {page: jobsPage},
 		"job-edit":    {page: jobEditPage, action: saveJob, section: "jobs"},

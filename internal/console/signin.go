@@ -16,12 +16,16 @@ import (
 // maxSignInBytes limits the forms that anyone may submit.
 const maxSignInBytes = 64 << 10
 
+var errNoSessions = &problem{
+	Status: http.StatusServiceUnavailable, Title: "Signing in is not possible yet", Message: "Sessions are available once every node has been upgraded.",
+}
+
 // identify finds out who the visitor is and what it may do. An Authorization header, which an authenticating proxy may have added,
 // takes precedence over the session cookie, and both over a client certificate.
 func (r *request) identify() error {
 	r.caller.authorization = r.in.Header["Authorization"]
 	if len(r.caller.authorization) == 0 || !strings.HasPrefix(strings.ToLower(r.caller.authorization[0]), "bearer ") {
-		token := openSession(r.console.cfg.Access.SigningKey(), cookieValue(r.in, r.console.cookies.session), time.Now())
+		token := unseal(r.console.cfg.Access.SigningKey(), sessionPurpose, r.console.cookies.sealedSession(r.in), time.Now())
 		if r.hasSession = token != ""; r.hasSession {
 			r.caller.authorization = []string{"Bearer " + token}
 		}
@@ -36,6 +40,7 @@ func (r *request) identify() error {
 		return err
 	}
 	r.principal = principalOf(who)
+	r.caller.takeWarnings() // they are about the visitor's bindings, and would be repeated after every action
 	return nil
 }
 
@@ -55,8 +60,11 @@ func principalOf(who *v1.WhoAmIResponse) *access.Principal {
 // signInForm is the data of the sign-in page.
 type signInForm struct {
 	// Next is the page to open afterwards.
-	Next  string
-	Error string
+	Next string
+	// ProviderLink starts a sign-in through OpenID Connect, if that is set up.
+	ProviderLink string
+	// Error is about a pasted token, and ProviderError about a sign-in through ProviderLink.
+	Error, ProviderError string
 	// IsOptional is set if the server does not require credentials.
 	IsOptional bool
 }
@@ -64,7 +72,7 @@ type signInForm struct {
 // askToSignIn responds to a request whose credentials are missing or were rejected with cause.
 func (r *request) askToSignIn(cause error) {
 	if r.hasSession {
-		setCookie(r.w, r.in, r.console.cookies.session, "", 0)
+		r.console.cookies.setSession(r.w, r.in, "", 0)
 	}
 	if !errors.Is(cause, access.ErrNoCredentials) {
 		r.console.cookies.setNotices(r.w, r.in, []notice{{Text: "Please sign in: " + messageOf(cause) + ".", IsWarning: true}})
@@ -77,44 +85,60 @@ func (r *request) askToSignIn(cause error) {
 }
 
 func signInPage(r *request) error {
-	return r.renderSignIn(http.StatusOK, "")
+	return r.renderSignIn(http.StatusOK, signInForm{})
 }
 
-func (r *request) renderSignIn(status int, message string) error {
-	isOptional := r.console.cfg.Access.Mode() != access.Enforce
-	return r.renderStatus(status, "sign-in", "Sign in", signInForm{Next: r.value("next"), Error: message, IsOptional: isOptional})
+// renderSignIn responds with the sign-in page and the errors in form.
+func (r *request) renderSignIn(status int, form signInForm) error {
+	cfg := &r.console.cfg
+	form.Next, form.IsOptional = r.value("next"), cfg.Access.Mode() != access.Enforce
+	if cfg.SignIn != nil {
+		// The link is absolute because the attempt's cookie must be set on the host that the provider returns to.
+		form.ProviderLink = cfg.URL.page(link("oidc-start", pairs("next", form.Next)))
+	}
+	return r.renderStatus(status, "sign-in", "Sign in", form)
 }
 
-// signIn exchanges a token for a session cookie.
+// signIn exchanges a pasted token for a session.
 func signIn(r *request) error {
 	token := strings.TrimSpace(strings.TrimPrefix(strings.TrimSpace(r.in.PostForm.Get("token")), "Bearer "))
+	if p := problemOf(r.startSession(token, sessionLifetime)); p != nil {
+		return r.renderSignIn(p.Status, signInForm{Error: p.Message})
+	}
+	return nil
+}
+
+// startSession checks a token, stores it in the browser and opens the page that the visitor wanted.
+func (r *request) startSession(token string, lifetime time.Duration) error {
 	switch {
 	case token == "":
-		return r.renderSignIn(http.StatusBadRequest, "Enter a token.")
+		return badInput("enter a token")
 	case len(token) > maxTokenBytes:
-		return r.renderSignIn(http.StatusBadRequest,
-			fmt.Sprintf("The token has %d bytes, and a session can hold at most %d. Use an API token instead.", len(token), maxTokenBytes))
+		return badInput("the token has %d bytes, and a session can hold at most %d. Use an API token instead", len(token), maxTokenBytes)
 	}
 	r.caller.authorization = []string{"Bearer " + token}
 	who, err := call(r, r.api.Access.WhoAmI, &v1.WhoAmIRequest{})
 	key := r.console.cfg.Access.SigningKey()
 	switch {
 	case err != nil:
-		p := problemOf(err)
-		return r.renderSignIn(p.Status, p.Message)
+		return err
 	case who.Identity == access.Anonymous:
-		return r.renderSignIn(http.StatusUnauthorized, "The token is not valid. It may be mistyped, revoked or for another cluster.")
+		return &problem{Status: http.StatusUnauthorized, Message: "The token is not valid. It may be mistyped, revoked or for another cluster."}
 	case !principalOf(who).Allows(access.Read, access.Any, access.Any):
-		return r.renderSignIn(http.StatusForbidden, "The token is valid, but may not read anything. The console needs at least the viewer role.")
+		message := fmt.Sprintf("You are %s, but may not read anything. The console needs at least the viewer role.", who.Identity)
+		for _, w := range who.Warnings {
+			message += " " + sentence(w.Message)
+		}
+		return &problem{Status: http.StatusForbidden, Message: message}
 	case key == nil:
-		return r.renderSignIn(http.StatusServiceUnavailable, "Sessions are available once every node has been upgraded.")
+		return errNoSessions
 	}
-	setCookie(r.w, r.in, r.console.cookies.session, sealSession(key, token, time.Now().Add(sessionLifetime)), sessionLifetime)
+	r.console.cookies.setSession(r.w, r.in, seal(key, sessionPurpose, token, time.Now().Add(lifetime)), lifetime)
 	redirect(r.w, ownPage(r.value("next"), "./"))
 	return nil
 }
 
 func signOut(r *request) error {
-	setCookie(r.w, r.in, r.console.cookies.session, "", 0)
+	r.console.cookies.setSession(r.w, r.in, "", 0)
 	return r.done("sign-in", "You have signed out.")
 }

@@ -33,6 +33,17 @@ type tokenList struct {
 	Mode string
 }
 
+// Comparison returns the words between a binding's claim and its value.
+func (tokenList) Comparison(match v1.ClaimMatch) string {
+	switch match {
+	case v1.ClaimMatch_CLAIM_MATCH_WORD:
+		return "with the word"
+	case v1.ClaimMatch_CLAIM_MATCH_PREFIX:
+		return "starting with"
+	}
+	return "with"
+}
+
 // ExpiresSoon uses the real time, because tokens do not follow a virtual clock.
 func (tokenList) ExpiresSoon(t *v1.Token) bool {
 	return t.ExpireTime != nil && time.Until(t.ExpireTime.AsTime()) < tokenExpiryWarning

@@ -3,6 +3,7 @@ package httpserver
 import (
 	"encoding/json"
 	"fmt"
+	"html"
 	"net"
 	"net/http"
 	"net/netip"
@@ -24,13 +25,16 @@ const AnyHost = "*"
 // be a loopback name or one of hosts, whose ports are ignored, and a request from another origin must match origins, which
 // may contain wildcards as for CORS.
 func Guard(next http.Handler, hosts, origins []string) http.Handler {
-	return GuardSite(next, hosts, origins, func(*http.Request) bool { return false })
+	return GuardSite(next, hosts, origins, func(*http.Request) bool { return false }, "")
 }
 
 // GuardSite is Guard for a server that has pages of its own, which isPage recognizes. Other sites may link to those pages. Their forms
-// are also accepted behind a proxy that changes Host, if the browser reports that they come from the same origin.
-func GuardSite(next http.Handler, hosts, origins []string, isPage func(*http.Request) bool) http.Handler {
-	g := &guard{next: next, isPage: isPage, anyHost: slices.Contains(hosts, AnyHost), anyOrigin: slices.Contains(origins, "*")}
+// are also accepted behind a proxy that changes Host, if the browser reports that they come from the same origin, or if they come
+// from pageOrigin, which may be empty.
+func GuardSite(next http.Handler, hosts, origins []string, isPage func(*http.Request) bool, pageOrigin string) http.Handler {
+	g := &guard{
+		next: next, isPage: isPage, pageOrigin: pageOrigin, anyHost: slices.Contains(hosts, AnyHost), anyOrigin: slices.Contains(origins, "*"),
+	}
 	for _, host := range hosts {
 		g.hosts = append(g.hosts, hostName(host))
 	}
@@ -41,21 +45,24 @@ func GuardSite(next http.Handler, hosts, origins []string, isPage func(*http.Req
 }
 
 type guard struct {
-	next      http.Handler
-	isPage    func(*http.Request) bool
-	hosts     []string
-	origins   *cors.Cors
-	anyHost   bool
-	anyOrigin bool
+	next       http.Handler
+	isPage     func(*http.Request) bool
+	pageOrigin string
+	hosts      []string
+	origins    *cors.Cors
+	anyHost    bool
+	anyOrigin  bool
 }
 
 func (g *guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	reason := g.refusal(r)
-	if reason == "" {
+	switch reason := g.refusal(r); {
+	case reason == "":
 		g.next.ServeHTTP(w, r)
-		return
+	case g.isPage(r):
+		forbidPage(w, r, reason)
+	default:
+		Forbid(w, r, reason)
 	}
-	Forbid(w, r, reason)
 }
 
 // refusal returns why a request is refused and how to allow it, or "" if it is allowed.
@@ -72,6 +79,12 @@ func (g *guard) refusal(r *http.Request) string {
 		if host != "" && strings.EqualFold(host, r.Host) || g.origins != nil && g.origins.OriginAllowed(r) {
 			return ""
 		}
+		if g.isPage(r) {
+			if origin == g.pageOrigin {
+				return ""
+			}
+			return ExplainForeignForm(r)
+		}
 		if origin == "null" { // any page can send it, so it must not be suggested as one to allow
 			return "local files and sandboxed frames may not call this server; serve the page from an origin allowed by --cors-origin"
 		}
@@ -86,6 +99,36 @@ func (g *guard) refusal(r *http.Request) string {
 	return ""
 }
 
+// ExplainForeignForm says why a form that does not seem to come from the server's own pages is refused. Over plain HTTP browsers send
+// no Sec-Fetch-Site, so a proxy that changes Host cannot be told from another site.
+func ExplainForeignForm(r *http.Request) string {
+	origin := r.Header.Get("Origin")
+	if origin == "null" || r.Header.Get("Sec-Fetch-Site") != "" {
+		return "the console accepts forms only from its own pages"
+	}
+	return fmt.Sprintf("the form came from %.255s, but reached the server with the Host header %.255s. If that origin is your proxy, "+
+		"start the server with --console-url %.255s/console/, adding any path prefix, or have the proxy forward Host and its port unchanged",
+		origin, r.Host, origin)
+}
+
+// refusalPage loads nothing, because further requests may be refused too.
+const refusalPage = `<!doctype html>
+<html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width, initial-scale=1">
+<meta name="color-scheme" content="light dark"><title>Request refused · Carillon</title>
+<main class="dialog"><h1>The request was refused</h1><p>Nothing was changed, because %s.</p></main></html>
+`
+
+func forbidPage(rw http.ResponseWriter, r *http.Request, reason string) {
+	w := NewTransfer(rw, r)
+	defer w.Finish()
+	h := w.Header()
+	h.Set("Content-Type", "text/html; charset=utf-8")
+	h.Set("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'")
+	h.Set("X-Content-Type-Options", "nosniff")
+	w.WriteHeader(http.StatusForbidden)
+	_, _ = fmt.Fprintf(w, refusalPage, html.EscapeString(reason)) // an error means that the visitor has gone
+}
+
 // isLink reports whether a browser is opening r as a page, so that the site that led to it cannot read the response.
 func isLink(r *http.Request) bool {
 	return r.Method == http.MethodGet && r.Header.Get("Sec-Fetch-Mode") == "navigate" && r.Header.Get("Sec-Fetch-Dest") == "document"
@@ -93,6 +136,11 @@ func isLink(r *http.Request) bool {
 
 // Forbid responds with 403 and puts the reason where the caller's protocol looks for it.
 func Forbid(rw http.ResponseWriter, r *http.Request, reason string) {
+	// Browsers ask for XHTML when they open a page. Some HTTP libraries ask for text/html by default.
+	if strings.Contains(r.Header.Get("Accept"), "application/xhtml+xml") {
+		forbidPage(rw, r, reason)
+		return
+	}
 	w := NewTransfer(rw, r)
 	defer w.Finish()
 	h := w.Header()

@@ -85,13 +85,15 @@ func TestAllowedHostsAreNamesOrAddresses(t *testing.T) {
 
 func TestGuardLetsOtherSitesLinkToPagesAndNothingMore(t *testing.T) {
 	isPage := func(r *http.Request) bool { return r.URL.Path == "/page" }
-	guard := GuardSite(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), nil, nil, isPage)
+	guard := GuardSite(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), nil, nil, isPage, "http://public.example")
 	for _, c := range []struct {
 		name, method, url, origin, site, mode, dest string
 		isAllowed                                   bool
 	}{
 		{"a link to a page", "GET", "http://localhost/page", "", "cross-site", "navigate", "document", true},
 		{"a page's form behind a proxy", "POST", "http://localhost/page", "https://proxy.example", "same-origin", "navigate", "document", true},
+		{"a form from the public origin", "POST", "http://localhost/page", "http://public.example", "", "", "", true},
+		{"an API call from the public origin", "POST", "http://localhost/v1/jobs", "http://public.example", "", "", "", false},
 		{"a link to the API", "GET", "http://localhost/v1/jobs", "", "cross-site", "navigate", "document", false},
 		{"a frame", "GET", "http://localhost/page", "", "cross-site", "navigate", "iframe", false},
 		{"an image", "GET", "http://localhost/page", "", "cross-site", "no-cors", "image", false},
@@ -103,5 +105,13 @@ func TestGuardLetsOtherSitesLinkToPagesAndNothingMore(t *testing.T) {
 		if guard.ServeHTTP(w, r); (w.Code == http.StatusOK) != c.isAllowed {
 			t.Errorf("%s: %d %s", c.name, w.Code, w.Body)
 		}
+	}
+}
+
+func TestABrowserIsRefusedWithAnEscapedPage(t *testing.T) {
+	r, w := httptest.NewRequest(http.MethodGet, "/", nil), httptest.NewRecorder()
+	r.Header.Set("Accept", "text/html,application/xhtml+xml,*/*;q=0.8")
+	if Forbid(w, r, "<b>"); !strings.HasPrefix(w.Header().Get("Content-Type"), "text/html") || !strings.Contains(w.Body.String(), "&lt;b&gt;") {
+		t.Errorf("%v %s", w.Header(), w.Body)
 	}
 }

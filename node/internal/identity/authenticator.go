@@ -27,8 +27,7 @@ var (
 type Authenticator struct {
 	*Store
 	Admin *AdminToken
-	// Provider is nil if the node does not accept JWTs.
-	Provider *Provider
+	Providers
 }
 
 var _ access.Authenticator = (*Authenticator)(nil)
@@ -82,10 +81,10 @@ func (a *Authenticator) bearer(ctx context.Context, records *snapshot, token str
 	switch {
 	case strings.Count(token, ".") != 2:
 		return nil, errUnknownToken
-	case a.Provider == nil:
+	case len(a.Providers) == 0:
 		return nil, errNoProvider
 	}
-	verified, err := a.Provider.verify(ctx, token, hash)
+	verified, err := a.verify(ctx, token, hash)
 	if err != nil {
 		return nil, err
 	}

@@ -16,6 +16,8 @@ const maxCachedJWTs = 4096
 
 // verifiedJWT is a JWT whose signature, issuer and audience have been checked.
 type verifiedJWT struct {
+	// issuer is IssuerConfig.Name.
+	issuer  string
 	subject string
 	expires time.Time
 	claims  map[string]any
@@ -33,19 +35,20 @@ func (j *verifiedJWT) principalIn(records *snapshot) *access.Principal {
 	if bound := j.bound.Load(); bound != nil && bound.revision == records.records.Revision {
 		return &bound.Principal
 	}
-	bound := &boundPrincipal{Principal: access.Principal{Name: "oidc:" + j.subject}, revision: records.records.Revision}
-	for _, claim := range records.claims {
-		for _, value := range claimValues(j.claims, claim) {
-			bound.Grants = append(bound.Grants, records.byClaim[claim][value]...)
-		}
+	// A subject is unique only within its issuer. Names of issuers have no colon, so no subject can imitate another issuer's.
+	source := "oidc:"
+	if j.issuer != "" {
+		source = "oidc/" + j.issuer + ":"
 	}
+	bound := &boundPrincipal{Principal: access.Principal{Name: source + j.subject}, revision: records.records.Revision}
+	applyBindings(&bound.Principal, records.byIssuer[j.issuer], j.claims)
 	j.bound.Store(bound)
 	return &bound.Principal
 }
 
 // claimValues returns the distinct strings, numbers and booleans that the claim at path is or contains, as text.
 func claimValues(claims map[string]any, path string) (texts []string) {
-	claim := findClaim(claims, path)
+	claim, _ := findClaim(claims, path)
 	list, ok := claim.([]any)
 	if !ok {
 		list = []any{claim}
@@ -64,23 +67,23 @@ func claimValues(claims map[string]any, path string) (texts []string) {
 	return slices.Compact(texts)
 }
 
-// findClaim returns the claim at path, or nil. A dot either separates nested objects or is part of a name, as in
+// findClaim returns the claim at path. A dot either separates nested objects or is part of a name, as in
 // "kubernetes.io.namespace" and "https://example.com/roles". Longer names take precedence.
-func findClaim(claims map[string]any, path string) any {
+func findClaim(claims map[string]any, path string) (claim any, isPresent bool) {
 	if claim, ok := claims[path]; ok {
-		return claim
+		return claim, true
 	}
 	for dot := len(path) - 1; dot >= 0; dot-- {
 		if path[dot] != '.' {
 			continue
 		}
 		if nested, ok := claims[path[:dot]].(map[string]any); ok {
-			if claim := findClaim(nested, path[dot+1:]); claim != nil {
-				return claim
+			if claim, ok := findClaim(nested, path[dot+1:]); ok {
+				return claim, true
 			}
 		}
 	}
-	return nil
+	return nil, false
 }
 
 // jwtCache remembers verified JWTs by their hash. The zero value is empty.

@@ -80,9 +80,7 @@ func (s *Store) PutBinding(ctx context.Context, b access.Binding) error {
 		if !v.has(bindingPrefix+b.Name) && len(v.bindings) >= access.MaxBindings {
 			return nil, refuse(fsm.ResourceExhausted, "a cluster can have at most %d bindings; delete unused ones", access.MaxBindings)
 		}
-		return values{bindingPrefix + b.Name: encode(bindingRecord{
-			Certificate: b.Certificate, Claim: b.Claim, Value: b.Value, Grants: grantRecords(b.Grants), Updated: b.Updated, UpdatedBy: b.UpdatedBy,
-		})}, nil
+		return values{bindingPrefix + b.Name: encode(bindingRecordOf(b))}, nil
 	}), true)
 }
 

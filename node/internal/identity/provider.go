@@ -2,11 +2,13 @@ package identity
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -21,7 +23,7 @@ const (
 	// minFetchInterval separates two fetches of the provider's keys, however many JWTs with unknown keys arrive.
 	minFetchInterval = 2 * time.Second
 	// refreshKeysEvery bounds how long a key that the provider has withdrawn stays valid. retryKeysEvery applies after a failure.
-	refreshKeysEvery = 5 * time.Minute
+	refreshKeysEvery = time.Minute
 	retryKeysEvery   = 15 * time.Second
 	// A request waits at most keyWait for the next fetch, and at most maxKeyWaiters requests do.
 	keyWait       = 5 * time.Second
@@ -38,12 +40,12 @@ var (
 	errJWTMalformed = errors.New("the JWT is malformed, or not signed with an RSA, ECDSA or EdDSA key")
 	errJWTSignature = errors.New("the JWT is not signed with a key of this server's OIDC issuer")
 	errJWTExpired   = errors.New("the JWT has expired or has no exp claim; obtain a new one")
-	errJWTClaims    = errors.New("the JWT is for another issuer or audience than --oidc-issuer and --oidc-audience, or is not valid yet")
+	errJWTClaims    = errors.New("the JWT is not valid yet, or its issuer or audience is not in --oidc-issuer, --oidc-audience or --oidc-extra-issuer")
 	errJWTSubject   = fmt.Errorf("the JWT needs a sub claim of at most %d printable bytes", access.MaxSubjectBytes)
 	errNoKeys       = fmt.Errorf("%w: the keys of the OIDC issuer are not available", access.ErrUnverifiable)
 )
 
-// Provider verifies the JWTs of one OpenID Connect provider. Only Run contacts the provider, so an outage affects only JWTs whose key
+// Provider verifies the JWTs of one OpenID Connect provider. Only Run fetches its keys, so an outage affects only JWTs whose key
 // is not known yet.
 type Provider struct {
 	issuer *issuer
@@ -58,28 +60,24 @@ type Provider struct {
 
 // keySet is the result of one fetch. It never changes.
 type keySet struct {
-	// document and keys are those of the last successful fetch. verified holds the JWTs that they have verified.
-	document []byte
-	keys     []jose.JSONWebKey
+	// published has the last version of each part that could be fetched. verified holds the JWTs that its keys have verified.
+	published
 	verified *jwtCache
-	// started is when the fetch began, and failed reports whether it failed.
+	// started is when the fetch began, and err is why it failed.
 	started time.Time
-	failed  bool
+	err     error
 	// replaced is closed when the next fetch has finished.
 	replaced chan struct{}
 }
 
-// NewProvider checks the settings and reads caFile, which may be empty. It makes no request.
-func NewProvider(issuerURL, audience, caFile string, logger *slog.Logger) (*Provider, error) {
-	if audience == "" {
-		return nil, errors.New("oidc-audience: is required with --oidc-issuer")
-	}
-	issuer, err := newIssuer(issuerURL, caFile)
+// NewProvider checks the settings and reads their files. It makes no request.
+func NewProvider(cfg IssuerConfig, logger *slog.Logger) (*Provider, error) {
+	issuer, err := newIssuer(cfg)
 	if err != nil {
 		return nil, err
 	}
 	p := &Provider{
-		issuer: issuer, config: oidc.Config{ClientID: audience, SupportedSigningAlgs: signingAlgorithms}, logger: logger,
+		issuer: issuer, config: oidc.Config{SkipClientIDCheck: true, SupportedSigningAlgs: signingAlgorithms}, logger: logger,
 		wanted: loop.NewSignal(), waiters: make(chan struct{}, maxKeyWaiters),
 	}
 	p.keys.Store(&keySet{verified: &jwtCache{}, replaced: make(chan struct{})})
@@ -88,7 +86,6 @@ func NewProvider(issuerURL, audience, caFile string, logger *slog.Logger) (*Prov
 
 // Run fetches the provider's keys at once, periodically, and when a JWT needs them, until ctx ends.
 func (p *Provider) Run(ctx context.Context) error {
-	defer p.issuer.client.CloseIdleConnections()
 	for {
 		pause := refreshKeysEvery
 		if !p.fetch(ctx) {
@@ -109,42 +106,41 @@ func (p *Provider) Run(ctx context.Context) error {
 // fetch replaces the key set and reports whether the provider responded. After a failure the previous keys stay valid.
 func (p *Provider) fetch(ctx context.Context) bool {
 	before, started := p.keys.Load(), time.Now()
-	document, keys, err := p.issuer.fetchKeys(ctx)
+	got, err := p.issuer.fetch(ctx)
 	next := *before
-	next.started, next.failed, next.replaced = started, err != nil, make(chan struct{})
+	next.started, next.err, next.replaced = started, err, make(chan struct{})
+	next.discovered = cmp.Or(got.discovered, before.discovered)
+	if got.document != nil && !bytes.Equal(got.document, before.document) {
+		next.document, next.keys, next.verified = got.document, got.keys, &jwtCache{}
+		p.logger.Info("loaded the keys of the OIDC issuer", "issuer", p.issuer.URL, "keys", len(got.keys))
+	}
 	switch {
-	case err == nil && !bytes.Equal(document, before.document):
-		next.document, next.keys, next.verified = document, keys, &jwtCache{}
-		p.logger.Info("loaded the keys of the OIDC issuer", "issuer", p.issuer.url, "keys", len(keys))
-	case err == nil && before.failed:
-		p.logger.Info("the OIDC issuer responds again", "issuer", p.issuer.url)
-	case err != nil && !before.failed && ctx.Err() == nil:
-		p.logger.Warn("cannot fetch the keys of the OIDC issuer; retrying", "issuer", p.issuer.url, "error", fmt.Sprintf("%.500s", err))
+	case err == nil && before.err != nil:
+		p.logger.Info("the OIDC issuer responds again", "issuer", p.issuer.URL)
+	case err != nil && before.err == nil && ctx.Err() == nil:
+		p.logger.Warn("cannot fetch the keys of the OIDC issuer; retrying", "issuer", p.issuer.URL, "error", fmt.Sprintf("%.500s", err))
 	}
 	p.keys.Store(&next)
 	close(before.replaced)
 	return err == nil
 }
 
-// verify checks a JWT whose hash is given. The result holds until the JWT expires or the provider's keys change.
+// verify checks a JWT whose hash is given. The result is cached until the JWT expires or the provider's keys change.
 func (p *Provider) verify(ctx context.Context, raw string, hash access.Hash) (*verifiedJWT, error) {
-	if cached := p.keys.Load().verified.get(hash, time.Now()); cached != nil {
-		return cached, nil
-	}
 	check := &signatureCheck{provider: p, err: errJWTMalformed}
-	token, err := oidc.NewVerifier(p.issuer.url, check, &p.config).Verify(ctx, raw)
+	token, err := oidc.NewVerifier(p.issuer.URL, check, &p.config).Verify(ctx, raw)
 	var expired *oidc.TokenExpiredError
 	switch {
 	case check.err != nil:
 		return nil, check.err
 	case errors.As(err, &expired):
 		return nil, errJWTExpired
-	case err != nil:
+	case err != nil || !slices.ContainsFunc(token.Audience, p.issuer.acceptsAudience):
 		return nil, errJWTClaims
 	case !isSubject(token.Subject):
 		return nil, errJWTSubject
 	}
-	verified := &verifiedJWT{subject: token.Subject, expires: token.Expiry}
+	verified := &verifiedJWT{issuer: p.issuer.Name, subject: token.Subject, expires: token.Expiry}
 	decoder := json.NewDecoder(bytes.NewReader(check.payload))
 	decoder.UseNumber() // large ids must not be rounded
 	if decoder.Decode(&verified.claims) != nil {
@@ -199,7 +195,7 @@ func (c *signatureCheck) VerifySignature(ctx context.Context, raw string) ([]byt
 	}
 	decides := func(keys *keySet) bool { return c.decide(keys, signed) }
 	if !decides(c.provider.keys.Load()) {
-		if keys := c.provider.awaitKeys(ctx, decides); keys == nil || keys.failed && !decides(keys) {
+		if keys := c.provider.awaitKeys(ctx, decides); keys == nil || keys.err != nil && !decides(keys) {
 			c.err = errNoKeys
 		}
 	}

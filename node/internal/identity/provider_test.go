@@ -33,6 +33,7 @@ type claims = map[string]any
 type testIssuer struct {
 	*httptest.Server
 	auth    *Authenticator
+	caFile  string
 	key     atomic.Pointer[jose.JSONWebKey]
 	down    atomic.Bool
 	fetches atomic.Int32
@@ -62,10 +63,11 @@ func startIssuer(t *testing.T, down bool) *testIssuer {
 	t.Cleanup(i.Close)
 	ca, text := filepath.Join(t.TempDir(), "ca.pem"), pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: i.Certificate().Raw})
 	must(t, os.WriteFile(ca, []byte("\ufeff"+strings.ReplaceAll(string(text), "\n", "\r\n")), 0o600))
-	provider, err := NewProvider(i.URL, "carillon", ca, quiet)
+	provider, err := NewProvider(IssuerConfig{URL: i.URL, Audience: "carillon", CAFile: ca}, quiet)
 	must(t, err)
+	i.caFile = ca
 	runUntilCleanup(t, provider.Run)
-	i.auth = &Authenticator{Store: newCluster(t, 1).open(t, 0), Admin: &AdminToken{}, Provider: provider}
+	i.auth = &Authenticator{Store: newCluster(t, 1).open(t, 0), Admin: &AdminToken{}, Providers: Providers{provider}}
 	return i
 }
 
@@ -199,7 +201,7 @@ func TestTheIssuerNeedsHTTPSExceptOnLoopback(t *testing.T) {
 		"https://login.example.com/realm": true, "http://127.0.0.1:1": true, "http://[::1]:1": true, "http://localhost:1": true,
 		"http://login.example.com": false, "login.example.com": false, "https://user:marker@login.example.com": false,
 	} {
-		if _, err := NewProvider(issuer, "carillon", "", quiet); (err == nil) != ok || strings.Contains(fmt.Sprint(err), "marker") {
+		if _, err := NewProvider(IssuerConfig{URL: issuer, Audience: "carillon"}, quiet); (err == nil) != ok || strings.Contains(fmt.Sprint(err), "marker") {
 			t.Errorf("%s: %v", issuer, err)
 		}
 	}
@@ -220,7 +222,7 @@ func TestTheProvidersResponsesAreLimited(t *testing.T) {
 		_, _ = w.Write(make([]byte, maxDocumentBytes+len(r.URL.RawQuery)))
 	}))
 	defer server.Close()
-	i, err := newIssuer(server.URL, "")
+	i, err := newIssuer(IssuerConfig{URL: server.URL, Audience: "carillon"})
 	must(t, err)
 	for query, ok := range map[string]bool{"": true, "?x": false} {
 		if _, err := i.get(t.Context(), server.URL+query); (err == nil) != ok {

@@ -50,6 +50,28 @@ type bindingRecord struct {
 	Grants      []grantRecord `json:"grants"`
 	Updated     time.Time     `json:"updated"`
 	UpdatedBy   string        `json:"updated_by"`
+	// JWT replaces Claim and Value.
+	JWT *jwtRecord `json:"jwt,omitempty"`
+}
+
+type jwtRecord struct {
+	Issuer string       `json:"issuer,omitempty"`
+	Claim  string       `json:"claim"`
+	Value  string       `json:"value"`
+	Match  access.Match `json:"match,omitempty"`
+}
+
+// bindingRecordOf returns the stored form of b. Older versions ignore JWT, and apply Claim and Value to their only issuer even if both
+// are empty. A record with JWT therefore gives them a condition that no verified token meets.
+func bindingRecordOf(b access.Binding) bindingRecord {
+	r := bindingRecord{
+		Certificate: b.Certificate, Claim: b.Claim, Value: b.Value, Grants: grantRecords(b.Grants), Updated: b.Updated, UpdatedBy: b.UpdatedBy,
+	}
+	if b.IsExtended() {
+		r.JWT = &jwtRecord{Issuer: b.Issuer, Claim: b.Claim, Value: b.Value, Match: b.Match}
+		r.Claim, r.Value = "iss", "(this binding needs a newer version of Carillon)"
+	}
+	return r
 }
 
 func encode(record any) []byte {
@@ -96,9 +118,8 @@ type snapshot struct {
 
 	byHash        map[access.Hash]*knownToken
 	byCertificate map[string][]access.Grant
-	// byClaim holds grants by the name of a claim and then by its value. claims lists its keys in order.
-	byClaim map[string]map[string][]access.Grant
-	claims  []string
+	// byIssuer holds the bindings on claims by the name of their issuer.
+	byIssuer map[string][]access.Binding
 }
 
 type knownToken struct {
@@ -111,7 +132,7 @@ type knownToken struct {
 func newSnapshot(records control.AccessRecords) (*snapshot, error) {
 	s := &snapshot{
 		records: records, mode: modeRecord{Mode: access.Off}, byHash: map[access.Hash]*knownToken{},
-		byCertificate: map[string][]access.Grant{}, byClaim: map[string]map[string][]access.Grant{},
+		byCertificate: map[string][]access.Grant{}, byIssuer: map[string][]access.Binding{},
 	}
 	var first error
 	for _, key := range slices.Sorted(maps.Keys(records.Values)) {
@@ -119,7 +140,6 @@ func newSnapshot(records control.AccessRecords) (*snapshot, error) {
 			first = fmt.Errorf("access record %s: %w", key, err)
 		}
 	}
-	s.claims = slices.Sorted(maps.Keys(s.byClaim))
 	return s, first
 }
 
@@ -161,16 +181,16 @@ func (s *snapshot) addBinding(name string, value []byte) error {
 		Name: name, Certificate: r.Certificate, Claim: r.Claim, Value: r.Value, Grants: grantsOf(r.Grants),
 		Updated: r.Updated, UpdatedBy: r.UpdatedBy,
 	}
+	if r.JWT != nil {
+		b.Issuer, b.Claim, b.Value, b.Match = r.JWT.Issuer, r.JWT.Claim, r.JWT.Value, r.JWT.Match
+	}
 	s.bindings = append(s.bindings, b)
 	if b.Certificate != "" {
 		subject := canonicalName(b.Certificate)
 		s.byCertificate[subject] = append(s.byCertificate[subject], b.Grants...)
 		return nil
 	}
-	if s.byClaim[b.Claim] == nil {
-		s.byClaim[b.Claim] = map[string][]access.Grant{}
-	}
-	s.byClaim[b.Claim][b.Value] = append(s.byClaim[b.Claim][b.Value], b.Grants...)
+	s.byIssuer[b.Issuer] = append(s.byIssuer[b.Issuer], b)
 	return nil
 }
 

@@ -2,7 +2,8 @@
 //
 // A Store keeps an immutable snapshot of the cluster's access records, which are in the control plane, and changes them for
 // AccessService. An Authenticator decides from that snapshot, so it keeps working while the control plane is unavailable. Package
-// node creates both, and runs the Run methods of Store, AdminToken and Provider. All other methods are safe for concurrent use.
+// node creates both, and runs the Run methods of Store, AdminToken, Provider and Monitor. All other methods are safe for
+// concurrent use.
 package identity
 
 import (

@@ -1,0 +1,154 @@
+package console
+
+import (
+	"context"
+	"log/slog"
+	"net/http"
+	"net/http/cookiejar"
+	"net/http/httptest"
+	"net/url"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/access"
+)
+
+// signInTest is a browser, a console with an API that accepts every token, and the console's provider.
+type signInTest struct {
+	t       *testing.T
+	console http.Handler
+	jar     *cookiejar.Jar
+	// token is what the provider issues, and bearer what the API last received.
+	token, bearer string
+}
+
+func (*signInTest) Mode() access.Mode  { return access.Enforce }
+func (*signInTest) SigningKey() []byte { return make([]byte, 32) }
+
+func (*signInTest) AuthorizationURL(_ context.Context, a access.SignInAttempt) (string, error) {
+	return "oidc-callback?state=" + a.State, nil
+}
+
+func (s *signInTest) Redeem(_ context.Context, _ access.SignInAttempt, code string) (string, time.Time, error) {
+	if code == "stall" {
+		<-s.t.Context().Done()
+		return "", time.Time{}, access.ErrUnverifiable
+	}
+	return s.token, time.Now().Add(time.Hour), nil
+}
+
+func withSignIn(t *testing.T, test func(*testing.T, *signInTest)) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &signInTest{t: t, token: "token"}
+		s.jar, _ = cookiejar.New(nil)
+		public, _ := ParsePublicURL("https://jobs.example")
+		api := func(w http.ResponseWriter, r *http.Request) {
+			if strings.HasSuffix(r.URL.Path, "WhoAmI") {
+				s.bearer = strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")
+			}
+			w.Header().Set("Content-Type", "application/proto")
+		}
+		s.console = New(Config{Access: s, SignIn: s, URL: public, API: http.HandlerFunc(api), Logger: slog.New(slog.DiscardHandler)})
+		test(t, s)
+	})
+}
+
+// open requests a page through a proxy that terminates TLS, and returns where the response redirects to.
+func (s *signInTest) open(page string, status int) string {
+	s.t.Helper()
+	address, _ := url.Parse("https://jobs.example" + Path + page)
+	r, w := httptest.NewRequest(http.MethodGet, Path+page, nil), httptest.NewRecorder()
+	for _, cookie := range s.jar.Cookies(address) {
+		r.AddCookie(cookie)
+	}
+	if s.console.ServeHTTP(w, r); w.Code != status {
+		s.t.Errorf("%s has status %d, want %d", page, w.Code, status)
+	}
+	cookies := w.Result().Cookies()
+	for _, c := range cookies {
+		if len(c.Name)+len(c.Value) > 4096 || strings.HasPrefix(page, "oidc-") && !c.Secure {
+			s.t.Errorf("%s sets the cookie %v", page, c)
+		}
+		c.MaxAge = min(c.MaxAge, 0) // the console itself must enforce the expiry
+	}
+	s.jar.SetCookies(address, cookies)
+	return w.Header().Get("Location")
+}
+
+// start returns the address of a new attempt's callback.
+func (s *signInTest) start(next string) string {
+	return s.open("oidc-start?next="+url.QueryEscape(next), http.StatusSeeOther)
+}
+
+func TestACallbackWorksOnceInTimeAndInItsOwnBrowser(t *testing.T) {
+	withSignIn(t, func(t *testing.T, s *signInTest) {
+		var tabs []string
+		for range maxAttempts + 1 {
+			tabs = append(tabs, s.start(""))
+		}
+		time.Sleep(attemptLifetime - time.Second)
+		s.open(tabs[0], http.StatusBadRequest)
+		s.open(tabs[1], http.StatusSeeOther)
+		s.open(tabs[1], http.StatusBadRequest)
+		s.open("oidc-callback", http.StatusBadRequest)
+		time.Sleep(time.Second)
+		s.open(tabs[2], http.StatusBadRequest)
+		foreign := s.start("")
+		s.jar, _ = cookiejar.New(nil)
+		s.start("")
+		s.open(foreign, http.StatusBadRequest)
+	})
+}
+
+func TestASignInReturnsOnlyToAPageOfTheConsole(t *testing.T) {
+	withSignIn(t, func(t *testing.T, s *signInTest) {
+		longest := "jobs?q=" + strings.Repeat("x", maxNextBytes-len("jobs?q="))
+		for next, want := range map[string]string{"jobs?q=a b": "jobs?q=a+b", "//other.example": "./", longest: longest, longest + "x": "jobs"} {
+			if got := s.open(s.start(next), http.StatusSeeOther); got != want {
+				t.Errorf("%s leads to %s", next, got)
+			}
+		}
+	})
+}
+
+func TestASessionHoldsAnyValidTokenUntilItExpires(t *testing.T) {
+	withSignIn(t, func(t *testing.T, s *signInTest) {
+		const fillsOneCookie = 2964
+		for _, size := range []int{maxTokenBytes, fillsOneCookie, fillsOneCookie + 1, 1} {
+			s.token = strings.Repeat("x", size)
+			s.open(s.start(""), http.StatusSeeOther)
+			s.bearer = ""
+			if s.open("search", http.StatusOK); s.bearer != s.token {
+				t.Errorf("the API received %d of %d bytes", len(s.bearer), size)
+			}
+		}
+		time.Sleep(time.Hour)
+		s.open("search", http.StatusSeeOther)
+		s.token = strings.Repeat("x", maxTokenBytes+1)
+		s.open(s.start(""), http.StatusBadRequest)
+	})
+}
+
+func TestASignInWaitsWhileTooManyAreAtTheProvider(t *testing.T) {
+	withSignIn(t, func(t *testing.T, s *signInTest) {
+		for range maxExchanges {
+			s.open(s.start(""), http.StatusSeeOther)
+			go s.open(s.start("")+"&code=stall", http.StatusServiceUnavailable)
+			synctest.Wait()
+		}
+		s.open(s.start(""), http.StatusServiceUnavailable)
+	})
+}
+
+func TestThePublicURLIsSpelledAsABrowserSpellsIt(t *testing.T) {
+	for address, want := range map[string]string{
+		"HTTPS://Jobs.Example:443": "https://jobs.example/console/", "http://[::1]:8080/ops/console": "http://[::1]:8080/ops/console/",
+		"jobs.example": "", "https://*.example": "", "https://a:b@jobs.example": "", "https://jobs.example/?a": "",
+	} {
+		if got, err := ParsePublicURL(address); got.page("") != want || (err == nil) != (want != "") {
+			t.Errorf("%s: got %+v, %v", address, got, err)
+		}
+	}
+}

@@ -13,7 +13,7 @@ import (
 var alarmNames = []string{
 	"clock", "clock-offset", "control-plane", "denials", "disk", "disk-forecast", "disk-reserve", "event-consumer", "expander",
 	"foreign-peer", "link-cut", "node-silent", "not-found", "quarantine", "slot-map", "store-lag", "tls-certificate", "two-voters", "verify",
-	"verify-incomplete", "verify-overdue", "zone-majority",
+	"verify-incomplete", "verify-overdue", "zone-majority", "oidc-issuer", "token-expiry",
 }
 
 var descAlarm = prometheus.NewDesc("carillon_alarm_raised", "1 while the named alarm is raised on this node.", []string{"alarm"}, nil)

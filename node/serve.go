@@ -18,6 +18,7 @@ import (
 
 // serve starts the services and opens the API to callers.
 func (n *Node) serve(serving context.Context, s *services) {
+	n.completeReadiness(s)
 	monitor := &observe.Monitor{
 		Local: n.local, Plane: s.plane, Peers: n.peers, Placement: s.placement, Expander: s.expander, Alarms: s.alarms,
 		ClockStepLimit: n.cfg.ClockStepLimit, Clustered: n.cfg.clustered(), ConfiguredPeers: len(n.cfg.Peers),
@@ -71,7 +72,7 @@ func (n *Node) serve(serving context.Context, s *services) {
 		API: s.api, Access: s.authenticator, ClusterID: n.dir.Ident().ClusterID, Version: Version, Logger: n.logger,
 		URL: n.cfg.Security.publicConsole(), SignIn: n.identity.signIn,
 	})
-	n.web.Open(web.Routes(site, s.readiness.Reasons, note))
+	n.web.Open(web.Routes(site, s.readiness.Reasons, s.readiness.AnyShardReasons, note))
 	n.work.Start("address", func(ctx context.Context) error { return n.announce(ctx, s) }) // last, because its readers call at once
 }
 

@@ -3,6 +3,7 @@ package observe
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/node/internal/admission"
@@ -17,6 +18,10 @@ type Readiness struct {
 	Admission *admission.Controller
 	// Forming reports whether the shards of a new cluster are still being raised to their first level. It may be nil.
 	Forming func() bool
+	// ReachesLeader reports whether this node can pass calls to a shard's leader.
+	ReachesLeader func(shard uint32) bool
+	// CatchingUp is cluster.CatchUp.Pending.
+	CatchingUp func() (reasons []string, serving bool)
 }
 
 // Reasons returns the reasons why this node is not ready, or nil if it is.
@@ -30,18 +35,43 @@ func (r *Readiness) Reasons() []string {
 	}
 	if missing > 0 {
 		reasons = append(reasons, fmt.Sprintf("%d of %d shards have no established leader", missing, len(r.Local.Slots.IDs)))
-	} else if r.Admission.Starting() {
-		reasons = append(reasons, "the tenants' quota usage is not known yet")
-	} else if r.Forming != nil && r.Forming() && len(r.Local.Host.Status()) > 0 {
-		reasons = append(reasons, "the shards of the new cluster are still being initialized")
+	} else {
+		pending, _ := r.CatchingUp()
+		reasons = append(pending, r.startReasons()...)
 	}
 	if err := r.Local.Dispatcher.Ready(); err != nil {
 		reasons = append(reasons, err.Error())
 	}
-	if !r.Local.Clock.MayFire() {
-		reasons = append(reasons, "the clock is not trusted: "+r.Local.Clock.State().String())
+	return append(reasons, r.clockReasons()...)
+}
+
+// AnyShardReasons returns the reasons why this node can serve no shard at all. It ignores the trouble of single shards, which is the
+// same on every node and would make a load balancer drop them all.
+func (r *Readiness) AnyShardReasons() []string {
+	if !slices.ContainsFunc(r.Local.Slots.IDs, r.ReachesLeader) {
+		return []string{"this node reaches no shard's leader"}
 	}
-	return reasons
+	if pending, serving := r.CatchingUp(); !serving {
+		return pending
+	}
+	return append(r.startReasons(), r.clockReasons()...)
+}
+
+func (r *Readiness) startReasons() []string {
+	switch {
+	case r.Admission.Starting():
+		return []string{"the tenants' quota usage is not known yet"}
+	case r.Forming != nil && r.Forming() && len(r.Local.Host.Status()) > 0:
+		return []string{"the shards of the new cluster are still being initialized"}
+	}
+	return nil
+}
+
+func (r *Readiness) clockReasons() []string {
+	if r.Local.Clock.MayFire() {
+		return nil
+	}
+	return []string{"the clock is not trusted: " + r.Local.Clock.State().String()}
 }
 
 // Err returns the Reasons as one error, or nil if the node is ready.

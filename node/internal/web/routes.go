@@ -10,13 +10,22 @@ import (
 )
 
 // Routes returns a handler that serves /healthz and /readyz to anyone, and passes every other request to api. ready returns the
-// reasons why the node is not ready, and note is added to both health responses.
+// reasons why the node is not ready, and anyShard those for /readyz?shards=any. note is added to both health responses.
 //
 // It does not use http.ServeMux, which redirects paths that contain "." or "..", because both are valid job ids.
-func Routes(api http.Handler, ready func() []string, note string) http.Handler {
+func Routes(api http.Handler, ready, anyShard func() []string, note string) http.Handler {
 	probes := map[string]http.Handler{
 		"/healthz": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { writeHealth(w, nil, note) }),
-		"/readyz":  http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { writeHealth(w, ready(), note) }),
+		"/readyz": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			switch r.URL.Query().Get("shards") {
+			case "", "all":
+				writeHealth(w, ready(), note)
+			case "any":
+				writeHealth(w, anyShard(), note)
+			default:
+				http.Error(w, "shards must be all or any", http.StatusBadRequest)
+			}
+		}),
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if probe := probes[r.URL.Path]; probe != nil && (r.Method == http.MethodGet || r.Method == http.MethodHead) {

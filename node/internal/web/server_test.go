@@ -11,7 +11,7 @@ import (
 func TestPathsReachTheAPIAsTheyAre(t *testing.T) {
 	var got string
 	api := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r.URL.EscapedPath() })
-	h := Routes(api, func() []string { return []string{"it starts"} }, "")
+	h := Routes(api, func() []string { return []string{"it starts"} }, func() []string { return nil }, "")
 	ask := func(method, path string) int {
 		w := httptest.NewRecorder()
 		got = "nothing"
@@ -26,7 +26,7 @@ func TestPathsReachTheAPIAsTheyAre(t *testing.T) {
 	if ask(http.MethodPost, "/healthz"); got != "/healthz" {
 		t.Errorf("a POST is no health check, but the API got %s", got)
 	}
-	for path, want := range map[string]int{"/healthz": 200, "/readyz": 503} {
+	for path, want := range map[string]int{"/healthz": 200, "/readyz": 503, "/readyz?shards=all": 503, "/readyz?shards=any": 200, "/readyz?shards=some": 400} {
 		if code := ask(http.MethodGet, path); code != want || got != "nothing" {
 			t.Errorf("%s: %d, want %d; the API got %s", path, code, want, got)
 		}

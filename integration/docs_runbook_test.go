@@ -11,8 +11,10 @@ const runbook = "../docs/operations/runbook.md"
 func TestTheRunbookBacksUpAndRestores(t *testing.T) {
 	parallel(t)
 	old := newReader(t, startServer(t, "", "--shards", "2"))
+	backUp := fences(t, runbook, "Taking a backup", 1)[0].text
+	old.types(backUp) // an earlier backup must not be in the way, nor be restored
 	old.types("carillon jobs create --id due --in 0s && carillon jobs create --id later --in 24h")
-	old.types(fences(t, runbook, "Taking a backup", 1)[0].text)
+	old.types(backUp)
 	old.kill()
 	if err := os.RemoveAll(old.server.dir); err != nil {
 		t.Fatal(err)
@@ -25,6 +27,28 @@ func TestTheRunbookBacksUpAndRestores(t *testing.T) {
 	r.outputs(shown[2].text, "default~due~")
 	r.outputs("carillon jobs get later", "active")
 	node.ctrlC()
+}
+
+func TestTheRunbookReplacesAMachineAndGoesBackToOneNode(t *testing.T) {
+	parallel(t)
+	f := startFleet(t, 3, "--shards", "2")
+	f.nodes[0].cli("jobs", "create", "--id", "due", "--in", "0s")
+	f.nodes[2].stopCleanly()
+	r := newReader(t, &server{t: t, addr: freeAddr(t), http: newHTTPClient()})
+	r.ports = []string{"10.0.0.1:7070", f.nodes[0].addr, "10.0.0.2:7070", f.nodes[1].addr, "10.0.0.4:7070", r.addr}
+	r.types("cp -p '" + f.secret + "' cluster-secret")
+	replacement := r.serves(fences(t, runbook, "Replacing a machine", 1)[0].text)
+	r.awaitStatus("three voters everywhere", whole)
+
+	shown := fences(t, runbook, "Going back to one node", 3)
+	r.types(shown[0].text)
+	replacement.ctrlC()
+	f.nodes[0].kill()
+	f.nodes[1].kill()
+	single := r.serves(shown[1].text)
+	r.types(shown[2].text)
+	r.claimForAnHour("w", "default")
+	single.ctrlC()
 }
 
 func TestTheRunbookRepairsAShard(t *testing.T) {

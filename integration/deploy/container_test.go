@@ -169,10 +169,11 @@ func (e *engine) create(c container) {
 		check(e.t, errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, f.content, f.mode), os.Chmod(path, f.mode)))
 		own(path, f.owner)
 	}
-	forward(e.t, e.outerIP(c.host)+e.port, e.innerIP(c.host)+e.port)
+	forward(e.t, e.outerIP(c.host)+e.port, func() string { return e.innerIP(c.host) + e.port })
 }
 
-func forward(t *testing.T, from, to string) {
+// forward passes each connection to the address that to returns.
+func forward(t *testing.T, from string, to func() string) {
 	listener := must(net.Listen("tcp", from))
 	var copiers sync.WaitGroup
 	t.Cleanup(func() { // runs after the nodes have stopped, which ends the connections
@@ -189,7 +190,7 @@ func forward(t *testing.T, from, to string) {
 			if err != nil {
 				return
 			}
-			node, err := net.Dial("tcp", to)
+			node, err := net.Dial("tcp", to())
 			if err != nil {
 				caller.Close()
 				continue

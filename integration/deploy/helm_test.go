@@ -36,6 +36,7 @@ type object struct {
 }
 
 type podSpec struct {
+	GracePeriod     int `yaml:"terminationGracePeriodSeconds"`
 	SecurityContext struct {
 		RunAsUser int `yaml:"runAsUser"`
 		FSGroup   int `yaml:"fsGroup"`
@@ -148,9 +149,8 @@ var secretKeys = map[string]map[string]string{
 func (r release) mount(e *engine, c *container, v volume, path string) {
 	switch {
 	case v.ConfigMap.Name != "":
-		for name, content := range r["ConfigMap/"+v.ConfigMap.Name].Data {
-			c.files[path+"/"+name] = file{content: []byte(content), mode: 0o644}
-		}
+		name := c.name + ".yaml" // the other files name hosts that may not exist
+		c.files[path+"/"+name] = file{content: []byte(r["ConfigMap/"+v.ConfigMap.Name].Data[name]), mode: 0o644}
 	case v.Secret.SecretName != "":
 		for key, credential := range secretKeys[v.Secret.SecretName] {
 			c.files[path+"/"+key] = file{content: e.secrets[credential], mode: v.Secret.DefaultMode | 0o440} // as fsGroup does
@@ -247,6 +247,10 @@ func TestTheChartRejectsBadValues(t *testing.T) {
 	t.Parallel()
 	for values, want := range map[string]string{
 		"replicas: 2":                                          "replicas",
+		"restore: {from: /backups/1}":                          "replicas: 0",
+		"{replicas: 0, rescue: {pod: carillon-3}}":             "rescue.pod must be",
+		"backup: {to: /tmp, claimName: backups}":               "backup.to must be",
+		"backup: {schedule: '@daily'}":                         "needs backup.to",
 		"replicaCount: 5":                                      "replicaCount",
 		"config: {listen: 'a:1'}":                              "config.listen is set by the chart",
 		"locality: {perPod: [eu-west-1]}":                      "perPod",
@@ -256,6 +260,58 @@ func TestTheChartRejectsBadValues(t *testing.T) {
 	} {
 		if out, err := helmTemplate(values).CombinedOutput(); err == nil || !strings.Contains(string(out), want) {
 			t.Errorf("%s: got %v, want an error with %q:\n%s", values, err, want, out)
+		}
+	}
+}
+
+func TestScalingUpChangesNoRunningPod(t *testing.T) {
+	t.Parallel()
+	before := render(t, "locality: {perPod: [zone=a, zone=b, zone=c]}")
+	after := render(t, "{replicas: 65, locality: {perPod: [zone=a, zone=b, zone=c, zone=a]}}")
+	if !reflect.DeepEqual(before.statefulSet().Spec.Template, after.statefulSet().Spec.Template) {
+		t.Error("a new pod's locality changes the pod template")
+	}
+	if before["ConfigMap/carillon"].Data["carillon-63.yaml"] == "" || after["ConfigMap/carillon"].Data["carillon-64.yaml"] == "" {
+		t.Error("a pod that kubectl scale or Helm adds has no configuration")
+	}
+}
+
+func TestTheGracePeriodCoversTheDelayAndTheShutdown(t *testing.T) {
+	t.Parallel()
+	for values, want := range map[string]int{
+		"":                                  30,
+		"terminationGracePeriodSeconds: 10": 25,
+		"config: {shutdown-timeout: 1m30s}": 100,
+		"{config: {shutdown-timeout: 1m}, preStopSeconds: 0}":      65,
+		"config: {shutdown-timeout: PT2M}":                         3610,
+		"extraEnv: [{name: CARILLON_SHUTDOWN_TIMEOUT, value: 2m}]": 130,
+	} {
+		if got := render(t, values).statefulSet().Spec.Template.Spec.GracePeriod; got != want {
+			t.Errorf("%s: the grace period is %d s, want %d", values, got, want)
+		}
+	}
+}
+
+func TestTheChartRendersItsJobs(t *testing.T) {
+	t.Parallel()
+	for values, want := range map[string]string{
+		"{enabled: true, serviceAccountName: jobs, backup: {to: 's3://b/p'}}":        "CronJob/carillon-backup",
+		"{replicas: 0, restore: {from: 's3://b/p/1'}, locality: {perPod: [zone=a]}}": "Job/carillon-restore-1",
+		"{replicas: 0, rescue: {pod: carillon-2}}":                                   "Job/carillon-rescue-1",
+	} {
+		if _, ok := render(t, values)[want]; !ok {
+			t.Errorf("%s: there is no %s", values, want)
+		}
+	}
+}
+
+func TestOlderKubernetesGetsNothingThatItLacks(t *testing.T) {
+	t.Parallel()
+	for version, want := range map[string]bool{"1.29.9": false, "1.30.0-eks": true} {
+		cmd := helmTemplate("")
+		cmd.Args = append(cmd.Args, "--kube-version", version)
+		if out := output(t, cmd); strings.Contains(out, "preStop:") != want || strings.Contains(out, "ValidatingAdmissionPolicy") != want {
+			t.Errorf("Kubernetes %s: the presence of the preStop delay and the policy should be %v", version, want)
 		}
 	}
 }

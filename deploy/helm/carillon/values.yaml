@@ -1,4 +1,4 @@
-# docs/operations/deploying.md explains how to install, scale and upgrade a cluster.
+# docs/operations/kubernetes.md explains how to install, scale, upgrade and restore a cluster.
 
 # No image is published. Build deploy/Dockerfile and push it to your registry.
 image:
@@ -8,7 +8,15 @@ image:
   pullSecrets: []
 
 # The first three pods form the cluster, and further pods join it. Drain and remove a node before you lower this number.
+# 0 stops the cluster and keeps its volumes.
 replicas: 3
+
+# What keeps an update from stopping a second pod, and a scale-down from stopping a node that was not removed:
+#   policy  admission policies, which need Kubernetes 1.30 and the right to create cluster-wide objects
+#   helm    checks during helm upgrade, which need no further rights
+#   none    nothing
+# Default: policy where Kubernetes supports it, but helm for a release that was installed without the policies.
+safeguards: ""
 
 # Settings of `carillon serve`, by flag name, such as `shards: 64` or `oidc-issuer: https://login.example.com`.
 config:
@@ -63,11 +71,49 @@ service:
   annotations: {}
 
 clusterDomain: cluster.local
-# The wait after a restarted pod is ready and before the next one restarts, in which its replicas catch up.
+# The wait after a restarted pod is ready and before the next one restarts.
 minReadySeconds: 30
-# Must exceed the setting shutdown-timeout, which is 15s by default.
+# How long a deleted pod keeps serving, while Services and load balancers stop sending it calls. It needs Kubernetes 1.30.
+preStopSeconds: 5
+# Raised if necessary to preStopSeconds plus the setting shutdown-timeout plus 5 seconds.
 terminationGracePeriodSeconds: 30
 
+backup:
+  # Where the CronJob NAME-backup creates its backups: s3://BUCKET/PREFIX, or a directory below /backups. Empty means no CronJob.
+  to: ""
+  # A cron schedule. Without one, the CronJob is suspended and serves as a template for kubectl create job.
+  schedule: ""
+  # The address that the CronJob calls, which the certificate must name. Default: NAME.NAMESPACE.svc:PORT.
+  address: ""
+  # The key of the TLS Secret that verifies the nodes. Default: their certificate itself, tls.crt.
+  caKey: ""
+  # The values below also apply to the restore and rescue Jobs.
+  # An existing PersistentVolumeClaim to mount at /backups.
+  claimName: ""
+  # Encrypt and decrypt backups with the credentials Secret's key backup-key.
+  encryption: false
+  # Default: that of the nodes.
+  serviceAccountName: ""
+  # Flags that backup create, verify and restore share, such as --s3-use-role.
+  args: []
+  env: []
+  podAnnotations: {}
+  resources: {}
+
+restore:
+  # The backup that a Job restores into a new volume for the first pod. It needs replicas: 0.
+  from: ""
+  # Further flags, such as --shards=64.
+  args: []
+
+rescue:
+  # The pod, such as carillon-1, whose volume a Job turns into a cluster of one node. It needs replicas: 0.
+  pod: ""
+  # Without --yes, the Job only prints its findings and fails.
+  args: []
+
+# An existing ServiceAccount for the pods.
+serviceAccountName: ""
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532

@@ -1,3 +1,5 @@
+{{/* Values that version 0.1.0 lacked need their defaults in the templates too, because --reuse-values ignores values.yaml. */}}
+
 {{/* The name of the StatefulSet and of the clients' Service. It leaves room for the suffixes of pod names and revision labels. */}}
 {{- define "carillon.name" -}}
 {{- ternary .Release.Name (printf "%s-carillon" .Release.Name) (contains "carillon" .Release.Name) | trunc 52 | trimSuffix "-" -}}
@@ -25,6 +27,25 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 
 {{- define "carillon.tlsSecret" -}}
 {{ .Values.tls.secretName | default (printf "%s-tls" (include "carillon.name" .)) }}
+{{- end }}
+
+{{/* The number of pods that have a configuration file. */}}
+{{- define "carillon.configuredPods" -}}
+{{ max 64 .Values.replicas }}
+{{- end }}
+
+{{/* The safeguards of the running release, or nothing if there is none. */}}
+{{- define "carillon.currentSafeguards" -}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "carillon.name" .) }}
+  {{- dig "metadata" "annotations" "carillon/safeguards" "helm" . }}
+{{- end }}
+{{- end }}
+
+{{/* An upgrade adds no policies unasked, because its user may lack the right to create them. */}}
+{{- define "carillon.safeguards" -}}
+{{- $hasPolicies := semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version }}
+{{- $mayCreate := has (include "carillon.currentSafeguards" .) (list "" "policy") }}
+{{- .Values.safeguards | default (ternary "policy" "helm" (and $hasPolicies $mayCreate)) }}
 {{- end }}
 
 {{/* The settings that all pods share. They do not depend on the number of pods, so scaling restarts none. */}}

@@ -4,10 +4,10 @@
 {{- if and $localities .Values.locality.fromPodLabels }}
   {{- fail "set only one of locality.fromPodLabels and locality.perPod" }}
 {{- end }}
-{{- if gt (len $localities) (int .Values.replicas) }}
+{{- if and .Values.replicas (gt (len $localities) (int .Values.replicas)) }}
   {{- fail "locality.perPod has more entries than there are replicas" }}
 {{- end }}
-# Each pod has its own file, because the first three form the cluster and the others join it.
+# Each pod has its own file, because the first three form the cluster and the others join it. The spare files are for kubectl scale.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -16,7 +16,7 @@ metadata:
   labels:
     {{- include "carillon.labels" . | nindent 4 }}
 data:
-  {{- range $pod := until (int .Values.replicas) }}
+  {{- range $pod := until (include "carillon.configuredPods" . | int) }}
   {{ $name }}-{{ $pod }}.yaml: |
     name: {{ $name }}-{{ $pod }}
     advertise: {{ $name }}-{{ $pod }}.{{ $domain }}

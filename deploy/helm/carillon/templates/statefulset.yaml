@@ -5,13 +5,18 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "carillon.labels" . | nindent 4 }}
+  annotations:
+    carillon/safeguards: {{ include "carillon.safeguards" . }}
+    carillon/configured-pods: {{ include "carillon.configuredPods" . | quote }}
 spec:
   serviceName: {{ include "carillon.name" . }}-nodes
   replicas: {{ .Values.replicas }}
-  # No node is ready without a majority, so the pods must start together. Updates still replace one at a time.
+  # No node is ready without a majority, so the pods must start together. safeguards.yaml makes an update wait for them.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
+    # Without this, a pod that is deleted during an update may return with the old template.
+    rollingUpdate: {partition: 0}
   minReadySeconds: {{ .Values.minReadySeconds }}
   selector:
     matchLabels:
@@ -24,32 +29,19 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
       annotations:
-        checksum/settings: {{ print (include "carillon.sharedSettings" .) .Values.clusterDomain .Values.locality.perPod | sha256sum | quote }}
+        {{- /* The localities of further pods are left out, because that list grows when the cluster does. */}}
+        {{- $localities := .Values.locality.perPod | default list }}
+        {{- $localities = slice $localities 0 (min 3 (len $localities)) }}
+        checksum/settings: {{ print (include "carillon.sharedSettings" .) .Values.clusterDomain $localities | sha256sum | quote }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      automountServiceAccountToken: false
-      # Kubernetes would otherwise add variables whose names start with CARILLON_.
-      enableServiceLinks: false
-      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
-      securityContext:
-        {{- toYaml .Values.podSecurityContext | nindent 8 }}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- toYaml . | nindent 8 }}
+      {{- include "carillon.podSettings" . | nindent 6 }}
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ . | quote }}
       {{- end }}
-      {{- with .Values.priorityClassName }}
-      priorityClassName: {{ . | quote }}
-      {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
+      terminationGracePeriodSeconds: {{ include "carillon.gracePeriod" . }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
@@ -68,8 +60,7 @@ spec:
       {{- end }}
       containers:
         - name: carillon
-          image: {{ printf "%s:%s" .Values.image.repository .Values.image.tag | quote }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "carillon.containerSettings" . | nindent 10 }}
           args: [serve, --config, /etc/carillon/config/$(POD_NAME).yaml]
           env:
             - name: POD_NAME
@@ -106,18 +97,17 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /readyz, port: api}
+            httpGet: {path: "/readyz?shards=any", port: api}
             periodSeconds: 5
             timeoutSeconds: 3
             failureThreshold: 3
+          {{- with include "carillon.preStopSeconds" . | int }}
+          lifecycle:
+            preStop:
+              sleep: {seconds: {{ . }}}
+          {{- end }}
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
-          terminationMessagePolicy: FallbackToLogsOnError
           volumeMounts:
             - {name: data, mountPath: /var/lib/carillon}
             - {name: tmp, mountPath: /tmp}
@@ -153,10 +143,4 @@ spec:
     - metadata:
         name: data
       spec:
-        accessModes: [ReadWriteOnce]
-        {{- with .Values.persistence.storageClass }}
-        storageClassName: {{ . | quote }}
-        {{- end }}
-        resources:
-          requests:
-            storage: {{ .Values.persistence.size | quote }}
+        {{- include "carillon.claimSpec" . | nindent 8 }}

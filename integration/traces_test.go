@@ -247,11 +247,12 @@ func TestATraceFollowsAWriteToTheLeader(t *testing.T) {
 
 func TestABadTracingVariableStopsTheStart(t *testing.T) {
 	parallel(t)
-	_, env := receiveOTLP(t, "http/json")
+	_, env := receiveOTLP(t, "grpc")
+	env = append(env, "OTEL_EXPORTER_OTLP_HEADERS=token")
 	s := &server{t: t, dir: t.TempDir(), addr: freeAddr(t), env: env}
 	t.Cleanup(s.kill)
 	s.launch()
-	if code := s.exitCode(); code != 2 || !strings.Contains(s.log.String(), "OTEL_EXPORTER_OTLP_PROTOCOL must be grpc or http/protobuf") {
+	if code := s.exitCode(); code != 2 || !strings.Contains(s.log.String(), "OTEL_EXPORTER_OTLP_HEADERS must be a list") {
 		t.Errorf("exit code %d:\n%s", code, s.log)
 	}
 }

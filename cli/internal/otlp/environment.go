@@ -1,14 +1,14 @@
 package otlp
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/url"
 	"os"
-	"slices"
-	"strconv"
 	"strings"
 
 	"golang.org/x/net/http/httpguts"
@@ -34,53 +34,57 @@ func exporterSetting(suffix string) variable {
 
 // readEnvironment returns the protocol to export with, or "" if tracing is off.
 //
-// The SDK reads the variables itself, but replaces a bad value with the default. It would then send traces to the wrong place, without
-// credentials, or for every call instead of a few. So they are checked here first.
-func readEnvironment() (protocol string, err error) {
-	disabled, exporter, endpoint := lookup("OTEL_SDK_DISABLED"), lookup("OTEL_TRACES_EXPORTER"), exporterSetting("ENDPOINT")
-	if disabled.is("true") || exporter.is("none") || exporter.value == "" && endpoint.value == "" {
+// The SDK reads the variables itself, but replaces a bad value with the default. It would then send traces to the wrong place or without
+// credentials, so a mistake in those settings is an error.
+func readEnvironment(logger *slog.Logger) (protocol string, err error) {
+	if !wantsOTLP(logger) {
 		return "", nil
 	}
-	chosen := exporterSetting("PROTOCOL")
-	protocol = protocolHTTP
-	if chosen.is(protocolGRPC) {
-		protocol = protocolGRPC
+	normalizeOptions(logger)
+	protocol = cmp.Or(exporterSetting("PROTOCOL").value, protocolHTTP)
+	if protocol == protocolGRPC {
+		addScheme(exporterSetting("ENDPOINT"))
 	}
 	return protocol, errors.Join(
-		disabled.oneOf("true", "false"),
-		exporter.oneOf("otlp", "none"),
-		chosen.oneOf(protocolGRPC, protocolHTTP),
-		checkEndpoint(endpoint, protocol),
+		checkEndpoint(exporterSetting("ENDPOINT"), protocol),
 		checkHeaders(lookup("OTEL_EXPORTER_OTLP_HEADERS")),
 		checkHeaders(lookup("OTEL_EXPORTER_OTLP_TRACES_HEADERS")),
-		checkCompression(exporterSetting("COMPRESSION")),
-		exporterSetting("INSECURE").oneOf("true", "false"),
-		exporterSetting("TIMEOUT").number(),
 		checkAuthority(exporterSetting("CERTIFICATE")),
 		checkKeyPair(exporterSetting("CLIENT_CERTIFICATE"), exporterSetting("CLIENT_KEY")),
-		checkSampler(lookup("OTEL_TRACES_SAMPLER"), lookup("OTEL_TRACES_SAMPLER_ARG")),
-		lookup("OTEL_BSP_SCHEDULE_DELAY").number(),
-		lookup("OTEL_BSP_EXPORT_TIMEOUT").number(),
-		lookup("OTEL_BSP_MAX_QUEUE_SIZE").number(),
-		lookup("OTEL_BSP_MAX_EXPORT_BATCH_SIZE").number(),
 	)
+}
+
+// wantsOTLP reports whether tracing is on, and warns of the other exporters that are listed.
+func wantsOTLP(logger *slog.Logger) (wanted bool) {
+	if lookup("OTEL_SDK_DISABLED").is("true") {
+		return false
+	}
+	exporters := lookup("OTEL_TRACES_EXPORTER")
+	for name := range strings.SplitSeq(strings.ToLower(exporters.value), ",") {
+		switch name = strings.TrimSpace(name); name {
+		case "otlp":
+			wanted = true
+		case "none":
+			return false
+		case "":
+		default:
+			logger.Warn("ignoring an unsupported trace exporter", "variable", exporters.name, "value", name, "expected", "otlp or none")
+		}
+	}
+	return wanted || exporters.value == "" && exporterSetting("ENDPOINT").value != ""
 }
 
 func (v variable) is(value string) bool { return strings.EqualFold(v.value, value) }
 
-func (v variable) oneOf(values ...string) error {
-	if v.value == "" || slices.ContainsFunc(values, v.is) {
-		return nil
+// addScheme turns HOST:PORT, which the specification allows for gRPC, into the URL that the SDK needs.
+func addScheme(endpoint variable) {
+	switch {
+	case endpoint.value == "" || strings.Contains(endpoint.value, "/"):
+	case exporterSetting("INSECURE").is("true"):
+		endpoint.set("http://" + endpoint.value)
+	default:
+		endpoint.set("https://" + endpoint.value)
 	}
-	last := len(values) - 1
-	return fmt.Errorf("%s must be %s or %s, is %q", v.name, strings.Join(values[:last], ", "), values[last], v.value)
-}
-
-func (v variable) number() error {
-	if n, err := strconv.ParseInt(v.value, 10, 32); v.value != "" && (err != nil || n < 1) {
-		return fmt.Errorf("%s must be a positive integer without a unit (times are in milliseconds), is %q", v.name, v.value)
-	}
-	return nil
 }
 
 // checkEndpoint leaves the value out of its error, because a URL may contain a password.
@@ -111,13 +115,6 @@ func checkHeaders(v variable) error {
 	return nil
 }
 
-func checkCompression(v variable) error {
-	if v.value != "" && v.value != "gzip" && v.value != "none" { // the SDK compares this one case-sensitively
-		return fmt.Errorf("%s must be gzip or none, is %q", v.name, v.value)
-	}
-	return nil
-}
-
 func checkAuthority(v variable) error {
 	if v.value == "" {
 		return nil
@@ -141,16 +138,6 @@ func checkKeyPair(cert, key variable) error {
 	}
 	if _, err := tls.LoadX509KeyPair(cert.value, key.value); err != nil {
 		return fmt.Errorf("%s and %s: %w", cert.name, key.name, err)
-	}
-	return nil
-}
-
-func checkSampler(sampler, arg variable) error {
-	if !sampler.is("traceidratio") && !sampler.is("parentbased_traceidratio") {
-		return sampler.oneOf("always_on", "always_off", "traceidratio", "parentbased_always_on", "parentbased_always_off", "parentbased_traceidratio")
-	}
-	if ratio, err := strconv.ParseFloat(arg.value, 64); arg.value != "" && (err != nil || !(ratio >= 0 && ratio <= 1)) {
-		return fmt.Errorf("%s must be a number from 0 to 1, is %q", arg.name, arg.value)
 	}
 	return nil
 }

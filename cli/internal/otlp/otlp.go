@@ -9,8 +9,6 @@ import (
 
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/attribute"
-	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracegrpc"
-	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracehttp"
 	"go.opentelemetry.io/otel/sdk/resource"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/trace"
@@ -27,8 +25,9 @@ type Server struct {
 
 // Start returns a provider that exports spans in the background, and a function that sends the remaining ones and stops it. If the
 // environment does not ask for traces, the provider is nil and nothing is started. An error names the variable that is wrong.
+// Start rewrites the process's OTEL_ variables into the forms that the SDK supports.
 func Start(ctx context.Context, server Server, logger *slog.Logger) (_ trace.TracerProvider, stop func(), err error) {
-	protocol, err := readEnvironment()
+	protocol, err := readEnvironment(logger)
 	if err != nil || protocol == "" {
 		return nil, func() {}, err
 	}
@@ -38,14 +37,10 @@ func Start(ctx context.Context, server Server, logger *slog.Logger) (_ trace.Tra
 		attribute.String("service.instance.id", server.Node),
 	), resource.WithFromEnv())
 	if err != nil {
-		return nil, nil, fmt.Errorf("OTEL_RESOURCE_ATTRIBUTES must be a list such as a=1,b=2: %w", err)
+		logger.Warn("ignoring some attributes of the traces; OTEL_RESOURCE_ATTRIBUTES must be a list such as a=1,b=2", "error", err)
+		lookup("OTEL_RESOURCE_ATTRIBUTES").set("") // res has the valid ones, and the provider would report the others again
 	}
-	var exporter sdktrace.SpanExporter
-	if protocol == protocolGRPC {
-		exporter, err = otlptracegrpc.New(ctx)
-	} else {
-		exporter, err = otlptracehttp.New(ctx)
-	}
+	exporter, err := newExporter(ctx, protocol)
 	if err != nil {
 		return nil, nil, fmt.Errorf("check the OTEL_EXPORTER_OTLP variables: %w", err)
 	}

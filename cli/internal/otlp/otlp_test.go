@@ -69,7 +69,7 @@ func TestTheVariablesChooseTheProtocol(t *testing.T) {
 		{[]string{endpoint, "OTEL_EXPORTER_OTLP_PROTOCOL=grpc", "OTEL_EXPORTER_OTLP_TRACES_PROTOCOL=http/protobuf"}, protocolHTTP},
 	} {
 		setEnvironment(t, c.pairs...)
-		if got, err := readEnvironment(); err != nil || got != c.want {
+		if got, err := readEnvironment(slog.New(slog.DiscardHandler)); err != nil || got != c.want {
 			t.Errorf("%v: %q, %v; want %q", c.pairs, got, err, c.want)
 		}
 	}
@@ -82,21 +82,12 @@ func TestABadSettingIsNamedWithoutRevealingSecrets(t *testing.T) {
 		t.Fatal(err)
 	}
 	for pair, want := range map[string]string{
-		"OTEL_SDK_DISABLED=1":                                 "must be true or false",
-		"OTEL_TRACES_EXPORTER=zipkin":                         `must be otlp or none, is "zipkin"`,
-		"OTEL_EXPORTER_OTLP_PROTOCOL=http/json":               "must be grpc or http/protobuf",
 		"OTEL_EXPORTER_OTLP_ENDPOINT=localhost:4318":          "must be an http or https URL",
 		"OTEL_EXPORTER_OTLP_TRACES_ENDPOINT=http://a:secret@": "must be an http or https URL",
 		"OTEL_EXPORTER_OTLP_HEADERS=a=1,Bearer secret":        "entry 2",
 		"OTEL_EXPORTER_OTLP_TRACES_HEADERS=a=secret%":         "entry 1",
-		"OTEL_EXPORTER_OTLP_COMPRESSION=zstd":                 "must be gzip or none",
-		"OTEL_EXPORTER_OTLP_TIMEOUT=10s":                      "milliseconds",
 		"OTEL_EXPORTER_OTLP_CERTIFICATE=" + empty:             "contains no PEM certificate",
 		"OTEL_EXPORTER_OTLP_CLIENT_KEY=" + empty:              "must be set together",
-		"OTEL_TRACES_SAMPLER=sometimes":                       "parentbased_traceidratio",
-		"OTEL_TRACES_SAMPLER_ARG=10":                          "from 0 to 1",
-		"OTEL_BSP_MAX_QUEUE_SIZE=0":                           "positive integer",
-		"OTEL_RESOURCE_ATTRIBUTES=production":                 "must be a list",
 	} {
 		setEnvironment(t, endpoint, "OTEL_TRACES_SAMPLER=traceidratio", pair)
 		name, _, _ := strings.Cut(pair, "=")
@@ -122,5 +113,52 @@ func TestAFailingCollectorIsLoggedOnce(t *testing.T) {
 	stop()
 	if exports.Load() != 3 || strings.Count(log.String(), "403 Forbidden") != 1 {
 		t.Errorf("%d exports, and the log is:\n%s", exports.Load(), &log)
+	}
+}
+
+// exportOneSpan returns the log of a server that starts, records a span if tracing is on, and stops.
+func exportOneSpan(t *testing.T) string {
+	t.Helper()
+	var log bytes.Buffer
+	provider, stop, err := Start(t.Context(), Server{}, slog.New(slog.NewTextHandler(&log, nil)))
+	if err != nil {
+		t.Error(err)
+		return ""
+	}
+	if provider != nil {
+		_, span := provider.Tracer("test").Start(t.Context(), "call")
+		span.End()
+	}
+	stop()
+	return log.String()
+}
+
+func TestAnUnsupportedSettingIsIgnoredWithAWarning(t *testing.T) {
+	endpoint, exports := collector(t, http.StatusOK)
+	for pair, want := range map[string]struct{ exports, warnings int }{
+		"OTEL_TRACES_EXPORTER=otlp,console":     {1, 1},
+		"OTEL_TRACES_EXPORTER=console, OTLP,":   {1, 1},
+		"OTEL_TRACES_EXPORTER=zipkin":           {0, 1},
+		"OTEL_SDK_DISABLED=1":                   {1, 1},
+		"OTEL_EXPORTER_OTLP_PROTOCOL=http/json": {1, 1},
+		"OTEL_EXPORTER_OTLP_COMPRESSION=zstd":   {1, 1},
+		"OTEL_EXPORTER_OTLP_COMPRESSION=GZIP":   {1, 0},
+		"OTEL_EXPORTER_OTLP_HEADERS=a=1,":       {1, 0},
+		"OTEL_EXPORTER_OTLP_TIMEOUT=0":          {1, 0},
+		"OTEL_EXPORTER_OTLP_TIMEOUT=10s":        {1, 1},
+		"OTEL_EXPORTER_OTLP_TRACES_TIMEOUT=-1":  {1, 1},
+		"OTEL_BSP_EXPORT_TIMEOUT=0":             {1, 0},
+		"OTEL_BSP_SCHEDULE_DELAY=0":             {1, 1},
+		"OTEL_BSP_MAX_QUEUE_SIZE=0":             {1, 1},
+		"OTEL_TRACES_SAMPLER=jaeger_remote":     {1, 1},
+		"OTEL_TRACES_SAMPLER_ARG=10":            {1, 1},
+		"OTEL_RESOURCE_ATTRIBUTES=production":   {1, 1},
+	} {
+		setEnvironment(t, endpoint, "OTEL_TRACES_SAMPLER=traceidratio", pair)
+		name, _, _ := strings.Cut(pair, "=")
+		log := exportOneSpan(t)
+		if n := int(exports.Swap(0)); n != want.exports || strings.Count(log, "WARN") != want.warnings || strings.Count(log, name) != want.warnings {
+			t.Errorf("%s: %d exports, want %+v:\n%s", pair, n, want, log)
+		}
 	}
 }

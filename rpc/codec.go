@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -23,6 +24,11 @@ type binaryCodec struct{ codec.Proto }
 func (c binaryCodec) Unmarshal(data []byte, message any) error {
 	if err := boundFields(data); err != nil {
 		return err
+	}
+	if m, ok := message.(proto.Message); ok {
+		if err := boundBinaryValues(data, m); err != nil {
+			return err
+		}
 	}
 	return c.Proto.Unmarshal(data, message)
 }
@@ -74,7 +80,7 @@ func decodeREST(data []byte, m proto.Message) (field, text string) {
 
 // decodeJSON decodes data strictly into m. On failure, text describes the problem and field is its path, if known.
 func decodeJSON(data []byte, m proto.Message) (field, text string) {
-	if err := boundObjects(data); err != nil {
+	if err := cmp.Or(boundObjects(data), boundJSONValues(data)); err != nil {
 		return "", err.Error()
 	}
 	if !utf8.Valid(data) {
@@ -122,14 +128,22 @@ func boundFields(data []byte) error {
 
 // boundObjects refuses JSON of more than maxParts objects.
 func boundObjects(data []byte) error {
-	if len(data) <= 2*maxParts {
-		return nil
+	if hasMoreThan(data, '{', maxParts) {
+		return errParts
+	}
+	return nil
+}
+
+// hasMoreThan reports whether JSON has a delimiter more than limit times outside its strings.
+func hasMoreThan(data []byte, delimiter byte, limit int) bool {
+	if len(data) <= 2*limit {
+		return false
 	}
 	for n := 0; len(data) > 0; {
 		switch data[0] {
-		case '{':
-			if n++; n > maxParts {
-				return errParts
+		case delimiter:
+			if n++; n > limit {
+				return true
 			}
 		case '"':
 			data = skipString(data)
@@ -137,7 +151,7 @@ func boundObjects(data []byte) error {
 		}
 		data = data[1:]
 	}
-	return nil
+	return false
 }
 
 // skipString returns what comes after the JSON string at the start of data.

@@ -218,7 +218,7 @@ var limitTable = []Limit{
 	{"request_headers", "the request line and HTTP headers", "at most 32 KiB, within 10 s; over HTTP/2 within 35 s", "", "HTTP 431, or the connection is closed"},
 	{"slow_body", "sending a request's body", "at most 10 s behind a minimum rate of 64 KiB/s", "", "`unavailable` with a retry hint"},
 	{"unread_answer", "reading a response", "at most 30 s behind a minimum rate of 64 KiB/s", "", "the stream or connection is closed, and a claim's leases are released"},
-	{"parts", "nested messages in one request, at any depth", "at most 200,000", "", refused},
+	{"parts", "nested messages and values in one request, at any depth", "at most 200,000 messages, and 2,000,000 values in lists and maps; in JSON, fields count as values", "", refused},
 	{"inflight_bytes", "all requests that a node is receiving or processing", "256 MiB in total, counted as the bytes arrive; a compressed request counts at its largest possible size until it is decoded. Heartbeats and completions may use another 64 MiB (32 MiB if the request exceeds 10 MiB), and beyond that evict requests from slow clients", "", "`resource_exhausted` with a retry hint"},
 	{"turns", "`schedule` with exclusions or `GAP_SKIP`, previews, and calls that count a job's occurrences", "at most half of the CPUs evaluate schedules at once, a batch's items one at a time; a call waits up to 2 s for a free slot", "", "`resource_exhausted` with a retry hint; the call has no effect"},
 	{"dead_letter_ids", "`execution_ids`", "at most 1,000", "", refused},

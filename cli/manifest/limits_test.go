@@ -141,3 +141,19 @@ func TestACutExportIsRecognizedAfterItWasSavedOrJoined(t *testing.T) {
 		}
 	}
 }
+
+func TestAWideYAMLCollectionIsRefusedButALongListOfJobsIsNot(t *testing.T) {
+	// Punctuation in a string counts like any other, and is cheap to parse.
+	text := "'" + strings.Repeat(",", 600_000) + "'"
+	for format, refused := range map[string]bool{
+		"- id: a\n  payloadText: %s\n- id: b\n  payloadText: %s\n": false,
+		"- {id: a, payloadText: %s}\n- {id: b, payloadText: %s}\n": false,
+		"id: a\npayloadJson: [[%s], [%s]]\n":                       true,
+		"id: a\npayloadJson:\n- %s\n- %s\n":                        true,
+	} {
+		_, err := Read([]string{Stdin}, strings.NewReader(fmt.Sprintf(format, text, text)), "default")
+		if (err != nil) != refused || refused && !strings.Contains(err.Error(), "more than 1100000 punctuation") {
+			t.Errorf("%q: %v", format, err)
+		}
+	}
+}

@@ -8,12 +8,16 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v4"
+	"go.yaml.in/yaml/v4/plugin/loaderlimits"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/yamlwidth"
 )
 
 // parseYAML calls document with each document of src that is not empty.
 func parseYAML(src *source, document func(*node) error) error {
 	src.isYAML = true
-	loader, err := yaml.NewLoader(src)
+	width := yamlwidth.NewReader(src)
+	loader, err := yaml.NewLoader(width, yaml.WithPlugin(resettingPerCollection(width)))
 	if err != nil {
 		return fmt.Errorf("create YAML loader: %w", err)
 	}
@@ -22,6 +26,8 @@ func parseYAML(src *source, document func(*node) error) error {
 		switch err := loader.Load(&doc); {
 		case err == io.EOF:
 			return nil
+		case width.Exceeded():
+			return overLimit(src.unitLine, "has a list or object with %v; put each job in a document of its own", yamlwidth.ErrTooWide)
 		case err != nil:
 			return yamlError(src, err)
 		}
@@ -41,7 +47,20 @@ func parseYAML(src *source, document func(*node) error) error {
 			src.consumeLines(c.lastLine + 1)
 		}
 		src.startUnit()
+		width.Reset()
 	}
+}
+
+// resettingPerCollection resets width whenever a list or mapping begins outside brackets, so that a long list of ordinary jobs is not
+// too wide. The parser's depth check is the only hook that runs while it reads.
+func resettingPerCollection(width *yamlwidth.Reader) *loaderlimits.Plugin {
+	standard := loaderlimits.New()
+	return loaderlimits.New(loaderlimits.DepthFunc(func(depth int, at *loaderlimits.DepthContext) error {
+		if at.Kind == yaml.DepthKindBlock || depth == 1 {
+			width.Reset()
+		}
+		return standard.CheckDepth(depth, at)
+	}))
 }
 
 // yamlError converts the YAML library's error to a shorter one with a line number.

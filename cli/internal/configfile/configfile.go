@@ -17,6 +17,9 @@ import (
 // maxBytes limits the size of the file.
 const maxBytes = 256 << 10
 
+// maxValueBytes limits all values together, which aliases can make much larger than the file. Each counts one byte more than its text.
+const maxValueBytes = 1 << 20
+
 // Entry is one top-level key of a file.
 type Entry struct {
 	Key  string
@@ -41,12 +44,17 @@ func Read(path string) ([]Entry, error) {
 		return nil, fmt.Errorf("%s:%d: expected lines of the form \"key: value\", such as \"data: /var/lib/carillon\"", path, root.Line)
 	}
 	var entries []Entry
-	lines := map[string]int{}
+	lines, size := map[string]int{}, 0
 	for pair := range slices.Chunk(root.Content, 2) {
 		key, value := resolve(pair[0]), resolve(pair[1])
 		entry := Entry{Key: key.Value, Line: pair[0].Line, Collection: value.Kind != yaml.ScalarNode}
 		if first, repeated := lines[entry.Key]; repeated {
 			return nil, fmt.Errorf("%s:%d: %s: is already set on line %d", path, entry.Line, entry.Key, first)
+		}
+		for _, item := range itemsOf(value) {
+			if size += len(resolve(item).Value) + 1; size > maxValueBytes {
+				return nil, fmt.Errorf("%s:%d: YAML aliases expand the values to more than %d bytes", path, entry.Line, maxValueBytes)
+			}
 		}
 		if entry.Values, err = values(value); err != nil {
 			return nil, fmt.Errorf("%s:%d: %s: %w", path, entry.Line, entry.Key, err)
@@ -96,12 +104,15 @@ func invisibleCause(content []byte, number int) string {
 	return ""
 }
 
-func values(n *yaml.Node) (texts []string, err error) {
-	items := n.Content
+func itemsOf(n *yaml.Node) []*yaml.Node {
 	if n.Kind == yaml.ScalarNode {
-		items = []*yaml.Node{n}
+		return []*yaml.Node{n}
 	}
-	for i, item := range items {
+	return n.Content
+}
+
+func values(n *yaml.Node) (texts []string, err error) {
+	for i, item := range itemsOf(n) {
 		switch item = resolve(item); {
 		case item.Kind != yaml.ScalarNode:
 			return nil, errors.New("lists and mappings cannot be nested")

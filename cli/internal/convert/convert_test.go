@@ -122,7 +122,12 @@ func TestAFileThatCannotBeReadIsAnError(t *testing.T) {
 func TestLimits(t *testing.T) {
 	entries := func(n int) string { return "id,every\n" + strings.Repeat("a,\n", n) }
 	titles := func(n int) string { return strings.Repeat("title\n", n) + "id,every\na,1h\n" }
+	header := func(n int) string { return "id,every" + strings.Repeat(",", n-2) + "\na,1h\n" }
+	// Neither a misplaced quote nor a cell of several lines hides the width of a row, and separators in quotes do not count.
+	row := func(n int) string { return "id;every;payload\nb\";\"\na;1h; \";\"\";\n\"" + strings.Repeat(";", n-3) }
 	for name, edge := range map[string][2]string{
+		"headings":   {header(16384), header(16385)},
+		"cells":      {row(16384), row(16385)},
 		"entries":    {entries(maxEntries), entries(maxEntries + 1)},
 		"title rows": {titles(maxTitleRows), titles(maxTitleRows + 1)},
 	} {
@@ -192,5 +197,17 @@ func TestCellsThatAreNotTakenAsWrittenAreListed(t *testing.T) {
 	r := mustConvert(t, "id,at,zone,payload\na,2047-01-05T09:00:00Z,Europe/Berlin,x\nb,2047-01-05 09:00,UTC,\" x\"\n", Options{})
 	if wantNotes(t, r, map[int]string{2: "offset", 3: "white space"}); len(r.Jobs) != 1 {
 		t.Errorf("jobs: %v", r.Jobs)
+	}
+}
+
+func TestAWideYAMLDocumentIsRefused(t *testing.T) {
+	// Punctuation in a string counts like any other, and is cheap to parse.
+	atLimit := "kind: '" + strings.Repeat(",", 1_100_000-2) + "'"
+	half := atLimit[:len(atLimit)/2+100] + "'\n---\n"
+	for text, refused := range map[string]bool{atLimit: false, atLimit + " #": true, half + half: false} {
+		_, err := Convert("-", []byte(text), Options{Format: Kubernetes})
+		if (err != nil) != refused || refused && !strings.Contains(err.Error(), "more than 1100000 punctuation") {
+			t.Errorf("%d bytes: %v", len(text), err)
+		}
 	}
 }

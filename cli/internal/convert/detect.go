@@ -53,7 +53,7 @@ func detect(name, text string) Format {
 	isCrontab := !isStructured && hasCrontabEntry(text)
 	h, hasHeader := findHeader(text)
 	isLegend := hasHeader && isCrontab && strings.HasPrefix(h.headings[0], "#")
-	if hasHeader && !isLegend || extension == ".csv" || extension == ".tsv" {
+	if hasHeader && !isLegend || h.tooWide != nil && !isCrontab && !isStructured || extension == ".csv" || extension == ".tsv" {
 		return CSV
 	}
 	if !isCrontab {

@@ -14,6 +14,7 @@ import (
 	"go.yaml.in/yaml/v4"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/yamlwidth"
 	"github.com/carillon-scheduler/carillon/cron"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -39,8 +40,10 @@ func (c *conversion) readKubernetes(text string) error {
 	if c.Dialect >= cron.DialectQuartz {
 		return fmt.Errorf("a CronJob's schedule is never in %s syntax; remove --dialect", c.Dialect)
 	}
-	loader, err := yaml.NewLoader(strings.NewReader(text))
+	width := yamlwidth.NewReader(strings.NewReader(text))
+	loader, err := yaml.NewLoader(width)
 	for err == nil && c.overLimit() == nil {
+		width.Reset()
 		var document yaml.Node
 		if err = loader.Load(&document); err == nil {
 			for _, root := range document.Content {
@@ -50,6 +53,9 @@ func (c *conversion) readKubernetes(text string) error {
 	}
 	if err == nil || errors.Is(err, io.EOF) {
 		return nil
+	}
+	if width.Exceeded() {
+		return fmt.Errorf("a document has %w; shorten its lists, or convert it in parts", yamlwidth.ErrTooWide)
 	}
 	if invalid := (*yaml.LoadError)(nil); errors.As(err, &invalid) {
 		err = fmt.Errorf("line %d is not valid YAML: %s", invalid.Mark.Line, invalid.Message)

@@ -233,7 +233,9 @@ func (r row) setLabels(job *carillonv1.JobSpec) error {
 			return fmt.Errorf("the label %.64q is not valid; write key=value pairs with commas between them, each key once and "+
 				"of at most %d bytes, and values of at most %d", pair, maxLabelKeyBytes, maxLabelValueBytes)
 		}
-		setLabel(job, key, value)
+		if setLabel(job, key, value); len(job.Labels) > maxLabels {
+			return fmt.Errorf("it has more than %d labels", maxLabels)
+		}
 	}
 	return nil
 }

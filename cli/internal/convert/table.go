@@ -98,8 +98,11 @@ type header struct {
 	line      int
 	headings  []string
 	// columns has "" for a heading that is not known.
-	columns []column
-	known   int
+	columns    []column
+	known      int
+	hasEnabled bool
+	// tooWide reports a row with too many cells. It may be set even if no header was found, since that row may be the header.
+	tooWide error
 }
 
 // separatorLine matches the first line that Excel reads as the name of the separator, such as sep=;.
@@ -119,13 +122,17 @@ func findHeader(text string) (best header, found bool) {
 		separators = m[1]
 	}
 	for _, separator := range separators {
-		r := newCSVReader(text, separator)
+		narrow, wide := cutAtWideRow(text, separator)
+		if best.known == 0 && wide != nil {
+			best.tooWide = wide
+		}
+		r := newCSVReader(narrow, separator)
 		for range maxTitleRows + 1 {
 			cells, err := r.Read()
 			if err != nil || len(cells) < 2 {
 				continue
 			}
-			h := header{separator: separator, headings: cells}
+			h := header{separator: separator, headings: cells, tooWide: wide}
 			h.line, _ = r.FieldPos(0)
 			for _, cell := range cells {
 				c := columnOf(cell)
@@ -138,6 +145,7 @@ func findHeader(text string) (best header, found bool) {
 			}
 		}
 	}
+	best.hasEnabled = slices.Contains(best.columns, columnEnabled)
 	return best, best.known > 0
 }
 
@@ -146,6 +154,9 @@ type row map[column]string
 
 func (c *conversion) readCSV(text string) error {
 	h, ok := findHeader(text)
+	if h.tooWide != nil {
+		return h.tooWide
+	}
 	if !ok {
 		return fmt.Errorf("the table has no header in its first %d rows; add one that names a schedule column (cron, every or at) and "+
 			"others, such as id,queue,cron,zone,payload", maxTitleRows+1)
@@ -222,7 +233,7 @@ func (c *conversion) readRow(line int, h header, cells []string) {
 		}
 	}
 	notes := len(c.result.Notes)
-	if r[columnEnabled] == "" && slices.Contains(h.columns, columnEnabled) {
+	if r[columnEnabled] == "" && h.hasEnabled {
 		c.note(line, "the row does not say whether it is enabled, so the job is active")
 	}
 	job, err := c.jobOfRow(line, r)

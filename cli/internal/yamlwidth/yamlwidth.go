@@ -1,0 +1,48 @@
+// Package yamlwidth refuses very wide YAML before it is parsed, for packages manifest and convert.
+//
+// The YAML library builds a whole document before its values can be counted, and may first queue all tokens of a collection in
+// brackets. Each value and token takes about 200 bytes, so a few megabytes of text can take gigabytes. Every token but a plain string
+// begins with punctuation, so a Reader counts that on its way to the parser. A Reader is for one goroutine.
+package yamlwidth
+
+import (
+	"fmt"
+	"io"
+)
+
+// Limit is the most punctuation characters between two calls of Reset, with a pair of quotes counted once. Those in strings count too,
+// so it is above the size of the largest payload.
+const Limit = 1_100_000
+
+// ErrTooWide is the error of a Reader that has exceeded Limit.
+var ErrTooWide = fmt.Errorf("more than %d punctuation characters", Limit)
+
+// halves is what each character counts, times two.
+var halves = [256]int{',': 2, ':': 2, '-': 2, '?': 2, '[': 2, '{': 2, '#': 2, '&': 2, '*': 2, '!': 2, '"': 1, '\'': 1}
+
+// Reader passes text on until it exceeds Limit.
+type Reader struct {
+	in     io.Reader
+	halves int
+}
+
+// NewReader returns a Reader that reads from in.
+func NewReader(in io.Reader) *Reader { return &Reader{in: in} }
+
+// Read implements io.Reader.
+func (r *Reader) Read(p []byte) (int, error) {
+	n, err := r.in.Read(p)
+	for _, c := range p[:n] {
+		r.halves += halves[c]
+	}
+	if r.Exceeded() {
+		return 0, ErrTooWide
+	}
+	return n, err
+}
+
+// Exceeded reports whether Read has failed with ErrTooWide, which the parser does not pass on.
+func (r *Reader) Exceeded() bool { return r.halves > 2*Limit }
+
+// Reset starts a new count.
+func (r *Reader) Reset() { r.halves = 0 }

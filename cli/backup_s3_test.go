@@ -40,6 +40,9 @@ func startMinIO(t *testing.T) minio.Core {
 			unsetenv(t, name)
 		}
 	}
+	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
+	t.Setenv("AWS_CONFIG_FILE", os.DevNull)
+	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", os.DevNull)
 	t.Setenv("AWS_ENDPOINT_URL", "http://"+address)
 	t.Setenv("AWS_ACCESS_KEY_ID", minioUser)
 	t.Setenv("AWS_SECRET_ACCESS_KEY", minioPassword)

@@ -289,3 +289,10 @@ func TestMemoryDoesNotGrowWithTheSizeOfAShard(t *testing.T) {
 		return nil
 	}))
 }
+
+func TestAManifestWithTooManyValuesIsNotDecoded(t *testing.T) {
+	for values, want := range map[int]string{500_000: "checksum", 500_001: "more than 500000 values"} {
+		_, err := decodeManifest([]byte(`{"format":1,"backup":[{}` + strings.Repeat(",{}", values-2) + "]}"))
+		wantError(t, err, ErrDamaged, want)
+	}
+}

@@ -4,7 +4,7 @@
 // is written last and atomically, so a backup is complete exactly if it has one. docs/operations/backup.md specifies the format.
 //
 // Files are streamed through buffers of a fixed size. A Writer belongs to one goroutine, and a Reader is safe for concurrent use.
-// The package starts no goroutines.
+// The package starts no goroutines of its own.
 package archive
 
 import (
@@ -29,6 +29,8 @@ const (
 	// markerName is the file that reserves a destination for one backup. Readers do not need it.
 	markerName       = "started"
 	maxManifestBytes = 16 << 20
+	// maxManifestValues bounds the memory for decoding, because an empty shard or file takes 30 times the space of its text.
+	maxManifestValues = 500_000
 )
 
 // Errors that say why a backup cannot be written or read.
@@ -135,6 +137,9 @@ func decodeManifest(content []byte) (m Manifest, err error) {
 	if version.Format > Format {
 		return m, fmt.Errorf("%w: it has format %d, and this program reads up to format %d; use a newer carillon",
 			ErrNewerFormat, version.Format, Format)
+	}
+	if bytes.Count(content, []byte(",")) >= maxManifestValues {
+		return m, damaged("%s has more than %d values", manifestName, maxManifestValues)
 	}
 	var e envelope
 	var body bytes.Buffer

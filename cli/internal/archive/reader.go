@@ -65,6 +65,11 @@ func readFile(ctx context.Context, l Location, name string, limit int) ([]byte, 
 // Manifest returns the manifest, whose slices must not be modified.
 func (r *Reader) Manifest() Manifest { return r.manifest }
 
+// IgnoresKeys reports whether keys were given for a backup that is not encrypted.
+func (r *Reader) IgnoresKeys() bool {
+	return r.manifest.Encryption == Unencrypted && r.keys.identities != nil
+}
+
 // Description implements backup.Source.
 func (r *Reader) Description() backup.Description {
 	d := r.manifest.Description

@@ -20,15 +20,14 @@ const (
 	// partBytes is the size of the only upload buffer. With maxParts, it limits one shard's file to 78 GiB.
 	partBytes = 8 << 20
 	maxParts  = 10000
-	// maxResumes is how often in a row a download is resumed without receiving anything.
-	maxResumes = 3
 )
 
-// bucket is a Location on an S3-compatible server. The client library retries each request.
+// bucket is a Location on an S3-compatible server.
 type bucket struct {
 	client minio.Core
 	// prefix is empty or ends with a slash.
 	name, prefix string
+	warn         func(format string, args ...any)
 }
 
 func newBucket(path string, options S3Options) (Location, error) {
@@ -43,7 +42,7 @@ func newBucket(path string, options S3Options) (Location, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &bucket{client, name, prefix}, nil
+	return &bucket{client, name, prefix, options.Warn}, nil
 }
 
 func (b *bucket) String() string { return strings.TrimSuffix("s3://"+b.name+"/"+b.prefix, "/") }
@@ -70,14 +69,18 @@ func (b *bucket) explain(ctx context.Context, err error) error {
 	return fmt.Errorf("S3 server %s: %v", server, err)
 }
 
-func (b *bucket) isEmpty(ctx context.Context) (bool, error) {
-	for object := range b.client.Client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix, MaxKeys: 2}) {
-		// Web consoles represent an empty folder by an object with the folder's name.
-		if object.Err != nil || object.Key != b.prefix {
-			return false, b.explain(ctx, object.Err)
+func (b *bucket) isEmpty(ctx context.Context) (empty bool, err error) {
+	err = b.retry(ctx, func() error {
+		for object := range b.client.Client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix, MaxKeys: 2}) {
+			// Web consoles represent an empty folder by an object with the folder's name.
+			if object.Err != nil || object.Key != b.prefix {
+				return object.Err
+			}
 		}
-	}
-	return ctx.Err() == nil, ctx.Err()
+		empty = ctx.Err() == nil
+		return ctx.Err()
+	})
+	return empty, b.explain(ctx, err)
 }
 
 func (b *bucket) reserve(ctx context.Context, content []byte) error {
@@ -98,8 +101,10 @@ func (b *bucket) reserve(ctx context.Context, content []byte) error {
 
 func (b *bucket) putObject(ctx context.Context, name string, content []byte, options minio.PutObjectOptions) error {
 	options.DisableContentSha256 = true // avoids chunked signing, which not every server has
-	_, err := b.client.PutObject(ctx, b.name, b.prefix+name, bytes.NewReader(content), int64(len(content)), contentMD5(content), "", options)
-	return err
+	return b.retry(ctx, func() error {
+		_, err := b.client.PutObject(ctx, b.name, b.prefix+name, bytes.NewReader(content), int64(len(content)), contentMD5(content), "", options)
+		return err
+	})
 }
 
 // contentMD5 lets the server detect damage in transit. Buckets with object lock require it.
@@ -117,7 +122,8 @@ func (b *bucket) put(ctx context.Context, name string, write func(io.Writer) err
 	if err != nil && u.id != "" {
 		cleanup, cancel := cleanupContext(ctx)
 		defer cancel()
-		_ = b.client.AbortMultipartUpload(cleanup, b.name, b.prefix+name, u.id) // parts that remain are not visible as an object
+		// Parts that remain are not visible as an object.
+		_ = b.retry(cleanup, func() error { return b.client.AbortMultipartUpload(cleanup, b.name, b.prefix+name, u.id) })
 	}
 	return err
 }
@@ -131,6 +137,7 @@ type upload struct {
 	// id is empty until the first part is sent.
 	id    string
 	parts []minio.CompletePart
+	sent  int64
 }
 
 // Write implements io.Writer.
@@ -153,16 +160,25 @@ func (u *upload) sendPart() (err error) {
 		return fmt.Errorf("the file exceeds %d GiB, the limit for S3; back up to a directory instead", partBytes*maxParts>>30)
 	}
 	if u.id == "" {
-		if u.id, err = b.client.NewMultipartUpload(u.ctx, b.name, b.prefix+u.name, minio.PutObjectOptions{}); err != nil {
+		err = b.retry(u.ctx, func() (err error) {
+			u.id, err = b.client.NewMultipartUpload(u.ctx, b.name, b.prefix+u.name, minio.PutObjectOptions{})
+			return err
+		})
+		if err != nil {
 			return b.explain(u.ctx, err)
 		}
 	}
-	part, err := b.client.PutObjectPart(u.ctx, b.name, b.prefix+u.name, u.id, len(u.parts)+1, bytes.NewReader(content), int64(len(content)),
-		minio.PutObjectPartOptions{Md5Base64: contentMD5(content), DisableContentSha256: true})
+	var part minio.ObjectPart
+	options := minio.PutObjectPartOptions{Md5Base64: contentMD5(content), DisableContentSha256: true}
+	err = b.retry(u.ctx, func() (err error) {
+		part, err = b.client.PutObjectPart(u.ctx, b.name, b.prefix+u.name, u.id, len(u.parts)+1, bytes.NewReader(content), int64(len(content)), options)
+		return err
+	})
 	if err != nil {
 		return b.explain(u.ctx, err)
 	}
 	u.parts = append(u.parts, minio.CompletePart{PartNumber: part.PartNumber, ETag: part.ETag})
+	u.sent += int64(len(content))
 	u.buffer.Reset()
 	return nil
 }
@@ -175,14 +191,28 @@ func (u *upload) finish() error {
 	if err := u.sendPart(); err != nil {
 		return err
 	}
+	return b.explain(u.ctx, b.retry(u.ctx, u.complete))
+}
+
+// complete joins the parts. If the response to an earlier attempt was lost, the upload is gone and the object exists. The marker keeps
+// other backups from writing an object of that name.
+func (u *upload) complete() error {
+	b := u.bucket
 	_, err := b.client.CompleteMultipartUpload(u.ctx, b.name, b.prefix+u.name, u.id, u.parts, minio.PutObjectOptions{})
-	return b.explain(u.ctx, err)
+	if minio.ToErrorResponse(err).Code != minio.NoSuchUpload {
+		return err
+	}
+	object, statErr := b.client.StatObject(u.ctx, b.name, b.prefix+u.name, minio.StatObjectOptions{})
+	if isTemporary(statErr) || statErr == nil && object.Size == u.sent {
+		return statErr
+	}
+	return err
 }
 
 func (b *bucket) open(ctx context.Context, name string) (io.ReadCloser, error) {
 	d := &download{ctx: ctx, bucket: b, name: name}
-	if err := d.request(); err != nil {
-		return nil, err
+	if err := b.retry(ctx, d.request); err != nil {
+		return nil, b.explain(ctx, err)
 	}
 	return d, nil
 }
@@ -203,7 +233,7 @@ func (d *download) request() error {
 	}
 	body, _, _, err := d.bucket.client.GetObject(d.ctx, d.bucket.name, d.bucket.prefix+d.name, options)
 	if err != nil {
-		return d.bucket.explain(d.ctx, err)
+		return err
 	}
 	d.body = body
 	return nil
@@ -211,29 +241,35 @@ func (d *download) request() error {
 
 // Read implements io.Reader.
 func (d *download) Read(p []byte) (int, error) {
-	for resumes := 0; ; resumes++ {
-		n, err := d.body.Read(p)
-		d.offset += int64(n)
-		switch {
-		case err == nil, err == io.EOF:
-			return n, err
-		case n > 0: // the next read repeats the error
-			return n, nil
-		case resumes == maxResumes:
-			return 0, d.bucket.explain(d.ctx, err)
-		}
-		_ = d.body.Close() // it has already failed
-		if err := d.request(); err != nil {
-			return 0, err
+	n, err := d.body.Read(p)
+	if n == 0 && err != nil && err != io.EOF {
+		failed := d.bucket.retry(d.ctx, func() error {
+			_ = d.body.Close() // it has already failed
+			if err := d.request(); err != nil {
+				return err
+			}
+			if n, err = d.body.Read(p); n > 0 || err == io.EOF {
+				return nil
+			}
+			return err
+		})
+		if failed != nil {
+			return 0, d.bucket.explain(d.ctx, failed)
 		}
 	}
+	d.offset += int64(n)
+	if err != io.EOF {
+		err = nil // the next read repeats it
+	}
+	return n, err
 }
 
 // Close implements io.Closer.
 func (d *download) Close() error { return d.body.Close() }
 
 func (b *bucket) remove(ctx context.Context, name string) error {
-	if err := b.explain(ctx, b.client.RemoveObject(ctx, b.name, b.prefix+name, minio.RemoveObjectOptions{})); !errors.Is(err, fs.ErrNotExist) {
+	err := b.retry(ctx, func() error { return b.client.RemoveObject(ctx, b.name, b.prefix+name, minio.RemoveObjectOptions{}) })
+	if err := b.explain(ctx, err); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil

@@ -3,6 +3,7 @@ package archive
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -13,7 +14,6 @@ import (
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
-	"golang.org/x/net/http/httpproxy"
 )
 
 const (
@@ -25,34 +25,45 @@ const (
 
 // S3Options says how to reach an S3-compatible server.
 type S3Options struct {
-	// Endpoint is a URL or a host, for which HTTPS is used. Default: Amazon S3.
+	// Endpoint is a URL or a host, for which HTTPS is used. Default: the one in the AWS settings, or Amazon S3.
 	Endpoint string
 	// Region is the bucket's region. By default the server is asked for it.
 	Region string
-	// Profile selects a profile of the AWS credentials file, even if the environment has an access key.
+	// Profile selects a profile of the AWS configuration, even if the environment has an access key.
 	Profile string
-	// UseRole takes credentials from the role of the instance, container or pod. Nothing else contacts a metadata service.
+	// UseRole takes credentials from the role of the instance, container or pod. Without it, a metadata service is contacted only
+	// if the profile names one.
 	UseRole bool
+	// Warn, if set, is called when a request has failed and will be repeated.
+	Warn func(format string, args ...any)
 }
 
 func newS3Client(options S3Options) (minio.Core, error) {
-	endpoint, err := parseEndpoint(cmp.Or(options.Endpoint, amazonEndpoint))
+	settings, err := loadAWSSettings(options)
+	if err != nil {
+		return minio.Core{}, err
+	}
+	endpoint, err := parseEndpoint(cmp.Or(options.Endpoint, settings.endpoint()))
 	if err != nil {
 		return minio.Core{}, err
 	}
 	secure := endpoint.Scheme == "https"
-	transport, err := newTransport(secure)
+	transport, err := newTransport(secure, settings.authorities())
 	if err != nil {
 		return minio.Core{}, err
 	}
-	creds, err := findCredentials(options, &http.Client{Transport: transport})
+	provider, err := settings.credentials(options.UseRole)
 	if err != nil {
 		return minio.Core{}, err
 	}
-	client, err := minio.New(endpoint.Host, &minio.Options{Creds: creds, Secure: secure, Region: options.Region, Transport: transport})
+	client, err := minio.New(endpoint.Host, &minio.Options{
+		Creds: credentials.New(provider), Secure: secure, Region: options.Region, Transport: transport,
+		MaxRetries: 2, // enough to correct the region; bucket.retry waits through outages
+	})
 	if err != nil {
 		return minio.Core{}, fmt.Errorf("S3 endpoint: %w", err)
 	}
+	client.SetS3EnableDualstack(settings.dualStack())
 	return minio.Core{Client: client}, nil
 }
 
@@ -68,37 +79,15 @@ func parseEndpoint(text string) (*url.URL, error) {
 	return u, nil
 }
 
-func findCredentials(options S3Options, client *http.Client) (*credentials.Credentials, error) {
-	if options.UseRole {
-		// A metadata service is local to the machine, so a proxy would respond with its own role.
-		direct := client.Transport.(*http.Transport).Clone()
-		direct.Proxy = nil
-		return credentials.New(&credentials.IAM{Client: &http.Client{Transport: direct, Timeout: dialTimeout}}), nil
-	}
-	sources := []*credentials.Credentials{credentials.NewFileAWSCredentials("", options.Profile)}
-	if options.Profile == "" {
-		sources = append([]*credentials.Credentials{credentials.NewEnvAWS()}, sources...)
-	}
-	cause := errors.New("the profile has no access key")
-	for _, source := range sources {
-		value, err := source.GetWithContext(&credentials.CredContext{Client: client})
-		if err == nil && value.AccessKeyID != "" && value.SecretAccessKey != "" {
-			return source, nil
-		}
-		cause = cmp.Or(err, cause)
-	}
-	return nil, fmt.Errorf("no S3 credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, add a profile to ~/.aws/credentials, "+
-		"or give --s3-use-role (credentials file: %v)", cause)
-}
-
-func newTransport(secure bool) (*http.Transport, error) {
+func newTransport(secure bool, authorities *x509.CertPool) (*http.Transport, error) {
 	transport, err := minio.DefaultTransport(secure)
 	if err != nil {
 		return nil, err
 	}
-	// http.ProxyFromEnvironment does not see HTTPS_PROXY in a process that has started a node; see package control.
-	proxy := httpproxy.FromEnvironment().ProxyFunc()
-	transport.Proxy = func(r *http.Request) (*url.URL, error) { return proxy(r.URL) }
+	if secure && authorities != nil {
+		transport.TLSClientConfig.RootCAs = authorities
+	}
+	transport.Proxy = proxyFor
 	transport.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, network, address)
 		if err != nil {

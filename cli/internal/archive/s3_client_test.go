@@ -5,45 +5,130 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"path"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 )
 
-// isolateCredentials hides the machine's AWS settings, and points the lookup of a role at a local server, so that no test can reach a
-// real metadata service. It returns the number of requests to that server.
-func isolateCredentials(t *testing.T) (roleRequests *atomic.Int32) {
+// isolateCredentials hides the machine's AWS and proxy settings, and points both metadata services and STS at a local server, so that
+// no test can reach a real one. It returns the number of requests to that server.
+func isolateCredentials(t *testing.T) (requests *atomic.Int32) {
 	for _, variable := range os.Environ() {
-		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "AWS_") {
+		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "AWS_") || strings.HasSuffix(strings.ToUpper(name), "_PROXY") {
 			t.Setenv(name, "")
 		}
 	}
-	roleRequests = &atomic.Int32{}
-	role := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		roleRequests.Add(1)
-		fmt.Fprint(w, `{"AccessKeyId": "role", "SecretAccessKey": "secret", "Expiration": "2999-01-01T00:00:00Z"}`)
+	requests = &atomic.Int32{}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		requests.Add(1)
+		serveCredentials(w, r)
 	}))
-	t.Cleanup(role.Close)
-	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", role.URL)
+	t.Cleanup(server.Close)
+	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", server.URL+"/role")
+	t.Setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", server.URL)
+	t.Setenv("AWS_ENDPOINT_URL_STS", server.URL)
 	t.Setenv("AWS_CONFIG_FILE", saveFile(t, ""))
 	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", saveFile(t, ""))
-	return roleRequests
+	return requests
+}
+
+// serveCredentials acts as STS, as the metadata services and as a proxy for them. The access key says how it was obtained.
+func serveCredentials(w http.ResponseWriter, r *http.Request) {
+	switch action := r.FormValue("Action"); {
+	case action != "":
+		key := action
+		if r.URL.IsAbs() {
+			key += " by proxy"
+		}
+		fmt.Fprintf(w, `<%[1]sResponse><%[1]sResult><Credentials><AccessKeyId>%s</AccessKeyId><SecretAccessKey>s</SecretAccessKey>
+			<SessionToken>t</SessionToken><Expiration>2100-01-01T00:00:00Z</Expiration></Credentials></%[1]sResult></%[1]sResponse>`, action, key)
+	case r.Method == http.MethodPut, strings.HasSuffix(r.URL.Path, "/"): // a session token, or the name of the instance's role
+		w.Header().Set("X-Aws-Ec2-Metadata-Token-Ttl-Seconds", "300")
+		fmt.Fprint(w, "instance")
+	default:
+		fmt.Fprintf(w, `{"Code": "Success", "AccessKeyId": %q, "SecretAccessKey": "s", "Expiration": "2100-01-01T00:00:00Z"}`, path.Base(r.URL.Path))
+	}
+}
+
+// presign returns the address that a request would go to and the access key that would sign it, or an error in place of both. It
+// sends nothing to S3.
+func presign(t *testing.T, options S3Options) (host, accessKey string) {
+	options.Region = "us-west-2"
+	client, err := newS3Client(options)
+	if err != nil {
+		return err.Error(), err.Error()
+	}
+	u, err := client.PresignedGetObject(t.Context(), "backups", "file", time.Minute, nil)
+	if err != nil {
+		return err.Error(), err.Error()
+	}
+	accessKey, _, _ = strings.Cut(u.Query().Get("X-Amz-Credential"), "/")
+	return u.Host, accessKey
+}
+
+const profileKeys = "aws_access_key_id=file\naws_secret_access_key=s\n"
+
+func TestProfilesResolveAsInTheAWSCLI(t *testing.T) {
+	isolateCredentials(t)
+	const role = "role_arn=arn:aws:iam::123456789012:role/backup\n"
+	for profile, want := range map[string]string{
+		profileKeys: "file",
+		role + "source_profile=base\n[profile base]\n" + profileKeys: "AssumeRole",
+		role + "credential_source=Ec2InstanceMetadata":               "AssumeRole",
+		role + "credential_source=EcsContainer":                      "AssumeRole",
+		role + "web_identity_token_file=" + saveFile(t, "token"):     "AssumeRoleWithWebIdentity",
+	} {
+		t.Setenv("AWS_CONFIG_FILE", saveFile(t, "[profile backup]\n"+profile))
+		if _, got := presign(t, S3Options{Profile: "backup"}); got != want {
+			t.Errorf("%q: the access key is %q, want %q", profile, got, want)
+		}
+	}
+}
+
+func TestWebIdentityFollowsTheProxyVariables(t *testing.T) {
+	isolateCredentials(t)
+	server := os.Getenv("AWS_ENDPOINT_URL_STS")
+	t.Setenv("HTTP_PROXY", server)
+	// Go never proxies 127.0.0.1 or "localhost", but it compares that name case-sensitively.
+	t.Setenv("AWS_ENDPOINT_URL_STS", strings.Replace(server, "127.0.0.1", "LocalHost", 1))
+	t.Setenv("AWS_WEB_IDENTITY_TOKEN_FILE", saveFile(t, "token"))
+	t.Setenv("AWS_ROLE_ARN", "arn:aws:iam::123456789012:role/backup")
+	for _, useRole := range []bool{false, true} {
+		if _, got := presign(t, S3Options{UseRole: useRole}); got != "AssumeRoleWithWebIdentity by proxy" {
+			t.Errorf("UseRole %t: the access key is %q", useRole, got)
+		}
+	}
+}
+
+func TestAWSSettingsChooseTheEndpoint(t *testing.T) {
+	for _, c := range []struct{ variable, profile, want string }{
+		{"", "", "backups.s3.dualstack.us-west-2.amazonaws.com"},
+		{"", "use_dualstack_endpoint=false", "backups.s3.us-west-2.amazonaws.com"},
+		{"AWS_USE_DUALSTACK_ENDPOINT=false", "use_dualstack_endpoint=true", "backups.s3.us-west-2.amazonaws.com"},
+		{"AWS_USE_FIPS_ENDPOINT=true", "", "backups.s3-fips.dualstack.us-west-2.amazonaws.com"},
+		{"", "endpoint_url=http://127.0.0.1:1", "127.0.0.1:1"},
+		{"", "services=own\n[services own]\ns3 =\n  endpoint_url = http://127.0.0.1:2", "127.0.0.1:2"},
+		{"AWS_ENDPOINT_URL=http://127.0.0.1:3", "endpoint_url=http://127.0.0.1:1", "127.0.0.1:3"},
+	} {
+		isolateCredentials(t)
+		t.Setenv("AWS_SHARED_CREDENTIALS_FILE", saveFile(t, "[default]\n"+profileKeys))
+		t.Setenv("AWS_CONFIG_FILE", saveFile(t, "[default]\n"+c.profile))
+		if name, value, ok := strings.Cut(c.variable, "="); ok {
+			t.Setenv(name, value)
+		}
+		if got, _ := presign(t, S3Options{}); got != c.want {
+			t.Errorf("%+v: the host is %s", c, got)
+		}
+	}
 }
 
 func TestARoleIsOnlyLookedUpOnRequest(t *testing.T) {
 	roleRequests := isolateCredentials(t)
-	accessKey := func(options S3Options) string {
-		found, err := findCredentials(options, &http.Client{Transport: &http.Transport{DisableKeepAlives: true}})
-		if err != nil {
-			return err.Error()
-		}
-		value, err := found.GetWithContext(nil)
-		must(t, err)
-		return value.AccessKeyID
-	}
 	want := func(options S3Options, prefix string, requests int32) {
 		t.Helper()
-		if got := accessKey(options); !strings.HasPrefix(got, prefix) || roleRequests.Load() != requests {
+		if _, got := presign(t, options); !strings.HasPrefix(got, prefix) || roleRequests.Load() != requests {
 			t.Errorf("%+v: %q after %d requests for a role, want %q after %d", options, got, roleRequests.Load(), prefix, requests)
 		}
 	}
@@ -57,6 +142,10 @@ func TestARoleIsOnlyLookedUpOnRequest(t *testing.T) {
 	want(S3Options{Profile: "other"}, "profile", 0)
 	want(S3Options{Profile: "missing"}, "no S3 credentials", 0)
 	want(S3Options{UseRole: true}, "role", 1)
+	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", "")
+	want(S3Options{UseRole: true}, "instance", 4)
+	t.Setenv("AWS_CONFIG_FILE", saveFile(t, "[profile empty]\ndefaults_mode=auto"))
+	want(S3Options{Profile: "empty"}, "no S3 credentials", 4)
 }
 
 func TestBadLocationsAreRefused(t *testing.T) {

@@ -1,0 +1,168 @@
+package archive
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/iotest"
+	"testing/synctest"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+)
+
+// memoryS3 is an S3 server for one object, without a network. fault sees every request and decides whether to serve it.
+type memoryS3 struct {
+	object, parts []byte
+	fault         s3Fault
+}
+
+type s3Fault func(operation string, serve func() *http.Response) (*http.Response, error)
+
+func s3Response(status int, body string) *http.Response {
+	w := httptest.NewRecorder()
+	w.Header().Set("Last-Modified", time.Now().UTC().Format(http.TimeFormat))
+	w.Header().Set("Content-Length", fmt.Sprint(len(body)))
+	w.WriteHeader(status)
+	res := w.Result()
+	res.Body = io.NopCloser(strings.NewReader(body))
+	return res
+}
+
+func s3Error(status int, code string) *http.Response {
+	return s3Response(status, "<Error><Code>"+code+"</Code><Message>"+code+"</Message></Error>")
+}
+
+func (s *memoryS3) RoundTrip(r *http.Request) (*http.Response, error) {
+	operation := r.Method
+	for _, parameter := range []string{"location", "list-type", "uploads", "uploadId"} {
+		if r.URL.Query().Has(parameter) {
+			operation += " " + parameter
+		}
+	}
+	return s.fault(operation, func() *http.Response { return s.serve(operation, r) })
+}
+
+func (s *memoryS3) serve(operation string, r *http.Request) *http.Response {
+	switch operation {
+	case "POST uploads":
+		return s3Response(http.StatusOK, "<Result><UploadId>1</UploadId></Result>")
+	case "PUT uploadId":
+		part, _ := io.ReadAll(r.Body)
+		s.parts = append(s.parts, part...)
+	case "POST uploadId":
+		if s.parts == nil {
+			return s3Error(http.StatusNotFound, minio.NoSuchUpload)
+		}
+		s.object, s.parts = s.parts, nil
+		return s3Response(http.StatusOK, "<Result><Bucket>backups</Bucket></Result>")
+	case "GET", "HEAD":
+		return s3Response(http.StatusOK, string(s.object))
+	case "DELETE", "DELETE uploadId":
+		return s3Response(http.StatusNoContent, "")
+	}
+	return s3Response(http.StatusOK, "<Result/>")
+}
+
+// useFaultyBucket makes every kind of request that a backup does, and returns the first error.
+func useFaultyBucket(ctx context.Context, t *testing.T, fault s3Fault) error {
+	client, err := minio.NewCore("127.0.0.1", &minio.Options{Creds: credentials.NewStaticV4("a", "b", ""), Transport: &memoryS3{fault: fault}})
+	must(t, err)
+	b, content := &bucket{client: *client, name: "backups"}, make([]byte, partBytes+1)
+	if _, err := Create(ctx, b, Keys{}); err != nil {
+		return err
+	}
+	if err := b.put(ctx, "file", writing(content)); err != nil {
+		return err
+	}
+	if read, err := readFile(ctx, b, "file", len(content)); err != nil || !bytes.Equal(read, content) {
+		return fmt.Errorf("read %d bytes: %v", len(read), err)
+	}
+	return b.remove(ctx, "file")
+}
+
+func cutResponse() (*http.Response, error) {
+	res := s3Response(http.StatusOK, "")
+	res.Body = io.NopCloser(iotest.ErrReader(io.ErrUnexpectedEOF))
+	return res, nil
+}
+
+func TestEveryS3RequestOutlastsAnOutage(t *testing.T) {
+	for name, c := range map[string]struct {
+		only string
+		fail func() (*http.Response, error)
+	}{
+		"503":             {"", func() (*http.Response, error) { return s3Response(http.StatusServiceUnavailable, ""), nil }},
+		"no response":     {"", func() (*http.Response, error) { return nil, io.EOF }},
+		"cut download":    {"GET", cutResponse},
+		"error after 200": {"POST uploadId", func() (*http.Response, error) { return s3Error(http.StatusOK, "InternalError"), nil }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				began := map[string]time.Time{}
+				err := useFaultyBucket(t.Context(), t, func(operation string, serve func() *http.Response) (*http.Response, error) {
+					if began[operation].IsZero() {
+						began[operation] = time.Now()
+					}
+					// The lookup of the region is part of the first listing, so both share one outage.
+					began["GET list-type"] = began["GET location"]
+					if (c.only == "" || c.only == operation) && time.Since(began[operation]) < 2*time.Minute {
+						return c.fail()
+					}
+					return serve(), nil
+				})
+				if err != nil {
+					t.Error(err)
+				}
+			})
+		})
+	}
+}
+
+func TestAnUploadWhoseLastResponseIsLostSucceedsOnlyIfItIsStored(t *testing.T) {
+	for _, stored := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			err := useFaultyBucket(t.Context(), t, func(operation string, serve func() *http.Response) (*http.Response, error) {
+				if operation == "POST uploadId" && !stored {
+					return s3Error(http.StatusNotFound, minio.NoSuchUpload), nil
+				}
+				res := serve()
+				if operation == "POST uploadId" && res.StatusCode == http.StatusOK {
+					return nil, io.EOF
+				}
+				return res, nil
+			})
+			if stored && err != nil || !stored && !strings.Contains(fmt.Sprint(err), minio.NoSuchUpload) {
+				t.Errorf("stored %t: %v", stored, err)
+			}
+		})
+	}
+}
+
+func TestS3RetriesEnd(t *testing.T) {
+	for name, c := range map[string]struct {
+		status        int
+		timeout, most time.Duration
+	}{
+		"after a long outage": {http.StatusServiceUnavailable, time.Hour, 3 * time.Minute},
+		"with the context":    {http.StatusServiceUnavailable, time.Minute, time.Minute},
+		"at a refusal":        {http.StatusForbidden, time.Hour, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), c.timeout)
+			defer cancel()
+			began := time.Now()
+			err := useFaultyBucket(ctx, t, func(string, func() *http.Response) (*http.Response, error) { return s3Error(c.status, "No"), nil })
+			if err == nil || time.Since(began) > c.most || ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
+				t.Errorf("%s: %v after %s", name, err, time.Since(began))
+			}
+		})
+	}
+}

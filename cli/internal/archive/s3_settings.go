@@ -1,0 +1,154 @@
+package archive
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
+	"github.com/aws/aws-sdk-go-v2/config"
+	"github.com/aws/aws-sdk-go-v2/credentials/ec2rolecreds"
+	"github.com/aws/aws-sdk-go-v2/credentials/endpointcreds"
+	"github.com/aws/aws-sdk-go-v2/credentials/stscreds"
+	"github.com/aws/aws-sdk-go-v2/feature/ec2/imds"
+	"github.com/aws/aws-sdk-go-v2/service/sts"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+	"golang.org/x/net/http/httpproxy"
+)
+
+// awsSettings is what the AWS environment variables and configuration files say.
+type awsSettings struct {
+	config  aws.Config
+	env     config.EnvConfig
+	profile config.SharedConfig
+}
+
+// loadAWSSettings makes no request. Credentials are fetched when they are first used.
+func loadAWSSettings(options S3Options) (s awsSettings, err error) {
+	client := awshttp.NewBuildableClient().WithTimeout(dialTimeout).WithTransportOptions(func(t *http.Transport) { t.Proxy = proxyFor })
+	s.config, err = config.LoadDefaultConfig(context.Background(),
+		config.WithSharedConfigProfile(options.Profile), config.WithRegion(options.Region), config.WithDefaultRegion("us-east-1"),
+		config.WithHTTPClient(client), config.WithCredentialsCacheOptions(renewEarly),
+		config.WithEndpointCredentialOptions(func(o *endpointcreds.Options) { o.HTTPClient = client }),
+		config.WithDefaultsMode(aws.DefaultsModeLegacy), // a profile's "auto" would contact the metadata service
+	)
+	if errors.Is(err, config.AssumeRoleTokenProviderNotSetError{}) {
+		err = errors.New("the profile needs an MFA code; set the variables that 'aws configure export-credentials --format env' prints")
+	}
+	if err != nil {
+		return s, fmt.Errorf("no S3 credentials: read the AWS configuration: %w", err)
+	}
+	for _, source := range s.config.ConfigSources {
+		switch source := source.(type) {
+		case config.EnvConfig:
+			s.env = source
+		case config.SharedConfig:
+			s.profile = source
+		}
+	}
+	return s, nil
+}
+
+// renewEarly keeps temporary credentials from expiring during a request.
+func renewEarly(o *aws.CredentialsCacheOptions) { o.ExpiryWindow = time.Minute }
+
+// metadataIPv6 holds the IPv6 addresses of the metadata services. Their IPv4 addresses are link-local.
+var metadataIPv6 = netip.MustParsePrefix("fd00:ec2::/64")
+
+// proxyFor follows the proxy variables, except for metadata services, where a proxy would respond with its own role.
+func proxyFor(r *http.Request) (*url.URL, error) {
+	if ip, err := netip.ParseAddr(r.URL.Hostname()); err == nil && (ip.IsLinkLocalUnicast() || metadataIPv6.Contains(ip)) {
+		return nil, nil
+	}
+	// http.ProxyFromEnvironment does not see HTTPS_PROXY in a process that has started a node; see package control.
+	return httpproxy.FromEnvironment().ProxyFunc()(r.URL)
+}
+
+// authorities returns the certificates of AWS_CA_BUNDLE or ca_bundle, or nil.
+func (s awsSettings) authorities() *x509.CertPool {
+	return s.config.HTTPClient.(*awshttp.BuildableClient).GetTransport().TLSClientConfig.RootCAs
+}
+
+// dualStack is on unless it is turned off, because those endpoints work over both IPv4 and IPv6.
+func (s awsSettings) dualStack() bool {
+	return cmp.Or(s.env.UseDualStackEndpoint, s.profile.UseDualStackEndpoint) != aws.DualStackEndpointStateDisabled
+}
+
+// endpoint returns the configured address of S3, or Amazon's.
+func (s awsSettings) endpoint() string {
+	// These two only look up a variable or a map, and never fail.
+	inEnv, _, _ := s.env.GetServiceBaseEndpoint(context.Background(), "S3")
+	inProfile, _, _ := s.profile.GetServiceBaseEndpoint(context.Background(), "S3")
+	configured := cmp.Or(inEnv, s.env.BaseEndpoint, inProfile, s.profile.BaseEndpoint)
+	switch {
+	case configured != "" && !aws.ToBool(cmp.Or(s.env.IgnoreConfiguredEndpoints, s.profile.IgnoreConfiguredEndpoints)):
+		return configured
+	case cmp.Or(s.env.UseFIPSEndpoint, s.profile.UseFIPSEndpoint) != aws.FIPSEndpointStateEnabled:
+		return amazonEndpoint
+	case s.dualStack():
+		return "s3-fips.dualstack." + s.config.Region + ".amazonaws.com"
+	}
+	return "s3-fips." + s.config.Region + ".amazonaws.com"
+}
+
+// credentials returns the first source in the order of the AWS CLI, but does not fall back to a metadata service.
+func (s awsSettings) credentials(useRole bool) (credentials.Provider, error) {
+	if useRole {
+		return s.role(), nil
+	}
+	if chain, ok := s.config.Credentials.(aws.CredentialProviderSource); ok {
+		// The first source is a profile if that names a metadata service as its credential_source.
+		if first := cmp.Or(chain.ProviderSources()...); first != aws.CredentialSourceIMDS && first != aws.CredentialSourceHTTP {
+			return cachedCredentials{s.config.Credentials}, nil
+		}
+	}
+	return nil, errors.New("no S3 credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, configure a profile in ~/.aws, " +
+		"or give --s3-use-role for the role of this instance or container")
+}
+
+// role returns the role of the pod, container or instance even if there is an access key, which the SDK's chain would prefer.
+func (s awsSettings) role() credentials.Provider {
+	var provider aws.CredentialsProvider
+	switch {
+	case s.env.WebIdentityTokenFilePath != "":
+		provider = stscreds.NewWebIdentityRoleProvider(sts.NewFromConfig(s.config), s.env.RoleARN,
+			stscreds.IdentityTokenFile(s.env.WebIdentityTokenFilePath),
+			func(o *stscreds.WebIdentityRoleOptions) { o.RoleSessionName = s.env.RoleSessionName })
+	case s.env.ContainerCredentialsRelativePath != "" || s.env.ContainerCredentialsEndpoint != "":
+		// The SDK interprets these variables only within its chain.
+		return &credentials.IAM{Client: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: dialTimeout}}
+	default:
+		provider = ec2rolecreds.New(func(o *ec2rolecreds.Options) { o.Client = imds.NewFromConfig(s.config) })
+	}
+	return cachedCredentials{aws.NewCredentialsCache(provider, renewEarly)}
+}
+
+// cachedCredentials adapts a credentials cache of the AWS SDK to the S3 client.
+type cachedCredentials struct{ cache aws.CredentialsProvider }
+
+// RetrieveWithCredContext implements credentials.Provider.
+func (c cachedCredentials) RetrieveWithCredContext(caller *credentials.CredContext) (credentials.Value, error) {
+	ctx := context.Background()
+	if caller != nil && caller.Context != nil {
+		ctx = caller.Context
+	}
+	found, err := c.cache.Retrieve(ctx)
+	return credentials.Value{
+		AccessKeyID: found.AccessKeyID, SecretAccessKey: found.SecretAccessKey, SessionToken: found.SessionToken, SignerType: credentials.SignatureV4,
+	}, err
+}
+
+// Retrieve implements credentials.Provider.
+func (c cachedCredentials) Retrieve() (credentials.Value, error) {
+	return c.RetrieveWithCredContext(nil)
+}
+
+// IsExpired implements credentials.Provider. It leaves the decision to the cache.
+func (cachedCredentials) IsExpired() bool { return true }

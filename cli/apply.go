@@ -54,13 +54,13 @@ func (p *program) apply(_ context.Context, c *call) error {
 	}
 	jobs, err := p.readJobs(c)
 	if err != nil {
-		return err
+		return withProgress(err, "nothing was changed")
 	}
 	// An apply has no overall deadline. The timeout applies to each request.
 	ctx := c.Context.Context
 	plan, err := p.planOf(ctx, c, jobs)
 	if err != nil {
-		return err
+		return withProgress(err, "nothing was changed")
 	}
 	p.warnOfUnscheduled(plan)
 	if c.Bool("dry-run") {
@@ -255,6 +255,9 @@ func (p *plan) count(action string) (n int) {
 	return n
 }
 
-func (p *plan) differs() bool {
-	return p.count(actionCreate)+p.count(actionUpdate)+p.count(actionDelete) > 0
+func (p *plan) differs() bool { return p.changes() > 0 }
+
+// changes counts the steps that change a job and have not failed.
+func (p *plan) changes() int {
+	return p.count(actionCreate) + p.count(actionUpdate) + p.count(actionDelete)
 }

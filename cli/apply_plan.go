@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,23 +49,23 @@ func (p *program) planOf(ctx context.Context, c *call, jobs []manifest.Job) (*pl
 	})
 }
 
-// each calls do concurrently for the steps and stops at the first error. It advances bar, which may be nil.
+// each calls do concurrently for the steps and stops at the first error or when ctx ends. It advances bar, which may be nil.
 func each(ctx context.Context, steps []*step, bar *progressbar.ProgressBar, do func(context.Context, *step) error) error {
-	calls, ctx := errgroup.WithContext(ctx)
+	calls, running := errgroup.WithContext(ctx)
 	calls.SetLimit(applyInFlight)
 	for _, s := range steps {
-		if ctx.Err() != nil {
+		if running.Err() != nil {
 			break
 		}
 		calls.Go(func() error {
-			err := do(ctx, s)
+			err := do(running, s)
 			if bar != nil {
 				_ = bar.Add(1) // A failure to draw the bar must not stop the work.
 			}
 			return err
 		})
 	}
-	err := calls.Wait()
+	err := cmp.Or(calls.Wait(), ctx.Err())
 	if bar != nil && err != nil {
 		_ = bar.Clear() // Only a completed bar clears itself.
 	}

@@ -19,6 +19,7 @@ const applyBlock = 512
 // rejected, but stops if the server is unreachable.
 func (p *program) executePlan(ctx context.Context, c *call, plan *plan) error {
 	var stopped error
+	planned := plan.changes()
 	bar := p.applyBar(c, len(plan.steps))
 	for left := plan.steps; len(left) > 0 && stopped == nil; {
 		n := blockOf(left)
@@ -38,7 +39,9 @@ func (p *program) executePlan(ctx context.Context, c *call, plan *plan) error {
 		return err
 	}
 	if stopped != nil {
-		return fmt.Errorf("apply stopped; run it again to continue: %w", stopped)
+		done := plan.summary(false)
+		return withProgress(fmt.Errorf("apply stopped; run it again to continue: %w", stopped),
+			"%d of %d changes are confirmed; run apply again to continue", done.Created+done.Updated+done.Deleted, planned)
 	}
 	return plan.failures()
 }
@@ -83,6 +86,10 @@ func (s *step) take(ctx context.Context, c *call) error {
 		return nil
 	}
 	s.err = err
+	if ctx.Err() != nil {
+		s.err = errUnconfirmed
+		return ctx.Err()
+	}
 	if errors.Is(err, client.ErrVersionConflict) || s.action == actionUpdate && errors.Is(err, client.ErrNotFound) {
 		s.err = &raceError{read: s.current.GetVersion(), err: err}
 		return nil
@@ -92,6 +99,8 @@ func (s *step) take(ctx context.Context, c *call) error {
 	}
 	return fmt.Errorf("%s job %s: %w", s.action, s.id(), err)
 }
+
+var errUnconfirmed = errors.New("may or may not have been changed, because the apply stopped during its request")
 
 // raceError reports that another client changed a job between planning and execution.
 type raceError struct {

@@ -67,7 +67,7 @@ func (p *program) createBackup(_ context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	to, err := backupLocation(c.Context, "to")
+	to, err := backupLocation(c.Context, "to", p.warn)
 	if err != nil {
 		return err
 	}

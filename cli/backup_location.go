@@ -50,15 +50,16 @@ func backupSourceFlags() []cli.Flag {
 }
 
 // backupLocation reads a flag that names a backup, together with s3Flags.
-func backupLocation(c *cli.Context, flag string) (archive.Location, error) {
+func backupLocation(c *cli.Context, flag string, warn func(string, ...any)) (archive.Location, error) {
 	if c.IsSet("s3-profile") && c.Bool("s3-use-role") {
 		return nil, usage(c, "give either --s3-profile or --s3-use-role, not both")
 	}
 	location, err := archive.ParseLocation(c.String(flag), archive.S3Options{
-		Endpoint: cmp.Or(c.String("s3-endpoint"), os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL")),
+		Endpoint: c.String("s3-endpoint"),
 		Region:   cmp.Or(c.String("s3-region"), os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")),
 		Profile:  c.String("s3-profile"),
 		UseRole:  c.Bool("s3-use-role"),
+		Warn:     warn,
 	})
 	if err != nil {
 		return nil, usage(c, "--%s: %s", flag, err)
@@ -82,21 +83,26 @@ func backupKeys(c *cli.Context) (archive.Keys, error) {
 }
 
 // openArchive reads the manifest of the backup that backupSourceFlags name.
-func openArchive(ctx context.Context, c *cli.Context, keys archive.Keys) (*archive.Reader, error) {
-	from, err := backupLocation(c, "from")
+func openArchive(ctx context.Context, c *cli.Context, keys archive.Keys, warn func(string, ...any)) (*archive.Reader, error) {
+	from, err := backupLocation(c, "from", warn)
 	if err != nil {
 		return nil, err
 	}
-	return archive.Open(ctx, from, keys)
+	reader, err := archive.Open(ctx, from, keys)
+	if err == nil && reader.IgnoresKeys() {
+		warn("a key was given, but the backup at %s is neither encrypted nor authenticated; "+
+			"if you created it with a key, it has been replaced", from)
+	}
+	return reader, err
 }
 
 // openBackup opens the backup that backupSourceFlags name, and checks that it is complete and that the key decrypts it.
-func openBackup(ctx context.Context, c *cli.Context) (backup.Source, error) {
+func openBackup(ctx context.Context, c *cli.Context, warn func(string, ...any)) (backup.Source, error) {
 	keys, err := backupKeys(c)
 	if err != nil {
 		return nil, err
 	}
-	reader, err := openArchive(ctx, c, keys)
+	reader, err := openArchive(ctx, c, keys, warn)
 	if err != nil {
 		return nil, err
 	}

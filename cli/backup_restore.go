@@ -64,7 +64,7 @@ func (p *program) restoreBackup(c *cli.Context) error {
 	case c.IsSet("shards") && (shards < 1 || shards > node.MaxRestoredShards):
 		return usage(c, "--shards must be between 1 and %d; is %d", node.MaxRestoredShards, shards)
 	}
-	source, err := openBackup(c.Context, c)
+	source, err := openBackup(c.Context, c, p.warn)
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func (p *program) restoreBackup(c *cli.Context) error {
 	})
 	progress.clear()
 	if err != nil {
-		return err
+		return withProgress(err, "%d%% was restored; run the command again before starting a node on the directory", shown)
 	}
 	took, restored := time.Since(began).Round(time.Millisecond), source.Description()
 	report := restoredBackup{c.String("data"), restored.ID, restored.Time, result, took.Seconds()}

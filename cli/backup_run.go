@@ -32,9 +32,10 @@ type backupRun struct {
 	warn        func(format string, args ...any)
 	newProgress func(shards int) backupProgress
 
-	progress  backupProgress
-	bytesRead uint64
-	restarts  int
+	progress   backupProgress
+	bytesRead  uint64
+	shardsRead int
+	restarts   int
 }
 
 // create writes a complete backup, or removes what it has written.
@@ -58,17 +59,18 @@ func (r *backupRun) create(ctx context.Context) (archive.Manifest, error) {
 			r.warn("%v; starting again", err)
 			continue
 		}
-		return archive.Manifest{}, err
+		return archive.Manifest{}, withProgress(err, "no backup was made; %d of %d shards had been read", r.shardsRead, len(layout.Shards))
 	}
 }
 
 func (r *backupRun) copyCluster(ctx context.Context, w *archive.Writer, layout *carillonv1.GetBackupLayoutResponse) (archive.Manifest, error) {
-	r.progress = r.newProgress(len(layout.Shards))
+	r.progress, r.shardsRead = r.newProgress(len(layout.Shards)), 0
 	defer r.progress.clear()
 	for _, shard := range layout.Shards {
 		if err := r.copyShard(ctx, w, shard); err != nil {
 			return archive.Manifest{}, fmt.Errorf("back up shard %d: %w", shard, err)
 		}
+		r.shardsRead++
 		r.progress.advance(1)
 	}
 	// The control records come last, so that no shard has a newer version of a setting than they do.

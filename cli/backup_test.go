@@ -296,3 +296,21 @@ func TestRateLimitsABackup(t *testing.T) {
 	s.wantLine("backup create --to slow --rate 131071B", exitUsage, "--rate must be at least 128")
 	startReal(t).wantLine("backup create --to slow --rate 128KiB", exitOK, `jobs +0\n`)
 }
+
+func TestAKeyGivenForAPlainBackupCausesAWarning(t *testing.T) {
+	const warning = "neither encrypted nor authenticated"
+	s := startForBackup(t)
+	s.must(words("backup create --to plain")...)
+	s.must(words("backup create --to encrypted --encryption-key-file backup.key")...)
+	for line, want := range map[string]int{
+		"verify --from plain --encryption-key-file backup.key":                      1,
+		"verify --from plain --encryption-key-file backup.key --checksums-only":     1,
+		"restore --from plain --encryption-key-file backup.key --data restored":     1,
+		"verify --from plain --checksums-only":                                      0,
+		"verify --from encrypted --encryption-key-file backup.key --checksums-only": 0,
+	} {
+		if code, out := runWords(t.Context(), words("backup "+line)...); code != exitOK || strings.Count(out, warning) != want {
+			t.Errorf("%s: exit %d, want %d warnings:\n%s", line, code, want, out)
+		}
+	}
+}

@@ -67,7 +67,7 @@ func (p *program) verifyBackup(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	reader, err := openArchive(c.Context, c, keys)
+	reader, err := openArchive(c.Context, c, keys, p.warn)
 	if err != nil {
 		return err
 	}
@@ -93,9 +93,9 @@ func (p *program) verifyBackup(c *cli.Context) error {
 func (p *program) verifyChecksums(ctx context.Context, reader *archive.Reader, report *verifiedBackup) error {
 	progress := backupProgress{p.bar(report.Bytes, "verifying", progressbar.OptionShowBytes(true))}
 	defer progress.clear()
-	for _, file := range reader.Manifest().Files {
+	for i, file := range reader.Manifest().Files {
 		if err := report.addDamage(file, reader.CheckFile(ctx, file, progress)); err != nil {
-			return err
+			return withProgress(err, "%d of %d files were checked, with %d problems", i, len(reader.Manifest().Files), report.ProblemCount)
 		}
 	}
 	return nil
@@ -128,7 +128,8 @@ func (p *program) verifyContent(ctx context.Context, reader *archive.Reader, tem
 		if err == nil {
 			report.addViolations(problems, count)
 		} else if err := report.addDamage(manifest.Files[i], err); err != nil {
-			return fmt.Errorf("verify shard %d: %w", shard.ID, err)
+			return withProgress(fmt.Errorf("verify shard %d: %w", shard.ID, err),
+				"%d of %d shards were checked, with %d problems", i, len(manifest.Shards), report.ProblemCount)
 		}
 		progress.advance(1)
 	}

@@ -54,8 +54,8 @@ func (p *program) run(ctx context.Context, args []string) int {
 	}
 	code := exitCode(ctx, err)
 	lines := errorLines(err)
-	if code == exitInterrupted && errors.Is(err, context.Canceled) {
-		lines = []string{"interrupted"}
+	if code == exitInterrupted {
+		lines = interruptionLines(ctx, err)
 	}
 	if err.Error() != "" {
 		prefix := "carillon: "
@@ -118,7 +118,7 @@ func (p *program) app() *cli.App {
 }
 
 // prepare recursively adds the behaviour that all commands share: examples in the help, usage errors that point to the help, the
-// check for empty values, and an error for unknown subcommands.
+// checks for empty values and for an interruption, and an error for unknown subcommands.
 func prepare(parent string, commands []*cli.Command) {
 	for _, c := range commands {
 		name := parent + " " + c.Name
@@ -132,7 +132,7 @@ func prepare(parent string, commands []*cli.Command) {
 			c.UsageText = name + " COMMAND"
 			c.Action = group(name)
 		} else {
-			c.Action = refusingEmpty(c.Action)
+			c.Action = failingIfInterrupted(name, refusingEmpty(c.Action))
 		}
 		prepare(name, c.Subcommands)
 	}

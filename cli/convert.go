@@ -76,7 +76,11 @@ func (p *program) convertFile(c *cli.Context) error {
 	if len(result.Jobs) == 0 {
 		return fmt.Errorf("%s has no entry that can be converted", name)
 	}
-	for _, spec := range result.Jobs {
+	for i, spec := range result.Jobs {
+		if err := c.Err(); err != nil {
+			_ = w.Abort() // the exit code reports the failure even if the output cannot
+			return withProgress(err, "the output is incomplete after %d of %d jobs", i, len(result.Jobs))
+		}
 		if err := w.Write(manifest.Job{Spec: spec}); err != nil {
 			return err
 		}

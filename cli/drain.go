@@ -27,7 +27,7 @@ func (p *program) drainQueue(ctx context.Context, c *call) error {
 		case err != nil && reported != "" && errors.Is(ctx.Err(), context.DeadlineExceeded):
 			return notDone("the drain", reported)
 		case err != nil:
-			return err
+			return continuing(err, "the drain")
 		case !c.Bool("wait") || seemsEmpty(q.GetBacklog()) && !q.GetBacklog().GetLeft().GetMore():
 			return p.showQueue(c, q, nil)
 		case !q.GetDraining():
@@ -43,7 +43,7 @@ func (p *program) drainQueue(ctx context.Context, c *call) error {
 			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 				return notDone("the drain", reported)
 			}
-			return ctx.Err()
+			return continuing(ctx.Err(), "the drain")
 		}
 	}
 }

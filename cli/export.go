@@ -64,18 +64,23 @@ func (p *program) exportJobs(_ context.Context, c *call) error {
 // exportAll writes the selected jobs, a block at a time.
 func exportAll(ctx context.Context, c *call, w *manifest.Writer) error {
 	var block []string
+	written := 0
+	write := func(job manifest.Job) error {
+		written++
+		return w.Write(job)
+	}
 	err := eachToExport(ctx, c, func(id string) error {
 		if block = append(block, id); len(block) < exportBlock {
 			return nil
 		}
 		full := block
 		block = nil
-		return export(ctx, c, w, full)
+		return export(ctx, c, write, full)
 	})
-	if err != nil {
-		return err
+	if err == nil {
+		err = export(ctx, c, write, block)
 	}
-	return export(ctx, c, w, block)
+	return withProgress(err, "the export is incomplete after %d jobs", written)
 }
 
 // eachToExport calls do for each ID given as an argument, or else for each ID that the flags select. Selected IDs are sorted, so
@@ -107,7 +112,7 @@ func eachToExport(ctx context.Context, c *call, do func(id string) error) (err e
 
 // export fetches and writes the given jobs. Each needs its own request because listings omit payloads. A job that was deleted
 // after it was listed is skipped.
-func export(ctx context.Context, c *call, w *manifest.Writer, ids []string) error {
+func export(ctx context.Context, c *call, write func(manifest.Job) error, ids []string) error {
 	jobs := make([]*carillonv1.Job, len(ids))
 	calls, ctx := errgroup.WithContext(ctx)
 	calls.SetLimit(applyInFlight)
@@ -138,7 +143,7 @@ func export(ctx context.Context, c *call, w *manifest.Writer, ids []string) erro
 		if c.Bool("versions") {
 			out.Version = job.GetVersion()
 		}
-		if err := w.Write(out); err != nil {
+		if err := write(out); err != nil {
 			return err
 		}
 	}

@@ -91,7 +91,7 @@ func (p *program) importJobs(_ context.Context, c *call) error {
 		p.warn("jobs without an id that already existed and were not created again: %d. They match an earlier import named %q, or "+
 			"have the unique or debounce key of an existing job. To run the same lines again, give each import its own --name, such as the date", n, im.name)
 	}
-	return err
+	return withProgress(err, "%d jobs are confirmed; run the same import again to continue", im.created+im.existing)
 }
 
 // bar returns a progress bar on standard error, or nil if standard error is not a terminal.

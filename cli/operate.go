@@ -79,6 +79,8 @@ func (p *program) changingNode(
 			switch {
 			case err != nil && last != nil && errors.Is(ctx.Err(), context.DeadlineExceeded):
 				return errors.Join(p.showChange(c, last), notDone(what, last.GetMessage()))
+			case err != nil && last != nil:
+				return continuing(err, what)
 			case err != nil:
 				return err
 			case change.GetDone():
@@ -94,7 +96,7 @@ func (p *program) changingNode(
 				if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 					return errors.Join(p.showChange(c, last), notDone(what, last.GetMessage()))
 				}
-				return ctx.Err()
+				return continuing(ctx.Err(), what)
 			}
 		}
 	}

@@ -95,7 +95,7 @@ func list[T proto.Message](
 	n := 0
 	for item, err := range items {
 		if err != nil {
-			return false, err
+			return false, withProgress(err, "the list is incomplete after %d results", n)
 		}
 		if limit > 0 && n == limit {
 			more = true

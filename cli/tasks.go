@@ -69,9 +69,6 @@ func (p *program) showResumableTask(c *call, done, requestID string, task *caril
 		return p.showTask(c, done, task, err)
 	}
 	hint, shown := resumeHint(c, requestID), p.showTask(c, done, task, nil)
-	if exitCode(c.Context.Context, err) == exitInterrupted { // the error of an interrupted command is not printed
-		return errors.Join(err, shown, printLine(p.stderr, "carillon: %s", hint))
-	}
 	return errors.Join(fmt.Errorf("%w; %s", err, hint), shown)
 }
 

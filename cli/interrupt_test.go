@@ -1,0 +1,65 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+)
+
+// interruptingLog interrupts a command when it first writes, which is between two of its requests.
+type interruptingLog struct {
+	syncedLog
+	interrupt func()
+}
+
+func (l *interruptingLog) Write(p []byte) (int, error) {
+	l.interrupt()
+	return l.syncedLog.Write(p)
+}
+
+func TestAnInterruptedCommandFailsAndSaysHowFarItGot(t *testing.T) {
+	s := startForBackup(t)
+	saveText(t, "jobs.yaml", manyJobs(applyBlock+1, "a"))
+	saveText(t, "crontab", "CRON_TZ=UTC\n@daily /bin/a\n@daily /bin/b\n")
+	for _, c := range []struct{ line, want string }{
+		{"apply -f jobs.yaml --addr " + s.Addr, fmt.Sprintf(": %d of %d changes are confirmed; run apply again to continue", applyBlock, applyBlock+1)},
+		{"jobs export --addr " + s.Addr, ": the export is incomplete after 0 jobs"},
+		{"convert crontab", ": the output is incomplete after 1 of 2 jobs"},
+		{"version", ""}, // it never checks its context
+	} {
+		ctx, interrupt := context.WithCancel(t.Context())
+		errs := &syncedLog{}
+		code := Run(ctx, words("carillon "+c.line), nil, &interruptingLog{interrupt: interrupt}, errs)
+		if code != exitInterrupted || !strings.HasSuffix(errs.String(), "carillon: interrupted"+c.want+"\n") {
+			t.Errorf("%s: exit %d:\n%s", c.line, code, errs)
+		}
+	}
+}
+
+func TestACommandThatIsInterruptedDuringARequestSaysHowFarItGot(t *testing.T) {
+	s := startForBackup(t)
+	saveText(t, "jobs.yaml", manyJobs(2, "a"))
+	for _, c := range []struct{ line, call, want string }{
+		{"apply -f jobs.yaml", "PutJob", "nothing was changed"},
+		{"backup create --to b", "ExportShard", "no backup was made; 0 of 4 shards had been read"},
+		{"cluster verify", "VerifyCluster", "verify 4 of 4 shards"},
+		{"jobs list", "ListJobs", "the list is incomplete after 0 results"},
+		{"queues drain mail --wait", "GetQueue", "the drain continues on the server"},
+	} {
+		ctx, interrupt := context.WithCancel(t.Context())
+		out := &syncedLog{}
+		p := &program{stdout: out, stderr: out, transport: backupHook(func(call string) *http.Response {
+			if call == c.call {
+				interrupt()
+			}
+			return nil
+		})}
+		code := p.run(ctx, words("carillon --addr "+s.Addr+" "+c.line))
+		if code != exitInterrupted || !strings.HasSuffix(out.String(), "carillon: interrupted: "+c.want+"\n") {
+			t.Errorf("%s: exit %d:\n%s", c.line, code, out)
+		}
+		interrupt()
+	}
+}

@@ -18,6 +18,8 @@ This document describes the canonical forms, which all responses use. Requests m
 	`such as "5m" for a duration. Responses omit fields that have their default value. Later versions add fields and enum values, ` +
 	`so ignore those that you do not know.`
 
+var license = object{"name": "Apache-2.0", "url": "https://www.apache.org/licenses/LICENSE-2.0"}
+
 // object is a JSON object of the document. Its keys are written in sorted order, so the output is reproducible.
 type object = map[string]any
 
@@ -50,7 +52,7 @@ type document struct {
 func newDocument(files []*protogen.File) (*document, error) {
 	doc := &document{
 		OpenAPI: "3.0.3",
-		Info:    object{"title": "Carillon", "version": "v1", "description": introduction, "license": object{"name": "Apache-2.0"}},
+		Info:    object{"title": "Carillon", "version": "v1", "description": introduction, "license": license},
 		Servers: []object{{"url": "/", "description": "The node that served this document"}},
 		// The empty alternative is a caller with a client certificate, or any caller while authentication is not enforced.
 		Security: []object{{"bearer": []string{}}, {}},

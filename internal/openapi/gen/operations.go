@@ -72,6 +72,7 @@ func (b *binding) operation(types *schemas) object {
 				"headers":     headerRefs(b.successHeaders()...),
 				"content":     jsonContent(types.message(b.response)),
 			},
+			"4XX":     ref("responses", "Error"),
 			"default": ref("responses", "Error"),
 		},
 	}

@@ -94,7 +94,9 @@ func (s *schemas) element(field *protogen.Field) object {
 	case field.Enum != nil:
 		return s.enum(field.Enum)
 	case kind == protoreflect.StringKind && strings.HasSuffix(string(field.Desc.Name()), "_json"):
-		return object{"nullable": true, "description": "In REST, this is any JSON value."}
+		// OpenAPI 3.0.3 allows nullable only beside a type, but some validators refuse null for a schema without it.
+		anyValue := []object{{"type": "object", "nullable": true}, {"not": object{"type": "object"}}}
+		return object{"anyOf": anyValue, "description": "In REST, this is any JSON value."}
 	case scalars[kind] == nil:
 		s.err = errors.Join(s.err, fmt.Errorf("describe %s: the type %s has no schema", field.Desc.FullName(), kind))
 		return object{}

@@ -54,9 +54,11 @@ func TestTheSecurityGuideSecuresACluster(t *testing.T) {
 		return strings.Contains(r.types(savedContext+audit), "token:acme-app")
 	})
 
-	for section, blocks := range map[string]int{"Identities": 2, "Roles and grants": 1, "Audit log": 1} {
+	for section, blocks := range map[string]int{"Identities": 4, "Roles and grants": 1, "Audit log": 1} {
 		for _, example := range fences(t, securityGuide, section, blocks) {
-			r.types(savedContext + example.text)
+			if !strings.HasPrefix(example.text, "oidc-issuer:") { // a configuration file that works only in a pod
+				r.types(savedContext + example.text)
+			}
 		}
 	}
 	for _, node := range nodes {

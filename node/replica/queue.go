@@ -1,12 +1,18 @@
 package replica
 
-import "time"
+import (
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+)
 
 // queue holds a shard's commands until they are proposed. It has two lanes. The accepted lane holds commands that
 // already accepted work depends on, and is served first. The sheddable lane holds new work, which may be rejected
 // under load. Each lane preserves order, but urgent work may move from the sheddable lane to the accepted one.
 type queue struct {
 	accepted, sheddable lane
+	// crowdedOut is that of the last cut.
+	crowdedOut bool
 }
 
 // lane is a first-in, first-out part of a queue.
@@ -18,6 +24,7 @@ type lane struct {
 type queued struct {
 	Proposal
 	maxDelay time.Duration
+	rows     int
 	// sinceMS is the timestamp of the first turn that saw the command, or 0 before that turn.
 	sinceMS int64
 }
@@ -39,7 +46,7 @@ func (q *queue) push(p Proposal, maxDelay time.Duration, cfg *Config, nowMS int6
 	if len(l.waiting) >= cfg.QueueCommands || l.bytes+len(p.Encoded) > cfg.QueueBytes {
 		return false
 	}
-	l.add(queued{Proposal: p, maxDelay: maxDelay})
+	l.add(queued{Proposal: p, maxDelay: maxDelay, rows: fsm.CommandRows(p.Command)})
 	return true
 }
 
@@ -65,6 +72,8 @@ func (l *lane) add(w queued) {
 type cut struct {
 	accepted, sheddable           int
 	acceptedBytes, sheddableBytes int
+	// crowdedOut means that new work could have been admitted, but accepted work left too few rows for it.
+	crowdedOut bool
 }
 
 func (c cut) commands() int { return c.accepted + c.sheddable }
@@ -73,17 +82,23 @@ func (c cut) bytes() int { return c.acceptedBytes + c.sheddableBytes }
 
 // next selects the commands for the next entry: as much accepted work as fits, then up to sheddableBytes of new work.
 // If sheddableBytes is positive and accepted work has not reached maxEntryBytes, it takes at least one queued command
-// of new work.
+// of new work. If that would exceed fsm.MaxBatch rows, the following entry reserves rows for it, so neither lane starves.
 func (q *queue) next(sheddableBytes int) (c cut) {
-	commands := maxEntryCommands
-	if len(q.sheddable.waiting) > 0 && sheddableBytes > 0 {
-		commands--
+	commands, reservedRows := maxEntryCommands, 0
+	admits := len(q.sheddable.waiting) > 0 && sheddableBytes > 0
+	if admits {
+		if commands--; q.crowdedOut {
+			reservedRows = q.sheddable.waiting[0].rows
+		}
 	}
-	c.accepted, c.acceptedBytes = q.accepted.fit(commands, maxEntryBytes)
-	if sheddableBytes <= 0 || c.accepted > 0 && c.acceptedBytes >= maxEntryBytes {
+	var rows int
+	c.accepted, c.acceptedBytes, rows = q.accepted.fit(commands, maxEntryBytes, fsm.MaxBatch-reservedRows)
+	if !admits || c.acceptedBytes >= maxEntryBytes {
 		return c // a large command gets an entry to itself
 	}
-	c.sheddable, c.sheddableBytes = q.sheddable.fit(maxEntryCommands-c.accepted, min(sheddableBytes, maxEntryBytes-c.acceptedBytes))
+	capacity := min(sheddableBytes, maxEntryBytes-c.acceptedBytes)
+	c.sheddable, c.sheddableBytes, _ = q.sheddable.fit(maxEntryCommands-c.accepted, capacity, fsm.MaxBatch-rows)
+	c.crowdedOut = c.sheddable == 0
 	return c
 }
 
@@ -103,19 +118,20 @@ func (q *queue) proposals(c cut) []Proposal {
 func (q *queue) drop(c cut) {
 	q.accepted.drop(c.accepted, c.acceptedBytes)
 	q.sheddable.drop(c.sheddable, c.sheddableBytes)
+	q.crowdedOut = c.crowdedOut
 }
 
-// fit returns how many commands from the head of the lane fit the limits. The first is included whatever its size.
-func (l *lane) fit(commands, capacity int) (n, bytes int) {
-	for n < len(l.waiting) && n < commands {
-		size := len(l.waiting[n].Encoded)
-		if n > 0 && bytes+size > capacity {
+// fit returns how many commands from the head of the lane fit the limits. The first may exceed the capacity in bytes.
+func (l *lane) fit(commands, capacity, maxRows int) (n, bytes, rows int) {
+	for ; n < len(l.waiting) && n < commands; n++ {
+		w := &l.waiting[n]
+		if n > 0 && bytes+len(w.Encoded) > capacity || rows+w.rows > maxRows {
 			break
 		}
-		bytes += size
-		n++
+		bytes += len(w.Encoded)
+		rows += w.rows
 	}
-	return n, bytes
+	return n, bytes, rows
 }
 
 func (l *lane) drop(n, bytes int) {

@@ -32,6 +32,11 @@ func (a *apply) retryAfter(e *storagev1.Execution, at *storagev1.Attempt, delayM
 // its retry policy starts again.
 func (a *apply) giveUp(e *storagev1.Execution, at *storagev1.Attempt, message string) {
 	e.Error, e.BudgetStartedMs = message, 0
+	if a.m.outlivedJob(e) { // it could never be requeued, and its payload is gone
+		at.State = storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
+		a.putEnded(e, at.State)
+		return
+	}
 	at.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD
 	a.putDead(e)
 }

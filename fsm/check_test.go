@@ -392,7 +392,7 @@ func TestCheckEndsAtACorruptRow(t *testing.T) {
 // one fails. Every entry of a script is checked.
 func TestCheckBearsADeadLetterThatCameAfterItsPayloadWent(t *testing.T) {
 	const leases = inlineResume + 1
-	sc := newScript(t)
+	sc := newScriptAt(t, JobFeaturesLevel)
 	var out strings.Builder
 	do := func(format string, args ...any) { sc.line(&out, fmt.Sprintf(format, args...)) }
 	do("create id=d at=100d attempts=1 big-payload=2000")

@@ -119,7 +119,9 @@ func (a *apply) purge(key []byte, e *storagev1.Execution, order *storagev1.DeadL
 	a.dropDead(key, e)
 	a.notePurge(e)
 	a.emitOrder(storagev1.EventType_EVENT_TYPE_PURGED, e, order)
-	if e.OneShot {
+	if a.jobOf(e) == nil {
+		a.freePayloads(jobIncarnation{jobName{e.Tenant, e.JobId}, e.Incarnation}, key)
+	} else if e.OneShot {
 		id := IdentityOf(e)
 		a.removeOneShot(&id)
 	}
@@ -219,7 +221,11 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) Item {
 	if gone || q.m.stopOf(e) == storagev1.JobState_JOB_STATE_DELETED {
 		return Item{State: e.State, Refusal: refuse(FailedPrecondition, "its job was deleted")}
 	}
-	if r := q.m.drainRefusal(cmp.Or(q.order.GetQueue(), e.Template.GetQueue())); r != nil {
+	queue := cmp.Or(q.order.GetQueue(), e.Template.GetQueue())
+	if r := q.m.drainRefusal(queue); r != nil {
+		return Item{State: e.State, Refusal: r}
+	}
+	if r := (uniqueKeys{q.apply}).retake(e, j, queue); r != nil {
 		return Item{State: e.State, Refusal: r}
 	}
 	q.dropDead(key, e)

@@ -77,6 +77,7 @@ func (a *apply) expire(key []byte) {
 			mustDecode(row, value, rec.UnmarshalVT)
 			if rec.RecordedMs+recordKeptMS <= at {
 				a.s.Delete(row)
+				uniqueKeys{a}.renew(row, rec)
 			}
 		}
 	case expireTask:

@@ -13,7 +13,8 @@ import (
 // Keys need no index. The request's job id is a prefix that package rpc derives from
 // the key and the queue. It starts with a {tag}, so all jobs of a key are in one shard.
 // The state machine appends the incarnation, encoded so that the newest job sorts
-// first, and one short scan finds it. Only the newest job can hold the key.
+// first, and one short scan finds it. Only the newest job can hold the key, unless an
+// older one was requeued; see uniqueKeys.
 
 const (
 	// MaxKeyedBatch is the most items with a unique or debounce key in one command. Each
@@ -137,18 +138,22 @@ func (a *apply) repeatKeyed(c *storagev1.CreateJob, rec *storagev1.IdempotencyRe
 
 // applyKey returns, replaces or succeeds the job that holds c's key.
 func (a *apply) applyKey(c *storagev1.CreateJob) Item {
-	jobID, j, r := a.keyHolder(c)
+	find := a.keyHolder
+	if c.UniqueKey != "" {
+		find = uniqueKeys{a}.holder
+	}
+	jobID, j, r := find(c)
 	switch {
 	case r != nil:
 		return Item{Refusal: r}
 	case j == nil:
 		return a.createNextOfKey(c)
+	case c.UniqueKey != "":
+		return keyedReceipt(jobID, j, storagev1.CreateOutcome_CREATE_OUTCOME_EXISTS)
 	}
 	run := locateOneShot(a.s, c.Tenant, jobID, j)
 	switch {
-	case c.UniqueKey != "" && !run.finished:
-		return keyedReceipt(jobID, j, storagev1.CreateOutcome_CREATE_OUTCOME_EXISTS)
-	case c.DebounceKey != "" && run.waiting:
+	case run.waiting:
 		// A replaced job keeps its incarnation, so a task that began earlier would remove
 		// the new definition if that matches its filter.
 		replaced := &storagev1.Job{Incarnation: j.Incarnation, Queue: j.Queue, Labels: c.Labels}
@@ -159,7 +164,7 @@ func (a *apply) applyKey(c *storagev1.CreateJob) Item {
 			run.key, run.execution = JobKey(c.Tenant, jobID), pausedOneShot(jobName{c.Tenant, jobID}, j)
 		}
 		return a.replaceByNewJob(c, j, &run)
-	case c.DebounceKey != "" && run.isDueUnstarted():
+	case run.isDueUnstarted():
 		return a.replaceByNewJob(c, j, &run)
 	}
 	return a.createNextOfKey(c)

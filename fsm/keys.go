@@ -60,6 +60,8 @@ const (
 	// Level 2.
 	methodKeyedCreate = 'k'
 	methodRetryNow    = 'n'
+	// methodKeyHolder is not a request's record; see uniqueKeys.
+	methodKeyHolder = 'h'
 )
 
 // Subkinds of permit rows.

@@ -117,7 +117,7 @@ func (a *apply) heartbeat(h *storagev1.Heartbeat) Item {
 	if e == nil {
 		return a.heartbeatStale(h, &id)
 	}
-	if a.superseded(e) {
+	if a.superseded(e) || a.m.outlivedJob(e) {
 		a.cancel(LeasedKey(h.Fencing), e, "")
 	}
 	if h.ExtendMs != 0 {
@@ -129,6 +129,12 @@ func (a *apply) heartbeat(h *storagev1.Heartbeat) Item {
 	}
 	a.putLease(e)
 	return Item{DeadlineMS: e.DeadlineMs, CancelRequested: e.CancelRequested, State: e.State}
+}
+
+// outlivedJob reports whether the job or tenant of a leased execution has been deleted. A
+// delete finds leases through its hints, which lack those that were granted in the meantime.
+func (m *Machine) outlivedJob(e *storagev1.Execution) bool {
+	return m.meta.Level >= recoveryLevel && m.stopOf(e) == storagev1.JobState_JOB_STATE_DELETED
 }
 
 // heartbeatStale refuses a heartbeat with an invalid token. Each one is recorded as an

@@ -107,10 +107,17 @@ func (m *modelTest) requeue(e *modelExecution) {
 	}
 }
 
-// requeued gives a dead letter a new budget of attempts and time. It reports false if its job is deleted.
+// requeued gives a dead letter a new budget of attempts and time. It reports false if its job is deleted, or if another
+// job has its unique key.
 func (m *modelTest) requeued(e *modelExecution) bool {
 	if e.job.state == "deleted" {
 		return false
+	}
+	if key := e.job.uniqueKey; key != "" && e.id == e.job.ownExecution() && m.level >= recoveryLevel {
+		if m.holderOf(key) != nil {
+			return false
+		}
+		m.revived[key] = e.job
 	}
 	e.state, e.base, e.firstStart, e.lost, e.reason = "ready", e.attempt, 0, 0, 0
 	return true

@@ -38,6 +38,7 @@ type modelJob struct {
 	inc       uint64
 	state     string
 	label     string
+	uniqueKey string
 	catchUp   storagev1.CatchUp
 	triggered bool
 
@@ -135,7 +136,7 @@ func (m *modelTest) createKeyed() {
 	j := m.drawJob("{"+key+"}", true)
 	c := j.definition()
 	if c.IdempotencyKey = j.payload; isUnique {
-		c.UniqueKey = key
+		c.UniqueKey, j.uniqueKey = key, key
 	} else {
 		c.DebounceKey = key
 	}
@@ -143,9 +144,9 @@ func (m *modelTest) createKeyed() {
 	j.id = item.JobID
 	want := storagev1.CreateOutcome_CREATE_OUTCOME_CREATED
 	switch old := m.keys[key]; {
+	case isUnique && m.holderOf(key) != nil:
+		j, want = m.holderOf(key), storagev1.CreateOutcome_CREATE_OUTCOME_EXISTS
 	case old == nil || old.state == "deleted":
-	case isUnique && (old.waiting || m.execution(old.ownExecution()).isLive()):
-		j, want = old, storagev1.CreateOutcome_CREATE_OUTCOME_EXISTS
 	case !isUnique && old.waiting:
 		old.modelSettings, old.at, old.label, old.catchUp = j.modelSettings, j.at, j.label, j.catchUp
 		j, want = old, storagev1.CreateOutcome_CREATE_OUTCOME_REPLACED
@@ -154,7 +155,7 @@ func (m *modelTest) createKeyed() {
 		j.state, want = old.state, storagev1.CreateOutcome_CREATE_OUTCOME_REPLACED
 	}
 	expectEqual(m, "outcome of the create", item.Create, want)
-	if j != m.keys[key] {
+	if j.inc == 0 {
 		expectEqual(m, "earlier job with the new id", m.jobs[j.id], nil)
 		m.register(j)
 		m.keys[key] = j
@@ -162,6 +163,16 @@ func (m *modelTest) createKeyed() {
 	expectEqual(m, "receipt", fmt.Sprint(item.JobID, item.Incarnation, item.FirstMS), fmt.Sprint(j.id, j.inc, j.at))
 	item.Duplicate = true
 	m.repeats = append(m.repeats, func() { expectEqual(m, "repeated receipt", m.must(createCommand(c)).Items[0], item) })
+}
+
+// holderOf returns the unfinished job that has a unique key, or nil.
+func (m *modelTest) holderOf(key string) *modelJob {
+	for _, j := range []*modelJob{m.keys[key], m.revived[key]} {
+		if j != nil && j.state != "deleted" && (j.waiting || m.execution(j.ownExecution()).isLive()) {
+			return j
+		}
+	}
+	return nil
 }
 
 // redefine puts a job with other settings. Of its existing executions, only that of a one-shot job can take them.
@@ -216,10 +227,18 @@ func (m *modelTest) resume(j *modelJob) {
 	j.skipUpTo(m.now - j.every)
 }
 
+// delete deletes a job. Sometimes its leases are newer than the hints, and only their next heartbeats stop them.
 func (m *modelTest) delete(j *modelJob) {
 	hints, _ := LiveExecutionKeys(m.s, "t", j.id, MaxBatch)
+	missesLeases := m.level >= recoveryLevel && !InQuarantine(m.s) && m.oneIn(2)
+	hints = slices.DeleteFunc(hints, func(key []byte) bool { return missesLeases && key[0] == KindLeased })
 	m.must(&storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: "t", JobId: j.id, Hints: hints}})
 	m.deleted(j)
+	for _, e := range m.executionsIn("leased") {
+		if missesLeases && e.job == j {
+			m.heartbeat(e)
+		}
+	}
 }
 
 func (m *modelTest) deleted(j *modelJob) {

@@ -32,11 +32,11 @@ func (m *modelTest) restore() {
 	backupMS := m.now
 	m.wait()
 	m.s = restoredRows(m.t, m.s, m.now)
-	m.level, m.fencing, m.incarnation = max(m.level, JobFeaturesLevel), uint64(m.now)*1000, uint64(m.now)*1000
+	m.level, m.fencing, m.incarnation = MaxLevel, uint64(m.now)*1000, uint64(m.now)*1000
 	m.restart()
 	m.leader()
 	m.countUsage()
-	choose(m, m.putAudit, m.onJob(m.pause, "active"), m.onJob(m.delete, "active"), m.onExecution(m.cancel, "ready", "leased"))()
+	choose(m, m.putAudit, m.filterTask, m.filterTask, m.changeTenant, m.onJob(m.pause, "active"), m.onJob(m.delete, "active"), m.onExecution(m.cancel, "ready", "leased"))()
 	m.check(m.t)
 
 	mode, untilMS := choose(m, asDeadLetters, asSkip, asRun), choose(m, backupMS, m.now)
@@ -52,7 +52,9 @@ func (m *modelTest) restore() {
 		expectEqual(m, "skipped occurrences", m.m.Meta().Released.Occurrences, m.releaseJobs(untilMS))
 	}
 	for _, e := range m.executionsIn("ready", "leased", "retrying") {
-		e.release(mode)
+		if e.state != "retrying" || e.readyAt <= untilMS {
+			e.release(mode)
+		}
 	}
 }
 

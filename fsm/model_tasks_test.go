@@ -50,7 +50,10 @@ func (m *modelTest) filterTask() {
 	if m.oneIn(2) {
 		task = m.stepTask(task, 2)
 	}
-	if kind == cancelKind {
+	isOpen := !InQuarantine(m.s)
+	if kind == cancelKind && !isOpen {
+		want = m.cancelAll(jobs, dryRun)
+	} else if kind == cancelKind {
 		ready := m.executionsIn("ready")
 		want = m.cancelAll(jobs, dryRun)
 		m.claimAtMost(MaxBatch, ready[:min(len(ready), 3)]) // moves executions behind the task's cursor
@@ -62,7 +65,9 @@ func (m *modelTest) filterTask() {
 			m.deleted(j)
 		}
 	}
-	m.createJob(m.drawJob(fmt.Sprint("az", m.next()), true))
+	if isOpen {
+		m.createJob(m.drawJob(fmt.Sprint("az", m.next()), true))
+	}
 	expectEqual(m, "items done by the task", m.finishTask(task), want)
 }
 
@@ -90,7 +95,10 @@ func (m *modelTest) deadLetterTask() {
 	kind, reason, want := choose(m, "requeue", "purge"), choose[storagev1.DeadReason](m, 0, 0, 1, 2, 3), 0
 	dead := m.executionsIn("dead")
 	// A job's scheduled executions go before its triggered ones, which decides whether a one-shot job is removed.
-	slices.SortStableFunc(dead, func(a, b *modelExecution) int { return cmp.Compare(a.id.Kind, b.id.Kind) })
+	// The order of the jobs decides which one gets a unique key.
+	slices.SortStableFunc(dead, func(a, b *modelExecution) int {
+		return cmp.Or(cmp.Compare(a.id.JobID, b.id.JobID), cmp.Compare(a.id.Kind, b.id.Kind))
+	})
 	for _, e := range dead {
 		switch {
 		case reason != 0 && e.reason != reason:

@@ -67,8 +67,8 @@ type modelTest struct {
 	// executions and leases are in order of creation, and include those that have ended.
 	executions []*modelExecution
 	leases     []*modelLease
-	// keys holds the newest job of each unique or debounce key.
-	keys map[string]*modelJob
+	// keys holds the newest job of each unique or debounce key, and revived the one that was requeued last.
+	keys, revived map[string]*modelJob
 	// repeats send an earlier request again, and check that it gets its first result.
 	repeats      []func()
 	queueTimeout int64
@@ -81,7 +81,7 @@ func newModelTest(t *rapid.T, used coverage) *modelTest {
 	s := newMemState()
 	m := &modelTest{
 		t: t, s: s, m: Open(1, s), events: newReplay(), used: used, level: MaxLevel, now: epochMS,
-		jobs: map[string]*modelJob{}, keys: map[string]*modelJob{}, audit: map[byte]modelAudit{},
+		jobs: map[string]*modelJob{}, keys: map[string]*modelJob{}, revived: map[string]*modelJob{}, audit: map[byte]modelAudit{},
 	}
 	if m.oneIn(4) {
 		m.level = 1 + uint32(m.intN(MaxLevel-1))

@@ -351,18 +351,18 @@ func (p *Partition) Finish() ([]*storagev1.Meta, error) {
 }
 
 // combineMeta completes a target's meta row. Its term stays 0, so that the first leader of
-// the new raft group is accepted. Its level is the highest of its sources, and at least the
-// first that has a quarantine.
+// the new raft group is accepted. Like any new cluster it has no upgrade to roll back, so it
+// starts at the highest level, and the release of an old backup follows the current rules.
 func (p *Partition) combineMeta(t *partitionTarget) error {
 	m, first := t.meta, t.sources[0]
-	m.Level, m.ZoneVersion = JobFeaturesLevel, first.meta.ZoneVersion
+	m.Level, m.ZoneVersion = MaxLevel, first.meta.ZoneVersion
 	m.Fencing, m.Incarnation, m.History = p.nowMicros, p.nowMicros, p.nowMicros
 	m.Quarantine = &storagev1.Quarantine{BackupMs: first.backupMS, RestoredMs: p.nowMS()}
 	for _, s := range t.sources {
 		if err := s.requireBelow(p.nowMicros - t.renumbered); err != nil {
 			return fmt.Errorf("shard %d: %w", s.id, err)
 		}
-		m.Level, m.ClockMs = max(m.Level, s.meta.Level), max(m.ClockMs, s.meta.ClockMs)
+		m.ClockMs = max(m.ClockMs, s.meta.ClockMs)
 		m.ZoneVersion = min(m.ZoneVersion, s.meta.ZoneVersion)
 		m.PurgedToMs, m.ExpiredToMs = max(m.PurgedToMs, PurgedToMS(s.meta, nil)), max(m.ExpiredToMs, s.meta.ExpiredToMs)
 		m.Quarantine.BackupMs = min(m.Quarantine.BackupMs, s.backupMS)

@@ -94,13 +94,14 @@ func requestOf(t *storagev1.Task) string {
 func (p *Partition) combineTask(t *partitionTarget, parts []taskPart) *storagev1.Task {
 	unfinished := slices.IndexFunc(parts, func(part taskPart) bool { return !part.Finished })
 	task := parts[max(unfinished, 0)].CloneVT() // only an unfinished part still has the order's payload
-	task.DoneCount, task.SeenCount = 0, 0
+	task.DoneCount, task.SeenCount, task.RefusedCount = 0, 0, 0
 	for _, part := range parts {
 		// The earliest start, so that no dead letter that is newer than its own part matches.
 		task.CreatedMs, task.UpdatedMs = min(task.CreatedMs, part.CreatedMs), max(task.UpdatedMs, part.UpdatedMs)
 		if part.source.heir == t {
 			task.DoneCount += part.DoneCount
 			task.SeenCount += part.SeenCount
+			task.RefusedCount += part.RefusedCount
 		}
 	}
 	if task.Finished || len(t.sources) == 1 && len(parts) == 1 {

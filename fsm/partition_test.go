@@ -371,13 +371,13 @@ func TestPartitionMergesCopiesOfAnAuditRecordAndNeverAddsAny(t *testing.T) {
 }
 
 func TestPartitionQuarantinesFromTheEarliestSourceAndRaisesTheLevel(t *testing.T) {
-	c := &testCluster{slots: evenSlots(3), shards: []*recorder{newRecorder(1, 1), newRecorder(2, 1), newRecorder(3, MaxLevel)}}
+	c := &testCluster{slots: evenSlots(3), shards: []*recorder{newRecorder(1, 1), newRecorder(2, 2), newRecorder(3, MaxLevel)}}
 	rows, err := c.partition(2, uint64(c.nowMS())*1000)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i, s := range rows {
-		if m := ReadMeta(s); m.Quarantine.BackupMs != epochMS+int64(i+1) || m.Level != []uint32{JobFeaturesLevel, MaxLevel}[i] {
+		if m := ReadMeta(s); m.Quarantine.BackupMs != epochMS+int64(i+1) || m.Level != MaxLevel {
 			t.Errorf("shard %d has %v", i+1, m)
 		}
 	}

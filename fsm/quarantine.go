@@ -8,7 +8,7 @@ import (
 
 // A shard that was restored from a backup is in quarantine until an operator releases it.
 // The cluster that the backup was taken from may have run any of its unfinished work, so
-// nothing fires, is leased or is removed meanwhile. See quarantine_release.go for how
+// nothing fires, is leased or expires meanwhile. See quarantine_release.go for how
 // the quarantine ends.
 
 // QuarantineRefusal returns the refusal of a command that a shard in quarantine does not
@@ -21,14 +21,30 @@ func QuarantineRefusal() *Refusal {
 // InQuarantine reports whether a shard was restored and its release has not finished.
 func InQuarantine(r Reader) bool { return ReadMeta(r).GetQuarantine() != nil }
 
+// MayRunTask reports whether a shard starts and advances tasks of a kind. In quarantine,
+// those are the ones that only remove work. They are safe during the release too: the next
+// execution that a cancellation can create comes from a backfill or a queued occurrence,
+// which the release ends before it scans the executions.
+func MayRunTask(meta *storagev1.Meta, kind storagev1.TaskKind) bool {
+	removesWork := isFilterTask(kind) || kind == storagev1.TaskKind_TASK_KIND_PURGE_DEAD || kind == storagev1.TaskKind_TASK_KIND_DELETE_TENANT
+	return meta.GetQuarantine() == nil || removesWork && meta.Level >= recoveryLevel
+}
+
+// taskKindOf returns the kind of the task that c starts or advances, if there is one.
+func taskKindOf(r Reader, c *storagev1.Command) storagev1.TaskKind {
+	if c.StepTask != nil {
+		return ReadTask(r, c.StepTask.Id).GetKind()
+	}
+	return c.StartTask.GetKind()
+}
+
 // runInQuarantine runs c if a shard in quarantine accepts it.
 func (a *apply) runInQuarantine(c *storagev1.Command) Result {
 	switch {
-	case isAdministrative(c):
+	case isAdministrative(c), MayRunTask(a.meta, taskKindOf(a.s, c)):
 		return a.run(c)
 	case stopsWork(c) && a.meta.Quarantine.Mode == storagev1.ReleaseMode_RELEASE_MODE_UNSPECIFIED:
-		// Ending an execution can create the next one of its job. Once the release has
-		// begun, that could happen behind its cursor.
+		// Once the release has begun, a pause could move a one-shot job behind its cursor.
 		return a.run(c)
 	case c.Heartbeats != nil:
 		return refuseReports(len(c.Heartbeats.Items))

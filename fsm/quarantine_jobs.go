@@ -46,7 +46,7 @@ func NextCronRanges(r Reader, q *storagev1.Quarantine) (ranges []CronRange) {
 		return nil
 	}
 	skips := maxFindRows
-	keys, _ := nextToRelease(r, q, MaxReleaseStep, &skips)
+	keys, _ := nextToRelease(r, q, ReadMeta(r).Level, MaxReleaseStep, &skips)
 	for _, key := range keys {
 		j := getJob(r, key)
 		if j == nil { // an I/O error, which the reader reports

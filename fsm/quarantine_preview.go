@@ -19,8 +19,8 @@ type ReleasePreview struct {
 	UntilMS            int64
 	MaxRows, MaxQueues int
 
-	// Total has exact counts of executions. Its counts of jobs are lower bounds if
-	// JobsIncomplete is set.
+	// Total is exact unless JobsIncomplete is set. Its counts of jobs are then lower
+	// bounds, and Retrying is an upper bound.
 	Total          DueWork
 	JobsIncomplete bool
 	// Queues has lower bounds if QueuesIncomplete is set.
@@ -36,12 +36,11 @@ func (p *ReleasePreview) Add(r Reader) {
 	p.Total.Ready += meta.Ready
 	p.Total.Held += meta.Held
 	p.Total.Leased += meta.Leased
-	p.Total.Retrying += meta.Retrying
 	p.scanKind(r, KindReady, func(key, value []byte) { p.queueOf(key, value).Ready++ })
 	p.scanKind(r, KindHeld, func(key, value []byte) { p.queueOf(key, value).Held++ })
 	p.scanKind(r, KindLeased, func(key, value []byte) { p.queueOf(key, value).Leased++ })
 	p.scanKind(r, KindTask, func(key, value []byte) {
-		if mayHaveRun(key, value, p.UntilMS) {
+		if mayHaveRun(key, value, p.UntilMS, meta.Level) {
 			p.Tasks++
 		}
 	})
@@ -51,26 +50,30 @@ func (p *ReleasePreview) Add(r Reader) {
 	allTimers := meta.LowWaterMs > p.UntilMS || p.scan(r, timerStart(meta.LowWaterMs), dueEnd, p.addDueTimer)
 	allJobs := p.scanKind(r, KindJob, p.addJobWithoutDueTimer)
 	p.JobsIncomplete = p.JobsIncomplete || !allTimers || !allJobs
-	p.addRetrying(r)
+	p.addRetrying(r, meta)
 }
 
-// addRetrying finds the queues of retrying executions in their timers. One scan is used
+// addRetrying finds the affected retries and their queues in their timers. One scan is used
 // instead of a lookup for each, because the shard may be on another node.
-func (p *ReleasePreview) addRetrying(r Reader) {
-	meta := ReadMeta(r)
-	left, rows := meta.Retrying, 0
-	if left == 0 {
+func (p *ReleasePreview) addRetrying(r Reader, meta *storagev1.Meta) {
+	if meta.Retrying == 0 {
 		return
 	}
-	r.Scan(timerStart(meta.LowWaterMs), []byte{KindTimer + 1}, func(key, value []byte) bool {
-		if t, _ := parseTimerKey(key); t.kind == TimerRetry {
+	end := timerStart(max(meta.LowWaterMs, p.UntilMS+1))
+	if meta.Level < recoveryLevel {
+		end = []byte{KindTimer + 1}
+	}
+	found, rows := uint64(0), 0
+	r.Scan(timerStart(meta.LowWaterMs), end, func(key, value []byte) bool {
+		if rows++; rows > p.MaxRows {
+			found, p.QueuesIncomplete = meta.Retrying, true
+		} else if timerKindOf(key) == TimerRetry {
 			p.queueOf(key, value).Retrying++
-			left--
+			found++
 		}
-		rows++
-		return left > 0 && rows < p.MaxRows
+		return found < meta.Retrying
 	})
-	p.QueuesIncomplete = p.QueuesIncomplete || left > 0
+	p.Total.Retrying += found
 }
 
 func (p *ReleasePreview) addDueTimer(key, value []byte) {

@@ -98,7 +98,7 @@ func (r *releaser) order() []byte {
 func (r *releaser) step(limit int) {
 	for skips := maxFindRows; len(r.q.Cursor) > 0 && r.work < limit && skips > 0; {
 		kind := r.q.Cursor[0]
-		keys, next := nextToRelease(r.s, r.q, limit-r.work, &skips)
+		keys, next := nextToRelease(r.s, r.q, r.meta.Level, limit-r.work, &skips)
 		for _, key := range keys {
 			if r.work >= limit || !r.visit(key) {
 				r.q.Cursor = key
@@ -128,7 +128,7 @@ func (r *releaser) kindAfter(kind byte) []byte {
 // nextToRelease returns the keys of up to limit rows from q's cursor on that the release has
 // to change, and the key to continue at, which is nil at the end of the cursor's kind. Each
 // other row that it reads uses up one of skips.
-func nextToRelease(r Reader, q *storagev1.Quarantine, limit int, skips *int) (keys [][]byte, next []byte) {
+func nextToRelease(r Reader, q *storagev1.Quarantine, level uint32, limit int, skips *int) (keys [][]byte, next []byte) {
 	end := []byte{q.Cursor[0] + 1}
 	if q.Cursor[0] == KindTimer {
 		end = timerStart(q.UntilMs + 1)
@@ -140,7 +140,7 @@ func nextToRelease(r Reader, q *storagev1.Quarantine, limit int, skips *int) (ke
 		switch {
 		case len(keys) == limit || *skips == 0:
 			next = bytes.Clone(key)
-		case mayHaveRun(key, value, q.UntilMs):
+		case mayHaveRun(key, value, q.UntilMs, level):
 			keys = append(keys, bytes.Clone(key))
 		default:
 			*skips--
@@ -152,7 +152,7 @@ func nextToRelease(r Reader, q *storagev1.Quarantine, limit int, skips *int) (ke
 
 // mayHaveRun reports whether a row holds work that the old cluster may have done by untilMS.
 // A timer must be due by then.
-func mayHaveRun(key, value []byte, untilMS int64) bool {
+func mayHaveRun(key, value []byte, untilMS int64, level uint32) bool {
 	switch key[0] {
 	case KindTask:
 		t := &storagev1.Task{}
@@ -164,6 +164,8 @@ func mayHaveRun(key, value []byte, untilMS int64) bool {
 	case KindTimer:
 		t, _ := parseTimerKey(key)
 		return t.kind == TimerOneShot
+	case KindRetrying:
+		return level < recoveryLevel || retryTime(key, value) <= untilMS
 	default:
 		return true
 	}

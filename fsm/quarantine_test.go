@@ -95,6 +95,23 @@ func (r restoredShard) fireAfter(ms int64, demand uint32) []*storagev1.Execution
 	}}).Leases
 }
 
+// report ends a lease. afterMS is the delay of the next attempt.
+func (r restoredShard) report(e *storagev1.Execution, outcome string, afterMS int64) Item {
+	r.t.Helper()
+	return r.must(reportCommand(&storagev1.Completion{
+		ExecutionId: ExecutionID(e), Fencing: e.Fencing, Outcome: outcomes[outcome], RetryAfterMs: afterMS, HasRetryAfter: true,
+	})).Items[0]
+}
+
+func (r restoredShard) runTask(kind storagev1.TaskKind, filter *storagev1.Filter) *storagev1.Task {
+	r.t.Helper()
+	task := r.must(&storagev1.Command{StartTask: &storagev1.StartTask{Id: kind.String(), Kind: kind, Filter: filter}}).Task
+	for !task.Finished {
+		task = r.must(&storagev1.Command{StepTask: &storagev1.StepTask{Id: task.Id}}).Task
+	}
+	return task
+}
+
 func (r restoredShard) restoredDeadLetters() []*storagev1.Execution {
 	dead, _ := ListExecutions(r.s, ExecutionFilter{
 		State: storagev1.ExecutionState_EXECUTION_STATE_DEAD, Reason: storagev1.DeadReason_DEAD_REASON_RESTORED,
@@ -162,7 +179,7 @@ func TestReleasedRandomShardsNeverRunThePast(t *testing.T) {
 			r.release(mode, untilMS, 1+uint32(seed%5))
 
 			meta, due := r.m.Meta(), preview.Total
-			if meta.Ready+meta.Held+meta.Leased+meta.Retrying != 0 || meta.AutoPausedTotal != before.AutoPausedTotal {
+			if meta.Ready+meta.Held+meta.Leased != 0 || meta.Retrying != before.Retrying-due.Retrying || meta.AutoPausedTotal != before.AutoPausedTotal {
 				t.Fatalf("after the release: %v", meta)
 			}
 			if q := meta.Released; q.Executions > due.Ready+due.Held+due.Leased+due.Retrying+due.OneShotJobs ||
@@ -179,6 +196,11 @@ func TestReleasedRandomShardsNeverRunThePast(t *testing.T) {
 }
 
 func (r restoredShard) expectNothingStartsUpTo(untilMS int64) {
+	isDueLater := map[Identity]bool{}
+	retrying, _ := ListExecutions(r.s, ExecutionFilter{State: storagev1.ExecutionState_EXECUTION_STATE_RETRYING}, nil, 1<<20, 1<<20)
+	for _, e := range retrying {
+		isDueLater[IdentityOf(e)] = e.ReadyMs > untilMS
+	}
 	for range 200 {
 		r.now += 1 + r.rng.Int64N(3000)
 		cmd := r.command()
@@ -189,7 +211,7 @@ func (r restoredShard) expectNothingStartsUpTo(untilMS int64) {
 		live, _ := ListExecutions(r.s, ExecutionFilter{State: storagev1.ExecutionState_EXECUTION_STATE_READY}, nil, 1<<20, 1<<20)
 		ScanLeases(r.s, func(e *storagev1.Execution) bool { live = append(live, e.CloneVT()); return true })
 		for _, e := range live {
-			if e.NominalMs+e.OffsetMs <= untilMS {
+			if e.NominalMs+e.OffsetMs <= untilMS && !isDueLater[IdentityOf(e)] {
 				r.t.Fatalf("%v started %v, which was due by %d", cmd, e, untilMS)
 			}
 		}
@@ -348,5 +370,60 @@ func TestReleaseStepsAndPreviewsAreBounded(t *testing.T) {
 	}
 	if r.release(asDeadLetters, r.now, MaxBatch); r.m.Meta().Dead != jobs {
 		t.Errorf("the release made %d dead letters", r.m.Meta().Dead)
+	}
+}
+
+func TestReleaseLeavesLaterAttemptsPending(t *testing.T) {
+	for mode, ended := range map[storagev1.ReleaseMode]string{asDeadLetters: "dead", asSkip: "skipped"} {
+		for _, outcome := range []string{"snoozed", "failed"} {
+			r := newRestorable(t, 1, 0)
+			for id, delayMS := range map[string]int64{"due": hourMS, "later": hourMS + 1} {
+				r.createJob(id, &storagev1.Schedule{AtMs: r.now}, func(c *storagev1.CreateJob) { c.Template.Retry.MaxAttempts = 2 })
+				r.report(r.fireAfter(0, 1)[0], outcome, delayMS)
+			}
+			r.restore(hourMS)
+			p := ReleasePreview{UntilMS: r.now, MaxRows: 10, MaxQueues: 10}
+			if p.Add(r.s); p.Total.Retrying != 1 || p.Queues["q"].Retrying != 1 || p.QueuesIncomplete {
+				t.Errorf("the preview is %+v", p)
+			}
+			r.release(mode, r.now, 10)
+			r.expectOutcomes("due", "0 "+ended)
+			r.expectOutcomes("later", "0 retrying")
+			if leases := r.fireAfter(1, 2); len(leases) != 1 {
+				t.Errorf("%d executions ran at the time of the later attempt", len(leases))
+			}
+		}
+	}
+}
+
+func TestTasksRemoveWorkInQuarantine(t *testing.T) {
+	for _, isReleasing := range []bool{false, true} {
+		r := newRestorable(t, 1, 0)
+		r.createJob("dead", &storagev1.Schedule{AtMs: r.now}, nil)
+		r.report(r.fireAfter(0, 1)[0], "final", 0)
+		for _, id := range []string{"cancel", "delete", "keep"} {
+			r.createJob(id, &storagev1.Schedule{DelayMs: 1000}, nil)
+		}
+		r.createJob("a", &storagev1.Schedule{DelayMs: 1000}, func(c *storagev1.CreateJob) { c.Tenant = "gone" })
+		r.must(&storagev1.Command{StartTask: &storagev1.StartTask{Id: "requeue", Kind: taskKinds["requeue"]}})
+		if r.restore(1000); isReleasing {
+			r.must(releaseCommand(asRun, r.now, 0))
+		}
+		if r.do(&storagev1.Command{StepTask: &storagev1.StepTask{Id: "requeue"}}).Refusal == nil {
+			t.Error("a requeue continued in quarantine")
+		}
+		r.must(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "gone", Version: 1, Deleting: true}})
+		for kind, filter := range map[storagev1.TaskKind]*storagev1.Filter{
+			cancelKind: {Tenant: "t", IdPrefix: "cancel"}, deleteKind: {Tenant: "t", IdPrefix: "delete"}, taskKinds["purge"]: {Tenant: "t"},
+			storagev1.TaskKind_TASK_KIND_DELETE_TENANT: {Tenant: "gone"},
+		} {
+			if task := r.runTask(kind, filter); task.DoneCount != 1 {
+				t.Errorf("the task ended as %v", task)
+			}
+		}
+		r.release(asRun, r.now, 10)
+		if leases := r.fireAfter(1, 10); len(leases) != 1 || leases[0].JobId != "keep" {
+			t.Errorf("after the release, %v ran", leases)
+		}
 	}
 }

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"encoding/binary"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -93,6 +94,35 @@ func (a *apply) removeJob(tenant, jobID string, j *storagev1.Job, mark bool) {
 		a.setStop(name, stop{deletedTo: a.m.stops[name].deletedTo})
 	}
 	a.putTombstone(tenant, jobID, j)
+	a.freePayloads(jobIncarnation{name, j.Incarnation}, nil)
+}
+
+// blobBytesPerRow is how much of a payload counts as one row of a step's work.
+const blobBytesPerRow = 32 << 10
+
+// freePayloads removes the blob rows of a deleted job, unless it has a dead letter, which
+// can be exported with its payload. None of its other executions is delivered again. A
+// deleted tenant's blob rows are removed together, by its task.
+//
+// purged is the key of a dead letter that was just removed, or nil. The search starts there,
+// so that a long purge does not pass over the storage engine's tombstones again and again.
+func (a *apply) freePayloads(job jobIncarnation, purged []byte) {
+	if a.meta.Level < recoveryLevel || a.m.tenantGone(job.tenant) {
+		return
+	}
+	f, dead := newFinder(a.s, 0), binary.BigEndian.AppendUint64(namedKey(KindDead, job.tenant, job.jobID), job.incarnation)
+	hasDeadFrom := func(start []byte) bool {
+		key, _ := f.first(start, PrefixEnd(dead))
+		return key != nil
+	}
+	if purged != nil && hasDeadFrom(purged) {
+		return
+	}
+	blobs := blobPrefix(job.tenant, job.jobID, job.incarnation)
+	key, payload := f.first(blobs, PrefixEnd(blobs))
+	if a.work += len(payload) / blobBytesPerRow; key != nil && !hasDeadFrom(dead) {
+		a.s.DeleteRange(blobs, PrefixEnd(blobs))
+	}
 }
 
 // putTombstone turns j's row into a tombstone, which serves retries of create and

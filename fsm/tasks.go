@@ -173,6 +173,8 @@ func (a *apply) stepDead(t *storagev1.Task, limit int, do func([]byte, *storagev
 		item, more := do(row.key, e)
 		if item.Refusal == nil {
 			t.DoneCount++
+		} else if a.meta.Level >= recoveryLevel {
+			t.RefusedCount++
 		}
 		if !more && i+1 < len(rows) {
 			next = rows[i+1].key

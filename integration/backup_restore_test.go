@@ -14,6 +14,7 @@ import (
 
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/proto"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -320,4 +321,30 @@ func TestFailedRestoreLeavesNothingToStartFrom(t *testing.T) {
 	c.must(c.restoreArgs(from)...)
 	c.start()
 	c.hasJobs("later-", 50)
+}
+
+func TestOperatorSortsOutRestoredWork(t *testing.T) {
+	parallel(t)
+	old := recoveryCLI{server: startServer(t, "", "--shards", "2")}
+	old.create(&carillonv1.JobSpec{Id: "snoozed", Queue: "work", Schedule: in(0)})
+	snooze := released(old.claimOne("w", "work"), "w")
+	snooze.Outcome = &carillonv1.CompleteExecutionRequest_Snoozed{Snoozed: &carillonv1.Snoozed{Delay: durationpb.New(30 * 24 * time.Hour)}}
+	old.complete(snooze, carillonv1.ExecutionState_EXECUTION_STATE_RETRYING)
+	for _, flag := range []string{"--id=cancel-1", "--id=delete-1", "--unique-key=k"} {
+		old.must("jobs", "create", "--queue", "work", flag)
+	}
+	backup := old.backUp()
+	old.kill()
+
+	c := startRestored(t, backup)
+	c.must("executions", "cancel", "--prefix", "cancel-")
+	c.must("jobs", "delete", "--prefix", "delete-")
+	c.quarantine("release", "--yes")
+	dead := c.list(&carillonv1.ListExecutionsRequest{State: deadState})
+	if len(dead) != 1 {
+		t.Fatalf("the dead letters are %v, want only that of the unique job", dead)
+	}
+	c.must("jobs", "create", "--queue", "work", "--unique-key=k")
+	c.fails(6, "same unique key", "dead-letters", "requeue", dead[0].GetId())
+	c.wantClean(2, 1)
 }

@@ -26,6 +26,7 @@ func (l shardListener) OnEstablished(shard uint32, term uint64) {
 	if fsm.InQuarantine(store.NewReader(l.local.Engine, shard)) {
 		l.local.Quarantine.Add(shard, term)
 		l.local.Dispatcher.Takeover(shard, term) // see idleRows
+		l.tasks.Scan(shard)
 	} else {
 		l.startFiring(shard, term)
 	}
@@ -47,14 +48,14 @@ func (l shardListener) OnApplied(shard uint32, effects *fsm.Effects) {
 	case !l.local.Quarantine.Has(shard):
 		l.local.Dispatcher.Applied(shard, effects)
 		l.expander.Applied(shard, effects)
-		if effects.TasksStarted {
-			l.tasks.Scan(shard)
-		}
 	case effects.QuarantineEnded:
 		l.logger.Info("shard released from quarantine", "shard", shard)
 		l.startFiring(shard, l.local.Quarantine.Remove(shard))
 	default:
 		l.local.Quarantine.Applied(effects)
+	}
+	if effects.TasksStarted {
+		l.tasks.Scan(shard)
 	}
 	l.admission.Applied(shard, effects)
 	if len(effects.Cancels) > 0 {

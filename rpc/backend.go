@@ -182,6 +182,8 @@ type TaskProgress struct {
 	Done     uint64
 	Seen     uint64
 	Finished bool
+	// Refused counts the matching dead letters that could not be requeued.
+	Refused uint64
 }
 
 // ClusterStatus describes nodes and shards.

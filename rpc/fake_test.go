@@ -352,6 +352,7 @@ func (b *fakeBackend) RunTask(ctx context.Context, task *storagev1.StartTask) (T
 		}
 		sum.Done += result.Task.DoneCount
 		sum.Seen += result.Task.SeenCount
+		sum.Refused += result.Task.RefusedCount
 	}
 	return sum, nil
 }

@@ -116,6 +116,8 @@ func (s *executionService) deadLetters(
 	})
 	task := taskOf(progress)
 	task.Id = id
+	warnNotRequeued(ctx, progress.Refused, "each conflicts with an unfinished job that has its unique key, belongs to a deleted job "+
+		"or is in a draining queue; requeue one by its id to see which")
 	if !nothingDone(err) {
 		s.logDeadLetterRequest(kind, order, task, slog.Group("filter", "tenant", selected.Tenant, "queue", selected.Queue, "job", selected.JobId,
 			"before_ms", selected.BeforeMs, "by_error_text", selected.ErrorContains != "" || group != nil, "reason", selected.Reason.String()))
@@ -124,6 +126,12 @@ func (s *executionService) deadLetters(
 		return nil, err
 	}
 	return task, nil
+}
+
+func warnNotRequeued(ctx context.Context, count uint64, why string) {
+	if count > 0 {
+		warnOfState(ctx, "not_requeued", "%d of the dead letters could not be requeued: %s", count, why)
+	}
 }
 
 // logDeadLetterRequest logs how many dead letters a request handled, which its audit record does not say.
@@ -194,7 +202,8 @@ func (s *executionService) deadLettersByID(
 	})
 	call := callOf(ctx)
 	task := &carillonv1.Task{Id: order.RequestId, SeenCount: uint64(len(ids)), Finished: true}
-	var failed, refused error
+	var failed error
+	var refusals []*fsm.Refusal
 	open := false // set if an error leaves the outcome unknown
 	s.shards.proposeChunks(ctx, parts, func(c *chunk) *storagev1.Command {
 		cmd := call.command()
@@ -215,9 +224,14 @@ func (s *executionService) deadLettersByID(
 		case item.Refusal == nil:
 			task.DoneCount++
 		case item.Refusal.Code != fsm.NotFound:
-			refused = cmp.Or(refused, error(&Refused{item.Refusal}))
+			refusals = append(refusals, item.Refusal)
 		}
 	})
+	var refused error
+	if len(refusals) > 0 {
+		refused = &Refused{refusals[0]}
+		warnNotRequeued(ctx, uint64(len(refusals)), "for the first, "+refusals[0].Message)
+	}
 	if task.DoneCount > 0 || open {
 		failed = PartlyDone(failed)
 	} else {

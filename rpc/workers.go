@@ -57,8 +57,7 @@ func (s *workerService) claim(ctx context.Context, req *carillonv1.ClaimRequest)
 	delivered := 0
 	for i, e := range granted {
 		if payloads[i] == nil {
-			// A released execution would be claimed again at once. Let the lease expire instead, which counts as an attempt.
-			s.log.Error("cannot deliver an execution because its payload is missing", slog.String("execution", fsm.ExecutionID(e)))
+			s.dropWithoutPayload(ctx, e)
 			continue
 		}
 		delivered = i + 1
@@ -66,6 +65,22 @@ func (s *workerService) claim(ctx context.Context, req *carillonv1.ClaimRequest)
 	}
 	call.undelivered = func() { s.poller.Release(granted[:delivered]) }
 	return res, nil
+}
+
+// dropWithoutPayload disposes of a lease whose payload is gone. If its job has just been deleted, releasing it cancels it. Any
+// other execution would be claimed again at once, so its lease is left to expire, which counts as an attempt.
+func (s *workerService) dropWithoutPayload(ctx context.Context, e *storagev1.Execution) {
+	isDeleted := false
+	err := s.shards.View(ctx, s.shards.ShardOf(e.Tenant, e.JobId), false, func(r fsm.Reader) error {
+		j := fsm.ReadJob(r, e.Tenant, e.JobId)
+		isDeleted = j.GetIncarnation() > e.Incarnation || j.GetState() == storagev1.JobState_JOB_STATE_DELETED
+		return nil
+	})
+	if err == nil && isDeleted {
+		s.poller.Release([]*storagev1.Execution{e})
+		return
+	}
+	s.log.Error("cannot deliver an execution because its payload is missing", slog.String("execution", fsm.ExecutionID(e)))
 }
 
 // poll records the worker, waits for work, and counts the claim as waiting meanwhile.

@@ -45,6 +45,10 @@ func (in *entry) extended(h *storagev1.Heartbeat, item fsm.Item) {
 		in.c.fail("S2: shard %d: a heartbeat under token %d, which is not live, was accepted", in.shard, h.Fencing)
 		return
 	}
+	id, _ := fsm.ParseExecutionID(h.ExecutionId) // it was accepted
+	if j := in.s.jobs[id.JobID]; in.level >= 3 && (j.deleted || j.incarnation > id.Incarnation) && !item.CancelRequested {
+		in.c.fail("shard %d: the worker of %s was not told that its job is deleted", in.shard, id)
+	}
 	in.extendedWithinTimeout(l, item.DeadlineMS)
 	l.deadline = max(l.deadline, item.DeadlineMS)
 }

@@ -12,6 +12,8 @@ type jobModel struct {
 	deleted     bool
 	// queue is the queue of a one-shot job. It is known only from level 2 on.
 	queue string
+	// uniqueKey is the id prefix of its unique key, if it has one.
+	uniqueKey string
 	// created and changed are the numbers of the entries that created the job and that last updated or deleted it.
 	created, changed int
 	// run is the latest scheduled execution, which for a one-shot job is the only one. It is nil until the job has fired.
@@ -32,6 +34,7 @@ func (in *entry) trackJob(ev *storagev1.Event) {
 	case storagev1.EventType_EVENT_TYPE_REQUEUED:
 		if j.changed = in.number; ev.Kind == storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE {
 			j.queue = ev.Queue
+			in.retakeKey(j)
 		}
 	default:
 	}

@@ -54,6 +54,10 @@ func (in *entry) takeKey(j *jobModel) {
 	if !ok {
 		return
 	}
+	if create.UniqueKey != "" {
+		j.uniqueKey = create.JobId
+		in.requireKeyFree(j, in.s.revived[j.uniqueKey])
+	}
 	old := in.s.keyHolders[create.JobId]
 	in.s.keyHolders[create.JobId] = j
 	isHeld := old != nil && !old.deleted && old.queue == j.queue && !old.finishedBy(in.number) &&
@@ -63,6 +67,22 @@ func (in *entry) takeKey(j *jobModel) {
 		in.c.fail("K1: shard %d: key %s got a new job with outcome %s, and its previous job is %+v", in.shard, create.JobId, create.outcome, old)
 	case replaces:
 		in.replaced = append(in.replaced, old)
+	}
+}
+
+// retakeKey checks K1 for a requeue: from level 3 on, no other unfinished job has the unique key.
+func (in *entry) retakeKey(j *jobModel) {
+	if j.uniqueKey != "" && in.level >= 3 {
+		in.requireKeyFree(j, in.s.keyHolders[j.uniqueKey], in.s.revived[j.uniqueKey])
+		in.s.revived[j.uniqueKey] = j
+	}
+}
+
+func (in *entry) requireKeyFree(j *jobModel, others ...*jobModel) {
+	for _, other := range others {
+		if other != nil && other != j && !other.deleted && other.queue == j.queue && !other.finishedBy(in.number) {
+			in.c.fail("K1: shard %d: key %s has two unfinished jobs, %+v and %+v", in.shard, j.uniqueKey, j, other)
+		}
 	}
 }
 

@@ -55,10 +55,10 @@ func (l *leadership) wake(after int64) {
 // applied handles the effects of an applied entry.
 func (l *leadership) applied(e *fsm.Effects) {
 	d := l.n.dispatcher
+	l.tasks = l.tasks || e.TasksStarted || e.QuarantineEnded
 	switch {
 	case !l.quarantined:
 		l.queue.Add(l.at(), e.Expand...)
-		l.tasks = l.tasks || e.TasksStarted
 		d.real.Applied(l.shard, e)
 	case e.QuarantineEnded:
 		l.quarantined = false
@@ -77,6 +77,7 @@ func (l *leadership) decide() {
 	case !l.current():
 	case l.quarantined:
 		l.stepRelease()
+		l.step()
 	default:
 		l.expand()
 		l.step()
@@ -89,9 +90,10 @@ func (l *leadership) step() {
 	if l.stepping || !l.tasks {
 		return
 	}
+	meta := fsm.ReadMeta(l.n.rows(l.shard))
 	open := slices.DeleteFunc(fsm.Tasks(l.n.rows(l.shard)), func(t *storagev1.Task) bool {
 		// A backfill that has been given all its occurrences runs them one by one without further steps.
-		return t.Finished || t.Backfill != nil && t.Backfill.HandedMs >= t.Backfill.ToMs
+		return t.Finished || !fsm.MayRunTask(meta, t.Kind) || t.Backfill != nil && t.Backfill.HandedMs >= t.Backfill.ToMs
 	})
 	if l.tasks = len(open) > 0; !l.tasks {
 		return

@@ -51,9 +51,11 @@ type shardModel struct {
 	// receipts holds the result of each create by its request hash, and keyHolders the newest job of each unique or debounce key.
 	receipts   map[string]fsm.Item
 	keyHolders map[string]*jobModel
-	queues     map[string]*storagev1.QueueSettings
-	tasks      map[string]*filterTask
-	audit      map[string]auditRecord
+	// revived holds the job of each unique key that was requeued last.
+	revived map[string]*jobModel
+	queues  map[string]*storagev1.QueueSettings
+	tasks   map[string]*filterTask
+	audit   map[string]auditRecord
 }
 
 // standstill records a stall of the leader of a term. The leader resumed at resumedMS, and the grace period for its leases
@@ -71,6 +73,8 @@ type execution struct {
 	due, cancelRequested bool
 	// These are the numbers of the entries in which it was created, first leased, last leased and ended, or 0.
 	createdIn, startedIn, leasedIn, endedIn int
+	// retryMS is when its next attempt was due, if it was retrying at the time of the backup.
+	retryMS int64
 }
 
 type lease struct {
@@ -88,6 +92,7 @@ func newModel(c *cluster) model {
 			jobs: map[string]*jobModel{}, series: map[string]*series{}, executions: map[fsm.Identity]*execution{}, leases: map[uint64]*lease{},
 			limits: shardLimits{running: map[keyName]int{}}, level: 1, receipts: map[string]fsm.Item{}, keyHolders: map[string]*jobModel{},
 			queues: map[string]*storagev1.QueueSettings{}, tasks: map[string]*filterTask{}, audit: map[string]auditRecord{},
+			revived: map[string]*jobModel{},
 		}
 	}
 	return m
@@ -117,6 +122,8 @@ type entry struct {
 	stampMS int64
 	// number is its position among all entries; see model.entries.
 	number int
+	// level is that of the shard before it.
+	level uint32
 	// tokens holds the fencing tokens of its completions.
 	tokens map[uint64]bool
 	// given holds the schedules that its commands assigned to jobs.
@@ -137,7 +144,7 @@ func (m *model) applied(by *machine, rows fsm.Reader, index uint64, e *storagev1
 	s.index, s.term = index, max(s.term, e.Term)
 	m.entries++
 	in := entry{
-		c: m.c, shard: by.shard, s: s, term: e.Term, stampMS: e.StampMs, number: m.entries,
+		c: m.c, shard: by.shard, s: s, term: e.Term, stampMS: e.StampMs, number: m.entries, level: s.level,
 		tokens: map[uint64]bool{}, given: map[jobVersion]*storagev1.Schedule{}, keyed: map[uint64]keyedCreate{},
 	}
 	for i, cmd := range e.Commands {

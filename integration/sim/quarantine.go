@@ -59,8 +59,17 @@ func (in *entry) quarantine(cmd *storagev1.Command, r fsm.Result) {
 	}
 }
 
+// noteRetries records when the retrying executions in a backup of the shard are due.
+func (s *shardModel) noteRetries(rows fsm.Reader) {
+	filter := fsm.ExecutionFilter{State: storagev1.ExecutionState_EXECUTION_STATE_RETRYING}
+	retrying, _ := fsm.ListExecutions(rows, filter, nil, math.MaxInt32, math.MaxInt32)
+	for _, e := range retrying {
+		s.executions[fsm.IdentityOf(e)].retryMS = e.ReadyMs
+	}
+}
+
 // released checks Q2 after the entry that ends a quarantine: no lease of the old cluster is left. Unless the mode is to run them,
-// neither is any execution or occurrence that the old cluster may have run.
+// neither is any execution or occurrence that the old cluster may have run. Retries that are due later remain.
 func (in *entry) released(rows fsm.Reader) {
 	in.s.quarantined = false
 	if len(in.s.leases) > 0 {
@@ -72,7 +81,10 @@ func (in *entry) released(rows fsm.Reader) {
 	// Later commands in the same entry may have added work.
 	isOld := func(jobID string) bool { return in.s.jobs[jobID].changed < in.number }
 	for id, x := range in.s.executions {
-		if x.ended == 0 && x.createdIn < in.number && isOld(id.JobID) {
+		switch isLater := x.retryMS > in.release.UntilMs; {
+		case isLater && (x.ended == storagev1.EventType_EVENT_TYPE_DEAD || x.ended == storagev1.EventType_EVENT_TYPE_SKIPPED):
+			in.c.fail("Q2: shard %d: the release ended %s, which was not due", in.shard, id)
+		case !isLater && x.ended == 0 && x.createdIn < in.number && isOld(id.JobID):
 			in.c.fail("Q2: shard %d was released with %s unfinished", in.shard, id)
 		}
 	}

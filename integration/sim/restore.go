@@ -32,6 +32,7 @@ func (c *cluster) disaster() bool {
 	}
 	c.logf("the cluster is destroyed and restored")
 	c.count(Restored)
+	c.model.restored(sources)
 	for _, n := range c.nodes {
 		if n.lost = true; n.up() {
 			n.end(0)
@@ -41,10 +42,10 @@ func (c *cluster) disaster() bool {
 		c.claims.excuse(id)
 	}
 	c.plane, c.checks = newPlane(), newChecks()
-	c.model.restored()
 	if err := c.formWith(len(c.nodes), "r", restored); err != nil {
 		c.fail("restore: %w", err)
 	}
+	c.after(c.between(millisecond, second), c.crew.startFilterTask)
 	c.after(c.between(second, 4*second), c.crew.releaseQuarantine)
 	return true
 }
@@ -96,12 +97,13 @@ func (r restoredRows) Set(key, value []byte) {
 
 // restored adapts the model to a restore: logs, events and rate limits start again, and every shard is in quarantine and has the
 // newest settings that any shard had.
-func (m *model) restored() {
+func (m *model) restored(backup map[uint32]fsm.Reader) {
 	clear(m.limits.paces)
-	for _, s := range m.shards {
+	for shard, s := range m.shards {
+		s.noteRetries(backup[shard])
 		wasDamaged := s.damage.covers(s.index)
 		s.index, s.term, s.offset, s.standstills, s.damage = 0, 0, 0, nil, nil
-		s.quarantined, s.level = true, max(s.level, fsm.JobFeaturesLevel)
+		s.quarantined, s.level = true, fsm.MaxLevel
 		if wasDamaged {
 			s.damage.begin(0)
 		}

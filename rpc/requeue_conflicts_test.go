@@ -1,0 +1,28 @@
+package rpc
+
+import (
+	"context"
+	"testing"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+func TestRequeueWarnsOfTheDeadLettersThatItLeft(t *testing.T) {
+	for _, byFilter := range []bool{false, true} {
+		s, req := newJobScene(t, fsm.MaxLevel), &carillonv1.RequeueDeadLettersRequest{}
+		for range 3 {
+			lease := s.claimOne(&carillonv1.JobSpec{UniqueKey: "k"})
+			must(s.finish(lease, &carillonv1.Failed{NonRetryable: true}))
+			req.ExecutionIds = append(req.ExecutionIds, lease.ExecutionId)
+		}
+		if byFilter {
+			req.ExecutionIds, req.Filter = nil, &carillonv1.DeadLetterFilter{}
+		}
+		s.wantWarning(s.step(func(ctx context.Context) error {
+			_, err := s.requeueDeadLetters(ctx, req)
+			return err
+		}), "not_requeued", "2 of the dead letters", "unique key")
+		s.wantLeases(1)
+	}
+}

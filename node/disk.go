@@ -33,6 +33,7 @@ func (n *Node) assembleDiskWatcher(s *services) {
 		Dir: n.cfg.DataDir, Space: space, ReserveBytes: n.cfg.DiskReserveBytes,
 		Changed: s.admission.SetBelowReserve, Alarms: s.alarms, Logger: n.logger,
 	}, time.Now())
-	s.loops = append(s.loops, namedLoop{"disk space", watcher.Run})
+	reclaimer := &diskspace.Reclaimer{Status: watcher.Status, Reclaim: n.local.Engine.Reclaim, Logger: n.logger}
+	s.loops = append(s.loops, namedLoop{"disk space", watcher.Run}, namedLoop{"reclaim disk space", reclaimer.Run})
 	s.collectors = append(s.collectors, &observe.DiskCollector{Watcher: watcher})
 }

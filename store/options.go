@@ -18,7 +18,7 @@ type Options struct {
 	CacheBytes int64
 	// MemTableBytes is the size of one memtable. The default of 48 MiB is large so
 	// that raft log rows are usually deleted before they are flushed. Up to three
-	// memtables may wait to be flushed.
+	// memtables may wait to be flushed. A small volume limits it; see [Volume.Scale].
 	MemTableBytes uint64
 	// FS is the file system. The default is the operating system's, monitored for hung
 	// writes.
@@ -70,7 +70,12 @@ const (
 	denseTombstones = 0.5
 	// levelBaseBytes is how much the first level below L0 holds.
 	levelBaseBytes = 256 << 20
-	bytesPerSync   = 1 << 20
+	// l0TableBytes is the size of a table in L0, which doubles with each level, and manifestBytes the size at which the
+	// manifest is rewritten. Both are Pebble's defaults. A small volume scales these three, because a compaction needs free
+	// space for its output.
+	l0TableBytes  = 2 << 20
+	manifestBytes = 128 << 20
+	bytesPerSync  = 1 << 20
 	// rangeDeleteDelay is when a range delete forces a flush, so that the space of a
 	// truncated log is freed.
 	rangeDeleteDelay = 10 * time.Second
@@ -127,7 +132,8 @@ func (o *Options) pebbleOptions(p *Pebble) *pebble.Options {
 		MaxOpenFiles:                maxOpenFiles,
 		L0CompactionThreshold:       l0Start,
 		L0StopWritesThreshold:       l0Stop,
-		LBaseMaxBytes:               levelBaseBytes,
+		LBaseMaxBytes:               int64(p.volume.Scale(levelBaseBytes)),
+		MaxManifestFileSize:         int64(p.volume.Scale(manifestBytes)),
 		BytesPerSync:                bytesPerSync,
 		FlushDelayDeleteRange:       rangeDeleteDelay,
 		TargetByteDeletionRate:      deletionRate,
@@ -140,6 +146,7 @@ func (o *Options) pebbleOptions(p *Pebble) *pebble.Options {
 		Logger:             &pebbleLogger{o.Logger, p},
 		FS:                 o.FS,
 	}
+	settings.TargetFileSizes[0] = int64(p.volume.Scale(l0TableBytes))
 	settings.Experimental.TombstoneDenseCompactionThreshold = denseTombstones
 	settings.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.DBCompressionBalanced })
 	for i := range settings.Levels {

@@ -32,6 +32,7 @@ type Pebble struct {
 	// tracker maintains the ledger of dir. It is nil in a read-only engine.
 	tracker *tracker
 	dir     string
+	volume  Volume
 	// failure is the first error, which is permanent. broken is closed when it is set.
 	failure   atomic.Pointer[error]
 	broken    chan struct{}
@@ -61,8 +62,10 @@ func OpenPebble(dir string, options Options) (*Pebble, error) {
 	if err := options.complete(); err != nil {
 		return nil, fmt.Errorf("open store %s: %w", dir, err)
 	}
+	volume := volumeOf(cmp.Or(options.FS, vfs.Default), dir)
+	options.fitMemTables(volume)
 	p := newPebble(options)
-	p.tracker, p.dir = newTracker(p.fatal), dir
+	p.tracker, p.dir, p.volume = newTracker(p.fatal), dir, volume
 	if err := p.open(options); err != nil {
 		return nil, errors.Join(fmt.Errorf("open store %s: %w", dir, err), p.release())
 	}
@@ -288,6 +291,7 @@ func (p *Pebble) Metrics() Metrics {
 	m := p.db.Metrics()
 	return Metrics{
 		DiskBytes:      m.DiskSpaceUsage(),
+		Volume:         p.volume,
 		WALBytes:       m.WAL.Size,
 		Gets:           p.gets.Load(),
 		Iters:          p.iters.Load(),

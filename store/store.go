@@ -101,6 +101,8 @@ type Iterator interface {
 
 // Metrics holds an engine's statistics.
 type Metrics struct {
+	// Volume is the size that the file system had when the engine was opened.
+	Volume         Volume
 	DiskBytes      uint64
 	WALBytes       uint64
 	Gets           uint64

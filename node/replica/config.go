@@ -78,7 +78,7 @@ type Config struct {
 	QueueBytes      int
 	StoreQueueBytes int
 	// LogBytes is the total log size of all shards above which the largest log is truncated, at most up to its applied
-	// index.
+	// index. On a small volume, NewHost scales it and LogTailBytes down.
 	LogBytes uint64
 	// LogTailBytes is the total log size above which entries that every replica is known to have are truncated. The
 	// smaller it is, the more entries are deleted before the engine flushes them. If 0, it equals LogBytes.

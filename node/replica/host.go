@@ -116,6 +116,8 @@ func NewHost(cfg HostConfig, engine store.Engine, replicas []ReplicaState) (*Hos
 		return nil, errors.New("config: Now is nil")
 	}
 	setDefault(&cfg.StopTimeout, 5*time.Second)
+	volume := engine.Metrics().Volume
+	cfg.LogBytes, cfg.LogTailBytes = volume.Scale(cfg.LogBytes), volume.Scale(cfg.LogTailBytes)
 	core, err := New(cfg.Config, engine, replicas)
 	if err != nil {
 		return nil, err

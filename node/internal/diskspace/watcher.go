@@ -1,7 +1,7 @@
 // Package diskspace watches the free space of the data directory's file system. It decides when the space is below the reserve,
 // so that admission control rejects new work, forecasts when that will happen, and raises the alarms about both.
 //
-// Package node runs Watcher.Run on one goroutine. Watcher.Status is safe for concurrent use.
+// Package node runs Watcher.Run and Reclaimer.Run, each on one goroutine. Watcher.Status is safe for concurrent use.
 package diskspace
 
 import (
@@ -49,6 +49,21 @@ type Status struct {
 	TimeLeft time.Duration
 }
 
+// isShort reports whether the alarm "disk" is due, or less than twice the reserve is free.
+func (s Status) isShort() bool { return s.isLow() || s.Free < 2*s.Reserve }
+
+func (s Status) isLow() bool {
+	return s.Total > 0 && (s.Free < alarmFreeBytes || float64(s.Free) < alarmFreeFraction*float64(s.Total))
+}
+
+// sampleInterval returns the time until the next sample.
+func (s Status) sampleInterval() time.Duration {
+	if s.Total > 0 && s.Free < alarmFreeBytes {
+		return sampleEvery / 20 // one second of new work could use up a small reserve
+	}
+	return sampleEvery
+}
+
 // Watcher samples the free space of one file system.
 type Watcher struct {
 	cfg    Config
@@ -70,7 +85,7 @@ func NewWatcher(cfg Config, now time.Time) *Watcher {
 
 // Run takes samples until ctx ends.
 func (w *Watcher) Run(ctx context.Context) error {
-	for loop.NextTick(ctx, sampleEvery) {
+	for loop.NextTick(ctx, w.Status().sampleInterval()) {
 		w.sample(time.Now())
 	}
 	return nil
@@ -103,7 +118,7 @@ func (w *Watcher) sample(now time.Time) {
 
 func (w *Watcher) setAlarms(now time.Time, s Status) {
 	space := fmt.Sprintf("%d MiB of %d MiB are free on the file system of %s", s.Free>>20, s.Total>>20, w.cfg.Dir)
-	w.cfg.Alarms.Set("disk", s.Free < alarmFreeBytes || float64(s.Free) < alarmFreeFraction*float64(s.Total), space)
+	w.cfg.Alarms.Set("disk", s.isLow(), space)
 	w.cfg.Alarms.Set("disk-reserve", s.BelowReserve, fmt.Sprintf("%s, and the reserve is %d MiB; new work is rejected until %d MiB are free",
 		space, s.Reserve>>20, resumeAt(s.Reserve)>>20))
 	if s.Filling {

@@ -165,7 +165,7 @@ func (p *program) requeueDeadLetters(ctx context.Context, c *call) error {
 	if task.GetDoneCount() == 0 && task.GetSeenCount() > 0 {
 		// The task does not distinguish between no matches and matches that were all rejected.
 		err = printLine(p.stderr, "No dead letter of tenant %s was requeued. If 'carillon dead-letters list' shows some with this filter, "+
-			"their queue is draining (undrain it, or give --to-queue) or their job was deleted.", c.tenant)
+			"their queue is draining (undrain it, or give --to-queue), their job was deleted, or another job has their unique key.", c.tenant)
 	}
 	return err
 }

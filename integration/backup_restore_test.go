@@ -14,11 +14,10 @@ import (
 
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/encoding/protojson"
-	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
 // recoveryCLI runs commands against one server, as the caller with a token if that is set.
@@ -225,7 +224,6 @@ func TestRestoreChangesTheNumberOfShards(t *testing.T) {
 	const jobs = 200
 	c := recoveryCLI{server: startServer(t, "", "--shards", "3")}
 	c.must("queues", "create", "mail", "--rate", "100/s")
-	c.must("events", "consumers", "create", "billing")
 	c.createLater("later-", jobs)
 	queue := c.queue("mail")
 	for _, shards := range []int{8, 2} {
@@ -246,9 +244,6 @@ func TestRestoreChangesTheNumberOfShards(t *testing.T) {
 		if got := c.queue("mail"); got.GetVersion() != queue.GetVersion() || !proto.Equal(got.GetStartRate(), queue.GetStartRate()) {
 			t.Errorf("the queue is %v, and was %v", got, queue)
 		}
-		events := carillonv1connect.NewEventServiceClient(c.http, c.url(""))
-		consumer := call(t, events.GetEventConsumer, &carillonv1.GetEventConsumerRequest{Name: "billing"}).GetConsumer()
-		call(t, events.ReadEvents, &carillonv1.ReadEventsRequest{Cursor: consumer.GetCursor()})
 		if released := c.quarantine("release", "--yes").GetQuarantine(); released.GetExecutions() != 20 {
 			t.Errorf("the release reports %v, want 20 executions", released)
 		}

@@ -5,9 +5,9 @@
 // the peers that it still reaches. For example, after the link between a and b is cut:
 //
 //	  0 ms  a probes b directly, and gets no response
-//	100 ms  a probes b directly and through c, and the second probe succeeds
-//	200 ms  the same again
-//	300 ms  the same again, and a now connects to b through c
+//	100 ms  a probes b through c, which succeeds
+//	200 ms  a second probe through c succeeds
+//	300 ms  so does a third, while the direct one still waits: a now connects to b through c
 //
 // A slow peer delays the probes on all paths alike, and any success of the current path ends the search, so load alone changes no
 // path. The node that connects chooses the whole path and a relay only makes direct connections, so there can be no loops.
@@ -26,7 +26,7 @@ const (
 	SilenceLimit = 500 * time.Millisecond
 	// TickInterval is how often Tick must be called while Busy reports true.
 	TickInterval = 100 * time.Millisecond
-	// ProbeTimeout is how long the caller waits for a probe.
+	// ProbeTimeout is how long the caller waits for a probe, for each link of its path.
 	ProbeTimeout = 2 * time.Second
 	// MaxRelays is the length of the longest path.
 	MaxRelays = 3
@@ -47,6 +47,11 @@ const (
 // Path lists the addresses of the relays to a node, nearest first. It is empty for a direct connection, and is never modified.
 type Path []string
 
+// Scale extends a timeout for one link to the whole path. Every relay adds a handshake.
+func (p Path) Scale(timeout time.Duration) time.Duration { return time.Duration(1+len(p)) * timeout }
+
+func (p Path) equal(other Path) bool { return slices.Equal(p, other) }
+
 // Probe asks the caller to make a connection to Addr on Path, and to report the result to Table.Probed.
 type Probe struct {
 	Addr string
@@ -65,7 +70,7 @@ const (
 	Rerouted
 	// Healed means that their path still works, and that the direct link does again.
 	Healed
-	// Lost means that no path has worked for three seconds.
+	// Lost means that no path has worked for three seconds. The path is direct again, because that is the cheapest to retry.
 	Lost
 )
 
@@ -94,10 +99,11 @@ type search struct {
 	began, doubted, due int
 	rounds              int
 	reportedLost        bool
-	// candidate is the other path that has succeeded the given number of times. confirming is set while it is being probed again.
-	candidate  Path
-	successes  int
-	confirming bool
+	// probing lists the paths with a probe in flight. They get no second one, which would only add to the load of a slow peer.
+	probing []Path
+	// candidate is the other path that has succeeded the given number of times.
+	candidate Path
+	successes int
 }
 
 func (t *Table) route(addr string) *route {
@@ -153,7 +159,7 @@ func (t *Table) Tick() (probes []Probe) {
 		case s == nil:
 		case t.now-s.doubted > abandonTicks:
 			r.search = nil
-		case t.now >= s.due && !s.confirming:
+		case t.now >= s.due:
 			for _, path := range t.nextRound(addr, addrs) {
 				probes = append(probes, Probe{Addr: addr, Path: path, search: s})
 			}
@@ -173,7 +179,6 @@ func (t *Table) nextRound(addr string, addrs []string) []Path {
 	s, paths := r.search, []Path{r.path}
 	switch {
 	case s.successes > 0:
-		s.confirming = true
 		paths = append(paths, s.candidate)
 	case s.rounds > 0:
 		r.reachable = false
@@ -184,6 +189,8 @@ func (t *Table) nextRound(addr string, addrs []string) []Path {
 	}
 	s.rounds++
 	s.due = t.now + min(s.rounds, slowTicks)
+	paths = slices.DeleteFunc(paths, func(p Path) bool { return slices.ContainsFunc(s.probing, p.equal) })
+	s.probing = append(s.probing, paths...)
 	return paths
 }
 
@@ -196,7 +203,7 @@ func (t *Table) alternatives(addr string, addrs []string) []Path {
 		}
 	}
 	slices.SortStableFunc(paths, func(a, b Path) int { return len(a) - len(b) })
-	return slices.DeleteFunc(paths, func(p Path) bool { return slices.Contains(p, addr) || slices.Equal(p, t.Path(addr)) })
+	return slices.DeleteFunc(paths, func(p Path) bool { return slices.Contains(p, addr) || p.equal(t.Path(addr)) })
 }
 
 // Probed records the result of a probe.
@@ -209,7 +216,9 @@ func (t *Table) Probed(p Probe, ok bool) Change {
 		return t.directProbed(r, ok)
 	case p.search != r.search:
 		return Unchanged
-	case slices.Equal(p.Path, r.path):
+	}
+	p.search.probing = slices.DeleteFunc(p.search.probing, p.Path.equal)
+	if p.Path.equal(r.path) {
 		return t.currentProbed(r, ok)
 	}
 	return t.alternativeProbed(r, p.Path, ok)
@@ -230,8 +239,8 @@ func (t *Table) directProbed(r *route, ok bool) Change {
 func (t *Table) currentProbed(r *route, ok bool) Change {
 	if ok {
 		t.use(r, r.path)
-	} else if s := r.search; t.now-s.began >= lostTicks && !s.reportedLost {
-		s.reportedLost = true
+	} else if s := r.search; t.now-s.began >= lostTicks && !s.reportedLost && s.successes == 0 {
+		s.reportedLost, r.path = true, nil
 		return Lost
 	}
 	return Unchanged
@@ -239,10 +248,10 @@ func (t *Table) currentProbed(r *route, ok bool) Change {
 
 func (t *Table) alternativeProbed(r *route, path Path, ok bool) Change {
 	s := r.search
-	if s.successes > 0 && !(s.confirming && slices.Equal(path, s.candidate)) {
+	if s.successes > 0 && !path.equal(s.candidate) {
 		return Unchanged
 	}
-	if s.confirming = false; !ok {
+	if !ok {
 		s.successes = 0
 		return Unchanged
 	}
@@ -256,7 +265,7 @@ func (t *Table) alternativeProbed(r *route, path Path, ok bool) Change {
 
 // use ends the search with a path that works. The peer then has SilenceLimit to respond before the next search.
 func (t *Table) use(r *route, path Path) {
-	if !slices.Equal(path, r.path) {
+	if !path.equal(r.path) {
 		r.path, r.directSuccesses = path, 0
 	}
 	r.search, r.reachable, r.due = nil, true, t.now+int(SilenceLimit/TickInterval)

@@ -90,6 +90,13 @@ func TestAFailedRelayIsReplaced(t *testing.T) {
 	n.expect(t, 10, "", Rerouted)
 }
 
+func TestARelayedNodeThatGoesDownIsRetriedDirectly(t *testing.T) {
+	n := newNetwork("bc", "ac cb")
+	n.expect(t, 10, "c", Rerouted)
+	n.links = "ac"
+	n.expect(t, lostTicks+slowTicks, "", Lost)
+}
+
 func TestAPathHasAtMostThreeRelays(t *testing.T) {
 	n := newNetwork("bcdef", "ab bc cd de ef")
 	n.run(100)
@@ -123,7 +130,10 @@ func TestAPeerThatResumesKeepsItsDirectPath(t *testing.T) {
 		n.Doubt("b")
 		waiting = append(waiting, n.Tick()...)
 	}
-	// In the worst case it responds to all relayed probes first.
+	if len(waiting) != 2 {
+		t.Errorf("%d probes are waiting, want one for each path", len(waiting))
+	}
+	// In the worst case it responds to the relayed probe first.
 	slices.SortStableFunc(waiting, func(a, b Probe) int { return len(b.Path) - len(a.Path) })
 	for _, p := range waiting {
 		if change := n.Probed(p, true); change != Unchanged {

@@ -12,8 +12,10 @@ import (
 
 // network makes the connections that Credentials secure. It is a Mesh or directNetwork.
 type network interface {
-	// connect opens a connection within callTimeout.
+	// connect opens a connection within callTimeout for each link.
 	connect(ctx context.Context, addr string, life lifetime) (net.Conn, error)
+	// scale extends a timeout for one link to the path to addr.
+	scale(addr string, timeout time.Duration) time.Duration
 	// doubt reports that addr is not responding.
 	doubt(addr string)
 	// generation changes when a new connection would take a better path than an existing one.
@@ -36,16 +38,17 @@ type directNetwork struct{}
 func (directNetwork) connect(ctx context.Context, addr string, _ lifetime) (net.Conn, error) {
 	return dialTCP(ctx, addr)
 }
-func (directNetwork) doubt(string)       {}
-func (directNetwork) generation() uint64 { return 0 }
+func (directNetwork) scale(_ string, d time.Duration) time.Duration { return d }
+func (directNetwork) doubt(string)                                  {}
+func (directNetwork) generation() uint64                            { return 0 }
 
 func dialTCP(ctx context.Context, addr string) (net.Conn, error) {
 	return (&net.Dialer{Timeout: callTimeout}).DialContext(ctx, "tcp", addr)
 }
 
-// dial opens a TLS connection to the node at addr and negotiates proto, all within timeout.
+// dial opens a TLS connection to the node at addr and negotiates proto, all within timeout for each link.
 func (c *Credentials) dial(ctx context.Context, addr, proto string, timeout time.Duration) (*tls.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := context.WithTimeout(ctx, c.network.scale(addr, timeout))
 	defer cancel()
 	life := transient
 	if proto == ProtoFrames {
@@ -73,7 +76,7 @@ func (c *Credentials) handshake(ctx context.Context, conn net.Conn, addr, proto 
 }
 
 // DialBulk opens a connection for a snapshot transfer to the node at addr, whose Mux passes it to the handler for
-// ProtoBulk. It blocks for at most 2 seconds, or until ctx ends.
+// ProtoBulk. It blocks for at most 2 seconds for each link, or until ctx ends.
 func (c *Credentials) DialBulk(ctx context.Context, addr string) (net.Conn, error) {
 	conn, err := c.dial(ctx, addr, ProtoBulk, callTimeout)
 	if err != nil {

@@ -56,8 +56,8 @@ func NewMesh(creds *Credentials, logger *slog.Logger) *Mesh {
 // Credentials returns the node's credentials. Their HTTPClient and DialBulk, and a Transport that has them, use this Mesh.
 func (m *Mesh) Credentials() *Credentials { return m.creds }
 
-// Dial opens a connection to the node at addr, on which the caller must start TLS. It blocks for at most 2 seconds. The Mesh
-// closes the connection when the node's path changes or fails, and the caller is expected to dial again.
+// Dial opens a connection to the node at addr, on which the caller must start TLS. It allows 2 seconds for each link.
+// The Mesh closes the connection when the node's path changes or fails, and the caller is expected to dial again.
 func (m *Mesh) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return m.connect(ctx, addr, permanent)
 }
@@ -68,6 +68,10 @@ func (m *Mesh) Relays(addr string) []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.table.Path(addr)
+}
+
+func (m *Mesh) scale(addr string, timeout time.Duration) time.Duration {
+	return mesh.Path(m.Relays(addr)).Scale(timeout)
 }
 
 func (m *Mesh) generation() uint64 { return m.heals.Load() }
@@ -82,8 +86,6 @@ func (m *Mesh) doubt(addr string) {
 }
 
 func (m *Mesh) connect(ctx context.Context, addr string, life lifetime) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
 	for {
 		c, path := m.register(addr, life)
 		err := c.open(ctx, path)
@@ -167,7 +169,7 @@ func (m *Mesh) Run(ctx context.Context) error {
 
 // probe completes a TLS handshake on a path. That proves both directions even through a TCP proxy, and works with every release.
 func (m *Mesh) probe(ctx context.Context, p mesh.Probe) error {
-	ctx, cancel := context.WithTimeout(ctx, mesh.ProbeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, p.Path.Scale(mesh.ProbeTimeout))
 	defer cancel()
 	conn, err := m.dialPath(ctx, p.Path, p.Addr)
 	if err != nil {

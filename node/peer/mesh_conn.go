@@ -24,15 +24,16 @@ type meshConn struct {
 }
 
 func newMeshConn(m *Mesh, addr string, life lifetime) *meshConn {
-	c := &meshConn{mesh: m, addr: addr, life: life, silence: time.AfterFunc(mesh.SilenceLimit, func() { m.doubt(addr) })}
+	c := &meshConn{mesh: m, addr: addr, life: life}
 	c.alive, c.end = context.WithCancelCause(context.Background())
 	return c
 }
 
 func (c *meshConn) open(ctx context.Context, path mesh.Path) (err error) {
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithTimeout(ctx, path.Scale(callTimeout))
 	defer cancel()
 	defer context.AfterFunc(c.alive, cancel)()
+	c.silence = time.AfterFunc(path.Scale(mesh.SilenceLimit), func() { c.mesh.doubt(c.addr) })
 	if c.Conn, err = c.mesh.dialPath(ctx, path, c.addr); err != nil {
 		c.silence.Stop()
 		c.mesh.unregister(c)

@@ -36,7 +36,7 @@ RELEASE        = b177a15
 RELEASE_SOURCE = bin/.release-$(RELEASE)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-binary test-short test check-release test-s3 test-alerts test-deploy test-race integration sim drills drill-partitions cases fuzz bench scale soak lint lint-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
+.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-binary test-short test check-release test-s3 test-nginx test-alerts test-deploy test-race integration sim drills drill-partitions cases fuzz bench scale soak lint lint-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
 
 help: ## Print this help
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -84,6 +84,9 @@ check-release: ## Run the long tests: fresh seeds, drills, full-size cases and t
 
 test-s3: test-binary ## Test backups against a local MinIO server (needs minio)
 	$(GO_TEST) -tags s3 -run '^TestS3$$' ./cli
+
+test-nginx: test-binary ## Test the CLI and the Go client through nginx (needs Linux and nginx)
+	$(GO_TEST) -tags nginx ./integration/nginx
 
 test-alerts: ## Check and test the Prometheus alert rules (needs promtool)
 	promtool check rules deploy/prometheus/alerts.yml
@@ -135,7 +138,7 @@ soak: build ## Run recurring jobs for an hour while their history expires every 
 	./carillon bench soak
 
 # These tags only add test files.
-TEST_TAGS = compat,upgrade,s3,deploy,netns
+TEST_TAGS = compat,upgrade,s3,deploy,netns,nginx
 lint: ## Run gofmt, go vet, staticcheck and buf lint
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { echo 'gofmt needed:'; gofmt -l $$(git ls-files '*.go'); exit 1; }
 	$(FAST_GO) vet -tags $(TEST_TAGS) ./...
@@ -188,14 +191,14 @@ build-ts: typescript/node_modules ## Generate and build the TypeScript client (n
 	rm -rf typescript/dist
 	cd typescript && npm run --silent build
 
-test-ts: build build-ts ## Test the TypeScript client against a real server (needs Node.js 20.10)
+test-ts: build build-ts ## Test the TypeScript client against a real server (needs Node.js 20.10 and nginx)
 	cd typescript && npm run --silent test
 
 integration/console/node_modules: integration/console/package.json integration/console/package-lock.json
 	cd integration/console && npm ci
 	@touch $@
 
-test-console: build integration/console/node_modules ## Lint the console's script and drive the console in a browser (needs Node.js and Chromium)
+test-console: build integration/console/node_modules ## Lint the console's script and drive the console in a browser (needs Node.js, Chromium and nginx)
 	cd integration/console && npm run --silent lint && npm run --silent test
 
 clean: ## Remove all build output

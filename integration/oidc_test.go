@@ -34,4 +34,5 @@ func TestProblemsWithIssuersBindingsAndTokensAreVisible(t *testing.T) {
 		}
 	}
 	f.await(f.nodes[0], "root", "GET /v1/cluster", http.StatusOK, `"oidc-issuer"`)
+	f.await(f.nodes[0], "root", "GET /v1/audit", http.StatusOK, `issuer=\"ci\" claim=\"sub\"`)
 }

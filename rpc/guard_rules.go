@@ -230,6 +230,9 @@ var generalRules = map[protoreflect.Name]rule{
 	"PutBinding": detailed(clusterWide(access.Administer, access.CategoryAccess, "binding", namedRequest.GetName),
 		func(r *v1.PutBindingRequest) string {
 			b := r.Binding
+			if j := b.GetJwt(); j != nil {
+				return fmt.Sprintf("issuer=%q claim=%q match=%s value=%q %s", j.Issuer, j.Claim, j.Match, j.Value, describeGrants(b.GetGrants()))
+			}
 			return fmt.Sprintf("certificate=%q claim=%q value=%q %s", b.GetCertificate(), b.GetClaim(), b.GetValue(), describeGrants(b.GetGrants()))
 		}),
 	"ListBindings":     clusterWide(access.Administer, notAudited, "bindings", unnamed),

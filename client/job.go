@@ -76,7 +76,8 @@ type Job struct {
 	// UniqueKey creates the job only if no unfinished job of the same tenant and queue
 	// has that key. DebounceKey replaces and reschedules the job with that key if it
 	// has not started. Each is for a one-shot job without an ID. The receipt's Outcome
-	// says what happened.
+	// says what happened. The key is readable in the job's id, so keep secrets and
+	// personal data out of it.
 	UniqueKey, DebounceKey string
 	// StrictOverlap extends Overlap to triggered executions, and to those of a deleted
 	// job that had the same ID.

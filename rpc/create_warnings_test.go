@@ -13,6 +13,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -181,7 +182,11 @@ func TestABatchOfDuplicatesReadsEachShardOnce(t *testing.T) {
 
 func TestAnUntaggedJobUnderAPerKeyLimitWarns(t *testing.T) {
 	s := newKeyScene(t, 4)
-	s.jobService.hasKeyLimits = func(queue string) bool { return queue == "one" || queue == "slow" }
+	limit := func(queue string, limits *storagev1.Limits) {
+		must(s.b.PutQueue(t.Context(), &storagev1.QueueSettings{Name: queue, Limits: limits}, 0))
+	}
+	limit("one", &storagev1.Limits{Era: 1, KeyConcurrency: 1})
+	limit("slow", &storagev1.Limits{Era: 1, KeyRate: &storagev1.Rate{Starts: 1, PerMs: 1000}})
 	for _, c := range []struct {
 		job  *carillonv1.JobSpec
 		want string

@@ -113,7 +113,7 @@ func (c *call) admit(ctx context.Context, r rule, req proto.Message) error {
 	if !r.isReport {
 		calls := 1
 		if batch, ok := req.(*carillonv1.BatchCreateJobsRequest); ok {
-			calls = min(max(len(batch.Items), 1), maxBatchItems)
+			calls = min(max(countJobs(batch), 1), maxBatchItems)
 		}
 		if err := c.guard.limiter.TakeCaller(c.caller, calls); err != nil {
 			return err
@@ -125,8 +125,21 @@ func (c *call) admit(ctx context.Context, r rule, req proto.Message) error {
 	return c.openPageToken(req)
 }
 
+// countJobs ignores empty items, with which clients keep the positions in a batch that they had to split.
+func countJobs(batch *carillonv1.BatchCreateJobsRequest) (n int) {
+	for _, item := range batch.Items {
+		if item.GetJob() != nil {
+			n++
+		}
+	}
+	return n
+}
+
 // admitItem authorizes one job of a batch and charges it to its tenant.
 func (c *call) admitItem(ctx context.Context, job *carillonv1.JobSpec) error {
+	if job == nil {
+		return invalidField("job", "is required")
+	}
 	return c.authorizeAndCharge(ctx, func(s *scope) error { return s.newJob(job.GetTenant(), job.GetQueue()) })
 }
 

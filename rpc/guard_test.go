@@ -313,6 +313,14 @@ func TestValidReportsAreNeverRateLimited(t *testing.T) {
 	}
 }
 
+func TestTheEmptyItemsOfASplitBatchAreNotDenied(t *testing.T) {
+	g := newGuardedScene(t)
+	body := g.as("producer", "POST /carillon.v1.JobService/BatchCreateJobs", `{"items":[{},{}]}`, 200)
+	if !strings.Contains(body, "is required") || len(g.records)+len(g.incidents) > 0 {
+		t.Errorf("response %s, audit records %v, incidents %v", body, g.records, g.incidents)
+	}
+}
+
 func TestPrivilegedCallsAreAudited(t *testing.T) {
 	g := newGuardedScene(t)
 	dead := g.plantDead("acme", "mail", "a")

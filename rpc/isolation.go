@@ -30,11 +30,7 @@ func whileConnected[Req, Res any](
 	}
 	return func(ctx context.Context, req *Req) (*Res, error) {
 		period := connected()
-		defer func() {
-			if period.Err() != nil {
-				callOf(ctx).Header().Set(isolatedHeader, "true")
-			}
-		}()
+		defer callOf(ctx).markIfIsolated(period)
 		read, isRead := any(req).(staleRequest)
 		if servedInIsolation[name] || isRead && (read.GetStale() || read.GetMaxStaleness() != nil) {
 			return handle(ctx, req)
@@ -50,5 +46,11 @@ func whileConnected[Req, Res any](
 			return nil, &Unavailable{Reason: isolatedReason, Ambiguous: true}
 		}
 		return res, err
+	}
+}
+
+func (c *call) markIfIsolated(connected context.Context) {
+	if connected.Err() != nil {
+		c.Header().Set(isolatedHeader, "true")
 	}
 }

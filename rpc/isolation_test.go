@@ -3,6 +3,7 @@ package rpc
 import (
 	"context"
 	"errors"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -52,7 +53,11 @@ func TestAnIsolatedNodeServesOnlyCallsThatNeedNoQuorum(t *testing.T) {
 
 	stale := must(jobs.GetJob(t.Context(), connect.NewRequest(&carillonv1.GetJobRequest{Id: "j", Stale: true})))
 	clock := must(carillonv1connect.NewClusterServiceClient(a.client, a.url).GetClock(t.Context(), connect.NewRequest(&carillonv1.GetClockRequest{})))
-	if stale.Header().Get(isolatedHeader) != "true" || clock.Header().Get(isolatedHeader) != "true" {
-		t.Errorf("the headers are %v and %v", stale.Header(), clock.Header())
+	health := must(a.client.Post(a.url+"/grpc.health.v1.Health/Check", "application/json", strings.NewReader("{}")))
+	defer health.Body.Close()
+	for name, header := range map[string]http.Header{"stale read": stale.Header(), "clock": clock.Header(), "health check": health.Header} {
+		if header.Get(isolatedHeader) != "true" {
+			t.Errorf("the %s has the headers %v", name, header)
+		}
 	}
 }

@@ -24,3 +24,15 @@ func (s *jobService) warnIfKeyLimitInexact(ctx context.Context, c *storagev1.Cre
 			"{tag} for its fairness key, so the key can exceed the limit; %s", queue, remedy)
 	}
 }
+
+// readKeyLimits is the default of Options.HasKeyLimits. Every shard has a copy of the settings, and a failed read only omits a warning.
+func readKeyLimits(shards shardReader, queue string) (limited bool) {
+	ctx, cancel := context.WithTimeout(context.Background(), warningReadTimeout)
+	defer cancel()
+	err := shards.View(ctx, shards.Shards()[0], true, func(r fsm.Reader) error {
+		limits := fsm.ReadQueue(r, queue).GetLimits()
+		limited = limits.GetKeyConcurrency() != 0 || limits.GetKeyRate().GetStarts() != 0
+		return nil
+	})
+	return limited && err == nil
+}

@@ -63,8 +63,7 @@ type Options struct {
 	Stopping <-chan struct{}
 	// Forming reports whether the shards of a new cluster are still being raised to their first level. It may be nil.
 	Forming func() bool
-	// HasKeyLimits reports, without blocking, whether a queue limits each fairness key. If it is nil, creates never get the warning
-	// untagged_job.
+	// HasKeyLimits reports, without blocking, whether a queue limits each fairness key. The default is a stale read.
 	HasKeyLimits func(queue string) bool
 	// Connected returns a context that ends when the node is cut off from its cluster, and has ended for as long as that lasts.
 	// Calls that need a quorum then fail at once. It is nil for a single node.
@@ -195,6 +194,9 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // route authenticates a request and sends it to its transport. Only health checks need no credentials.
 func (s *server) route(c *call, r *http.Request) {
 	if strings.HasPrefix(r.URL.Path, "/"+grpchealth.HealthV1ServiceName+"/") {
+		if s.connected != nil {
+			c.markIfIsolated(s.connected())
+		}
 		s.serveOther(c, r)
 		return
 	}

@@ -40,7 +40,7 @@ func newServices(b Backend, opts Options, log *slog.Logger) (*services, error) {
 		return nil, fmt.Errorf("check MaxPayloadBytes: %d is not 0 to %d", maxPayload, LargestMaxPayloadBytes)
 	}
 	if opts.HasKeyLimits == nil {
-		opts.HasKeyLimits = func(string) bool { return false }
+		opts.HasKeyLimits = func(queue string) bool { return readKeyLimits(b, queue) }
 	}
 	b = ageLimitedBackend{b}
 	shards := shardClient{Sharding: b, Viewer: b, Proposer: b, level: &levelGate{shards: b, forming: opts.Forming}}

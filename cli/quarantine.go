@@ -35,7 +35,7 @@ func (p *program) quarantineCommands() []*cli.Command {
 	}
 	release := p.clientCommand(cli.Command{
 		Name: "release", Usage: "End the quarantine of a restored cluster, so that jobs fire again",
-		Description: "The old cluster may already have run the executions that were unfinished in the backup, and the jobs that fell\n" +
+		Description: "The old cluster may already have run the executions that were ready or running in the backup, and the work that fell\n" +
 			"due up to --until. With --as dead-letters, such executions become dead letters with the reason 'restored', and\n" +
 			"the occurrences of recurring jobs are recorded as skipped. With --as skip, all are recorded as skipped. With\n" +
 			"--as run, they run as they would after an outage.\n\n" +

@@ -325,7 +325,7 @@ func TestOperatorSortsOutRestoredWork(t *testing.T) {
 	snooze := released(old.claimOne("w", "work"), "w")
 	snooze.Outcome = &carillonv1.CompleteExecutionRequest_Snoozed{Snoozed: &carillonv1.Snoozed{Delay: durationpb.New(30 * 24 * time.Hour)}}
 	old.complete(snooze, carillonv1.ExecutionState_EXECUTION_STATE_RETRYING)
-	for _, flag := range []string{"--id=cancel-1", "--id=delete-1", "--unique-key=k"} {
+	for _, flag := range []string{"--id=cancel-1", "--id=delete-1", "--unique-key=k", "--tenant=gone"} {
 		old.must("jobs", "create", "--queue", "work", flag)
 	}
 	backup := old.backUp()
@@ -334,6 +334,7 @@ func TestOperatorSortsOutRestoredWork(t *testing.T) {
 	c := startRestored(t, backup)
 	c.must("executions", "cancel", "--prefix", "cancel-")
 	c.must("jobs", "delete", "--prefix", "delete-")
+	call(t, c.tenants().DeleteTenant, &carillonv1.DeleteTenantRequest{Name: "gone"})
 	c.quarantine("release", "--yes")
 	dead := c.list(&carillonv1.ListExecutionsRequest{State: deadState})
 	if len(dead) != 1 {
@@ -341,5 +342,8 @@ func TestOperatorSortsOutRestoredWork(t *testing.T) {
 	}
 	c.must("jobs", "create", "--queue", "work", "--unique-key=k")
 	c.fails(6, "same unique key", "dead-letters", "requeue", dead[0].GetId())
+	if _, stderr, _ := c.run("dead-letters", "requeue", "--all"); !strings.Contains(stderr, "1 of the dead letters could not be requeued") {
+		t.Errorf("a requeue by filter printed %q", stderr)
+	}
 	c.wantClean(2, 1)
 }

@@ -76,9 +76,8 @@ type taskRun struct {
 func NewTasks(local *hosted.Shards, proposer rpc.Proposer, calendar *schedule.Calendar, ended func(), failures *Failures) *Tasks {
 	unfinished := func(shard uint32) (list []*storagev1.Task, err error) {
 		err = local.Snapshot(shard, func(r fsm.Reader) error {
-			if !fsm.InQuarantine(r) { // the shard is searched again when it is released
-				list = slices.DeleteFunc(fsm.Tasks(r), (*storagev1.Task).GetFinished)
-			}
+			meta := fsm.ReadMeta(r) // a shard in quarantine is searched again when it is released
+			list = slices.DeleteFunc(fsm.Tasks(r), func(t *storagev1.Task) bool { return t.Finished || !fsm.MayRunTask(meta, t.Kind) })
 			return nil
 		})
 		return list, err
@@ -284,6 +283,7 @@ func (parts shardTasks) progress(id string) rpc.TaskProgress {
 		}
 		sum.Done += latest.GetDoneCount()
 		sum.Seen += latest.GetSeenCount()
+		sum.Refused += latest.GetRefusedCount()
 	}
 	return sum
 }

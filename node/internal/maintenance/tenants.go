@@ -67,7 +67,7 @@ func (ts *Tenants) DeleteTenant(ctx context.Context, name string, expected uint6
 			return rpc.TaskProgress{}, settingsError(&control.VersionError{Kind: control.Tenant, Name: name, Expected: rpc.AnyVersion})
 		}
 	}
-	if err := ts.checkReleased(ctx); err != nil {
+	if err := ts.checkDeletable(ctx); err != nil {
 		return rpc.TaskProgress{}, err
 	}
 	// Every shard must reject the tenant's new jobs before the existing ones are removed, so a lagging shard is an error here.
@@ -95,11 +95,11 @@ func (ts *Tenants) tenantHasJobs(ctx context.Context, name string) (has bool, er
 	return false, nil
 }
 
-// checkReleased returns an error if a shard is in quarantine, where it would refuse the task that deletes a tenant.
-func (ts *Tenants) checkReleased(ctx context.Context) error {
+// checkDeletable returns an error if a shard is in quarantine at a level where it would refuse the task that deletes a tenant.
+func (ts *Tenants) checkDeletable(ctx context.Context) error {
 	for _, shard := range ts.Settings.shards {
 		err := ts.Viewer.View(ctx, shard, false, func(r fsm.Reader) error {
-			if fsm.InQuarantine(r) {
+			if !fsm.MayRunTask(fsm.ReadMeta(r), storagev1.TaskKind_TASK_KIND_DELETE_TENANT) {
 				return &rpc.Refused{Refusal: fsm.QuarantineRefusal()}
 			}
 			return nil
@@ -113,7 +113,7 @@ func (ts *Tenants) checkReleased(ctx context.Context) error {
 
 // finishDeletion removes a tenant's jobs and then its settings. version is that of the settings that began the deletion.
 func (ts *Tenants) finishDeletion(ctx context.Context, name string, version uint64) (rpc.TaskProgress, error) {
-	if err := ts.checkReleased(ctx); err != nil {
+	if err := ts.checkDeletable(ctx); err != nil {
 		return rpc.TaskProgress{}, err
 	}
 	id := fmt.Sprintf("delete-tenant/%s/%d", name, version)

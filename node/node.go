@@ -9,6 +9,8 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -23,6 +25,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/membership"
 	"github.com/carillon-scheduler/carillon/node/internal/observe"
 	"github.com/carillon-scheduler/carillon/node/internal/web"
+	"github.com/carillon-scheduler/carillon/node/peer"
 	"github.com/carillon-scheduler/carillon/node/route"
 	"github.com/carillon-scheduler/carillon/rpc"
 )
@@ -146,14 +149,22 @@ func (n *Node) run(ctx context.Context) error {
 	return err
 }
 
-// handOver transfers the leaderships to other nodes before this one stops.
+// handOver transfers the leaderships to other nodes before this one stops. It gives up when none is left, as when all stop together.
 func (n *Node) handOver() {
 	if n.network == nil || n.live.Load() == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), min(handOverTimeout, n.cfg.ShutdownTimeout/3))
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
 	defer cancel()
-	if err := n.local.Host.TransferAll(ctx); err != nil {
+	watcher.Go(func() {
+		defer cancel()
+		_ = loop.Until(ctx, func() bool { // it fails only when the transfer has ended
+			return !slices.ContainsFunc(n.peers.Status(), func(p peer.PeerStatus) bool { return p.Connected && !p.Suspect })
+		})
+	})
+	if err := n.local.Host.TransferAll(ctx); err != nil && !errors.Is(err, context.Canceled) {
 		n.logger.Warn("not every leadership could be handed over", "error", err)
 	}
 }

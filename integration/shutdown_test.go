@@ -2,9 +2,13 @@ package integration
 
 import (
 	"context"
+	"fmt"
+	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"connectrpc.com/connect"
 
@@ -42,5 +46,41 @@ func TestAStopDuringLongScansExitsCleanly(t *testing.T) {
 		if code := s.stop(); code != 0 || strings.Contains(s.log.String(), "panic") {
 			t.Fatalf("exit code %d\n%s", code, s.log)
 		}
+	}
+}
+
+// The callers do not retry, so they would notice the moment in which a shard is between two leaders.
+func TestDrillAGracefulStopFailsNoCallThroughAnotherNode(t *testing.T) {
+	if os.Getenv("CARILLON_DRILL") == "" {
+		t.Skip("on an overloaded machine a handover can outlast the second that calls wait for it; make drills runs this")
+	}
+	parallel(t)
+	f := startFleet(t, 3, "--shards", "4")
+	entry, leaving := f.nodes[0], f.nodes[1]
+	for range 5 {
+		entry.cli("cluster", "transfer", "--shard=1", "--shard=2", "--shard=3", "--shard=4", "--to", "n2")
+		ctx, stop := context.WithCancel(t.Context())
+		var callers sync.WaitGroup
+		var calls atomic.Int64
+		for range 8 {
+			callers.Go(func() {
+				for ctx.Err() == nil {
+					id := fmt.Sprint("job-", time.Now().UnixNano(), "-", calls.Add(1))
+					_, err := try(entry.jobs().CreateJob, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Id: id, Schedule: in(time.Hour)}})
+					if err == nil {
+						_, err = try(entry.jobs().GetJob, &carillonv1.GetJobRequest{Id: id})
+					}
+					if err != nil {
+						t.Error(err)
+						stop()
+					}
+				}
+			})
+		}
+		await(t, "calls are in progress", func() bool { return calls.Load() > 50 || t.Failed() })
+		leaving.stopCleanly()
+		stop()
+		callers.Wait()
+		leaving.start()
 	}
 }

@@ -46,6 +46,7 @@ type Gateway struct {
 	Poller *route.Poller
 
 	waiting   waitingPolls
+	handovers handovers
 	hintsSent atomic.Uint64
 }
 
@@ -80,21 +81,35 @@ func New(cfg Config) *Gateway {
 }
 
 // Do applies cmd to a shard, on whichever node leads it.
-func (gw *Gateway) Do(ctx context.Context, shard uint32, cmd *storagev1.Command) (fsm.Result, error) {
-	return gw.Router.Do(ctx, shard, cmd)
+func (gw *Gateway) Do(ctx context.Context, shard uint32, cmd *storagev1.Command) (res fsm.Result, err error) {
+	err = gw.handovers.call(ctx, shard, func() (final bool, err error) {
+		res, err = gw.Router.Do(ctx, shard, cmd)
+		return false, err
+	})
+	return res, err
 }
 
 // DoAll is Do for several commands at once. The completions of a mostly idle worker may wait for the next tick.
 func (gw *Gateway) DoAll(ctx context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
 	if gw.waiting.canDelay(cmds) {
-		return gw.Router.Piggyback(ctx, cmds)
+		return gw.handovers.propose(ctx, cmds, gw.Router.Piggyback)
 	}
-	return gw.Router.DoAll(ctx, cmds)
+	return gw.handovers.propose(ctx, cmds, gw.Router.DoAll)
 }
 
 // View calls fn with a snapshot of the shard's committed rows. It reads this node's replica if that is a voter, and another node's
 // otherwise.
 func (gw *Gateway) View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error {
+	return gw.handovers.call(ctx, shard, func() (called bool, err error) {
+		err = gw.view(ctx, shard, stale, func(r fsm.Reader) error {
+			called = true
+			return fn(r)
+		})
+		return called, err
+	})
+}
+
+func (gw *Gateway) view(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error {
 	if s, _ := gw.Local.Host.StatusOf(shard); !slices.Contains(s.Conf.Voters, s.ReplicaID) {
 		return gw.Router.View(ctx, shard, stale, gw.ReadersOf(shard), fn)
 	}

@@ -1,0 +1,94 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/rpc"
+)
+
+const (
+	// handoverWait is how long after a shard's first failure its requests are repeated, and handoverRetry is the pause between attempts.
+	handoverWait  = time.Second
+	handoverRetry = 20 * time.Millisecond
+	// outageMemory is how long after its last failure a shard is assumed to have recovered.
+	outageMemory = 5 * time.Second
+)
+
+// handovers hides from callers the moment in which a shard is between two leaders, as it is whenever a node stops or leaderships are
+// balanced. It repeats requests that had no effect, but only at the beginning of an outage, so that a shard without a quorum does not
+// slow down the batches that also concern others. The zero value is ready for concurrent use.
+type handovers struct {
+	mu      sync.Mutex
+	outages map[uint32]outage
+}
+
+// outage is the period in which a shard's requests have failed.
+type outage struct{ first, last time.Time }
+
+// shouldRepeat records the result of an attempt, and reports whether to make another.
+func (h *handovers) shouldRepeat(shard uint32, err error, repeated bool) bool {
+	unavailable, failed := errors.AsType[*rpc.Unavailable](err)
+	if !failed && !repeated {
+		return false
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if !failed {
+		delete(h.outages, shard)
+		return false
+	}
+	o, now := h.outages[shard], time.Now()
+	if now.Sub(o.last) > outageMemory {
+		o.first = now
+	}
+	if h.outages == nil {
+		h.outages = map[uint32]outage{}
+	}
+	h.outages[shard] = outage{o.first, now}
+	return !unavailable.Ambiguous && now.Add(unavailable.RetryAfter).Sub(o.first) < handoverWait
+}
+
+// propose sends commands, and sends again those that a handover has rejected.
+func (h *handovers) propose(ctx context.Context, cmds []rpc.ShardCommand, send sender) []rpc.Outcome {
+	return h.attempt(ctx, cmds, send, false)
+}
+
+type sender func(context.Context, []rpc.ShardCommand) []rpc.Outcome
+
+func (h *handovers) attempt(ctx context.Context, cmds []rpc.ShardCommand, send sender, repeated bool) []rpc.Outcome {
+	outcomes := send(ctx, cmds)
+	var again []rpc.ShardCommand
+	var at []int
+	for i := range outcomes {
+		if h.shouldRepeat(cmds[i].Shard, outcomes[i].Err, repeated) {
+			again, at = append(again, cmds[i]), append(at, i)
+		}
+	}
+	if len(again) > 0 && pause(ctx) {
+		for k, outcome := range h.attempt(ctx, again, send, true) {
+			outcomes[at[k]] = outcome
+		}
+	}
+	return outcomes
+}
+
+// call makes a request of one shard, and repeats it during a handover unless it reports that its result is final.
+func (h *handovers) call(ctx context.Context, shard uint32, request func() (final bool, err error)) error {
+	for repeated := false; ; repeated = true {
+		if final, err := request(); !h.shouldRepeat(shard, err, repeated) || final || !pause(ctx) {
+			return err
+		}
+	}
+}
+
+// pause waits before the next attempt. It returns false if the caller has no time for one.
+func pause(ctx context.Context) bool {
+	select {
+	case <-ctx.Done():
+	case <-time.After(handoverRetry):
+	}
+	return ctx.Err() == nil
+}

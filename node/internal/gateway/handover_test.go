@@ -1,0 +1,47 @@
+package gateway
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/rpc"
+)
+
+func TestOnlyCommandsWithoutEffectAreRepeatedDuringAHandover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const healthy, handedOver, ambiguous = 0, 1, 2
+		var sent [3]int
+		cmds := []rpc.ShardCommand{{Shard: healthy}, {Shard: handedOver}, {Shard: ambiguous}}
+		got := new(handovers).propose(t.Context(), cmds, func(_ context.Context, cmds []rpc.ShardCommand) []rpc.Outcome {
+			outcomes := make([]rpc.Outcome, len(cmds))
+			for i, c := range cmds {
+				if sent[c.Shard]++; c.Shard != healthy && sent[c.Shard] < 3 {
+					outcomes[i].Err = &rpc.Unavailable{Ambiguous: c.Shard == ambiguous}
+				}
+			}
+			return outcomes
+		})
+		if sent != [3]int{1, 3, 1} || got[healthy].Err != nil || got[handedOver].Err != nil || got[ambiguous].Err == nil {
+			t.Errorf("sent %v times, with the outcomes %v", sent, got)
+		}
+	})
+}
+
+func TestRequestsWaitOnlyAtTheBeginningOfAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var h handovers
+		for i, step := range []struct {
+			after, waits time.Duration
+			final        bool
+		}{{final: true}, {waits: handoverWait}, {}, {after: outageMemory}, {after: outageMemory + 1, waits: handoverWait}} {
+			time.Sleep(step.after)
+			began := time.Now()
+			err := h.call(t.Context(), 1, func() (bool, error) { return step.final, &rpc.Unavailable{} })
+			if waited := time.Since(began); err == nil || waited != step.waits {
+				t.Errorf("request %d: %v after %v, want an error after %v", i, err, waited, step.waits)
+			}
+		}
+	})
+}

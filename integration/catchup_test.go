@@ -83,9 +83,7 @@ func TestAWipedReplicaCatchesUpWithOneSnapshotWhileWritesContinue(t *testing.T) 
 		t.Fatal(err)
 	}
 	victim.launch()
-	if err := victim.waitReady(); err != nil {
-		t.Fatalf("the wiped node is not ready: %v\n%s", err, victim.log)
-	}
+	victim.awaitReason("still catching up")
 	await(t, "the snapshot is in transit", func() bool { return total("carillon_snapshot_bytes_sent_total") > sentBefore+2<<20 })
 
 	w := startRewriter(f.leaderOf(survivors[0], shard), testtier.Size[int64](0, 300<<20))

@@ -165,7 +165,9 @@ func (n newcomer) awaitsControlVote(members []control.Member) bool {
 		}
 		if !m.Learner {
 			voters++
-		} else if slices.ContainsFunc(n.stores, func(s control.StoreRecord) bool { return n.isRunning(s) && m.Name == control.MemberName(s.Name, s.UUID) }) {
+		} else if slices.ContainsFunc(n.stores, func(s control.StoreRecord) bool {
+			return n.isRunning(s) && m.Name == control.MemberName(s.Name, s.UUID)
+		}) {
 			hasCandidate = true
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -61,7 +62,9 @@ func (f *fleet) awaitCalls(what string, nodes []*server, ok func(error) bool) {
 					}
 				})
 			}
-			calls.Wait()
+			if calls.Wait(); f.t.Failed() {
+				return
+			}
 			f.t.Logf("%s %s after %v", kind, what, time.Since(began).Round(time.Millisecond))
 		})
 	}
@@ -82,6 +85,9 @@ func (f *fleet) awaitIsolated(s *server) {
 		failed, ok := errors.AsType[*connect.Error](err)
 		return ok && failed.Code() == connect.CodeUnavailable && failed.Meta().Get("Carillon-Isolated") == "true" && len(failed.Details()) > 0
 	})
+	if code, _ := s.get("/readyz"); code != http.StatusServiceUnavailable {
+		f.t.Errorf("/readyz of an isolated node returns %d", code)
+	}
 }
 
 func (s *server) awaitCutAlarm(raised bool) {

@@ -45,6 +45,7 @@ type services struct {
 
 	gossip     *cluster.Gossip
 	leaders    *cluster.Leaders
+	isolation  *cluster.Isolation
 	placement  *cluster.Placement
 	transfers  *cluster.Transfers
 	controller *control.Controller
@@ -147,8 +148,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 	n.assembleDiskWatcher(s)
 	n.assembleRepair(s, &options)
 	if n.cfg.clustered() {
-		isolation := cluster.NewIsolation(n.peers, s.leaders, n.member.LocalMembers, n.logger)
-		options.Connected, s.loops = isolation.Connected, append(s.loops, namedLoop{"isolation", isolation.Run})
+		options.Connected, s.loops = s.isolation.Connected, append(s.loops, namedLoop{"isolation", s.isolation.Run})
 	}
 	options.Forming, options.HasKeyLimits = s.levels.Forming, s.settings.KeyLimits.Has
 	s.api, err = rpc.NewHandler(n.publicAPI, options)
@@ -193,6 +193,7 @@ func (n *Node) assembleRouting(s *services) {
 	}
 	s.gossip = cluster.NewGossip(n.peers, n.logger)
 	s.leaders = cluster.NewLeaders(n.local, s.gossip)
+	s.isolation = cluster.NewIsolation(n.peers, s.leaders, n.member.LocalMembers, n.logger)
 	s.placement = cluster.NewPlacement(n.local, n.peers, s.plane, n.logger, n.terminator.StorageFailed)
 	s.gateway = gateway.New(gateway.Config{
 		Local: n.local, Peers: n.peers, Leaders: s.leaders, Placement: s.placement, Gossip: s.gossip, Client: client, Logger: n.logger,
@@ -279,7 +280,7 @@ func (n *Node) assembleShards(s *services, replicas []replica.ReplicaState) (err
 
 // assembleAdmin creates the parts that serve operators.
 func (n *Node) assembleAdmin(s *services) {
-	s.readiness = &observe.Readiness{Local: n.local, Leaders: s.leaders, Admission: s.admission}
+	s.readiness = &observe.Readiness{Local: n.local, Leaders: s.leaders, Admission: s.admission, Isolated: s.isolation.Active}
 	health := &observe.HealthCollector{Alarms: s.alarms, Shards: n.local.Slots.IDs, Leaders: s.leaders, Peers: n.peers, Clustered: n.cfg.clustered()}
 	s.collectors = append(s.collectors, health)
 	s.status = &admin.Status{

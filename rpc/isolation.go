@@ -19,6 +19,7 @@ const (
 // servedInIsolation lists the calls that need no quorum. Stale reads need none either.
 var servedInIsolation = map[protoreflect.Name]bool{
 	"GetClock": true, "GetCluster": true, "PreviewSchedule": true, "WhoAmI": true, "ListWorkers": true, "GetThroughput": true,
+	"VerifyCluster": true, // It reports the nodes that it cannot reach.
 }
 
 // whileConnected wraps a handler so that an isolated node rejects the call at once, and ends it if it is in flight.

@@ -18,8 +18,8 @@ type network interface {
 	scale(addr string, timeout time.Duration) time.Duration
 	// doubt reports that addr is not responding.
 	doubt(addr string)
-	// generation changes when a new connection would take a better path than an existing one.
-	generation() uint64
+	// pool returns the transport of an HTTP client.
+	pool(open func() *http.Transport) http.RoundTripper
 }
 
 // lifetime says whether a connection ends by itself.
@@ -38,9 +38,9 @@ type directNetwork struct{}
 func (directNetwork) connect(ctx context.Context, addr string, _ lifetime) (net.Conn, error) {
 	return dialTCP(ctx, addr)
 }
-func (directNetwork) scale(_ string, d time.Duration) time.Duration { return d }
-func (directNetwork) doubt(string)                                  {}
-func (directNetwork) generation() uint64                            { return 0 }
+func (directNetwork) scale(_ string, d time.Duration) time.Duration      { return d }
+func (directNetwork) doubt(string)                                       {}
+func (directNetwork) pool(open func() *http.Transport) http.RoundTripper { return open() }
 
 func dialTCP(ctx context.Context, addr string) (net.Conn, error) {
 	return (&net.Dialer{Timeout: callTimeout}).DialContext(ctx, "tcp", addr)
@@ -93,7 +93,7 @@ func (c *Credentials) DialBulk(ctx context.Context, addr string) (net.Conn, erro
 // Each call returns a new client with its own connection pool. Reuse it, and call CloseIdleConnections when done.
 func (c *Credentials) HTTPClient() *http.Client {
 	return &http.Client{
-		Transport:     &callPool{creds: c, transport: c.httpTransport()},
+		Transport:     c.network.pool(c.httpTransport),
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 }
@@ -121,18 +121,19 @@ func (c *Credentials) httpTransport() *http.Transport {
 // callPool moves calls to new connections when a link has healed. The calls in flight finish on the relayed connections, which
 // are then closed for being idle.
 type callPool struct {
-	creds *Credentials
+	mesh *Mesh
+	open func() *http.Transport
 
-	mu         sync.Mutex
-	transport  *http.Transport
-	generation uint64
+	mu        sync.Mutex
+	transport *http.Transport
+	heals     uint64
 }
 
 func (p *callPool) current() *http.Transport {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if generation := p.creds.network.generation(); generation != p.generation {
-		p.transport, p.generation = p.creds.httpTransport(), generation
+	if heals := p.mesh.heals.Load(); heals != p.heals {
+		p.transport, p.heals = p.open(), heals
 	}
 	return p.transport
 }

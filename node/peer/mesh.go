@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -74,7 +75,9 @@ func (m *Mesh) scale(addr string, timeout time.Duration) time.Duration {
 	return mesh.Path(m.Relays(addr)).Scale(timeout)
 }
 
-func (m *Mesh) generation() uint64 { return m.heals.Load() }
+func (m *Mesh) pool(open func() *http.Transport) http.RoundTripper {
+	return &callPool{mesh: m, open: open, transport: open()}
+}
 
 func (m *Mesh) doubt(addr string) {
 	m.mu.Lock()

@@ -71,6 +71,12 @@ func echoes(conn net.Conn) bool {
 	return err == nil && got == sent
 }
 
+func awaitEnd(conn net.Conn) error {
+	_ = conn.SetReadDeadline(time.Now().Add(patience))
+	_, err := conn.Read(make([]byte, 1))
+	return err
+}
+
 func TestConnectionsCrossSeveralRelays(t *testing.T) {
 	t.Parallel()
 	a, b, c, d := startMeshNode(t, "a"), startMeshNode(t, "b"), startMeshNode(t, "c"), startMeshNode(t, "d")
@@ -95,7 +101,7 @@ func TestConnectionsFollowACutAndItsRepair(t *testing.T) {
 	direct := a.echoFrom(t, b)
 	a.blocked.Store(b.addr, true)
 	transfer := a.echoFrom(t, b)
-	if _, err := direct.Read(make([]byte, 1)); !errors.Is(err, errRerouted) {
+	if err := awaitEnd(direct); !errors.Is(err, errRerouted) {
 		t.Errorf("a read on the cut link ended with %v", err)
 	}
 	socket, err := a.Dial(t.Context(), b.addr)
@@ -112,7 +118,7 @@ func TestConnectionsFollowACutAndItsRepair(t *testing.T) {
 	relayedPool := calls.Transport.(*callPool).current()
 
 	a.blocked.Clear()
-	if _, err := stream.Read(make([]byte, 1)); !errors.Is(err, errRerouted) || len(a.Relays(b.addr)) > 0 {
+	if err := awaitEnd(stream); !errors.Is(err, errRerouted) || len(a.Relays(b.addr)) > 0 {
 		t.Errorf("the relayed stream ended with %v, and the relays are %v", err, a.Relays(b.addr))
 	}
 	if !echoes(transfer) {

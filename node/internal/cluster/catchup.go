@@ -91,10 +91,10 @@ func (c *CatchUp) shardsBehind(ctx context.Context, self newcomer, current []boo
 	defer reads.Wait()
 	for i, shard := range c.local.Slots.IDs {
 		desired, voters := c.placement.replicasOf(shard)
-		status, _ := c.local.Host.StatusOf(shard)
+		status, hasReplica := c.local.Host.StatusOf(shard)
 		votes := slices.Contains(status.Conf.Voters, status.ReplicaID)
 		switch {
-		case self.awaitsShardVote(desired, voters, votes):
+		case self.awaitsShardVote(desired, voters, hasReplica, votes):
 			behind = append(behind, shard)
 		case votes && !current[i]:
 			behind = append(behind, shard)
@@ -127,12 +127,12 @@ type newcomer struct {
 
 // awaitsShardVote reports whether a shard lacks a voter that this node's start is about to restore. votes says whether the local
 // replica considers itself a voter.
-func (n newcomer) awaitsShardVote(desired, voters []control.Replica, votes bool) bool {
+func (n newcomer) awaitsShardVote(desired, voters []control.Replica, hasReplica, votes bool) bool {
 	isHere := func(r control.Replica) bool { return r.Store == n.store }
 	name := n.record(n.store).Name
 	switch {
 	case len(desired) == 0 || name == "":
-		return n.startedEmpty // a store with replicas does not need the control plane to start
+		return n.startedEmpty || hasReplica && !votes // A replica that votes need not wait for the placement.
 	case slices.ContainsFunc(voters, isHere):
 		return !votes
 	}

@@ -34,12 +34,13 @@ func TestAStartingNodeWaitsForTheShardVotesThatItRestores(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name, others, desired, voters string
-		empty, votes, waits           bool
+		empty, learns, votes, waits   bool
 	}{
 		{name: "restarted", others: "a b", desired: "a b self", voters: "a b self", votes: true},
 		{name: "restarted beside a dead node", others: "a down", desired: "a down self", voters: "a down self", votes: true},
 		{name: "restarted without the control plane", others: "a b", votes: true},
 		{name: "restarted while another node is rebuilt", others: "a b c gone", desired: "a b c", voters: "a b gone"},
+		{name: "restarted during its rebuild, placement unknown", others: "a b", learns: true, waits: true},
 		{name: "empty, placement unknown", others: "a b", empty: true, waits: true},
 		{name: "wiped, not placed yet", others: "a b wiped", desired: "a b wiped", voters: "a b wiped", empty: true, waits: true},
 		{name: "wiped, promotion not durable", others: "a b wiped", desired: "a b self", voters: "a b wiped", votes: true, waits: true},
@@ -50,7 +51,7 @@ func TestAStartingNodeWaitsForTheShardVotesThatItRestores(t *testing.T) {
 		{name: "third node", others: "a b", desired: "a", voters: "a", empty: true, waits: true},
 		{name: "fourth node", others: "a b c", desired: "a b self", voters: "a b c", empty: true},
 	} {
-		if got := newcomerAmong(c.others, c.empty).awaitsShardVote(replicas(c.desired), replicas(c.voters), c.votes); got != c.waits {
+		if got := newcomerAmong(c.others, c.empty).awaitsShardVote(replicas(c.desired), replicas(c.voters), c.learns || c.votes, c.votes); got != c.waits {
 			t.Errorf("%s: waits = %v, want %v", c.name, got, c.waits)
 		}
 	}

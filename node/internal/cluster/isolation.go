@@ -50,6 +50,9 @@ func (i *Isolation) Connected() context.Context {
 	return i.period.Load().ctx
 }
 
+// Active reports whether the node is isolated.
+func (i *Isolation) Active() bool { return i.Connected().Err() != nil }
+
 // Run watches the peers until ctx ends. It takes two checks in a row to isolate the node, because a restarted peer is briefly suspect.
 func (i *Isolation) Run(ctx context.Context) error {
 	for before := false; loop.NextTick(ctx, isolationEvery); {

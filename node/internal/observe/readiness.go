@@ -20,6 +20,8 @@ type Readiness struct {
 	Forming func() bool
 	// ReachesLeader reports whether this node can pass calls to a shard's leader.
 	ReachesLeader func(shard uint32) bool
+	// Isolated reports whether the node is cut off from its cluster.
+	Isolated func() bool
 	// CatchingUp is cluster.CatchUp.Pending.
 	CatchingUp func() (reasons []string, serving bool)
 }
@@ -35,6 +37,8 @@ func (r *Readiness) Reasons() []string {
 	}
 	if missing > 0 {
 		reasons = append(reasons, fmt.Sprintf("%d of %d shards have no established leader", missing, len(r.Local.Slots.IDs)))
+	} else if r.Isolated() { // It remembers the leaders of other nodes for some seconds.
+		reasons = append(reasons, "this node cannot reach a majority of the cluster")
 	} else {
 		pending, _ := r.CatchingUp()
 		reasons = append(pending, r.startReasons()...)

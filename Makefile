@@ -36,7 +36,7 @@ RELEASE        = b177a15
 RELEASE_SOURCE = bin/.release-$(RELEASE)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-binary test-short test check-release test-s3 test-nginx test-alerts test-deploy test-race integration sim drills drill-partitions cases fuzz bench scale soak lint lint-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
+.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-binary test-short test check-release test-s3 test-nginx test-alerts test-deploy test-kubernetes test-race integration sim drills drill-partitions cases fuzz bench scale soak lint lint-python fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
 
 help: ## Print this help
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -97,6 +97,10 @@ test-deploy: test-binary ## Lint the Helm chart, and start nodes as it and the C
 	helm lint --strict deploy/helm/carillon
 	$(GO_TEST) -tags deploy ./integration/deploy
 
+test-kubernetes: test-binary $(RELEASE_SOURCE) ## Try the Helm chart against a Kubernetes control plane (see docs/operations/deploying.md)
+	cd $(RELEASE_SOURCE) && $(GO) build -buildvcs=false -o carillon .
+	CARILLON_RELEASE_SOURCE='$(abspath $(RELEASE_SOURCE))' $(GO_TEST) -tags deploy,kubernetes -v -run '^TestKubernetes$$' ./integration/deploy
+
 test-race: test-binary ## Run the tests of concurrent packages under the race detector (needs a C compiler)
 	$(RACE_TEST) -p 3 $(RACE)
 	$(RACE_TEST) -run Concurrent ./cron
@@ -138,7 +142,7 @@ soak: build ## Run recurring jobs for an hour while their history expires every 
 	./carillon bench soak
 
 # These tags only add test files.
-TEST_TAGS = compat,upgrade,s3,deploy,netns,nginx
+TEST_TAGS = compat,upgrade,s3,deploy,netns,nginx,kubernetes
 lint: ## Run gofmt, go vet, staticcheck and buf lint
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { echo 'gofmt needed:'; gofmt -l $$(git ls-files '*.go'); exit 1; }
 	$(FAST_GO) vet -tags $(TEST_TAGS) ./...

@@ -310,7 +310,7 @@ func TestOlderKubernetesGetsNothingThatItLacks(t *testing.T) {
 	for version, want := range map[string]bool{"1.29.9": false, "1.30.0-eks": true} {
 		cmd := helmTemplate("")
 		cmd.Args = append(cmd.Args, "--kube-version", version)
-		if out := output(t, cmd); strings.Contains(out, "preStop:") != want || strings.Contains(out, "ValidatingAdmissionPolicy") != want {
+		if out := output(t, cmd); strings.Contains(out, "preStop:") != want || strings.Contains(out, "ValidatingAdmissionPolicy") {
 			t.Errorf("Kubernetes %s: the presence of the preStop delay and the policy should be %v", version, want)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 
 const (
 	smallValues = " --set config.shards=4,minReadySeconds=1"
-	install     = "helm install carillon CHART" + smallValues
+	install     = "helm install carillon CHART --set safeguards=policy" + smallValues
 	upgrade     = "helm upgrade carillon CHART --reuse-values"
 	awaitJob    = "kubectl wait job --for=condition=complete --timeout=3m -l app.kubernetes.io/component="
 )

@@ -15,7 +15,7 @@ replicas: 3
 #   policy  admission policies, which need Kubernetes 1.30 and the right to create cluster-wide objects
 #   helm    checks during helm upgrade, which need no further rights
 #   none    nothing
-# Default: policy where Kubernetes supports it, but helm for a release that was installed without the policies.
+# Default: helm, unless the release already has the policy. Prefer policy.
 safeguards: ""
 
 # Settings of `carillon serve`, by flag name, such as `shards: 64` or `oidc-issuer: https://login.example.com`.
@@ -114,6 +114,8 @@ rescue:
 
 # An existing ServiceAccount for the pods.
 serviceAccountName: ""
+# Nodes need their own token to verify those of other service accounts.
+automountServiceAccountToken: false
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532

@@ -41,11 +41,9 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end }}
 {{- end }}
 
-{{/* An upgrade adds no policies unasked, because its user may lack the right to create them. */}}
+{{/* The policy is opt-in, because creating it takes rights beyond the namespace. A release that has it keeps it. */}}
 {{- define "carillon.safeguards" -}}
-{{- $hasPolicies := semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version }}
-{{- $mayCreate := has (include "carillon.currentSafeguards" .) (list "" "policy") }}
-{{- .Values.safeguards | default (ternary "policy" "helm" (and $hasPolicies $mayCreate)) }}
+{{- .Values.safeguards | default (ternary "policy" "helm" (eq (include "carillon.currentSafeguards" .) "policy")) }}
 {{- end }}
 
 {{/* The settings that all pods share. They do not depend on the number of pods, so scaling restarts none. */}}

@@ -1,6 +1,6 @@
 {{/* What the pods of the nodes and of the Jobs have in common. */}}
 {{- define "carillon.podSettings" -}}
-automountServiceAccountToken: false
+automountServiceAccountToken: {{ .Values.automountServiceAccountToken | default false }}
 # Kubernetes would otherwise add variables whose names start with CARILLON_.
 enableServiceLinks: false
 securityContext:

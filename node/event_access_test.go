@@ -32,6 +32,14 @@ func TestAccessToAConsumerFollowsGrantsAndNotNames(t *testing.T) {
 		}
 	}
 
+	wider := admin.as("wider", "ROLE_VIEWER", "*", "mail*")
+	for name := range bodies {
+		wider.fails("DELETE /v1/event-consumers/"+name, "", "permission_denied", name)
+	}
+	if shown := wider.consumer("POST /v1/event-consumers", `{"name":"w","filter":{"tenant":"acme"}}`).RequiredGrants; shown[0].Tenants[0] != "acme" {
+		t.Errorf("the consumer reveals grants beyond its filter: %v", shown)
+	}
+
 	rotated := admin.as("etl-2", "ROLE_VIEWER", "acme", "mail*")
 	for name, body := range bodies {
 		path := " /v1/event-consumers/" + name

@@ -94,7 +94,7 @@ func (s *consumerService) add(
 	ctx context.Context, name string, filter *carillonv1.EventFilter, start eventlog.Start,
 ) (*carillonv1.EventConsumer, error) {
 	added := &carillonv1.EventConsumer{Name: name, Filter: filter, Owner: callOf(ctx).caller.Identity, CreateTime: timeOf(s.clock.NowMS())}
-	added.RequiredGrants = grantsWithin(callOf(ctx).principal, filter)
+	added.RequiredGrants = grantsFor(callOf(ctx).principal, filter)
 	cursor, err := s.log.Seek(ctx, start)
 	if err != nil {
 		return nil, eventLogError(err)
@@ -249,7 +249,7 @@ func (s *consumerService) change(
 	ctx context.Context, name string, write func(*carillonv1.EventConsumer) error,
 ) (*carillonv1.EventConsumer, error) {
 	return retryChange(func() (*carillonv1.EventConsumer, error) {
-		stored, err := s.find(ctx, name, mayChangeConsumer, "the role of its creator for all of its events")
+		stored, err := s.find(ctx, name, mayChangeConsumer, "the same grants as its creator, or the operator role for all of its events")
 		if err != nil {
 			return nil, err
 		}
@@ -279,6 +279,7 @@ func (s *consumerService) describe(ctx context.Context, consumers ...*carillonv1
 	checkpoints := make([]string, len(consumers))
 	for i, c := range consumers {
 		checkpoints[i] = c.Cursor
+		c.RequiredGrants = narrowGrants(c.RequiredGrants, c.Filter) // the caller may not know the creator's other tenants
 	}
 	cursors, err := s.log.Resolve(ctx, checkpoints)
 	if err != nil {

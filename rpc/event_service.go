@@ -50,6 +50,9 @@ func describeStart(start *v1.EventStart) string {
 // eventMethods lists the methods of EventService.
 func (s *server) eventMethods(b Backend, opts Options) []*method {
 	log, store := eventlog.NewReader(b, opts.ClusterID), opts.Consumers
+	if store != nil && opts.Access != nil {
+		store = tokenGrantStore{store, opts.Access}
+	}
 	events := &eventService{log: log, shards: b, clock: b, stopping: opts.Stopping}
 	consumers := &consumerService{store: store, log: log, clock: b, creating: make(chan struct{}, 1)}
 	return []*method{

@@ -686,8 +686,8 @@ type EventConsumer struct {
 	Expired bool `protobuf:"varint,8,opt,name=expired,proto3" json:"expired,omitempty"`
 	// The identity that created it.
 	Owner string `protobuf:"bytes,9,opt,name=owner,proto3" json:"owner,omitempty"`
-	// What a caller needs in order to commit, reset or delete it: the grants of its creator, narrowed to the filter. If it was created
-	// without credentials or by an earlier release, this is empty until an authenticated caller commits.
+	// The grants of its creator, narrowed to the filter, or empty if they are not known. To commit, reset or delete it, a caller needs
+	// the same grants as its creator, or the operator role over these.
 	RequiredGrants []*Grant `protobuf:"bytes,10,rep,name=required_grants,json=requiredGrants,proto3" json:"required_grants,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache

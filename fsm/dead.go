@@ -238,6 +238,10 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) Item {
 	e.Restored = false
 	if !e.OneShot && slices.Contains(changed, "queue") {
 		q.notePurge(e) // the other queue may keep its history for a shorter time
+		if e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL && q.meta.Level >= recoveryLevel {
+			j.Triggered = true // for mayHaveMoved, since notePurge covers only scheduled executions
+			q.s.Set(jobKey, mustEncode(j.MarshalVT()))
+		}
 	}
 	if e.OneShot && j.Queue != e.Template.GetQueue() {
 		// The job's row must point to the execution's new stream.

@@ -12,9 +12,12 @@ import (
 // started, or a dead letter is requeued to another queue. isElsewhere must be false for
 // filter.Queue, the queue of the jobs.
 //
-// The search reads the leases and the tenant's backlog in the selected queues. It stops
-// after maxHintRows rows, and complete is then false.
-func HasExecutionElsewhere(r Reader, filter *storagev1.Filter, isElsewhere func(queue string) bool) (found, complete bool) {
+// If one of the jobs may have moved, the search reads the leases and then the tenant's
+// backlog in the selected queues. It gives up, and returns false, after maxHintRows rows.
+func HasExecutionElsewhere(r Reader, filter *storagev1.Filter, isElsewhere func(queue string) bool) bool {
+	if !anyMayHaveMoved(r, filter) {
+		return false
+	}
 	s := &elsewhereSearch{finder: newFinder(r, maxHintRows), filter: filter, isElsewhere: isElsewhere}
 	s.scan([]byte{KindLeased})
 	for _, kind := range [...]byte{KindHeld, KindRetrying} {
@@ -30,7 +33,40 @@ func HasExecutionElsewhere(r Reader, filter *storagev1.Filter, isElsewhere func(
 		}
 		return !s.found
 	})
-	return s.found, !s.exceeded()
+	return s.found
+}
+
+// anyMayHaveMoved is false if the rows of the jobs that match filter rule out an execution
+// in another queue. It only saves a search, so it reads far fewer rows than one.
+func anyMayHaveMoved(r Reader, filter *storagev1.Filter) (moved bool) {
+	meta := ReadMeta(r)
+	if filter.JobId != "" {
+		j := getJob(r, JobKey(filter.Tenant, filter.JobId))
+		return j != nil && mayHaveMoved(meta, j)
+	}
+	f, prefix := newFinder(r, maxHintRows/10), append(tenantPrefix(KindJob, filter.Tenant), filter.IdPrefix...)
+	r.Scan(prefix, PrefixEnd(prefix), func(key, value []byte) bool {
+		_, j := decodeJobRow(key, value)
+		moved = !f.spend() || hasQueueAndLabels(j, filter) && mayHaveMoved(meta, j)
+		return !moved
+	})
+	return moved
+}
+
+// mayHaveMoved is true if j's queue may have changed, or one of its dead letters may have
+// been requeued to another queue.
+func mayHaveMoved(meta *storagev1.Meta, j *storagev1.Job) bool {
+	if j.Triggered || isOneShot(j) {
+		return j.Triggered
+	}
+	// RedefinedMS does not show a change in the millisecond of the job's creation.
+	redefined := RedefinedMS(j) != j.CreatedMs || j.UpdatedMs == j.CreatedMs
+	unrecorded := meta.PurgedToMs >= j.CreatedMs || meta.Level < recoveryLevel && meta.DeadTotal > meta.Dead
+	return redefined || unrecorded || j.PurgedToMs != 0
+}
+
+func hasQueueAndLabels(j *storagev1.Job, filter *storagev1.Filter) bool {
+	return j.State != storagev1.JobState_JOB_STATE_DELETED && eventQueue(j) == filter.Queue && matchesAll(filter.Labels, j.Labels)
 }
 
 // elsewhereSearch is one call of HasExecutionElsewhere.
@@ -69,6 +105,5 @@ func (s *elsewhereSearch) matches(key []byte) bool {
 		return false
 	}
 	j := getJob(s.r, JobKey(e.Tenant, e.JobId))
-	return j.GetIncarnation() == e.Incarnation && j.State != storagev1.JobState_JOB_STATE_DELETED &&
-		eventQueue(j) == s.filter.Queue && matchesAll(s.filter.Labels, j.Labels)
+	return j.GetIncarnation() == e.Incarnation && hasQueueAndLabels(j, s.filter)
 }

@@ -6,26 +6,55 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// manyLeases is a shard that has only a number of identical leases.
-type manyLeases int
+// manyLeases is a shard in which n leases of another tenant precede the real ones.
+type manyLeases struct {
+	Reader
+	n int
+}
 
-func (manyLeases) Get([]byte) ([]byte, bool) { return nil, false }
-
-func (n manyLeases) Scan(start, _ []byte, fn func(key, value []byte) bool) {
+func (m manyLeases) Scan(start, end []byte, fn func(key, value []byte) bool) {
 	value := mustEncode((&storagev1.Execution{Tenant: "other", Template: &storagev1.Template{Queue: "q"}}).MarshalVT())
-	for range n {
-		if start[0] != KindLeased || !fn(start, value) {
+	for i := 0; i < m.n && start[0] == KindLeased; i++ {
+		if !fn(start, value) {
 			return
+		}
+	}
+	m.Reader.Scan(start, end, fn)
+}
+
+func TestTheSearchForExecutionsInOtherQueuesIsBounded(t *testing.T) {
+	r := newRestorable(t, 1, 0)
+	r.createJob("a", &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: hourMS}}, nil)
+	r.fireAfter(hourMS, 2)
+	r.must(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{
+		Tenant: "t", JobId: "a", Fields: []string{"queue"}, Template: &storagev1.Template{Queue: "b"},
+	}})
+	for n, want := range map[int]bool{maxHintRows: true, maxHintRows + 1: false} {
+		if HasExecutionElsewhere(manyLeases{r.s, n}, &storagev1.Filter{Tenant: "t", Queue: "b"}, func(q string) bool { return q != "b" }) != want {
+			t.Errorf("behind %d leases: want %t", n, want)
 		}
 	}
 }
 
-func TestTheSearchForExecutionsInOtherQueuesIsBounded(t *testing.T) {
-	// The seek for the backlog counts as a row.
-	for leases, want := range map[manyLeases]bool{maxHintRows - 1: true, maxHintRows: false} {
-		found, complete := HasExecutionElsewhere(leases, &storagev1.Filter{Tenant: "acme"}, func(string) bool { return true })
-		if found || complete != want {
-			t.Errorf("%d leases: found is %t and complete is %t", leases, found, complete)
+func TestADeadLetterThatWasRequeuedToAnotherQueueIsFoundThere(t *testing.T) {
+	for _, kind := range []storagev1.ExecutionKind{storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL} {
+		r := newRestorable(t, 1, 0)
+		r.createJob("a", &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: hourMS}}, nil)
+		e := r.fireAfter(hourMS, 1)[0].CloneVT()
+		if kind == storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL {
+			task := r.must(&storagev1.Command{StartBackfill: &storagev1.StartBackfill{
+				Tenant: "t", JobId: "a", Id: "b", Hash: []byte{1}, FromMs: r.now - hourMS, ToMs: r.now - 1, Max: 1,
+			}}).Task
+			r.must(&storagev1.Command{StepTask: &storagev1.StepTask{Id: task.Id}})
+			key, _ := newFinder(r.s, 0).first([]byte{KindReady}, []byte{KindReady + 1})
+			e = r.must(&storagev1.Command{Claim: &storagev1.Claim{ClaimId: "d", Picks: [][]byte{key}}}).Leases[0].CloneVT()
+		}
+		r.report(e, "final", 0)
+		requeue := requeueCommand(e)
+		requeue.RequeueDead.Order = &storagev1.DeadLetterOrder{Queue: "b"}
+		r.must(requeue)
+		if e.Kind != kind || !HasExecutionElsewhere(r.s, &storagev1.Filter{Tenant: "t", JobId: "a", Queue: "q"}, func(q string) bool { return q == "b" }) {
+			t.Errorf("%s: %v was not found", kind, e)
 		}
 	}
 }

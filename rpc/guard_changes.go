@@ -63,7 +63,7 @@ func inspectDeleteJobs(s *scope, r *v1.DeleteJobsRequest) error {
 		return err
 	}
 	for _, shard := range s.guard.shards.Shards() {
-		if err := searchExecutionQueues(s, shard, filter, true); err != nil {
+		if err := searchExecutionQueues(s, shard, filter); err != nil {
 			return err
 		}
 	}
@@ -79,18 +79,16 @@ func needExecutionQueues(s *scope) error {
 	if j.Schedule.GetAtMs() != 0 && !j.Triggered { // its only execution is in its own queue
 		return nil
 	}
-	// A large backlog in someone else's queue must not prevent changes to a job that was never moved.
-	mayHaveMoved := fsm.RedefinedMS(j) != j.CreatedMs || j.PurgedToMs != 0 // which a requeue to another queue sets
 	filter := &storagev1.Filter{Tenant: s.tenant, JobId: s.name, Queue: s.queue}
-	return searchExecutionQueues(s, s.guard.shards.ShardOf(s.tenant, s.name), filter, mayHaveMoved)
+	return searchExecutionQueues(s, s.guard.shards.ShardOf(s.tenant, s.name), filter)
 }
 
 // searchExecutionQueues denies a call if a job that matches filter has an unfinished execution in a queue that the caller may not
-// change or, with mustComplete, if the bounded search cannot rule that out.
-func searchExecutionQueues(s *scope, shard uint32, filter *storagev1.Filter, mustComplete bool) error {
-	var found, complete bool
+// change. A search that reaches its limit allows the call: a backlog in other queues must not take away access to one's own jobs.
+func searchExecutionQueues(s *scope, shard uint32, filter *storagev1.Filter) error {
+	var found bool
 	err := s.guard.shards.View(s.ctx, shard, false, func(r fsm.Reader) error {
-		found, complete = fsm.HasExecutionElsewhere(r, filter, func(queue string) bool { return !s.principal.Allows(access.Write, s.tenant, queue) })
+		found = fsm.HasExecutionElsewhere(r, filter, func(queue string) bool { return !s.principal.Allows(access.Write, s.tenant, queue) })
 		return nil
 	})
 	switch {
@@ -99,9 +97,6 @@ func searchExecutionQueues(s *scope, shard uint32, filter *storagev1.Filter, mus
 	case found:
 		return denied(s.principal, access.Write, fmt.Sprintf(
 			" for another queue of tenant %q, in which this call would affect an unfinished execution; try again when that has ended", s.tenant))
-	case mustComplete && !complete:
-		return denied(s.principal, access.Write, fmt.Sprintf(
-			" for all queues of tenant %q while its backlog is too large to search for the executions that this call would affect", s.tenant))
 	}
 	return nil
 }

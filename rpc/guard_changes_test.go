@@ -1,11 +1,14 @@
 package rpc
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 const hourlyInMail = `"tenant":"acme","queue":"mail","schedule":{"every":{"interval":"3600s"}}`
@@ -76,5 +79,62 @@ func TestAReusedTokenNameDoesNotInheritLeases(t *testing.T) {
 	g.callers["worker"] = g.callers["worker2"]
 	if leases := g.claimAs("worker", "billing", "c1"); len(leases)+len(g.b.released) > 0 {
 		t.Errorf("received %v and released %v", leases, g.b.released)
+	}
+}
+
+// crowdedBackend shows readers more leases of another tenant than a search may read, and counts the scans of them.
+type crowdedBackend struct {
+	*fakeBackend
+	scans int
+}
+
+func (b *crowdedBackend) View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error {
+	return b.fakeBackend.View(ctx, shard, stale, func(r fsm.Reader) error { return fn(crowdedReader{r, &b.scans}) })
+}
+
+type crowdedReader struct {
+	fsm.Reader
+	scans *int
+}
+
+func (r crowdedReader) Scan(start, end []byte, fn func(key, value []byte) bool) {
+	if start[0] != fsm.KindLeased {
+		r.Reader.Scan(start, end, fn)
+		return
+	}
+	*r.scans++
+	value := must((&storagev1.Execution{Tenant: "other", Template: &storagev1.Template{Queue: "q"}}).MarshalVT())
+	for range 100_001 {
+		if !fn(start, value) {
+			return
+		}
+	}
+}
+
+func TestALargeBacklogDoesNotPreventChangesToJobs(t *testing.T) {
+	for call, body := range map[string]string{
+		"POST /v1/jobs/a/pause":                       `{"tenant":"acme"}`,
+		"POST /carillon.v1.BacklogService/DeleteJobs": `{"filter":{"tenant":"acme","queue":"mail"}}`,
+	} {
+		for change, maySearch := range map[string]bool{`{"priority":1}`: false, `{"schedule":{"every":{"interval":"60s"}}}`: true} {
+			t.Run(call+change, func(t *testing.T) {
+				scans := map[string]int{}
+				for _, caller := range []string{"admin", "operator"} {
+					g := newGuardedScene(t)
+					g.b = newJobScene(t, fsm.MaxLevel).b
+					b := &crowdedBackend{fakeBackend: g.b}
+					g.handler = must(NewHandler(b, Options{Logger: testLogger(t), Authenticator: g}))
+					g.b.pass(1000)
+					g.as("admin", "PUT /v1/jobs/a", `{`+hourlyInMail+`}`, 200)
+					g.b.pass(1000)
+					g.as("admin", "PATCH /v1/jobs/a?tenant=acme", change, 200)
+					g.as(caller, call, body, 200)
+					scans[caller] = b.scans
+				}
+				if !maySearch && scans["operator"] != scans["admin"] {
+					t.Errorf("scans of the leases for a job that never moved: %v", scans)
+				}
+			})
+		}
 	}
 }

@@ -66,7 +66,7 @@ func (p *ReleasePreview) addRetrying(r Reader, meta *storagev1.Meta) {
 	found, rows := uint64(0), 0
 	r.Scan(timerStart(meta.LowWaterMs), end, func(key, value []byte) bool {
 		if rows++; rows > p.MaxRows {
-			found, p.QueuesIncomplete = meta.Retrying, true
+			found, p.QueuesIncomplete, p.JobsIncomplete = meta.Retrying, true, true
 		} else if timerKindOf(key) == TimerRetry {
 			p.queueOf(key, value).Retrying++
 			found++

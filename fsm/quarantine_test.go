@@ -427,3 +427,15 @@ func TestTasksRemoveWorkInQuarantine(t *testing.T) {
 		}
 	}
 }
+
+func TestAPreviewSaysWhenItsCountOfRetriesIsAnUpperBound(t *testing.T) {
+	r := newRestorable(t, 1, 0)
+	r.createJob("a", &storagev1.Schedule{AtMs: r.now}, func(c *storagev1.CreateJob) { c.Template.Retry.MaxAttempts = 2 })
+	r.report(r.fireAfter(0, 1)[0], "failed", hourMS)
+	for rows, want := range map[int]bool{0: true, 10: false} {
+		p := ReleasePreview{UntilMS: r.now + hourMS, MaxRows: rows, MaxQueues: 1}
+		if p.addRetrying(r.s, r.m.Meta()); p.JobsIncomplete != want {
+			t.Errorf("the preview is %+v", p)
+		}
+	}
+}

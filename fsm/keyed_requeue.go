@@ -1,8 +1,7 @@
 package fsm
 
 import (
-	"strings"
-
+	"github.com/carillon-scheduler/carillon/internal/idhash"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -42,7 +41,7 @@ func (u uniqueKeys) retake(e *storagev1.Execution, j *storagev1.Job, queue strin
 	if j.UniqueKey == "" || !e.OneShot || u.meta.Level < recoveryLevel {
 		return nil
 	}
-	prefix := strings.TrimSuffix(e.JobId, keyedJobID("", j.Incarnation))
+	prefix := idhash.KeyPrefix(tagOfPrefix(e.JobId), queue, j.UniqueKey, "")
 	key := &storagev1.CreateJob{Tenant: e.Tenant, JobId: prefix, UniqueKey: j.UniqueKey, Template: &storagev1.Template{Queue: queue}}
 	switch otherID, other, r := u.holder(key); {
 	case r != nil:

@@ -5,10 +5,11 @@ import (
 	"math"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/internal/idhash"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-const testKeyPrefix = "{k}scope-"
+var testKeyPrefix = idhash.KeyPrefix("{k}", "q", "k", "")
 
 func uniqueCreates(n int) *storagev1.Command {
 	items := make([]*storagev1.CreateJob, n)

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/carillon-scheduler/carillon/internal/idhash"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -137,6 +138,7 @@ func (m *modelTest) createKeyed() {
 	c := j.definition()
 	if c.IdempotencyKey = j.payload; isUnique {
 		c.UniqueKey, j.uniqueKey = key, key
+		c.JobId = idhash.KeyPrefix(j.id, c.Template.Queue, key, "")
 	} else {
 		c.DebounceKey = key
 	}

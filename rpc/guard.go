@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/idhash"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -254,7 +255,7 @@ func (c *call) owned(id string) string {
 	if c.principal == nil {
 		return id
 	}
-	return deriveID("owner", c.principal.Name) + ":" + id
+	return idhash.Derive("owner", c.principal.Name) + ":" + id
 }
 
 // unguarded is the default authenticator, limiter and audit log. It lets everything pass and records nothing.

@@ -7,56 +7,24 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/carillon-scheduler/carillon/internal/idhash"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
-
-// idDigits is the alphabet of generated ids. It needs no escaping in URLs, shells or file names.
-const idDigits = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
-
-// encodeID encodes 16 random bytes as 16 base-62 digits, or 95 bits. Ids appear in the key of every row, so short ids save
-// disk space. The chance of any collision among a billion jobs is below 10^-10, and the second job would be rejected.
-func encodeID(b [16]byte) string {
-	var id [16]byte
-	for half := range 2 {
-		n := binary.BigEndian.Uint64(b[8*half:])
-		for i := range 8 {
-			id[8*half+i] = idDigits[n%62]
-			n /= 62
-		}
-	}
-	return string(id[:])
-}
 
 // newID returns a random id.
 func newID() string {
 	var b [16]byte
 	// Read never fails: it crashes the process if the system has no randomness.
 	_, _ = rand.Read(b[:])
-	return encodeID(b)
-}
-
-// deriveID computes an id from a domain and identifying parts. The parts are length-prefixed so that the encoding is
-// unambiguous. The result must never change between versions, or a retry would create a second job.
-func deriveID(domain string, parts ...string) string {
-	var buf [512]byte
-	b := appendPart(buf[:0], "carillon/"+domain+"/1")
-	for _, part := range parts {
-		b = appendPart(b, part)
-	}
-	sum := sha256.Sum256(b)
-	return encodeID([16]byte(sum[:16]))
-}
-
-func appendPart(b []byte, part string) []byte {
-	return append(binary.BigEndian.AppendUint64(b, uint64(len(part))), part...)
+	return idhash.Encode(b)
 }
 
 // jobIDFromKey is the id of a job that was created with a key and without an id.
-func jobIDFromKey(tenant, key string) string { return deriveID("job-key", tenant, key) }
+func jobIDFromKey(tenant, key string) string { return idhash.Derive("job-key", tenant, key) }
 
 // jobIDFromBatch is the id of a job that was created in a batch with a request id, without an id and a key of its own.
 func jobIDFromBatch(tenant, requestID string, index int) string {
-	return deriveID("job-batch", tenant, requestID, strconv.Itoa(index))
+	return idhash.Derive("job-batch", tenant, requestID, strconv.Itoa(index))
 }
 
 // discriminatorFromKey returns the value that distinguishes one trigger of a job from the others. It becomes part of the
@@ -64,7 +32,7 @@ func jobIDFromBatch(tenant, requestID string, index int) string {
 func discriminatorFromKey(key string) string {
 	for i := range len(key) {
 		if !isName(key[i]) {
-			return deriveID("trigger-key", key)
+			return idhash.Derive("trigger-key", key)
 		}
 	}
 	return key
@@ -116,7 +84,7 @@ const keyInID = 1
 
 // hashKey is the hash of an idempotency key that came with an id: never 0, never keyInID.
 func hashKey(key string) uint64 {
-	sum := sha256.Sum256(appendPart([]byte("carillon/create-key/1"), key))
+	sum := sha256.Sum256(idhash.AppendPart([]byte("carillon/create-key/1"), key))
 	return binary.BigEndian.Uint64(sum[:8]) | 2
 }
 

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/idhash"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -25,7 +26,7 @@ const (
 // it matches ids that were tagged by hand. The result must never change between versions.
 func tagOf(key string) string {
 	if len(key) > maxPlainTagBytes || !isValidName(key) || strings.ContainsAny(key, "{}") {
-		key = deriveID("job-tag", key)
+		key = idhash.Derive("job-tag", key)
 	}
 	return "{" + key + "}"
 }
@@ -45,8 +46,7 @@ func withTag(id, fairnessKey string) string {
 // keyPrefix returns the start of the ids of all jobs with c's unique or debounce key in c's queue. The result must never change
 // between versions, or the key's pending job would not be found.
 func keyPrefix(c *storagev1.CreateJob) string {
-	const hashDigits = 12
-	return tagOf(cmp.Or(c.UniqueKey, c.DebounceKey)) + deriveID("job-key-scope", c.Template.Queue, c.UniqueKey, c.DebounceKey)[:hashDigits] + "-"
+	return idhash.KeyPrefix(tagOf(cmp.Or(c.UniqueKey, c.DebounceKey)), c.Template.Queue, c.UniqueKey, c.DebounceKey)
 }
 
 // createOptions checks the fields that only a create may have, and copies the keys to c.

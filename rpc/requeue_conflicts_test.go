@@ -26,3 +26,22 @@ func TestRequeueWarnsOfTheDeadLettersThatItLeft(t *testing.T) {
 		s.wantLeases(1)
 	}
 }
+
+func TestRequeueToAnotherQueueTakesTheUniqueKeyThere(t *testing.T) {
+	for _, isTaken := range []bool{false, true} {
+		s, inB := newJobScene(t, fsm.MaxLevel), &carillonv1.JobSpec{UniqueKey: "k", Queue: "b"}
+		lease := s.claimOne(&carillonv1.JobSpec{UniqueKey: "k"})
+		must(s.finish(lease, &carillonv1.Failed{NonRetryable: true}))
+		holder := lease.JobId
+		if isTaken {
+			holder = s.create(inB).Id
+		}
+		_, err := s.requeueDeadLetters(t.Context(), &carillonv1.RequeueDeadLettersRequest{ExecutionIds: []string{lease.ExecutionId}, ToQueue: "b"})
+		if moved := s.job(lease.JobId).Queue == "b"; moved == isTaken {
+			t.Errorf("the key is taken: %t; the job moved: %t, with the error %v", isTaken, moved, err)
+		}
+		if got := s.create(inB); got.Id != holder {
+			t.Errorf("a create returns %v, want the job %s", got, holder)
+		}
+	}
+}

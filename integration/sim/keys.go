@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-
+	"github.com/carillon-scheduler/carillon/internal/idhash"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -22,6 +22,7 @@ func (w *crew) createKeyed() {
 	} else {
 		item.DebounceKey = key
 	}
+	item.JobId = idhash.KeyPrefix(item.JobId, item.Template.Queue, item.UniqueKey, item.DebounceKey)
 	shard := c.shardOf(tenant, item.JobId)
 	w.send(shard, &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{item}}}, func(r fsm.Result) {
 		if got := r.Items[0]; got.Refusal != nil {
@@ -56,7 +57,7 @@ func (in *entry) takeKey(j *jobModel) {
 	}
 	if create.UniqueKey != "" {
 		j.uniqueKey = create.JobId
-		in.requireKeyFree(j, in.s.revived[j.uniqueKey])
+		in.requireKeyFree(j, in.s.revived[j.uniqueKey+j.queue])
 	}
 	old := in.s.keyHolders[create.JobId]
 	in.s.keyHolders[create.JobId] = j
@@ -73,8 +74,8 @@ func (in *entry) takeKey(j *jobModel) {
 // retakeKey checks K1 for a requeue: from level 3 on, no other unfinished job has the unique key.
 func (in *entry) retakeKey(j *jobModel) {
 	if j.uniqueKey != "" && in.level >= 3 {
-		in.requireKeyFree(j, in.s.keyHolders[j.uniqueKey], in.s.revived[j.uniqueKey])
-		in.s.revived[j.uniqueKey] = j
+		in.requireKeyFree(j, in.s.keyHolders[j.uniqueKey], in.s.revived[j.uniqueKey+j.queue])
+		in.s.revived[j.uniqueKey+j.queue] = j
 	}
 }
 

@@ -235,7 +235,7 @@ func isTemporary(err error) bool {
 		return false
 	}
 	var failed *client.Error
-	return errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrOverloaded) && errors.As(err, &failed) && failed.NotApplied
+	return errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrOverloaded) && errors.As(err, &failed) && (failed.NotApplied || failed.RetryAfter > 0)
 }
 
 // sendOnce sends a batch and returns the lines to retry, the delay before retrying, and the last error.

@@ -61,6 +61,7 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 		}
 		c.budget.called()
 	}
+	var earlier ambiguity
 	tlsFailures := 0 // consecutive
 	// On a slow link the call itself can make each node in turn fail its health check, so
 	// it is interrupted only a limited number of times.
@@ -83,7 +84,8 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 			return res.Msg, nil
 		}
 		noteStalenessOfError(ctx, req, err)
-		failed := newError(err)
+		failed := earlier.correct(newError(err))
+		earlier.record(failed)
 		if !errors.Is(ctx.Err(), context.Canceled) {
 			c.reroute(at, failed)
 		}
@@ -149,7 +151,7 @@ func (c *Client) beforeRetry(ctx context.Context, delay time.Duration, failed *E
 		}
 	}
 	if budgeted && !c.budget.retry() {
-		return fmt.Errorf("retry budget exhausted: %w", failed)
+		return budgetExhausted(failed)
 	}
 	c.options.logger.Debug("retrying call", "delay", delay, "error", failed)
 	if !sleep(ctx, delay) {
@@ -157,6 +159,10 @@ func (c *Client) beforeRetry(ctx context.Context, delay time.Duration, failed *E
 	}
 	return nil
 }
+
+var errRetryBudget = errors.New("retry budget exhausted")
+
+func budgetExhausted(failed *Error) error { return fmt.Errorf("%w: %w", errRetryBudget, failed) }
 
 // bounded applies the default timeout to ctx if it has no deadline.
 func (c *Client) bounded(ctx context.Context) (context.Context, context.CancelFunc) {

@@ -62,12 +62,14 @@ func (c *Client) CreateJob(
 		return nil, err
 	}
 	c.budget.called()
+	var earlier ambiguity
 	for tries := 1; ; tries++ {
 		got := c.createMerged(ctx, req)
 		if got.refused == nil {
-			return got.receipt, got.err
+			return got.receipt, earlier.correctCall(got.err)
 		}
-		failed := got.refused
+		failed := earlier.correct(got.refused)
+		earlier.record(failed)
 		if !failed.retryable(true) {
 			return nil, failed
 		}
@@ -147,26 +149,26 @@ func (c *Client) sendCreates(batch []*pendingCreate) {
 	}
 	ctx, cancel := context.WithDeadline(c.closed, latest)
 	defer cancel()
-	c.createBatch(ctx, waiting)
+	c.createBatch(ctx, waiting, ambiguity{})
 }
 
 // createBatch sends a batch and delivers the results. If the server rejects the whole
 // request as invalid, createBatch retries each half, so that one caller's bad job does
 // not fail the others. (Invalid UTF-8, for example, keeps the server from decoding the
 // request at all.)
-func (c *Client) createBatch(ctx context.Context, batch []*pendingCreate) {
+func (c *Client) createBatch(ctx context.Context, batch []*pendingCreate, earlier ambiguity) {
 	ctx = trace.ContextWithSpanContext(ctx, batchSpan(batch))
 	if len(batch) == 1 {
 		receipt, err := c.createOne(ctx, merged, batch[0].request)
 		c.creates.expect(1)
-		batch[0].settled <- created{receipt: receipt, err: err}
+		batch[0].settled <- created{receipt: receipt, err: earlier.correctCall(err)}
 		return
 	}
 	items := make([]*carillonv1.CreateJobRequest, len(batch))
 	for i, p := range batch {
 		items[i] = p.request
 	}
-	results, err := createItems(ctx, c, merged, "", items)
+	results, err := createItems(ctx, c, earlier.watch(merged), "", items)
 	var failed *Error
 	switch {
 	case err == nil:
@@ -174,15 +176,15 @@ func (c *Client) createBatch(ctx context.Context, batch []*pendingCreate) {
 		for i, result := range results {
 			c.report(result.GetWarnings())
 			receipt, refused := createResult(result)
-			batch[i].settled <- created{receipt: receipt, refused: refused}
+			batch[i].settled <- created{receipt: receipt, refused: earlier.correct(refused)}
 		}
 	case errors.As(err, &failed) && failed.fromServer && failed.Code == connect.CodeInvalidArgument:
 		half := len(batch) / 2
-		c.createBatch(ctx, batch[:half])
-		c.createBatch(ctx, batch[half:])
+		c.createBatch(ctx, batch[:half], earlier)
+		c.createBatch(ctx, batch[half:], earlier)
 	default:
 		for _, p := range batch {
-			p.settled <- created{err: err}
+			p.settled <- created{err: earlier.correctCall(err)}
 		}
 	}
 }
@@ -246,15 +248,16 @@ func (c *Client) BatchCreateJobs(ctx context.Context, req *carillonv1.BatchCreat
 	}
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
-	received, err := createItems(ctx, c, policy{idempotent: true, try: 4 * tryTimeout}, req.GetRequestId(), items)
+	var earlier ambiguity
+	received, err := createItems(ctx, c, earlier.watch(policy{idempotent: true, try: 4 * tryTimeout}), req.GetRequestId(), items)
 	if err != nil {
-		return nil, err
+		return nil, earlier.correctCall(err)
 	}
 	results := make([]CreateResult, len(received))
 	for i, result := range received {
 		receipt, refused := createResult(result)
 		if refused != nil {
-			results[i].Err = refused
+			results[i].Err = earlier.correct(refused)
 			continue
 		}
 		c.report(result.GetWarnings())

@@ -32,7 +32,7 @@ var (
 	// has ended or was delivered again. It also matches [ErrFailedPrecondition].
 	ErrStaleLease = fmt.Errorf("stale lease: %w", ErrFailedPrecondition)
 	// ErrOverloaded means that the server is shedding load or is short of disk space, a
-	// rate limit is exceeded or the tenant's quota is full. Nothing was applied. A full quota
+	// rate limit is exceeded or the tenant's quota is full. The last try was not applied. A full quota
 	// is not retried and has no [Error.RetryAfter], because capacity returns only when some
 	// of the tenant's work ends.
 	ErrOverloaded = errors.New("overloaded")
@@ -82,7 +82,7 @@ type Error struct {
 	// RetryAfter is the minimum time to wait before retrying, or 0 if the server gave
 	// no hint.
 	RetryAfter time.Duration
-	// NotApplied is true if the call is known to have had no effect. If it is false,
+	// NotApplied is true if every try is known to have had no effect. If it is false,
 	// the call may or may not have been applied.
 	NotApplied bool
 
@@ -93,6 +93,8 @@ type Error struct {
 	fromServer bool
 	// isolated is true if the node reported that it cannot reach a majority.
 	isolated bool
+	// hinted is true if the server sent a retry hint.
+	hinted bool
 	// ofItem is true if the error is that of one item in a batch.
 	ofItem bool
 	cause  error
@@ -106,9 +108,11 @@ type Violation struct {
 // Error returns the code, the message and any offending fields.
 func (e *Error) Error() string {
 	var b strings.Builder
-	b.WriteString(e.Code.String())
-	if e.Message != "" {
-		b.WriteString(": " + e.Message)
+	code := e.Code.String()
+	b.WriteString(code)
+	if e.Message != "" && e.Message != code {
+		// Some of the server's messages begin with their code.
+		b.WriteString(": " + strings.TrimPrefix(e.Message, code+": "))
 	}
 	for _, v := range e.Violations {
 		// Leave out violations that the message already covers, as it always does for
@@ -168,7 +172,7 @@ func newError(err error) *Error {
 		case *carillonv1.VersionConflict:
 			e.CurrentVersion = d.GetCurrentVersion()
 		case *carillonv1.RetryHint:
-			e.RetryAfter, e.NotApplied = d.GetRetryAfter().AsDuration(), true
+			e.RetryAfter, e.NotApplied, e.hinted = d.GetRetryAfter().AsDuration(), true, true
 		}
 	}
 	return e
@@ -182,7 +186,7 @@ func newItemError(item *carillonv1.ItemError) *Error {
 		e.Code, e.Message = connect.CodeUnknown, item.GetCode()+": "+item.GetMessage()
 	}
 	if item.GetRetryAfter() != nil {
-		e.RetryAfter, e.NotApplied = item.GetRetryAfter().AsDuration(), true
+		e.RetryAfter, e.NotApplied, e.hinted = item.GetRetryAfter().AsDuration(), true, true
 	}
 	switch field := item.GetField(); {
 	case field == "":
@@ -241,7 +245,7 @@ func (e *Error) retryable(idempotent bool) bool {
 	case connect.CodeResourceExhausted:
 		// Without a retry hint, the cause is a quota or a message size limit, and a
 		// retry would fail in the same way.
-		return e.NotApplied
+		return e.hinted
 	case connect.CodeUnknown, connect.CodeInternal, connect.CodeCanceled:
 		// The connection broke, or the server reset it, while the response was being
 		// read.

@@ -188,6 +188,12 @@ func (e *Execution) beat(capacity int) heartbeat {
 	return b
 }
 
+func (e *Execution) hasUnsentProgress() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.changes != e.reported
+}
+
 func (e *Execution) lastProgressSent() time.Time {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -77,6 +77,10 @@ const (
 	// drainTimeout is the minimum time for which a stopping worker retries completions
 	// after its last handler has returned.
 	drainTimeout = 10 * time.Second
+	// A success waits at most successFlushTimeout for the attempt's last checkpoint to be
+	// stored. Other outcomes wait for flushTimeout, or one heartbeat interval if that is longer.
+	successFlushTimeout = time.Second
+	flushTimeout        = 30 * time.Second
 )
 
 // Batching limits for creates, completions and last checkpoints. A batch costs a log entry in every shard

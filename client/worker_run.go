@@ -194,7 +194,7 @@ func (r *run) ended(ctx context.Context, e *Execution, began time.Time, end *out
 		Logger(ctx).Warn("attempt failed", "error", first, "non_retryable", end.item.GetFailed().GetNonRetryable())
 	}
 	if !lost {
-		r.flushProgress(e)
+		r.flushProgress(e, end.succeeded())
 	}
 	r.settle(end.item)
 }

@@ -3,9 +3,12 @@ package relay
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"net/netip"
 	"net/url"
+
+	"golang.org/x/net/http/httpproxy"
 )
 
 // proxyRouter sends each request directly or through a proxy. The two need separate
@@ -40,6 +43,14 @@ func (p *proxyRouter) checkedProxy(req *http.Request) (*url.URL, error) {
 		}
 	}
 	return p.proxyFor(req.URL)
+}
+
+// warnIfProxied logs that checkedProxy cannot guarantee a public address, if a proxy applies to receiver.
+func warnIfProxied(log *slog.Logger, receiver *url.URL) {
+	if proxy, err := httpproxy.FromEnvironment().ProxyFunc()(receiver); err == nil && proxy != nil {
+		log.Warn("the proxy resolves host names again after the private address check; "+
+			"block private destinations at the proxy, or list the host in NO_PROXY", "proxy", proxy.Host)
+	}
 }
 
 func (p *proxyRouter) CloseIdleConnections() {

@@ -3,6 +3,7 @@ package relay
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
@@ -54,6 +55,22 @@ func TestAPrivateProxyIsUsedOnlyForPublicReceivers(t *testing.T) {
 		}
 		if (err == nil) != tc.allowed || err != nil && !strings.Contains(err.Error(), "--allow-private") {
 			t.Errorf("%v: %v", tc.addresses, err)
+		}
+	}
+}
+
+func TestNewWarnsWhenAProxyWeakensTheAddressCheck(t *testing.T) {
+	proxy := receiver(t, http.NotFound)
+	for _, tc := range []struct {
+		exempt              string
+		allowPrivate, warns bool
+	}{{"other.test", false, true}, {"other.test", true, false}, {"hooks.test", false, false}} {
+		t.Setenv("HTTP_PROXY", strings.Replace(proxy, "//", "//user:secret@", 1))
+		t.Setenv("NO_PROXY", tc.exempt)
+		var log strings.Builder
+		to(t, "http://hooks.test", func(c *Config) { c.AllowPrivate, c.Logger = tc.allowPrivate, slog.New(slog.NewTextHandler(&log, nil)) })
+		if strings.Contains(log.String(), "level=WARN") != tc.warns || strings.Contains(log.String(), "secret") {
+			t.Errorf("%+v: logged %q", tc, log.String())
 		}
 	}
 }

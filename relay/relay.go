@@ -113,6 +113,9 @@ func New(config Config) (*Relay, error) {
 		return nil, fmt.Errorf("url: %w", notPublic(address))
 	}
 	config.Logger = config.Logger.With("host", u.Host)
+	if !config.AllowPrivate {
+		warnIfProxied(config.Logger, u)
+	}
 	r := &Relay{config: config, url: u, http: newHTTPClient(config)}
 	r.breaker = newBreaker(u.Host, config, func() bool { return r.endpointErrors.Load() >= int64(config.Failures) })
 	r.metrics = newMetrics(u.Host, r.breaker, &r.throttle)

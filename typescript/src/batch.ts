@@ -2,6 +2,7 @@
 import { create, isMessage, type DescMessage, type DescMethodUnary, type Message, type MessageShape } from "@bufbuild/protobuf";
 import type { UnaryResponse } from "@connectrpc/connect";
 import { CarillonError, elsewhere, proxyStatus } from "./errors.js";
+import type { ItemError } from "./gen/carillon/v1/errors_pb.js";
 import * as jobs from "./gen/carillon/v1/job_service_pb.js";
 import * as workers from "./gen/carillon/v1/worker_service_pb.js";
 
@@ -18,10 +19,12 @@ function resultsOf(response: Message): BatchResponse["results"][number][] {
 
 /** Reports whether the node could not get some of a batch's items to their shards. */
 export function hasUnavailableItem(response: Message): boolean {
-  return resultsOf(response).some((item) => {
-    const error = "result" in item ? item.result.case === "error" && item.result.value : item.error;
-    return error && elsewhere(CarillonError.fromItem(error));
-  });
+  return itemErrors(response).some((error) => elsewhere(CarillonError.fromItem(error)));
+}
+
+/** Returns the errors of a batch's failed items. */
+export function itemErrors(response: Message): ItemError[] {
+  return resultsOf(response).flatMap((item) => ("result" in item ? item.result.case === "error" && item.result.value : item.error) || []);
 }
 
 /** Gives the jobs of a batch without a request id their own keys, so that their identity does not depend on their position. */

@@ -16,7 +16,7 @@ const progressMs = 1000;
 const afterSilence = (e: Execution) => Math.max(interval(e) / 10, 1000);
 
 /** A third of the lease: two beats may be lost. */
-const interval = (e: Execution) => e.leaseMs / 3;
+export const interval = (e: Execution) => e.leaseMs / 3;
 
 /** Keeps leases alive: one timer for all, and one call for those that are due at about the same time. */
 export class Beats {

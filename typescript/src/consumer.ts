@@ -256,7 +256,7 @@ class ConsumerRun {
     if (this.signal.aborted) {
       return;
     }
-    const overQuota = hasCode(error, Code.ResourceExhausted) && !(error as CarillonError).notApplied;
+    const overQuota = hasCode(error, Code.ResourceExhausted) && (error as CarillonError).retryAfterMs === undefined;
     if (isFinal(error) || overQuota || hasCode(error, Code.OutOfRange, Code.AlreadyExists)) {
       throw error;
     }

@@ -31,6 +31,9 @@ const tooLarge = "a proxy refused the request as too large (HTTP 413); raise its
 const proxyTimeout =
   "a proxy stopped waiting for the server (HTTP 504); if the call needs longer, raise the proxy's timeout, such as nginx's proxy_read_timeout";
 
+/** The errors of batch items that an earlier try of the same call may have applied. */
+export const ambiguousItems = new WeakSet<ItemError>();
+
 /** How a call, or an item of a batch, failed. docs/api.md has the table of codes. */
 export class CarillonError extends Error {
   override readonly name = "CarillonError";
@@ -44,7 +47,7 @@ export class CarillonError extends Error {
   readonly currentVersion: bigint | undefined;
   /** How long to wait at least before the next try, in milliseconds; undefined: the server does not say. */
   readonly retryAfterMs: number | undefined;
-  /** The call certainly did nothing. */
+  /** Every try of the call certainly did nothing. */
   readonly notApplied: boolean;
   /** The server said it, not the way to it. */
   readonly answered: boolean;
@@ -96,7 +99,7 @@ export class CarillonError extends Error {
       violations: code === Code.InvalidArgument && item.field ? [{ field: item.field, description: item.message }] : [],
       fields: code === Code.AlreadyExists && item.field ? [item.field] : [],
       retryAfterMs: item.retryAfter && durationMs(item.retryAfter),
-      notApplied: item.retryAfter !== undefined,
+      notApplied: item.retryAfter !== undefined && !ambiguousItems.has(item),
       answered: true,
     });
   }
@@ -168,13 +171,13 @@ export function mayRepeat(e: CarillonError, identified: boolean): boolean {
     return false;
   }
   // Without a hint, exhausted is about the size of a message, or a full quota.
-  const shed = e.code === Code.ResourceExhausted && e.notApplied;
+  const shed = e.code === Code.ResourceExhausted && e.retryAfterMs !== undefined;
   return shed || e.code === Code.Unavailable || e.code === Code.DeadlineExceeded || broken(e);
 }
 
 /** Reports whether a message was refused as it is: a field is at fault, or its size. */
 export function isRefused(e: CarillonError): boolean {
-  return e.answered && (e.code === Code.InvalidArgument || (e.code === Code.ResourceExhausted && !e.notApplied));
+  return e.answered && (e.code === Code.InvalidArgument || (e.code === Code.ResourceExhausted && e.retryAfterMs === undefined));
 }
 
 /** Reports whether the connection broke while the answer was awaited. */

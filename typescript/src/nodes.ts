@@ -1,7 +1,7 @@
 import type { DescMessage, DescMethodUnary } from "@bufbuild/protobuf";
 import { Int32ValueSchema } from "@bufbuild/protobuf/wkt";
 import type { Transport } from "@connectrpc/connect";
-import { CarillonError, elsewhere, isIsolated, proxyStatus } from "./errors.js";
+import { CarillonError, elsewhere, isIsolated, proxyStatus, UnauthenticatedError } from "./errors.js";
 import { ClusterService } from "./gen/carillon/v1/cluster_service_pb.js";
 
 /** The result of probing a node. Greater is better. */
@@ -121,7 +121,9 @@ export class Nodes {
       if (isIsolated(thrown)) {
         return Health.Isolated;
       }
-      return elsewhere(CarillonError.from(thrown)) ? Health.Unreachable : Health.Healthy;
+      const failed = CarillonError.from(thrown);
+      const tokenFailed = failed instanceof UnauthenticatedError && !failed.answered; // The probe was never sent.
+      return tokenFailed || elsewhere(failed) ? Health.Unreachable : Health.Healthy;
     } finally {
       this.#probes.delete(probe);
     }

@@ -17,8 +17,8 @@ import {
   type UnaryResponse,
 } from "@connectrpc/connect";
 import { newTokenSecret } from "./auth.js";
-import { hasUnavailableItem, sendSplitting, withItemKeys } from "./batch.js";
-import { CarillonError, elsewhere, isIsolated, mayRepeat, proxyStatus } from "./errors.js";
+import { hasUnavailableItem, itemErrors, sendSplitting, withItemKeys } from "./batch.js";
+import { ambiguousItems, CarillonError, elsewhere, isIsolated, mayRepeat, proxyStatus } from "./errors.js";
 import { Abandoned, Monitor } from "./monitor.js";
 import { Nodes } from "./nodes.js";
 import { backoff, firstDelayMs, sleep } from "./time.js";
@@ -104,16 +104,27 @@ export class RetryingTransport implements Transport {
     }
     signal?.addEventListener("abort", abort);
     this.#calls.add(call);
+    // The server's "not applied" is about one try, whereas notApplied is about all of them.
+    let ambiguous = false;
+    const retrying = (failed: CarillonError) => {
+      ambiguous ||= !failed.notApplied;
+      contextValues?.get(retryingKey)(failed);
+    };
     try {
       const whole = identify(method, withItemKeys(create(method.input, input), newKey) as MessageInitShape<I>);
       const allowedMs = timeoutMs ?? Math.max(defaultTimeoutMs, whole.tryMs);
       // As with Connect's own transports, 0 or less is no timeout.
       const deadline = allowedMs <= 0 ? Infinity : performance.now() + allowedMs;
       return await sendSplitting(method, whole.message, async (message) => {
-        const response = await this.#repeat(method, call.signal, deadline, header, { ...whole, message }, contextValues);
+        const response = await this.#repeat(method, call.signal, deadline, header, { ...whole, message, retrying }, contextValues);
+        if (ambiguous) {
+          itemErrors(response.message).forEach((error) => ambiguousItems.add(error));
+        }
         readWarnings(response.header).forEach((warning) => this.#onWarning(warning));
         return response;
       });
+    } catch (thrown) {
+      throw ambiguous && thrown instanceof CarillonError ? Object.assign(thrown, { notApplied: false }) : thrown;
     } finally {
       this.#calls.delete(call);
       signal?.removeEventListener("abort", abort);
@@ -126,7 +137,7 @@ export class RetryingTransport implements Transport {
     signal: AbortSignal,
     deadline: number,
     header: HeadersInit | undefined,
-    call: Call<I>,
+    call: Call<I> & { retrying: (failed: CarillonError) => void },
     contextValues?: ContextValues,
   ): Promise<UnaryResponse<I, O>> {
     const { transports } = this.#nodes;
@@ -176,7 +187,7 @@ export class RetryingTransport implements Transport {
         if ("firstTry" in call.message) {
           call.message = { ...call.message, firstTry: false };
         }
-        contextValues?.get(retryingKey)(failed);
+        call.retrying(failed);
         if (!(await sleep(delay, signal))) {
           throw failed;
         }

@@ -1,4 +1,4 @@
-import { Beats } from "./beats.js";
+import { Beats, interval } from "./beats.js";
 import { CarillonError, Code, isFinal, isRefused, mayRepeat } from "./errors.js";
 import { Execution, Interrupted } from "./execution.js";
 import type { CompleteItem, Lease } from "./gen/carillon/v1/worker_service_pb.js";
@@ -12,6 +12,10 @@ import type { Worker } from "./worker.js";
 const lingerMs = 10;
 /** How long completions are tried at least after the last handler of a stopping worker has ended. */
 const drainMs = 10_000;
+/** The longest that a success waits for the attempt's last checkpoint to be stored. */
+const successFlushMs = 1000;
+/** How long other outcomes wait for it, unless the heartbeat interval is longer. */
+const flushMs = 30_000;
 /** Bounds one call, in items. */
 const maxCompletions = 1000;
 
@@ -29,6 +33,8 @@ export class Run {
   /** Those whose handlers run, and all that is not settled yet. */
   readonly #handling = new Set<Execution>();
   readonly #unsettled = new Set<Promise<void>>();
+  /** The waits for last checkpoints, which end with #work. */
+  readonly #flushing = new Set<AbortController>();
   /** Called when a handler has ended, and when the run is told to stop. */
   #freed: () => void = () => {};
   #shutdown = false;
@@ -39,6 +45,7 @@ export class Run {
   constructor(worker: Worker) {
     this.#worker = worker;
     this.#beats = new Beats(worker, this.#work.signal);
+    this.#work.signal.addEventListener("abort", () => this.#flushing.forEach((wait) => wait.abort()));
   }
 
   async run(stop: AbortSignal, hurry?: AbortSignal): Promise<void> {
@@ -157,23 +164,34 @@ export class Run {
       this.#worker.config.logger.warn("attempt failed", { execution: e.id, attempt: e.attempt, error, nonRetryable });
     }
     if (item !== undefined) {
-      await this.#tellProgress(e);
+      await this.#tellProgress(e, item.outcome.case === "succeeded");
       await this.#settle(item);
     }
     this.#beats.remove(e);
   }
 
   /**
-   * The next attempt is to begin where this one stopped. It tries until the server has answered, be it with a refusal or a lost
-   * lease, or the run's work ends.
+   * Sends the last checkpoint. A success has no next attempt to read it, so it gets one brief try. Other outcomes retry until the
+   * server responds, but not indefinitely: heartbeats whose responses come too late still keep the lease alive.
    */
-  async #tellProgress(e: Execution): Promise<void> {
-    for (let tries = 1; e.news !== undefined; tries++) {
-      const failed = await this.#beats.flush(e);
-      if (!failed || !mayRepeat(failed, true) || !(await sleep(backoff(tries, failed.retryAfterMs), this.#work.signal))) {
-        return;
-      }
+  async #tellProgress(e: Execution, succeeded: boolean): Promise<void> {
+    if (e.news === undefined) {
+      return;
     }
+    const over = new AbortController();
+    const flush = async () => {
+      for (let tries = 1; e.news !== undefined && !this.#work.signal.aborted; tries++) {
+        const failed = await this.#beats.flush(e);
+        if (!failed || succeeded || !mayRepeat(failed, true) || !(await sleep(backoff(tries, failed.retryAfterMs), over.signal))) {
+          return;
+        }
+      }
+    };
+    const limitMs = succeeded ? Math.min(successFlushMs, interval(e)) : Math.max(flushMs, interval(e));
+    this.#flushing.add(over);
+    await Promise.race([flush(), sleep(limitMs, over.signal)]);
+    this.#flushing.delete(over);
+    over.abort();
   }
 
   /** Calls the handler and says how the attempt ended; of a lost one there is nothing to say. */

@@ -3,8 +3,8 @@ import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { ConnectError, type Transport } from "@connectrpc/connect";
-import { Carillon, Code, durationFromMs, Worker } from "@carillon-scheduler/client";
-import { HeartbeatStatus } from "@carillon-scheduler/client/v1";
+import { Carillon, CarillonError, Code, durationFromMs, UnauthenticatedError, Worker } from "@carillon-scheduler/client";
+import { HeartbeatStatus, RetryHintSchema } from "@carillon-scheduler/client/v1";
 import { useVirtualClock } from "./clock.js";
 import { eventually } from "./server.js";
 
@@ -98,3 +98,55 @@ test("an isolated node is used if there is no other", async (t) => {
   await eventually(() => performance.now() > 3000, () => "the other nodes were probed");
   await carillon.cluster.getClock({}, { timeoutMs: 100 });
 });
+
+test("a probe that was never sent for lack of a token does not make a node healthy", async (t) => {
+  let calls = 0;
+  const first: Node = (method) => {
+    calls += isProbe(method) ? 0 : 1;
+    throw isProbe(method) ? new UnauthenticatedError("the token function failed") : new ConnectError("down", Code.Unavailable);
+  };
+  const carillon = cluster(t, first, () => ({}));
+  for (const ms of [31_000, 100, 0]) {
+    await carillon.cluster.getCluster({});
+    await sleep(ms);
+  }
+  assert.equal(calls, 1);
+});
+
+for (const ambiguous of [true, false]) {
+  for (const of of ["call", "item"]) {
+    test(`notApplied covers every try: ${of}, ambiguous: ${ambiguous}`, async (t) => {
+      const retryAfter = durationFromMs(60_000);
+      const fail = (hint: boolean) =>
+        Promise.reject(new ConnectError("no leader", Code.Unavailable, {}, hint ? [{ desc: RetryHintSchema, value: { retryAfter } }] : []));
+      const results = [{ result: { case: "error", value: { code: "unavailable", retryAfter } } }];
+      const carillon = cluster(t, () => fail(!ambiguous), () => (of === "call" ? fail(true) : { results }));
+      const failed = await carillon.jobs.batchCreateJobs({ items: [{}] }).then(
+        ({ results: [item] }) => (item?.result.case === "error" ? CarillonError.fromItem(item.result.value) : assert.fail("no error")),
+        (thrown) => CarillonError.from(thrown),
+      );
+      assert.deepEqual([failed.notApplied, failed.retryAfterMs], [!ambiguous, 60_000]);
+    });
+  }
+}
+
+for (const [succeeds, leaseMs, delayMs] of [[true, 3000, 875], [true, 600_000, 1000], [false, 3000, 30_000], [false, 120_000, 40_000]] as const) {
+  test(`an unconfirmed checkpoint delays a ${succeeds ? "success" : "failure"} by ${delayMs} ms`, async (t) => {
+    const leases = [{ executionId: "e", leaseToken: "t", leaseLength: durationFromMs(leaseMs) }];
+    let completedAt = Infinity;
+    const node: Node = (method) => {
+      if (method === "Complete") {
+        completedAt = performance.now();
+      }
+      return method === "Heartbeat" ? silent() : { leases: leases.splice(0), results: [{}] };
+    };
+    const stop = new AbortController();
+    const config = { queues: ["q"], concurrency: 1, graceMs: 50_000, logger: { info() {}, warn() {}, error() {} } };
+    await new Worker(cluster(t, node, node), config, (e) => {
+      e.setProgress("last");
+      stop.abort();
+      assert.ok(succeeds);
+    }).run(stop.signal);
+    assert.ok(Math.abs(completedAt - delayMs) < 100, `completed at ${completedAt}`);
+  });
+}

@@ -9,6 +9,8 @@ import { hostAndPort, newAgent, proxyFor } from "./proxy.js";
 
 /** How long a server has to show which version it speaks. */
 const diagnosisMs = 3000;
+/** How long a connection attempt may outlast the calls that waited for it. On a slow link the next call can still use it. */
+const unusedHandshakeMs = 3000;
 
 interface Config {
   url: URL;
@@ -30,6 +32,8 @@ export class NegotiatingTransport implements Transport {
   #current: Transport;
   /** Whether the last call got a response. */
   #proven = false;
+  #callsInFlight = 0;
+  #handshakeTimer: ReturnType<typeof setTimeout> | undefined;
 
   constructor(config: Config) {
     const proxy = proxyFor(config.url);
@@ -43,6 +47,8 @@ export class NegotiatingTransport implements Transport {
     const [transport, wasProven] = [this.#current, this.#proven];
     const deadline = performance.now() + (timeoutMs ?? Infinity);
     const leftMs = () => Math.max(1, Math.ceil(deadline - performance.now()));
+    this.#callsInFlight++;
+    clearTimeout(this.#handshakeTimer);
     try {
       const response = await transport.unary(method, signal, timeoutMs, ...rest);
       this.#proven = true;
@@ -58,6 +64,8 @@ export class NegotiatingTransport implements Transport {
       if (!broke || wasProven || transport === this.#http1 || !(await rejectsHttp2(this.#config, leftMs(), signal))) {
         throw thrown;
       }
+    } finally {
+      this.#callEnded();
     }
     // The server cannot have understood the request, so any call may be sent again.
     this.#current = this.#http1;
@@ -69,6 +77,14 @@ export class NegotiatingTransport implements Transport {
   close(): void {
     this.#config.session.abort();
     this.#agent.destroy();
+  }
+
+  /** Unlike an idle connection, a handshake with a frozen node has no timeout and keeps the process alive. */
+  #callEnded(): void {
+    const { session } = this.#config;
+    if (--this.#callsInFlight === 0 && session.state() === "connecting") {
+      this.#handshakeTimer = setTimeout(() => session.state() === "connecting" && session.abort(), unusedHandshakeMs).unref();
+    }
   }
 
   /** Drops the connection once the failed call has left it idle, so that a load balancer can pick another node. */

@@ -103,7 +103,7 @@ test("a probe that was never sent for lack of a token does not make a node healt
   let calls = 0;
   const first: Node = (method) => {
     calls += isProbe(method) ? 0 : 1;
-    throw isProbe(method) ? new UnauthenticatedError("the token function failed") : new ConnectError("down", Code.Unavailable);
+    return Promise.reject(isProbe(method) ? new UnauthenticatedError("the token function failed") : new ConnectError("down", Code.Unavailable));
   };
   const carillon = cluster(t, first, () => ({}));
   for (const ms of [31_000, 100, 0]) {

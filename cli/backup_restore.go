@@ -120,5 +120,8 @@ Next steps:
   3. See what fell due since the backup: carillon backup status
   4. End the quarantine, so that jobs fire again: carillon backup release
 `, start)
+	if err == nil && r.ExpiredConsumers > 0 {
+		_, err = fmt.Fprintln(p.stderr, "  5. Reset the event consumers that are named above: carillon events consumers reset NAME --oldest")
+	}
 	return err
 }

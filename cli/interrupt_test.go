@@ -44,7 +44,7 @@ func TestACommandThatIsInterruptedDuringARequestSaysHowFarItGot(t *testing.T) {
 	for _, c := range []struct{ line, call, want string }{
 		{"apply -f jobs.yaml", "PutJob", "nothing was changed"},
 		{"backup create --to b", "ExportShard", "no backup was made; 0 of 4 shards had been read"},
-		{"cluster verify", "VerifyCluster", "verify 4 of 4 shards"},
+		{"cluster verify", "VerifyCluster", "0 of 4 shards were checked"},
 		{"jobs list", "ListJobs", "the list is incomplete after 0 results"},
 		{"queues drain mail --wait", "GetQueue", "the drain continues on the server"},
 	} {

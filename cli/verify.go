@@ -55,7 +55,8 @@ func (p *program) verifyShards(ctx context.Context, c *call, shards []uint32, re
 	for at := range slices.Chunk(shards, verifyAtOnce) {
 		res, err := c.client.VerifyCluster(ctx, &carillonv1.VerifyClusterRequest{Shards: at})
 		if err != nil {
-			return fmt.Errorf("verify %d of %d shards: %w", len(shards)-len(report.Shards), len(shards), err)
+			return withProgress(fmt.Errorf("verify %d of %d shards: %w", len(shards)-len(report.Shards), len(shards), err),
+				"%d of %d shards were checked", len(report.Shards), len(shards))
 		}
 		report.Shards = append(report.Shards, res.GetShards()...)
 		report.Result = max(report.Result, res.GetResult())

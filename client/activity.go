@@ -14,7 +14,7 @@ import (
 func (c *Client) ListWorkers(
 	ctx context.Context, req *carillonv1.ListWorkersRequest,
 ) (*carillonv1.ListWorkersResponse, error) {
-	return unary(ctx, c, idempotent, c.activity.ListWorkers, req)
+	return unary(ctx, c, overview, c.activity.ListWorkers, req)
 }
 
 // ListUpcomingRuns iterates in time order over the next run of each of a tenant's jobs

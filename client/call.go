@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,6 +24,8 @@ type policy struct {
 	try time.Duration
 	// counted means that the call has already been credited to the retry budget.
 	counted bool
+	// prefersMajority means that the response of an isolated node is only a last resort.
+	prefersMajority bool
 	// retrying, if set, is called on the caller's goroutine before each retry, with
 	// the failure and the address and delay of the next try.
 	retrying func(failed *Error, address string, delay time.Duration)
@@ -34,6 +37,8 @@ func (p policy) isLengthy() bool { return p.try > taskTimeout }
 var (
 	idempotent    = policy{idempotent: true, try: tryTimeout}
 	nonIdempotent = policy{try: tryTimeout}
+	// overview is for reads that describe the cluster as the responding node sees it.
+	overview = policy{idempotent: true, try: tryTimeout, prefersMajority: true}
 	// merged is for batched creates, which are credited to the budget one by one.
 	merged = policy{idempotent: true, try: tryTimeout, counted: true}
 	// task is for bulk operations, whose responses wait for the work.
@@ -79,6 +84,9 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 			if isIsolated(res.Header()) || hasUnavailableItem(res.Msg) {
 				c.monitors[at].suspect()
 			}
+			if p.prefersMajority && isIsolated(res.Header()) {
+				res = cmp.Or(askMajority(ctx, c, at, call, req), res)
+			}
 			c.report(warning.Read(res.Header()))
 			noteStaleness(ctx, req, res.Header())
 			return res.Msg, nil
@@ -113,6 +121,20 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 			return nil, err
 		}
 	}
+}
+
+// askMajority tries a read once at each of the other endpoints, and returns the first
+// response from a node that is not isolated, or nil.
+func askMajority[Req, Res any](ctx context.Context, c *Client, except uint32, call method[Req, Res], req *Req) *connect.Response[Res] {
+	for at, url := range c.endpoints.urls {
+		if uint32(at) == except {
+			continue
+		}
+		if res, err := try(withEndpoint(ctx, url), majorityTimeout, call, req); err == nil && !isIsolated(res.Header()) {
+			return res
+		}
+	}
+	return nil
 }
 
 // reroute changes the endpoint or the connection after a failed try, if that may help.

@@ -11,7 +11,7 @@ import (
 func (c *Client) GetCluster(
 	ctx context.Context, req *carillonv1.GetClusterRequest,
 ) (*carillonv1.GetClusterResponse, error) {
-	return unary(ctx, c, idempotent, c.cluster.GetCluster, req)
+	return unary(ctx, c, overview, c.cluster.GetCluster, req)
 }
 
 // TransferLeader moves the leadership of shards to another node. The response reports

@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path"
+	"strconv"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -165,6 +167,24 @@ func TestCallsDoNotReturnToAnIsolatedNode(t *testing.T) {
 			t.Errorf("the isolated node had %d calls", calls.Load())
 		}
 	})
+}
+
+func TestTheStatusComesFromTheMajorityIfThereIsOne(t *testing.T) {
+	for isolatedHosts, want := range map[string]string{"": "a", "a": "b", "ab": "c", "abc": "a"} {
+		synctest.Test(t, func(t *testing.T) {
+			c := dial(t, "a,b,c", client.WithTransport(doer(func(req *http.Request) (*http.Response, error) {
+				w := httptest.NewRecorder()
+				w.Header().Set("Content-Type", "application/proto")
+				w.Header().Set("Carillon-Isolated", strconv.FormatBool(strings.Contains(isolatedHosts, req.URL.Host)))
+				status := &carillonv1.GetClusterResponse{Nodes: []*carillonv1.Node{{Name: req.URL.Host}}}
+				checked(w.Write(checked(status.MarshalVT())))
+				return w.Result(), nil
+			})))
+			if got := checked(c.GetCluster(t.Context(), &carillonv1.GetClusterRequest{})).GetNodes()[0].GetName(); got != want {
+				t.Errorf("with %q isolated, the status is from %s, want %s", isolatedHosts, got, want)
+			}
+		})
+	}
 }
 
 func TestAnIsolatedNodeIsUsedIfThereIsNoOther(t *testing.T) {

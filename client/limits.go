@@ -35,6 +35,8 @@ const (
 	// firstCheckDelay and then every checkInterval. See monitor.
 	firstCheckDelay = 250 * time.Millisecond
 	checkInterval   = 1500 * time.Millisecond
+	// majorityTimeout limits each try of askMajority. A node waits two seconds for a peer.
+	majorityTimeout = 3 * time.Second
 	// avoidFor is how long failovers skip a node that was unreachable or isolated.
 	avoidFor    = 5 * time.Second
 	dialTimeout = 3 * time.Second

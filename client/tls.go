@@ -29,7 +29,7 @@ func WithTLS(config *tls.Config) Option {
 	}
 }
 
-var errServerUsesTLS = errors.New("the server uses TLS; use an https:// address")
+var errServerUsesTLS = errors.New("the server uses TLS; use an https:// address, also in any proxy in front of it")
 
 // explainTLS describes err if it is a failure that ErrTLS stands for, and returns ""
 // otherwise.

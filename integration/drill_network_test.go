@@ -82,6 +82,6 @@ func pairCut(d *drill, n *network, victim *server) {
 	n.lose(victim, other)
 	n.lose(other, victim)
 	d.awaitServing(d.nodes...)
-	victim.awaitCutAlarm(true)
+	victim.awaitAlarmState("link-cut", true)
 	d.awaitFiring(fmt.Sprintf("%s and %s do not hear each other", d.name(victim), d.name(other)))
 }

@@ -36,7 +36,7 @@ func TestPartitionsOfThreeNodes(t *testing.T) {
 		d.hold(f.name(a)+" and "+f.name(b)+" are cut", a, func() {
 			r.cut(a, b)
 			f.awaitServing(f.nodes...)
-			a.awaitCutAlarm(true)
+			a.awaitAlarmState("link-cut", true)
 		})
 	}
 	d.hold("n1 cannot send to n2", f.nodes[1], func() {
@@ -120,7 +120,7 @@ func (d *partitionDrill) hold(name string, at *server, cut func()) {
 	d.router.heal()
 	d.awaitServing(d.nodes...)
 	d.awaitWhole(at)
-	at.awaitCutAlarm(false)
+	at.awaitAlarmState("link-cut", false)
 	d.awaitFiring("healed")
 }
 

@@ -85,14 +85,15 @@ func (f *fleet) awaitIsolated(s *server) {
 		failed, ok := errors.AsType[*connect.Error](err)
 		return ok && failed.Code() == connect.CodeUnavailable && failed.Meta().Get("Carillon-Isolated") == "true" && len(failed.Details()) > 0
 	})
+	s.awaitAlarmState("isolated", true)
 	if code, _ := s.get("/readyz"); code != http.StatusServiceUnavailable {
 		f.t.Errorf("/readyz of an isolated node returns %d", code)
 	}
 }
 
-func (s *server) awaitCutAlarm(raised bool) {
+func (s *server) awaitAlarmState(name string, raised bool) {
 	s.t.Helper()
-	s.awaitStatus("the link-cut alarm has changed", func(c *carillonv1.GetClusterResponse) bool {
-		return raised == slices.ContainsFunc(c.GetAlarms(), func(a *carillonv1.Alarm) bool { return a.GetName() == "link-cut" })
+	s.awaitStatus("the alarm "+name+" has changed", func(c *carillonv1.GetClusterResponse) bool {
+		return raised == slices.ContainsFunc(c.GetAlarms(), func(a *carillonv1.Alarm) bool { return a.GetName() == name })
 	})
 }

@@ -370,10 +370,10 @@ func TestAGrantSeesOnlyItsOwnEvents(t *testing.T) {
 	acme.fails("POST /v1/event-consumers", `{"name":"x","filter":{"tenant":"other"}}`, "permission_denied", "other")
 	acme.fails("POST /v1/event-consumers", `{"name":"all"}`, "already_exists", "another identity")
 	for _, request := range []string{"GET /v1/event-consumers/all", "DELETE /v1/event-consumers/all"} {
-		acme.fails(request, "", "permission_denied", "does not own")
+		acme.fails(request, "", "permission_denied", "may not use")
 	}
-	acme.fails("POST /v1/event-consumers/all/reset", "{}", "permission_denied", "does not own")
-	acme.fails("POST /v1/event-consumers/all/commit", commitBody(acme.read("").Cursor, all.Version), "permission_denied", "does not own")
+	acme.fails("POST /v1/event-consumers/all/reset", "{}", "permission_denied", "may not use")
+	acme.fails("POST /v1/event-consumers/all/commit", commitBody(acme.read("").Cursor, all.Version), "permission_denied", "may not use")
 	acme.consumer("POST /v1/event-consumers", `{"name":"own"}`)
 	var list carillonv1.ListEventConsumersResponse
 	if acme.ok("GET /v1/event-consumers", "", &list); len(list.Consumers) != 1 || list.Consumers[0].Name != "own" {

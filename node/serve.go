@@ -22,7 +22,7 @@ func (n *Node) serve(serving context.Context, s *services) {
 	monitor := &observe.Monitor{
 		Local: n.local, Plane: s.plane, Peers: n.peers, Placement: s.placement, Expander: s.expander, Alarms: s.alarms,
 		ClockStepLimit: n.cfg.ClockStepLimit, Clustered: n.cfg.clustered(), ConfiguredPeers: len(n.cfg.Peers),
-		ControlMembers: n.member.LocalMembers,
+		ControlMembers: n.member.LocalMembers, Isolated: s.isolation.Active,
 	}
 	for _, part := range append([]namedLoop{
 		{"replicas", n.runReplicas},

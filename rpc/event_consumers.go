@@ -240,7 +240,7 @@ func (s *consumerService) find(
 			return nil
 		}
 		return connect.NewError(connect.CodePermissionDenied,
-			fmt.Errorf("%s does not own event consumer %q: that needs %s", s.principal.Name, name, requirement))
+			fmt.Errorf("%s may not use event consumer %q: that needs %s", s.principal.Name, name, requirement))
 	})
 }
 

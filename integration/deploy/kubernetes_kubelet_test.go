@@ -21,7 +21,7 @@ type pod struct {
 	Metadata struct{ Name, UID, DeletionTimestamp string }
 	Spec     struct {
 		RestartPolicy                 string
-		TerminationGracePeriodSeconds time.Duration
+		TerminationGracePeriodSeconds int
 		SecurityContext               struct{ RunAsUser, FSGroup int }
 		InitContainers, Containers    []podContainer
 		Volumes                       []podVolume
@@ -44,11 +44,11 @@ type podContainer struct {
 	}
 	ReadinessProbe struct {
 		probe
-		PeriodSeconds, FailureThreshold time.Duration
+		PeriodSeconds, FailureThreshold int
 	}
 	Lifecycle struct {
 		PreStop struct {
-			Sleep struct{ Seconds time.Duration }
+			Sleep struct{ Seconds int }
 		}
 	}
 	VolumeMounts []struct{ Name, MountPath string }
@@ -154,10 +154,10 @@ func (k *kubelet) runContainer(ctx context.Context, p pod, c podContainer) error
 }
 
 func (k *kubelet) terminate(running context.Context, p pod, c podContainer, cmd *exec.Cmd) {
-	delay := c.Lifecycle.PreStop.Sleep.Seconds * time.Second
+	delay := time.Duration(c.Lifecycle.PreStop.Sleep.Seconds) * time.Second
 	pause(running, delay)
 	_ = cmd.Process.Signal(syscall.SIGTERM) // it may have exited
-	if pause(running, p.Spec.TerminationGracePeriodSeconds*time.Second-delay) {
+	if pause(running, time.Duration(p.Spec.TerminationGracePeriodSeconds)*time.Second-delay) {
 		k.t.Errorf("%s did not stop within its grace period", p.Metadata.Name)
 		_ = cmd.Process.Kill()
 	}
@@ -178,7 +178,7 @@ func (k *kubelet) probe(running context.Context, p pod, c podContainer) {
 		if callJSON(client, "", http.MethodGet, url, nil, nil) == nil {
 			succeeded = time.Now()
 		}
-		if ready := time.Since(succeeded) < spec.FailureThreshold*spec.PeriodSeconds*time.Second; ready != reported {
+		if ready := time.Since(succeeded) < time.Duration(spec.FailureThreshold*spec.PeriodSeconds)*time.Second; ready != reported {
 			k.report(p, "Running", ready)
 			reported = ready
 		}

@@ -24,6 +24,8 @@ var alarmGuides = map[string]alarmGuide{
 	"node-silent": {"A node is unreachable",
 		"Its shards have new leaders if a majority is up. Start the node. If its disk is lost, start it with an empty data directory; " +
 			"do not restore it from a backup."},
+	"isolated": {"A node cannot reach a majority",
+		"The other nodes may still be serving. Open the console of one of them before you restart anything."},
 	"link-cut": {"Two nodes reach each other only through a third",
 		"Everything works, but now depends on that node. Do not stop it. Check the firewalls, routes and DNS between the two."},
 	"two-voters": {"Some shards have fewer than three replicas",

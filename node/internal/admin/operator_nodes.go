@@ -70,7 +70,7 @@ func (o *operation) drainProgress(s control.StoreRecord) rpc.NodeChange {
 		c.Message = fmt.Sprintf("it keeps %d leaderships and %d replicas, because no other node can take them", stuck, c.Staying)
 	case c.Staying > 0:
 		c.Message = fmt.Sprintf("it leads no shards; %d replicas stay, because no other node can take them: "+
-			"it may be restarted, but must not be removed", c.Staying)
+			"it may be restarted if the other nodes are up and no link is cut, but must not be removed", c.Staying)
 	default:
 		c.Message = "it leads no shards and has no replicas: it may be removed"
 	}

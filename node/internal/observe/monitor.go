@@ -31,6 +31,8 @@ type Monitor struct {
 	// Clustered is false for a single node, and ConfiguredPeers counts the nodes in --peers.
 	Clustered       bool
 	ConfiguredPeers int
+	// Isolated reports whether the node is cut off from its cluster.
+	Isolated func() bool
 	// ControlMembers returns the control plane's members, or nil if this node is not one of them.
 	ControlMembers func() []control.Member
 }
@@ -109,7 +111,8 @@ func (mo *Monitor) watchPeers() {
 	}
 	mo.Alarms.Set("node-silent", len(silent) > 0, "no heartbeat from "+alarm.Join(silent))
 	relayed := mo.Peers.Relayed()
-	mo.Alarms.Set("link-cut", len(relayed) > 0, "a direct link is cut; this node reaches "+alarm.Join(relayed))
+	mo.Alarms.Set("link-cut", len(relayed) > 0, "a direct link is cut; do not stop its relay: this node reaches "+alarm.Join(relayed))
+	mo.Alarms.Set("isolated", mo.Isolated(), "this node cannot reach a majority, and its status shows only its side; the others may still be serving")
 	mo.Alarms.Set("clock-offset", len(off) > 0, fmt.Sprintf("clocks differ from this node's by more than %v: %s", limit, alarm.Join(off)))
 }
 

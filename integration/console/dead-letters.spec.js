@@ -75,7 +75,7 @@ test("a requeue says when it left some dead letters, and a preview when none are
   await open("dead-letters");
   await page.getByRole("button", { name: "Requeue: no luck" }).click();
   await page.getByRole("button", { name: "Requeue 1" }).click();
-  await expect(page.getByRole("status")).toContainText(/0 of 1 dead letter requeued.*draining/);
+  await expect(page.getByRole("status")).toContainText([/0 of 1 dead letter requeued/, /draining/]);
 
   await api("ExecutionService/PurgeDeadLetters", { filter: { tenant } });
   await page.getByRole("button", { name: "Requeue all" }).click();

@@ -28,7 +28,7 @@ type deadLetterAction struct {
 func requeueDeadLetters(r *request) error {
 	return deadLetterAction{
 		verb: "Requeue", past: "requeued", effect: "Each becomes ready again in its own queue, with a full set of attempts.",
-		skipped: "The others were already handled, their job was deleted, their queue is draining, or another job has their unique key.",
+		skipped: "The others were already handled or could not be requeued.",
 		run: func(filter *v1.DeadLetterFilter, group *v1.DeadLetterGroupFilter) (*v1.Task, error) {
 			res, err := call(r, r.api.Executions.RequeueDeadLetters, &v1.RequeueDeadLettersRequest{
 				Filter: filter, Group: group, RequestId: r.requestID(), RequestedBy: r.actorName(),

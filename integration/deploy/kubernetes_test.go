@@ -65,7 +65,8 @@ func aRolloutWaitsForAPodThatIsDown(_ *testing.T, in *installation) {
 	// The policy must also work for a release that is installed again.
 	in.run(install)
 	in.awaitPods(3)
-	in.run("helm uninstall carillon --cascade=foreground --wait")
+	in.run("helm uninstall carillon --cascade=foreground") // Its --wait sometimes fails at once while the pods are stopping.
+	in.run("kubectl wait --for=delete --timeout=3m statefulset/carillon")
 	in.run(install)
 	in.awaitPods(3)
 

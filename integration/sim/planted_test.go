@@ -24,12 +24,12 @@ type plantedFault struct {
 }
 
 var plantedFaults = []plantedFault{
-	{"NoFencing", Faults{Replica: replica.Faults{NoFencing: true}}, "", 155},
+	{"NoFencing", Faults{Replica: replica.Faults{NoFencing: true}}, "", 161},
 	{"ReplyBeforeSync", Faults{Replica: replica.Faults{ReplyBeforeSync: true}}, "", 1},
 	{"AppliedIndexApart", Faults{Replica: replica.Faults{AppliedIndexApart: true}}, "", 3},
 	{"TruncateByIndexAlone", Faults{Replica: replica.Faults{TruncateByIndexAlone: true}}, "", 3},
 	{"ReusedReplicaID", Faults{Replica: replica.Faults{ReusedReplicaID: true}}, "", 2},
-	{"AmnesiacVoter", Faults{Replica: replica.Faults{AmnesiacVoter: true}}, "", 17},
+	{"AmnesiacVoter", Faults{Replica: replica.Faults{AmnesiacVoter: true}}, "", 21},
 	{"ReadyKeysLost", Faults{Dispatch: dispatch.Faults{ReadyKeysLost: true}}, "L1: not at its end", 5},
 	{"ClaimsSkipShards", Faults{Route: route.Faults{ClaimsSkipShards: true}}, "C1: ", 1},
 	{"RollbackUnchecked", Faults{RollbackUnchecked: true}, "", 1},

@@ -31,7 +31,7 @@ func TestARestoreTellsAConsumerOfTheEventsThatItHadNotRead(t *testing.T) {
 	wantGap("behind", true)
 	wantGap("current", false)
 
-	// A consumer that has not committed since one restore is told of its gap after the next.
+	// A consumer that has not committed since one restore still reports its gap after the next.
 	c.quarantine("release", "--yes")
 	c.createLater("second-", 5)
 	c.must("events", "consumers", "reset", "behind", "--now")

@@ -54,7 +54,7 @@ type podContainer struct {
 	VolumeMounts []struct{ Name, MountPath string }
 }
 
-// kubelet stands in for the scheduler and the kubelets of one Kubernetes namespace. It runs and restarts containers, reports their
+// kubelet replaces the scheduler and the kubelets of one Kubernetes namespace. It runs and restarts containers, reports their
 // readiness, and stops them with their preStop delay and grace period. Each pod has one goroutine.
 type kubelet struct {
 	t       *testing.T

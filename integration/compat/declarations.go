@@ -5,65 +5,87 @@ import (
 	"fmt"
 	"go/constant"
 	"go/format"
-	"go/token"
 	"go/types"
-	"maps"
 	"regexp"
 	"slices"
 	"strings"
 )
 
-// ownPrefix marks the package's own types while they are printed, so that the unexported ones can be found and declared too.
-const ownPrefix = "·"
-
 var (
-	ownType = regexp.MustCompile(ownPrefix + `\.(\w+)`)
+	// markedType matches a type's name as printer.typ first prints it: the path of its package between dots, then the name.
+	markedType = regexp.MustCompile(`·([^·]+)·\.([\pL\d_]+)`)
 	// generatedName matches the names that the compiler gives to some unnamed results, such as #rv1.
 	generatedName = regexp.MustCompile(`#\w+`)
 )
 
-// declarations returns a Go file that has the same API as pkg, and no implementation.
-func declarations(pkg *types.Package) ([]byte, error) {
-	p := &printer{pkg: pkg, imports: map[string]string{}}
-	pending := slices.DeleteFunc(pkg.Scope().Names(), func(name string) bool { return !token.IsExported(name) })
-	var body strings.Builder
-	for i := 0; i < len(pending); i++ {
-		text := p.object(pkg.Scope().Lookup(pending[i]))
-		for _, match := range ownType.FindAllStringSubmatch(text, -1) {
-			if !slices.Contains(pending, match[1]) {
-				pending = append(pending, match[1])
-			}
+// declarations returns a Go file that has the same API as pkg, and no implementation. aliases are the module's publicAliases.
+func declarations(pkg *types.Package, aliases map[types.Object]types.Object) ([]byte, error) {
+	p := &printer{}
+	p.name = func(object types.Object) string {
+		if object.Pkg() == pkg {
+			p.declare(object)
+			return object.Name()
 		}
-		body.WriteString(ownType.ReplaceAllString(text, "$1") + "\n")
+		// The inferred type of a constant or variable may be defined in a package that pkg cannot import.
+		if alias, ok := aliases[definition(object)]; ok && !mayImport(pkg.Path(), object.Pkg().Path()) {
+			object = alias
+		}
+		return p.imported(object)
 	}
-	var file bytes.Buffer
-	fmt.Fprintf(&file, "package %s\n", pkg.Name())
-	for _, path := range slices.Sorted(maps.Keys(p.imports)) {
-		fmt.Fprintf(&file, "import %s %q\n", p.imports[path], path)
-	}
-	file.WriteString(body.String())
-	return format.Source(file.Bytes())
+	return p.file(pkg.Name(), exported(pkg))
 }
 
-// printer prints the declarations of one package and collects the imports that they need.
+// printer prints one file of declarations.
 type printer struct {
-	pkg *types.Package
-	// imports maps import paths to names, which are numbered to keep them apart.
-	imports map[string]string
+	// name returns what the file calls an object. It must pass the object to declare or to imported.
+	name func(types.Object) string
+
+	declared []types.Object
+	imports  []*types.Package
 }
 
-func (p *printer) qualifier(pkg *types.Package) string {
-	if pkg == p.pkg {
-		return ownPrefix
+// file prints the roots and all declarations and imports that they need.
+func (p *printer) file(packageName string, roots []types.Object) ([]byte, error) {
+	for _, root := range roots {
+		p.name(root)
 	}
-	if p.imports[pkg.Path()] == "" {
-		p.imports[pkg.Path()] = fmt.Sprintf("%s_%d", pkg.Name(), len(p.imports))
+	var body, file bytes.Buffer
+	for i := 0; i < len(p.declared); i++ { // printing appends to the list
+		fmt.Fprintln(&body, p.object(p.declared[i]))
 	}
-	return p.imports[pkg.Path()]
+	fmt.Fprintf(&file, "package %s\n", packageName)
+	for i, pkg := range p.imports {
+		fmt.Fprintf(&file, "import %s_%d %q\n", pkg.Name(), i, pkg.Path())
+	}
+	return format.Source(append(file.Bytes(), body.Bytes()...))
+}
+
+func (p *printer) declare(object types.Object) { intern(&p.declared, object) }
+
+// imported returns an object's qualified name. Imports are numbered to keep equal package names apart.
+func (p *printer) imported(object types.Object) string {
+	return fmt.Sprintf("%s_%d.%s", object.Pkg().Name(), intern(&p.imports, object.Pkg()), object.Name())
+}
+
+// intern returns the index of item in list, after appending it if it is missing.
+func intern[T comparable](list *[]T, item T) int {
+	if i := slices.Index(*list, item); i >= 0 {
+		return i
+	}
+	*list = append(*list, item)
+	return len(*list) - 1
 }
 
 func (p *printer) typ(t types.Type) string {
-	return generatedName.ReplaceAllString(types.TypeString(t, p.qualifier), "_")
+	packages := map[string]*types.Package{}
+	text := types.TypeString(t, func(pkg *types.Package) string {
+		packages[pkg.Path()] = pkg
+		return "·" + pkg.Path() + "·"
+	})
+	return markedType.ReplaceAllStringFunc(generatedName.ReplaceAllString(text, "_"), func(marked string) string {
+		parts := markedType.FindStringSubmatch(marked)
+		return p.name(packages[parts[1]].Scope().Lookup(parts[2]))
+	})
 }
 
 func (p *printer) object(object types.Object) string {
@@ -71,11 +93,11 @@ func (p *printer) object(object types.Object) string {
 	case *types.Const:
 		return p.constant(object)
 	case *types.Func:
-		return p.function("", object)
+		return p.function(p.name(object), object)
 	case *types.TypeName:
 		return p.typeName(object)
 	}
-	return fmt.Sprintf("var %s %s", object.Name(), p.typ(object.Type()))
+	return fmt.Sprintf("var %s %s", p.name(object), p.typ(object.Type()))
 }
 
 func (p *printer) constant(c *types.Const) string {
@@ -87,13 +109,13 @@ func (p *printer) constant(c *types.Const) string {
 		if basic.Kind() == types.UntypedRune {
 			value = `'\x00' + ` + value
 		}
-		return fmt.Sprintf("const %s = %s", c.Name(), value)
+		return fmt.Sprintf("const %s = %s", p.name(c), value)
 	}
-	return fmt.Sprintf("const %s %s = %s", c.Name(), p.typ(c.Type()), value)
+	return fmt.Sprintf("const %s %s = %s", p.name(c), p.typ(c.Type()), value)
 }
 
-func (p *printer) function(receiver string, f *types.Func) string {
-	return fmt.Sprintf("func %s %s%s { panic(0) }", receiver, f.Name(), strings.TrimPrefix(p.typ(f.Type()), "func"))
+func (p *printer) function(name string, f *types.Func) string {
+	return fmt.Sprintf("func %s%s { panic(0) }", name, strings.TrimPrefix(p.typ(f.Type()), "func"))
 }
 
 func (p *printer) typeName(name *types.TypeName) string {
@@ -104,16 +126,16 @@ func (p *printer) typeName(name *types.TypeName) string {
 	text := fmt.Sprintf("type %s %s", p.typ(named), p.underlying(named.Underlying()))
 	for method := range named.Methods() {
 		// An unexported method matters if it makes the type implement an interface of the package.
-		if method.Exported() || p.isInterfaceMethod(method.Name()) {
-			text += "\n" + p.function("("+p.typ(method.Signature().Recv().Type())+")", method)
+		if method.Exported() || isInterfaceMethod(method.Pkg(), method.Name()) {
+			text += "\n" + p.function("("+p.typ(method.Signature().Recv().Type())+") "+method.Name(), method)
 		}
 	}
 	return text
 }
 
-func (p *printer) isInterfaceMethod(name string) bool {
-	for _, declared := range p.pkg.Scope().Names() {
-		if iface, ok := p.pkg.Scope().Lookup(declared).Type().Underlying().(*types.Interface); ok {
+func isInterfaceMethod(pkg *types.Package, name string) bool {
+	for _, declared := range pkg.Scope().Names() {
+		if iface, ok := pkg.Scope().Lookup(declared).Type().Underlying().(*types.Interface); ok {
 			for method := range iface.Methods() {
 				if method.Name() == name {
 					return true
@@ -134,7 +156,12 @@ func (p *printer) underlying(t types.Type) string {
 	for field := range s.Fields() {
 		switch {
 		case field.Embedded():
-			fields = append(fields, p.typ(field.Type()))
+			embedded := p.typ(field.Type())
+			fields = append(fields, embedded)
+			// An embedded field takes its type's name. Where flatten has changed that, an ordinary field preserves it.
+			if name, _, _ := strings.Cut(embedded, "["); field.Exported() && flatPrefix.MatchString(name) {
+				fields = append(fields, field.Name()+" "+embedded)
+			}
 		case field.Exported():
 			fields = append(fields, field.Name()+" "+p.typ(field.Type()))
 		}

@@ -79,7 +79,7 @@ func Hash() uint64 { return 0 }
 	)
 	delete(broken, "wheel/wheel.go")
 	expect(broken, "MaxLevel: removed", "MaxRows: value changed", "State.Set: added", "Key: old is comparable",
-		"Reset, method set of *Job: removed", "Push: changed", "Apply: changed", "Hash: removed", "JobServiceClient.ListJobs: removed", "wheel: removed")
+		"Reset, method set of *./fsm.Job: removed", "Push: changed", "Apply: changed", "Hash: removed", "JobServiceClient.ListJobs: removed", "wheel: removed")
 }
 
 func protoTree(t *testing.T) files {
